@@ -31,6 +31,7 @@ static enum kl_status make_parts(struct kl_conn *conn, struct kl_tls *tls)
     conn->raw_cap = KL_NET_READ_MIN;
     if (conn->raw == NULL || nng_aio_alloc(&conn->read_aio, kl_conn_on_read, conn) != 0 ||
         nng_aio_alloc(&conn->write_aio, kl_conn_on_write, conn) != 0 ||
+        nng_aio_alloc(&conn->at_once_aio, NULL, NULL) != 0 ||
         (!conn->accepted && nng_aio_alloc(&conn->dial_aio, on_dial, conn) != 0)) {
         return KL_NO_MEMORY;
     }
@@ -288,12 +289,13 @@ void kl_conn_finish(struct kl_conn *conn, bool tell)
     nng_aio_free(conn->dial_aio);
     nng_aio_free(conn->read_aio);
     nng_aio_free(conn->write_aio);
+    nng_aio_free(conn->at_once_aio);
     for (size_t i = 0; i < conn->dialers_n; i++) {
         nng_stream_dialer_free(conn->dialers[i]);
     }
     nng_stream_free(conn->stream);
     SSL_free(conn->ssl);
-    conn->dial_aio = conn->read_aio = conn->write_aio = NULL;
+    conn->dial_aio = conn->read_aio = conn->write_aio = conn->at_once_aio = NULL;
     conn->dialers_n = 0;
     conn->stream = NULL;
     conn->ssl = NULL;

@@ -85,7 +85,7 @@ struct kl_conn {
     unsigned host;     /* accepted: index in listener->hosts */
     uint64_t born_ms;  /* accepted */
     unsigned known_ms; /* a stranger is closed after this; 0 = never */
-    nng_aio *dial_aio, *read_aio, *write_aio;
+    nng_aio *dial_aio, *read_aio, *write_aio, *at_once_aio;
     nng_stream_dialer *dialers[KL_NET_DIALERS_MAX];
     size_t dialers_n;
 
@@ -102,6 +102,7 @@ struct kl_conn {
     uint64_t frame_ms;    /* since when part of a frame waits for the rest; 0 = none does */
     uint64_t stranger_ms; /* open, or the last full frame of a longer message */
     bool reading, pumping, writing; /* an nng operation, or its callback, is under way */
+    bool heard;                     /* something came in since the last write began */
     bool throttled;
     bool draining, shutdown_sent, lingering;
     unsigned corks;

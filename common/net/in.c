@@ -316,6 +316,7 @@ void kl_conn_on_read(void *arg)
     }
     conn->raw_pos = 0;
     conn->raw_len = nng_aio_count(conn->read_aio);
+    conn->heard = true;
     conn->active_ms = nng_clock();
     atomic_store_explicit(&conn->heard_ms, conn->active_ms, memory_order_relaxed);
     if (conn->state != KL_CONN_DYING) {

@@ -151,6 +151,37 @@ static void write_wire(struct kl_conn *conn)
     nng_stream_send(conn->stream, conn->write_aio);
 }
 
+/*
+ * The kernel mostly takes a write at once, and yet nng wakes a thread to say so. Not for an operation without a callback: that
+ * is done when it returns, or cancelled here with nothing written. True: all has left. Errors are met again by write_wire.
+ */
+static bool write_at_once(struct kl_conn *conn)
+{
+    nng_iov iov = {conn->wire.ptr, conn->wire.len};
+
+    (void)nng_aio_set_iov(conn->at_once_aio, 1, &iov);
+    nng_stream_send(conn->stream, conn->at_once_aio);
+    nng_aio_cancel(conn->at_once_aio);
+    nng_aio_wait(conn->at_once_aio);
+    if (nng_aio_result(conn->at_once_aio) == 0) {
+        conn->wire.pos = nng_aio_count(conn->at_once_aio);
+    }
+    if (conn->wire.pos < conn->wire.len) {
+        return false;
+    }
+    conn->wire.pos = conn->wire.len = 0;
+    conn->active_ms = conn->progress_ms;
+    return true;
+}
+
+/* Would kl_conn_on_write have nothing to do? Who sends again and again without hearing is better served by it: his messages
+ * gather meanwhile. */
+static bool nothing_follows(const struct kl_conn *conn)
+{
+    return conn->state == KL_CONN_OPEN && conn->corks == 0 && conn->out_len == 0 &&
+           !conn->draining && !conn->throttled && conn->heard;
+}
+
 /* All is written: say goodbye, then wait for the other side's. */
 static void end_drain(struct kl_conn *conn)
 {
@@ -188,7 +219,10 @@ void kl_conn_flush_locked(struct kl_conn *conn)
         conn->wire = conn->enc;
         conn->enc = empty;
         conn->progress_ms = nng_clock();
-        write_wire(conn);
+        if (!nothing_follows(conn) || !write_at_once(conn)) {
+            write_wire(conn);
+        }
+        conn->heard = false;
     }
     count_queued(conn);
 }

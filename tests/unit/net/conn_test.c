@@ -390,6 +390,39 @@ TEST(conn, server_stops_reading)
     kl_free(out);
 }
 
+/* Answers leave without a callback as long as the kernel takes them. The one that it takes in part or not at all, and those
+ * behind it, arrive whole and in order. */
+TEST(conn, answers_that_the_kernel_stops_taking)
+{
+    enum { BODY = 20000, BEHIND = 3 };
+    static uint8_t out[KL_FRAME_HEAD + BODY], in[sizeof out];
+    const struct kl_frame frame = request(1, NULL, BODY);
+    struct fixture f;
+    struct raw_tls t;
+    unsigned asked = 0;
+
+    fixture_init(&f, KL_TLS_SERVER);
+    raw_tls_open(&t, f.port);
+    CHECK(watch_opens(&f.server, 1));
+    kl_conn_known(f.server.conn);
+    kl_frame_head(&frame, out);
+    while (kl_conn_queued(f.server.conn) < BEHIND * BODY) {
+        memset(out + KL_FRAME_HEAD, (int)(asked++ % 251), BODY);
+        CHECK_EQ(SSL_write(t.ssl, out, sizeof out), sizeof out);
+        CHECK(watch_frames(&f.server, asked));
+    }
+    for (unsigned i = 0; i < asked; i++) {
+        for (size_t got = 0, n = 0; got < sizeof in; got += n) {
+            CHECK_EQ(SSL_read_ex(t.ssl, in + got, sizeof in - got, &n), 1);
+        }
+        memset(out + KL_FRAME_HEAD, (int)(i % 251), BODY);
+        CHECK_EQ(memcmp(in + KL_FRAME_HEAD, out + KL_FRAME_HEAD, BODY), 0);
+    }
+    CHECK_EQ(f.server.closes, 0);
+    raw_tls_close(&t);
+    fixture_done(&f);
+}
+
 /* A client that never reads is closed after KL_WRITE_STALL_TIMEOUT_MS, and until then it holds up
  * nobody else. */
 TEST(conn, never_reads)
