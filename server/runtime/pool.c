@@ -1,10 +1,12 @@
 /*
- * One lock, one queue. Two rules keep wake-ups few and no job waiting behind another for nothing:
+ * One lock, one queue. Three rules keep wake-ups few and no job waiting behind another for nothing:
  *
  *   - a worker takes 1/threads of what waits (at least one, at most KL_POOL_BATCH_MAX), so that a
  *     burst is shared out and a light load goes one job at a time; of slow jobs it takes one;
  *   - submit wakes a worker only when none is already on its way; a worker that leaves work behind
- *     wakes the next one. So a burst costs as many wake-ups as workers are of use to it.
+ *     wakes the next one. So a burst costs as many wake-ups as workers are of use to it;
+ *   - woken is who went to sleep last: his stack and his heap are in the processor's caches, and those
+ *     whom the load does not need touch no memory.
  */
 #include "server/runtime/pool.h"
 
@@ -14,30 +16,62 @@
 #include <assert.h>
 #include <signal.h>
 
+struct worker {
+    struct kl_pool *pool;
+    pthread_t thread;
+    pthread_cond_t wake;
+    struct worker *next_idle; /* under the pool's lock, as is: */
+    bool idle;
+};
+
 struct kl_pool {
     pthread_mutex_t lock;
-    pthread_cond_t work;
     struct kl_mail *head; /* jobs in order of arrival */
     struct kl_mail **tail;
     size_t count; /* jobs in the list */
     size_t max;
-    size_t share_max; /* jobs a worker takes at once */
-    const char *name; /* of the threads; not NULL */
-    unsigned idle;    /* workers that wait on `work` */
-    bool waking;      /* a signal was sent and no worker has come back from its wait since */
+    size_t share_max;    /* jobs a worker takes at once */
+    const char *name;    /* of the threads; not NULL */
+    struct worker *idle; /* a stack */
+    bool waking;         /* one was taken from it and has not come back from his wait yet */
     bool closing;
     unsigned threads_n;
-    pthread_t threads[];
+    struct worker workers[];
 };
 
-/* Under the lock. Whether the caller must signal once it has released it. */
-static bool should_wake(struct kl_pool *pool)
+/* Under the lock. Whom the caller must wake once it has released it; NULL: nobody. */
+static struct worker *to_wake(struct kl_pool *pool)
 {
-    if (pool->count == 0 || pool->idle == 0 || pool->waking) {
-        return false;
+    struct worker *w = pool->idle;
+
+    if (pool->count == 0 || w == NULL || pool->waking) {
+        return NULL;
     }
+    pool->idle = w->next_idle;
     pool->waking = true;
-    return true;
+    w->idle = false;
+    return w;
+}
+
+static void wake(struct worker *w)
+{
+    if (w != NULL) {
+        (void)pthread_cond_signal(&w->wake);
+    }
+}
+
+/* Under the lock: until he is wanted, or the pool closes. */
+static void sleep_idle(struct worker *w)
+{
+    struct kl_pool *pool = w->pool;
+
+    w->next_idle = pool->idle;
+    pool->idle = w;
+    w->idle = true;
+    while (w->idle && !pool->closing) {
+        (void)pthread_cond_wait(&w->wake, &pool->lock);
+    }
+    pool->waking = false;
 }
 
 /* Under the lock, with jobs waiting: unlinks this worker's share. */
@@ -72,30 +106,26 @@ static void run_list(struct kl_mail *list)
     }
 }
 
-static void *worker(void *arg)
+static void *work(void *arg)
 {
-    struct kl_pool *pool = arg;
+    struct worker *self = arg;
+    struct kl_pool *pool = self->pool;
 
     (void)pthread_mutex_lock(&pool->lock);
     for (;;) {
         struct kl_mail *list;
-        bool wake;
+        struct worker *next;
 
         while (pool->head == NULL && !pool->closing) {
-            pool->idle++;
-            (void)pthread_cond_wait(&pool->work, &pool->lock);
-            pool->idle--;
-            pool->waking = false;
+            sleep_idle(self);
         }
         if (pool->head == NULL) {
             break;
         }
         list = take_share(pool);
-        wake = should_wake(pool);
+        next = to_wake(pool);
         (void)pthread_mutex_unlock(&pool->lock);
-        if (wake) {
-            (void)pthread_cond_signal(&pool->work);
-        }
+        wake(next);
         run_list(list);
         (void)pthread_mutex_lock(&pool->lock);
     }
@@ -113,15 +143,18 @@ static enum kl_status start_threads(struct kl_pool *pool, unsigned threads)
     (void)sigfillset(&all);
     (void)pthread_sigmask(SIG_SETMASK, &all, &old);
     while (rc == 0 && pool->threads_n < threads) {
-        pthread_t thread;
+        struct worker *w = &pool->workers[pool->threads_n];
 
-        rc = pthread_create(&thread, NULL, worker, pool);
+        w->pool = pool;
+        (void)pthread_cond_init(&w->wake, NULL);
+        rc = pthread_create(&w->thread, NULL, work, w);
         if (rc == 0) {
-            (void)pthread_setname_np(thread, pool->name);
+            (void)pthread_setname_np(w->thread, pool->name);
             (void)pthread_mutex_lock(&pool->lock); /* running workers read threads_n */
-            pool->threads[pool->threads_n] = thread;
             pool->threads_n++;
             (void)pthread_mutex_unlock(&pool->lock);
+        } else {
+            (void)pthread_cond_destroy(&w->wake);
         }
     }
     (void)pthread_sigmask(SIG_SETMASK, &old, NULL);
@@ -136,13 +169,11 @@ static enum kl_status pool_new(const char *name, size_t share_max, unsigned thre
     int rc;
 
     assert(threads >= 1 && threads <= KL_POOL_THREADS_MAX && queue_max > 0);
-    pool = kl_calloc(1, sizeof *pool + threads * sizeof pool->threads[0]);
+    pool = kl_calloc(1, sizeof *pool + threads * sizeof pool->workers[0]);
     if (pool == NULL) {
         return KL_NO_MEMORY;
     }
     rc = pthread_mutex_init(&pool->lock, NULL);
-    assert(rc == 0);
-    rc = pthread_cond_init(&pool->work, NULL);
     assert(rc == 0);
     pool->tail = &pool->head;
     pool->max = queue_max;
@@ -171,7 +202,7 @@ enum kl_status kl_pool_new_slow(const char *name, unsigned threads, size_t queue
 enum kl_status kl_pool_submit(struct kl_pool *pool, struct kl_job *job)
 {
     enum kl_status st = KL_OK;
-    bool wake = false;
+    struct worker *w = NULL;
 
     (void)pthread_mutex_lock(&pool->lock);
     if (pool->closing) {
@@ -183,12 +214,10 @@ enum kl_status kl_pool_submit(struct kl_pool *pool, struct kl_job *job)
         *pool->tail = &job->mail;
         pool->tail = &job->mail.next;
         pool->count++;
-        wake = should_wake(pool);
+        w = to_wake(pool);
     }
     (void)pthread_mutex_unlock(&pool->lock);
-    if (wake) {
-        (void)pthread_cond_signal(&pool->work);
-    }
+    wake(w);
     return st;
 }
 
@@ -199,12 +228,17 @@ void kl_pool_free(struct kl_pool *pool)
     }
     (void)pthread_mutex_lock(&pool->lock);
     pool->closing = true;
+    pool->idle = NULL;
     (void)pthread_mutex_unlock(&pool->lock);
-    (void)pthread_cond_broadcast(&pool->work);
     for (unsigned i = 0; i < pool->threads_n; i++) {
-        (void)pthread_join(pool->threads[i], NULL);
+        wake(&pool->workers[i]);
     }
-    (void)pthread_cond_destroy(&pool->work);
+    for (unsigned i = 0; i < pool->threads_n; i++) {
+        (void)pthread_join(pool->workers[i].thread, NULL);
+    }
+    for (unsigned i = 0; i < pool->threads_n; i++) { /* until it ended, any might wake another */
+        (void)pthread_cond_destroy(&pool->workers[i].wake);
+    }
     (void)pthread_mutex_destroy(&pool->lock);
     kl_free(pool);
 }
