@@ -65,6 +65,7 @@
 #define KL_SWEEP_BATCH_MAX     64   /* deadlines answered under one hold of the lock */
 #define KL_RUNNERS_MAX         64   /* workers that serve calls at the same time */
 #define KL_RUNNER_SHARE        4   /* calls that may wait per busy worker before another is woken */
+#define KL_QUICK_CALL_US       100 /* calls that take less on average wait for no disk */
 #define KL_HOLDS_MAX           32  /* connections whose replies a worker gathers */
 #define KL_HOLD_US             300 /* for so long at most */
 #define KL_TURN_WAITING_MAX    16  /* long calls of a kind that wait for the one that runs */

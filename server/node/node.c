@@ -6,6 +6,7 @@
 #include "server/node/monitor.h"
 #include "server/runtime/log.h"
 
+#include <sched.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
@@ -375,6 +376,14 @@ static enum kl_status open_group(struct kl_node *node, size_t i, char *err, size
     return st;
 }
 
+/* 0: more than a cpu_set_t holds. */
+static unsigned processors(void)
+{
+    cpu_set_t set;
+
+    return sched_getaffinity(0, sizeof set, &set) == 0 ? (unsigned)CPU_COUNT(&set) : 0;
+}
+
 static enum kl_status open_service(struct kl_node *node, char *err, size_t err_len)
 {
     const struct kl_config *c = &node->config;
@@ -382,6 +391,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
         .clock = &kl_real_clock, .directory = view_directory, .ctx = node};
     struct kl_dispatch_options o = {
         .pool = node->pool,
+        .processors = processors(),
         .clock = &kl_real_clock,
         .agreed = kl_node_clock_agreed(node->clock),
         .entropy = &kl_real_entropy,

@@ -147,8 +147,9 @@ struct kl_dispatch {
     struct kl_turns turns[KL_TURNS];
     struct kl_shared *auth, *ring;
     struct kl_runner *idle;
-    unsigned busy; /* runners that are neither idle nor at a call that takes long */
-    bool sweeping; /* the sweep ticks */
+    unsigned busy;      /* runners that are neither idle nor at a call that takes long */
+    uint64_t served_us; /* a sum over the last turns of calls, in which older ones fade */
+    bool sweeping;      /* the sweep ticks */
     bool ending;
     struct kl_runner runners[KL_RUNNERS_MAX];
 

@@ -5,7 +5,8 @@
  * Wake-ups. Calls and completions go into one queue. A runner is a job for the pool: once awake it
  * serves until the queue is empty. Another is woken only when more than KL_RUNNER_SHARE calls wait
  * per runner that is awake, so a burst costs few wake-ups, and the sweep wakes one when all that
- * are awake seem to be stuck on the disk.
+ * are awake seem to be stuck on the disk. More runners than processors are of use only to calls that
+ * wait for the disk: while calls are quick, they would drive each other off the processors.
  */
 #include "server/rpc/call.h"
 
@@ -51,12 +52,22 @@ static void wait_tick(struct kl_dispatch *d, bool sweeping)
 
 /* ---- the queue ---- */
 
+enum { SERVED_TURNS = 64 }; /* that make the mean */
+
+/* Under the lock. */
+static bool processors_taken(const struct kl_dispatch *d)
+{
+    return d->o.processors != 0 && d->busy >= d->o.processors &&
+           d->served_us / SERVED_TURNS < KL_QUICK_CALL_US;
+}
+
 /* Under the lock: a runner to submit once it is released, or NULL. */
 static struct kl_runner *want_runner(struct kl_dispatch *d, size_t share)
 {
     struct kl_runner *r = d->idle;
 
-    if (r == NULL || d->queued == 0 || d->queued <= share * d->busy) {
+    if (r == NULL || d->queued == 0 || d->queued <= share * d->busy ||
+        (share != 0 && processors_taken(d))) {
         return NULL;
     }
     d->idle = r->next_idle;
@@ -276,10 +287,14 @@ static void run(struct kl_job *job)
     struct kl_dispatch *d = r->d;
     struct kl_runner *more;
     struct kl_work *w = NULL;
+    uint64_t took_us = 0;
 
     for (;;) {
         (void)pthread_mutex_lock(&d->lock);
-        d->running -= w != NULL;
+        if (w != NULL) {
+            d->running--;
+            d->served_us += took_us - d->served_us / SERVED_TURNS;
+        }
         if (d->running == 0 && d->draining) {
             (void)pthread_cond_broadcast(&d->changed);
         }
@@ -298,7 +313,10 @@ static void run(struct kl_job *job)
         if (w == NULL) {
             kl_runner_flush(r);
         } else {
+            const uint64_t began_us = kl_now_us(d);
+
             kl_serve(r, w);
+            took_us = kl_now_us(d) - began_us;
         }
     }
 }

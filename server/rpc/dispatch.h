@@ -32,6 +32,7 @@ struct kl_dispatch_options {
     size_t calls_max;              /* calls under way; more get EXHAUSTED */
     size_t bytes_max;              /* and the bytes they came in; 0 = KL_CALL_BYTES_MAX */
     enum kl_throttle_profile throttle;
+    unsigned processors; /* that the process may run on; 0 = not known */
 };
 
 KL_MUST_USE enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options,

@@ -228,6 +228,7 @@ static void make_node(struct fix *f, size_t i, size_t groups)
         .peers = &n->peers,
         .calls_max = FIX_CALLS_MAX,
         .bytes_max = FIX_BYTES_MAX,
+        .processors = 1,
     };
 
     n->id = i + 1;

@@ -37,6 +37,39 @@ static void pass(void *arg)
     atomic_fetch_sub(&g->inside, 1);
 }
 
+/* Quick calls share as many workers as there are processors, here one. Those that hang on the disk keep nobody waiting. */
+TEST(costs, more_workers_than_processors_beside_the_disk)
+{
+    struct fix *f = fix_new(1);
+    Kluis__V1__SecretListRequest req = KLUIS__V1__SECRET_LIST_REQUEST__INIT;
+    const struct ask list = {.method = "/kluis.v1.Secrets/List", .request = &req.base};
+    struct pending *calls[2];
+    struct gate gate = {0};
+    char value[16];
+    enum kl_status st;
+
+    make_vault(f, "vault", false);
+    set_secret(f, "vault", "s", "value", NULL);
+    req.vault = TEXT("vault");
+    fake_store_watch(f->stores[1], pass, &gate);
+    for (size_t i = 0; i < 2; i++) {
+        calls[i] = fix_start(f, &list);
+    }
+    while (atomic_load(&gate.inside) < 2) {
+        nap();
+    }
+    st = get_secret(f, "vault", "s", NULL, value, sizeof value);
+    atomic_store(&gate.open, true);
+    for (size_t i = 0; i < 2; i++) {
+        struct answer a = fix_wait(calls[i]);
+
+        CHECK_OK(a.st);
+        answer_free(&a);
+    }
+    CHECK_OK(st);
+    fix_free(f);
+}
+
 /* More digests than there are workers leave room for ordinary calls, and all come to their end. */
 TEST(costs, digests_leave_workers)
 {
