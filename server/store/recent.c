@@ -7,21 +7,36 @@
 #include <pthread.h>
 #include <stdatomic.h>
 
-enum { LOCKS = 16 }; /* KL_RECENT_SLOTS is a multiple */
+/* A key belongs to one set and may lie in any of its slots: with one slot for each, an eighth of 1,000 records drove each other out. */
+enum { LOCKS = 16, WAYS = 4, SETS = KL_RECENT_SLOTS / WAYS };
 
 struct slot {
-    uint64_t changed; /* the last write that touched any key that belongs here */
-    uint64_t since;   /* the write from which on the value was true */
-    uint8_t *bytes;   /* key, then value; NULL: nothing was ever kept */
+    uint64_t since; /* the write from which on the value was true */
+    uint8_t *bytes; /* key, then value; NULL: nothing was ever kept */
+    uint16_t tag;   /* of the key's hash: spares a look at the bytes of others */
     uint16_t key_len;
     uint16_t value_len;
     bool valid; /* otherwise bytes are of a record that was written over or deleted */
 };
 
+struct set {
+    uint64_t changed; /* the last write that touched any key that belongs here */
+    unsigned taken;   /* slots so far: they go to new keys in turn */
+    struct slot slots[WAYS];
+};
+
 struct kl_recent {
     atomic_ullong done; /* writes */
     pthread_mutex_t locks[LOCKS];
-    struct slot slots[KL_RECENT_SLOTS];
+    struct set sets[SETS];
+};
+
+/* Where a key belongs. */
+struct place {
+    struct set *set;
+    struct slot *slot; /* that holds it; NULL: none */
+    pthread_mutex_t *lock;
+    uint16_t tag;
 };
 
 struct kl_recent *kl_recent_new(void)
@@ -40,7 +55,7 @@ void kl_recent_free(struct kl_recent *r)
         return;
     }
     for (size_t i = 0; i < KL_RECENT_SLOTS; i++) {
-        kl_free(r->slots[i].bytes);
+        kl_free(r->sets[i / WAYS].slots[i % WAYS].bytes);
     }
     for (size_t i = 0; i < LOCKS; i++) {
         (void)pthread_mutex_destroy(&r->locks[i]);
@@ -53,28 +68,33 @@ uint64_t kl_recent_now(const struct kl_recent *r)
     return atomic_load(&r->done);
 }
 
-/* The key's slot, locked. */
-static struct slot *take(struct kl_recent *r, struct kl_bytes key)
+/* Locks it. */
+static struct place take(struct kl_recent *r, struct kl_bytes key)
 {
-    uint32_t h = kl_hash(KL_HASH_START, key.ptr, key.len);
+    const uint32_t h = kl_hash(KL_HASH_START, key.ptr, key.len);
+    const uint32_t set = (h ^ h >> 15) % SETS;
+    struct place p = {&r->sets[set], NULL, &r->locks[set % LOCKS], (uint16_t)(h >> 16)};
 
-    h = (h ^ h >> 15) % KL_RECENT_SLOTS;
-    (void)pthread_mutex_lock(&r->locks[h % LOCKS]);
-    return &r->slots[h];
+    (void)pthread_mutex_lock(p.lock);
+    for (size_t i = 0; i < WAYS && p.slot == NULL; i++) {
+        struct slot *s = &p.set->slots[i];
+
+        if (s->tag == p.tag && s->bytes != NULL &&
+            kl_bytes_eq(kl_bytes_of(s->bytes, s->key_len), key)) {
+            p.slot = s;
+        }
+    }
+    return p;
 }
 
-static void give(struct kl_recent *r, const struct slot *s)
+static void give(const struct place *p)
 {
-    (void)pthread_mutex_unlock(&r->locks[(size_t)(s - r->slots) % LOCKS]);
+    (void)pthread_mutex_unlock(p->lock);
 }
 
-static bool holds(const struct slot *s, struct kl_bytes key)
+static void fill(const struct place *p, struct kl_bytes key, struct kl_bytes value, uint64_t since)
 {
-    return s->bytes != NULL && kl_bytes_eq(kl_bytes_of(s->bytes, s->key_len), key);
-}
-
-static void fill(struct slot *s, struct kl_bytes key, struct kl_bytes value, uint64_t since)
-{
+    struct slot *s = p->slot;
     size_t len = key.len + value.len;
     uint8_t *bytes = NULL;
 
@@ -91,6 +111,7 @@ static void fill(struct slot *s, struct kl_bytes key, struct kl_bytes value, uin
         memcpy(bytes + key.len, value.ptr, value.len);
     }
     s->bytes = bytes;
+    s->tag = p->tag;
     s->key_len = (uint16_t)key.len;
     s->value_len = (uint16_t)value.len;
     s->since = since;
@@ -99,25 +120,29 @@ static void fill(struct slot *s, struct kl_bytes key, struct kl_bytes value, uin
 
 bool kl_recent_get(struct kl_recent *r, struct kl_bytes key, uint64_t now, struct kl_buf *out)
 {
-    struct slot *s = take(r, key);
-    bool hit = s->valid && s->since <= now && holds(s, key);
+    const struct place p = take(r, key);
+    const struct slot *s = p.slot;
+    bool hit = s != NULL && s->valid && s->since <= now;
 
     if (hit) {
         kl_buf_clear(out);
         hit = kl_buf_put(out, s->bytes + s->key_len, s->value_len) == KL_OK;
     }
-    give(r, s);
+    give(&p);
     return hit;
 }
 
 void kl_recent_keep(struct kl_recent *r, struct kl_bytes key, struct kl_bytes value, uint64_t now)
 {
-    struct slot *s = take(r, key);
+    struct place p = take(r, key);
 
-    if (s->changed <= now) {
-        fill(s, key, value, s->changed);
+    if (p.set->changed <= now && key.len + value.len <= KL_RECENT_RECORD_MAX) {
+        if (p.slot == NULL) {
+            p.slot = &p.set->slots[p.set->taken++ % WAYS];
+        }
+        fill(&p, key, value, p.set->changed);
     }
-    give(r, s);
+    give(&p);
 }
 
 void kl_recent_write_begin(struct kl_recent *r, const struct kl_batch *batch)
@@ -129,13 +154,13 @@ void kl_recent_write_begin(struct kl_recent *r, const struct kl_batch *batch)
     size_t pos = 0;
 
     while (kl_batch_next(batch, &pos, &op, &key, &value)) {
-        struct slot *s = take(r, key);
+        const struct place p = take(r, key);
 
-        s->changed = number;
-        if (s->valid && holds(s, key)) {
-            s->valid = false;
+        p.set->changed = number;
+        if (p.slot != NULL) {
+            p.slot->valid = false;
         }
-        give(r, s);
+        give(&p);
     }
 }
 
@@ -148,16 +173,16 @@ void kl_recent_write_end(struct kl_recent *r, const struct kl_batch *batch, bool
     size_t pos = 0;
 
     while (done && kl_batch_next(batch, &pos, &op, &key, &value)) {
-        struct slot *s = take(r, key);
+        const struct place p = take(r, key);
 
-        if (holds(s, key)) { /* whoever read it will want to know */
+        if (p.slot != NULL) { /* whoever read it will want to know */
             if (op == KL_BATCH_PUT) {
-                fill(s, key, value, number);
+                fill(&p, key, value, number);
             } else {
-                s->valid = false;
+                p.slot->valid = false;
             }
         }
-        give(r, s);
+        give(&p);
     }
     atomic_store(&r->done, number);
 }

@@ -3,8 +3,8 @@
  * hold it, and each look that is in vain counts towards compacting that table: records that are read
  * with every write, a vault's or an object's, would keep it busy for nothing.
  *
- * Nothing stale comes out. Writes are numbered; a slot knows the last write that touched any key of
- * it. What a reader found is kept only if no write has touched the slot since the reader looked, and
+ * Nothing stale comes out. Writes are numbered; a set of slots knows the last write that touched any key of
+ * it. What a reader found is kept only if no write has touched the set since the reader looked, and
  * a snapshot is served only what was written before it and has not changed until now.
  *
  * All functions may be called from any thread; write_begin and write_end by one writer at a time.

@@ -135,6 +135,26 @@ TEST(recent, large)
     kl_recent_free(r);
 }
 
+/* An eighth of the room is used: next to none is driven out. */
+TEST(recent, roomy)
+{
+    enum { KEYS = KL_RECENT_SLOTS / 8 };
+    struct kl_recent *r = kl_recent_new();
+    unsigned hits = 0;
+    char key[16];
+
+    for (unsigned i = 0; i < 2 * KEYS; i++) {
+        (void)snprintf(key, sizeof key, "k%u", i % KEYS * 7919);
+        if (i < KEYS) {
+            kl_recent_keep(r, text(key), text(key), kl_recent_now(r));
+        } else {
+            hits += has(r, key, kl_recent_now(r), key);
+        }
+    }
+    CHECK(hits >= KEYS - KEYS / 100);
+    kl_recent_free(r);
+}
+
 /* More keys than there is room for: some are gone, none is wrong. */
 TEST(recent, crowded)
 {
