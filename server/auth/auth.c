@@ -27,6 +27,7 @@ static const struct {
 static const size_t rights_n = sizeof rights / sizeof rights[0];
 
 struct kl_auth {
+    EVP_MD *sha256; /* to fetch it takes longer than to hash a token */
     size_t n;
     struct kl_principal principals[];
 };
@@ -150,6 +151,11 @@ enum kl_status kl_auth_new(const struct kl_principal *principals, size_t n, stru
     if (auth == NULL) {
         return KL_NO_MEMORY;
     }
+    auth->sha256 = EVP_MD_fetch(NULL, "SHA256", NULL);
+    if (auth->sha256 == NULL) {
+        kl_free(auth);
+        return KL_NO_MEMORY;
+    }
     auth->n = n;
     if (n != 0) {
         memcpy(auth->principals, principals, n * sizeof principals[0]);
@@ -161,20 +167,26 @@ enum kl_status kl_auth_new(const struct kl_principal *principals, size_t n, stru
 void kl_auth_free(struct kl_auth *auth)
 {
     if (auth != NULL) {
+        EVP_MD_free(auth->sha256);
         kl_wipe(auth->principals, auth->n * sizeof auth->principals[0]);
         kl_free(auth);
     }
 }
 
-void kl_auth_token_hash(struct kl_bytes token, uint8_t out[32])
+static void hash(const EVP_MD *sha256, struct kl_bytes token, uint8_t out[32])
 {
     uint8_t digest[DIGEST_LEN];
 
-    if (EVP_Digest(token.ptr, token.len, digest, NULL, EVP_sha256(), NULL) != 1) {
+    if (EVP_Digest(token.ptr, token.len, digest, NULL, sha256, NULL) != 1) {
         memcpy(out, zeros, DIGEST_LEN);
         return;
     }
     memcpy(out, digest, DIGEST_LEN);
+}
+
+void kl_auth_token_hash(struct kl_bytes token, uint8_t out[32])
+{
+    hash(EVP_sha256(), token, out);
 }
 
 /* The scheme compares without case (RFC 9110, 11.1); the token is visible ASCII, so that neither
@@ -212,7 +224,7 @@ enum kl_status kl_auth_check(const struct kl_auth *auth, const char *authorizati
     if (!kl_auth_bearer(authorization, &token)) {
         return KL_UNAUTHENTICATED;
     }
-    kl_auth_token_hash(token, digest);
+    hash(auth->sha256, token, digest);
     for (size_t i = 0; i < auth->n; i++) { /* all of them: the time must not tell which matched */
         const struct kl_principal *p = &auth->principals[i];
         /* digests are unique, so at most one of these masks is not 0 */
