@@ -59,7 +59,7 @@
 #define KL_WHEEL_SLOTS         1024  /* of the wheel of deadlines */
 #define KL_WHEEL_SLOT_US       8000
 #define KL_SWEEP_MS            10 /* how often deadlines are looked at */
-#define KL_REST_TIMES          9 /* beside other calls a backup rests so many times as long as a step took */
+#define KL_REST_TIMES          9 /* beside callers upkeep rests so many times as long as a step took */
 #define KL_REST_MAX_MS         1000 /* but no longer: others wait for their turn */
 #define KL_REST_WINDOW_MS      100  /* whether there are any is counted for so long */
 #define KL_SWEEP_BATCH_MAX     64   /* deadlines answered under one hold of the lock */
@@ -170,9 +170,9 @@
 #define KL_STORE_BALLAST      (24u << 20) /* kept free for the recovery of a full disk */
 #define KL_STORE_HEADROOM     (16u << 20) /* free space beyond it before writes are taken again */
 #define KL_STORE_WRITE_BUFFER (4u << 20)
-#define KL_STORE_REST_TIMES   9    /* a compaction rests so many times as long as it has worked, */
-#define KL_STORE_REST_MAX_US  4000 /* at most this long at once, */
-#define KL_STORE_REST_WRITES  20   /* beside so many writes a second or more, */
+#define KL_STORE_REST_MAX_US                                                                       \
+    4000                         /* a compaction rests (KL_REST_TIMES) at most this long at once, */
+#define KL_STORE_REST_WRITES  20 /* beside so many writes a second or more, */
 #define KL_STORE_REST_BYTES   (512u << 10) /* unless they bring so much a second */
 #define KL_STORE_LARGE        'w' /* first byte of the keys of large records, see server/core/keys.h */
 #define KL_STORE_REMOVED_MAX  65536        /* large records that a flush takes out, */

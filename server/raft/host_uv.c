@@ -202,6 +202,11 @@ static void store_fault(void *ctx, enum kl_status status, const char *why)
     h->options.damaged(h->options.ctx, h->options.group, status, why);
 }
 
+static uint64_t store_now_us(void)
+{
+    return kl_real_clock.mono_us(kl_real_clock.ctx);
+}
+
 static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged, struct kl_kv **out)
 {
     struct kl_host_uv *h = ctx;
@@ -226,6 +231,7 @@ static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged,
         kl_log(KL_LOG_WARN, "raft", "a store was put right group=%u path=%s what=\"%s\"",
                (unsigned)h->options.group, path, err);
     }
+    (*out)->clock = store_now_us;
     if (!staged && h->options.damaged != NULL) {
         (*out)->fault_ctx = h;
         (*out)->fault = store_fault;

@@ -7,7 +7,6 @@
 #include <pthread.h>
 #include <stdatomic.h>
 #include <sys/select.h>
-#include <time.h>
 
 enum { SECOND_US = 1000000, WINDOW_US = 200000 };
 
@@ -19,8 +18,9 @@ struct kl_background {
     void *arg;
     bool stop;
 
-    _Atomic uint64_t writes, bytes; /* since counted_us */
-    /* The thread's own: when the step began, and the last count that is complete. */
+    _Atomic(kl_background_clock) clock; /* of the writers; NULL: there was none */
+    _Atomic uint64_t writes, bytes;     /* since counted_us */
+    /* The thread's own: when the step began (0: it is the first of its piece), and the last count that is complete. */
     uint64_t step_us, counted_us;
     struct {
         uint64_t writes, bytes, us;
@@ -29,20 +29,11 @@ struct kl_background {
 
 static _Thread_local struct kl_background *here;
 
-static uint64_t now_us(void)
-{
-    struct timespec t;
-
-    (void)clock_gettime(CLOCK_MONOTONIC, &t);
-    return (uint64_t)t.tv_sec * SECOND_US + (uint64_t)t.tv_nsec / 1000;
-}
-
 static void *background(void *arg)
 {
     struct kl_background *b = arg;
 
     here = b;
-    b->counted_us = now_us();
     (void)pthread_mutex_lock(&b->lock);
     while (!b->stop) {
         void (*fn)(void *arg) = b->fn;
@@ -54,7 +45,7 @@ static void *background(void *arg)
         }
         b->fn = NULL;
         (void)pthread_mutex_unlock(&b->lock);
-        b->step_us = now_us();
+        b->step_us = 0;
         fn(fn_arg);
         (void)pthread_mutex_lock(&b->lock);
     }
@@ -111,8 +102,9 @@ bool kl_background_here(void)
     return here != NULL;
 }
 
-void kl_background_written(struct kl_background *b, size_t bytes)
+void kl_background_written(struct kl_background *b, size_t bytes, kl_background_clock clock)
 {
+    atomic_store(&b->clock, clock);
     atomic_fetch_add(&b->writes, 1);
     atomic_fetch_add(&b->bytes, bytes);
 }
@@ -120,7 +112,7 @@ void kl_background_written(struct kl_background *b, size_t bytes)
 uint64_t kl_background_rest_us(uint64_t step_us, uint64_t writes, uint64_t bytes,
                                uint64_t window_us)
 {
-    const uint64_t rest_us = step_us * KL_STORE_REST_TIMES;
+    const uint64_t rest_us = step_us * KL_REST_TIMES;
 
     if (window_us == 0 || writes * SECOND_US / window_us < KL_STORE_REST_WRITES ||
         bytes * SECOND_US / window_us >= KL_STORE_REST_BYTES) {
@@ -132,22 +124,24 @@ uint64_t kl_background_rest_us(uint64_t step_us, uint64_t writes, uint64_t bytes
 void kl_background_rest(void)
 {
     struct kl_background *b = here;
-    const uint64_t now = now_us();
+    const kl_background_clock clock = b == NULL ? NULL : atomic_load(&b->clock);
     struct timeval rest = {0, 0};
+    uint64_t now;
 
-    if (b == NULL) {
+    if (clock == NULL) {
         return;
     }
+    now = clock();
     if (now - b->counted_us >= WINDOW_US) {
         b->window.writes = atomic_exchange(&b->writes, 0);
         b->window.bytes = atomic_exchange(&b->bytes, 0);
         b->window.us = now - b->counted_us;
         b->counted_us = now;
     }
-    rest.tv_usec = (suseconds_t)kl_background_rest_us(now - b->step_us, b->window.writes,
-                                                      b->window.bytes, b->window.us);
+    rest.tv_usec = (suseconds_t)kl_background_rest_us(
+        b->step_us == 0 ? 0 : now - b->step_us, b->window.writes, b->window.bytes, b->window.us);
     if (rest.tv_usec != 0) {
         (void)select(0, NULL, NULL, NULL, &rest);
     }
-    b->step_us = now_us();
+    b->step_us = clock();
 }

@@ -17,6 +17,7 @@ extern "C" {
 #endif
 
 struct kl_background;
+typedef uint64_t (*kl_background_clock)(void); /* monotonic microseconds */
 
 /* NULL: no memory or no thread. */
 struct kl_background *kl_background_new(void);
@@ -26,8 +27,8 @@ void kl_background_free(struct kl_background *b);
 void kl_background_run(struct kl_background *b, void (*fn)(void *arg), void *arg);
 /* Is this the thread of a store's background work? */
 bool kl_background_here(void);
-/* The store was written to. Any thread. */
-void kl_background_written(struct kl_background *b, size_t bytes);
+/* The store was written to, by somebody who goes by this clock; with NULL nothing rests for him. Any thread. */
+void kl_background_written(struct kl_background *b, size_t bytes, kl_background_clock clock);
 /* Between two steps of a piece: may block for KL_STORE_REST_MAX_US. On another thread it does nothing. */
 void kl_background_rest(void);
 /* Pure: microseconds of rest after a step of step_us, when so much was written within window_us. */

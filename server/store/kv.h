@@ -46,6 +46,9 @@ struct kl_kv {
     /* Is what lies under the key to be destroyed when it is removed (kl_kv_shred)? Pure, for any thread. Set it before the
      * store is written to; NULL = nothing is. */
     bool (*is_secret)(struct kl_bytes key);
+    /* Monotonic microseconds, for any thread: by it compactions rest beside writes. Set it before the store is written to;
+     * NULL = they never do. */
+    uint64_t (*clock)(void);
     /* Compactions do not rest for the sake of writes. Of the thread that writes. */
     bool hurries;
 };

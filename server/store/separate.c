@@ -310,10 +310,10 @@ static enum kl_status store_write(struct kl_kv *kv, const struct kl_batch *batch
     enum kl_status st = kl_batch_status(batch);
 
     if (!kv->hurries) {
-        kl_background_written(s->main->background, batch->ops.len);
+        kl_background_written(s->main->background, batch->ops.len, kv->clock);
     }
     if (!kv->hurries && beside != NULL) {
-        kl_background_written(beside->background, batch->ops.len);
+        kl_background_written(beside->background, batch->ops.len, kv->clock);
     }
     if (st == KL_OK) {
         (void)pthread_mutex_lock(&s->writing);

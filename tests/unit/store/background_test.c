@@ -8,7 +8,7 @@ enum { SECOND_US = 1000000 };
 
 TEST(rest, by_what_a_step_took)
 {
-    CHECK_EQ(kl_background_rest_us(100, 100, 100000, SECOND_US), 100 * KL_STORE_REST_TIMES);
+    CHECK_EQ(kl_background_rest_us(100, 100, 100000, SECOND_US), 100 * KL_REST_TIMES);
     CHECK_EQ(kl_background_rest_us(SECOND_US, 100, 100000, SECOND_US), KL_STORE_REST_MAX_US);
 }
 
