@@ -275,25 +275,9 @@ static void look_for_others(struct kl_steward *s)
 }
 
 /* Time never is behind what any log says. */
-static void tick_clock(struct kl_steward *s)
+static void follow_applied(struct kl_steward *s)
 {
     uint64_t last_entry_ms = 0;
-
-    for (size_t i = 0; i < s->groups_n; i++) {
-        struct kl_host_uv *host = kl_node_host(s->node, s->groups[i].id);
-        struct kl_group_status status;
-
-        if (host != NULL) {
-            kl_group_status(kl_host_uv_group(host), &status);
-            last_entry_ms = status.applied_ms > last_entry_ms ? status.applied_ms : last_entry_ms;
-        }
-    }
-    kl_node_clock_tick(s->node->clock, last_entry_ms);
-}
-
-/* The heap keeps what a burst of writes has needed. It is given back at the first pause: while they go on it is used again. */
-static void give_back_memory(struct kl_steward *s)
-{
     uint64_t commands = 0;
 
     for (size_t i = 0; i < s->groups_n; i++) {
@@ -302,9 +286,12 @@ static void give_back_memory(struct kl_steward *s)
 
         if (host != NULL) {
             kl_group_status(kl_host_uv_group(host), &status);
+            last_entry_ms = status.applied_ms > last_entry_ms ? status.applied_ms : last_entry_ms;
             commands += status.commands_applied;
         }
     }
+    kl_node_clock_tick(s->node->clock, last_entry_ms);
+    /* The heap keeps what a burst of writes has needed. It is given back at the first pause: while they go on it is used again. */
     if (commands == s->commands && commands - s->trimmed >= TRIM_COMMANDS) {
         s->trimmed = commands;
         kl_alloc_trim();
@@ -384,14 +371,13 @@ static void *run(void *arg)
     (void)pthread_mutex_lock(&s->lock);
     while (!s->stop) {
         (void)pthread_mutex_unlock(&s->lock);
-        tick_clock(s);
+        follow_applied(s);
         for (size_t i = 0; i < s->groups_n; i++) {
             look_at_group(s, &s->groups[i]);
         }
         look_for_others(s);
         kl_node_watch_space(s->node);
         kl_node_sweep_keys(s->node);
-        give_back_memory(s);
         kl_node_note_own(s->node);
         (void)pthread_mutex_lock(&s->lock);
         rest(s);
