@@ -41,8 +41,7 @@ enum kl_cover {
     KL_COVER_CHAIN = 1 << 19,     /* N19: a change behind another shows the first committed */
     KL_COVER_DISRUPT = 1 << 20,   /* N20: leave to depose a leader ends with the term it was for */
     KL_COVER_DEPOSED = 1 << 23,   /* N23: to a deposed leader nothing is acknowledged */
-    KL_COVER_TERM =
-        1 << 24, /* N24: who asks for a pre-vote in an old term is told the present one */
+    KL_COVER_TERM = 1 << 24,      /* N24: a pre-vote of an old term is told the present one */
     KL_COVER_ALL = (1 << 25) - 2
 };
 

@@ -22,12 +22,6 @@ static struct lab *three(void)
     return lab;
 }
 
-static bool is_done(struct lab *lab, void *arg)
-{
-    (void)lab;
-    return ((struct lab_call *)arg)->done;
-}
-
 static bool is_quiet(struct lab *lab, void *arg)
 {
     (void)lab;
@@ -52,7 +46,7 @@ static uint64_t finish(struct lab *lab, struct lab_call *call)
 {
     uint64_t index;
 
-    CHECK(lab_run_until(lab, is_done, call, WAIT_MS));
+    CHECK(lab_run_until(lab, lab_is_done, call, WAIT_MS));
     CHECK_OK(call->status);
     index = call->index;
     lab_call_free(call);

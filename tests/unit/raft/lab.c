@@ -724,7 +724,7 @@ void lab_call_free(struct lab_call *call)
     kl_free(call);
 }
 
-static bool is_done(struct lab *lab, void *arg)
+bool lab_is_done(struct lab *lab, void *arg)
 {
     (void)lab;
     return ((struct lab_call *)arg)->done;
@@ -747,7 +747,7 @@ void lab_init_group(struct lab *lab)
     cmd.op_case = KLUIS__LOG__COMMAND__OP_GROUP_INIT;
     cmd.group_init = &op;
     c = lab_propose(lab, lab_leader(lab), &cmd);
-    CHECK(lab_run_until(lab, is_done, c, 10000));
+    CHECK(lab_run_until(lab, lab_is_done, c, 10000));
     CHECK_EQ(c->status, KL_OK);
     CHECK_EQ(c->result, KL_OK);
     lab_call_free(c);

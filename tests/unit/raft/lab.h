@@ -86,6 +86,7 @@ void lab_run_ms(struct lab *lab, unsigned ms);
 /* Runs until the condition holds; false after ms. */
 typedef bool (*lab_condition)(struct lab *lab, void *arg);
 bool lab_run_until(struct lab *lab, lab_condition condition, void *arg, unsigned ms);
+bool lab_is_done(struct lab *lab, void *arg); /* a condition; arg is a struct lab_call */
 /* The node that leads and serves, waited for; fails the test when there is none. */
 unsigned lab_leader(struct lab *lab);
 /* The log of the leader has gone beyond what the node has: it can only be streamed to. Writes small

@@ -85,17 +85,11 @@ static bool dir_holds(const char *dir)
 static char name[] = "doomed";
 static uint8_t vault_id[KL_ID_LEN] = {9};
 
-static bool is_done(struct lab *lab, void *arg)
-{
-    (void)lab;
-    return ((struct lab_call *)arg)->done;
-}
-
 static void call(struct lab *lab, const Kluis__Log__Command *cmd)
 {
     struct lab_call *c = lab_propose(lab, lab_leader(lab), cmd);
 
-    CHECK(lab_run_until(lab, is_done, c, 10000));
+    CHECK(lab_run_until(lab, lab_is_done, c, 10000));
     CHECK_OK(c->status);
     CHECK_EQ(c->result, KL_OK);
     lab_call_free(c);
@@ -338,7 +332,7 @@ static bool is_done_before_flushes(struct lab *lab, void *arg)
                      !g->flush.busy || atomic_load(&g->applied) <=
                                            g->wio.putting.index + KL_LOG_KEEP_ENTRIES_MIN);
     }
-    return is_done(lab, arg);
+    return lab_is_done(lab, arg);
 }
 
 /* A round must see the end of its snapshot before libraft begins the next. */

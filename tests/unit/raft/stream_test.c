@@ -240,6 +240,45 @@ TEST(stream, leader_goes_on)
     lab_free(lab);
 }
 
+static struct {
+    struct kl_group_host host; /* the lab's */
+    void (*work)(void *arg);   /* the last */
+    uint64_t began_us, least_us;
+    unsigned gaps;
+} slow;
+
+/* All work takes 2 ms more on its node's clock. */
+static void work_slowly(void *ctx, struct kl_group *g, void (*work)(void *arg),
+                        void (*done)(void *arg), void *arg)
+{
+    struct lab_node *node = ctx;
+    const uint64_t now = kl_group_now_us(g);
+
+    if (kl_stream_sending(g) && work == slow.work) {
+        slow.least_us = now - slow.began_us < slow.least_us ? now - slow.began_us : slow.least_us;
+        slow.gaps++;
+    }
+    slow.work = kl_stream_sending(g) ? work : NULL;
+    slow.began_us = now;
+    node->lab->skew_us[node->id] += 2000;
+    slow.host.work(ctx, g, work, done, arg);
+}
+
+TEST(stream, rests_while_in_demand)
+{
+    struct lab *lab = behind();
+    struct lab_node *leader = &lab->nodes[lab_leader(lab)];
+
+    slow.host = leader->host;
+    slow.least_us = UINT64_MAX;
+    leader->host.work = work_slowly;
+    atomic_store(&leader->group->demand.until_us, UINT64_MAX);
+    rejoin(lab);
+    CHECK(slow.gaps > 0);
+    CHECK(slow.least_us >= KL_STREAM_REST_MAX_US);
+    lab_free(lab);
+}
+
 static bool is_cut(struct lab *lab, void *arg)
 {
     (void)lab;
