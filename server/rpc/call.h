@@ -120,6 +120,7 @@ struct kl_runner {
     struct kl_job job; /* first */
     struct kl_dispatch *d;
     struct kl_runner *next_idle;
+    uint64_t serving; /* under the lock: kl_dispatch.taken with its call; 0 = it has none */
     struct kl_buf scratch;
     struct {
         void *arg;
@@ -149,7 +150,9 @@ struct kl_dispatch {
     struct kl_runner *idle;
     unsigned busy;      /* runners that are neither idle nor at a call that takes long */
     uint64_t served_us; /* a sum over the last turns of calls, in which older ones fade */
-    bool sweeping;      /* the sweep ticks */
+    bool
+        hanging; /* a call has had its runner for a whole tick of the sweep: the sum does not know of it yet */
+    bool sweeping; /* the sweep ticks */
     bool ending;
     struct kl_runner runners[KL_RUNNERS_MAX];
 

@@ -6,7 +6,7 @@
  * serves until the queue is empty. Another is woken only when more than KL_RUNNER_SHARE calls wait
  * per runner that is awake, so a burst costs few wake-ups, and the sweep wakes one when all that
  * are awake seem to be stuck on the disk. More runners than processors are of use only to calls that
- * wait for the disk: while calls are quick, they would drive each other off the processors.
+ * wait for the disk: while all calls are quick, they would drive each other off the processors.
  */
 #include "server/rpc/call.h"
 
@@ -57,7 +57,7 @@ enum { SERVED_TURNS = 64 }; /* that make the mean */
 /* Under the lock. */
 static bool processors_taken(const struct kl_dispatch *d)
 {
-    return d->o.processors != 0 && d->busy >= d->o.processors &&
+    return d->o.processors != 0 && d->busy >= d->o.processors && !d->hanging &&
            d->served_us / SERVED_TURNS < KL_QUICK_CALL_US;
 }
 
@@ -299,6 +299,7 @@ static void run(struct kl_job *job)
             (void)pthread_cond_broadcast(&d->changed);
         }
         w = dequeue(d);
+        r->serving = w == NULL ? 0 : d->taken;
         if (w == NULL && r->holds_n == 0) {
             r->next_idle = d->idle;
             d->idle = r;
@@ -488,6 +489,17 @@ static void sweep(struct kl_dispatch *d)
     } while (n == KL_SWEEP_BATCH_MAX);
 }
 
+/* Is a runner still at one of the first `taken` calls? Under the lock. */
+static bool any_hangs(const struct kl_dispatch *d, uint64_t taken)
+{
+    bool hangs = false;
+
+    for (size_t i = 0; i < KL_RUNNERS_MAX; i++) {
+        hangs = hangs || (d->runners[i].serving != 0 && d->runners[i].serving <= taken);
+    }
+    return hangs;
+}
+
 static void *sweeper(void *arg)
 {
     enum { IDLE_TICKS = 1000 / KL_SWEEP_MS }; /* a lull does not stop the ticks at once */
@@ -509,6 +521,7 @@ static void *sweeper(void *arg)
             idle = 0;
         }
         sweeping = d->sweeping;
+        d->hanging = any_hangs(d, taken);
         /* Calls wait and none was taken since the last tick: those that run hang on the disk. */
         r = want_runner(d, taken == d->taken ? 0 : KL_RUNNER_SHARE);
         taken = d->taken;

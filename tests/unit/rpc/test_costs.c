@@ -37,7 +37,7 @@ static void pass(void *arg)
     atomic_fetch_sub(&g->inside, 1);
 }
 
-/* Quick calls share as many workers as there are processors, here one. Those that hang on the disk keep nobody waiting. */
+/* The fixture's nodes have one processor. That is no limit to their workers while calls hang on the disk. */
 TEST(costs, more_workers_than_processors_beside_the_disk)
 {
     struct fix *f = fix_new(1);
