@@ -154,6 +154,7 @@ static void write_wire(struct kl_conn *conn)
 /*
  * The kernel mostly takes a write at once, and yet nng wakes a thread to say so. Not for an operation without a callback: that
  * is done when it returns, or cancelled here with nothing written. True: all has left. Errors are met again by write_wire.
+ * Newer nng may end the wait while its poller still leaves the operation: so the stream is closed before that is freed.
  */
 static bool write_at_once(struct kl_conn *conn)
 {
