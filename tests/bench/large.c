@@ -26,8 +26,9 @@ enum {
     SERVE_MS = 120000,
     CATCH_UP_MS = 1800000,
     POLL_MS = 20,
-    PURGED = 200,          /* spread over the store, which is written anew for them */
-    SHRED_AFTER_MS = 5000, /* a quarter of shred_within */
+    PURGED = 200, /* spread over the store, which is written anew for them */
+    SHRED_AFTER_MS =
+        50000, /* a quarter of shred_within; so long that compactions are not late, and rest */
 };
 
 struct bench {
@@ -373,7 +374,7 @@ static void catch_up(struct bench *b)
     seconds = (double)(harness_now_us() - start) / 1e6;
     steady_end(b, thread, "beside the stream", during);
     printf("catch-up: %.0f MB in %.1f s from the command to a vote, %.0f MB/s; cp %.0f MB/s; ratio "
-           "%.2f\n",
+           "%.2f; aim: 0.33, which a stream that rests for callers gives up\n",
            (double)bytes / 1e6, seconds, (double)bytes / 1e6 / seconds, cp,
            (double)bytes / 1e6 / seconds / cp);
     print_ratios("the stream", during, before);
@@ -425,7 +426,7 @@ int main(int argc, char **argv)
     (void)setvbuf(stdout, NULL, _IOLBF, 0);
     memset(b.value, 'v', b.value_len);
     b.c = cluster_new(
-        &(struct cluster_options){.nodes = NODES, .extra_config = "shred_within = 20s\n"});
+        &(struct cluster_options){.nodes = NODES, .extra_config = "shred_within = 200s\n"});
     b.client = cluster_client(b.c);
     cluster_make_vault(b.client, "large");
     fill(&b);

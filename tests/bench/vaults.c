@@ -3,7 +3,7 @@
  *
  *   vaults [MIB [SECRETS]]     default: a vault of 256 MiB; 100,000 deleted secrets
  *   vaults purges [SECRETS]    only the purges
- *   vaults rotation [SECRETS]  instead: rotations of the key of a vault with so many objects, and of the root key
+ *   vaults rotation [SECRETS]  instead: the keys of so many objects are wrapped anew, alone and beside the load; the root key
  *
  * Three kluisd below $TMPDIR; KLUISD names the program. Backup and restore are compared with `cp` and `openssl enc` of the
  * same bytes, purges with the deletes before them.
@@ -32,9 +32,10 @@ enum {
     ROUNDS = 41,       /* of purges beside the load, each followed by a time without */
     ROUND_DAYS = 2,    /* from one to the next */
     ROUND_SECRETS = 1200,
-    ROTATED_SECRETS = 240,
-    SETTLE_MS = 200, /* after the purges of a round, before the time without */
-    AIM = 2,         /* times the p99 without purges */
+    ROTATED_SECRETS = 250, /* in one round */
+    ROUNDS_MAX = 1000,     /* outliers() has no smaller number than 2^-1022 */
+    SETTLE_MS = 200,       /* after the purges of a round, before the time without */
+    AIM = 2,               /* times the p99 without purges */
 };
 
 struct bench {
@@ -427,15 +428,16 @@ static unsigned outliers(unsigned n)
 static void print_ratios(const struct round *rounds, unsigned n, unsigned k, double aim,
                          const struct histogram *with, const struct histogram *without)
 {
-    double ratios[ROUNDS];
+    double ratios[ROUNDS_MAX];
+    const unsigned out = outliers(n);
     double low, high;
 
     for (unsigned i = 0; i < n; i++) {
         ratios[i] = (double)rounds[i].with.us[k] / (double)rounds[i].without.us[k];
     }
     qsort(ratios, n, sizeof ratios[0], by_size);
-    low = ratios[outliers(n)];
-    high = ratios[n - 1 - outliers(n)];
+    low = ratios[out];
+    high = ratios[n - 1 - out];
     printf("  p99 of %s: median of %u rounds %.2f times as long (%.2f to %.2f): at most %.1f times "
            "%s\n",
            k == 0 ? "sets" : "gets", n, ratios[n / 2], low, high, aim,
@@ -544,18 +546,46 @@ static void rotate(struct bench *b, const char *vault)
     kluis_bytes_free(response, len);
 }
 
-/* A rotation cannot be paused: so what it does to others is measured with a small vault's, again and again, beside the large one. */
-static void rotations(struct bench *b, unsigned n)
+/* A rotation cannot be paused. So the n objects lie in many small vaults, whose rotations alternate with as long a time without. */
+static void rotations_beside_others(struct bench *b, unsigned n)
 {
     static struct histogram with[2], without[2];
-    struct round rounds[ROUNDS];
+    static struct round rounds[ROUNDS_MAX];
+    const unsigned wanted = (n + ROTATED_SECRETS - 1) / ROTATED_SECRETS;
+    const unsigned rounds_n = wanted < ROUNDS_MAX ? wanted : ROUNDS_MAX;
+    double seconds = 0;
+
+    for (unsigned i = 0; i < rounds_n; i++) {
+        (void)snprintf(rounds[i].vault, sizeof rounds[i].vault, "round-%u", i);
+        cluster_make_vault(b->client, rounds[i].vault);
+        (void)each(b, rounds[i].vault, ROTATED_SECRETS, "x", 1);
+    }
+    (void)alone(b); /* while compactions end */
+    for (unsigned i = 0; i < rounds_n; i++) {
+        struct round *r = &rounds[i];
+        const uint64_t start = harness_now_us();
+
+        rotate(b, r->vault);
+        r->with = measure(b, rotation_lasts, r->vault, 0, with);
+        r->seconds = seconds_since(start);
+        seconds += r->seconds;
+        r->without = measure(b, rotation_lasts, r->vault,
+                             harness_now_us() + (uint64_t)(r->seconds * 1e6), without);
+    }
+    printf("keys of %u objects in %u vaults, beside others: %.0f/s\n", rounds_n * ROTATED_SECRETS,
+           rounds_n, rounds_n * ROTATED_SECRETS / seconds);
+    for (unsigned k = 0; k < 2; k++) {
+        print_ratios(rounds, rounds_n, k, 1.1, &with[k], &without[k]);
+    }
+}
+
+static void rotations(struct bench *b, unsigned n)
+{
     char out[512];
     uint64_t start;
 
     cluster_make_vault(b->client, "large");
-    cluster_make_vault(b->client, "small");
     (void)each(b, "large", n, "x", 1);
-    (void)each(b, "small", ROTATED_SECRETS, "x", 1);
     start = harness_now_us();
     b->errors +=
         cluster_cli(b->c, (const char *const[]){"operator", "rotate", NULL}, out, sizeof out) != 0;
@@ -566,21 +596,7 @@ static void rotations(struct bench *b, unsigned n)
     }
     printf("key of a vault with %u objects, on a quiet cluster: %.0f/s\n", n,
            n / seconds_since(start));
-    (void)alone(b); /* while its compactions end */
-    for (unsigned i = 0; i < ROUNDS; i++) {
-        struct round *r = &rounds[i];
-
-        start = harness_now_us();
-        rotate(b, "small");
-        r->with = measure(b, rotation_lasts, "small", 0, with);
-        r->seconds = seconds_since(start);
-        r->without = measure(b, rotation_lasts, "small",
-                             harness_now_us() + (uint64_t)(r->seconds * 1e6), without);
-    }
-    printf("beside others: %.0f/s\n", ROTATED_SECRETS / rounds[ROUNDS - 1].seconds);
-    for (unsigned k = 0; k < 2; k++) {
-        print_ratios(rounds, ROUNDS, k, 1.1, &with[k], &without[k]);
-    }
+    rotations_beside_others(b, n);
 }
 
 int main(int argc, char **argv)
