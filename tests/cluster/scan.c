@@ -66,7 +66,15 @@ bool scan_tree(const char *dir, scan_fn fn, const void *arg)
     return found;
 }
 
-/* What the kernel would write into a core dump: all that can be read ("rd") but for what has the flag "dd".  */
+/* Of all that can be read ("rd") a core dump leaves out what has the flag "dd", and swap what has "lo". */
+static bool may_leave(const char *flags, uint64_t size, bool hidden)
+{
+    if (strstr(flags, " dd") == NULL) {
+        return true;
+    }
+    return size <= HIDDEN_MAX && (hidden || strstr(flags, " lo") == NULL);
+}
+
 bool scan_memory(pid_t pid, bool hidden, scan_fn fn, const void *arg, uint64_t *dumped)
 {
     char path[64];
@@ -90,8 +98,7 @@ bool scan_memory(pid_t pid, bool hidden, scan_fn fn, const void *arg, uint64_t *
         if (*end == '-') {
             from = begin;
             to = strtoull(end + 1, NULL, 16);
-        } else if (strncmp(line, "VmFlags: rd", 11) == 0 &&
-                   (strstr(line, " dd") == NULL || (hidden && to - from <= HIDDEN_MAX))) {
+        } else if (strncmp(line, "VmFlags: rd", 11) == 0 && may_leave(line, to - from, hidden)) {
             *dumped += to - from;
             found = range_has(mem, from, to, fn, arg);
             if (found) {
