@@ -2,6 +2,7 @@
  * What happens to whole vaults, beside a steady load: a backup and a restore, and a purge of all that is due at once.
  *
  *   vaults [MIB [SECRETS]]     default: a vault of 256 MiB; 100,000 deleted secrets
+ *   vaults backups             only what backups do to others, in many rounds
  *   vaults purges [SECRETS]    only the purges
  *   vaults rotation [SECRETS]  instead: the keys of so many objects are wrapped anew, alone and beside the load; the root key
  *
@@ -34,8 +35,11 @@ enum {
     ROUND_SECRETS = 1200,
     ROTATED_SECRETS = 250, /* in one round */
     ROUNDS_MAX = 1000,     /* outliers() has no smaller number than 2^-1022 */
-    SETTLE_MS = 200,       /* after the purges of a round, before the time without */
-    AIM = 2,               /* times the p99 without purges */
+    BACKUP_ROUNDS = 101,
+    BACKUP_ROUND_MS = 600,
+    BACKUP_SECRETS = 5000,
+    SETTLE_MS = 200, /* after the purges of a round, before the time without */
+    AIM = 2,         /* times the p99 without purges */
 };
 
 struct bench {
@@ -506,6 +510,83 @@ static void purges_beside_others(struct bench *b)
     }
 }
 
+/* ---- what backups do to others: one after the other is made, and held up in every other round ---- */
+
+struct backer {
+    struct bench *b;
+    char path[64];
+    atomic_bool held, waits, stop;
+};
+
+static bool wait_while_held(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
+{
+    struct backer *k = arg;
+
+    (void)objects;
+    (void)versions;
+    (void)bytes;
+    while (atomic_load(&k->held)) {
+        atomic_store(&k->waits, true);
+        harness_sleep_ms(20);
+    }
+    atomic_store(&k->waits, false);
+    return true;
+}
+
+static void *back_up(void *arg)
+{
+    struct backer *k = arg;
+    struct kluis_client *client = cluster_client(k->b->c);
+    const struct kluis_backup_options options = {
+        .replace = true, .progress = wait_while_held, .arg = k};
+
+    while (!atomic_load(&k->stop)) {
+        must(kluis_vault_backup(client, "large", k->path, &options, NULL), "backup");
+    }
+    kluis_close(client);
+    return NULL;
+}
+
+static bool never(struct bench *b, const char *vault)
+{
+    (void)b;
+    (void)vault;
+    return false;
+}
+
+static void backups_beside_others(struct bench *b)
+{
+    static char value[VALUE_LEN];
+    static struct histogram with[2], without[2];
+    struct round rounds[BACKUP_ROUNDS];
+    struct backer k = {.b = b};
+    pthread_t thread;
+
+    cluster_make_vault(b->client, "large");
+    (void)each(b, "large", BACKUP_SECRETS, value, sizeof value);
+    (void)alone(b); /* while compactions end */
+    (void)snprintf(k.path, sizeof k.path, "/dev/shm/kluis-bench-%d.vault", (int)getpid());
+    if (pthread_create(&thread, NULL, back_up, &k) != 0) {
+        exit(1);
+    }
+    for (unsigned i = 0; i < BACKUP_ROUNDS; i++) {
+        rounds[i].with = measure(b, never, NULL, harness_now_us() + BACKUP_ROUND_MS * 1000, with);
+        for (atomic_store(&k.held, true); !atomic_load(&k.waits);) {
+            harness_sleep_ms(1);
+        }
+        rounds[i].without =
+            measure(b, never, NULL, harness_now_us() + BACKUP_ROUND_MS * 1000, without);
+        atomic_store(&k.held, false);
+    }
+    atomic_store(&k.stop, true);
+    (void)pthread_join(thread, NULL);
+    (void)unlink(k.path);
+    printf("backups beside others:\n");
+    for (unsigned i = 0; i < 2; i++) {
+        print_ratios(rounds, BACKUP_ROUNDS, i, 1.1, &with[i], &without[i]);
+    }
+}
+
 /* ---- rotation ---- */
 
 static void call(struct bench *b, const char *method, const ProtobufCMessage *request, bool write,
@@ -625,6 +706,8 @@ int main(int argc, char **argv)
     }
     if (argc > 1 && strcmp(argv[1], "rotation") == 0) {
         rotations(&b, secrets);
+    } else if (argc > 1 && strcmp(argv[1], "backups") == 0) {
+        backups_beside_others(&b);
     } else {
         if (!only_purges) {
             backups(&b, argc > 1 ? (unsigned)strtoul(argv[1], NULL, 10) : 256, alone(&b));
