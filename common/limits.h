@@ -170,9 +170,8 @@
 #define KL_STORE_BALLAST      (24u << 20) /* kept free for the recovery of a full disk */
 #define KL_STORE_HEADROOM     (16u << 20) /* free space beyond it before writes are taken again */
 #define KL_STORE_WRITE_BUFFER (4u << 20)
-#define KL_STORE_REST_MAX_US                                                                       \
-    4000                         /* a compaction rests (KL_REST_TIMES) at most this long at once, */
-#define KL_STORE_REST_WRITES  20 /* beside so many writes a second or more, */
+#define KL_STORE_REST_MAX_US  4000         /* a compaction rests at most this long at once, */
+#define KL_STORE_REST_WRITES  20           /* beside so many writes a second or more, */
 #define KL_STORE_REST_BYTES   (512u << 10) /* unless they bring so much a second */
 #define KL_STORE_LARGE        'w' /* first byte of the keys of large records, see server/core/keys.h */
 #define KL_STORE_REMOVED_MAX  65536        /* large records that a flush takes out, */
