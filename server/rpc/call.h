@@ -150,9 +150,8 @@ struct kl_dispatch {
     struct kl_runner *idle;
     unsigned busy;      /* runners that are neither idle nor at a call that takes long */
     uint64_t served_us; /* a sum over the last turns of calls, in which older ones fade */
-    bool
-        hanging; /* a call has had its runner for a whole tick of the sweep: the sum does not know of it yet */
-    bool sweeping; /* the sweep ticks */
+    bool hanging;       /* a call has lasted a whole tick of the sweep, and is not in the sum yet */
+    bool sweeping;      /* the sweep ticks */
     bool ending;
     struct kl_runner runners[KL_RUNNERS_MAX];
 

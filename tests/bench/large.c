@@ -26,9 +26,8 @@ enum {
     SERVE_MS = 120000,
     CATCH_UP_MS = 1800000,
     POLL_MS = 20,
-    PURGED = 200, /* spread over the store, which is written anew for them */
-    SHRED_AFTER_MS =
-        50000, /* a quarter of shred_within; so long that compactions are not late, and rest */
+    PURGED = 200,           /* spread over the store, which is written anew for them */
+    SHRED_AFTER_MS = 50000, /* a quarter of shred_within: compactions are not late, and rest */
 };
 
 struct bench {
