@@ -31,6 +31,12 @@ static const char *given_endpoints(struct kl_cli *cli)
     return text;
 }
 
+/* No node looks at who asks these. Nor do we: the file of a token may itself come from the cluster that is down. */
+static bool is_anonymous(const struct kl_cli *cli)
+{
+    return cli->command->run == kl_cli_operator_unseal || cli->command->run == kl_cli_health;
+}
+
 /* Options stand for the variables that mean the same. */
 static const char *options_first(void *ctx, const char *name)
 {
@@ -46,6 +52,9 @@ static const char *options_first(void *ctx, const char *name)
         if (strcmp(name, same[i].name) == 0 && cli->args.text[same[i].option] != NULL) {
             return cli->args.text[same[i].option];
         }
+    }
+    if (strcmp(name, "KLUIS_TOKEN") == 0 && is_anonymous(cli)) {
+        return ""; /* it comes before all others, which are then not looked for */
     }
     if (strcmp(name, "KLUIS_TOKEN") == 0 && cli->args.text[KL_OPT_TOKEN_FILE] != NULL) {
         return NULL;
@@ -128,7 +137,7 @@ int kl_cli_settings_load(struct kl_cli *cli)
     code = set_output(cli, output == NULL ? found->output : output);
     take_endpoints(cli, found);
     cli->settings.ca_file = keep(cli, found->ca_file);
-    if (found->token != NULL) {
+    if (found->token != NULL && !is_anonymous(cli)) {
         cli->settings.token = kl_cli_keep_text(cli, found->token, strlen(found->token));
     }
     cli->settings.client_id = keep(cli, found->client_id);
@@ -170,14 +179,6 @@ bool kl_cli_has_logged_in(const struct kl_cli *cli)
                          : dot != NULL && strchr(dot + 1, '.') != NULL;
 }
 
-/* Commands that are open to all. */
-static bool needs_nobody(const struct kl_cli *cli)
-{
-    return cli->command->run == kl_cli_operator_unseal ||
-           (cli->command->group[0] == '\0' && (strcmp(cli->command->name, "login") == 0 ||
-                                               strcmp(cli->command->name, "health") == 0));
-}
-
 /* KLUIS_CLIENT_ID and its kin. */
 static int log_in(struct kl_cli *cli)
 {
@@ -188,7 +189,8 @@ static int log_in(struct kl_cli *cli)
     };
     enum kluis_status st;
 
-    if (credentials.client_id == NULL || cli->settings.token != NULL || needs_nobody(cli)) {
+    if (credentials.client_id == NULL || cli->settings.token != NULL ||
+        cli->command->run == kl_cli_login) {
         return KL_CLI_OK;
     }
     st = kluis_login(cli->client, &credentials, 0, NULL);

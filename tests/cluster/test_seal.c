@@ -368,6 +368,24 @@ static uint64_t term_at(struct site *s, unsigned node)
     return strtoull(s->out, NULL, 10);
 }
 
+/* What says who asks is missing or spoilt, as when it came from this cluster. Share 4 has been given. */
+static void need_no_credentials(struct site *s)
+{
+    static const char *const broken[] = {
+        "KLUIS_TOKEN_FILE=gone",
+        "KLUIS_TOKEN_FILE=spoilt",
+        "-u KLUIS_TOKEN_FILE KLUIS_PROFILE=profile",
+        "-u KLUIS_TOKEN_FILE KLUIS_CLIENT_ID=x KLUIS_CLIENT_SECRET_FILE=gone",
+    };
+
+    DOES(s, "echo 'kluis: SEALED' >spoilt && echo 'token_file = gone' >profile");
+    for (size_t i = 0; i < sizeof broken / sizeof broken[0]; i++) {
+        SAYS(s, 4, "given before", "env %s kluis operator unseal --file a/share-4", broken[i]);
+        SAYS(s, 6, "has 1 of 3", "env %s kluis health", broken[i]);
+        DOES(s, "! env %s kluis operator seal-status", broken[i]);
+    }
+}
+
 /* The last node is a witness. Whoever brings a share has no token, and knows the witness and one more node. */
 TEST(seal, ceremony)
 {
@@ -402,6 +420,7 @@ TEST(seal, ceremony)
                    cluster_endpoint(s.c, 2), cluster_endpoint(s.c, 1));
     SAYS(&s, 0, "sealed\t1\nsealed\t1\n", "%s a/share-4", unseal);
     SAYS(&s, 4, "given before", "%s a/share-4", unseal);
+    need_no_credentials(&s);
     SAYS(&s, 7, "another set", "%s b/share-1", unseal);
     SAYS(&s, 7, "mistyped", "sed 's/\\.5\\.1\\./.5.2./' a/share-1 | %s -", unseal);
     SAYS(&s, 7, "no share", "%s other", unseal);
