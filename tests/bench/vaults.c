@@ -38,13 +38,14 @@ enum {
     BACKUP_ROUNDS = 101,
     BACKUP_ROUND_MS = 600,
     BACKUP_SECRETS = 5000,
-    SETTLE_MS = 200, /* after the purges of a round, before the time without */
+    SETTLE_MS = 200, /* between the time with and the time without */
     AIM = 2,         /* times the p99 without purges */
 };
 
 struct bench {
     struct cluster *c;
     struct kluis_client *client;
+    const char *loaded;   /* the vault of the steady load, with NAMES secrets or more */
     pthread_mutex_t lock; /* guards what follows */
     pthread_cond_t room;
     unsigned open;
@@ -64,43 +65,82 @@ static void must(enum kluis_status st, const char *what)
     }
 }
 
-/* ---- the steady load: p99 of sets and gets ---- */
+/*
+ * ---- the steady load: p99 of sets and gets ----
+ *
+ * Each call leaves when it is due, as those of many callers do. One who waited for each answer would fall behind on a machine whose
+ * set takes nearly PACE_US, and the p99 would be that of his own backlog.
+ */
 
 struct steady {
     struct bench *b;
     pthread_t thread;
     atomic_bool stop;
+    atomic_uint open;
     enum { BY_TURNS, SETS, GETS } calls;
-    struct histogram took[2]; /* sets, gets */
+    struct histogram took[2]; /* sets, gets; under the lock of b while it runs */
 };
 struct p99 {
     uint64_t us[2];
 };
+struct steady_call {
+    struct steady *s;
+    bool sets;
+    uint64_t due_us;
+};
+
+static void steady_answered(void *arg, enum kluis_status status, struct kluis_secret *result,
+                            const char *message)
+{
+    struct steady_call *call = arg;
+    struct steady *s = call->s;
+    const uint64_t us = harness_now_us() - call->due_us;
+
+    if (status != KLUIS_OK) {
+        (void)fprintf(stderr, "steady load: %s %s\n", kluis_status_name(status), message);
+        exit(1);
+    }
+    kluis_secret_free(result);
+    (void)pthread_mutex_lock(&s->b->lock);
+    histogram_add(&s->took[call->sets ? 0 : 1], us);
+    (void)pthread_mutex_unlock(&s->b->lock);
+    free(call);
+    atomic_fetch_sub(&s->open, 1);
+}
 
 static void *steady_run(void *arg)
 {
     struct steady *s = arg;
     struct kluis_client *client = cluster_client(s->b->c);
+    const char *vault = s->b->loaded;
     uint64_t next;
 
-    (void)kluis_secret_get(client, "steady", "steady-0", NULL, CALL_MS, NULL); /* connects */
+    (void)kluis_secret_get(client, vault, "secret-0", NULL, CALL_MS, NULL); /* connects */
     next = harness_now_us();
 
     for (unsigned n = 0; !atomic_load(&s->stop); n++, next += PACE_US) {
+        struct steady_call *call = malloc(sizeof *call);
         const uint64_t now = harness_now_us();
         const bool sets = s->calls == BY_TURNS ? n % 2 == 0 : s->calls == SETS;
-        struct kluis_secret *secret = NULL;
         char name[32];
 
+        if (call == NULL) {
+            exit(1);
+        }
         if (now < next) {
             (void)usleep((useconds_t)(next - now));
         }
-        (void)snprintf(name, sizeof name, "steady-%u", n / 2 % NAMES);
-        must(sets ? kluis_secret_set(client, "steady", name, "x", 1, NULL, CALL_MS, NULL)
-                  : kluis_secret_get(client, "steady", name, NULL, CALL_MS, &secret),
+        *call = (struct steady_call){s, sets, next};
+        (void)snprintf(name, sizeof name, "secret-%u", n / 2 % NAMES);
+        atomic_fetch_add(&s->open, 1);
+        must(sets ? kluis_secret_set_async(client, vault, name, "x", 1, NULL, CALL_MS,
+                                           steady_answered, call)
+                  : kluis_secret_get_async(client, vault, name, NULL, CALL_MS, steady_answered,
+                                           call),
              "steady load");
-        kluis_secret_free(secret);
-        histogram_add(&s->took[sets ? 0 : 1], harness_now_us() - next);
+    }
+    while (atomic_load(&s->open) != 0) {
+        harness_sleep_ms(1);
     }
     kluis_close(client);
     return NULL;
@@ -434,6 +474,8 @@ static void print_ratios(const struct round *rounds, unsigned n, unsigned k, dou
 {
     double ratios[ROUNDS_MAX];
     const unsigned out = outliers(n);
+    /* It sees what happens in few rounds only, which the median does not. */
+    const double pooled = (double)histogram_at(with, 990) / (double)histogram_at(without, 990);
     double low, high;
 
     for (unsigned i = 0; i < n; i++) {
@@ -445,11 +487,11 @@ static void print_ratios(const struct round *rounds, unsigned n, unsigned k, dou
     printf("  p99 of %s: median of %u rounds %.2f times as long (%.2f to %.2f): at most %.1f times "
            "%s\n",
            k == 0 ? "sets" : "gets", n, ratios[n / 2], low, high, aim,
-           high <= aim ? "holds"
-           : low > aim ? "is missed"
-                       : "is not decided");
-    printf("    all rounds as one: %llu us of %llu calls, without %llu us of %llu\n",
-           (unsigned long long)histogram_at(with, 990), (unsigned long long)with->total,
+           high <= aim && pooled <= aim ? "holds"
+           : low > aim                  ? "is missed"
+                                        : "is not decided");
+    printf("    all rounds as one %.2f times: %llu us of %llu calls, without %llu us of %llu\n",
+           pooled, (unsigned long long)histogram_at(with, 990), (unsigned long long)with->total,
            (unsigned long long)histogram_at(without, 990), (unsigned long long)without->total);
 }
 
@@ -627,7 +669,8 @@ static void rotate(struct bench *b, const char *vault)
     kluis_bytes_free(response, len);
 }
 
-/* A rotation cannot be paused. So the n objects lie in many small vaults, whose rotations alternate with as long a time without. */
+/* A rotation cannot be paused. So the n objects lie in many small vaults, whose rotations alternate with as long a time without.
+ * The load is on the vault of the round. */
 static void rotations_beside_others(struct bench *b, unsigned n)
 {
     static struct histogram with[2], without[2];
@@ -644,12 +687,16 @@ static void rotations_beside_others(struct bench *b, unsigned n)
     (void)alone(b); /* while compactions end */
     for (unsigned i = 0; i < rounds_n; i++) {
         struct round *r = &rounds[i];
-        const uint64_t start = harness_now_us();
+        uint64_t start;
 
+        b->loaded = r->vault;
+        harness_sleep_ms(SETTLE_MS);
+        start = harness_now_us();
         rotate(b, r->vault);
         r->with = measure(b, rotation_lasts, r->vault, 0, with);
         r->seconds = seconds_since(start);
         seconds += r->seconds;
+        harness_sleep_ms(SETTLE_MS);
         r->without = measure(b, rotation_lasts, r->vault,
                              harness_now_us() + (uint64_t)(r->seconds * 1e6), without);
     }
@@ -682,7 +729,7 @@ static void rotations(struct bench *b, unsigned n)
 
 int main(int argc, char **argv)
 {
-    struct bench b = {.errors = 0};
+    struct bench b = {.loaded = "steady"};
     const bool only_purges = argc > 1 && strcmp(argv[1], "purges") == 0;
     const unsigned secrets = argc > 2 ? (unsigned)strtoul(argv[2], NULL, 10) : 100000;
 
@@ -691,19 +738,14 @@ int main(int argc, char **argv)
     (void)setvbuf(stdout, NULL, _IOLBF, 0);
     b.c = cluster_new(&(struct cluster_options){.nodes = NODES, .day_ms = DAY_MS});
     b.client = cluster_client(b.c);
-    cluster_make_vault(b.client, "steady");
+    cluster_make_vault(b.client, b.loaded);
     for (unsigned i = 0;
          i < 100 && cluster_cli(b.c, (const char *const[]){"cluster", "upgrade", NULL},
                                 (char[512]){0}, 512) != 0;
          i++) {
         harness_sleep_ms(100);
     }
-    for (unsigned i = 0; i < NAMES; i++) {
-        char name[32];
-
-        (void)snprintf(name, sizeof name, "steady-%u", i);
-        must(kluis_secret_set(b.client, "steady", name, "x", 1, NULL, CALL_MS, NULL), "set");
-    }
+    (void)each(&b, b.loaded, NAMES, "x", 1);
     if (argc > 1 && strcmp(argv[1], "rotation") == 0) {
         rotations(&b, secrets);
     } else if (argc > 1 && strcmp(argv[1], "backups") == 0) {
