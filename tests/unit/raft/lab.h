@@ -26,7 +26,7 @@ struct lab_node {
     struct raft_uv_transport transport;
     struct kl_group *group; /* NULL = down */
     bool closed;
-    bool full;                            /* its store refuses writes */
+    _Atomic bool full;                    /* its store refuses writes */
     _Atomic bool hold_flush;              /* flushes of its live store do not end */
     _Atomic enum kl_status shred_refusal; /* what its store says instead of destroying */
     bool old_store;                       /* its store says that an earlier release has made it */
