@@ -39,7 +39,7 @@ static struct kl_dispatch *peers[FIX_NODES];
 
 static struct {
     atomic_uint left; /* proposals until it strikes, itself included; 0: never */
-    enum fake_fault fault;
+    _Atomic enum fake_fault fault;
 } fault;
 
 void fake_fault_at(unsigned n, enum fake_fault what)
@@ -133,7 +133,7 @@ static bool suffer(struct fake_store *s, enum kl_status *status)
     if (fault.fault == FAKE_MOVED || fault.fault == FAKE_LOST_MOVED) {
         fake_store_lead(s, 2);
     }
-    switch (fault.fault) {
+    switch (atomic_load(&fault.fault)) {
     case FAKE_REFUSED:
         *status = KL_NO_SPACE;
         return false;
