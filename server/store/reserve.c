@@ -1,0 +1,150 @@
+/*
+ * The reserve is the larger part of each instance's BALLAST file (leveldb.c). The rest of the file
+ * stays allocated, because an instance whose write fails needs space to be opened again.
+ *
+ * Both instances of a store release and allocate their parts together: merging the tables of one
+ * may need the space of both.
+ */
+#include "server/store/reserve.h"
+
+#include "server/store/separate_impl.h"
+
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+enum {
+    INSTANCES = 2,
+    KEPT = KL_STORE_WRITE_BUFFER + (1 << 20), /* opening writes the log into a table */
+    WORKING_MIN = 1 << 20, /* free bytes without which a full instance stays full */
+};
+
+static bool ballast_path(const struct level *l, char path[PATH_MAX])
+{
+    return snprintf(path, PATH_MAX, "%s/BALLAST", l->dir) < PATH_MAX;
+}
+
+static uint64_t ballast_size(const struct level *l)
+{
+    char path[PATH_MAX];
+    struct stat st;
+
+    return ballast_path(l, path) && stat(path, &st) == 0 ? (uint64_t)st.st_size : 0;
+}
+
+static uint64_t free_bytes(const struct level *l)
+{
+    struct statvfs fs;
+
+    return statvfs(l->dir, &fs) == 0 ? (uint64_t)fs.f_bavail * fs.f_frsize : 0;
+}
+
+/* Gives the file that size, or leaves it as it is and returns false. The lock is held. */
+static bool ballast_resize(const struct level *l, uint64_t size)
+{
+    const uint64_t before = ballast_size(l);
+    char path[PATH_MAX];
+    bool done;
+    int fd;
+
+    if (size == before) {
+        return true;
+    }
+    if (!ballast_path(l, path) || (size > before && free_bytes(l) < size - before + WORKING_MIN)) {
+        return false;
+    }
+    fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0) {
+        return false;
+    }
+    done =
+        size < before ? ftruncate(fd, (off_t)size) == 0 : posix_fallocate(fd, 0, (off_t)size) == 0;
+    if (!done) {
+        (void)!ftruncate(fd, (off_t)before);
+    }
+    (void)close(fd);
+    return done;
+}
+
+/* Resizes the ballast. With it, an instance that was full accepts writes again. */
+static bool hold(struct level *l, uint64_t size)
+{
+    bool done;
+
+    (void)pthread_mutex_lock(&l->lock);
+    done = l->db != NULL && ballast_resize(l, size);
+    if (done && l->state == FULL) {
+        l->state = READY;
+    }
+    (void)pthread_mutex_unlock(&l->lock);
+    return done;
+}
+
+static bool accepts_writes(struct level *l)
+{
+    bool ready;
+
+    (void)pthread_mutex_lock(&l->lock);
+    ready = l->state == READY;
+    (void)pthread_mutex_unlock(&l->lock);
+    return ready;
+}
+
+/*
+ * Makes an instance notice that a merge in the background has failed. LevelDB keeps the unfinished
+ * tables of such a merge until it is opened again, and reports the failure only to the next write.
+ */
+static void probe(struct store *s, struct level *l)
+{
+    struct kl_batch empty;
+
+    kl_batch_init(&empty, 1);
+    (void)pthread_mutex_lock(&s->writing);
+    (void)!kl_kv_write(&l->kv, &empty, false);
+    (void)pthread_mutex_unlock(&s->writing);
+    kl_batch_done(&empty);
+}
+
+/* Allocates the whole ballast of all instances, if that leaves space for writes. */
+static bool restore(struct level *const *levels, size_t n)
+{
+    uint64_t wanted = KL_STORE_HEADROOM;
+    bool whole;
+
+    for (size_t i = 0; i < n; i++) {
+        const uint64_t size = ballast_size(levels[i]);
+
+        wanted += size < KL_STORE_BALLAST ? KL_STORE_BALLAST - size : 0;
+    }
+    whole = free_bytes(levels[0]) >= wanted;
+    for (size_t i = 0; i < n && whole; i++) {
+        whole = hold(levels[i], KL_STORE_BALLAST);
+    }
+    return whole;
+}
+
+bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed)
+{
+    struct store *s = store_of(kv);
+    struct level *const levels[INSTANCES] = {s->main, atomic_load(&s->versions)};
+    const size_t n = levels[1] == NULL ? 1 : INSTANCES;
+    bool exhausted = false;
+
+    for (size_t i = 0; i < n; i++) {
+        needed = needed || !accepts_writes(levels[i]);
+    }
+    if (!needed || restore(levels, n)) {
+        return false;
+    }
+    for (size_t i = 0; i < n; i++) {
+        exhausted = !hold(levels[i], KEPT) || exhausted;
+    }
+    exhausted = exhausted || free_bytes(levels[0]) < WORKING_MIN;
+    for (size_t i = 0; i < n && exhausted; i++) {
+        probe(s, levels[i]);
+    }
+    return true;
+}

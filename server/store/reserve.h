@@ -1,0 +1,24 @@
+/*
+ * The reserve of a LevelDB store: disk space that is released when the disk is full, so that
+ * deletions can still be written and the tables around them merged.
+ */
+#ifndef KL_STORE_RESERVE_H
+#define KL_STORE_RESERVE_H
+
+#include "server/store/kv.h"
+
+/*
+ * Releases the reserve when the disk has filled, and allocates it again when there is enough space.
+ * Returns true while it is released. The store then accepts writes for as long as they fit, so the
+ * caller must admit only those that lead to more space. A store for which this is never called
+ * refuses all writes on a full disk.
+ *
+ * kv      From kl_kv_leveldb_open().
+ * needed  The last call returned true, or other files on this disk cannot be allocated. Without it
+ *         the call does no I/O unless a write has failed.
+ *
+ * Call it from the thread that writes.
+ */
+bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed);
+
+#endif
