@@ -297,7 +297,11 @@ enum kl_status kl_version_drop_apart(struct kl_txn *txn, struct kl_bytes object_
 enum kl_status kl_purge_object(struct kl_txn *txn, struct kl_bytes vault_id, uint32_t kind,
                                const char *name, const Kluis__Store__ObjectRecord *object);
 /* Removes a deleted vault for good: name and key at once; its content becomes garbage. */
-void kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault);
+enum kl_status kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault);
+/* Makes the content of an unfinished restore into that vault garbage now, if there is one. */
+enum kl_status kl_staged_vault_discard(struct kl_txn *txn, ProtobufCBinaryData vault_id);
+/* Refuses with KL_CHANGED, in out->status, if a RestoreFence was applied since `fence` was read. */
+enum kl_status kl_restore_fence_check(struct kl_txn *txn, uint64_t fence, struct kl_outcome *out);
 
 /* What an 'r' record says of a restore being staged. */
 struct kl_stage {

@@ -44,8 +44,8 @@ static enum kl_status purge_due_vault(struct kl_txn *txn, const Kluis__Store__Pu
 
     if (st == KL_OK && vault->deleted_ms != 0 && vault->purge_ms == due_ms &&
         kl_pb_eq(vault->vault_id, item->vault_id)) {
-        kl_purge_vault(txn, vault);
         *purged = true;
+        return kl_purge_vault(txn, vault);
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
 }

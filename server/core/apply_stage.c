@@ -142,14 +142,30 @@ static enum kl_status load_staged(struct kl_txn *txn, ProtobufCBinaryData vault_
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
-/* The first part begins anew; another backup that was under way and has stopped gives way. */
-static void begin(struct kl_txn *txn, const Kluis__Log__VaultStage *op,
-                  Kluis__Store__StagedVaultRecord *staged)
+static void discard(struct kl_txn *txn, const Kluis__Store__StagedVaultRecord *staged)
 {
     if (staged->staged_id.len != 0) {
         garbage_not_at(txn, staged);
         garbage_at(txn, staged->staged_id, txn->time_ms);
     }
+}
+
+enum kl_status kl_staged_vault_discard(struct kl_txn *txn, ProtobufCBinaryData vault_id)
+{
+    Kluis__Store__StagedVaultRecord staged;
+    enum kl_status st = load_staged(txn, vault_id, &staged);
+
+    if (st == KL_OK) {
+        discard(txn, &staged);
+    }
+    return st;
+}
+
+/* The first part begins anew; another backup that was under way and has stopped gives way. */
+static void begin(struct kl_txn *txn, const Kluis__Log__VaultStage *op,
+                  Kluis__Store__StagedVaultRecord *staged)
+{
+    discard(txn, staged);
     *staged = (Kluis__Store__StagedVaultRecord)KLUIS__STORE__STAGED_VAULT_RECORD__INIT;
     staged->staged_id = op->staged_id;
     staged->wrapped_key = op->wrapped_key;

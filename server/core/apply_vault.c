@@ -194,12 +194,18 @@ enum kl_status kl_apply_vault_recover(struct kl_txn *txn, const Kluis__Log__Comm
     return KL_OK;
 }
 
-void kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault)
+enum kl_status kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault)
 {
     Kluis__Store__OutboxRecord outbox = KLUIS__STORE__OUTBOX_RECORD__INIT;
     Kluis__Store__GarbageRecord garbage = KLUIS__STORE__GARBAGE_RECORD__INIT;
     struct kl_bytes id = kl_pb_bytes(vault->vault_id);
+    /* Below level 11 an unfinished restore stays until its own deadline. */
+    enum kl_status st =
+        kl_log_level(txn) >= KL_LEVEL_11 ? kl_staged_vault_discard(txn, vault->vault_id) : KL_OK;
 
+    if (st != KL_OK) {
+        return st;
+    }
     outbox.name = vault->name;
     outbox.vault_id = vault->claim_id.len != 0 ? vault->claim_id : vault->vault_id;
     outbox.purged_ms = txn->time_ms;
@@ -214,6 +220,7 @@ void kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault)
         kl_txn_del(txn, kl_key_staged_vault(id));
     }
     kl_event_note(txn, KL_EVENT_PURGED, id, KL_KIND_VAULT, "", NULL);
+    return KL_OK;
 }
 
 enum kl_status kl_apply_vault_purge(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -232,9 +239,8 @@ enum kl_status kl_apply_vault_purge(struct kl_txn *txn, const Kluis__Log__Comman
     if (vault->purge_protection && txn->time_ms < vault->purge_ms) {
         return kl_refuse(out, KL_PURGE_PROTECTED, NULL);
     }
-    kl_purge_vault(txn, vault);
     out->vault = vault;
-    return KL_OK;
+    return kl_purge_vault(txn, vault);
 }
 
 enum kl_status kl_apply_outbox_done(struct kl_txn *txn, const Kluis__Log__Command *cmd,

@@ -176,6 +176,50 @@ TEST(stage, abandoned)
     world_done(&w);
 }
 
+static enum kl_status stage_for(struct world *w, uint64_t keep_ms)
+{
+    struct part p;
+
+    part_init(&p, STAGED, 0, false);
+    p.op.keep_ms = keep_ms;
+    return world_apply(w, &p.command);
+}
+
+static size_t staged_records_after_purge(uint32_t level, bool scheduled)
+{
+    struct world w;
+    Kluis__Store__VaultRecord *v;
+    size_t n;
+
+    world_init(&w);
+    world_group(&w);
+    CHECK_EQ(world_apply(&w, level_raise(level)), KL_OK);
+    CHECK_EQ(world_apply(&w, vault_create("vault", V)), KL_OK);
+    CHECK_EQ(stage_for(&w, scheduled ? KL_STAGE_KEEP_MAX_MS : KEEP_MS), KL_OK);
+    CHECK_EQ(world_apply(&w, vault_delete("vault")), KL_OK);
+    v = vault(&w);
+    if (scheduled) {
+        w.now = v->purge_ms;
+    } else {
+        CHECK_EQ(world_apply(&w, vault_purge("vault")), KL_OK);
+    }
+    kl_pb_wipe_free(&v->base, &kl_pb_allocator);
+    CHECK(world_work(&w) != 0);
+    CHECK_EQ(world_count(&w, 'v') + world_count(&w, 'b'), 0);
+    n = world_count(&w, 's') + world_count(&w, 'o') + world_count(&w, 'w') + world_count(&w, 'y') +
+        world_count(&w, 't') + world_count(&w, 'p') + world_count(&w, 'g');
+    world_done(&w);
+    return n;
+}
+
+/* A purge of the vault takes an unfinished restore with it. Earlier levels replay as they did. */
+TEST(stage, purged_with_its_vault)
+{
+    CHECK_EQ(staged_records_after_purge(KL_LEVEL_11, false), 0);
+    CHECK_EQ(staged_records_after_purge(KL_LEVEL_11, true), 0);
+    CHECK(staged_records_after_purge(KL_LEVEL_10, false) != 0);
+}
+
 /* Another backup for the same vault takes the place of the first, which is garbage at once. */
 TEST(stage, replaced)
 {
