@@ -45,6 +45,7 @@ static const struct row rows[] = {
     ROW(OUTBOX_DONE, false, KL_RECORD_MAX, kl_apply_outbox_done),
     ROW(VAULT_STAGE, true, KL_COMMAND_MAX, kl_apply_vault_stage),
     ROW(VAULT_SWAP, true, KL_RECORD_MAX, kl_apply_vault_swap),
+    ROW(RESTORE_FENCE, true, KL_RECORD_MAX, kl_apply_restore_fence),
     ROW(BACKUP_FAILED, true, KL_RECORD_MAX, kl_apply_backup_failed),
     ROW(OBJECT_SET, true, KL_RECORD_MAX, kl_apply_object_set),
     ROW(OBJECT_UPDATE, true, KL_RECORD_MAX, kl_apply_object_update),

@@ -103,6 +103,8 @@ enum kl_status kl_apply_restore_stage(struct kl_txn *txn, const Kluis__Log__Comm
                                       struct kl_outcome *out);
 enum kl_status kl_apply_restore_commit(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                        struct kl_outcome *out);
+enum kl_status kl_apply_restore_fence(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                      struct kl_outcome *out);
 enum kl_status kl_apply_state_pin(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                   struct kl_outcome *out);
 enum kl_status kl_apply_vault_stage(struct kl_txn *txn, const Kluis__Log__Command *cmd,

@@ -174,6 +174,36 @@ enum kl_status kl_apply_restore_stage(struct kl_txn *txn, const Kluis__Log__Comm
     return KL_OK;
 }
 
+/*
+ * Revocations are in the directory's log, which apply cannot read. So a purge with backups puts a
+ * fence into this log after it has revoked them, and the last command of a restore is refused if
+ * its handler looked for revocations before the newest fence. Below level 11 both numbers are 0.
+ */
+enum kl_status kl_apply_restore_fence(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                      struct kl_outcome *out)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+    enum kl_status st =
+        kl_txn_load(txn, kl_key_group(), &kluis__store__group_record__descriptor, &group);
+
+    (void)cmd;
+    (void)out;
+    if (st == KL_OK) {
+        group->restore_fence++;
+        kl_txn_store(txn, kl_key_group(), &group->base);
+    }
+    return st;
+}
+
+enum kl_status kl_restore_fence_check(struct kl_txn *txn, uint64_t fence, struct kl_outcome *out)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+    enum kl_status st =
+        kl_txn_load(txn, kl_key_group(), &kluis__store__group_record__descriptor, &group);
+
+    return st == KL_OK && fence != group->restore_fence ? kl_refuse(out, KL_CHANGED, NULL) : st;
+}
+
 static const char *check_commit(const Kluis__Log__RestoreCommit *op)
 {
     if (!kl_is_id(op->vault_id)) {
@@ -240,6 +270,7 @@ enum kl_status kl_apply_restore_commit(struct kl_txn *txn, const Kluis__Log__Com
         return st;
     }
     st = plan_commit(txn, op, &t, &stage, &current, out);
+    st = st == KL_OK && out->status == KL_OK ? kl_restore_fence_check(txn, op->fence, out) : st;
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }

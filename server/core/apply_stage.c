@@ -514,7 +514,10 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     if (st == KL_OK && (!kl_pb_eq(staged.staged_id, op->staged_id) || !staged.whole)) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
-    st = st == KL_OK ? check_empty(txn, kl_pb_bytes(op->vault_id), &kept, out) : st;
+    st = st == KL_OK ? kl_restore_fence_check(txn, op->fence, out) : st;
+    if (st == KL_OK && out->status == KL_OK) {
+        st = check_empty(txn, kl_pb_bytes(op->vault_id), &kept, out);
+    }
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }

@@ -219,6 +219,30 @@ enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *
     return st;
 }
 
+/* ---- restores that are about to finish ---- */
+
+enum kl_status kl_restore_fence(const struct kl_call *call, uint64_t *fence)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+    enum kl_status st = kl_core_group(&call->read->view, &group);
+
+    if (st == KL_OK) {
+        *fence = group->restore_fence;
+        kl_pb_wipe_free(&group->base, &kl_pb_allocator);
+    }
+    return st;
+}
+
+enum kl_status kl_plan_internal_fence_restores(struct kl_call *call, struct kl_plan *plan)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__RestoreFence op = KLUIS__LOG__RESTORE_FENCE__INIT;
+
+    command.op_case = KLUIS__LOG__COMMAND__OP_RESTORE_FENCE;
+    command.restore_fence = &op;
+    return kl_plan_propose(call, &command, true, kl_answer_done, plan);
+}
+
 /* ---- the purge, in the home group ---- */
 
 struct purge {

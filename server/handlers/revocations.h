@@ -28,6 +28,14 @@ KL_MUST_USE enum kl_status kl_archive_revocation(struct kl_call *call,
 KL_MUST_USE enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *archive,
                                              struct kl_bytes staged_id, bool *yes);
 
+/*
+ * Reads the number that the last command of a restore must carry. Call it inside the read, before
+ * revocations are looked up: apply refuses the command if backups were revoked in between.
+ */
+KL_MUST_USE enum kl_status kl_restore_fence(const struct kl_call *call, uint64_t *fence);
+/* Plans Internal/FenceRestores. */
+enum kl_status kl_plan_internal_fence_restores(struct kl_call *call, struct kl_plan *plan);
+
 /* For kl_blob_head.vault_tag. Stored in blobs: it never changes. */
 uint32_t kl_vault_tag(const char *vault);
 
