@@ -183,6 +183,7 @@ struct restore {
     uint32_t level;                       /* of the log */
     struct kl_version_order *order;       /* from level 3 on */
     Kluis__Store__ObjectRecord *policies; /* NULL: the blob has none */
+    uint64_t fence;                       /* from kl_restore_fence() */
     uint32_t staged;
     bool current; /* the version that is to be current is among them */
     bool ended;   /* the reader has no more versions */
@@ -230,6 +231,8 @@ static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
     return st;
 }
 
+static enum kl_status check_not_revoked(struct kl_call *call, const struct restore *state);
+
 static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretRestoreRequest *req = (const void *)call->request;
@@ -239,7 +242,11 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     Kluis__Log__RestoreCommit op = KLUIS__LOG__RESTORE_COMMIT__INIT;
     Kluis__Store__ObjectRecord object = KLUIS__STORE__OBJECT_RECORD__INIT;
     char name[KL_OBJECT_NAME_MAX + 1];
+    enum kl_status st = check_not_revoked(call, state); /* below level 11 there is no fence */
 
+    if (st != KL_OK) {
+        return st;
+    }
     if (state->staged != head->version_count) {
         return KL_BLOB_TAMPERED;
     }
@@ -262,6 +269,7 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     op.name = name;
     op.vault_id = state->vault->vault_id;
     op.object = &object;
+    op.fence = state->fence;
     command.op_case = KLUIS__LOG__COMMAND__OP_RESTORE_COMMIT;
     command.restore_commit = &op;
     return kl_plan_propose(call, &command, false, restore_done, plan);
@@ -494,7 +502,8 @@ static enum kl_status begin(struct kl_call *call, struct restore *state, struct 
     if (st != KL_NOT_FOUND) {
         return st;
     }
-    st = check_not_revoked(call, state);
+    st = kl_restore_fence(call, &state->fence);
+    st = st == KL_OK ? check_not_revoked(call, state) : st;
     st = st == KL_OK ? check_free(call, state) : st;
     if (st == KL_OK) {
         st = kl_call_level(call, &state->level);

@@ -6,6 +6,7 @@
 #include "server/handlers/parts.h"
 
 #include "common/hash.h"
+#include "server/handlers/revocations.h"
 
 #include <stddef.h>
 #include <stdio.h>
@@ -631,6 +632,9 @@ static const struct kl_route routes[] = {
     {"/kluis.v1.Internal/RevokeBackups", KL_SCOPE_DIRECTORY, .barrier = true,
      .right = KL_RIGHT_NODE, .audit = KL_AUDIT_WRITE, .request_max = SMALL,
      MESSAGES(revoke_backups), .plan = kl_plan_internal_revoke_backups},
+    {"/kluis.v1.Internal/FenceRestores", KL_SCOPE_GROUP, .barrier = true,
+     .right = KL_RIGHT_NODE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     KEY(FenceRestores, group), MESSAGES(fence_restores), .plan = kl_plan_internal_fence_restores},
 };
 /* clang-format on */
 
