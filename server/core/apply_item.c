@@ -136,6 +136,7 @@ static enum kl_status check_change(struct kl_txn *txn, struct kl_bytes owner, bo
 
     if (item == NULL || !kl_item_name_valid(directory, item->kind, item->name) ||
         (item->kind == KL_ITEM_REVOCATION && kl_log_level(txn) < KL_LEVEL_9) ||
+        (item->kind == KL_ITEM_SAVED_KEY && kl_log_level(txn) < KL_LEVEL_11) ||
         (item->item_id.len != 0 && !kl_is_id(item->item_id)) ||
         protobuf_c_message_get_packed_size(&item->base) > KL_RECORD_MAX) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "item");
@@ -178,7 +179,8 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
         const Kluis__Store__ItemRecord *item = op->changes[i]->item;
         const struct kl_key key = kl_key_item(owner, item->kind, item->name);
 
-        says = says || (item->kind != KL_ITEM_ASSERTION && item->kind != KL_ITEM_REVOCATION);
+        says = says || (item->kind != KL_ITEM_ASSERTION && item->kind != KL_ITEM_REVOCATION &&
+                        item->kind != KL_ITEM_SAVED_KEY);
         policy = policy || item->kind == KL_ITEM_POLICY;
         if (item->item_id.len != 0) {
             kl_txn_store(txn, key, &item->base);

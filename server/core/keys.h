@@ -77,6 +77,7 @@ enum kl_item_kind {
     KL_ITEM_KEY = 23,            /* "digest", "sign/KID" */
     KL_ITEM_ASSERTION = 24,      /* by digest; says nothing of who may do what */
     KL_ITEM_REVOCATION = 25,     /* of backups, by id. Level 9 */
+    KL_ITEM_SAVED_KEY = 26,      /* one: which backup key has a copy outside. Level 11 */
     KL_ITEM_KINDS,
 };
 /* The vault_id of the directory's own items. */

@@ -102,11 +102,12 @@ static bool has_geography(const Kluis__Store__KeyringRecord *record, struct kl_b
     return has;
 }
 
-/* The one that makes backups becomes the last of the older ones. */
-static enum kl_status set_aside(Kluis__Store__KeyringRecord *record, uint64_t now_ms)
+/* Inserts an empty entry at position `at` of the older keys. */
+static enum kl_status insert_older(Kluis__Store__KeyringRecord *record, size_t at)
 {
     const size_t n = record->n_older_geography_roots;
     Kluis__Store__KeyringRecord__GeographyRoot **older;
+    Kluis__Store__KeyringRecord__GeographyRoot *entry;
 
     if (n >= KL_GEOGRAPHY_OLDER_MAX) {
         return KL_EXHAUSTED;
@@ -117,12 +118,28 @@ static enum kl_status set_aside(Kluis__Store__KeyringRecord *record, uint64_t no
         return KL_NO_MEMORY;
     }
     record->older_geography_roots = older;
-    older[n] = kl_malloc(sizeof *older[n]);
-    if (older[n] == NULL) {
+    entry = kl_malloc(sizeof *entry);
+    if (entry == NULL) {
         return KL_NO_MEMORY;
     }
+    kluis__store__keyring_record__geography_root__init(entry);
+    memmove(older + at + 1, older + at,
+            (n - at) * sizeof(Kluis__Store__KeyringRecord__GeographyRoot *));
+    older[at] = entry;
     record->n_older_geography_roots++;
-    kluis__store__keyring_record__geography_root__init(older[n]);
+    return KL_OK;
+}
+
+/* The one that makes backups becomes the last of the older ones. */
+static enum kl_status set_aside(Kluis__Store__KeyringRecord *record, uint64_t now_ms)
+{
+    const size_t n = record->n_older_geography_roots;
+    const enum kl_status st = insert_older(record, n);
+    Kluis__Store__KeyringRecord__GeographyRoot **older = record->older_geography_roots;
+
+    if (st != KL_OK) {
+        return st;
+    }
     older[n]->wrapped = record->wrapped_geography_root;
     older[n]->id = record->geography_root_id;
     older[n]->replaced_ms = now_ms;
@@ -188,6 +205,34 @@ enum kl_status kl_keyring_drop_geography(Kluis__Store__KeyringRecord *record, st
         }
     }
     return KL_NOT_FOUND;
+}
+
+enum kl_status kl_keyring_import_geography(Kluis__Store__KeyringRecord *record,
+                                           struct kl_seal *seal, const struct kl_entropy *entropy,
+                                           const uint8_t key[KL_KEY_LEN])
+{
+    uint8_t print[KL_ID_LEN] = {0};
+    const struct kl_bytes name = kl_bytes_of(print, sizeof print);
+    struct kl_box_id id;
+    enum kl_status st = check_seal(record, seal);
+
+    st = st == KL_OK ? kl_ring_fingerprint(key, print) : st;
+    if (st != KL_OK || has_geography(record, name)) {
+        return st;
+    }
+    id = kl_ring_geography_id(name);
+    st = insert_older(record, 0);
+    st = st == KL_OK ? kl_ring_copy(name, &record->older_geography_roots[0]->id) : st;
+    return st == KL_OK
+               ? kl_ring_wrap(seal, entropy, &id, key, &record->older_geography_roots[0]->wrapped)
+               : st;
+}
+
+enum kl_status kl_keyring_import_retired(Kluis__Store__KeyringRecord *record, struct kl_bytes id)
+{
+    return has_geography(record, id) || record->n_retired_geography_ids >= KL_GEOGRAPHY_RETIRED_MAX
+               ? KL_OK
+               : note_retired(record, id);
 }
 
 enum kl_status kl_keyring_create(struct kl_seal *seal, const struct kl_entropy *entropy,

@@ -24,6 +24,16 @@ KL_MUST_USE enum kl_status kl_keyring_add_geography(Kluis__Store__KeyringRecord 
 /* An older one goes. KL_NOT_FOUND. */
 KL_MUST_USE enum kl_status kl_keyring_drop_geography(Kluis__Store__KeyringRecord *record,
                                                      struct kl_bytes id);
+/* Adds a key of another cluster in front of the older keys, with replaced_ms 0. Does nothing if the
+ * record holds the key or has retired it. KL_EXHAUSTED: it has KL_GEOGRAPHY_OLDER_MAX older keys. */
+KL_MUST_USE enum kl_status kl_keyring_import_geography(Kluis__Store__KeyringRecord *record,
+                                                       struct kl_seal *seal,
+                                                       const struct kl_entropy *entropy,
+                                                       const uint8_t key[KL_KEY_LEN]);
+/* Remembers that another cluster has retired a key. Does nothing if the record knows the key, or if
+ * one of the record's own retired keys would have to be forgotten. */
+KL_MUST_USE enum kl_status kl_keyring_import_retired(Kluis__Store__KeyringRecord *record,
+                                                     struct kl_bytes id);
 
 struct kl_seal_description { /* all borrowed */
     struct kl_seal *seal;
