@@ -7,7 +7,7 @@
 #define KL_NODE_BACKUPS_H
 
 #include "server/config/config.h"
-#include "server/handlers/seal_view.h"
+#include "server/handlers/node_view.h"
 #include "server/raft/group.h"
 
 struct kl_backups;
@@ -17,6 +17,7 @@ struct kl_backups_options {
     const char *node;                /* name of this node, */
     const char *endpoint;            /* and its client address */
     const struct kl_seal_view *seal; /* has the key of the program's token; borrowed */
+    const struct kl_node_view *view; /* for the directory's keyring; borrowed */
 };
 
 KL_MUST_USE enum kl_status kl_backups_new(const struct kl_backups_options *options,
