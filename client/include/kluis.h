@@ -875,6 +875,8 @@ KLUIS_API enum kluis_status kluis_secret_delete_async(struct kluis_client *clien
  * Calls any method with packed protobuf messages (proto/rpc.proto): what the tools are built on.
  * node: "host:port" to ask just that node, NULL to be led to whoever answers. response: allocated,
  * free with kluis_bytes_free (wipes). write: true for methods that change something.
+ * node may also list several addresses, separated by commas. These nodes, and no others, are then
+ * asked in turn until one of them leads. All tries of a write carry the same request id.
  */
 KLUIS_API enum kluis_status kluis_call(struct kluis_client *client, const char *method,
                                        const void *request, size_t request_len, bool write,

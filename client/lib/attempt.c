@@ -101,7 +101,7 @@ static void pause_call(struct kluis_client *client, struct kl_call *call, uint64
 static bool nobody_left(const struct kluis_client *client, const struct kl_call *call)
 {
     if (call->pinned >= 0) {
-        return client->endpoints[call->pinned].hopeless;
+        return call->nodes == NULL && client->endpoints[call->pinned].hopeless;
     }
     for (int i = 0; i < client->endpoints_n; i++) {
         if (!client->endpoints[i].hopeless) {
@@ -125,6 +125,24 @@ static bool has_token(struct kluis_client *client, struct kl_call *call, struct 
     return st == KL_OK;
 }
 
+/* Pins the call to the next address of its list. It stays where it is if the table is full. */
+static void pin_next(struct kluis_client *client, struct kl_call *call)
+{
+    const char *next = call->nodes + call->nodes_at;
+    const size_t n = strcspn(next, ",");
+    char address[KL_CLIENT_ADDRESS_MAX];
+    int endpoint;
+
+    (void)snprintf(address, sizeof address, "%.*s", (int)n, next);
+    call->nodes_at = next[n] == '\0' ? 0 : call->nodes_at + n + 1;
+    endpoint = kl_route_endpoint(client, address, false);
+    if (endpoint >= 0) {
+        client->endpoints[call->pinned].pins--;
+        client->endpoints[endpoint].pins++;
+        call->pinned = endpoint;
+    }
+}
+
 void kl_attempt(struct kluis_client *client, struct kl_call *call, struct kl_work *work)
 {
     uint64_t at_us = 0;
@@ -134,6 +152,9 @@ void kl_attempt(struct kluis_client *client, struct kl_call *call, struct kl_wor
 
     if (!has_token(client, call, work)) {
         return;
+    }
+    if (call->nodes != NULL) {
+        pin_next(client, call);
     }
     endpoint = kl_route_choose(client, call, kl_client_now_us(), &at_us, &ask);
     if (ask >= 0) {
@@ -302,11 +323,15 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
         kl_attempt(client, call, work);
     } else if (st == KL_EXPIRED && call->write && !call->renewed && !client->no_wait) {
         renew(client, call, work);
-    } else if (st == KL_NOT_LEADER && call->pinned < 0 && !client->no_wait) {
+    } else if (st == KL_NOT_LEADER && (call->pinned < 0 || call->nodes != NULL) &&
+               !client->no_wait) {
         follow_hint(client, call, endpoint, reply->leader, work);
     } else if (kl_status_info(st)->retry_safe && st != KL_NOT_LEADER && !client->no_wait) {
         try_again(client, call, endpoint, reply, work);
     } else {
+        if (st == KL_UNAUTHENTICATED || st == KL_FORBIDDEN || st == KL_NOT_LEADER) {
+            say_unknown(call); /* refused before the request id was looked up */
+        }
         kl_attempt_end(client, call, st, NULL, work);
     }
     kl_reply_free(reply);

@@ -46,7 +46,8 @@ struct kl_call {
     uint64_t deadline_us; /* monotonic */
     uint64_t expires_ms;  /* Call.expires_ms; 0 = not known; changed only between two tries */
     char key[KL_ROUTE_KEY_MAX];
-    int pinned; /* endpoint to ask, no other; -1 */
+    int pinned;  /* endpoint to ask, no other; -1. With `nodes`, it changes under the lock. */
+    char *nodes; /* owned; NULL, or the only addresses to ask, separated by commas */
     kl_call_fn done;
     void *arg;
 
@@ -61,6 +62,7 @@ struct kl_call {
     int avoid;        /* endpoint that failed last; -1 */
     unsigned hops;    /* tries since the last pause */
     unsigned pauses;
+    size_t nodes_at; /* offset in `nodes` of the address to ask next */
     unsigned changed_n;
     bool renewed;           /* expires_ms, because the servers' time had moved on */
     bool unknown;           /* a try may have been carried out without our hearing of it */

@@ -414,6 +414,7 @@ static enum kl_status open_backups(struct kl_steward *s)
         .node = c->self,
         .endpoint = kl_config_self(c)->client_address,
         .seal = s->node->view.seal,
+        .view = &s->node->view,
     };
 
     enum kl_status st = o.seal == NULL ? KL_OK : kl_backups_new(&o, &s->backups);
