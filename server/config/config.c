@@ -44,6 +44,8 @@ static const struct kl_config_key keys[] = {
      KL_DAY_MS},
     {SECTION_CLUSTER, "shred_within", KIND_MS, IN(kl_config, shred_within_ms), false, 10000,
      7 * KL_DAY_MS},
+    {SECTION_CLUSTER, "verify_interval", KIND_MS, IN(kl_config, verify_interval_ms), false, 1000,
+     30 * KL_DAY_MS},
     {SECTION_CLUSTER, "rsa1_5", KIND_SWITCH, IN(kl_config, rsa1_5), false, 0, 0},
     {SECTION_CLUSTER, "domain", KIND_DOMAIN, IN(kl_config, domain), false, 0, 0},
     {SECTION_THIS, "node", KIND_LOCATION, IN(kl_config, self), true, 0, 0},
@@ -646,6 +648,7 @@ enum kl_status kl_config_parse(const char *file, const char *text, struct kl_con
     p.config->election_timeout_ms = 800;
     p.config->failback_after_ms = 30000;
     p.config->shred_within_ms = KL_SHRED_WITHIN_MS;
+    p.config->verify_interval_ms = KL_DAY_MS;
     p.config->workers = 4;
     p.config->cache_bytes = 32 * KL_CONFIG_MIB;
     p.config->audit_file_bytes = 64 * KL_CONFIG_MIB;

@@ -49,6 +49,7 @@ struct kl_config {
     bool rsa1_5;                    /* encryption with RSAES-PKCS1-v1_5 is allowed; default no */
     unsigned failback_after_ms;     /* 1 s..1 day; default 30 s */
     unsigned shred_within_ms;       /* 10 s..7 days; default 1 h */
+    unsigned verify_interval_ms;    /* 1 s..30 days; default 1 day */
     char domain[KL_DOMAIN_MAX + 1]; /* HTTPS is served for names below it; "" = not at all */
     /* [this] */
     char self[KL_LOCATION_MAX + 1]; /* node = NAME of this process */

@@ -1,5 +1,7 @@
-/* Cluster.Digest: one sum over all that a replica holds, to compare nodes by. */
+/* Digests of a replica's state: of all of it for Cluster.Digest, and slice by slice for the background comparison. */
 #include "server/handlers/parts.h"
+
+#include "server/core/keys.h"
 
 /* The index that the snapshot itself tells: read->applied may be one behind it, and two nodes that are
  * compared would seem to differ at that index. */
@@ -76,4 +78,93 @@ enum kl_status kl_plan_cluster_digest(struct kl_call *call, struct kl_plan *plan
     kl_group_read_local_end(call->group, &read);
     r->records = records;
     return st == KL_OK ? kl_pb_copy(&r->sha256, kl_bytes_of(sum, sizeof sum)) : st;
+}
+
+/* ---- Internal.CompareState and Internal.CompareResult ---- */
+
+enum { SLICE_BYTES = 1 << 20 }; /* part of KL_COMPARE_FORMAT */
+
+/*
+ * A store that shows one slice of another. Only its scan is used. Slices overlap by one record, so that equal digests
+ * also mean that the next slice begins at the same key.
+ */
+struct slice {
+    struct kl_kv kv; /* first */
+    struct kl_kv *under;
+    struct kl_bytes from;
+    kl_scan_fn fn;
+    void *arg;
+    size_t bytes;
+    struct kl_key next;
+};
+
+static bool take_record(void *arg, struct kl_bytes key, struct kl_bytes value)
+{
+    struct slice *s = arg;
+    const bool first = s->bytes == 0;
+
+    s->bytes += key.len + value.len;
+    if (!first && s->bytes >= SLICE_BYTES && key.len <= sizeof s->next.bytes) {
+        memcpy(s->next.bytes, key.ptr, key.len);
+        s->next.len = key.len;
+    }
+    return s->fn(s->arg, key, value) && s->next.len == 0;
+}
+
+static enum kl_status slice_scan(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes from,
+                                 struct kl_bytes to, kl_scan_fn fn, void *arg)
+{
+    struct slice *s = (struct slice *)kv; /* its first member */
+
+    (void)from;
+    s->fn = fn;
+    s->arg = arg;
+    return kl_kv_scan(s->under, snap, s->from, to, take_record, s);
+}
+
+enum kl_status kl_plan_internal_compare_state(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__CompareStateRequest *req = (const void *)call->request;
+    Kluis__V1__CompareStateResponse *r = kl_response(call);
+    const struct kl_node_view *node = call->node;
+    static const struct kl_kv_ops ops = {.scan = slice_scan};
+    struct slice slice = {.kv = {.ops = &ops}, .from = kl_pb_view(req->from)};
+    struct kl_read read;
+    uint8_t sum[32];
+    uint64_t records = 0;
+    enum kl_status st;
+
+    plan->step = KL_STEP_REPLY;
+    if (r == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (req->format != KL_COMPARE_FORMAT) {
+        return kl_call_field(call, KL_UNIMPLEMENTED, "format", "1");
+    }
+    if (node->damaged != NULL && node->damaged(node->ctx, kl_group_id(call->group))) {
+        return KL_UNAVAILABLE; /* reading the damaged table would stop this node */
+    }
+    st = kl_group_read_pinned(call->group, (const uint8_t *)KL_COMPARE_PIN, &read);
+    if (st != KL_OK) {
+        return st;
+    }
+    slice.under = read.store.kv;
+    st = read.applied == req->index ? kl_kv_digest(&slice.kv, read.store.snap, sum, &records)
+                                    : KL_NOT_FOUND;
+    kl_group_read_pinned_end(call->group, &read);
+    r->quarantined = kl_group_quarantined(call->group);
+    st = st == KL_OK ? kl_pb_copy(&r->next, kl_key_bytes(&slice.next)) : st;
+    return st == KL_OK ? kl_pb_copy(&r->sha256, kl_bytes_of(sum, sizeof sum)) : st;
+}
+
+enum kl_status kl_plan_internal_compare_result(struct kl_call *call, struct kl_plan *plan)
+{
+    plan->step = KL_STEP_REPLY;
+    if (kl_response(call) == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (call->node->compared != NULL) {
+        call->node->compared(call->node->ctx, (const void *)call->request);
+    }
+    return KL_OK;
 }

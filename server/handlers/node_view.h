@@ -27,6 +27,9 @@ struct kl_node_info {
 /* Room for how a group's member list names a data directory. */
 enum { KL_MEMBER_ADDRESS_LEN = 48 };
 enum { KL_TROUBLE_LEN = KL_SEAL_WHY_LEN + 32 };
+/* The id of the pinned state that replicas are compared at, and the format of their digests (Internal/CompareState). */
+#define KL_COMPARE_PIN "compare replicas"
+enum { KL_COMPARE_FORMAT = 1 };
 enum { KL_NODE_STANDBY = 1, KL_NODE_DRAINED = 2, KL_NODE_REMOVED = 4 };
 
 /* Where the vaults of a group are; borrowed from the configuration. */
@@ -98,6 +101,10 @@ struct kl_node_view {
     struct kl_hsm *hsm;           /* NULL: this node has no token */
     /* Tells the leader of a group, without waiting for it. May be NULL. */
     void (*key_used)(void *ctx, const Kluis__V1__KeyUsedRequest *request);
+    /* Takes the result of a comparison of replicas. May block. May be NULL. */
+    void (*compared)(void *ctx, const Kluis__V1__CompareResultRequest *result);
+    /* Is a table file of the group's replica here known to be damaged? May be NULL. */
+    bool (*damaged)(void *ctx, uint16_t group);
     void (*clock)(void *ctx, struct kl_clock_view *out);
     /* When the node's certificate or its CA's ends, as it greeted last; 0 = not known. May be NULL. */
     uint64_t (*certificate_ends_ms)(void *ctx, uint64_t node_id);

@@ -142,6 +142,8 @@
     X(internal_act)                                                                                \
     X(internal_key_used)                                                                           \
     X(internal_tend_keys)                                                                          \
+    X(internal_compare_state)                                                                      \
+    X(internal_compare_result)                                                                     \
     X(internal_revoke_backups)                                                                     \
     X(identity_rotate_key)
 

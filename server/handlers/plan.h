@@ -78,6 +78,7 @@ struct kl_route {
     bool barrier; /* needs a linearizable read before the plan */
     bool known;   /* no right is needed, but a valid token */
     bool login;   /* believes credentials: no replica that may be behind does that */
+    bool keyless; /* a witness and a sealed node serve it, too */
     enum kl_turn turn;
     enum kl_right right;
     enum kl_audit_class audit;

@@ -635,6 +635,12 @@ static const struct kl_route routes[] = {
     {"/kluis.v1.Internal/FenceRestores", KL_SCOPE_GROUP, .barrier = true,
      .right = KL_RIGHT_NODE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
      KEY(FenceRestores, group), MESSAGES(fence_restores), .plan = kl_plan_internal_fence_restores},
+    {"/kluis.v1.Internal/CompareState", KL_SCOPE_GROUP, .keyless = true,
+     .right = KL_RIGHT_NODE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     KEY(CompareState, group), MESSAGES(compare_state), .plan = kl_plan_internal_compare_state},
+    {"/kluis.v1.Internal/CompareResult", KL_SCOPE_GROUP, .keyless = true,
+     .right = KL_RIGHT_NODE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     KEY(CompareResult, group), MESSAGES(compare_result), .plan = kl_plan_internal_compare_result},
 };
 /* clang-format on */
 

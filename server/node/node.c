@@ -40,6 +40,14 @@ struct kl_host_uv *kl_node_host(struct kl_node *node, uint16_t group)
     return NULL;
 }
 
+bool kl_node_cannot_serve(struct kl_node *node)
+{
+    struct kl_host_uv *directory = atomic_load(&node->hosts[0]);
+
+    return atomic_load(&node->wrong_seal) ||
+           (directory != NULL && kl_group_quarantined(kl_host_uv_group(directory)));
+}
+
 int kl_node_position(const struct kl_node *node, uint64_t node_id)
 {
     const size_t n = node->view.nodes_n;
@@ -294,6 +302,8 @@ static void lay_out(struct kl_node *node)
         .certificate_ends_ms = view_certificate_ends,
         .rsa1_5 = c->rsa1_5,
         .key_used = kl_node_key_used,
+        .compared = kl_verifier_compared,
+        .damaged = kl_verifier_damaged,
     };
 }
 
@@ -302,10 +312,10 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
     static const uint8_t distances[] = {[KL_NODE_HOME] = KL_DISTANCE_HOME,
                                         [KL_NODE_PAIR] = KL_DISTANCE_PAIR,
                                         [KL_NODE_WITNESS] = KL_DISTANCE_WITNESS};
-    const struct kl_node *node = ctx;
+    struct kl_node *node = ctx;
     int i = kl_node_position(node, node_id);
 
-    if (node_id == node->view.node_id ? atomic_load(&node->wrong_seal)
+    if (node_id == node->view.node_id ? kl_node_cannot_serve(node)
                                       : i >= 0 && atomic_load(&node->sealed_until_us[i]) >
                                                       kl_real_clock.mono_us(kl_real_clock.ctx)) {
         return KL_DISTANCE_DRAINED; /* it could answer nobody */
@@ -371,6 +381,7 @@ static enum kl_status open_group(struct kl_node *node, size_t i, char *err, size
     }
     st = kl_host_uv_start(&o, &host, err, err_len);
     if (st == KL_OK) {
+        kl_verifier_restore(node->verifier, i, kl_host_uv_group(host));
         atomic_store(&node->hosts[i], host);
     }
     return st;
@@ -412,6 +423,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     o.authority = node->authority;
     node->view.seal = node->warden == NULL ? NULL : kl_warden_view(node->warden);
     st = st == KL_OK ? kl_rotation_new(node, &node->rotation) : st;
+    st = st == KL_OK ? kl_verifier_new(node, &node->verifier) : st;
     st = st == KL_OK ? kl_dispatch_new(&o, &node->dispatch) : st;
     if (st == KL_OK) {
         st = kl_auth_new(c->principals, c->principals_n, &auth);
@@ -666,6 +678,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
         *exit_code = KL_EXIT_INTERNAL;
         st = node->warden == NULL ? KL_OK : kl_warden_start(node->warden);
         st = st == KL_OK ? kl_steward_start(node, &node->steward) : st;
+        st = st == KL_OK ? kl_verifier_start(node->verifier) : st;
     }
     if (st == KL_OK) {
         *exit_code = KL_EXIT_NETWORK;
@@ -786,6 +799,7 @@ static void close_groups(struct kl_node *node)
 void kl_node_stop(struct kl_node *node)
 {
     atomic_store(&node->stopping, true);
+    kl_verifier_stop(node->verifier);
     if (node->rpc != NULL && node->view.nodes_n > 1) {
         hand_over(node);
     }
@@ -818,6 +832,7 @@ void kl_node_stop(struct kl_node *node)
     kl_net_free(node->net);
     kl_pool_free(node->pool);
     kl_rotation_free(node->rotation);
+    kl_verifier_free(node->verifier);
     kl_audit_free(node->audit);
     kl_node_close_credentials(node);
     kl_hsm_free(node->hsm);

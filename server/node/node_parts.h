@@ -15,6 +15,7 @@
 #include "server/node/node_clock.h"
 #include "server/node/node_hsm.h"
 #include "server/node/rotation.h"
+#include "server/node/verifier.h"
 #include "server/node/warden.h"
 #include "server/peers/peers.h"
 #include "server/raft/host_uv.h"
@@ -75,6 +76,7 @@ struct kl_node {
     atomic_ullong own_ends_ms, ca_ends_ms, https_ends_ms; /* each by itself; 0: there is none */
     struct kl_monitor *monitor;                           /* NULL: no listen_metrics */
     struct kl_steward *steward;
+    struct kl_verifier *verifier;
     struct kl_node_view view;
     /* view.nodes_n of them: first those of the configuration, then those that the directory named since.
      * The steward's thread adds, in config.nodes[] too, behind config.nodes_n, which stays. */
@@ -111,6 +113,9 @@ struct kl_node {
 
 /* Group id -> running host, or NULL. Any thread. */
 struct kl_host_uv *kl_node_host(struct kl_node *node, uint16_t group);
+/* Is this node unable to serve any vault, because its seal is wrong or its replica of the directory is quarantined? It then
+ * leads no group. Any thread. */
+bool kl_node_cannot_serve(struct kl_node *node);
 /* Listens for the other nodes and dials them. */
 KL_MUST_USE enum kl_status kl_node_open_peers(struct kl_node *node, char *err, size_t err_len);
 /* The groups that are open hear that a node came or went. */

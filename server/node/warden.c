@@ -432,7 +432,7 @@ static void tell_others(struct kl_warden *w)
     uint8_t packed[16];
     size_t n;
 
-    said.sealed = atomic_load(&node->wrong_seal);
+    said.sealed = kl_node_cannot_serve(node);
     if (said.sealed ? w->told_us != 0 && now_us() - w->told_us < AGAIN_US : w->told_us == 0) {
         return;
     }

@@ -262,9 +262,13 @@ struct kl_group_status {
 };
 /* A consistent copy, at most one loop turn old. [any] */
 void kl_group_status(struct kl_group *group, struct kl_group_status *out);
-/* Does this replica serve no client for now, since it has come back with purged data that is overdue (group_overdue.c)? Then
- * linearizable and stale reads are KL_UNAVAILABLE here, and proposals and confirmations wait. Cheap. [any] */
+/* Does this replica serve no client for now, since it has come back with purged data that is overdue (group_overdue.c) or is
+ * quarantined? Then linearizable and stale reads are KL_UNAVAILABLE here, and proposals and confirmations wait. Cheap. [any] */
 bool kl_group_withholds(const struct kl_group *group);
+/* Quarantines a replica whose state differs from the majority's, or ends that. A quarantined replica withholds, gives up
+ * leadership, has no known age and sends its state to no other node. It still votes and stores the log. [any] */
+void kl_group_quarantine(struct kl_group *group, bool on);
+bool kl_group_quarantined(const struct kl_group *group); /* Cheap. [any] */
 /* Leader as last seen; 0 = unknown. Cheap. [any] */
 uint64_t kl_group_leader(struct kl_group *group);
 /* Proposals that are in no entry yet. Cheap. [any] */

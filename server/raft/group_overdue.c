@@ -78,7 +78,7 @@ void kl_group_overdue_note(struct kl_group *g, uint64_t index, uint64_t at_ms)
     if (now_ms != 0 && !judge(g, at_ms, now_ms)) {
         return;
     }
-    if (!kl_group_withholds(g)) {
+    if (!atomic_load(&o->withholds)) {
         o->at_ms = at_ms;
     }
     o->hurries = o->hurries || o->certain;
@@ -93,7 +93,7 @@ void kl_group_overdue_paid(struct kl_group *g, uint64_t index)
 
     o->renews = false;
     o->hurries = o->hurries && g->shred.owed != 0;
-    if (!kl_group_withholds(g) || index < o->index) {
+    if (!atomic_load(&o->withholds) || index < o->index) {
         return;
     }
     if (o->certain) {
@@ -105,7 +105,7 @@ void kl_group_overdue_paid(struct kl_group *g, uint64_t index)
 
 void kl_group_overdue_give_up(struct kl_group *g, const char *why)
 {
-    if (kl_group_withholds(g)) {
+    if (atomic_load(&g->overdue.withholds)) {
         kl_log(KL_LOG_WARN, "raft",
                "clients are served though what was purged has not left the disk group=%u "
                "reason=\"%s\"",
@@ -120,7 +120,7 @@ void kl_group_overdue_turn(struct kl_group *g)
     const uint64_t now_us = kl_group_now_us(g);
     uint64_t now_ms;
 
-    if (!kl_group_withholds(g)) {
+    if (!atomic_load(&o->withholds)) {
         return;
     }
     now_ms = o->certain ? 0 : time_ms(g);
@@ -148,5 +148,16 @@ bool kl_group_overdue_waits_for(struct kl_group *g, uint64_t node)
 
 bool kl_group_withholds(const struct kl_group *g)
 {
-    return atomic_load(&g->overdue.withholds);
+    return atomic_load(&g->overdue.withholds) || kl_group_quarantined(g);
+}
+
+void kl_group_quarantine(struct kl_group *g, bool on)
+{
+    atomic_store(&g->quarantined, on);
+    kl_group_wake(g);
+}
+
+bool kl_group_quarantined(const struct kl_group *g)
+{
+    return atomic_load(&g->quarantined);
 }

@@ -182,5 +182,5 @@ enum kl_status kl_group_age(struct kl_group *g, uint64_t *applied, uint64_t *age
 
     *applied = atomic_load(&g->applied);
     *age_us = now > fresh_us ? now - fresh_us : 0;
-    return fresh_us == 0 ? KL_UNAVAILABLE : KL_OK;
+    return fresh_us == 0 || kl_group_quarantined(g) ? KL_UNAVAILABLE : KL_OK;
 }

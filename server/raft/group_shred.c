@@ -110,7 +110,7 @@ bool kl_group_shred_is_late(struct kl_group *g)
     const struct kl_shred *s = &g->shred;
 
     return atomic_load(&s->owes) &&
-           (kl_group_withholds(g) ||
+           (atomic_load(&g->overdue.withholds) ||
             (s->owed != 0 && kl_group_now_us(g) - s->since_us >= part_us(g, 2)) ||
             g->applied_ms - removed_until(g) >= part_us(g, 4) / 1000);
 }

@@ -36,6 +36,9 @@ static uint64_t timeout_us(const struct kl_group *g)
 
 uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node)
 {
+    if (node == g->options.node_id && kl_group_quarantined(g)) {
+        return KL_DISTANCE_DRAINED;
+    }
     return g->options.distance == NULL
                ? KL_DISTANCE_HOME
                : g->options.distance(g->options.distance_ctx, g->options.id, node);
@@ -185,7 +188,7 @@ static void hand(struct kl_group *g, uint64_t to, uint8_t own, bool withheld)
         [KL_DISTANCE_HOME] = "", /* never */
         [KL_DISTANCE_PAIR] = "home is back",
         [KL_DISTANCE_WITNESS] = "this is a witness",
-        [KL_DISTANCE_DRAINED] = "this node is drained or sealed",
+        [KL_DISTANCE_DRAINED] = "this node is drained, sealed or quarantined",
     };
 
     kl_log(KL_LOG_INFO, "raft", "handing leadership over group=%u to=%llu why=\"%s\"",

@@ -244,7 +244,8 @@ static void out_new(struct kl_group *g, size_t slot, const struct raft_message *
     for (size_t i = 0; i < WINDOW; i++) {
         place_clear(&s->window[i]);
     }
-    if (!install_copy(&m->install_snapshot, &s->install) || !kl_group_gate_enter(g)) {
+    if (kl_group_quarantined(g) || !install_copy(&m->install_snapshot, &s->install) ||
+        !kl_group_gate_enter(g)) {
         out_free(s);
         return;
     }

@@ -153,7 +153,7 @@ enum kl_status kl_prepare(struct kl_work *w)
     if (st != KL_OK) {
         return st;
     }
-    if (w->ring == NULL && w->call.route->scope != KL_SCOPE_NODE &&
+    if (w->ring == NULL && w->call.route->scope != KL_SCOPE_NODE && !w->call.route->keyless &&
         w->call.route->right != KL_RIGHT_CLUSTER_READ &&
         w->call.route->right != KL_RIGHT_CLUSTER_ADMIN) {
         return d->o.node->witness ? send_elsewhere(w) : KL_SEALED;

@@ -61,7 +61,9 @@ enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl
                    ? st
                    : kl_call_field(
                          &w->call, st, "consistency",
-                         kl_group_withholds(group)
+                         kl_group_quarantined(group)
+                             ? "this replica differs from the majority and serves no client"
+                         : kl_group_withholds(group)
                              ? "this replica was away, and first destroys what was purged"
                              : "this replica cannot tell the age of its state: it has heard no "
                                "leader since it started");

@@ -18,6 +18,13 @@ enum kl_kv_debt {
     KL_KV_OWES_ALL,     /* an earlier release has made the store: all of it is written anew */
 };
 
+/* One table file of a store. */
+struct kl_kv_table {
+    uint64_t number, size;
+    bool versions; /* it belongs to the second instance (separate.c) */
+};
+#define KL_KV_TABLES_LEN_MAX (64u << 20) /* bytes of a list of them */
+
 struct kl_kv_ops {
     enum kl_status (*get)(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes key,
                           struct kl_buf *out);
@@ -34,6 +41,10 @@ struct kl_kv_ops {
     enum kl_status (*owes)(struct kl_kv *kv, enum kl_kv_debt *owes);
     void (*shred_begin)(struct kl_kv *kv);
     enum kl_status (*shred)(struct kl_kv *kv, bool *more);
+    /* NULL: the store has no files. */
+    enum kl_status (*tables)(struct kl_kv *kv, struct kl_buf *out);
+    enum kl_status (*verify)(struct kl_kv *kv, const struct kl_kv_table *table, char *err,
+                             size_t err_len);
 };
 
 /* Implementations embed this first. */
@@ -130,6 +141,19 @@ static inline enum kl_status kl_kv_owes(struct kl_kv *kv, enum kl_kv_debt *owes)
 {
     *owes = KL_KV_OWES_NOTHING;
     return kv->ops->owes == NULL ? KL_OK : kv->ops->owes(kv, owes);
+}
+/* Replaces *out with an array of struct kl_kv_table: the files that hold the store's records now. */
+static inline enum kl_status kl_kv_tables(struct kl_kv *kv, struct kl_buf *out)
+{
+    kl_buf_clear(out);
+    return kv->ops->tables == NULL ? KL_OK : kv->ops->tables(kv, out);
+}
+/* Reads one of these files from the disk. Returns KL_OK, also if it has left the store since; KL_CORRUPT with a line in
+ * err, without calling `fault`; or KL_UNAVAILABLE if it could not be checked now. */
+static inline enum kl_status kl_kv_verify(struct kl_kv *kv, const struct kl_kv_table *table,
+                                          char *err, size_t err_len)
+{
+    return kv->ops->verify(kv, table, err, err_len);
 }
 static inline void kl_kv_close(struct kl_kv *kv)
 {

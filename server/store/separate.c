@@ -748,6 +748,8 @@ enum kl_status kl_kv_leveldb_open(const char *dir, size_t cache_bytes, struct kl
         .owes = kl_store_owes,
         .shred_begin = kl_store_shred_begin,
         .shred = kl_store_shred,
+        .tables = kl_store_tables,
+        .verify = kl_store_verify,
     };
     struct store *s = kl_calloc(1, sizeof *s);
     uint8_t *room = NULL;

@@ -146,6 +146,9 @@ KL_MUST_USE enum kl_status kl_store_noted_look(struct store *s);
 KL_MUST_USE enum kl_status kl_store_renew(struct store *s, uint32_t round);
 
 /* As struct kl_kv_ops says. */
+enum kl_status kl_store_tables(struct kl_kv *kv, struct kl_buf *out);
+enum kl_status kl_store_verify(struct kl_kv *kv, const struct kl_kv_table *table, char *err,
+                               size_t err_len);
 enum kl_status kl_store_owes(struct kl_kv *kv, enum kl_kv_debt *owes);
 void kl_store_shred_begin(struct kl_kv *kv);
 enum kl_status kl_store_shred(struct kl_kv *kv, bool *more);

@@ -522,6 +522,12 @@ enum kl_status kl_group_read_stale(struct kl_group *group, struct kl_read *read)
     return read->fresh_us == UINT64_MAX ? KL_UNAVAILABLE : open_read(group->s, read);
 }
 
+bool kl_group_quarantined(const struct kl_group *group)
+{
+    (void)group;
+    return false;
+}
+
 bool kl_group_withholds(const struct kl_group *group)
 {
     (void)group;

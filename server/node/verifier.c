@@ -1,0 +1,420 @@
+#include "server/node/verifier_impl.h"
+
+#include "common/alloc.h"
+#include "server/crypto/files.h"
+#include "server/runtime/log.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <unistd.h>
+
+enum {
+    LOOK_MS = 1000,
+    FIRST_MS = 600000,  /* after a start, which should not have to share the disk */
+    RETRY_MS = 60000,   /* after a check that could not finish */
+    AGAIN_MS = 3600000, /* after a check that found a problem or left a voter out */
+    REST_TIMES = 9,
+    REST_MAX_MS = 2000,
+    LINE_LEN = KL_PATH_MAX + 512,
+};
+
+struct replica {
+    struct kl_verified found;
+    /* The data directory that each of found.differing[] is about, as the member list names it. */
+    char address[KL_NODES_MAX][KL_MEMBER_ADDRESS_LEN];
+    uint64_t compare_due_us;
+    uint64_t tables_due_us; /* belongs to the thread */
+};
+
+struct kl_verifier {
+    struct kl_node *node;
+    struct kl_comparison *comparison;
+    pthread_t thread;
+    bool started;
+    pthread_mutex_t storing; /* orders changes of this node's own verdicts; taken before lock */
+    pthread_mutex_t lock;    /* guards what follows */
+    pthread_cond_t wake;
+    bool stop;
+    struct replica replicas[KL_GROUPS_MAX]; /* as kl_node.groups[] */
+};
+
+/* Returns the moment after at_most_ms, or after verify_interval if that is shorter. */
+static uint64_t due_us(const struct kl_verifier *v, uint64_t at_most_ms)
+{
+    const uint64_t interval_ms = v->node->config.verify_interval_ms;
+
+    return kl_verifier_now_us() + (interval_ms < at_most_ms ? interval_ms : at_most_ms) * 1000;
+}
+
+bool kl_verifier_sleep(struct kl_verifier *v, uint64_t us)
+{
+    bool stop;
+
+    (void)pthread_mutex_lock(&v->lock);
+    if (!v->stop) {
+        (void)kl_node_wait_us(&v->wake, &v->lock, us);
+    }
+    stop = v->stop;
+    (void)pthread_mutex_unlock(&v->lock);
+    return !stop;
+}
+
+bool kl_verifier_throttle(struct kl_verifier *v, uint64_t began_us)
+{
+    const uint64_t rest_us = (kl_verifier_now_us() - began_us) * REST_TIMES;
+    const uint64_t max_us = REST_MAX_MS * UINT64_C(1000);
+
+    return kl_verifier_sleep(v, rest_us < max_us ? rest_us : max_us);
+}
+
+/* ---- verdicts ---- */
+
+static const char *member_address(const struct kl_group_status *status, uint64_t node_id)
+{
+    for (size_t k = 0; k < status->members_n; k++) {
+        if (status->members[k].node_id == node_id) {
+            return status->members[k].address;
+        }
+    }
+    return "";
+}
+
+/* Sets a node's verdict, and returns the one that it had. The caller holds the lock. */
+static enum kl_replica_verdict set_verdict(struct replica *r, uint64_t node_id, const char *address,
+                                           enum kl_replica_verdict verdict)
+{
+    struct kl_verified *f = &r->found;
+    enum kl_replica_verdict old = KL_REPLICA_AGREES;
+
+    for (size_t k = 0; k < f->differing_n; k++) {
+        if (f->differing[k].node_id == node_id) {
+            old = f->differing[k].verdict;
+            f->differing[k] = f->differing[--f->differing_n];
+            memmove(r->address[k], r->address[f->differing_n], sizeof r->address[k]);
+            break;
+        }
+    }
+    if (verdict != KL_REPLICA_AGREES && f->differing_n < KL_NODES_MAX) {
+        (void)snprintf(r->address[f->differing_n], sizeof r->address[0], "%.*s",
+                       KL_MEMBER_ADDRESS_LEN - 1, address);
+        f->differing[f->differing_n++] = (struct kl_differing){node_id, verdict};
+    }
+    return old;
+}
+
+/* A verdict ends with its data directory: a node that was replaced or removed starts without one. */
+static void forget_replaced(struct kl_verifier *v, size_t i, const struct kl_group_status *status)
+{
+    struct replica *r = &v->replicas[i];
+
+    (void)pthread_mutex_lock(&v->lock);
+    for (size_t k = r->found.differing_n; k-- > 0;) {
+        const uint64_t id = r->found.differing[k].node_id;
+
+        if (id != v->node->view.node_id && strcmp(r->address[k], member_address(status, id)) != 0) {
+            (void)set_verdict(r, id, "", KL_REPLICA_AGREES);
+        }
+    }
+    (void)pthread_mutex_unlock(&v->lock);
+}
+
+static void marker_path(const struct kl_verifier *v, size_t i, char path[LINE_LEN])
+{
+    (void)snprintf(path, LINE_LEN, "%s/g%u/diverged", v->node->config.data_dir,
+                   (unsigned)v->node->groups[i]);
+}
+
+/* Quarantines this node's replica or ends that, and stores it for the next start. A failure is repaired when the next
+ * comparison repeats the verdict. */
+static void quarantine(struct kl_verifier *v, size_t i, struct kl_group *group, bool on)
+{
+    static const char text[] =
+        "A majority of the replicas holds another state than this one. While this "
+        "file exists, this replica serves no client.\n"
+        "See \"Replicas that differ\" in kluisd(8).\n";
+    char path[LINE_LEN];
+    char err[LINE_LEN];
+
+    kl_group_quarantine(group, on);
+    marker_path(v, i, path);
+    if (on && kl_file_write(path, kl_bytes_of(text, sizeof text - 1), 0600, false, err,
+                            sizeof err) == KL_IO) {
+        kl_log(KL_LOG_ERROR, "verify",
+               "could not store the quarantine, so a restart would end it until the next "
+               "comparison why=\"%s\"",
+               err);
+    } else if (!on && unlink(path) != 0 && errno != ENOENT) {
+        kl_log(KL_LOG_ERROR, "verify",
+               "could not remove the file, so a restart would quarantine the replica again path=%s",
+               path);
+    }
+}
+
+static void log_verdict(uint16_t group, uint64_t node_id, enum kl_replica_verdict verdict)
+{
+    static const char *const texts[] = {
+        [KL_REPLICA_AGREES] = "the replica agrees with the majority again",
+        [KL_REPLICA_DISPUTED] = "the replicas differ, and no majority agrees on one state; see "
+                                "\"Replicas that differ\" in kluisd(8)",
+        [KL_REPLICA_OUTVOTED] =
+            "the replica differs from the majority and serves no client; replace "
+            "its data directory, see \"Replicas that differ\" in kluisd(8)",
+    };
+
+    kl_log(verdict == KL_REPLICA_AGREES ? KL_LOG_INFO : KL_LOG_ERROR, "verify",
+           "%s group=%u node=%llu", texts[verdict], (unsigned)group, (unsigned long long)node_id);
+}
+
+static void take_verdicts(struct kl_verifier *v, size_t i, struct kl_group *group,
+                          const uint64_t *ids, size_t n, enum kl_replica_verdict verdict)
+{
+    struct kl_group_status status;
+
+    kl_group_status(group, &status);
+    for (size_t k = 0; k < n; k++) {
+        const bool own = ids[k] == v->node->view.node_id;
+        enum kl_replica_verdict old;
+
+        if (own && verdict == KL_REPLICA_DISPUTED && kl_group_quarantined(group)) {
+            continue; /* only agreement with a majority ends a quarantine */
+        }
+        if (own) {
+            quarantine(v, i, group, verdict == KL_REPLICA_OUTVOTED);
+        }
+        (void)pthread_mutex_lock(&v->lock);
+        old = set_verdict(&v->replicas[i], ids[k], member_address(&status, ids[k]), verdict);
+        (void)pthread_mutex_unlock(&v->lock);
+        if (old != verdict) {
+            log_verdict(v->node->groups[i], ids[k], verdict);
+        }
+    }
+}
+
+void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *result)
+{
+    struct kl_node *node = ctx;
+    struct kl_verifier *v = node->verifier;
+
+    for (size_t i = 0; i < node->groups_n; i++) {
+        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
+        struct kl_group *group;
+
+        if (node->groups[i] != result->group || host == NULL) {
+            continue;
+        }
+        group = kl_host_uv_group(host);
+        (void)pthread_mutex_lock(&v->storing);
+        take_verdicts(v, i, group, result->agreed, result->n_agreed, KL_REPLICA_AGREES);
+        take_verdicts(v, i, group, result->disputed, result->n_disputed, KL_REPLICA_DISPUTED);
+        take_verdicts(v, i, group, result->outvoted, result->n_outvoted, KL_REPLICA_OUTVOTED);
+        (void)pthread_mutex_unlock(&v->storing);
+        if (result->finished) {
+            struct kl_group_status status;
+
+            kl_group_status(group, &status);
+            (void)pthread_mutex_lock(&v->lock);
+            v->replicas[i].compare_due_us =
+                due_us(v, result->n_agreed == status.members_n ? UINT32_MAX : AGAIN_MS);
+            for (size_t k = 0; k < result->n_agreed; k++) {
+                if (result->agreed[k] == node->view.node_id) {
+                    v->replicas[i].found.compared_us = kl_verifier_now_us();
+                }
+            }
+            (void)pthread_mutex_unlock(&v->lock);
+        }
+    }
+}
+
+void kl_verifier_restore(struct kl_verifier *v, size_t i, struct kl_group *group)
+{
+    char path[LINE_LEN];
+
+    marker_path(v, i, path);
+    if (access(path, F_OK) == 0) {
+        (void)pthread_mutex_lock(&v->storing);
+        take_verdicts(v, i, group, &v->node->view.node_id, 1, KL_REPLICA_OUTVOTED);
+        (void)pthread_mutex_unlock(&v->storing);
+    }
+}
+
+void kl_verifier_findings(struct kl_verifier *v, size_t i, struct kl_verified *out)
+{
+    (void)pthread_mutex_lock(&v->lock);
+    *out = v->replicas[i].found;
+    (void)pthread_mutex_unlock(&v->lock);
+}
+
+/* ---- tables ---- */
+
+bool kl_verifier_damaged(void *ctx, uint16_t group)
+{
+    struct kl_node *node = ctx;
+    struct kl_verified found = {.damaged = false};
+
+    for (size_t i = 0; i < node->groups_n; i++) {
+        if (node->groups[i] == group) {
+            kl_verifier_findings(node->verifier, i, &found);
+        }
+    }
+    return found.damaged;
+}
+
+/* Opens one read for each table, because an open read keeps the store from being replaced. */
+static enum kl_status read_tables(struct kl_verifier *v, struct kl_group *group, char *err,
+                                  size_t err_len)
+{
+    struct kl_buf tables = KL_BUF(KL_KV_TABLES_LEN_MAX);
+    struct kl_read read;
+    enum kl_status st = kl_group_read_local(group, &read);
+
+    if (st == KL_OK) {
+        st = kl_kv_tables(read.store.kv, &tables);
+        kl_group_read_local_end(group, &read);
+    }
+    for (size_t at = 0; st == KL_OK && at < tables.len; at += sizeof(struct kl_kv_table)) {
+        const uint64_t began_us = kl_verifier_now_us();
+        struct kl_kv_table table;
+
+        memcpy(&table, tables.ptr + at, sizeof table);
+        st = kl_group_read_local(group, &read);
+        if (st == KL_OK) {
+            st = kl_kv_verify(read.store.kv, &table, err, err_len);
+            kl_group_read_local_end(group, &read);
+        }
+        if (st == KL_OK && !kl_verifier_throttle(v, began_us)) {
+            st = KL_CANCELLED;
+        }
+    }
+    kl_buf_wipe(&tables);
+    return st;
+}
+
+/* Damage is reported and does not stop the node: it may be the only one, and what is intact can still be backed up. */
+static void check_tables(struct kl_verifier *v, size_t i, struct kl_group *group)
+{
+    struct replica *r = &v->replicas[i];
+    char why[LINE_LEN] = "";
+    const enum kl_status st = read_tables(v, group, why, sizeof why);
+    bool known;
+
+    r->tables_due_us = due_us(v, st == KL_OK ? UINT32_MAX : st == KL_CORRUPT ? AGAIN_MS : RETRY_MS);
+    if (st != KL_OK && st != KL_CORRUPT) {
+        return;
+    }
+    (void)pthread_mutex_lock(&v->lock);
+    known = r->found.damaged;
+    r->found.damaged = st == KL_CORRUPT;
+    r->found.tables_us = kl_verifier_now_us();
+    (void)pthread_mutex_unlock(&v->lock);
+    if (st == KL_CORRUPT && !known) {
+        kl_log(
+            KL_LOG_ERROR, "verify",
+            "a table file is damaged, and the node will stop when it needs the damaged part; see "
+            "\"Damaged or lost disk\" in kluisd(8) group=%u why=\"%s\"",
+            (unsigned)v->node->groups[i], why);
+    }
+}
+
+/* ---- the thread ---- */
+
+static void look_at(struct kl_verifier *v, size_t i, struct kl_group *group)
+{
+    struct replica *r = &v->replicas[i];
+    struct kl_group_status status;
+    bool due;
+
+    if (kl_verifier_now_us() >= r->tables_due_us) {
+        check_tables(v, i, group);
+    }
+    kl_group_status(group, &status);
+    forget_replaced(v, i, &status);
+    (void)pthread_mutex_lock(&v->lock);
+    if (status.members_n == 1) {
+        r->found.compared_us = kl_verifier_now_us(); /* there is nothing to compare with */
+    }
+    due = status.ready && status.members_n > 1 && kl_verifier_now_us() >= r->compare_due_us;
+    (void)pthread_mutex_unlock(&v->lock);
+    if (due && !kl_comparison_run(v->comparison, group)) {
+        (void)pthread_mutex_lock(&v->lock);
+        r->compare_due_us = due_us(v, RETRY_MS);
+        (void)pthread_mutex_unlock(&v->lock);
+    }
+}
+
+static void *run(void *arg)
+{
+    struct kl_verifier *v = arg;
+
+    while (kl_verifier_sleep(v, LOOK_MS * UINT64_C(1000))) {
+        for (size_t i = 0; i < v->node->groups_n && kl_verifier_sleep(v, 0); i++) {
+            struct kl_host_uv *host = atomic_load(&v->node->hosts[i]);
+
+            if (host != NULL) {
+                look_at(v, i, kl_host_uv_group(host));
+            }
+        }
+    }
+    return NULL;
+}
+
+enum kl_status kl_verifier_new(struct kl_node *node, struct kl_verifier **out)
+{
+    struct kl_verifier *v = kl_calloc(1, sizeof *v);
+
+    if (v == NULL) {
+        return KL_NO_MEMORY;
+    }
+    v->node = node;
+    (void)pthread_mutex_init(&v->storing, NULL);
+    (void)pthread_mutex_init(&v->lock, NULL);
+    kl_node_cond_init(&v->wake);
+    for (size_t i = 0; i < node->groups_n; i++) {
+        struct replica *r = &v->replicas[i];
+
+        r->found.compared_us = r->found.tables_us = kl_verifier_now_us();
+        r->compare_due_us = r->tables_due_us = due_us(v, FIRST_MS);
+    }
+    v->comparison = kl_comparison_new(v, node);
+    if (v->comparison == NULL) {
+        kl_verifier_free(v);
+        return KL_NO_MEMORY;
+    }
+    *out = v;
+    return KL_OK;
+}
+
+enum kl_status kl_verifier_start(struct kl_verifier *v)
+{
+    v->started = pthread_create(&v->thread, NULL, run, v) == 0;
+    if (!v->started) {
+        return KL_NO_MEMORY;
+    }
+    (void)pthread_setname_np(v->thread, "kluis-verify");
+    return KL_OK;
+}
+
+void kl_verifier_stop(struct kl_verifier *v)
+{
+    if (v == NULL || !v->started) {
+        return;
+    }
+    (void)pthread_mutex_lock(&v->lock);
+    v->stop = true;
+    (void)pthread_cond_signal(&v->wake);
+    (void)pthread_mutex_unlock(&v->lock);
+    kl_comparison_stop(v->comparison);
+    (void)pthread_join(v->thread, NULL);
+    v->started = false;
+}
+
+void kl_verifier_free(struct kl_verifier *v)
+{
+    if (v == NULL) {
+        return;
+    }
+    kl_comparison_free(v->comparison);
+    (void)pthread_cond_destroy(&v->wake);
+    (void)pthread_mutex_destroy(&v->lock);
+    (void)pthread_mutex_destroy(&v->storing);
+    kl_free(v);
+}

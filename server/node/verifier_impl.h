@@ -1,0 +1,29 @@
+/* What verifier.c and verifier_compare.c share. */
+#ifndef KL_NODE_VERIFIER_IMPL_H
+#define KL_NODE_VERIFIER_IMPL_H
+
+#include "server/node/node_parts.h"
+#include "server/node/verifier.h"
+
+struct kl_comparison;
+
+/* Sleeps for the given time. Returns false if the verifier is stopping. */
+bool kl_verifier_sleep(struct kl_verifier *v, uint64_t us);
+/* Sleeps so that the step that began at began_us takes a small share of the time. Returns as kl_verifier_sleep(). */
+bool kl_verifier_throttle(struct kl_verifier *v, uint64_t began_us);
+
+static inline uint64_t kl_verifier_now_us(void)
+{
+    return kl_real_clock.mono_us(kl_real_clock.ctx);
+}
+
+/* Returns NULL if there is no memory. */
+struct kl_comparison *kl_comparison_new(struct kl_verifier *v, struct kl_node *node);
+/* Compares the whole state of the group, which this node leads, and sends the result to every voter. Returns false if it
+ * could not finish, for example because too few voters answer. The verifier's thread. */
+bool kl_comparison_run(struct kl_comparison *c, struct kl_group *group);
+/* Makes a running comparison return without waiting for answers. Any thread. */
+void kl_comparison_stop(struct kl_comparison *c);
+void kl_comparison_free(struct kl_comparison *c); /* NULL is allowed */
+
+#endif
