@@ -118,7 +118,8 @@
 #define KL_PEER_STREAMS_MAX 16   /* messages of several frames that may be open at once */
 
 /* Log entries and the state machine. */
-#define KL_COMMAND_MAX           (512u << 10) /* one packed command */
+#define KL_COMMAND_MAX           (640u << 10) /* one packed command */
+#define KL_COMMAND_LEVEL_10_MAX  (512u << 10) /* the same below feature level 11 */
 #define KL_ENTRY_TARGET          (256u << 10) /* proposals of a loop turn are packed up to this */
 #define KL_ENTRY_MAX             (1u << 20)   /* one log entry */
 #define KL_ENTRY_COMMANDS_MAX    4096

@@ -151,10 +151,15 @@ static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
 {
     struct kl_outcome out = {.status = KL_OK};
     Kluis__Log__Command *cmd = NULL;
+    uint32_t level = KL_LEVEL_1;
     uint32_t needs;
-    enum kl_status st;
+    enum kl_status st = bytes.len > KL_COMMAND_LEVEL_10_MAX ? kl_txn_level(txn, &level) : KL_OK;
 
-    if (bytes.len <= KL_COMMAND_MAX) {
+    if (st != KL_OK) {
+        return st;
+    }
+    /* Level 11 has room for a command that replaces all access policies of a vault. */
+    if (bytes.len <= (level < KL_LEVEL_11 ? KL_COMMAND_LEVEL_10_MAX : KL_COMMAND_MAX)) {
         cmd = kluis__log__command__unpack(&txn->arena.allocator, bytes.len, bytes.ptr);
     }
     if (cmd == NULL) {

@@ -87,6 +87,20 @@ static void hint(const struct kl_work *w, struct kl_answer *answer)
     answer->leader_address = address_of(node, answer->leader_id);
 }
 
+/* Adds the directory's leader to SEALED, for a client that knows no other node. */
+static void hint_unsealed(const struct kl_work *w, struct kl_answer *answer)
+{
+    const struct kl_node_view *node = w->d->o.node;
+
+    if (w->stopped) {
+        return;
+    }
+    answer->group = node->groups[0];
+    answer->leader_id = kl_leader_find(node, answer->group, 0);
+    answer->leader_address = address_of(node, answer->leader_id);
+    answer->hint = answer->leader_address != NULL && answer->leader_id != node->node_id;
+}
+
 static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t time_ms)
 {
     struct kl_answer answer = {
@@ -104,6 +118,8 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
 
     if (status == KL_NOT_LEADER) {
         hint(w, &answer);
+    } else if (status == KL_SEALED) {
+        hint_unsealed(w, &answer);
     }
     if (!is_short || !hold(r, w)) { /* packing a long answer would keep the others */
         kl_runner_flush(r);
