@@ -141,10 +141,10 @@ static enum kl_status add_dialers(struct kl_conn *conn, const char *address)
 }
 
 /* Did the name lead to no address? nng hands the codes of getaddrinfo, which are negative and small, on as
- * NNG_ESYSERR + code; some it calls an invalid address. */
+ * NNG_ESYSERR + code; some it calls an invalid address, and a temporary failure is NNG_EAGAIN. */
 static bool nameless(int rv)
 {
-    return rv == NNG_EADDRINVAL || (rv < NNG_ESYSERR && rv > NNG_ESYSERR - 256);
+    return rv == NNG_EADDRINVAL || rv == NNG_EAGAIN || (rv < NNG_ESYSERR && rv > NNG_ESYSERR - 256);
 }
 
 /* The next address of the host, or the end. A host that has only addresses of one kind says nothing by its
@@ -281,6 +281,11 @@ void kl_conn_finish(struct kl_conn *conn, bool tell)
 {
     struct kl_listener *listener = conn->listener;
 
+    /* End a dial by closing its dialer, not by cancelling it. If a cancelled dial is just
+     * completing, nng 1.10 frees it while it is in use, and nng 1.12 can leak its socket. */
+    for (size_t i = 0; i < conn->dialers_n; i++) {
+        nng_stream_dialer_close(conn->dialers[i]);
+    }
     nng_aio_stop(conn->dial_aio);
     nng_aio_stop(conn->read_aio);
     nng_aio_stop(conn->write_aio);

@@ -164,9 +164,9 @@ static bool write_at_once(struct kl_conn *conn)
     nng_stream_send(conn->stream, conn->at_once_aio);
     nng_aio_cancel(conn->at_once_aio);
     nng_aio_wait(conn->at_once_aio);
-    if (nng_aio_result(conn->at_once_aio) == 0) {
-        conn->wire.pos = nng_aio_count(conn->at_once_aio);
-    }
+    /* Only the count is reliable: nng 1.12 reports a finished send as cancelled. A send that failed
+     * or was really cancelled has a count of 0. */
+    conn->wire.pos = nng_aio_count(conn->at_once_aio);
     if (conn->wire.pos < conn->wire.len) {
         return false;
     }
