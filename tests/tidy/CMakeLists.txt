@@ -5,6 +5,7 @@ endforeach()
 add_test(NAME tidy_example COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/example $<TARGET_FILE:kluisd>)
 add_test(NAME tidy_install COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/install_test)
 add_test(NAME tidy_build_types COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/build_types)
+add_test(NAME tidy_libraft_version COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/libraft_version)
 add_test(NAME tidy_canaries COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/canaries)
 
 # Undefined symbols of the core, and state at file scope, are read from the compiled libraries.
