@@ -27,6 +27,17 @@ groups:
           summary: "{{ $labels.instance }} is not ready"
           description: Its /readyz says why.
 
+      # Critical problems fire KluisNodeNotReady. The kinds that are left out have alerts of their own.
+      - alert: KluisProblem
+        expr: >-
+          kluis_problem{level!="critical",
+          kind!~"disk_full|audit_losing|peer_disconnected|certificate_expiring|backups_failing|purges_held"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}"
+          description: Run kluis cluster status for the cause and for what to do.
+
       - alert: KluisNodeRestarting
         expr: changes(process_start_time_seconds{job=~"kluis.*"}[15m]) > 3
         labels: {severity: warning}

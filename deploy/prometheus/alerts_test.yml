@@ -52,6 +52,25 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kluis_problem{job="kluis", instance="n1", kind="rotation_blocked", level="warning"}
+        values: 0x9 1+0x39 0x40
+      - series: kluis_problem{job="kluis", instance="n2", kind="disk_full", level="warning"}
+        values: 1x90
+      - series: kluis_problem{job="kluis", instance="n2", kind="sealed", level="critical"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: KluisProblem, eval_time: 10m, exp_alerts: []}
+      - alertname: KluisProblem
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, instance: n1, kind: rotation_blocked, level: warning}
+            exp_annotations:
+              summary: n1 has the problem rotation_blocked
+              description: Run kluis cluster status for the cause and for what to do.
+      - {alertname: KluisProblem, eval_time: 70m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - series: process_start_time_seconds{job="kluis", instance="n1"}
         values: 0+0x9 60+60x39 2400x40
     alert_rule_test:

@@ -275,6 +275,58 @@ static enum kl_status add_counters(const struct kl_node_view *node,
     return list.st;
 }
 
+enum { PROBLEMS_MAX = 64 }; /* more than there are kinds */
+
+struct problem_list {
+    Kluis__V1__ClusterStatusResponse *r;
+    enum kl_status st;
+};
+
+static void add_problem(void *arg, const struct kl_problem *from)
+{
+    struct problem_list *list = arg;
+    Kluis__V1__ClusterStatusResponse__Problem *p;
+    char text[2 * KL_PROBLEM_TEXT_LEN + 2];
+
+    if (!from->present || list->st != KL_OK || list->r->n_problems == PROBLEMS_MAX) {
+        return;
+    }
+    p = kl_pb_new(&kluis__v1__cluster_status_response__problem__descriptor);
+    if (p == NULL) {
+        list->st = KL_NO_MEMORY;
+        return;
+    }
+    list->r->problems[list->r->n_problems++] = p;
+    (void)snprintf(text, sizeof text, "%s%s%s", from->message, from->detail[0] == 0 ? "" : ": ",
+                   from->detail);
+    p->groups = kl_calloc(from->groups_n + 1, sizeof *p->groups);
+    if (p->groups == NULL || kl_pb_string(&p->kind, from->kind) != KL_OK ||
+        kl_pb_string(&p->severity, kl_severity_name(from->severity)) != KL_OK ||
+        kl_pb_string(&p->message, text) != KL_OK ||
+        kl_pb_string(&p->advice, from->advice) != KL_OK) {
+        list->st = KL_NO_MEMORY;
+        return;
+    }
+    for (size_t i = 0; i < from->groups_n; i++) {
+        p->groups[p->n_groups++] = from->groups[i];
+    }
+}
+
+static enum kl_status add_problems(const struct kl_node_view *node,
+                                   Kluis__V1__ClusterStatusResponse *r)
+{
+    struct problem_list list = {.r = r, .st = KL_OK};
+
+    r->problems = pointers(PROBLEMS_MAX);
+    if (r->problems == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (node->problems != NULL) {
+        node->problems(node->ctx, add_problem, &list);
+    }
+    return list.st;
+}
+
 enum kl_status kl_plan_cluster_status(struct kl_call *call, struct kl_plan *plan)
 {
     const struct kl_node_view *node = call->node;
@@ -300,6 +352,9 @@ enum kl_status kl_plan_cluster_status(struct kl_call *call, struct kl_plan *plan
     }
     if (st == KL_OK) {
         st = add_groups(node, r);
+    }
+    if (st == KL_OK) {
+        st = add_problems(node, r);
     }
     return st == KL_OK ? add_counters(node, r) : st;
 }

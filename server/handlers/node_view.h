@@ -4,6 +4,7 @@
 #ifndef KL_NODE_VIEW_H
 #define KL_NODE_VIEW_H
 
+#include "server/handlers/problem.h"
 #include "server/handlers/seal_view.h"
 #include "server/raft/group.h"
 
@@ -83,6 +84,8 @@ struct kl_node_view {
     bool (*sealed)(void *ctx);
     /* What keeps the node from doing all that it should, for people: static or in `space`; NULL = nothing. May be NULL. */
     const char *(*trouble)(void *ctx, char space[KL_TROUBLE_LEN]);
+    /* Passes every kind of problem to fn, the worst first. Does not block. May be NULL. */
+    void (*problems)(void *ctx, kl_problem_fn fn, void *arg);
     const struct kl_seal_view *seal; /* NULL: it has none, as a witness */
     /* Cluster-wide counters for status; fn per counter. */
     void (*counters)(void *ctx, void (*fn)(void *arg, const char *name, uint64_t value), void *arg);

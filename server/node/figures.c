@@ -159,8 +159,16 @@ static void expose_disk(struct kl_exposition *e, const struct kl_node *node,
               (double)(kl_real_clock.mono_us(kl_real_clock.ctx) - found->whole_us) / 1e6);
 }
 
+static void expose_problem(void *arg, const struct kl_problem *p)
+{
+    kl_expose_sample(arg, KL_LABELS("kind", p->kind, "level", kl_severity_name(p->severity)),
+                     p->present);
+}
+
 void kl_expose_node(struct kl_exposition *e, struct kl_node *node, const struct kl_findings *found)
 {
+    kl_expose_family(e, "kluis_problem", "1 while this node has a problem of this kind.");
+    kl_node_problems(node, expose_problem, e);
     expose_requests(e, node);
     expose_load(e, node);
     expose_cluster(e, node);

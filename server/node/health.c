@@ -8,3 +8,345 @@
  * Checks run on any thread, for every probe. They must not wait for a disk or for another node.
  */
 #include "server/node/node_parts.h"
+
+#include <stdio.h>
+
+enum {
+    ROLE_VOTER = 1,             /* RAFT_VOTER, which this layer does not see */
+    ROTATION_WAIT_US = 5000000, /* Shorter waits are a normal part of a rotation. */
+};
+
+/* A group that this node is to hold. */
+struct replica {
+    size_t at;              /* The position in kl_node.groups[]. */
+    struct kl_group *group; /* NULL: it is not open, and the status is not set. */
+    struct kl_group_status status;
+};
+
+/* What a check examines, and where it may write. */
+struct check {
+    struct kl_node *node;
+    const struct replica *replica;     /* NULL in a check of the whole node. */
+    char message[KL_PROBLEM_TEXT_LEN]; /* Replaces the row's message when it is not empty. */
+    char detail[KL_PROBLEM_TEXT_LEN];
+};
+
+static uint64_t now_us(void)
+{
+    return kl_real_clock.mono_us(kl_real_clock.ctx);
+}
+
+/* ---- checks of the whole node ---- */
+
+static bool is_stopping(struct check *c)
+{
+    return atomic_load(&c->node->stopping);
+}
+
+static bool is_starting(struct check *c)
+{
+    return !atomic_load(&c->node->started);
+}
+
+static bool is_sealed(struct check *c)
+{
+    char space[KL_TROUBLE_LEN];
+    const char *why;
+
+    if (c->node->view.witness || atomic_load(&c->node->unsealed)) {
+        return false;
+    }
+    why = kl_node_trouble(c->node, space);
+    (void)snprintf(c->message, sizeof c->message, "%s", why == NULL ? "" : why);
+    return true;
+}
+
+static bool audit_refuses(struct check *c)
+{
+    return !kl_audit_takes(c->node->audit);
+}
+
+static bool audit_loses(struct check *c)
+{
+    return kl_audit_fails(c->node->audit) && kl_audit_takes(c->node->audit);
+}
+
+static bool disk_is_full(struct check *c)
+{
+    return atomic_load(&c->node->disk_full);
+}
+
+static bool rotation_is_blocked(struct check *c)
+{
+    char why[KL_SEAL_WHY_LEN];
+
+    if (kl_rotation_waited_us(c->node->rotation, why) < ROTATION_WAIT_US) {
+        return false;
+    }
+    (void)snprintf(c->detail, sizeof c->detail, "%s", why);
+    return true;
+}
+
+static bool vault_rotation_fails(struct check *c)
+{
+    return kl_rotation_vault_fails(c->node->rotation);
+}
+
+static bool lacks_peer(struct check *c)
+{
+    const struct kl_node *node = c->node;
+    const size_t n = node->view.nodes_n;
+
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_node_info *peer = &node->infos[i];
+        const size_t used = strlen(c->detail);
+
+        if (peer->node_id != node->view.node_id && (peer->marks & KL_NODE_REMOVED) == 0 &&
+            !kl_peers_connected(node->peers, peer->node_id)) {
+            (void)snprintf(c->detail + used, sizeof c->detail - used, "%s%s", used == 0 ? "" : ", ",
+                           peer->name);
+        }
+    }
+    return c->detail[0] != '\0';
+}
+
+/* Returns true when the certificate ends soon or has ended; ends_ms 0: there is none. */
+static bool ends_soon(struct check *c, const char *which, uint64_t ends_ms)
+{
+    const uint64_t now_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
+    char date[KL_DATE_LEN];
+
+    if (ends_ms == 0 || ends_ms >= now_ms + KL_CERT_WARN_DAYS * (uint64_t)KL_DAY_MS) {
+        return false;
+    }
+    kl_validity_date(ends_ms, date);
+    (void)snprintf(c->detail, sizeof c->detail, "the %s certificate is valid until %s", which,
+                   date);
+    return true;
+}
+
+static bool certificate_expires(struct check *c)
+{
+    return ends_soon(c, "node", atomic_load(&c->node->own_ends_ms)) ||
+           ends_soon(c, "CA", atomic_load(&c->node->ca_ends_ms)) ||
+           ends_soon(c, "HTTPS", atomic_load(&c->node->https_ends_ms));
+}
+
+static bool backups_fail(struct check *c)
+{
+    uint64_t made;
+    uint64_t failing;
+
+    kl_steward_backups(c->node->steward, &made, &failing);
+    return failing != 0;
+}
+
+static bool purges_are_held(struct check *c)
+{
+    struct kl_clock_view clock;
+
+    kl_node_clock_view(c->node->clock, &clock);
+    (void)snprintf(c->detail, sizeof c->detail, "%s", clock.held ? clock.why : "");
+    return clock.held;
+}
+
+/* ---- checks of each group ---- */
+
+static bool is_closed(struct check *c)
+{
+    return c->replica->group == NULL;
+}
+
+static bool has_no_leader(struct check *c)
+{
+    return c->replica->status.leader_id == 0;
+}
+
+/* A rolling restart waits for this, so that it does not stop the next node too early. */
+static bool is_behind(struct check *c)
+{
+    const struct replica *r = c->replica;
+    uint64_t applied;
+    uint64_t age_us;
+
+    return r->status.leader_id != 0 &&
+           (r->status.applied_ms == 0 || kl_group_age(r->group, &applied, &age_us) != KL_OK ||
+            age_us > KL_VIEW_LEASE_US);
+}
+
+static bool withholds(struct check *c)
+{
+    return kl_group_withholds(c->replica->group);
+}
+
+static bool does_not_vote(struct check *c)
+{
+    const struct kl_node *node = c->node;
+    const struct kl_group_status *status = &c->replica->status;
+
+    for (size_t i = 0; i < status->members_n; i++) {
+        if (status->members[i].node_id == node->view.node_id &&
+            status->members[i].role == ROLE_VOTER) {
+            return false;
+        }
+    }
+    return (node->infos[kl_node_position(node, node->view.node_id)].marks & KL_NODE_STANDBY) == 0;
+}
+
+/* A round of shredding begins a quarter of shred_within after a purge, and is retried every
+ * sixteenth. A known obstacle is reported after two retries, any other delay when the time is up. */
+static bool shredding_is_blocked(struct check *c)
+{
+    const uint64_t within_us = (uint64_t)c->node->config.shred_within_ms * 1000;
+    const uint64_t since_us = atomic_load(&c->node->shredded_us[c->replica->at]);
+    const uint64_t waited_us = since_us == 0 ? 0 : now_us() - since_us;
+    const char *why = kl_group_pins(c->replica->group) != 0 ? "a backup still reads the data"
+                      : atomic_load(&c->node->disk_full)    ? "the disk is full"
+                                                            : NULL;
+
+    (void)snprintf(c->detail, sizeof c->detail, "%s",
+                   why == NULL ? "it has taken longer than shred_within" : why);
+    return waited_us > (why == NULL ? within_us : within_us / 8 * 3);
+}
+
+/* ---- the table ---- */
+
+enum scope {
+    LIFE,     /* The node, also before its parts exist. */
+    NODE,     /* The node, once it has started. */
+    GROUPS,   /* Each group that the node is to hold. The message follows "group N ". */
+    REPLICAS, /* The same, but only groups that are open. */
+};
+
+/* The worst come first. */
+static const struct kind {
+    const char *name;
+    enum kl_severity severity;
+    enum scope scope;
+    bool (*is_present)(struct check *c);
+    const char *message, *advice;
+} kinds[] = {
+    {"stopping", KL_SEVERITY_CRITICAL, LIFE, is_stopping, "the node is stopping",
+     "Wait until it has stopped, then start it again."},
+    {"starting", KL_SEVERITY_CRITICAL, LIFE, is_starting, "the node is starting",
+     "Wait until it has opened its data."},
+    {"sealed", KL_SEVERITY_CRITICAL, NODE, is_sealed, "the node is sealed",
+     "Give it the seal file, the token or the shares that its log asks for."},
+    {"audit_refusing", KL_SEVERITY_CRITICAL, NODE, audit_refuses,
+     "the audit trail cannot be written, so audited calls are refused",
+     "Free space for audit_file, or repair the other destinations in audit_to."},
+    {"group_closed", KL_SEVERITY_CRITICAL, GROUPS, is_closed, "is not open",
+     "Look at the node's log."},
+    {"no_leader", KL_SEVERITY_CRITICAL, REPLICAS, has_no_leader, "has no leader",
+     "Check that a majority of the group's nodes run and reach each other."},
+    {"behind", KL_SEVERITY_CRITICAL, REPLICAS, is_behind, "has not caught up here",
+     "If this lasts, check the node's disk and its connection to the leader."},
+    {"purge_overdue", KL_SEVERITY_CRITICAL, REPLICAS, withholds, "first destroys what was purged",
+     "Wait; this takes 30 seconds at most."},
+    {"disk_full", KL_SEVERITY_WARNING, NODE, disk_is_full, "no disk space",
+     "Free space in the file system of data_dir, or enlarge it."},
+    {"audit_losing", KL_SEVERITY_WARNING, NODE, audit_loses,
+     "the audit trail cannot be written, so records are lost",
+     "Free space for audit_file, or repair the other destinations in audit_to."},
+    {"rotation_blocked", KL_SEVERITY_WARNING, NODE, rotation_is_blocked,
+     "the root key rotation is blocked",
+     "Let the backup end, or bring back the node that it waits for; see kluis operator "
+     "key-status."},
+    {"vault_rotation_failing", KL_SEVERITY_WARNING, NODE, vault_rotation_fails,
+     "the rotation of a vault's key fails", "The node's log names the vault and the cause."},
+    {"shredding_blocked", KL_SEVERITY_WARNING, REPLICAS, shredding_is_blocked,
+     "cannot shred purged data yet",
+     "Let the backup end, or free disk space; see kluis vault purge-status and the node's log."},
+    {"peer_disconnected", KL_SEVERITY_NOTICE, NODE, lacks_peer, "another node is not connected",
+     "Check that node's process, its peer_address and its certificate."},
+    {"not_voting", KL_SEVERITY_NOTICE, REPLICAS, does_not_vote, "has no vote from this node yet",
+     "Wait until it has caught up. A new disk needs kluis cluster replace-node."},
+    {"certificate_expiring", KL_SEVERITY_NOTICE, NODE, certificate_expires,
+     "a certificate needs to be renewed", "Renew it, then send the node SIGHUP."},
+    {"backups_failing", KL_SEVERITY_NOTICE, NODE, backups_fail, "scheduled backups fail",
+     "The node's log names the vault and the cause."},
+    {"purges_held", KL_SEVERITY_NOTICE, NODE, purges_are_held, "scheduled purges wait",
+     "Correct the clocks, or confirm them with kluis cluster confirm-time."},
+};
+
+/* ---- running the checks ---- */
+
+static void check_node(struct kl_node *node, const struct kind *kind, struct kl_problem *p)
+{
+    struct check c = {.node = node};
+
+    p->present = kind->is_present(&c);
+    (void)snprintf(p->message, sizeof p->message, "%s",
+                   c.message[0] == '\0' ? kind->message : c.message);
+    memcpy(p->detail, c.detail, sizeof p->detail);
+}
+
+static void check_groups(struct kl_node *node, const struct kind *kind, struct kl_problem *p)
+{
+    struct replica r;
+
+    for (r.at = 0; r.at < node->groups_n; r.at++) {
+        const uint16_t id = node->groups[r.at];
+        struct kl_host_uv *host = atomic_load(&node->hosts[r.at]);
+        struct check c = {.node = node, .replica = &r};
+
+        if (!node->view.votes(node, id, node->view.node_id) ||
+            (host == NULL && kind->scope == REPLICAS)) {
+            continue;
+        }
+        r.group = host == NULL ? NULL : kl_host_uv_group(host);
+        if (r.group != NULL) {
+            kl_group_status(r.group, &r.status);
+        }
+        if (!kind->is_present(&c)) {
+            continue;
+        }
+        if (!p->present) {
+            (void)snprintf(p->message, sizeof p->message, "group %u %.200s", (unsigned)id,
+                           c.message[0] == '\0' ? kind->message : c.message);
+            memcpy(p->detail, c.detail, sizeof p->detail);
+        }
+        p->present = true;
+        p->groups[p->groups_n++] = id;
+    }
+}
+
+void kl_node_problems(void *ctx, kl_problem_fn fn, void *arg)
+{
+    struct kl_node *node = ctx;
+    const bool started = atomic_load(&node->started);
+
+    for (const struct kind *k = kinds; k < kinds + sizeof kinds / sizeof kinds[0]; k++) {
+        struct kl_problem p = {.kind = k->name, .severity = k->severity, .advice = k->advice};
+
+        if (k->scope == LIFE || (started && k->scope == NODE)) {
+            check_node(node, k, &p);
+        } else if (started) {
+            check_groups(node, k, &p);
+        }
+        fn(arg, &p);
+    }
+}
+
+void kl_node_watch_shredding(struct kl_node *node)
+{
+    for (size_t i = 0; i < node->groups_n; i++) {
+        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
+        struct kl_group_status status;
+        uint64_t applied;
+        uint64_t age_us;
+
+        if (host == NULL) {
+            continue;
+        }
+        /* The time advances with every heartbeat while nothing is left to shred. It also stands
+         * still at a replica that is cut off, which is a problem of another kind. */
+        kl_group_status(kl_host_uv_group(host), &status);
+        if (status.shredded_ms != node->shredded_ms[i] || status.leader_id == 0 ||
+            kl_group_age(kl_host_uv_group(host), &applied, &age_us) != KL_OK ||
+            age_us > KL_VIEW_LEASE_US || atomic_load(&node->shredded_us[i]) == 0) {
+            node->shredded_ms[i] = status.shredded_ms;
+            atomic_store(&node->shredded_us[i], now_us());
+        }
+    }
+}

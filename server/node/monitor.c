@@ -16,56 +16,22 @@ struct kl_monitor {
     struct kl_survey *survey; /* NULL: not attached */
 };
 
-/* NULL: nothing. Being caught up is asked for so that a rolling restart waits for it. */
-static const char *group_lacks(struct kl_group *group)
-{
-    struct kl_group_status status;
-    uint64_t applied;
-    uint64_t age_us;
-
-    if (group == NULL) {
-        return "is not open";
-    }
-    kl_group_status(group, &status);
-    if (status.leader_id == 0) {
-        return "has no leader";
-    }
-    if (status.applied_ms == 0 || kl_group_age(group, &applied, &age_us) != KL_OK ||
-        age_us > KL_VIEW_LEASE_US) {
-        return "has not caught up here";
-    }
-    return kl_group_withholds(group) ? "first destroys what was purged" : NULL;
-}
-
-/* Under the lock. A full disk is no reason by itself: reads go on. */
+/* Under the lock. The health model needs the node's parts, which only exist while attached. */
 static bool is_ready(const struct kl_monitor *m, char *why, size_t why_len)
 {
-    const struct kl_node_view *view = &m->node->view;
-    const bool stopping = atomic_load(&m->node->stopping);
+    struct kl_problem worst = {.present = false};
 
-    if (stopping || m->survey == NULL) {
-        (void)snprintf(why, why_len, "the node is %s", stopping ? "stopping" : "starting");
+    if (m->survey == NULL) {
+        (void)snprintf(why, why_len, "the node is %s",
+                       atomic_load(&m->node->stopping) ? "stopping" : "starting");
         return false;
     }
-    if (!view->witness && view->sealed(view->ctx)) {
-        char space[KL_TROUBLE_LEN];
-        const char *trouble = view->trouble(view->ctx, space);
-
-        (void)snprintf(why, why_len, "%s", trouble == NULL ? "the node is sealed" : trouble);
-        return false;
+    kl_node_problems(m->node, kl_problem_keep_worst, &worst);
+    if (!worst.present || worst.severity != KL_SEVERITY_CRITICAL) {
+        return true;
     }
-    for (size_t i = 0; i < view->groups_n; i++) {
-        const uint16_t id = view->groups[i];
-        const char *lack = view->votes(view->ctx, id, view->node_id)
-                               ? group_lacks(view->group(view->ctx, id))
-                               : NULL;
-
-        if (lack != NULL) {
-            (void)snprintf(why, why_len, "group %u %s", (unsigned)id, lack);
-            return false;
-        }
-    }
-    return true;
+    (void)snprintf(why, why_len, "%.*s", (int)why_len - 1, worst.message);
+    return false;
 }
 
 static bool on_ready(void *arg, char *why, size_t why_len)

@@ -135,6 +135,9 @@ static void view_counters(void *ctx, void (*fn)(void *arg, const char *name, uin
     struct kl_net_counters net;
     uint64_t backups, failing;
 
+    if (!atomic_load(&node->started)) {
+        return; /* Another node can ask before the steward exists. */
+    }
     kl_dispatch_counters(node->dispatch, &c);
     kl_net_counters(node->net, &net);
     fn(arg, "calls_total", c.calls);
@@ -292,6 +295,7 @@ static void lay_out(struct kl_node *node)
         .member_address = view_member_address,
         .sealed = view_sealed,
         .trouble = kl_node_trouble,
+        .problems = kl_node_problems,
         .counters = view_counters,
         .may_add = kl_node_may_add,
         .may_leave = kl_node_may_leave,
@@ -644,8 +648,13 @@ static enum kl_status open_gate(struct kl_node *node, char *err, size_t err_len)
         .agreed = kl_node_clock_agreed(node->clock),
         .entropy = &kl_real_entropy,
     };
+    const enum kl_status st = kl_gate_new(&o, &node->gate, err, err_len);
 
-    return kl_gate_new(&o, &node->gate, err, err_len);
+    if (st == KL_OK) {
+        kl_log(KL_LOG_INFO, "node", "HTTPS is served address=%s port=%u", o.address,
+               (unsigned)kl_gate_port(node->gate));
+    }
+    return st;
 }
 
 enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **out,
@@ -679,6 +688,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
         st = node->warden == NULL ? KL_OK : kl_warden_start(node->warden);
         st = st == KL_OK ? kl_steward_start(node, &node->steward) : st;
         st = st == KL_OK ? kl_verifier_start(node->verifier) : st;
+        atomic_store(&node->started, st == KL_OK);
     }
     if (st == KL_OK) {
         *exit_code = KL_EXIT_NETWORK;

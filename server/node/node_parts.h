@@ -106,7 +106,11 @@ struct kl_node {
     unsigned disk_rounds; /* of the steward, since it is not so any more, or has become so */
     /* This process has begun the cluster, and met no node of an older release (server/node/level.h). */
     atomic_bool newborn;
+    atomic_bool started; /* The groups and the steward exist. */
     atomic_bool stopping;
+    /* As groups[]: the shredded_ms that the steward saw last, and since when (monotonic). */
+    uint64_t shredded_ms[KL_GROUPS_MAX];
+    atomic_ullong shredded_us[KL_GROUPS_MAX];
     atomic_ullong
         told_leader[KL_GROUPS_MAX]; /* of groups not held here, as members said; 0 = none */
 };
@@ -163,6 +167,8 @@ KL_MUST_USE enum kl_status kl_node_check_data(const struct kl_config *config, ch
 KL_MUST_USE enum kl_status kl_node_check_audit(const struct kl_config *config, char *err,
                                                size_t err_len);
 
+/* Returns true when the data directory has files of the group's log. */
+bool kl_node_has_log(const struct kl_config *config, unsigned group);
 /* Has the directory's log in the data directory never held anything? */
 bool kl_node_is_fresh(const struct kl_config *config);
 
@@ -170,6 +176,20 @@ bool kl_node_is_fresh(const struct kl_config *config);
 
 /* Closes the private keys that this node has open and the state does not keep any more. */
 void kl_node_sweep_keys(struct kl_node *node);
+
+/* ---- health.c ---- */
+
+/* For struct kl_node_view. Any thread, until the node's groups close. */
+void kl_node_problems(void *ctx, kl_problem_fn fn, void *arg);
+/* Notes when each group last made progress with shredding. The steward's thread. */
+void kl_node_watch_shredding(struct kl_node *node);
+
+/* ---- regions.c ---- */
+
+/* Returns KL_INVALID_ARGUMENT, with a line in err, when the configuration has a region with vaults
+ * that the cluster was not created with. Reads data_dir, but does not need its lock. */
+KL_MUST_USE enum kl_status kl_node_check_regions(const struct kl_config *config, char *err,
+                                                 size_t err_len);
 
 /* ---- trouble.c ---- */
 

@@ -10,6 +10,9 @@
 
 enum { REQUEST_MAX = KL_KEY_MAX + 64, AGAIN_US = 60000000 /* a failure is logged */ };
 
+/* A step ends within five seconds, so an older outcome is that of work which has ended or moved. */
+enum { RECENT_US = 10000000 };
+
 static const char rewrap[] = "/kluis.v1.Internal/Rewrap";
 
 /* Calls of one kind, of which one is under way at most. */
@@ -19,6 +22,7 @@ struct lane {
     uint8_t vault_id[KL_ID_LEN];
     char vault[KL_VAULT_NAME_MAX + 1];
     uint64_t said_us;
+    atomic_ullong failed_us; /* When a step last failed permanently; 0: never. */
 };
 
 struct kl_rotation {
@@ -31,7 +35,14 @@ struct kl_rotation {
     pthread_mutex_t lock; /* guards what follows */
     struct kl_rotation_view progress;
     struct kl_key after; /* in the group that is seen to */
+    uint64_t waits_us;   /* Since when the steps have waited without progress; 0: they do not. */
+    uint64_t stepped_us; /* When the last step ended. */
 };
+
+static bool is_recent(uint64_t us)
+{
+    return us != 0 && kl_real_clock.mono_us(kl_real_clock.ctx) - us < RECENT_US;
+}
 
 static void call(struct kl_rotation *r, struct lane *lane, uint16_t group, const char *method,
                  const ProtobufCMessage *request, kl_finisher_reply_fn done, void *arg)
@@ -62,6 +73,9 @@ static void vault_stepped(void *arg, enum kl_status status, struct kl_bytes resp
     struct lane *lane = arg;
 
     (void)response;
+    if (status == KL_CRYPTO || status == KL_CORRUPT) {
+        atomic_store(&lane->failed_us, now_us);
+    }
     if ((status == KL_CRYPTO || status == KL_CORRUPT) &&
         (lane->said_us == 0 || now_us - lane->said_us > AGAIN_US)) {
         lane->said_us = now_us;
@@ -93,6 +107,19 @@ void kl_rotation_of_vaults(struct kl_rotation *r, uint16_t group, const struct k
 
 /* ---- the root key ---- */
 
+/* Under the lock. */
+static void note_wait(struct kl_rotation *r, bool progressed)
+{
+    const bool continues = r->waits_us != 0 && is_recent(r->stepped_us);
+
+    r->stepped_us = kl_real_clock.mono_us(kl_real_clock.ctx);
+    if (progressed || r->progress.waits[0] == 0) {
+        r->waits_us = 0;
+    } else if (!continues) {
+        r->waits_us = r->stepped_us;
+    }
+}
+
 static void root_stepped(void *arg, enum kl_status status, struct kl_bytes response)
 {
     struct kl_rotation *r = arg;
@@ -112,6 +139,7 @@ static void root_stepped(void *arg, enum kl_status status, struct kl_bytes respo
         (void)snprintf(p->waits, sizeof p->waits, "group %u: %s",
                        (unsigned)r->node->groups[p->groups_done], kl_status_info(status)->text);
     }
+    note_wait(r, a != NULL && (a->done || a->count != 0));
     (void)pthread_mutex_unlock(&r->lock);
     kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
     atomic_store(&r->root.busy, false);
@@ -187,6 +215,27 @@ void kl_rotation_view(struct kl_rotation *r, struct kl_rotation_view *out)
     (void)pthread_mutex_lock(&r->lock);
     *out = r->progress;
     (void)pthread_mutex_unlock(&r->lock);
+}
+
+uint64_t kl_rotation_waited_us(struct kl_rotation *r, char why[KL_SEAL_WHY_LEN])
+{
+    uint64_t us;
+
+    (void)pthread_mutex_lock(&r->lock);
+    us = r->waits_us != 0 && is_recent(r->stepped_us) ? r->stepped_us - r->waits_us : 0;
+    memcpy(why, r->progress.waits, KL_SEAL_WHY_LEN);
+    (void)pthread_mutex_unlock(&r->lock);
+    return us;
+}
+
+bool kl_rotation_vault_fails(struct kl_rotation *r)
+{
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
+        if (is_recent(atomic_load(&r->vaults[i].failed_us))) {
+            return true;
+        }
+    }
+    return false;
 }
 
 enum kl_status kl_rotation_new(struct kl_node *node, struct kl_rotation **out)

@@ -21,5 +21,11 @@ void kl_rotation_of_root(struct kl_rotation *r, const Kluis__Store__KeyringRecor
 void kl_rotation_of_vaults(struct kl_rotation *r, uint16_t group, const struct kl_view *view);
 /* Any thread. */
 void kl_rotation_view(struct kl_rotation *r, struct kl_rotation_view *out);
+/* Returns for how long the root key rotation that this node leads has made no progress, and puts
+ * the reason in why. Returns 0 when it does not wait. Any thread. */
+uint64_t kl_rotation_waited_us(struct kl_rotation *r, char why[KL_SEAL_WHY_LEN]);
+/* Returns true when a step in the rotation of a vault's key has recently failed with an error that
+ * does not pass by itself. Any thread. */
+bool kl_rotation_vault_fails(struct kl_rotation *r);
 
 #endif

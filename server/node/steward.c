@@ -377,6 +377,7 @@ static void *run(void *arg)
         }
         look_for_others(s);
         kl_node_watch_space(s->node);
+        kl_node_watch_shredding(s->node);
         kl_node_sweep_keys(s->node);
         kl_node_note_own(s->node);
         (void)pthread_mutex_lock(&s->lock);

@@ -286,7 +286,20 @@ static int health(struct fix *f, const char *service, const char *token)
     return status;
 }
 
-/* Anyone may ask; the answer follows seal and leaders; unknown services are not found. */
+static void report_warning(void *ctx, kl_problem_fn fn, void *arg)
+{
+    (void)ctx;
+    fn(arg, &(struct kl_problem){.severity = KL_SEVERITY_CRITICAL, .present = false});
+    fn(arg, &(struct kl_problem){.severity = KL_SEVERITY_WARNING, .present = true});
+}
+
+static void report_critical(void *ctx, kl_problem_fn fn, void *arg)
+{
+    report_warning(ctx, fn, arg);
+    fn(arg, &(struct kl_problem){.severity = KL_SEVERITY_CRITICAL, .present = true});
+}
+
+/* Anyone may ask; only a critical problem fails the check; unknown services are not found. */
 TEST(health, check)
 {
     struct fix *f = fix_new(1);
@@ -295,11 +308,9 @@ TEST(health, check)
     CHECK_EQ(health(f, "kluis.v1.Secrets", "Bearer wrong"), 1);
     CHECK_EQ(health(f, "kluis.v1.Secret", ""), -1);
     CHECK_EQ(health(f, "kluis.v1.Internal", ""), -1);
-    fake_store_lead(f->stores[1], 0);
-    CHECK_EQ(health(f, "", ""), 2);
-    fake_store_lead(f->stores[1], 2);
+    f->nodes[0].view.problems = report_warning;
     CHECK_EQ(health(f, "", ""), 1);
-    fix_seal(f, &f->nodes[0], true);
+    f->nodes[0].view.problems = report_critical;
     CHECK_EQ(health(f, "", ""), 2);
     fix_free(f);
 }
