@@ -463,6 +463,28 @@ static json_t *backups_failing(const Kluis__V1__ClusterStatusResponse *s)
     return n == NULL ? json_null() : kl_cli_integer(*n);
 }
 
+static json_t *problems_json(const Kluis__V1__ClusterStatusResponse *s)
+{
+    json_t *out = kl_cli_must(json_array());
+
+    for (size_t i = 0; i < s->n_problems; i++) {
+        const Kluis__V1__ClusterStatusResponse__Problem *p = s->problems[i];
+        json_t *row = kl_cli_must(json_object());
+        json_t *groups = kl_cli_must(json_array());
+
+        for (size_t k = 0; k < p->n_groups; k++) {
+            kl_cli_append(groups, kl_cli_integer(p->groups[k]));
+        }
+        kl_cli_put(row, "kind", kl_cli_text(p->kind));
+        kl_cli_put(row, "severity", kl_cli_text(p->severity));
+        kl_cli_put(row, "message", kl_cli_text(p->message));
+        kl_cli_put(row, "advice", kl_cli_text(p->advice));
+        kl_cli_put(row, "groups", groups);
+        kl_cli_append(out, row);
+    }
+    return out;
+}
+
 /* What one node says of itself, into its row. When its certificate ends others know since it greeted them last: it
  * may have a new one. */
 static void note_answer(json_t *row, const char *state, const Kluis__V1__ClusterStatusResponse *s)
@@ -476,6 +498,7 @@ static void note_answer(json_t *row, const char *state, const Kluis__V1__Cluster
     kl_cli_put(row, "backupsFailing", s == NULL ? json_null() : backups_failing(s));
     kl_cli_put(row, "outside",
                s == NULL ? json_null() : json_boolean(kl_cli_stand_of(s) == KL_CLI_OUTSIDE));
+    kl_cli_put(row, "problems", s == NULL ? json_null() : problems_json(s));
     if (own != NULL && own->certificate_ends_ms != 0) {
         kl_cli_put(row, "certificateEnds", kl_cli_date(own->certificate_ends_ms / 1000));
     }
@@ -609,19 +632,22 @@ static const struct kl_cli_column member_rows[] = {
     {"BEHIND", "lagEntries"}, {"BEHIND_S", "lagSeconds"}, {"APPLIED", "appliedIndex"},
 };
 
-/* Members of all groups as rows of one table. */
-static json_t *flat_members(const json_t *groups)
+static const struct kl_cli_column problem_rows[] = {
+    {"NAME", "name"}, {"SEVERITY", "severity"}, {"PROBLEM", "message"}, {"ADVICE", "advice"}};
+
+/* Returns the items of each parent's `list` as rows of one table, with the parent's `key` added. */
+static json_t *flatten(const json_t *parents, const char *list, const char *key)
 {
     json_t *out = kl_cli_must(json_array());
 
-    for (size_t g = 0; g < json_array_size(groups); g++) {
-        const json_t *group = json_array_get(groups, g);
-        const json_t *members = json_object_get(group, "members");
+    for (size_t p = 0; p < json_array_size(parents); p++) {
+        const json_t *parent = json_array_get(parents, p);
+        const json_t *items = json_object_get(parent, list);
 
-        for (size_t i = 0; i < json_array_size(members); i++) {
-            json_t *row = kl_cli_must(json_copy(json_array_get(members, i)));
+        for (size_t i = 0; i < json_array_size(items); i++) {
+            json_t *row = kl_cli_must(json_copy(json_array_get(items, i)));
 
-            kl_cli_put(row, "group", json_incref(json_object_get(group, "group")));
+            kl_cli_put(row, key, json_incref(json_object_get(parent, key)));
             kl_cli_append(out, row);
         }
     }
@@ -646,7 +672,8 @@ static json_t *failovers(const json_t *groups)
 static int print_tables(struct kl_cli *cli, json_t *result)
 {
     FILE *out = cli->world->out;
-    json_t *members = flat_members(json_object_get(result, "groups"));
+    json_t *members = flatten(json_object_get(result, "groups"), "members", "group");
+    json_t *problems = flatten(json_object_get(result, "nodes"), "problems", "name");
     json_t *lost = failovers(json_object_get(result, "groups"));
     int code;
 
@@ -663,6 +690,11 @@ static int print_tables(struct kl_cli *cli, json_t *result)
         (void)fputc('\n', out);
         kl_cli_table(out, lost, COLUMNS(failover_rows));
     }
+    if (json_array_size(problems) != 0) {
+        (void)fputc('\n', out);
+        kl_cli_table(out, problems, COLUMNS(problem_rows));
+    }
+    json_decref(problems);
     json_decref(lost);
     json_decref(members);
     return code;

@@ -7,6 +7,7 @@
  *   writes in west stopped; no disk space on n1
  *
  * It is made of what all nodes together have said (status.c), so it can be read out of the JSON below it.
+ * It is never "all is well" while a node reports a problem (server/node/health.c), whatever its kind.
  */
 #include "client/cli/cluster.h"
 #include "common/buf.h"
@@ -33,7 +34,7 @@ struct verdict {
     struct names unsaved; /* … where scheduled backups fail */
     struct names stopped; /* regions whose vaults have no majority, */
     struct names waiting; /* … a majority and no leader, */
-    struct names refused; /* … a leader without room, */
+    struct names refused; /* … a leader that refuses writes, */
     struct names closed;  /* … or a leader that is sealed */
     struct kl_buf text;
 };
@@ -122,6 +123,107 @@ static bool runs(const json_t *node)
            (strcmp(text_of(node, "state"), "unreachable") != 0 || is_true(node, "connected"));
 }
 
+/* ---------------------------------------------------------------- problems that nodes report */
+
+enum telling {
+    QUOTED,  /* The node's message is part of the sentence. */
+    SYMPTOM, /* It is quoted only when the sentence has not found a cause, such as a lost node. */
+    WORDED,  /* The sentence has words of its own, which also serve for nodes of older releases. */
+};
+
+static enum telling telling_of(const json_t *problem)
+{
+    static const struct {
+        const char *kind;
+        enum telling telling;
+    } kinds[] = {
+        {"no_leader", SYMPTOM},
+        {"behind", SYMPTOM},
+        {"peer_disconnected", SYMPTOM},
+        {"not_voting", SYMPTOM},
+        {"sealed", SYMPTOM},
+        {"disk_full", WORDED},
+        {"purges_held", WORDED},
+        {"certificate_expiring", WORDED},
+        {"backups_failing", WORDED},
+    };
+
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+        if (strcmp(text_of(problem, "kind"), kinds[i].kind) == 0) {
+            return kinds[i].telling;
+        }
+    }
+    return QUOTED;
+}
+
+/* Returns the node's first problem whose `key` has this value, or NULL. */
+static const json_t *find_problem(const json_t *node, const char *key, const char *value)
+{
+    const json_t *problems = json_object_get(node, "problems");
+
+    for (size_t i = 0; !is_true(node, "removed") && i < json_array_size(problems); i++) {
+        if (strcmp(text_of(json_array_get(problems, i), key), value) == 0) {
+            return json_array_get(problems, i);
+        }
+    }
+    return NULL;
+}
+
+/* Appends "n1 and n2: MESSAGE" when nodes[first] is the first node with this message. */
+static void quote(struct verdict *v, const json_t *nodes, size_t first, const char *message)
+{
+    struct names names = {.n = 0};
+
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        if (find_problem(json_array_get(nodes, i), "message", message) == NULL) {
+            continue;
+        }
+        if (i < first) {
+            return;
+        }
+        add(&names, name_of(json_array_get(nodes, i)));
+    }
+    tell(v, "", &names, ": ", ": ");
+    put(v, message);
+}
+
+static void quote_all(struct verdict *v, const json_t *nodes, enum telling telling)
+{
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        const json_t *node = json_array_get(nodes, i);
+        const json_t *problems = json_object_get(node, "problems");
+
+        for (size_t k = 0; !is_true(node, "removed") && k < json_array_size(problems); k++) {
+            if (telling_of(json_array_get(problems, k)) == telling) {
+                quote(v, nodes, i, text_of(json_array_get(problems, k), "message"));
+            }
+        }
+    }
+}
+
+/* Returns true when a critical problem keeps the node from serving the group. */
+static bool refuses_calls(const json_t *node, const json_t *group_id)
+{
+    const json_t *problems = json_object_get(node, "problems");
+
+    for (size_t i = 0; i < json_array_size(problems); i++) {
+        const json_t *problem = json_array_get(problems, i);
+        const json_t *groups = json_object_get(problem, "groups");
+        bool affected = json_array_size(groups) == 0;
+
+        for (size_t k = 0; k < json_array_size(groups); k++) {
+            affected = affected || json_equal(json_array_get(groups, k), group_id) != 0;
+        }
+        if (affected && telling_of(problem) == QUOTED &&
+            strcmp(text_of(problem, "severity"), "critical") == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---------------------------------------------------------------- the state of a node */
+
 static void look_at_node(struct verdict *v, const json_t *node, const char *soon)
 {
     const char *name = name_of(node);
@@ -145,6 +247,9 @@ static void look_at_node(struct verdict *v, const json_t *node, const char *soon
         add(&v->unsaved, name);
     }
     if (ends[0] != '\0' && soon[0] != '\0' && strcmp(ends, soon) < 0) { /* both RFC 3339, in UTC */
+        add(&v->ending, name);
+    }
+    if (find_problem(node, "kind", "certificate_expiring") != NULL) { /* also that of HTTPS */
         add(&v->ending, name);
     }
 }
@@ -177,6 +282,9 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
 
     if (!runs(leader) || (told && !is_true(group, "lease"))) {
         return has_majority(result, group) ? &v->waiting : &v->stopped;
+    }
+    if (refuses_calls(leader, json_object_get(group, "group"))) {
+        return &v->refused;
     }
     return is_true(leader, "diskFull")                       ? &v->refused
            : strcmp(text_of(leader, "state"), "sealed") == 0 ? &v->closed
@@ -237,7 +345,7 @@ static void look_for_filling(struct verdict *v, const json_t *result, const json
 /* ---------------------------------------------------------------- the sentence */
 
 /* `directory`: what is wrong with the group that all nodes vote in; it matters by itself only when the others go on. */
-static void compose(struct verdict *v, const struct names *directory)
+static void compose(struct verdict *v, const json_t *nodes, const struct names *directory)
 {
     const bool vaults =
         v->stopped.n + v->waiting.n + v->refused.n + v->closed.n == 0; /* can be written to */
@@ -251,6 +359,7 @@ static void compose(struct verdict *v, const struct names *directory)
     tell(v, "", &v->far, " does not answer here", " do not answer here");
     tell(v, "", &v->sealed, " is sealed, its log says why", " are sealed, their logs say why");
     tell(v, "no disk space on ", &v->full, "", "");
+    quote_all(v, nodes, QUOTED);
     if (vaults && directory != NULL) {
         put(v, v->text.len == 0 ? "" : "; ");
         put(v, "writes go on, but no vault can be made or purged");
@@ -259,6 +368,9 @@ static void compose(struct verdict *v, const struct names *directory)
     }
     tell(v, "", &v->filling, " does not vote yet", " do not vote yet");
     tell(v, "", &v->deaf, " refuses this token", " refuse this token");
+    if (v->text.len == 0) {
+        quote_all(v, nodes, SYMPTOM);
+    }
     tell(v, "the certificate ends soon of ", &v->ending, "", "");
     tell(v, "scheduled backups fail on ", &v->unsaved, "", "");
 }
@@ -297,11 +409,14 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
     if (all) {
         look_for_lost(v, result, first);
     }
-    compose(v, directory);
+    compose(v, nodes, directory);
     if (is_true(clock, "purgesHeld")) {
         put(v, v->text.len == 0 ? "" : "; ");
         put(v, "scheduled purges wait: ");
         put(v, text_of(clock, "reason"));
+    }
+    if (v->text.len == 0) {
+        quote_all(v, nodes, WORDED); /* Only another node than the first may hold purges. */
     }
     put(v, v->text.len == 0 ? "all is well" : "");
     out = kl_cli_must(json_stringn((const char *)v->text.ptr, v->text.len));

@@ -28,6 +28,7 @@ name = audit
 geography = audit
 subscription = 00000000-0000-0000-0000-000000000000
 [this]
+listen_metrics = 127.0.0.1:0
 node = n1
 listen_client = 127.0.0.1:0
 listen_peer = 127.0.0.1:0
@@ -67,6 +68,7 @@ start() {
     export KLUIS_ENDPOINT=127.0.0.1:$port
 }
 stop() { kill "$1" $pid; wait $pid || true; }
+get() { curl -s --noproxy '*' -m 30 "127.0.0.1:$(sed -n 's/.*metrics are served.* port=//p' log)$1" "${@:2}"; }
 counter() { kluis cluster status --query "counters.$1" -o tsv; }
 
 start
@@ -83,10 +85,17 @@ done
 grep -q 'audit trail takes no records.*nothing was done' err || fail "not refused, or not clearly: $(cat err)"
 [ "$(counter audit_fails)" = 1 ] || fail "the status does not tell that the trail fails"
 [ "$(counter audit_lost_total)" -gt 0 ] || fail "nothing is counted as lost"
-kluis health -o none || fail "health does not answer while the trail fails"
+! kluis health -o tsv >said || fail "health is content while calls are refused"
+grep -q 'NOT_SERVING.*audit trail cannot be written' said || fail "health does not say why: $(cat said)"
+kluis cluster status --query health -o tsv >said
+grep -q '^writes in .* stopped; .*audited calls are refused$' said || fail "the status does not say why: $(cat said)"
+! get /readyz -f || fail "ready while calls are refused"
+get /readyz | grep -q 'audit trail cannot be written' || fail "/readyz does not say why"
+get /metrics | grep '^kluis_problem{kind="audit_refusing".* 1$' >/dev/null || fail "the metric does not show it"
 
 rm trail/ballast
 kluis secret set --vault-name team -n db --value third -o none || fail "refused although there is room again"
+kluis health -o none || fail "not healthy although there is room again"
 kluis audit verify trail/audit.log >said || fail "not whole after a full disk: $(cat said)"
 grep -q '"operationName":"AuditRecordsLost"' trail/audit.log || fail "the trail does not tell what it lacks"
 

@@ -21,6 +21,10 @@ struct view {
     unsigned filling;  /* node that does not vote in west yet; 0 = none */
     const char *held;  /* scheduled purges wait, because … */
     bool one_asked;
+    struct {
+        const char *kind, *severity, *message; /* kind NULL: the node reports none */
+        int group;                             /* 0: the whole node */
+    } problem[NODES];
 };
 
 static const char *const regions[NODES] = {"west", "west", "east", "east", "hill"};
@@ -29,15 +33,25 @@ static json_t *node_json(const struct view *view, size_t i, uint64_t now_s)
 {
     const char *state = view->state[i] == NULL ? "up" : view->state[i];
     const unsigned days = view->certificate_days[i] == 0 ? 800 : view->certificate_days[i];
+    json_t *node;
     char name[8];
 
     (void)snprintf(name, sizeof name, "n%zu", i + 1);
-    return json_pack("{s:i, s:s, s:s, s:s, s:b, s:b, s:b, s:b, s:o}", "nodeId", (int)i + 1, "name",
-                     name, "region", regions[i], "state", state, "connected",
-                     strcmp(state, "unreachable") != 0 || view->reached[i], "removed",
-                     strcmp(state, "removed") == 0, "diskFull", view->disk_full[i], "outside",
-                     view->outside[i], "certificateEnds",
-                     kl_cli_date(now_s + (uint64_t)days * DAY_S));
+    node =
+        json_pack("{s:i, s:s, s:s, s:s, s:b, s:b, s:b, s:b, s:o}", "nodeId", (int)i + 1, "name",
+                  name, "region", regions[i], "state", state, "connected",
+                  strcmp(state, "unreachable") != 0 || view->reached[i], "removed",
+                  strcmp(state, "removed") == 0, "diskFull", view->disk_full[i], "outside",
+                  view->outside[i], "certificateEnds", kl_cli_date(now_s + (uint64_t)days * DAY_S));
+    if (view->problem[i].kind != NULL) {
+        const int group = view->problem[i].group;
+
+        kl_cli_put(node, "problems",
+                   json_pack("[{s:s, s:s, s:s, s:o}]", "kind", view->problem[i].kind, "severity",
+                             view->problem[i].severity, "message", view->problem[i].message,
+                             "groups", group == 0 ? json_array() : json_pack("[i]", group)));
+    }
+    return node;
 }
 
 static json_t *group_json(const struct view *view, size_t g)
@@ -164,4 +178,37 @@ TEST(verdict, later)
     check(&view, "the certificate ends soon of n2; scheduled purges wait: the clocks differ");
     view = (struct view){.certificate_days = {[1] = 31}};
     check(&view, "all is well");
+}
+
+/* A kind of problem that this program has never heard of is quoted, once for all nodes that have it.
+ * A critical one stops the writes of the affected groups that the node leads. */
+TEST(verdict, reported_problems)
+{
+    check(&(struct view){.problem = {{"new", "warning", "it is hot", 0},
+                                     {"newer", "notice", "it is wet", 0},
+                                     {"new", "warning", "it is hot", 0}}},
+          "n1 and n3: it is hot; n2: it is wet; writes go on");
+    check(&(struct view){.problem = {[1] = {"new", "critical", "it burns", 0}}},
+          "n2: it burns; writes go on");
+    check(&(struct view){.problem = {{"new", "critical", "it burns", 0}}},
+          "writes in west and east stopped; n1: it burns");
+    check(&(struct view){.problem = {{"new", "critical", "group 2 burns", 2}}},
+          "writes in east stopped; n1: group 2 burns");
+    check(&(struct view){.state = {[2] = "removed"},
+                         .problem = {[2] = {"new", "critical", "it burns", 0}}},
+          "all is well");
+}
+
+/* A symptom is left out when its cause is named, but it never passes for good health. */
+TEST(verdict, symptoms)
+{
+    struct view view = {.problem = {{"peer_disconnected", "notice", "n3 is not connected", 0}}};
+
+    check(&view, "n1: n3 is not connected");
+    view.state[2] = DOWN;
+    check(&view, "n3 is down; writes go on");
+    check(&(struct view){.problem = {[1] = {"purges_held", "notice", "purges wait", 0}}},
+          "n2: purges wait");
+    check(&(struct view){.problem = {[1] = {"certificate_expiring", "notice", "HTTPS", 0}}},
+          "the certificate ends soon of n2");
 }
