@@ -2,23 +2,26 @@
 import { management } from './api.js';
 import { badge, count, h, heading, notice, quiet, refreshButton, table, time } from './dom.js';
 
-const LAG_MS = 5000; // a busy follower is always a little behind
 const CERTIFICATE_DAYS = 30;
 
 const groupName = ({ id, home }) => (id === 0 ? 'Directory' : `Vaults of ${home} (group ${id})`);
 const endsSoon = (when) => when && Date.parse(when) < Date.now() + CERTIFICATE_DAYS * 86_400_000;
 
-function problems({ nodes, groups, purgesHeld }) {
-  const lags = (name) => groups.some(({ members }) => members.some((each) => each.node === name && each.lagMs > LAG_MS));
+// Nodes of older releases report no problems, only the reason of their health check.
+function problemsOf({ problems, trouble, certificateExpires }) {
+  if (problems.length > 0) return problems.map(({ message, advice }) => `${message}. ${advice}`);
+  return [trouble && `${trouble}.`, endsSoon(certificateExpires) && `the certificate is valid for less than ${CERTIFICATE_DAYS} days.`].filter(Boolean);
+}
+
+function problems({ nodes, groups }) {
+  const reporters = new Map(); // Each text is shown once, with all the nodes that report it.
+  for (const node of nodes) {
+    for (const text of problemsOf(node)) reporters.set(text, [...(reporters.get(text) ?? []), node.name]);
+  }
   return [
     ...groups.map((group) => !group.leader && `${groupName(group)}: no leader.`),
-    ...nodes.flatMap(({ name, region, answers, trouble, certificateExpires }) => [
-      !answers && `${name} in ${region} does not answer.`,
-      answers && lags(name) && `${name} is behind.`,
-      trouble && `${name}: ${trouble}.`,
-      endsSoon(certificateExpires) && `The certificate of ${name} is valid for less than ${CERTIFICATE_DAYS} days.`,
-    ]),
-    purgesHeld && `Scheduled purges wait: ${purgesHeld}.`,
+    ...nodes.map(({ name, region, answers }) => !answers && `${name} in ${region} does not answer.`),
+    ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
   ].filter(Boolean);
 }
 
@@ -28,11 +31,17 @@ function nodeState({ answers, trouble, drained }) {
   return drained ? badge('Drained') : badge('Up', 'good');
 }
 
+// A member that is not connected lacks nothing while nobody writes, but it would miss the next write.
+function memberLag({ connected, lagEntries, lagMs }) {
+  const lacks = lagEntries ? `${count(lagEntries, 'entry', 'entries')}, ${(lagMs / 1000).toFixed(1)} s` : null;
+  if (!connected) return lacks ? `not connected, ${lacks}` : 'not connected';
+  return lacks ?? 'not known';
+}
+
 function lag({ members }) {
-  const behind = members.filter((member) => member.lagEntries !== 0);
+  const behind = members.filter((member) => member.lagEntries !== 0 || !member.connected);
   if (behind.length === 0) return members.length > 0 ? 'None' : 'Not known';
-  return behind.map(({ node, lagEntries, lagMs }) =>
-    h('div', {}, `${node}: `, lagEntries === null ? 'not known' : `${count(lagEntries, 'entry', 'entries')}, ${(lagMs / 1000).toFixed(1)} s`));
+  return behind.map((member) => h('div', {}, `${member.node}: ${memberLag(member)}`));
 }
 
 export async function clusterPage() {

@@ -41,29 +41,59 @@ static const char *name_of(const struct survey *s, uint64_t node_id)
     return "";
 }
 
+/* Returns the entry for a node in an answer, or NULL. */
+static const Kluis__V1__NodeStatus *node_in(const Kluis__V1__ClusterStatusResponse *answer,
+                                            uint64_t node_id)
+{
+    for (size_t i = 0; answer != NULL && i < answer->n_nodes; i++) {
+        if (answer->nodes[i]->node_id == node_id) {
+            return answer->nodes[i];
+        }
+    }
+    return NULL;
+}
+
+static json_t *problems_json(const Kluis__V1__ClusterStatusResponse *answer)
+{
+    json_t *out = json_array();
+
+    for (size_t i = 0; answer != NULL && i < answer->n_problems; i++) {
+        const Kluis__V1__ClusterStatusResponse__Problem *p = answer->problems[i];
+
+        (void)json_array_append_new(out, json_pack("{s:s, s:s, s:s, s:s}", "kind", p->kind,
+                                                   "severity", p->severity, "message", p->message,
+                                                   "advice", p->advice));
+    }
+    return out;
+}
+
 static json_t *ask_node(struct kl_exchange *x, const Kluis__V1__NodeStatus *node, struct survey *s)
 {
     const Kluis__V1__HealthCheckRequest check = KLUIS__V1__HEALTH_CHECK_REQUEST__INIT;
     const Kluis__V1__ClusterStatusRequest r = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
     const ProtobufCMessage *response = NULL;
     const char *trouble = NULL;
-    const char *version = NULL;
+    const Kluis__V1__ClusterStatusResponse *answer = NULL;
+    const Kluis__V1__NodeStatus *own;
+    uint64_t ends_ms;
     const bool answers = kl_gate_call_node(x, node->node_id, "/kluis.v1.Health/Check", &check.base,
                                            &response) == KL_OK;
 
     if (answers) {
         trouble = or_null(((const Kluis__V1__HealthCheckResponse *)response)->reason);
         if (kl_gate_call_node(x, node->node_id, status_method, &r.base, &response) == KL_OK) {
-            s->answers[s->n] = (const void *)response;
-            version = s->answers[s->n++]->version;
+            answer = s->answers[s->n++] = (const void *)response;
         }
     }
-    return json_pack(
-        "{s:I, s:s, s:s, s:b, s:b, s:b, s:b, s:s?, s:s?, s:s?}", "id", (json_int_t)node->node_id,
-        "name", node->name, "region", node->region, "witness", node->witness, "standby",
-        node->standby, "drained", node->drained, "answers", answers, "trouble", trouble, "version",
-        version, "certificateExpires",
-        node->certificate_ends_ms == 0 ? NULL : kl_arm_time(x, node->certificate_ends_ms));
+    /* Other nodes only know the certificate from the last handshake, which a renewal outlives. */
+    own = node_in(answer, node->node_id);
+    ends_ms = (own != NULL ? own : node)->certificate_ends_ms;
+    return json_pack("{s:I, s:s, s:s, s:b, s:b, s:b, s:b, s:s?, s:o, s:s?, s:s?}", "id",
+                     (json_int_t)node->node_id, "name", node->name, "region", node->region,
+                     "witness", node->witness, "standby", node->standby, "drained", node->drained,
+                     "answers", answers, "trouble", trouble, "problems", problems_json(answer),
+                     "version", answer == NULL ? NULL : answer->version, "certificateExpires",
+                     ends_ms == 0 ? NULL : kl_arm_time(x, ends_ms));
 }
 
 /* The group as the leader of its latest term has it; NULL: none has answered. */
@@ -82,6 +112,19 @@ static const Kluis__V1__GroupStatus *as_led(const struct survey *s, uint16_t gro
         }
     }
     return best;
+}
+
+/* Returns true when the group's leader has a connection to the member. */
+static bool is_connected(const struct survey *s, const Kluis__V1__GroupStatus *g, uint64_t node_id)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        const Kluis__V1__NodeStatus *member = node_in(s->answers[i], node_id);
+
+        if (s->answers[i]->node_id == g->leader_id) {
+            return member != NULL && member->connected;
+        }
+    }
+    return false;
 }
 
 /* null: this leader has not heard from the member yet. */
@@ -103,10 +146,10 @@ static json_t *group_json(const struct kl_node_view *node, const struct survey *
     for (size_t i = 0; g != NULL && i < g->n_members; i++) {
         const Kluis__V1__GroupStatus__Member *m = g->members[i];
 
-        (void)json_array_append_new(members,
-                                    json_pack("{s:s, s:s, s:o, s:I}", "node",
-                                              name_of(s, m->node_id), "role", m->role, "lagEntries",
-                                              lag_json(g, m), "lagMs", (json_int_t)m->lag_ms));
+        (void)json_array_append_new(
+            members, json_pack("{s:s, s:s, s:b, s:o, s:I}", "node", name_of(s, m->node_id), "role",
+                               m->role, "connected", is_connected(s, g, m->node_id), "lagEntries",
+                               lag_json(g, m), "lagMs", (json_int_t)m->lag_ms));
     }
     return json_pack("{s:i, s:s?, s:s?, s:s?, s:o}", "id", (int)group, "home", place.home, "mirror",
                      place.mirror, "leader", g == NULL ? NULL : name_of(s, g->leader_id), "members",

@@ -301,6 +301,7 @@ class Journeys:
         b.sees("Records of n1 are missing")
         b.click("Cluster")
         refresh_until(b, "n1 in west does not answer")
+        refresh_until(b, "n1: not connected")
         refresh_until(b, "Failed over")
         b.look("cluster-failed-over")
         self.nodes.start("n1")
