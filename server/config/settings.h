@@ -5,7 +5,7 @@
  * geography          backups that one node makes another refuses        no: every group has it on record
  * subscription       vaults that name none get different owners         yes, on all nodes; for new vaults
  * day_ms             none: each group has its own on record             no: the record counts
- * regions, in order  groups get other numbers: a node ends by itself    new ones behind the others only
+ * regions, in order  groups get other numbers: a node ends by itself    no, except regions of witnesses
  * pair               leaders pull a group's members to and fro          yes, on all nodes
  * region geography   as geography                                       no
  * shards             vaults are placed in groups that others lack       no

@@ -132,6 +132,21 @@ out:
     return st;
 }
 
+bool kl_certificate_lacks_host(const char *cert_file, const char *host)
+{
+    X509 *certs[CERTS_MAX] = {NULL};
+    char err[HOST_LEN];
+    size_t n = 0;
+    const bool lacks =
+        load(cert_file, certs, &n, err, sizeof err) == KL_OK &&
+        X509_check_host(certs[0], host, 0, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, NULL) != 1;
+
+    for (size_t i = 0; i < n; i++) {
+        X509_free(certs[i]);
+    }
+    return lacks;
+}
+
 enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out, char *err,
                                 size_t err_len)
 {

@@ -38,6 +38,10 @@ KL_MUST_USE enum kl_status kl_validity_read(const char *cert_file, struct kl_val
 KL_MUST_USE enum kl_status kl_validity_check(const struct kl_validity *v, const char *cert_file,
                                              uint64_t now_ms, char *line, size_t line_len);
 
+/* Returns true when the first certificate of the file is not valid for the DNS name, which may be
+ * a wildcard as "*.example.org". Returns false when the file cannot be read. */
+bool kl_certificate_lacks_host(const char *cert_file, const char *host);
+
 /* "2026-01-02 03:04 UTC" */
 enum { KL_DATE_LEN = 32 };
 void kl_validity_date(uint64_t ms, char out[KL_DATE_LEN]);

@@ -58,7 +58,7 @@ enum kl_status kl_node_check_region(const struct kl_config *config, uint16_t gro
         err, err_len,
         "group %u is of region %s, but the configuration gives it to %s; regions must "
         "keep their order and each a node that serves vaults, be it one that was removed "
-        "from the cluster; new regions stand behind the others",
+        "from the cluster",
         (unsigned)group, record->region, home->name);
     return KL_INVALID_ARGUMENT;
 }

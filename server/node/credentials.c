@@ -149,6 +149,11 @@ static bool has_files(const char *dir, unsigned group)
     return found;
 }
 
+bool kl_node_has_log(const struct kl_config *config, unsigned group)
+{
+    return has_files(config->data_dir, group);
+}
+
 bool kl_node_is_fresh(const struct kl_config *config)
 {
     return !has_files(config->data_dir, 0);
@@ -158,7 +163,11 @@ enum kl_status kl_node_check_groups(const struct kl_config *config, const struct
                                     char *err, size_t err_len)
 {
     struct kl_settings_groups groups = {.noted = {false}};
+    const enum kl_status st = kl_node_check_regions(config, err, err_len);
 
+    if (st != KL_OK) {
+        return st;
+    }
     for (unsigned i = 0; i < KL_GROUPS_MAX; i++) {
         groups.lives[i] = data->opened[i] && has_files(config->data_dir, i);
         /* Groups of a cluster that was made here live from the start; others are filled later. */
@@ -235,6 +244,14 @@ enum kl_status kl_node_check(const struct kl_config *config, char *err, size_t e
     }
     if (st == KL_OK) {
         st = kl_node_check_data(config, err, err_len);
+    }
+    if (st == KL_OK && !kl_config_self(config)->witness) {
+        char why[LINE_LEN] = ""; /* A warning in err must survive. */
+
+        st = kl_warden_check_seal(config, why, sizeof why);
+        if (st != KL_OK) {
+            (void)snprintf(err, err_len, "%s", why);
+        }
     }
     kl_node_close_credentials(node);
     kl_free(node);
@@ -400,6 +417,37 @@ static void warn_of_backups(const struct kl_config *c, void (*fn)(void *arg, con
     }
 }
 
+/* Clients verify these names, so without them HTTPS fails although the node is ready. */
+static void warn_of_https_names(const struct kl_config *c, void (*fn)(void *arg, const char *line),
+                                void *arg)
+{
+    static const char *const fronts[] = {"*.vault", "management", "login", "graph"};
+    char missing[LINE_LEN] = "";
+    char line[2 * LINE_LEN + KL_PATH_MAX];
+
+    if (c->listen_https[0] == '\0' || kl_config_self(c)->witness) {
+        return;
+    }
+    for (size_t i = 0; i < sizeof fronts / sizeof fronts[0]; i++) {
+        const size_t used = strlen(missing);
+        char host[sizeof c->domain + 16];
+
+        (void)snprintf(host, sizeof host, "%s.%s", fronts[i], c->domain);
+        if (kl_certificate_lacks_host(c->https_cert_file, host)) {
+            (void)snprintf(missing + used, sizeof missing - used, "%s%s", used == 0 ? "" : ",",
+                           host);
+        }
+    }
+    if (missing[0] != '\0') {
+        (void)snprintf(line, sizeof line,
+                       "the HTTPS certificate %s lacks the names %s, so HTTPS clients will reject "
+                       "it: issue a certificate with these names and set https_cert_file and "
+                       "https_key_file",
+                       c->https_cert_file, missing);
+        fn(arg, line);
+    }
+}
+
 void kl_node_warn(const struct kl_config *config, const char *path,
                   void (*fn)(void *arg, const char *line), void *arg)
 {
@@ -407,6 +455,7 @@ void kl_node_warn(const struct kl_config *config, const char *path,
     warn_of_regions(config, fn, arg);
     warn_of_files(config, path, fn, arg);
     warn_of_backups(config, fn, arg);
+    warn_of_https_names(config, fn, arg);
 }
 
 uint64_t kl_node_certificate_days(const struct kl_node *node)
@@ -462,6 +511,12 @@ void kl_node_watch(struct kl_node *node)
 }
 
 /* ---- reload ---- */
+
+static void log_warning(void *arg, const char *line)
+{
+    (void)arg;
+    kl_log(KL_LOG_WARN, "node", "%s", line);
+}
 
 /* Whoever forgot to copy the renewed files reads that they are the old ones. */
 static void say_certificates(const struct kl_config *c, const struct kl_certificates *old,
@@ -543,6 +598,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     if (node->warden != NULL) {
         kl_warden_configure(node->warden, config);
     }
+    warn_of_https_names(config, log_warning, NULL);
     node->https = https;
     node->https_told_ms = 0;
     say_certificates(config, &node->certificates, &certificates);

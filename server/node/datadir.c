@@ -52,17 +52,14 @@ static void say_unfinished(char *err, size_t err_len, const char *dir)
 }
 
 /* Writes a whole file so that a crash leaves the old or the new one: temporary, fsync, rename, fsync. */
-static enum kl_status write_file(const char *dir, const char *path, const char *text)
+static enum kl_status replace_file(const char *dir, const char *temp, const char *path,
+                                   const char *text)
 {
-    char temp[PATH_LEN];
     enum kl_status st = KL_IO;
     size_t len = strlen(text);
     int dir_fd = -1;
     int fd = -1;
 
-    if (!join_path(temp, dir, "identity.new")) {
-        return KL_IO;
-    }
     fd = open(temp, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0 || write(fd, text, len) != (ssize_t)len || fsync(fd) != 0) {
         goto out;
@@ -82,6 +79,48 @@ out:
         (void)close(dir_fd);
     }
     return st;
+}
+
+static enum kl_status write_file(const char *dir, const char *path, const char *text)
+{
+    char temp[PATH_LEN];
+
+    return join_path(temp, dir, "identity.new") ? replace_file(dir, temp, path, text) : KL_IO;
+}
+
+enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *text, size_t text_len)
+{
+    char path[PATH_LEN];
+    const int fd = join_path(path, dir, name) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    ssize_t n;
+
+    if (fd < 0) {
+        return KL_NOT_FOUND;
+    }
+    n = read(fd, text, text_len - 1);
+    (void)close(fd);
+    if (n <= 0 || (size_t)n == text_len - 1) {
+        return KL_NOT_FOUND;
+    }
+    text[n] = 0;
+    return KL_OK;
+}
+
+enum kl_status kl_datadir_note_write(const char *dir, const char *name, const char *text)
+{
+    char path[PATH_LEN];
+    char temp[PATH_LEN + 8];
+
+    if (!join_path(path, dir, name)) {
+        return KL_IO;
+    }
+    (void)snprintf(temp, sizeof temp, "%s.new", path);
+    if (replace_file(dir, temp, path, text) != KL_OK) {
+        (void)unlink(temp);
+        (void)unlink(path);
+        return KL_IO;
+    }
+    return KL_OK;
 }
 
 static void identity_text(const char *cluster, uint64_t node_id, const uint8_t uuid[KL_ID_LEN],

@@ -12,6 +12,8 @@
  *                     group N
  *   DIR/identity.restoring   the same, while kluisd restore fills the directory: no node starts with it
  *   DIR/lives       how far this directory and the other nodes' have lived: server/peers/peers_lives.h
+ *   DIR/regions     a note of the regions that the cluster was created with: server/node/regions.c
+ *   DIR/seal-id     a note of the seal that the keyring is under, for --check: server/node/warden.c
  *   DIR/g0 …        one directory per group: log, state, staged
  *   DIR/gN/guest    of a group that this node does not vote in, but has restored
  */
@@ -54,6 +56,14 @@ void kl_datadir_close(struct kl_datadir *d);
  * KL_EXHAUSTED. */
 KL_MUST_USE enum kl_status kl_datadir_peek(const char *dir, const char *cluster, uint64_t node_id,
                                            struct kl_datadir *out, char *err, size_t err_len);
+
+/* Reads the small text file DIR/NAME. Needs no lock. KL_NOT_FOUND: it is missing, empty, unreadable
+ * or longer than text_len - 2 bytes. */
+KL_MUST_USE enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *text,
+                                                size_t text_len);
+/* Replaces DIR/NAME atomically. On KL_IO the old note is removed, so that it cannot mislead. */
+KL_MUST_USE enum kl_status kl_datadir_note_write(const char *dir, const char *name,
+                                                 const char *text);
 
 /* DIR/gN, made when missing. */
 KL_MUST_USE enum kl_status kl_datadir_group(const char *dir, uint16_t group, char *out,

@@ -223,6 +223,7 @@ static void look_at_group(struct kl_steward *s, struct kl_group_work *w)
         kl_node_learn(s->node, &read.view);
         kl_node_level_watch(s->node, &read.view);
         look_at_directory(s, w, &read.view, status.ready);
+        kl_regions_tend(s, w, &read.view, status.ready);
     } else if (st == KL_OK && status.ready && atomic_load(&s->node->unsealed)) {
         kl_rotation_of_vaults(s->node->rotation, w->id, &read.view);
     }

@@ -46,6 +46,8 @@ struct kl_steward {
     unsigned alone_ms; /* the thread's, as what follows */
     uint64_t commands; /* applied by all groups at the last look */
     uint64_t trimmed;  /* the same when memory was last given back */
+    unsigned region_rounds;
+    bool regions_noted;
 };
 
 /* Proposes a command unless the last one is still under way; done may be NULL. The steward's thread. */
@@ -58,5 +60,12 @@ bool kl_steward_propose(struct kl_steward *s, struct kl_group_work *w,
 void kl_registry_fill(struct kl_steward *s, struct kl_group_work *w, const struct kl_view *view);
 /* Serves a replacement that somebody asked for (kl_steward_replace). */
 void kl_registry_replace(struct kl_steward *s, struct kl_group_work *directory, bool leads);
+
+/* ---- regions.c ---- */
+
+/* Notes the cluster's regions in the data directory. The directory's leader also frees the names of
+ * vaults that were to be created in a region which does not exist. The steward's thread. */
+void kl_regions_tend(struct kl_steward *s, struct kl_group_work *w, const struct kl_view *directory,
+                     bool leads);
 
 #endif

@@ -1,6 +1,7 @@
 #include "server/node/warden.h"
 
 #include "common/alloc.h"
+#include "common/names.h"
 #include "server/auth/operator.h"
 #include "server/crypto/keyring_change.h"
 #include "server/crypto/memory.h"
@@ -15,6 +16,7 @@ enum {
     PERIOD_MS = 50,
     AGAIN_US = 1000000, /* file and token are asked so often, and the other nodes told */
     ERR_LEN = 1400,
+    NOTE_LEN = 64,
 };
 
 struct kl_warden {
@@ -29,6 +31,7 @@ struct kl_warden {
     uint64_t revision;       /* of the keyring that is open */
     uint64_t asked_us;       /* file or token, last */
     char failure[ERR_LEN];   /* what came of that */
+    char noted[NOTE_LEN];    /* to the data directory, last */
     char said[ERR_LEN];      /* to the log, last */
 
     pthread_mutex_t lock; /* guards what follows; never held for long */
@@ -167,6 +170,73 @@ static bool token_key(void *ctx, bool backups, uint8_t out[KL_KEY_LEN])
     return has;
 }
 
+/* ---- the note for --check: "PROVIDER SEAL-ID" ---- */
+
+static const char note_name[] = "seal-id";
+
+static void note_text(enum kl_seal_provider provider, const uint8_t id[KL_SEAL_ID_LEN],
+                      char out[NOTE_LEN])
+{
+    char hex[2 * KL_SEAL_ID_LEN + 1];
+
+    kl_hex_encode(id, KL_SEAL_ID_LEN, hex);
+    (void)snprintf(out, NOTE_LEN, "%s %s\n", kl_seal_provider_name(provider), hex);
+}
+
+/* seal opens the record, or is NULL. A cluster's first keyring does not name its seal. */
+static void note_seal(struct kl_warden *w, const Kluis__Store__KeyringRecord *record,
+                      const struct kl_seal *seal)
+{
+    const bool named = record->seal != NULL && record->seal->id.len == KL_SEAL_ID_LEN;
+    char text[NOTE_LEN];
+
+    if (!named && seal == NULL) {
+        return;
+    }
+    note_text(kl_keyring_provider(record), named ? record->seal->id.data : kl_seal_id(seal), text);
+    if (strcmp(text, w->noted) == 0) {
+        return;
+    }
+    memcpy(w->noted, text, sizeof text);
+    if (kl_datadir_note_write(w->node->config.data_dir, note_name, text) != KL_OK) {
+        kl_log(KL_LOG_WARN, "seal",
+               "could not write to data_dir; kluisd --check cannot verify the seal until this "
+               "node is restarted file=%s",
+               note_name);
+    }
+}
+
+enum kl_status kl_warden_check_seal(const struct kl_config *c, char *err, size_t err_len)
+{
+    const char *file = kl_seal_provider_name(KL_SEAL_FILE);
+    struct kl_seal *seal = NULL;
+    char noted[NOTE_LEN];
+    char text[NOTE_LEN] = "";
+
+    if (kl_datadir_note_read(c->data_dir, note_name, noted, sizeof noted) != KL_OK ||
+        strncmp(noted, file, strlen(file)) != 0) {
+        return KL_OK;
+    }
+    if (c->seal_file[0] != 0) {
+        const enum kl_status st = kl_seal_file_open(c->seal_file, &seal, err, err_len);
+
+        if (st != KL_OK) {
+            return st;
+        }
+        note_text(KL_SEAL_FILE, kl_seal_id(seal), text);
+        kl_seal_free(seal);
+    }
+    if (strcmp(text, noted) == 0) {
+        return KL_OK;
+    }
+    (void)snprintf(err, err_len,
+                   "%s: this seal does not open the cluster's keyring, so the node would stay "
+                   "sealed: put the cluster's current seal at seal_file (if the cluster was "
+                   "resealed while this node was down, start the node and check again)",
+                   c->seal_file[0] == 0 ? "seal_file = off" : c->seal_file);
+    return KL_CRYPTO;
+}
+
 /* ---- following the keyring ---- */
 
 /* The file's or the token's, at most once a second; NULL. */
@@ -264,6 +334,7 @@ static void take_over(struct kl_warden *w, const Kluis__Store__KeyringRecord *re
     const enum kl_status st =
         seal == NULL ? KL_CRYPTO : kl_keyring_open(seal, &kl_real_entropy, record, &ring);
 
+    note_seal(w, record, seal);
     if (st != KL_OK) {
         kl_seal_free(seal);
         say_sealed(w, record);

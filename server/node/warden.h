@@ -36,6 +36,11 @@ KL_MUST_USE enum kl_status kl_warden_first_keyring(struct kl_warden *w, uint64_t
                                                    Kluis__Store__KeyringRecord **out,
                                                    char why[KL_SEAL_WHY_LEN]);
 
+/* Returns KL_CRYPTO, with a line in err, when the keyring that this node saw last is under a seal
+ * file other than the configured one. Reads a note in data_dir, since the store may be in use. */
+KL_MUST_USE enum kl_status kl_warden_check_seal(const struct kl_config *config, char *err,
+                                                size_t err_len);
+
 /* The seal that a file ("" = none) or a token (NULL = none) gives; label as in kl_seal_view.provided. Blocks. */
 KL_MUST_USE enum kl_status kl_seal_provided(enum kl_seal_provider provider, const char *file,
                                             struct kl_hsm *hsm, const char *label,

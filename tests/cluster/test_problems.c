@@ -2,12 +2,226 @@
 #include "tests/cluster/harness.h"
 #include "tests/lib/test.h"
 
-/* A healthy cluster reports no problems. */
-TEST(problems, none)
-{
-    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1});
-    char out[4096];
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 
-    CHECK_EQ(cluster_cli(c, (const char *[]){"health", NULL}, out, sizeof out), 0);
+enum { WAIT_MS = 60000, TEXT_LEN = 8192, EXIT_CONFIG = 3 };
+
+#define METRICS "listen_metrics = 127.0.0.1:0\n"
+#define HTTPS   "listen_https = 127.0.0.1:0\n"
+#define DOMAIN  "domain = kv.test\n"
+
+/* Runs a command in the cluster's directory. `get PATH` asks the metrics port of n1, and `portal
+ * FILTER` tests the status that its portal shows with jq. */
+static bool shell(const struct cluster *c, const char *command)
+{
+    char script[2 * TEXT_LEN];
+
+    (void)snprintf(
+        script, sizeof script,
+        "cd '%s' || exit; kluisd='%s'\n"
+        "port() { sed -n \"s/.*$1.* port=\\([0-9]*\\).*/\\1/p\" n1.log | tail -n 1; }\n"
+        "get() { curl -s --noproxy '*' -m 30 127.0.0.1:$(port 'metrics are served')\"$@\"; }\n"
+        "portal() {\n"
+        "  curl -sf --noproxy '*' -m 30 --cacert ca.crt -H 'Authorization: Bearer %s' -o portal "
+        "\\\n"
+        "    --connect-to ::127.0.0.1:$(port 'HTTPS is served') \\\n"
+        "    'https://management.kv.test/providers/Kluis.Cluster/status?api-version=2023-07-01' "
+        "&&\n"
+        "  jq -e \"$1\" portal >/dev/null\n"
+        "}\n%s",
+        cluster_dir(c), cluster_program(c), cluster_token(c), command);
+    return system(script) == 0;
+}
+
+static void await(const struct cluster *c, const char *command)
+{
+    const uint64_t until_us = harness_now_us() + WAIT_MS * 1000ull;
+
+    while (!shell(c, command)) {
+        if (harness_now_us() > until_us) {
+            (void)shell(c, "cat portal; tail n1.log");
+            fail_msg("never true: %s", command);
+        }
+        harness_sleep_ms(100);
+    }
+}
+
+/* Repeats a command until it succeeds and its output has the text. */
+static void await_cli(struct cluster *c, const char *text, const char *const *words)
+{
+    const uint64_t until_us = harness_now_us() + WAIT_MS * 1000ull;
+    char out[TEXT_LEN];
+
+    while (cluster_cli(c, words, out, sizeof out) != 0 || strstr(out, text) == NULL) {
+        if (harness_now_us() > until_us) {
+            fail_msg("kluis %s %s never says '%s': %s", words[0], words[1], text, out);
+        }
+        harness_sleep_ms(100);
+    }
+}
+#define SAYS(c, text, ...)  await_cli(c, text, (const char *[]){__VA_ARGS__, NULL})
+#define HEALTH_HAS(c, text) SAYS(c, text, "cluster", "status", "--query", "health")
+
+/* Runs kluisd --check for n1, and compares its exit code and its output. */
+static void check_config(struct cluster *c, int code, const char *text)
+{
+    char command[TEXT_LEN];
+
+    (void)snprintf(command, sizeof command,
+                   "\"$kluisd\" --check --config n1.conf >said 2>&1\n"
+                   "[ $? = %d ] && grep -qF -e \"%s\" said || { cat said; false; }",
+                   code, text);
+    CHECK(shell(c, command));
+}
+
+static void call(struct kluis_client *client, const char *method, const ProtobufCMessage *request)
+{
+    uint8_t packed[64];
+    uint8_t *response = NULL;
+    size_t len = 0;
+
+    CHECK_EQ(kluis_call(client, method, packed, protobuf_c_message_pack(request, packed), true,
+                        NULL, WAIT_MS, &response, &len),
+             KLUIS_OK);
+    kluis_bytes_free(response, len);
+}
+
+/* A backup that holds up shredding and a rotation shows in the status and the metrics until it
+ * ends. The node stays ready, since it serves. */
+TEST(problems, work_blocked_by_a_backup)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){
+        .nodes = 1, .extra_config = "shred_within = 10s", .this_config = METRICS});
+    struct kluis_client *client = cluster_client(c);
+    Kluis__V1__ClusterBackupBeginRequest begin = KLUIS__V1__CLUSTER_BACKUP_BEGIN_REQUEST__INIT;
+    Kluis__V1__ClusterBackupEndRequest end = KLUIS__V1__CLUSTER_BACKUP_END_REQUEST__INIT;
+    uint8_t id[16] = {1};
+
+    cluster_make_vault(client, "team");
+    CHECK_EQ(kluis_secret_set(client, "team", "db", "x", 1, NULL, WAIT_MS, NULL), KLUIS_OK);
+    HEALTH_HAS(c, "all is well");
+    begin.group = end.group = 1;
+    begin.id = end.id = (ProtobufCBinaryData){sizeof id, id};
+    call(client, "/kluis.v1.Cluster/BackupBegin", &begin.base);
+    SAYS(c, "", "secret", "delete", "--vault-name", "team", "--name", "db");
+    SAYS(c, "", "secret", "purge", "--vault-name", "team", "--name", "db");
+    SAYS(c, "", "operator", "rotate", "--no-wait");
+
+    HEALTH_HAS(c, "n1: group 1 cannot shred purged data yet: a backup still reads the data");
+    HEALTH_HAS(c, "n1: the root key rotation is blocked: a backup of group 1 is being read");
+    SAYS(c, "see kluis operator key-status", "cluster", "status");
+    await(c, "[ $(get /metrics | grep -c '^kluis_problem{kind=\"[a-z]*_blocked\".* 1$') = 2 ]");
+    await(c, "get /readyz -f | grep -qx ok");
+
+    call(client, "/kluis.v1.Cluster/BackupEnd", &end.base);
+    HEALTH_HAS(c, "all is well");
+    await(c, "get /metrics | grep ^kluis_problem >series && ! grep -qv ' 0$' series");
+    kluis_close(client);
+    cluster_free(c);
+}
+
+/* The portal shows a renewed certificate of another node at once, and a mirror that is gone although
+ * nobody has written since. */
+TEST(problems, portal)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){
+        .nodes = 3,
+        .extra_config = DOMAIN,
+        .this_config = HTTPS,
+        .regions = "[region west]\npair = east\n[region east]\npair = west\n",
+        .region = (const char *[]){"west", "west", "east"},
+    });
+
+    CHECK(cluster_log_has(c, 0, "lacks the names *.vault.kv.test,management.kv.test,"));
+    check_config(c, 0, "lacks the names *.vault.kv.test,management.kv.test,");
+    CHECK(shell(c, "\"$kluisd\" --issue . --name n1 --cluster test --node-id 1 --hosts "
+                   "'127.0.0.1,localhost,*.vault.kv.test,management.kv.test,login.kv.test,"
+                   "graph.kv.test' 2>/dev/null"));
+    check_config(c, 0, ": ok");
+    CHECK(shell(c, "! grep 'lacks the names' said"));
+    cluster_signal(c, 0, SIGHUP);
+    await(c, "portal '[.nodes[].problems[]] == [] and ([.groups[].members[].connected] | "
+             "length == 9 and all)'");
+
+    CHECK(shell(c, "\"$kluisd\" --issue . --name n2 --renew --days 20 2>/dev/null"));
+    cluster_signal(c, 1, SIGHUP);
+    await(c, "portal '.nodes[1].certificateExpires < .nodes[2].certificateExpires[:4] and "
+             "[.nodes[1].problems[].kind] == [\"certificate_expiring\"]'");
+
+    cluster_kill(c, 2);
+    await(c, "portal '[.groups[1].members[] | select(.connected | not).node] == [\"n3\"]'");
+    cluster_free(c);
+}
+
+/* --check refuses a seal that would leave the node sealed, whether the node runs or not, and
+ * follows a reseal. */
+TEST(problems, wrong_seal)
+{
+    static const char refusal[] = "this seal does not open the cluster's keyring";
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1});
+    char proof[TEXT_LEN];
+    char other[TEXT_LEN];
+
+    await(c, "[ -s */seal-id ]");
+    check_config(c, 0, ": ok");
+    CHECK(shell(c, "\"$kluisd\" --make-seal other && cp -p seal first && cp other seal"));
+    check_config(c, EXIT_CONFIG, refusal);
+    cluster_kill(c, 0);
+    check_config(c, EXIT_CONFIG, refusal);
+
+    CHECK(shell(c, "cp first seal && umask 077 && \"$kluisd\" --operator-token seal >proof && "
+                   "cat */seal-id >before"));
+    cluster_start(c, 0);
+    HEALTH_HAS(c, "all is well");
+    (void)snprintf(proof, sizeof proof, "%s/proof", cluster_dir(c));
+    (void)snprintf(other, sizeof other, "%s/other", cluster_dir(c));
+    SAYS(c, "", "operator", "reseal", "--provider", "file", "--file", other, "--proof-file", proof);
+    await(c, "! cmp -s */seal-id before");
+    check_config(c, EXIT_CONFIG, refusal);
+    CHECK(shell(c, "cp other seal"));
+    check_config(c, 0, ": ok");
+    cluster_free(c);
+}
+
+/* An added region is refused by --check, by a reload and at the start. Earlier releases accepted
+ * it; the name of a vault that was then to be created there becomes free once it is taken out. */
+TEST(problems, added_region)
+{
+    static const char refusal[] = "region north was added to the configuration";
+    struct cluster *c =
+        cluster_new(&(struct cluster_options){.nodes = 1, .regions = "[region west]\n"});
+    const struct cluster_options grown = {.regions = "[region west]\n[region north]\n",
+                                          .region = (const char *[]){"west", "north"}};
+    char out[TEXT_LEN];
+
+    await(c, "[ -s */regions ]");
+    (void)cluster_grow(c, &grown); /* n2 never runs. */
+    CHECK(shell(c, "cp n1.conf good; echo '[region north]' >>n1.conf\n"
+                   "sed -n '/^.node n2/,/^witness/p' n2.conf >>n1.conf"));
+    check_config(c, EXIT_CONFIG, refusal);
+    cluster_signal(c, 0, SIGHUP);
+    CHECK(cluster_log_wait(c, 0, "reload refused", WAIT_MS));
+    cluster_kill(c, 0);
+    cluster_start(c, 0);
+    CHECK_EQ(cluster_wait(c, 0, WAIT_MS), EXIT_CONFIG);
+    CHECK(shell(c, "grep -q 'cannot start.*region north was added' n1.log"));
+
+    CHECK(shell(c, "rm */regions")); /* as in the data directory of an earlier release */
+    cluster_start(c, 0);
+    SAYS(c, "", "vault", "create", "--name", "fine", "--location", "west");
+    CHECK_NE(cluster_cli(c,
+                         (const char *[]){"vault", "create", "--name", "stuck", "--location",
+                                          "north", "--timeout", "3", NULL},
+                         out, sizeof out),
+             0);
+    CHECK(!cluster_log_has(c, 0, "freeing the name"));
+    cluster_kill(c, 0);
+    CHECK(shell(c, "cp good n1.conf"));
+    cluster_start(c, 0);
+    SAYS(c, "", "vault", "create", "--name", "stuck", "--location", "west", "--timeout", "5");
+    SAYS(c, "fine", "vault", "list");
     cluster_free(c);
 }
