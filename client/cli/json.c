@@ -114,6 +114,17 @@ void kl_cli_put_life(json_t *object, const struct kl_cli_life *life)
     kl_cli_put(object, "tags", tags_json(life->tags, life->tags_n));
 }
 
+static json_t *restore_json(const struct kluis_vault *v)
+{
+    json_t *out = kl_cli_must(json_object());
+
+    kl_cli_put(out, "state", kl_cli_text("in progress"));
+    kl_cli_put(out, "objects", json_integer((json_int_t)v->restore_objects));
+    kl_cli_put(out, "updated", kl_cli_date(v->restore_updated_ms / 1000));
+    kl_cli_put(out, "expires", kl_cli_date(v->restore_expires_ms / 1000));
+    return out;
+}
+
 json_t *kl_cli_vault_json(const struct kluis_vault *v)
 {
     json_t *out = kl_cli_must(json_object());
@@ -154,6 +165,9 @@ json_t *kl_cli_vault_json(const struct kluis_vault *v)
     kl_cli_put(properties, "updated", kl_cli_date(v->updated_ms / 1000));
     if (v->restore_left_out != 0) {
         kl_cli_put(properties, "restoreLeftOut", json_integer((json_int_t)v->restore_left_out));
+    }
+    if (v->restore_expires_ms != 0) {
+        kl_cli_put(properties, "restore", restore_json(v));
     }
     if (v->last_backup_ms != 0) {
         kl_cli_put(properties, "lastBackup", kl_cli_date(v->last_backup_ms / 1000));

@@ -29,6 +29,10 @@ static const struct kl_cli_column live[] = {
     {"NextBackup", "properties.backupSchedule.next"},
     {"BackupFailed", "properties.backupSchedule.failed"},
     {"BackupFailure", "properties.backupSchedule.failure"},
+    {"Restore", "properties.restore.state"},
+    {"RestoreObjects", "properties.restore.objects"},
+    {"RestoreUpdated", "properties.restore.updated"},
+    {"RestoreExpires", "properties.restore.expires"},
 };
 static const struct kl_cli_column rows[] = {
     {"NAME", "name"},

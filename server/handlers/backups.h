@@ -16,6 +16,23 @@ KL_MUST_USE enum kl_status kl_backup_open(struct kl_call *call, ProtobufCBinaryD
                                           const char *geography, const char *subscription,
                                           struct kl_archive **out);
 
+/*
+ * Plans the release of a pin that has not been read for a while, and then the call again.
+ * KL_EXHAUSTED, with that field noted, when all pins are in use.
+ */
+KL_MUST_USE enum kl_status kl_backup_make_room(struct kl_call *call, const char *field,
+                                               struct kl_plan *plan);
+/* Calls kl_group_read_pinned() for that backup, and notes the field when its state is gone. */
+KL_MUST_USE enum kl_status
+kl_backup_read_pinned(struct kl_call *call, const struct kl_archive *archive, struct kl_read *read);
+
+/* Tells whether a restore can continue with what is staged: it has not expired or been cancelled. */
+static inline bool kl_staged_is_live(const struct kl_call *call,
+                                     const Kluis__Store__StagedVaultRecord *staged)
+{
+    return call->time_ms < staged->not_before_ms && staged->updated_ms < staged->not_before_ms;
+}
+
 /* Where a backup goes on, sealed: c with the place into *slot. */
 KL_MUST_USE enum kl_status kl_cursor_write(const struct kl_archive *archive,
                                            const struct kl_archive_place *place,

@@ -1,4 +1,5 @@
 /* Vaults: everything but creation and purge, which touch two groups (vault_create.c, vault_purge.c). */
+#include "server/handlers/backups.h"
 #include "server/handlers/look.h"
 #include "server/handlers/page.h"
 #include "server/handlers/parts.h"
@@ -64,6 +65,27 @@ static enum kl_status respond_vault(struct kl_call *call, const Kluis__Store__Va
     return st == KL_OK ? kl_respond(call, "vault", vault) : st;
 }
 
+/* Adds an unfinished restore, if there is one, to the answer of Get. */
+static enum kl_status add_restore(struct kl_call *call, const Kluis__Store__VaultRecord *record)
+{
+    Kluis__V1__Vault *vault = ((Kluis__V1__VaultGetResponse *)call->response)->vault;
+    Kluis__Store__StagedVaultRecord *staged = NULL;
+    enum kl_status st =
+        kl_core_staged_vault(&call->read->view, kl_pb_view(record->vault_id), &staged);
+
+    if (st == KL_OK && kl_staged_is_live(call, staged)) {
+        vault->restore = kl_pb_new(&kluis__v1__restore_progress__descriptor);
+        st = vault->restore == NULL ? KL_NO_MEMORY : KL_OK;
+    }
+    if (st == KL_OK && vault->restore != NULL) {
+        vault->restore->objects = staged->objects;
+        vault->restore->updated_ms = staged->updated_ms;
+        vault->restore->expires_ms = staged->not_before_ms;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)staged, &kl_pb_allocator);
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
 static enum kl_status show(struct kl_call *call, const char *name, enum kl_want want,
                            struct kl_plan *plan)
 {
@@ -72,6 +94,9 @@ static enum kl_status show(struct kl_call *call, const char *name, enum kl_want 
 
     if (st == KL_OK) {
         st = respond_vault(call, record);
+    }
+    if (st == KL_OK && want == KL_WANT_LIVE) {
+        st = add_restore(call, record);
     }
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     plan->step = KL_STEP_REPLY;
