@@ -31,7 +31,9 @@ struct restore {
     struct kl_buf wrapped_key; /* of what is staged */
     uint64_t objects, versions;
     Kluis__Store__LeftOut left_out;
-    bool whole; /* everything is staged already */
+    uint64_t fence; /* from kl_restore_fence() */
+    bool cancels;   /* the caller gives the restore up */
+    bool whole;     /* everything is staged already */
     bool
         anew; /* what is staged holds an object that has been revoked since, and counts as nothing */
 
@@ -330,6 +332,10 @@ static enum kl_status swapped(struct kl_call *call, enum kl_status status, struc
     Kluis__Log__CommandResult *result = NULL;
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
+    if (st == KL_CHANGED) { /* backups may have been revoked since the plan looked */
+        plan->step = KL_STEP_AGAIN;
+        return KL_OK;
+    }
     plan->step = KL_STEP_REPLY;
     if (st == KL_NOT_ALLOWED && strcmp(call->field, "policies") == 0) {
         return kl_call_field(
@@ -356,6 +362,7 @@ static enum kl_status plan_swap(struct kl_call *call, struct kl_plan *plan)
     op.vault = r->vault->name;
     op.vault_id = r->vault->vault_id;
     op.staged_id = kl_pb_data(kl_bytes_of(r->staged_id, KL_ID_LEN));
+    op.fence = r->fence;
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_SWAP;
     command.vault_swap = &op;
     return kl_plan_propose(call, &command, false, swapped, plan);
@@ -590,7 +597,8 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
         plan->step = KL_STEP_REPLY;
         return st == KL_OK ? answer_done(call, r->vault) : st;
     }
-    st = read_staged(call, &next);
+    st = kl_restore_fence(call, &r->fence);
+    st = st == KL_OK ? read_staged(call, &next) : st;
     if (st == KL_OK && r->whole) {
         return plan_swap(call, plan);
     }

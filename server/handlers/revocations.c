@@ -2,6 +2,9 @@
  * A purge with backups touches two groups: first the directory revokes, and answers once every node heeds that; then the
  * home group purges. In this order nothing is ever purged whose backups still open. A call that fails in between leaves a
  * revocation of something that is still there: it is listed, and the call can be repeated or the revocation lifted.
+ *
+ * From level 11 on, every group of the geography commits a RestoreFence between the two steps. A restore that looked for
+ * revocations too early has then either finished, or is refused and looks again.
  */
 #include "server/handlers/revocations.h"
 
@@ -247,6 +250,8 @@ enum kl_status kl_plan_internal_fence_restores(struct kl_call *call, struct kl_p
 
 struct purge {
     uint64_t deleted_ms;
+    bool fences;   /* the log's level has RestoreFence */
+    size_t fenced; /* index in node->groups of the last group that was asked; 0 is the directory */
     char id[KL_UUID_LEN + 1];
     size_t marks_n; /* above MARKS_MAX: too many */
     uint8_t marks[MARKS_MAX][MARK_LEN];
@@ -266,13 +271,34 @@ static enum kl_status purged(struct kl_call *call, enum kl_status status, struct
                                   p->id);
 }
 
+/* Runs after the revocation and after each fence: asks the next group, or proposes the purge. */
 static enum kl_status revoked(struct kl_call *call, enum kl_status status, struct kl_bytes result,
                               struct kl_plan *plan)
 {
-    const struct purge *p = call->state;
+    const struct kl_node_view *node = call->node;
+    Kluis__V1__FenceRestoresRequest ask = KLUIS__V1__FENCE_RESTORES_REQUEST__INIT;
+    struct purge *p = call->state;
 
     (void)result;
-    return status == KL_OK ? kl_object_propose_purge(call, p->deleted_ms, purged, plan) : status;
+    if (status != KL_OK) {
+        return p->fenced == 0
+                   ? status
+                   : kl_object_refuse(call, status, "name",
+                                      "its backups are revoked, but it is not purged: group %u "
+                                      "did not confirm the revocation; repeat the purge",
+                                      (unsigned)node->groups[p->fenced]);
+    }
+    while (p->fences && ++p->fenced < node->groups_n) {
+        const uint16_t group = node->groups[p->fenced];
+
+        if (strcmp(node->placement(node->ctx, group).geography,
+                   kl_call_placement(call).geography) == 0) {
+            ask.group = group;
+            return kl_plan_remote("/kluis.v1.Internal/FenceRestores", group, &ask.base, revoked,
+                                  plan);
+        }
+    }
+    return kl_object_propose_purge(call, p->deleted_ms, purged, plan);
 }
 
 /* The key ends with the version's id. */
@@ -305,6 +331,7 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     Kluis__Item__Revocation r = KLUIS__ITEM__REVOCATION__INIT;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
     struct purge *p = kl_calloc(1, sizeof *p);
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     if (p == NULL) {
@@ -313,7 +340,9 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     call->state = p;
     call->state_free = kl_free;
     p->deleted_ms = object->deleted_ms;
-    st = stem_of(&saved, p->id);
+    st = kl_call_level(call, &level);
+    p->fences = level >= KL_LEVEL_11;
+    st = st == KL_OK ? stem_of(&saved, p->id) : st;
     kl_hex_encode(of->id.ptr, (KL_UUID_LEN - STEM_LEN) / 2, p->id + STEM_LEN);
     st = st == KL_OK ? mark_all(&call->read->view, kl_key_versions_of(of->id), p) : st;
     st = st == KL_OK ? mark_all(&call->read->view, kl_key_versions_deleted_of(of->id), p) : st;

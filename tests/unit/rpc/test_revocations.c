@@ -373,3 +373,119 @@ TEST(revocations, while_the_last_part_of_a_restore_commits)
     kl_buf_wipe(&file);
     scene_free(&s);
 }
+
+/* ---- while the last command of a restore is on its way ---- */
+
+static void apply_fence(void *store)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__RestoreFence op = KLUIS__LOG__RESTORE_FENCE__INIT;
+
+    command.op_case = KLUIS__LOG__COMMAND__OP_RESTORE_FENCE;
+    command.restore_fence = &op;
+    CHECK_OK(fake_store_apply(store, &command));
+}
+
+/* Runs before the stage is applied, so that the command after it waits. */
+static void hold_store(void *store)
+{
+    fake_store_hold(store, true);
+}
+
+/*
+ * Runs a restore of one stage into group 2. Its last command has passed the handler's check when the
+ * purge begins in group 1, and reaches the log after the purge's fence.
+ */
+static struct answer ask_overtaken_by_the_purge(struct scene *s, const struct ask *ask)
+{
+    struct fake_store *store = s->f->stores[2];
+    const uint64_t entries = fake_store_entries(store);
+    struct pending *restoring;
+    struct pending *purging;
+    struct answer purged;
+
+    fake_store_before(store, hold_store, store);
+    restoring = fix_start(s->f, ask);
+    while (fake_store_entries(store) == entries || fake_store_waiting(store) < 1) {
+        (void)usleep(1000);
+    }
+    purging = fix_start(s->f, &(struct ask){.method = PURGE, .request = &s->purge.base});
+    while (fake_store_waiting(store) < 2) {
+        CHECK(!fix_answered(purging)); /* it must wait for the other group */
+        (void)usleep(1000);
+    }
+    fake_store_before(store, apply_fence, store);
+    fake_store_hold(store, false);
+    purged = fix_wait(purging);
+    CHECK_OK(purged.st);
+    answer_free(&purged);
+    return fix_wait(restoring);
+}
+
+/* Adds the vault "south" in a second group. */
+static struct scene two_groups(void)
+{
+    Kluis__V1__VaultCreateRequest create = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
+    struct fix *f = fix_new(2);
+
+    for (size_t group = 0; group < FIX_GROUPS; group++) {
+        fix_raise(f, group, KL_LEVEL_11);
+    }
+    create.name = create.location = TEXT("south");
+    CHECK_OK(call_status(f, "/kluis.v1.Vaults/Create", &create.base));
+    return scene_new(f, false);
+}
+
+TEST(revocations, while_a_vault_restore_swaps)
+{
+    struct scene s = two_groups();
+    struct kl_buf file = vault_backup(s.f);
+    Kluis__V1__BackupRestoreRequest req = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
+    const struct ask ask = {.method = "/kluis.v1.Backups/Restore", .request = &req.base};
+    struct answer a;
+
+    req.vault = TEXT("south");
+    req.head = (ProtobufCBinaryData){KL_ARCHIVE_HEAD_LEN, file.ptr};
+    req.part =
+        (ProtobufCBinaryData){file.len - KL_ARCHIVE_HEAD_LEN, file.ptr + KL_ARCHIVE_HEAD_LEN};
+    CHECK(kl_archive_part_is_last(req.part.data));
+    a = ask_overtaken_by_the_purge(&s, &ask);
+    CHECK_OK(a.st);
+    CHECK_EQ(((const Kluis__V1__BackupRestoreResponse *)a.response)->vault->restore_left_out, 1);
+    s.purge.vault = TEXT("south");
+    CHECK(is_purged(&s));
+    answer_free(&a);
+    kl_buf_wipe(&file);
+    scene_free(&s);
+}
+
+static void check_object_restore_refused(struct scene *s, const char *vault,
+                                         struct answer (*run)(struct scene *, const struct ask *))
+{
+    Kluis__V1__SecretRestoreRequest req = KLUIS__V1__SECRET_RESTORE_REQUEST__INIT;
+    struct answer a;
+    char value[16];
+
+    req.vault = TEXT(vault);
+    req.blob = ((const Kluis__V1__SecretBackupResponse *)s->blob.response)->blob;
+    a = run(s, &(struct ask){.method = "/kluis.v1.Secrets/Restore", .request = &req.base});
+    CHECK_STATUS(a.st, KL_NOT_ALLOWED);
+    CHECK_STATUS(get_secret(s->f, vault, "db", NULL, value, sizeof value), KL_NOT_FOUND);
+    answer_free(&a);
+    scene_free(s);
+}
+
+TEST(revocations, while_an_object_restore_commits)
+{
+    struct scene s = two_groups();
+
+    check_object_restore_refused(&s, "south", ask_overtaken_by_the_purge);
+}
+
+/* Without the fence of level 11 the handler still looks again before the commit. */
+TEST(revocations, while_an_object_restore_stages)
+{
+    struct scene s = scene_new(at_level(KL_LEVEL_9), false);
+
+    check_object_restore_refused(&s, "into", ask_beside_the_purge);
+}
