@@ -7,6 +7,7 @@
  */
 #include "server/handlers/backups.h"
 
+#include "common/key_box.h"
 #include "server/core/keys.h"
 
 #include <stdio.h>
@@ -578,6 +579,32 @@ enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
     return st;
 }
 
+enum kl_status kl_backup_read_pinned(struct kl_call *call, const struct kl_archive *archive,
+                                     struct kl_read *read)
+{
+    enum kl_status st = kl_group_read_pinned(call->group, kl_archive_head(archive)->id, read);
+
+    return st == KL_NOT_FOUND
+               ? kl_call_field(call, st, "head",
+                               "this node no longer keeps the state that the backup reads: it was "
+                               "restarted, or the backup took over an hour or was idle while it "
+                               "blocked other work; begin again")
+               : st;
+}
+
+/*
+ * A rotation waits only for the pins of the leader. Another replica can still hold a state whose
+ * root key has been destroyed since, and no retry will ever open that.
+ */
+static enum kl_status check_root_exists(const struct writer *w, enum kl_status st)
+{
+    return st == KL_SEALED && kl_key_box_root(kl_pb_view(w->vault->wrapped_key)) <
+                                  kl_keyring_root(w->call->keyring)
+               ? kl_call_field(w->call, KL_NOT_FOUND, "head",
+                               "the root key was rotated after the backup began; begin again")
+               : st;
+}
+
 /* The head's vault must be the one that the caller has rights to: the one of that name, now. */
 static enum kl_status open_state(struct writer *w, const char *name)
 {
@@ -588,14 +615,7 @@ static enum kl_status open_state(struct writer *w, const char *name)
     if (st == KL_OK && strcasecmp(head->vault, name) != 0) {
         st = kl_call_field(w->call, KL_INVALID_ARGUMENT, "head", "of a backup of this vault");
     }
-    if (st == KL_OK) {
-        st = kl_group_read_pinned(w->call->group, head->id, &w->read);
-        if (st == KL_NOT_FOUND) {
-            st = kl_call_field(w->call, st, "head",
-                               "of a backup that has begun within the hour, at nodes that run "
-                               "since: begin again");
-        }
-    }
+    st = st == KL_OK ? kl_backup_read_pinned(w->call, w->archive, &w->read) : st;
     if (st == KL_OK) {
         st = kl_core_vault(&w->read.view, name, KL_WANT_LIVE, &w->vault);
         if (st == KL_OK &&
@@ -625,7 +645,7 @@ enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? kl_backup_open(call, req->head, NULL, NULL, &w.archive) : st;
     st = st == KL_OK ? read_cursor(&w, req->cursor) : st;
     st = st == KL_OK ? open_state(&w, req->vault) : st;
-    st = st == KL_OK ? fill_page(&w, &parts, &last) : st;
+    st = st == KL_OK ? check_root_exists(&w, fill_page(&w, &parts, &last)) : st;
     st = st == KL_OK && !last ? write_cursor(&w, &r->cursor) : st;
     if (st == KL_OK) {
         r->parts = (ProtobufCBinaryData){parts.len, parts.ptr}; /* moved */
