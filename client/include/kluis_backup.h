@@ -28,7 +28,10 @@ struct kluis_backup {
 };
 KLUIS_API void kluis_backup_free(struct kluis_backup *backup); /* NULL is allowed */
 
-/* Now and then, on the calling thread: how far it has come. false: stop, with KLUIS_CANCELLED. */
+/*
+ * Now and then, on the calling thread: how far it has come. false: stop, with KLUIS_CANCELLED. It is
+ * also called before a failed step is tried again; kluis_last_error() then says why, and is "" otherwise.
+ */
 typedef bool (*kluis_backup_fn)(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes);
 
 struct kluis_backup_options { /* NULL, or all zero: the defaults */
@@ -67,6 +70,21 @@ KLUIS_API enum kluis_status kluis_vault_restore(struct kluis_client *client, con
                                                 const char *vault,
                                                 const struct kluis_backup_options *options,
                                                 struct kluis_vault **out);
+
+/*
+ * Gives up a backup that kluis_vault_backup() has left unfinished: the cluster releases the state that
+ * it keeps for it, and PATH.part is removed. Blocks for up to 10 s. KLUIS_OK also when there is none.
+ * After a failure the file stays, and the cluster releases the state within an hour.
+ */
+KLUIS_API enum kluis_status kluis_vault_backup_cancel(struct kluis_client *client,
+                                                      const char *vault, const char *path);
+/*
+ * Gives up a restore that kluis_vault_restore() has left unfinished: the cluster discards what it has
+ * received, and the vault stays empty. Blocks for up to 10 s. KLUIS_OK also when there is none.
+ * KLUIS_UNIMPLEMENTED: the leader runs an earlier release, which discards it after a day.
+ */
+KLUIS_API enum kluis_status kluis_vault_restore_cancel(struct kluis_client *client,
+                                                       const char *path, const char *vault);
 
 /* When the cluster backs a vault up by itself, into the directory that its nodes are configured with. */
 struct kluis_backup_schedule {

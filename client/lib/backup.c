@@ -26,7 +26,6 @@ enum {
     SUM_LEN = 32,
     AT_LEN = 8 + SUM_LEN, /* in PATH.part.at, before the cursor */
     SAVE_BYTES = 16 << 20,
-    END_MS = 10000,      /* an election is over by then */
     CHUNK_LEN = 1 << 20, /* of a file that is read again */
     /* The nodes that kept the state were all started anew so often: something else is wrong. */
     BEGINNINGS_MAX = 3,
@@ -156,6 +155,7 @@ struct making {
     EVP_MD_CTX *md;  /* of all that it holds */
     uint64_t saved;  /* bytes of it that the second knows of */
     unsigned beginnings;
+    bool begun; /* this call has had a state kept, which `head` names */
     uint8_t head[KL_ARCHIVE_HEAD_LEN];
     struct kl_buf cursor;
     struct kl_backup_sum sum;
@@ -265,6 +265,7 @@ static enum kl_status begin(struct making *m)
         st = KL_PROTOCOL;
     } else {
         memcpy(m->head, r->head.data, sizeof m->head);
+        m->begun = true;
         kl_buf_clear(&m->cursor);
         st = kl_buf_put(&m->cursor, r->cursor.data, r->cursor.len);
         m->sum.bytes = m->saved = 0;
@@ -287,7 +288,8 @@ static enum kl_status read_page(struct making *m, ProtobufCMessage **answer)
     message.cursor = kl_pb_bytes(m->cursor.ptr, m->cursor.len);
     do {
         st = kl_ask(m->client, &ask, &message, answer);
-    } while (kl_patience_again(&m->patience, st));
+    } while (kl_patience_again(&m->patience, st) &&
+             (st = kl_backup_stalled(m->options, &m->sum)) == KL_OK);
     return st;
 }
 
@@ -297,14 +299,21 @@ static bool goes_on(const struct kluis_backup_options *o, const struct kl_backup
            o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
 }
 
-enum kl_status kl_backup_told(const struct kluis_backup_options *options,
-                              const struct kl_backup_sum *sum)
+enum kl_status kl_backup_stalled(const struct kluis_backup_options *options,
+                                 const struct kl_backup_sum *sum)
 {
     if (goes_on(options, sum)) {
         return KL_OK;
     }
     kl_client_explain("stopped by the caller; the same call goes on");
     return KL_CANCELLED;
+}
+
+enum kl_status kl_backup_told(const struct kluis_backup_options *options,
+                              const struct kl_backup_sum *sum)
+{
+    kl_client_explain("%s", "");
+    return kl_backup_stalled(options, sum);
 }
 
 /* One page into the file; *last when nothing follows. */
@@ -332,20 +341,23 @@ static enum kl_status take_page(struct making *m, bool *last)
     return st == KL_OK && !*last ? kl_backup_told(m->options, &m->sum) : st;
 }
 
-/* The cluster notes that the vault has a backup, and may forget that state: if it does not hear of it, after an hour. */
-static void end(struct making *m)
+/*
+ * Lets the cluster release the state, which it otherwise does within an hour. Unless the backup is
+ * cancelled, the cluster also notes that the vault has one.
+ */
+static enum kl_status end(struct making *m, bool cancelled)
 {
     Kluis__V1__BackupEndRequest message = KLUIS__V1__BACKUP_END_REQUEST__INIT;
-    const struct kl_ask ask = {METHOD("End"), true, m->vault, END_MS,
+    const struct kl_ask ask = {METHOD("End"), true, m->vault, KL_BACKUP_END_MS,
                                &kluis__v1__backup_end_response__descriptor};
     ProtobufCMessage *answer = NULL;
+    enum kl_status st;
 
     message.vault = kl_pb_text(m->vault);
-    message.head = kl_pb_bytes(m->head, sizeof m->head);
-    if (kl_ask(m->client, &ask, &message, &answer) != KL_OK) {
-        kl_client_explain("%s", "");
-    }
+    *(cancelled ? &message.cancelled_head : &message.head) = kl_pb_bytes(m->head, sizeof m->head);
+    st = kl_ask(m->client, &ask, &message, &answer);
     kl_pb_wipe_free(answer, &kl_pb_allocator);
+    return st;
 }
 
 /* The entry itself must survive a crash, too. */
@@ -442,9 +454,22 @@ static enum kl_status lock_part(struct making *m)
     return KL_ALREADY_EXISTS;
 }
 
-static enum kl_status open_part(struct making *m)
+static enum kl_status name_parts(struct making *m)
 {
     const size_t n = strlen(m->path) + sizeof ".part.at";
+
+    m->part = kl_malloc(n);
+    m->at = kl_malloc(n);
+    if (m->part == NULL || m->at == NULL) {
+        return KL_NO_MEMORY;
+    }
+    (void)snprintf(m->part, n, "%s.part", m->path);
+    (void)snprintf(m->at, n, "%s.part.at", m->path);
+    return KL_OK;
+}
+
+static enum kl_status open_part(struct making *m)
+{
     struct stat st;
 
     if ((m->options == NULL || !m->options->replace) && lstat(m->path, &st) == 0) {
@@ -454,14 +479,7 @@ static enum kl_status open_part(struct making *m)
         kl_client_explain("%s is no regular file: it is not replaced", m->path);
         return KL_ALREADY_EXISTS;
     }
-    m->part = kl_malloc(n);
-    m->at = kl_malloc(n);
-    if (m->part == NULL || m->at == NULL) {
-        return KL_NO_MEMORY;
-    }
-    (void)snprintf(m->part, n, "%s.part", m->path);
-    (void)snprintf(m->at, n, "%s.part.at", m->path);
-    return lock_part(m);
+    return name_parts(m) == KL_OK ? lock_part(m) : KL_NO_MEMORY;
 }
 
 /* Is what an earlier call has left still good? */
@@ -469,6 +487,18 @@ static bool is_stale(enum kl_status st)
 {
     return st == KL_NOT_FOUND || st == KL_INVALID_ARGUMENT || st == KL_BLOB_GEOGRAPHY ||
            st == KL_BLOB_TAMPERED || st == KL_BLOB_FORMAT || st == KL_BLOB_MALFORMED;
+}
+
+/* Releases the state of a failed backup that cannot be resumed, and keeps the text of the failure. */
+static void release_unusable(struct making *m)
+{
+    char why[KL_CLIENT_MESSAGE_MAX];
+
+    if (m->begun) {
+        (void)snprintf(why, sizeof why, "%s", kluis_last_error());
+        (void)end(m, true);
+        kl_client_explain("%s", why);
+    }
 }
 
 static enum kl_status make(struct making *m)
@@ -496,17 +526,30 @@ static enum kl_status make(struct making *m)
     if (st == KL_OK) {
         st = publish(m);
         if (st == KL_OK) {
-            end(m);
+            (void)end(m, false);
+            kl_client_explain("%s", "");
             return st;
         }
     } else if (m->cursor.len != 0 && m->sum.bytes != 0 && st != KL_IO && save(m) != KL_OK) {
         m->saved = 0;
     }
     if (m->saved == 0) { /* nothing to go on with: a later call begins again */
+        release_unusable(m);
         (void)unlink(m->at);
         (void)unlink(m->part);
     }
     return st;
+}
+
+static void making_done(struct making *m)
+{
+    if (m->fd >= 0) {
+        (void)close(m->fd);
+    }
+    EVP_MD_CTX_free(m->md);
+    kl_free(m->part);
+    kl_free(m->at);
+    kl_buf_wipe(&m->cursor);
 }
 
 static enum kl_status backup(struct kluis_client *client, const char *vault, const char *path,
@@ -532,13 +575,7 @@ static enum kl_status backup(struct kluis_client *client, const char *vault, con
         m.sum.resumed = m.beginnings == 0;
         st = kl_backup_out(&m.sum, out);
     }
-    if (m.fd >= 0) {
-        (void)close(m.fd);
-    }
-    EVP_MD_CTX_free(m.md);
-    kl_free(m.part);
-    kl_free(m.at);
-    kl_buf_wipe(&m.cursor);
+    making_done(&m);
     return st;
 }
 
@@ -548,4 +585,40 @@ enum kluis_status kluis_vault_backup(struct kluis_client *client, const char *va
 {
     kl_begin();
     return kl_finish(backup(client, vault, path, options, out));
+}
+
+/* ---- giving one up ---- */
+
+static enum kl_status cancel(struct making *m)
+{
+    struct stat part;
+    enum kl_status st = name_parts(m);
+
+    if (st != KL_OK || (lstat(m->part, &part) != 0 && errno == ENOENT)) {
+        return st;
+    }
+    st = lock_part(m);
+    if (st == KL_OK && kl_file_read_at(m->fd, m->head, sizeof m->head, 0) == sizeof m->head) {
+        st = end(m, true);
+    }
+    if (st == KL_OK) {
+        (void)unlink(m->at);
+        (void)unlink(m->part);
+    }
+    return st;
+}
+
+enum kluis_status kluis_vault_backup_cancel(struct kluis_client *client, const char *vault,
+                                            const char *path)
+{
+    struct making m = {
+        .client = client, .vault = vault, .path = path, .fd = -1, .cursor = KL_BUF(0)};
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_object_require(client, vault, "");
+    st = st == KL_OK ? kl_require(path, "path") : st;
+    st = st == KL_OK ? cancel(&m) : st;
+    making_done(&m);
+    return kl_finish(st);
 }

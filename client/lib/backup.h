@@ -23,6 +23,12 @@ KL_MUST_USE enum kl_status kl_backup_out(const struct kl_backup_sum *sum,
 KL_MUST_USE enum kl_status kl_backup_told(const struct kluis_backup_options *options,
                                           const struct kl_backup_sum *sum);
 
+/* The same after a failed call that is to be repeated: kluis_last_error() keeps the reason. */
+KL_MUST_USE enum kl_status kl_backup_stalled(const struct kluis_backup_options *options,
+                                             const struct kl_backup_sum *sum);
+
+enum { KL_BACKUP_END_MS = 10000 }; /* to end or cancel one: an election is over by then */
+
 /* For as long as nothing moves. */
 struct kl_patience {
     uint64_t ms, since_ms;

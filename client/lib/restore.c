@@ -3,6 +3,8 @@
  */
 #include "client/lib/backup.h"
 
+#include "client/lib/client.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -16,6 +18,7 @@
 struct reading {
     struct kluis_client *client;
     const char *path;
+    const struct kluis_backup_options *options; /* of a restore; may be NULL */
     int fd;
     uint8_t head[KL_ARCHIVE_HEAD_LEN];
     struct kl_backup_sum sum;
@@ -305,12 +308,23 @@ enum kluis_status kluis_backup_verify(struct kluis_client *client, const char *p
 
 /* ---- restoring ---- */
 
+/* Keeps the first try of a part short, so that the caller soon learns why a restore stalls. */
+static uint32_t first_try_ms(const struct reading *r, const struct kl_patience *patience)
+{
+    enum { FIRST_TRY_MS = 5000 };
+
+    return patience->served && patience->waits && patience->ms > FIRST_TRY_MS &&
+                   r->client->timeout_ms > FIRST_TRY_MS
+               ? FIRST_TRY_MS
+               : 0;
+}
+
 static enum kl_status send_part(const struct reading *r, const char *vault, bool ask_only,
                                 struct kl_patience *patience, ProtobufCMessage **answer)
 {
     Kluis__V1__BackupRestoreRequest message = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
-    const struct kl_ask ask = {METHOD("Restore"), true, vault, 0,
-                               &kluis__v1__backup_restore_response__descriptor};
+    struct kl_ask ask = {METHOD("Restore"), true, vault, first_try_ms(r, patience),
+                         &kluis__v1__backup_restore_response__descriptor};
     enum kl_status st;
 
     message.vault = kl_pb_text(vault);
@@ -321,7 +335,9 @@ static enum kl_status send_part(const struct reading *r, const char *vault, bool
     }
     do {
         st = kl_ask(r->client, &ask, &message, answer);
-    } while (kl_patience_again(patience, st));
+        ask.timeout_ms = 0;
+    } while (kl_patience_again(patience, st) &&
+             (st = kl_backup_stalled(r->options, &r->sum)) == KL_OK);
     return ask_only ? st : name_part(r, st);
 }
 
@@ -428,7 +444,8 @@ static enum kl_status bring_back(struct reading *r, const char *vault,
 static enum kl_status restore(struct kluis_client *client, const char *path, const char *vault,
                               const struct kluis_backup_options *options, struct kluis_vault **out)
 {
-    struct reading r = {.client = client, .path = path, .fd = -1, .part = KL_BUF(0)};
+    struct reading r = {
+        .client = client, .path = path, .options = options, .fd = -1, .part = KL_BUF(0)};
     enum kl_status st = kl_require(client, "client");
 
     st = st == KL_OK ? kl_require(path, "path") : st;
@@ -444,4 +461,41 @@ enum kluis_status kluis_vault_restore(struct kluis_client *client, const char *p
 {
     kl_begin();
     return kl_finish(restore(client, path, vault, options, out));
+}
+
+/* ---- giving one up ---- */
+
+static enum kl_status cancel(const struct reading *r, const char *vault)
+{
+    Kluis__V1__BackupRestoreRequest message = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
+    const struct kl_ask ask = {METHOD("Restore"), true, vault, KL_BACKUP_END_MS,
+                               &kluis__v1__backup_restore_response__descriptor};
+    ProtobufCMessage *answer = NULL;
+    enum kl_status st;
+
+    message.vault = kl_pb_text(vault);
+    message.head = kl_pb_bytes(r->head, sizeof r->head);
+    message.cancel = true;
+    st = kl_ask(r->client, &ask, &message, &answer);
+    if (st == KL_OK && ((const Kluis__V1__BackupRestoreResponse *)answer)->next != 0) {
+        kl_client_explain("the leader runs an earlier release, which cannot cancel a restore");
+        st = KL_UNIMPLEMENTED;
+    }
+    kl_pb_wipe_free(answer, &kl_pb_allocator);
+    return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
+}
+
+enum kluis_status kluis_vault_restore_cancel(struct kluis_client *client, const char *path,
+                                             const char *vault)
+{
+    struct reading r = {.client = client, .path = path, .fd = -1, .part = KL_BUF(0)};
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_require(client, "client");
+    st = st == KL_OK ? kl_require(path, "path") : st;
+    st = st == KL_OK ? reading_open(&r) : st;
+    st = st == KL_OK ? cancel(&r, vault == NULL ? r.sum.vault : vault) : st;
+    reading_close(&r);
+    return kl_finish(st);
 }

@@ -525,15 +525,14 @@ static enum kl_status released(struct kl_call *call, enum kl_status status, stru
     return kl_result_status(call, status, packed);
 }
 
-/* A backup that nobody has read from for a while gives way to a new one; it can begin again. */
-static enum kl_status make_room(struct kl_call *call, struct kl_plan *plan)
+enum kl_status kl_backup_make_room(struct kl_call *call, const char *field, struct kl_plan *plan)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
     uint8_t id[KL_ID_LEN];
 
     if (!kl_group_pin_idle(call->group, id)) {
-        return kl_call_field(call, KL_EXHAUSTED, "vault",
+        return kl_call_field(call, KL_EXHAUSTED, field,
                              "8 backups at a time in a region: wait for one to end");
     }
     op.pin_id = kl_pb_data(kl_bytes_of(id, sizeof id));
@@ -554,7 +553,7 @@ enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
 
     if (st == KL_OK && kl_group_pins(call->group) >= KL_PINS_MAX) {
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-        return make_room(call, plan);
+        return kl_backup_make_room(call, "vault", plan);
     }
     if (st == KL_OK && state == NULL) {
         state = kl_calloc(1, sizeof *state);
@@ -671,7 +670,9 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
     Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
     Kluis__Store__VaultRecord *vault = NULL;
     struct kl_archive *archive = NULL;
-    enum kl_status st = kl_backup_open(call, req->head, NULL, NULL, &archive);
+    const bool cancelled = req->cancelled_head.len != 0;
+    enum kl_status st =
+        kl_backup_open(call, cancelled ? req->cancelled_head : req->head, NULL, NULL, &archive);
 
     (void)snprintf(call->subject, sizeof call->subject, "%.*s", KL_VAULT_NAME_MAX, req->vault);
     if (st == KL_OK && strcasecmp(kl_archive_head(archive)->vault, req->vault) != 0) {
@@ -683,7 +684,7 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
         st = kl_core_vault(&call->read->view, req->vault, KL_WANT_LIVE, &vault);
         st = st == KL_VAULT_NOT_FOUND || st == KL_VAULT_DELETED ? KL_OK : st;
     }
-    if (vault != NULL && vault->created_ms <= kl_archive_head(archive)->time_ms &&
+    if (!cancelled && vault != NULL && vault->created_ms <= kl_archive_head(archive)->time_ms &&
         vault->restored_ms <= kl_archive_head(archive)->time_ms) {
         op.vault = vault->name; /* else it is another one since */
         op.vault_id = vault->vault_id;

@@ -402,7 +402,7 @@ static enum kl_status plan_stage(struct kl_call *call, uint64_t number, struct k
     op->tag = kl_pb_data(kl_bytes_of(r->place.before, sizeof r->place.before));
     op->last = r->last;
     op->left_out = r->left_out.objects == 0 ? NULL : &r->left_out;
-    op->keep_ms = KL_VAULT_KEEP_MS;
+    op->keep_ms = r->cancels ? 0 : KL_VAULT_KEEP_MS;
     if (number != 0) {
         op->wrapped_key = (ProtobufCBinaryData){0, NULL};
     }
@@ -448,13 +448,12 @@ static enum kl_status read_staged(struct kl_call *call, uint64_t *next)
         return KL_OK;
     }
     st = st == KL_OK ? look_for_revoked(call, s) : st;
-    if (st == KL_OK && call->time_ms < s->not_before_ms && !is_source(r, s->source) &&
+    if (st == KL_OK && kl_staged_is_live(call, s) && !is_source(r, s->source) &&
         call->time_ms < s->updated_ms + KL_VAULT_IDLE_MS) {
         st = kl_call_field(
             call, KL_NOT_ALLOWED, "vault",
             "one that no other backup is being restored into: wait, or give a new name");
-    } else if (st == KL_OK && call->time_ms < s->not_before_ms && is_source(r, s->source) &&
-               !r->anew) {
+    } else if (st == KL_OK && kl_staged_is_live(call, s) && is_source(r, s->source) && !r->anew) {
         *next = s->parts;
         memcpy(r->staged_id, s->staged_id.data, KL_ID_LEN);
         memcpy(r->place.before, s->tag.data, sizeof r->place.before);
@@ -575,6 +574,24 @@ static enum kl_status take(struct kl_call *call, const Kluis__V1__BackupRestoreR
     return st;
 }
 
+/* Replaces what is staged of this backup by an empty first part that expires at once. */
+static enum kl_status cancel(struct kl_call *call, struct kl_plan *plan)
+{
+    struct restore *r = call->state;
+    Kluis__Store__StagedVaultRecord *s = NULL;
+    enum kl_status st = kl_core_staged_vault(&call->read->view, kl_pb_view(r->vault->vault_id), &s);
+
+    r->cancels = st == KL_OK && kl_staged_is_live(call, s) && is_source(r, s->source);
+    kl_pb_wipe_free((ProtobufCMessage *)s, &kl_pb_allocator);
+    if (!r->cancels) {
+        plan->step = KL_STEP_REPLY;
+        return st == KL_OK || st == KL_NOT_FOUND ? answer(call, 0) : st;
+    }
+    st = begin(call);
+    r->op.wrapped_key = kl_pb_data(kl_buf_bytes(&r->wrapped_key));
+    return st == KL_OK ? plan_stage(call, 0, plan) : st;
+}
+
 static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
@@ -592,6 +609,11 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
     }
     memcpy(r->place.before, req->head.data + req->head.len - sizeof r->place.before,
            sizeof r->place.before);
+    if (req->cancel) {
+        return req->part.len == 0
+                   ? cancel(call, plan)
+                   : kl_call_field(call, KL_INVALID_ARGUMENT, "part", "none with cancel");
+    }
     st = req->part.len == 0 ? KL_OK : was_restored(call, req->number, &done);
     if (st != KL_OK || done) { /* the answer to the last part was lost */
         plan->step = KL_STEP_REPLY;

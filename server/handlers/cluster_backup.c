@@ -224,8 +224,7 @@ enum kl_status kl_plan_cluster_backup_begin(struct kl_call *call, struct kl_plan
         kl_pb_wipe_free(&ring->base, &kl_pb_allocator);
     }
     if (st == KL_OK && kl_group_pins(call->group) >= KL_PINS_MAX) {
-        st = kl_call_field(call, KL_EXHAUSTED, "group",
-                           "8 backups at a time in a region: wait for one to end");
+        return kl_backup_make_room(call, "group", plan);
     }
     if (st == KL_OK) {
         op.pin_id = req->id;
@@ -255,8 +254,7 @@ enum kl_status kl_plan_cluster_backup_read(struct kl_call *call, struct kl_plan 
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "head", "of a backup of this group");
     }
     st = st == KL_OK ? read_cursor(&p, req->cursor) : st;
-    st = st == KL_OK ? kl_group_read_pinned(call->group, kl_archive_head(p.archive)->id, &p.read)
-                     : st;
+    st = st == KL_OK ? kl_backup_read_pinned(call, p.archive, &p.read) : st;
     st = st == KL_OK ? fill(&p, &parts, &last) : st;
     st = st == KL_OK && !last ? write_cursor(&p, &r->cursor) : st;
     if (st == KL_OK) {
