@@ -3,9 +3,17 @@
  * that began at one leader goes on at the next one and finds the same, byte for byte. A replica that was started since has
  * nothing of it: then the backup begins again.
  *
+ * A pin keeps purged data on disk and an old root key in use. When it blocks shredding or a rotation and has not been read
+ * for a while, the replica drops it. Each replica decides for itself, since only the one that is read knows of the reads.
+ *
  * Readers are on other threads and take no lock: `users` counts who is inside of a pin, as the gate does of the store.
  */
 #include "server/raft/group_impl.h"
+
+#include "common/alloc.h"
+#include "server/runtime/log.h"
+
+enum { IDLE_MIN_MS = 30000 }; /* a running backup may wait this long for one page */
 
 void kl_group_pins_init(struct kl_group *g)
 {
@@ -39,14 +47,64 @@ static void sweep(struct kl_group *g)
     atomic_store(&g->pins_n, n);
 }
 
+/* Returns how long a pin may block other work without being read. */
+static uint64_t idle_max_us(const struct kl_group *g)
+{
+    const uint64_t ms = g->options.shred_within_ms / 4;
+
+    return 1000 * (ms < IDLE_MIN_MS ? IDLE_MIN_MS : ms > KL_PIN_IDLE_MS ? KL_PIN_IDLE_MS : ms);
+}
+
+static bool blocks_shredding(const struct kl_group *g)
+{
+    return g->shred.step == KL_SHRED_STORE && !g->shred.busy && g->shred.status == KL_UNAVAILABLE;
+}
+
+/* A rotation of the root key waits for every pin that is older than its last step. */
+static bool blocks_rotation(const struct kl_group *g, const struct kl_pin *pin)
+{
+    struct kl_kv_view store = {.kv = g->kv};
+    const struct kl_view view = kl_kv_view(&store);
+    Kluis__Store__GroupRecord *group = NULL;
+    const bool older = kl_core_group(&view, &group) == KL_OK && pin->index < group->rewrapped_index;
+
+    kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
+    return older;
+}
+
+static void expire_if_blocking(struct kl_group *g, struct kl_pin *pin, uint64_t now_us)
+{
+    const bool in_use = atomic_load(&pin->users) != 0; /* or shut already */
+    const uint64_t read_us = atomic_load(&pin->read_us);
+    const char *work;
+
+    if (in_use || now_us < read_us + idle_max_us(g)) {
+        return;
+    }
+    work = blocks_shredding(g) ? "shredding" : blocks_rotation(g, pin) ? "key rotation" : NULL;
+    if (work == NULL) {
+        return;
+    }
+    shut(pin);
+    g->shred.retry_us = 0;
+    kl_log(KL_LOG_INFO, "raft",
+           "dropped the state of a backup that is not being read from this node group=%u "
+           "index=%llu idle_s=%llu blocked=\"%s\"",
+           (unsigned)g->options.id, (unsigned long long)pin->index,
+           (unsigned long long)(now_us - read_us) / 1000000, work);
+}
+
 void kl_group_pins_turn(struct kl_group *g)
 {
     const uint64_t now_us = kl_group_now_us(g);
 
     for (size_t i = 0; i < KL_PINS_MAX; i++) {
-        if (g->pins[i].snap != NULL &&
-            now_us - g->pins[i].since_us > KL_PIN_KEEP_MS * UINT64_C(1000)) {
-            shut(&g->pins[i]);
+        struct kl_pin *pin = &g->pins[i];
+
+        if (pin->snap != NULL && now_us - pin->since_us > KL_PIN_KEEP_MS * UINT64_C(1000)) {
+            shut(pin);
+        } else if (pin->snap != NULL) {
+            expire_if_blocking(g, pin, now_us);
         }
     }
     sweep(g);
