@@ -73,6 +73,8 @@ struct kl_cli_progress *kl_cli_progress_start(struct kl_cli *cli, const char *wh
 {
     struct kl_cli_progress *p;
     pthread_condattr_t attr;
+    sigset_t ending, before;
+    bool started;
 
     if (!at_terminal(cli) || kl_cli_is_verbose(cli)) {
         return NULL;
@@ -85,7 +87,11 @@ struct kl_cli_progress *kl_cli_progress_start(struct kl_cli *cli, const char *wh
     (void)pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
     (void)pthread_cond_init(&p->cond, &attr);
     (void)pthread_condattr_destroy(&attr);
-    return pthread_create(&p->thread, NULL, tick, p) == 0 ? p : NULL;
+    kl_cli_ending_signals(&ending); /* the command decides when they take effect, not this thread */
+    (void)pthread_sigmask(SIG_BLOCK, &ending, &before);
+    started = pthread_create(&p->thread, NULL, tick, p) == 0;
+    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
+    return started ? p : NULL;
 }
 
 void kl_cli_progress_at(struct kl_cli_progress *p, const char *format, ...)
