@@ -208,10 +208,8 @@ struct kluis_vault {
     bool version_deletion;    /* versions can be deleted by themselves */
     const struct kluis_backup_schedule *backup_schedule; /* NULL = none; kluis_backup.h */
     uint64_t restore_left_out; /* objects that its restore left out: their backups were revoked */
-    /* A restore into it that is not finished; only from kluis_vault_get(). Times are 0 without one. */
-    uint64_t restore_objects;    /* received so far */
-    uint64_t restore_updated_ms; /* when its last part arrived */
-    uint64_t restore_expires_ms; /* when it is discarded, unless it has finished */
+    /* An unfinished restore: objects so far, its last part, its deadline. 0 = none, and in lists. */
+    uint64_t restore_objects, restore_updated_ms, restore_expires_ms;
 };
 
 struct kluis_secret {
