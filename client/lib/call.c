@@ -19,6 +19,7 @@ void kl_call_release(struct kl_call *call)
         kl_reply_free(call->reply);
         kl_token_release(call->token);
         kl_free(call->trace);
+        kl_free(call->nodes);
         kl_free(call);
     }
 }
@@ -87,6 +88,25 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     return KL_OK;
 }
 
+/* Checks a list of addresses and keeps it in the call. Returns the endpoint of the last address, or
+ * -1. Under the lock. */
+static int take_nodes(struct kluis_client *client, struct kl_call *call, const char *list)
+{
+    const char *next = list;
+    int endpoint;
+
+    do {
+        const size_t n = strcspn(next, ",");
+        char address[KL_CLIENT_ADDRESS_MAX];
+
+        (void)snprintf(address, sizeof address, "%.*s", (int)n, next);
+        endpoint = n < sizeof address ? kl_route_endpoint(client, address, false) : -1;
+        next += n;
+    } while (endpoint >= 0 && *next++ == ',');
+    call->nodes = endpoint < 0 ? NULL : kl_strdup(list);
+    return call->nodes == NULL ? -1 : endpoint;
+}
+
 /* Enters the call; from here on it ends with done. Under the lock. */
 static enum kl_status admit(struct kluis_client *client, struct kl_call *call, const char *node)
 {
@@ -98,7 +118,8 @@ static enum kl_status admit(struct kluis_client *client, struct kl_call *call, c
         return KL_CANCELLED;
     }
     if (node != NULL) {
-        pinned = kl_route_endpoint(client, node, false);
+        pinned = strchr(node, ',') != NULL ? take_nodes(client, call, node)
+                                           : kl_route_endpoint(client, node, false);
         if (pinned < 0) {
             kl_client_explain("node: \"%.100s\" is not \"host:port\", or too many are in use",
                               node);

@@ -20,7 +20,7 @@ struct kl_request {
     const char *method;         /* borrowed; copied */
     bool write;                 /* gets a request id and an expiry */
     char key[KL_ROUTE_KEY_MAX]; /* calls of one key go to one leader; "" = any */
-    const char *node;           /* "host:port" to ask just that node; NULL = whoever leads */
+    const char *node;           /* "host:port" to ask, or a list of them; NULL = whoever leads */
     uint32_t timeout_ms;        /* 0 = client default */
     bool internal;         /* of the library itself: what this thread asked for does not count */
     struct kl_buf payload; /* packed request message; moved and wiped */
