@@ -7,6 +7,7 @@
 #include "server/auth/roles.h"
 
 #include "server/core/keys.h"
+#include "server/handlers/recovery.h"
 #include "server/handlers/revocations.h"
 
 enum kl_status kl_realm_of_backup_check(struct kl_call *call, struct kl_realm *out)
@@ -137,7 +138,7 @@ static enum kl_status check_blob(struct kl_call *call, const Kluis__V1__BackupCh
     if (st != KL_OK) {
         return st == KL_NO_MEMORY || st == KL_EXHAUSTED
                    ? st
-                   : kl_call_field(call, st, "blob", kl_status_info(st)->text);
+                   : kl_call_field(call, st, "blob", kl_backup_refusal(st));
     }
     r->objects = kl_calloc(1, sizeof *r->objects);
     r->last = true;

@@ -10,6 +10,7 @@
  * carries the request id. Stages of a restore that never came to its end are collected.
  */
 #include "server/handlers/certificates.h"
+#include "server/handlers/recovery.h"
 #include "server/handlers/revocations.h"
 
 #include <assert.h>
@@ -420,7 +421,7 @@ static enum kl_status open_blob(struct kl_call *call, struct restore *state,
     st = kl_blob_reader_new(call->keyring, kl_pb_view(req->blob), kl_call_placement(call).geography,
                             state->vault->subscription, kl_kind_of(call)->number, &state->reader);
     if (st != KL_OK) {
-        return kl_call_field(call, st, "blob", kl_status_info(st)->text);
+        return kl_call_field(call, st, "blob", kl_backup_refusal(st));
     }
     head = kl_blob_reader_head(state->reader);
     if (kl_blob_reader_policies(state->reader).len != 0) {

@@ -145,6 +145,9 @@
     X(internal_compare_state)                                                                      \
     X(internal_compare_result)                                                                     \
     X(internal_revoke_backups)                                                                     \
+    X(recovery_export)                                                                             \
+    X(recovery_export_for_vault)                                                                   \
+    X(recovery_import)                                                                             \
     X(identity_rotate_key)
 
 #define KL_PLAN_DECLARE(name)                                                                      \

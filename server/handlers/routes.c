@@ -597,6 +597,18 @@ static const struct kl_route routes[] = {
      .right = KL_RIGHT_VAULT_GET, .audit = KL_AUDIT_READ, .request_max = SMALL,
      KEY(VaultKey, name), MESSAGES(vault_key), .plan = kl_plan_seal_vault_key},
 
+    {"/kluis.v1.Recovery/Export", KL_SCOPE_DIRECTORY, .barrier = true,
+     .right = KL_RIGHT_CLUSTER_ADMIN, .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
+     MESSAGES(recovery_export), .plan = kl_plan_recovery_export},
+    {"/kluis.v1.Recovery/ExportForVault", KL_SCOPE_VAULT, .barrier = true,
+     .right = KL_RIGHT_SECRET_BACKUP, .besides = backup_besides,
+     .audit = KL_AUDIT_READ, .request_max = SMALL,
+     KEY(RecoveryExport, vault), MESSAGES(recovery_export),
+     .plan = kl_plan_recovery_export_for_vault},
+    {"/kluis.v1.Recovery/Import", KL_SCOPE_DIRECTORY, .write = true, .barrier = true, .turn = KL_TURN_KEY,
+     .right = KL_RIGHT_CLUSTER_ADMIN, .audit = KL_AUDIT_PRIVILEGED, .request_max = TAGGED,
+     MESSAGES(recovery_import), .plan = kl_plan_recovery_import},
+
     {"/kluis.v1.Health/Check", KL_SCOPE_NODE,
      .right = KL_RIGHT_NONE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
      MESSAGES(health_check), .plan = kl_plan_health_check},
@@ -709,8 +721,8 @@ static const ProtobufCServiceDescriptor *const services[] = {
     &kluis__v1__purges__descriptor,       &kluis__v1__subscriptions__descriptor,
     &kluis__v1__trust__descriptor,        &kluis__v1__identity__descriptor,
     &kluis__v1__cluster__descriptor,      &kluis__v1__seal__descriptor,
-    &kluis__v1__health__descriptor,       &kluis__v1__discovery__descriptor,
-    &kluis__v1__internal__descriptor,
+    &kluis__v1__recovery__descriptor,     &kluis__v1__health__descriptor,
+    &kluis__v1__discovery__descriptor,    &kluis__v1__internal__descriptor,
 };
 
 /* The field that says whom the request concerns must be there, of the right type, at its place. */

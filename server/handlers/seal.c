@@ -6,6 +6,7 @@
 #include "server/auth/operator.h"
 #include "server/crypto/keyring_change.h"
 #include "server/crypto/memory.h"
+#include "server/crypto/recovery.h"
 
 #include <openssl/crypto.h>
 #include <stdio.h>
@@ -229,7 +230,11 @@ static enum kl_status everywhere(struct kl_call *call, enum kl_status status,
     (void)result;
     call->node->seal->follow(call->node->seal->ctx);
     plan->step = KL_STEP_REPLY;
-    return status == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : status;
+    if (status != KL_OK) {
+        /* The change is committed. Clients take this status to mean that it may have been done. */
+        return status == KL_TIMEOUT ? status : KL_UNAVAILABLE;
+    }
+    return kl_response(call) == NULL ? KL_UNAVAILABLE : KL_OK;
 }
 
 static enum kl_status changed(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -322,12 +327,23 @@ static enum kl_status seal_of_shares(struct kl_call *call, const Kluis__V1__Rese
                : kl_call_field(call, KL_INVALID_ARGUMENT, "shares", why);
 }
 
+static enum kl_status seal_of_token(struct kl_call *call, const char *label, struct kl_seal **out)
+{
+    const struct kl_seal_view *view = call->node->seal;
+    char line[KL_SEAL_WHY_LEN] = "";
+
+    if (strlen(label) > KL_SEAL_LABEL_MAX || kl_text_check(label, KL_SEAL_LABEL_MAX) != KL_OK) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "label", "up to 64 bytes of text");
+    }
+    return view->provided(view->ctx, KL_SEAL_PKCS11, label, out, line) == KL_OK
+               ? KL_OK
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "provider", line);
+}
+
 static enum kl_status next_seal(struct kl_call *call, struct kl_share *shares,
                                 struct kl_seal_description *to)
 {
     const Kluis__V1__ResealRequest *req = (const void *)call->request;
-    const struct kl_seal_view *view = call->node->seal;
-    char line[KL_SEAL_WHY_LEN] = "";
     const char *why = NULL;
     enum kl_status st;
 
@@ -344,15 +360,9 @@ static enum kl_status next_seal(struct kl_call *call, struct kl_share *shares,
     if (strcmp(req->provider, kl_seal_provider_name(KL_SEAL_PKCS11)) != 0) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "provider", "file, shares or pkcs11");
     }
-    if (strlen(req->label) > KL_SEAL_LABEL_MAX ||
-        kl_text_check(req->label, KL_SEAL_LABEL_MAX) != KL_OK) {
-        return kl_call_field(call, KL_INVALID_ARGUMENT, "label", "up to 64 bytes of text");
-    }
     to->provider = KL_SEAL_PKCS11;
     to->label = req->label;
-    return view->provided(view->ctx, KL_SEAL_PKCS11, req->label, &to->seal, line) == KL_OK
-               ? KL_OK
-               : kl_call_field(call, KL_INVALID_ARGUMENT, "provider", line);
+    return seal_of_token(call, req->label, &to->seal);
 }
 
 static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *record,
@@ -456,6 +466,119 @@ enum kl_status kl_plan_seal_retire(struct kl_call *call, struct kl_plan *plan)
 {
     return change(call, retire, plan);
 }
+
+/* ---- the keys of a recovery file ---- */
+
+static enum kl_status seal_of_some_shares(struct kl_call *call,
+                                          const Kluis__V1__RecoveryImportRequest *req,
+                                          struct kl_seal **out)
+{
+    const size_t size = KL_SHARES_MAX * sizeof(struct kl_share);
+    const char *why = "32 at most";
+    void *memory = NULL;
+    enum kl_status st =
+        req->n_shares > KL_SHARES_MAX ? KL_INVALID_ARGUMENT : kl_key_memory_new(size, &memory);
+    struct kl_share *shares = memory;
+
+    for (size_t i = 0; st == KL_OK && i < req->n_shares; i++) {
+        st = kl_share_parse(kl_bytes_str(req->shares[i]), &shares[i], &why);
+    }
+    st = st == KL_OK ? kl_shares_combine(shares, req->n_shares, out, &why) : st;
+    kl_key_memory_free(memory, size);
+    return st == KL_INVALID_ARGUMENT ? kl_call_field(call, st, "shares", why) : st;
+}
+
+/* Gets the seal that the request brings for the file. *out stays NULL if it brings none. */
+static enum kl_status seal_of_import(struct kl_call *call, struct kl_seal **out)
+{
+    const Kluis__V1__RecoveryImportRequest *req = (const void *)call->request;
+    const char *why = NULL;
+
+    if ((req->seal_file.len != 0) + (req->n_shares != 0) + (req->label[0] != 0) > 1) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "seal_file",
+                             "give only one of seal_file, shares and label");
+    }
+    if (req->seal_file.len != 0) {
+        const enum kl_status st = kl_seal_parse(kl_pb_view(req->seal_file), out, &why);
+
+        return st == KL_INVALID_ARGUMENT ? kl_call_field(call, st, "seal_file", why) : st;
+    }
+    if (req->n_shares != 0) {
+        return seal_of_some_shares(call, req, out);
+    }
+    return req->label[0] != 0 ? seal_of_token(call, req->label, out) : KL_OK;
+}
+
+static enum kl_status refuse_import(struct kl_call *call, enum kl_status st)
+{
+    switch (st) {
+    case KL_BLOB_MALFORMED:
+        return kl_call_field(call, st, "file", "this is not a recovery file");
+    case KL_BLOB_FORMAT:
+        return kl_call_field(call, st, "file", "a newer release wrote this recovery file");
+    case KL_BLOB_TRUNCATED:
+    case KL_BLOB_TAMPERED:
+        return kl_call_field(call, st, "file", "the recovery file is damaged");
+    case KL_BLOB_GEOGRAPHY:
+        return kl_call_field(call, st, "file", "the recovery file is of another geography");
+    case KL_CRYPTO:
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "file",
+                             "the recovery file was written under another seal; give the seal that "
+                             "its cluster had at that time");
+    case KL_NOT_FOUND:
+        return kl_call_field(call, st, "key_id", "the recovery file does not hold this key");
+    case KL_EXHAUSTED:
+        return kl_call_field(call, KL_TOO_LARGE, "file",
+                             "a cluster keeps at most 15 older backup keys; import single keys "
+                             "with key_id, and retire those that are no longer needed");
+    default:
+        return st;
+    }
+}
+
+/* The proof is needed because a person who knows a backup key of this cluster can forge backups and
+ * the cursors that read them. */
+static enum kl_status import(struct kl_call *call, Kluis__Store__KeyringRecord *record,
+                             struct kl_seal *seal)
+{
+    const Kluis__V1__RecoveryImportRequest *req = (const void *)call->request;
+    const bool one = req->key_id[0] != 0;
+    struct kl_recovery_file file;
+    struct kl_seal *given = NULL;
+    char cluster[KL_ID_HEX_LEN + 1];
+    uint8_t id[KL_ID_LEN];
+    enum kl_status st = check_proof(call, seal, req->proof);
+
+    if (st == KL_OK && one &&
+        (strlen(req->key_id) != KL_ID_HEX_LEN ||
+         kl_hex_decode(req->key_id, id, sizeof id) != KL_OK)) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "key_id", "32 hex digits");
+    }
+    st = st == KL_OK ? seal_of_import(call, &given) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_recovery_parse(kl_pb_view(req->file), &file);
+    st = st == KL_OK && strcmp(file.geography, call->node->geography) != 0 ? KL_BLOB_GEOGRAPHY : st;
+    st = st == KL_OK ? kl_recovery_import(record, seal, call->entropy, &file,
+                                          given == NULL ? seal : given, one ? id : NULL)
+                     : st;
+    kl_seal_free(given);
+    if (st != KL_OK) {
+        return refuse_import(call, st);
+    }
+    kl_hex_encode(file.cluster_id, KL_ID_LEN, cluster);
+    (void)snprintf(call->subject, sizeof call->subject, "recovery file %s", cluster);
+    (void)snprintf(call->note, sizeof call->note, "backup keys were imported cluster=%s", cluster);
+    return KL_OK;
+}
+
+enum kl_status kl_plan_recovery_import(struct kl_call *call, struct kl_plan *plan)
+{
+    return change(call, import, plan);
+}
+
+/* ---- upkeep ---- */
 
 static enum kl_status tend(struct kl_call *call, Kluis__Store__KeyringRecord *record,
                            struct kl_seal *seal)
