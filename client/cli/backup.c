@@ -125,6 +125,7 @@ int kl_cli_vault_backup(struct kl_cli *cli)
         return kl_cli_backup_failed(cli, st);
     }
     kl_cli_backup_resumed(cli, path, backup);
+    kl_cli_recovery_warn(cli, backup->vault);
     result = kl_cli_backup_json(path, backup);
     kluis_backup_free(backup);
     return print(cli, result);

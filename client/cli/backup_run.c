@@ -2,8 +2,11 @@
  * kluis backup run: each vault into a file of its own in a directory, from which old ones go. For a timer.
  *
  * Until a backup is whole it is .kluis-NAME.part, with which the next run goes on; then .kluis-NAME, until the time that it
- * stands at is in its name: NAME-20261222T164612Z.vault. Files that are not named so are not touched. One run at a time has
- * the directory, and holds a lock on it.
+ * stands at is in its name: NAME-20261222T164612Z.vault. Files that are not named so are not touched, except for the
+ * cluster's recovery file (recovery.c).
+ *
+ * A run for all vaults locks the directory exclusively. Runs for named vaults share that lock and hold .lock-NAME while they work
+ * on a vault, so that one which hangs does not delay the other vaults.
  */
 #include "client/cli/cli.h"
 #include "common/names.h"
@@ -148,9 +151,10 @@ static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
     return true;
 }
 
-/* Gives the file the name that it keeps, and then old ones may go. */
+/* Gives the file the name that it keeps. Old files go only once the recovery file opens the new one. */
 static int name_it(const struct run *r, const char *path, const struct kluis_backup *backup)
 {
+    const char *recovery = NULL;
     const time_t at = (time_t)(backup->time_ms / 1000);
     char name[KL_VAULT_NAME_MAX + STAMP_LEN + 2];
     char stamp[STAMP_LEN + 1] = "";
@@ -168,9 +172,26 @@ static int name_it(const struct run *r, const char *path, const struct kluis_bac
         return code;
     }
     kl_cli_append(r->done, kl_cli_backup_json(named, backup));
-    return r->cli->args.given[KL_OPT_KEEP]
+    code = kl_cli_recovery_keep(r->cli, backup->vault, r->dir, &recovery);
+    if (code != KL_CLI_OK) {
+        (void)kl_cli_complain(r->cli, code,
+                              "%s was written, but the recovery file may lack its key", named);
+    }
+    return code == KL_CLI_OK && r->cli->args.given[KL_OPT_KEEP]
                ? remove_old(r, backup->vault, named, r->cli->args.number[KL_OPT_KEEP])
-               : KL_CLI_OK;
+               : code;
+}
+
+/* Names a whole backup that a killed run has left at `path`. */
+static void name_leftover(const struct run *r, const char *path)
+{
+    struct kluis_backup *backup = NULL;
+
+    if (access(path, F_OK) == 0 &&
+        kluis_backup_verify(r->cli->client, path, NULL, NULL, &backup) == KLUIS_OK) {
+        (void)name_it(r, path, backup);
+    }
+    kluis_backup_free(backup);
 }
 
 /* A run that was killed may have left whole backups without their name, and parts of vaults that are not there any more. */
@@ -182,8 +203,7 @@ static void look_after(const struct run *r, json_t *vaults)
     for (size_t i = 0; i < n; i++) {
         const char *vault = names[i] + strlen(BEGUN);
         const size_t len = strcspn(vault, ".");
-        struct kluis_backup *backup = NULL;
-        bool there = !r->listed;
+        bool there = false;
 
         for (size_t k = 0; k < json_array_size(vaults) && !there; k++) {
             const char *name = json_string_value(json_array_get(vaults, k));
@@ -193,12 +213,7 @@ static void look_after(const struct run *r, json_t *vaults)
         if (vault[len] == '.' && !there) {
             (void)unlinkat(r->fd, names[i], 0);
         } else if (vault[len] == '\0') {
-            const char *path = path_in(r, "", names[i], "");
-
-            if (kluis_backup_verify(r->cli->client, path, NULL, NULL, &backup) == KLUIS_OK) {
-                (void)name_it(r, path, backup);
-            }
-            kluis_backup_free(backup);
+            name_leftover(r, path_in(r, "", names[i], ""));
         }
     }
 }
@@ -230,6 +245,30 @@ static int back_up(struct run *r, const char *vault)
         (void)unlink(path_in(r, BEGUN, vault, ".part.at"));
     }
     kluis_backup_free(backup);
+    return code;
+}
+
+/* Backs up a vault while runs for other vaults may be using the directory. */
+static int back_up_named(struct run *r, const char *vault)
+{
+    char folded[KL_VAULT_NAME_MAX + 1];
+    const char *lock;
+    int code;
+    int fd;
+
+    kl_name_fold(vault, folded, sizeof folded);
+    lock = path_in(r, ".lock-", folded, "");
+    fd = kl_cli_lock_file(lock, r->cli->args.given[KL_OPT_WAIT]);
+    if (fd < 0) {
+        return errno == EWOULDBLOCK
+                   ? kl_cli_complain(r->cli, KL_CLI_CONFLICT, "%s: another run is backing up %s",
+                                     r->dir, vault)
+                   : kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s: %s", lock, strerror(errno));
+    }
+    name_leftover(r, path_in(r, BEGUN, vault, ""));
+    code = back_up(r, vault);
+    (void)unlink(lock);
+    (void)close(fd);
     return code;
 }
 
@@ -281,10 +320,38 @@ static int open_dir(struct run *r)
     if (r->fd < 0 || faccessat(r->fd, ".", W_OK | X_OK, 0) != 0) {
         return kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s: %s", r->dir, strerror(errno));
     }
-    return flock(r->fd, LOCK_EX | (r->cli->args.given[KL_OPT_WAIT] ? 0 : LOCK_NB)) != 0 &&
+    if (r->cli->args.given[KL_OPT_RECOVERY_ONLY]) {
+        return KL_CLI_OK; /* The recovery file has a lock of its own. */
+    }
+    return flock(r->fd, (r->listed ? LOCK_EX : LOCK_SH) |
+                            (r->cli->args.given[KL_OPT_WAIT] ? 0 : LOCK_NB)) != 0 &&
                    errno == EWOULDBLOCK
                ? kl_cli_complain(r->cli, KL_CLI_CONFLICT, "%s: another run is at it", r->dir)
                : KL_CLI_OK;
+}
+
+static int back_up_all(struct run *r, json_t *names)
+{
+    int code = KL_CLI_OK;
+
+    if (r->listed) {
+        look_after(r, names);
+    }
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        const char *vault = json_string_value(json_array_get(names, i));
+        const int one = r->listed ? back_up(r, vault) : back_up_named(r, vault);
+
+        code = code == KL_CLI_OK ? one : code;
+    }
+    return code;
+}
+
+/* The rights to back up the first vault allow this. */
+static int keep_recovery_only(const struct run *r, json_t *names)
+{
+    const char *path = NULL;
+
+    return kl_cli_recovery_keep(r->cli, json_string_value(json_array_get(names, 0)), r->dir, &path);
 }
 
 int kl_cli_backup_run(struct kl_cli *cli)
@@ -299,12 +366,8 @@ int kl_cli_backup_run(struct kl_cli *cli)
     r.done = kl_cli_must(json_array());
     code = code == KL_CLI_OK ? choose(&r, names) : code;
     if (code == KL_CLI_OK) {
-        look_after(&r, names);
-        for (size_t i = 0; i < json_array_size(names); i++) {
-            const int one = back_up(&r, json_string_value(json_array_get(names, i)));
-
-            code = code == KL_CLI_OK ? one : code;
-        }
+        code = cli->args.given[KL_OPT_RECOVERY_ONLY] ? keep_recovery_only(&r, names)
+                                                     : back_up_all(&r, names);
     }
     if (r.fd >= 0) {
         (void)close(r.fd);

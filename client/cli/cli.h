@@ -171,6 +171,8 @@ enum kl_cli_opt {
     KL_OPT_PROOF_FILE,
     KL_OPT_LABEL,
     KL_OPT_BACKUP_KEY,
+    KL_OPT_SEAL_FILE,
+    KL_OPT_RECOVERY_ONLY,
     /* Secrets from and into files and programs. */
     KL_OPT_FORM,
     KL_OPT_DRY_RUN,
@@ -327,6 +329,7 @@ struct kl_cli {
     struct kl_jmespath *query; /* --query; NULL: none, or a plain path */
     struct kluis_client *client;
     const char *failure;         /* what kl_cli_failed() says instead of kluis_last_error(); NULL */
+    bool committed;              /* the change is made: a later failure concerns only the report */
     struct kl_cli_block *blocks; /* memory of the run, wiped at its end */
 };
 
@@ -511,6 +514,25 @@ void kl_cli_warn(const struct kl_cli *cli, const char *format, ...)
 int kl_cli_complain(struct kl_cli *cli, int code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
+/* ---- outcome.c ---- */
+/* Returns what to do if a failure leaves it unknown whether the command's change was made, or else
+ * NULL. text: the failure's message. */
+const char *kl_cli_unknown_outcome(const struct kl_cli *cli, enum kluis_status status,
+                                   const char *text);
+
+/* ---- recovery.c ---- */
+/* Creates and locks a file. Remove or rename it before closing it. Returns the descriptor, or -1
+ * with errno; EWOULDBLOCK means that it is locked and `wait` is false. */
+int kl_cli_lock_file(const char *path, bool wait);
+/* Brings the cluster's recovery file in `dir` up to date. Uses the rights to back up `vault`, or
+ * cluster/admin if that is NULL. *path is kept by the run, and NULL if the cluster is too old. */
+int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path);
+/* Warns if the current backup key has no copy outside the cluster. vault: as above. */
+void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault);
+int kl_cli_operator_export_recovery(struct kl_cli *cli);
+/* Backs up the cluster, then tells it that its backup key has a copy. */
+int kl_cli_cluster_backup_and_report(struct kl_cli *cli);
+
 /* ---- backup.c: what is said of files with backups ---- */
 /* As kl_cli_failed(); most failures there are of files. */
 int kl_cli_backup_failed(struct kl_cli *cli, enum kluis_status st);
@@ -539,6 +561,7 @@ int kl_cli_operator_reseal(struct kl_cli *cli);
 int kl_cli_operator_rotate_root(struct kl_cli *cli);
 int kl_cli_operator_key_status(struct kl_cli *cli);
 int kl_cli_operator_retire(struct kl_cli *cli);
+int kl_cli_operator_import_recovery(struct kl_cli *cli);
 int kl_cli_vault_rotate_key(struct kl_cli *cli);
 int kl_cli_vault_key_status(struct kl_cli *cli);
 

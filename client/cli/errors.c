@@ -71,6 +71,8 @@ struct advice {
 
 /* The first that fits. */
 static const struct advice advices[] = {
+    {KLUIS_BLOB_GEOGRAPHY, "operator", "import-recovery",
+     "import it into a cluster whose configuration names the same geography"},
     {KLUIS_NOT_FOUND, "principal", NULL, "who there is: kluis principal list"},
     {KLUIS_NOT_FOUND, "principal credential", NULL,
      "who there is: kluis principal list; what one has: kluis principal show; issuers: kluis trust "
@@ -170,8 +172,12 @@ static const struct advice advices[] = {
     {KLUIS_BLOB_SUBSCRIPTION, NULL, NULL,
      "restore into a vault of the subscription it was backed up from"},
     {KLUIS_BLOB_GEOGRAPHY, NULL, NULL,
-     "restore in a cluster of the geography it was backed up in; or its backup key is retired "
-     "here, or not taken over yet: kluis operator key-status"},
+     "you need a cluster of the backup's geography, the recovery file of the cluster that made the "
+     "backup (cluster-ID.recovery, beside the files of kluis backup run), and that cluster's seal: "
+     "run kluis operator import-recovery. Without a recovery file, use that cluster's "
+     "geography_key_file or a cluster backup that holds the key. A key that was retired here "
+     "cannot "
+     "be imported"},
 };
 
 /* Why no node could be reached, by what the library says of it. */
@@ -282,6 +288,13 @@ static const char *find_advice(const struct kl_cli *cli, enum kluis_status statu
     }
     if (status == KLUIS_UNAUTHENTICATED && token_advice(cli) != NULL) {
         return token_advice(cli);
+    }
+    if (status == KLUIS_FORBIDDEN && strstr(said(cli), "proof:") != NULL &&
+        strcmp(cli->command->name, "reseal") == 0) {
+        return "kluisd --operator-token SEAL-FILE, - for shares, or pkcs11 --config FILE; its "
+               "output goes to --proof-file. If an earlier reseal was interrupted, the new seal "
+               "may "
+               "already be in effect: keep both seals";
     }
     if (status == KLUIS_FORBIDDEN && strstr(said(cli), "proof:") != NULL) {
         return "kluisd --operator-token SEAL-FILE, - for shares, or pkcs11 --config FILE; its "
@@ -411,10 +424,19 @@ int kl_cli_failed(struct kl_cli *cli, enum kluis_status status)
 {
     const char *text = said(cli);
     const char *advice = find_advice(cli, status);
+    const char *unknown = kl_cli_unknown_outcome(cli, status, text);
 
     print_command(cli);
     (void)fprintf(cli->world->err, "%s: %s\n", kluis_status_name(status),
                   text[0] == '\0' ? kluis_status_text(status) : text);
+    if (cli->committed) {
+        advice = "the change was made, and only the report about it failed; do not repeat it";
+    } else if (unknown != NULL) {
+        print_command(cli);
+        (void)fputs("the outcome is unknown: the change may have been made\n", cli->world->err);
+        print_advice(cli, unknown);
+        return KL_CLI_UNAVAILABLE;
+    }
     if (advice != NULL) {
         print_advice(cli, advice);
     }

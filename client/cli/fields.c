@@ -142,6 +142,8 @@ static const struct {
     {"operator", "rotate", {KEYRING_FIELDS}},
     {"operator", "key-status", {KEYRING_FIELDS}},
     {"operator", "retire", {KEYRING_FIELDS}},
+    {"operator", "import-recovery", {KEYRING_FIELDS}},
+    {"operator", "export-recovery", {"file"}},
     {"vault", "purge-status", {"node", "region", "state", "purgedBefore"}},
     {"vault", "rotate-key", {VAULT_KEY_FIELDS}},
     {"vault", "key-status", {VAULT_KEY_FIELDS}},

@@ -321,6 +321,10 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
     [KL_OPT_BACKUP_KEY] =
         {KL_OPT_BACKUP_KEY, "--backup-key", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
          "The geography's key for backups instead. Older backups open until their key is retired."},
+    [KL_OPT_SEAL_FILE] = {KL_OPT_SEAL_FILE, "--seal-file", NULL, 0, KL_KIND_FILE, "FILE", NULL, 0,
+                          0, "The seal of the recovery file, if it was a file."},
+    [KL_OPT_RECOVERY_ONLY] = {KL_OPT_RECOVERY_ONLY, "--recovery-only", NULL, 0, KL_KIND_FLAG, NULL,
+                              NULL, 0, 0, "Update the recovery file and make no backups."},
     [KL_OPT_FORM] =
         {KL_OPT_FORM, "--format", NULL, 0, KL_KIND_CHOICE, "FORMAT", "env json", 0, 0,
          "env or json; default: env, unless the name or beginning of the file says JSON."},

@@ -1,7 +1,9 @@
 /*
- * kluis operator unseal, seal-status, reseal, rotate, key-status and retire; kluis vault rotate-key.
+ * kluis operator unseal, seal-status, reseal, rotate, key-status, retire and import-recovery; kluis vault rotate-key.
  */
 #include "client/cli/cluster.h"
+#include "common/names.h"
+#include "common/recovery_file.h"
 
 #include <errno.h>
 #include <string.h>
@@ -16,6 +18,10 @@ enum {
     PATIENCE_MS = 5000,
     NODES_MAX = KL_NODES_MAX + KL_CLI_ENDPOINTS_MAX
 };
+
+#define REWRITTEN_BY                                                                               \
+    "nodes with scheduled backups do that now; elsewhere run kluis backup run or kluis operator "  \
+    "export-recovery"
 
 static void pause_a_moment(void)
 {
@@ -386,38 +392,59 @@ int kl_cli_operator_key_status(struct kl_cli *cli)
 
 /* ---- changes ---- */
 
-static int change(struct kl_cli *cli, const char *method, const void *request,
-                  const ProtobufCMessageDescriptor *type)
+static int change_at(struct kl_cli *cli, const char *nodes, const char *method, const void *request,
+                     const ProtobufCMessageDescriptor *type)
 {
     void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, method, request, true, NULL, 0, type, &response);
+    enum kluis_status st = kl_cli_rpc(cli, method, request, true, nodes, 0, type, &response);
 
     kl_pb_wipe_free(response, &kl_pb_allocator);
+    cli->committed = st == KLUIS_OK;
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
 
-/* The library might ask a witness first, which stores everything and must not see a seal: so the others are asked one by one. */
-static int reseal(struct kl_cli *cli, const Kluis__V1__ResealRequest *request)
+static int change(struct kl_cli *cli, const char *method, const void *request,
+                  const ProtobufCMessageDescriptor *type)
+{
+    return change_at(cli, NULL, method, request, type);
+}
+
+/* Makes a change whose request carries a seal. A witness stores everything and must not see a seal,
+ * so the call is limited to the other nodes. It is one call, with one request id. */
+static int change_without_witnesses(struct kl_cli *cli, const char *method, const void *request,
+                                    const ProtobufCMessageDescriptor *type)
 {
     Kluis__V1__SealStatusResponse *status = NULL;
-    enum kluis_status st = ask_status(cli, NULL, 0, &status);
-    const size_t n = st == KLUIS_OK ? status->n_addresses : 0;
+    const enum kluis_status st = ask_status(cli, NULL, 0, &status);
+    const char *nodes = NULL;
 
-    for (size_t i = 0; n != 0; i++) {
-        void *response = NULL;
-
-        st = kl_cli_rpc(cli, "/kluis.v1.Seal/Reseal", request, true, status->addresses[i % n],
-                        is_away(status, i % n) ? AWAY_MS : 0,
-                        &kluis__v1__reseal_response__descriptor, &response);
-        kl_pb_wipe_free(response, &kl_pb_allocator);
-        if ((st != KLUIS_NOT_LEADER && st != KLUIS_UNAVAILABLE && st != KLUIS_SEALED) ||
-            i == KL_DEADLINE_DEFAULT_MS / POLL_MS) {
-            break;
-        }
-        pause_a_moment();
+    if (st != KLUIS_OK) {
+        /* Nothing has been sent, so even after a timeout the outcome is known. */
+        return kl_cli_failed(cli, st == KLUIS_TIMEOUT ? KLUIS_UNAVAILABLE : st);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)status, &kl_pb_allocator);
-    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
+    for (int away = 0; away <= 1; away++) { /* Nodes that are away come last. */
+        for (size_t i = 0; i < status->n_addresses; i++) {
+            if (is_away(status, i) == (away == 1)) {
+                nodes = kl_cli_format(cli, "%s%s%s", nodes == NULL ? "" : nodes,
+                                      nodes == NULL ? "" : ",", status->addresses[i]);
+            }
+        }
+    }
+    kl_pb_wipe_free(&status->base, &kl_pb_allocator);
+    if (nodes == NULL) {
+        return kl_cli_failed(cli, KLUIS_PROTOCOL);
+    }
+    /* A single address is listed twice: a list makes the library wait for a leader. */
+    nodes = strchr(nodes, ',') != NULL ? nodes : kl_cli_format(cli, "%s,%s", nodes, nodes);
+    return change_at(cli, nodes, method, request, type);
+}
+
+/* Shows the keys after a change that is complete. The command has succeeded even if this fails. */
+static int show_changed_keys(struct kl_cli *cli)
+{
+    const int code = show_keys(cli, false);
+
+    return code == KL_CLI_UNAVAILABLE || code == KL_CLI_DENIED ? KL_CLI_OK : code;
 }
 
 static int read_shares(struct kl_cli *cli, const char *dir, Kluis__V1__ResealRequest *request)
@@ -469,12 +496,17 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
     request.proof = kl_cli_pb(proof);
     request.file = (ProtobufCBinaryData){strlen(text), (uint8_t *)kl_cli_pb(text)};
     request.label = kl_cli_pb(a->text[KL_OPT_LABEL]);
-    code = code == KL_CLI_OK ? reseal(cli, &request) : code;
+    code = code == KL_CLI_OK ? change_without_witnesses(cli, "/kluis.v1.Seal/Reseal", &request,
+                                                        &kluis__v1__reseal_response__descriptor)
+                             : code;
     if (code == KL_CLI_OK) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the seal is changed. The old one opens backups of the whole cluster "
                               "that were made before: make a new one%s",
                               shares ? ". Hand the shares out, and keep no two in one place" : "");
+        (void)kl_cli_complain(cli, KL_CLI_OK,
+                              "existing recovery files open only with the old seal. Keep it until "
+                              "they are written again: " REWRITTEN_BY);
         (void)kl_cli_operator_seal_status(cli); /* it is done, whatever that says */
     }
     return code;
@@ -487,9 +519,14 @@ int kl_cli_operator_rotate_root(struct kl_cli *cli)
 
     request.backup_key = cli->args.given[KL_OPT_BACKUP_KEY];
     code = change(cli, "/kluis.v1.Seal/Rotate", &request, &kluis__v1__rotate_response__descriptor);
-    return code == KL_CLI_OK
-               ? show_keys(cli, !request.backup_key && !cli->args.given[KL_OPT_NO_WAIT])
-               : code;
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    if (request.backup_key) {
+        kl_cli_recovery_warn(cli, NULL);
+    }
+    return request.backup_key || cli->args.given[KL_OPT_NO_WAIT] ? show_changed_keys(cli)
+                                                                 : show_keys(cli, true);
 }
 
 /* Without --force it says what is lost. */
@@ -499,12 +536,15 @@ static int say_cost(struct kl_cli *cli, const char *id)
     enum kluis_status st = survey(cli, &s);
     char until[24] = "";
     char from[32] = "";
+    bool imported = false;
 
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
     for (size_t i = 0; i + 1 < s.best->n_backup_keys && until[0] == 0; i++) {
-        if (strcmp(s.best->backup_keys[i]->id, id) == 0) {
+        if (s.best->backup_keys[i]->replaced_ms == 0) {
+            imported = imported || strcmp(s.best->backup_keys[i]->id, id) == 0;
+        } else if (strcmp(s.best->backup_keys[i]->id, id) == 0) {
             kl_cli_time_format(s.best->backup_keys[i]->replaced_ms / 1000, until);
         } else {
             memcpy(from, "after ", 6);
@@ -512,6 +552,13 @@ static int say_cost(struct kl_cli *cli, const char *id)
         }
     }
     survey_end(&s);
+    if (imported) {
+        return kl_cli_complain(
+            cli, KL_CLI_USAGE,
+            "this key was imported. The backups that the other cluster made with "
+            "it will never open in this cluster again. Restore what you need, "
+            "then repeat this with --force and --proof-file");
+    }
     if (until[0] == 0) {
         return kl_cli_complain(
             cli, KL_CLI_NOT_FOUND,
@@ -544,7 +591,120 @@ int kl_cli_operator_retire(struct kl_cli *cli)
     code = code == KL_CLI_OK ? change(cli, "/kluis.v1.Seal/Retire", &request,
                                       &kluis__v1__retire_response__descriptor)
                              : code;
-    return code == KL_CLI_OK ? show_keys(cli, false) : code;
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    (void)kl_cli_complain(
+        cli, KL_CLI_OK,
+        "the key is retired. Older copies of the recovery file and older cluster "
+        "backups still hold it: destroy them. Write the recovery file again: " REWRITTEN_BY);
+    return show_changed_keys(cli);
+}
+
+/* ---- the keys of a recovery file ---- */
+
+static int read_some_shares(struct kl_cli *cli, const char *dir,
+                            Kluis__V1__RecoveryImportRequest *request)
+{
+    int code = KL_CLI_OK;
+
+    request->shares = kl_cli_keep(cli, KL_SHARES_MAX * sizeof *request->shares);
+    for (unsigned number = 1; code == KL_CLI_OK && number <= KL_SHARES_MAX; number++) {
+        const char *path = kl_cli_format(cli, "%s/share-%u", dir, number);
+        const char *share = NULL;
+
+        if (access(path, F_OK) == 0 || errno != ENOENT) {
+            code = read_text(cli, path, "share", &share);
+            request->shares[request->n_shares++] = kl_cli_pb(share);
+        }
+    }
+    return code == KL_CLI_OK && request->n_shares == 0
+               ? kl_cli_complain(cli, KL_CLI_LOCAL_IO, "%s holds no file named share-N", dir)
+               : code;
+}
+
+static int read_import(struct kl_cli *cli, Kluis__V1__RecoveryImportRequest *request,
+                       struct kl_recovery_file *file)
+{
+    const struct kl_cli_args *a = &cli->args;
+    const char *path = a->text[KL_OPT_FILE];
+    const char *proof = NULL;
+    const char *seal = "";
+    enum kl_status st;
+    int code = kl_cli_read(cli, path, KL_RECOVERY_FILE_MAX, "recovery file", &request->file.data,
+                           &request->file.len);
+
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    st = kl_recovery_parse(kl_bytes_of(request->file.data, request->file.len), file);
+    if (st != KL_OK) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s %s", path,
+                               st == KL_BLOB_FORMAT ? "was written by a newer release; use that one"
+                               : st == KL_BLOB_TRUNCATED
+                                   ? "is incomplete; use another copy"
+                                   : "is not a recovery file; those are named cluster-ID.recovery");
+    }
+    code = read_text(cli, a->text[KL_OPT_PROOF_FILE], "operator token", &proof);
+    if (code == KL_CLI_OK && a->given[KL_OPT_SEAL_FILE]) {
+        code = read_text(cli, a->text[KL_OPT_SEAL_FILE], "seal", &seal);
+    }
+    if (code == KL_CLI_OK && a->given[KL_OPT_DIRECTORY]) {
+        code = read_some_shares(cli, a->text[KL_OPT_DIRECTORY], request);
+    }
+    request->proof = kl_cli_pb(proof);
+    request->seal_file = (ProtobufCBinaryData){strlen(seal), (uint8_t *)kl_cli_pb(seal)};
+    request->label = kl_cli_pb(a->text[KL_OPT_LABEL]);
+    request->key_id = kl_cli_pb(a->text[KL_OPT_KEY_ID]);
+    return code;
+}
+
+/* Names the keys that the import has skipped. only: the one key that was asked for, or "". */
+static void say_retired(struct kl_cli *cli, const struct kl_recovery_file *file, const char *only)
+{
+    Kluis__V1__SealStatusResponse *status = NULL;
+
+    if (ask_status(cli, NULL, kl_cli_probe_ms(cli), &status) != KLUIS_OK) {
+        return;
+    }
+    for (size_t i = 0; i < file->keys_n; i++) {
+        char id[KL_ID_HEX_LEN + 1];
+        bool skipped;
+
+        kl_hex_encode(kl_recovery_key(file, i), KL_ID_LEN, id);
+        skipped = only[0] == 0 || strcasecmp(only, id) == 0;
+        for (size_t k = 0; k < status->n_backup_keys; k++) {
+            skipped = skipped && strcmp(status->backup_keys[k]->id, id) != 0;
+        }
+        if (skipped) {
+            (void)kl_cli_complain(
+                cli, KL_CLI_OK, "backup key %s was not imported, because it has been retired", id);
+        }
+    }
+    kl_pb_wipe_free(&status->base, &kl_pb_allocator);
+}
+
+int kl_cli_operator_import_recovery(struct kl_cli *cli)
+{
+    const struct kl_cli_args *a = &cli->args;
+    Kluis__V1__RecoveryImportRequest request = KLUIS__V1__RECOVERY_IMPORT_REQUEST__INIT;
+    struct kl_recovery_file file = {.keys_n = 0};
+    int code;
+
+    if (a->given[KL_OPT_SEAL_FILE] + a->given[KL_OPT_DIRECTORY] + a->given[KL_OPT_LABEL] > 1) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "give only one of --seal-file, --directory and --label");
+    }
+    code = read_import(cli, &request, &file);
+    code = code == KL_CLI_OK
+               ? change_without_witnesses(cli, "/kluis.v1.Recovery/Import", &request,
+                                          &kluis__v1__recovery_import_response__descriptor)
+               : code;
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    say_retired(cli, &file, request.key_id);
+    return show_changed_keys(cli);
 }
 
 /* ---- the key of one vault ---- */
