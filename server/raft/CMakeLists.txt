@@ -12,6 +12,7 @@ kluis_library(kl_raft
   group_read.c
   group_settle.c
   group_shred.c
+  group_space.c
   group_status.c
   group_write.c
   host_uv.c

@@ -206,6 +206,7 @@ static void transmit(void *ctx, const struct raft_message *m)
         extra.applied = atomic_load(&g->applied);
         extra.wants_entry = kl_group_shred_wants_entry(g);
         extra.withholds = kl_group_withholds(g);
+        extra.room = kl_group_room(g);
         if (m->append_entries_result.rejected != 0) {
             extra.log_end = raft_last_index(&g->raft) + 1;
         }
@@ -321,7 +322,7 @@ static void receive_result(struct kl_group *g, uint64_t from, struct raft_messag
     ack->stamp = extra->stamp;
     ack->stamped_us = now;
     ack->capacity = capacity;
-    ack->applied = extra->applied;
+    kl_group_room_heard(g, ack, extra);
     ack->wants_entry = extra->wants_entry;
     ack->withholds = extra->withholds;
     if (extra->sent_us > ack->sent_us && extra->sent_us <= now) {
@@ -491,8 +492,7 @@ void kl_group_turn(struct kl_group *g)
     g->due_us = 0;
     kl_group_confirm_turn(g);
     kl_group_settle_turn(g);
-    kl_group_space_check(g);
-    kl_group_full_check(g);
+    kl_group_space_turn(g);
     kl_group_demand_turn(g);
     kl_group_write_turn(g);
     kl_placement_turn(g);
@@ -571,7 +571,7 @@ static void raft_configure(struct kl_group *g, struct raft_io *io)
     raft_set_max_inflight_entries(r, KL_RAFT_WINDOW_MAX);
     raft_set_install_snapshot_timeout(r, KL_INSTALL_TIMEOUT_MS);
     /* Raft would refuse its own barrier when the disk is full and be a leader without one:
-     * kl_group_space_check() refuses instead, and only what users propose. */
+     * group_space.c refuses instead, and only what users propose. */
     raft_set_capacity_threshold(r, 0);
     kl_wio_init(&g->wio, io, r, &owner, g->options.tick_ms);
     g->wio.hold_ms = kl_placement_hold_ms(g);
@@ -680,6 +680,7 @@ enum kl_status kl_group_start(struct kl_group *g, char *err, size_t err_len)
 
     assert(!g->started && !g->closing);
     g->started_us = kl_group_now_us(g);
+    g->space.log_fit_us = g->started_us;
     g->started = true;
     rv = raft_start(&g->raft);
     if (rv != 0 || g->dead) {

@@ -78,6 +78,8 @@ struct kl_group_options {
     enum kl_status (*store_drop_staged)(void *ctx, struct kl_group *group);
     /* Are the files of the store that was live before still being removed? NULL: store_adopt has done it. */
     bool (*store_removing)(void *ctx, struct kl_group *group);
+    /* As kl_kv_leveldb_on_reserve(), for the live store. NULL: the store has no reserve. */
+    bool (*store_on_reserve)(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed);
 };
 
 /*
@@ -277,7 +279,8 @@ size_t kl_group_queued(const struct kl_group *group);
 const struct kl_histogram *kl_group_commits(const struct kl_group *group);
 
 /* Hands leadership over (to 0: any caught-up voter); the lease is dropped first. done on the group's
- * thread: KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE, KL_TIMEOUT. [any] */
+ * thread: KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE, KL_TIMEOUT; KL_NO_SPACE if to_node's store is
+ * full and this leader can serve reads. It is delayed if this node has just handed over. [any] */
 typedef void (*kl_group_done_fn)(void *arg, enum kl_status status);
 void kl_group_transfer(struct kl_group *group, uint64_t to_node, kl_group_done_fn done, void *arg);
 

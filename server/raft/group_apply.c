@@ -254,15 +254,17 @@ static void backlog_add(struct kl_group *g, uint64_t index, struct kl_bytes byte
     b->index = index;
     b->len = bytes.len;
     memcpy(b->entry, bytes.ptr, bytes.len);
+    if (g->backlog == NULL) {
+        g->space.backlog_us = kl_group_now_us(g);
+        /* A store recovers from a failed write only when it has no readers. Each attempt would wait
+         * for a pinned state in vain, and stall reads and heartbeats meanwhile. */
+        kl_group_pins_drop(g);
+    }
+    g->space.backlog_last = index;
     *g->backlog_tail = b;
     g->backlog_tail = &b->next;
     g->backlog_bytes += bytes.len;
-    if (!g->no_space_store) {
-        g->no_space_store = true;
-        g->changed = true;
-        kl_log(KL_LOG_ERROR, "raft", "the store's disk is full: writes are refused group=%u",
-               (unsigned)g->options.id);
-    }
+    kl_group_room_changed(g);
 }
 
 static void backlog_pop(struct kl_group *g)
@@ -302,11 +304,8 @@ void kl_group_backlog_retry(struct kl_group *g)
         }
         backlog_pop(g);
     }
-    if (g->no_space_store && !g->dead) {
-        g->no_space_store = false;
-        g->changed = true;
-        kl_log(KL_LOG_INFO, "raft", "the store's disk has space again group=%u",
-               (unsigned)g->options.id);
+    if (!g->dead) {
+        kl_group_room_changed(g);
     }
 }
 

@@ -2,6 +2,10 @@
  * Transfer of leadership and changes of membership: asked for from any thread, done one after the
  * other on the group's own, in its turn (raft's functions may not be called from its callbacks).
  * Raft's requests live in the group: a failed one may still be referred to by raft.
+ *
+ * Every transfer interrupts reads for a moment, so each node limits how often it begins one. A
+ * transfer that was asked for waits for its turn. One that the group itself decides on is much rarer:
+ * a mistake in that decision must not make the nodes pass leadership around without pause.
  */
 #include "server/raft/group_impl.h"
 
@@ -9,6 +13,13 @@
 
 #include <stdio.h>
 #include <string.h>
+
+enum {
+    TRANSFER_GAP_MAX_MS = 1000, /* between two transfers: half an election timeout, at most this */
+    YIELD_GAP_ELECTIONS = 4,    /* election timeouts between two that the group decides on */
+    RANK_FULL = 2,              /* added for a full disk: after home and pair, before a witness */
+    RANK_NOT_AT_ONCE = 8,       /* added for a node that could not serve at once */
+};
 
 /* ---- the list ---- */
 
@@ -90,6 +101,18 @@ static void handed_over(void *arg, enum kl_status status)
     (void)status;
 }
 
+bool kl_group_may_yield(struct kl_group *g)
+{
+    return g->steers == NULL && kl_group_now_us(g) >= g->next_yield_us;
+}
+
+void kl_group_yield(struct kl_group *g, uint64_t to_node, kl_group_done_fn done)
+{
+    g->next_yield_us =
+        kl_group_now_us(g) + YIELD_GAP_ELECTIONS * (uint64_t)g->options.election_timeout_ms * 1000;
+    kl_group_transfer(g, to_node, done == NULL ? handed_over : done, g);
+}
+
 bool kl_group_hand_over(struct kl_group *g)
 {
     if (g->steers_n >= KL_CHANGES_QUEUED_MAX) {
@@ -113,19 +136,27 @@ static const struct raft_server *member_of(const struct kl_group *g, uint64_t no
     return NULL;
 }
 
-uint64_t kl_group_successor(struct kl_group *g, bool with_room)
+unsigned kl_group_rank(struct kl_group *g, const struct kl_ack *ack)
+{
+    const unsigned distance = kl_placement_distance(g, ack->node);
+
+    return distance >= KL_DISTANCE_WITNESS || kl_group_is_full(g, ack) ? distance + RANK_FULL
+                                                                       : distance;
+}
+
+uint64_t kl_group_successor(struct kl_group *g)
 {
     const struct raft_configuration *conf = &g->raft.configuration;
     uint64_t now = kl_group_now_us(g);
     uint64_t best = 0;
-    unsigned best_distance = 0;
+    unsigned best_rank = 0;
     raft_index best_match = 0;
 
     for (unsigned i = 0; i < conf->n; i++) {
         const struct raft_server *s = &conf->servers[i];
         raft_index match = 0;
         const struct kl_ack *ack;
-        unsigned distance;
+        unsigned rank;
 
         if (s->role != RAFT_VOTER || s->id == g->raft.id) {
             continue;
@@ -133,19 +164,20 @@ uint64_t kl_group_successor(struct kl_group *g, bool with_room)
         ack = kl_group_ack(g, s->id);
         if (ack == NULL || ack->heard_us == 0 ||
             now - ack->heard_us > (uint64_t)g->options.election_timeout_ms * 1000 ||
-            (with_room && ack->capacity < KL_LOG_CAPACITY_MIN_KB) ||
             raft_match_index(&g->raft, s->id, &match) != 0) {
             continue;
         }
-        distance = kl_placement_distance(g, s->id);
-        if (kl_group_lag_ms(g, match) > g->options.election_timeout_ms / 2 || ack->withholds) {
-            distance += KL_DISTANCE_DRAINED + 1; /* it could not serve at once */
+        rank = kl_group_rank(g, ack);
+        if (kl_group_room_of(g, ack) == KL_ROOM_NONE) {
+            rank += 2 * RANK_NOT_AT_ONCE; /* it could not serve until it has space */
+        } else if (kl_group_lag_ms(g, match) > g->options.election_timeout_ms / 2 ||
+                   ack->withholds) {
+            rank += RANK_NOT_AT_ONCE;
         }
-        if (best == 0 || distance < best_distance ||
-            (distance == best_distance && match > best_match)) {
+        if (best == 0 || rank < best_rank || (rank == best_rank && match > best_match)) {
             best = s->id;
             best_match = match;
-            best_distance = distance;
+            best_rank = rank;
         }
     }
     return best;
@@ -153,6 +185,7 @@ uint64_t kl_group_successor(struct kl_group *g, bool with_room)
 
 static void transfer_start(struct kl_group *g, struct kl_steer *s)
 {
+    const uint64_t gap_ms = g->options.election_timeout_ms / 2;
     int rv;
 
     g->lease_off_term = g->lead_term;
@@ -162,6 +195,8 @@ static void transfer_start(struct kl_group *g, struct kl_steer *s)
     memset(&g->transfer, 0, sizeof g->transfer);
     rv = raft_transfer(&g->raft, &g->transfer, s->node, NULL);
     if (rv == 0) {
+        g->next_transfer_us =
+            g->step_us + (gap_ms < TRANSFER_GAP_MAX_MS ? gap_ms : TRANSFER_GAP_MAX_MS) * 1000;
         g->step = KL_STEP_RUNNING;
         return;
     }
@@ -192,17 +227,31 @@ static void transfer_settle(struct kl_group *g, struct kl_steer *s)
     }
 }
 
+/* Returns true if the node's store is full and this leader has no need to give way to it. */
+static bool is_too_full(struct kl_group *g, uint64_t node)
+{
+    const struct kl_ack *ack = member_of(g, node) == NULL ? NULL : kl_group_ack(g, node);
+    const bool serves = (g->ready || g->backlog == NULL) && !kl_group_withholds(g) &&
+                        kl_placement_distance(g, g->raft.id) < KL_DISTANCE_WITNESS;
+
+    return serves && ack != NULL && kl_group_room_of(g, ack) != KL_ROOM_FREE;
+}
+
 static void transfer_begin(struct kl_group *g, struct kl_steer *s)
 {
     if (s->node == g->raft.id) {
         steer_finish(g, KL_OK); /* it leads already */
         return;
     }
-    if (s->node == 0) {
-        s->node = kl_group_successor(g, true);
+    if (kl_group_now_us(g) < g->next_transfer_us) {
+        return;
     }
-    if (s->node == 0) {
-        s->node = kl_group_successor(g, false);
+    if (s->node != 0 && is_too_full(g, s->node)) {
+        steer_finish(g, KL_NO_SPACE);
+        return;
+    }
+    if (s->node == 0) { /* this leader is leaving: a full successor is better than none */
+        s->node = kl_group_successor(g);
     }
     if (s->node == 0) {
         steer_finish(g, KL_UNAVAILABLE);

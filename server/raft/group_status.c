@@ -49,7 +49,7 @@ void kl_group_publish(struct kl_group *g)
     s.snapshot_index = r->trail.snapshot.index;
     s.ready = g->ready && !kl_group_withholds(g);
     s.lease = atomic_load(&g->lease_until_us) != 0;
-    s.no_space = g->no_space_log || g->no_space_store;
+    s.no_space = kl_group_lacks_space(g);
     s.no_space_here = g->no_space_store || g->wio.io->capacity < KL_LOG_CAPACITY_MIN_KB;
     s.entries_applied = g->entries_applied;
     s.commands_applied = g->commands_applied;

@@ -154,8 +154,22 @@ static bool late(const struct kl_proposal *p, uint64_t now)
     return p->give_up_us != 0 && p->give_up_us <= now;
 }
 
-/* Those whose time ran out while they waited. */
-static void queue_expire(struct kl_group *g, uint64_t now)
+static bool refused(const struct kl_group *g, const struct kl_proposal *p, uint64_t now)
+{
+    return kl_group_refuses(g, kl_buf_bytes(&p->command), now);
+}
+
+static bool expired(const struct kl_group *g, const struct kl_proposal *p, uint64_t now)
+{
+    (void)g;
+    return late(p, now);
+}
+
+/* Fails the queued proposals that `goes` selects. */
+static void queue_remove(struct kl_group *g,
+                         bool (*goes)(const struct kl_group *g, const struct kl_proposal *p,
+                                      uint64_t now),
+                         enum kl_status status, uint64_t now)
 {
     struct kl_proposal *list = g->queue;
     struct kl_proposal *gone = NULL;
@@ -168,7 +182,7 @@ static void queue_expire(struct kl_group *g, uint64_t now)
 
         list = next_of(p);
         p->mail.next = NULL;
-        if (late(p, now)) {
+        if (goes(g, p, now)) {
             g->queue_bytes -= p->command.len;
             g->queue_awaited -= !p->upkeep;
             atomic_fetch_sub(&g->queued, 1);
@@ -179,7 +193,7 @@ static void queue_expire(struct kl_group *g, uint64_t now)
             g->queue_tail = (struct kl_proposal **)(void *)&p->mail.next;
         }
     }
-    finish_all(gone, KL_TIMEOUT);
+    finish_all(gone, status);
 }
 
 /* ---- proposing ---- */
@@ -314,19 +328,11 @@ static uint64_t next_entry_us(struct kl_group *g)
                : g->proposed_us + KL_GATHER_US;
 }
 
-/* Is this leader, whose store is full, about to be followed by one that has room? Then what waits here
- * is soon told where to go. */
-static bool giving_way(struct kl_group *g, uint64_t now)
-{
-    return g->full_since_us != 0 &&
-           now - g->full_since_us <= 2 * (uint64_t)g->options.election_timeout_ms * 1000 &&
-           kl_group_successor(g, true) != 0;
-}
-
 void kl_group_write_turn(struct kl_group *g)
 {
     uint64_t due_us;
     uint64_t now;
+    bool relieved; /* the queue is soon told where to go */
 
     kl_group_landed_free(g);
     queue_take(g);
@@ -338,16 +344,16 @@ void kl_group_write_turn(struct kl_group *g)
         return;
     }
     now = kl_group_now_us(g);
-    if (g->no_space_log || (g->no_space_store && !giving_way(g, now))) {
-        kl_group_write_fail(g, KL_NO_SPACE);
-        return;
+    relieved = kl_group_awaits_relief(g, now);
+    if (kl_group_lacks_space(g) && !relieved) {
+        queue_remove(g, refused, KL_NO_SPACE, now);
     }
     /* Before the last entry of former terms is applied its time is not known, and stamps must not
      * fall. A node that has just started may not know the time yet. During a transfer Raft takes
      * nothing; if it fails we go on. */
-    if (!g->ready || kl_group_withholds(g) || clock_ms(g) == 0 || g->no_space_store ||
+    if (!g->ready || kl_group_withholds(g) || clock_ms(g) == 0 || relieved || g->backlog != NULL ||
         g->short_since_us != 0 || raft_transferee(&g->raft) != 0 || g->step == KL_STEP_SETTLING) {
-        queue_expire(g, now);
+        queue_remove(g, expired, KL_TIMEOUT, now);
         return;
     }
     while (!g->dead && next_entry_us(g) <= now) {
@@ -381,95 +387,4 @@ enum kl_status kl_group_propose(struct kl_group *g, struct kl_proposal *p)
         kl_group_wake(g);
     }
     return KL_OK;
-}
-
-/* ---- space in the log ---- */
-
-/* Do so many voters have no room for some segments that the log could not go on? Anybody else looks at his own. */
-static bool is_short(struct kl_group *g)
-{
-    const struct raft *r = &g->raft;
-    unsigned voters = 0;
-    unsigned short_of = 0;
-
-    if (g->lead_term == 0) {
-        return g->wio.io->capacity < KL_LOG_CAPACITY_MIN_KB;
-    }
-    for (unsigned i = 0; i < r->configuration.n; i++) {
-        const struct raft_server *s = &r->configuration.servers[i];
-        const struct kl_ack *ack;
-
-        if (s->role != RAFT_VOTER) {
-            continue;
-        }
-        voters++;
-        if (s->id == r->id) {
-            short_of += g->wio.io->capacity < KL_LOG_CAPACITY_MIN_KB;
-            continue;
-        }
-        ack = kl_group_ack(g, s->id);
-        short_of += ack != NULL && ack->heard_us != 0 && ack->capacity < KL_LOG_CAPACITY_MIN_KB;
-    }
-    return voters != 0 && voters - short_of <= voters / 2;
-}
-
-/*
- * Raft's own check would also refuse its own entries, so it is off. Ours: enough voters must have
- * room for some segments of log. Segments are made ahead, and a busy disk may be late with them: so
- * what is proposed waits for a while first, and is refused when the room has not come by then. A
- * probe, an empty entry, makes the storage look for space again when it has stopped doing so.
- */
-void kl_group_space_check(struct kl_group *g)
-{
-    const struct raft *r = &g->raft;
-    uint64_t now = kl_group_now_us(g);
-    bool full;
-
-    if (!is_short(g)) {
-        g->short_since_us = 0;
-    } else if (g->short_since_us == 0) {
-        g->short_since_us = now;
-    }
-    full = g->short_since_us != 0 && now - g->short_since_us >= (uint64_t)KL_LOG_PROBE_MS * 1000;
-    if (full != g->no_space_log) {
-        g->no_space_log = full;
-        g->changed = true;
-    }
-    if (g->short_since_us != 0 && g->lead_term != 0 && raft_transferee(r) == 0 &&
-        now - g->probe_us >= (uint64_t)KL_LOG_PROBE_MS * 1000 &&
-        (g->probe_term != g->lead_term || r->last_applied >= g->probe_index)) {
-        g->probe_us = now;
-        g->probe_term = g->lead_term;
-        g->probe_index = raft_last_index(&g->raft) + 1;
-        memset(&g->probe, 0, sizeof g->probe);
-        (void)raft_barrier(&g->raft, &g->probe, NULL);
-    }
-}
-
-/*
- * A full disk on the leader alone must not stop writes: the others have a majority. A full store is
- * certain at once; the log's prepared space may run short for a moment on any busy node.
- */
-void kl_group_full_check(struct kl_group *g)
-{
-    uint64_t now = kl_group_now_us(g);
-    bool log_full = !g->no_space_log && g->wio.io->capacity < KL_LOG_CAPACITY_MIN_KB;
-
-    if (g->lead_term == 0 || !(g->no_space_store || log_full)) {
-        g->full_since_us = 0;
-        g->full_tried_us = 0;
-        return;
-    }
-    if (g->full_since_us == 0) {
-        g->full_since_us = now;
-    }
-    if (!g->no_space_store && now - g->full_since_us < (uint64_t)KL_LOG_PROBE_MS * 1000) {
-        return;
-    }
-    if (g->steers == NULL && g->step == KL_STEP_IDLE &&
-        (g->full_tried_us == 0 || now - g->full_tried_us >= (uint64_t)KL_LOG_PROBE_MS * 1000) &&
-        kl_group_successor(g, true) != 0) {
-        g->full_tried_us = now;
-        (void)kl_group_hand_over(g);
-    }
 }

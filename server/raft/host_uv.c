@@ -10,6 +10,7 @@
 #include "server/raft/no_transport.h"
 #include "server/raft/offline.h"
 #include "server/runtime/log.h"
+#include "server/store/reserve.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -282,6 +283,13 @@ static enum kl_status store_drop_staged(void *ctx, struct kl_group *group)
     (void)group;
     path_of(h, "staged", path);
     return kl_kv_leveldb_destroy(path);
+}
+
+static bool store_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed)
+{
+    (void)ctx;
+    (void)group;
+    return kl_kv_leveldb_on_reserve(kv, needed);
 }
 
 /* ---- what the group asks for ---- */
@@ -572,6 +580,7 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .store_adopt = store_adopt,
         .store_drop_staged = store_drop_staged,
         .store_removing = store_removing,
+        .store_on_reserve = store_on_reserve,
     };
     enum kl_status st;
 

@@ -221,7 +221,7 @@ static enum kl_status decode_append_result(const Kluis__Peer__AppendEntriesResul
                                            struct raft_message *out)
 {
     if (!term_ok(in->term) || !index_ok(in->rejected) || !index_ok(in->last_log_index) ||
-        in->features > UINT16_MAX || in->capacity > UINT16_MAX) {
+        in->features > UINT16_MAX || in->capacity > UINT16_MAX || in->log_capacity > UINT16_MAX) {
         return KL_PROTOCOL;
     }
     out->append_entries_result = (struct raft_append_entries_result){
@@ -230,7 +230,7 @@ static enum kl_status decode_append_result(const Kluis__Peer__AppendEntriesResul
         .rejected = in->rejected,
         .last_log_index = in->last_log_index,
         .features = (unsigned short)in->features,
-        .capacity = (unsigned short)in->capacity,
+        .capacity = (unsigned short)(in->room == KL_ROOM_UNKNOWN ? in->capacity : in->log_capacity),
     };
     return KL_OK;
 }
@@ -359,6 +359,9 @@ enum kl_status kl_message_decode(uint64_t from_node, const Kluis__Peer__Message 
         x.applied = in->append_entries_result->applied;
         x.wants_entry = in->append_entries_result->wants_entry;
         x.withholds = in->append_entries_result->withholds;
+        x.room = in->append_entries_result->room < KL_ROOM_NONE
+                     ? (enum kl_room)in->append_entries_result->room
+                     : KL_ROOM_NONE;
         st = decode_append_result(in->append_entries_result, &m);
         break;
     case KLUIS__PEER__MESSAGE__BODY_REQUEST_VOTE:
@@ -522,7 +525,10 @@ enum kl_status kl_message_encode(const struct raft_message *in,
         result.rejected = in->append_entries_result.rejected;
         result.last_log_index = in->append_entries_result.last_log_index;
         result.features = in->append_entries_result.features;
-        result.capacity = in->append_entries_result.capacity;
+        result.room = extra->room;
+        result.log_capacity =
+            extra->room == KL_ROOM_UNKNOWN ? 0 : in->append_entries_result.capacity;
+        result.capacity = extra->room > KL_ROOM_FREE ? 0 : in->append_entries_result.capacity;
         result.sent_us = extra->sent_us;
         result.stamp = extra->stamp;
         result.log_end = extra->log_end;

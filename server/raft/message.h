@@ -16,16 +16,25 @@
 /* Raft wants an address with every message; ours are sent by node id. */
 extern const char kl_message_address[];
 
+/* Disk space of a node's store. The numbers are sent to peers. */
+enum kl_room {
+    KL_ROOM_UNKNOWN = 0, /* an older release does not report it */
+    KL_ROOM_FREE = 1,
+    KL_ROOM_RESERVE = 2, /* the disk is full; committed entries are still applied */
+    KL_ROOM_NONE = 3,    /* committed entries wait for space */
+};
+
 /* What travels with a Raft message and is not raft's. */
 struct kl_message_extra {
     uint64_t sent_us; /* AppendEntries: when sent; its result: the echo */
     /* AppendEntries: as in proto/peer.proto. */
     uint64_t fresh_us, echo, held_us, everywhere;
-    uint64_t stamp;   /* result */
-    uint64_t log_end; /* result that rejects: as in proto/peer.proto */
-    uint64_t applied; /* result */
-    bool wants_entry; /* result */
-    bool withholds;   /* result */
+    uint64_t stamp;    /* result */
+    uint64_t log_end;  /* result that rejects: as in proto/peer.proto */
+    uint64_t applied;  /* result */
+    bool wants_entry;  /* result */
+    bool withholds;    /* result */
+    enum kl_room room; /* result */
 };
 
 /* The unpacked message, or KL_PROTOCOL, KL_TOO_LARGE, KL_NO_MEMORY. Free with

@@ -12,6 +12,8 @@
  *     caught up.
  *   - One that withholds (group_overdue.c) stands later and is handed nothing. If it leads all the same, and is
  *     not through soon, it hands over to any voter that serves.
+ *   - A node whose disk is full is handed leadership only by a leader that serves no reads, and only
+ *     if it still applies entries (group_space.c).
  *   - Nothing is begun that could stop writes for longer than an election timeout: the successor
  *     lacks only what is on its way, and answers in a fraction of the timeout. Raft ends a transfer
  *     that takes longer (group_member.c).
@@ -121,7 +123,7 @@ void kl_placement_led(struct kl_group *g)
 /* ---- handing over ---- */
 
 /* Can it take over at once? */
-static bool fits(struct kl_group *g, const struct raft_server *s, uint64_t now)
+static bool fits(struct kl_group *g, const struct raft_server *s, uint8_t own, uint64_t now)
 {
     const struct kl_ack *ack = kl_group_ack(g, s->id);
     raft_index match = 0;
@@ -129,7 +131,8 @@ static bool fits(struct kl_group *g, const struct raft_server *s, uint64_t now)
     return ack != NULL && !ack->withholds && ack->heard_us != 0 &&
            now - ack->heard_us <= timeout_us(g) / 2 &&
            ack->heard_us - ack->sent_us <= timeout_us(g) / ROUND_TRIP_PART &&
-           ack->capacity >= KL_LOG_CAPACITY_MIN_KB &&
+           (own >= KL_DISTANCE_WITNESS ? kl_group_room_of(g, ack) != KL_ROOM_NONE
+                                       : !kl_group_is_full(g, ack)) &&
            raft_match_index(&g->raft, s->id, &match) == 0 &&
            (match == raft_last_index(&g->raft) ||
             kl_group_lag_ms(g, match) <= g->options.election_timeout_ms / LAG_PART);
@@ -146,10 +149,11 @@ static bool is_member(const struct raft_configuration *conf, uint64_t node)
 }
 
 /* Since when the voter has fitted without a break; 0 = it does not now. */
-static uint64_t fits_since(struct kl_group *g, const struct raft_server *s, uint64_t now)
+static uint64_t fits_since(struct kl_group *g, const struct raft_server *s, uint8_t own,
+                           uint64_t now)
 {
     struct kl_placement_state *p = &g->placement;
-    bool fit = fits(g, s, now);
+    bool fit = fits(g, s, own, now);
     unsigned free_slot = KL_NODES_MAX;
 
     for (unsigned i = 0; i < KL_NODES_MAX; i++) {
@@ -195,7 +199,7 @@ static void hand(struct kl_group *g, uint64_t to, uint8_t own, bool withheld)
            (unsigned)g->options.id, (unsigned long long)to,
            withheld ? "what was purged is overdue here" : why[own]);
     g->placement.busy = true;
-    kl_group_transfer(g, to, handed, g);
+    kl_group_yield(g, to, handed);
 }
 
 /* How long a voter must have fitted before it is given leadership. */
@@ -212,7 +216,7 @@ void kl_placement_turn(struct kl_group *g)
     const bool withheld =
         g->overdue.certain && now - g->lead_us >= WITHHELD_ELECTIONS * timeout_us(g);
     uint8_t own;
-    uint8_t best_distance = UINT8_MAX;
+    unsigned best_rank = UINT8_MAX;
     uint64_t best = 0;
 
     if (now - p->looked_us < (uint64_t)g->options.tick_ms * 1000) {
@@ -237,14 +241,15 @@ void kl_placement_turn(struct kl_group *g)
             continue;
         }
         distance = kl_placement_distance(g, s->id);
-        since = fits_since(g, s, now);
-        if (distance < own && distance < best_distance && since != 0 &&
-            now - since >= wanted_us(g, own)) {
-            best = s->id;
-            best_distance = distance;
+        since = fits_since(g, s, own, now);
+        if (distance < own && since != 0 && now - since >= wanted_us(g, own)) {
+            const unsigned rank = kl_group_rank(g, kl_group_ack(g, s->id));
+
+            best = rank < best_rank ? s->id : best;
+            best_rank = rank < best_rank ? rank : best_rank;
         }
     }
-    if (best != 0 && !p->busy && g->steers == NULL && now >= p->retry_us) {
+    if (best != 0 && !p->busy && now >= p->retry_us && kl_group_may_yield(g)) {
         hand(g, best, own, withheld);
     }
 }
