@@ -1,4 +1,4 @@
-/* A disk that fills up: on a node that is alone, and on the leader of three. */
+/* A disk that fills up: on a node that is alone, on the leader of three, and on all three. */
 #include "tests/cluster/harness.h"
 #include "tests/lib/test.h"
 
@@ -294,4 +294,91 @@ TEST(disk, name_of_a_vault)
     kluis_close(client);
     cluster_free(c);
     small_disk_gone(mount_point);
+}
+
+enum { NODES = 3, VERSIONS = 50 };
+
+static const char *numbered(unsigned i, char name[32])
+{
+    (void)snprintf(name, 32, "big-%u", i);
+    return name;
+}
+
+/* Writes secrets with many versions until a write is refused for lack of space. Returns the number
+ * of secrets. */
+static unsigned write_until_full(struct kluis_client *client)
+{
+    static const char value[25000];
+    enum kluis_status st = KLUIS_OK;
+    unsigned n = 0;
+    char name[32];
+
+    while (st == KLUIS_OK) {
+        st = set(client, numbered(n / VERSIONS, name), value, sizeof value, 5000);
+        n += st == KLUIS_OK;
+        st = st == KLUIS_TIMEOUT ? KLUIS_OK : st; /* a busy machine */
+    }
+    CHECK_EQ(st, KLUIS_NO_SPACE);
+    return (n + VERSIONS - 1) / VERSIONS;
+}
+
+/* Waits until a write of a new secret succeeds. */
+static void check_writes_return(struct kluis_client *client)
+{
+    const uint64_t until = harness_now_us() + 120000000u;
+    enum kluis_status st;
+
+    do {
+        st = set(client, "after", "y", 1, 2000);
+    } while (st != KLUIS_OK && harness_now_us() < until);
+    CHECK_EQ(st, KLUIS_OK);
+}
+
+/* Three equal disks are filled by writes. Reads continue, also after the leader is killed and
+ * restarted, and deleting and purging free enough space for writes to return. */
+TEST(disk, full_everywhere)
+{
+    char mount_points[NODES][32];
+    char data[NODES][64];
+    const char *dirs[NODES] = {data[0], data[1], data[2]};
+    struct kluis_client *client;
+    struct cluster *c;
+    unsigned written;
+    unsigned leader;
+    char name[32];
+
+    for (unsigned i = 0; i < NODES; i++) {
+        (void)snprintf(mount_points[i], sizeof mount_points[i], "/tmp/kluis-full-XXXXXX");
+        if (!small_disk(mount_points[i])) {
+            skip();
+        }
+        resize(mount_points[i], "size=150m");
+        (void)snprintf(data[i], sizeof data[i], "%.31s/data", mount_points[i]);
+    }
+    c = cluster_new(&(struct cluster_options){.nodes = NODES, .data_dirs = dirs});
+    client = cluster_client(c);
+    cluster_make_vault(client, "disk");
+    CHECK_EQ(set(client, "before", "x", 1, CALL_MS), KLUIS_OK);
+    written = write_until_full(client);
+    CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
+
+    leader = (unsigned)cluster_leader(c, client, 1, WAIT_MS);
+    CHECK(leader < NODES);
+    cluster_kill(c, leader);
+    CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
+    cluster_start(c, leader);
+
+    for (unsigned i = 0; i < written; i++) {
+        CHECK_EQ(kluis_secret_delete(client, "disk", numbered(i, name), CALL_MS, NULL), KLUIS_OK);
+        CHECK_EQ(kluis_secret_purge(client, "disk", name, CALL_MS), KLUIS_OK);
+    }
+    check_writes_return(client);
+    check_says(c, status, "all is well\n");
+    CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
+    CHECK(cluster_digests_agree(c, client, 1, 2 * WAIT_MS));
+    kluis_close(client);
+    cluster_free(c);
+    for (unsigned i = 0; i < NODES; i++) {
+        small_disk_gone(mount_points[i]);
+    }
 }

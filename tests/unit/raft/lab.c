@@ -165,6 +165,14 @@ static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged,
     return KL_OK;
 }
 
+static bool store_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed)
+{
+    (void)group;
+    (void)kv;
+    (void)needed;
+    return ((struct lab_node *)ctx)->on_reserve;
+}
+
 static enum kl_status store_adopt(void *ctx, struct kl_group *group)
 {
     struct lab_node *n = ctx;
@@ -498,6 +506,7 @@ enum kl_status lab_node_start(struct lab *lab, unsigned id, unsigned voters)
         .store_open = store_open,
         .store_adopt = store_adopt,
         .store_drop_staged = store_drop_staged,
+        .store_on_reserve = store_on_reserve,
     };
     enum kl_status st;
 

@@ -1,0 +1,248 @@
+/* Disks that are full on several nodes at once: who leads, and what is still answered. */
+#include "tests/unit/raft/lab.h"
+
+enum { WAIT_MS = 20000, QUIET_MS = 10 * LAB_ELECTION_MS };
+
+static struct lab *started(unsigned nodes)
+{
+    struct lab *lab = lab_new();
+
+    lab->failback_ms = LAB_ELECTION_MS;
+    lab_start(lab, nodes, nodes);
+    lab_init_group(lab);
+    CHECK_OK(lab_transfer(lab, lab_leader(lab), 1));
+    lab_fill(lab, 0, 3, 100);
+    lab_converge_stored(lab);
+    return lab;
+}
+
+static void fill_all(struct lab *lab, unsigned nodes)
+{
+    for (unsigned id = 1; id <= nodes; id++) {
+        lab->nodes[id].on_reserve = true;
+    }
+}
+
+static bool serves(struct lab *lab, void *node)
+{
+    struct kl_group *g = lab->nodes[*(unsigned *)node].group;
+    struct kl_read read;
+
+    return kl_group_read_begin(g, &read) == KL_OK && kl_group_read_end(g, &read) == KL_OK;
+}
+
+/* Returns the newest term, which every hand-over raises by one. */
+static uint64_t term(const struct lab *lab)
+{
+    uint64_t newest = 0;
+
+    for (unsigned id = 1; id <= LAB_NODES; id++) {
+        const struct kl_group *g = lab->nodes[id].group;
+
+        newest = g != NULL && g->raft.current_term > newest ? g->raft.current_term : newest;
+    }
+    return newest;
+}
+
+/* Checks that the node serves reads and that no node hands over for a while. */
+static void check_stays(struct lab *lab, unsigned node)
+{
+    uint64_t before;
+
+    CHECK(lab_run_until(lab, serves, &node, WAIT_MS));
+    before = term(lab);
+    lab_run_ms(lab, QUIET_MS);
+    CHECK_EQ(term(lab), before);
+    CHECK(lab_run_until(lab, serves, &node, WAIT_MS));
+}
+
+static enum kl_status outcome(struct lab *lab, struct lab_call *call)
+{
+    enum kl_status st;
+
+    CHECK(lab_run_until(lab, lab_is_done, call, WAIT_MS));
+    st = call->status;
+    lab_call_free(call);
+    return st;
+}
+
+static enum kl_status pin(struct lab *lab, unsigned node, bool release)
+{
+    uint8_t id[KL_ID_LEN] = {1};
+    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+
+    op.pin_id = (ProtobufCBinaryData){sizeof id, id};
+    op.release = release;
+    command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
+    command.state_pin = &op;
+    return outcome(lab, lab_propose(lab, node, &command));
+}
+
+/* Removes from every answer what releases up to level 10 do not send. */
+static bool as_older_release(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
+                             struct kl_buf *message)
+{
+    Kluis__Peer__Message *m = NULL;
+
+    (void)lab;
+    (void)from;
+    (void)to;
+    (void)lane;
+    CHECK_OK(kl_message_unpack(kl_buf_bytes(message), &m));
+    if (m->body_case == KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES_RESULT) {
+        Kluis__Peer__AppendEntriesResult *r = m->append_entries_result;
+
+        /* An older leader reads only this field, and must not hand over to a full node. */
+        CHECK(r->room == KL_ROOM_FREE || r->capacity == 0);
+        r->capacity = r->log_capacity;
+        r->room = r->log_capacity = 0;
+        kl_buf_clear(message);
+        CHECK_OK(kl_message_pack(m, message));
+    }
+    kl_message_unpacked_free(m);
+    return true;
+}
+
+static void check_all_stores_refuse(struct lab *lab)
+{
+    const uint64_t before = term(lab);
+    struct lab_call *stuck;
+
+    for (unsigned id = 1; id <= 3; id++) {
+        lab->nodes[id].full = true;
+    }
+    stuck = lab_vault(lab, 1, 10, 100);
+    check_stays(lab, 1);
+    CHECK_EQ(term(lab), before);
+    CHECK_STATUS(outcome(lab, lab_vault(lab, 1, 11, 100)), KL_NO_SPACE);
+    CHECK_STATUS(lab_transfer(lab, 1, 2), KL_NO_SPACE);
+    for (unsigned id = 1; id <= 3; id++) {
+        lab->nodes[id].full = false;
+    }
+    CHECK_OK(outcome(lab, stuck));
+    lab_free(lab);
+}
+
+/* When all stores refuse writes, the leader stays and serves reads. */
+TEST(space, all_stores_refuse)
+{
+    check_all_stores_refuse(started(3));
+}
+
+/* The same holds with followers that do not report their stores. */
+TEST(space, all_stores_refuse_with_older_followers)
+{
+    struct lab *lab = started(3);
+
+    lab->filter = as_older_release;
+    check_all_stores_refuse(lab);
+}
+
+/* A full leader still hands over to an older follower that applies entries. */
+TEST(space, older_follower_with_space_takes_over)
+{
+    struct lab *lab = started(3);
+    struct lab_call *stuck;
+
+    lab->filter = as_older_release;
+    lab->nodes[1].full = lab->nodes[2].full = true;
+    stuck = lab_vault(lab, 1, 10, 100);
+    check_stays(lab, 3);
+    (void)outcome(lab, stuck);
+    lab_free(lab);
+}
+
+/* On the reserve only commands that lead to space are proposed, and a new leader serves reads. */
+TEST(space, all_on_reserve)
+{
+    struct lab *lab = started(3);
+
+    fill_all(lab, 3);
+    check_stays(lab, 1);
+    CHECK_STATUS(outcome(lab, lab_vault(lab, 1, 10, 100)), KL_NO_SPACE);
+    CHECK_STATUS(pin(lab, 1, false), KL_NO_SPACE);
+    CHECK_OK(pin(lab, 1, true));
+    CHECK_OK(lab_transfer(lab, 1, 0)); /* as a node that stops does */
+    CHECK_NE(lab_leader(lab), 1);
+    check_stays(lab, lab_leader(lab));
+    lab_free(lab);
+}
+
+/* A leader with space does not use up the reserves of a majority, but it may outrun one node. */
+TEST(space, majority_on_reserve)
+{
+    struct lab *lab = started(3);
+
+    lab->nodes[2].on_reserve = lab->nodes[3].on_reserve = true;
+    check_stays(lab, 1);
+    CHECK_STATUS(outcome(lab, lab_vault(lab, 1, 10, 100)), KL_NO_SPACE);
+    lab->nodes[3].on_reserve = false;
+    lab_run_ms(lab, 3 * LAB_ELECTION_MS);
+    CHECK_OK(outcome(lab, lab_vault(lab, 1, 10, 100)));
+    lab_free(lab);
+}
+
+/* Leadership leaves a full home for the pair, and returns only when home has space. */
+TEST(space, home_is_full)
+{
+    struct lab *lab = started(5);
+
+    lab->distance[3] = lab->distance[4] = KL_DISTANCE_PAIR;
+    lab->distance[5] = KL_DISTANCE_WITNESS;
+    fill_all(lab, 2);
+    lab_node_stop(lab, 4);
+    check_stays(lab, 3);
+    lab->nodes[2].on_reserve = false;
+    CHECK(lab_run_until(lab, serves, &(unsigned){2}, WAIT_MS));
+    lab_free(lab);
+}
+
+/* A witness serves no reads, so it hands over to a full node, which does not hand back. */
+TEST(space, witness_hands_over_to_a_full_node)
+{
+    struct lab *lab = started(3);
+
+    lab->nodes[2].on_reserve = lab->nodes[3].on_reserve = true;
+    lab->distance[3] = KL_DISTANCE_PAIR;
+    lab_run_ms(lab, LAB_ELECTION_MS);
+    lab->distance[1] = KL_DISTANCE_WITNESS;
+    check_stays(lab, 2);
+    lab_free(lab);
+}
+
+/* Two nodes that each take the other for the better leader hand over only rarely. */
+TEST(space, own_hand_overs_are_limited)
+{
+    struct lab *lab = started(2);
+    const uint64_t before = term(lab);
+    const uint64_t begun_us = lab_now_us(lab);
+    uint64_t timeouts;
+
+    while (lab_now_us(lab) - begun_us < QUIET_MS * UINT64_C(1000)) {
+        for (unsigned id = 1; id <= 2; id++) {
+            lab->distance[id] =
+                lab->nodes[id].group->lead_term != 0 ? KL_DISTANCE_WITNESS : KL_DISTANCE_HOME;
+        }
+        lab_run_ms(lab, LAB_TICK_MS);
+    }
+    timeouts = (lab_now_us(lab) - begun_us) / 1000 / LAB_ELECTION_MS;
+    CHECK(term(lab) > before);
+    CHECK(term(lab) - before <= 2 * (timeouts / 4 + 1));
+    lab_free(lab);
+}
+
+/* Transfers that are asked for in quick succession all happen, but spaced out. */
+TEST(space, requested_hand_overs_are_spaced)
+{
+    enum { ROUNDS = 4 };
+    struct lab *lab = started(2);
+    const uint64_t begun_us = lab_now_us(lab);
+
+    for (unsigned i = 0; i < ROUNDS; i++) {
+        CHECK_OK(lab_transfer(lab, 1, 2));
+        CHECK_OK(lab_transfer(lab, 2, 1));
+    }
+    CHECK(lab_now_us(lab) - begun_us >= (ROUNDS - 1) * LAB_ELECTION_MS * UINT64_C(1000) / 2);
+    lab_free(lab);
+}
