@@ -2,7 +2,7 @@ kluis_program(kluis-check check_main.c)
 target_link_libraries(kluis-check PRIVATE kl_checker)
 
 kluis_library(kl_sim clients.c clock.c disk.c faults.c heap.c log.c members.c net.c node.c pins.c plan.c requests.c restores.c run.c
-              settle.c store.c watch.c world.c)
+              settle.c store.c together.c watch.c world.c)
 target_link_libraries(kl_sim PUBLIC kl_checker kl_retention kl_raft kl_core kl_store)
 
 kluis_program(kluis-sim main.c)

@@ -16,6 +16,7 @@ enum fault {
     FAULT_FLAP_OFF,
     FAULT_FLAP_TURN,
     FAULT_FLAP_BACK,
+    FAULT_TOGETHER,
 };
 
 struct sim_faults {
@@ -51,7 +52,11 @@ void sim_faults_init(struct sim_world *w)
         e->a = w->nodes[i].id;
     }
     sim_members_init(w);
-    draw_later(w);
+    if (w->plan.together) {
+        schedule(w, FAULT_TOGETHER, 0, 0);
+    } else {
+        draw_later(w);
+    }
 }
 
 void sim_faults_done(struct sim_world *w)
@@ -321,6 +326,7 @@ static void disk(struct sim_world *w)
         } else if (what == 1) {
             sim_disk_set_full(&r->disk, true);
             r->live.full = r->staged.full = true;
+            r->live.on_reserve = sim_mix(w->seed + n->id) % 2 == 0;
         } else if (sim_chance(&w->rng, 500)) {
             r->disk.fail_next = true;
         } else {
@@ -342,7 +348,7 @@ static void end_disk(struct sim_world *w, struct sim_node *n)
         r->disk.slow = 1;
         r->disk.fail_next = false;
         r->live.fail_next = false;
-        r->live.full = r->staged.full = false;
+        r->live.full = r->staged.full = r->live.on_reserve = false;
         sim_disk_set_full(&r->disk, false);
     }
     (void)w;
@@ -444,6 +450,9 @@ void sim_faults_event(struct sim_world *w, struct sim_event *e)
     case FAULT_FLAP_BACK:
         flap_back(w);
         break;
+    case FAULT_TOGETHER:
+        schedule(w, FAULT_TOGETHER, 0, sim_together_step(w));
+        break;
     }
 }
 
@@ -451,6 +460,7 @@ void sim_faults_end(struct sim_world *w)
 {
     sim_say(w, "no more trouble");
     w->troubled = false;
+    sim_together_end(w);
     flap_end(w);
     sim_net_heal(w);
     sim_net_weather(w, w->plan.latency_us, w->plan.jitter_us, 0);

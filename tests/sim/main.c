@@ -59,6 +59,7 @@ static int usage(void)
                   "  --verbose    tell the story; twice: also what is sent; thrice: events\n"
                   "  --trace      print each seed's trace hash\n"
                   "  --dump FILE  write the history (of the last seed) for kluis-check\n"
+                  "  --together   in every seed, the same fault on all nodes at once\n"
                   "  --without N  without the cover over libraft's fault number N\n"
                   "  --sabotage N with a fault of the simulation's own (world.h)\n");
     return 2;
@@ -90,6 +91,8 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.reorder = true;
         } else if (strcmp(argv[i], "--flaps") == 0) {
             o->sim.flaps = true;
+        } else if (strcmp(argv[i], "--together") == 0) {
+            o->sim.together = true;
         } else if (strcmp(argv[i], "--trace") == 0) {
             o->trace = true;
         } else if (strcmp(argv[i], "--without") == 0) {

@@ -146,6 +146,16 @@ static void host_changed(void *ctx, struct kl_group *group)
     (void)group;
 }
 
+static bool store_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed)
+{
+    const struct sim_replica *r = ctx;
+
+    (void)group;
+    (void)kv;
+    (void)needed;
+    return r->live.on_reserve;
+}
+
 static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged, struct kl_kv **out)
 {
     struct sim_replica *r = ctx;
@@ -280,6 +290,7 @@ static void open_replica(struct sim_world *w, struct sim_node *n, struct sim_rep
         .store_open = store_open,
         .store_adopt = store_adopt,
         .store_drop_staged = store_drop_staged,
+        .store_on_reserve = store_on_reserve,
     };
     struct kl_scheduler_options scheduler = {
         .clock = &n->agreed, .held = sim_clock_held, .held_ctx = n, .period_ms = SCHEDULER_MS};
@@ -523,6 +534,7 @@ void sim_node_event(struct sim_node *n, struct sim_event *e)
     }
     sim_settle_check(n);
     sim_pins_check(n);
+    sim_together_read(n);
     sim_restores_step(n);
     switch (e->kind) {
     case SIM_EV_TICK:

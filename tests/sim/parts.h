@@ -141,6 +141,13 @@ void sim_faults_done(struct sim_world *w);
 void sim_faults_event(struct sim_world *w, struct sim_event *e);
 void sim_faults_end(struct sim_world *w);
 
+/* together.c: the same fault on all nodes at once. */
+/* Begins, checks or ends an episode. Returns the delay until the next step. */
+uint64_t sim_together_step(struct sim_world *w);
+void sim_together_end(struct sim_world *w);
+/* Tries a linearizable read of each group, in the node's context. */
+void sim_together_read(struct sim_node *n);
+
 /* members.c: nodes that join and leave. */
 void sim_members_init(struct sim_world *w);
 void sim_members_done(struct sim_world *w);

@@ -1,5 +1,22 @@
 #include "tests/sim/parts.h"
 
+/* Chooses some seeds for together.c and takes all other trouble out of their plan: it would cause
+ * elections of its own. */
+static void plan_together(struct sim_world *w)
+{
+    struct sim_plan *p = &w->plan;
+
+    if (!w->options.together && (w->options.members || w->options.reorder || p->flaps ||
+                                 (sim_mix(w->seed) >> 12) % 16 != 0)) {
+        return;
+    }
+    p->together = p->fifo = true;
+    p->crashes = p->partitions = p->pauses = p->stalls = p->disk_faults = false;
+    p->clock_jumps = p->transfers = p->members = p->flaps = false;
+    p->loss_1000 = p->dup_1000 = 0;
+    p->fault_us = UINT64_C(40) * p->election_ms * SIM_MS;
+}
+
 /* Every seed is a different kind of cluster in a different kind of trouble. Longer stories for small
  * clusters, so that all cost about the same. */
 void sim_plan_draw(struct sim_world *w)
@@ -68,6 +85,7 @@ void sim_plan_draw(struct sim_world *w)
     }
     p->shred_ms =
         (sim_mix(w->seed) >> 40) % 2 == 0 ? (unsigned)(sim_mix(w->seed) >> 44) % 8000 + 400 : 0;
+    plan_together(w);
     p->nodes = p->voters + (p->members ? 3 : 0);
 }
 

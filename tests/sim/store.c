@@ -360,7 +360,7 @@ static enum kl_status kv_write(struct kl_kv *kv, const struct kl_batch *batch, b
 
     assert(s->open);
     sim_step(s->w);
-    if (s->full && sim_chance(&s->w->rng, 500)) {
+    if (s->exhausted || (s->full && sim_chance(&s->w->rng, 500))) {
         return KL_NO_SPACE;
     }
     if (s->fail_next) {
@@ -398,7 +398,7 @@ static enum kl_status kv_flush(struct kl_kv *kv)
 
     assert(s->open);
     sim_step(s->w);
-    if (s->full && sim_chance(&s->w->rng, 500)) {
+    if (s->exhausted || (s->full && sim_chance(&s->w->rng, 500))) {
         return KL_NO_SPACE;
     }
     undo_forget(s);

@@ -25,8 +25,10 @@ struct sim_store {
     size_t undo_n, undo_cap; /* what unsynced writes replaced */
     uint64_t batches;        /* unsynced */
     struct kl_kv_snap *snaps;
-    bool full;      /* about every second write is refused */
-    bool fail_next; /* the next write fails */
+    bool full;       /* about every second write is refused */
+    bool exhausted;  /* every write is refused */
+    bool on_reserve; /* the disk is full, but writes still succeed */
+    bool fail_next;  /* the next write fails */
 };
 
 void sim_store_init(struct sim_store *s, struct sim_world *w, struct sim_replica *r, bool staged);

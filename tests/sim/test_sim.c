@@ -195,3 +195,26 @@ TEST(sim, failed_transfers)
     }
     CHECK(sum.flaps > 50);
 }
+
+/* When all nodes have the same fault at once, elections stay few and reads continue or return. */
+TEST(sim, same_fault_everywhere)
+{
+    static const struct sim_options together = {.together = true};
+    uint64_t episodes = 0;
+
+    for (uint64_t seed = 1; seed <= 30; seed++) {
+        struct sim_outcome out;
+
+        sim_run_seed(seed, &together, &out);
+        CHECK_STR(out.failed ? out.text : "", "");
+        episodes += out.stats.episodes;
+    }
+    CHECK(episodes > 50);
+}
+
+/* Leadership that is passed around while no node is better off is noticed. */
+TEST(sim, finds_needless_elections)
+{
+    CHECK(found(&(struct sim_options){.sabotage = SIM_SABOTAGE_RESTLESS, .together = true},
+                "elections while all"));
+}

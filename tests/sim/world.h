@@ -141,8 +141,9 @@ struct sim_plan {
     uint64_t day_ms;
     unsigned think_us;
     bool crashes, partitions, pauses, stalls, disk_faults, clock_jumps, transfers, members;
-    bool flaps;   /* transfers that come to nothing, and a cut that then moves */
-    bool regions; /* nodes 1 and 2 are at home, 3 and 4 in the pair, 5 is the witness */
+    bool flaps;    /* transfers that come to nothing, and a cut that then moves */
+    bool together; /* the same fault on all nodes at once, and no other trouble */
+    bool regions;  /* nodes 1 and 2 are at home, 3 and 4 in the pair, 5 is the witness */
     unsigned failback_ms;
     uint64_t view_lease_us; /* replicas decide by what they have for so long; 0 = they do not */
     bool certificates; /* the names are those of certificates, read as any of their three kinds */
@@ -165,14 +166,15 @@ enum sim_sabotage {
     SIM_SABOTAGE_ASTRAY,     /* nodes of the pair take themselves for being at home */
     SIM_SABOTAGE_COPY,       /* after a crash the disk is what a copy of the last moment has */
     SIM_SABOTAGE_HASTY,      /* changes settle by a shorter lease than replicas keep to */
+    SIM_SABOTAGE_RESTLESS,   /* leaders hand over during a fault that all nodes have */
 };
 
 struct sim_options {
     unsigned verbose;
     unsigned covers_off; /* enum kl_cover */
     enum sim_sabotage sabotage;
-    bool members, reorder, flaps; /* in every seed, not only in some */
-    const char *dump;             /* file for the history; NULL = none */
+    bool members, reorder, flaps, together; /* in every seed, not only in some */
+    const char *dump;                       /* file for the history; NULL = none */
 };
 
 struct sim_links;    /* net.c */
@@ -187,7 +189,16 @@ struct sim_restores; /* restores.c */
 /* What happened, for people and for tests that want to see that it did. */
 struct sim_stats {
     uint64_t elections, crashes, stops, cuts, pauses, purges, adopted, snapshots, transfers, joins,
-        removals, fatals, region_losses, flaps, settled, pins, restores;
+        removals, fatals, region_losses, flaps, settled, pins, restores, episodes;
+};
+
+/* together.c */
+struct sim_together {
+    unsigned fault;                   /* of the current episode, from 1; 0 = none */
+    uint64_t since_us;                /* when the episode, or the calm before it, began */
+    uint64_t served_us;               /* since when in it reads must be answered; 0 = not yet */
+    uint64_t elections;               /* before it */
+    uint64_t read_us[SIM_GROUPS_MAX]; /* the last linearizable read that succeeded */
 };
 
 struct sim_world {
@@ -219,6 +230,7 @@ struct sim_world {
     struct sim_settled *settled; /* by group id */
     struct sim_pins *pins;
     struct sim_restores *restores;
+    struct sim_together together;
     struct sim_stats stats;
     struct kl_history history;
 };
