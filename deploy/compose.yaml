@@ -12,6 +12,11 @@
 #
 #   echo "west east delay_us=100000" >/dev/udp/10.89.1.253/7099
 #
+# Nodes lock about 13 MiB of memory so that keys are never swapped to disk. This file sets no memlock
+# limit, because an engine that may not raise the limit would refuse every container. If the engine's
+# default is too low (often 8 MiB), nodes run and log the warning "hardening is incomplete". To raise
+# it, start the engine with `dockerd --default-ulimit memlock=67108864`; or use a host without swap.
+#
 # The address .1 of each network is the host, which reaches every node without a wire.
 x-node: &node
   image: ${KLUIS_IMAGE:-kluis-drills}
@@ -20,7 +25,6 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   tmpfs: ["/tmp"]
-  ulimits: {memlock: 67108864} # keys lie in locked memory
   restart: "no"
   volumes:
     - type: bind
