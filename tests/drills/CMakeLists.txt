@@ -7,11 +7,12 @@ target_link_libraries(kluis-link PRIVATE kl_common)
 kluis_program(kluis-drill-client client.c ../cluster/workload.c)
 target_link_libraries(kluis-drill-client PRIVATE kl_harness kl_checker kl_test)
 
-kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c)
+kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c
+              disks.c ledger.c maintenance.c)
 target_link_libraries(kl_drills PUBLIC kl_harness kl_checker kl_test kl_common PkgConfig::JANSSON)
 
 kluis_program(kluis-drill main.c)
 target_link_libraries(kluis-drill PRIVATE kl_drills)
-add_dependencies(kluis-drill kluisd kluis-load kluis-link kluis-drill-client)
+add_dependencies(kluis-drill kluisd kluis kluis-load kluis-link kluis-drill-client)
 
-kluis_unit(test_drills test_memory.c test_measure.c LINK kl_drills)
+kluis_unit(test_drills test_memory.c test_measure.c test_ledger.c LINK kl_drills)

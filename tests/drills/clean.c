@@ -7,7 +7,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mount.h>
 #include <unistd.h>
 
 enum { TRIES = 50, TRY_MS = 20, PATH_LEN = 512 };
@@ -41,8 +40,9 @@ static void clean_one(const char *dir, bool files)
 {
     char path[PATH_LEN + 16];
 
-    (void)snprintf(path, sizeof path, "%s/data1", dir);
-    (void)umount2(path, MNT_DETACH); /* fails when it is no mount */
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        drill_disk_remove(dir, n, false);
+    }
     if (!files) {
         (void)snprintf(path, sizeof path, "%s/" DRILL_MARK, dir);
         (void)unlink(path);

@@ -5,11 +5,13 @@
 #ifndef KL_DRILL_H
 #define KL_DRILL_H
 
+#include "tests/drills/maintenance.h"
 #include "tests/drills/memory.h"
 #include "tests/drills/site.h"
 #include "tests/lib/history.h"
 
 #include <jansson.h>
+#include <stdio.h>
 
 enum {
     DRILL_EVENTS_MAX = 64,
@@ -20,6 +22,7 @@ enum {
     DRILL_VAULT_DAYS = 90,
     DRILL_GROUPS = 3, /* the directory, west, east */
     DRILL_GROUP_WEST = 1,
+    DRILL_ALL_NODES = (1u << SITE_NODES) - 1,
     SOAK_ROUNDS_MAX = 2000
 };
 
@@ -43,6 +46,7 @@ struct drill_cost {
     bool linearizable, digests_equal, nodes_good;
     char violation[1024];
     char first_failure[DRILL_TEXT];
+    struct maintenance_result maintenance;
 };
 
 /* Acknowledged writes and reads of a region by time, for the picture. */
@@ -61,8 +65,8 @@ struct drill_kind {
     unsigned failed_max;
     unsigned apart; /* bit per site whose clients are cut off by the drill itself */
     bool fake_clocks;
-    bool small_disk; /* of the leader */
-    bool brief;      /* one of those that tests/run has */
+    uint8_t small_disks; /* bit per node */
+    bool brief;          /* one of those that tests/run has */
 };
 extern const struct drill_kind kl_drills[];
 extern const size_t kl_drills_n;
@@ -77,11 +81,12 @@ struct drill {
     unsigned round; /* of a run over one cluster, from 1; 0: the cluster is this drill's alone */
     pid_t owner;    /* the runner, whose number is in the names of what must not be left behind */
     bool fake_clocks;
-    unsigned disk_mib;           /* of the small disk; 0 = none */
-    char vault[24];              /* of the clients */
-    char garden[24];             /* of the gardeners */
+    unsigned small_disks;            /* bit per node */
+    unsigned disk_mib;               /* of each small disk */
+    struct maintenance *maintenance; /* runs beside the fault; NULL = none */
+    char vault[24];                  /* of the clients */
+    char garden[24];                 /* of the gardeners */
     struct cluster_place place;  /* the backend's, with a small disk put in where one is wanted */
-    char disk[256];              /* mount point of the small disk: n1's data; "" = none */
     char out[SITE_CLIENTS][256]; /* histories of the clients */
     char all[256];               /* all of them as one */
     pid_t clients[SITE_CLIENTS];
@@ -90,7 +95,9 @@ struct drill {
     size_t events_n;
     struct drill_cost cost;
     struct drill_curve curves[SITE_CLIENTS];
-    bool broken; /* the drill itself saw what must not be; the last event says what */
+    bool started;  /* the cluster and the clients were working before the fault */
+    bool measured; /* the cost was determined; until then it means nothing */
+    bool broken;   /* the drill itself saw what must not be; the last event says what */
     bool passed;
     char why[DRILL_TEXT];
 };
@@ -140,6 +147,15 @@ bool drill_settled(struct drill *d, unsigned timeout_ms);
 /* The node that leads the west's vaults, as the other nodes see it; -1. */
 int drill_leader(struct drill *d, unsigned timeout_ms);
 
+/* Moves a node's initialised data directory, below the cluster's directory, to a small disk. */
+void drill_disk_make(const char *dir, unsigned node, unsigned mib);
+/* Unmounts it. keep_files: its content is first copied to a directory beside it. */
+void drill_disk_remove(const char *dir, unsigned node, bool keep_files);
+/* Shrinks a small disk to the size of its content. Returns false if that fails. */
+bool drill_disk_fill(const struct drill *d, unsigned node);
+/* Gives it its original size again. Returns false if that fails. */
+bool drill_disk_free(const struct drill *d, unsigned node);
+
 /* A version of a secret as the cluster holds it at the end. */
 struct drill_version {
     char version[KL_HISTORY_WORD_MAX + 1];
@@ -158,8 +174,8 @@ bool drill_judge(struct drill *d);
 
 /* ---- results ---- */
 
-/* One line for people. */
-void drill_print(const struct drill *d);
+/* Writes the verdict for people, and the cost if it was measured. */
+void drill_print(const struct drill *d, FILE *out);
 json_t *drill_json(const struct drill *d);
 /* Per node and for all: prints it, and gives it for the results. *grows: the memory of some node
  * does. */

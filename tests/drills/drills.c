@@ -23,7 +23,13 @@ enum {
     PLANNED_MS = 2000,  /* a step that was asked for; no call fails */
     SLOW_MS = 4000,     /* wires that are slow or lossy */
     NO_CALLS = 0,
-    SOME_CALLS = 1000
+    SOME_CALLS = 1000,
+    RESTART_MS = 15000,  /* all nodes start at once */
+    NO_SPACE_MS = 60000, /* all disks are full, and writes are refused until that ends */
+    ANY_CALLS = 1000000,
+    /* Of the drill that fills all disks. */
+    PROBE_MS = 100,
+    ELECTIONS_MAX = 5
 };
 
 static void wait_writes(struct drill *d, unsigned sites, const char *when)
@@ -158,7 +164,7 @@ static void disk_full(struct drill *d)
     int leader;
     int fd;
 
-    (void)snprintf(ballast, sizeof ballast, "%s/ballast", d->disk);
+    (void)snprintf(ballast, sizeof ballast, "%s/ballast", cluster_data_dir(d->cluster, 0));
     fd = open(ballast, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     drill_fault(d, "the disk of n1, which leads, is full");
     while (fd >= 0 && write(fd, zeros, sizeof zeros) > 0) {
@@ -174,6 +180,110 @@ static void disk_full(struct drill *d)
     }
     drill_event(d, "n1 has room again");
     (void)unlink(ballast);
+}
+
+/* Returns the highest term of the west's group that any node reports. */
+static uint64_t highest_term(struct drill *d)
+{
+    uint64_t term = 0;
+
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        Kluis__V1__ClusterStatusResponse *s = cluster_status(d->cluster, d->client, n);
+
+        for (size_t i = 0; s != NULL && i < s->n_groups; i++) {
+            if (s->groups[i]->group == DRILL_GROUP_WEST && s->groups[i]->term > term) {
+                term = s->groups[i]->term;
+            }
+        }
+        if (s != NULL) {
+            kluis__v1__cluster_status_response__free_unpacked(s, NULL);
+        }
+    }
+    return term;
+}
+
+static enum kluis_status write_probe(struct drill *d)
+{
+    return kluis_secret_set(d->client, d->garden, "probe", "x", 1, NULL, FAILOVER_MS, NULL);
+}
+
+/* Fills all disks until a write is refused. A node frees its reserve, so once is not enough. */
+static void fill_all_disks(struct drill *d)
+{
+    const uint64_t until = harness_now_us() + WAIT_MS * 1000ULL;
+    enum kluis_status st;
+
+    do {
+        for (unsigned n = 0; n < SITE_NODES && !d->broken; n++) {
+            if (!drill_disk_fill(d, n)) {
+                drill_broken(d, "cannot fill the disk of n%u", n + 1);
+            }
+        }
+        harness_sleep_ms(PROBE_MS);
+        st = write_probe(d);
+    } while (st != KLUIS_NO_SPACE && !d->broken && harness_now_us() < until);
+    if (st == KLUIS_NO_SPACE) {
+        drill_event(d, "writes are refused with NO_SPACE");
+    } else {
+        drill_broken(d, "a write got %s instead of NO_SPACE", kluis_status_name(st));
+    }
+}
+
+static void read_while_full(struct drill *d)
+{
+    const uint64_t until = harness_now_us() + HOLD_MS * 1000ULL;
+
+    while (!d->broken && harness_now_us() < until) {
+        enum kluis_status st =
+            kluis_secret_get(d->client, d->garden, "probe", NULL, FAILOVER_MS, NULL);
+
+        if (st != KLUIS_OK) {
+            drill_broken(d, "a read got %s while the disks were full", kluis_status_name(st));
+        }
+        harness_sleep_ms(PROBE_MS);
+    }
+}
+
+static void all_disks_full(struct drill *d)
+{
+    const uint64_t first_term = highest_term(d);
+    uint64_t term;
+
+    if (write_probe(d) != KLUIS_OK) {
+        drill_broken(d, "cannot write before the fault: %s", kluis_last_error());
+        return;
+    }
+    drill_fault(d, "the disks of all nodes are full");
+    fill_all_disks(d);
+    read_while_full(d);
+    term = highest_term(d);
+    if (term > first_term + ELECTIONS_MAX) {
+        drill_broken(d, "%llu elections while the disks were full, at most %d are allowed",
+                     (unsigned long long)(term - first_term), ELECTIONS_MAX);
+    }
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        if (!drill_disk_free(d, n)) {
+            drill_broken(d, "cannot free the disk of n%u", n + 1);
+        }
+    }
+    drill_event(d, "all nodes have room again");
+    wait_writes(d, BOTH, "from both regions");
+}
+
+static void all_killed(struct drill *d)
+{
+    drill_fault(d, "kill -9 of all nodes at once");
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        cluster_signal(d->cluster, n, SIGKILL);
+    }
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        cluster_kill(d->cluster, n);
+    }
+    drill_event(d, "all nodes start again");
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        cluster_start(d->cluster, n);
+    }
+    wait_writes(d, BOTH, "from both regions");
 }
 
 static void clocks(struct drill *d, unsigned nodes, const char *what)
@@ -205,7 +315,7 @@ static void clock_minority(struct drill *d)
 
 static void clock_all(struct drill *d)
 {
-    clocks(d, (1u << SITE_NODES) - 1, "all nodes at once");
+    clocks(d, DRILL_ALL_NODES, "all nodes at once");
 }
 
 /* Another version: a copy of the program under another path, or what KLUISD_NEXT names. */
@@ -293,36 +403,40 @@ static void home_restored(struct drill *d)
 
 const struct drill_kind kl_drills[] = {
     {"leader-killed", "The process that leads the vaults is killed.", leader_killed, FAILOVER_MS,
-     FAILOVER_MS, SOME_CALLS, 0, false, false, true},
+     FAILOVER_MS, SOME_CALLS, 0, false, 0, true},
     {"home-lost", "The home region loses power: both nodes and everything that was on its wires.",
-     home_lost, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, false, true},
+     home_lost, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, true},
     {"home-cut", "The home region is cut off; its nodes and clients go on by themselves.", home_cut,
-     FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, false, true},
+     FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, true},
     {"pair-lost", "The paired region loses power.", pair_lost, HICCUP_MS, HICCUP_MS, SOME_CALLS,
-     EAST, false, false, true},
+     EAST, false, 0, true},
     {"witness-lost", "The witness site loses power.", witness_lost, HICCUP_MS, HICCUP_MS, NO_CALLS,
-     0, false, false, false},
+     0, false, 0, false},
     {"link-slow", "The wires between the sites become slow.", link_slow, SLOW_MS, SLOW_MS, NO_CALLS,
-     0, false, false, false},
+     0, false, 0, false},
     {"link-lossy", "The wires between the sites lose packets.", link_lossy, SLOW_MS, SLOW_MS,
-     NO_CALLS, 0, false, false, false},
+     NO_CALLS, 0, false, 0, false},
     {"link-one-way", "The home region can send but not hear.", link_one_way, FAILOVER_MS,
-     FAILOVER_MS, SOME_CALLS, WEST, false, false, false},
+     FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
     {"node-paused", "The leader stands still and comes back believing that it leads.", node_paused,
-     FAILOVER_MS, FAILOVER_MS, SOME_CALLS, 0, false, false, true},
+     FAILOVER_MS, FAILOVER_MS, SOME_CALLS, 0, false, 0, true},
     {"disk-full", "The disk of the leader fills up.", disk_full, FAILOVER_MS, FAILOVER_MS, NO_CALLS,
-     0, false, true, false},
+     0, false, 1u << 0, false},
+    {"all-disks-full", "The disks of all nodes fill up at once; reads must continue.",
+     all_disks_full, NO_SPACE_MS, FAILOVER_MS, ANY_CALLS, 0, false, DRILL_ALL_NODES, false},
+    {"all-killed", "All nodes are killed at once and started again.", all_killed, RESTART_MS,
+     RESTART_MS, SOME_CALLS, 0, false, 0, false},
     {"clock-leader", "The clock of the leader jumps by 100 days.", clock_leader, HICCUP_MS,
-     HICCUP_MS, NO_CALLS, 0, true, false, false},
+     HICCUP_MS, NO_CALLS, 0, true, 0, false},
     {"clock-minority", "The clocks of a minority jump by 100 days.", clock_minority, HICCUP_MS,
-     HICCUP_MS, NO_CALLS, 0, true, false, false},
+     HICCUP_MS, NO_CALLS, 0, true, 0, false},
     {"clock-all", "The clocks of all nodes jump by 100 days.", clock_all, HICCUP_MS, HICCUP_MS,
-     NO_CALLS, 0, true, false, false},
+     NO_CALLS, 0, true, 0, false},
     {"rolling-upgrade", "All nodes are replaced by another version, one by one.", rolling_upgrade,
-     PLANNED_MS, PLANNED_MS, NO_CALLS, 0, false, false, false},
+     PLANNED_MS, PLANNED_MS, NO_CALLS, 0, false, 0, false},
     {"node-replaced", "A node loses its disk and is taken in again.", node_replaced, HICCUP_MS,
-     HICCUP_MS, NO_CALLS, 0, false, false, true},
+     HICCUP_MS, NO_CALLS, 0, false, 0, true},
     {"home-restored", "The home region is lost, comes back, and gets its vaults back.",
-     home_restored, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, false, false},
+     home_restored, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
 };
 const size_t kl_drills_n = sizeof kl_drills / sizeof kl_drills[0];

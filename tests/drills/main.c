@@ -124,6 +124,15 @@ static void soak_child(void *arg)
     drill_soak(arg);
 }
 
+static void describe_end(int status, char *text, size_t len)
+{
+    if (WIFSIGNALED(status)) {
+        (void)snprintf(text, len, "the runner was ended by signal %d", WTERMSIG(status));
+    } else {
+        (void)snprintf(text, len, "the runner stopped because of the error above");
+    }
+}
+
 static void run_one(struct plan *p, const struct drill_kind *kind)
 {
     struct drill *d =
@@ -142,11 +151,11 @@ static void run_one(struct plan *p, const struct drill_kind *kind)
     status = in_child(p, drill_child, d);
     if (status != 0) {
         d->passed = false;
-        (void)snprintf(d->why, sizeof d->why, "the runner ended with 0x%x", (unsigned)status);
+        describe_end(status, d->why, sizeof d->why);
         d->begun_us = d->begun_us == 0 ? harness_now_us() : d->begun_us;
         d->fault_us = d->ended_us = harness_now_us();
     }
-    drill_print(d);
+    drill_print(d, stdout);
     *(d->passed ? &p->passed : &p->failed) += 1;
     (void)json_array_append_new(p->results, drill_json(d));
     (void)munmap(d, sizeof *d);
@@ -203,7 +212,8 @@ static void run_random(struct plan *p)
         perror("drill");
         exit(EXIT_FAILED);
     }
-    *s = (struct soak){.random = p->seed | 1u, .until_us = until};
+    s->random = p->seed | 1u; /* The rest is zero. A compound literal would overflow the stack. */
+    s->until_us = until;
     while (!ended && s->rounds_n < SOAK_ROUNDS_MAX && harness_now_us() < until) {
         int status;
 
@@ -211,8 +221,15 @@ static void run_random(struct plan *p)
         s->keep = kept < KEPT_MAX;
         status = in_child(p, soak_child, s);
         if (status != 0 && !ended) {
+            char why[DRILL_TEXT];
+
             p->failed++;
-            printf("FAILED: the runner ended with 0x%x\n", (unsigned)status);
+            describe_end(status, why, sizeof why);
+            printf("FAILED: %s%s\n", done == s->rounds_n ? "the drills could not start: " : "",
+                   why);
+            if (done == s->rounds_n) {
+                break; /* Another attempt would fail in the same way. */
+            }
             harness_sleep_ms(1000);
         }
         for (; done < s->rounds_n; done++) {

@@ -317,6 +317,7 @@ void drill_measure(struct drill *d, drill_versions *versions_of)
             measure_gaps(d, &h, s, true);
         }
         check_all_kept(d, &h, versions_of);
+        d->measured = true;
         d->cost.linearizable =
             kl_check_history(&h, NULL, &result) == KL_OK && result.verdict == KL_CHECK_LINEARIZABLE;
         if (!d->cost.linearizable) {

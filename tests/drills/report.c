@@ -7,13 +7,35 @@
 
 enum { WIDTH = 900, LANE = 46, LEFT = 90, TOP = 14, SCALE_S = 5 };
 
-void drill_print(const struct drill *d)
+static void print_maintenance(const struct maintenance_result *m, FILE *out)
+{
+    (void)fprintf(out, "  maintenance:");
+    for (unsigned job = 0; job < MAINTENANCE_JOBS; job++) {
+        (void)fprintf(out, " %s=%llu", maintenance_job_name((enum maintenance_job)job),
+                      (unsigned long long)m->done[job]);
+    }
+    (void)fprintf(out,
+                  " backup_key_rotations=%llu interrupted=%llu\n"
+                  "  ledger: %llu secrets purged, %llu resurrected, %llu lost, %llu doubled\n",
+                  (unsigned long long)m->backup_keys_rotated, (unsigned long long)m->interrupted,
+                  (unsigned long long)m->secrets_purged, (unsigned long long)m->found.resurrected,
+                  (unsigned long long)m->found.lost, (unsigned long long)m->found.doubled);
+}
+
+void drill_print(const struct drill *d, FILE *out)
 {
     const struct drill_cost *c = &d->cost;
 
-    printf("%s %s%s%s\n", d->passed ? "PASSED" : "FAILED", d->kind->name, d->passed ? "" : ": ",
-           d->passed ? "" : d->why);
-    printf(
+    if (!d->measured) {
+        (void)fprintf(out, "FAILED %s: the drill could not %s, so nothing was measured: %s\n",
+                      d->kind->name, d->started ? "finish" : "start", d->why);
+        (void)fflush(out);
+        return;
+    }
+    (void)fprintf(out, "%s %s%s%s\n", d->passed ? "PASSED" : "FAILED", d->kind->name,
+                  d->passed ? "" : ": ", d->passed ? "" : d->why);
+    (void)fprintf(
+        out,
         "  without writes %llu ms (at most %u), without reads %llu ms (at most %u), of %llu "
         "writes %llu lost %llu doubled, of %llu reads %llu stale, purges %llu in time %llu too "
         "early, %llu calls failed, history %s, digests %s\n",
@@ -23,13 +45,16 @@ void drill_print(const struct drill *d)
         (unsigned long long)c->stale, (unsigned long long)c->purged, (unsigned long long)c->early,
         (unsigned long long)c->failed_calls, c->linearizable ? "linearizable" : "NOT LINEARIZABLE",
         c->digests_equal ? "equal" : "DIFFER");
+    if (c->maintenance.ran) {
+        print_maintenance(&c->maintenance, out);
+    }
     if (c->first_failure[0] != 0) {
-        printf("  first failed call: %s\n", c->first_failure);
+        (void)fprintf(out, "  first failed call: %s\n", c->first_failure);
     }
     if (c->violation[0] != 0) {
-        printf("  %s\n", c->violation);
+        (void)fprintf(out, "  %s\n", c->violation);
     }
-    (void)fflush(stdout);
+    (void)fflush(out);
 }
 
 static void put(json_t *to, const char *key, json_t *value)
@@ -70,6 +95,22 @@ static json_t *timeline_json(const struct drill *d)
     return list;
 }
 
+static json_t *maintenance_json(const struct maintenance_result *m)
+{
+    json_t *o = json_object();
+
+    for (unsigned job = 0; job < MAINTENANCE_JOBS; job++) {
+        put(o, maintenance_job_name((enum maintenance_job)job), number(m->done[job]));
+    }
+    put(o, "backup_key_rotations", number(m->backup_keys_rotated));
+    put(o, "interrupted", number(m->interrupted));
+    put(o, "secrets_purged", number(m->secrets_purged));
+    put(o, "secrets_resurrected", number(m->found.resurrected));
+    put(o, "secrets_lost", number(m->found.lost));
+    put(o, "secrets_doubled", number(m->found.doubled));
+    return o;
+}
+
 json_t *drill_json(const struct drill *d)
 {
     const struct drill_cost *c = &d->cost;
@@ -81,6 +122,8 @@ json_t *drill_json(const struct drill *d)
     put(o, "sites", json_string(d->site->name));
     put(o, "site_delay_ms", number(d->delay_ms));
     put(o, "passed", json_boolean(d->passed));
+    put(o, "started", json_boolean(d->started));
+    put(o, "measured", json_boolean(d->measured));
     put(o, "why_not", json_string(d->why));
     put(o, "duration_ms", number((d->ended_us - d->begun_us) / 1000));
     put(o, "fault_ms", number((d->fault_us - d->begun_us) / 1000));
@@ -97,9 +140,12 @@ json_t *drill_json(const struct drill *d)
     put(o, "purges_in_time", number(c->purged));
     put(o, "failed_calls", number(c->failed_calls));
     put(o, "first_failed_call", json_string(c->first_failure));
-    put(o, "linearizable", json_boolean(c->linearizable));
+    put(o, "linearizable", d->measured ? json_boolean(c->linearizable) : json_null());
     put(o, "violation", json_string(c->violation));
-    put(o, "digests_equal", json_boolean(c->digests_equal));
+    put(o, "digests_equal", d->measured ? json_boolean(c->digests_equal) : json_null());
+    if (c->maintenance.ran) {
+        put(o, "maintenance", maintenance_json(&c->maintenance));
+    }
     put(o, "timeline", timeline_json(d));
     put(o, "slot_ms", number(DRILL_SLOT_MS));
     for (unsigned s = 0; s < SITE_CLIENTS; s++) {
@@ -253,13 +299,21 @@ static void picture(FILE *f, const json_t *d)
     (void)fprintf(f, "</svg>\n");
 }
 
+static const char *verdict(const json_t *d)
+{
+    if (json_is_true(json_object_get(d, "passed"))) {
+        return "passed";
+    }
+    return json_is_true(json_object_get(d, "started")) ? "failed" : "could not start";
+}
+
 static void section(FILE *f, const json_t *d)
 {
     bool passed = json_is_true(json_object_get(d, "passed"));
     const json_t *timeline = json_object_get(d, "timeline");
 
     (void)fprintf(f, "<section id='%s'><h2>%s <b class='%s'>%s</b></h2><p>", text(d, "name"),
-                  text(d, "name"), passed ? "ok" : "bad", passed ? "passed" : "failed");
+                  text(d, "name"), passed ? "ok" : "bad", verdict(d));
     escaped(f, text(d, "what"));
     (void)fprintf(f, " Without writes %.0f ms, without reads %.0f ms; %.0f ms between sites. ",
                   integer(d, "no_writes_ms"), integer(d, "no_reads_ms"),
@@ -292,7 +346,7 @@ static void table(FILE *f, const json_t *results)
         bool passed = json_is_true(json_object_get(d, "passed"));
 
         (void)fprintf(f, "<tr><td><a href='#%s'>%s</a><td class='%s'>%s", text(d, "name"),
-                      text(d, "name"), passed ? "ok" : "bad", passed ? "passed" : "failed");
+                      text(d, "name"), passed ? "ok" : "bad", verdict(d));
         for (size_t k = 0; k < COLUMNS; k++) {
             (void)fprintf(f, "<td>%.0f", integer(d, columns[k]));
         }

@@ -7,7 +7,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mount.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -24,7 +23,7 @@ enum {
     BEHIND_MAX = 100, /* log entries: caught up, under load */
     LINE_LEN = 512,
     DISK_MIB = 192,
-    SOAK_DISK_MIB = 1024
+    LARGE_DISK_MIB = 1024
 };
 
 __attribute__((format(printf, 2, 0))) static void add_event(struct drill *d, const char *format,
@@ -156,29 +155,14 @@ int drill_leader(struct drill *d, unsigned timeout_ms)
 
 /* ---- set-up ---- */
 
-/* The data directory of n1, which has been initialised, moves to a file system of its own. */
-static void make_disk(struct drill *d, const char *dir)
-{
-    char first[300];
-    char size[48];
-
-    (void)snprintf(size, sizeof size, "size=%um,mode=0700", d->disk_mib);
-    (void)snprintf(d->disk, sizeof d->disk, "%s/data1", dir);
-    (void)snprintf(first, sizeof first, "%s.first", d->disk);
-    if (rename(d->disk, first) != 0 || mkdir(d->disk, 0700) != 0 ||
-        mount("tmpfs", d->disk, "tmpfs", 0, size) != 0 ||
-        site_run((const char *[]){"cp", "-a", "-T", first, d->disk, NULL}, NULL, 0) != 0) {
-        perror("drill: a small disk");
-        exit(1);
-    }
-}
-
 static void prepare(void *arg, const char *dir)
 {
     struct drill *d = arg;
 
-    if (d->disk_mib != 0) {
-        make_disk(d, dir);
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        if ((d->small_disks & 1u << n) != 0) {
+            drill_disk_make(dir, n, d->disk_mib);
+        }
     }
     if (d->site->place.prepare != NULL) {
         d->site->place.prepare(d->site->place.arg, dir);
@@ -219,7 +203,10 @@ static void make_cluster(struct drill *d)
     }
     o.dir = dir;
     o.day_ms = DRILL_DAY_MS;
-    o.extra_config = "failback_after = 5s";
+    /* In a random run, purged data is shredded often enough for that to meet the faults. */
+    o.extra_config =
+        d->kind == NULL ? "failback_after = 5s\nshred_within = 120s" : "failback_after = 5s";
+    o.this_config = "audit_files = 1\n"; /* More would fill a small disk in a long run. */
     o.fake_clocks = d->fake_clocks;
     d->place = d->site->place;
     d->place.arg = d; /* no backend needs its own */
@@ -328,12 +315,23 @@ static bool over(struct drill *d, uint64_t found, uint64_t most, const char *wha
     return found > most;
 }
 
+static bool judge_maintenance(struct drill *d)
+{
+    const struct maintenance_result *m = &d->cost.maintenance;
+
+    if (m->found.lost + m->found.doubled + m->found.resurrected == 0 && m->error[0] == 0) {
+        return true;
+    }
+    (void)snprintf(d->why, sizeof d->why, "%s", m->found.first[0] != 0 ? m->found.first : m->error);
+    return false;
+}
+
 bool drill_judge(struct drill *d)
 {
     const struct drill_cost *c = &d->cost;
     const struct drill_kind *k = d->kind;
 
-    if (d->broken || over(d, c->lost, 0, "acknowledged writes lost") ||
+    if (d->broken || !judge_maintenance(d) || over(d, c->lost, 0, "acknowledged writes lost") ||
         over(d, c->doubled, 0, "writes done twice") || over(d, c->stale, 0, "stale reads") ||
         over(d, c->early, 0, "purges too early") ||
         over(d, !c->linearizable, 0, "history not linearizable") ||
@@ -354,6 +352,9 @@ static void open_cluster(struct drill *d)
 {
     d->site->up();
     make_cluster(d);
+    if (d->site->warn != NULL) {
+        d->site->warn();
+    }
 }
 
 static void close_cluster(struct drill *d, bool keep)
@@ -367,15 +368,26 @@ static void close_cluster(struct drill *d, bool keep)
     if (getenv("KLUIS_KEEP") != NULL) {
         (void)unlink(mark);
     }
+    maintenance_free(d->maintenance);
     kluis_close(d->client);
     for (unsigned n = 0; n < SITE_NODES; n++) {
         cluster_kill(d->cluster, n);
     }
-    if (d->disk[0] != 0) {
-        (void)umount2(d->disk, MNT_DETACH);
+    for (unsigned n = 0; n < SITE_NODES; n++) {
+        if ((d->small_disks & 1u << n) != 0) {
+            drill_disk_remove(cluster_dir(d->cluster), n, keep);
+        }
     }
     cluster_free(d->cluster);
     d->site->down();
+}
+
+static void end_clients(struct drill *d)
+{
+    d->ended_us = harness_now_us();
+    for (unsigned s = 0; s < SITE_CLIENTS; s++) {
+        d->site->client_end(s, d->clients[s]);
+    }
 }
 
 /* The drill and its verdict, on a cluster that is there. */
@@ -383,18 +395,25 @@ static void run_on_cluster(struct drill *d)
 {
     make_vaults(d);
     start_clients(d);
+    if (d->broken) {
+        end_clients(d);
+        d->fault_us = d->ended_us;
+        return;
+    }
+    d->started = true;
     drill_event(d, "steady: clients in west and east, %u ms between sites", d->delay_ms);
+    if (d->maintenance != NULL) {
+        maintenance_start(d->maintenance, d->vault);
+    }
     harness_sleep_ms(STEADY_MS);
     d->fault_us = harness_now_us();
-    if (!d->broken) {
-        d->kind->run(d);
-    }
+    d->kind->run(d);
     (void)drill_settled(d, HEAL_MS);
     drill_event(d, "settled");
     harness_sleep_ms(AFTER_MS);
-    d->ended_us = harness_now_us();
-    for (unsigned s = 0; s < SITE_CLIENTS; s++) {
-        d->site->client_end(s, d->clients[s]);
+    end_clients(d);
+    if (d->maintenance != NULL) {
+        maintenance_stop(d->maintenance, &d->cost.maintenance);
     }
     settle(d);
     drill_measure(d, drill_held);
@@ -405,7 +424,8 @@ void drill_run(struct drill *d)
 {
     d->begun_us = harness_now_us();
     d->fake_clocks = d->kind->fake_clocks;
-    d->disk_mib = d->kind->small_disk ? DISK_MIB : 0;
+    d->small_disks = d->kind->small_disks;
+    d->disk_mib = d->small_disks == DRILL_ALL_NODES ? LARGE_DISK_MIB : DISK_MIB;
     printf("%s: %s\n", d->kind->name, d->kind->what);
     open_cluster(d);
     run_on_cluster(d);
@@ -458,15 +478,18 @@ static bool soak_round(struct soak *s, struct drill *d)
         .delay_ms = s->random * 2685821657736338717u >> 40 & 15,
         .seed = base->seed,
         .owner = base->owner,
+        .small_disks = base->small_disks,
+        .disk_mib = base->disk_mib,
+        .maintenance = base->maintenance,
         .round = s->rounds_n,
         .begun_us = harness_now_us(),
     };
-    (void)snprintf(d->disk, sizeof d->disk, "%s", base->disk);
     printf("%u. %s: %s\n", d->round, d->kind->name, d->kind->what);
     run_on_cluster(d);
     forget(d);
-    drill_print(d);
-    return !d->broken && d->cost.nodes_good && d->cost.digests_equal;
+    drill_print(d, stdout);
+    return !d->broken && d->cost.nodes_good && d->cost.digests_equal &&
+           d->cost.maintenance.found.first[0] == 0;
 }
 
 void drill_soak(struct soak *s)
@@ -476,8 +499,10 @@ void drill_soak(struct soak *s)
 
     s->base.begun_us = harness_now_us();
     s->base.fake_clocks = true;
-    s->base.disk_mib = SOAK_DISK_MIB;
+    s->base.small_disks = DRILL_ALL_NODES;
+    s->base.disk_mib = LARGE_DISK_MIB;
     open_cluster(&s->base);
+    s->base.maintenance = maintenance_new(s->base.cluster);
     s->samples_n = 0; /* of this cluster */
     while (whole && s->rounds_n < SOAK_ROUNDS_MAX && harness_now_us() < s->until_us) {
         struct drill *d = &s->rounds[s->rounds_n++];

@@ -85,7 +85,7 @@ int site_run(const char *const *words, char *out, size_t out_len)
     }
     assert(words[n] == NULL);
     argv[n] = NULL;
-    if (pipe(fds) != 0 || (pid = fork()) < 0) {
+    if (pipe2(fds, O_CLOEXEC) != 0 || (pid = fork()) < 0) {
         (void)fprintf(stderr, "sites: fork: %s\n", strerror(errno));
         exit(1);
     }

@@ -35,6 +35,8 @@ struct site_backend {
     /* Networks, client hosts and wires, before the cluster is made; each is gone after down(). */
     void (*up)(void);
     void (*down)(void);
+    /* Prints warnings about the hosts, once the cluster serves. May be NULL. */
+    void (*warn)(void);
     /* The next process of a stopped node is another version. NULL: by cluster_set_program(). */
     void (*upgrade)(unsigned node);
     /* Starts a program, named from the folder of this one, on the client host of a site. */

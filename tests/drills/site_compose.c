@@ -173,6 +173,21 @@ static void down(void)
     (void)compose(NULL, 0, (const char *[]){"down", "-t", "1", NULL});
 }
 
+/* Repeats the warning that a node logs if the engine's limit on locked memory is too low. */
+static void warn(void)
+{
+    char name[64];
+    char out[OUT_LEN];
+
+    container(services[0], name, sizeof name);
+    if (site_run((const char *[]){"docker", "logs", name, NULL}, out, sizeof out) == 0 &&
+        strstr(out, "RLIMIT_MEMLOCK") != NULL) {
+        printf("warning: the nodes cannot lock all keys in memory, so keys may be swapped to disk. "
+               "The container engine's memlock limit is too low; deploy/compose.yaml says how to "
+               "raise it.\n");
+    }
+}
+
 static pid_t client(unsigned site, const char *program, const char *const *words)
 {
     const char *argv[SITE_WORDS_MAX] = {"run", "-d",     "--no-deps", "--entrypoint",
@@ -211,6 +226,7 @@ const struct site_backend site_compose = {
     .place = {.hosts = hosts, .prepare = prepare, .start = start, .exit_code = exit_code},
     .up = up,
     .down = down,
+    .warn = warn,
     .upgrade = upgrade,
     .client = client,
     .client_end = client_end,

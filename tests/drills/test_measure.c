@@ -161,3 +161,36 @@ TEST(measure, history_that_is_not_linearizable_fails)
     CHECK(!d->cost.linearizable);
     CHECK(!d->passed);
 }
+
+TEST(measure, maintenance_findings_fail)
+{
+    struct drill *d = measured(WRITES "1 get s0 5000 6000 ok value=b version=B\n" GARDEN, both, 2);
+
+    d->cost.maintenance.found = (struct ledger_findings){.resurrected = 1, .first = "it is back"};
+    CHECK(!drill_judge(d));
+    CHECK_STR(d->why, "it is back");
+    d->cost.maintenance = (struct maintenance_result){.error = "vault_backups: CORRUPT"};
+    CHECK(!drill_judge(d));
+    CHECK_STR(d->why, "vault_backups: CORRUPT");
+}
+
+/* A drill without measurements must not be reported as if the cluster had lost data. */
+TEST(measure, drill_that_could_not_start_says_so)
+{
+    static struct drill d;
+    char text[512] = "";
+    FILE *out = fmemopen(text, sizeof text, "w");
+    json_t *json;
+
+    assert_non_null(out);
+    d = (struct drill){.kind = &kl_drills[0], .site = &site_compose, .why = "no container"};
+    drill_print(&d, out);
+    CHECK_EQ(fclose(out), 0);
+    CHECK_STR(text, "FAILED leader-killed: the drill could not start, so nothing was measured: "
+                    "no container\n");
+    json = drill_json(&d);
+    CHECK(json_is_false(json_object_get(json, "started")));
+    CHECK(json_is_null(json_object_get(json, "linearizable")));
+    CHECK(json_is_null(json_object_get(json, "digests_equal")));
+    json_decref(json);
+}
