@@ -13,6 +13,9 @@ target_link_libraries(compat_transcript PRIVATE PkgConfig::JANSSON)
 add_test(NAME compat_data COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/data $<TARGET_FILE:compat_transcript>
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
 set_tests_properties(compat_data PROPERTIES TIMEOUT 300 LABELS compat)
+add_test(NAME compat_level_10 COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/level-10 $<TARGET_FILE:compat_transcript>
+                                      $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
+set_tests_properties(compat_level_10 PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
 
 if(NOT KLUIS_SANITIZE) # whose run-time a program of users has not
   add_test(NAME compat_linked COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/linked $<TARGET_FILE:kluisd>

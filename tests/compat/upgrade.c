@@ -1,8 +1,8 @@
 /*
  * A cluster of an earlier release is upgraded node by node while clients write and read: nothing
  * acknowledged is lost, nothing is done twice, no read is stale, and all nodes hold the same, in between and at the
- * end. Half way one node goes back. KLUIS_PREVIOUS and KLUIS_PREVIOUS_2 to _5 name builds of the last releases
- * of feature levels 1 to 5; without them the tests are skipped.
+ * end. Half way one node goes back. KLUIS_PREVIOUS, KLUIS_PREVIOUS_2 to _5 and _10 name builds of the last releases
+ * of feature levels 1 to 5 and 10; without them the tests are skipped.
  */
 #include "server/core/level.h"
 #include "tests/cluster/harness.h"
@@ -299,4 +299,9 @@ TEST(upgrade, of_level_4)
 TEST(upgrade, of_level_5)
 {
     node_by_node("KLUIS_PREVIOUS_5");
+}
+
+TEST(upgrade, of_level_10)
+{
+    node_by_node("KLUIS_PREVIOUS_10");
 }
