@@ -451,9 +451,16 @@ static void kv_close(struct kl_kv *kv)
 
 void sim_store_init(struct sim_store *s, struct sim_world *w, struct sim_replica *r, bool staged)
 {
-    static const struct kl_kv_ops ops = {kv_get,     kv_scan,     kv_write,     kv_flush,
-                                         kv_compact, kv_snap_new, kv_snap_free, kv_close,
-                                         NULL,       NULL,        NULL,         NULL};
+    static const struct kl_kv_ops ops = {
+        .get = kv_get,
+        .scan = kv_scan,
+        .write = kv_write,
+        .flush = kv_flush,
+        .compact = kv_compact,
+        .snap_new = kv_snap_new,
+        .snap_free = kv_snap_free,
+        .close = kv_close,
+    };
 
     *s = (struct sim_store){.kv = {.ops = &ops}, .w = w, .replica = r, .staged = staged};
 }
