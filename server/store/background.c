@@ -12,6 +12,8 @@ enum { SECOND_US = 1000000, WINDOW_US = 200000 };
 
 struct kl_background {
     pthread_t thread;
+    void (*before)(void *ctx);
+    void *ctx;
     pthread_mutex_t lock; /* guards what follows */
     pthread_cond_t changed;
     void (*fn)(void *arg); /* the next piece; NULL: none */
@@ -46,6 +48,7 @@ static void *background(void *arg)
         b->fn = NULL;
         (void)pthread_mutex_unlock(&b->lock);
         b->step_us = 0;
+        b->before(b->ctx);
         fn(fn_arg);
         (void)pthread_mutex_lock(&b->lock);
     }
@@ -53,13 +56,15 @@ static void *background(void *arg)
     return NULL;
 }
 
-struct kl_background *kl_background_new(void)
+struct kl_background *kl_background_new(void (*before)(void *ctx), void *ctx)
 {
     struct kl_background *b = kl_calloc(1, sizeof *b);
 
     if (b == NULL) {
         return NULL;
     }
+    b->before = before;
+    b->ctx = ctx;
     (void)pthread_mutex_init(&b->lock, NULL);
     (void)pthread_cond_init(&b->changed, NULL);
     if (pthread_create(&b->thread, NULL, background, b) != 0) {

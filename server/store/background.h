@@ -19,8 +19,8 @@ extern "C" {
 struct kl_background;
 typedef uint64_t (*kl_background_clock)(void); /* monotonic microseconds */
 
-/* NULL: no memory or no thread. */
-struct kl_background *kl_background_new(void);
+/* Starts the thread, which calls before(ctx) ahead of each piece. NULL: no memory or no thread. */
+struct kl_background *kl_background_new(void (*before)(void *ctx), void *ctx);
 /* Nothing is running or waiting. */
 void kl_background_free(struct kl_background *b);
 /* Runs fn(arg) soon; may be called by the piece that is running. */

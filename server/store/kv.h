@@ -71,7 +71,7 @@ struct kl_kv {
  * write  all of the batch or nothing; sync: on stable storage when it returns. KL_NO_SPACE when
  *        the disk is full: nothing was done and the store still reads.
  * flush  everything written so far is on stable storage when it returns, whatever `sync` was.
- * snap   an unchanging view until freed.
+ * snap   an unchanging view until freed. It may keep the files of that state on the disk.
  */
 static inline enum kl_status kl_kv_get(struct kl_kv *kv, struct kl_kv_snap *snap,
                                        struct kl_bytes key, struct kl_buf *out)

@@ -73,6 +73,11 @@ static void run(void *ctx, void (*fn)(void *arg), void *arg)
     kl_background_run(l->background, fn, arg);
 }
 
+static void before_work(void *ctx)
+{
+    kl_level_detach_snapshots(ctx);
+}
+
 static bool sync_first(void *ctx)
 {
     struct level *l = ctx;
@@ -478,6 +483,7 @@ static void level_close(struct kl_kv *kv)
     kl_recent_free(l->recent);
     (void)pthread_cond_destroy(&l->idle);
     (void)pthread_mutex_destroy(&l->lock);
+    (void)pthread_mutex_destroy(&l->attaching);
     (void)pthread_mutex_destroy(&l->writing);
     kl_free(l->dir);
     kl_free(l);
@@ -491,7 +497,7 @@ static bool make_env(struct level *l)
                                      .sync_dir_of = kl_leveldb_sync_dir_of,
                                      .sync_first = l->bond.sync == NULL ? NULL : sync_first};
 
-    l->background = kl_background_new();
+    l->background = kl_background_new(before_work, l);
     l->env = l->background == NULL ? NULL : kl_leveldb_env_new(&hooks);
     return l->env != NULL;
 }
@@ -538,6 +544,8 @@ enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recen
     }
     l->kv.ops = &ops;
     (void)pthread_mutex_init(&l->writing, NULL);
+    (void)pthread_mutex_init(&l->attaching, NULL);
+    LIST_INIT(&l->attached);
     (void)pthread_mutex_init(&l->lock, NULL);
     (void)pthread_cond_init(&l->idle, NULL);
     if (bond != NULL) {

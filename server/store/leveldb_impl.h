@@ -1,6 +1,6 @@
 /*
  * What the parts of the LevelDB store share: leveldb.c opens, writes and recovers one instance, leveldb_read.c
- * reads it, separate.c makes a store of two.
+ * reads it, leveldb_snapshot.c keeps its snapshots, separate.c makes a store of two.
  */
 #ifndef KL_LEVELDB_IMPL_H
 #define KL_LEVELDB_IMPL_H
@@ -11,8 +11,11 @@
 
 #include <leveldb/c.h>
 #include <pthread.h>
+#include <sys/queue.h>
 
 enum state { READY, FULL, BROKEN };
+
+enum { KL_LEVEL_KEY_MAX = 544 }; /* of a hidden key that contains a user's key */
 
 /* What the store's records point to lies in another one. */
 struct kl_level_bond {
@@ -41,6 +44,9 @@ struct level {
     pthread_mutex_t writing;
     leveldb_writebatch_t *batch; /* the writer's */
 
+    pthread_mutex_t attaching;        /* guards the list; taken before a snapshot's lock */
+    LIST_HEAD(, kl_kv_snap) attached; /* snapshots that LevelDB knows of */
+
     pthread_mutex_t lock; /* guards what follows */
     pthread_cond_t idle;  /* wanted was cleared */
     leveldb_t *db;        /* changes only while there are no users; NULL: see BROKEN */
@@ -52,12 +58,32 @@ struct level {
 };
 
 struct kl_kv_snap {
-    const leveldb_snapshot_t *snapshot;
-    leveldb_readoptions_t *get;
     uint64_t now; /* the last write that is surely in it */
     /* Of a store of two instances, of which this is main's: see separate_impl.h. */
     bool hiding, gone;
     unsigned epoch;
+    LIST_ENTRY(kl_kv_snap) link;
+
+    pthread_mutex_t lock;               /* guards what follows */
+    const leveldb_snapshot_t *snapshot; /* NULL: detached, see leveldb_snapshot.c */
+    leveldb_readoptions_t *get;
+    /* Once it is detached: */
+    leveldb_iterator_t *records, *scans;
+    const struct kl_level_iter *scanner; /* the scan at whose record `scans` stands */
+    struct gap **gaps;                   /* in key order */
+    size_t gaps_n;
+};
+
+/* A forward scan over one instance, hidden keys included. It must not be moved while it is open. */
+struct kl_level_iter {
+    bool valid;                 /* false: at the end, or failed */
+    struct kl_bytes key, value; /* borrowed until the next call */
+
+    struct level *level;
+    struct kl_kv_snap *snap;
+    leveldb_iterator_t *own; /* NULL: it shares the snapshot's */
+    struct kl_buf copy;
+    enum kl_status st;
 };
 
 static inline struct level *level_of(struct kl_kv *kv)
@@ -101,8 +127,21 @@ leveldb_readoptions_t *kl_level_read_options(const leveldb_snapshot_t *snapshot,
 /* As kl_kv_get, without the memory of recent records: for hidden keys. */
 KL_MUST_USE enum kl_status kl_level_look(struct level *l, struct kl_kv_snap *snap,
                                          struct kl_bytes key, struct kl_buf *out);
-/* Over a snapshot, which outlives it, or the newest state, by a user. For leveldb_iter_destroy. */
-leveldb_iterator_t *kl_level_iterator(struct level *l, const struct kl_kv_snap *snap);
+/* Replaces *out with the greatest key in front of `end` in the newest state. It is empty if there is none. */
+KL_MUST_USE enum kl_status kl_level_key_before(struct level *l, struct kl_bytes end,
+                                               struct kl_buf *out);
+
+/* Starts at `from`, in a snapshot that outlives the scan or (NULL) in the newest state. Errors are returned by _close. */
+void kl_level_iter_open(struct kl_level_iter *it, struct level *l, struct kl_kv_snap *snap,
+                        struct kl_bytes from);
+void kl_level_iter_next(struct kl_level_iter *it);
+KL_MUST_USE enum kl_status kl_level_iter_close(struct kl_level_iter *it);
+
+/* Hides all open snapshots from LevelDB. Must be called before each piece of background work. */
+void kl_level_detach_snapshots(struct level *l);
+/* Reads a record of a detached snapshot whose lock the caller holds. If LevelDB sets *err, the result is void. */
+KL_MUST_USE enum kl_status kl_level_look_detached(struct kl_kv_snap *snap, struct kl_bytes key,
+                                                  struct kl_buf *out, char **err);
 
 /* As struct kl_kv_ops says. */
 enum kl_status kl_level_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes key,

@@ -570,33 +570,15 @@ static enum kl_status store_compact(struct kl_kv *kv, struct kl_bytes from, stru
 static enum kl_status last_large(struct level *l, struct kl_buf *out)
 {
     static const char end[] = {KL_STORE_LARGE + 1};
-    struct kl_kv_snap *snap = kl_level_snap_new(&l->kv);
-    leveldb_iterator_t *it;
-    struct kl_bytes key = {NULL, 0};
-    char *why = NULL;
-    enum kl_status st = KL_OK;
+    struct kl_buf key = KL_BUF(SIZE_MAX / 2);
+    enum kl_status st = kl_level_key_before(l, kl_bytes_of(end, sizeof end), &key);
 
-    if (snap == NULL) {
-        return KL_NO_MEMORY;
-    }
-    it = kl_level_iterator(l, snap);
-    leveldb_iter_seek(it, end, sizeof end);
-    if (leveldb_iter_valid(it)) {
-        leveldb_iter_prev(it);
-    } else {
-        leveldb_iter_seek_to_last(it);
-    }
-    if (leveldb_iter_valid(it)) {
-        key.ptr = (const uint8_t *)leveldb_iter_key(it, &key.len);
-    }
     kl_buf_clear(out);
-    if (is_large(key)) {
+    if (st == KL_OK && is_large(kl_buf_bytes(&key))) {
         st = key.len > KEY_MAX ? KL_TOO_LARGE : kl_buf_put(out, key.ptr, key.len);
     }
-    leveldb_iter_get_error(it, &why);
-    leveldb_iter_destroy(it);
-    kl_level_snap_free(&l->kv, snap);
-    return why != NULL ? kl_level_failed(l, why) : st;
+    kl_buf_wipe(&key);
+    return st;
 }
 
 /* The caller is the writer. */

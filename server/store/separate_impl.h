@@ -111,10 +111,7 @@ KL_MUST_USE enum kl_status kl_store_needs(struct store *s, struct kl_kv_snap *ma
 /* A walk over the keys of one instance, as of a snapshot or (NULL) of now, that begin with `prefix`, from `from` on, in front of `to`; these two
  * without the prefix. All is borrowed. */
 struct cursor {
-    struct level *level;
-    bool newest;            /* without a snapshot */
-    leveldb_iterator_t *it; /* NULL: could not be opened */
-    enum kl_status st;
+    struct kl_level_iter it;
     struct kl_bytes prefix;
     struct kl_bytes to;
     struct kl_bytes key; /* without the prefix; ptr NULL: at the end */

@@ -92,13 +92,12 @@ void kl_store_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)
 
 static void cursor_look(struct cursor *c)
 {
-    struct kl_bytes key = {NULL, 0};
+    struct kl_bytes key = c->it.key;
 
-    c->key = key;
-    if (c->it == NULL || !leveldb_iter_valid(c->it)) {
+    c->key = (struct kl_bytes){NULL, 0};
+    if (!c->it.valid) {
         return;
     }
-    key.ptr = (const uint8_t *)leveldb_iter_key(c->it, &key.len);
     if (key.len < c->prefix.len || memcmp(key.ptr, c->prefix.ptr, c->prefix.len) != 0) {
         return;
     }
@@ -110,7 +109,7 @@ static void cursor_look(struct cursor *c)
 
 void kl_cursor_next(struct cursor *c)
 {
-    leveldb_iter_next(c->it);
+    kl_level_iter_next(&c->it);
     cursor_look(c);
 }
 
@@ -120,22 +119,14 @@ void kl_cursor_open(struct cursor *c, struct level *level, struct kl_kv_snap *sn
     uint8_t buf[NOTE_MAX + KEY_MAX];
     size_t len = from.len < KEY_MAX ? from.len : KEY_MAX;
 
-    *c = (struct cursor){.level = level, .prefix = prefix, .to = to};
-    if (snap == NULL) {
-        c->newest = true;
-        c->st = kl_level_enter(level);
-        if (c->st != KL_OK) {
-            return;
-        }
-    }
-    c->it = kl_level_iterator(level, snap);
+    *c = (struct cursor){.prefix = prefix, .to = to};
     if (prefix.len != 0) {
         memcpy(buf, prefix.ptr, prefix.len);
     }
     if (len != 0) {
         memcpy(buf + prefix.len, from.ptr, len);
     }
-    leveldb_iter_seek(c->it, (const char *)buf, prefix.len + len);
+    kl_level_iter_open(&c->it, level, snap, kl_bytes_of(buf, prefix.len + len));
     cursor_look(c);
     while (c->key.ptr != NULL && kl_bytes_cmp(c->key, from) < 0) {
         kl_cursor_next(c); /* `from` was longer than any key */
@@ -144,17 +135,7 @@ void kl_cursor_open(struct cursor *c, struct level *level, struct kl_kv_snap *sn
 
 enum kl_status kl_cursor_close(struct cursor *c)
 {
-    char *err = NULL;
-
-    if (c->it == NULL) {
-        return c->st;
-    }
-    leveldb_iter_get_error(c->it, &err);
-    leveldb_iter_destroy(c->it);
-    if (c->newest) {
-        kl_level_leave(c->level);
-    }
-    return err == NULL ? KL_OK : kl_level_failed(c->level, err);
+    return kl_level_iter_close(&c->it);
 }
 
 /* Counts the calls that went on, and remembers the one that did not. */
@@ -174,10 +155,7 @@ static bool listen(void *arg, struct kl_bytes key, struct kl_bytes value)
 
 static bool tell(struct listener *l, const struct cursor *c)
 {
-    struct kl_bytes value;
-
-    value.ptr = (const uint8_t *)leveldb_iter_value(c->it, &value.len);
-    return listen(l, c->key, value);
+    return listen(l, c->key, c->it.value);
 }
 
 enum kl_status kl_store_needs(struct store *s, struct kl_kv_snap *snap, struct kl_buf *out)

@@ -257,33 +257,15 @@ static enum kl_status list_owed(struct store *s, size_t max, uint32_t *round, st
 static enum kl_status find_round(struct store *s)
 {
     static const char end[] = KL_LEVEL_HIDDEN "shree";
-    struct kl_kv_snap *snap = kl_level_snap_new(&s->main->kv);
-    leveldb_iterator_t *it;
-    const char *key = NULL;
-    char *why = NULL;
-    size_t len = 0;
+    struct kl_buf key = KL_BUF(SIZE_MAX / 2);
+    const enum kl_status st = kl_level_key_before(s->main, kl_bytes_of(end, sizeof end - 1), &key);
 
-    if (snap == NULL) {
-        return KL_NO_MEMORY;
-    }
-    it = kl_level_iterator(s->main, snap);
-    leveldb_iter_seek(it, end, sizeof end - 1);
-    if (leveldb_iter_valid(it)) {
-        leveldb_iter_prev(it);
-    } else {
-        leveldb_iter_seek_to_last(it);
-    }
-    if (leveldb_iter_valid(it)) {
-        key = leveldb_iter_key(it, &len);
-    }
     s->round = 0;
-    if (len > NOTE_MAX && memcmp(key, KL_STORE_SHRED, SHRED_LEN) == 0) {
-        s->round = kl_get_be32((const uint8_t *)key + SHRED_LEN) + 1;
+    if (st == KL_OK && key.len > NOTE_MAX && memcmp(key.ptr, KL_STORE_SHRED, SHRED_LEN) == 0) {
+        s->round = kl_get_be32(key.ptr + SHRED_LEN) + 1;
     }
-    leveldb_iter_get_error(it, &why);
-    leveldb_iter_destroy(it);
-    kl_level_snap_free(&s->main->kv, snap);
-    return why == NULL ? KL_OK : kl_level_failed(s->main, why);
+    kl_buf_wipe(&key);
+    return st;
 }
 
 void kl_store_shred_begin(struct kl_kv *kv)
