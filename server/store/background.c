@@ -8,7 +8,7 @@
 #include <stdatomic.h>
 #include <sys/select.h>
 
-enum { SECOND_US = 1000000, WINDOW_US = 200000 };
+enum { SECOND_US = 1000000, WINDOW_US = 200000, YIELD_MS = 1000 };
 
 struct kl_background {
     pthread_t thread;
@@ -19,6 +19,10 @@ struct kl_background {
     void (*fn)(void *arg); /* the next piece; NULL: none */
     void *arg;
     bool stop;
+    bool running; /* a piece */
+    bool manual;  /* `asker` waits for a manual compaction */
+    pthread_t asker;
+    atomic_bool held, yielding; /* changed under the lock */
 
     _Atomic(kl_background_clock) clock; /* of the writers; NULL: there was none */
     _Atomic uint64_t writes, bytes;     /* since counted_us */
@@ -31,6 +35,18 @@ struct kl_background {
 
 static _Thread_local struct kl_background *here;
 
+/* Gives a waiting writer its turn. The lock is held. */
+static void let_writer_pass(struct kl_background *b)
+{
+    for (int waited = 0; atomic_load(&b->yielding) && waited < YIELD_MS; waited++) {
+        struct timeval step = {.tv_usec = 1000};
+
+        (void)pthread_mutex_unlock(&b->lock);
+        (void)select(0, NULL, NULL, NULL, &step);
+        (void)pthread_mutex_lock(&b->lock);
+    }
+}
+
 static void *background(void *arg)
 {
     struct kl_background *b = arg;
@@ -38,19 +54,27 @@ static void *background(void *arg)
     here = b;
     (void)pthread_mutex_lock(&b->lock);
     while (!b->stop) {
-        void (*fn)(void *arg) = b->fn;
-        void *fn_arg = b->arg;
+        void (*fn)(void *arg);
+        void *fn_arg;
 
-        if (fn == NULL) {
-            (void)pthread_cond_wait(&b->changed, &b->lock);
+        let_writer_pass(b);
+        fn = b->fn;
+        fn_arg = b->arg;
+        if (fn == NULL || atomic_load(&b->held)) {
+            if (!b->stop) {
+                (void)pthread_cond_wait(&b->changed, &b->lock);
+            }
             continue;
         }
         b->fn = NULL;
+        b->running = true;
         (void)pthread_mutex_unlock(&b->lock);
         b->step_us = 0;
         b->before(b->ctx);
         fn(fn_arg);
         (void)pthread_mutex_lock(&b->lock);
+        b->running = false;
+        (void)pthread_cond_broadcast(&b->changed);
     }
     (void)pthread_mutex_unlock(&b->lock);
     return NULL;
@@ -84,7 +108,7 @@ void kl_background_free(struct kl_background *b)
     (void)pthread_mutex_lock(&b->lock);
     assert(b->fn == NULL);
     b->stop = true;
-    (void)pthread_cond_signal(&b->changed);
+    (void)pthread_cond_broadcast(&b->changed);
     (void)pthread_mutex_unlock(&b->lock);
     (void)pthread_join(b->thread, NULL);
     (void)pthread_cond_destroy(&b->changed);
@@ -98,8 +122,57 @@ void kl_background_run(struct kl_background *b, void (*fn)(void *arg), void *arg
     assert(b->fn == NULL);
     b->fn = fn;
     b->arg = arg;
-    (void)pthread_cond_signal(&b->changed);
+    (void)pthread_cond_broadcast(&b->changed);
     (void)pthread_mutex_unlock(&b->lock);
+}
+
+static void await_piece(struct kl_background *b, atomic_bool *flag)
+{
+    (void)pthread_mutex_lock(&b->lock);
+    atomic_store(flag, true);
+    while (b->running) {
+        (void)pthread_cond_wait(&b->changed, &b->lock);
+    }
+    (void)pthread_mutex_unlock(&b->lock);
+}
+
+void kl_background_hold(struct kl_background *b)
+{
+    await_piece(b, &b->held);
+}
+
+void kl_background_yield(struct kl_background *b)
+{
+    await_piece(b, &b->yielding);
+}
+
+void kl_background_resume(struct kl_background *b)
+{
+    if (atomic_load(&b->held) || atomic_load(&b->yielding)) {
+        (void)pthread_mutex_lock(&b->lock);
+        atomic_store(&b->held, false);
+        atomic_store(&b->yielding, false);
+        (void)pthread_cond_broadcast(&b->changed);
+        (void)pthread_mutex_unlock(&b->lock);
+    }
+}
+
+void kl_background_manual(struct kl_background *b, bool begins)
+{
+    (void)pthread_mutex_lock(&b->lock);
+    b->manual = begins;
+    b->asker = pthread_self();
+    (void)pthread_mutex_unlock(&b->lock);
+}
+
+bool kl_background_in_manual(struct kl_background *b)
+{
+    bool in;
+
+    (void)pthread_mutex_lock(&b->lock);
+    in = b->running && b->manual && !pthread_equal(b->asker, pthread_self());
+    (void)pthread_mutex_unlock(&b->lock);
+    return in;
 }
 
 bool kl_background_here(void)
@@ -133,7 +206,7 @@ void kl_background_rest(void)
     struct timeval rest = {0, 0};
     uint64_t now;
 
-    if (clock == NULL) {
+    if (clock == NULL || atomic_load(&b->yielding)) {
         return;
     }
     now = clock();

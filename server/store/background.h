@@ -25,6 +25,16 @@ struct kl_background *kl_background_new(void (*before)(void *ctx), void *ctx);
 void kl_background_free(struct kl_background *b);
 /* Runs fn(arg) soon; may be called by the piece that is running. */
 void kl_background_run(struct kl_background *b, void (*fn)(void *arg), void *arg);
+/* Waits for the running piece to end, and starts no other until kl_background_resume(). For the writer. */
+void kl_background_hold(struct kl_background *b);
+/* Waits for the running piece to end. The next one waits for kl_background_resume(), but only for a moment, since the writer
+ * may come to depend on it. For the writer. */
+void kl_background_yield(struct kl_background *b);
+void kl_background_resume(struct kl_background *b);
+/* Says that the calling thread begins or ends a manual compaction. One thread at a time. */
+void kl_background_manual(struct kl_background *b, bool begins);
+/* Returns true if the running piece may be a manual compaction that another thread waits for. */
+bool kl_background_in_manual(struct kl_background *b);
 /* Is this the thread of a store's background work? */
 bool kl_background_here(void);
 /* The store was written to, by somebody who goes by this clock; with NULL nothing rests for him. Any thread. */

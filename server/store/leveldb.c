@@ -18,6 +18,11 @@
  * perhaps nothing. So each flush first writes a number under a hidden key, and when it is durable the
  * number goes into the file MARK: a store whose key is behind the file has lost what was flushed.
  *
+ * A manual compaction. When LevelDB 1.23 records an error, the thread that asked for the compaction returns at once and takes
+ * away a structure that the background thread still uses (fixed upstream in eb31d19). Two errors can arise in the middle of a
+ * compaction, and both are kept out of it. A memtable cannot fail to be flushed, because a writer that has filled one waits for
+ * the running step of the compaction before it begins the next. A failed sync of the log is reported after that step.
+ *
  * An instance cannot be closed under a reader. Calls and snapshots are counted as users; who wants to
  * reopen waits KL_STORE_DRAIN_MS at most for them to leave, and holds back new ones for that long.
  */
@@ -85,22 +90,89 @@ static bool sync_first(void *ctx)
     return l->bond.sync(l->bond.ctx);
 }
 
+static bool may_begin_log(void *ctx)
+{
+    const struct level *l = ctx;
+
+    return !kl_background_in_manual(l->background);
+}
+
+static void log_sync_failed(void *ctx)
+{
+    const struct level *l = ctx;
+
+    kl_background_hold(l->background);
+}
+
+static int append_manifest(void *ctx, const char *path, const char *bytes, size_t len)
+{
+    struct level *l = ctx;
+
+    return kl_manifest_append(&l->manifest, path, kl_bytes_of(bytes, len));
+}
+
+/*
+ * Earlier releases may have left a deletion at the end of one table and its record at the start of the next one
+ * (leveldb_snapshot.c). Such a key is deleted once more. The new deletion stays until it has been merged with both tables.
+ */
+static enum kl_status cover_splits(struct level *l, char **why)
+{
+    leveldb_writebatch_t *again = leveldb_writebatch_create();
+    struct kl_batch keys;
+    struct kl_bytes key;
+    struct kl_bytes none;
+    enum kl_batch_op op;
+    enum kl_status st;
+    size_t pos = 0;
+    bool any = false;
+
+    kl_batch_init(&keys, SIZE_MAX / 2);
+    st = kl_manifest_split_keys(&l->manifest, &keys);
+    while (st == KL_OK && *why == NULL && kl_batch_next(&keys, &pos, &op, &key, &none)) {
+        size_t len = 0;
+        char *value = leveldb_get(l->db, l->range, chars(key), key.len, &len, why);
+
+        if (value == NULL) {
+            leveldb_writebatch_delete(again, chars(key), key.len);
+            any = true;
+        }
+        leveldb_free(value);
+    }
+    if (st == KL_OK && *why == NULL && any) {
+        leveldb_write(l->db, l->sync, again,
+                      why); /* the memtable is empty, so this does not wait for a flush */
+    }
+    leveldb_writebatch_destroy(again);
+    kl_batch_done(&keys);
+    return *why == NULL ? st : kl_leveldb_status(*why);
+}
+
 static enum kl_status open_db(struct level *l, char *err, size_t err_len)
 {
     char *why = NULL;
     enum kl_status st = kl_leveldb_check_dir(l->dir);
 
+    kl_background_hold(l->background); /* LevelDB may want to compact at once */
     if (st == KL_OK) {
         l->db = leveldb_open(l->options, l->dir, &why);
         st = why == NULL ? check_mark(l) : kl_leveldb_status(why);
     }
     if (st == KL_OK) {
+        st = cover_splits(l, &why);
+    }
+    if (st == KL_OK) {
+        kl_leveldb_replace_drop(l->dir);
+        (void)!kl_manifest_scrub(&l->manifest); /* on failure, the next shredding does it */
+        kl_background_resume(l->background);
         l->instance++;
         return KL_OK;
     }
+    kl_manifest_freeze(&l->manifest, true); /* closing waits for the background work that is due */
+    kl_background_resume(l->background);
     if (l->db != NULL) {
         leveldb_close(l->db);
     }
+    kl_manifest_freeze(&l->manifest, false);
     kl_leveldb_explain(st, l->dir, why, err, err_len);
     leveldb_free(why);
     l->db = NULL;
@@ -224,6 +296,17 @@ enum kl_status kl_level_ready(struct level *l)
     return st;
 }
 
+enum kl_status kl_level_scrub(struct level *l)
+{
+    enum kl_status st = enter_writer(l);
+
+    if (st == KL_OK) {
+        st = kl_manifest_scrub(&l->manifest);
+        kl_level_leave(l);
+    }
+    return st;
+}
+
 /* A write failed for want of space. The state after that: BROKEN when the instance could not be
  * replaced. */
 static enum state broke(struct level *l)
@@ -260,6 +343,20 @@ static void fill_all(void *ctx, const struct kl_batch *batch, leveldb_writebatch
     }
 }
 
+/* Writes a batch. If that needs a new memtable during a manual compaction, it waits for the running step. */
+static void write_db(struct level *l, const leveldb_writeoptions_t *options,
+                     leveldb_writebatch_t *batch, char **err)
+{
+    leveldb_write(l->db, options, batch, err);
+    while (*err != NULL && strcmp(*err, KL_LEVELDB_LATER) == 0) {
+        leveldb_free(*err);
+        *err = NULL;
+        kl_background_yield(l->background);
+        leveldb_write(l->db, options, batch, err);
+    }
+    kl_background_resume(l->background); /* also after log_sync_failed() */
+}
+
 struct write {
     const struct kl_batch *batch;
     kl_level_fill_fn fill;
@@ -279,7 +376,7 @@ static enum kl_status settle(struct level *l)
     char *err = NULL;
     enum kl_status st = KL_OK;
 
-    leveldb_write(l->db, l->sync, empty, &err);
+    write_db(l, l->sync, empty, &err);
     leveldb_writebatch_destroy(empty);
     kl_level_leave(l);
     if (err != NULL) {
@@ -313,7 +410,7 @@ static enum kl_status try_batch(struct level *l, const struct write *w, bool *ag
     if (l->recent != NULL) {
         kl_recent_write_begin(l->recent, w->batch);
     }
-    leveldb_write(l->db, l->lazy, l->batch, &err);
+    write_db(l, l->lazy, l->batch, &err);
     if (l->recent != NULL) {
         kl_recent_write_end(l->recent, w->batch, err == NULL);
     }
@@ -384,7 +481,7 @@ static uint64_t instance_of(struct level *l)
  * tells nobody how it went. KL_OK: what was written before is durable; *whole: and nothing has kept the tables from
  * being merged. For want of room LevelDB gives up, and by now there may be another instance, and room. */
 static enum kl_status compact(struct level *l, struct kl_bytes from, struct kl_bytes to,
-                              bool *whole)
+                              bool merges, bool *whole)
 {
     enum kl_status st = enter_writer(l);
     uint64_t instance;
@@ -393,7 +490,11 @@ static enum kl_status compact(struct level *l, struct kl_bytes from, struct kl_b
         return st;
     }
     instance = instance_of(l);
+    (void)pthread_mutex_lock(&l->compacting);
+    kl_background_manual(l->background, merges);
     leveldb_compact_range(l->db, (const char *)from.ptr, from.len, (const char *)to.ptr, to.len);
+    kl_background_manual(l->background, false);
+    (void)pthread_mutex_unlock(&l->compacting);
     kl_level_leave(l);
     (void)pthread_mutex_lock(&l->writing);
     st = enter_writer(l);
@@ -435,7 +536,7 @@ static enum kl_status level_flush(struct kl_kv *kv)
     enum kl_status st = put_mark(l, &mark);
 
     if (st == KL_OK) {
-        st = compact(l, none, none, &whole);
+        st = compact(l, none, none, false, &whole);
     }
     if (st == KL_OK) {
         (void)kl_leveldb_mark_write(l->dir, mark); /* without it the check is weaker, no more */
@@ -456,7 +557,7 @@ static enum kl_status level_compact(struct kl_kv *kv, struct kl_bytes from, stru
      * full memtable or a table that it moves, stays below what was deleted. The second time there is little else left to do. */
     for (unsigned pass = 0; pass < 2 && st == KL_OK && whole; pass++) {
         st = compact(level_of(kv), from.len == 0 ? open_end : from, to.len == 0 ? open_end : to,
-                     &whole);
+                     true, &whole);
     }
     return st == KL_OK && !whole ? KL_NO_SPACE : st;
 }
@@ -473,6 +574,7 @@ static void level_close(struct kl_kv *kv)
     }
     kl_background_free(l->background);
     kl_leveldb_env_free(l->env);
+    kl_manifest_done(&l->manifest);
     leveldb_options_destroy(l->options);
     leveldb_filterpolicy_destroy(l->bloom);
     leveldb_readoptions_destroy(l->get);
@@ -484,6 +586,7 @@ static void level_close(struct kl_kv *kv)
     (void)pthread_cond_destroy(&l->idle);
     (void)pthread_mutex_destroy(&l->lock);
     (void)pthread_mutex_destroy(&l->attaching);
+    (void)pthread_mutex_destroy(&l->compacting);
     (void)pthread_mutex_destroy(&l->writing);
     kl_free(l->dir);
     kl_free(l);
@@ -495,7 +598,10 @@ static bool make_env(struct level *l)
                                      .locked = mend,
                                      .run = run,
                                      .sync_dir_of = kl_leveldb_sync_dir_of,
-                                     .sync_first = l->bond.sync == NULL ? NULL : sync_first};
+                                     .sync_first = l->bond.sync == NULL ? NULL : sync_first,
+                                     .may_begin_log = may_begin_log,
+                                     .log_sync_failed = log_sync_failed,
+                                     .append_manifest = append_manifest};
 
     l->background = kl_background_new(before_work, l);
     l->env = l->background == NULL ? NULL : kl_leveldb_env_new(&hooks);
@@ -544,6 +650,7 @@ enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recen
     }
     l->kv.ops = &ops;
     (void)pthread_mutex_init(&l->writing, NULL);
+    (void)pthread_mutex_init(&l->compacting, NULL);
     (void)pthread_mutex_init(&l->attaching, NULL);
     LIST_INIT(&l->attached);
     (void)pthread_mutex_init(&l->lock, NULL);
@@ -552,6 +659,7 @@ enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recen
         l->bond = *bond;
     }
     l->dir = kl_strdup(dir);
+    kl_manifest_init(&l->manifest, l->dir);
     l->recent = recent ? kl_recent_new() : NULL;
     st = make_env(l) && l->dir != NULL && (l->recent != NULL || !recent) ? KL_OK : KL_NO_MEMORY;
     make_options(l, cache);
@@ -585,6 +693,7 @@ enum kl_status kl_level_destroy(const char *dir)
 
     kl_leveldb_ballast_drop(dir);
     kl_leveldb_mark_drop(dir);
+    kl_leveldb_replace_drop(dir);
     leveldb_destroy_db(options, dir, &err);
     leveldb_options_destroy(options);
     if (err != NULL) {

@@ -8,6 +8,8 @@
 
 #include <atomic>
 #include <cerrno>
+#include <cstdarg>
+#include <cstdio>
 #include <cstring>
 #include <leveldb/env.h>
 #include <memory>
@@ -26,7 +28,8 @@ bool ends_with(const std::string &name, const std::string &end)
 class Second final : public leveldb::WritableFile
 {
   public:
-    Second(leveldb::WritableFile *file, const kl_leveldb_hooks &hooks) : file_(file), hooks_(hooks)
+    Second(leveldb::WritableFile *file, const kl_leveldb_hooks &hooks, bool log)
+        : file_(file), hooks_(hooks), log_(log)
     {
     }
 
@@ -47,15 +50,101 @@ class Second final : public leveldb::WritableFile
 
     leveldb::Status Sync() override
     {
-        return hooks_.sync_first(hooks_.ctx)
-                   ? file_->Sync()
-                   : leveldb::Status::IOError("the records beside the store cannot be synced",
-                                              std::strerror(errno));
+        const leveldb::Status status =
+            hooks_.sync_first == nullptr || hooks_.sync_first(hooks_.ctx)
+                ? file_->Sync()
+                : leveldb::Status::IOError("the records beside the store cannot be synced",
+                                           std::strerror(errno));
+
+        if (log_ && !status.ok()) {
+            hooks_.log_sync_failed(hooks_.ctx);
+        }
+        return status;
     }
 
   private:
     const std::unique_ptr<leveldb::WritableFile> file_;
     const kl_leveldb_hooks hooks_;
+    const bool log_;
+};
+
+/* Gathers an edit until LevelDB syncs it, which it does after each one. */
+class Manifest final : public leveldb::WritableFile
+{
+  public:
+    Manifest(const std::string &name, const kl_leveldb_hooks &hooks) : name_(name), hooks_(hooks)
+    {
+    }
+
+    leveldb::Status Append(const leveldb::Slice &data) override
+    {
+        bytes_.append(data.data(), data.size());
+        return leveldb::Status::OK();
+    }
+
+    leveldb::Status Close() override
+    {
+        return bytes_.empty() ? leveldb::Status::OK() : Sync();
+    }
+
+    leveldb::Status Flush() override
+    {
+        return leveldb::Status::OK();
+    }
+
+    /* A failed edit may be torn, and LevelDB would append to it when it tries a flush again. */
+    leveldb::Status Sync() override
+    {
+        if (error_ == 0) {
+            error_ =
+                hooks_.append_manifest(hooks_.ctx, name_.c_str(), bytes_.data(), bytes_.size());
+        }
+        bytes_.clear();
+        return error_ == 0 ? leveldb::Status::OK()
+                           : leveldb::Status::IOError(name_, std::strerror(error_));
+    }
+
+  private:
+    const std::string name_;
+    const kl_leveldb_hooks hooks_;
+    std::string bytes_;
+    int error_ = 0;
+};
+
+/* LevelDB prints keys in single quotes and does not escape these, so everything from the first to the last one is left out. */
+class KeylessLog final : public leveldb::Logger
+{
+  public:
+    explicit KeylessLog(leveldb::Logger *file) : file_(file)
+    {
+    }
+
+    __attribute__((format(printf, 2, 0))) void Logv(const char *format, std::va_list args) override
+    {
+        char line[4096];
+        const bool whole =
+            std::vsnprintf(line, sizeof line, format, args) < static_cast<int>(sizeof line);
+        const char *first = std::strchr(line, '\'');
+
+        if (first == nullptr) {
+            print("%s", line);
+        } else {
+            print("%.*s(keys)%s", static_cast<int>(first - line), line,
+                  whole ? std::strrchr(line, '\'') + 1 : "");
+        }
+    }
+
+  private:
+    __attribute__((format(printf, 2, 3))) void print(const char *format, ...)
+    {
+        std::va_list args;
+
+        va_start(args, format);
+        file_->Logv(format, args);
+        va_end(args);
+    }
+
+    const std::unique_ptr<leveldb::Logger> file_;
 };
 
 class Hooked final : public leveldb::EnvWrapper
@@ -88,11 +177,30 @@ class Hooked final : public leveldb::EnvWrapper
     leveldb::Status NewWritableFile(const std::string &name, leveldb::WritableFile **file) override
     {
         const bool table = ends_with(name, ".ldb");
-        const leveldb::Status status =
-            table ? kl_leveldb_table_write(name, file) : target()->NewWritableFile(name, file);
+        const bool log = ends_with(name, ".log");
+        leveldb::Status status;
 
-        if (status.ok() && hooks_.sync_first != nullptr && (table || ends_with(name, ".log"))) {
-            *file = new Second(*file, hooks_);
+        if (log && !hooks_.may_begin_log(hooks_.ctx)) {
+            *file = nullptr;
+            return leveldb::Status::IOError(&KL_LEVELDB_LATER[sizeof "IO error: " - 1]);
+        }
+        status = table ? kl_leveldb_table_write(name, file) : target()->NewWritableFile(name, file);
+        if (status.ok() && (table || log)) {
+            *file = new Second(*file, hooks_, log);
+        } else if (status.ok() && name.compare(name.rfind('/') + 1, 9, "MANIFEST-") == 0) {
+            delete *file; /* it has been created */
+            *file = new Manifest(name, hooks_);
+        }
+        return status;
+    }
+
+    leveldb::Status NewLogger(const std::string &name, leveldb::Logger **logger) override
+    {
+        const leveldb::Status status = target()->NewLogger(name, logger);
+
+        (void)target()->RemoveFile(name + ".old"); /* an earlier release has written keys into it */
+        if (status.ok()) {
+            *logger = new KeylessLog(*logger);
         }
         return status;
     }

@@ -9,6 +9,9 @@
  *              disk cannot read an error; LevelDB maps tables, and the process would end by SIGBUS
  *   first  what this store points to is durable before the store itself is
  *   a rename is durable when it returns: CURRENT names a manifest before the older one is removed
+ *   the manifest is opened for each edit, so that it can be replaced in between (leveldb_manifest.h)
+ *   LOG gets no keys, because they contain names
+ *   no error but its own ends a manual compaction (leveldb.c)
  */
 #ifndef KL_LEVELDB_ENV_H
 #define KL_LEVELDB_ENV_H
@@ -24,6 +27,9 @@ extern "C" {
 
 enum { KL_LEVELDB_WHY_MAX = 256 };
 
+/* The error of a write that may_begin_log() has refused. Nothing was written. */
+#define KL_LEVELDB_LATER "IO error: no new log during a manual compaction"
+
 struct kl_leveldb_hooks {
     void *ctx;
     /* KL_OK, or the store is not opened and why[KL_LEVELDB_WHY_MAX] says why. */
@@ -34,6 +40,12 @@ struct kl_leveldb_hooks {
     /* Before any log or table is synced, on the thread that does it. false, with errno: it failed, and nothing is synced.
      * NULL: there is nothing to do. */
     bool (*sync_first)(void *ctx);
+    /* Returns false if LevelDB must not begin a new log and memtable now. Must not block. */
+    bool (*may_begin_log)(void *ctx);
+    /* Called on the writer's thread before LevelDB learns that its log could not be synced. May block. */
+    void (*log_sync_failed)(void *ctx);
+    /* Appends to the manifest and syncs it. Returns an errno or 0. */
+    int (*append_manifest)(void *ctx, const char *path, const char *bytes, size_t len);
 };
 
 /* For leveldb_options_set_env; outlives the store. NULL: out of memory, or a LevelDB whose C interface

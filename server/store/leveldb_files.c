@@ -15,6 +15,7 @@
 static const char ballast_name[] = "BALLAST";
 static const char mark_name[] = "MARK";
 static const char mark_new_name[] = "MARK.new";
+static const char replacement_name[] = "MANIFEST.new";
 static const char first_manifest[] = "MANIFEST-000001";
 
 enum kl_status kl_leveldb_status(const char *err)
@@ -254,6 +255,98 @@ void kl_leveldb_mark_drop(const char *dir)
         (void)unlink(path);
     }
     if (path_of(dir, mark_new_name, path)) {
+        (void)unlink(path);
+    }
+}
+
+/* ---- whole files ---- */
+
+enum kl_status kl_leveldb_load(const char *dir, const char *name, struct kl_buf *out)
+{
+    char path[PATH_MAX];
+    struct stat s = {.st_size = 0};
+    enum kl_status st = KL_IO;
+    uint8_t *p = NULL;
+    size_t got = 0;
+    ssize_t n = 0;
+    const int fd = path_of(dir, name, path) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    int error;
+
+    if (fd < 0) {
+        return errno == ENOENT ? KL_NOT_FOUND : KL_IO;
+    }
+    if (fstat(fd, &s) == 0) {
+        *out = KL_BUF((size_t)s.st_size);
+        st = s.st_size == 0 ? KL_OK : kl_buf_grow(out, (size_t)s.st_size, &p);
+    }
+    while (st == KL_OK && got < out->len && (n = read(fd, p + got, out->len - got)) > 0) {
+        got += (size_t)n;
+    }
+    error = errno;
+    (void)close(fd);
+    errno = error;
+    out->len = got;
+    return st == KL_OK && n < 0 ? KL_IO : st;
+}
+
+/* Writes to the file and syncs it. Returns an errno or 0. */
+static int write_synced(const char *dir, const char *name, int flags, struct kl_bytes bytes)
+{
+    char path[PATH_MAX];
+    size_t done = 0;
+    int error = 0;
+    int fd;
+
+    if (!path_of(dir, name, path)) {
+        return ENAMETOOLONG;
+    }
+    fd = open(path, O_WRONLY | O_CLOEXEC | flags, 0644);
+    if (fd < 0) {
+        return errno;
+    }
+    while (error == 0 && done < bytes.len) {
+        const ssize_t n = write(fd, bytes.ptr + done, bytes.len - done);
+
+        error = n < 0 && errno != EINTR ? errno : 0;
+        done += n > 0 ? (size_t)n : 0;
+    }
+    if (error == 0 && fdatasync(fd) != 0) {
+        error = errno;
+    }
+    (void)close(fd);
+    return error;
+}
+
+int kl_leveldb_append(const char *dir, const char *name, struct kl_bytes bytes)
+{
+    return sync_dir(dir) ? write_synced(dir, name, O_APPEND, bytes) : errno;
+}
+
+enum kl_status kl_leveldb_replace(const char *dir, const char *name, struct kl_bytes bytes)
+{
+    char from[PATH_MAX];
+    char to[PATH_MAX];
+    int error;
+
+    if (!path_of(dir, replacement_name, from) || !path_of(dir, name, to)) {
+        return KL_IO;
+    }
+    error = write_synced(dir, replacement_name, O_CREAT | O_TRUNC, bytes);
+    if (error == 0 && (rename(from, to) != 0 || !sync_dir(dir))) {
+        error = errno;
+    }
+    if (error == 0) {
+        return KL_OK;
+    }
+    kl_leveldb_replace_drop(dir);
+    return error == ENOSPC || error == EDQUOT ? KL_NO_SPACE : KL_IO;
+}
+
+void kl_leveldb_replace_drop(const char *dir)
+{
+    char path[PATH_MAX];
+
+    if (path_of(dir, replacement_name, path)) {
         (void)unlink(path);
     }
 }

@@ -26,6 +26,16 @@ void kl_leveldb_sync_dir_of(const char *path);
  * them, though until their tables are written it needs them. false, with errno: not all. */
 KL_MUST_USE bool kl_leveldb_sync_logs(const char *dir);
 
+/* Reads a whole file into *out, which the caller wipes. KL_NOT_FOUND, KL_NO_MEMORY, or KL_IO with errno. */
+KL_MUST_USE enum kl_status kl_leveldb_load(const char *dir, const char *name, struct kl_buf *out);
+/* Syncs the directory, then appends to an existing file and syncs it. Returns an errno or 0. */
+int kl_leveldb_append(const char *dir, const char *name, struct kl_bytes bytes);
+/* Replaces the manifest of that name, durably and atomically. KL_NO_SPACE, KL_IO. */
+KL_MUST_USE enum kl_status kl_leveldb_replace(const char *dir, const char *name,
+                                              struct kl_bytes bytes);
+/* Removes what a crash during kl_leveldb_replace() has left. */
+void kl_leveldb_replace_drop(const char *dir);
+
 /* The mark of the last flush that is known to be durable; 0 when there was none. */
 KL_MUST_USE enum kl_status kl_leveldb_mark_read(const char *dir, uint64_t *mark);
 /* Notes one, durably and all or nothing. false: it could not, the old one stands. */

@@ -7,6 +7,7 @@
 
 #include "server/store/kv.h"
 #include "server/store/leveldb_env.h"
+#include "server/store/leveldb_manifest.h"
 #include "server/store/recent.h"
 
 #include <leveldb/c.h>
@@ -30,6 +31,7 @@ struct level {
     char *dir;
     char mended[KL_LEVELDB_WHY_MAX]; /* what was cut off when it was opened last, for people */
     struct kl_background *background;
+    struct kl_manifest manifest;
     leveldb_env_t *env;
     leveldb_options_t *options;
     leveldb_filterpolicy_t *bloom;
@@ -38,6 +40,8 @@ struct level {
     leveldb_writeoptions_t *lazy;
     leveldb_writeoptions_t *sync;
     struct kl_recent *recent; /* or NULL */
+
+    pthread_mutex_t compacting; /* one flush or manual compaction at a time */
 
     /* One write at a time, and its failure noted before the next: nothing may follow a torn record.
      * Taken before the lock. */
@@ -113,6 +117,9 @@ KL_MUST_USE enum kl_status kl_level_write(struct level *l, const struct kl_batch
 
 /* KL_NO_SPACE when the store takes no writes now. */
 KL_MUST_USE enum kl_status kl_level_ready(struct level *l);
+
+/* Takes the keys of removed tables out of the manifest. */
+KL_MUST_USE enum kl_status kl_level_scrub(struct level *l);
 
 /* A user keeps the instance from being replaced. KL_OK: leave again. */
 KL_MUST_USE enum kl_status kl_level_enter(struct level *l);

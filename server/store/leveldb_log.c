@@ -108,3 +108,40 @@ enum kl_status kl_leveldb_log_find(struct kl_leveldb_log *log)
     }
     return st;
 }
+
+void kl_leveldb_log_replace(const struct kl_leveldb_log *log, uint8_t *file, size_t at,
+                            struct kl_bytes record)
+{
+    struct kl_bytes part;
+    enum type type = FIRST;
+    size_t done = 0;
+
+    for (bool begins = true;
+         type != WHOLE && type != LAST && fragment(log, &at, begins, &type, &part);
+         begins = false) {
+        uint8_t *header = file + at - part.len - HEADER;
+        uint32_t sum;
+
+        memcpy(header + HEADER, record.ptr + done, part.len);
+        done += part.len;
+        sum = checksum(log, header + 6, part.len + 1);
+        for (unsigned i = 0; i < 4; i++) {
+            header[i] = (uint8_t)(sum >> 8 * i);
+        }
+    }
+}
+
+bool kl_leveldb_take_varint(struct kl_bytes *b, uint64_t *value)
+{
+    *value = 0;
+    for (unsigned shift = 0; b->len > 0 && shift < 64; shift += 7) {
+        uint8_t byte = *b->ptr;
+
+        *b = kl_bytes_of(b->ptr + 1, b->len - 1);
+        *value |= (uint64_t)(byte & 0x7f) << shift;
+        if (byte < 0x80) {
+            return true;
+        }
+    }
+    return false;
+}

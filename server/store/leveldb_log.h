@@ -28,5 +28,11 @@ void kl_leveldb_log_done(struct kl_leveldb_log *log);
 KL_MUST_USE enum kl_status kl_leveldb_log_next(struct kl_leveldb_log *log);
 /* The next whole record at or behind pos, wherever it starts. KL_NOT_FOUND: there is none. */
 KL_MUST_USE enum kl_status kl_leveldb_log_find(struct kl_leveldb_log *log);
+/* Overwrites the record that was read from position `at` with one of the same length. `file` is the log's file. */
+void kl_leveldb_log_replace(const struct kl_leveldb_log *log, uint8_t *file, size_t at,
+                            struct kl_bytes record);
+
+/* Takes a varint off the front of *b. Returns false if there is no whole one. */
+KL_MUST_USE bool kl_leveldb_take_varint(struct kl_bytes *b, uint64_t *value);
 
 #endif

@@ -39,7 +39,9 @@
  */
 #include "server/store/leveldb_mend.h"
 
+#include "server/store/leveldb_files.h"
 #include "server/store/leveldb_log.h"
+#include "server/store/leveldb_manifest.h"
 
 #include "common/alloc.h"
 
@@ -51,21 +53,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 enum { BATCH_HEADER = 12 };
-
-enum tag {
-    COMPARATOR = 1, /* text */
-    LOG_NUMBER,
-    NEXT_FILE,
-    LAST_SEQUENCE,
-    COMPACT_POINTER, /* level, key */
-    DELETED_FILE,    /* level, number */
-    NEW_FILE,        /* level, number, size, smallest key, largest key */
-    PREV_LOG_NUMBER = 9
-};
 
 struct mend {
     const char *dir;
@@ -99,33 +89,9 @@ static enum kl_status say(struct mend *m, enum kl_status st, const char *format,
 
 static enum kl_status load(struct mend *m, const char *name, struct kl_buf *out)
 {
-    char path[PATH_MAX];
-    struct stat s = {.st_size = 0};
-    enum kl_status st = KL_IO;
-    uint8_t *p = NULL;
-    size_t got = 0;
-    ssize_t n = 0;
-    int fd = -1;
+    const enum kl_status st = kl_leveldb_load(m->dir, name, out);
 
-    if (snprintf(path, sizeof path, "%s/%s", m->dir, name) < (int)sizeof path) {
-        fd = open(path, O_RDONLY | O_CLOEXEC);
-    }
-    if (fd < 0) {
-        return errno == ENOENT ? KL_NOT_FOUND : say(m, KL_IO, "%s: %s", name, strerror(errno));
-    }
-    if (fstat(fd, &s) == 0) {
-        *out = KL_BUF((size_t)s.st_size);
-        st = s.st_size == 0 ? KL_OK : kl_buf_grow(out, (size_t)s.st_size, &p);
-    }
-    while (st == KL_OK && got < out->len && (n = read(fd, p + got, out->len - got)) > 0) {
-        got += (size_t)n;
-    }
-    (void)close(fd);
-    if (st == KL_OK && n < 0) {
-        st = say(m, KL_IO, "%s: %s", name, strerror(errno));
-    }
-    out->len = got;
-    return st;
+    return st == KL_IO ? say(m, KL_IO, "%s: %s", name, strerror(errno)) : st;
 }
 
 /* Only finds out whether it can be done, until it is sure that it has to be. */
@@ -148,77 +114,19 @@ static enum kl_status cut(struct mend *m, const char *name, size_t from, size_t 
 
 /* ---- the manifest ---- */
 
-static bool take_varint(struct kl_bytes *b, uint64_t *value)
-{
-    *value = 0;
-    for (unsigned shift = 0; b->len > 0 && shift < 64; shift += 7) {
-        uint8_t byte = *b->ptr;
-
-        *b = kl_bytes_of(b->ptr + 1, b->len - 1);
-        *value |= (uint64_t)(byte & 0x7f) << shift;
-        if (byte < 0x80) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool skip(struct kl_bytes *b, unsigned numbers, unsigned texts)
-{
-    uint64_t n;
-
-    for (; numbers > 0; numbers--) {
-        if (!take_varint(b, &n)) {
-            return false;
-        }
-    }
-    for (; texts > 0; texts--) {
-        if (!take_varint(b, &n) || n > b->len) {
-            return false;
-        }
-        *b = kl_bytes_of(b->ptr + n, b->len - (size_t)n);
-    }
-    return true;
-}
-
-static bool read_field(struct mend *m, uint64_t tag, struct kl_bytes *edit)
-{
-    switch (tag) {
-    case LOG_NUMBER:
-        return take_varint(edit, &m->first_log);
-    case LAST_SEQUENCE:
-        if (!take_varint(edit, &m->sequence)) {
-            return false;
-        }
-        m->sequence++;
-        return true;
-    case NEXT_FILE:
-    case PREV_LOG_NUMBER:
-        return skip(edit, 1, 0);
-    case COMPARATOR:
-        return skip(edit, 0, 1);
-    case COMPACT_POINTER:
-        return skip(edit, 1, 1);
-    case DELETED_FILE:
-        return skip(edit, 2, 0);
-    case NEW_FILE:
-        return skip(edit, 3, 2);
-    default:
-        return false;
-    }
-}
-
 /* false: LevelDB will not understand it either. */
 static bool read_edit(struct mend *m, struct kl_bytes edit)
 {
     const uint64_t former_log = m->first_log;
-    uint64_t tag;
+    struct kl_edit_field f;
 
     while (edit.len > 0) {
-        if (!take_varint(&edit, &tag) || !read_field(m, tag, &edit)) {
+        if (!kl_edit_take(&edit, &f)) {
             return false;
         }
-        m->told |= 1u << tag;
+        m->first_log = f.tag == KL_EDIT_LOG_NUMBER ? f.numbers[0] : m->first_log;
+        m->sequence = f.tag == KL_EDIT_LAST_SEQUENCE ? f.numbers[0] + 1 : m->sequence;
+        m->told |= 1u << f.tag;
     }
     if (m->first_log != former_log) {
         m->opened = former_log == 0 ? m->sequence : 0;
@@ -229,7 +137,8 @@ static bool read_edit(struct mend *m, struct kl_bytes edit)
 static enum kl_status mend_manifest(struct mend *m, const char *name)
 {
     struct kl_buf file = KL_BUF(0);
-    const unsigned needed = 1u << LOG_NUMBER | 1u << NEXT_FILE | 1u << LAST_SEQUENCE;
+    const unsigned needed =
+        1u << KL_EDIT_LOG_NUMBER | 1u << KL_EDIT_NEXT_FILE | 1u << KL_EDIT_LAST_SEQUENCE;
     struct kl_leveldb_log log;
     enum kl_status st = load(m, name, &file);
     bool known = true;
@@ -283,7 +192,7 @@ static bool needs_more(const struct mend *m, struct kl_bytes batch)
     }
     rest =
         kl_bytes_of(batch.ptr + BATCH_HEADER + 2 + KEY_LEN, batch.len - BATCH_HEADER - 2 - KEY_LEN);
-    return m->reached.ptr != NULL && take_varint(&rest, &len) && len <= rest.len &&
+    return m->reached.ptr != NULL && kl_leveldb_take_varint(&rest, &len) && len <= rest.len &&
            kl_bytes_cmp(kl_bytes_of(rest.ptr, (size_t)len), m->reached) > 0;
 }
 

@@ -54,6 +54,7 @@ struct store {
     } removed;
     bool
         merged; /* for the sake of removed records: readers may have kept old files from being removed */
+    bool notes_removed; /* tables may still hold them */
     struct renewal {
         struct kl_batch
             bounds; /* of the tables of an instance, as deletes; up to pos they have been written again */

@@ -12,6 +12,8 @@
  *   4. The tables around it are merged, level after level, so that only the newest one is left.
  *   5. The note goes.
  *
+ * At the end of a round the notes are merged away too, and the keys of removed tables leave the manifests: keys contain names.
+ *
  * A removal after the round has begun is the next one's, also of the same key: whoever asks for a round may have to destroy
  * what else holds the records (group_shred.c), and a crash in between must not make anybody forget that.
  *
@@ -219,6 +221,7 @@ static enum kl_status destroy(struct store *s, uint32_t round, const struct kl_b
     }
     if (st == KL_OK) {
         s->merged = true;
+        s->notes_removed = true;
         st = remove_notes(s, round, keys);
     }
     kl_buf_wipe(&greatest);
@@ -226,6 +229,26 @@ static enum kl_status destroy(struct store *s, uint32_t round, const struct kl_b
 }
 
 /* ---- rounds ---- */
+
+static const char notes_end[] = KL_LEVEL_HIDDEN "shree";
+
+static enum kl_status end_round(struct store *s)
+{
+    struct level *beside = atomic_load(&s->versions);
+    enum kl_status st = KL_OK;
+
+    if (s->notes_removed) {
+        st = kl_kv_compact(&s->main->kv, kl_bytes_of(KL_STORE_SHRED, SHRED_LEN),
+                           kl_bytes_of(notes_end, sizeof notes_end - 1));
+        s->notes_removed = st != KL_OK;
+    }
+    if (st == KL_OK) {
+        /* A table that somebody was reading when it was merged is removed with the next one. */
+        st = kl_store_end_epoch(s) ? flush_both(s) : KL_UNAVAILABLE;
+    }
+    st = st == KL_OK ? kl_level_scrub(s->main) : st;
+    return st == KL_OK && beside != NULL ? kl_level_scrub(beside) : st;
+}
 
 static const uint8_t behind_all[] = {0xff, 0xff, 0xff, 0xff, 0xff};
 
@@ -256,9 +279,9 @@ static enum kl_status list_owed(struct store *s, size_t max, uint32_t *round, st
 /* Notes of an earlier process are of rounds that are over or were never begun: a new one is for all of them. */
 static enum kl_status find_round(struct store *s)
 {
-    static const char end[] = KL_LEVEL_HIDDEN "shree";
     struct kl_buf key = KL_BUF(SIZE_MAX / 2);
-    const enum kl_status st = kl_level_key_before(s->main, kl_bytes_of(end, sizeof end - 1), &key);
+    const enum kl_status st =
+        kl_level_key_before(s->main, kl_bytes_of(notes_end, sizeof notes_end - 1), &key);
 
     s->round = 0;
     if (st == KL_OK && key.len > NOTE_MAX && memcmp(key.ptr, KL_STORE_SHRED, SHRED_LEN) == 0) {
@@ -321,8 +344,7 @@ enum kl_status kl_store_shred(struct kl_kv *kv, bool *more)
         st = kl_store_renew(s, current - 1);
         *more = st == KL_OK;
     } else if (st == KL_OK && s->merged) {
-        /* A table that somebody was reading when it was merged is removed with the next one. */
-        st = kl_store_end_epoch(s) ? flush_both(s) : KL_UNAVAILABLE;
+        st = end_round(s);
         s->merged = st != KL_OK;
     }
     (void)pthread_mutex_unlock(&s->flushing);

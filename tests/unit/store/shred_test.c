@@ -152,6 +152,60 @@ TEST(shred, one_record)
     one_record(true, "w1"); /* the greatest, of which the store keeps the key */
 }
 
+/* Keys contain names. LevelDB would keep them in LOG, LOG.old and the manifest, and the store in its notes. */
+TEST(shred, the_key_too)
+{
+    const char *dir = test_dir();
+    struct kl_kv *kv = open_store(dir);
+    struct kl_buf got = KL_BUF(VALUE_MAX);
+    uint8_t name[] = "s'customer-jansen-password";
+    const struct kl_bytes key = kl_bytes_of(name, sizeof name - 1);
+
+    put(kv, kl_bytes_of("a", 1), 1);
+    for (uint64_t round = 0; round < 3; round++) {
+        put(kv, key, 2);
+        CHECK_OK(kl_kv_flush(kv));
+        CHECK(any_holds(dir, name + 2));
+        del(kv, key);
+        shred(kv);
+        CHECK(!any_holds(dir, name + 2));
+        if (round != 0) { /* the first time, LevelDB appends to the manifest that was replaced */
+            kl_kv_close(kv);
+            kv = open_store(dir);
+            CHECK(!any_holds(dir, name + 2));
+        }
+        CHECK_OK(kl_kv_get(kv, NULL, kl_bytes_of("a", 1), &got));
+    }
+    kl_buf_wipe(&got);
+    kl_kv_close(kv);
+}
+
+/* An earlier release has left the key in LOG and in the manifest. */
+TEST(shred, keys_that_plain_leveldb_has_kept)
+{
+    static const char name[] = "s-customer-jansen-password";
+    const char *dir = test_dir();
+    leveldb_options_t *options = leveldb_options_create();
+    leveldb_writeoptions_t *how = leveldb_writeoptions_create();
+    char *err = NULL;
+    leveldb_t *db;
+
+    leveldb_options_set_create_if_missing(options, 1);
+    db = leveldb_open(options, dir, &err);
+    CHECK(db != NULL);
+    leveldb_put(db, how, name, sizeof name, "v", 1, &err);
+    leveldb_compact_range(db, name, sizeof name, name, sizeof name);
+    leveldb_delete(db, how, name, sizeof name, &err);
+    leveldb_compact_range(db, name, sizeof name, name, sizeof name);
+    CHECK(err == NULL);
+    leveldb_close(db);
+    leveldb_writeoptions_destroy(how);
+    leveldb_options_destroy(options);
+    CHECK(any_holds(dir, (const uint8_t *)name));
+    kl_kv_close(open_store(dir));
+    CHECK(!any_holds(dir, (const uint8_t *)name));
+}
+
 /* A crash between removal and destruction: the note is there at the next start. */
 TEST(shred, after_a_restart)
 {
