@@ -23,6 +23,7 @@ struct run {
     char dir[PATH_MAX];
     struct kl_kv *real, *model;
     struct pin pins[PINS];
+    unsigned end; /* behind the greatest key that was put */
     unsigned step;
     const char *doing;
 };
@@ -147,13 +148,15 @@ static void change(struct run *r, unsigned first, unsigned end, bool deletes)
     for (unsigned i = first; i < end; i++) {
         kl_put_be64(value, test_random(&r->rng));
         if (deletes) {
-            kl_batch_del(&batch, key_of(i, key));
+            /* A new large record must have a greater key than all that were used before it (kv.h). */
+            kl_batch_del(&batch, key_of(i < r->end ? i : 0, key));
         } else {
             kl_batch_put(&batch, key_of(i, key), kl_bytes_of(value, draw(r, VALUE_MAX)));
         }
         if (batch.count == BATCH || i + 1 == end) {
             if (succeeded(r, kl_kv_write(r->real, &batch, false))) {
                 CHECK_OK(kl_kv_write(r->model, &batch, false));
+                r->end = deletes || i < r->end ? r->end : i + 1;
             }
             kl_batch_clear(&batch);
         }
