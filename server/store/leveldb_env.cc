@@ -147,6 +147,27 @@ class KeylessLog final : public leveldb::Logger
     const std::unique_ptr<leveldb::Logger> file_;
 };
 
+leveldb::Status new_file(leveldb::Env *base, const kl_leveldb_hooks &hooks, const std::string &name,
+                         leveldb::WritableFile **file)
+{
+    const bool table = ends_with(name, ".ldb");
+    const bool log = ends_with(name, ".log");
+    leveldb::Status status;
+
+    if (log && !hooks.may_begin_log(hooks.ctx)) {
+        *file = nullptr;
+        return leveldb::Status::IOError(&KL_LEVELDB_LATER[sizeof "IO error: " - 1]);
+    }
+    status = table ? kl_leveldb_table_write(name, file) : base->NewWritableFile(name, file);
+    if (status.ok() && (table || log)) {
+        *file = new Second(*file, hooks, log);
+    } else if (status.ok() && name.compare(name.rfind('/') + 1, 9, "MANIFEST-") == 0) {
+        delete *file; /* it has been created */
+        *file = new Manifest(name, hooks);
+    }
+    return status;
+}
+
 class Hooked final : public leveldb::EnvWrapper
 {
   public:
@@ -176,22 +197,7 @@ class Hooked final : public leveldb::EnvWrapper
 
     leveldb::Status NewWritableFile(const std::string &name, leveldb::WritableFile **file) override
     {
-        const bool table = ends_with(name, ".ldb");
-        const bool log = ends_with(name, ".log");
-        leveldb::Status status;
-
-        if (log && !hooks_.may_begin_log(hooks_.ctx)) {
-            *file = nullptr;
-            return leveldb::Status::IOError(&KL_LEVELDB_LATER[sizeof "IO error: " - 1]);
-        }
-        status = table ? kl_leveldb_table_write(name, file) : target()->NewWritableFile(name, file);
-        if (status.ok() && (table || log)) {
-            *file = new Second(*file, hooks_, log);
-        } else if (status.ok() && name.compare(name.rfind('/') + 1, 9, "MANIFEST-") == 0) {
-            delete *file; /* it has been created */
-            *file = new Manifest(name, hooks_);
-        }
-        return status;
+        return new_file(target(), hooks_, name, file);
     }
 
     leveldb::Status NewLogger(const std::string &name, leveldb::Logger **logger) override
