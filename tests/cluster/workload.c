@@ -61,6 +61,9 @@ static void choose(struct worker *k, struct op *op)
     if (o->keep_even && number % 2 == 0 && op->kind != KL_HISTORY_GET_VERSION) {
         op->kind = test_random(&k->random) % 2 == 0 ? KL_HISTORY_SET : KL_HISTORY_GET;
     }
+    if (k->id - o->first_client <= o->readers) {
+        op->kind = KL_HISTORY_GET;
+    }
     if (op->kind == KL_HISTORY_SET) {
         (void)snprintf(op->value, sizeof op->value, "c%u-%llu", k->id,
                        (unsigned long long)++k->written);

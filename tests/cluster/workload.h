@@ -18,6 +18,7 @@ struct workload_options {
     struct kluis_client *client;
     const char *vault;   /* exists */
     unsigned threads;    /* 1..32 */
+    unsigned readers;    /* of them, so many only read, so that no waiting write delays them */
     unsigned names;      /* per round */
     unsigned round_ms;   /* a new set of names after so long; 0 = never */
     unsigned timeout_ms; /* deadline of each call */

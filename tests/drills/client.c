@@ -1,6 +1,7 @@
 /*
  * The load of one region in a drill: threads that use a vault as tests/cluster/workload.h does, and a
- * gardener that deletes secrets of a short retention and looks when they go. Ends at SIGTERM.
+ * gardener that deletes secrets of a short retention and looks when they go. One more thread
+ * only reads, so that reads are measured even while all writes wait. Ends at SIGTERM.
  *
  *   kluis-drill-client --endpoints HOST:PORT,... --ca FILE --token FILE --out FILE
  *                      --first N --threads N --pace-ms N --timeout-ms N --retention-ms N --vault NAME [--garden VAULT]
@@ -91,7 +92,7 @@ static bool parse(int argc, char **argv, struct setting *s)
         }
     }
     return s->endpoints != NULL && s->ca != NULL && s->token != NULL && s->out != NULL &&
-           s->vault != NULL && s->threads >= 1 && s->threads <= 32 && s->timeout_ms != 0;
+           s->vault != NULL && s->threads >= 1 && s->threads <= 31 && s->timeout_ms != 0;
 }
 
 static struct kluis_client *open_client(const struct setting *s)
@@ -208,7 +209,8 @@ int main(int argc, char **argv)
     (void)fprintf(garden.out, "kluis-history 1\n");
     w = workload_start(&(struct workload_options){.client = garden.client,
                                                   .vault = s.vault,
-                                                  .threads = (unsigned)s.threads,
+                                                  .threads = (unsigned)s.threads + 1,
+                                                  .readers = 1,
                                                   .names = NAMES,
                                                   .round_ms = ROUND_MS,
                                                   .timeout_ms = (unsigned)s.timeout_ms,
