@@ -248,6 +248,23 @@ static bool node_is_unfit(enum kl_status st)
            st == KL_TOO_OLD;
 }
 
+/*
+ * Learns of other nodes from one that cannot serve, since it may be the only one that the client
+ * knows. A sealed node names one in its reply, which also helps a client that has no token yet.
+ */
+static void find_other_nodes(struct kluis_client *client, struct kl_call *call, int endpoint,
+                             const Kluis__V1__LeaderHint *hint)
+{
+    if (call->pinned >= 0) {
+        return;
+    }
+    if (hint != NULL && hint->address[0] != '\0') {
+        call->hint = kl_route_endpoint(client, hint->address, false);
+    } else {
+        kl_regions_lost(client, endpoint);
+    }
+}
+
 static void try_again(struct kluis_client *client, struct kl_call *call, int endpoint,
                       const Kluis__V1__Reply *reply, struct kl_work *work)
 {
@@ -263,6 +280,7 @@ static void try_again(struct kluis_client *client, struct kl_call *call, int end
     if (node_is_unfit(st)) {
         kl_route_bad(client, call->key, endpoint);
         call->avoid = endpoint;
+        find_other_nodes(client, call, endpoint, reply->leader);
     }
     pause_call(client, call, (uint64_t)reply->retry_after_ms * 1000u, work);
 }

@@ -60,6 +60,7 @@ struct kl_call {
     size_t heap_at;   /* index in the client's heap */
     int hint;         /* endpoint to try next; -1 */
     int avoid;        /* endpoint that failed last; -1 */
+    uint64_t tried;   /* a bit for each endpoint that was tried in this round */
     unsigned hops;    /* tries since the last pause */
     unsigned pauses;
     size_t nodes_at; /* offset in `nodes` of the address to ask next */
@@ -98,6 +99,7 @@ struct kl_line {
     bool leaving;                /* GOAWAY or broken: takes no new calls */
     bool closed;                 /* on_close has come */
     bool introduced;             /* the node knows who we are, or has been told */
+    bool awaited;                /* a call was sent, and nothing has arrived since */
     uint32_t last_stream;
     unsigned sent_n;
     struct kl_call_list buckets[KL_CLIENT_BUCKETS]; /* SENT, by stream */
@@ -122,7 +124,7 @@ struct kl_endpoint {
     bool witness;                     /* serves no vault */
     bool kept;                        /* its connection stands for its region */
     uint64_t kept_us;                 /* when it was last dialled for that */
-    bool lost;                        /* it knows no leader: to be asked for the other nodes */
+    bool lost;                        /* it cannot serve: to be asked for the other nodes */
     uint64_t lost_us;                 /* when it was asked for that; 0 = never */
 };
 
@@ -307,7 +309,7 @@ extern const struct kl_conn_handler kl_line_handler; /* receive.c */
 /* Are the nodes to be asked for now? Then kl_regions_ask, without the lock. Under the lock. */
 bool kl_regions_ask_due(struct kluis_client *client, uint64_t now_us);
 void kl_regions_ask(struct kluis_client *client);
-/* The endpoint knows no leader: it is cut off, or waits to be taken into the cluster. It is asked at once where
+/* The endpoint cannot serve: it is sealed, cut off, or waits to be taken into the cluster. It is asked at once where
  * the other nodes are, since there may be no other address to go to. Under the lock. */
 void kl_regions_lost(struct kluis_client *client, int endpoint);
 /* A node that is to be asked for the others; or a kept connection on which nothing has been called: its node

@@ -108,10 +108,12 @@ static void send_call(struct kl_line *line, struct kl_call *call, struct kl_work
     call->stream = line->last_stream;
     call->state = KL_CALL_SENT;
     list_push(bucket(line, call->stream), call);
-    if (line->sent_n++ == 0) {
+    /* Silence counts from the first unanswered call, even if that call has timed out since. */
+    if (line->sent_n++ == 0 && !line->awaited) {
         line->heard_us = kl_client_now_us();
         line->pinged_us = 0;
     }
+    line->awaited = true;
     kl_work_send(work, line, call);
 }
 
@@ -291,7 +293,7 @@ static void hear_bytes(struct kl_line *line, uint64_t now_us)
 /* Returns when to look at the line again. */
 static uint64_t sweep_one(struct kl_line *line, uint64_t now_us, struct kl_work *work)
 {
-    const bool idle = line->sent_n == 0;
+    const bool idle = line->sent_n == 0 && !line->awaited;
     const bool kept = line->client->endpoints[line->endpoint].kept && !line->leaving;
     const uint64_t silence_us =
         idle ? KL_CLIENT_KEEP_IDLE_MS * 1000u : KL_CLIENT_SILENCE_MS * 1000u;

@@ -119,6 +119,7 @@ static void handle_replies(struct kl_line *line, struct replies *in, struct kl_w
 
     line->heard_us = kl_client_now_us();
     line->pinged_us = 0;
+    line->awaited = false;
     client->endpoints[line->endpoint].told = false;
     kl_route_alive(client, line->endpoint);
     for (size_t i = 0; i < in->n; i++) {

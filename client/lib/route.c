@@ -261,19 +261,43 @@ static bool shunned(const struct kluis_client *client, int endpoint, uint64_t no
     return false;
 }
 
-/* The next usable endpoint in the round that is as wished, not `avoid`; -1. */
-static int next_as(struct kluis_client *client, int avoid, uint64_t now_us, enum wish wish)
+_Static_assert(KL_CLIENT_ENDPOINTS_MAX <= 64, "kl_call.tried has a bit for each endpoint");
+
+static uint64_t bit_of(int endpoint)
+{
+    return endpoint < 0 ? 0 : UINT64_C(1) << endpoint;
+}
+
+/* Returns the next usable endpoint in the round that is as wished and not in `skip`, or -1. */
+static int next_as(struct kluis_client *client, uint64_t skip, uint64_t now_us, enum wish wish)
 {
     for (int i = 0; i < client->endpoints_n; i++) {
         int at = (client->next_try + i) % client->endpoints_n;
 
-        if (at != avoid && usable(client, at, now_us) && grants(client, at, wish) &&
+        if ((skip & bit_of(at)) == 0 && usable(client, at, now_us) && grants(client, at, wish) &&
             !shunned(client, at, now_us)) {
             client->next_try = (at + 1) % client->endpoints_n;
             return at;
         }
     }
     return -1;
+}
+
+/*
+ * Returns an endpoint that the call has not tried in this round, or starts a new round when none is
+ * left. The client's position in the round is not enough for that, because every choice of every
+ * call moves it.
+ */
+static int next_untried(struct kluis_client *client, struct kl_call *call, uint64_t now_us,
+                        enum wish wish)
+{
+    int at = next_as(client, call->tried | bit_of(call->avoid), now_us, wish);
+
+    if (at < 0) {
+        at = next_as(client, bit_of(call->avoid), now_us, wish);
+        call->tried = at < 0 ? call->tried : 0;
+    }
+    return at;
 }
 
 /* The next in the round that is doubted and not being asked for a sign of life; -1. */
@@ -293,20 +317,23 @@ static int next_doubted(const struct kluis_client *client, uint64_t now_us)
 
 /*
  * The next in the round: those that are connected already, then those that may serve. Every second
- * time the connected ones come in their turn like all: they may be the minority of a partition.
+ * time the connected ones come in their turn like all: they may be the minority of a partition. The
+ * same holds after SEALED, because a seal does not open within a call as an election ends.
  */
-static int next_in_turn(struct kluis_client *client, const struct kl_call *call, uint64_t now_us,
+static int next_in_turn(struct kluis_client *client, struct kl_call *call, uint64_t now_us,
                         int *ask)
 {
-    const bool all = call->pauses % 2 != 0;
+    const bool all = call->pauses % 2 != 0 || call->status == KL_SEALED;
     int at = -1;
 
     if (all && *ask < 0) {
         *ask = next_doubted(client, now_us);
     }
     for (enum wish wish = WARM; wish < WISHES && at < 0; wish++) {
-        if (!all || (wish != WARM && wish != CONNECTED)) {
-            at = next_as(client, call->avoid, now_us, wish);
+        if (!all) {
+            at = next_as(client, bit_of(call->avoid), now_us, wish);
+        } else if (wish != WARM && wish != CONNECTED) {
+            at = next_untried(client, call, now_us, wish);
         }
     }
     return at;
@@ -374,6 +401,7 @@ int kl_route_choose(struct kluis_client *client, struct kl_call *call, uint64_t 
         *at_us = first_unblocked(client);
     }
     call->hint = -1;
+    call->tried |= bit_of(at);
     if (at >= 0) {
         client->endpoints[at].used = ++client->uses;
     }

@@ -65,6 +65,8 @@ static void wake_for(struct kluis_client *client, uint64_t wake_us)
 
 enum kl_status kl_timer_add(struct kluis_client *client, struct kl_call *call)
 {
+    const uint64_t silent_us = kl_client_now_us() + KL_CLIENT_SILENCE_MS * 1000u;
+
     if (client->heap_n == KL_CLIENT_CALLS_MAX) {
         return KL_EXHAUSTED;
     }
@@ -81,7 +83,8 @@ enum kl_status kl_timer_add(struct kluis_client *client, struct kl_call *call)
     client->heap_n++;
     heap_set(client, client->heap_n - 1, call);
     heap_up(client, client->heap_n - 1);
-    wake_for(client, call->wake_us);
+    /* The thread also has to notice when the node that gets this call stays silent. */
+    wake_for(client, call->wake_us < silent_us ? call->wake_us : silent_us);
     return KL_OK;
 }
 
@@ -212,8 +215,8 @@ static void *timer_main(void *arg)
             (void)pthread_mutex_lock(&client->lock);
             continue;
         }
-        sleep_until(client, wake);
         seen = client->started;
+        sleep_until(client, wake);
     }
     (void)pthread_mutex_unlock(&client->lock);
     return NULL;

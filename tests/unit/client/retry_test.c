@@ -3,6 +3,7 @@
  */
 #include "tests/unit/client/fake.h"
 
+#include "client/lib/client.h"
 #include "common/alloc.h"
 
 /* LATE_MS: no machine is so busy; and a call that took no notice of its own deadline has the default. */
@@ -477,5 +478,53 @@ TEST(retry, certificate_of_another_host)
     CHECK_EQ(kluis_open(&options, &p.client, err, sizeof err), KLUIS_OK);
     CHECK_EQ(get(p.client, 3000), KLUIS_UNAVAILABLE);
     CHECK_EQ(p.a.calls, 0);
+    pair_stop(&p);
+}
+
+static void answer_sealed(struct fake_call *c)
+{
+    fake_status(c, KL_SEALED);
+}
+
+/* Sealed nodes do not keep a call from the node that serves, whichever node is tried first. */
+TEST(retry, sealed_nodes_are_passed)
+{
+    enum { NODES = 5, SERVING = 3 };
+    struct fake *all = kl_calloc(NODES, sizeof *all);
+    struct fake *nodes[NODES];
+
+    CHECK(all != NULL);
+    for (size_t i = 0; i < NODES; i++) {
+        nodes[i] = &all[i];
+        fake_start(nodes[i], CERT_SERVER, i == SERVING ? fake_serve : answer_sealed, NULL);
+    }
+    for (int first = 0; first < NODES; first++) {
+        struct kluis_client *client = fake_client(nodes, NODES, false);
+
+        (void)pthread_mutex_lock(&client->lock);
+        client->next_try = first;
+        (void)pthread_mutex_unlock(&client->lock);
+        CHECK_EQ(get(client, LATE_MS), KLUIS_OK);
+        kluis_close(client);
+    }
+    for (size_t i = 0; i < NODES; i++) {
+        CHECK(all[i].calls <= NODES); /* No call asked a node twice. */
+        fake_stop(nodes[i]);
+    }
+    kl_free(all);
+}
+
+/* A client whose only address is a sealed node asks that node for the other nodes. */
+TEST(retry, one_address_that_is_sealed)
+{
+    struct pair p;
+    const struct fake_region nodes[] = {{&p.a, "west", false}, {&p.b, "west", false}};
+
+    one_start(&p, answer_sealed);
+    fake_start(&p.b, CERT_SERVER, fake_serve, NULL);
+    p.a.regions = nodes;
+    p.a.regions_n = 2;
+    CHECK_EQ(get(p.client, LATE_MS), KLUIS_OK);
+    CHECK_EQ(p.b.calls, 1);
     pair_stop(&p);
 }

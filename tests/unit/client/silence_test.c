@@ -5,6 +5,8 @@
 
 #include "client/lib/client.h"
 
+#include <unistd.h>
+
 enum { REFUSALS = 5, GROUP = 1, LONG_MS = 30000 };
 
 /* Two nodes at home, of which one leads, and one away that leads after some refusals. */
@@ -173,4 +175,80 @@ TEST(silence, ends_for_whom_others_point_at)
 TEST(silence, ends_by_itself)
 {
     come_back(point_once);
+}
+
+/* Two nodes of one region, and a client that has used the first and learned of the second. */
+struct region {
+    struct fake first, second;
+    struct fake_region nodes[2];
+    struct kluis_client *client;
+};
+
+/* Returns true when the client's timer sleeps until its next keep-alive check. */
+static bool is_idle(struct kluis_client *client)
+{
+    bool idle;
+
+    (void)pthread_mutex_lock(&client->lock);
+    idle =
+        client->keeps && client->timer_at_us > kl_client_now_us() + KL_CLIENT_KEEP_IDLE_MS * 900ull;
+    (void)pthread_mutex_unlock(&client->lock);
+    return idle;
+}
+
+static void region_start(struct region *r)
+{
+    const uint64_t began = test_now_ms();
+
+    fake_start(&r->first, CERT_SERVER, fake_serve, NULL);
+    fake_start(&r->second, CERT_SERVER, fake_serve, NULL);
+    r->nodes[0] = (struct fake_region){&r->first, "home", false};
+    r->nodes[1] = (struct fake_region){&r->second, "home", false};
+    r->first.regions = r->nodes;
+    r->first.regions_n = 2;
+    r->client = open_client(&r->first);
+    CHECK_EQ(set(r->client), KLUIS_OK);
+    while (!is_idle(r->client)) {
+        CHECK(test_now_ms() - began < LONG_MS);
+        (void)usleep(10000);
+    }
+}
+
+static void region_stop(struct region *r)
+{
+    kluis_close(r->client);
+    fake_stop(&r->first);
+    fake_stop(&r->second);
+}
+
+/* An idle client leaves a silent node without waiting for its next keep-alive check. */
+TEST(silence, idle_client_leaves_at_once)
+{
+    struct region r;
+    uint64_t began;
+
+    region_start(&r);
+    fake_dark(&r.first);
+    began = test_now_ms();
+    CHECK_EQ(set(r.client), KLUIS_OK);
+    CHECK(test_now_ms() - began < KL_CLIENT_KEEP_IDLE_MS * 8 / 10);
+    CHECK_EQ(r.second.calls, 1);
+    region_stop(&r);
+}
+
+/* Silence adds up over calls whose deadlines are each too short to detect it. */
+TEST(silence, short_calls_leave_too)
+{
+    struct region r;
+    uint64_t began;
+
+    region_start(&r);
+    fake_dark(&r.first);
+    began = test_now_ms();
+    while (kluis_secret_set(r.client, "team", "db", "v", 1, NULL, KL_CLIENT_SILENCE_MS * 3 / 4,
+                            NULL) != KLUIS_OK) {
+        CHECK(test_now_ms() - began < LONG_MS);
+    }
+    CHECK(r.second.calls >= 1);
+    region_stop(&r);
 }
