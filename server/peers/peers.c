@@ -232,17 +232,43 @@ static bool dial_due_locked(struct kl_peers *peers, uint64_t now_ms)
     return waiting;
 }
 
+static void ping_locked(struct kl_peer_link *link, uint64_t now_ms)
+{
+    const struct kl_frame ping = {.type = KL_FRAME_PING};
+
+    link->asked_ms = link->asked_ms == 0 ? now_ms : link->asked_ms;
+    (void)!kl_conn_send(link->conn, &ping);
+}
+
+/*
+ * Marks a link whose node does not answer a PING, so that its calls can go to another node long
+ * before the link is closed. The times are those of the client library. Any byte counts as an answer,
+ * because a PONG can wait behind a long reply.
+ */
+static void watch_calls_locked(struct kl_peer_link *link, uint64_t now_ms)
+{
+    const uint64_t quiet_ms = kl_conn_silent_ms(link->conn);
+
+    if (link->asked_ms == 0 && link->peers->calls_n != 0 && quiet_ms >= KL_PEER_ASK_MS) {
+        ping_locked(link, now_ms);
+    }
+    link->silent = link->asked_ms != 0 && now_ms - link->asked_ms >= KL_PEER_PONG_MS &&
+                   quiet_ms >= KL_PEER_ASK_MS + KL_PEER_PONG_MS;
+}
+
 /* Silence means a dead host or a broken path, which TCP alone notices only after minutes. */
 static void check_links_locked(struct kl_peers *peers, uint64_t now_ms, bool was_stopped)
 {
     for (struct kl_peer_link *link = peers->links; link != NULL; link = link->next) {
-        struct kl_frame ping = {.type = KL_FRAME_PING};
-
         if (!link->open) {
             continue; /* common/net watches over connecting and TLS */
         }
         if (was_stopped) {
             link->heard_ms = link->opened_ms = now_ms; /* we were deaf, not they dumb */
+            link->asked_ms = 0;
+        }
+        if (link->live && link->lane == KL_LANE_CONTROL) {
+            watch_calls_locked(link, now_ms);
         }
         if ((!link->greeted && now_ms - link->opened_ms >= KL_HANDSHAKE_TIMEOUT_MS) ||
             now_ms - link->heard_ms >= KL_PEER_SILENCE_MS) {
@@ -251,7 +277,7 @@ static void check_links_locked(struct kl_peers *peers, uint64_t now_ms, bool was
             link->peer->said_refused = link->peer->said_refusal = KL_OK;
             kl_peer_accepted_locked(link->peer);
             link->pinged_ms = now_ms;
-            (void)!kl_conn_send(link->conn, &ping);
+            ping_locked(link, now_ms);
         }
     }
 }

@@ -126,7 +126,8 @@ void kl_peers_outdated(struct kl_peers *peers, uint64_t node, uint64_t asked_us)
 unsigned kl_peers_timeout_ms(struct kl_peers *peers, uint64_t node);
 
 /* Calls a method of another node as this node. reply (packed kluis.v1.Reply, borrowed) comes once on
- * another thread; on failure status says why and reply is empty. [any] */
+ * another thread; on failure status says why and reply is empty. KL_CLOSED, at once or as that
+ * status: there is no connection, or the node has been silent for 1.5 s. [any] */
 typedef void (*kl_peer_reply_fn)(void *arg, enum kl_status status, struct kl_bytes reply);
 KL_MUST_USE enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node,
                                          struct kl_bytes call, unsigned timeout_ms,

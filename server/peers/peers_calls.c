@@ -63,7 +63,7 @@ enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node, struct kl
     nng_mtx_lock(peers->lock);
     peer = kl_peers_find(peers, to_node);
     link = peer == NULL ? NULL : peer->lanes[KL_LANE_CONTROL].live;
-    if (link == NULL) {
+    if (link == NULL || link->silent) {
         st = KL_CLOSED;
     } else if (peers->calls_n >= KL_CALLS_PER_CONN_MAX) {
         st = KL_EXHAUSTED;
@@ -108,7 +108,7 @@ void kl_peer_reply(struct kl_peer_link *link, uint32_t stream, struct kl_bytes r
     }
 }
 
-/* Takes out every call that goes over `link` (not NULL) or is due. */
+/* Takes out every call that goes over `link` (not NULL), or else is due or on a silent link. */
 static struct kl_peer_call *take_all_locked(struct kl_peers *peers, const struct kl_peer_link *link,
                                             uint64_t now_ms)
 {
@@ -120,7 +120,7 @@ static struct kl_peer_call *take_all_locked(struct kl_peers *peers, const struct
         while (*at != NULL) {
             struct kl_peer_call *call = *at;
 
-            if (link != NULL ? call->link != link : call->due_ms > now_ms) {
+            if (link != NULL ? call->link != link : call->due_ms > now_ms && !call->link->silent) {
                 at = &call->next;
                 continue;
             }
@@ -138,12 +138,14 @@ static struct kl_peer_call *take_all_locked(struct kl_peers *peers, const struct
     return out;
 }
 
-static void end_all(struct kl_peer_call *calls, enum kl_status status)
+/* Ends the calls: with KL_TIMEOUT those that were due at now_ms, the others with KL_CLOSED. */
+static void end_all(struct kl_peer_call *calls, uint64_t now_ms)
 {
     while (calls != NULL) {
         struct kl_peer_call *next = calls->next;
 
-        calls->fn(calls->arg, status, kl_bytes_of(NULL, 0));
+        calls->fn(calls->arg, calls->due_ms <= now_ms ? KL_TIMEOUT : KL_CLOSED,
+                  kl_bytes_of(NULL, 0));
         kl_free(calls);
         calls = next;
     }
@@ -156,7 +158,7 @@ void kl_peer_fail_calls(struct kl_peers *peers, const struct kl_peer_link *link)
     nng_mtx_lock(peers->lock);
     calls = take_all_locked(peers, link, 0);
     nng_mtx_unlock(peers->lock);
-    end_all(calls, KL_CLOSED);
+    end_all(calls, 0);
 }
 
 void kl_peer_expire_calls(struct kl_peers *peers, uint64_t now_ms)
@@ -166,5 +168,5 @@ void kl_peer_expire_calls(struct kl_peers *peers, uint64_t now_ms)
     nng_mtx_lock(peers->lock);
     calls = take_all_locked(peers, NULL, now_ms);
     nng_mtx_unlock(peers->lock);
-    end_all(calls, KL_TIMEOUT);
+    end_all(calls, now_ms);
 }

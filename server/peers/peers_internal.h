@@ -29,6 +29,8 @@ enum {
     KL_PEER_WHY_MAX = 200,        /* a refusal's reason */
     KL_PEER_LIVES_FRAMES = 65534, /* the group that frames with kluis.peer.Lived name: none */
     KL_PEER_ALONE_MS = 6000,      /* nobody dials for so long: the higher id does, too */
+    KL_PEER_ASK_MS = 500,         /* calls wait and nothing arrives for so long: PING */
+    KL_PEER_PONG_MS = 1000,       /* nothing arrives for so long after a PING: calls fail */
     KL_PEER_WORD_MS = 10000,      /* a refusal that did not come again for so long is over */
 };
 
@@ -52,6 +54,8 @@ struct kl_peer_link {
     uint32_t timeout_ms; /* its election timeout; 0 = it did not say */
     uint64_t told;       /* the generation that our greeting said */
     uint64_t opened_ms, heard_ms, pinged_ms;
+    uint64_t asked_ms; /* of the first PING since anything arrived; 0 = none */
+    bool silent;       /* that PING is overdue: the link takes no calls */
 };
 
 struct kl_peer_lane {
@@ -158,6 +162,7 @@ void kl_peer_lived(struct kl_peer_link *link, struct kl_bytes message);
 /* peers_calls.c */
 void kl_peer_reply(struct kl_peer_link *link, uint32_t stream, struct kl_bytes reply);
 void kl_peer_fail_calls(struct kl_peers *peers, const struct kl_peer_link *link);
+/* Ends the calls that are due with KL_TIMEOUT, and those on a silent link with KL_CLOSED. */
 void kl_peer_expire_calls(struct kl_peers *peers, uint64_t now_ms);
 
 #endif

@@ -167,6 +167,8 @@ static void on_frames(void *user, struct kl_conn *conn, const struct kl_frame *f
     (void)conn;
     nng_mtx_lock(link->peers->lock);
     link->heard_ms = kl_peers_now_ms(link->peers);
+    link->asked_ms = 0;
+    link->silent = false;
     nng_mtx_unlock(link->peers->lock);
     for (size_t i = 0; i < n && !link->ended; i++) {
         if (link->greeted) {

@@ -401,3 +401,35 @@ TEST(greeting, silence)
     end_session(&lively);
     client_done(&c);
 }
+
+/* A call to a silent node fails before the connection is given up, so that the caller can ask
+ * another node. New calls are refused until the node is heard again. */
+TEST(greeting, calls_leave_a_silent_node)
+{
+    const struct kl_frame ping = {.type = KL_FRAME_PING};
+    const struct kl_bytes call = kl_bytes_str("x");
+    struct node node;
+    struct client c;
+    struct session paused;
+    Kluis__Peer__Hello h = good_hello(1);
+    uint64_t start;
+
+    client_init(&c, &node);
+    open_session(&c, &paused, false);
+    greet(&paused, &h);
+    CHECK(node_wait(&node, node_is_up, 1));
+    CHECK_OK(kl_peers_call(node.peers, 1, call, 60000, node_on_reply, &node));
+    CHECK(node_wait(&node, node_has_replies, 1));
+    CHECK_SEEN(&node, reply_status, KL_CLOSED);
+    CHECK(kl_peers_connected(node.peers, 1));
+    CHECK_STATUS(kl_peers_call(node.peers, 1, call, 60000, node_on_reply, &node), KL_CLOSED);
+
+    start = test_now_ms();
+    while (kl_peers_call(node.peers, 1, call, 60000, node_on_reply, &node) != KL_OK) {
+        CHECK(test_now_ms() - start < WAIT_MS);
+        CHECK_OK(kl_conn_send(paused.conn, &ping));
+        (void)usleep(10000);
+    }
+    end_session(&paused);
+    client_done(&c);
+}
