@@ -123,6 +123,7 @@ static void *budget_alloc(void *data, size_t n)
     void *p;
 
     if (n > b->left) {
+        b->left = 0; /* The caller can tell this failure from a malformed message. */
         return NULL;
     }
     b->left -= n;

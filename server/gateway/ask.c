@@ -45,7 +45,6 @@ static void finish(struct kl_exchange *x, enum kl_status status, struct kl_heard
 static struct kl_heard *hear(struct kl_exchange *x, struct kl_bytes packed, enum kl_status *status)
 {
     struct kl_heard *heard = kl_gate_keep(x, sizeof *heard);
-    const char *field = NULL;
     ProtobufCMessage *reply = NULL;
     enum kl_status st;
 
@@ -62,9 +61,10 @@ static struct kl_heard *hear(struct kl_exchange *x, struct kl_bytes packed, enum
     x->asking->heard = heard;
     *status = kl_status_from_name(heard->reply->status);
     if (*status == KL_OK) {
-        st = kl_wire_unpack(x->asking->call->response,
-                            kl_bytes_of(heard->reply->payload.data, heard->reply->payload.len),
-                            &heard->response_memory, &reply, &field);
+        st = kl_wire_unpack_response(
+            x->asking->call->response,
+            kl_bytes_of(heard->reply->payload.data, heard->reply->payload.len),
+            &heard->response_memory, &reply);
         heard->response = reply;
         *status = st;
     }

@@ -2,6 +2,8 @@
 
 #include "common/limits.h"
 
+#include "rpc.pb-c.h"
+
 #include <string.h>
 
 enum {
@@ -128,9 +130,21 @@ enum kl_status kl_wire_check(const ProtobufCMessageDescriptor *descriptor, struc
     return KL_OK;
 }
 
-enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
-                              struct kl_pb_budget *memory, ProtobufCMessage **out,
-                              const char **field)
+/*
+ * Returns the memory that a caller's message may take. A list of access policies is the only valid
+ * request with tens of thousands of fields. Each of its words takes about 5 bytes on the wire and up
+ * to 76 in protobuf-c, most of them for a table of fields that grows by doubling.
+ */
+static size_t budget_of(const ProtobufCMessageDescriptor *descriptor, size_t len)
+{
+    const bool words = descriptor == &kluis__v1__access_policy_set_request__descriptor;
+
+    return (words ? 16 : 2) * len + KL_UNPACK_EXTRA;
+}
+
+static enum kl_status unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
+                             struct kl_pb_budget *memory, ProtobufCMessage **out,
+                             const char **field)
 {
     enum kl_status st = kl_wire_check(descriptor, packed, field);
     ProtobufCMessage *message;
@@ -138,7 +152,6 @@ enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *descriptor, stru
     if (st != KL_OK) {
         return st;
     }
-    kl_pb_budget_init(memory, 2 * packed.len + KL_UNPACK_EXTRA);
     message = protobuf_c_message_unpack(descriptor, &memory->allocator, packed.len, packed.ptr);
     if (message != NULL) {
         *out = message;
@@ -147,7 +160,25 @@ enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *descriptor, stru
     if (memory->no_memory) {
         return KL_NO_MEMORY;
     }
-    return memory->left < packed.len ? KL_TOO_LARGE : KL_PROTOCOL;
+    return memory->left == 0 ? KL_TOO_LARGE : KL_PROTOCOL;
+}
+
+enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
+                              struct kl_pb_budget *memory, ProtobufCMessage **out,
+                              const char **field)
+{
+    kl_pb_budget_init(memory, budget_of(descriptor, packed.len));
+    return unpack(descriptor, packed, memory, out, field);
+}
+
+enum kl_status kl_wire_unpack_response(const ProtobufCMessageDescriptor *descriptor,
+                                       struct kl_bytes packed, struct kl_pb_budget *memory,
+                                       ProtobufCMessage **out)
+{
+    const char *field = NULL;
+
+    kl_pb_budget_init(memory, SIZE_MAX);
+    return unpack(descriptor, packed, memory, out, &field);
 }
 
 uint32_t kl_wire_deadline_ms(struct kl_bytes packed_call)

@@ -27,6 +27,15 @@ KL_MUST_USE enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *desc
                                           struct kl_bytes packed, struct kl_pb_budget *memory,
                                           ProtobufCMessage **out, const char **field);
 
+/*
+ * Checks and unpacks a response of this node or another node of the cluster. It has no budget: the
+ * node that built it has applied the limits of its method, and had the same message in memory.
+ */
+KL_MUST_USE enum kl_status kl_wire_unpack_response(const ProtobufCMessageDescriptor *descriptor,
+                                                   struct kl_bytes packed,
+                                                   struct kl_pb_budget *memory,
+                                                   ProtobufCMessage **out);
+
 /* The deadline_ms of a packed kluis.v1.Call as it stands there; 0 when there is none. */
 uint32_t kl_wire_deadline_ms(struct kl_bytes packed_call);
 

@@ -209,6 +209,26 @@ TEST(wire, bomb)
     free(bytes);
 }
 
+/* The larger budget for access policies is bounded too, and exceeding it is TOO_LARGE. */
+TEST(wire, bomb_of_policies)
+{
+    static const uint8_t empty_policy[] = {0x12, 0};
+    struct kl_buf packed = KL_BUF(KL_CLIENT_REQUEST_MAX);
+    const char *field = NULL;
+    struct kl_pb_budget u;
+    ProtobufCMessage *m = NULL;
+
+    for (size_t n = 4096; n <= KL_CLIENT_REQUEST_MAX; n *= 2) {
+        while (packed.len < n) {
+            CHECK_OK(kl_buf_put(&packed, empty_policy, sizeof empty_policy));
+        }
+        CHECK_STATUS(kl_wire_unpack(&kluis__v1__access_policy_set_request__descriptor,
+                                    kl_buf_bytes(&packed), &u, &m, &field),
+                     KL_TOO_LARGE);
+    }
+    kl_buf_wipe(&packed);
+}
+
 /* The deadline is read without unpacking; the last one counts; garbage has none. */
 TEST(wire, deadline)
 {
