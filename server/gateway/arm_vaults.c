@@ -9,7 +9,8 @@
 
 #include <strings.h>
 
-enum { PAGE = 50 };
+/* A page ends early at PAGE_POLICIES access policies, each of which takes kilobytes as JSON. */
+enum { PAGE = 50, PAGE_POLICIES = 4 * KL_ACCESS_POLICIES_MAX };
 
 /* ---- looking ---- */
 
@@ -213,8 +214,9 @@ void kl_arm_vault_get(struct kl_exchange *x)
 struct shown {
     json_t *values;
     size_t max;
-    const char *name; /* only that one; NULL = all */
-    bool whole;       /* with properties */
+    size_t policies_n; /* of all vaults in values */
+    const char *name;  /* only that one; NULL = all */
+    bool whole;        /* with properties */
     struct kl_arm_heard failed;
 };
 
@@ -226,7 +228,7 @@ static bool show(struct kl_exchange *x, const Kluis__V1__Vault *vault, void *arg
     if (s->name != NULL && strcasecmp(s->name, vault->name) != 0) {
         return true;
     }
-    if (json_array_size(s->values) == s->max) {
+    if (json_array_size(s->values) == s->max || s->policies_n >= PAGE_POLICIES) {
         return false;
     }
     if (!s->whole) {
@@ -239,6 +241,7 @@ static bool show(struct kl_exchange *x, const Kluis__V1__Vault *vault, void *arg
         return true;
     }
     s->failed.status = s->failed.status == KL_FORBIDDEN ? KL_OK : s->failed.status;
+    s->policies_n += json_array_size(policies);
     (void)json_array_append_new(s->values, vault_json(x, vault, policies));
     return s->failed.status == KL_OK;
 }

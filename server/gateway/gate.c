@@ -326,8 +326,8 @@ static bool read_json(struct kl_exchange *x)
     return false;
 }
 
-/* Only restores are longer than KL_HTTP_BODY_MAX. Reading one takes its size several times over, which nobody counts, so its
- * sender shows a token first. False: it was answered. */
+/* Only restores and vaults are longer than KL_HTTP_BODY_MAX. Reading one takes its size several times over, which nobody
+ * counts, so its sender shows a token first. False: it was answered. */
 static bool may_be_long(struct kl_exchange *x)
 {
     const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
@@ -506,8 +506,11 @@ static size_t body_max(void *arg, const struct kl_http_head *head)
     const size_t n = strlen(head->path);
 
     (void)arg;
-    return n > 8 && strncasecmp(head->path + n - 8, "/restore", 8) == 0 ? KL_HTTP_BLOB_MAX
-                                                                        : KL_HTTP_BODY_MAX;
+    if (n > 8 && strncasecmp(head->path + n - 8, "/restore", 8) == 0) {
+        return KL_HTTP_BLOB_MAX;
+    }
+    return strcasestr(head->path, "/Microsoft.KeyVault/vaults/") != NULL ? KL_HTTP_VAULT_MAX
+                                                                         : KL_HTTP_BODY_MAX;
 }
 
 /* ---- life ---- */

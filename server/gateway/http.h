@@ -17,6 +17,7 @@
 #define KL_HTTP_HEAD_MAX    (24u << 10) /* request line and headers */
 #define KL_HTTP_HEADERS_MAX 64
 #define KL_HTTP_BODY_MAX    (1u << 20)
+#define KL_HTTP_VAULT_MAX   (4u << 20)  /* of a vault with all tags and access policies, indented */
 #define KL_HTTP_BLOB_MAX    (92u << 20) /* of a restore: a backup blob in base64 and JSON */
 #define KL_HTTP_AHEAD_MAX   (64u << 10) /* of the next request, while one is served */
 #define KL_HTTP_TARGET_MAX  8192

@@ -43,6 +43,9 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
         command->expires_ms = call->expires_ms;
     }
     st = kl_pb_pack(&command->base, &packed);
+    if (st == KL_OK && packed.len > KL_COMMAND_LEVEL_10_MAX) {
+        st = kl_call_needs_level(call, KL_LEVEL_11);
+    }
     if (st != KL_OK) {
         kl_buf_wipe(&packed);
         return st;

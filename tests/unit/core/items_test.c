@@ -191,3 +191,28 @@ TEST(items, purges)
     CHECK_EQ(world_apply(&w, update), KL_INVALID_ARGUMENT);
     world_done(&w);
 }
+
+/* A command over the size limit of level 10 is refused there, as released nodes refuse it. */
+TEST(items, large_command_needs_level_11)
+{
+    enum { VALUE_LEN = KL_COMMAND_LEVEL_10_MAX / 3 + 1 };
+    static const char *const names[] = {"one", "two", "three"};
+    uint8_t *value = kl_calloc(1, VALUE_LEN);
+    struct world w;
+    struct changes c;
+
+    CHECK(value != NULL);
+    world_init(&w);
+    world_group(&w);
+    begin(&c, "", 0);
+    for (unsigned i = 0; i < 3; i++) {
+        add(&c, KL_ITEM_ROLE, names[i], 10 + i, 0);
+        c.item[i].value = (ProtobufCBinaryData){VALUE_LEN, value};
+    }
+    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_10)), KL_OK);
+    CHECK_EQ(world_apply(&w, &c.command), KL_INVALID_ARGUMENT);
+    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_11)), KL_OK);
+    CHECK_EQ(world_apply(&w, &c.command), KL_OK);
+    kl_free(value);
+    world_done(&w);
+}
