@@ -169,7 +169,7 @@ TEST(sim, without_cover_n13)
 /* N15: a snapshot between two configurations keeps the older one. */
 TEST(sim, without_cover_n15)
 {
-    CHECK(found_from(1775, &(struct sim_options){.covers_off = 1u << 15, .members = true},
+    CHECK(found_from(733, &(struct sim_options){.covers_off = 1u << 15, .members = true},
                      "no recovery"));
 }
 
