@@ -17,6 +17,13 @@ enum {
     AGAIN_MS = 900000, /* what has failed is tried again after this; no schedule is closer */
     REST_US = 10000000 /* when not even that can be noted, as on a full disk */
 };
+enum {
+    SLOTS =
+        4, /* backups at a time; a group keeps states for KL_PINS_MAX, other callers' included */
+    ALONE_US = 10000000,  /* a backup runs alone for this long before the next one may begin */
+    REFRESH_US = 1000000, /* how often to see whether the recovery file is out of date */
+    REFRESH_LIMIT_MS = 120000,
+};
 enum { FAILING_MAX = 256, REASON_LEN = 1024, TEXT_LEN = 4096, ENV_MAX = 5, ARGS_MAX = 9 };
 
 /* What is being backed up. */
@@ -37,25 +44,50 @@ struct failing {
     struct kl_group *group;
 };
 
-struct kl_backups {
-    struct kl_job job; /* first; for the one thread of: */
-    struct kl_pool *pool;
-    struct kl_backups_options options;
-    struct due due;
+/* One backup that is being made. */
+struct slot {
+    struct kl_job job; /* first */
+    struct kl_backups *b;
+    struct due due;           /* written by the ticking thread while the slot is free */
     struct settings settings; /* while it runs */
     struct kl_proposal proposal;
+    bool busy;         /* under the lock */
+    uint64_t begun_us; /* the ticking thread's */
+};
+
+/* Keeps the recovery file in backup_dir up to date. All fields but `busy` belong to its job. */
+struct refresher {
+    struct kl_job job; /* first */
+    struct kl_backups *b;
+    atomic_bool busy;
+    struct settings settings;
+    uint64_t revision; /* of the keyring when it was last seen */
+    bool done;         /* for that revision and these settings */
+    uint64_t retry_us, pause_us;
+};
+
+struct kl_backups {
+    struct kl_pool *pool; /* a thread for each slot, and one for the refresher */
+    struct kl_backups_options options;
+    struct slot slots[SLOTS];
+    struct refresher refresher;
     atomic_bool stopping;
     struct kl_group *last; /* had its turn: others come first. The ticking thread's, as: */
     size_t looked_at;      /* of failing, in turn */
+    uint64_t refresh_us;   /* when the refresher runs next */
 
     pthread_mutex_t lock; /* guards what follows */
     struct settings next; /* for the next one */
-    bool busy;
-    uint64_t rest_us; /* nothing before */
+    uint64_t rest_us;     /* nothing before */
     uint64_t made;
     struct failing failing[FAILING_MAX];
     size_t failing_n;
 };
+
+static uint64_t now_us(void)
+{
+    return kl_real_clock.mono_us(kl_real_clock.ctx);
+}
 
 /* ---- the program ---- */
 
@@ -75,7 +107,8 @@ static void put(struct texts *t, const char *name, const char *value)
 }
 
 /* It gets a token of its own, which can only back up, in its environment: nobody but its user can read that. */
-static enum kl_status fill_environment(const struct kl_backups *b, struct texts *env)
+static enum kl_status fill_environment(const struct kl_backups *b, const struct settings *settings,
+                                       struct texts *env)
 {
     const struct kl_backups_options *o = &b->options;
     const char *path = getenv("PATH");
@@ -92,7 +125,7 @@ static enum kl_status fill_environment(const struct kl_backups *b, struct texts 
         put(env, "PATH", path == NULL ? "/usr/local/bin:/usr/bin:/bin" : path);
         put(env, "HOME", "/nonexistent"); /* no profile */
         put(env, "KLUIS_ENDPOINT", o->endpoint);
-        put(env, "KLUIS_CA_FILE", b->settings.ca_file);
+        put(env, "KLUIS_CA_FILE", settings->ca_file);
         put(env, "KLUIS_TOKEN", token);
         st = env->cut ? KL_TOO_LARGE : KL_OK;
     }
@@ -101,49 +134,49 @@ static enum kl_status fill_environment(const struct kl_backups *b, struct texts 
     return st;
 }
 
-static bool has_command(const struct kl_backups *b)
+static bool has_command(const struct slot *s)
 {
-    return b->settings.command[0] != '\0';
+    return s->settings.command[0] != '\0';
 }
 
-/* `kluis backup run` into the directory, or the command with vault and number; keep "" = all. */
-static void fill_arguments(const struct kl_backups *b, const char *keep, char *args[ARGS_MAX + 1])
-{
-    const char *const own[ARGS_MAX] = {b->settings.command, b->due.vault, keep};
-    const char *const ours[ARGS_MAX] = {
-        "kluis",  "backup",      "run",           b->due.vault,
-        "--wait", "--directory", b->settings.dir, keep[0] == '\0' ? NULL : "--keep",
-        keep,
-    };
-
-    for (size_t i = 0; i <= ARGS_MAX; i++) { /* posix_spawn does not write */
-        args[i] = i == ARGS_MAX ? NULL : (char *)(uintptr_t)(has_command(b) ? own : ours)[i];
-    }
-}
-
-/* reason: what it said. Whether it ended well. */
-static bool run_program(const struct kl_backups *b, uint32_t keep, char reason[REASON_LEN])
+/* Runs a program; args ends with NULL. reason gets what it said. Returns whether it ended well. */
+static bool run_program(const struct kl_backups *b, const struct settings *settings,
+                        const char *const args[ARGS_MAX + 1], uint64_t limit_ms,
+                        char reason[REASON_LEN])
 {
     struct texts *env = kl_calloc(1, sizeof *env);
-    char *args[ARGS_MAX + 1];
-    char number[16] = "";
     bool ok = false;
 
-    if (env == NULL || fill_environment(b, env) != KL_OK) {
+    if (env == NULL || fill_environment(b, settings, env) != KL_OK) {
         (void)snprintf(reason, REASON_LEN, "no environment for the program");
     } else {
-        const struct kl_program program = {
-            .args = args, .env = env->list, .limit_ms = KL_BACKUP_TOKEN_MS, .stop = &b->stopping};
+        const struct kl_program program = {.args = (char *const *)(uintptr_t)args, /* only read */
+                                           .env = env->list,
+                                           .limit_ms = limit_ms,
+                                           .stop = &b->stopping};
 
-        if (keep != 0) {
-            (void)snprintf(number, sizeof number, "%u", (unsigned)keep);
-        }
-        fill_arguments(b, number, args);
         ok = kl_program_run(&program, reason, REASON_LEN);
     }
     kl_wipe(env, env == NULL ? 0 : sizeof *env);
     kl_free(env);
     return ok;
+}
+
+/* Runs `kluis backup run` into the directory, or the command with vault and number; keep 0 = all. */
+static bool run_backup(const struct slot *s, uint32_t keep, char reason[REASON_LEN])
+{
+    char number[16] = "";
+    const char *const own[ARGS_MAX + 1] = {s->settings.command, s->due.vault, number};
+    const char *const ours[ARGS_MAX + 1] = {
+        "kluis",  "backup",      "run",           s->due.vault,
+        "--wait", "--directory", s->settings.dir, keep == 0 ? NULL : "--keep",
+        number,
+    };
+
+    if (keep != 0) {
+        (void)snprintf(number, sizeof number, "%u", (unsigned)keep);
+    }
+    return run_program(s->b, &s->settings, has_command(s) ? own : ours, KL_BACKUP_TOKEN_MS, reason);
 }
 
 /* ---- what has become of it ---- */
@@ -209,29 +242,30 @@ static void look_at_failing(struct kl_backups *b, struct kl_group *group)
     }
 }
 
-static void count_failing(struct kl_backups *b)
+static void count_failing(struct slot *s)
 {
+    struct kl_backups *b = s->b;
     size_t i = 0;
 
     (void)pthread_mutex_lock(&b->lock);
-    while (i < b->failing_n && strcmp(b->failing[i].vault, b->due.vault) != 0) {
+    while (i < b->failing_n && strcmp(b->failing[i].vault, s->due.vault) != 0) {
         i++;
     }
     if (i == b->failing_n && i < FAILING_MAX) {
-        (void)snprintf(b->failing[i].vault, sizeof b->failing[i].vault, "%s", b->due.vault);
-        b->failing[i].group = b->due.group;
+        (void)snprintf(b->failing[i].vault, sizeof b->failing[i].vault, "%s", s->due.vault);
+        b->failing[i].group = s->due.group;
         b->failing_n++;
     }
     (void)pthread_mutex_unlock(&b->lock);
 }
 
-static void settled(struct kl_backups *b, bool rest)
+static void settled(struct slot *s, bool rest)
 {
-    const uint64_t now_us = kl_real_clock.mono_us(kl_real_clock.ctx);
+    struct kl_backups *b = s->b;
 
     (void)pthread_mutex_lock(&b->lock);
-    b->rest_us = rest ? now_us + REST_US : 0;
-    b->busy = false;
+    b->rest_us = rest ? now_us() + REST_US : b->rest_us;
+    s->busy = false;
     (void)pthread_mutex_unlock(&b->lock);
 }
 
@@ -246,8 +280,8 @@ static void proposed(struct kl_proposal *p, enum kl_status status, uint64_t inde
     settled(p->arg, status != KL_OK); /* what was not noted is due as before */
 }
 
-static void note_failure(struct kl_backups *b, const Kluis__Store__VaultRecord *vault,
-                         uint64_t again_ms, const char *reason)
+static void note_failure(struct slot *s, const Kluis__Store__VaultRecord *vault, uint64_t again_ms,
+                         const char *reason)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__BackupFailed op = KLUIS__LOG__BACKUP_FAILED__INIT;
@@ -255,7 +289,7 @@ static void note_failure(struct kl_backups *b, const Kluis__Store__VaultRecord *
     uint8_t *out = NULL;
     enum kl_status st;
 
-    (void)snprintf(text, sizeof text, "on %s: %s", b->options.node, reason);
+    (void)snprintf(text, sizeof text, "on %s: %s", s->b->options.node, reason);
     for (size_t i = 0; text[i] != '\0'; i++) { /* it is whatever a program has said */
         text[i] = text[i] < ' ' || text[i] > '~' ? '?' : text[i];
     }
@@ -266,16 +300,16 @@ static void note_failure(struct kl_backups *b, const Kluis__Store__VaultRecord *
     op.reason = text;
     command.op_case = KLUIS__LOG__COMMAND__OP_BACKUP_FAILED;
     command.backup_failed = &op;
-    b->proposal =
-        (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = proposed, .arg = b};
-    st = kl_buf_grow(&b->proposal.command, kluis__log__command__get_packed_size(&command), &out);
+    s->proposal =
+        (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = proposed, .arg = s};
+    st = kl_buf_grow(&s->proposal.command, kluis__log__command__get_packed_size(&command), &out);
     if (st == KL_OK) {
         (void)kluis__log__command__pack(&command, out);
-        st = kl_group_propose(b->due.group, &b->proposal);
+        st = kl_group_propose(s->due.group, &s->proposal);
     }
     if (st != KL_OK) {
-        kl_buf_wipe(&b->proposal.command);
-        settled(b, true);
+        kl_buf_wipe(&s->proposal.command);
+        settled(s, true);
     }
 }
 
@@ -283,9 +317,10 @@ static void note_failure(struct kl_backups *b, const Kluis__Store__VaultRecord *
  * The program has ended. A command that fails after it has made a backup may not have brought it to where it belongs: it is tried
  * again. `kluis` has, and something else went wrong, as removing old files: it is told, and the next one comes when it is due.
  */
-static void conclude(struct kl_backups *b, uint64_t before_ms, bool ok, const char *reason)
+static void conclude(struct slot *s, uint64_t before_ms, bool ok, const char *reason)
 {
-    Kluis__Store__VaultRecord *vault = scheduled(b->due.group, b->due.vault);
+    struct kl_backups *b = s->b;
+    Kluis__Store__VaultRecord *vault = scheduled(s->due.group, s->due.vault);
     const uint64_t soon_ms = b->options.clock->wall_ms(b->options.clock->ctx) + AGAIN_MS;
     const bool made = vault != NULL && vault->backup_ms > before_ms;
 
@@ -293,18 +328,18 @@ static void conclude(struct kl_backups *b, uint64_t before_ms, bool ok, const ch
         (void)pthread_mutex_lock(&b->lock);
         b->made++;
         (void)pthread_mutex_unlock(&b->lock);
-        kl_log(KL_LOG_INFO, "backup", "a scheduled backup was made vault=%s", b->due.vault);
+        kl_log(KL_LOG_INFO, "backup", "a scheduled backup was made vault=%s", s->due.vault);
     }
-    if (atomic_load(&b->stopping) || vault == NULL || (made ? ok : !is_due(&b->due, vault))) {
-        settled(b, false); /* whoever leads next sees to it, or nobody asks for it any more */
+    if (atomic_load(&b->stopping) || vault == NULL || (made ? ok : !is_due(&s->due, vault))) {
+        settled(s, false); /* whoever leads next sees to it, or nobody asks for it any more */
     } else {
-        const bool later = made && !has_command(b);
+        const bool later = made && !has_command(s);
 
         reason = reason[0] == '\0' ? "the program has made none" : reason;
         kl_log(KL_LOG_WARN, "backup", "a scheduled backup has failed vault=%s why=%s hint=\"%s\"",
-               b->due.vault, reason,
+               s->due.vault, reason,
                later ? "there is a new one all the same" : "it is tried again within 15 minutes");
-        note_failure(b, vault, later ? vault->backup_due_ms : soon_ms, reason);
+        note_failure(s, vault, later ? vault->backup_due_ms : soon_ms, reason);
     }
     if (vault != NULL) {
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
@@ -313,9 +348,10 @@ static void conclude(struct kl_backups *b, uint64_t before_ms, bool ok, const ch
 
 static void run(struct kl_job *job)
 {
-    struct kl_backups *b = (struct kl_backups *)(void *)job;
-    Kluis__Store__VaultRecord *vault = scheduled(b->due.group, b->due.vault);
-    const bool due = vault != NULL && is_due(&b->due, vault);
+    struct slot *s = (struct slot *)(void *)job;
+    struct kl_backups *b = s->b;
+    Kluis__Store__VaultRecord *vault = scheduled(s->due.group, s->due.vault);
+    const bool due = vault != NULL && is_due(&s->due, vault);
     const uint64_t before_ms = due ? vault->backup_ms : 0;
     const uint32_t keep = due ? vault->backup->keep : 0;
     char reason[REASON_LEN] = "";
@@ -325,77 +361,206 @@ static void run(struct kl_job *job)
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     }
     (void)pthread_mutex_lock(&b->lock);
-    b->settings = b->next;
+    s->settings = b->next;
     (void)pthread_mutex_unlock(&b->lock);
     if (!due) {
-        settled(b, false);
+        settled(s, false);
         return;
     }
-    if (b->settings.dir[0] == '\0' && !has_command(b)) {
+    if (s->settings.dir[0] == '\0' && !has_command(s)) {
         (void)snprintf(reason, sizeof reason, "there is no backup_dir in its configuration");
     } else {
-        ok = run_program(b, keep, reason);
+        ok = run_backup(s, keep, reason);
     }
-    conclude(b, before_ms, ok, reason);
+    conclude(s, before_ms, ok, reason);
 }
 
 /* ---- what is due ---- */
 
+struct search {
+    struct due due;
+    const uint8_t *running[SLOTS]; /* ids of the vaults to pass over */
+    size_t running_n;
+};
+
 static bool take(void *arg, uint64_t due_ms, const Kluis__Store__DueRecord *record)
 {
-    struct due *due = arg;
+    struct search *search = arg;
 
     if (record->kind != KL_KIND_VAULT || record->vault_id.len != KL_ID_LEN ||
         strlen(record->vault) > KL_VAULT_NAME_MAX) {
         return true;
     }
-    memcpy(due->vault, record->vault, strlen(record->vault) + 1);
-    memcpy(due->vault_id, record->vault_id.data, KL_ID_LEN);
-    due->due_ms = due_ms;
+    for (size_t i = 0; i < search->running_n; i++) {
+        if (memcmp(search->running[i], record->vault_id.data, KL_ID_LEN) == 0) {
+            return true;
+        }
+    }
+    memcpy(search->due.vault, record->vault, strlen(record->vault) + 1);
+    memcpy(search->due.vault_id, record->vault_id.data, KL_ID_LEN);
+    search->due.due_ms = due_ms;
     return false;
 }
 
-/* The group that was served last lets the others go first, once. */
-static bool is_time(struct kl_backups *b, struct kl_group *group)
+/* Finds the first vault of the group whose backup is due by until_ms. */
+static bool find_due(struct kl_group *group, uint64_t until_ms, struct search *search)
 {
-    const uint64_t now_us = kl_real_clock.mono_us(kl_real_clock.ctx);
-    bool yes;
+    struct kl_read read;
+    enum kl_status st = kl_group_read_local(group, &read);
+
+    search->due = (struct due){.group = group};
+    if (st == KL_OK) {
+        st = kl_core_actions(&read.view, until_ms, take, search);
+        kl_group_read_local_end(group, &read);
+    }
+    return st == KL_OK && search->due.due_ms != 0;
+}
+
+/* ---- the recovery file ---- */
+
+static bool read_revision(const struct kl_node_view *view, uint64_t *revision)
+{
+    struct kl_group *directory = view->group(view->ctx, 0);
+    Kluis__Store__KeyringRecord *record = NULL;
+    struct kl_read read;
+    enum kl_status st = directory == NULL ? KL_UNAVAILABLE : kl_group_read_local(directory, &read);
+
+    if (st == KL_OK) {
+        st = kl_core_keyring(&read.view, &record);
+        kl_group_read_local_end(directory, &read);
+    }
+    *revision = st == KL_OK ? record->revision : 0;
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st == KL_OK;
+}
+
+/* Writes the recovery file if a vault held here has a schedule. Returns false on failure. */
+static bool write_recovery(const struct refresher *r, char reason[REASON_LEN])
+{
+    const struct kl_node_view *view = r->b->options.view;
+    struct search search = {.running_n = 0};
+    const char *const args[ARGS_MAX + 1] = {
+        "kluis",           "backup",      "run",           search.due.vault,
+        "--recovery-only", "--directory", r->settings.dir,
+    };
+
+    for (size_t i = 1; i < view->groups_n; i++) {
+        struct kl_group *group = view->group(view->ctx, view->groups[i]);
+
+        if (group != NULL && find_due(group, UINT64_MAX - 1, &search)) {
+            view->seal->follow(view->seal->ctx); /* The program's token needs the new seal. */
+            return run_program(r->b, &r->settings, args, REFRESH_LIMIT_MS, reason);
+        }
+    }
+    return true;
+}
+
+/* The next backup may be days away, and the old seal may be destroyed before then. So each node
+ * writes the file when it starts and whenever the keyring or its backup_dir changes. */
+static void refresh(struct kl_job *job)
+{
+    struct refresher *r = (struct refresher *)(void *)job;
+    struct kl_backups *b = r->b;
+    const struct kl_node_view *view = b->options.view;
+    char reason[REASON_LEN] = "";
+    uint64_t revision = 0;
+    const bool ready = !view->sealed(view->ctx) && read_revision(view, &revision);
 
     (void)pthread_mutex_lock(&b->lock);
-    yes = !b->busy && now_us >= b->rest_us;
-    (void)pthread_mutex_unlock(&b->lock);
-    if (yes && group == b->last) {
-        b->last = NULL;
-        return false;
+    if (ready && (revision != r->revision || strcmp(r->settings.dir, b->next.dir) != 0)) {
+        r->revision = revision;
+        r->done = false;
+        r->retry_us = 0;
+        r->pause_us = REFRESH_US;
     }
-    return yes && !atomic_load(&b->stopping);
+    r->settings = ready ? b->next : r->settings;
+    (void)pthread_mutex_unlock(&b->lock);
+    if (ready && !r->done && r->settings.dir[0] != '\0' && now_us() >= r->retry_us) {
+        r->done = write_recovery(r, reason);
+        if (!r->done && !atomic_load(&b->stopping)) {
+            kl_log(KL_LOG_WARN, "backup",
+                   "could not update the recovery file in backup_dir why=%s hint=\"it is tried "
+                   "again; keep the previous seal until then\"",
+                   reason);
+        }
+        r->retry_us = now_us() + r->pause_us;
+        r->pause_us = r->pause_us < AGAIN_MS * UINT64_C(500) ? 2 * r->pause_us : r->pause_us;
+    }
+    atomic_store(&r->busy, false);
+}
+
+static void start_refresh(struct kl_backups *b)
+{
+    struct refresher *r = &b->refresher;
+
+    if (now_us() < b->refresh_us || atomic_exchange(&r->busy, true)) {
+        return;
+    }
+    b->refresh_us = now_us() + REFRESH_US;
+    r->job = (struct kl_job){.run = refresh};
+    if (kl_pool_submit(b->pool, &r->job) != KL_OK) {
+        atomic_store(&r->busy, false);
+    }
+}
+
+/* ---- the next backup ---- */
+
+/* Returns a slot if a backup may begin now, and notes in `search` which vaults are being backed up.
+ * The group that was served last lets the others go first, once. */
+static struct slot *free_slot(struct kl_backups *b, const struct kl_group *group,
+                              struct search *search)
+{
+    const uint64_t at_us = now_us();
+    struct slot *found = NULL;
+    bool may;
+
+    (void)pthread_mutex_lock(&b->lock);
+    may = at_us >= b->rest_us;
+    for (size_t i = 0; i < SLOTS; i++) {
+        struct slot *s = &b->slots[i];
+
+        if (s->busy) {
+            search->running[search->running_n++] = s->due.vault_id;
+            may = may && at_us - s->begun_us >= ALONE_US;
+        } else {
+            found = s;
+        }
+    }
+    (void)pthread_mutex_unlock(&b->lock);
+    if (!may || found == NULL) {
+        return NULL;
+    }
+    if (group == b->last) {
+        b->last = NULL;
+        return NULL;
+    }
+    return found;
 }
 
 void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads)
 {
     const struct kl_clock *clock = b->options.clock;
-    struct due due = {.group = group};
-    struct kl_read read;
+    struct search search = {.running_n = 0};
+    struct slot *s;
 
     look_at_failing(b, group);
-    if (!leads || !is_time(b, group) || kl_group_read_local(group, &read) != KL_OK) {
+    if (atomic_load(&b->stopping)) {
         return;
     }
-    if (kl_core_actions(&read.view, clock->wall_ms(clock->ctx), take, &due) != KL_OK) {
-        due.due_ms = 0;
-    }
-    kl_group_read_local_end(group, &read);
-    if (due.due_ms == 0) {
+    start_refresh(b);
+    s = leads ? free_slot(b, group, &search) : NULL;
+    if (s == NULL || !find_due(group, clock->wall_ms(clock->ctx), &search)) {
         return;
     }
     (void)pthread_mutex_lock(&b->lock);
-    b->busy = true;
+    s->busy = true;
     (void)pthread_mutex_unlock(&b->lock);
     b->last = group;
-    b->due = due;
-    b->job = (struct kl_job){.run = run};
-    if (kl_pool_submit(b->pool, &b->job) != KL_OK) {
-        settled(b, false);
+    s->due = search.due;
+    s->begun_us = now_us();
+    s->job = (struct kl_job){.run = run};
+    if (kl_pool_submit(b->pool, &s->job) != KL_OK) {
+        settled(s, false);
     }
 }
 
@@ -427,7 +592,11 @@ enum kl_status kl_backups_new(const struct kl_backups_options *options, struct k
     }
     b->options = *options;
     (void)pthread_mutex_init(&b->lock, NULL);
-    st = kl_pool_new_slow("kluis-backup", 1, 1, &b->pool);
+    b->refresher.b = b;
+    for (size_t i = 0; i < SLOTS; i++) {
+        b->slots[i].b = b;
+    }
+    st = kl_pool_new_slow("kluis-backup", SLOTS + 1, SLOTS + 1, &b->pool);
     if (st != KL_OK) {
         kl_backups_free(b);
         return st;

@@ -2,6 +2,9 @@
  * Scheduled backups: whoever leads a group of vaults sees to those that are due, one after the other. Each is a run of a program,
  * `kluis backup run` into the directory that the configuration names, or the program that it names instead. The state says what
  * is due, and the backup that was made moves it on; so a new leader goes on, and nothing is taken for a backup that is none.
+ *
+ * A backup that takes longer than ten seconds no longer holds up the next one: up to four run at a time. Each node also keeps the
+ * recovery file in its backup_dir up to date when the keyring changes.
  */
 #ifndef KL_NODE_BACKUPS_H
 #define KL_NODE_BACKUPS_H
@@ -28,7 +31,7 @@ void kl_backups_configure(struct kl_backups *b, const struct kl_config *config);
 void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads);
 /* So many were made here, and so many vaults have had none since one failed here. Any thread. */
 void kl_backups_counts(struct kl_backups *b, uint64_t *made, uint64_t *failing);
-/* Ends the program that runs, within 15 seconds. No tick may come any more; a proposal may still come back. */
+/* Ends the programs that run, within 15 seconds. No tick may come any more; a proposal may still come back. */
 void kl_backups_stop(struct kl_backups *b);
 void kl_backups_free(struct kl_backups *b); /* stopped before; NULL is allowed */
 
