@@ -684,6 +684,17 @@ static void say_retired(struct kl_cli *cli, const struct kl_recovery_file *file,
     kl_pb_wipe_free(&status->base, &kl_pb_allocator);
 }
 
+static void list_keys(const struct kl_cli *cli, const struct kl_recovery_file *file)
+{
+    (void)fputs("hint: the file holds these keys, oldest first, for --key-id:\n", cli->world->err);
+    for (size_t i = 0; i < file->keys_n; i++) {
+        char id[KL_ID_HEX_LEN + 1];
+
+        kl_hex_encode(kl_recovery_key(file, i), KL_ID_LEN, id);
+        (void)fprintf(cli->world->err, "  %s\n", id);
+    }
+}
+
 int kl_cli_operator_import_recovery(struct kl_cli *cli)
 {
     const struct kl_cli_args *a = &cli->args;
@@ -700,6 +711,9 @@ int kl_cli_operator_import_recovery(struct kl_cli *cli)
                ? change_without_witnesses(cli, "/kluis.v1.Recovery/Import", &request,
                                           &kluis__v1__recovery_import_response__descriptor)
                : code;
+    if (code == KL_CLI_BAD_INPUT && strstr(kluis_last_error(), "key_id") != NULL) {
+        list_keys(cli, &file);
+    }
     if (code != KL_CLI_OK) {
         return code;
     }
