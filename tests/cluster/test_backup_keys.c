@@ -113,6 +113,8 @@ TEST(backup_keys, import_keeps_the_effect_of_retiring)
     SAYS(&s, 5, "proof",
          "echo no | kluis operator import-recovery --proof-file - --file after -d shares");
 
+    SAYS(&s, 7, "the file holds these keys", IMPORT "--file after -d shares --key-id first");
+
     /* An older copy still holds the retired key. */
     DOES(&s, IMPORT "--file before --directory shares --key-id $(cat first-key)");
     DOES(&s, "kluis secret restore --vault-name other --file db.blob");

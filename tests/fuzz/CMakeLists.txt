@@ -31,6 +31,7 @@ kluis_fuzz(peer LINK kl_raft)
 kluis_fuzz(share LINK kl_crypto)
 kluis_fuzz(blob LINK kl_crypto)
 kluis_fuzz(box LINK kl_crypto)
+kluis_fuzz(recovery LINK kl_crypto)
 # These look for primes and derive keys: fewer of each.
 kluis_fuzz(key MUTATIONS 200 LINK kl_crypto)
 kluis_fuzz(certificate MUTATIONS 200 LINK kl_crypto)
