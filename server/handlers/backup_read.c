@@ -9,6 +9,7 @@
 
 #include "common/key_box.h"
 #include "server/core/keys.h"
+#include "server/handlers/recovery.h"
 
 #include <stdio.h>
 #include <strings.h>
@@ -475,7 +476,7 @@ enum kl_status kl_backup_open(struct kl_call *call, ProtobufCBinaryData head, co
     }
     return st == KL_OK || st == KL_NO_MEMORY
                ? st
-               : kl_call_field(call, st, "head", kl_status_info(st)->text);
+               : kl_call_field(call, st, "head", kl_backup_refusal(st));
 }
 
 struct begin_state {
