@@ -12,6 +12,7 @@ kluis_unit(test_raft_pin lab.c lab_disk.c pin_test.c LINK kl_raft)
 kluis_unit(test_raft_placement lab.c lab_disk.c placement_test.c LINK kl_raft)
 kluis_unit(test_raft_request_ids request_ids_test.c LINK kl_raft)
 kluis_unit(test_raft_segment segment_test.c LINK kl_raft)
+kluis_unit(test_raft_space lab.c lab_disk.c space_test.c LINK kl_raft)
 kluis_unit(test_raft_wio wio_test.c LINK kl_raft)
 
 # Measures, by hand.
