@@ -57,6 +57,20 @@ enum kl_status kl_load_current(struct kl_txn *txn, const Kluis__Store__ObjectRec
     return st == KL_NOT_FOUND ? KL_CORRUPT : st;
 }
 
+/* Loads the current version for a caller's command. A purged object that has come back (strays.h) has none. From level 11 on
+ * that refuses the command, because a fault would stop the node again at each start. */
+static enum kl_status find_current(struct kl_txn *txn, const Kluis__Store__ObjectRecord *object,
+                                   Kluis__Store__VersionRecord **current, struct kl_outcome *out)
+{
+    enum kl_status st;
+
+    if (kl_log_level(txn) < KL_LEVEL_11 || !kl_is_id(object->current_version)) {
+        return kl_load_current(txn, object, current);
+    }
+    st = kl_version_load(txn, object->object_id, object->current_version, current);
+    return st == KL_NOT_FOUND ? kl_refuse(out, KL_CORRUPT, NULL) : st;
+}
+
 void kl_object_named(const struct kl_txn *txn, Kluis__Store__ObjectRecord *object, char *name)
 {
     if (kl_log_level(txn) >= KL_LEVEL_3 && object->name[0] == 0) {
@@ -329,12 +343,12 @@ enum kl_status kl_apply_object_update(struct kl_txn *txn, const Kluis__Log__Comm
         return kl_refuse(out, KL_NOT_FOUND, NULL);
     }
     st = op->version_id.len == 0
-             ? kl_load_current(txn, t.object, &version)
+             ? find_current(txn, t.object, &version, out)
              : kl_version_load(txn, t.object->object_id, op->version_id, &version);
     if (st == KL_NOT_FOUND) {
         return kl_refuse(out, KL_NOT_FOUND, "version");
     }
-    if (st != KL_OK) {
+    if (st != KL_OK || version == NULL) {
         return st;
     }
     merge_update(op, version->meta);
@@ -387,12 +401,12 @@ enum kl_status kl_apply_object_delete(struct kl_txn *txn, const Kluis__Log__Comm
     }
     st = kl_txn_day(txn, &day_ms);
     if (st == KL_OK) {
-        st = kl_load_current(txn, t.object, &current);
+        st = find_current(txn, t.object, &current, out);
     }
-    if (st == KL_OK) {
+    if (st == KL_OK && current != NULL) {
         st = kl_object_schedule(txn, t.vault, op->kind, op->name, t.object, NULL, 0);
     }
-    if (st != KL_OK) {
+    if (st != KL_OK || current == NULL) {
         return st;
     }
     t.object->deleted_ms = txn->time_ms;
@@ -425,8 +439,8 @@ enum kl_status kl_apply_object_recover(struct kl_txn *txn, const Kluis__Log__Com
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }
-    st = kl_load_current(txn, t.object, &current);
-    if (st != KL_OK) {
+    st = find_current(txn, t.object, &current, out);
+    if (st != KL_OK || current == NULL) {
         return st;
     }
     st = kl_object_schedule(txn, t.vault, op->kind, op->name, t.object, current->meta->attributes,

@@ -43,7 +43,12 @@ enum kl_status kl_apply_object_policy(struct kl_txn *txn, const Kluis__Log__Comm
     if (t.object == NULL || t.object->deleted_ms != 0) {
         return kl_refuse(out, KL_NOT_FOUND, NULL);
     }
-    st = kl_load_current(txn, t.object, &current);
+    st = kl_is_id(t.object->current_version)
+             ? kl_version_load(txn, t.object->object_id, t.object->current_version, &current)
+             : KL_CORRUPT;
+    if (st == KL_NOT_FOUND) { /* a purged object has come back (strays.h) */
+        return kl_log_level(txn) >= KL_LEVEL_11 ? kl_refuse(out, KL_CORRUPT, NULL) : KL_CORRUPT;
+    }
     if (st != KL_OK) {
         return st;
     }

@@ -93,6 +93,9 @@ TEST(strays, a_purged_object_is_live_again)
     check_found(&w, "", 0);
     bring_back(&w, &s);
     check_found(&w, "object vault/db;", 0);
+    CHECK_STATUS(world_apply(&w, object_delete("vault", "db")),
+                 KL_CORRUPT); /* refused, and no fault */
+    CHECK_STATUS(world_apply(&w, object_update("vault", "db")), KL_CORRUPT);
     CHECK_OK(world_apply(&w, object_set("vault", VAULT, "db", 12, 104)));
     CHECK_OK(world_apply(&w, object_delete("vault", "db")));
     CHECK_OK(world_apply(&w, object_purge("vault", "db")));
@@ -112,6 +115,7 @@ TEST(strays, a_purged_object_is_deleted_again)
     CHECK_OK(world_apply(&w, object_purge("vault", "z")));
     bring_back(&w, &s);
     check_found(&w, "deleted vault/z;", 0);
+    CHECK_STATUS(world_apply(&w, object_recover("vault", "z")), KL_CORRUPT);
     CHECK_OK(world_apply(&w, object_purge("vault", "z")));
     check_found(&w, "", 0);
     world_done(&w);
