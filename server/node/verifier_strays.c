@@ -1,0 +1,66 @@
+/* Looks for deleted records that came back (server/core/strays.h), and logs what to do about each. */
+#include "server/node/verifier_impl.h"
+
+#include "server/core/strays.h"
+#include "server/runtime/log.h"
+
+enum { STEP_RECORDS = 4096, LOGGED_MAX = 100 };
+
+struct report {
+    unsigned group;
+    uint64_t n;
+};
+
+static void log_stray(void *arg, const struct kl_stray *stray)
+{
+    static const char *const kinds[] = {"vault", "secret", "key", "certificate"};
+    static const char *const texts[] = {
+        [KL_STRAY_VAULT] = "a purged vault has come back as a deleted one",
+        [KL_STRAY_OBJECT] = "a purged object has come back without its versions",
+        [KL_STRAY_DELETED_OBJECT] = "a purged object has come back as a deleted one",
+        [KL_STRAY_VERSION] = "an object has another number of versions than it should",
+    };
+    struct report *r = arg;
+
+    if (r->n++ < LOGGED_MAX) {
+        kl_log(
+            KL_LOG_ERROR, "verify",
+            "%s; see \"Records that came back\" in kluisd(8) group=%u vault=%s kind=%s name=\"%s\"",
+            texts[stray->what], r->group, stray->vault,
+            stray->kind <= KL_KIND_CERTIFICATE ? kinds[stray->kind] : "unknown", stray->name);
+    }
+}
+
+enum kl_status kl_verifier_strays(struct kl_verifier *v, struct kl_group *group, uint64_t *count)
+{
+    struct report r = {.group = kl_group_id(group)};
+    struct kl_stray_walk walk = {.done = false};
+    enum kl_status st = KL_OK;
+    uint64_t orphans = 0;
+
+    while (st == KL_OK && !walk.done) {
+        const uint64_t began_us = kl_verifier_now_us();
+        struct kl_read read;
+
+        st = kl_group_read_local(group, &read);
+        if (st == KL_OK) {
+            st = kl_core_strays(&read.view, &walk, STEP_RECORDS, log_stray, &r);
+            st = st == KL_OK && walk.done ? kl_core_orphans(&read.view, &orphans) : st;
+            kl_group_read_local_end(group, &read);
+        }
+        if (st == KL_OK && !kl_verifier_throttle(v, began_us)) {
+            st = KL_CANCELLED;
+        }
+    }
+    if (st != KL_OK) {
+        return st;
+    }
+    if (orphans != 0) {
+        kl_log(KL_LOG_WARN, "verify",
+               "records of purged vaults have come back, but no call can reach them; see \"Records "
+               "that came back\" in kluisd(8) group=%u count=%llu",
+               r.group, (unsigned long long)orphans);
+    }
+    *count = r.n;
+    return KL_OK;
+}
