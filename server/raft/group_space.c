@@ -19,7 +19,6 @@
 enum {
     PATIENCE_ELECTIONS = 2, /* proposals wait so many election timeouts for a successor or space */
     NOTICE_TICKS = 2, /* a follower whose disk has filled too reports it within so many ticks */
-    SHRED_AFTER_MS = 2000, /* on the reserve: from a purge to its round, and between attempts */
 };
 
 static uint64_t timeout_us(const struct kl_group *g)
@@ -66,7 +65,7 @@ void kl_group_room_changed(struct kl_group *g)
 
 static void hurry_shredding(struct kl_group *g, uint64_t now)
 {
-    const uint64_t after_us = (uint64_t)SHRED_AFTER_MS * 1000;
+    const uint64_t after_us = (uint64_t)KL_SHRED_FULL_MS * 1000;
     struct kl_shred *s = &g->shred;
 
     if (s->step == KL_SHRED_IDLE && s->owed != 0 && now - s->since_us >= after_us) {

@@ -20,6 +20,8 @@ enum {
     INSTANCES = 2,
     KEPT = KL_STORE_WRITE_BUFFER + (1 << 20), /* opening writes the log into a table */
     WORKING_MIN = 1 << 20, /* free bytes without which a full instance stays full */
+    MERGE_PART =
+        4, /* a merge may cover 1/4 of the free space: it also rewrites tables at its ends */
 };
 
 static bool ballast_path(const struct level *l, char path[PATH_MAX])
@@ -147,4 +149,63 @@ bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed)
         probe(s, levels[i]);
     }
     return true;
+}
+
+/* ---- merges that fit ---- */
+
+static uint64_t merge_max(const struct level *l)
+{
+    const uint64_t part = free_bytes(l) / MERGE_PART;
+
+    return part > KL_STORE_MERGE_MIN ? part : KL_STORE_MERGE_MIN;
+}
+
+static uint64_t size_between(struct level *l, struct kl_bytes from, struct kl_bytes to)
+{
+    const char *begin = chars(from);
+    const char *end = chars(to);
+    uint64_t size = 0;
+
+    if (kl_level_enter(l) == KL_OK) {
+        leveldb_approximate_sizes(l->db, 1, &begin, &from.len, &end, &to.len, &size);
+        kl_level_leave(l);
+    }
+    return size;
+}
+
+bool kl_level_merge_fits(struct level *l, struct kl_bytes from, struct kl_bytes to)
+{
+    return size_between(l, from, to) <= merge_max(l);
+}
+
+void kl_level_merge_trim(struct level *versions, struct kl_batch *keys)
+{
+    static const uint8_t behind[] = {KL_STORE_LARGE + 1};
+    struct kl_bytes first = {NULL, 0};
+    struct kl_bytes key;
+    struct kl_bytes none;
+    enum kl_batch_op op;
+    uint64_t most;
+    size_t count = 0;
+    size_t pos = 0;
+
+    if (versions == NULL) {
+        return;
+    }
+    most = merge_max(versions);
+    for (size_t at = 0; kl_batch_next(keys, &pos, &op, &key, &none); at = pos, count++) {
+        if (!is_large(key)) {
+            continue;
+        }
+        if (first.ptr == NULL) {
+            first = key;
+            if (size_between(versions, first, kl_bytes_of(behind, sizeof behind)) <= most) {
+                return; /* the usual case, without a question for each key */
+            }
+        } else if (size_between(versions, first, key) > most) {
+            keys->ops.len = at;
+            keys->count = count;
+            return;
+        }
+    }
 }

@@ -21,4 +21,14 @@
  */
 bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed);
 
+/* For the store's own files. A merge writes its new tables before it removes the old ones, so on a
+ * nearly full disk it has to cover a narrow range of keys. */
+struct level;
+
+/* Returns true if the free space is ample for merging the tables between two keys. */
+bool kl_level_merge_fits(struct level *l, struct kl_bytes from, struct kl_bytes to);
+/* Shortens a batch of ordered keys until kl_level_merge_fits() holds for its large records. At least
+ * one key stays. versions may be NULL. */
+void kl_level_merge_trim(struct level *versions, struct kl_batch *keys);
+
 #endif
