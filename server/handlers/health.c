@@ -23,7 +23,7 @@ enum kl_status kl_plan_health_check(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__HealthCheckRequest *req = (const void *)call->request;
     Kluis__V1__HealthCheckResponse *r;
-    struct kl_problem worst = {.present = false};
+    struct kl_probe probe = {.unready = false};
 
     plan->step = KL_STEP_REPLY;
     if (!known_service(req->service)) {
@@ -34,11 +34,9 @@ enum kl_status kl_plan_health_check(struct kl_call *call, struct kl_plan *plan)
         return KL_NO_MEMORY;
     }
     if (call->node->problems != NULL) {
-        call->node->problems(call->node->ctx, kl_problem_keep_worst, &worst);
+        call->node->problems(call->node->ctx, kl_probe_add, &probe);
     }
-    r->status = worst.present && worst.severity == KL_SEVERITY_CRITICAL
-                    ? KLUIS__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__NOT_SERVING
-                    : KLUIS__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__SERVING;
-    return kl_pb_string(&r->reason,
-                        worst.present && worst.severity != KL_SEVERITY_NOTICE ? worst.message : "");
+    r->status = probe.unready ? KLUIS__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__NOT_SERVING
+                              : KLUIS__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__SERVING;
+    return kl_pb_string(&r->reason, probe.reason);
 }

@@ -11,6 +11,8 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdio.h>
+#include <string.h>
 
 enum { KL_PROBLEM_TEXT_LEN = 256 };
 
@@ -42,14 +44,28 @@ static inline const char *kl_severity_name(enum kl_severity severity)
                                              : "notice";
 }
 
-/* A kl_problem_fn that keeps the first of the most severe problems in the struct kl_problem at
- * `worst`, whose `present` must be false to begin with. */
-static inline void kl_problem_keep_worst(void *worst, const struct kl_problem *problem)
-{
-    struct kl_problem *kept = worst;
+/* The answer to a probe. Zeroed, it is that of a node without problems. */
+struct kl_probe {
+    bool unready;
+    /* The first critical problem and all warnings: a full disk may be why a group is behind. */
+    char reason[KL_PROBLEM_TEXT_LEN];
+};
 
-    if (problem->present && (!kept->present || problem->severity < kept->severity)) {
-        *kept = *problem;
+/* A kl_problem_fn that adds a problem to the struct kl_probe at `arg`. */
+static inline void kl_probe_add(void *arg, const struct kl_problem *problem)
+{
+    struct kl_probe *probe = arg;
+    const bool critical = problem->severity == KL_SEVERITY_CRITICAL;
+    const size_t used = strlen(probe->reason);
+
+    if (!problem->present || problem->severity == KL_SEVERITY_NOTICE ||
+        (critical && probe->unready)) {
+        return;
+    }
+    probe->unready = probe->unready || critical;
+    if (snprintf(probe->reason + used, sizeof probe->reason - used, "%s%s", used == 0 ? "" : "; ",
+                 problem->message) < 0) {
+        probe->reason[used] = '\0';
     }
 }
 

@@ -19,19 +19,16 @@ struct kl_monitor {
 /* Under the lock. The health model needs the node's parts, which only exist while attached. */
 static bool is_ready(const struct kl_monitor *m, char *why, size_t why_len)
 {
-    struct kl_problem worst = {.present = false};
+    struct kl_probe probe = {.unready = false};
 
     if (m->survey == NULL) {
         (void)snprintf(why, why_len, "the node is %s",
                        atomic_load(&m->node->stopping) ? "stopping" : "starting");
         return false;
     }
-    kl_node_problems(m->node, kl_problem_keep_worst, &worst);
-    if (!worst.present || worst.severity != KL_SEVERITY_CRITICAL) {
-        return true;
-    }
-    (void)snprintf(why, why_len, "%.*s", (int)why_len - 1, worst.message);
-    return false;
+    kl_node_problems(m->node, kl_probe_add, &probe);
+    (void)snprintf(why, why_len, "%.*s", (int)why_len - 1, probe.reason);
+    return !probe.unready;
 }
 
 static bool on_ready(void *arg, char *why, size_t why_len)
