@@ -1,6 +1,7 @@
 /*
  * kluis vault backup, kluis vault restore, kluis backup verify, kluis backup revocation
  */
+#include "client/cli/job.h"
 #include "client/cli/object.h"
 
 #include <string.h>
@@ -119,7 +120,7 @@ int kl_cli_vault_backup(struct kl_cli *cli)
     }
     under_way = (struct under_way){cli, kl_cli_progress_start(cli, "backing up")};
     options.arg = &under_way;
-    st = kluis_vault_backup(cli->client, cli->args.text[KL_OPT_NAME], path, &options, &backup);
+    st = kl_cli_job_backup(cli, cli->args.text[KL_OPT_NAME], path, &options, &backup);
     kl_cli_progress_end(under_way.progress);
     if (st != KLUIS_OK) {
         return kl_cli_backup_failed(cli, st);
@@ -143,8 +144,8 @@ int kl_cli_vault_restore(struct kl_cli *cli)
         return code;
     }
     under_way.progress = kl_cli_progress_start(cli, "restoring");
-    st = kluis_vault_restore(cli->client, cli->args.text[KL_OPT_FILE], cli->args.text[KL_OPT_NAME],
-                             &options, &vault);
+    st = kl_cli_job_restore(cli, cli->args.text[KL_OPT_FILE], cli->args.text[KL_OPT_NAME], &options,
+                            &vault);
     kl_cli_progress_end(under_way.progress);
     if (st != KLUIS_OK) {
         return kl_cli_backup_failed(cli, st);

@@ -9,6 +9,7 @@
  * on a vault, so that one which hangs does not delay the other vaults.
  */
 #include "client/cli/cli.h"
+#include "client/cli/job.h"
 #include "common/names.h"
 
 #include <dirent.h>
@@ -228,7 +229,7 @@ static int back_up(struct run *r, const char *vault)
 
     r->vault = vault;
     r->progress = kl_cli_progress_start(r->cli, "backing up");
-    st = kluis_vault_backup(r->cli->client, vault, path, &options, &backup);
+    st = kl_cli_job_backup(r->cli, vault, path, &options, &backup);
     kl_cli_progress_end(r->progress);
     if (r->listed && (st == KLUIS_VAULT_NOT_FOUND || st == KLUIS_VAULT_DELETED)) {
         return KL_CLI_OK;
@@ -241,6 +242,7 @@ static int back_up(struct run *r, const char *vault)
         (void)fprintf(r->cli->world->err, "kluis: there is no new backup of vault %s\n", vault);
     }
     if (st == KLUIS_IO) { /* the disk may be full: what has come so far would keep others off it */
+        (void)kluis_vault_backup_cancel(r->cli->client, vault, path);
         (void)unlink(path_in(r, BEGUN, vault, ".part"));
         (void)unlink(path_in(r, BEGUN, vault, ".part.at"));
     }

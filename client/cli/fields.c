@@ -22,6 +22,7 @@ static json_t *vault_sample(bool deleted)
         .last_backup_ms = 1000,
         .version_deletion = true,
         .restore_left_out = 1,
+        .restore_expires_ms = 1000,
     };
 
     return kl_cli_vault_json(&vault);

@@ -41,6 +41,7 @@ kluis_cluster_test(test_cluster_backup test_cluster_backup.c)
 kluis_cluster_test(test_backup_keys test_backup_keys.c shell.c)
 kluis_cluster_test(test_outcomes test_outcomes.c shell.c)
 kluis_cluster_test(drill_all_lost drill_all_lost.c shell.c) # also: deploy/drill all-lost
+kluis_cluster_test(test_abandoned test_abandoned.c)
 kluis_cluster_test(test_events test_events.c)
 kluis_cluster_test(test_schedule test_schedule.c)
 kluis_cluster_test(test_watch test_watch.c)
