@@ -55,13 +55,16 @@ static void await_status(struct cluster *c, bool reported)
 /* A restored vault with a certificate and a deleted secret must not look like a stray. */
 static void add_sound_records(struct cluster *c)
 {
+    static char policy[sizeof out];
     char file[PATH_MAX];
 
     (void)snprintf(file, sizeof file, "%s/backup", cluster_dir(c));
     CHECK_EQ(CLI(c, "vault", "create", "--name", "sound"), 0);
     CHECK_EQ(CLI(c, "vault", "create", "--name", "copy"), 0);
-    CHECK_EQ(CLI(c, "certificate", "create", "--vault-name", "sound", "--name", "web", "--subject",
-                 "CN=web"),
+    CHECK_EQ(CLI(c, "certificate", "get-default-policy"), 0);
+    memcpy(policy, out, sizeof policy);
+    CHECK_EQ(CLI(c, "certificate", "create", "--vault-name", "sound", "--name", "web", "--policy",
+                 policy),
              0);
     for (unsigned i = 0; i < 2; i++) {
         CHECK_EQ(CLI(c, "secret", "set", "--vault-name", "sound", "--name", "db", "--value", "x"),
