@@ -209,6 +209,14 @@ static bool shredding_is_blocked(struct check *c)
     return waited_us > (why == NULL ? within_us : within_us / 8 * 3);
 }
 
+static bool has_strays(struct check *c)
+{
+    struct kl_verified found;
+
+    kl_verifier_findings(c->node->verifier, c->replica->at, &found);
+    return found.strays != 0;
+}
+
 /* ---- the table ---- */
 
 enum scope {
@@ -257,6 +265,9 @@ static const struct kind {
     {"shredding_blocked", KL_SEVERITY_WARNING, REPLICAS, shredding_is_blocked,
      "cannot shred purged data yet",
      "Let the backup end, or free disk space; see kluis vault purge-status and the node's log."},
+    {"stray_records", KL_SEVERITY_WARNING, REPLICAS, has_strays,
+     "holds purged records that came back",
+     "The node's log names them; see \"Records that came back\" in kluisd(8)."},
     {"peer_disconnected", KL_SEVERITY_NOTICE, NODE, lacks_peer, "another node is not connected",
      "Check that node's process, its peer_address and its certificate."},
     {"not_voting", KL_SEVERITY_NOTICE, REPLICAS, does_not_vote, "has no vote from this node yet",

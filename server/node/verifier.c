@@ -289,6 +289,24 @@ static enum kl_status read_tables(struct kl_verifier *v, struct kl_group *group,
     return st;
 }
 
+/* A finding is checked again soon, so that it ends when the operator has removed the records. */
+static void check_strays(struct kl_verifier *v, size_t i, struct kl_group *group)
+{
+    struct replica *r = &v->replicas[i];
+    uint64_t count = 0;
+
+    if (kl_verifier_strays(v, group, &count) != KL_OK) {
+        r->tables_due_us = due_us(v, AGAIN_MS);
+        return;
+    }
+    if (count != 0) {
+        r->tables_due_us = due_us(v, AGAIN_MS);
+    }
+    (void)pthread_mutex_lock(&v->lock);
+    r->found.strays = count;
+    (void)pthread_mutex_unlock(&v->lock);
+}
+
 /* Damage is reported and does not stop the node: it may be the only one, and what is intact can still be backed up. */
 static void check_tables(struct kl_verifier *v, size_t i, struct kl_group *group)
 {
@@ -306,6 +324,9 @@ static void check_tables(struct kl_verifier *v, size_t i, struct kl_group *group
     r->found.damaged = st == KL_CORRUPT;
     r->found.tables_us = kl_verifier_now_us();
     (void)pthread_mutex_unlock(&v->lock);
+    if (st == KL_OK) {
+        check_strays(v, i, group); /* it would stop the node at a damaged table */
+    }
     if (st == KL_CORRUPT && !known) {
         kl_log(
             KL_LOG_ERROR, "verify",

@@ -25,7 +25,8 @@ enum kl_replica_verdict {
 struct kl_verified {
     /* Monotonic: when the last comparison and the last read of all tables ended, or else when the node started. */
     uint64_t compared_us, tables_us;
-    bool damaged; /* a table file of this node's replica cannot be read */
+    bool damaged;    /* a table file of this node's replica cannot be read */
+    uint64_t strays; /* deleted records that have come back in it */
     size_t differing_n;
     struct kl_differing {
         uint64_t node_id;
