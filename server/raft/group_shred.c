@@ -226,11 +226,13 @@ static void store_done(void *arg)
                s->status == KL_NO_MEMORY) {
         const char *why = s->status == KL_UNAVAILABLE ? "a backup or another node still reads it"
                                                       : kl_status_info(s->status)->text;
+        const uint64_t wait_us =
+            g->space.on_reserve ? KL_SHRED_FULL_MS * UINT64_C(1000) : part_us(g, 16);
 
-        s->retry_us = kl_group_now_us(g) + part_us(g, 16);
+        s->retry_us = kl_group_now_us(g) + wait_us;
         kl_log(s->status == KL_UNAVAILABLE ? KL_LOG_INFO : KL_LOG_WARN, "raft",
                "what was purged cannot leave the disk yet group=%u reason=\"%s\" again_in_s=%llu",
-               (unsigned)g->options.id, why, (unsigned long long)part_us(g, 16) / 1000000);
+               (unsigned)g->options.id, why, (unsigned long long)wait_us / 1000000);
         kl_group_overdue_give_up(g, why);
     } else if (s->status != KL_OK) {
         kl_group_fatal(g, "destroying what was purged from the store below %s failed: %s",

@@ -28,6 +28,7 @@
 
 #include "server/store/background.h"
 #include "server/store/leveldb_files.h"
+#include "server/store/reserve.h"
 
 #include "common/alloc.h"
 
@@ -447,7 +448,8 @@ static bool is_worth_it(struct store *s, struct kl_bytes first, struct kl_bytes 
     (void)pthread_mutex_lock(&s->writing);
     mean = s->fresh_n == 0 ? 1024 : s->fresh_bytes / s->fresh_n;
     (void)pthread_mutex_unlock(&s->writing);
-    return size <= KL_STORE_MERGE_MAX && n * mean >= size / 4 && n * mean >= KL_STORE_MERGE_MIN;
+    return size <= KL_STORE_MERGE_MAX && n * mean >= size / 4 && n * mean >= KL_STORE_MERGE_MIN &&
+           kl_level_merge_fits(l, first, last);
 }
 
 static enum kl_status keep_key(struct kl_buf *to, struct kl_bytes key)
@@ -522,6 +524,7 @@ static enum kl_status list_removable(struct store *s, struct kl_batch *keys)
     st = kl_store_needs(s, NULL, &greatest);
     if (st == KL_OK && greatest.len != 0) {
         st = list_gone(s, kl_buf_bytes(&greatest), KL_STORE_REMOVED_MAX, keys);
+        kl_level_merge_trim(atomic_load(&s->versions), keys);
     }
     kl_buf_wipe(&greatest);
     return st;

@@ -22,6 +22,7 @@
  * In "versions" a removed record is deleted. The greatest cannot be: main needs its key. It is emptied, and goes when there is
  * a greater one.
  */
+#include "server/store/reserve.h"
 #include "server/store/separate_impl.h"
 
 /* ---- writing once more ---- */
@@ -154,7 +155,7 @@ static enum kl_status merge(struct level *l, const struct kl_batch *keys, bool l
         if (large_only && !is_large(key)) {
             continue;
         }
-        if (first.ptr != NULL && !is_near(l, last, key)) {
+        if (first.ptr != NULL && (!is_near(l, last, key) || !kl_level_merge_fits(l, first, key))) {
             st = kl_kv_compact(&l->kv, first, last);
             first.ptr = NULL;
         }
@@ -338,6 +339,7 @@ enum kl_status kl_store_shred(struct kl_kv *kv, bool *more)
     (void)pthread_mutex_unlock(&s->writing);
     st = list_owed(s, KL_STORE_SHRED_STEP, &round, &keys);
     if (st == KL_OK && keys.count != 0 && round < current) {
+        kl_level_merge_trim(atomic_load(&s->versions), &keys);
         st = destroy(s, round, &keys);
         *more = st == KL_OK;
     } else if (st == KL_OK && current != 0 && !atomic_load(&s->noted)) {
