@@ -252,7 +252,7 @@ static const struct kind {
     {"purge_overdue", KL_SEVERITY_CRITICAL, REPLICAS, withholds, "first destroys what was purged",
      "Wait; this takes 30 seconds at most."},
     {"disk_full", KL_SEVERITY_WARNING, NODE, disk_is_full, "no disk space",
-     "Free space in the file system of data_dir, or enlarge it."},
+     "Free space in the file system of data_dir, enlarge it, or delete and purge data."},
     {"audit_losing", KL_SEVERITY_WARNING, NODE, audit_loses,
      "the audit trail cannot be written, so records are lost",
      "Free space for audit_file, or repair the other destinations in audit_to."},

@@ -37,7 +37,8 @@ void kl_node_watch_space(struct kl_node *node)
         node->disk_rounds = 0;
         if (full) {
             kl_log(KL_LOG_ERROR, "node",
-                   "no disk space: nothing can be written here until there is some data_dir=%s",
+                   "no disk space: enlarge the disk, or delete and purge what is no longer needed "
+                   "data_dir=%s",
                    node->config.data_dir);
         } else {
             kl_log(KL_LOG_INFO, "node", "there is disk space again data_dir=%s",
