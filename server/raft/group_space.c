@@ -294,6 +294,7 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     case KLUIS__LOG__COMMAND__OP_OUTBOX_DONE:
     /* A purge may need a role assignment, an approval or the revocation of backups. */
     case KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE:
+    case KLUIS__LOG__COMMAND__OP_RESTORE_FENCE:
         return true;
     case KLUIS__LOG__COMMAND__OP_STATE_PIN: /* a pinned state keeps purged records on the disk */
         return c->state_pin != NULL && c->state_pin->release;
