@@ -129,9 +129,18 @@ static enum kl_status kv_shred(struct kl_kv *kv, bool *more)
 
     return refusal != KL_OK ? refusal : kl_kv_shred(l->inner, more);
 }
-static const struct kl_kv_ops kv_ops = {kv_get,      kv_scan,     kv_write,       kv_flush,
-                                        kv_compact,  kv_snap_new, kv_snap_free,   kv_close,
-                                        kv_separate, kv_owes,     kv_shred_begin, kv_shred};
+static const struct kl_kv_ops kv_ops = {.get = kv_get,
+                                        .scan = kv_scan,
+                                        .write = kv_write,
+                                        .flush = kv_flush,
+                                        .compact = kv_compact,
+                                        .snap_new = kv_snap_new,
+                                        .snap_free = kv_snap_free,
+                                        .close = kv_close,
+                                        .separate = kv_separate,
+                                        .owes = kv_owes,
+                                        .shred_begin = kv_shred_begin,
+                                        .shred = kv_shred};
 
 static void path_of(const struct lab_node *n, const char *name, char out[400])
 {
@@ -163,14 +172,6 @@ static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged,
     l->staged = staged;
     *out = &l->kv;
     return KL_OK;
-}
-
-static bool store_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed)
-{
-    (void)group;
-    (void)kv;
-    (void)needed;
-    return ((struct lab_node *)ctx)->on_reserve;
 }
 
 static enum kl_status store_adopt(void *ctx, struct kl_group *group)
@@ -506,7 +507,7 @@ enum kl_status lab_node_start(struct lab *lab, unsigned id, unsigned voters)
         .store_open = store_open,
         .store_adopt = store_adopt,
         .store_drop_staged = store_drop_staged,
-        .store_on_reserve = store_on_reserve,
+        .store_on_reserve = lab_disk_on_reserve,
     };
     enum kl_status st;
 

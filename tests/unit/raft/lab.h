@@ -100,6 +100,8 @@ void lab_converge_stored(struct lab *lab);
 uint64_t lab_now_us(const struct lab *lab);
 /* For lab.c, in each turn: does a node wait for a busy disk? real: monotonic microseconds. */
 bool lab_disk_stalls(struct lab *lab, uint64_t real);
+/* For lab.c: the store_on_reserve of every group. */
+bool lab_disk_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed);
 
 /* ---- commands ---- */
 

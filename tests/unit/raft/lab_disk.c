@@ -52,3 +52,11 @@ void lab_converge_stored(struct lab *lab)
     lab_converge(lab);
     CHECK(lab_run_until(lab, all_stored, NULL, 20000));
 }
+
+bool lab_disk_on_reserve(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed)
+{
+    (void)group;
+    (void)kv;
+    (void)needed;
+    return ((struct lab_node *)ctx)->on_reserve;
+}
