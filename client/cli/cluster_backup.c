@@ -5,6 +5,7 @@
  * from the vaults that there are.
  */
 #include "client/cli/cluster.h"
+#include "client/cli/job.h"
 #include "common/archive.h"
 
 #include <errno.h>
@@ -22,6 +23,7 @@ enum { PATIENCE_S = 60 };
 struct saver {
     struct kl_cli *cli;
     struct kl_cli_progress *progress;
+    struct kl_cli_job job;
     Kluis__V1__ClusterStatusResponse *status;
     const char *path;
     char part[4096 + 8];
@@ -110,7 +112,8 @@ static enum kluis_status read_on(struct saver *s,
             const Kluis__V1__NodeStatus *node = s->status->nodes[s->node];
             void *response = NULL;
             enum kluis_status st =
-                node->removed || node->witness
+                kl_cli_job_cancelled(&s->job) ? KLUIS_CANCELLED
+                : node->removed || node->witness
                     ? KLUIS_UNAVAILABLE
                     : kl_cli_rpc(s->cli, "/kluis.v1.Cluster/BackupRead", request, false,
                                  node->client_address, 0,
@@ -120,7 +123,8 @@ static enum kluis_status read_on(struct saver *s,
                 *out = response;
                 return st;
             }
-            if (st != KLUIS_NOT_FOUND && kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
+            if (st == KLUIS_CANCELLED ||
+                (st != KLUIS_NOT_FOUND && kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE)) {
                 return st;
             }
             first = first == KLUIS_OK ? st : first;
@@ -146,7 +150,10 @@ static int read_group(struct saver *s, uint32_t group,
         enum kluis_status st = read_on(s, &request, &next);
 
         if (st != KLUIS_OK) {
-            code = kl_cli_failed(s->cli, st);
+            code = kl_cli_job_cancelled(&s->job)
+                       ? kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE,
+                                         "cancelled: %s was not written", s->path)
+                       : kl_cli_failed(s->cli, st);
             break;
         }
         s->records = before + next->records;
@@ -305,8 +312,10 @@ int kl_cli_cluster_backup(struct kl_cli *cli)
     }
     s.groups = kl_cli_must(json_array());
     s.progress = kl_cli_progress_start(cli, "backing up");
+    kl_cli_job_begin(&s.job, cli);
     code = save(&s);
     kl_cli_progress_end(s.progress);
+    kl_cli_job_end(&s.job);
     code = code == KL_CLI_OK ? print(&s) : code;
     json_decref(s.groups);
     kl_cli_status_free(s.status);

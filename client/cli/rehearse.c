@@ -3,7 +3,7 @@
  * read once more, and each object in it looked up there: of a live one the current version and how many there are, of a
  * deleted one when it is purged.
  */
-#include "client/cli/cli.h"
+#include "client/cli/job.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -14,6 +14,7 @@ enum { TOLD_MAX = 10 };
 struct rehearsal {
     struct kl_cli *cli;
     struct kl_cli_progress *progress;
+    struct kl_cli_job job;
     char vault[KL_VAULT_NAME_MAX + 1];
     bool made;
     uint64_t seen, wrong, revoked;
@@ -129,7 +130,7 @@ static void look_at(void *arg, const struct kluis_backup_object *object)
     const char *wrong = kind == NULL ? "is of a kind that this release does not know" : NULL;
     enum kluis_status st = KLUIS_OK;
 
-    if (r->code != KL_CLI_OK) {
+    if (r->code != KL_CLI_OK || kl_cli_job_cancelled(&r->job)) {
         return;
     }
     if (object->revocation[0] != '\0') {
@@ -164,12 +165,12 @@ bool kl_cli_is_rehearsal(const char *vault)
 
 static bool restored(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
 {
-    const struct rehearsal *r = arg;
+    struct rehearsal *r = arg;
 
     (void)versions;
     kl_cli_progress_at(r->progress, "%" PRIu64 " objects, %" PRIu64 " MiB restored", objects,
                        bytes >> 20);
-    return true;
+    return kl_cli_job_continues(&r->job);
 }
 
 static void made(void *arg, const char *vault)
@@ -216,10 +217,13 @@ static int rehearse(struct kl_cli *cli, const char *path, json_t *all)
     (void)snprintf(r.vault, sizeof r.vault, REHEARSAL "%08" PRIx32 "%04" PRIx32, id[0],
                    id[1] & 0xffff);
     r.progress = kl_cli_progress_start(cli, "rehearsing");
+    kl_cli_job_begin(&r.job, cli);
     st = kluis_vault_restore(cli->client, path, r.vault, &options, NULL);
     st = st == KLUIS_OK ? kluis_backup_verify(cli->client, path, look_at, &r, &backup) : st;
     kl_cli_progress_end(r.progress);
-    if (st != KLUIS_OK) {
+    if (kl_cli_job_cancelled(&r.job)) {
+        r.code = kl_cli_complain(cli, KL_CLI_UNAVAILABLE, "cancelled: %s was not rehearsed", path);
+    } else if (st != KLUIS_OK) {
         r.code = kl_cli_backup_failed(cli, st);
     } else if (r.code == KL_CLI_OK && r.wrong != 0) {
         r.code =
@@ -235,6 +239,7 @@ static int rehearse(struct kl_cli *cli, const char *path, json_t *all)
     }
     kluis_backup_free(backup);
     dropped = r.made ? drop(&r) : KL_CLI_OK;
+    kl_cli_job_end(&r.job);
     return r.code == KL_CLI_OK ? dropped : r.code;
 }
 
