@@ -31,12 +31,26 @@ groups:
       - alert: KluisProblem
         expr: >-
           kluis_problem{level!="critical",
-          kind!~"disk_full|audit_losing|peer_disconnected|certificate_expiring|backups_failing|purges_held"} == 1
+          kind!~"disk_full|audit_losing|peer_disconnected|certificate_expiring|backups_failing|purges_held|replica_outvoted|replicas_disputed|table_damaged"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}"
           description: Run kluis cluster status for the cause and for what to do.
+
+      - alert: KluisReplicaDiffers
+        expr: max by (job, group, replica) (kluis_replica_differs) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The replica of group {{ $labels.group }} on {{ $labels.replica }} differs from the others"
+          description: See "Replicas that differ" in kluisd(8).
+
+      - alert: KluisTableDamaged
+        expr: kluis_problem{kind="table_damaged"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged table file"
+          description: See "Damaged or lost disk" in kluisd(8).
 
       - alert: KluisNodeRestarting
         expr: changes(process_start_time_seconds{job=~"kluis.*"}[15m]) > 3

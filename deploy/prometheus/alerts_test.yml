@@ -71,6 +71,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kluis_replica_differs{job="kluis", instance="n1", group="1", replica="n3"}
+        values: 0x9 1+0x39 0x40
+      - series: kluis_replica_differs{job="kluis", instance="n2", group="1", replica="n3"}
+        values: 0x9 1+0x39 0x40
+      - series: kluis_problem{job="kluis", instance="n1", kind="table_damaged", level="warning"}
+        values: 0x9 1+0x39 0x40
+    alert_rule_test:
+      - {alertname: KluisReplicaDiffers, eval_time: 5m, exp_alerts: []}
+      - alertname: KluisReplicaDiffers
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kluis, group: "1", replica: n3}
+            exp_annotations:
+              summary: The replica of group 1 on n3 differs from the others
+              description: See "Replicas that differ" in kluisd(8).
+      - {alertname: KluisReplicaDiffers, eval_time: 70m, exp_alerts: []}
+      - alertname: KluisTableDamaged
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kluis, instance: n1, kind: table_damaged, level: warning}
+            exp_annotations:
+              summary: n1 has a damaged table file
+              description: See "Damaged or lost disk" in kluisd(8).
+      - {alertname: KluisTableDamaged, eval_time: 70m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - series: process_start_time_seconds{job="kluis", instance="n1"}
         values: 0+0x9 60+60x39 2400x40
     alert_rule_test:

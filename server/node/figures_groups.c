@@ -13,7 +13,8 @@ struct replica {
     char label[8];
     struct kl_group_status status;
     struct kl_group_findings found;
-    uint64_t leads, queued;
+    struct kl_verified verified;
+    uint64_t leads, queued, compared_ms, tables_ms;
 };
 
 /* Which replicas have a figure. */
@@ -40,6 +41,10 @@ static const struct figure {
     {"kluis_raft_proposals_queued", ALL, COUNT(queued), "Writes that wait to enter the log."},
     {"kluis_raft_snapshots_received_total", ALL, COUNT(status.streams_received),
      "Whole states that this replica has taken from others."},
+    {"kluis_replica_compared_age_seconds", ALL, MS(compared_ms),
+     "Time since this replica last agreed with a majority, or since the node started."},
+    {"kluis_store_verified_age_seconds", ALL, MS(tables_ms),
+     "Time since all table files were last read, or since the node started."},
     {"kluis_feature_level", SURVEYED, COUNT(found.level), "The feature level of the group."},
     {"kluis_raft_log_size_bytes", SURVEYED, COUNT(found.log_bytes), "Disk space of the log."},
     {"kluis_store_size_bytes", SURVEYED, COUNT(found.store_bytes),
@@ -120,6 +125,39 @@ static void expose_lag(struct kl_exposition *e, const struct kl_node *node,
     }
 }
 
+static bool differs(const struct replica *r, uint64_t node_id)
+{
+    for (size_t i = 0; i < r->verified.differing_n; i++) {
+        if (r->verified.differing[i].node_id == node_id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void expose_differing(struct kl_exposition *e, const struct kl_node *node,
+                             const struct replica *replicas, size_t n)
+{
+    kl_expose_family(e, "kluis_replica_differs",
+                     "1 when the state of that member differs from that of the others.");
+    for (const struct replica *r = replicas; r < replicas + n; r++) {
+        for (size_t i = 0; i < r->status.members_n; i++) {
+            const uint64_t id = r->status.members[i].node_id;
+            const int at = kl_node_position(node, id);
+
+            if (at >= 0) {
+                kl_expose_sample(e, KL_LABELS("group", r->label, "replica", node->infos[at].name),
+                                 differs(r, id));
+            }
+        }
+    }
+}
+
+static uint64_t ms_since(uint64_t at_us)
+{
+    return (kl_real_clock.mono_us(kl_real_clock.ctx) - at_us) / 1000;
+}
+
 static size_t copy_replicas(struct kl_node *node, const struct kl_findings *found,
                             struct replica *out)
 {
@@ -137,6 +175,9 @@ static size_t copy_replicas(struct kl_node *node, const struct kl_findings *foun
             r->found = found->groups[i];
             r->leads = r->status.leader_id == node->view.node_id;
             r->queued = kl_group_queued(r->group);
+            kl_verifier_findings(node->verifier, i, &r->verified);
+            r->compared_ms = ms_since(r->verified.compared_us);
+            r->tables_ms = ms_since(r->verified.tables_us);
         }
     }
     return n;
@@ -154,6 +195,7 @@ void kl_expose_groups(struct kl_exposition *e, struct kl_node *node,
     }
     n = copy_replicas(node, found, replicas);
     expose_leaders(e, node);
+    expose_differing(e, node, replicas, n);
     for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++) {
         expose_figure(e, &figures[i], replicas, n);
     }

@@ -169,14 +169,53 @@ static bool is_behind(struct check *c)
     uint64_t applied;
     uint64_t age_us;
 
-    return r->status.leader_id != 0 &&
+    return r->status.leader_id != 0 && !kl_group_quarantined(r->group) &&
            (r->status.applied_ms == 0 || kl_group_age(r->group, &applied, &age_us) != KL_OK ||
             age_us > KL_VIEW_LEASE_US);
 }
 
 static bool withholds(struct check *c)
 {
-    return kl_group_withholds(c->replica->group);
+    return kl_group_withholds(c->replica->group) && !kl_group_quarantined(c->replica->group);
+}
+
+/* The node authorizes calls by its replica of the directory. Other groups have other replicas to serve them. */
+static bool directory_is_quarantined(struct check *c)
+{
+    return c->replica->at == 0 && kl_group_quarantined(c->replica->group);
+}
+
+/* Writes the names of the nodes with this verdict into the detail. */
+static bool has_verdict(struct check *c, enum kl_replica_verdict verdict)
+{
+    struct kl_verified found;
+
+    kl_verifier_findings(c->node->verifier, c->replica->at, &found);
+    for (size_t i = 0; i < found.differing_n; i++) {
+        const int at = kl_node_position(c->node, found.differing[i].node_id);
+        const size_t used = strlen(c->detail);
+
+        if (at >= 0 && found.differing[i].verdict == verdict) {
+            (void)snprintf(c->detail + used, sizeof c->detail - used, "%s%s",
+                           used == 0 ? "on " : ", ", c->node->infos[at].name);
+        }
+    }
+    return c->detail[0] != '\0';
+}
+
+static bool has_outvoted_replica(struct check *c)
+{
+    return has_verdict(c, KL_REPLICA_OUTVOTED);
+}
+
+static bool has_disputed_replicas(struct check *c)
+{
+    return has_verdict(c, KL_REPLICA_DISPUTED);
+}
+
+static bool has_damaged_table(struct check *c)
+{
+    return kl_verifier_damaged(c->node, c->replica->status.id);
 }
 
 static bool does_not_vote(struct check *c)
@@ -243,6 +282,9 @@ static const struct kind {
     {"audit_refusing", KL_SEVERITY_CRITICAL, NODE, audit_refuses,
      "the audit trail cannot be written, so audited calls are refused",
      "Free space for audit_file, or repair the other destinations in audit_to."},
+    {"directory_quarantined", KL_SEVERITY_CRITICAL, REPLICAS, directory_is_quarantined,
+     "is quarantined here, so this node cannot authorize calls",
+     "Replace this node's data directory; see \"Replicas that differ\" in kluisd(8)."},
     {"group_closed", KL_SEVERITY_CRITICAL, GROUPS, is_closed, "is not open",
      "Look at the node's log."},
     {"no_leader", KL_SEVERITY_CRITICAL, REPLICAS, has_no_leader, "has no leader",
@@ -251,6 +293,14 @@ static const struct kind {
      "If this lasts, check the node's disk and its connection to the leader."},
     {"purge_overdue", KL_SEVERITY_CRITICAL, REPLICAS, withholds, "first destroys what was purged",
      "Wait; this takes 30 seconds at most."},
+    {"replica_outvoted", KL_SEVERITY_WARNING, REPLICAS, has_outvoted_replica,
+     "has a replica that differs from the majority",
+     "Replace the data directory of the named node; see \"Replicas that differ\" in kluisd(8)."},
+    {"replicas_disputed", KL_SEVERITY_WARNING, REPLICAS, has_disputed_replicas,
+     "has replicas that differ, and no majority agrees",
+     "See \"Replicas that differ\" in kluisd(8)."},
+    {"table_damaged", KL_SEVERITY_WARNING, REPLICAS, has_damaged_table, "has a damaged table file",
+     "Replace this node's data directory; see \"Damaged or lost disk\" in kluisd(8)."},
     {"disk_full", KL_SEVERITY_WARNING, NODE, disk_is_full, "no disk space",
      "Free space in the file system of data_dir, enlarge it, or delete and purge data."},
     {"audit_losing", KL_SEVERITY_WARNING, NODE, audit_loses,
