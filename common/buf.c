@@ -23,8 +23,12 @@ static enum kl_status reserve(struct kl_buf *b, size_t n, size_t slack)
         return KL_OK;
     }
     cap = b->cap < CAP_MIN ? CAP_MIN : b->cap;
-    while (cap < need) {
-        cap = cap > b->max / 2 ? need : cap * 2;
+    while (cap < need && cap <= b->max / 2) {
+        cap *= 2;
+    }
+    if (cap < need) {
+        /* A growing buffer takes all that it may: otherwise each further piece would copy it. */
+        cap = b->len == 0 ? need : b->max + slack;
     }
     p = kl_malloc(cap);
     if (p == NULL) {

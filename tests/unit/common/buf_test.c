@@ -235,3 +235,21 @@ TEST(batch, latches)
     CHECK_OK(kl_batch_status(&b));
     kl_batch_done(&b);
 }
+
+/* A buffer that is filled in small pieces moves only a few times, also close to its maximum. */
+TEST(buf, grows_in_few_steps)
+{
+    static const uint8_t piece[100];
+    struct kl_buf b = KL_BUF(92000);
+    unsigned moves = 0;
+
+    while (b.len < b.max) {
+        const size_t cap = b.cap;
+
+        CHECK_OK(kl_buf_put(&b, piece, sizeof piece));
+        moves += b.cap != cap;
+    }
+    CHECK(moves <= 12);
+    CHECK_EQ(b.cap, b.max);
+    kl_buf_wipe(&b);
+}
