@@ -8,6 +8,7 @@
 
 #include "server/rpc/envelope.h"
 #include "server/rpc/wire.h"
+#include "server/runtime/pool.h"
 
 #include <openssl/evp.h>
 #include <time.h>
@@ -250,12 +251,54 @@ static void local_reply(void *arg, uint32_t stream, struct kl_bytes reply)
     heard_reply(arg, reply);
 }
 
+static void wake(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
+                 const ProtobufCMessage *response);
+
+struct long_reply {
+    struct kl_job job;
+    struct kl_exchange *x;
+    size_t len;
+    uint8_t packed[];
+};
+
+static void run_long_reply(struct kl_job *job)
+{
+    const struct long_reply *r = (struct long_reply *)job;
+
+    heard_reply(r->x, kl_bytes_of(r->packed, r->len));
+}
+
+/*
+ * Passes a long reply to the pool, or returns false. Turning a backup into JSON can take seconds,
+ * and the connection that brought it carries no heartbeat until its callback returns. A route that
+ * blocks builds its answer on the pool anyway, and must not wait for a second thread of it.
+ */
+static bool pass_to_pool(struct kl_exchange *x, struct kl_bytes reply)
+{
+    struct long_reply *r;
+
+    if (reply.len <= KL_FRAME_BODY_MAX || x->asking->then == wake) {
+        return false;
+    }
+    r = kl_gate_keep(x, sizeof *r + reply.len);
+    if (r == NULL) {
+        return false;
+    }
+    r->job = (struct kl_job){.run = run_long_reply};
+    r->x = x;
+    r->len = reply.len;
+    memcpy(r->packed, reply.ptr, reply.len);
+    return kl_pool_submit(x->gate->pool, &r->job) == KL_OK;
+}
+
 static void peer_reply(void *arg, enum kl_status status, struct kl_bytes reply)
 {
     struct kl_exchange *x = arg;
 
     if (status == KL_OK) {
-        heard_reply(x, reply);
+        if (!pass_to_pool(x, reply)) {
+            heard_reply(x, reply);
+        }
         return;
     }
     x->asking->to = another(x);
