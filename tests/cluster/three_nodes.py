@@ -1,0 +1,181 @@
+"""A cluster of three nodes on loopback, for tests that use both the command line and HTTPS."""
+import contextlib
+import http.client
+import json
+import os
+import socket
+import ssl
+import subprocess
+import tempfile
+import time
+import urllib.parse
+from pathlib import Path
+
+DOMAIN = "kluis.test"
+SUBSCRIPTION = "00000000-0000-4000-8000-000000000001"
+NODES = (1, 2, 3)
+PATIENCE_S = 120
+
+
+def until(what, condition):
+    end = time.monotonic() + PATIENCE_S
+    while not (result := condition()):
+        assert time.monotonic() < end, f"timed out waiting for {what}"
+        time.sleep(0.1)
+    return result
+
+
+def run(*words, env=None):
+    done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, env=env)
+    assert done.returncode == 0, f"{' '.join(words)[:200]}: {done.stderr[:1000]}"
+    return done.stdout
+
+
+def free_ports(n):
+    """Returns unused ports below the range that the kernel gives to outgoing connections."""
+    ports = []
+    port = 20000 + os.getpid() % 1000 * 12
+    while len(ports) < n:
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            ports.append(port)
+        port += 1
+    return ports
+
+
+class Connection(http.client.HTTPSConnection):
+    """Connects to loopback and verifies the certificate for the given host name."""
+
+    def connect(self):
+        plain = socket.create_connection(("127.0.0.1", self.port), PATIENCE_S)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.sock = ssl.create_default_context(cafile="ca/ca.crt").wrap_socket(plain, server_hostname=self.host)
+
+
+class Https:
+    """One connection to one host of one node, with the operator's token."""
+
+    def __init__(self, host, port, version):
+        self.connection = Connection(f"{host}.{DOMAIN}", port, context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        self.version = version
+        self.headers = {"Authorization": f"Bearer {Path('token').read_text().strip()}",
+                        "Content-Type": "application/json"}
+
+    def send(self, method, path, body=None):
+        """Returns the status and the body of the response."""
+        if "api-version" not in path:
+            path += f"{'&' if '?' in path else '?'}api-version={self.version}"
+        self.connection.request(method, path, None if body is None else json.dumps(body).encode(), self.headers)
+        response = self.connection.getresponse()
+        return response.status, json.loads(response.read() or "null")
+
+    def ask(self, method, path, body=None):
+        """Returns the body of the response, which must report success."""
+        status, answer = self.send(method, path, body)
+        assert status < 300, f"{method} {path[:200]}: {status} {str(answer)[:1000]}"
+        return answer
+
+    def pages(self, path):
+        while path:
+            page = self.ask("GET", path)
+            yield page["value"]
+            link = urllib.parse.urlsplit(page.get("nextLink") or "")
+            path = link.path and f"{link.path}?{link.query}"
+
+    def list(self, path):
+        return [item for page in self.pages(path) for item in page]
+
+
+class Cluster:
+    """Runs in a temporary directory, which is the current one until the cluster is closed."""
+
+    def __init__(self, kluisd, kluis):
+        self.kluisd_path, self.kluis_path = os.path.realpath(kluisd), os.path.realpath(kluis)
+        self.processes = {}
+        self.directory = tempfile.TemporaryDirectory(prefix="kluis-")
+        ports = iter(free_ports(3 * len(NODES)))
+        self.ports = {n: {use: next(ports) for use in ("client", "peer", "https")} for n in NODES}
+        self.env = {name: value for name, value in os.environ.items() if not name.startswith("KLUIS_")}
+        self.env.update(HOME=self.directory.name, KLUIS_ENDPOINT=",".join(map(self.endpoint, NODES)),
+                        KLUIS_CA_FILE="ca/ca.crt", KLUIS_TOKEN_FILE="token")
+
+    def __enter__(self):
+        os.chdir(self.directory.name)
+        return self
+
+    def __exit__(self, failure, *_):
+        for n in list(self.processes):
+            self.kill(n)
+            if failure:
+                print(f"--- node {n}", *Path(f"n{n}.log").read_text().splitlines()[-15:], sep="\n")
+        os.chdir("/")
+        self.directory.cleanup()
+
+    def endpoint(self, n):
+        return f"127.0.0.1:{self.ports[n]['client']}"
+
+    def configuration(self, n, token_sha256):
+        nodes = "".join(f"[node n{i}]\nid = {i}\nregion = west\nclient_address = {self.endpoint(i)}\n"
+                        f"peer_address = 127.0.0.1:{self.ports[i]['peer']}\n" for i in NODES)
+        return f"""[cluster]
+name = example
+geography = europe
+subscription = {SUBSCRIPTION}
+domain = {DOMAIN}
+[this]
+node = n{n}
+data_dir = data-{n}
+ca_file = ca/ca.crt
+cert_file = ca/n{n}.crt
+key_file = ca/n{n}.key
+seal_file = seal
+listen_https = 127.0.0.1:{self.ports[n]['https']}
+[principal operator]
+token_sha256 = {token_sha256}
+rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
+{nodes}"""
+
+    def create(self):
+        hosts = ",".join(["127.0.0.1"] + [f"{name}.{DOMAIN}" for name in ("*.vault", "management", "login", "graph")])
+        self.kluisd("--make-ca", "ca", "--cluster", "example")
+        self.kluisd("--make-seal", "seal")
+        token_sha256 = self.kluisd("--make-token", "token").strip()
+        for n in NODES:
+            self.kluisd("--issue", "ca", "--name", f"n{n}", "--cluster", "example", "--node-id", str(n),
+                        "--hosts", hosts)
+            Path(f"n{n}.conf").write_text(self.configuration(n, token_sha256))
+            self.kluisd("--init", "--config", f"n{n}.conf")
+            self.start(n)
+        until("the cluster to serve", lambda: self.succeeds("vault list") and self.succeeds("principal list"))
+
+    def start(self, n):
+        with open(f"n{n}.log", "a") as log:
+            self.processes[n] = subprocess.Popen([self.kluisd_path, "--config", f"n{n}.conf"],
+                                                 stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def kill(self, n):
+        process = self.processes.pop(n)
+        process.kill()
+        process.wait()
+
+    def kluisd(self, *words):
+        return run(self.kluisd_path, *words)
+
+    def kluis(self, command, *words, env=None):
+        """Runs the command line, which must succeed, and returns its JSON output."""
+        return json.loads(run(self.kluis_path, *command.split(), *words, "-o", "json", env=env or self.env) or "null")
+
+    def succeeds(self, command):
+        return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
+                              env=self.env).returncode == 0
+
+    def lead(self, n):
+        """Makes the node the leader of both groups."""
+        for group in (0, 1):
+            until(f"node {n} to lead", lambda: self.succeeds(f"cluster move-leader --group {group} --to n{n}"))
+
+    def vault(self, name, n):
+        return Https(f"{name}.vault", self.ports[n]["https"], "7.4")
+
+    def management(self, n):
+        return Https("management", self.ports[n]["https"], "2023-07-01")
