@@ -298,6 +298,8 @@ static bool leads_to_space(const Kluis__Log__Command *c)
         return true;
     case KLUIS__LOG__COMMAND__OP_STATE_PIN: /* a pinned state keeps purged records on the disk */
         return c->state_pin != NULL && c->state_pin->release;
+    case KLUIS__LOG__COMMAND__OP_VAULT_STAGE: /* one that is not kept cancels a restore */
+        return c->vault_stage != NULL && c->vault_stage->keep_ms == 0;
     default:
         return false;
     }

@@ -294,6 +294,8 @@ TEST(abandoned, restore_reports_a_full_disk)
     char disk[] = "/tmp/kluis-restore-XXXXXX";
     char data[64], ballast[64];
     const char *const dirs[] = {data};
+    unsigned calls = 0;
+    const struct kluis_backup_options stops = {.progress = stop_at_third_call, .arg = &calls};
     struct scene s;
     int status = 0;
     pid_t pid;
@@ -310,8 +312,10 @@ TEST(abandoned, restore_reports_a_full_disk)
     (void)snprintf(ballast, sizeof ballast, "%s/ballast", disk);
     scene_begin(&s, &(struct cluster_options){.nodes = 1, .data_dirs = dirs});
     CHECK_EQ(kluis_vault_backup(s.client, "team", s.file, NULL, NULL), KLUIS_OK);
-    cluster_make_vault(s.client, "copy");
+    CHECK_EQ(kluis_vault_restore(s.client, s.file, "copy", &stops, NULL), KLUIS_CANCELLED);
     fill_disk(&s, ballast);
+    CHECK_EQ(kluis_vault_restore_cancel(s.client, s.file, "copy"), KLUIS_OK); /* a way out */
+    CHECK(!restore_is_shown(&s));
     pid = spawn(&s, WORDS("vault", "restore", "--name", "copy", "--file", s.file));
     for (unsigned ms = 0; !output_has(&s, "the disk is full"); ms += 100) {
         CHECK(ms < WAIT_MS && !has_ended(pid));
