@@ -350,6 +350,7 @@ bool drill_judge(struct drill *d)
 
 static void open_cluster(struct drill *d)
 {
+    (void)fflush(stdout); /* The name of the drill comes before any error. */
     d->site->up();
     make_cluster(d);
     if (d->site->warn != NULL) {

@@ -170,6 +170,8 @@ static void up(void)
 
 static void down(void)
 {
+    /* Compose needs a value, and the process that cleans up after a failure has none. */
+    (void)setenv("KLUIS_FILES", "/tmp", 0);
     (void)compose(NULL, 0, (const char *[]){"down", "-t", "1", NULL});
 }
 
