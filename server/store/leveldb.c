@@ -652,7 +652,6 @@ enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recen
     (void)pthread_mutex_init(&l->writing, NULL);
     (void)pthread_mutex_init(&l->compacting, NULL);
     (void)pthread_mutex_init(&l->attaching, NULL);
-    LIST_INIT(&l->attached);
     (void)pthread_mutex_init(&l->lock, NULL);
     (void)pthread_cond_init(&l->idle, NULL);
     if (bond != NULL) {

@@ -12,7 +12,6 @@
 
 #include <leveldb/c.h>
 #include <pthread.h>
-#include <sys/queue.h>
 
 enum state { READY, FULL, BROKEN };
 
@@ -48,8 +47,8 @@ struct level {
     pthread_mutex_t writing;
     leveldb_writebatch_t *batch; /* the writer's */
 
-    pthread_mutex_t attaching;        /* guards the list; taken before a snapshot's lock */
-    LIST_HEAD(, kl_kv_snap) attached; /* snapshots that LevelDB knows of */
+    pthread_mutex_t attaching;   /* guards the list; taken before a snapshot's lock */
+    struct kl_kv_snap *attached; /* the list of snapshots that LevelDB knows of */
 
     pthread_mutex_t lock; /* guards what follows */
     pthread_cond_t idle;  /* wanted was cleared */
@@ -66,7 +65,7 @@ struct kl_kv_snap {
     /* Of a store of two instances, of which this is main's: see separate_impl.h. */
     bool hiding, gone;
     unsigned epoch;
-    LIST_ENTRY(kl_kv_snap) link;
+    struct kl_kv_snap *next, *previous; /* in level.attached */
 
     pthread_mutex_t lock;               /* guards what follows */
     const leveldb_snapshot_t *snapshot; /* NULL: detached, see leveldb_snapshot.c */

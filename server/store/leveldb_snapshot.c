@@ -41,7 +41,11 @@ struct kl_kv_snap *kl_level_snap_new(struct kl_kv *kv)
     (void)pthread_mutex_lock(&l->attaching);
     snap->snapshot = leveldb_create_snapshot(l->db);
     snap->get = kl_level_read_options(snap->snapshot, true);
-    LIST_INSERT_HEAD(&l->attached, snap, link);
+    snap->next = l->attached;
+    if (snap->next != NULL) {
+        snap->next->previous = snap;
+    }
+    l->attached = snap;
     (void)pthread_mutex_unlock(&l->attaching);
     return snap;
 }
@@ -59,7 +63,10 @@ static leveldb_iterator_t *scan_iterator(struct level *l, const struct kl_kv_sna
 /* Releases the LevelDB snapshot. The caller holds `attaching`. */
 static void release(struct level *l, struct kl_kv_snap *snap)
 {
-    LIST_REMOVE(snap, link);
+    if (snap->next != NULL) {
+        snap->next->previous = snap->previous;
+    }
+    *(snap->previous == NULL ? &l->attached : &snap->previous->next) = snap->next;
     leveldb_readoptions_destroy(snap->get);
     leveldb_release_snapshot(l->db, snap->snapshot);
     snap->get = NULL;
@@ -69,8 +76,8 @@ static void release(struct level *l, struct kl_kv_snap *snap)
 void kl_level_detach_snapshots(struct level *l)
 {
     (void)pthread_mutex_lock(&l->attaching);
-    while (!LIST_EMPTY(&l->attached)) {
-        struct kl_kv_snap *snap = LIST_FIRST(&l->attached);
+    while (l->attached != NULL) {
+        struct kl_kv_snap *snap = l->attached;
 
         (void)pthread_mutex_lock(&snap->lock);
         snap->records = leveldb_create_iterator(l->db, snap->get);

@@ -174,6 +174,72 @@ TEST(split_keys, stay_deleted_when_a_compaction_is_due_at_the_start)
     merge_one_by_one(dir);
 }
 
+/* ---- snapshots ---- */
+
+struct reader {
+    struct kl_kv *kv;
+    struct kl_kv_snap *snap;
+    unsigned next, wrong;
+};
+
+static bool expect_even(void *arg, struct kl_bytes key, struct kl_bytes value)
+{
+    struct reader *r = arg;
+    struct kl_buf got = KL_BUF(KEY_LEN);
+    uint8_t buf[KEY_LEN];
+
+    r->wrong += kl_kv_get(r->kv, r->snap, key_of(r->next + 1, buf), &got) != KL_NOT_FOUND;
+    r->wrong += kl_kv_get(r->kv, r->snap, key, &got) != KL_OK;
+    r->wrong += !kl_bytes_eq(key, key_of(r->next, buf)) || !kl_bytes_eq(value, kl_bytes_str("old"));
+    r->next += 2;
+    kl_buf_wipe(&got);
+    return true;
+}
+
+static void *read_snapshot(void *arg)
+{
+    struct reader *r = arg;
+
+    for (unsigned pass = 0; pass < 3; pass++) {
+        r->next = 0;
+        r->wrong +=
+            kl_kv_scan(r->kv, r->snap, all, all, expect_even, r) != KL_OK || r->next != KEYS;
+    }
+    return NULL;
+}
+
+/* Readers share the iterators that replace the snapshot, and ask for more missing keys than it remembers. */
+TEST(snapshot, is_shared_by_threads_while_the_store_is_compacted)
+{
+    const struct kl_bytes old = kl_bytes_str("old");
+    struct kl_kv *kv = disk_open(test_dir());
+    struct reader readers[2];
+    pthread_t threads[2];
+    struct kl_kv_snap *snap;
+
+    for (unsigned i = 0; i < KEYS; i += 2) {
+        CHECK_OK(write_one(kv, i, &old, false));
+    }
+    snap = kl_kv_snap_new(kv);
+    CHECK(snap != NULL);
+    for (size_t i = 0; i < 2; i++) {
+        readers[i] = (struct reader){.kv = kv, .snap = snap};
+        CHECK_EQ(pthread_create(&threads[i], NULL, read_snapshot, &readers[i]), 0);
+    }
+    CHECK_OK(kl_kv_flush(kv));
+    for (unsigned i = 0; i < KEYS; i++) {
+        CHECK_OK(write_one(kv, i, i % 2 == 0 ? NULL : &old, false));
+    }
+    CHECK_OK(kl_kv_compact(kv, all, all));
+    for (size_t i = 0; i < 2; i++) {
+        CHECK_EQ(pthread_join(threads[i], NULL), 0);
+        (void)read_snapshot(&readers[i]);
+        CHECK_EQ(readers[i].wrong, 0);
+    }
+    kl_kv_snap_free(kv, snap);
+    kl_kv_close(kv);
+}
+
 /* ---- errors during a manual compaction ---- */
 
 enum disk { WORKS, COUNTS_TABLES, STALLED, FULL };
