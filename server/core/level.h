@@ -21,7 +21,7 @@
  *      10  other seals, and rotation of the keys below the seal: commands KeyringChange, Rewrap, VaultRekey
  *          and keys in a token: field hsm of KeyPart, command KeyUsed; backup blobs of format 3
  *      11  corrections to what existing commands do; each is described where apply asks for this level;
- *          command RestoreFence, field fence of VaultSwap and RestoreCommit
+ *          command RestoreFence, field fence of VaultSwap and RestoreCommit; commands of up to 640 KiB
  *
  * Releases of level 1 refuse a command that they do not know and go on, so no log of theirs may hold one.
  * From level 2 on it stops the node, and so does the entry that raises a log to level 2 (entry.h).

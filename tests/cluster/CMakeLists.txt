@@ -74,6 +74,13 @@ add_test(NAME load_test COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/load_test $<TARGET_F
                                 $<TARGET_FILE:kluis> $<TARGET_FILE:kluis-load>)
 set_tests_properties(load_test PROPERTIES TIMEOUT 120 LABELS cluster)
 
+# Three nodes, asked through the command line and over HTTPS.
+foreach(script limits routing)
+  add_test(NAME ${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/${script}.py
+                                  $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
+  set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster)
+endforeach()
+
 # The commands of README.md and the pages below it, as they stand there; they build kluis, too.
 add_test(NAME pages COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/pages)
 add_test(NAME pages_canary COMMAND bash -c "diff -u expect <(../pages . 2>&1 | grep -v '^no network')"
