@@ -186,9 +186,8 @@ void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault)
         (void)kl_cli_complain(
             cli, KL_CLI_OK,
             "warning: %s. Without such a copy, backups made with this key cannot be restored once "
-            "the cluster is lost, even with the seal\n"
-            "hint: save the key with kluis operator export-recovery --directory DIR; kluis backup "
-            "run does that too",
+            "the cluster is lost, even with the seal. Save the key with kluis operator "
+            "export-recovery --directory DIR; kluis backup run does that too",
             st == KLUIS_OK
                 ? "the cluster knows of no recovery file, key file or cluster backup that holds "
                   "the current backup key for the current seal"

@@ -330,6 +330,11 @@ static void conclude(struct slot *s, uint64_t before_ms, bool ok, const char *re
         (void)pthread_mutex_unlock(&b->lock);
         kl_log(KL_LOG_INFO, "backup", "a scheduled backup was made vault=%s", s->due.vault);
     }
+    if (kl_program_is_warning(reason)) {
+        kl_log(KL_LOG_WARN, "backup", "the backup program gave a warning vault=%s why=%s",
+               s->due.vault, reason);
+        reason = "";
+    }
     if (atomic_load(&b->stopping) || vault == NULL || (made ? ok : !is_due(&s->due, vault))) {
         settled(s, false); /* whoever leads next sees to it, or nobody asks for it any more */
     } else {

@@ -20,7 +20,8 @@ enum {
     LAST_READS = 64 /* of what others may still be writing when it has ended */
 };
 
-/* What it says: the first line is kept, the rest is read so that it can go on. */
+/* What it says: the first line is kept, the rest is read so that it can go on. A warning of kluis
+ * is no reason for a failure, so the next line replaces it. */
 struct listener {
     int fd; /* -1: it has closed its end */
     char *line;
@@ -60,6 +61,11 @@ static int start(const struct kl_program *p, int errors, pid_t *pid)
     return rc;
 }
 
+bool kl_program_is_warning(const char *line)
+{
+    return strncmp(line, "kluis ", 6) == 0 && strstr(line, ": warning: ") != NULL;
+}
+
 /* Once; false: there is nothing more for now. */
 static bool hear(struct listener *l)
 {
@@ -70,12 +76,14 @@ static bool hear(struct listener *l)
         l->fd = -1;
     }
     for (ssize_t i = 0; i < got && !l->whole; i++) {
-        l->whole = bytes[i] == '\n' && l->len != 0;
-        if (bytes[i] != '\n' && l->len < l->max) {
+        if (bytes[i] == '\n') {
+            l->whole = l->len != 0 && !kl_program_is_warning(l->line);
+            l->len = l->whole ? l->len : 0;
+        } else if (l->len < l->max) {
             l->line[l->len++] = bytes[i];
+            l->line[l->len] = '\0';
         }
     }
-    l->line[l->len] = '\0';
     return got > 0;
 }
 

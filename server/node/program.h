@@ -21,5 +21,8 @@ struct kl_program {
 /* Blocks. said gets the first line that it writes to stderr, up to said_len - 1 bytes, or else why it cannot be run or how it
  * ended; "": it ended with 0 and said nothing. Returns whether it ended with 0. */
 bool kl_program_run(const struct kl_program *program, char *said, size_t said_len);
+/* Returns true for a warning of the kluis command. `said` holds one only if the program ended with 0
+ * and wrote no other line. */
+bool kl_program_is_warning(const char *line);
 
 #endif

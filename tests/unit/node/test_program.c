@@ -50,6 +50,12 @@ TEST(program, ends)
     CHECK_STR(said, "it ended with signal 9");
     CHECK(!shell("echo >&2; echo no space >&2; echo more >&2; exit 1", false, said));
     CHECK_STR(said, "no space");
+    CHECK(!shell("echo 'kluis x: warning: w' >&2; echo no >&2; exit 1", false, said));
+    CHECK_STR(said, "no");
+    CHECK(!shell("echo 'kluis x: warning: w' >&2; exit 1", false, said));
+    CHECK_STR(said, "it ended with status 1");
+    CHECK(shell("echo 'kluis x: warning: w' >&2", false, said));
+    CHECK(kl_program_is_warning(said));
     CHECK(!kl_program_run(&missing, said, sizeof said));
     CHECK_STR(said, "cannot run /nowhere/program: No such file or directory");
 }
