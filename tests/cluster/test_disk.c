@@ -296,7 +296,7 @@ TEST(disk, name_of_a_vault)
     small_disk_gone(mount_point);
 }
 
-enum { NODES = 3, VERSIONS = 50 };
+enum { NODES = 3, SECRETS = 20 };
 
 static const char *numbered(unsigned i, char name[32])
 {
@@ -304,22 +304,28 @@ static const char *numbered(unsigned i, char name[32])
     return name;
 }
 
-/* Writes secrets with many versions until a write is refused for lack of space. Returns the number
- * of secrets. */
-static unsigned write_until_full(struct kluis_client *client)
+/* Writes versions of SECRETS secrets in turn until a write is refused for lack of space. */
+static void write_until_full(struct kluis_client *client)
 {
     static const char value[25000];
     enum kluis_status st = KLUIS_OK;
-    unsigned n = 0;
     char name[32];
 
-    while (st == KLUIS_OK) {
-        st = set(client, numbered(n / VERSIONS, name), value, sizeof value, 5000);
-        n += st == KLUIS_OK;
-        st = st == KLUIS_TIMEOUT ? KLUIS_OK : st; /* a busy machine */
+    /* A busy machine may let a call time out. */
+    for (unsigned n = 0; st == KLUIS_OK || st == KLUIS_TIMEOUT; n++) {
+        st = set(client, numbered(n % SECRETS, name), value, sizeof value, 5000);
     }
     CHECK_EQ(st, KLUIS_NO_SPACE);
-    return (n + VERSIONS - 1) / VERSIONS;
+}
+
+static void purge_first(struct kluis_client *client, unsigned secrets)
+{
+    char name[32];
+
+    for (unsigned i = 0; i < secrets; i++) {
+        CHECK_EQ(kluis_secret_delete(client, "disk", numbered(i, name), CALL_MS, NULL), KLUIS_OK);
+        CHECK_EQ(kluis_secret_purge(client, "disk", name, CALL_MS), KLUIS_OK);
+    }
 }
 
 /* Waits until a write of a new secret succeeds. */
@@ -343,9 +349,7 @@ TEST(disk, full_everywhere)
     const char *dirs[NODES] = {data[0], data[1], data[2]};
     struct kluis_client *client;
     struct cluster *c;
-    unsigned written;
     unsigned leader;
-    char name[32];
 
     for (unsigned i = 0; i < NODES; i++) {
         (void)snprintf(mount_points[i], sizeof mount_points[i], "/tmp/kluis-full-XXXXXX");
@@ -359,7 +363,7 @@ TEST(disk, full_everywhere)
     client = cluster_client(c);
     cluster_make_vault(client, "disk");
     CHECK_EQ(set(client, "before", "x", 1, CALL_MS), KLUIS_OK);
-    written = write_until_full(client);
+    write_until_full(client);
     CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
 
     leader = (unsigned)cluster_leader(c, client, 1, WAIT_MS);
@@ -368,10 +372,7 @@ TEST(disk, full_everywhere)
     CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
     cluster_start(c, leader);
 
-    for (unsigned i = 0; i < written; i++) {
-        CHECK_EQ(kluis_secret_delete(client, "disk", numbered(i, name), CALL_MS, NULL), KLUIS_OK);
-        CHECK_EQ(kluis_secret_purge(client, "disk", name, CALL_MS), KLUIS_OK);
-    }
+    purge_first(client, SECRETS);
     check_writes_return(client);
     check_says(c, status, "all is well\n");
     CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
@@ -381,4 +382,34 @@ TEST(disk, full_everywhere)
     for (unsigned i = 0; i < NODES; i++) {
         small_disk_gone(mount_points[i]);
     }
+}
+
+/* The purged versions lie between all the others, which do not fit into the reserve at once. Purging
+ * frees their space all the same. */
+TEST(disk, scattered_purges_free_space)
+{
+    char mount_point[] = "/tmp/kluis-full-XXXXXX";
+    char data[64];
+    const char *dirs[1] = {data};
+    struct kluis_client *client;
+    struct cluster *c;
+    char name[32];
+
+    if (!small_disk(mount_point)) {
+        skip();
+    }
+    resize(mount_point, "size=210m");
+    (void)snprintf(data, sizeof data, "%s/data", mount_point);
+    c = cluster_new(&(struct cluster_options){
+        .nodes = 1, .data_dirs = dirs, .extra_config = "shred_within = 10s\n"});
+    client = cluster_client(c);
+    cluster_make_vault(client, "disk");
+    write_until_full(client);
+    purge_first(client, SECRETS / 3);
+    CHECK(cluster_log_wait(c, 0, "what was purged has left the disk group=1", 2 * WAIT_MS));
+    check_writes_return(client);
+    CHECK_EQ(cluster_read(client, "disk", numbered(SECRETS - 1, name)), KLUIS_OK);
+    kluis_close(client);
+    cluster_free(c);
+    small_disk_gone(mount_point);
 }
