@@ -2,7 +2,9 @@
 #include "tests/cluster/harness.h"
 #include "tests/lib/test.h"
 
+#include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -77,16 +79,79 @@ static void check_config(struct cluster *c, int code, const char *text)
     CHECK(shell(c, command));
 }
 
-static void call(struct kluis_client *client, const char *method, const ProtobufCMessage *request)
+/* A backup of group 1 that never advances. Its first page is read again and again, since the node
+ * drops the state of a backup that blocks other work and is not read. */
+struct slow_backup {
+    struct kluis_client *client;
+    uint8_t id[16];
+    Kluis__V1__ClusterBackupBeginResponse *begun;
+    pthread_t reader;
+    atomic_bool stop;
+};
+
+/* Returns the status. When type is not NULL, *out receives the response. */
+static enum kluis_status call(struct kluis_client *client, const char *method, bool write,
+                              const ProtobufCMessage *request,
+                              const ProtobufCMessageDescriptor *type, void **out)
 {
-    uint8_t packed[64];
+    uint8_t packed[TEXT_LEN];
     uint8_t *response = NULL;
     size_t len = 0;
+    const enum kluis_status st =
+        kluis_call(client, method, packed, protobuf_c_message_pack(request, packed), write, NULL,
+                   WAIT_MS, &response, &len);
 
-    CHECK_EQ(kluis_call(client, method, packed, protobuf_c_message_pack(request, packed), true,
-                        NULL, WAIT_MS, &response, &len),
-             KLUIS_OK);
+    if (st == KLUIS_OK && type != NULL) {
+        *out = protobuf_c_message_unpack(type, NULL, len, response);
+    }
     kluis_bytes_free(response, len);
+    return st;
+}
+
+static void *read_first_page(void *arg)
+{
+    struct slow_backup *b = arg;
+    Kluis__V1__ClusterBackupReadRequest request = KLUIS__V1__CLUSTER_BACKUP_READ_REQUEST__INIT;
+
+    request.group = 1;
+    request.head = b->begun->head;
+    request.cursor = b->begun->cursor;
+    while (!atomic_load(&b->stop)) {
+        (void)call(b->client, "/kluis.v1.Cluster/BackupRead", false, &request.base, NULL, NULL);
+        harness_sleep_ms(500);
+    }
+    return NULL;
+}
+
+/* The result is static, so that the reader may outlive a test that fails. */
+static struct slow_backup *backup_begin(struct kluis_client *client)
+{
+    Kluis__V1__ClusterBackupBeginRequest request = KLUIS__V1__CLUSTER_BACKUP_BEGIN_REQUEST__INIT;
+    static struct slow_backup b = {.id = {1}};
+    void *begun = NULL;
+
+    request.group = 1;
+    request.id = (ProtobufCBinaryData){sizeof b.id, b.id};
+    CHECK_EQ(call(client, "/kluis.v1.Cluster/BackupBegin", true, &request.base,
+                  &kluis__v1__cluster_backup_begin_response__descriptor, &begun),
+             KLUIS_OK);
+    b.client = client;
+    b.begun = begun;
+    CHECK_EQ(pthread_create(&b.reader, NULL, read_first_page, &b), 0);
+    return &b;
+}
+
+static void backup_end(struct slow_backup *b)
+{
+    Kluis__V1__ClusterBackupEndRequest request = KLUIS__V1__CLUSTER_BACKUP_END_REQUEST__INIT;
+
+    atomic_store(&b->stop, true);
+    CHECK_EQ(pthread_join(b->reader, NULL), 0);
+    request.group = 1;
+    request.id = (ProtobufCBinaryData){sizeof b->id, b->id};
+    CHECK_EQ(call(b->client, "/kluis.v1.Cluster/BackupEnd", true, &request.base, NULL, NULL),
+             KLUIS_OK);
+    protobuf_c_message_free_unpacked(&b->begun->base, NULL);
 }
 
 /* A backup that holds up shredding and a rotation shows in the status and the metrics until it
@@ -96,16 +161,12 @@ TEST(problems, work_blocked_by_a_backup)
     struct cluster *c = cluster_new(&(struct cluster_options){
         .nodes = 1, .extra_config = "shred_within = 10s", .this_config = METRICS});
     struct kluis_client *client = cluster_client(c);
-    Kluis__V1__ClusterBackupBeginRequest begin = KLUIS__V1__CLUSTER_BACKUP_BEGIN_REQUEST__INIT;
-    Kluis__V1__ClusterBackupEndRequest end = KLUIS__V1__CLUSTER_BACKUP_END_REQUEST__INIT;
-    uint8_t id[16] = {1};
+    struct slow_backup *backup;
 
     cluster_make_vault(client, "team");
     CHECK_EQ(kluis_secret_set(client, "team", "db", "x", 1, NULL, WAIT_MS, NULL), KLUIS_OK);
     HEALTH_HAS(c, "all is well");
-    begin.group = end.group = 1;
-    begin.id = end.id = (ProtobufCBinaryData){sizeof id, id};
-    call(client, "/kluis.v1.Cluster/BackupBegin", &begin.base);
+    backup = backup_begin(client);
     SAYS(c, "", "secret", "delete", "--vault-name", "team", "--name", "db");
     SAYS(c, "", "secret", "purge", "--vault-name", "team", "--name", "db");
     SAYS(c, "", "operator", "rotate", "--no-wait");
@@ -116,7 +177,7 @@ TEST(problems, work_blocked_by_a_backup)
     await(c, "[ $(get /metrics | grep -c '^kluis_problem{kind=\"[a-z]*_blocked\".* 1$') = 2 ]");
     await(c, "get /readyz -f | grep -qx ok");
 
-    call(client, "/kluis.v1.Cluster/BackupEnd", &end.base);
+    backup_end(backup);
     HEALTH_HAS(c, "all is well");
     await(c, "get /metrics | grep ^kluis_problem >series && ! grep -qv ' 0$' series");
     kluis_close(client);
