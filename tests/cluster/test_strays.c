@@ -37,14 +37,12 @@ static bool save_customer(void *arg, struct kl_bytes key, struct kl_bytes value)
     return true;
 }
 
-static void await_status(struct cluster *c, bool reported)
+static void await_status(struct cluster *c, const char *text)
 {
     const uint64_t until_us = harness_now_us() + WAIT_MS * UINT64_C(1000);
 
     do {
-        const int code = CLI(c, "cluster", "status", "-o", "table");
-
-        if (reported ? code != 0 && strstr(out, "came back") != NULL : code == 0) {
+        if (CLI(c, "cluster", "status", "-o", "table") >= 0 && strstr(out, text) != NULL) {
             return;
         }
         harness_sleep_ms(200);
@@ -91,7 +89,7 @@ TEST(strays, are_reported_and_can_be_removed)
     CHECK_EQ(record.count, 1);
     kl_kv_close(kv);
     cluster_start(c, 0);
-    await_status(c, false);
+    await_status(c, "all is well");
     CHECK_EQ(CLI(c, "secret", "delete", SECRET), 0);
     CHECK_EQ(CLI(c, "secret", "purge", SECRET), 0);
     kv = stop_and_open(c);
@@ -99,7 +97,8 @@ TEST(strays, are_reported_and_can_be_removed)
     kl_kv_close(kv);
     cluster_start(c, 0);
 
-    await_status(c, true);
+    await_status(c, "holds purged records that came back");
+    CHECK(strstr(out, "all is well") == NULL);
     CHECK(cluster_log_wait(c, 0, "vault=vault kind=secret name=\"customer\"", WAIT_MS));
     CHECK(!cluster_log_has(c, 0, "vault=sound kind=") &&
           !cluster_log_has(c, 0, "vault=copy kind="));
@@ -111,7 +110,7 @@ TEST(strays, are_reported_and_can_be_removed)
     CHECK_EQ(CLI(c, "secret", "delete", SECRET), 0);
     CHECK_EQ(CLI(c, "secret", "purge", SECRET), 0);
     CHECK_EQ(CLI(c, "secret", "list", "--vault-name", "vault"), 0);
-    await_status(c, false);
+    await_status(c, "all is well");
     kl_batch_done(&record);
     cluster_free(c);
 }
