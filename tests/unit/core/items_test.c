@@ -216,3 +216,21 @@ TEST(items, large_command_needs_level_11)
     kl_free(value);
     world_done(&w);
 }
+
+/* Replicas of level 10 refuse this kind, so newer replicas must too until the level is raised. */
+TEST(items, saved_key_needs_level_11)
+{
+    struct world w;
+    struct changes c;
+
+    world_init(&w);
+    world_group(&w);
+    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_10)), KL_OK);
+    begin(&c, "", 0);
+    add(&c, KL_ITEM_SAVED_KEY, "backup-key", 10, 0);
+    CHECK_EQ(world_apply(&w, &c.command), KL_INVALID_ARGUMENT);
+    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_11)), KL_OK);
+    CHECK_EQ(world_apply(&w, &c.command), KL_OK);
+    CHECK_EQ(revision(&w), 0);
+    world_done(&w);
+}
