@@ -274,6 +274,24 @@ static bool has_majority(const json_t *result, const json_t *group)
     return 2 * running > voters;
 }
 
+/* Returns true if the voters that have disk space are no majority. The leader then refuses writes. */
+static bool majority_is_full(const json_t *result, const json_t *group)
+{
+    const json_t *members = json_object_get(group, "members");
+    size_t voters = 0;
+    size_t full = 0;
+
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *m = json_array_get(members, i);
+
+        if (strcmp(text_of(m, "role"), "voter") == 0) {
+            voters++;
+            full += is_true(node_of(result, json_object_get(m, "nodeId")), "diskFull");
+        }
+    }
+    return full != 0 && 2 * full >= voters;
+}
+
 /* Its home's name goes where it belongs; nowhere when its vaults can be written to. */
 static struct names *standing(struct verdict *v, const json_t *result, const json_t *group)
 {
@@ -283,7 +301,7 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
     if (!runs(leader) || (told && !is_true(group, "lease"))) {
         return has_majority(result, group) ? &v->waiting : &v->stopped;
     }
-    if (refuses_calls(leader, json_object_get(group, "group"))) {
+    if (refuses_calls(leader, json_object_get(group, "group")) || majority_is_full(result, group)) {
         return &v->refused;
     }
     return is_true(leader, "diskFull")                       ? &v->refused

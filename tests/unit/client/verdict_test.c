@@ -168,6 +168,9 @@ TEST(verdict, disks)
     check(&(struct view){.disk_full = {[2] = true}}, "no disk space on n3; writes go on");
     check(&(struct view){.disk_full = {true, true}, .leader = {1, 1, 3}},
           "writes in west stopped; no disk space on n1 and n2");
+    /* A majority of full disks stops them although the leader has space. */
+    check(&(struct view){.disk_full = {false, true, true, true}},
+          "writes in west and east stopped; no disk space on n2, n3 and n4");
 }
 
 /* What will do harm is told behind what does. */
