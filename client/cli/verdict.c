@@ -256,40 +256,27 @@ static void look_at_node(struct verdict *v, const json_t *node, const char *soon
 
 /* ---------------------------------------------------------------- groups */
 
-/* Does more than half of the voters run? */
-static bool has_majority(const json_t *result, const json_t *group)
+/* Returns true if the test holds for more than half of the group's voters. */
+static bool most_voters(const json_t *result, const json_t *group, bool (*test)(const json_t *node))
 {
     const json_t *members = json_object_get(group, "members");
     size_t voters = 0;
-    size_t running = 0;
+    size_t passing = 0;
 
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
 
         if (strcmp(text_of(m, "role"), "voter") == 0) {
             voters++;
-            running += runs(node_of(result, json_object_get(m, "nodeId")));
+            passing += test(node_of(result, json_object_get(m, "nodeId")));
         }
     }
-    return 2 * running > voters;
+    return 2 * passing > voters;
 }
 
-/* Returns true if the voters that have disk space are no majority. The leader then refuses writes. */
-static bool majority_is_full(const json_t *result, const json_t *group)
+static bool has_space(const json_t *node)
 {
-    const json_t *members = json_object_get(group, "members");
-    size_t voters = 0;
-    size_t full = 0;
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (strcmp(text_of(m, "role"), "voter") == 0) {
-            voters++;
-            full += is_true(node_of(result, json_object_get(m, "nodeId")), "diskFull");
-        }
-    }
-    return full != 0 && 2 * full >= voters;
+    return !is_true(node, "diskFull");
 }
 
 /* Its home's name goes where it belongs; nowhere when its vaults can be written to. */
@@ -299,9 +286,10 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
     const bool told = strcmp(text_of(group, "role"), "leader") == 0;
 
     if (!runs(leader) || (told && !is_true(group, "lease"))) {
-        return has_majority(result, group) ? &v->waiting : &v->stopped;
+        return most_voters(result, group, runs) ? &v->waiting : &v->stopped;
     }
-    if (refuses_calls(leader, json_object_get(group, "group")) || majority_is_full(result, group)) {
+    if (refuses_calls(leader, json_object_get(group, "group")) ||
+        (v->full.n != 0 && !most_voters(result, group, has_space))) {
         return &v->refused;
     }
     return is_true(leader, "diskFull")                       ? &v->refused
@@ -380,7 +368,9 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     quote_all(v, nodes, QUOTED);
     if (vaults && directory != NULL) {
         put(v, v->text.len == 0 ? "" : "; ");
-        put(v, "writes go on, but no vault can be made or purged");
+        /* A full directory still completes purges. */
+        put(v, directory == &v->refused ? "writes go on, but no vault can be made"
+                                        : "writes go on, but no vault can be made or purged");
     } else if (vaults && v->text.len != 0) {
         put(v, "; writes go on");
     }

@@ -147,6 +147,8 @@ TEST(verdict, regions)
     check(&view, "no leader in west: writes wait for one; n1 is down");
     view = (struct view){.leader = {6}, .role = {"follower"}};
     check(&view, "writes go on, but no vault can be made or purged");
+    check(&(struct view){.disk_full = {[1] = true}, .leader = {2}},
+          "no disk space on n2; writes go on, but no vault can be made");
     check(&(struct view){.state = {"sealed"}, .leader = {2, 1, 2}},
           "no keys for the vaults of west; n1 is sealed, its log says why");
 }
