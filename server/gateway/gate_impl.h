@@ -45,6 +45,7 @@ struct kl_asking {
     uint64_t to, asked; /* nodes */
     uint64_t only;      /* no other node is asked, and this one once; 0 = whoever leads */
     unsigned hops, pause_ms;
+    bool unknown;             /* an earlier try of this write may have been done */
     struct kl_exchange *next; /* among those that wait to ask again */
     uint64_t again_us;
 
