@@ -265,15 +265,28 @@ static void find_other_nodes(struct kluis_client *client, struct kl_call *call, 
     }
 }
 
+/*
+ * Returns true if NO_SPACE is the call's result. A few tries outlast the hand-over of a leader whose
+ * disk alone is full; after that, an operator has to make space. A try just before the deadline
+ * could only turn a clear refusal into TIMEOUT.
+ */
+static bool no_space_is_final(struct kl_call *call, uint64_t pause_us)
+{
+    return !call->unknown && (++call->no_space_n == KL_CLIENT_NO_SPACE_MAX ||
+                              kl_client_now_us() + pause_us + pause_us / 2 >= call->deadline_us);
+}
+
 static void try_again(struct kluis_client *client, struct kl_call *call, int endpoint,
                       const Kluis__V1__Reply *reply, struct kl_work *work)
 {
+    const uint64_t pause_us = (uint64_t)reply->retry_after_ms * 1000u;
     enum kl_status st = call->status;
 
     if (call->write && (st == KL_UNAVAILABLE || st == KL_TIMEOUT || st == KL_CLOSED)) {
         call->unknown = true;
     }
-    if (st == KL_CHANGED && ++call->changed_n == KL_CLIENT_CHANGED_MAX) {
+    if ((st == KL_CHANGED && ++call->changed_n == KL_CLIENT_CHANGED_MAX) ||
+        (st == KL_NO_SPACE && no_space_is_final(call, pause_us))) {
         kl_attempt_end(client, call, st, NULL, work);
         return;
     }
@@ -282,7 +295,7 @@ static void try_again(struct kluis_client *client, struct kl_call *call, int end
         call->avoid = endpoint;
         find_other_nodes(client, call, endpoint, reply->leader);
     }
-    pause_call(client, call, (uint64_t)reply->retry_after_ms * 1000u, work);
+    pause_call(client, call, pause_us, work);
 }
 
 /*

@@ -22,7 +22,9 @@
 #include <stdatomic.h>
 
 #define KL_CLIENT_BUCKETS 1024 /* of one connection's calls; a power of two */
-#define KL_NO_GROUP       UINT32_MAX
+
+#define KL_CLIENT_NO_SPACE_MAX 6 /* tries of a call that meets KL_NO_SPACE, a second apart */
+#define KL_NO_GROUP            UINT32_MAX
 
 struct kl_line;
 struct kl_token;
@@ -65,6 +67,7 @@ struct kl_call {
     unsigned pauses;
     size_t nodes_at; /* offset in `nodes` of the address to ask next */
     unsigned changed_n;
+    unsigned no_space_n;
     bool renewed;           /* expires_ms, because the servers' time had moved on */
     bool unknown;           /* a try may have been carried out without our hearing of it */
     struct kl_token *token; /* of the last try; retained; NULL */

@@ -230,6 +230,14 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
         send_call(x);
         return;
     }
+    if (a->unknown && (status == KL_NO_SPACE || status == KL_EXHAUSTED)) {
+        a->to = a->asked; /* The refusal does not tell whether the earlier try was done. */
+        ask_later(x);
+        return;
+    }
+    if (a->call->write && (status == KL_UNAVAILABLE || status == KL_CLOSED)) {
+        a->unknown = true;
+    }
     switch (status) {
     case KL_NOT_LEADER:
     case KL_UNAVAILABLE:
@@ -301,6 +309,7 @@ static void peer_reply(void *arg, enum kl_status status, struct kl_bytes reply)
         }
         return;
     }
+    x->asking->unknown = x->asking->call->write;
     x->asking->to = another(x);
     ask_later(x);
 }
@@ -418,6 +427,7 @@ void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessa
     a->then = then;
     a->to = a->only;
     a->hops = a->pause_ms = 0;
+    a->unknown = false;
     a->request = KL_BUF(KL_MESSAGE_MAX);
     if (a->call->write) {
         next_id(a);

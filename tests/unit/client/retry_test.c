@@ -339,6 +339,56 @@ TEST(retry, changed_is_bounded)
     pair_stop(&p);
 }
 
+static void answer_no_space(struct fake_call *c)
+{
+    fake_retry_after(c, KL_NO_SPACE, 1);
+}
+
+/* The next try would begin with a tenth of the time left, and is not answered in time. */
+static void no_space_then_silent(struct fake_call *c)
+{
+    if (c->nth == 1) {
+        fake_retry_after(c, KL_NO_SPACE, LATE_MS / 10 * 9);
+    }
+}
+
+/* A full disk is reported after a few tries, and no last-moment try turns it into TIMEOUT. */
+TEST(retry, no_space_is_bounded)
+{
+    struct pair p;
+
+    one_start(&p, answer_no_space);
+    CHECK_EQ(kluis_secret_delete(p.client, "team", "db", 0, NULL), KLUIS_NO_SPACE);
+    CHECK_EQ(p.a.calls, KL_CLIENT_NO_SPACE_MAX);
+    pair_stop(&p);
+
+    one_start(&p, no_space_then_silent);
+    CHECK_EQ(kluis_secret_delete(p.client, "team", "db", LATE_MS, NULL), KLUIS_NO_SPACE);
+    CHECK_EQ(p.a.calls, 1);
+    pair_stop(&p);
+}
+
+static void lost_then_no_space(struct fake_call *c)
+{
+    if (c->nth == 1) {
+        fake_drop(c);
+    } else if (c->nth <= 1 + KL_CLIENT_NO_SPACE_MAX) {
+        answer_no_space(c);
+    } else {
+        fake_serve(c);
+    }
+}
+
+/* NO_SPACE does not tell whether an earlier try was done, so the client keeps asking. */
+TEST(retry, no_space_does_not_end_an_unknown_write)
+{
+    struct pair p;
+
+    one_start(&p, lost_then_no_space);
+    set_ok(p.client, "x");
+    pair_stop(&p);
+}
+
 /* no_wait: one try, whatever it says. */
 TEST(retry, no_wait_is_one_try)
 {
