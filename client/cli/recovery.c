@@ -44,9 +44,13 @@ int kl_cli_lock_file(const char *path, bool wait)
 }
 
 /* Decides whether the file at `path` is to be replaced. A damaged file is. A file that holds a key
- * which would be lost never is. */
+ * which would be lost never is.
+ *
+ * A file with a higher revision may be from a run that overtook this one. *seen then receives that
+ * revision, and the caller asks the cluster again. If the answer is still lower, the revision is not
+ * this cluster's: the file is damaged, or the cluster has gone back to an earlier state. */
 static int check_existing(struct kl_cli *cli, const char *path, struct kl_bytes bytes,
-                          const struct kl_recovery_file *ours, bool *replace)
+                          const struct kl_recovery_file *ours, uint64_t *seen, bool *replace)
 {
     struct kl_recovery_file old;
     uint8_t *there = NULL;
@@ -67,10 +71,10 @@ static int check_existing(struct kl_cli *cli, const char *path, struct kl_bytes 
         return KL_CLI_OK;
     }
     if (st == KL_OK && memcmp(old.cluster_id, ours->cluster_id, KL_ID_LEN) == 0) {
-        /* A newer file was written by a run that overtook this one. */
-        const bool newer = old.revision > ours->revision;
+        const bool newer = old.revision > ours->revision && old.revision != *seen;
 
-        if (newer ? kl_recovery_supersedes(&old, ours) : kl_recovery_supersedes(ours, &old)) {
+        if (newer || kl_recovery_supersedes(ours, &old)) {
+            *seen = newer ? old.revision : *seen;
             *replace = !newer && !kl_bytes_eq(kl_bytes_of(there, n), bytes);
             return KL_CLI_OK;
         }
@@ -81,7 +85,8 @@ static int check_existing(struct kl_cli *cli, const char *path, struct kl_bytes 
                            path);
 }
 
-static int store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes, const char **path)
+static int store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes, uint64_t *seen,
+                 const char **path)
 {
     struct kl_recovery_file file;
     char id[KL_ID_HEX_LEN + 1];
@@ -102,7 +107,7 @@ static int store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes, con
     if (fd < 0) {
         return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", *path, strerror(errno));
     }
-    code = check_existing(cli, *path, bytes, &file, &replace);
+    code = check_existing(cli, *path, bytes, &file, seen, &replace);
     if (code == KL_CLI_OK && replace) {
         code = ftruncate(fd, 0) == 0 && kl_cli_write_all(fd, bytes.ptr, bytes.len) && fsync(fd) == 0
                    ? kl_cli_rename(cli, next, *path)
@@ -150,8 +155,10 @@ static void report_saved(struct kl_cli *cli, const char *vault,
     }
 }
 
-int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path)
+static int fetch_and_store(struct kl_cli *cli, const char *vault, const char *dir, uint64_t *seen,
+                           const char **path)
 {
+    const uint64_t before = *seen;
     Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;
     Kluis__V1__RecoveryExportResponse *r = NULL;
     enum kluis_status st;
@@ -168,11 +175,24 @@ int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir,
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    code = store(cli, dir, kl_bytes_of(r->file.data, r->file.len), path);
-    if (code == KL_CLI_OK) {
+    code = store(cli, dir, kl_bytes_of(r->file.data, r->file.len), seen, path);
+    if (code == KL_CLI_OK && *seen == before) {
         report_saved(cli, vault, r);
     }
     kl_pb_wipe_free(&r->base, &kl_pb_allocator);
+    return code;
+}
+
+int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path)
+{
+    uint64_t seen = 0;
+    uint64_t before;
+    int code;
+
+    do {
+        before = seen;
+        code = fetch_and_store(cli, vault, dir, &seen, path);
+    } while (code == KL_CLI_OK && seen != before);
     return code;
 }
 
