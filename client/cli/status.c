@@ -13,6 +13,14 @@ enum { LOOK_MS = 500 }; /* for a node that the others do not reach either */
 
 /* ---------------------------------------------------------------- asking */
 
+/* Only the node of a cluster of one may have port 0 in its address, and the endpoint leads to it. */
+static const char *reachable(const char *node)
+{
+    const char *port = node == NULL ? NULL : strrchr(node, ':');
+
+    return port != NULL && strcmp(port, ":0") == 0 ? NULL : node;
+}
+
 enum kluis_status kl_cli_rpc(struct kl_cli *cli, const char *method, const void *request,
                              bool write, const char *node, uint32_t timeout_ms,
                              const ProtobufCMessageDescriptor *type, void **out)
@@ -24,7 +32,7 @@ enum kluis_status kl_cli_rpc(struct kl_cli *cli, const char *method, const void 
     enum kluis_status st;
 
     (void)protobuf_c_message_pack(request, packed);
-    st = kluis_call(cli->client, method, packed, n, write, node, timeout_ms, &response,
+    st = kluis_call(cli->client, method, packed, n, write, reachable(node), timeout_ms, &response,
                     &response_len);
     if (st == KLUIS_OK) {
         *out = protobuf_c_message_unpack(type, &kl_pb_allocator, response_len, response);

@@ -163,6 +163,36 @@ TEST(backup_keys, restored_cluster_has_a_file_of_its_own)
     cluster_free(s.c);
 }
 
+/* Damage to the revision makes the file look newer than the cluster's, yet it cannot be imported. */
+TEST(backup_keys, file_that_only_looks_newer_is_replaced)
+{
+    struct shell s;
+
+    open_with_vault(&s);
+    DOES(&s, "kluis backup run -d kept && cp kept/*.recovery sound");
+    DOES(&s, "printf x | dd of=$(ls kept/*.recovery) bs=1 seek=40 conv=notrunc");
+    SAYS(&s, 7, "damaged", IMPORT "--file kept/*.recovery");
+    DOES(&s, "kluis backup run -d kept && cmp sound kept/*.recovery");
+    cluster_free(s.c);
+}
+
+/* Such a node, for example kluisd --dev --listen 127.0.0.1:0, reports port 0 as its address. */
+TEST(backup_keys, single_node_with_port_0)
+{
+    struct shell s;
+    char line[256];
+
+    open_with_vault(&s);
+    DOES(&s, "sed -i '/^listen_client/d; s/^client_address.*/client_address = 127.0.0.1:0/' '%s'",
+         cluster_config(s.c, 0));
+    (void)snprintf(line, sizeof line, "listen_client = %s", cluster_endpoint(s.c, 0));
+    shell_configure(&s, line);
+    SAYS(&s, 0, "127.0.0.1:0", "kluis cluster status");
+    DOES(&s, "kluis cluster backup --file all.cluster && kluis cluster digest");
+    DOES(&s, "kluis backup run -d kept && " IMPORT "--file kept/*.recovery");
+    cluster_free(s.c);
+}
+
 /* The program for the first vault hangs, and so does a `backup run` that holds its lock. */
 TEST(backup_keys, hanging_backup_does_not_delay_others)
 {
