@@ -348,12 +348,15 @@ static int back_up_all(struct run *r, json_t *names)
     return code;
 }
 
-/* The rights to back up the first vault allow this. */
+/* The rights to back up the first vault allow this. A backup succeeds without the file while a node
+ * runs an older release, but here the file is the only result. */
 static int keep_recovery_only(const struct run *r, json_t *names)
 {
     const char *path = NULL;
+    const int code =
+        kl_cli_recovery_keep(r->cli, json_string_value(json_array_get(names, 0)), r->dir, &path);
 
-    return kl_cli_recovery_keep(r->cli, json_string_value(json_array_get(names, 0)), r->dir, &path);
+    return code == KL_CLI_OK && path == NULL ? KL_CLI_CONFLICT : code;
 }
 
 int kl_cli_backup_run(struct kl_cli *cli)
