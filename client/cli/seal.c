@@ -496,6 +496,12 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
     request.proof = kl_cli_pb(proof);
     request.file = (ProtobufCBinaryData){strlen(text), (uint8_t *)kl_cli_pb(text)};
     request.label = kl_cli_pb(a->text[KL_OPT_LABEL]);
+    if (code == KL_CLI_OK) {
+        (void)kl_cli_complain(cli, KL_CLI_OK,
+                              "asking for the new seal. If this command is interrupted, the change "
+                              "may still take effect: keep both seals");
+        (void)fflush(cli->world->err);
+    }
     code = code == KL_CLI_OK ? change_without_witnesses(cli, "/kluis.v1.Seal/Reseal", &request,
                                                         &kluis__v1__reseal_response__descriptor)
                              : code;

@@ -46,6 +46,18 @@ TEST(outcomes, reseal_says_what_to_keep_when_it_cannot_know)
     SAYS(&s, 6, "keep BOTH the old and the new seal", RESEAL " --timeout 3");
     CHECK(strstr(s.out, "the outcome is unknown") != NULL);
     SOON(&s, 0, "unsealed", "kluis operator seal-status --token-file next-token");
-    SAYS(&s, 5, "keep both seals", RESEAL);
+    SAYS(&s, 5, "already be in effect: keep both seals", RESEAL);
+    cluster_free(s.c);
+}
+
+/* A command that is killed cannot report anything, so it must have warned before. */
+TEST(outcomes, interrupted_reseal_has_said_what_to_keep)
+{
+    struct shell s;
+
+    prepare(&s);
+    DOES(&s, RESEAL " --timeout 60 >said 2>&1 & echo $! >reseal.pid");
+    CHECK(cluster_log_wait(s.c, 1, "the keyring has changed", 60000));
+    SAYS(&s, 0, "keep both seals", "kill -9 $(cat reseal.pid); cat said");
     cluster_free(s.c);
 }
