@@ -1,4 +1,5 @@
 /* Problems of real nodes as status, probes, metrics, the portal and kluisd --check report them. */
+#include "server/store/kv.h"
 #include "tests/cluster/harness.h"
 #include "tests/lib/test.h"
 
@@ -8,6 +9,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+#include "record.pb-c.h"
 
 enum { WAIT_MS = 60000, TEXT_LEN = 8192, EXIT_CONFIG = 3 };
 
@@ -181,6 +184,54 @@ TEST(problems, work_blocked_by_a_backup)
     HEALTH_HAS(c, "all is well");
     await(c, "get /metrics | grep ^kluis_problem >series && ! grep -qv ' 0$' series");
     kluis_close(client);
+    cluster_free(c);
+}
+
+/* Adds the object's record to the batch, with one bit of its wrapped key changed. */
+static bool damage_key(void *batch, struct kl_bytes key, struct kl_bytes value)
+{
+    Kluis__Store__ObjectRecord *object =
+        kluis__store__object_record__unpack(NULL, value.len, value.ptr);
+    uint8_t packed[TEXT_LEN];
+
+    CHECK(object != NULL && value.len <= sizeof packed);
+    object->wrapped_key.data[object->wrapped_key.len - 1] ^= 1;
+    kl_batch_put(batch, key,
+                 kl_bytes_of(packed, kluis__store__object_record__pack(object, packed)));
+    kluis__store__object_record__free_unpacked(object, NULL);
+    return true;
+}
+
+/* An object whose key does not open stops the rotation of its vault's key until it is purged. */
+TEST(problems, vault_rotation_fails)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1, .this_config = METRICS});
+    struct kl_kv *kv = NULL;
+    struct kl_batch batch;
+    char dir[TEXT_LEN];
+    char err[256];
+
+    SAYS(c, "", "vault", "create", "--name", "team");
+    SAYS(c, "", "secret", "set", "--vault-name", "team", "--name", "db", "--value", "x");
+    cluster_signal(c, 0, SIGTERM);
+    CHECK_EQ(cluster_wait(c, 0, WAIT_MS), 0);
+    (void)snprintf(dir, sizeof dir, "%s/g1/state", cluster_data_dir(c, 0));
+    CHECK_OK(kl_kv_leveldb_open(dir, 1 << 20, &kv, err, sizeof err));
+    kl_batch_init(&batch, 1 << 20);
+    CHECK_OK(kl_kv_scan(kv, NULL, kl_bytes_str("s"), kl_bytes_str("t"), damage_key, &batch));
+    CHECK_OK(kl_kv_write(kv, &batch, true));
+    kl_batch_done(&batch);
+    kl_kv_close(kv);
+    cluster_start(c, 0);
+
+    SAYS(c, "", "vault", "rotate-key", "--name", "team", "--no-wait");
+    HEALTH_HAS(c, "n1: the rotation of a vault's key fails");
+    CHECK(cluster_log_wait(c, 0, "cannot go on vault=team", WAIT_MS));
+    await(c, "get /metrics | grep -q '^kluis_problem{kind=\"vault_rotation_failing\".* 1$'");
+    await(c, "get /readyz -f | grep -qx ok");
+    SAYS(c, "", "secret", "delete", "--vault-name", "team", "--name", "db");
+    SAYS(c, "", "secret", "purge", "--vault-name", "team", "--name", "db");
+    HEALTH_HAS(c, "all is well");
     cluster_free(c);
 }
 

@@ -112,3 +112,22 @@ code=0
 kluis audit verify trail/audit.log >said 2>&1 || code=$?
 [ "$code" = 7 ] || fail "exit $code for a trail without its end"
 grep -q 'the end was cut off' said || fail "the cut was not found: $(cat said)"
+
+# By default the node serves without a trail. It then stays ready and reports the loss.
+sed -i '/^audit_on_loss/d' conf
+rm trail/*
+start
+dd if=/dev/zero of=trail/ballast bs=4k 2>/dev/null || true
+for _ in $(seq 100); do
+    kluis secret show --vault-name team -n db -o none || fail "refused although records may be lost"
+    [ "$(counter audit_fails)" = 0 ] || break
+done
+kluis cluster status --query health -o tsv >said
+grep -q 'audit trail cannot be written, so records are lost' said || fail "the status does not show the loss: $(cat said)"
+get /metrics | grep '^kluis_problem{kind="audit_losing".* 1$' >/dev/null || fail "the metric does not show the loss"
+get /readyz -f >/dev/null || fail "not ready although calls are served"
+kluis health -o none || fail "not healthy although calls are served"
+rm trail/ballast
+kluis secret show --vault-name team -n db -o none
+get /metrics | grep '^kluis_problem{kind="audit_losing".* 0$' >/dev/null || fail "the loss is reported although there is room again"
+stop -TERM
