@@ -306,6 +306,9 @@ static void list(void)
     for (size_t i = 0; i < kl_drills_n; i++) {
         printf("%-16s %s\n", kl_drills[i].name, kl_drills[i].what);
     }
+    /* deploy/drill starts another program for this one. */
+    printf("%-16s %s\n", "all-lost",
+           "every node is destroyed; vaults are restored from backups (runs only by itself)");
 }
 
 /* The results; of a random run an object with them and the memory. */
