@@ -501,6 +501,7 @@ bool kl_store_end_epoch(struct store *s)
         return false; /* they are older still */
     }
     atomic_store(&s->epoch, 1 - epoch);
+    s->epochs++;
     for (int waited = 0; atomic_load(&s->snapshots[epoch]) != 0; waited += STEP_MS) {
         struct timeval step = {.tv_usec = STEP_MS * 1000};
 

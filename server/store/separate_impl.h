@@ -55,6 +55,10 @@ struct store {
     bool
         merged; /* for the sake of removed records: readers may have kept old files from being removed */
     bool notes_removed; /* tables may still hold them */
+    uint64_t epochs;    /* how many have ended */
+    /* Shredding waits only for snapshots that are older than these values of `epochs`; 0: not chosen yet (shred.c). */
+    uint64_t after_removals, after_merges;
+    uint32_t removals_round; /* the value of `round` that after_removals belongs to */
     struct renewal {
         struct kl_batch
             bounds; /* of the tables of an instance, as deletes; up to pos they have been written again */

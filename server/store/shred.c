@@ -167,6 +167,19 @@ static enum kl_status merge(struct level *l, const struct kl_batch *keys, bool l
 
 /* ---- a step ---- */
 
+/* Returns true once all snapshots are gone that were open at the first call with *since == 0. Later snapshots do not count,
+ * so a reader that keeps replacing its snapshot cannot hold up a round. */
+static bool readers_gone(struct store *s, uint64_t *since)
+{
+    if (*since == 0) {
+        *since = s->epochs + 1;
+    }
+    if (s->epochs < *since) {
+        return kl_store_end_epoch(s);
+    }
+    return s->epochs > *since || atomic_load(&s->snapshots[1 - atomic_load(&s->epoch)]) == 0;
+}
+
 static enum kl_status flush_both(struct store *s)
 {
     struct level *beside = atomic_load(&s->versions);
@@ -200,13 +213,11 @@ static enum kl_status destroy(struct store *s, uint32_t round, const struct kl_b
 {
     struct level *beside = atomic_load(&s->versions);
     struct kl_buf greatest = KL_BUF(KEY_MAX);
-    enum kl_status st = kl_store_needs(s, NULL, &greatest);
+    enum kl_status st =
+        readers_gone(s, &s->after_removals) ? kl_store_needs(s, NULL, &greatest) : KL_UNAVAILABLE;
 
     if (st == KL_OK) {
         st = flush_both(s);
-    }
-    if (st == KL_OK && !kl_store_end_epoch(s)) {
-        st = KL_UNAVAILABLE;
     }
     if (st == KL_OK) {
         st = remove_large(s, keys, kl_buf_bytes(&greatest));
@@ -239,13 +250,14 @@ static enum kl_status end_round(struct store *s)
     enum kl_status st = KL_OK;
 
     if (s->notes_removed) {
+        s->after_merges = 0;
         st = kl_kv_compact(&s->main->kv, kl_bytes_of(KL_STORE_SHRED, SHRED_LEN),
                            kl_bytes_of(notes_end, sizeof notes_end - 1));
         s->notes_removed = st != KL_OK;
     }
     if (st == KL_OK) {
         /* A table that somebody was reading when it was merged is removed with the next one. */
-        st = kl_store_end_epoch(s) ? flush_both(s) : KL_UNAVAILABLE;
+        st = readers_gone(s, &s->after_merges) ? flush_both(s) : KL_UNAVAILABLE;
     }
     st = st == KL_OK ? kl_level_scrub(s->main) : st;
     return st == KL_OK && beside != NULL ? kl_level_scrub(beside) : st;
@@ -337,12 +349,17 @@ enum kl_status kl_store_shred(struct kl_kv *kv, bool *more)
     (void)pthread_mutex_lock(&s->writing);
     current = s->round;
     (void)pthread_mutex_unlock(&s->writing);
+    if (s->removals_round != current) {
+        s->removals_round = current;
+        s->after_removals = 0;
+    }
     st = list_owed(s, KL_STORE_SHRED_STEP, &round, &keys);
     if (st == KL_OK && keys.count != 0 && round < current) {
         kl_level_merge_trim(atomic_load(&s->versions), &keys);
         st = destroy(s, round, &keys);
         *more = st == KL_OK;
     } else if (st == KL_OK && current != 0 && !atomic_load(&s->noted)) {
+        s->after_removals = s->after_merges = 0; /* it notes further removals, and merges */
         st = kl_store_renew(s, current - 1);
         *more = st == KL_OK;
     } else if (st == KL_OK && s->merged) {

@@ -261,6 +261,43 @@ TEST(shred, waits_for_readers)
     kl_kv_close(kv);
 }
 
+/* A comparison of replicas always has a snapshot open, but keeps replacing it with a newer one. */
+TEST(shred, passes_a_snapshot_that_moves)
+{
+    const char *dir = test_dir();
+    struct kl_kv *kv = open_store(dir);
+    struct kl_buf value = KL_BUF(VALUE_MAX);
+
+    CHECK_OK(kl_kv_separate(kv));
+    for (uint8_t round = 1; round <= 2; round++) {
+        const uint8_t name[] = {KL_STORE_LARGE, round};
+        const struct kl_bytes key = kl_bytes_of(name, sizeof name);
+        enum kl_status st = KL_UNAVAILABLE;
+        struct kl_kv_snap *snap;
+        uint8_t mark[MARK];
+        bool more = true;
+
+        mark_of(round, mark);
+        put(kv, key, round);
+        snap = kl_kv_snap_new(kv);
+        del(kv, key);
+        kl_kv_shred_begin(kv);
+        CHECK_STATUS(kl_kv_shred(kv, &more), KL_UNAVAILABLE);
+        CHECK_STATUS(kl_kv_shred(kv, &more), KL_UNAVAILABLE);
+        CHECK_OK(kl_kv_get(kv, snap, key, &value));
+        for (unsigned moves = 0; st != KL_OK || more; moves++) {
+            CHECK(moves < 10);
+            kl_kv_snap_free(kv, snap);
+            snap = kl_kv_snap_new(kv);
+            st = kl_kv_shred(kv, &more);
+        }
+        CHECK(!any_holds(dir, mark));
+        kl_kv_snap_free(kv, snap);
+    }
+    kl_buf_wipe(&value);
+    kl_kv_close(kv);
+}
+
 static struct kl_bytes key_of(size_t i, uint8_t buf[5])
 {
     buf[0] = i % 3 == 0 ? 's' : KL_STORE_LARGE;
