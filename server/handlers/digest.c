@@ -2,6 +2,7 @@
 #include "server/handlers/parts.h"
 
 #include "server/core/keys.h"
+#include "server/raft/compare_pin.h"
 
 /* The index that the snapshot itself tells: read->applied may be one behind it, and two nodes that are
  * compared would seem to differ at that index. */
@@ -84,6 +85,13 @@ enum kl_status kl_plan_cluster_digest(struct kl_call *call, struct kl_plan *plan
 
 enum { SLICE_BYTES = 1 << 20 }; /* part of KL_COMPARE_FORMAT */
 
+static _Thread_local bool comparing;
+
+bool kl_comparing_here(void)
+{
+    return comparing;
+}
+
 /*
  * A store that shows one slice of another. Only its scan is used. Slices overlap by one record, so that equal digests
  * also mean that the next slice begins at the same key.
@@ -142,15 +150,17 @@ enum kl_status kl_plan_internal_compare_state(struct kl_call *call, struct kl_pl
         return kl_call_field(call, KL_UNIMPLEMENTED, "format", "1");
     }
     if (node->damaged != NULL && node->damaged(node->ctx, kl_group_id(call->group))) {
-        return KL_UNAVAILABLE; /* reading the damaged table would stop this node */
+        return KL_UNAVAILABLE; /* it could not finish */
     }
     st = kl_group_read_pinned(call->group, (const uint8_t *)KL_COMPARE_PIN, &read);
     if (st != KL_OK) {
         return st;
     }
     slice.under = read.store.kv;
+    comparing = true;
     st = read.applied == req->index ? kl_kv_digest(&slice.kv, read.store.snap, sum, &records)
                                     : KL_NOT_FOUND;
+    comparing = false;
     kl_group_read_pinned_end(call->group, &read);
     r->quarantined = kl_group_quarantined(call->group);
     st = st == KL_OK ? kl_pb_copy(&r->next, kl_key_bytes(&slice.next)) : st;

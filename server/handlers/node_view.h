@@ -28,9 +28,9 @@ struct kl_node_info {
 /* Room for how a group's member list names a data directory. */
 enum { KL_MEMBER_ADDRESS_LEN = 48 };
 enum { KL_TROUBLE_LEN = KL_SEAL_WHY_LEN + 32 };
-/* The id of the pinned state that replicas are compared at, and the format of their digests (Internal/CompareState). */
-#define KL_COMPARE_PIN "compare replicas"
-enum { KL_COMPARE_FORMAT = 1 };
+enum { KL_COMPARE_FORMAT = 1 }; /* of the digests in Internal/CompareState */
+/* Returns true while the calling thread reads the store for such a digest. */
+bool kl_comparing_here(void);
 enum { KL_NODE_STANDBY = 1, KL_NODE_DRAINED = 2, KL_NODE_REMOVED = 4 };
 
 /* Where the vaults of a group are; borrowed from the configuration. */

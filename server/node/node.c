@@ -252,6 +252,11 @@ static void on_damaged(void *ctx, uint16_t group, enum kl_status status, const c
 {
     char text[ERR_LEN];
 
+    /* All replicas are read at once for a comparison, so stopping here could cost the majority. */
+    if (kl_comparing_here()) {
+        kl_verifier_suspect(ctx, group);
+        return;
+    }
     (void)snprintf(text, sizeof text, "what this node has of group %u cannot be used (%s)",
                    (unsigned)group, why);
     if (status != KL_CORRUPT) {

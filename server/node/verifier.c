@@ -24,6 +24,7 @@ struct replica {
     char address[KL_NODES_MAX][KL_MEMBER_ADDRESS_LEN];
     uint64_t compare_due_us;
     uint64_t tables_due_us; /* belongs to the thread */
+    atomic_bool suspect;    /* the tables are to be read now */
 };
 
 struct kl_verifier {
@@ -259,6 +260,15 @@ bool kl_verifier_damaged(void *ctx, uint16_t group)
     return found.damaged;
 }
 
+void kl_verifier_suspect(struct kl_node *node, uint16_t group)
+{
+    for (size_t i = 0; i < node->groups_n; i++) {
+        if (node->groups[i] == group) {
+            atomic_store(&node->verifier->replicas[i].suspect, true);
+        }
+    }
+}
+
 /* Opens one read for each table, because an open read keeps the store from being replaced. */
 static enum kl_status read_tables(struct kl_verifier *v, struct kl_group *group, char *err,
                                   size_t err_len)
@@ -344,7 +354,7 @@ static void look_at(struct kl_verifier *v, size_t i, struct kl_group *group)
     struct kl_group_status status;
     bool due;
 
-    if (kl_verifier_now_us() >= r->tables_due_us) {
+    if (atomic_exchange(&r->suspect, false) || kl_verifier_now_us() >= r->tables_due_us) {
         check_tables(v, i, group);
     }
     kl_group_status(group, &status);

@@ -47,6 +47,8 @@ void kl_verifier_free(struct kl_verifier *v);
 void kl_verifier_findings(struct kl_verifier *v, size_t i, struct kl_verified *out);
 /* Takes the result that the group's leader sent. For struct kl_node_view; ctx is the node. Any thread; may block. */
 void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *result);
+/* Has the group's tables read soon, because a comparison could not read one. Any thread. */
+void kl_verifier_suspect(struct kl_node *node, uint16_t group);
 /* For struct kl_node_view; ctx is the node. Any thread. */
 bool kl_verifier_damaged(void *ctx, uint16_t group);
 

@@ -3,15 +3,15 @@
  *
  * A StatePin in the log makes every replica keep its state at the same index. The leader asks each voter, itself
  * included, for the digest of the next slice of that state. It moves the pin every few seconds, so that a comparison
- * never holds up shredding or the destruction of a key. All comparisons use one pin id, so a leader that dies leaves
+ * delays shredding or the destruction of a key by seconds only. All comparisons use one pin id, so a leader that dies leaves
  * at most one pin behind, and the next comparison replaces it.
  *
  * Three rules keep a comparison from taking a group down:
  *   - A replica is outvoted only by a majority of all voters. Replicas that are already outvoted do not count towards
  *     it, so a majority always continues to serve.
  *   - Without such a majority, a difference is reported and every replica continues to serve.
- *   - A node stops when it reads a damaged table, so the comparison runs only while the group can lose one more voter,
- *     or while all voters answer.
+ *   - A comparison runs only while the group can spare one more voter, or while all voters answer. A damaged table that it
+ *     meets is reported and does not stop the node.
  */
 #include "server/node/verifier_impl.h"
 
@@ -20,6 +20,7 @@
 #include "server/core/level.h"
 #include "server/handlers/parts.h"
 #include "server/node/level.h"
+#include "server/raft/compare_pin.h"
 #include "server/rpc/leader.h"
 
 #include <raft.h>
@@ -222,7 +223,10 @@ static bool announce(struct kl_comparison *c, bool finished)
     for (size_t i = 0; i < c->voters_n; i++) {
         const struct voter *v = &c->voters[i];
 
-        if (finished && !v->absent && v->verdict == KL_REPLICA_AGREES) {
+        if (v->absent) {
+            continue; /* its data directory may have been replaced since its verdict was announced */
+        }
+        if (finished && v->verdict == KL_REPLICA_AGREES) {
             agreed[r.n_agreed++] = v->node_id;
         } else if (v->verdict == KL_REPLICA_OUTVOTED || v->quarantined) {
             outvoted[r.n_outvoted++] = v->node_id;

@@ -11,6 +11,7 @@
 #include "server/raft/group_impl.h"
 
 #include "common/alloc.h"
+#include "server/raft/compare_pin.h"
 #include "server/runtime/log.h"
 
 enum { IDLE_MIN_MS = 30000 }; /* a running backup may wait this long for one page */
@@ -25,6 +26,27 @@ void kl_group_pins_init(struct kl_group *g)
 static void shut(struct kl_pin *pin)
 {
     atomic_fetch_or(&pin->users, KL_GATE_SHUT);
+}
+
+static bool is_pin(const struct kl_pin *pin, const uint8_t id[KL_ID_LEN])
+{
+    return atomic_load(&pin->id[0]) == kl_get_be64(id) &&
+           atomic_load(&pin->id[1]) == kl_get_be64(id + 8);
+}
+
+static bool is_for_comparing(const struct kl_pin *pin)
+{
+    return pin->snap != NULL && is_pin(pin, (const uint8_t *)KL_COMPARE_PIN);
+}
+
+bool kl_group_pinned_only_to_compare(const struct kl_group *g)
+{
+    unsigned n = 0;
+
+    for (size_t i = 0; i < KL_PINS_MAX; i++) {
+        n += is_for_comparing(&g->pins[i]);
+    }
+    return n != 0 && n == atomic_load(&g->pins_n);
 }
 
 /* What is shut and has no reader left goes. */
@@ -100,8 +122,10 @@ void kl_group_pins_turn(struct kl_group *g)
 
     for (size_t i = 0; i < KL_PINS_MAX; i++) {
         struct kl_pin *pin = &g->pins[i];
+        /* A comparison's pin that has not moved for this long was left by a leader that stopped. */
+        const uint64_t keep_ms = is_for_comparing(pin) ? IDLE_MIN_MS : KL_PIN_KEEP_MS;
 
-        if (pin->snap != NULL && now_us - pin->since_us > KL_PIN_KEEP_MS * UINT64_C(1000)) {
+        if (pin->snap != NULL && now_us - pin->since_us > keep_ms * 1000) {
             shut(pin);
         } else if (pin->snap != NULL) {
             expire_if_blocking(g, pin, now_us);
@@ -116,12 +140,6 @@ void kl_group_pins_drop(struct kl_group *g)
         shut(&g->pins[i]);
     }
     sweep(g); /* the gate is shut and empty, so nobody is inside */
-}
-
-static bool is_pin(const struct kl_pin *pin, const uint8_t id[KL_ID_LEN])
-{
-    return atomic_load(&pin->id[0]) == kl_get_be64(id) &&
-           atomic_load(&pin->id[1]) == kl_get_be64(id + 8);
 }
 
 static void keep(struct kl_group *g, const uint8_t id[KL_ID_LEN], uint64_t index)

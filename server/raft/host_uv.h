@@ -29,8 +29,8 @@ struct kl_host_uv_options {
     void (*fatal)(void *ctx, uint16_t group, const char *why);
     void (*changed)(void *ctx, uint16_t group);
     /* A call found the store damaged (KL_CORRUPT) or the disk failing (KL_IO), or the log is not the
-     * cluster's (KL_CORRUPT); on any thread. Must not return: what this replica has lost must come
-     * from the others. NULL: reads just fail, and another log is fatal. */
+     * cluster's (KL_CORRUPT); on any thread. Must not return, because what this replica has lost
+     * must come from the others, except for a read that serves no client and may fail. NULL: reads just fail, and another log is fatal. */
     void (*damaged)(void *ctx, uint16_t group, enum kl_status status, const char *why);
 };
 
