@@ -39,7 +39,7 @@ static const char usage[] =
     "Survivors are started with their data as it is, after this node.\n"
     "\n"
     "Refused (exit 9): a survivor has more than this node; a majority survives, which elects a\n"
-    "leader by itself; a voter is not accounted for.\n"
+    "leader by itself; a voter is not accounted for; a replica here is quarantined.\n"
     "The logs are copied to DATA_DIR/recover-TIME first; until the node is started again, putting\n"
     "them back undoes everything.\n";
 
@@ -335,6 +335,23 @@ static void print_verdict(const struct kl_recover_group *g, const struct kl_reco
     }
 }
 
+/* A quarantined replica (server/node/verifier.h) could neither serve clients nor fill the other nodes. */
+static bool is_quarantined(struct recovery *r, uint16_t group)
+{
+    char path[PATH_LEN];
+
+    (void)snprintf(path, sizeof path, "%s/g%u/diverged", r->config->data_dir, (unsigned)group);
+    if (access(path, F_OK) != 0) {
+        return false;
+    }
+    (void)snprintf(r->err, sizeof r->err,
+                   "group %u: this node's replica is quarantined, because it differed from the "
+                   "majority. If another node survives, recover there and list this one in --lost. "
+                   "To continue with this replica as it is, remove %s and repeat the command",
+                   (unsigned)group, path);
+    return true;
+}
+
 /* KL_EXIT_OK, and at least one group is to be taken over. */
 static int judge(struct recovery *r)
 {
@@ -350,7 +367,8 @@ static int judge(struct recovery *r)
         return fail(KL_EXIT_REFUSED, r->err);
     }
     for (size_t i = 0; i < r->own.groups_n; i++) {
-        if (kl_recover_judge(&r->kase, i, &r->verdicts[i], r->err, sizeof r->err) != KL_OK) {
+        if (kl_recover_judge(&r->kase, i, &r->verdicts[i], r->err, sizeof r->err) != KL_OK ||
+            (r->verdicts[i].what == KL_RECOVER_TAKE && is_quarantined(r, r->own.groups[i].id))) {
             code = fail(KL_EXIT_REFUSED, r->err);
             continue;
         }

@@ -226,17 +226,31 @@ TEST(diverged, not_under_load)
     cluster_free(c);
 }
 
+/* Flips one byte in a table of the node's versions. The caller frees `tables`, whose first path is that table. */
+static void flip_byte(struct cluster *c, unsigned node, glob_t *tables)
+{
+    char pattern[PATH_MAX];
+    struct stat st;
+    uint8_t byte = 0;
+    int fd;
+
+    (void)snprintf(pattern, sizeof pattern, "%s/g1/state/versions/*.ldb",
+                   cluster_data_dir(c, node));
+    CHECK_EQ(glob(pattern, 0, NULL, tables), 0);
+    fd = open(tables->gl_pathv[0], O_RDWR | O_CLOEXEC);
+    CHECK(fd >= 0 && fstat(fd, &st) == 0 && pread(fd, &byte, 1, st.st_size / 2) == 1);
+    byte ^= 1;
+    CHECK_EQ(pwrite(fd, &byte, 1, st.st_size / 2), 1);
+    CHECK_EQ(close(fd), 0);
+}
+
 /* One flipped byte in a table that nobody reads is reported, and the only node continues to serve what is intact. */
 TEST(diverged, damaged_table)
 {
     struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1, .extra_config = often});
     struct kluis_client *client = cluster_client(c);
-    char pattern[PATH_MAX];
     struct kl_kv *kv;
-    struct stat st;
     glob_t tables;
-    uint8_t byte;
-    int fd;
 
     fill(client);
     kv = stop_and_open(c, 0, 1);
@@ -245,19 +259,88 @@ TEST(diverged, damaged_table)
     cluster_start(c, 0);
     await_status(c, "all is well", true);
 
-    (void)snprintf(pattern, sizeof pattern, "%s/g1/state/versions/*.ldb", cluster_data_dir(c, 0));
-    CHECK_EQ(glob(pattern, 0, NULL, &tables), 0);
-    fd = open(tables.gl_pathv[0], O_RDWR | O_CLOEXEC);
-    CHECK(fd >= 0 && fstat(fd, &st) == 0 && pread(fd, &byte, 1, st.st_size / 2) == 1);
-    byte ^= 1;
-    CHECK_EQ(pwrite(fd, &byte, 1, st.st_size / 2), 1);
-    CHECK_EQ(close(fd), 0);
-
+    flip_byte(c, 0, &tables);
     await_status(c, "has a damaged table file", true);
     CHECK(cluster_log_wait(c, 0, tables.gl_pathv[0], WAIT_MS));
     set_secret(client, "new");
     CHECK_EQ(cluster_read(client, "vault", "new"), KLUIS_OK);
     globfree(&tables);
+    kluis_close(client);
+    cluster_free(c);
+}
+
+/* Changes verify_interval from 1s to 1h in the configuration of one node. */
+static void verify_rarely(const struct cluster *c, unsigned node)
+{
+    static char text[16384];
+    const int fd = open(cluster_config(c, node), O_RDWR | O_CLOEXEC);
+    const ssize_t len = read(fd, text, sizeof text - 1);
+    const char *line;
+
+    CHECK(len > 0);
+    text[len] = '\0';
+    line = strstr(text, often);
+    CHECK(line != NULL);
+    CHECK_EQ(pwrite(fd, "h", 1, line - text + (off_t)strlen(often) - 2), 1);
+    CHECK_EQ(close(fd), 0);
+}
+
+/* Two of three nodes have damage that their own check has not found yet. The comparison meets it and stops neither. */
+TEST(diverged, comparison_meets_damaged_tables)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 3, .extra_config = often});
+    struct kluis_client *client = cluster_client(c);
+    glob_t tables[3];
+
+    fill(client);
+    CHECK(cluster_digests_agree(c, client, 1, WAIT_MS));
+    for (unsigned node = 1; node < 3; node++) {
+        struct kl_kv *kv = stop_and_open(c, node, 1);
+
+        CHECK_OK(kl_kv_flush(kv));
+        kl_kv_close(kv);
+        flip_byte(c, node, &tables[node]);
+        verify_rarely(c, node);
+    }
+    cluster_start(c, 1);
+    cluster_start(c, 2);
+    CHECK(cluster_all_voters(c, client, 1, WAIT_MS));
+    for (unsigned tries = 0; cluster_transfer(c, client, 1, 0, CALL_MS) != KLUIS_OK; tries++) {
+        CHECK(tries < 5 && cluster_running(c, 1) && cluster_running(c, 2));
+        harness_sleep_ms(1000);
+    }
+    await_status(c, "has a damaged table file", true);
+    for (unsigned node = 1; node < 3; node++) {
+        CHECK(cluster_running(c, node));
+        globfree(&tables[node]);
+    }
+    set_secret(client, "new");
+    kluis_close(client);
+    cluster_free(c);
+}
+
+/* As the only voter, a quarantined replica would serve no client, and its status would advise to replace the last copy. */
+TEST(diverged, recover_refuses_a_quarantined_replica)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 3, .extra_config = often});
+    struct kluis_client *client = cluster_client(c);
+    const char *const words[] = {
+        "recover", "--config", cluster_config(c, 0), "--lost", "2,3", "--accept-data-loss", NULL};
+    char path[PATH_MAX];
+
+    cluster_make_vault(client, "vault");
+    change(c, 0, 1, "~last", true);
+    CHECK(cluster_log_wait(c, 0, "differs from the majority", WAIT_MS));
+    for (unsigned node = 0; node < 3; node++) {
+        cluster_kill(c, node);
+    }
+    (void)snprintf(path, sizeof path, "%s/g1/diverged", cluster_data_dir(c, 0));
+    CHECK_EQ(cluster_run(c, 0, words), 9);
+    CHECK(cluster_log_has(c, 0, path));
+    CHECK_EQ(unlink(path), 0);
+    CHECK_EQ(cluster_run(c, 0, words), 0);
+    cluster_start(c, 0);
+    set_secret(client, "after-recovery");
     kluis_close(client);
     cluster_free(c);
 }
