@@ -4,6 +4,7 @@
 #include "tests/unit/core/model.h"
 
 #include "common/limits.h"
+#include "server/core/strays.h"
 
 enum { ENTRIES = 1500, PER_ENTRY = 8 };
 
@@ -358,6 +359,23 @@ static bool play_schedule(struct play *p)
     return true;
 }
 
+static void no_stray(void *arg, const struct kl_stray *stray)
+{
+    (void)arg;
+    fail_msg("a healthy state has a stray record: %s/%s", stray->vault, stray->name);
+}
+
+/* The search for records that came back finds nothing in a state that commands have made. */
+static void check_no_strays(struct world *w)
+{
+    struct kl_stray_walk walk = {.done = false};
+    uint64_t orphans = 0;
+
+    CHECK_OK(kl_core_strays(&w->view, &walk, SIZE_MAX, no_stray, NULL));
+    CHECK_OK(kl_core_orphans(&w->view, &orphans));
+    CHECK_EQ(orphans, 0);
+}
+
 static void play_all(uint64_t seed)
 {
     struct play *p = kl_calloc(1, sizeof *p);
@@ -381,6 +399,7 @@ static void play_all(uint64_t seed)
         }
         if (i % 20 == 0) {
             model_compare(&p->m, &p->w);
+            check_no_strays(&p->w);
         }
     }
     while (play_schedule(p)) {
