@@ -16,6 +16,7 @@
 #include "server/raft/group_impl.h"
 
 #include "server/core/keys.h"
+#include "server/raft/compare_pin.h"
 #include "server/runtime/log.h"
 
 enum { BARRIER_MS = 1000, HASTY_RETRY_MS = 100 };
@@ -220,7 +221,8 @@ static void store_done(void *arg)
     if (g->closing || g->dead) {
         return;
     }
-    if (s->status == KL_UNAVAILABLE && g->overdue.certain && kl_group_pins(g) == 0) {
+    if (s->status == KL_UNAVAILABLE &&
+        ((g->overdue.certain && kl_group_pins(g) == 0) || kl_group_pinned_only_to_compare(g))) {
         s->retry_us = kl_group_now_us(g) + (uint64_t)HASTY_RETRY_MS * 1000; /* a short read */
     } else if (s->status == KL_UNAVAILABLE || s->status == KL_NO_SPACE ||
                s->status == KL_NO_MEMORY) {
