@@ -26,6 +26,7 @@ static atomic_uint asked, answered; /* of those */
 
 /* What calls are answered with. later: by another thread. */
 static enum kl_status outcome;
+static const enum kl_status *script; /* later outcomes, one for each call, up to KL_OK; or NULL */
 static const ProtobufCMessage *response;
 static bool later;
 
@@ -117,7 +118,10 @@ static void reply(const struct kl_origin *origin)
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
     uint8_t error[KL_REPLY_ERROR_MAX];
 
-    if (outcome != KL_OK) {
+    if (script != NULL && outcome != KL_OK) {
+        outcome = *script++;
+    }
+    if (answer.status != KL_OK) {
         origin->reply(origin->arg, 0, kl_bytes_of(error, kl_reply_pack_error(&answer, error)));
         return;
     }
@@ -290,6 +294,32 @@ TEST(ask, long_bodies_of_strangers)
     CHECK_EQ(ask(restore, body, &restored.base).status, 200);
     kl_gate_free(gate);
     kl_free(body);
+}
+
+/* Returns the HTTP status of a purge whose calls have these outcomes. The last one is KL_OK. */
+static unsigned purge_with(const enum kl_status *outcomes)
+{
+    Kluis__V1__SecretPurgeResponse purged = KLUIS__V1__SECRET_PURGE_RESPONSE__INIT;
+    unsigned status;
+
+    open_gate(outcomes[0]);
+    script = outcomes + 1;
+    status = ask("DELETE /deletedsecrets/a?api-version=7.4 HTTP/1.1\r\n"
+                 "Host: prod.vault.kluis.test\r\nAuthorization: Bearer a.b.c",
+                 "", &purged.base)
+                 .status;
+    kl_gate_free(gate);
+    script = NULL;
+    return status;
+}
+
+/* A refusal says that nothing was done, which is not known once a try has lost its answer. */
+TEST(ask, unknown_write_is_not_refused)
+{
+    CHECK_EQ(purge_with((const enum kl_status[]){KL_NO_SPACE, KL_OK}), 507);
+    CHECK_EQ(purge_with((const enum kl_status[]){KL_SEALED, KL_EXHAUSTED, KL_OK}), 429);
+    CHECK_EQ(purge_with((const enum kl_status[]){KL_UNAVAILABLE, KL_NO_SPACE, KL_OK}), 204);
+    CHECK_EQ(purge_with((const enum kl_status[]){KL_CLOSED, KL_EXHAUSTED, KL_OK}), 204);
 }
 
 /* ---- many that wait ---- */
