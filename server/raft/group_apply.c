@@ -193,7 +193,7 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     if (st != KL_OK) {
         goto out;
     }
-    st = kl_core_apply(index, bytes, &newest.view, &g->batch, &results);
+    st = kl_group_read_status(g, kl_core_apply(index, bytes, &newest.view, &g->batch, &results));
     if (st == KL_OK) {
         st = kl_batch_status(&g->batch);
     }

@@ -221,6 +221,7 @@ static void store_done(void *arg)
     if (g->closing || g->dead) {
         return;
     }
+    s->status = kl_group_read_status(g, s->status);
     if (s->status == KL_UNAVAILABLE &&
         ((g->overdue.certain && kl_group_pins(g) == 0) || kl_group_pinned_only_to_compare(g))) {
         s->retry_us = kl_group_now_us(g) + (uint64_t)HASTY_RETRY_MS * 1000; /* a short read */

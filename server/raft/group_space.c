@@ -63,6 +63,16 @@ void kl_group_room_changed(struct kl_group *g)
     }
 }
 
+enum kl_status kl_group_read_status(struct kl_group *g, enum kl_status st)
+{
+    if (st != KL_IO || g->options.store_on_reserve == NULL) {
+        return st;
+    }
+    return g->space.on_reserve || g->options.store_on_reserve(g->host->ctx, g, g->kv, false)
+               ? KL_NO_SPACE
+               : st;
+}
+
 static void hurry_shredding(struct kl_group *g, uint64_t now)
 {
     const uint64_t after_us = (uint64_t)KL_SHRED_FULL_MS * 1000;

@@ -66,7 +66,9 @@ struct lab_kv {
 static enum kl_status kv_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes key,
                              struct kl_buf *out)
 {
-    return kl_kv_get(((struct lab_kv *)kv)->inner, snap, key, out);
+    const struct lab_kv *l = (struct lab_kv *)kv;
+
+    return l->node->unreadable ? KL_IO : kl_kv_get(l->inner, snap, key, out);
 }
 static enum kl_status kv_scan(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes from,
                               struct kl_bytes to, kl_scan_fn fn, void *arg)

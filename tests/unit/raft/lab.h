@@ -27,6 +27,7 @@ struct lab_node {
     struct kl_group *group; /* NULL = down */
     bool closed;
     _Atomic bool full;                    /* its store refuses writes */
+    _Atomic bool unreadable;              /* its store could not be opened again */
     bool on_reserve;                      /* its store says that it is on its reserve */
     _Atomic bool hold_flush;              /* flushes of its live store do not end */
     _Atomic enum kl_status shred_refusal; /* what its store says instead of destroying */

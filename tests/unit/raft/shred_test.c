@@ -628,6 +628,26 @@ TEST(overdue, on_a_full_disk_is_not_waited_for)
     lab_free(lab);
 }
 
+static bool shredding_is_put_off(struct lab *lab, void *node)
+{
+    return lab->nodes[*(unsigned *)node].group->shred.retry_us != 0;
+}
+
+/* Shredding reads the store, which fails if the store had no space to open again. */
+TEST(overdue, in_a_closed_store_waits_for_space)
+{
+    struct lab *lab = lab_new();
+    unsigned away = purge_without_one(lab, HOUR_MS);
+
+    lab->later_ms = HOUR_MS + 1000;
+    lab->nodes[away].on_reserve = true;
+    atomic_store(&lab->nodes[away].shred_refusal, KL_IO);
+    CHECK_OK(lab_node_start(lab, away, 3));
+    CHECK(lab_run_until(lab, shredding_is_put_off, &away, SOON_MS));
+    CHECK(!lab->nodes[away].group->dead);
+    lab_free(lab);
+}
+
 static bool another_serves(struct lab *lab, void *arg)
 {
     const unsigned node = *(unsigned *)arg;

@@ -169,6 +169,28 @@ TEST(space, all_on_reserve)
     lab_free(lab);
 }
 
+static bool has_backlog(struct lab *lab, void *node)
+{
+    return lab->nodes[*(unsigned *)node].group->backlog != NULL;
+}
+
+/* A store that had no space to open again fails reads. That is no damage: the node waits. */
+TEST(space, closed_store_is_not_damage)
+{
+    struct lab *lab = started(3);
+    unsigned node = 2;
+
+    lab->nodes[node].on_reserve = true;
+    lab->nodes[node].unreadable = true;
+    lab_fill(lab, 10, 3, 100);
+    CHECK(lab_run_until(lab, has_backlog, &node, WAIT_MS));
+    lab->nodes[node].unreadable = false;
+    lab->nodes[node].on_reserve = false;
+    lab_converge_stored(lab);
+    CHECK(!has_backlog(lab, &node));
+    lab_free(lab);
+}
+
 /* A leader with space does not use up the reserves of a majority, but it may outrun one node. */
 TEST(space, majority_on_reserve)
 {
