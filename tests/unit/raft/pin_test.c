@@ -2,10 +2,12 @@
 #include "tests/unit/raft/lab.h"
 
 #include "server/core/level.h"
+#include "server/raft/compare_pin.h"
 
 enum { SHRED_MS = 2000, IDLE_MS = 30000, STEP_MS = 10000, WAIT_MS = 30000 };
 
 static uint8_t pin_id[KL_ID_LEN] = {7};
+static uint8_t compare_id[] = KL_COMPARE_PIN;
 
 static void apply(struct lab *lab, const Kluis__Log__Command *cmd)
 {
@@ -17,8 +19,20 @@ static void apply(struct lab *lab, const Kluis__Log__Command *cmd)
     lab_call_free(c);
 }
 
+static void pin_state(struct lab *lab, uint8_t *id)
+{
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__StatePin pin = KLUIS__LOG__STATE_PIN__INIT;
+
+    pin.pin_id.data = id;
+    pin.pin_id.len = KL_ID_LEN;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
+    cmd.state_pin = &pin;
+    apply(lab, &cmd);
+}
+
 /* Starts one node with a vault and pins its state. */
-static struct lab *pinned_lab(void)
+static struct lab *lab_pinned_as(uint8_t *id, unsigned shred_ms)
 {
     static char name[] = "doomed", group[] = "rg", location[] = "here";
     static char subscription[] = "00000000-0000-0000-0000-000000000001";
@@ -27,10 +41,9 @@ static struct lab *pinned_lab(void)
     Kluis__Log__LevelRaise raise = KLUIS__LOG__LEVEL_RAISE__INIT;
     Kluis__Log__VaultCreate create = KLUIS__LOG__VAULT_CREATE__INIT;
     Kluis__Store__VaultRecord vault = KLUIS__STORE__VAULT_RECORD__INIT;
-    Kluis__Log__StatePin pin = KLUIS__LOG__STATE_PIN__INIT;
     struct lab *lab = lab_new();
 
-    lab->shred_ms = SHRED_MS;
+    lab->shred_ms = shred_ms;
     lab_start(lab, 1, 1);
     lab_init_group(lab);
     raise.level = KL_LEVEL_10;
@@ -47,11 +60,13 @@ static struct lab *pinned_lab(void)
     cmd.op_case = KLUIS__LOG__COMMAND__OP_VAULT_CREATE;
     cmd.vault_create = &create;
     apply(lab, &cmd);
-    pin.pin_id = (ProtobufCBinaryData){sizeof pin_id, pin_id};
-    cmd.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
-    cmd.state_pin = &pin;
-    apply(lab, &cmd);
+    pin_state(lab, id);
     return lab;
+}
+
+static struct lab *pinned_lab(void)
+{
+    return lab_pinned_as(pin_id, SHRED_MS);
 }
 
 static void purge_vault(struct lab *lab)
@@ -152,6 +167,36 @@ TEST(pin, rotation_waits_for_one_that_is_read)
 
     begin_rotation(lab);
     check_kept_while_read(lab);
+    pass(lab, IDLE_MS);
+    CHECK_EQ(kl_group_pins(lab->nodes[1].group), 0);
+    lab_free(lab);
+}
+
+/* With the default shred_within, shredding that a backup has blocked is tried again only after minutes. */
+TEST(pin, shredding_does_not_wait_for_the_end_of_a_comparison)
+{
+    struct lab *lab = lab_pinned_as(compare_id, KL_SHRED_WITHIN_MS);
+
+    purge_vault(lab);
+    pass(lab, KL_SHRED_WITHIN_MS / 4 - STEP_MS);
+    pin_state(lab, compare_id);
+    pass(lab, STEP_MS);
+    CHECK(lab_run_until(lab, shredding_waits, NULL, WAIT_MS));
+    for (unsigned moves = 0; !lab_run_until(lab, shredded, NULL, 500); moves++) {
+        CHECK(moves < 60);
+        pin_state(lab, compare_id);
+    }
+    CHECK_EQ(kl_group_pins(lab->nodes[1].group), 1);
+    lab_free(lab);
+}
+
+/* A leader that dies leaves this pin behind, and nothing resumes from it. */
+TEST(pin, abandoned_comparison_is_dropped)
+{
+    struct lab *lab = lab_pinned_as(compare_id, KL_SHRED_WITHIN_MS);
+
+    pass(lab, STEP_MS);
+    CHECK_EQ(kl_group_pins(lab->nodes[1].group), 1);
     pass(lab, IDLE_MS);
     CHECK_EQ(kl_group_pins(lab->nodes[1].group), 0);
     lab_free(lab);
