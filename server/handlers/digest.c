@@ -2,7 +2,6 @@
 #include "server/handlers/parts.h"
 
 #include "server/core/keys.h"
-#include "server/raft/compare_pin.h"
 
 /* The index that the snapshot itself tells: read->applied may be one behind it, and two nodes that are
  * compared would seem to differ at that index. */

@@ -20,7 +20,6 @@
 #include "server/core/level.h"
 #include "server/handlers/parts.h"
 #include "server/node/level.h"
-#include "server/raft/compare_pin.h"
 #include "server/rpc/leader.h"
 
 #include <raft.h>

@@ -2,11 +2,7 @@
 #ifndef KL_COMPARE_PIN_H
 #define KL_COMPARE_PIN_H
 
-#include <stdbool.h>
-
-#define KL_COMPARE_PIN "compare replicas" /* its id: KL_ID_LEN bytes */
-
-struct kl_group;
+#include "server/raft/group.h"
 
 /* Returns true if this is the group's only pin. The group's thread. */
 bool kl_group_pinned_only_to_compare(const struct kl_group *group);

@@ -222,6 +222,8 @@ bool kl_group_pin_idle(struct kl_group *group, uint8_t id[KL_ID_LEN]);
 unsigned kl_group_pins(struct kl_group *group);
 /* Is one of them of before that log entry? Cheap. [any] */
 bool kl_group_pins_before(struct kl_group *group, uint64_t index);
+/* The id of the pin at which replicas are compared. */
+#define KL_COMPARE_PIN "compare replicas"
 
 /* ---- watching and steering ---- */
 

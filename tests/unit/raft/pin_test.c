@@ -2,7 +2,6 @@
 #include "tests/unit/raft/lab.h"
 
 #include "server/core/level.h"
-#include "server/raft/compare_pin.h"
 
 enum { SHRED_MS = 2000, IDLE_MS = 30000, STEP_MS = 10000, WAIT_MS = 30000 };
 
