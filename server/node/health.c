@@ -61,6 +61,11 @@ static bool is_sealed(struct check *c)
     return true;
 }
 
+static bool seal_file_is_stale(struct check *c)
+{
+    return atomic_load(&c->node->unsealed) && kl_warden_file_is_stale(c->node->warden);
+}
+
 static bool audit_refuses(struct check *c)
 {
     return !kl_audit_takes(c->node->audit);
@@ -318,6 +323,9 @@ static const struct kind {
     {"stray_records", KL_SEVERITY_WARNING, REPLICAS, has_strays,
      "holds purged records that came back",
      "The node's log names them; see \"Records that came back\" in kluisd(8)."},
+    {"seal_file_stale", KL_SEVERITY_NOTICE, NODE, seal_file_is_stale,
+     "seal_file is not the cluster's seal, so the node would be sealed after a restart",
+     "Put the cluster's current seal at seal_file."},
     {"peer_disconnected", KL_SEVERITY_NOTICE, NODE, lacks_peer, "another node is not connected",
      "Check that node's process, its peer_address and its certificate."},
     {"not_voting", KL_SEVERITY_NOTICE, REPLICAS, does_not_vote, "has no vote from this node yet",

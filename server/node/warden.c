@@ -10,6 +10,7 @@
 
 #include "peer.pb-c.h"
 
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -33,6 +34,10 @@ struct kl_warden {
     char failure[ERR_LEN];   /* what came of that */
     char noted[NOTE_LEN];    /* to the data directory, last */
     char said[ERR_LEN];      /* to the log, last */
+    bool
+        file_compared; /* The seal file was compared with the keyring when it was as in file_stat. */
+    struct stat file_stat;
+    atomic_bool file_is_stale;
 
     pthread_mutex_t lock; /* guards what follows; never held for long */
     struct kl_seal *seal; /* the last one that there was; NULL */
@@ -349,6 +354,7 @@ static void take_over(struct kl_warden *w, const Kluis__Store__KeyringRecord *re
     forget_shares(w);
     (void)pthread_mutex_unlock(&w->lock);
     w->revision = record->revision;
+    w->file_compared = false;
     atomic_store(&node->root_ms, record->roots[record->n_roots - 1]->created_ms);
     atomic_store(&node->older_roots, record->n_roots - 1);
     w->asked_us = 0;
@@ -375,6 +381,36 @@ static enum kl_status read_keyring(struct kl_warden *w, Kluis__Store__KeyringRec
     return st;
 }
 
+/* Notices a seal file that is not the cluster's seal, as after a reseal. Reads the file only when it has changed. */
+static void compare_file(struct kl_warden *w, const Kluis__Store__KeyringRecord *record)
+{
+    struct kl_seal *seal = NULL;
+    char file[KL_PATH_MAX];
+    char err[ERR_LEN];
+    struct stat now;
+
+    file_of(w, file);
+    if (kl_keyring_provider(record) != KL_SEAL_FILE || stat(file, &now) != 0) {
+        w->file_compared = false;
+        atomic_store(&w->file_is_stale, false);
+        return;
+    }
+    if (w->file_compared && now.st_ino == w->file_stat.st_ino &&
+        now.st_size == w->file_stat.st_size && now.st_ctim.tv_sec == w->file_stat.st_ctim.tv_sec &&
+        now.st_ctim.tv_nsec == w->file_stat.st_ctim.tv_nsec) {
+        return;
+    }
+    w->file_stat = now;
+    w->file_compared = kl_seal_file_open(file, &seal, err, sizeof err) == KL_OK;
+    atomic_store(&w->file_is_stale, w->file_compared && !kl_keyring_is_under(record, seal));
+    kl_seal_free(seal);
+}
+
+bool kl_warden_file_is_stale(struct kl_warden *w)
+{
+    return atomic_load(&w->file_is_stale);
+}
+
 static void follow(void *ctx)
 {
     struct kl_warden *w = ctx;
@@ -384,6 +420,9 @@ static void follow(void *ctx)
     if (read_keyring(w, &record) == KL_OK &&
         (!atomic_load(&w->node->unsealed) || record->revision != w->revision)) {
         take_over(w, record);
+    }
+    if (record != NULL && atomic_load(&w->node->unsealed)) {
+        compare_file(w, record);
     }
     (void)pthread_mutex_unlock(&w->looking);
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

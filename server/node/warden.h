@@ -31,6 +31,8 @@ const struct kl_seal_view *kl_warden_view(struct kl_warden *w);
 void kl_warden_configure(struct kl_warden *w, const struct kl_config *config);
 /* What a node that cannot open the keyring waits for; false: there is no keyring here yet, or it is open. */
 bool kl_warden_waits(struct kl_warden *w, char why[KL_SEAL_WHY_LEN]);
+/* Returns true if seal_file holds another seal than the cluster's. Any thread; does not wait for the disk. */
+bool kl_warden_file_is_stale(struct kl_warden *w);
 /* The keyring of a new cluster, as kl_keyring_create() makes it: under the file's seal, or without one the token's. */
 KL_MUST_USE enum kl_status kl_warden_first_keyring(struct kl_warden *w, uint64_t now_ms,
                                                    Kluis__Store__KeyringRecord **out,

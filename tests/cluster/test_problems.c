@@ -293,7 +293,9 @@ TEST(problems, wrong_seal)
     SAYS(c, "", "operator", "reseal", "--provider", "file", "--file", other, "--proof-file", proof);
     await(c, "! cmp -s */seal-id before");
     check_config(c, EXIT_CONFIG, refusal);
+    HEALTH_HAS(c, "would be sealed after a restart");
     CHECK(shell(c, "cp other seal"));
+    HEALTH_HAS(c, "all is well");
     check_config(c, 0, ": ok");
     cluster_free(c);
 }
