@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
 # login.sh KLUISD KLUIS: the login host over HTTPS: discovery, every way to a token, the pages for people, and what is wrong
-# with requests. Skipped (77) while the command line cannot make principals.
+# with requests.
 set -eu
 . "$(dirname "$(realpath "$0")")/gate.sh"
-kluis principal --help >help 2>&1 || exit 77
 
 login=https://login.kluis.localhost:$https
 app=04b07795-8ddb-461a-bbee-02f9e1bf7b46
