@@ -48,6 +48,7 @@ TEST(config, defaults)
     CHECK_EQ(c->election_timeout_ms, 800);
     CHECK_EQ(c->failback_after_ms, 30000);
     CHECK_EQ(c->shred_within_ms, 3600000);
+    CHECK_EQ(c->verify_interval_ms, 86400000);
     CHECK_STR(c->listen_client, "127.0.0.1:1");
     CHECK_STR(c->listen_peer, "127.0.0.1:2");
     CHECK_STR(c->geography_key_file, "");
@@ -158,7 +159,8 @@ static const struct bad bad[] = {
     {"[cluster]\nname = \xff\n", "2: line: must be UTF-8"},
     {"[cluster]\nnane = c\n",
      "2: nane: unknown key in [cluster]: name, geography, subscription, day_ms, test_cluster, "
-     "election_timeout_ms, failback_after, shred_within, rsa1_5, domain are allowed"},
+     "election_timeout_ms, failback_after, shred_within, verify_interval, rsa1_5, domain are "
+     "allowed"},
     {CLUSTER "workers = 3\n", "5: workers: unknown key in [cluster]"},
     {CLUSTER "name = d\n", "5: name: stands twice in [cluster]"},
     {CLUSTER CLUSTER, "5: cluster: this section stands twice"},
