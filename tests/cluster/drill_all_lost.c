@@ -34,8 +34,10 @@ static void live(struct shell *s)
             "kluis operator reseal --provider file --file last-seal --proof-file -");
 
     /* No backup is due for a day, so the nodes must rewrite the recovery file of their own accord. */
-    DOES(s, "mkdir expected && kluis operator export-recovery --directory expected");
-    SOON(s, 0, "", "cmp expected/*.recovery backups/*.recovery");
+    DOES(s, "mkdir expected");
+    SOON(s, 0, "",
+         "kluis operator export-recovery --directory expected && "
+         "cmp expected/*.recovery backups/*.recovery");
 }
 
 TEST(drill, all_lost)

@@ -130,7 +130,9 @@ TEST(backup_keys, import_keeps_the_effect_of_retiring)
     /* The two clusters can share a folder. */
     DOES(&s, "kluis backup run -d '%s/kept' team", cluster_dir(old.c));
     SAYS(&old, 0, "2", "ls kept/*.recovery | wc -l");
-    DOES(&old, "cmp after $(kluis operator export-recovery -d kept --query file -o tsv)");
+    /* The revision and the tag are left out: they change ten seconds after the reseal. */
+    DOES(&old, "f=$(kluis operator export-recovery -d kept --query file -o tsv) && "
+               "cmp -n 36 after $f && cmp -i 44 -n $(($(wc -c <after) - 44 - 32)) after $f");
     cluster_free(old.c);
     cluster_free(s.c);
 }
