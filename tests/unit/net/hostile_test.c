@@ -384,6 +384,13 @@ static void give_place(void *user, struct kl_conn *conn, enum kl_status status, 
     (void)watch_opens(g->next, 1);
 }
 
+/* An unauthenticated connection would be evicted after KL_STRANGER_GRACE_MS, which a busy machine can exceed. */
+static void open_as_known(void *user, struct kl_conn *conn, uint64_t peer_node)
+{
+    kl_conn_known(conn);
+    watch_handler.on_open(user, conn, peer_node);
+}
+
 /* Connections beyond the listener's limit are closed at once; a place that is left is given again. */
 TEST(hostile, connection_limit)
 {
@@ -402,6 +409,7 @@ TEST(hostile, connection_limit)
     fixture_init(&f, KL_TLS_SERVER);
     watch_init(&w, WATCH_COUNT);
     watch_init(&g.watch, WATCH_COUNT);
+    handler.on_open = open_as_known;
     handler.on_close = give_place;
     options.conn = fixture_options(&g.watch);
     options.conn.handler = &handler;
@@ -413,6 +421,7 @@ TEST(hostile, connection_limit)
         CHECK_OK(kl_conn_dial(f.net, f.client_tls, address, &dial, &conns[i]));
     }
     CHECK(watch_opens(&f.client, 2));
+    CHECK(watch_opens(&g.watch, 2));
     dial = fixture_options(&w);
     CHECK_OK(kl_conn_dial(f.net, f.client_tls, address, &dial, &third));
     CHECK(watch_closes(&w, 1));
