@@ -7,3 +7,5 @@ kluis_unit(store_separate_test separate_test.c disk.c power.c LINK kl_store)
 kluis_unit(store_shred_test shred_test.c disk.c LINK kl_store)
 kluis_unit(store_random_test random_test.c disk.c LINK kl_store)
 kluis_unit(store_compaction_test compaction_test.c disk.c LINK kl_store)
+# These compact again and again, which takes minutes under ThreadSanitizer on a busy machine.
+set_tests_properties(store_shred_test store_random_test store_compaction_test PROPERTIES TIMEOUT 900)
