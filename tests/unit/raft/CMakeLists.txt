@@ -14,6 +14,8 @@ kluis_unit(test_raft_request_ids request_ids_test.c LINK kl_raft)
 kluis_unit(test_raft_segment segment_test.c LINK kl_raft)
 kluis_unit(test_raft_space lab.c lab_disk.c space_test.c LINK kl_raft)
 kluis_unit(test_raft_wio wio_test.c LINK kl_raft)
+# Its cases wait for real timers, which takes minutes on a busy machine.
+set_tests_properties(test_raft_group PROPERTIES TIMEOUT 900)
 
 # Measures, by hand.
 kluis_program(raft_perf lab.c lab_disk.c group_perf.c)

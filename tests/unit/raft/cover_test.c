@@ -626,6 +626,9 @@ static unsigned leader_with_a_tail(struct lab *lab, struct tail_calls *t)
         if (raft_last_index(&lab->nodes[leader].group->raft) > before + TAIL) {
             return leader;
         }
+        /* Only a new entry replaces the short tail. Without one, the logs would never converge. */
+        lab_run_ms(lab, 3 * LAB_ELECTION_MS);
+        lab_fill(lab, 200 + attempt, 1, 10);
         lab_isolate(lab, leader, false);
     }
     fail_msg("no leader kept its office for %d entries", TAIL);
