@@ -32,6 +32,7 @@
  *          stored Resource Manager properties (server/handlers/vaults/written.h); authors of
  *          vaults; the order and the storage permissions of access policies
  *      13  the firewall of vaults; groups of principals; trusted issuers with a URL; single sign-on
+ *      14  the stored topology (proto/topology.proto); moves of vaults between groups
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also
@@ -73,7 +74,8 @@ enum kl_level {
     KL_LEVEL_11 = 11,
     KL_LEVEL_12 = 12,
     KL_LEVEL_13 = 13,
-    KL_LEVEL_NEWEST = KL_LEVEL_13, /* the newest level that this release supports */
+    KL_LEVEL_14 = 14,
+    KL_LEVEL_NEWEST = KL_LEVEL_14, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX
 
