@@ -312,7 +312,12 @@ TEST(upgrade_between, of_level_11)
     node_by_node("KLUIS_PREVIOUS_11");
 }
 
-TEST(upgrade, of_level_12)
+TEST(upgrade_between, of_level_12)
 {
     node_by_node("KLUIS_PREVIOUS_12");
+}
+
+TEST(upgrade, of_level_13)
+{
+    node_by_node("KLUIS_PREVIOUS_13");
 }
