@@ -11,13 +11,10 @@
 #define KL_TOPOLOGY_H
 
 #include "server/config/config.h"
+#include "server/topology/topology.h"
 
-/* A node's distance from a group's home region. The closest nodes are preferred as leaders. */
-enum kl_topology_distance {
-    KL_NODE_HOME = 0,
-    KL_NODE_PAIR = 1, /* The paired region or, for the metadata group, any other region. */
-    KL_NODE_WITNESS = 2,
-};
+/* Builds the topology that the configuration describes. Its revision is 0. */
+void kl_config_topology(const struct kl_config *config, struct kl_topology *out);
 
 /* Writes the ids of all groups in ascending order, metadata group first, and returns their
  * number. */
