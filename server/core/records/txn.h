@@ -57,6 +57,14 @@ struct kl_txn {
 
     struct kl_pin_ask pins[KL_PINS_MAX]; /* the snapshots that this entry pins or releases */
     size_t pins_n;
+
+    /* The members below belong to server/core/move. */
+    struct kl_arena moves_memory;
+    Kluis__Log__MoveTable *moves; /* the group's unfinished moves; NULL if there are none */
+    bool moves_changed;           /* the table must be written at the end of the entry */
+    /* The COPYING move of the vault that the current command addresses, or NULL. */
+    Kluis__Log__MoveState *moving;
+    struct kl_key moving_object; /* the logical key of the object that the command addresses */
 };
 
 /* Starts a transaction. The caller must set `applied` and `time_ms`, and must not move the
@@ -86,6 +94,10 @@ KL_MUST_USE enum kl_status kl_txn_scan(struct kl_txn *txn, struct kl_key from, s
 /* Copies up to `max` keys of the range into arena memory. */
 KL_MUST_USE enum kl_status kl_txn_keys(struct kl_txn *txn, struct kl_key from, struct kl_key to,
                                        size_t max, struct kl_bytes **keys, size_t *n);
+
+/* Makes a view of the transaction's state, for reads with many scans. It uses arena memory, and is
+ * valid until the next write. */
+KL_MUST_USE enum kl_status kl_txn_view(struct kl_txn *txn, struct kl_view *view);
 
 /* Gets the length of the group's day, which is cached for the entry. Returns KL_NOT_FOUND before
  * GroupInit. */
