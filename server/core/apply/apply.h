@@ -24,6 +24,7 @@ struct kl_outcome {
     const Kluis__Store__ObjectRecord *object;
     const Kluis__Store__VaultRecord *vault;
     uint32_t count;
+    const Kluis__Log__MoveState *move;
 };
 
 /* Records a refusal in *out. Always returns KL_OK, because a refusal is not a fault. */
