@@ -1,6 +1,6 @@
 # Defines the tests that run real kluisd processes. kluis_cluster_test(NAME sources...) adds a test
 # program that uses the cluster harness.
-kluis_library(kl_harness harness/harness.c harness/harness_ask.c)
+kluis_library(kl_harness harness/harness.c harness/harness_ask.c harness/harness_config.c)
 target_link_libraries(kl_harness PUBLIC kl_client kl_proto)
 
 function(kluis_cluster_test name)

@@ -1,5 +1,5 @@
 /* Creates, starts and stops the kluisd processes of a test cluster (see harness.h). */
-#include "tests/cluster/harness/harness.h"
+#include "tests/cluster/harness/harness_impl.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -19,7 +19,6 @@
 #include <unistd.h>
 
 enum {
-    PATH_LEN = 512,
     WORDS_MAX = 24,
     FAKE_MAX = 6, /* the number of environment variables for libfaketime */
     ENVIRON_MAX = 512,
@@ -28,34 +27,11 @@ enum {
     RUN_MS = 30000,
     CLI_MS = 60000, /* the command line has its own deadline */
     TRY_MS = 2000,
-    PLACED_CLIENT_PORT = 7000,
     PLACED_PEER_PORT = 7001,
     SHADOW_KIB = 1 << 30 /* address space that only sanitizers reserve */
 };
 
-struct node {
-    char config[PATH_LEN];
-    char data[PATH_LEN];
-    char log[PATH_LEN];
-    char client_address[64];
-    char peer_address[64];
-    char clock[PATH_LEN];   /* the file with the node's clock offset; empty = the real clock */
-    char program[PATH_LEN]; /* the kluisd for the next start; empty = the cluster's default */
-    pid_t pid;              /* 0 = not running */
-};
-
-struct cluster {
-    char dir[PATH_LEN / 2];
-    char ca[PATH_LEN];
-    char token[128];
-    char hash[128]; /* the hash of the token */
-    char kluisd[PATH_LEN];
-    struct node nodes[CLUSTER_NODES_MAX];
-    unsigned n;
-    const struct cluster_place *place;
-};
-
-__attribute__((noreturn, format(printf, 1, 2))) static void die(const char *format, ...)
+void harness_die(const char *format, ...)
 {
     va_list args;
 
@@ -97,7 +73,7 @@ static void find_kluisd(struct cluster *c)
     }
     n = readlink("/proc/self/exe", self, sizeof self - 1);
     if (n <= 0) {
-        die("cannot find this program");
+        harness_die("cannot find this program");
     }
     self[n] = 0;
     slash = strrchr(self, '/');
@@ -114,7 +90,7 @@ static void fake_clock_environment(const char *file, char text[FAKE_MAX][2 * PAT
     glob_t found = {0};
 
     if (glob("/usr/lib/*/faketime/libfaketimeMT.so.1", 0, NULL, &found) != 0) {
-        die("libfaketime is not installed: apt-get install faketime");
+        harness_die("libfaketime is not installed: apt-get install faketime");
     }
     (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s", found.gl_pathv[0]);
     (void)snprintf(text[1], sizeof text[1], "FAKETIME_TIMESTAMP_FILE=%s", file);
@@ -176,7 +152,7 @@ static pid_t spawn_program(const struct cluster *c, const char *program, const c
         _exit(127);
     }
     if (pid < 0) {
-        die("fork: %s", strerror(errno));
+        harness_die("fork: %s", strerror(errno));
     }
     return pid;
 }
@@ -207,14 +183,14 @@ static void make(struct cluster *c, const char *const *words, char *line, size_t
     (void)unlink(out);
     code = wait_exit(spawn(c, words, out));
     if (code != 0) {
-        die("%s %s ended with %d (see %s)", c->kluisd, words[0], code, out);
+        harness_die("%s %s ended with %d (see %s)", c->kluisd, words[0], code, out);
     }
     if (line == NULL) {
         return;
     }
     f = fopen(out, "r");
     if (f == NULL || fgets(line, (int)line_len, f) == NULL) {
-        die("%s: nothing printed", words[0]);
+        harness_die("%s: nothing printed", words[0]);
     }
     (void)fclose(f);
     line[strcspn(line, "\n")] = 0;
@@ -235,51 +211,13 @@ static void draw_ports(uint16_t *ports, size_t n)
         if (fd < 0 || bind(fd, (struct sockaddr *)&a, sizeof a) != 0 ||
             setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
             getsockname(fd, (struct sockaddr *)&a, &len) != 0) {
-            die("no port: %s", strerror(errno));
+            harness_die("no port: %s", strerror(errno));
         }
         ports[i] = ntohs(a.sin_port);
     }
 }
 
-static void write_config(struct cluster *c, unsigned i, const struct cluster_options *o)
-{
-    FILE *f = fopen(c->nodes[i].config, "w");
-
-    if (f == NULL) {
-        die("%s: %s", c->nodes[i].config, strerror(errno));
-    }
-    (void)fprintf(f, "[cluster]\nname = test\ngeography = testland\n"
-                     "subscription = 00000000-0000-0000-0000-000000000001\n");
-    if (o->day_ms != 0) {
-        (void)fprintf(f, "test_cluster = yes\nday_ms = %llu\n", (unsigned long long)o->day_ms);
-    }
-    (void)fprintf(f, "%s\n%s\n", o->extra_config == NULL ? "" : o->extra_config,
-                  o->regions == NULL ? "" : o->regions);
-    (void)fprintf(f,
-                  "[this]\nnode = n%u\ndata_dir = %s\nca_file = %s/ca.crt\ncert_file = %s/n%u.crt\n"
-                  "key_file = %s/n%u.key\n",
-                  i + 1, c->nodes[i].data, c->dir, c->dir, i + 1, c->dir, i + 1);
-    if ((o->witnesses & 1u << i) == 0) {
-        (void)fprintf(f, "seal_file = %s/seal\n", c->dir);
-    }
-    (void)fputs(o->this_config == NULL ? "" : o->this_config, f);
-    for (unsigned k = 0; k < c->n; k++) {
-        (void)fprintf(f,
-                      "[node n%u]\nid = %u\nregion = %s\nclient_address = %s\npeer_address = %s\n"
-                      "witness = %s\n",
-                      k + 1, k + 1, o->region == NULL ? "west" : o->region[k],
-                      c->nodes[k].client_address, c->nodes[k].peer_address,
-                      (o->witnesses & 1u << k) != 0 ? "yes" : "no");
-    }
-    (void)fprintf(f,
-                  "[principal admin]\ntoken_sha256 = %s\nrights = *, vaults/purge, secrets/purge\n",
-                  c->hash);
-    if (fclose(f) != 0) {
-        die("%s: %s", c->nodes[i].config, strerror(errno));
-    }
-}
-
-static void make_certificate(struct cluster *c, unsigned i)
+static void make_certificate(struct cluster *c, unsigned i, unsigned node_id)
 {
     char name[16];
     char id[16];
@@ -289,8 +227,8 @@ static void make_certificate(struct cluster *c, unsigned i)
     (void)snprintf(hosts, sizeof hosts, "127.0.0.1,localhost%s%s%s%s", c->place == NULL ? "" : ",",
                    c->place == NULL ? "" : c->place->hosts[i], shared == NULL ? "" : ",",
                    shared == NULL ? "" : shared);
-    (void)snprintf(name, sizeof name, "n%u", i + 1);
-    (void)snprintf(id, sizeof id, "%u", i + 1);
+    (void)snprintf(name, sizeof name, "n%u", node_id);
+    (void)snprintf(id, sizeof id, "%u", node_id);
     make(c,
          (const char *[]){"--issue", c->dir, "--name", name, "--cluster", "test", "--node-id", id,
                           "--hosts", hosts, NULL},
@@ -305,7 +243,7 @@ static void make_files(struct cluster *c)
 
     make(c, (const char *[]){"--make-ca", c->dir, "--cluster", "test", NULL}, NULL, 0);
     for (unsigned i = 0; i < c->n; i++) {
-        make_certificate(c, i);
+        make_certificate(c, i, i + 1);
     }
     (void)snprintf(path, sizeof path, "%s/seal", c->dir);
     make(c, (const char *[]){"--make-seal", path, NULL}, NULL, 0);
@@ -313,7 +251,7 @@ static void make_files(struct cluster *c)
     make(c, (const char *[]){"--make-token", token_file, NULL}, c->hash, sizeof c->hash);
     f = fopen(token_file, "r");
     if (f == NULL || fgets(c->token, sizeof c->token, f) == NULL) {
-        die("%s: cannot be read", token_file);
+        harness_die("%s: cannot be read", token_file);
     }
     (void)fclose(f);
     c->token[strcspn(c->token, "\n")] = 0;
@@ -362,14 +300,14 @@ static void wait_ready(struct cluster *c, unsigned witnesses)
         }
     }
     if (st != KLUIS_OK) {
-        die("the cluster in %s does not serve: %s %s", c->dir, kluis_status_name(st),
-            kluis_last_error());
+        harness_die("the cluster in %s does not serve: %s %s", c->dir, kluis_status_name(st),
+                    kluis_last_error());
     }
     kluis_vault_list_free(list);
     for (unsigned i = 0; i < c->n; i++) {
         while ((witnesses >> i & 1u) == 0 && !has_risen(c, client, i)) {
             if (harness_now_us() >= until) {
-                die("n%u in %s stays below the level of its release", i + 1, c->dir);
+                harness_die("n%u in %s stays below the level of its release", i + 1, c->dir);
             }
             harness_sleep_ms(POLL_MS);
         }
@@ -410,7 +348,7 @@ static void name_files(struct cluster *c, unsigned i, const struct cluster_optio
     }
     (void)snprintf(host, sizeof host, "%s", c->place == NULL ? "127.0.0.1" : c->place->hosts[i]);
     (void)snprintf(n->client_address, sizeof n->client_address, "%s:%u", host,
-                   c->place == NULL ? ports[0] : (unsigned)PLACED_CLIENT_PORT);
+                   c->place == NULL ? ports[0] : (unsigned)CLUSTER_PLACED_CLIENT_PORT);
     (void)snprintf(n->peer_address, sizeof n->peer_address, "%s:%u", host,
                    c->place == NULL ? ports[1] : (unsigned)PLACED_PEER_PORT);
 }
@@ -421,15 +359,32 @@ unsigned cluster_grow(struct cluster *c, const struct cluster_options *o)
     uint16_t ports[2];
 
     if (i == CLUSTER_NODES_MAX) {
-        die("too many nodes");
+        harness_die("too many nodes");
     }
     draw_ports(ports, 2);
     name_files(c, i, o, ports);
     c->n++;
-    make_certificate(c, i);
-    write_config(c, i, o);
+    make_certificate(c, i, i + 1);
+    harness_write_config(c, i, o);
     make(c, (const char *[]){"--join", "--config", c->nodes[i].config, NULL}, NULL, 0);
     return i;
+}
+
+void cluster_join(struct cluster *c, const struct cluster_options *o,
+                  const struct cluster_joiner *j)
+{
+    if (j->node > c->n || j->node == CLUSTER_NODES_MAX) {
+        harness_die("node number %u is not the next free one", j->node);
+    }
+    if (j->node == c->n) {
+        uint16_t ports[2];
+
+        draw_ports(ports, 2);
+        name_files(c, c->n++, o, ports);
+    }
+    make_certificate(c, j->node, j->id);
+    harness_write_joiner_config(c, j, o);
+    cluster_wipe(c, j->node);
 }
 
 struct cluster *cluster_new(const struct cluster_options *o)
@@ -439,7 +394,7 @@ struct cluster *cluster_new(const struct cluster_options *o)
     uint16_t ports[2 * CLUSTER_NODES_MAX];
 
     if (c == NULL || o->nodes == 0 || o->nodes > CLUSTER_NODES_MAX) {
-        die("bad number of nodes");
+        harness_die("bad number of nodes");
     }
     c->n = o->nodes;
     c->place = o->place;
@@ -451,7 +406,7 @@ struct cluster *cluster_new(const struct cluster_options *o)
                        base == NULL ? "/tmp" : base);
     }
     if (o->dir == NULL && mkdtemp(c->dir) == NULL) {
-        die("%s: %s", c->dir, strerror(errno));
+        harness_die("%s: %s", c->dir, strerror(errno));
     }
     (void)snprintf(c->ca, sizeof c->ca, "%s/ca.crt", c->dir);
     draw_ports(ports, (size_t)2 * c->n);
@@ -460,7 +415,7 @@ struct cluster *cluster_new(const struct cluster_options *o)
         name_files(c, i, o, &ports[(size_t)2 * i]);
     }
     for (unsigned i = 0; i < c->n; i++) {
-        write_config(c, i, o);
+        harness_write_config(c, i, o);
         make(c, (const char *[]){"--init", "--config", c->nodes[i].config, NULL}, NULL, 0);
     }
     if (c->place != NULL && c->place->prepare != NULL) {
@@ -579,7 +534,7 @@ void cluster_set_clock(struct cluster *c, unsigned node, const char *off)
     (void)snprintf(next, sizeof next, "%s.new", n->clock);
     f = fopen(next, "w");
     if (f == NULL || fprintf(f, "%s\n", off) < 0 || fclose(f) != 0 || rename(next, n->clock) != 0) {
-        die("%s: %s", n->clock, strerror(errno));
+        harness_die("%s: %s", n->clock, strerror(errno));
     }
 }
 
@@ -797,7 +752,7 @@ void cluster_wipe(struct cluster *c, unsigned node)
     struct node *n = &c->nodes[node];
 
     if (n->pid != 0) {
-        die("node %u runs", node + 1);
+        harness_die("node %u runs", node + 1);
     }
     (void)nftw(n->data, remove_one, 16, FTW_DEPTH | FTW_PHYS);
     make(c, (const char *[]){"--join", "--config", n->config, NULL}, NULL, 0);
@@ -843,7 +798,7 @@ struct kluis_client *cluster_client(const struct cluster *c)
         endpoints[i] = c->nodes[i].client_address;
     }
     if (kluis_open(&o, &client, err, sizeof err) != KLUIS_OK) {
-        die("client: %s", err);
+        harness_die("client: %s", err);
     }
     return client;
 }

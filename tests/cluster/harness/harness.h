@@ -15,6 +15,8 @@
 #include "rpc.pb-c.h"
 
 #define CLUSTER_NODES_MAX 7
+/* The client port of the nodes of a cluster that has a cluster_place. */
+#define CLUSTER_PLACED_CLIENT_PORT 7000
 
 /* Hooks for running the nodes somewhere other than on loopback, such as in network namespaces or
  * containers. */
@@ -116,6 +118,19 @@ bool cluster_sanitized(const struct cluster *c, unsigned node);
  * nodes' configurations do not list it. `options` is as for cluster_new(), with one more entry in
  * `region`. */
 unsigned cluster_grow(struct cluster *c, const struct cluster_options *options);
+/* A node that knows only its own settings and the address of one member. */
+struct cluster_joiner {
+    /* Its number: the next free one, or that of a stopped node whose addresses it takes over. */
+    unsigned node;
+    unsigned id; /* Its node id; its name is n followed by the id. */
+    const char *region;
+    bool witness;
+    unsigned member; /* The number of a running node. */
+};
+/* Creates the files of such a node, and runs kluisd --join. Only the settings of the [this] section
+ * are taken from `options`. The node is not started. */
+void cluster_join(struct cluster *c, const struct cluster_options *options,
+                  const struct cluster_joiner *joiner);
 /* Replaces the data directory of a stopped node with an empty one that is set up to join the
  * cluster. */
 void cluster_wipe(struct cluster *c, unsigned node);
