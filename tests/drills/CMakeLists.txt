@@ -8,7 +8,7 @@ kluis_program(kluis-drill-client client.c ../cluster/harness/workload.c)
 target_link_libraries(kluis-drill-client PRIVATE kl_harness kl_checker kl_test)
 
 kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c
-              disks.c ledger.c maintenance.c)
+              disks.c ledger.c maintenance.c regions.c)
 target_link_libraries(kl_drills PUBLIC kl_harness kl_checker kl_test kl_common PkgConfig::JANSSON)
 
 kluis_program(kluis-drill main.c)

@@ -1,7 +1,7 @@
 /*
  * Declares the parts of a drill. A drill runs a cluster of two regions and a witness under a
  * checked load, injects a fault, and measures the outage and any data loss. kluis-drill runs the
- * drills that kl_drills lists.
+ * drills that drill_kind_at() lists.
  */
 #ifndef KL_DRILL_H
 #define KL_DRILL_H
@@ -68,8 +68,13 @@ struct drill_kind {
     uint8_t small_disks; /* Bit mask of the nodes that get a small disk. */
     bool brief;          /* True if the drill is one of the short ones that tests/run includes. */
 };
+/* The drills that leave the cluster as they found it, so that a random run can use them. */
 extern const struct drill_kind kl_drills[];
 extern const size_t kl_drills_n;
+/* Returns those drills and then the ones that change regions or move vaults; NULL after the last. */
+const struct drill_kind *drill_kind_at(size_t i);
+/* Returns the number of nodes with which a drill's cluster starts. kind may be NULL. */
+unsigned drill_first_nodes(const struct drill_kind *kind);
 
 struct drill {
     const struct drill_kind *kind;
@@ -148,6 +153,13 @@ void drill_fault(struct drill *d, const char *format, ...) __attribute__((format
 void drill_broken(struct drill *d, const char *format, ...) __attribute__((format(printf, 2, 3)));
 /* Waits until the client of each site in the mask has had this many more writes acknowledged. */
 bool drill_writes(struct drill *d, unsigned sites, unsigned more, unsigned timeout_ms);
+/* Waits for writes from the sites in the mask, and records the event. Without them the drill fails. */
+void drill_wait_writes(struct drill *d, unsigned sites, const char *when);
+/* Cuts a site off and kills its nodes, or reconnects it and starts every stopped node. */
+void drill_power_off(struct drill *d, unsigned site);
+void drill_power_on(struct drill *d, unsigned site);
+/* Returns the settings of the drill's nodes. */
+struct cluster_options drill_options(const struct drill *d);
 /* Waits until all groups have a leader and every running node has caught up with it. */
 bool drill_settled(struct drill *d, unsigned timeout_ms);
 /* Returns the node that leads the west region's vault group, as the other nodes see it, or -1. */

@@ -32,7 +32,7 @@ enum {
     ELECTIONS_MAX = 5
 };
 
-static void wait_writes(struct drill *d, unsigned sites, const char *when)
+void drill_wait_writes(struct drill *d, unsigned sites, const char *when)
 {
     if (!drill_writes(d, sites, 10, WAIT_MS)) {
         drill_broken(d, "no writes %s", when);
@@ -41,7 +41,7 @@ static void wait_writes(struct drill *d, unsigned sites, const char *when)
 }
 
 /* Power fails: nothing leaves the site any more, and then its nodes are gone. */
-static void power_off(struct drill *d, unsigned site)
+void drill_power_off(struct drill *d, unsigned site)
 {
     site_dark(site, true);
     for (unsigned n = 0; n < SITE_NODES; n++) {
@@ -51,7 +51,7 @@ static void power_off(struct drill *d, unsigned site)
     }
 }
 
-static void power_on(struct drill *d, unsigned site)
+void drill_power_on(struct drill *d, unsigned site)
 {
     drill_event(d, "power is back in %s", site_name(site));
     site_dark(site, false);
@@ -66,7 +66,7 @@ static void leader_killed(struct drill *d)
 
     drill_fault(d, "the leader, n%d, is killed with SIGKILL", leader + 1);
     cluster_kill(d->cluster, (unsigned)leader);
-    wait_writes(d, BOTH, "under another leader");
+    drill_wait_writes(d, BOTH, "under another leader");
     harness_sleep_ms(HOLD_MS);
     drill_event(d, "n%d starts again", leader + 1);
     cluster_start(d->cluster, (unsigned)leader);
@@ -77,11 +77,11 @@ static void region_lost(struct drill *d, unsigned site)
     unsigned others = BOTH & ~(1u << site);
 
     drill_fault(d, "both nodes in %s lose power", site_name(site));
-    power_off(d, site);
-    wait_writes(d, others, "from the remaining region");
+    drill_power_off(d, site);
+    drill_wait_writes(d, others, "from the remaining region");
     harness_sleep_ms(HOLD_MS);
-    power_on(d, site);
-    wait_writes(d, BOTH, "from both regions");
+    drill_power_on(d, site);
+    drill_wait_writes(d, BOTH, "from both regions");
 }
 
 static void home_lost(struct drill *d)
@@ -98,20 +98,20 @@ static void home_cut(struct drill *d)
 {
     drill_fault(d, "west is cut off from east and hill; clients continue on both sides");
     site_dark(SITE_WEST, true);
-    wait_writes(d, EAST, "in east");
+    drill_wait_writes(d, EAST, "in east");
     harness_sleep_ms(HOLD_MS);
     drill_event(d, "west is connected again");
     site_dark(SITE_WEST, false);
-    wait_writes(d, BOTH, "from both regions");
+    drill_wait_writes(d, BOTH, "from both regions");
 }
 
 static void witness_lost(struct drill *d)
 {
     drill_fault(d, "the witness site loses power");
-    power_off(d, SITE_HILL);
+    drill_power_off(d, SITE_HILL);
     harness_sleep_ms(HOLD_MS);
-    wait_writes(d, BOTH, "without the witness");
-    power_on(d, SITE_HILL);
+    drill_wait_writes(d, BOTH, "without the witness");
+    drill_power_on(d, SITE_HILL);
 }
 
 static void link_slow(struct drill *d)
@@ -119,7 +119,7 @@ static void link_slow(struct drill *d)
     drill_fault(d, "every link is delayed by 100 ms each way (200 ms round trip)");
     site_rule("* * delay_us=100000");
     harness_sleep_ms(2 * HOLD_MS);
-    wait_writes(d, BOTH, "over slow links");
+    drill_wait_writes(d, BOTH, "over slow links");
     drill_event(d, "the links are back to normal");
     site_rule("* * delay_us=%u", d->delay_ms * 1000);
 }
@@ -129,7 +129,7 @@ static void link_lossy(struct drill *d)
     drill_fault(d, "every link loses 5 percent of its packets");
     site_rule("* * loss_ppm=50000");
     harness_sleep_ms(2 * HOLD_MS);
-    wait_writes(d, BOTH, "over lossy links");
+    drill_wait_writes(d, BOTH, "over lossy links");
     drill_event(d, "the links are back to normal");
     site_rule("* * loss_ppm=0");
 }
@@ -138,11 +138,11 @@ static void link_one_way(struct drill *d)
 {
     drill_fault(d, "west can send, but receives nothing from east and hill");
     site_rule("* west down=1");
-    wait_writes(d, EAST, "in east");
+    drill_wait_writes(d, EAST, "in east");
     harness_sleep_ms(HOLD_MS);
     drill_event(d, "west receives packets again");
     site_rule("* west down=0");
-    wait_writes(d, BOTH, "from both regions");
+    drill_wait_writes(d, BOTH, "from both regions");
 }
 
 static void node_paused(struct drill *d)
@@ -154,7 +154,7 @@ static void node_paused(struct drill *d)
     harness_sleep_ms(PAUSE_MS);
     drill_event(d, "n%d resumes and still believes that it is the leader", leader + 1);
     cluster_signal(d->cluster, (unsigned)leader, SIGCONT);
-    wait_writes(d, BOTH, "from both regions");
+    drill_wait_writes(d, BOTH, "from both regions");
 }
 
 static void disk_full(struct drill *d)
@@ -171,7 +171,7 @@ static void disk_full(struct drill *d)
     }
     (void)close(fd);
     harness_sleep_ms(HOLD_MS);
-    wait_writes(d, BOTH, "with the disk full");
+    drill_wait_writes(d, BOTH, "with the disk full");
     leader = drill_leader(d, WAIT_MS);
     if (leader <= 0) {
         drill_broken(d, "n1 is still the leader although its disk is full");
@@ -267,7 +267,7 @@ static void all_disks_full(struct drill *d)
         }
     }
     drill_event(d, "all nodes have free space again");
-    wait_writes(d, BOTH, "from both regions");
+    drill_wait_writes(d, BOTH, "from both regions");
 }
 
 static void all_killed(struct drill *d)
@@ -283,7 +283,7 @@ static void all_killed(struct drill *d)
     for (unsigned n = 0; n < SITE_NODES; n++) {
         cluster_start(d->cluster, n);
     }
-    wait_writes(d, BOTH, "from both regions");
+    drill_wait_writes(d, BOTH, "from both regions");
 }
 
 static void clocks(struct drill *d, unsigned nodes, const char *what)
@@ -295,7 +295,7 @@ static void clocks(struct drill *d, unsigned nodes, const char *what)
         }
     }
     harness_sleep_ms(2 * HOLD_MS);
-    wait_writes(d, BOTH, "with wrong clocks");
+    drill_wait_writes(d, BOTH, "with wrong clocks");
     for (unsigned n = 0; n < SITE_NODES; n++) {
         cluster_set_clock(d->cluster, n, "+0");
     }

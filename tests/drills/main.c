@@ -178,9 +178,9 @@ static void run_one(struct plan *p, const struct drill_kind *kind)
 
 static const struct drill_kind *find(const char *name)
 {
-    for (size_t i = 0; i < kl_drills_n; i++) {
-        if (strcmp(kl_drills[i].name, name) == 0) {
-            return &kl_drills[i];
+    for (size_t i = 0; drill_kind_at(i) != NULL; i++) {
+        if (strcmp(drill_kind_at(i)->name, name) == 0) {
+            return drill_kind_at(i);
         }
     }
     return NULL;
@@ -289,9 +289,9 @@ static bool run_named(struct plan *p, const char *name)
         run_one(p, find(name));
         return true;
     }
-    for (size_t i = 0; i < kl_drills_n && !ended; i++) {
-        if (all || kl_drills[i].brief) {
-            run_one(p, &kl_drills[i]);
+    for (size_t i = 0; drill_kind_at(i) != NULL && !ended; i++) {
+        if (all || drill_kind_at(i)->brief) {
+            run_one(p, drill_kind_at(i));
         }
     }
     return true;
@@ -321,8 +321,8 @@ static int make_files(const char *dir)
 
 static void list(void)
 {
-    for (size_t i = 0; i < kl_drills_n; i++) {
-        printf("%-16s %s\n", kl_drills[i].name, kl_drills[i].what);
+    for (size_t i = 0; drill_kind_at(i) != NULL; i++) {
+        printf("%-16s %s\n", drill_kind_at(i)->name, drill_kind_at(i)->what);
     }
     /* deploy/drill starts another program for this one. */
     printf("%-16s %s\n", "all-lost",

@@ -20,6 +20,7 @@ enum {
     STEADY_MS = 2000,
     AFTER_MS = 2000,
     THREADS = 4,
+    SERVING_NODES = SITE_NODES - 1,
     PACE_MS = 20,
     CLIENT_TIMEOUT_MS = 10000,
     POLL_MS = 20,
@@ -183,9 +184,29 @@ static void make_vault(struct drill *d, const char *name, uint32_t days)
     kluis_vault_free(v);
 }
 
-static void make_cluster(struct drill *d)
+struct cluster_options drill_options(const struct drill *d)
 {
     struct cluster_options o = cluster_paired();
+
+    o.nodes = drill_first_nodes(d->kind);
+    if (o.nodes < SITE_NODES) {
+        o.regions = NULL;
+        o.witnesses = 0;
+    }
+    o.day_ms = DRILL_DAY_MS;
+    /* In a random run, purged data is shredded often enough for that to meet the faults. */
+    o.extra_config =
+        d->kind == NULL ? "failback_after = 5s\nshred_within = 120s" : "failback_after = 5s";
+    /* More audit files would fill a small disk in a long run. A balancer checks the metrics port. */
+    o.this_config = d->site->balancers == NULL ? "audit_files = 1\n"
+                                               : "audit_files = 1\nlisten_metrics = 0.0.0.0:7402\n";
+    o.fake_clocks = d->fake_clocks;
+    return o;
+}
+
+static void make_cluster(struct drill *d)
+{
+    struct cluster_options o = drill_options(d);
     const char *base = getenv("TMPDIR");
     char dir[200];
     char mark[256];
@@ -205,14 +226,6 @@ static void make_cluster(struct drill *d)
         exit(1);
     }
     o.dir = dir;
-    o.day_ms = DRILL_DAY_MS;
-    /* In a random run, purged data is shredded often enough for that to meet the faults. */
-    o.extra_config =
-        d->kind == NULL ? "failback_after = 5s\nshred_within = 120s" : "failback_after = 5s";
-    /* More audit files would fill a small disk in a long run. A balancer checks the metrics port. */
-    o.this_config = d->site->balancers == NULL ? "audit_files = 1\n"
-                                               : "audit_files = 1\nlisten_metrics = 0.0.0.0:7402\n";
-    o.fake_clocks = d->fake_clocks;
     d->place = d->site->place;
     d->place.arg = d; /* no backend needs its own */
     d->place.prepare = prepare;
@@ -241,11 +254,13 @@ static void start_client(struct drill *d, unsigned site)
     char first[32];
     char text[5][32];
 
-    /* Those of its own region first. */
-    (void)snprintf(
-        endpoints, sizeof endpoints, "%s,%s,%s,%s", cluster_endpoint(d->cluster, 2 * site),
-        cluster_endpoint(d->cluster, 2 * site + 1), cluster_endpoint(d->cluster, 2 - 2 * site),
-        cluster_endpoint(d->cluster, 3 - 2 * site));
+    /* The nodes of its own region come first, also if they join the cluster only later. */
+    for (size_t i = 0, len = 0; i < SERVING_NODES; i++) {
+        len +=
+            (size_t)snprintf(endpoints + len, sizeof endpoints - len, "%s%s:%d", i == 0 ? "" : ",",
+                             d->site->place.hosts[((size_t)2 * site + i) % SERVING_NODES],
+                             CLUSTER_PLACED_CLIENT_PORT);
+    }
     if (d->site->balancers != NULL) {
         (void)snprintf(endpoints, sizeof endpoints, "%s", d->site->balancers[site]);
     }
@@ -303,15 +318,18 @@ static void start_clients(struct drill *d)
 
 static void settle(struct drill *d)
 {
+    Kluis__V1__ClusterStatusResponse *s = cluster_status(d->cluster, d->client, 0);
+
     d->cost.nodes_good = true;
     for (unsigned n = 0; n < SITE_NODES; n++) {
         d->cost.nodes_good = cluster_running(d->cluster, n) && d->cost.nodes_good;
     }
-    d->cost.digests_equal = true;
-    for (uint32_t g = 0; g < DRILL_GROUPS; g++) {
+    d->cost.digests_equal = s != NULL && s->n_groups == DRILL_GROUPS;
+    for (size_t i = 0; d->cost.digests_equal && i < s->n_groups; i++) {
         d->cost.digests_equal =
-            cluster_digests_agree(d->cluster, d->client, g, HEAL_MS) && d->cost.digests_equal;
+            cluster_digests_agree(d->cluster, d->client, s->groups[i]->group, HEAL_MS);
     }
+    kluis__v1__cluster_status_response__free_unpacked(s, NULL);
 }
 
 static bool over(struct drill *d, uint64_t found, uint64_t most, const char *what)
@@ -422,6 +440,10 @@ static void run_on_cluster(struct drill *d)
     harness_sleep_ms(STEADY_MS);
     d->fault_us = harness_now_us();
     d->kind->run(d);
+    if (cluster_size(d->cluster) < SITE_NODES) { /* The drill broke before the cluster had grown. */
+        end_clients(d);
+        return;
+    }
     (void)drill_settled(d, HEAL_MS);
     drill_event(d, "settled");
     harness_sleep_ms(AFTER_MS);

@@ -1,0 +1,263 @@
+/* Defines the drills that change a running cluster's regions or move its vaults. They use the kluis
+ * command as deploy/changing-regions.md describes. */
+#include "tests/drills/drill.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+enum {
+    WEST = 1u << SITE_WEST,
+    EAST = 1u << SITE_EAST,
+    BOTH = WEST | EAST,
+    WAIT_MS = 30000,
+    MOVE_MS = 120000,
+    HOLD_MS = 3000,
+    POLL_MS = 5,
+    OUTPUT_LEN = 8192,
+    FIRST_NODES = 2,
+    GROUP_EAST = 2,
+    /* A move of this much data over these links stays in each phase long enough to be seen there. */
+    BALLAST_SECRETS = 128,
+    BALLAST_LEN = 16384,
+    MOVE_DELAY_MS = 25,
+    ATTEMPTS = 4,
+    /* Limits of the verdicts. A killed leader may prolong the pause at the switch by an election. */
+    FAILOVER_MS = 5000,
+    MOVE_FAILOVER_MS = 9000,
+    SOME_CALLS = 1000,
+};
+
+/* Runs the kluis command. The drill fails if the command does. */
+static void command(struct drill *d, const char *const *words)
+{
+    char output[OUTPUT_LEN];
+    char line[DRILL_TEXT] = "kluis";
+
+    if (d->broken) {
+        return;
+    }
+    for (size_t i = 0, len = strlen(line); words[i] != NULL && len < sizeof line; i++) {
+        len += (size_t)snprintf(line + len, sizeof line - len, " %s", words[i]);
+    }
+    if (cluster_cli(d->cluster, words, output, sizeof output) == 0) {
+        drill_event(d, "%.70s", line);
+    } else {
+        (void)fputs(output, stdout);
+        drill_broken(d, "%.70s failed", line);
+    }
+}
+
+/* Starts a new node on a host, with the address of one member, and adds it to the cluster. */
+static void add_node(struct drill *d, const struct cluster_joiner *j)
+{
+    struct cluster_options options = drill_options(d);
+    char id[16];
+    char name[16];
+
+    if (d->broken) {
+        return;
+    }
+    cluster_join(d->cluster, &options, j);
+    if (d->site->place.prepare != NULL) {
+        d->site->place.prepare(d->site->place.arg, cluster_dir(d->cluster));
+    }
+    cluster_start(d->cluster, j->node);
+    (void)snprintf(id, sizeof id, "%u", j->id);
+    (void)snprintf(name, sizeof name, "n%u", j->id);
+    command(d, (const char *[]){"cluster", "add-node", "--name", name, "--region", j->region,
+                                "--node-id", id, "--client-address",
+                                cluster_endpoint(d->cluster, j->node), "--peer-address",
+                                cluster_peer_address(d->cluster, j->node),
+                                j->witness ? "--witness" : NULL, NULL});
+    kluis_close(d->client);
+    d->client = cluster_client(d->cluster);
+}
+
+/* ---- growing, and replacing a region ---- */
+
+static void region_grown(struct drill *d)
+{
+    drill_fault(d, "the two nodes of west get a paired region and a witness");
+    command(d, (const char *[]){"region", "add", "--name", "east", NULL});
+    add_node(d, &(struct cluster_joiner){.node = 2, .id = 3, .region = "east"});
+    add_node(d, &(struct cluster_joiner){.node = 3, .id = 4, .region = "east"});
+    command(d, (const char *[]){"region", "add", "--name", "hill", NULL});
+    add_node(d, &(struct cluster_joiner){.node = 4, .id = 5, .region = "hill", .witness = true});
+    command(d, (const char *[]){"region", "update", "--name", "west", "--pair", "east", NULL});
+    if (d->broken) {
+        return;
+    }
+    drill_event(d, "both nodes in west lose power");
+    drill_power_off(d, SITE_WEST);
+    drill_wait_writes(d, EAST, "in east");
+    harness_sleep_ms(HOLD_MS);
+    drill_power_on(d, SITE_WEST);
+    drill_wait_writes(d, BOTH, "from both regions");
+}
+
+static void region_replaced(struct drill *d)
+{
+    drill_fault(d, "west is lost for good");
+    drill_power_off(d, SITE_WEST);
+    drill_wait_writes(d, EAST, "in east");
+    command(d, (const char *[]){"region", "evacuate", "--name", "west", NULL});
+    command(d, (const char *[]){"region", "remove", "--name", "west", NULL});
+    command(d, (const char *[]){"region", "add", "--name", "north", NULL});
+    site_dark(SITE_WEST, false); /* The new machines use the network of the lost ones. */
+    add_node(d, &(struct cluster_joiner){.node = 0, .id = 6, .region = "north", .member = 2});
+    add_node(d, &(struct cluster_joiner){.node = 1, .id = 7, .region = "north", .member = 2});
+    command(d, (const char *[]){"region", "update", "--name", "east", "--pair", "north", NULL});
+    if (d->broken) {
+        return;
+    }
+    /* The clients in east keep running, so that their writes show that north has taken over. */
+    drill_event(d, "both nodes in east are killed");
+    cluster_kill(d->cluster, 2);
+    cluster_kill(d->cluster, 3);
+    drill_wait_writes(d, BOTH, "through north");
+    harness_sleep_ms(HOLD_MS);
+    drill_power_on(d, SITE_EAST);
+}
+
+/* ---- moving a vault ---- */
+
+static void add_ballast(struct drill *d)
+{
+    static const char value[BALLAST_LEN] = "ballast";
+    char name[32];
+
+    for (unsigned i = 0; i < BALLAST_SECRETS && !d->broken; i++) {
+        (void)snprintf(name, sizeof name, "ballast-%u", i);
+        if (kluis_secret_set(d->client, d->vault, name, value, sizeof value, NULL, WAIT_MS, NULL) !=
+            KLUIS_OK) {
+            drill_broken(d, "%s cannot be written: %s", name, kluis_last_error());
+        }
+    }
+}
+
+/* Waits until the vault's move is in this phase. Returns false if the move ends first; the drill
+ * fails unless it has ended well. */
+static bool reaches(struct drill *d, char *vault, const char *phase)
+{
+    const uint64_t until = harness_now_us() + MOVE_MS * 1000ULL;
+    Kluis__V1__MoveShowRequest request = KLUIS__V1__MOVE_SHOW_REQUEST__INIT;
+    bool reached = false;
+    bool ended = false;
+    uint8_t packed[64];
+
+    request.vault = vault;
+    while (!reached && !ended && harness_now_us() < until) {
+        Kluis__V1__MoveShowResponse *r;
+        uint8_t *bytes = NULL;
+        size_t len = kluis__v1__move_show_request__pack(&request, packed);
+
+        harness_sleep_ms(POLL_MS);
+        if (kluis_call(d->client, "/kluis.v1.Moves/Show", packed, len, false, NULL, WAIT_MS, &bytes,
+                       &len) != KLUIS_OK) {
+            continue;
+        }
+        r = kluis__v1__move_show_response__unpack(NULL, len, bytes);
+        reached = r != NULL && r->move != NULL && strcmp(r->move->phase, phase) == 0;
+        ended = r != NULL && r->move != NULL && r->move->ended_ms != 0;
+        if (ended && strcmp(r->move->phase, "done") != 0) {
+            drill_broken(d, "the move of %s is %s: %s", vault, r->move->phase, r->move->detail);
+        }
+        kluis__v1__move_show_response__free_unpacked(r, NULL);
+        kluis_bytes_free(bytes, len);
+    }
+    if (!reached && !ended) {
+        drill_broken(d, "the move of %s does not end", vault);
+    }
+    return reached;
+}
+
+/* The groups that take part in a move. */
+enum party { METADATA, SOURCE, TARGET, PARTIES };
+
+/* Moves both vaults to the other region, and kills one group's leader in the given phase. Returns
+ * false if the move passed that phase unseen, so that nobody was killed. */
+static bool move_and_kill(struct drill *d, bool eastward, const char *phase, enum party party)
+{
+    static const char *const names[PARTIES] = {"metadata", "source", "target"};
+    const uint32_t groups[PARTIES] = {0, eastward ? DRILL_GROUP_WEST : GROUP_EAST,
+                                      eastward ? GROUP_EAST : DRILL_GROUP_WEST};
+    const char *to = eastward ? "east" : "west";
+    char output[OUTPUT_LEN];
+    int victim;
+    bool seen;
+
+    /* Three different nodes lead, so that each kill hits one group's leader. */
+    (void)cluster_transfer(d->cluster, d->client, 0, 1, WAIT_MS);
+    (void)cluster_transfer(d->cluster, d->client, DRILL_GROUP_WEST, 0, WAIT_MS);
+    (void)cluster_transfer(d->cluster, d->client, GROUP_EAST, 2, WAIT_MS);
+    victim = cluster_leader(d->cluster, d->client, groups[party], WAIT_MS);
+    for (int i = 0; i < 2; i++) {
+        if (cluster_cli(d->cluster,
+                        (const char *[]){"vault", "move", "--name", i == 0 ? d->garden : d->vault,
+                                         "--location", to, "--no-wait", NULL},
+                        output, sizeof output) != 0) {
+            drill_broken(d, "a move was refused: %.150s", output);
+            return false;
+        }
+    }
+    seen = victim >= 0 && reaches(d, d->vault, phase);
+    if (seen) {
+        cluster_kill(d->cluster, (unsigned)victim);
+        drill_event(d, "%s to %s: n%d, the leader of the %s group, is killed", phase, to,
+                    victim + 1, names[party]);
+    }
+    (void)reaches(d, d->vault, "done");
+    (void)reaches(d, d->garden, "done");
+    if (seen) {
+        cluster_start(d->cluster, (unsigned)victim);
+    }
+    if (!drill_settled(d, MOVE_MS) || !drill_writes(d, BOTH, 10, WAIT_MS)) {
+        drill_broken(d, "the cluster does not serve after the move");
+    }
+    return seen;
+}
+
+static void vault_moved(struct drill *d)
+{
+    static const char *const phases[] = {"copying", "comparing", "switching", "cleaning"};
+    unsigned moves = 0;
+
+    add_ballast(d);
+    site_rule("* * delay_us=%u", MOVE_DELAY_MS * 1000);
+    drill_fault(d, "the vaults move back and forth, with %d ms between sites", MOVE_DELAY_MS);
+    for (size_t p = 0; p < sizeof phases / sizeof phases[0]; p++) {
+        for (unsigned party = 0; party < PARTIES && !d->broken; party++) {
+            bool killed = false;
+
+            for (unsigned i = 0; i < ATTEMPTS && !killed && !d->broken; i++) {
+                killed = move_and_kill(d, moves++ % 2 == 0, phases[p], (enum party)party);
+            }
+            if (!killed) {
+                drill_broken(d, "no move was seen in the phase %s", phases[p]);
+            }
+        }
+    }
+    site_rule("* * delay_us=%u", d->delay_ms * 1000);
+}
+
+static const struct drill_kind drills[] = {
+    {"region-grown", "One region grows into two and a witness, and is then lost.", region_grown,
+     FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
+    {"region-replaced", "The home region is lost for good, and a new region replaces it.",
+     region_replaced, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
+    {"vault-moved", "Vaults move while each group's leader is killed in each phase.", vault_moved,
+     MOVE_FAILOVER_MS, MOVE_FAILOVER_MS, SOME_CALLS, 0, false, 0, false},
+};
+
+const struct drill_kind *drill_kind_at(size_t i)
+{
+    if (i < kl_drills_n) {
+        return &kl_drills[i];
+    }
+    return i - kl_drills_n < sizeof drills / sizeof drills[0] ? &drills[i - kl_drills_n] : NULL;
+}
+
+unsigned drill_first_nodes(const struct drill_kind *kind)
+{
+    return kind != NULL && kind->run == region_grown ? FIRST_NODES : SITE_NODES;
+}
