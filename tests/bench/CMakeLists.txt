@@ -37,6 +37,9 @@ add_dependencies(large kluisd)
 kluis_program(vaults vaults.c)
 target_link_libraries(vaults PRIVATE kl_harness kl_test)
 add_dependencies(vaults kluisd kluis)
+kluis_program(regions regions.c)
+target_link_libraries(regions PRIVATE kl_harness kl_test)
+add_dependencies(regions kluisd kluis)
 
 # What one group's store feels of another's housekeeping.
 kluis_program(store_neighbour store_neighbour.c)
