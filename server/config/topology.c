@@ -53,6 +53,30 @@ const struct kl_config_region *kl_topology_mirror(const struct kl_config *c, uin
     return NULL;
 }
 
+void kl_config_topology(const struct kl_config *c, struct kl_topology *out)
+{
+    memset(out, 0, sizeof *out);
+    out->regions_n = c->regions_n;
+    for (size_t i = 0; i < c->regions_n; i++) {
+        struct kl_region *r = &out->regions[i];
+
+        (void)snprintf(r->name, sizeof r->name, "%s", c->regions[i].name);
+        (void)snprintf(r->geography, sizeof r->geography, "%s", c->regions[i].geography);
+        (void)snprintf(r->pair, sizeof r->pair, "%s", c->regions[i].pair);
+        r->shards = c->regions[i].shards;
+    }
+    out->next_group = 1;
+    for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
+        const size_t i = (id - 1u) % KL_REGIONS_MAX;
+        const size_t shard = (id - 1u) / KL_REGIONS_MAX;
+
+        if (i < c->regions_n && shard < c->regions[i].shards && has_vaults(c, &c->regions[i])) {
+            out->groups[out->groups_n++] = (struct kl_shard){.id = id, .region = (uint8_t)i};
+            out->next_group = (uint16_t)(id + 1);
+        }
+    }
+}
+
 size_t kl_topology_groups(const struct kl_config *c, uint16_t groups[KL_GROUPS_MAX])
 {
     size_t n = 0;

@@ -114,7 +114,7 @@ struct kl_replica_facts {
 enum kl_replica_action {
     KL_REPLICA_NONE,      /* The node has no replica and needs none. */
     KL_REPLICA_OPEN,      /* Run the replica. Without one, start empty and wait for the leader. */
-    KL_REPLICA_BOOTSTRAP, /* Bootstrap the group with this node alone, and note that durably. */
+    KL_REPLICA_BOOTSTRAP, /* Bootstrap an empty replica, note that durably, then run it. */
     KL_REPLICA_LEAVE,     /* Keep running it, and ask the leader if the removal is committed. */
     KL_REPLICA_KEEP,      /* Leave the files alone: this topology is older than the replica. */
     KL_REPLICA_SHRED,     /* Close the replica and shred its files. */

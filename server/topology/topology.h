@@ -62,6 +62,7 @@ struct kl_topology {
         enum kl_region_action action;
         char region[KL_LOCATION_MAX + 1];
         uint64_t started_ms;
+        bool witnesses; /* The region that is being removed held witnesses. */
     } change;
 };
 

@@ -3,6 +3,7 @@
  * applies GroupInit and LevelRaise, which every group uses.
  */
 #include "server/core/apply/apply.h"
+#include "server/core/apply/topology.h"
 
 enum kl_status kl_apply_group_init(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                    struct kl_outcome *out)
@@ -112,6 +113,7 @@ enum kl_status kl_apply_vault_claim(struct kl_txn *txn, const Kluis__Log__Comman
     Kluis__Store__ClaimRecord claim = KLUIS__STORE__CLAIM_RECORD__INIT;
     Kluis__Store__ClaimRecord *old = NULL;
     const char *field = kl_check_vault(op->vault, kl_log_level(txn));
+    bool open = false;
     enum kl_status st;
 
     if (field != NULL) {
@@ -130,6 +132,11 @@ enum kl_status kl_apply_vault_claim(struct kl_txn *txn, const Kluis__Log__Comman
     out->vault = op->vault;
     if (st == KL_OK) {
         return KL_OK; /* a repeated claim by the same vault succeeds */
+    }
+    st = kl_txn_group_takes_vaults(txn, op->group, &open);
+    if (st != KL_OK || !open) {
+        /* The topology changed after the group was chosen. A retry chooses again. */
+        return st != KL_OK ? st : kl_refuse(out, KL_CHANGED, "location");
     }
     st = kl_root_is_current(txn, kl_pb_bytes(op->vault->wrapped_key), out);
     if (st != KL_OK || out->status != KL_OK) {

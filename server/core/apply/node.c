@@ -4,6 +4,7 @@
  * Raft membership to match.
  */
 #include "server/core/apply/apply.h"
+#include "server/core/apply/topology.h"
 
 #include <assert.h>
 
@@ -111,6 +112,10 @@ enum kl_status kl_apply_node_add(struct kl_txn *txn, const Kluis__Log__Command *
     st = load_node(txn, op->node_id, &old);
     if (st != KL_NOT_FOUND) {
         return st == KL_OK ? kl_refuse(out, KL_ALREADY_EXISTS, "node_id") : st;
+    }
+    st = kl_txn_check_new_node(txn, op, out);
+    if (st != KL_OK || out->status != KL_OK) {
+        return st;
     }
     node.node_id = op->node_id;
     node.standby = op->standby;
