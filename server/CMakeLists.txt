@@ -1,5 +1,6 @@
 # A folder is one static library; its link list is the law (README.md beside it, "Layers").
 add_subdirectory(core)
+add_subdirectory(topology)
 add_subdirectory(store)
 add_subdirectory(runtime)
 add_subdirectory(peers)

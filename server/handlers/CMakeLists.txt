@@ -14,4 +14,4 @@ kluis_library(kl_handlers
   objects/write.c
   vaults/audit.c vaults/create.c vaults/events.c vaults/purge.c vaults/purge_approvals.c vaults/vaults.c
   vaults/firewall.c vaults/written.c)
-target_link_libraries(kl_handlers PUBLIC kl_fetch kl_core kl_crypto kl_hsm kl_audit kl_auth kl_identity kl_raft kl_proto)
+target_link_libraries(kl_handlers PUBLIC kl_fetch kl_core kl_crypto kl_hsm kl_audit kl_auth kl_identity kl_raft kl_proto kl_topology)

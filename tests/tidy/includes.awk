@@ -16,6 +16,7 @@ BEGIN {
     row("common/os", "common/bytes.h", no_net)
     row("common/net", "common/*", "-^(uv|raft)\\.h$|^(leveldb|raft)/|^protobuf-c/")
     row("server/core", "common/* record.pb-c.h command.pb-c.h item.pb-c.h", pure)
+    row("server/topology", "common/* server/core/* *.pb-c.h", "+^(assert|stdarg|stdbool|stddef|stdint|stdio|string)\\.h$")
     row("server/store", "common/* common/os/*", no_net)
     row("server/runtime", "common/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # journald
     row("server/crypto", "common/* common/os/* common/fs/* server/runtime/clock.h record.pb-c.h", "-^(netdb|poll|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|nng|raft)/")
@@ -24,26 +25,26 @@ BEGIN {
     row("server/identity", "common/* server/core/* server/crypto/* server/auth/* server/raft/group/group.h " \
         "server/runtime/clock.h *.pb-c.h", no_net)
     row("server/audit", "common/* common/os/* server/runtime/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # syslog
-    row("server/config", "common/* server/auth/auth.h server/runtime/log.h", no_net)
+    row("server/config", "common/* server/topology/* server/auth/auth.h server/runtime/log.h", no_net)
     row("server/peers", "common/* common/os/* common/net/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/raft", "common/* common/os/* server/core/* server/peers/* server/store/* server/runtime/* *.pb-c.h", "")
-    row("server/handlers", "common/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
+    row("server/handlers", "common/* server/topology/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
         "server/hsm/keys.h server/raft/group/group.h server/runtime/clock.h *.pb-c.h", no_io)
-    row("server/rpc", "common/* common/net/* server/handlers/* server/audit/* server/auth/* server/identity/* server/crypto/* " \
+    row("server/rpc", "common/* server/topology/* common/net/* server/handlers/* server/audit/* server/auth/* server/identity/* server/crypto/* " \
         "server/core/* server/peers/* server/raft/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/http", "common/* common/net/* server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
     row("server/template", "common/* common/os/* server/auth/roles.h server/identity/metadata.h", no_net)
-    row("server/gateway", "common/* common/os/* server/http/* server/template/template.h common/net/* server/auth/* server/crypto/* server/handlers/* server/identity/* server/rpc/* " \
+    row("server/gateway", "common/* server/topology/* common/os/* server/http/* server/template/template.h common/net/* server/auth/* server/crypto/* server/handlers/* server/identity/* server/rpc/* " \
         "server/peers/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/metrics", "common/* server/http/http.h server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
-    row("server/retention", "common/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
-    row("server/node", "common/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
+    row("server/retention", "common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
+    row("server/node", "common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
         "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/raft/* server/retention/* " \
         "server/hsm/hsm.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
-    row("server/recover", "common/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
+    row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
         "server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
-    row("server/setup", "common/* common/os/* server/config/* server/crypto/* server/node/*", no_net)
+    row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/*", no_net)
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/*", no_net)
     row("client/lib", "common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("client/include", "kluis_*.h", "+^std(bool|def|int)\\.h$")

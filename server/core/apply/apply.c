@@ -14,6 +14,7 @@
 
 #include "common/alloc.h"
 #include "server/core/apply/guard.h"
+#include "server/core/apply/topology.h"
 #include "server/core/entry.h"
 
 #include <assert.h>
@@ -34,6 +35,7 @@ static const struct row rows[] = {
     ROW(NODE_MARK, false, KL_RECORD_MAX, kl_apply_node_mark),
     ROW(LEVEL_RAISE, true, KL_RECORD_MAX, kl_apply_level_raise),
     ROW(NODE_LEVEL, true, KL_RECORD_MAX, kl_apply_node_level),
+    ROW(TOPOLOGY_PUT, true, KL_RECORD_MAX, kl_apply_topology_put),
     ROW(KEYRING_PUT, false, KL_RECORD_MAX, kl_apply_keyring_put),
     ROW(KEYRING_CHANGE, true, KL_RECORD_MAX, kl_apply_keyring_change),
     ROW(REWRAP, true, KL_COMMAND_MAX, kl_apply_rewrap),
