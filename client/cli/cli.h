@@ -86,6 +86,13 @@ enum kl_cli_opt {
     KL_OPT_NO_WAIT,
     KL_OPT_CONSISTENCY,
     KL_OPT_MAX_AGE,
+    /* Options for regions and for moving vaults. */
+    KL_OPT_GEOGRAPHY,
+    KL_OPT_SHARDS,
+    KL_OPT_PAIR,
+    KL_OPT_TO_REGION,
+    KL_OPT_TO_GROUP,
+    KL_OPT_CANCEL,
     /* Options of the key and certificate commands. */
     KL_OPT_KTY,
     KL_OPT_SIZE,

@@ -480,6 +480,9 @@ const struct kl_cli_group kl_cli_groups[] = {
      "operator init\noperator unseal\n", NULL},
     {"cluster", "Inspect and manage the nodes and their Raft groups",
      "cluster status\ncluster digest\ncluster transfer --group 1 --to n2\n", NULL},
+    {"region", "Add, pair, evacuate and remove regions while the cluster runs",
+     "region list\nregion add --name east\nregion update --name west --pair east --dry-run\n",
+     NULL},
     {"backup", "Create, verify and test backup files", "backup verify team.vault\n", NULL},
     {"backup revocation", "Manage the backup revocations that purges have created",
      "backup revocation list\n", NULL},
@@ -499,6 +502,7 @@ const struct kl_cli_command kl_cli_commands[] = {
 #include "client/cli/objects/key.def"
 #include "client/cli/objects/certificate.def"
 #include "client/cli/cluster/cluster.def"
+#include "client/cli/cluster/region.def"
 #include "client/cli/cluster/audit.def"
 #include "client/cli/access/access.def"
 #include "client/cli/cluster/seal.def"

@@ -8,6 +8,7 @@
  * Nothing is written to standard error. The only cluster data printed is names, which contain no
  * shell syntax.
  */
+#include "client/cli/cluster/cluster.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/util/util.h"
 #include "common/names.h"
@@ -118,6 +119,18 @@ static void offer_vaults(const struct completion *w, bool deleted)
     }
 }
 
+static void offer_regions(const struct completion *w)
+{
+    Kluis__V1__RegionListResponse *list = NULL;
+
+    if (reach(w->cli) && kl_cli_regions_get(w->cli, 0, &list) == KLUIS_OK) {
+        for (size_t i = 0; i < list->n_regions; i++) {
+            offer_name(w, list->regions[i]->name);
+        }
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
+}
+
 static void offer_objects(const struct completion *w, const struct kl_cli_object_kind *kind,
                           enum kl_cli_object_list which)
 {
@@ -146,6 +159,11 @@ static void offer_names(const struct completion *w, enum kl_cli_opt id)
 
     if (id == KL_OPT_VAULT_NAME || id == KL_OPT_TO_VAULT) {
         offer_vaults(w, false);
+    } else if (id == KL_OPT_PAIR || id == KL_OPT_TO_REGION ||
+               (id == KL_OPT_LOCATION && cli->command->run == kl_cli_vault_move) ||
+               (id == KL_OPT_NAME && strcmp(group, "region") == 0 &&
+                strcmp(cli->command->name, "add") != 0)) {
+        offer_regions(w);
     } else if (id == KL_OPT_SECRETS && !cli->args.given[KL_OPT_PREFIX]) {
         offer_objects(w, &kl_cli_secrets, KL_CLI_LIST);
     } else if (id == KL_OPT_NAME && strcmp(group, "vault") == 0 &&

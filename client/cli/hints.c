@@ -34,6 +34,16 @@ static const struct status_hint {
      "subscription"},
     {KLUIS_UNIMPLEMENTED, NULL, NULL,
      "a node runs an older release; upgrade all nodes, then run kluis cluster upgrade"},
+    {KLUIS_NOT_FOUND, "region", NULL, "run kluis region list to see the regions"},
+    {KLUIS_ALREADY_EXISTS, "region", NULL, "run kluis region list to see the regions"},
+    {KLUIS_ALREADY_EXISTS, "vault", "move",
+     "run kluis vault move-status --name %v to see the vault's move"},
+    {KLUIS_QUORUM, "region", NULL,
+     "run kluis region list to see a change in progress, and kluis cluster status to see which "
+     "nodes are connected"},
+    {KLUIS_QUORUM, "vault", "move",
+     "run kluis region list to see the regions, and kluis cluster status to see which nodes are "
+     "connected"},
     {KLUIS_NOT_FOUND, "trust", NULL, "run kluis trust list to see the trusted issuers"},
     {KLUIS_NOT_ALLOWED, "role definition", NULL,
      "run kluis role assignment list --role %n to see the assignments of the role"},

@@ -87,7 +87,7 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
     [KL_OPT_WATCH] = {KL_OPT_WATCH, "--watch", NULL, 'w', KL_KIND_NUMBER, "SECONDS", NULL, 1, 3600,
                       "Refresh the output at this interval until interrupted."},
     [KL_OPT_REGION] = {KL_OPT_REGION, "--region", NULL, 0, KL_KIND_TEXT, "REGION", NULL, 0, 0,
-                       "Name of a region in the node configuration."},
+                       "Name of a region, as kluis region list shows it."},
     [KL_OPT_CLIENT_ADDRESS] = {KL_OPT_CLIENT_ADDRESS, "--client-address", NULL, 0, KL_KIND_TEXT,
                                "HOST:PORT", NULL, 0, 0, "Address at which clients reach the node."},
     [KL_OPT_PEER_ADDRESS] = {KL_OPT_PEER_ADDRESS, "--peer-address", NULL, 0, KL_KIND_TEXT,
@@ -112,6 +112,22 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                         "Maximum age of a stale read, such as 5s or 500ms; default: no limit. "
                         "Requires --consistency stale. If no replica is recent enough before "
                         "--timeout, the command fails with TOO_OLD."},
+    [KL_OPT_GEOGRAPHY] =
+        {KL_OPT_GEOGRAPHY, "--geography", NULL, 0, KL_KIND_TEXT, "NAME", NULL, 0, 0,
+         "Geography of the region; default: the cluster's. Vaults never leave their geography."},
+    [KL_OPT_SHARDS] = {KL_OPT_SHARDS, "--shards", NULL, 0, KL_KIND_NUMBER, "N", NULL, 1,
+                       KL_SHARDS_MAX,
+                       "Number of Raft groups for the region's vaults: 1 to 15, default 1."},
+    [KL_OPT_PAIR] = {KL_OPT_PAIR, "--pair", NULL, 0, KL_KIND_TEXT, "REGION", NULL, 0, 0,
+                     "Region to pair with; \"\" dissolves the pair."},
+    [KL_OPT_TO_REGION] = {KL_OPT_TO_REGION, "--to", NULL, 0, KL_KIND_TEXT, "REGION", NULL, 0, 0,
+                          "Region that receives the vaults; default: the paired region."},
+    [KL_OPT_TO_GROUP] = {KL_OPT_TO_GROUP, "--group", NULL, 0, KL_KIND_NUMBER, "N", NULL, 1,
+                         KL_GROUPS_MAX - 1,
+                         "Raft group to move the vault to, as kluis region show lists them; "
+                         "default: the region's group with the fewest vaults."},
+    [KL_OPT_CANCEL] = {KL_OPT_CANCEL, "--cancel", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
+                       "Cancel the vault's running move. This is possible until the switch."},
     [KL_OPT_KTY] = {KL_OPT_KTY, "--kty", NULL, 0, KL_KIND_TEXT, "TYPE",
                     "RSA EC oct RSA-HSM EC-HSM oct-HSM", 0, 0,
                     "Key type: RSA (default), EC, or oct for AES. Append -HSM to keep the key in "

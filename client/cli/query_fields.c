@@ -87,6 +87,11 @@ static json_t *cluster_sample(const struct kl_cli *cli)
 #define KEYRING_FIELDS                                                                             \
     "rootKey", "created", "olderRootKeys", "rotation", "backupKey", "olderBackupKeys."
 #define VAULT_KEY_FIELDS "vault", "rotations", "rootKey", "rotating", "rewrapped"
+#define REGION_FIELDS                                                                              \
+    "name", "geography", "pair", "shards", "state", "nodes.", "vaults", "groups.", "change."
+#define MOVE_FIELDS                                                                                \
+    "vault", "epoch", "fromLocation", "toLocation", "fromGroup", "toGroup", "phase", "started",    \
+        "ended", "records", "pausedMs", "detail"
 #define PRINCIPAL_FIELDS                                                                           \
     "id", "kind", "name", "appId", "accountEnabled", "credentials.", "federated.", "created",      \
         "updated", "password", "tenant"
@@ -166,6 +171,15 @@ static const struct {
     {"vault", "purge-status", {"node", "region", "state", "purgedBefore"}},
     {"vault", "rotate-key", {VAULT_KEY_FIELDS}},
     {"vault", "key-status", {VAULT_KEY_FIELDS}},
+    {"vault", "move", {MOVE_FIELDS}},
+    {"vault", "move-status", {MOVE_FIELDS}},
+    {"vault", "list-moves", {MOVE_FIELDS}},
+    {"region", "list", {REGION_FIELDS}},
+    {"region", "show", {REGION_FIELDS}},
+    {"region",
+     NULL,
+     {"action", "name", "dryRun", "done", "result", "revision", "vaults", "groups.", "siteLosses.",
+      "warnings."}},
     {"operator", NULL, {PRINCIPAL_FIELDS}},
     {"principal", NULL, {PRINCIPAL_FIELDS}},
     {"principal credential", NULL, {PRINCIPAL_FIELDS}},
@@ -300,7 +314,9 @@ int kl_cli_query_fits(struct kl_cli *cli)
 {
     const char *path = cli->args.text[KL_OPT_QUERY];
     bool list = strncmp(cli->command->name, "list", 4) == 0 || shows_groups(cli) ||
-                shows_nodes(cli->command) || kl_cli_use_of(cli->command, KL_OPT_DRY_RUN) != NULL ||
+                shows_nodes(cli->command) ||
+                (kl_cli_use_of(cli->command, KL_OPT_DRY_RUN) != NULL &&
+                 cli->command->run != kl_cli_region_change) ||
                 strcmp(cli->command->group, "backup") == 0 ||
                 strcmp(cli->command->group, "certificate contact") == 0 ||
                 strcmp(cli->command->group, "certificate issuer admin") == 0;

@@ -29,6 +29,47 @@ static inline char *kl_cli_pb(const char *text)
     return (char *)(uintptr_t)(text == NULL ? "" : text);
 }
 
+/* ---- waiting.c: waiting for work that the cluster carries out by itself ---- */
+/* The state of one wait. Initialise it with only `cli` set. */
+struct kl_cli_wait {
+    struct kl_cli *cli;
+    const char *nodes; /* The serving nodes' own addresses, separated by commas, or NULL. */
+    bool directly;     /* True while polls go to `nodes` instead of the user's endpoints. */
+    uint32_t pause_ms;
+    char said[1024]; /* The progress line that was shown last. */
+};
+/* Learns the nodes' addresses, unless --no-wait is given. Call it before the work starts, because
+ * the endpoint may belong to a node that fails or is removed. A failure is ignored. */
+void kl_cli_wait_learn(struct kl_cli_wait *w);
+/* Sends a read request like kl_cli_rpc(), and repeats it for up to 10 minutes while the cluster is
+ * unavailable. */
+enum kluis_status kl_cli_wait_ask(struct kl_cli_wait *w, const char *method, const void *request,
+                                  const ProtobufCMessageDescriptor *type, void **out);
+/* Shows a progress line if it differs from the last one. A terminal keeps only the newest line. */
+void kl_cli_wait_say(struct kl_cli_wait *w, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+/* Sleeps between two polls. The pause grows to half a second. */
+void kl_cli_wait_pause(struct kl_cli_wait *w);
+/* Clears the progress line on a terminal. */
+void kl_cli_wait_end(struct kl_cli_wait *w);
+/* Reports a failed poll, and names the command that resumes the wait. Returns the exit code. */
+int kl_cli_wait_failed(struct kl_cli_wait *w, enum kluis_status status, const char *command);
+
+/* ---- region.c, move.c ---- */
+/* Gets the list of regions. The caller frees *out with kl_pb_wipe_free(). */
+enum kluis_status kl_cli_regions_get(struct kl_cli *cli, uint32_t timeout_ms,
+                                     Kluis__V1__RegionListResponse **out);
+/* Waits while the cluster creates the region's Raft groups. Returns at once if it cannot list the
+ * regions, as with an older release. */
+void kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name);
+json_t *kl_cli_regions_json(const Kluis__V1__RegionListResponse *list);
+/* Returns the change as JSON, or JSON null for NULL. */
+json_t *kl_cli_region_change_json(const Kluis__V1__RegionChange *change);
+/* Prints an empty line and the change as a table, unless it is JSON null. */
+void kl_cli_region_change_table(FILE *out, json_t *change);
+json_t *kl_cli_moves_json(const Kluis__V1__MoveListResponse *list);
+void kl_cli_moves_table(FILE *out, const json_t *moves);
+
 /* ---- pages.c ---- */
 /* Describes a paged list RPC. `token` points to the request's page token field, `next_at` is the
  * offset of the next token in a response, and `add` appends a response's entries to the list. */
@@ -74,6 +115,8 @@ void kl_cli_say_outside(struct kl_cli *cli, const Kluis__V1__ClusterStatusRespon
 
 /* Returns true if the node hosts the group. `node` may be NULL. */
 bool kl_cli_holds(const Kluis__V1__NodeStatus *node, uint32_t group);
+/* Returns true if the metadata group has the feature level at which it stores the regions. */
+bool kl_cli_stores_regions(const Kluis__V1__ClusterStatusResponse *status);
 void kl_cli_status_free(Kluis__V1__ClusterStatusResponse *status); /* accepts NULL */
 json_t *kl_cli_status_json(const Kluis__V1__ClusterStatusResponse *status);
 /* Returns the one-line health summary. `result` is the merged JSON of all nodes' answers, `first`

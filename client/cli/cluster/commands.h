@@ -15,6 +15,15 @@ int kl_cli_operator_import_recovery(struct kl_cli *cli);
 int kl_cli_vault_rotate_key(struct kl_cli *cli);
 int kl_cli_vault_key_status(struct kl_cli *cli);
 
+/* ---- region.c, move.c ---- */
+int kl_cli_region_list(struct kl_cli *cli);
+int kl_cli_region_show(struct kl_cli *cli);
+/* Runs `region add`, `update`, `evacuate` or `remove`; the command's name is the action. */
+int kl_cli_region_change(struct kl_cli *cli);
+int kl_cli_vault_move(struct kl_cli *cli);
+int kl_cli_vault_move_status(struct kl_cli *cli);
+int kl_cli_vault_list_moves(struct kl_cli *cli);
+
 /* ---- commands ---- */
 int kl_cli_cluster_status(struct kl_cli *cli);
 int kl_cli_cluster_digest(struct kl_cli *cli);

@@ -14,7 +14,6 @@
 
 #include <string.h>
 #include <time.h>
-#include <unistd.h>
 
 enum {
     POLL_MS = 300,
@@ -39,10 +38,11 @@ struct watch {
     bool standby;       /* GOAL_IN: a standby that has caught up is enough */
     bool replacing;     /* GOAL_IN: the command is replace-node */
     bool absent;        /* GOAL_IN: the node was not connected at the last poll */
+    bool configured;    /* GOAL_IN: the node's configuration has been printed */
     uint32_t level;     /* GOAL_LEVEL: the feature level to reach */
     const char *region; /* GOAL_QUIET: the region being drained, or NULL */
-    bool terminal;
-    char said[LINE_LEN];
+    const char *home;   /* GOAL_IN: the node's region if the cluster stores its regions, or NULL */
+    struct kl_cli_wait wait;
     /* The result of the latest poll: progress text, table rows, and whether the goal is reached. */
     char line[LINE_LEN];
     json_t *rows;
@@ -62,6 +62,12 @@ static void add_text(struct watch *w, const char *text)
     size_t n = strlen(w->line);
 
     (void)snprintf(w->line + n, sizeof w->line - n, "%s%s", n == 0 ? "" : "; ", text);
+}
+
+static void say(struct watch *w)
+{
+    w->wait.cli = w->cli;
+    kl_cli_wait_say(&w->wait, "%s", w->line);
 }
 
 /* A group's leader, by its own report. If two nodes claim to lead, the higher term counts. */
@@ -211,14 +217,41 @@ static bool anybody_holds(const Status *s, uint32_t group)
     return false;
 }
 
+/* Prints the configuration of a node that add-node has registered but that is not running yet. */
+static void show_configuration(struct watch *w, const Status *s, const Kluis__V1__NodeStatus *node)
+{
+    const char *name = node->name;
+
+    w->configured = true;
+    w->line[0] = '\0';
+    say(w);
+    kl_cli_warn(w->cli,
+                "%s is not running. On its host, complete this configuration, run kluisd --join "
+                "--config FILE, and start kluisd:\n\n"
+                "[cluster]\nname = %s\n\n"
+                "[this]\nnode = %s\njoin = PEER_ADDRESS_OF_A_MEMBER\ndata_dir = /var/lib/kluis\n"
+                "ca_file = ca.crt\ncert_file = %s.crt\nkey_file = %s.key\n%s\n"
+                "[node %s]\nid = %llu\nregion = %s\nclient_address = %s\npeer_address = %s\n%s\n"
+                "# Copy the [principal] sections from a member.\n\n",
+                name, s->cluster, name, name, name,
+                node->witness ? ""
+                              : "# Copy the seal settings, such as seal_file, from a member.\n",
+                name, (unsigned long long)node->node_id, node->region, node->client_address,
+                w->cli->args.text[KL_OPT_PEER_ADDRESS], node->witness ? "witness = yes\n" : "");
+}
+
 /* Reports a node that its peers cannot reach. It is probed directly, because it may be running and
  * about to be admitted. */
-static void check_absent(struct watch *w, const Kluis__V1__NodeStatus *node)
+static void check_absent(struct watch *w, const Status *s, const Kluis__V1__NodeStatus *node)
 {
     Status *own = NULL;
     char text[LINE_LEN];
     bool runs = kl_cli_status_get(w->cli, node->client_address, PROBE_MS, &own) == KLUIS_OK;
 
+    if (!runs && !w->configured && w->cli->args.given[KL_OPT_PEER_ADDRESS] &&
+        kl_cli_stores_regions(s)) {
+        show_configuration(w, s, node);
+    }
     w->absent = true;
     (void)snprintf(text, sizeof text,
                    runs ? "%s is running, but the other nodes have not admitted it yet"
@@ -242,12 +275,14 @@ static void check_goal(struct watch *w, Status *const *all, size_t n)
         return;
     }
     node = kl_cli_node_by_id(s, w->node_id);
-
+    if (w->home == NULL && node != NULL && kl_cli_stores_regions(s)) {
+        w->home = kl_cli_format(w->cli, "%s", node->region);
+    }
     if (w->goal == GOAL_IN && node == NULL) {
         add_text(w, "the metadata group does not list the node yet");
         w->done = false;
     } else if (w->goal == GOAL_IN && !node->connected && !node->self) {
-        check_absent(w, node);
+        check_absent(w, s, node);
     }
     for (uint32_t group = 0; group < KL_GROUPS_MAX; group++) {
         const Kluis__V1__GroupStatus *g;
@@ -270,22 +305,6 @@ static void check_goal(struct watch *w, Status *const *all, size_t n)
             check_quiet(w, s, g);
         }
     }
-}
-
-static void say(struct watch *w)
-{
-    FILE *err = w->cli->world->err;
-
-    if (strcmp(w->line, w->said) == 0 || w->cli->args.given[KL_OPT_QUIET]) {
-        return;
-    }
-    (void)snprintf(w->said, sizeof w->said, "%s", w->line);
-    if (w->terminal) {
-        (void)fprintf(err, "\r\033[K%s", w->line);
-    } else if (w->line[0] != '\0') {
-        (void)fprintf(err, "%s\n", w->line);
-    }
-    (void)fflush(err);
 }
 
 /* Gets the status of one cluster member and of every node connected to it. Returns the number of
@@ -344,9 +363,7 @@ static void wait_until(struct watch *w)
     struct kl_cli *cli = w->cli;
     const struct timespec pause = {0, POLL_MS * 1000000L};
     uint64_t asked_ms = now_ms();
-    int fd = fileno(cli->world->err);
 
-    w->terminal = fd >= 0 && isatty(fd) != 0;
     for (;;) {
         Status *all[KL_NODES_MAX + 1];
         size_t n = ask_all(cli, all);
@@ -376,9 +393,7 @@ static void wait_until(struct watch *w)
         }
     }
     w->line[0] = '\0';
-    if (w->terminal) {
-        say(w);
-    }
+    say(w);
 }
 
 static int wait_for(struct watch *w)
@@ -386,6 +401,9 @@ static int wait_for(struct watch *w)
     struct kl_cli *cli = w->cli;
 
     wait_until(w);
+    if (w->goal == GOAL_IN && w->home != NULL && !cli->args.given[KL_OPT_NO_WAIT]) {
+        kl_cli_region_await_groups(&w->wait, w->home);
+    }
     return w->goal == GOAL_QUIET
                ? kl_cli_print(cli, w->rows, leaders_of, sizeof leaders_of / sizeof leaders_of[0])
                : kl_cli_print(cli, w->rows, rows_of, sizeof rows_of / sizeof rows_of[0]);

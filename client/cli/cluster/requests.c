@@ -4,6 +4,8 @@
 
 #include <string.h>
 
+enum { REGIONS_LEVEL = 14 }; /* the feature level that introduced stored regions and vault moves */
+
 /* Returns `node`, or NULL (any endpoint) if its port is 0. Only a single-node cluster may advertise
  * port 0, so the endpoint leads to that node. */
 static const char *reachable(const char *node)
@@ -94,6 +96,16 @@ bool kl_cli_holds(const Kluis__V1__NodeStatus *node, uint32_t group)
     for (size_t i = 0; node != NULL && i < node->n_groups; i++) {
         if (node->groups[i] == group) {
             return true;
+        }
+    }
+    return false;
+}
+
+bool kl_cli_stores_regions(const Kluis__V1__ClusterStatusResponse *status)
+{
+    for (size_t i = 0; i < status->n_groups; i++) {
+        if (status->groups[i]->group == 0) {
+            return status->groups[i]->level >= REGIONS_LEVEL;
         }
     }
     return false;

@@ -514,6 +514,30 @@ static void ask_others(struct kl_cli *cli, json_t *result,
     kl_cli_put(result, "health", kl_cli_verdict(result, first, !cli->args.given[KL_OPT_NODE]));
 }
 
+/* Adds the regions, the change in progress and the moves, which only the metadata group's leader
+ * reports. They stay null if it cannot, so that the status appears quickly during an outage. */
+static void ask_topology(struct kl_cli *cli, json_t *result,
+                         const Kluis__V1__ClusterStatusResponse *first)
+{
+    const Kluis__V1__MoveListRequest request = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
+    const json_t *metadata = find_by(json_object_get(result, "groups"), "group", 0);
+    Kluis__V1__RegionListResponse *regions = NULL;
+    void *moves = NULL;
+
+    if (!cli->args.given[KL_OPT_NODE] && kl_cli_stores_regions(first) && leads(metadata) &&
+        json_is_true(json_object_get(metadata, "lease")) &&
+        kl_cli_regions_get(cli, kl_cli_probe_ms(cli), &regions) == KLUIS_OK) {
+        (void)kl_cli_rpc(cli, "/kluis.v1.Moves/List", &request, false, NULL, kl_cli_probe_ms(cli),
+                         &kluis__v1__move_list_response__descriptor, &moves);
+    }
+    kl_cli_put(result, "regions", regions == NULL ? json_null() : kl_cli_regions_json(regions));
+    kl_cli_put(result, "topologyChange",
+               kl_cli_region_change_json(regions == NULL ? NULL : regions->change));
+    kl_cli_put(result, "moves", moves == NULL ? json_null() : kl_cli_moves_json(moves));
+    kl_pb_wipe_free((ProtobufCMessage *)regions, &kl_pb_allocator);
+    kl_pb_wipe_free(moves, &kl_pb_allocator);
+}
+
 /* ---------------------------------------------------------------- tables */
 
 /* Scripts select columns by position, so new columns go at the end. In table output the last field,
@@ -598,6 +622,23 @@ static json_t *failovers(const json_t *groups)
     return out;
 }
 
+/* Prints the moves that are running. `kluis vault list-moves` also shows those that have ended. */
+static void print_moves(FILE *out, const json_t *moves)
+{
+    json_t *running = kl_cli_must(json_array());
+
+    for (size_t i = 0; i < json_array_size(moves); i++) {
+        if (json_is_null(json_object_get(json_array_get(moves, i), "ended"))) {
+            kl_cli_append(running, json_incref(json_array_get(moves, i)));
+        }
+    }
+    if (json_array_size(running) != 0) {
+        (void)fputc('\n', out);
+        kl_cli_moves_table(out, running);
+    }
+    json_decref(running);
+}
+
 static int print_tables(struct kl_cli *cli, json_t *result)
 {
     FILE *out = cli->world->out;
@@ -619,6 +660,8 @@ static int print_tables(struct kl_cli *cli, json_t *result)
         (void)fputc('\n', out);
         kl_cli_table(out, lost, COLUMNS(failover_rows));
     }
+    kl_cli_region_change_table(out, json_object_get(result, "topologyChange"));
+    print_moves(out, json_object_get(result, "moves"));
     if (json_array_size(problems) != 0) {
         (void)fputc('\n', out);
         kl_cli_table(out, problems, COLUMNS(problem_rows));
@@ -644,6 +687,7 @@ static int show(struct kl_cli *cli)
     }
     result = kl_cli_status_json(status);
     ask_others(cli, result, status);
+    ask_topology(cli, result, status);
     kl_cli_status_free(status);
     if (cli->settings.output != KL_OUTPUT_TABLE || cli->args.given[KL_OPT_QUERY]) {
         return kl_cli_print(cli, result, COLUMNS(status_fields));
