@@ -23,6 +23,7 @@ foreach(page README.md client/README.md client/access-control.md client/admin-co
              deploy/README.md deploy/audit.md deploy/backup-restore.md deploy/cluster-setup.md deploy/configuration.md
              deploy/hsm.md deploy/https.md deploy/installing.md deploy/kubernetes-pods.md deploy/kubernetes.md
              deploy/load-balancers.md deploy/maintenance.md deploy/monitoring.md deploy/new-cluster.md
+             deploy/changing-regions.md
              deploy/production-checklist.md deploy/purging.md deploy/recovery.md deploy/regions.md deploy/seal.md
              deploy/sizing.md deploy/tls.md deploy/troubleshooting.md deploy/upgrading.md server/README.md
              server/architecture.md server/contributing.md server/formats.md server/guarantees.md server/guards.md
