@@ -285,6 +285,7 @@ static enum kl_status load_applied(struct kl_txn *txn)
         txn->applied.events_gone = applied->events_gone;
         txn->applied.events_due_ms = applied->events_due_ms;
         txn->applied.events_swept = applied->events_swept;
+        txn->applied.moved_events_due_ms = applied->moved_events_due_ms;
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
