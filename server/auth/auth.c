@@ -10,11 +10,11 @@
 
 enum { DIGEST_LEN = 32 };
 
-#define BIT(permission) (1ull << (permission))
+#define BIT(permission) KL_PERMISSION_BIT(permission)
 
 static const uint64_t purges = BIT(KL_PERMISSION_VAULT_PURGE) | BIT(KL_PERMISSION_SECRET_PURGE) |
                                BIT(KL_PERMISSION_KEY_PURGE) | BIT(KL_PERMISSION_CERTIFICATE_PURGE);
-static const uint64_t ungrantable = BIT(KL_PERMISSION_NODE) | BIT(KL_PERMISSION_NONE);
+static const uint64_t ungrantable = BIT(KL_PERMISSION_NONE);
 
 static const struct {
     enum kl_permission permission;

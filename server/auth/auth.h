@@ -55,7 +55,7 @@
     X(ROLE_DEFINE, 39, "roles/define")                                                             \
     X(CLUSTER_READ, 40, "cluster/read")                                                            \
     X(CLUSTER_ADMIN, 41, "cluster/admin")                                                          \
-    X(NODE, 42, "node")                                                                            \
+    X(VAULT_MOVE, 42, "vaults/move")                                                               \
     X(NONE, 43, "none")                                                                            \
     X(CERTIFICATE_GET, 44, "certificates/get")                                                     \
     X(CERTIFICATE_LIST, 45, "certificates/list")                                                   \
@@ -76,13 +76,17 @@
     X(PRINCIPAL_WRITE, 60, "principals/write")                                                     \
     X(SUBSCRIPTION_READ, 61, "subscriptions/read")                                                 \
     X(SUBSCRIPTION_WRITE, 62, "subscriptions/write")                                               \
-    X(GROUP_WRITE, 63, "subscriptions/setgroups")
+    X(GROUP_WRITE, 63, "subscriptions/setgroups")                                                  \
+    X(NODE, 64, "node")
 
 enum kl_permission {
 #define KL_PERMISSION_ENUM(name, bit, text) KL_PERMISSION_##name = (bit),
     KL_PERMISSIONS(KL_PERMISSION_ENUM)
 #undef KL_PERMISSION_ENUM
 };
+
+/* Returns the permission's bit in a mask. "node" cannot be granted, so it has no bit. */
+#define KL_PERMISSION_BIT(permission) ((permission) < 64 ? 1ull << ((permission) % 64) : 0)
 
 const char *kl_permission_name(enum kl_permission permission);
 

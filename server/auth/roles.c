@@ -20,7 +20,7 @@
 
 #define SECRET_UPDATE VAULT "secrets/update/action"
 
-#define BIT(permission) (1ull << (permission))
+#define BIT(permission) KL_PERMISSION_BIT(permission)
 
 /* Names of roles, actions and scopes are not secret, so these comparisons need not take constant
  * time. */
@@ -50,6 +50,7 @@ static const struct {
     {KL_PERMISSION_VAULT_RECOVER, false, VAULT "write"},
     {KL_PERMISSION_VAULT_PURGE, false, KV "locations/deletedVaults/purge/action"},
     {KL_PERMISSION_VAULT_SET_POLICY, false, VAULT "accessPolicies/write"},
+    {KL_PERMISSION_VAULT_MOVE, false, VAULT "move/action"},
     {KL_PERMISSION_SECRET_GET, true, VAULT "secrets/getSecret/action"},
     {KL_PERMISSION_SECRET_LIST, true, VAULT "secrets/readMetadata/action"},
     {KL_PERMISSION_SECRET_SET, true, VAULT "secrets/setSecret/action"},

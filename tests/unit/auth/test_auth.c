@@ -5,7 +5,7 @@
 #include "common/names.h"
 #include "server/auth/auth.h"
 
-#define BIT(permission) (1ull << (permission))
+#define BIT(permission) KL_PERMISSION_BIT(permission)
 
 static const uint64_t all_permissions =
 #define ROW(name, bit, text) BIT(bit) |
@@ -15,7 +15,7 @@ static const uint64_t all_permissions =
 
 static const uint64_t purges = BIT(KL_PERMISSION_VAULT_PURGE) | BIT(KL_PERMISSION_SECRET_PURGE) |
                                BIT(KL_PERMISSION_KEY_PURGE) | BIT(KL_PERMISSION_CERTIFICATE_PURGE);
-static const uint64_t never = BIT(KL_PERMISSION_NODE) | BIT(KL_PERMISSION_NONE);
+static const uint64_t never = BIT(KL_PERMISSION_NONE);
 
 static uint64_t parse(const char *text)
 {
@@ -30,7 +30,7 @@ static uint64_t parse(const char *text)
 TEST(permissions, each_by_name)
 {
 #define ROW(name, bit, text)                                                                       \
-    if ((BIT(bit) & never) == 0) {                                                                 \
+    if ((BIT(bit) & ~never) != 0) {                                                                \
         CHECK_EQ(parse(text), BIT(bit));                                                           \
     }                                                                                              \
     CHECK_STR(kl_permission_name(bit), text);
@@ -231,7 +231,7 @@ TEST(auth, bad_tables)
     table[1] = (struct kl_principal){.name = "bob", .permission_mask = 2};
     CHECK_STATUS(kl_auth_new(table, 2, &auth), KL_INVALID_ARGUMENT);
     table[1] = principal("bob", "token-b", "*");
-    table[1].permission_mask |= BIT(KL_PERMISSION_NODE);
+    table[1].permission_mask |= BIT(KL_PERMISSION_NONE);
     CHECK_STATUS(kl_auth_new(table, 2, &auth), KL_INVALID_ARGUMENT);
     table[1] = principal("", "token-b", "*");
     CHECK_STATUS(kl_auth_new(table, 2, &auth), KL_INVALID_ARGUMENT);
@@ -244,7 +244,7 @@ TEST(auth, allow)
 {
     struct kl_principal p = principal("ann", "token-a", "secrets/get, vaults/purge");
 
-    for (int permission = 0; permission <= KL_PERMISSION_NONE; permission++) {
+    for (int permission = 0; permission <= KL_PERMISSION_NODE; permission++) {
         bool want = permission == KL_PERMISSION_NONE || permission == KL_PERMISSION_SECRET_GET ||
                     permission == KL_PERMISSION_VAULT_PURGE;
 

@@ -448,7 +448,7 @@ TEST(permissions, every_route_and_role)
     CHECK_OK(kl_realm_parse(VAULT_SCOPE "VLT/secrets/DB", &at.at, &limit));
     for (size_t r = 0; r < routes_n; r++) {
         const enum kl_permission permission = routes[r].permission;
-        const uint64_t bit = 1ull << permission;
+        const uint64_t bit = KL_PERMISSION_BIT(permission);
 
         if (permission == KL_PERMISSION_NONE || permission == KL_PERMISSION_NODE) {
             continue;
