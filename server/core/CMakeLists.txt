@@ -1,6 +1,7 @@
 kluis_library(kl_core
   entry.c level.c lifetime.c
-  apply/apply.c apply/backup.c apply/check.c apply/metadata.c apply/expiry.c apply/guard.c apply/item.c apply/node.c
+  apply/apply.c apply/backup.c apply/check.c apply/metadata.c apply/moves.c
+  apply/expiry.c apply/guard.c apply/item.c apply/node.c
   apply/object.c apply/pending.c apply/policy.c apply/purge.c apply/requests.c apply/restore.c apply/rewrap.c
   apply/stage.c apply/topology.c apply/vault.c apply/version.c
   query/due.c query/list.c query/query.c query/resurrected.c query/topology.c

@@ -117,6 +117,7 @@ static const struct newer {
     {&kluis__log__vault_update__descriptor, 232 /* remove_ip_rules */, KL_LEVEL_13},
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_MOVE_STEP, KL_LEVEL_14},
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_TOPOLOGY_PUT, KL_LEVEL_14},
+    {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_MOVE_UPDATE, KL_LEVEL_14},
 };
 
 static uint32_t level_of_field(const ProtobufCMessageDescriptor *message, uint32_t field)

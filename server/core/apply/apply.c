@@ -42,6 +42,7 @@ static const struct row rows[] = {
     ROW(VAULT_REKEY, true, KL_RECORD_MAX, kl_apply_vault_rekey),
     ROW(STATE_PIN, true, KL_RECORD_MAX, kl_apply_state_pin),
     ROW(VAULT_CLAIM, true, KL_RECORD_MAX, kl_apply_vault_claim),
+    ROW(MOVE_UPDATE, true, KL_RECORD_MAX, kl_apply_move_update),
     ROW(VAULT_CONFIRM, true, KL_RECORD_MAX, kl_apply_vault_confirm),
     ROW(VAULT_RELEASE, true, KL_RECORD_MAX, kl_apply_vault_release),
     ROW(VAULT_CREATE, true, KL_RECORD_MAX, kl_apply_vault_create),

@@ -60,6 +60,8 @@ enum kl_status kl_apply_vault_rekey(struct kl_txn *txn, const Kluis__Log__Comman
                                     struct kl_outcome *out);
 enum kl_status kl_apply_vault_claim(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                     struct kl_outcome *out);
+enum kl_status kl_apply_move_update(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                    struct kl_outcome *out);
 enum kl_status kl_apply_vault_confirm(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                       struct kl_outcome *out);
 enum kl_status kl_apply_vault_release(struct kl_txn *txn, const Kluis__Log__Command *cmd,

@@ -6,6 +6,7 @@
 #include "server/core/apply/topology.h"
 
 #include "common/alloc.h"
+#include "server/core/moves.h"
 #include "server/core/query/query.h"
 
 #include <string.h>
@@ -208,6 +209,12 @@ static enum kl_status check_vaults(struct kl_txn *txn, const Kluis__Store__Topol
 
     for (size_t i = 0; old != NULL && i < old->n_groups; i++) {
         if (is_active(old->groups[i]) && !is_active(group_of(t, old->groups[i]->id))) {
+            bool needed = false;
+            enum kl_status st = kl_moves_need_group(txn, old->groups[i]->id, &needed);
+
+            if (st != KL_OK || needed) {
+                return st == KL_OK ? kl_refuse(out, KL_NOT_ALLOWED, "vaults") : st;
+            }
             closes = true;
         }
     }
