@@ -122,6 +122,38 @@ TEST(retry, leader_is_known_by_group)
     pair_stop(&p);
 }
 
+/* Redirects the second call, to the leader of a group that the client has not heard of. */
+static void hint_to_new_group(struct fake_call *c)
+{
+    if (c->nth == 2) {
+        fake_not_leader(c, KL_GROUPS_MAX - 1, c->node->arg);
+    } else {
+        fake_serve(c);
+    }
+}
+
+/* After a vault has moved, its calls follow one redirect and keep their request id. */
+TEST(retry, follows_a_moved_vault)
+{
+    struct fake target, *nodes[1];
+    struct pair p;
+
+    fake_start(&target, CERT_SERVER, fake_serve, NULL);
+    fake_start(&p.b, CERT_SERVER, hint_to_new_group, &target);
+    fake_start(&p.a, CERT_SERVER, hint_to_other, &p.b);
+    nodes[0] = &p.a;
+    p.client = fake_client(nodes, 1, false);
+    set_ok(p.client, "before");
+    set_ok(p.client, "during");
+    CHECK_MEM(p.b.seen[1].request_id, target.seen[0].request_id, KL_ID_LEN);
+    set_ok(p.client, "after");
+    CHECK_EQ(p.a.calls, 1);
+    CHECK_EQ(p.b.calls, 2);
+    CHECK_EQ(target.calls, 2);
+    pair_stop(&p);
+    fake_stop(&target);
+}
+
 static void drop_first(struct fake_call *c)
 {
     struct fake *other = c->node->arg;
