@@ -1,4 +1,5 @@
-// The Cluster page, which shows the health of regions and nodes and their replication lag.
+// The Cluster page, which shows the health of regions and nodes, their replication lag, and the
+// changes of regions and moves of vaults that the cluster carries out.
 import { management } from './api.js';
 import { badge, count, h, heading, notice, quiet, refreshButton, table, time } from './dom.js';
 
@@ -44,20 +45,61 @@ function lag({ members }) {
   return behind.map((member) => h('div', {}, `${member.node}: ${memberLag(member)}`));
 }
 
+const ACTIONS = { add: 'Adding', update: 'Updating', remove: 'Removing', evacuate: 'Evacuating' };
+const TONES = { active: 'good', done: 'good', failed: 'bad', witness: '', cancelled: '', evacuated: '' };
+const stateBadge = (state) => badge(state === 'waiting' ? 'No nodes yet' : state[0].toUpperCase() + state.slice(1), TONES[state] ?? 'warn');
+
+function changeNotice({ action, region, started, step, stepsLeft }) {
+  const left = stepsLeft > 0 && `, ${count(stepsLeft, action === 'evacuate' ? 'vault' : 'step')} left`;
+  return notice([`${ACTIONS[action] ?? action} the region ${region}`, started && [' since ', time(started)], left, step && `: ${step}`]);
+}
+
+const regionsSection = (regions) => [
+  heading('h2', 'Regions'),
+  table('Regions', {
+    Name: (region) => region.name,
+    State: (region) => stateBadge(region.state),
+    Geography: (region) => region.geography,
+    'Paired with': (region) => region.pair ?? 'None',
+    Vaults: (region) => region.vaults.toLocaleString('en'),
+  }, regions),
+];
+
+function moveProgress({ phase, records, pausedMs, detail }) {
+  const pause = phase === 'done' ? `, writes paused for ${pausedMs.toLocaleString('en')} ms` : '';
+  return [`${count(records, 'record')} copied${pause}`, detail && h('div', {}, detail)];
+}
+
+// Lists the running moves first, and then the newest.
+const movesSection = (moves) => [
+  heading('h2', 'Vault moves'),
+  table('Vault moves', {
+    Vault: (move) => move.vault,
+    Phase: (move) => stateBadge(move.phase),
+    From: (move) => `${move.fromLocation} (group ${move.fromGroup})`,
+    To: (move) => `${move.toLocation} (group ${move.toGroup})`,
+    Started: (move) => time(move.started),
+    Progress: moveProgress,
+  }, moves.toSorted((a, b) => Boolean(a.ended) - Boolean(b.ended) || b.started.localeCompare(a.started))),
+];
+
 export async function clusterPage() {
   const cluster = await management.get('/providers/Kluis.Cluster/status');
   const found = problems(cluster);
   function leader(group) {
     if (!group.leader) return badge('No leader', 'bad');
-    const { region } = cluster.nodes.find((node) => node.name === group.leader);
+    const region = cluster.nodes.find((node) => node.name === group.leader)?.region;
+    if (!region) return group.leader; // A removed node leads until it has handed over.
     return [`${group.leader} in ${region} `, group.id !== 0 && region !== group.home && badge('Failed over', 'warn')];
   }
   return [
     heading('h1', 'Cluster', refreshButton()),
     h('p', {}, quiet([`${cluster.name} in ${cluster.geography}, as of `, time(Date.now() / 1000, 'medium')])),
     found.length > 0 ? found.map((text) => notice(text, 'warn')) : notice('All nodes are healthy.', 'good'),
-    heading('h2', 'Regions'),
-    table('Regions', {
+    cluster.topologyChange && changeNotice(cluster.topologyChange),
+    cluster.regions && regionsSection(cluster.regions),
+    heading('h2', 'Replication'),
+    table('Replication', {
       Data: groupName,
       'Mirrored to': (group) => (group.id === 0 ? 'All nodes' : group.mirror ?? 'No other region'),
       'Served by': leader,
@@ -72,5 +114,6 @@ export async function clusterPage() {
       Version: (node) => node.version,
       'Certificate expires': (node) => time(node.certificateExpires),
     }, cluster.nodes),
+    cluster.moves?.length > 0 ? movesSection(cluster.moves) : null,
   ];
 }

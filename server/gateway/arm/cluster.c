@@ -163,12 +163,77 @@ static json_t *group_json(const struct kl_node_view *node, const struct scan *s,
                      members);
 }
 
+/* ---- regions and moves ---- */
+
+/* Sends a request to the metadata group's leader. Returns NULL if there is no leader or the call
+ * fails, as it does with an older release. The call is not retried, so that the status stays
+ * available during an outage. */
+static const void *ask_metadata(struct kl_exchange *x, const struct scan *s, const char *method,
+                                const ProtobufCMessage *request)
+{
+    const Kluis__V1__GroupStatus *g = as_led(s, 0);
+    const ProtobufCMessage *response = NULL;
+
+    return g != NULL && kl_gate_call_node(x, g->leader_id, method, request, &response) == KL_OK
+               ? response
+               : NULL;
+}
+
+static json_t *regions_json(const Kluis__V1__RegionListResponse *list)
+{
+    json_t *out = list == NULL ? json_null() : json_array();
+
+    for (size_t i = 0; list != NULL && i < list->n_regions; i++) {
+        const Kluis__V1__Region *r = list->regions[i];
+
+        (void)json_array_append_new(
+            out, json_pack("{s:s, s:s, s:s?, s:s, s:i, s:I}", "name", r->name, "geography",
+                           r->geography, "pair", or_null(r->pair), "state", r->state, "shards",
+                           (int)r->shards, "vaults", (json_int_t)r->vaults));
+    }
+    return out;
+}
+
+static json_t *change_json(struct kl_exchange *x, const Kluis__V1__RegionListResponse *list)
+{
+    const Kluis__V1__RegionChange *c = list == NULL ? NULL : list->change;
+
+    return c == NULL
+               ? json_null()
+               : json_pack("{s:s, s:s, s:s?, s:s?, s:I}", "action", c->action, "region", c->region,
+                           "started", c->started_ms == 0 ? NULL : kl_arm_time(x, c->started_ms),
+                           "step", or_null(c->step), "stepsLeft", (json_int_t)c->steps_left);
+}
+
+static json_t *moves_json(struct kl_exchange *x, const Kluis__V1__MoveListResponse *list)
+{
+    json_t *out = list == NULL ? json_null() : json_array();
+
+    for (size_t i = 0; list != NULL && i < list->n_moves; i++) {
+        const Kluis__V1__VaultMove *m = list->moves[i];
+
+        (void)json_array_append_new(
+            out, json_pack("{s:s, s:s, s:s, s:i, s:i, s:s, s:s, s:s?, s:I, s:I, s:s?}", "vault",
+                           m->vault, "fromLocation", m->from_location, "toLocation", m->to_location,
+                           "fromGroup", (int)m->from_group, "toGroup", (int)m->to_group, "phase",
+                           m->phase, "started", kl_arm_time(x, m->started_ms), "ended",
+                           m->ended_ms == 0 ? NULL : kl_arm_time(x, m->ended_ms), "records",
+                           (json_int_t)m->records, "pausedMs", (json_int_t)m->paused_ms, "detail",
+                           or_null(m->detail)));
+    }
+    return out;
+}
+
 void kl_arm_cluster_status(struct kl_exchange *x)
 {
     const Kluis__V1__ClusterStatusRequest r = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
     const struct kl_arm_heard heard = kl_arm_call(x, status_method, &r.base);
     const struct kl_node_view *node = x->o->node;
     struct scan s = {.first = heard.response};
+    const Kluis__V1__RegionListRequest list_regions = KLUIS__V1__REGION_LIST_REQUEST__INIT;
+    const Kluis__V1__MoveListRequest list_moves = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
+    const Kluis__V1__RegionListResponse *regions;
+    const Kluis__V1__MoveListResponse *moves;
     json_t *nodes, *groups;
 
     if (heard.status != KL_OK) {
@@ -185,10 +250,13 @@ void kl_arm_cluster_status(struct kl_exchange *x)
     for (size_t i = 0; i < node->groups_n; i++) {
         (void)json_array_append_new(groups, group_json(node, &s, node->groups[i]));
     }
+    regions = ask_metadata(x, &s, "/kluis.v1.Regions/List", &list_regions.base);
+    moves = ask_metadata(x, &s, "/kluis.v1.Moves/List", &list_moves.base);
     kl_gate_answer(
         x, 200, "",
-        json_pack("{s:s, s:s, s:s?, s:o, s:o}", "name", s.first->cluster, "geography",
-                  s.first->geography, "purgesHeld",
+        json_pack("{s:s, s:s, s:s?, s:o, s:o, s:o, s:o, s:o}", "name", s.first->cluster,
+                  "geography", s.first->geography, "purgesHeld",
                   s.first->clock != NULL && s.first->clock->held ? s.first->clock->reason : NULL,
-                  "nodes", nodes, "groups", groups));
+                  "nodes", nodes, "groups", groups, "regions", regions_json(regions),
+                  "topologyChange", change_json(x, regions), "moves", moves_json(x, moves)));
 }
