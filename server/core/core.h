@@ -166,8 +166,8 @@ KL_MUST_USE enum kl_status kl_core_nodes(const struct kl_view *view, kl_node_fn 
 KL_MUST_USE enum kl_status kl_core_outbox(const struct kl_view *view, kl_outbox_fn fn, void *arg);
 
 /*
- * Finds retention work that is due at now_ms, and packs one bounded PurgeDue, Collect or ExpiryDue
- * command into *command. Returns KL_NOT_FOUND if nothing is due. Sets *next_ms to the time at which
+ * Finds retention work that is due at now_ms, and packs one bounded PurgeDue, Collect, ExpiryDue or
+ * MoveStep command into *command. Returns KL_NOT_FOUND if nothing is due. Sets *next_ms to the time at which
  * to call again, or to UINT64_MAX if nothing is scheduled. The cost depends on the amount of due
  * work, not on the size of the store.
  */

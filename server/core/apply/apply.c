@@ -2,7 +2,7 @@
  * Applies one Raft log entry to the state of a group, in three steps:
  *   1. Remove expired request ids.
  *   2. Run each command through the common checks, then through its function in the table `rows`.
- *   3. Write the entry's request ids, its events and the AppliedRecord.
+ *   3. Write the entry's request ids, its events, the state of moves and the AppliedRecord.
  *
  * A command must produce exactly the same bytes, in the store and in its result, in every release
  * that knows it. Otherwise replicas would diverge permanently. Any change in behaviour needs a new
@@ -16,6 +16,7 @@
 #include "server/core/apply/guard.h"
 #include "server/core/apply/topology.h"
 #include "server/core/entry.h"
+#include "server/core/move/apply.h"
 
 #include <assert.h>
 
@@ -74,6 +75,7 @@ static const struct row rows[] = {
     ROW(PURGE_DUE, false, KL_COMMAND_MAX, kl_apply_purge_due),
     ROW(COLLECT, false, KL_COMMAND_MAX, kl_apply_collect),
     ROW(EXPIRY_DUE, true, KL_COMMAND_MAX, kl_apply_expiry_due),
+    ROW(MOVE_STEP, true, KL_COMMAND_MAX, kl_apply_move_step),
 };
 
 enum { ROWS = sizeof rows / sizeof rows[0] };
@@ -108,8 +110,12 @@ static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cm
             return st == KL_NOT_FOUND ? kl_refuse(out, KL_UNAVAILABLE, NULL) : st;
         }
     }
-    st = level >= KL_LEVEL_12 ? kl_guard_check(txn, cmd, out) : KL_OK;
-    return st != KL_OK || out->status != KL_OK ? st : row->apply(txn, cmd, out);
+    st = level >= KL_LEVEL_14 ? kl_move_before_command(txn, cmd, out) : KL_OK;
+    if (st == KL_OK && out->status == KL_OK && level >= KL_LEVEL_12) {
+        st = kl_guard_check(txn, cmd, out);
+    }
+    st = st == KL_OK && out->status == KL_OK ? row->apply(txn, cmd, out) : st;
+    return st == KL_OK && level >= KL_LEVEL_14 ? kl_move_after_command(txn, cmd, out) : st;
 }
 
 static const ProtobufCBinaryData no_bytes = {0, NULL};
@@ -141,6 +147,7 @@ static enum kl_status pack_outcome(struct kl_txn *txn, const struct kl_outcome *
         r.vault = &vault;
     }
     r.count = out->count;
+    r.move = (Kluis__Log__MoveState *)(uintptr_t)out->move;
     packed->len = kluis__log__command_result__get_packed_size(&r);
     p = kl_arena_alloc(&txn->arena, packed->len + 1);
     if (p == NULL) {
@@ -246,8 +253,9 @@ static enum kl_status apply_entry(struct kl_txn *txn, struct kl_entry *entry,
 {
     enum kl_status st;
 
+    st = kl_moves_load(txn);
     /* Allow the sweep to remove more request ids than this entry can add, so that it keeps up. */
-    st = kl_requests_sweep(txn, KL_REQUEST_SWEEP_MAX + entry->count);
+    st = st == KL_OK ? kl_requests_sweep(txn, KL_REQUEST_SWEEP_MAX + entry->count) : st;
     if (st == KL_OK) {
         st = apply_commands(txn, entry, results);
     }
@@ -259,6 +267,7 @@ static enum kl_status apply_entry(struct kl_txn *txn, struct kl_entry *entry,
     if (st != KL_OK) {
         return st;
     }
+    kl_moves_finish(txn);
     txn->applied.index = txn->index;
     txn->applied.time_ms = txn->time_ms;
     kl_txn_store(txn, kl_key_applied(), &txn->applied.base);

@@ -9,6 +9,7 @@
  */
 #include "server/core/apply/apply.h"
 #include "server/core/lifetime.h"
+#include "server/core/move/kind.h"
 
 enum {
     BACKFILL_MS = 1, /* the due time of the backfill record, which sorts before all others */
@@ -123,10 +124,13 @@ static enum kl_status emit_expiry(struct kl_txn *txn, const Kluis__Store__DueRec
     Kluis__Store__VersionRecord *current = NULL;
     struct kl_bytes value;
     bool expired;
-    enum kl_status st = txn->time_ms < due_ms ? KL_NOT_FOUND : kl_txn_get(txn, key, &value);
+    enum kl_status st =
+        txn->time_ms < due_ms || kl_move_is_still(kl_move_of(txn, vault_id), txn->time_ms)
+            ? KL_NOT_FOUND
+            : kl_txn_get(txn, key, &value);
 
     if (st != KL_OK) {
-        /* KL_NOT_FOUND means that the expiry event is not due or was rescheduled. */
+        /* KL_NOT_FOUND means that the expiry event is not due, was rescheduled or waits for a move. */
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
     out->count++;

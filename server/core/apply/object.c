@@ -10,6 +10,7 @@
 
 #include "common/key_types.h"
 #include "server/core/apply/pending.h"
+#include "server/core/move/apply.h"
 
 enum kl_status kl_find_target(struct kl_txn *txn, uint32_t kind, const char *vault,
                               const char *name, struct kl_target *target, struct kl_outcome *out)
@@ -515,7 +516,8 @@ enum kl_status kl_apply_object_purge(struct kl_txn *txn, const Kluis__Log__Comma
     if (op->deleted_ms != 0 && op->deleted_ms != t.object->deleted_ms) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
-    if (t.vault->purge_protection && txn->time_ms < t.object->purge_ms) {
+    if (t.vault->purge_protection &&
+        kl_purge_is_early(txn, kl_pb_bytes(t.vault->vault_id), t.object->purge_ms)) {
         return kl_refuse(out, KL_PURGE_PROTECTED, NULL);
     }
     out->object = t.object;

@@ -9,6 +9,8 @@
  */
 #include "server/core/apply/apply.h"
 
+#include "server/core/move/apply.h"
+
 enum kl_status kl_purge_object(struct kl_txn *txn, struct kl_bytes vault_id, uint32_t kind,
                                const char *name, const Kluis__Store__ObjectRecord *object)
 {
@@ -99,12 +101,17 @@ static enum kl_status purge_due_item(struct kl_txn *txn, const Kluis__Store__Pur
                                        kl_pb_bytes(item->version_id))
                 : kl_key_purge(due_ms, kl_pb_bytes(item->vault_id), item->kind, item->name);
     Kluis__Store__PurgeRecord *scheduled = NULL;
+    Kluis__Log__MoveState *move = kl_move_of(txn, kl_pb_bytes(item->vault_id));
     bool purged = false;
     enum kl_status st;
 
-    if (txn->time_ms < due_ms) {
+    if (kl_purge_is_early(txn, kl_pb_bytes(item->vault_id), due_ms)) {
         return KL_OK; /* never purge before the deadline, whatever the proposer's clock said */
     }
+    if (kl_move_is_still(move, txn->time_ms)) {
+        return KL_OK; /* the purge happens later, in the group that serves the vault */
+    }
+    kl_move_address(txn, move, item->kind, item->name);
     st = kl_txn_load(txn, key, &kluis__store__purge_record__descriptor, &scheduled);
     if (st != KL_OK) {
         /* A missing PurgeRecord means that the data was already purged or recovered. */

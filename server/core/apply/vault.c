@@ -9,6 +9,7 @@
 #include "server/core/apply/apply.h"
 
 #include "server/core/core.h"
+#include "server/core/move/apply.h"
 #include "server/core/records/firewall.h"
 
 enum kl_status kl_load_vault(struct kl_txn *txn, const char *name, Kluis__Store__VaultRecord **out)
@@ -236,6 +237,7 @@ enum kl_status kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecor
     enum kl_status st =
         kl_log_level(txn) >= KL_LEVEL_11 ? kl_staged_vault_discard(txn, vault->vault_id) : KL_OK;
 
+    st = st == KL_OK ? kl_move_vault_purged(txn, id) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -270,7 +272,8 @@ enum kl_status kl_apply_vault_purge(struct kl_txn *txn, const Kluis__Log__Comman
     if (cmd->vault_purge->deleted_ms != 0 && cmd->vault_purge->deleted_ms != vault->deleted_ms) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
-    if (vault->purge_protection && txn->time_ms < vault->purge_ms) {
+    if (vault->purge_protection &&
+        kl_purge_is_early(txn, kl_pb_bytes(vault->vault_id), vault->purge_ms)) {
         return kl_refuse(out, KL_PURGE_PROTECTED, NULL);
     }
     out->vault = vault;

@@ -9,6 +9,8 @@
  */
 #include "server/core/apply/apply.h"
 
+#include "server/core/move/apply.h"
+
 enum { LINKS_JOINED_MAX = 64 }; /* the most chain links that one purge merges */
 
 static struct kl_key place_of(ProtobufCBinaryData object_id, ProtobufCBinaryData version_id)
@@ -289,7 +291,8 @@ enum kl_status kl_apply_version_purge(struct kl_txn *txn, const Kluis__Log__Comm
     if (op->deleted_ms != 0 && op->deleted_ms != record->deleted_ms) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
-    if (t.vault->purge_protection && txn->time_ms < record->purge_ms) {
+    if (t.vault->purge_protection &&
+        kl_purge_is_early(txn, kl_pb_bytes(t.vault->vault_id), record->purge_ms)) {
         return kl_refuse(out, KL_PURGE_PROTECTED, NULL);
     }
     note_purge(txn, t.vault->vault_id, op->kind, kl_object_name_of(t.object, op->name),

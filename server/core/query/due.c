@@ -4,12 +4,15 @@
  * again.
  */
 #include "server/core/level.h"
+#include "server/core/move/apply.h"
 #include "server/core/query/query.h"
 #include "server/core/records/arena.h"
 
 #include "common/alloc.h"
 
 struct due {
+    const struct kl_view *view;
+    Kluis__Log__MoveTable *moves;
     struct kl_arena arena;
     uint64_t from_ms; /* the due time at which the scan starts */
     uint64_t now_ms;
@@ -25,6 +28,7 @@ struct due {
 };
 
 enum { TIME_AT = 1, TIME_END = 9 };
+enum { MOVING_AGAIN_MS = 1000 }; /* how soon to look again at work that waits for a move */
 
 static bool id_or_none(ProtobufCBinaryData id)
 {
@@ -90,10 +94,39 @@ static bool expiring_fits(const ProtobufCMessage *message, uint64_t at, struct k
     return kl_bytes_eq(kl_key_bytes(&own), key);
 }
 
+/* Returns true if a move keeps the vault's scheduled work from running now. */
+static bool waits_for_move(const Kluis__Log__MoveTable *moves, ProtobufCBinaryData vault_id,
+                           uint64_t now_ms)
+{
+    return kl_move_is_still(kl_move_in(moves, kl_pb_bytes(vault_id)), now_ms);
+}
+
+/* Returns the time from which an item that was due at `at` may be proposed. */
+static uint64_t start_of(struct due *d, const ProtobufCMessage *item, uint64_t at)
+{
+    const bool purge = item->descriptor == &kluis__store__purge_record__descriptor;
+    ProtobufCBinaryData vault_id;
+    uint64_t delay_ms = 0;
+
+    if (!purge && item->descriptor != &kluis__store__due_record__descriptor) {
+        return at;
+    }
+    vault_id = purge ? ((const Kluis__Store__PurgeRecord *)item)->vault_id
+                     : ((const Kluis__Store__DueRecord *)item)->vault_id;
+    if (waits_for_move(d->moves, vault_id, d->now_ms)) {
+        return kl_time_add(d->now_ms, MOVING_AGAIN_MS);
+    }
+    if (purge && d->now_ms - at < KL_CLOCK_SKEW_MS) {
+        d->st = kl_move_purge_delay(d->view, kl_pb_bytes(vault_id), &delay_ms);
+    }
+    return kl_time_add(at, delay_ms);
+}
+
 static bool take_due(void *arg, struct kl_bytes key, struct kl_bytes value)
 {
     struct due *d = arg;
     uint64_t at;
+    uint64_t start_ms;
 
     if (key.len < TIME_END) {
         d->st = KL_CORRUPT;
@@ -101,7 +134,7 @@ static bool take_due(void *arg, struct kl_bytes key, struct kl_bytes value)
     }
     at = kl_get_be64(key.ptr + TIME_AT);
     if (at > d->now_ms) {
-        d->next_ms = at;
+        d->next_ms = at < d->next_ms ? at : d->next_ms;
         return false;
     }
     d->items[d->n] =
@@ -110,8 +143,17 @@ static bool take_due(void *arg, struct kl_bytes key, struct kl_bytes value)
         d->st = d->arena.no_memory ? KL_NO_MEMORY : KL_CORRUPT;
         return false;
     }
-    d->due_ms[d->n++] = at;
-    return d->n < d->max;
+    start_ms = start_of(d, d->items[d->n], at);
+    if (start_ms > d->now_ms) {
+        d->next_ms = start_ms < d->next_ms ? start_ms : d->next_ms;
+        if (d->n == 0) {
+            kl_arena_reset(&d->arena); /* a large vault may have very many items to skip */
+        }
+    } else {
+        d->due_ms[d->n++] = at;
+    }
+    /* Stop at a skipped item once there is work, so that the arena stays small. */
+    return d->st == KL_OK && d->n < d->max && (d->n == 0 || start_ms <= d->now_ms);
 }
 
 static enum kl_status scan_family(const struct kl_view *view, char family, struct due *d)
@@ -193,6 +235,25 @@ static enum kl_status pack_expiry(struct due *d, struct kl_buf *command)
     return pack(&cmd, command);
 }
 
+/* Packs a step that removes garbage of a finished move, or returns KL_NOT_FOUND. */
+static enum kl_status pack_sweep(const Kluis__Log__MoveTable *moves, struct kl_buf *command)
+{
+    Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+
+    for (size_t i = 0; i < moves->n_moves; i++) {
+        if (moves->moves[i]->sweeping) {
+            step.action = KL_MOVE_ACTION(SWEEP);
+            step.vault = moves->moves[i]->vault;
+            step.epoch = moves->moves[i]->epoch;
+            cmd.op_case = KLUIS__LOG__COMMAND__OP_MOVE_STEP;
+            cmd.move_step = &step;
+            return pack(&cmd, command);
+        }
+    }
+    return KL_NOT_FOUND;
+}
+
 /* The key families that hold scheduled work, most urgent first. */
 static const struct family {
     char letter;
@@ -226,10 +287,11 @@ static enum kl_status check_group(const struct kl_view *view, uint32_t needed)
 static enum kl_status find_due(const struct kl_view *view, size_t purges_max, uint64_t now_ms,
                                uint64_t *from_ms, struct kl_buf *command, uint64_t *next_ms)
 {
-    struct due d = {.now_ms = now_ms, .next_ms = UINT64_MAX, .st = KL_OK};
+    struct due d = {.view = view, .now_ms = now_ms, .next_ms = UINT64_MAX, .st = KL_OK};
     uint64_t soonest_ms = UINT64_MAX;
-    enum kl_status st = KL_NOT_FOUND;
+    enum kl_status st = kl_move_table(view, &d.moves);
 
+    st = st == KL_OK ? KL_NOT_FOUND : st;
     d.budget = purges_max == 0
                    ? KL_COLLECT_BUDGET_MAX
                    : (uint32_t)(purges_max * KL_COLLECT_BUDGET_MAX / KL_PURGE_BATCH_MAX);
@@ -255,6 +317,8 @@ static enum kl_status find_due(const struct kl_view *view, size_t purges_max, ui
         }
         soonest_ms = d.next_ms < soonest_ms ? d.next_ms : soonest_ms;
     }
+    st = st == KL_NOT_FOUND ? pack_sweep(d.moves, command) : st;
+    kl_pb_wipe_free((ProtobufCMessage *)d.moves, &kl_pb_allocator);
     /* After finding work, ask again at once, because more may be due. */
     *next_ms = st == KL_OK ? now_ms : soonest_ms;
     kl_arena_done(&d.arena);
@@ -282,6 +346,7 @@ enum kl_status kl_core_due_collect(const struct kl_view *view, uint64_t now_ms,
 /* ---- Counting due purges ---- */
 
 struct backlog {
+    Kluis__Log__MoveTable *moves;
     uint64_t now_ms, max;
     uint64_t count, first_ms;
 };
@@ -291,9 +356,19 @@ static bool count_due(void *arg, struct kl_bytes key, struct kl_bytes value)
     struct backlog *b = arg;
     const uint64_t at = key.len < TIME_END ? UINT64_MAX : kl_get_be64(key.ptr + TIME_AT);
 
-    (void)value;
     if (at > b->now_ms) {
         return false;
+    }
+    if (b->moves->n_moves != 0) {
+        Kluis__Store__PurgeRecord *purge = NULL;
+        const bool waits =
+            kl_query_unpack(&kluis__store__purge_record__descriptor, value, &purge) == KL_OK &&
+            waits_for_move(b->moves, purge->vault_id, b->now_ms);
+
+        kl_pb_wipe_free((ProtobufCMessage *)purge, &kl_pb_allocator);
+        if (waits) {
+            return true;
+        }
     }
     b->first_ms = at < b->first_ms ? at : b->first_ms;
     b->count += b->count < b->max;
@@ -304,25 +379,26 @@ enum kl_status kl_core_purges_due(const struct kl_view *view, uint64_t now_ms, u
                                   uint64_t *count, uint64_t *first_ms)
 {
     struct backlog b = {.now_ms = now_ms, .max = max, .first_ms = UINT64_MAX};
+    enum kl_status st = kl_move_table(view, &b.moves);
 
-    for (const char *family = "pf"; *family != '\0'; family++) {
+    for (const char *family = "pf"; st == KL_OK && *family != '\0'; family++) {
         struct kl_key from = kl_key_family(*family);
         struct kl_key to = kl_key_prefix_end(&from);
-        enum kl_status st =
-            view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), count_due, &b);
 
-        if (st != KL_OK) {
-            return st;
-        }
+        st = view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), count_due, &b);
     }
-    *count = b.count;
-    *first_ms = b.first_ms;
-    return KL_OK;
+    kl_pb_wipe_free((ProtobufCMessage *)b.moves, &kl_pb_allocator);
+    if (st == KL_OK) {
+        *count = b.count;
+        *first_ms = b.first_ms;
+    }
+    return st;
 }
 
 /* ---- Due lifetime actions and backups ---- */
 
 struct actions {
+    Kluis__Log__MoveTable *moves;
     uint64_t now_ms;
     kl_due_fn fn;
     void *arg;
@@ -344,7 +420,7 @@ static bool take_action(void *arg, struct kl_bytes key, struct kl_bytes value)
     if (a->st != KL_OK) {
         return false;
     }
-    more = a->fn(a->arg, at, due);
+    more = waits_for_move(a->moves, due->vault_id, a->now_ms) || a->fn(a->arg, at, due);
     kl_pb_wipe_free(&due->base, &kl_pb_allocator);
     return more;
 }
@@ -354,8 +430,11 @@ enum kl_status kl_core_actions(const struct kl_view *view, uint64_t now_ms, kl_d
     struct actions a = {.now_ms = now_ms, .fn = fn, .arg = arg, .st = KL_OK};
     struct kl_key from = kl_key_family('l');
     struct kl_key to = kl_key_prefix_end(&from);
-    enum kl_status st =
-        view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), take_action, &a);
+    enum kl_status st = kl_move_table(view, &a.moves);
 
+    if (st == KL_OK) {
+        st = view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), take_action, &a);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)a.moves, &kl_pb_allocator);
     return st != KL_OK ? st : a.st;
 }

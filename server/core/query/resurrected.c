@@ -2,6 +2,7 @@
 #include "server/core/query/resurrected.h"
 
 #include "common/alloc.h"
+#include "server/core/move/move.h"
 #include "server/core/query/query.h"
 
 enum { KIND_AT = 1 + KL_ID_LEN, NAME_AT = KIND_AT + 1 };
@@ -264,9 +265,16 @@ static enum kl_status count_orphans(const struct kl_view *view, char family, uin
 {
     static const struct kl_key start = {.len = 0};
     struct contents c = {.all = KL_BUF(SIZE_MAX / 2), .st = KL_OK};
+    Kluis__Log__MoveTable *moves = NULL;
     enum kl_status st = list_contents(view, family, &c);
 
     own(&c, kl_metadata_id());
+    /* A vault that is arriving or has left has content but no vault record. */
+    st = st == KL_OK ? kl_move_table(view, &moves) : st;
+    for (size_t i = 0; st == KL_OK && i < moves->n_moves; i++) {
+        own(&c, kl_bytes_of(moves->moves[i]->vault_id.data, moves->moves[i]->vault_id.len));
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
     for (const char *owners = "gv"; st == KL_OK && *owners != 0; owners++) {
         st = scan(view, &start, kl_key_family(*owners), visit_owner, &c);
         st = st == KL_OK ? c.st : st;

@@ -166,6 +166,7 @@ bool kl_key_is_secret(struct kl_bytes key)
     case 'k':
         return key.len == 1; /* the one-byte key is the keyring; longer 'k' keys hold no secrets */
     /* Staged restores, claims, objects and vaults hold wrapped keys; versions hold values. */
+    case 'S':
     case 'b':
     case 'd':
     case 's':
@@ -417,6 +418,34 @@ struct kl_key kl_key_items_of(struct kl_bytes vault_id, uint32_t kind)
 struct kl_key kl_key_items(struct kl_bytes vault_id)
 {
     return id_key('y', vault_id);
+}
+
+struct kl_key kl_key_moves(void)
+{
+    return begin('A');
+}
+
+struct kl_key kl_key_move(const char *name)
+{
+    return name_key('V', name);
+}
+
+struct kl_key kl_key_vault_hidden(const char *name)
+{
+    return name_key('S', name);
+}
+
+struct kl_key kl_key_journal(struct kl_bytes vault_id, uint64_t n)
+{
+    struct kl_key k = id_key('J', vault_id);
+
+    add_be64(&k, n);
+    return k;
+}
+
+struct kl_key kl_key_purge_delay(struct kl_bytes vault_id)
+{
+    return id_key('L', vault_id);
 }
 
 struct kl_key kl_key_prefix_end(const struct kl_key *prefix)

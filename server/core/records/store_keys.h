@@ -20,6 +20,7 @@
  *   k                                          KeyringRecord
  *   n node_id(8)                               NodeRecord
  *   m                                          index(8) of the last access control change
+ *   M                                          MovesRecord
  *   y zeros(16) item_kind(1) NAME 0            ItemRecord: principals, roles and the like
  *
  *   In the home groups, which store vaults:
@@ -49,6 +50,11 @@
  *   m 0 claim_id(16) version_id(16)            used_ms(8): last recorded use of an HSM key version
  *   m 1 used_ms(8) claim_id(16) version_id(16) empty: the index of those uses by time (usage.h)
  *   j due_ms(8) vault_id(16) kind(1) NAME 0    DueRecord of a near-expiry or expired event
+ *   A                                          MoveTable: the unfinished moves (proto/move.proto)
+ *   V NAME 0                                   MoveState of the vault's last finished move
+ *   S NAME 0                                   VaultRecord of a vault that is leaving or arriving
+ *   J vault_id(16) n(8)                        the logical key of a moving vault's n-th change
+ *   L vault_id(16)                             delay_ms(8) of the purges of a vault that moved here
  *
  * Version records make up nearly all of a store. Their keys increase with the log index, so the
  * store can keep them in tables that never overlap, and writes each record to a table only once
@@ -165,6 +171,11 @@ struct kl_key kl_key_events(struct kl_bytes vault_id, uint64_t index, uint32_t n
 struct kl_key kl_key_events_of(struct kl_bytes vault_id);
 struct kl_key kl_key_events_gone(struct kl_bytes vault_id);
 struct kl_key kl_key_item(struct kl_bytes vault_id, uint32_t kind, const char *name);
+struct kl_key kl_key_moves(void);
+struct kl_key kl_key_move(const char *name);
+struct kl_key kl_key_vault_hidden(const char *name);
+struct kl_key kl_key_journal(struct kl_bytes vault_id, uint64_t n);
+struct kl_key kl_key_purge_delay(struct kl_bytes vault_id);
 
 /* Returns the smallest key that is greater than every key with this prefix, to end a range scan. */
 struct kl_key kl_key_prefix_end(const struct kl_key *prefix);

@@ -6,6 +6,7 @@
 #include "common/alloc.h"
 #include "common/hash.h"
 #include "server/core/level.h"
+#include "server/core/move/apply.h"
 
 #include <assert.h>
 
@@ -115,6 +116,7 @@ enum kl_status kl_txn_init(struct kl_txn *txn, const struct kl_view *view, struc
     };
     kl_arena_init(&txn->arena);
     kl_arena_init(&txn->lasting);
+    kl_arena_init(&txn->moves_memory);
     return index_batch(txn);
 }
 
@@ -122,6 +124,7 @@ void kl_txn_done(struct kl_txn *txn)
 {
     kl_arena_done(&txn->arena);
     kl_arena_done(&txn->lasting);
+    kl_arena_done(&txn->moves_memory);
     kl_buf_wipe(&txn->value);
     kl_buf_wipe(&txn->packed);
     kl_buf_wipe(&txn->ids);
@@ -206,7 +209,7 @@ static void latch(struct kl_txn *txn, enum kl_status st)
     }
 }
 
-static void added(struct kl_txn *txn, struct kl_key key)
+static void added(struct kl_txn *txn, struct kl_key key, const struct kl_bytes *value)
 {
     if (key.bytes[0] == VAULT_FAMILY) {
         txn->vault = NULL;
@@ -215,12 +218,15 @@ static void added(struct kl_txn *txn, struct kl_key key)
     if (txn->fault == KL_OK) {
         latch(txn, index_batch(txn));
     }
+    if (txn->fault == KL_OK && txn->moves != NULL) {
+        kl_move_written(txn, kl_key_bytes(&key), value);
+    }
 }
 
 void kl_txn_put(struct kl_txn *txn, struct kl_key key, struct kl_bytes value)
 {
     kl_batch_put(txn->batch, kl_key_bytes(&key), value);
-    added(txn, key);
+    added(txn, key, &value);
 }
 
 void kl_txn_store(struct kl_txn *txn, struct kl_key key, const ProtobufCMessage *record)
@@ -244,7 +250,7 @@ void kl_txn_store(struct kl_txn *txn, struct kl_key key, const ProtobufCMessage 
 void kl_txn_del(struct kl_txn *txn, struct kl_key key)
 {
     kl_batch_del(txn->batch, kl_key_bytes(&key));
-    added(txn, key);
+    added(txn, key, NULL);
 }
 
 /* Caches the day length and feature level from the GroupRecord, unless they are cached already. */

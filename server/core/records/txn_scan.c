@@ -42,18 +42,12 @@ static bool in_range(struct kl_bytes key, struct kl_bytes from, struct kl_bytes 
     return kl_bytes_cmp(key, from) >= 0 && (to.len == 0 || kl_bytes_cmp(key, to) < 0);
 }
 
-static enum kl_status gather(struct kl_txn *txn, struct kl_bytes from, struct kl_bytes to,
-                             struct op **ops, size_t *n)
+/* Counts the batch's operations in the range, and copies them to `list` unless it is NULL. */
+static size_t list_ops(const struct kl_txn *txn, struct kl_bytes from, struct kl_bytes to,
+                       struct op *list)
 {
-    struct op *list = NULL;
     size_t count = 0;
 
-    if (txn->slots_used != 0) {
-        list = kl_arena_alloc(&txn->arena, txn->slots_used * sizeof *list);
-        if (list == NULL) {
-            return KL_NO_MEMORY;
-        }
-    }
     for (size_t i = 0; i < txn->slots_n; i++) {
         size_t at = txn->slots[i].at;
         enum kl_batch_op op;
@@ -65,12 +59,28 @@ static enum kl_status gather(struct kl_txn *txn, struct kl_bytes from, struct kl
         at--;
         if (kl_batch_next(txn->batch, &at, &op, &o.key, &o.value) && in_range(o.key, from, to)) {
             o.put = op == KL_BATCH_PUT;
-            list[count++] = o;
+            if (list != NULL) {
+                list[count] = o;
+            }
+            count++;
         }
     }
-    sort_ops(list, count);
+    return count;
+}
+
+/* Counts before it allocates, because one command may scan thousands of small ranges. */
+static enum kl_status gather(struct kl_txn *txn, struct kl_bytes from, struct kl_bytes to,
+                             struct op **ops, size_t *n)
+{
+    const size_t count = list_ops(txn, from, to, NULL);
+    struct op *list = count == 0 ? NULL : kl_arena_alloc(&txn->arena, count * sizeof *list);
+
+    if (count != 0 && list == NULL) {
+        return KL_NO_MEMORY;
+    }
+    *n = count == 0 ? 0 : list_ops(txn, from, to, list);
+    sort_ops(list, *n);
     *ops = list;
-    *n = count;
     return KL_OK;
 }
 
@@ -103,23 +113,88 @@ static bool merge_one(void *arg, struct kl_bytes key, struct kl_bytes value)
     return !m->stopped;
 }
 
+static enum kl_status scan_merged(const struct kl_view *view, struct kl_bytes from,
+                                  struct kl_bytes to, struct merge *m)
+{
+    enum kl_status st = view->scan(view->ctx, from, to, merge_one, m);
+
+    while (st == KL_OK && m->i < m->n && !m->stopped) {
+        emit(m, &m->ops[m->i++]);
+    }
+    return st;
+}
+
 enum kl_status kl_txn_scan(struct kl_txn *txn, struct kl_key from, struct kl_key to, kl_scan_fn fn,
                            void *arg)
 {
     struct merge m = {.fn = fn, .arg = arg};
     struct op *ops = NULL;
-    enum kl_status st;
+    enum kl_status st = gather(txn, kl_key_bytes(&from), kl_key_bytes(&to), &ops, &m.n);
 
-    st = gather(txn, kl_key_bytes(&from), kl_key_bytes(&to), &ops, &m.n);
-    if (st != KL_OK) {
-        return st;
-    }
     m.ops = ops;
-    st = txn->view->scan(txn->view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), merge_one, &m);
-    while (st == KL_OK && m.i < m.n && !m.stopped) {
-        emit(&m, &m.ops[m.i++]);
+    return st == KL_OK ? scan_merged(txn->view, kl_key_bytes(&from), kl_key_bytes(&to), &m) : st;
+}
+
+/* The context of kl_txn_view(): all operations of the batch, sorted once. */
+struct sorted {
+    const struct kl_view *view;
+    struct op *ops;
+    size_t n;
+};
+
+/* Returns the position of the first operation whose key is not below `key`. */
+static size_t first_from(const struct sorted *s, struct kl_bytes key)
+{
+    size_t low = 0;
+    size_t high = s->n;
+
+    while (low < high) {
+        const size_t middle = (low + high) / 2;
+
+        if (kl_bytes_cmp(s->ops[middle].key, key) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
     }
-    return st;
+    return low;
+}
+
+static enum kl_status sorted_get(void *ctx, struct kl_bytes key, struct kl_buf *out)
+{
+    const struct sorted *s = ctx;
+    const size_t i = first_from(s, key);
+
+    if (i == s->n || !kl_bytes_eq(s->ops[i].key, key)) {
+        return s->view->get(s->view->ctx, key, out);
+    }
+    kl_buf_clear(out);
+    return s->ops[i].put ? kl_buf_put(out, s->ops[i].value.ptr, s->ops[i].value.len) : KL_NOT_FOUND;
+}
+
+static enum kl_status sorted_scan(void *ctx, struct kl_bytes from, struct kl_bytes to,
+                                  kl_scan_fn fn, void *arg)
+{
+    const struct sorted *s = ctx;
+    struct merge m = {.ops = s->ops,
+                      .n = to.len == 0 ? s->n : first_from(s, to),
+                      .i = first_from(s, from),
+                      .fn = fn,
+                      .arg = arg};
+
+    return scan_merged(s->view, from, to, &m);
+}
+
+enum kl_status kl_txn_view(struct kl_txn *txn, struct kl_view *view)
+{
+    struct sorted *s = kl_arena_alloc(&txn->arena, sizeof *s);
+
+    if (s == NULL) {
+        return KL_NO_MEMORY;
+    }
+    s->view = txn->view;
+    *view = (struct kl_view){s, sorted_get, sorted_scan};
+    return gather(txn, kl_bytes_of("", 0), kl_bytes_of("", 0), &s->ops, &s->n);
 }
 
 struct keys {

@@ -5,6 +5,8 @@
  */
 #include "server/core/apply/apply.h"
 
+#include "server/core/move/apply.h"
+
 static struct kl_key finder(ProtobufCBinaryData object_id, ProtobufCBinaryData version_id)
 {
     return kl_key_version(kl_pb_bytes(object_id), kl_pb_bytes(version_id));
@@ -65,7 +67,12 @@ enum kl_status kl_version_put(struct kl_txn *txn, ProtobufCBinaryData object_id,
         return KL_OK;
     }
     if (st == KL_OK) {
+        const struct kl_key changed = finder(object_id, version->meta->version_id);
+        const struct kl_bytes position = kl_key_position(&record);
+
         kl_txn_store(txn, record, &version->base);
+        /* A move's journal knows a version by its 'o' record, which stays as it is. */
+        kl_move_written(txn, kl_key_bytes(&changed), &position);
     }
     return st;
 }
