@@ -19,6 +19,7 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <raft/uv.h>
+#include <sched.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -90,6 +91,11 @@ struct kl_host_uv {
     _Atomic size_t letter_bytes;
     _Atomic bool woken;
     _Atomic bool running; /* the group accepts messages */
+    /* The loop is closing, so `async` must not be used. `wakers` counts the threads that are. */
+    _Atomic bool deaf;
+    _Atomic unsigned wakers;
+    _Atomic bool retired; /* kl_host_uv_retire() has been called */
+    bool ended;           /* the thread of a retired host has ended; guarded by the lock */
 
     pthread_mutex_t lock;
     pthread_cond_t cond;
@@ -322,18 +328,32 @@ static void host_outdated(void *ctx, uint64_t node_id, uint64_t asked_us)
     }
 }
 
+/* Wakes the loop from another thread, unless the loop is closing. */
+static void loop_wake(struct kl_host_uv *h)
+{
+    if (atomic_exchange(&h->woken, true)) {
+        return;
+    }
+    atomic_fetch_add(&h->wakers, 1);
+    if (!atomic_load(&h->deaf)) {
+        (void)uv_async_send(&h->async);
+    }
+    atomic_fetch_sub(&h->wakers, 1);
+}
+
 static void host_wake(void *ctx, struct kl_group *group)
 {
     struct kl_host_uv *h = ctx;
 
     (void)group;
+    if (atomic_load(&h->deaf)) {
+        return; /* the id of a thread that has ended may belong to another one */
+    }
     if (pthread_equal(pthread_self(), h->thread)) {
         h->again = true; /* another step runs before the loop sleeps */
         return;
     }
-    if (!atomic_exchange(&h->woken, true)) {
-        (void)uv_async_send(&h->async);
-    }
+    loop_wake(h);
 }
 
 static void host_fatal(void *ctx, struct kl_group *group, const char *why)
@@ -367,6 +387,30 @@ static struct task *task_new(struct kl_host_uv *h, void (*fn)(void *arg), void *
     return t;
 }
 
+static void tasks_run(struct kl_host_uv *h)
+{
+    struct kl_mail *mail = kl_mailbox_take(&h->tasks);
+
+    while (mail != NULL) {
+        struct task *t = (struct task *)mail;
+
+        mail = mail->next;
+        t->fn(t->arg);
+        kl_free(t);
+    }
+}
+
+/* Runs the tasks that were posted too late for the thread of a retired host. They find the group
+ * closed and report that to their callers. The lock takes the place of the group's thread. */
+static void late_tasks_run(struct kl_host_uv *h)
+{
+    (void)pthread_mutex_lock(&h->lock);
+    if (h->ended) {
+        tasks_run(h);
+    }
+    (void)pthread_mutex_unlock(&h->lock);
+}
+
 static void task_post(struct kl_host_uv *h, struct task *t)
 {
     bool was_empty;
@@ -375,6 +419,9 @@ static void task_post(struct kl_host_uv *h, struct task *t)
         host_fatal(h, h->group, "the task queue of a Raft group is full");
     }
     host_wake(h, h->group);
+    if (atomic_load(&h->retired)) {
+        late_tasks_run(h);
+    }
 }
 
 static void host_post(void *ctx, struct kl_group *group, void (*fn)(void *arg), void *arg)
@@ -441,19 +488,6 @@ static void letters_read(struct kl_host_uv *h)
     }
 }
 
-static void tasks_run(struct kl_host_uv *h)
-{
-    struct kl_mail *mail = kl_mailbox_take(&h->tasks);
-
-    while (mail != NULL) {
-        struct task *t = (struct task *)mail;
-
-        mail = mail->next;
-        t->fn(t->arg);
-        kl_free(t);
-    }
-}
-
 static void on_async(uv_async_t *async)
 {
     struct kl_host_uv *h = async->data;
@@ -510,7 +544,13 @@ static void group_closed(void *arg)
 {
     struct kl_host_uv *h = arg;
 
-    h->group = NULL;
+    atomic_store(&h->deaf, true);
+    while (atomic_load(&h->wakers) != 0) {
+        (void)sched_yield();
+    }
+    if (!atomic_load(&h->retired)) {
+        h->group = NULL;
+    }
     kl_logdir_mark_close(&h->mark);
     raft_uv_close(&h->io);
     h->io_open = false;
@@ -525,7 +565,11 @@ static void stop(void *arg)
     struct kl_host_uv *h = arg;
 
     atomic_store(&h->running, false);
-    kl_group_close(h->group, group_closed, h);
+    if (atomic_load(&h->retired)) {
+        kl_group_retire(h->group, group_closed, h);
+    } else {
+        kl_group_close(h->group, group_closed, h);
+    }
 }
 
 static enum kl_status log_open(struct kl_host_uv *h)
@@ -674,7 +718,9 @@ static void host_free(struct kl_host_uv *h)
     kl_mailbox_done(&h->letters);
     kl_mailbox_done(&h->tasks);
     kl_pool_free(h->pool);
-    (void)uv_loop_close(&h->loop);
+    if (!h->ended) {
+        (void)uv_loop_close(&h->loop);
+    }
     (void)pthread_mutex_destroy(&h->lock);
     (void)pthread_cond_destroy(&h->cond);
     kl_free(h);
@@ -783,8 +829,8 @@ void kl_host_uv_receive(struct kl_host_uv *h, uint64_t from_node, struct kl_byte
         kl_free(l);
         return;
     }
-    if (was_empty && !atomic_exchange(&h->woken, true)) {
-        (void)uv_async_send(&h->async);
+    if (was_empty) {
+        loop_wake(h);
     }
 }
 
@@ -808,9 +854,27 @@ void kl_host_uv_peer(struct kl_host_uv *h, uint64_t node, bool connected)
     }
 }
 
-void kl_host_uv_stop(struct kl_host_uv *h)
+void kl_host_uv_retire(struct kl_host_uv *h)
 {
+    atomic_store(&h->retired, true);
     host_post(h, h->group, stop, h);
     (void)pthread_join(h->thread, NULL);
+    (void)uv_loop_close(&h->loop);
+    kl_mailbox_close(&h->letters);
+    letters_read(h);
+    (void)pthread_mutex_lock(&h->lock);
+    h->ended = true;
+    (void)pthread_mutex_unlock(&h->lock);
+    late_tasks_run(h);
+}
+
+void kl_host_uv_stop(struct kl_host_uv *h)
+{
+    if (atomic_load(&h->retired)) {
+        kl_group_free(h->group);
+    } else {
+        host_post(h, h->group, stop, h);
+        (void)pthread_join(h->thread, NULL);
+    }
     host_free(h);
 }

@@ -44,6 +44,10 @@ struct kl_group *kl_host_uv_group(struct kl_host_uv *host);
 /* Copies and queues a peer's message for this group. May be called from any thread. */
 void kl_host_uv_receive(struct kl_host_uv *host, uint64_t from_node, struct kl_bytes message);
 void kl_host_uv_peer(struct kl_host_uv *host, uint64_t node, bool connected);
+/* Closes Raft and the store, and joins the thread, while other threads may still use the host and
+ * its group: their calls fail from now on. Blocks until open reads have ended. Call
+ * kl_host_uv_stop() when no other thread has the pointers any more. */
+void kl_host_uv_retire(struct kl_host_uv *host);
 /* Closes Raft and the store, joins the thread and frees the host. */
 void kl_host_uv_stop(struct kl_host_uv *host);
 

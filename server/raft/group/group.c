@@ -540,16 +540,21 @@ uint64_t kl_group_due_us(const struct kl_group *g)
 
 /* ---- opening and closing ---- */
 
-static void group_free(struct kl_group *g)
+/* Releases everything that the functions marked [any] do not touch in a closed group. */
+static void group_release(struct kl_group *g)
 {
     kl_group_backlog_drop(g);
     kl_group_store_close(g);
     kl_batch_done(&g->batch);
     kl_buf_wipe(&g->entry);
+    kl_io_wrapper_done(&g->io_wrapper);
+}
+
+void kl_group_free(struct kl_group *g)
+{
     kl_mailbox_done(&g->proposals);
     kl_mailbox_done(&g->confirms);
     kl_mailbox_done(&g->propagations);
-    kl_io_wrapper_done(&g->io_wrapper);
     kl_free(g);
 }
 
@@ -653,7 +658,8 @@ enum kl_status kl_group_open(const struct kl_group_host *host,
     *out = g;
 out:
     if (st != KL_OK) {
-        group_free(g);
+        group_release(g);
+        kl_group_free(g);
     }
     return st;
 }
@@ -741,7 +747,10 @@ static void close_finish(void *arg)
     }
     kl_group_landed_free(g);
     kl_stream_recv_abort(g);
-    group_free(g);
+    group_release(g);
+    if (!g->retired) {
+        kl_group_free(g);
+    }
     done(done_arg);
 }
 
@@ -778,6 +787,16 @@ void kl_group_close(struct kl_group *g, void (*closed)(void *arg), void *arg)
     } else {
         g->host->post(g->host->ctx, g, close_finish, g);
     }
+}
+
+void kl_group_retire(struct kl_group *g, void (*closed)(void *arg), void *arg)
+{
+    assert(g->started);
+    g->retired = true;
+    g->ready = false;
+    atomic_store(&g->leader, 0);
+    kl_group_publish(g);
+    kl_group_close(g, closed, arg);
 }
 
 uint16_t kl_group_id(const struct kl_group *g)

@@ -120,6 +120,11 @@ KL_MUST_USE enum kl_status kl_group_start(struct kl_group *group, char *err, siz
 /* Fails pending requests with KL_UNAVAILABLE, closes Raft, frees the group and then calls
  * closed(arg). */
 void kl_group_close(struct kl_group *group, void (*closed)(void *arg), void *arg);
+/* Closes the group like kl_group_close(), but keeps the struct, because other threads may still
+ * have the pointer. Their reads and proposals fail, and the status keeps the last log position.
+ * After closed(arg), call kl_group_free() when no thread uses the pointer any more. */
+void kl_group_retire(struct kl_group *group, void (*closed)(void *arg), void *arg);
+void kl_group_free(struct kl_group *group); /* [any] */
 
 uint16_t kl_group_id(const struct kl_group *group); /* [any] */
 
@@ -296,7 +301,8 @@ struct kl_group_status {
     bool lease, ready; /* ready: leader that serves reads and writes */
     /* writes are refused because this node or, at a leader, a majority lacks disk space */
     bool no_space;
-    bool no_space_here; /* this node's own disk is full */
+    bool no_space_here;     /* this node's own disk is full */
+    bool members_committed; /* the list in `members` is committed */
     uint64_t entries_applied, commands_applied, snapshots_taken, streams_sent, streams_received;
     /* The led fields describe this node's own leadership; led is KL_LED_NOT (0) if it does not
      * lead. */

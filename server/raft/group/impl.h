@@ -205,6 +205,7 @@ struct kl_group {
     unsigned works; /* host.work jobs in progress */
     void (*closed)(void *arg);
     void *closed_arg;
+    bool retired; /* the struct outlives the closing; see kl_group_retire() */
 
     /* The store. It is replaced only while the gate is shut and no reader is left. */
     struct kl_kv *kv;

@@ -63,6 +63,7 @@ void kl_group_publish(struct kl_group *g)
     s.led_gap_ms = g->lead_term == 0 ? 0 : g->placement.gap_ms;
     s.leader_changes = g->placement.changes;
     s.failover = g->placement.failover;
+    s.members_committed = r->configuration_uncommitted_index == 0;
     members_fill(g, &s);
     if (memcmp(&s, &g->published, sizeof s) == 0) {
         return;
