@@ -18,6 +18,7 @@ struct kl_issuer_view;
 struct kl_pkey_cache;
 struct kl_login_throttle;
 struct kl_redemption;
+struct kl_topology;
 
 struct kl_node_info {
     uint64_t node_id;
@@ -36,11 +37,28 @@ enum { KL_COMPARE_FORMAT = 1 }; /* The format version of the digests in Internal
 bool kl_comparing_here(void);
 enum { KL_NODE_STANDBY = 1, KL_NODE_DRAINED = 2, KL_NODE_REMOVED = 4 };
 
-/* The regions that store a group's vaults. The strings are borrowed from the configuration. */
+/* The regions that store a group's vaults. The strings are valid until the node stops.
+ * For an unknown group, `home` and `geography` are empty. */
 struct kl_placement {
     const char *home;      /* The group's home region. */
     const char *geography; /* The geography that contains the home region. */
     const char *mirror;    /* The paired region, or NULL if there is none. */
+};
+
+/* The cluster's groups and regions at one revision of the topology. A layout never changes, and is
+ * valid until the node stops. */
+struct kl_node_layout {
+    const struct kl_topology *topology;
+    /* The ids of the metadata group and of the active vault groups, in ascending order. No other
+     * group can hold a vault. */
+    const uint16_t *groups;
+    size_t groups_n;
+    /* The same ids, and those of the groups that are being created or retired. */
+    const uint16_t *all;
+    size_t all_n;
+    /* The regions in which a vault may be created; the first is the default. */
+    const char *const *locations;
+    size_t locations_n;
 };
 
 /* This node's view of the cluster time (server/runtime/cluster_clock.h). */
@@ -72,26 +90,29 @@ struct kl_node_view {
     const char *domain; /* The DNS domain that the HTTPS gateway serves; "" if HTTPS is off. */
     /* The port of the HTTPS gateway; 0 until the gateway is serving. */
     _Atomic uint16_t https_port;
-    /* The regions in which a vault may be created; the first is the default. */
-    const char *const *locations;
-    size_t locations_n;
     uint64_t node_id;
     /* The cluster's nodes: first those in the configuration, then those added later. Entries are
      * never removed. */
     const struct kl_node_info *nodes;
     _Atomic size_t nodes_n;
-    bool witness; /* This node is a witness, so it serves no vaults. */
-    /* The ids of the cluster's groups in ascending order; the first is the metadata group. */
-    const uint16_t *groups;
-    size_t groups_n;
+    bool witness;        /* This node is a witness, so it serves no vaults. */
     uint64_t started_us; /* The monotonic time at which the node started. */
-    /* Returns this node's replica of a group, or NULL if the node has none or it is not open. */
+    /* Returns the current layout, which is at least as new as the local metadata replica. */
+    const struct kl_node_layout *(*layout)(void *ctx);
+    /* On the metadata leader, writes what a change of the topology is doing or waiting for, or "",
+     * and the number of membership changes that remain. May be NULL. */
+    void (*topology_step)(void *ctx, char *text, size_t text_len, unsigned *left);
+    /* Returns false, with the reason in `why`, if the nodes' configuration files describe different
+     * topologies. May be NULL. */
+    bool (*files_agree)(void *ctx, char *why, size_t why_len);
+    /* Returns this node's replica of a group, or NULL if the node has none or it is not open. The
+     * pointer is valid until the node stops, even if the replica is closed before that. */
     struct kl_group *(*group)(void *ctx, uint16_t id);
     /* Returns true if the given node is meant to hold a replica of the group. */
     bool (*votes)(void *ctx, uint16_t group, uint64_t node_id);
-    /* Chooses the group for a new vault. `location` must be one of locations[]. */
+    /* Chooses the group for a new vault. Returns 0 if the region takes no new vaults. */
     uint16_t (*place)(void *ctx, const char *location, const uint8_t vault_id[KL_ID_LEN]);
-    /* Returns the regions of a group, whose id must be in groups[]. */
+    /* Returns the regions of a group. */
     struct kl_placement (*placement)(void *ctx, uint16_t group);
     bool (*connected)(void *ctx, uint64_t node_id);
     /* Writes the address by which Raft member lists identify the node's registered data directory,
@@ -148,5 +169,37 @@ struct kl_node_view {
      * disagree with shown_ms. */
     enum kl_status (*confirm_time)(void *ctx, uint64_t shown_ms, bool step);
 };
+
+static inline const struct kl_node_layout *kl_node_layout(const struct kl_node_view *node)
+{
+    return node->layout(node->ctx);
+}
+
+/* Returns the lowest id above `group` that belongs to an active vault group, or 0 if there is none.
+ * A call that visits every group keeps an id between its steps, because the layout may change. */
+static inline uint16_t kl_node_group_after(const struct kl_node_view *node, uint16_t group)
+{
+    const struct kl_node_layout *layout = kl_node_layout(node);
+
+    for (size_t i = 0; i < layout->groups_n; i++) {
+        if (layout->groups[i] > group) {
+            return layout->groups[i];
+        }
+    }
+    return 0;
+}
+
+/* Returns true if the cluster has a group with this id, in any state. */
+static inline bool kl_node_has_group(const struct kl_node_view *node, uint32_t group)
+{
+    const struct kl_node_layout *layout = kl_node_layout(node);
+
+    for (size_t i = 0; i < layout->all_n; i++) {
+        if (layout->all[i] == group) {
+            return true;
+        }
+    }
+    return false;
+}
 
 #endif

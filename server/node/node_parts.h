@@ -102,6 +102,7 @@ struct kl_node {
     struct kl_reconciler *reconciler;
     struct kl_verifier *verifier;
     struct kl_node_view view;
+    struct kl_node_layout layout;
     /* The known nodes (view.nodes_n entries): first those in the configuration, then those learned
      * from the metadata group. The reconciler thread appends to this array and to config.nodes[],
      * but leaves config.nodes_n unchanged. */

@@ -37,6 +37,13 @@ int kl_node_position(const struct kl_node *node, uint64_t node_id)
 
 /* ---- callbacks of struct kl_node_view ---- */
 
+static const struct kl_node_layout *view_layout(void *ctx)
+{
+    const struct kl_node *node = ctx;
+
+    return &node->layout;
+}
+
 static struct kl_group *view_group(void *ctx, uint16_t id)
 {
     struct kl_host_uv *host = kl_node_host(ctx, id);
@@ -183,20 +190,24 @@ void kl_node_init_view(struct kl_node *node)
     for (size_t i = 0; i < c->nodes_n; i++) {
         kl_node_describe(node, i);
     }
+    node->layout = (struct kl_node_layout){NULL,
+                                           node->groups,
+                                           node->groups_n,
+                                           node->groups,
+                                           node->groups_n,
+                                           node->locations,
+                                           kl_topology_locations(c, node->locations)};
     node->view = (struct kl_node_view){
         .ctx = node,
         .cluster = c->cluster,
         .geography = c->geography,
         .default_subscription = c->subscription,
         .domain = c->domain,
-        .locations = node->locations,
-        .locations_n = kl_topology_locations(c, node->locations),
         .node_id = kl_config_self(c)->id,
         .witness = kl_config_self(c)->witness,
         .nodes = node->infos,
         .nodes_n = c->nodes_n,
-        .groups = node->groups,
-        .groups_n = node->groups_n,
+        .layout = view_layout,
         .started_us = kl_real_clock.mono_us(kl_real_clock.ctx),
         .group = view_group,
         .votes = view_votes,

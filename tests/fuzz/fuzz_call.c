@@ -49,6 +49,14 @@ static enum kl_status view_scan(void *ctx, struct kl_bytes from, struct kl_bytes
     return KL_OK;
 }
 
+static const struct kl_node_layout *view_layout(void *ctx)
+{
+    static const struct kl_node_layout layout = {NULL, groups, 2, groups, 2, locations, 2};
+
+    (void)ctx;
+    return &layout;
+}
+
 static struct kl_group *view_group(void *ctx, uint16_t id)
 {
     (void)ctx;
@@ -132,13 +140,10 @@ static const struct kl_node_view node = {
     .cluster = "testing",
     .geography = "lab",
     .default_subscription = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee",
-    .locations = locations,
-    .locations_n = 2,
     .node_id = 1,
     .nodes = infos,
     .nodes_n = 1,
-    .groups = groups,
-    .groups_n = 2,
+    .layout = view_layout,
     .group = view_group,
     .votes = view_votes,
     .place = view_place,

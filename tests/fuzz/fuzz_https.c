@@ -254,10 +254,20 @@ enum kl_status __wrap_kl_authority_ids(struct kl_authority *authority, struct kl
 
 /* ---- one input ---- */
 
+static const struct kl_node_layout *view_layout(void *ctx)
+{
+    static const struct kl_node_layout empty;
+
+    (void)ctx;
+    return &empty;
+}
+
 static void open_gate(void)
 {
-    static const struct kl_node_view node = {
-        .node_id = 1, .default_subscription = "00000000-0000-0000-0000-000000000000"};
+    static const struct kl_node_view node = {.node_id = 1,
+                                             .layout = view_layout,
+                                             .default_subscription =
+                                                 "00000000-0000-0000-0000-000000000000"};
     static struct kl_peers *peers;
     const struct kl_gate_options o = {.domain = "kluis.test",
                                       .peers = &peers,

@@ -183,7 +183,7 @@ const char *kl_arm_refused_member(struct kl_exchange *x, const char *type, json_
 
 const char *kl_arm_region(const struct kl_exchange *x, const char *location)
 {
-    const struct kl_node_view *node = x->o->node;
+    const struct kl_node_layout *layout = kl_node_layout(x->o->node);
     char name[KL_LOCATION_MAX + 1];
     size_t n = 0;
 
@@ -193,9 +193,9 @@ const char *kl_arm_region(const struct kl_exchange *x, const char *location)
         }
     }
     name[n] = '\0';
-    for (size_t i = 0; i < node->locations_n && *location == '\0'; i++) {
-        if (strcmp(node->locations[i], name) == 0) {
-            return node->locations[i];
+    for (size_t i = 0; i < layout->locations_n && *location == '\0'; i++) {
+        if (strcmp(layout->locations[i], name) == 0) {
+            return layout->locations[i];
         }
     }
     return NULL;
@@ -203,11 +203,11 @@ const char *kl_arm_region(const struct kl_exchange *x, const char *location)
 
 const char *kl_arm_regions(struct kl_exchange *x)
 {
-    const struct kl_node_view *node = x->o->node;
+    const struct kl_node_layout *layout = kl_node_layout(x->o->node);
     const char *list = "";
 
-    for (size_t i = 0; i < node->locations_n; i++) {
-        list = kl_gate_text(x, "%s%s%s", list, i == 0 ? "" : ",", node->locations[i]);
+    for (size_t i = 0; i < layout->locations_n; i++) {
+        list = kl_gate_text(x, "%s%s%s", list, i == 0 ? "" : ",", layout->locations[i]);
     }
     return list;
 }

@@ -112,7 +112,7 @@ static void add_granted(struct kl_exchange *x, json_t *to)
             at.depth == KL_AT_GROUP && strcasecmp(at.subscription, x->args[0]) == 0) {
             g.subscription = at.subscription;
             g.name = at.group;
-            g.location = kl_arm_packed(x->o->node->locations[0]);
+            g.location = kl_arm_packed(kl_node_layout(x->o->node)->locations[0]);
             add(x, to, &g);
         }
     }

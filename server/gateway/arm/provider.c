@@ -87,11 +87,11 @@ enum { PROVIDERS = sizeof providers / sizeof providers[0] };
 
 static json_t *type_json(const struct kl_exchange *x, const char *type)
 {
-    const struct kl_node_view *node = x->o->node;
+    const struct kl_node_layout *layout = kl_node_layout(x->o->node);
     json_t *locations = json_array();
 
-    for (size_t i = 0; i < node->locations_n; i++) {
-        (void)json_array_append_new(locations, json_string(node->locations[i]));
+    for (size_t i = 0; i < layout->locations_n; i++) {
+        (void)json_array_append_new(locations, json_string(layout->locations[i]));
     }
     return json_pack("{s:s, s:o, s:[s, s, s, s, s], s:s, s:s}", "resourceType", type, "locations",
                      locations, "apiVersions", "2024-11-01", "2023-07-01", "2023-02-01",

@@ -162,14 +162,15 @@ void kl_arm_tenant_list(struct kl_exchange *x)
 void kl_arm_location_list(struct kl_exchange *x)
 {
     const struct kl_node_view *node = x->o->node;
+    const struct kl_node_layout *layout = kl_node_layout(node);
     json_t *values;
 
     if (kl_arm_who(x) == NULL) {
         return;
     }
     values = json_array();
-    for (size_t i = 0; i < node->locations_n; i++) {
-        const char *name = node->locations[i];
+    for (size_t i = 0; i < layout->locations_n; i++) {
+        const char *name = layout->locations[i];
 
         (void)json_array_append_new(
             values, json_pack("{s:s, s:s, s:s, s:s, s:s, s:{s:s, s:s, s:s}}", "id",

@@ -113,7 +113,7 @@ struct removal {
     /* Changes that delete only the resource group's record; empty if it has none. */
     struct kl_changes *record_only;
     bool last;
-    size_t asked; /* Index in node->groups of the Raft group that was asked last. */
+    uint16_t asked; /* The id of the Raft group that was asked last. */
 };
 
 static void removal_free(void *arg)
@@ -174,10 +174,12 @@ static enum kl_status ask_next(struct kl_call *call, enum kl_status status, stru
     if (status != KL_VAULT_NOT_FOUND && status != KL_INVALID_ARGUMENT) {
         return status;
     }
-    if (++r->asked >= call->node->groups_n) {
+    r->asked = kl_node_group_after(call->node, r->asked);
+    if (r->asked == 0) {
+        r->asked = KL_GROUPS_MAX;
         return plan_round(call, plan);
     }
-    show.group = call->node->groups[r->asked];
+    show.group = r->asked;
     show.subscription = req->subscription;
     show.resource_group = req->name;
     return kl_plan_remote("/kluis.v1.Internal/ShowVault", (uint16_t)show.group, &show.base,
@@ -241,7 +243,7 @@ enum kl_status kl_plan_group_removal(struct kl_call *call, const char *item, str
 enum kl_status kl_vault_outlived_group(const struct kl_node_view *node,
                                        const Kluis__Store__VaultRecord *vault, bool *yes)
 {
-    struct kl_group *metadata = node->group(node->ctx, node->groups[0]);
+    struct kl_group *metadata = node->group(node->ctx, 0);
     Kluis__Store__ItemRecord *group = NULL;
     char item[KL_OBJECT_NAME_MAX + 1];
     struct kl_read read;

@@ -157,17 +157,17 @@ static enum kl_status add_keyring(struct kl_call *call, const struct kl_view *vi
 
 static enum kl_status add_groups(struct kl_call *call, Kluis__V1__ClusterBackupBeginResponse *r)
 {
-    const struct kl_node_view *node = call->node;
+    const struct kl_node_layout *layout = kl_node_layout(call->node);
 
     if (kl_group_id(call->group) != 0) {
         return KL_OK;
     }
-    r->groups = kl_calloc(node->groups_n, sizeof *r->groups);
+    r->groups = kl_calloc(layout->groups_n, sizeof *r->groups);
     if (r->groups == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; i < node->groups_n; i++) {
-        r->groups[r->n_groups++] = node->groups[i];
+    for (size_t i = 0; i < layout->groups_n; i++) {
+        r->groups[r->n_groups++] = layout->groups[i];
     }
     return KL_OK;
 }

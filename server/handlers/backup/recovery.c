@@ -177,7 +177,7 @@ enum kl_status kl_plan_recovery_export_for_vault(struct kl_call *call, struct kl
     const enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_ANY, &vault);
 
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st == KL_OK ? kl_plan_remote("/kluis.v1.Internal/ExportRecovery", call->node->groups[0],
-                                        call->request, relay, plan)
-                       : st;
+    return st == KL_OK
+               ? kl_plan_remote("/kluis.v1.Internal/ExportRecovery", 0, call->request, relay, plan)
+               : st;
 }

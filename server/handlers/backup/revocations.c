@@ -124,7 +124,7 @@ static bool visit(void *arg, const Kluis__Store__ItemRecord *record)
 
 static enum kl_status search(const struct kl_call *call, struct search *s)
 {
-    struct kl_group *metadata = call->node->group(call->node->ctx, call->node->groups[0]);
+    struct kl_group *metadata = call->node->group(call->node->ctx, 0);
     struct kl_read read;
     uint64_t applied, age_us;
     enum kl_status st;
@@ -258,8 +258,8 @@ enum kl_status kl_plan_internal_fence_restores(struct kl_call *call, struct kl_p
 struct purge {
     uint64_t deleted_ms;
     bool fences; /* true if the feature level supports RestoreFence */
-    /* index in node->groups of the last group that was asked; 0 is the metadata group */
-    size_t fenced;
+    /* id of the last group that was asked; 0 is the metadata group */
+    uint16_t fenced;
     char id[KL_UUID_LEN + 1];
     /* number of versions seen; above MARKS_MAX, the revocation lists no versions and covers all */
     size_t marks_n;
@@ -299,14 +299,13 @@ static enum kl_status revoked(struct kl_call *call, enum kl_status status, struc
                                         call, status, "name",
                                         "the object's backups are revoked, but it is not purged: "
                                         "group %u did not confirm the revocation; repeat the purge",
-                                        (unsigned)node->groups[p->fenced]));
+                                        (unsigned)p->fenced));
     }
-    while (p->fences && ++p->fenced < node->groups_n) {
-        const uint16_t group = node->groups[p->fenced];
-
+    for (uint16_t group = kl_node_group_after(node, p->fenced); p->fences && group != 0;
+         group = kl_node_group_after(node, group)) {
         if (strcmp(node->placement(node->ctx, group).geography,
                    kl_call_placement(call).geography) == 0) {
-            ask.group = group;
+            ask.group = p->fenced = group;
             return kl_plan_remote("/kluis.v1.Internal/FenceRestores", group, &ask.base, revoked,
                                   plan);
         }
@@ -371,9 +370,9 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     st = st == KL_OK ? kl_pb_pack(&r.base, &packed) : st;
     ask.id = p->id;
     ask.revocation = kl_pb_data(kl_buf_bytes(&packed));
-    st = st == KL_OK ? kl_plan_remote("/kluis.v1.Internal/RevokeBackups", call->node->groups[0],
-                                      &ask.base, revoked, plan)
-                     : st;
+    st = st == KL_OK
+             ? kl_plan_remote("/kluis.v1.Internal/RevokeBackups", 0, &ask.base, revoked, plan)
+             : st;
     kl_buf_wipe(&packed);
     return st;
 }

@@ -65,13 +65,15 @@ static void *pointers(size_t n)
 /* Adds the Raft groups in which the cluster layout makes this node a voter. */
 static enum kl_status add_held(const struct kl_node_view *node, Kluis__V1__NodeStatus *s)
 {
-    s->groups = kl_calloc(node->groups_n, sizeof *s->groups);
+    const struct kl_node_layout *layout = kl_node_layout(node);
+
+    s->groups = kl_calloc(layout->all_n, sizeof *s->groups);
     if (s->groups == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; i < node->groups_n; i++) {
-        if (node->votes(node->ctx, node->groups[i], s->node_id)) {
-            s->groups[s->n_groups++] = node->groups[i];
+    for (size_t i = 0; i < layout->all_n; i++) {
+        if (node->votes(node->ctx, layout->all[i], s->node_id)) {
+            s->groups[s->n_groups++] = layout->all[i];
         }
     }
     return KL_OK;
@@ -229,12 +231,14 @@ static enum kl_status add_group(const struct kl_node_view *node, struct kl_group
 static enum kl_status add_groups(const struct kl_node_view *node,
                                  Kluis__V1__ClusterStatusResponse *r)
 {
-    r->groups = pointers(node->groups_n);
+    const struct kl_node_layout *layout = kl_node_layout(node);
+
+    r->groups = pointers(layout->all_n);
     if (r->groups == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct kl_group *group = node->group(node->ctx, node->groups[i]);
+    for (size_t i = 0; i < layout->all_n; i++) {
+        struct kl_group *group = node->group(node->ctx, layout->all[i]);
         enum kl_status st = group == NULL ? KL_OK : add_group(node, group, r);
 
         if (st != KL_OK) {
@@ -363,6 +367,47 @@ enum kl_status kl_plan_cluster_status(struct kl_call *call, struct kl_plan *plan
         st = add_problems(node, r);
     }
     return st == KL_OK ? add_counters(node, r) : st;
+}
+
+/* Reports the group's members and progress to another node. The read barrier ensures that the
+ * current leader answers. */
+enum kl_status kl_plan_internal_group_state(struct kl_call *call, struct kl_plan *plan)
+{
+    Kluis__V1__GroupStateResponse *r = kl_response(call);
+    Kluis__Store__GroupRecord *record = NULL;
+    struct kl_group_status status;
+    enum kl_status st;
+
+    plan->step = KL_STEP_REPLY;
+    if (r == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->voters = kl_calloc(KL_NODES_MAX, sizeof *r->voters);
+    r->others = kl_calloc(KL_NODES_MAX, sizeof *r->others);
+    if (r->voters == NULL || r->others == NULL) {
+        return KL_NO_MEMORY;
+    }
+    kl_group_status(call->group, &status);
+    if (!status.ready) {
+        return KL_UNAVAILABLE;
+    }
+    for (size_t i = 0; i < status.members_n; i++) {
+        if (status.members[i].role == ROLE_VOTER) {
+            r->voters[r->n_voters++] = status.members[i].node_id;
+        } else {
+            r->others[r->n_others++] = status.members[i].node_id;
+        }
+    }
+    r->committed = status.members_committed;
+    r->term = status.term;
+    r->commit_index = status.commit_index;
+    st = kl_core_group(&call->read->view, &record);
+    if (st == KL_OK) {
+        r->level = kl_level_said(record->level);
+        r->root_floor = record->root_floor;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 /* ---- leadership transfer and node replacement ---- */

@@ -21,7 +21,7 @@ static enum kl_status add(const struct kl_node_info *from, Kluis__V1__DiscoveryN
 /* Adds the tenant id if this node knows it. The id never changes, so a local read is enough. */
 static enum kl_status add_tenant(const struct kl_node_view *node, Kluis__V1__DiscoveryHttps *https)
 {
-    struct kl_group *metadata = node->group(node->ctx, node->groups[0]);
+    struct kl_group *metadata = node->group(node->ctx, 0);
     struct kl_cluster_ids ids;
     struct kl_read read;
     bool known;
@@ -39,6 +39,7 @@ static enum kl_status add_https(const struct kl_call *call, Kluis__V1__Discovery
 {
     const struct kl_node_view *node = call->node;
     const uint16_t port = atomic_load(&node->https_port);
+    const struct kl_node_layout *layout = kl_node_layout(node);
     enum kl_status st;
 
     if (port == 0) {
@@ -51,8 +52,8 @@ static enum kl_status add_https(const struct kl_call *call, Kluis__V1__Discovery
     r->https->port = port;
     st = kl_pb_string(&r->https->domain, node->domain);
     st = st == KL_OK ? kl_pb_string(&r->https->subscription, node->default_subscription) : st;
-    if (st == KL_OK && node->locations_n != 0) {
-        st = kl_pb_string(&r->https->location, node->locations[0]);
+    if (st == KL_OK && layout->locations_n != 0) {
+        st = kl_pb_string(&r->https->location, layout->locations[0]);
     }
     return st == KL_OK ? add_tenant(node, r->https) : st;
 }

@@ -208,7 +208,7 @@ static enum kl_status keyring_of(struct kl_call *call, const Kluis__Store__Keyri
     }
     if (r->older_roots != 0 && rotation.root == r->root &&
         kl_group_leader(node->group(node->ctx, 0)) == node->node_id) {
-        r->groups = (uint32_t)node->groups_n;
+        r->groups = (uint32_t)kl_node_layout(node)->groups_n;
         r->groups_done = (uint32_t)rotation.groups_done;
         r->rewrapped = rotation.rewrapped;
         st = st == KL_OK ? kl_pb_string(&r->rotation_waits, rotation.waits) : st;

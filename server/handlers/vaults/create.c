@@ -178,8 +178,8 @@ static enum kl_status finish_purge(struct kl_call *call, struct kl_plan *plan)
 
     release.name = req->name;
     release.vault_id = kl_pb_data(kl_bytes_of(s->claim_id, KL_ID_LEN));
-    return kl_plan_remote("/kluis.v1.Internal/ReleaseVault", call->node->groups[0], &release.base,
-                          purge_finished, plan);
+    return kl_plan_remote("/kluis.v1.Internal/ReleaseVault", 0, &release.base, purge_finished,
+                          plan);
 }
 
 /* Handles a claimed name whose vault does not exist. If the claim is confirmed, the vault was
@@ -332,28 +332,28 @@ static enum kl_status claimed(struct kl_call *call, enum kl_status status, struc
 
 static enum kl_status check_location(struct kl_call *call, const char *location, const char **out)
 {
-    const struct kl_node_view *node = call->node;
+    const struct kl_node_layout *layout = kl_node_layout(call->node);
     char list[sizeof call->limit] = "the location must be one of ";
     size_t n = strlen(list);
 
-    if (location[0] == 0 && node->locations_n > 0) {
-        *out = node->locations[0];
+    if (location[0] == 0 && layout->locations_n > 0) {
+        *out = layout->locations[0];
         return KL_OK;
     }
-    for (size_t i = 0; i < node->locations_n; i++) {
-        if (strcmp(location, node->locations[i]) == 0) {
-            *out = node->locations[i];
+    for (size_t i = 0; i < layout->locations_n; i++) {
+        if (strcmp(location, layout->locations[i]) == 0) {
+            *out = layout->locations[i];
             return KL_OK;
         }
     }
-    for (size_t i = 0; i < node->locations_n && n + KL_LOCATION_MAX + 2 < sizeof list; i++) {
-        size_t len = strlen(node->locations[i]);
+    for (size_t i = 0; i < layout->locations_n && n + KL_LOCATION_MAX + 2 < sizeof list; i++) {
+        size_t len = strlen(layout->locations[i]);
 
         if (i > 0) {
             memcpy(list + n, ", ", 2);
             n += 2;
         }
-        memcpy(list + n, node->locations[i], len + 1);
+        memcpy(list + n, layout->locations[i], len + 1);
         n += len;
     }
     return kl_call_field(call, KL_INVALID_ARGUMENT, "location", list);

@@ -473,8 +473,8 @@ static bool write_recovery(const struct refresher *r, char reason[REASON_LEN])
         "--recovery-only", "--directory", r->settings.dir,
     };
 
-    for (size_t i = 1; i < view->groups_n; i++) {
-        struct kl_group *group = view->group(view->ctx, view->groups[i]);
+    for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
+        struct kl_group *group = view->group(view->ctx, id);
 
         if (group != NULL && find_due(group, UINT64_MAX - 1, &search)) {
             view->seal->follow(view->seal->ctx); /* The program's token needs the new seal. */

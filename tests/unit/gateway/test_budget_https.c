@@ -348,7 +348,7 @@ static void site_open(void)
     (void)signal(SIGPIPE, SIG_IGN);
     hang_up(); /* after a test that failed */
     site.f = people_new();
-    site.f->nodes[0].view.locations_n = 2; /* north and south */
+    site.f->nodes[0].layout.locations_n = 2; /* north and south */
     site.service = people_service(site.f, "service");
     (void)snprintf(site.version, sizeof site.version, "%032d", 0);
     site.client = SSL_CTX_new(TLS_client_method());

@@ -31,6 +31,15 @@ struct node {
     struct kl_peers *peers;
 };
 
+static const struct kl_node_layout *view_layout(void *ctx)
+{
+    static const struct kl_node_layout layout = {NULL,   group_ids, GROUPS, group_ids,
+                                                 GROUPS, locations, 1};
+
+    (void)ctx;
+    return &layout;
+}
+
 static struct kl_group *view_group(void *ctx, uint16_t id)
 {
     struct node *n = ctx;
@@ -231,13 +240,10 @@ static void node_open(struct node *n, bool first, struct kl_seal *seal,
         .cluster = "testing",
         .geography = "lab",
         .default_subscription = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee",
-        .locations = locations,
-        .locations_n = 1,
         .node_id = 1,
         .nodes = infos,
         .nodes_n = 1,
-        .groups = group_ids,
-        .groups_n = GROUPS,
+        .layout = view_layout,
         .group = view_group,
         .votes = view_votes,
         .place = view_place,
