@@ -147,6 +147,7 @@
     X(internal_key_used)                                                                           \
     X(internal_tend_keys)                                                                          \
     X(internal_compare_state)                                                                      \
+    X(internal_group_state)                                                                        \
     X(internal_compare_result)                                                                     \
     X(internal_revoke_backups)                                                                     \
     X(recovery_export)                                                                             \

@@ -54,10 +54,10 @@ static enum kl_status check_seal(const struct kl_config *c, const struct kl_view
     return st;
 }
 
-static enum kl_status check_group(struct kl_node *node, size_t i, const struct kl_config *c,
+static enum kl_status check_group(struct kl_node *node, uint16_t id, const struct kl_config *c,
                                   char *err, size_t err_len)
 {
-    struct kl_host_uv *host = atomic_load(&node->hosts[i]);
+    struct kl_host_uv *host = kl_node_host(node, id);
     Kluis__Store__GroupRecord *record = NULL;
     enum kl_status st = KL_OK;
     struct kl_read read;
@@ -66,11 +66,11 @@ static enum kl_status check_group(struct kl_node *node, size_t i, const struct k
         return KL_OK;
     }
     if (kl_core_group(&read.view, &record) == KL_OK) {
-        st = check_record(c, node->groups[i], record, err, err_len);
+        st = check_record(c, id, record, err, err_len);
     }
     /* Check seal_file only if its path changed. The operator may have moved the current seal file
      * off the machine after start-up. */
-    if (st == KL_OK && node->groups[i] == 0 && !kl_config_self(c)->witness &&
+    if (st == KL_OK && id == 0 && !kl_config_self(c)->witness &&
         strcmp(c->seal_file, node->config.seal_file) != 0) {
         st = check_seal(c, &read.view, err, err_len);
     }
@@ -87,8 +87,8 @@ enum kl_status kl_node_next_start(struct kl_node *node, const struct kl_config *
 
     err[0] = 0;
     st = kl_node_check_data(config, err, err_len);
-    for (size_t i = 0; st == KL_OK && i < node->groups_n; i++) {
-        st = check_group(node, i, config, err, err_len);
+    for (uint16_t id = 0; st == KL_OK && id < KL_GROUPS_MAX; id++) {
+        st = check_group(node, id, config, err, err_len);
     }
     if (st == KL_OK && config->geography_key_file[0] != 0 &&
         strcmp(config->geography_key_file, node->config.geography_key_file) != 0) {

@@ -110,7 +110,7 @@ static enum kl_status claim_group(const struct kl_view *view, const char *name, 
 static enum kl_status ask_metadata_group(struct kl_work *w, const char *name, uint16_t *group)
 {
     const struct kl_node_view *node = w->d->o.node;
-    struct kl_group *metadata = node->group(node->ctx, node->groups[0]);
+    struct kl_group *metadata = node->group(node->ctx, 0);
     struct kl_read read;
     enum kl_status ended;
     enum kl_status st;
@@ -168,12 +168,8 @@ static enum kl_status find_vault(struct kl_work *w, const char *name, bool fresh
 
 static enum kl_status find_numbered(struct kl_work *w, uint32_t id)
 {
-    const struct kl_node_view *node = w->d->o.node;
-
-    for (size_t i = 0; i < node->groups_n; i++) {
-        if (node->groups[i] == id) {
-            return take_group(w, (uint16_t)id);
-        }
+    if (kl_node_has_group(w->d->o.node, id)) {
+        return take_group(w, (uint16_t)id);
     }
     return kl_call_field(&w->call, KL_NOT_FOUND, w->call.route->key_field,
                          "the cluster has no group with this number");
@@ -181,7 +177,6 @@ static enum kl_status find_numbered(struct kl_work *w, uint32_t id)
 
 enum kl_status kl_find_group(struct kl_work *w, bool fresh)
 {
-    const struct kl_node_view *node = w->d->o.node;
     const struct kl_route *route = w->call.route;
     const uint8_t *key = (const uint8_t *)w->call.request + route->key_at;
     const char *name = NULL;
@@ -193,7 +188,7 @@ enum kl_status kl_find_group(struct kl_work *w, bool fresh)
     case KL_SCOPE_NODE:
         return KL_OK;
     case KL_SCOPE_METADATA:
-        return take_group(w, node->groups[0]);
+        return take_group(w, 0);
     case KL_SCOPE_GROUP:
         memcpy(&number, key, sizeof number);
         return find_numbered(w, number);
@@ -202,7 +197,7 @@ enum kl_status kl_find_group(struct kl_work *w, bool fresh)
         return find_vault(w, name, fresh);
     case KL_SCOPE_VAULTS:
         memcpy(&name, key, sizeof name);
-        st = kl_vaults_page_group(route, name, node, &id);
+        st = kl_vaults_page_group(route, name, w->d->o.node, &id);
         return st == KL_OK
                    ? take_group(w, id)
                    : kl_call_field(

@@ -49,9 +49,9 @@ static uint64_t first_target(const struct kl_work *w, enum kl_status status)
     const struct kl_node_view *node = w->d->o.node;
 
     if (status == KL_SEALED) {
-        const uint64_t leader = kl_leader_find(node, node->groups[0], 0);
+        const uint64_t leader = kl_leader_find(node, 0, 0);
 
-        return leader == node->node_id ? kl_find_member(node, node->groups[0]) : leader;
+        return leader == node->node_id ? kl_find_member(node, 0) : leader;
     }
     if (w->hint != NULL) {
         return kl_group_leader(w->hint);

@@ -97,7 +97,7 @@ static void hint_unsealed(const struct kl_work *w, struct kl_answer *answer)
     if (w->stopped) {
         return;
     }
-    answer->group = node->groups[0];
+    answer->group = 0;
     answer->leader_id = kl_leader_find(node, answer->group, 0);
     answer->leader_address = address_of(node, answer->leader_id);
     answer->hint = answer->leader_address != NULL && answer->leader_id != node->node_id;

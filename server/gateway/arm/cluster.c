@@ -229,6 +229,7 @@ void kl_arm_cluster_status(struct kl_exchange *x)
     const Kluis__V1__ClusterStatusRequest r = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
     const struct kl_arm_heard heard = kl_arm_call(x, status_method, &r.base);
     const struct kl_node_view *node = x->o->node;
+    const struct kl_node_layout *layout = kl_node_layout(node);
     struct scan s = {.first = heard.response};
     const Kluis__V1__RegionListRequest list_regions = KLUIS__V1__REGION_LIST_REQUEST__INIT;
     const Kluis__V1__MoveListRequest list_moves = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
@@ -247,8 +248,8 @@ void kl_arm_cluster_status(struct kl_exchange *x)
         }
     }
     groups = json_array();
-    for (size_t i = 0; i < node->groups_n; i++) {
-        (void)json_array_append_new(groups, group_json(node, &s, node->groups[i]));
+    for (size_t i = 0; i < layout->all_n; i++) {
+        (void)json_array_append_new(groups, group_json(node, &s, layout->all[i]));
     }
     regions = ask_metadata(x, &s, "/kluis.v1.Regions/List", &list_regions.base);
     moves = ask_metadata(x, &s, "/kluis.v1.Moves/List", &list_moves.base);

@@ -70,22 +70,12 @@ static enum kl_status take(struct batch *b, const struct kl_wrapped *w, struct k
     return st;
 }
 
-static bool is_served(const struct kl_node_view *node, uint32_t group)
-{
-    for (size_t i = 0; i < node->groups_n; i++) {
-        if (node->groups[i] == group) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Adds the claim of a vault name to the batch, or sets b->waits if the rotation must wait. A vault
  * that is being created must reach its group before that group is scanned, and the group of every
  * vault must be scanned. */
 static enum kl_status take_claim(struct batch *b, const struct kl_wrapped *w)
 {
-    if (!is_served(b->call->node, w->claim->group)) {
+    if (!kl_node_has_group(b->call->node, w->claim->group)) {
         (void)snprintf(
             b->waits, sizeof b->waits,
             "vault %s is in group %u, which is missing from the metadata leader's configuration",

@@ -185,7 +185,6 @@ static enum kl_status next_vault_page(struct kl_call *call, const struct vault_p
     char text[KL_PAGE_TOKEN_MAX + 1];
     struct kl_page next = {.group = kl_group_id(call->group)};
     enum kl_status st;
-    size_t i = 1;
 
     if (p->more) {
         kl_name_fold(p->vaults[p->n - 1]->name, (char *)next.after, sizeof next.after);
@@ -194,13 +193,10 @@ static enum kl_status next_vault_page(struct kl_call *call, const struct vault_p
         memcpy(next.after, looked.ptr, looked.len);
         next.after_len = looked.len - 1; /* The length excludes the terminating zero byte. */
     } else {
-        while (i < call->node->groups_n && call->node->groups[i] != next.group) {
-            i++;
-        }
-        if (i + 1 >= call->node->groups_n) {
+        next.group = kl_node_group_after(call->node, next.group);
+        if (next.group == 0) {
             return KL_OK; /* This was the last group, so there is no next page. */
         }
-        next.group = call->node->groups[i + 1];
     }
     st = kl_page_write(call->route->method, kl_bytes_of(NULL, 0), &next, text);
     return st == KL_OK ? kl_pb_string(out, text) : st;
@@ -280,18 +276,19 @@ enum kl_status kl_plan_vault_list_deleted(struct kl_call *call, struct kl_plan *
 enum kl_status kl_vaults_page_group(const struct kl_route *route, const char *token,
                                     const struct kl_node_view *node, uint16_t *group)
 {
+    const struct kl_node_layout *layout = kl_node_layout(node);
     struct kl_page page;
     enum kl_status st = kl_page_read(route->method, kl_bytes_of(NULL, 0), token, &page);
 
     if (st != KL_OK) {
         return st;
     }
-    if (token[0] == 0 && node->groups_n > 1) {
-        *group = node->groups[1];
+    if (token[0] == 0 && layout->groups_n > 1) {
+        *group = layout->groups[1];
         return KL_OK;
     }
-    for (size_t i = 1; i < node->groups_n; i++) {
-        if (node->groups[i] == page.group) {
+    for (size_t i = 1; i < layout->groups_n; i++) {
+        if (layout->groups[i] == page.group) {
             *group = page.group;
             return KL_OK;
         }

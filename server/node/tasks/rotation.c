@@ -41,6 +41,8 @@ struct kl_rotation {
 
     pthread_mutex_t lock; /* Guards the members below. */
     struct kl_rotation_view progress;
+    uint16_t group;           /* The group that is being rewrapped. */
+    bool done[KL_GROUPS_MAX]; /* Indexed by group id. */
     struct kl_key after; /* The store key after which rewrapping continues in the current group. */
     uint64_t waits_us;   /* Since when the steps have waited without progress; 0: they do not. */
     uint64_t stepped_us; /* When the last step ended. */
@@ -139,14 +141,15 @@ static void root_stepped(void *arg, enum kl_status status, struct kl_bytes respo
     if (a != NULL && a->after.len < KL_KEY_MAX) {
         p->rewrapped += a->count;
         p->groups_done += a->done ? 1 : 0;
+        r->done[r->group] = a->done;
         r->after.len = a->done ? 0 : a->after.len;
         if (r->after.len != 0) {
             memcpy(r->after.bytes, a->after.data, r->after.len);
         }
         (void)snprintf(p->waits, sizeof p->waits, "%s", a->waits);
     } else if (status != KL_CHANGED) {
-        (void)snprintf(p->waits, sizeof p->waits, "group %u: %s",
-                       (unsigned)r->node->groups[p->groups_done], kl_status_info(status)->text);
+        (void)snprintf(p->waits, sizeof p->waits, "group %u: %s", (unsigned)r->group,
+                       kl_status_info(status)->text);
     }
     note_wait(r, a != NULL && (a->done || a->count != 0));
     (void)pthread_mutex_unlock(&r->lock);
@@ -190,14 +193,30 @@ static void end_handover(struct kl_rotation *r, const Kluis__Store__KeyringRecor
     }
 }
 
+/* Selects the first active group that is not done, and returns false if there is none. Groups may
+ * become active or be retired during a rotation. The caller holds the lock. */
+static bool select_group(struct kl_rotation *r, const struct kl_node_layout *layout)
+{
+    for (size_t i = 0; i < layout->groups_n; i++) {
+        if (!r->done[layout->groups[i]]) {
+            r->after.len = r->group == layout->groups[i] ? r->after.len : 0;
+            r->group = layout->groups[i];
+            r->progress.groups_done = i;
+            return true;
+        }
+    }
+    return false;
+}
+
 /* The metadata group is rewrapped first. After that, every node has the new root key and no vault
  * is created under an old one. */
 void kl_rotation_of_root(struct kl_rotation *r, const Kluis__Store__KeyringRecord *keyring)
 {
     const uint32_t root = keyring->roots[keyring->n_roots - 1]->version;
     Kluis__V1__RewrapRequest step = KLUIS__V1__REWRAP_REQUEST__INIT;
+    const struct kl_node_layout *layout = kl_node_layout(&r->node->view);
     struct kl_key after;
-    size_t at;
+    bool more;
 
     end_handover(r, keyring);
     if (keyring->n_roots == 1 || atomic_load(&r->root.busy)) {
@@ -207,14 +226,15 @@ void kl_rotation_of_root(struct kl_rotation *r, const Kluis__Store__KeyringRecor
     if (r->progress.root != root) {
         r->progress = (struct kl_rotation_view){.root = root};
         r->after.len = 0;
+        memset(r->done, 0, sizeof r->done);
     }
-    at = r->progress.groups_done;
+    more = select_group(r, layout);
+    step.group = r->group;
     after = r->after;
     (void)pthread_mutex_unlock(&r->lock);
-    if (at == r->node->groups_n) {
+    if (!more) {
         prune_keyring(r, &r->root, keyring);
     } else {
-        step.group = r->node->groups[at];
         step.root = root;
         step.after = (ProtobufCBinaryData){after.len, after.bytes};
         call(r, &r->root, (uint16_t)step.group, rewrap, &step.base, root_stepped, r);
