@@ -13,8 +13,13 @@
  * have confirmed a jump in time (server/runtime/cluster_clock.h). After a jump, a client may still
  * retry a recent request with a new expiry. So no result is removed for the maximum lifetime of a
  * request.
+ *
+ * From feature level 14 on, a result names its vault, so that a move of that vault can take it
+ * along (server/core/move/expiring.c).
  */
 #include "server/core/apply/apply.h"
+
+#include "server/core/move/kind.h"
 
 static enum kl_status replay_of(struct kl_txn *txn, struct kl_bytes request_id,
                                 struct kl_bytes *replay)
@@ -66,10 +71,27 @@ enum kl_status kl_requests_begin(struct kl_txn *txn, const Kluis__Log__Command *
     return KL_OK;
 }
 
+/* Writes the value of RequestRecord.vault, and notes the request id if that vault is moving. The
+ * value is "-" if the result belongs to this group, as that of a StatePin does. */
+static void name_vault(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                       char out[KL_VAULT_NAME_MAX + 1])
+{
+    const struct kl_key key = kl_key_request(kl_pb_bytes(cmd->request_id));
+    const char *vault = kl_command_vault(cmd);
+    const bool named = vault != NULL && kl_vault_name_check(vault, NULL) == KL_OK;
+
+    kl_name_fold(named ? vault : "-", out, KL_VAULT_NAME_MAX + 1);
+    if (named) {
+        kl_move_note(txn, kl_move_named(txn, vault), kl_key_bytes(&key));
+    }
+}
+
 void kl_requests_end(struct kl_txn *txn, const Kluis__Log__Command *cmd, enum kl_status status,
                      struct kl_bytes result)
 {
     Kluis__Store__RequestRecord record = KLUIS__STORE__REQUEST_RECORD__INIT;
+    char vault[KL_VAULT_NAME_MAX + 1];
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     if (cmd->request_id.len == 0 || (status != KL_OK && kl_status_info(status)->retry_safe)) {
@@ -79,10 +101,15 @@ void kl_requests_end(struct kl_txn *txn, const Kluis__Log__Command *cmd, enum kl
     /* The cast is safe: packing only reads the bytes. */
     record.result.data = (uint8_t *)(uintptr_t)result.ptr;
     record.result.len = result.len;
-    st = kl_buf_put(&txn->ids, cmd->request_id.data, KL_ID_LEN);
+    st = kl_txn_level(txn, &level); /* the command may have raised the level */
+    st = st == KL_OK ? kl_buf_put(&txn->ids, cmd->request_id.data, KL_ID_LEN) : st;
     if (st != KL_OK) {
         txn->fault = txn->fault == KL_OK ? st : txn->fault;
         return;
+    }
+    if (level >= KL_LEVEL_14) {
+        name_vault(txn, cmd, vault);
+        record.vault = vault;
     }
     kl_txn_store(txn, kl_key_request(kl_pb_bytes(cmd->request_id)), &record.base);
     txn->applied.requests++;

@@ -10,6 +10,7 @@
 #include "server/core/apply/apply.h"
 
 #include "server/core/core.h"
+#include "server/core/records/feed.h"
 
 /* Records the time of a completed backup in the vault, so that operators can find vaults without a
  * recent one. */
@@ -559,6 +560,8 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     vault->backup = schedule;
     vault->vault_id = op->staged_id;
     st = st == KL_OK ? kl_backup_plan(txn, vault, 0) : st;
+    st = st == KL_OK ? kl_feed_inherit(txn, kl_pb_bytes(op->vault_id), kl_pb_bytes(op->staged_id))
+                     : st;
     if (st != KL_OK) {
         return st;
     }

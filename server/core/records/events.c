@@ -6,15 +6,17 @@
  *
  *   time_ms(8) count(4), then for each event record: vault_id(16) n(4) end(1)
  *
- * n is the number of the record's last event, which is part of its key. `end` is set if the vault
- * was purged by that event. The position of each vault's last removed event is kept, to tell
- * whether a reader has missed any.
+ * n is the number of the record's last event, which is part of its key. `end` is an enum end. The
+ * position of each vault's last removed event is kept, to tell whether a reader has missed any.
+ * Event records and positions use the vault's feed index in place of the log index (feed.h).
  */
 #include "server/core/records/events.h"
 
 #include "common/alloc.h"
 #include "server/core/apply/apply.h"
+#include "server/core/move/departed.h"
 #include "server/core/query/query.h"
+#include "server/core/records/feed.h"
 
 enum {
     TIME_LEN = 8,
@@ -28,6 +30,12 @@ enum {
     ITEM_N_AT = KL_ID_LEN,
     ITEM_END_AT = ITEM_N_AT + 4,
     ITEM = ITEM_END_AT + 1,
+};
+
+enum end {
+    END_NONE = 0,
+    END_PURGED = 1, /* the record's last event is the purge of the vault */
+    END_MOVED = 2,  /* the vault moved away; the item counts as an event but has no record */
 };
 
 static struct kl_event_place place_at(const uint8_t *p)
@@ -77,32 +85,54 @@ static void write_left(struct kl_txn *txn)
     }
 }
 
-static void write_events(struct kl_txn *txn, bool end)
+/* Adds an item for the entry's newest events to the index record. */
+static void list_events(struct kl_txn *txn, struct kl_bytes vault_id, enum end end)
 {
     static const uint8_t head[HEAD];
     const uint32_t n = txn->events_n - txn->events_before;
-    const struct kl_bytes vault_id = kl_bytes_of(txn->events_of, KL_ID_LEN);
     uint8_t item[ITEM];
 
     if (txn->left.len == 0) {
         latch(txn, kl_buf_put(&txn->left, head, sizeof head));
     }
-    memcpy(item, txn->events_of, KL_ID_LEN);
+    memcpy(item, vault_id.ptr, KL_ID_LEN);
     kl_put_be32(item + ITEM_N_AT, txn->events_n);
-    item[ITEM_END_AT] = end;
+    item[ITEM_END_AT] = (uint8_t)end;
     latch(txn, kl_buf_put(&txn->left, item, sizeof item));
     if (txn->fault != KL_OK) {
         return;
     }
     kl_put_be32(txn->left.ptr + COUNT_AT, kl_get_be32(txn->left.ptr + COUNT_AT) + n);
-    kl_put_be64(txn->events.ptr, txn->time_ms);
-    kl_txn_put(txn, kl_key_events(vault_id, txn->index, txn->events_n), kl_buf_bytes(&txn->events));
-    kl_buf_clear(&txn->events);
     txn->events_before = txn->events_n;
     txn->applied.events += n;
     if (txn->left.len >= KL_EVENTS_RECORD) {
         write_left(txn);
     }
+}
+
+static void write_events(struct kl_txn *txn, enum end end)
+{
+    const struct kl_bytes vault_id = kl_bytes_of(txn->events_of, KL_ID_LEN);
+    struct kl_feed feed = {0};
+
+    latch(txn, kl_feed_load(txn, vault_id, &feed));
+    if (txn->fault != KL_OK) {
+        return;
+    }
+    kl_put_be64(txn->events.ptr, txn->time_ms);
+    kl_txn_put(txn, kl_key_events(vault_id, kl_feed_index(&feed, txn->index), txn->events_n),
+               kl_buf_bytes(&txn->events));
+    kl_buf_clear(&txn->events);
+    list_events(txn, vault_id, end);
+}
+
+void kl_events_note_departure(struct kl_txn *txn, struct kl_bytes vault_id)
+{
+    if (txn->events.len != 0) {
+        write_events(txn, END_NONE);
+    }
+    txn->events_n++;
+    list_events(txn, vault_id, END_MOVED);
 }
 
 void kl_event_note(struct kl_txn *txn, enum kl_event_type type, struct kl_bytes vault_id,
@@ -117,7 +147,7 @@ void kl_event_note(struct kl_txn *txn, enum kl_event_type type, struct kl_bytes 
     if (txn->events.len != 0 &&
         (txn->events.len >= KL_EVENTS_RECORD ||
          !kl_bytes_eq(vault_id, kl_bytes_of(txn->events_of, sizeof txn->events_of)))) {
-        write_events(txn, false);
+        write_events(txn, END_NONE);
     }
     if (txn->events.len == 0) {
         memcpy(txn->events_of, vault_id.ptr, sizeof txn->events_of);
@@ -136,13 +166,14 @@ void kl_event_note(struct kl_txn *txn, enum kl_event_type type, struct kl_bytes 
     }
     append(txn, &event);
     if (type == KL_EVENT_PURGED && kind == KL_KIND_VAULT && txn->fault == KL_OK) {
-        write_events(txn, true);
+        write_events(txn, END_PURGED);
     }
 }
 
 /* ---- removing ---- */
 
 struct sweep {
+    const struct kl_txn *txn;
     uint64_t until_ms; /* events newer than this time are kept, unless there is a surplus */
     uint64_t surplus;  /* the number of events above KL_EVENTS_MAX, removed regardless of age */
     struct kl_key keys[KL_EVENTS_SWEEP_MAX];
@@ -154,6 +185,18 @@ struct sweep {
     enum kl_status st;
 };
 
+/* Returns true if one of the items belongs to a vault that is frozen for a move. The sweep waits
+ * for the end of the freeze, because a change to that vault's events would delay the switch. */
+static bool has_frozen(const struct kl_txn *txn, struct kl_bytes record)
+{
+    for (size_t at = HEAD; at < record.len; at += ITEM) {
+        if (kl_feed_is_frozen(txn, kl_bytes_of(record.ptr + at, KL_ID_LEN))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool take_old(void *arg, struct kl_bytes key, struct kl_bytes value)
 {
     struct sweep *s = arg;
@@ -163,7 +206,8 @@ static bool take_old(void *arg, struct kl_bytes key, struct kl_bytes value)
         return false;
     }
     if (s->keys_n == KL_EVENTS_SWEEP_MAX || s->items.len >= KL_EVENTS_RECORD ||
-        (kl_get_be64(value.ptr) > s->until_ms && s->events >= s->surplus)) {
+        (kl_get_be64(value.ptr) > s->until_ms && s->events >= s->surplus) ||
+        has_frozen(s->txn, value)) {
         s->next_ms = kl_get_be64(value.ptr);
         return false;
     }
@@ -179,14 +223,28 @@ static void remove_events(struct kl_txn *txn, uint64_t index, const uint8_t *ite
 {
     const struct kl_bytes vault_id = kl_bytes_of(item, KL_ID_LEN);
     const uint32_t n = kl_get_be32(item + ITEM_N_AT);
+    struct kl_feed feed = {0};
     uint8_t gone[PLACE_LEN];
 
-    kl_txn_del(txn, kl_key_events(vault_id, index, n));
-    if (item[ITEM_END_AT] != 0) {
+    latch(txn, kl_feed_load(txn, vault_id, &feed));
+    if (item[ITEM_END_AT] == END_MOVED) {
+        latch(txn, kl_departed_expire(txn, vault_id, index));
+    }
+    if (item[ITEM_END_AT] == END_MOVED && feed.away && feed.start == index) {
+        kl_feed_drop(txn, vault_id);
+    }
+    if (item[ITEM_END_AT] == END_MOVED || feed.away || index < feed.start) {
+        return; /* the item is from a stay that has ended, and the move took its events along */
+    }
+    kl_txn_del(txn, kl_key_events(vault_id, kl_feed_index(&feed, index), n));
+    if (item[ITEM_END_AT] == END_PURGED) {
         kl_txn_del(txn, kl_key_events_gone(vault_id));
+        if (feed.stored) {
+            kl_feed_drop(txn, vault_id);
+        }
         return;
     }
-    kl_put_be64(gone, index);
+    kl_put_be64(gone, kl_feed_index(&feed, index));
     kl_put_be32(gone + 8, n);
     kl_txn_put(txn, kl_key_events_gone(vault_id), kl_bytes_of(gone, sizeof gone));
 }
@@ -211,7 +269,8 @@ static enum kl_status sweep(struct kl_txn *txn)
     Kluis__Store__AppliedRecord *a = &txn->applied;
     const uint64_t keep_ms = KL_EVENTS_KEEP_DAYS * txn->day_ms;
     const struct kl_key end = kl_key_events_left(UINT64_MAX, UINT32_MAX);
-    struct sweep s = {.until_ms = txn->time_ms < keep_ms ? 0 : txn->time_ms - keep_ms,
+    struct sweep s = {.txn = txn,
+                      .until_ms = txn->time_ms < keep_ms ? 0 : txn->time_ms - keep_ms,
                       .surplus = a->events > KL_EVENTS_MAX ? a->events - KL_EVENTS_MAX : 0,
                       .items = KL_BUF(4 * KL_EVENTS_RECORD),
                       .st = KL_OK};
@@ -239,7 +298,7 @@ enum kl_status kl_events_finish(struct kl_txn *txn)
     uint64_t day_ms;
     enum kl_status st;
 
-    if (txn->events_n == 0 && txn->applied.events == 0) {
+    if (txn->events_n == 0 && txn->applied.events == 0 && txn->applied.moved_events_due_ms == 0) {
         return KL_OK;
     }
     st = kl_txn_day(txn, &day_ms);
@@ -248,13 +307,14 @@ enum kl_status kl_events_finish(struct kl_txn *txn)
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
     if (txn->events.len != 0) {
-        write_events(txn, false);
+        write_events(txn, END_NONE);
     }
     write_left(txn);
     if (first) {
         txn->applied.events_due_ms = kl_time_add(txn->time_ms, KL_EVENTS_KEEP_DAYS * day_ms);
     }
-    return txn->fault != KL_OK ? txn->fault : sweep(txn);
+    st = txn->fault != KL_OK ? txn->fault : kl_feed_sweep(txn);
+    return st == KL_OK ? sweep(txn) : st;
 }
 
 /* ---- reading ---- */
@@ -320,28 +380,38 @@ static struct kl_key behind(struct kl_key key)
     return key;
 }
 
-/* Returns KL_TOO_OLD if events after `place` have been removed. */
+/* Returns KL_TOO_OLD if `place` is from before a cluster restore. */
 static enum kl_status check_place(const struct kl_view *view, struct kl_bytes vault_id,
                                   struct kl_event_place place)
 {
-    const struct kl_key key = kl_key_events_gone(vault_id);
-    struct kl_buf gone = KL_BUF(KL_RECORD_MAX);
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_applied(view, &applied);
+    struct kl_feed feed;
+    enum kl_status st = kl_core_feed(view, vault_id, &feed);
 
+    st = st == KL_OK ? kl_core_applied(view, &applied) : st;
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    st = place.index <= applied->events_gone ? KL_TOO_OLD : KL_OK;
+    st = place.index <= kl_feed_lost(&feed, applied->events_gone) ? KL_TOO_OLD : KL_OK;
     kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
-    if (st != KL_OK) {
-        return st;
-    }
-    st = view->get(view->ctx, kl_key_bytes(&key), &gone);
-    if (st == KL_OK) {
-        st = gone.len != PLACE_LEN                  ? KL_CORRUPT
-             : is_before(place, place_at(gone.ptr)) ? KL_TOO_OLD
-                                                    : KL_OK;
+    return st;
+}
+
+/* Advances *after from the start of the feed to the last removed event, because events that came
+ * with a move may outlast later ones. Returns KL_TOO_OLD for any other position before it. */
+static enum kl_status skip_removed(const struct kl_view *view, struct kl_bytes vault_id,
+                                   struct kl_event_place *after)
+{
+    const struct kl_key key = kl_key_events_gone(vault_id);
+    struct kl_buf gone = KL_BUF(KL_RECORD_MAX);
+    enum kl_status st = view->get(view->ctx, kl_key_bytes(&key), &gone);
+
+    if (st == KL_OK && gone.len != PLACE_LEN) {
+        st = KL_CORRUPT;
+    } else if (st == KL_OK && after->index == 0) {
+        *after = place_at(gone.ptr);
+    } else if (st == KL_OK && is_before(*after, place_at(gone.ptr))) {
+        st = KL_TOO_OLD;
     }
     kl_buf_wipe(&gone);
     return st == KL_NOT_FOUND ? KL_OK : st;
@@ -352,7 +422,6 @@ enum kl_status kl_core_events(const struct kl_view *view, struct kl_bytes vault_
                               kl_event_fn fn, void *arg)
 {
     const struct kl_key all = kl_key_events_of(vault_id);
-    const struct kl_key from = behind(kl_key_events(vault_id, place->index, place->n));
     const struct kl_key to = kl_key_prefix_end(&all);
     struct reader r = {.after = *place,
                        .last = place,
@@ -364,7 +433,10 @@ enum kl_status kl_core_events(const struct kl_view *view, struct kl_bytes vault_
     enum kl_status st = place->index == 0 ? KL_OK : check_place(view, vault_id, *place);
 
     *more = false;
+    st = st == KL_OK ? skip_removed(view, vault_id, &r.after) : st;
     if (st == KL_OK) {
+        const struct kl_key from = behind(kl_key_events(vault_id, r.after.index, r.after.n));
+
         st = view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), read_record, &r);
     }
     return st == KL_OK ? r.st : st;

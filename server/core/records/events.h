@@ -29,8 +29,8 @@ enum kl_event_type {
     KL_EVENT_TYPES,
 };
 
-/* The position of an event in a group's feed: the log index, and the event's number within that
- * entry, starting at 1. All zeros means the start of the feed. */
+/* The position of an event in a vault's feed: the feed index (feed.h) of its log entry, and the
+ * event's number within that entry, starting at 1. All zeros means the start of the feed. */
 struct kl_event_place {
     uint64_t index;
     uint32_t n;

@@ -40,13 +40,32 @@ static enum kl_status sweep(struct kl_txn *txn, uint64_t day_ms)
     return st;
 }
 
+enum kl_status kl_use_store(struct kl_txn *txn, struct kl_bytes claim_id,
+                            struct kl_bytes version_id, uint64_t used_ms)
+{
+    uint8_t used[TIME_LEN];
+    struct kl_bytes last;
+    enum kl_status st = kl_txn_get(txn, kl_key_use(claim_id, version_id), &last);
+
+    if (st == KL_OK && last.len == TIME_LEN) {
+        if (kl_get_be64(last.ptr) > used_ms) {
+            return KL_OK; /* a move has brought a later use */
+        }
+        kl_txn_del(txn, kl_key_use_at(kl_get_be64(last.ptr), claim_id, version_id));
+    } else if (st != KL_NOT_FOUND) {
+        return st == KL_OK ? KL_CORRUPT : st;
+    }
+    kl_put_be64(used, used_ms);
+    kl_txn_put(txn, kl_key_use(claim_id, version_id), kl_bytes_of(used, sizeof used));
+    kl_txn_put(txn, kl_key_use_at(used_ms, claim_id, version_id), kl_bytes_of(used, 0));
+    return KL_OK;
+}
+
 enum kl_status kl_apply_key_used(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                  struct kl_outcome *out)
 {
     const struct kl_bytes claim_id = kl_pb_bytes(cmd->key_used->claim_id);
     const struct kl_bytes version_id = kl_pb_bytes(cmd->key_used->version_id);
-    uint8_t now[TIME_LEN];
-    struct kl_bytes last;
     uint64_t day_ms = 0;
     enum kl_status st;
 
@@ -55,19 +74,7 @@ enum kl_status kl_apply_key_used(struct kl_txn *txn, const Kluis__Log__Command *
     }
     st = kl_txn_day(txn, &day_ms);
     st = st == KL_OK ? sweep(txn, day_ms) : st;
-    if (st != KL_OK) {
-        return st;
-    }
-    st = kl_txn_get(txn, kl_key_use(claim_id, version_id), &last);
-    if (st == KL_OK && last.len == TIME_LEN) {
-        kl_txn_del(txn, kl_key_use_at(kl_get_be64(last.ptr), claim_id, version_id));
-    } else if (st != KL_NOT_FOUND) {
-        return st == KL_OK ? KL_CORRUPT : st;
-    }
-    kl_put_be64(now, txn->time_ms);
-    kl_txn_put(txn, kl_key_use(claim_id, version_id), kl_bytes_of(now, sizeof now));
-    kl_txn_put(txn, kl_key_use_at(txn->time_ms, claim_id, version_id), kl_bytes_of(now, 0));
-    return KL_OK;
+    return st == KL_OK ? kl_use_store(txn, claim_id, version_id, txn->time_ms) : st;
 }
 
 enum kl_status kl_core_use_is_news(const struct kl_view *view, struct kl_bytes claim_id,

@@ -12,6 +12,11 @@
 
 enum { KL_USAGE_DAYS = 30 };
 
+struct kl_txn;
+/* Records a use of a version, unless a later one is recorded. Returns KL_OK or a fault. */
+KL_MUST_USE enum kl_status kl_use_store(struct kl_txn *txn, struct kl_bytes claim_id,
+                                        struct kl_bytes version_id, uint64_t used_ms);
+
 /* Sets *news if this use must be recorded, because the version has no record from the last hour.
  * claim_id is the vault's kl_vault_claim_id(), which a restore does not change. Returns KL_OK or a
  * fault. */

@@ -2,11 +2,14 @@
  * Implements Events.List, which returns a vault's event feed one page at a time. A position has the
  * form LOG-INDEX-N: the Raft log (the start of the cluster id, then the group id), the log index,
  * and the number of the event in that entry. The LOG part makes it possible to reject a position
- * from another cluster, or from a vault with the same name in another region.
+ * from another cluster, or from a vault with the same name in another region. A vault that
+ * has moved keeps the LOG part of its first group, and INDEX is its feed index
+ * (server/core/records/feed.h).
  */
 #include "server/core/records/events.h"
 
 #include "common/names.h"
+#include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/parts.h"
 
@@ -22,6 +25,7 @@ enum {
 struct feed {
     struct kl_call *call;
     Kluis__V1__EventListResponse *r;
+    struct kl_feed numbering;
     char log[LOG_LEN + 1];
     size_t max;
     enum kl_status st;
@@ -143,7 +147,7 @@ static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
     return f->st == KL_OK;
 }
 
-static enum kl_status begin(struct feed *f)
+static enum kl_status begin(struct feed *f, const Kluis__Store__VaultRecord *vault)
 {
     Kluis__Store__GroupRecord *group = NULL;
     enum kl_status st = kl_core_group(&f->call->read->view, &group);
@@ -151,10 +155,15 @@ static enum kl_status begin(struct feed *f)
     if (st == KL_OK && group->cluster_id.len < CLUSTER_LEN) {
         st = KL_CORRUPT;
     }
+    st = st == KL_OK
+             ? kl_core_feed(&f->call->read->view, kl_pb_view(vault->vault_id), &f->numbering)
+             : st;
     if (st == KL_OK) {
+        const uint32_t origin = f->numbering.origin;
+
         kl_hex_encode(group->cluster_id.data, CLUSTER_LEN, f->log);
         (void)snprintf(f->log + 2 * CLUSTER_LEN, sizeof f->log - 2 * CLUSTER_LEN, "%04x",
-                       (unsigned)kl_group_id(f->call->group));
+                       origin != 0 ? (unsigned)origin : (unsigned)kl_group_id(f->call->group));
         f->r = kl_response(f->call);
         st = f->r == NULL ? KL_NO_MEMORY : KL_OK;
     }
@@ -184,13 +193,15 @@ static enum kl_status list(struct feed *f, const Kluis__Store__VaultRecord *vaul
 
 /* Advances the position to the last applied log entry, when no more events follow. A stale read may
  * be behind the caller's position, which then stays unchanged. */
-static enum kl_status to_the_end(struct kl_call *call, struct kl_event_place *place)
+static enum kl_status to_the_end(const struct feed *f, struct kl_event_place *place)
 {
+    struct kl_call *call = f->call;
     Kluis__Store__AppliedRecord *applied = NULL;
     enum kl_status st = kl_core_applied(&call->read->view, &applied);
+    const uint64_t end = st == KL_OK ? kl_feed_index(&f->numbering, applied->index) : 0;
 
-    if (st == KL_OK && applied->index >= place->index) {
-        *place = (struct kl_event_place){applied->index, UINT32_MAX};
+    if (st == KL_OK && end >= place->index) {
+        *place = (struct kl_event_place){end, UINT32_MAX};
     } else if (st == KL_OK && !call->stale) {
         st = kl_call_field(call, KL_NOT_FOUND, "after",
                            "the log entry at this position has been lost; list the events again "
@@ -211,13 +222,13 @@ enum kl_status kl_plan_event_list(struct kl_call *call, struct kl_plan *plan)
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_8) : st;
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
-    st = st == KL_OK ? begin(&f) : st;
+    st = st == KL_OK ? begin(&f, vault) : st;
     st = st == KL_OK ? parse_position(&f, req->after, &place) : st;
     if (st == KL_OK && !req->now) {
         st = list(&f, vault, &place);
     }
     if (st == KL_OK && !f.r->more) {
-        st = to_the_end(call, &place);
+        st = to_the_end(&f, &place);
     }
     st = st == KL_OK ? put_position(&f, place, &f.r->position) : st;
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
