@@ -9,6 +9,8 @@
  *   v                                VaultRecord
  *   y item_kind(1) NAME 0            ItemRecord
  *
+ * events.c and expiring.c describe the kinds h, m and q.
+ *
  * Indexes are not logical records; the target derives them. To add a kind, define a struct
  * kl_move_kind and list it in kinds.c.
  */
@@ -45,8 +47,8 @@ struct kl_move_kind {
     /* Sees each write to the store while the group has a move, and calls kl_move_note() if a record
      * of this kind has changed. `value` is NULL for a deletion. It may be NULL. */
     void (*written)(struct kl_txn *txn, struct kl_bytes store_key, const struct kl_bytes *value);
-    /* Runs once, in constant time, when a step takes effect: BEGIN, FREEZE, SWITCH or CANCEL in the
-     * source, or ACTIVATE in the target. `move` is already changed. It may be NULL. */
+    /* Runs once, in constant time, when a step takes effect: BEGIN, FREEZE, SWITCH, CLEAN or CANCEL in
+     * the source, or ACTIVATE in the target. `move` is already changed. It may be NULL. */
     enum kl_status (*stepped)(struct kl_txn *txn, Kluis__Log__MoveState *move,
                               Kluis__Log__MoveStep__Action action);
     /* Removes records of a MOVED or DISCARDED vault, and subtracts their number from *budget. The
@@ -57,6 +59,7 @@ struct kl_move_kind {
 };
 
 extern const struct kl_move_kind kl_move_objects, kl_move_vault, kl_move_items;
+extern const struct kl_move_kind kl_move_events, kl_move_uses, kl_move_requests;
 /* All kinds, by ascending letter, followed by NULL. */
 extern const struct kl_move_kind *const kl_move_kinds[];
 

@@ -62,15 +62,19 @@ enum kl_status kl_move_vault_purged(struct kl_txn *txn, struct kl_bytes vault_id
 }
 
 /* Makes the data of a SWITCHED or STAGING vault garbage. The vault's key is removed at once. */
-static void give_up(struct kl_txn *txn, Kluis__Log__MoveState *move)
+static enum kl_status give_up(struct kl_txn *txn, Kluis__Log__MoveState *move)
 {
-    move->phase =
-        move->phase == KL_MOVE_PHASE(SWITCHED) ? KL_MOVE_PHASE(MOVED) : KL_MOVE_PHASE(DISCARDED);
+    const bool switched = move->phase == KL_MOVE_PHASE(SWITCHED);
+    enum kl_status st;
+
+    move->phase = switched ? KL_MOVE_PHASE(MOVED) : KL_MOVE_PHASE(DISCARDED);
     move->sweeping = true;
     move->cursor = NULL;
+    st = switched ? tell_kinds(txn, move, KL_MOVE_ACTION(CLEAN)) : KL_OK;
     kl_txn_del(txn, kl_key_vault_hidden(move->vault));
     kl_txn_del(txn, kl_key_purge_delay(kl_pb_bytes(move->vault_id)));
     txn->moves_changed = true;
+    return st;
 }
 
 static enum kl_status sweep(struct kl_txn *txn, Kluis__Log__MoveState *move, struct kl_outcome *out)
@@ -186,7 +190,7 @@ static enum kl_status replace_older(struct kl_txn *txn, const Kluis__Log__MoveSt
     if (older->phase == KL_MOVE_PHASE(COPYING)) {
         st = kl_move_cancel(txn, older, "");
     } else if (!older->sweeping && op->action == KL_MOVE_ACTION(OPEN)) {
-        give_up(txn, older);
+        st = give_up(txn, older);
     } else if (!older->sweeping) {
         fresh->failure = text(op->action == KL_MOVE_ACTION(BEGIN) ? KL_MOVE_FAILED_MISSING : "");
         out->move = fresh;
@@ -363,7 +367,7 @@ static enum kl_status next_step(struct kl_txn *txn, const Kluis__Log__MoveStep *
     } else if (move->phase == KL_MOVE_PHASE(COPYING)) {
         st = while_copying(txn, op, move);
     } else if (op->action == (staging ? KL_MOVE_ACTION(DISCARD) : KL_MOVE_ACTION(CLEAN))) {
-        give_up(txn, move);
+        st = give_up(txn, move);
     } else if (staging && op->action == KL_MOVE_ACTION(PUT)) {
         st = kl_move_put(txn, move, op->batch, out);
     } else if (staging && op->action == KL_MOVE_ACTION(ACTIVATE)) {

@@ -47,6 +47,8 @@
  *   h 1 vault_id(16) index(8) n(4)             time_ms(8) EventsRecord: events of the vault, ending
  *                                              with the log entry's n-th event
  *   h 2 vault_id(16)                           index(8) n(4) of the vault's last removed event
+ *   h 3 to h 7                                 the feed and the record of a vault that has moved
+ *                                              (feed.c, server/core/move/departed.c)
  *   m 0 claim_id(16) version_id(16)            used_ms(8): last recorded use of an HSM key version
  *   m 1 used_ms(8) claim_id(16) version_id(16) empty: the index of those uses by time (usage.h)
  *   j due_ms(8) vault_id(16) kind(1) NAME 0    DueRecord of a near-expiry or expired event
