@@ -1,0 +1,20 @@
+/*
+ * Runs the driver of vault moves (server/moves/driver.h) on a thread of its own, so that the node's
+ * other background work cannot prolong the pause of a vault's writes.
+ */
+#ifndef KL_NODE_TASKS_MOVES_H
+#define KL_NODE_TASKS_MOVES_H
+
+#include "common/status.h"
+
+struct kl_node;
+struct kl_node_moves;
+
+/* Starts the thread. The node's metadata group and its dispatcher must exist. */
+KL_MUST_USE enum kl_status kl_node_moves_start(struct kl_node *node, struct kl_node_moves **out);
+/* Stops the thread. Accepts NULL. */
+void kl_node_moves_stop(struct kl_node_moves *moves);
+/* Frees the stopped task after the node's calls and proposals have ended. Accepts NULL. */
+void kl_node_moves_free(struct kl_node_moves *moves);
+
+#endif
