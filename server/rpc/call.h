@@ -60,6 +60,13 @@ struct kl_forward {
     struct kl_buf reply;    /* The packed reply for the client, or empty. */
 };
 
+/* The state of a call that waits for a vault move; see moved.c. */
+struct kl_hold {
+    enum kl_status status; /* The result of the last attempt while the call is held, else KL_OK. */
+    uint64_t until_us;     /* When the call stops waiting, or 0 if it was never held. */
+    bool looked_again;
+};
+
 struct kl_work {
     struct kl_call call; /* The part that handlers see. It must be the first member. */
     struct kl_dispatch *d;
@@ -97,7 +104,8 @@ struct kl_work {
     struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
     bool elsewhere; /* This node has no replica of the group elsewhere_id; used instead of hint. */
     uint16_t elsewhere_id;
-    bool cached; /* The call's group was taken from the vault cache. */
+    bool cached;   /* The call's group was taken from the vault cache. */
+    uint16_t home; /* The id of the group in which the call looks for its vault, or 0. */
     unsigned replans;
 
     /* The handler's continuation for the step in progress. The members below hold that step's state
@@ -114,13 +122,14 @@ struct kl_work {
     uint64_t remote_next;
     unsigned remote_hops;
     struct kl_forward forward;
+    struct kl_hold hold;
 
     /* Private state of the front end, state_size bytes long. */
     alignas(max_align_t) unsigned char state[];
 };
 
 /* A cache entry that maps a vault name to its home group. It can be out of date after the vault was
- * purged. */
+ * purged or moved. */
 struct kl_vault_slot {
     char name[KL_VAULT_NAME_MAX + 1]; /* In lower case; "" marks a free entry. */
     uint16_t group;
@@ -173,11 +182,12 @@ struct kl_dispatch {
     struct kl_work *head;
     struct kl_work **tail;
     size_t queued;
-    size_t active;  /* Number of admitted calls that have not ended. */
-    size_t running; /* Number of calls that are on a worker now. */
-    uint64_t taken; /* Total number of times that a call was taken from the queue. */
-    bool draining;  /* New calls are refused. */
-    bool stopped;   /* Calls must no longer use any group or peer. */
+    struct kl_work *paused; /* The calls that the sweeper's next tick queues again. */
+    size_t active;          /* Number of admitted calls that have not ended. */
+    size_t running;         /* Number of calls that are on a worker now. */
+    uint64_t taken;         /* Total number of times that a call was taken from the queue. */
+    bool draining;          /* New calls are refused. */
+    bool stopped;           /* Calls must no longer use any group or peer. */
     struct kl_wheel wheel;
     struct kl_slots slots[KL_SLOTS];
     struct kl_shared *auth, *ring;
@@ -261,6 +271,9 @@ void kl_work_unpark(struct kl_work *w);
 /* Queues a waiting call after its operation has completed. Any thread may use this, and must not
  * touch the call afterwards. */
 void kl_work_resume(struct kl_work *w);
+/* Makes the call wait for the sweeper's next tick; it must not be touched afterwards. Returns false
+ * and does nothing if the dispatcher is draining. */
+bool kl_work_pause(struct kl_work *w);
 /* Frees a finished call and removes it from the count of active calls. */
 void kl_work_end(struct kl_work *w);
 /*
@@ -363,6 +376,15 @@ bool kl_forward_start(struct kl_work *w, enum kl_status *status);
 bool kl_forward_continue(struct kl_work *w, enum kl_status *status);
 /* Returns true if this node only passed the call on, so that the leader writes its audit record. */
 bool kl_forward_is_recorded_elsewhere(const struct kl_work *w, enum kl_status status);
+
+/* ---- moved.c ---- */
+
+/* Holds a call that would end with *status, if a move of its vault explains that status. Returns
+ * true if the call is waiting and must not be touched any more. Otherwise *status is its result. */
+bool kl_moved_hold(struct kl_work *w, enum kl_status *status);
+/* Examines a held call that has resumed, and returns like kl_moved_hold(). With KL_OK, the call
+ * must be started again. */
+bool kl_moved_resume(struct kl_work *w, enum kl_status *status);
 
 /* ---- remote.c ---- */
 

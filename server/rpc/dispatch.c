@@ -159,6 +159,34 @@ void kl_work_resume(struct kl_work *w)
     submit(d, r);
 }
 
+bool kl_work_pause(struct kl_work *w)
+{
+    struct kl_dispatch *d = w->d;
+    bool pauses;
+
+    kl_work_enter(w, KL_PHASE_NODES);
+    (void)pthread_mutex_lock(&d->lock);
+    pauses = !d->draining;
+    if (pauses) {
+        kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
+        w->next = d->paused;
+        d->paused = w;
+    }
+    (void)pthread_mutex_unlock(&d->lock);
+    return pauses;
+}
+
+/* Queues the paused calls. The caller holds the lock. */
+static void resume_paused(struct kl_dispatch *d)
+{
+    while (d->paused != NULL) {
+        struct kl_work *w = d->paused;
+
+        d->paused = w->next;
+        enqueue(d, w);
+    }
+}
+
 void kl_work_end(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
@@ -526,6 +554,7 @@ static void *sweeper(void *arg)
         sweep(d);
         (void)pthread_mutex_lock(&d->lock);
         end_pauses(d, kl_now_us(d));
+        resume_paused(d);
         idle = d->active == 0 ? idle + 1 : 0;
         if (idle > IDLE_TICKS) {
             d->sweeping = false;

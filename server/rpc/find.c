@@ -155,6 +155,7 @@ static enum kl_status find_vault(struct kl_work *w, const char *name, bool fresh
     }
     (void)snprintf(w->call.subject, sizeof w->call.subject, "%s", name);
     kl_name_fold(name, folded, sizeof folded);
+    w->home = 0;
     w->cached = !fresh && cache_get(&w->d->cache, folded, &group);
     if (!w->cached) {
         st = ask_metadata_group(w, name, &group);
@@ -163,6 +164,7 @@ static enum kl_status find_vault(struct kl_work *w, const char *name, bool fresh
         }
         cache_put(&w->d->cache, folded, group);
     }
+    w->home = group;
     return take_group(w, group);
 }
 

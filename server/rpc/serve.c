@@ -285,6 +285,8 @@ static enum kl_status plan_first(struct kl_work *w, struct kl_plan *plan)
         if (st == KL_OK) {
             st = kl_find_group(w, w->fresh);
         }
+    } else if (w->hold.until_us != 0) {
+        st = kl_find_group(w, true); /* The vault may have moved while the call was held. */
     }
     return st == KL_OK ? plan_read(w, plan) : st;
 }
@@ -448,6 +450,27 @@ static bool start(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
     return carry_out(w, &plan, status);
 }
 
+/* Starts a call again that was held for a vault move, unless it must wait longer. Returns true if
+ * the call is waiting. */
+static bool start_held(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
+                       enum kl_status *status)
+{
+    if (kl_moved_resume(w, status)) {
+        return true;
+    }
+    if (*status != KL_OK) {
+        w->home = 0; /* The call must not be held again. */
+        return false;
+    }
+    forget(w);
+    w->then = NULL;
+    w->proposal.done = NULL;
+    w->index = 0;
+    w->replans = w->confirmed_n = 0;
+    w->fresh = true;
+    return start(r, w, held, status);
+}
+
 void kl_serve(struct kl_runner *r, struct kl_work *w)
 {
     struct kl_dispatch *d = r->d;
@@ -464,6 +487,8 @@ void kl_serve(struct kl_runner *r, struct kl_work *w)
     }
     if (w->forward.to != 0) {
         waits = kl_forward_continue(w, &st);
+    } else if (w->hold.status != KL_OK) {
+        waits = start_held(r, w, &held, &st);
     } else if (!w->stopped && (w->then == NULL || w->wants != NULL)) {
         waits = start(r, w, &held, &st);
     } else if (!w->stopped && w->remote_next != 0 && !w->answered) {
@@ -473,7 +498,7 @@ void kl_serve(struct kl_runner *r, struct kl_work *w)
         st = continue_after_step(w, &plan);
         waits = carry_out(w, &plan, &st);
     }
-    if (!waits && !kl_forward_start(w, &st)) {
+    if (!waits && !kl_moved_hold(w, &st) && !kl_forward_start(w, &st)) {
         finish(r, w, st);
     }
     if (held != KL_SLOT_NONE) {
