@@ -11,6 +11,7 @@
 #include "server/handlers/access/groups.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/pending.h"
+#include "server/handlers/moves/moves.h"
 
 #include <stddef.h>
 #include <stdio.h>
@@ -52,6 +53,9 @@ static const enum kl_permission audit_besides[] = {
 /* A new member gets every role of its group, so a change of groups also needs the permission to
  * assign any role at the root scope. */
 static const enum kl_permission group_besides[] = {KL_PERMISSION_ROLE_ASSIGN, KL_PERMISSION_NONE};
+
+/* A caller that starts or cancels a move must also be able to follow it. */
+static const enum kl_permission move_besides[] = {KL_PERMISSION_VAULT_GET, KL_PERMISSION_NONE};
 
 /* clang-format off */
 static const struct kl_route routes[] = {
@@ -671,6 +675,19 @@ static const struct kl_route routes[] = {
      .permission = KL_PERMISSION_CLUSTER_ADMIN, .audit = KL_AUDIT_PRIVILEGED, .request_max = TAGGED,
      MESSAGES(recovery_import), .plan = kl_plan_recovery_import},
 
+    {"/kluis.v1.Moves/Start", KL_SCOPE_VAULT, .write = true, .barrier = true, .besides = move_besides,
+     .permission = KL_PERMISSION_VAULT_MOVE, .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
+     KEY(MoveStart, vault), MESSAGES(move_start), .plan = kl_plan_move_start},
+    {"/kluis.v1.Moves/Cancel", KL_SCOPE_VAULT, .write = true, .barrier = true, .besides = move_besides,
+     .permission = KL_PERMISSION_VAULT_MOVE, .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
+     KEY(MoveCancel, vault), MESSAGES(move_cancel), .plan = kl_plan_move_cancel},
+    {"/kluis.v1.Moves/Show", KL_SCOPE_VAULT, .barrier = true,
+     .permission = KL_PERMISSION_VAULT_GET, .audit = KL_AUDIT_READ, .request_max = SMALL,
+     KEY(MoveShow, vault), MESSAGES(move_show), .plan = kl_plan_move_show},
+    {"/kluis.v1.Moves/List", KL_SCOPE_METADATA, .barrier = true,
+     .permission = KL_PERMISSION_CLUSTER_READ, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     MESSAGES(move_list), .plan = kl_plan_move_list},
+
     {"/kluis.v1.Health/Check", KL_SCOPE_NODE,
      .permission = KL_PERMISSION_NONE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
      MESSAGES(health_check), .plan = kl_plan_health_check},
@@ -691,6 +708,15 @@ static const struct kl_route routes[] = {
     {"/kluis.v1.Internal/Act", KL_SCOPE_GROUP, .barrier = true, .slot = KL_SLOT_KEY,
      .permission = KL_PERMISSION_NODE, .audit = KL_AUDIT_WRITE, .request_max = SMALL,
      KEY(Act, group), MESSAGES(act), .plan = kl_plan_internal_act},
+    {"/kluis.v1.Internal/MoveStep", KL_SCOPE_GROUP, .barrier = true,
+     .permission = KL_PERMISSION_NODE, .audit = KL_AUDIT_NONE, .request_max = TAGGED,
+     KEY(MoveStep, group), MESSAGES(move_step), .plan = kl_plan_internal_move_step},
+    {"/kluis.v1.Internal/MoveCheck", KL_SCOPE_GROUP, .barrier = true,
+     .permission = KL_PERMISSION_NODE, .audit = KL_AUDIT_NONE, .request_max = TAGGED,
+     KEY(MoveCheck, group), MESSAGES(move_check), .plan = kl_plan_internal_move_check},
+    {"/kluis.v1.Internal/MoveControl", KL_SCOPE_METADATA, .barrier = true,
+     .permission = KL_PERMISSION_NODE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     MESSAGES(move_control), .plan = kl_plan_internal_move_control},
     {"/kluis.v1.Internal/KeyUsed", KL_SCOPE_GROUP,
      .permission = KL_PERMISSION_NODE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
      KEY(KeyUsed, group), MESSAGES(key_used), .plan = kl_plan_internal_key_used},
@@ -800,6 +826,7 @@ static const ProtobufCServiceDescriptor *const services[] = {
     &kluis__v1__cluster__descriptor,
     &kluis__v1__seal__descriptor,
     &kluis__v1__recovery__descriptor,
+    &kluis__v1__moves__descriptor,
     &kluis__v1__health__descriptor,
     &kluis__v1__discovery__descriptor,
     &kluis__v1__internal__descriptor,

@@ -4,7 +4,7 @@ kluis_library(kl_node
   redeemer.c regions.c
   metrics/disk_scan.c metrics/group_metrics.c metrics/health.c metrics/monitor.c metrics/node_metrics.c
   metrics/problems.c
-  tasks/backups.c tasks/issuer_lookup.c tasks/issuers.c
+  tasks/backups.c tasks/issuer_lookup.c tasks/issuers.c tasks/moves.c
   tasks/program.c tasks/reconciler.c tasks/rotation.c tasks/seal_manager.c
   verifier/compare.c verifier/resurrected.c verifier/verifier.c)
 target_link_libraries(kl_node PUBLIC kl_os kl_config kl_rpc kl_gateway kl_handlers kl_retention kl_peers kl_raft kl_store kl_crypto

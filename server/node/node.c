@@ -265,6 +265,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
         *exit_code = KL_EXIT_INTERNAL;
         st = node->seal_manager == NULL ? KL_OK : kl_seal_manager_start(node->seal_manager);
         st = st == KL_OK ? kl_reconciler_start(node, &node->reconciler) : st;
+        st = st == KL_OK ? kl_node_moves_start(node, &node->moves) : st;
         st = st == KL_OK ? kl_issuers_start(node->issuers) : st;
         st = st == KL_OK ? kl_verifier_start(node->verifier) : st;
         atomic_store(&node->started, st == KL_OK);
@@ -379,6 +380,7 @@ void kl_node_stop(struct kl_node *node)
 {
     atomic_store(&node->stopping, true);
     kl_verifier_stop(node->verifier);
+    kl_node_moves_stop(node->moves);
     if (node->rpc != NULL && node->view.nodes_n > 1) {
         hand_over(node);
     }
@@ -415,6 +417,7 @@ void kl_node_stop(struct kl_node *node)
     kl_net_free(node->net);
     kl_pool_free(node->pool);
     kl_rotation_free(node->rotation);
+    kl_node_moves_free(node->moves);
     kl_issuers_free(node->issuers);
     kl_verifier_free(node->verifier);
     kl_audit_free(node->audit);

@@ -9,7 +9,8 @@
 
 #include <string.h>
 
-/* Call timeouts. Calls that may generate an RSA key get the longer one. */
+/* Call timeouts. Calls that may generate an RSA key or read all keys of a vault get the longer
+ * one. */
 enum { CALL_MS = 5000, ACT_MS = KL_DEADLINE_MAX_MS };
 
 struct waiting {
@@ -46,6 +47,7 @@ enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method
     uint64_t told = group < KL_GROUPS_MAX ? atomic_load(&node->told_leader[group]) : 0;
     uint64_t leader = kl_leader_find(&node->view, group, told);
     const unsigned ms = strcmp(method, "/kluis.v1.Internal/Act") == 0 ||
+                                strcmp(method, "/kluis.v1.Internal/MoveCheck") == 0 ||
                                 strcmp(method, "/kluis.v1.Internal/TendKeys") == 0
                             ? ACT_MS
                             : CALL_MS;

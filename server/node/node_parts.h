@@ -15,6 +15,7 @@
 #include "server/node/node.h"
 #include "server/node/node_clock.h"
 #include "server/node/node_hsm.h"
+#include "server/node/tasks/moves.h"
 #include "server/node/tasks/rotation.h"
 #include "server/node/tasks/seal_manager.h"
 #include "server/node/verifier/verifier.h"
@@ -100,6 +101,7 @@ struct kl_node {
     /* The metrics and health endpoint; NULL if listen_metrics is not set. */
     struct kl_monitor *monitor;
     struct kl_reconciler *reconciler;
+    struct kl_node_moves *moves;
     struct kl_verifier *verifier;
     struct kl_node_view view;
     struct kl_node_layout layout;

@@ -28,7 +28,8 @@ BEGIN {
     row("server/config", "common/* server/topology/* server/auth/auth.h server/runtime/log.h", no_net)
     row("server/peers", "common/* common/os/* common/net/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/raft", "common/* common/os/* server/core/* server/peers/* server/store/* server/runtime/* *.pb-c.h", "")
-    row("server/handlers", "common/* server/topology/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
+    row("server/moves", "common/* server/core/* server/topology/* server/raft/* server/runtime/* *.pb-c.h", no_net)
+    row("server/handlers", "server/moves/* common/* server/topology/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
         "server/hsm/keys.h server/raft/group/group.h server/runtime/clock.h *.pb-c.h", no_io)
     row("server/rpc", "common/* server/topology/* common/net/* server/handlers/* server/audit/* server/auth/* server/identity/* server/crypto/* " \
         "server/core/* server/peers/* server/raft/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
@@ -39,7 +40,7 @@ BEGIN {
     row("server/metrics", "common/* server/http/http.h server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
     row("server/retention", "common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
     row("server/node", "common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
-        "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/raft/* server/retention/* " \
+        "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/moves/* server/raft/* server/retention/* " \
         "server/hsm/hsm.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
