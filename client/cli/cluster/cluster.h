@@ -67,6 +67,9 @@ json_t *kl_cli_regions_json(const Kluis__V1__RegionListResponse *list);
 json_t *kl_cli_region_change_json(const Kluis__V1__RegionChange *change);
 /* Prints an empty line and the change as a table, unless it is JSON null. */
 void kl_cli_region_change_table(FILE *out, json_t *change);
+/* Gets the running and the recent moves. The caller frees *out with kl_pb_wipe_free(). */
+enum kluis_status kl_cli_moves_get(struct kl_cli *cli, uint32_t timeout_ms,
+                                   Kluis__V1__MoveListResponse **out);
 json_t *kl_cli_moves_json(const Kluis__V1__MoveListResponse *list);
 void kl_cli_moves_table(FILE *out, const json_t *moves);
 

@@ -59,19 +59,30 @@ void kl_cli_moves_table(FILE *out, const json_t *moves)
     kl_cli_table(out, moves, COLUMNS(move_rows));
 }
 
-int kl_cli_vault_list_moves(struct kl_cli *cli)
+enum kluis_status kl_cli_moves_get(struct kl_cli *cli, uint32_t timeout_ms,
+                                   Kluis__V1__MoveListResponse **out)
 {
     const Kluis__V1__MoveListRequest request = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
     void *response = NULL;
-    const enum kluis_status st = kl_cli_rpc(cli, "/kluis.v1.Moves/List", &request, false, NULL, 0,
-                                            &kluis__v1__move_list_response__descriptor, &response);
+    const enum kluis_status st =
+        kl_cli_rpc(cli, "/kluis.v1.Moves/List", &request, false, NULL, timeout_ms,
+                   &kluis__v1__move_list_response__descriptor, &response);
+
+    *out = response;
+    return st;
+}
+
+int kl_cli_vault_list_moves(struct kl_cli *cli)
+{
+    Kluis__V1__MoveListResponse *list = NULL;
+    const enum kluis_status st = kl_cli_moves_get(cli, 0, &list);
     json_t *moves;
 
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    moves = kl_cli_moves_json(response);
-    kl_pb_wipe_free(response, &kl_pb_allocator);
+    moves = kl_cli_moves_json(list);
+    kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
     return kl_cli_print(cli, moves, COLUMNS(move_rows));
 }
 

@@ -181,70 +181,97 @@ static enum kluis_status poll_list(struct kl_cli_wait *w, Regions **list)
     return st;
 }
 
+/* A change that a command waits for. */
+struct watch {
+    struct kl_cli_wait wait;
+    const char *action, *name;
+    uint64_t revision; /* The revision of the topology that holds the change. */
+    /* For an evacuation, the newest move from before the command. The cluster repeats failed moves,
+     * and the user may have removed their cause since, so only later failures count. */
+    uint64_t epoch;
+    char note[256]; /* Says why one of the evacuation's moves makes no progress, or is empty. */
+};
+
 /* Shows the step of a change, which may be NULL, and pauses before the next poll. */
-static void show_step(struct kl_cli_wait *w, const Kluis__V1__RegionChange *change)
+static void show_step(struct kl_cli_wait *w, const Kluis__V1__RegionChange *change,
+                      const char *note)
 {
     if (change != NULL) {
-        kl_cli_wait_say(w, "%s %s, %u left: %s", change->action, change->region,
-                        (unsigned)change->steps_left, change->step);
+        kl_cli_wait_say(w, "%s %s, %u left: %s%s", change->action, change->region,
+                        (unsigned)change->steps_left, change->step, note);
     }
     kl_cli_wait_pause(w);
 }
 
-static bool has_failed(const Kluis__V1__VaultMove *m, const Kluis__V1__RegionChange *evacuation)
+/* Prepares the waiting. Call it before the change is requested. */
+static void begin_watch(struct watch *w)
 {
-    return strcmp(m->phase, "failed") == 0 && strcmp(m->from_location, evacuation->region) == 0 &&
-           m->ended_ms >= evacuation->started_ms;
+    Kluis__V1__MoveListResponse *r = NULL;
+
+    kl_cli_wait_learn(&w->wait);
+    if (strcmp(w->action, "evacuate") == 0 && kl_cli_moves_get(w->wait.cli, 0, &r) == KLUIS_OK) {
+        for (size_t i = 0; i < r->n_moves; i++) {
+            w->epoch = r->moves[i]->epoch > w->epoch ? r->moves[i]->epoch : w->epoch;
+        }
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+}
+
+static bool has_failed(const struct watch *w, const Kluis__V1__VaultMove *m)
+{
+    return strcmp(m->phase, "failed") == 0 && strcmp(m->from_location, w->name) == 0 &&
+           m->epoch > w->epoch;
 }
 
 /* Returns true, and names each vault with its cause, if the evacuation has failed to move all the
- * vaults that are left. */
-static bool is_stuck(struct kl_cli_wait *w, const Kluis__V1__RegionChange *evacuation,
-                     uint64_t vaults)
+ * vaults that are left. Also sets w->note. */
+static bool is_stuck(struct watch *w, uint64_t vaults)
 {
-    const Kluis__V1__MoveListRequest request = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
-    const Kluis__V1__MoveListResponse *r;
-    void *response = NULL;
+    struct kl_cli *cli = w->wait.cli;
+    Kluis__V1__MoveListResponse *r = NULL;
     uint64_t failed = 0;
     bool stuck;
 
-    if (kl_cli_rpc(w->cli, "/kluis.v1.Moves/List", &request, false, NULL, kl_cli_probe_ms(w->cli),
-                   &kluis__v1__move_list_response__descriptor, &response) != KLUIS_OK) {
+    w->note[0] = '\0';
+    if (kl_cli_moves_get(cli, kl_cli_probe_ms(cli), &r) != KLUIS_OK) {
         return false;
     }
-    r = response;
     for (size_t i = 0; i < r->n_moves; i++) {
-        failed += has_failed(r->moves[i], evacuation);
+        const Kluis__V1__VaultMove *m = r->moves[i];
+
+        failed += has_failed(w, m);
+        if (m->detail[0] != '\0' && strcmp(m->from_location, w->name) == 0 &&
+            (m->ended_ms == 0 || strcmp(m->phase, "failed") == 0)) {
+            (void)snprintf(w->note, sizeof w->note, "; %s: %s", m->vault, m->detail);
+        }
     }
     stuck = failed != 0 && failed >= vaults;
     for (size_t i = 0; stuck && i < r->n_moves; i++) {
-        if (has_failed(r->moves[i], evacuation)) {
-            kl_cli_wait_end(w);
-            (void)kl_cli_complain(w->cli, KL_CLI_CONFLICT, "the vault %s cannot move: %s",
+        if (has_failed(w, r->moves[i])) {
+            kl_cli_wait_end(&w->wait);
+            (void)kl_cli_complain(cli, KL_CLI_CONFLICT, "the vault %s cannot move: %s",
                                   r->moves[i]->vault, r->moves[i]->detail);
         }
     }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
     return stuck;
 }
 
 enum progress { RUNNING, DONE, CANCELLED, STUCK };
 
-static enum progress progress_of(struct kl_cli_wait *w, const Regions *list, const char *action,
-                                 const char *name)
+static enum progress progress_of(struct watch *w, const Regions *list)
 {
-    const Kluis__V1__RegionChange *change = change_of(list, name);
-    const Kluis__V1__Region *region = find(list, name);
-    const bool running = change != NULL && strcmp(change->action, action) == 0;
+    const Kluis__V1__RegionChange *change = change_of(list, w->name);
+    const Kluis__V1__Region *region = find(list, w->name);
 
-    if (strcmp(action, "evacuate") != 0 || region == NULL) {
-        return running ? RUNNING : DONE;
+    if (list->revision < w->revision) {
+        return RUNNING;
     }
-    if (running) {
-        return is_stuck(w, change, region->vaults) ? STUCK : RUNNING;
+    if (strcmp(w->action, "evacuate") != 0 || region == NULL) {
+        return change != NULL && strcmp(change->action, w->action) == 0 ? RUNNING : DONE;
     }
     if (in_state(region, "evacuating")) {
-        return RUNNING;
+        return is_stuck(w, region->vaults) ? STUCK : RUNNING;
     }
     return in_state(region, "evacuated") || in_state(region, "removing") ? DONE : CANCELLED;
 }
@@ -268,23 +295,22 @@ static int report_progress(struct kl_cli_wait *w, enum progress progress, const 
     return KL_CLI_OK;
 }
 
-/* Waits until the cluster has carried out the change that `revision` holds. Returns the exit code.
- * On success, *list is the last list of regions; the caller frees it in any case. */
-static int await_change(struct kl_cli_wait *w, const char *action, const char *name,
-                        uint64_t revision, Regions **list)
+/* Waits until the cluster has carried out the change, and returns the exit code. On success, *list
+ * is the last list of regions; the caller frees it in any case. */
+static int await_change(struct watch *w, Regions **list)
 {
     for (;;) {
-        const enum kluis_status st = poll_list(w, list);
+        const enum kluis_status st = poll_list(&w->wait, list);
         enum progress progress;
 
         if (st != KLUIS_OK) {
-            return kl_cli_wait_failed(w, st, "region list --wait");
+            return kl_cli_wait_failed(&w->wait, st, "region list --wait");
         }
-        progress = (*list)->revision < revision ? RUNNING : progress_of(w, *list, action, name);
+        progress = progress_of(w, *list);
         if (progress != RUNNING) {
-            return report_progress(w, progress, name);
+            return report_progress(&w->wait, progress, w->name);
         }
-        show_step(w, change_of(*list, name));
+        show_step(&w->wait, change_of(*list, w->name), w->note);
     }
 }
 
@@ -296,7 +322,7 @@ void kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name)
         if (change_of(list, name) == NULL) {
             kl_cli_wait_say(w, "the cluster is creating the Raft groups of %s", name);
         }
-        show_step(w, change_of(list, name));
+        show_step(w, change_of(list, name), "");
     }
     kl_cli_wait_end(w);
     kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
@@ -352,17 +378,18 @@ static int print_list(struct kl_cli *cli, const Regions *list)
 
 int kl_cli_region_list(struct kl_cli *cli)
 {
-    struct kl_cli_wait w = {.cli = cli};
     Regions *list = NULL;
     const enum kluis_status st = kl_cli_regions_get(cli, 0, &list);
     int code = st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 
     if (st == KLUIS_OK && list->change != NULL && cli->args.given[KL_OPT_WAIT]) {
-        const char *action = kl_cli_format(cli, "%s", list->change->action);
-        const char *name = kl_cli_format(cli, "%s", list->change->region);
+        struct watch w = {.wait = {.cli = cli},
+                          .action = kl_cli_format(cli, "%s", list->change->action),
+                          .name = kl_cli_format(cli, "%s", list->change->region),
+                          .revision = list->revision};
 
-        kl_cli_wait_learn(&w);
-        code = await_change(&w, action, name, list->revision, &list);
+        begin_watch(&w);
+        code = await_change(&w, &list);
     }
     if (code == KL_CLI_OK && list != NULL) {
         code = print_list(cli, list);
@@ -485,7 +512,8 @@ int kl_cli_region_change(struct kl_cli *cli)
     const bool waits = !given[KL_OPT_DRY_RUN] && !given[KL_OPT_NO_WAIT] && !given[KL_OPT_CANCEL];
     Kluis__V1__RegionChangeRequest request = KLUIS__V1__REGION_CHANGE_REQUEST__INIT;
     const Kluis__V1__RegionChangeResponse *r;
-    struct kl_cli_wait w = {.cli = cli};
+    struct watch w = {
+        .wait = {.cli = cli}, .action = cli->command->name, .name = cli->args.text[KL_OPT_NAME]};
     Regions *list = NULL;
     void *response = NULL;
     enum kluis_status st;
@@ -499,7 +527,7 @@ int kl_cli_region_change(struct kl_cli *cli)
         return kl_cli_complain(cli, KL_CLI_USAGE, "--cancel cannot be combined with --to");
     }
     if (waits) {
-        kl_cli_wait_learn(&w);
+        begin_watch(&w);
     }
     st = kl_cli_rpc(cli, "/kluis.v1.Regions/Change", &request, true, NULL, 0,
                     &kluis__v1__region_change_response__descriptor, &response);
@@ -511,7 +539,8 @@ int kl_cli_region_change(struct kl_cli *cli)
         (void)kl_cli_complain(cli, KL_CLI_OK, "warning: %s", r->warnings[i]);
     }
     if (waits) {
-        code = await_change(&w, request.action, request.name, r->revision, &list);
+        w.revision = r->revision;
+        code = await_change(&w, &list);
     }
     if (code == KL_CLI_OK) {
         code = print_effect(cli, &request, r, list);

@@ -519,23 +519,21 @@ static void ask_others(struct kl_cli *cli, json_t *result,
 static void ask_topology(struct kl_cli *cli, json_t *result,
                          const Kluis__V1__ClusterStatusResponse *first)
 {
-    const Kluis__V1__MoveListRequest request = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
     const json_t *metadata = find_by(json_object_get(result, "groups"), "group", 0);
     Kluis__V1__RegionListResponse *regions = NULL;
-    void *moves = NULL;
+    Kluis__V1__MoveListResponse *moves = NULL;
 
     if (!cli->args.given[KL_OPT_NODE] && kl_cli_stores_regions(first) && leads(metadata) &&
         json_is_true(json_object_get(metadata, "lease")) &&
         kl_cli_regions_get(cli, kl_cli_probe_ms(cli), &regions) == KLUIS_OK) {
-        (void)kl_cli_rpc(cli, "/kluis.v1.Moves/List", &request, false, NULL, kl_cli_probe_ms(cli),
-                         &kluis__v1__move_list_response__descriptor, &moves);
+        (void)kl_cli_moves_get(cli, kl_cli_probe_ms(cli), &moves);
     }
     kl_cli_put(result, "regions", regions == NULL ? json_null() : kl_cli_regions_json(regions));
     kl_cli_put(result, "topologyChange",
                kl_cli_region_change_json(regions == NULL ? NULL : regions->change));
     kl_cli_put(result, "moves", moves == NULL ? json_null() : kl_cli_moves_json(moves));
     kl_pb_wipe_free((ProtobufCMessage *)regions, &kl_pb_allocator);
-    kl_pb_wipe_free(moves, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
 }
 
 /* ---------------------------------------------------------------- tables */

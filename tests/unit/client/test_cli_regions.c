@@ -136,7 +136,7 @@ static void list_moves(struct fake_call *c)
     Kluis__V1__VaultMove *moves[] = {&move};
 
     r.moves = moves;
-    r.n_moves = a->phase != NULL;
+    r.n_moves = a->phase != NULL && script.polls != 0;
     fake_ok(c, &r);
 }
 
@@ -284,6 +284,10 @@ TEST(cli_regions, an_evacuation_tells_how_it_ended)
     SCRIPT({EVACUATING, .vaults = 1, .phase = "copying"},
            {EVACUATING, .vaults = 1, .phase = "failed"});
     check("region evacuate -n west", KL_CLI_CONFLICT, "", "team cannot move: n2 lacks the HSM key");
+    /* A failure from before the command does not end it, because the cluster tries again. */
+    SCRIPT({EVACUATING, .vaults = 1, .phase = "failed"},
+           {EVACUATING, .vaults = 1, .phase = "failed"}, {.revision = 7, .state = "evacuated"});
+    check("region list --wait", KL_CLI_OK, "evacuated", "; team: n2 lacks the HSM key");
     SCRIPT({EVACUATING, .vaults = 1}, {.revision = 8, .state = "active"});
     check("region evacuate -n west", KL_CLI_CONFLICT, "", "the evacuation of west was cancelled");
 }
