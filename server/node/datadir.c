@@ -441,7 +441,7 @@ enum kl_status kl_datadir_note_groups(const char *dir, struct kl_datadir *d, con
     return KL_OK;
 }
 
-/* ---- filling a data directory from a backup ---- */
+/* ---- shredding a replica ---- */
 
 static int remove_one(const char *path, const struct stat *st, int type, struct FTW *at)
 {
@@ -450,6 +450,94 @@ static int remove_one(const char *path, const struct stat *st, int type, struct 
     (void)at;
     return remove(path);
 }
+
+static bool left_path(char path[PATH_LEN], const char *dir, uint16_t group)
+{
+    char name[16];
+
+    (void)snprintf(name, sizeof name, "left-g%u", (unsigned)group);
+    return join_path(path, dir, name);
+}
+
+enum kl_status kl_datadir_note_left(const char *dir, uint16_t group,
+                                    const struct kl_datadir_left *left)
+{
+    char text[LINE_MAX_LEN];
+    char path[PATH_LEN];
+
+    (void)snprintf(text, sizeof text, "term %llu\nindex %llu\ngeneration %llu\n",
+                   (unsigned long long)left->term, (unsigned long long)left->index,
+                   (unsigned long long)left->generation);
+    return left_path(path, dir, group) ? write_file(dir, path, text) : KL_IO;
+}
+
+static bool take_number(const char **text, const char *key, uint64_t *out)
+{
+    char value[LINE_MAX_LEN];
+
+    return take_line(text, key, value) && kl_number_parse(value, 0, UINT64_MAX, out) == KL_OK;
+}
+
+enum kl_status kl_datadir_read_left(const char *dir, uint16_t group, struct kl_datadir_left *out)
+{
+    struct kl_datadir_left left;
+    char text[LINE_MAX_LEN];
+    char path[PATH_LEN];
+    const char *at = text;
+
+    if (!left_path(path, dir, group) || (access(path, F_OK) != 0 && errno == ENOENT)) {
+        return KL_NOT_FOUND;
+    }
+    if (kl_datadir_note_read(dir, strrchr(path, '/') + 1, text, sizeof text) != KL_OK ||
+        !take_number(&at, "term", &left.term) || !take_number(&at, "index", &left.index) ||
+        !take_number(&at, "generation", &left.generation) || *at != 0) {
+        return KL_CORRUPT;
+    }
+    *out = left;
+    return KL_OK;
+}
+
+static enum kl_status forget_group(const char *dir, uint16_t group, char *err, size_t err_len)
+{
+    char path[PATH_LEN];
+    char text[IDENTITY_MAX];
+    char line[16];
+    const size_t len = (size_t)snprintf(line, sizeof line, "\ngroup %u\n", (unsigned)group);
+    enum kl_status st = load_identity(dir, path, text, err, err_len);
+    char *at = st == KL_OK ? strstr(text, line) : NULL;
+
+    if (at != NULL) {
+        memmove(at + 1, at + len, strlen(at + len) + 1);
+        st = write_file(dir, path, text);
+        if (st != KL_OK) {
+            say(err, err_len, path, strerror(errno));
+        }
+    }
+    return st;
+}
+
+enum kl_status kl_datadir_shred_group(const char *dir, struct kl_datadir *d, uint16_t group,
+                                      char *err, size_t err_len)
+{
+    char path[PATH_LEN];
+    char name[16];
+    const enum kl_status st = d->opened[group] ? forget_group(dir, group, err, err_len) : KL_OK;
+
+    if (st != KL_OK) {
+        return st;
+    }
+    d->opened[group] = d->guest[group] = false;
+    (void)snprintf(name, sizeof name, "g%u", (unsigned)group);
+    if (exists_below(dir, name) &&
+        (!join_path(path, dir, name) || nftw(path, remove_one, 16, FTW_DEPTH | FTW_PHYS) != 0 ||
+         !kl_os_sync_dir(dir))) {
+        say(err, err_len, path, strerror(errno));
+        return KL_IO;
+    }
+    return KL_OK;
+}
+
+/* ---- filling a data directory from a backup ---- */
 
 /* Returns true for directory entries that a restore neither counts as content nor deletes: the
  * lock, the provisional identity (deleted last), and the lost+found of a dedicated file system. */

@@ -8,13 +8,17 @@
  *                     node ID
  *                     uuid 32-HEX-DIGITS
  *                     initial yes|no
- *                   followed by this line for each group that has been opened here:
+ *                   followed by this line for each group that has a replica here:
  *                     group N
  *   DIR/identity.restoring
  *                   replaces DIR/identity while kluisd restore runs, so that no node starts
  *   DIR/lives       the incarnation counters (server/peers/peers_incarnation.h)
  *   DIR/regions     the regions that the cluster was created with (server/node/regions.c)
  *   DIR/seal-id     the id of the keyring's seal, for --check (server/node/tasks/seal_manager.c)
+ *   DIR/left-gN     a text file, written before a replica of group N is shredded:
+ *                     term TERM
+ *                     index INDEX
+ *                     generation GENERATION
  *   DIR/gN          one directory for each group, with log, state and staged
  *   DIR/gN/guest    marks a restored group in which this node would not normally vote
  */
@@ -33,7 +37,7 @@ struct kl_datadir {
     /* True if --init created the directory, so the node may bootstrap a new cluster. */
     bool initial;
     /* Indexed by group id: true if the group has been opened in this directory before. Such a group
-     * is never recreated empty, because a voter that forgot its votes and log entries would break
+     * is not recreated empty until kl_datadir_shred_group(), because a voter that forgot its votes and log entries would break
      * Raft's safety. */
     bool opened[KL_GROUPS_MAX];
     /* Indexed by group id: true for a group of another region that kluisd restore put here. This
@@ -84,6 +88,22 @@ KL_MUST_USE enum kl_status kl_datadir_group_check(const char *dir, const struct 
 KL_MUST_USE enum kl_status kl_datadir_note_groups(const char *dir, struct kl_datadir *d,
                                                   const uint16_t *groups, size_t n, char *err,
                                                   size_t err_len);
+
+/* The contents of DIR/left-gN: the term and commit index at which this generation of the data
+ * directory left a group (struct kl_departure). Both are 0 for a group that was retired. */
+struct kl_datadir_left {
+    uint64_t term, index, generation;
+};
+/* Stores DIR/left-gN atomically. On KL_IO an earlier file stays as it was. */
+KL_MUST_USE enum kl_status kl_datadir_note_left(const char *dir, uint16_t group,
+                                                const struct kl_datadir_left *left);
+/* Reads DIR/left-gN. Returns KL_NOT_FOUND if the file is missing, or KL_CORRUPT. */
+KL_MUST_USE enum kl_status kl_datadir_read_left(const char *dir, uint16_t group,
+                                                struct kl_datadir_left *out);
+/* Removes a closed replica from the identity file, and then deletes DIR/gN. After a crash or an
+ * error between the two steps, a repeated call deletes the rest. */
+KL_MUST_USE enum kl_status kl_datadir_shred_group(const char *dir, struct kl_datadir *d,
+                                                  uint16_t group, char *err, size_t err_len);
 
 /*
  * Prepares a missing or empty data directory for kluisd restore: creates it, locks it, and writes a

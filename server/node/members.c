@@ -9,6 +9,7 @@
 
 #include "common/alloc.h"
 #include "server/runtime/log.h"
+#include "server/topology/change.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -71,7 +72,7 @@ bool kl_node_is_member(struct kl_node *node, uint64_t id)
 {
     struct kl_group_status status;
 
-    for (size_t g = 0; g < node->groups_n; g++) {
+    for (size_t g = 0; g < KL_GROUPS_MAX; g++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[g]);
 
         if (host == NULL) {
@@ -389,37 +390,62 @@ static void change(struct kl_member_work *w, struct kl_group *group, enum kl_mem
     kl_group_change(group, what, node_id, address, change_done, w);
 }
 
+/* Writes the places of the other registered nodes in a group, and returns their number. */
+static size_t read_places(struct kl_node *node, const struct kl_view *metadata, uint16_t group,
+                          struct kl_place places[KL_NODES_KNOWN_MAX])
+{
+    const size_t known = node->view.nodes_n;
+    /* A replica that is still catching up may hold an old topology, which must remove no member. */
+    const bool current = kl_node_has_caught_up(node);
+    const struct kl_topology *t = kl_node_read_layout(node)->topology;
+    size_t n = 0;
+
+    for (size_t i = 0; i < known; i++) {
+        const struct kl_node_info *info = &node->infos[i];
+        Kluis__Store__NodeRecord *record = NULL;
+
+        if (info->node_id != node->view.node_id &&
+            kl_core_node(metadata, info->node_id, &record) == KL_OK && record->data_uuid.len != 0) {
+            const bool stays = (info->marks & KL_NODE_REMOVED) == 0;
+            const bool wanted = kl_topology_wants(t, group, info->region, info->witness);
+
+            places[n] = (struct kl_place){.node_id = info->node_id,
+                                          .member = stays && wanted,
+                                          .standby = record->standby,
+                                          .leaves = stays && !wanted};
+            kl_member_address(info->node_id, record->generation, places[n].address);
+            n += current || !places[n].leaves;
+        }
+        kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    }
+    return n;
+}
+
 void kl_node_reconcile(struct kl_node *node, struct kl_group *group,
                        const struct kl_group_status *status, struct kl_member_work *w)
 {
+    const struct kl_shard *shard = kl_topology_shard(kl_node_topology(node), w->group);
     struct kl_host_uv *metadata = kl_node_host(node, 0);
+    struct kl_place places[KL_NODES_KNOWN_MAX];
+    const struct kl_place *place;
     enum kl_member_change what;
     struct kl_heard heard;
     const char *address;
     struct kl_read read;
+    size_t n;
 
-    if (metadata == NULL || atomic_load(&w->changing) ||
+    if ((w->group != 0 && (shard == NULL || shard->state == KL_SHARD_RETIRING)) ||
+        metadata == NULL || atomic_load(&w->changing) ||
         kl_group_read_local(kl_host_uv_group(metadata), &read) != KL_OK) {
         return;
     }
-    heard = heard_now(node);
-    for (size_t i = 0; i < node->view.nodes_n && !atomic_load(&w->changing); i++) {
-        Kluis__Store__NodeRecord *record = NULL;
-        struct kl_place place = {.node_id = node->infos[i].node_id};
-
-        if (place.node_id != node->view.node_id &&
-            kl_core_node(&read.view, place.node_id, &record) == KL_OK &&
-            record->data_uuid.len != 0) {
-            kl_member_address(place.node_id, record->generation, place.address);
-            place.member = node->view.votes(node, w->group, place.node_id);
-            place.standby = record->standby;
-            if (kl_next_change(status, &heard, &place, &what, &address)) {
-                change(w, group, what, place.node_id, address);
-            }
-        }
-        kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    }
+    n = read_places(node, &read.view, w->group, places);
     kl_group_read_local_end(kl_host_uv_group(metadata), &read);
+    heard = heard_now(node);
+    place = kl_next_group_change(status, &heard, places, n, &what, &address);
+    if (place != NULL) {
+        change(w, group, what, place->node_id, address);
+    }
 }
 
 /* ---- checks for adding and removing nodes ---- */
@@ -427,9 +453,22 @@ void kl_node_reconcile(struct kl_node *node, struct kl_group *group,
 enum kl_status kl_node_may_add(void *ctx, const char *region, bool witness, char *why,
                                size_t why_len)
 {
-    const struct kl_node *node = ctx;
+    struct kl_node *node = ctx;
+    struct kl_group *metadata = kl_host_uv_group(kl_node_host(node, 0));
+    struct kl_census *census = kl_calloc(1, sizeof *census);
+    struct kl_read read;
+    enum kl_status st = census == NULL ? KL_NO_MEMORY : kl_group_read_local(metadata, &read);
 
-    return kl_may_add(&node->config, region, witness, why, why_len);
+    if (st == KL_OK) {
+        st = kl_census_read_nodes(&read.view, census);
+        kl_group_read_local_end(metadata, &read);
+    }
+    if (st == KL_OK) {
+        st = kl_topology_may_add(kl_node_read_layout(node)->topology, census, region, witness, why,
+                                 why_len);
+    }
+    kl_free(census);
+    return st;
 }
 
 static bool among(const uint64_t *ids, size_t n, uint64_t id)
@@ -446,24 +485,26 @@ enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool 
                                  char *why, size_t why_len)
 {
     struct kl_node *node = ctx;
+    const struct kl_node_layout *layout = kl_node_read_layout(node);
     const struct kl_heard heard = heard_now(node);
     const size_t known = node->view.nodes_n;
     struct kl_seat seats[KL_NODES_KNOWN_MAX];
     enum kl_status st = KL_OK;
 
-    for (size_t g = 0; st == KL_OK && g < node->groups_n; g++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[g]);
-        struct kl_group_status status = {.id = node->groups[g]};
+    for (size_t g = 0; st == KL_OK && g < layout->groups_n; g++) {
+        struct kl_host_uv *host = kl_node_host(node, layout->groups[g]);
+        struct kl_group_status status = {.id = layout->groups[g]};
         size_t seats_n = 0;
 
-        if (host != NULL) {
+        /* A replica that is still joining or is leaving has an outdated member list. */
+        if (host != NULL && atomic_load(&node->expected[status.id])) {
             kl_group_status(kl_host_uv_group(host), &status);
         }
         for (size_t i = 0; i < known; i++) {
             const struct kl_node_info *info = &node->infos[i];
 
             if ((info->marks & KL_NODE_STANDBY) == 0 &&
-                node->view.votes(node, node->groups[g], info->node_id)) {
+                node->view.votes(node, layout->groups[g], info->node_id)) {
                 seats[seats_n++] = (struct kl_seat){
                     .node_id = info->node_id,
                     .may_lead = !info->witness && (info->marks & KL_NODE_DRAINED) == 0,

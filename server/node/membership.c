@@ -1,7 +1,7 @@
 /* Implements the membership rules that membership.h describes. */
 #include "server/node/membership.h"
 
-#include "server/config/topology.h"
+#include "server/core/level.h"
 
 #include <raft.h>
 #include <stdio.h>
@@ -14,35 +14,6 @@ enum {
     /* A member that lags by at most this many log entries counts as caught up. */
     CATCH_UP_ENTRIES = 256
 };
-
-/* ---- adding a node ---- */
-
-enum kl_status kl_may_add(const struct kl_config *config, const char *region, bool witness,
-                          char *why, size_t why_len)
-{
-    const char *homes[KL_REGIONS_MAX];
-    const size_t homes_n = kl_topology_locations(config, homes);
-    bool known = false;
-    bool home = false;
-
-    for (size_t i = 0; i < config->regions_n; i++) {
-        known = known || strcmp(config->regions[i].name, region) == 0;
-    }
-    for (size_t i = 0; i < homes_n; i++) {
-        home = home || strcmp(homes[i], region) == 0;
-    }
-    if (!known) {
-        (void)snprintf(why, why_len, "the region must be a region of the configuration");
-        return KL_INVALID_ARGUMENT;
-    }
-    if (home == witness) {
-        (void)snprintf(why, why_len, "region %s is %sa home of vaults, so %s", region,
-                       home ? "" : "not ",
-                       home ? "a witness cannot be added to it" : "it accepts witnesses only");
-        return KL_INVALID_ARGUMENT;
-    }
-    return KL_OK;
-}
 
 /* ---- matching a data directory to a node id ---- */
 
@@ -190,6 +161,97 @@ bool kl_next_change(const struct kl_group_status *status, const struct kl_heard 
     }
     *change = KL_MEMBER_VOTER;
     return m->role == RAFT_STANDBY && !p->standby && m->match_index != 0 && is_close(status, m);
+}
+
+/* Returns true if a connected node should vote in the group, but does not yet. */
+static bool awaits_voter(const struct kl_group_status *status, const struct kl_heard *heard,
+                         const struct kl_place *places, size_t n)
+{
+    for (const struct kl_place *p = places; p < places + n; p++) {
+        const struct kl_group_member *m = find(status, p->node_id);
+
+        if (p->member && !p->standby && is_heard(heard, p->node_id) &&
+            (m == NULL || m->role != RAFT_VOTER)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const struct kl_place *kl_next_group_change(const struct kl_group_status *status,
+                                            const struct kl_heard *heard,
+                                            const struct kl_place *places, size_t n,
+                                            enum kl_member_change *change, const char **address)
+{
+    enum order { DROP, REPLICATE, PROMOTE, LEAVE, NOTHING };
+    enum order best = awaits_voter(status, heard, places, n) ? LEAVE : NOTHING;
+    const struct kl_place *chosen = NULL;
+
+    for (const struct kl_place *p = places; p < places + n; p++) {
+        enum kl_member_change what;
+        const char *where;
+        enum order order;
+
+        if (!kl_next_change(status, heard, p, &what, &where)) {
+            continue;
+        }
+        if (what == KL_MEMBER_REMOVE) {
+            order = p->leaves && strcmp(where, p->address) == 0 ? LEAVE : DROP;
+        } else {
+            order = what == KL_MEMBER_VOTER ? PROMOTE : REPLICATE;
+        }
+        if (order < best) {
+            best = order;
+            chosen = p;
+            *change = what;
+            *address = where;
+        }
+    }
+    return chosen;
+}
+
+/* ---- groups that come and go ---- */
+
+bool kl_group_is_ready(const Kluis__V1__GroupStateResponse *state,
+                       const Kluis__Store__GroupRecord *metadata)
+{
+    return state->level >= kl_level_said(metadata->level) &&
+           state->root_floor >= metadata->root_floor;
+}
+
+bool kl_removal_is_committed(const Kluis__V1__GroupStateResponse *state, uint64_t node_id)
+{
+    bool listed = false;
+
+    for (size_t i = 0; i < state->n_voters; i++) {
+        listed = listed || state->voters[i] == node_id;
+    }
+    for (size_t i = 0; i < state->n_others; i++) {
+        listed = listed || state->others[i] == node_id;
+    }
+    return state->committed && !listed;
+}
+
+bool kl_may_hear(const struct kl_departure *departure, uint64_t last_index,
+                 const Kluis__Peer__Message *message)
+{
+    if (last_index >= departure->index) {
+        return true;
+    }
+    switch (message->body_case) {
+    case KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES:
+        return message->append_entries->term >= departure->term;
+    case KLUIS__PEER__MESSAGE__BODY_INSTALL_SNAPSHOT:
+        return message->install_snapshot->term >= departure->term;
+    case KLUIS__PEER__MESSAGE__BODY_CONFIRM:
+        return message->confirm->term >= departure->term;
+    case KLUIS__PEER__MESSAGE__BODY_REQUEST_VOTE:
+    case KLUIS__PEER__MESSAGE__BODY_REQUEST_VOTE_RESULT:
+    case KLUIS__PEER__MESSAGE__BODY_TIMEOUT_NOW:
+        return false;
+    default:
+        return true;
+    }
 }
 
 /* ---- removing and draining nodes ---- */

@@ -10,19 +10,14 @@
 #include "server/handlers/node_view.h"
 #include "server/raft/group/group.h"
 
+#include "peer.pb-c.h"
+
 /* The set of nodes that this node is connected to. The node itself always counts as connected. */
 struct kl_heard {
     uint64_t self;
     uint64_t ids[KL_NODES_KNOWN_MAX];
     size_t n;
 };
-
-/* ---- adding a node ---- */
-
-/* Checks that a node with this region and role may be added. Returns KL_INVALID_ARGUMENT, with the
- * reason in `why`, if it may not. */
-KL_MUST_USE enum kl_status kl_may_add(const struct kl_config *config, const char *region,
-                                      bool witness, char *why, size_t why_len);
 
 /* ---- matching a data directory to a node id ---- */
 
@@ -80,6 +75,8 @@ struct kl_place {
     char address[KL_MEMBER_ADDRESS_LEN];
     bool member;  /* True if the node should be a member of the group. */
     bool standby; /* True if the node should replicate the log but not vote yet. */
+    /* True if `member` is false only because of the topology, and the node stays in the cluster. */
+    bool leaves;
 };
 /* Chooses the leader's next membership change towards `place`. Returns false if no change is needed
  * or safe now.
@@ -89,6 +86,39 @@ struct kl_place {
 bool kl_next_change(const struct kl_group_status *status, const struct kl_heard *heard,
                     const struct kl_place *place, enum kl_member_change *change,
                     const char **address);
+
+/* Chooses the leader's next membership change among the places of all other nodes, and returns the
+ * place that it concerns, or NULL if no change is needed or safe now.
+ * Removed nodes and replaced data directories go first. Then new members start to replicate, and
+ * then they are promoted. A member that `leaves` goes last, when every connected node that should
+ * vote does. */
+const struct kl_place *kl_next_group_change(const struct kl_group_status *status,
+                                            const struct kl_heard *heard,
+                                            const struct kl_place *places, size_t n,
+                                            enum kl_member_change *change, const char **address);
+
+/* ---- groups that come and go ---- */
+
+/* Returns true if a group has the feature level and the root key floor of the metadata group, whose
+ * record is `metadata`. A new group takes no vaults before that. */
+bool kl_group_is_ready(const Kluis__V1__GroupStateResponse *state,
+                       const Kluis__Store__GroupRecord *metadata);
+/* Returns true if the leader's answer proves that the node has left the group. The node may then
+ * shred its replica, provided that the replica's log has not changed since the node asked. */
+bool kl_removal_is_committed(const Kluis__V1__GroupStateResponse *state, uint64_t node_id);
+
+/* The term and commit index of the leader that confirmed a node's removal from a group. The node
+ * stores them before it shreds its replica. */
+struct kl_departure {
+    uint64_t term, index;
+};
+/* Returns true if a replica that was created after such a departure may receive a message.
+ * The new replica has the member address of the old one, but not its log. A node that missed the
+ * removal still counts that address as a voter, and could form a majority of an outdated member
+ * list with it. Until its log is back at the index of the departure, the replica therefore takes no
+ * part in elections and ignores the leaders of earlier terms. */
+bool kl_may_hear(const struct kl_departure *departure, uint64_t last_index,
+                 const Kluis__Peer__Message *message);
 
 /* ---- removing and draining nodes ---- */
 

@@ -11,6 +11,7 @@
 #include "server/node/proxies.h"
 #include "server/node/redeemer.h"
 #include "server/node/tasks/issuers.h"
+#include "server/node/tasks/replicas.h"
 #include "server/runtime/log.h"
 
 #include <sched.h>
@@ -89,6 +90,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     node->view.seal = node->seal_manager == NULL ? NULL : kl_seal_manager_view(node->seal_manager);
     st = st == KL_OK ? kl_rotation_new(node, &node->rotation) : st;
     st = st == KL_OK ? kl_issuers_new(node, &node->issuers) : st;
+    st = st == KL_OK ? kl_replicas_new(node, &node->replicas) : st;
     st = st == KL_OK ? kl_verifier_new(node, &node->verifier) : st;
     st = st == KL_OK ? kl_dispatch_new(&o, &node->dispatch) : st;
     if (st == KL_OK) {
@@ -266,6 +268,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
         st = node->seal_manager == NULL ? KL_OK : kl_seal_manager_start(node->seal_manager);
         st = st == KL_OK ? kl_reconciler_start(node, &node->reconciler) : st;
         st = st == KL_OK ? kl_node_moves_start(node, &node->moves) : st;
+        st = st == KL_OK ? kl_replicas_start(node->replicas) : st;
         st = st == KL_OK ? kl_issuers_start(node->issuers) : st;
         st = st == KL_OK ? kl_verifier_start(node->verifier) : st;
         atomic_store(&node->started, st == KL_OK);
@@ -333,8 +336,8 @@ bool kl_node_is_ready(struct kl_node *node)
 {
     bool ready = atomic_load(&node->unsealed) || node->view.witness;
 
-    for (size_t i = 0; ready && i < node->groups_n; i++) {
-        ready = !kl_node_holds(node, i) || group_served(node, i);
+    for (size_t i = 0; ready && i < KL_GROUPS_MAX; i++) {
+        ready = !atomic_load(&node->expected[i]) || group_served(node, i);
     }
     return ready;
 }
@@ -352,7 +355,7 @@ static void hand_over(struct kl_node *node)
     struct kl_group_status status;
     bool leads = true;
 
-    for (size_t i = 0; i < node->groups_n; i++) {
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[i]);
 
         if (host != NULL && node->view.nodes_n > 1 &&
@@ -362,12 +365,13 @@ static void hand_over(struct kl_node *node)
     }
     for (unsigned waited = 0; leads && waited < HANDOVER_MS; waited += POLL_MS) {
         leads = false;
-        for (size_t i = 0; i < node->groups_n; i++) {
+        for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
             struct kl_host_uv *host = atomic_load(&node->hosts[i]);
 
             if (host != NULL) {
                 kl_group_status(kl_host_uv_group(host), &status);
-                leads = leads || status.leader_id == node->view.node_id || status.leader_id == 0;
+                leads = leads || status.leader_id == node->view.node_id ||
+                        (status.leader_id == 0 && atomic_load(&node->expected[i]));
             }
         }
         if (leads) {
@@ -381,6 +385,7 @@ void kl_node_stop(struct kl_node *node)
     atomic_store(&node->stopping, true);
     kl_verifier_stop(node->verifier);
     kl_node_moves_stop(node->moves);
+    kl_replicas_stop(node->replicas);
     if (node->rpc != NULL && node->view.nodes_n > 1) {
         hand_over(node);
     }
@@ -416,6 +421,7 @@ void kl_node_stop(struct kl_node *node)
     kl_node_clock_free(node->clock);
     kl_net_free(node->net);
     kl_pool_free(node->pool);
+    kl_replicas_free(node->replicas);
     kl_rotation_free(node->rotation);
     kl_node_moves_free(node->moves);
     kl_issuers_free(node->issuers);
@@ -425,6 +431,7 @@ void kl_node_stop(struct kl_node *node)
     kl_hsm_free(node->hsm);
     kl_monitor_free(node->monitor);
     kl_datadir_close(&node->data);
+    kl_node_topology_done(node);
     (void)pthread_mutex_destroy(&node->peers_lock);
     kl_free(node);
 }

@@ -2,6 +2,7 @@
  * changes, damage and fatal errors. */
 #include "server/node/node_parts.h"
 
+#include "server/node/tasks/replicas.h"
 #include "server/runtime/log.h"
 
 #include <stdio.h>
@@ -40,21 +41,16 @@ void kl_node_append_recovery_advice(const struct kl_node *node, char *what, size
 static void on_changed(void *ctx, uint16_t group)
 {
     struct kl_node *node = ctx;
+    struct kl_host_uv *host = kl_node_host(node, group);
     struct kl_group_status status;
 
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
-
-        if (node->groups[i] != group || host == NULL ||
-            kl_group_leader(kl_host_uv_group(host)) == node->leaders[i]) {
-            continue;
-        }
-        kl_group_status(kl_host_uv_group(host), &status);
-        node->leaders[i] = status.leader_id;
-        kl_log(KL_LOG_INFO, "node", "the group has a new leader group=%u node=%llu term=%llu",
-               (unsigned)group, (unsigned long long)status.leader_id,
-               (unsigned long long)status.term);
+    if (host == NULL || kl_group_leader(kl_host_uv_group(host)) == node->leaders[group]) {
+        return;
     }
+    kl_group_status(kl_host_uv_group(host), &status);
+    node->leaders[group] = status.leader_id;
+    kl_log(KL_LOG_INFO, "node", "the group has a new leader group=%u node=%llu term=%llu",
+           (unsigned)group, (unsigned long long)status.leader_id, (unsigned long long)status.term);
 }
 
 static void on_damaged(void *ctx, uint16_t group, enum kl_status status, const char *why)
@@ -83,6 +79,7 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
                                         [KL_NODE_PAIR] = KL_DISTANCE_PAIR,
                                         [KL_NODE_WITNESS] = KL_DISTANCE_WITNESS};
     struct kl_node *node = ctx;
+    const struct kl_topology *t = kl_node_topology(node);
     int i = kl_node_position(node, node_id);
 
     if (node_id == node->view.node_id ? kl_node_cannot_serve(node)
@@ -95,25 +92,31 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
     if (i >= 0 && (node->infos[i].marks & (KL_NODE_DRAINED | KL_NODE_REMOVED)) != 0) {
         return KL_DISTANCE_DRAINED;
     }
-    return i < 0
-               ? KL_DISTANCE_PAIR
-               : distances[kl_topology_distance(&node->config, group, node->config.nodes[i].region,
-                                                node->config.nodes[i].witness)];
+    if (i < 0) {
+        return KL_DISTANCE_PAIR;
+    }
+    /* A leader cannot remove itself, so one that the topology no longer wants hands over at once.
+     * A guest does not, because after a restore it may be the only member that can serve. */
+    if (node_id == node->view.node_id && t->revision != 0 && !atomic_load(&node->guest[group]) &&
+        !node->view.votes(node, group, node_id)) {
+        return KL_DISTANCE_DRAINED;
+    }
+    return distances[kl_topology_distance_of(t, group, node->infos[i].region,
+                                             node->infos[i].witness)];
 }
 
 /* ---- opening and closing ---- */
 
-static enum kl_status open_group(struct kl_node *node, size_t i, char *err, size_t err_len)
+enum kl_status kl_node_start_group(struct kl_node *node, uint16_t group,
+                                   const struct kl_member *voters, size_t voters_n,
+                                   struct kl_host_uv **out, char *err, size_t err_len)
 {
     const struct kl_config *c = &node->config;
-    char names[KL_NODES_MAX][16];
-    struct kl_member voters[KL_NODES_MAX];
-    struct kl_host_uv *host = NULL;
     char dir[PATH_LEN];
-    char address[16];
-    struct kl_host_uv_options o = {
-        .group = node->groups[i],
-        .node_id = kl_config_self(c)->id,
+    char address[KL_MEMBER_ADDRESS_LEN];
+    const struct kl_host_uv_options o = {
+        .group = group,
+        .node_id = node->view.node_id,
         .address = address,
         .dir = dir,
         .election_timeout_ms = c->election_timeout_ms,
@@ -121,9 +124,8 @@ static enum kl_status open_group(struct kl_node *node, size_t i, char *err, size
         .shred_within_ms = c->shred_within_ms,
         .distance = node_distance,
         .cache_bytes = c->cache_bytes,
-        /* Bootstrap a group only on the first start of a new cluster. A group that a later
-         * configuration assigns to this node is replicated to it from the other nodes. */
-        .bootstrap = node->data.initial && !node->data.opened[0] ? voters : NULL,
+        .bootstrap = voters,
+        .bootstrap_n = voters_n,
         .clock = kl_node_clock_agreed(node->clock),
         .peers = &node->peers,
         .ctx = node,
@@ -131,79 +133,106 @@ static enum kl_status open_group(struct kl_node *node, size_t i, char *err, size
         .changed = on_changed,
         .damaged = on_damaged,
     };
-    enum kl_status st =
-        kl_datadir_group_check(c->data_dir, &node->data, node->groups[i], err, err_len);
+    enum kl_status st = kl_datadir_group_check(c->data_dir, &node->data, group, err, err_len);
 
     if (st != KL_OK) {
         return st;
     }
-    st = kl_datadir_group(c->data_dir, node->groups[i], dir, sizeof dir);
+    st = kl_datadir_group(c->data_dir, group, dir, sizeof dir);
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "%s: cannot create the directory of group %u", c->data_dir,
-                       (unsigned)node->groups[i]);
+                       (unsigned)group);
         return st;
     }
-    (void)snprintf(address, sizeof address, "%llu", (unsigned long long)o.node_id);
-    for (size_t k = 0; k < c->nodes_n; k++) {
-        size_t n = o.bootstrap_n;
+    kl_member_address(o.node_id, 0, address);
+    return kl_host_uv_start(&o, out, err, err_len);
+}
 
-        if (node->view.votes(node, o.group, c->nodes[k].id)) {
-            (void)snprintf(names[n], sizeof names[n], "%llu", (unsigned long long)c->nodes[k].id);
-            voters[n] = (struct kl_member){c->nodes[k].id, names[n]};
-            o.bootstrap_n++;
+void kl_node_publish_group(struct kl_node *node, uint16_t group, struct kl_host_uv *host)
+{
+    const size_t n = node->view.nodes_n;
+
+    (void)pthread_mutex_lock(&node->peers_lock);
+    for (size_t i = 0; i < n; i++) {
+        node->seen[i].admitted[group] = false;
+    }
+    (void)pthread_mutex_unlock(&node->peers_lock);
+    atomic_store(&node->guest[group], node->data.guest[group]);
+    kl_verifier_restore(node->verifier, group, kl_host_uv_group(host));
+    atomic_store(&node->hosts[group], host);
+    for (size_t i = 0; i < n; i++) {
+        if (kl_peers_connected(node->peers, node->infos[i].node_id)) {
+            /* This peer connected before the group was open, so the group missed the event. */
+            kl_host_uv_peer(host, node->infos[i].node_id, true);
         }
     }
-    st = kl_host_uv_start(&o, &host, err, err_len);
+}
+
+static enum kl_status open_at_start(struct kl_node *node, uint16_t group, char *err, size_t err_len)
+{
+    const struct kl_config *c = &node->config;
+    /* The groups of the configuration are bootstrapped only on the first start of a new cluster. A
+     * group that is assigned to this node later is replicated to it from the other nodes. */
+    const bool first = node->data.initial && !node->data.opened[0] && !kl_node_adopted(node);
+    char names[KL_NODES_MAX][KL_MEMBER_ADDRESS_LEN];
+    struct kl_member voters[KL_NODES_MAX];
+    struct kl_host_uv *host = NULL;
+    size_t n = 0;
+    enum kl_status st;
+
+    for (size_t k = 0; k < c->nodes_n; k++) {
+        if (node->view.votes(node, group, c->nodes[k].id)) {
+            kl_member_address(c->nodes[k].id, 0, names[n]);
+            voters[n] = (struct kl_member){c->nodes[k].id, names[n]};
+            n++;
+        }
+    }
+    st = kl_node_start_group(node, group, first ? voters : NULL, n, &host, err, err_len);
     if (st == KL_OK) {
-        kl_verifier_restore(node->verifier, i, kl_host_uv_group(host));
-        atomic_store(&node->hosts[i], host);
+        kl_node_publish_group(node, group, host);
     }
     return st;
 }
 
+/* Opens the metadata group first, because its replica may hold the topology. With a stored
+ * topology, only existing replicas are opened here, and tasks/replicas.c creates the others. */
 enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code, char *err,
                                    size_t err_len)
 {
-    uint16_t held[KL_GROUPS_MAX];
-    size_t held_n = 0;
-    enum kl_status noted;
+    uint16_t held[KL_GROUPS_MAX] = {0};
+    size_t held_n = 1;
+    const struct kl_topology *t;
+    enum kl_status st = kl_replicas_load(node->replicas, err, err_len);
 
-    for (size_t i = 0; i < node->groups_n; i++) {
-        enum kl_status st;
+    st = st == KL_OK ? open_at_start(node, 0, err, err_len) : st;
+    atomic_store(&node->expected[0], true);
+    t = kl_node_read_layout(node)->topology;
+    for (uint16_t id = 1; st == KL_OK && id < KL_GROUPS_MAX; id++) {
+        const bool holds = node->view.votes(node, id, node->view.node_id) || node->data.guest[id];
 
-        if (!kl_node_holds(node, i)) {
-            continue;
-        }
-        held[held_n++] = node->groups[i];
-        st = open_group(node, i, err, err_len);
-
-        if (st != KL_OK) {
-            *exit_code = st == KL_CORRUPT ? KL_EXIT_CORRUPT : KL_EXIT_FATAL;
-            if (st == KL_CORRUPT) {
-                kl_node_append_recovery_advice(node, err, err_len);
-            }
-            return st;
+        if (kl_topology_shard(t, id) != NULL &&
+            (t->revision == 0 ? holds : node->data.opened[id])) {
+            st = open_at_start(node, id, err, err_len);
+            held[held_n++] = id;
+            atomic_store(&node->expected[id], holds && kl_topology_is_active(t, id));
         }
     }
-    atomic_store(&node->newborn, node->data.initial && !node->data.opened[0]);
-    noted = kl_datadir_note_groups(node->config.data_dir, &node->data, held, held_n, err, err_len);
-    if (noted != KL_OK) {
-        *exit_code = KL_EXIT_FATAL;
-        return noted;
+    if (st == KL_CORRUPT) {
+        kl_node_append_recovery_advice(node, err, err_len);
     }
-    for (size_t i = 0; i < node->config.nodes_n; i++) {
-        if (kl_peers_connected(node->peers, node->config.nodes[i].id)) {
-            /* This peer connected before the groups were open, so they missed
-             * the event. */
-            kl_node_tell_groups(node, node->config.nodes[i].id, true);
-        }
+    if (st == KL_OK) {
+        atomic_store(&node->newborn, node->data.initial && !node->data.opened[0]);
+        st = kl_datadir_note_groups(node->config.data_dir, &node->data, held, held_n, err, err_len);
     }
-    return KL_OK;
+    if (st != KL_OK) {
+        *exit_code = st == KL_CORRUPT ? KL_EXIT_CORRUPT : KL_EXIT_FATAL;
+    }
+    return st;
 }
 
 void kl_node_close_groups(struct kl_node *node)
 {
-    for (size_t i = 0; i < node->groups_n; i++) {
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_exchange(&node->hosts[i], NULL);
 
         if (host != NULL) {

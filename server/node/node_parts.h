@@ -25,6 +25,7 @@
 #include "server/retention/scheduler.h"
 #include "server/rpc/dispatch.h"
 #include "server/rpc/transport/rpc_server.h"
+#include "server/topology/topology.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -44,17 +45,29 @@ struct kl_peer_seen {
     /* Monotonic time of that rejection; 0 if there was none or the directory has since been
      * accepted. */
     uint64_t refused_us;
-    /* Indexed like kl_node.groups[]: true once the group's member list contains this generation.
+    /* Indexed by group id: true once the group's member list contains this generation.
      * Until then the peer's votes and acknowledgements are ignored in that group, because a voter
      * that lost its disk has forgotten its earlier ones. Its other messages are delivered, so other
      * nodes' votes can still make it leader. */
     bool admitted[KL_GROUPS_MAX];
 };
 
+/* One revision of the topology, with the lists that its layout points to. Readers take no lock, so
+ * a revision stays allocated until the node stops. */
+struct kl_node_revision {
+    struct kl_node_layout layout;
+    struct kl_topology topology;
+    uint16_t groups[KL_GROUPS_MAX];
+    uint16_t all[KL_GROUPS_MAX];
+    const char *locations[KL_REGIONS_MAX];
+    struct kl_node_revision *older;
+};
+
 struct kl_issuers;
 struct kl_monitor;
 struct kl_reconciler;
 struct kl_redeemer;
+struct kl_replicas;
 
 struct kl_node {
     struct kl_config config;
@@ -104,18 +117,24 @@ struct kl_node {
     struct kl_node_moves *moves;
     struct kl_verifier *verifier;
     struct kl_node_view view;
-    struct kl_node_layout layout;
     /* The known nodes (view.nodes_n entries): first those in the configuration, then those learned
      * from the metadata group. The reconciler thread appends to this array and to config.nodes[],
      * but leaves config.nodes_n unchanged. */
     struct kl_node_info infos[KL_NODES_KNOWN_MAX];
-    const char *locations[KL_REGIONS_MAX];
-    /* The ids of all groups in the cluster. The first is the metadata group. */
-    uint16_t groups[KL_GROUPS_MAX];
-    size_t groups_n;
-    /* The running replicas, indexed like groups[]. NULL if the group is not open or this node does
-     * not host it. */
+    struct kl_node_revision configured;          /* The topology of the configuration. */
+    _Atomic(struct kl_node_revision *) revision; /* The newest topology that this node knows. */
+    atomic_ullong topology_index;  /* The metadata group's applied index when it was last read. */
+    pthread_mutex_t topology_lock; /* Serialises changes of the two members above. */
+    struct kl_replicas *replicas;
+    /* The running replicas. This array, like every array of KL_GROUPS_MAX elements, is indexed by
+     * group id. An entry is NULL if this node does not host the group. A host that is taken out of
+     * the array stays allocated until the node stops. */
     _Atomic(struct kl_host_uv *) hosts[KL_GROUPS_MAX];
+    /* True if the node's readiness and health depend on its replica. A replica that is added while
+     * the node runs counts only once it votes, so that a new pairing takes no node out of service. */
+    atomic_bool expected[KL_GROUPS_MAX];
+    /* A copy of data.guest for other threads; `data` belongs to tasks/replicas.c after start-up. */
+    atomic_bool guest[KL_GROUPS_MAX];
     /* The leader that was last logged for each group. Only that group's thread uses its entry. */
     uint64_t leaders[KL_GROUPS_MAX];
     pthread_mutex_t peers_lock;
@@ -150,7 +169,7 @@ struct kl_node {
     atomic_bool newborn;
     atomic_bool started; /* True once the groups are open and the background threads run. */
     atomic_bool stopping;
-    /* Indexed like groups[]: the group's shredded_ms as last seen by the reconciler. The next
+    /* Each group's shredded_ms as last seen by the reconciler. The next
      * member is the monotonic time of the last progress. */
     uint64_t shredded_ms[KL_GROUPS_MAX];
     atomic_ullong shredded_us[KL_GROUPS_MAX];
@@ -182,30 +201,48 @@ void kl_node_maintain_signing_keys(struct kl_node *node, const struct kl_view *m
 /* Reports the use of an HSM key to the leader of its group, without waiting for the answer. A
  * callback of struct kl_node_view; thread-safe. */
 void kl_node_key_used(void *ctx, const Kluis__V1__KeyUsedRequest *request);
-/* Creates the vault reconciler and the lifetime-action runner of one group. Both send their calls
- * through kl_node_call_leader(). */
-KL_MUST_USE enum kl_status
-kl_node_vault_reconciler_new(struct kl_node *node, uint16_t group, struct kl_vault_reconciler **out,
-                             struct kl_lifetime_runner **lifetime_runner);
 /* Reads the generation of this node's data directory from the metadata group, for use in
  * handshakes. */
 void kl_node_note_own(struct kl_node *node);
-/* Returns true if this node hosts a replica of groups[i], as a voter or as a guest after a
- * restore. */
-bool kl_node_holds(const struct kl_node *node, size_t i);
 /* Returns the index of a node id in infos[] and config.nodes[], or -1 if the node is unknown. */
 int kl_node_position(const struct kl_node *node, uint64_t node_id);
 
 /* ---- node_view.c ---- */
 
-/* Fills in node->view and the tables of groups and nodes from node->config. */
+/* Fills in node->view, the table of nodes and the first topology from node->config. */
 void kl_node_init_view(struct kl_node *node);
+
+/* ---- node_topology.c ---- */
+
+void kl_node_topology_init(struct kl_node *node);
+void kl_node_topology_done(struct kl_node *node);
+/* Returns the newest topology that the node has read. It is valid until the node stops. Thread-safe;
+ * never blocks. */
+const struct kl_topology *kl_node_topology(const struct kl_node *node);
+/* Returns true if that topology comes from the metadata group, and not from the configuration. */
+bool kl_node_adopted(const struct kl_node *node);
+/* Reads the topology again if the local metadata replica has changed, and returns its layout. A
+ * callback of struct kl_node_view; thread-safe. */
+const struct kl_node_layout *kl_node_read_layout(void *ctx);
+/* Returns true if the local metadata replica has caught up with a leader at least once since this
+ * process started. Until then it may lack the stored topology. Thread-safe. */
+bool kl_node_has_caught_up(struct kl_node *node);
+/* Sends Internal/GroupState to a group's leader, like kl_node_call_leader(). */
+KL_MUST_USE enum kl_status kl_node_ask_group(struct kl_node *node, uint16_t group,
+                                             kl_vault_reconciler_reply_fn done, void *arg);
 
 /* ---- node_groups.c ---- */
 
-/* Opens every group that this node hosts. On failure, sets *exit_code and writes a message to err. */
+/* Opens the replicas that the node starts with. On failure, sets *exit_code and writes a message to
+ * err. */
 KL_MUST_USE enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code,
                                                char *err, size_t err_len);
+/* Starts a replica, which receives no messages until kl_node_publish_group(). If `voters` is not
+ * NULL, an empty log is bootstrapped with them. */
+KL_MUST_USE enum kl_status kl_node_start_group(struct kl_node *node, uint16_t group,
+                                               const struct kl_member *voters, size_t voters_n,
+                                               struct kl_host_uv **out, char *err, size_t err_len);
+void kl_node_publish_group(struct kl_node *node, uint16_t group, struct kl_host_uv *host);
 /* Stops and closes every open group. */
 void kl_node_close_groups(struct kl_node *node);
 /* Appends recovery instructions for a damaged data directory to the error message in `what`. */

@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "server/config/settings.h"
+#include "server/node/tasks/replicas.h"
 #include "server/raft/libraft/message.h"
 #include "server/runtime/log.h"
 
@@ -169,8 +170,9 @@ static enum kl_status on_check_uuid(void *ctx, uint64_t id, const uint8_t uuid[K
 
 /* Returns true if the peer's votes and acknowledgements count in the group: its data directory is
  * the original one, or the local member list contains its generation. */
-static bool admitted(struct kl_node *node, uint64_t id, size_t group_at)
+static bool admitted(struct kl_node *node, uint64_t id, struct kl_group *group)
 {
+    const uint16_t group_id = kl_group_id(group);
     int at = kl_node_position(node, id);
     struct kl_group_status status;
     uint64_t generation;
@@ -181,17 +183,17 @@ static bool admitted(struct kl_node *node, uint64_t id, size_t group_at)
     }
     (void)pthread_mutex_lock(&node->peers_lock);
     generation = node->seen[at].generation;
-    yes = generation == 0 || node->seen[at].admitted[group_at];
+    yes = generation == 0 || node->seen[at].admitted[group_id];
     (void)pthread_mutex_unlock(&node->peers_lock);
     if (yes) {
         return true;
     }
-    kl_group_status(kl_host_uv_group(atomic_load(&node->hosts[group_at])), &status);
+    kl_group_status(group, &status);
     if (!kl_may_vote(&status, id, generation)) {
         return false;
     }
     (void)pthread_mutex_lock(&node->peers_lock);
-    node->seen[at].admitted[group_at] = node->seen[at].generation == generation;
+    node->seen[at].admitted[group_id] = node->seen[at].generation == generation;
     (void)pthread_mutex_unlock(&node->peers_lock);
     return true;
 }
@@ -236,6 +238,7 @@ static void hear_sealed(struct kl_node *node, uint64_t from, struct kl_bytes pac
 static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes message)
 {
     struct kl_node *node = ctx;
+    struct kl_host_uv *host = kl_node_host(node, group);
 
     if (!is_heard(node, from)) {
         return;
@@ -248,13 +251,10 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
         kl_node_clock_receive(node->clock, from, message);
         return;
     }
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
-
-        if (node->groups[i] == group && host != NULL &&
-            (!kl_message_is_counted(message) || admitted(node, from, i))) {
-            kl_host_uv_receive(host, from, message);
-        }
+    if (host != NULL &&
+        (!kl_message_is_counted(message) || admitted(node, from, kl_host_uv_group(host))) &&
+        kl_replicas_may_hear(node->replicas, kl_host_uv_group(host), message)) {
+        kl_host_uv_receive(host, from, message);
     }
 }
 
@@ -270,7 +270,7 @@ static void on_request(void *ctx, uint64_t from, struct kl_conn *conn, uint32_t 
 
 void kl_node_tell_groups(struct kl_node *node, uint64_t id, bool connected)
 {
-    for (size_t i = 0; i < node->groups_n; i++) {
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[i]);
 
         if (host != NULL) {
@@ -400,7 +400,7 @@ static uint64_t on_progress(void *ctx)
     struct kl_group_status status;
     uint64_t sum = 0;
 
-    for (size_t i = 0; i < node->groups_n; i++) {
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[i]);
 
         if (host != NULL) {

@@ -4,15 +4,11 @@
 
 #include "server/crypto/pkey/cache.h"
 #include "server/node/level.h"
+#include "server/node/tasks/reconciler_parts.h"
 
 struct kl_host_uv *kl_node_host(struct kl_node *node, uint16_t group)
 {
-    for (size_t i = 0; i < node->groups_n; i++) {
-        if (node->groups[i] == group) {
-            return atomic_load(&node->hosts[i]);
-        }
-    }
-    return NULL;
+    return group < KL_GROUPS_MAX ? atomic_load(&node->hosts[group]) : NULL;
 }
 
 bool kl_node_cannot_serve(struct kl_node *node)
@@ -37,52 +33,55 @@ int kl_node_position(const struct kl_node *node, uint64_t node_id)
 
 /* ---- callbacks of struct kl_node_view ---- */
 
-static const struct kl_node_layout *view_layout(void *ctx)
-{
-    const struct kl_node *node = ctx;
-
-    return &node->layout;
-}
-
-static struct kl_group *view_group(void *ctx, uint16_t id)
-{
-    struct kl_host_uv *host = kl_node_host(ctx, id);
-
-    return host == NULL ? NULL : kl_host_uv_group(host);
-}
-
 static bool view_votes(void *ctx, uint16_t group, uint64_t node_id)
 {
     const struct kl_node *node = ctx;
     int i = kl_node_position(node, node_id);
 
     return i >= 0 && (node->infos[i].marks & KL_NODE_REMOVED) == 0 &&
-           kl_topology_votes(&node->config, group, node->config.nodes[i].region,
+           kl_topology_wants(kl_node_topology(node), group, node->config.nodes[i].region,
                              node->config.nodes[i].witness);
 }
 
-bool kl_node_holds(const struct kl_node *node, size_t i)
+/* Hides a replica that is leaving its group and no longer hears a leader, so that calls go to the
+ * group's members. */
+static struct kl_group *view_group(void *ctx, uint16_t id)
 {
-    return view_votes((void *)(uintptr_t)node, node->groups[i], node->view.node_id) ||
-           node->data.guest[node->groups[i]];
+    struct kl_node *node = ctx;
+    struct kl_host_uv *host = kl_node_host(node, id);
+    struct kl_group *group = host == NULL ? NULL : kl_host_uv_group(host);
+
+    return group != NULL && id != 0 && kl_group_leader(group) == 0 && kl_node_adopted(node) &&
+                   !view_votes(node, id, node->view.node_id)
+               ? NULL
+               : group;
 }
 
 static uint16_t view_place(void *ctx, const char *location, const uint8_t vault_id[KL_ID_LEN])
 {
-    const struct kl_node *node = ctx;
-
-    return kl_topology_place(&node->config, location, vault_id);
+    return kl_topology_choose_group(kl_node_read_layout(ctx)->topology, location, vault_id);
 }
 
 static struct kl_placement view_placement(void *ctx, uint16_t group)
 {
-    const struct kl_node *node = ctx;
-    const struct kl_config_region *home = kl_topology_home(&node->config, group);
-    const struct kl_config_region *mirror = kl_topology_mirror(&node->config, group);
+    const struct kl_topology *t = kl_node_read_layout(ctx)->topology;
+    const struct kl_region *home = kl_topology_home_of(t, group);
+    const struct kl_region *mirror = kl_topology_mirror_of(t, group);
 
-    return (struct kl_placement){.home = home->name,
-                                 .geography = home->geography,
+    return (struct kl_placement){.home = home == NULL ? "" : home->name,
+                                 .geography = home == NULL ? "" : home->geography,
                                  .mirror = mirror == NULL ? NULL : mirror->name};
+}
+
+static void view_topology_step(void *ctx, char *text, size_t text_len, unsigned *left)
+{
+    struct kl_node *node = ctx;
+
+    text[0] = 0;
+    *left = 0;
+    if (atomic_load(&node->started)) {
+        kl_topology_driver_step(node->reconciler->topology, text, text_len, left);
+    }
 }
 
 static bool view_connected(void *ctx, uint64_t node_id)
@@ -186,17 +185,10 @@ void kl_node_init_view(struct kl_node *node)
 {
     const struct kl_config *c = &node->config;
 
-    node->groups_n = kl_topology_groups(c, node->groups);
+    kl_node_topology_init(node);
     for (size_t i = 0; i < c->nodes_n; i++) {
         kl_node_describe(node, i);
     }
-    node->layout = (struct kl_node_layout){NULL,
-                                           node->groups,
-                                           node->groups_n,
-                                           node->groups,
-                                           node->groups_n,
-                                           node->locations,
-                                           kl_topology_locations(c, node->locations)};
     node->view = (struct kl_node_view){
         .ctx = node,
         .cluster = c->cluster,
@@ -207,7 +199,8 @@ void kl_node_init_view(struct kl_node *node)
         .witness = kl_config_self(c)->witness,
         .nodes = node->infos,
         .nodes_n = c->nodes_n,
-        .layout = view_layout,
+        .layout = kl_node_read_layout,
+        .topology_step = view_topology_step,
         .started_us = kl_real_clock.mono_us(kl_real_clock.ctx),
         .group = view_group,
         .votes = view_votes,

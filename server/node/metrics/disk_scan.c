@@ -180,7 +180,7 @@ static uint64_t make_round(struct kl_disk_scan *s)
         s->next.disk_bytes = (uint64_t)disk.f_blocks * disk.f_frsize;
         s->next.disk_free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
     }
-    for (size_t i = 0; now_ms != 0 && i < node->groups_n; i++) {
+    for (size_t i = 0; now_ms != 0 && i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[i]);
 
         if (host != NULL &&

@@ -38,7 +38,7 @@ struct kl_findings {
     uint64_t disk_bytes, disk_free_bytes;
     /* When the key that signs access tokens is due for replacement; 0 if there is no such key. */
     uint64_t token_key_ends_ms;
-    struct kl_group_findings groups[KL_GROUPS_MAX]; /* Indexed like kl_node.groups[]. */
+    struct kl_group_findings groups[KL_GROUPS_MAX]; /* Indexed by group id. */
 };
 
 /* Starts the scan thread. The node's groups must stay open until the scanner is freed. Returns

@@ -90,17 +90,18 @@ static void expose_metric(struct kl_exposition *e, const struct metric *f,
     }
 }
 
-/* Reports the leader of every group, as 0 for groups that this node does not host. Otherwise no
+/* Reports the leader of every active group, as 0 for groups that this node does not host. Otherwise no
  * series would remain to alert on when all nodes that host a group are down. */
-static void expose_leaders(struct kl_exposition *e, struct kl_node *node)
+static void expose_leaders(struct kl_exposition *e, struct kl_node *node,
+                           const struct kl_node_layout *layout)
 {
     kl_expose_family(e, "kluis_raft_leader_id",
                      "Node id of the group's leader; 0 when no leader is known.");
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
+    for (size_t i = 0; i < layout->groups_n; i++) {
+        struct kl_host_uv *host = kl_node_host(node, layout->groups[i]);
         char label[8];
 
-        (void)snprintf(label, sizeof label, "%u", (unsigned)node->groups[i]);
+        (void)snprintf(label, sizeof label, "%u", (unsigned)layout->groups[i]);
         kl_expose_sample(e, KL_LABELS("group", label),
                          host == NULL ? 0 : (double)kl_group_leader(kl_host_uv_group(host)));
     }
@@ -169,24 +170,25 @@ static uint64_t ms_since(uint64_t at_us)
     return (kl_real_clock.mono_us(kl_real_clock.ctx) - at_us) / 1000;
 }
 
-static size_t copy_replicas(struct kl_node *node, const struct kl_findings *found,
-                            struct replica *out)
+static size_t copy_replicas(struct kl_node *node, const struct kl_node_layout *layout,
+                            const struct kl_findings *found, struct replica *out)
 {
     size_t n = 0;
 
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
+    for (size_t i = 0; i < layout->all_n; i++) {
+        const uint16_t id = layout->all[i];
+        struct kl_host_uv *host = kl_node_host(node, id);
 
         if (host != NULL) {
             struct replica *r = &out[n++];
 
             r->group = kl_host_uv_group(host);
-            (void)snprintf(r->label, sizeof r->label, "%u", (unsigned)node->groups[i]);
+            (void)snprintf(r->label, sizeof r->label, "%u", (unsigned)id);
             kl_group_status(r->group, &r->status);
-            r->found = found->groups[i];
+            r->found = found->groups[id];
             r->leads = r->status.leader_id == node->view.node_id;
             r->queued = kl_group_queued(r->group);
-            kl_verifier_findings(node->verifier, i, &r->verified);
+            kl_verifier_findings(node->verifier, id, &r->verified);
             r->compared_ms = ms_since(r->verified.compared_us);
             r->tables_ms = ms_since(r->verified.tables_us);
         }
@@ -197,15 +199,17 @@ static size_t copy_replicas(struct kl_node *node, const struct kl_findings *foun
 void kl_expose_groups(struct kl_exposition *e, struct kl_node *node,
                       const struct kl_findings *found)
 {
-    struct replica *replicas = kl_calloc(node->groups_n, sizeof *replicas);
+    const struct kl_node_revision *revision = atomic_load(&node->revision);
+    const struct kl_node_layout *layout = &revision->layout;
+    struct replica *replicas = kl_calloc(layout->all_n, sizeof *replicas);
     size_t n;
 
     if (replicas == NULL) {
         e->status = KL_NO_MEMORY;
         return;
     }
-    n = copy_replicas(node, found, replicas);
-    expose_leaders(e, node);
+    n = copy_replicas(node, layout, found, replicas);
+    expose_leaders(e, node, layout);
     expose_differing(e, node, replicas, n);
     for (size_t i = 0; i < sizeof metrics / sizeof metrics[0]; i++) {
         expose_metric(e, &metrics[i], replicas, n);

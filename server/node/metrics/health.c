@@ -21,7 +21,7 @@ enum {
 
 /* The state of one group in which this node should vote, as input for a health check. */
 struct replica {
-    size_t at;              /* The position in kl_node.groups[]. */
+    uint16_t id;
     struct kl_group *group; /* NULL if the group is not open, in which case `status` is not set. */
     struct kl_group_status status;
 };
@@ -194,7 +194,7 @@ static bool withholds(struct check *c)
  * Calls to other groups can be served by other replicas. */
 static bool metadata_is_quarantined(struct check *c)
 {
-    return c->replica->at == 0 && kl_group_quarantined(c->replica->group);
+    return c->replica->id == 0 && kl_group_quarantined(c->replica->group);
 }
 
 /* Returns true if the last replica comparison gave any node this verdict, and lists those nodes in
@@ -203,7 +203,7 @@ static bool has_verdict(struct check *c, enum kl_replica_verdict verdict)
 {
     struct kl_verified found;
 
-    kl_verifier_findings(c->node->verifier, c->replica->at, &found);
+    kl_verifier_findings(c->node->verifier, c->replica->id, &found);
     for (size_t i = 0; i < found.differing_n; i++) {
         const int at = kl_node_position(c->node, found.differing[i].node_id);
         const size_t used = strlen(c->detail);
@@ -251,7 +251,7 @@ static bool does_not_vote(struct check *c)
 static bool shredding_is_blocked(struct check *c)
 {
     const uint64_t within_us = (uint64_t)c->node->config.shred_within_ms * 1000;
-    const uint64_t since_us = atomic_load(&c->node->shredded_us[c->replica->at]);
+    const uint64_t since_us = atomic_load(&c->node->shredded_us[c->replica->id]);
     const uint64_t waited_us = since_us == 0 ? 0 : now_us() - since_us;
     const char *why = kl_group_pins(c->replica->group) != 0
                           ? "a running backup still reads the purged data"
@@ -267,7 +267,7 @@ static bool has_resurrected(struct check *c)
 {
     struct kl_verified found;
 
-    kl_verifier_findings(c->node->verifier, c->replica->at, &found);
+    kl_verifier_findings(c->node->verifier, c->replica->id, &found);
     return found.resurrected != 0;
 }
 
@@ -376,15 +376,16 @@ static void check_groups(struct kl_node *node, const struct kind *kind, struct k
 {
     struct replica r;
 
-    for (r.at = 0; r.at < node->groups_n; r.at++) {
-        const uint16_t id = node->groups[r.at];
-        struct kl_host_uv *host = atomic_load(&node->hosts[r.at]);
-        struct check c = {.node = node, .replica = &r};
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        struct kl_host_uv *host = kl_node_host(node, id);
+        struct check c;
 
-        if (!node->view.votes(node, id, node->view.node_id) ||
+        if (!atomic_load(&node->expected[id]) || !node->view.votes(node, id, node->view.node_id) ||
             (host == NULL && kind->scope == REPLICAS)) {
             continue;
         }
+        c = (struct check){.node = node, .replica = &r};
+        r.id = id;
         r.group = host == NULL ? NULL : kl_host_uv_group(host);
         if (r.group != NULL) {
             kl_group_status(r.group, &r.status);
@@ -421,7 +422,7 @@ void kl_node_problems(void *ctx, kl_problem_fn fn, void *arg)
 
 void kl_node_watch_shredding(struct kl_node *node)
 {
-    for (size_t i = 0; i < node->groups_n; i++) {
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[i]);
         struct kl_group_status status;
         uint64_t applied;

@@ -14,7 +14,7 @@ enum { LASTS_ROUNDS = 20 };
 
 static bool lacks_space(struct kl_node *node)
 {
-    for (size_t i = 0; i < node->groups_n; i++) {
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
         struct kl_host_uv *host = atomic_load(&node->hosts[i]);
         struct kl_group_status status;
 

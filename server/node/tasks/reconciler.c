@@ -50,13 +50,11 @@ static void errand_done(struct kl_proposal *p, enum kl_status status, uint64_t i
 bool kl_reconciler_propose(struct kl_reconciler *s, struct kl_group_work *w,
                            const Kluis__Log__Command *command, kl_group_done_fn done, void *arg)
 {
-    struct kl_host_uv *host = kl_node_host(s->node, w->id);
     struct kl_reconciler_proposal *e = &w->errand;
     size_t size = kluis__log__command__get_packed_size(command);
     uint8_t *out = NULL;
 
-    if (host == NULL || !kl_node_level_allows(s->node, w->id, command) ||
-        atomic_exchange(&e->busy, true)) {
+    if (!kl_node_level_allows(s->node, w->id, command) || atomic_exchange(&e->busy, true)) {
         return false;
     }
     e->p = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = errand_done};
@@ -67,7 +65,7 @@ bool kl_reconciler_propose(struct kl_reconciler *s, struct kl_group_work *w,
         return false;
     }
     (void)kluis__log__command__pack(command, out);
-    if (kl_group_propose(kl_host_uv_group(host), &e->p) != KL_OK) {
+    if (kl_group_propose(kl_host_uv_group(w->host), &e->p) != KL_OK) {
         kl_buf_wipe(&e->p.command);
         atomic_store(&e->busy, false);
         return false;
@@ -77,22 +75,57 @@ bool kl_reconciler_propose(struct kl_reconciler *s, struct kl_group_work *w,
 
 /* ---- initialising a new group and the keyring ---- */
 
+/* Reads the metadata group's record from the local replica. Returns NULL if there is none yet. The
+ * caller frees the record. */
+static Kluis__Store__GroupRecord *metadata_record(struct kl_node *node)
+{
+    struct kl_group *metadata = kl_host_uv_group(kl_node_host(node, 0));
+    Kluis__Store__GroupRecord *record = NULL;
+    struct kl_read read;
+
+    if (kl_group_read_local(metadata, &read) == KL_OK) {
+        if (kl_core_group(&read.view, &record) != KL_OK) {
+            record = NULL;
+        }
+        kl_group_read_local_end(metadata, &read);
+    }
+    return record;
+}
+
+/* Returns the length of a day for a new group, or 0 if it is not known now. A group that is added
+ * later takes the cluster's value, whatever this node's configuration says. */
+static uint64_t day_ms(struct kl_node *node)
+{
+    Kluis__Store__GroupRecord *metadata;
+    uint64_t ms;
+
+    if (!kl_node_adopted(node)) {
+        return node->config.day_ms;
+    }
+    metadata = metadata_record(node);
+    ms = metadata == NULL ? 0 : metadata->day_ms;
+    kl_pb_wipe_free((ProtobufCMessage *)metadata, &kl_pb_allocator);
+    return ms;
+}
+
 static void propose_init(struct kl_reconciler *s, struct kl_group_work *w)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__GroupInit init = KLUIS__LOG__GROUP_INIT__INIT;
     Kluis__Store__GroupRecord record = KLUIS__STORE__GROUP_RECORD__INIT;
     /* The cast drops const because protobuf-c has no const fields; the region is not modified. */
-    struct kl_config_region *home = (void *)(uintptr_t)kl_topology_home(&s->node->config, w->id);
+    struct kl_region *home =
+        (void *)(uintptr_t)kl_topology_home_of(kl_node_topology(s->node), w->id);
     uint8_t id[KL_ID_LEN];
 
-    if (kl_real_entropy.fill(kl_real_entropy.ctx, id, sizeof id) != KL_OK) {
+    record.day_ms = day_ms(s->node);
+    if (home == NULL || record.day_ms == 0 ||
+        kl_real_entropy.fill(kl_real_entropy.ctx, id, sizeof id) != KL_OK) {
         return;
     }
     record.cluster_id = (ProtobufCBinaryData){sizeof id, id};
     record.geography = home->geography;
     record.region = home->name;
-    record.day_ms = s->node->config.day_ms;
     init.group = &record;
     command.op_case = KLUIS__LOG__COMMAND__OP_GROUP_INIT;
     command.group_init = &init;
@@ -103,6 +136,24 @@ static void propose_init(struct kl_reconciler *s, struct kl_group_work *w)
                (unsigned)w->id, (unsigned long long)record.day_ms);
         w->said_new = true;
     }
+}
+
+/* Makes a group that is being created refuse the root keys that the metadata group refuses. A root
+ * key rotation does that for the active groups. */
+static void propose_root_floor(struct kl_reconciler *s, struct kl_group_work *w,
+                               const Kluis__Store__GroupRecord *record)
+{
+    Kluis__Store__GroupRecord *metadata = metadata_record(s->node);
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__Rewrap rewrap = KLUIS__LOG__REWRAP__INIT;
+
+    if (metadata != NULL && metadata->root_floor > record->root_floor) {
+        rewrap.root_floor = metadata->root_floor;
+        command.op_case = KLUIS__LOG__COMMAND__OP_REWRAP;
+        command.rewrap = &rewrap;
+        (void)kl_reconciler_propose(s, w, &command, NULL, NULL);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)metadata, &kl_pb_allocator);
 }
 
 /* Logs once that the keyring could not be created. Creation is retried in every round. */
@@ -159,17 +210,23 @@ static void check_metadata(struct kl_reconciler *s, struct kl_group_work *w,
         kl_registry_fill(s, w, view);
         kl_node_maintain_signing_keys(s->node, view);
     }
+    kl_topology_driver_tick(s->topology, w, view, leads);
     kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
 }
 
 /* Exits if the configuration assigns the group to another region than its stored record. Group ids
  * follow the order of the regions, so after a reordering the group would serve the wrong region's
- * vaults. */
+ * vaults. A stored topology replaces the configuration, and a node that joined cannot know whether
+ * there is one before it has caught up. */
 static void check_region(const struct kl_reconciler *s, const struct kl_group_work *w,
                          const Kluis__Store__GroupRecord *record)
 {
     char why[512];
+    const bool known = s->node->data.initial || kl_node_has_caught_up(s->node);
 
+    if (!known || kl_node_read_layout(s->node)->topology->revision != 0) {
+        return;
+    }
     if (kl_node_check_region(&s->node->config, w->id, record, why, sizeof why) != KL_OK) {
         kl_log(KL_LOG_ERROR, "reconciler", "%s; exiting", why);
         _exit(KL_EXIT_CONFIG);
@@ -201,18 +258,13 @@ static void propose_level(struct kl_reconciler *s, struct kl_group_work *w,
 
 static void reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
 {
-    struct kl_host_uv *host = kl_node_host(s->node, w->id);
+    struct kl_group *group = kl_host_uv_group(w->host);
     Kluis__Store__GroupRecord *record = NULL;
     struct kl_group_status status;
     struct kl_level_command level;
-    struct kl_group *group;
     struct kl_read read;
     enum kl_status st;
 
-    if (host == NULL) {
-        return;
-    }
-    group = kl_host_uv_group(host);
     kl_group_status(group, &status);
     if (kl_group_read_local(group, &read) != KL_OK) {
         return;
@@ -236,6 +288,9 @@ static void reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
         kl_node_level_watch(s->node, &read.view);
         check_metadata(s, w, &read.view, status.ready);
         kl_regions_maintain(s, w, &read.view, status.ready);
+    } else if (st == KL_OK && status.ready &&
+               !kl_topology_is_active(kl_node_topology(s->node), w->id)) {
+        propose_root_floor(s, w, record);
     } else if (st == KL_OK && status.ready && atomic_load(&s->node->unsealed)) {
         kl_rotation_of_vaults(s->node->rotation, w->id, &read.view);
     }
@@ -296,8 +351,8 @@ static void follow_applied(struct kl_reconciler *s)
     uint64_t last_entry_ms = 0;
     uint64_t commands = 0;
 
-    for (size_t i = 0; i < s->groups_n; i++) {
-        struct kl_host_uv *host = kl_node_host(s->node, s->groups[i].id);
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        struct kl_host_uv *host = kl_node_host(s->node, id);
         struct kl_group_status status;
 
         if (host != NULL) {
@@ -372,11 +427,67 @@ static void wait_for_round(struct kl_reconciler *s)
         }
         s->hurry_us = 0;
         (void)pthread_mutex_unlock(&s->lock);
-        for (size_t i = 0; i < s->groups_n; i++) {
-            kl_scheduler_tick(s->groups[i].scheduler);
+        for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
+            if (s->groups[i] != NULL) {
+                kl_scheduler_tick(s->groups[i]->scheduler);
+            }
         }
         (void)pthread_mutex_lock(&s->lock);
     }
+}
+
+static void work_free(struct kl_group_work *w)
+{
+    kl_scheduler_free(w->scheduler);
+    kl_vault_reconciler_free(w->vault_reconciler);
+    kl_lifetime_runner_free(w->lifetime_runner);
+    kl_free(w);
+}
+
+/* Returns NULL if there is no memory. */
+static struct kl_group_work *work_new(struct kl_reconciler *s, uint16_t id, struct kl_host_uv *host)
+{
+    struct kl_node *node = s->node;
+    const struct kl_scheduler_options so = {
+        .group = kl_host_uv_group(host),
+        .clock = kl_node_clock_agreed(node->clock),
+        .held = kl_node_clock_held,
+        .held_ctx = node->clock,
+        .period_ms = node->config.test_cluster ? SCHEDULER_TEST_MS : SCHEDULER_MS,
+        .again = hurry,
+        .again_ctx = s,
+    };
+    const struct kl_vault_reconciler_options vo = {
+        .group = so.group, .clock = so.clock, .ctx = node, .call = kl_node_call_leader};
+    struct kl_group_work *w = kl_calloc(1, sizeof *w);
+
+    if (w == NULL) {
+        return NULL;
+    }
+    w->id = w->members.group = id;
+    w->host = host;
+    w->errand.reconciler = s;
+    if (kl_scheduler_new(&so, &w->scheduler) != KL_OK ||
+        kl_vault_reconciler_new(&vo, &w->vault_reconciler) != KL_OK ||
+        kl_lifetime_runner_new(&vo, &w->lifetime_runner) != KL_OK) {
+        work_free(w);
+        return NULL;
+    }
+    w->older = atomic_load(&s->works);
+    atomic_store(&s->works, w);
+    return w;
+}
+
+/* Returns the work of the group's open replica, and creates it for a new replica. Returns NULL if
+ * the node has no such replica. */
+static struct kl_group_work *work_of(struct kl_reconciler *s, uint16_t id)
+{
+    struct kl_host_uv *host = kl_node_host(s->node, id);
+
+    if (s->groups[id] == NULL || s->groups[id]->host != host) {
+        s->groups[id] = host == NULL ? NULL : work_new(s, id, host);
+    }
+    return s->groups[id];
 }
 
 static void *run(void *arg)
@@ -387,8 +498,12 @@ static void *run(void *arg)
     while (!s->stop) {
         (void)pthread_mutex_unlock(&s->lock);
         follow_applied(s);
-        for (size_t i = 0; i < s->groups_n; i++) {
-            reconcile_group(s, &s->groups[i]);
+        for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+            struct kl_group_work *w = work_of(s, id);
+
+            if (w != NULL) {
+                reconcile_group(s, w);
+            }
         }
         check_isolation(s);
         kl_node_watch_space(s->node);
@@ -400,28 +515,6 @@ static void *run(void *arg)
     }
     (void)pthread_mutex_unlock(&s->lock);
     return NULL;
-}
-
-static enum kl_status open_group_work(struct kl_reconciler *s, struct kl_group_work *w, uint16_t id)
-{
-    struct kl_node *node = s->node;
-    struct kl_scheduler_options so = {
-        .group = kl_host_uv_group(kl_node_host(node, id)),
-        .clock = kl_node_clock_agreed(node->clock),
-        .held = kl_node_clock_held,
-        .held_ctx = node->clock,
-        .period_ms = node->config.test_cluster ? SCHEDULER_TEST_MS : SCHEDULER_MS,
-        .again = hurry,
-        .again_ctx = s,
-    };
-    enum kl_status st;
-
-    w->id = w->members.group = id;
-    w->errand.reconciler = s;
-    st = kl_scheduler_new(&so, &w->scheduler);
-    return st != KL_OK
-               ? st
-               : kl_node_vault_reconciler_new(node, id, &w->vault_reconciler, &w->lifetime_runner);
 }
 
 static enum kl_status open_backups(struct kl_reconciler *s)
@@ -444,7 +537,7 @@ static enum kl_status open_backups(struct kl_reconciler *s)
 enum kl_status kl_reconciler_start(struct kl_node *node, struct kl_reconciler **out)
 {
     struct kl_reconciler *s = kl_calloc(1, sizeof *s);
-    enum kl_status st = KL_OK;
+    enum kl_status st;
 
     if (s == NULL) {
         return KL_NO_MEMORY;
@@ -452,15 +545,7 @@ enum kl_status kl_reconciler_start(struct kl_node *node, struct kl_reconciler **
     s->node = node;
     (void)pthread_mutex_init(&s->lock, NULL);
     kl_node_cond_init(&s->wake);
-    s->groups = kl_calloc(node->groups_n, sizeof *s->groups);
-    if (s->groups == NULL) {
-        st = KL_NO_MEMORY;
-    }
-    for (size_t i = 0; st == KL_OK && i < node->groups_n; i++) {
-        if (kl_node_holds(node, i)) {
-            st = open_group_work(s, &s->groups[s->groups_n++], node->groups[i]);
-        }
-    }
+    st = kl_topology_driver_new(s, &s->topology);
     st = st == KL_OK ? open_backups(s) : st;
     if (st == KL_OK && pthread_create(&s->thread, NULL, run, s) != 0) {
         st = KL_NO_MEMORY;
@@ -498,16 +583,15 @@ void kl_reconciler_free(struct kl_reconciler *s)
     if (s == NULL) {
         return;
     }
-    for (size_t i = 0; s->groups != NULL && i < s->groups_n; i++) {
-        kl_scheduler_free(s->groups[i].scheduler);
-        kl_vault_reconciler_free(s->groups[i].vault_reconciler);
-        kl_lifetime_runner_free(s->groups[i].lifetime_runner);
+    for (struct kl_group_work *w = atomic_load(&s->works), *older; w != NULL; w = older) {
+        older = w->older;
+        work_free(w);
     }
+    kl_topology_driver_free(s->topology);
     kl_backups_stop(s->backups); /* This is needed when the reconciler thread was never started. */
     kl_backups_free(s->backups);
     (void)pthread_mutex_destroy(&s->lock);
     (void)pthread_cond_destroy(&s->wake);
-    kl_free(s->groups);
     kl_free(s);
 }
 
@@ -530,8 +614,8 @@ uint64_t kl_reconciler_purged(const struct kl_reconciler *s)
 {
     uint64_t n = 0;
 
-    for (size_t i = 0; i < s->groups_n; i++) {
-        n += kl_scheduler_purged(s->groups[i].scheduler);
+    for (const struct kl_group_work *w = atomic_load(&s->works); w != NULL; w = w->older) {
+        n += kl_scheduler_purged(w->scheduler);
     }
     return n;
 }

@@ -4,6 +4,7 @@
 
 #include "server/node/node_parts.h"
 #include "server/node/tasks/backups.h"
+#include "server/node/tasks/topology_driver.h"
 
 /* A proposal made by the reconciler. Each group has at most one in progress. */
 struct kl_reconciler_proposal {
@@ -15,8 +16,12 @@ struct kl_reconciler_proposal {
     void *done_arg;
 };
 
+/* The background work for one replica. It stays allocated until the node stops, because its calls
+ * may complete after the replica has closed. */
 struct kl_group_work {
     uint16_t id;
+    struct kl_host_uv *host;
+    struct kl_group_work *older; /* The next entry of the list kl_reconciler.works. */
     struct kl_reconciler_proposal errand;
     struct kl_scheduler *scheduler;
     struct kl_vault_reconciler *vault_reconciler;
@@ -41,8 +46,10 @@ struct kl_reconciler {
     kl_group_done_fn replace_done;
     void *replace_arg;
     struct kl_backups *backups; /* NULL on a witness, which makes no backups. */
-    struct kl_group_work *groups;
-    size_t groups_n;
+    struct kl_topology_driver *topology;
+    _Atomic(struct kl_group_work *) works; /* The work of all open and closed replicas. */
+    /* The work of each open replica, indexed by group id. Only the reconciler thread uses it. */
+    struct kl_group_work *groups[KL_GROUPS_MAX];
     /* Time without any connected peer. Only the reconciler thread uses this and the members
      * below. */
     unsigned alone_ms;

@@ -29,9 +29,8 @@ struct replica {
     /* The member address (node id and generation) of each entry in found.differing[]. */
     char address[KL_NODES_MAX][KL_MEMBER_ADDRESS_LEN];
     uint64_t compare_due_us;
-    /* When the table files are next verified; only the verifier thread uses it. */
-    uint64_t tables_due_us;
-    atomic_bool suspect; /* Set to have the table files verified immediately. */
+    _Atomic uint64_t tables_due_us; /* When the table files are next verified. */
+    atomic_bool suspect;            /* Set to have the table files verified immediately. */
 };
 
 struct kl_verifier {
@@ -44,7 +43,7 @@ struct kl_verifier {
     pthread_mutex_t lock; /* Guards the members below. */
     pthread_cond_t wake;
     bool stop;
-    struct replica replicas[KL_GROUPS_MAX]; /* Indexed like kl_node.groups[]. */
+    struct replica replicas[KL_GROUPS_MAX]; /* Indexed by group id. */
 };
 
 /* Returns the monotonic time that lies at_most_ms from now, or verify_interval from now if that is
@@ -131,8 +130,7 @@ static void forget_replaced(struct kl_verifier *v, size_t i, const struct kl_gro
 
 static void marker_path(const struct kl_verifier *v, size_t i, char path[LINE_LEN])
 {
-    (void)snprintf(path, LINE_LEN, "%s/g%u/diverged", v->node->config.data_dir,
-                   (unsigned)v->node->groups[i]);
+    (void)snprintf(path, LINE_LEN, "%s/g%u/diverged", v->node->config.data_dir, (unsigned)i);
 }
 
 /* Starts or ends the quarantine of this node's replica, and persists that in the file `diverged`.
@@ -198,7 +196,7 @@ static void take_verdicts(struct kl_verifier *v, size_t i, struct kl_group *grou
         old = set_verdict(&v->replicas[i], ids[k], member_address(&status, ids[k]), verdict);
         (void)pthread_mutex_unlock(&v->lock);
         if (old != verdict) {
-            log_verdict(v->node->groups[i], ids[k], verdict);
+            log_verdict((uint16_t)i, ids[k], verdict);
         }
     }
 }
@@ -207,41 +205,46 @@ void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *resu
 {
     struct kl_node *node = ctx;
     struct kl_verifier *v = node->verifier;
+    const size_t i = result->group;
+    struct kl_host_uv *host = i < KL_GROUPS_MAX ? kl_node_host(node, (uint16_t)i) : NULL;
+    struct kl_group_status status;
+    struct kl_group *group;
 
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
-        struct kl_group *group;
-
-        if (node->groups[i] != result->group || host == NULL) {
-            continue;
-        }
-        group = kl_host_uv_group(host);
-        (void)pthread_mutex_lock(&v->storing);
-        take_verdicts(v, i, group, result->agreed, result->n_agreed, KL_REPLICA_AGREES);
-        take_verdicts(v, i, group, result->disputed, result->n_disputed, KL_REPLICA_DISPUTED);
-        take_verdicts(v, i, group, result->outvoted, result->n_outvoted, KL_REPLICA_OUTVOTED);
-        (void)pthread_mutex_unlock(&v->storing);
-        if (result->finished) {
-            struct kl_group_status status;
-
-            kl_group_status(group, &status);
-            (void)pthread_mutex_lock(&v->lock);
-            v->replicas[i].compare_due_us =
-                due_us(v, result->n_agreed == status.members_n ? UINT32_MAX : AGAIN_MS);
-            for (size_t k = 0; k < result->n_agreed; k++) {
-                if (result->agreed[k] == node->view.node_id) {
-                    v->replicas[i].found.compared_us = kl_verifier_now_us();
-                }
-            }
-            (void)pthread_mutex_unlock(&v->lock);
+    if (host == NULL) {
+        return;
+    }
+    group = kl_host_uv_group(host);
+    (void)pthread_mutex_lock(&v->storing);
+    take_verdicts(v, i, group, result->agreed, result->n_agreed, KL_REPLICA_AGREES);
+    take_verdicts(v, i, group, result->disputed, result->n_disputed, KL_REPLICA_DISPUTED);
+    take_verdicts(v, i, group, result->outvoted, result->n_outvoted, KL_REPLICA_OUTVOTED);
+    (void)pthread_mutex_unlock(&v->storing);
+    if (!result->finished) {
+        return;
+    }
+    kl_group_status(group, &status);
+    (void)pthread_mutex_lock(&v->lock);
+    v->replicas[i].compare_due_us =
+        due_us(v, result->n_agreed == status.members_n ? UINT32_MAX : AGAIN_MS);
+    for (size_t k = 0; k < result->n_agreed; k++) {
+        if (result->agreed[k] == node->view.node_id) {
+            v->replicas[i].found.compared_us = kl_verifier_now_us();
         }
     }
+    (void)pthread_mutex_unlock(&v->lock);
 }
 
 void kl_verifier_restore(struct kl_verifier *v, size_t i, struct kl_group *group)
 {
+    const uint64_t now_us = kl_verifier_now_us();
+    struct replica *r = &v->replicas[i];
     char path[LINE_LEN];
 
+    (void)pthread_mutex_lock(&v->lock);
+    r->found = (struct kl_verified){.compared_us = now_us, .tables_us = now_us};
+    r->compare_due_us = due_us(v, FIRST_MS);
+    r->tables_due_us = r->compare_due_us;
+    (void)pthread_mutex_unlock(&v->lock);
     marker_path(v, i, path);
     if (access(path, F_OK) == 0) {
         (void)pthread_mutex_lock(&v->storing);
@@ -264,21 +267,13 @@ bool kl_verifier_damaged(void *ctx, uint16_t group)
     struct kl_node *node = ctx;
     struct kl_verified found = {.damaged = false};
 
-    for (size_t i = 0; i < node->groups_n; i++) {
-        if (node->groups[i] == group) {
-            kl_verifier_findings(node->verifier, i, &found);
-        }
-    }
+    kl_verifier_findings(node->verifier, group, &found);
     return found.damaged;
 }
 
 void kl_verifier_suspect(struct kl_node *node, uint16_t group)
 {
-    for (size_t i = 0; i < node->groups_n; i++) {
-        if (node->groups[i] == group) {
-            atomic_store(&node->verifier->replicas[i].suspect, true);
-        }
-    }
+    atomic_store(&node->verifier->replicas[group].suspect, true);
 }
 
 /* Verifies all table files of a replica. Each table gets its own short read transaction, because an
@@ -359,7 +354,7 @@ static void check_tables(struct kl_verifier *v, size_t i, struct kl_group *group
             KL_LOG_ERROR, "verify",
             "a table file is damaged, and the node will stop when it needs the damaged part; see "
             "\"Damaged or lost disk\" in kluisd(8) group=%u why=\"%s\"",
-            (unsigned)v->node->groups[i], why);
+            (unsigned)i, why);
     }
 }
 
@@ -395,10 +390,10 @@ static void *run(void *arg)
     struct kl_verifier *v = arg;
 
     while (kl_verifier_sleep(v, LOOK_MS * UINT64_C(1000))) {
-        for (size_t i = 0; i < v->node->groups_n && kl_verifier_sleep(v, 0); i++) {
+        for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
             struct kl_host_uv *host = atomic_load(&v->node->hosts[i]);
 
-            if (host != NULL) {
+            if (host != NULL && kl_verifier_sleep(v, 0)) {
                 verify_group(v, i, kl_host_uv_group(host));
             }
         }
@@ -417,12 +412,6 @@ enum kl_status kl_verifier_new(struct kl_node *node, struct kl_verifier **out)
     (void)pthread_mutex_init(&v->storing, NULL);
     (void)pthread_mutex_init(&v->lock, NULL);
     kl_node_cond_init(&v->wake);
-    for (size_t i = 0; i < node->groups_n; i++) {
-        struct replica *r = &v->replicas[i];
-
-        r->found.compared_us = r->found.tables_us = kl_verifier_now_us();
-        r->compare_due_us = r->tables_due_us = due_us(v, FIRST_MS);
-    }
     v->comparison = kl_comparison_new(v, node);
     if (v->comparison == NULL) {
         kl_verifier_free(v);

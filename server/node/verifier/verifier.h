@@ -26,7 +26,7 @@ enum kl_replica_verdict {
 /* The verifier's latest results for one group on this node. */
 struct kl_verified {
     /* Monotonic times of the last successful replica comparison and the last verification of all
-     * table files. Both start as the node's start time. */
+     * table files. Both start as the time when the replica was opened. */
     uint64_t compared_us, tables_us;
     bool damaged; /* a table file of this node's replica cannot be read */
     /* The number of purged records that have come back in this node's replica. */
@@ -40,14 +40,15 @@ struct kl_verified {
 
 /* Call this before the node's groups are opened. Returns KL_OK or KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_verifier_new(struct kl_node *node, struct kl_verifier **out);
-/* Applies the verdict that an earlier process stored for kl_node.groups[i]. Call this before the group serves. */
+/* Starts the results for a new replica of group i, with the verdict that an earlier process stored.
+ * Call this before the group serves. */
 void kl_verifier_restore(struct kl_verifier *v, size_t i, struct kl_group *group);
 KL_MUST_USE enum kl_status kl_verifier_start(struct kl_verifier *v);
 /* Ends the thread. Answers may still arrive, so free the verifier after the groups and connections. NULL is allowed. */
 void kl_verifier_stop(struct kl_verifier *v);
 void kl_verifier_free(struct kl_verifier *v);
 
-/* Copies the latest results for kl_node.groups[i]. Thread-safe; does not wait for the disk. */
+/* Copies the latest results for group i. Thread-safe; does not wait for the disk. */
 void kl_verifier_findings(struct kl_verifier *v, size_t i, struct kl_verified *out);
 /* Applies the verdicts of a replica comparison that the group's leader sent. A callback of struct
  * kl_node_view; ctx is the node. Thread-safe; may block. */

@@ -54,31 +54,6 @@ static struct kl_place place_of(uint64_t id, uint64_t generation, bool member)
     return p;
 }
 
-/* ---- adding nodes ---- */
-
-/* A region that holds vaults accepts no witness, and any other region accepts only witnesses. */
-TEST(membership, may_come)
-{
-    static struct kl_config c = {.nodes_n = 2, .regions_n = 2};
-    char why[200] = "";
-
-    (void)snprintf(c.regions[0].name, sizeof c.regions[0].name, "west");
-    (void)snprintf(c.regions[1].name, sizeof c.regions[1].name, "hill");
-    (void)snprintf(c.nodes[0].region, sizeof c.nodes[0].region, "west");
-    (void)snprintf(c.nodes[1].region, sizeof c.nodes[1].region, "hill");
-    c.nodes[1].witness = true;
-
-    CHECK_OK(kl_may_add(&c, "west", false, why, sizeof why));
-    CHECK_OK(kl_may_add(&c, "hill", true, why, sizeof why));
-    CHECK_STR(why, "");
-    CHECK_STATUS(kl_may_add(&c, "west", true, why, sizeof why), KL_INVALID_ARGUMENT);
-    CHECK_STR(why, "region west is a home of vaults, so a witness cannot be added to it");
-    CHECK_STATUS(kl_may_add(&c, "hill", false, why, sizeof why), KL_INVALID_ARGUMENT);
-    CHECK_STR(why, "region hill is not a home of vaults, so it accepts witnesses only");
-    CHECK_STATUS(kl_may_add(&c, "moon", false, why, sizeof why), KL_INVALID_ARGUMENT);
-    CHECK_STR(why, "the region must be a region of the configuration");
-}
-
 /* ---- ownership of a node id ---- */
 
 /* Only the registered data directory, or one with a later generation, may act as the node. */
@@ -258,6 +233,118 @@ TEST(membership, removal_keeps_a_majority)
         CHECK_EQ(kl_next_change(&s, &heard, &p, &change, &address),
                  s.members[id - 1].role != RAFT_VOTER || 2 * good > others);
     }
+}
+
+/* Applies the leader's changes until none is left, and writes them to `steps`. A member has caught
+ * up as soon as it is a standby. */
+static void converge(struct kl_group_status *s, const struct kl_heard *heard,
+                     const struct kl_place *places, size_t n, char steps[200])
+{
+    static const char *const names[] = {[KL_MEMBER_ADD] = "add",
+                                        [KL_MEMBER_STANDBY] = "standby",
+                                        [KL_MEMBER_VOTER] = "voter",
+                                        [KL_MEMBER_REMOVE] = "remove"};
+    const struct kl_place *p;
+    enum kl_member_change change;
+    const char *address;
+
+    steps[0] = 0;
+    while ((p = kl_next_group_change(s, heard, places, n, &change, &address)) != NULL) {
+        const size_t used = strlen(steps);
+        struct kl_group_member *m = s->members;
+
+        CHECK(used < 180);
+        (void)snprintf(steps + used, 200 - used, "%s %s; ", names[change], address);
+        while (m < s->members + s->members_n && m->node_id != p->node_id) {
+            m++;
+        }
+        if (change == KL_MEMBER_REMOVE) {
+            *m = s->members[--s->members_n];
+        } else if (change == KL_MEMBER_ADD) {
+            *m = (struct kl_group_member){.node_id = p->node_id, .role = RAFT_SPARE};
+            (void)snprintf(m->address, sizeof m->address, "%s", address);
+            s->members_n++;
+        } else {
+            m->role = change == KL_MEMBER_VOTER ? RAFT_VOTER : RAFT_STANDBY;
+            m->match_index = LAST;
+        }
+    }
+}
+
+/* When a region gets another pair, the old pair leaves only after the new one votes. A removed node
+ * does not wait, and a new member that is down does not delay the others. */
+TEST(membership, adds_before_it_removes)
+{
+    struct kl_place places[] = {place_of(2, 0, false), place_of(3, 0, false), place_of(4, 0, true),
+                                place_of(5, 0, true), place_of(6, 0, true)};
+    const struct kl_heard heard = hears(5);
+    struct kl_group_status s = group_of(3);
+    char steps[200];
+
+    places[0].leaves = true;
+    converge(&s, &heard, places, 5, steps);
+    CHECK_STR(steps, "remove 3; add 4; standby 4; add 5; standby 5; voter 4; voter 5; remove 2; ");
+
+    s = group_of(4);
+    s.members[3].role = RAFT_STANDBY;
+    s.members[3].match_index = BEHIND;
+    places[1].member = true;
+    converge(&s, &heard, places, 3, steps);
+    CHECK_STR(steps, "");
+    places[2].standby = true;
+    converge(&s, &heard, places, 3, steps);
+    CHECK_STR(steps, "remove 2; ");
+}
+
+/* ---- groups that come and go ---- */
+
+TEST(membership, new_group_is_ready)
+{
+    Kluis__Store__GroupRecord metadata = {.level = 14, .root_floor = 3};
+    Kluis__V1__GroupStateResponse answer = {.level = 14, .root_floor = 3};
+
+    CHECK(kl_group_is_ready(&answer, &metadata));
+    answer.root_floor = 2;
+    CHECK(!kl_group_is_ready(&answer, &metadata));
+    answer = (Kluis__V1__GroupStateResponse){.level = 1, .root_floor = 3};
+    CHECK(!kl_group_is_ready(&answer, &metadata));
+}
+
+/* Only a committed member list without the node, in any role, permits shredding. */
+TEST(membership, removal_is_committed)
+{
+    uint64_t ids[] = {1, 2, 3};
+    Kluis__V1__GroupStateResponse answer = {
+        .voters = ids, .n_voters = 2, .others = ids + 2, .n_others = 1, .committed = true};
+
+    CHECK(kl_removal_is_committed(&answer, 4));
+    CHECK(!kl_removal_is_committed(&answer, 2));
+    CHECK(!kl_removal_is_committed(&answer, 3));
+    answer.committed = false;
+    CHECK(!kl_removal_is_committed(&answer, 4));
+}
+
+/* A replica that replaces a shredded one neither votes nor follows an earlier leader until it has
+ * the log up to its removal. */
+TEST(membership, returns_after_shredding)
+{
+    const struct kl_departure left = {.term = 5, .index = 100};
+    Kluis__Peer__AppendEntries append = {.term = 4};
+    Kluis__Peer__RequestVote vote = {.term = 9};
+    Kluis__Peer__Message m = {.body_case = KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES,
+                              .append_entries = &append};
+
+    CHECK(!kl_may_hear(&left, 0, &m));
+    append.term = 5;
+    CHECK(kl_may_hear(&left, 0, &m));
+    m.body_case = KLUIS__PEER__MESSAGE__BODY_REQUEST_VOTE;
+    m.request_vote = &vote;
+    CHECK(!kl_may_hear(&left, 99, &m));
+    CHECK(kl_may_hear(&left, 100, &m));
+    m = (Kluis__Peer__Message){.body_case = KLUIS__PEER__MESSAGE__BODY_REQUEST_VOTE_RESULT};
+    CHECK(!kl_may_hear(&left, 99, &m));
+    m.body_case = KLUIS__PEER__MESSAGE__BODY_STREAM_CHUNK;
+    CHECK(kl_may_hear(&left, 0, &m));
 }
 
 /* ---- leaving ---- */

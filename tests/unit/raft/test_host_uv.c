@@ -113,6 +113,88 @@ TEST(host_uv, restart)
     }
 }
 
+/* Another thread's use of a host, which continues while the host is retired. */
+struct user {
+    struct kl_host_uv *host;
+    _Atomic bool stop;
+    _Atomic unsigned rounds, transfers_done;
+};
+
+static void transfer_done(void *arg, enum kl_status status)
+{
+    (void)status;
+    atomic_fetch_add(&((struct user *)arg)->transfers_done, 1);
+}
+
+static void *use_host(void *arg)
+{
+    struct user *u = arg;
+    struct kl_group *g = kl_host_uv_group(u->host);
+
+    while (!atomic_load(&u->stop)) {
+        struct kl_read read;
+        struct call c;
+
+        kl_group_transfer(g, 1, transfer_done, u);
+        call_init(&c);
+        if (kl_group_propose(g, &c.p) == KL_OK) {
+            call_wait(&c);
+        } else {
+            kl_buf_wipe(&c.p.command);
+        }
+        if (kl_group_read_local(g, &read) == KL_OK) {
+            kl_group_read_local_end(g, &read);
+        }
+        kl_host_uv_receive(u->host, 2, kl_bytes_of("\xff", 1));
+        kl_host_uv_peer(u->host, 2, false);
+        kl_group_quarantine(g, false);
+        atomic_fetch_add(&u->rounds, 1);
+    }
+    return NULL;
+}
+
+static void await_rounds(struct user *u, unsigned more)
+{
+    const unsigned until = atomic_load(&u->rounds) + more;
+
+    while (atomic_load(&u->rounds) < until) {
+        (void)usleep(100);
+    }
+}
+
+/* A retired host answers every call of a thread that still uses it, and its directory can be opened
+ * again at once. */
+TEST(host_uv, retired_while_in_use)
+{
+    struct user users[5];
+    char group[300];
+    char err[512];
+
+    (void)snprintf(group, sizeof group, "%s/g1", test_dir());
+    for (struct user *u = users; u < users + 5; u++) {
+        struct kl_group_status s;
+        struct kl_read read;
+        pthread_t thread;
+        struct kl_group *g;
+
+        *u = (struct user){.host = start(group, KL_OK, err, sizeof err)};
+        g = kl_host_uv_group(u->host);
+        CHECK_EQ(pthread_create(&thread, NULL, use_host, u), 0);
+        await_rounds(u, 3);
+        kl_host_uv_retire(u->host);
+        await_rounds(u, 3);
+        atomic_store(&u->stop, true);
+        CHECK_EQ(pthread_join(thread, NULL), 0);
+        CHECK_EQ(atomic_load(&u->transfers_done), atomic_load(&u->rounds));
+        CHECK_STATUS(kl_group_read_begin(g, &read), KL_UNAVAILABLE);
+        kl_group_status(g, &s);
+        CHECK(!s.ready && s.leader_id == 0 && s.last_index > 3);
+    }
+    for (struct user *u = users; u < users + 5; u++) {
+        kl_host_uv_stop(u->host);
+    }
+}
+
 /* Starting a group removes the store copy left by a killed offline inspection. The copy would keep
  * purged data on disk. */
 TEST(host_uv, copies_are_removed)
