@@ -74,22 +74,6 @@ enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method
     return st;
 }
 
-enum kl_status kl_node_vault_reconciler_new(struct kl_node *node, uint16_t group,
-                                            struct kl_vault_reconciler **out,
-                                            struct kl_lifetime_runner **lifetime_runner)
-{
-    const struct kl_vault_reconciler_options o = {
-        .group = kl_host_uv_group(kl_node_host(node, group)),
-        .clock = kl_node_clock_agreed(node->clock),
-        .ctx = node,
-        .call = kl_node_call_leader,
-    };
-
-    enum kl_status st = kl_vault_reconciler_new(&o, out);
-
-    return st == KL_OK ? kl_lifetime_runner_new(&o, lifetime_runner) : st;
-}
-
 /* ---- reporting the use of HSM keys ---- */
 
 enum { USE_REPORTS_MAX = 256, USE_LEN_MAX = 64 };
