@@ -7,7 +7,6 @@
  */
 #include "server/handlers/parts.h"
 
-#include "common/hash.h"
 #include "server/handlers/access/groups.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/pending.h"
@@ -751,56 +750,12 @@ static const struct kl_route routes[] = {
 /* clang-format on */
 
 enum { ROUTES = sizeof routes / sizeof routes[0] };
+_Static_assert(ROUTES <= UINT8_MAX, "route_lookup.c numbers the routes with one byte");
 
 const struct kl_route *kl_routes(size_t *n)
 {
     *n = ROUTES;
     return routes;
-}
-
-/* ---- route lookup ---- */
-
-static size_t hash(const char *method)
-{
-    return kl_hash(KL_HASH_START, method, strlen(method));
-}
-
-/*
- * The size of the hash table that maps method paths to routes. Each thread builds its own table on
- * first use; that is cheap, and threads then share no mutable state.
- */
-enum { SLOTS = 512 };
-_Static_assert(SLOTS >= 2 * ROUTES, "the route hash table must stay at most half full");
-
-static void fill_slots(uint8_t slots[SLOTS])
-{
-    memset(slots, 0, SLOTS);
-    for (size_t i = 0; i < ROUTES; i++) {
-        size_t at = hash(routes[i].method) % SLOTS;
-
-        while (slots[at] != 0) {
-            at = (at + 1) % SLOTS;
-        }
-        slots[at] = (uint8_t)(i + 1);
-    }
-}
-
-const struct kl_route *kl_route_find(const char *method)
-{
-    static _Thread_local uint8_t slots[SLOTS];
-    static _Thread_local bool filled;
-    size_t at = hash(method) % SLOTS;
-
-    if (!filled) {
-        fill_slots(slots);
-        filled = true;
-    }
-    for (; slots[at] != 0; at = (at + 1) % SLOTS) {
-        if (strcmp(routes[slots[at] - 1].method, method) == 0) {
-            return &routes[slots[at] - 1];
-        }
-    }
-    return NULL;
 }
 
 /* ---- startup check ---- */
