@@ -63,7 +63,7 @@ TEST(firewall, an_unknown_address_reaches_only_management)
     static const char management[] =
         "Vaults/Get Vaults/Update Vaults/UpdateWithFirewall Vaults/GetDeleted Vaults/Recover "
         "Vaults/Purge AccessPolicies/List AccessPolicies/Set AccessPolicies/Delete Purges/List "
-        "Backups/Restore Seal/RotateVault Seal/VaultKey ";
+        "Backups/Restore Seal/RotateVault Seal/VaultKey Moves/Start Moves/Cancel Moves/Show ";
     struct fix *f = closed_vault();
     const struct person owner = people_first(f);
     size_t n, refused = 0;
