@@ -1,4 +1,5 @@
 /* Tests the state machine of a vault move, in its source and its target. */
+#include "common/formats/wrapped_key.h"
 #include "server/core/level.h"
 #include "server/core/lifetime.h"
 #include "server/core/query/resurrected.h"
@@ -467,6 +468,78 @@ TEST(move, refusals)
     pair_done(&p);
 }
 
+static void check_fails(struct pair *p, uint32_t group, const char *failure)
+{
+    pair_start(p);
+    CHECK_EQ(pair_finish(p), KL_MOVE_ABANDONED);
+    CHECK_STR(p->state[group]->failure, failure);
+    pair_check_empty(&p->group[1]);
+}
+
+TEST(move, a_restore_comes_first_and_a_restored_vault_moves)
+{
+    Kluis__Log__VaultStage stage = KLUIS__LOG__VAULT_STAGE__INIT;
+    Kluis__Log__VaultSwap swap = KLUIS__LOG__VAULT_SWAP__INIT;
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    struct pair p;
+
+    pair_init(&p);
+    stage.vault = swap.vault = (char *)(uintptr_t) "vault";
+    stage.vault_id = swap.vault_id = pb_id(VAULT_ID);
+    stage.staged_id = swap.staged_id = stage.source = stage.tag = pb_id(8);
+    stage.wrapped_key = pb_text("a key");
+    stage.last = true;
+    stage.keep_ms = KEEP_MS;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_VAULT_STAGE;
+    cmd.vault_stage = &stage;
+    CHECK_OK(pair_write(&p, &cmd));
+    check_fails(&p, 0, KL_MOVE_FAILED_RESTORE);
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_VAULT_SWAP;
+    cmd.vault_swap = &swap;
+    CHECK_OK(pair_write(&p, &cmd));
+    pair_start(&p);
+    run_through(&p, ACTION(PUT));
+    CHECK_OK(pair_write(&p, object_set("vault", 8, "db", 3, 30)));
+    check_moved(&p);
+    pair_done(&p);
+}
+
+TEST(move, a_key_rotation_comes_first)
+{
+    uint8_t key[KL_WRAPPED_KEY_CIPHERTEXT_LEN] = {1, 3, 0, 0, 0, 0, 0, 1};
+    Kluis__Log__VaultRekey rekey = KLUIS__LOG__VAULT_REKEY__INIT;
+    Kluis__Log__Rewrap rewrap = KLUIS__LOG__REWRAP__INIT;
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__Command *create = vault_create("vault", VAULT_ID);
+    struct pair p;
+
+    pair_init(&p);
+    CHECK_OK(pair_write(&p, vault_delete("vault")));
+    CHECK_OK(pair_write(&p, vault_purge("vault")));
+    (void)world_work(&p.group[0]);
+    pair_wait(&p, 1);
+    CHECK_OK(world_apply(&p.group[0], outbox_done(VAULT_ID)));
+    create->vault_create->vault->wrapped_key = (ProtobufCBinaryData){sizeof key, key};
+    CHECK_OK(world_apply(&p.group[0], create));
+
+    /* The target no longer accepts the root key that wraps the vault's key. */
+    rewrap.root_floor = 2;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_REWRAP;
+    cmd.rewrap = &rewrap;
+    CHECK_OK(world_apply(&p.group[1], &cmd));
+    check_fails(&p, 1, KL_MOVE_FAILED_ROTATION);
+
+    key[3] = 1; /* the next generation */
+    rekey.vault = (char *)(uintptr_t) "vault";
+    rekey.vault_id = pb_id(VAULT_ID);
+    rekey.wrapped_key = (ProtobufCBinaryData){sizeof key, key};
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_VAULT_REKEY;
+    cmd.vault_rekey = &rekey;
+    CHECK_OK(world_apply(&p.group[0], &cmd));
+    check_fails(&p, 0, KL_MOVE_FAILED_ROTATION);
+    pair_done(&p);
+}
+
 /* A damaged batch is refused, or fails the move, but never stops the target or harms the source. */
 TEST(move, damaged_batches)
 {
@@ -676,18 +749,38 @@ static void play_write(struct play *g)
     }
 }
 
+static bool count_action(void *arg, uint64_t due_ms, const Kluis__Store__DueRecord *due)
+{
+    (void)due_ms;
+    (void)due;
+    ++*(unsigned *)arg;
+    return true;
+}
+
+/* Returns the number of lifetime actions and backups that a group would run now. */
+static unsigned actions_in(struct world *w)
+{
+    unsigned n = 0;
+
+    CHECK_OK(kl_core_actions(&w->view, w->now, count_action, &n));
+    return n;
+}
+
 /* Runs the scheduled work. The control group waits for as long as the vault must not change. */
 static void play_work(struct play *g)
 {
     struct world *home = pair_home(&g->p);
     Kluis__Log__MoveState *state = NULL;
+    unsigned actions = 0;
 
     (void)world_work(&g->p.group[0]);
     (void)world_work(&g->p.group[1]);
     if (home != NULL && (kl_move_state(&home->view, "vault", &state) == KL_NOT_FOUND ||
                          !kl_move_is_still(state, home->now))) {
         (void)world_work(&g->p.control);
+        actions = actions_in(&g->p.control);
     }
+    CHECK_EQ(actions_in(&g->p.group[0]) + actions_in(&g->p.group[1]), actions);
     kl_pb_wipe_free((ProtobufCMessage *)state, &kl_pb_allocator);
 }
 
