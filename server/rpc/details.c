@@ -18,6 +18,8 @@ static const char *const shown[] = {
     "subscription", "resource_group", "location", "backup", "group", "region", "client_address",
     "peer_address", "firewall", "default_action", "bypass", "public_network_access", "ip_rules",
     "remove_ip_rules",
+    /* Fields of regions. */
+    "action", "geography", "pair", "to",
     /* Fields of roles and access policies. */
     "principal_id", "role", "scope", "actions", "not_actions", "data_actions", "not_data_actions",
     "assignable_scopes", "policies", "keys", "secrets", "certificates",
@@ -59,6 +61,8 @@ static const struct {
     {"member", "id", "member_id"},
     {"credential", "id", "credential_id"},
     {"credential", "kind", "credential_kind"},
+    {"move", "from_location", "from"},
+    {"move", "to_location", "to"},
 };
 
 static bool is_in(const char *const *names, size_t n, const char *name)

@@ -70,6 +70,11 @@ KL_MUST_USE enum kl_status kl_topology_plan(const struct kl_topology *t, const s
                                             struct kl_topology *next,
                                             char why[KL_TOPOLOGY_WHY_LEN]);
 
+/* Returns the field to name when kl_topology_plan() has refused the request: "name" if that is at
+ * fault, and otherwise the field that asks for the change. */
+const char *kl_topology_refused_field(const struct kl_topology *t,
+                                      const struct kl_region_request *request);
+
 /* Checks that a node with this region and role may be added. Returns KL_INVALID_ARGUMENT, with the
  * reason in `why`, if it may not. The function uses only the census's nodes. */
 KL_MUST_USE enum kl_status kl_topology_may_add(const struct kl_topology *t,

@@ -447,6 +447,27 @@ enum kl_status kl_topology_plan(const struct kl_topology *t, const struct kl_cen
     return st;
 }
 
+const char *kl_topology_refused_field(const struct kl_topology *t,
+                                      const struct kl_region_request *request)
+{
+    const bool exists = kl_topology_region(t, request->name) != NULL;
+
+    if (request->shards > KL_SHARDS_MAX) {
+        return "shards";
+    }
+    if (request->action == KL_REGION_ADD && kl_location_check(request->name, NULL) == KL_OK &&
+        kl_location_check(request->geography, NULL) != KL_OK) {
+        return "geography";
+    }
+    if (exists && request->action == KL_REGION_UPDATE && request->pair != NULL) {
+        return request->shards == 0 ? "pair" : "name";
+    }
+    if (exists && request->action == KL_REGION_UPDATE && request->shards != 0) {
+        return "shards";
+    }
+    return exists && request->to != NULL && request->to[0] != 0 ? "to" : "name";
+}
+
 enum kl_status kl_topology_may_add(const struct kl_topology *t, const struct kl_census *c,
                                    const char *region, bool witness, char *why, size_t why_len)
 {

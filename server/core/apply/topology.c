@@ -254,6 +254,7 @@ enum kl_status kl_apply_topology_put(struct kl_txn *txn, const Kluis__Log__Comma
     }
     if (st == KL_OK && out->status == KL_OK) {
         kl_txn_store(txn, kl_key_topology(), &t->base);
+        out->count = (uint32_t)t->revision; /* A retry of the request is answered from this. */
     }
     return st;
 }

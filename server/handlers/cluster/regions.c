@@ -1,0 +1,482 @@
+/*
+ * Lists and changes the cluster's regions. server/topology decides whether a change is allowed.
+ * These handlers only record it in the metadata group, whose leader then carries it out.
+ */
+#include "server/handlers/parts.h"
+#include "server/topology/effects.h"
+#include "server/topology/record.h"
+
+#include <stdio.h>
+#include <string.h>
+
+/* The values of one call, which are too large for the stack. */
+struct regions {
+    struct kl_topology now;
+    struct kl_topology next;
+    struct kl_census census;
+    struct kl_topology_command put;
+};
+
+/* Adds the nodes of the configuration that have no record yet, because they have never started. */
+static void add_configured_nodes(const struct kl_node_view *node, struct kl_census *c)
+{
+    const size_t known = node->nodes_n;
+
+    for (size_t i = 0; i < known; i++) {
+        const struct kl_node_info *info = &node->nodes[i];
+        size_t at = 0;
+
+        while (at < c->nodes_n && c->nodes[at].id != info->node_id) {
+            at++;
+        }
+        if (at < KL_NODES_MAX && c->nodes[at].name[0] == 0 &&
+            (info->marks & KL_NODE_REMOVED) == 0) {
+            c->nodes_n += at == c->nodes_n;
+            c->nodes[at].id = info->node_id;
+            c->nodes[at].witness = info->witness;
+            (void)snprintf(c->nodes[at].name, sizeof c->nodes[at].name, "%s", info->name);
+            (void)snprintf(c->nodes[at].region, sizeof c->nodes[at].region, "%s", info->region);
+        }
+    }
+}
+
+/* Reads the topology, the nodes and the numbers of vaults. The caller frees *out with kl_free(). */
+static enum kl_status load(struct kl_call *call, struct regions **out)
+{
+    const struct kl_node_view *node = call->node;
+    const struct kl_view *view = &call->read->view;
+    struct regions *s = kl_calloc(1, sizeof *s);
+    enum kl_status st = s == NULL ? KL_NO_MEMORY : kl_census_read_nodes(view, &s->census);
+
+    *out = s;
+    st = st != KL_OK ? st : kl_census_count_vaults(view, &s->census);
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_topology_read(view, &s->now);
+    if (st == KL_NOT_FOUND && kl_node_layout(node)->topology != NULL) {
+        s->now = *kl_node_layout(node)->topology;
+        s->now.revision = 0; /* The layout may be newer than this read. */
+        add_configured_nodes(node, &s->census);
+    }
+    for (size_t i = 0; i < s->census.nodes_n; i++) {
+        struct kl_census_node *n = &s->census.nodes[i];
+
+        n->connected = n->id == node->node_id || node->connected(node->ctx, n->id);
+    }
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
+/* Writes the names of a set of nodes to a repeated field. */
+static enum kl_status node_names(const struct kl_census *c, uint32_t set, size_t *n, char ***out)
+{
+    enum kl_status st = KL_OK;
+
+    *out = kl_calloc(KL_NODES_MAX, sizeof(char *));
+    if (*out == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; st == KL_OK && i < c->nodes_n; i++) {
+        if ((set >> i & 1u) != 0) {
+            st = kl_pb_string(&(*out)[*n], c->nodes[i].name);
+            *n += st == KL_OK;
+        }
+    }
+    return st;
+}
+
+/* ---- Regions/List ---- */
+
+static bool has_group(const struct kl_topology *t, const struct kl_region *r,
+                      enum kl_shard_state state)
+{
+    for (size_t i = 0; i < t->groups_n; i++) {
+        if (&t->regions[t->groups[i].region] == r && t->groups[i].state == state) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static const char *state_of(const struct regions *s, const struct kl_region *r)
+{
+    if (r->removing) {
+        return "removing";
+    }
+    if (r->evacuating) {
+        return kl_census_vaults_in(&s->census, &s->now, r) != 0 ? "evacuating" : "evacuated";
+    }
+    if (has_group(&s->now, r, KL_SHARD_CREATING)) {
+        return "creating";
+    }
+    if (has_group(&s->now, r, KL_SHARD_ACTIVE)) {
+        return "active";
+    }
+    return (kl_census_nodes_in(&s->census, r->name) & kl_census_witnesses(&s->census)) != 0
+               ? "witness"
+               : "waiting";
+}
+
+static enum kl_status add_groups(const struct regions *s, const struct kl_region *r,
+                                 Kluis__V1__Region *to)
+{
+    static const char *const states[] = {[KL_SHARD_ACTIVE] = "active",
+                                         [KL_SHARD_CREATING] = "creating",
+                                         [KL_SHARD_RETIRING] = "retiring"};
+    enum kl_status st = KL_OK;
+
+    to->groups = kl_calloc(s->now.groups_n + 1, sizeof(Kluis__V1__RegionGroup *));
+    if (to->groups == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; st == KL_OK && i < s->now.groups_n; i++) {
+        const struct kl_shard *from = &s->now.groups[i];
+        Kluis__V1__RegionGroup *g;
+
+        if (&s->now.regions[from->region] != r) {
+            continue;
+        }
+        g = kl_pb_new(&kluis__v1__region_group__descriptor);
+        if (g == NULL) {
+            return KL_NO_MEMORY;
+        }
+        to->groups[to->n_groups++] = g;
+        g->group = from->id;
+        g->vaults = s->census.vaults[from->id];
+        st = kl_pb_string(&g->state, states[from->state]);
+        st = st != KL_OK ? st
+                         : node_names(&s->census, kl_topology_voters(&s->now, &s->census, from->id),
+                                      &g->n_voters, &g->voters);
+    }
+    return st;
+}
+
+static enum kl_status add_region(const struct regions *s, const struct kl_region *r,
+                                 Kluis__V1__RegionListResponse *response)
+{
+    Kluis__V1__Region *to = kl_pb_new(&kluis__v1__region__descriptor);
+    const uint32_t nodes = kl_census_nodes_in(&s->census, r->name);
+    enum kl_status st;
+
+    if (to == NULL) {
+        return KL_NO_MEMORY;
+    }
+    response->regions[response->n_regions++] = to;
+    to->shards = (nodes & kl_census_witnesses(&s->census)) != 0 ? 0 : r->shards;
+    to->vaults = kl_census_vaults_in(&s->census, &s->now, r);
+    st = kl_pb_string(&to->name, r->name);
+    st = st != KL_OK ? st : kl_pb_string(&to->geography, r->geography);
+    st = st != KL_OK ? st : kl_pb_string(&to->pair, r->pair);
+    st = st != KL_OK ? st : kl_pb_string(&to->state, state_of(s, r));
+    st = st != KL_OK ? st : node_names(&s->census, nodes, &to->n_nodes, &to->nodes);
+    return st != KL_OK ? st : add_groups(s, r, to);
+}
+
+/* Finds the change to show: the stored one, or else an evacuation or the creation of groups. Returns
+ * its region, or NULL if there is no change. */
+static const struct kl_region *change_shown(const struct regions *s, enum kl_region_action *action)
+{
+    const struct kl_topology *t = &s->now;
+    const struct kl_region *creating = NULL;
+
+    *action = t->change.action;
+    if (*action != KL_REGION_NO_ACTION) {
+        return kl_topology_region(t, t->change.region);
+    }
+    for (size_t i = 0; i < t->regions_n; i++) {
+        const struct kl_region *r = &t->regions[i];
+
+        if (r->evacuating && kl_census_vaults_in(&s->census, t, r) != 0) {
+            *action = KL_REGION_EVACUATE;
+            return r;
+        }
+        creating = creating == NULL && has_group(t, r, KL_SHARD_CREATING) ? r : creating;
+    }
+    *action = KL_REGION_ADD;
+    return creating;
+}
+
+static enum kl_status add_change(const struct kl_call *call, const struct regions *s,
+                                 Kluis__V1__RegionListResponse *response)
+{
+    enum kl_region_action action = KL_REGION_NO_ACTION;
+    const struct kl_region *r = change_shown(s, &action);
+    char step[KL_TOPOLOGY_WHY_LEN] = "";
+    Kluis__V1__RegionChange *change;
+    unsigned left = 0;
+    enum kl_status st;
+
+    if (r == NULL) {
+        return KL_OK;
+    }
+    if (action == KL_REGION_EVACUATE) {
+        left = (unsigned)kl_census_vaults_in(&s->census, &s->now, r);
+        (void)snprintf(step, sizeof step, "moving the vaults to region %s", r->evacuate_to);
+    } else if (call->node->topology_step != NULL) {
+        call->node->topology_step(call->node->ctx, step, sizeof step, &left);
+    }
+    change = kl_pb_new(&kluis__v1__region_change__descriptor);
+    if (change == NULL) {
+        return KL_NO_MEMORY;
+    }
+    response->change = change;
+    change->started_ms = s->now.change.started_ms;
+    change->steps_left = left;
+    st = kl_pb_string(&change->action, kl_region_action_name(action));
+    st = st != KL_OK ? st : kl_pb_string(&change->region, r->name);
+    return st != KL_OK ? st : kl_pb_string(&change->step, step[0] == 0 ? "starting" : step);
+}
+
+/* Returns an empty response, also if the call was planned before. Returns NULL without memory. */
+static void *fresh_response(struct kl_call *call)
+{
+    kl_pb_wipe_free(call->response, &kl_pb_allocator);
+    call->response = NULL;
+    return kl_response(call);
+}
+
+enum kl_status kl_plan_region_list(struct kl_call *call, struct kl_plan *plan)
+{
+    Kluis__V1__RegionListResponse *response = fresh_response(call);
+    struct regions *s = NULL;
+    enum kl_status st = response == NULL ? KL_NO_MEMORY : load(call, &s);
+
+    plan->step = KL_STEP_REPLY;
+    if (st == KL_OK) {
+        response->revision = s->now.revision;
+        response->regions = kl_calloc(KL_REGIONS_MAX, sizeof(Kluis__V1__Region *));
+        st = response->regions == NULL ? KL_NO_MEMORY : add_change(call, s, response);
+    }
+    for (size_t i = 0; st == KL_OK && i < s->now.regions_n; i++) {
+        st = add_region(s, &s->now.regions[i], response);
+    }
+    kl_free(s);
+    return st;
+}
+
+/* ---- the effects of a change ---- */
+
+/* Lists the metadata group and each group whose voters change. A group that is created has no voters
+ * before, and a group that is retired has none after. */
+static enum kl_status add_voters(const struct regions *s, Kluis__V1__RegionChangeResponse *response)
+{
+    enum kl_status st = KL_OK;
+    uint16_t ids[KL_GROUPS_MAX];
+    const size_t n = kl_topology_all_groups(&s->next, ids);
+
+    response->groups = kl_calloc(n, sizeof(Kluis__V1__RegionGroupChange *));
+    if (response->groups == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; st == KL_OK && i < n; i++) {
+        const struct kl_region *home = kl_topology_home_of(&s->next, ids[i]);
+        const uint32_t before = kl_topology_voters(&s->now, &s->census, ids[i]);
+        const uint32_t after = kl_topology_voters(&s->next, &s->census, ids[i]);
+        Kluis__V1__RegionGroupChange *g;
+
+        if (ids[i] != 0 && before == after) {
+            continue;
+        }
+        g = kl_pb_new(&kluis__v1__region_group_change__descriptor);
+        if (g == NULL) {
+            return KL_NO_MEMORY;
+        }
+        response->groups[response->n_groups++] = g;
+        g->group = ids[i];
+        st = kl_pb_string(&g->region, home->name);
+        st = st != KL_OK ? st
+                         : node_names(&s->census, before, &g->n_voters_before, &g->voters_before);
+        st = st != KL_OK ? st : node_names(&s->census, after, &g->n_voters_after, &g->voters_after);
+    }
+    return st;
+}
+
+static enum kl_status add_losses(const struct regions *s, Kluis__V1__RegionChangeResponse *response)
+{
+    enum kl_status st = KL_OK;
+
+    response->losses = kl_calloc(KL_REGIONS_MAX, sizeof(Kluis__V1__RegionSiteLoss *));
+    if (response->losses == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; st == KL_OK && i < s->next.regions_n; i++) {
+        const char *name = s->next.regions[i].name;
+        Kluis__V1__RegionSiteLoss *loss = kl_pb_new(&kluis__v1__region_site_loss__descriptor);
+        char detail[KL_TOPOLOGY_WHY_LEN];
+
+        if (loss == NULL) {
+            return KL_NO_MEMORY;
+        }
+        response->losses[response->n_losses++] = loss;
+        loss->survives_before = kl_topology_survives(&s->now, &s->census, name, detail);
+        loss->survives_after = kl_topology_survives(&s->next, &s->census, name, detail);
+        st = kl_pb_string(&loss->region, name);
+        st = st != KL_OK ? st : kl_pb_string(&loss->detail, detail);
+    }
+    return st;
+}
+
+/* Writes a warning if the change takes away the region's pair, or pairs it without automatic
+ * failover. Returns false if it does neither. */
+static bool warn_about(const struct regions *s, const struct kl_region *r, char *line, size_t len)
+{
+    const struct kl_region *was = kl_topology_region(&s->now, r->name);
+    const struct kl_region *pair = kl_topology_region(&s->next, r->pair);
+    char detail[KL_TOPOLOGY_WHY_LEN];
+
+    if (was == NULL || r->removing) {
+        return false;
+    }
+    if (was->pair[0] != 0 && (pair == NULL || pair->removing)) {
+        (void)snprintf(line, len,
+                       "region %s loses its pair %s: its vaults are unavailable if the region "
+                       "fails, and are lost if its disks are lost",
+                       r->name, was->pair);
+        return true;
+    }
+    if (pair == NULL || strcmp(was->pair, r->pair) == 0 ||
+        kl_topology_survives(&s->next, &s->census, r->name, detail)) {
+        return false;
+    }
+    (void)snprintf(
+        line, len,
+        "if region %s fails, %s; automatic failover needs a witness in a third site, and "
+        "fewer than half of the voters in each region",
+        r->name, detail);
+    return true;
+}
+
+static enum kl_status add_warnings(const struct regions *s,
+                                   Kluis__V1__RegionChangeResponse *response)
+{
+    enum kl_status st = KL_OK;
+
+    response->warnings = kl_calloc(KL_REGIONS_MAX, sizeof(char *));
+    if (response->warnings == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; st == KL_OK && i < s->next.regions_n; i++) {
+        char line[2 * KL_TOPOLOGY_WHY_LEN];
+
+        if (warn_about(s, &s->next.regions[i], line, sizeof line)) {
+            st = kl_pb_string(&response->warnings[response->n_warnings], line);
+            response->n_warnings += st == KL_OK;
+        }
+    }
+    return st;
+}
+
+/* ---- Regions/Change ---- */
+
+static enum kl_status recorded(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
+                               struct kl_plan *plan)
+{
+    Kluis__V1__RegionChangeResponse *response = kl_response(call);
+    Kluis__Log__CommandResult *result = NULL;
+    enum kl_status st =
+        response == NULL ? KL_NO_MEMORY : kl_result_open(call, status, packed, &result);
+
+    plan->step = KL_STEP_REPLY;
+    if (st == KL_OK) {
+        response->revision = result->count;
+    } else if (st == KL_NOT_ALLOWED) {
+        st =
+            kl_call_field(call, st, "name",
+                          "a vault is being created in the region, or a move into or out of it has "
+                          "not finished; `kluis vault list-moves` shows the moves");
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
+    return st;
+}
+
+/* Refuses a field that the action does not use, so that it is never silently ignored. */
+static enum kl_status check_fields(struct kl_call *call, const Kluis__V1__RegionChangeRequest *req,
+                                   enum kl_region_action action)
+{
+    const char *field = NULL;
+
+    if (action == KL_REGION_NO_ACTION) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "action",
+                             "the action must be add, update, remove or evacuate");
+    }
+    if (req->geography[0] != 0 && action != KL_REGION_ADD) {
+        field = "geography";
+    } else if (req->shards != 0 && action != KL_REGION_ADD && action != KL_REGION_UPDATE) {
+        field = "shards";
+    } else if (req->set_pair ? action != KL_REGION_UPDATE : req->pair[0] != 0) {
+        field = "pair";
+    } else if (req->to[0] != 0 && (action != KL_REGION_EVACUATE || req->cancel)) {
+        field = "to";
+    } else if (req->cancel && action != KL_REGION_EVACUATE) {
+        field = "cancel";
+    }
+    return field == NULL ? KL_OK
+                         : kl_call_field(call, KL_INVALID_ARGUMENT, field,
+                                         "this field does not apply to the requested action");
+}
+
+/* Plans the change into s->put, and describes its effects in the response. */
+static enum kl_status prepare(struct kl_call *call, struct regions *s,
+                              Kluis__V1__RegionChangeResponse *response)
+{
+    const Kluis__V1__RegionChangeRequest *req = (const void *)call->request;
+    const struct kl_region_request request = {
+        .action = kl_region_action_named(req->action),
+        .name = req->name,
+        .geography = req->geography[0] != 0 ? req->geography : call->node->geography,
+        .shards = req->shards,
+        .pair = req->set_pair ? req->pair : NULL,
+        .to = req->to,
+        .cancel = req->cancel,
+        .now_ms = call->time_ms,
+    };
+    char why[KL_TOPOLOGY_WHY_LEN];
+    enum kl_status st;
+
+    if (s->now.revision == 0) {
+        return kl_call_field(call, KL_UNAVAILABLE, "name",
+                             "the cluster has not stored its regions yet; if this persists, read "
+                             "the log of the metadata group's leader");
+    }
+    st = kl_topology_plan(&s->now, &s->census, &request, &s->next, why);
+    if (st != KL_OK) {
+        return kl_call_field(call, st, kl_topology_refused_field(&s->now, &request), why);
+    }
+    kl_topology_command_init(&s->put, &s->next);
+    if (request.action == KL_REGION_EVACUATE && !request.cancel) {
+        response->vaults =
+            kl_census_vaults_in(&s->census, &s->now, kl_topology_region(&s->now, req->name));
+    }
+    kl_topology_anticipate(&s->next, &s->census);
+    st = add_voters(s, response);
+    st = st != KL_OK ? st : add_losses(s, response);
+    return st != KL_OK ? st : add_warnings(s, response);
+}
+
+enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__RegionChangeRequest *req = (const void *)call->request;
+    Kluis__V1__RegionChangeResponse *response = fresh_response(call);
+    struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
+    struct regions *s = NULL;
+    enum kl_status st = response == NULL ? KL_NO_MEMORY : kl_result_stored(call, &stored);
+
+    plan->step = KL_STEP_REPLY;
+    (void)snprintf(call->subject, sizeof call->subject, "region %.*s", KL_LOCATION_MAX,
+                   kl_location_check(req->name, NULL) == KL_OK ? req->name : "");
+    if (st != KL_NOT_FOUND) {
+        st = st != KL_OK ? st : recorded(call, KL_OK, kl_buf_bytes(&stored), plan);
+        goto out;
+    }
+    st = check_fields(call, req, kl_region_action_named(req->action));
+    st = st != KL_OK ? st : kl_call_needs_level(call, KL_LEVEL_14);
+    st = st != KL_OK ? st : load(call, &s);
+    st = st != KL_OK ? st : prepare(call, s, response);
+    if (st == KL_OK && !req->dry_run) {
+        st = kl_plan_propose(call, &s->put.command, false, recorded, plan);
+    }
+out:
+    kl_buf_wipe(&stored);
+    kl_free(s);
+    return st;
+}
