@@ -118,6 +118,25 @@ KLUIS_API enum kluis_status kluis_vault_list_deleted(struct kluis_client *client
                                                      uint32_t timeout_ms,
                                                      struct kluis_vault_list **out);
 
+/* A group of vaults that a list leaves out. */
+struct kluis_vault_gap {
+    uint32_t group;
+    char *location;      /* the group's home region */
+    char *next;          /* the token with which the list continues; NULL if nothing follows */
+    char *next_location; /* the home region of the group that follows; NULL if nothing follows */
+};
+
+/* Continues a list of vaults, or of deleted vaults, after a group that is unavailable. `token` is
+ * that of the page that has failed. The caller must report that its list is incomplete. A cluster of
+ * an earlier release answers KLUIS_UNIMPLEMENTED. Blocks for up to timeout_ms. Free *out with
+ * kluis_vault_gap_free(). */
+KLUIS_API enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool deleted,
+                                                  const char *token, uint32_t timeout_ms,
+                                                  struct kluis_vault_gap **out);
+
+/* Frees the result of kluis_vault_list_skip(). Accepts NULL. */
+KLUIS_API void kluis_vault_gap_free(struct kluis_vault_gap *gap);
+
 /* Recovers a deleted vault with its contents. Blocks for up to timeout_ms. Free *out with
  * kluis_vault_free(); out may be NULL. */
 KLUIS_API enum kluis_status kluis_vault_recover(struct kluis_client *client, const char *name,

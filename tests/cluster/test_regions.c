@@ -5,6 +5,8 @@
 
 #include <signal.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 enum {
     WEST_GROUP = 1,
@@ -206,6 +208,53 @@ TEST(regions, witness)
     CHECK_EQ(kluis_open(&o, &alone, NULL, 0), KLUIS_OK);
     CHECK_NE(kluis_vault_get(alone, "load", 5000, &vault), KLUIS_OK);
     kluis_close(alone);
+    kluis_close(client);
+    cluster_free(c);
+}
+
+static void check_cli(struct cluster *c, const char *const *words, int code, const char *shown,
+                      const char *hidden)
+{
+    char out[8192] = "";
+    const int got = cluster_cli(c, words, out, sizeof out);
+
+    if (got != code || strstr(out, shown) == NULL || strstr(out, hidden) != NULL) {
+        fail_msg("exit status %d instead of %d, or the wrong output: %s", got, code, out);
+    }
+}
+
+/* With an unpaired region down, a vault list and a backup run name the missing groups, do the rest
+ * and exit with status 10. The library's own list still fails. */
+TEST(regions, list_and_backup_without_a_region)
+{
+    static const char *const region[] = {"west", "east", "east"};
+    const struct cluster_options options = {
+        .nodes = 3, .regions = "[region west]\n[region east]\n", .region = region};
+    struct cluster *c = cluster_new(&options);
+    struct kluis_client *client = cluster_client(c);
+    struct kluis_vault_list *page = NULL;
+    char dir[512], part[600];
+    FILE *file;
+
+    make_vault_in(client, "in-west", "west");
+    make_vault_in(client, "in-east", "east");
+    (void)snprintf(dir, sizeof dir, "%s/backups", cluster_dir(c));
+    (void)snprintf(part, sizeof part, "%s/.kluis-in-west.part", dir);
+    CHECK_EQ(mkdir(dir, 0700), 0);
+    file = fopen(part, "w");
+    CHECK(file != NULL && fclose(file) == 0);
+    CHECK_EQ(cluster_transfer(c, client, 0, 1, LEADER_MS), KLUIS_OK);
+    cluster_kill(c, 0);
+    wait_leader_region(client, "in-east", "east");
+
+    CHECK(kluis_vault_list(client, 0, NULL, 300, &page) != KLUIS_OK);
+    check_cli(c, (const char *[]){"vault", "list", "--timeout", "2", NULL}, 10, "in-east",
+              "in-west");
+    check_cli(c, (const char *[]){"backup", "run", "--directory", dir, "--timeout", "4", NULL}, 10,
+              "group 1 of region west did not answer", "no new backup");
+    check_cli(c, (const char *[]){"vault", "show", "--name", "in-east", NULL}, 0, "in-east",
+              "\"lastBackup\": null");
+    CHECK_EQ(access(part, F_OK), 0); /* The next complete run can resume it. */
     kluis_close(client);
     cluster_free(c);
 }

@@ -15,6 +15,7 @@
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
+#include "client/cli/vaults/vaults.h"
 #include "common/formats/archive.h"
 #include "common/names.h"
 
@@ -40,7 +41,8 @@ struct run {
     const char *dir;
     int fd;            /* the locked descriptor of `dir` */
     const char *vault; /* the vault that is being backed up */
-    bool listed; /* true if the vaults came from a listing, so one may have been deleted since */
+    bool listed;  /* true if the vaults came from a listing, so one may have been deleted since */
+    bool partial; /* true if that listing lacks the vaults of a group that did not answer */
     json_t *done;
 };
 
@@ -316,7 +318,7 @@ static void clean_up_leftovers(const struct run *r, json_t *vaults)
     for (size_t i = 0; i < n; i++) {
         const char *vault = names[i] + strlen(BEGUN);
         const size_t len = strcspn(vault, ".");
-        bool there = false;
+        bool there = r->partial; /* A vault that an incomplete listing lacks may still exist. */
 
         for (size_t k = 0; k < json_array_size(vaults) && !there; k++) {
             const char *name = json_string_value(json_array_get(vaults, k));
@@ -389,32 +391,39 @@ static int back_up_named(struct run *r, const char *vault)
 
 /* ---- all vaults ---- */
 
-static enum kluis_status list_all(struct kl_cli *cli, json_t *names)
+/* Lists the vaults of the groups that answer, and reports the other groups. */
+static int list_all(struct run *r, json_t *names)
 {
-    struct kluis_vault_list *page = NULL;
-    enum kluis_status st;
+    struct kl_cli_vault_walk walk = {0};
+    json_t *seen = kl_cli_must(json_object());
+    enum kluis_status st = KLUIS_OK;
 
-    do {
-        struct kluis_vault_list *next = NULL;
+    while (!walk.done && st == KLUIS_OK) {
+        struct kluis_vault_list *page = NULL;
 
-        st = kluis_vault_list(cli->client, KL_PAGE_MAX, page == NULL ? NULL : page->next, 0, &next);
-        kluis_vault_list_free(page);
-        page = next;
+        st = kl_cli_vault_walk_next(r->cli, &walk, KL_PAGE_MAX, &page);
         for (size_t i = 0; page != NULL && i < page->n; i++) {
-            if (!kl_cli_is_rehearsal(page->items[i]->name)) {
+            if (!kl_cli_is_rehearsal(page->items[i]->name) &&
+                kl_cli_vault_is_new(seen, page->items[i]->name)) {
                 kl_cli_append(names, kl_cli_text(page->items[i]->name));
             }
         }
-    } while (page != NULL && page->next != NULL);
-    kluis_vault_list_free(page);
-    return st;
+        kluis_vault_list_free(page);
+    }
+    json_decref(seen);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(r->cli, st);
+    }
+    /* The recovery file is the same for all vaults, so one vault is enough to update it. */
+    r->partial = !r->cli->args.given[KL_OPT_RECOVERY_ONLY] &&
+                 kl_cli_vault_walk_report(r->cli, &walk, NULL, "are not backed up") != KL_CLI_OK;
+    return KL_CLI_OK;
 }
 
 /* Fills `names` with the vaults named on the command line, or with all vaults if none is named. */
-static int choose(const struct run *r, json_t *names)
+static int choose(struct run *r, json_t *names)
 {
     const struct kl_cli_args *args = &r->cli->args;
-    enum kluis_status st;
 
     for (size_t i = 0; i < args->files_n; i++) {
         const char *limit = "";
@@ -425,8 +434,7 @@ static int choose(const struct run *r, json_t *names)
         }
         kl_cli_append(names, kl_cli_text(args->files[i]));
     }
-    st = r->listed ? list_all(r->cli, names) : KLUIS_OK;
-    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(r->cli, st);
+    return r->listed ? list_all(r, names) : KL_CLI_OK;
 }
 
 static int open_dir(struct run *r)
@@ -461,7 +469,7 @@ static int back_up_all(struct run *r, json_t *names)
 
         code = code == KL_CLI_OK ? one : code;
     }
-    return code;
+    return code == KL_CLI_OK && r->partial ? KL_CLI_PARTIAL : code;
 }
 
 /* Handles --recovery-only, using the permission to back up the first vault. If a node's release is

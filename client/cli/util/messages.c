@@ -74,6 +74,8 @@ const char *kl_cli_exit_reason(int code)
         return "CLI_LOCAL_IO";
     case KL_CLI_WAITS:
         return "PURGE_NEEDS_APPROVAL";
+    case KL_CLI_PARTIAL:
+        return "CLI_PARTIAL";
     case KL_CLI_CANNOT_RUN:
         return "CLI_CANNOT_RUN";
     case KL_CLI_NO_PROGRAM:

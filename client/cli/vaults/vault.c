@@ -570,23 +570,21 @@ static int list(struct kl_cli *cli, bool deleted)
         cli->args.given[KL_OPT_MAXRESULTS] ? cli->args.number[KL_OPT_MAXRESULTS] : UINT64_MAX;
     json_t *out = kl_cli_must(json_array());
     struct kl_cli_progress *progress = kl_cli_progress_start(cli, "listing vaults");
-    struct kluis_vault_list *page = NULL;
+    struct kl_cli_vault_walk walk = {.deleted = deleted};
+    json_t *seen = kl_cli_must(json_object());
     enum kluis_status st = KLUIS_OK;
-    bool more = true;
+    int code;
 
-    while (more && left != 0 && st == KLUIS_OK) {
-        struct kluis_vault_list *last = page;
+    while (!walk.done && left != 0 && st == KLUIS_OK) {
         uint32_t size = left < KL_PAGE_MAX && !is_placed(cli) ? (uint32_t)left : KL_PAGE_MAX;
-        const char *token = last == NULL ? NULL : last->next;
+        struct kluis_vault_list *page = NULL;
 
-        page = NULL;
-        st = deleted ? kluis_vault_list_deleted(cli->client, size, token, 0, &page)
-                     : kluis_vault_list(cli->client, size, token, 0, &page);
-        kluis_vault_list_free(last);
-        for (size_t i = 0; st == KLUIS_OK && i < page->n && left != 0; i++) {
+        st = kl_cli_vault_walk_next(cli, &walk, size, &page);
+        for (size_t i = 0; page != NULL && i < page->n && left != 0; i++) {
             struct place where;
 
-            if (is_elsewhere(cli, page->items[i], &where)) {
+            if (is_elsewhere(cli, page->items[i], &where) ||
+                !kl_cli_vault_is_new(seen, page->items[i]->name)) {
                 continue;
             }
             left--;
@@ -594,9 +592,9 @@ static int list(struct kl_cli *cli, bool deleted)
                 (void)kl_cli_must(NULL);
             }
         }
-        more = st == KLUIS_OK && page->next != NULL;
+        kluis_vault_list_free(page);
     }
-    kluis_vault_list_free(page);
+    json_decref(seen);
     kl_cli_progress_end(progress);
     if (st != KLUIS_OK) {
         json_decref(out);
@@ -605,8 +603,11 @@ static int list(struct kl_cli *cli, bool deleted)
     if (!deleted && wants_details(cli, out)) {
         add_addresses(cli, out);
     }
-    return deleted ? kl_cli_print(cli, out, COLUMNS(deleted_rows))
+    code = deleted ? kl_cli_print(cli, out, COLUMNS(deleted_rows))
                    : kl_cli_print(cli, out, COLUMNS(rows));
+    return code != KL_CLI_OK ? code
+                             : kl_cli_vault_walk_report(cli, &walk, cli->args.text[KL_OPT_LOCATION],
+                                                        "are missing from this list");
 }
 
 int kl_cli_vault_list(struct kl_cli *cli)

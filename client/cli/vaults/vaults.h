@@ -23,6 +23,33 @@ void kl_cli_vault_add(struct kl_cli *cli, const char *name, json_t *to);
  * the exit code. */
 int kl_cli_vault_print(struct kl_cli *cli, enum kluis_status status, struct kluis_vault *vault);
 
+/* ---- walk.c ---- */
+/* The position in a list of all vaults. It starts zeroed, except for `deleted`. */
+struct kl_cli_vault_walk {
+    bool deleted;
+    bool done;
+    bool answered; /* At least one page has arrived. */
+    const char *token;
+    uint32_t timeout_ms; /* The timeout for the next page; 0 is the default. */
+    size_t gaps_n;       /* The number of groups that did not answer. */
+    struct {
+        uint32_t group;
+        const char *location;
+        enum kluis_status status;
+    } gaps[KL_GROUPS_MAX];
+};
+/* Fetches the next page of up to `size` vaults, which the caller frees; *page is NULL at the end.
+ * Groups that are unavailable are noted and left out, but the call fails if no group answers. */
+enum kluis_status kl_cli_vault_walk_next(struct kl_cli *cli, struct kl_cli_vault_walk *w,
+                                         uint32_t size, struct kluis_vault_list **page);
+/* Adds a name to the JSON object `seen`, and returns false if it was there. A vault that moves to
+ * another group during a list can be on two pages. */
+bool kl_cli_vault_is_new(json_t *seen, const char *name);
+/* Prints a line for each group of the region `location` (NULL = any) that was left out, and returns
+ * KL_CLI_PARTIAL if there is one. `consequence` completes the sentence "so its vaults ...". */
+int kl_cli_vault_walk_report(struct kl_cli *cli, const struct kl_cli_vault_walk *w,
+                             const char *location, const char *consequence);
+
 /* ---- commands ---- */
 int kl_cli_vault_create(struct kl_cli *cli);
 int kl_cli_vault_show(struct kl_cli *cli);

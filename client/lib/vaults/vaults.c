@@ -240,6 +240,64 @@ enum kluis_status kluis_vault_list_deleted(struct kluis_client *client, uint32_t
     return kl_finish(list(client, METHOD("ListDeleted"), page_size, token, timeout_ms, out));
 }
 
+void kluis_vault_gap_free(struct kluis_vault_gap *gap)
+{
+    if (gap != NULL) {
+        kl_free(gap->location);
+        kl_free(gap->next);
+        kl_free(gap->next_location);
+        kl_free(gap);
+    }
+}
+
+static enum kl_status gap_out(const Kluis__V1__VaultListSkipResponse *r,
+                              struct kluis_vault_gap **out)
+{
+    struct kluis_vault_gap *gap = kl_calloc(1, sizeof *gap);
+    const bool more = r->next_page_token[0] != 0;
+
+    if (gap == NULL) {
+        return KL_NO_MEMORY;
+    }
+    gap->group = r->group;
+    gap->location = kl_strdup(r->location);
+    gap->next = more ? kl_strdup(r->next_page_token) : NULL;
+    gap->next_location = more ? kl_strdup(r->next_location) : NULL;
+    if (gap->location == NULL || (more && (gap->next == NULL || gap->next_location == NULL))) {
+        kluis_vault_gap_free(gap);
+        return KL_NO_MEMORY;
+    }
+    *out = gap;
+    return KL_OK;
+}
+
+enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool deleted,
+                                        const char *token, uint32_t timeout_ms,
+                                        struct kluis_vault_gap **out)
+{
+    Kluis__V1__VaultListSkipRequest message = KLUIS__V1__VAULT_LIST_SKIP_REQUEST__INIT;
+    struct kl_request request = {.method = METHOD("ListSkip"), .timeout_ms = timeout_ms};
+    ProtobufCMessage *response = NULL;
+    enum kl_status st;
+
+    kl_begin();
+    message.deleted = deleted;
+    message.page_token = kl_pb_text(token == NULL ? "" : token);
+    st = kl_require(client, "client");
+    st = st != KL_OK ? st : kl_require(out, "out");
+    st = st != KL_OK ? st : kl_request_pack(&request, &message, KL_CLIENT_REQUEST_MAX);
+    if (st == KL_OK) {
+        st = kl_request_run(client, &request, &kluis__v1__vault_list_skip_response__descriptor,
+                            &response);
+    }
+    if (st == KL_OK) {
+        st = gap_out((Kluis__V1__VaultListSkipResponse *)response, out);
+    }
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    kl_buf_wipe(&request.payload);
+    return kl_finish(st);
+}
+
 static enum kl_status update_vault(struct kluis_client *client, const char *name,
                                    const struct kluis_vault_update *update,
                                    const struct kluis_vault_access *access, uint32_t timeout_ms,
