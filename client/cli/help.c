@@ -108,7 +108,8 @@ static void print_exits(FILE *out)
         "  6  the cluster is unavailable or did not answer in time\n"
         "  7  bad input: a value is invalid or too large, or a backup was rejected\n"
         "  8  a local file cannot be read or written\n"
-        "  9  the purge request was recorded and needs approval by other principals\n",
+        "  9  the purge request was recorded and needs approval by other principals\n"
+        " 10  a region did not answer; the vaults of the other regions were listed or backed up\n",
         out);
 }
 

@@ -8,11 +8,11 @@ kluis_library(kl_handlers
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c
   certificates/requests.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
-  cluster/rewrap.c cluster/seal.c cluster/upgrade.c
+  cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c
   moves/groups.c moves/moves.c
   objects/backup.c objects/objects.c objects/order.c objects/read.c objects/secrets.c objects/versions.c
   objects/write.c
   vaults/audit.c vaults/create.c vaults/events.c vaults/purge.c vaults/purge_approvals.c vaults/vaults.c
-  vaults/firewall.c vaults/written.c)
+  vaults/firewall.c vaults/list_skip.c vaults/written.c)
 target_link_libraries(kl_handlers PUBLIC kl_fetch kl_core kl_crypto kl_hsm kl_audit kl_auth kl_identity kl_moves kl_raft kl_proto kl_topology)

@@ -22,6 +22,7 @@
     X(vault_delete)                                                                                \
     X(vault_get_deleted)                                                                           \
     X(vault_list_deleted)                                                                          \
+    X(vault_list_skip)                                                                             \
     X(vault_recover)                                                                               \
     X(vault_purge)                                                                                 \
     X(vault_random)                                                                                \
@@ -126,6 +127,8 @@
     X(cluster_remove_node)                                                                         \
     X(cluster_drain)                                                                               \
     X(cluster_upgrade)                                                                             \
+    X(region_list)                                                                                 \
+    X(region_change)                                                                               \
     X(cluster_backup_begin)                                                                        \
     X(cluster_backup_read)                                                                         \
     X(cluster_backup_end)                                                                          \

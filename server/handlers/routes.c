@@ -103,6 +103,9 @@ static const struct kl_route routes[] = {
      .permission = KL_PERMISSION_VAULT_UPDATE, .audit = KL_AUDIT_WRITE, .request_max = 2 * TAGGED,
      .also = kl_also_of_vault_update,
      KEY(VaultUpdate, name), MESSAGES(vault_update), .plan = kl_plan_vault_update},
+    {"/kluis.v1.Vaults/ListSkip", KL_SCOPE_NODE, .known = true,
+     .permission = KL_PERMISSION_NONE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     MESSAGES(vault_list_skip), .plan = kl_plan_vault_list_skip},
 
     {"/kluis.v1.Secrets/Set", KL_SCOPE_VAULT, .write = true, .barrier = true,
      .permission = KL_PERMISSION_SECRET_SET, .audit = KL_AUDIT_WRITE, .request_max = KL_CLIENT_REQUEST_MAX,
@@ -640,6 +643,13 @@ static const struct kl_route routes[] = {
      KEY(ClusterBackupEnd, group), MESSAGES(cluster_backup_end),
      .plan = kl_plan_cluster_backup_end},
 
+    {"/kluis.v1.Regions/List", KL_SCOPE_METADATA, .barrier = true,
+     .permission = KL_PERMISSION_CLUSTER_READ, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     MESSAGES(region_list), .plan = kl_plan_region_list},
+    {"/kluis.v1.Regions/Change", KL_SCOPE_METADATA, .write = true, .barrier = true,
+     .permission = KL_PERMISSION_CLUSTER_ADMIN, .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
+     MESSAGES(region_change), .plan = kl_plan_region_change},
+
     {"/kluis.v1.Seal/Unseal", KL_SCOPE_NODE,
      .permission = KL_PERMISSION_NONE, .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
      MESSAGES(unseal), .plan = kl_plan_seal_unseal},
@@ -779,6 +789,7 @@ static const ProtobufCServiceDescriptor *const services[] = {
     &kluis__v1__trust__descriptor,
     &kluis__v1__identity__descriptor,
     &kluis__v1__cluster__descriptor,
+    &kluis__v1__regions__descriptor,
     &kluis__v1__seal__descriptor,
     &kluis__v1__recovery__descriptor,
     &kluis__v1__moves__descriptor,

@@ -18,6 +18,7 @@ kluis_unit(test_core_request test_request.c LINK core_world)
 kluis_unit(test_core_move test_move.c test_move_carry.c move_pair.c LINK core_world)
 kluis_unit(test_core_move_plan test_move_plan.c LINK core_world kl_moves)
 kluis_unit(test_core_level test_level.c history.c LINK core_world)
+kluis_unit(test_core_topology test_topology.c LINK core_world kl_topology)
 kluis_unit(test_core_torture test_torture.c LINK core_world)
 kluis_unit(test_core_model test_model.c model.c model_compare.c LINK core_world)
 
