@@ -2,9 +2,10 @@
 kluis_program(kluis-check check_main.c)
 target_link_libraries(kluis-check PRIVATE kl_checker)
 
-kluis_library(kl_sim clients.c clock.c disk.c faults.c heap.c log.c members.c net.c node.c pins.c plan.c requests.c restores.c run.c
-              settle.c store.c together.c watch.c world.c)
-target_link_libraries(kl_sim PUBLIC kl_checker kl_retention kl_raft kl_core kl_store)
+kluis_library(kl_sim calls.c clients.c clock.c disk.c faults.c heap.c log.c members.c net.c node.c operator.c pins.c plan.c
+              reconcile.c replicas.c requests.c restores.c run.c serve.c settle.c store.c together.c vaults.c watch.c watch_regions.c
+              world.c ${PROJECT_SOURCE_DIR}/server/node/membership.c)
+target_link_libraries(kl_sim PUBLIC kl_checker kl_moves kl_retention kl_topology kl_raft kl_core kl_store)
 
 kluis_program(kluis-sim main.c)
 target_link_libraries(kluis-sim PRIVATE kl_sim)

@@ -131,7 +131,7 @@ static void draw_kind(struct sim_world *w, struct sim_op *op)
     size_t known = w->clients->versions[name].n;
 
     op->name = name;
-    op->replica = (unsigned)sim_below(&w->rng, w->plan.groups);
+    op->replica = w->plan.topology ? 1 : (unsigned)sim_below(&w->rng, w->plan.groups);
     op->kind = kinds[sim_below(&w->rng, sizeof kinds / sizeof kinds[0])];
     if (w->nodes[0].replicas[op->replica].group_id == 0) {
         op->kind = sim_chance(&w->rng, 500) ? KL_HISTORY_SET : KL_HISTORY_GET;
@@ -196,6 +196,25 @@ static void give_up(struct sim_world *w, size_t number)
     end(w, number);
 }
 
+static unsigned *route_of(struct sim_world *w, const struct sim_op *op)
+{
+    return &w->clients->route[op->client % SIM_CLIENTS_MAX][sim_op_vault(w, op)];
+}
+
+/* Chooses the group for an attempt, as a node's cache of claims does. The cache is sometimes far
+ * out of date, and sometimes refreshed from the metadata group. */
+static void choose_group(struct sim_world *w, struct sim_op *op)
+{
+    const struct sim_vault *vault = &w->regions->vaults[sim_op_vault(w, op)];
+    const unsigned old = (unsigned)sim_below(&w->rng, w->plan.groups);
+    unsigned *route = route_of(w, op);
+
+    if (*route == 0 || sim_chance(&w->rng, op->attempts == 0 ? 0 : 300)) {
+        *route = sim_group_at(w, vault->group);
+    }
+    op->replica = (vault->homes >> old & 1) != 0 && sim_chance(&w->rng, 200) ? old : *route;
+}
+
 /* Whom to ask: mostly who was said to lead, now and then anybody. */
 static struct sim_node *choose_node(struct sim_world *w, const struct sim_op *op)
 {
@@ -221,6 +240,11 @@ static void send_request(struct sim_world *w, size_t number, struct sim_node *n)
     if (w->options.sabotage == SIM_SABOTAGE_TWICE) {
         fill_id(w, op->request_id);
     }
+    if (w->plan.topology && !sim_replica_serves(&n->replicas[op->replica])) {
+        again_later(w, number, sim_range(&w->rng, SIM_MS, BACKOFF_US));
+        w->clients->leader[op->replica] = 0;
+        return;
+    }
     if (!n->up) {
         w->clients->leader[op->replica] = 0; /* refused: it does not lead any more */
         return;
@@ -242,6 +266,9 @@ static void attempt(struct sim_world *w, size_t number)
     if (w->now_us >= op->deadline_us && (op->class == SIM_OP_USER || !w->troubled)) {
         give_up(w, number); /* the set-up may take until the faults end */
         return;
+    }
+    if (w->plan.topology) {
+        choose_group(w, op);
     }
     send_request(w, number, choose_node(w, op));
     if (sim_chance(&w->rng, w->plan.dup_1000)) {
@@ -284,7 +311,9 @@ static void result(struct sim_world *w, size_t number, const struct sim_reply *r
 {
     struct sim_op *op = &w->clients->ops[number];
 
-    if (kl_status_info(r->result)->retry_safe) { /* CHANGED and the like: this try did nothing */
+    /* After CHANGED and the like, or in a group that lacks the vault, this try did nothing. */
+    if (kl_status_info(r->result)->retry_safe ||
+        (w->plan.topology && r->result == KL_VAULT_NOT_FOUND)) {
         op->unknown -= sim_is_read(op->kind) ? 0 : 1;
         again_later(w, number, sim_below(&w->rng, BACKOFF_US));
         return;
@@ -330,9 +359,13 @@ static void reply(struct sim_world *w, size_t number, unsigned attempt_no,
         return;
     }
     if (r->leader != 0) {
-        w->clients->leader[op->replica] = r->leader;
+        w->clients->leader[r->replica] = r->leader;
     } else if (r->status != KL_OK) {
-        w->clients->leader[op->replica] = 0;
+        w->clients->leader[r->replica] = 0;
+    }
+    if (r->route != 0 && sim_group_at(w, r->route) != r->replica) {
+        *route_of(w, op) = sim_group_at(w, r->route);
+        w->stats.rerouted++;
     }
     if (r->status == KL_OK) {
         result(w, number, r);
@@ -350,7 +383,7 @@ static void reply(struct sim_world *w, size_t number, unsigned attempt_no,
 
 static void set_up(struct sim_world *w)
 {
-    for (unsigned g = 0; g < w->plan.groups; g++) {
+    for (unsigned g = 0; !w->plan.topology && g < w->plan.groups; g++) {
         size_t number = op_new(w, SIM_OP_GROUP_INIT, 0);
 
         w->clients->ops[number].replica = g;
@@ -370,6 +403,20 @@ static void set_up_vault(struct sim_world *w, enum sim_op_class class)
     attempt(w, number);
 }
 
+void sim_clients_begin(struct sim_world *w)
+{
+    w->clients->ready = true;
+    sim_say(w, "the clients begin");
+    for (unsigned i = 0; i < w->plan.clients; i++) {
+        think(w, i);
+    }
+}
+
+bool sim_clients_ready(const struct sim_world *w)
+{
+    return w->clients->ready;
+}
+
 static void set_up_more(struct sim_world *w)
 {
     struct sim_clients *c = w->clients;
@@ -385,11 +432,7 @@ static void set_up_more(struct sim_world *w)
         set_up_vault(w, SIM_OP_LEVEL_RAISE);
         return;
     }
-    c->ready = true;
-    sim_say(w, "the clients begin");
-    for (unsigned i = 0; i < w->plan.clients; i++) {
-        think(w, i);
-    }
+    sim_clients_begin(w);
 }
 
 void sim_clients_init(struct sim_world *w)
@@ -447,7 +490,11 @@ void sim_clients_finish(struct sim_world *w)
                                                  KL_HISTORY_SET};
     struct sim_clients *c = w->clients;
 
-    for (unsigned g = 0; g < w->plan.groups; g++) {
+    /* Where vaults move, each attempt chooses its group, and any vault group stands for them all. */
+    const unsigned first = w->plan.topology ? 1 : 0;
+    const unsigned groups = w->plan.topology ? 2 : w->plan.groups;
+
+    for (unsigned g = first; g < groups; g++) {
         bool directory = w->nodes[0].replicas[g].group_id == 0;
 
         for (unsigned i = 0; i <= w->plan.names * 2; i++) {

@@ -5,7 +5,7 @@
 #ifndef SIM_CLIENTS_H
 #define SIM_CLIENTS_H
 
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 enum { SIM_CLIENTS_MAX = 8, SIM_NAMES_MAX = 4, SIM_VERSIONS_KNOWN = 64, SIM_VALUE_MAX = 32 };
 
@@ -41,6 +41,8 @@ struct sim_reply {
     bool nothing_done;     /* For a failed call: true if it certainly had no effect. */
     enum kl_status result; /* The result of the command or query. */
     uint64_t leader;       /* The id of the likely leader, or 0. */
+    unsigned replica;      /* The position of the group that answers. */
+    uint16_t route;        /* The id of the group that probably has the vault now, or 0. */
     bool has_version;
     uint8_t version[KL_ID_LEN];
     char value[SIM_VALUE_MAX];
@@ -55,6 +57,8 @@ struct sim_clients {
     bool draining, finishing;
     unsigned final_left;
     uint64_t leader[SIM_GROUPS_MAX]; /* The last known leader of each group. */
+    /* The position of the group in which each client expects each vault. */
+    unsigned route[SIM_CLIENTS_MAX][SIM_VAULTS_MAX];
     struct {
         uint8_t id[SIM_VERSIONS_KNOWN][KL_ID_LEN];
         size_t n; /* The number learned so far; only the newest are kept. */
@@ -79,6 +83,11 @@ uint32_t sim_kind(const struct sim_world *w);
 /* Returns a command that creates a vault. It is valid until the next call and borrows both
  * arguments. */
 Kluis__Log__Command *sim_vault_create(char *name, uint8_t id[KL_ID_LEN]);
+/* Returns the number of the vault that holds the operation's object. */
+static inline unsigned sim_op_vault(const struct sim_world *w, const struct sim_op *op)
+{
+    return w->plan.topology ? op->name % w->plan.vaults : 0;
+}
 static inline uint64_t sim_op_node_id(unsigned name)
 {
     return 1000u + name;

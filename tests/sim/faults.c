@@ -3,7 +3,7 @@
  * event schedules the next one. After plan.fault_us everything is repaired and no more faults
  * occur.
  */
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -18,6 +18,8 @@ enum fault {
     FAULT_FLAP_TURN,
     FAULT_FLAP_BACK,
     FAULT_TOGETHER,
+    FAULT_KILL,
+    FAULT_AIMED,
 };
 
 struct sim_faults {
@@ -85,8 +87,8 @@ static struct sim_node *any_leader(struct sim_world *w)
         for (unsigned g = 0; n->up && g < w->plan.groups; g++) {
             const struct raft *raft = n->replicas[g].io.data;
 
-            if (n->replicas[g].group != NULL && !n->closing && raft != NULL &&
-                raft->state == RAFT_LEADER && sim_chance(&w->rng, 600)) {
+            if (n->replicas[g].group != NULL && !n->closing && !n->replicas[g].closing &&
+                raft != NULL && raft->state == RAFT_LEADER && sim_chance(&w->rng, 600)) {
                 return n;
             }
         }
@@ -245,14 +247,17 @@ static void flap_back(struct sim_world *w)
 /* A whole region: its power, or its lines. */
 static void lose_region(struct sim_world *w)
 {
-    uint8_t which = (uint8_t)sim_below(&w->rng, KL_DISTANCE_WITNESS + 1);
+    const bool named = w->plan.topology; /* `which` is then any node of the region */
+    uint8_t which =
+        (uint8_t)(named ? any_node(w)->id : sim_below(&w->rng, KL_DISTANCE_WITNESS + 1));
     bool power = w->plan.crashes && sim_chance(&w->rng, 500);
     unsigned side = 0;
 
     w->stats.region_losses++;
     sim_say(w, "region %u loses its %s", which, power ? "power" : "lines");
-    for (uint64_t id = 1; id <= w->plan.voters; id++) {
-        if (sim_distance(id) != which) {
+    for (uint64_t id = 1; id <= w->plan.nodes; id++) {
+        if (named ? w->regions->region_of[id] != w->regions->region_of[which]
+                  : sim_distance(id) != which) {
             continue;
         }
         side |= 1u << id;
@@ -381,11 +386,17 @@ static void draw(struct sim_world *w)
         void (*fn)(struct sim_world *w);
         unsigned weight;
     } kinds[] = {
-        {w->plan.crashes, crash, 30},         {w->plan.partitions, partition, 30},
-        {w->plan.partitions, weather, 8},     {w->plan.pauses, pause_node, 15},
-        {w->plan.stalls, stalls, 8},          {w->plan.disk_faults, disk, 12},
-        {w->plan.clock_jumps, clock_jump, 8}, {w->plan.transfers, sim_transfer, 12},
-        {w->plan.regions, lose_region, 20},   {w->plan.flaps, flap, 20},
+        {w->plan.crashes, crash, 30},
+        {w->plan.partitions, partition, 30},
+        {w->plan.partitions, weather, 8},
+        {w->plan.pauses, pause_node, 15},
+        {w->plan.stalls, stalls, 8},
+        {w->plan.disk_faults, disk, 12},
+        {w->plan.clock_jumps, clock_jump, 8},
+        {w->plan.transfers, sim_transfer, 12},
+        {w->plan.regions || (w->plan.topology && w->plan.partitions), lose_region,
+         w->plan.topology ? 8 : 20},
+        {w->plan.flaps, flap, 20},
     };
     unsigned total = 0;
     unsigned at;
@@ -419,15 +430,47 @@ static void stop_some(struct sim_world *w)
     }
 }
 
+/* Crashes, isolates or pauses a node, if the run has that kind of fault. */
+static void aimed(struct sim_world *w, struct sim_node *n)
+{
+    const uint64_t what = sim_below(&w->rng, 3);
+    const uint64_t us = sim_range(&w->rng, 500 * SIM_MS, 4 * SIM_S);
+
+    if (what == 0 && w->plan.crashes) {
+        w->stats.crashes++;
+        sim_node_crashed(w, n, sim_chance(&w->rng, 500));
+    } else if (what == 1 && w->plan.partitions) {
+        w->stats.cuts++;
+        sim_say(w, "n%" PRIu64 " is cut off", n->id);
+        cut_sides(w, 1u << n->id, false);
+        schedule(w, FAULT_END_CUTS, 0, us);
+    } else if (what == 2 && w->plan.pauses && n->up && n->resume_us < w->now_us + us) {
+        w->stats.pauses++;
+        sim_say(w, "n%" PRIu64 " is paused for %" PRIu64 " ms", n->id, us / SIM_MS);
+        n->resume_us = w->now_us + us;
+    }
+}
+
+void sim_faults_aim(struct sim_world *w, const struct sim_node *n)
+{
+    if (w->troubled && !sim_regions_calm(w) && sim_chance(&w->rng, w->regions->aim_1000)) {
+        /* The other node may be the one that takes the next step. */
+        n = sim_chance(&w->rng, 600) ? n : any_leader(w);
+        schedule(w, FAULT_AIMED, n->id, sim_skewed(&w->rng, 0, 8ULL * w->plan.latency_us));
+    }
+}
+
 void sim_faults_event(struct sim_world *w, struct sim_event *e)
 {
-    if (!w->troubled) {
+    if (!w->troubled && e->a != FAULT_KILL) {
         return;
     }
     switch ((enum fault)e->a) {
     case FAULT_DRAW:
-        draw(w);
-        stop_some(w);
+        if (!sim_regions_calm(w)) {
+            draw(w);
+            stop_some(w);
+        }
         draw_later(w);
         break;
     case FAULT_END_CUTS:
@@ -455,7 +498,18 @@ void sim_faults_event(struct sim_world *w, struct sim_event *e)
     case FAULT_TOGETHER:
         schedule(w, FAULT_TOGETHER, 0, sim_together_step(w));
         break;
+    case FAULT_AIMED:
+        aimed(w, sim_node(w, e->b));
+        break;
+    case FAULT_KILL:
+        sim_node_crashed(w, sim_node(w, e->b), true);
+        break;
     }
+}
+
+void sim_faults_kill(struct sim_world *w, const struct sim_node *n)
+{
+    schedule(w, FAULT_KILL, n->id, 0);
 }
 
 void sim_faults_end(struct sim_world *w)

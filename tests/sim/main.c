@@ -60,6 +60,7 @@ static int usage(void)
                   "  --trace      print each seed's trace hash\n"
                   "  --dump FILE  write the history (of the last seed) for kluis-check\n"
                   "  --together   in every seed, the same fault on all nodes at once\n"
+                  "  --topology   in every seed, regions change and vaults move\n"
                   "  --without N  without the workaround for libraft's fault number N\n"
                   "  --sabotage N with a fault of the simulation's own (world.h)\n");
     return 2;
@@ -93,13 +94,15 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.flaps = true;
         } else if (strcmp(argv[i], "--together") == 0) {
             o->sim.together = true;
+        } else if (strcmp(argv[i], "--topology") == 0) {
+            o->sim.topology = true;
         } else if (strcmp(argv[i], "--trace") == 0) {
             o->trace = true;
         } else if (strcmp(argv[i], "--without") == 0) {
             ok = parse_number(argc, argv, &i, &n) && n >= 1 && n <= 31;
             o->sim.workarounds_off |= ok ? 1u << n : 0;
         } else if (strcmp(argv[i], "--sabotage") == 0) {
-            ok = parse_number(argc, argv, &i, &n) && n <= SIM_SABOTAGE_COPY;
+            ok = parse_number(argc, argv, &i, &n) && n < SIM_SABOTAGE_COUNT;
             o->sim.sabotage = (enum sim_sabotage)n;
         } else if (strcmp(argv[i], "--dump") == 0) {
             ok = ++i < argc;
@@ -133,6 +136,14 @@ static void print_stats(const struct sim_stats *s, uint64_t ops)
            " fatal ends\n",
            ops, s->elections, s->crashes, s->stops, s->cuts, s->pauses, s->transfers, s->snapshots,
            s->adopted, s->joins, s->removals, s->purges, s->restores, s->fatals);
+    if (s->moved + s->orders != 0) {
+        printf("  %" PRIu64 " operator commands during faults, %" PRIu64 " groups created, %" PRIu64
+               " replicas shredded, %" PRIu64 " vaults purged\n"
+               "  %" PRIu64 " moves (%" PRIu64 " during faults), %" PRIu64
+               " moves cancelled, %" PRIu64 " calls sent on to another group\n",
+               s->orders, s->bootstraps, s->shreds, s->vault_purges, s->moved, s->moved_troubled,
+               s->cancelled, s->rerouted);
+    }
 }
 
 /* The seeds of one process: every jobs-th. */

@@ -66,8 +66,8 @@ struct sim_replica *sim_leader(struct sim_world *w, unsigned g)
         struct sim_replica *r = &w->nodes[i].replicas[g];
         const struct raft *raft = r->io.data;
 
-        if (w->nodes[i].up && !w->nodes[i].closing && r->group != NULL && raft != NULL &&
-            raft->state == RAFT_LEADER &&
+        if (w->nodes[i].up && !w->nodes[i].closing && r->group != NULL && !r->closing &&
+            raft != NULL && raft->state == RAFT_LEADER &&
             (best == NULL ||
              ((const struct raft *)best->io.data)->current_term < raft->current_term)) {
             best = r;
@@ -183,7 +183,7 @@ void sim_steer_event(struct sim_node *n, struct sim_event *e)
     struct sim_replica *r = e->replica;
     struct sim_node *subject = sim_node(n->w, e->b);
 
-    if (n->closing || r->steering) {
+    if (n->closing || r->closing || r->steering) {
         return;
     }
     r->steering = true;

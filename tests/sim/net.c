@@ -102,6 +102,18 @@ void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, en
     }
 }
 
+bool sim_net_connected(struct sim_world *w, uint64_t from, uint64_t to)
+{
+    return from == to || link_of(w, from, to)->connected;
+}
+
+bool sim_net_call_delay(struct sim_world *w, uint64_t from, uint64_t to, uint64_t *delay_us)
+{
+    *delay_us = 1;
+    return from == to || (sim_net_client_delay(w, delay_us) && link_of(w, from, to)->connected &&
+                          !link_of(w, from, to)->cut);
+}
+
 bool sim_net_arrives(struct sim_world *w, uint64_t from, uint64_t to, uint64_t generation)
 {
     const struct link *l = link_of(w, from, to);

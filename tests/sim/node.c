@@ -1,5 +1,5 @@
 /* Starts, stops and crashes simulated nodes, and runs their events. */
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 #include "common/alloc.h"
 #include "server/raft/group/impl.h"
@@ -216,6 +216,23 @@ static void replica_init(struct sim_world *w, struct sim_node *n, struct sim_rep
     };
 }
 
+unsigned sim_group_at(struct sim_world *w, uint16_t group_id)
+{
+    unsigned g = 0;
+
+    while (g < w->plan.groups && w->nodes[0].replicas[g].group_id != group_id) {
+        g++;
+    }
+    if (g == w->plan.groups) {
+        assert(w->plan.topology && g < SIM_GROUPS_MAX);
+        for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
+            replica_init(w, &w->nodes[i], &w->nodes[i].replicas[g], group_id);
+        }
+        w->plan.groups++;
+    }
+    return g;
+}
+
 void sim_node_init(struct sim_world *w, struct sim_node *n, uint64_t id)
 {
     unsigned g = 0;
@@ -244,7 +261,9 @@ static uint8_t distance(void *ctx, uint16_t group, uint64_t node_id)
 {
     const struct sim_node *n = ctx;
 
-    (void)group;
+    if (n->w->plan.topology) {
+        return sim_reconcile_distance(n, group, node_id);
+    }
     if (!n->w->plan.regions) {
         return KL_DISTANCE_HOME;
     }
@@ -273,8 +292,23 @@ static void check_promises(struct sim_world *w, struct sim_replica *r)
     r->group->io_wrapper.settled_term = m->settled_term;
 }
 
-static void open_replica(struct sim_world *w, struct sim_node *n, struct sim_replica *r)
+static enum kl_status bootstrap(struct sim_replica *r, unsigned voters)
 {
+    struct kl_member members[SIM_NODES_MAX];
+    size_t members_n = 0;
+
+    for (uint64_t id = 1; id <= SIM_NODES_MAX; id++) {
+        if ((voters >> id & 1) != 0) {
+            members[members_n++] = (struct kl_member){id, sim_node(r->node->w, id)->address};
+        }
+    }
+    return kl_group_bootstrap(r->group, members, members_n);
+}
+
+void sim_replica_open(struct sim_replica *r, unsigned voters)
+{
+    struct sim_node *n = r->node;
+    struct sim_world *w = n->w;
     struct kl_group_options options = {
         .id = r->group_id,
         .node_id = n->id,
@@ -295,21 +329,18 @@ static void open_replica(struct sim_world *w, struct sim_node *n, struct sim_rep
     };
     struct kl_scheduler_options scheduler = {
         .clock = &n->agreed, .held = sim_clock_held, .held_ctx = n, .period_ms = SCHEDULER_MS};
-    struct kl_member members[SIM_NODES_MAX];
     char err[256] = "";
     enum kl_status st;
 
+    r->opened_seq = w->seq;
     sim_disk_io(&r->disk, &r->io);
     st = kl_group_open(&r->host, &options, &r->io, &r->group, err, sizeof err);
     if (st == KL_OK) {
         r->group->io_wrapper.workarounds &= ~w->options.workarounds_off;
         check_promises(w, r);
     }
-    if (st == KL_OK && n->id <= w->plan.voters && r->disk.term == 0) {
-        for (unsigned i = 0; i < w->plan.voters; i++) {
-            members[i] = (struct kl_member){w->nodes[i].id, w->nodes[i].address};
-        }
-        st = kl_group_bootstrap(r->group, members, w->plan.voters);
+    if (st == KL_OK && (voters >> n->id & 1) != 0 && r->disk.term == 0) {
+        st = bootstrap(r, voters);
     }
     st = st == KL_OK ? kl_group_start(r->group, err, sizeof err) : st;
     if (st != KL_OK && n->excused) {
@@ -329,8 +360,12 @@ static void open_replica(struct sim_world *w, struct sim_node *n, struct sim_rep
 static void start_inside(struct sim_world *w, struct sim_node *n)
 {
     sim_clock_start(n);
+    if (w->plan.topology) {
+        sim_reconcile_start(n);
+        return;
+    }
     for (unsigned g = 0; g < w->plan.groups && !w->failed; g++) {
-        open_replica(w, n, &n->replicas[g]);
+        sim_replica_open(&n->replicas[g], (2u << w->plan.voters) - 2);
     }
 }
 
@@ -351,6 +386,8 @@ void sim_node_start(struct sim_world *w, struct sim_node *n)
     n->lag_us = 0;
     n->crash_after = 0;
     n->reads = 0;
+    n->calls = NULL;
+    n->work = NULL;
     n->groups_closing = false;
     sim_say(w, "n%" PRIu64 " starts", n->id);
     sim_net_node(w, n->id, true);
@@ -361,6 +398,8 @@ static void replica_gone(struct sim_replica *r)
 {
     r->group = NULL;
     r->scheduler = NULL;
+    r->reads = r->errands = 0;
+    r->closing = false;
     r->step_pending = false;
     r->steering = false;
     r->led_term = 0;
@@ -411,14 +450,46 @@ static void group_closed(void *arg)
     struct sim_replica *r = arg;
 
     r->group = NULL;
-    r->node->closed_n++;
+}
+
+void sim_replica_close(struct sim_replica *r)
+{
+    if (r->group == NULL || r->closing) {
+        return;
+    }
+    r->closing = true;
+    sim_reconcile_close(r);
+    kl_scheduler_free(r->scheduler);
+    r->scheduler = NULL;
+    kl_group_close(r->group, group_closed, r);
+}
+
+void sim_replica_erase(struct sim_replica *r)
+{
+    struct sim_world *w = r->node->w;
+
+    assert(r->group == NULL && !r->live.open && !r->staged.open);
+    replica_gone(r);
+    sim_disk_crash(&r->disk, &w->rng);
+    sim_disk_clear(&r->disk);
+    sim_store_clear(&r->live);
+    sim_store_clear(&r->staged);
+}
+
+static bool all_closed(const struct sim_node *n)
+{
+    for (unsigned g = 0; g < n->w->plan.groups; g++) {
+        if (n->replicas[g].group != NULL) {
+            return false;
+        }
+    }
+    return true;
 }
 
 /* In the node's context. Like a real one, a node first lets its calls end. */
 static void stop_inside(struct sim_world *w, struct sim_node *n)
 {
     n->closing = true;
-    n->closed_n = 0;
     if (w->options.sabotage == SIM_SABOTAGE_LEAK) {
         (void)kl_malloc(10);
     }
@@ -428,12 +499,9 @@ static void stop_inside(struct sim_world *w, struct sim_node *n)
     }
     n->groups_closing = true;
     for (unsigned g = 0; g < w->plan.groups; g++) {
-        struct sim_replica *r = &n->replicas[g];
-
-        kl_scheduler_free(r->scheduler);
-        r->scheduler = NULL;
-        kl_group_close(r->group, group_closed, r);
+        sim_replica_close(&n->replicas[g]);
     }
+    sim_reconcile_stop(n);
 }
 
 void sim_node_stop(struct sim_world *w, struct sim_node *n)
@@ -491,7 +559,7 @@ static void deliver(struct sim_node *n, struct sim_event *e)
     if (e->replica->group == NULL || !sim_net_arrives(n->w, e->a, n->id, e->b)) {
         return;
     }
-    if (!sim_clock_letter(e->replica, e->a, message)) {
+    if (!sim_clock_letter(e->replica, e->a, message) && sim_replica_hears(e->replica, message)) {
         kl_group_receive(e->replica->group, e->a, message);
     }
 }
@@ -525,13 +593,21 @@ static void peer(struct sim_node *n, uint64_t id, bool connected)
     }
 }
 
+/* Returns true if the event's group has closed since the event was scheduled. Messages from the
+ * network still reach a replica that was opened again. */
+static bool is_outdated(const struct sim_replica *r, const struct sim_event *e)
+{
+    return r->group == NULL || (r->node->w->plan.topology && e->first_seq <= r->opened_seq &&
+                                e->kind != SIM_EV_MESSAGE);
+}
+
 /* Everything a node does begins here, in its own memory. */
 void sim_node_event(struct sim_node *n, struct sim_event *e)
 {
     struct sim_replica *r = e->replica;
 
-    if (r != NULL && r->group == NULL) {
-        return; /* the group has closed meanwhile */
+    if (r != NULL && is_outdated(r, e)) {
+        return;
     }
     sim_settle_check(n);
     sim_pins_check(n);
@@ -574,13 +650,20 @@ void sim_node_event(struct sim_node *n, struct sim_event *e)
     case SIM_EV_STEER:
         sim_steer_event(n, e);
         break;
+    case SIM_EV_ROUND:
+        sim_reconcile_event(n, e);
+        break;
+    case SIM_EV_CALL:
+    case SIM_EV_ANSWER:
+        sim_calls_event(n, e);
+        break;
     default:
         assert(!"an event of no node");
     }
-    if (r != NULL && r->group != NULL && !n->closing) {
+    if (r != NULL && r->group != NULL && !n->closing && !r->closing) {
         kl_group_step(r->group); /* once per iteration of the event loop */
     }
-    if (n->groups_closing && n->closed_n == n->w->plan.groups) {
+    if (n->groups_closing && all_closed(n)) {
         struct sim_heap *outside = sim_heap_enter(&n->w->heap);
 
         stopped(n->w, n);

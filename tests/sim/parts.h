@@ -30,6 +30,10 @@ void sim_net_weather(struct sim_world *w, unsigned latency_us, unsigned jitter_u
                      unsigned loss_1000);
 /* Chooses the delay of a client's message. Returns false if the message is lost. */
 bool sim_net_client_delay(struct sim_world *w, uint64_t *delay_us);
+/* Returns true if the transport believes that the two nodes are connected. */
+bool sim_net_connected(struct sim_world *w, uint64_t from, uint64_t to);
+/* Chooses the delay of a call or an answer between two nodes. Returns false if it is lost. */
+bool sim_net_call_delay(struct sim_world *w, uint64_t from, uint64_t to, uint64_t *delay_us);
 
 /* node.c: starts and stops the simulated processes. */
 void sim_node_init(struct sim_world *w, struct sim_node *n, uint64_t id);
@@ -40,6 +44,15 @@ void sim_node_crashed(struct sim_world *w, struct sim_node *n, bool power);
 /* Begins a clean stop; ends in a check that nothing was left allocated. */
 void sim_node_stop(struct sim_world *w, struct sim_node *n);
 void sim_node_event(struct sim_node *n, struct sim_event *e);
+/* Returns the position of a group in every node's `replicas`. A new group gets the next one. */
+unsigned sim_group_at(struct sim_world *w, uint16_t group_id);
+/* Opens and starts a replica. `voters` has a bit for each node id; if it includes this node and the
+ * log is empty, the group is bootstrapped with these voters. */
+void sim_replica_open(struct sim_replica *r, unsigned voters);
+/* Begins to close a replica, if it is open. It has closed when r->group is NULL. */
+void sim_replica_close(struct sim_replica *r);
+/* Erases the log and the stores of a closed replica. */
+void sim_replica_erase(struct sim_replica *r);
 uint64_t sim_node_wall_ms(struct sim_node *n);
 /* Returns the true wall time, without any node's clock jumps or drift. */
 uint64_t sim_true_wall_ms(const struct sim_world *w);
@@ -68,7 +81,7 @@ struct sim_entry *sim_watch_entry(struct sim_world *w, uint16_t group, raft_inde
                                   const struct raft_entry *e);
 /* Checks a batch for a live store. It is called both before and after the batch is written. */
 void sim_watch_batch(struct sim_world *w, struct sim_replica *r, const struct kl_batch *batch);
-void sim_watch_state(struct sim_world *w, struct sim_replica *r);
+void sim_watch_state(struct sim_world *w, struct sim_replica *r, const struct kl_batch *batch);
 /* Returns the store hash first seen after the entry at `index`, or 0 if none was seen. */
 uint64_t sim_watch_state_at(struct sim_world *w, uint16_t group, uint64_t index);
 /* Checks the removal of an entry from a log at the request of the given term's leader. */
@@ -83,6 +96,12 @@ void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index)
 uint64_t sim_watch_acked_index(struct sim_world *w, uint16_t group);
 /* Returns the highest index certainly acknowledged by that time, or 0 if it is no longer known. */
 uint64_t sim_watch_acked_by(struct sim_world *w, uint16_t group, uint64_t at_us);
+/* The nodes of a Raft configuration, with a bit for each node id. */
+struct sim_seats {
+    unsigned members, voters;
+};
+/* Returns the group's newest committed configuration. */
+struct sim_seats sim_watch_seats(struct sim_world *w, uint16_t group);
 /* Checks leaders and terms after each event of a node. */
 void sim_watch_node(struct sim_world *w, struct sim_node *n);
 /* Returns true if all members are running, are at the same index and have every acknowledged
@@ -122,6 +141,21 @@ void sim_restores_step(struct sim_node *n);
 /* Returns true if no restore is in progress. */
 bool sim_restores_idle(const struct sim_world *w);
 
+/* calls.c: carries calls from a node to the leader of a group. */
+typedef void (*sim_reply_fn)(void *arg, enum kl_status status, struct kl_bytes reply);
+/* Identifies the call that an answer belongs to. */
+struct sim_caller {
+    uint64_t node_id, call_id;
+};
+/* Starts a call, like `call` in vault_reconciler.h. ctx is the calling struct sim_node. */
+enum kl_status sim_call(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
+                        sim_reply_fn done, void *arg);
+void sim_answer(struct sim_node *n, struct sim_caller caller, enum kl_status status,
+                struct kl_bytes reply);
+/* Ends every waiting call of a node that stops. */
+void sim_calls_fail(struct sim_node *n);
+void sim_calls_event(struct sim_node *n, struct sim_event *e);
+
 /* clients.c: simulates the clients. */
 void sim_clients_init(struct sim_world *w);
 void sim_clients_done(struct sim_world *w);
@@ -130,6 +164,10 @@ void sim_clients_event(struct sim_world *w, struct sim_event *e);
 void sim_request_event(struct sim_node *n, struct sim_event *e);
 /* Stops the clients from starting new operations; those in progress still finish. */
 void sim_clients_drain(struct sim_world *w);
+/* Lets the clients start their operations. */
+void sim_clients_begin(struct sim_world *w);
+/* Returns true once the set-up has finished and the clients have begun. */
+bool sim_clients_ready(const struct sim_world *w);
 bool sim_clients_idle(struct sim_world *w);
 /* Starts the final read of every name. All of these reads must succeed. */
 void sim_clients_finish(struct sim_world *w);
@@ -141,6 +179,10 @@ void sim_faults_init(struct sim_world *w);
 void sim_faults_done(struct sim_world *w);
 void sim_faults_event(struct sim_world *w, struct sim_event *e);
 void sim_faults_end(struct sim_world *w);
+/* Sometimes injects a fault right after this node has taken a decisive step of a move or change. */
+void sim_faults_aim(struct sim_world *w, const struct sim_node *n);
+/* Cuts the power of a node after the current event, also when the faults have ended. */
+void sim_faults_kill(struct sim_world *w, const struct sim_node *n);
 
 /* together.c: the same fault on all nodes at once. */
 /* Begins, checks or ends an episode. Returns the delay until the next step. */

@@ -7,8 +7,8 @@ static void plan_together(struct sim_world *w)
 {
     struct sim_plan *p = &w->plan;
 
-    if (!w->options.together && (w->options.members || w->options.reorder || p->flaps ||
-                                 (sim_mix(w->seed) >> 12) % 16 != 0)) {
+    if (p->topology || (!w->options.together && (w->options.members || w->options.reorder ||
+                                                 p->flaps || (sim_mix(w->seed) >> 12) % 16 != 0))) {
         return;
     }
     p->together = p->fifo = true;
@@ -16,6 +16,25 @@ static void plan_together(struct sim_world *w)
     p->clock_jumps = p->transfers = p->members = p->flaps = false;
     p->loss_1000 = p->dup_1000 = 0;
     p->fault_us = UINT64_C(40) * p->election_ms * SIM_MS;
+}
+
+/* With the option, turns the plan into one with changing regions. operator.c chooses the nodes. */
+static void plan_topology(struct sim_world *w)
+{
+    struct sim_plan *p = &w->plan;
+
+    if (!w->options.topology) {
+        return;
+    }
+    p->topology = p->directory = true;
+    p->vault = p->regions = p->members = p->flaps = false;
+    p->groups = 1;
+    p->partitions = sim_chance(&w->rng, 800);
+    p->transfers = sim_chance(&w->rng, 400);
+    p->fault_us = sim_range(&w->rng, 10, 24) * SIM_S;
+    p->heal_us = 180 * SIM_S; /* Most of a procedure may still lie ahead. */
+    p->failback_ms = (unsigned)sim_range(&w->rng, 500, 8000);
+    p->vaults = (unsigned)sim_range(&w->rng, 1, p->names);
 }
 
 /* Each seed selects a different cluster and different faults. Small clusters run for longer, so
@@ -86,6 +105,7 @@ void sim_plan_draw(struct sim_world *w)
     }
     p->shred_ms =
         (sim_mix(w->seed) >> 40) % 2 == 0 ? (unsigned)(sim_mix(w->seed) >> 44) % 8000 + 400 : 0;
+    plan_topology(w);
     plan_together(w);
     p->nodes = p->voters + (p->members ? 3 : 0);
 }

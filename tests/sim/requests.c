@@ -22,16 +22,22 @@ static void answer(struct sim_replica *r, size_t op, uint64_t attempt,
                    const struct sim_reply *reply)
 {
     struct sim_world *w = r->node->w;
+    struct sim_reply sent = *reply;
     struct sim_event *e;
     uint64_t delay;
 
+    sent.replica = (unsigned)(r - r->node->replicas);
+    if (w->plan.topology && (sent.status != KL_OK || sent.result == KL_VAULT_NOT_FOUND ||
+                             sent.result == KL_UNAVAILABLE)) {
+        sent.route = sim_vault_route(r, sim_op_vault(w, &w->clients->ops[op]));
+    }
     if (!sim_net_client_delay(w, &delay)) {
         return;
     }
     e = sim_schedule(w, SIM_EV_REPLY, NULL, delay);
     e->a = op;
     e->b = attempt;
-    sim_event_data(w, e, reply, sizeof *reply);
+    sim_event_data(w, e, &sent, sizeof sent);
 }
 
 static void answer_failure(struct sim_replica *r, size_t op, uint64_t attempt, enum kl_status st,
@@ -39,7 +45,7 @@ static void answer_failure(struct sim_replica *r, size_t op, uint64_t attempt, e
 {
     struct sim_reply reply = {.status = st, .nothing_done = nothing_done};
 
-    if (r->group != NULL && !r->node->closing) {
+    if (r->group != NULL && !r->node->closing && !r->closing) {
         reply.leader = kl_group_leader(r->group);
     }
     answer(r, op, attempt, &reply);
@@ -120,13 +126,22 @@ uint32_t sim_kind(const struct sim_world *w)
     return w->plan.certificates ? KL_KIND_CERTIFICATE : KL_KIND_SECRET;
 }
 
-static enum kl_status find_object(const struct kl_view *view, const struct sim_op *op,
-                                  uint32_t kind, enum kl_want want,
+static enum kl_status find_vault(const struct sim_world *w, const struct kl_view *view,
+                                 const struct sim_op *op, Kluis__Store__VaultRecord **vault)
+{
+    char name[SIM_VAULT_NAME_LEN];
+
+    sim_vault_name(sim_op_vault(w, op), name);
+    return kl_core_vault(view, name, KL_WANT_LIVE, vault);
+}
+
+static enum kl_status find_object(const struct sim_world *w, const struct kl_view *view,
+                                  const struct sim_op *op, uint32_t kind, enum kl_want want,
                                   Kluis__Store__ObjectRecord **object)
 {
     Kluis__Store__VaultRecord *vault = NULL;
     char name[16];
-    enum kl_status st = kl_core_vault(view, SIM_VAULT, KL_WANT_LIVE, &vault);
+    enum kl_status st = find_vault(w, view, op, &vault);
 
     if (st != KL_OK) {
         return st;
@@ -145,7 +160,7 @@ static void check_triple(struct sim_world *w, const struct kl_view *view, const 
 {
     for (uint32_t kind = KL_KIND_SECRET; kind <= KL_KIND_CERTIFICATE; kind++) {
         Kluis__Store__ObjectRecord *other = NULL;
-        enum kl_status st = find_object(view, op, kind, want, &other);
+        enum kl_status st = find_object(w, view, op, kind, want, &other);
 
         if (st != found || (st == KL_OK && memcmp(other->current_version.data,
                                                   object->current_version.data, KL_ID_LEN) != 0)) {
@@ -165,7 +180,7 @@ static enum kl_status query_object(struct sim_world *w, const struct kl_view *vi
     uint32_t kind = w->plan.certificates ? KL_KIND_SECRET + (uint32_t)(sim_mix(op->started_us) % 3)
                                          : KL_KIND_SECRET;
     struct kl_bytes id;
-    enum kl_status st = find_object(view, op, kind, want, &object);
+    enum kl_status st = find_object(w, view, op, kind, want, &object);
 
     if (w->plan.certificates) {
         check_triple(w, view, op, want, st, object);
@@ -287,6 +302,7 @@ static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
         return;
     }
     r->node->reads++;
+    r->reads++;
     read_later(r->node->w, job);
 }
 
@@ -306,6 +322,7 @@ static void read_on(struct sim_world *w, struct read_job *job)
     }
     st = end_read(r, &job->read);
     r->node->reads--;
+    r->reads--;
     if (st != KL_OK) {
         answer_failure(r, job->op, job->attempt, st, true);
     } else {
@@ -362,6 +379,10 @@ static void write_done(struct kl_proposal *p, enum kl_status status, uint64_t in
         sim_settle_start(r, index);
         sim_pins_start(r, index);
         take_result(w, op, packed, &reply);
+        /* The group would keep this refusal under the request id, even if the vault returns. */
+        if (reply.result == KL_VAULT_NOT_FOUND) {
+            sim_fail(w, "g%u answers op %zu that its vault does not exist", r->group_id, job->op);
+        }
         if (r->group_id == 0 && op->class == SIM_OP_USER && reply.result == KL_OK) {
             reply.has_version = true;
             sim_op_uuid(job->op, reply.version);
@@ -427,8 +448,8 @@ static bool plan_set(struct sim_replica *r, size_t number, uint64_t attempt, uin
         answer_failure(r, number, attempt, st, true);
         return false;
     }
-    st = kl_core_vault(&read.view, SIM_VAULT, KL_WANT_LIVE, &vault);
-    found = find_object(&read.view, op, sim_kind(w), KL_WANT_ANY, &object);
+    st = find_vault(w, &read.view, op, &vault);
+    found = find_object(w, &read.view, op, sim_kind(w), KL_WANT_ANY, &object);
     if (stale) {
         kl_group_read_local_end(r->group, &read);
     } else {
@@ -444,7 +465,8 @@ static bool plan_set(struct sim_replica *r, size_t number, uint64_t attempt, uin
         kl_pb_wipe_free(&object->base, &kl_pb_allocator);
     }
     if (st != KL_OK || ended != KL_OK) {
-        if (st != KL_OK && !stale && ended == KL_OK) {
+        if (st != KL_OK && !stale && ended == KL_OK &&
+            !(w->plan.topology && st == KL_VAULT_NOT_FOUND)) {
             sim_fail(w, "n%" PRIu64 " has lost the vault: %s", r->node->id, kl_status_name(st));
         }
         answer_failure(r, number, attempt, ended != KL_OK ? ended : KL_UNAVAILABLE, true);
@@ -469,7 +491,7 @@ static void propose_set(struct sim_replica *r, size_t number, uint64_t attempt)
     char value[SIM_VALUE_MAX];
     char name[16];
     bool fresh = false;
-    static char vault_name[] = SIM_VAULT;
+    char vault_name[SIM_VAULT_NAME_LEN];
 
     for (size_t i = 0; i < sizeof ids; i++) {
         ids[i / KL_ID_LEN][i % KL_ID_LEN] = (uint8_t)sim_random(&w->rng);
@@ -478,6 +500,7 @@ static void propose_set(struct sim_replica *r, size_t number, uint64_t attempt)
         return;
     }
     sim_op_name(w->clients->ops[number].name, name);
+    sim_vault_name(sim_op_vault(w, &w->clients->ops[number]), vault_name);
     sim_op_value(number, value);
     memcpy(sealed, value, strlen(value));
     attributes.enabled = 1;
@@ -529,8 +552,9 @@ static void propose_simple(struct sim_replica *r, size_t number, uint64_t attemp
     Kluis__Log__ObjectPurge purge = KLUIS__LOG__OBJECT_PURGE__INIT;
     const struct sim_op *op = &r->node->w->clients->ops[number];
     char name[16];
-    static char vault_name[] = SIM_VAULT;
+    char vault_name[SIM_VAULT_NAME_LEN];
 
+    sim_vault_name(sim_op_vault(r->node->w, op), vault_name);
     sim_op_name(op->name, name);
     delete.kind = recover.kind = purge.kind = sim_kind(r->node->w);
     delete.vault = recover.vault = purge.vault = vault_name;
@@ -639,7 +663,7 @@ void sim_request_event(struct sim_node *n, struct sim_event *e)
         read_on(n->w, e->arg);
         return;
     }
-    if (n->closing) {
+    if (!sim_replica_serves(r)) {
         answer_failure(r, e->a, e->b, KL_UNAVAILABLE, true);
         return;
     }

@@ -547,7 +547,7 @@ void sim_restores_step(struct sim_node *n)
     struct sim_restores *v = w->restores;
 
     /* Where clocks jump by days, what is staged may be out of date. */
-    if (!w->plan.certificates || w->plan.clock_jumps || n->closing ||
+    if (!w->plan.certificates || w->plan.topology || w->plan.clock_jumps || n->closing ||
         sim_mix(w->seed ^ w->events_run) % STEP_ONE_IN != 0) {
         return;
     }

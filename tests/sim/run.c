@@ -2,7 +2,7 @@
 #include "tests/sim/run.h"
 
 #include "tests/lib/checker.h"
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -15,12 +15,18 @@ enum { RETENTION_SLACK_US = 300 * SIM_MS };
 
 static bool recovered(struct sim_world *w)
 {
-    return sim_clients_idle(w) && sim_members_idle(w) && sim_restores_idle(w) && w->clients != NULL;
+    return sim_clients_idle(w) && sim_members_idle(w) && sim_restores_idle(w) &&
+           sim_regions_idle(w);
 }
 
 static bool finished(struct sim_world *w)
 {
     return sim_clients_finished(w) && sim_watch_converged(w);
+}
+
+static bool begun(struct sim_world *w)
+{
+    return !sim_regions_calm(w);
 }
 
 static bool all_down(struct sim_world *w)
@@ -35,7 +41,7 @@ static bool all_down(struct sim_world *w)
 
 static void describe(struct sim_world *w, const char *what)
 {
-    char text[2048] = "";
+    char text[3072] = "";
     size_t at = 0;
 
     for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
@@ -45,6 +51,9 @@ static void describe(struct sim_world *w, const char *what)
             const struct raft *raft = n->replicas[g].io.data;
             bool up = n->up && n->replicas[g].group != NULL && raft != NULL;
 
+            if (w->plan.topology && (!n->member || (!up && n->replicas[g].disk.term == 0))) {
+                continue;
+            }
             at += (size_t)snprintf(
                 text + at, sizeof text - at,
                 "\n  n%" PRIu64 " g%u %s%s state %d term %llu last %llu stored %llu commit %llu "
@@ -57,7 +66,8 @@ static void describe(struct sim_world *w, const char *what)
                 up ? raft->configuration_uncommitted_index : 0);
         }
     }
-    sim_fail(w, "%s%s", what, text);
+    sim_fail(w, "%s%s%s%s", what, w->plan.topology ? ": " : "",
+             w->plan.topology ? w->regions->pending : "", text);
 }
 
 static void judge(struct sim_world *w, struct sim_outcome *out)
@@ -138,6 +148,13 @@ static void homecoming(struct sim_world *w)
  * the home region, do the final reads, compare all nodes, and stop cleanly. */
 static void live(struct sim_world *w)
 {
+    if (w->plan.topology) {
+        sim_world_run(w, w->now_us + w->plan.heal_us, begun);
+        if (!w->failed && !begun(w)) {
+            (void)sim_regions_idle(w);
+            describe(w, "no progress although there were no faults");
+        }
+    }
     sim_world_run(w, w->now_us + w->plan.fault_us, NULL);
     in_world(w, sim_faults_end);
     in_world(w, sim_clients_drain);

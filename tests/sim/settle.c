@@ -38,7 +38,7 @@ static void settled(struct kl_propagation *settle, enum kl_status status)
 {
     struct propagating *s = (struct propagating *)settle;
     struct sim_world *w = s->replica->node->w;
-    struct sim_settled *all = &w->settled[s->replica->group_id];
+    struct sim_settled *all = &w->settled[sim_group_at(w, s->replica->group_id)];
 
     if (status == KL_OK) {
         all->past[all->n % PAST].at_us = sim_now(w);
@@ -93,7 +93,7 @@ void sim_settle_check(struct sim_node *n)
             age_us > w->plan.view_lease_us) {
             continue;
         }
-        must = settled_by(&w->settled[r->group_id], sim_now(w));
+        must = settled_by(&w->settled[g], sim_now(w));
         if (applied < must) {
             sim_fail(w,
                      "n%" PRIu64 " g%u decides by what it has at %" PRIu64 ", but %" PRIu64

@@ -387,7 +387,7 @@ static enum kl_status kv_write(struct kl_kv *kv, const struct kl_batch *batch, b
         undo_forget(s);
     }
     if (!s->staged) {
-        sim_watch_state(s->w, s->replica);
+        sim_watch_state(s->w, s->replica, batch);
     }
     sim_step(s->w);
     return KL_OK;

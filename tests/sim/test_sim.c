@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-enum { SEEDS_MAX = 1000 };
+enum { SEEDS_MAX = 1000, TOPOLOGY_SEEDS = 8 };
 
 /* Looks from a seed on that showed it when this was written. */
 static bool found_from(uint64_t from, const struct sim_options *options, const char *words)
@@ -218,4 +218,63 @@ TEST(sim, finds_needless_elections)
 {
     CHECK(found(&(struct sim_options){.sabotage = SIM_SABOTAGE_RESTLESS, .together = true},
                 "elections while all"));
+}
+
+/* Regions change and vaults move while faults occur, and such a run is repeatable too. */
+TEST(sim, regions_change_and_vaults_move)
+{
+    static const struct sim_options topology = {.topology = true};
+    struct sim_stats sum = {0};
+    struct sim_outcome out;
+    struct sim_outcome again;
+
+    for (uint64_t seed = 1; seed <= TOPOLOGY_SEEDS; seed++) {
+        sim_run_seed(seed, &topology, &out);
+        CHECK_STR(out.failed ? out.text : "", "");
+        sum.orders += out.stats.orders;
+        sum.bootstraps += out.stats.bootstraps;
+        sum.shreds += out.stats.shreds;
+        sum.moved_troubled += out.stats.moved_troubled;
+        sum.cancelled += out.stats.cancelled;
+        sum.rerouted += out.stats.rerouted;
+    }
+    CHECK(sum.orders > 2 && sum.bootstraps > 0 && sum.shreds > 0);
+    CHECK(sum.moved_troubled > 2 && sum.cancelled > 0 && sum.rerouted > 0);
+    sim_run_seed(TOPOLOGY_SEEDS, &topology, &again);
+    CHECK(out.trace == again.trace);
+}
+
+static bool finds_with_topology(uint64_t from, enum sim_sabotage sabotage, const char *words)
+{
+    return found_from(from, &(struct sim_options){.topology = true, .sabotage = sabotage}, words);
+}
+
+/* A target serves the vault although the source has not given it up. */
+TEST(sim, finds_two_homes)
+{
+    CHECK(finds_with_topology(2, SIM_SABOTAGE_TWO_HOMES, "two groups accept writes"));
+}
+
+/* A write that is retried across a move is applied in both groups. */
+TEST(sim, finds_request_ids_left_behind)
+{
+    CHECK(finds_with_topology(22, SIM_SABOTAGE_NO_IDS, "done twice"));
+}
+
+/* The copy keeps a record that the source has removed. The move's own digests must notice that. */
+TEST(sim, finds_bad_copies)
+{
+    CHECK(finds_with_topology(3, SIM_SABOTAGE_BAD_COPY, ": digest"));
+}
+
+/* A node shreds a replica before the group has committed its removal. */
+TEST(sim, finds_hasty_shredding)
+{
+    CHECK(finds_with_topology(4, SIM_SABOTAGE_SHRED, "in which it votes"));
+}
+
+/* Two nodes bootstrap the same new group. */
+TEST(sim, finds_second_bootstraps)
+{
+    CHECK(finds_with_topology(1, SIM_SABOTAGE_BOOTSTRAP, "a second time"));
 }

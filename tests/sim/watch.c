@@ -2,7 +2,7 @@
  * Checks the safety properties that must hold under any node, disk or network fault. Each check
  * names its property and is independent of how the code under test ensures it.
  */
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 #include "common/alloc.h"
 #include "server/core/entry.h"
@@ -21,6 +21,8 @@ enum {
     FIELD_TIME = 3,
     FIELD_DELETED = 6,
     FIELD_PURGE = 7,
+    FIELD_VAULT_DELETED = 12,
+    FIELD_VAULT_PURGE = 13,
 };
 
 struct known {
@@ -46,7 +48,8 @@ struct watched_group {
     uint64_t *leaders; /* by term: node id */
     size_t leaders_n;
     uint64_t commit;
-    uint64_t acked; /* highest index acknowledged by now */
+    struct sim_seats seats; /* of the newest committed configuration */
+    uint64_t acked;         /* highest index acknowledged by now */
     struct ack future[FUTURE_ACKS];
     size_t future_n;
     struct ack past[PAST_ACKS]; /* a ring: when the highest index rose */
@@ -54,7 +57,7 @@ struct watched_group {
 };
 
 struct sim_watch {
-    struct watched_group groups[SIM_GROUPS_MAX]; /* by group id */
+    struct watched_group groups[SIM_GROUPS_MAX]; /* by the position of the group */
 };
 
 void sim_watch_init(struct sim_world *w)
@@ -102,9 +105,14 @@ static void *grown(struct sim_world *w, void *old, size_t *n, size_t needed, siz
     return p;
 }
 
+static struct watched_group *watched(struct sim_world *w, uint16_t group)
+{
+    return &w->watch->groups[sim_group_at(w, group)];
+}
+
 static struct slot *slot_of(struct sim_world *w, uint16_t group, uint64_t index)
 {
-    struct watched_group *g = &w->watch->groups[group];
+    struct watched_group *g = watched(w, group);
 
     g->slots = grown(w, g->slots, &g->slots_n, (size_t)index, sizeof *g->slots);
     return &g->slots[index];
@@ -157,22 +165,51 @@ void sim_watch_truncate(struct sim_world *w, struct sim_replica *r, struct sim_e
 
 /* ---- leaders, terms, commits ---- */
 
+static struct sim_seats seats_of(struct sim_entry *e)
+{
+    const struct raft_buffer encoded = {e->data, e->len};
+    struct raft_configuration conf;
+    struct sim_seats seats = {0, 0};
+    int rv;
+
+    raft_configuration_init(&conf);
+    rv = raft_configuration_decode(&encoded, &conf);
+    assert(rv == 0);
+    for (unsigned i = 0; i < conf.n; i++) {
+        seats.members |= 1u << conf.servers[i].id;
+        seats.voters |= conf.servers[i].role == RAFT_VOTER ? 1u << conf.servers[i].id : 0;
+    }
+    raft_configuration_close(&conf);
+    return seats;
+}
+
+struct sim_seats sim_watch_seats(struct sim_world *w, uint16_t group)
+{
+    return watched(w, group)->seats;
+}
+
 static void watch_commit(struct sim_world *w, struct sim_replica *r, uint64_t commit,
                          raft_term term)
 {
-    struct watched_group *g = &w->watch->groups[r->group_id];
+    struct watched_group *g = watched(w, r->group_id);
 
     while (g->commit < commit) {
         struct slot *slot = slot_of(w, r->group_id, ++g->commit);
 
         slot->committed = sim_disk_entry(&r->disk, g->commit);
         slot->committed_term = term;
+        if (slot->committed != NULL && slot->committed->type == RAFT_CHANGE) {
+            g->seats = seats_of(slot->committed);
+            if (w->plan.topology && g->commit > 1) {
+                sim_faults_aim(w, r->node);
+            }
+        }
     }
 }
 
 static void watch_leader(struct sim_world *w, struct sim_replica *r, uint64_t term)
 {
-    struct watched_group *g = &w->watch->groups[r->group_id];
+    struct watched_group *g = watched(w, r->group_id);
 
     if (r->led_term == term) {
         return;
@@ -208,7 +245,7 @@ void sim_watch_node(struct sim_world *w, struct sim_node *n)
         struct sim_replica *r = &n->replicas[i];
         const struct raft *raft = r->io.data;
 
-        if (r->group == NULL || n->closing || raft == NULL) {
+        if (r->group == NULL || n->closing || r->closing || raft == NULL) {
             continue;
         }
         if (raft->state == RAFT_LEADER) {
@@ -263,7 +300,7 @@ static bool on_disk(struct sim_world *w, uint64_t node, size_t g, const struct s
 /* A write is acknowledged only when it is on disk at a majority of voters. */
 void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index)
 {
-    struct watched_group *g = &w->watch->groups[r->group_id];
+    struct watched_group *g = watched(w, r->group_id);
     const struct raft *raft = r->io.data;
     const struct sim_entry *e = sim_disk_entry(&r->disk, index);
     size_t at = (size_t)(r - r->node->replicas);
@@ -290,13 +327,13 @@ void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index)
 
 uint64_t sim_watch_acked_index(struct sim_world *w, uint16_t group)
 {
-    check_pending_acks(w, &w->watch->groups[group]);
-    return w->watch->groups[group].acked;
+    check_pending_acks(w, watched(w, group));
+    return watched(w, group)->acked;
 }
 
 uint64_t sim_watch_acked_by(struct sim_world *w, uint16_t group, uint64_t at_us)
 {
-    struct watched_group *g = &w->watch->groups[group];
+    struct watched_group *g = watched(w, group);
     uint64_t index = 0;
 
     check_pending_acks(w, g);
@@ -393,15 +430,17 @@ static void watch_purge(struct sim_world *w, struct sim_replica *r, struct kl_by
                         uint64_t index, uint64_t time_ms)
 {
     struct kl_bytes old = sim_store_peek(&r->live, key);
-    uint64_t purge_ms = number_of(old, FIELD_PURGE);
-    uint64_t deleted_ms = number_of(old, FIELD_DELETED);
+    const bool vault = key.ptr[0] == 'v';
+    uint64_t purge_ms = number_of(old, vault ? FIELD_VAULT_PURGE : FIELD_PURGE);
+    uint64_t deleted_ms = number_of(old, vault ? FIELD_VAULT_DELETED : FIELD_DELETED);
     uint64_t born_us = 0;
     uint64_t true_ms;
 
     if (old.len == 0 || purge_was_asked(w, r->group_id, index, time_ms, &born_us)) {
         return;
     }
-    w->stats.purges++;
+    w->stats.purges += !vault;
+    w->stats.vault_purges += vault;
     if (purge_ms == 0 || time_ms < purge_ms) {
         sim_fail(w, "an early purge: due at %" PRIu64 ", purged by entry %" PRIu64 " of %" PRIu64,
                  purge_ms, index, time_ms);
@@ -440,7 +479,8 @@ void sim_watch_batch(struct sim_world *w, struct sim_replica *r, const struct kl
         sim_fail(w, "time goes back in the log of group %u at %" PRIu64, r->group_id, index);
     }
     for (size_t pos = 0; index != 0 && kl_batch_next(batch, &pos, &op, &key, &value);) {
-        if (op == KL_BATCH_DEL && key.len != 0 && key.ptr[0] == 's') {
+        if (op == KL_BATCH_DEL && key.len != 0 &&
+            (w->plan.topology ? sim_watch_is_purge(r, batch, key) : key.ptr[0] == 's')) {
             watch_purge(w, r, key, index, time_ms);
         }
     }
@@ -448,7 +488,7 @@ void sim_watch_batch(struct sim_world *w, struct sim_replica *r, const struct kl
 }
 
 /* State machine safety: after the same index every store holds the same. */
-void sim_watch_state(struct sim_world *w, struct sim_replica *r)
+void sim_watch_state(struct sim_world *w, struct sim_replica *r, const struct kl_batch *batch)
 {
     uint64_t index = sim_watch_applied(r);
     struct slot *slot;
@@ -459,6 +499,9 @@ void sim_watch_state(struct sim_world *w, struct sim_replica *r)
     slot = slot_of(w, r->group_id, index);
     if (slot->state == 0) {
         slot->state = r->live.hash;
+        if (w->plan.topology) {
+            sim_watch_newest(r, batch);
+        }
     } else if (slot->state != r->live.hash) {
         sim_fail(w, "n%" PRIu64 " g%u: the state after %" PRIu64 " differs from another node's",
                  r->node->id, r->group_id, index);
@@ -481,11 +524,11 @@ bool sim_watch_converged(struct sim_world *w)
             struct sim_node *n = &w->nodes[i];
             uint64_t mine;
 
-            if (!n->member) {
+            if (!sim_holds(n, g)) {
                 continue;
             }
             mine = sim_watch_applied(&n->replicas[g]);
-            if (!n->up || mine == 0 || mine < w->watch->groups[n->replicas[g].group_id].acked ||
+            if (!n->up || mine == 0 || mine < w->watch->groups[g].acked ||
                 (applied != 0 && mine != applied)) {
                 return false;
             }
@@ -550,7 +593,7 @@ void sim_watch_end(struct sim_world *w)
         uint8_t digest[32];
 
         for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
-            if (w->nodes[i].member) {
+            if (sim_holds(&w->nodes[i], g)) {
                 compare(w, g, &first, digest, &w->nodes[i].replicas[g]);
             }
         }

@@ -1,7 +1,7 @@
 /* Implements the simulation's event queue and virtual clock (see world.h). */
 #include "tests/sim/world.h"
 
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -105,7 +105,7 @@ struct sim_event *sim_schedule(struct sim_world *w, enum sim_event_kind kind, st
     struct sim_event *e = sim_zalloc(&w->heap, sizeof *e);
 
     e->at_us = sim_now(w) + delay_us;
-    e->seq = ++w->seq;
+    e->seq = e->first_seq = ++w->seq;
     e->kind = kind;
     e->node = node;
     e->incarnation = node == NULL ? 0 : node->incarnation;
@@ -298,6 +298,7 @@ struct sim_world *sim_world_new(uint64_t seed, const struct sim_options *options
     w->troubled = true;
     (void)sim_heap_enter(&w->heap);
     sim_plan_draw(w);
+    sim_regions_init(w);
     kl_history_init(&w->history);
     sim_watch_init(w);
     sim_settle_init(w);
@@ -331,6 +332,7 @@ void sim_world_free(struct sim_world *w)
     sim_pins_done(w);
     sim_restores_done(w);
     sim_watch_done(w);
+    sim_regions_done(w);
     kl_history_done(&w->history);
     if (w->heap.blocks != 0 && !w->failed) {
         sim_heap_print(&w->heap);

@@ -15,6 +15,7 @@
 #include "tests/sim/rng.h"
 #include "tests/sim/store.h"
 
+#include "server/node/membership.h"
 #include "server/raft/group/group.h"
 #include "server/retention/scheduler.h"
 #include "server/runtime/cluster_clock.h"
@@ -24,7 +25,8 @@
 
 enum {
     SIM_NODES_MAX = 8,
-    SIM_GROUPS_MAX = 2,
+    SIM_GROUPS_MAX = 16, /* all groups that a run ever has */
+    SIM_VAULTS_MAX = 4,
     SIM_MS = 1000,
     SIM_S = 1000000,
 };
@@ -32,6 +34,8 @@ enum {
 struct sim_world;
 struct sim_node;
 struct sim_replica;
+struct sim_work; /* work.h */
+struct sim_call; /* calls.c */
 
 /* ---- events ---- */
 
@@ -53,7 +57,10 @@ struct sim_replica;
     X(READ_STEP)                                                                                   \
     X(REPLY)                                                                                       \
     X(MEMBER)                                                                                      \
-    X(STEER)
+    X(STEER)                                                                                       \
+    X(ROUND)                                                                                       \
+    X(CALL)                                                                                        \
+    X(ANSWER)
 
 enum sim_event_kind {
 #define SIM_EVENT(name) SIM_EV_##name,
@@ -64,6 +71,7 @@ enum sim_event_kind {
 
 struct sim_event {
     uint64_t at_us, seq;
+    uint64_t first_seq; /* The first value of seq, which changes when the node is paused. */
     enum sim_event_kind kind;
     /* The event's node, or NULL for a world event. A node's event is dropped if the node
      * restarts. */
@@ -85,10 +93,17 @@ struct sim_replica {
     uint16_t group_id;
     struct sim_disk disk;
     struct sim_store live, staged;
+    /* These notes of the data directory also survive a crash. They are used with plan.topology. */
+    bool exists, left; /* `left` is true once a replica of the group has been shredded here. */
+    struct kl_departure departure;
     struct kl_group_host host;
     struct kl_group *group;
     struct kl_scheduler *scheduler;
     struct raft_io io;
+    uint64_t opened_seq; /* Events from before this one belong to an earlier opening. */
+    unsigned reads;      /* The number of reads in progress. */
+    unsigned errands;    /* The number of background proposals in progress. */
+    bool closing;        /* True after kl_group_close(). */
     bool step_pending;
     bool steering; /* True while a leadership transfer or membership change is in progress. */
     uint64_t told_configuration;
@@ -117,9 +132,10 @@ struct sim_node {
     uint64_t lag_us;
     uint64_t mono_base_us;
     int64_t rate_ppm, wall_offset_ms;
-    unsigned stall_1000;  /* chance of a stall at a clock read, in 100,000 */
-    unsigned crash_after; /* disk and network steps until a crash in the middle; 0 = none */
-    unsigned closed_n;    /* groups closed during a clean stop */
+    unsigned stall_1000;    /* chance of a stall at a clock read, in 100,000 */
+    unsigned crash_after;   /* disk and network steps until a crash in the middle; 0 = none */
+    struct sim_work *work;  /* The background work of a run with plan.topology. */
+    struct sim_call *calls; /* The calls to other leaders that wait for an answer. */
     struct kl_clock clock;
     struct kl_cluster_clock cluster_clock;
     /* When the node last requested the other nodes' clocks; 0 if it has not yet. */
@@ -158,6 +174,9 @@ struct sim_plan {
     uint64_t view_lease_us;
     /* The objects are certificates, each read as a certificate, a key or a secret. */
     bool certificates;
+    /* Regions change and vaults move. `groups` then grows with each group that is created. */
+    bool topology;
+    unsigned vaults; /* The number of vaults that hold the clients' objects. */
 };
 
 /*
@@ -178,6 +197,13 @@ enum sim_sabotage {
     SIM_SABOTAGE_COPY,       /* a crash rolls the disk back to a recent copy */
     SIM_SABOTAGE_HASTY,      /* the propagation barrier assumes too short a lease */
     SIM_SABOTAGE_RESTLESS,   /* leaders step down during a fault on all nodes */
+    /* The others apply to runs with plan.topology. */
+    SIM_SABOTAGE_TWO_HOMES, /* a target activates its copy before the source has switched */
+    SIM_SABOTAGE_NO_IDS,    /* a move leaves the request ids behind */
+    SIM_SABOTAGE_BAD_COPY,  /* a move drops the removals from its batches */
+    SIM_SABOTAGE_SHRED,     /* a node shreds a replica without asking the leader */
+    SIM_SABOTAGE_BOOTSTRAP, /* every home node bootstraps a new group */
+    SIM_SABOTAGE_COUNT,
 };
 
 struct sim_options {
@@ -186,6 +212,7 @@ struct sim_options {
     enum sim_sabotage sabotage;
     /* These enable a kind of fault for every seed instead of only for some. */
     bool members, reorder, flaps, together;
+    bool topology;    /* Changes regions and moves vaults in every seed. */
     const char *dump; /* file for the history; NULL = none */
 };
 
@@ -197,11 +224,15 @@ struct sim_members;  /* members.c */
 struct sim_settled;  /* settle.c */
 struct sim_pins;     /* pins.c */
 struct sim_restores; /* restores.c */
+struct sim_regions;  /* regions.h */
 
 /* Counts the events of a run, for the report and for tests that require certain events to occur. */
 struct sim_stats {
     uint64_t elections, crashes, stops, cuts, pauses, purges, adopted, snapshots, transfers, joins,
         removals, fatals, region_losses, flaps, settled, pins, restores, episodes;
+    /* These count in runs with plan.topology. `orders` are the operator's commands that took effect
+     * while faults occurred, and `moved_troubled` the moves that finished then. */
+    uint64_t orders, bootstraps, shreds, moved, moved_troubled, cancelled, vault_purges, rerouted;
 };
 
 /* together.c */
@@ -239,9 +270,10 @@ struct sim_world {
     struct sim_clients *clients;
     struct sim_faults *faults;
     struct sim_members *members;
-    struct sim_settled *settled; /* by group id */
+    struct sim_settled *settled; /* by the position of the group */
     struct sim_pins *pins;
     struct sim_restores *restores;
+    struct sim_regions *regions; /* NULL without plan.topology */
     struct sim_together together;
     struct sim_stats stats;
     struct kl_history history;
