@@ -11,6 +11,7 @@
 #include "server/crypto/x509/ca.h"
 #include "server/node/datadir.h"
 #include "server/node/dev.h"
+#include "server/node/join.h"
 #include "server/node/node.h"
 #include "server/node/node_hsm.h"
 #include "server/node/tasks/seal_manager.h"
@@ -46,7 +47,9 @@ static const char usage[] =
     "  kluisd --config FILE               run the node; its data directory must be initialised\n"
     "  kluisd --init --config FILE        initialise the data directory for a new cluster\n"
     "  kluisd --join --config FILE        initialise it to join a running cluster, as a new node\n"
-    "                                     or after a lost disk\n"
+    "                                     or after a lost disk; with the key join in FILE, ask "
+    "that\n"
+    "                                     member for the cluster's nodes and settings\n"
     "  kluisd --check --config FILE       check the configuration and report errors\n"
     "  kluisd --dev [--dir DIR] [--listen HOST:PORT] [--https HOST:PORT] [--day-ms N]\n"
     "                                     run a development node with its own CA, token and data\n"
@@ -467,18 +470,48 @@ static int make_hsm_keys(const struct kl_config *config)
 
 /* ---- running a node ---- */
 
-static int initialise(const struct kl_config *config, bool initial)
+/* Creates the data directory. A node whose file has `join` first asks a member, so that a failure
+ * creates nothing. */
+static enum kl_exit create_data_dir(struct kl_config *config, bool initial, char *err,
+                                    size_t err_len)
 {
-    char err[ERR_LEN] = "";
+    struct kl_buf answer = KL_BUF(0);
+    enum kl_exit code = KL_EXIT_OK;
     enum kl_status st =
-        kl_datadir_create(config->data_dir, config->cluster, kl_config_self(config)->id, initial,
-                          &kl_real_entropy, err, sizeof err);
+        kl_config_joins(config) ? kl_join_ask(config, &answer, &code, err, err_len) : KL_OK;
 
-    if (st != KL_OK) {
-        return fail(KL_EXIT_DATA_DIR, err);
+    if (st == KL_OK) {
+        code = KL_EXIT_DATA_DIR;
+        st = kl_datadir_create(config->data_dir, config->cluster, kl_config_self(config)->id,
+                               initial, &kl_real_entropy, err, err_len);
+    }
+    if (st == KL_OK && kl_config_joins(config)) {
+        st = kl_join_store(config, kl_buf_bytes(&answer), err, err_len);
+    }
+    kl_buf_wipe(&answer);
+    return st == KL_OK ? KL_EXIT_OK : code;
+}
+
+static int initialise(struct kl_config *config, bool initial)
+{
+    char inherited[KL_CONFIG_SHARED_LEN];
+    char err[ERR_LEN] = "";
+    enum kl_exit code;
+
+    if (initial && kl_config_joins(config)) {
+        return fail(KL_EXIT_CONFIG, "--init creates a new cluster, but the key join names an "
+                                    "existing one; use --join, or delete that key");
+    }
+    code = create_data_dir(config, initial, err, sizeof err);
+    if (code != KL_EXIT_OK) {
+        return fail(code, err);
     }
     (void)printf("%s: initialised for %s of cluster %s\n", config->data_dir, config->self,
                  config->cluster);
+    kl_config_shared(config, true, inherited);
+    if (inherited[0] != '\0') {
+        (void)printf("These settings of [cluster] were taken from the member:\n%s", inherited);
+    }
     if (initial) {
         (void)fprintf(stderr,
                       "kluisd: note: --init is for a new cluster only; to replace a lost disk in "
@@ -534,7 +567,7 @@ static void reload(struct kl_node *node, const char *path, struct kl_config *con
     enum kl_status st = KL_NO_MEMORY;
 
     if (now != NULL) {
-        st = kl_config_load(path, now, err, sizeof err);
+        st = kl_join_load_config(path, now, err, sizeof err);
     }
     if (st == KL_OK) {
         st = kl_node_reload(node, now, err, sizeof err);
@@ -592,6 +625,7 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
     struct kl_node *node = NULL;
     enum kl_exit code = KL_EXIT_INTERNAL;
     char err[ERR_LEN] = "";
+    enum kl_status st;
     const char *soft;
     sigset_t set;
 
@@ -616,8 +650,12 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
                "could not fully protect private keys in this process's memory why=\"%s\"",
                private_lack);
     }
-    kl_node_warn(config, path, log_warning, NULL);
-    if (kl_node_start(config, &node, &code, err, sizeof err) != KL_OK) {
+    st = kl_join_complete(config, &code, err, sizeof err);
+    if (st == KL_OK) {
+        kl_node_warn(config, path, log_warning, NULL);
+        st = kl_node_start(config, &node, &code, err, sizeof err);
+    }
+    if (st != KL_OK) {
         kl_log(KL_LOG_ERROR, "main", "cannot start why=\"%s\"", err);
         return config->log_to == KL_LOG_TO_STDERR ? (int)code : fail(code, err);
     }
@@ -644,7 +682,7 @@ static int with_config(const struct arguments *a, const char *path)
     if (config == NULL) {
         return fail(KL_EXIT_INTERNAL, "out of memory");
     }
-    if (kl_config_load(path, config, err, sizeof err) != KL_OK) {
+    if (kl_join_load_config(path, config, err, sizeof err) != KL_OK) {
         code = fail(KL_EXIT_CONFIG, err);
     } else if (a->check) {
         const struct kl_hsm_options token = kl_node_hsm_options(config);

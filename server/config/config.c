@@ -50,6 +50,7 @@ static const struct kl_config_key keys[] = {
     {SECTION_CLUSTER, "rsa1_5", KIND_SWITCH, IN(kl_config, rsa1_5), false, 0, 0},
     {SECTION_CLUSTER, "domain", KIND_DOMAIN, IN(kl_config, domain), false, 0, 0},
     {SECTION_THIS, "node", KIND_LOCATION, IN(kl_config, self), true, 0, 0},
+    {SECTION_THIS, "join", KIND_ADDRESSES, IN(kl_config, join), false, 0, 0},
     {SECTION_THIS, "data_dir", KIND_PATH, IN(kl_config, data_dir), true, 0, 0},
     {SECTION_THIS, "listen_client", KIND_ADDRESS, IN(kl_config, listen_client), false, 0, 0},
     {SECTION_THIS, "listen_peer", KIND_ADDRESS, IN(kl_config, listen_peer), false, 0, 0},
@@ -160,6 +161,11 @@ static enum kl_status check_principal(const struct kl_config_parser *p, const st
     return KL_OK;
 }
 
+bool kl_config_is_shared(const struct kl_config_key *key)
+{
+    return key->section == SECTION_CLUSTER && key->offset != offsetof(struct kl_config, cluster);
+}
+
 /* Finishes the current section: checks that it has all required keys and does not conflict with
  * earlier sections. */
 static enum kl_status end_section(struct kl_config_parser *p)
@@ -169,7 +175,14 @@ static enum kl_status end_section(struct kl_config_parser *p)
 
     p->line = p->section_line; /* Errors refer to the line of the section header. */
     for (size_t i = 0; i < KEYS_N && st == KL_OK; i++) {
-        if (keys[i].section == p->section && keys[i].required && (p->seen & 1ull << i) == 0) {
+        if (keys[i].section != p->section || (p->seen & 1ull << i) != 0) {
+            continue;
+        }
+        if (kl_config_is_shared(&keys[i])) {
+            /* check_omitted() decides, because `join` may come later in the file. */
+            p->config->omitted |= 1ull << i;
+            p->cluster_line = p->section_line;
+        } else if (keys[i].required) {
             st = kl_config_bad(p, keys[i].name, "this required key is missing in [%s]", p->title);
         }
     }
@@ -459,7 +472,7 @@ static enum kl_status check_nodes(struct kl_config_parser *p)
         p->line = line_of(p, SECTION_THIS, "node");
         return kl_config_bad(p, "node", "there is no [node NAME] section for node %s", c->self);
     }
-    for (size_t i = 0; i < c->nodes_n && c->nodes_n > 1; i++) {
+    for (size_t i = 0; i < c->nodes_n && (c->nodes_n > 1 || kl_config_joins(c)); i++) {
         if (port_is_drawn(c->nodes[i].client_address) || port_is_drawn(c->nodes[i].peer_address)) {
             return kl_config_bad(p, c->nodes[i].name,
                                  "port 0 is allowed only in a single-node cluster, because other "
@@ -568,7 +581,7 @@ static enum kl_status check_https(struct kl_config_parser *p)
 {
     const struct kl_config *c = p->config;
 
-    if (c->listen_https[0] != '\0' && c->domain[0] == '\0') {
+    if (c->listen_https[0] != '\0' && c->domain[0] == '\0' && !kl_config_joins(c)) {
         p->line = line_of(p, SECTION_THIS, "listen_https");
         return kl_config_bad(p, "listen_https",
                              "this key needs domain in [cluster], because HTTPS is served for host "
@@ -600,11 +613,30 @@ static enum kl_status check_log(struct kl_config_parser *p)
     return KL_OK;
 }
 
+/* Checks that a file without `join` has the required keys of [cluster]. */
+static enum kl_status check_omitted(struct kl_config_parser *p)
+{
+    struct kl_config *c = p->config;
+
+    if (kl_config_joins(c)) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < KEYS_N; i++) {
+        if (keys[i].required && (c->omitted & 1ull << i) != 0) {
+            p->line = p->cluster_line;
+            return kl_config_bad(p, keys[i].name, "this required key is missing in [cluster]");
+        }
+    }
+    c->omitted = 0;
+    return KL_OK;
+}
+
 static enum kl_status check_whole(struct kl_config_parser *p)
 {
     struct kl_config *c = p->config;
     enum kl_status st = end_section(p);
 
+    st = st == KL_OK ? check_omitted(p) : st;
     for (enum kl_config_section s = SECTION_CLUSTER; s <= SECTION_PRINCIPAL && st == KL_OK; s++) {
         if ((p->sections & 1ull << s) == 0) {
             st = kl_config_bad(p, section_names[s], "the section [%s%s] is missing",

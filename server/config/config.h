@@ -34,6 +34,12 @@ struct kl_config_node { /* [node NAME] */
  * lists at most KL_NODES_MAX. */
 enum { KL_NODES_KNOWN_MAX = 256 };
 
+enum {
+    KL_CONFIG_JOIN_MAX = 8,      /* Maximum number of addresses in `join`. */
+    KL_CONFIG_ADDRESS_LEN = 128, /* Buffer size for one of them. */
+    KL_CONFIG_SHARED_LEN = 1024, /* Buffer size for the text of kl_config_shared(). */
+};
+
 enum kl_config_audit_format { KL_CONFIG_AUDIT_KLUIS, KL_CONFIG_AUDIT_AZURE };
 enum kl_config_audit_loss { KL_CONFIG_AUDIT_COUNT, KL_CONFIG_AUDIT_REFUSE };
 enum kl_config_throttle { KL_CONFIG_THROTTLE_GENEROUS, KL_CONFIG_THROTTLE_AZURE };
@@ -55,6 +61,10 @@ struct kl_config {
     char domain[KL_DOMAIN_MAX + 1];
     /* [this] */
     char self[KL_LOCATION_MAX + 1]; /* The name of this node (key `node`). */
+    /* The peer addresses of members to ask about the cluster (key `join`); the rest are "". */
+    char join[KL_CONFIG_JOIN_MAX][KL_CONFIG_ADDRESS_LEN];
+    /* The keys of [cluster] that a file with `join` omits, as bits for the rows of the key table. */
+    uint64_t omitted;
     char data_dir[KL_PATH_MAX];
     char listen_client[128]; /* Defaults to this node's client_address. */
     char listen_peer[128];
@@ -124,6 +134,18 @@ void kl_config_changes(const struct kl_config *old, const struct kl_config *now,
                        void (*fn)(void *arg, const char *what, bool live), void *arg);
 /* Copies the settings that a reload can apply from `from` into `config`. */
 void kl_config_take_live(struct kl_config *config, const struct kl_config *from);
+/* Returns true if the file has the key `join`. Its [region] and [node] sections then need not
+ * describe the whole cluster, and it is incomplete until kl_config_inherit() has succeeded. */
+bool kl_config_joins(const struct kl_config *config);
+/* Writes the settings of [cluster] as lines of the form "key = value", for a node that joins. With
+ * only_omitted, it writes only those that the file omits. */
+void kl_config_shared(const struct kl_config *config, bool only_omitted,
+                      char out[KL_CONFIG_SHARED_LEN]);
+/* Sets the keys of [cluster] that a file with `join` omits from a member's kl_config_shared(), and
+ * ignores keys that this release does not know. `source` names the origin of the text in error
+ * messages. Returns KL_INVALID_ARGUMENT if the result is not a valid configuration. */
+KL_MUST_USE enum kl_status kl_config_inherit(struct kl_config *config, const char *source,
+                                             const char *shared, char *err, size_t err_len);
 /* Returns the log options. Their path is borrowed from config. */
 struct kl_log_options kl_config_log(const struct kl_config *config);
 /* Returns this node's own [node] section, borrowed from config. It is never NULL for a

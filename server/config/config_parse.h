@@ -21,6 +21,7 @@ enum kl_config_kind {
     KIND_UUID,
     KIND_PATH,
     KIND_ADDRESS,
+    KIND_ADDRESSES, /* Takes a list, and stores it like kl_config.join. */
     KIND_PROXIES,
     KIND_DOMAIN,
     KIND_SWITCH,
@@ -51,6 +52,8 @@ struct kl_config_key {
 
 /* Returns the table of all keys and sets *n to its length. */
 const struct kl_config_key *kl_config_keys(size_t *n);
+/* Returns true for a key that a file with `join` may omit, because a member supplies it. */
+bool kl_config_is_shared(const struct kl_config_key *key);
 
 #define KL_CONFIG_MIB    (1ull << 20)
 #define KL_CONFIG_BLANKS " \t\r"
@@ -65,9 +68,10 @@ struct kl_config_parser {
     struct kl_config *config;
     enum kl_config_section section;
     unsigned section_line;
-    char title[128];   /* The current section header as written, for error messages. */
-    uint64_t seen;     /* Keys seen in this section: one bit per row of the key table. */
-    uint64_t sections; /* Section types seen so far, as a mask of 1 << section. */
+    unsigned cluster_line; /* The line of the header [cluster]. */
+    char title[128];       /* The current section header as written, for error messages. */
+    uint64_t seen;         /* Keys seen in this section: one bit per row of the key table. */
+    uint64_t sections;     /* Section types seen so far, as a mask of 1 << section. */
     unsigned lines[KL_CONFIG_KEYS_MAX]; /* The line on which each key last appeared. */
 };
 
@@ -81,7 +85,8 @@ KL_MUST_USE enum kl_status kl_config_set_value(const struct kl_config_parser *p,
                                                void *to);
 
 /* Checks that every region has nodes, that pairs are mutual and in one geography, and that
- * witnesses do not share a region with other nodes. */
+ * witnesses do not share a region with other nodes. A file with `join` describes only a part of the
+ * cluster, so only the last rule applies to it. */
 KL_MUST_USE enum kl_status kl_config_check_regions(struct kl_config_parser *p);
 
 /* Checks in the file system that log_file and audit_file are not files that the node needs for

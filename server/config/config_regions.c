@@ -46,7 +46,7 @@ static enum kl_status name_regions(struct kl_config_parser *p)
             continue;
         }
         p->line = n->line;
-        if (sections) {
+        if (sections && !kl_config_joins(c)) {
             return kl_config_bad(p, "region", "there is no [region %s] section for node %s",
                                  n->region, n->name);
         }
@@ -60,7 +60,7 @@ static enum kl_status name_regions(struct kl_config_parser *p)
     for (size_t i = 0; i < c->regions_n; i++) {
         struct kl_config_region *r = &c->regions[i];
 
-        if (r->geography[0] == '\0') {
+        if (r->geography[0] == '\0' && !kl_config_joins(c)) {
             memcpy(r->geography, c->geography, sizeof r->geography);
         }
     }
@@ -95,7 +95,7 @@ static enum kl_status check_region(struct kl_config_parser *p, const struct kl_c
     unsigned witnesses = count(p->config, r->name, true);
     unsigned others = count(p->config, r->name, false);
 
-    if (witnesses + others == 0) {
+    if (witnesses + others == 0 && !kl_config_joins(p->config)) {
         return bad_region(p, r, "region", "no [node NAME] section names this region");
     }
     if (witnesses != 0 && others != 0) {
@@ -103,7 +103,7 @@ static enum kl_status check_region(struct kl_config_parser *p, const struct kl_c
                           "a witness needs a region of its own, or it would fail together with the "
                           "nodes that it arbitrates for; move it or the other nodes");
     }
-    if (r->pair[0] == '\0') {
+    if (r->pair[0] == '\0' || kl_config_joins(p->config)) {
         return KL_OK;
     }
     return witnesses != 0
@@ -122,7 +122,7 @@ enum kl_status kl_config_check_regions(struct kl_config_parser *p)
         st = check_region(p, &c->regions[i]);
         homes = homes || count(c, c->regions[i].name, false) != 0;
     }
-    if (st == KL_OK && !homes) {
+    if (st == KL_OK && !homes && !kl_config_joins(c)) {
         return kl_config_bad(p, "witness",
                              "all nodes are witnesses, so no node could serve a vault");
     }

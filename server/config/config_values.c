@@ -99,6 +99,37 @@ static bool is_address(const char *value)
     return n != 0 && all_of(value, n, host_chars);
 }
 
+static enum kl_status set_addresses(const struct kl_config_parser *p,
+                                    const struct kl_config_key *key, const char *value,
+                                    char to[KL_CONFIG_JOIN_MAX][KL_CONFIG_ADDRESS_LEN])
+{
+    const char *at = value;
+
+    for (size_t i = 0; i < KL_CONFIG_JOIN_MAX; i++) {
+        const size_t len = strcspn(at, ",");
+        size_t n = len;
+
+        while (n != 0 && strchr(blanks, at[n - 1]) != NULL) {
+            n--;
+        }
+        if (n >= sizeof to[i]) {
+            return kl_config_bad(p, key->name, "an address is longer than %zu bytes",
+                                 sizeof to[i] - 1);
+        }
+        memcpy(to[i], at, n);
+        to[i][n] = '\0';
+        if (!is_address(to[i])) {
+            return bad_value(p, key, value,
+                             "HOST:PORT or [ADDRESS]:PORT, or several separated by commas");
+        }
+        if (at[len] == '\0') {
+            return KL_OK;
+        }
+        at += len + 1 + strspn(at + len + 1, blanks);
+    }
+    return kl_config_bad(p, key->name, "at most %d addresses are allowed", KL_CONFIG_JOIN_MAX);
+}
+
 /* Returns true for a domain name: dot-separated labels of letters, digits and dashes. */
 static bool is_domain(const char *value)
 {
@@ -338,6 +369,8 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
         return is_address(value)
                    ? set_text(p, key, value, to)
                    : bad_value(p, key, value, "HOST:PORT, or [ADDRESS]:PORT for IPv6");
+    case KIND_ADDRESSES:
+        return set_addresses(p, key, value, to);
     case KIND_PROXIES:
         return set_proxies(p, key, value, to);
     case KIND_DOMAIN:

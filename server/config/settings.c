@@ -44,16 +44,27 @@ void kl_settings_digest(const struct kl_config *c, uint32_t out[KL_SETTINGS_N])
     }
 }
 
+bool kl_settings_of_regions(enum kl_setting setting)
+{
+    return setting == KL_SETTING_REGIONS || setting == KL_SETTING_PAIRS ||
+           setting == KL_SETTING_REGION_GEOGRAPHIES || setting == KL_SETTING_SHARDS;
+}
+
+static bool differ(uint32_t a, uint32_t b)
+{
+    return a != b && a != 0 && b != 0;
+}
+
 enum kl_setting kl_settings_differ(const uint32_t *a, size_t a_n, const uint32_t *b, size_t b_n)
 {
     /* Compare the region list first: if it differs, the per-region settings differ as a
      * consequence. */
     if (KL_SETTING_REGIONS < a_n && KL_SETTING_REGIONS < b_n &&
-        a[KL_SETTING_REGIONS] != b[KL_SETTING_REGIONS]) {
+        differ(a[KL_SETTING_REGIONS], b[KL_SETTING_REGIONS])) {
         return KL_SETTING_REGIONS;
     }
     for (size_t i = 0; i < KL_SETTINGS_N && i < a_n && i < b_n; i++) {
-        if (a[i] != b[i]) {
+        if (differ(a[i], b[i])) {
             return (enum kl_setting)i;
         }
     }
@@ -103,8 +114,9 @@ enum kl_status kl_settings_check_groups(const struct kl_config *c,
         }
         if (r->shards > noted || r->shards < with_log) {
             (void)snprintf(err, err_len,
-                           "region %s: shards = %u, but the cluster was made with %u; the number "
-                           "of shards cannot change in an existing cluster: put shards = %u back",
+                           "region %s: shards = %u, but the cluster was made with %u; the file "
+                           "cannot change the number of shards: put shards = %u back, then run "
+                           "kluis cluster upgrade and kluis region update",
                            r->name, r->shards, r->shards > noted ? noted : with_log,
                            r->shards > noted ? noted : with_log);
             return KL_INVALID_ARGUMENT;

@@ -1,5 +1,7 @@
 /*
- * Settings that must be equal on all nodes. Some can never change once the cluster exists.
+ * Settings that must be equal on all nodes. Some can never change once the cluster exists. The four
+ * settings of regions matter only until the metadata group stores the topology; `kluis region` then
+ * changes them, and the files are ignored.
  *   setting            effect if nodes differ                   can it change later
  *   geography          nodes reject each other's backups        no: every group stores it
  *   subscription       new vaults get different default owners  yes, on all nodes; for new vaults
@@ -32,8 +34,10 @@ enum kl_setting {
 
 /* Computes a digest of each setting. Equal settings have equal digests, and no digest is 0. */
 void kl_settings_digest(const struct kl_config *config, uint32_t out[KL_SETTINGS_N]);
+/* Returns true for the settings that the stored topology replaces. */
+bool kl_settings_of_regions(enum kl_setting setting);
 /* Returns the first setting whose digests differ, or KL_SETTINGS_N if none does. A setting that
- * only one side reports is not compared. */
+ * only one side reports, or whose digest is 0 on either side, is not compared. */
 enum kl_setting kl_settings_differ(const uint32_t *a, size_t a_n, const uint32_t *b, size_t b_n);
 /* Returns a setting's name for messages, such as "geography in [cluster]". */
 const char *kl_settings_name(enum kl_setting setting);

@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "server/crypto/files.h"
+#include "server/node/cluster_file.h"
 #include "server/node/proxies.h"
 #include "server/runtime/log.h"
 
@@ -167,8 +168,12 @@ enum kl_status kl_node_check_groups(const struct kl_config *config, const struct
                                     char *err, size_t err_len)
 {
     struct kl_settings_groups groups = {.noted = {false}};
-    const enum kl_status st = kl_node_check_regions(config, err, err_len);
+    enum kl_status st;
 
+    if (!kl_node_file_governs(config)) {
+        return KL_OK;
+    }
+    st = kl_node_check_regions(config, err, err_len);
     if (st != KL_OK) {
         return st;
     }
@@ -465,8 +470,16 @@ static void warn_of_https_names(const struct kl_config *c, void (*fn)(void *arg,
 void kl_node_warn(const struct kl_config *config, const char *path,
                   void (*fn)(void *arg, const char *line), void *arg)
 {
-    kl_topology_warn(config, fn, arg);
-    warn_of_regions(config, fn, arg);
+    Kluis__Peer__Introduction *stored = kl_cluster_file_read(config->data_dir);
+
+    if (stored != NULL) {
+        kl_cluster_file_compare(config->regions, config->regions_n, stored->topology, fn, arg);
+        kl_cluster_file_compare_nodes(config, stored, fn, arg);
+    } else if (kl_node_file_governs(config)) {
+        kl_topology_warn(config, fn, arg);
+        warn_of_regions(config, fn, arg);
+    }
+    kl_introduction_free(stored);
     warn_of_files(config, path, fn, arg);
     warn_of_backups(config, fn, arg);
     warn_of_https_names(config, fn, arg);
@@ -616,6 +629,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     memcpy(node->config.ca_file, config->ca_file, sizeof config->ca_file);
     memcpy(node->config.https_cert_file, config->https_cert_file, sizeof config->https_cert_file);
     kl_reconciler_configure(node->reconciler, config);
+    kl_join_configure(node->join, config);
     if (node->seal_manager != NULL) {
         kl_seal_manager_configure(node->seal_manager, config);
     }

@@ -16,14 +16,16 @@ static enum kl_status check_record(const struct kl_config *c, uint16_t group,
                                    const Kluis__Store__GroupRecord *record, char *line,
                                    size_t line_len)
 {
-    if (kl_topology_home(c, group) == NULL) {
+    const bool governs = kl_node_file_governs(c);
+
+    if (governs && kl_topology_home(c, group) == NULL) {
         (void)snprintf(line, line_len,
                        "region %s has no node in the configuration that serves vaults, so this "
                        "node will not serve its vaults after the next restart",
                        record->region);
         return KL_OK;
     }
-    if (kl_node_check_region(c, group, record, line, line_len) != KL_OK) {
+    if (governs && kl_node_check_region(c, group, record, line, line_len) != KL_OK) {
         return KL_INVALID_ARGUMENT;
     }
     if (line[0] == 0) {

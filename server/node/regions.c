@@ -1,12 +1,15 @@
 /*
- * Rejects a configuration that adds a region with vaults to an existing cluster. No node would
- * bootstrap that region's groups, so calls that need every group would fail.
+ * Rejects a configuration that adds a region with vaults to a cluster that does not store its
+ * topology yet. No node would bootstrap that region's groups, so calls that need every group would
+ * fail. Nothing in this file applies once the topology is stored.
  * Each node records the original regions in the file DIR/regions, with one line "POSITION NAME" for
  * each region with vaults, counted from 1. The file is written once, so a region that was
  * temporarily left out of the configuration may return.
  */
 #include "server/node/tasks/reconciler_parts.h"
 
+#include "common/alloc.h"
+#include "server/core/topology.h"
 #include "server/runtime/log.h"
 
 #include <stdio.h>
@@ -76,10 +79,10 @@ enum kl_status kl_node_check_regions(const struct kl_config *c, char *err, size_
 
         if (has_vaults(c, i) && !names_region(note, name) && !is_renamed(c, note, i)) {
             (void)snprintf(err, err_len,
-                           "region %s was added to the configuration, but regions with vaults "
-                           "cannot be added to an existing cluster: remove [region %s] and its "
-                           "nodes, or make them witnesses (if the cluster was created with this "
-                           "region, delete %s/%s instead)",
+                           "region %s was added to the configuration, but a file cannot add a "
+                           "region with vaults to an existing cluster: remove [region %s] and its "
+                           "nodes, then run kluis cluster upgrade and kluis region add (if the "
+                           "cluster was created with this region, delete %s/%s instead)",
                            name, name, c->data_dir, note_name);
             return KL_INVALID_ARGUMENT;
         }
@@ -158,12 +161,22 @@ static bool release_if_stuck(void *arg, const Kluis__Store__ClaimRecord *claim)
     return false;
 }
 
+/* Returns true unless the metadata group is known to have no topology. */
+static bool is_stored(const struct kl_view *metadata)
+{
+    Kluis__Store__TopologyRecord *topology = NULL;
+    const enum kl_status st = kl_core_topology(metadata, &topology);
+
+    kl_pb_wipe_free((ProtobufCMessage *)topology, &kl_pb_allocator);
+    return st != KL_NOT_FOUND;
+}
+
 void kl_regions_maintain(struct kl_reconciler *s, struct kl_group_work *w,
                          const struct kl_view *metadata, bool leads)
 {
     struct sweep sweep = {s, w};
 
-    if (s->region_rounds++ % CHECK_ROUNDS != 0) {
+    if (s->region_rounds++ % CHECK_ROUNDS != 0 || is_stored(metadata)) {
         return;
     }
     /* Record the regions only after the cluster has accepted this node, because its configuration

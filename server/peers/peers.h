@@ -100,6 +100,11 @@ struct kl_peers_options {
     /* Called each time a peer rejects this process. Returns false if the rejection should be
      * ignored, as when a removed node still runs at its old address. */
     bool (*on_refused)(void *ctx, const struct kl_peer_refusal *refusal);
+    /* Writes a packed kluis.peer.Introduction for `node`, which has a certificate of this cluster
+     * (server/peers/introduction.h), or returns an error and may write a reason to `why`. It runs
+     * on an nng thread, and may be NULL. */
+    enum kl_status (*introduce)(void *ctx, uint64_t node, struct kl_buf *out, char *why,
+                                size_t why_len);
     /* The directory that holds the incarnation counters (server/peers/peers_incarnation.h); NULL
      * disables them. Borrowed during kl_peers_new(). */
     const char *data_dir;

@@ -27,6 +27,7 @@ enum {
     KL_PEER_WHY_MAX = 200, /* The buffer size for the reason of a rejected handshake. */
     KL_PEER_INCARNATIONS_FRAMES =
         65534, /* The reserved group id that marks frames with a kluis.peer.Incarnation. */
+    KL_PEER_INTRODUCTION_FRAMES = 65532, /* The reserved group id of introduction.h. */
     /* After this long without a connection, the node with the higher id dials too. */
     KL_PEER_ALONE_MS = 6000,
     /* A peer is pinged when calls are pending and it has been silent for this long. */
@@ -157,6 +158,10 @@ KL_MUST_USE enum kl_status kl_peer_send_hello(struct kl_peer_link *link, uint64_
 /* Checks the first message received on a link, and either makes the link live or rejects it. */
 void kl_peer_check_handshake(struct kl_peer_link *link, struct kl_bytes message);
 void kl_peer_pong(struct kl_peer_link *link, uint32_t probe);
+
+/* introduction.c */
+/* Answers a request for an introduction, and ends the link. */
+void kl_peer_introduce(struct kl_peer_link *link);
 
 /* peers_refusal.c */
 void kl_peer_refuse(struct kl_peer_link *link, enum kl_status status, const char *why);

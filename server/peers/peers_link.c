@@ -93,7 +93,10 @@ static void first_frame(struct kl_peer_link *link, const struct kl_frame *frame)
 {
     bool single = (frame->flags & KL_FRAME_MORE) == 0;
 
-    if (frame->type == KL_FRAME_PEER && single) {
+    if (frame->type == KL_FRAME_PEER && single && !link->dialed &&
+        frame->group == KL_PEER_INTRODUCTION_FRAMES) {
+        kl_peer_introduce(link);
+    } else if (frame->type == KL_FRAME_PEER && single) {
         kl_peer_check_handshake(link, frame->body);
     } else if (frame->type == KL_FRAME_REPLY && single && frame->stream == 0) {
         kl_peer_refused(link, frame->body);

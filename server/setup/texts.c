@@ -74,9 +74,11 @@ enum kl_status kl_layout_config(const struct kl_layout *l, size_t i, struct kl_b
 
     st = st == KL_OK ? put_this(l, &l->nodes[i], out) : st;
     for (size_t r = 0; st == KL_OK && r < l->regions_n; r++) {
-        st = kl_buf_printf(out, "\n%s[region %s]\n",
-                           r == 0 ? "# Never change the order of the regions.\n" : "",
-                           l->regions[r].name);
+        st = kl_buf_printf(
+            out, "\n%s[region %s]\n",
+            r == 0 ? "# These regions seed the cluster. Change them later with kluis region.\n"
+                   : "",
+            l->regions[r].name);
         if (st == KL_OK && l->regions[r].pair[0] != '\0') {
             st = kl_buf_printf(out, "pair = %s\n", l->regions[r].pair);
         }

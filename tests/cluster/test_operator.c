@@ -225,6 +225,34 @@ static void reload(struct cluster *c, const char *says)
     }
 }
 
+/* Waits until a node has written a file into its data directory. */
+static void await_file(const struct cluster *c, unsigned node, const char *name)
+{
+    const uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
+    char path[PATH_LEN];
+
+    (void)snprintf(path, sizeof path, "%s/%s", cluster_data_dir(c, node), name);
+    while (access(path, F_OK) != 0 && harness_now_us() < until) {
+        harness_sleep_ms(50);
+    }
+    CHECK_EQ(access(path, F_OK), 0);
+}
+
+/* Starts two nodes of three. The cluster is then not upgraded, so its files govern the regions. */
+static struct cluster *start_without_upgrade(struct cluster_options options)
+{
+    struct cluster *c;
+
+    options.nodes = 3;
+    options.only_files = true;
+    c = cluster_new(&options);
+    cluster_start(c, 0);
+    cluster_start(c, 1);
+    await_file(c, 0, "regions");
+    await_file(c, 1, "regions");
+    return c;
+}
+
 /* A reload refuses a configuration that the next start would refuse, with the same message, and
  * applies no part of it, not even a changed token. */
 TEST(operator, reload_of_what_stays)
@@ -238,12 +266,12 @@ TEST(operator, reload_of_what_stays)
         {"s,^region = west,region = north,",
          "group 0 belongs to region west, but the configuration assigns it to north", true},
         {"s,^name = test,name = other,", "other", true},
-        {"s,^id = 1,id = 2,", "it identifies node 1, but this is node 2", true},
+        {"s,^id = 1,id = 4,", "it identifies node 1, but this is node 4", true},
         {"s,^seal_file = .*,&2,", "this seal does not open the cluster's keyring", false},
         {"s,^seal_file = .*,&3,", "seal3: No such file", true},
         {"s,^data_dir = .*,&\\naudit_file = /nowhere/trail,", "/nowhere/trail: No such file", true},
     };
-    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1});
+    struct cluster *c = start_without_upgrade((struct cluster_options){0});
     const char *config = cluster_config(c, 0);
     struct kluis_client *client = cluster_client(c);
     char command[4 * PATH_LEN];
@@ -284,6 +312,7 @@ TEST(operator, reload_warns)
     const char *config = cluster_config(c, 0);
     char command[4 * PATH_LEN];
 
+    await_file(c, 0, "cluster");
     (void)snprintf(command, sizeof command,
                    "cp '%s' '%s.good'; sed -i 's,^geography = .*,geography = atlantis,' '%s'",
                    config, config, config);
@@ -299,20 +328,22 @@ TEST(operator, reload_warns)
     cluster_free(c);
 }
 
-/* If a region's nodes leave the configuration or become witnesses, its vaults would silently
+/* If a region's nodes leave a file that governs or become witnesses, its vaults would silently
  * disappear. The region of the metadata group cannot be removed at all. */
 TEST(operator, region_without_nodes)
 {
-    static const char *const regions[] = {"west", "east"};
+    static const char *const regions[] = {"west", "east", "hill"};
     static const struct {
         const char *edit, *says;
     } cases[] = {
-        {"/^.region east/d; s,^region = east,region = west,", "region 2 has no node"},
+        {"/^.region east/d; s,^region = east,region = west,", "region 2, hill has no node"},
         {"/^seal_file/d; /^.node n2/,$s,^witness = no,witness = yes,",
          "region 2, east has no node"},
     };
-    struct cluster *c = cluster_new(&(struct cluster_options){
-        .nodes = 2, .regions = "[region west]\n[region east]\n", .region = regions});
+    struct cluster *c = start_without_upgrade(
+        (struct cluster_options){.regions = "[region west]\n[region east]\n[region hill]\n",
+                                 .region = regions,
+                                 .witnesses = 1u << 2});
     const char *config = cluster_config(c, 1);
     char command[4 * PATH_LEN];
 

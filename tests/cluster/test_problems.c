@@ -305,21 +305,32 @@ TEST(problems, wrong_seal)
     cluster_free(c);
 }
 
-/* An added region is refused by --check, by a reload and at the start. Earlier releases accepted
- * it; the name of a vault that was then to be created there becomes free once it is taken out. */
+static void restart_two(struct cluster *c)
+{
+    cluster_kill(c, 0);
+    cluster_kill(c, 1);
+    cluster_start(c, 0);
+    cluster_start(c, 1);
+}
+
+/* Until the cluster stores its topology, an added region is refused by --check, by a reload and at
+ * the start. Earlier releases accepted it; the name of a vault that was then to be created there
+ * becomes free once it is taken out. n3 never runs, so the cluster is not upgraded. */
 TEST(problems, added_region)
 {
     static const char refusal[] = "region north was added to the configuration";
-    struct cluster *c =
-        cluster_new(&(struct cluster_options){.nodes = 1, .regions = "[region west]\n"});
+    struct cluster *c = cluster_new(
+        &(struct cluster_options){.nodes = 3, .regions = "[region west]\n", .only_files = true});
     const struct cluster_options grown = {.regions = "[region west]\n[region north]\n",
-                                          .region = (const char *[]){"west", "north"}};
+                                          .region =
+                                              (const char *[]){"west", "west", "west", "north"}};
     char out[TEXT_LEN];
 
-    await(c, "[ -s */regions ]");
-    (void)cluster_grow(c, &grown); /* n2 never runs. */
-    CHECK(shell(c, "cp n1.conf good; echo '[region north]' >>n1.conf\n"
-                   "sed -n '/^.node n2/,/^witness/p' n2.conf >>n1.conf"));
+    restart_two(c);
+    await(c, "[ $(ls */regions 2>/dev/null | wc -l) = 2 ]");
+    (void)cluster_grow(c, &grown); /* n4 never runs. */
+    CHECK(shell(c, "for n in n1 n2; do cp $n.conf $n.good; echo '[region north]' >>$n.conf\n"
+                   "sed -n '/^.node n4/,/^witness/p' n4.conf >>$n.conf; done"));
     check_config(c, EXIT_CONFIG, refusal);
     cluster_signal(c, 0, SIGHUP);
     CHECK(cluster_log_wait(c, 0, "reload refused", WAIT_MS));
@@ -329,17 +340,16 @@ TEST(problems, added_region)
     CHECK(shell(c, "grep -q 'cannot start.*region north was added' n1.log"));
 
     CHECK(shell(c, "rm */regions")); /* as in the data directory of an earlier release */
-    cluster_start(c, 0);
+    restart_two(c);
     SAYS(c, "", "vault", "create", "--name", "fine", "--location", "west");
     CHECK_NE(cluster_cli(c,
                          (const char *[]){"vault", "create", "--name", "stuck", "--location",
                                           "north", "--timeout", "3", NULL},
                          out, sizeof out),
              0);
-    CHECK(!cluster_log_has(c, 0, "freeing the name"));
-    cluster_kill(c, 0);
-    CHECK(shell(c, "cp good n1.conf"));
-    cluster_start(c, 0);
+    CHECK(shell(c, "! grep 'freeing the name' n1.log n2.log"));
+    CHECK(shell(c, "cp n1.good n1.conf; cp n2.good n2.conf"));
+    restart_two(c);
     SAYS(c, "", "vault", "create", "--name", "stuck", "--location", "west", "--timeout", "5");
     SAYS(c, "fine", "vault", "list");
     cluster_free(c);

@@ -27,6 +27,23 @@ static void check_accepted(const struct kl_config *c)
     }
 }
 
+/* Passes the file's last comment as a member's settings, with a line break for each "|". */
+static void check_inherited(struct kl_config *c, char *comment)
+{
+    char shared[KL_CONFIG_SHARED_LEN];
+    char err[1024] = "";
+
+    for (char *at = comment; at != NULL && *at != '\0'; at++) {
+        *at = *at == '|' ? '\n' : *at;
+    }
+    if (comment != NULL && kl_config_inherit(c, "member", comment, err, sizeof err) == KL_OK) {
+        check_accepted(c);
+        assert(c->geography[0] != '\0' && c->subscription[0] != '\0');
+        kl_config_shared(c, false, shared);
+        assert(kl_config_inherit(c, "member", shared, err, sizeof err) == KL_OK);
+    }
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static struct kl_config config;
@@ -41,6 +58,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     st = kl_config_parse("fuzz.conf", text, &config, err, sizeof err);
     if (st == KL_OK) {
         check_accepted(&config);
+        if (kl_config_joins(&config)) {
+            check_inherited(&config, strrchr(text, '#'));
+        }
     } else {
         assert(st == KL_INVALID_ARGUMENT && config.workers == 0);
         assert(strncmp(err, "fuzz.conf:", 10) == 0 && err[10] >= '1' && err[10] <= '9');

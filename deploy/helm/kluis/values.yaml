@@ -15,7 +15,7 @@ cluster:
   subscription: 00000000-0000-4000-8000-000000000001
 
 # One region, or two paired regions and a witness: see ../two-regions.yaml. Each region and the witness may have its own
-# nodeSelector and storageClass. Regions, node counts and the witness cannot be changed after the installation.
+# nodeSelector and storageClass. The chart cannot change regions, node counts or the witness after the installation.
 regions:
   - name: west
     nodes: 3

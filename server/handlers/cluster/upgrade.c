@@ -181,6 +181,11 @@ enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *pla
     if (in_the_way(call->node, level, why, sizeof why)) {
         return kl_call_field(call, KL_QUORUM, "level", why);
     }
+    /* This level makes the metadata leader store the regions of its own configuration. */
+    if (before < KL_LEVEL_14 && level >= KL_LEVEL_14 && call->node->files_agree != NULL &&
+        !call->node->files_agree(call->node->ctx, why, sizeof why)) {
+        return kl_call_field(call, KL_QUORUM, "level", why);
+    }
     if (call->state == NULL) {
         call->state = kl_calloc(1, sizeof *step);
         call->state_free = kl_free;

@@ -1,0 +1,32 @@
+/*
+ * Asks a member of the cluster for its nodes, regions and settings. A node that joins knows only the
+ * member's address, so it cannot use the handshake, which is between nodes that know each other.
+ * The exchange has a connection of its own, with mutual TLS. The first frame is an empty PEER frame
+ * with the group id KL_PEER_INTRODUCTION_FRAMES. The member answers with a kluis.peer.Introduction
+ * in such a frame, or rejects the connection as it would reject a handshake, and then closes it.
+ */
+#ifndef KL_INTRODUCTION_H
+#define KL_INTRODUCTION_H
+
+#include "common/net/net.h"
+
+enum { KL_INTRODUCTION_MAX = 128 << 10 }; /* The largest packed kluis.peer.Introduction. */
+
+/* The result of kl_introduction_ask(). The pointers are valid only during the callback. */
+struct kl_introduction_answer {
+    enum kl_status status;
+    bool refused;         /* The member rejected the request; otherwise the connection failed. */
+    const char *why;      /* The reason for a status other than KL_OK. */
+    uint64_t node;        /* The node id in the member's certificate; 0 if TLS failed. */
+    struct kl_bytes body; /* With KL_OK, the packed kluis.peer.Introduction. */
+};
+typedef void (*kl_introduction_fn)(void *arg, const struct kl_introduction_answer *answer);
+
+/* Starts to ask the node at the peer address `address`. `tls` has the role KL_TLS_PEER. If this
+ * returns KL_OK, `done` runs once on another thread, at the latest during kl_net_free(), and must
+ * not block. `cluster` must stay valid until then. */
+KL_MUST_USE enum kl_status kl_introduction_ask(struct kl_net *net, struct kl_tls *tls,
+                                               const char *cluster, const char *address,
+                                               kl_introduction_fn done, void *arg);
+
+#endif
