@@ -30,7 +30,8 @@
  *        0     8  "KLUISCLS"
  *        8     4  format: 1
  *       12     4  length of the next field, n
- *       16     n  the keyring, packed: wrapped by the seal
+ *       16     n  the keyring, packed: wrapped by the seal; then, if the cluster stores its
+ *                 topology, a packed kluis.archive.ClusterHead
  *     16+n        head and parts of each group; all heads have one id
  *
  * Each part's tag also authenticates the part number, the header and the preceding tag. A part

@@ -6,7 +6,6 @@
  */
 #include "server/node/node_parts.h"
 
-#include "common/alloc.h"
 #include "server/core/topology.h"
 #include "server/node/cluster_file.h"
 #include "server/runtime/log.h"
@@ -228,35 +227,22 @@ bool kl_node_check_fixed(const struct kl_config *config, uint16_t group,
  * cannot tell until its replica of the metadata group has caught up. */
 static bool regions_apply(struct kl_node *node)
 {
-    struct kl_host_uv *host = kl_node_host(node, 0);
-    Kluis__Store__TopologyRecord *topology = NULL;
-    struct kl_read read;
-    enum kl_status st;
-
-    if (host == NULL || (!node->data.initial && !atomic_load(&node->own_known)) ||
-        kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
-        return false;
-    }
-    st = kl_core_topology(&read.view, &topology);
-    kl_group_read_local_end(kl_host_uv_group(host), &read);
-    kl_pb_wipe_free((ProtobufCMessage *)topology, &kl_pb_allocator);
-    return st == KL_NOT_FOUND;
+    return !kl_join_is_adopted(node->join) && (node->data.initial || kl_node_has_caught_up(node)) &&
+           kl_node_read_layout(node)->topology->revision == 0;
 }
 
 void kl_node_compare_record(struct kl_node *node, uint16_t group,
                             const Kluis__Store__GroupRecord *record)
 {
-    const bool adopted = kl_join_is_adopted(node->join);
+    const bool governs = regions_apply(node);
     char line[LINE_LEN];
 
-    if (!adopted &&
-        kl_node_check_region(&node->config, group, record, line, sizeof line) != KL_OK &&
-        regions_apply(node)) {
+    if (governs && kl_node_check_region(&node->config, group, record, line, sizeof line) != KL_OK) {
         kl_log(KL_LOG_ERROR, "reconciler", "%s; exiting", line);
         _exit(KL_EXIT_CONFIG);
     }
-    if (!adopted && !check_geography(&node->config, group, record, line, sizeof line) &&
-        regions_apply(node) && first(node, TOLD_GEOGRAPHY)) {
+    if (governs && !check_geography(&node->config, group, record, line, sizeof line) &&
+        first(node, TOLD_GEOGRAPHY)) {
         kl_log(KL_LOG_ERROR, "node", "%s", line);
     }
     if (!check_day(&node->config, record, line, sizeof line) && first(node, TOLD_DAY)) {

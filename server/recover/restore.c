@@ -8,13 +8,16 @@
 #include "server/core/core.h"
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
+#include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
 #include "server/node/exit_codes.h"
 #include "server/node/membership.h"
 #include "server/node/node.h"
 #include "server/raft/log/offline.h"
 #include "server/recover/restore_file.h"
+#include "server/recover/restore_topology.h"
 #include "server/store/kv.h"
+#include "server/topology/record.h"
 
 #include <errno.h>
 #include <getopt.h>
@@ -51,8 +54,9 @@ static const char usage[] =
     "\n"
     "BACKUP is a file written by `kluis cluster backup`. Restoring it needs the seal of the "
     "original\n"
-    "cluster and a configuration with the same regions and shards. The nodes may be "
-    "different.\n"
+    "cluster. The regions come from the backup, and this node must be in one that holds vaults.\n"
+    "A backup below feature level 14 needs a configuration with the original regions and shards.\n"
+    "The nodes may be different.\n"
     "Afterwards start this node. Then, for each other node, empty the data directory, run\n"
     "kluisd --join, start it, and run kluis cluster replace-node. A node with a new id in this\n"
     "node's configuration needs no replace-node. Run kluis cluster remove-node for each old id\n"
@@ -66,6 +70,7 @@ struct claim {
     char name[KL_VAULT_NAME_MAX + 1];
     uint8_t id[KL_ID_LEN];
     uint16_t group;
+    uint64_t move_epoch;
 };
 
 struct restore {
@@ -80,6 +85,9 @@ struct restore {
     uint16_t groups[KL_GROUPS_MAX];
     size_t groups_n;
     bool done[KL_GROUPS_MAX];
+    struct kl_restored_topology stored;
+    struct kl_topology topology;   /* From the backup or, if that has none, the configuration. */
+    bool has_record[KL_NODES_MAX]; /* The configured node at this position is a restored member. */
     struct claim *claims;
     size_t claims_n, claims_max;
     char address[KL_MEMBER_ADDRESS_LEN]; /* This node's Raft address in the restored groups. */
@@ -212,6 +220,7 @@ static enum kl_status keep_claim(struct target *t, struct kl_bytes value)
         (void)snprintf(c->name, sizeof c->name, "%s", v->name);
         memcpy(c->id, kl_vault_claim_id(v).ptr, KL_ID_LEN);
         c->group = t->group;
+        c->move_epoch = 0;
         t->vaults++;
     }
     kl_pb_wipe_free((ProtobufCMessage *)v, &kl_pb_allocator);
@@ -268,6 +277,7 @@ static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
         record.data_uuid = (ProtobufCBinaryData){sizeof uuid, uuid};
     }
     if (now != NULL) {
+        r->has_record[now - r->config->nodes] = !n->removed;
         record.name = (char *)(uintptr_t)now->name;
         record.region = (char *)(uintptr_t)now->region;
         record.client_address = (char *)(uintptr_t)now->client_address;
@@ -304,11 +314,53 @@ static void put_claims(struct target *t)
         claim.vault_id = (ProtobufCBinaryData){KL_ID_LEN, from->id};
         claim.state = KLUIS__STORE__CLAIM_STATE__CLAIM_CONFIRMED;
         claim.group = from->group;
+        claim.move_epoch = from->move_epoch;
         put(t, kl_key_bytes(&key), &claim.base);
         if (t->batch.ops.len > BATCH_BYTES && t->batch.latched == KL_OK) {
             t->batch.latched = write_batch(t);
         }
     }
+}
+
+static int by_id(const void *a, const void *b)
+{
+    return memcmp(((const struct claim *)a)->id, ((const struct claim *)b)->id, KL_ID_LEN);
+}
+
+/* Takes from a backed-up claim what the vault's own record lacks. r->claims is sorted by id. */
+static enum kl_status take_claim(struct restore *r, struct kl_bytes value)
+{
+    Kluis__Store__ClaimRecord *old =
+        kluis__store__claim_record__unpack(&kl_pb_allocator, value.len, value.ptr);
+    struct claim wanted = {.group = 0};
+    struct claim *found = NULL;
+
+    if (old == NULL) {
+        return KL_CORRUPT;
+    }
+    if (old->vault_id.len == KL_ID_LEN && r->claims_n != 0) {
+        memcpy(wanted.id, old->vault_id.data, KL_ID_LEN);
+        found = bsearch(&wanted, r->claims, r->claims_n, sizeof wanted, by_id);
+    }
+    if (found != NULL) {
+        found->move_epoch = old->move_epoch;
+    }
+    kl_pb_wipe_free(&old->base, &kl_pb_allocator);
+    return KL_OK;
+}
+
+/* Writes the topology or the moves of the metadata group. */
+static enum kl_status put_adapted(struct target *t, struct kl_bytes key, struct kl_bytes value)
+{
+    const ProtobufCMessage *record = key.ptr[0] == 'T'
+                                         ? kl_restored_take_topology(&t->r->stored, value)
+                                         : kl_restored_take_moves(&t->r->stored, value);
+
+    if (record == NULL) {
+        return KL_CORRUPT;
+    }
+    put(t, key, record);
+    return KL_OK;
 }
 
 static enum kl_status put_record(struct target *t, struct kl_bytes key, struct kl_bytes value)
@@ -325,8 +377,15 @@ static enum kl_status put_record(struct target *t, struct kl_bytes key, struct k
     case 'i':
         return put_group(t, key, value);
     case 'c':
-    case 'd':
         return KL_OK; /* Skip the old claims; put_claims() rebuilds them. */
+    case 'd':
+        return take_claim(t->r, value);
+    case 'M':
+    case 'T':
+        if (t->group == 0) {
+            return put_adapted(t, key, value);
+        }
+        break;
     case 'n':
         node = kluis__store__node_record__unpack(&kl_pb_allocator, value.len, value.ptr);
         st = node == NULL ? KL_CORRUPT : put_node(t, node);
@@ -368,6 +427,36 @@ static enum kl_status read_records(struct target *t)
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
+/* Checks the topology of the backup, if it has one, against the header and the configuration. */
+static enum kl_status check_topology(struct restore *r)
+{
+    if (!kl_restored_matches(&r->stored, kl_restore_file_fence(r->file))) {
+        return say(r, KL_BLOB_TAMPERED, r->from);
+    }
+    if (r->stored.record != NULL &&
+        kl_topology_from_record(r->stored.record, &r->topology) != KL_OK) {
+        return say(r, KL_CORRUPT, r->from);
+    }
+    return kl_restored_check_nodes(&r->stored, r->config, r->has_record, r->err, sizeof r->err);
+}
+
+/* Writes DATA_DIR/cluster, so that the first start does not compare the groups with the regions of
+ * the configuration. */
+static enum kl_status describe_cluster(struct target *t)
+{
+    struct kl_kv_view store = {t->kv, NULL};
+    const struct kl_view view = kl_kv_view(&store);
+    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    char settings[KL_CONFIG_SHARED_LEN];
+    enum kl_status st;
+
+    kl_config_shared(t->r->config, false, settings);
+    st = kl_introduction_pack(&view, settings, NULL, 0, &packed);
+    st = st == KL_OK ? kl_cluster_file_write(t->r->dir, kl_buf_bytes(&packed)) : st;
+    kl_buf_wipe(&packed);
+    return st;
+}
+
 static enum kl_status write_group(struct target *t)
 {
     struct restore *r = t->r;
@@ -380,15 +469,20 @@ static enum kl_status write_group(struct target *t)
         st = st == KL_OK ? kl_kv_leveldb_open(state, CACHE_BYTES, &t->kv, r->err, sizeof r->err)
                          : say(r, st, r->dir);
     }
+    if (t->group == 0 && r->claims_n != 0) {
+        qsort(r->claims, r->claims_n, sizeof *r->claims, by_id);
+    }
     st = st == KL_OK ? read_records(t) : st;
     if (st == KL_OK && t->group == 0) {
         st = t->self ? KL_OK : put_own_node(t);
+        st = st == KL_OK ? check_topology(r) : st;
         put_claims(t);
     }
     if (st == KL_OK) {
         st = put_applied(t);
         st = st == KL_OK ? write_batch(t) : st;
         st = st == KL_OK && t->kv != NULL ? kl_kv_flush(t->kv) : st;
+        st = st == KL_OK && t->kv != NULL && r->stored.record != NULL ? describe_cluster(t) : st;
         st = st == KL_OK ? st : say(r, st, r->check ? r->from : t->dir);
     }
     kl_kv_close(t->kv);
@@ -419,6 +513,9 @@ static enum kl_status next_group(struct restore *r)
     }
     for (size_t i = 0; i < r->groups_n; i++) {
         known = known || r->groups[i] == t.group;
+    }
+    if (!known && kl_restore_file_fence(r->file).len != 0) {
+        return say(r, KL_BLOB_TAMPERED, r->from);
     }
     if (!known) {
         (void)snprintf(
@@ -454,9 +551,12 @@ static enum kl_status read_all(struct restore *r)
     for (size_t i = 0; st == KL_NOT_FOUND && i < r->groups_n; i++) {
         if (!r->done[r->groups[i]]) {
             (void)snprintf(r->err, sizeof r->err,
-                           "%s: group %u is missing: the backup is truncated, or the configuration "
-                           "has more regions or shards than the original cluster",
-                           r->from, (unsigned)r->groups[i]);
+                           "%s: group %u is missing: the backup is truncated%s", r->from,
+                           (unsigned)r->groups[i],
+                           kl_restore_file_fence(r->file).len != 0
+                               ? ""
+                               : ", or the configuration has more regions or shards than the "
+                                 "original cluster");
             st = KL_BLOB_TRUNCATED;
         }
     }
@@ -479,8 +579,8 @@ static enum kl_status begin_logs(struct restore *r)
                  ? kl_offline_take_over(dir, kl_config_self(r->config)->id, TERM, r->address,
                                         kl_bytes_of(NULL, 0), r->err, sizeof r->err)
                  : say(r, KL_IO, log);
-        if (st == KL_OK &&
-            !kl_topology_votes(r->config, r->groups[i], kl_config_self(r->config)->region, false)) {
+        if (st == KL_OK && !kl_topology_wants(&r->topology, r->groups[i],
+                                              kl_config_self(r->config)->region, false)) {
             st = kl_datadir_note_guest(r->dir, r->groups[i]);
             st = st == KL_OK ? st : say(r, st, dir);
         }
@@ -488,12 +588,23 @@ static enum kl_status begin_logs(struct restore *r)
     return st;
 }
 
+/* Lists the groups that the file must hold. */
+static enum kl_status expect_groups(struct restore *r)
+{
+    const struct kl_bytes fence = kl_restore_file_fence(r->file);
+
+    kl_config_topology(r->config, &r->topology);
+    r->groups_n = fence.len == 0 ? kl_topology_all_groups(&r->topology, r->groups)
+                                 : kl_backup_fence_groups(fence, r->groups);
+    return r->groups_n != 0 ? KL_OK : say(r, KL_BLOB_TAMPERED, r->from);
+}
+
 static enum kl_status run(struct restore *r)
 {
     enum kl_status st = kl_restore_file_open(r->from, r->config, &r->file, r->err, sizeof r->err);
 
     r->now_s = kl_real_clock.wall_ms(kl_real_clock.ctx) / 1000;
-    r->groups_n = kl_topology_groups(r->config, r->groups);
+    st = st == KL_OK ? expect_groups(r) : st;
     r->dir = r->config->data_dir;
     r->made = access(r->dir, F_OK) != 0;
     if (st == KL_OK && !r->check) {
@@ -632,15 +743,20 @@ int kl_restore_main(int argc, char **argv)
     code = take_options(r, argc, argv);
     if (code < 0) {
         r->config = kl_calloc(1, sizeof *r->config);
-        code = r->config == NULL ? fail(KL_EXIT_INTERNAL, "out of memory")
-               : kl_config_load(r->config_path, r->config, r->err, sizeof r->err) != KL_OK
-                   ? fail(KL_EXIT_CONFIG, r->err)
-               : kl_config_self(r->config)->witness
-                   ? fail(KL_EXIT_REFUSED, "this node is a witness and cannot serve vaults; run "
-                                           "the restore on another node")
-                   : restore(r);
+        code =
+            r->config == NULL ? fail(KL_EXIT_INTERNAL, "out of memory")
+            : kl_config_load(r->config_path, r->config, r->err, sizeof r->err) != KL_OK
+                ? fail(KL_EXIT_CONFIG, r->err)
+            : kl_config_self(r->config)->witness
+                ? fail(KL_EXIT_REFUSED, "this node is a witness and cannot serve vaults; run "
+                                        "the restore on another node")
+            : kl_config_joins(r->config)
+                ? fail(KL_EXIT_REFUSED, "a restore creates a new cluster, but the key join names "
+                                        "an existing one; delete that key, and complete [cluster]")
+                : restore(r);
     }
     kl_restore_file_close(r->file);
+    kl_restored_done(&r->stored);
     kl_free(r->claims);
     kl_free(r->config);
     kl_free(r);

@@ -18,6 +18,7 @@ struct kl_restore_file {
     struct kl_keyring *ring;
     uint8_t id[KL_ID_LEN]; /* The backup's id; valid once `any` is set by the first group. */
     bool any;
+    Kluis__Archive__ClusterHead *head;
     /* State of the group that is being read. */
     struct kl_archive *archive;
     struct kl_archive_place place;
@@ -104,6 +105,10 @@ static enum kl_status begin(struct kl_restore_file *f, const struct kl_config *c
     st = st == KL_OK ? kl_buf_grow(&packed, kl_get_be32(head + 12), &p) : st;
     st = st == KL_OK && packed.len != 0 ? take(f, p, packed.len) : st;
     st = st == KL_NOT_FOUND ? KL_BLOB_TRUNCATED : st == KL_TOO_LARGE ? KL_BLOB_MALFORMED : st;
+    if (st == KL_OK) {
+        f->head = kluis__archive__cluster_head__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+        st = f->head == NULL ? KL_BLOB_MALFORMED : KL_OK;
+    }
     st = st == KL_OK ? open_ring(f, config, kl_buf_bytes(&packed), err, err_len)
                      : say(f, st, err, err_len);
     kl_buf_wipe(&packed);
@@ -142,12 +147,18 @@ void kl_restore_file_close(struct kl_restore_file *f)
         (void)fclose(f->f);
     }
     kl_pb_wipe_free((ProtobufCMessage *)f->record, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)f->head, &kl_pb_allocator);
     kl_archive_free(f->archive);
     kl_keyring_free(f->ring);
     kl_seal_free(f->seal);
     kl_buf_wipe(&f->part);
     kl_buf_wipe(&f->plain);
     kl_free(f);
+}
+
+struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f)
+{
+    return kl_bytes_of(f->head->fence.data, f->head->fence.len);
 }
 
 /* ---- groups ---- */

@@ -13,6 +13,9 @@ KL_MUST_USE enum kl_status kl_restore_file_open(const char *path, const struct k
                                                 struct kl_restore_file **out, char *err,
                                                 size_t err_len);
 void kl_restore_file_close(struct kl_restore_file *f); /* f may be NULL. */
+/* Returns the fence of the header (server/core/backup_fence.h), borrowed from f. It is empty if the
+ * cluster did not store its topology. */
+struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f);
 
 /* Advances to the next group. *head is borrowed until the next call. Returns KL_NOT_FOUND after the
  * last group. */

@@ -4,6 +4,8 @@
  *
  * Each Raft group is read at a single log index: the vault groups first and the metadata group
  * last. A restore rebuilds the metadata group's name claims from the vaults that it finds.
+ * The backup fails if a vault changes its group between the first and the last of those moments. While
+ * vaults move, all groups are therefore captured before the first is read.
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
@@ -24,7 +26,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { PATIENCE_S = 60 };
+enum { PATIENCE_S = 60, CAPTURE_TRIES = 50 };
 
 struct saver {
     struct kl_cli *cli;
@@ -212,34 +214,101 @@ static int save_group(struct saver *s, uint32_t group, Kluis__V1__ClusterBackupB
 
 /* ---- all groups ---- */
 
+/* The groups of one backup. */
+struct capture {
+    Kluis__V1__ClusterBackupBeginResponse *first; /* It has the keyring and the list of groups. */
+    /* Indexed like first->groups: the groups that have been captured and not yet saved. */
+    Kluis__V1__ClusterBackupBeginResponse *begun[KL_GROUPS_MAX];
+    size_t node[KL_GROUPS_MAX];
+};
+
+static void release(struct saver *s, struct capture *c)
+{
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
+        if (c->begun[i] != NULL) {
+            end(s, c->first->groups[i]);
+            kl_pb_wipe_free(&c->begun[i]->base, &kl_pb_allocator);
+        }
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)c->first, &kl_pb_allocator);
+    memset(c, 0, sizeof *c);
+}
+
+static enum kluis_status capture_group(struct saver *s, struct capture *c, size_t i)
+{
+    const enum kluis_status st = begin(s, c->first->groups[i], &c->begun[i]);
+
+    c->node[i] = s->node;
+    return st;
+}
+
+/* Returns true if the captured metadata group, which is the first in the list, fits the groups that
+ * were captured before it. They may need a root key that it no longer has, and a vault may have left
+ * one for another. The server puts what it knows of both into the keyring's bytes. */
+static bool is_consistent(const struct capture *c)
+{
+    return kl_bytes_eq(kl_bytes_of(c->first->keyring.data, c->first->keyring.len),
+                       kl_bytes_of(c->begun[0]->keyring.data, c->begun[0]->keyring.len));
+}
+
+/* Fetches the keyring and the list of groups. While vaults move, it also captures every group, and
+ * starts again until no vault has switched in that short time. */
+static enum kluis_status capture(struct saver *s, struct capture *c)
+{
+    for (unsigned tries = 1;; tries++) {
+        enum kluis_status st = begin(s, 0, &c->first);
+
+        if (st != KLUIS_OK) {
+            return st;
+        }
+        end(s, 0);
+        c->first->n_groups =
+            c->first->n_groups < KL_GROUPS_MAX ? c->first->n_groups : KL_GROUPS_MAX;
+        if (!c->first->moving || c->first->n_groups == 0) {
+            return KLUIS_OK;
+        }
+        for (size_t i = c->first->n_groups; st == KLUIS_OK && i-- > 0;) {
+            st = capture_group(s, c, i);
+        }
+        if (st != KLUIS_OK || is_consistent(c) || tries == CAPTURE_TRIES ||
+            kl_cli_job_cancelled(&s->job)) {
+            return st;
+        }
+        release(s, c);
+        /* A release that was not delivered must not make the next attempt read the old state. */
+        kl_put_be32(s->id, kl_get_be32(s->id) + 1);
+    }
+}
+
+static int changed(struct saver *s)
+{
+    return kl_cli_complain(s->cli, KL_CLI_CONFLICT,
+                           "the seal, a root key or a backup key changed during the backup, or a "
+                           "vault move or a region change took effect; run the command again");
+}
+
 /* Writes the whole backup. The keyring is fetched first, because it is in the file header; the
  * metadata group (group 0) is read last. */
 static int save_all(struct saver *s)
 {
-    Kluis__V1__ClusterBackupBeginResponse *all = NULL;
-    enum kluis_status st = begin(s, 0, &all);
-    int code = st == KLUIS_OK ? put_head(s, all->keyring) : kl_cli_failed(s->cli, st);
+    struct capture c = {.first = NULL};
+    enum kluis_status st = capture(s, &c);
+    int code = st != KLUIS_OK                             ? kl_cli_failed(s->cli, st)
+               : c.begun[0] != NULL && !is_consistent(&c) ? changed(s)
+                                                          : put_head(s, c.first->keyring);
 
-    if (st == KLUIS_OK) {
-        end(s, 0);
-    }
-    for (size_t i = st == KLUIS_OK ? all->n_groups : 0; code == KL_CLI_OK && i-- > 0;) {
-        Kluis__V1__ClusterBackupBeginResponse *begun = NULL;
-
-        st = begin(s, all->groups[i], &begun);
-        code = st == KLUIS_OK ? save_group(s, all->groups[i], begun) : kl_cli_failed(s->cli, st);
-        if (code == KL_CLI_OK && all->groups[i] == 0 &&
-            !kl_bytes_eq(kl_bytes_of(all->keyring.data, all->keyring.len),
-                         kl_bytes_of(begun->keyring.data, begun->keyring.len))) {
-            /* The groups already saved may need a root key that the metadata group no longer
-             * has. */
-            code = kl_cli_complain(s->cli, KL_CLI_CONFLICT,
-                                   "the seal, a root key or a backup key changed during the "
-                                   "backup; run the command again");
+    for (size_t i = st == KLUIS_OK ? c.first->n_groups : 0; code == KL_CLI_OK && i-- > 0;) {
+        st = c.begun[i] == NULL ? capture_group(s, &c, i) : KLUIS_OK;
+        if (st != KLUIS_OK || (i == 0 && !is_consistent(&c))) {
+            code = st != KLUIS_OK ? kl_cli_failed(s->cli, st) : changed(s);
+            break;
         }
-        kl_pb_wipe_free((ProtobufCMessage *)begun, &kl_pb_allocator);
+        s->node = c.node[i];
+        code = save_group(s, c.first->groups[i], c.begun[i]);
+        kl_pb_wipe_free(&c.begun[i]->base, &kl_pb_allocator);
+        c.begun[i] = NULL;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)all, &kl_pb_allocator);
+    release(s, &c);
     return code;
 }
 

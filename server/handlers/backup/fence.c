@@ -1,0 +1,182 @@
+/* Implements fence.h. */
+#include "server/handlers/backup/fence.h"
+
+#include "common/alloc.h"
+#include "server/core/backup_fence.h"
+#include "server/core/level.h"
+#include "server/core/move/move.h"
+#include "server/handlers/backup/backups.h"
+
+#include "archive.pb-c.h"
+
+/* A move that the local metadata replica has never heard of is awaited for this long after its
+ * switch. After kluisd recover, that replica may never hear of it. */
+enum { UNKNOWN_MOVE_MS = 600000 };
+
+/* ---- the metadata group ---- */
+
+/* Appends the fence as a further field of the packed keyring. Released clients compare those bytes
+ * before and after the backup, and store them, so they handle the fence without knowing it. */
+static enum kl_status append_fence(struct kl_bytes fence, ProtobufCBinaryData *keyring)
+{
+    Kluis__Archive__ClusterHead head = KLUIS__ARCHIVE__CLUSTER_HEAD__INIT;
+    struct kl_buf both = KL_BUF(KL_RECORD_MAX);
+    enum kl_status st = kl_buf_put(&both, keyring->data, keyring->len);
+
+    head.fence = kl_pb_data(fence);
+    st = st == KL_OK ? kl_pb_pack(&head.base, &both) : st;
+    if (st != KL_OK) {
+        kl_buf_wipe(&both);
+        return st;
+    }
+    kl_free(keyring->data);
+    *keyring = (ProtobufCBinaryData){both.len, both.ptr};
+    return KL_OK;
+}
+
+static enum kl_status list_groups(struct kl_bytes fence, Kluis__V1__ClusterBackupBeginResponse *r)
+{
+    uint16_t ids[KL_GROUPS_MAX];
+    const size_t n = kl_backup_fence_groups(fence, ids);
+    uint32_t *groups = n == 0 ? NULL : kl_calloc(n, sizeof *groups);
+
+    if (groups == NULL) {
+        return n == 0 ? KL_CORRUPT : KL_NO_MEMORY;
+    }
+    for (size_t i = 0; i < n; i++) {
+        groups[i] = ids[i];
+    }
+    kl_free(r->groups);
+    r->groups = groups;
+    r->n_groups = n;
+    return KL_OK;
+}
+
+enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
+                                   Kluis__V1__ClusterBackupBeginResponse *r)
+{
+    Kluis__Store__TopologyRecord *topology = NULL;
+    Kluis__Store__MovesRecord *moves = NULL;
+    uint8_t bytes[KL_BACKUP_FENCE_MAX];
+    enum kl_status st = kl_core_topology(pinned, &topology);
+
+    if (st == KL_NOT_FOUND) {
+        return KL_OK;
+    }
+    st = st == KL_OK ? kl_core_moves(pinned, &moves) : st;
+    if (st == KL_OK) {
+        const struct kl_bytes fence = kl_bytes_of(bytes, kl_backup_fence(topology, moves, bytes));
+
+        r->moving = kl_moves_running(moves) != 0;
+        for (size_t i = 0; i < topology->n_regions; i++) {
+            r->moving = r->moving || topology->regions[i]->evacuating;
+        }
+        st = append_fence(fence, &r->keyring);
+        st = st == KL_OK ? list_groups(fence, r) : st;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)topology, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
+    return st;
+}
+
+/* ---- vault groups ---- */
+
+struct check {
+    Kluis__Store__MovesRecord *recorded; /* From the local metadata replica, which may lag. */
+    uint64_t time_ms;
+    enum kl_status st;
+};
+
+static bool is_settled(const struct check *c, const Kluis__Log__MoveState *state)
+{
+    if (state->phase != KL_MOVE_PHASE(ACTIVE)) {
+        return state->phase != KL_MOVE_PHASE(SWITCHED);
+    }
+    if (state->epoch > c->recorded->last_epoch) {
+        return c->time_ms > state->switch_ms + UNKNOWN_MOVE_MS;
+    }
+    for (size_t i = 0; i < c->recorded->n_moves; i++) {
+        const Kluis__Store__MoveRecord *m = c->recorded->moves[i];
+
+        if (m->epoch == state->epoch) {
+            return m->phase != KL_MOVE_IS(COPYING) && m->phase != KL_MOVE_IS(CANCELLING);
+        }
+    }
+    return true;
+}
+
+static bool check_finished(void *arg, struct kl_bytes key, struct kl_bytes value)
+{
+    struct check *c = arg;
+    Kluis__Log__MoveState *state =
+        kluis__log__move_state__unpack(&kl_pb_allocator, value.len, value.ptr);
+
+    (void)key;
+    c->st = state == NULL ? KL_NO_MEMORY : is_settled(c, state) ? KL_OK : KL_CHANGED;
+    kl_pb_wipe_free((ProtobufCMessage *)state, &kl_pb_allocator);
+    return c->st == KL_OK;
+}
+
+static struct kl_group *metadata_of(const struct kl_call *call)
+{
+    return call->node->group == NULL ? NULL : call->node->group(call->node->ctx, 0);
+}
+
+bool kl_backup_may_meet_move(const struct kl_call *call)
+{
+    uint32_t level = 0;
+
+    return kl_group_id(call->group) != 0 && kl_core_level(&call->read->view, &level) == KL_OK &&
+           level >= KL_LEVEL_14;
+}
+
+enum kl_status kl_backup_check_moves(const struct kl_call *call, const struct kl_view *pinned,
+                                     uint64_t time_ms)
+{
+    struct kl_group *metadata = metadata_of(call);
+    struct check c = {.time_ms = time_ms};
+    Kluis__Log__MoveTable *table = NULL;
+    struct kl_read read;
+    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
+
+    if (st == KL_OK) {
+        st = kl_core_moves(&read.view, &c.recorded);
+        kl_group_read_local_end(metadata, &read);
+    }
+    st = st == KL_OK ? kl_move_table(pinned, &table) : st;
+    for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
+        st = is_settled(&c, table->moves[i]) ? KL_OK : KL_CHANGED;
+    }
+    /* The key family 'V' holds the last finished move of each vault name. */
+    st = st == KL_OK ? pinned->scan(pinned->ctx, kl_bytes_of("V", 1), kl_bytes_of("W", 1),
+                                    check_finished, &c)
+                     : st;
+    kl_pb_wipe_free((ProtobufCMessage *)table, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)c.recorded, &kl_pb_allocator);
+    return st == KL_OK ? c.st : st;
+}
+
+static enum kl_status released(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
+                               struct kl_plan *plan)
+{
+    const enum kl_status st = kl_result_status(call, status, packed);
+
+    plan->step = KL_STEP_REPLY;
+    return st != KL_OK ? st
+                       : kl_call_field(call, KL_UNAVAILABLE, "group",
+                                       "a vault is switching between this group and another; try "
+                                       "again shortly");
+}
+
+enum kl_status kl_backup_release_and_retry(struct kl_call *call, ProtobufCBinaryData id,
+                                           struct kl_plan *plan)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
+
+    op.pin_id = id;
+    op.release = true;
+    command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
+    command.state_pin = &op;
+    return kl_plan_propose(call, &command, true, released, plan);
+}

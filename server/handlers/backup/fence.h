@@ -1,0 +1,26 @@
+/* Keeps a cluster backup consistent while vaults move and groups come and go
+ * (server/core/backup_fence.h). */
+#ifndef KL_BACKUP_FENCE_H
+#define KL_BACKUP_FENCE_H
+
+#include "server/handlers/parts.h"
+
+/* Completes the response for the metadata group from its pinned state. Once the topology is stored,
+ * it appends the fence to the keyring, replaces the list of groups, and sets `moving`. */
+KL_MUST_USE enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
+                                               Kluis__V1__ClusterBackupBeginResponse *response);
+
+/* Returns true if the call's group is a vault group whose feature level allows it to take part in
+ * a move. */
+bool kl_backup_may_meet_move(const struct kl_call *call);
+/* Checks the pinned state of a vault group, taken at time_ms. Returns KL_CHANGED if a move in it has
+ * passed its switch without the metadata group having recorded that, because the fence would not
+ * show that move. */
+KL_MUST_USE enum kl_status kl_backup_check_moves(const struct kl_call *call,
+                                                 const struct kl_view *pinned, uint64_t time_ms);
+/* Releases the pin after kl_backup_check_moves() has refused it. The call then fails with
+ * KL_UNAVAILABLE, which makes the client repeat it. */
+KL_MUST_USE enum kl_status kl_backup_release_and_retry(struct kl_call *call, ProtobufCBinaryData id,
+                                                       struct kl_plan *plan);
+
+#endif
