@@ -56,6 +56,9 @@ const struct kl_config_region *kl_topology_mirror(const struct kl_config *c, uin
 void kl_config_topology(const struct kl_config *c, struct kl_topology *out)
 {
     memset(out, 0, sizeof *out);
+    if (kl_config_joins(c)) {
+        return; /* The file describes only this node. */
+    }
     out->regions_n = c->regions_n;
     for (size_t i = 0; i < c->regions_n; i++) {
         struct kl_region *r = &out->regions[i];

@@ -4,7 +4,7 @@ kluis_library(kl_handlers
   access/login.c access/orphans.c access/principal_credentials.c access/principals.c
   access/role_assignments.c access/role_definitions.c access/signing_keys.c access/sso.c
   access/subscriptions.c access/trust.c
-  backup/check.c backup/cluster_backup.c backup/read.c backup/recovery.c backup/restore.c backup/revocations.c
+  backup/check.c backup/cluster_backup.c backup/fence.c backup/read.c backup/recovery.c backup/restore.c backup/revocations.c
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c
   certificates/requests.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c

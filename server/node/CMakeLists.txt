@@ -2,6 +2,7 @@ kluis_library(kl_node
   agreement.c credentials.c datadir.c dev.c dev_access.c level.c members.c membership.c next_start.c node.c
   node_audit.c node_calls.c node_clock.c node_groups.c node_hsm.c node_keys.c node_peers.c node_topology.c node_view.c proxies.c
   redeemer.c regions.c
+  cluster_file.c join.c join_member.c
   metrics/disk_scan.c metrics/group_metrics.c metrics/health.c metrics/monitor.c metrics/node_metrics.c
   metrics/problems.c
   tasks/backups.c tasks/issuer_lookup.c tasks/issuers.c tasks/moves.c

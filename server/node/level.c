@@ -110,11 +110,12 @@ static bool raise_to(struct kl_level_command *out, uint32_t level)
     return true;
 }
 
-/* Returns true if this process created the cluster and every node is connected and supports the
- * newest level. Seeing an older node disables the automatic upgrade permanently. */
+/* Returns true if this process created the cluster and every node is connected, supports the newest
+ * level and has the same regions. Seeing an older node disables the automatic upgrade permanently. */
 static bool all_new(struct kl_node *node)
 {
     const size_t n = node->view.nodes_n;
+    char why[256];
     bool all = true;
 
     for (size_t i = 0; i < n && atomic_load(&node->newborn); i++) {
@@ -128,7 +129,7 @@ static bool all_new(struct kl_node *node)
         }
         all = all && level != 0 && is_here(node, node->infos[i].node_id);
     }
-    return all && atomic_load(&node->newborn);
+    return all && atomic_load(&node->newborn) && kl_node_files_agree(node, why, sizeof why);
 }
 
 /* Fills `out` with a command to record the level of a connected node whose level differs from its

@@ -68,6 +68,13 @@ static void learn_new(struct kl_node *node, const Kluis__Store__NodeRecord *reco
            (unsigned long long)n->id, n->name, n->region, n->peer_address);
 }
 
+void kl_node_learn_node(struct kl_node *node, const Kluis__Store__NodeRecord *record)
+{
+    if (kl_node_position(node, record->node_id) < 0) {
+        learn_new(node, record);
+    }
+}
+
 bool kl_node_is_member(struct kl_node *node, uint64_t id)
 {
     struct kl_group_status status;

@@ -243,12 +243,15 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
     struct kl_node *node = kl_calloc(1, sizeof *node);
     enum kl_status st;
 
-    if (node == NULL) {
+    if (node != NULL) {
+        node->config = *config;
+    }
+    if (node == NULL || kl_join_new(&node->config, &node->join) != KL_OK) {
+        kl_free(node);
         *exit_code = KL_EXIT_INTERNAL;
         (void)snprintf(err, err_len, "out of memory");
         return KL_NO_MEMORY;
     }
-    node->config = *config;
     node->data.lock_fd = -1;
     (void)pthread_mutex_init(&node->peers_lock, NULL);
     kl_node_init_view(node);
@@ -420,6 +423,7 @@ void kl_node_stop(struct kl_node *node)
     kl_peers_free(node->peers);
     kl_node_clock_free(node->clock);
     kl_net_free(node->net);
+    kl_join_free(node->join);
     kl_pool_free(node->pool);
     kl_replicas_free(node->replicas);
     kl_rotation_free(node->rotation);

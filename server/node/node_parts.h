@@ -11,6 +11,7 @@
 #include "server/crypto/x509/validity.h"
 #include "server/gateway/gate.h"
 #include "server/node/datadir.h"
+#include "server/node/join.h"
 #include "server/node/membership.h"
 #include "server/node/node.h"
 #include "server/node/node_clock.h"
@@ -74,6 +75,7 @@ struct kl_node {
     struct kl_datadir data;
     struct kl_redeemer *redeemer; /* Sends the token requests of single sign-on. */
     struct kl_hsm *hsm;           /* NULL if no HSM is configured. */
+    struct kl_join *join;
     struct kl_net *net;
     struct kl_tls *client_tls;
     struct kl_tls *peer_tls;
@@ -319,6 +321,15 @@ KL_MUST_USE enum kl_status kl_node_next_start(struct kl_node *node, const struct
 
 /* ---- agreement.c ---- */
 
+/* Returns true unless the configuration or its data directory shows that the cluster stores its
+ * topology. Until then, the regions of the file must match the data. */
+bool kl_node_file_governs(const struct kl_config *config);
+/* Computes the digests for a handshake. Those of regions are 0 once the topology is stored. */
+void kl_node_settings(struct kl_node *node, uint32_t out[KL_SETTINGS_N]);
+/* Returns true if the regions of this node's configuration may be stored: the connected nodes have
+ * the same ones, and they fit the registered nodes and vaults. Otherwise writes the reason to `why`.
+ * A callback of struct kl_node_view. */
+bool kl_node_files_agree(void *ctx, char *why, size_t why_len);
 /* Compares the cluster-wide settings in a peer's accepted handshake with this node's, and logs a
  * difference once. Exits the process if this node is new and has a different `shards`.
  * Thread-safe. */
@@ -334,7 +345,7 @@ KL_MUST_USE enum kl_status kl_node_check_region(const struct kl_config *config, 
 bool kl_node_check_fixed(const struct kl_config *config, uint16_t group,
                          const Kluis__Store__GroupRecord *record, char *line, size_t line_len);
 /* Logs an error, once, if the configured geography or day_ms differs from the group's stored
- * record. */
+ * record. While the file governs, it exits if kl_node_check_region() fails. */
 void kl_node_compare_record(struct kl_node *node, uint16_t group,
                             const Kluis__Store__GroupRecord *record);
 
@@ -342,6 +353,8 @@ void kl_node_compare_record(struct kl_node *node, uint16_t group,
 
 /* Fills infos[i] from config.nodes[i]. */
 void kl_node_describe(struct kl_node *node, size_t i);
+/* Adds a node to the table and starts to dial it, unless it is known already. */
+void kl_node_learn_node(struct kl_node *node, const Kluis__Store__NodeRecord *record);
 /* Returns true if node_id is in the member list of any group that is open on this node.
  * Thread-safe. */
 bool kl_node_is_member(struct kl_node *node, uint64_t node_id);

@@ -68,7 +68,7 @@ static void on_facts(void *ctx, struct kl_peer_facts *own)
     own->level = KL_LEVEL_NEWEST;
     own->generation = atomic_load(&node->own_generation);
     own->election_timeout_ms = node->config.election_timeout_ms;
-    kl_settings_digest(&node->config, own->settings);
+    kl_node_settings(node, own->settings);
     own->settings_n = KL_SETTINGS_N;
     own->certificate_ends_ms = atomic_load(&node->certificate_ends_ms);
 }
@@ -431,6 +431,7 @@ enum kl_status kl_node_open_peers(struct kl_node *node, char *err, size_t err_le
         .check_uuid = on_check_uuid,
         .facts = on_facts,
         .on_refused = on_refused,
+        .introduce = kl_join_introduce,
         .data_dir = c->data_dir,
         .election_timeout_ms = c->election_timeout_ms,
         .progress = on_progress,

@@ -217,6 +217,7 @@ void kl_node_init_view(struct kl_node *node)
         .replace_node = view_replace,
         .clock = view_clock,
         .level = kl_node_level,
+        .files_agree = kl_node_files_agree,
         .confirm_time = view_confirm_time,
         .certificate_ends_ms = view_certificate_ends,
         .rsa1_5 = c->rsa1_5,

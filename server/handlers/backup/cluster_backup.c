@@ -10,6 +10,7 @@
 
 #include "common/alloc.h"
 #include "server/core/records/store_keys.h"
+#include "server/handlers/backup/fence.h"
 
 #include <stdio.h>
 
@@ -145,7 +146,7 @@ static enum kl_status add_keyring(struct kl_call *call, const struct kl_view *vi
 {
     Kluis__Store__KeyringRecord *ring = NULL;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
-    enum kl_status st = kl_group_id(call->group) == 0 ? kl_core_keyring(view, &ring) : KL_NOT_FOUND;
+    enum kl_status st = kl_core_keyring(view, &ring);
 
     st = st == KL_OK ? check_handover(call, ring) : st;
     st = st == KL_OK ? kl_pb_pack(&ring->base, &packed) : st;
@@ -159,9 +160,6 @@ static enum kl_status add_groups(struct kl_call *call, Kluis__V1__ClusterBackupB
 {
     const struct kl_node_layout *layout = kl_node_layout(call->node);
 
-    if (kl_group_id(call->group) != 0) {
-        return KL_OK;
-    }
     r->groups = kl_calloc(layout->groups_n, sizeof *r->groups);
     if (r->groups == NULL) {
         return KL_NO_MEMORY;
@@ -170,6 +168,16 @@ static enum kl_status add_groups(struct kl_call *call, Kluis__V1__ClusterBackupB
         r->groups[r->n_groups++] = layout->groups[i];
     }
     return KL_OK;
+}
+
+/* Sets the fields of the response that only the metadata group has. */
+static enum kl_status describe_cluster(struct kl_call *call, const struct kl_view *pinned,
+                                       Kluis__V1__ClusterBackupBeginResponse *r)
+{
+    enum kl_status st = add_keyring(call, pinned, &r->keyring);
+
+    st = st == KL_OK ? add_groups(call, r) : st;
+    return st == KL_OK ? kl_backup_add_fence(pinned, r) : st;
 }
 
 static enum kl_status begun(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -194,9 +202,12 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
         return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
     }
     head.index = p.read.applied;
-    st = add_keyring(call, &p.read.view, &r->keyring);
+    st = kl_group_id(call->group) == 0 ? describe_cluster(call, &p.read.view, r)
+                                       : kl_backup_check_moves(call, &p.read.view, head.time_ms);
     kl_group_read_pinned_end(call->group, &p.read);
-    st = st == KL_OK ? add_groups(call, r) : st;
+    if (st == KL_CHANGED) {
+        return kl_backup_release_and_retry(call, req->id, plan);
+    }
     memcpy(head.id, req->id.data, KL_ID_LEN);
     (void)snprintf(head.vault, sizeof head.vault, "group-%u", (unsigned)kl_group_id(call->group));
     (void)snprintf(head.geography, sizeof head.geography, "%s", call->node->geography);
@@ -236,7 +247,8 @@ enum kl_status kl_plan_cluster_backup_begin(struct kl_call *call, struct kl_plan
         op.pin_id = req->id;
         command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
         command.state_pin = &op;
-        st = kl_plan_propose(call, &command, false, begun, plan);
+        /* A pin that is released again must not be remembered under the request id. */
+        st = kl_plan_propose(call, &command, kl_backup_may_meet_move(call), begun, plan);
     }
     return st;
 }

@@ -214,26 +214,6 @@ static void check_metadata(struct kl_reconciler *s, struct kl_group_work *w,
     kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
 }
 
-/* Exits if the configuration assigns the group to another region than its stored record. Group ids
- * follow the order of the regions, so after a reordering the group would serve the wrong region's
- * vaults. A stored topology replaces the configuration, and a node that joined cannot know whether
- * there is one before it has caught up. */
-static void check_region(const struct kl_reconciler *s, const struct kl_group_work *w,
-                         const Kluis__Store__GroupRecord *record)
-{
-    char why[512];
-    const bool known = s->node->data.initial || kl_node_has_caught_up(s->node);
-
-    if (!known || kl_node_read_layout(s->node)->topology->revision != 0) {
-        return;
-    }
-    if (kl_node_check_region(&s->node->config, w->id, record, why, sizeof why) != KL_OK) {
-        kl_log(KL_LOG_ERROR, "reconciler", "%s; exiting", why);
-        _exit(KL_EXIT_CONFIG);
-    }
-    kl_node_compare_record(s->node, w->id, record);
-}
-
 static void propose_level(struct kl_reconciler *s, struct kl_group_work *w,
                           const struct kl_level_command *c)
 {
@@ -271,7 +251,7 @@ static void reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
     }
     st = kl_core_group(&read.view, &record);
     if (st == KL_OK) {
-        check_region(s, w, record);
+        kl_node_compare_record(s->node, w->id, record);
         if (w->said_new) {
             kl_log(KL_LOG_INFO, "reconciler", "the new group was created group=%u",
                    (unsigned)w->id);
@@ -510,6 +490,7 @@ static void *run(void *arg)
         kl_node_watch_shredding(s->node);
         kl_node_sweep_keys(s->node);
         kl_node_note_own(s->node);
+        kl_join_tick(s->node);
         (void)pthread_mutex_lock(&s->lock);
         wait_for_round(s);
     }
