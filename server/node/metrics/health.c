@@ -380,7 +380,9 @@ static void check_groups(struct kl_node *node, const struct kind *kind, struct k
         struct kl_host_uv *host = kl_node_host(node, id);
         struct check c;
 
-        if (!atomic_load(&node->expected[id]) || !node->view.votes(node, id, node->view.node_id) ||
+        /* A replica that is still joining its group does not take the node out of service. */
+        if ((kind->severity == KL_SEVERITY_CRITICAL && !atomic_load(&node->expected[id])) ||
+            !node->view.votes(node, id, node->view.node_id) ||
             (host == NULL && kind->scope == REPLICAS)) {
             continue;
         }

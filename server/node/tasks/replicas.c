@@ -52,6 +52,7 @@ struct kl_replicas {
     struct kl_node *node;
     pthread_t thread;
     bool started;
+    bool following; /* The thread has completed a round with the stored topology. */
     struct replica replicas[KL_GROUPS_MAX];
     struct closed *closed;
     pthread_mutex_t lock;
@@ -334,24 +335,40 @@ static void follow_topology(struct kl_replicas *r, const struct kl_topology *t, 
     }
 }
 
+static void make_round(struct kl_replicas *r)
+{
+    struct kl_node *node = r->node;
+    const struct kl_topology *t;
+
+    /* A replica of the metadata group that is catching up passes through old topologies. */
+    if (!kl_node_has_caught_up(node)) {
+        return;
+    }
+    t = kl_node_read_layout(node)->topology;
+    if (t->revision == 0) {
+        return;
+    }
+    for (uint16_t id = 1; id < KL_GROUPS_MAX && !atomic_load(&node->stopping); id++) {
+        /* A new data directory is not ready until it has the groups that existed when it joined. */
+        if (node->fresh && !r->following && kl_topology_is_active(t, id) &&
+            node->view.votes(node, id, node->view.node_id)) {
+            atomic_store(&node->expected[id], true);
+        }
+        if (node->data.opened[id] || r->replicas[id].remains || id < t->next_group) {
+            follow_topology(r, t, id);
+        }
+    }
+    r->following = true;
+}
+
 static void *run(void *arg)
 {
     struct kl_replicas *r = arg;
-    struct kl_node *node = r->node;
 
     (void)pthread_mutex_lock(&r->lock);
     while (!r->stop) {
-        const struct kl_topology *t;
-
         (void)pthread_mutex_unlock(&r->lock);
-        t = kl_node_read_layout(node)->topology;
-        /* A replica of the metadata group that is catching up passes through old topologies. */
-        for (uint16_t id = 1; t->revision != 0 && id < KL_GROUPS_MAX; id++) {
-            if ((node->data.opened[id] || r->replicas[id].remains || id < t->next_group) &&
-                !atomic_load(&node->stopping) && kl_node_has_caught_up(node)) {
-                follow_topology(r, kl_node_read_layout(node)->topology, id);
-            }
-        }
+        make_round(r);
         (void)pthread_mutex_lock(&r->lock);
         if (!r->stop) {
             (void)kl_node_wait_us(&r->wake, &r->lock, PERIOD_US);
