@@ -34,10 +34,9 @@ static const struct status_hint {
      "subscription"},
     {KLUIS_UNIMPLEMENTED, NULL, NULL,
      "a node runs an older release; upgrade all nodes, then run kluis cluster upgrade"},
-    {KLUIS_NOT_FOUND, "region", NULL, "run kluis region list to see the regions"},
     {KLUIS_ALREADY_EXISTS, "region", NULL, "run kluis region list to see the regions"},
     {KLUIS_ALREADY_EXISTS, "vault", "move",
-     "run kluis vault move-status --name %v to see the vault's move"},
+     "run kluis region list to see the regions, and kluis region show to see a region's groups"},
     {KLUIS_QUORUM, "region", NULL,
      "run kluis region list to see a change in progress, and kluis cluster status to see which "
      "nodes are connected"},

@@ -41,7 +41,8 @@ struct watch {
     bool configured;    /* GOAL_IN: the node's configuration has been printed */
     uint32_t level;     /* GOAL_LEVEL: the feature level to reach */
     const char *region; /* GOAL_QUIET: the region being drained, or NULL */
-    const char *home;   /* GOAL_IN: the node's region if the cluster stores its regions, or NULL */
+    /* GOAL_IN: the node's region if the cluster creates its groups with this node, or NULL */
+    const char *home;
     struct kl_cli_wait wait;
     /* The result of the latest poll: progress text, table rows, and whether the goal is reached. */
     char line[LINE_LEN];
@@ -275,7 +276,8 @@ static void check_goal(struct watch *w, Status *const *all, size_t n)
         return;
     }
     node = kl_cli_node_by_id(s, w->node_id);
-    if (w->home == NULL && node != NULL && kl_cli_stores_regions(s)) {
+    if (w->home == NULL && node != NULL && !node->witness && !node->standby &&
+        kl_cli_stores_regions(s)) {
         w->home = kl_cli_format(w->cli, "%s", node->region);
     }
     if (w->goal == GOAL_IN && node == NULL) {

@@ -196,7 +196,9 @@ struct watch {
 static void show_step(struct kl_cli_wait *w, const Kluis__V1__RegionChange *change,
                       const char *note)
 {
-    if (change != NULL) {
+    if (change != NULL && change->steps_left == 0) {
+        kl_cli_wait_say(w, "%s %s: %s%s", change->action, change->region, change->step, note);
+    } else if (change != NULL) {
         kl_cli_wait_say(w, "%s %s, %u left: %s%s", change->action, change->region,
                         (unsigned)change->steps_left, change->step, note);
     }
@@ -318,7 +320,8 @@ void kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name)
 {
     Regions *list = NULL;
 
-    while (poll_list(w, &list) == KLUIS_OK && in_state(find(list, name), "creating")) {
+    while (poll_list(w, &list) == KLUIS_OK &&
+           (in_state(find(list, name), "waiting") || in_state(find(list, name), "creating"))) {
         if (change_of(list, name) == NULL) {
             kl_cli_wait_say(w, "the cluster is creating the Raft groups of %s", name);
         }

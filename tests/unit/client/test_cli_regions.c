@@ -119,6 +119,7 @@ static void tell_status(struct fake_call *c)
 
     r.node_id = node.node_id = member.node_id = group.leader_id = 1;
     node.self = group.lease = true;
+    node.region = kl_cli_pb("west");
     group.role = kl_cli_pb("leader");
     group.level = script.level;
     group.members = members;
@@ -165,6 +166,8 @@ static void serve(struct fake_call *c)
         change_region(c);
     } else if (strcmp(method, "/kluis.v1.Cluster/Status") == 0) {
         tell_status(c);
+    } else if (strcmp(method, "/kluis.v1.Cluster/AddNode") == 0) {
+        fake_ok(c, &(Kluis__V1__ClusterAddNodeResponse)KLUIS__V1__CLUSTER_ADD_NODE_RESPONSE__INIT);
     } else if (c->node == script.lost) {
         fake_drop(c);
     } else if (strcmp(method, "/kluis.v1.Moves/List") == 0) {
@@ -342,4 +345,19 @@ TEST(cli_regions, status_shows_changes_and_moves)
     check("cluster status --query regions[0].state", KL_CLI_OK, "evacuating", "");
     SCRIPT({.status = KL_UNIMPLEMENTED});
     check("cluster status -o json", KL_CLI_OK, "\"moves\": null", "");
+}
+
+#define ADD_NODE                                                                                   \
+    "cluster add-node --node-id 1 -n n1 --region west --client-address a:1 --peer-address a:2"
+
+/* The region still reports "waiting" for a moment after its first node has begun to vote. */
+TEST(cli_regions, add_node_waits_for_the_groups_of_its_region)
+{
+    SCRIPT({.state = "waiting"}, {.state = "creating", .action = "add"}, {.state = "active"});
+    script.level = 13;
+    check(ADD_NODE, KL_CLI_OK, "", "");
+    CHECK_EQ(script.polls, 0);
+    script.level = 14;
+    check(ADD_NODE, KL_CLI_OK, "", "creating the Raft groups of west");
+    CHECK_EQ(script.polls, 3);
 }
