@@ -41,18 +41,6 @@ const struct kl_config_region *kl_topology_home(const struct kl_config *c, uint1
                : NULL;
 }
 
-const struct kl_config_region *kl_topology_mirror(const struct kl_config *c, uint16_t group)
-{
-    const struct kl_config_region *home = group == 0 ? NULL : kl_topology_home(c, group);
-
-    for (size_t i = 0; home != NULL && i < c->regions_n; i++) {
-        if (strcmp(c->regions[i].name, home->pair) == 0) {
-            return &c->regions[i];
-        }
-    }
-    return NULL;
-}
-
 void kl_config_topology(const struct kl_config *c, struct kl_topology *out)
 {
     memset(out, 0, sizeof *out);
@@ -93,49 +81,12 @@ size_t kl_topology_groups(const struct kl_config *c, uint16_t groups[KL_GROUPS_M
     return n;
 }
 
-size_t kl_topology_locations(const struct kl_config *c, const char *out[KL_REGIONS_MAX])
-{
-    size_t n = 0;
-
-    for (size_t i = 0; i < c->regions_n; i++) {
-        if (has_vaults(c, &c->regions[i])) {
-            out[n++] = c->regions[i].name;
-        }
-    }
-    return n;
-}
-
-uint16_t kl_topology_place(const struct kl_config *c, const char *region,
-                           const uint8_t vault_id[KL_ID_LEN])
-{
-    for (size_t i = 0; i < c->regions_n; i++) {
-        const struct kl_config_region *r = &c->regions[i];
-        unsigned drawn = (unsigned)vault_id[0] << 8 | vault_id[1];
-
-        if (strcmp(r->name, region) == 0 && has_vaults(c, r)) {
-            return (uint16_t)(drawn % r->shards * KL_REGIONS_MAX + i + 1);
-        }
-    }
-    return 0;
-}
-
 bool kl_topology_votes(const struct kl_config *c, uint16_t group, const char *region, bool witness)
 {
     const struct kl_config_region *home = kl_topology_home(c, group);
 
     return home != NULL && (group == 0 || witness || strcmp(region, home->name) == 0 ||
                             strcmp(region, home->pair) == 0);
-}
-
-enum kl_topology_distance kl_topology_distance(const struct kl_config *c, uint16_t group,
-                                               const char *region, bool witness)
-{
-    const struct kl_config_region *home = kl_topology_home(c, group);
-
-    if (witness) {
-        return KL_NODE_WITNESS;
-    }
-    return home != NULL && strcmp(region, home->name) == 0 ? KL_NODE_HOME : KL_NODE_PAIR;
 }
 
 /* ---- warnings ---- */

@@ -1,6 +1,6 @@
 /*
- * Maps regions to Raft groups and groups to their voters. The mapping depends only on the
- * configuration, so it is the same on every node.
+ * Derives the Raft groups and their voters from the configuration. The result governs until the
+ * metadata group stores it (server/topology/topology.h), so it must be the same on every node.
  *   - Group 0 is the metadata group. Every node votes in it, and its home is the first home region.
  *   - A home region is one with nodes that are not witnesses. It has `shards` vault groups, whose
  *     voters are its own nodes, the nodes of its pair, and every witness.
@@ -21,20 +21,9 @@ void kl_config_topology(const struct kl_config *config, struct kl_topology *out)
 size_t kl_topology_groups(const struct kl_config *config, uint16_t groups[KL_GROUPS_MAX]);
 /* Returns a group's home region, borrowed from config, or NULL if the group does not exist. */
 const struct kl_config_region *kl_topology_home(const struct kl_config *config, uint16_t group);
-/* Returns the pair of a group's home region. Returns NULL if it has no pair, and for the metadata
- * group. */
-const struct kl_config_region *kl_topology_mirror(const struct kl_config *config, uint16_t group);
-/* Writes the names of the regions in which vaults can be created, in file order, and returns their
- * number. The names are borrowed from config. */
-size_t kl_topology_locations(const struct kl_config *config, const char *out[KL_REGIONS_MAX]);
-/* Returns the group in which to place a new vault, or 0 if the region cannot hold vaults. */
-uint16_t kl_topology_place(const struct kl_config *config, const char *region,
-                           const uint8_t vault_id[KL_ID_LEN]);
 /* Returns true if a node with this region and role votes in the group. */
 bool kl_topology_votes(const struct kl_config *config, uint16_t group, const char *region,
                        bool witness);
-enum kl_topology_distance kl_topology_distance(const struct kl_config *config, uint16_t group,
-                                               const char *region, bool witness);
 
 /* Calls fn with a warning for each region whose failure this configuration cannot survive
  * automatically. */

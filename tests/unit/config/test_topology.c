@@ -34,6 +34,30 @@ static const struct kl_config *parse(const char *text)
     return &out;
 }
 
+/* Returns the topology of a configuration, which must have the same groups, homes and voters as the
+ * configuration itself. A cluster that adopts it therefore keeps its group ids. */
+static const struct kl_topology *value(const struct kl_config *c)
+{
+    static struct kl_topology t;
+
+    kl_config_topology(c, &t);
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        const struct kl_config_region *home = kl_topology_home(c, id);
+
+        CHECK_EQ(kl_topology_is_active(&t, id), home != NULL);
+        if (home == NULL) {
+            continue;
+        }
+        CHECK(id < t.next_group);
+        CHECK_STR(kl_topology_home_of(&t, id)->name, home->name);
+        for (size_t i = 0; i < c->nodes_n; i++) {
+            CHECK_EQ(kl_topology_wants(&t, id, c->nodes[i].region, c->nodes[i].witness),
+                     kl_topology_votes(c, id, c->nodes[i].region, c->nodes[i].witness));
+        }
+    }
+    return &t;
+}
+
 static void refuses(const char *text, const char *words)
 {
     static struct kl_config out;
@@ -75,24 +99,24 @@ TEST(topology, pair_and_witness)
 
     CHECK_EQ(kl_topology_groups(c, groups), 3);
     CHECK(groups[0] == 0 && groups[1] == 1 && groups[2] == 2);
-    CHECK_EQ(kl_topology_locations(c, locations), 2);
+    CHECK_EQ(kl_topology_open_regions(value(c), locations), 2);
     CHECK_STR(locations[0], "west");
     CHECK_STR(locations[1], "east");
     CHECK_STR(kl_topology_home(c, 0)->name, "west");
     CHECK_STR(kl_topology_home(c, 2)->name, "east");
-    CHECK_STR(kl_topology_mirror(c, 2)->name, "west");
-    CHECK(kl_topology_mirror(c, 0) == NULL);
+    CHECK_STR(kl_topology_mirror_of(value(c), 2)->name, "west");
+    CHECK(kl_topology_mirror_of(value(c), 0) == NULL);
     CHECK(kl_topology_home(c, 3) == NULL);
     CHECK(kl_topology_home(c, 17) == NULL);
-    CHECK_EQ(kl_topology_place(c, "east", vault), 2);
-    CHECK_EQ(kl_topology_place(c, "hill", vault), 0);
-    CHECK_EQ(kl_topology_place(c, "moon", vault), 0);
+    CHECK_EQ(kl_topology_choose_group(value(c), "east", vault), 2);
+    CHECK_EQ(kl_topology_choose_group(value(c), "hill", vault), 0);
+    CHECK_EQ(kl_topology_choose_group(value(c), "moon", vault), 0);
     CHECK(kl_topology_votes(c, 1, "west", false) && kl_topology_votes(c, 1, "east", false));
     CHECK(kl_topology_votes(c, 1, "hill", true) && kl_topology_votes(c, 0, "hill", true));
-    CHECK_EQ(kl_topology_distance(c, 1, "west", false), KL_NODE_HOME);
-    CHECK_EQ(kl_topology_distance(c, 2, "west", false), KL_NODE_PAIR);
-    CHECK_EQ(kl_topology_distance(c, 2, "hill", true), KL_NODE_WITNESS);
-    CHECK_EQ(kl_topology_distance(c, 0, "east", false), KL_NODE_PAIR);
+    CHECK_EQ(kl_topology_distance_of(value(c), 1, "west", false), KL_NODE_HOME);
+    CHECK_EQ(kl_topology_distance_of(value(c), 2, "west", false), KL_NODE_PAIR);
+    CHECK_EQ(kl_topology_distance_of(value(c), 2, "hill", true), KL_NODE_WITNESS);
+    CHECK_EQ(kl_topology_distance_of(value(c), 0, "east", false), KL_NODE_PAIR);
     CHECK_EQ(warnings(c).n, 0);
 }
 
@@ -106,6 +130,7 @@ TEST(topology, lone_region)
 
     CHECK_EQ(kl_topology_groups(c, groups), 4);
     CHECK_EQ(groups[3], 4); /* hill, the third region, has no vaults */
+    CHECK_EQ(value(c)->next_group, 5);
     CHECK(!kl_topology_votes(c, 1, "isle", false) && !kl_topology_votes(c, 4, "west", false));
     CHECK(kl_topology_votes(c, 4, "isle", false) && kl_topology_votes(c, 0, "isle", false));
     CHECK_EQ(l.n, 1);
@@ -127,7 +152,7 @@ TEST(topology, shards)
     CHECK_STR(kl_topology_home(c, 33)->name, "west");
     for (unsigned i = 0; i < 300; i++) {
         const uint8_t id[KL_ID_LEN] = {(uint8_t)(i >> 8), (uint8_t)i};
-        uint16_t group = kl_topology_place(c, "west", id);
+        uint16_t group = kl_topology_choose_group(value(c), "west", id);
 
         CHECK_EQ(group % 16, 1);
         hits[group / 16]++;
