@@ -19,6 +19,7 @@
  *   c vault_id(16)                             the vault name of a pending claim
  *   k                                          KeyringRecord
  *   n node_id(8)                               NodeRecord
+ *   T                                          TopologyRecord (server/core/topology.h)
  *   m                                          index(8) of the last access control change
  *   M                                          MovesRecord
  *   y zeros(16) item_kind(1) NAME 0            ItemRecord: principals, roles and the like
