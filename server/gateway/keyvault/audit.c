@@ -76,8 +76,21 @@ static void ask_node(struct kl_exchange *x, const struct kl_node_info *node, con
                                                                  : kl_status_info(st)->text));
 }
 
-static void ask_nodes(struct kl_exchange *x, uint16_t group, const char *skiptoken,
-                      struct sources *to)
+static bool held_earlier(const struct kl_node_view *view, const Kluis__V1__AuditListResponse *first,
+                         uint64_t node_id)
+{
+    for (size_t i = 0; i < first->n_earlier_groups; i++) {
+        if (view->votes(view->ctx, (uint16_t)first->earlier_groups[i], node_id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Queries the nodes that hold the vault. A node that held it only before a move cannot check the
+ * caller's permissions any more, so it is reported as missing. */
+static void ask_nodes(struct kl_exchange *x, const Kluis__V1__AuditListResponse *first,
+                      const char *skiptoken, struct sources *to)
 {
     const struct kl_node_view *view = x->o->node;
     const size_t n = atomic_load(&view->nodes_n);
@@ -86,9 +99,16 @@ static void ask_nodes(struct kl_exchange *x, uint16_t group, const char *skiptok
         const struct kl_node_info *node = &view->nodes[i];
         const char *token = token_of(x, skiptoken, node->node_id);
 
-        if (token != NULL && !node->witness && (atomic_load(&node->marks) & KL_NODE_REMOVED) == 0 &&
-            view->votes(view->ctx, group, node->node_id)) {
+        if (token == NULL || node->witness || (atomic_load(&node->marks) & KL_NODE_REMOVED) != 0) {
+            continue;
+        }
+        if (view->votes(view->ctx, (uint16_t)first->group, node->node_id)) {
             ask_node(x, node, token, to);
+        } else if (held_earlier(view, first, node->node_id)) {
+            (void)json_array_append_new(
+                to->missing,
+                json_pack("{s:s, s:s}", "node", node->name, "reason",
+                          "the vault has moved away from the node; read the node's audit file"));
         }
     }
 }
@@ -198,8 +218,7 @@ static void list(struct kl_exchange *x)
         return;
     }
     all.missing = json_array();
-    ask_nodes(x, (uint16_t)((const Kluis__V1__AuditListResponse *)response)->group, skiptoken,
-              &all);
+    ask_nodes(x, (const Kluis__V1__AuditListResponse *)response, skiptoken, &all);
     values = merge(&all);
     kl_gate_answer(x, 200, "",
                    json_pack("{s:o, s:o, s:o}", "value", values, "missing", all.missing, "nextLink",

@@ -605,8 +605,8 @@ enum kl_status kl_backup_read_pinned(struct kl_call *call, const struct kl_archi
     return st == KL_NOT_FOUND
                ? kl_call_field(call, st, "head",
                                "this node no longer keeps the state that the backup reads: it was "
-                               "restarted, or the backup took over an hour or was idle while it "
-                               "blocked other work; begin again")
+                               "restarted, the vault was moved, or the backup took over an hour or "
+                               "was idle while it blocked other work; begin again")
                : st;
 }
 

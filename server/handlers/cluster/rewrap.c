@@ -5,6 +5,7 @@
 #include "server/handlers/parts.h"
 
 #include "common/formats/wrapped_key.h"
+#include "server/core/move/move.h"
 #include "server/core/records/store_keys.h"
 #include "server/core/records/wrapped.h"
 
@@ -166,6 +167,29 @@ static void find_hindrance(struct batch *b, uint64_t index)
     }
 }
 
+/* Sets b->waits if a moving vault is hidden in this group with a key under an older root key. The
+ * scan does not see that record, and the vault could appear behind it. The root floor keeps further
+ * such records out, so the scan is complete if it starts after the last one is gone. */
+static enum kl_status find_hidden(struct batch *b)
+{
+    const struct kl_view *view = &b->call->read->view;
+    Kluis__Log__MoveTable *table = NULL;
+    enum kl_status st = kl_move_table(view, &table);
+
+    for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
+        Kluis__Store__VaultRecord *vault = NULL;
+
+        st = kl_move_hidden_vault(view, table->moves[i]->vault, &vault);
+        if (st == KL_OK && is_old(b, kl_pb_view(vault->wrapped_key))) {
+            (void)snprintf(b->waits, sizeof b->waits, "vault %s is being moved", vault->name);
+        }
+        kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
+        st = st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)table, &kl_pb_allocator);
+    return st;
+}
+
 /* Plans one step of a root key rotation in this group. The group is done when a step finds no more
  * keys to rewrap and no backup or replica still needs the old key. */
 static enum kl_status step_of_root(struct batch *b, const Kluis__V1__RewrapRequest *req,
@@ -186,7 +210,11 @@ static enum kl_status step_of_root(struct batch *b, const Kluis__V1__RewrapReque
     if (!fenced) {
         return propose(b, kl_answer_done, plan);
     }
-    st = kl_core_under_root(&call->read->view, kl_pb_view(req->after), scan_record, b);
+    st = find_hidden(b);
+    b->more = b->waits[0] != 0;
+    if (st == KL_OK && !b->more) {
+        st = kl_core_under_root(&call->read->view, kl_pb_view(req->after), scan_record, b);
+    }
     st = st == KL_OK ? b->st : st;
     if (!b->more && b->op.n_ciphertexts == 0) {
         find_hindrance(b, last_step);

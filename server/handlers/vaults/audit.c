@@ -5,6 +5,8 @@
  * this vault.
  */
 #include "server/audit/audit.h"
+#include "server/core/move/move.h"
+#include "server/core/records/feed.h"
 #include "server/handlers/parts.h"
 
 #include "common/names.h"
@@ -108,6 +110,30 @@ static enum kl_status fill(struct kl_call *call, struct kl_audit_search *search,
     return st == KL_OK && search->more ? put_token(search->place, &p->r->next_page_token) : st;
 }
 
+static enum kl_status add_earlier_groups(const struct kl_view *view,
+                                         const Kluis__Store__VaultRecord *vault,
+                                         Kluis__V1__AuditListResponse *r)
+{
+    Kluis__Log__MoveState *move = NULL;
+    struct kl_feed feed;
+    enum kl_status st = kl_core_feed(view, kl_pb_view(vault->vault_id), &feed);
+
+    if (st != KL_OK || feed.origin == 0) {
+        return st;
+    }
+    r->earlier_groups = kl_calloc(2, sizeof *r->earlier_groups);
+    if (r->earlier_groups == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->earlier_groups[r->n_earlier_groups++] = feed.origin;
+    st = kl_move_state(view, vault->name, &move);
+    if (st == KL_OK && move->phase == KL_MOVE_PHASE(ACTIVE) && move->peer != feed.origin) {
+        r->earlier_groups[r->n_earlier_groups++] = move->peer;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)move, &kl_pb_allocator);
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
 /* Converts a cluster time, such as a vault's creation time, to this node's wall clock, which is the
  * clock that audit records use. */
 static uint64_t by_own_clock(const struct kl_node_view *node, uint64_t time_ms)
@@ -138,6 +164,8 @@ enum kl_status kl_plan_audit_list(struct kl_call *call, struct kl_plan *plan)
     /* Skip records from before the vault was created: they belong to an earlier vault with this
      * name. */
     search.since_ms = by_own_clock(call->node, vault->created_ms);
+    st = fill(call, &search, &page);
+    st = st == KL_OK ? add_earlier_groups(&call->read->view, vault, page.r) : st;
     kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-    return fill(call, &search, &page);
+    return st;
 }
