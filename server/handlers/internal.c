@@ -2,6 +2,8 @@
  * Handles the Internal methods that one group's leader calls on another to create, release or look
  * up a vault.
  */
+#include "server/core/move/departed.h"
+#include "server/core/move/move.h"
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/principals.h"
 
@@ -266,26 +268,47 @@ static bool match_member(void *arg, const Kluis__Store__VaultRecord *vault)
     return false;
 }
 
+/* Returns the status for a claimed name whose vault this group does not have. KL_VAULT_NOT_FOUND
+ * makes the caller release the claim, so a vault that has only moved must not get it. */
+static enum kl_status why_missing(const struct kl_view *view,
+                                  const Kluis__V1__ShowVaultRequest *req)
+{
+    Kluis__Log__MoveState *move = NULL;
+    enum kl_status st = kl_move_state(view, req->name, &move);
+
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_VAULT_NOT_FOUND : st;
+    }
+    st = kl_move_is_elsewhere(move) &&
+                 kl_bytes_eq(kl_pb_view(move->claim_id), kl_pb_view(req->claim_id))
+             ? KL_CHANGED
+             : KL_VAULT_NOT_FOUND;
+    kl_pb_wipe_free(&move->base, &kl_pb_allocator);
+    return st;
+}
+
 /* Reads the vault that the request names, or the first live one of its resource group. */
 static enum kl_status find_shown(struct kl_call *call, Kluis__Store__VaultRecord **out)
 {
     const Kluis__V1__ShowVaultRequest *req = (const void *)call->request;
-    const struct kl_view *view = &call->read->view;
+    struct kl_departed departed = {call->read->view, kl_group_id(call->group), req->since_ms};
+    const struct kl_view view = kl_departed_view(&departed);
     struct member m = {.req = req};
     const char *limit = NULL;
     enum kl_status st;
 
     if (req->resource_group[0] != '\0') {
-        st = kl_core_vaults(view, KL_WANT_LIVE, "", match_member, &m);
+        st = kl_core_vaults(&view, KL_WANT_LIVE, "", match_member, &m);
         st = st == KL_OK && m.name[0] == '\0' ? KL_VAULT_NOT_FOUND : st;
-        return st == KL_OK ? kl_core_vault(view, m.name, KL_WANT_LIVE, out) : st;
+        return st == KL_OK ? kl_core_vault(&view, m.name, KL_WANT_LIVE, out) : st;
     }
     st = kl_vault_name_check(req->name, &limit);
     if (st != KL_OK) {
         return kl_call_field(call, st, "name", limit);
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->name);
-    return kl_core_vault(view, req->name, KL_WANT_ANY, out);
+    st = kl_core_vault(&view, req->name, KL_WANT_ANY, out);
+    return st == KL_VAULT_NOT_FOUND ? why_missing(&view, req) : st;
 }
 
 enum kl_status kl_plan_internal_show_vault(struct kl_call *call, struct kl_plan *plan)

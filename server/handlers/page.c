@@ -6,7 +6,8 @@
 #include <assert.h>
 #include <openssl/evp.h>
 
-enum { FORMAT = 1, HEAD = 4, CHECK = 8, BODY_MAX = HEAD + KL_OBJECT_NAME_MAX, DIGEST = 32 };
+enum { FORMAT = 1, FORMAT_WITH_TIME = 2 };
+enum { HEAD = 4, TIME = 8, CHECK = 8, BODY_MAX = HEAD + KL_OBJECT_NAME_MAX, DIGEST = 32 };
 
 static enum kl_status digest(const char *method, struct kl_bytes owner, struct kl_bytes body,
                              uint8_t out[DIGEST])
@@ -35,11 +36,16 @@ enum kl_status kl_page_write(const char *method, struct kl_bytes owner, const st
     enum kl_status st;
 
     assert(page->after_len <= KL_OBJECT_NAME_MAX);
-    raw[0] = FORMAT;
+    raw[0] = page->since_ms == 0 ? FORMAT : FORMAT_WITH_TIME;
     raw[1] = (uint8_t)(page->group >> 8);
     raw[2] = (uint8_t)page->group;
     raw[3] = (uint8_t)page->after_len;
     memcpy(raw + HEAD, page->after, page->after_len);
+    if (page->since_ms != 0) {
+        assert(n + TIME <= BODY_MAX);
+        kl_put_be64(raw + n, page->since_ms);
+        n += TIME;
+    }
     st = digest(method, owner, kl_bytes_of(raw, n), sum);
     if (st == KL_OK) {
         memcpy(raw + n, sum, CHECK);
@@ -62,7 +68,8 @@ enum kl_status kl_page_read(const char *method, struct kl_bytes owner, const cha
         return KL_OK;
     }
     if (n < HEAD + CHECK || n > sizeof raw || kl_hex_decode(text, raw, n) != KL_OK ||
-        raw[0] != FORMAT || (size_t)raw[3] != n - HEAD - CHECK) {
+        (raw[0] != FORMAT && raw[0] != FORMAT_WITH_TIME) ||
+        (size_t)raw[3] + (raw[0] == FORMAT ? 0 : TIME) != n - HEAD - CHECK) {
         return KL_INVALID_ARGUMENT;
     }
     st = digest(method, owner, kl_bytes_of(raw, n - CHECK), sum);
@@ -75,6 +82,7 @@ enum kl_status kl_page_read(const char *method, struct kl_bytes owner, const cha
     page.group = (uint16_t)(raw[1] << 8 | raw[2]);
     page.after_len = raw[3];
     memcpy(page.after, raw + HEAD, page.after_len);
+    page.since_ms = raw[0] == FORMAT ? 0 : kl_get_be64(raw + HEAD + page.after_len);
     *out = page;
     return KL_OK;
 }

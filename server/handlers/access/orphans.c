@@ -113,7 +113,8 @@ struct removal {
     /* Changes that delete only the resource group's record; empty if it has none. */
     struct kl_changes *record_only;
     bool last;
-    uint16_t asked; /* The id of the Raft group that was asked last. */
+    uint16_t asked;    /* The id of the Raft group that was asked last. */
+    uint64_t since_ms; /* The cluster time before the first group was asked. */
 };
 
 static void removal_free(void *arg)
@@ -180,6 +181,7 @@ static enum kl_status ask_next(struct kl_call *call, enum kl_status status, stru
         return plan_round(call, plan);
     }
     show.group = r->asked;
+    show.since_ms = r->since_ms;
     show.subscription = req->subscription;
     show.resource_group = req->name;
     return kl_plan_remote("/kluis.v1.Internal/ShowVault", (uint16_t)show.group, &show.base,
@@ -227,6 +229,7 @@ enum kl_status kl_plan_group_removal(struct kl_call *call, const char *item, str
     }
     call->state = r;
     call->state_free = removal_free;
+    r->since_ms = call->time_ms;
     st = kl_changes_new(call->entropy, &r->changes);
     st = st == KL_OK ? kl_changes_new(call->entropy, &r->record_only) : st;
     /* A retry of a completed deletion changes nothing, because a new resource group may have the

@@ -210,6 +210,10 @@ static enum kl_status shown(struct kl_call *call, enum kl_status status, struct 
     if (st == KL_VAULT_NOT_FOUND) {
         return vacant(call, plan);
     }
+    if (st == KL_CHANGED) {
+        plan->step = KL_STEP_AGAIN; /* The vault has moved since its claim was read. */
+        return KL_OK;
+    }
     if (st != KL_OK) {
         return st;
     }
@@ -235,14 +239,15 @@ static enum kl_status shown(struct kl_call *call, enum kl_status status, struct 
     return st;
 }
 
-static enum kl_status ask_home(const char *name, uint16_t group, struct kl_plan *plan)
+static enum kl_status ask_home(const char *name, const struct create_state *s, struct kl_plan *plan)
 {
     Kluis__V1__ShowVaultRequest show = KLUIS__V1__SHOW_VAULT_REQUEST__INIT;
 
     /* protobuf-c fields are not const; the name is not modified. */
     show.name = (char *)(uintptr_t)name;
-    show.group = group;
-    return kl_plan_remote(SHOW_METHOD, group, &show.base, shown, plan);
+    show.group = s->group;
+    show.claim_id = kl_pb_data(kl_bytes_of(s->claim_id, KL_ID_LEN));
+    return kl_plan_remote(SHOW_METHOD, s->group, &show.base, shown, plan);
 }
 
 /* ---- claim, place, confirm ---- */
@@ -292,7 +297,7 @@ static enum kl_status placed(struct kl_call *call, enum kl_status status, struct
     if (status == KL_OK && !kl_status_info(st)->retry_safe) {
         /* This request can no longer place the vault: it was withdrawn, or the
          * claim expired. */
-        return ask_home(req->name, s->group, plan);
+        return ask_home(req->name, s, plan);
     }
     return st;
 }
@@ -464,7 +469,7 @@ static enum kl_status plan_known(struct kl_call *call, const Kluis__Store__Claim
         return st;
     }
     return ours && s->pending ? plan_place(s, false, placed, plan)
-                              : ask_home(req->name, s->group, plan);
+                              : ask_home(req->name, s, plan);
 }
 
 /* Plans a new claim for an unclaimed name. If this request has claimed the name before, its vault

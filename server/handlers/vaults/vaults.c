@@ -2,6 +2,7 @@
  * Implements the Vaults service, except for creation and purge, which involve two Raft groups
  * (create.c, purge.c).
  */
+#include "server/core/move/departed.h"
 #include "server/handlers/backup/backups.h"
 #include "server/handlers/page.h"
 #include "server/handlers/parts.h"
@@ -157,6 +158,7 @@ struct vault_page {
     Kluis__V1__Vault **vaults; /* array with room for `size` vaults */
     size_t n;
     size_t size;
+    uint64_t since_ms; /* the cluster time of the first page; 0 if vaults cannot move yet */
     bool more;
     enum kl_status st;
 };
@@ -183,7 +185,7 @@ static enum kl_status next_vault_page(struct kl_call *call, const struct vault_p
                                       struct kl_bytes looked, char **out)
 {
     char text[KL_PAGE_TOKEN_MAX + 1];
-    struct kl_page next = {.group = kl_group_id(call->group)};
+    struct kl_page next = {.group = kl_group_id(call->group), .since_ms = p->since_ms};
     enum kl_status st;
 
     if (p->more) {
@@ -224,7 +226,9 @@ static enum kl_status list(struct kl_call *call, uint32_t page_size, const char 
     struct vault_page p = {.call = call, .st = KL_OK};
     struct kl_scan_budget look;
     struct kl_view view = kl_scan_budget_view(&look, call);
+    struct kl_departed departed = {.under = look.under, .group = kl_group_id(call->group)};
     struct kl_page from;
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_field_page_size(call, page_size, &p.size);
 
     if (st == KL_OK) {
@@ -232,6 +236,11 @@ static enum kl_status list(struct kl_call *call, uint32_t page_size, const char 
     }
     if (st != KL_OK) {
         return st; /* The dispatcher has already validated the page token. */
+    }
+    if (kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_14) {
+        p.since_ms = from.since_ms != 0 ? from.since_ms : call->time_ms;
+        departed.since_ms = from.since_ms;
+        look.under = kl_departed_view(&departed);
     }
     p.vaults = kl_calloc(p.size, sizeof(Kluis__V1__Vault *));
     if (p.vaults == NULL) {
