@@ -11,7 +11,7 @@ import sys
 import threading
 from pathlib import Path
 
-from three_nodes import DOMAIN, Cluster, free_ports, until
+from three_nodes import DOMAIN, Cluster, until
 
 EXIT_CONFIG, EXIT_NETWORK, EXIT_REFUSED = 3, 6, 9
 REGIONS = {1: "west", 2: "east", 3: "hill"}
@@ -82,7 +82,7 @@ rights = *
                    "--client-address", self.endpoint(n), "--peer-address", self.peer(n), *["--witness"] * (n == WITNESS))
 
     def value(self, vault):
-        return self.kluis(f"secret show --vault-name {vault} --name s --timeout 120")["value"]
+        return self.kluis(f"secret show --vault-name {vault} --name s --timeout 60")["value"]
 
 
 def files_govern(c):
@@ -126,7 +126,7 @@ def files_only_warn(c):
 def start_alone(c):
     c.make_files()
     text = c.configuration(1, c.token_sha256)
-    Path("n1.conf").write_text(text[:text.index("[node n2]")].replace("[this]", "failback_after = 2s\n[this]"))
+    Path("n1.conf").write_text(text[:text.index("[node n2]")].replace("[this]", "failback_after = 1h\n[this]"))
     c.kluisd("--init", "--config", "n1.conf")
     c.start(1)
     until("the stored topology", lambda: Path("data-1/cluster").exists())
@@ -137,7 +137,7 @@ def start_alone(c):
 
 def refusals(c):
     """Returns the running commands that must fail, with their exit codes and messages."""
-    closed = c.joiner(4, f"127.0.0.1:{free_ports(1)[0] + 11}", "west", "closed.conf", 2)
+    closed = c.joiner(4, f"127.0.0.1:{c.ports[WITNESS]['https']}", "west", "closed.conf", 2)
     client_port = c.joiner(4, c.endpoint(1), "west", "client.conf", 2)
     unknown = c.joiner(4, c.peer(1), "nowhere", "unknown.conf", 2)
     taken = c.joiner(1, c.peer(1), "east", "taken.conf", 2)
@@ -155,14 +155,12 @@ def grow(c):
     c.kluis("region add --name hill")
     c.kluisd("--join", "--config", c.joiner(WITNESS, c.peer(1), "hill"))
     said = c.kluisd("--join", "--config", c.joiner(2, f"{c.endpoint(3)}, {c.peer(1)}", "east"))
-    assert f"domain = {DOMAIN}\n" in said and "failback_after = 2000\n" in said, said
+    assert f"domain = {DOMAIN}\n" in said and "failback_after = 3600000\n" in said, said
     c.start(2)
     c.add_node(2)
-    c.kluis("cluster drain-node --node-id 1 --no-wait")
     until("n2 to lead", lambda: c.succeeds("cluster move-leader --group 0 --to n2"))
     c.start(WITNESS)
     c.add_node(WITNESS)
-    c.kluis("cluster undrain-node --node-id 1")
     c.kluis("region update --name west --pair east")
     assert not any("differs from that of node" in Path(f"n{n}.log").read_text() for n in REGIONS)
 
@@ -194,7 +192,7 @@ def back_up_during_moves(c):
     for thread in threads:
         thread.start()
     try:
-        for _ in range(int(os.environ.get("KLUIS_BACKUPS", 3))):
+        for _ in range(3):
             Path("backup").unlink(missing_ok=True)
             until("a backup", lambda: c.succeeds("cluster backup --file backup"))
             lines = c.kluisd("restore", "--check", "--config", "alone.conf", "--from", "backup").splitlines()
@@ -230,7 +228,11 @@ def restore(c):
     c.start(1)
     for vault in ("first", "second", "third"):
         assert c.value(vault) == vault
-    for vault in ("first", "second"):
+    shutil.rmtree("data-2")
+    c.kluisd("--join", "--config", "n2.conf")
+    c.start(2)
+    c.kluis("cluster replace-node --node-id 2")
+    for vault in ("first", "second"):  # The backup may have caught these vaults in a move.
         to = "west" if c.kluis(f"vault show --name {vault}")["location"] == "east" else "east"
         until(f"a move of {vault}", lambda: c.succeeds(f"vault move --name {vault} --location {to}"))
         assert c.value(vault) == vault

@@ -12,6 +12,8 @@
 /* A move that the local metadata replica has never heard of is awaited for this long after its
  * switch. After kluisd recover, that replica may never hear of it. */
 enum { UNKNOWN_MOVE_MS = 600000 };
+/* For this long after a move has ended, another is likely to start, as in a script's loop. */
+enum { RECENT_MOVE_MS = 600000 };
 
 /* ---- the metadata group ---- */
 
@@ -52,6 +54,25 @@ static enum kl_status list_groups(struct kl_bytes fence, Kluis__V1__ClusterBacku
     return KL_OK;
 }
 
+static bool is_moving(const struct kl_view *pinned, const Kluis__Store__TopologyRecord *topology,
+                      const Kluis__Store__MovesRecord *moves)
+{
+    Kluis__Store__AppliedRecord *applied = NULL;
+    const uint64_t now_ms = kl_core_applied(pinned, &applied) == KL_OK ? applied->time_ms : 0;
+    bool moving = false;
+
+    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
+    for (size_t i = 0; i < moves->n_moves; i++) {
+        const Kluis__Store__MoveRecord *m = moves->moves[i];
+
+        moving = moving || !kl_move_has_ended(m) || m->ended_ms + RECENT_MOVE_MS > now_ms;
+    }
+    for (size_t i = 0; i < topology->n_regions; i++) {
+        moving = moving || topology->regions[i]->evacuating;
+    }
+    return moving;
+}
+
 enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
                                    Kluis__V1__ClusterBackupBeginResponse *r)
 {
@@ -67,10 +88,7 @@ enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
     if (st == KL_OK) {
         const struct kl_bytes fence = kl_bytes_of(bytes, kl_backup_fence(topology, moves, bytes));
 
-        r->moving = kl_moves_running(moves) != 0;
-        for (size_t i = 0; i < topology->n_regions; i++) {
-            r->moving = r->moving || topology->regions[i]->evacuating;
-        }
+        r->moving = is_moving(pinned, topology, moves);
         st = append_fence(fence, &r->keyring);
         st = st == KL_OK ? list_groups(fence, r) : st;
     }
