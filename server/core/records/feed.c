@@ -2,9 +2,9 @@
  * Stores how the events of moved vaults are numbered, and expires the events that came with them
  * (see feed.h). The records have these layouts:
  *
- *   h 3 vault_id(16)            the handover: origin(4) start(8) base(8) lost(8)
+ *   h 3 vault_id(16)            the handover: origin(4) start(8) base(8) lost(8) log_id(4)
  *   h 4 vault_id(16)            struct kl_feed: away(1) origin(4) start(8) base(8) lost(8)
- *                               due_ms(8)
+ *                               due_ms(8) log_id(4)
  *   h 5 due_ms(8) vault_id(16)  the expiry of copied events: base(8), then index(8) n(4) of the
  *                               last record that was removed
  *
@@ -20,7 +20,7 @@
 enum { HANDOVER = 3, FEED = 4, EXPIRY = 5 };
 enum {
     PLACE_LEN = 12,
-    FEED_LEN = 1 + 4 + 4 * 8,
+    FEED_LEN = 1 + 4 + 4 * 8 + 4,
     EXPIRY_LEN = 8 + PLACE_LEN,
     EXPIRY_KEY_LEN = 2 + 8 + KL_ID_LEN,
     EVENTS_KEY_LEN = 2 + KL_ID_LEN + PLACE_LEN,
@@ -70,7 +70,8 @@ static enum kl_status decode(enum kl_status found, struct kl_bytes value, struct
                             .start = kl_get_be64(value.ptr + 5),
                             .base = kl_get_be64(value.ptr + 13),
                             .lost = kl_get_be64(value.ptr + 21),
-                            .due_ms = kl_get_be64(value.ptr + 29)};
+                            .due_ms = kl_get_be64(value.ptr + 29),
+                            .log_id = kl_get_be32(value.ptr + 37)};
     return KL_OK;
 }
 
@@ -83,6 +84,7 @@ static void store(struct kl_txn *txn, struct kl_bytes vault_id, const struct kl_
     kl_put_be64(value + 13, feed->base);
     kl_put_be64(value + 21, feed->lost);
     kl_put_be64(value + 29, feed->due_ms);
+    kl_put_be32(value + 37, feed->log_id);
     kl_txn_put(txn, key_of(FEED, vault_id), kl_bytes_of(value, sizeof value));
 }
 
@@ -115,6 +117,18 @@ void kl_feed_drop(struct kl_txn *txn, struct kl_bytes vault_id)
 
 /* ---- the steps of a move ---- */
 
+static enum kl_status own_log_id(const struct kl_view *view, uint32_t *out)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+    enum kl_status st = kl_core_group(view, &group);
+
+    if (st == KL_OK) {
+        *out = group->cluster_id.len < 4 ? 0 : kl_get_be32(group->cluster_id.data);
+        kl_pb_wipe_free(&group->base, &kl_pb_allocator);
+    }
+    return st;
+}
+
 enum kl_status kl_feed_handover(const struct kl_view *view, struct kl_bytes vault_id,
                                 uint8_t out[KL_FEED_HANDOVER_LEN])
 {
@@ -122,12 +136,14 @@ enum kl_status kl_feed_handover(const struct kl_view *view, struct kl_bytes vaul
     struct kl_feed feed;
     enum kl_status st = kl_core_feed(view, vault_id, &feed);
 
+    st = st == KL_OK && feed.origin == 0 ? own_log_id(view, &feed.log_id) : st;
     st = st == KL_OK ? kl_core_applied(view, &applied) : st;
     if (st == KL_OK) {
         kl_put_be32(out, feed.origin);
         kl_put_be64(out + 4, feed.start);
         kl_put_be64(out + 12, feed.base);
         kl_put_be64(out + 20, kl_feed_lost(&feed, applied->events_gone));
+        kl_put_be32(out + 28, feed.log_id);
         kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     }
     return st;
@@ -184,13 +200,15 @@ enum kl_status kl_feed_arrive(struct kl_txn *txn, struct kl_bytes vault_id, uint
         source = (struct kl_feed){.origin = kl_get_be32(handover.ptr),
                                   .start = kl_get_be64(handover.ptr + 4),
                                   .base = kl_get_be64(handover.ptr + 12),
-                                  .lost = kl_get_be64(handover.ptr + 20)};
+                                  .lost = kl_get_be64(handover.ptr + 20),
+                                  .log_id = kl_get_be32(handover.ptr + 28)};
     } else if (st != KL_NOT_FOUND) {
         return st == KL_OK ? KL_CORRUPT : st;
     }
     feed.origin = source.origin != 0 ? source.origin : source_group;
     feed.base = kl_feed_index(&source, switch_index);
     feed.lost = source.lost;
+    feed.log_id = source.log_id;
     kl_txn_del(txn, kl_key_feed_handover(vault_id));
     store(txn, vault_id, &feed);
     kl_put_be64(expiry, feed.base);

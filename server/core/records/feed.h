@@ -18,6 +18,7 @@ struct kl_feed {
     bool stored;     /* the group has a record of this feed; otherwise the defaults apply */
     bool away;       /* the vault left the group with the log entry `start` */
     uint32_t origin; /* the group in which the vault was created; 0 = it never moved */
+    uint32_t log_id; /* with `origin`: the first 4 bytes of that group's GroupRecord.cluster_id */
     uint64_t start;  /* the first log index that belongs to the vault's stay in this group */
     uint64_t base;   /* the last feed index before that stay */
     uint64_t lost;   /* positions up to this feed index predate a cluster restore */
@@ -46,7 +47,7 @@ KL_MUST_USE enum kl_status kl_feed_load(struct kl_txn *txn, struct kl_bytes vaul
 void kl_feed_drop(struct kl_txn *txn, struct kl_bytes vault_id);
 
 /* The handover tells the target of a move how the source numbers the vault's events. */
-enum { KL_FEED_HANDOVER_LEN = 4 + 3 * 8 };
+enum { KL_FEED_HANDOVER_LEN = 4 + 3 * 8 + 4 };
 /* Writes the handover of a vault in the source. Returns KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_feed_handover(const struct kl_view *view, struct kl_bytes vault_id,
                                             uint8_t out[KL_FEED_HANDOVER_LEN]);

@@ -159,11 +159,12 @@ static enum kl_status begin(struct feed *f, const Kluis__Store__VaultRecord *vau
              ? kl_core_feed(&f->call->read->view, kl_pb_view(vault->vault_id), &f->numbering)
              : st;
     if (st == KL_OK) {
-        const uint32_t origin = f->numbering.origin;
+        const bool moved = f->numbering.origin != 0;
+        const uint16_t origin = moved ? (uint16_t)f->numbering.origin : kl_group_id(f->call->group);
 
-        kl_hex_encode(group->cluster_id.data, CLUSTER_LEN, f->log);
-        (void)snprintf(f->log + 2 * CLUSTER_LEN, sizeof f->log - 2 * CLUSTER_LEN, "%04x",
-                       origin != 0 ? (unsigned)origin : (unsigned)kl_group_id(f->call->group));
+        (void)snprintf(f->log, sizeof f->log, "%08" PRIx32 "%04x",
+                       moved ? f->numbering.log_id : kl_get_be32(group->cluster_id.data),
+                       (unsigned)origin);
         f->r = kl_response(f->call);
         st = f->r == NULL ? KL_NO_MEMORY : KL_OK;
     }
