@@ -174,8 +174,7 @@ static const void *ask_metadata(struct kl_exchange *x, const struct scan *s, con
     const Kluis__V1__GroupStatus *g = as_led(s, 0);
     const ProtobufCMessage *response = NULL;
 
-    return g != NULL && kl_route_find(method) != NULL &&
-                   kl_gate_call_node(x, g->leader_id, method, request, &response) == KL_OK
+    return g != NULL && kl_gate_call_node(x, g->leader_id, method, request, &response) == KL_OK
                ? response
                : NULL;
 }
