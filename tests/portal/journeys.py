@@ -333,6 +333,23 @@ class Journeys:
         b.sees("version: ", "caller ID: ", "vault ID: ")
         assert {(row[2], row[3]) for row in b.rows() if row[4] == "OK"} == {(name, USER) for name in ("db", "settings", "afterwards")}
 
+    def the_cluster_page_shows_regions_and_moves(self, b):
+        kluis("region add --name north")
+        b.click("Cluster")
+        b.sees("Paired with")
+        assert ["north", "No nodes yet", "europe", "None", "0"] in b.rows()
+        kluis("region remove --name north")
+        moved = f"moved-{b.width}"
+        kluis(f"vault create --name {moved} --location east")
+        kluis(f"vault move --name {moved} --location west")
+        refresh_until(b, "writes paused for")
+        assert any(row[:2] == [moved, "Done"] and row[3] == "west (group 1)" for row in b.rows())
+        assert "north" not in b.text()
+        b.look("cluster-moves")
+        b.click("Vaults", moved, "Overview")
+        b.sees("Home region\nwest")
+        b.click("Vaults", self.vault)
+
     def tokens_are_renewed(self, b):
         before = len(b.requests)
         b.evaluate("{ const now = Date.now; Date.now = () => now() + 3_600_000; }")
@@ -367,7 +384,7 @@ def travel(b, journeys):
 def main():
     results = []
     try:
-        nodes = Nodes(["archive", *sum(VAULTS.values(), ())])
+        nodes = Nodes(["archive", *(f"moved-{width}" for width in VAULTS), *sum(VAULTS.values(), ())])
         b = Browser("ca/ca.crt", sys.argv[1])
         nodes.wait_until_well()
         robot = prepare()
