@@ -15,6 +15,14 @@
 
 #include <stdio.h>
 
+/* A move leaves this much free on the disk of the target's leader, for the vaults that are there. */
+enum { FREE_MIN_MIB = 64 };
+
+static bool lacks_space(const struct kl_node_view *node)
+{
+    return node->free_bytes != NULL && node->free_bytes(node->ctx) >> 20 < FREE_MIN_MIB;
+}
+
 /* ---- MoveStep ---- */
 
 static enum kl_status carry_out(struct kl_call *call, enum kl_status status,
@@ -75,6 +83,9 @@ enum kl_status kl_plan_internal_move_step(struct kl_call *call, struct kl_plan *
 
     if (st == KL_OK && kl_group_id(call->group) == 0) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "group", "group 0 holds no vaults");
+    }
+    if (st == KL_OK && req->source != 0 && lacks_space(call->node)) {
+        st = KL_NO_SPACE;
     }
     return st != KL_OK
                ? st
@@ -284,11 +295,12 @@ static enum kl_status check_target(struct kl_call *call)
     struct kl_group_status status;
 
     kl_group_status(call->group, &status);
-    if (status.no_space || status.no_space_here) {
+    if (status.no_space || status.no_space_here || lacks_space(call->node)) {
         /* Clients would retry KL_NO_SPACE until their deadline. */
         return kl_move_refuse(call, KL_NOT_ALLOWED, "location",
-                              "region %s has no free disk space; free space there and try again",
-                              region);
+                              "region %s has less than %d MiB of free disk space; free space "
+                              "there and try again",
+                              region, FREE_MIN_MIB);
     }
     if (req->key[0] != '\0' && !kl_hsm_holds_keys(call->node->hsm)) {
         return kl_move_refuse(call, KL_NOT_ALLOWED, "location",

@@ -5,6 +5,8 @@
 #include "server/moves/driver.h"
 #include "server/node/node_parts.h"
 
+#include <sys/statvfs.h>
+
 enum { TICK_US = 100000, FOLLOWER_TICK_US = 250000 };
 
 struct kl_node_moves {
@@ -105,4 +107,13 @@ void kl_node_moves_free(struct kl_node_moves *m)
         (void)pthread_mutex_destroy(&m->lock);
         kl_free(m);
     }
+}
+
+uint64_t kl_node_free_bytes(void *ctx)
+{
+    const struct kl_node *node = ctx;
+    struct statvfs disk;
+
+    return statvfs(node->config.data_dir, &disk) == 0 ? (uint64_t)disk.f_bavail * disk.f_frsize
+                                                      : UINT64_MAX;
 }

@@ -7,6 +7,8 @@
 
 #include "common/status.h"
 
+#include <stdint.h>
+
 struct kl_node;
 struct kl_node_moves;
 
@@ -16,5 +18,9 @@ KL_MUST_USE enum kl_status kl_node_moves_start(struct kl_node *node, struct kl_n
 void kl_node_moves_stop(struct kl_node_moves *moves);
 /* Frees the stopped task after the node's calls and proposals have ended. Accepts NULL. */
 void kl_node_moves_free(struct kl_node_moves *moves);
+
+/* Measures the free disk space, which the target of a move needs. A callback of struct
+ * kl_node_view. */
+uint64_t kl_node_free_bytes(void *ctx);
 
 #endif
