@@ -156,6 +156,9 @@ struct kl_node_view {
     /* Returns true if a table file of this node's replica of the group is known to be damaged. May
      * be NULL. */
     bool (*damaged)(void *ctx, uint16_t group);
+    /* Returns the free bytes on the disk of the data directory, or UINT64_MAX if that is unknown.
+     * May be NULL. */
+    uint64_t (*free_bytes)(void *ctx);
     void (*clock)(void *ctx, struct kl_clock_view *out);
     /* Returns when a node's TLS certificate or its CA expires, as of the last handshake, or 0 if
      * that is unknown. May be NULL. */

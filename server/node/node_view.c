@@ -224,5 +224,6 @@ void kl_node_init_view(struct kl_node *node)
         .key_used = kl_node_key_used,
         .compared = kl_verifier_compared,
         .damaged = kl_verifier_damaged,
+        .free_bytes = kl_node_free_bytes,
     };
 }

@@ -86,6 +86,10 @@ foreach(script firewall forwarding issuers joining limits move_carry routing top
   set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster)
 endforeach()
 
+add_test(NAME moves COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_moves.py $<TARGET_FILE:kluisd>
+                            $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
+set_tests_properties(moves PROPERTIES TIMEOUT 600 LABELS cluster)
+
 # One node: backups of vaults with the same name, and listings over HTTPS.
 add_test(NAME names COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_names.py $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
 set_tests_properties(names PROPERTIES TIMEOUT 600 LABELS cluster)
