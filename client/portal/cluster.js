@@ -14,13 +14,14 @@ function problemsOf({ problems, trouble, certificateExpires }) {
   return [trouble && `${trouble}.`, endsSoon(certificateExpires) && `the certificate expires in less than ${CERTIFICATE_DAYS} days.`].filter(Boolean);
 }
 
-function problems({ nodes, groups }) {
+function problems({ nodes, groups, regions }) {
+  const inactive = regions?.flatMap((region) => region.inactiveGroups) ?? []; // These hold no vaults, so no write needs them.
   const reporters = new Map(); // Each text is shown once, with all the nodes that report it.
   for (const node of nodes) {
     for (const text of problemsOf(node)) reporters.set(text, [...(reporters.get(text) ?? []), node.name]);
   }
   return [
-    ...groups.map((group) => !group.leader && `${groupName(group)}: no leader is elected, so writes are unavailable.`),
+    ...groups.map((group) => !group.leader && !inactive.includes(group.id) && `${groupName(group)}: no leader is elected, so writes are unavailable.`),
     ...nodes.map(({ name, region, answers }) => !answers && `${name} in ${region} does not answer.`),
     ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
   ].filter(Boolean);

@@ -179,6 +179,19 @@ static const void *ask_metadata(struct kl_exchange *x, const struct scan *s, con
                : NULL;
 }
 
+/* Returns the ids of the region's groups that are being created or retired, and so hold no vaults. */
+static json_t *inactive_json(const Kluis__V1__Region *r)
+{
+    json_t *out = json_array();
+
+    for (size_t i = 0; i < r->n_groups; i++) {
+        if (strcmp(r->groups[i]->state, "active") != 0) {
+            (void)json_array_append_new(out, json_integer(r->groups[i]->group));
+        }
+    }
+    return out;
+}
+
 static json_t *regions_json(const Kluis__V1__RegionListResponse *list)
 {
     json_t *out = list == NULL ? json_null() : json_array();
@@ -186,10 +199,11 @@ static json_t *regions_json(const Kluis__V1__RegionListResponse *list)
     for (size_t i = 0; list != NULL && i < list->n_regions; i++) {
         const Kluis__V1__Region *r = list->regions[i];
 
-        (void)json_array_append_new(
-            out, json_pack("{s:s, s:s, s:s?, s:s, s:i, s:I}", "name", r->name, "geography",
-                           r->geography, "pair", or_null(r->pair), "state", r->state, "shards",
-                           (int)r->shards, "vaults", (json_int_t)r->vaults));
+        (void)json_array_append_new(out, json_pack("{s:s, s:s, s:s?, s:s, s:i, s:I, s:o}", "name",
+                                                   r->name, "geography", r->geography, "pair",
+                                                   or_null(r->pair), "state", r->state, "shards",
+                                                   (int)r->shards, "vaults", (json_int_t)r->vaults,
+                                                   "inactiveGroups", inactive_json(r)));
     }
     return out;
 }
