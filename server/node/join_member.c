@@ -19,6 +19,7 @@ enum {
 struct kl_join {
     atomic_bool adopted;
     unsigned rounds;
+    size_t nodes_n; /* The size of the node table in the last round. */
     /* The settings to store. A file with `join` keeps those that it received, so that a key that is
      * deleted from the file returns to the member's value. */
     char settings[KL_CONFIG_SHARED_LEN];
@@ -158,20 +159,42 @@ bool kl_join_is_adopted(const struct kl_join *j)
 
 /* ---- describing the cluster ---- */
 
-/* Packs an introduction from the local replica. Returns KL_UNAVAILABLE until that has registered
- * this node's data directory, because it may be far behind until then. */
+/* Packs an introduction from the local replica. Returns KL_UNAVAILABLE until that has caught up with
+ * a leader. The store is not synced, so after a power cut it may lack voters that the log has. */
 static enum kl_status describe(struct kl_node *node, const char *settings, struct kl_buf *out)
 {
     struct kl_host_uv *host = kl_node_host(node, 0);
     struct kl_read read;
     enum kl_status st;
 
-    if (host == NULL || !atomic_load(&node->own_known) ||
+    if (host == NULL || !atomic_load(&node->own_known) || !kl_node_has_caught_up(node) ||
         kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
         return KL_UNAVAILABLE;
     }
     st = kl_introduction_pack(&read.view, settings, node->config.nodes, node->view.nodes_n, out);
     kl_group_read_local_end(kl_host_uv_group(host), &read);
+    return st;
+}
+
+/* Packs an introduction from the data directory, for a member that has had no leader since it
+ * started. Its peers may need these nodes to elect one. */
+static enum kl_status describe_stored(struct kl_node *node, char *settings, struct kl_buf *out)
+{
+    Kluis__Peer__Introduction *m = kl_cluster_file_read(node->config.data_dir);
+    Kluis__Peer__Introduction answer;
+    uint8_t *to = NULL;
+    enum kl_status st;
+
+    if (m == NULL) {
+        return KL_UNAVAILABLE;
+    }
+    answer = *m; /* A shallow copy that is only used for packing. */
+    answer.settings = settings;
+    st = kl_buf_grow(out, kluis__peer__introduction__get_packed_size(&answer), &to);
+    if (st == KL_OK) {
+        (void)kluis__peer__introduction__pack(&answer, to);
+    }
+    kl_introduction_free(m);
     return st;
 }
 
@@ -206,7 +229,9 @@ enum kl_status kl_join_introduce(void *ctx, uint64_t node_id, struct kl_buf *out
         return KL_NOT_FOUND;
     }
     kl_config_shared(&node->config, false, settings);
-    st = is_removed(node, node->view.node_id) ? KL_UNAVAILABLE : describe(node, settings, out);
+    st = is_removed(node, node->view.node_id) ? KL_UNAVAILABLE
+         : kl_node_has_caught_up(node)        ? describe(node, settings, out)
+                                              : describe_stored(node, settings, out);
     if (st == KL_NOT_FOUND) {
         /* A new cluster stores its topology a moment after all its nodes have started. */
         (void)snprintf(why, why_len,
@@ -337,7 +362,9 @@ void kl_join_tick(struct kl_node *node)
     struct kl_join *j = node->join;
     const unsigned round = j->rounds++;
 
-    if (round % STORE_ROUNDS == 0) {
+    /* A new node is stored at once, because it can become a voter within a few rounds. */
+    if (round % STORE_ROUNDS == 0 || node->view.nodes_n != j->nodes_n) {
+        j->nodes_n = node->view.nodes_n;
         store(node, j);
     }
     if (atomic_load(&j->asking)) {

@@ -82,6 +82,10 @@ enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
     enum kl_status st = kl_core_topology(pinned, &topology);
 
     if (st == KL_NOT_FOUND) {
+        uint32_t level = 0;
+
+        /* The topology is about to be stored, which changes the fence as a move does. */
+        r->moving = kl_core_level(pinned, &level) == KL_OK && level >= KL_LEVEL_14;
         return KL_OK;
     }
     st = st == KL_OK ? kl_core_moves(pinned, &moves) : st;
