@@ -2,16 +2,14 @@
 #include "server/node/join.h"
 
 #include "common/alloc.h"
-#include "common/os/os.h"
 #include "server/node/cluster_file.h"
-#include "server/node/datadir.h"
+#include "server/node/node_parts.h"
 #include "server/peers/introduction.h"
 
 #include <errno.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 enum {
     /* A member that is starting, or that has not yet applied `kluis region add`, is asked again for
@@ -186,18 +184,20 @@ static enum kl_status ask_round(const struct asker *a, struct question *q, bool 
 static enum kl_status ask_patiently(const struct asker *a, struct question *q,
                                     enum kl_exit *exit_code, char *err, size_t err_len)
 {
-    const struct timespec pause = {0, PAUSE_MS * 1000000L};
-    const uint64_t until_us = kl_os_monotonic_us() + PATIENCE_MS * UINT64_C(1000);
+    const uint64_t until_us =
+        kl_real_clock.mono_us(kl_real_clock.ctx) + PATIENCE_MS * UINT64_C(1000);
 
     *exit_code = KL_EXIT_NETWORK;
     for (;;) {
         bool again = false;
         const enum kl_status st = ask_round(a, q, &again, exit_code, err, err_len);
 
-        if (st == KL_OK || !again || kl_os_monotonic_us() >= until_us) {
+        if (st == KL_OK || !again || kl_real_clock.mono_us(kl_real_clock.ctx) >= until_us) {
             return st;
         }
-        (void)nanosleep(&pause, NULL);
+        (void)pthread_mutex_lock(&q->lock);
+        (void)kl_node_wait_us(&q->wake, &q->lock, PAUSE_MS * UINT64_C(1000));
+        (void)pthread_mutex_unlock(&q->lock);
     }
 }
 
@@ -209,8 +209,7 @@ enum kl_status kl_join_ask(struct kl_config *config, struct kl_buf *packed, enum
                                        .key_file = config->key_file,
                                        .cluster = config->cluster,
                                        .node_id = kl_config_self(config)->id};
-    struct question q = {
-        .lock = PTHREAD_MUTEX_INITIALIZER, .wake = PTHREAD_COND_INITIALIZER, .packed = packed};
+    struct question q = {.lock = PTHREAD_MUTEX_INITIALIZER, .packed = packed};
     struct asker a = {.config = config};
     enum kl_status st;
 
@@ -220,6 +219,7 @@ enum kl_status kl_join_ask(struct kl_config *config, struct kl_buf *packed, enum
     if (st != KL_OK) {
         return st;
     }
+    kl_node_cond_init(&q.wake);
     st = kl_net_new(&a.net);
     if (st == KL_OK) {
         st = ask_patiently(&a, &q, exit_code, err, err_len);
