@@ -14,6 +14,7 @@ static bool read_node(void *arg, const Kluis__Store__NodeRecord *record)
     struct reading *r = arg;
     struct kl_census_node *n;
 
+    r->census->nodes_lost += record->generation + (record->removed ? 1 : 0);
     if (record->removed) {
         return true;
     }

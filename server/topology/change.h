@@ -39,6 +39,7 @@ struct kl_census_group {
 struct kl_census {
     struct kl_census_node nodes[KL_NODES_MAX]; /* Removed nodes are left out. */
     size_t nodes_n;
+    uint64_t nodes_lost; /* The number of times that a node was removed or replaced. */
     struct kl_census_group groups[KL_GROUPS_MAX]; /* Indexed by group id. */
     uint64_t vaults[KL_GROUPS_MAX]; /* The number of claims in each group, indexed by its id. */
 };

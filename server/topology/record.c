@@ -36,6 +36,7 @@ enum kl_status kl_topology_from_record(const Kluis__Store__TopologyRecord *recor
         g->region = (uint8_t)(kl_topology_region(out, from->region) - out->regions);
         g->state = (enum kl_shard_state)from->state;
         g->bootstrap_node = from->bootstrap_node;
+        g->nodes_lost = from->nodes_lost;
         if (from->bootstrap_node != 0) {
             memcpy(g->bootstrap_uuid, from->bootstrap_uuid.data, KL_ID_LEN);
         }
@@ -92,6 +93,7 @@ static void fill_groups(struct kl_topology_command *c)
         g->region = c->value.regions[from->region].name;
         g->state = (Kluis__Store__TopologyGroup__State)from->state;
         g->bootstrap_node = from->bootstrap_node;
+        g->nodes_lost = from->nodes_lost;
         if (from->bootstrap_node != 0) {
             g->bootstrap_uuid = (ProtobufCBinaryData){KL_ID_LEN, from->bootstrap_uuid};
         }

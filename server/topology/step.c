@@ -71,12 +71,14 @@ static const struct kl_census_node *founder(const struct kl_census *c, const cha
     return best;
 }
 
-/* Returns true if the data directory that may bootstrap the group has been removed or replaced. */
-static bool founder_is_lost(const struct kl_census *c, const struct kl_shard *g)
+/* Returns true if a data directory that the new group may need has been removed or replaced. A group
+ * without a leader does not report its members, so the loss of any node counts. */
+static bool may_never_start(const struct kl_census *c, const struct kl_shard *g)
 {
     const int at = position_of(c, g->bootstrap_node);
 
-    return at < 0 || memcmp(c->nodes[at].uuid, g->bootstrap_uuid, KL_ID_LEN) != 0;
+    return at < 0 || c->nodes_lost != g->nodes_lost ||
+           memcmp(c->nodes[at].uuid, g->bootstrap_uuid, KL_ID_LEN) != 0;
 }
 
 /* Activates the new groups that are complete, and drops the groups that are retiring or can never
@@ -94,9 +96,9 @@ static void advance_groups(const struct kl_topology *t, const struct kl_census *
             decide(s, KL_TOPOLOGY_PUT, "retiring the groups of region %s", region);
             continue;
         }
-        if (g.state == KL_SHARD_CREATING && !seen->led && founder_is_lost(c, &g)) {
+        if (g.state == KL_SHARD_CREATING && !seen->led && may_never_start(c, &g)) {
             decide(s, KL_TOPOLOGY_PUT,
-                   "replacing group %u of region %s, because its first node was lost",
+                   "replacing group %u of region %s, because it has no leader and a node was lost",
                    (unsigned)g.id, region);
             continue;
         }
@@ -123,6 +125,7 @@ static void create_groups(const struct kl_census *c, struct kl_topology_step *s)
             }
             g->state = KL_SHARD_CREATING;
             g->bootstrap_node = node->id;
+            g->nodes_lost = c->nodes_lost;
             memcpy(g->bootstrap_uuid, node->uuid, KL_ID_LEN);
             decide(s, KL_TOPOLOGY_PUT, "creating the groups of region %s", r->name);
         }

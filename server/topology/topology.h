@@ -39,6 +39,7 @@ struct kl_shard {
      * that comes from the configuration. */
     uint64_t bootstrap_node;
     uint8_t bootstrap_uuid[KL_ID_LEN];
+    uint64_t nodes_lost; /* kl_census.nodes_lost at the time when the group was recorded. */
 };
 
 enum kl_region_action {

@@ -359,6 +359,29 @@ TEST(topology, a_group_is_bootstrapped_once)
     world_done(&s.w);
 }
 
+/* The bootstrap node survives, but the group's second voter is lost for good. */
+TEST(topology, a_new_group_that_loses_its_majority_is_replaced)
+{
+    begin();
+    CHECK_OK(ADD("east"));
+    for (int i = 0; i < 3; i++) {
+        CHECK_OK(add_node("east", false));
+    }
+    observe();
+    kl_topology_next_step(&s.t, &s.c, &s.step);
+    CHECK_OK(put(&s.step.next));
+    s.members[2] = BIT(3) | BIT(4);
+    s.down = BIT(4);
+    CHECK_EQ(run(), KL_TOPOLOGY_WAIT);
+    CHECK(kl_topology_shard(&s.t, 2) != NULL);
+
+    CHECK_OK(world_apply(&s.w, node_mark(4, 0, KLUIS__LOG__NODE_MARK__MARK__REMOVE)));
+    CHECK_EQ(run(), KL_TOPOLOGY_IDLE);
+    CHECK(kl_topology_is_retired(&s.t, 2) && kl_topology_is_active(&s.t, 3));
+    CHECK_EQ(s.members[3], BIT(3) | BIT(5));
+    world_done(&s.w);
+}
+
 TEST(topology, bad_requests_are_refused_by_name)
 {
     begin_paired();
