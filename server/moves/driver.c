@@ -6,7 +6,6 @@
 #include "server/core/move/move.h"
 #include "server/moves/plan.h"
 #include "server/moves/step.h"
-#include "server/runtime/log.h"
 #include "server/topology/record.h"
 
 #include <stdatomic.h>
@@ -219,16 +218,6 @@ static void enter(struct job *j, const Kluis__Store__MoveRecord *move,
     struct kl_move_command c;
 
     describe(j, move, phase, &c);
-    if (c.move.phase >= KL_MOVE_IS(DONE) && j->p.failures == 0) {
-        kl_log(phase == KL_MOVE_IS(FAILED) ? KL_LOG_WARN : KL_LOG_INFO, "moves",
-               "a vault move has ended vault=%s result=%s from=%s to=%s paused_ms=%llu why=\"%s\"",
-               move->vault,
-               phase == KL_MOVE_IS(DONE)     ? "done"
-               : phase == KL_MOVE_IS(FAILED) ? "failed"
-                                             : "cancelled",
-               move->from_location, move->to_location, (unsigned long long)c.move.paused_ms,
-               move->failed ? move->detail : "");
-    }
     propose(j, &c);
 }
 
@@ -550,16 +539,18 @@ static void clear_ended(struct kl_move_driver *d, const Kluis__Store__MovesRecor
                         const bool idle[KL_MOVES_RUNNING_MAX])
 {
     for (size_t i = 0; i < KL_MOVES_RUNNING_MAX; i++) {
-        bool runs = false;
+        const Kluis__Store__MoveRecord *move = NULL;
 
         if (d->jobs[i].p.epoch == 0 || !idle[i]) {
             continue;
         }
         for (size_t k = 0; moves != NULL && k < moves->n_moves; k++) {
-            runs = runs || (moves->moves[k]->epoch == d->jobs[i].p.epoch &&
-                            !kl_move_has_ended(moves->moves[k]));
+            move = moves->moves[k]->epoch == d->jobs[i].p.epoch ? moves->moves[k] : move;
         }
-        if (!runs) {
+        if (move != NULL && kl_move_has_ended(move) && d->o.ended != NULL) {
+            d->o.ended(move);
+        }
+        if (move == NULL || kl_move_has_ended(move)) {
             clear_job(&d->jobs[i]);
             d->evacuation.p.next_us = 0; /* An evacuation can now start its next move. */
         }

@@ -9,6 +9,7 @@
 #ifndef KL_MOVES_DRIVER_H
 #define KL_MOVES_DRIVER_H
 
+#include "server/core/moves.h"
 #include "server/raft/group/group.h"
 
 #define KL_MOVE_CHECK_METHOD "/kluis.v1.Internal/MoveCheck"
@@ -37,6 +38,8 @@ struct kl_move_driver_options {
     /* Asks for a tick, because a call or proposal has ended. It runs on any thread, also after
      * kl_move_driver_free(). May be NULL. */
     void (*wake)(void *ctx);
+    /* Reports, during a tick, a move that this driver has ended. May be NULL. */
+    void (*ended)(const Kluis__Store__MoveRecord *move);
 };
 
 KL_MUST_USE enum kl_status kl_move_driver_new(const struct kl_move_driver_options *options,

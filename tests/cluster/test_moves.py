@@ -142,6 +142,7 @@ def clients_see_only_a_slow_call(cluster):
         move = cluster.kluis("vault move-status --name app --wait")
     assert (move["phase"], move["epoch"], move["toGroup"]) == ("done", epoch, EAST) and move["pausedMs"] > 0, move
     assert cluster.location("app") == "east"
+    until("the log line", lambda: any("vault=app result=done" in Path(f"n{n}.log").read_text() for n in NODES))
     assert served(cluster, 1, *write)[1][6] == written, "a repeated write must get its first answer"
     assert unpack(unpack(served(cluster, 1, *start)[1][6])[1])[2] == epoch, "a repeated start must find its move"
     assert len(cluster.kluis("secret list-versions --vault-name app --name once")) == 1

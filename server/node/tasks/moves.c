@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "server/moves/driver.h"
 #include "server/node/node_parts.h"
+#include "server/runtime/log.h"
 
 #include <sys/statvfs.h>
 
@@ -37,6 +38,17 @@ static void wake(void *ctx)
     (void)pthread_mutex_unlock(&m->lock);
 }
 
+static void log_end(const Kluis__Store__MoveRecord *move)
+{
+    const bool failed = move->phase == KL_MOVE_IS(FAILED);
+    const char *result = move->phase == KL_MOVE_IS(DONE) ? "done" : failed ? "failed" : "cancelled";
+
+    kl_log(failed ? KL_LOG_WARN : KL_LOG_INFO, "moves",
+           "a vault move has ended vault=%s result=%s from=%s to=%s paused_ms=%llu why=\"%s\"",
+           move->vault, result, move->from_location, move->to_location,
+           (unsigned long long)move->paused_ms, move->detail);
+}
+
 static void *run(void *arg)
 {
     struct kl_node_moves *m = arg;
@@ -68,6 +80,7 @@ enum kl_status kl_node_moves_start(struct kl_node *node, struct kl_node_moves **
         .ctx = m,
         .call = call_leader,
         .wake = wake,
+        .ended = log_end,
     };
     enum kl_status st;
 
