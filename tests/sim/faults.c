@@ -20,6 +20,7 @@ enum fault {
     FAULT_TOGETHER,
     FAULT_KILL,
     FAULT_AIMED,
+    FAULT_END_TOGETHER,
 };
 
 struct sim_faults {
@@ -207,7 +208,7 @@ static bool flap_others(struct sim_world *w, uint64_t *leads, uint64_t *hears)
 {
     const struct sim_replica *leader = sim_leader(w, w->faults->flap_group);
 
-    if (leader == NULL || leader->node->id == w->faults->flapping) {
+    if (leader == NULL || leader->node->id == w->faults->flapping || leader->node->id > 3) {
         return false;
     }
     *leads = leader->node->id;
@@ -377,6 +378,15 @@ static void clock_jump(struct sim_world *w)
     sim_say(w, "n%" PRIu64 "'s wall clock is now %" PRId64 " ms off", n->id, n->wall_offset_ms);
 }
 
+static void everywhere(struct sim_world *w)
+{
+    for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
+        w->nodes[i].excused = true; /* A node cannot open a replica on a full disk. */
+    }
+    sim_together_begin(w);
+    schedule(w, FAULT_END_TOGETHER, 0, sim_range(&w->rng, 500 * SIM_MS, 4 * SIM_S));
+}
+
 /* ---- drawing ---- */
 
 static void draw(struct sim_world *w)
@@ -397,6 +407,7 @@ static void draw(struct sim_world *w)
         {w->plan.regions || (w->plan.topology && w->plan.partitions), lose_region,
          w->plan.topology ? 8 : 20},
         {w->plan.flaps, flap, 20},
+        {w->plan.topology && w->plan.disk_faults, everywhere, 6},
     };
     unsigned total = 0;
     unsigned at;
@@ -497,6 +508,9 @@ void sim_faults_event(struct sim_world *w, struct sim_event *e)
         break;
     case FAULT_TOGETHER:
         schedule(w, FAULT_TOGETHER, 0, sim_together_step(w));
+        break;
+    case FAULT_END_TOGETHER:
+        sim_together_end(w);
         break;
     case FAULT_AIMED:
         aimed(w, sim_node(w, e->b));

@@ -1,5 +1,5 @@
 /* Simulates the network between nodes, including delays, losses and partitions. */
-#include "tests/sim/parts.h"
+#include "tests/sim/regions.h"
 
 #include <assert.h>
 #include <string.h>
@@ -81,6 +81,13 @@ static void put_message(struct sim_world *w, struct sim_replica *from, struct si
     sim_trace(w, sim_hash(message.ptr, message.len), us);
 }
 
+/* Returns false if one of the nodes refuses a connection with the other. */
+static bool accepted(struct sim_world *w, uint64_t a, uint64_t b)
+{
+    return !w->plan.topology ||
+           (sim_node_hears(sim_node(w, a), b) && sim_node_hears(sim_node(w, b), a));
+}
+
 void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, enum kl_lane lane,
                   struct kl_bytes message)
 {
@@ -93,7 +100,8 @@ void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, en
         return;
     }
     l = link_of(w, from->node->id, to);
-    if (!l->connected || l->cut || !n->up || sim_chance(&w->rng, w->links->loss_1000)) {
+    if (!l->connected || l->cut || !n->up || !accepted(w, from->node->id, to) ||
+        sim_chance(&w->rng, w->links->loss_1000)) {
         return;
     }
     put_message(w, from, n, lane, message);
@@ -102,15 +110,20 @@ void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, en
     }
 }
 
+bool sim_net_linked(struct sim_world *w, uint64_t from, uint64_t to)
+{
+    return link_of(w, from, to)->connected;
+}
+
 bool sim_net_connected(struct sim_world *w, uint64_t from, uint64_t to)
 {
-    return from == to || link_of(w, from, to)->connected;
+    return from == to || (link_of(w, from, to)->connected && accepted(w, from, to));
 }
 
 bool sim_net_call_delay(struct sim_world *w, uint64_t from, uint64_t to, uint64_t *delay_us)
 {
     *delay_us = 1;
-    return from == to || (sim_net_client_delay(w, delay_us) && link_of(w, from, to)->connected &&
+    return from == to || (sim_net_client_delay(w, delay_us) && sim_net_connected(w, from, to) &&
                           !link_of(w, from, to)->cut);
 }
 

@@ -3,7 +3,7 @@
  * Regions handlers, each command is checked by kl_topology_plan() at the metadata leader. The
  * operator repeats it, also after a refusal, until the stored topology shows its effect.
  */
-#include "tests/sim/regions.h"
+#include "tests/sim/work.h"
 
 #include "common/alloc.h"
 
@@ -157,6 +157,7 @@ void sim_regions_init(struct sim_world *w)
     } else {
         draw_one_site(w, procedure == 5 ? 3 : (unsigned)sim_range(&w->rng, 1, 3), procedure != 5);
     }
+    p->flaps = p->voters == 3 && sim_chance(&w->rng, 150);
     s->topology = s->first;
     s->calm_steps = s->script_n == 0 || sim_chance(&w->rng, 400)
                         ? 0
@@ -240,6 +241,7 @@ static bool add_nodes(struct sim_replica *r, const struct kl_view *view,
         }
         kl_pb_wipe_free(&record->base, &kl_pb_allocator);
         n->wanted = n->member = true;
+        w->regions->noted[id] = r->node->work->known & ~r->node->work->removed;
         w->stats.joins++;
         sim_schedule(w, SIM_EV_NODE_START, NULL, sim_skewed(&w->rng, 1, 2 * SIM_S))->a = id;
     }

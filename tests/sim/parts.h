@@ -31,6 +31,8 @@ void sim_net_weather(struct sim_world *w, unsigned latency_us, unsigned jitter_u
 /* Chooses the delay of a client's message. Returns false if the message is lost. */
 bool sim_net_client_delay(struct sim_world *w, uint64_t *delay_us);
 /* Returns true if the transport believes that the two nodes are connected. */
+bool sim_net_linked(struct sim_world *w, uint64_t from, uint64_t to);
+/* Returns true if, in addition, each of the two nodes accepts the other as a peer. */
 bool sim_net_connected(struct sim_world *w, uint64_t from, uint64_t to);
 /* Chooses the delay of a call or an answer between two nodes. Returns false if it is lost. */
 bool sim_net_call_delay(struct sim_world *w, uint64_t from, uint64_t to, uint64_t *delay_us);
@@ -187,6 +189,8 @@ void sim_faults_kill(struct sim_world *w, const struct sim_node *n);
 /* together.c: the same fault on all nodes at once. */
 /* Begins, checks or ends an episode. Returns the delay until the next step. */
 uint64_t sim_together_step(struct sim_world *w);
+/* These two begin and end an episode. */
+void sim_together_begin(struct sim_world *w);
 void sim_together_end(struct sim_world *w);
 /* Tries a linearizable read of each group, in the node's context. */
 void sim_together_read(struct sim_node *n);

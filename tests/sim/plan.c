@@ -31,7 +31,7 @@ static void plan_topology(struct sim_world *w)
     p->groups = 1;
     p->partitions = sim_chance(&w->rng, 800);
     p->transfers = sim_chance(&w->rng, 400);
-    p->fault_us = sim_range(&w->rng, 10, 24) * SIM_S;
+    p->fault_us = sim_range(&w->rng, 8, 20) * SIM_S;
     p->heal_us = 180 * SIM_S; /* Most of a procedure may still lie ahead. */
     p->failback_ms = (unsigned)sim_range(&w->rng, 500, 8000);
     p->vaults = (unsigned)sim_range(&w->rng, 1, p->names);

@@ -16,6 +16,8 @@
 
 enum { ROUND_US = 100 * SIM_MS, DRIVER_PERIOD_MS = 500, EVACUATION_RETRY_MS = 2000 };
 
+enum { ASK_ROUNDS = 20 };
+
 /* The values of a ROUND event's field `a`. */
 enum { WHOLE_ROUND, DRIVER_ONLY };
 
@@ -80,6 +82,7 @@ static bool learn_node(void *arg, const Kluis__Store__NodeRecord *record)
     const unsigned bit = 1u << record->node_id;
 
     work->known |= bit;
+    work->recorded |= bit;
     work->registered |= record->data_uuid.len != 0 ? bit : 0;
     work->removed |= record->removed ? bit : 0;
     return true;
@@ -117,6 +120,24 @@ static void learn(struct sim_node *n)
         }
     }
     kl_cluster_clock_members(&n->cluster_clock, clocks, clocks_n);
+}
+
+/* Keeps the list of nodes outside the store, which a power cut may take back to an old state. A node
+ * without a leader also asks a node that it knows for the others (server/node/join_member.c). */
+static void keep_nodes(struct sim_node *n)
+{
+    struct sim_work *work = n->work;
+    const struct sim_node *other = sim_node(n->w, work->rounds / ASK_ROUNDS % SIM_NODES_MAX + 1);
+
+    if (work->topology.revision != 0 && (work->registered >> n->id & 1) != 0 &&
+        sim_has_caught_up(n)) {
+        n->w->regions->noted[n->id] = work->recorded & ~work->removed;
+    }
+    if (work->rounds++ % ASK_ROUNDS == 0 && kl_group_leader(n->replicas[0].group) == 0 &&
+        (work->known >> other->id & 1) != 0 && other != n &&
+        sim_net_linked(n->w, n->id, other->id) && other->up) {
+        work->known |= n->w->regions->noted[other->id];
+    }
 }
 
 bool sim_has_caught_up(const struct sim_node *n)
@@ -478,6 +499,7 @@ void sim_reconcile_event(struct sim_node *n, struct sim_event *e)
     } else {
         sim_schedule(n->w, SIM_EV_ROUND, n, ROUND_US)->a = WHOLE_ROUND;
         learn(n);
+        keep_nodes(n);
         sim_replicas_follow(n);
         for (unsigned g = 0; g < n->w->plan.groups && !n->w->failed; g++) {
             if (sim_replica_serves(&n->replicas[g])) {
@@ -504,7 +526,7 @@ void sim_reconcile_start(struct sim_node *n)
     };
 
     n->work = kl_calloc(1, sizeof *n->work);
-    n->work->known = first | 1u << n->id;
+    n->work->known = (n->id <= w->plan.voters ? first : 0) | w->regions->noted[n->id] | 1u << n->id;
     if (n->id <= w->plan.voters) {
         n->work->topology = w->regions->first; /* A node that joins has no regions in its file. */
     }

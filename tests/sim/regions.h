@@ -45,6 +45,8 @@ struct sim_vault {
 struct sim_regions {
     /* The region of each node, whether or not it has been added; NULL for an unused id. */
     const char *region_of[SIM_NODES_MAX + 1];
+    /* The nodes in the file `cluster` of each data directory, with a bit for each node id. */
+    unsigned noted[SIM_NODES_MAX + 1];
     struct sim_order script[SIM_SCRIPT_MAX];
     unsigned script_n, script_at;
     unsigned calm_steps; /* The faults begin after this many steps, so that late steps meet them. */
@@ -127,6 +129,8 @@ void sim_propose_topology(struct sim_replica *r, const struct kl_topology *next)
 void sim_propose_removal(struct sim_replica *r, uint64_t node_id);
 
 /* replicas.c */
+/* Returns false if the node ignores the sender, which it does not know or knows to be removed. */
+bool sim_node_hears(const struct sim_node *n, uint64_t from);
 /* Returns false if a replica that was created after a shredding must ignore the message. */
 bool sim_replica_hears(struct sim_replica *r, struct kl_bytes message);
 

@@ -39,7 +39,7 @@ static void open_replica(struct sim_replica *r, unsigned voters)
         sim_fail(n->w, "a vault reconciler cannot be created");
     }
     for (uint64_t id = 1; id <= SIM_NODES_MAX; id++) {
-        if (id != n->id && sim_net_connected(n->w, n->id, id)) {
+        if (id != n->id && sim_net_linked(n->w, n->id, id)) {
             kl_group_peer(r->group, id, true);
         }
     }
@@ -60,6 +60,30 @@ void sim_replicas_start(struct sim_node *n)
             open_replica(r, r->left ? 0 : voters);
         }
     }
+}
+
+/* As in server/node/node_peers.c, a removed node is heard until it has left every local group. */
+bool sim_node_hears(const struct sim_node *n, uint64_t from)
+{
+    if (!n->up || n->work == NULL || n->closing || from == n->id) {
+        return true;
+    }
+    if ((n->work->removed >> from & 1) == 0) {
+        return (n->work->known >> from & 1) != 0;
+    }
+    for (unsigned g = 0; g < n->w->plan.groups; g++) {
+        struct kl_group_status status = {.members_n = 0};
+
+        if (sim_replica_serves(&n->replicas[g])) {
+            kl_group_status(n->replicas[g].group, &status);
+        }
+        for (size_t i = 0; i < status.members_n; i++) {
+            if (status.members[i].node_id == from) {
+                return true;
+            }
+        }
+    }
+    return false;
 }
 
 bool sim_replica_hears(struct sim_replica *r, struct kl_bytes message)

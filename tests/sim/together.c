@@ -1,6 +1,7 @@
 /*
  * Injects the same fault on all nodes at once. Seeds with plan.together have no other faults, so
- * each episode can be checked against limits on elections and on the time without reads.
+ * each episode can be checked against limits on elections and on the time without reads. Seeds with
+ * plan.topology get such episodes among their other faults, and without these limits.
  */
 #include "tests/sim/parts.h"
 
@@ -43,9 +44,14 @@ static bool removes_leader(const struct fault *f)
     return f->pause || f->power || f->kills_leader;
 }
 
+static unsigned nodes_n(const struct sim_world *w)
+{
+    return w->plan.topology ? w->plan.nodes : w->plan.voters;
+}
+
 static void set_disks(struct sim_world *w, const struct fault *f)
 {
-    for (unsigned i = 0; i < w->plan.voters; i++) {
+    for (unsigned i = 0; i < nodes_n(w); i++) {
         for (unsigned g = 0; g < w->plan.groups; g++) {
             struct sim_replica *r = &w->nodes[i].replicas[g];
 
@@ -57,7 +63,7 @@ static void set_disks(struct sim_world *w, const struct fault *f)
     }
 }
 
-static void begin(struct sim_world *w)
+void sim_together_begin(struct sim_world *w)
 {
     struct sim_together *t = &w->together;
     const unsigned kind = (unsigned)sim_below(&w->rng, sizeof faults / sizeof faults[0]);
@@ -70,13 +76,13 @@ static void begin(struct sim_world *w)
     t->since_us = w->now_us;
     t->served_us = removes_leader(f) ? 0 : w->now_us;
     set_disks(w, f);
-    for (unsigned i = 0; i < w->plan.voters; i++) {
+    for (unsigned i = 0; i < nodes_n(w); i++) {
         struct sim_node *n = &w->nodes[i];
 
         if (f->pause && n->resume_us < w->now_us + timeouts_us(w, 3)) {
             n->resume_us = w->now_us + timeouts_us(w, 3);
         }
-        if (n->up && (f->power || (f->kills_leader && n == leader->node))) {
+        if (n->up && (f->power || (f->kills_leader && leader != NULL && n == leader->node))) {
             sim_node_crashed(w, n, f->power);
         }
     }
@@ -102,7 +108,7 @@ static void wait_for_calm(struct sim_world *w)
         t->elections = w->stats.elections;
         t->since_us = w->now_us;
     } else if (w->now_us - t->since_us >= timeouts_us(w, CALM_ELECTIONS)) {
-        begin(w);
+        sim_together_begin(w);
     }
 }
 

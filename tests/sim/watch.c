@@ -315,7 +315,9 @@ void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index)
             have += on_disk(w, raft->configuration.servers[i].id, at, e);
         }
     }
-    if (have <= voters / 2) {
+    /* An entry may have been committed before the last change of members. It must then be on
+     * enough disks that every majority of the new voters includes one. */
+    if (raft->configuration_uncommitted_index > index ? 2 * have < voters : have <= voters / 2) {
         sim_fail(w, "n%" PRIu64 " g%u acknowledges %" PRIu64 ", which is on %u of %u disks",
                  r->node->id, r->group_id, index, have, voters);
     }

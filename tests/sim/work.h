@@ -31,6 +31,9 @@ struct sim_work {
     struct kl_topology topology;
     unsigned known, registered, removed; /* A bit for each node id. */
 
+    unsigned recorded; /* The known nodes that the replica has a record of. */
+    unsigned rounds;
+
     struct kl_move_driver *driver;
     bool woken;       /* True if an extra tick of the driver is scheduled. */
     unsigned pending; /* The questions of a census that await their answers. */
