@@ -31,6 +31,11 @@ static void answer(struct sim_replica *r, size_t op, uint64_t attempt,
                              sent.result == KL_UNAVAILABLE)) {
         sent.route = sim_vault_route(r, sim_op_vault(w, &w->clients->ops[op]));
     }
+    /* Most results are lost with this sabotage, so that many retries span a move. */
+    if (w->options.sabotage == SIM_SABOTAGE_NO_IDS && sent.status == KL_OK && w->troubled &&
+        sim_chance(&w->rng, 700)) {
+        return;
+    }
     if (!sim_net_client_delay(w, &delay)) {
         return;
     }

@@ -258,7 +258,7 @@ TEST(sim, finds_two_homes)
 /* A write that is retried across a move is applied in both groups. */
 TEST(sim, finds_request_ids_left_behind)
 {
-    CHECK(finds_with_topology(22, SIM_SABOTAGE_NO_IDS, "done twice"));
+    CHECK(finds_with_topology(10, SIM_SABOTAGE_NO_IDS, "done twice"));
 }
 
 /* The copy keeps a record that the source has removed. The move's own digests must notice that. */
