@@ -209,7 +209,7 @@ static void add_node(struct sim_replica *r, const struct kl_view *view, const st
     struct sim_regions *s = n->w->regions;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__NodeAdd add = KLUIS__LOG__NODE_ADD__INIT;
-    struct sim_node_details details;
+    struct sim_node_details details = {.name = ""};
 
     sim_node_details(n, &details);
     add.node = &details.record;

@@ -264,7 +264,7 @@ static bool register_nodes(struct sim_replica *r)
     for (uint64_t id = 1; id <= SIM_NODES_MAX; id++) {
         Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
         Kluis__Log__NodeRegister op = KLUIS__LOG__NODE_REGISTER__INIT;
-        struct sim_node_details details;
+        struct sim_node_details details = {.name = ""};
         uint8_t uuid[KL_ID_LEN];
 
         if ((missing >> id & 1) == 0 || !sim_net_connected(n->w, n->id, id)) {
