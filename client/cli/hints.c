@@ -37,6 +37,7 @@ static const struct status_hint {
     {KLUIS_ALREADY_EXISTS, "region", NULL, "run kluis region list to see the regions"},
     {KLUIS_ALREADY_EXISTS, "vault", "move",
      "run kluis region list to see the regions, and kluis region show to see a region's groups"},
+    {KLUIS_FIXED, "region", NULL, "run kluis region list to see each region's shards"},
     {KLUIS_QUORUM, "region", NULL,
      "run kluis region list to see a change in progress, and kluis cluster status to see which "
      "nodes are connected"},

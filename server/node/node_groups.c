@@ -95,11 +95,13 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
     if (i < 0) {
         return KL_DISTANCE_PAIR;
     }
-    /* A leader cannot remove itself, so one that the topology no longer wants hands over at once.
-     * A guest does not, because after a restore it may be the only member that can serve. */
-    if (node_id == node->view.node_id && t->revision != 0 && !atomic_load(&node->guest[group]) &&
+    /* A leader cannot remove itself, so one that the topology no longer wants hands over at once,
+     * but not to a witness or another leaving member, which would only hand back. A guest does not
+     * hand over, because after a restore it may be the only member that can serve. */
+    if (t->revision != 0 && !atomic_load(&node->guest[group]) &&
+        !node->view.votes(node, group, node->view.node_id) &&
         !node->view.votes(node, group, node_id)) {
-        return KL_DISTANCE_DRAINED;
+        return KL_DISTANCE_WITNESS;
     }
     return distances[kl_topology_distance_of(t, group, node->infos[i].region,
                                              node->infos[i].witness)];

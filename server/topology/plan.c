@@ -75,6 +75,16 @@ static bool is_down(const struct kl_census *c, const char *region)
     return nodes != 0 && (nodes & kl_census_connected(c)) == 0;
 }
 
+static uint32_t drained_nodes(const struct kl_census *c)
+{
+    uint32_t set = 0;
+
+    for (size_t i = 0; i < c->nodes_n; i++) {
+        set |= (uint32_t)c->nodes[i].drained << i;
+    }
+    return set;
+}
+
 /* ---- checks that several actions share ---- */
 
 static enum kl_status check_idle(const struct planner *p)
@@ -131,6 +141,7 @@ static enum kl_status check_group(const struct planner *p, uint16_t group, const
                                   uint32_t before, uint32_t after)
 {
     const uint32_t up = kl_census_connected(p->c);
+    const uint32_t servers = after & up & ~kl_census_witnesses(p->c);
     char what[KL_LOCATION_MAX + 32] = "the metadata group";
 
     if (group != 0) {
@@ -155,6 +166,13 @@ static enum kl_status check_group(const struct planner *p, uint16_t group, const
                       "node %s would have to join %s, but is not connected; start the node, or "
                       "remove it with `kluis cluster remove-node`",
                       kl_nodes_first(p->c, after & ~before & ~up)->name, what);
+    }
+    /* A drained node leaves the leadership to a witness, which serves no calls. */
+    if ((servers & ~drained_nodes(p->c)) == 0) {
+        return refuse(p, KL_QUORUM,
+                      "%s would have no node that may lead it, because %s is drained; run `kluis "
+                      "cluster undrain-node` first",
+                      what, kl_nodes_first(p->c, servers)->name);
     }
     return KL_OK;
 }

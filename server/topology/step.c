@@ -134,6 +134,24 @@ static void create_groups(const struct kl_census *c, struct kl_topology_step *s)
 
 /* ---- waiting for the groups' leaders ---- */
 
+static bool must_leave(const struct kl_topology *t, const struct kl_census *c, uint16_t group,
+                       uint64_t node_id)
+{
+    const int at = position_of(c, node_id);
+
+    return at < 0 || !kl_topology_wants(t, group, c->nodes[at].region, c->nodes[at].witness);
+}
+
+static bool has_leaver(const struct kl_topology *t, const struct kl_census *c, uint16_t group)
+{
+    for (size_t i = 0; i < c->groups[group].members_n; i++) {
+        if (must_leave(t, c, group, c->groups[group].members[i].id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Waits for a leader, for the members that must leave and, with `joiners`, for the voters that must
  * join. */
 static void await_group(const struct kl_topology *t, const struct kl_census *c, uint16_t group,
@@ -142,7 +160,17 @@ static void await_group(const struct kl_topology *t, const struct kl_census *c, 
     const struct kl_census_group *g = &c->groups[group];
     const uint32_t missing = joiners && g->led ? missing_voters(t, c, group) : 0;
     const uint32_t absent = missing & ~kl_census_connected(c);
+    const uint32_t voters = kl_topology_voters(t, c, group);
+    const uint32_t down = voters & ~kl_census_connected(c);
 
+    /* No leader can be elected, or no member can leave, until a wanted voter is back. */
+    if (down != 0 && (!g->led || has_leaver(t, c, group)) &&
+        !kl_census_can_elect(c, voters, ~down)) {
+        decide(s, KL_TOPOLOGY_WAIT,
+               "waiting for node %s, because group %u needs it for a majority; start or replace "
+               "the node",
+               kl_nodes_first(c, down)->name, (unsigned)group);
+    }
     if (!g->led) {
         s->left++;
         decide(s, KL_TOPOLOGY_WAIT, "waiting for group %u to have a leader", (unsigned)group);
@@ -159,9 +187,7 @@ static void await_group(const struct kl_topology *t, const struct kl_census *c, 
                (unsigned)group);
     }
     for (size_t i = 0; i < g->members_n; i++) {
-        const int at = position_of(c, g->members[i].id);
-
-        if (at < 0 || !kl_topology_wants(t, group, c->nodes[at].region, c->nodes[at].witness)) {
+        if (must_leave(t, c, group, g->members[i].id)) {
             s->left++;
             decide(s, KL_TOPOLOGY_WAIT, "removing the node with id %llu from group %u",
                    (unsigned long long)g->members[i].id, (unsigned)group);

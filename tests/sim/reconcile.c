@@ -165,9 +165,12 @@ uint8_t sim_reconcile_distance(const struct sim_node *n, uint16_t group, uint64_
     if (work == NULL || (work->known >> node_id & 1) == 0) {
         return KL_DISTANCE_PAIR;
     }
-    if ((work->removed >> node_id & 1) != 0 ||
-        (node_id == n->id && work->topology.revision != 0 && !sim_wants(n, group, node_id))) {
+    if ((work->removed >> node_id & 1) != 0) {
         return KL_DISTANCE_DRAINED;
+    }
+    if (work->topology.revision != 0 && !sim_wants(n, group, n->id) &&
+        !sim_wants(n, group, node_id)) {
+        return KL_DISTANCE_WITNESS;
     }
     return distances[kl_topology_distance_of(
         &work->topology, group, n->w->regions->region_of[node_id], sim_is_witness(n->w, node_id))];

@@ -182,7 +182,7 @@ static void hand(struct kl_group *g, uint64_t to, uint8_t own, bool withheld)
     static const char *const why[] = {
         [KL_DISTANCE_HOME] = "", /* a home leader never hands over */
         [KL_DISTANCE_PAIR] = "a node in the home region is available",
-        [KL_DISTANCE_WITNESS] = "this node is a witness",
+        [KL_DISTANCE_WITNESS] = "this node is a witness, or is leaving the group",
         [KL_DISTANCE_DRAINED] = "this node is drained, sealed or quarantined",
     };
 

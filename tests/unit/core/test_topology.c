@@ -317,6 +317,37 @@ TEST(topology, a_region_that_is_lost_during_an_update_can_be_removed)
     world_done(&s.w);
 }
 
+TEST(topology, a_change_keeps_a_node_that_may_lead)
+{
+    begin_paired();
+    CHECK_OK(world_apply(&s.w, node_mark(1, 2, KLUIS__LOG__NODE_MARK__MARK__DRAIN)));
+    REFUSED(PAIR("west", ""), KL_QUORUM, "group 1 of region west would have no node that may lead");
+    REFUSED(REMOVE("east"), KL_QUORUM, "n1 is drained");
+    CHECK_OK(world_apply(&s.w, node_mark(2, 0, KLUIS__LOG__NODE_MARK__MARK__UNDRAIN)));
+    CHECK_OK(PAIR("west", ""));
+    world_done(&s.w);
+}
+
+TEST(topology, a_change_names_the_node_that_it_waits_for)
+{
+    begin_paired();
+    CHECK_OK(PAIR("west", ""));
+    s.down = BIT(1) | BIT(2);
+    CHECK_EQ(run(), KL_TOPOLOGY_WAIT);
+    said(s.step.text, "waiting for node n1, because group 1 needs it");
+    s.down = 0;
+    CHECK_EQ(run(), KL_TOPOLOGY_IDLE);
+
+    CHECK_OK(SHARDS("east", 2));
+    observe();
+    kl_topology_next_step(&s.t, &s.c, &s.step);
+    CHECK_OK(put(&s.step.next));
+    s.down = BIT(3) | BIT(4);
+    CHECK_EQ(run(), KL_TOPOLOGY_WAIT);
+    said(s.step.text, "waiting for node n3");
+    world_done(&s.w);
+}
+
 static enum kl_replica_action replica(uint16_t group, uint64_t node, const char *region,
                                       struct kl_replica_facts f)
 {
