@@ -33,8 +33,8 @@ BEGIN {
     ban("printf|fprintf|vprintf|vfprintf|puts|fputs|putchar|fputc|perror|dprintf|vdprintf|warn|warnx",
         product, "^server/(main|node/dev|recover/(recover|restore)|runtime/log|setup/make_cluster)\\.c$|^client/(cli|examples)/",
         "libraries do not talk: return a status")
-    ban("syslog|kl_log", product, "^server/(gateway|http|moves|node|peers|raft|rpc|runtime)/|^server/(main|audit/(trail|streams))\\.c$",
-        "only the node, gateway, http, moves, peers, raft, rpc and the audit trail log")
+    ban("syslog|kl_log", product, "^server/(gateway|http|node|peers|raft|rpc|runtime)/|^server/(main|audit/(trail|streams))\\.c$",
+        "only the node, gateway, http, peers, raft, rpc and the audit trail log")
     ban("exit|_exit|_Exit|quick_exit|abort|err|errx|raise", product,
         "^server/node/|^server/raft/host_uv\\.c$|^client/(cli|examples)/", "a library never ends the process: return a status")
     ban("pthread_[a-z_]+", "^(common/[^/]*$|server/(core|auth|handlers)/)", "^$",
