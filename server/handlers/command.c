@@ -1,6 +1,8 @@
 /* Plans proposals and remote calls, and decodes the results that the state machine returns. */
 #include "server/handlers/parts.h"
 
+#include "server/core/move/move.h"
+
 #include <assert.h>
 
 void kl_tag_list_fill(struct kl_tag_list *list, size_t n, Kluis__V1__Tag *const *tags)
@@ -103,6 +105,10 @@ enum kl_status kl_result_open(struct kl_call *call, enum kl_status status, struc
     if (st == KL_NOT_FOUND && result->field != NULL && strcmp(result->field, "version") == 0) {
         st = kl_call_reason(call, KL_REASON_VERSION_NOT_FOUND,
                             kl_call_field(call, st, "version", "no such version of this object"));
+    } else if (result->field != NULL && strcmp(result->field, KL_MOVE_FIELD_MOVING) == 0) {
+        st = kl_call_field(call, st, "vault",
+                           "the vault is being moved; wait with kluis vault move-status --wait, or "
+                           "cancel the move");
     } else if (result->field != NULL && result->field[0] != 0) {
         st = kl_call_field(call, st, result->field, kl_status_info(st)->text);
     }

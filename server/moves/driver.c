@@ -425,6 +425,22 @@ static bool read_states(struct job *j)
     return false;
 }
 
+/* Gives the move up if its vault has been purged. The source reports a purge only through the
+ * target, which may never return, and an operator cannot cancel the move of a purged vault. */
+static void notice_purge(struct job *j, const Kluis__Store__MoveRecord *move,
+                         const struct kl_view *view)
+{
+    Kluis__Store__ClaimRecord *claim = NULL;
+    const enum kl_status st = kl_core_claim(view, move->vault, &claim);
+
+    if (st == KL_NOT_FOUND ||
+        (st == KL_OK && !kl_bytes_eq(kl_bytes_of(claim->vault_id.data, claim->vault_id.len),
+                                     kl_bytes_of(move->claim_id.data, move->claim_id.len)))) {
+        give_up(j, kl_move_failure_text(KL_MOVE_FAILED_MISSING));
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)claim, &kl_pb_allocator);
+}
+
 /* Takes the next step of a move whose outcome the metadata group does not know yet. */
 static void carry_on(struct job *j, const Kluis__Store__MoveRecord *move)
 {
@@ -497,6 +513,9 @@ static void drive(struct kl_move_driver *d, const Kluis__Store__MoveRecord *move
         return;
     }
     j->phase = move->phase;
+    if (move->phase == KL_MOVE_IS(COPYING) && j->p.failures != 0) {
+        notice_purge(j, move, view);
+    }
     if (move->phase == KL_MOVE_IS(CLEANING) || move->phase == KL_MOVE_IS(DISCARDING)) {
         tidy_up(j, move, view);
     } else {

@@ -315,6 +315,19 @@ static enum kl_status may_evacuate(const struct facts *f, uint8_t leaving[KL_GRO
                : KL_EXHAUSTED;
 }
 
+/* Returns true if recent failures fill the list of ended moves. Older failures have then been
+ * forgotten, and a new pass over the vaults would repeat those moves without a delay. */
+static bool is_full_of_failures(const Kluis__Store__MovesRecord *moves, uint64_t retry_before_ms)
+{
+    size_t failures = 0;
+
+    for (size_t i = 0; i < moves->n_moves; i++) {
+        failures += moves->moves[i]->phase == KL_MOVE_IS(FAILED) &&
+                    moves->moves[i]->ended_ms > retry_before_ms;
+    }
+    return failures >= KL_MOVES_ENDED_MAX;
+}
+
 enum kl_status kl_move_plan_evacuation(const struct kl_view *metadata, const char *after,
                                        uint64_t retry_before_ms, struct kl_move_command *c)
 {
@@ -324,6 +337,9 @@ enum kl_status kl_move_plan_evacuation(const struct kl_view *metadata, const cha
 
     kl_move_command_init(c, KLUIS__STORE__MOVE_UPDATE__ACTION__START, 0);
     st = st == KL_OK ? may_evacuate(f, s.leaving) : st == KL_NOT_FOUND ? KL_EXHAUSTED : st;
+    if (st == KL_OK && after[0] == '\0' && is_full_of_failures(f->moves, retry_before_ms)) {
+        st = KL_EXHAUSTED;
+    }
     st = st == KL_OK ? kl_core_claims_after(metadata, after, consider, &s) : st;
     facts_free(f);
     return st == KL_OK ? s.st : st;

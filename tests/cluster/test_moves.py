@@ -157,18 +157,26 @@ def clients_see_only_a_slow_call(cluster):
             assert cluster.kluis(f"vault move --name app --group {group}")["phase"] == "done"
 
 
-def start_held_up(cluster):
-    """Starts a move to east, and kills that region before the switch."""
+def east_bytes():
+    """Returns the size of east's store. du skips the files that disappear meanwhile."""
+    return int(subprocess.run(["du", "-sb", f"small/data-2/g{EAST}/state"], capture_output=True).stdout.split()[0])
+
+
+def start_held_up(cluster, vault="app", copied=0):
+    """Starts a move to east, and kills that region before the switch, once its store has grown by `copied` bytes."""
     while True:
-        started = served(cluster, 1, "Moves/Start", pack((1, "app"), (2, "east")), (2, os.urandom(16)))
+        before = east_bytes() if copied else 0
+        started = served(cluster, 1, "Moves/Start", pack((1, vault), (2, "east")), (2, os.urandom(16)))
+        if copied:
+            until("the copy to begin", lambda: east_bytes() >= before + copied or cluster.move_of(vault)["ended"])
         cluster.kill(2)
         assert started[0] == "OK", started
-        until("the move to wait", lambda: (m := cluster.move_of("app"))["ended"] or "waiting" in (m["detail"] or ""))
-        if call(cluster, 1, "Secrets/Get", pack((1, "app"), (2, "once")), (3, 2000))[0] == "OK":
+        until("the move to wait", lambda: (m := cluster.move_of(vault))["ended"] or "waiting" in (m["detail"] or ""))
+        if call(cluster, 1, "Secrets/Get", pack((1, vault), (2, "once")), (3, 2000))[0] == "OK":
             return
         cluster.start(2)  # The switch was faster than the kill.
-        cluster.kluis("vault move-status --name app --wait")
-        cluster.kluis("vault move --name app --location west")
+        cluster.kluis(f"vault move-status --name {vault} --wait")
+        cluster.kluis(f"vault move --name {vault} --location west")
 
 
 def a_move_can_be_cancelled(cluster):
@@ -226,6 +234,25 @@ def a_moved_name_can_be_used_again(cluster):
     assert cluster.kluis("secret list --vault-name live") == []
 
 
+def a_purge_ends_a_move_whose_target_is_down(cluster):
+    Path("bulk.json").write_text(json.dumps({"once": "x", **{f"s{i}": "x" * 20000 for i in range(500)}}))
+    cluster.kluis("vault create --name doomed --location west")
+    cluster.kluis("secret import --vault-name doomed --file bulk.json --force")
+    # A change of the metadata leader would restart the move's driver, which would hide a fault.
+    until("node 1 to lead", lambda: cluster.succeeds("cluster move-leader --group 0 --to n1"))
+    start_held_up(cluster, "doomed", 500_000)
+    cluster.refuses("vault rotate-key --name doomed", REFUSED, "the vault is being moved")
+    with subprocess.Popen([cluster.kluis_path, *"vault move-status --name doomed --wait".split()], env=cluster.env,
+                          stderr=subprocess.PIPE, text=True) as waiting:
+        waiting.stderr.readline()
+        cluster.kluis("vault delete --name doomed")
+        cluster.kluis("vault purge --name doomed")
+        assert "purged during its move" in waiting.stderr.read() and waiting.wait() == NOT_FOUND
+    until("the move to be given up", lambda: cluster.move_of("doomed")["detail"] == "the vault was purged")
+    cluster.start(2)
+    until("the move to end", lambda: cluster.move_of("doomed")["phase"] == "failed")
+
+
 def start_refused(cluster, vault):
     """Returns the message with which a move to east is refused, or None if the move starts."""
     status, reply = served(cluster, 1, "Moves/Start", pack((1, vault), (2, "east")), (2, os.urandom(16)))
@@ -280,6 +307,7 @@ def main():
             a_move_outlasts_the_crash_of_all_nodes(cluster)
             an_evacuation_passes_a_vault_that_cannot_move(cluster)
             a_moved_name_can_be_used_again(cluster)
+            a_purge_ends_a_move_whose_target_is_down(cluster)
             restores_and_rotations_prevent_a_move(cluster)
             a_full_disk_prevents_a_move(cluster)
 

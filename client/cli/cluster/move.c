@@ -186,7 +186,10 @@ static int report(struct kl_cli_wait *w, const Move *first, bool wait)
     if (wait) {
         st = follow(w, move);
     }
-    if (st != KLUIS_OK) {
+    if (st == KLUIS_VAULT_NOT_FOUND) {
+        kl_cli_wait_end(w);
+        code = kl_cli_complain(cli, kl_cli_exit_of(st), "the vault was purged during its move");
+    } else if (st != KLUIS_OK) {
         code = kl_cli_wait_failed(
             w, st, kl_cli_format(cli, "vault move-status --name %s --wait", first->vault));
     } else {

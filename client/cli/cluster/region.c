@@ -226,12 +226,14 @@ static bool has_failed(const struct watch *w, const Kluis__V1__VaultMove *m)
 }
 
 /* Returns true, and names each vault with its cause, if the evacuation has failed to move all the
- * vaults that are left. Also sets w->note. */
+ * vaults that are left, or as many as the cluster remembers. Also sets w->note. */
 static bool is_stuck(struct watch *w, uint64_t vaults)
 {
+    enum { ENDED_MOVES_MAX = 100 };
     struct kl_cli *cli = w->wait.cli;
     Kluis__V1__MoveListResponse *r = NULL;
     uint64_t failed = 0;
+    bool copying = false;
     bool stuck;
 
     w->note[0] = '\0';
@@ -242,12 +244,15 @@ static bool is_stuck(struct watch *w, uint64_t vaults)
         const Kluis__V1__VaultMove *m = r->moves[i];
 
         failed += has_failed(w, m);
+        copying = copying || (strcmp(m->from_location, w->name) == 0 &&
+                              kl_cli_is_choice("copying comparing", m->phase));
         if (m->detail[0] != '\0' && strcmp(m->from_location, w->name) == 0 &&
             (m->ended_ms == 0 || strcmp(m->phase, "failed") == 0)) {
             (void)snprintf(w->note, sizeof w->note, "; %s: %s", m->vault, m->detail);
         }
     }
-    stuck = failed != 0 && failed >= vaults;
+    /* The count alone is not enough, because a failed move may be that of a purged vault. */
+    stuck = !copying && failed != 0 && (failed >= vaults || failed >= ENDED_MOVES_MAX);
     for (size_t i = 0; stuck && i < r->n_moves; i++) {
         if (has_failed(w, r->moves[i])) {
             kl_cli_wait_end(&w->wait);

@@ -262,3 +262,30 @@ TEST(moves, an_evacuation_passes_obstacles)
     evacuates(&w, w.now, 6);
     world_done(&w);
 }
+
+/* The record forgets the first failure, which must not make the evacuation repeat it at once. */
+TEST(moves, an_evacuation_pauses_after_more_failures_than_are_remembered)
+{
+    struct kl_move_command c;
+    struct world w;
+    uint64_t before_ms;
+
+    begin(&w);
+    before_ms = w.now - 1;
+    for (unsigned n = 1; n <= KL_MOVES_ENDED_MAX + 1; n++) {
+        uint64_t epoch;
+
+        add_vault(&w, n, WEST_1);
+        epoch = start(&w, n, "east");
+        CHECK_OK(advance(&w, epoch, KL_MOVE_IS(DISCARDING)));
+        CHECK_OK(advance(&w, epoch, KL_MOVE_IS(FAILED)));
+    }
+    add_vault(&w, KL_MOVES_ENDED_MAX + 2, WEST_1);
+    topology.regions[0].evacuating = true;
+    (void)snprintf(topology.regions[0].evacuate_to, KL_LOCATION_MAX, "east");
+    CHECK_OK(put_topology(&w));
+    CHECK_STATUS(kl_move_plan_evacuation(&w.view, "", before_ms, &c), KL_EXHAUSTED);
+    CHECK_OK(kl_move_plan_evacuation(&w.view, name_of(KL_MOVES_ENDED_MAX + 1), before_ms, &c));
+    evacuates(&w, w.now, 1);
+    world_done(&w);
+}
