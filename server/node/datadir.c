@@ -375,6 +375,16 @@ enum kl_status kl_datadir_group(const char *dir, uint16_t group, char *out, size
     return mkdir(out, 0700) == 0 || errno == EEXIST ? KL_OK : KL_IO;
 }
 
+/* Returns true if the replica in this directory was opened empty and has not heard from its group
+ * yet. Its file `stored` stays empty until it has a term. */
+static bool is_blank(const char *group_dir)
+{
+    char path[PATH_LEN];
+    struct stat st;
+
+    return join_path(path, group_dir, "stored") && stat(path, &st) == 0 && st.st_size == 0;
+}
+
 enum kl_status kl_datadir_group_check(const char *dir, const struct kl_datadir *d, uint16_t group,
                                       char *err, size_t err_len)
 {
@@ -395,7 +405,7 @@ enum kl_status kl_datadir_group_check(const char *dir, const struct kl_datadir *
     } else if (!exists_below(path, "state") && !exists_below(path, "state.old")) {
         missing = "state";
     } else if (d->initial && !exists_below(path, "log/metadata1") &&
-               !exists_below(path, "log/metadata2")) {
+               !exists_below(path, "log/metadata2") && !is_blank(path)) {
         /* Raft writes this file before its first vote, so it must exist. */
         missing = "log/metadata1";
     }

@@ -647,6 +647,14 @@ static enum kl_status group_start(struct kl_host_uv *h)
     }
     if (st == KL_OK) {
         kl_logdir_mark_open(&h->mark, h->dir, &h->io);
+        /* The next start expects the store and the mark, even if no entry is ever written. */
+        st = dir_sync(h->dir);
+        if (st != KL_OK) {
+            (void)snprintf(h->err, sizeof h->err, "could not sync directory %s: %s", h->dir,
+                           strerror(errno));
+        }
+    }
+    if (st == KL_OK) {
         st = kl_group_start(h->group, h->err, sizeof h->err);
     }
     return st;

@@ -1,2 +1,3 @@
+kluis_unit(test_datadir test_datadir.c LINK kl_node)
 kluis_unit(test_membership test_membership.c LINK kl_node)
 kluis_unit(test_program test_program.c LINK kl_node)
