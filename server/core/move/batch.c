@@ -517,5 +517,9 @@ enum kl_status kl_move_put(struct kl_txn *txn, Kluis__Log__MoveState *move,
     if (move->failure[0] == 0) {
         move->cursor = batch->cursor;
     }
+    /* The copy now has all purges that the source had applied when it read the batch. */
+    if (move->failure[0] == 0 && batch->cursor->drained && batch->source_ms > move->time_ms) {
+        move->time_ms = batch->source_ms < txn->time_ms ? batch->source_ms : txn->time_ms;
+    }
     return st;
 }

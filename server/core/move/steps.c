@@ -160,6 +160,7 @@ static enum kl_status open_target(struct kl_txn *txn, const Kluis__Log__MoveStep
     }
     kluis__log__move_cursor__init(move->cursor);
     move->phase = KL_MOVE_PHASE(STAGING);
+    move->time_ms = txn->time_ms;
     move->vault_id = op->vault_id;
     move->location = op->location;
     return KL_OK;
@@ -297,7 +298,7 @@ static enum kl_status switch_over(struct kl_txn *txn, Kluis__Log__MoveState *mov
     }
     move->phase = KL_MOVE_PHASE(SWITCHED);
     move->switch_index = txn->index;
-    move->switch_ms = txn->time_ms;
+    move->switch_ms = move->time_ms = txn->time_ms;
     publish(txn, vault, false);
     kl_txn_store(txn, kl_key_vault_hidden(move->vault), &vault->base);
     return tell_kinds(txn, move, KL_MOVE_ACTION(SWITCH));

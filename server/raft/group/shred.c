@@ -12,13 +12,16 @@
  *   STORE  Run kl_kv_shred().
  *
  * Some purges leave records that are collected gradually. The reported shredding time never passes
- * the oldest such purge.
+ * the oldest such purge. Nor does it pass the time since which this group's copy of a moving vault
+ * has missed the purges of the group that serves the vault.
  *
  * A leader keeps its log for lagging followers until half of shred_within has passed; after that
  * they get a snapshot.
  */
 #include "server/raft/group/impl.h"
 
+#include "common/alloc.h"
+#include "server/core/move/move.h"
 #include "server/core/records/store_keys.h"
 #include "server/raft/group/compare_pin.h"
 #include "server/runtime/log.h"
@@ -43,6 +46,26 @@ static bool take_first(void *arg, struct kl_bytes key, struct kl_bytes value)
     return false;
 }
 
+/* Lowers *since_ms to the time since which a copy of a vault that another group serves has missed
+ * that group's purges. */
+static enum kl_status take_copies(struct kl_group *g, uint64_t *since_ms)
+{
+    struct kl_kv_view store = {.kv = g->kv};
+    const struct kl_view view = kl_kv_view(&store);
+    Kluis__Log__MoveTable *table = NULL;
+    const enum kl_status st = kl_move_table(&view, &table);
+
+    for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
+        const Kluis__Log__MoveState *move = table->moves[i];
+
+        if (kl_move_is_elsewhere(move) && move->time_ms < *since_ms) {
+            *since_ms = move->time_ms;
+        }
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)table, &kl_pb_allocator);
+    return st;
+}
+
 /* Returns the cluster time up to which all purged records have been deleted from the current
  * state. */
 static uint64_t removed_until(struct kl_group *g)
@@ -54,7 +77,8 @@ static uint64_t removed_until(struct kl_group *g)
     if (!s->garbage_known) {
         s->garbage_ms = UINT64_MAX;
         s->garbage_known = kl_kv_scan(g->kv, NULL, kl_key_bytes(&from), kl_key_bytes(&to),
-                                      take_first, &s->garbage_ms) == KL_OK;
+                                      take_first, &s->garbage_ms) == KL_OK &&
+                           take_copies(g, &s->garbage_ms) == KL_OK;
         if (!s->garbage_known) {
             return 0;
         }
@@ -93,6 +117,7 @@ void kl_group_shred_opened(struct kl_group *g, enum kl_kv_debt owes)
 
 void kl_group_shred_follow(struct kl_group *g, uint64_t index)
 {
+    const struct kl_key moves = kl_key_moves();
     struct kl_bytes key;
     struct kl_bytes value;
     enum kl_batch_op op;
@@ -101,7 +126,7 @@ void kl_group_shred_follow(struct kl_group *g, uint64_t index)
 
     while (kl_batch_next(&g->batch, &pos, &op, &key, &value)) {
         removes = removes || (op == KL_BATCH_DEL && kl_key_is_secret(key));
-        if (key.len != 0 && key.ptr[0] == GARBAGE) {
+        if ((key.len != 0 && key.ptr[0] == GARBAGE) || kl_bytes_eq(key, kl_key_bytes(&moves))) {
             g->shred.garbage_known = false;
             atomic_store(&g->shred.owes, true); /* assume so until the next step checks */
         }

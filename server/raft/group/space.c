@@ -309,6 +309,15 @@ static bool leads_to_space(const Kluis__Log__Command *c)
         return c->state_pin != NULL && c->state_pin->release;
     case KLUIS__LOG__COMMAND__OP_VAULT_STAGE: /* keep_ms 0 cancels a restore */
         return c->vault_stage != NULL && c->vault_stage->keep_ms == 0;
+    /* A move must be able to end, because a switched vault is unavailable until then, and its end
+     * removes one of the two copies. Only the copying needs space. */
+    case KLUIS__LOG__COMMAND__OP_MOVE_STEP:
+        return c->move_step != NULL &&
+               c->move_step->action != KLUIS__LOG__MOVE_STEP__ACTION__OPEN &&
+               c->move_step->action != KLUIS__LOG__MOVE_STEP__ACTION__PUT;
+    case KLUIS__LOG__COMMAND__OP_MOVE_UPDATE:
+        return c->move_update != NULL &&
+               c->move_update->action != KLUIS__STORE__MOVE_UPDATE__ACTION__START;
     default:
         return false;
     }

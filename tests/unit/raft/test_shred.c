@@ -5,6 +5,8 @@
 #include "tests/unit/raft/lab.h"
 
 #include "common/alloc.h"
+#include "server/core/level.h"
+#include "server/core/move/move.h"
 #include "server/core/records/store_keys.h"
 
 #include <dirent.h>
@@ -215,6 +217,46 @@ TEST(shred, in_a_quiet_cluster)
     lab_fill(lab, 0, 50, 2000); /* the group still accepts writes */
     lab_converge(lab);
     CHECK_EQ(lab->nodes[1].group->streams_received, 0);
+    lab_free(lab);
+}
+
+static void move_step(struct lab *lab, Kluis__Log__MoveStep__Action action)
+{
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
+
+    step.action = action;
+    step.vault = name;
+    step.epoch = step.freeze = 1;
+    step.claim_id = (ProtobufCBinaryData){sizeof vault_id, vault_id};
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_MOVE_STEP;
+    cmd.move_step = &step;
+    call(lab, &cmd);
+}
+
+/* After the switch of a move, the target can purge data that the source still has. The source's
+ * time therefore stays before the switch until its copy is gone. */
+TEST(shred, in_the_source_of_a_move)
+{
+    struct lab *lab = shredding_lab();
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__LevelRaise raise = KLUIS__LOG__LEVEL_RAISE__INIT;
+    struct receipt r;
+
+    raise.level = KL_LEVEL_14;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_LEVEL_RAISE;
+    cmd.level_raise = &raise;
+    call(lab, &cmd);
+    create(lab);
+    move_step(lab, KL_MOVE_ACTION(BEGIN));
+    move_step(lab, KL_MOVE_ACTION(FREEZE));
+    move_step(lab, KL_MOVE_ACTION(SWITCH));
+    r = (struct receipt){lab_leader(lab), applied_ms(lab, lab_leader(lab))};
+    CHECK(!lab_run_until(lab, has_receipt, &r, SHRED_MS));
+    CHECK(dir_holds(lab->nodes[r.node].dir));
+    move_step(lab, KL_MOVE_ACTION(CLEAN));
+    move_step(lab, KL_MOVE_ACTION(SWEEP));
+    check_gone(lab, r.node, r.at_ms, 4 * SHRED_MS);
     lab_free(lab);
 }
 

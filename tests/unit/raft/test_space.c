@@ -153,6 +153,20 @@ TEST(space, older_follower_with_space_takes_over)
     lab_free(lab);
 }
 
+static enum kl_status move_step(struct lab *lab, Kluis__Log__MoveStep__Action action)
+{
+    static char vault[] = "moving";
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
+
+    step.action = action;
+    step.vault = vault;
+    step.epoch = 1;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_MOVE_STEP;
+    cmd.move_step = &step;
+    return outcome(lab, lab_propose(lab, 1, &cmd));
+}
+
 /* With all disks on their reserve, only commands that free space are accepted, and a new leader
  * serves reads. */
 TEST(space, all_on_reserve)
@@ -164,6 +178,9 @@ TEST(space, all_on_reserve)
     CHECK_STATUS(outcome(lab, lab_vault(lab, 1, 10, 100)), KL_NO_SPACE);
     CHECK_STATUS(pin(lab, 1, false), KL_NO_SPACE);
     CHECK_OK(pin(lab, 1, true));
+    CHECK_STATUS(move_step(lab, KLUIS__LOG__MOVE_STEP__ACTION__PUT), KL_NO_SPACE);
+    CHECK_OK(move_step(lab, KLUIS__LOG__MOVE_STEP__ACTION__DISCARD));
+    CHECK_OK(move_step(lab, KLUIS__LOG__MOVE_STEP__ACTION__CLEAN));
     CHECK_OK(lab_transfer(lab, 1, 0)); /* as a node that stops does */
     CHECK_NE(lab_leader(lab), 1);
     check_stays(lab, lab_leader(lab));
