@@ -9,6 +9,7 @@
 #include "server/crypto/keyring/keyring.h"
 #include "server/crypto/private.h"
 #include "server/crypto/x509/ca.h"
+#include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
 #include "server/node/dev.h"
 #include "server/node/join.h"
@@ -525,7 +526,14 @@ static int initialise(struct kl_config *config, bool initial)
 
 static void log_change(void *arg, const char *what, bool live)
 {
-    (void)arg;
+    const struct kl_config *config = arg;
+
+    /* A restart does not apply a region of the file either once the cluster stores its regions. The
+     * node has then logged the command that makes the change. */
+    if (strncmp(what, "region ", strlen("region ")) == 0 &&
+        kl_cluster_file_exists(config->data_dir)) {
+        return;
+    }
     if (live) {
         kl_log(KL_LOG_INFO, "main", "applied a changed setting what=\"%s\"", what);
     } else {
@@ -577,7 +585,7 @@ static void reload(struct kl_node *node, const char *path, struct kl_config *con
         if (err[0] != 0) {
             kl_log(KL_LOG_WARN, "main", "%s", err);
         }
-        kl_config_changes(config, now, log_change, NULL);
+        kl_config_changes(config, now, log_change, config);
         kl_config_take_live(config, now);
     } else {
         kl_log(KL_LOG_ERROR, "main",

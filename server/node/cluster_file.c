@@ -2,6 +2,7 @@
 #include "server/node/cluster_file.h"
 
 #include "common/alloc.h"
+#include "common/hash.h"
 #include "common/names.h"
 #include "common/os/os.h"
 #include "server/core/topology.h"
@@ -125,6 +126,8 @@ enum kl_status kl_introduction_pack(const struct kl_view *metadata, const char *
 
 /* ---- the file ---- */
 
+enum { HASH_LEN = 4, FILE_MAX = KL_INTRODUCTION_MAX + HASH_LEN };
+
 static const char *path_of(const char *data_dir, const char *suffix, char out[PATH_LEN])
 {
     (void)snprintf(out, PATH_LEN, "%s/cluster%s", data_dir, suffix);
@@ -149,10 +152,11 @@ Kluis__Peer__Introduction *kl_cluster_file_read(const char *data_dir)
     if (fd < 0) {
         return NULL;
     }
-    bytes = kl_malloc(KL_INTRODUCTION_MAX + 1);
-    if (bytes != NULL && kl_os_read_all(fd, bytes, KL_INTRODUCTION_MAX + 1, &len) &&
-        len <= KL_INTRODUCTION_MAX) {
-        m = kl_introduction_unpack(kl_bytes_of(bytes, len));
+    bytes = kl_malloc(FILE_MAX + 1);
+    if (bytes != NULL && kl_os_read_all(fd, bytes, FILE_MAX + 1, &len) && len >= HASH_LEN &&
+        len <= FILE_MAX &&
+        kl_get_be32(bytes + len - HASH_LEN) == kl_hash(KL_HASH_START, bytes, len - HASH_LEN)) {
+        m = kl_introduction_unpack(kl_bytes_of(bytes, len - HASH_LEN));
     }
     kl_free(bytes);
     (void)close(fd);
@@ -165,14 +169,17 @@ enum kl_status kl_cluster_file_write(const char *data_dir, struct kl_bytes packe
     char temp[PATH_LEN];
     const int fd =
         open(path_of(data_dir, ".new", temp), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    uint8_t hash[HASH_LEN];
     bool written;
     int cause;
 
     if (fd < 0) {
         return KL_IO;
     }
-    written = kl_os_write_all(fd, packed) && fsync(fd) == 0 &&
-              rename(temp, path_of(data_dir, "", path)) == 0 && kl_os_sync_dir(data_dir);
+    kl_put_be32(hash, kl_hash(KL_HASH_START, packed.ptr, packed.len));
+    written = kl_os_write_all(fd, packed) && kl_os_write_all(fd, kl_bytes_of(hash, sizeof hash)) &&
+              fsync(fd) == 0 && rename(temp, path_of(data_dir, "", path)) == 0 &&
+              kl_os_sync_dir(data_dir);
     cause = errno;
     (void)close(fd);
     if (!written) {

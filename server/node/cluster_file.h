@@ -1,7 +1,8 @@
 /*
  * Keeps the file DATA_DIR/cluster, which describes the cluster to a node before its replica of the
- * metadata group is open or has caught up. It holds one packed kluis.peer.Introduction. A node that
- * joins receives the first version from a member, and every node rewrites it from its own replica.
+ * metadata group is open or has caught up. It holds one packed kluis.peer.Introduction, followed by
+ * its kl_hash() in four big-endian bytes. A node that joins receives the first version from a
+ * member, and every node rewrites it from its own replica.
  * The file exists only once the metadata group stores the topology. Its presence therefore tells
  * the start-up checks that the [region] sections no longer govern.
  */

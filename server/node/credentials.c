@@ -478,6 +478,9 @@ void kl_node_warn(const struct kl_config *config, const char *path,
     } else if (kl_node_file_governs(config)) {
         kl_topology_warn(config, fn, arg);
         warn_of_regions(config, fn, arg);
+    } else if (kl_config_joins(config) && kl_cluster_file_exists(config->data_dir)) {
+        fn(arg, "the file cluster in data_dir is damaged or unreadable, so the node starts only if "
+                "join names a running member");
     }
     kl_introduction_free(stored);
     warn_of_files(config, path, fn, arg);

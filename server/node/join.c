@@ -106,6 +106,35 @@ static bool fits(const struct kl_config_node *self, const Kluis__Peer__Introduct
     return false;
 }
 
+/* Returns true if the text from kl_config_shared() has the line "key = value". */
+static bool has_setting(const char *shared, const char *key, const char *value)
+{
+    char line[KL_CONFIG_SHARED_LEN];
+    const size_t n = (size_t)snprintf(line, sizeof line, "\n%s = %s\n", key, value);
+
+    return strncmp(shared, line + 1, n - 1) == 0 || strstr(shared, line) != NULL;
+}
+
+/* Checks the settings that no running cluster can change. A node with a shorter day would set early
+ * purge dates, and one with another geography would make backups that the others refuse. */
+static enum kl_status check_settings(const struct kl_config *c, const char *shared,
+                                     struct question *q)
+{
+    char day_ms[24];
+    const char *key;
+
+    (void)snprintf(day_ms, sizeof day_ms, "%llu", (unsigned long long)c->day_ms);
+    key = !has_setting(shared, "geography", c->geography) ? "geography"
+          : !has_setting(shared, "day_ms", day_ms)        ? "day_ms"
+                                                          : NULL;
+    if (key != NULL) {
+        (void)snprintf(q->why, sizeof q->why,
+                       "%s in [cluster] differs from the member's; delete that key from the file",
+                       key);
+    }
+    return key == NULL ? KL_OK : KL_INVALID_ARGUMENT;
+}
+
 /* Checks a member's answer, and takes its settings. */
 static void take_answer(struct kl_config *config, struct question *q)
 {
@@ -119,6 +148,7 @@ static void take_answer(struct kl_config *config, struct question *q)
         q->status = KL_INVALID_ARGUMENT;
     } else {
         q->status = kl_config_inherit(config, "its settings", m->settings, q->why, sizeof q->why);
+        q->status = q->status == KL_OK ? check_settings(config, m->settings, q) : q->status;
         q->final = true;
     }
     kl_introduction_free(m);
@@ -170,7 +200,11 @@ static enum kl_status ask_round(const struct asker *a, struct question *q, bool 
         *again = *again || !q->final;
         if (q->reached) {
             *exit_code = KL_EXIT_CONFIG;
-            (void)snprintf(err, err_len, "cannot join through %s: %s", address, q->why);
+            (void)snprintf(err, err_len, "cannot join through %s: %s%s", address, q->why,
+                           q->status == KL_UNAUTHENTICATED
+                               ? "; check that ca_file is the cluster's CA, that this CA issued "
+                                 "cert_file, and that name in [cluster] is correct"
+                               : "");
         } else if (*exit_code == KL_EXIT_NETWORK) {
             (void)snprintf(err, err_len,
                            "cannot join through %s: %s; check that join is the peer_address of a "
@@ -261,7 +295,14 @@ enum kl_status kl_join_complete(struct kl_config *config, enum kl_exit *exit_cod
     }
     stored = kl_cluster_file_read(config->data_dir);
     if (stored == NULL) {
-        st = kl_join_ask(config, &answer, exit_code, err, err_len);
+        char why[2 * WHY_LEN] = "";
+
+        st = kl_join_ask(config, &answer, exit_code, why, sizeof why);
+        if (st != KL_OK) {
+            (void)snprintf(err, err_len,
+                           "%s/cluster is missing or damaged, so a member must be asked again: %s",
+                           config->data_dir, why);
+        }
     }
     if (stored == NULL && st == KL_OK) {
         *exit_code = KL_EXIT_DATA_DIR;

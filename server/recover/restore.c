@@ -750,7 +750,7 @@ int kl_restore_main(int argc, char **argv)
             : kl_config_self(r->config)->witness
                 ? fail(KL_EXIT_REFUSED, "this node is a witness and cannot serve vaults; run "
                                         "the restore on another node")
-            : kl_config_joins(r->config)
+            : kl_config_joins(r->config) && !r->check
                 ? fail(KL_EXIT_REFUSED, "a restore creates a new cluster, but the key join names "
                                         "an existing one; delete that key, and complete [cluster]")
                 : restore(r);

@@ -115,6 +115,9 @@ def files_only_warn(c):
     edit("n3.conf", "shards = 1", "shards = 2")
     c.processes[3].send_signal(signal.SIGHUP)
     logged(3, "run kluis region update --name west --shards 2")
+    c.processes[3].send_signal(signal.SIGHUP)  # The first reload has ended when the second is logged.
+    until("two reloads", lambda: Path("n3.log").read_text().count("configuration reloaded") == 2)
+    assert "only after a restart" not in Path("n3.log").read_text()
     c.kill(3)
     edit("n3.conf", "west", "north")
     expect(c.daemon("--check", "--config", "n3.conf"), 0, "run kluis region add --name north")
@@ -141,7 +144,15 @@ def refusals(c):
     client_port = c.joiner(4, c.endpoint(1), "west", "client.conf", 2)
     unknown = c.joiner(4, c.peer(1), "nowhere", "unknown.conf", 2)
     taken = c.joiner(1, c.peer(1), "east", "taken.conf", 2)
-    return [(c.daemon("--join", "--config", closed), EXIT_NETWORK, "the peer_address of a running member"),
+    short_day = c.joiner(4, c.peer(1), "west", "day.conf", 2)
+    edit(short_day, "[this]", "test_cluster = yes\nday_ms = 1000\n[this]")
+    c.kluisd("--make-ca", "other", "--cluster", "example")
+    c.kluisd("--issue", "other", "--name", "n4", "--cluster", "example", "--node-id", "4", "--hosts", "127.0.0.1")
+    other_ca = c.joiner(4, c.peer(1), "west", "other.conf", 2)
+    edit(other_ca, "ca/", "other/")
+    return [(c.daemon("--join", "--config", short_day), EXIT_CONFIG, "day_ms in [cluster] differs"),
+            (c.daemon("--join", "--config", other_ca), EXIT_CONFIG, "check that ca_file is the cluster's CA"),
+            (c.daemon("--join", "--config", closed), EXIT_NETWORK, "the peer_address of a running member"),
             (c.daemon("--join", "--config", client_port), EXIT_NETWORK, "the peer_address of a running member"),
             (c.daemon("--join", "--config", unknown), EXIT_CONFIG, "run kluis region add --name nowhere first"),
             (c.daemon("--join", "--config", taken), EXIT_CONFIG, "the cluster knows id 1 as node n1 of region west"),
@@ -175,7 +186,9 @@ def lose_first_node(c):
     shutil.copy("n1.conf", "alone.conf")
     edit("n1.conf", "[this]", f"[this]\njoin = {c.peer(WITNESS)}")
     c.kluisd("--join", "--config", "n1.conf")
-    Path("data-1/cluster").write_text("damaged")  # The node asks again when it starts.
+    stored = Path("data-1/cluster")  # The node asks again when it starts with a damaged file.
+    stored.write_bytes(stored.read_bytes().replace(b"europe", b"eurnpe", 1))
+    expect(c.daemon("--check", "--config", "n1.conf"), 0, "the file cluster in data_dir is damaged")
     c.start(1)
     c.kluis("cluster replace-node --node-id 1")
 
@@ -195,7 +208,7 @@ def back_up_during_moves(c):
         for _ in range(3):
             Path("backup").unlink(missing_ok=True)
             until("a backup", lambda: c.succeeds("cluster backup --file backup"))
-            lines = c.kluisd("restore", "--check", "--config", "alone.conf", "--from", "backup").splitlines()
+            lines = c.kluisd("restore", "--check", "--config", "n2.conf", "--from", "backup").splitlines()
             assert lines[-2].startswith("group 0:") and ", 3 vaults," in lines[-2], lines
     finally:
         done.set()
