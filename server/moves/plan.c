@@ -181,7 +181,7 @@ static enum kl_status choose_target(const struct facts *f, const struct kl_move_
                       from->geography, to->name, to->geography);
     }
     if (target == claim->group || (target == 0 && from == to)) {
-        return refuse(c, KL_ALREADY_EXISTS, target == 0 ? "location" : "group",
+        return refuse(c, KL_INVALID_ARGUMENT, target == 0 ? "location" : "group",
                       "the vault is already in group %u of region %s; name another region or group",
                       claim->group, from->name);
     }

@@ -117,7 +117,7 @@ def bad_requests_change_nothing(cluster):
     move = "vault move --name app"
     cluster.refuses(f"{move} --location north", NOT_FOUND, "no region north")
     cluster.refuses(f"{move} --location south", REFUSED, "cannot leave its geography europe")
-    cluster.refuses(f"{move} --location west", CONFLICT, "already in group")
+    cluster.refuses(f"{move} --location west", INVALID, "already in group")
     cluster.refuses(f"{move} --location west --group {EAST}", INVALID, "belongs to region east")
     cluster.refuses(f"{move} --group 99", NOT_FOUND, "no vault group 99")
     cluster.refuses(f"{move} --cancel", REFUSED, "is not being moved")
