@@ -120,6 +120,8 @@ static void view_counters(void *ctx, void (*fn)(void *arg, const char *name, uin
     fn(arg, "calls_failed_total", c.errors);
     fn(arg, "calls_refused_total", c.refused);
     fn(arg, "calls_active", c.active);
+    fn(arg, "calls_held_frozen_total", c.held_frozen);
+    fn(arg, "calls_held_switched_total", c.held_switched);
     fn(arg, "reads_total", c.reads);
     fn(arg, "writes_total", c.writes);
     fn(arg, "connection_bytes", net.bytes);

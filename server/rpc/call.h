@@ -210,7 +210,7 @@ struct kl_dispatch {
     atomic_size_t bytes; /* Total bytes charged to those calls, limited by bytes_max. */
     /* Number of calls that are being forwarded: all, those without a token, and large ones. */
     atomic_size_t forwarding, forwarding_anonymous, forwarding_large;
-    atomic_uint_fast64_t calls, errors, refused, reads, writes, slow;
+    atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
     const struct kl_route *routes;
     size_t routes_n;

@@ -706,6 +706,8 @@ void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *ou
     out->reads = atomic_load(&d->reads);
     out->writes = atomic_load(&d->writes);
     out->slow = atomic_load(&d->slow);
+    out->held_frozen = atomic_load(&d->held_frozen);
+    out->held_switched = atomic_load(&d->held_switched);
 }
 
 void kl_dispatch_waiting(struct kl_dispatch *d, size_t out[KL_SLOTS])

@@ -179,6 +179,8 @@ uint64_t kl_find_member(const struct kl_node_view *node, uint16_t id);
 
 struct kl_dispatch_counters {
     uint64_t calls, errors, refused, active, reads, writes, slow;
+    /* Calls that were held because their vault was frozen, or was between two groups. */
+    uint64_t held_frozen, held_switched;
 };
 void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *out);
 /* Returns the number of calls that wait for each concurrency slot. out[KL_SLOT_NONE] is the number

@@ -142,12 +142,20 @@ static bool pause_or_refuse(struct kl_work *w, enum kl_status *status)
 
 bool kl_moved_hold(struct kl_work *w, enum kl_status *status)
 {
+    enum verdict verdict;
+
     /* call.node is set only for a call that has passed all checks of kl_prepare(). */
     if ((*status != KL_UNAVAILABLE && *status != KL_VAULT_NOT_FOUND) || w->home == 0 ||
         w->call.node == NULL || w->stopped || w->answered || w->forward.to != 0) {
         return false;
     }
-    return verdict_of(w, status) != UNRELATED && pause_or_refuse(w, status);
+    verdict = verdict_of(w, status);
+    if (verdict == WAIT && strcmp(w->call.field, KL_MOVE_FIELD_FROZEN) == 0) {
+        atomic_fetch_add(&w->d->held_frozen, 1);
+    } else if (verdict == WAIT) {
+        atomic_fetch_add(&w->d->held_switched, 1);
+    }
+    return verdict != UNRELATED && pause_or_refuse(w, status);
 }
 
 bool kl_moved_resume(struct kl_work *w, enum kl_status *status)

@@ -74,6 +74,8 @@ static void expose_load(struct kl_exposition *e, const struct kl_node *node)
     kl_net_counters(node->net, &net);
     kl_expose(e, "kluis_slow_requests_total", "Calls that took slow_call or longer.",
               (double)calls.slow);
+    kl_expose(e, "kluis_requests_held_total", "Calls that waited for a vault move to switch.",
+              (double)(calls.held_frozen + calls.held_switched));
     kl_expose(e, "kluis_requests_in_flight", "Calls currently in progress.", (double)calls.active);
     kl_expose_family(
         e, "kluis_requests_queued",
