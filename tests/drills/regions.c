@@ -146,7 +146,7 @@ static bool reaches(struct drill *d, char *vault, const char *phase)
     uint8_t packed[64];
 
     request.vault = vault;
-    while (!reached && !ended && harness_now_us() < until) {
+    while (!reached && !ended && !d->broken && harness_now_us() < until) {
         Kluis__V1__MoveShowResponse *r;
         uint8_t *bytes = NULL;
         size_t len = kluis__v1__move_show_request__pack(&request, packed);
@@ -165,10 +165,55 @@ static bool reaches(struct drill *d, char *vault, const char *phase)
         kluis__v1__move_show_response__free_unpacked(r, NULL);
         kluis_bytes_free(bytes, len);
     }
-    if (!reached && !ended) {
+    if (!reached && !ended && !d->broken) {
         drill_broken(d, "the move of %s does not end", vault);
     }
     return reached;
+}
+
+/* A phase of a move. The two phases of the pause are too short for the move's record, so the drill
+ * recognises them by a counter of the calls that the source's leader holds. */
+struct phase {
+    const char *name;
+    const char *counter; /* NULL if the move's record has the phase. */
+};
+
+static uint64_t counter_of(struct drill *d, unsigned node, const char *name)
+{
+    Kluis__V1__ClusterStatusResponse *s = cluster_status(d->cluster, d->client, node);
+    uint64_t value = 0;
+
+    for (size_t i = 0; s != NULL && i < s->n_counters; i++) {
+        value = strcmp(s->counters[i]->name, name) == 0 ? s->counters[i]->value : value;
+    }
+    kluis__v1__cluster_status_response__free_unpacked(s, NULL);
+    return value;
+}
+
+/* Waits until a node's counter exceeds `before`. Returns false if it does not. */
+static bool rises(struct drill *d, unsigned node, const char *name, uint64_t before)
+{
+    const uint64_t until = harness_now_us() + WAIT_MS * 1000ULL;
+
+    while (counter_of(d, node, name) <= before) {
+        if (harness_now_us() >= until) {
+            return false;
+        }
+        harness_sleep_ms(POLL_MS);
+    }
+    return true;
+}
+
+static void start_move(struct drill *d, const char *vault, const char *to)
+{
+    char output[OUTPUT_LEN];
+
+    if (cluster_cli(
+            d->cluster,
+            (const char *[]){"vault", "move", "--name", vault, "--location", to, "--no-wait", NULL},
+            output, sizeof output) != 0) {
+        drill_broken(d, "a move was refused: %.150s", output);
+    }
 }
 
 /* The groups that take part in a move. */
@@ -176,35 +221,43 @@ enum party { METADATA, SOURCE, TARGET, PARTIES };
 
 /* Moves both vaults to the other region, and kills one group's leader in the given phase. Returns
  * false if the move passed that phase unseen, so that nobody was killed. */
-static bool move_and_kill(struct drill *d, bool eastward, const char *phase, enum party party)
+static bool move_and_kill(struct drill *d, bool eastward, const struct phase *phase,
+                          enum party party)
 {
     static const char *const names[PARTIES] = {"metadata", "source", "target"};
     const uint32_t groups[PARTIES] = {0, eastward ? DRILL_GROUP_WEST : GROUP_EAST,
                                       eastward ? GROUP_EAST : DRILL_GROUP_WEST};
     const char *to = eastward ? "east" : "west";
-    char output[OUTPUT_LEN];
-    int victim;
+    uint64_t before;
+    int source, victim;
     bool seen;
 
     /* Three different nodes lead, so that each kill hits one group's leader. */
     (void)cluster_transfer(d->cluster, d->client, 0, 1, WAIT_MS);
     (void)cluster_transfer(d->cluster, d->client, DRILL_GROUP_WEST, 0, WAIT_MS);
     (void)cluster_transfer(d->cluster, d->client, GROUP_EAST, 2, WAIT_MS);
+    source = cluster_leader(d->cluster, d->client, groups[SOURCE], WAIT_MS);
     victim = cluster_leader(d->cluster, d->client, groups[party], WAIT_MS);
-    for (int i = 0; i < 2; i++) {
-        if (cluster_cli(d->cluster,
-                        (const char *[]){"vault", "move", "--name", i == 0 ? d->garden : d->vault,
-                                         "--location", to, "--no-wait", NULL},
-                        output, sizeof output) != 0) {
-            drill_broken(d, "a move was refused: %.150s", output);
-            return false;
-        }
+    if (source < 0 || victim < 0) {
+        drill_broken(d, "a group has no leader before the move");
+        return false;
     }
-    seen = victim >= 0 && reaches(d, d->vault, phase);
+    if (phase->counter == NULL) {
+        start_move(d, d->garden, to);
+        start_move(d, d->vault, to);
+        seen = !d->broken && reaches(d, d->vault, phase->name);
+    } else {
+        before = counter_of(d, (unsigned)source, phase->counter);
+        start_move(d, d->vault, to);
+        seen = !d->broken && rises(d, (unsigned)source, phase->counter, before);
+    }
     if (seen) {
         cluster_kill(d->cluster, (unsigned)victim);
-        drill_event(d, "%s to %s: n%d, the leader of the %s group, is killed", phase, to,
-                    victim + 1, names[party]);
+        drill_event(d, "%s, moving to %s: n%d, the leader of the %s group, is killed", phase->name,
+                    to, victim + 1, names[party]);
+    }
+    if (phase->counter != NULL) { /* Its calls would have raised the counter too. */
+        start_move(d, d->garden, to);
     }
     (void)reaches(d, d->vault, "done");
     (void)reaches(d, d->garden, "done");
@@ -219,7 +272,13 @@ static bool move_and_kill(struct drill *d, bool eastward, const char *phase, enu
 
 static void vault_moved(struct drill *d)
 {
-    static const char *const phases[] = {"copying", "comparing", "switching", "cleaning"};
+    static const struct phase phases[] = {
+        {"copying", NULL},
+        {"comparing", NULL},
+        {"frozen", "calls_held_frozen_total"},
+        {"switched", "calls_held_switched_total"},
+        {"cleaning", NULL},
+    };
     unsigned moves = 0;
 
     add_ballast(d);
@@ -230,10 +289,10 @@ static void vault_moved(struct drill *d)
             bool killed = false;
 
             for (unsigned i = 0; i < ATTEMPTS && !killed && !d->broken; i++) {
-                killed = move_and_kill(d, moves++ % 2 == 0, phases[p], (enum party)party);
+                killed = move_and_kill(d, moves++ % 2 == 0, &phases[p], (enum party)party);
             }
-            if (!killed) {
-                drill_broken(d, "no move was seen in the phase %s", phases[p]);
+            if (!killed && !d->broken) {
+                drill_broken(d, "no move was seen in the phase %s", phases[p].name);
             }
         }
     }
