@@ -42,6 +42,7 @@ struct verdict {
     struct names waiting; /* regions whose vault groups have a majority but no leader */
     struct names refused; /* regions whose leader refuses writes */
     struct names closed;  /* regions whose leader is sealed */
+    struct names growing; /* regions with a new group that cannot accept writes yet */
     struct kl_buf text;
 };
 
@@ -289,6 +290,25 @@ static bool has_space(const json_t *node)
     return !is_true(node, "diskFull");
 }
 
+/* Returns true if the group is still being created, so that it holds no vaults. */
+static bool is_new(const json_t *result, json_int_t id)
+{
+    const json_t *regions = json_object_get(result, "regions");
+
+    for (size_t i = 0; i < json_array_size(regions); i++) {
+        const json_t *groups = json_object_get(json_array_get(regions, i), "groups");
+
+        for (size_t k = 0; k < json_array_size(groups); k++) {
+            const json_t *group = json_array_get(groups, k);
+
+            if (json_integer_value(json_object_get(group, "group")) == id) {
+                return strcmp(text_of(group, "state"), "creating") == 0;
+            }
+        }
+    }
+    return false;
+}
+
 /* Returns the list of `v` that describes why the group cannot accept writes, or NULL if it can. */
 static struct names *standing(struct verdict *v, const json_t *result, const json_t *group)
 {
@@ -329,7 +349,8 @@ static void find_lost(struct verdict *v, const json_t *result,
 
         for (size_t k = 0; gone && k < node->n_groups; k++) {
             if (node->groups[k] < KL_GROUPS_MAX && !answered[node->groups[k]]) {
-                add(&v->stopped, text_of(row, "region"));
+                add(is_new(result, node->groups[k]) ? &v->growing : &v->stopped,
+                    text_of(row, "region"));
             }
         }
     }
@@ -387,6 +408,7 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     } else if (vaults && v->text.len != 0) {
         put(v, "; writes go on");
     }
+    put_clause(v, "a new group is not ready in ", &v->growing, "", "");
     put_clause(v, "", &v->filling, " does not vote yet", " do not vote yet");
     put_clause(v, "", &v->denying, " refuses this token", " refuse this token");
     if (v->text.len == 0) {
@@ -416,12 +438,13 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
     }
     for (size_t i = 0; i < json_array_size(groups); i++) {
         const json_t *group = json_array_get(groups, i);
+        const json_int_t id = json_integer_value(json_object_get(group, "group"));
         struct names *to = standing(v, result, group);
 
-        if (json_integer_value(json_object_get(group, "group")) == 0) {
+        if (id == 0) {
             metadata = to;
         } else if (to != NULL) {
-            add(to, text_of(group, "home"));
+            add(is_new(result, id) ? &v->growing : to, text_of(group, "home"));
         }
         if (to == NULL && strcmp(text_of(group, "role"), "leader") == 0) {
             find_filling(v, result, group, first);

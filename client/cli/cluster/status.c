@@ -511,7 +511,6 @@ static void ask_others(struct kl_cli *cli, json_t *result,
     merge_own(json_object_get(result, "groups"), own);
     json_decref(own);
     conclude_levels(result);
-    kl_cli_put(result, "health", kl_cli_verdict(result, first, !cli->args.given[KL_OPT_NODE]));
 }
 
 /* Adds the regions, the change in progress and the moves, which only the metadata group's leader
@@ -686,6 +685,7 @@ static int show(struct kl_cli *cli)
     result = kl_cli_status_json(status);
     ask_others(cli, result, status);
     ask_topology(cli, result, status);
+    kl_cli_put(result, "health", kl_cli_verdict(result, status, !cli->args.given[KL_OPT_NODE]));
     kl_cli_status_free(status);
     if (cli->settings.output != KL_OUTPUT_TABLE || cli->args.given[KL_OPT_QUERY]) {
         return kl_cli_print(cli, result, COLUMNS(status_fields));

@@ -25,6 +25,7 @@ struct view {
     unsigned filling;  /* the node that does not vote in west yet, or 0 */
     const char *held;  /* the reason why scheduled purges wait, or NULL */
     bool one_asked;
+    bool creating; /* the group of east is still being created */
     struct {
         const char *kind, *severity, *message; /* `kind` is NULL if the node reports no problem */
         int group;                             /* the affected group; 0 means the whole node */
@@ -108,6 +109,9 @@ static void check(const struct view *view, const char *want)
             kl_cli_append(json_object_get(result, "groups"), group_json(view, g));
         }
     }
+    kl_cli_put(result, "regions",
+               json_pack("[{s:[{s:i, s:s}]}]", "groups", "group", 2, "state",
+                         view->creating ? "creating" : "active"));
     said = kl_cli_verdict(result, &first, !view->one_asked);
     CHECK_STR(json_string_value(said), want);
     json_decref(said);
@@ -132,6 +136,16 @@ TEST(verdict, nodes)
           "n2 is sealed, its log says why; writes go on");
     check(&(struct view){.filling = 2}, "n2 does not vote yet");
     check(&(struct view){.state = {[1] = "unauthenticated"}}, "n2 refuses this token");
+}
+
+/* A group that is still being created holds no vaults, so it stops no writes. */
+TEST(verdict, new_groups)
+{
+    check(&(struct view){.creating = true}, "all is well");
+    check(&(struct view){.creating = true, .no_lease = {[2] = true}},
+          "a new group is not ready in east");
+    check(&(struct view){.creating = true, .lost = {[2] = true}, .state = {[2] = DOWN}},
+          "n3 is down; writes go on; a new group is not ready in east");
 }
 
 /* Regions whose vaults cannot be written to are named first. */
