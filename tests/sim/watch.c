@@ -118,6 +118,44 @@ static struct slot *slot_of(struct sim_world *w, uint16_t group, uint64_t index)
     return &g->slots[index];
 }
 
+static struct sim_seats seats_in(const struct raft_buffer *encoded)
+{
+    struct raft_configuration conf;
+    struct sim_seats seats = {0, 0};
+    int rv;
+
+    raft_configuration_init(&conf);
+    rv = raft_configuration_decode(encoded, &conf);
+    assert(rv == 0);
+    for (unsigned i = 0; i < conf.n; i++) {
+        seats.members |= 1u << conf.servers[i].id;
+        seats.voters |= conf.servers[i].role == RAFT_VOTER ? 1u << conf.servers[i].id : 0;
+    }
+    raft_configuration_close(&conf);
+    return seats;
+}
+
+static struct sim_seats seats_of(struct sim_entry *e)
+{
+    return seats_in(&(struct raft_buffer){e->data, e->len});
+}
+
+/* Returns true if both entries are configurations of the same members, and workaround N25 has
+ * demoted the sole voter in one of them. */
+static bool differs_by_demotion(struct sim_entry *known, const struct raft_entry *e)
+{
+    struct sim_seats a;
+    struct sim_seats b;
+
+    if (known->type != RAFT_CHANGE || e->type != RAFT_CHANGE) {
+        return false;
+    }
+    a = seats_of(known);
+    b = seats_in(&e->buf);
+    return a.members == b.members && (a.voters == 0 || b.voters == 0) &&
+           __builtin_popcount(a.voters | b.voters) == 1;
+}
+
 /* Log matching: entries with the same index and term are the same entry. */
 struct sim_entry *sim_watch_entry(struct sim_world *w, uint16_t group, raft_index index,
                                   const struct raft_entry *e)
@@ -126,7 +164,7 @@ struct sim_entry *sim_watch_entry(struct sim_world *w, uint16_t group, raft_inde
     struct known *k;
 
     for (k = slot->known; k != NULL; k = k->next) {
-        if (k->entry->term != e->term) {
+        if (k->entry->term != e->term || differs_by_demotion(k->entry, e)) {
             continue;
         }
         if (k->entry->type != (unsigned)e->type || k->entry->len != e->buf.len ||
@@ -164,24 +202,6 @@ void sim_watch_truncate(struct sim_world *w, struct sim_replica *r, struct sim_e
 }
 
 /* ---- leaders, terms, commits ---- */
-
-static struct sim_seats seats_of(struct sim_entry *e)
-{
-    const struct raft_buffer encoded = {e->data, e->len};
-    struct raft_configuration conf;
-    struct sim_seats seats = {0, 0};
-    int rv;
-
-    raft_configuration_init(&conf);
-    rv = raft_configuration_decode(&encoded, &conf);
-    assert(rv == 0);
-    for (unsigned i = 0; i < conf.n; i++) {
-        seats.members |= 1u << conf.servers[i].id;
-        seats.voters |= conf.servers[i].role == RAFT_VOTER ? 1u << conf.servers[i].id : 0;
-    }
-    raft_configuration_close(&conf);
-    return seats;
-}
 
 struct sim_seats sim_watch_seats(struct sim_world *w, uint16_t group)
 {

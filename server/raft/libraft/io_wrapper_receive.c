@@ -82,6 +82,65 @@ static void deliver_split(struct kl_io_wrapper *w, struct raft_message *m)
     kl_message_free(m);
 }
 
+/*
+ * libraft workaround N25. A node that returns with an empty log receives the group's old
+ * configurations again. If its id was the only voter of one of them, libraft makes it leader
+ * without a vote as soon as it restarts or misses the real leader, and it overwrites committed
+ * entries. A real sole voter has written its configuration itself. So a node stores itself as a
+ * standby in such a configuration if another leader sends it. A later, committed configuration
+ * always follows, so the altered copy decides nothing when this node passes it on.
+ *
+ * Returns true if it changed the configuration.
+ */
+static bool demote_sole_voter(const struct kl_io_wrapper *w, struct raft_configuration *conf)
+{
+    struct raft_server *self = NULL;
+
+    for (unsigned i = 0; i < conf->n; i++) {
+        if (conf->servers[i].role == RAFT_VOTER) {
+            if (conf->servers[i].id != w->raft->id) {
+                return false;
+            }
+            self = &conf->servers[i];
+        }
+    }
+    if (self == NULL || !kl_io_wrapper_uses(w, KL_WORKAROUND_SOLO)) {
+        return false;
+    }
+    self->role = RAFT_STANDBY;
+    return true;
+}
+
+/* Applies N25 to the configurations of earlier terms. Returns false if memory runs out. */
+static bool demote_in_entries(const struct kl_io_wrapper *w, const struct raft_append_entries *a)
+{
+    bool ok = true;
+
+    for (unsigned i = 0; ok && i < a->n_entries; i++) {
+        const struct raft_entry *e = &a->entries[i];
+        struct raft_configuration conf;
+        struct raft_buffer encoded;
+
+        if (e->type != RAFT_CHANGE || e->term >= a->term) {
+            continue;
+        }
+        if (raft_configuration_decode(&e->buf, &conf) != 0) {
+            return false;
+        }
+        if (demote_sole_voter(w, &conf)) {
+            ok = raft_configuration_encode(&conf, &encoded) == 0;
+            if (ok) {
+                /* The two encodings can differ in length only by their padding. */
+                memcpy(e->buf.base, encoded.base,
+                       encoded.len < e->buf.len ? encoded.len : e->buf.len);
+                raft_free(encoded.base);
+            }
+        }
+        raft_configuration_close(&conf);
+    }
+    return ok;
+}
+
 static void receive_append(struct kl_io_wrapper *w, struct raft_message *m)
 {
     struct raft_append_entries *a = &m->append_entries;
@@ -104,6 +163,10 @@ static void receive_append(struct kl_io_wrapper *w, struct raft_message *m)
         return;
     }
     kl_io_wrapper_leave_out_stale(w, a);
+    if (!demote_in_entries(w, a)) {
+        kl_message_free(m); /* the leader sends the entries again */
+        return;
+    }
     if (w->raft->last_stored == 0) {
         /* apply nothing before the log is on disk; see log_is_short() in group.c */
         a->leader_commit = 0;
@@ -177,6 +240,7 @@ static void receive_install(struct kl_io_wrapper *w, struct raft_message *m)
     } else if (what == KL_INSTALL_DROP) {
         kl_message_free(m);
     } else {
+        (void)demote_sole_voter(w, &m->install_snapshot.conf);
         kl_io_wrapper_deliver(w, m);
     }
 }
