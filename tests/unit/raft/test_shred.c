@@ -220,15 +220,32 @@ TEST(shred, in_a_quiet_cluster)
     lab_free(lab);
 }
 
-static void move_step(struct lab *lab, Kluis__Log__MoveStep__Action action)
+static struct lab *moving_lab(void)
 {
+    struct lab *lab = shredding_lab();
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__LevelRaise raise = KLUIS__LOG__LEVEL_RAISE__INIT;
+
+    raise.level = KL_LEVEL_14;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_LEVEL_RAISE;
+    cmd.level_raise = &raise;
+    call(lab, &cmd);
+    return lab;
+}
+
+static void move_step(struct lab *lab, Kluis__Log__MoveStep__Action action,
+                      Kluis__Log__MoveBatch *batch)
+{
+    static char location[] = "there";
     Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
 
     step.action = action;
     step.vault = name;
     step.epoch = step.freeze = 1;
-    step.claim_id = (ProtobufCBinaryData){sizeof vault_id, vault_id};
+    step.location = location;
+    step.batch = batch;
+    step.claim_id = step.vault_id = (ProtobufCBinaryData){sizeof vault_id, vault_id};
     cmd.op_case = KLUIS__LOG__COMMAND__OP_MOVE_STEP;
     cmd.move_step = &step;
     call(lab, &cmd);
@@ -238,25 +255,51 @@ static void move_step(struct lab *lab, Kluis__Log__MoveStep__Action action)
  * time therefore stays before the switch until its copy is gone. */
 TEST(shred, in_the_source_of_a_move)
 {
-    struct lab *lab = shredding_lab();
-    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__LevelRaise raise = KLUIS__LOG__LEVEL_RAISE__INIT;
+    struct lab *lab = moving_lab();
     struct receipt r;
 
-    raise.level = KL_LEVEL_14;
-    cmd.op_case = KLUIS__LOG__COMMAND__OP_LEVEL_RAISE;
-    cmd.level_raise = &raise;
-    call(lab, &cmd);
     create(lab);
-    move_step(lab, KL_MOVE_ACTION(BEGIN));
-    move_step(lab, KL_MOVE_ACTION(FREEZE));
-    move_step(lab, KL_MOVE_ACTION(SWITCH));
+    move_step(lab, KL_MOVE_ACTION(BEGIN), NULL);
+    move_step(lab, KL_MOVE_ACTION(FREEZE), NULL);
+    move_step(lab, KL_MOVE_ACTION(SWITCH), NULL);
     r = (struct receipt){lab_leader(lab), applied_ms(lab, lab_leader(lab))};
     CHECK(!lab_run_until(lab, has_receipt, &r, SHRED_MS));
     CHECK(dir_holds(lab->nodes[r.node].dir));
-    move_step(lab, KL_MOVE_ACTION(CLEAN));
-    move_step(lab, KL_MOVE_ACTION(SWEEP));
+    move_step(lab, KL_MOVE_ACTION(CLEAN), NULL);
+    move_step(lab, KL_MOVE_ACTION(SWEEP), NULL);
     check_gone(lab, r.node, r.at_ms, 4 * SHRED_MS);
+    lab_free(lab);
+}
+
+/* A target's copy has the source's purges only up to its last batch that reached the end of the
+ * journal. The target's time therefore stays before that batch until the copy is gone. */
+TEST(shred, in_the_target_of_a_move)
+{
+    struct lab *lab = moving_lab();
+    Kluis__Log__MoveCursor cursor = KLUIS__LOG__MOVE_CURSOR__INIT;
+    Kluis__Log__MoveBatch batch = KLUIS__LOG__MOVE_BATCH__INIT;
+    struct receipt r = {.node = lab_leader(lab)};
+
+    batch.cursor = &cursor;
+    move_step(lab, KL_MOVE_ACTION(OPEN), NULL);
+    lab_converge(lab);
+    r.at_ms = applied_ms(lab, r.node);
+    batch.source_ms = r.at_ms + 1000;
+    lab->later_ms += 2000;
+    move_step(lab, KL_MOVE_ACTION(PUT), &batch); /* this batch leaves journal entries unread */
+    CHECK(!lab_run_until(lab, has_receipt, &r, SHRED_MS / 2));
+
+    batch.number++;
+    cursor.drained = true;
+    move_step(lab, KL_MOVE_ACTION(PUT), &batch);
+    CHECK(lab_run_until(lab, has_receipt, &r, 4 * SHRED_MS));
+    r.at_ms = batch.source_ms;
+    CHECK(!has_receipt(lab, &r));
+
+    move_step(lab, KL_MOVE_ACTION(DISCARD), NULL);
+    CHECK(!lab_run_until(lab, has_receipt, &r, SHRED_MS / 4));
+    move_step(lab, KL_MOVE_ACTION(SWEEP), NULL);
+    CHECK(lab_run_until(lab, has_receipt, &r, 4 * SHRED_MS));
     lab_free(lab);
 }
 

@@ -167,6 +167,17 @@ static enum kl_status move_step(struct lab *lab, Kluis__Log__MoveStep__Action ac
     return outcome(lab, lab_propose(lab, 1, &cmd));
 }
 
+static enum kl_status move_update(struct lab *lab, Kluis__Store__MoveUpdate__Action action)
+{
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Store__MoveUpdate update = KLUIS__STORE__MOVE_UPDATE__INIT;
+
+    update.action = action;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_MOVE_UPDATE;
+    cmd.move_update = &update;
+    return outcome(lab, lab_propose(lab, 1, &cmd));
+}
+
 /* With all disks on their reserve, only commands that free space are accepted, and a new leader
  * serves reads. */
 TEST(space, all_on_reserve)
@@ -181,6 +192,9 @@ TEST(space, all_on_reserve)
     CHECK_STATUS(move_step(lab, KLUIS__LOG__MOVE_STEP__ACTION__PUT), KL_NO_SPACE);
     CHECK_OK(move_step(lab, KLUIS__LOG__MOVE_STEP__ACTION__DISCARD));
     CHECK_OK(move_step(lab, KLUIS__LOG__MOVE_STEP__ACTION__CLEAN));
+    CHECK_STATUS(move_update(lab, KLUIS__STORE__MOVE_UPDATE__ACTION__START), KL_NO_SPACE);
+    CHECK_OK(move_update(lab, KLUIS__STORE__MOVE_UPDATE__ACTION__ADVANCE));
+    CHECK_OK(move_update(lab, KLUIS__STORE__MOVE_UPDATE__ACTION__CANCEL));
     CHECK_OK(lab_transfer(lab, 1, 0)); /* as a node that stops does */
     CHECK_NE(lab_leader(lab), 1);
     check_stays(lab, lab_leader(lab));
