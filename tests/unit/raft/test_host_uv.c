@@ -162,11 +162,25 @@ static void await_rounds(struct user *u, unsigned more)
     }
 }
 
-/* A retired host answers every call of a thread that still uses it, and its directory can be opened
- * again at once. */
+static size_t open_descriptors(void)
+{
+    DIR *d = opendir("/proc/self/fd");
+    size_t n = 0;
+
+    assert_non_null(d);
+    while (readdir(d) != NULL) {
+        n++;
+    }
+    (void)closedir(d);
+    return n;
+}
+
+/* A retired host answers every call of a thread that still uses it, keeps no file descriptor, and
+ * its directory can be opened again at once. */
 TEST(host_uv, retired_while_in_use)
 {
     struct user users[5];
+    size_t descriptors = 0;
     char group[300];
     char err[512];
 
@@ -189,6 +203,8 @@ TEST(host_uv, retired_while_in_use)
         CHECK_STATUS(kl_group_read_begin(g, &read), KL_UNAVAILABLE);
         kl_group_status(g, &s);
         CHECK(!s.ready && s.leader_id == 0 && s.last_index > 3);
+        descriptors = u == users ? open_descriptors() : descriptors;
+        CHECK_EQ(open_descriptors(), descriptors);
     }
     for (struct user *u = users; u < users + 5; u++) {
         kl_host_uv_stop(u->host);
