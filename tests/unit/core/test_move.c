@@ -555,7 +555,8 @@ TEST(move, damaged_batches)
         CHECK_OK(pair_write(&p, versions_delete("vault", "s0", 100000, 0)));
         pair_start(&p);
         pair_run_to(&p, ACTION(PUT), &step);
-        step.command.ptr[test_random(&seed) % step.command.len] ^= 1u << test_random(&seed) % 8;
+        step.command.ptr[test_random(&seed) % step.command.len] ^=
+            (uint8_t)(1u << test_random(&seed) % 8);
         (void)world_try_bytes(&p.group[1], kl_buf_bytes(&step.command));
         step_done(&step);
         pair_forget(&p);
