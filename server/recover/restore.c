@@ -327,6 +327,26 @@ static int by_id(const void *a, const void *b)
     return memcmp(((const struct claim *)a)->id, ((const struct claim *)b)->id, KL_ID_LEN);
 }
 
+/* After kluisd recover, both groups of a move can hold the vault. Points all claims of the vault at
+ * the group that served it, if that group has a copy. `found` is any one of these claims. */
+static void keep_home(struct restore *r, struct claim *found, const Kluis__Store__ClaimRecord *old)
+{
+    struct claim *first = found;
+    struct claim *end;
+    bool has_copy = false;
+
+    while (first != r->claims && by_id(first - 1, found) == 0) {
+        first--;
+    }
+    for (end = first; end != r->claims + r->claims_n && by_id(end, found) == 0; end++) {
+        has_copy = has_copy || end->group == old->group;
+    }
+    for (struct claim *c = first; c != end; c++) {
+        c->group = has_copy ? (uint16_t)old->group : c->group;
+        c->move_epoch = old->move_epoch;
+    }
+}
+
 /* Takes from a backed-up claim what the vault's own record lacks. r->claims is sorted by id. */
 static enum kl_status take_claim(struct restore *r, struct kl_bytes value)
 {
@@ -343,7 +363,7 @@ static enum kl_status take_claim(struct restore *r, struct kl_bytes value)
         found = bsearch(&wanted, r->claims, r->claims_n, sizeof wanted, by_id);
     }
     if (found != NULL) {
-        found->move_epoch = old->move_epoch;
+        keep_home(r, found, old);
     }
     kl_pb_wipe_free(&old->base, &kl_pb_allocator);
     return KL_OK;

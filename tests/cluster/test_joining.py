@@ -251,6 +251,27 @@ def restore(c):
         assert c.value(vault) == vault
 
 
+def restore_with_two_copies(c):
+    """A recovery can take a move's source back to the time before the move. Putting back the directory of a group
+    with one voter has the same effect. A restore must then continue with the copy that clients were using."""
+    c.kluis("region update --name west --shards 2")
+    c.kill(1)
+    shutil.copytree("data-1/g1", "source")
+    c.start(1)
+    until("the move", lambda: c.succeeds("vault move --name first --group 2"))
+    c.kluis("secret set --vault-name first --name s --value moved")
+    c.kill(1)
+    shutil.rmtree("data-1/g1")
+    os.rename("source", "data-1/g1")
+    c.start(1)
+    until("a backup", lambda: c.succeeds("cluster backup --file backup"))
+    c.kill(1)
+    shutil.rmtree("data-1")
+    c.kluisd("restore", "--config", "n1.conf", "--from", "backup")
+    c.start(1)
+    assert c.value("first") == "moved"
+
+
 def main():
     programs = [os.path.realpath(path) for path in sys.argv[1:]]
     with Nodes(*programs) as c:
@@ -267,6 +288,9 @@ def main():
         back_up_during_moves(c)
         recover(c)
         restore(c)
+    with Nodes(*programs) as c:
+        start_alone(c)
+        restore_with_two_copies(c)
 
 
 main()
