@@ -468,8 +468,7 @@ static enum kl_status plan_known(struct kl_call *call, const Kluis__Store__Claim
     if (st != KL_OK) {
         return st;
     }
-    return ours && s->pending ? plan_place(s, false, placed, plan)
-                              : ask_home(req->name, s, plan);
+    return ours && s->pending ? plan_place(s, false, placed, plan) : ask_home(req->name, s, plan);
 }
 
 /* Plans a new claim for an unclaimed name. If this request has claimed the name before, its vault
