@@ -52,6 +52,9 @@ void kl_join_tick(struct kl_node *node);
 /* Returns true if the cluster is known to store its topology, even if this node's replica does not
  * have it yet. Thread-safe. */
 bool kl_join_is_adopted(const struct kl_join *join);
+/* Returns true if this node has no metadata leader, and a member has said that it was removed.
+ * Thread-safe. */
+bool kl_join_was_told_removed(const struct kl_join *join);
 /* Answers a node that asks for an introduction. A callback of struct kl_peers_options. */
 enum kl_status kl_join_introduce(void *ctx, uint64_t node_id, struct kl_buf *out, char *why,
                                  size_t why_len);

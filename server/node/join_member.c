@@ -33,6 +33,8 @@ struct kl_join {
     atomic_bool asking;
     struct kl_buf answer;
     uint64_t answered_by;
+    bool answer_removed; /* The answer was that this node has been removed. */
+    atomic_bool told_removed;
 };
 
 /* ---- warnings about the configuration ---- */
@@ -155,6 +157,11 @@ void kl_join_free(struct kl_join *j)
 bool kl_join_is_adopted(const struct kl_join *j)
 {
     return atomic_load(&j->adopted);
+}
+
+bool kl_join_was_told_removed(const struct kl_join *j)
+{
+    return atomic_load(&j->told_removed);
 }
 
 /* ---- describing the cluster ---- */
@@ -299,6 +306,9 @@ static void on_answer(void *arg, const struct kl_introduction_answer *answer)
     if (answer->status == KL_OK &&
         kl_buf_put(&j->answer, answer->body.ptr, answer->body.len) == KL_OK) {
         j->answered_by = answer->node;
+    } else if (answer->status == KL_NOT_FOUND && answer->refused) {
+        j->answered_by = answer->node;
+        j->answer_removed = true;
     }
     atomic_store(&j->asking, false);
 }
@@ -317,13 +327,29 @@ static void learn_answer(struct kl_node *node, struct kl_join *j)
     kl_buf_clear(&j->answer);
 }
 
-/* Returns the next address to ask, or NULL. The known nodes are asked only after an unknown node has
- * tried to connect, because earlier releases log each request as a rejected connection. */
+/* A node can leave the metadata group before it has applied its own removal. If it then kept leading
+ * another group, the members that already refuse it would have no leader. */
+static void learn_removal(struct kl_node *node, struct kl_join *j)
+{
+    j->answer_removed = false;
+    if (kl_node_position(node, j->answered_by) >= 0 && !is_removed(node, j->answered_by) &&
+        !atomic_exchange(&j->told_removed, true)) {
+        kl_log(KL_LOG_WARN, "node",
+               "another node reports that this node was removed from the cluster; giving up "
+               "leadership by=%llu",
+               (unsigned long long)j->answered_by);
+    }
+}
+
+/* Returns the next address to ask, or NULL. Earlier releases log each request as a rejected
+ * connection. Until the topology is stored, the known nodes are therefore asked only after an
+ * unknown node has tried to connect. */
 static const char *next_address(struct kl_node *node, struct kl_join *j)
 {
     const struct kl_config *c = &node->config;
     const uint64_t unknown = atomic_load(&node->unauthenticated);
-    const bool known_too = unknown != 0 && kl_node_position(node, unknown) < 0;
+    const bool known_too =
+        kl_join_is_adopted(j) || (unknown != 0 && kl_node_position(node, unknown) < 0);
     const size_t n = KL_CONFIG_JOIN_MAX + (known_too ? node->view.nodes_n : 0);
 
     for (size_t tried = 0; tried < n; tried++) {
@@ -344,9 +370,12 @@ static const char *next_address(struct kl_node *node, struct kl_join *j)
 static void ask(struct kl_node *node, struct kl_join *j)
 {
     struct kl_host_uv *host = kl_node_host(node, 0);
-    const char *address =
-        host == NULL || kl_group_leader(kl_host_uv_group(host)) != 0 ? NULL : next_address(node, j);
+    const bool led = host != NULL && kl_group_leader(kl_host_uv_group(host)) != 0;
+    const char *address = host == NULL || led ? NULL : next_address(node, j);
 
+    if (led) { /* The node's own replica now tells whether it was removed. */
+        atomic_store(&j->told_removed, false);
+    }
     if (address == NULL) {
         return;
     }
@@ -372,6 +401,9 @@ void kl_join_tick(struct kl_node *node)
     }
     if (j->answer.len != 0) {
         learn_answer(node, j);
+    }
+    if (j->answer_removed) {
+        learn_removal(node, j);
     }
     if (round % ASK_ROUNDS == ASK_ROUNDS / 2) {
         ask(node, j);

@@ -82,9 +82,10 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
     const struct kl_topology *t = kl_node_topology(node);
     int i = kl_node_position(node, node_id);
 
-    if (node_id == node->view.node_id ? kl_node_cannot_serve(node)
-                                      : i >= 0 && atomic_load(&node->sealed_until_us[i]) >
-                                                      kl_real_clock.mono_us(kl_real_clock.ctx)) {
+    if (node_id == node->view.node_id
+            ? kl_node_cannot_serve(node) || kl_join_was_told_removed(node->join)
+            : i >= 0 && atomic_load(&node->sealed_until_us[i]) >
+                            kl_real_clock.mono_us(kl_real_clock.ctx)) {
         /* A node that cannot serve calls ranks like a drained node, so that it does not become
          * leader. */
         return KL_DISTANCE_DRAINED;

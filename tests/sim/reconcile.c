@@ -137,6 +137,8 @@ static void keep_nodes(struct sim_node *n)
         (work->known >> other->id & 1) != 0 && other != n &&
         sim_net_linked(n->w, n->id, other->id) && other->up) {
         work->known |= n->w->regions->noted[other->id];
+        /* The other node answers a removed node with a refusal that says so. */
+        work->removed |= other->work == NULL ? 0 : other->work->removed & 1u << n->id;
     }
 }
 

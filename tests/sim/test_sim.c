@@ -244,6 +244,16 @@ TEST(sim, regions_change_and_vaults_move)
     CHECK(out.trace == again.trace);
 }
 
+/* In this seed, a node leaves the metadata group before it learns of its removal, and then wins the
+ * election of a vault group with the witness's vote. */
+TEST(sim, a_removed_node_gives_up_leadership)
+{
+    struct sim_outcome out;
+
+    sim_run_seed(2563, &(struct sim_options){.topology = true}, &out);
+    CHECK_STR(out.failed ? out.text : "", "");
+}
+
 static bool finds_with_topology(uint64_t from, enum sim_sabotage sabotage, const char *words)
 {
     return found_from(from, &(struct sim_options){.topology = true, .sabotage = sabotage}, words);
