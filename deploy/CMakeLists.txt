@@ -18,16 +18,16 @@ foreach(page README.md client/README.md client/access-control.md client/admin-co
              client/azure-clients.md client/certificates.md client/cli.md client/commands.md client/compatibility.md
              client/concepts.md client/deployments.md client/development-node.md client/errors.md client/events.md
              client/firewall.md client/forwarding.md client/groups.md client/json-input.md client/keys.md
-             client/library.md client/limits.md client/portal/README.md client/resources.md client/rest-api.md
-             client/roles.md client/secrets.md client/single-sign-on.md client/trusted-issuers.md client/vaults.md
-             deploy/README.md deploy/audit.md deploy/backup-restore.md deploy/cluster-setup.md deploy/configuration.md
-             deploy/hsm.md deploy/https.md deploy/installing.md deploy/kubernetes-pods.md deploy/kubernetes.md
-             deploy/load-balancers.md deploy/maintenance.md deploy/monitoring.md deploy/new-cluster.md
-             deploy/changing-regions.md
-             deploy/production-checklist.md deploy/purging.md deploy/recovery.md deploy/regions.md deploy/seal.md
-             deploy/sizing.md deploy/tls.md deploy/troubleshooting.md deploy/upgrading.md server/README.md
-             server/architecture.md server/contributing.md server/formats.md server/guarantees.md server/guards.md
-             server/libraries.md server/security.md tests/README.md tests/benchmarks.md tests/drills.md)
+             client/library.md client/limits.md client/moving-vaults.md client/portal/README.md client/resources.md
+             client/rest-api.md client/roles.md client/secrets.md client/single-sign-on.md client/trusted-issuers.md
+             client/vaults.md deploy/README.md deploy/audit.md deploy/backup-restore.md deploy/changing-regions.md
+             deploy/cluster-setup.md deploy/configuration.md deploy/hsm.md deploy/https.md deploy/installing.md
+             deploy/kubernetes-pods.md deploy/kubernetes.md deploy/load-balancers.md deploy/maintenance.md
+             deploy/monitoring.md deploy/new-cluster.md deploy/production-checklist.md deploy/purging.md
+             deploy/recovery.md deploy/regions.md deploy/seal.md deploy/sizing.md deploy/tls.md
+             deploy/troubleshooting.md deploy/upgrading.md server/README.md server/architecture.md
+             server/contributing.md server/formats.md server/guarantees.md server/guards.md server/libraries.md
+             server/moves.md server/security.md tests/README.md tests/benchmarks.md tests/drills.md)
   cmake_path(GET page PARENT_PATH folder)
   install(FILES ${PROJECT_SOURCE_DIR}/${page} DESTINATION ${CMAKE_INSTALL_DOCDIR}/${folder})
 endforeach()
