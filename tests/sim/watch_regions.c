@@ -103,13 +103,27 @@ static bool accepts_writes(struct sim_world *w, const struct kl_view *view,
     return yes;
 }
 
+/* Returns true if the group has no vault of this name, or one that was created after the move began.
+ * A move's epoch is the time of its start. */
+static bool name_was_reused(const struct kl_view *view, const Kluis__Log__MoveState *move)
+{
+    Kluis__Store__VaultRecord *vault = NULL;
+    const bool reused = kl_core_vault(view, move->vault, KL_WANT_ANY, &vault) != KL_OK ||
+                        vault->created_ms > move->epoch;
+
+    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
+    return reused;
+}
+
 static void check_failure(struct sim_replica *r, const struct kl_view *view, const char *vault)
 {
     Kluis__Log__MoveState *state = NULL;
 
-    /* The only good reason is that the vault was purged during the move. */
+    /* The only good reason is that the vault was purged during the move. A late step of that move
+     * may then find a new vault of the same name in the target. */
     if (kl_move_state(view, vault, &state) == KL_OK && state->failure[0] != '\0' &&
-        strcmp(state->failure, KL_MOVE_FAILED_MISSING) != 0) {
+        strcmp(state->failure, KL_MOVE_FAILED_MISSING) != 0 &&
+        !(strcmp(state->failure, KL_MOVE_FAILED_NAME) == 0 && name_was_reused(view, state))) {
         sim_fail(r->node->w, "g%u fails the move of %s: %s", r->group_id, vault, state->failure);
     }
     kl_pb_wipe_free((ProtobufCMessage *)state, &kl_pb_allocator);
