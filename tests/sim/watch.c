@@ -329,10 +329,12 @@ void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index)
 
     watch_commit(w, r, raft->commit_index, raft->current_term);
     check_pending_acks(w, g);
+    /* A paused leader may acknowledge an entry after the others have shredded the retired group. */
     for (unsigned i = 0; e != NULL && i < raft->configuration.n; i++) {
         if (raft->configuration.servers[i].role == RAFT_VOTER) {
             voters++;
-            have += on_disk(w, raft->configuration.servers[i].id, at, e);
+            have += sim_group_is_retired(w, r->group_id) ||
+                    on_disk(w, raft->configuration.servers[i].id, at, e);
         }
     }
     /* An entry may have been committed before the last change of members. It must then be on

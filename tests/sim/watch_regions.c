@@ -346,6 +346,11 @@ static unsigned wanted_voters(struct sim_world *w, uint16_t group)
     return wanted;
 }
 
+bool sim_group_is_retired(const struct sim_world *w, uint16_t group)
+{
+    return w->regions != NULL && group != 0 && kl_topology_is_retired(&w->regions->topology, group);
+}
+
 bool sim_regions_settled(struct sim_world *w)
 {
     struct sim_regions *s = w->regions;
