@@ -10,7 +10,7 @@ from pathlib import Path
 
 from three_nodes import Cluster, until
 
-CONFLICT, NEEDS_APPROVAL = 4, 9
+CONFLICT, INVALID, NEEDS_APPROVAL = 4, 7, 9
 SHARDS = (1, 17)  # The ids that the configuration gives to the two groups of west.
 
 
@@ -38,8 +38,8 @@ rights = *, secrets/purge
     def move(self, options=""):
         """Moves the vault to the shard that it is not in."""
         code = self.exit_code(f"vault move --name app --group {SHARDS[0]} {options}")
-        assert code in (0, CONFLICT), code
-        if code == CONFLICT:
+        assert code in (0, INVALID), code
+        if code == INVALID:
             self.kluis(f"vault move --name app --group {SHARDS[1]} {options}")
 
 
