@@ -235,7 +235,8 @@ enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code
 
 void kl_node_close_groups(struct kl_node *node)
 {
-    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
+    /* The metadata group closes last, because the other groups' threads read its state. */
+    for (size_t i = KL_GROUPS_MAX; i-- > 0;) {
         struct kl_host_uv *host = atomic_exchange(&node->hosts[i], NULL);
 
         if (host != NULL) {
