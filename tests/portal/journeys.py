@@ -342,8 +342,10 @@ class Journeys:
         moved = f"moved-{b.width}"
         kluis(f"vault create --name {moved} --location east")
         kluis(f"vault move --name {moved} --location west")
-        refresh_until(b, "writes paused for")
-        assert any(row[:2] == [moved, "Done"] and row[3] == "west (group 1)" for row in b.rows())
+        # The page may already show the move that this journey made at another width.
+        until("the finished move", lambda: any(row[:2] == [moved, "Done"] and row[3] == "west (group 1)"
+                                               for row in b.rows()) or b.click("Refresh"), 0.2)
+        b.sees("writes paused for")
         assert "north" not in b.text()
         b.look("cluster-moves")
         b.click("Vaults", moved, "Overview")
