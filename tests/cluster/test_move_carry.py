@@ -29,7 +29,7 @@ rights = *, secrets/purge
         os.mkdir("backups", 0o700)
         Path("approver.sha256").write_text(self.kluisd("--make-token", "approver"))
         super().create()
-        until("the regions to be stored", lambda: self.succeeds("vault list-moves") and self.succeeds("region list"))
+        until("the regions to be stored", lambda: self.succeeds("region add --name spare --dry-run"))
 
     def exit_code(self, command, **env):
         return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,

@@ -53,7 +53,7 @@ rights = vaults/get, vaults/update, vaults/create, secrets/, cluster/
         Path("pin").touch(0o600)
         Path("pin").write_text("1234\n")
         super().create()
-        until("the regions to be stored", lambda: self.succeeds("vault list-moves") and self.succeeds("region list"))
+        until("the regions to be stored", lambda: self.succeeds("region add --name spare --dry-run"))
 
     def start(self, n):
         os.environ["SOFTHSM2_CONF"] = os.path.abspath(f"hsm-{n}.conf")

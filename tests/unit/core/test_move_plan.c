@@ -113,6 +113,19 @@ static uint32_t group_of(struct world *w, unsigned n)
     return group;
 }
 
+TEST(moves, a_move_right_after_the_upgrade_may_be_retried)
+{
+    static struct kl_move_command c;
+    struct world w;
+
+    world_init(&w);
+    world_group(&w);
+    CHECK_STATUS(plan(&w, 1, "east", &c), KL_QUORUM);
+    CHECK_OK(world_apply(&w, level_raise(14)));
+    CHECK_STATUS(plan(&w, 1, "east", &c), KL_UNAVAILABLE);
+    world_done(&w);
+}
+
 /* A switch wins against a cancellation that the source has not seen, and late commands of a deposed
  * leader change nothing. */
 TEST(moves, phases_only_advance)
