@@ -97,7 +97,7 @@ static void region_grown(struct drill *d)
 
 static void region_replaced(struct drill *d)
 {
-    drill_fault(d, "west is lost for good");
+    drill_fault(d, "west is permanently lost");
     drill_power_off(d, SITE_WEST);
     drill_wait_writes(d, EAST, "in east");
     command(d, (const char *[]){"region", "evacuate", "--name", "west", NULL});
@@ -302,7 +302,7 @@ static void vault_moved(struct drill *d)
 static const struct drill_kind drills[] = {
     {"region-grown", "One region grows into two and a witness, and is then lost.", region_grown,
      FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
-    {"region-replaced", "The home region is lost for good, and a new region replaces it.",
+    {"region-replaced", "The home region is permanently lost, and a new region replaces it.",
      region_replaced, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
     {"vault-moved", "Vaults move while each group's leader is killed in each phase.", vault_moved,
      MOVE_FAILOVER_MS, MOVE_FAILOVER_MS, SOME_CALLS, 0, false, 0, false},

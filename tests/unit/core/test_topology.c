@@ -390,7 +390,7 @@ TEST(topology, a_group_is_bootstrapped_once)
     world_done(&s.w);
 }
 
-/* The bootstrap node survives, but the group's second voter is lost for good. */
+/* The bootstrap node survives, but the group's second voter is permanently lost. */
 TEST(topology, a_new_group_that_loses_its_majority_is_replaced)
 {
     begin();
