@@ -68,19 +68,6 @@ void kl_config_topology(const struct kl_config *c, struct kl_topology *out)
     }
 }
 
-size_t kl_topology_groups(const struct kl_config *c, uint16_t groups[KL_GROUPS_MAX])
-{
-    size_t n = 0;
-
-    groups[n++] = 0;
-    for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
-        if (kl_topology_home(c, id) != NULL) {
-            groups[n++] = id;
-        }
-    }
-    return n;
-}
-
 bool kl_topology_votes(const struct kl_config *c, uint16_t group, const char *region, bool witness)
 {
     const struct kl_config_region *home = kl_topology_home(c, group);

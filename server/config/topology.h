@@ -16,9 +16,6 @@
 /* Builds the topology that the configuration describes. Its revision is 0. */
 void kl_config_topology(const struct kl_config *config, struct kl_topology *out);
 
-/* Writes the ids of all groups in ascending order, metadata group first, and returns their
- * number. */
-size_t kl_topology_groups(const struct kl_config *config, uint16_t groups[KL_GROUPS_MAX]);
 /* Returns a group's home region, borrowed from config, or NULL if the group does not exist. */
 const struct kl_config_region *kl_topology_home(const struct kl_config *config, uint16_t group);
 /* Returns true if a node with this region and role votes in the group. */

@@ -23,6 +23,14 @@
 
 static const uint8_t vault[KL_ID_LEN] = {0x12, 0x35};
 
+static size_t groups_of(const struct kl_config *c, uint16_t groups[KL_GROUPS_MAX])
+{
+    static struct kl_topology t;
+
+    kl_config_topology(c, &t);
+    return kl_topology_all_groups(&t, groups);
+}
+
 static const struct kl_config *parse(const char *text)
 {
     static struct kl_config out;
@@ -97,7 +105,7 @@ TEST(topology, pair_and_witness)
     const char *locations[KL_REGIONS_MAX];
     uint16_t groups[KL_GROUPS_MAX];
 
-    CHECK_EQ(kl_topology_groups(c, groups), 3);
+    CHECK_EQ(groups_of(c, groups), 3);
     CHECK(groups[0] == 0 && groups[1] == 1 && groups[2] == 2);
     CHECK_EQ(kl_topology_open_regions(value(c), locations), 2);
     CHECK_STR(locations[0], "west");
@@ -128,7 +136,7 @@ TEST(topology, lone_region)
     struct lines l = warnings(c);
     uint16_t groups[KL_GROUPS_MAX];
 
-    CHECK_EQ(kl_topology_groups(c, groups), 4);
+    CHECK_EQ(groups_of(c, groups), 4);
     CHECK_EQ(groups[3], 4); /* hill, the third region, has no vaults */
     CHECK_EQ(value(c)->next_group, 5);
     CHECK(!kl_topology_votes(c, 1, "isle", false) && !kl_topology_votes(c, 4, "west", false));
@@ -147,7 +155,7 @@ TEST(topology, shards)
     unsigned hits[3] = {0};
     uint16_t groups[KL_GROUPS_MAX];
 
-    CHECK_EQ(kl_topology_groups(c, groups), 5);
+    CHECK_EQ(groups_of(c, groups), 5);
     CHECK(groups[1] == 1 && groups[2] == 2 && groups[3] == 17 && groups[4] == 33);
     CHECK_STR(kl_topology_home(c, 33)->name, "west");
     for (unsigned i = 0; i < 300; i++) {
