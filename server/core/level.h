@@ -33,6 +33,7 @@
  *          vaults; the order and the storage permissions of access policies
  *      13  the firewall of vaults; groups of principals; trusted issuers with a URL; single sign-on
  *      14  the stored topology (proto/topology.proto); moves of vaults between groups
+ *      15  conditional writes of secrets; webhooks; certificate authorities and revocation
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also
@@ -75,7 +76,8 @@ enum kl_level {
     KL_LEVEL_12 = 12,
     KL_LEVEL_13 = 13,
     KL_LEVEL_14 = 14,
-    KL_LEVEL_NEWEST = KL_LEVEL_14, /* the newest level that this release supports */
+    KL_LEVEL_15 = 15,
+    KL_LEVEL_NEWEST = KL_LEVEL_15, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX
 
