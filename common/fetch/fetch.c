@@ -80,12 +80,18 @@ static void init_library(void)
                                block_strdup, block_calloc);
 }
 
+static void need_library(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+    (void)pthread_once(&once, init_library);
+}
+
 /* ---- URLs and forms ---- */
 
 /* Rejects the characters on which the URL parsers of libcurl and of browsers disagree. */
-static bool is_plain_url(const char *url)
+static bool is_plain_url(const char *url, const char *scheme)
 {
-    static const char scheme[] = "https://";
     const size_t n = strnlen(url, KL_URL_MAX + 1);
 
     for (size_t i = 0; i < n; i++) {
@@ -101,19 +107,18 @@ static bool is_plain_url(const char *url)
     return strcspn(url, "/?") != 0 && strcspn(url, "@%") >= strcspn(url, "/?");
 }
 
-enum kl_status kl_url_origin(const char *url, char out[KL_ORIGIN_LEN])
+static enum kl_status origin_of(const char *url, const char *scheme, char out[KL_ORIGIN_LEN])
 {
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
     char *host = NULL;
     char *port = NULL;
     CURLU *parsed;
     CURLUcode code;
     bool valid;
 
-    if (!is_plain_url(url)) {
+    if (!is_plain_url(url, scheme)) {
         return KL_INVALID_ARGUMENT;
     }
-    (void)pthread_once(&once, init_library);
+    need_library();
     parsed = curl_url();
     code = parsed == NULL ? CURLUE_OUT_OF_MEMORY : curl_url_set(parsed, CURLUPART_URL, url, 0);
     code = code == CURLUE_OK ? curl_url_get(parsed, CURLUPART_HOST, &host, 0) : code;
@@ -141,6 +146,23 @@ static bool is_loopback(const char *origin)
            (inet_pton(AF_INET, host, &v4) == 1 && ntohl(v4.s_addr) >> 24 == 127);
 }
 
+enum kl_status kl_url_origin(const char *url, char out[KL_ORIGIN_LEN])
+{
+    return origin_of(url, "https://", out);
+}
+
+enum kl_status kl_url_parse(const char *url, struct kl_url *out)
+{
+    struct kl_url parsed = {.plain = strncmp(url, "http://", strlen("http://")) == 0};
+    const enum kl_status st = origin_of(url, parsed.plain ? "http://" : "https://", parsed.origin);
+
+    if (st == KL_OK) {
+        parsed.loopback = is_loopback(parsed.origin);
+        *out = parsed;
+    }
+    return st;
+}
+
 enum kl_status kl_form_encode(struct kl_buf *to, const char *text)
 {
     enum kl_status st = KL_OK;
@@ -164,6 +186,35 @@ enum kl_status kl_form_add(struct kl_buf *form, const char *name, const char *va
 
 /* ---- requests ---- */
 
+/* libcurl keeps its cache of connections in the multi handle. */
+struct kl_fetch_session {
+    CURLM *multi;
+};
+
+struct kl_fetch_session *kl_fetch_session_new(void)
+{
+    struct kl_fetch_session *session = kl_calloc(1, sizeof *session);
+
+    need_library();
+    if (session == NULL) {
+        return NULL;
+    }
+    session->multi = curl_multi_init();
+    if (session->multi == NULL) {
+        kl_free(session);
+        return NULL;
+    }
+    return session;
+}
+
+void kl_fetch_session_free(struct kl_fetch_session *session)
+{
+    if (session != NULL) {
+        (void)curl_multi_cleanup(session->multi);
+        kl_free(session);
+    }
+}
+
 struct transfer {
     const struct kl_fetch *request;
     CURL *easy;
@@ -178,7 +229,7 @@ static size_t on_data(char *data, size_t size, size_t count, void *arg)
 {
     struct transfer *t = arg;
 
-    t->body_status = kl_buf_put(t->body, data, size * count);
+    t->body_status = t->request->discard_body ? KL_OK : kl_buf_put(t->body, data, size * count);
     return t->body_status == KL_OK ? size * count : 0;
 }
 
@@ -211,9 +262,50 @@ static CURLcode set_tls(CURL *easy, const char *ca)
     return code;
 }
 
+/* Returns false if a header could add a second header or end the request's head. */
+static bool has_valid_headers(const struct kl_fetch *r)
+{
+    for (const char *const *h = r->headers; h != NULL && *h != NULL; h++) {
+        for (const char *c = *h; *c != '\0'; c++) {
+            if (*c < ' ' || *c > '~') {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+static bool add_header(struct transfer *t, const char *line)
+{
+    struct curl_slist *list = curl_slist_append(t->headers, line);
+
+    t->headers = list == NULL ? t->headers : list;
+    return list != NULL;
+}
+
+static bool add_headers(struct transfer *t)
+{
+    const struct kl_fetch *r = t->request;
+    char type[128];
+    /* The empty Expect header keeps libcurl from waiting before it sends a large body. */
+    bool added = add_header(t, "Accept: application/json, */*") && add_header(t, "Expect:");
+
+    if (added && r->content_type != NULL) {
+        (void)snprintf(type, sizeof type, "Content-Type: %s", r->content_type);
+        added = add_header(t, type);
+    }
+    for (const char *const *h = r->headers; added && h != NULL && *h != NULL; h++) {
+        added = add_header(t, *h);
+    }
+    return added;
+}
+
 static CURLcode set_options(struct transfer *t, bool direct)
 {
     const struct kl_fetch *r = t->request;
+    const bool post = r->content_type != NULL || r->form.len != 0;
+    const struct kl_bytes content = r->content_type != NULL ? r->content : r->form;
+    const void *data = content.len == 0 ? (const void *)"" : content.ptr;
     const struct {
         CURLoption option;
         long value;
@@ -224,7 +316,7 @@ static CURLcode set_options(struct transfer *t, bool direct)
         {CURLOPT_HTTP_VERSION, CURL_HTTP_VERSION_1_1},
         /* Without this, libcurl waits for a hanging DNS lookup even after the deadline. */
         {CURLOPT_QUICK_EXIT, 1},
-        {CURLOPT_POSTFIELDSIZE, r->form.len == 0 ? -1 : (long)r->form.len},
+        {CURLOPT_POSTFIELDSIZE, post ? (long)content.len : -1},
     };
     const struct {
         CURLoption option;
@@ -232,14 +324,14 @@ static CURLcode set_options(struct transfer *t, bool direct)
     } pointers[] = {
         {CURLOPT_ERRORBUFFER, t->error},
         {CURLOPT_URL, r->url},
-        {CURLOPT_PROTOCOLS_STR, "https"},
+        {CURLOPT_PROTOCOLS_STR, r->allow_http ? "http,https" : "https"},
         {CURLOPT_PROXY, direct ? "" : NULL},
         {CURLOPT_USERAGENT, "kluis"},
         {CURLOPT_HTTPHEADER, t->headers},
         {CURLOPT_USERNAME, r->user},
         {CURLOPT_PASSWORD, r->password},
         {CURLOPT_WRITEDATA, t},
-        {CURLOPT_POSTFIELDS, r->form.len == 0 ? NULL : r->form.ptr},
+        {CURLOPT_POSTFIELDS, post ? data : NULL},
     };
     CURLcode code = curl_easy_setopt(t->easy, CURLOPT_WRITEFUNCTION, on_data);
 
@@ -258,12 +350,13 @@ static CURLcode set_options(struct transfer *t, bool direct)
 static CURLcode perform(const struct transfer *t)
 {
     const atomic_bool *stop = t->request->stop;
-    CURLM *multi = curl_multi_init();
+    CURLM *own = t->request->session == NULL ? curl_multi_init() : NULL;
+    CURLM *multi = t->request->session == NULL ? own : t->request->session->multi;
     CURLcode code = CURLE_OUT_OF_MEMORY;
     int running = 1;
 
     if (multi == NULL || curl_multi_add_handle(multi, t->easy) != CURLM_OK) {
-        (void)curl_multi_cleanup(multi);
+        (void)curl_multi_cleanup(own);
         return code;
     }
     while (curl_multi_perform(multi, &running) == CURLM_OK) {
@@ -282,7 +375,7 @@ static CURLcode perform(const struct transfer *t)
         }
     }
     (void)curl_multi_remove_handle(multi, t->easy);
-    (void)curl_multi_cleanup(multi);
+    (void)curl_multi_cleanup(own);
     return code;
 }
 
@@ -325,23 +418,29 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
                         char *why, size_t why_len)
 {
     struct transfer t = {.request = request, .body = body};
-    char origin[KL_ORIGIN_LEN];
+    struct kl_url url = {0};
     CURLcode code = CURLE_OUT_OF_MEMORY;
     long status = 0;
-    enum kl_status st = kl_url_origin(request->url, origin);
+    curl_off_t retry_after = 0;
+    enum kl_status st = kl_url_parse(request->url, &url);
 
     assert(request->timeout_ms != 0 && body->len == 0);
-    if (st == KL_INVALID_ARGUMENT) {
-        (void)snprintf(why, why_len, "the address is not an https:// URL of at most %d bytes",
-                       KL_URL_MAX);
-        return st;
+    assert(request->content_type == NULL || request->form.len == 0);
+    if (st == KL_INVALID_ARGUMENT || (url.plain && !request->allow_http)) {
+        (void)snprintf(why, why_len, "the address is not an %s URL of at most %d bytes",
+                       request->allow_http ? "http:// or https://" : "https://", KL_URL_MAX);
+        return KL_INVALID_ARGUMENT;
+    }
+    if (!has_valid_headers(request)) {
+        (void)snprintf(why, why_len, "a request header is not printable ASCII");
+        return KL_INVALID_ARGUMENT;
     }
     t.easy = st == KL_OK ? curl_easy_init() : NULL;
-    t.headers = t.easy == NULL ? NULL : curl_slist_append(NULL, "Accept: application/json, */*");
-    if (t.headers != NULL) {
-        code = set_options(&t, is_loopback(origin));
+    if (t.easy != NULL && add_headers(&t)) {
+        code = set_options(&t, url.loopback || url.plain);
         code = code == CURLE_OK ? perform(&t) : code;
         (void)curl_easy_getinfo(t.easy, CURLINFO_RESPONSE_CODE, &status);
+        (void)curl_easy_getinfo(t.easy, CURLINFO_RETRY_AFTER, &retry_after);
     }
     st = code == CURLE_OK ? KL_OK : explain(&t, code, why, why_len);
     if (status / 100 == 3) {
@@ -357,5 +456,10 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
         return st;
     }
     *http_status = (unsigned)status;
+    if (request->retry_after_s != NULL) {
+        /* A date in the past gives a negative number. */
+        retry_after = retry_after < 0 ? 0 : retry_after;
+        *request->retry_after_s = retry_after > INT32_MAX ? INT32_MAX : (unsigned)retry_after;
+    }
     return KL_OK;
 }

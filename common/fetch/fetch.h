@@ -2,7 +2,8 @@
  * Makes outgoing HTTPS requests with libcurl. The server's certificate and name are always
  * verified, redirects are never followed, and every request has a deadline and a size limit.
  * Requests use the proxy in the environment variable https_proxy, except for loopback addresses and
- * the hosts in no_proxy. The proxy only relays the TLS connection. All functions are thread-safe.
+ * the hosts in no_proxy. The proxy only relays the TLS connection. A request must opt in to plain
+ * HTTP, which never uses a proxy. All functions are thread-safe.
  */
 #ifndef KL_FETCH_H
 #define KL_FETCH_H
@@ -14,6 +15,9 @@
 #define KL_URL_MAX    1024 /* Maximum bytes of a URL. */
 #define KL_ORIGIN_LEN 272  /* Buffer size for the result of kl_url_origin(). */
 
+/* Keeps connections open between requests. Only one thread at a time may use a session. */
+struct kl_fetch_session;
+
 struct kl_fetch {
     const char *url;
     /* The CA certificates in PEM that replace those of the system. NULL or "" keeps the system's. */
@@ -23,13 +27,28 @@ struct kl_fetch {
     const char *user, *password;
     unsigned timeout_ms;     /* The limit for the whole request, including DNS. It must not be 0. */
     const atomic_bool *stop; /* Setting this flag ends the request within 100 ms. May be NULL. */
+    /* Further request headers as "Name: value" in printable ASCII, ended by NULL. May be NULL. */
+    const char *const *headers;
+    /* If this is not NULL, the request is a POST of `content` with this type, and has no `form`. */
+    const char *content_type;
+    struct kl_bytes content;
+    bool allow_http;                  /* Also accepts an http:// URL, to any host. */
+    bool discard_body;                /* Reads a response of any size, and leaves `body` empty. */
+    struct kl_fetch_session *session; /* NULL uses a new connection and closes it. */
+    /* Receives the response's Retry-After in seconds from now, or 0 if it has none. May be NULL. */
+    unsigned *retry_after_s;
 };
+
+/* Returns a new session, or NULL if memory runs out. */
+struct kl_fetch_session *kl_fetch_session_new(void);
+/* Closes the connections of a session and frees it. Accepts NULL. */
+void kl_fetch_session_free(struct kl_fetch_session *session);
 
 /*
  * Sends the request and blocks until the response is complete. On KL_OK, *http_status is the status
  * code, which may indicate an error, and `body` has the content. `body` must be empty, and its
  * maximum is the size limit. On failure, `body` is wiped and `why` gives the cause without the URL:
- *   KL_INVALID_ARGUMENT  The URL is not valid for kl_url_origin(), or `ca` has no certificate.
+ *   KL_INVALID_ARGUMENT  The URL or a header is not valid, or `ca` has no certificate.
  *   KL_UNAUTHENTICATED   The server's certificate was not accepted.
  *   KL_PROTOCOL          The server answered with a redirect.
  *   KL_UNAVAILABLE       The connection failed.
@@ -43,6 +62,14 @@ KL_MUST_USE enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *ht
  * unless the URL starts with https://, is printable ASCII of at most KL_URL_MAX bytes, and has
  * neither a user name nor a fragment. */
 KL_MUST_USE enum kl_status kl_url_origin(const char *url, char out[KL_ORIGIN_LEN]);
+
+struct kl_url {
+    char origin[KL_ORIGIN_LEN]; /* "host:port" in lower case; the port defaults to 443 or 80. */
+    bool plain;                 /* The scheme is http, not https. */
+    bool loopback;              /* The host is localhost, [::1] or an address in 127.0.0.0/8. */
+};
+/* Parses a URL by the rules of kl_url_origin(), but also accepts http://. */
+KL_MUST_USE enum kl_status kl_url_parse(const char *url, struct kl_url *out);
 
 /* Appends the text with percent-encoding for all but the unreserved characters of RFC 3986. */
 KL_MUST_USE enum kl_status kl_form_encode(struct kl_buf *to, const char *text);
