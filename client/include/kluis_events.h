@@ -55,6 +55,42 @@ KLUIS_API enum kluis_status kluis_events_list(struct kluis_client *client, const
 KLUIS_API enum kluis_status kluis_events_now(struct kluis_client *client, const char *vault,
                                              uint32_t timeout_ms, struct kluis_events **out);
 
+/* Selects the events of one object, or of all objects of a kind. A secret or key also selects the
+ * certificate of that name, because a certificate's events cover its secret and its key. */
+struct kluis_event_filter {
+    const char *kind; /* "secret", "key" or "certificate" */
+    const char *name; /* needs the permission to get or list it; NULL = all, which needs list */
+};
+
+#define KLUIS_EVENT_FILTERS_MAX 256
+/* As the position `after`, returns at once with no events and the position after the newest one. */
+#define KLUIS_EVENTS_NOW "now"
+
+/* Describes a wait for events. It can grow like the structs of kluis_options.h. */
+struct kluis_event_wait {
+    size_t size;       /* sizeof(struct kluis_event_wait) */
+    const char *after; /* a position, KLUIS_EVENTS_NOW, or NULL for the oldest retained event */
+    /* With filters, only their events and the vault's creation, recovery and restore are returned.
+     * Without filters, the caller needs the permissions of kluis_events_list(). */
+    const struct kluis_event_filter *filters;
+    size_t filters_n;
+    /* Points to a file descriptor, such as a pipe or a signalfd, or is NULL. The wait ends with
+     * KLUIS_CANCELLED when the descriptor is readable or hung up. Nothing is read from it. */
+    const int *stop_fd;
+    uint32_t max;     /* the most events to return, 1 to 100; 0 = 25 */
+    uint32_t wait_ms; /* the longest wait, up to 50,000; 0 returns at once */
+};
+
+/* Returns the events after a position like kluis_events_list(), and waits for the first one if
+ * there is none. The result may be empty, also before wait_ms has passed; call again at once with
+ * its position. The wait continues through failovers and vault moves. Blocks for up to wait_ms plus
+ * timeout_ms, but at most 60 s. Free *out with kluis_events_free().
+ * A node of a release before feature level 15 does not wait, so this function then pauses for up to
+ * a second. Such a node also needs the permissions of kluis_events_list() despite the filters. */
+KLUIS_API enum kluis_status kluis_events_wait(struct kluis_client *client, const char *vault,
+                                              const struct kluis_event_wait *wait,
+                                              uint32_t timeout_ms, struct kluis_events **out);
+
 #ifdef __cplusplus
 }
 #endif
