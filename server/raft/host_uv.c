@@ -380,7 +380,7 @@ static struct task *task_new(struct kl_host_uv *h, void (*fn)(void *arg), void *
     struct task *t = kl_malloc(sizeof *t);
 
     if (t == NULL) {
-        host_fatal(h, h->group, "out of memory");
+        host_fatal(h, NULL, "out of memory");
         return NULL;
     }
     *t = (struct task){.fn = fn, .arg = arg};
@@ -416,9 +416,9 @@ static void task_post(struct kl_host_uv *h, struct task *t)
     bool was_empty;
 
     if (!kl_mailbox_put(&h->tasks, &t->mail, &was_empty)) {
-        host_fatal(h, h->group, "the task queue of a Raft group is full");
+        host_fatal(h, NULL, "the task queue of a Raft group is full");
     }
-    host_wake(h, h->group);
+    host_wake(h, NULL); /* h->group is not read, because the task may have closed the group */
     if (atomic_load(&h->retired)) {
         late_tasks_run(h);
     }
@@ -858,14 +858,14 @@ void kl_host_uv_peer(struct kl_host_uv *h, uint64_t node, bool connected)
 
     if (n != NULL) {
         *n = (struct peer_news){h, node, connected};
-        host_post(h, h->group, peer_tell, n);
+        host_post(h, NULL, peer_tell, n);
     }
 }
 
 void kl_host_uv_retire(struct kl_host_uv *h)
 {
     atomic_store(&h->retired, true);
-    host_post(h, h->group, stop, h);
+    host_post(h, NULL, stop, h);
     (void)pthread_join(h->thread, NULL);
     (void)uv_loop_close(&h->loop);
     kl_mailbox_close(&h->letters);
@@ -881,7 +881,7 @@ void kl_host_uv_stop(struct kl_host_uv *h)
     if (atomic_load(&h->retired)) {
         kl_group_free(h->group);
     } else {
-        host_post(h, h->group, stop, h);
+        host_post(h, NULL, stop, h);
         (void)pthread_join(h->thread, NULL);
     }
     host_free(h);
