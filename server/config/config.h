@@ -72,6 +72,8 @@ struct kl_config {
     char listen_metrics[128]; /* "" if this node serves no metrics or health probes. */
     /* The proxies that may report a client's address, as text from the file; "" for none. */
     char trusted_proxies[KL_PATH_MAX];
+    /* The origins to which webhooks may post, as text from the file; "" for none. */
+    char webhook_destinations[KL_PATH_MAX];
     char ca_file[KL_PATH_MAX], cert_file[KL_PATH_MAX], key_file[KL_PATH_MAX];
     /* These default to cert_file and key_file. */
     char https_cert_file[KL_PATH_MAX], https_key_file[KL_PATH_MAX];

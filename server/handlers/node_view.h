@@ -19,6 +19,7 @@ struct kl_pkey_cache;
 struct kl_login_throttle;
 struct kl_redemption;
 struct kl_topology;
+struct kl_webhook_view;
 
 struct kl_node_info {
     uint64_t node_id;
@@ -142,6 +143,8 @@ struct kl_node_view {
     struct kl_login_throttle *login_throttle;
     /* Fetches the keys of trusted issuers (server/handlers/access/trust.h). May be NULL. */
     const struct kl_issuer_view *issuers;
+    /* Delivers events to webhooks (server/handlers/vaults/webhooks.h). May be NULL. */
+    const struct kl_webhook_view *webhooks;
     /* Sends an authorization code to an identity provider on another thread
      * (server/identity/sso.h). Calls `done` exactly once. May be NULL. */
     void (*redeem)(void *ctx, struct kl_redemption *redemption, kl_group_done_fn done, void *arg);

@@ -69,6 +69,7 @@ struct kl_monitor;
 struct kl_reconciler;
 struct kl_redeemer;
 struct kl_replicas;
+struct kl_webhooks;
 
 struct kl_node {
     struct kl_config config;
@@ -93,7 +94,8 @@ struct kl_node {
     struct kl_gate *gate;                 /* The HTTPS gateway; NULL if HTTPS is not served. */
     struct kl_seal_manager *seal_manager; /* NULL on a witness, which has no seal. */
     struct kl_rotation *rotation;
-    struct kl_issuers *issuers; /* Refreshes the keys of trusted issuers. */
+    struct kl_issuers *issuers;   /* Refreshes the keys of trusted issuers. */
+    struct kl_webhooks *webhooks; /* Delivers events; NULL on a witness. */
     /* Validity of the node and CA certificates. Only the reloading thread uses this and the next
      * two members. */
     struct kl_certificates certificates;

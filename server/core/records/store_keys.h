@@ -58,6 +58,7 @@
  *   S NAME 0                                   VaultRecord of a vault that is leaving or arriving
  *   J vault_id(16) n(8)                        the logical key of a moving vault's n-th change
  *   L vault_id(16)                             delay_ms(8) of the purges of a vault that moved here
+ *   W vault_id(16) NAME 0                      empty: the index of webhooks (webhooks.h)
  *
  * Version records make up nearly all of a store. Their keys increase with the log index, so the
  * store can keep them in tables that never overlap, and writes each record to a table only once
@@ -84,7 +85,8 @@ enum kl_item_kind {
     KL_ITEM_POLICY = 4, /* an access policy, named by its principal's id */
     /* A single unnamed item whose id changes whenever any access policy changes. */
     KL_ITEM_POLICIES = 5,
-    KL_ITEM_PURGE = 6, /* a purge that awaits approvals, named KIND/NAME */
+    KL_ITEM_PURGE = 6,   /* a purge that awaits approvals, named KIND/NAME */
+    KL_ITEM_WEBHOOK = 7, /* a destination for events (webhooks.h); feature level 15 */
 
     /* The kinds below belong to the metadata group, and are stored under an all-zero vault_id. */
     KL_ITEM_PRINCIPAL = 16, /* a user or service principal, named by its id */
