@@ -3,4 +3,5 @@ kluis_proto(kl_proto
   archive.proto peer.proto introduction.proto hsm.proto rpc.proto
   rpc/envelope.proto rpc/shared.proto rpc/vaults.proto rpc/versions.proto rpc/secrets.proto rpc/backups.proto
   rpc/events.proto rpc/audit.proto rpc/keys.proto rpc/certificates.proto rpc/access.proto rpc/cluster.proto
-  rpc/regions.proto rpc/moves.proto rpc/seal.proto rpc/health.proto rpc/internal.proto)
+  rpc/regions.proto rpc/moves.proto rpc/seal.proto rpc/health.proto rpc/internal.proto
+  rpc/webhooks.proto)
