@@ -194,7 +194,7 @@ static STACK_OF(X509_EXTENSION) * extensions_of(const Kluis__Store__CertificateP
     return NULL;
 }
 
-static const EVP_MD *digest_of(const struct kl_pkey *key)
+const EVP_MD *kl_digest_of(const struct kl_pkey *key)
 {
     return key->part->curve == KL_CURVE_P384   ? EVP_sha384()
            : key->part->curve == KL_CURVE_P521 ? EVP_sha512()
@@ -253,7 +253,7 @@ static bool fill_certificate(X509 *cert, const Kluis__Store__CertificatePolicy *
         ok = X509_add_ext(cert, sk_X509_EXTENSION_value(extensions, i), -1) == 1;
     }
     sk_X509_EXTENSION_pop_free(extensions, X509_EXTENSION_free);
-    return ok && add_key_ids(cert) && X509_sign(cert, key->evp, digest_of(key)) > 0;
+    return ok && add_key_ids(cert) && X509_sign(cert, key->evp, kl_digest_of(key)) > 0;
 }
 
 /* Appends the DER encoding of `thing` to `out`, using OpenSSL's function `i2d`. */
@@ -306,7 +306,7 @@ enum kl_status kl_certificate_csr(const Kluis__Store__CertificatePolicy *policy,
     if (extensions != NULL && req != NULL && X509_REQ_set_version(req, 0) == 1 &&
         X509_REQ_set_subject_name(req, name) == 1 && X509_REQ_set_pubkey(req, key->evp) == 1 &&
         X509_REQ_add_extensions(req, extensions) == 1 &&
-        X509_REQ_sign(req, key->evp, digest_of(key)) > 0) {
+        X509_REQ_sign(req, key->evp, kl_digest_of(key)) > 0) {
         PUT_DER(der, i2d_X509_REQ, req, st);
     }
     sk_X509_EXTENSION_pop_free(extensions, X509_EXTENSION_free);

@@ -37,6 +37,9 @@ KL_MUST_USE enum kl_status kl_certificate_facts(struct kl_bytes der,
 #define KL_EKU_SERVER "1.3.6.1.5.5.7.3.1"
 #define KL_EKU_CLIENT "1.3.6.1.5.5.7.3.2"
 
+/* The bits of CertificatePolicy.key_usage for keyCertSign and cRLSign. */
+enum { KL_USAGES_OF_CA = 1 << 5 | 1 << 6 };
+
 /* Bits of CertificatePolicy.written_empty. */
 enum {
     KL_EMPTY_DNS_NAMES = 1 << 0,
@@ -80,6 +83,18 @@ KL_MUST_USE enum kl_status kl_certificate_self(const Kluis__Store__CertificatePo
                                                const struct kl_renewal *renewal,
                                                struct kl_pkey *key, uint64_t not_before_s,
                                                uint64_t not_after_s, struct kl_buf *der);
+/* A CA that signs a certificate. All members are borrowed. */
+struct kl_signer {
+    struct kl_bytes der; /* The CA's certificate. */
+    struct kl_pkey *key;
+    const char *crl_url; /* The CRL distribution point, or NULL for none. */
+};
+/* Appends a certificate in DER that the CA has signed. It has the policy's names, which the caller
+ * must have checked, and never the key usages of a CA. The times are Unix seconds. */
+KL_MUST_USE enum kl_status kl_certificate_issue(const Kluis__Store__CertificatePolicy *policy,
+                                                struct kl_pkey *key, const struct kl_signer *signer,
+                                                uint64_t not_before_s, uint64_t not_after_s,
+                                                struct kl_buf *der);
 /* Appends a certificate signing request (PKCS#10) in DER. */
 KL_MUST_USE enum kl_status kl_certificate_csr(const Kluis__Store__CertificatePolicy *policy,
                                               const struct kl_renewal *renewal, struct kl_pkey *key,
@@ -93,6 +108,19 @@ KL_MUST_USE enum kl_status kl_certificate_add_names(struct kl_bytes der,
 KL_MUST_USE enum kl_status kl_certificate_describe(struct kl_bytes der,
                                                    const Kluis__Store__KeyPart *key, bool level_12,
                                                    Kluis__Store__CertificatePolicy *policy);
+
+/* ---- the rules of a CA (issuance.c) ---- */
+
+/* Checks that an issuer with these DNS names may sign a certificate with the policy. The policy's
+ * syntax must have been checked. */
+KL_MUST_USE enum kl_status kl_issuance_check(const Kluis__Store__CertificatePolicy *policy,
+                                             size_t n, char *const *dns_names,
+                                             struct kl_flaw *flaw);
+/* Checks that the first certificate of an ordered chain can sign certificates and CRLs. */
+KL_MUST_USE enum kl_status kl_issuance_check_ca(const struct kl_chain *chain, struct kl_flaw *flaw);
+/* Checks the first certificate of a chain against the name constraints of the others. */
+KL_MUST_USE enum kl_status kl_issuance_check_constraints(const struct kl_chain *chain,
+                                                         struct kl_flaw *flaw);
 
 /* ---- files (read.c) ---- */
 

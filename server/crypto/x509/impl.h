@@ -8,6 +8,9 @@
 
 enum { KL_POLICY_LIST_MAX = 100 }; /* Maximum number of entries in each list of a policy. */
 
+/* Returns the digest with which the key signs certificates, requests and CRLs. */
+const EVP_MD *kl_digest_of(const struct kl_pkey *key);
+
 /* ---- subjects (subject.c) ---- */
 
 /* Checks the subject, which may be empty only if the policy has an alternative name. */
