@@ -118,6 +118,10 @@ static const struct newer {
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_MOVE_STEP, KL_LEVEL_14},
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_TOPOLOGY_PUT, KL_LEVEL_14},
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_MOVE_UPDATE, KL_LEVEL_14},
+    {&kluis__store__certificate_policy__descriptor, 380 /* authority */, KL_LEVEL_15},
+    {&kluis__store__certificate_policy__descriptor, 381 /* internal_issuer */, KL_LEVEL_15},
+    {&kluis__log__object_set__descriptor, 380 /* signer */, KL_LEVEL_15},
+    {&kluis__log__object_set__descriptor, 381 /* supersedes_item */, KL_LEVEL_15},
 };
 
 static uint32_t level_of_field(const ProtobufCMessageDescriptor *message, uint32_t field)

@@ -168,6 +168,10 @@ struct kl_call {
     /* Returns KL_OK if a list may show the object's name to the caller, else KL_FORBIDDEN. */
     enum kl_status (*may_list)(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                uint32_t kind, const char *name);
+    /* Returns KL_OK if the caller may sign with the vault's key of that name, else KL_FORBIDDEN.
+     * Use it while call->read is open. */
+    enum kl_status (*may_sign)(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                               const char *name);
     /* Sets *yes if the approver of a purge still exists, is enabled and is permitted to make this
      * call. Use it only for purges, while call->read is open. */
     enum kl_status (*approver_may)(const struct kl_call *call, const char *approver, bool *yes);
