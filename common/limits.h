@@ -66,6 +66,13 @@
 #define KL_ACCESS_POLICIES_MAX 1024
 /* Maximum number of certificates in a chain, including the leaf. */
 #define KL_CHAIN_MAX 16
+/* Maximum number of entries in all revocation lists of a certificate authority. The lists must fit
+ * into one record together. */
+#define KL_CRL_ENTRIES_MAX 3000
+/* Maximum number of unexpired keys of a certificate authority that have a revocation list. */
+#define KL_CRL_KEYS_MAX 32
+/* Maximum length of the configuration key crl_url. */
+#define KL_CRL_BASE_MAX 255
 
 /* ---- Identifiers ---- */
 
