@@ -317,7 +317,12 @@ TEST(upgrade_between, of_level_12)
     node_by_node("KLUIS_PREVIOUS_12");
 }
 
-TEST(upgrade, of_level_13)
+TEST(upgrade_between, of_level_13)
 {
     node_by_node("KLUIS_PREVIOUS_13");
+}
+
+TEST(upgrade, of_level_14)
+{
+    node_by_node("KLUIS_PREVIOUS_14");
 }
