@@ -47,6 +47,15 @@ KLUIS_API enum kluis_status kluis_login(struct kluis_client *client,
                                         const struct kluis_credentials *credentials,
                                         uint32_t timeout_ms, struct kluis_login **out);
 
+/* Requests an access token for one of the cluster's HTTPS services, without changing the client's
+ * own identity. `audience` is "https://vault.DOMAIN", or the same with "management" or "graph" in
+ * place of "vault"; for any other service the call returns KLUIS_INVALID_ARGUMENT. Otherwise it
+ * fails and blocks as kluis_login() does. Free *out with kluis_login_free(). */
+KLUIS_API enum kluis_status kluis_login_token(struct kluis_client *client,
+                                              const struct kluis_credentials *credentials,
+                                              const char *audience, uint32_t timeout_ms,
+                                              struct kluis_login **out);
+
 /* Wipes and frees a login result, including its token. Accepts NULL. */
 KLUIS_API void kluis_login_free(struct kluis_login *login);
 

@@ -366,8 +366,8 @@ static enum kl_status sign(const struct kl_credentials *c, uint64_t now_ms, stru
 
 /* ---------------------------------------------------------------- the request */
 
-enum kl_status kl_credentials_request(const struct kl_credentials *c, uint64_t now_ms,
-                                      struct kl_request *request)
+enum kl_status kl_credentials_request(const struct kl_credentials *c, const char *audience,
+                                      uint64_t now_ms, struct kl_request *request)
 {
     Kluis__V1__TokenRequest message = KLUIS__V1__TOKEN_REQUEST__INIT;
     struct kl_buf made = KL_BUF(ASSERTION_MAX);
@@ -375,6 +375,7 @@ enum kl_status kl_credentials_request(const struct kl_credentials *c, uint64_t n
 
     request->method =
         c->password == NULL ? "/kluis.v1.Identity/Token" : "/kluis.v1.Identity/UserToken";
+    message.audience = kl_pb_text(audience);
     message.client_id = kl_pb_text(c->client_id == NULL ? "" : c->client_id);
     message.secret = kl_pb_text(c->secret == NULL ? "" : c->secret);
     message.password = kl_pb_text(c->password == NULL ? "" : c->password);

@@ -17,10 +17,11 @@ KL_MUST_USE enum kl_status kl_credentials_new(const struct kluis_credentials *fr
 /* Wipes and frees the credentials. Accepts NULL. */
 void kl_credentials_free(struct kl_credentials *credentials);
 /* Sets the method and payload of a token request; the caller owns the payload. now_ms is the
- * cluster's time, used in a signed assertion. A token file is read again on each call. Fails as
- * kl_credentials_new() does. */
+ * cluster's time, used in a signed assertion. The audience "" selects the RPC interface. A token
+ * file is read again on each call. Fails as kl_credentials_new() does. */
 KL_MUST_USE enum kl_status kl_credentials_request(const struct kl_credentials *credentials,
-                                                  uint64_t now_ms, struct kl_request *request);
+                                                  const char *audience, uint64_t now_ms,
+                                                  struct kl_request *request);
 /* Returns true if each request carries a newly signed assertion. A rejected request may then
  * succeed on a second attempt. */
 bool kl_credentials_sign(const struct kl_credentials *credentials);

@@ -212,7 +212,7 @@ void kl_login_renew(struct kluis_client *client)
     (void)atomic_fetch_add_explicit(&r->login->refs, 1, memory_order_relaxed);
     (void)pthread_mutex_unlock(&client->lock);
     kl_failure_clear();
-    st = kl_credentials_request(r->login->credentials, cluster_ms(client), &request);
+    st = kl_credentials_request(r->login->credentials, "", cluster_ms(client), &request);
     st = st == KL_OK ? kl_call_start(client, &request, renewed, r) : st;
     kl_buf_wipe(&request.payload);
     if (st != KL_OK) {
@@ -336,7 +336,7 @@ void kluis_login_free(struct kluis_login *login)
 /* Requests a token. A rejected assertion is signed and sent once more, because the first may have
  * used the wrong time (the reply gives the cluster's) or been consumed by a retransmission. */
 static enum kl_status ask(struct kluis_client *client, const struct kl_credentials *c,
-                          uint32_t timeout_ms, ProtobufCMessage **response)
+                          const char *audience, uint32_t timeout_ms, ProtobufCMessage **response)
 {
     const uint64_t until_us = kl_client_until_us(client, timeout_ms);
     enum kl_status st = KL_UNAUTHENTICATED;
@@ -347,7 +347,7 @@ static enum kl_status ask(struct kluis_client *client, const struct kl_credentia
         struct kl_request request = {.timeout_ms =
                                          i == 0 ? timeout_ms : kl_client_left_ms(until_us)};
 
-        st = kl_credentials_request(c, cluster_ms(client), &request);
+        st = kl_credentials_request(c, audience, cluster_ms(client), &request);
         if (st == KL_OK) {
             st = kl_request_run(client, &request, &kluis__v1__token_response__descriptor, response);
         }
@@ -416,12 +416,34 @@ enum kluis_status kluis_login(struct kluis_client *client,
     st = kl_require(client, "client");
     st = st == KL_OK ? kl_require(credentials, "credentials") : st;
     st = st == KL_OK ? kl_credentials_new(credentials, &c) : st;
-    st = st == KL_OK ? ask(client, c, timeout_ms, &response) : st;
+    st = st == KL_OK ? ask(client, c, "", timeout_ms, &response) : st;
     if (st == KL_OK) {
         st = become(client, c, &response, out);
     } else {
         kl_credentials_free(c);
     }
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return kl_finish(st);
+}
+
+enum kluis_status kluis_login_token(struct kluis_client *client,
+                                    const struct kluis_credentials *credentials,
+                                    const char *audience, uint32_t timeout_ms,
+                                    struct kluis_login **out)
+{
+    struct kl_credentials *c = NULL;
+    ProtobufCMessage *response = NULL;
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_require(client, "client");
+    st = st == KL_OK ? kl_require(credentials, "credentials") : st;
+    st = st == KL_OK ? kl_require(audience, "audience") : st;
+    st = st == KL_OK ? kl_require(out, "out") : st;
+    st = st == KL_OK ? kl_credentials_new(credentials, &c) : st;
+    st = st == KL_OK ? ask(client, c, audience, timeout_ms, &response) : st;
+    st = st == KL_OK ? result(&response, out) : st;
+    kl_credentials_free(c);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return kl_finish(st);
 }
