@@ -12,8 +12,8 @@ struct kl_cli_identity;
 
 /* Starts the endpoint on a thread of its own, which blocks all signals and uses cli->client. Port 0
  * selects a free port. `saved` is NULL, or an earlier result of kl_cli_identity_file(), whose
- * IDENTITY_HEADER is then kept. Does not contact the cluster. Prints failures and returns an exit
- * code. */
+ * IDENTITY_HEADER and, if possible, port are then kept. Does not contact the cluster. Prints
+ * failures and returns an exit code. */
 int kl_cli_identity_start(struct kl_cli *cli, uint16_t port, const char *saved,
                           struct kl_cli_identity **out);
 /* Requests a first token, so that wrong credentials or a cluster without HTTPS are reported before
