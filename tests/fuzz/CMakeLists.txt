@@ -40,6 +40,7 @@ kluis_fuzz(config LINK kl_config)
 kluis_fuzz(jmespath LINK kl_cli)
 kluis_fuzz(import LINK kl_cli)
 kluis_fuzz(fill LINK kl_cli)
+kluis_fuzz(identity LINK kl_cli)
 kluis_fuzz(jwt LINK kl_auth)
 kluis_fuzz(template LINK kl_gateway)
 # Over a group in memory, as the unit tests of server/rpc.
