@@ -18,6 +18,7 @@ int kl_cli_exit_of(enum kluis_status status)
     case KLUIS_VAULT_DELETED:
     case KLUIS_PURGE_PROTECTED:
     case KLUIS_CHANGED:
+    case KLUIS_CONDITION_FAILED:
     case KLUIS_QUORUM:
         return KL_CLI_CONFLICT;
     case KLUIS_DISABLED:

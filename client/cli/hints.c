@@ -34,6 +34,8 @@ static const struct status_hint {
      "subscription"},
     {KLUIS_UNIMPLEMENTED, NULL, NULL,
      "a node runs an older release; upgrade all nodes, then run kluis cluster upgrade"},
+    {KLUIS_CONDITION_FAILED, "secret", NULL,
+     "run kluis secret show --vault-name %v --name %n --query version to see the current version"},
     {KLUIS_ALREADY_EXISTS, "region", NULL, "run kluis region list to see the regions"},
     {KLUIS_ALREADY_EXISTS, "vault", "move",
      "run kluis region list to see the regions, and kluis region show to see a region's groups"},

@@ -78,6 +78,7 @@ enum kluis_status {
     KLUIS_TOO_OLD = 37,
     KLUIS_QUORUM = 38,
     KLUIS_NOT_ALLOWED = 39,
+    KLUIS_CONDITION_FAILED = 40,
 };
 
 /* Returns the name of a status, such as "NOT_FOUND", as a static string. */

@@ -46,6 +46,9 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
 #define KLUIS_CALL_REPLACE_IP_RULES UINT64_C(4)
 /* Makes kluis_vault_update() remove the IP rules of `firewall`, instead of adding them. */
 #define KLUIS_CALL_REMOVE_IP_RULES UINT64_C(8)
+/* Makes kluis_secret_set() and kluis_secret_set_async() write only if no secret has the name. They
+ * fail with KLUIS_CONDITION_FAILED otherwise. Requires feature level 15. */
+#define KLUIS_CALL_IF_MISSING UINT64_C(16)
 
 struct kluis_firewall; /* kluis_vaults.h */
 
@@ -57,6 +60,10 @@ struct kluis_call_options {
     /* The firewall for kluis_vault_create(), or the change to it for kluis_vault_update(), also in
      * their _with forms. It must stay valid until that call returns. */
     const struct kluis_firewall *firewall;
+    /* Makes kluis_secret_set() and kluis_secret_set_async() write only if this is the secret's
+     * current version. They fail with KLUIS_CONDITION_FAILED otherwise. The string must stay valid
+     * until that call returns, and must not be empty. Requires feature level 15. */
+    const char *if_version;
 };
 
 /* Sets options for this thread's next call to the cluster, blocking or asynchronous, and for

@@ -259,6 +259,7 @@ static const struct {
     {"Vaults/Update", "VaultPatch"},
     {"Vaults/CreateWithFirewall", "VaultPut"},
     {"Vaults/UpdateWithFirewall", "VaultPatch"},
+    {"Secrets/SetIf", "SecretSet"},
     {"Keys/ImportHsm", "KeyImport"},
     {"Keys/WrapKey", "KeyWrap"},
     {"Keys/UnwrapKey", "KeyUnwrap"},

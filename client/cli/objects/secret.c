@@ -127,15 +127,57 @@ static int check_dates(struct kl_cli *cli)
                                  cli->args.text[KL_OPT_EXPIRES], cli->args.text[KL_OPT_NOT_BEFORE]);
 }
 
-static int set_value(struct kl_cli *cli, struct kl_bytes value)
+/* Returns the version that --if-version names, alone or at the end of an id, or NULL. */
+static const char *wanted_version(const struct kl_cli *cli)
 {
-    struct kl_cli_args *a = &cli->args;
-    struct kluis_secret_options options = {
+    const char *text = cli->args.text[KL_OPT_IF_VERSION];
+    const char *slash = text == NULL ? NULL : strrchr(text, '/');
+
+    return slash == NULL ? text : slash + 1;
+}
+
+static int check_condition(struct kl_cli *cli)
+{
+    const char *version = wanted_version(cli);
+    const size_t digits = 2 * (size_t)KL_ID_LEN;
+
+    if (version != NULL && cli->args.given[KL_OPT_IF_MISSING]) {
+        return kl_cli_complain(cli, KL_CLI_USAGE, "give either --if-version or --if-missing");
+    }
+    return version == NULL || (strlen(version) == digits &&
+                               strspn(version, "0123456789abcdefABCDEF") == digits)
+               ? KL_CLI_OK
+               : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                 "--if-version must be 32 hex digits, or an id that ends with "
+                                 "them; kluis secret show --query version prints them");
+}
+
+/* Writes a version with the attributes of the command line. */
+static enum kluis_status write_value(struct kl_cli *cli, struct kl_bytes value, bool if_missing,
+                                     struct kluis_secret **out)
+{
+    const struct kl_cli_args *a = &cli->args;
+    const struct kluis_call_options condition = {.size = sizeof condition,
+                                                 .flags = if_missing ? KLUIS_CALL_IF_MISSING : 0,
+                                                 .if_version = wanted_version(cli)};
+    const struct kluis_secret_options options = {
         .content_type = a->text[KL_OPT_CONTENT_TYPE],
+        .tags = a->tags,
+        .tags_n = a->tags_n,
         .disabled = a->number[KL_OPT_DISABLED] != 0,
         .not_before_s = a->number[KL_OPT_NOT_BEFORE],
         .expires_s = a->number[KL_OPT_EXPIRES],
     };
+    const enum kluis_status st = kluis_options_next(&condition);
+
+    return st != KLUIS_OK ? st
+                          : kluis_secret_set(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
+                                             value.ptr, value.len, &options, 0, out);
+}
+
+static int set_value(struct kl_cli *cli, struct kl_bytes value)
+{
+    struct kl_cli_args *a = &cli->args;
     struct kluis_secret *secret = NULL;
     enum kluis_status st;
 
@@ -147,10 +189,7 @@ static int set_value(struct kl_cli *cli, struct kl_bytes value)
             "a secret may have at most %d tags, and --encoding adds the tag " KL_CLI_ENCODING_TAG,
             KL_TAGS_MAX);
     }
-    options.tags = a->tags;
-    options.tags_n = a->tags_n;
-    st = kluis_secret_set(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), value.ptr,
-                          value.len, &options, 0, &secret);
+    st = write_value(cli, value, a->given[KL_OPT_IF_MISSING], &secret);
     return finish(cli, st, secret);
 }
 
@@ -159,6 +198,7 @@ int kl_cli_secret_set(struct kl_cli *cli)
     struct kl_bytes value = {NULL, 0};
     int code = check_dates(cli);
 
+    code = code == KL_CLI_OK ? check_condition(cli) : code;
     code = code == KL_CLI_OK ? kl_cli_value_read(cli, &value) : code;
     return code == KL_CLI_OK ? set_value(cli, value) : code;
 }
@@ -188,7 +228,7 @@ static bool has_every_class(const char *text)
            strpbrk(text, "0123456789") != NULL && strpbrk(text, SIGNS) != NULL;
 }
 
-static int set_random(struct kl_cli *cli)
+static int make_random(struct kl_cli *cli, struct kl_bytes *out)
 {
     const struct kl_cli_args *a = &cli->args;
     const char *kind = a->given[KL_OPT_CHARACTERS] ? a->text[KL_OPT_CHARACTERS] : "";
@@ -207,30 +247,54 @@ static int set_random(struct kl_cli *cli)
                                    strerror(errno));
         }
     } while (password && !has_every_class(value));
-    return set_value(cli, kl_bytes_of(value, n));
+    *out = kl_bytes_of(value, n);
+    return KL_CLI_OK;
+}
+
+/* Reads the secret, and writes `value` if there is none. If another client creates the secret in
+ * between, *out is the secret of that client. */
+static enum kluis_status get_or_create(struct kl_cli *cli, struct kl_bytes value,
+                                       struct kluis_secret **out)
+{
+    const char *vault = kl_cli_vault_of(cli);
+    const char *name = kl_cli_name_of(cli);
+    enum kluis_status st = kluis_secret_get(cli->client, vault, name, NULL, 0, out);
+
+    if (st != KLUIS_NOT_FOUND) {
+        return st;
+    }
+    st = write_value(cli, value, true, out);
+    /* The option is older than conditional writes, so it must also work on a cluster without. */
+    if ((st == KLUIS_UNIMPLEMENTED || st == KLUIS_QUORUM) && !kluis_last_outcome_unknown()) {
+        return write_value(cli, value, false, out);
+    }
+    return st == KLUIS_CONDITION_FAILED ? kluis_secret_get(cli->client, vault, name, NULL, 0, out)
+                                        : st;
 }
 
 int kl_cli_secret_generate(struct kl_cli *cli)
 {
+    struct kl_bytes value = {NULL, 0};
     struct kluis_secret *there = NULL;
     struct kluis_secret shown;
-    enum kluis_status st = KLUIS_NOT_FOUND;
+    enum kluis_status st;
     int code = check_dates(cli);
 
+    code = code == KL_CLI_OK ? make_random(cli, &value) : code;
     if (code != KL_CLI_OK) {
         return code;
     }
-    if (cli->args.given[KL_OPT_IF_MISSING]) {
-        st = kluis_secret_get(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), NULL, 0,
-                              &there);
+    if (!cli->args.given[KL_OPT_IF_MISSING]) {
+        return set_value(cli, value);
     }
+    st = get_or_create(cli, value, &there);
     if (st != KLUIS_OK) {
-        return st == KLUIS_NOT_FOUND ? set_random(cli) : kl_cli_failed(cli, st);
+        return kl_cli_failed(cli, st);
     }
     shown = *there;
     shown.value = NULL;
     shown.value_len = 0;
-    code = kl_cli_print(cli, kl_cli_secret_json(cli, &shown, NULL), COLUMNS(one));
+    code = kl_cli_object_print(cli, kl_cli_secret_json(cli, &shown, NULL), &kl_cli_secrets.one);
     kluis_secret_free(there);
     return code;
 }

@@ -41,6 +41,26 @@ const struct kl_kind kl_secrets = {
 
 /* ---------------------------------------------------------------- set */
 
+/* Adds the condition from kluis_options_next(), if there is one, and chooses the method. */
+static enum kl_status set_condition(struct kl_request *request,
+                                    Kluis__V1__SecretSetRequest *message)
+{
+    const char *version = kl_call_options()->if_version;
+
+    message->if_missing = (kl_call_options()->flags & KLUIS_CALL_IF_MISSING) != 0;
+    message->if_version = kl_pb_text(version == NULL ? "" : version);
+    request->method = version != NULL || message->if_missing ? METHOD("SetIf") : METHOD("Set");
+    if (version != NULL && message->if_missing) {
+        kl_client_refuse("if_version", "cannot be combined with KLUIS_CALL_IF_MISSING");
+        return KL_INVALID_ARGUMENT;
+    }
+    if (version != NULL && strlen(version) != 2 * (size_t)KL_ID_LEN) {
+        kl_client_refuse("if_version", "the version must be 32 hex digits");
+        return KL_INVALID_ARGUMENT;
+    }
+    return KL_OK;
+}
+
 static enum kl_status set_request(struct kl_request *request, const char *vault, const char *name,
                                   const void *value, size_t value_len,
                                   const struct kluis_secret_options *options)
@@ -62,7 +82,8 @@ static enum kl_status set_request(struct kl_request *request, const char *vault,
             return st;
         }
     }
-    st = kl_tags_in(o->tags, o->tags_n, KL_TAGS_MAX, &tags);
+    st = set_condition(request, &message);
+    st = st == KL_OK ? kl_tags_in(o->tags, o->tags_n, KL_TAGS_MAX, &tags) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -75,7 +96,6 @@ static enum kl_status set_request(struct kl_request *request, const char *vault,
     message.disabled = o->disabled;
     message.not_before_s = o->not_before_s;
     message.expires_s = o->expires_s;
-    request->method = METHOD("Set");
     request->write = true;
     kl_route_key('s', vault, request->key);
     st = kl_request_pack(request, &message, KL_CLIENT_REQUEST_MAX);

@@ -83,6 +83,12 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *secret, en
 /* Returns a secret's value as a JSON string, or NULL if it is not UTF-8 text. Azure's clients
  * support only text values. */
 json_t *kl_secret_text(const Kluis__V1__Secret *secret);
+/* Returns the ETag header line for a version of a secret, or "" while some node's release would
+ * ignore If-Match. */
+const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret);
+/* Answers 400 and returns true if the request has an entity tag in If-Match. Routes that change a
+ * secret but cannot obey the condition call this. */
+bool kl_secret_refuse_condition(struct kl_exchange *x);
 json_t *kl_key_json(struct kl_exchange *x, const ProtobufCMessage *key, enum kl_shape shape);
 json_t *kl_certificate_json(struct kl_exchange *x, const ProtobufCMessage *certificate,
                             enum kl_shape shape);

@@ -184,6 +184,7 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
                      const ProtobufCMessage *response)
 {
     const struct method *m = method_of(x);
+    const bool gets_secret = x->route->what == WHAT(KL_DATA_SECRET, GET);
     const ProtobufCBinaryData *blob;
     const ProtobufCMessage *object;
     json_t *out;
@@ -207,13 +208,12 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
     } else {
         memcpy(&object, (const uint8_t *)response + response->descriptor->fields[0].offset,
                sizeof object);
-        if (x->route->what == WHAT(KL_DATA_SECRET, GET) &&
-            refuse_content_type(x, (const void *)object)) {
+        if (gets_secret && refuse_content_type(x, (const void *)object)) {
             return;
         }
         out = kinds[kind_of(x)].show(x, object, m->shape);
         if (out != NULL) { /* If `out` is NULL, show() has already sent an error. */
-            kl_gate_answer(x, 200, "", out);
+            kl_gate_answer(x, 200, gets_secret ? kl_secret_etag(x, (const void *)object) : "", out);
         }
     }
 }
@@ -241,6 +241,9 @@ static void serve(struct kl_exchange *x)
 
     if (request == NULL) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
+        return;
+    }
+    if (kind_of(x) == KL_DATA_SECRET && route->write && kl_secret_refuse_condition(x)) {
         return;
     }
     set_flag(request, "newest_first", kl_data_newest_first(x));

@@ -2,6 +2,7 @@
 #include "server/gateway/keyvault/data.h"
 
 #include "server/gateway/api_version.h"
+#include "server/handlers/objects/conditions.h"
 
 #include <string.h>
 
@@ -51,22 +52,103 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *object, en
     return out;
 }
 
+/* ---- conditional writes ---- */
+
+enum { VERSION_DIGITS = 2 * KL_ID_LEN };
+
+const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secret)
+{
+    /* The gateway of an older release ignores If-Match, and the client's next request may reach any
+     * node. A client therefore gets no tag to rely on until all nodes would obey it. */
+    if (strlen(secret->version) != VERSION_DIGITS || !kl_nodes_know_conditions(x->o->node)) {
+        return "";
+    }
+    return kl_gate_text(x, "ETag: \"%s\"\r\n", secret->version);
+}
+
+bool kl_secret_refuse_condition(struct kl_exchange *x)
+{
+    const char *match = kl_http_header(x->head, "If-Match");
+
+    if (match == NULL || strcmp(match, "*") == 0) {
+        return false;
+    }
+    kl_gate_refuse(
+        x, 400, "BadParameter", NULL,
+        "If-Match is supported only for setting a secret. Send this request without it.");
+    return true;
+}
+
+/* Returns the version in an entity tag, with or without its quotes, or NULL if it holds none. */
+static char *version_of_tag(struct kl_exchange *x, const char *tag)
+{
+    const char *quote = tag[0] == '"' ? "\"" : "";
+    const char *digits = tag + strlen(quote);
+
+    return strspn(digits, "0123456789abcdefABCDEF") == VERSION_DIGITS &&
+                   strcmp(digits + VERSION_DIGITS, quote) == 0
+               ? kl_gate_text(x, "%.*s", (int)VERSION_DIGITS, digits)
+               : NULL;
+}
+
+/* Copies If-Match or If-None-Match into the request, and returns the RPC method to call. Answers
+ * 400 and returns NULL for a condition that it cannot express, so that none is dropped. */
+static const char *read_condition(struct kl_exchange *x, Kluis__V1__SecretSetRequest *r)
+{
+    const char *match[KL_HTTP_HEADERS_MAX];
+    const char *none[KL_HTTP_HEADERS_MAX];
+    const size_t matches = kl_http_headers(x->head, "If-Match", match);
+    const size_t nones = kl_http_headers(x->head, "If-None-Match", none);
+    const char *problem = NULL;
+
+    if (matches + nones == 0) {
+        return "/kluis.v1.Secrets/Set";
+    }
+    if (matches + nones > 1) {
+        problem = "A request may have only one If-Match or If-None-Match header.";
+    } else if (nones == 1) {
+        r->if_missing = true;
+        problem = strcmp(none[0], "*") == 0 ? NULL : "If-None-Match must be *.";
+    } else if (strcmp(match[0], "*") == 0) {
+        r->if_exists = true;
+    } else if ((r->if_version = version_of_tag(x, match[0])) == NULL) {
+        problem = "If-Match must be * or one strong entity tag: a version of the secret in 32 hex "
+                  "digits, between double quotes.";
+    }
+    if (problem != NULL) {
+        kl_gate_refuse(x, 400, "BadParameter", NULL, "%s", problem);
+        return NULL;
+    }
+    return "/kluis.v1.Secrets/SetIf";
+}
+
 /* ---- setting a secret ---- */
 
 /* Sends the new secret version. Like Azure, the response echoes the value from the request. */
 static void was_set(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                     const ProtobufCMessage *response)
 {
+    const Kluis__V1__Secret *secret;
     json_t *out;
 
+    if (status == KL_CONDITION_FAILED) {
+        kl_gate_refuse(x, 412, "PreconditionFailed", NULL, "Secret %s was not written: %s.",
+                       x->args[0], kl_gate_limit(reply));
+        return;
+    }
+    if (status == KL_UNIMPLEMENTED) { /* The leader has no method SetIf. */
+        kl_gate_refuse(x, 409, "Conflict", NULL,
+                       "A conditional write needs feature level 15. Upgrade all nodes first.");
+        return;
+    }
     if (status != KL_OK) {
         kl_data_failed(x, KL_DATA_SECRET, "set", false, status, reply);
         return;
     }
-    out = kl_secret_json(x, &((const Kluis__V1__SecretSetResponse *)response)->secret->base,
-                         KL_SHAPE_BUNDLE);
+    secret = ((const Kluis__V1__SecretSetResponse *)response)->secret;
+    out = kl_secret_json(x, &secret->base, KL_SHAPE_BUNDLE);
     (void)json_object_set(out, "value", kl_data_get(x, x->json, "value"));
-    kl_gate_answer(x, 200, "", out);
+    kl_gate_answer(x, 200, kl_secret_etag(x, secret), out);
 }
 
 static void set_secret(struct kl_exchange *x)
@@ -75,6 +157,7 @@ static void set_secret(struct kl_exchange *x)
     const json_t *attributes;
     bool enabled = true;
     char *value = NULL;
+    const char *method;
 
     attributes = kl_data_object(x, x->json, "attributes");
     kl_data_text(x, x->json, "value", &value);
@@ -93,7 +176,10 @@ static void set_secret(struct kl_exchange *x)
     r.name = kl_data_arg(x, 0);
     r.value = (ProtobufCBinaryData){strlen(value), (uint8_t *)value};
     r.disabled = !enabled;
-    kl_gate_ask(x, "/kluis.v1.Secrets/Set", &r.base, was_set);
+    method = read_condition(x, &r);
+    if (method != NULL) {
+        kl_gate_ask(x, method, &r.base, was_set);
+    }
 }
 
 /* ---- updates ---- */
@@ -123,7 +209,7 @@ static void update_secret(struct kl_exchange *x)
     kl_data_bool(x, attributes, "enabled", &enabled);
     kl_data_number(x, attributes, "nbf", INT64_MAX, &r.not_before_s);
     kl_data_number(x, attributes, "exp", INT64_MAX, &r.expires_s);
-    if (kl_data_is_wrong(x)) {
+    if (kl_data_is_wrong(x) || kl_secret_refuse_condition(x)) {
         return;
     }
     r.vault = x->vault;

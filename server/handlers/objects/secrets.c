@@ -3,6 +3,7 @@
  * lifecycle.
  */
 #include "server/handlers/certificates/certificates.h"
+#include "server/handlers/objects/conditions.h"
 #include "server/handlers/objects/objects.h"
 
 /* ---- struct kl_kind for secrets ---- */
@@ -79,6 +80,82 @@ static enum kl_status check_set(struct kl_call *call, const Kluis__V1__SecretSet
     return st == KL_OK ? kl_field_times(call, req->not_before_s, req->expires_s) : st;
 }
 
+bool kl_nodes_know_conditions(const struct kl_node_view *node)
+{
+    for (size_t i = 0; node->level != NULL && i < node->nodes_n; i++) {
+        if ((node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
+            node->level(node->ctx, node->nodes[i].node_id) < KL_LEVEL_15) {
+            return false;
+        }
+    }
+    return node->level != NULL;
+}
+
+/* Checks that SetIf has one well-formed condition, and that Set has none. */
+static enum kl_status check_condition(struct kl_call *call, const Kluis__V1__SecretSetRequest *req)
+{
+    const int given = (req->if_version[0] != '\0') + req->if_missing + req->if_exists;
+    uint8_t id[KL_ID_LEN];
+    bool has_version;
+
+    if (strcmp(call->route->method, "/kluis.v1.Secrets/SetIf") != 0) {
+        return given == 0 ? KL_OK
+                          : kl_call_field(call, KL_INVALID_ARGUMENT, "condition",
+                                          "a conditional write requires the method SetIf");
+    }
+    if (given != 1) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "condition",
+                             "give exactly one of if_version, if_missing and if_exists");
+    }
+    if (kl_field_version(call, req->if_version, id, &has_version) != KL_OK) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "if_version",
+                             "the version must be 32 hex digits");
+    }
+    /* A caller that may only deploy must not be able to probe the versions of a secret. */
+    if (req->deploy) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "deploy",
+                             "a deployment cannot write conditionally");
+    }
+    return kl_call_needs_level(call, KL_LEVEL_15);
+}
+
+/*
+ * Refuses the write if its condition does not hold for `object`, which is NULL for a free name.
+ *
+ * The state machine has the last word. It refuses the command with KL_CHANGED if the name was taken
+ * or freed since this read, because the command names the object's id, or if the current version
+ * is no longer *expected. The call is then planned again and fails here. A retry of a write that
+ * was applied gets its stored result and does not come here.
+ */
+static enum kl_status hold_condition(struct kl_call *call, const Kluis__V1__SecretSetRequest *req,
+                                     const Kluis__Store__ObjectRecord *object,
+                                     struct kl_bytes *expected)
+{
+    uint8_t id[KL_ID_LEN];
+    bool has_version;
+    const enum kl_status st = kl_field_version(call, req->if_version, id, &has_version);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    if (object == NULL) {
+        return has_version || req->if_exists
+                   ? kl_call_field(call, KL_CONDITION_FAILED, "name", "the secret does not exist")
+                   : KL_OK;
+    }
+    if (req->if_missing) {
+        return kl_call_field(call, KL_CONDITION_FAILED, "name", "the secret already exists");
+    }
+    if (has_version) {
+        *expected = kl_pb_view(object->current_version);
+        if (!kl_bytes_eq(*expected, kl_bytes_of(id, KL_ID_LEN))) {
+            return kl_call_field(call, KL_CONDITION_FAILED, "if_version",
+                                 "the secret has another current version");
+        }
+    }
+    return KL_OK;
+}
+
 /* The kl_make_fn for secrets. `arg` is the VersionMeta built from the request. */
 static enum kl_status make_version(struct kl_call *call, void *arg,
                                    const Kluis__Store__VaultRecord *vault,
@@ -88,10 +165,9 @@ static enum kl_status make_version(struct kl_call *call, void *arg,
     const Kluis__V1__SecretSetRequest *req = (const void *)call->request;
 
     (void)vault;
-    (void)object;
     out->meta = *(const Kluis__Store__VersionMeta *)arg;
     out->payload = kl_pb_view(req->value);
-    return KL_OK;
+    return hold_condition(call, req, object, &out->expected_version);
 }
 
 enum kl_status kl_plan_secret_set(struct kl_call *call, struct kl_plan *plan)
@@ -102,6 +178,7 @@ enum kl_status kl_plan_secret_set(struct kl_call *call, struct kl_plan *plan)
     struct kl_tag_list tags;
     enum kl_status st = check_set(call, req);
 
+    st = st == KL_OK ? check_condition(call, req) : st;
     if (st != KL_OK) {
         return st;
     }

@@ -138,3 +138,13 @@ saved crt key | kluis certificate import -n www -f - -o none
 kluis certificate download -n www -f - | cmp - crt
 refused 7 damaged kluis key import -n cut -f <(sed 3d key)
 refused 5 'belongs to a certificate' kluis secret import -f - <<<'WWW=1'
+
+# A conditional write exits with 4 if its condition fails, but secret generate --if-missing does not.
+first=$(kluis secret set -n cas --value 1 --if-missing --query id)
+refused 4 'already exists' put cas 2 --if-missing
+put cas 2 --if-version "$first"
+refused 4 'another current version' put cas 3 --if-version "${first##*/}"
+refused 7 '32 hex digits' put cas 3 --if-version ''
+refused 2 'either' put cas 3 --if-version "$first" --if-missing
+kluis secret generate -n cas --if-missing -o none
+is 2 value cas

@@ -28,6 +28,29 @@ for version in 2016-09-30 6.9 7 7. 7.4x 7.4-preview. 2026-13-01 2026-4-001 2026-
     api=$version refuses '400 BadParameter' "($version) is not recognized" GET /secrets/db
 done
 
+# ---- conditional writes
+cas="team.vault.$at/secrets/cas?api-version=7.4"
+puts() { sends "$1" "$cas" -X PUT -H "$auth" -H 'Content-Type: application/json' -d "{\"value\":\"$2\"}" "${@:3}"; }
+puts 412 never -H 'If-Match: *'
+puts 200 one -H 'If-None-Match: *'
+first=$(header ETag)
+is "$first" jq '.id | split("/")[-1]' answer
+puts 412 never -H 'if-none-match: *'
+is PreconditionFailed get .error.code
+puts 200 two -H "If-Match: $first"
+second=$(header ETag)
+puts 412 never -H "If-Match: $first"
+for tag in "W/$second" "$first, $second" '"1"' "${second%?}"; do puts 400 never -H "If-Match: $tag"; done
+puts 400 never -H 'If-Match;'
+puts 400 never -H "If-None-Match: $first"
+puts 400 never -H "If-Match: $second" -H 'If-None-Match: *'
+sends 400 "$cas" -X DELETE -H "$auth" -H "If-Match: $first"
+sends 400 "$cas" -X PATCH -H "$auth" -H "If-Match: $first" -H 'Content-Type: application/json' -d '{"tags":{}}'
+sends 200 "$cas" -H "$auth"
+is "two $second" echo "$(get .value) $(header ETag)"
+puts 200 three -H "If-Match: ${second//\"/}"
+puts 200 four -H 'If-Match: *'
+
 # ---- Terraform appends its paths to a vault URI that ends in a slash
 gives EC .key.kty POST //keys/k/create '{"kty":"EC"}'
 gives "$(url team)/keys/k" '.value[0].kid' GET //keys

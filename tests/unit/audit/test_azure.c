@@ -287,6 +287,7 @@ TEST(azure, every_route_has_its_operation)
             if (strcmp(documented[k], name) == 0) {
                 /* Azure has one operation name for a method and its variant. */
                 CHECK(!seen[k] || strcmp(method, "Keys/ImportHsm") == 0 ||
+                      strcmp(method, "Secrets/SetIf") == 0 ||
                       strstr(method, "WithFirewall") != NULL);
                 seen[k] = true;
             }

@@ -2,10 +2,14 @@
  * Tests every Secrets method except backup and restore through the dispatcher, with valid and
  * invalid input.
  */
+#include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
+#include <unistd.h>
+
 #define SET           "/kluis.v1.Secrets/Set"
+#define SET_IF        "/kluis.v1.Secrets/SetIf"
 #define GET           "/kluis.v1.Secrets/Get"
 #define LIST          "/kluis.v1.Secrets/List"
 #define LIST_VERSIONS "/kluis.v1.Secrets/ListVersions"
@@ -328,6 +332,116 @@ TEST(secret_set, changed_for_ever)
     CHECK_EQ(m.times, KL_REPLANS_MAX + 1);
     fake_store_before(f->stores[1], NULL, NULL);
     kl_keyring_free(m.ring);
+    fix_free(f);
+}
+
+static struct fix *with_conditions(void)
+{
+    struct fix *f = fix_new(1);
+
+    fix_raise(f, 0, KL_LEVEL_15);
+    fix_raise(f, 1, KL_LEVEL_15);
+    make_vault(f, "vault", false);
+    return f;
+}
+
+/* A condition is never dropped: it needs its own method, one valid form and feature level 15. */
+TEST(secret_set_if, refusals)
+{
+    struct fix *f = with_vault();
+    Kluis__V1__SecretSetRequest req = set_request("db", "new");
+    char value[32];
+
+    check_call(f, SET_IF, &req.base, KL_INVALID_ARGUMENT, "condition", "exactly one");
+    req.if_missing = true;
+    check_call(f, SET, &req.base, KL_INVALID_ARGUMENT, "condition", "SetIf");
+    check_call(f, SET_IF, &req.base, KL_QUORUM, "level", "level 15");
+    fix_raise(f, 1, KL_LEVEL_15);
+    req.deploy = true;
+    check_call(f, SET_IF, &req.base, KL_INVALID_ARGUMENT, "deploy", NULL);
+    req.deploy = false;
+    req.if_version = TEXT("0123");
+    check_call(f, SET_IF, &req.base, KL_INVALID_ARGUMENT, "condition", "exactly one");
+    req.if_missing = false;
+    check_call(f, SET_IF, &req.base, KL_INVALID_ARGUMENT, "if_version", "32 hex digits");
+    req.if_version = TEXT("0123456789abcdef0123456789abcdef");
+    check_call(f, SET_IF, &req.base, KL_CONDITION_FAILED, "name", "does not exist");
+    CHECK_STATUS(get_secret(f, "vault", "db", "", value, sizeof value), KL_NOT_FOUND);
+    fix_free(f);
+}
+
+/* Proposes two writes whose condition holds when they are planned. Apply must accept only the
+ * first, and a retry of the first must get its original result. */
+static void race(struct fix *f, Kluis__V1__SecretSetRequest *req, char version[33])
+{
+    static const char *const values[] = {"winner", "loser"};
+    uint8_t ids[2][KL_ID_LEN];
+    struct pending *calls[2];
+    struct answer a;
+    char value[32];
+
+    fake_store_hold(f->stores[1], true);
+    for (size_t i = 0; i < 2; i++) {
+        draw_id(f, ids[i]);
+        req->value = set_request("", values[i]).value;
+        calls[i] = fix_start(
+            f, &(struct ask){.method = SET_IF, .request = &req->base, .request_id = ids[i]});
+        while (fake_store_waiting(f->stores[1]) <= i) {
+            CHECK(!fix_answered(calls[i]));
+            (void)usleep(1000);
+        }
+    }
+    fake_store_hold(f->stores[1], false);
+    a = fix_wait(calls[0]);
+    CHECK_OK(a.st);
+    (void)snprintf(version, 33, "%s",
+                   ((Kluis__V1__SecretSetResponse *)a.response)->secret->version);
+    answer_free(&a);
+    a = fix_wait(calls[1]);
+    CHECK_STATUS(a.st, KL_CONDITION_FAILED);
+    answer_free(&a);
+    a = fix_ask(f, &(struct ask){.method = SET_IF, .request = &req->base, .request_id = ids[0]});
+    CHECK_OK(a.st);
+    CHECK_STR(((Kluis__V1__SecretSetResponse *)a.response)->secret->version, version);
+    answer_free(&a);
+    CHECK_OK(get_secret(f, "vault", req->name, "", value, sizeof value));
+    CHECK_STR(value, "winner");
+}
+
+TEST(secret_set_if, apply_decides)
+{
+    struct fix *f = with_conditions();
+    Kluis__V1__SecretSetRequest req = set_request("db", "");
+    char first[33], second[33];
+
+    req.if_missing = true;
+    race(f, &req, first);
+    req.if_missing = false;
+    req.if_version = first;
+    race(f, &req, second);
+    CHECK(strcmp(first, second) != 0);
+    CHECK_OK(delete_secret(f, "vault", "db"));
+    req.if_version = second;
+    check_call(f, SET_IF, &req.base, KL_DELETED, NULL, NULL);
+    fix_free(f);
+}
+
+/* A write that needs the secret does not create it again after a purge between plan and apply. */
+TEST(secret_set_if, purged_meanwhile)
+{
+    struct fix *f = with_conditions();
+    struct meddling m = {.f = f};
+    char version[33];
+
+    for (int any = 0; any < 2; any++) {
+        Kluis__V1__SecretSetRequest req = set_request("moving", "new");
+
+        set_secret(f, "vault", "moving", "old", version);
+        req.if_exists = any;
+        req.if_version = any ? TEXT("") : version;
+        fake_store_before(f->stores[1], meddle, &m);
+        check_call(f, SET_IF, &req.base, KL_CONDITION_FAILED, "name", "does not exist");
+    }
     fix_free(f);
 }
 
