@@ -218,6 +218,7 @@ enum kl_cli_opt {
     KL_OPT_LENGTH,
     KL_OPT_CHARACTERS,
     KL_OPT_IF_MISSING,
+    KL_OPT_IF_VERSION,
     /* Options of kluis configure. */
     KL_OPT_DEFAULTS,
     KL_OPT_LIST_DEFAULTS,

@@ -114,6 +114,9 @@ static const struct kl_cli_use secret_set_uses[] = {
     {KL_OPT_EXPIRES, false, NULL},
     {KL_OPT_NOT_BEFORE, false, NULL},
     {KL_OPT_DISABLED, false, NULL},
+    {KL_OPT_IF_VERSION, false, NULL},
+    {KL_OPT_IF_MISSING, false,
+     "Write only if no secret has this name; otherwise exit with status 4."},
     SUBSCRIPTION_USE,
 };
 static const struct kl_cli_use secret_name_uses[] = {

@@ -493,7 +493,11 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
     [KL_OPT_IF_MISSING] = {KL_OPT_IF_MISSING, "--if-missing", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0,
                            0,
                            "Do nothing if the secret already exists. Requires the permission get. "
-                           "The check is not atomic, so two concurrent commands may both write."},
+                           "Below feature level 15, two concurrent commands may both write."},
+    [KL_OPT_IF_VERSION] = {KL_OPT_IF_VERSION, "--if-version", NULL, 0, KL_KIND_TEXT, "VERSION",
+                           NULL, 0, 0,
+                           "Write only if this is the secret's current version; otherwise exit "
+                           "with status 4. Give 32 hex digits, or the id that ends with them."},
     [KL_OPT_DEFAULTS] =
         {KL_OPT_DEFAULTS, "--defaults", NULL, 'd', KL_KIND_TAGS, "KEY=VALUE...", NULL, 0, 0,
          "Defaults to set: vault, output, endpoint, ca_file, token_file. KEY= removes a default."},

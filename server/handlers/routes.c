@@ -164,6 +164,9 @@ static const struct kl_route routes[] = {
      .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
      KEY(SecretPurge, vault), MESSAGES(secret_purge),
      .plan = kl_plan_object_purge_with_backups},
+    {"/kluis.v1.Secrets/SetIf", KL_SCOPE_VAULT, .write = true, .barrier = true,
+     .permission = KL_PERMISSION_SECRET_SET, .audit = KL_AUDIT_WRITE, .request_max = KL_CLIENT_REQUEST_MAX,
+     KEY(SecretSet, vault), MESSAGES(secret_set), .plan = kl_plan_secret_set},
 
     {"/kluis.v1.Backups/Begin", KL_SCOPE_VAULT, .write = true, .barrier = true,
      .permission = KL_PERMISSION_SECRET_BACKUP, .besides = backup_besides,
