@@ -24,6 +24,7 @@ enum kl_config_kind {
     KIND_ADDRESSES, /* Takes a list, and stores it like kl_config.join. */
     KIND_PROXIES,
     KIND_DOMAIN,
+    KIND_URL,
     KIND_SWITCH,
     KIND_MS,
     KIND_BYTES,

@@ -143,6 +143,18 @@ static bool is_domain(const char *value)
            value[n - 1] != '.' && value[n - 1] != '-';
 }
 
+/* Returns true for an HTTP or HTTPS URL to which a path can be appended. */
+static bool is_base_url(const char *value)
+{
+    const char *host = strncmp(value, "http://", 7) == 0    ? value + 7
+                       : strncmp(value, "https://", 8) == 0 ? value + 8
+                                                            : "";
+
+    return host[0] != '\0' && host[0] != '/' && host[0] != ':' &&
+           strspn(host, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:/[]") ==
+               strlen(host);
+}
+
 static enum kl_status set_folded(const struct kl_config_parser *p, const struct kl_config_key *key,
                                  const char *value, char *to)
 {
@@ -376,6 +388,10 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
     case KIND_DOMAIN:
         return is_domain(value) ? set_folded(p, key, value, to)
                                 : bad_value(p, key, value, "a domain name such as kluis.example");
+    case KIND_URL:
+        return is_base_url(value)
+                   ? set_text(p, key, value, to)
+                   : bad_value(p, key, value, "a URL such as http://crl.example.org:7402");
     case KIND_SWITCH:
         return set_switch(p, key, value, to);
     case KIND_MS:

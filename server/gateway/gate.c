@@ -200,9 +200,9 @@ static bool fits(const char *pattern, const char *const *segments, size_t n, con
 
 const struct kl_gate_route *const *kl_gate_tables(enum kl_front front)
 {
-    static const struct kl_gate_route *const tables[][6] = {
+    static const struct kl_gate_route *const tables[][7] = {
         [KL_FRONT_VAULT] = {kl_secret_routes, kl_key_routes, kl_certificate_routes,
-                            kl_lifecycle_routes, kl_audit_routes, NULL},
+                            kl_lifecycle_routes, kl_audit_routes, kl_crl_routes, NULL},
         [KL_FRONT_MANAGEMENT] = {kl_arm_routes, kl_deployment_routes, kl_portal_routes, NULL},
         [KL_FRONT_LOGIN] = {kl_login_routes, NULL},
         [KL_FRONT_GRAPH] = {kl_graph_routes, NULL},

@@ -146,6 +146,8 @@ enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id, const 
 void kl_gate_answer(struct kl_exchange *x, unsigned status, const char *headers, json_t *body);
 void kl_gate_answer_text(struct kl_exchange *x, unsigned status, const char *headers,
                          const char *type, const char *text);
+void kl_gate_answer_bytes(struct kl_exchange *x, unsigned status, const char *type,
+                          struct kl_bytes body);
 /* Sends an error in Azure's format: {"error": {"code": …, "message": …, "innererror": {"code":
  * …}}}. If `inner` is NULL, "innererror" is omitted. */
 void kl_gate_refuse(struct kl_exchange *x, unsigned status, const char *code, const char *inner,
@@ -175,6 +177,6 @@ struct kl_gate_route {
 /* The route tables. Each ends with a zeroed entry, and the first matching route is used. */
 extern const struct kl_gate_route kl_secret_routes[], kl_key_routes[], kl_certificate_routes[],
     kl_lifecycle_routes[], kl_arm_routes[], kl_deployment_routes[], kl_login_routes[],
-    kl_graph_routes[], kl_audit_routes[], kl_portal_routes[];
+    kl_graph_routes[], kl_audit_routes[], kl_portal_routes[], kl_crl_routes[];
 
 #endif

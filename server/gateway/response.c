@@ -149,6 +149,12 @@ void kl_gate_answer_text(struct kl_exchange *x, unsigned status, const char *hea
     send_answer(x, status, headers, type, kl_bytes_str(text));
 }
 
+void kl_gate_answer_bytes(struct kl_exchange *x, unsigned status, const char *type,
+                          struct kl_bytes body)
+{
+    send_answer(x, status, "", type, body);
+}
+
 /* ---- errors ---- */
 
 json_t *kl_gate_message(const char *message)

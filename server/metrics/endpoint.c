@@ -10,6 +10,7 @@
 #include <netinet/in.h>
 #include <poll.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
@@ -20,7 +21,17 @@ enum { REUSE_TIMES = 10, REUSE_MAX_US = 1000000 };
 
 /* The state of a connection. LINGERING follows the response: closing with unread input would reset
  * the connection and could lose the response. */
-enum state { FREE, READING, WRITING, LINGERING };
+enum state { FREE, READING, WAITING, WRITING, LINGERING };
+
+/* A download has two owners, its connection and its producer, and either may end first. */
+struct kl_download {
+    struct kl_endpoint *endpoint;
+    atomic_uint owners;
+    atomic_bool ended; /* Once this is set, the endpoint's thread may read `status` and `der`. */
+    enum kl_status status;
+    struct kl_buf der;
+    bool bodiless;
+};
 
 struct visitor {
     enum state state;
@@ -28,12 +39,15 @@ struct visitor {
     uint64_t came_us;
     struct kl_buf bytes; /* Holds the request, and later the response. */
     size_t sent;
+    struct kl_download *download; /* Set in the state WAITING. */
 };
 
 struct kl_endpoint {
     struct kl_endpoint_options o;
     int listener;
-    int stop; /* An eventfd that tells the thread to stop. */
+    int stop;              /* An eventfd that tells the thread to stop. */
+    int wake;              /* An eventfd that tells the thread that a download has ended. */
+    atomic_uint downloads; /* The downloads that exist, including those of closed connections. */
     uint16_t port;
     pthread_t thread;
     struct kl_buf exposition; /* The most recently generated metrics text. */
@@ -46,8 +60,27 @@ static uint64_t now_us(const struct kl_endpoint *p)
     return p->o.clock->mono_us(p->o.clock->ctx);
 }
 
+static void release(struct kl_download *d)
+{
+    if (d != NULL && atomic_fetch_sub(&d->owners, 1) == 1) {
+        atomic_fetch_sub(&d->endpoint->downloads, 1);
+        kl_buf_wipe(&d->der);
+        kl_free(d);
+    }
+}
+
+void kl_download_end(struct kl_download *download, enum kl_status status, struct kl_bytes der)
+{
+    download->status = status == KL_OK ? kl_buf_put(&download->der, der.ptr, der.len) : status;
+    atomic_store(&download->ended, true);
+    (void)eventfd_write(download->endpoint->wake, 1);
+    release(download);
+}
+
 static void dismiss(struct visitor *v)
 {
+    release(v->download);
+    v->download = NULL;
     if (v->state != FREE) {
         (void)close(v->fd);
         kl_buf_wipe(&v->bytes);
@@ -59,9 +92,10 @@ static void dismiss(struct visitor *v)
 
 struct answer {
     unsigned status;
-    bool metrics;  /* True if the body is in the Prometheus text format. */
-    bool bodiless; /* True for a HEAD request, whose response has no body. */
+    const char *type; /* The content type; NULL for plain text. */
+    bool bodiless;    /* True for a HEAD request, whose response has no body. */
     struct kl_buf body;
+    struct kl_download *download; /* If this is set, the response comes later. */
 };
 
 static void say(struct answer *a, unsigned status, const char *line)
@@ -91,6 +125,25 @@ static enum kl_status expose(struct kl_endpoint *p, struct kl_buf *out)
     return kl_buf_put(out, p->exposition.ptr, p->exposition.len);
 }
 
+static void start_download(struct kl_endpoint *p, const char *path, struct answer *a)
+{
+    struct kl_download *d =
+        atomic_load(&p->downloads) < KL_METRICS_CONNS_MAX ? kl_calloc(1, sizeof *d) : NULL;
+
+    if (d == NULL) {
+        say(a, 503, "too many revocation lists are being downloaded; try again");
+        return;
+    }
+    d->endpoint = p;
+    d->der = KL_BUF(KL_RECORD_MAX);
+    d->bodiless = a->bodiless;
+    atomic_init(&d->owners, 2);
+    atomic_init(&d->ended, false);
+    atomic_fetch_add(&p->downloads, 1);
+    a->download = d;
+    p->o.download(p->o.arg, path, d);
+}
+
 static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct answer *a)
 {
     a->bodiless = strcmp(head->method, "HEAD") == 0;
@@ -105,10 +158,16 @@ static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct
         say(a, ready ? 200 : 503, ready ? "ok" : why);
     } else if (strcmp(head->path, "/metrics") == 0) {
         a->status = 200;
-        a->metrics = expose(p, &a->body) == KL_OK;
+        a->type = expose(p, &a->body) == KL_OK ? "text/plain; version=0.0.4; charset=utf-8" : NULL;
         /* Send no partial metrics, because Prometheus would treat the missing series as ended. */
-        if (!a->metrics) {
+        if (a->type == NULL) {
             say(a, 500, "the node ran out of memory while generating the metrics");
+        }
+    } else if (strncmp(head->path, "/crl/", 5) == 0) {
+        if (p->o.download == NULL) {
+            say(a, 404, "this port serves revocation lists only if crl_url is configured");
+        } else {
+            start_download(p, head->path + 5, a);
         }
     } else {
         say(a, 404, "the path must be /metrics, /livez or /readyz");
@@ -116,7 +175,7 @@ static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct
 }
 
 /* Parses the request and chooses the response. Leaves a->status at 0 while the request is
- * incomplete. */
+ * incomplete, and for a download. */
 static void consider(struct kl_endpoint *p, struct kl_buf *request, struct answer *a)
 {
     const size_t end = kl_http_head_end(kl_buf_bytes(request));
@@ -140,15 +199,16 @@ static void consider(struct kl_endpoint *p, struct kl_buf *request, struct answe
 
 static enum kl_status pack(const struct answer *a, struct kl_buf *out)
 {
-    enum kl_status st = kl_buf_printf(out,
-                                      "HTTP/1.1 %u %s\r\n"
-                                      "Content-Type: text/plain; %scharset=utf-8\r\n"
-                                      "Content-Length: %zu\r\n"
-                                      "Allow: GET, HEAD\r\n"
-                                      "Cache-Control: no-store\r\n"
-                                      "Connection: close\r\n\r\n",
-                                      a->status, kl_http_reason(a->status),
-                                      a->metrics ? "version=0.0.4; " : "", a->body.len);
+    enum kl_status st =
+        kl_buf_printf(out,
+                      "HTTP/1.1 %u %s\r\n"
+                      "Content-Type: %s\r\n"
+                      "Content-Length: %zu\r\n"
+                      "Allow: GET, HEAD\r\n"
+                      "Cache-Control: no-store\r\n"
+                      "Connection: close\r\n\r\n",
+                      a->status, kl_http_reason(a->status),
+                      a->type != NULL ? a->type : "text/plain; charset=utf-8", a->body.len);
 
     return st != KL_OK || a->bodiless ? st : kl_buf_put(out, a->body.ptr, a->body.len);
 }
@@ -171,13 +231,48 @@ static bool send_more(struct visitor *v)
     return shutdown(v->fd, SHUT_WR) == 0;
 }
 
+/* Starts to send the response, and frees its body. */
+static bool respond(struct visitor *v, struct answer *a)
+{
+    enum kl_status st;
+
+    kl_buf_wipe(&v->bytes);
+    v->bytes = KL_BUF(ANSWER_HEAD_MAX + a->body.len);
+    v->state = WRITING;
+    st = pack(a, &v->bytes);
+    kl_buf_wipe(&a->body);
+    return st == KL_OK && send_more(v);
+}
+
+static bool await_download(struct visitor *v)
+{
+    struct kl_download *d = v->download;
+    struct answer a = {.bodiless = d->bodiless, .body = KL_BUF(KL_RECORD_MAX)};
+
+    if (!atomic_load(&d->ended)) {
+        return true;
+    }
+    if (d->status == KL_OK) {
+        a.status = 200;
+        a.type = "application/pkix-crl";
+        a.body = d->der;
+        d->der = KL_BUF(0);
+    } else if (d->status == KL_NOT_FOUND) {
+        say(&a, 404, "no revocation list exists at this path; use /crl/VAULT/AUTHORITY.crl");
+    } else {
+        say(&a, 503, "the revocation list is not available at the moment; try again");
+    }
+    v->download = NULL;
+    release(d);
+    return respond(v, &a);
+}
+
 static bool receive_more(struct kl_endpoint *p, struct visitor *v)
 {
     uint8_t in[4096];
     const size_t room = v->bytes.max - v->bytes.len;
     const ssize_t n = recv(v->fd, in, room < sizeof in ? room : sizeof in, 0);
     struct answer a = {.body = KL_BUF(KL_METRICS_BYTES_MAX)};
-    enum kl_status st;
 
     if (n <= 0 || v->state == LINGERING) {
         return n > 0 || (n < 0 && (errno == EAGAIN || errno == EINTR));
@@ -186,15 +281,19 @@ static bool receive_more(struct kl_endpoint *p, struct visitor *v)
         return false;
     }
     consider(p, &v->bytes, &a);
-    if (a.status == 0) {
-        return true;
+    if (a.download != NULL) {
+        v->download = a.download;
+        v->state = WAITING;
     }
-    kl_buf_wipe(&v->bytes);
-    v->bytes = KL_BUF(ANSWER_HEAD_MAX + a.body.len);
-    v->state = WRITING;
-    st = pack(&a, &v->bytes);
-    kl_buf_wipe(&a.body);
-    return st == KL_OK && send_more(v);
+    return a.status == 0 || respond(v, &a);
+}
+
+static bool serve(struct kl_endpoint *p, struct visitor *v, bool ready)
+{
+    if (v->state == WAITING) {
+        return await_download(v);
+    }
+    return !ready || (v->state == WRITING ? send_more(v) : receive_more(p, v));
 }
 
 /* Accepts one connection per loop iteration, so that a pending request is answered before new
@@ -220,7 +319,7 @@ static bool admit(struct kl_endpoint *p)
 
 static void *run(void *arg)
 {
-    enum { LISTENER = KL_METRICS_CONNS_MAX, STOP, FDS };
+    enum { LISTENER = KL_METRICS_CONNS_MAX, STOP, WAKE, FDS };
     struct kl_endpoint *p = arg;
     struct pollfd fds[FDS];
     /* Accepting pauses when descriptors run out, because the listener stays readable and the loop
@@ -233,17 +332,22 @@ static void *run(void *arg)
         for (size_t i = 0; i < KL_METRICS_CONNS_MAX; i++) {
             const struct visitor *v = &p->visitors[i];
 
-            fds[i] = (struct pollfd){.fd = v->state == FREE ? -1 : v->fd,
+            fds[i] = (struct pollfd){.fd = v->state == FREE || v->state == WAITING ? -1 : v->fd,
                                      .events = v->state == WRITING ? POLLOUT : POLLIN};
             ticks = ticks || v->state != FREE;
         }
         fds[LISTENER] = (struct pollfd){.fd = pause ? -1 : p->listener, .events = POLLIN};
         fds[STOP] = (struct pollfd){.fd = p->stop, .events = POLLIN};
+        fds[WAKE] = (struct pollfd){.fd = p->wake, .events = POLLIN};
         (void)poll(fds, FDS, ticks ? TICK_MS : -1);
+        if (fds[WAKE].revents != 0) {
+            eventfd_t ended;
+
+            (void)eventfd_read(p->wake, &ended);
+        }
         for (size_t i = 0; i < KL_METRICS_CONNS_MAX; i++) {
             struct visitor *v = &p->visitors[i];
-            const bool goes_on =
-                fds[i].revents == 0 || (v->state == WRITING ? send_more(v) : receive_more(p, v));
+            const bool goes_on = serve(p, v, fds[i].revents != 0);
 
             if (!goes_on || now_us(p) - v->came_us > KL_METRICS_EXCHANGE_MS * UINT64_C(1000)) {
                 dismiss(v);
@@ -317,6 +421,9 @@ static void destroy(struct kl_endpoint *p)
     if (p->stop >= 0) {
         (void)close(p->stop);
     }
+    if (p->wake >= 0) {
+        (void)close(p->wake);
+    }
     kl_buf_wipe(&p->exposition);
     kl_free(p);
 }
@@ -335,7 +442,8 @@ enum kl_status kl_endpoint_new(const struct kl_endpoint_options *options, struct
     p->exposition = KL_BUF(KL_METRICS_BYTES_MAX);
     p->listener = -1;
     p->stop = eventfd(0, EFD_CLOEXEC);
-    why = p->stop < 0 ? strerrordesc_np(errno) : open_listener(p);
+    p->wake = eventfd(0, EFD_CLOEXEC);
+    why = p->stop < 0 || p->wake < 0 ? strerrordesc_np(errno) : open_listener(p);
     if (why == NULL && pthread_create(&p->thread, NULL, run, p) != 0) {
         why = "the thread of the metrics endpoint could not be started";
     }

@@ -1,5 +1,6 @@
 /*
- * Serves /metrics, /livez and /readyz over plain HTTP, one request per connection.
+ * Serves /metrics, /livez, /readyz and the revocation lists below /crl/ over plain HTTP, one
+ * request per connection.
  *
  * The endpoint has its own thread and sockets, so that it still answers when the connection slots
  * or memory of common/net are exhausted. Its clients are not authenticated, so it allows
@@ -13,16 +14,24 @@
 #include "server/runtime/clock.h"
 
 struct kl_endpoint;
+struct kl_download; /* A request for a revocation list that is waiting for its response. */
 
 struct kl_endpoint_options {
     const char *address; /* The "host:port" to listen on; port 0 selects a free port. */
     const struct kl_clock *clock;
-    /* Both callbacks run on the endpoint's thread and must not wait for a disk or another node.
+    /* The callbacks run on the endpoint's thread and must not wait for a disk or another node.
      * When `ready` returns false, it writes the reason to `why`. */
     void (*expose)(void *arg, struct kl_exposition *e);
     bool (*ready)(void *arg, char *why, size_t why_len);
+    /* Starts to fetch a list, and calls kl_download_end() exactly once. `path` is the borrowed rest
+     * after "/crl/". If this is NULL, the endpoint serves no lists. */
+    void (*download)(void *arg, const char *path, struct kl_download *download);
     void *arg;
 };
+
+/* Ends a download with the list if `status` is KL_OK, with 404 for KL_NOT_FOUND, and otherwise with
+ * 503. Any thread may call it until the endpoint is freed. It copies `der` and does not block. */
+void kl_download_end(struct kl_download *download, enum kl_status status, struct kl_bytes der);
 
 /* Starts the endpoint. Returns KL_IO or KL_NO_MEMORY, with a message in err, on failure. */
 KL_MUST_USE enum kl_status kl_endpoint_new(const struct kl_endpoint_options *options,

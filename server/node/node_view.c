@@ -223,6 +223,7 @@ void kl_node_init_view(struct kl_node *node)
         .confirm_time = view_confirm_time,
         .certificate_ends_ms = view_certificate_ends,
         .rsa1_5 = c->rsa1_5,
+        .crl_url = c->crl_url,
         .key_used = kl_node_key_used,
         .compared = kl_verifier_compared,
         .damaged = kl_verifier_damaged,

@@ -99,6 +99,7 @@ int kl_cli_certificate_show(struct kl_cli *cli);
 int kl_cli_certificate_set_attributes(struct kl_cli *cli);
 int kl_cli_certificate_download(struct kl_cli *cli);
 int kl_cli_certificate_default_policy(struct kl_cli *cli);
+int kl_cli_certificate_revoke(struct kl_cli *cli);
 int kl_cli_pending_show(struct kl_cli *cli);
 int kl_cli_pending_list(struct kl_cli *cli);
 int kl_cli_pending_merge(struct kl_cli *cli);

@@ -111,13 +111,15 @@ enum kl_status kl_object_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
 {
     Kluis__Store__DueRecord due = KLUIS__STORE__DUE_RECORD__INIT;
     const struct kl_bytes vault_id = kl_pb_bytes(vault->vault_id);
+    const bool authority = kind == KL_KIND_CERTIFICATE && object->certificate != NULL &&
+                           object->certificate->authority;
     enum kl_lifetime_action action;
     uint64_t due_ms = 0;
     uint64_t day_ms = 0;
     bool changed;
     enum kl_status st = kl_expiry_schedule(txn, vault, kind, name, object, current, &changed);
 
-    if (st != KL_OK || (object->lifetime == NULL && object->due_ms == 0)) {
+    if (st != KL_OK || (object->lifetime == NULL && object->due_ms == 0 && !authority)) {
         return st;
     }
     if (current != NULL) {
@@ -125,7 +127,9 @@ enum kl_status kl_object_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
         if (st != KL_OK) {
             return st;
         }
-        due_ms = kl_lifetime_due(object, current, day_ms, &action);
+        /* Any change may give a certificate authority a key without a revocation list, so it is due
+         * at once. Its action signs the lists and chooses the next time. */
+        due_ms = authority ? txn->time_ms : kl_lifetime_due(object, current, day_ms, &action);
         due_ms = due_ms != 0 && at_ms != 0 ? at_ms : due_ms;
     }
     if (object->due_ms != 0 && object->due_ms != due_ms) {

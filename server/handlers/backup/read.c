@@ -31,6 +31,8 @@ static const struct step {
     {.kind = KL_KIND_KEY, .want = KL_WANT_DELETED},
     {.kind = KL_KIND_CERTIFICATE, .want = KL_WANT_LIVE},
     {.kind = KL_KIND_CERTIFICATE, .want = KL_WANT_DELETED},
+    /* New sections come last, because a cursor holds the position in this table. */
+    {.item = KL_ITEM_CRL},
 };
 enum { STEP_VAULT = 0, STEP_FIRST = 1, STEP_END = STEP_FIRST + sizeof steps / sizeof steps[0] };
 

@@ -1,12 +1,14 @@
-/* Serves /metrics, /livez and /readyz for a node; see monitor.h. */
+/* Serves /metrics, /livez, /readyz and /crl/ for a node; see monitor.h. */
 #include "server/node/metrics/monitor.h"
 
 #include "common/alloc.h"
 #include "server/metrics/endpoint.h"
 #include "server/node/node_parts.h"
+#include "server/rpc/leader.h"
 #include "server/runtime/log.h"
 
 #include <stdio.h>
+#include <string.h>
 
 struct kl_monitor {
     struct kl_node *node;
@@ -72,6 +74,93 @@ static void on_expose(void *arg, struct kl_exposition *e)
     kl_expose_process(e, m->started_ms);
 }
 
+/* ---- revocation lists ---- */
+
+enum { DOWNLOAD_MS = 2000, HOPS_MAX = 3 };
+
+/* A call for a list. It starts on this node and follows the redirects to the vault's leader. */
+struct list_call {
+    struct kl_node *node;
+    struct kl_leader_ask ask;
+    struct kl_download *download;
+    unsigned hops;
+};
+
+static void list_heard(void *arg, enum kl_status status, struct kl_bytes response, uint64_t leader)
+{
+    struct list_call *c = arg;
+    Kluis__V1__CertificateGetCrlResponse *r = NULL;
+
+    if (status == KL_NOT_LEADER && leader != 0 && c->hops++ < HOPS_MAX &&
+        !atomic_load(&c->node->stopping) &&
+        kl_leader_ask_send(&c->ask, c->node->dispatch, leader, DOWNLOAD_MS) == KL_OK) {
+        return;
+    }
+    if (status == KL_OK) {
+        r = kluis__v1__certificate_get_crl_response__unpack(&kl_pb_allocator, response.len,
+                                                            response.ptr);
+        status = r == NULL ? KL_NO_MEMORY : KL_OK;
+    } else if (status == KL_VAULT_NOT_FOUND || status == KL_INVALID_ARGUMENT) {
+        status = KL_NOT_FOUND;
+    }
+    kl_download_end(c->download, status,
+                    r == NULL ? kl_bytes_of(NULL, 0) : kl_bytes_of(r->der.data, r->der.len));
+    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+    kl_leader_ask_wipe(&c->ask);
+    kl_free(c);
+}
+
+/* Packs the call for a path of the form VAULT/AUTHORITY.crl or VAULT/AUTHORITY/KEY.crl. */
+static enum kl_status pack_list_call(const char *path, struct kl_leader_ask *ask)
+{
+    Kluis__V1__CertificateGetCrlRequest r = KLUIS__V1__CERTIFICATE_GET_CRL_REQUEST__INIT;
+    char text[KL_VAULT_NAME_MAX + KL_OBJECT_NAME_MAX + KL_ID_HEX_LEN + 3];
+    uint8_t packed[sizeof text + 16];
+    const size_t n = strcspn(path, ".");
+    char *rest = text;
+
+    if (n == 0 || n >= sizeof text || path[n - 1] == '/' || strcmp(path + n, ".crl") != 0) {
+        return KL_NOT_FOUND;
+    }
+    memcpy(text, path, n);
+    text[n] = '\0';
+    r.vault = strsep(&rest, "/");
+    if (rest == NULL) {
+        return KL_NOT_FOUND;
+    }
+    r.name = strsep(&rest, "/");
+    r.key_id = rest == NULL ? text + n : rest;
+    return kl_leader_ask_pack(
+        ask, "/kluis.v1.Certificates/GetCrl",
+        kl_bytes_of(packed, kluis__v1__certificate_get_crl_request__pack(&r, packed)), DOWNLOAD_MS);
+}
+
+static void on_download(void *arg, const char *path, struct kl_download *download)
+{
+    struct kl_monitor *m = arg;
+    struct list_call *c = kl_calloc(1, sizeof *c);
+    enum kl_status st;
+
+    if (c == NULL) {
+        kl_download_end(download, KL_NO_MEMORY, kl_bytes_of(NULL, 0));
+        return;
+    }
+    *c = (struct list_call){m->node, {.done = list_heard, .arg = c}, download, 0};
+    st = pack_list_call(path, &c->ask);
+    (void)pthread_mutex_lock(&m->lock);
+    if (st == KL_OK) {
+        st = m->disk_scan == NULL ? KL_UNAVAILABLE
+                                  : kl_leader_ask_send(&c->ask, m->node->dispatch,
+                                                       m->node->view.node_id, DOWNLOAD_MS);
+    }
+    (void)pthread_mutex_unlock(&m->lock);
+    if (st != KL_OK) {
+        list_heard(c, st, kl_bytes_of(NULL, 0), 0);
+    }
+}
+
+/* ---- starting and stopping ---- */
+
 enum kl_status kl_monitor_new(struct kl_node *node, struct kl_monitor **out, char *err,
                               size_t err_len)
 {
@@ -81,6 +170,7 @@ enum kl_status kl_monitor_new(struct kl_node *node, struct kl_monitor **out, cha
         .clock = &kl_real_clock,
         .expose = on_expose,
         .ready = on_ready,
+        .download = node->config.crl_url[0] == '\0' ? NULL : on_download,
         .arg = m,
     };
     enum kl_status st;

@@ -1,0 +1,42 @@
+/* Implements `kluis certificate revoke`. */
+#include "client/cli/objects/object.h"
+#include "client/cli/objects/objects.h"
+#include "client/cli/output/output.h"
+#include "client/cli/util/util.h"
+
+int kl_cli_certificate_revoke(struct kl_cli *cli)
+{
+    static const struct kl_cli_column rows[] = {
+        {"Serial number", "serialNumber"}, {"Reason", "reason"}, {"Revoked", "revoked"}};
+    const char *ca = cli->args.text[KL_OPT_CA];
+    const char *name = cli->args.text[KL_OPT_NAME];
+    const char *version = cli->args.text[KL_OPT_VERSION];
+    const char *serial = cli->args.text[KL_OPT_SERIAL];
+    const char *reason = cli->args.text[KL_OPT_REASON];
+    struct kluis_crl_entry *entry = NULL;
+    enum kluis_status st;
+    json_t *result;
+
+    if ((name == NULL) == (serial == NULL) || (serial != NULL && version != NULL)) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "give either --name, with an optional --version, or --serial");
+    }
+    /* An unset variable in a script must not revoke the current version permanently. */
+    if ((version != NULL && version[0] == '\0') || (serial != NULL && serial[0] == '\0')) {
+        return kl_cli_complain(cli, KL_CLI_USAGE, "%s is empty; give 32 hexadecimal digits",
+                               serial != NULL ? "--serial" : "--version");
+    }
+    st = name != NULL ? kluis_certificate_revoke(cli->client, kl_cli_vault_of(cli), ca, name,
+                                                 version, reason, 0, &entry)
+                      : kluis_certificate_revoke_serial(cli->client, kl_cli_vault_of(cli), ca,
+                                                        serial, reason, 0, &entry);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(cli, st);
+    }
+    cli->committed = true;
+    result = kl_cli_must(json_pack("{s:o,s:o,s:o}", "serialNumber", kl_cli_text(entry->serial),
+                                   "reason", kl_cli_text(entry->reason), "revoked",
+                                   kl_cli_date(entry->revoked_s)));
+    kluis_crl_entry_free(entry);
+    return kl_cli_print(cli, result, rows, sizeof rows / sizeof rows[0]);
+}

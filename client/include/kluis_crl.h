@@ -1,0 +1,53 @@
+/*
+ * Declares the revocation of certificates that an internal certificate authority has signed.
+ * Include kluis.h instead of this file.
+ */
+#ifndef KLUIS_CRL_H
+#define KLUIS_CRL_H
+
+#ifndef KLUIS_H
+#error "include kluis.h"
+#endif
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* An entry of a certificate revocation list. */
+struct kluis_crl_entry {
+    const char *serial; /* The serial number in upper-case hexadecimal digits. */
+    const char *reason;
+    uint64_t revoked_s; /* The revocation date, in Unix seconds. */
+};
+
+/* Frees an entry. Accepts NULL. */
+KLUIS_API void kluis_crl_entry_free(struct kluis_crl_entry *entry);
+
+/*
+ * Permanently revokes a version of the certificate `name`, which the certificate authority `ca` of
+ * the same vault has signed. A NULL version selects the current one. `reason` is NULL,
+ * "unspecified", "keyCompromise", "affiliationChanged", "superseded", "cessationOfOperation" or
+ * "privilegeWithdrawn". When the call returns, the authority's revocation list has the entry. A
+ * repeated call returns the first entry. Requires the permission to update `ca`, and feature level
+ * 15. Blocks for up to timeout_ms. Free *out with kluis_crl_entry_free(); out may be NULL.
+ */
+KLUIS_API enum kluis_status kluis_certificate_revoke(struct kluis_client *client, const char *vault,
+                                                     const char *ca, const char *name,
+                                                     const char *version, const char *reason,
+                                                     uint32_t timeout_ms,
+                                                     struct kluis_crl_entry **out);
+
+/* Works like kluis_certificate_revoke() for a certificate that may no longer be in the vault.
+ * `serial` has 32 hexadecimal digits, with or without colons. The cluster cannot check that the
+ * authority has used this number. */
+KLUIS_API enum kluis_status kluis_certificate_revoke_serial(struct kluis_client *client,
+                                                            const char *vault, const char *ca,
+                                                            const char *serial, const char *reason,
+                                                            uint32_t timeout_ms,
+                                                            struct kluis_crl_entry **out);
+
+#ifdef __cplusplus
+}
+#endif
+
+#endif
