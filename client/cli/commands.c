@@ -504,6 +504,7 @@ const struct kl_cli_command kl_cli_commands[] = {
 #include "client/cli/bulk/items.def"
 #include "client/cli/objects/key.def"
 #include "client/cli/objects/certificate.def"
+#include "client/cli/objects/revoke.def"
 #include "client/cli/cluster/cluster.def"
 #include "client/cli/cluster/region.def"
 #include "client/cli/cluster/audit.def"

@@ -196,6 +196,18 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                          1200, "Validity period in months; overrides the policy."},
     [KL_OPT_FORMAT] = {KL_OPT_FORMAT, "--encoding", NULL, 'e', KL_KIND_CHOICE, "ENCODING",
                        "PEM DER pem der", 0, 0, "Format of the file: PEM (default) or DER."},
+    [KL_OPT_CA] = {KL_OPT_CA, "--ca", NULL, 0, KL_KIND_TEXT, "NAME", NULL, 0, 0,
+                   "Name of a certificate authority in the same vault."},
+    [KL_OPT_SERIAL] = {KL_OPT_SERIAL, "--serial", NULL, 0, KL_KIND_TEXT, "HEX", NULL, 0, 0,
+                       "Serial number of the certificate, as openssl x509 -serial prints it. Use "
+                       "it instead of --name if the version is no longer in the vault."},
+    [KL_OPT_REASON] = {KL_OPT_REASON, "--reason", NULL, 0, KL_KIND_CHOICE, "REASON",
+                       "unspecified keyCompromise affiliationChanged superseded "
+                       "cessationOfOperation privilegeWithdrawn",
+                       0, 0,
+                       "Reason to publish: unspecified (default), keyCompromise, "
+                       "affiliationChanged, superseded, cessationOfOperation or "
+                       "privilegeWithdrawn."},
     [KL_OPT_EMAIL] = {KL_OPT_EMAIL, "--email", NULL, 0, KL_KIND_TEXT, "ADDRESS", NULL, 0, 0,
                       "Email address."},
     [KL_OPT_PHONE] = {KL_OPT_PHONE, "--phone", NULL, 0, KL_KIND_TEXT, "NUMBER", NULL, 0, 0,

@@ -5,6 +5,7 @@ kluis_library(kl_client
   access/credentials.c access/identity.c access/login.c
   backup/backup.c backup/restore.c backup/revocations.c
   objects/certificates.c objects/issuers.c objects/key_use.c objects/keys.c objects/newest.c objects/objects.c
+  objects/crl.c
   objects/secrets.c objects/versions.c
   transport/attempt.c transport/call.c transport/connection.c transport/message.c transport/reach.c transport/receive.c
   transport/regions.c transport/route.c transport/timer.c transport/work.c
@@ -12,7 +13,7 @@ kluis_library(kl_client
 target_compile_options(kl_client PRIVATE -fvisibility=hidden)
 target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_net kl_proto kl_common Threads::Threads)
 
-set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_certificates.h kluis_events.h
+set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_certificates.h kluis_crl.h kluis_events.h
   kluis_extras.h kluis_hsm.h kluis_issuers.h kluis_keys.h kluis_options.h kluis_secrets.h
   kluis_trace.h kluis_vaults.h kluis_versions.h)
 list(TRANSFORM public_headers PREPEND ${PROJECT_SOURCE_DIR}/client/include/)

@@ -56,6 +56,7 @@ static const struct kl_config_key keys[] = {
     {SECTION_THIS, "listen_peer", KIND_ADDRESS, IN(kl_config, listen_peer), false, 0, 0},
     {SECTION_THIS, "listen_https", KIND_ADDRESS, IN(kl_config, listen_https), false, 0, 0},
     {SECTION_THIS, "listen_metrics", KIND_ADDRESS, IN(kl_config, listen_metrics), false, 0, 0},
+    {SECTION_THIS, "crl_url", KIND_URL, IN(kl_config, crl_url), false, 0, 0},
     {SECTION_THIS, "https_cert_file", KIND_PATH, IN(kl_config, https_cert_file), false, 0, 0},
     {SECTION_THIS, "https_key_file", KIND_PATH, IN(kl_config, https_key_file), false, 0, 0},
     {SECTION_THIS, "trusted_proxies", KIND_PROXIES, IN(kl_config, trusted_proxies), false, 0, 0},

@@ -70,6 +70,8 @@ struct kl_config {
     char listen_peer[128];
     char listen_https[128];   /* "" if this node does not serve HTTPS. */
     char listen_metrics[128]; /* "" if this node serves no metrics or health probes. */
+    /* The URL at which verifiers reach listen_metrics; "" if it serves no revocation lists. */
+    char crl_url[KL_CRL_BASE_MAX + 1];
     /* The proxies that may report a client's address, as text from the file; "" for none. */
     char trusted_proxies[KL_PATH_MAX];
     /* The origins to which webhooks may post, as text from the file; "" for none. */

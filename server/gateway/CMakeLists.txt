@@ -13,6 +13,7 @@ kluis_library(kl_gateway
   arm/provider.c arm/roles.c arm/subscriptions.c arm/template_names.c arm/vaults.c arm/written.c
   graph/apps.c graph/graph.c graph/groups.c
   keyvault/audit.c keyvault/certificate_policy.c keyvault/certificate_requests.c keyvault/certificates.c
+  keyvault/crl.c
   keyvault/data.c keyvault/issuers.c keyvault/key_use.c keyvault/keys.c keyvault/objects.c keyvault/secrets.c
   login/forms.c login/login.c login/page.c)
 target_link_libraries(kl_gateway PUBLIC kl_os kl_http kl_template kl_json kl_rpc kl_identity kl_net kl_runtime PkgConfig::JANSSON)

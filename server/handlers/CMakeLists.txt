@@ -8,6 +8,7 @@ kluis_library(kl_handlers
   backup/check.c backup/cluster_backup.c backup/fence.c backup/read.c backup/recovery.c backup/restore.c backup/revocations.c
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c
   certificates/requests.c
+  certificates/crl.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
   cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c

@@ -89,6 +89,8 @@ struct kl_node_view {
     const char *geography;
     const char *default_subscription;
     const char *domain; /* The DNS domain that the HTTPS gateway serves; "" if HTTPS is off. */
+    /* The start of the URLs of revocation lists; NULL or "" selects the HTTPS gateway. */
+    const char *crl_url;
     /* The port of the HTTPS gateway; 0 until the gateway is serving. */
     _Atomic uint16_t https_port;
     uint64_t node_id;

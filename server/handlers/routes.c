@@ -9,6 +9,7 @@
 
 #include "server/handlers/access/groups.h"
 #include "server/handlers/backup/revocations.h"
+#include "server/handlers/certificates/crl.h"
 #include "server/handlers/certificates/pending.h"
 #include "server/handlers/moves/moves.h"
 
@@ -417,6 +418,12 @@ static const struct kl_route routes[] = {
      .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
      KEY(CertificatePurge, vault), MESSAGES(certificate_purge),
      .plan = kl_plan_object_purge_with_backups},
+    {"/kluis.v1.Certificates/Revoke", KL_SCOPE_VAULT, .write = true, .barrier = true,
+     .permission = KL_PERMISSION_CERTIFICATE_UPDATE, .audit = KL_AUDIT_PRIVILEGED, .request_max = SMALL,
+     KEY(CertificateRevoke, vault), MESSAGES(certificate_revoke), .plan = kl_plan_certificate_revoke},
+    {"/kluis.v1.Certificates/GetCrl", KL_SCOPE_VAULT, .barrier = true,
+     .permission = KL_PERMISSION_NONE, .audit = KL_AUDIT_NONE, .request_max = SMALL,
+     KEY(CertificateGetCrl, vault), MESSAGES(certificate_get_crl), .plan = kl_plan_certificate_get_crl},
 
     {"/kluis.v1.Contacts/Get", KL_SCOPE_VAULT, .barrier = true,
      .permission = KL_PERMISSION_CONTACTS, .audit = KL_AUDIT_READ, .request_max = SMALL,

@@ -158,6 +158,7 @@ static enum kl_status check_change(struct kl_txn *txn, struct kl_bytes owner, bo
 
     if (item == NULL || !kl_item_name_valid(metadata, item->kind, item->name) ||
         (item->kind == KL_ITEM_REVOCATION && kl_log_level(txn) < KL_LEVEL_9) ||
+        (!metadata && item->kind > KL_ITEM_PURGE && kl_log_level(txn) < KL_LEVEL_15) ||
         (item->kind == KL_ITEM_SAVED_KEY && kl_log_level(txn) < KL_LEVEL_11) ||
         (item->kind >= KL_ITEM_PRINCIPAL_GROUP && kl_log_level(txn) < KL_LEVEL_13) ||
         (item->item_id.len != 0 && !kl_is_id(item->item_id)) ||

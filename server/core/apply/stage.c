@@ -94,7 +94,8 @@ static const char *check_part(const Kluis__Log__VaultStage *op, uint32_t level)
         }
     }
     for (size_t i = 0; i < op->n_items; i++) {
-        if (!item_valid(op->items[i])) {
+        if (!item_valid(op->items[i]) ||
+            (op->items[i]->kind > KL_ITEM_PURGE && level < KL_LEVEL_15)) {
             return "items";
         }
     }

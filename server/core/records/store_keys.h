@@ -87,6 +87,7 @@ enum kl_item_kind {
     KL_ITEM_POLICIES = 5,
     KL_ITEM_PURGE = 6,   /* a purge that awaits approvals, named KIND/NAME */
     KL_ITEM_WEBHOOK = 7, /* a destination for events (webhooks.h); feature level 15 */
+    KL_ITEM_CRL = 8,     /* the revocation lists of the certificate authority NAME; level 15 */
 
     /* The kinds below belong to the metadata group, and are stored under an all-zero vault_id. */
     KL_ITEM_PRINCIPAL = 16, /* a user or service principal, named by its id */
