@@ -20,6 +20,7 @@ int main(void)
     TABLE(kl_certificate_routes);
     TABLE(kl_lifecycle_routes);
     TABLE(kl_audit_routes);
+    TABLE(kl_crl_routes);
     TABLE(kl_arm_routes);
     TABLE(kl_deployment_routes);
     TABLE(kl_portal_routes);

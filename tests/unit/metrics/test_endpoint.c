@@ -1,4 +1,4 @@
-/* Tests the HTTP endpoint that serves /metrics, /livez and /readyz. */
+/* Tests the HTTP endpoint that serves /metrics, /livez, /readyz and /crl/. */
 #include "tests/lib/test.h"
 
 #include "common/limits.h"
@@ -6,6 +6,7 @@
 #include "server/metrics/endpoint.h"
 
 #include <netinet/in.h>
+#include <semaphore.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <sys/time.h>
@@ -21,6 +22,9 @@ struct fixture {
     atomic_bool ready;
     atomic_uint samples;  /* of SAMPLE_LEN bytes each */
     atomic_uint takes_us; /* how far the clock advances while the metrics are rendered */
+    struct kl_download *held[KL_METRICS_CONNS_MAX];
+    sem_t started; /* posted for each download in `held` */
+    size_t held_n;
 };
 
 static uint64_t mono_us(void *ctx)
@@ -48,12 +52,26 @@ static bool ready(void *arg, char *why, size_t why_len)
     return atomic_load(&((struct fixture *)arg)->ready);
 }
 
+/* Holds the download of the path "later", and answers any other with its path. */
+static void download(void *arg, const char *path, struct kl_download *d)
+{
+    struct fixture *f = arg;
+
+    if (strcmp(path, "later") == 0) {
+        f->held[f->held_n++] = d;
+        (void)sem_post(&f->started);
+    } else {
+        kl_download_end(d, path[0] == '\0' ? KL_NOT_FOUND : KL_OK, kl_bytes_str(path));
+    }
+}
+
 static void setup(struct fixture *f)
 {
-    const struct kl_endpoint_options o = {"127.0.0.1:0", &f->clock, expose, ready, f};
+    const struct kl_endpoint_options o = {"127.0.0.1:0", &f->clock, expose, ready, download, f};
     char err[256];
 
     *f = (struct fixture){.clock = {.ctx = f, .mono_us = mono_us}};
+    CHECK_EQ(sem_init(&f->started, 0, 0), 0);
     CHECK_OK(kl_endpoint_new(&o, &f->endpoint, err, sizeof err));
 }
 
@@ -110,6 +128,9 @@ TEST(endpoint, answers)
          "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4", "last 1\n"},
         {"HEAD /metrics HTTP/1.1\r\n\r\n", "HTTP/1.1 200", "\r\n\r\n"},
         {"GET / HTTP/1.1\r\n\r\n", "HTTP/1.1 404", "/metrics, /livez or /readyz\n"},
+        {"GET /crl/list HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Type: application/pkix-crl",
+         "\r\n\r\nlist"},
+        {"GET /crl/ HTTP/1.1\r\n\r\n", "HTTP/1.1 404", "AUTHORITY.crl\n"},
         {"POST /livez HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}", "HTTP/1.1 405", "GET or HEAD\n"},
         {"PRI * HTTP/2.0\r\n\r\n", "HTTP/1.1 505", "\n"},
         {"hello\r\n\r\n", "HTTP/1.1 400", "METHOD TARGET HTTP/1.1\n"},
@@ -127,6 +148,35 @@ TEST(endpoint, answers)
     check_answer(ask(&f, endless), "HTTP/1.1 431", "24 KiB\n");
     f.ready = true;
     check_answer(ask(&f, cases[0][0]), "HTTP/1.1 200", "ok\n");
+    kl_endpoint_free(f.endpoint);
+}
+
+/* Downloads that wait for a leader are limited, delay no probe, and may outlive their
+ * connections. */
+TEST(endpoint, waiting_downloads)
+{
+    enum { LAST = KL_METRICS_CONNS_MAX - 1 };
+    int fds[KL_METRICS_CONNS_MAX];
+    struct fixture f;
+
+    setup(&f);
+    for (size_t i = 0; i <= LAST; i++) {
+        f.now_us++;
+        fds[i] = ask(&f, "GET /crl/later HTTP/1.1\r\n\r\n");
+        CHECK_EQ(sem_wait(&f.started), 0);
+    }
+    check_live(&f);
+    check_answer(fds[0], "", ""); /* The probe has evicted the oldest connection. */
+    check_answer(ask(&f, "GET /crl/list HTTP/1.1\r\n\r\n"), "HTTP/1.1 503", "try again\n");
+    for (size_t i = 0; i <= LAST; i++) {
+        kl_download_end(f.held[i], i == LAST ? KL_OK : KL_TIMEOUT, kl_bytes_str("list"));
+    }
+    check_answer(fds[LAST], "HTTP/1.1 200", "\r\n\r\nlist");
+    check_answer(fds[LAST - 1], "HTTP/1.1 503", "try again\n");
+    check_answer(ask(&f, "GET /crl/list HTTP/1.1\r\n\r\n"), "HTTP/1.1 200", "list");
+    for (size_t i = 1; i < LAST - 1; i++) {
+        (void)close(fds[i]);
+    }
     kl_endpoint_free(f.endpoint);
 }
 

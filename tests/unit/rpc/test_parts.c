@@ -58,7 +58,8 @@ TEST(routes, writes_are_guarded)
         "/kluis.v1.Identity/DeviceCode",   "/kluis.v1.Identity/FindDeviceCode",
         "/kluis.v1.Identity/Providers",    "/kluis.v1.Identity/SignOnBegin",
         "/kluis.v1.Identity/SignOnRedeem", "/kluis.v1.Identity/SignOnEnd",
-        "/kluis.v1.Identity/Keys",         "/kluis.v1.Seal/Unseal"};
+        "/kluis.v1.Identity/Keys",         "/kluis.v1.Seal/Unseal",
+        "/kluis.v1.Certificates/GetCrl"};
 
     for (size_t i = 0; i < n; i++) {
         bool is_open = false;

@@ -63,7 +63,9 @@ TEST(firewall, an_unknown_address_reaches_only_management)
     static const char management[] =
         "Vaults/Get Vaults/Update Vaults/UpdateWithFirewall Vaults/GetDeleted Vaults/Recover "
         "Vaults/Purge AccessPolicies/List AccessPolicies/Set AccessPolicies/Delete Purges/List "
-        "Backups/Restore Seal/RotateVault Seal/VaultKey Moves/Start Moves/Cancel Moves/Show ";
+        "Backups/Restore Seal/RotateVault Seal/VaultKey Moves/Start Moves/Cancel Moves/Show "
+        /* Revocation lists are public, because verifiers have no access to the vault. */
+        "Certificates/GetCrl ";
     struct fix *f = closed_vault();
     const struct person owner = people_first(f);
     size_t n, refused = 0;
