@@ -44,6 +44,9 @@ static void on_changed(void *ctx, uint16_t group)
     struct kl_host_uv *host = kl_node_host(node, group);
     struct kl_group_status status;
 
+    if (atomic_load(&node->started)) {
+        kl_dispatch_group_changed(node->dispatch);
+    }
     if (host == NULL || kl_group_leader(kl_host_uv_group(host)) == node->leaders[group]) {
         return;
     }

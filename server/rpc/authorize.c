@@ -13,6 +13,7 @@
 #include "server/core/level.h"
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/roles.h"
+#include "server/handlers/vaults/events.h"
 #include "server/rpc/approvers.h"
 #include "server/rpc/details.h"
 
@@ -155,7 +156,7 @@ static enum kl_status might(struct kl_work *w, enum kl_permission permission)
     return kl_auth_allow(w->call.principal, permission) == KL_OK ? KL_OK : refuse(w, permission);
 }
 
-enum kl_status kl_authorise(struct kl_work *w)
+static enum kl_status might_call_route(struct kl_work *w)
 {
     const enum kl_permission permission = w->call.route->permission;
     const enum kl_permission *besides = w->call.route->besides;
@@ -172,6 +173,35 @@ enum kl_status kl_authorise(struct kl_work *w)
         st = might(w, *besides++);
     }
     return st;
+}
+
+/* The permissions that allow a filter of the event feed, for each kind of object. */
+static const struct {
+    const char *plural;
+    enum kl_permission get, list;
+} filtered[] = {
+    [KL_KIND_SECRET] = {"secrets", KL_PERMISSION_SECRET_GET, KL_PERMISSION_SECRET_LIST},
+    [KL_KIND_KEY] = {"keys", KL_PERMISSION_KEY_GET, KL_PERMISSION_KEY_LIST},
+    [KL_KIND_CERTIFICATE] = {"certificates", KL_PERMISSION_CERTIFICATE_GET,
+                             KL_PERMISSION_CERTIFICATE_LIST},
+};
+
+/* Returns true if the caller's static token allows some filter of the event feed. */
+static bool might_filter(const struct kl_call *call)
+{
+    bool might = false;
+
+    for (uint32_t kind = KL_KIND_SECRET; call->who == NULL && kind <= KL_KIND_CERTIFICATE; kind++) {
+        might = might || kl_auth_allow(call->principal, filtered[kind].get) == KL_OK ||
+                kl_auth_allow(call->principal, filtered[kind].list) == KL_OK;
+    }
+    return might;
+}
+
+enum kl_status kl_authorise(struct kl_work *w)
+{
+    return kl_route_is_events(w->call.route) && might_filter(&w->call) ? KL_OK
+                                                                       : might_call_route(w);
 }
 
 /* ---- second check: the permission on the resource ---- */
@@ -271,6 +301,51 @@ static bool holds(const struct kl_call *call, enum kl_permission permission,
 
     return who == NULL ? kl_auth_allow(call->principal, permission) == KL_OK
                        : kl_who_may(who, permission, where);
+}
+
+static bool has_filters(const struct kl_call *call)
+{
+    return kl_events_request(call) != NULL && kl_events_request(call)->n_filters != 0;
+}
+
+/* Authorizes the filters of the event feed, which replace the route's permissions. The permission
+ * to get an object allows only a filter that names it, because other events would reveal names. */
+static enum kl_status may_filter(struct kl_work *w, const struct kl_resource *vault)
+{
+    const Kluis__V1__EventListRequest *req = kl_events_request(&w->call);
+
+    for (size_t i = 0; i < req->n_filters; i++) {
+        const uint32_t kind = kl_event_filter_kind(req->filters[i]);
+        const char *name = req->filters[i]->name;
+        struct kl_resource where = *vault;
+
+        if (name[0] != '\0') {
+            where.at.depth = KL_AT_OBJECT;
+            (void)snprintf(where.at.kind, sizeof where.at.kind, "%s", filtered[kind].plural);
+            kl_name_fold(name, where.at.object, sizeof where.at.object);
+        }
+        if (!holds(&w->call, filtered[kind].list, &where) &&
+            (name[0] == '\0' || !holds(&w->call, filtered[kind].get, &where))) {
+            return refuse(w, name[0] == '\0' ? filtered[kind].list : filtered[kind].get);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_status kl_authorise_request(struct kl_work *w)
+{
+    const struct kl_resource anywhere = {.method = w->call.route->method};
+    enum kl_status st;
+
+    if (!kl_route_is_events(w->call.route)) {
+        return KL_OK;
+    }
+    if (!has_filters(&w->call)) {
+        st = might_call_route(w);
+        return st == KL_OK ? kl_events_check(&w->call) : st;
+    }
+    st = kl_events_check(&w->call);
+    return st == KL_OK && w->call.who == NULL ? may_filter(w, &anywhere) : st;
 }
 
 /* Only these two writes can be part of a deployment. Neither returns a value or key material. */
@@ -383,7 +458,10 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
         st = place_of_recovery(w, vault, &resource.at);
     }
     also = route->also == NULL ? KL_PERMISSION_NONE : route->also(&w->call, vault);
-    if (st == KL_OK) {
+    if (st == KL_OK && has_filters(&w->call)) {
+        st = may_filter(w, &resource);
+        besides = NULL;
+    } else if (st == KL_OK) {
         st = is_deployed(&w->call) ? may_deploy(w, view, &resource)
                                    : allowed(w, permission, &resource);
     }

@@ -19,6 +19,8 @@
 #include <stdalign.h>
 #include <stdatomic.h>
 
+struct kl_waits;
+
 /* A reference-counted table of principals or keyring. The node can replace either one while running
  * calls still use the old one. */
 struct kl_shared {
@@ -39,6 +41,8 @@ enum kl_phase {
     KL_PHASE_COMMIT, /* Waiting for its Raft proposal to be committed. */
     KL_PHASE_NODES,  /* Waiting for other nodes for any other reason. */
     KL_PHASE_REPLY,  /* Writing the audit record and packing the reply. */
+    /* Waiting for events, as the caller asked. This does not count as the call's duration. */
+    KL_PHASE_EVENTS,
     KL_PHASES
 };
 
@@ -65,6 +69,12 @@ struct kl_hold {
     enum kl_status status; /* The result of the last attempt while the call is held, else KL_OK. */
     uint64_t until_us;     /* When the call stops waiting, or 0 if it was never held. */
     bool looked_again;
+};
+
+/* The state of a call that waits for events; see wait.c. */
+struct kl_wait {
+    bool resumes;      /* The call waits, or has been queued after a wait. */
+    uint64_t until_us; /* When the call stops waiting. */
 };
 
 struct kl_work {
@@ -123,6 +133,7 @@ struct kl_work {
     unsigned remote_hops;
     struct kl_forward forward;
     struct kl_hold hold;
+    struct kl_wait wait;
 
     /* Private state of the front end, state_size bytes long. */
     alignas(max_align_t) unsigned char state[];
@@ -184,6 +195,7 @@ struct kl_dispatch {
     size_t queued;
     struct kl_work *paused; /* The calls that the sweeper's next tick queues again. */
     size_t active;          /* Number of admitted calls that have not ended. */
+    size_t untimed;         /* Number of those that wait for events outside the timer wheel. */
     size_t running;         /* Number of calls that are on a worker now. */
     uint64_t taken;         /* Total number of times that a call was taken from the queue. */
     bool draining;          /* New calls are refused. */
@@ -201,6 +213,7 @@ struct kl_dispatch {
     struct kl_runner runners[KL_RUNNERS_MAX];
 
     struct kl_vault_cache cache;
+    struct kl_waits *waits;
     struct kl_throttle *throttle; /* NULL if throttling is off. */
     const char *region;           /* This node's region, or "" if none is configured. */
     pthread_t sweeper;
@@ -208,8 +221,9 @@ struct kl_dispatch {
     /* Number of calls that count against calls_max: admitted and not yet finished by a worker. */
     atomic_size_t taking;
     atomic_size_t bytes; /* Total bytes charged to those calls, limited by bytes_max. */
-    /* Number of calls that are being forwarded: all, those without a token, and large ones. */
-    atomic_size_t forwarding, forwarding_anonymous, forwarding_large;
+    /* Number of calls that are being forwarded: all, those without a token, large ones, and those
+     * that may wait for events. */
+    atomic_size_t forwarding, forwarding_anonymous, forwarding_large, forwarding_waits;
     atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
     const struct kl_route *routes;
@@ -274,6 +288,8 @@ void kl_work_resume(struct kl_work *w);
 /* Makes the call wait for the sweeper's next tick; it must not be touched afterwards. Returns false
  * and does nothing if the dispatcher is draining. */
 bool kl_work_pause(struct kl_work *w);
+/* Returns a call that was counted in `untimed` to the timer wheel. The caller holds the lock. */
+void kl_work_time_again(struct kl_work *w);
 /* Frees a finished call and removes it from the count of active calls. */
 void kl_work_end(struct kl_work *w);
 /*
@@ -299,6 +315,9 @@ void kl_work_tally(struct kl_work *w, enum kl_status answered);
 /* Prepares a call for its handler: decodes it, finds its route, authenticates and authorizes the
  * caller, applies throttling and finds the Raft group. */
 KL_MUST_USE enum kl_status kl_prepare(struct kl_work *w);
+/* Repeats those checks for a call that has waited, because its token, the configuration or the seal
+ * may have changed. It does not count the call against the rate limit again. */
+KL_MUST_USE enum kl_status kl_prepare_again(struct kl_work *w);
 
 /* ---- record.c ---- */
 
@@ -320,6 +339,8 @@ KL_MUST_USE enum kl_status kl_authenticate(struct kl_work *w);
 /* Checks, before the request is decoded, that the caller could have the route's permission at some
  * scope. */
 KL_MUST_USE enum kl_status kl_authorise(struct kl_work *w);
+/* Completes that check after decoding, for a call whose permissions depend on its request. */
+KL_MUST_USE enum kl_status kl_authorise_request(struct kl_work *w);
 /* Checks that the caller has the permission on the specific resource of the request. `view` is the
  * state of the call's group that the handler will see; it may be NULL unless
  * kl_permissions_need_view() is true. */
@@ -385,6 +406,19 @@ bool kl_moved_hold(struct kl_work *w, enum kl_status *status);
 /* Examines a held call that has resumed, and returns like kl_moved_hold(). With KL_OK, the call
  * must be started again. */
 bool kl_moved_resume(struct kl_work *w, enum kl_status *status);
+
+/* ---- wait.c ---- */
+
+KL_MUST_USE enum kl_status kl_waits_new(struct kl_dispatch *d, struct kl_waits **out);
+/* Queues all calls that wait for events, and lets no further call wait. */
+void kl_waits_stop(struct kl_waits *waits);
+void kl_waits_free(struct kl_waits *waits); /* Accepts NULL. */
+void kl_waits_count(const struct kl_waits *waits, struct kl_dispatch_counters *out);
+/* Returns true if the decoded request asks to wait for events. */
+bool kl_work_may_wait(const struct kl_work *w);
+/* Lets a call that would end with `status` wait, if it has found no events and asks for that.
+ * Returns true if the call is waiting and must not be touched any more. */
+bool kl_wait_start(struct kl_work *w, enum kl_status status);
 
 /* ---- remote.c ---- */
 

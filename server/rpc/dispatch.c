@@ -176,6 +176,13 @@ bool kl_work_pause(struct kl_work *w)
     return pauses;
 }
 
+void kl_work_time_again(struct kl_work *w)
+{
+    w->d->untimed--;
+    kl_wheel_add(&w->d->wheel, &w->due, w->deadline_us);
+    start_sweep(w->d);
+}
+
 /* Queues the paused calls. The caller holds the lock. */
 static void resume_paused(struct kl_dispatch *d)
 {
@@ -555,7 +562,7 @@ static void *sweeper(void *arg)
         (void)pthread_mutex_lock(&d->lock);
         end_pauses(d, kl_now_us(d));
         resume_paused(d);
-        idle = d->active == 0 ? idle + 1 : 0;
+        idle = d->active == d->untimed ? idle + 1 : 0;
         if (idle > IDLE_TICKS) {
             d->sweeping = false;
             idle = 0;
@@ -581,6 +588,7 @@ static void *sweeper(void *arg)
 
 static void destroy(struct kl_dispatch *d)
 {
+    kl_waits_free(d->waits);
     for (size_t i = 0; i < 2; i++) {
         if (d->wake[i] >= 0) {
             (void)close(d->wake[i]);
@@ -646,7 +654,7 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
     }
     d->wake[0] = d->wake[1] = -1;
     if (kl_throttle_new(options->throttle, &d->throttle) != KL_OK || kl_tallies_init(d) != KL_OK ||
-        pipe2(d->wake, O_CLOEXEC | O_NONBLOCK) != 0 ||
+        pipe2(d->wake, O_CLOEXEC | O_NONBLOCK) != 0 || kl_waits_new(d, &d->waits) != KL_OK ||
         pthread_create(&d->sweeper, NULL, sweeper, d) != 0) {
         destroy(d);
         return KL_NO_MEMORY; /* This status also covers a lack of threads or file descriptors. */
@@ -657,10 +665,11 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
 }
 
 /* Waits until all calls have ended or until_us has passed. It keeps the sweeper running, because
- * its ticks wake this wait. The caller holds the lock. */
+ * its ticks wake this wait. Forwarded calls that wait for events are left to end with the peer
+ * connections. The caller holds the lock. */
 static void wait_until_ended(struct kl_dispatch *d, uint64_t until_us)
 {
-    while (d->active > 0 && kl_now_us(d) < until_us) {
+    while (d->active > atomic_load(&d->forwarding_waits) && kl_now_us(d) < until_us) {
         start_sweep(d);
         (void)pthread_cond_wait(&d->changed, &d->lock);
     }
@@ -670,6 +679,7 @@ void kl_dispatch_drain(struct kl_dispatch *d, unsigned timeout_ms)
 {
     uint64_t until_us = kl_now_us(d) + timeout_ms * UINT64_C(1000);
 
+    kl_waits_stop(d->waits);
     (void)pthread_mutex_lock(&d->lock);
     d->draining = true;
     wait_until_ended(d, until_us);
@@ -685,6 +695,7 @@ void kl_dispatch_free(struct kl_dispatch *d)
     if (d == NULL) {
         return;
     }
+    kl_waits_stop(d->waits);
     (void)pthread_mutex_lock(&d->lock);
     d->draining = true;
     while (d->active > 0 || d->busy > 0 || slots_taken(d)) {
@@ -708,6 +719,7 @@ void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *ou
     out->slow = atomic_load(&d->slow);
     out->held_frozen = atomic_load(&d->held_frozen);
     out->held_switched = atomic_load(&d->held_switched);
+    kl_waits_count(d->waits, out);
 }
 
 void kl_dispatch_waiting(struct kl_dispatch *d, size_t out[KL_SLOTS])

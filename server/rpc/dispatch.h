@@ -55,6 +55,10 @@ void kl_dispatch_set_slow(struct kl_dispatch *d, unsigned slow_ms);
  * ends the calls that still wait for them, and then call kl_dispatch_free(). */
 void kl_dispatch_drain(struct kl_dispatch *d, unsigned timeout_ms);
 
+/* Reports that a group has applied entries or has changed its leader, which may end the calls that
+ * wait for events. [any; never blocks] */
+void kl_dispatch_group_changed(struct kl_dispatch *d);
+
 /* ---- calls ---- */
 
 /* Describes where a call came from and how to deliver its reply. */
@@ -181,6 +185,8 @@ struct kl_dispatch_counters {
     uint64_t calls, errors, refused, active, reads, writes, slow;
     /* Calls that were held because their vault was frozen, or was between two groups. */
     uint64_t held_frozen, held_switched;
+    /* Calls that wait for events now, and calls that could not wait because of the limit. */
+    uint64_t event_waits, event_waits_refused;
 };
 void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *out);
 /* Returns the number of calls that wait for each concurrency slot. out[KL_SLOT_NONE] is the number

@@ -23,6 +23,8 @@ enum {
     ANONYMOUS_MAX = 256,
     /* Raft messages share the connection, so requests of several frames go one at a time. */
     LARGE_MAX = 1,
+    /* Calls that wait for events last long, and must leave room for the others. */
+    WAITS_MAX = FORWARDED_MAX / 3 * 2,
 };
 
 static const struct kl_node_info *info_of(const struct kl_node_view *node, uint64_t id)
@@ -76,6 +78,10 @@ static atomic_size_t *class_of(const struct kl_work *w, size_t *max)
     if (w->call.principal == NULL && w->call.who == NULL) {
         *max = ANONYMOUS_MAX;
         return &w->d->forwarding_anonymous;
+    }
+    if (kl_work_may_wait(w)) {
+        *max = WAITS_MAX;
+        return &w->d->forwarding_waits;
     }
     *max = LARGE_MAX;
     return w->head.payload.len > KL_FRAME_BODY_MAX ? &w->d->forwarding_large : NULL;
@@ -146,7 +152,7 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
     if (st == KL_OK) {
         w->forward.to = to;
         w->forward.hops++;
-        kl_work_park(w, KL_PHASE_NODES);
+        kl_work_park(w, kl_work_may_wait(w) ? KL_PHASE_EVENTS : KL_PHASE_NODES);
         st = kl_peers_call(peers, to, kl_buf_bytes(&packed), call.deadline_ms, came_back, w);
         if (st != KL_OK) {
             kl_work_unpark(w);

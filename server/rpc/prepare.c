@@ -130,6 +130,13 @@ static enum kl_status charge(struct kl_call *call, size_t bytes)
     return KL_OK;
 }
 
+static enum kl_status find_group(struct kl_work *w)
+{
+    const enum kl_status st = kl_find_group(w, false);
+
+    return st == KL_NOT_LEADER && w->cached ? kl_find_group(w, true) : st;
+}
+
 enum kl_status kl_prepare(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
@@ -164,6 +171,9 @@ enum kl_status kl_prepare(struct kl_work *w)
         st = w->front->request(w->state, &w->call);
     }
     if (st == KL_OK) {
+        st = kl_authorise_request(w);
+    }
+    if (st == KL_OK) {
         st = check_share(w);
     }
     if (st != KL_OK) {
@@ -183,6 +193,31 @@ enum kl_status kl_prepare(struct kl_work *w)
     w->call.remote = w->origin.remote;
     w->call.gone = gone;
     w->call.charge = charge;
-    st = kl_find_group(w, false);
-    return st == KL_NOT_LEADER && w->cached ? kl_find_group(w, true) : st;
+    return find_group(w);
+}
+
+enum kl_status kl_prepare_again(struct kl_work *w)
+{
+    struct kl_dispatch *d = w->d;
+    enum kl_status st;
+
+    w->call.node = NULL; /* This tells kl_moved_hold() not to start a refused call again. */
+    kl_who_release((struct kl_who *)(uintptr_t)w->call.who);
+    w->call.who = NULL;
+    w->call.principal = NULL;
+    kl_shared_release(w->auth);
+    (void)pthread_mutex_lock(&d->lock);
+    w->auth = kl_shared_retain(d->auth);
+    (void)pthread_mutex_unlock(&d->lock);
+    st = kl_authenticate(w);
+    st = st == KL_OK ? kl_authorise(w) : st;
+    st = st == KL_OK ? kl_authorise_request(w) : st;
+    st = st == KL_OK ? check_audit(w) : st;
+    if (st != KL_OK || w->ring == NULL) {
+        return st == KL_OK ? KL_SEALED : st;
+    }
+    w->call.keyring = w->ring->ring;
+    w->call.node = d->o.node;
+    w->call.time_ms = kl_time_ms(d);
+    return find_group(w);
 }

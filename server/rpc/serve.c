@@ -471,6 +471,21 @@ static bool start_held(struct kl_runner *r, struct kl_work *w, enum kl_slot *hel
     return start(r, w, held, status);
 }
 
+/* Starts a call again that has waited for events. The handler keeps its state, which says how much
+ * of the feed it can skip. Returns true if the call is waiting. */
+static bool start_after_wait(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
+                             enum kl_status *status)
+{
+    kl_pb_wipe_free(w->call.response, &kl_pb_allocator);
+    w->call.response = NULL;
+    w->wait.resumes = false;
+    w->hold = (struct kl_hold){.status = KL_OK};
+    w->replans = w->confirmed_n = 0;
+    *status = w->stopped ? KL_UNAVAILABLE : w->outcome;
+    *status = *status == KL_OK ? kl_prepare_again(w) : *status;
+    return *status == KL_OK && start(r, w, held, status);
+}
+
 void kl_serve(struct kl_runner *r, struct kl_work *w)
 {
     struct kl_dispatch *d = r->d;
@@ -487,6 +502,8 @@ void kl_serve(struct kl_runner *r, struct kl_work *w)
     }
     if (w->forward.to != 0) {
         waits = kl_forward_continue(w, &st);
+    } else if (w->wait.resumes) {
+        waits = start_after_wait(r, w, &held, &st);
     } else if (w->hold.status != KL_OK) {
         waits = start_held(r, w, &held, &st);
     } else if (!w->stopped && (w->then == NULL || w->wants != NULL)) {
@@ -498,7 +515,7 @@ void kl_serve(struct kl_runner *r, struct kl_work *w)
         st = continue_after_step(w, &plan);
         waits = carry_out(w, &plan, &st);
     }
-    if (!waits && !kl_moved_hold(w, &st) && !kl_forward_start(w, &st)) {
+    if (!waits && !kl_moved_hold(w, &st) && !kl_forward_start(w, &st) && !kl_wait_start(w, st)) {
         finish(r, w, st);
     }
     if (held != KL_SLOT_NONE) {

@@ -77,7 +77,7 @@ void kl_work_tally(struct kl_work *w, enum kl_status answered)
     assert(w->phase == KL_PHASE_REPLY);
     /* Entering the phase again adds the time spent on the reply. */
     kl_work_enter(w, KL_PHASE_REPLY);
-    total_us = w->entered_us - w->arrived_us;
+    total_us = w->entered_us - w->arrived_us - w->spent_us[KL_PHASE_EVENTS];
     if (!w->answered) { /* The sweeper has already counted a call that timed out. */
         kl_tally_add(w->d, w->call.route, answered, total_us);
     }

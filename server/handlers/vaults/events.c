@@ -5,13 +5,19 @@
  * from another cluster, or from a vault with the same name in another region. A vault that
  * has moved keeps the LOG part of its first group, and INDEX is its feed index
  * (server/core/records/feed.h).
+ * A call that finds no events and asks to wait leaves a struct kl_event_interest as its state. The
+ * dispatcher holds the response back, and runs the handler again later.
  */
-#include "server/core/records/events.h"
+#include "server/handlers/vaults/events.h"
 
+#include "common/event_filter.h"
+#include "common/hash.h"
 #include "common/names.h"
+#include "server/core/records/events.h"
 #include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/parts.h"
+#include "server/handlers/vaults/event_names.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -31,40 +37,11 @@ struct feed {
     enum kl_status st;
 };
 
-/* ---- event type names ---- */
-
-static const char *const subjects[] = {"Vault", "Secret", "Key", "Certificate"};
-
-static const struct {
-    bool azures;
-    const char *text;
-} types[KL_EVENT_TYPES] = {
-    [KL_EVENT_CREATED] = {false, "Created"},
-    [KL_EVENT_NEW_VERSION] = {true, "NewVersionCreated"},
-    [KL_EVENT_NEAR_EXPIRY] = {true, "NearExpiry"},
-    [KL_EVENT_EXPIRED] = {true, "Expired"},
-    [KL_EVENT_DELETED] = {false, "Deleted"},
-    [KL_EVENT_RECOVERED] = {false, "Recovered"},
-    [KL_EVENT_PURGED] = {false, "Purged"},
-    [KL_EVENT_RESTORED] = {false, "Restored"},
-    [KL_EVENT_POLICY] = {true, "AccessPolicyChanged"},
-    [KL_EVENT_VERSION_DELETED] = {false, "VersionDeleted"},
-    [KL_EVENT_VERSION_RECOVERED] = {false, "VersionRecovered"},
-    [KL_EVENT_VERSION_PURGED] = {false, "VersionPurged"},
-};
-
-static enum kl_status put_names(Kluis__V1__Event *event, const Kluis__Store__EventRecord *from)
+static enum kl_status put_names(Kluis__V1__Event *event, const char *type,
+                                const Kluis__Store__EventRecord *from)
 {
-    char text[80];
-    enum kl_status st;
+    enum kl_status st = kl_pb_string(&event->type, type);
 
-    if (from->kind > KL_KIND_CERTIFICATE || from->type == 0 || from->type >= KL_EVENT_TYPES) {
-        return KL_CORRUPT;
-    }
-    (void)snprintf(text, sizeof text, "%s.%s%s",
-                   types[from->type].azures ? "Microsoft.KeyVault" : "Kluis", subjects[from->kind],
-                   types[from->type].text);
-    st = kl_pb_string(&event->type, text);
     st = st == KL_OK ? kl_pb_string(&event->kind, kl_kind_name(from->kind)) : st;
     st = st == KL_OK ? kl_pb_string(&event->name, from->name) : st;
     return st == KL_OK && from->version_id.len != 0 ? kl_pb_hex(&event->version, &from->version_id)
@@ -122,14 +99,194 @@ static enum kl_status parse_position(struct feed *f, const char *text, struct kl
     return KL_OK;
 }
 
+/* ---- filters ---- */
+
+uint32_t kl_event_filter_kind(const Kluis__V1__EventFilter *filter)
+{
+    uint32_t kind = KL_KIND_CERTIFICATE;
+
+    while (kind != KL_KIND_VAULT && strcmp(filter->kind, kl_kind_name(kind)) != 0) {
+        kind--;
+    }
+    return kind;
+}
+
+enum kl_status kl_events_check(struct kl_call *call)
+{
+    const Kluis__V1__EventListRequest *req = kl_events_request(call);
+    const char *limit = NULL;
+
+    if (req->wait_ms > KL_EVENT_WAIT_MAX_MS) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "wait_ms",
+                             "a call may wait for at most 50000 ms");
+    }
+    if (req->n_filters > KL_EVENT_FILTERS_MAX) {
+        return kl_call_field(call, KL_TOO_LARGE, "filters", "a call may have at most 256 filters");
+    }
+    for (size_t i = 0; i < req->n_filters; i++) {
+        const char *name = req->filters[i]->name;
+        const enum kl_status st = name[0] == '\0' ? KL_OK : kl_object_name_check(name, &limit);
+
+        if (st != KL_OK) {
+            return kl_call_field(call, st, "filters.name", limit);
+        }
+        if (kl_event_filter_kind(req->filters[i]) == KL_KIND_VAULT) {
+            return kl_call_field(call, KL_INVALID_ARGUMENT, "filters.kind",
+                                 "the kind must be secret, key or certificate");
+        }
+    }
+    return KL_OK;
+}
+
+static bool is_selected(const struct kl_call *call, const char *type,
+                        const Kluis__Store__EventRecord *event)
+{
+    const Kluis__V1__EventListRequest *req = kl_events_request(call);
+    bool selected = req->n_filters == 0;
+
+    for (size_t i = 0; !selected && i < req->n_filters; i++) {
+        selected = kl_event_selected(req->filters[i]->kind, req->filters[i]->name, type,
+                                     kl_kind_name(event->kind), event->name);
+    }
+    return selected;
+}
+
+/* ---- waiting for events ---- */
+
+/* Adds an object to a set, or all objects of the kind if the name is empty. */
+static void set_add(struct kl_event_set *set, uint32_t kind, const char *name)
+{
+    uint32_t hash = kl_hash(KL_HASH_START, &kind, sizeof kind);
+
+    for (; *name != '\0'; name++) {
+        const char folded = (char)(*name | ('a' - 'A')); /* Digits and hyphens have this bit. */
+
+        hash = kl_hash(hash, &folded, 1);
+    }
+    hash ^= hash >> 16;
+    set->bits[hash / 64 % KL_EVENT_SET_WORDS] |= UINT64_C(1) << hash % 64;
+}
+
+static void set_fill(struct kl_event_set *set)
+{
+    memset(set, 0xff, sizeof *set);
+}
+
+bool kl_event_sets_meet(const struct kl_event_set *a, const struct kl_event_set *b)
+{
+    uint64_t common = 0;
+
+    for (size_t i = 0; i < KL_EVENT_SET_WORDS; i++) {
+        common |= a->bits[i] & b->bits[i];
+    }
+    return common != 0;
+}
+
+/* Adds to the set every filter that kl_event_selected() could match with this event. */
+static bool note_change(void *arg, struct kl_event_place place, uint64_t time_ms,
+                        const Kluis__Store__EventRecord *event)
+{
+    (void)place;
+    (void)time_ms;
+    if (event->kind == KL_KIND_VAULT) {
+        set_fill(arg);
+    }
+    for (uint32_t kind = KL_KIND_SECRET; kind <= KL_KIND_CERTIFICATE; kind++) {
+        if (event->kind == kind || event->kind == KL_KIND_CERTIFICATE) {
+            set_add(arg, kind, "");
+            set_add(arg, kind, event->name);
+        }
+    }
+    return true;
+}
+
+enum kl_status kl_events_since(const struct kl_view *view, const char *vault,
+                               const uint8_t vault_id[KL_ID_LEN], uint64_t *index,
+                               struct kl_event_set *changed)
+{
+    const struct kl_bytes id = kl_bytes_of(vault_id, KL_ID_LEN);
+    struct kl_event_place place = {*index, UINT32_MAX};
+    Kluis__Store__VaultRecord *record = NULL;
+    bool more = false;
+    enum kl_status st = kl_core_vault(view, vault, KL_WANT_LIVE, &record);
+
+    if (st == KL_OK && !kl_bytes_eq(kl_pb_view(record->vault_id), id)) {
+        st = KL_CHANGED;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    if (st == KL_OK) {
+        st = kl_core_events(view, id, &place, KL_LIST_SCAN_MAX, &more, note_change, changed);
+    }
+    st = st == KL_OK && more ? KL_TOO_LARGE : st;
+    *index = st == KL_OK ? place.index : *index;
+    return st;
+}
+
+static bool could_wait(const struct kl_call *call)
+{
+    const Kluis__V1__EventListRequest *req = kl_events_request(call);
+    const Kluis__V1__EventListResponse *r = (const Kluis__V1__EventListResponse *)call->response;
+
+    return req != NULL && req->wait_ms != 0 && !req->now && r != NULL && r->waited &&
+           r->n_events == 0 && !r->more;
+}
+
+struct kl_event_interest *kl_events_interest(const struct kl_call *call)
+{
+    return could_wait(call) ? call->state : NULL;
+}
+
+static enum kl_status note_interest(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                    struct kl_event_place end)
+{
+    const Kluis__V1__EventListRequest *req = kl_events_request(call);
+    struct kl_event_interest *interest =
+        call->state != NULL ? call->state : kl_malloc(sizeof *interest);
+
+    if (interest == NULL) {
+        return KL_NO_MEMORY;
+    }
+    call->state = interest;
+    call->state_free = kl_free;
+    *interest = (struct kl_event_interest){.index = end.index};
+    if (vault->vault_id.len != KL_ID_LEN) {
+        return KL_CORRUPT;
+    }
+    memcpy(interest->vault_id, vault->vault_id.data, KL_ID_LEN);
+    if (req->n_filters == 0) {
+        set_fill(&interest->objects);
+    }
+    for (size_t i = 0; i < req->n_filters; i++) {
+        set_add(&interest->objects, kl_event_filter_kind(req->filters[i]), req->filters[i]->name);
+    }
+    return KL_OK;
+}
+
+/* Skips the events that passed while the call waited, which its filters do not select. */
+static void skip_examined(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                          struct kl_event_place *place)
+{
+    const struct kl_event_interest *interest = call->state;
+
+    if (interest != NULL &&
+        kl_bytes_eq(kl_pb_view(vault->vault_id), kl_bytes_of(interest->vault_id, KL_ID_LEN))) {
+        *place = (struct kl_event_place){interest->index, UINT32_MAX};
+    }
+}
+
 /* ---- listing events ---- */
 
 static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
                 const Kluis__Store__EventRecord *from)
 {
     struct feed *f = arg;
+    char type[KL_EVENT_TYPE_LEN];
     Kluis__V1__Event *event;
 
+    f->st = kl_event_type_name(from, type);
+    if (f->st != KL_OK || !is_selected(f->call, type, from)) {
+        return f->st == KL_OK;
+    }
     if (f->r->n_events == f->max) {
         return false;
     }
@@ -143,7 +300,7 @@ static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
     event->not_before_s = from->not_before_s;
     event->expires_s = from->expires_s;
     f->st = put_position(f, place, &event->position);
-    f->st = f->st == KL_OK ? put_names(event, from) : f->st;
+    f->st = f->st == KL_OK ? put_names(event, type, from) : f->st;
     return f->st == KL_OK;
 }
 
@@ -226,12 +383,18 @@ enum kl_status kl_plan_event_list(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? begin(&f, vault) : st;
     st = st == KL_OK ? parse_position(&f, req->after, &place) : st;
     if (st == KL_OK && !req->now) {
+        skip_examined(call, vault, &place);
         st = list(&f, vault, &place);
     }
     if (st == KL_OK && !f.r->more) {
         st = to_the_end(&f, &place);
     }
     st = st == KL_OK ? put_position(&f, place, &f.r->position) : st;
+    if (st == KL_OK) {
+        /* A replica that has lost its leader would wait without seeing any event. */
+        f.r->waited = !call->stale;
+        st = could_wait(call) ? note_interest(call, vault, place) : st;
+    }
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }
