@@ -41,6 +41,7 @@ struct kl_call {
     char method[KL_METHOD_MAX + 1];
     bool write;
     bool internal;
+    bool waits;
     bool anybody;           /* The method needs no token. */
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
     uint8_t request_id[KL_ID_LEN];
@@ -113,6 +114,7 @@ struct kl_connection {
     uint64_t unfit_us;  /* since when its node has been unable to serve calls; 0 = it serves */
     uint32_t last_stream;
     unsigned sent_n;
+    unsigned waiting_n; /* the number of sent calls that wait for events */
     struct kl_call_list buckets[KL_CLIENT_BUCKETS]; /* SENT calls, hashed by stream number */
     struct kl_call_list queue;                      /* QUEUED calls, oldest first */
     uint64_t heard_us;  /* when data last arrived, or the wait for a reply began */

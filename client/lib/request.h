@@ -24,6 +24,7 @@ struct kl_request {
     const char *node;           /* one or more "host:port" to use; NULL = the leader */
     uint32_t timeout_ms;        /* 0 = client default */
     bool internal;              /* The library's own request; it ignores kluis_read_next(). */
+    bool waits;                 /* The node may hold the reply back until an event occurs. */
     struct kl_buf payload;      /* the packed request; the call takes it over and wipes it */
 };
 
@@ -62,6 +63,10 @@ KL_MUST_USE enum kl_status kl_read_check(const struct kluis_read *read, char *er
 void kl_read_begin(void);
 /* Applies the options from kluis_options_next() to the public call that is starting. */
 void kl_call_options_begin(void);
+/* Copies a caller's struct that starts with its size, and may be shorter or longer than ours, into
+ * the zeroed `to`. Fails as kluis_options_next() does. */
+KL_MUST_USE enum kl_status kl_options_copy(const void *from, size_t size_min, void *to,
+                                           size_t to_size);
 /* Returns the options of this thread's current public call; all zero if none were set. */
 const struct kluis_call_options *kl_call_options(void);
 

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { NODES = 3, WRITERS = 3, KILLS = 4, CALL_MS = 30000, VERSIONS_MAX = 20000 };
 
@@ -86,15 +87,78 @@ static void read_on(struct kluis_client *client, struct reader *r)
     }
 }
 
+/* Follows the secret of the first writer with calls that wait, until its pipe is closed. */
+struct follower {
+    struct kluis_client *client;
+    pthread_t thread;
+    int stop[2];
+    char (*versions)[33];
+    atomic_size_t n;
+};
+
+static void *follow(void *arg)
+{
+    struct follower *f = arg;
+    const struct kluis_event_filter filter = {"secret", "s0"};
+    char position[100] = "";
+    const struct kluis_event_wait wait = {.size = sizeof wait,
+                                          .after = position,
+                                          .filters = &filter,
+                                          .filters_n = 1,
+                                          .stop_fd = &f->stop[0],
+                                          .wait_ms = 50000};
+    struct kluis_events *page = NULL;
+    enum kluis_status st;
+
+    while ((st = kluis_events_wait(f->client, "team", &wait, CALL_MS, &page)) == KLUIS_OK) {
+        for (size_t i = 0; i < page->n; i++) {
+            if (strcmp(page->items[i].kind, "vault") != 0) {
+                CHECK(f->n < VERSIONS_MAX);
+                (void)snprintf(f->versions[f->n], 33, "%s", page->items[i].version);
+                f->n++;
+            }
+        }
+        (void)snprintf(position, sizeof position, "%s", page->position);
+        kluis_events_free(page);
+    }
+    CHECK_EQ(st, KLUIS_CANCELLED);
+    return NULL;
+}
+
+static void start_following(struct follower *f)
+{
+    f->versions = calloc(VERSIONS_MAX, 33);
+    CHECK(f->versions != NULL && pipe(f->stop) == 0);
+    CHECK_EQ(pthread_create(&f->thread, NULL, follow, f), 0);
+}
+
+/* Checks that the follower sees exactly the writer's versions, and stops it in its next wait. */
+static void check_followed(struct follower *f, const struct writer *w)
+{
+    const uint64_t until_us = harness_now_us() + CALL_MS * 1000ull;
+
+    while (f->n < w->n && harness_now_us() < until_us) {
+        harness_sleep_ms(10);
+    }
+    CHECK_EQ(close(f->stop[1]), 0);
+    CHECK_EQ(pthread_join(f->thread, NULL), 0);
+    CHECK_EQ(close(f->stop[0]), 0);
+    CHECK_EQ(f->n, w->n);
+    CHECK(memcmp(f->versions, w->versions, w->n * 33) == 0);
+    free(f->versions);
+}
+
 TEST(events, exactly_once_through_failovers)
 {
     struct cluster *c = cluster_new(&(struct cluster_options){.nodes = NODES});
     struct kluis_client *client = cluster_client(c);
     struct writer writers[WRITERS] = {{.client = NULL}};
     struct reader reader = {.position = ""};
+    struct follower follower = {.client = client};
     atomic_bool stop = false;
 
     cluster_make_vault(client, "team");
+    start_following(&follower);
     for (unsigned i = 0; i < WRITERS; i++) {
         writers[i] = (struct writer){.client = client, .stop = &stop};
         writers[i].versions = calloc(VERSIONS_MAX, 33);
@@ -120,6 +184,7 @@ TEST(events, exactly_once_through_failovers)
         CHECK_EQ(pthread_join(writers[i].thread, NULL), 0);
     }
     read_on(client, &reader);
+    check_followed(&follower, &writers[0]);
     for (unsigned i = 0; i < WRITERS; i++) {
         CHECK(writers[i].n > 10 && !writers[i].open);
         CHECK_EQ(reader.of[i].n, writers[i].n);

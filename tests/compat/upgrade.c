@@ -326,3 +326,43 @@ TEST(upgrade, of_level_14)
 {
     node_by_node("KLUIS_PREVIOUS_14");
 }
+
+/* A node of level 14 ignores the filters and answers at once. The library must then apply the
+ * filters itself, and pause so that a follower does not spin. */
+TEST(upgrade, waiting_for_events_at_level_14)
+{
+    const struct kluis_event_filter filter = {"secret", "db"};
+    struct kluis_event_wait wait = {
+        .size = sizeof wait, .filters = &filter, .filters_n = 1, .wait_ms = 50000};
+    struct kluis_events *start = NULL, *first = NULL, *second = NULL;
+    struct kluis_client *client;
+    struct cluster *c;
+    uint64_t began_us;
+    char old[512];
+    char new[512];
+
+    old_program("KLUIS_PREVIOUS_14", old);
+    new_program(new);
+    (void)setenv("KLUISD", old, 1);
+    c = cluster_new(&(struct cluster_options){.nodes = 1});
+    (void)setenv("KLUISD", new, 1);
+    client = cluster_client(c);
+    cluster_make_vault(client, "team");
+    wait.after = KLUIS_EVENTS_NOW;
+    CHECK_EQ(kluis_events_wait(client, "team", &wait, CALL_MS, &start), KLUIS_OK);
+    CHECK_EQ(kluis_secret_set(client, "team", "mail", "v", 1, NULL, CALL_MS, NULL), KLUIS_OK);
+    CHECK_EQ(kluis_secret_set(client, "team", "db", "v", 1, NULL, CALL_MS, NULL), KLUIS_OK);
+    wait.after = start->position;
+    CHECK_EQ(kluis_events_wait(client, "team", &wait, CALL_MS, &first), KLUIS_OK);
+    CHECK_EQ(first->n, 1);
+    CHECK_STR(first->items[0].name, "db");
+    wait.after = first->position;
+    began_us = harness_now_us();
+    CHECK_EQ(kluis_events_wait(client, "team", &wait, CALL_MS, &second), KLUIS_OK);
+    CHECK(second->n == 0 && harness_now_us() - began_us >= 1000 * 1000);
+    kluis_events_free(start);
+    kluis_events_free(first);
+    kluis_events_free(second);
+    kluis_close(client);
+    cluster_free(c);
+}

@@ -7,8 +7,10 @@
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/epoll.h>
+#include <unistd.h>
 
-enum { PAGE = 100, PAUSE_MS = 1000 };
+enum { PAGE = 100, PAUSE_MS = 1000, WAIT_MS = 50000 };
 
 static const struct kl_cli_column columns[] = {
     {"Time", "time"},       {"Type", "type"},       {"Name", "name"},
@@ -48,16 +50,24 @@ struct reader {
     const char *vault;
     char position[128];
     uint64_t left; /* the number of events still to fetch (--maxresults) */
+    struct kluis_event_filter filters[KLUIS_EVENT_FILTERS_MAX];
+    size_t filters_n;
+    int closed_fd; /* becomes readable when the reader closes the output; -1 = cannot be known */
 };
 
-static enum kluis_status next_page(struct reader *r, struct kluis_events **out)
+static enum kluis_status next_page(struct reader *r, uint32_t wait_ms, struct kluis_events **out)
 {
-    const uint32_t max = r->left < PAGE ? (uint32_t)r->left : PAGE;
-    const uint32_t timeout_ms = r->cli->settings.timeout_ms;
+    const struct kluis_event_wait wait = {
+        .size = sizeof wait,
+        .after = r->position,
+        .filters = r->filters,
+        .filters_n = r->filters_n,
+        .stop_fd = r->closed_fd < 0 ? NULL : &r->closed_fd,
+        .max = r->left < PAGE ? (uint32_t)r->left : PAGE,
+        .wait_ms = wait_ms,
+    };
     enum kluis_status st =
-        strcmp(r->position, "now") == 0
-            ? kluis_events_now(r->cli->client, r->vault, timeout_ms, out)
-            : kluis_events_list(r->cli->client, r->vault, r->position, max, timeout_ms, out);
+        kluis_events_wait(r->cli->client, r->vault, &wait, r->cli->settings.timeout_ms, out);
 
     if (st == KLUIS_OK) {
         (void)snprintf(r->position, sizeof r->position, "%s", (*out)->position);
@@ -77,7 +87,7 @@ static int list(struct reader *r)
 
     while (more && r->left != 0) {
         struct kluis_events *page = NULL;
-        enum kluis_status st = next_page(r, &page);
+        enum kluis_status st = next_page(r, 0, &page);
         int code;
 
         if (st != KLUIS_OK) {
@@ -102,8 +112,21 @@ static int list(struct reader *r)
     return kl_cli_print(r->cli, rows, columns, COLUMNS_N);
 }
 
-/* Pauses between polls. Returns false if the reader closed the output or a signal arrived; a write
- * would detect the closed output only at the next event. */
+/* Returns a descriptor that becomes readable when the reader closes the output, which a write would
+ * detect only at the next event. Returns -1 for an output such as a file. */
+static int watch_output(FILE *out)
+{
+    struct epoll_event hang_up = {.events = 0}; /* Errors and hang-ups are always reported. */
+    const int fd = epoll_create1(EPOLL_CLOEXEC);
+
+    if (fd >= 0 && epoll_ctl(fd, EPOLL_CTL_ADD, fileno(out), &hang_up) != 0) {
+        (void)close(fd);
+        return -1;
+    }
+    return fd;
+}
+
+/* Pauses after an error. Returns false if the reader closed the output or a signal arrived. */
 static bool wait_a_while(FILE *out)
 {
     /* If the stream has no file descriptor, fd is -1 and poll() only sleeps. */
@@ -118,15 +141,17 @@ static int follow(struct reader *r)
 {
     FILE *out = r->cli->world->out;
     bool reported = false;
+    /* Only a call that follows a successful one waits, so that --timeout limits the others. */
+    uint32_t wait_ms = 0;
 
     if (r->cli->settings.output == KL_OUTPUT_TABLE) {
         r->cli->settings.output = KL_OUTPUT_TSV;
     }
     while (ferror(out) == 0 && r->left != 0) {
         struct kluis_events *page = NULL;
-        enum kluis_status st = next_page(r, &page);
-        bool more = false;
+        enum kluis_status st = next_page(r, wait_ms, &page);
 
+        wait_ms = st == KLUIS_OK ? WAIT_MS : 0;
         if (st == KLUIS_OK) {
             for (size_t i = 0; i < page->n; i++) {
                 int code = kl_cli_print(r->cli, event_json(&page->items[i]), columns, COLUMNS_N);
@@ -137,16 +162,47 @@ static int follow(struct reader *r)
                 }
             }
             reported = false;
-            more = page->more;
             kluis_events_free(page);
+        } else if (st == KLUIS_CANCELLED) {
+            break;
         } else if (kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             return kl_cli_failed(r->cli, st);
         } else if (!reported) {
             (void)kl_cli_failed(r->cli, st);
             reported = true;
         }
-        if (fflush(out) != 0 || (!more && r->left != 0 && !wait_a_while(out))) {
+        if (fflush(out) != 0 || (st != KLUIS_OK && !wait_a_while(out))) {
             break;
+        }
+    }
+    return KL_CLI_OK;
+}
+
+/* Parses the values of --objects, which are KIND or KIND/NAME. */
+static int take_filters(struct reader *r)
+{
+    static const char *const kinds[] = {"secret", "key", "certificate"};
+    const struct kl_cli_words words = r->cli->args.words_of[KL_OPT_EVENT_OBJECTS];
+
+    if (words.n == 0 || words.n > KLUIS_EVENT_FILTERS_MAX) {
+        return kl_cli_complain(r->cli, KL_CLI_USAGE, "--objects: give 1 to %d objects",
+                               KLUIS_EVENT_FILTERS_MAX);
+    }
+    for (; r->filters_n < words.n; r->filters_n++) {
+        const char *word = r->cli->args.words[words.at + r->filters_n];
+        const size_t n = strcspn(word, "/");
+        struct kluis_event_filter *filter = &r->filters[r->filters_n];
+
+        for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+            if (strlen(kinds[i]) == n && strncmp(word, kinds[i], n) == 0) {
+                filter->kind = kinds[i];
+            }
+        }
+        filter->name = word[n] == '/' ? word + n + 1 : NULL;
+        if (filter->kind == NULL || (filter->name != NULL && filter->name[0] == '\0')) {
+            return kl_cli_complain(r->cli, KL_CLI_USAGE,
+                                   "--objects: each value must be secret, key or certificate, "
+                                   "alone or followed by /NAME, such as secret/db");
         }
     }
     return KL_CLI_OK;
@@ -155,16 +211,29 @@ static int follow(struct reader *r)
 int kl_cli_events(struct kl_cli *cli)
 {
     struct reader r = {.cli = cli,
+                       .closed_fd = -1,
                        .vault = cli->args.text[KL_OPT_VAULT_NAME],
                        .left = cli->args.given[KL_OPT_MAXRESULTS]
                                    ? cli->args.number[KL_OPT_MAXRESULTS]
                                    : UINT64_MAX};
     const char *after = cli->args.given[KL_OPT_AFTER] ? cli->args.text[KL_OPT_AFTER] : "";
+    int code = cli->args.given[KL_OPT_EVENT_OBJECTS] ? take_filters(&r) : KL_CLI_OK;
 
+    if (code != KL_CLI_OK) {
+        return code;
+    }
     if (snprintf(r.position, sizeof r.position, "%s", after) >= (int)sizeof r.position) {
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "--after: the value is too long to be an event position; give now, "
                                "or a position that kluis events printed");
     }
-    return cli->args.given[KL_OPT_FOLLOW] ? follow(&r) : list(&r);
+    if (!cli->args.given[KL_OPT_FOLLOW]) {
+        return list(&r);
+    }
+    r.closed_fd = watch_output(cli->world->out);
+    code = follow(&r);
+    if (r.closed_fd >= 0) {
+        (void)close(r.closed_fd);
+    }
+    return code;
 }

@@ -71,6 +71,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->write = request->write;
     call->read = kl_read_of(client, request);
     call->internal = request->internal;
+    call->waits = request->waits;
     call->anybody = kl_login_anybody(request->method);
     call->deadline_us = now_us + timeout_ms * 1000ull;
     call->wake_us = call->deadline_us;

@@ -117,10 +117,11 @@ static void send_call(struct kl_connection *connection, struct kl_call *call, st
                           memory_order_relaxed);
     list_push(bucket(connection, call->stream), call);
     /* Silence counts from the first unanswered call, even if that call has timed out since. */
-    if (connection->sent_n++ == 0 && !connection->awaited) {
+    if (connection->sent_n++ == connection->waiting_n && !connection->awaited) {
         connection->heard_us = kl_client_now_us();
         connection->pinged_us = 0;
     }
+    connection->waiting_n += call->waits;
     connection->awaited = true;
     kl_work_send(work, connection, call);
 }
@@ -204,6 +205,7 @@ void kl_connection_take(struct kl_call *call, struct kl_work *work)
         assert(call->state == KL_CALL_SENT);
         list_remove(bucket(connection, call->stream), call);
         connection->sent_n--;
+        connection->waiting_n -= call->waits;
     }
     call->connection = NULL;
     kl_connection_reconcile(connection, 1, work);
@@ -384,8 +386,10 @@ static void hear_bytes(struct kl_connection *connection, uint64_t now_us)
 static uint64_t sweep_one(struct kl_connection *connection, uint64_t now_us, struct kl_work *work)
 {
     struct kl_endpoint *e = &connection->client->endpoints[connection->endpoint];
-    const bool idle = connection->sent_n == 0 && !connection->awaited;
-    const bool kept = e->kept && !connection->leaving;
+    /* Silence is normal while calls wait for events, so they are watched like a standby
+     * connection. Frequent pings would cost the node more than polling. */
+    const bool idle = connection->sent_n == connection->waiting_n && !connection->awaited;
+    const bool kept = (e->kept && !connection->leaving) || connection->waiting_n != 0;
     const uint64_t silence_us =
         idle ? KL_CLIENT_KEEP_IDLE_MS * 1000u : KL_CLIENT_SILENCE_MS * 1000u;
     const uint64_t pong_us =

@@ -1,5 +1,17 @@
 /* Implements the functions that read a vault's event feed (kluis_events.h). */
+#include "client/lib/client.h"
 #include "client/lib/results.h"
+#include "common/event_filter.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <poll.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+static_assert(KLUIS_EVENT_FILTERS_MAX == KL_EVENT_FILTERS_MAX, "the public limit must match");
+
+enum { POLL_MS = 1000 }; /* The pause between calls to a node that does not wait. */
 
 struct result {
     struct kluis_events events;
@@ -11,11 +23,25 @@ void kluis_events_free(struct kluis_events *events)
     kl_result_free(events);
 }
 
-static enum kl_status take(ProtobufCMessage **message, struct kluis_events **out)
+static bool is_selected(const Kluis__V1__EventListRequest *request, const Kluis__V1__Event *event)
+{
+    bool selected = request->n_filters == 0;
+
+    for (size_t i = 0; !selected && i < request->n_filters; i++) {
+        selected = kl_event_selected(request->filters[i]->kind, request->filters[i]->name,
+                                     event->type, event->kind, event->name);
+    }
+    return selected;
+}
+
+/* Converts a response. It applies the request's filters, which nodes of earlier releases ignore. */
+static enum kl_status take(const Kluis__V1__EventListRequest *request, ProtobufCMessage **message,
+                           struct kluis_events **out)
 {
     const Kluis__V1__EventListResponse *r = (const Kluis__V1__EventListResponse *)*message;
     struct result *result =
         kl_result_new(sizeof *result + r->n_events * sizeof result->items[0], message);
+    size_t n = 0;
 
     if (result == NULL) {
         return KL_NO_MEMORY;
@@ -23,7 +49,10 @@ static enum kl_status take(ProtobufCMessage **message, struct kluis_events **out
     for (size_t i = 0; i < r->n_events; i++) {
         const Kluis__V1__Event *from = r->events[i];
 
-        result->items[i] = (struct kluis_event){
+        if (!r->waited && !is_selected(request, from)) {
+            continue;
+        }
+        result->items[n++] = (struct kluis_event){
             .position = from->position,
             .time_ms = from->time_ms,
             .type = from->type,
@@ -34,7 +63,7 @@ static enum kl_status take(ProtobufCMessage **message, struct kluis_events **out
             .expires_s = from->expires_s,
         };
     }
-    result->events = (struct kluis_events){result->items, r->n_events, r->position, r->more};
+    result->events = (struct kluis_events){result->items, n, r->position, r->more};
     *out = &result->events;
     return KL_OK;
 }
@@ -52,7 +81,7 @@ static enum kl_status ask(struct kluis_client *client, Kluis__V1__EventListReque
         message->vault = kl_pb_text(vault);
         st = kl_ask(client, &ask, message, &response);
     }
-    st = st == KL_OK ? take(&response, out) : st;
+    st = st == KL_OK ? take(message, &response, out) : st;
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
 }
@@ -77,4 +106,206 @@ enum kluis_status kluis_events_now(struct kluis_client *client, const char *vaul
     kl_begin();
     message.now = true;
     return kl_finish(ask(client, &message, vault, timeout_ms, out));
+}
+
+/* ---- waiting for events ---- */
+
+/* The result of a waiting call. The caller may leave before the call ends, so both hold a
+ * reference. */
+struct pending {
+    atomic_uint refs;
+    atomic_bool ended; /* The members below are set. */
+    int fd;            /* An eventfd that becomes readable when the call has ended. */
+    enum kl_status status;
+    Kluis__V1__Reply *reply;
+    struct kl_failure failure;
+};
+
+static void pending_release(struct pending *p)
+{
+    if (atomic_fetch_sub(&p->refs, 1) == 1) {
+        kl_reply_free(p->reply);
+        (void)close(p->fd);
+        kl_free(p);
+    }
+}
+
+static void call_ended(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
+                       const struct kl_failure *failure)
+{
+    struct pending *p = arg;
+
+    p->status = status;
+    p->reply = reply;
+    if (status != KL_OK) {
+        p->failure = *failure;
+    }
+    atomic_store(&p->ended, true);
+    (void)eventfd_write(p->fd, 1);
+    pending_release(p);
+}
+
+/* Sleeps until `fd` is readable or timeout_ms has passed; -1 disables either. Returns KL_CANCELLED
+ * if the caller's descriptor ended the sleep. */
+static enum kl_status sleep_on(int fd, const int *stop_fd, int timeout_ms)
+{
+    struct pollfd fds[] = {{.fd = fd, .events = POLLIN},
+                           {.fd = stop_fd == NULL ? -1 : *stop_fd, .events = POLLIN}};
+
+    if (poll(fds, 2, timeout_ms) < 0 && errno != EINTR) {
+        return KL_NO_MEMORY;
+    }
+    if ((fds[1].revents & POLLNVAL) != 0) {
+        kl_client_refuse("stop_fd", "the file descriptor is not open");
+        return KL_INVALID_ARGUMENT;
+    }
+    if (fds[1].revents != 0) {
+        kl_client_explain("the application stopped the wait for events");
+        return KL_CANCELLED;
+    }
+    return KL_OK;
+}
+
+/* Makes a blocking call that `stop_fd` can interrupt. An interrupted call continues in the
+ * background until it ends or the client is closed. */
+static enum kl_status run(struct kluis_client *client, struct kl_request *request,
+                          const int *stop_fd, ProtobufCMessage **response)
+{
+    const struct kluis_read read = kl_read_of(client, request);
+    struct pending *p = kl_calloc(1, sizeof *p);
+    enum kl_status st;
+
+    if (p == NULL || (p->fd = eventfd(0, EFD_CLOEXEC)) < 0) {
+        kl_free(p);
+        kl_client_explain("the process has no memory or no file descriptor left");
+        return KL_NO_MEMORY;
+    }
+    atomic_init(&p->refs, 2);
+    st = kl_call_start(client, request, call_ended, p);
+    if (st != KL_OK) {
+        atomic_store(&p->refs, 1);
+    }
+    while (st == KL_OK && !atomic_load(&p->ended)) {
+        st = sleep_on(p->fd, stop_fd, -1);
+    }
+    if (st == KL_OK && p->status != KL_OK) {
+        st = p->status;
+        *kl_failure_last() = p->failure;
+    } else if (st == KL_OK) {
+        kl_read_served(&read, p->reply);
+        st =
+            kl_message_unpack(&kluis__v1__event_list_response__descriptor,
+                              kl_bytes_of(p->reply->payload.data, p->reply->payload.len), response);
+    }
+    pending_release(p);
+    return st;
+}
+
+static enum kl_status ask_and_wait(struct kluis_client *client,
+                                   const Kluis__V1__EventListRequest *message, const int *stop_fd,
+                                   uint32_t timeout_ms, struct kluis_events **out)
+{
+    const uint64_t total_ms =
+        (uint64_t)message->wait_ms + (timeout_ms == 0 ? client->timeout_ms : timeout_ms);
+    struct kl_request request = {
+        .method = "/kluis.v1.Events/List",
+        .timeout_ms = total_ms < KL_DEADLINE_MAX_MS ? (uint32_t)total_ms : KL_DEADLINE_MAX_MS,
+        .waits = message->wait_ms != 0,
+    };
+    ProtobufCMessage *response = NULL;
+    struct kluis_events *page = NULL;
+    bool waited;
+    enum kl_status st = sleep_on(-1, stop_fd, 0);
+
+    kl_route_key('s', message->vault, request.key);
+    st = st == KL_OK ? kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX) : st;
+    st = st == KL_OK ? run(client, &request, stop_fd, &response) : st;
+    waited = st == KL_OK && ((const Kluis__V1__EventListResponse *)response)->waited;
+    st = st == KL_OK ? take(message, &response, &page) : st;
+    if (st == KL_OK && !waited && page->n == 0 && !page->more) {
+        st = sleep_on(-1, stop_fd, message->wait_ms < POLL_MS ? (int)message->wait_ms : POLL_MS);
+    }
+    if (st == KL_OK) {
+        *out = page;
+    } else {
+        kluis_events_free(page);
+    }
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    kl_buf_wipe(&request.payload);
+    return st;
+}
+
+/* Checks the fields that a node of an earlier release would ignore. */
+static enum kl_status check_wait(const struct kluis_event_wait *wait)
+{
+    if (!kl_client_may_block()) {
+        kl_client_explain(
+            "a blocking call is not allowed inside a callback, because it would deadlock");
+        return KL_INVALID_ARGUMENT;
+    }
+    if (wait->wait_ms > KL_EVENT_WAIT_MAX_MS) {
+        kl_client_refuse("wait_ms", "a call may wait for at most %d ms", KL_EVENT_WAIT_MAX_MS);
+        return KL_INVALID_ARGUMENT;
+    }
+    if (wait->filters_n > KL_EVENT_FILTERS_MAX) {
+        kl_client_refuse("filters", "a call may have at most %d filters", KL_EVENT_FILTERS_MAX);
+        return KL_TOO_LARGE;
+    }
+    if (wait->filters_n != 0 && wait->filters == NULL) {
+        return kl_require(NULL, "filters");
+    }
+    for (size_t i = 0; i < wait->filters_n; i++) {
+        const char *kind = kl_pb_text_or_empty(wait->filters[i].kind);
+
+        if (strcmp(kind, "secret") != 0 && strcmp(kind, "key") != 0 &&
+            strcmp(kind, "certificate") != 0) {
+            kl_client_refuse("filters.kind", "the kind must be secret, key or certificate");
+            return KL_INVALID_ARGUMENT;
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_status wait_for(struct kluis_client *client, const char *vault,
+                               const struct kluis_event_wait *wait, uint32_t timeout_ms,
+                               struct kluis_events **out)
+{
+    Kluis__V1__EventListRequest message = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
+    Kluis__V1__EventFilter filters[KL_EVENT_FILTERS_MAX];
+    Kluis__V1__EventFilter *list[KL_EVENT_FILTERS_MAX];
+
+    for (size_t i = 0; i < wait->filters_n; i++) {
+        kluis__v1__event_filter__init(&filters[i]);
+        filters[i].kind = kl_pb_text(wait->filters[i].kind);
+        filters[i].name = kl_pb_text_or_empty(wait->filters[i].name);
+        list[i] = &filters[i];
+    }
+    message.vault = kl_pb_text(vault);
+    message.now = wait->after != NULL && strcmp(wait->after, KLUIS_EVENTS_NOW) == 0;
+    message.after = kl_pb_text_or_empty(message.now ? NULL : wait->after);
+    message.page_size = wait->max;
+    message.wait_ms = message.now ? 0 : wait->wait_ms;
+    message.filters = list;
+    message.n_filters = wait->filters_n;
+    return ask_and_wait(client, &message, wait->stop_fd, timeout_ms, out);
+}
+
+enum kluis_status kluis_events_wait(struct kluis_client *client, const char *vault,
+                                    const struct kluis_event_wait *wait, uint32_t timeout_ms,
+                                    struct kluis_events **out)
+{
+    struct kluis_event_wait own = {0};
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_object_require(client, vault, "");
+    st = st == KL_OK ? kl_require(wait, "wait") : st;
+    st = st == KL_OK ? kl_require(out, "out") : st;
+    if (st == KL_OK) {
+        const size_t size_min = offsetof(struct kluis_event_wait, wait_ms) + sizeof own.wait_ms;
+
+        st = kl_options_copy(wait, size_min, &own, sizeof own);
+    }
+    st = st == KL_OK ? check_wait(&own) : st;
+    return kl_finish(st == KL_OK ? wait_for(client, vault, &own, timeout_ms, out) : st);
 }

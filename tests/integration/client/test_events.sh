@@ -28,6 +28,12 @@ Microsoft.KeyVault.VaultAccessPolicyChanged
 Kluis.SecretDeleted" kluis events --vault-name team --after "$at" --query '[].type'
 is 1 kluis events --vault-name team --after "$at" --maxresults 1 --output json --query 'length(@)'
 
+# --objects selects objects and kinds. A certificate's events also cover its secret.
+is "db
+db" kluis events --vault-name team --objects secret/DB key/other --query "[?kind!='vault'].name"
+is www kluis events --vault-name team --after "$at" --follow --maxresults 1 --objects secret/www --query name
+is www kluis events --vault-name team --after "$at" --objects certificate --query '[].name'
+
 # TSV lines are printed page by page, and match the full list.
 for _ in $(seq 60); do
     kluis secret set --vault-name team --name "many" --value x >/dev/null &
@@ -50,6 +56,9 @@ refused() {
 }
 refused 7 'not a valid event position' kluis events --vault-name team --after yesterday
 refused 3 'again without a position' kluis events --vault-name team --after "ffffffff${at:8}"
+refused 2 'such as secret/db' kluis events --vault-name team --objects secrets/db
+refused 2 'such as secret/db' kluis events --vault-name team --objects secret/
+refused 7 'filters.name' kluis events --vault-name team --objects secret/a_b
 refused 3 'no vault' kluis events --vault-name other --follow
 refused 8 'cannot write' sh -c 'exec kluis events --vault-name team --follow >/dev/full'
 refused 8 'cannot write' sh -c 'exec kluis events --vault-name team --output tsv >/dev/full'
