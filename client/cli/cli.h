@@ -189,6 +189,7 @@ enum kl_cli_opt {
     KL_OPT_KEEP,
     KL_OPT_AFTER,
     KL_OPT_FOLLOW,
+    KL_OPT_EVENT_OBJECTS,
     KL_OPT_KEEP_NEWEST,
     KL_OPT_EVERY,
     KL_OPT_AT,

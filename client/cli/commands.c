@@ -516,11 +516,14 @@ const struct kl_cli_command kl_cli_commands[] = {
      "30 days before an expiry, deletions, recoveries, purges and access policy changes. Events "
      "have the names that Azure Event Grid uses, where it has one. To process each event exactly "
      "once, store the position of the last event that you handled and pass it to --after. "
-     "Requires permission to list secrets, keys and certificates.",
+     "Requires permission to list secrets, keys and certificates. With --objects, it requires only "
+     "permission to get each named object, or to list each kind.",
      "events --vault-name team\n"
-     "events --vault-name team --after now --follow --output json\n",
+     "events --vault-name team --after now --follow --output json\n"
+     "events --vault-name team --after now --follow --objects secret/db certificate/web\n",
      TAKES(
          {KL_OPT_VAULT_NAME, true, NULL}, {KL_OPT_AFTER, false, NULL}, {KL_OPT_FOLLOW, false, NULL},
+         {KL_OPT_EVENT_OBJECTS, false, NULL},
          {KL_OPT_MAXRESULTS, false, "Stop after N events, also with --follow; default: no limit."}),
      false, kl_cli_events},
     {"", "health", "Check whether every endpoint is serving requests",

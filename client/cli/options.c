@@ -415,6 +415,10 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                       "skips all past events."},
     [KL_OPT_FOLLOW] = {KL_OPT_FOLLOW, "--follow", NULL, 'f', KL_KIND_FLAG, NULL, NULL, 0, 0,
                        "Keep printing new events until interrupted."},
+    [KL_OPT_EVENT_OBJECTS] = {KL_OPT_EVENT_OBJECTS, "--objects", NULL, 0, KL_KIND_WORDS,
+                              "KIND[/NAME]...", NULL, 0, 0,
+                              "Only the events of these objects, such as secret/db or "
+                              "certificate/web, or of a whole kind: secret, key or certificate."},
     [KL_OPT_EVERY] = {KL_OPT_EVERY, "--every", NULL, 0, KL_KIND_SPAN, "SPAN", NULL, 0, 0,
                       "Interval between backups, such as 24h or 7d: from 1h to 30d."},
     [KL_OPT_AT] = {KL_OPT_AT, "--first", NULL, 0, KL_KIND_TIME, "TIME", NULL, 0, 0,

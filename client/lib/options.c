@@ -19,8 +19,7 @@ enum { STRUCT_SIZE_MAX = 4096 }; /* A larger size is taken for an uninitialized 
 static _Thread_local struct kluis_call_options next;    /* for this thread's next call */
 static _Thread_local struct kluis_call_options current; /* for the call in progress */
 
-/* Copies the caller's struct, which may be shorter or longer than ours, into the zeroed `to`. */
-static enum kl_status copy_sized(const void *from, size_t size_min, void *to, size_t to_size)
+enum kl_status kl_options_copy(const void *from, size_t size_min, void *to, size_t to_size)
 {
     const uint8_t *bytes = from;
     size_t size;
@@ -62,7 +61,7 @@ enum kluis_status kluis_open_with(const struct kluis_open_options *options,
     kl_failure_clear();
     st = kl_require(options, "options");
     if (st == KL_OK) {
-        st = copy_sized(options, offsetof(struct kluis_open_options, flags), &own, sizeof own);
+        st = kl_options_copy(options, offsetof(struct kluis_open_options, flags), &own, sizeof own);
     }
     st = st == KL_OK ? check_flags(own.flags, OPEN_FLAGS) : st;
     if (st == KL_OK) {
@@ -88,7 +87,7 @@ enum kluis_status kluis_options_next(const struct kluis_call_options *options)
 
     kl_failure_clear();
     if (options != NULL) {
-        st = copy_sized(options, sizeof own.size, &own, sizeof own);
+        st = kl_options_copy(options, sizeof own.size, &own, sizeof own);
         st = st == KL_OK ? check_flags(own.flags, CALL_FLAGS) : st;
     }
     next = st == KL_OK ? own : (struct kluis_call_options){0};

@@ -39,7 +39,8 @@ static const enum kl_permission restore_besides[] = {
  * vaults. */
 static const enum kl_permission revoke_besides[] = {KL_PERMISSION_VAULT_PURGE, KL_PERMISSION_NONE};
 
-/* The event feed names objects of all kinds, so it needs the list permission for each kind. */
+/* The event feed names objects of all kinds, so it needs the list permission for each kind. A call
+ * with filters needs other permissions instead; see server/rpc/authorize.c. */
 static const enum kl_permission list_besides[] = {
     KL_PERMISSION_KEY_LIST, KL_PERMISSION_CERTIFICATE_LIST, KL_PERMISSION_NONE};
 
@@ -201,7 +202,7 @@ static const struct kl_route routes[] = {
 
     {"/kluis.v1.Events/List", KL_SCOPE_VAULT, .barrier = true,
      .permission = KL_PERMISSION_SECRET_LIST, .besides = list_besides,
-     .audit = KL_AUDIT_READ, .request_max = SMALL,
+     .audit = KL_AUDIT_READ, .request_max = TAGGED,
      KEY(EventList, vault), MESSAGES(event_list), .plan = kl_plan_event_list},
 
     {"/kluis.v1.Audit/List", KL_SCOPE_VAULT, .barrier = true, .slot = KL_SLOT_DIGEST,

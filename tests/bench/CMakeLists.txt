@@ -40,6 +40,9 @@ add_dependencies(vaults kluisd kluis)
 kluis_program(regions regions.c)
 target_link_libraries(regions PRIVATE kl_harness kl_test)
 add_dependencies(regions kluisd kluis)
+kluis_program(waiting waiting.c)
+target_link_libraries(waiting PRIVATE kl_harness kl_test)
+add_dependencies(waiting kluisd)
 
 # What one group's store feels of another's housekeeping.
 kluis_program(store_neighbour store_neighbour.c)

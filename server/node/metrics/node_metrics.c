@@ -76,6 +76,11 @@ static void expose_load(struct kl_exposition *e, const struct kl_node *node)
               (double)calls.slow);
     kl_expose(e, "kluis_requests_held_total", "Calls that waited for a vault move to switch.",
               (double)(calls.held_frozen + calls.held_switched));
+    kl_expose(e, "kluis_event_waits", "Calls currently waiting for events.",
+              (double)calls.event_waits);
+    kl_expose(e, "kluis_event_waits_refused_total",
+              "Calls that did not wait for events because the limit was reached.",
+              (double)calls.event_waits_refused);
     kl_expose(e, "kluis_requests_in_flight", "Calls currently in progress.", (double)calls.active);
     kl_expose_family(
         e, "kluis_requests_queued",

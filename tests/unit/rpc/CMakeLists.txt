@@ -22,4 +22,4 @@ kluis_unit(test_rpc_certificate_rules objects/test_exportable.c objects/test_cer
 kluis_unit(test_rpc_pending objects/test_pending.c fixtures/certificate_steps.c fixtures/delayed.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
 kluis_unit(test_rpc_roles access/test_roles.c access/test_purge_table.c access/test_written.c fixtures/people.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
 target_compile_definitions(test_rpc_roles PRIVATE KLUIS_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
-kluis_unit(test_rpc_guards access/test_guards.c access/test_deployed.c access/test_firewall.c access/test_groups.c access/test_external_groups.c ../auth/jwt_fixture.c fixtures/delayed.c fixtures/people.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
+kluis_unit(test_rpc_guards access/test_guards.c access/test_deployed.c access/test_firewall.c access/test_groups.c access/test_external_groups.c access/test_waiting.c ../auth/jwt_fixture.c fixtures/delayed.c fixtures/people.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
