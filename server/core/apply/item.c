@@ -5,6 +5,8 @@
  */
 #include "server/core/apply/apply.h"
 
+#include "server/core/records/webhooks.h"
+
 /* Validates an item for ItemPut and ItemDelete, which accept only the kinds of feature level 5. */
 static bool name_valid(uint32_t kind, const char *name)
 {
@@ -147,6 +149,19 @@ static enum kl_status find_owner(struct kl_txn *txn, const Kluis__Log__ItemsChan
     return st;
 }
 
+/* Refuses a new webhook in a vault that has reached the limit since the command was planned. */
+static enum kl_status check_webhook_room(struct kl_txn *txn, struct kl_bytes vault_id,
+                                         struct kl_outcome *out)
+{
+    const struct kl_key all = kl_key_items_of(vault_id, KL_ITEM_WEBHOOK);
+    struct kl_bytes *keys = NULL;
+    size_t n = 0;
+    const enum kl_status st =
+        kl_txn_keys(txn, all, kl_key_prefix_end(&all), KL_WEBHOOKS_MAX, &keys, &n);
+
+    return st == KL_OK && n == KL_WEBHOOKS_MAX ? kl_refuse(out, KL_CHANGED, NULL) : st;
+}
+
 /* Validates one change against the stored item, and sets the new item's timestamps. */
 static enum kl_status check_change(struct kl_txn *txn, struct kl_bytes owner, bool metadata,
                                    const Kluis__Log__ItemsChange__Change *change,
@@ -176,7 +191,8 @@ static enum kl_status check_change(struct kl_txn *txn, struct kl_bytes owner, bo
     }
     item->created_ms = old == NULL ? txn->time_ms : old->created_ms;
     item->updated_ms = txn->time_ms;
-    return KL_OK;
+    return item->kind == KL_ITEM_WEBHOOK && old == NULL ? check_webhook_room(txn, owner, out)
+                                                        : KL_OK;
 }
 
 enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -211,6 +227,7 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
         } else {
             kl_txn_del(txn, key);
         }
+        kl_webhook_index(txn, key, item->item_id.len != 0);
     }
     if (metadata && says) {
         kl_put_be64(index, txn->index);

@@ -9,6 +9,8 @@
  */
 #include "server/core/apply/apply.h"
 
+#include "server/core/records/webhooks.h"
+
 #include "server/core/move/apply.h"
 
 enum kl_status kl_purge_object(struct kl_txn *txn, struct kl_bytes vault_id, uint32_t kind,
@@ -253,6 +255,7 @@ static enum kl_status collect_items(struct kl_txn *txn, struct kl_bytes vault_id
 
         memcpy(key.bytes, keys[i].ptr, keys[i].len);
         kl_txn_del(txn, key);
+        kl_webhook_index(txn, key, false);
         (*budget)--;
     }
     *empty = st == KL_OK && n <= *budget;

@@ -69,7 +69,8 @@ static bool object_valid(const Kluis__Log__VaultStage__Object *o)
 static bool item_valid(const Kluis__Store__ItemRecord *item)
 {
     return kl_is_id(item->item_id) && kl_item_name_valid(false, item->kind, item->name) &&
-           item->kind != KL_ITEM_REQUEST && item->kind != KL_ITEM_PURGE;
+           item->kind != KL_ITEM_REQUEST && item->kind != KL_ITEM_PURGE &&
+           item->kind != KL_ITEM_WEBHOOK;
 }
 
 static const char *check_part(const Kluis__Log__VaultStage *op, uint32_t level)

@@ -7,6 +7,7 @@
 
 #include "common/alloc.h"
 #include "server/core/query/query.h"
+#include "server/core/records/webhooks.h"
 
 enum {
     OBJECTS = 's',
@@ -627,6 +628,7 @@ static enum kl_status sweep_named(struct kl_txn *txn, const Kluis__Log__MoveStat
             st = sweep_object(txn, move, kl_key_bytes(after), budget);
         } else {
             kl_txn_del(txn, kl_move_key(keys[i]));
+            kl_webhook_index(txn, kl_move_key(keys[i]), false);
             (*budget)--;
         }
     }
@@ -721,6 +723,7 @@ static bool item_valid(struct kl_txn *txn, struct kl_bytes key, const struct kl_
 static enum kl_status put_item(struct kl_txn *txn, const Kluis__Log__MoveState *move,
                                struct kl_bytes key, const struct kl_bytes *value)
 {
+    kl_webhook_index(txn, store_key_of(move, key), value != NULL);
     return replace(txn, store_key_of(move, key), value);
 }
 

@@ -144,6 +144,7 @@ bool kl_item_name_valid(bool metadata, uint32_t kind, const char *name)
     case KL_ITEM_REQUEST:
     case KL_ITEM_CRL:
     case KL_ITEM_ISSUER:
+    case KL_ITEM_WEBHOOK:
         return !metadata && kl_object_name_check(name, NULL) == KL_OK;
     case KL_ITEM_CONTACTS:
     case KL_ITEM_POLICIES:

@@ -13,6 +13,7 @@ enum kl_status kl_item_wrapped(const Kluis__Store__ItemRecord *item, ProtobufCAl
     const ProtobufCMessageDescriptor *type =
         item->kind == KL_ITEM_KEY       ? &kluis__item__cluster_key__descriptor
         : item->kind == KL_ITEM_ISSUER  ? &kluis__item__issuer__descriptor
+        : item->kind == KL_ITEM_WEBHOOK ? &kluis__item__webhook__descriptor
         : item->kind == KL_ITEM_REQUEST ? &kluis__item__certificate_request__descriptor
                                         : NULL;
 
@@ -30,6 +31,9 @@ enum kl_status kl_item_wrapped(const Kluis__Store__ItemRecord *item, ProtobufCAl
 
         out->ciphertexts = kl_pb_bytes(issuer->wrapped_key);
         out->object_id = kl_pb_bytes(issuer->password_id);
+    } else if (item->kind == KL_ITEM_WEBHOOK) {
+        out->ciphertexts = kl_pb_bytes(((const Kluis__Item__Webhook *)*value)->wrapped_key);
+        out->object_id = kl_pb_bytes(item->item_id);
     } else {
         const Kluis__Item__CertificateRequest *request = (const void *)*value;
 
@@ -152,9 +156,9 @@ enum kl_status kl_core_under_root(const struct kl_view *view, struct kl_bytes af
 enum kl_status kl_core_under_vault(const struct kl_view *view, struct kl_bytes vault_id,
                                    struct kl_bytes after, kl_wrapped_fn fn, void *arg)
 {
-    const struct kl_key prefixes[] = {kl_key_content_of(vault_id),
-                                      kl_key_items_of(vault_id, KL_ITEM_REQUEST),
-                                      kl_key_items_of(vault_id, KL_ITEM_ISSUER)};
+    const struct kl_key prefixes[] = {
+        kl_key_content_of(vault_id), kl_key_items_of(vault_id, KL_ITEM_REQUEST),
+        kl_key_items_of(vault_id, KL_ITEM_ISSUER), kl_key_items_of(vault_id, KL_ITEM_WEBHOOK)};
     struct walk w = {vault_id, fn, arg, KL_OK, false};
 
     return walk(view, prefixes, sizeof prefixes / sizeof prefixes[0], after, &w);
