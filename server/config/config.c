@@ -60,6 +60,8 @@ static const struct kl_config_key keys[] = {
     {SECTION_THIS, "https_cert_file", KIND_PATH, IN(kl_config, https_cert_file), false, 0, 0},
     {SECTION_THIS, "https_key_file", KIND_PATH, IN(kl_config, https_key_file), false, 0, 0},
     {SECTION_THIS, "trusted_proxies", KIND_PROXIES, IN(kl_config, trusted_proxies), false, 0, 0},
+    {SECTION_THIS, "webhook_destinations", KIND_ORIGINS, IN(kl_config, webhook_destinations), false,
+     0, 0},
     {SECTION_THIS, "ca_file", KIND_PATH, IN(kl_config, ca_file), true, 0, 0},
     {SECTION_THIS, "cert_file", KIND_PATH, IN(kl_config, cert_file), true, 0, 0},
     {SECTION_THIS, "key_file", KIND_PATH, IN(kl_config, key_file), true, 0, 0},
