@@ -8,6 +8,7 @@
 #include "server/crypto/files.h"
 #include "server/node/cluster_file.h"
 #include "server/node/proxies.h"
+#include "server/node/tasks/webhooks.h"
 #include "server/runtime/log.h"
 
 #include <assert.h>
@@ -632,6 +633,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     memcpy(node->config.ca_file, config->ca_file, sizeof config->ca_file);
     memcpy(node->config.https_cert_file, config->https_cert_file, sizeof config->https_cert_file);
     kl_reconciler_configure(node->reconciler, config);
+    kl_webhooks_configure(node->webhooks, config);
     kl_join_configure(node->join, config);
     if (node->seal_manager != NULL) {
         kl_seal_manager_configure(node->seal_manager, config);

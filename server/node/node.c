@@ -12,6 +12,7 @@
 #include "server/node/redeemer.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/replicas.h"
+#include "server/node/tasks/webhooks.h"
 #include "server/runtime/log.h"
 
 #include <sched.h>
@@ -90,6 +91,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     node->view.seal = node->seal_manager == NULL ? NULL : kl_seal_manager_view(node->seal_manager);
     st = st == KL_OK ? kl_rotation_new(node, &node->rotation) : st;
     st = st == KL_OK ? kl_issuers_new(node, &node->issuers) : st;
+    st = st == KL_OK ? kl_webhooks_new(node, &node->webhooks) : st;
     st = st == KL_OK ? kl_replicas_new(node, &node->replicas) : st;
     st = st == KL_OK ? kl_verifier_new(node, &node->verifier) : st;
     st = st == KL_OK ? kl_dispatch_new(&o, &node->dispatch) : st;
@@ -273,6 +275,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
         st = st == KL_OK ? kl_node_moves_start(node, &node->moves) : st;
         st = st == KL_OK ? kl_replicas_start(node->replicas) : st;
         st = st == KL_OK ? kl_issuers_start(node->issuers) : st;
+        st = st == KL_OK ? kl_webhooks_start(node->webhooks) : st;
         st = st == KL_OK ? kl_verifier_start(node->verifier) : st;
         atomic_store(&node->started, st == KL_OK);
     }
@@ -405,6 +408,7 @@ void kl_node_stop(struct kl_node *node)
         kl_reconciler_stop(node->reconciler);
     }
     kl_issuers_stop(node->issuers);
+    kl_webhooks_stop(node->webhooks);
     kl_seal_manager_stop(node->seal_manager);
     kl_gate_free(node->gate);
     if (node->rpc != NULL) {
@@ -429,6 +433,7 @@ void kl_node_stop(struct kl_node *node)
     kl_rotation_free(node->rotation);
     kl_node_moves_free(node->moves);
     kl_issuers_free(node->issuers);
+    kl_webhooks_free(node->webhooks);
     kl_verifier_free(node->verifier);
     kl_audit_free(node->audit);
     kl_node_close_credentials(node);

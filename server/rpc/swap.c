@@ -62,3 +62,18 @@ void kl_dispatch_set_keyring(struct kl_dispatch *d, struct kl_keyring *ring)
     }
     swap_shared(d, &d->ring, fresh);
 }
+
+enum kl_status kl_dispatch_with_keyring(struct kl_dispatch *d,
+                                        enum kl_status (*fn)(void *arg, struct kl_keyring *ring),
+                                        void *arg)
+{
+    struct kl_shared *shared;
+    enum kl_status st;
+
+    (void)pthread_mutex_lock(&d->lock);
+    shared = kl_shared_retain(d->ring);
+    (void)pthread_mutex_unlock(&d->lock);
+    st = shared == NULL ? KL_UNAVAILABLE : fn(arg, shared->ring);
+    kl_shared_release(shared);
+    return st;
+}

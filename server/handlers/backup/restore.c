@@ -626,7 +626,8 @@ static enum kl_status check_empty(struct kl_call *call)
     return st == KL_OK && any
                ? kl_call_field(call, KL_NOT_ALLOWED, "vault",
                                "the target vault must be empty, without objects (even deleted "
-                               "ones), issuers, contacts or certificate requests; give a new name")
+                               "ones), issuers, contacts, webhooks or certificate requests; give a "
+                               "new name")
                : st;
 }
 

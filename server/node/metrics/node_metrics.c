@@ -6,6 +6,7 @@
 
 #include "server/node/node_parts.h"
 #include "server/node/tasks/issuers.h"
+#include "server/node/tasks/webhooks.h"
 
 #include <assert.h>
 #include <math.h>
@@ -163,6 +164,7 @@ static void expose_keys(struct kl_exposition *e, const struct kl_node *node,
     kl_expose(e, "kluis_issuer_refreshes_failing",
               "Trusted issuers whose last key refresh failed; 0 unless this node leads group 0.",
               (double)kl_issuers_failing(node->issuers));
+    kl_webhooks_expose(node->webhooks, e);
 }
 
 static void expose_disk(struct kl_exposition *e, const struct kl_node *node,

@@ -1,0 +1,30 @@
+/*
+ * Delivers events to the webhooks of the vaults that this node leads, in order and at least once.
+ * The cursor of each webhook is written to the log at most once a second, so a new leader repeats
+ * the deliveries since then.
+ */
+#ifndef KL_NODE_TASKS_WEBHOOKS_H
+#define KL_NODE_TASKS_WEBHOOKS_H
+
+#include "common/status.h"
+
+struct kl_config;
+struct kl_exposition;
+struct kl_node;
+struct kl_webhooks;
+
+/* Creates the task and sets node->view.webhooks. It sets *out to NULL on a witness, which has no
+ * keys. The other functions accept NULL. */
+KL_MUST_USE enum kl_status kl_webhooks_new(struct kl_node *node, struct kl_webhooks **out);
+/* Starts the task's thread. The groups must be open. */
+KL_MUST_USE enum kl_status kl_webhooks_start(struct kl_webhooks *s);
+/* Cancels all requests and ends the calls that wait. A proposal may still complete, so free the
+ * task only after the groups have closed. */
+void kl_webhooks_stop(struct kl_webhooks *s);
+void kl_webhooks_free(struct kl_webhooks *s);
+/* Takes the allow-list of a reloaded configuration. Thread-safe. */
+void kl_webhooks_configure(struct kl_webhooks *s, const struct kl_config *config);
+/* Writes the metrics of the webhooks that this node delivers to. Thread-safe. */
+void kl_webhooks_expose(struct kl_webhooks *s, struct kl_exposition *e);
+
+#endif
