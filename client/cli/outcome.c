@@ -41,6 +41,9 @@ static const struct irreversible {
     {"vault", "update", "check with kluis vault show; purge protection cannot be turned off again"},
     {"vault", "move",
      "check with kluis vault move-status; the cluster continues a move that it has accepted"},
+    {"webhook", "create",
+     "check with kluis webhook list. If the webhook exists, a generated secret cannot be shown "
+     "again; delete the webhook and create it again"},
     {"region", "add", "check with kluis region list"},
     {"region", "update",
      "check with kluis region list; the cluster continues a change that it has accepted"},
