@@ -1,6 +1,9 @@
 /* Tests that ItemsChange updates several items atomically, in a vault or in the metadata group. */
 #include "server/core/level.h"
+#include "server/core/records/webhooks.h"
 #include "tests/unit/core/world.h"
+
+#include <stdio.h>
 
 /* Storage for a command with up to three item changes, and for everything that it points to. */
 struct changes {
@@ -216,6 +219,41 @@ TEST(items, large_command_needs_level_11)
     CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_11)), KL_OK);
     CHECK_EQ(world_apply(&w, &c.command), KL_OK);
     kl_free(value);
+    world_done(&w);
+}
+
+/* Webhooks need level 15, a vault has a limited number of them, and the index lists each one. */
+TEST(items, webhooks)
+{
+    struct world w;
+    struct changes c;
+    char name[16];
+
+    world_init(&w);
+    world_group(&w);
+    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_14)), KL_OK);
+    CHECK_EQ(world_apply(&w, vault_create("vault", 2)), KL_OK);
+    begin(&c, "vault", 2);
+    add(&c, KL_ITEM_WEBHOOK, "early", 10, 0);
+    CHECK_EQ(world_apply(&w, &c.command), KL_INVALID_ARGUMENT);
+    CHECK_EQ(world_apply(&w, level_raise(KL_LEVEL_15)), KL_OK);
+    for (unsigned i = 0; i <= KL_WEBHOOKS_MAX; i++) {
+        (void)snprintf(name, sizeof name, "hook%u", i);
+        begin(&c, "vault", 2);
+        add(&c, KL_ITEM_WEBHOOK, name, 10 + i, 0);
+        CHECK_EQ(world_apply(&w, &c.command), i < KL_WEBHOOKS_MAX ? KL_OK : KL_CHANGED);
+    }
+    begin(&c, "vault", 2);
+    add(&c, KL_ITEM_WEBHOOK, "hook0", 10, 10); /* A full vault still advances its cursors. */
+    CHECK_EQ(world_apply(&w, &c.command), KL_OK);
+    CHECK_EQ(world_count(&w, 'W'), KL_WEBHOOKS_MAX);
+    begin(&c, "vault", 2);
+    add(&c, KL_ITEM_WEBHOOK, "HOOK0", 0, 10);
+    CHECK_EQ(world_apply(&w, &c.command), KL_OK);
+    CHECK_EQ(world_count(&w, 'W'), KL_WEBHOOKS_MAX - 1);
+    begin(&c, "vault", 2);
+    add(&c, KL_ITEM_WEBHOOK, "hook0", 10, 10); /* A late cursor does not bring a webhook back. */
+    CHECK_EQ(world_apply(&w, &c.command), KL_CHANGED);
     world_done(&w);
 }
 
