@@ -10,6 +10,7 @@
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/vaults/vaults.h"
+#include "client/cli/vaults/webhooks.h"
 
 #define USES(array) array, sizeof array / sizeof array[0]
 /* Like USES, for an inline list of options that only one command takes. */
@@ -481,6 +482,8 @@ const struct kl_cli_group kl_cli_groups[] = {
     {"trust", "Manage the external token issuers that the cluster trusts", "trust list\n", NULL},
     {"operator", "Create the first administrator; manage the seal and the cluster's keys",
      "operator init\noperator unseal\n", NULL},
+    {"webhook", "Post the events of a vault to other services", "webhook list --vault-name team\n",
+     NULL},
     {"cluster", "Inspect and manage the nodes and their Raft groups",
      "cluster status\ncluster digest\ncluster transfer --group 1 --to n2\n", NULL},
     {"region", "Add, pair, evacuate and remove regions while the cluster runs",
@@ -505,6 +508,7 @@ const struct kl_cli_command kl_cli_commands[] = {
 #include "client/cli/objects/key.def"
 #include "client/cli/objects/certificate.def"
 #include "client/cli/objects/revoke.def"
+#include "client/cli/vaults/webhooks.def"
 #include "client/cli/cluster/cluster.def"
 #include "client/cli/cluster/region.def"
 #include "client/cli/cluster/audit.def"

@@ -428,6 +428,16 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                       "Remove the backup schedule."},
     [KL_OPT_WAIT] = {KL_OPT_WAIT, "--wait", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
                      "Wait if another backup run is using the directory."},
+    [KL_OPT_WEBHOOK_URL] = {KL_OPT_WEBHOOK_URL, "--url", NULL, 0, KL_KIND_TEXT, "URL", NULL, 0, 0,
+                            "Address to which the events are posted."},
+    [KL_OPT_WEBHOOK_SECRET_FILE] = {KL_OPT_WEBHOOK_SECRET_FILE, "--secret-file", NULL, 0,
+                                    KL_KIND_FILE, "FILE", NULL, 0, 0,
+                                    "File with the key that signs the events: 32 to 256 visible "
+                                    "ASCII characters."},
+    [KL_OPT_DESTINATION_CA] = {KL_OPT_DESTINATION_CA, "--destination-ca", NULL, 0, KL_KIND_FILE,
+                               "FILE", NULL, 0, 0,
+                               "PEM file with the CA certificates of the destination, instead of "
+                               "those of the node's system."},
     [KL_OPT_KEEP_NEWEST] = {KL_OPT_KEEP_NEWEST, "--keep-newest", NULL, 0, KL_KIND_NUMBER, "N", NULL,
                             1, KL_VERSIONS_MAX, "Delete all versions except the newest N."},
     [KL_OPT_VERSION_DELETION] =

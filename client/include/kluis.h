@@ -285,4 +285,5 @@ KLUIS_API const char *kluis_version(void);
 #include "kluis_options.h"
 #include "kluis_trace.h"    /* callbacks that trace calls and report outages */
 #include "kluis_versions.h" /* deleting and recovering single versions */
+#include "kluis_webhooks.h" /* posting the events of a vault to a URL */
 #endif

@@ -9,13 +9,13 @@ kluis_library(kl_client
   objects/secrets.c objects/versions.c
   transport/attempt.c transport/call.c transport/connection.c transport/message.c transport/reach.c transport/receive.c
   transport/regions.c transport/route.c transport/timer.c transport/work.c
-  vaults/events.c vaults/vaults.c)
+  vaults/events.c vaults/vaults.c vaults/webhooks.c)
 target_compile_options(kl_client PRIVATE -fvisibility=hidden)
 target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_net kl_proto kl_common Threads::Threads)
 
 set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_certificates.h kluis_crl.h kluis_events.h
   kluis_extras.h kluis_hsm.h kluis_issuers.h kluis_keys.h kluis_options.h kluis_secrets.h
-  kluis_trace.h kluis_vaults.h kluis_versions.h)
+  kluis_trace.h kluis_vaults.h kluis_versions.h kluis_webhooks.h)
 list(TRANSFORM public_headers PREPEND ${PROJECT_SOURCE_DIR}/client/include/)
 
 # The shared library contains the code of common and proto, but does not export it.

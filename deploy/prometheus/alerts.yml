@@ -207,6 +207,14 @@ groups:
           summary: "The key that signs access tokens was not replaced on time"
           description: Run kluis operator rotate-key.
 
+      - alert: KluisWebhookBacklog
+        expr: max by (job) (kluis_webhook_backlog_age_seconds) > 900
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Events wait for delivery to a webhook"
+          description: The leader's log names the vault. Run kluis webhook list to see the cause.
+
       - alert: KluisIssuerKeysStale
         expr: max by (job) (kluis_issuer_refreshes_failing) > 0
         for: 15m

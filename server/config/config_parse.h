@@ -23,6 +23,7 @@ enum kl_config_kind {
     KIND_ADDRESS,
     KIND_ADDRESSES, /* Takes a list, and stores it like kl_config.join. */
     KIND_PROXIES,
+    KIND_ORIGINS,
     KIND_DOMAIN,
     KIND_URL,
     KIND_SWITCH,

@@ -1,6 +1,7 @@
 /* Parses the values of the configuration file according to the kind of their key. */
 #include "server/config/config_parse.h"
 
+#include "common/fetch/allow_list.h"
 #include "common/names.h"
 #include "common/proxies.h"
 
@@ -174,6 +175,21 @@ static enum kl_status set_proxies(const struct kl_config_parser *p, const struct
 
     if (kl_proxies_parse(value, &proxies, problem, sizeof problem) != KL_OK) {
         return kl_config_bad(p, key->name, "%s", problem);
+    }
+    return set_text(p, key, value, to);
+}
+
+static enum kl_status set_origins(const struct kl_config_parser *p, const struct kl_config_key *key,
+                                  const char *value, char *to)
+{
+    size_t len = 0;
+    const char *entry = kl_allow_list_invalid(value, &len);
+
+    if (entry != NULL) {
+        return kl_config_bad(p, key->name,
+                             "\"%.*s\" is not allowed: an entry must be https://HOST[:PORT] or "
+                             "http://HOST[:PORT], without a path or wildcard",
+                             (int)(len < 80 ? len : 80), entry);
     }
     return set_text(p, key, value, to);
 }
@@ -385,6 +401,8 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
         return set_addresses(p, key, value, to);
     case KIND_PROXIES:
         return set_proxies(p, key, value, to);
+    case KIND_ORIGINS:
+        return set_origins(p, key, value, to);
     case KIND_DOMAIN:
         return is_domain(value) ? set_folded(p, key, value, to)
                                 : bad_value(p, key, value, "a domain name such as kluis.example");

@@ -16,5 +16,5 @@ kluis_library(kl_handlers
   objects/backup.c objects/objects.c objects/order.c objects/read.c objects/secrets.c objects/versions.c
   objects/write.c
   vaults/audit.c vaults/create.c vaults/event_names.c vaults/events.c vaults/purge.c vaults/purge_approvals.c vaults/vaults.c
-  vaults/firewall.c vaults/list_skip.c vaults/written.c)
+  vaults/firewall.c vaults/list_skip.c vaults/webhooks.c vaults/written.c)
 target_link_libraries(kl_handlers PUBLIC kl_fetch kl_core kl_crypto kl_hsm kl_audit kl_auth kl_identity kl_moves kl_raft kl_proto kl_topology)

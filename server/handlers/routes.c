@@ -12,6 +12,7 @@
 #include "server/handlers/certificates/crl.h"
 #include "server/handlers/certificates/pending.h"
 #include "server/handlers/moves/moves.h"
+#include "server/handlers/vaults/webhooks.h"
 
 #include <stddef.h>
 
@@ -43,6 +44,11 @@ static const enum kl_permission revoke_besides[] = {KL_PERMISSION_VAULT_PURGE, K
  * with filters needs other permissions instead; see server/rpc/authorize.c. */
 static const enum kl_permission list_besides[] = {
     KL_PERMISSION_KEY_LIST, KL_PERMISSION_CERTIFICATE_LIST, KL_PERMISSION_NONE};
+
+/* A webhook sends the event feed elsewhere, so it needs the permissions of the feed. */
+static const enum kl_permission webhook_besides[] = {
+    KL_PERMISSION_SECRET_LIST, KL_PERMISSION_KEY_LIST, KL_PERMISSION_CERTIFICATE_LIST,
+    KL_PERMISSION_NONE};
 
 /* The audit log names objects of all kinds and shows who uses the vault. In Azure, read access to a
  * vault does not reveal its users, so access-management permissions are required too. */
@@ -204,6 +210,23 @@ static const struct kl_route routes[] = {
      .permission = KL_PERMISSION_SECRET_LIST, .besides = list_besides,
      .audit = KL_AUDIT_READ, .request_max = TAGGED,
      KEY(EventList, vault), MESSAGES(event_list), .plan = kl_plan_event_list},
+
+    {"/kluis.v1.Webhooks/Create", KL_SCOPE_VAULT, .write = true, .barrier = true,
+     .permission = KL_PERMISSION_VAULT_UPDATE, .besides = webhook_besides,
+     .audit = KL_AUDIT_WRITE, .request_max = SMALL + KL_WEBHOOK_CA_MAX,
+     KEY(WebhookCreate, vault), MESSAGES(webhook_create), .plan = kl_plan_webhook_create},
+    {"/kluis.v1.Webhooks/List", KL_SCOPE_VAULT, .barrier = true,
+     .permission = KL_PERMISSION_VAULT_GET, .besides = webhook_besides,
+     .audit = KL_AUDIT_READ, .request_max = SMALL,
+     KEY(WebhookList, vault), MESSAGES(webhook_list), .plan = kl_plan_webhook_list},
+    {"/kluis.v1.Webhooks/Delete", KL_SCOPE_VAULT, .write = true, .barrier = true,
+     .permission = KL_PERMISSION_VAULT_UPDATE, .besides = webhook_besides,
+     .audit = KL_AUDIT_WRITE, .request_max = SMALL,
+     KEY(WebhookDelete, vault), MESSAGES(webhook_delete), .plan = kl_plan_webhook_delete},
+    {"/kluis.v1.Webhooks/Test", KL_SCOPE_VAULT, .barrier = true,
+     .permission = KL_PERMISSION_VAULT_UPDATE, .besides = webhook_besides,
+     .audit = KL_AUDIT_READ, .request_max = SMALL,
+     KEY(WebhookTest, vault), MESSAGES(webhook_test), .plan = kl_plan_webhook_test},
 
     {"/kluis.v1.Audit/List", KL_SCOPE_VAULT, .barrier = true, .slot = KL_SLOT_DIGEST,
      .permission = KL_PERMISSION_SECRET_LIST, .besides = audit_besides,

@@ -47,6 +47,11 @@ void kl_dispatch_free(struct kl_dispatch *d);
  * one. A NULL keyring seals the node. The old one is freed when the last call that uses it ends. */
 void kl_dispatch_set_auth(struct kl_dispatch *d, struct kl_auth *auth);
 void kl_dispatch_set_keyring(struct kl_dispatch *d, struct kl_keyring *ring);
+/* Calls fn with the current keyring and returns its result, or KL_UNAVAILABLE while the node is
+ * sealed. Thread-safe. */
+KL_MUST_USE enum kl_status
+kl_dispatch_with_keyring(struct kl_dispatch *d,
+                         enum kl_status (*fn)(void *arg, struct kl_keyring *ring), void *arg);
 /* Sets the duration from which a call is logged as slow, with the time of each phase. The default,
  * 0, logs none. [any] */
 void kl_dispatch_set_slow(struct kl_dispatch *d, unsigned slow_ms);
