@@ -289,6 +289,7 @@ static enum kl_lifetime_action action_of(const Kluis__Store__ObjectRecord *objec
                                          const Kluis__Store__LifetimeAction *action)
 {
     return action->action == KL_LIFETIME_RENEW && object->certificate != NULL &&
+                   !object->certificate->internal_issuer &&
                    strcmp(object->certificate->issuer, KL_ISSUER_SELF) != 0
                ? KL_LIFETIME_NOTIFY
                : (enum kl_lifetime_action)action->action;

@@ -41,7 +41,7 @@ uint64_t kl_span_before(uint64_t time_ms, const Kluis__Store__Span *span, uint64
 
 /* Returns the due time, in Unix milliseconds, of the object's next lifetime action, and stores the
  * action in *action. The time may be in the past. `current` holds the attributes of the current
- * version. For a certificate that is not self-signed, a renewal becomes a notification. Returns 0
+ * version. For a certificate that kluis does not sign, a renewal becomes a notification. Returns 0
  * with KL_LIFETIME_NONE if no action will ever be due. */
 uint64_t kl_lifetime_due(const Kluis__Store__ObjectRecord *object,
                          const Kluis__Store__Attributes *current, uint64_t day_ms,

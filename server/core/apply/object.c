@@ -136,7 +136,7 @@ static bool policy_was_replaced(const struct kl_txn *txn, const Kluis__Log__Obje
                                 const Kluis__Store__CertificatePolicy *stored)
 {
     return kl_log_level(txn) >= KL_LEVEL_12 && op->certificate != NULL && stored != NULL &&
-           op->policy_ms != 0 && op->ends_item.len == 0 &&
+           op->policy_ms != 0 && (op->ends_item.len == 0 || op->supersedes_item) &&
            (stored->updated_ms > op->policy_ms ||
             (op->certificate->exportable && !stored->exportable));
 }
@@ -162,7 +162,8 @@ static enum kl_status plan_set(struct kl_txn *txn, const Kluis__Log__ObjectSet *
             !kl_pb_eq(object->current_version, op->expected_version)) {
             return kl_refuse(out, KL_CHANGED, NULL);
         }
-        if (policy_was_replaced(txn, op, object->certificate)) {
+        if (policy_was_replaced(txn, op, object->certificate) ||
+            kl_changes_authority(op->certificate, object->certificate)) {
             return kl_refuse(out, KL_CHANGED, NULL);
         }
         if (object->version_count >= KL_VERSIONS_MAX) {
@@ -243,6 +244,36 @@ static enum kl_status check_item(struct kl_txn *txn, const Kluis__Log__ObjectSet
     return st;
 }
 
+/* Refuses with KL_CHANGED if the issuer or the CA that signed the version has changed since. */
+static enum kl_status check_signer(struct kl_txn *txn, const Kluis__Log__ObjectSet__Signer *signer,
+                                   const struct kl_target *t, struct kl_outcome *out)
+{
+    const struct kl_bytes vault_id = kl_pb_bytes(t->vault->vault_id);
+    Kluis__Store__ItemRecord *issuer = NULL;
+    Kluis__Store__ObjectRecord *ca = NULL;
+    Kluis__Store__VersionRecord *version = NULL;
+    enum kl_status st;
+
+    if (kl_object_name_check(signer->issuer, NULL) != KL_OK ||
+        kl_object_name_check(signer->ca, NULL) != KL_OK || !kl_is_id(signer->ca_version)) {
+        return kl_refuse(out, KL_INVALID_ARGUMENT, "signer");
+    }
+    st = kl_txn_load(txn, kl_key_item(vault_id, KL_ITEM_ISSUER, signer->issuer),
+                     &kluis__store__item_record__descriptor, &issuer);
+    if (st == KL_OK) {
+        st = kl_txn_load(txn, kl_key_object(vault_id, KL_KIND_CERTIFICATE, signer->ca),
+                         &kluis__store__object_record__descriptor, &ca);
+    }
+    if (st == KL_OK && (!kl_pb_eq(issuer->item_id, signer->issuer_id) || ca->deleted_ms != 0 ||
+                        !kl_pb_eq(ca->current_version, signer->ca_version))) {
+        st = KL_NOT_FOUND;
+    }
+    st = st == KL_OK ? kl_version_load(txn, ca->object_id, ca->current_version, &version) : st;
+    return st == KL_NOT_FOUND || (st == KL_OK && !version->meta->attributes->enabled)
+               ? kl_refuse(out, KL_CHANGED, NULL)
+               : st;
+}
+
 enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                    struct kl_outcome *out)
 {
@@ -268,6 +299,9 @@ enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command
     st = plan_set(txn, op, &t, object, out);
     if (st == KL_OK && out->status == KL_OK) {
         st = check_item(txn, op, &t, out);
+    }
+    if (st == KL_OK && out->status == KL_OK && op->signer != NULL) {
+        st = check_signer(txn, op->signer, &t, out);
     }
     if (st != KL_OK || out->status != KL_OK) {
         return st;

@@ -24,6 +24,12 @@ void kl_policy_stamp(const struct kl_txn *txn, uint64_t old_created_ms, uint64_t
     }
 }
 
+bool kl_changes_authority(const Kluis__Store__CertificatePolicy *policy,
+                          const Kluis__Store__CertificatePolicy *stored)
+{
+    return policy != NULL && stored != NULL && !policy->authority != !stored->authority;
+}
+
 enum kl_status kl_apply_object_policy(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                       struct kl_outcome *out)
 {
@@ -54,6 +60,9 @@ enum kl_status kl_apply_object_policy(struct kl_txn *txn, const Kluis__Log__Comm
     }
     if (st != KL_OK) {
         return st;
+    }
+    if (kl_changes_authority(op->certificate, t.object->certificate)) {
+        return kl_refuse(out, KL_CHANGED, NULL);
     }
     if (op->request_deleted.len != 0) {
         if (!kl_pb_eq(op->request_deleted, t.object->current_version)) {

@@ -1,5 +1,5 @@
 /*
- * Creates self-signed certificates and signing requests from a policy, and derives a policy from a
+ * Creates certificates and signing requests from a policy, and derives a policy from a
  * certificate.
  */
 #include "server/crypto/x509/certificate.h"
@@ -141,6 +141,11 @@ static bool push_ekus(STACK_OF(X509_EXTENSION) * *list,
     EXTENDED_KEY_USAGE *ekus = EXTENDED_KEY_USAGE_new();
     bool ok = ekus != NULL;
 
+    /* On a CA, the extension would restrict every certificate below it. */
+    if (policy->authority && policy->n_ekus == 0) {
+        EXTENDED_KEY_USAGE_free(ekus);
+        return true;
+    }
     for (size_t i = 0; ok && i < n; i++) {
         ASN1_OBJECT *oid = OBJ_txt2obj(policy->n_ekus == 0 ? usual[i] : policy->ekus[i], 1);
 
@@ -168,12 +173,19 @@ static bool push_names(STACK_OF(X509_EXTENSION) * *list,
     return ok;
 }
 
-static bool push_constraints(STACK_OF(X509_EXTENSION) * *list)
+/* Adds the basic constraints. A CA gets the path length 0, because it signs no other CA. */
+static bool push_constraints(STACK_OF(X509_EXTENSION) * *list, bool ca)
 {
-    BASIC_CONSTRAINTS *none = BASIC_CONSTRAINTS_new();
-    bool ok = push(list, NID_basic_constraints, 0, none);
+    BASIC_CONSTRAINTS *constraints = BASIC_CONSTRAINTS_new();
+    bool ok = constraints != NULL;
 
-    BASIC_CONSTRAINTS_free(none);
+    if (ok && ca) {
+        constraints->ca = 0xff;
+        constraints->pathlen = ASN1_INTEGER_new();
+        ok = constraints->pathlen != NULL && ASN1_INTEGER_set(constraints->pathlen, 0) == 1;
+    }
+    ok = ok && push(list, NID_basic_constraints, ca, constraints);
+    BASIC_CONSTRAINTS_free(constraints);
     return ok;
 }
 
@@ -185,7 +197,7 @@ static STACK_OF(X509_EXTENSION) * extensions_of(const Kluis__Store__CertificateP
 {
     STACK_OF(X509_EXTENSION) *list = NULL;
 
-    if (push_constraints(&list) && push_usage(&list, policy->key_usage) &&
+    if (push_constraints(&list, policy->authority) && push_usage(&list, policy->key_usage) &&
         push_ekus(&list, policy) &&
         push_names(&list, policy, renewal, X509_NAME_entry_count(subject) == 0)) {
         return list;
@@ -216,8 +228,8 @@ static bool set_serial(X509 *cert)
     return ok;
 }
 
-/* Adds the subject and authority key identifiers, which are equal in a self-signed certificate. */
-static bool add_key_ids(X509 *cert)
+/* Adds the subject and authority key identifiers. ca is NULL for a self-signed certificate. */
+static bool add_key_ids(X509 *cert, X509 *ca)
 {
     ASN1_OCTET_STRING *id = ASN1_OCTET_STRING_new();
     AUTHORITY_KEYID *signer = AUTHORITY_KEYID_new();
@@ -227,7 +239,7 @@ static bool add_key_ids(X509 *cert)
               ASN1_OCTET_STRING_set(id, sum, (int)n) == 1;
 
     if (ok) {
-        signer->keyid = ASN1_OCTET_STRING_dup(id);
+        signer->keyid = ASN1_OCTET_STRING_dup(ca == NULL ? id : X509_get0_subject_key_id(ca));
         ok = signer->keyid != NULL &&
              X509_add1_ext_i2d(cert, NID_subject_key_identifier, id, 0, X509V3_ADD_APPEND) == 1 &&
              X509_add1_ext_i2d(cert, NID_authority_key_identifier, signer, 0, X509V3_ADD_APPEND) ==
@@ -238,6 +250,34 @@ static bool add_key_ids(X509 *cert)
     return ok;
 }
 
+static bool add_distribution_point(X509 *cert, const char *url)
+{
+    CRL_DIST_POINTS *points = CRL_DIST_POINTS_new();
+    DIST_POINT *point = DIST_POINT_new();
+    ASN1_IA5STRING *text = NULL;
+    bool ok = points != NULL && point != NULL && sk_DIST_POINT_push(points, point) > 0;
+
+    if (!ok) {
+        DIST_POINT_free(point);
+    } else if ((point->distpoint = DIST_POINT_NAME_new()) != NULL) {
+        point->distpoint->type = 0; /* fullName */
+        point->distpoint->name.fullname = GENERAL_NAMES_new();
+        text = point->distpoint->name.fullname == NULL ? NULL : ASN1_IA5STRING_new();
+    }
+    ok = text != NULL && kl_general_name_add(point->distpoint->name.fullname, GEN_URI, text) &&
+         ASN1_STRING_set(text, url, -1) == 1 &&
+         X509_add1_ext_i2d(cert, NID_crl_distribution_points, points, 0, X509V3_ADD_APPEND) == 1;
+    CRL_DIST_POINTS_free(points);
+    return ok;
+}
+
+/* Completes and signs a certificate. ca is NULL if `key` is the certificate's own. */
+static bool sign_certificate(X509 *cert, X509 *ca, struct kl_pkey *key)
+{
+    return X509_set_issuer_name(cert, X509_get_subject_name(ca == NULL ? cert : ca)) == 1 &&
+           add_key_ids(cert, ca) && X509_sign(cert, key->evp, kl_digest_of(key)) > 0;
+}
+
 static bool fill_certificate(X509 *cert, const Kluis__Store__CertificatePolicy *policy,
                              const struct kl_renewal *renewal, struct kl_pkey *key, X509_NAME *name,
                              uint64_t not_before_s, uint64_t not_after_s)
@@ -245,7 +285,7 @@ static bool fill_certificate(X509 *cert, const Kluis__Store__CertificatePolicy *
     STACK_OF(X509_EXTENSION) *extensions = extensions_of(policy, renewal, name);
     bool ok = extensions != NULL && X509_set_version(cert, X509_VERSION_3) == 1 &&
               set_serial(cert) && X509_set_subject_name(cert, name) == 1 &&
-              X509_set_issuer_name(cert, name) == 1 && X509_set_pubkey(cert, key->evp) == 1 &&
+              X509_set_pubkey(cert, key->evp) == 1 &&
               ASN1_TIME_adj(X509_getm_notBefore(cert), (time_t)not_before_s, 0, 0) != NULL &&
               ASN1_TIME_adj(X509_getm_notAfter(cert), (time_t)not_after_s, 0, 0) != NULL;
 
@@ -253,7 +293,7 @@ static bool fill_certificate(X509 *cert, const Kluis__Store__CertificatePolicy *
         ok = X509_add_ext(cert, sk_X509_EXTENSION_value(extensions, i), -1) == 1;
     }
     sk_X509_EXTENSION_pop_free(extensions, X509_EXTENSION_free);
-    return ok && add_key_ids(cert) && X509_sign(cert, key->evp, kl_digest_of(key)) > 0;
+    return ok;
 }
 
 /* Appends the DER encoding of `thing` to `out`, using OpenSSL's function `i2d`. */
@@ -280,9 +320,62 @@ enum kl_status kl_certificate_self(const Kluis__Store__CertificatePolicy *policy
     name = kl_subject_of(policy, renewal);
     cert = X509_new();
     if (name != NULL && cert != NULL && kl_subject_fill_empty(name, policy) &&
-        fill_certificate(cert, policy, renewal, key, name, not_before_s, not_after_s)) {
+        fill_certificate(cert, policy, renewal, key, name, not_before_s, not_after_s) &&
+        sign_certificate(cert, NULL, key)) {
         PUT_DER(der, i2d_X509, cert, st);
     }
+    X509_free(cert);
+    X509_NAME_free(name);
+    ERR_clear_error();
+    kl_private_leave();
+    return st;
+}
+
+/* Returns the first common name, to be freed with OPENSSL_free(), or NULL. */
+static char *common_name_of(const X509_NAME *name)
+{
+    const int at = X509_NAME_get_index_by_NID(name, NID_commonName, -1);
+    unsigned char *text = NULL;
+
+    return at >= 0 && ASN1_STRING_to_UTF8(
+                          &text, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(name, at))) >= 0
+               ? (char *)text
+               : NULL;
+}
+
+enum kl_status kl_certificate_issue(const Kluis__Store__CertificatePolicy *policy,
+                                    struct kl_pkey *key, const struct kl_signer *signer,
+                                    uint64_t not_before_s, uint64_t not_after_s, struct kl_buf *der)
+{
+    Kluis__Store__CertificatePolicy leaf = *policy;
+    const uint8_t *p = signer->der.ptr;
+    enum kl_status st = KL_CRYPTO;
+    char *host = NULL;
+    X509_NAME *name;
+    X509 *cert, *ca;
+
+    /* The default policy of az lists the usages of a CA, so they are dropped and not refused. */
+    leaf.key_usage &= ~(uint32_t)KL_USAGES_OF_CA;
+    leaf.key_usage = leaf.key_usage == 0 ? DIGITAL_SIGNATURE : leaf.key_usage;
+    leaf.authority = false;
+    kl_private_enter();
+    name = kl_subject_of(policy, NULL);
+    cert = X509_new();
+    ca = d2i_X509(NULL, &p, (long)signer->der.len);
+    /* TLS clients ignore the common name, so it becomes the alternative name if there is none. */
+    if (name != NULL && leaf.n_dns_names == 0) {
+        host = common_name_of(name);
+        leaf.dns_names = &host;
+        leaf.n_dns_names = host != NULL;
+    }
+    if (name != NULL && cert != NULL && ca != NULL && leaf.n_dns_names != 0 &&
+        fill_certificate(cert, &leaf, NULL, key, name, not_before_s, not_after_s) &&
+        (signer->crl_url == NULL || add_distribution_point(cert, signer->crl_url)) &&
+        sign_certificate(cert, ca, signer->key)) {
+        PUT_DER(der, i2d_X509, cert, st);
+    }
+    OPENSSL_free(host);
+    X509_free(ca);
     X509_free(cert);
     X509_NAME_free(name);
     ERR_clear_error();

@@ -53,7 +53,7 @@ static void answer_made(struct kl_exchange *x, const Kluis__V1__CertificateReque
     kl_gate_answer(x, 202, headers, operation_json(x, r));
 }
 
-/* Reports a new self-signed certificate as "in progress", although it is already complete. Azure
+/* Reports a certificate that kluis has signed as "in progress", although it is already complete. Azure
  * does the same, and its Python SDK returns no certificate unless it had to poll. */
 static void answer_certificate(struct kl_exchange *x, enum kl_status status,
                                const Kluis__V1__Reply *reply, const ProtobufCMessage *response)

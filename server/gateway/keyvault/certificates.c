@@ -200,6 +200,10 @@ static const char *json_name(const char *field)
         {"password", "pwd"},
         {"account_id", "credentials.account_id"},
         {"organization", "org_details.id"},
+        {"ca", "authority.ca"},
+        {"issuer.dns_names", "authority.dns_names"},
+        {"max_lifetime", "authority.max_lifetime"},
+        {"ca_certificate", "x5c"},
         {"administrators", "org_details.admin_details"},
         {"administrators.email", "org_details.admin_details.email"},
         {"administrators.first_name", "org_details.admin_details.first_name"},
@@ -225,6 +229,8 @@ void kl_certificate_failed(struct kl_exchange *x, const char *doing, enum kl_sta
     if (status == KL_ALREADY_EXISTS && limit[0] != '\0') {
         kl_gate_refuse(x, 409, "Conflict", NULL, "The name of certificate %s is in use: %s.",
                        x->args[0], limit);
+    } else if (status == KL_FORBIDDEN && strcmp(field, "ca_permission") == 0) {
+        kl_gate_refuse(x, 403, "Forbidden", "ForbiddenByPolicy", "Access denied: %s.", limit);
     } else if ((status == KL_INVALID_ARGUMENT || status == KL_TOO_LARGE) && limit[0] != '\0' &&
                strcmp(field, "name") != 0) {
         kl_gate_refuse(x, info->http_code, info->azure, NULL,

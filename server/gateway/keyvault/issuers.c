@@ -2,6 +2,7 @@
 #include "server/gateway/keyvault/certificates.h"
 
 #include <string.h>
+#include <strings.h>
 
 /* ---- contacts ---- */
 
@@ -119,6 +120,22 @@ static json_t *admins_json(const Kluis__V1__Issuer *issuer)
     return list;
 }
 
+/* Returns the settings of the provider Kluis, which Azure does not have, or NULL for another. */
+static json_t *authority_json(const Kluis__V1__Issuer *issuer)
+{
+    json_t *names;
+
+    if (issuer->ca[0] == '\0') {
+        return NULL;
+    }
+    names = json_array();
+    for (size_t i = 0; i < issuer->n_dns_names; i++) {
+        (void)json_array_append_new(names, json_string(issuer->dns_names[i]));
+    }
+    return json_pack("{s:s, s:o, s:s}", "ca", issuer->ca, "dns_names", names, "max_lifetime",
+                     issuer->max_lifetime);
+}
+
 /* Returns an issuer as JSON, without its password, which is never revealed. Azure always sends a
  * "zip" of 0. */
 static json_t *issuer_json(struct kl_exchange *x, const Kluis__V1__Issuer *issuer)
@@ -128,12 +145,12 @@ static json_t *issuer_json(struct kl_exchange *x, const Kluis__V1__Issuer *issue
 
     kl_certificate_put(credentials, "account_id", issuer->account_id);
     kl_certificate_put(details, "id", issuer->organization);
-    return json_pack("{s:s, s:s, s:o, s:o, s:{s:b, s:I, s:I}}", "id",
+    return json_pack("{s:s, s:s, s:o*, s:o, s:o, s:{s:b, s:I, s:I}}", "id",
                      kl_data_id(x, "certificates/issuers", issuer->name, ""), "provider",
-                     issuer->provider, "credentials", credentials, "org_details", details,
-                     "attributes", "enabled", !issuer->disabled, "created",
-                     (json_int_t)(issuer->created_ms / 1000), "updated",
-                     (json_int_t)(issuer->updated_ms / 1000));
+                     issuer->provider, "authority", authority_json(issuer), "credentials",
+                     credentials, "org_details", details, "attributes", "enabled",
+                     !issuer->disabled, "created", (json_int_t)(issuer->created_ms / 1000),
+                     "updated", (json_int_t)(issuer->updated_ms / 1000));
 }
 
 static void issuer_failed(struct kl_exchange *x, const char *doing, enum kl_status status,
@@ -253,8 +270,12 @@ static void read_issuer(struct kl_exchange *x, const json_t *in, Kluis__V1__Issu
     const json_t *credentials = kl_data_object(x, in, "credentials");
     const json_t *details = kl_data_object(x, in, "org_details");
     const json_t *attributes = kl_data_object(x, in, "attributes");
+    const json_t *authority = kl_data_object(x, in, "authority");
     bool enabled = true;
 
+    kl_data_text(x, authority, "ca", &r->ca);
+    kl_data_texts(x, authority, "dns_names", &r->n_dns_names, &r->dns_names);
+    kl_data_text(x, authority, "max_lifetime", &r->max_lifetime);
     kl_data_text(x, in, "provider", &r->provider);
     kl_data_text(x, credentials, "account_id", &r->account_id);
     kl_data_text(x, credentials, "pwd", &r->password);
@@ -316,8 +337,16 @@ static void set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1_
     }
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
+    /* An earlier release ignores the CA. Without a provider, it refuses the request. */
+    if (r.ca[0] != '\0' && strcasecmp(r.provider, "Kluis") == 0) {
+        r.provider = (char *)(uintptr_t)protobuf_c_empty_string;
+    }
     st = kl_gate_call(x, "/kluis.v1.Issuers/Set", &r.base, &reply, &response);
-    if (st != KL_OK) {
+    if (r.provider[0] == '\0' && (st == KL_OK ? issuer_of(response)->ca[0] == '\0'
+                                              : strcmp(kl_gate_field(reply), "provider") == 0)) {
+        kl_data_wrong(x, "authority", "omitted until every node has been upgraded");
+        (void)kl_data_is_wrong(x);
+    } else if (st != KL_OK) {
         issuer_failed(x, "setissuers", st, reply);
     } else {
         kl_gate_answer(x, 200, "", issuer_json(x, issuer_of(response)));

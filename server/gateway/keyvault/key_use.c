@@ -35,6 +35,8 @@ static void use_failed(struct kl_exchange *x, const char *doing, enum kl_status 
         kl_key_failed(x, doing, status, reply);
     } else if (strcmp(field, "operations") == 0) {
         not_permitted(x, doing, "The key's key_ops do not include this operation.");
+    } else if (strcmp(field, "authority") == 0) {
+        not_permitted(x, doing, "The key of a CA signs only certificates and revocation lists.");
     } else if (strcmp(field, "version") != 0) {
         not_permitted(x, doing, "This key type does not support the operation.");
     } else if (kl_reason_of_reply(status, reply->reason, reply->message) == KL_REASON_KEY_EXPIRED) {

@@ -11,6 +11,12 @@
 
 #define KL_PROVIDER_KLUIS "Kluis"
 
+/* The fields that errors name. The gateway recognizes the first one. */
+#define KL_FIELD_CA_PERMISSION "ca_permission"
+#define KL_FIELD_CA            "policy.x509_props.basic_constraints.ca"
+#define KL_LIMIT_NO_SUBORDINATE                                                                    \
+    "an issuer with the provider Kluis does not sign CA certificates; omit this property"
+
 /* Returns true if the object, which may be NULL, is a CA. An imported certificate never is. */
 static inline bool kl_is_ca(const Kluis__Store__ObjectRecord *object)
 {
@@ -32,5 +38,38 @@ KL_MUST_USE enum kl_status kl_ca_read(struct kl_call *call, const Kluis__Store__
 KL_MUST_USE enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                       struct kl_ca *ca);
 void kl_ca_end(struct kl_ca *ca);
+/* Returns KL_FORBIDDEN unless the caller may use the CA of that name, which need not exist. */
+KL_MUST_USE enum kl_status
+kl_ca_permitted(struct kl_call *call, const Kluis__Store__VaultRecord *vault, const char *name);
+
+/* ---- issuers; the call's request must begin with the vault ---- */
+
+/* Sets policy->internal_issuer if the policy's issuer has a CA and the caller may use it. Returns
+ * KL_FORBIDDEN if the caller may not. Automatic renewals rely on this check. */
+KL_MUST_USE enum kl_status kl_issuer_admit(struct kl_call *call,
+                                           Kluis__Store__CertificatePolicy *policy);
+/* Checks a complete policy against the rules of its issuer, if it has internal_issuer. */
+KL_MUST_USE enum kl_status kl_issuer_check_policy(struct kl_call *call,
+                                                  const Kluis__Store__CertificatePolicy *policy);
+
+/* The records with which one certificate is signed. Zero it, and release it with
+ * kl_issuing_end(). */
+struct kl_issuing {
+    struct kl_item issuer;
+    struct kl_ca ca;
+    Kluis__Log__ObjectSet__Signer signer; /* Lets apply check that both are unchanged. */
+};
+/* Reads the issuer and the CA of a policy that has internal_issuer, and checks that they may sign
+ * it now. */
+KL_MUST_USE enum kl_status kl_issuing_begin(struct kl_call *call,
+                                            const Kluis__Store__CertificatePolicy *policy,
+                                            struct kl_issuing *out);
+/* Signs a certificate for the call's key, and fills the empty *chain with it and the CA's chain.
+ * The validity, in Unix seconds, is shortened to the issuer's maximum and to the CA's expiry. */
+KL_MUST_USE enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issuing *issuing,
+                                           const Kluis__Store__CertificatePolicy *policy,
+                                           uint64_t from_s, uint64_t until_s,
+                                           struct kl_chain *chain);
+void kl_issuing_end(struct kl_issuing *issuing);
 
 #endif

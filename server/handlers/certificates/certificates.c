@@ -6,6 +6,7 @@
 #include "server/handlers/certificates/certificates.h"
 
 #include "server/crypto/private.h"
+#include "server/handlers/certificates/authority.h"
 
 #include "item.pb-c.h"
 
@@ -204,7 +205,7 @@ enum kl_status kl_certificate_check_reuse(struct kl_call *call,
 {
     bool exportable = true;
     enum kl_status st =
-        policy->exportable && kl_certificate_is_self(policy) && reuses_key(policy, current)
+        policy->exportable && kl_certificate_is_signed_here(policy) && reuses_key(policy, current)
             ? open_version(call, vault, object, current, NULL, &exportable)
             : KL_OK;
 
@@ -271,6 +272,7 @@ enum kl_status kl_certificate_fill(struct kl_certificate_version *v, const struc
 }
 
 enum kl_status kl_certificate_limit_key(struct kl_call *call,
+                                        const Kluis__Store__CertificatePolicy *policy,
                                         const Kluis__Store__ObjectRecord *object,
                                         struct kl_certificate_version *v)
 {
@@ -281,6 +283,10 @@ enum kl_status kl_certificate_limit_key(struct kl_call *call,
     enum kl_status st = kl_call_level(call, &level);
 
     st = st == KL_OK ? kl_certificate_facts(kl_buf_bytes(&v->chain.der[0]), &facts) : st;
+    if (policy->authority) {
+        v->key.operations = KL_KEY_VERIFY;
+        return st;
+    }
     if (st != KL_OK || level < KL_LEVEL_12 || !facts.forbids_data) {
         return st;
     }
@@ -297,7 +303,7 @@ enum kl_status kl_certificate_limit_key(struct kl_call *call,
     return st;
 }
 
-/* The input of make_self(), and storage for the self-signed version that it builds. */
+/* The input of make_self(), and storage for the version that kluis signs. */
 struct self {
     /* The policy to use; NULL selects the certificate's stored policy. */
     struct kl_requested_policy *wish;
@@ -311,10 +317,13 @@ struct self {
     struct kl_tag_list list;
     Kluis__Store__VersionRecord *current;
     struct kl_certificate_version version;
+    struct kl_issuing issuing; /* Used if the policy has an internal issuer. */
+    uint8_t request_id[KL_ID_LEN];
 };
 
 static void self_end(struct self *s)
 {
+    kl_issuing_end(&s->issuing);
     kl_chain_wipe(&s->version.chain);
     kl_pb_wipe_free((ProtobufCMessage *)s->current, &kl_pb_allocator);
 }
@@ -361,18 +370,53 @@ static enum kl_status sign_self(struct kl_call *call, const Kluis__Store__Certif
     const struct kl_renewal renewal = kl_certificate_renewal(object, s->current, policy);
     Kluis__Store__Span validity = KLUIS__STORE__SPAN__INIT;
     struct kl_chain *chain = &s->version.chain;
-    uint64_t day_ms = 0;
+    uint64_t day_ms = 0, until_s;
     enum kl_status st = kl_call_day(call, &day_ms);
 
     if (st != KL_OK) {
         return st;
     }
     validity.months = policy->validity_months;
+    until_s = kl_span_after(call->time_ms, &validity, day_ms) / 1000;
+    if (policy->internal_issuer) {
+        return kl_issuing_sign(call, &s->issuing, policy, valid_from_s(call, day_ms), until_s,
+                               chain);
+    }
     chain->der[0] = KL_BUF(KL_KEY_FILE_MAX);
     chain->n = 1;
     return kl_certificate_self(policy, &renewal, kl_key_call(call)->key, valid_from_s(call, day_ms),
-                               kl_span_after(call->time_ms, &validity, day_ms) / 1000,
-                               &chain->der[0]);
+                               until_s, &chain->der[0]);
+}
+
+/* Checks that the policy's internal issuer can sign, before a key is generated. */
+static enum kl_status begin_issuing(struct kl_call *call,
+                                    const Kluis__Store__CertificatePolicy *policy, struct self *s,
+                                    struct kl_version_new *out)
+{
+    const enum kl_status st = kl_issuing_begin(call, policy, &s->issuing);
+
+    out->signer = &s->issuing.signer;
+    /* Automatic renewals that all end with the CA would follow each other ever faster. */
+    if (st == KL_OK && s->wish == NULL && s->current != NULL &&
+        s->current->meta->attributes->expires_s >=
+            s->issuing.ca.version->meta->attributes->expires_s) {
+        return kl_object_refuse(call, KL_NOT_ALLOWED, "policy.issuer",
+                                "the CA %s expires no later than the certificate; renew the CA",
+                                s->issuing.signer.ca);
+    }
+    return st;
+}
+
+/* Packs the payload of a version, and refuses one that is too large in the name of `field`. */
+static enum kl_status pack_checked(struct kl_call *call, const struct kl_chain *chain,
+                                   bool exportable, const char *field)
+{
+    const enum kl_status st = kl_certificate_pack(kl_key_call(call), chain, exportable);
+
+    return st == KL_OK && kl_key_call(call)->packed_n > KL_PAYLOAD_MAX
+               ? kl_call_field(call, KL_TOO_LARGE, field,
+                               "the key and the chain together must be at most 25600 bytes")
+               : st;
 }
 
 /* Returns the certificate name. Every request that creates a version starts with the vault and the
@@ -404,14 +448,19 @@ static enum kl_status make_self(struct kl_call *call, void *arg,
     if (st == KL_OK && s->given) {
         st = kl_certificate_check_reuse(call, vault, object, s->current, policy);
     }
+    st = st == KL_OK && policy->internal_issuer ? begin_issuing(call, policy, s, out) : st;
+    if (st == KL_OK) {
+        const bool alone = s->wish != NULL && (policy->internal_issuer || policy->authority);
+
+        st = kl_certificate_supersede(call, alone, s->request_id, out);
+    }
     st = st == KL_OK ? choose_key(call, policy, vault, object, s) : st;
     st = st == KL_OK ? sign_self(call, policy, object, s) : st;
-    st =
-        st == KL_OK ? kl_certificate_pack(kl_key_call(call), &s->version.chain, s->exportable) : st;
+    st = st == KL_OK ? pack_checked(call, &s->version.chain, s->exportable, "policy") : st;
     st = st == KL_OK ? kl_certificate_fill(&s->version, kl_key_call(call), s->disabled,
                                            policy->content_type, out)
                      : st;
-    st = st == KL_OK ? kl_certificate_limit_key(call, object, &s->version) : st;
+    st = st == KL_OK ? kl_certificate_limit_key(call, policy, object, &s->version) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -517,9 +566,9 @@ enum kl_status kl_plan_certificate_create(struct kl_call *call, struct kl_plan *
     st = st == KL_OK ? kl_certificate_now_read(call, &now) : st;
     if (st == KL_OK) {
         kl_certificate_inherit_names(&now, &wish.policy);
-        wish.policy.ca = false;
+        wish.policy.ca = wish.policy.authority;
         wish.policy.preserve_order = req->preserve_order;
-        st = kl_certificate_is_self(&wish.policy)
+        st = kl_certificate_is_signed_here(&wish.policy)
                  ? kl_object_make(call, make_self, &s, plan)
                  : kl_certificate_ask(call, req->n_tags, req->tags, req->disabled, &wish, plan);
     }
@@ -535,6 +584,7 @@ struct import {
     struct kl_requested_policy *wish;
     struct kl_tag_list list;
     struct kl_certificate_version version;
+    uint8_t request_id[KL_ID_LEN];
 };
 
 /* Keeps the current key non-exportable when the file holds that same key again. */
@@ -574,17 +624,13 @@ static enum kl_status make_imported(struct kl_call *call, void *arg,
         st = keep_unexportable(call, vault, object, &i->wish->policy);
         out->expected_version = kl_pb_view(object->current_version);
     }
-    st = st == KL_OK
-             ? kl_certificate_pack(kl_key_call(call), &i->version.chain, i->wish->policy.exportable)
-             : st;
-    if (st == KL_OK && kl_key_call(call)->packed_n > KL_PAYLOAD_MAX) {
-        return kl_call_field(call, KL_TOO_LARGE, "file",
-                             "the key and the chain together must be at most 25600 bytes");
-    }
+    st = st == KL_OK ? kl_certificate_supersede(call, false, i->request_id, out) : st;
+    st = st == KL_OK ? pack_checked(call, &i->version.chain, i->wish->policy.exportable, "file")
+                     : st;
     st = st == KL_OK ? kl_certificate_fill(&i->version, kl_key_call(call), req->disabled,
                                            i->wish->policy.content_type, out)
                      : st;
-    st = st == KL_OK ? kl_certificate_limit_key(call, object, &i->version) : st;
+    st = st == KL_OK ? kl_certificate_limit_key(call, &i->wish->policy, object, &i->version) : st;
     kl_tag_list_fill(&i->list, req->n_tags, req->tags);
     out->meta.tags = i->list.ptrs;
     out->meta.n_tags = req->n_tags;
@@ -677,6 +723,11 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     kl_pkey_free(kl_key_call(call)->key);
     kl_key_call(call)->key = key;
     st = kl_field_certificate(call, import_policy(req, pkcs12, &asked), false, &wish);
+    if (st == KL_OK && wish.policy.authority) {
+        st = kl_call_field(call, KL_NOT_ALLOWED, "name",
+                           "the certificate is a CA, whose keys are created only inside kluis; "
+                           "import under another name");
+    }
     st = st == KL_OK ? kl_certificate_check_values(call, &wish.policy) : st;
     wish.policy.preserve_order = i.version.chain.preserve = req->preserve_order;
     before = wish.policy;
@@ -688,6 +739,7 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
     if (st == KL_OK && req->policy != NULL) {
         st = kl_call_flaw(call, kl_certificate_check(&wish.policy, &flaw), &flaw);
     }
+    st = st == KL_OK ? kl_issuer_check_policy(call, &wish.policy) : st;
     st = st == KL_OK ? kl_object_make(call, make_imported, &i, plan) : st;
     drop_described(&wish.policy, &before);
     kl_chain_wipe(&i.version.chain);

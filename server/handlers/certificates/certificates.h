@@ -38,8 +38,16 @@ KL_MUST_USE enum kl_status kl_field_certificate(struct kl_call *call,
                                                 bool needs_name, struct kl_requested_policy *out);
 KL_MUST_USE enum kl_status kl_certificate_policy_message(const Kluis__Store__ObjectRecord *object,
                                                          Kluis__V1__CertificatePolicy **out);
+/* Copies strings into an empty list of a message, which owns them even after a failure. */
+KL_MUST_USE enum kl_status kl_certificate_copy_list(size_t n, char *const *from, size_t *n_out,
+                                                    char ***out);
 /* Returns true if the policy produces self-signed certificates. */
 bool kl_certificate_is_self(const Kluis__Store__CertificatePolicy *policy);
+
+/* Returns true if kluis signs the versions of the policy, so that no request is needed. */
+bool kl_certificate_is_signed_here(const Kluis__Store__CertificatePolicy *policy);
+/* Returns true for a host name, optionally after "*.", that is not an IP address. */
+bool kl_certificate_is_dns_name(const char *text);
 
 /* Checks the syntax of the names and extended key usages in a requested policy. Values that are
  * already in the stored policy are accepted, because earlier releases checked less. */
@@ -74,7 +82,7 @@ void kl_certificate_inherit_names(const struct kl_certificate_now *now,
  * otherwise a new one. An exportable policy never reuses a key that is not exportable. */
 KL_MUST_USE enum kl_status
 kl_certificate_request_key(struct kl_call *call, const Kluis__Store__CertificatePolicy *policy);
-/* Refuses a self-signed policy that would reuse a non-exportable current key as exportable.
+/* Refuses a policy that kluis signs and that would reuse a non-exportable current key as exportable.
  * object and current are NULL if the certificate has no version yet. */
 KL_MUST_USE enum kl_status
 kl_certificate_check_reuse(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
@@ -102,11 +110,12 @@ KL_MUST_USE enum kl_status kl_certificate_fill(struct kl_certificate_version *v,
 /* After kl_certificate_fill(): takes encrypt and decrypt from the key if the certificate's key
  * usage lacks dataEncipherment. They stay if the current version has them in spite of its key
  * usage, as versions made below feature level 12 do, so that a renewal breaks no application.
- * object may be NULL. */
+ * The key of a CA can only verify. object may be NULL. */
 KL_MUST_USE enum kl_status kl_certificate_limit_key(struct kl_call *call,
+                                                    const Kluis__Store__CertificatePolicy *policy,
                                                     const Kluis__Store__ObjectRecord *object,
                                                     struct kl_certificate_version *v);
-/* Plans a new self-signed version according to the certificate's stored policy. */
+/* Plans a new version that kluis signs, according to the certificate's stored policy. */
 KL_MUST_USE enum kl_status kl_certificate_renew(struct kl_call *call, struct kl_plan *plan);
 
 /* ---- requests (requests.c) ---- */
@@ -127,5 +136,15 @@ KL_MUST_USE enum kl_status kl_certificate_ask(struct kl_call *call, size_t n_tag
                                               Kluis__V1__Tag *const *tags, bool disabled,
                                               const struct kl_requested_policy *wish,
                                               struct kl_plan *plan);
+/* Carries out AutoRenew for a certificate that is signed outside kluis: plans to store a signing
+ * request by the stored policy, and then to run the handler again. Leaves *planned false if a
+ * request exists. */
+KL_MUST_USE enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *plan,
+                                                      bool *planned);
+/* Lets a new version that is not merged remove the request that AutoRenew created. `id` is storage
+ * that *out points to. With `alone`, returns KL_ALREADY_EXISTS if any other request exists. */
+KL_MUST_USE enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone,
+                                                    uint8_t id[KL_ID_LEN],
+                                                    struct kl_version_new *out);
 
 #endif

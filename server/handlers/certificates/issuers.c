@@ -1,14 +1,15 @@
 /*
- * Stores a vault's certificate issuers and contacts. kluis never contacts an issuer or sends mail;
- * the records are for the people and programs that do.
+ * Stores a vault's certificate issuers and contacts. An issuer with the provider Kluis signs with a
+ * CA of the vault (authority.h). kluis never contacts another issuer or sends mail; those records
+ * are for the people and programs that do.
  */
-#include "server/handlers/items.h"
-#include "server/handlers/objects/objects.h"
+#include "server/handlers/certificates/authority.h"
 
 #include <stdio.h>
 #include <strings.h>
 
 enum { CONTACTS_MAX = 50, TEXT_MAX = 255, ADMINISTRATORS_MAX = 50 };
+enum { DNS_NAMES_MAX = 100, DNS_NAME_MAX = 253, DAY_S = 86400 };
 
 static const ProtobufCMessageDescriptor *const issuer_type = &kluis__item__issuer__descriptor;
 static const ProtobufCMessageDescriptor *const contacts_type = &kluis__item__contacts__descriptor;
@@ -266,6 +267,16 @@ static enum kl_status fill_administrators(const Kluis__Item__Issuer *from, Kluis
     return st;
 }
 
+static enum kl_status fill_authority(const Kluis__Item__Issuer *from, Kluis__V1__Issuer *to)
+{
+    enum kl_status st = kl_pb_string(&to->ca, from->ca);
+
+    st = st == KL_OK ? kl_pb_string(&to->max_lifetime, from->max_lifetime) : st;
+    return st == KL_OK ? kl_certificate_copy_list(from->n_dns_names, from->dns_names,
+                                                  &to->n_dns_names, &to->dns_names)
+                       : st;
+}
+
 static enum kl_status issuer_message(const char *vault, const char *name,
                                      const Kluis__Item__Issuer *from, uint64_t created_ms,
                                      uint64_t updated_ms, Kluis__V1__Issuer **out)
@@ -278,6 +289,7 @@ static enum kl_status issuer_message(const char *vault, const char *name,
     st = st == KL_OK ? kl_pb_string(&to->account_id, from->account_id) : st;
     st = st == KL_OK ? kl_pb_string(&to->organization, from->organization) : st;
     st = st == KL_OK ? fill_administrators(from, to) : st;
+    st = st == KL_OK ? fill_authority(from, to) : st;
     if (st != KL_OK) {
         kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
         return st;
@@ -360,7 +372,7 @@ static enum kl_status check_issuer(struct kl_call *call, const Kluis__V1__Issuer
         return kl_call_field(call, KL_INVALID_ARGUMENT, "name",
                              "the issuer names Self and Unknown are reserved; choose another name");
     }
-    if (st == KL_OK && !req->update && req->provider[0] == 0) {
+    if (st == KL_OK && !req->update && req->provider[0] == 0 && req->ca[0] == 0) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "provider",
                            "an issuer needs a provider name, such as DigiCert");
     }
@@ -402,6 +414,72 @@ static void merge_issuer(const Kluis__V1__IssuerSetRequest *req, const Kluis__It
     if (!req->update || req->set_disabled) {
         to->disabled = req->disabled;
     }
+}
+
+static enum kl_status check_authority(struct kl_call *call, const Kluis__Item__Issuer *issuer)
+{
+    Kluis__Store__Span span;
+
+    if (kl_object_name_check(issuer->ca, NULL) != KL_OK) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "ca",
+                             "the provider Kluis needs the name of a CA certificate in this vault");
+    }
+    if (issuer->n_dns_names == 0 || issuer->n_dns_names > DNS_NAMES_MAX) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "issuer.dns_names",
+                             "the provider Kluis needs 1 to 100 DNS names that it may sign");
+    }
+    for (size_t i = 0; i < issuer->n_dns_names; i++) {
+        if (strlen(issuer->dns_names[i]) > DNS_NAME_MAX ||
+            !kl_certificate_is_dns_name(issuer->dns_names[i])) {
+            return kl_object_refuse(call, KL_INVALID_ARGUMENT, "issuer.dns_names",
+                                    "entry %zu of the list must be one DNS name of at most 253 "
+                                    "characters, such as www.example.com or *.example.com",
+                                    i + 1);
+        }
+    }
+    return strlen(issuer->max_lifetime) < KL_SPAN_TEXT_MAX &&
+                   kl_span_parse(issuer->max_lifetime, &span) == KL_OK &&
+                   (span.months != 0 || span.seconds >= DAY_S)
+               ? KL_OK
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "max_lifetime",
+                               "the provider Kluis needs a maximum lifetime of 1 day to 100 years "
+                               "as an ISO 8601 duration, such as P90D or P1Y");
+}
+
+/* Sets and checks the settings of the provider Kluis in *to, which merge_issuer() has filled. */
+static enum kl_status merge_authority(struct kl_call *call, const Kluis__V1__IssuerSetRequest *req,
+                                      const Kluis__Store__VaultRecord *vault,
+                                      Kluis__Item__Issuer *to)
+{
+    static const Kluis__Item__Issuer none = KLUIS__ITEM__ISSUER__INIT;
+    const bool given = req->ca[0] != 0 || req->n_dns_names != 0 || req->max_lifetime[0] != 0;
+    /* An issuer that an earlier release stored may have any text as its provider, but no CA. */
+    const bool internal = req->provider[0] != 0 ? strcasecmp(req->provider, KL_PROVIDER_KLUIS) == 0
+                                                : req->ca[0] != 0 || to->ca[0] != 0;
+    struct kl_ca ca = {.object = NULL};
+    enum kl_status st;
+
+    if (!internal) {
+        to->ca = to->max_lifetime = none.ca;
+        to->n_dns_names = 0;
+        return given ? kl_call_field(call, KL_INVALID_ARGUMENT, "ca",
+                                     "DNS names and a maximum lifetime need a CA, and a CA needs "
+                                     "the provider Kluis")
+                     : KL_OK;
+    }
+    to->provider = (char *)(uintptr_t)KL_PROVIDER_KLUIS;
+    to->ca = (char *)(uintptr_t)or_old(req->ca, to->ca);
+    to->max_lifetime = (char *)(uintptr_t)or_old(req->max_lifetime, to->max_lifetime);
+    if (req->n_dns_names != 0) {
+        to->dns_names = req->dns_names;
+        to->n_dns_names = req->n_dns_names;
+    }
+    st = kl_call_needs_level(call, KL_LEVEL_15);
+    st = st == KL_OK ? check_authority(call, to) : st;
+    st = st == KL_OK ? kl_ca_permitted(call, vault, to->ca) : st;
+    st = st == KL_OK && req->ca[0] != 0 ? kl_ca_read(call, vault, to->ca, "ca", &ca) : st;
+    kl_ca_end(&ca);
+    return st;
 }
 
 /* Builds the issuer's new list of administrators in `all`, which has room for ADMINISTRATORS_MAX
@@ -466,6 +544,7 @@ enum kl_status kl_plan_issuer_set(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, id, sizeof id) : st;
     if (st == KL_OK) {
         merge_issuer(req, (const void *)item.value, &value);
+        st = merge_authority(call, req, item.vault, &value);
     }
     st = st == KL_OK ? merge_administrators(call, req, (const void *)item.value, all, &n) : st;
     for (size_t i = 0; st == KL_OK && i < n; i++) {

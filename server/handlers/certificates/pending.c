@@ -3,7 +3,7 @@
 
 #include "server/core/level.h"
 #include "server/core/lifetime.h"
-#include "server/handlers/certificates/certificates.h"
+#include "server/handlers/certificates/authority.h"
 #include "server/handlers/items.h"
 
 #include <strings.h>
@@ -436,7 +436,8 @@ static enum kl_status set_policy(struct kl_call *call, struct kl_item *item, str
     kl_certificate_inherit_names(&(struct kl_certificate_now){.object = &stored}, &wish.policy);
     value.certificate = &wish.policy;
     value.lifetime = &wish.lifetime.policy;
-    return replace(call, item, &value, answer_policy, plan);
+    st = kl_issuer_check_policy(call, &wish.policy);
+    return st == KL_OK ? replace(call, item, &value, answer_policy, plan) : st;
 }
 
 static enum kl_status set_policy_ordinary(struct kl_call *call, struct kl_plan *plan)

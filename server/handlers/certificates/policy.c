@@ -4,7 +4,7 @@
  */
 #include "server/handlers/certificates/certificates.h"
 
-#include "server/handlers/items.h"
+#include "server/handlers/certificates/authority.h"
 
 #include <strings.h>
 
@@ -31,6 +31,11 @@ static char *unwritten(const char *text)
 bool kl_certificate_is_self(const Kluis__Store__CertificatePolicy *policy)
 {
     return strcmp(policy->issuer, self_name) == 0;
+}
+
+bool kl_certificate_is_signed_here(const Kluis__Store__CertificatePolicy *policy)
+{
+    return kl_certificate_is_self(policy) || policy->internal_issuer;
 }
 
 /* ---- from a request to a stored policy ---- */
@@ -77,15 +82,15 @@ static enum kl_status set_usage(struct kl_call *call, const Kluis__V1__Certifica
     return KL_OK;
 }
 
-/* Sets the lifetime actions. The default is AutoRenew for self-signed certificates and
- * EmailContacts for all others. */
+/* Sets the lifetime actions. The default is AutoRenew for certificates that kluis signs, except
+ * for CAs, and EmailContacts for all others. */
 static enum kl_status set_lifetime(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
                                    struct kl_requested_policy *out)
 {
-    const bool self = kl_certificate_is_self(&out->policy);
+    const bool renews = kl_certificate_is_signed_here(&out->policy) && !out->policy.authority;
 
     out->action = (Kluis__V1__LifetimeAction)KLUIS__V1__LIFETIME_ACTION__INIT;
-    out->action.action = unwritten(self ? auto_renew : email_contacts);
+    out->action.action = unwritten(renews ? auto_renew : email_contacts);
     out->action.percent = ACTION_PERCENT;
     out->actions[0] = &out->action;
     return asked->n_actions == 0
@@ -158,9 +163,10 @@ static void keep_as_written(const Kluis__V1__CertificatePolicy *asked,
  * Copies the settings that a caller cannot state from the certificate's stored policy, or else from
  * the policy of its pending request. Releases before feature level 12 encoded a subject from left
  * to right. Such a subject keeps that order while it is unchanged, so renewals keep the
- * distinguished name.
+ * distinguished name. With wants_ca, a certificate that does not exist yet becomes a CA.
  */
-static enum kl_status follow_stored(struct kl_call *call, Kluis__Store__CertificatePolicy *to)
+static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
+                                    Kluis__Store__CertificatePolicy *to)
 {
     const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
     const Kluis__Store__CertificatePolicy *stored = NULL;
@@ -188,6 +194,8 @@ static enum kl_status follow_stored(struct kl_call *call, Kluis__Store__Certific
         to->ca = stored->ca;
         to->preserve_order = stored->preserve_order;
     }
+    to->authority = stored != NULL ? stored->authority : wants_ca;
+    to->ca = to->ca || to->authority;
     kl_item_end(&item);
     kl_certificate_now_end(&now);
     return st;
@@ -195,7 +203,7 @@ static enum kl_status follow_stored(struct kl_call *call, Kluis__Store__Certific
 
 /* Sets what feature level 12 added. Below it, a policy is stored as earlier releases store it. */
 static enum kl_status set_newer(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
-                                Kluis__Store__CertificatePolicy *to)
+                                bool wants_ca, Kluis__Store__CertificatePolicy *to)
 {
     uint32_t level = 0;
     enum kl_status st = KL_OK;
@@ -210,7 +218,45 @@ static enum kl_status set_newer(struct kl_call *call, const Kluis__V1__Certifica
         return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
     }
     keep_as_written(asked, to);
-    return follow_stored(call, to);
+    return follow_stored(call, wants_ca, to);
+}
+
+/* Checks the policy of a CA, or one that asks for a CA, and adds the key usages of a CA. */
+static enum kl_status set_authority(struct kl_call *call, struct kl_requested_policy *out)
+{
+    Kluis__Store__CertificatePolicy *p = &out->policy;
+    bool renews = false;
+    enum kl_status st;
+
+    if (p->internal_issuer) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA, KL_LIMIT_NO_SUBORDINATE);
+    }
+    if (p->ca && !p->authority) {
+        return KL_OK; /* The policy of an imported CA certificate is being written back. */
+    }
+    if (p->exportable) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA,
+                             "the key of a CA cannot be exportable; set exportable to false");
+    }
+    st = kl_call_needs_level(call, KL_LEVEL_15);
+    if (st == KL_OK && !p->authority) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, KL_FIELD_CA,
+                           "an existing certificate cannot become a CA; choose a new name");
+    }
+    if (st == KL_OK && p->subject[strspn(p->subject, " ")] == '\0') {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "subject",
+                           "a CA needs a subject, such as CN=Example CA");
+    }
+    for (size_t i = 0; i < out->lifetime.policy.n_actions; i++) {
+        renews = renews || out->lifetime.actions[i].action == KL_LIFETIME_RENEW;
+    }
+    if (st == KL_OK && renews && kl_certificate_is_self(p) && !p->reuse_key) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "actions",
+                           "AutoRenew would give the CA a new key that no client trusts; turn on "
+                           "reuse_key, or use EmailContacts");
+    }
+    p->key_usage |= KL_USAGES_OF_CA;
+    return st;
 }
 
 enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__CertificatePolicy *asked,
@@ -234,14 +280,14 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
     st = st == KL_OK ? set_issuer(call, asked->issuer, &out->policy) : st;
     st = st == KL_OK ? set_type(call, asked->content_type, &out->policy) : st;
     st = st == KL_OK ? set_usage(call, asked, &out->policy) : st;
+    st = st == KL_OK ? set_newer(call, asked, needs_name && asked->ca, &out->policy) : st;
+    st = st == KL_OK ? kl_issuer_admit(call, &out->policy) : st;
     st = st == KL_OK ? set_lifetime(call, asked, out) : st;
-    st = st == KL_OK ? set_newer(call, asked, &out->policy) : st;
-    if (st == KL_OK && needs_name && asked->ca && !out->policy.ca) {
-        st = kl_call_field(
-            call, KL_INVALID_ARGUMENT, "policy.x509_props.basic_constraints.ca",
-            "kluis does not create CA certificates; omit this property or set it to false");
+    if (st == KL_OK && needs_name && (asked->ca || out->policy.authority)) {
+        st = set_authority(call, out);
     }
-    if (needs_name && asked->n_ekus == 0 && (asked->written_empty & KL_EMPTY_EKUS) == 0) {
+    if (needs_name && !out->policy.authority && asked->n_ekus == 0 &&
+        (asked->written_empty & KL_EMPTY_EKUS) == 0) {
         out->ekus[0] = unwritten(server_eku);
         out->ekus[1] = unwritten(client_eku);
         out->policy.ekus = out->ekus;
@@ -360,10 +406,14 @@ static bool is_domain(const char *text)
     }
 }
 
+bool kl_certificate_is_dns_name(const char *text)
+{
+    return is_domain(strncmp(text, "*.", 2) == 0 ? text + 2 : text);
+}
+
 static bool is_host(const char *text)
 {
-    return is_domain(strncmp(text, "*.", 2) == 0 ? text + 2 : text) ||
-           kl_certificate_is_address(text);
+    return kl_certificate_is_dns_name(text) || kl_certificate_is_address(text);
 }
 
 /* Returns true for local@domain, where the local part has none of the special characters of RFC
@@ -437,7 +487,7 @@ enum kl_status kl_certificate_check_values(struct kl_call *call,
 
 /* ---- from a stored policy to an API message ---- */
 
-static enum kl_status copy_list(size_t n, char *const *from, size_t *n_out, char ***out)
+enum kl_status kl_certificate_copy_list(size_t n, char *const *from, size_t *n_out, char ***out)
 {
     enum kl_status st = KL_OK;
 
@@ -458,16 +508,21 @@ static enum kl_status fill_names(const Kluis__Store__CertificatePolicy *from,
 {
     enum kl_status st = kl_pb_string(&to->subject, from->subject);
 
-    st = st == KL_OK
-             ? copy_list(from->n_dns_names, from->dns_names, &to->n_dns_names, &to->dns_names)
-             : st;
-    st = st == KL_OK ? copy_list(from->n_emails, from->emails, &to->n_emails, &to->emails) : st;
-    st = st == KL_OK ? copy_list(from->n_upns, from->upns, &to->n_upns, &to->upns) : st;
-    st = st == KL_OK ? copy_list(from->n_ip_addresses, from->ip_addresses, &to->n_ip_addresses,
-                                 &to->ip_addresses)
+    st = st == KL_OK ? kl_certificate_copy_list(from->n_dns_names, from->dns_names,
+                                                &to->n_dns_names, &to->dns_names)
                      : st;
-    st = st == KL_OK ? copy_list(from->n_uris, from->uris, &to->n_uris, &to->uris) : st;
-    return st == KL_OK ? copy_list(from->n_ekus, from->ekus, &to->n_ekus, &to->ekus) : st;
+    st = st == KL_OK
+             ? kl_certificate_copy_list(from->n_emails, from->emails, &to->n_emails, &to->emails)
+             : st;
+    st = st == KL_OK ? kl_certificate_copy_list(from->n_upns, from->upns, &to->n_upns, &to->upns)
+                     : st;
+    st = st == KL_OK ? kl_certificate_copy_list(from->n_ip_addresses, from->ip_addresses,
+                                                &to->n_ip_addresses, &to->ip_addresses)
+                     : st;
+    st = st == KL_OK ? kl_certificate_copy_list(from->n_uris, from->uris, &to->n_uris, &to->uris)
+                     : st;
+    return st == KL_OK ? kl_certificate_copy_list(from->n_ekus, from->ekus, &to->n_ekus, &to->ekus)
+                       : st;
 }
 
 static enum kl_status fill_usage(const Kluis__Store__CertificatePolicy *from,
@@ -478,14 +533,14 @@ static enum kl_status fill_usage(const Kluis__Store__CertificatePolicy *from,
     size_t n = 0;
 
     if (from->n_key_usage_written != 0) {
-        return copy_list(from->n_key_usage_written, from->key_usage_written, &to->n_key_usage,
-                         &to->key_usage);
+        return kl_certificate_copy_list(from->n_key_usage_written, from->key_usage_written,
+                                        &to->n_key_usage, &to->key_usage);
     }
     while (kl_key_usage_name(set, n) != NULL) {
         names[n] = unwritten(kl_key_usage_name(set, n));
         n++;
     }
-    return copy_list(n, names, &to->n_key_usage, &to->key_usage);
+    return kl_certificate_copy_list(n, names, &to->n_key_usage, &to->key_usage);
 }
 
 static enum kl_status fill_policy(const Kluis__Store__ObjectRecord *object,
@@ -498,6 +553,7 @@ static enum kl_status fill_policy(const Kluis__Store__ObjectRecord *object,
     to->written_empty = from->written_empty | (from->n_ekus == 0 ? KL_EMPTY_EKUS : 0u) |
                         (from->key_usage == 0 ? KL_EMPTY_KEY_USAGE : 0u);
     to->ca = from->ca;
+    to->authority = from->authority;
     to->not_exportable = !from->exportable;
     to->reuse_key = from->reuse_key;
     to->validity_months = from->validity_months;
@@ -569,8 +625,8 @@ static enum kl_status policy_set(struct kl_call *call, enum kl_status status,
     Kluis__Log__CommandResult *result = NULL;
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
-    plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? answer(call, result->object) : st;
+    plan->step = st == KL_CHANGED ? KL_STEP_AGAIN : KL_STEP_REPLY;
+    st = st == KL_OK ? answer(call, result->object) : st == KL_CHANGED ? KL_OK : st;
     kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st;
 }
@@ -588,19 +644,26 @@ static enum kl_status adopt_names(const struct kl_certificate_now *now,
     Kluis__Store__CertificatePolicy *to;
     enum kl_status st;
 
-    if (!renewal.all) {
+    if (!renewal.all || policy->internal_issuer) {
         return KL_OK;
     }
     *lists = to = kl_pb_new(&kluis__store__certificate_policy__descriptor);
     if (to == NULL) {
         return KL_NO_MEMORY;
     }
-    st = copy_list(policy->n_dns_names, policy->dns_names, &to->n_dns_names, &to->dns_names);
-    st = st == KL_OK ? copy_list(policy->n_emails, policy->emails, &to->n_emails, &to->emails) : st;
-    st = st == KL_OK ? copy_list(policy->n_upns, policy->upns, &to->n_upns, &to->upns) : st;
-    st = st == KL_OK ? copy_list(policy->n_uris, policy->uris, &to->n_uris, &to->uris) : st;
-    st = st == KL_OK ? copy_list(policy->n_ip_addresses, policy->ip_addresses, &to->n_ip_addresses,
-                                 &to->ip_addresses)
+    st = kl_certificate_copy_list(policy->n_dns_names, policy->dns_names, &to->n_dns_names,
+                                  &to->dns_names);
+    st = st == KL_OK ? kl_certificate_copy_list(policy->n_emails, policy->emails, &to->n_emails,
+                                                &to->emails)
+                     : st;
+    st = st == KL_OK
+             ? kl_certificate_copy_list(policy->n_upns, policy->upns, &to->n_upns, &to->upns)
+             : st;
+    st = st == KL_OK
+             ? kl_certificate_copy_list(policy->n_uris, policy->uris, &to->n_uris, &to->uris)
+             : st;
+    st = st == KL_OK ? kl_certificate_copy_list(policy->n_ip_addresses, policy->ip_addresses,
+                                                &to->n_ip_addresses, &to->ip_addresses)
                      : st;
     st = st == KL_OK ? kl_certificate_add_names(renewal.der, to) : st;
     policy->uris = to->uris;
@@ -640,6 +703,7 @@ enum kl_status kl_plan_certificate_set_policy(struct kl_call *call, struct kl_pl
              ? kl_certificate_check_reuse(call, now.vault, now.object, now.current, &wish.policy)
              : st;
     st = st == KL_OK ? adopt_names(&now, &wish.policy, &lists) : st;
+    st = st == KL_OK ? kl_issuer_check_policy(call, &wish.policy) : st;
     op.kind = KL_KIND_CERTIFICATE;
     op.vault = req->vault;
     op.name = req->name;

@@ -6,7 +6,7 @@
 #include "server/handlers/certificates/certificates.h"
 
 #include "server/crypto/private.h"
-#include "server/handlers/items.h"
+#include "server/handlers/certificates/authority.h"
 
 #include <stdio.h>
 
@@ -46,6 +46,9 @@ static enum kl_status waiting_message(const char *vault, const char *name, uint6
         kl_pb_view(value->csr), value->cancelled ? "cancelled" : "inProgress",
         value->cancelled
             ? "The request was cancelled and cannot be merged. Delete it, then create another one."
+        : value->automatic
+            ? "AutoRenew created the request. Have it signed, and merge the certificate with its "
+              "chain."
             : "Have the request signed, and merge the certificate with its chain.",
         out);
 
@@ -82,6 +85,33 @@ static enum kl_status seal_key(struct kl_call *call, const Kluis__Store__VaultRe
              ? kl_item_seal(call, vault, ids[0], ids[1], kl_bytes_of(packed, n), wrapped, sealed)
              : st;
     kl_private_free(packed, n);
+    return st;
+}
+
+/* Decrypts the key of a request into the call, which must have no key yet. */
+static enum kl_status open_key(struct kl_call *call, const struct kl_item *item)
+{
+    const Kluis__Item__CertificateRequest *value = (const void *)item->value;
+    const struct kl_identity id = {
+        .vault_id = kl_pb_view(item->vault->vault_id),
+        .object_id = kl_pb_view(value->object_id),
+        .version_id = kl_pb_view(value->version_id),
+        .kind = KL_KIND_CERTIFICATE,
+    };
+    const size_t n = value->sealed.len <= KL_CIPHERTEXT_OVERHEAD
+                         ? 0
+                         : value->sealed.len - KL_CIPHERTEXT_OVERHEAD;
+    uint8_t *plain = n == 0 || value->key == NULL ? NULL : kl_private_alloc(n);
+    enum kl_status st = n == 0 || value->key == NULL ? KL_CORRUPT : KL_NO_MEMORY;
+
+    if (plain != NULL) {
+        st = kl_payload_open_at(call->keyring, &id, kl_pb_view(item->vault->wrapped_key),
+                                kl_pb_view(value->wrapped_key), kl_pb_view(value->sealed), plain);
+        st = st == KL_OK
+                 ? kl_pkey_unpack(kl_bytes_of(plain, n), value->key->type, &kl_key_call(call)->key)
+                 : st;
+    }
+    kl_private_free(plain, n);
     return st;
 }
 
@@ -129,12 +159,21 @@ static enum kl_status make_csr(struct kl_call *call, const Kluis__Store__Certifi
     return st;
 }
 
-static enum kl_status propose_request(struct kl_call *call, const char *name,
-                                      const struct kl_item *item, size_t n_tags,
-                                      Kluis__V1__Tag *const *tags, bool disabled,
-                                      const struct kl_requested_policy *wish, struct kl_plan *plan)
+/* Runs the lifetime action again once its request is stored, so that the action is marked as done. */
+static enum kl_status renewal_asked(struct kl_call *call, enum kl_status status,
+                                    struct kl_bytes packed, struct kl_plan *plan)
 {
-    Kluis__Item__CertificateRequest value = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
+    const enum kl_status st = kl_item_done(call, status, packed, plan);
+
+    plan->step = st == KL_OK ? KL_STEP_AGAIN : plan->step;
+    return st;
+}
+
+/* Plans to store a request for the call's key. `value` has the policies, the tags and the flags. */
+static enum kl_status propose_request(struct kl_call *call, const char *name,
+                                      const struct kl_item *item,
+                                      Kluis__Item__CertificateRequest value, struct kl_plan *plan)
+{
     Kluis__Store__KeyPart part = *kl_pkey_public(kl_key_call(call)->key);
     struct kl_buf csr = KL_BUF(KL_KEY_FILE_MAX);
     struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
@@ -142,29 +181,22 @@ static enum kl_status propose_request(struct kl_call *call, const char *name,
     /* ids[0] is the object id. ids[1] is the request's id, which becomes the version id at the
      * merge. */
     uint8_t ids[2][KL_ID_LEN];
-    struct kl_tag_list list;
     enum kl_status st = call->entropy->fill(call->entropy->ctx, ids[0], sizeof ids);
 
-    st = st == KL_OK ? make_csr(call, &wish->policy, &csr) : st;
+    st = st == KL_OK ? make_csr(call, value.certificate, &csr) : st;
     st = st == KL_OK ? seal_key(call, item->vault, ids, &wrapped, &sealed) : st;
     if (st == KL_OK) {
-        kl_tag_list_fill(&list, n_tags, tags);
         value.csr = kl_pb_data(kl_buf_bytes(&csr));
         value.object_id = kl_pb_data(kl_bytes_of(ids[0], KL_ID_LEN));
         value.version_id = kl_pb_data(kl_bytes_of(ids[1], KL_ID_LEN));
         value.wrapped_key = kl_pb_data(kl_buf_bytes(&wrapped));
         value.sealed = kl_pb_data(kl_buf_bytes(&sealed));
-        value.certificate = (Kluis__Store__CertificatePolicy *)(uintptr_t)&wish->policy;
-        value.lifetime = (Kluis__Store__LifetimePolicy *)(uintptr_t)&wish->lifetime.policy;
-        value.tags = list.ptrs;
-        value.n_tags = n_tags;
-        value.disabled = disabled;
         value.key = &part;
         value.request_id = kl_pb_data(kl_bytes_of(ids[1], KL_ID_LEN));
-        st = answer_waiting(call, item->vault->name, name, 0, &value);
+        st = value.automatic ? KL_OK : answer_waiting(call, item->vault->name, name, 0, &value);
     }
     st = st == KL_OK ? kl_item_put(call, item, KL_ITEM_REQUEST, name, ids[1], &value.base,
-                                   request_done, plan)
+                                   value.automatic ? renewal_asked : request_done, plan)
                      : st;
     kl_buf_wipe(&csr);
     kl_buf_wipe(&wrapped);
@@ -276,34 +308,112 @@ static enum kl_status answer_again(struct kl_call *call, const struct kl_item *i
                        : st;
 }
 
+/* Returns KL_ALREADY_EXISTS if the item is a request that AutoRenew did not create. */
+static enum kl_status check_replaceable(struct kl_call *call, const struct kl_item *item)
+{
+    const Kluis__Item__CertificateRequest *value = (const void *)item->value;
+
+    return value == NULL || value->automatic
+               ? KL_OK
+               : kl_call_reason(call, KL_REASON_CERTIFICATE_PENDING,
+                                kl_call_field(call, KL_ALREADY_EXISTS, "name",
+                                              "this certificate waits to be signed; merge or "
+                                              "delete that request first"));
+}
+
+/* Chooses the key of a request that replaces `item`. It takes over the new key of an automatic
+ * request if the policy allows that, because that CSR may already be at the CA. */
+static enum kl_status choose_key(struct kl_call *call, const struct kl_item *item,
+                                 const Kluis__Store__CertificatePolicy *policy)
+{
+    const Kluis__Item__CertificateRequest *old = (const void *)item->value;
+
+    if (old == NULL || old->cancelled || old->key == NULL || old->certificate->reuse_key ||
+        policy->reuse_key || (policy->exportable && !old->certificate->exportable) ||
+        old->key->type != policy->key->type || old->key->bits != policy->key->bits ||
+        old->key->curve != policy->key->curve) {
+        return kl_certificate_request_key(call, policy);
+    }
+    kl_pkey_free(kl_key_call(call)->key);
+    kl_key_call(call)->key = NULL;
+    return open_key(call, item);
+}
+
 enum kl_status kl_certificate_ask(struct kl_call *call, size_t n_tags, Kluis__V1__Tag *const *tags,
                                   bool disabled, const struct kl_requested_policy *wish,
                                   struct kl_plan *plan)
 {
     const Kluis__V1__CertificateCreateRequest *req = (const void *)call->request;
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
+    Kluis__Item__CertificateRequest value = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
     struct kl_item item = {NULL, NULL, NULL};
+    struct kl_tag_list list;
     enum kl_status st = check_issuer(call, req->vault, &wish->policy);
 
+    kl_tag_list_fill(&list, n_tags, tags);
+    value.certificate = (Kluis__Store__CertificatePolicy *)(uintptr_t)&wish->policy;
+    value.lifetime = (Kluis__Store__LifetimePolicy *)(uintptr_t)&wish->lifetime.policy;
+    value.tags = list.ptrs;
+    value.n_tags = n_tags;
+    value.disabled = disabled;
     st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item) : st;
     if (st == KL_OK && kl_result_stored(call, &stored) == KL_OK) {
         plan->step = KL_STEP_REPLY;
         st = answer_again(call, &item, kl_buf_bytes(&stored));
     } else {
         st = st == KL_OK ? kl_certificate_names(call, item.vault, req->name) : st;
-        if (st == KL_OK && item.record != NULL) {
-            st = kl_call_reason(
-                call, KL_REASON_CERTIFICATE_PENDING,
-                kl_call_field(
-                    call, KL_ALREADY_EXISTS, "name",
-                    "this certificate waits to be signed; merge or delete that request first"));
-        }
-        st = st == KL_OK ? kl_certificate_request_key(call, &wish->policy) : st;
-        st = st == KL_OK
-                 ? propose_request(call, req->name, &item, n_tags, tags, disabled, wish, plan)
-                 : st;
+        st = st == KL_OK ? check_replaceable(call, &item) : st;
+        st = st == KL_OK ? choose_key(call, &item, &wish->policy) : st;
+        st = st == KL_OK ? propose_request(call, req->name, &item, value, plan) : st;
     }
     kl_buf_wipe(&stored);
+    kl_item_end(&item);
+    return st;
+}
+
+enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *plan, bool *planned)
+{
+    const Kluis__V1__ActRequest *req = (const void *)call->request;
+    Kluis__Item__CertificateRequest value = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
+    struct kl_item item = {NULL, NULL, NULL};
+    struct kl_certificate_now now;
+    enum kl_status st = kl_certificate_now_read(call, &now);
+
+    st = st == KL_OK && (now.current == NULL || now.object->certificate->key == NULL) ? KL_CORRUPT
+                                                                                      : st;
+    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item) : st;
+    *planned = st == KL_OK && item.record == NULL;
+    if (*planned) {
+        value.certificate = now.object->certificate;
+        value.certificate->ca = value.certificate->authority;
+        value.lifetime = now.object->lifetime;
+        value.tags = now.current->meta->tags;
+        value.n_tags = now.current->meta->n_tags;
+        value.automatic = true;
+        st = kl_certificate_request_key(call, value.certificate);
+        st = st == KL_OK
+                 ? propose_request(call, kl_object_name(now.object, req->name), &item, value, plan)
+                 : st;
+    }
+    kl_item_end(&item);
+    kl_certificate_now_end(&now);
+    return st;
+}
+
+enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone, uint8_t id[KL_ID_LEN],
+                                        struct kl_version_new *out)
+{
+    const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
+    struct kl_item item;
+    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item);
+    const Kluis__Item__CertificateRequest *value = (const void *)item.value;
+
+    st = st == KL_OK && alone ? check_replaceable(call, &item) : st;
+    if (st == KL_OK && value != NULL && value->automatic && item.record->item_id.len == KL_ID_LEN) {
+        memcpy(id, item.record->item_id.data, KL_ID_LEN);
+        out->ends_item = kl_bytes_of(id, KL_ID_LEN);
+        out->supersedes_item = true;
+    }
     kl_item_end(&item);
     return st;
 }
@@ -554,32 +664,6 @@ struct merge {
     struct kl_certificate_version version;
 };
 
-static enum kl_status open_key(struct kl_call *call, const struct kl_item *item)
-{
-    const Kluis__Item__CertificateRequest *value = (const void *)item->value;
-    const struct kl_identity id = {
-        .vault_id = kl_pb_view(item->vault->vault_id),
-        .object_id = kl_pb_view(value->object_id),
-        .version_id = kl_pb_view(value->version_id),
-        .kind = KL_KIND_CERTIFICATE,
-    };
-    const size_t n = value->sealed.len <= KL_CIPHERTEXT_OVERHEAD
-                         ? 0
-                         : value->sealed.len - KL_CIPHERTEXT_OVERHEAD;
-    uint8_t *plain = n == 0 || value->key == NULL ? NULL : kl_private_alloc(n);
-    enum kl_status st = n == 0 || value->key == NULL ? KL_CORRUPT : KL_NO_MEMORY;
-
-    if (plain != NULL) {
-        st = kl_payload_open_at(call->keyring, &id, kl_pb_view(item->vault->wrapped_key),
-                                kl_pb_view(value->wrapped_key), kl_pb_view(value->sealed), plain);
-        st = st == KL_OK
-                 ? kl_pkey_unpack(kl_bytes_of(plain, n), value->key->type, &kl_key_call(call)->key)
-                 : st;
-    }
-    kl_private_free(plain, n);
-    return st;
-}
-
 static enum kl_status read_chain(struct kl_call *call, const struct kl_item *item,
                                  struct kl_chain *chain)
 {
@@ -596,6 +680,7 @@ static enum kl_status read_chain(struct kl_call *call, const struct kl_item *ite
     }
     chain->preserve = value->certificate->preserve_order;
     st = st == KL_OK ? kl_chain_order(chain, value->key, &flaw) : st;
+    st = st == KL_OK && value->certificate->authority ? kl_issuance_check_ca(chain, &flaw) : st;
     if (strcmp(flaw.field, "file") == 0) {
         (void)snprintf(flaw.field, sizeof flaw.field, "files");
     }
@@ -614,6 +699,11 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
         kl_certificate_pack(kl_key_call(call), &m->version.chain, value->certificate->exportable);
 
     (void)vault;
+    if (object != NULL && kl_is_ca(object) != (value->certificate->authority != 0)) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "name",
+                             "only one of the certificate and its request is for a CA; delete the "
+                             "request and create another");
+    }
     if (st == KL_OK && kl_key_call(call)->packed_n > KL_PAYLOAD_MAX) {
         return kl_call_field(call, KL_TOO_LARGE, "files",
                              "the key and the chain together must be at most 25600 bytes");
@@ -622,7 +712,7 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
              ? kl_certificate_fill(&m->version, kl_key_call(call), value->disabled || req->disabled,
                                    value->certificate->content_type, out)
              : st;
-    st = st == KL_OK ? kl_certificate_limit_key(call, object, &m->version) : st;
+    st = st == KL_OK ? kl_certificate_limit_key(call, value->certificate, object, &m->version) : st;
     if (req->n_tags != 0) {
         kl_tag_list_fill(&m->list, req->n_tags, req->tags);
         out->meta.tags = m->list.ptrs;
@@ -635,7 +725,8 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
     out->ends_item = kl_pb_view(m->item->record->item_id);
     out->certificate = value->certificate;
     out->lifetime = value->lifetime;
-    out->policy_ms = m->item->record->created_ms;
+    /* A request that replaces an automatic one keeps that item's creation time. */
+    out->policy_ms = m->item->record->updated_ms;
     return st;
 }
 

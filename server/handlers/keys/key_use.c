@@ -87,6 +87,14 @@ static enum kl_status check_use(struct kl_call *call, const struct use *u)
         return kl_call_field(call, KL_NOT_ALLOWED, "name",
                              "a key exchange key is for imports only");
     }
+    /* No other key of a certificate has this operation alone, and no call can change it. */
+    if (u->object->managed && u->version->meta->key->operations == KL_KEY_VERIFY &&
+        u->operation != KL_KEY_VERIFY) {
+        return kl_object_refuse(call, KL_NOT_ALLOWED, "authority",
+                                "the key of a CA does not permit %s; it signs only the "
+                                "certificates of its issuers and its revocation lists",
+                                kl_key_operation_name(u->operation, 0));
+    }
     if ((u->version->meta->key->operations & u->operation) == 0) {
         return kl_object_refuse(call, KL_NOT_ALLOWED, "operations",
                                 "this key version does not permit %s; add the operation with kluis "

@@ -4,10 +4,17 @@
  * handled like any other call and appears in the audit log.
  */
 #include "server/handlers/certificates/certificates.h"
+#include "server/handlers/certificates/crl.h"
 
 #include <stdio.h>
 
-enum { AGAIN_DAYS = 1 };
+enum { AGAIN_DAYS = 1, HOURS = 24 };
+
+struct due {
+    enum kl_lifetime_action action;
+    bool request;  /* The notification stands for AutoRenew, which starts with a signing request. */
+    bool internal; /* A CA of the vault signs the certificate. */
+};
 
 /* Plans a command that marks the action as done if again_ms is 0, or otherwise schedules another
  * attempt at again_ms. */
@@ -29,9 +36,30 @@ static enum kl_status acted(struct kl_call *call, uint64_t again_ms, struct kl_p
     return kl_plan_propose(call, &command, true, kl_answer_done, plan);
 }
 
+/* Returns true if AutoRenew is due for a certificate that is signed outside kluis. */
+static bool request_is_due(struct kl_call *call, const Kluis__Store__ObjectRecord *object,
+                           const Kluis__Store__Attributes *current, uint64_t day_ms)
+{
+    Kluis__Store__ObjectRecord renewing = *object;
+    Kluis__Store__LifetimePolicy only = KLUIS__STORE__LIFETIME_POLICY__INIT;
+    enum kl_lifetime_action action;
+    uint32_t level = KL_LEVEL_1;
+    uint64_t due_ms;
+
+    for (size_t i = 0; object->lifetime != NULL && i < object->lifetime->n_actions; i++) {
+        if (object->lifetime->actions[i]->action == KL_LIFETIME_RENEW) {
+            only.actions = &object->lifetime->actions[i];
+            only.n_actions = 1;
+        }
+    }
+    renewing.lifetime = &only;
+    due_ms = kl_lifetime_due(&renewing, current, day_ms, &action);
+    return action == KL_LIFETIME_NOTIFY && due_ms <= call->time_ms && current->enabled &&
+           kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_15;
+}
+
 /* Determines the due action from the stored object, because the request may be outdated. */
-static enum kl_status find_action(struct kl_call *call, uint64_t day_ms,
-                                  enum kl_lifetime_action *action)
+static enum kl_status find_action(struct kl_call *call, uint64_t day_ms, struct due *due)
 {
     const Kluis__V1__ActRequest *req = (const void *)call->request;
     Kluis__Store__VaultRecord *vault = NULL;
@@ -52,8 +80,10 @@ static enum kl_status find_action(struct kl_call *call, uint64_t day_ms,
                                        kl_pb_view(object->current_version), &version)
                      : st;
     if (st == KL_OK) {
-        (void)kl_lifetime_due(object, version->meta->attributes, day_ms, action);
-        if (*action == KL_LIFETIME_RENEW && !version->meta->attributes->enabled) {
+        (void)kl_lifetime_due(object, version->meta->attributes, day_ms, &due->action);
+        due->request = request_is_due(call, object, version->meta->attributes, day_ms);
+        due->internal = object->certificate != NULL && object->certificate->internal_issuer;
+        if (due->action == KL_LIFETIME_RENEW && !version->meta->attributes->enabled) {
             st = kl_call_field(call, KL_DISABLED, "name", "the current version is disabled");
         }
     }
@@ -76,7 +106,8 @@ static void note(struct kl_call *call, bool alarming, const char *what, const ch
 enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ActRequest *req = (const void *)call->request;
-    enum kl_lifetime_action action = KL_LIFETIME_NONE;
+    struct due due = {.action = KL_LIFETIME_NONE};
+    bool planned = false;
     uint64_t day_ms = 0;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
@@ -85,10 +116,11 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
             kl_call_field(call, KL_INVALID_ARGUMENT, "kind", "the kind must be key or certificate");
     }
     st = st == KL_OK ? kl_call_day(call, &day_ms) : st;
-    if (st != KL_OK) {
+    st = st == KL_OK ? kl_crl_act(call, plan, &planned) : st;
+    if (st != KL_OK || planned) {
         return st;
     }
-    st = find_action(call, day_ms, &action);
+    st = find_action(call, day_ms, &due);
     /* The vault is deleted but may be recovered, so try again later. */
     if (st == KL_VAULT_NOT_FOUND) {
         return acted(call, call->time_ms + AGAIN_DAYS * day_ms, plan);
@@ -98,14 +130,16 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_NOT_FOUND) {
         return acted(call, req->due_ms, plan);
     }
-    if (st == KL_OK && action == KL_LIFETIME_NONE) {
+    if (st == KL_OK && due.action == KL_LIFETIME_NONE) {
         return acted(call, 0, plan);
     }
-    if (st == KL_OK && action == KL_LIFETIME_NOTIFY) {
-        note(call, true, "has reached the notification date of its policy", "");
+    st = st == KL_OK && due.request ? kl_certificate_ask_renewal(call, plan, &planned) : st;
+    if (st == KL_OK && !planned && due.action == KL_LIFETIME_NOTIFY) {
+        note(call, true, "has reached the notification date of its policy",
+             due.request ? "its signing request waits to be signed and merged" : "");
         return acted(call, 0, plan);
     }
-    if (st == KL_OK) {
+    if (st == KL_OK && !planned) {
         note(call, false, "is being renewed according to its policy", "");
         st =
             req->kind == KL_KIND_KEY ? kl_key_rotate(call, plan) : kl_certificate_renew(call, plan);
@@ -113,8 +147,11 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_OK || kl_status_info(st)->retry_safe) {
         return st;
     }
-    note(call, true, "cannot be renewed and will be retried in a day",
+    /* The certificates of an internal issuer may be valid for only a day. */
+    note(call, true,
+         due.internal ? "cannot be renewed and will be retried in an hour"
+                      : "cannot be renewed and will be retried in a day",
          call->limit[0] != 0 ? call->limit : kl_status_name(st));
     call->field[0] = call->limit[0] = 0;
-    return acted(call, call->time_ms + AGAIN_DAYS * day_ms, plan);
+    return acted(call, call->time_ms + (due.internal ? day_ms / HOURS : AGAIN_DAYS * day_ms), plan);
 }

@@ -10,7 +10,7 @@
  */
 #include "server/handlers/backup/recovery.h"
 #include "server/handlers/backup/revocations.h"
-#include "server/handlers/certificates/certificates.h"
+#include "server/handlers/certificates/authority.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -517,6 +517,22 @@ static enum kl_status check_free(struct kl_call *call, const struct restore *sta
     return st;
 }
 
+/* Lets a restored certificate be renewed by a CA only if the caller may use that CA. The backup may
+ * come from another vault, in which an issuer of the same name had another CA. */
+static enum kl_status admit_issuer(struct kl_call *call, struct restore *state)
+{
+    Kluis__Store__CertificatePolicy *policy =
+        state->policies == NULL ? NULL : state->policies->certificate;
+    const enum kl_status st =
+        policy != NULL && policy->internal_issuer ? kl_issuer_admit(call, policy) : KL_OK;
+
+    if (st == KL_FORBIDDEN) {
+        call->field[0] = call->limit[0] = 0;
+        return KL_OK;
+    }
+    return st;
+}
+
 static enum kl_status begin(struct kl_call *call, struct restore *state, struct kl_plan *plan)
 {
     const Kluis__V1__SecretRestoreRequest *req = (const void *)call->request;
@@ -543,6 +559,7 @@ static enum kl_status begin(struct kl_call *call, struct restore *state, struct 
     st = kl_restore_fence(call, &state->fence);
     st = st == KL_OK ? check_not_revoked(call, state) : st;
     st = st == KL_OK ? check_free(call, state) : st;
+    st = st == KL_OK ? admit_issuer(call, state) : st;
     if (st == KL_OK) {
         st = kl_call_level(call, &state->level);
     }

@@ -134,6 +134,8 @@ struct kl_version_new {
     Kluis__Store__CertificatePolicy *certificate;
     Kluis__Store__LifetimePolicy *lifetime;
     uint64_t policy_ms;
+    Kluis__Log__ObjectSet__Signer *signer;
+    bool supersedes_item;
 };
 /* Prepares a new version after the common checks have passed. `object` is the existing object, or
  * NULL. The data that *out points to must stay valid until kl_object_make() returns. The function

@@ -280,6 +280,8 @@ static enum kl_status propose_set(struct kl_call *call, const struct kl_version_
     op.certificate = made->certificate;
     op.lifetime = made->lifetime;
     op.policy_ms = made->policy_ms;
+    op.signer = made->signer;
+    op.supersedes_item = made->supersedes_item;
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
     command.object_set = &op;
     return kl_plan_propose(call, &command, false, set_done, plan);
