@@ -35,6 +35,10 @@ struct kluis_policy_extras {
 KLUIS_API const struct kluis_policy_extras *
 kluis_certificate_policy_extras(const struct kluis_certificate_policy *policy);
 
+/* Returns true if the policy is that of a CA that issuers can use (KLUIS_CALL_CA). The policy must
+ * come from this library, alone or inside a certificate. Never blocks. */
+KLUIS_API bool kluis_certificate_policy_is_ca(const struct kluis_certificate_policy *policy);
+
 /* Works like kluis_certificate_create(), with more policy settings. `more` may be NULL, and its
  * lists apply only together with a policy. Blocks for up to timeout_ms. */
 KLUIS_API enum kluis_status kluis_certificate_create_with(

@@ -57,6 +57,15 @@ KLUIS_API enum kluis_status kluis_contacts_delete(struct kluis_client *client, c
 struct kluis_issuer_admin {
     const char *email, *first_name, *last_name, *phone; /* NULL = "" */
 };
+/* The settings of an issuer with the provider "Kluis", which signs with a CA of its vault. Pass
+ * them to kluis_issuer_set() or kluis_issuer_update() as `authority` of struct kluis_call_options.
+ * In an update, a NULL member leaves the setting unchanged. */
+struct kluis_issuer_authority {
+    const char *ca; /* the name of a certificate that was created with KLUIS_CALL_CA */
+    const char *const *dns_names; /* 1 to 100 names to sign; "*." stands for exactly one label */
+    size_t dns_names_n;
+    const char *max_lifetime; /* an ISO 8601 duration of at least one day, such as "P90D" */
+};
 struct kluis_issuer {
     const char *vault;
     const char *name;
@@ -67,7 +76,8 @@ struct kluis_issuer {
     const struct kluis_issuer_admin *admins;
     size_t admins_n;
     bool enabled;
-    uint64_t created_ms, updated_ms; /* Unix milliseconds */
+    uint64_t created_ms, updated_ms;         /* Unix milliseconds */
+    struct kluis_issuer_authority authority; /* `ca` is "" unless the issuer signs with a CA. */
 };
 struct kluis_issuer_list {
     struct kluis_issuer **items;

@@ -62,13 +62,17 @@ static json_t *thumbprint_json(struct kl_cli *cli, const uint8_t *thumbprint)
 }
 
 static json_t *policy_json(const struct kluis_certificate *c,
-                           const struct kluis_policy_extras *extras)
+                           const struct kluis_policy_extras *extras, bool ca)
 {
     json_t *out = kl_cli_certificate_policy_json(c->policy, extras);
     json_t *attributes = kl_cli_must(
         json_pack("{s:o,s:b,s:o}", "created", kl_cli_date(c->policy->created_ms / 1000), "enabled",
                   true, "updated", kl_cli_date(c->policy->updated_ms / 1000)));
 
+    if (ca) {
+        kl_cli_put(json_object_get(out, "x509CertificateProperties"), "basicConstraints",
+                   json_pack("{s:b}", "ca", true));
+    }
     kl_cli_put_nulls(attributes, "expires notBefore recoveryLevel");
     kl_cli_put(out, "attributes", attributes);
     kl_cli_put(out, "id", kl_cli_id(c->vault, "certificates", c->name, "policy"));
@@ -101,7 +105,8 @@ static json_t *certificate_json(struct kl_cli *cli, const struct kluis_certifica
         kl_cli_put(out, "sid", kl_cli_id(c->vault, "secrets", c->name, c->version));
         kl_cli_put(out, "policy",
                    c->policy == NULL ? json_null()
-                                     : policy_json(c, kluis_certificate_policy_extras(c->policy)));
+                                     : policy_json(c, kluis_certificate_policy_extras(c->policy),
+                                                   kluis_certificate_policy_is_ca(c->policy)));
     }
     return out;
 }
@@ -128,7 +133,7 @@ static json_t *sample(struct kl_cli *cli, bool whole, bool deleted)
     /* The policy is added by hand, because only policies allocated by the library have extras. */
     if (with_policy) {
         certificate.policy = &policy;
-        kl_cli_put(out, "policy", policy_json(&certificate, &extras));
+        kl_cli_put(out, "policy", policy_json(&certificate, &extras, true));
     }
     return out;
 }

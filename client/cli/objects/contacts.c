@@ -72,6 +72,9 @@ int kl_cli_contact_list(struct kl_cli *cli)
 static const struct kl_cli_column issuer_columns[] = {
     {"Name", "name"},
     {"Provider", "provider"},
+    {"CA", "authority.ca"},
+    {"DnsNames", "authority.dnsNames"},
+    {"MaxLifetime", "authority.maxLifetime"},
     {"Account", "credentials.accountId"},
     {"Organization", "organizationDetails.id"},
     {"Enabled", "attributes.enabled"},
@@ -93,16 +96,26 @@ static json_t *admins_json(const struct kluis_issuer *i)
     return list;
 }
 
+/* Returns the settings of the provider Kluis, or NULL for another provider. */
+static json_t *authority_json(const struct kluis_issuer_authority *a)
+{
+    return a->ca[0] == '\0'
+               ? NULL
+               : kl_cli_must(json_pack("{s:o,s:o,s:o}", "ca", kl_cli_text(a->ca), "dnsNames",
+                                       kl_cli_texts(a->dns_names, a->dns_names_n), "maxLifetime",
+                                       kl_cli_text(a->max_lifetime)));
+}
+
 static json_t *issuer_json(const struct kluis_issuer *i)
 {
-    return kl_cli_must(
-        json_pack("{s:o,s:o,s:o,s:{s:o,s:b,s:n},s:{s:o,s:o},s:{s:b,s:o,s:o}}", "id",
-                  kl_cli_id(i->vault, "certificates/issuers", i->name, NULL), "name",
-                  kl_cli_text(i->name), "provider", kl_cli_text(i->provider), "credentials",
-                  "accountId", kl_cli_text(i->account_id), "hasPassword", i->has_password,
-                  "password", "organizationDetails", "id", kl_cli_text(i->organization),
-                  "adminDetails", admins_json(i), "attributes", "enabled", i->enabled, "created",
-                  kl_cli_date(i->created_ms / 1000), "updated", kl_cli_date(i->updated_ms / 1000)));
+    return kl_cli_must(json_pack(
+        "{s:o,s:o,s:o,s:o*,s:{s:o,s:b,s:n},s:{s:o,s:o},s:{s:b,s:o,s:o}}", "id",
+        kl_cli_id(i->vault, "certificates/issuers", i->name, NULL), "name", kl_cli_text(i->name),
+        "provider", kl_cli_text(i->provider), "authority", authority_json(&i->authority),
+        "credentials", "accountId", kl_cli_text(i->account_id), "hasPassword", i->has_password,
+        "password", "organizationDetails", "id", kl_cli_text(i->organization), "adminDetails",
+        admins_json(i), "attributes", "enabled", i->enabled, "created",
+        kl_cli_date(i->created_ms / 1000), "updated", kl_cli_date(i->updated_ms / 1000)));
 }
 
 static int finish_issuer(struct kl_cli *cli, enum kluis_status st, struct kluis_issuer *issuer)
@@ -121,6 +134,18 @@ static bool enabled(const struct kl_cli *cli)
            (!cli->args.given[KL_OPT_ENABLED] || cli->args.number[KL_OPT_ENABLED] != 0);
 }
 
+/* Passes the options of the provider Kluis to the next call. *room must stay valid until then. */
+static enum kluis_status with_authority(const struct kl_cli *cli,
+                                        struct kluis_issuer_authority *room)
+{
+    const struct kl_cli_words names = cli->args.words_of[KL_OPT_ISSUER_DNS_NAMES];
+    const struct kluis_call_options next = {.size = sizeof next, .authority = room};
+
+    *room = (struct kluis_issuer_authority){text_of(cli, KL_OPT_CA), cli->args.words + names.at,
+                                            names.n, text_of(cli, KL_OPT_MAX_LIFETIME)};
+    return kluis_options_next(&next);
+}
+
 int kl_cli_issuer_create(struct kl_cli *cli)
 {
     struct kluis_issuer_options options = {
@@ -129,6 +154,7 @@ int kl_cli_issuer_create(struct kl_cli *cli)
         .organization = text_of(cli, KL_OPT_ORGANIZATION_ID),
         .disabled = !enabled(cli),
     };
+    struct kluis_issuer_authority authority;
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st;
     int code = kl_cli_password(cli, &options.password);
@@ -136,8 +162,10 @@ int kl_cli_issuer_create(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = kluis_issuer_set(cli->client, kl_cli_vault_of(cli), text_of(cli, KL_OPT_ISSUER_NAME),
-                          &options, 0, &issuer);
+    st = with_authority(cli, &authority);
+    st = st == KLUIS_OK ? kluis_issuer_set(cli->client, kl_cli_vault_of(cli),
+                                           text_of(cli, KL_OPT_ISSUER_NAME), &options, 0, &issuer)
+                        : st;
     return finish_issuer(cli, st, issuer);
 }
 
@@ -157,6 +185,7 @@ int kl_cli_issuer_update(struct kl_cli *cli)
         .set_enabled = cli->args.given[KL_OPT_DISABLED] || cli->args.given[KL_OPT_ENABLED],
         .enabled = enabled(cli),
     };
+    struct kluis_issuer_authority authority;
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st;
     int code = kl_cli_password(cli, &change.password);
@@ -164,7 +193,8 @@ int kl_cli_issuer_update(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = update(cli, &change, &issuer);
+    st = with_authority(cli, &authority);
+    st = st == KLUIS_OK ? update(cli, &change, &issuer) : st;
     return finish_issuer(cli, st, issuer);
 }
 

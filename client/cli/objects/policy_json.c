@@ -104,7 +104,8 @@ struct certificate {
     struct kluis_policy_extras extras;
     struct action actions[ACTIONS_MAX];
     size_t actions_n;
-    bool ca, disabled; /* unsupported settings, parsed only to report an error */
+    bool ca;       /* becomes an option of the next call, which must be the one with the policy */
+    bool disabled; /* an unsupported setting, parsed only to report an error */
 };
 struct rotation {
     const char *expires_after;
@@ -431,11 +432,10 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
     int code = read_policy(&r, option, c);
 
     if (code == KL_CLI_OK && c->ca) {
-        code = kl_cli_complain(
-            cli, KL_CLI_BAD_INPUT,
-            "%s: basicConstraints.ca is true, but kluis does not make CA certificates; "
-            "make the certificate elsewhere and import it",
-            r.option);
+        const struct kluis_call_options next = {.size = sizeof next, .flags = KLUIS_CALL_CA};
+        const enum kluis_status st = kluis_options_next(&next);
+
+        code = st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
     }
     if (code == KL_CLI_OK && c->disabled) {
         code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,

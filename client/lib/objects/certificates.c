@@ -44,6 +44,7 @@ static struct kluis_certificate_policy policy_of(const Kluis__V1__CertificatePol
 struct whole_policy {
     struct kluis_certificate_policy policy;
     struct kluis_policy_extras extras;
+    bool authority;
 };
 
 static struct whole_policy whole_policy_of(const Kluis__V1__CertificatePolicy *from,
@@ -55,6 +56,7 @@ static struct whole_policy whole_policy_of(const Kluis__V1__CertificatePolicy *f
                    .ip_addresses_n = from->n_ip_addresses,
                    .uris = (const char *const *)from->uris,
                    .uris_n = from->n_uris},
+        .authority = from->authority,
     };
 }
 
@@ -62,6 +64,11 @@ const struct kluis_policy_extras *
 kluis_certificate_policy_extras(const struct kluis_certificate_policy *policy)
 {
     return policy == NULL ? NULL : &((const struct whole_policy *)policy)->extras;
+}
+
+bool kluis_certificate_policy_is_ca(const struct kluis_certificate_policy *policy)
+{
+    return policy != NULL && ((const struct whole_policy *)policy)->authority;
 }
 
 /* A certificate result together with the storage for its policy. */
@@ -229,6 +236,7 @@ static enum kl_status wish_of(const struct kluis_certificate_policy *from, struc
     to->validity_months = from->validity_months;
     to->certificate_type = kl_pb_text_or_empty(from->certificate_type);
     to->transparency = from->transparency;
+    to->ca = (kl_call_options()->flags & KLUIS_CALL_CA) != 0;
     for (size_t i = 0; st == KL_OK && i < sizeof lists / sizeof lists[0]; i++) {
         st = kl_texts_in(lists[i].texts, lists[i].n, lists[i].field, lists[i].to, lists[i].to_n);
     }
