@@ -3,6 +3,7 @@
  * folder whose node_modules has the SDK; all other KV_* as tests/conformance/run sets them. With V=1 it also says what
  * passes. Ends with "N passed, N failed".
  */
+import { execFileSync } from 'node:child_process';
 import { createHash, createPublicKey, generateKeyPairSync, randomBytes, verify, X509Certificate } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -341,6 +342,26 @@ await done(certificates.beginDeleteCertificate('c1', fast));
 await check('certificate: purge', () => certificates.purgeDeletedCertificate('c1'));
 await check('certificate: restore what was purged', () => certificates.restoreCertificateBackup(certificateCopy),
     (c) => c.name === 'c1');
+
+// ---------------------------------------------------------------- an internal certificate authority
+
+// The SDK cannot express a CA, or the settings of its issuer.
+const kluis = (...words) => execFileSync('kluis', ['certificate', ...words, '--vault-name', A]);
+kluis('create', '-n', 'root', '--policy', JSON.stringify({ keyProperties: { keyType: 'EC', exportable: false },
+    x509CertificateProperties: { subject: 'CN=Example CA', basicConstraints: { ca: true } } }));
+kluis('issuer', 'create', '--issuer-name', 'internal', '--provider-name', 'Kluis', '--ca', 'root',
+    '--dns-names', '*.example.com', '--max-lifetime', 'P90D');
+const root = new X509Certificate(Buffer.from((await certificates.getCertificate('root')).cer));
+const signedByRoot = (c) => new X509Certificate(Buffer.from(c.cer)).verify(root.publicKey);
+const issue = (wanted) => done(certificates.beginCreateCertificate('www', wanted, fast));
+await check('issuer: update, provider Kluis', () => certificates.updateIssuer('internal', { organizationId: 'shop' }),
+    (i) => i.provider === 'Kluis');
+await check('certificate: provider Kluis', () => issue({ ...policy, issuerName: 'internal' }),
+    (c) => signedByRoot(c) && c.policy.lifetimeActions[0].action === 'AutoRenew');
+await check('certificate: renew by the policy that was read',
+    async () => issue(await certificates.getCertificatePolicy('www')), signedByRoot);
+await refused('certificate: a name outside the list', 400, ['DNS names of the issuer'],
+    () => issue({ issuerName: 'internal', subject: 'CN=www.example.org' }));
 
 console.log(`${passed} passed, ${failed} failed`);
 process.exit(failed === 0 ? 0 : 1);

@@ -8,6 +8,7 @@ import base64
 import datetime as dt
 import hashlib
 import os
+import subprocess
 import sys
 import time
 
@@ -22,7 +23,7 @@ from azure.keyvault.secrets import KeyVaultSecretIdentifier, SecretClient
 from azure.mgmt.keyvault import KeyVaultManagementClient
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 E = os.environ
 LOGIN, ARM, SUF = E['KV_LOGIN'], E['KV_ARM'], E['KV_SUFFIX']
@@ -330,6 +331,34 @@ run('cert recover', lambda: C.begin_recover_deleted_certificate('c1').result())
 C.begin_delete_certificate('c1').wait()
 run('cert purge', lambda: C.purge_deleted_certificate('c1'))
 run('cert restore after purge', lambda: C.restore_certificate_backup(cb))
+
+# ---- an internal certificate authority. The SDK cannot express a CA, or the settings of its issuer.
+
+subprocess.run(['kluis', 'certificate', 'create', '--vault-name', VA, '-n', 'root', '-o', 'none', '--policy',
+    '{"keyProperties": {"keyType": "EC", "exportable": false},'
+    ' "x509CertificateProperties": {"subject": "CN=Example CA", "basicConstraints": {"ca": true}}}'], check=True)
+subprocess.run(['kluis', 'certificate', 'issuer', 'create', '--vault-name', VA, '--issuer-name', 'internal', '-o', 'none',
+    '--provider-name', 'Kluis', '--ca', 'root', '--dns-names', '*.example.com', '--max-lifetime', 'P90D'], check=True)
+
+
+def issue(name):
+    return C.begin_create_certificate('www', CertificatePolicy('internal', subject='CN=' + name)).result()
+
+
+def signed_by_root(certificate):
+    root, leaf = (x509.load_der_x509_certificate(bytes(c.cer)) for c in (C.get_certificate('root'), certificate))
+    root.public_key().verify(leaf.signature, leaf.tbs_certificate_bytes, ec.ECDSA(hashes.SHA256()))
+    return leaf.issuer == root.subject
+
+
+run('issuer update, provider Kluis', lambda: C.update_issuer('internal', organization_id='shop'),
+    lambda i: i.provider == 'Kluis')
+run('create, provider Kluis', lambda: issue('www.example.com'),
+    lambda c: signed_by_root(c) and c.policy.lifetime_actions[0].action == 'AutoRenew')
+run('renew by the policy that was read',
+    lambda: C.begin_create_certificate('www', C.get_certificate_policy('www')).result(), signed_by_root)
+err('create, name outside the list', HttpResponseError, 400, 'BadParameter', lambda: issue('www.example.org'),
+    text='DNS names of the issuer')
 
 print('%d passed, %d failed' % (passed, failed))
 sys.exit(1 if failed else 0)

@@ -84,7 +84,7 @@ gives 'true true' "$guards" PUT "$V/two" \
 # ---- certificate policies on the command line
 create() { kluis certificate create --vault-name team -n site -o none --policy "$1"; }
 policy() { echo "{\"keyProperties\":{\"keyType\":\"EC\"},\"x509CertificateProperties\":{\"subject\":\"CN=a\",$1}${2-}}"; }
-refused 7 basicConstraints.ca create "$(policy '"basic_constraints":{"ca":true}')"
+refused 7 basic_constraints.ca create "$(policy '"basic_constraints":{"ca":true}')"
 refused 7 basicConstraints.pathLenConstraint create "$(policy '"basicConstraints":{"pathLenConstraint":0}')"
 refused 7 attributes.enabled create "$(policy '"ekus":[]' ',"attributes":{"enabled":false}')"
 refused 7 'did you mean keyUsage' create "$(policy '"keyUsge":["digitalSignature"]')"

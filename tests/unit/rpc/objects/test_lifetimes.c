@@ -4,13 +4,12 @@
  */
 #include "server/core/level.h"
 #include "server/retention/lifetime_runner.h"
-#include "tests/unit/rpc/fixtures/fixture.h"
+#include "tests/unit/rpc/fixtures/certificate_steps.h"
+#include "tests/unit/rpc/fixtures/delayed.h"
 
 #include <stdio.h>
 
-#define CERTIFICATES "/kluis.v1.Certificates/"
-#define KEYS         "/kluis.v1.Keys/"
-#define TEXT(s)      ((char *)(uintptr_t)(s))
+#define KEYS "/kluis.v1.Keys/"
 
 enum { TICKS = 20 };
 
@@ -176,8 +175,8 @@ TEST(lifetimes, disabled)
     fix_free(f);
 }
 
-/* An externally signed certificate gets one expiry notice, and does not block the actions queued
- * after it. */
+/* An externally signed certificate gets one signing request and one notice, and does not block the
+ * actions queued after it. */
 TEST(lifetimes, signed_by_others)
 {
     static uint8_t file[16384];
@@ -209,8 +208,238 @@ TEST(lifetimes, signed_by_others)
     live(f, 21);
     CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), 1);
     CHECK_EQ(versions(f, KEYS "ListVersions", "key"), 2);
-    CHECK_EQ(fake_store_entries(f->stores[1]), before + 2);
+    CHECK_EQ(fake_store_entries(f->stores[1]), before + 3);
     fix_free(f);
+}
+
+/* ---- AutoRenew with the issuer Unknown ---- */
+
+/* Returns the key of the pending request of "web", or NULL if the request is completed. */
+static EVP_PKEY *requested_key(struct fix *f)
+{
+    struct answer a = web_ask(f, CERTIFICATES "GetRequest");
+    const Kluis__V1__CertificateRequest *r;
+    EVP_PKEY *key = NULL;
+
+    CHECK_OK(a.st);
+    r = ((Kluis__V1__CertificateGetRequestResponse *)a.response)->request;
+    if (strcmp(r->status, "inProgress") == 0) {
+        const uint8_t *p = r->csr.data;
+        X509_REQ *csr = d2i_X509_REQ(NULL, &p, (long)r->csr.len);
+
+        CHECK(csr != NULL);
+        key = X509_REQ_get_pubkey(csr);
+        X509_REQ_free(csr);
+    }
+    answer_free(&a);
+    return key;
+}
+
+/* Returns a fixture in which AutoRenew has just been due for the merged certificate "web". */
+static struct fix *with_due_request(uint32_t level)
+{
+    struct fix *f = web_fixture(level);
+
+    CHECK_OK(make_certificate(f, "web", "Unknown", "P30D", 12));
+    web_merge(f, NULL);
+    live(f, 300);
+    CHECK(requested_key(f) == NULL);
+    live(f, 40);
+    return f;
+}
+
+/* A script that renews with Create still works, and the CSR of AutoRenew stays valid. */
+TEST(lifetimes, auto_renew_creates_a_request)
+{
+    struct fix *f = with_due_request(KL_LEVEL_15);
+    EVP_PKEY *automatic = requested_key(f), *manual;
+    X509 *cert = web_certificate(f);
+
+    CHECK(automatic != NULL && EVP_PKEY_eq(automatic, X509_get0_pubkey(cert)) == 0);
+    X509_free(cert);
+    CHECK_OK(web_create(f, NULL));
+    CHECK_STATUS(web_create(f, NULL), KL_ALREADY_EXISTS);
+    manual = requested_key(f);
+    CHECK(manual != NULL && EVP_PKEY_eq(automatic, manual) == 1);
+    web_merge(f, NULL);
+    cert = web_certificate(f);
+    CHECK(EVP_PKEY_eq(automatic, X509_get0_pubkey(cert)) == 1);
+    X509_free(cert);
+    EVP_PKEY_free(manual);
+    EVP_PKEY_free(automatic);
+    fix_free(f);
+}
+
+TEST(lifetimes, automatic_request_is_merged_or_superseded)
+{
+    for (int way = 0; way < 3; way++) {
+        struct fix *f = with_due_request(KL_LEVEL_15);
+        Kluis__V1__CertificatePolicy self = web_policy();
+        EVP_PKEY *key = EVP_EC_gen("P-256");
+
+        if (way == 0) {
+            web_merge(f, NULL);
+        } else {
+            CHECK_OK(way == 1 ? web_import(f, key, NULL, NULL) : web_create(f, &self));
+        }
+        CHECK(requested_key(f) == NULL);
+        CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), 2);
+        EVP_PKEY_free(key);
+        fix_free(f);
+    }
+}
+
+/* ---- certificates of an internal CA ---- */
+
+static enum kl_status make_ca(struct fix *f, uint32_t months)
+{
+    Kluis__V1__CertificateCreateRequest req = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
+    Kluis__V1__CertificatePolicy policy = web_policy();
+
+    req.vault = TEXT("vault");
+    req.name = TEXT("root");
+    req.policy = &policy;
+    policy.subject = TEXT("CN=Example CA");
+    policy.ca = policy.not_exportable = true;
+    policy.validity_months = months;
+    return call_status(f, CERTIFICATES "Create", &req.base);
+}
+
+/* Sets the issuer "internal", which signs one DNS name for 30 days. */
+static enum kl_status make_issuer(struct fix *f, const char *dns_name)
+{
+    Kluis__V1__IssuerSetRequest req = KLUIS__V1__ISSUER_SET_REQUEST__INIT;
+    char *names[] = {TEXT(dns_name)};
+
+    req.vault = TEXT("vault");
+    req.name = TEXT("internal");
+    req.ca = TEXT("root");
+    req.dns_names = names;
+    req.n_dns_names = 1;
+    req.max_lifetime = TEXT("P30D");
+    return call_status(f, "/kluis.v1.Issuers/Set", &req.base);
+}
+
+/* Returns a fixture in which a CA of that validity has signed "web". */
+static struct fix *with_issued(uint32_t ca_months)
+{
+    struct fix *f = with_vault();
+    Kluis__V1__CertificatePolicy policy = web_policy();
+
+    CHECK_OK(make_ca(f, ca_months));
+    CHECK_OK(make_issuer(f, "web"));
+    policy.issuer = TEXT("internal");
+    CHECK_OK(web_create(f, &policy));
+    return f;
+}
+
+static void check_versions_after(struct fix *f, uint64_t days, size_t n)
+{
+    live(f, days);
+    CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), n);
+}
+
+TEST(lifetimes, level_14_has_no_ca_and_no_automatic_request)
+{
+    struct fix *f = with_due_request(KL_LEVEL_14);
+
+    CHECK(requested_key(f) == NULL);
+    CHECK_STATUS(make_ca(f, 12), KL_QUORUM);
+    CHECK_STATUS(make_issuer(f, "web"), KL_QUORUM);
+    fix_free(f);
+}
+
+/* Each renewal is checked against the issuer's current names. */
+TEST(lifetimes, renewed_by_the_issuer)
+{
+    struct fix *f = with_issued(120);
+    X509 *first = web_certificate(f), *second;
+
+    check_versions_after(f, 23, 1);
+    check_versions_after(f, 2, 2);
+    second = web_certificate(f);
+    CHECK_EQ(X509_issuer_name_cmp(first, second), 0);
+    CHECK(EVP_PKEY_eq(X509_get0_pubkey(first), X509_get0_pubkey(second)) == 0);
+    CHECK_OK(make_issuer(f, "other"));
+    check_versions_after(f, 25, 2);
+    CHECK_OK(make_issuer(f, "web"));
+    check_versions_after(f, 1, 3);
+    CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "root"), 1);
+    X509_free(first);
+    X509_free(second);
+    fix_free(f);
+}
+
+/* A certificate that ends with its CA is not renewed again until the CA is. */
+TEST(lifetimes, renewal_waits_for_an_expiring_ca)
+{
+    struct fix *f = with_issued(2);
+
+    check_versions_after(f, 25, 2);
+    check_versions_after(f, 25, 3);
+    for (int day = 50; day < 63; day++) {
+        check_versions_after(f, 1, 3);
+    }
+    CHECK_STATUS(web_create(f, NULL), KL_NOT_ALLOWED);
+    CHECK_OK(make_ca(f, 12));
+    check_versions_after(f, 1, 4);
+    fix_free(f);
+}
+
+/* A backup renews only if its issuer admitted it when it was restored. */
+TEST(lifetimes, restored_certificate_needs_its_issuer)
+{
+    for (size_t admitted = 0; admitted < 2; admitted++) {
+        Kluis__V1__CertificateRestoreRequest req = KLUIS__V1__CERTIFICATE_RESTORE_REQUEST__INIT;
+        Kluis__V1__IssuerDeleteRequest gone = KLUIS__V1__ISSUER_DELETE_REQUEST__INIT;
+        struct fix *f = with_issued(120);
+        struct answer backup = web_ask(f, CERTIFICATES "Backup");
+
+        CHECK_OK(backup.st);
+        for (int i = 0; i < 2; i++) {
+            struct answer a = web_ask(f, i == 0 ? CERTIFICATES "Delete" : CERTIFICATES "Purge");
+
+            CHECK_OK(a.st);
+            answer_free(&a);
+        }
+        req.vault = gone.vault = TEXT("vault");
+        req.blob = ((Kluis__V1__CertificateBackupResponse *)backup.response)->blob;
+        gone.name = TEXT("internal");
+        CHECK_OK(admitted ? KL_OK : call_status(f, "/kluis.v1.Issuers/Delete", &gone.base));
+        CHECK_OK(call_status(f, CERTIFICATES "Restore", &req.base));
+        CHECK_OK(make_issuer(f, "web"));
+        check_versions_after(f, 25, 1 + admitted);
+        answer_free(&backup);
+        fix_free(f);
+    }
+}
+
+/* The issuer or the CA changes after a certificate was signed and before it is stored. */
+TEST(lifetimes, signer_changes_before_apply)
+{
+    for (int change = 0; change < 3; change++) {
+        Kluis__V1__CertificateCreateRequest req = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
+        Kluis__V1__CertificateUpdateRequest ca = KLUIS__V1__CERTIFICATE_UPDATE_REQUEST__INIT;
+        struct fix *f = with_issued(120);
+        struct delayed create, other;
+
+        req.vault = ca.vault = TEXT("vault");
+        req.name = TEXT("web");
+        ca.name = TEXT("root");
+        ca.set_enabled = change == 1;
+        create = delayed_start(f, ADMIN, CERTIFICATES "Create", &req.base);
+        CHECK(create.proposal != NULL);
+        if (change == 0) {
+            CHECK_OK(make_issuer(f, "other"));
+        } else {
+            other = delayed_start(
+                f, ADMIN, change == 1 ? CERTIFICATES "Update" : CERTIFICATES "Delete", &ca.base);
+            CHECK_OK(delayed_status(&other));
+        }
+        CHECK_STATUS(delayed_status(&create), change == 1 ? KL_NOT_ALLOWED : KL_INVALID_ARGUMENT);
+        CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), 1);
+        fix_free(f);
+    }
 }
 
 /* ---- retried calls ---- */
