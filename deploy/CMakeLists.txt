@@ -15,6 +15,7 @@ install(DIRECTORY ${PROJECT_SOURCE_DIR}/client/examples DESTINATION ${CMAKE_INST
 
 # The pages keep their folders, so that the links between them work.
 foreach(page README.md client/README.md client/access-control.md client/admin-commands.md client/az-output.md
+             client/certificate-authority.md
              client/azure-clients.md client/certificates.md client/cli.md client/commands.md client/compatibility.md
              client/concepts.md client/deployments.md client/development-node.md client/errors.md client/events.md
              client/firewall.md client/forwarding.md client/groups.md client/json-input.md client/keys.md

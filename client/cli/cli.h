@@ -127,6 +127,8 @@ enum kl_cli_opt {
     KL_OPT_PROVIDER_NAME,
     KL_OPT_ACCOUNT_ID,
     KL_OPT_ORGANIZATION_ID,
+    KL_OPT_ISSUER_DNS_NAMES,
+    KL_OPT_MAX_LIFETIME,
     /* Options of kluis audit verify. */
     KL_OPT_KEY_FILE,
     KL_OPT_FIRST,

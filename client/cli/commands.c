@@ -365,11 +365,17 @@ static const struct kl_cli_use issuer_name_uses[] = {ISSUER_USES};
 static const struct kl_cli_use issuer_create_uses[] = {
     ISSUER_USES,
     {KL_OPT_PROVIDER_NAME, true, NULL},
+    {KL_OPT_CA, false, "For the provider Kluis: the CA certificate in the vault that signs."},
+    {KL_OPT_ISSUER_DNS_NAMES, false, NULL},
+    {KL_OPT_MAX_LIFETIME, false, NULL},
     ISSUER_VALUE_USES,
     {KL_OPT_DISABLED, false, "Create the issuer disabled, so that certificates cannot use it."}};
 static const struct kl_cli_use issuer_update_uses[] = {
     ISSUER_USES,
     {KL_OPT_PROVIDER_NAME, false, NULL},
+    {KL_OPT_CA, false, "For the provider Kluis: the CA certificate in the vault that signs."},
+    {KL_OPT_ISSUER_DNS_NAMES, false, NULL},
+    {KL_OPT_MAX_LIFETIME, false, NULL},
     ISSUER_VALUE_USES,
     {KL_OPT_ENABLED, false, "Whether certificates can use the issuer."}};
 static const struct kl_cli_use admin_add_uses[] = {ISSUER_USES,

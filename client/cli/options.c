@@ -220,7 +220,16 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                             NULL, 0, 0, "Name of the issuer: 1 to 127 letters, digits or dashes."},
     [KL_OPT_PROVIDER_NAME] = {KL_OPT_PROVIDER_NAME, "--provider-name", NULL, 0, KL_KIND_TEXT,
                               "NAME", NULL, 0, 0,
-                              "Name of the certificate authority, such as DigiCert."},
+                              "Name of the certificate authority, such as DigiCert; Kluis for a CA "
+                              "in the vault."},
+    [KL_OPT_ISSUER_DNS_NAMES] = {KL_OPT_ISSUER_DNS_NAMES, "--dns-names", NULL, 0, KL_KIND_WORDS,
+                                 "NAME...", NULL, 0, 0,
+                                 "For the provider Kluis: the 1 to 100 DNS names that the issuer "
+                                 "may sign. In *.example.com, the * stands for one label."},
+    [KL_OPT_MAX_LIFETIME] = {KL_OPT_MAX_LIFETIME, "--max-lifetime", NULL, 0, KL_KIND_TEXT,
+                             "DURATION", NULL, 0, 0,
+                             "For the provider Kluis: the longest validity of a certificate, such "
+                             "as P90D or P1Y; at least P1D. A longer validity is shortened."},
     [KL_OPT_ACCOUNT_ID] = {KL_OPT_ACCOUNT_ID, "--account-id", NULL, 0, KL_KIND_TEXT, "ID", NULL, 0,
                            0, "Id of your account at the provider."},
     [KL_OPT_ORGANIZATION_ID] = {KL_OPT_ORGANIZATION_ID, "--organization-id", NULL, 0, KL_KIND_TEXT,

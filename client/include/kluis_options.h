@@ -49,8 +49,13 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
 /* Makes kluis_secret_set() and kluis_secret_set_async() write only if no secret has the name. They
  * fail with KLUIS_CONDITION_FAILED otherwise. Requires feature level 15. */
 #define KLUIS_CALL_IF_MISSING UINT64_C(16)
+/* Makes kluis_certificate_create() create a new certificate as a CA that issuers can use. Its policy
+ * must have not_exportable. The certificate then stays a CA, with or without this flag. With
+ * kluis_certificate_set_policy(), the flag requires a CA. Requires feature level 15. */
+#define KLUIS_CALL_CA UINT64_C(32)
 
-struct kluis_firewall; /* kluis_vaults.h */
+struct kluis_firewall;         /* kluis_vaults.h */
+struct kluis_issuer_authority; /* kluis_issuers.h */
 
 /* Additional options for one call on vaults, secrets, keys, certificates or any other subject. Each
  * option names the functions that use it, and other functions ignore it. */
@@ -64,6 +69,9 @@ struct kluis_call_options {
      * current version. They fail with KLUIS_CONDITION_FAILED otherwise. The string must stay valid
      * until that call returns, and must not be empty. Requires feature level 15. */
     const char *if_version;
+    /* The settings of the provider "Kluis" for kluis_issuer_set() or kluis_issuer_update(). They
+     * must stay valid until that call returns. Requires feature level 15. */
+    const struct kluis_issuer_authority *authority;
 };
 
 /* Sets options for this thread's next call to the cluster, blocking or asynchronous, and for

@@ -518,6 +518,22 @@ static enum kl_status may_list(const struct kl_call *call, const Kluis__Store__V
                : KL_FORBIDDEN;
 }
 
+static enum kl_status may_sign(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                               const char *name)
+{
+    struct kl_resource where = {.method = "/kluis.v1.Keys/Sign", .role_based = vault->role_based};
+    enum kl_status st = KL_OK;
+
+    place_of_vault(vault, KL_PERMISSION_KEY_SIGN, &where.at);
+    where.at.depth = KL_AT_OBJECT;
+    (void)snprintf(where.at.kind, sizeof where.at.kind, "keys");
+    kl_name_fold(name, where.at.object, sizeof where.at.object);
+    if (call->who != NULL && !vault->role_based) {
+        st = read_policy(&call->read->view, vault, call->who, &where.policy);
+    }
+    return st != KL_OK || holds(call, KL_PERMISSION_KEY_SIGN, &where) ? st : KL_FORBIDDEN;
+}
+
 bool kl_permissions_need_view(const struct kl_work *w)
 {
     const struct kl_route *route = w->call.route;
@@ -534,6 +550,7 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_view *view)
     enum kl_status st = KL_OK;
 
     w->call.may_list = may_list;
+    w->call.may_sign = may_sign;
     w->call.approver_may = kl_approver_may;
     w->resolved.authorized_by = NULL; /* Clear the result of any earlier planning of this call. */
     if (kl_permissions_need_view(w)) {

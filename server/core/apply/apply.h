@@ -276,6 +276,10 @@ enum kl_status kl_events_finish(struct kl_txn *txn);
  * replaces, or 0 if there is none. */
 void kl_policy_stamp(const struct kl_txn *txn, uint64_t old_created_ms, uint64_t *created_ms,
                      uint64_t *updated_ms);
+/* Returns true if the policy would turn a CA into an ordinary certificate, or the reverse. Either
+ * policy may be NULL. */
+bool kl_changes_authority(const Kluis__Store__CertificatePolicy *policy,
+                          const Kluis__Store__CertificatePolicy *stored);
 
 /* ---- Version records (records/version.c) ---- */
 
