@@ -246,6 +246,7 @@ static const struct service {
     {"AccessPolicies", "VaultAccessPolicy", ""},
     {"Purges", "PurgeRequest", ""},
     {"Audit", "Audit", ""},
+    {"Webhooks", "Webhook", ""},
     {"Subscriptions", "Subscription", NULL},
     {"Trust", "TrustedIssuer", NULL},
 };
