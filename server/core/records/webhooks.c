@@ -103,9 +103,12 @@ enum kl_status kl_core_feed_end(const struct kl_view *view, struct kl_bytes vaul
                                 struct kl_event_place *out)
 {
     uint64_t lost = 0;
+    uint64_t end = 0;
+    const enum kl_status st = read_bounds(view, vault_id, &lost, &end);
 
-    out->n = UINT32_MAX;
-    return read_bounds(view, vault_id, &lost, &out->index);
+    /* The position names the next entry, because right after a restore the last one is lost. */
+    *out = (struct kl_event_place){end + 1, 0};
+    return st;
 }
 
 /* Moves the start of the backlog past the events that have expired. */
