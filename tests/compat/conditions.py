@@ -40,6 +40,12 @@ def upgrade(cluster, n):
     until(f"node {n} to serve", lambda: attempt(cluster, "vault list", cluster.through(n)).returncode == 0)
 
 
+def raise_level(cluster):
+    """Ignores the result of the upgrade, which cannot confirm the new level at the nodes' hidden addresses."""
+    attempt(cluster, "cluster upgrade --timeout 2s")
+    return cluster.succeeds("secret set --vault-name app --name ready --value 1 --if-missing")
+
+
 def check_mixed(cluster, version):
     """Node 1 runs this release. Whichever node leads or forwards, no conditional write is performed."""
     for leader, error in ((2, "UNIMPLEMENTED"), (1, "level 15")):
@@ -101,8 +107,7 @@ def main():
         check_mixed(cluster, first)
         upgrade(cluster, 2)
         upgrade(cluster, 3)
-        until("level 15", lambda: cluster.succeeds("cluster upgrade") and
-              cluster.succeeds("secret set --vault-name app --name ready --value 1 --if-missing"))
+        until("level 15", lambda: raise_level(cluster))
         check_upgraded(cluster, first)
 
 
