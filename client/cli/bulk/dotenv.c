@@ -172,13 +172,16 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
         key += strspn(key, BLANKS);
         key = *key == '=' ? r->p : key;
     }
-    n = strspn(key, KL_CLI_ALPHANUMERIC "_.-");
+    n = strspn(key, KL_CLI_ALPHANUMERIC "_.-:");
+    if (n != 0 && (key[0] == ':' || key[n - 1] == ':')) { /* A colon must separate two names. */
+        n = strcspn(key, ":");
+    }
     r->p = key + n + strspn(key + n, BLANKS);
     if (n == 0 || n > KL_OBJECT_NAME_MAX || !kl_cli_skip(&r->p, "=")) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s: expected KEY=VALUE: %s", item.place,
                                not_a_pair(key, n));
     }
-    item.key = kl_cli_keep_text(cli, key, n);
+    item.key = kl_cli_sections_joined(cli, kl_cli_keep_text(cli, key, n));
     r->p += strspn(r->p, BLANKS);
     r->doubt = NULL;
     kl_buf_clear(&r->value);

@@ -42,7 +42,9 @@ struct kl_cli_items {
     size_t n, cap;
 };
 
-enum kl_cli_form { KL_FORM_ENV, KL_FORM_JSON, KL_FORM_FOLDER };
+/* KL_FORM_RECORDS is a list of secrets with their metadata. The files of other tools are imported
+ * as KL_FORM_JSON, because their keys follow the same rules. */
+enum kl_cli_form { KL_FORM_ENV, KL_FORM_JSON, KL_FORM_FOLDER, KL_FORM_RECORDS };
 
 /* ---- items.c ---- */
 /* Appends a copy of `item`. Returns KL_CLI_BAD_INPUT if the list already has KL_CLI_ITEMS_MAX
@@ -68,6 +70,8 @@ const char *kl_cli_prefix(const struct kl_cli *cli);
 int kl_cli_prefix_check(struct kl_cli *cli);
 /* Returns the secret name for a key: --prefix followed by the key, with _ and . replaced by -. */
 const char *kl_cli_name_for(struct kl_cli *cli, const char *key);
+/* Returns a copy of a key in which .NET's separator of sections, a colon, is replaced by --. */
+const char *kl_cli_sections_joined(struct kl_cli *cli, const char *key);
 /* Returns a lower-case copy of a name, for case-insensitive comparison. */
 const char *kl_cli_folded(struct kl_cli *cli, const char *name);
 /* Returns true if `text` has 1 to KL_OBJECT_NAME_MAX letters, digits, underscores, dots or
@@ -99,11 +103,11 @@ int kl_cli_dotenv_read(struct kl_cli *cli, const char *path, const char *text,
 void kl_cli_dotenv_add(struct kl_buf *to, const char *key, struct kl_bytes value);
 /* Returns a warning if some .env parsers would read this value differently, or else NULL. */
 const char *kl_cli_dotenv_doubt(struct kl_bytes value);
-/* Parses the raw bytes of a .env or JSON file. The format is chosen by --format, or else by the
- * file's first characters or its extension. */
+/* Parses the raw bytes of a file to import. The format is chosen by --format, or else by the file's
+ * content or its extension. */
 int kl_cli_form_read(struct kl_cli *cli, const char *path, struct kl_bytes file,
                      struct kl_cli_items *items, enum kl_cli_form *form);
-/* Returns the file format given by --format, or else by the extension of `path`. */
+/* Returns the export format given by --format, or else by the extension of `path`. */
 enum kl_cli_form kl_cli_form_of(const struct kl_cli *cli, const char *path);
 int kl_cli_form_write(struct kl_cli *cli, const struct kl_cli_items *items, enum kl_cli_form form,
                       struct kl_buf *out);

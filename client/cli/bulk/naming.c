@@ -47,6 +47,19 @@ const char *kl_cli_name_for(struct kl_cli *cli, const char *key)
     return name;
 }
 
+const char *kl_cli_sections_joined(struct kl_cli *cli, const char *key)
+{
+    char *joined = kl_cli_keep(cli, 2 * strlen(key) + 1);
+
+    for (char *to = joined; *key != '\0'; key++) {
+        if (*key == ':') {
+            *to++ = '-';
+        }
+        *to++ = (char)(*key == ':' ? '-' : *key);
+    }
+    return joined;
+}
+
 /* Returns the earlier item that already uses `word`. If there is none, records item `nth` as its
  * user and returns NULL. */
 static const struct kl_cli_item *claim(json_t *seen, const char *word,
@@ -99,7 +112,7 @@ static bool fits(const char *key, enum kl_cli_form form)
 {
     return form == KL_FORM_ENV
                ? kl_cli_is_variable(key)
-               : kl_cli_is_key(key) && (form == KL_FORM_JSON || strchr(".-", key[0]) == NULL);
+               : kl_cli_is_key(key) && (form != KL_FORM_FOLDER || strchr(".-", key[0]) == NULL);
 }
 
 /* The tag is used only if it maps back to the secret's own name. A principal that can write one
@@ -109,7 +122,7 @@ const char *kl_cli_key_of(struct kl_cli *cli, const char *name, const char *tag,
 {
     char *key;
 
-    if (tag != NULL && fits(tag, form) &&
+    if (tag != NULL && form != KL_FORM_RECORDS && fits(tag, form) &&
         strcmp(kl_cli_folded(cli, kl_cli_name_for(cli, tag)), kl_cli_folded(cli, name)) == 0) {
         return tag;
     }
@@ -139,9 +152,10 @@ static int check_key(struct kl_cli *cli, const struct kl_cli_item *item, enum kl
             cli, KL_CLI_BAD_INPUT,
             "%s: \"%s\" cannot be the name of a %s; choose another with --secrets KEY=NAME",
             item->name, item->key,
-            form == KL_FORM_ENV    ? "variable"
-            : form == KL_FORM_JSON ? "member"
-                                   : "file");
+            form == KL_FORM_ENV       ? "variable"
+            : form == KL_FORM_JSON    ? "member"
+            : form == KL_FORM_RECORDS ? "secret"
+                                      : "file");
     }
     if (form != KL_FORM_ENV) {
         return KL_CLI_OK;

@@ -1,8 +1,11 @@
 /*
- * Reads and writes a file that holds many secrets: a .env file (see dotenv.c), or a JSON object
- * with one member for each secret.
+ * Reads and writes a file that holds many secrets: a .env file (see dotenv.c), a JSON object with
+ * one member for each secret, or one of the formats of formats.h.
+ *
+ * Without --format, a valid .env file and a JSON object of plain values always have that meaning.
+ * The other formats are recognised only in files that are neither.
  */
-#include "client/cli/bulk/items.h"
+#include "client/cli/bulk/formats.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -58,80 +61,275 @@ static int take_member(struct kl_cli *cli, struct kl_cli_item *item, const json_
     return KL_CLI_OK;
 }
 
-static int read_json(struct kl_cli *cli, const char *path, const char *text,
-                     struct kl_cli_items *items)
+int kl_cli_member_add(struct kl_cli *cli, const char *place, const char *key, const json_t *value,
+                      struct kl_cli_items *items)
 {
-    json_error_t error;
-    json_t *all = json_loads(text, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, &error);
+    struct kl_cli_item item = {.key = kl_cli_sections_joined(cli, key), .place = place};
+    const int code = take_member(cli, &item, value);
+
+    return code == KL_CLI_OK ? kl_cli_items_add(cli, items, &item) : code;
+}
+
+static int read_members(struct kl_cli *cli, const char *path, json_t *all,
+                        struct kl_cli_items *items)
+{
     int code = KL_CLI_OK;
 
-    if (all == NULL) {
-        code = kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s:%d:%d: %s", path, error.line,
-                               error.column, json_fault(&error));
-    } else if (!json_is_object(all)) {
-        code = kl_cli_complain(
-            cli, KL_CLI_BAD_INPUT,
-            "%s: the file must hold one object, such as {\"NAME\": \"value\"}, not a list", path);
-    } else if (json_object_get(json_object_get(all, "sops"), "mac") != NULL) {
-        code = kl_cli_complain(
-            cli, KL_CLI_BAD_INPUT,
-            "%s is encrypted by sops; decrypt it with sops and import the result", path);
-    }
-    kl_wipe(&error, sizeof error);
     for (void *at = json_object_iter(all); at != NULL && code == KL_CLI_OK;
          at = json_object_iter_next(all, at)) {
-        struct kl_cli_item item = {
-            .key = kl_cli_format(cli, "%s", json_object_iter_key(at)),
-            .place = kl_cli_format(cli, "%s, member %zu", path, items->n + 1),
-        };
+        code = kl_cli_member_add(cli, kl_cli_format(cli, "%s, member %zu", path, items->n + 1),
+                                 json_object_iter_key(at), json_object_iter_value(at), items);
+    }
+    if (code == KL_CLI_OK && !cli->args.given[KL_OPT_FORM] &&
+        json_object_get(all, "name") != NULL && json_object_get(all, "value") != NULL) {
+        code = kl_cli_complain(cli, KL_CLI_OK,
+                               "%s: \"name\" and \"value\" become two secrets; if the file "
+                               "describes one secret, give --format azure",
+                               path);
+    }
+    return code;
+}
 
-        code = take_member(cli, &item, json_object_iter_value(at));
-        code = code == KL_CLI_OK ? kl_cli_items_add(cli, items, &item) : code;
+/* ---------------------------------------------------------------- choosing the format */
+
+enum format { GUESS, ENV, MEMBERS, RECORDS, VAULT, KUBERNETES, DOTNET };
+
+static enum format format_given(const struct kl_cli *cli)
+{
+    static const struct {
+        const char *word;
+        enum format format;
+    } words[] = {{"env", ENV},       {"json", MEMBERS}, {"kluis", RECORDS},
+                 {"azure", RECORDS}, {"vault", VAULT},  {"kubernetes", KUBERNETES},
+                 {"dotnet", DOTNET}};
+
+    for (size_t i = 0; cli->args.given[KL_OPT_FORM] && i < sizeof words / sizeof words[0]; i++) {
+        if (strcasecmp(cli->args.text[KL_OPT_FORM], words[i].word) == 0) {
+            return words[i].format;
+        }
+    }
+    return GUESS;
+}
+
+static bool has_extension(const char *path, const char *extension)
+{
+    const char *dot = strrchr(path, '.');
+
+    return dot != NULL && strcasecmp(dot + 1, extension) == 0;
+}
+
+/* Returns true if the text begins like JSON, or with a comment of .NET's settings. */
+static bool is_json(const char *text)
+{
+    text += strspn(text, " \t\n");
+    if (strncmp(text, "//", 2) == 0 || strncmp(text, "/*", 2) == 0) {
+        return strchr(text, '{') != NULL;
+    }
+    return text[strspn(text, " \t\n[")] == '{';
+}
+
+/* Returns true if the first line after the comments is YAML that no .env file can contain, and the
+ * file's name or a "kind" confirms the format. */
+static bool is_yaml(const char *path, const char *text)
+{
+    const char *p = text + strspn(text, " \t\n");
+    size_t n;
+
+    while (*p == '#') {
+        p += strcspn(p, "\n");
+        p += strspn(p, " \t\n");
+    }
+    n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");
+    if (!(n != 0 && p[n] == ':' && strchr(" \n", p[n + 1]) != NULL) &&
+        strncmp(p, "---\n", 4) != 0 && strncmp(p, "--- #", 5) != 0 && strncmp(p, "%YAML", 5) != 0) {
+        return false;
+    }
+    return strstr(text, "kind:") != NULL || has_extension(path, "yaml") ||
+           has_extension(path, "yml");
+}
+
+/* Returns the format of a JSON document, or GUESS if it could have several. */
+static enum format format_of(json_t *all)
+{
+    const bool record = kl_cli_is_records(all);
+    const bool vault = kl_cli_is_vault_kv(all);
+    const bool kubernetes = kl_cli_is_kubernetes(all);
+    bool nested = false, sections = false;
+
+    if (json_is_array(all)) {
+        return kl_cli_is_kubernetes(json_array_get(all, 0)) ? KUBERNETES
+               : record                                     ? RECORDS
+                                                            : MEMBERS;
+    }
+    for (void *at = json_object_iter(all); at != NULL; at = json_object_iter_next(all, at)) {
+        const json_t *value = json_object_iter_value(at);
+
+        nested = nested || json_is_object(value) || json_is_array(value);
+        sections = sections || strchr(json_object_iter_key(at), ':') != NULL;
+    }
+    if (!nested) {
+        return sections ? DOTNET : MEMBERS;
+    }
+    if (record + vault + kubernetes != 0) {
+        return record + vault + kubernetes > 1 ? GUESS
+               : record                        ? RECORDS
+               : vault                         ? VAULT
+                                               : KUBERNETES;
+    }
+    /* These members suggest a part of another tool's output, such as a result of jq. */
+    return json_is_object(json_object_get(all, "data")) ||
+                   json_is_object(json_object_get(all, "stringData")) ||
+                   json_object_get(all, "value") != NULL
+               ? GUESS
+               : DOTNET;
+}
+
+/* ---------------------------------------------------------------- reading */
+
+enum { JSON_FLAGS = JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL };
+
+/* Returns a list of the secrets that a loop has printed one after the other, or NULL if the text is
+ * anything else. */
+static json_t *load_series(const char *text)
+{
+    json_t *all = kl_cli_must(json_array());
+    json_error_t error;
+
+    while (*text != '\0' && json_array_size(all) <= KL_CLI_ITEMS_MAX) {
+        json_t *one = json_loads(text, JSON_FLAGS | JSON_DISABLE_EOF_CHECK, &error);
+
+        if (one == NULL) {
+            json_array_clear(all);
+            break;
+        }
+        kl_cli_append(all, one);
+        text += error.position;
+        text += strspn(text, " \t\n");
+    }
+    kl_wipe(&error, sizeof error);
+    if (!kl_cli_is_records(all)) {
+        json_decref(all);
+        return NULL;
+    }
+    return all;
+}
+
+/* Parses JSON, and replaces a *format of GUESS if the document shows its format. Returns NULL and
+ * sets *error if the text is not valid. */
+static json_t *load_json(struct kl_cli *cli, const char *text, enum format *format,
+                         json_error_t *error)
+{
+    const bool guess = *format == GUESS;
+    json_t *all =
+        json_loads(*format == DOTNET ? kl_cli_dotnet_plain(cli, text) : text, JSON_FLAGS, error);
+    json_error_t second;
+
+    if (all == NULL && (guess || *format == RECORDS) &&
+        json_error_code(error) == json_error_end_of_input_expected) {
+        all = load_series(text);
+    }
+    *format = guess && all != NULL ? format_of(all) : *format;
+    if (!guess || (all != NULL && *format != DOTNET)) {
+        return all;
     }
     json_decref(all);
-    return code;
+    all = json_loads(kl_cli_dotnet_plain(cli, text), JSON_FLAGS, &second);
+    if (all == NULL && second.line > error->line) {
+        *error = second; /* The first error was only a comment. */
+    } else if (all != NULL && (*format = format_of(all)) != DOTNET) {
+        json_decref(all);
+        all = NULL;
+    }
+    kl_wipe(&second, sizeof second);
+    return all;
+}
+
+static int read_document(struct kl_cli *cli, const char *path, json_t *all, enum format format,
+                         struct kl_cli_items *items)
+{
+    if (json_object_get(json_object_get(all, "sops"), "mac") != NULL) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, KL_CLI_SOPS_MESSAGE, path);
+    }
+    if (format == GUESS) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s could have several formats; give --format azure, kluis, vault, "
+                               "kubernetes or dotnet",
+                               path);
+    }
+    if (format == RECORDS) {
+        return kl_cli_records_read(cli, path, all, items);
+    }
+    if (format == KUBERNETES) {
+        return kl_cli_kubernetes_read(cli, path, all, items);
+    }
+    if (!json_is_object(all)) {
+        return kl_cli_complain(
+            cli, KL_CLI_BAD_INPUT,
+            "%s: the file must hold one object, such as {\"NAME\": \"value\"}, not a list", path);
+    }
+    return (format == VAULT    ? kl_cli_vault_kv_read
+            : format == DOTNET ? kl_cli_dotnet_read
+                               : read_members)(cli, path, all, items);
 }
 
 enum kl_cli_form kl_cli_form_of(const struct kl_cli *cli, const char *path)
 {
-    const char *dot = strrchr(path, '.');
-    const char *word = cli->args.given[KL_OPT_FORM] ? cli->args.text[KL_OPT_FORM]
-                       : dot != NULL                ? dot + 1
-                                                    : "";
+    const enum format format = format_given(cli);
 
-    return strcasecmp(word, "json") == 0 ? KL_FORM_JSON : KL_FORM_ENV;
+    if (format == GUESS) {
+        return has_extension(path, "json") ? KL_FORM_JSON : KL_FORM_ENV;
+    }
+    return format == ENV ? KL_FORM_ENV : format == RECORDS ? KL_FORM_RECORDS : KL_FORM_JSON;
 }
 
 int kl_cli_form_read(struct kl_cli *cli, const char *path, struct kl_bytes file,
                      struct kl_cli_items *items, enum kl_cli_form *form)
 {
+    enum format format = format_given(cli);
     const char *text = "";
-    const int code = kl_cli_saved_text(cli, path, file, &text);
+    json_t *all = NULL;
+    json_error_t error = {0};
+    int code = kl_cli_saved_text(cli, path, file, &text);
 
     if (code != KL_CLI_OK) {
         return code;
     }
-    *form = !cli->args.given[KL_OPT_FORM] && text[strspn(text, " \t\n[")] == '{'
-                ? KL_FORM_JSON
-                : kl_cli_form_of(cli, path);
-    return *form == KL_FORM_JSON ? read_json(cli, path, text, items)
-                                 : kl_cli_dotenv_read(cli, path, text, items);
+    if (format == KUBERNETES ? !is_json(text) : format == GUESS && is_yaml(path, text)) {
+        format = KUBERNETES;
+        code = kl_cli_yaml_load(cli, path, text, &all);
+    } else if (format == ENV ||
+               (format == GUESS && !is_json(text) && !has_extension(path, "json"))) {
+        *form = KL_FORM_ENV;
+        return kl_cli_dotenv_read(cli, path, text, items);
+    } else if ((all = load_json(cli, text, &format, &error)) == NULL) {
+        code = kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s:%d:%d: %s", path, error.line,
+                               error.column, json_fault(&error));
+    }
+    kl_wipe(&error, sizeof error);
+    *form = format == RECORDS ? KL_FORM_RECORDS : KL_FORM_JSON;
+    code = code == KL_CLI_OK ? read_document(cli, path, all, format, items) : code;
+    json_decref(all);
+    return code;
 }
+
+/* ---------------------------------------------------------------- writing */
 
 int kl_cli_form_write(struct kl_cli *cli, const struct kl_cli_items *items, enum kl_cli_form form,
                       struct kl_buf *out)
 {
-    json_t *all = kl_cli_must(json_object());
+    const bool records = form == KL_FORM_RECORDS;
+    json_t *all = records ? kl_cli_records_json(cli, items) : kl_cli_must(json_object());
     int code = KL_CLI_OK;
 
-    for (size_t i = 0; i < items->n; i++) {
+    for (size_t i = 0; !records && i < items->n; i++) {
         const struct kl_cli_item *item = &items->at[i];
         const struct kl_bytes v = item->value;
 
         if (!kl_cli_utf8(v.ptr, v.len)) {
-            code = kl_cli_complain(
-                cli, KL_CLI_BAD_INPUT,
-                "%s: the value is not UTF-8; use --directory to export binary values", item->name);
+            code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                                   "%s: the value is not UTF-8; use --directory or --format kluis "
+                                   "to export binary values",
+                                   item->name);
         } else if (form == KL_FORM_JSON) {
             kl_cli_put(all, item->key, json_stringn((const char *)v.ptr, v.len));
         } else {
@@ -143,7 +341,7 @@ int kl_cli_form_write(struct kl_cli *cli, const struct kl_cli_items *items, enum
             }
         }
     }
-    if (form == KL_FORM_JSON) {
+    if (form != KL_FORM_ENV) {
         kl_cli_add_json(out, all, JSON_INDENT(2));
         kl_cli_add(out, "\n", 1);
     }

@@ -10,6 +10,8 @@
 #include "client/cli/util/util.h"
 #include "common/names.h"
 
+#include <strings.h>
+
 static int check_place(struct kl_cli *cli)
 {
     const bool *given = cli->args.given;
@@ -23,6 +25,24 @@ static int check_place(struct kl_cli *cli)
                ? kl_cli_complain(cli, KL_CLI_USAGE,
                                  "--format applies only to --file, not to --directory")
                : KL_CLI_OK;
+}
+
+/* Returns true if the stored secret has the item's value, content type, tags and dates. */
+static bool is_identical(const struct kl_cli_item *item)
+{
+    const struct kluis_secret_options *o = &item->options;
+    const struct kluis_secret *s = item->found;
+    bool same = s != NULL && kl_bytes_eq(item->value, kl_bytes_of(s->value, s->value_len)) &&
+                strcmp(o->content_type == NULL ? "" : o->content_type, s->content_type) == 0 &&
+                o->tags_n == s->tags_n && o->disabled != s->enabled &&
+                o->not_before_s == s->not_before_s && o->expires_s == s->expires_s;
+
+    for (size_t i = 0; same && i < o->tags_n; i++) {
+        const char *value = kl_cli_tag_of(s, o->tags[i].key);
+
+        same = value != NULL && strcmp(value, o->tags[i].value) == 0;
+    }
+    return same;
 }
 
 /* ---------------------------------------------------------------- import */
@@ -116,6 +136,24 @@ static int plan_import(struct kl_cli *cli, struct kl_cli_item *item, enum kl_cli
                      item->place, item->name, KL_TAGS_MAX);
 }
 
+/* Decides whether an item that has its own metadata must be written. If the name had to change,
+ * adds the tag that keeps its spelling, provided that there is room. */
+static void plan_record(struct kl_cli *cli, struct kl_cli_item *item)
+{
+    struct kluis_secret_options *o = &item->options;
+    const struct kluis_secret tagged = {.tags = o->tags, .tags_n = o->tags_n};
+
+    if (strpbrk(item->key, "_.") != NULL && o->tags_n < KL_TAGS_MAX &&
+        kl_cli_tag_of(&tagged, KL_CLI_KEY_TAG) == NULL) {
+        struct kluis_tag *tags = kl_cli_keep(cli, (o->tags_n + 1) * sizeof *tags);
+
+        memcpy(tags, o->tags, o->tags_n * sizeof *tags);
+        tags[o->tags_n++] = (struct kluis_tag){KL_CLI_KEY_TAG, item->key};
+        o->tags = tags;
+    }
+    item->unchanged = is_identical(item);
+}
+
 int kl_cli_secret_import(struct kl_cli *cli)
 {
     struct kl_cli_items items = {0};
@@ -127,7 +165,11 @@ int kl_cli_secret_import(struct kl_cli *cli)
     code = code == KL_CLI_OK ? kl_cli_items_look(cli, &items) : code;
     for (size_t i = 0; i < items.n && code == KL_CLI_OK; i++) {
         warn_if_encrypted(cli, &items.at[i]);
-        code = plan_import(cli, &items.at[i], form);
+        if (form == KL_FORM_RECORDS) {
+            plan_record(cli, &items.at[i]);
+        } else {
+            code = plan_import(cli, &items.at[i], form);
+        }
     }
     code = code == KL_CLI_OK ? kl_cli_items_write(cli, &items) : code;
     kl_cli_items_done(&items);
@@ -171,6 +213,20 @@ static int write_out(struct kl_cli *cli, struct kl_cli_items *items, enum kl_cli
     return code;
 }
 
+static int check_export_format(struct kl_cli *cli)
+{
+    const char *word = cli->args.text[KL_OPT_FORM];
+
+    return word == NULL || strcasecmp(word, "env") == 0 || strcasecmp(word, "json") == 0 ||
+                   strcasecmp(word, "kluis") == 0
+               ? KL_CLI_OK
+               : kl_cli_complain(
+                     cli, KL_CLI_USAGE,
+                     "--format must be env, json or kluis for this command; %s can only "
+                     "be imported",
+                     word);
+}
+
 int kl_cli_secret_export(struct kl_cli *cli)
 {
     const char *file = cli->args.text[KL_OPT_FILE];
@@ -178,6 +234,7 @@ int kl_cli_secret_export(struct kl_cli *cli)
     struct kl_cli_items items = {0};
     int code = check_place(cli);
 
+    code = code == KL_CLI_OK ? check_export_format(cli) : code;
     if (code == KL_CLI_OK) {
         code = file == NULL ? kl_cli_folder_may_write(cli, cli->args.text[KL_OPT_DIRECTORY])
                             : kl_cli_may_write(cli, file, cli->args.given[KL_OPT_FORCE]);
@@ -191,21 +248,6 @@ int kl_cli_secret_export(struct kl_cli *cli)
 }
 
 /* ---------------------------------------------------------------- copy */
-
-static bool is_copy(const struct kluis_secret *a, const struct kluis_secret *b)
-{
-    bool same =
-        kl_bytes_eq(kl_bytes_of(a->value, a->value_len), kl_bytes_of(b->value, b->value_len)) &&
-        strcmp(a->content_type, b->content_type) == 0 && a->tags_n == b->tags_n &&
-        a->not_before_s == b->not_before_s && a->expires_s == b->expires_s;
-
-    for (size_t i = 0; same && i < a->tags_n; i++) {
-        const char *value = kl_cli_tag_of(b, a->tags[i].key);
-
-        same = value != NULL && strcmp(value, a->tags[i].value) == 0;
-    }
-    return same;
-}
 
 static int select_originals(struct kl_cli *cli, struct kl_cli_items *items)
 {
@@ -263,7 +305,7 @@ int kl_cli_secret_copy(struct kl_cli *cli)
     }
     code = code == KL_CLI_OK ? kl_cli_items_look(cli, &to) : code;
     for (size_t i = 0; i < from.n && code == KL_CLI_OK; i++) {
-        to.at[i].unchanged = to.at[i].found != NULL && is_copy(from.at[i].found, to.at[i].found);
+        to.at[i].unchanged = is_identical(&to.at[i]);
     }
     code = code == KL_CLI_OK ? kl_cli_items_write(cli, &to) : code;
     kl_cli_items_done(&to);

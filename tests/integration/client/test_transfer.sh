@@ -148,3 +148,14 @@ refused 7 '32 hex digits' put cas 3 --if-version ''
 refused 2 'either' put cas 3 --if-version "$first" --if-missing
 kluis secret generate -n cas --if-missing -o none
 is 2 value cas
+
+# The format kluis carries binary and empty values with their metadata, and a second import changes nothing.
+printf '%s\n' 'kind: Secret' 'data: {bin_key: /wA=, none: ""}' | kluis secret import -f - --prefix meta- -o none
+put meta-db x --content-type text/plain --tags a=1 --not-before 2030-01-01 --expires 2040-01-01
+kluis secret export --prefix meta- --format kluis -f meta.json
+is 'created, created, created' results import -f meta.json --prefix copy-
+is 'unchanged, unchanged, unchanged' results import -f meta.json --prefix meta-
+kept='map(del(.id, .version, .attributes.created, .attributes.updated))'
+is "$(jq "$kept" meta.json)" jq "$kept" <(kluis secret export --prefix copy- --format kluis -f -)
+is updated results import -f - --prefix copy- < <(jq '.[] | select(.name == "db") | .tags = {}' meta.json)
+refused 2 'can only be imported' kluis secret export --format vault -f -
