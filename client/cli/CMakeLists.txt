@@ -1,5 +1,6 @@
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 pkg_check_modules(SMARTCOLS REQUIRED IMPORTED_TARGET smartcols)
+pkg_check_modules(YAML REQUIRED IMPORTED_TARGET yaml-0.1)
 
 # The libraries are listed from the bottom up; each uses only those above it in this file.
 kluis_library(kl_cli_base util/base.c util/suggest.c)
@@ -22,6 +23,7 @@ kluis_library(kl_cli
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c backup/run.c
   bulk/dotenv.c bulk/exec.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c
+  bulk/foreign.c bulk/records.c bulk/yaml.c
   cluster/audit.c cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c cluster/requests.c
   cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
   identity/identity.c identity/request.c
@@ -31,6 +33,7 @@ kluis_library(kl_cli
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support kl_json kl_proto)
+target_link_libraries(kl_cli PRIVATE PkgConfig::YAML)
 
 kluis_program(kluis main.c)
 target_link_libraries(kluis PRIVATE kl_cli)

@@ -486,9 +486,10 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                           0, "Seal file of the cluster that wrote the recovery file."},
     [KL_OPT_RECOVERY_ONLY] = {KL_OPT_RECOVERY_ONLY, "--recovery-only", NULL, 0, KL_KIND_FLAG, NULL,
                               NULL, 0, 0, "Update the recovery file and make no backups."},
-    [KL_OPT_FORM] = {KL_OPT_FORM, "--format", NULL, 0, KL_KIND_CHOICE, "FORMAT", "env json", 0, 0,
-                     "File format: env or json; default: env, unless the file's name or first "
-                     "character indicates JSON."},
+    [KL_OPT_FORM] = {KL_OPT_FORM, "--format", NULL, 0, KL_KIND_CHOICE, "FORMAT",
+                     "env json kluis azure vault kubernetes dotnet", 0, 0,
+                     "File format: env, json, kluis, azure, vault, kubernetes or dotnet; default: "
+                     "recognised from the file's content and name."},
     [KL_OPT_DRY_RUN] = {KL_OPT_DRY_RUN, "--dry-run", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
                         "Print what would be done, and write nothing."},
     [KL_OPT_SECRETS] = {KL_OPT_SECRETS, "--secrets", NULL, 0, KL_KIND_WORDS, "[KEY=]NAME...", NULL,

@@ -131,7 +131,7 @@ TEST(items, files_that_are_refused)
         {"{\"A\": \"hunter\", \"sops\": {\"mac\": \"x\"}}", "f is encrypted by sops"},
         {"{\"A\": 1, \"A\": 2}", "twice"},
         {"{\"A\": 1.10}", "fraction"},
-        {"{\"A\": {\"hunter\": 1}}", "member 1: A must be a string"},
+        {"{\"A\": null}", "member 1: A must be a string"},
         {"{\"\": \"hunter\"}", "a name must have"},
         {"[{\"A\": 1}]", "one object"},
     };
