@@ -1,0 +1,387 @@
+/*
+ * Brings one object of the target up to date with its source. The final comparison takes the same
+ * steps, but also compares the values, and reports the first change that it would have to make.
+ */
+#include "client/cli/migrate/migrate.h"
+
+#include <string.h>
+
+struct copy {
+    struct kl_migrate_worker *w;
+    struct kl_migrate_versions source, target;
+    bool force, dry_run;
+    const char *head_key; /* The target's current version, or NULL. */
+    const char *head_id;  /* The id of its original, or NULL. */
+    uint64_t serial;      /* The highest serial in the target. */
+    bool changed;
+};
+
+static bool is_certificate(const struct copy *c)
+{
+    return c->w->object->kind == KL_MIGRATE_CERTIFICATE;
+}
+
+static bool differs(const struct copy *c, const struct kl_migrate_version *v, const char *how)
+{
+    c->w->object->result = KL_MIGRATE_DIFFERS;
+    return kl_migrate_fail(c->w, KL_CLI_CONFLICT,
+                           "%s%s %s; if the source changed meanwhile, run the command again",
+                           v == NULL ? "the policy" : "version ", v == NULL ? "" : v->key, how);
+}
+
+/* Reads the value of a source version, unless that has been tried. */
+static bool load(const struct copy *c, struct kl_migrate_version *v)
+{
+    return v->unreadable != NULL || v->value.ptr != NULL || c->w->run->source.read(c->w, v);
+}
+
+/* Sets *same to whether both values can be read and are equal. */
+static bool same_value(const struct copy *c, struct kl_migrate_version *from,
+                       struct kl_migrate_version *to, bool *same)
+{
+    *same = false;
+    if (is_certificate(c)) {
+        *same = memcmp(from->thumbprint, to->thumbprint, sizeof to->thumbprint) == 0;
+        return true;
+    }
+    if (!to->enabled) {
+        return true;
+    }
+    if (!load(c, from) || (to->value.ptr == NULL && !kl_migrate_target_read(c->w, to))) {
+        return false;
+    }
+    *same = from->unreadable == NULL && from->value.len == to->value.len &&
+            memcmp(from->value.ptr, to->value.ptr, to->value.len) == 0;
+    return true;
+}
+
+/* ---------------------------------------------------------------- matching versions */
+
+static void pair(struct kl_migrate_version *from, struct kl_migrate_version *to)
+{
+    from->copy = to;
+    to->original = from;
+    to->id = from->id;
+}
+
+/* Finds the original of a version whose own tags left no room for KL_MIGRATE_TAG. It compares
+ * values, and tags if a value cannot be read. Only the value can vouch for an enabled current
+ * version, which may be another writer's. */
+static bool match_untagged(struct copy *c, struct kl_migrate_version *to)
+{
+    const bool is_head = to == &c->target.at[c->target.n - 1];
+    struct kl_migrate_version *by_tags = NULL, *again = NULL;
+
+    for (size_t i = 0; i < c->source.n; i++) {
+        struct kl_migrate_version *from = &c->source.at[i];
+        bool same = false;
+
+        if (!same_value(c, from, to, &same)) {
+            return false;
+        }
+        if (same && from->copy == NULL) {
+            pair(from, to);
+            return true;
+        }
+        again = same ? from : again;
+        if (!is_certificate(c) && from->copy == NULL && kl_migrate_same_tags(from, to) &&
+            (!to->enabled || (from->unreadable != NULL && !is_head)) &&
+            (by_tags == NULL || (by_tags->enabled && !from->enabled))) {
+            by_tags = from;
+        }
+    }
+    if (again != NULL || by_tags != NULL) {
+        pair(again != NULL ? again : by_tags, to);
+        /* Without a checksum, a disabled copy of an enabled version may be a user's decision. */
+        to->edited = !to->enabled && to->original->enabled;
+    }
+    return true;
+}
+
+static bool match(struct copy *c)
+{
+    json_t *ids = kl_cli_must(json_object());
+    json_t *tags = kl_cli_must(json_object());
+    bool ok = true;
+
+    for (size_t i = 0; i < c->source.n; i++) {
+        kl_cli_put(ids, c->source.at[i].id, json_integer((json_int_t)i));
+    }
+    for (size_t i = 0; i < c->target.n; i++) {
+        struct kl_migrate_version *to = &c->target.at[i];
+        const char *tag;
+
+        if (to->id == NULL) {
+            continue;
+        }
+        tag = kl_cli_format(&c->w->cli, "%s %llu", to->id, (unsigned long long)to->serial);
+        c->serial = to->serial > c->serial ? to->serial : c->serial;
+        if (json_object_get(tags, tag) != NULL) {
+            to->id = NULL; /* Another writer inherited the tag from the previous version. */
+        } else if (!c->w->run->unversioned && json_object_get(ids, to->id) != NULL) {
+            pair(&c->source.at[json_integer_value(json_object_get(ids, to->id))], to);
+        }
+        kl_cli_put(tags, tag, json_true());
+    }
+    json_decref(ids);
+    json_decref(tags);
+    for (size_t i = 0; ok && i < c->target.n; i++) {
+        struct kl_migrate_version *to = &c->target.at[i];
+
+        ok = to->tagged || to->tags_n < KL_TAGS_MAX || match_untagged(c, to);
+    }
+    return ok;
+}
+
+/* Decides whether the target's current version has the value of a source without versions. */
+static bool match_unversioned(struct copy *c)
+{
+    struct kl_migrate_version *head = &c->target.at[c->target.n - 1];
+    bool same = false;
+
+    if (head->id != NULL && !same_value(c, &c->source.at[0], head, &same)) {
+        return false;
+    }
+    if (same) {
+        pair(&c->source.at[0], head);
+    }
+    c->head_id = same ? head->id : NULL;
+    return true;
+}
+
+/* Refuses to write over the work of another writer. */
+static bool check_conflicts(const struct copy *c)
+{
+    const struct kl_migrate_version *head = &c->target.at[c->target.n - 1];
+    const char *why = head->id != NULL ? NULL
+                      : c->serial != 0 ? "the target has a newer version from another writer"
+                                       : "the target has an object of this name from elsewhere";
+
+    for (size_t i = 0; why == NULL && i < c->target.n; i++) {
+        const struct kl_migrate_version *to = &c->target.at[i];
+
+        if (to->edited &&
+            (to->original == NULL ? to == head : !kl_migrate_same_attributes(to->original, to))) {
+            why = kl_cli_format(&c->w->cli, "version %s was changed in the target", to->key);
+        }
+    }
+    if (why == NULL) {
+        return true;
+    }
+    c->w->object->result = KL_MIGRATE_CONFLICT;
+    return kl_migrate_fail(c->w, KL_CLI_CONFLICT, "%s; use --force to make it follow the source",
+                           why);
+}
+
+/* ---------------------------------------------------------------- writing */
+
+static bool add(struct copy *c, const struct kl_migrate_version *v)
+{
+    if (c->w->run->comparing) {
+        return differs(c, v, v->copy == NULL ? "is not in the target" : "is not current there");
+    }
+    if (c->dry_run) {
+        c->head_key = "";
+    } else if (!kl_migrate_target_write(c->w, v, ++c->serial, &c->head_key)) {
+        return false;
+    }
+    c->head_id = v->id;
+    c->w->object->written++;
+    c->changed = true;
+    return true;
+}
+
+static void leave_out(const struct copy *c, const struct kl_migrate_version *v, const char *why)
+{
+    c->w->object->left_out++;
+    kl_migrate_note(c->w->object, kl_cli_format(&c->w->cli, "version %s %s", v->key, why));
+}
+
+static const char *too_large(const struct copy *c, const struct kl_migrate_version *v)
+{
+    return is_certificate(c) || v->value.len <= KL_SECRET_VALUE_MAX
+               ? NULL
+               : kl_cli_format(&c->w->cli, "has %zu bytes, and the limit is %d", v->value.len,
+                               KL_SECRET_VALUE_MAX);
+}
+
+/* Adds the missing versions before the current one. */
+static bool add_older(struct copy *c)
+{
+    uint64_t copied_up_to = 0;
+
+    for (size_t i = 0; i < c->source.n; i++) {
+        copied_up_to = c->source.at[i].copy != NULL ? c->source.at[i].order : copied_up_to;
+    }
+    for (size_t i = 0; i + 1 < c->source.n; i++) {
+        struct kl_migrate_version *v = &c->source.at[i];
+        const char *why;
+
+        if (v->copy != NULL) {
+            continue;
+        }
+        if (!load(c, v)) {
+            return false;
+        }
+        why = v->unreadable != NULL ? v->unreadable : too_large(c, v);
+        if (why == NULL && v->order < copied_up_to && !c->force) {
+            /* Adding it makes an old value current for a moment, which applications could read. */
+            why = "is older than the copied versions, so only --force adds it";
+        }
+        if (why != NULL) {
+            leave_out(c, v, why);
+        } else if (!add(c, v)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool head_is(const struct copy *c, const char *id)
+{
+    return c->head_id != NULL && strcmp(c->head_id, id) == 0;
+}
+
+static bool add_versions(struct copy *c)
+{
+    struct kl_migrate_version *current = &c->source.at[c->source.n - 1];
+    const struct kl_migrate_version placeholder = {
+        .key = current->key,
+        .id = kl_cli_format(&c->w->cli, "%s:unreadable", current->id),
+        .content_type = "",
+        .value = kl_bytes_str("")};
+
+    /* The current version is read first, so that an old value never stays current in its place. */
+    if (!head_is(c, current->id) && !load(c, current)) {
+        return false;
+    }
+    if (too_large(c, current) != NULL) {
+        return kl_migrate_fail(c->w, KL_CLI_BAD_INPUT, "the current version %s; split the secret",
+                               too_large(c, current));
+    }
+    if (is_certificate(c) && current->unreadable != NULL) {
+        for (size_t i = 0; i < c->source.n; i++) {
+            const struct kl_migrate_version *v = &c->source.at[i];
+
+            if (v->copy == NULL) {
+                leave_out(c, v, v == current ? v->unreadable : "precedes an unreadable version");
+            }
+        }
+        return true;
+    }
+    if (!add_older(c) || (!head_is(c, current->id) && !load(c, current))) {
+        return false;
+    }
+    if (head_is(c, current->id)) {
+        return true;
+    }
+    if (current->unreadable == NULL) {
+        return add(c, current);
+    }
+    if (current->copy == NULL) {
+        leave_out(c, current, current->unreadable);
+    }
+    if (c->head_key == NULL) {
+        return true;
+    }
+    kl_migrate_note(c->w->object, "an empty, disabled version stands for the current version");
+    return head_is(c, placeholder.id) || add(c, &placeholder);
+}
+
+static bool update_versions(struct copy *c)
+{
+    for (size_t i = 0; i < c->target.n; i++) {
+        struct kl_migrate_version *to = &c->target.at[i];
+        struct kl_migrate_version *from = to->original;
+        bool same = true;
+
+        if (from == NULL) {
+            continue;
+        }
+        if (c->w->run->comparing) {
+            if (!kl_migrate_same_attributes(from, to)) {
+                return differs(c, from, "has other attributes in the target");
+            }
+            if (to->enabled && !same_value(c, from, to, &same)) {
+                return false;
+            }
+            if (!same) {
+                return differs(c, from, "has another value in the target");
+            }
+        } else if (!kl_migrate_same_attributes(from, to) || to->edited) {
+            /* An edit that the source has made too only needs a new checksum. */
+            c->changed = true;
+            if (!c->dry_run && !kl_migrate_target_update(c->w, to)) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+static bool update_policy(struct copy *c)
+{
+    struct kl_migrate_worker *w = c->w;
+    const char *text = NULL;
+    bool same = false;
+
+    if (!is_certificate(c) || !head_is(c, c->source.at[c->source.n - 1].id)) {
+        return true;
+    }
+    if (!w->run->source.policy(w, &text) ||
+        !kl_migrate_target_policy(w, text, !c->dry_run && !w->run->comparing, &same)) {
+        return false;
+    }
+    c->changed = c->changed || !same;
+    return same || !w->run->comparing || differs(c, NULL, "is not the same in the target");
+}
+
+static bool copy_object(struct copy *c)
+{
+    struct kl_migrate_worker *w = c->w;
+
+    if (!w->run->source.versions(w, &c->source)) {
+        return false;
+    }
+    if (c->source.n == 0) {
+        kl_migrate_note(w->object, "the source has no version with a value");
+        return true;
+    }
+    if (!kl_migrate_target_versions(w, &c->target) || !match(c)) {
+        return false;
+    }
+    if (c->target.n != 0) {
+        const struct kl_migrate_version *head = &c->target.at[c->target.n - 1];
+
+        c->head_key = head->key;
+        c->head_id = head->edited && head->original == NULL ? NULL : head->id;
+        if ((w->run->unversioned && !match_unversioned(c)) || (!c->force && !check_conflicts(c))) {
+            return false;
+        }
+    }
+    /* New versions come first, so that a rotation does not disable the old value too early. */
+    return add_versions(c) && update_versions(c) && update_policy(c);
+}
+
+void kl_migrate_copy(struct kl_migrate_worker *w)
+{
+    struct kl_migrate_object *object = w->object;
+    struct copy c = {.w = w,
+                     .force = w->cli.args.given[KL_OPT_FORCE],
+                     .dry_run = w->cli.args.given[KL_OPT_DRY_RUN]};
+
+    kl_buf_clear(&object->detail);
+    object->left_out = 0;
+    if (!copy_object(&c)) {
+        if (object->result != KL_MIGRATE_CONFLICT && object->result != KL_MIGRATE_DIFFERS) {
+            object->result = KL_MIGRATE_FAILED;
+        }
+        object->code = w->code;
+        kl_migrate_note(object, w->why);
+    } else if (!w->run->comparing || object->result == KL_MIGRATE_NOT_TRIED) {
+        object->result = c.head_key == NULL ? KL_MIGRATE_UNREADABLE
+                         : c.target.n == 0  ? KL_MIGRATE_CREATED
+                         : c.changed        ? KL_MIGRATE_UPDATED
+                                            : KL_MIGRATE_UNCHANGED;
+    }
+}

@@ -1,0 +1,418 @@
+/*
+ * Implements kluis migrate vault, which reads the KV secrets engine of HashiCorp Vault or OpenBao.
+ * An object's path includes the mount, as in "secret/shop/db".
+ */
+#include "client/cli/migrate/commands.h"
+#include "client/cli/migrate/migrate.h"
+#include "common/names.h"
+#include "common/os/datetime.h"
+
+#include <string.h>
+#include <time.h>
+
+/* Vault stores integers of any size. Values are copied as text, so no precision is lost. */
+#define JSON_FLAGS (JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL)
+
+enum { DEPTH_MAX = 64, PATH_LEN_MAX = 400 };
+
+/* ---------------------------------------------------------------- JSON text */
+
+static void advance(struct kl_bytes *text, size_t n)
+{
+    text->ptr += n;
+    text->len -= n;
+}
+
+static void skip_blanks(struct kl_bytes *text)
+{
+    while (text->len != 0 && text->ptr[0] != '\0' && strchr(" \t\r\n", text->ptr[0]) != NULL) {
+        advance(text, 1);
+    }
+}
+
+static bool take_mark(struct kl_bytes *text, char mark)
+{
+    skip_blanks(text);
+    if (text->len == 0 || text->ptr[0] != (uint8_t)mark) {
+        return false;
+    }
+    advance(text, 1);
+    return true;
+}
+
+/* Parses the next value, sets *span to its text and returns it, or returns NULL. */
+static json_t *take_value(struct kl_bytes *text, struct kl_bytes *span)
+{
+    json_error_t end;
+    json_t *value;
+
+    skip_blanks(text);
+    value = json_loadb((const char *)text->ptr, text->len,
+                       JSON_FLAGS | JSON_DECODE_ANY | JSON_DISABLE_EOF_CHECK, &end);
+    if (value != NULL) {
+        *span = kl_bytes_of(text->ptr, (size_t)end.position);
+        advance(text, span->len);
+    }
+    return value;
+}
+
+bool kl_migrate_member(struct kl_bytes object, const char *name, struct kl_bytes *out)
+{
+    for (char mark = '{'; take_mark(&object, mark); mark = ',') {
+        struct kl_bytes span = {0};
+        json_t *key = take_value(&object, &span);
+        json_t *value =
+            json_is_string(key) && take_mark(&object, ':') ? take_value(&object, &span) : NULL;
+        const bool valid = value != NULL;
+        const bool found = valid && strcmp(json_string_value(key), name) == 0;
+
+        json_decref(key);
+        json_decref(value);
+        if (found) {
+            *out = span;
+        }
+        if (found || !valid) {
+            return found;
+        }
+    }
+    return false;
+}
+
+/* ---------------------------------------------------------------- requests */
+
+static const char *encoded(struct kl_cli *cli, const char *path)
+{
+    char *out = kl_cli_keep(cli, 3 * strlen(path) + 1);
+
+    for (char *to = out; *path != '\0'; path++) {
+        if (strchr(KL_CLI_ALPHANUMERIC "/-._~", *path) != NULL) {
+            *to++ = *path;
+        } else {
+            to += snprintf(to, 4, "%%%02X", (unsigned char)*path);
+        }
+    }
+    return out;
+}
+
+/* Asks for the mount of --path, as the vault command does. Any capability below a mount allows
+ * this request. */
+static bool get_mount(struct kl_migrate_worker *w)
+{
+    return kl_migrate_get(w, kl_cli_format(&w->cli, "%s/v1/sys/internal/ui/mounts/%s", w->run->from,
+                                           encoded(&w->cli, w->run->scope)));
+}
+
+/* Reads a path. KV version 2 has `part` between the mount and the rest of the path. */
+static bool get(struct kl_migrate_worker *w, const char *part, const char *path, const char *query)
+{
+    const char *mount = w->run->state;
+
+    return kl_migrate_get(w, kl_cli_format(&w->cli, "%s/v1/%s%s%s%s", w->run->from,
+                                           encoded(&w->cli, mount), w->run->unversioned ? "" : part,
+                                           encoded(&w->cli, path + strlen(mount)), query));
+}
+
+/* Records an error response. Vault answers 403 both for a forbidden path and for an expired token,
+ * and only the second ends the run. */
+static bool refused(struct kl_migrate_worker *w, const char *what)
+{
+    (void)kl_migrate_refused(w, what);
+    if (w->http == 403 && get_mount(w) && w->http == 403) {
+        (void)kl_migrate_fail(w, KL_CLI_DENIED,
+                              "the source no longer accepts the token, which may have expired");
+        return kl_migrate_stop(w);
+    }
+    return false;
+}
+
+static json_t *data_of(const struct kl_migrate_worker *w)
+{
+    return w->http == 200 ? json_object_get(w->json, "data") : NULL;
+}
+
+/* ---------------------------------------------------------------- lists */
+
+static const char *name_for(struct kl_cli *cli, const char *path)
+{
+    char *name = kl_cli_keep(cli, 2 * strlen(path) + 1);
+
+    for (char *to = name; *path != '\0'; path++) {
+        if (strchr(KL_CLI_ALPHANUMERIC, *path) != NULL) {
+            *to++ = *path;
+        } else if (((unsigned char)*path & 0xc0) != 0x80) { /* One dash stands for a character. */
+            *to++ = '-';
+        }
+        if (*path == '/') {
+            *to++ = '-';
+        }
+    }
+    return name;
+}
+
+/* Returns true unless a segment of the path is empty, "." or "..", which a URL cannot carry. */
+static bool is_path(const char *path)
+{
+    do {
+        const size_t n = strcspn(path, "/");
+
+        if (n <= 2 && strspn(path, ".") == n) {
+            return false;
+        }
+        path += n + (path[n] == '/');
+    } while (*path != '\0');
+    return true;
+}
+
+static void add_failure(struct kl_migrate_worker *w, const char *path)
+{
+    struct kl_migrate_object *object = kl_migrate_add(w, KL_MIGRATE_FOLDER, path, NULL);
+
+    if (object != NULL) {
+        object->result = KL_MIGRATE_FAILED;
+        object->code = w->code;
+        kl_migrate_note(object, w->why);
+    }
+}
+
+/* Adds the secrets below a folder, whose path ends with a slash. Vault answers 404 for an empty
+ * folder. */
+static bool list_folder(struct kl_migrate_worker *w, const char *folder, unsigned depth)
+{
+    json_t *keys;
+
+    if (!get(w, "metadata/", folder, "?list=true")) {
+        return false;
+    }
+    keys = json_object_get(data_of(w), "keys");
+    if (!json_is_array(keys)) {
+        return w->http == 404 || refused(w, kl_cli_format(&w->cli, "list %s", folder));
+    }
+    (void)json_incref(keys);
+    for (size_t i = 0; i < json_array_size(keys) && !atomic_load(&w->run->stop); i++) {
+        const char *key = json_string_value(json_array_get(keys, i));
+        const char *path = kl_cli_format(&w->cli, "%s%s", folder, key == NULL ? "" : key);
+
+        if (key == NULL || !is_path(key) || depth == DEPTH_MAX) {
+            (void)kl_migrate_fail(w, KL_CLI_BAD_INPUT,
+                                  "the path has an empty segment, \".\", \"..\" or more than %d "
+                                  "levels; move it in the source",
+                                  DEPTH_MAX);
+            add_failure(w, path);
+        } else if (path[strlen(path) - 1] != '/') {
+            (void)kl_migrate_add(w, KL_MIGRATE_SECRET, path,
+                                 name_for(&w->cli, path + strlen(w->run->scope) + 1));
+        } else if (!list_folder(w, path, depth + 1)) {
+            add_failure(w, path);
+        }
+    }
+    json_decref(keys);
+    return !atomic_load(&w->run->stop);
+}
+
+/* Lists --path, which can be a folder, a secret or both. */
+static bool list(struct kl_migrate_worker *w)
+{
+    const char *scope = w->run->scope;
+    bool is_secret = false;
+
+    if (strlen(scope) > strlen(w->run->state)) {
+        if (!get(w, "metadata/", scope, "")) {
+            return false;
+        }
+        is_secret = w->http == 200;
+    }
+    if (is_secret) {
+        (void)kl_migrate_add(w, KL_MIGRATE_SECRET, scope,
+                             name_for(&w->cli, strrchr(scope, '/') + 1));
+    }
+    if (!list_folder(w, kl_cli_format(&w->cli, "%s/", scope), 0)) {
+        return is_secret && w->code == KL_CLI_DENIED && !atomic_load(&w->run->stop);
+    }
+    return w->run->objects_n != 0 ||
+           kl_migrate_fail(w, KL_CLI_NOT_FOUND,
+                           "the source has no secret at or below %s; give --path as for vault kv "
+                           "list, without data/ or metadata/",
+                           scope);
+}
+
+/* ---------------------------------------------------------------- versions */
+
+static bool add_version(struct kl_migrate_worker *w, const char *key, const json_t *facts,
+                        struct kl_migrate_version *v)
+{
+    const char *created = kl_migrate_text(facts, "created_time");
+    const char *deletion = kl_migrate_text(facts, "deletion_time");
+    struct timespec now;
+    uint64_t deletion_s = 0;
+
+    if (kl_number_parse(key, 1, UINT64_MAX, &v->order) != KL_OK || !kl_migrate_is_token(created) ||
+        (deletion[0] != '\0' && !kl_datetime_parse(deletion, KL_DATETIME_STRICT, &deletion_s))) {
+        return kl_migrate_refused(w, "list the versions");
+    }
+    v->key = kl_cli_format(&w->cli, "%s", key);
+    /* The numbers start at 1 again after vault kv metadata delete, so the id needs the time. */
+    v->id = kl_cli_format(&w->cli, "%s@%s", key, created);
+    v->content_type = "application/json";
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    if (json_is_true(json_object_get(facts, "destroyed"))) {
+        v->unreadable = "is destroyed";
+    } else if (deletion_s > (uint64_t)now.tv_sec + 1) {
+        v->expires_s = deletion_s; /* It comes from delete_version_after. */
+    } else if (deletion_s != 0) {
+        v->unreadable = "is deleted";
+    }
+    v->enabled = v->unreadable == NULL;
+    return true;
+}
+
+static bool versions(struct kl_migrate_worker *w, struct kl_migrate_versions *out)
+{
+    struct kl_migrate_version shared = {0};
+    json_t *all, *facts;
+    const char *key;
+
+    if (w->run->unversioned) {
+        *kl_migrate_version_add(&w->cli, out) = (struct kl_migrate_version){
+            .key = "1", .id = "-", .enabled = true, .content_type = "application/json"};
+        return true;
+    }
+    if (!get(w, "metadata/", w->object->path, "")) {
+        return false;
+    }
+    all = json_object_get(data_of(w), "versions");
+    if (!json_is_object(all) || json_object_size(all) > KL_VERSIONS_MAX) {
+        return refused(w, "list the versions");
+    }
+    kl_migrate_take_tags(&w->cli, json_object_get(data_of(w), "custom_metadata"), &shared);
+    /* Every version needs the tag with its path, so one place stays free. */
+    for (size_t i = KL_TAGS_MAX - 1; i < shared.tags_n; i++) {
+        kl_migrate_note(
+            w->object, kl_cli_format(&w->cli, "the custom metadata %s exceeds the limit of %d tags",
+                                     shared.tags[i].key, KL_TAGS_MAX - 1));
+    }
+    shared.tags_n = shared.tags_n < KL_TAGS_MAX ? shared.tags_n : KL_TAGS_MAX - 1;
+    json_object_foreach(all, key, facts)
+    {
+        struct kl_migrate_version *v = kl_migrate_version_add(&w->cli, out);
+
+        *v = shared;
+        if (!add_version(w, key, facts, v)) {
+            return false;
+        }
+    }
+    kl_migrate_versions_sort(out);
+    return true;
+}
+
+static bool read_version(struct kl_migrate_worker *w, struct kl_migrate_version *v)
+{
+    const bool unversioned = w->run->unversioned;
+    struct kl_bytes data;
+
+    if (!get(w, "data/", w->object->path,
+             unversioned ? "" : kl_cli_format(&w->cli, "?version=%s", v->key))) {
+        return false;
+    }
+    if (w->http == 404 && !unversioned) {
+        v->unreadable = "is deleted";
+        v->enabled = false;
+        return true;
+    }
+    if (data_of(w) == NULL || !kl_migrate_member(kl_buf_bytes(&w->body), "data", &data) ||
+        (!unversioned && !kl_migrate_member(data, "data", &data)) || data.ptr[0] != '{') {
+        return refused(w, "read the value");
+    }
+    v->value = kl_bytes_of(kl_cli_keep_text(&w->cli, (const char *)data.ptr, data.len), data.len);
+    return true;
+}
+
+/* ---------------------------------------------------------------- the command */
+
+/* Finds the mount of --path and the version of its engine. */
+static bool start(struct kl_migrate_worker *w)
+{
+    struct kl_migrate *run = w->run;
+    const char *mount, *type;
+
+    if (!get_mount(w)) {
+        return false;
+    }
+    if (w->http == 403) {
+        return kl_migrate_fail(w, KL_CLI_DENIED,
+                               "the source denies access to %s: the token is not valid, has no "
+                               "policy for this path, or no engine is mounted there",
+                               run->scope);
+    }
+    mount = kl_migrate_text(data_of(w), "path");
+    type = kl_migrate_text(data_of(w), "type");
+    if (mount[0] == '\0' || mount[strlen(mount) - 1] != '/' ||
+        strncmp(kl_cli_format(&w->cli, "%s/", run->scope), mount, strlen(mount)) != 0) {
+        return kl_migrate_refused(w, "find the mount of --path");
+    }
+    /* Reading from another engine could create credentials. "generic" is the old name of KV. */
+    if (strcmp(type, "kv") != 0 && strcmp(type, "generic") != 0) {
+        return kl_migrate_fail(w, KL_CLI_BAD_INPUT,
+                               "%s is an engine of type %.64s; only KV engines can be migrated",
+                               mount, type);
+    }
+    run->state = kl_cli_format(run->cli, "%s", mount);
+    run->unversioned =
+        strcmp(kl_migrate_text(json_object_get(data_of(w), "options"), "version"), "2") != 0;
+    return true;
+}
+
+static int read_path(struct kl_cli *cli, struct kl_migrate *run)
+{
+    const char *path = cli->args.text[KL_OPT_KV_PATH];
+    const char *space = cli->args.given[KL_OPT_KV_NAMESPACE] ? cli->args.text[KL_OPT_KV_NAMESPACE]
+                                                             : kl_cli_env(cli, "VAULT_NAMESPACE");
+    size_t n;
+
+    path += path[0] == '/';
+    n = strlen(path);
+    if (!is_path(path) || kl_text_check(path, PATH_LEN_MAX) != KL_OK) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "--path must be MOUNT or MOUNT/PATH, such as secret/shop, with at "
+                               "most %d bytes",
+                               PATH_LEN_MAX);
+    }
+    if (space != NULL && !kl_migrate_is_token(space)) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "the namespace must be printable ASCII without blanks");
+    }
+    run->scope = kl_cli_keep_text(cli, path, n - (path[n - 1] == '/'));
+    run->origin = kl_cli_format(cli, "%s/", run->url.origin);
+    if (space != NULL) {
+        n = strlen(space);
+        run->extra_header = kl_cli_format(cli, "X-Vault-Namespace: %s", space);
+        run->origin =
+            kl_cli_format(cli, "%s%.*s/", run->origin, (int)n - (space[n - 1] == '/'), space);
+    }
+    return KL_CLI_OK;
+}
+
+int kl_cli_migrate_vault(struct kl_cli *cli)
+{
+    struct kl_migrate run = {.source = {.token_header = "X-Vault-Token: ",
+                                        .json_flags = JSON_FLAGS,
+                                        .list = list,
+                                        .versions = versions,
+                                        .read = read_version}};
+    const char *token = kl_cli_env(cli, "VAULT_TOKEN");
+    int code = kl_migrate_open(cli, &run);
+
+    code = code == KL_CLI_OK ? read_path(cli, &run) : code;
+    if (code == KL_CLI_OK && cli->args.given[KL_OPT_FROM_TOKEN_FILE]) {
+        code = kl_migrate_credential(cli, KL_OPT_FROM_TOKEN_FILE, &token);
+    }
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    if (token == NULL || !kl_migrate_is_token(token)) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "the source needs a token; give --from-token-file, or set "
+                               "VAULT_TOKEN to the token alone");
+    }
+    kl_migrate_set_token(&run, token);
+    return kl_migrate_run(&run, start);
+}

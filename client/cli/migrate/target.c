@@ -1,0 +1,480 @@
+/* Reads and writes the target vault of a migration, and owns the tag that migrate.h describes. */
+#include "client/cli/migrate/migrate.h"
+#include "client/cli/objects/objects.h"
+#include "common/hash.h"
+#include "common/json_reader.h"
+#include "common/names.h"
+
+#include <string.h>
+
+static const char *vault_of(const struct kl_migrate_worker *w)
+{
+    return w->cli.args.text[KL_OPT_VAULT_NAME];
+}
+
+static bool is_certificate(const struct kl_migrate_worker *w)
+{
+    return w->object->kind == KL_MIGRATE_CERTIFICATE;
+}
+
+/* Returns true for KLUIS_OK. Otherwise it records the failure, and ends the run if every other
+ * object would fail too. */
+static bool succeeded(struct kl_migrate_worker *w, enum kluis_status st, const char *what)
+{
+    const int code = kl_cli_exit_of(st);
+
+    if (st == KLUIS_OK) {
+        return true;
+    }
+    (void)kl_migrate_fail(w, code, "cannot %s in the target: %s: %s", what, kluis_status_name(st),
+                          kluis_last_error());
+    return code == KL_CLI_UNAVAILABLE || st == KLUIS_UNAUTHENTICATED || st == KLUIS_NO_SPACE ||
+                   st == KLUIS_VAULT_NOT_FOUND || st == KLUIS_VAULT_DELETED
+               ? kl_migrate_stop(w)
+               : false;
+}
+
+bool kl_migrate_target_check(struct kl_migrate_worker *w)
+{
+    struct kluis_secret_list *page = NULL;
+    const enum kluis_status st = kluis_secret_list(w->cli.client, vault_of(w), 1, NULL, 0, &page);
+
+    kluis_secret_list_free(page);
+    return succeeded(w, st, "list the secrets");
+}
+
+/* ---------------------------------------------------------------- the tag */
+
+/* Later runs compare this with stored tags, so the input of the hash must not change. */
+static uint32_t checksum(const struct kl_migrate_version *v)
+{
+    char facts[64];
+    const int n = snprintf(facts, sizeof facts, "%d %llu %llu ", v->enabled,
+                           (unsigned long long)v->not_before_s, (unsigned long long)v->expires_s);
+    uint32_t hash = kl_hash(KL_HASH_START, facts, (size_t)n);
+
+    hash = kl_hash(hash, v->content_type, strlen(v->content_type) + 1);
+    for (size_t i = 0; i < v->tags_n; i++) {
+        hash = kl_hash(hash, v->tags[i].key, strlen(v->tags[i].key) + 1);
+        hash = kl_hash(hash, v->tags[i].value, strlen(v->tags[i].value) + 1);
+    }
+    return hash;
+}
+
+/* Splits a copy of the tag into ID, SERIAL and CHECKSUM, and returns ORIGIN, which may contain
+ * blanks. Returns NULL if there are too few words. */
+static const char *split_tag(struct kl_cli *cli, const char *text, const char *words[3])
+{
+    char *copy = kl_cli_keep_text(cli, text, strlen(text));
+
+    for (size_t i = 3; i-- > 0;) {
+        char *blank = strrchr(copy, ' ');
+
+        if (blank == NULL) {
+            return NULL;
+        }
+        *blank = '\0';
+        words[i] = blank + 1;
+    }
+    return copy;
+}
+
+void kl_migrate_read_tag(struct kl_cli *cli, const char *text, const char *origin,
+                         struct kl_migrate_version *version)
+{
+    const char *words[3];
+    const char *found = split_tag(cli, text, words);
+
+    version->tagged = true;
+    if (found != NULL && strcmp(found, origin) == 0 &&
+        kl_number_parse(words[1], 0, UINT32_MAX, &version->serial) == KL_OK) {
+        version->id = words[0];
+        version->edited = strcmp(words[2], kl_cli_format(cli, "%08x", checksum(version))) != 0;
+    }
+}
+
+static const char *origin_of(struct kl_migrate_worker *w)
+{
+    return kl_cli_format(&w->cli, "%s%s", w->run->origin, w->object->path);
+}
+
+/* Returns the tags to store for a source version, with KL_MIGRATE_TAG if there is room. */
+static struct kluis_tag *tags_for(struct kl_migrate_worker *w, const struct kl_migrate_version *v,
+                                  uint64_t serial, size_t *n)
+{
+    struct kluis_tag *tags = kl_cli_keep(&w->cli, (v->tags_n + 1) * sizeof *tags);
+
+    for (*n = 0; *n < v->tags_n; ++*n) {
+        tags[*n] = v->tags[*n];
+    }
+    if (*n < KL_TAGS_MAX) {
+        tags[(*n)++] = (struct kluis_tag){
+            KL_MIGRATE_TAG, kl_cli_format(&w->cli, "%s %s %llu %08x", origin_of(w), v->id,
+                                          (unsigned long long)serial, checksum(v))};
+    }
+    return tags;
+}
+
+bool kl_migrate_same_tags(const struct kl_migrate_version *a, const struct kl_migrate_version *b)
+{
+    bool same = a->tags_n == b->tags_n;
+
+    for (size_t i = 0; same && i < a->tags_n; i++) {
+        same = strcmp(a->tags[i].key, b->tags[i].key) == 0 &&
+               strcmp(a->tags[i].value, b->tags[i].value) == 0;
+    }
+    return same;
+}
+
+bool kl_migrate_same_attributes(const struct kl_migrate_version *a,
+                                const struct kl_migrate_version *b)
+{
+    return a->enabled == b->enabled && a->not_before_s == b->not_before_s &&
+           a->expires_s == b->expires_s && strcmp(a->content_type, b->content_type) == 0 &&
+           kl_migrate_same_tags(a, b);
+}
+
+/* ---------------------------------------------------------------- reading */
+
+static void take_tags(struct kl_migrate_worker *w, const struct kluis_tag *tags, size_t n,
+                      struct kl_migrate_version *to)
+{
+    json_t *all = kl_cli_must(json_object());
+
+    for (size_t i = 0; i < n; i++) {
+        kl_cli_put(all, tags[i].key, kl_cli_must(json_string(tags[i].value)));
+    }
+    kl_migrate_take_tags(&w->cli, all, to);
+    if (json_object_get(all, KL_MIGRATE_TAG) != NULL) {
+        kl_migrate_read_tag(&w->cli, kl_migrate_text(all, KL_MIGRATE_TAG), origin_of(w), to);
+    }
+    json_decref(all);
+}
+
+static const char *kept(struct kl_migrate_worker *w, const char *text)
+{
+    return text == NULL ? NULL : kl_cli_keep_text(&w->cli, text, strlen(text));
+}
+
+/* Appends one page of versions, or only the current one, and advances *token. */
+static enum kluis_status secret_page(struct kl_migrate_worker *w, bool current, const char **token,
+                                     struct kl_migrate_versions *out)
+{
+    struct kluis_secret_list *page = NULL;
+    const enum kluis_status st =
+        current ? kluis_secret_list_newest(w->cli.client, vault_of(w), w->object->name, 1, 0, &page)
+                : kluis_secret_list_versions(w->cli.client, vault_of(w), w->object->name,
+                                             KL_PAGE_MAX, *token, 0, &page);
+
+    for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
+        const struct kluis_secret *s = page->items[i];
+        struct kl_migrate_version *v = kl_migrate_version_add(&w->cli, out);
+
+        v->key = kept(w, s->version);
+        v->order = s->created_ms;
+        v->enabled = s->enabled;
+        v->not_before_s = s->not_before_s;
+        v->expires_s = s->expires_s;
+        v->content_type = kept(w, s->content_type);
+        take_tags(w, s->tags, s->tags_n, v);
+    }
+    *token = st == KLUIS_OK ? kept(w, page->next) : NULL;
+    kluis_secret_list_free(page);
+    return st;
+}
+
+static enum kluis_status certificate_page(struct kl_migrate_worker *w, bool current,
+                                          const char **token, struct kl_migrate_versions *out)
+{
+    struct kluis_certificate_list *page = NULL;
+    const enum kluis_status st =
+        kluis_certificate_list_versions(w->cli.client, vault_of(w), w->object->name, current,
+                                        current ? 1 : KL_PAGE_MAX, *token, 0, &page);
+
+    for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
+        const struct kluis_certificate *c = page->items[i];
+        struct kl_migrate_version *v = kl_migrate_version_add(&w->cli, out);
+
+        v->key = kept(w, c->version);
+        v->order = c->created_ms;
+        v->enabled = c->enabled;
+        if (c->thumbprint != NULL) {
+            memcpy(v->thumbprint, c->thumbprint, sizeof v->thumbprint);
+        }
+        take_tags(w, c->tags, c->tags_n, v);
+    }
+    *token = st == KLUIS_OK ? kept(w, page->next) : NULL;
+    kluis_certificate_list_free(page);
+    return st;
+}
+
+bool kl_migrate_target_versions(struct kl_migrate_worker *w, struct kl_migrate_versions *out)
+{
+    enum kluis_status (*const page)(struct kl_migrate_worker *, bool, const char **,
+                                    struct kl_migrate_versions *) =
+        is_certificate(w) ? certificate_page : secret_page;
+    struct kl_migrate_versions current = {0};
+    const char *token = NULL;
+    enum kluis_status st;
+
+    do {
+        st = page(w, false, &token, out);
+    } while (token != NULL);
+    if (st == KLUIS_NOT_FOUND && out->n == 0) {
+        return true;
+    }
+    if (st != KLUIS_OK || out->n < 2) {
+        return succeeded(w, st, "list the versions");
+    }
+    kl_migrate_versions_sort(out);
+    /* Creation times can be equal, and can go back when the leader changes. */
+    if (!succeeded(w, page(w, true, &token, &current), "list the versions")) {
+        return false;
+    }
+    for (size_t i = 0; current.n != 0 && i < out->n; i++) {
+        if (strcmp(out->at[i].key, current.at[0].key) == 0) {
+            kl_migrate_make_current(out, i);
+            return true;
+        }
+    }
+    return kl_migrate_fail(w, KL_CLI_CONFLICT,
+                           "the target changed while it was read; run the command again");
+}
+
+bool kl_migrate_target_read(struct kl_migrate_worker *w, struct kl_migrate_version *version)
+{
+    struct kluis_secret *s = NULL;
+    const enum kluis_status st =
+        kluis_secret_get(w->cli.client, vault_of(w), w->object->name, version->key, 0, &s);
+
+    if (st == KLUIS_OK) {
+        version->value =
+            kl_bytes_of(kl_cli_keep_text(&w->cli, s->value_len == 0 ? "" : (const char *)s->value,
+                                         s->value_len),
+                        s->value_len);
+    }
+    kluis_secret_free(s);
+    return succeeded(w, st, "read the value");
+}
+
+/* ---------------------------------------------------------------- writing */
+
+/* Adds a version only if `head` is still the current one, so that no other write is overwritten. */
+static enum kluis_status set_secret(struct kl_migrate_worker *w, struct kl_bytes value,
+                                    const struct kluis_secret_options *options, const char *head,
+                                    struct kluis_secret **out)
+{
+    const struct kluis_call_options condition = {
+        .size = sizeof condition,
+        .flags = head == NULL ? KLUIS_CALL_IF_MISSING : 0,
+        .if_version = head,
+    };
+
+    if (!atomic_load(&w->run->unconditional)) {
+        enum kluis_status st = kluis_options_next(&condition);
+
+        st = st == KLUIS_OK ? kluis_secret_set(w->cli.client, vault_of(w), w->object->name,
+                                               value.ptr, value.len, options, 0, out)
+                            : st;
+        if (st != KLUIS_QUORUM && st != KLUIS_UNIMPLEMENTED) {
+            return st;
+        }
+        atomic_store(&w->run->unconditional, true);
+    }
+    return kluis_secret_set(w->cli.client, vault_of(w), w->object->name, value.ptr, value.len,
+                            options, 0, out);
+}
+
+bool kl_migrate_target_write(struct kl_migrate_worker *w, const struct kl_migrate_version *from,
+                             uint64_t serial, const char **head)
+{
+    size_t n = 0;
+    const struct kluis_tag *tags = tags_for(w, from, serial, &n);
+    enum kluis_status st;
+
+    if (is_certificate(w)) {
+        /* The source's policy follows the last version. If it came first, the cluster could renew
+         * an expired version in the middle of the migration. */
+        const struct kluis_certificate_policy policy = {.content_type = from->file_type};
+        const struct kluis_certificate_options options = {tags, n, !from->enabled};
+        struct kluis_certificate *c = NULL;
+
+        st = kluis_certificate_import(w->cli.client, vault_of(w), w->object->name, from->value.ptr,
+                                      from->value.len, NULL, &policy, &options, 0, &c);
+        *head = st == KLUIS_OK ? kept(w, c->version) : *head;
+        kluis_certificate_free(c);
+    } else {
+        const struct kluis_secret_options options = {
+            from->content_type, tags, n, !from->enabled, from->not_before_s, from->expires_s};
+        struct kluis_secret *s = NULL;
+
+        st = set_secret(w, from->value, &options, *head, &s);
+        *head = st == KLUIS_OK ? kept(w, s->version) : *head;
+        kluis_secret_free(s);
+    }
+    return succeeded(w, st, kl_cli_format(&w->cli, "store version %s", from->key));
+}
+
+bool kl_migrate_target_update(struct kl_migrate_worker *w, const struct kl_migrate_version *version)
+{
+    const struct kl_migrate_version *from = version->original;
+    struct kluis_secret_update update = {.set_enabled = true,
+                                         .enabled = from->enabled,
+                                         .set_not_before = true,
+                                         .not_before_s = from->not_before_s,
+                                         .set_expires = true,
+                                         .expires_s = from->expires_s,
+                                         .content_type = from->content_type,
+                                         .set_tags = true};
+    enum kluis_status st;
+
+    update.tags = tags_for(w, from, version->serial, &update.tags_n);
+    if (is_certificate(w)) {
+        const struct kluis_certificate_update change = {true, from->enabled, true, update.tags,
+                                                        update.tags_n};
+
+        st = kluis_certificate_update(w->cli.client, vault_of(w), w->object->name, version->key,
+                                      &change, 0, NULL);
+    } else {
+        st = kluis_secret_update(w->cli.client, vault_of(w), w->object->name, version->key, &update,
+                                 0, NULL);
+    }
+    return succeeded(w, st, kl_cli_format(&w->cli, "update version %s", from->key));
+}
+
+/* ---------------------------------------------------------------- policies */
+
+/* Returns true if `stored` has every setting of `wanted`. The cluster fills in the settings that a
+ * policy omits, and may reorder its lists. */
+static bool covers(json_t *stored, json_t *wanted)
+{
+    const char *key;
+    json_t *value;
+    bool all = true;
+
+    if (kl_json_is_empty(wanted) || (json_is_integer(wanted) && json_integer_value(wanted) == 0)) {
+        return true;
+    }
+    json_object_foreach(wanted, key, value)
+    {
+        json_t *counterpart = json_object_get(stored, key);
+
+        /* Names have no defaults, so a name that the source has removed is a difference. */
+        all = all && covers(counterpart, value) &&
+              (strcmp(key, "subjectAlternativeNames") != 0 || covers(value, counterpart));
+    }
+    for (size_t i = 0; i < json_array_size(wanted); i++) {
+        bool found = false;
+
+        for (size_t k = 0; !found && k < json_array_size(stored); k++) {
+            found = covers(json_array_get(stored, k), json_array_get(wanted, i));
+        }
+        all = all && found && json_array_size(stored) == json_array_size(wanted);
+    }
+    return json_is_object(wanted) || json_is_array(wanted) ? all : json_equal(stored, wanted);
+}
+
+/* Parses a policy as the option --policy is parsed, and turns a complaint into a failure. */
+static bool parse_policy(struct kl_migrate_worker *w, const char *text,
+                         struct kluis_certificate_policy **policy,
+                         struct kluis_policy_extras *extras)
+{
+    const struct kl_cli_world *real = w->cli.world;
+    struct kl_cli_world world = *real;
+    char said[KL_MIGRATE_WHY_LEN / 2] = "";
+    const char *why;
+    int code;
+
+    world.err = kl_cli_must(fmemopen(said, sizeof said - 1, "w"));
+    w->cli.world = &world;
+    w->cli.args.text[KL_OPT_POLICY] = text;
+    code = kl_cli_certificate_policy(&w->cli, KL_OPT_POLICY, policy, extras);
+    w->cli.world = real;
+    w->cli.errors = NULL;
+    (void)fclose(world.err);
+    why = strstr(said, "--policy: ");
+    return code == KL_CLI_OK ||
+           kl_migrate_fail(w, code, "the versions are copied, but not the policy: %s",
+                           why == NULL ? said : why + strlen("--policy: "));
+}
+
+bool kl_migrate_target_policy(struct kl_migrate_worker *w, const char *text, bool write, bool *same)
+{
+    struct kluis_certificate_policy *wanted = NULL, *stored = NULL;
+    struct kluis_policy_extras extras = {0};
+    enum kluis_status st;
+
+    if (!parse_policy(w, text, &wanted, &extras)) {
+        return false;
+    }
+    if (wanted->curve != NULL) {
+        wanted->key_size = 0; /* The REST API also states the size of the curve. */
+    }
+    st = kluis_certificate_get_policy(w->cli.client, vault_of(w), w->object->name, 0, &stored);
+    *same = false;
+    if (st == KLUIS_OK) {
+        json_t *a = kl_cli_certificate_policy_json(stored, kluis_certificate_policy_extras(stored));
+        json_t *b = kl_cli_certificate_policy_json(wanted, &extras);
+
+        *same = covers(a, b);
+        json_decref(a);
+        json_decref(b);
+        kluis_certificate_policy_free(stored);
+    } else if (st != KLUIS_NOT_FOUND) {
+        return succeeded(w, st, "read the policy");
+    }
+    return *same || !write ||
+           succeeded(w,
+                     kluis_certificate_set_policy_with(w->cli.client, vault_of(w), w->object->name,
+                                                       wanted, &extras, 0, NULL),
+                     "store the policy of the copied versions");
+}
+
+/* ---------------------------------------------------------------- objects that the source lost */
+
+static void check_leftover(struct kl_migrate_worker *w, enum kl_migrate_kind kind, const char *name,
+                           const struct kluis_tag *tags, size_t tags_n)
+{
+    const size_t n = strlen(w->run->scope);
+
+    for (size_t i = 0; i < tags_n; i++) {
+        const char *words[3];
+        const char *path = strcmp(tags[i].key, KL_MIGRATE_TAG) == 0
+                               ? split_tag(&w->cli, tags[i].value, words)
+                               : NULL;
+        struct kl_migrate_object *object;
+
+        if (path == NULL || !kl_cli_skip(&path, w->run->origin) ||
+            strncmp(path, w->run->scope, n) != 0 || (n != 0 && path[n] != '/' && path[n] != '\0')) {
+            continue;
+        }
+        object = kl_migrate_add(w, kind, path, NULL);
+        if (object != NULL) {
+            object->name = kl_cli_format(w->run->cli, "%s", name);
+            object->result = KL_MIGRATE_ONLY_IN_TARGET;
+            kl_migrate_note(object, "the source no longer has it; delete it if it is not needed");
+        }
+    }
+}
+
+bool kl_migrate_target_leftovers(struct kl_migrate_worker *w)
+{
+    const char *token = NULL;
+    enum kluis_status st;
+
+    do {
+        struct kluis_secret_list *page = NULL;
+
+        /* The secret of a certificate has the certificate's tags. */
+        st = kluis_secret_list(w->cli.client, vault_of(w), KL_PAGE_MAX, token, 0, &page);
+        for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
+            const struct kluis_secret *s = page->items[i];
+
+            check_leftover(w, s->managed ? KL_MIGRATE_CERTIFICATE : KL_MIGRATE_SECRET, s->name,
+                           s->tags, s->tags_n);
+        }
+        token = st == KLUIS_OK ? kept(w, page->next) : NULL;
+        kluis_secret_list_free(page);
+    } while (token != NULL);
+    return succeeded(w, st, "list the secrets");
+}

@@ -1,0 +1,233 @@
+#!/usr/bin/env python3
+"""Usage: test_migration.py PREFIX [SECRETS]
+Tests kluis migrate with a real Vault from conda-forge and with a second node. It then migrates 10,000
+secrets with versions from each source, kills the command once, and compares every version itself.
+KLUIS_VAULT_PROGRAM names a vault or bao program that is installed already."""
+import concurrent.futures
+import contextlib
+import http.client
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../integration/client"))
+from migration import TAG, Node, results, same, wait_for, write  # noqa: E402
+
+
+class Vault(contextlib.AbstractContextManager):
+    def __init__(self):
+        program = os.environ.get("KLUIS_VAULT_PROGRAM")
+        if program is None:
+            subprocess.run(["micromamba", "create", "-y", "-q", "-p", os.path.abspath("conda"), "--override-channels",
+                            "-c", "conda-forge", "vault"], check=True, stdout=subprocess.DEVNULL)
+            program = "conda/bin/vault"
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            self.port = probe.getsockname()[1]
+        self.url, self.local = f"http://127.0.0.1:{self.port}", threading.local()
+        with open("vault.log", "w") as log:
+            self.process = subprocess.Popen(
+                [program, "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root",
+                 f"-dev-listen-address=127.0.0.1:{self.port}"], stdout=log, stderr=log, env={"HOME": os.getcwd()})
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+    def ask(self, method, path, body=None):
+        link = self.local.__dict__.setdefault("link", http.client.HTTPConnection("127.0.0.1", self.port))
+        link.request(method, f"/v1/{path}", None if body is None else json.dumps(body).encode(),
+                     {"X-Vault-Token": "root"})
+        answer = link.getresponse()
+        text = answer.read()
+        assert answer.status < 300, f"{method} {path}: {answer.status} {text}"
+        return json.loads(text or "null")
+
+    def accepts_writes(self):
+        assert self.process.poll() is None, "vault has ended"
+        try:
+            return self.ask("POST", "secret/data/ready", {"data": {"a": "b"}})
+        except (OSError, AssertionError):
+            self.local.__dict__.clear()
+            return False
+
+    def source(self, path, vault, token="root"):
+        return ("vault", "--from", self.url, "--path", path, "--vault-name", vault,
+                "--from-token-file", write(f"{vault}.token", token))
+
+
+def parsed(node, vault, name):
+    return [value and json.loads(value) for value in node.values(vault, name)]
+
+
+def version_2(vault, target):
+    def put(path, *values):
+        for value in values:
+            vault.ask("POST", f"secret/data/shop/{path}", {"data": {"v": value}})
+
+    target.kluis("vault", "create", "-n", "two")
+    command = vault.source("secret/shop", "two")
+    put("db_main", 1, 2, 3, 4)
+    vault.ask("POST", "secret/delete/shop/db_main", {"versions": [2]})
+    vault.ask("POST", "secret/destroy/shop/db_main", {"versions": [3]})
+    vault.ask("POST", "secret/metadata/shop/db_main", {"custom_metadata": {"owner": "ann"}})
+    put("eu", "both a secret and a folder")
+    put("eu/caf%C3%A9%20%3F%25", ["<é>", 10 ** 30, 0.1, None])
+    put("gone", "old", "new")
+    vault.ask("DELETE", "secret/data/shop/gone")
+    vault.ask("POST", "secret/metadata/shop/brief", {"delete_version_after": "24h",
+                                                     "custom_metadata": {f"k{i:02}": "v" for i in range(16)}})
+    put("brief", 1)
+    vault.ask("POST", "secret/metadata/shop/empty", {"max_versions": 3})
+    rows = target.migrate(*command)
+    same({row["name"]: row["result"] for row in rows.values()},
+         {"db-main": "created", "eu": "created", "eu--caf----": "created", "gone": "created", "brief": "created",
+          "empty": "unreadable"})
+    same(rows["secret/shop/db_main"]["detail"], "version 2 is deleted; version 3 is destroyed")
+    same(parsed(target, "two", "db-main"), [{"v": 1}, {"v": 4}])
+    same([(v["tags"], v["type"]) for v in target.history("two", "db-main")],
+         [({"owner": "ann"}, "application/json")] * 2)
+    same(parsed(target, "two", "eu--caf----"),
+         [vault.ask("GET", "secret/data/shop/eu/caf%C3%A9%20%3F%25")["data"]["data"]])
+    assert "/secret/shop/eu/café ?% " in target.ask("two", "GET", "/secrets/eu--caf----")["tags"][TAG]
+    same(parsed(target, "two", "gone"), [{"v": "old"}, None])
+    assert abs(target.history("two", "brief")[0]["exp"] - time.time() - 86400) < 3600
+    assert "k14 exceeds" in rows["secret/shop/brief"]["detail"]
+
+    # Vault keeps ten versions, so it drops all that were copied. Numbers restart after a removal.
+    put("db_main", *range(5, 20))
+    vault.ask("DELETE", "secret/metadata/shop/eu")
+    put("eu", "again")
+    vault.ask("POST", "secret/undelete/shop/gone", {"versions": [2]})
+    vault.ask("DELETE", "secret/data/shop/brief")
+    target.migrate(*command)
+    same([v["v"] for v in parsed(target, "two", "db-main")], [1, 4, *range(10, 20)])
+    same([target.current("two", name) for name in ("eu", "gone")], ['{"v":"again"}', '{"v":"new"}'])
+    same(target.values("two", "brief"), [None])
+    same({row["versionsWritten"] for row in target.migrate(*command).values()}, {0})
+
+    put("large", "small", "x" * 30000)
+    assert "limit is 25600" in target.migrate(*command, code=7)["secret/shop/large"]["detail"]
+    target.ask("two", "GET", "/secrets/large", status=404)
+    vault.ask("DELETE", "secret/metadata/shop/large")
+
+    vault.ask("PUT", "sys/policies/acl/reader", {"policy": """
+        path "secret/metadata/shop/*" { capabilities = ["read", "list"] }
+        path "secret/data/shop/*" { capabilities = ["read"] }
+        path "secret/data/shop/gone" { capabilities = ["deny"] }"""})
+    token = vault.ask("POST", "auth/token/create", {"policies": ["reader"]})["auth"]["client_token"]
+    rows = target.migrate(*vault.source("secret/shop", "two", token), code=5)
+    same([path for path, row in rows.items() if row["result"] == "failed"], ["secret/shop/gone"])
+    for path, token, code, text in [("secret/shop", "wrong", 5, "denies access"),
+                                    ("secret/data/shop", "root", 3, "without data/"),
+                                    ("sys/policy", "root", 7, "only KV engines")]:
+        target.migrate(*vault.source(path, "two", token), code=code)
+        assert text in target.said, target.said
+
+
+def version_1(vault, target):
+    target.kluis("vault", "create", "-n", "one")
+    vault.ask("POST", "sys/mounts/old/kv", {"type": "kv", "options": {"version": "1"}})
+    vault.ask("POST", "old/kv/a/b", {"data": "x"})
+    vault.ask("POST", "old/kv/c", {"p": "1"})
+    command = vault.source("old/kv", "one")
+    same(results(target.migrate(*command)), {"old/kv/a/b": "created", "old/kv/c": "created"})
+    same(target.current("one", "a--b"), '{"data":"x"}')
+    vault.ask("POST", "old/kv/c", {"p": "2"})
+    same(results(target.migrate(*command)), {"old/kv/a/b": "unchanged", "old/kv/c": "updated"})
+    same(parsed(target, "one", "c"), [{"p": "1"}, {"p": "2"}])
+    target.ask("one", "PUT", "/secrets/c", {"value": "ours", "tags": target.ask("one", "GET", "/secrets/c")["tags"]})
+    same(target.migrate(*command, code=4)["old/kv/c"]["result"], "conflict")
+    same(target.current("one", "c"), "ours")
+    same(results(target.migrate(*vault.source("old/kv/a/b", "one"), "--prefix", "x-")), {"old/kv/a/b": "created"})
+    same(target.current("one", "x-b"), '{"data":"x"}')
+    vault.ask("POST", "old/kv/a--B", {"p": "3"})
+    vault.ask("POST", "old/kv/0", {"p": "3"})
+    target.migrate(*vault.source("old/kv", "one"), code=7)
+    target.ask("one", "GET", "/secrets/0", status=404)
+
+
+def each(function, items):
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(function, items))
+
+
+def many(target, vault, count, put, command, check):
+    """Gives secret i between 1 and 3 versions, and migrates all with one interruption."""
+    target.kluis("vault", "create", "-n", vault)
+    for version in range(3):
+        each(lambda i: put(i, version), [i for i in range(count) if version <= i % 3])
+        time.sleep(1)  # Azure's dates order only the versions of different seconds.
+    start = time.monotonic()
+    with subprocess.Popen([target.program, "migrate", *command, "-o", "none"], env=target.env) as first:
+        try:
+            wait_for(lambda: first.poll() is not None or
+                     sum(1 for _ in zip(range(count // 20), target.items(vault, "/secrets"))) == count // 20,
+                     "the first secrets", 900)
+            assert first.poll() is None, "the migration ended before the interruption"
+        finally:
+            first.kill()
+    rows = target.migrate(*command)
+    took = time.monotonic() - start
+    same(len(rows), count)
+    assert {"created", "unchanged"} <= set(results(rows).values()) <= {"created", "updated", "unchanged"}
+    assert "The comparison found no difference.\n" in target.said
+    each(check, range(count))
+    print(f"{command[0]}: {count} secrets with {sum(i % 3 + 1 for i in range(count))} versions in {took:.0f} s")
+
+
+def many_from_vault(vault, target, count):
+    def put(i, version):
+        vault.ask("POST", f"secret/data/many/f{i % 50}/s{i}", {"data": {"v": f"{i}.{version}"}})
+
+    def check(i):
+        want = [f'{{"v":"{i}.{version}"}}' for version in range(i % 3 + 1)]
+        name = f"f{i % 50}--s{i}"
+        same((target.values("from-vault", name), target.current("from-vault", name)), (want, want[-1]))
+
+    many(target, "from-vault", count, put, vault.source("secret/many", "from-vault"), check)
+
+
+def many_from_a_node(source, target, count):
+    def wanted(i, version):
+        return {"value": f"{i}.{version}", "tags": {"n": str(version)}, "type": f"t/{i}", "nbf": None,
+                "exp": 4000000000 + i}
+
+    def put(i, version):
+        v = wanted(i, version)
+        source.ask("many", "PUT", f"/secrets/s{i}",
+                   {"value": v["value"], "tags": v["tags"], "contentType": v["type"], "attributes": {"exp": v["exp"]}})
+
+    def check(i):
+        want = [wanted(i, version) for version in range(i % 3 + 1)]
+        same((target.history("from-azure", f"s{i}"), target.current("from-azure", f"s{i}")), (want, want[-1]["value"]))
+
+    source.kluis("vault", "create", "-n", "many")
+    many(target, "from-azure", count, put,
+         ("azure", "--from", source.url("many"), "--from-ca-file", source.ca, "--from-token-file", source.token_file,
+          "--vault-name", "from-azure"), check)
+
+
+def main():
+    prefix = os.path.abspath(sys.argv[1])
+    count = int(sys.argv[2]) if len(sys.argv) > 2 else 10000
+    programs = f"{prefix}/sbin/kluisd", f"{prefix}/bin/kluis"
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        with Node(*programs, "target") as target:
+            with Vault() as vault:
+                target.ready()
+                wait_for(vault.accepts_writes, "vault")
+                version_2(vault, target)
+                version_1(vault, target)
+                many_from_vault(vault, target, count)
+            with Node(*programs, "source") as source:
+                many_from_a_node(source.ready(), target, count)
+
+
+main()

@@ -1,0 +1,119 @@
+"""Starts development nodes for the tests of kluis migrate, and reads them independently of it."""
+import contextlib
+import http.client
+import json
+import os
+import re
+import socket
+import ssl
+import subprocess
+import threading
+import time
+
+TAG = "migrated-from"
+
+
+def same(got, want):
+    assert got == want, f"got {got!r}, not {want!r}"
+
+
+def wait_for(condition, what, seconds=300):
+    deadline = time.monotonic() + seconds
+    while not (found := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.05)
+    return found
+
+
+def write(path, text, encoding="utf-8"):
+    with open(path, "w", encoding=encoding, newline="") as file:
+        file.write(text)
+    return path
+
+
+def read(path):
+    with open(path, encoding="utf-8") as file:
+        return file.read()
+
+
+class Node(contextlib.AbstractContextManager):
+    def __init__(self, kluisd, kluis, folder):
+        self.program, self.folder, self.local = kluis, os.path.abspath(folder), threading.local()
+        with open(f"{folder}.log", "w") as log:
+            self.process = subprocess.Popen([kluisd, "--dev", "--dir", self.folder, "--listen", "127.0.0.1:0"],
+                                            stdout=log, stderr=log)
+        self.ca, self.token_file = f"{self.folder}/ca.crt", f"{self.folder}/admin.token"
+
+    def ready(self):
+        wait_for(lambda: os.path.exists(f"{self.folder}/env") or self.process.poll() is not None, "the node")
+        assert self.process.poll() is None, read(f"{self.folder}.log")
+        self.settings = dict(re.findall(r"(\w+)='?([^'\s]*)", read(f"{self.folder}/env")))
+        self.port = int(self.settings["AZURE_AUTHORITY_HOST"].rsplit(":", 1)[1].strip("/"))
+        self.env = {k: v for k, v in os.environ.items() if not k.startswith(("KLUIS_", "VAULT_"))}
+        self.env.update({k: v for k, v in self.settings.items() if k.startswith("KLUIS_")},
+                        HOME=self.folder, no_proxy="*")
+        self.token = read(self.token_file).strip()
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+    def url(self, vault):
+        return f"https://{vault}.vault.kluis.localhost:{self.port}"
+
+    def kluis(self, *args, code=0):
+        done = subprocess.run([self.program, *args], env=self.env, capture_output=True, text=True, timeout=1500)
+        assert done.returncode == code, f"{args}: exit {done.returncode}\n{done.stdout[-3000:]}{done.stderr}"
+        return done
+
+    def migrate(self, *args, code=0):
+        """Returns the rows of the result by their path in the source."""
+        done = self.kluis("migrate", *args, "-o", "json", code=code)
+        self.said = done.stderr
+        return {row["from"]: row for row in json.loads(done.stdout or "[]")}
+
+    def ask(self, vault, method, path, body=None, status=200):
+        host = f"{vault}.vault.kluis.localhost"
+        link = self.local.__dict__.get(vault)
+        if link is None or time.monotonic() - link.used > 5:
+            link = self.local.__dict__[vault] = http.client.HTTPConnection(host, self.port)
+            plain = socket.create_connection(("127.0.0.1", self.port), timeout=120)
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            link.sock = ssl.create_default_context(cafile=self.ca).wrap_socket(plain, server_hostname=host)
+        link.request(method, path if "api-version" in path else f"{path}?api-version=7.4",
+                     None if body is None else json.dumps(body).encode(),
+                     {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"})
+        answer = link.getresponse()
+        text = answer.read()
+        link.used = time.monotonic()
+        assert answer.status == status, f"{method} {path}: {answer.status} {text}"
+        return json.loads(text or "null")
+
+    def items(self, vault, path):
+        while path:
+            page = self.ask(vault, "GET", path)
+            yield from page["value"]
+            path = page["nextLink"] and "/" + page["nextLink"].split("/", 3)[3]
+
+    def history(self, vault, name):
+        """Returns the versions of a secret in the order of its migration, without the migration's tag."""
+        found = []
+        for item in self.items(vault, f"/secrets/{name}/versions"):
+            tags, facts = dict(item.get("tags") or {}), item["attributes"]
+            serial = int(tags.pop(TAG).split()[-2]) if TAG in tags else 0
+            path = "/" + item["id"].split("/", 3)[3]
+            found.append((serial, {"value": self.ask(vault, "GET", path)["value"] if facts["enabled"] else None,
+                                   "tags": tags, "type": item.get("contentType"),
+                                   "nbf": facts.get("nbf"), "exp": facts.get("exp")}))
+        return [version for _, version in sorted(found, key=lambda pair: pair[0])]
+
+    def values(self, vault, name):
+        return [version["value"] for version in self.history(vault, name)]
+
+    def current(self, vault, name):
+        return self.ask(vault, "GET", f"/secrets/{name}")["value"]
+
+
+def results(rows):
+    return {path: row["result"] for path, row in rows.items()}
