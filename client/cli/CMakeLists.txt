@@ -27,12 +27,13 @@ kluis_library(kl_cli
   cluster/audit.c cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c cluster/requests.c
   cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
   identity/identity.c identity/request.c
+  migrate/azure.c migrate/copy.c migrate/kv.c migrate/run.c migrate/source.c migrate/target.c
   objects/certificate.c objects/contacts.c objects/encodings.c objects/ids.c objects/key.c objects/key_use.c
   objects/revoke.c
   objects/object.c objects/object_json.c objects/policy_json.c objects/secret.c objects/version.c
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/webhooks.c)
-target_link_libraries(kl_cli PUBLIC kl_cli_support kl_json kl_proto)
+target_link_libraries(kl_cli PUBLIC kl_cli_support kl_fetch kl_json kl_proto)
 target_link_libraries(kl_cli PRIVATE PkgConfig::YAML)
 
 kluis_program(kluis main.c)

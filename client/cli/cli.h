@@ -231,6 +231,15 @@ enum kl_cli_opt {
     /* Options of kluis configure. */
     KL_OPT_DEFAULTS,
     KL_OPT_LIST_DEFAULTS,
+    /* Options of kluis migrate. */
+    KL_OPT_FROM,
+    KL_OPT_FROM_TOKEN_FILE,
+    KL_OPT_FROM_CA_FILE,
+    KL_OPT_FROM_CLIENT_ID,
+    KL_OPT_FROM_SECRET_FILE,
+    KL_OPT_FROM_AUTHORITY,
+    KL_OPT_KV_PATH,
+    KL_OPT_KV_NAMESPACE,
     /* Options of kluis az-env. */
     KL_OPT_DOMAIN,
     KL_OPT_HTTPS_PORT,

@@ -7,6 +7,7 @@
 #include "client/cli/access/access.h"
 #include "client/cli/backup/backup.h"
 #include "client/cli/bulk/bulk.h"
+#include "client/cli/migrate/commands.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/vaults/vaults.h"
@@ -498,6 +499,9 @@ const struct kl_cli_group kl_cli_groups[] = {
     {"backup", "Create, verify and test backup files", "backup verify team.vault\n", NULL},
     {"backup revocation", "Manage the backup revocations that purges have created",
      "backup revocation list\n", NULL},
+    {"migrate", "Copy secrets from Azure Key Vault, HashiCorp Vault or OpenBao",
+     "migrate vault --from https://vault.example.org:8200 --path secret/shop --vault-name shop\n",
+     NULL},
     {"audit", "Verify the audit log of a node", "audit verify /var/lib/kluis/audit.log\n", NULL},
 };
 const size_t kl_cli_groups_n = sizeof kl_cli_groups / sizeof kl_cli_groups[0];
@@ -515,6 +519,7 @@ const struct kl_cli_command kl_cli_commands[] = {
 #include "client/cli/objects/certificate.def"
 #include "client/cli/objects/revoke.def"
 #include "client/cli/vaults/webhooks.def"
+#include "client/cli/migrate/migrate.def"
 #include "client/cli/cluster/cluster.def"
 #include "client/cli/cluster/region.def"
 #include "client/cli/cluster/audit.def"

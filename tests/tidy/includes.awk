@@ -49,7 +49,7 @@ BEGIN {
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/*", no_net)
     row("client/lib", "common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("client/include", "kluis_*.h", "+^std(bool|def|int)\\.h$")
-    row("client/cli", "common/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
+    row("client/cli", "common/* common/fetch/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
     row("client/examples", "kluis.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|protobuf-c)/")
 }
 function row(folder, quoted, sys,    n, i, words, re) {
