@@ -40,12 +40,6 @@ def upgrade(cluster, n):
     until(f"node {n} to serve", lambda: attempt(cluster, "vault list", cluster.through(n)).returncode == 0)
 
 
-def raise_level(cluster):
-    """Ignores the result of the upgrade, which cannot confirm the new level at the nodes' hidden addresses."""
-    attempt(cluster, "cluster upgrade --timeout 2s")
-    return cluster.succeeds("secret set --vault-name app --name ready --value 1 --if-missing")
-
-
 def check_mixed(cluster, version):
     """Node 1 runs this release. Whichever node leads or forwards, no conditional write is performed."""
     for leader, error in ((2, "UNIMPLEMENTED"), (1, "level 15")):
@@ -67,8 +61,8 @@ def increment(cluster, n):
     env = dict(cluster.env, KLUIS_ENDPOINT=",".join(cluster.endpoint((n + i) % 3 + 1) for i in NODES))
     done = 0
     while done < INCREMENTS:
-        seen = cluster.kluis(f"secret show {COUNTER} --timeout 60s", env=env)
-        write = attempt(cluster, f"secret set {COUNTER} --timeout 60s --value {int(seen['value']) + 1} "
+        seen = cluster.kluis(f"secret show {COUNTER} --timeout 60", env=env)
+        write = attempt(cluster, f"secret set {COUNTER} --timeout 60 --value {int(seen['value']) + 1} "
                         f"--if-version {seen['version']}", env)
         assert write.returncode == 0 or (write.returncode == 4 and "CONDITION_FAILED" in write.stderr), write.stderr
         done += write.returncode == 0
@@ -107,7 +101,9 @@ def main():
         check_mixed(cluster, first)
         upgrade(cluster, 2)
         upgrade(cluster, 3)
-        until("level 15", lambda: raise_level(cluster))
+        # The command could not wait for the nodes, because their addresses are hidden.
+        until("the upgrade", lambda: cluster.succeeds("cluster upgrade --no-wait --timeout 2"))
+        until("level 15", lambda: cluster.succeeds("secret set --vault-name app --name ready --value 1 --if-missing"))
         check_upgraded(cluster, first)
 
 
