@@ -194,6 +194,7 @@ const char *kl_cli_usage_tail(const struct kl_cli_command *command)
 {
     return command->run == kl_cli_completion ? "bash|zsh|fish"
            : command->run == kl_cli_exec     ? "[OPTIONS] -- PROGRAM [ARGUMENT...]"
+           : command->run == kl_cli_template ? "[OPTIONS] [-- COMMAND [ARGUMENT...]]"
            : kl_cli_takes_files(command)     ? "[OPTIONS] FILE..."
            : kl_cli_takes_vaults(command)    ? "[OPTIONS] [VAULT...]"
                                              : "[OPTIONS]";

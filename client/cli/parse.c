@@ -578,7 +578,7 @@ static int take_next(struct parser *p)
 
     if (!p->plain && strcmp(word, "--") == 0) {
         p->plain = true;
-        if (exec) {
+        if (exec || p->cli->command->run == kl_cli_template) {
             p->cli->args.program = &p->argv[p->at];
             p->at = p->argc;
         }

@@ -3,12 +3,17 @@
  * over the settings that the library finds in the environment and the profile.
  */
 #include "client/cli/access/access.h"
+#include "client/cli/agent/agent.h"
+#include "client/cli/bulk/bulk.h"
 #include "client/cli/cluster/commands.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>
 #include <unistd.h>
+
+/* The default timeout of a long-running command, which handles no signals during a call. */
+enum { LASTING_TIMEOUT_MS = 10000 };
 
 /* Returns the --endpoint values joined by commas, in the format of KLUIS_ENDPOINT. Returns "" if
  * they do not fit; take_endpoints() uses the option's values directly in any case. */
@@ -170,8 +175,7 @@ static int set_read(struct kl_cli *cli, struct kluis_read *read)
                : KL_CLI_OK;
 }
 
-/* Logs in as a service principal if KLUIS_CLIENT_ID is set and there is no token. */
-static int log_in(struct kl_cli *cli)
+int kl_cli_log_in(struct kl_cli *cli)
 {
     const struct kluis_credentials credentials = {
         .client_id = cli->settings.client_id,
@@ -188,15 +192,32 @@ static int log_in(struct kl_cli *cli)
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_login_failed(cli, st);
 }
 
+/* Returns true if the command keeps files up to date. It must start while the cluster is down, so
+ * it logs in later. */
+static bool is_agent(const struct kl_cli *cli)
+{
+    return cli->command->run == kl_cli_agent
+               ? !cli->args.given[KL_OPT_ONCE]
+               : cli->command->run == kl_cli_template && cli->args.given[KL_OPT_WATCH_SECRETS];
+}
+
+/* Returns true if the command uses its client until it is stopped. */
+static bool is_lasting(const struct kl_cli *cli)
+{
+    return is_agent(cli) || cli->args.given[KL_OPT_WATCH_SECRETS] ||
+           cli->args.given[KL_OPT_MANAGED_IDENTITY];
+}
+
 int kl_cli_connect(struct kl_cli *cli)
 {
     const struct kl_cli_settings *s = &cli->settings;
-    struct kluis_options options = {.endpoints = s->endpoints,
-                                    .endpoints_n = s->endpoints_n,
-                                    .ca_file = s->ca_file,
-                                    .token = s->token,
-                                    .timeout_ms = s->timeout_ms,
-                                    .brief = true};
+    struct kluis_options options = {
+        .endpoints = s->endpoints,
+        .endpoints_n = s->endpoints_n,
+        .ca_file = s->ca_file,
+        .token = s->token,
+        .timeout_ms = s->timeout_ms == 0 && is_lasting(cli) ? LASTING_TIMEOUT_MS : s->timeout_ms,
+        .brief = !is_lasting(cli)};
     char err[512] = "";
     enum kluis_status st;
     int code = set_read(cli, &options.read);
@@ -220,5 +241,5 @@ int kl_cli_connect(struct kl_cli *cli)
     }
     kl_cli_progress_waiting(cli);
     kl_cli_trace(cli);
-    return log_in(cli);
+    return is_agent(cli) ? KL_CLI_OK : kl_cli_log_in(cli);
 }

@@ -11,4 +11,24 @@ int kl_cli_secret_copy(struct kl_cli *cli);
 int kl_cli_exec(struct kl_cli *cli);
 int kl_cli_template(struct kl_cli *cli);
 
+/* ---- exec.c, template.c: the parts that the long-running commands use too ---- */
+struct kl_cli_item;
+struct kl_cli_items;
+/* Reads the selected secrets, and sets *out to the environment for the program of kluis exec. It is
+ * freed when the command ends. Returns an exit code. */
+int kl_cli_exec_environment(struct kl_cli *cli, char ***out);
+/* Reads and checks the template at *path, and adds an item for each secret that it references.
+ * Replaces the path "-" with a name for messages. Returns an exit code. */
+int kl_cli_template_read(struct kl_cli *cli, const char **path, const char **text,
+                         struct kl_cli_items *items);
+/* Sets an item's vault, name and version from NAME, VAULT/NAME or VAULT/NAME/VERSION. Returns an
+ * error message, or NULL on success. */
+const char *kl_cli_reference_read(struct kl_cli *cli, const char *text, struct kl_cli_item *item);
+/* Returns the index of a secret in order of first appearance, which the JSON object `seen` records.
+ * A secret that appears twice can thus be read once, so that both places get the same value. */
+size_t kl_cli_secret_index(struct kl_cli *cli, json_t *seen, const struct kl_cli_item *item);
+/* Replaces a JSON object with one of its members: the text of a string, or else the member as JSON.
+ * Returns an error message, or NULL on success. */
+const char *kl_cli_member_take(struct kl_cli *cli, const char *name, struct kl_bytes *value);
+
 #endif

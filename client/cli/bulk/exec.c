@@ -1,8 +1,10 @@
 /*
  * Implements `kluis exec`, which runs a program with secrets in its environment. The program
  * replaces the kluis process, so it receives signals directly, its exit status is preserved, and no
- * parent process keeps a token in memory.
+ * parent process keeps a token in memory. With --watch or --managed-identity, kluis must stay as the
+ * parent; see agent/supervise.c.
  */
+#include "client/cli/agent/watch.h"
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
 #include "client/cli/objects/objects.h"
@@ -10,13 +12,6 @@
 
 #include <errno.h>
 #include <unistd.h>
-
-/* Returns true if an environment entry is a kluis credential. Those are withheld by default,
- * because they give access to more than the secrets that the program receives. */
-static bool is_credential(const char *entry)
-{
-    return kl_cli_skip(&entry, "KLUIS_TOKEN") || kl_cli_skip(&entry, "KLUIS_CLIENT_");
-}
 
 /* Returns the current environment plus the secrets; it is freed when the command ends. A variable
  * that is already set keeps its value unless the user named it in --allow or --secrets KEY=NAME. */
@@ -48,7 +43,7 @@ static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *it
     }
     for (size_t i = 0; i < inherited; i++) {
         if (json_object_getn(added, environ[i], strcspn(environ[i], "=")) == NULL &&
-            (cli->args.given[KL_OPT_KEEP_CREDENTIALS] || !is_credential(environ[i]))) {
+            (cli->args.given[KL_OPT_KEEP_CREDENTIALS] || !kl_cli_is_credential(environ[i]))) {
             all[n++] = environ[i];
         }
     }
@@ -61,30 +56,71 @@ static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *it
 static int become(struct kl_cli *cli, char **environment)
 {
     char **program = cli->args.program;
-    int error;
 
     kluis_close(cli->client);
     cli->client = NULL;
     (void)fflush(cli->world->err);
     (void)execvpe(program[0], program, environment);
-    error = errno;
-    return kl_cli_complain(cli, error == ENOENT ? KL_CLI_NO_PROGRAM : KL_CLI_CANNOT_RUN,
-                           "cannot run %s: %s", program[0],
-                           error == E2BIG
-                               ? "the secrets exceed the size limit of the environment (getconf "
-                                 "ARG_MAX); select fewer with --secrets or --prefix"
-                               : strerror(error));
+    return kl_cli_cannot_run(cli, program[0], errno);
+}
+
+/* Returns true if the program gets secrets. With a managed identity, a default vault alone selects
+ * none, because the program reads the secrets itself. */
+static bool takes_secrets(const struct kl_cli_args *a)
+{
+    return !a->given[KL_OPT_MANAGED_IDENTITY] || a->given[KL_OPT_VAULT_NAME] ||
+           a->given[KL_OPT_SECRETS] || a->given[KL_OPT_PREFIX];
+}
+
+int kl_cli_exec_environment(struct kl_cli *cli, char ***out)
+{
+    struct kl_cli_items items = {0};
+    int code = takes_secrets(&cli->args) ? kl_cli_items_select(cli, &items) : KL_CLI_OK;
+
+    code = code == KL_CLI_OK ? kl_cli_items_read(cli, &items) : code;
+    code = code == KL_CLI_OK ? kl_cli_items_key(cli, &items, KL_FORM_ENV) : code;
+    if (code == KL_CLI_OK) {
+        *out = environment_with(cli, &items);
+    }
+    kl_cli_items_done(&items);
+    return code;
+}
+
+/* Returns a message if the options do not fit together, or NULL. */
+static const char *misuse(const struct kl_cli *cli)
+{
+    const struct kl_cli_args *a = &cli->args;
+
+    if (takes_secrets(a) && kl_cli_vault_of(cli) == NULL) {
+        return "--vault-name is required, or set a default with kluis configure --defaults "
+               "vault=NAME";
+    }
+    if (a->given[KL_OPT_WATCH_SECRETS] && !takes_secrets(a)) {
+        return "--watch has no secrets to watch; give --vault-name, --secrets or --prefix";
+    }
+    if (a->given[KL_OPT_SIGNAL] && !a->given[KL_OPT_WATCH_SECRETS]) {
+        return "--signal requires --watch";
+    }
+    if (a->given[KL_OPT_SIGNAL] && kl_cli_signal_named(a->text[KL_OPT_SIGNAL]) == 0) {
+        return "--signal must be " KL_CLI_SIGNALS;
+    }
+    return a->given[KL_OPT_MANAGED_IDENTITY] && a->given[KL_OPT_KEEP_CREDENTIALS]
+               ? "give either --managed-identity or --keep-credentials, not both"
+               : NULL;
 }
 
 int kl_cli_exec(struct kl_cli *cli)
 {
-    struct kl_cli_items items = {0};
-    char **environment;
-    int code = kl_cli_items_select(cli, &items);
+    const char *wrong = misuse(cli);
+    char **environment = NULL;
+    int code;
 
-    code = code == KL_CLI_OK ? kl_cli_items_read(cli, &items) : code;
-    code = code == KL_CLI_OK ? kl_cli_items_key(cli, &items, KL_FORM_ENV) : code;
-    environment = code == KL_CLI_OK ? environment_with(cli, &items) : NULL;
-    kl_cli_items_done(&items);
-    return environment == NULL ? code : become(cli, environment);
+    if (wrong != NULL) {
+        return kl_cli_complain(cli, KL_CLI_USAGE, "%s", wrong);
+    }
+    if (cli->args.given[KL_OPT_WATCH_SECRETS] || cli->args.given[KL_OPT_MANAGED_IDENTITY]) {
+        return kl_cli_supervise(cli);
+    }
+    code = kl_cli_exec_environment(cli, &environment);
+    return code == KL_CLI_OK ? become(cli, environment) : code;
 }

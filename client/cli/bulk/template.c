@@ -3,10 +3,12 @@
  *
  *   {{ secret NAME }}                 {{ secret VAULT/NAME }}
  *   {{ secret VAULT/NAME/VERSION }}   {{ secret "NAME" | FILTER }}
+ *   {{ secret NAME | member MEMBER | FILTER }}
  *
  * All other text is copied unchanged, including the {{ }} of other programs. Inserted values are
  * not scanned for placeholders.
  */
+#include "client/cli/agent/agent.h"
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
 #include "client/cli/objects/objects.h"
@@ -16,10 +18,43 @@
 
 #define BLANKS " \t"
 
+enum { MEMBERS_MAX = 16 };
 enum filter { NONE, RAW, JSON, SHELL, XML, URL, BASE64, FILTERS_N };
 static const char *const filters[FILTERS_N] = {"", "raw", "json", "shell", "xml", "url", "base64"};
 
 /* ---------------------------------------------------------------- values */
+
+const char *kl_cli_member_take(struct kl_cli *cli, const char *name, struct kl_bytes *value)
+{
+    struct kl_bytes text;
+    /* The parser's error text is not used, because it quotes the secret. */
+    json_t *object = kl_cli_plain_text(cli, *value, &text)
+                         ? json_loadb((const char *)text.ptr, text.len,
+                                      JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, NULL)
+                         : NULL;
+    const json_t *member = json_object_get(object, name);
+    const char *wrong = NULL;
+
+    if (!json_is_object(object)) {
+        wrong = kl_cli_format(
+            cli, "cannot take the member \"%s\": the value is not a JSON object with unique names",
+            name);
+    } else if (member == NULL || json_is_null(member)) {
+        wrong = kl_cli_format(cli, "the member \"%s\" is missing or null", name);
+    } else if (json_is_string(member)) {
+        const size_t n = json_string_length(member);
+
+        *value = kl_bytes_of(kl_cli_keep_text(cli, json_string_value(member), n), n);
+    } else {
+        const size_t flags = JSON_ENCODE_ANY | JSON_COMPACT | kl_cli_real_digits(member);
+        const size_t n = json_dumpb(member, NULL, 0, flags);
+        char *dump = kl_cli_keep(cli, n + 1);
+
+        *value = kl_bytes_of(dump, json_dumpb(member, dump, n, flags));
+    }
+    json_decref(object);
+    return wrong;
+}
 
 static void add_escaped(struct kl_buf *to, enum filter filter, uint8_t c)
 {
@@ -105,7 +140,7 @@ static const char *read_secret(struct kl_cli *cli, const char **p, struct kl_cli
                "between double quotes";
     }
     if (item->vault == NULL) {
-        return "the placeholder names no vault; give --vault-name, or write VAULT/NAME";
+        return "no vault is named; give --vault-name, or write VAULT/NAME";
     }
     if (kl_vault_name_check(item->vault, NULL) != KL_OK) {
         return "the name of a vault must have 3 to 24 letters, digits or dashes, and begin with a "
@@ -116,30 +151,69 @@ static const char *read_secret(struct kl_cli *cli, const char **p, struct kl_cli
                : NULL;
 }
 
-static const char *read_rest(struct kl_cli *cli, const char **p, enum filter *filter)
+const char *kl_cli_reference_read(struct kl_cli *cli, const char *text, struct kl_cli_item *item)
 {
+    const char *wrong = read_secret(cli, &text, item);
+
+    return wrong == NULL && *text != '\0'
+               ? "write NAME, VAULT/NAME or VAULT/NAME/VERSION; a name has only letters, digits "
+                 "and dashes"
+               : wrong;
+}
+
+/* The part of a placeholder that follows the secret. */
+struct steps {
+    const char *members[MEMBERS_MAX]; /* from the outermost to the innermost */
+    size_t members_n;
+    enum filter filter;
+};
+
+static const char *read_member(struct kl_cli *cli, const char **p, struct steps *steps)
+{
+    const char *name;
+
+    if (steps->members_n == MEMBERS_MAX) {
+        return kl_cli_format(cli, "a placeholder may name at most %d members", MEMBERS_MAX);
+    }
+    if (kl_cli_skip(p, "\"")) {
+        name = kl_cli_keep_text(cli, *p, strcspn(*p, "\"\n"));
+        *p += strlen(name);
+        name = kl_cli_skip(p, "\"") ? name : "";
+    } else {
+        name = read_word(cli, p);
+    }
+    steps->members[steps->members_n++] = name;
+    return name[0] == '\0' ? "the member has no name; write | member NAME or | member \"NAME\""
+                           : NULL;
+}
+
+static const char *read_rest(struct kl_cli *cli, const char **p, struct steps *steps)
+{
+    const char *wrong = NULL;
+
     *p += strspn(*p, BLANKS);
-    if (kl_cli_skip(p, "|")) {
+    while (wrong == NULL && steps->filter == NONE && kl_cli_skip(p, "|")) {
         const char *word;
 
         *p += strspn(*p, BLANKS);
         word = read_word(cli, p);
-        for (int i = RAW; i < FILTERS_N; i++) {
-            *filter = strcmp(word, filters[i]) == 0 ? (enum filter)i : *filter;
-        }
-        if (*filter == NONE) {
-            return "the filter must be json, shell, xml, url, base64 or raw";
-        }
         *p += strspn(*p, BLANKS);
+        for (int i = RAW; i < FILTERS_N; i++) {
+            steps->filter = strcmp(word, filters[i]) == 0 ? (enum filter)i : steps->filter;
+        }
+        if (strcmp(word, "member") == 0) {
+            wrong = read_member(cli, p, steps);
+            *p += strspn(*p, BLANKS);
+        } else if (steps->filter == NONE) {
+            wrong = "the filter must be json, shell, xml, url, base64 or raw, or member NAME";
+        }
     }
-    return kl_cli_skip(p, "}}")
-               ? NULL
+    return wrong != NULL || kl_cli_skip(p, "}}")
+               ? wrong
                : "}} is missing; write {{ secret NAME }} or {{ secret NAME | FILTER }}";
 }
 
-/* Returns the index of a secret, in order of first appearance. A secret that appears twice is read
- * once, so both placeholders get the same value. */
-static size_t number_of(struct kl_cli *cli, json_t *seen, const struct kl_cli_item *item)
+size_t kl_cli_secret_index(struct kl_cli *cli, json_t *seen, const struct kl_cli_item *item)
 {
     const char *id = kl_cli_folded(cli, kl_cli_format(cli, "%s/%s/%s", item->vault, item->name,
                                                       item->version == NULL ? "" : item->version));
@@ -160,19 +234,24 @@ struct walk {
 static int take_place(struct kl_cli *cli, struct walk *w, const char *place)
 {
     struct kl_cli_item item = {.place = place};
-    enum filter filter = NONE;
+    struct steps steps = {.filter = NONE};
+    struct kl_bytes value;
     const char *wrong = read_secret(cli, &w->p, &item);
     size_t nth;
 
-    wrong = wrong == NULL ? read_rest(cli, &w->p, &filter) : wrong;
+    wrong = wrong == NULL ? read_rest(cli, &w->p, &steps) : wrong;
     if (wrong != NULL) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s: %s", place, wrong);
     }
-    nth = number_of(cli, w->seen, &item);
+    nth = kl_cli_secret_index(cli, w->seen, &item);
     if (w->out == NULL) {
         return nth < w->items->n ? KL_CLI_OK : kl_cli_items_add(cli, w->items, &item);
     }
-    wrong = add_value(cli, w->out, filter, w->items->at[nth].value);
+    value = w->items->at[nth].value;
+    for (size_t i = 0; i < steps.members_n && wrong == NULL; i++) {
+        wrong = kl_cli_member_take(cli, steps.members[i], &value);
+    }
+    wrong = wrong == NULL ? add_value(cli, w->out, steps.filter, value) : wrong;
     if (wrong == NULL && w->out->len > KL_CLI_TEXT_MAX) {
         wrong =
             kl_cli_format(cli, "the filled-in template may have at most %d bytes", KL_CLI_TEXT_MAX);
@@ -206,6 +285,29 @@ int kl_cli_template_walk(struct kl_cli *cli, const char *path, const char *text,
     return code;
 }
 
+int kl_cli_template_read(struct kl_cli *cli, const char **path, const char **text,
+                         struct kl_cli_items *items)
+{
+    uint8_t *file = NULL;
+    size_t n = 0;
+    int code = kl_cli_read(cli, *path, KL_CLI_TEXT_MAX, "template", &file, &n);
+
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    *text = (const char *)file;
+    *path = strcmp(*path, "-") == 0 ? "standard input" : *path;
+    if (strlen(*text) != n) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "%s has NUL bytes and may be UTF-16; save it as UTF-8", *path);
+    }
+    code = kl_cli_template_walk(cli, *path, *text, items, NULL);
+    if (code == KL_CLI_OK && items->n == 0) {
+        (void)kl_cli_complain(cli, KL_CLI_OK, "%s has no {{ secret NAME }} placeholder", *path);
+    }
+    return code;
+}
+
 int kl_cli_template(struct kl_cli *cli)
 {
     const struct kl_cli_args *a = &cli->args;
@@ -213,26 +315,20 @@ int kl_cli_template(struct kl_cli *cli)
     const char *to = a->given[KL_OPT_OUT_FILE] ? a->text[KL_OPT_OUT_FILE] : "-";
     struct kl_cli_items items = {0};
     struct kl_buf out = KL_BUF(SIZE_MAX);
-    uint8_t *file = NULL;
-    const char *text;
-    size_t n = 0;
+    const char *text = "";
     int code = kl_cli_may_write(cli, to, a->given[KL_OPT_FORCE]);
 
-    code =
-        code == KL_CLI_OK ? kl_cli_read(cli, path, KL_CLI_TEXT_MAX, "template", &file, &n) : code;
-    if (code != KL_CLI_OK) {
-        return code;
+    if (code == KL_CLI_OK && a->given[KL_OPT_WATCH_SECRETS]) {
+        return strcmp(to, "-") != 0
+                   ? kl_cli_template_watch(cli)
+                   : kl_cli_complain(
+                         cli, KL_CLI_USAGE,
+                         "--watch needs a file, not standard output: give --out-file FILE");
     }
-    text = (const char *)file;
-    path = strcmp(path, "-") == 0 ? "standard input" : path;
-    if (strlen(text) != n) {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                               "%s has NUL bytes and may be UTF-16; save it as UTF-8", path);
+    if (code == KL_CLI_OK && a->program != NULL && a->program[0] != NULL) {
+        return kl_cli_complain(cli, KL_CLI_USAGE, "a command after -- requires --watch");
     }
-    code = kl_cli_template_walk(cli, path, text, &items, NULL);
-    if (code == KL_CLI_OK && items.n == 0) {
-        (void)kl_cli_complain(cli, KL_CLI_OK, "%s has no {{ secret NAME }} placeholder", path);
-    }
+    code = code == KL_CLI_OK ? kl_cli_template_read(cli, &path, &text, &items) : code;
     code = code == KL_CLI_OK ? kl_cli_items_read(cli, &items) : code;
     code = code == KL_CLI_OK ? kl_cli_template_walk(cli, path, text, &items, &out) : code;
     code =

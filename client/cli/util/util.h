@@ -72,6 +72,10 @@ struct kl_bytes kl_cli_saved_pem(struct kl_cli *cli, struct kl_bytes file);
 /* ---- file_options.c: --mode and --owner ---- */
 /* Reads --mode and --owner, and replaces a name of standard output, such as /dev/stdout, with "-". */
 int kl_cli_output_options(struct kl_cli *cli);
+/* Parses a mode and an owner, each of which may be NULL for the default. Messages put `prefix`
+ * before the words "mode" and "owner". Returns an exit code. */
+int kl_cli_access_read(struct kl_cli *cli, const char *prefix, const char *mode, const char *owner,
+                       struct kl_cli_access *out);
 /* Returns the mode and owner from --mode and --owner; the default is 0600, owned by the caller. */
 struct kl_cli_access kl_cli_file_access(const struct kl_cli *cli);
 

@@ -1,0 +1,390 @@
+/*
+ * Implements `kluis agent` and `kluis template --watch`. Each round updates the groups of files
+ * that are due, reports readiness, and then reloads the programs. Readiness comes first because a
+ * reload command may wait for a service that systemd starts only after the agent.
+ */
+#include "client/cli/agent/agent.h"
+#include "client/cli/identity/identity.h"
+#include "client/cli/util/util.h"
+#include "common/names.h"
+#include "common/os/os.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stddef.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum { COMMAND_MS = 60000, PID_FILE_MAX = 32, IDENTITY_FILE_MAX = 4096 };
+
+struct agent {
+    struct kl_cli *cli;
+    struct kl_agent_config *config;
+    struct kl_cli_watch *watch;
+    struct kl_cli_identity *identity;
+    char **environment; /* for reload commands */
+    struct kl_cli_task login;
+    int login_code; /* the result of the last login */
+    bool tried; /* A login has been attempted with the credentials that were read at the start. */
+    bool once, ready, stopping;
+    int failure; /* the exit code of the first failure, for --once */
+};
+
+/* Sends a state to systemd, in the protocol of sd_notify(3), if it started the agent. */
+static void notify(const struct agent *a, const char *state)
+{
+    const char *path = kl_cli_env(a->cli, "NOTIFY_SOCKET");
+    struct sockaddr_un to = {.sun_family = AF_UNIX};
+    const size_t n = path == NULL ? 0 : strlen(path);
+    int fd;
+
+    if (a->once || n == 0 || n >= sizeof to.sun_path || (path[0] != '/' && path[0] != '@')) {
+        return;
+    }
+    memcpy(to.sun_path, path, n);
+    to.sun_path[0] = path[0] == '@' ? '\0' : '/';
+    fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (fd >= 0) {
+        (void)sendto(fd, state, strlen(state), MSG_DONTWAIT, (const struct sockaddr *)&to,
+                     (socklen_t)(offsetof(struct sockaddr_un, sun_path) + n));
+        (void)close(fd);
+    }
+}
+
+static void make_all_due(struct agent *a)
+{
+    for (struct kl_agent_group *g = a->config->groups; g != NULL; g = g->next) {
+        atomic_store(&g->task.changed, true);
+    }
+}
+
+/* Handles at most one signal, and waits for it until `until_ms` or the next event. Returns false if
+ * the agent must stop. */
+static bool attend(struct agent *a, uint64_t until_ms)
+{
+    const uint32_t number = kl_cli_watch_wait(a->watch, a->stopping ? 0 : until_ms).ssi_signo;
+
+    a->stopping |= number == SIGTERM || number == SIGINT || number == SIGQUIT;
+    if (number == SIGHUP) {
+        make_all_due(a);
+    }
+    return !a->stopping;
+}
+
+/* ---------------------------------------------------------------- reloading */
+
+static int run_command(struct agent *a, struct kl_cli *cli, char **words)
+{
+    const struct kl_cli_program program = {words, a->environment, a->config->folder};
+    const uint64_t until_ms = kl_cli_now_ms() + COMMAND_MS;
+    int status = 0;
+    pid_t pid = 0;
+    const int code = kl_cli_spawn(cli, a->watch, &program, &pid);
+
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    while (waitpid(pid, &status, WNOHANG) == 0) {
+        if (kl_cli_now_ms() >= until_ms || !attend(a, until_ms)) {
+            (void)kill(-pid, SIGKILL);
+            (void)waitpid(pid, NULL, 0);
+            return kl_cli_complain(
+                cli, KL_CLI_LOCAL_IO,
+                "the reload command %s was killed because %s; it will be run "
+                "again",
+                words[0], a->stopping ? "the agent is stopping" : "it took more than 60 s");
+        }
+    }
+    if (WIFEXITED(status) && WEXITSTATUS(status) == 0) {
+        return kl_cli_complain(cli, KL_CLI_OK, "ran %s", words[0]);
+    }
+    return kl_cli_complain(cli, KL_CLI_LOCAL_IO,
+                           "the reload command %s failed with %s %d; it will be run again",
+                           words[0], WIFEXITED(status) ? "exit status" : "signal",
+                           WIFEXITED(status) ? WEXITSTATUS(status) : WTERMSIG(status));
+}
+
+/* Reads up to `size` - 1 bytes of a file as a string. Returns false and sets errno on failure. */
+static bool read_small(const char *path, char *out, size_t size)
+{
+    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    size_t n = 0;
+    const bool ok = fd >= 0 && kl_os_read_all(fd, out, size - 1, &n);
+    const int error = errno;
+
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+    out[n] = '\0';
+    errno = error;
+    return ok;
+}
+
+/* Signals the process in the pid file. A program that is not running needs no reload. */
+static int send_signal(struct kl_cli *cli, const struct kl_agent_reload *reload)
+{
+    const char *name = kl_cli_signal_name(reload->signal);
+    char text[PID_FILE_MAX];
+    uint64_t pid = 0;
+
+    if (read_small(reload->pid_file, text, sizeof text)) {
+        char *number = text + strspn(text, " \t");
+
+        number[strcspn(number, " \t\r\n")] = '\0';
+        if (kl_number_parse(number, 1, INT32_MAX, &pid) != KL_OK) {
+            return kl_cli_complain(cli, KL_CLI_LOCAL_IO,
+                                   "cannot send SIG%s: %s does not begin with a process id", name,
+                                   reload->pid_file);
+        }
+        if (kill((pid_t)pid, reload->signal) == 0) {
+            return kl_cli_complain(cli, KL_CLI_OK, "sent SIG%s to process %d", name, (int)pid);
+        }
+    }
+    if (errno == ENOENT || errno == ESRCH) {
+        return kl_cli_complain(cli, KL_CLI_OK, "sent no signal: the program of %s is not running",
+                               reload->pid_file);
+    }
+    return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot send SIG%s to the program of %s: %s", name,
+                           reload->pid_file, strerror(errno));
+}
+
+/* ---------------------------------------------------------------- rounds */
+
+/* Ends an attempt, and frees its memory unless --once needs its errors for the final report. */
+static void finish(struct agent *a, struct kl_cli *cli, int code)
+{
+    a->failure = a->failure == KL_CLI_OK ? code : a->failure;
+    if (cli != a->cli) {
+        kl_cli_forget(cli);
+    }
+}
+
+/* Logs in if that is due, and starts following the events once it has succeeded. */
+static void log_in(struct agent *a)
+{
+    const bool had_failed = a->login_code != KL_CLI_OK;
+    struct kl_cli scratch;
+
+    if (!kl_cli_task_begin(&a->login)) {
+        return;
+    }
+    scratch = kl_cli_scratch(a->cli);
+    a->login_code = a->tried ? kl_cli_log_in_again(&scratch) : kl_cli_log_in(&scratch);
+    a->tried = true;
+    a->login_code = a->login_code == KL_CLI_OK ? kl_cli_watch_start(a->watch) : a->login_code;
+    kl_cli_task_end(&a->login, a->login_code == KL_CLI_OK, 0);
+    if (a->login_code == KL_CLI_OK) {
+        a->login.due_ms = UINT64_MAX; /* The library renews the access token from now on. */
+    }
+    if (a->login_code == KL_CLI_OK && had_failed) {
+        make_all_due(a);
+    }
+    kl_cli_forget(&scratch);
+}
+
+static bool needs_cluster(const struct kl_agent_group *group)
+{
+    for (const struct kl_agent_file *file = group->files; file != NULL; file = file->next) {
+        if (file->items.n != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void update(struct agent *a, struct kl_agent_group *group)
+{
+    struct kl_cli scratch = kl_cli_scratch(a->cli);
+    struct kl_cli *cli = a->once ? a->cli : &scratch;
+    const bool can_read = a->login_code == KL_CLI_OK || !needs_cluster(group);
+    int code = can_read ? kl_agent_render(cli, group) : a->login_code;
+
+    if (can_read && code == KL_CLI_DENIED && a->login.due_ms == UINT64_MAX) {
+        a->login.due_ms = 0; /* The credentials may have been replaced. */
+    }
+    code = code == KL_CLI_OK ? kl_agent_install(cli, group) : code;
+    group->updated = code == KL_CLI_OK;
+    if (!group->usable && !a->once && code == KL_CLI_UNAVAILABLE &&
+        kl_agent_is_installed(cli, group)) {
+        (void)kl_cli_complain(cli, KL_CLI_OK,
+                              "keeping %s from an earlier run until the cluster is available",
+                              group->files->path);
+        group->usable = true;
+    }
+    group->usable |= group->updated;
+    if (!group->updated) {
+        kl_cli_task_end(&group->task, false, 0);
+    }
+    finish(a, cli, code);
+}
+
+static void reload(struct agent *a, struct kl_agent_group *group)
+{
+    struct kl_cli scratch = kl_cli_scratch(a->cli);
+    struct kl_cli *cli = a->once ? a->cli : &scratch;
+    int code = KL_CLI_OK;
+
+    if (kl_agent_needs_reload(cli, group)) {
+        code = group->reload.command != NULL ? run_command(a, cli, group->reload.command)
+               : group->reload.signal != 0   ? send_signal(cli, &group->reload)
+                                             : KL_CLI_OK;
+        code = code == KL_CLI_OK ? kl_agent_reloaded(cli, group) : code;
+    }
+    group->updated = false;
+    kl_cli_task_end(&group->task, code == KL_CLI_OK, a->config->refresh_ms);
+    finish(a, cli, code);
+}
+
+static void run_round(struct agent *a)
+{
+    struct kl_agent_group *const groups = a->config->groups;
+    bool usable = true, failing = a->login_code != KL_CLI_OK;
+
+    for (struct kl_agent_group *g = groups; g != NULL; g = g->next) {
+        if (kl_cli_task_begin(&g->task) && attend(a, 0)) {
+            update(a, g);
+        }
+        usable &= g->usable;
+    }
+    if (usable && !a->ready && !a->once) {
+        a->ready = true;
+        notify(a, "READY=1");
+        kl_cli_warn(a->cli, "kluis %s: ready\n", a->cli->command->name);
+    }
+    for (struct kl_agent_group *g = groups; g != NULL; g = g->next) {
+        if (g->updated && !a->stopping) {
+            reload(a, g);
+        }
+        failing |= g->task.failures != 0;
+    }
+    notify(a, failing ? "STATUS=An update has failed and is being retried; see the log"
+                      : "STATUS=The last update of every file succeeded");
+}
+
+/* Returns the time at which the next task is due. */
+static uint64_t next_ms(struct agent *a)
+{
+    uint64_t ms = a->login.due_ms;
+
+    for (struct kl_agent_group *g = a->config->groups; g != NULL; g = g->next) {
+        const uint64_t due_ms = atomic_load(&g->task.changed) ? 0 : g->task.due_ms;
+
+        ms = due_ms < ms ? due_ms : ms;
+    }
+    return ms;
+}
+
+/* ---------------------------------------------------------------- starting */
+
+static char **command_environment(struct kl_cli *cli)
+{
+    size_t n = 0;
+    char **all;
+
+    while (environ[n] != NULL) {
+        n++;
+    }
+    all = kl_cli_keep(cli, (n + 1) * sizeof *all);
+    n = 0;
+    for (char **at = environ; *at != NULL; at++) {
+        const char *entry = *at;
+
+        if (!kl_cli_is_credential(entry) && !kl_cli_skip(&entry, "NOTIFY_SOCKET=")) {
+            all[n++] = *at;
+        }
+    }
+    return all;
+}
+
+/* Starts the managed identity endpoint with the header of the previous run, if there was one. */
+static int start_identity(struct agent *a)
+{
+    struct kl_agent_file *file = a->config->identity;
+    char *saved = kl_cli_keep(a->cli, IDENTITY_FILE_MAX);
+    const bool found = read_small(file->path, saved, IDENTITY_FILE_MAX);
+    const int code =
+        kl_cli_identity_start(a->cli, a->config->identity_port, found ? saved : NULL, &a->identity);
+
+    file->text = code == KL_CLI_OK ? kl_cli_identity_file(a->identity) : NULL;
+    return code;
+}
+
+static int watch_secrets(struct agent *a)
+{
+    int code = KL_CLI_OK;
+
+    for (struct kl_agent_group *g = a->config->groups; g != NULL; g = g->next) {
+        for (const struct kl_agent_file *file = g->files; file != NULL; file = file->next) {
+            for (size_t i = 0; i < file->items.n && code == KL_CLI_OK; i++) {
+                const struct kl_cli_item *item = &file->items.at[i];
+
+                code = kl_cli_watch_add(a->watch, item->vault, item->name, false, &g->task);
+            }
+        }
+    }
+    return code;
+}
+
+static int run_once(struct agent *a)
+{
+    if (a->config->identity != NULL) {
+        return kl_cli_complain(a->cli, KL_CLI_USAGE,
+                               "--once cannot serve a managed identity; leave out --once, or use "
+                               "a configuration without \"managed_identity\"");
+    }
+    run_round(a);
+    return a->stopping ? kl_cli_complain(a->cli, KL_CLI_INTERNAL,
+                                         "interrupted; run the command again to finish the update")
+                       : a->failure;
+}
+
+static int run_until_stopped(struct agent *a)
+{
+    int code = watch_secrets(a);
+
+    code = code == KL_CLI_OK && a->config->identity != NULL ? start_identity(a) : code;
+    while (code == KL_CLI_OK && attend(a, next_ms(a))) {
+        log_in(a);
+        run_round(a);
+        while (waitpid(-1, NULL, WNOHANG) > 0) {
+            /* As process 1 of a container, the agent inherits the orphans of its commands. */
+        }
+    }
+    notify(a, "STOPPING=1");
+    return code;
+}
+
+/* Runs the agent if `code`, the result of reading the configuration, is KL_CLI_OK. */
+static int run(struct kl_cli *cli, struct kl_agent_config *config, int code)
+{
+    struct agent a = {.cli = cli,
+                      .config = config,
+                      .environment = command_environment(cli),
+                      .once = cli->args.given[KL_OPT_ONCE]};
+
+    code = code == KL_CLI_OK ? kl_cli_watch_new(cli, &a.watch) : code;
+    if (code == KL_CLI_OK) {
+        code = a.once ? run_once(&a) : run_until_stopped(&a);
+    }
+    kl_cli_watch_free(a.watch);
+    kl_cli_identity_stop(a.identity);
+    kl_agent_config_done(config);
+    return code;
+}
+
+int kl_cli_agent(struct kl_cli *cli)
+{
+    struct kl_agent_config config = {0};
+
+    return run(cli, &config, kl_agent_config_read(cli, cli->args.text[KL_OPT_CONFIG], &config));
+}
+
+int kl_cli_template_watch(struct kl_cli *cli)
+{
+    struct kl_agent_config config = {0};
+
+    return run(cli, &config, kl_agent_config_of_options(cli, &config));
+}

@@ -1,0 +1,87 @@
+/*
+ * Declares `kluis agent`, which keeps files up to date, and the parts that it consists of.
+ *
+ * A function that returns an exit code has already printed the error. Errors never contain a secret
+ * value. Unless a comment says otherwise, memory is freed when the command ends.
+ */
+#ifndef KL_CLI_AGENT_H
+#define KL_CLI_AGENT_H
+
+#include "client/cli/agent/watch.h"
+#include "client/cli/bulk/items.h"
+
+enum kl_agent_source {
+    KL_AGENT_TEMPLATE,
+    KL_AGENT_SECRET,
+    KL_AGENT_KEY,      /* the private key of a certificate */
+    KL_AGENT_CHAIN,    /* a certificate, followed by its issuers */
+    KL_AGENT_BUNDLE,   /* the key, followed by the chain */
+    KL_AGENT_IDENTITY, /* the variables of the managed identity endpoint */
+};
+
+struct kl_agent_file {
+    struct kl_agent_file *next;
+    const char *path;
+    struct kl_cli_access access;
+    enum kl_agent_source source;
+    const char *template_path;
+    const char *text;          /* the template, or the variables of the managed identity */
+    const char *member;        /* the member of a JSON secret to write, or NULL */
+    struct kl_cli_items items; /* the secrets that the content needs; owned */
+    struct kl_bytes content;   /* valid during one update */
+};
+
+/* What to do after a change: run a command, send a signal, or nothing. */
+struct kl_agent_reload {
+    char **command; /* NULL-terminated, or NULL */
+    int signal;     /* 0 for none */
+    const char *pid_file;
+};
+
+/* Related files, which are replaced together and have one reload. */
+struct kl_agent_group {
+    struct kl_agent_group *next;
+    struct kl_agent_file *files;
+    struct kl_agent_reload reload;
+    struct kl_cli_task task;
+    bool usable;  /* The files have been in a state that programs can use. */
+    bool updated; /* The files have just been brought up to date, and the reload comes next. */
+};
+
+struct kl_agent_config {
+    const char *folder; /* the working directory of reload commands */
+    uint64_t refresh_ms;
+    struct kl_agent_group *groups;
+    struct kl_agent_file *identity; /* the file of the managed identity, or NULL */
+    uint16_t identity_port;
+};
+
+/* ---- agent.c ---- */
+int kl_cli_agent(struct kl_cli *cli);
+/* Runs kluis template --watch. */
+int kl_cli_template_watch(struct kl_cli *cli);
+
+/* ---- config.c ---- */
+/* Fills a zeroed configuration from a file, and reads its templates. Call kl_agent_config_done()
+ * also after a failure. */
+int kl_agent_config_read(struct kl_cli *cli, const char *path, struct kl_agent_config *config);
+/* Does the same from the options of kluis template --watch. */
+int kl_agent_config_of_options(struct kl_cli *cli, struct kl_agent_config *config);
+void kl_agent_config_done(struct kl_agent_config *config);
+
+/* ---- content.c ---- */
+/* Reads the group's secrets, each of them once, and sets the content of all its files. */
+int kl_agent_render(struct kl_cli *cli, struct kl_agent_group *group);
+
+/* ---- install.c ---- */
+/* Replaces the group's files that differ from their content, owner or mode. If one of them cannot
+ * be written, none is replaced. A new content is recorded on disk as needing a reload. */
+int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group);
+/* Returns true if all files of the group exist, and no replacement may have been interrupted. */
+bool kl_agent_is_installed(struct kl_cli *cli, const struct kl_agent_group *group);
+/* Returns true if a file has changed since the group's last successful reload. */
+bool kl_agent_needs_reload(struct kl_cli *cli, const struct kl_agent_group *group);
+/* Records that the group's reload has succeeded. */
+int kl_agent_reloaded(struct kl_cli *cli, const struct kl_agent_group *group);
+
+#endif

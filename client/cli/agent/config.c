@@ -1,0 +1,410 @@
+/*
+ * Reads the configuration of `kluis agent`, a JSON file that client/agent.md describes. Entries
+ * with the same command or signal become one group. Everything that can be checked without the
+ * cluster is checked here, so that a mistake stops the agent before it writes a file.
+ */
+#include "client/cli/agent/agent.h"
+#include "client/cli/bulk/bulk.h"
+#include "client/cli/util/util.h"
+#include "common/names.h"
+
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define COMMON_MEMBERS "mode owner command signal pid_file"
+
+enum { CONFIG_MAX = 1 << 20, ENTRIES_MAX = 1000, REFRESH_MIN_MS = 1000, REFRESH_MAX_MS = 86400000 };
+
+struct reader {
+    struct kl_cli *cli;
+    struct kl_agent_config *config;
+    const char *place; /* the start of a message, such as "agent.json: files[2]" */
+    json_t *paths;     /* the files that are written or are templates; true if written */
+    int code;          /* the first failure; later ones are not reported */
+};
+
+static void refuse(struct reader *r, const char *format, ...) __attribute__((format(printf, 2, 3)));
+static void refuse(struct reader *r, const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    if (r->code == KL_CLI_OK) {
+        r->code = kl_cli_complain(r->cli, KL_CLI_BAD_INPUT, "%s: %s", r->place,
+                                  kl_cli_vformat(r->cli, format, args));
+    }
+    va_end(args);
+}
+
+/* ---------------------------------------------------------------- members */
+
+static void check_members(struct reader *r, json_t *object, const char *known)
+{
+    if (!json_is_object(object)) {
+        refuse(r, "this must be a JSON object");
+    }
+    for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at)) {
+        const char *key = json_object_iter_key(at);
+
+        if (!kl_cli_is_choice(known, key) || strchr(key, ' ') != NULL) {
+            refuse(r, "the member \"%.64s\" is not allowed here; the members are: %s", key, known);
+        }
+    }
+}
+
+/* Returns a copy of a string member, or NULL if it is absent or invalid. */
+static const char *text_of(struct reader *r, const json_t *object, const char *key)
+{
+    const json_t *value = json_object_get(object, key);
+    const size_t n = json_string_length(value);
+
+    if (value != NULL && (n == 0 || n >= PATH_MAX)) {
+        refuse(r, "\"%s\" must be a string of 1 to %d bytes, in double quotes", key, PATH_MAX - 1);
+        return NULL;
+    }
+    return value == NULL ? NULL : kl_cli_keep_text(r->cli, json_string_value(value), n);
+}
+
+static const char *folder_of(struct kl_cli *cli, const char *path)
+{
+    const char *slash = strrchr(path, '/');
+
+    return slash == NULL ? "."
+                         : kl_cli_keep_text(cli, path, slash == path ? 1 : (size_t)(slash - path));
+}
+
+static const char *path_of(struct reader *r, const json_t *object, const char *key)
+{
+    const char *path = text_of(r, object, key);
+
+    if (path == NULL || path[0] == '/' ||
+        (strcmp(r->config->folder, ".") == 0 && strcmp(path, "-") != 0)) {
+        return path;
+    }
+    return kl_cli_format(r->cli, "%s/%s", r->config->folder, path);
+}
+
+/* Refuses a file that would be written twice, or a template that would be overwritten. */
+static void claim(struct reader *r, const char *path, bool written)
+{
+    const char *slash = strrchr(path, '/');
+    char real[PATH_MAX];
+    const char *id = path;
+    const json_t *before;
+
+    if (realpath(path, real) != NULL) {
+        id = real;
+    } else if (realpath(folder_of(r->cli, path), real) != NULL) {
+        id = kl_cli_format(r->cli, "%s/%s", real, slash == NULL ? path : slash + 1);
+    }
+    before = json_object_get(r->paths, id);
+    if (before != NULL && (written || json_is_true(before))) {
+        refuse(r, "%s is already in use as %s; give each file its own path", path,
+               json_is_true(before) ? "a file to write" : "a template");
+    }
+    (void)json_object_set_new_nocheck(r->paths, id, json_boolean(written));
+}
+
+static char **command_of(struct reader *r, const json_t *list)
+{
+    const size_t n = json_array_size(list);
+    char **words = kl_cli_keep(r->cli, (n + 1) * sizeof *words);
+    bool valid = n <= KL_CLI_WORDS_MAX && json_string_length(json_array_get(list, 0)) != 0;
+
+    for (size_t i = 0; i < n && valid; i++) {
+        const char *word = json_string_value(json_array_get(list, i));
+
+        valid = word != NULL;
+        words[i] = valid ? kl_cli_keep_text(r->cli, word, strlen(word)) : NULL;
+    }
+    if (!valid) {
+        refuse(r,
+               "\"command\" must be a list of 1 to %d strings, such as [\"systemctl\", "
+               "\"reload\", \"nginx\"]",
+               KL_CLI_WORDS_MAX);
+    }
+    return words;
+}
+
+static struct kl_agent_reload reload_of(struct reader *r, const json_t *entry)
+{
+    const json_t *command = json_object_get(entry, "command");
+    const char *name = text_of(r, entry, "signal");
+    const struct kl_agent_reload reload = {
+        .command = command == NULL ? NULL : command_of(r, command),
+        .signal = name == NULL ? 0 : kl_cli_signal_named(name),
+        .pid_file = path_of(r, entry, "pid_file"),
+    };
+
+    if (name != NULL && reload.signal == 0) {
+        refuse(r, "\"signal\" must be " KL_CLI_SIGNALS);
+    } else if ((name == NULL) != (reload.pid_file == NULL)) {
+        refuse(r, "\"signal\" and \"pid_file\" must be given together");
+    } else if (name != NULL && command != NULL) {
+        refuse(r, "give either \"command\" or \"signal\", not both");
+    }
+    return reload;
+}
+
+/* ---------------------------------------------------------------- groups and files */
+
+static bool is_related(const struct kl_agent_reload *a, const struct kl_agent_reload *b)
+{
+    size_t i = 0;
+
+    if (a->command == NULL || b->command == NULL) {
+        return a->signal != 0 && a->signal == b->signal && strcmp(a->pid_file, b->pid_file) == 0;
+    }
+    while (a->command[i] != NULL && b->command[i] != NULL &&
+           strcmp(a->command[i], b->command[i]) == 0) {
+        i++;
+    }
+    return a->command[i] == NULL && b->command[i] == NULL;
+}
+
+/* Returns the group that has this reload, or a new one. Returns NULL after a failure. */
+static struct kl_agent_group *group_for(struct reader *r, struct kl_agent_reload reload)
+{
+    struct kl_agent_group **at = &r->config->groups;
+
+    if (r->code != KL_CLI_OK) {
+        return NULL;
+    }
+    while (*at != NULL && !is_related(&(*at)->reload, &reload)) {
+        at = &(*at)->next;
+    }
+    if (*at == NULL) {
+        *at = kl_cli_keep(r->cli, sizeof **at);
+        (*at)->reload = reload;
+    }
+    return *at;
+}
+
+/* Appends a file to the group. Returns NULL after a failure. */
+static struct kl_agent_file *add_file(struct reader *r, struct kl_agent_group *group,
+                                      enum kl_agent_source source, const char *path,
+                                      struct kl_cli_access access)
+{
+    struct kl_agent_file **at;
+
+    if (path == NULL) {
+        refuse(r, "\"%s\" is missing; it names the file to write",
+               source == KL_AGENT_IDENTITY ? "env_file" : "path");
+        return NULL;
+    }
+    claim(r, path, true);
+    r->code = r->code == KL_CLI_OK ? kl_cli_may_write(r->cli, path, true) : r->code;
+    if (r->code != KL_CLI_OK || group == NULL) {
+        return NULL;
+    }
+    for (at = &group->files; *at != NULL;) {
+        at = &(*at)->next;
+    }
+    *at = kl_cli_keep(r->cli, sizeof **at);
+    **at = (struct kl_agent_file){.path = path, .access = access, .source = source};
+    return *at;
+}
+
+static void set_template(struct reader *r, struct kl_agent_file *file, const char *path)
+{
+    if (file == NULL || path == NULL) {
+        return;
+    }
+    claim(r, path, false);
+    file->template_path = path;
+    if (r->code == KL_CLI_OK) {
+        r->code = kl_cli_template_read(r->cli, &file->template_path, &file->text, &file->items);
+    }
+}
+
+static void set_secret(struct reader *r, struct kl_agent_file *file, const char *reference)
+{
+    struct kl_cli_item item = {0};
+    const char *wrong;
+
+    if (file == NULL || reference == NULL) {
+        return;
+    }
+    item.place = file->path;
+    wrong = kl_cli_reference_read(r->cli, reference, &item);
+    if (wrong != NULL) {
+        refuse(r, "%s", wrong);
+    } else {
+        r->code = kl_cli_items_add(r->cli, &file->items, &item);
+    }
+}
+
+static struct kl_cli_access access_of(struct reader *r, const json_t *entry)
+{
+    const char *mode = text_of(r, entry, "mode");
+    const char *owner = text_of(r, entry, "owner");
+    struct kl_cli_access access = {0};
+
+    if (r->code == KL_CLI_OK) {
+        r->code = kl_cli_access_read(r->cli, kl_cli_format(r->cli, "%s: ", r->place), mode, owner,
+                                     &access);
+    }
+    return access;
+}
+
+static void read_certificate(struct reader *r, const json_t *entry, struct kl_agent_group *group,
+                             struct kl_cli_access access)
+{
+    static const struct {
+        const char *key;
+        enum kl_agent_source source;
+    } parts[] = {{"key", KL_AGENT_KEY}, {"chain", KL_AGENT_CHAIN}, {"path", KL_AGENT_BUNDLE}};
+    const char *reference = text_of(r, entry, "certificate");
+    bool any = false;
+
+    for (size_t i = 0; i < sizeof parts / sizeof parts[0]; i++) {
+        const char *path = path_of(r, entry, parts[i].key);
+
+        if (path != NULL) {
+            set_secret(r, add_file(r, group, parts[i].source, path, access), reference);
+            any = true;
+        }
+    }
+    if (!any) {
+        refuse(r, "a certificate needs \"key\", \"chain\" or \"path\" to name the files to write");
+    }
+}
+
+static void read_entry(struct reader *r, json_t *entry)
+{
+    const bool is_template = json_object_get(entry, "template") != NULL;
+    const bool is_secret = json_object_get(entry, "secret") != NULL;
+    const bool is_certificate = json_object_get(entry, "certificate") != NULL;
+    struct kl_agent_group *group;
+    struct kl_agent_file *file;
+    struct kl_cli_access access;
+
+    if (is_template + is_secret + is_certificate != 1) {
+        refuse(r, "an entry must be an object with exactly one of \"template\", \"secret\" and "
+                  "\"certificate\"");
+    }
+    check_members(r, entry,
+                  is_template ? "template path " COMMON_MEMBERS
+                  : is_secret ? "secret member path " COMMON_MEMBERS
+                              : "certificate key chain path " COMMON_MEMBERS);
+    access = access_of(r, entry);
+    group = group_for(r, reload_of(r, entry));
+    if (is_certificate) {
+        read_certificate(r, entry, group, access);
+        return;
+    }
+    file = add_file(r, group, is_template ? KL_AGENT_TEMPLATE : KL_AGENT_SECRET,
+                    path_of(r, entry, "path"), access);
+    if (is_template) {
+        set_template(r, file, path_of(r, entry, "template"));
+    } else if (file != NULL) {
+        set_secret(r, file, text_of(r, entry, "secret"));
+        file->member = text_of(r, entry, "member");
+    }
+}
+
+static void read_identity(struct reader *r, json_t *entry)
+{
+    const json_int_t port = json_integer_value(json_object_get(entry, "port"));
+    struct kl_agent_group *group;
+    struct kl_cli_access access;
+
+    check_members(r, entry, "port env_file " COMMON_MEMBERS);
+    if (port < 1 || port > UINT16_MAX) {
+        refuse(r, "\"port\" must be a number from 1 to %d", UINT16_MAX);
+    }
+    r->config->identity_port = (uint16_t)port;
+    access = access_of(r, entry);
+    group = group_for(r, reload_of(r, entry));
+    r->config->identity =
+        add_file(r, group, KL_AGENT_IDENTITY, path_of(r, entry, "env_file"), access);
+}
+
+static void read_top(struct reader *r, const char *path, json_t *top)
+{
+    const json_t *files = json_object_get(top, "files");
+    json_t *identity = json_object_get(top, "managed_identity");
+    const char *vault = text_of(r, top, "vault");
+    const char *refresh = text_of(r, top, "refresh");
+    uint64_t *ms = &r->config->refresh_ms;
+    const char *limit = "";
+
+    check_members(r, top, "vault refresh files managed_identity");
+    if (vault != NULL && kl_vault_name_check(vault, &limit) != KL_OK) {
+        refuse(r, "\"vault\" is not the name of a vault: %s", limit);
+    } else if (vault != NULL && !r->cli->args.given[KL_OPT_VAULT_NAME]) {
+        r->cli->args.text[KL_OPT_VAULT_NAME] = vault;
+    }
+    if (refresh != NULL &&
+        (!kl_cli_span_parse(refresh, ms) || *ms < REFRESH_MIN_MS || *ms > REFRESH_MAX_MS)) {
+        refuse(r, "\"refresh\" must be a duration from 1s to 24h, such as \"5m\"");
+    }
+    if ((files != NULL && !json_is_array(files)) || json_array_size(files) > ENTRIES_MAX) {
+        refuse(r, "\"files\" must be a list of at most %d entries", ENTRIES_MAX);
+    } else if (json_array_size(files) == 0 && identity == NULL) {
+        refuse(r, "there is nothing to do; add an entry to \"files\", or \"managed_identity\"");
+    }
+    for (size_t i = 0; i < json_array_size(files) && r->code == KL_CLI_OK; i++) {
+        r->place = kl_cli_format(r->cli, "%s: files[%zu]", path, i);
+        read_entry(r, json_array_get(files, i));
+    }
+    if (identity != NULL) {
+        r->place = kl_cli_format(r->cli, "%s: managed_identity", path);
+        read_identity(r, identity);
+    }
+}
+
+int kl_agent_config_read(struct kl_cli *cli, const char *path, struct kl_agent_config *config)
+{
+    struct reader r = {.cli = cli, .config = config, .place = path};
+    const char *text = NULL;
+    uint8_t *bytes = NULL;
+    size_t n = 0;
+    json_error_t error;
+    json_t *top;
+    int code = kl_cli_read(cli, path, CONFIG_MAX, "configuration", &bytes, &n);
+
+    code = code == KL_CLI_OK ? kl_cli_saved_text(cli, path, kl_bytes_of(bytes, n), &text) : code;
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    top = json_loads(text, JSON_REJECT_DUPLICATES, &error);
+    if (top == NULL) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s:%d: the configuration is not JSON: %s",
+                               path, error.line, error.text);
+    }
+    config->folder = folder_of(cli, path);
+    config->refresh_ms = KL_CLI_REFRESH_MS;
+    r.paths = kl_cli_must(json_object());
+    read_top(&r, path, top);
+    json_decref(r.paths);
+    json_decref(top);
+    return r.code;
+}
+
+int kl_agent_config_of_options(struct kl_cli *cli, struct kl_agent_config *config)
+{
+    const struct kl_cli_args *a = &cli->args;
+    const struct kl_agent_reload reload = {
+        .command = a->program == NULL || a->program[0] == NULL ? NULL : a->program};
+    struct reader r = {cli, config, "--out-file", kl_cli_must(json_object()), KL_CLI_OK};
+
+    config->folder = ".";
+    config->refresh_ms = KL_CLI_REFRESH_MS;
+    set_template(&r,
+                 add_file(&r, group_for(&r, reload), KL_AGENT_TEMPLATE, a->text[KL_OPT_OUT_FILE],
+                          kl_cli_file_access(cli)),
+                 a->text[KL_OPT_FILE]);
+    json_decref(r.paths);
+    return r.code;
+}
+
+void kl_agent_config_done(struct kl_agent_config *config)
+{
+    for (struct kl_agent_group *group = config->groups; group != NULL; group = group->next) {
+        for (struct kl_agent_file *file = group->files; file != NULL; file = file->next) {
+            kl_cli_items_done(&file->items);
+        }
+    }
+}

@@ -1,0 +1,211 @@
+/*
+ * Runs the program of `kluis exec --watch` and `kluis exec --managed-identity`. kluis stays as the
+ * parent: it forwards signals, restarts or signals the program when its secrets change, and ends
+ * with the program's exit status.
+ */
+#include "client/cli/agent/watch.h"
+#include "client/cli/bulk/bulk.h"
+#include "client/cli/bulk/items.h"
+#include "client/cli/identity/identity.h"
+#include "client/cli/objects/objects.h"
+#include "client/cli/util/util.h"
+
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum {
+    STOP_MS = 30000,   /* how long the program may take to end before a restart */
+    SETTLE_MS = 250,   /* the pause that lets a burst of writes cause one restart */
+    ENDING_MS = 90000, /* how long a request to end the program postpones restarts */
+    SIGNALLED = 128,   /* As in a shell, the exit status is this plus the fatal signal. */
+};
+
+struct supervisor {
+    struct kl_cli *cli;
+    struct kl_cli_watch *watch;
+    struct kl_cli_identity *identity;
+    struct kl_cli_task task;
+    int signal;           /* the value of --signal, or 0 to restart */
+    struct kl_cli memory; /* owns `environment` after the first change */
+    char **environment;
+    bool denied;        /* The cluster refused the last read. */
+    pid_t child;        /* 0 if the program is not running */
+    int status;         /* the exit status of the program that ended last */
+    uint64_t ending_ms; /* The program may be shutting down at the user's request until then. */
+};
+
+static int read_environment(struct supervisor *s, struct kl_cli *scratch, char ***out)
+{
+    int code = s->denied ? kl_cli_log_in_again(scratch) : KL_CLI_OK;
+
+    code = code == KL_CLI_OK ? kl_cli_exec_environment(scratch, out) : code;
+    if (code == KL_CLI_OK && s->identity != NULL) {
+        *out = kl_cli_identity_environment(scratch, s->identity, *out);
+    }
+    s->denied = code == KL_CLI_DENIED;
+    return code;
+}
+
+static int start(struct supervisor *s)
+{
+    const struct kl_cli_program program = {s->cli->args.program, s->environment, NULL};
+
+    return kl_cli_spawn(s->cli, s->watch, &program, &s->child);
+}
+
+/* Handles at most one signal, and waits for it until `until_ms` or the next event. */
+static void attend(struct supervisor *s, uint64_t until_ms)
+{
+    const struct signalfd_siginfo info = kl_cli_watch_wait(s->watch, until_ms);
+    const int number = (int)info.ssi_signo;
+    /* A terminal signals the whole process group, except that a hangup goes to the session's
+     * leader. The program must not get such a signal twice. */
+    const bool delivered =
+        info.ssi_code == SI_KERNEL && (number != SIGHUP || getsid(0) != getpid());
+    int status = 0;
+    pid_t pid;
+
+    if (number == SIGINT || number == SIGQUIT || number == SIGTERM) {
+        s->ending_ms = kl_cli_now_ms() + ENDING_MS;
+    }
+    if (number != 0 && number != SIGCHLD && !delivered && s->child != 0) {
+        (void)kill(s->child, number);
+    }
+    /* As process 1 of a container, kluis also inherits orphans. */
+    while (number == SIGCHLD && (pid = waitpid(-1, &status, WNOHANG)) > 0) {
+        if (pid == s->child) {
+            s->child = 0;
+            s->status = WIFEXITED(status) ? WEXITSTATUS(status) : SIGNALLED + WTERMSIG(status);
+        }
+    }
+}
+
+static void attend_for(struct supervisor *s, uint64_t ms)
+{
+    const uint64_t until_ms = kl_cli_now_ms() + ms;
+
+    while (s->child != 0 && kl_cli_now_ms() < until_ms) {
+        attend(s, until_ms);
+    }
+}
+
+static void restart(struct supervisor *s)
+{
+    const char *program = s->cli->args.program[0];
+
+    kl_cli_warn(s->cli, "kluis exec: a secret has changed; restarting %s\n", program);
+    (void)kill(s->child, SIGTERM);
+    attend_for(s, STOP_MS);
+    if (s->child != 0) {
+        kl_cli_warn(s->cli, "kluis exec: %s did not end within %d s of SIGTERM; killing it\n",
+                    program, STOP_MS / 1000);
+        (void)kill(s->child, SIGKILL);
+    }
+    while (s->child != 0) {
+        attend(s, UINT64_MAX);
+    }
+    if (kl_cli_now_ms() >= s->ending_ms) {
+        s->status = start(s);
+    }
+}
+
+static bool is_same(char *const *a, char *const *b)
+{
+    while (*a != NULL && *b != NULL && strcmp(*a, *b) == 0) {
+        a++;
+        b++;
+    }
+    return *a == NULL && *b == NULL;
+}
+
+/* Reads the secrets again, and acts on a difference. After a failure the program keeps running. */
+static void refresh(struct supervisor *s)
+{
+    struct kl_cli scratch = kl_cli_scratch(s->cli);
+    char **environment = NULL;
+    int code;
+
+    scratch.args.given[KL_OPT_QUIET] = true; /* The first read has printed the warnings. */
+    code = read_environment(s, &scratch, &environment);
+    kl_cli_task_end(&s->task, code == KL_CLI_OK, KL_CLI_REFRESH_MS);
+    if (code != KL_CLI_OK || is_same(environment, s->environment)) {
+        kl_cli_forget(&scratch);
+        return;
+    }
+    kl_cli_forget(&s->memory);
+    s->memory = scratch;
+    s->environment = environment;
+    if (s->signal == 0) {
+        restart(s);
+    } else {
+        kl_cli_warn(s->cli, "kluis exec: a secret has changed; sending SIG%s to %s\n",
+                    kl_cli_signal_name(s->signal), s->cli->args.program[0]);
+        (void)kill(s->child, s->signal);
+    }
+}
+
+static int run(struct supervisor *s)
+{
+    const bool watching = s->cli->args.given[KL_OPT_WATCH_SECRETS];
+
+    kl_cli_task_end(&s->task, true, KL_CLI_REFRESH_MS);
+    while (s->child != 0) {
+        if (!watching) {
+            attend(s, UINT64_MAX);
+        } else if (kl_cli_now_ms() < s->ending_ms) {
+            attend(s, s->ending_ms);
+        } else if (!kl_cli_task_begin(&s->task)) {
+            attend(s, s->task.due_ms);
+        } else {
+            attend_for(s, SETTLE_MS);
+            s->task.due_ms = 0; /* The task stays due if the user has interrupted the pause. */
+            if (s->child != 0 && kl_cli_now_ms() >= s->ending_ms && kl_cli_task_begin(&s->task)) {
+                refresh(s);
+            }
+        }
+    }
+    s->cli->printed = true; /* The program's exit status is not an error of kluis. */
+    return s->status;
+}
+
+static int watch_secrets(struct supervisor *s)
+{
+    struct kl_cli *cli = s->cli;
+    struct kl_cli_items items = {0};
+    int code =
+        cli->args.given[KL_OPT_SECRETS]
+            ? kl_cli_items_select(cli, &items)
+            : kl_cli_watch_add(s->watch, kl_cli_vault_of(cli), kl_cli_prefix(cli), true, &s->task);
+
+    for (size_t i = 0; i < items.n && code == KL_CLI_OK; i++) {
+        code = kl_cli_watch_add(s->watch, items.at[i].vault, items.at[i].name, false, &s->task);
+    }
+    kl_cli_items_done(&items);
+    return code == KL_CLI_OK ? kl_cli_watch_start(s->watch) : code;
+}
+
+int kl_cli_supervise(struct kl_cli *cli)
+{
+    const struct kl_cli_args *a = &cli->args;
+    struct supervisor s = {.cli = cli, .memory = kl_cli_scratch(cli)};
+    int code = kl_cli_watch_new(cli, &s.watch);
+
+    s.signal = a->given[KL_OPT_SIGNAL] ? kl_cli_signal_named(a->text[KL_OPT_SIGNAL]) : 0;
+    if (code == KL_CLI_OK && a->given[KL_OPT_MANAGED_IDENTITY]) {
+        code = kl_cli_identity_start(cli, 0, NULL, &s.identity);
+        code = code == KL_CLI_OK ? kl_cli_identity_check(cli, s.identity) : code;
+    }
+    if (code == KL_CLI_OK && a->given[KL_OPT_WATCH_SECRETS]) {
+        code = watch_secrets(&s);
+    }
+    if (code == KL_CLI_OK) {
+        code = read_environment(&s, cli, &s.environment);
+    }
+    code = code == KL_CLI_OK ? start(&s) : code;
+    code = code == KL_CLI_OK ? run(&s) : code;
+    kl_cli_watch_free(s.watch);
+    kl_cli_identity_stop(s.identity);
+    kl_cli_forget(&s.memory);
+    return code;
+}
