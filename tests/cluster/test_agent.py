@@ -1,0 +1,302 @@
+"""test_agent.py KLUISD KLUIS [--outage]: tests kluis agent, template --watch and exec --watch against one node.
+
+--outage adds the slower test that kills the node; tests/applications/test_agent gives it.
+The agents refresh every five minutes, so a change that arrives within the test's patience came from an event.
+"""
+import contextlib
+import json
+import os
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from three_nodes import PATIENCE_S, free_ports, run, until
+
+KLUISD, KLUIS = map(os.path.realpath, sys.argv[1:3])
+RPC_PORT, HTTPS_PORT = free_ports(2)
+ENV = {"PATH": os.environ["PATH"], "KLUIS_ENDPOINT": f"127.0.0.1:{RPC_PORT}",
+       **{name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}}
+ADMIN = {"KLUIS_TOKEN_FILE": "node/admin.token", "KLUIS_VAULT": "team"}
+PROCESSES = []
+HIDDEN = "hunter"  # Part of every secret value; no message may contain it.
+
+
+def kluis(command, *words):
+    return json.loads(run(KLUIS, *command.split(), *words, "-o", "json", env=ENV | ADMIN) or "null")
+
+
+def put(name, value):
+    kluis(f"secret set --name {name} --value", value)
+
+
+def text(path):
+    with contextlib.suppress(FileNotFoundError):
+        return Path(path).read_text()
+    return ""
+
+
+def holds(path, content):
+    until(f"{path} to hold {content!r}", lambda: text(path) == content)
+
+
+def start(log, *words, env):
+    with open(log, "w") as out:
+        PROCESSES.append(subprocess.Popen(words, env=ENV | env, stdin=subprocess.DEVNULL, stdout=out, stderr=out))
+    return PROCESSES[-1]
+
+
+def start_node():
+    node = start("node.out", KLUISD, "--dev", "--dir", os.path.abspath("node"), "--listen", ENV["KLUIS_ENDPOINT"],
+                 "--https", f"127.0.0.1:{HTTPS_PORT}", env={})
+    until("the node to serve", lambda: "kluis is ready" in text("node.out"))
+    return node
+
+
+def stop(process, status=0):
+    process.terminate()
+    assert process.wait(PATIENCE_S) == status, process.returncode
+
+
+def ends(status, *words):
+    """Runs kluis, checks its exit status, and returns its messages."""
+    done = subprocess.run([KLUIS, *words], env=ENV | ADMIN, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+                          timeout=PATIENCE_S)
+    assert done.returncode == status and HIDDEN not in done.stderr, (words, done)
+    return done.stderr
+
+
+def once(status, *files):
+    Path("once/agent.json").write_text(json.dumps({"files": files}, indent=1), encoding="utf-8-sig", newline="\r\n")
+    return ends(status, "agent", "--config", "once/agent.json", "--once")
+
+
+def test_mistakes_are_refused_before_the_first_write():
+    good = {"secret": "db", "path": "good"}
+    for entry, message in (
+            ({"secret": "db", "path": "x", "mod": "0600"}, 'files[1]: the member "mod"'),
+            ({"secret": "db", "path": "x", "mode": 600}, '"mode" must be a string'),
+            ({"secret": "db", "path": "x", "mode": "4755"}, "mode must be an octal number"),
+            ({"secret": "db", "path": "x", "owner": "no-such-user"}, "no user named"),
+            ({"secret": "db", "path": "x", "command": "true"}, '"command" must be a list'),
+            ({"secret": "db", "path": "x", "signal": "HUP"}, "must be given together"),
+            ({"secret": "db", "path": "./good"}, "already in use as a file to write"),
+            ({"template": "x", "path": "x"}, "already in use"),
+            ({"secret": "d b", "path": "x"}, "write NAME"),
+            ({"secret": "db"}, '"path" is missing'),
+            ({"certificate": "web"}, "a certificate needs"),
+            ([], "exactly one of")):
+        assert message in once(7, good, entry), message
+    assert os.listdir("once") == ["agent.json"]
+    assert "needs a file" in ends(2, "template", "--file", "x", "--watch")
+    assert "requires --watch" in ends(2, "template", "--file", "x", "--", "true")
+    assert "requires --watch" in ends(2, "exec", "--signal", "HUP", "--", "true")
+
+
+def test_related_files_change_together_and_a_failed_reload_is_remembered():
+    command = ["sh", "-c", "test -e allowed && echo $(cat user) $(cat port) $KLUIS_TOKEN_FILE >>reloads"]
+    user = {"secret": "db", "member": "user", "path": "user", "command": command}
+    port = {"secret": "team/db", "member": "port", "path": "port", "command": command, "mode": "0640"}
+    alone = {"secret": "other", "path": "alone"}
+    for status, broken in ((3, port | {"secret": "missing"}), (7, port | {"member": "missing"}),
+                           (8, port | {"path": "missing/port"})):
+        once(status, user, broken, alone)
+        assert sorted(os.listdir("once")) == ["agent.json", "alone"]
+    assert "failed with exit status 1" in once(8, user, port)
+    Path("once/allowed").touch()
+    assert "wrote" not in once(0, user, port)
+    assert once(0, user, port) == ""
+    assert os.stat("once/user").st_mode & 0o777 == 0o600 and os.stat("once/port").st_mode & 0o777 == 0o640
+
+    # A new owner or mode is applied without a reload. Only root can give a file away.
+    owner = (12345, 12346) if os.getuid() == 0 else (os.getuid(), os.getgid())
+    once(0, user, port | {"mode": "0444", "owner": "%d:%d" % owner})
+    found = os.stat("once/port")
+    assert (found.st_mode & 0o777, found.st_uid, found.st_gid) == (0o444, *owner)
+    assert text("once/reloads") == "app 5432\n"
+
+
+def certificate(name, content_type, exportable=True):
+    policy = kluis("certificate get-default-policy")
+    policy["keyProperties"] = {"keyType": "EC", "curve": "P-256", "exportable": exportable, "reuseKey": False}
+    policy["secretProperties"] = {"contentType": content_type}
+    policy["x509CertificateProperties"]["keyUsage"] = ["digitalSignature"]
+    kluis(f"certificate create --name {name} --policy", json.dumps(policy))
+
+
+def test_certificates():
+    for name, content_type in (("pem", "application/x-pem-file"), ("pfx", "application/x-pkcs12")):
+        certificate(name, content_type)
+        once(0, {"certificate": name, "key": "key", "chain": "chain", "path": "both"})
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain("once/chain", "once/key")
+        assert text("once/both") == text("once/key") + text("once/chain") and "PRIVATE" not in text("once/chain")
+    certificate("kept", "application/x-pkcs12", exportable=False)
+    assert "not exportable" in once(7, {"certificate": "kept", "key": "key"})
+    assert "wrote once/chain" in once(0, {"certificate": "kept", "chain": "chain"})
+    assert "holds no certificate" in once(7, {"certificate": "other", "chain": "chain"})
+
+    # An imported chain keeps its order.
+    for name, issuer in (("root", None), ("middle", "root"), ("leaf", "middle")):
+        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj",
+            f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt",
+            *(("-CA", f"{issuer}.crt", "-CAkey", f"{issuer}.key") if issuer else ()))
+    Path("chain").write_text(text("leaf.crt") + text("middle.crt") + text("root.crt"))
+    run("openssl", "pkcs12", "-export", "-inkey", "leaf.key", "-in", "chain", "-passout", "pass:", "-out", "leaf.pfx")
+    kluis("certificate import --name imported --file leaf.pfx")
+    once(0, {"certificate": "imported", "key": "key", "chain": "chain"})
+    assert text("once/chain") == text("chain") and text("once/key") == text("leaf.key")
+
+
+# Appends a line to the file in argv[1] when it starts and for each SIGHUP, and exits with 42 on SIGUSR1.
+PROGRAM = """
+import os, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR1})
+def say(word):
+    with open(sys.argv[1], "a") as out:
+        print(word, file=out)
+say(os.environ.get("OTHER", "started") + os.environ.get("KLUIS_TOKEN_FILE", ""))
+while signal.sigwait({signal.SIGHUP, signal.SIGUSR1}) == signal.SIGHUP:
+    say("hup")
+sys.exit(42)
+"""
+
+
+def test_short_forms():
+    program = ("--", sys.executable, "-c", PROGRAM)
+    Path("short.in").write_text("{{ secret other }}\n")
+    template = start("template.log", KLUIS, "template", "--file", "short.in", "--out-file", "short", "--watch", "--",
+                     "sh", "-c", "cat short >>copies", env=ADMIN)
+    restarts = start("restarts.log", KLUIS, "exec", "--watch", "--prefix", "oth", "--secrets", "OTHER=er", *program,
+                     "restarts", env=ADMIN)
+    signals = start("signals.log", KLUIS, "exec", "--watch", "--signal", "HUP", *program, "signals", env=ADMIN)
+    for path in ("copies", "restarts", "signals"):
+        holds(path, "hunter-1\n")
+    put("other", "hunter-1")  # A new version with the same value is no change.
+    put("other", "hunter-2")
+    holds("copies", "hunter-1\nhunter-2\n")
+    holds("restarts", "hunter-1\nhunter-2\n")
+    holds("signals", "hunter-1\nhup\n")
+    signals.send_signal(signal.SIGUSR1)
+    assert signals.wait(PATIENCE_S) == 42
+    stop(restarts, 128 + signal.SIGTERM)
+    stop(template)
+    assert "cannot run" in ends(127, "exec", "--watch", "--secrets", "other", "--", "./missing")
+
+
+def start_agent(log, env, *words):
+    """Starts an agent as systemd does, and waits until it reports that it is ready."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"{log}.socket")
+        systemd.settimeout(PATIENCE_S)
+        agent = start(log, KLUIS, "agent", "--config", "agent.json", *words,
+                      env=env | {"NOTIFY_SOCKET": os.path.abspath(f"{log}.socket")})
+        while systemd.recv(256) != b"READY=1":
+            pass
+    return agent
+
+
+def reader():
+    """Returns the environment of a service that may read two secrets, and list nothing."""
+    made = kluis("principal create --name app")
+    for name in ("db", "pfx"):
+        kluis(f"role assignment create --assignee {made['appId']} --scope {kluis('vault show --name team')['id']}"
+              f"/secrets/{name} --role", "Key Vault Secrets User")
+    Path("app.secret").touch(0o600)
+    Path("app.secret").write_text(made["password"])
+    return {"KLUIS_CLIENT_ID": made["appId"], "KLUIS_CLIENT_SECRET_FILE": "app.secret"}
+
+
+def test_agent_follows_changes(app):
+    server = start("server.log", sys.executable, "-c", PROGRAM, "server", env={})
+    holds("server", "started\n")
+    Path("server.pid").write_text(f"{server.pid}\n")
+    Path("app.in").write_text("{{ secret db | member password | json }}\n")
+    Path("agent.json").write_text(json.dumps({"vault": "team", "files": [
+        {"template": "app.in", "path": "app.conf", "command": ["sh", "-c", "test -e allowed && cat app.conf >>seen"]},
+        {"certificate": "pfx", "key": "web.key", "chain": "web.crt", "signal": "HUP", "pid_file": "server.pid"}]}))
+
+    agent = start_agent("first.log", app)
+    assert text("app.conf") == '"hunter-a"\n'
+    until("the reload to fail", lambda: "failed with exit status 1" in text("first.log"))
+    Path("allowed").touch()
+    holds("seen", '"hunter-a"\n')
+    holds("server", "started\nhup\n")
+    with open("app.conf") as opened:
+        put("db", '{"password": "hunter-b"}')
+        holds("seen", '"hunter-a"\n"hunter-b"\n')
+        assert opened.read() == '"hunter-a"\n'  # The file was replaced, not overwritten.
+    before = text("web.key")
+    kluis("certificate create --name pfx")
+    holds("server", "started\nhup\nhup\n")
+    assert text("web.key") != before
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain("web.crt", "web.key")
+    put("db", "hunter, not JSON")
+    until("the value to be refused", lambda: "not a JSON object" in text("first.log"))
+    put("db", '{"password": "hunter-b"}')
+    stop(agent)
+    assert "cannot follow" not in text("first.log")
+
+
+def test_agent_outlasts_outages(app, node):
+    # An agent that starts during an outage keeps the files. It later logs in with a replaced client secret.
+    password = text("app.secret")
+    node.kill()
+    node.wait()
+    Path("app.secret").write_text("outdated")
+    agent = start_agent("second.log", app, "--timeout", "1")
+    assert text("app.conf") == '"hunter-b"\n' and "from an earlier run" in text("second.log")
+    Path("app.secret").write_text(password)
+    node = start_node()
+    put("db", '{"password": "hunter-c"}')
+    holds("seen", '"hunter-a"\n"hunter-b"\n"hunter-c"\n')
+
+    # A running agent continues after an outage, and SIGHUP makes it repair a file.
+    node.kill()
+    node.wait()
+    start_node()
+    put("db", '{"password": "hunter-d"}')
+    holds("app.conf", '"hunter-d"\n')
+    os.remove("web.crt")
+    agent.send_signal(signal.SIGHUP)
+    holds("server", "started\nhup\nhup\nhup\n")
+    stop(agent)
+
+
+def main():
+    node = start_node()
+    kluis("vault create --name team --enable-rbac-authorization")
+    put("db", '{"user": "app", "port": 5432, "password": "hunter-a"}')
+    put("other", "hunter-1")
+    os.mkdir("once")
+    app = reader()
+    tests = [(test_mistakes_are_refused_before_the_first_write,),
+             (test_related_files_change_together_and_a_failed_reload_is_remembered,),
+             (test_short_forms,), (test_certificates,), (test_agent_follows_changes, app)]
+    if "--outage" in sys.argv:
+        tests.append((test_agent_outlasts_outages, app, node))
+    for test, *arguments in tests:
+        began = time.monotonic()
+        test(*arguments)
+        print(f"{test.__name__}: {time.monotonic() - began:.1f} s", flush=True)
+    for log in Path().glob("*.log"):
+        assert HIDDEN not in text(log) and "Sanitizer" not in text(log), log
+
+
+with tempfile.TemporaryDirectory(prefix="kluis-") as directory:
+    os.chdir(directory)
+    ENV.update(HOME=directory, KLUIS_CA_FILE=f"{directory}/node/ca.crt")
+    try:
+        main()
+    except BaseException:
+        for path in sorted(Path().glob("*.log")):
+            print(f"--- {path}", *text(path).splitlines()[-15:], sep="\n")
+        raise
+    finally:
+        for started in PROCESSES:
+            started.kill()
+            started.wait()
+        os.chdir("/")
