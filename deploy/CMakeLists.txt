@@ -9,6 +9,7 @@ install(FILES man/kluisd.8 systemd/kluis-install-node.8 DESTINATION ${CMAKE_INST
 install(FILES completion/kluis.bash DESTINATION ${CMAKE_INSTALL_DATADIR}/bash-completion/completions RENAME kluis)
 install(FILES completion/kluis.zsh DESTINATION ${KLUIS_ZSH_COMPLETION_DIR} RENAME _kluis)
 install(FILES completion/kluis.fish DESTINATION ${CMAKE_INSTALL_DATADIR}/fish/vendor_completions.d)
+install(FILES systemd/kluis-agent.service DESTINATION ${CMAKE_INSTALL_DOCDIR}/deploy/systemd)
 install(FILES kluisd.conf.example DESTINATION ${CMAKE_INSTALL_DOCDIR})
 install(DIRECTORY ${PROJECT_SOURCE_DIR}/client/examples DESTINATION ${CMAKE_INSTALL_DOCDIR}
         FILES_MATCHING PATTERN "*.[ch]")
@@ -16,6 +17,7 @@ install(DIRECTORY ${PROJECT_SOURCE_DIR}/client/examples DESTINATION ${CMAKE_INST
 # The pages keep their folders, so that the links between them work.
 foreach(page README.md client/README.md client/access-control.md client/admin-commands.md client/az-output.md
              client/certificate-authority.md
+             client/agent.md
              client/azure-clients.md client/certificates.md client/cli.md client/commands.md client/compatibility.md
              client/concepts.md client/deployments.md client/development-node.md client/errors.md client/events.md
              client/firewall.md client/forwarding.md client/groups.md client/json-input.md client/keys.md

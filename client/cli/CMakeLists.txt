@@ -20,6 +20,7 @@ kluis_library(kl_cli
   commands.c complete.c configure.c errors.c help.c hints.c options.c outcome.c pages.c parse.c query_fields.c run.c
   session.c settings.c shells.c verbose.c version.c
   access/az_env.c access/browser_login.c access/group.c access/login.c access/principal.c access/role.c access/trust.c
+  agent/agent.c agent/config.c agent/content.c agent/install.c agent/process.c agent/supervise.c agent/watch.c
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c backup/run.c
   bulk/dotenv.c bulk/exec.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c
@@ -33,7 +34,7 @@ kluis_library(kl_cli
   objects/object.c objects/object_json.c objects/policy_json.c objects/secret.c objects/version.c
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/webhooks.c)
-target_link_libraries(kl_cli PUBLIC kl_cli_support kl_fetch kl_json kl_proto)
+target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_json kl_proto)
 target_link_libraries(kl_cli PRIVATE PkgConfig::YAML)
 
 kluis_program(kluis main.c)

@@ -228,6 +228,12 @@ enum kl_cli_opt {
     KL_OPT_CHARACTERS,
     KL_OPT_IF_MISSING,
     KL_OPT_IF_VERSION,
+    /* Options of kluis agent and its short forms. */
+    KL_OPT_CONFIG,
+    KL_OPT_ONCE,
+    KL_OPT_WATCH_SECRETS,
+    KL_OPT_SIGNAL,
+    KL_OPT_MANAGED_IDENTITY,
     /* Options of kluis configure. */
     KL_OPT_DEFAULTS,
     KL_OPT_LIST_DEFAULTS,
@@ -342,7 +348,7 @@ struct kl_cli_args {
     /* The positional arguments: files, a shell name, or the vaults of kluis backup run. */
     const char *files[KL_CLI_FILES_MAX];
     size_t files_n;
-    /* For kluis exec, the NULL-terminated rest of argv after "--"; otherwise NULL. */
+    /* For exec and template, the NULL-terminated rest of argv after "--"; otherwise NULL. */
     char **program;
 };
 
@@ -507,6 +513,9 @@ int kl_cli_query_fits(struct kl_cli *cli);
 /* ---- settings.c: settings and the connection to the cluster ---- */
 int kl_cli_settings_load(struct kl_cli *cli);
 int kl_cli_connect(struct kl_cli *cli);
+/* Logs in as a service principal if KLUIS_CLIENT_ID is set and there is no token. kl_cli_connect()
+ * does this for all commands except those that keep files up to date. Returns an exit code. */
+int kl_cli_log_in(struct kl_cli *cli);
 
 /* Starts logging the calls of cli->client if --verbose or --debug was given. */
 void kl_cli_trace(struct kl_cli *cli);

@@ -5,6 +5,7 @@
  */
 #include "client/cli/cluster/commands.h"
 #include "client/cli/access/access.h"
+#include "client/cli/agent/agent.h"
 #include "client/cli/backup/backup.h"
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/migrate/commands.h"

@@ -510,6 +510,21 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
         {KL_OPT_KEEP_CREDENTIALS, "--keep-credentials", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
          "Pass KLUIS_TOKEN, KLUIS_TOKEN_FILE and KLUIS_CLIENT_* to the program. Even without this "
          "option, the program can read your files."},
+    [KL_OPT_CONFIG] = {KL_OPT_CONFIG, "--config", NULL, 0, KL_KIND_FILE, "FILE", NULL, 0, 0,
+                       "JSON file that lists the files to keep up to date."},
+    [KL_OPT_ONCE] = {KL_OPT_ONCE, "--once", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
+                     "Update the files, reload the programs whose files changed, and exit."},
+    [KL_OPT_WATCH_SECRETS] =
+        {KL_OPT_WATCH_SECRETS, "--watch", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
+         "Keep the file up to date until interrupted, and run the command after -- on each change."},
+    [KL_OPT_SIGNAL] = {KL_OPT_SIGNAL, "--signal", NULL, 0, KL_KIND_TEXT, "NAME",
+                       "HUP INT QUIT TERM USR1 USR2 WINCH", 0, 0,
+                       "With --watch, send this signal instead of restarting the program. Its "
+                       "environment keeps the old values."},
+    [KL_OPT_MANAGED_IDENTITY] =
+        {KL_OPT_MANAGED_IDENTITY, "--managed-identity", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
+         "Serve access tokens to the program as an Azure managed identity. Secrets are passed only "
+         "if --vault-name, --secrets or --prefix is given too."},
     [KL_OPT_OUT_FILE] = {KL_OPT_OUT_FILE, "--out-file", NULL, 0, KL_KIND_FILE, "FILE", NULL, 0, 0,
                          "File to write, with mode 0600; default: standard output."},
     [KL_OPT_ALL] = {KL_OPT_ALL, "--all", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,

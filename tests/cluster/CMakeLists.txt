@@ -94,6 +94,10 @@ set_tests_properties(moves PROPERTIES TIMEOUT 600 LABELS cluster)
 add_test(NAME names COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_names.py $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
 set_tests_properties(names PROPERTIES TIMEOUT 600 LABELS cluster)
 
+# One node: kluis agent, template --watch and exec --watch.
+add_test(NAME agent COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_agent.py $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
+set_tests_properties(agent PROPERTIES TIMEOUT 600 LABELS cluster)
+
 add_test(NAME make_cluster COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_make_cluster.py $<TARGET_FILE:kluisd>)
 set_tests_properties(make_cluster PROPERTIES TIMEOUT 120 LABELS cluster)
 
