@@ -5,6 +5,7 @@
 #include "tests/cluster/harness/harness.h"
 #include "tests/lib/test.h"
 
+#include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -128,7 +129,7 @@ static void *follow(void *arg)
 static void start_following(struct follower *f)
 {
     f->versions = calloc(VERSIONS_MAX, 33);
-    CHECK(f->versions != NULL && pipe(f->stop) == 0);
+    CHECK(f->versions != NULL && pipe2(f->stop, O_CLOEXEC) == 0);
     CHECK_EQ(pthread_create(&f->thread, NULL, follow, f), 0);
 }
 
