@@ -6,6 +6,7 @@ KLUIS_VAULT_PROGRAM names a vault or bao program that is installed already."""
 import concurrent.futures
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import socket
@@ -159,6 +160,10 @@ def each(function, items):
 
 def many(target, vault, count, put, command, check):
     """Gives secret i between 1 and 3 versions, and migrates all with one interruption."""
+    def is_under_way():
+        time.sleep(0.5)
+        return len(list(itertools.islice(target.items(vault, "/secrets"), count // 20))) == count // 20
+
     target.kluis("vault", "create", "-n", vault)
     for version in range(3):
         each(lambda i: put(i, version), [i for i in range(count) if version <= i % 3])
@@ -166,9 +171,7 @@ def many(target, vault, count, put, command, check):
     start = time.monotonic()
     with subprocess.Popen([target.program, "migrate", *command, "-o", "none"], env=target.env) as first:
         try:
-            wait_for(lambda: first.poll() is not None or
-                     sum(1 for _ in zip(range(count // 20), target.items(vault, "/secrets"))) == count // 20,
-                     "the first secrets", 900)
+            wait_for(lambda: first.poll() is not None or is_under_way(), "the first secrets", 900)
             assert first.poll() is None, "the migration ended before the interruption"
         finally:
             first.kill()

@@ -398,6 +398,22 @@ static bool parse_policy(struct kl_migrate_worker *w, const char *text,
                            why == NULL ? said : why + strlen("--policy: "));
 }
 
+/* Gives a parsed policy the form of one that the library returns, so that both can be compared. */
+static void normalise(struct kl_cli *cli, struct kluis_certificate_policy *policy)
+{
+    struct kluis_lifetime_action *actions = kl_cli_keep(cli, policy->actions_n * sizeof *actions);
+
+    for (size_t i = 0; i < policy->actions_n; i++) {
+        actions[i] = policy->actions[i];
+        actions[i].action = actions[i].action == NULL ? "" : actions[i].action;
+        actions[i].before_expiry = actions[i].before_expiry == NULL ? "" : actions[i].before_expiry;
+    }
+    policy->actions = actions;
+    if (policy->curve != NULL) {
+        policy->key_size = 0; /* The REST API also states the size of the curve. */
+    }
+}
+
 bool kl_migrate_target_policy(struct kl_migrate_worker *w, const char *text, bool write, bool *same)
 {
     struct kluis_certificate_policy *wanted = NULL, *stored = NULL;
@@ -407,9 +423,7 @@ bool kl_migrate_target_policy(struct kl_migrate_worker *w, const char *text, boo
     if (!parse_policy(w, text, &wanted, &extras)) {
         return false;
     }
-    if (wanted->curve != NULL) {
-        wanted->key_size = 0; /* The REST API also states the size of the curve. */
-    }
+    normalise(&w->cli, wanted);
     st = kluis_certificate_get_policy(w->cli.client, vault_of(w), w->object->name, 0, &stored);
     *same = false;
     if (st == KLUIS_OK) {

@@ -19,11 +19,12 @@ def fill(source):
         return source.ask("old", "PUT", f"/secrets/{name}", {"value": value, **more})["id"].rsplit("/", 1)[1]
 
     def certificate(name, exportable, kind):
+        trigger = {"days_before_expiry": 20} if name == "web" else {"lifetime_percentage": 70}
         source.ask("old", "POST", f"/certificates/{name}/create", {"tags": {"site": name}, "policy": {
             "issuer": {"name": "Self"}, "secret_props": {"contentType": kind},
             "key_props": {"kty": "EC", "crv": "P-256", "exportable": exportable},
             "x509_props": {"subject": f"CN={name}", "validity_months": 7, "sans": {"dns_names": ["a.example"]}},
-            "lifetime_actions": [{"action": {"action_type": "AutoRenew"}, "trigger": {"days_before_expiry": 20}}],
+            "lifetime_actions": [{"action": {"action_type": "AutoRenew"}, "trigger": trigger}],
         }}, status=202)
 
     put("db", "one", tags={"a": "1"}, contentType="text/plain", attributes={"nbf": 1000, "exp": 4000000000})
