@@ -45,7 +45,8 @@ class Node(contextlib.AbstractContextManager):
         self.ca, self.token_file = f"{self.folder}/ca.crt", f"{self.folder}/admin.token"
 
     def ready(self):
-        wait_for(lambda: os.path.exists(f"{self.folder}/env") or self.process.poll() is not None, "the node")
+        wait_for(lambda: "kluis is ready" in read(f"{self.folder}.log") or self.process.poll() is not None,
+                 "the node")
         assert self.process.poll() is None, read(f"{self.folder}.log")
         self.settings = dict(re.findall(r"(\w+)='?([^'\s]*)", read(f"{self.folder}/env")))
         self.port = int(self.settings["AZURE_AUTHORITY_HOST"].rsplit(":", 1)[1].strip("/"))
