@@ -1,0 +1,3 @@
+#!/bin/sh
+# test_revocation.sh PREFIX: runs the slow cases of certificate revocation: failover, moves, restores, limits and expiry.
+exec python3 -B "$(dirname "$0")/../cluster/test_revocation.py" "$1/sbin/kluisd" "$1/bin/kluis" --long
