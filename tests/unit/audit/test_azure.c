@@ -232,6 +232,7 @@ static const char *const own[] = {
     "VaultHsmUsage",
     "VaultRandom",
     "CertificatePendingList",
+    "CertificateRevoke",
     "VaultScheduleBackup",
     "SecretDeleteVersion",
     "SecretListDeletedVersions",

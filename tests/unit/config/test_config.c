@@ -233,6 +233,12 @@ static const struct bad bad[] = {
      "2: webhook_destinations: \"https://*.example\" is not allowed"},
     {"[this]\nwebhook_destinations = a.example:443\n",
      "2: webhook_destinations: \"a.example:443\" is not allowed"},
+    {"[this]\ncrl_url = crl.example.org\n",
+     "2: crl_url: \"crl.example.org\" is not allowed: the value must be a URL such as "
+     "http://crl.example.org:7402"},
+    {"[this]\ncrl_url = http://a,URI:b\n",
+     "2: crl_url: \"http://a,URI:b\" is not allowed: the value must be a URL such as "
+     "http://crl.example.org:7402"},
     {"[this]\nlisten_metrics = 7402\n",
      "2: listen_metrics: \"7402\" is not allowed: the value must be HOST:PORT"},
     {"[this]\nlisten_client = 7400\n",
