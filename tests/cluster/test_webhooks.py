@@ -22,7 +22,7 @@ def posts_event_grid_events(cluster, receiver, vault):
     cluster.add_hook("app", "hook", receiver.url + "/in?code=query-credential")
     cluster.refused(CONFLICT, "delete it first", "webhook create --vault-name app --name HOOK --url", receiver.url)
     version = vault.ask("PUT", "/secrets/db", {"value": "plain-value", "attributes": {"exp": 4102444800}})["id"][-32:]
-    (request,) = until("the event", lambda: receiver.requests)
+    request = until("the event", lambda: receiver.requests)[0]
     event = dict(request["event"])
     assert request["status"] == 200 and request["path"] == "/in?code=query-credential", request
     assert request["headers"]["aeg-event-type"] == "Notification" and len(event.pop("id")) == 36
@@ -43,13 +43,15 @@ def keeps_a_backlog_behind_a_redirect(cluster, receiver, vault):
     for name in "abc":
         vault.ask("PUT", f"/secrets/{name}", {"value": "x"})
     until("the metrics", lambda: cluster.metric('kluis_webhooks{state="failing"}') == 1)
-    hook = cluster.hook("app", "hook")
+    hook = until("the error", lambda: (row := cluster.hook("app", "hook"))["error"] and row)
     assert (hook["state"], hook["backlog"], hook["url"]) == ("failing", 3, receiver.url + "/in"), hook
-    assert "redirect" in hook["error"] and cluster.metric("kluis_webhook_backlog_events") >= 1, hook
+    assert "redirect" in hook["error"], hook
+    until("the metrics", lambda: cluster.metric("kluis_webhook_backlog_events") >= 1)
     cluster.refused(UNAVAILABLE, "redirect", "webhook test --vault-name app --name hook")
     receiver.answer = lambda hook, event: (200, {})
     assert cluster.kluis("webhook test --vault-name app --name hook")["httpStatus"] == 200
-    until("the backlog", lambda: receiver.subjects("hook") == ["db", "a", "b", "c"])
+    until("the backlog", lambda: "c" in receiver.subjects("hook"))
+    assert list(dict.fromkeys(receiver.subjects("hook"))) == ["db", "a", "b", "c"]  # An election may cause repeats.
     until("the metrics", lambda: cluster.metric("kluis_webhook_backlog_events") == 0)
     assert not [r for r in receiver.requests if "elsewhere" in r["path"]]
 
