@@ -30,7 +30,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=s
 kluis principal credential add --id "$CLIENT_ID" --certificate crt --token-file "$ADMIN_TOKEN_FILE" -o none
 cat key crt >shop.pem
 configure() { echo "{\"managed_identity\": {\"env_file\": \"identity.env\", \"port\": $1}}" >agent.json; }
-configure "$port" # the node's
+configure "${KLUIS_ENDPOINT##*:}"
 refused 8 'choose another port' kluis agent --config agent.json
 configure "$(PYTHONPATH=$here/../../cluster python3 -Bc 'import three_nodes; print(*three_nodes.free_ports(1))')"
 for run in 1 2; do
