@@ -23,6 +23,7 @@
 #include <unistd.h>
 
 enum { NODES = 3, CALL_MS = 60000, WAIT_MS = 50000, POLL_MS = 1000, ROUNDS = 9, TARGET_MS = 1000 };
+enum { STARTING = 16 }; /* The number of agents that connect at the same time. */
 enum mode { NONE, POLLING, WAITING, MODES };
 
 struct bench {
@@ -174,7 +175,7 @@ static void measure(struct bench *b, struct agent *agents, struct result *out)
         if (b->stop_fd < 0 || pthread_create(&agents[i].thread, NULL, follow, &agents[i]) != 0) {
             must(KLUIS_NO_MEMORY, "starting an agent");
         }
-        while (atomic_load(&b->ready) <= i) {
+        while ((i % STARTING == 0 || i + 1 == n) && atomic_load(&b->ready) <= i) {
             harness_sleep_ms(1);
         }
     }
