@@ -110,6 +110,7 @@ static const struct {
     {"key", "verify", {"algorithm", "isValid", "keyId"}},
     {"key", "random", {"value"}},
     {"key", "hsm-usage", {"vault", "versionsUsed"}},
+    {"certificate", "revoke", {"serialNumber", "reason", "revoked"}},
     {"webhook", "create", {"name", "url", "secret"}},
     {"webhook", "test", {"name", "httpStatus"}},
     {"webhook",
