@@ -722,7 +722,7 @@ static enum kl_status plan_next(struct kl_call *call, uint64_t again_ms, struct 
     return kl_plan_propose(call, &command, true, kl_answer_done, plan);
 }
 
-static void warn(const struct authority *a, const char *why)
+static void note_failure(const struct authority *a, const char *why)
 {
     a->call->alarming = true;
     (void)snprintf(a->call->note, sizeof a->call->note,
@@ -738,7 +738,8 @@ static enum kl_status act(struct authority *a, struct kl_plan *plan, bool *plann
     uint64_t next_ms = lists_due_ms(a);
 
     if (a->too_many) {
-        warn(a, "the authority has more than 32 unexpired keys; only the newest 32 are served");
+        note_failure(
+            a, "the authority has more than 32 unexpired keys; only the newest 32 are served");
     }
     if (st == KL_OK && next_ms <= call->time_ms) {
         st = plan_lists(a, act_again, plan);
@@ -748,7 +749,7 @@ static enum kl_status act(struct authority *a, struct kl_plan *plan, bool *plann
         return st;
     }
     if (st != KL_OK) {
-        warn(a, call->limit[0] != '\0' ? call->limit : kl_status_name(st));
+        note_failure(a, call->limit[0] != '\0' ? call->limit : kl_status_name(st));
         call->field[0] = call->limit[0] = '\0';
         next_ms = call->time_ms + a->period_ms / RETRIES_A_DAY;
     }
