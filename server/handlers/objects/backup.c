@@ -184,6 +184,8 @@ enum kl_status kl_plan_object_backup(struct kl_call *call, struct kl_plan *plan)
         st = kl_object_read(call, vault, req->name, KL_WANT_LIVE, &object);
     }
     st = st == KL_OK ? kl_object_own(call, object) : st;
+    /* The caller could restore a CA into another vault, and sign any name with it there. */
+    st = st == KL_OK && kl_is_ca(object) ? kl_ca_permitted(call, vault, req->name) : st;
     if (st == KL_OK) {
         b.vault = vault;
         b.object = object;

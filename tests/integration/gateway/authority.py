@@ -203,6 +203,7 @@ def permissions():
         write("own.pem", key.read() + certificate.read())
     calls = [f"certificate {words} --vault-name team" for words in (
         "create -n mine --policy @www.json", "create -n www", "set-attributes -n shop --policy @www.json",
+        "backup -n top --file top.backup",
         "import -n own --file own.pem --policy @www.json", "issuer update --issuer-name internal --dns-names localhost",
         "issuer create --issuer-name mine --provider-name Kluis --ca top --dns-names a.test --max-lifetime P1D")]
     grant = f"role assignment create --assignee {who['appId']} --role 12338af0-0e69-4776-bea7-57ae8d297424 --scope {TEAM}/keys/"
