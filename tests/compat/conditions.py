@@ -1,6 +1,6 @@
 """conditions.py KLUISD KLUIS: tests conditional writes during a rolling upgrade, and after it through a failover.
 
-The earlier release is the build of feature level 13 in KLUIS_PREVIOUS_13. The test exits with 77 without it.
+The earlier release is the build of feature level 14 in KLUIS_PREVIOUS_14. The test exits with 77 without it.
 """
 import os
 import subprocess
@@ -89,10 +89,10 @@ def check_upgraded(cluster, first):
 
 
 def main():
-    if "KLUIS_PREVIOUS_13" not in os.environ:
+    if "KLUIS_PREVIOUS_14" not in os.environ:
         sys.exit(77)
     with Hidden(*sys.argv[1:3]) as cluster:
-        current, cluster.kluisd_path = cluster.kluisd_path, os.environ["KLUIS_PREVIOUS_13"] + "/server/kluisd"
+        current, cluster.kluisd_path = cluster.kluisd_path, os.environ["KLUIS_PREVIOUS_14"] + "/server/kluisd"
         cluster.create()
         cluster.kluis("vault create --name app")
         first = cluster.kluis(f"secret set {COUNTER} --value 0")["version"]
