@@ -13,7 +13,7 @@ enum { SPARE = 48 }; /* Bytes of a line's details that are reserved for "part" a
 static const char *const shown[] = {
     /* Fields of secrets, keys and certificates. */
     "version", "algorithm", "name", "vault", "id", "kind", "key_type", "curve", "operations",
-    "policy", "expires_after", "provider", "label", "key_id",
+    "policy", "expires_after", "provider", "label", "key_id", "serial",
     /* Fields of vaults and nodes. */
     "subscription", "resource_group", "location", "backup", "group", "region", "client_address",
     "peer_address", "firewall", "default_action", "bypass", "public_network_access", "ip_rules",
@@ -42,6 +42,7 @@ static const struct {
     const char *member, *field, *key;
 } resolved[] = {
     {"", "version", "version"},
+    {"", "serial", "serial"},
     {"secret", "version", "version"},
     {"key", "version", "version"},
     {"certificate", "version", "version"},
@@ -239,6 +240,9 @@ static void add_text(struct kl_record_writer *out, const ProtobufCMessage *messa
     } else if (strcmp(name, "value") == 0 && kl_message_text(message, "claim")[0] != '\0') {
         /* This value decides which tokens can log in as the principal. */
         kl_details_add(out, "claim_value", text);
+    } else if (strcmp(name, "certificate") == 0 &&
+               strcmp(message->descriptor->short_name, "CertificateRevokeRequest") == 0) {
+        kl_details_add(out, name, text); /* In this request, the field holds only a name. */
     } else if (is_in(hidden, COUNT(hidden), name)) {
         kl_details_add(out, name, "(hidden)");
     }

@@ -2,7 +2,10 @@
  * Tests that lifetime actions run on time, exactly once, and through the Raft log. The leader's
  * lifetime-action runner works on an in-memory group whose clock the test controls.
  */
+#include "server/core/core.h"
 #include "server/core/level.h"
+#include "server/core/records/store_keys.h"
+#include "server/handlers/parts.h"
 #include "server/retention/lifetime_runner.h"
 #include "tests/unit/rpc/fixtures/certificate_steps.h"
 #include "tests/unit/rpc/fixtures/delayed.h"
@@ -440,6 +443,191 @@ TEST(lifetimes, signer_changes_before_apply)
         CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), 1);
         fix_free(f);
     }
+}
+
+/* ---- revocation lists ---- */
+
+#define SERIAL_A "4000000000000000000000000000000A"
+
+enum { HOUR_MS = 3600 * 1000 };
+
+struct list {
+    int entries;
+    bool expired;
+    uint64_t number;
+};
+
+/* Revokes a serial number of "root" or, if that is NULL, the certificate "web". */
+static enum kl_status revoke_in(struct fix *f, const char *vault, const char *serial)
+{
+    Kluis__V1__CertificateRevokeRequest req = KLUIS__V1__CERTIFICATE_REVOKE_REQUEST__INIT;
+
+    req.vault = TEXT(vault);
+    req.name = TEXT("root");
+    req.certificate = TEXT(serial == NULL ? "web" : "");
+    req.serial = TEXT(serial == NULL ? "" : serial);
+    return call_status(f, CERTIFICATES "Revoke", &req.base);
+}
+
+static struct answer ask_list(struct fix *f, const char *vault)
+{
+    Kluis__V1__CertificateGetCrlRequest req = KLUIS__V1__CERTIFICATE_GET_CRL_REQUEST__INIT;
+
+    req.vault = TEXT(vault);
+    req.name = TEXT("root");
+    return call(f, CERTIFICATES "GetCrl", &req.base);
+}
+
+/* Describes the list that is served for the current key of "root". */
+static struct list list_in(struct fix *f, const char *vault)
+{
+    const time_t now = (time_t)(f->clock.wall_ms(f->clock.ctx) / 1000);
+    struct answer a = ask_list(f, vault);
+    const Kluis__V1__CertificateGetCrlResponse *r = (const void *)a.response;
+    struct list list = {.entries = 0};
+    ASN1_INTEGER *number;
+    const uint8_t *p;
+    X509_CRL *crl;
+
+    CHECK_OK(a.st);
+    p = r->der.data;
+    crl = d2i_X509_CRL(NULL, &p, (long)r->der.len);
+    CHECK(crl != NULL);
+    if (X509_CRL_get_REVOKED(crl) != NULL) {
+        list.entries = sk_X509_REVOKED_num(X509_CRL_get_REVOKED(crl));
+    }
+    list.expired = ASN1_TIME_cmp_time_t(X509_CRL_get0_nextUpdate(crl), now) < 0;
+    number = X509_CRL_get_ext_d2i(crl, NID_crl_number, NULL, NULL);
+    CHECK(number != NULL && ASN1_INTEGER_get_uint64(&list.number, number) == 1);
+    ASN1_INTEGER_free(number);
+    X509_CRL_free(crl);
+    answer_free(&a);
+    return list;
+}
+
+static void live_minutes(struct fix *f, uint64_t minutes)
+{
+    atomic_fetch_add(&f->wall_ahead_ms, minutes * HOUR_MS / 60);
+    live(f, 0);
+}
+
+/* Returns true if the last audit record of a revocation contains the detail. */
+static bool revocation_recorded(const struct fix *f, const char *key, const char *value)
+{
+    FILE *file = fopen(f->audit_path, "r");
+    char line[KL_AUDIT_LINE_MAX + 1], detail[80];
+    bool found = false;
+
+    CHECK(file != NULL);
+    (void)snprintf(detail, sizeof detail, "\"%s\":\"%s\"", key, value);
+    while (fgets(line, sizeof line, file) != NULL) {
+        found = strstr(line, CERTIFICATES "Revoke") == NULL ? found : strstr(line, detail) != NULL;
+    }
+    (void)fclose(file);
+    return found;
+}
+
+TEST(lifetimes, audit_record_has_the_revoked_serial_number)
+{
+    struct fix *f = with_issued(120);
+    X509 *cert = web_certificate(f);
+    BIGNUM *serial = ASN1_INTEGER_to_BN(X509_get0_serialNumber(cert), NULL);
+    char *hex = BN_bn2hex(serial);
+
+    CHECK_OK(revoke_in(f, "vault", NULL));
+    CHECK(revocation_recorded(f, "serial", hex));
+    CHECK(revocation_recorded(f, "certificate", "web"));
+    CHECK_OK(revoke_in(f, "vault", "40:00000000000000000000000000000a"));
+    CHECK(revocation_recorded(f, "serial", SERIAL_A));
+    CHECK_STATUS(revoke_in(f, "vault", "12"), KL_INVALID_ARGUMENT);
+    CHECK(revocation_recorded(f, "serial", "12"));
+    OPENSSL_free(hex);
+    BN_free(serial);
+    X509_free(cert);
+    fix_free(f);
+}
+
+TEST(lifetimes, level_14_has_no_revocation)
+{
+    struct fix *f = web_fixture(KL_LEVEL_14);
+    const uint64_t before = fake_store_entries(f->stores[1]);
+    struct answer a = ask_list(f, "vault");
+
+    CHECK_STATUS(a.st, KL_NOT_FOUND);
+    CHECK_STATUS(revoke_in(f, "vault", SERIAL_A), KL_QUORUM);
+    CHECK_EQ(fake_store_entries(f->stores[1]), before);
+    answer_free(&a);
+    fix_free(f);
+}
+
+/* A deleted vault serves no list, and its lists are signed within an hour of its recovery. */
+TEST(lifetimes, list_of_a_deleted_vault)
+{
+    Kluis__V1__VaultRecoverRequest recover = KLUIS__V1__VAULT_RECOVER_REQUEST__INIT;
+    struct fix *f = with_issued(120);
+    struct answer a;
+
+    CHECK_OK(revoke_in(f, "vault", SERIAL_A));
+    CHECK_OK(delete_vault(f, "vault"));
+    live(f, 8);
+    a = ask_list(f, "vault");
+    CHECK_STATUS(a.st, KL_VAULT_NOT_FOUND);
+    answer_free(&a);
+    CHECK_STATUS(revoke_in(f, "vault", NULL), KL_VAULT_NOT_FOUND);
+    recover.name = TEXT("vault");
+    CHECK_OK(call_status(f, "/kluis.v1.Vaults/Recover", &recover.base));
+    CHECK(list_in(f, "vault").expired);
+    live_minutes(f, 61);
+    CHECK(!list_in(f, "vault").expired);
+    CHECK_EQ(list_in(f, "vault").entries, 1);
+    fix_free(f);
+}
+
+/* Corrupts the stored key of "root". A second call repairs it. */
+static void flip_ca_key(struct fix *f)
+{
+    struct kl_kv_view kv = {fake_store_kv(f->stores[1]), NULL};
+    const struct kl_view view = kl_kv_view(&kv);
+    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    Kluis__Store__VaultRecord *vault = NULL;
+    Kluis__Store__ObjectRecord *ca = NULL;
+    struct kl_batch batch;
+    struct kl_key key;
+
+    CHECK_OK(kl_core_vault(&view, "vault", KL_WANT_LIVE, &vault));
+    key = kl_key_object(kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE, "root");
+    CHECK_OK(kl_core_object(&view, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE, "root",
+                            KL_WANT_LIVE, &ca));
+    ca->wrapped_key.data[ca->wrapped_key.len - 1] ^= 1;
+    CHECK_OK(kl_pb_pack(&ca->base, &packed));
+    kl_batch_init(&batch, KL_BATCH_MAX);
+    kl_batch_put(&batch, kl_key_bytes(&key), kl_buf_bytes(&packed));
+    CHECK_OK(kl_kv_write(kv.kv, &batch, false));
+    kl_batch_done(&batch);
+    kl_buf_wipe(&packed);
+    kl_pb_wipe_free(&ca->base, &kl_pb_allocator);
+    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
+}
+
+/* A failed signature leaves the old list in place, and is retried after an hour. */
+TEST(lifetimes, list_cannot_be_signed)
+{
+    struct fix *f = with_issued(120);
+    uint64_t number;
+
+    CHECK_OK(revoke_in(f, "vault", SERIAL_A));
+    number = list_in(f, "vault").number;
+    flip_ca_key(f);
+    CHECK(revoke_in(f, "vault", NULL) != KL_OK);
+    live(f, 2);
+    CHECK_EQ(list_in(f, "vault").number, number);
+    flip_ca_key(f);
+    live_minutes(f, 30);
+    CHECK_EQ(list_in(f, "vault").number, number);
+    live_minutes(f, 31);
+    CHECK(list_in(f, "vault").number > number);
+    CHECK_EQ(list_in(f, "vault").entries, 1);
+    fix_free(f);
 }
 
 /* ---- retried calls ---- */
