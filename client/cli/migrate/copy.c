@@ -3,6 +3,7 @@
  * steps, but also compares the values, and reports the first change that it would have to make.
  */
 #include "client/cli/migrate/migrate.h"
+#include "common/names.h"
 
 #include <string.h>
 
@@ -197,12 +198,44 @@ static void leave_out(const struct copy *c, const struct kl_migrate_version *v, 
     kl_migrate_note(c->w->object, kl_cli_format(&c->w->cli, "version %s %s", v->key, why));
 }
 
-static const char *too_large(const struct copy *c, const struct kl_migrate_version *v)
+static bool tags_fit(const struct kl_migrate_version *v)
 {
-    return is_certificate(c) || v->value.len <= KL_SECRET_VALUE_MAX
+    bool fit = v->tags_n <= KL_TAGS_MAX;
+
+    for (size_t i = 0; fit && i < v->tags_n; i++) {
+        fit = v->tags[i].key[0] != '\0' &&
+              kl_characters_check(v->tags[i].key, KL_TAG_KEY_MAX) == KL_OK &&
+              kl_characters_check(v->tags[i].value, KL_SECRET_TAG_VALUE_MAX) == KL_OK;
+    }
+    return fit;
+}
+
+/* Returns why the target would refuse a readable version of a secret, or NULL. A refusal between
+ * two writes would leave an old value current. */
+static const char *unstorable(const struct copy *c, const struct kl_migrate_version *v)
+{
+    struct kl_cli *cli = &c->w->cli;
+
+    if (is_certificate(c) || v->unreadable != NULL) {
+        return NULL;
+    }
+    if (v->value.len > KL_SECRET_VALUE_MAX) {
+        return kl_cli_format(cli, "has %zu bytes, and the limit is %d", v->value.len,
+                             KL_SECRET_VALUE_MAX);
+    }
+    if (v->expires_s != 0 && v->expires_s <= v->not_before_s) {
+        return "has an expiry date that is not after its activation date";
+    }
+    if (kl_text_check(v->content_type, KL_CONTENT_TYPE_MAX) != KL_OK) {
+        return kl_cli_format(cli, "has a content type with control characters or over %d bytes",
+                             KL_CONTENT_TYPE_MAX);
+    }
+    return tags_fit(v)
                ? NULL
-               : kl_cli_format(&c->w->cli, "has %zu bytes, and the limit is %d", v->value.len,
-                               KL_SECRET_VALUE_MAX);
+               : kl_cli_format(cli,
+                               "has more than %d tags, or a tag with control characters or over %d "
+                               "characters",
+                               KL_TAGS_MAX, KL_SECRET_TAG_VALUE_MAX);
 }
 
 /* Adds the missing versions before the current one. */
@@ -223,7 +256,7 @@ static bool add_older(struct copy *c)
         if (!load(c, v)) {
             return false;
         }
-        why = v->unreadable != NULL ? v->unreadable : too_large(c, v);
+        why = v->unreadable != NULL ? v->unreadable : unstorable(c, v);
         if (why == NULL && v->order < copied_up_to && !c->force) {
             /* Adding it makes an old value current for a moment, which applications could read. */
             why = "is older than the copied versions, so only --force adds it";
@@ -255,9 +288,10 @@ static bool add_versions(struct copy *c)
     if (!head_is(c, current->id) && !load(c, current)) {
         return false;
     }
-    if (too_large(c, current) != NULL) {
-        return kl_migrate_fail(c->w, KL_CLI_BAD_INPUT, "the current version %s; split the secret",
-                               too_large(c, current));
+    if (unstorable(c, current) != NULL) {
+        return kl_migrate_fail(c->w, KL_CLI_BAD_INPUT,
+                               "the current version %s; change it in the source",
+                               unstorable(c, current));
     }
     if (is_certificate(c) && current->unreadable != NULL) {
         for (size_t i = 0; i < c->source.n; i++) {

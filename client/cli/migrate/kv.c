@@ -174,20 +174,54 @@ static void add_failure(struct kl_migrate_worker *w, const char *path)
     }
 }
 
-/* Adds the secrets below a folder, whose path ends with a slash. Vault answers 404 for an empty
- * folder. */
+/* Appends the keys of a folder, whose path ends with a slash. A policy of OpenBao can shorten a
+ * list without notice (pagination_limit), so the keys after the highest one are requested until
+ * none is new. Vault ignores that parameter, and both answer 404 for an empty list. */
+static bool list_keys(struct kl_migrate_worker *w, const char *folder, json_t *keys)
+{
+    const char *after = NULL;
+
+    while (json_array_size(keys) <= KL_MIGRATE_OBJECTS_MAX) {
+        const json_t *page;
+        const char *highest = after;
+
+        if (!get(w, "metadata/", folder,
+                 after == NULL
+                     ? "?list=true"
+                     : kl_cli_format(&w->cli, "?list=true&after=%s", encoded(&w->cli, after)))) {
+            return false;
+        }
+        page = json_object_get(data_of(w), "keys");
+        if (!json_is_array(page)) {
+            return w->http == 404 || refused(w, kl_cli_format(&w->cli, "list %s", folder));
+        }
+        for (size_t i = 0; i < json_array_size(page); i++) {
+            json_t *key = json_array_get(page, i);
+            const char *text = json_is_string(key) ? json_string_value(key) : "";
+
+            if (after == NULL || strcmp(text, after) > 0) {
+                kl_cli_append(keys, json_incref(key));
+                highest = highest == NULL || strcmp(text, highest) > 0 ? text : highest;
+            }
+        }
+        if (highest == after) {
+            return true;
+        }
+        after = highest;
+    }
+    return kl_migrate_fail(w, KL_CLI_BAD_INPUT, "%s has more than %d entries", folder,
+                           KL_MIGRATE_OBJECTS_MAX);
+}
+
+/* Adds the secrets below a folder. */
 static bool list_folder(struct kl_migrate_worker *w, const char *folder, unsigned depth)
 {
-    json_t *keys;
+    json_t *keys = kl_cli_must(json_array());
 
-    if (!get(w, "metadata/", folder, "?list=true")) {
+    if (!list_keys(w, folder, keys)) {
+        json_decref(keys);
         return false;
     }
-    keys = json_object_get(data_of(w), "keys");
-    if (!json_is_array(keys)) {
-        return w->http == 404 || refused(w, kl_cli_format(&w->cli, "list %s", folder));
-    }
-    (void)json_incref(keys);
     for (size_t i = 0; i < json_array_size(keys) && !atomic_load(&w->run->stop); i++) {
         const char *key = json_string_value(json_array_get(keys, i));
         const char *path = kl_cli_format(&w->cli, "%s%s", folder, key == NULL ? "" : key);

@@ -151,6 +151,9 @@ static bool not_sent(struct kl_migrate_worker *w, const char *url, enum kl_statu
 {
     const char *host = strstr(url, "//") + 2;
 
+    if (atomic_load(&w->run->stop)) {
+        return kl_migrate_fail(w, KL_CLI_UNAVAILABLE, "the run ended before this object was done");
+    }
     (void)kl_migrate_fail(
         w, st == KL_TOO_LARGE || st == KL_INVALID_ARGUMENT ? KL_CLI_BAD_INPUT : KL_CLI_UNAVAILABLE,
         "the request to %.*s failed: %s%s", (int)strcspn(host, "/?"), host, why,

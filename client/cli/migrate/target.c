@@ -208,6 +208,20 @@ static enum kluis_status certificate_page(struct kl_migrate_worker *w, bool curr
     return st;
 }
 
+/* Fails if a deleted secret holds the name. A real run learns that from its first write. */
+static bool check_not_deleted(struct kl_migrate_worker *w)
+{
+    struct kluis_secret *s = NULL;
+    const enum kluis_status st =
+        kluis_secret_get_deleted(w->cli.client, vault_of(w), w->object->name, 0, &s);
+
+    kluis_secret_free(s);
+    return st != KLUIS_OK ||
+           kl_migrate_fail(w, KL_CLI_CONFLICT,
+                           "the name belongs to a deleted secret in the target; recover or purge "
+                           "it first");
+}
+
 bool kl_migrate_target_versions(struct kl_migrate_worker *w, struct kl_migrate_versions *out)
 {
     enum kluis_status (*const page)(struct kl_migrate_worker *, bool, const char **,
@@ -221,7 +235,7 @@ bool kl_migrate_target_versions(struct kl_migrate_worker *w, struct kl_migrate_v
         st = page(w, false, &token, out);
     } while (token != NULL);
     if (st == KLUIS_NOT_FOUND && out->n == 0) {
-        return true;
+        return !w->cli.args.given[KL_OPT_DRY_RUN] || is_certificate(w) || check_not_deleted(w);
     }
     if (st != KLUIS_OK || out->n < 2) {
         return succeeded(w, st, "list the versions");

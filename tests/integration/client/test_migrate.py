@@ -166,6 +166,23 @@ def from_a_mock_of_azure(target):
     same([seen[2]["Authorization"] for seen in (mock.seen[1], mock.seen[-1])], ["Bearer first", "Bearer second"])
     same(target.migrate(*token, code=4)["secrets/a"]["result"], "differs")
 
+    # A version that the target would refuse must not leave an older value current, and a dry run
+    # must report the same failures as a real one.
+    odd = {"old": [{}, {"tags": {"note": "a\nb"}}, {}], "new": [{}, {"attributes": {"created": 2, "nbf": 9, "exp": 8}}],
+           "gone": [{}]}
+    mock.answers["/page2"] = [(200, {"value": [item(name) for name in odd]})]
+    for name, versions in odd.items():
+        mock.answers[f"/secrets/{name}/versions"] = [
+            (200, {"value": [{**item(f"{name}/v{i}", i), **more} for i, more in enumerate(versions, 1)]})]
+        mock.answers.update({f"/secrets/{name}/v{i}": [(200, {"value": str(i)})] for i in (1, 2, 3)})
+    target.ask("new", "PUT", "/secrets/m-gone", {"value": "x"})
+    target.ask("new", "DELETE", "/secrets/m-gone")
+    for more in ["--dry-run"], []:
+        rows = target.migrate(*token, *more, code=4)
+        same([rows[f"secrets/{name}"]["result"] for name in odd], ["created", "failed", "failed"])
+    same(target.values("new", "m-old"), ["1", "3"])
+    target.ask("new", "GET", "/secrets/m-new", status=404)
+
     for answer, code, text in [
         ((200, {"value": [], "nextLink": f"{other.url}/secrets"}), 7, "the token is sent only to"),
         ((200, {"value": [], "nextLink": f"{mock.url}/page2"}), 7, "nextLink repeats"),
@@ -200,6 +217,13 @@ def from_a_mock_of_vault(target):
     same(copy["value"], value)
     assert "/team/kv/app/eu west/d_b " in copy["tags"][TAG]
     same([mock.seen[-1][2][name] for name in ("X-Vault-Token", "X-Vault-Namespace")], ["t0ken", "team"])
+
+    # OpenBao shortens a list to the pagination_limit of the policy. Vault ignores "after".
+    for query, keys in ("", ["a", "b&"]), ("&after=b%26", ["c"]), ("&after=c", ["a", "b&", "c"]):
+        mock.answers[f"/v1/kv/app/?list=true{query}"] = [(200, {"data": {"keys": keys}})]
+    mock.answers.update({f"/v1/kv/app/{key}": [(200, {"data": {}})] for key in ("a", "b%26", "c")})
+    same([path for path, row in target.migrate(*place).items() if row["result"] == "created"],
+         ["kv/app/a", "kv/app/b&", "kv/app/c"])
 
 
 def main():
