@@ -389,6 +389,16 @@ static bool read_json(struct kl_exchange *x)
 
 /* ---- request ids of writes ---- */
 
+/* Hashes a header if the request has it. A request without it thus gets the same seed as on a node
+ * of an older release. */
+static bool hash_header(EVP_MD_CTX *md, const struct kl_exchange *x, const char *name)
+{
+    const char *value = kl_http_header(x->head, name);
+
+    return value == NULL || (EVP_DigestUpdate(md, name, strlen(name) + 1) == 1 &&
+                             EVP_DigestUpdate(md, value, strlen(value) + 1) == 1);
+}
+
 /*
  * Sets the seed for the request ids of writes. A client that retries sends the same
  * x-ms-client-request-id, which gives the same seed, so the write is applied only once. The token
@@ -416,6 +426,7 @@ static void seed_ids(struct kl_exchange *x)
             ok = EVP_DigestUpdate(md, parts[i], strlen(parts[i]) + 1) == 1;
         }
         ok = ok && EVP_DigestUpdate(md, x->body->ptr, x->body->len) == 1 &&
+             hash_header(md, x, "If-Match") && hash_header(md, x, "If-None-Match") &&
              EVP_DigestFinal_ex(md, seed, NULL) == 1;
         EVP_MD_CTX_free(md);
         if (ok) {

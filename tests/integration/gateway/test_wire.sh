@@ -50,6 +50,11 @@ sends 200 "$cas" -H "$auth"
 is "two $second" echo "$(get .value) $(header ETag)"
 puts 200 three -H "If-Match: ${second//\"/}"
 puts 200 four -H 'If-Match: *'
+# A retry gets the result of its first attempt, but a request with another condition is not a retry.
+fourth=$(header ETag)
+for _ in 1 2; do puts 200 five -H "If-Match: $fourth" -H 'x-ms-client-request-id: cas'; done
+puts 412 five -H "If-Match: $first" -H 'x-ms-client-request-id: cas'
+puts 412 five -H 'If-None-Match: *' -H 'x-ms-client-request-id: cas'
 
 # ---- Terraform appends its paths to a vault URI that ends in a slash
 gives EC .key.kty POST //keys/k/create '{"kty":"EC"}'
