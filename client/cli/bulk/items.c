@@ -64,7 +64,11 @@ static void answered(void *arg, enum kluis_status status, struct kluis_secret *s
 
     (void)pthread_mutex_lock(&w->lock);
     *(w->job == WRITE ? &item->written : &item->found) = secret;
-    item->status = w->job == LOOK && status == KLUIS_NOT_FOUND ? KLUIS_OK : status;
+    /* A disabled version cannot be compared, but another disabled one may follow it. */
+    item->status = w->job == LOOK && (status == KLUIS_NOT_FOUND ||
+                                      (status == KLUIS_DISABLED && item->options.disabled))
+                       ? KLUIS_OK
+                       : status;
     if (item->status != KLUIS_OK) {
         item->message = kl_cli_must(kl_strdup(message));
     }
@@ -299,7 +303,8 @@ int kl_cli_items_look(struct kl_cli *cli, struct kl_cli_items *items)
 
 static const char *result_of(const struct kl_cli *cli, const struct kl_cli_item *item)
 {
-    const bool blind = cli->args.given[KL_OPT_FORCE];
+    const bool blind =
+        cli->args.given[KL_OPT_FORCE] || (item->options.disabled && item->found == NULL);
 
     if (item->unchanged) {
         return "unchanged";

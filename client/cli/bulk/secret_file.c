@@ -141,7 +141,8 @@ static bool is_yaml(const char *path, const char *text)
     }
     n = strspn(p, KL_CLI_ALPHANUMERIC "_.-\"'");
     if (!(n != 0 && p[n] == ':' && strchr(" \n", p[n + 1]) != NULL) &&
-        strncmp(p, "---\n", 4) != 0 && strncmp(p, "--- #", 5) != 0 && strncmp(p, "%YAML", 5) != 0) {
+        strncmp(p, "---\n", 4) != 0 && strncmp(p, "--- #", 5) != 0 &&
+        strncmp(p, "--- \n", 5) != 0 && strncmp(p, "%YAML", 5) != 0) {
         return false;
     }
     return strstr(text, "kind:") != NULL || has_extension(path, "yaml") ||

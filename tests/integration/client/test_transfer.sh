@@ -158,4 +158,8 @@ is 'unchanged, unchanged, unchanged' results import -f meta.json --prefix meta-
 kept='map(del(.id, .version, .attributes.created, .attributes.updated))'
 is "$(jq "$kept" meta.json)" jq "$kept" <(kluis secret export --prefix copy- --format kluis -f -)
 is updated results import -f - --prefix copy- < <(jq '.[] | select(.name == "db") | .tags = {}' meta.json)
+for _ in 1 2; do
+    is written results import -f - <<<'{"name": "meta-off", "value": "x", "attributes": {"enabled": false}}'
+done
+is 'would create' results import -f - --dry-run <<<$'--- \nkind: Secret\nstringData: {marked: x}'
 refused 2 'can only be imported' kluis secret export --format vault -f -
