@@ -426,6 +426,17 @@ static enum kl_status place_of_recovery(struct kl_work *w, const Kluis__Store__V
     return st;
 }
 
+/* Returns true if the route needs a permission that an access policy can grant. */
+static bool needs_data_permission(const struct kl_route *route)
+{
+    bool needs = kl_permission_is_data(route->permission);
+
+    for (const enum kl_permission *p = route->besides; p != NULL && *p != KL_PERMISSION_NONE; p++) {
+        needs = needs || kl_permission_is_data(*p);
+    }
+    return needs;
+}
+
 static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, const char *name)
 {
     const struct kl_route *route = w->call.route;
@@ -447,7 +458,7 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
     place_of_vault(vault, permission, &resource.at);
     place_of_object(&w->call, &resource.at);
     resource.role_based = vault->role_based;
-    if (w->call.who != NULL && !vault->role_based && kl_permission_is_data(permission)) {
+    if (w->call.who != NULL && !vault->role_based && needs_data_permission(route)) {
         st = read_policy(view, vault, w->call.who, &resource.policy);
     }
     if (st == KL_OK && kl_permission_is_purge(permission) && w->d->o.authority != NULL) {

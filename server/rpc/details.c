@@ -64,6 +64,7 @@ static const struct {
     {"credential", "kind", "credential_kind"},
     {"move", "from_location", "from"},
     {"move", "to_location", "to"},
+    {"webhook", "url", "url"}, /* Unlike the request's URL, this one has no query. */
 };
 
 static bool is_in(const char *const *names, size_t n, const char *name)

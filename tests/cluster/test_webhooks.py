@@ -5,7 +5,7 @@ from datetime import datetime
 from pathlib import Path
 
 from three_nodes import DOMAIN, NODES, SUBSCRIPTION, until
-from webhook_parts import CONFLICT, INVALID, NOT_FOUND, SECRET, UNAVAILABLE, Posting, Receiver
+from webhook_parts import CONFLICT, DENIED, INVALID, NOT_FOUND, SECRET, UNAVAILABLE, Posting, Receiver
 
 
 def refuses_bad_input(cluster, receiver):
@@ -17,9 +17,23 @@ def refuses_bad_input(cluster, receiver):
     cluster.refused(NOT_FOUND, "no webhook", "webhook test --vault-name app --name bad")
 
 
+def obeys_access_policies(cluster):
+    principal = cluster.kluis("principal create --name shop")
+    login = {"KLUIS_CLIENT_ID": principal["appId"], "KLUIS_CLIENT_SECRET": principal["password"]}
+    service = {name: value for name, value in {**cluster.env, **login}.items() if name != "KLUIS_TOKEN_FILE"}
+    cluster.kluis("role assignment create --role Contributor --scope / --assignee", principal["appId"])
+    policy = f"vault set-policy --name app --spn {principal['appId']}"
+    cluster.kluis(policy, "--secret-permissions", "list", "--key-permissions", "list")
+    cluster.refused(DENIED, "certificates/list", "webhook list --vault-name app", KLUIS_TOKEN_FILE="", **login)
+    cluster.kluis(policy, "--certificate-permissions", "list")
+    assert cluster.kluis("webhook list --vault-name app", env=service) == []
+
+
 def posts_event_grid_events(cluster, receiver, vault):
     vault.ask("PUT", "/secrets/earlier", {"value": "x"})
     cluster.add_hook("app", "hook", receiver.url + "/in?code=query-credential")
+    until("the audit record", lambda: any(f'"url":"{receiver.url}/in"' in path.read_text()
+                                          for path in Path().glob("data-*/audit.log")))
     cluster.refused(CONFLICT, "delete it first", "webhook create --vault-name app --name HOOK --url", receiver.url)
     version = vault.ask("PUT", "/secrets/db", {"value": "plain-value", "attributes": {"exp": 4102444800}})["id"][-32:]
     request = until("the event", lambda: receiver.requests)[0]
@@ -72,6 +86,7 @@ def main():
         cluster.add_vault("app")
         vault = cluster.vault("app", 1)
         refuses_bad_input(cluster, receiver)
+        obeys_access_policies(cluster)
         posts_event_grid_events(cluster, receiver, vault)
         keeps_a_backlog_behind_a_redirect(cluster, receiver, vault)
         stores_no_credential_in_the_clear()
