@@ -119,6 +119,29 @@ def test_related_files_change_together_and_a_failed_reload_is_remembered():
     assert (found.st_mode & 0o777, found.st_uid, found.st_gid) == (0o444, *owner)
     assert text("once/reloads") == "app 5432\n"
 
+    # Without "owner", the file returns to the agent's user. The temporary file of a killed agent is removed.
+    Path("once/.port.kluis-aB3dE9").write_text("5432")
+    Path("once/.port.backup").touch()
+    once(0, user, port | {"mode": "0444"})
+    assert os.stat("once/port").st_uid == os.getuid()
+    assert [path.name for path in Path("once").glob(".*")] == [".port.backup"]
+
+
+def test_files_of_other_users_do_not_direct_root():
+    entry = {"secret": "other", "path": "signalled", "signal": "TERM", "pid_file": "pid"}
+    PROCESSES.extend(subprocess.Popen(["sleep", "600"], user=user) for user in (0, 12345))
+    of_root, of_user = PROCESSES[-2:]
+    Path("once/pid").write_text(f"{of_root.pid}\n")
+    os.symlink("pid", "once/link")
+    os.lchown("once/link", 12345, 12345)
+    assert "belongs to another user" in once(8, entry | {"path": "link"})
+    assert "cannot send SIGTERM" in once(8, entry | {"pid_file": "link"})
+    os.chown("once/pid", 12345, 12345)
+    assert "does not run as the owner" in once(8, entry)
+    Path("once/pid").write_text(f"{of_user.pid}\n")
+    once(0, entry)
+    assert of_user.wait(PATIENCE_S) == -signal.SIGTERM and of_root.poll() is None
+
 
 def certificate(name, content_type, exportable=True):
     policy = kluis("certificate get-default-policy")
@@ -186,6 +209,12 @@ def test_short_forms():
     stop(template)
     assert "cannot run" in ends(127, "exec", "--watch", "--secrets", "other", "--", "./missing")
 
+    # A request to end that arrives before the program starts keeps it from starting.
+    early = ("import os, signal, sys; signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT}); "
+             "os.kill(os.getpid(), signal.SIGINT); os.execv(sys.argv[1], sys.argv[1:])")
+    assert start("early.log", sys.executable, "-c", early, KLUIS, "exec", "--watch", "--secrets", "other", "--", "true",
+                 env=ADMIN).wait(PATIENCE_S) == 128 + signal.SIGINT
+
 
 def start_agent(log, env, *words):
     """Starts an agent as systemd does, and waits until it reports that it is ready."""
@@ -236,7 +265,15 @@ def test_agent_follows_changes(app):
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain("web.crt", "web.key")
     put("db", "hunter, not JSON")
     until("the value to be refused", lambda: "not a JSON object" in text("first.log"))
+
+    # A refused secret makes the agent log in again. If that fails, it continues with the login that it has.
+    os.rename("app.secret", "moved.secret")
+    kluis("secret set-attributes --name db --enabled false")
+    until("the login to fail", lambda: "app.secret" in text("first.log"))
+    os.remove("app.conf")
     put("db", '{"password": "hunter-b"}')
+    holds("seen", '"hunter-a"\n"hunter-b"\n"hunter-b"\n')
+    os.rename("moved.secret", "app.secret")
     stop(agent)
     assert "cannot follow" not in text("first.log")
 
@@ -252,7 +289,7 @@ def test_agent_outlasts_outages(app, node):
     Path("app.secret").write_text(password)
     node = start_node()
     put("db", '{"password": "hunter-c"}')
-    holds("seen", '"hunter-a"\n"hunter-b"\n"hunter-c"\n')
+    holds("seen", '"hunter-a"\n"hunter-b"\n"hunter-b"\n"hunter-c"\n')
 
     # A running agent continues after an outage, and SIGHUP makes it repair a file.
     node.kill()
@@ -276,6 +313,10 @@ def main():
     tests = [(test_mistakes_are_refused_before_the_first_write,),
              (test_related_files_change_together_and_a_failed_reload_is_remembered,),
              (test_short_forms,), (test_certificates,), (test_agent_follows_changes, app)]
+    if os.getuid() == 0:
+        tests.append((test_files_of_other_users_do_not_direct_root,))
+    else:
+        print("test_files_of_other_users_do_not_direct_root: not run, because it needs root")
     if "--outage" in sys.argv:
         tests.append((test_agent_outlasts_outages, app, node))
     for test, *arguments in tests:

@@ -6,6 +6,7 @@
 #include "client/cli/agent/agent.h"
 #include "client/cli/identity/identity.h"
 #include "client/cli/util/util.h"
+#include "common/fs/files.h"
 #include "common/names.h"
 #include "common/os/os.h"
 
@@ -14,6 +15,7 @@
 #include <stddef.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -29,13 +31,16 @@ struct agent {
     struct kl_cli_task login;
     int login_code; /* the result of the last login */
     bool tried; /* A login has been attempted with the credentials that were read at the start. */
+    bool logged_in; /* A login has succeeded, so the library has credentials to renew it with. */
     bool once, ready, stopping;
     int failure; /* the exit code of the first failure, for --once */
 };
 
-/* Sends a state to systemd, in the protocol of sd_notify(3), if it started the agent. */
-static void notify(const struct agent *a, const char *state)
+/* Sends a state to systemd, in the protocol of sd_notify(3), if it started the agent. If the queue
+ * of systemd is full, the state is dropped: at once with MSG_DONTWAIT, and otherwise after 30 s. */
+static void notify(const struct agent *a, const char *state, int flags)
 {
+    const struct timeval patience = {.tv_sec = 30};
     const char *path = kl_cli_env(a->cli, "NOTIFY_SOCKET");
     struct sockaddr_un to = {.sun_family = AF_UNIX};
     const size_t n = path == NULL ? 0 : strlen(path);
@@ -48,7 +53,8 @@ static void notify(const struct agent *a, const char *state)
     to.sun_path[0] = path[0] == '@' ? '\0' : '/';
     fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd >= 0) {
-        (void)sendto(fd, state, strlen(state), MSG_DONTWAIT, (const struct sockaddr *)&to,
+        (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience);
+        (void)sendto(fd, state, strlen(state), flags, (const struct sockaddr *)&to,
                      (socklen_t)(offsetof(struct sockaddr_un, sun_path) + n));
         (void)close(fd);
     }
@@ -107,20 +113,40 @@ static int run_command(struct agent *a, struct kl_cli *cli, char **words)
                            WIFEXITED(status) ? WEXITSTATUS(status) : WTERMSIG(status));
 }
 
-/* Reads up to `size` - 1 bytes of a file as a string. Returns false and sets errno on failure. */
-static bool read_small(const char *path, char *out, size_t size)
+/* Reads up to `size` - 1 bytes of a file as a string, and its owner. Returns false and sets errno
+ * on failure, which is EACCES for another user's symbolic link. */
+static bool read_small(const char *path, char *out, size_t size, uid_t *owner)
 {
-    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    char target[PATH_MAX];
+    const enum kl_link result = kl_link_follow(path, target);
+    const int fd =
+        result == KL_LINK_OK ? open(target, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOFOLLOW) : -1;
+    struct stat st = {0};
     size_t n = 0;
-    const bool ok = fd >= 0 && kl_os_read_all(fd, out, size - 1, &n);
-    const int error = errno;
+    const bool ok = fd >= 0 && fstat(fd, &st) == 0 && kl_os_read_all(fd, out, size - 1, &n);
+    const int error = result == KL_LINK_OK || result == KL_LINK_FAILED ? errno : EACCES;
 
     if (fd >= 0) {
         (void)close(fd);
     }
     out[n] = '\0';
+    *owner = st.st_uid;
     errno = error;
     return ok;
+}
+
+static bool is_trusted(uid_t user)
+{
+    return user == 0 || user == geteuid();
+}
+
+/* Returns true if the process exists and is not known to run as `user`. */
+static bool runs_as_another(struct kl_cli *cli, pid_t pid, uid_t user)
+{
+    struct stat st;
+
+    return stat(kl_cli_format(cli, "/proc/%d", (int)pid), &st) == 0 ? st.st_uid != user
+                                                                    : kill(pid, 0) == 0;
 }
 
 /* Signals the process in the pid file. A program that is not running needs no reload. */
@@ -129,8 +155,9 @@ static int send_signal(struct kl_cli *cli, const struct kl_agent_reload *reload)
     const char *name = kl_cli_signal_name(reload->signal);
     char text[PID_FILE_MAX];
     uint64_t pid = 0;
+    uid_t owner = 0;
 
-    if (read_small(reload->pid_file, text, sizeof text)) {
+    if (read_small(reload->pid_file, text, sizeof text, &owner)) {
         char *number = text + strspn(text, " \t");
 
         number[strcspn(number, " \t\r\n")] = '\0';
@@ -138,6 +165,12 @@ static int send_signal(struct kl_cli *cli, const struct kl_agent_reload *reload)
             return kl_cli_complain(cli, KL_CLI_LOCAL_IO,
                                    "cannot send SIG%s: %s does not begin with a process id", name,
                                    reload->pid_file);
+        }
+        if (!is_trusted(owner) && runs_as_another(cli, (pid_t)pid, owner)) {
+            return kl_cli_complain(cli, KL_CLI_LOCAL_IO,
+                                   "cannot send SIG%s: process %d does not run as the owner of %s; "
+                                   "correct that file or its owner",
+                                   name, (int)pid, reload->pid_file);
         }
         if (kill((pid_t)pid, reload->signal) == 0) {
             return kl_cli_complain(cli, KL_CLI_OK, "sent SIG%s to process %d", name, (int)pid);
@@ -178,6 +211,7 @@ static void log_in(struct agent *a)
     kl_cli_task_end(&a->login, a->login_code == KL_CLI_OK, 0);
     if (a->login_code == KL_CLI_OK) {
         a->login.due_ms = UINT64_MAX; /* The library renews the access token from now on. */
+        a->logged_in = true;
     }
     if (a->login_code == KL_CLI_OK && had_failed) {
         make_all_due(a);
@@ -199,7 +233,7 @@ static void update(struct agent *a, struct kl_agent_group *group)
 {
     struct kl_cli scratch = kl_cli_scratch(a->cli);
     struct kl_cli *cli = a->once ? a->cli : &scratch;
-    const bool can_read = a->login_code == KL_CLI_OK || !needs_cluster(group);
+    const bool can_read = a->logged_in || a->login_code == KL_CLI_OK || !needs_cluster(group);
     int code = can_read ? kl_agent_render(cli, group) : a->login_code;
 
     if (can_read && code == KL_CLI_DENIED && a->login.due_ms == UINT64_MAX) {
@@ -251,7 +285,7 @@ static void run_round(struct agent *a)
     }
     if (usable && !a->ready && !a->once) {
         a->ready = true;
-        notify(a, "READY=1");
+        notify(a, "READY=1", 0);
         kl_cli_warn(a->cli, "kluis %s: ready\n", a->cli->command->name);
     }
     for (struct kl_agent_group *g = groups; g != NULL; g = g->next) {
@@ -260,8 +294,10 @@ static void run_round(struct agent *a)
         }
         failing |= g->task.failures != 0;
     }
-    notify(a, failing ? "STATUS=An update has failed and is being retried; see the log"
-                      : "STATUS=The last update of every file succeeded");
+    notify(a,
+           failing ? "STATUS=An update has failed and is being retried; see the log"
+                   : "STATUS=The last update of every file succeeded",
+           MSG_DONTWAIT);
 }
 
 /* Returns the time at which the next task is due. */
@@ -299,12 +335,15 @@ static char **command_environment(struct kl_cli *cli)
     return all;
 }
 
-/* Starts the managed identity endpoint with the header of the previous run, if there was one. */
+/* Starts the managed identity endpoint with the header of the previous run, if there was one. A
+ * file that belongs to an unexpected user is ignored, because that user knows its header. */
 static int start_identity(struct agent *a)
 {
     struct kl_agent_file *file = a->config->identity;
     char *saved = kl_cli_keep(a->cli, IDENTITY_FILE_MAX);
-    const bool found = read_small(file->path, saved, IDENTITY_FILE_MAX);
+    uid_t owner = 0;
+    const bool found = read_small(file->path, saved, IDENTITY_FILE_MAX, &owner) &&
+                       (is_trusted(owner) || owner == file->access.user);
     const int code =
         kl_cli_identity_start(a->cli, a->config->identity_port, found ? saved : NULL, &a->identity);
 
@@ -353,7 +392,7 @@ static int run_until_stopped(struct agent *a)
             /* As process 1 of a container, the agent inherits the orphans of its commands. */
         }
     }
-    notify(a, "STOPPING=1");
+    notify(a, "STOPPING=1", MSG_DONTWAIT);
     return code;
 }
 
@@ -367,6 +406,9 @@ static int run(struct kl_cli *cli, struct kl_agent_config *config, int code)
 
     code = code == KL_CLI_OK ? kl_cli_watch_new(cli, &a.watch) : code;
     if (code == KL_CLI_OK) {
+        for (const struct kl_agent_group *g = config->groups; g != NULL; g = g->next) {
+            kl_agent_remove_leftovers(cli, g);
+        }
         code = a.once ? run_once(&a) : run_until_stopped(&a);
     }
     kl_cli_watch_free(a.watch);

@@ -77,6 +77,8 @@ int kl_agent_render(struct kl_cli *cli, struct kl_agent_group *group);
 /* Replaces the group's files that differ from their content, owner or mode. If one of them cannot
  * be written, none is replaced. A new content is recorded on disk as needing a reload. */
 int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group);
+/* Removes the temporary files that a killed agent has left beside the group's files. */
+void kl_agent_remove_leftovers(struct kl_cli *cli, const struct kl_agent_group *group);
 /* Returns true if all files of the group exist, and no replacement may have been interrupted. */
 bool kl_agent_is_installed(struct kl_cli *cli, const struct kl_agent_group *group);
 /* Returns true if a file has changed since the group's last successful reload. */

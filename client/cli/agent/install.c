@@ -8,14 +8,18 @@
  */
 #include "client/cli/agent/agent.h"
 #include "client/cli/util/util.h"
+#include "common/fs/files.h"
 #include "common/os/os.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+#define TEMPORARY "kluis-XXXXXX"
 
 struct staged {
     const char *path; /* the file to replace, after following symbolic links */
@@ -63,7 +67,7 @@ static enum difference compare(struct kl_cli *cli, const char *path,
         return CONTENT;
     }
     return (st.st_mode & 07777) == want->mode &&
-                   (want->user == UINT32_MAX || want->user == st.st_uid) &&
+                   st.st_uid == (want->user == UINT32_MAX ? geteuid() : want->user) &&
                    (want->group == UINT32_MAX || want->group == st.st_gid)
                ? SAME
                : ACCESS;
@@ -84,7 +88,7 @@ static int stage(struct kl_cli *cli, const struct kl_agent_file *file, struct st
         return code;
     }
     *changed |= difference == CONTENT;
-    temporary = beside(cli, out->path, "XXXXXX");
+    temporary = beside(cli, out->path, TEMPORARY);
     fd = mkostemp(temporary, O_CLOEXEC);
     if (fd < 0) {
         return cannot_write(cli, file->path);
@@ -156,6 +160,36 @@ int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group)
         }
     }
     return code;
+}
+
+static void remove_leftovers(struct kl_cli *cli, const char *path)
+{
+    const char *pattern = beside(cli, path, TEMPORARY);
+    const char *slash = strrchr(pattern, '/');
+    const char *name = slash == NULL ? pattern : slash + 1;
+    const size_t n = strlen(name);
+    DIR *folder = opendir(kl_cli_format(cli, "%.*s.", (int)(name - pattern), pattern));
+
+    if (folder == NULL) {
+        return;
+    }
+    for (const struct dirent *entry = readdir(folder); entry != NULL; entry = readdir(folder)) {
+        if (strlen(entry->d_name) == n && strncmp(entry->d_name, name, n - strlen("XXXXXX")) == 0) {
+            (void)unlinkat(dirfd(folder), entry->d_name, 0);
+        }
+    }
+    (void)closedir(folder);
+}
+
+void kl_agent_remove_leftovers(struct kl_cli *cli, const struct kl_agent_group *group)
+{
+    char target[PATH_MAX];
+
+    for (const struct kl_agent_file *file = group->files; file != NULL; file = file->next) {
+        if (kl_link_follow(file->path, target) == KL_LINK_OK) {
+            remove_leftovers(cli, target);
+        }
+    }
 }
 
 bool kl_agent_needs_reload(struct kl_cli *cli, const struct kl_agent_group *group)

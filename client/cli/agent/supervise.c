@@ -90,6 +90,23 @@ static void attend_for(struct supervisor *s, uint64_t ms)
     }
 }
 
+/* Starts the program for the first time, unless the user has asked kluis to end meanwhile. A
+ * Ctrl-C from before the start would never reach the program. */
+static int start_unless_ended(struct supervisor *s)
+{
+    static const int ending[] = {SIGINT, SIGQUIT, SIGTERM};
+    sigset_t pending;
+
+    (void)sigpending(&pending);
+    for (size_t i = 0; i < sizeof ending / sizeof ending[0]; i++) {
+        if (sigismember(&pending, ending[i]) == 1) {
+            s->cli->printed = true;
+            return SIGNALLED + ending[i];
+        }
+    }
+    return start(s);
+}
+
 static void restart(struct supervisor *s)
 {
     const char *program = s->cli->args.program[0];
@@ -202,7 +219,7 @@ int kl_cli_supervise(struct kl_cli *cli)
     if (code == KL_CLI_OK) {
         code = read_environment(&s, cli, &s.environment);
     }
-    code = code == KL_CLI_OK ? start(&s) : code;
+    code = code == KL_CLI_OK ? start_unless_ended(&s) : code;
     code = code == KL_CLI_OK ? run(&s) : code;
     kl_cli_watch_free(s.watch);
     kl_cli_identity_stop(s.identity);

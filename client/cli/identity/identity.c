@@ -5,6 +5,7 @@
  */
 #include "client/cli/identity/identity.h"
 
+#include "client/cli/agent/watch.h"
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/identity/request.h"
 #include "client/cli/util/util.h"
@@ -45,6 +46,10 @@ struct kl_cli_identity {
     char file[256];
     pthread_t thread;
     bool runs;
+
+    /* Only the thread uses this copy of the command. It has the client secret that was read last. */
+    struct kl_cli reread;
+    bool failing; /* The last login has failed, and that has been printed. */
 
     atomic_bool stopping;
     struct pollfd fds[STOP + 1];
@@ -107,18 +112,66 @@ static bool selects(const char *given, const char *own)
     return given == NULL || strcasecmp(given, own) == 0;
 }
 
-static void send_token(const struct kl_cli_identity *identity, int fd,
+/* Reads the client secret again. Returns true if it has been replaced. */
+static bool reread_secret(struct kl_cli_identity *identity)
+{
+    struct kl_cli now = kl_cli_scratch(&identity->reread);
+    const bool replaced =
+        kl_cli_settings_load(&now) == KL_CLI_OK && now.settings.client_secret != NULL &&
+        strcmp(now.settings.client_secret, identity->reread.settings.client_secret) != 0;
+
+    if (replaced) {
+        kl_cli_forget(&identity->reread);
+        identity->reread = now;
+    } else {
+        kl_cli_forget(&now);
+    }
+    return replaced;
+}
+
+static enum kluis_status ask(const struct kl_cli_identity *identity, const char *audience,
+                             struct kluis_login **out)
+{
+    struct kluis_credentials credentials = identity->credentials;
+
+    credentials.secret = identity->reread.settings.client_secret;
+    return kluis_login_token(identity->client, &credentials, audience, identity->timeout_ms, out);
+}
+
+/* Gets a token. If the cluster refuses or throttles the client secret, its file may have a new one.
+ * The library reads a certificate file for every login. Fills `why` after a failure. */
+static enum kluis_status get_token(struct kl_cli_identity *identity, const char *audience,
+                                   struct kluis_login **out, char why[KL_CLIENT_MESSAGE_MAX])
+{
+    enum kluis_status st = ask(identity, audience, out);
+
+    (void)snprintf(why, KL_CLIENT_MESSAGE_MAX, "%s", kluis_last_error());
+    if ((st == KLUIS_UNAUTHENTICATED || st == KLUIS_EXHAUSTED) &&
+        identity->credentials.secret != NULL && reread_secret(identity)) {
+        st = ask(identity, audience, out);
+        (void)snprintf(why, KL_CLIENT_MESSAGE_MAX, "%s", kluis_last_error());
+    }
+    if (st != KLUIS_OK && st != KLUIS_INVALID_ARGUMENT && !identity->failing) {
+        kl_cli_warn(&identity->reread, "kluis %s: the managed identity cannot get a token: %s\n",
+                    identity->reread.command->name, why);
+        identity->failing = true;
+    }
+    identity->failing &= st != KLUIS_OK;
+    return st;
+}
+
+static void send_token(struct kl_cli_identity *identity, int fd,
                        const struct kl_identity_request *request)
 {
     const char *client_id = identity->credentials.client_id;
     struct kluis_login *login = NULL;
     char text[KL_CLIENT_MESSAGE_MAX + 2 * KL_IDENTITY_RESOURCE_MAX];
-    const enum kluis_status st = kluis_login_token(identity->client, &identity->credentials,
-                                                   request->audience, identity->timeout_ms, &login);
+    char why[KL_CLIENT_MESSAGE_MAX];
+    const enum kluis_status st = get_token(identity, request->audience, &login, why);
 
     if (st != KLUIS_OK) {
         (void)snprintf(text, sizeof text, "kluis cannot get a token for %s: %s", request->audience,
-                       kluis_last_error());
+                       why);
         refuse(fd, status_of(st), text);
     } else if (!selects(request->client_id, client_id) ||
                !selects(request->principal_id, login->principal_id)) {
@@ -327,6 +380,7 @@ int kl_cli_identity_start(struct kl_cli *cli, uint16_t port, const char *saved,
         (struct kluis_credentials){.client_id = s->client_id,
                                    .secret = s->client_secret,
                                    .certificate_file = s->client_certificate_file};
+    identity->reread = kl_cli_scratch(cli);
     identity->timeout_ms = s->timeout_ms == 0 ? TOKEN_MS : s->timeout_ms;
     atomic_init(&identity->stopping, false);
     for (size_t i = 0; i <= STOP; i++) {
@@ -382,6 +436,7 @@ void kl_cli_identity_stop(struct kl_cli_identity *identity)
     for (size_t i = 0; i <= STOP; i++) {
         hang_up(identity, i);
     }
+    kl_cli_forget(&identity->reread);
     kl_wipe(identity, sizeof *identity);
     kl_free(identity);
 }

@@ -92,10 +92,16 @@ def refusals():
         connection.close()
 
 
+def replaced():
+    os.replace("next.secret", "shop.secret")
+    admin("principal", "credential", "remove", "--id", os.environ["CLIENT_ID"], "--key-id", os.environ["OLD_KEY"])
+    read()
+
+
 def disabled():
     admin("principal", "update", "--id", os.environ["CLIENT_ID"], "--enabled", "false")
     refused(403, "cannot get a token", ask())
 
 
 for check in sys.argv[1:]:
-    {"read": read, "refusals": refusals, "disabled": disabled}[check]()
+    {"read": read, "replaced": replaced, "refusals": refusals, "disabled": disabled}[check]()

@@ -49,4 +49,25 @@ for run in 1 2; do
 done
 is 600 stat -c %a identity.env
 
-kluis exec --managed-identity -- python3 -B "$here/identity_requests.py" read refusals disabled
+# The agent does not keep a header that another user has chosen. Only root can create such a file.
+if [ "$(id -u)" = 0 ]; then
+    chown 12345 identity.env
+    : >agent.log
+    kluis agent --config agent.json 2>agent.log &
+    pid="$pid $!"
+    timeout 60 sh -c 'until grep -q "agent: ready" agent.log; do sleep 0.1; done'
+    if grep -F "$IDENTITY_HEADER" identity.env; then fail "the header was kept"; fi
+    kill $!
+    wait $!
+    pid=${pid% *}
+fi
+
+# The client secret is replaced while the program runs.
+admin() { kluis "$@" --id "$CLIENT_ID" --token-file "$ADMIN_TOKEN_FILE" -o tsv; }
+OLD_KEY=$(admin principal show --query "credentials[?kind=='secret'].keyId | [0]")
+(umask 077 && echo "$KLUIS_CLIENT_SECRET" >shop.secret && admin principal credential add --query password >next.secret)
+unset KLUIS_CLIENT_SECRET
+export OLD_KEY KLUIS_CLIENT_SECRET_FILE=shop.secret
+kluis exec --managed-identity -- python3 -B "$here/identity_requests.py" read replaced refusals disabled 2>exec.log ||
+    fail "$(cat exec.log)"
+is 1 grep -c 'the managed identity cannot get a token' exec.log
