@@ -217,6 +217,7 @@ def is_suspended_in_a_restored_cluster(cluster, receiver):
     for vault in ("kills", "moves"):
         until("the restored vault", lambda: cluster.succeeds(f"webhook list --vault-name {vault}"))
         assert cluster.hook(vault, vault)["state"] == "suspended"
+        cluster.refused(DENIED, "restored from a backup", f"webhook test --vault-name {vault} --name {vault}")
         cluster.add_hook(vault, f"new-{vault}", receiver.url)
         write(cluster, vault, "restored")
         until("the new webhook", lambda: receiver.subjects(f"new-{vault}") == ["restored"])
@@ -229,17 +230,22 @@ def reports_expired_events(cluster, receiver):
         write(cluster, "other", "tick")  # The log's next entry removes the expired events.
         return cluster.hook("gap", "gap")["gaps"] == 1
 
+    def reports():
+        return [r["event"]["id"] for r in list(receiver.requests) if r["event"]["eventType"] == "Kluis.EventsMissed"]
+
     cluster.add_vault("gap")
     cluster.add_vault("other")
     receiver.answer = lambda hook, event: (503, {})
     cluster.add_hook("gap", "gap", receiver.url)
     write(cluster, "gap", "expires")
     until("the expiry", has_expired)
+    until("a failed report", reports)
     receiver.answer = OK
     write(cluster, "gap", "kept")
     cluster.kluis("webhook test --vault-name gap --name gap")
     until("the deliveries", lambda: receiver.subjects("gap") == ["gap", "kept"])
     assert "Kluis.EventsMissed" in [event["eventType"] for event in receiver.accepted("gap")]
+    assert len(set(reports())) == 1, reports()
     assert cluster.hook("gap", "gap")["gaps"] == 1 and cluster.metric("kluis_webhook_gaps_total") == 1
 
 

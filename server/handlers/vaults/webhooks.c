@@ -16,6 +16,8 @@ enum {
 };
 
 static const ProtobufCMessageDescriptor *const webhook_type = &kluis__item__webhook__descriptor;
+static const char suspended[] =
+    "the cluster was restored from a backup; delete the webhook and create it again";
 
 /* ---- parts that the delivery task shares ---- */
 
@@ -123,10 +125,7 @@ static enum kl_status describe(struct kl_call *call, const struct kl_item *item,
                                                 : progress.failures != 0 ? "failing"
                                                                          : "active")
                      : st;
-    return st == KL_OK ? kl_pb_string(&to->error, backlog.suspended
-                                                      ? "the cluster was restored from a backup; "
-                                                        "delete the webhook and create it again"
-                                                      : progress.error)
+    return st == KL_OK ? kl_pb_string(&to->error, backlog.suspended ? suspended : progress.error)
                        : st;
 }
 
@@ -358,6 +357,18 @@ static enum kl_status answer_test(struct kl_call *call, enum kl_status status,
     return kl_pb_string(&r->error, test->answer.error);
 }
 
+/* Refuses to test a suspended webhook, because a success would suggest that it gets events. */
+static enum kl_status check_not_suspended(struct kl_call *call, const struct kl_item *item)
+{
+    const struct kl_webhook_progress stored = kl_webhook_stored_progress((const void *)item->value);
+    struct kl_backlog backlog;
+    const enum kl_status st = kl_core_backlog(&call->read->view, kl_pb_view(item->vault->vault_id),
+                                              stored.cursor, 0, &backlog);
+
+    return st == KL_OK && backlog.suspended ? kl_call_field(call, KL_NOT_ALLOWED, "name", suspended)
+                                            : st;
+}
+
 enum kl_status kl_plan_webhook_test(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__WebhookTestRequest *req = (const void *)call->request;
@@ -366,6 +377,7 @@ enum kl_status kl_plan_webhook_test(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = read_webhook(call, req->vault, req->name, &item);
 
     st = st == KL_OK && item.record == NULL ? no_webhook(call) : st;
+    st = st == KL_OK ? check_not_suspended(call, &item) : st;
     st = st == KL_OK && call->node->webhooks == NULL ? KL_UNAVAILABLE : st;
     test = st == KL_OK ? kl_calloc(1, sizeof *test) : NULL;
     if (test == NULL) {

@@ -18,6 +18,8 @@ enum { SIGNED_MAX = 8 << 10, MAC_LEN = 32, HEADER_LEN = 192 };
 static enum kl_status derive_id(const Kluis__Store__VaultRecord *vault,
                                 const struct kl_webhook_event *event, char out[KL_UUID_LEN + 1])
 {
+    /* A report of expired events has the time of the attempt, which must not change its id. */
+    const bool missed = strcmp(event->type, KL_WEBHOOK_EVENTS_MISSED) == 0;
     uint8_t from[KL_ID_LEN + 8 + 4 + 8];
 
     if (vault->vault_id.len != KL_ID_LEN) {
@@ -26,7 +28,7 @@ static enum kl_status derive_id(const Kluis__Store__VaultRecord *vault,
     memcpy(from, vault->vault_id.data, KL_ID_LEN);
     kl_put_be64(from + KL_ID_LEN, event->place.index);
     kl_put_be32(from + KL_ID_LEN + 8, event->place.n);
-    kl_put_be64(from + KL_ID_LEN + 12, event->time_ms);
+    kl_put_be64(from + KL_ID_LEN + 12, missed ? 0 : event->time_ms);
     return kl_uuid_derive("webhook event", kl_bytes_of(from, sizeof from), out);
 }
 

@@ -5,6 +5,8 @@
 #include "server/handlers/vaults/event_names.h"
 #include "server/handlers/vaults/webhooks.h"
 
+#define KL_WEBHOOK_EVENTS_MISSED "Kluis.EventsMissed"
+
 /* A copy of an event, which outlives the read of the store. */
 struct kl_webhook_event {
     struct kl_event_place place;

@@ -21,6 +21,7 @@
 enum {
     POLL_US = 200000,      /* The interval at which the task looks for applied entries. */
     PAUSE_FACTOR = 10,     /* The pause after a group's round is this many times its duration. */
+    PAUSE_US = 5000000,    /* This limits the pause, because a stalled disk can prolong a round. */
     STORE_US = 1000000,    /* The shortest interval between two proposals of one cursor. */
     PROPOSE_US = 10000000, /* The time within which a cursor must be proposed. */
     RECOUNT_US = 5000000,  /* The backlog of a waiting webhook is counted at this interval. */
@@ -219,7 +220,7 @@ static enum kl_status read_batch(const struct entry *e, struct kl_event_place cu
     b->gap = st == KL_OK && backlog.gap;
     if (b->gap) {
         b->events[b->n++] = (struct kl_webhook_event){
-            .place = backlog.after, .time_ms = now_ms(e->owner), .type = "Kluis.EventsMissed"};
+            .place = backlog.after, .time_ms = now_ms(e->owner), .type = KL_WEBHOOK_EVENTS_MISSED};
     }
     st = st == KL_OK ? kl_core_events(&read.view, vault_id, &backlog.after, BATCH_MAX,
                                       &backlog.more, add_event, b)
@@ -634,7 +635,7 @@ static void run_round(struct kl_webhooks *s, uint16_t id)
             kl_group_read_local_end(r.group, &r.read);
         }
         (void)pthread_mutex_lock(&s->lock);
-        g->pause_us = start_us + PAUSE_FACTOR * (now_us() - start_us);
+        g->pause_us = now_us() + least(PAUSE_FACTOR * (now_us() - start_us), PAUSE_US);
     }
     g->due_us = st == KL_OK ? least(g->due_us, r.due_us) : 0;
     while (*r.at != NULL) {
