@@ -5,7 +5,8 @@
  *
  * A restore that does not finish within a day accepts no more parts and becomes garbage, like the
  * content of a purged vault. Purges and renewals in the staged content are postponed until that
- * deadline.
+ * deadline. Only certificate authorities are due at once when the restore finishes, because their
+ * revocation lists may have expired.
  */
 #include "server/core/apply/apply.h"
 
@@ -258,6 +259,13 @@ static enum kl_status check_owners(struct kl_txn *txn, const Kluis__Log__VaultSt
     return st;
 }
 
+/* Returns when the staged certificate authorities are due. The time differs from that of other
+ * postponed actions, so that wake_authorities() finds them without reading all objects. */
+static uint64_t authorities_due_ms(uint64_t not_before_ms)
+{
+    return kl_time_add(not_before_ms, 1);
+}
+
 /* Stages one object. Its deadlines are kept, but any before not_before_ms are postponed to that
  * time. */
 static enum kl_status add_object(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
@@ -277,7 +285,10 @@ static enum kl_status add_object(struct kl_txn *txn, const Kluis__Store__VaultRe
     }
     st = kl_object_schedule(txn, vault, o->kind, o->name, o->object, current, 0);
     if (st == KL_OK && o->object->due_ms != 0 && o->object->due_ms < not_before_ms) {
-        st = kl_object_schedule(txn, vault, o->kind, o->name, o->object, current, not_before_ms);
+        const bool authority = o->object->certificate != NULL && o->object->certificate->authority;
+
+        st = kl_object_schedule(txn, vault, o->kind, o->name, o->object, current,
+                                authority ? authorities_due_ms(not_before_ms) : not_before_ms);
     }
     if (st != KL_OK) {
         return st;
@@ -409,7 +420,14 @@ enum kl_status kl_apply_vault_stage(struct kl_txn *txn, const Kluis__Log__Comman
 
 enum { ITEM_KIND_AT = 1 + KL_ID_LEN }; /* the offset of the kind in an item's store key */
 
-/* Collects the vault's access policies, which it keeps when a restore replaces its content. */
+enum {
+    WOKEN_MAX = 64,              /* the most certificate authorities that a swap makes due */
+    KEPT_CRLS_MAX = 4 << 20,     /* the most bytes of revocation lists that a vault keeps */
+    JOINED_CRLS_MAX = 224 << 10, /* the most bytes of one joined item; signing needs spare room */
+};
+
+/* Collects the items that a vault keeps when a restore replaces its content: its access policies,
+ * and the revocation lists of purged certificate authorities. */
 struct kept {
     struct kl_txn *txn;
     struct kept_item {
@@ -417,7 +435,8 @@ struct kept {
         struct kl_key key;
         struct kl_bytes value;
     } * first;
-    bool others; /* the vault has items other than access policies */
+    size_t crl_bytes;
+    bool others; /* the vault has other items */
     enum kl_status st;
 };
 
@@ -431,7 +450,13 @@ static bool keep_item(void *arg, struct kl_bytes key, struct kl_bytes value)
         k->st = KL_CORRUPT;
         return false;
     }
-    if (key.ptr[ITEM_KIND_AT] != KL_ITEM_POLICY && key.ptr[ITEM_KIND_AT] != KL_ITEM_POLICIES) {
+    if (key.ptr[ITEM_KIND_AT] == KL_ITEM_CRL) {
+        k->crl_bytes += value.len;
+        if (k->crl_bytes > KEPT_CRLS_MAX) {
+            return false;
+        }
+    } else if (key.ptr[ITEM_KIND_AT] != KL_ITEM_POLICY &&
+               key.ptr[ITEM_KIND_AT] != KL_ITEM_POLICIES) {
         k->others = true;
         return false;
     }
@@ -450,8 +475,8 @@ static bool keep_item(void *arg, struct kl_bytes key, struct kl_bytes value)
     return true;
 }
 
-/* Refuses the restore, in out->status, unless the vault holds only access policies. Collects those
- * in *kept. */
+/* Refuses the restore, in out->status, unless the vault holds only items that it keeps. Collects
+ * those in *kept. */
 static enum kl_status check_empty(struct kl_txn *txn, struct kl_bytes vault_id, struct kept *kept,
                                   struct kl_outcome *out)
 {
@@ -468,7 +493,65 @@ static enum kl_status check_empty(struct kl_txn *txn, struct kl_bytes vault_id, 
     return st == KL_OK && (n != 0 || kept->others) ? kl_refuse(out, KL_NOT_ALLOWED, "vault") : st;
 }
 
-/* Merges the vault's access policies into those of the backup. If both have one for a principal,
+/* Appends the backup's revocation lists to the kept ones of the same name, so that neither side
+ * loses a revocation. The next signature merges them (server/handlers/certificates/crl.c). Returns
+ * KL_TOO_LARGE if they do not fit into one item. */
+static enum kl_status join_crls(struct kl_txn *txn, const Kluis__Log__VaultSwap *op,
+                                struct kept_item *item)
+{
+    const ProtobufCMessageDescriptor *descriptor = &kluis__store__item_record__descriptor;
+    Kluis__Store__ItemRecord *own = NULL, *staged = NULL;
+    struct kl_key key = item->key;
+    uint8_t *value, *packed;
+    enum kl_status st;
+
+    memcpy(key.bytes + 1, op->staged_id.data, KL_ID_LEN);
+    st = kl_txn_load(txn, key, descriptor, &staged);
+    st = st == KL_OK ? kl_txn_load(txn, item->key, descriptor, &own) : st;
+    if (st != KL_OK || kl_pb_eq(own->value, staged->value)) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    if (own->value.len + staged->value.len > JOINED_CRLS_MAX) {
+        return KL_TOO_LARGE;
+    }
+    value = kl_arena_alloc(&txn->arena, own->value.len + staged->value.len);
+    if (value == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (own->value.len != 0) {
+        memcpy(value, own->value.data, own->value.len);
+    }
+    if (staged->value.len != 0) {
+        memcpy(value + own->value.len, staged->value.data, staged->value.len);
+    }
+    own->value = (ProtobufCBinaryData){own->value.len + staged->value.len, value};
+    packed = kl_arena_alloc(&txn->arena, protobuf_c_message_get_packed_size(&own->base));
+    if (packed == NULL) {
+        return KL_NO_MEMORY;
+    }
+    item->value = kl_bytes_of(packed, protobuf_c_message_pack(&own->base, packed));
+    return KL_OK;
+}
+
+/* Joins all kept revocation lists with those of the backup, and writes nothing. Refuses the
+ * restore, in out->status, if they are too large. */
+static enum kl_status keep_crls(struct kl_txn *txn, const Kluis__Log__VaultSwap *op,
+                                struct kept *kept, struct kl_outcome *out)
+{
+    size_t bytes = 0;
+    enum kl_status st = kept->crl_bytes > KEPT_CRLS_MAX ? KL_TOO_LARGE : KL_OK;
+
+    for (struct kept_item *item = kept->first; st == KL_OK && item != NULL; item = item->next) {
+        if (item->key.bytes[ITEM_KIND_AT] == KL_ITEM_CRL) {
+            st = join_crls(txn, op, item);
+            bytes += item->value.len;
+            st = st == KL_OK && bytes > KEPT_CRLS_MAX ? KL_TOO_LARGE : st;
+        }
+    }
+    return st == KL_TOO_LARGE ? kl_refuse(out, KL_NOT_ALLOWED, "crls") : st;
+}
+
+/* Writes the kept items over those of the backup. If both have an access policy for a principal,
  * the vault's wins. */
 static enum kl_status keep_policies(struct kl_txn *txn, const Kluis__Log__VaultSwap *op,
                                     struct kept *kept, struct kl_outcome *out)
@@ -512,6 +595,43 @@ static enum kl_status new_revision(struct kl_txn *txn, const Kluis__Log__VaultSw
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
+/* Makes the certificate authorities of a restored vault due at once. */
+static enum kl_status wake_authorities(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
+                                       uint64_t not_before_ms)
+{
+    const struct kl_bytes id = kl_pb_bytes(vault->vault_id);
+    const uint64_t due_ms = authorities_due_ms(not_before_ms);
+    const struct kl_key from = kl_key_due(due_ms, id, KL_KIND_CERTIFICATE, "");
+    struct kl_key prefix = from;
+    struct kl_bytes *keys = NULL;
+    size_t n = 0;
+    enum kl_status st;
+
+    prefix.len--; /* This drops the terminator of the empty name. */
+    st = kl_txn_keys(txn, from, kl_key_prefix_end(&prefix), WOKEN_MAX, &keys, &n);
+    for (size_t i = 0; st == KL_OK && i < n; i++) {
+        const char *name = (const char *)keys[i].ptr + prefix.len;
+        Kluis__Store__ObjectRecord *object = NULL;
+        Kluis__Store__VersionRecord *current = NULL;
+
+        st = kl_txn_load(txn, kl_key_object(id, KL_KIND_CERTIFICATE, name),
+                         &kluis__store__object_record__descriptor, &object);
+        if (st != KL_OK || object->certificate == NULL || !object->certificate->authority) {
+            st = st == KL_NOT_FOUND ? KL_OK : st;
+            continue;
+        }
+        name = kl_object_name_of(object, name);
+        st = kl_load_current(txn, object, &current);
+        st = st == KL_OK ? kl_object_schedule(txn, vault, KL_KIND_CERTIFICATE, name, object,
+                                              current->meta->attributes, 0)
+                         : st;
+        if (st == KL_OK) {
+            kl_object_store(txn, id, KL_KIND_CERTIFICATE, name, object);
+        }
+    }
+    return st;
+}
+
 enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                    struct kl_outcome *out)
 {
@@ -544,7 +664,8 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     if (st != KL_OK || out->status != KL_OK) {
         return st;
     }
-    st = keep_policies(txn, op, &kept, out);
+    st = keep_crls(txn, op, &kept, out);
+    st = st == KL_OK && out->status == KL_OK ? keep_policies(txn, op, &kept, out) : st;
     st = st == KL_OK && out->status == KL_OK ? new_revision(txn, op) : st;
     if (st != KL_OK || out->status != KL_OK) {
         return st;
@@ -564,6 +685,7 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     st = st == KL_OK ? kl_backup_plan(txn, vault, 0) : st;
     st = st == KL_OK ? kl_feed_inherit(txn, kl_pb_bytes(op->vault_id), kl_pb_bytes(op->staged_id))
                      : st;
+    st = st == KL_OK ? wake_authorities(txn, vault, staged.not_before_ms) : st;
     if (st != KL_OK) {
         return st;
     }

@@ -420,6 +420,12 @@ static enum kl_status swapped(struct kl_call *call, enum kl_status status, struc
                              "the vault and the backup together have more than 1024 access "
                              "policies; remove some from the vault");
     }
+    if (st == KL_NOT_ALLOWED && strcmp(call->field, "crls") == 0) {
+        return kl_call_field(
+            call, st, "vault",
+            "the revocation lists of the vault's purged CAs are too large to join "
+            "those of the backup (224 KiB for a CA, 4 MiB in all); give a new name");
+    }
     if (st == KL_NOT_ALLOWED && strcmp(call->field, "role_based") == 0) {
         return refuse_without_roles(call);
     }
@@ -582,7 +588,7 @@ static bool any_item(void *arg, struct kl_bytes key, struct kl_bytes value)
 
     (void)value;
     *(bool *)arg = key.len > KIND_AT && key.ptr[KIND_AT] != KL_ITEM_POLICY &&
-                   key.ptr[KIND_AT] != KL_ITEM_POLICIES;
+                   key.ptr[KIND_AT] != KL_ITEM_POLICIES && key.ptr[KIND_AT] != KL_ITEM_CRL;
     return !*(bool *)arg;
 }
 

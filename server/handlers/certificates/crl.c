@@ -2,7 +2,8 @@
  * Revokes certificates, and signs and serves the revocation lists; see crl.h. Every change reads
  * the authority's item, signs the list of each key again, and replaces the item unless it has
  * changed meanwhile. A list whose key is gone is kept while it has entries, so the revocations
- * still hold if a backup of the authority is restored.
+ * still hold if a backup of the authority is restored. A vault restore can leave a key with several
+ * lists (server/core/apply/stage.c), which the next signature merges.
  */
 #include "server/handlers/certificates/crl.h"
 
@@ -207,15 +208,14 @@ static bool is_over(const struct authority *a, uint64_t expires_s, uint64_t time
     return expires_s + VALID_DAYS * a->period_ms / 1000 < time_ms / 1000;
 }
 
-/* Returns the entries of a list, which may be NULL, with room for one more. Free *out with
- * kl_free(), also after an error. */
+/* Returns the entries of a list. Free *out with kl_free(), also after an error. */
 static enum kl_status read_entries(const Kluis__Item__Crls__List *list, struct kl_crl_entry **out)
 {
-    *out = kl_calloc((list == NULL ? 0 : list->n_expires_s) + 1, sizeof **out);
+    *out = kl_calloc(list->n_expires_s + 1, sizeof **out);
     if (*out == NULL) {
         return KL_NO_MEMORY;
     }
-    return list == NULL ? KL_OK : kl_crl_read(kl_pb_view(list->der), list->n_expires_s, *out);
+    return kl_crl_read(kl_pb_view(list->der), list->n_expires_s, *out);
 }
 
 static enum kl_status sign(const struct authority *a, const struct key *key,
@@ -248,41 +248,81 @@ static enum kl_status put_list(Kluis__Item__Crls__List *list, struct kl_buf *val
     return kl_pb_pack(&one.base, value);
 }
 
+/* Appends an entry to a new list, unless one of its first `known` entries has the serial number. */
+static void add_entry(Kluis__Item__Crls__List *list, struct kl_crl_entry *entries, size_t known,
+                      const struct kl_crl_entry *entry, uint64_t expires_s)
+{
+    for (size_t i = 0; i < known; i++) {
+        if (memcmp(entries[i].serial, entry->serial, KL_SERIAL_LEN) == 0) {
+            return;
+        }
+    }
+    entries[list->n_expires_s] = *entry;
+    list->expires_s[list->n_expires_s++] = expires_s;
+}
+
+/* Copies the entries that are still needed from an old list to a new one of the same key. */
+static enum kl_status carry_over(const struct authority *a, const Kluis__Item__Crls__List *old,
+                                 Kluis__Item__Crls__List *list, struct kl_crl_entry *entries)
+{
+    const size_t known = list->n_expires_s;
+    struct kl_crl_entry *old_entries = NULL;
+    const enum kl_status st = read_entries(old, &old_entries);
+
+    for (size_t i = 0; st == KL_OK && i < old->n_expires_s; i++) {
+        if (!is_over(a, old->expires_s[i], old->signed_ms)) {
+            add_entry(list, entries, known, &old_entries[i], old->expires_s[i]);
+        }
+    }
+    list->number = old->number >= list->number ? old->number + 1 : list->number;
+    kl_free(old_entries);
+    return st;
+}
+
+static size_t count_entries(const struct authority *a)
+{
+    const Kluis__Item__Crls *crls = stored(a);
+    size_t n = 0;
+
+    for (size_t i = 0; i < crls->n_lists; i++) {
+        n += crls->lists[i]->n_expires_s;
+    }
+    return n;
+}
+
 /* Signs the next list of a key, and appends it to *value. */
 static enum kl_status put_signed(const struct authority *a, const struct key *key,
                                  struct kl_buf *value)
 {
-    const Kluis__Item__Crls__List *old = list_of(a, key->id);
-    const size_t old_n = old == NULL ? 0 : old->n_expires_s;
+    const Kluis__Item__Crls *old = stored(a);
+    const size_t max = count_entries(a) + 1;
     const uint64_t now_ms = a->call->time_ms;
     Kluis__Item__Crls__List list = KLUIS__ITEM__CRLS__LIST__INIT;
     struct kl_buf der = KL_BUF(KL_RECORD_MAX);
-    struct kl_crl_entry *entries = NULL;
+    struct kl_crl_entry *entries = kl_calloc(max, sizeof *entries);
     struct kl_crl crl = {.this_update_s = dated_s(a),
                          .next_update_s = (now_ms + VALID_DAYS * a->period_ms) / 1000};
-    enum kl_status st = read_entries(old, &entries);
+    enum kl_status st;
 
-    list.expires_s = kl_calloc(old_n + 1, sizeof *list.expires_s);
-    st = list.expires_s == NULL ? KL_NO_MEMORY : st;
-    for (size_t i = 0; st == KL_OK && i < old_n; i++) {
-        if (!is_over(a, old->expires_s[i], old->signed_ms)) {
-            entries[crl.n] = entries[i];
-            list.expires_s[crl.n++] = old->expires_s[i];
+    list.key_id = kl_pb_data(kl_bytes_of(key->id, sizeof key->id));
+    /* A number that follows the time also increases after the restore of an older backup. */
+    list.number = now_ms;
+    list.expires_s = kl_calloc(max, sizeof *list.expires_s);
+    st = entries == NULL || list.expires_s == NULL ? KL_NO_MEMORY : KL_OK;
+    for (size_t i = 0; st == KL_OK && i < old->n_lists; i++) {
+        if (kl_bytes_eq(kl_pb_view(old->lists[i]->key_id), kl_pb_view(list.key_id))) {
+            st = carry_over(a, old->lists[i], &list, entries);
         }
     }
     if (st == KL_OK && key->add_expires_s != 0) {
-        entries[crl.n] = a->entry;
-        list.expires_s[crl.n++] = key->add_expires_s;
+        add_entry(&list, entries, list.n_expires_s, &a->entry, key->add_expires_s);
     }
-    /* A number that follows the time also increases after the restore of an older backup. */
-    crl.number = old != NULL && old->number >= now_ms ? old->number + 1 : now_ms;
+    crl.n = list.n_expires_s;
+    crl.number = list.number;
     crl.entries = entries;
     st = st == KL_OK ? sign(a, key, &crl, &der) : st;
-    list.key_id = kl_pb_data(kl_bytes_of(key->id, sizeof key->id));
     list.der = kl_pb_data(kl_buf_bytes(&der));
-    list.n_expires_s = crl.n;
     list.signed_ms = now_ms;
-    list.number = crl.number;
     st = st == KL_OK ? put_list(&list, value) : st;
     kl_free(list.expires_s);
     kl_free(entries);
@@ -494,12 +534,8 @@ static enum kl_status find_entry(struct authority *a)
 
 static enum kl_status check_room(const struct authority *a)
 {
-    const Kluis__Item__Crls *crls = stored(a);
-    size_t n = 0;
+    size_t n = count_entries(a);
 
-    for (size_t i = 0; i < crls->n_lists; i++) {
-        n += crls->lists[i]->n_expires_s;
-    }
     for (size_t i = 0; i < a->keys_n; i++) {
         n += a->keys[i].add_expires_s != 0;
     }
@@ -657,7 +693,19 @@ enum kl_status kl_crl_url(const struct kl_call *call, const char *vault, const c
 
 /* ---- the scheduled signature ---- */
 
-/* Returns when the lists must be signed again, or 0 if a key has none. */
+/* Returns true if a restore has left an unexpired key with more than one list. */
+static bool has_joined_lists(const struct authority *a, const struct key *key)
+{
+    const Kluis__Item__Crls *crls = stored(a);
+    size_t n = 0;
+
+    for (size_t i = 0; i < crls->n_lists; i++) {
+        n += kl_bytes_eq(kl_pb_view(crls->lists[i]->key_id), kl_bytes_of(key->id, sizeof key->id));
+    }
+    return n > 1;
+}
+
+/* Returns when the lists must be signed again, or 0 unless each key has exactly one. */
 static uint64_t lists_due_ms(const struct authority *a)
 {
     const uint64_t latest_ms = a->call->time_ms + a->period_ms;
@@ -667,7 +715,7 @@ static uint64_t lists_due_ms(const struct authority *a)
         const Kluis__Item__Crls__List *list = list_of(a, a->keys[i].id);
 
         /* A list from the future was signed before the cluster time was corrected. */
-        if (list == NULL || list->signed_ms > latest_ms) {
+        if (list == NULL || list->signed_ms > latest_ms || has_joined_lists(a, &a->keys[i])) {
             return 0;
         }
         if (list->signed_ms + a->period_ms < due_ms) {

@@ -5,6 +5,7 @@
 #include "server/core/core.h"
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
+#include "server/handlers/backup/backups.h"
 #include "server/handlers/parts.h"
 #include "server/retention/lifetime_runner.h"
 #include "tests/unit/rpc/fixtures/certificate_steps.h"
@@ -447,7 +448,10 @@ TEST(lifetimes, signer_changes_before_apply)
 
 /* ---- revocation lists ---- */
 
+#define BACKUPS  "/kluis.v1.Backups/"
 #define SERIAL_A "4000000000000000000000000000000A"
+#define SERIAL_B "4000000000000000000000000000000B"
+#define SERIAL_C "4000000000000000000000000000000C"
 
 enum { HOUR_MS = 3600 * 1000 };
 
@@ -627,6 +631,109 @@ TEST(lifetimes, list_cannot_be_signed)
     live_minutes(f, 31);
     CHECK(list_in(f, "vault").number > number);
     CHECK_EQ(list_in(f, "vault").entries, 1);
+    fix_free(f);
+}
+
+/* The responses that hold a backup of a small vault. */
+struct backup {
+    struct answer begin, read;
+};
+
+static struct fix *with_ca(void)
+{
+    struct fix *f = with_vault();
+
+    fix_raise(f, 0, KL_LEVEL_NEWEST);
+    CHECK_OK(make_ca(f, 120));
+    return f;
+}
+
+static struct backup back_up(struct fix *f, const char *vault)
+{
+    Kluis__V1__BackupBeginRequest begin = KLUIS__V1__BACKUP_BEGIN_REQUEST__INIT;
+    Kluis__V1__BackupReadRequest read = KLUIS__V1__BACKUP_READ_REQUEST__INIT;
+    Kluis__V1__BackupEndRequest end = KLUIS__V1__BACKUP_END_REQUEST__INIT;
+    struct backup b;
+
+    begin.vault = read.vault = end.vault = TEXT(vault);
+    b.begin = call(f, BACKUPS "Begin", &begin.base);
+    CHECK_OK(b.begin.st);
+    read.head = end.head = ((Kluis__V1__BackupBeginResponse *)b.begin.response)->head;
+    read.cursor = ((Kluis__V1__BackupBeginResponse *)b.begin.response)->cursor;
+    b.read = call(f, BACKUPS "Read", &read.base);
+    CHECK_OK(b.read.st);
+    CHECK_EQ(((Kluis__V1__BackupReadResponse *)b.read.response)->cursor.len, 0);
+    CHECK_OK(call_status(f, BACKUPS "End", &end.base));
+    return b;
+}
+
+/* Restores the backup into an existing vault, and frees it. */
+static void restore(struct fix *f, struct backup *b, const char *vault)
+{
+    const ProtobufCBinaryData parts = ((Kluis__V1__BackupReadResponse *)b->read.response)->parts;
+    Kluis__V1__BackupRestoreRequest req = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
+
+    req.vault = TEXT(vault);
+    req.head = ((Kluis__V1__BackupBeginResponse *)b->begin.response)->head;
+    for (size_t at = 0; at < parts.len; at += req.part.len, req.number++) {
+        req.part = (ProtobufCBinaryData){kl_archive_part_len(parts.data + at), parts.data + at};
+        CHECK_OK(call_status(f, BACKUPS "Restore", &req.base));
+        live(f, 0);
+    }
+    answer_free(&b->begin);
+    answer_free(&b->read);
+}
+
+/* The backup has an expired list, or was made before the first list was signed. */
+TEST(lifetimes, list_is_signed_after_a_vault_restore)
+{
+    for (int entries = 0; entries < 2; entries++) {
+        struct fix *f = with_ca();
+        struct backup b;
+
+        CHECK_OK(entries == 0 ? KL_OK : revoke_in(f, "vault", SERIAL_A));
+        b = back_up(f, "vault");
+        live(f, 30);
+        make_vault(f, "copy", false);
+        restore(f, &b, "copy");
+        CHECK(!list_in(f, "copy").expired);
+        CHECK_EQ(list_in(f, "copy").entries, entries);
+        live(f, 8);
+        CHECK(!list_in(f, "copy").expired);
+        fix_free(f);
+    }
+}
+
+static void purge_ca(struct fix *f)
+{
+    Kluis__V1__CertificateDeleteRequest req = KLUIS__V1__CERTIFICATE_DELETE_REQUEST__INIT;
+
+    req.vault = TEXT("vault");
+    req.name = TEXT("root");
+    CHECK_OK(call_status(f, CERTIFICATES "Delete", &req.base));
+    CHECK_OK(call_status(f, CERTIFICATES "Purge", &req.base));
+}
+
+/* The lists of a purged CA do not prevent a restore, and their entries join those of the backup. */
+TEST(lifetimes, restore_keeps_the_revocations_of_a_purged_ca)
+{
+    struct fix *f = with_ca();
+    struct backup empty, first, diverged;
+
+    make_vault(f, "copy", false);
+    empty = back_up(f, "copy");
+    CHECK_OK(revoke_in(f, "vault", SERIAL_A));
+    first = back_up(f, "vault");
+    restore(f, &first, "copy");
+    CHECK_OK(revoke_in(f, "copy", SERIAL_B));
+    diverged = back_up(f, "copy");
+    CHECK_OK(revoke_in(f, "vault", SERIAL_C));
+    purge_ca(f);
+    restore(f, &empty, "vault");
+    restore(f, &diverged, "vault");
+    CHECK_EQ(list_in(f, "vault").entries, 3);
+    live(f, 2);
+    CHECK_EQ(list_in(f, "vault").entries, 3);
     fix_free(f);
 }
 
