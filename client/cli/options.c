@@ -514,9 +514,10 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                        "JSON file that lists the files to keep up to date."},
     [KL_OPT_ONCE] = {KL_OPT_ONCE, "--once", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
                      "Update the files, reload the programs whose files changed, and exit."},
-    [KL_OPT_WATCH_SECRETS] =
-        {KL_OPT_WATCH_SECRETS, "--watch", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
-         "Keep the file up to date until interrupted, and run the command after -- on each change."},
+    [KL_OPT_WATCH_SECRETS] = {KL_OPT_WATCH_SECRETS, "--watch", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0,
+                              0,
+                              "Keep the file up to date until interrupted, and run the command "
+                              "after -- on each change."},
     [KL_OPT_SIGNAL] = {KL_OPT_SIGNAL, "--signal", NULL, 0, KL_KIND_TEXT, "NAME",
                        "HUP INT QUIT TERM USR1 USR2 WINCH", 0, 0,
                        "With --watch, send this signal instead of restarting the program. Its "
