@@ -33,6 +33,17 @@ static const char *const hidden[] = {"password",    "secret",        "assertion"
                                      "code",        "refresh_token", "jwks",          "certificate",
                                      "device_code", "user_code",     "client_secret", "ca"};
 
+/* Strings that are shown only in one message, because their names mean something else in others. */
+static const struct {
+    const char *message, *field;
+} shown_in[] = {
+    {"CertificateRevokeRequest", "certificate"},
+    {"CertificateRevokeRequest", "reason"},
+    {"IssuerSetRequest", "ca"},
+    {"IssuerSetRequest", "dns_names"},
+    {"IssuerSetRequest", "max_lifetime"},
+};
+
 /* Numeric fields that are omitted because they do not describe the operation. */
 static const char *const left_out[] = {"page_size", "created_ms", "updated_ms"};
 
@@ -75,6 +86,17 @@ static bool is_in(const char *const *names, size_t n, const char *name)
         }
     }
     return false;
+}
+
+static bool is_shown(const ProtobufCMessage *message, const char *name)
+{
+    for (size_t i = 0; i < COUNT(shown_in); i++) {
+        if (strcmp(shown_in[i].field, name) == 0 &&
+            strcmp(shown_in[i].message, message->descriptor->short_name) == 0) {
+            return true;
+        }
+    }
+    return is_in(shown, COUNT(shown), name);
 }
 
 /* ---- fields of messages ---- */
@@ -233,7 +255,7 @@ static void add_text(struct kl_record_writer *out, const ProtobufCMessage *messa
         return;
     }
     /* The record of a login already names its client id, so only an issuer's is added. */
-    if (is_in(shown, COUNT(shown), name) ||
+    if (is_shown(message, name) ||
         (strcmp(name, "client_id") == 0 &&
          strcmp(message->descriptor->short_name, "TrustedIssuer") == 0)) {
         /* The key principal_id already names the caller in each line, so this field is renamed. */
@@ -241,9 +263,6 @@ static void add_text(struct kl_record_writer *out, const ProtobufCMessage *messa
     } else if (strcmp(name, "value") == 0 && kl_message_text(message, "claim")[0] != '\0') {
         /* This value decides which tokens can log in as the principal. */
         kl_details_add(out, "claim_value", text);
-    } else if (strcmp(name, "certificate") == 0 &&
-               strcmp(message->descriptor->short_name, "CertificateRevokeRequest") == 0) {
-        kl_details_add(out, name, text); /* In this request, the field holds only a name. */
     } else if (is_in(hidden, COUNT(hidden), name)) {
         kl_details_add(out, name, "(hidden)");
     }
@@ -267,7 +286,7 @@ static void add_field(struct kl_record_writer *out, const ProtobufCMessage *mess
         kl_details_add(out, f->name, "(changed)");
     } else if (!repeated && f->type == PROTOBUF_C_TYPE_STRING) {
         add_text(out, message, f->name, *(const char *const *)value);
-    } else if (f->type == PROTOBUF_C_TYPE_STRING && is_in(shown, COUNT(shown), f->name)) {
+    } else if (f->type == PROTOBUF_C_TYPE_STRING && is_shown(message, f->name)) {
         add_words(out, f->name, *(char *const *const *)value, count_of(message, f));
     }
 }

@@ -125,6 +125,31 @@ static X509 *certificate_at(const struct kl_chain *chain, size_t i)
     return d2i_X509(NULL, &p, (long)chain->der[i].len);
 }
 
+/* Returns true if the first certificate, as a CA, exceeds a path length (RFC 5280, 4.2.1.9).
+ * The check ends at a certificate that did not issue the one before it. */
+static bool is_too_deep(const struct kl_chain *chain)
+{
+    X509 *below = certificate_at(chain, 0);
+    long depth = 0;
+    bool deep = false;
+
+    for (size_t i = 1; !deep && below != NULL && i < chain->n; i++) {
+        X509 *above = certificate_at(chain, i);
+
+        if (above != NULL && X509_check_issued(above, below) != X509_V_OK) {
+            X509_free(above);
+            above = NULL;
+        }
+        depth += (X509_get_extension_flags(below) & EXFLAG_SI) == 0;
+        deep = above != NULL && X509_get_pathlen(above) >= 0 && X509_get_pathlen(above) < depth;
+        X509_free(below);
+        below = above;
+    }
+    X509_free(below);
+    ERR_clear_error();
+    return deep;
+}
+
 enum kl_status kl_issuance_check_ca(const struct kl_chain *chain, struct kl_flaw *flaw)
 {
     const uint32_t usages = KU_KEY_CERT_SIGN | KU_CRL_SIGN;
@@ -139,6 +164,11 @@ enum kl_status kl_issuance_check_ca(const struct kl_chain *chain, struct kl_flaw
         return kl_flaw(flaw, KL_INVALID_ARGUMENT, "ca_certificate",
                        "the signed certificate needs CA:TRUE, the key usages keyCertSign and "
                        "cRLSign, and a subject key identifier; have the request signed as a CA");
+    }
+    if (is_too_deep(chain)) {
+        return kl_flaw(flaw, KL_INVALID_ARGUMENT, "ca_certificate",
+                       "a path length in the chain forbids another CA, so verifiers would reject "
+                       "all its certificates; have a higher CA sign the request");
     }
     return chain->n < KL_CHAIN_MAX
                ? KL_OK

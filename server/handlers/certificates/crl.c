@@ -464,7 +464,13 @@ static enum kl_status read_revoked(const struct authority *a, Kluis__Store__Vers
                            "kluis cannot revoke a certificate authority; remove it from the trust "
                            "stores, or ask its own issuer to revoke it");
     }
-    st = st == KL_OK ? kl_object_version(a->call, object, given ? id : NULL, out) : st;
+    if (st == KL_OK) {
+        st = kl_object_version(a->call, object, given ? id : NULL, out);
+        st = st != KL_NOT_FOUND ? st
+                                : kl_call_field(a->call, st, "version",
+                                                "no such version of this certificate; revoke a "
+                                                "deleted version by its serial number");
+    }
     kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return st;
 }

@@ -695,8 +695,11 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
     const Kluis__V1__CertificateMergeRequest *req = (const void *)call->request;
     struct merge *m = arg;
     Kluis__Item__CertificateRequest *value = (void *)m->item->value;
-    enum kl_status st =
-        kl_certificate_pack(kl_key_call(call), &m->version.chain, value->certificate->exportable);
+    /* No caller chose the policy of an automatic request, so a stricter one since then applies. */
+    const bool forbidden = value->automatic && object != NULL && object->certificate != NULL &&
+                           !object->certificate->exportable;
+    enum kl_status st = kl_certificate_pack(kl_key_call(call), &m->version.chain,
+                                            value->certificate->exportable && !forbidden);
 
     (void)vault;
     if (object != NULL && kl_is_ca(object) != (value->certificate->authority != 0)) {

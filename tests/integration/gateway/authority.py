@@ -8,6 +8,8 @@ import os
 import ssl
 import subprocess
 import sys
+import time
+from pathlib import Path
 
 from members_cases import TEAM, ask, b64, must, openssl, start
 
@@ -172,6 +174,9 @@ def intermediate():
     sign = "x509 -req -inform DER -in sub.der -CA outside.crt -CAkey outside.key -days 30 -outform DER"
     root = base64.b64encode(openssl("x509 -in outside.crt -outform DER")).decode()
     refused("needs CA:TRUE", "POST", "/certificates/sub/pending/merge", {"x5c": [base64.b64encode(openssl(sign)).decode()]})
+    openssl("req -x509 -key outside.key -subj /CN=Last -addext basicConstraints=CA:TRUE,pathlen:0 -out last.crt")
+    deep = [openssl(sign.replace("outside.crt", "last.crt") + " -copy_extensions copy"), openssl("x509 -in last.crt -outform DER")]
+    refused("path length", "POST", "/certificates/sub/pending/merge", {"x5c": [base64.b64encode(der).decode() for der in deep]})
     write("sub.ext", "nameConstraints=critical,permitted;DNS:example.com\n")
     signed = base64.b64encode(openssl(sign + " -copy_extensions copy -extfile sub.ext")).decode()
     ca = must("POST", "/certificates/sub/pending/merge", {"x5c": [root, signed]})
@@ -186,6 +191,27 @@ def intermediate():
     assert verify("shop", "outside.crt", "shop.example.com").count("BEGIN CERTIFICATE") == 3
     assert must("GET", "/certificates/shop")["attributes"]["exp"] == ca["attributes"]["exp"]
     refused_create("name constraints", "bad", policy("sub", subject="CN=localhost"))
+
+
+def audited():
+    """The audit log says which certificate was revoked, and which names an issuer may sign."""
+    version = must("GET", "/certificates/www")["id"].split("/")[-1]
+    revoke = f"certificate revoke --vault-name team --ca top -n www --reason superseded --version {version}"
+    serial = kluis(revoke)["serialNumber"]
+    must("POST", "/certificates/www/create", {})
+    kluis("vault update -n team --enable-version-deletion true")
+    kluis(f"certificate version delete --vault-name team -n www --version {version}")
+    kluis(revoke, 3, "revoke a deleted version by its serial number")
+    wanted = [{"certificate": "www", "version": version, "reason": "superseded", "serial": serial},
+              {"ca": "top", "dns_names": ",".join(NAMES), "max_lifetime": "P90D"}]
+    deadline = time.monotonic() + 60
+    while True:
+        lines = next(Path().rglob("audit.log")).read_text().split("\n")[:-1]
+        details = [json.loads(line).get("details", {}) for line in lines]
+        if all(any(one.items() <= found.items() for found in details) for one in wanted):
+            return
+        assert time.monotonic() < deadline, wanted
+        time.sleep(0.1)
 
 
 def permissions():
@@ -222,4 +248,5 @@ authorities()
 issuers()
 issuing()
 intermediate()
+audited()
 permissions()

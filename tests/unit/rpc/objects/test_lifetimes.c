@@ -114,6 +114,7 @@ static enum kl_status make_certificate(struct fix *f, const char *name, const ch
     req.policy = &policy;
     policy.issuer = TEXT(issuer);
     policy.key_type = TEXT("EC");
+    policy.content_type = TEXT("application/x-pem-file");
     policy.subject = TEXT("CN=example.com");
     policy.validity_months = months;
     renew.action = TEXT("AutoRenew");
@@ -289,6 +290,27 @@ TEST(lifetimes, automatic_request_is_merged_or_superseded)
         CHECK(requested_key(f) == NULL);
         CHECK_EQ(versions(f, CERTIFICATES "ListVersions", "web"), 2);
         EVP_PKEY_free(key);
+        fix_free(f);
+    }
+}
+
+TEST(lifetimes, automatic_request_obeys_a_later_ban_on_export)
+{
+    for (int banned = 0; banned < 2; banned++) {
+        struct fix *f = with_due_request(KL_LEVEL_15);
+        Kluis__V1__CertificatePolicy policy = web_policy();
+        ProtobufCBinaryData value;
+        struct answer secret;
+
+        policy.issuer = TEXT("Unknown");
+        policy.not_exportable = banned;
+        CHECK_OK(web_set_policy(f, &policy));
+        web_merge(f, NULL);
+        secret = web_ask(f, "/kluis.v1.Secrets/Get");
+        CHECK_OK(secret.st);
+        value = ((Kluis__V1__SecretGetResponse *)secret.response)->secret->value;
+        CHECK_EQ(memmem(value.data, value.len, "PRIVATE KEY", 11) == NULL, banned);
+        answer_free(&secret);
         fix_free(f);
     }
 }
