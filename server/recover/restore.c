@@ -14,6 +14,7 @@
 #include "server/node/membership.h"
 #include "server/node/node.h"
 #include "server/raft/log/offline.h"
+#include "server/recover/restore_authorities.h"
 #include "server/recover/restore_file.h"
 #include "server/recover/restore_topology.h"
 #include "server/store/kv.h"
@@ -501,6 +502,9 @@ static enum kl_status write_group(struct target *t)
     if (st == KL_OK) {
         st = put_applied(t);
         st = st == KL_OK ? write_batch(t) : st;
+        if (st == KL_OK && t->kv != NULL && t->level >= KL_LEVEL_15) {
+            st = kl_restore_wake_authorities(t->kv, t->applied->time_ms);
+        }
         st = st == KL_OK && t->kv != NULL ? kl_kv_flush(t->kv) : st;
         st = st == KL_OK && t->kv != NULL && r->stored.record != NULL ? describe_cluster(t) : st;
         st = st == KL_OK ? st : say(r, st, r->check ? r->from : t->dir);

@@ -41,6 +41,7 @@ struct authority {
     bool too_many; /* There are more keys than `keys` holds; it has the newest ones. */
     uint64_t day_ms;
     uint64_t period_ms;        /* The time between two scheduled signatures. */
+    uint64_t lag_ms;           /* How far the cluster time is behind the nodes' clocks. */
     struct kl_crl_entry entry; /* The new entry. */
     enum kl_status st;         /* The result of a scan of the versions. */
 };
@@ -158,6 +159,18 @@ static bool visit_deleted(void *arg, const Kluis__Store__DeletedVersionRecord *d
     return version == NULL || visit_version(arg, version);
 }
 
+/* Returns how far the cluster time is behind the clocks, as it is after a long outage or the
+ * restore of an old cluster backup. Verifiers compare a list's expiry with their clocks. */
+static uint64_t lag_ms(const struct kl_node_view *node)
+{
+    struct kl_clock_view clock;
+
+    node->clock(node->ctx, &clock);
+    return clock.time_ms != 0 && clock.clocks_ms > clock.time_ms + KL_CLOCK_AGREE_MS
+               ? clock.clocks_ms - clock.time_ms
+               : 0;
+}
+
 /* Finds the authority's keys. Disabled and deleted versions count too, because the certificates
  * that they signed are still in use. */
 static enum kl_status read_keys(struct authority *a)
@@ -167,6 +180,7 @@ static enum kl_status read_keys(struct authority *a)
     const struct kl_bytes start = kl_bytes_of(NULL, 0);
     enum kl_status st = kl_call_day(a->call, &a->day_ms);
 
+    a->lag_ms = lag_ms(a->call->node);
     a->period_ms = a->day_ms < PERIOD_MIN_MS ? PERIOD_MIN_MS : a->day_ms;
     st = st == KL_OK ? kl_core_versions(view, id, start, visit_version, a) : st;
     if (st == KL_OK && a->st == KL_OK && a->object->versions_apart) {
@@ -296,7 +310,7 @@ static enum kl_status put_signed(const struct authority *a, const struct key *ke
 {
     const Kluis__Item__Crls *old = stored(a);
     const size_t max = count_entries(a) + 1;
-    const uint64_t now_ms = a->call->time_ms;
+    const uint64_t now_ms = a->call->time_ms + a->lag_ms;
     Kluis__Item__Crls__List list = KLUIS__ITEM__CRLS__LIST__INIT;
     struct kl_buf der = KL_BUF(KL_RECORD_MAX);
     struct kl_crl_entry *entries = kl_calloc(max, sizeof *entries);
@@ -322,7 +336,7 @@ static enum kl_status put_signed(const struct authority *a, const struct key *ke
     crl.entries = entries;
     st = st == KL_OK ? sign(a, key, &crl, &der) : st;
     list.der = kl_pb_data(kl_buf_bytes(&der));
-    list.signed_ms = now_ms;
+    list.signed_ms = a->call->time_ms;
     st = st == KL_OK ? put_list(&list, value) : st;
     kl_free(list.expires_s);
     kl_free(entries);
@@ -711,7 +725,7 @@ static bool has_joined_lists(const struct authority *a, const struct key *key)
     return n > 1;
 }
 
-/* Returns when the lists must be signed again, or 0 unless each key has exactly one. */
+/* Returns when the lists must be signed again, or 0 if one is missing, joined or outdated. */
 static uint64_t lists_due_ms(const struct authority *a)
 {
     const uint64_t latest_ms = a->call->time_ms + a->period_ms;
@@ -722,6 +736,10 @@ static uint64_t lists_due_ms(const struct authority *a)
 
         /* A list from the future was signed before the cluster time was corrected. */
         if (list == NULL || list->signed_ms > latest_ms || has_joined_lists(a, &a->keys[i])) {
+            return 0;
+        }
+        /* The number is at least the time of the signature according to the clocks. */
+        if (list->number + a->period_ms <= a->call->time_ms + a->lag_ms) {
             return 0;
         }
         if (list->signed_ms + a->period_ms < due_ms) {

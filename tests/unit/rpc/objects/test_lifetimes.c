@@ -7,6 +7,7 @@
 #include "server/core/records/store_keys.h"
 #include "server/handlers/backup/backups.h"
 #include "server/handlers/parts.h"
+#include "server/recover/restore_authorities.h"
 #include "server/retention/lifetime_runner.h"
 #include "tests/unit/rpc/fixtures/certificate_steps.h"
 #include "tests/unit/rpc/fixtures/delayed.h"
@@ -504,10 +505,11 @@ static struct answer ask_list(struct fix *f, const char *vault)
     return call(f, CERTIFICATES "GetCrl", &req.base);
 }
 
-/* Describes the list that is served for the current key of "root". */
-static struct list list_in(struct fix *f, const char *vault)
+/* Describes the list that is served for the current key of "root", as a verifier sees it whose
+ * clock is some days ahead of the cluster time. */
+static struct list list_seen(struct fix *f, const char *vault, uint64_t days)
 {
-    const time_t now = (time_t)(f->clock.wall_ms(f->clock.ctx) / 1000);
+    const time_t now = (time_t)((f->clock.wall_ms(f->clock.ctx) + days * KL_DAY_MS) / 1000);
     struct answer a = ask_list(f, vault);
     const Kluis__V1__CertificateGetCrlResponse *r = (const void *)a.response;
     struct list list = {.entries = 0};
@@ -529,6 +531,11 @@ static struct list list_in(struct fix *f, const char *vault)
     X509_CRL_free(crl);
     answer_free(&a);
     return list;
+}
+
+static struct list list_in(struct fix *f, const char *vault)
+{
+    return list_seen(f, vault, 0);
 }
 
 static void live_minutes(struct fix *f, uint64_t minutes)
@@ -724,6 +731,38 @@ TEST(lifetimes, list_is_signed_after_a_vault_restore)
         CHECK(!list_in(f, "copy").expired);
         fix_free(f);
     }
+}
+
+static void clocks_30_days_ahead(void *ctx, struct kl_clock_view *out)
+{
+    const struct fix *f = ((const struct node *)ctx)->f;
+
+    *out = (struct kl_clock_view){.time_ms = f->clock.wall_ms(f->clock.ctx), .why = ""};
+    out->wall_ms = out->clocks_ms = out->time_ms + 30 * KL_DAY_MS;
+}
+
+/* After the restore of an old cluster backup, the cluster time stays behind the clocks. */
+TEST(lifetimes, list_is_signed_after_a_cluster_restore)
+{
+    struct fix *f = with_ca();
+    uint64_t number;
+
+    CHECK_OK(revoke_in(f, "vault", SERIAL_A));
+    live(f, 0);
+    f->nodes[0].view.clock = clocks_30_days_ahead;
+    live(f, 0);
+    CHECK(list_seen(f, "vault", 30).expired);
+    CHECK_OK(
+        kl_restore_wake_authorities(fake_store_kv(f->stores[1]), f->clock.wall_ms(f->clock.ctx)));
+    live(f, 0);
+    CHECK(!list_seen(f, "vault", 30).expired);
+    number = list_in(f, "vault").number;
+    live_minutes(f, 600);
+    CHECK_EQ(list_in(f, "vault").number, number);
+    live(f, 8);
+    CHECK(!list_seen(f, "vault", 30).expired);
+    CHECK_EQ(list_in(f, "vault").entries, 1);
+    fix_free(f);
 }
 
 static void purge_ca(struct fix *f)
