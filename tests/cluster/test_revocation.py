@@ -260,7 +260,6 @@ def the_list_is_renewed_and_forgets_expired_certificates(pki):
     until("a new signature", lambda: number(pki.crl()) > number(first))
     until("the entry to leave", lambda: serials(pki.crl()) == [])
     assert time.monotonic() - issued > 20, "the entry must outlast its certificate"
-    pki.kluis("certificate set-attributes --vault-name copy --name root --policy @ca.json")
     until("a new signature of the restored list", lambda: number(pki.crl("/crl/copy/root.crl")) > number(restored))
 
 
