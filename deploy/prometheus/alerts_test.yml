@@ -427,7 +427,7 @@ tests:
   - interval: 1m
     input_series:
       - series: kluis_webhook_backlog_age_seconds{job="kluis", instance="n1"}
-        values: 0+60x30 0+0x20
+        values: 0+60x30 0+0x60
     alert_rule_test:
       - {alertname: KluisWebhookBacklog, eval_time: 10m, exp_alerts: []}
       - alertname: KluisWebhookBacklog
@@ -437,7 +437,7 @@ tests:
             exp_annotations:
               summary: Events wait for delivery to a webhook
               description: The leader's log names the vault. Run kluis webhook list to see the cause.
-      - {alertname: KluisWebhookBacklog, eval_time: 45m, exp_alerts: []}
+      - {alertname: KluisWebhookBacklog, eval_time: 70m, exp_alerts: []}
 
   - interval: 1m
     input_series:

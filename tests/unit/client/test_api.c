@@ -16,7 +16,7 @@ TEST(api, statuses_equal_the_table)
     n++;
 #include "common/status.def"
 #undef KL_STATUS
-    CHECK_EQ(n, KLUIS_NOT_ALLOWED + 1);
+    CHECK_EQ(n, KLUIS_CONDITION_FAILED + 1);
     CHECK_STR(kluis_status_name((enum kluis_status)9999), "INTERNAL");
 }
 
