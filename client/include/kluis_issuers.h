@@ -59,7 +59,7 @@ struct kluis_issuer_admin {
 };
 /* The settings of an issuer with the provider "Kluis", which signs with a CA of its vault. Pass
  * them to kluis_issuer_set() or kluis_issuer_update() as `authority` of struct kluis_call_options.
- * In an update, a NULL member leaves the setting unchanged. */
+ * In an update, a NULL member leaves the setting unchanged. This struct cannot grow. */
 struct kluis_issuer_authority {
     const char *ca; /* the name of a certificate that was created with KLUIS_CALL_CA */
     const char *const *dns_names; /* 1 to 100 names to sign; "*." stands for exactly one label */
