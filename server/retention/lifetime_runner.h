@@ -3,6 +3,8 @@
  * certificates and giving expiry notices. The leader of a group requests the due actions one at a
  * time. Each result is a log entry, so a new leader continues where the last one stopped. A failed
  * action is retried later and does not block the others.
+ * The next action starts as soon as one has succeeded. An action waits in the same queue for key
+ * generation as the calls of clients, so a backlog delays each of them by one action at most.
  */
 #ifndef KL_RETENTION_LIFETIME_RUNNER_H
 #define KL_RETENTION_LIFETIME_RUNNER_H

@@ -39,8 +39,12 @@ struct kl_vault_reconciler {
     bool tried;              /* True if `last` is set. */
     uint64_t look_us;
     unsigned failures; /* The number of consecutive failures, which sets the retry delay. */
+    /* If `empty` is true, the last search saw no unfinished vault at the log index `applied`. */
+    bool empty;
+    uint64_t applied;
 
-    pthread_mutex_t lock; /* Guards the members that the reply callback changes. */
+    /* Guards options.again, and the members that the reply callback changes. */
+    pthread_mutex_t lock;
     enum step step;
     enum kl_status status;
     struct kl_buf reply;
@@ -87,6 +91,14 @@ static void look_in(struct kl_vault_reconciler *f, uint64_t ms)
     f->look_us = f->options.clock->mono_us(f->options.clock->ctx) + ms * 1000;
 }
 
+/* Asks the owner for a tick at once. The caller holds the lock. */
+static void wake(const struct kl_vault_reconciler *f)
+{
+    if (f->options.again != NULL) {
+        f->options.again(f->options.again_ctx, f->options.clock->mono_us(f->options.clock->ctx));
+    }
+}
+
 /* Ends work on the current item and schedules the next search: at once after a success, and with
  * exponential backoff after a failure. */
 static void finish_item(struct kl_vault_reconciler *f, bool success)
@@ -100,6 +112,9 @@ static void finish_item(struct kl_vault_reconciler *f, bool success)
     look_in(f, success ? 0 : delay < DELAY_MAX_MS ? delay : DELAY_MAX_MS);
     (void)pthread_mutex_lock(&f->lock);
     f->step = IDLE;
+    if (success) {
+        wake(f);
+    }
     (void)pthread_mutex_unlock(&f->lock);
 }
 
@@ -112,7 +127,8 @@ struct search {
     uint64_t before_ms;
     struct item found;
     bool any;
-    bool behind; /* True if `found` sorts after the vault tried last, so the search can stop. */
+    bool skipped; /* True if a claim was left to its request. */
+    bool behind;  /* True if `found` sorts after the vault tried last, so the search can stop. */
     enum kl_status st;
 };
 
@@ -158,6 +174,7 @@ static bool visit_claim(void *arg, const Kluis__Store__ClaimRecord *claim)
     Kluis__V1__PlaceVaultRequest request = KLUIS__V1__PLACE_VAULT_REQUEST__INIT;
     struct kl_buf vault = KL_BUF(KL_RECORD_MAX);
 
+    s->skipped = s->skipped || claim->claimed_ms > s->before_ms;
     if (claim->claimed_ms > s->before_ms || claim->vault == NULL ||
         !wanted(s, claim->name, claim->vault_id)) {
         return s->st == KL_OK;
@@ -202,10 +219,15 @@ static enum kl_status search(struct search *s)
     if (st != KL_OK) {
         return st;
     }
-    st = is_metadata_group(s->f) ? kl_core_pending_claims(&read.view, visit_claim, s)
-                                 : kl_core_outbox(&read.view, visit_outbox, s);
-    kl_group_read_local_end(group, &read);
+    /* A search walks over the tombstones of all finished vaults, so an idle group skips it. */
+    if (!s->f->empty || read.applied != s->f->applied) {
+        st = is_metadata_group(s->f) ? kl_core_pending_claims(&read.view, visit_claim, s)
+                                     : kl_core_outbox(&read.view, visit_outbox, s);
+    }
     st = st == KL_OK ? s->st : st;
+    s->f->empty = st == KL_OK && !s->any && !s->skipped;
+    s->f->applied = read.applied;
+    kl_group_read_local_end(group, &read);
     return st == KL_OK && !s->any ? KL_NOT_FOUND : st;
 }
 
@@ -222,6 +244,7 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
         f->status = kl_buf_put(&f->reply, reply.ptr, reply.len);
     }
     f->step = ANSWERED;
+    wake(f);
     (void)pthread_mutex_unlock(&f->lock);
     drop(f);
 }
@@ -403,6 +426,9 @@ enum kl_status kl_vault_reconciler_new(const struct kl_vault_reconciler_options 
 void kl_vault_reconciler_free(struct kl_vault_reconciler *f)
 {
     if (f != NULL) {
+        (void)pthread_mutex_lock(&f->lock);
+        f->options.again = NULL; /* A late reply must not wake an owner that is gone. */
+        (void)pthread_mutex_unlock(&f->lock);
         drop(f);
     }
 }

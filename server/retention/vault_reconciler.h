@@ -36,6 +36,10 @@ struct kl_vault_reconciler_options {
      */
     enum kl_status (*call)(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
                            kl_vault_reconciler_reply_fn done, void *arg);
+    /* Asks for a tick at the monotonic time at_us, because a step has succeeded and another may
+     * follow. It runs on any thread, and must neither block nor tick. May be NULL. */
+    void (*again)(void *ctx, uint64_t at_us);
+    void *again_ctx;
 };
 
 KL_MUST_USE enum kl_status

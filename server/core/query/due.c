@@ -3,6 +3,8 @@
  * store keys start with the due time, so the first record of each key family shows when to scan
  * again.
  */
+#include "server/core/query/due.h"
+
 #include "server/core/level.h"
 #include "server/core/move/apply.h"
 #include "server/core/query/query.h"
@@ -400,6 +402,7 @@ enum kl_status kl_core_purges_due(const struct kl_view *view, uint64_t now_ms, u
 struct actions {
     Kluis__Log__MoveTable *moves;
     uint64_t now_ms;
+    struct kl_action_scan *scan;
     kl_due_fn fn;
     void *arg;
     enum kl_status st;
@@ -410,31 +413,54 @@ static bool take_action(void *arg, struct kl_bytes key, struct kl_bytes value)
     struct actions *a = arg;
     Kluis__Store__DueRecord *due = NULL;
     uint64_t at = key.len < TIME_END ? 0 : kl_get_be64(key.ptr + TIME_AT);
-    bool more;
+    struct kl_action_scan *scan = a->scan;
+    bool more = true;
 
-    if (at == 0 || at > a->now_ms) {
-        a->st = at == 0 ? KL_CORRUPT : KL_OK;
+    if (at == 0 || key.len >= KL_KEY_MAX) {
+        a->st = KL_CORRUPT;
+        return false;
+    }
+    if (at > scan->until_ms) {
+        scan->next_ms = at;
         return false;
     }
     a->st = kl_query_unpack(&kluis__store__due_record__descriptor, value, &due);
     if (a->st != KL_OK) {
         return false;
     }
-    more = waits_for_move(a->moves, due->vault_id, a->now_ms) || a->fn(a->arg, at, due);
+    /* A zero byte at the end gives the smallest key after this one. */
+    memcpy(scan->from.bytes, key.ptr, key.len);
+    scan->from.bytes[key.len] = 0;
+    scan->from.len = key.len + 1;
+    if (waits_for_move(a->moves, due->vault_id, a->now_ms)) {
+        scan->deferred = true;
+    } else {
+        more = a->fn(a->arg, at, due);
+    }
     kl_pb_wipe_free(&due->base, &kl_pb_allocator);
     return more;
 }
 
-enum kl_status kl_core_actions(const struct kl_view *view, uint64_t now_ms, kl_due_fn fn, void *arg)
+enum kl_status kl_core_actions_on(const struct kl_view *view, uint64_t now_ms,
+                                  struct kl_action_scan *scan, kl_due_fn fn, void *arg)
 {
-    struct actions a = {.now_ms = now_ms, .fn = fn, .arg = arg, .st = KL_OK};
-    struct kl_key from = kl_key_family('l');
-    struct kl_key to = kl_key_prefix_end(&from);
+    struct actions a = {.now_ms = now_ms, .scan = scan, .fn = fn, .arg = arg, .st = KL_OK};
+    const struct kl_key family = kl_key_family('l');
+    const struct kl_key from = scan->from.len == 0 ? family : scan->from;
+    const struct kl_key to = kl_key_prefix_end(&family);
     enum kl_status st = kl_move_table(view, &a.moves);
 
+    scan->next_ms = UINT64_MAX;
     if (st == KL_OK) {
         st = view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), take_action, &a);
     }
     kl_pb_wipe_free((ProtobufCMessage *)a.moves, &kl_pb_allocator);
     return st != KL_OK ? st : a.st;
+}
+
+enum kl_status kl_core_actions(const struct kl_view *view, uint64_t now_ms, kl_due_fn fn, void *arg)
+{
+    struct kl_action_scan scan = {.until_ms = now_ms};
+
+    return kl_core_actions_on(view, now_ms, &scan, fn, arg);
 }

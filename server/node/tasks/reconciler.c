@@ -351,8 +351,8 @@ static void follow_applied(struct kl_reconciler *s)
     s->commands = commands;
 }
 
-/* Wakes the reconciler at at_us, because a purge scheduler has finished a proposal and may have
- * more work. Runs on a group's thread. */
+/* Wakes the reconciler at at_us, because a task of server/retention has finished a step and may
+ * have more work. Runs on any thread. */
 static void hurry(void *ctx, uint64_t at_us)
 {
     struct kl_reconciler *s = ctx;
@@ -389,8 +389,8 @@ bool kl_node_wait_us(pthread_cond_t *cond, pthread_mutex_t *lock, uint64_t us)
     return pthread_cond_timedwait(cond, lock, &until) != 0;
 }
 
-/* Sleeps until the next round or until woken, and meanwhile ticks the purge schedulers that asked
- * for it through hurry(). The caller holds the lock. */
+/* Sleeps until the next round or until woken, and meanwhile ticks the tasks of server/retention
+ * if one asked for it through hurry(). The caller holds the lock. */
 static void wait_for_round(struct kl_reconciler *s)
 {
     const uint64_t until_us = mono_us(s) + PERIOD_MS * 1000;
@@ -410,6 +410,8 @@ static void wait_for_round(struct kl_reconciler *s)
         for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
             if (s->groups[i] != NULL) {
                 kl_scheduler_tick(s->groups[i]->scheduler);
+                kl_vault_reconciler_tick(s->groups[i]->vault_reconciler);
+                kl_lifetime_runner_tick(s->groups[i]->lifetime_runner);
             }
         }
         (void)pthread_mutex_lock(&s->lock);
@@ -438,7 +440,13 @@ static struct kl_group_work *work_new(struct kl_reconciler *s, uint16_t id, stru
         .again_ctx = s,
     };
     const struct kl_vault_reconciler_options vo = {
-        .group = so.group, .clock = so.clock, .ctx = node, .call = kl_node_call_leader};
+        .group = so.group,
+        .clock = so.clock,
+        .ctx = node,
+        .call = kl_node_call_leader,
+        .again = hurry,
+        .again_ctx = s,
+    };
     struct kl_group_work *w = kl_calloc(1, sizeof *w);
 
     if (w == NULL) {

@@ -27,3 +27,7 @@ kluis_unit(test_retention
   test_retention.c fake_group.c ${PROJECT_SOURCE_DIR}/server/retention/scheduler.c
   ${PROJECT_SOURCE_DIR}/server/retention/vault_reconciler.c
   LINK core_world Threads::Threads)
+kluis_unit(test_due_queue
+  test_due_queue.c fake_group.c ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c
+  ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
+  LINK core_world Threads::Threads)

@@ -57,6 +57,7 @@ enum kl_status kl_group_read_local(struct kl_group *group, struct kl_read *read)
     group->reads++;
     group->open_reads++;
     read->view = group->w->view;
+    read->applied = group->w->index;
     return KL_OK;
 }
 

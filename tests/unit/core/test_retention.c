@@ -572,6 +572,34 @@ TEST(vault_reconciler, outbox)
     }
 }
 
+static unsigned scans;
+
+static enum kl_status count_scan(void *ctx, struct kl_bytes from, struct kl_bytes to, kl_scan_fn fn,
+                                 void *arg)
+{
+    scans++;
+    return kl_kv_view(ctx).scan(ctx, from, to, fn, arg);
+}
+
+/* An idle group is searched only once, and again after it has changed. */
+TEST(vault_reconciler, idle)
+{
+    struct desk d;
+
+    desk_init(&d, 3);
+    d.w.view.scan = count_scan;
+    scans = 0;
+    for (int i = 0; i < 20; i++) {
+        tick(&d, PERIOD_MS);
+    }
+    CHECK_EQ(scans, 1);
+    purge_a_vault(&d);
+    tick(&d, PERIOD_MS);
+    CHECK_EQ(d.far.calls, 1);
+    far_answer(&d.far, KL_UNAVAILABLE, (struct kl_bytes){NULL, 0});
+    desk_done(&d);
+}
+
 /* An item stays in the outbox if any step of releasing its name fails. */
 TEST(vault_reconciler, outbox_fails)
 {

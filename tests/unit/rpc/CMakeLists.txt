@@ -18,7 +18,7 @@ kluis_unit(test_rpc_namesakes access/test_namesakes.c access/test_listings.c fix
            ../auth/jwt_fixture.c LINK ${libraries})
 kluis_unit(test_rpc_lifetimes
   objects/test_lifetimes.c fixtures/certificate_steps.c fixtures/delayed.c fixtures/fixture.c fixtures/fake_group.c ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
-  ${PROJECT_SOURCE_DIR}/server/recover/restore_authorities.c LINK ${libraries})
+  ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c ${PROJECT_SOURCE_DIR}/server/recover/restore_authorities.c LINK ${libraries})
 kluis_unit(test_rpc_certificate_rules objects/test_exportable.c objects/test_certificate_names.c fixtures/certificate_steps.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
 kluis_unit(test_rpc_pending objects/test_pending.c fixtures/certificate_steps.c fixtures/delayed.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
 kluis_unit(test_rpc_roles access/test_roles.c access/test_purge_table.c access/test_written.c fixtures/people.c fixtures/fixture.c fixtures/fake_group.c LINK ${libraries})
