@@ -22,13 +22,24 @@ enum {
     PAGE_VAULTS = 256,
 };
 
+/* The totals over the vaults of one replica. Times are cluster times; UINT64_MAX means none. */
+struct vault_totals {
+    uint64_t applied;  /* The totals hold while the replica stays at this log index, */
+    uint64_t until_ms; /* until this time, when the next backup becomes due. */
+    uint64_t at_ms;    /* The time for which `due` was counted. */
+    uint64_t vaults, scheduled, failing, due;
+    /* The earliest due time, and the oldest last backup with and without a schedule. */
+    uint64_t first_due_ms, scheduled_ms, unscheduled_ms;
+};
+
 struct kl_disk_scan {
     struct kl_node *node;
     pthread_t thread;
     int stop; /* An eventfd that is signalled to stop the thread. */
     /* The results of the scan in progress; only the scan thread uses them. */
     struct kl_findings next;
-    pthread_mutex_t lock; /* Guards `found`, the results of the last scan. */
+    struct vault_totals totals[KL_GROUPS_MAX]; /* Indexed by group id. */
+    pthread_mutex_t lock;                      /* Guards `found`, the results of the last scan. */
     struct kl_findings found;
 };
 
@@ -67,6 +78,7 @@ static uint64_t bytes_below(const char *data_dir, uint16_t group, const char *na
 struct walk {
     uint64_t now_ms;
     struct kl_group_findings found;
+    struct vault_totals totals;
     unsigned left; /* How many more vaults the current read transaction may visit. */
     char last[KL_VAULT_NAME_MAX + 1];
 };
@@ -78,20 +90,27 @@ static void keep_longest(uint64_t *longest_ms, uint64_t since_ms, uint64_t now_m
     }
 }
 
+static void keep_earliest(uint64_t *earliest_ms, uint64_t ms)
+{
+    *earliest_ms = ms < *earliest_ms ? ms : *earliest_ms;
+}
+
 static bool count_vault(void *arg, const Kluis__Store__VaultRecord *vault)
 {
     struct walk *w = arg;
-    struct kl_group_findings *f = &w->found;
+    struct vault_totals *t = &w->totals;
 
-    f->vaults++;
-    f->backups_scheduled += vault->backup != NULL;
-    f->backups_failing += vault->backup_failed_ms != 0;
-    if (vault->backup_due_ms != 0 && vault->backup_due_ms <= w->now_ms) {
-        f->backups_due++;
-        keep_longest(&f->backup_overdue_ms, vault->backup_due_ms, w->now_ms);
+    t->vaults++;
+    t->scheduled += vault->backup != NULL;
+    t->failing += vault->backup_failed_ms != 0;
+    if (vault->backup_due_ms > w->now_ms) {
+        keep_earliest(&t->until_ms, vault->backup_due_ms);
+    } else if (vault->backup_due_ms != 0) {
+        t->due++;
+        keep_earliest(&t->first_due_ms, vault->backup_due_ms);
     }
-    keep_longest(vault->backup != NULL ? &f->backup_age_ms : &f->unscheduled_age_ms,
-                 vault->backup_ms != 0 ? vault->backup_ms : vault->created_ms, w->now_ms);
+    keep_earliest(vault->backup != NULL ? &t->scheduled_ms : &t->unscheduled_ms,
+                  vault->backup_ms != 0 ? vault->backup_ms : vault->created_ms);
     (void)snprintf(w->last, sizeof w->last, "%s", vault->name);
     return --w->left != 0;
 }
@@ -112,6 +131,39 @@ static enum kl_status read_vaults(const struct kl_disk_scan *s, struct kl_group 
         }
     } while (st == KL_OK && w->left == 0);
     return st;
+}
+
+/* Fills in the findings about vaults. It reads the vaults only if the last totals are outdated, so
+ * that the cost of an idle replica does not grow with their number. */
+static enum kl_status find_vaults(struct kl_disk_scan *s, struct kl_group *group, uint64_t applied,
+                                  struct walk *w)
+{
+    struct vault_totals *t = &s->totals[kl_group_id(group)];
+    struct kl_group_findings *f = &w->found;
+
+    if (applied != t->applied || w->now_ms >= t->until_ms || w->now_ms < t->at_ms) {
+        enum kl_status st;
+
+        w->totals = (struct vault_totals){.applied = applied,
+                                          .until_ms = UINT64_MAX,
+                                          .at_ms = w->now_ms,
+                                          .first_due_ms = UINT64_MAX,
+                                          .scheduled_ms = UINT64_MAX,
+                                          .unscheduled_ms = UINT64_MAX};
+        st = read_vaults(s, group, w);
+        if (st != KL_OK) {
+            return st;
+        }
+        *t = w->totals;
+    }
+    f->vaults = t->vaults;
+    f->backups_scheduled = t->scheduled;
+    f->backups_failing = t->failing;
+    f->backups_due = t->due;
+    keep_longest(&f->backup_overdue_ms, t->first_due_ms, w->now_ms);
+    keep_longest(&f->backup_age_ms, t->scheduled_ms, w->now_ms);
+    keep_longest(&f->unscheduled_age_ms, t->unscheduled_ms, w->now_ms);
+    return KL_OK;
 }
 
 static enum kl_status read_purges(const struct kl_view *view, struct walk *w)
@@ -144,14 +196,16 @@ static enum kl_status read_group(struct kl_disk_scan *s, struct kl_group *group,
     struct walk w = {.now_ms = now_ms, .found = {.known = true}};
     struct kl_read read;
     enum kl_status st = kl_group_read_local(group, &read);
+    uint64_t applied;
 
     if (st != KL_OK) {
         return st;
     }
+    applied = read.applied;
     st = id == 0 ? read_token_key(&read.view, now_ms, &s->next.token_key_ends_ms)
                  : read_purges(&read.view, &w);
     kl_group_read_local_end(group, &read);
-    st = st == KL_OK ? read_vaults(s, group, &w) : st;
+    st = st == KL_OK ? find_vaults(s, group, applied, &w) : st;
     if (st == KL_OK) {
         w.found.level = kl_node_level_here(s->node, id);
         w.found.store_bytes = bytes_below(s->node->config.data_dir, id, "state");
