@@ -9,6 +9,10 @@
  *
  * A run for all vaults locks the directory exclusively. Runs for named vaults share that lock and
  * hold .lock-NAME for the current vault, so that a hung run does not delay the other vaults.
+ *
+ * The directory holds the files of all vaults, so a run for all vaults lists it only once. A
+ * scheduled backup does not list it at all, because the node passes the names of the vault's files in
+ * KLUIS_BACKUP_FILES, as /NAME/NAME/ (see server/node/tasks/backup_files.h).
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
@@ -35,6 +39,19 @@ enum { SECONDS_TRIED = 60 };
 #define ENDING ".vault"
 #define BEGUN  ".kluis-"
 
+/* A list of file names, which is valid until the command ends. */
+struct names {
+    const char **at;
+    size_t n, cap;
+};
+
+/* The known names in the directory. Their files may have been removed since. */
+struct listing {
+    struct names names; /* all names, sorted by by_name() */
+    bool valid;         /* true once `names` has been read */
+    const char *given;  /* the value of KLUIS_BACKUP_FILES, or NULL */
+};
+
 struct run {
     struct kl_cli *cli;
     struct kl_cli_progress *progress;
@@ -44,6 +61,7 @@ struct run {
     bool listed;  /* true if the vaults came from a listing, so one may have been deleted since */
     bool partial; /* true if that listing lacks the vaults of a group that did not answer */
     json_t *done;
+    struct listing *listing;
 };
 
 static char *path_in(const struct run *r, const char *before, const char *name, const char *ending)
@@ -57,39 +75,55 @@ static char *path_in(const struct run *r, const char *before, const char *name, 
 
 /* ---- the directory ---- */
 
-/* Returns the names of the regular files in the backup directory that `is` accepts, valid until the
- * command ends. Returns NULL if there are none or the directory cannot be read. */
-static const char **files(const struct run *r, bool (*is)(const char *name, const char *vault),
-                          const char *vault, size_t *n)
+static void append(const struct run *r, struct names *names, const char *name, size_t len)
+{
+    if (names->n == names->cap) {
+        const char **more = kl_cli_keep(r->cli, (2 * names->cap + 16) * sizeof *more);
+
+        if (names->at != NULL) {
+            memcpy(more, names->at, names->n * sizeof *more);
+        }
+        names->at = more;
+        names->cap = 2 * names->cap + 16;
+    }
+    names->at[names->n++] = kl_cli_keep_text(r->cli, name, len);
+}
+
+/* Returns the names in the backup directory that `is` accepts, or none if it cannot be read. */
+static struct names files(const struct run *r, bool (*is)(const char *name, const char *vault),
+                          const char *vault)
 {
     DIR *dir = opendir(r->dir);
-    const char **names = NULL;
-    size_t cap = 0;
+    struct names names = {NULL, 0, 0};
     const struct dirent *entry;
 
-    *n = 0;
     while (dir != NULL && (entry = readdir(dir)) != NULL) {
-        struct stat st;
-
-        if (!is(entry->d_name, vault) ||
-            fstatat(r->fd, entry->d_name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode)) {
-            continue;
+        if (is(entry->d_name, vault)) {
+            append(r, &names, entry->d_name, strlen(entry->d_name));
         }
-        if (*n == cap) {
-            const char **more = kl_cli_keep(r->cli, (2 * cap + 16) * sizeof *more);
-
-            if (names != NULL) {
-                memcpy(more, names, *n * sizeof *more);
-            }
-            names = more;
-            cap = 2 * cap + 16;
-        }
-        names[(*n)++] = kl_cli_keep_text(r->cli, entry->d_name, strlen(entry->d_name));
     }
     if (dir != NULL) {
         (void)closedir(dir);
     }
     return names;
+}
+
+static bool is_same_file(const struct run *r, const char *a, const char *b)
+{
+    struct stat x, y;
+
+    if (strcmp(a, b) == 0) {
+        return true;
+    }
+    return strcasecmp(a, b) == 0 && fstatat(r->fd, a, &x, AT_SYMLINK_NOFOLLOW) == 0 &&
+           fstatat(r->fd, b, &y, AT_SYMLINK_NOFOLLOW) == 0 && x.st_ino == y.st_ino;
+}
+
+static bool is_regular(const struct run *r, const char *name)
+{
+    struct stat st;
+
+    return fstatat(r->fd, name, &st, AT_SYMLINK_NOFOLLOW) == 0 && S_ISREG(st.st_mode);
 }
 
 /* Returns true if a file name has the form VAULT-TIMESTAMP.vault for this vault. */
@@ -123,7 +157,79 @@ static const char *stamp_of(const char *name)
 
 static int newest_first(const void *a, const void *b)
 {
-    return strcmp(stamp_of(*(const char *const *)b), stamp_of(*(const char *const *)a));
+    const char *x = *(const char *const *)a, *y = *(const char *const *)b;
+    const int order = strcmp(stamp_of(y), stamp_of(x));
+
+    return order != 0 ? order : strcmp(x, y);
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return strcasecmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+static bool is_any(const char *name, const char *vault)
+{
+    (void)name;
+    (void)vault;
+    return true;
+}
+
+/* Finds the backups of a vault in the listing of the whole directory, which it makes once. */
+static struct names listed_backups(const struct run *r, const char *vault)
+{
+    struct names *all = &r->listing->names;
+    struct names found = {NULL, 0, 0};
+    const char *prefix = kl_cli_format(r->cli, "%s-", vault);
+    size_t low = 0;
+
+    if (!r->listing->valid) {
+        *all = files(r, is_any, "");
+        r->listing->valid = true;
+        if (all->n != 0) {
+            qsort(all->at, all->n, sizeof *all->at, by_name);
+        }
+    }
+    for (size_t high = all->n; low < high;) {
+        const size_t middle = low + (high - low) / 2;
+
+        if (strcasecmp(all->at[middle], prefix) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    for (; low < all->n && strncasecmp(all->at[low], prefix, strlen(prefix)) == 0; low++) {
+        if (is_backup(all->at[low], vault)) {
+            append(r, &found, all->at[low], strlen(all->at[low]));
+        }
+    }
+    return found;
+}
+
+/* Returns the names of a vault's backups, newest first, including the new one at the path `made`.
+ * A name may appear twice in a row, and its file may be gone. */
+static struct names backups_of(const struct run *r, const char *vault, const char *made)
+{
+    const char *given = r->listing->given;
+    struct names found = {NULL, 0, 0};
+
+    if (r->listed) {
+        found = listed_backups(r, vault);
+    } else if (given == NULL) {
+        found = files(r, is_backup, vault);
+    }
+    while (given != NULL && *given++ == '/') {
+        const size_t len = strcspn(given, "/");
+
+        append(r, &found, given, len);
+        found.n -= !is_backup(found.at[found.n - 1], vault);
+        given += len;
+    }
+    made = strrchr(made, '/') + 1;
+    append(r, &found, made, strlen(made));
+    qsort(found.at, found.n, sizeof *found.at, newest_first);
+    return found;
 }
 
 /* ---- which vault a backup file belongs to ---- */
@@ -197,14 +303,14 @@ static uint64_t creation_of(const struct run *r, const struct kluis_backup *back
 static int remove_old(const struct run *r, const char *vault, const char *made, uint64_t keep,
                       const struct owner *owner)
 {
-    size_t n = 0, kept = 0;
-    const char **names = files(r, is_backup, vault, &n);
+    const struct names found = backups_of(r, vault, made);
+    const char **names = found.at;
+    size_t kept = 0;
 
-    if (n != 0) {
-        qsort(names, n, sizeof *names, newest_first);
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (is_foreign(path_in(r, "", names[i], ""), owner)) {
+    for (size_t i = 0; i < found.n; i++) {
+        /* Names that differ only in case are one file on some file systems, so count them once. */
+        if ((i != 0 && is_same_file(r, names[i - 1], names[i])) || !is_regular(r, names[i]) ||
+            is_foreign(path_in(r, "", names[i], ""), owner)) {
             continue;
         }
         if (strcmp(stamp_of(names[i]), stamp_of(made)) > 0) {
@@ -304,6 +410,7 @@ static void name_leftover(const struct run *r, const char *path)
     if (access(path, F_OK) == 0 &&
         kluis_backup_verify(r->cli->client, path, NULL, NULL, &backup) == KLUIS_OK) {
         (void)name_it(r, path, backup, 0);
+        r->listing->given = NULL; /* The node has not seen this file. */
     }
     kluis_backup_free(backup);
 }
@@ -312,10 +419,10 @@ static void name_leftover(const struct run *r, const char *path)
  * that no longer exist. */
 static void clean_up_leftovers(const struct run *r, json_t *vaults)
 {
-    size_t n = 0;
-    const char **names = files(r, is_begun, "", &n);
+    const struct names found = files(r, is_begun, "");
+    const char **names = found.at;
 
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < found.n; i++) {
         const char *vault = names[i] + strlen(BEGUN);
         const size_t len = strcspn(vault, ".");
         bool there = r->partial; /* A vault that an incomplete listing lacks may still exist. */
@@ -324,6 +431,9 @@ static void clean_up_leftovers(const struct run *r, json_t *vaults)
             const char *name = json_string_value(json_array_get(vaults, k));
 
             there = strlen(name) == len && strncasecmp(name, vault, len) == 0;
+        }
+        if (!is_regular(r, names[i])) {
+            continue;
         }
         if (vault[len] == '.' && !there) {
             (void)unlinkat(r->fd, names[i], 0);
@@ -485,7 +595,10 @@ static int keep_recovery_only(const struct run *r, json_t *names)
 
 int kl_cli_backup_run(struct kl_cli *cli)
 {
+    struct listing listing = {
+        .given = cli->args.files_n == 1 ? kl_cli_env(cli, "KLUIS_BACKUP_FILES") : NULL};
     struct run r = {.cli = cli,
+                    .listing = &listing,
                     .dir = cli->args.text[KL_OPT_DIRECTORY],
                     .fd = -1,
                     .listed = cli->args.files_n == 0};

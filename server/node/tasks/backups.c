@@ -6,7 +6,9 @@
 #include "server/auth/operator.h"
 #include "server/core/core.h"
 #include "server/core/records/store_keys.h"
+#include "server/node/tasks/backup_files.h"
 #include "server/node/tasks/program.h"
+#include "server/retention/due_queue.h"
 #include "server/runtime/log.h"
 #include "server/runtime/pool.h"
 
@@ -28,6 +30,7 @@ enum {
     ALONE_US = 10000000,
     REFRESH_US = 1000000, /* How often to check whether the recovery file is out of date. */
     REFRESH_LIMIT_MS = 120000,
+    SEARCH_MS = 250, /* The interval between searches for due backups in a group that changes. */
 };
 enum { FAILING_MAX = 256, REASON_LEN = 1024, TEXT_LEN = 4096, ENV_MAX = 5, ARGS_MAX = 9 };
 
@@ -78,12 +81,14 @@ struct kl_backups {
     struct kl_backups_options options;
     struct slot slots[SLOTS];
     struct refresher refresher;
+    struct kl_backup_files *files;
     atomic_bool stopping;
     /* The group that started the last backup; it lets other groups go first. Only kl_backups_tick()
-     * uses this and the next two members. */
+     * uses this and the next three members. */
     struct kl_group *last;
-    size_t looked_at;    /* The round-robin position in failing[]. */
-    uint64_t refresh_us; /* Monotonic time of the refresher's next run. */
+    size_t looked_at;                          /* The round-robin position in failing[]. */
+    uint64_t refresh_us;                       /* Monotonic time of the refresher's next run. */
+    struct kl_due_queue queues[KL_GROUPS_MAX]; /* Indexed by group id. */
 
     pthread_mutex_t lock;     /* Guards the members below. */
     struct settings next;     /* The settings that the next backup will use. */
@@ -102,7 +107,7 @@ static uint64_t now_us(void)
 
 struct texts { /* The backup program's environment, as "NAME=VALUE" strings. */
     char text[ENV_MAX][TEXT_LEN];
-    char *list[ENV_MAX + 1];
+    char *list[ENV_MAX + 2]; /* It has room for KLUIS_BACKUP_FILES and the final NULL. */
     size_t n;
     bool cut;
 };
@@ -151,9 +156,10 @@ static bool has_command(const struct slot *s)
 }
 
 /* Runs a backup program with the NULL-terminated `args`. Returns true if it succeeded. `reason`
- * receives its first line of error output. */
+ * receives its first line of error output. `variable` is added to its environment unless it is
+ * NULL. */
 static bool run_program(const struct kl_backups *b, const struct settings *settings,
-                        const char *const args[ARGS_MAX + 1], uint64_t limit_ms,
+                        const char *const args[ARGS_MAX + 1], char *variable, uint64_t limit_ms,
                         char reason[REASON_LEN])
 {
     struct texts *env = kl_calloc(1, sizeof *env);
@@ -169,6 +175,7 @@ static bool run_program(const struct kl_backups *b, const struct settings *setti
                                            .limit_ms = limit_ms,
                                            .stop = &b->stopping};
 
+        env->list[env->n] = variable;
         ok = kl_program_run(&program, reason, REASON_LEN);
     }
     kl_wipe(env, env == NULL ? 0 : sizeof *env);
@@ -176,10 +183,36 @@ static bool run_program(const struct kl_backups *b, const struct settings *setti
     return ok;
 }
 
+/* Returns the environment variable that names the vault's files in backup_dir, which the caller
+ * frees. After NULL, the backup program lists the directory itself. */
+static char *name_files(const struct slot *s, uint64_t last_backup_ms)
+{
+    static const char start[] = "KLUIS_BACKUP_FILES=/";
+    struct kl_backups *b = s->b;
+    const struct kl_backup_files_query query = {
+        .dir = s->settings.dir,
+        .vault = s->due.vault,
+        .now_ms = b->options.clock->wall_ms(b->options.clock->ctx),
+        .last_backup_ms = last_backup_ms,
+        .stop = &b->stopping,
+    };
+    char *variable = kl_malloc(sizeof start + KL_BACKUP_NAMES_LEN);
+
+    if (variable == NULL || !kl_backup_files_of(b->files, &query, variable + strlen(start))) {
+        kl_free(variable);
+        return NULL;
+    }
+    memcpy(variable, start, sizeof start - 1);
+    return variable;
+}
+
 /* Runs `kluis backup run` into backup_dir, or else backup_command with the vault name and `keep`.
  * `keep` is the number of backup files to retain; 0 retains all. */
-static bool run_backup(const struct slot *s, uint32_t keep, char reason[REASON_LEN])
+static bool run_backup(const struct slot *s, uint32_t keep, uint64_t last_backup_ms,
+                       char reason[REASON_LEN])
 {
+    char *files = keep == 0 || has_command(s) ? NULL : name_files(s, last_backup_ms);
+    bool ok;
     char number[16] = "";
     const char *const own[ARGS_MAX + 1] = {s->settings.command, s->due.vault, number};
     const char *const ours[ARGS_MAX + 1] = {
@@ -191,7 +224,10 @@ static bool run_backup(const struct slot *s, uint32_t keep, char reason[REASON_L
     if (keep != 0) {
         (void)snprintf(number, sizeof number, "%u", (unsigned)keep);
     }
-    return run_program(s->b, &s->settings, has_command(s) ? own : ours, KL_BACKUP_TOKEN_MS, reason);
+    ok = run_program(s->b, &s->settings, has_command(s) ? own : ours, files, KL_BACKUP_TOKEN_MS,
+                     reason);
+    kl_free(files);
+    return ok;
 }
 
 /* ---- recording the result of a backup ---- */
@@ -398,7 +434,7 @@ static void run(struct kl_job *job)
     if (s->settings.dir[0] == '\0' && !has_command(s)) {
         (void)snprintf(reason, sizeof reason, "there is no backup_dir in the node's configuration");
     } else {
-        ok = run_backup(s, keep, reason);
+        ok = run_backup(s, keep, before_ms, reason);
     }
     conclude(s, before_ms, ok, reason);
 }
@@ -431,15 +467,15 @@ static bool take(void *arg, uint64_t due_ms, const Kluis__Store__DueRecord *reco
     return false;
 }
 
-/* Finds the first vault of the group whose backup is due by until_ms. */
-static bool find_due(struct kl_group *group, uint64_t until_ms, struct search *search)
+/* Finds any vault of the group that has a backup schedule. */
+static bool find_scheduled(struct kl_group *group, struct search *search)
 {
     struct kl_read read;
     enum kl_status st = kl_group_read_local(group, &read);
 
     search->due = (struct due){.group = group};
     if (st == KL_OK) {
-        st = kl_core_actions(&read.view, until_ms, take, search);
+        st = kl_core_actions(&read.view, UINT64_MAX - 1, take, search);
         kl_group_read_local_end(group, &read);
     }
     return st == KL_OK && search->due.due_ms != 0;
@@ -476,9 +512,9 @@ static bool write_recovery(const struct refresher *r, char reason[REASON_LEN])
     for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
         struct kl_group *group = view->group(view->ctx, id);
 
-        if (group != NULL && find_due(group, UINT64_MAX - 1, &search)) {
+        if (group != NULL && find_scheduled(group, &search)) {
             view->seal->follow(view->seal->ctx); /* The program's token needs the new seal. */
-            return run_program(r->b, &r->settings, args, REFRESH_LIMIT_MS, reason);
+            return run_program(r->b, &r->settings, args, NULL, REFRESH_LIMIT_MS, reason);
         }
     }
     return true;
@@ -569,8 +605,7 @@ static struct slot *free_slot(struct kl_backups *b, const struct kl_group *group
 
 void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads)
 {
-    const struct kl_clock *clock = b->options.clock;
-    struct search search = {.running_n = 0};
+    struct search search = {.due = {.group = group}};
     struct slot *s;
 
     recheck_failing(b, group);
@@ -579,7 +614,7 @@ void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads)
     }
     start_refresh(b);
     s = leads ? free_slot(b, group, &search) : NULL;
-    if (s == NULL || !find_due(group, clock->wall_ms(clock->ctx), &search)) {
+    if (s == NULL || !kl_due_queue_next(&b->queues[kl_group_id(group)], group, take, &search)) {
         return;
     }
     (void)pthread_mutex_lock(&b->lock);
@@ -626,7 +661,13 @@ enum kl_status kl_backups_new(const struct kl_backups_options *options, struct k
     for (size_t i = 0; i < SLOTS; i++) {
         b->slots[i].b = b;
     }
-    st = kl_pool_new_slow("kluis-backup", SLOTS + 1, SLOTS + 1, &b->pool);
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
+        b->queues[i] =
+            (struct kl_due_queue){.clock = options->clock, .backups = true, .period_ms = SEARCH_MS};
+    }
+    b->files = kl_backup_files_new();
+    st = b->files == NULL ? KL_NO_MEMORY
+                          : kl_pool_new_slow("kluis-backup", SLOTS + 1, SLOTS + 1, &b->pool);
     if (st != KL_OK) {
         kl_backups_free(b);
         return st;
@@ -647,6 +688,7 @@ void kl_backups_stop(struct kl_backups *b)
 void kl_backups_free(struct kl_backups *b)
 {
     if (b != NULL) {
+        kl_backup_files_free(b->files);
         (void)pthread_mutex_destroy(&b->lock);
         kl_free(b);
     }

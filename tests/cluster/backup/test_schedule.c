@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/inotify.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -340,6 +341,66 @@ TEST(schedule, directory_by_reload)
     CHECK(cluster_log_wait(c, 0, "configuration reloaded", CALL_MS));
     begin(client);
     wait_for_next(dir, last);
+    kluis_close(client);
+    cluster_free(c);
+}
+
+static void old_path(char path[4400], const char *dir, const char *vault, unsigned day)
+{
+    (void)snprintf(path, 4400, "%s/%s-202001%02uT000000Z.vault", dir, vault, day);
+}
+
+/* Returns true if the directory itself, and not a file in it, was read since the last call. */
+static bool was_listed(int watch)
+{
+    static char events[65536];
+    const ssize_t n = read(watch, events, sizeof events);
+    struct inotify_event event;
+    bool listed = false;
+
+    for (ssize_t at = 0; at < n; at += (ssize_t)(sizeof event + event.len)) {
+        memcpy(&event, events + at, sizeof event);
+        listed = listed || event.len == 0;
+    }
+    return listed;
+}
+
+/* The backups of several vaults share one listing of the directory. They still count the files that
+ * were added since, and not those that were removed. */
+TEST(schedule, one_listing_for_all_vaults)
+{
+    static const char *const vaults[] = {"one", "two", "three"};
+    const struct kluis_backup_schedule daily = {.every_s = 86400, .keep = KEEP};
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1});
+    struct kluis_client *client = cluster_client(c);
+    const int watch = inotify_init1(IN_NONBLOCK | IN_CLOEXEC);
+    char dir[4096], line[4200], path[4400];
+
+    find_programs(c);
+    (void)snprintf(dir, sizeof dir, "%s/backups", cluster_dir(c));
+    (void)snprintf(line, sizeof line, "backup_dir = %s", dir);
+    CHECK_EQ(mkdir(dir, 0700), 0);
+    CHECK(inotify_add_watch(watch, dir, IN_ACCESS) >= 0);
+    configure(c, 0, line);
+    CHECK(cluster_leader(c, client, 1, CALL_MS) >= 0);
+    for (size_t i = 0; i < sizeof vaults / sizeof vaults[0]; i++) {
+        for (unsigned day = 1; day <= 3; day++) {
+            old_path(path, dir, vaults[i], day);
+            CHECK_EQ(close(open(path, O_CREAT | O_WRONLY | O_CLOEXEC, 0600)), 0);
+        }
+        CHECK_EQ(unlink(path), 0);
+        cluster_make_vault(client, vaults[i]);
+        CHECK_EQ(kluis_vault_schedule_backup(client, vaults[i], &daily, CALL_MS, NULL), KLUIS_OK);
+        old_path(path, dir, vaults[i], 1);
+        for (unsigned k = 0; access(path, F_OK) == 0; k++) {
+            CHECK(k < 600);
+            harness_sleep_ms(100);
+        }
+        old_path(path, dir, vaults[i], 2);
+        CHECK_EQ(access(path, F_OK), 0);
+        CHECK_EQ(was_listed(watch), i == 0);
+    }
+    CHECK_EQ(close(watch), 0);
     kluis_close(client);
     cluster_free(c);
 }

@@ -87,6 +87,14 @@ grep -q 'dated later' error || fail "no word of it: $(cat error)"
 [ "$(find kept -name 'team-202*' -size +1k | wc -l)" = 1 ] && [ -e kept/team-20990101T000000Z.vault ] || fail "kept: $(ls kept)"
 kluis backup run -d kept --keep 1 >/dev/null 2>&1
 [ -z "$(find kept -name '.kluis-*')" ] || fail "left over: $(ls -A kept)"
+# A node names the vault's files, which saves the listing. A name that is repeated, or whose file is gone, a folder or
+# another vault's, does not count.
+mkdir told told/team-20200105T000000Z.vault
+touch told/team-2020010{1,2,3}T000000Z.vault told/again-20200101T000000Z.vault
+KLUIS_BACKUP_FILES=/$(printf '%s/' team-2020010{2,3,3,4,5}T000000Z.vault again-20200101T000000Z.vault) \
+    kluis backup run -d told --keep 2 team >/dev/null
+[ "$(cd told && echo ./*-2020010*)" = "$(echo ./again-20200101T000000Z.vault ./team-2020010{1,3,5}T000000Z.vault)" ] ||
+    fail "told: $(ls told)"
 exec 9<kept
 flock 9
 refused 4 'another backup run' kluis backup run -d kept
