@@ -23,7 +23,8 @@ static const char *const level_names[] = {"error", "warn", "info", "debug"};
 /* Process-wide on purpose: the level is a property of the process's stderr, and SIGHUP changes it. */
 static _Atomic int log_threshold = KL_LOG_INFO;
 
-/* The rate-limit state of one format string (a "kind" of line) in the current interval. */
+/* The rate-limit state of one format string at one level (a "kind" of line) in the current
+ * interval. The level counts so that routine lines cannot hide a warning with the same format. */
 struct kind {
     const char *format; /* The format string, or NULL if the entry is unused. */
     const char *area;
@@ -398,12 +399,13 @@ static struct kind *find_kind(enum kl_log_level level, const char *area, const c
 
     for (size_t i = 0; i < KL_LOG_KINDS_MAX; i++) {
         struct kind *k = &log_kinds.kinds[i];
+        const bool matches = k->format == format && k->level == level;
 
         if (k->format != NULL && now_ms - k->since_ms >= log_kinds.interval_ms &&
-            (k->left_out != 0 || k->format == format)) {
+            (k->left_out != 0 || matches)) {
             renew_kind(k, now_ms);
         }
-        if (k->format == format) {
+        if (matches) {
             found = k;
         }
         if (k->format == NULL || (oldest->format != NULL && k->since_ms < oldest->since_ms)) {

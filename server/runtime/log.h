@@ -8,8 +8,8 @@
  * quoted if it is empty or contains blanks, quotes or "=". Bytes that are not printable ASCII are
  * escaped. Never pass a secret; there is deliberately no conversion for raw bytes.
  *
- * Lines are rate-limited automatically per format string, so that a hostile client or a flapping
- * link cannot fill the disk. Each format may write KL_LOG_KIND_MAX lines per KL_LOG_INTERVAL_MS, of
+ * Lines are rate-limited per format string and level, so that a hostile client or a flapping link
+ * cannot fill the disk. Each such kind may write KL_LOG_KIND_MAX lines per KL_LOG_INTERVAL_MS, of
  * which KL_LOG_SAME_MAX may be identical in a row. After an interval with suppressed lines, those
  * limits drop to KL_LOG_NOISY_MAX and 1. One line announces the suppression and another reports the
  * count. Debug lines are not limited.

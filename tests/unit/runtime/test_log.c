@@ -241,3 +241,20 @@ TEST(log, same_line_again)
     }
     kl_log_set_interval(KL_LOG_INTERVAL_MS);
 }
+
+/* The dispatcher logs routine notes and warnings with one format. */
+TEST(log, routine_lines_do_not_hide_a_warning)
+{
+    struct capture c;
+
+    kl_log_set_interval(600000);
+    capture_begin(&c);
+    for (unsigned i = 0; i <= 2 * KL_LOG_KIND_MAX; i++) {
+        kl_log(i < 2 * KL_LOG_KIND_MAX ? KL_LOG_INFO : KL_LOG_WARN, "rpc", "note n=%u", i);
+    }
+    (void)capture_end(&c);
+    CHECK_EQ(count_of(c.text, " info rpc note n="), KL_LOG_KIND_MAX);
+    CHECK_EQ(count_of(c.text, " warn rpc note n="), 1);
+    end_interval(&c);
+    kl_log_set_interval(KL_LOG_INTERVAL_MS);
+}
