@@ -14,6 +14,14 @@ def refuses_bad_input(cluster, receiver):
     cluster.refused(INVALID, "no user name", create, receiver.url.replace("//", "//user@"))
     Path("short").write_text("short")
     cluster.refused(INVALID, "32 to 256", create, receiver.url, "--secret-file", "short")
+    valid = Path("ca/ca.crt").read_text()
+    damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+    secure = create, receiver.url.replace("http:", "https:"), "--destination-ca", "destination.crt"
+    for content in "no certificate", damaged, valid + damaged, valid[:200], "# " + valid:
+        Path("destination.crt").write_text(content)
+        cluster.refused(INVALID, "ca: the destination's CA holds no certificate", *secure)
+    Path("destination.crt").write_text(f"# A comment\n{valid}{valid}")
+    cluster.refused(INVALID, "webhook_destinations", *secure)  # The CA has passed its check.
     cluster.refused(NOT_FOUND, "no webhook", "webhook test --vault-name app --name bad")
 
 

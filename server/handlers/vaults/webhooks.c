@@ -8,6 +8,8 @@
 
 #include "server/handlers/items.h"
 
+#include <openssl/err.h>
+#include <openssl/pem.h>
 #include <stdio.h>
 
 enum {
@@ -173,6 +175,34 @@ static bool is_secret(const char *text)
     return text[n] == '\0' && n >= KL_WEBHOOK_SECRET_MIN && n <= KL_WEBHOOK_SECRET_MAX;
 }
 
+/* A password callback that always fails, so that OpenSSL does not prompt on the node's terminal. */
+static int no_password(char *out, int size, int writing, void *arg)
+{
+    (void)out;
+    (void)size;
+    (void)writing;
+    (void)arg;
+    return -1;
+}
+
+/* Returns true if the PEM text has a certificate and no damaged block. The text is parsed as
+ * libcurl parses it for each delivery. */
+static bool has_certificates(const char *text)
+{
+    BIO *in = BIO_new_mem_buf(text, -1);
+    STACK_OF(X509_INFO) *blocks =
+        in == NULL ? NULL : PEM_X509_INFO_read_bio(in, NULL, no_password, NULL);
+    bool found = false;
+
+    for (int i = 0; i < sk_X509_INFO_num(blocks); i++) {
+        found = found || sk_X509_INFO_value(blocks, i)->x509 != NULL;
+    }
+    sk_X509_INFO_pop_free(blocks, X509_INFO_free);
+    BIO_free(in);
+    ERR_clear_error();
+    return found;
+}
+
 static enum kl_status check_request(struct kl_call *call,
                                     const Kluis__V1__WebhookCreateRequest *req)
 {
@@ -190,11 +220,15 @@ static enum kl_status check_request(struct kl_call *call,
                              "the secret must have 32 to 256 visible ASCII characters");
     }
     if (req->ca[0] != '\0' && (url.plain || strlen(req->ca) > KL_WEBHOOK_CA_MAX ||
-                               strstr(req->ca, "PRIVATE KEY") != NULL ||
-                               strstr(req->ca, "-----BEGIN CERTIFICATE-----") == NULL)) {
+                               strstr(req->ca, "PRIVATE KEY") != NULL)) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "ca",
                              "the CA must be at most 16 KiB of certificates in PEM without a "
                              "private key, and needs an https:// URL");
+    }
+    if (req->ca[0] != '\0' && !has_certificates(req->ca)) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "ca",
+                             "the destination's CA holds no certificate in PEM, or a damaged one; "
+                             "check the file with openssl x509");
     }
     if (task != NULL && task->allows(task->ctx, req->url)) {
         return KL_OK;
