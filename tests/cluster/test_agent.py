@@ -6,6 +6,7 @@ The agents refresh every five minutes, so a change that arrives within the test'
 import contextlib
 import json
 import os
+import re
 import signal
 import socket
 import ssl
@@ -216,12 +217,12 @@ def test_short_forms():
                  env=ADMIN).wait(PATIENCE_S) == 128 + signal.SIGINT
 
 
-def start_agent(log, env, *words):
+def start_agent(log, env, *words, config="agent.json"):
     """Starts an agent as systemd does, and waits until it reports that it is ready."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(f"{log}.socket")
         systemd.settimeout(PATIENCE_S)
-        agent = start(log, KLUIS, "agent", "--config", "agent.json", *words,
+        agent = start(log, KLUIS, "agent", "--config", config, *words,
                       env=env | {"NOTIFY_SOCKET": os.path.abspath(f"{log}.socket")})
         while systemd.recv(256) != b"READY=1":
             pass
@@ -278,11 +279,34 @@ def test_agent_follows_changes(app):
     assert "cannot follow" not in text("first.log")
 
 
+def starts_during_an_outage():
+    """Readiness waits for one read only, and not for one for each file. Related files may have been mixed while their
+    reload is pending, so they do not count."""
+    names = [f"kept-{i}" for i in range(4)]
+    for name in *names, ".kept-2.reload":
+        Path(name).touch()
+    files = [{"secret": "db", "path": name, "command": ["true", str(min(i, 2))]} for i, name in enumerate(names)]
+    Path("kept.json").write_text(json.dumps({"vault": "team", "files": files}))
+    agent = start("mixed.log", KLUIS, "agent", "--config", "kept.json", "--timeout", "1", env=ADMIN)
+    until("a second round", lambda: failed_reads(text("mixed.log")) >= 3)
+    assert "agent: ready" not in text("mixed.log")
+    stop(agent)
+    os.remove(".kept-2.reload")
+    stop(start_agent("kept.log", ADMIN, "--timeout", "1", config="kept.json"))
+    before = text("kept.log").split("agent: ready")[0]
+    assert failed_reads(before) == 1 and before.count("from an earlier run") == 3, before
+
+
+def failed_reads(log):
+    return len(re.findall(r"^kluis agent: [A-Z_]+: ", log, re.M))
+
+
 def test_agent_outlasts_outages(app, node):
     # An agent that starts during an outage keeps the files. It later logs in with a replaced client secret.
     password = text("app.secret")
     node.kill()
     node.wait()
+    starts_during_an_outage()
     Path("app.secret").write_text("outdated")
     agent = start_agent("second.log", app, "--timeout", "1")
     assert text("app.conf") == '"hunter-b"\n' and "from an earlier run" in text("second.log")

@@ -229,7 +229,26 @@ static bool needs_cluster(const struct kl_agent_group *group)
     return false;
 }
 
-static void update(struct agent *a, struct kl_agent_group *group)
+/* Counts the files of an earlier run as ready during an outage. Returns true if that makes the
+ * group usable. */
+static bool keep_earlier(struct agent *a, struct kl_agent_group *group)
+{
+    struct kl_cli scratch = kl_cli_scratch(a->cli);
+    const bool keep = !group->usable && !a->once && needs_cluster(group) &&
+                      kl_agent_is_installed(&scratch, group);
+
+    if (keep) {
+        (void)kl_cli_complain(&scratch, KL_CLI_OK,
+                              "keeping %s from an earlier run until the cluster is available",
+                              group->files->path);
+        group->usable = true;
+    }
+    kl_cli_forget(&scratch);
+    return keep;
+}
+
+/* Updates the group's files, and returns the exit code of the attempt. */
+static int update(struct agent *a, struct kl_agent_group *group)
 {
     struct kl_cli scratch = kl_cli_scratch(a->cli);
     struct kl_cli *cli = a->once ? a->cli : &scratch;
@@ -241,18 +260,15 @@ static void update(struct agent *a, struct kl_agent_group *group)
     }
     code = code == KL_CLI_OK ? kl_agent_install(cli, group) : code;
     group->updated = code == KL_CLI_OK;
-    if (!group->usable && !a->once && code == KL_CLI_UNAVAILABLE &&
-        kl_agent_is_installed(cli, group)) {
-        (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "keeping %s from an earlier run until the cluster is available",
-                              group->files->path);
-        group->usable = true;
+    if (code == KL_CLI_UNAVAILABLE) {
+        (void)keep_earlier(a, group);
     }
     group->usable |= group->updated;
     if (!group->updated) {
         kl_cli_task_end(&group->task, false, 0);
     }
     finish(a, cli, code);
+    return code;
 }
 
 static void reload(struct agent *a, struct kl_agent_group *group)
@@ -275,11 +291,13 @@ static void reload(struct agent *a, struct kl_agent_group *group)
 static void run_round(struct agent *a)
 {
     struct kl_agent_group *const groups = a->config->groups;
-    bool usable = true, failing = a->login_code != KL_CLI_OK;
+    bool usable = true, outage = false, failing = a->login_code != KL_CLI_OK;
 
     for (struct kl_agent_group *g = groups; g != NULL; g = g->next) {
-        if (kl_cli_task_begin(&g->task) && attend(a, 0)) {
-            update(a, g);
+        /* In an outage each read lasts until its timeout, and systemd would not wait for all of
+         * them. A group that is passed over stays due for the next round. */
+        if (!(outage && keep_earlier(a, g)) && kl_cli_task_begin(&g->task) && attend(a, 0)) {
+            outage |= update(a, g) == KL_CLI_UNAVAILABLE;
         }
         usable &= g->usable;
     }
