@@ -2,7 +2,8 @@
  * Schedules and carries out the deliveries to webhooks; see webhooks.h.
  *
  * The task's thread looks at a group's webhooks in rounds: after the group has applied an entry, or
- * when a retry is due. It queues the webhooks that have a backlog, and proposes their cursors.
+ * when a retry is due. It queues the webhooks that have a backlog, and proposes their cursors. It
+ * does not load a webhook that had nothing to do, unless its vault has a new event.
  * Sender threads, which start when they are first needed, take webhooks from the queues. A webhook
  * has one sender at a time, which keeps its events in order. Failing webhooks share half of the
  * senders, so that they cannot delay the others.
@@ -10,6 +11,7 @@
 #include "server/node/tasks/webhooks.h"
 
 #include "common/fetch/allow_list.h"
+#include "server/core/records/changed.h"
 #include "server/metrics/exposition.h"
 #include "server/node/node_parts.h"
 #include "server/node/tasks/webhook_post.h"
@@ -51,6 +53,7 @@ struct entry {
     struct entry *next_queued; /* In a queue. */
     bool sending;              /* The entry is in a queue, or a sender has it. */
     bool storing;              /* `proposal` is in progress. */
+    bool quiet;                /* Nothing is left to do until the vault has a new event. */
     struct kl_webhook_progress progress;
     struct kl_backlog backlog;
     uint64_t retry_us, store_us, recount_us; /* When each of these may happen next. */
@@ -66,6 +69,7 @@ struct test {
 struct group_state {
     struct entry *entries; /* In the order of the index. */
     uint64_t applied;      /* The log index that the last round saw. */
+    uint64_t read;         /* The state that it read includes at least this log index. */
     uint64_t due_us;       /* When a round is needed even if no entry was applied. */
     uint64_t pause_us;     /* No round starts before this time. */
 };
@@ -76,6 +80,7 @@ struct kl_webhooks {
     pthread_t thread;
     bool started;
     atomic_bool stop;
+    struct kl_changed changed; /* The vaults with events since the previous round. */
 
     pthread_mutex_t lock; /* Guards the remaining members. */
     pthread_cond_t wake, work;
@@ -574,6 +579,7 @@ static void examine(struct round *r, struct entry *e, const struct kl_webhook *w
     }
     (void)pthread_mutex_lock(&r->s->lock);
     e->backlog = backlog;
+    e->quiet = st == KL_OK && !has_backlog(e) && !backlog.suspended && !unsaved && !e->sending;
     /* After a fault, the sender meets the same fault and reports it. */
     if ((has_backlog(e) || st != KL_OK) && !e->sending) {
         if (now >= e->retry_us) {
@@ -588,12 +594,17 @@ static void examine(struct round *r, struct entry *e, const struct kl_webhook *w
 static bool visit_webhook(void *arg, struct kl_bytes vault_id, const char *name)
 {
     struct round *r = arg;
+    struct entry *e = *r->at; /* Only this thread changes the list and `quiet`. */
     struct kl_webhook webhook;
-    enum kl_status st = kl_core_webhook(&r->read.view, vault_id, name, &webhook);
+    enum kl_status st;
 
+    if (e != NULL && e->quiet && memcmp(e->vault_id, vault_id.ptr, KL_ID_LEN) == 0 &&
+        strcmp(e->name, name) == 0 && !kl_changed_has(&r->s->changed, e->vault_id)) {
+        r->at = &e->next;
+        return true;
+    }
+    st = kl_core_webhook(&r->read.view, vault_id, name, &webhook);
     if (st == KL_OK) {
-        struct entry *e;
-
         (void)pthread_mutex_lock(&r->s->lock);
         e = advance_to(r, name, &webhook);
         if (e != NULL) {
@@ -631,6 +642,10 @@ static void run_round(struct kl_webhooks *s, uint16_t id)
         (void)pthread_mutex_unlock(&s->lock);
         st = kl_group_read_local(r.group, &r.read);
         if (st == KL_OK) {
+            if (g->entries != NULL) {
+                kl_core_changed(&r.read.view, g->read, &s->changed);
+            }
+            g->read = r.read.applied; /* Only this thread uses it. */
             st = kl_core_webhooks(&r.read.view, visit_webhook, &r);
             kl_group_read_local_end(r.group, &r.read);
         }
