@@ -15,9 +15,9 @@ export const input = (label, name, { hint, ...attributes } = {}) =>
 
 export const textarea = (label, name, hint) => labelled(label, h('textarea', { name, rows: 3, required: true, ...PRIVATE }), hint);
 
-// Returns a drop-down field. Each option is a text or a [value, text] pair.
-export function select(label, name, options) {
-  const option = ([value, text = value]) => h('option', { value }, text);
+// Returns a drop-down field. Each option is a text or a [value, text] pair. `chosen` is the value to preselect.
+export function select(label, name, options, chosen) {
+  const option = ([value, text = value]) => h('option', { value, selected: value === chosen }, text);
   return labelled(label, h('select', { name, required: true }, options.map((each) => option([each].flat()))));
 }
 

@@ -2,6 +2,7 @@
 //
 //   columns   extra list columns, besides name, state and dates
 //   ways      the ways to create a version: form fields, and the request as [method, path suffix, body]
+//             A way with `usesPolicy` gets the policy of an existing certificate, if the user may read it.
 //   reveal    how to show a version's content, which is fetched only when the user asks for it
 import { checkbox, input, select, textarea } from './dialog.js';
 import { code, notice } from './dom.js';
@@ -14,7 +15,7 @@ const KEY_TYPES = Object.fromEntries([
   ...['P-256', 'P-384', 'P-521', 'P-256K'].map((crv) => [`EC ${crv}`, { kty: 'EC', crv }]),
 ]);
 
-const keyType = () => select('Key type', 'type', Object.keys(KEY_TYPES));
+const keyType = (key) => select('Key type', 'type', Object.keys(KEY_TYPES), key && (key.crv ? `EC ${key.crv}` : `RSA ${key.key_size}`));
 const file = (hint) => input('File', 'file', { type: 'file', required: true, hint });
 const contentType = (current) =>
   input('Content type', 'contentType', { value: current?.contentType, hint: 'Optional, for example text/plain.' });
@@ -71,18 +72,20 @@ const certificates = {
   facts: ({ x5t }) => ({ Thumbprint: x5t && code(hex(fromBase64(x5t))) }),
   ways: {
     Generate: {
-      fields: (current) => [
+      usesPolicy: true,
+      fields: (current, policy) => [
         current && notice('These settings replace the policy of the certificate, including its issuer and renewal settings.', 'warn'),
         input('Subject', 'subject', { required: true, hint: 'For example CN=shop.example.org. The certificate is self-signed.' }),
         input('DNS names', 'names', { hint: 'Optional. Separate names with commas.' }),
         input('Valid for (months)', 'months', { type: 'number', min: 1, value: 12, required: true }),
-        keyType(),
-        checkbox('Private key can be read from its secret', 'exportable', { checked: true }),
+        keyType(policy?.key_props),
+        current && checkbox('Reuse the current key, if it has this type', 'reuse', { checked: policy?.key_props.reuse_key }),
+        checkbox('Private key can be read from its secret', 'exportable', { checked: policy?.key_props.exportable ?? true }),
       ],
       request: (data) => ['POST', '/create', {
         policy: {
           issuer: { name: 'Self' },
-          key_props: { ...KEY_TYPES[data.get('type')], exportable: data.has('exportable') },
+          key_props: { ...KEY_TYPES[data.get('type')], exportable: data.has('exportable'), reuse_key: data.has('reuse') },
           x509_props: {
             subject: data.get('subject'),
             sans: { dns_names: data.get('names').match(/[^\s,]+/g) ?? [] },

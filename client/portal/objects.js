@@ -23,6 +23,11 @@ function state({ attributes: { enabled, nbf, exp } }) {
 
 // ---- creating objects and versions
 
+// Returns the policy of a certificate, or undefined if there is none or the user may not read it.
+const policyOf = (vault, name) => vaultHost(vault).get(`/certificates/${name}/policy`).catch((error) => {
+  if (error.status !== 403 && error.status !== 404) throw error;
+});
+
 // Returns the buttons that create a version. `current` is the latest version, or undefined for a new object.
 function makeButtons(vault, kind, current) {
   const tags = { ...current?.tags };
@@ -32,13 +37,20 @@ function makeButtons(vault, kind, current) {
     const hint = `${OBJECT_NAME.hint} If the name already exists, a new version is added.`;
     async function work(data, finish) {
       const name = current ? nameOf(current) : data.get('name');
+      if (way.usesPolicy && !current && (await policyOf(vault, name))?.key_props.reuse_key) {
+        throw new Error(`Name: “${name}” exists and reuses its key, which this form would replace. Open it and choose “${verb} version”.`);
+      }
       const [method, end, body] = await way.request(data);
       await vaultHost(vault).call(method, `/${kind.path}/${name}${end}`, { ...body, tags: tagsOf(data) });
       finish(`Saved ${name}.`, pageOf(vault, kind, name));
     }
-    const fields = () =>
-      [!current && input('Name', 'name', { ...OBJECT_NAME, hint, required: true }), way.fields(current), tagFields(tags)];
-    return button(title, () => ask({ title, fields: fields(), submit: verb, work }), { tone: i === 0 && 'primary' });
+    async function open() {
+      const stillHere = watchPage();
+      const policy = way.usesPolicy && current ? await policyOf(vault, nameOf(current)) : undefined;
+      const name = !current && input('Name', 'name', { ...OBJECT_NAME, hint, required: true });
+      if (stillHere()) ask({ title, fields: [name, way.fields(current, policy), tagFields(tags)], submit: verb, work });
+    }
+    return button(title, open, { tone: i === 0 && 'primary' });
   });
 }
 

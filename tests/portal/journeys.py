@@ -1,5 +1,6 @@
 """User journeys through the portal. Each continues where the previous one ended, and the kluis command verifies the results."""
 import base64
+import json
 import re
 import sys
 import time
@@ -280,6 +281,28 @@ class Journeys:
         submit(b, "Set version", {"Value": "word"}, "Set", "Versions")
         assert kluis(f"secret show {old}")["tags"] == {"team": "shop"}
 
+    def a_new_version_of_a_ca_keeps_its_key(self, b):
+        def public_key():
+            return self._show("key", name)["key"]["x"]
+
+        name, subject = "root", {"Subject": "CN=Example CA"}
+        kluis(f"certificate create --vault-name {self.vault} --name {name} --policy", json.dumps({
+            "issuerParameters": {"name": "Self"},
+            "keyProperties": {"keyType": "EC", "curve": "P-384", "exportable": False, "reuseKey": True},
+            "x509CertificateProperties": {"subject": "CN=Example CA", "basicConstraints": {"ca": True}}}))
+        first = public_key()
+        b.click("Vaults", self.vault, "Certificates")
+        submit(b, "Generate certificate", {"Name": name, **subject}, "Generate", "exists and reuses its key")
+        b.click("Cancel", name)
+        submit(b, "Generate version", subject, "Generate", "2 of 2")
+        assert public_key() == first
+        b.click("Generate version", "Reuse the current key…")
+        b.fill(subject)
+        b.look("generate-version")
+        b.click("Generate")
+        b.sees("3 of 3")
+        assert public_key() != first
+
     def late_answers_open_no_dialog(self, b):
         for *way, last in ("Vaults", "archive", "old-000", "Show value…"), ("Vaults", "Create vault"):
             b.click(*way)
@@ -323,6 +346,7 @@ class Journeys:
         b.look("cluster-failed-over")
         self.nodes.start("n1")
         refresh_until(b, "All nodes are healthy")
+        until("the failback", lambda: "Failed over" not in b.text() or b.click("Refresh"), 0.2)
         b.look("cluster")
 
     def the_audit_has_the_records_of_all_nodes(self, b):
@@ -336,7 +360,7 @@ class Journeys:
     def the_cluster_page_shows_regions_and_moves(self, b):
         kluis("region add --name north")
         b.click("Cluster")
-        b.sees("Paired with")
+        refresh_until(b, "Paired with")  # The page has no regions while the metadata group changes its leader.
         assert ["north", "No nodes yet", "europe", "None", "0"] in b.rows()
         kluis("region remove --name north")
         moved = f"moved-{b.width}"
