@@ -287,30 +287,39 @@ TEST(certificates, another_ca)
     teardown(&f);
 }
 
-/* `shards` keeps its value from the cluster's creation, and both --check and the start report a
- * changed value. */
+/* While the files govern the regions, `shards` keeps its value from the cluster's creation. Both
+ * --check and the start report a changed value. */
 TEST(certificates, shards_raised)
 {
-    struct fixture f;
+    struct cluster *c = cluster_new_without_upgrade((struct cluster_options){0});
+    const char *config = cluster_config(c, 0);
     char out[OUT_LEN];
-    const char *config;
 
-    setup(&f, &(struct cluster_options){.nodes = 1});
-    config = cluster_config(f.cluster, 0);
-    cluster_signal(f.cluster, 0, SIGTERM);
-    CHECK_EQ(cluster_wait(f.cluster, 0, WAIT_MS), 0);
+    cluster_signal(c, 0, SIGTERM);
+    CHECK_EQ(cluster_wait(c, 0, WAIT_MS), 0);
     append(config, "[region west]\nshards = 2\n");
-    CHECK_EQ(run(f.cluster, (const char *[]){"--check", "--config", config, NULL}, out),
-             EXIT_CONFIG);
+    CHECK_EQ(run(c, (const char *[]){"--check", "--config", config, NULL}, out), EXIT_CONFIG);
     CHECK(strstr(out, "region west: shards = 2, but the cluster was made with 1") != NULL);
-    CHECK_EQ(run(f.cluster, (const char *[]){"--config", config, NULL}, out), EXIT_CONFIG);
+    CHECK_EQ(run(c, (const char *[]){"--config", config, NULL}, out), EXIT_CONFIG);
     CHECK(strstr(out, "region west: shards = 2, but the cluster was made with 1") != NULL);
-    teardown(&f);
+    cluster_free(c);
 }
 
-/* A node that joins with a different `shards` value exits and names the setting. The status shows
- * the certificate expiry of every node. */
+/* While the files govern the regions, a node that joins with a different `shards` value exits and
+ * names the setting. */
 TEST(certificates, joins_with_other_shards)
+{
+    struct cluster *c = cluster_new_without_upgrade((struct cluster_options){0});
+
+    cluster_wipe(c, 2);
+    append(cluster_config(c, 2), "[region west]\nshards = 2\n");
+    cluster_start(c, 2);
+    CHECK_EQ(cluster_wait(c, 2, WAIT_MS), EXIT_CONFIG);
+    CHECK(cluster_log_has(c, 2, "shards in a [region] differs from that of node="));
+    cluster_free(c);
+}
+
+TEST(certificates, status_shows_the_expiry_of_every_node)
 {
     Kluis__V1__ClusterStatusResponse *status;
     struct fixture f;
@@ -322,14 +331,6 @@ TEST(certificates, joins_with_other_shards)
         CHECK(status->nodes[i]->certificate_ends_ms != 0);
     }
     kluis__v1__cluster_status_response__free_unpacked(status, NULL);
-
-    cluster_kill(f.cluster, 2);
-    cluster_wipe(f.cluster, 2);
-    append(cluster_config(f.cluster, 2), "[region west]\nshards = 2\n");
-    CHECK_EQ(truncate(cluster_log(f.cluster, 2), 0), 0);
-    cluster_start(f.cluster, 2);
-    CHECK_EQ(cluster_wait(f.cluster, 2, WAIT_MS), EXIT_CONFIG);
-    CHECK(cluster_log_has(f.cluster, 2, "shards in a [region] differs from that of node="));
     teardown(&f);
 }
 

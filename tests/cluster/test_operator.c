@@ -225,34 +225,6 @@ static void reload(struct cluster *c, const char *says)
     }
 }
 
-/* Waits until a node has written a file into its data directory. */
-static void await_file(const struct cluster *c, unsigned node, const char *name)
-{
-    const uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
-    char path[PATH_LEN];
-
-    (void)snprintf(path, sizeof path, "%s/%s", cluster_data_dir(c, node), name);
-    while (access(path, F_OK) != 0 && harness_now_us() < until) {
-        harness_sleep_ms(50);
-    }
-    CHECK_EQ(access(path, F_OK), 0);
-}
-
-/* Starts two nodes of three. The cluster is then not upgraded, so its files govern the regions. */
-static struct cluster *start_without_upgrade(struct cluster_options options)
-{
-    struct cluster *c;
-
-    options.nodes = 3;
-    options.only_files = true;
-    c = cluster_new(&options);
-    cluster_start(c, 0);
-    cluster_start(c, 1);
-    await_file(c, 0, "regions");
-    await_file(c, 1, "regions");
-    return c;
-}
-
 /* A reload refuses a configuration that the next start would refuse, with the same message, and
  * applies no part of it, not even a changed token. */
 TEST(operator, reload_of_what_stays)
@@ -271,7 +243,7 @@ TEST(operator, reload_of_what_stays)
         {"s,^seal_file = .*,&3,", "seal3: No such file", true},
         {"s,^data_dir = .*,&\\naudit_file = /nowhere/trail,", "/nowhere/trail: No such file", true},
     };
-    struct cluster *c = start_without_upgrade((struct cluster_options){0});
+    struct cluster *c = cluster_new_without_upgrade((struct cluster_options){0});
     const char *config = cluster_config(c, 0);
     struct kluis_client *client = cluster_client(c);
     char command[4 * PATH_LEN];
@@ -312,7 +284,7 @@ TEST(operator, reload_warns)
     const char *config = cluster_config(c, 0);
     char command[4 * PATH_LEN];
 
-    await_file(c, 0, "cluster");
+    cluster_await_file(c, 0, "cluster");
     (void)snprintf(command, sizeof command,
                    "cp '%s' '%s.good'; sed -i 's,^geography = .*,geography = atlantis,' '%s'",
                    config, config, config);
@@ -340,7 +312,7 @@ TEST(operator, region_without_nodes)
         {"/^seal_file/d; /^.node n2/,$s,^witness = no,witness = yes,",
          "region 2, east has no node"},
     };
-    struct cluster *c = start_without_upgrade(
+    struct cluster *c = cluster_new_without_upgrade(
         (struct cluster_options){.regions = "[region west]\n[region east]\n[region hill]\n",
                                  .region = regions,
                                  .witnesses = 1u << 2});

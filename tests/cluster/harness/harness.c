@@ -430,6 +430,34 @@ struct cluster *cluster_new(const struct cluster_options *o)
     return c;
 }
 
+void cluster_await_file(const struct cluster *c, unsigned node, const char *name)
+{
+    const uint64_t until = harness_now_us() + READY_MS * 1000u;
+    char path[2 * PATH_LEN];
+
+    (void)snprintf(path, sizeof path, "%s/%s", c->nodes[node].data, name);
+    while (access(path, F_OK) != 0) {
+        if (harness_now_us() >= until) {
+            harness_die("%s was not written", path);
+        }
+        harness_sleep_ms(POLL_MS);
+    }
+}
+
+struct cluster *cluster_new_without_upgrade(struct cluster_options options)
+{
+    struct cluster *c;
+
+    options.nodes = 3;
+    options.only_files = true;
+    c = cluster_new(&options);
+    cluster_start(c, 0);
+    cluster_start(c, 1);
+    cluster_await_file(c, 0, "regions");
+    cluster_await_file(c, 1, "regions");
+    return c;
+}
+
 void cluster_free(struct cluster *c)
 {
     if (c == NULL) {

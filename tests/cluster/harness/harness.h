@@ -61,6 +61,11 @@ struct cluster;
 /* Creates the files and starts every node. Waits until the cluster serves requests, knows all nodes
  * and has reached their feature level. */
 struct cluster *cluster_new(const struct cluster_options *options);
+/* Creates three nodes and starts only the first two. Such a cluster does not upgrade itself, so its
+ * configuration files govern the regions. After cluster_new(), they do so only for a moment. */
+struct cluster *cluster_new_without_upgrade(struct cluster_options options);
+/* Waits until a node has written a file into its data directory. */
+void cluster_await_file(const struct cluster *c, unsigned node, const char *name);
 /* Kills the running nodes and removes the directory, unless KLUIS_KEEP is set. c may be NULL. */
 void cluster_free(struct cluster *c);
 
