@@ -1,5 +1,5 @@
 kluis_library(kl_store
-  background.c kv.c memory.c recent.c
+  background.c gaps.c kv.c memory.c recent.c
   leveldb/env.cc leveldb/files.c leveldb/leveldb.c leveldb/log.c leveldb/manifest.c leveldb/read.c leveldb/renew.c
   leveldb/repair.c leveldb/reserve.c leveldb/separate.c leveldb/separate_read.c leveldb/shred.c leveldb/snapshot.c
   leveldb/table_list.c leveldb/tables.cc leveldb/verify.cc)

@@ -6,6 +6,7 @@
 #ifndef KL_STORE_LEVELDB_IMPL_H
 #define KL_STORE_LEVELDB_IMPL_H
 
+#include "server/store/gaps.h"
 #include "server/store/kv.h"
 #include "server/store/leveldb/env.h"
 #include "server/store/leveldb/manifest.h"
@@ -41,6 +42,9 @@ struct level {
     leveldb_writeoptions_t *lazy;
     leveldb_writeoptions_t *sync;
     struct kl_recent *recent; /* cache of small records, or NULL */
+    struct kl_gaps *gaps;     /* cache of empty key ranges; NULL if `recent` is */
+    /* The store that this instance belongs to, or NULL. Scans use `gaps` if it has a clock. */
+    const struct kl_kv *owner;
 
     pthread_mutex_t compacting; /* one flush or manual compaction at a time */
 
@@ -108,7 +112,7 @@ static inline const char *chars(struct kl_bytes b)
 #define KL_LEVEL_HIDDEN "\xff\xff"
 
 /* Like kl_kv_leveldb_open(), for one instance. `bond` may be NULL, and `cache` must outlive the
- * instance. `recent` enables the cache of small records. */
+ * instance. `recent` enables the caches of small records and of empty key ranges. */
 KL_MUST_USE enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recent,
                                          const struct kl_level_bond *bond, struct level **out,
                                          char *err, size_t err_len);
@@ -150,7 +154,13 @@ KL_MUST_USE enum kl_status kl_level_key_before(struct level *l, struct kl_bytes 
  * are returned by _close. */
 void kl_level_iter_open(struct kl_level_iter *it, struct level *l, struct kl_kv_snap *snap,
                         struct kl_bytes from);
+/* These two are the halves of kl_level_iter_open(). The first fixes the state that the scan reads,
+ * and the second may be repeated. */
+void kl_level_iter_begin(struct kl_level_iter *it, struct level *l, struct kl_kv_snap *snap);
+void kl_level_iter_seek(struct kl_level_iter *it, struct kl_bytes from);
 void kl_level_iter_next(struct kl_level_iter *it);
+/* Returns true if the scan has met an error, so that it may have skipped records. */
+bool kl_level_iter_failed(struct kl_level_iter *it);
 KL_MUST_USE enum kl_status kl_level_iter_close(struct kl_level_iter *it);
 
 /* Replaces every open LevelDB snapshot with iterators (snapshot.c). Must be called before each

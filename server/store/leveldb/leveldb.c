@@ -199,6 +199,9 @@ static enum kl_status reopen(struct level *l)
 
     assert(l->users == 0);
     kl_leveldb_ballast_drop(l->dir);
+    if (l->gaps != NULL) {
+        kl_gaps_clear(l->gaps);
+    }
     if (l->db != NULL) {
         leveldb_close(l->db);
     }
@@ -417,6 +420,7 @@ static enum kl_status try_batch(struct level *l, const struct write *w, bool *ag
     w->fill(w->ctx, w->batch, l->batch);
     if (l->recent != NULL) {
         kl_recent_write_begin(l->recent, w->batch);
+        kl_gaps_write(l->gaps, w->batch, kl_recent_now(l->recent) + 1);
     }
     write_db(l, l->lazy, l->batch, &err);
     if (l->recent != NULL) {
@@ -595,6 +599,7 @@ static void level_close(struct kl_kv *kv)
     leveldb_writeoptions_destroy(l->sync);
     leveldb_writebatch_destroy(l->batch);
     kl_recent_free(l->recent);
+    kl_gaps_free(l->gaps);
     (void)pthread_cond_destroy(&l->idle);
     (void)pthread_mutex_destroy(&l->lock);
     (void)pthread_mutex_destroy(&l->attaching);
@@ -672,7 +677,8 @@ enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recen
     l->dir = kl_strdup(dir);
     kl_manifest_init(&l->manifest, l->dir);
     l->recent = recent ? kl_recent_new() : NULL;
-    st = make_env(l) && l->dir != NULL && (l->recent != NULL || !recent) ? KL_OK : KL_NO_MEMORY;
+    l->gaps = l->recent != NULL ? kl_gaps_new() : NULL;
+    st = make_env(l) && l->dir != NULL && (l->gaps != NULL || !recent) ? KL_OK : KL_NO_MEMORY;
     make_options(l, cache);
     if (st == KL_OK) {
         st = open_db(l, err, err_len);

@@ -698,6 +698,7 @@ static enum kl_status open_both(struct store *s, const char *dir, char *err, siz
     if (st == KL_OK) {
         s->main->kv.fault = forward;
         s->main->kv.fault_ctx = s;
+        s->main->owner = &s->kv;
         if (err_len != 0 && err[0] == 0) {
             (void)snprintf(err, err_len, "%s", repaired);
         }

@@ -260,8 +260,7 @@ static void take_record(struct kl_level_iter *it, const leveldb_iterator_t *from
     }
 }
 
-void kl_level_iter_open(struct kl_level_iter *it, struct level *l, struct kl_kv_snap *snap,
-                        struct kl_bytes from)
+void kl_level_iter_begin(struct kl_level_iter *it, struct level *l, struct kl_kv_snap *snap)
 {
     *it = (struct kl_level_iter){.level = l, .snap = snap, .copy = KL_BUF(SIZE_MAX / 2)};
     if (snap == NULL) {
@@ -269,18 +268,29 @@ void kl_level_iter_open(struct kl_level_iter *it, struct level *l, struct kl_kv_
         it->own = it->st == KL_OK ? leveldb_create_iterator(l->db, l->range) : NULL;
     } else {
         (void)pthread_mutex_lock(&snap->lock);
-        if (snap->snapshot != NULL) {
-            it->own = scan_iterator(l, snap);
-        } else {
-            leveldb_iter_seek(snap->scans, chars(from), from.len);
-            take_record(it, snap->scans);
-        }
+        it->own = snap->snapshot != NULL ? scan_iterator(l, snap) : NULL;
         (void)pthread_mutex_unlock(&snap->lock);
     }
+}
+
+void kl_level_iter_seek(struct kl_level_iter *it, struct kl_bytes from)
+{
     if (it->own != NULL) {
         leveldb_iter_seek(it->own, chars(from), from.len);
         take_record(it, it->own);
+    } else if (it->snap != NULL) {
+        (void)pthread_mutex_lock(&it->snap->lock);
+        leveldb_iter_seek(it->snap->scans, chars(from), from.len);
+        take_record(it, it->snap->scans);
+        (void)pthread_mutex_unlock(&it->snap->lock);
     }
+}
+
+void kl_level_iter_open(struct kl_level_iter *it, struct level *l, struct kl_kv_snap *snap,
+                        struct kl_bytes from)
+{
+    kl_level_iter_begin(it, l, snap);
+    kl_level_iter_seek(it, from);
 }
 
 void kl_level_iter_next(struct kl_level_iter *it)
@@ -303,19 +313,41 @@ void kl_level_iter_next(struct kl_level_iter *it)
     (void)pthread_mutex_unlock(&snap->lock);
 }
 
-enum kl_status kl_level_iter_close(struct kl_level_iter *it)
+/* Returns LevelDB's error message, which the caller frees, or NULL. */
+static char *error_of(struct kl_level_iter *it)
 {
     char *err = NULL;
 
     if (it->own != NULL) {
         leveldb_iter_get_error(it->own, &err);
+    } else if (it->snap != NULL) {
+        (void)pthread_mutex_lock(&it->snap->lock);
+        leveldb_iter_get_error(it->snap->scans, &err);
+        (void)pthread_mutex_unlock(&it->snap->lock);
+    }
+    return err;
+}
+
+bool kl_level_iter_failed(struct kl_level_iter *it)
+{
+    char *err = error_of(it);
+    const bool failed = err != NULL || it->st != KL_OK;
+
+    leveldb_free(err);
+    return failed;
+}
+
+enum kl_status kl_level_iter_close(struct kl_level_iter *it)
+{
+    char *err = error_of(it);
+
+    if (it->own != NULL) {
         leveldb_iter_destroy(it->own);
         if (it->snap == NULL) {
             kl_level_leave(it->level);
         }
     } else if (it->snap != NULL) {
         (void)pthread_mutex_lock(&it->snap->lock);
-        leveldb_iter_get_error(it->snap->scans, &err);
         it->snap->scanner = NULL;
         (void)pthread_mutex_unlock(&it->snap->lock);
     }

@@ -1,5 +1,7 @@
 kluis_unit(test_store test_store.c disk.c model.c LINK kl_store kl_kv_crash)
 kluis_unit(test_store_recent test_recent.c LINK kl_store)
+kluis_unit(test_store_gaps test_gaps.c disk.c LINK kl_store)
+target_link_options(test_store_gaps PRIVATE LINKER:--wrap=leveldb_iter_seek LINKER:--wrap=leveldb_iter_next)
 kluis_unit(test_store_background test_background.c LINK kl_store)
 kluis_unit(test_store_disk test_disk.c disk.c model.c LINK kl_store)
 kluis_unit(test_store_power test_power.c disk.c power.c LINK kl_store)
