@@ -6,6 +6,7 @@
 #include "server/handlers/access/orphans.h"
 
 #include "server/handlers/access/principals.h"
+#include "server/raft/group/assignment_index.h"
 
 #include <stdio.h>
 
@@ -71,8 +72,10 @@ static enum kl_status unassigned(struct kl_call *call, enum kl_status status,
 /* Adds the deletion of up to AT_ONCE assignments to o->changes. */
 static enum kl_status gather(struct kl_call *call, struct orphans *o)
 {
-    enum kl_status st =
-        kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "", visit_orphan, o);
+    const bool vault = o->at.depth == KL_AT_VAULT;
+    const enum kl_status st = kl_assignment_candidates(
+        &call->read->view, vault ? KL_ASSIGNMENT_VAULT : KL_ASSIGNMENT_RESOURCE_GROUP,
+        vault ? o->at.vault : o->at.group, visit_orphan, o);
 
     return st == KL_OK ? o->st : st;
 }

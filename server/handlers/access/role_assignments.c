@@ -3,6 +3,7 @@
 #include "server/handlers/access/principals.h"
 #include "server/handlers/access/roles.h"
 #include "server/handlers/vaults/written.h"
+#include "server/raft/group/assignment_index.h"
 
 #include <stdio.h>
 #include <strings.h>
@@ -80,8 +81,8 @@ enum kl_status kl_role_find_assignment(const struct kl_call *call, const char *r
                                        char id[KL_UUID_LEN + 1])
 {
     struct assigned used = {.role_id = role_id};
-    const enum kl_status st = kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ASSIGNMENT,
-                                            "", visit_assignment, &used);
+    const enum kl_status st = kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ROLE,
+                                                       role_id, visit_assignment, &used);
 
     (void)snprintf(id, KL_UUID_LEN + 1, "%s", used.found == NULL ? "" : used.found->id);
     kl_pb_wipe_free((ProtobufCMessage *)used.found, &kl_pb_allocator);
@@ -299,8 +300,8 @@ static enum kl_status check_id(struct kl_call *call, const Kluis__Item__RoleAssi
     enum kl_status st = KL_OK;
 
     if (there == NULL && req->id[0] != '\0') {
-        st = kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "",
-                           visit_assignment, &s);
+        st = kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ID, a->id, visit_assignment,
+                                      &s);
         there = s.found;
     }
     if (st == KL_OK && there != NULL &&
@@ -369,7 +370,7 @@ static enum kl_status find_unassigned(const struct kl_call *call, const struct k
     const Kluis__V1__RoleUnassignRequest *req = (const void *)call->request;
 
     *out = (struct assigned){.id = req->id, .scope = req->scope[0] == '\0' ? "/" : req->scope};
-    return kl_core_items(view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "", visit_assignment, out);
+    return kl_assignment_candidates(view, KL_ASSIGNMENT_ID, req->id, visit_assignment, out);
 }
 
 enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_view *view,

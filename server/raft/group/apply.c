@@ -8,6 +8,7 @@
 #include "server/core/entry.h"
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
+#include "server/raft/group/assignment_index.h"
 #include "server/runtime/log.h"
 
 #include <assert.h>
@@ -49,6 +50,24 @@ static enum kl_status mark_remove(struct kl_kv *kv)
     return st;
 }
 
+static void assignments_drop(struct kl_group *g)
+{
+    kl_assignment_index_free(g->assignments);
+    g->assignments = NULL;
+}
+
+/* Builds the in-memory indexes from the store. */
+static enum kl_status indexes_load(struct kl_group *g, const struct kl_view *view)
+{
+    enum kl_status st = kl_assignment_index_load(view, &g->assignments);
+
+    st = st == KL_OK ? kl_request_ids_load(&g->ids, view, g->host->entropy) : st;
+    if (st != KL_OK) {
+        assignments_drop(g);
+    }
+    return st;
+}
+
 enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len)
 {
     Kluis__Store__AppliedRecord *applied = NULL;
@@ -81,7 +100,7 @@ enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len
         st = kl_group_separate(kv, NULL, &g->separate);
     }
     if (st == KL_OK) {
-        st = kl_request_ids_load(&g->ids, &view, g->host->entropy);
+        st = indexes_load(g, &view);
     }
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "could not read the store of group %u in %s: %s",
@@ -106,6 +125,7 @@ void kl_group_store_close(struct kl_group *g)
 {
     kl_group_pins_drop(g);
     kl_request_ids_done(&g->ids);
+    assignments_drop(g);
     kl_kv_close(g->kv);
     g->kv = NULL;
 }
@@ -122,6 +142,7 @@ static enum kl_status view_get(void *ctx, struct kl_bytes key, struct kl_buf *ou
 void kl_group_view(struct kl_group *g, struct kl_read *read)
 {
     read->ids = &g->ids;
+    read->assignments = g->assignments;
     read->view = kl_kv_view(&read->store);
     read->view.get = view_get;
 }
@@ -205,6 +226,7 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     }
     if (st == KL_OK && g->batch.count != 0) {
         kl_request_ids_expect(&g->ids, &g->batch);
+        kl_assignment_index_expect(g->assignments, &g->batch, index);
         st = kl_kv_write(g->kv, &g->batch, false);
     }
     if (st != KL_OK) {

@@ -27,6 +27,7 @@
 #include "server/store/kv.h"
 
 struct kl_group;
+struct kl_assignment_index;
 struct kl_request_ids;
 struct raft_io;
 
@@ -180,6 +181,8 @@ struct kl_read {
     uint64_t applied;           /* the snapshot includes at least this log index */
     uint64_t epoch;             /* internal */
     uint64_t fresh_us;          /* internal, for stale reads */
+    /* For kl_assignment_candidates() (assignment_index.h); NULL if the read has no index. */
+    struct kl_assignment_index *assignments;
 };
 /* Begins a linearizable read at the leader. Returns KL_OK if this node leads, has applied all
  * acknowledged writes and holds the lease. Returns KL_NOT_LEADER if another leader is known, and

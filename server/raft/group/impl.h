@@ -209,7 +209,9 @@ struct kl_group {
 
     /* The store. It is replaced only while the gate is shut and no reader is left. */
     struct kl_kv *kv;
-    struct kl_request_ids ids;       /* index of the request ids in kv */
+    struct kl_request_ids ids; /* index of the request ids in kv */
+    /* Index of the role assignments in kv; NULL while the store is closed. */
+    struct kl_assignment_index *assignments;
     bool separate;                   /* kv keeps version records in separate tables */
     _Atomic uint64_t gate;           /* reader count, plus KL_GATE_SHUT when no reader may enter */
     struct kl_pin pins[KL_PINS_MAX]; /* pinned snapshots of kv */

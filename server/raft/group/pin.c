@@ -236,6 +236,7 @@ enum kl_status kl_group_read_pinned(struct kl_group *g, const uint8_t id[KL_ID_L
             read->applied = pin->index;
             read->store = (struct kl_kv_view){.kv = g->kv, .snap = pin->snap};
             read->view = kl_kv_view(&read->store);
+            read->assignments = NULL;
             return KL_OK;
         }
         atomic_fetch_sub(&pin->users, 1);

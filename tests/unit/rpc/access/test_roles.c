@@ -483,3 +483,53 @@ TEST(roles, exact_once_stored_at_level_12)
     check_writes(f, &other, "roles", KL_FORBIDDEN, KL_OK);
     fix_free(f);
 }
+
+/* Runs the changes that search for assignments, and returns the number of records they scanned. */
+static uint64_t scanned_by_changes(struct fix *f, const struct person *owner, const char *name)
+{
+    static const char id[] = "11111111-2222-3333-4444-55555555AAAA";
+    Kluis__V1__RoleAssignRequest give = KLUIS__V1__ROLE_ASSIGN_REQUEST__INIT;
+    Kluis__V1__RoleDeleteDefinitionRequest drop = KLUIS__V1__ROLE_DELETE_DEFINITION_REQUEST__INIT;
+    Kluis__V1__VaultDeleteRequest delete = KLUIS__V1__VAULT_DELETE_REQUEST__INIT;
+    Kluis__V1__VaultPurgeRequest purge = KLUIS__V1__VAULT_PURGE_REQUEST__INIT;
+    const struct person p = people_service(f, name);
+    char role[40];
+
+    make_role_based(f);
+    fake_store_watch(f->stores[0], NULL, NULL);
+    define(f, (struct spec){.action = "*/read", .scope = SUB_SCOPE}, SUB_SCOPE, role);
+    give.id = TEXT(id);
+    give.principal_id = TEXT(p.id);
+    give.role = drop.id = role;
+    give.scope = TEXT(VAULT_SCOPE);
+    CHECK_OK(people_status(f, owner, V1 "Roles/Assign", &give.base));
+    CHECK_OK(unassign(f, owner, id, VAULT_SCOPE));
+    CHECK_OK(people_status(f, owner, V1 "Roles/Assign", &give.base));
+    give.principal_id = TEXT(owner->id);
+    CHECK_EQ(people_status(f, owner, V1 "Roles/Assign", &give.base), KL_ALREADY_EXISTS);
+    CHECK_EQ(call_status(f, V1 "Roles/DeleteDefinition", &drop.base), KL_NOT_ALLOWED);
+    delete.name = purge.name = TEXT("roles");
+    CHECK_OK(call_status(f, V1 "Vaults/Delete", &delete.base));
+    CHECK_OK(call_status(f, V1 "Vaults/Purge", &purge.base));
+    CHECK_OK(call_status(f, V1 "Roles/DeleteDefinition", &drop.base));
+    return fake_store_seen();
+}
+
+/* Assigning, unassigning, changing a role and purging a vault do not scan unrelated assignments. */
+TEST(roles, changes_do_not_scan_other_assignments)
+{
+    enum { OTHERS = 300 };
+    struct fix *f = people_new();
+    const struct person owner = people_first(f);
+    const struct person other = people_service(f, "other");
+    const uint64_t few = scanned_by_changes(f, &owner, "first");
+    char scope[200];
+
+    for (unsigned i = 0; i < OTHERS; i++) {
+        (void)snprintf(scope, sizeof scope, VAULT_SCOPE "%u", i);
+        CHECK_OK(assign(f, NULL, &other, "Reader", scope));
+    }
+    /* A scan of one principal's assignments also reads the first one of the next principal. */
+    CHECK(scanned_by_changes(f, &owner, "second") < few + OTHERS / 4);
+    fix_free(f);
+}
