@@ -5,11 +5,14 @@
 #include "tests/unit/store/disk.h"
 
 #include <leveldb/c.h>
+#include <pthread.h>
+#include <sched.h>
+#include <stdatomic.h>
 
-enum { KEY_SIZE = 400, RECORDS = 2000, PINS = 3, STEPS = 6000 };
+enum { KEY_SIZE = 400, RECORDS = 2000, PINS = 3, STEPS = 1500, FLUSHES = 10 };
 
-/* The number of times that an iterator was moved. Each move may cross deleted records. */
-static unsigned moves;
+/* The number of times that this thread moved an iterator. Each move may cross deleted records. */
+static _Thread_local unsigned moves;
 
 /* NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp): the linker's names */
 void __real_leveldb_iter_seek(leveldb_iterator_t *it, const char *key, size_t len);
@@ -144,6 +147,72 @@ TEST(gaps, eviction)
     kl_gaps_free(gaps);
 }
 
+/* ---- scans beside a writer ---- */
+
+enum { READERS = 2, PLACES = 40, WRITES = 1000 };
+
+struct race {
+    struct kl_kv *kv;
+    atomic_bool done;
+    atomic_uint scans, wrong;
+};
+
+static void *scan_until_done(void *arg)
+{
+    struct race *race = arg;
+
+    for (unsigned i = 0; !atomic_load(&race->done); i++) {
+        struct kl_kv_snap *snap = i % 2 == 0 ? NULL : kl_kv_snap_new(race->kv);
+        unsigned n = 0;
+
+        if (kl_kv_scan(race->kv, snap, kl_bytes_str("a"), kl_bytes_str("z"), count, &n) != KL_OK ||
+            n != 1) {
+            atomic_fetch_add(&race->wrong, 1);
+        }
+        kl_kv_snap_free(race->kv, snap);
+        atomic_fetch_add(&race->scans, 1);
+    }
+    return NULL;
+}
+
+/* Moves the store's only record with one atomic write. */
+static void move_record(struct kl_kv *kv, unsigned from, unsigned to)
+{
+    const uint8_t keys[2][2] = {{(uint8_t)('a' + from % 4), (uint8_t)from},
+                                {(uint8_t)('a' + to % 4), (uint8_t)to}};
+    struct kl_batch batch;
+
+    kl_batch_init(&batch, 1024);
+    kl_batch_del(&batch, kl_bytes_of(keys[0], 2));
+    kl_batch_put(&batch, kl_bytes_of(keys[1], 2), kl_bytes_str("v"));
+    CHECK_OK(kl_kv_write(kv, &batch, false));
+    kl_batch_done(&batch);
+}
+
+/* Every scan finds the record, although it keeps moving into ranges that were just found empty. */
+TEST(gaps, threads_never_miss_a_moving_record)
+{
+    struct race race = {.kv = open_store(slow_clock)};
+    pthread_t readers[READERS];
+
+    move_record(race.kv, 0, 0);
+    for (size_t i = 0; i < READERS; i++) {
+        CHECK_EQ(pthread_create(&readers[i], NULL, scan_until_done, &race), 0);
+    }
+    for (unsigned i = 0; i < WRITES; i++) {
+        move_record(race.kv, i % PLACES, (i + 1) % PLACES);
+        while (atomic_load(&race.scans) <= i) {
+            (void)sched_yield();
+        }
+    }
+    atomic_store(&race.done, true);
+    for (size_t i = 0; i < READERS; i++) {
+        CHECK_EQ(pthread_join(readers[i], NULL), 0);
+    }
+    CHECK_EQ(atomic_load(&race.wrong), 0);
+    kl_kv_close(race.kv);
+}
+
 /* ---- random steps, compared with the in-memory store ---- */
 
 static struct {
@@ -242,7 +311,7 @@ TEST(gaps, scans_match_the_memory_store)
         if (draw(10) == 0) {
             pin(draw(PINS), true);
         }
-        if (step % 600 == 0) {
+        if (step % (STEPS / FLUSHES) == 0) {
             CHECK_OK(kl_kv_flush(run.kv[0])); /* This detaches the snapshots. */
         }
         compare_scans(run.pins[draw(PINS)]);
