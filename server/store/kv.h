@@ -57,8 +57,8 @@ struct kl_kv {
     /* Returns true if the record under this key must be shredded (kl_kv_shred) once deleted. Must
      * be pure and thread-safe. Set it before writing to the store; if NULL, nothing is shredded. */
     bool (*is_secret)(struct kl_bytes key);
-    /* A thread-safe monotonic clock in microseconds, used to throttle compactions during writes.
-     * Set it before writing to the store; if NULL, compactions are never throttled. */
+    /* A thread-safe monotonic clock in microseconds, used to throttle compactions and to find slow
+     * steps of scans (gaps.h). Set it before the store is shared; if NULL, neither is done. */
     uint64_t (*clock)(void);
     /* Disables the throttling of compactions. Only the writing thread uses it. */
     bool hurries;
