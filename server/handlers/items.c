@@ -5,6 +5,7 @@
 #include "server/identity/authority.h"
 
 #include <stdio.h>
+#include <strings.h>
 
 enum kl_status kl_item_read(struct kl_call *call, const char *vault, enum kl_item_kind kind,
                             const char *name, const ProtobufCMessageDescriptor *type,
@@ -108,6 +109,35 @@ enum kl_status kl_metadata_list(struct kl_call *call, enum kl_item_kind kind,
     struct page p = {.type = type, .add = add, .arg = arg, .st = KL_OK};
 
     return list(call, &p, kl_metadata_id(), kind, page_size, page_token, next);
+}
+
+struct search {
+    struct page page;
+    struct kl_page from;
+};
+
+static bool visit_found(void *arg, const Kluis__Store__ItemRecord *record)
+{
+    struct search *s = arg;
+
+    return strcasecmp(record->name, (const char *)s->from.after) <= 0 ||
+           visit_item(&s->page, record);
+}
+
+enum kl_status kl_metadata_search(struct kl_call *call, kl_item_search_fn search,
+                                  const ProtobufCMessageDescriptor *type, uint32_t page_size,
+                                  const char *page_token, kl_item_add_fn add, void *arg,
+                                  char **next)
+{
+    struct search s = {.page = {.type = type, .add = add, .arg = arg, .st = KL_OK}};
+    enum kl_status st = kl_field_page_size(call, page_size, &s.page.left);
+
+    st = st == KL_OK ? kl_field_page_token(call, kl_metadata_id(), page_token, &s.from) : st;
+    st = st == KL_OK ? search(call, visit_found, &s) : st;
+    st = st == KL_OK ? s.page.st : st;
+    return st == KL_OK && s.page.more
+               ? kl_next_page(call, kl_metadata_id(), kl_bytes_str(s.page.last), next)
+               : st;
 }
 
 /* ---- changes ---- */

@@ -42,6 +42,14 @@ KL_MUST_USE enum kl_status kl_metadata_list(struct kl_call *call, enum kl_item_k
                                             uint32_t page_size, const char *page_token,
                                             kl_item_add_fn add, void *arg, char **next);
 
+/* Calls fn, in key order and until it returns false, for the items that the request asks for. */
+typedef enum kl_status (*kl_item_search_fn)(struct kl_call *call, kl_item_fn fn, void *arg);
+/* Lists items like kl_metadata_list(), but reads only those that search() finds. */
+KL_MUST_USE enum kl_status kl_metadata_search(struct kl_call *call, kl_item_search_fn search,
+                                              const ProtobufCMessageDescriptor *type,
+                                              uint32_t page_size, const char *page_token,
+                                              kl_item_add_fn add, void *arg, char **next);
+
 /* Encrypts the secret part of an item into *sealed under a new key, and stores that key, wrapped,
  * in *wrapped. Both ids have 16 bytes. */
 KL_MUST_USE enum kl_status kl_item_seal(struct kl_call *call,

@@ -45,6 +45,10 @@ static struct kl_arm_heard add_kept(struct kl_exchange *x, json_t *to,
 
     r.subscription = kl_data_arg(x, 0);
     r.page_size = KL_PAGE_MAX;
+    /* A leader of an earlier release ignores the name, so the loop compares it again. */
+    if (one != NULL && kl_resource_group_check(x->args[1], NULL) == KL_OK) {
+        r.resource_group = kl_data_arg(x, 1);
+    }
     do {
         const Kluis__V1__SubscriptionListGroupsResponse *page;
 
@@ -158,6 +162,7 @@ static void not_found(struct kl_exchange *x)
  * exist (heard->status is KL_OK) or if the lookup failed. */
 static json_t *find(struct kl_exchange *x, struct kl_arm_heard *heard)
 {
+    const Kluis__V1__ResourceGroup *stored = NULL;
     json_t *groups = json_object();
     char name[KL_RESOURCE_GROUP_MAX + 1] = "";
     json_t *found;
@@ -165,13 +170,12 @@ static json_t *find(struct kl_exchange *x, struct kl_arm_heard *heard)
     if (strlen(x->args[1]) < sizeof name) {
         kl_name_fold(x->args[1], name, sizeof name);
     }
-    *heard = add_kept(x, groups, NULL);
-    found = json_incref(json_object_get(groups, name));
+    *heard = add_kept(x, NULL, &stored);
+    found = stored == NULL ? NULL : group_json(x, stored);
     if (found == NULL && (heard->status == KL_OK || heard->status == KL_FORBIDDEN)) {
         const bool forbidden = heard->status == KL_FORBIDDEN;
         const struct kl_arm_heard kept = *heard;
 
-        (void)json_object_clear(groups);
         *heard = add_implied(x, groups, x->args[1]);
         if (forbidden) {
             add_granted(x, groups);

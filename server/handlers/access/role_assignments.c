@@ -191,6 +191,7 @@ struct listing {
     struct kl_call *call;
     Kluis__V1__RoleListAssignmentsResponse *r;
     struct kl_realm at;
+    const char *id;                     /* "" lists the assignments with any id */
     char principal_id[KL_UUID_LEN + 1]; /* "" lists the assignments of all principals */
 };
 
@@ -202,7 +203,8 @@ static enum kl_status add_assignment(void *arg, const struct kl_item *item)
     const char *limit;
     enum kl_status st = KL_OK;
 
-    if (kl_realm_parse(a->scope, &place, &limit) != KL_OK || !kl_realm_within(&place, &l->at)) {
+    if ((l->id[0] != '\0' && strcasecmp(l->id, a->id) != 0) ||
+        kl_realm_parse(a->scope, &place, &limit) != KL_OK || !kl_realm_within(&place, &l->at)) {
         /* KL_FORBIDDEN also keeps this assignment's name out of the page token. */
         return KL_FORBIDDEN;
     }
@@ -214,11 +216,19 @@ static enum kl_status add_assignment(void *arg, const struct kl_item *item)
     return st;
 }
 
+static enum kl_status search_id(struct kl_call *call, kl_item_fn fn, void *arg)
+{
+    const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)call->request;
+
+    return kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ID, req->id, fn, arg);
+}
+
 enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)call->request;
     Kluis__V1__RoleListAssignmentsResponse *r = kl_response(call);
-    struct listing l = {.call = call, .r = r, .at = {.depth = KL_AT_ROOT}};
+    struct listing l = {.call = call, .r = r, .at = {.depth = KL_AT_ROOT}, .id = req->id};
+    const ProtobufCMessageDescriptor *type = &kluis__item__role_assignment__descriptor;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : place_of(call, req->scope, &l.at);
 
     plan->step = KL_STEP_REPLY;
@@ -229,11 +239,14 @@ enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_pla
         return st;
     }
     r->assignments = kl_calloc(KL_PAGE_MAX, sizeof *r->assignments);
-    return r->assignments == NULL
-               ? KL_NO_MEMORY
-               : kl_metadata_list(call, KL_ITEM_ASSIGNMENT,
-                                  &kluis__item__role_assignment__descriptor, req->page_size,
-                                  req->page_token, add_assignment, &l, &r->next_page_token);
+    if (r->assignments == NULL) {
+        return KL_NO_MEMORY;
+    }
+    return req->id[0] != '\0'
+               ? kl_metadata_search(call, search_id, type, req->page_size, req->page_token,
+                                    add_assignment, &l, &r->next_page_token)
+               : kl_metadata_list(call, KL_ITEM_ASSIGNMENT, type, req->page_size, req->page_token,
+                                  add_assignment, &l, &r->next_page_token);
 }
 
 /* ---- assigning ---- */

@@ -192,22 +192,6 @@ static enum kl_status add_group(void *arg, const struct kl_item *item)
     return st;
 }
 
-enum kl_status kl_plan_subscription_list_groups(struct kl_call *call, struct kl_plan *plan)
-{
-    const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
-    struct groups g = {kl_response(call), req->subscription};
-
-    plan->step = KL_STEP_REPLY;
-    if (g.r != NULL) {
-        g.r->groups = kl_calloc(KL_PAGE_MAX, sizeof *g.r->groups);
-    }
-    return g.r == NULL || g.r->groups == NULL
-               ? KL_NO_MEMORY
-               : kl_metadata_list(call, KL_ITEM_RESOURCE_GROUP,
-                                  &kluis__item__resource_group__descriptor, req->page_size,
-                                  req->page_token, add_group, &g, &g.r->next_page_token);
-}
-
 /* Validates both names and writes the record name "subscription/name" in lower case. */
 static enum kl_status group_name(struct kl_call *call, const char *subscription, const char *name,
                                  char out[KL_OBJECT_NAME_MAX + 1])
@@ -227,6 +211,48 @@ static enum kl_status group_name(struct kl_call *call, const char *subscription,
     (void)snprintf(text, sizeof text, "%s/%s", subscription, name);
     kl_name_fold(text, out, KL_OBJECT_NAME_MAX + 1);
     return KL_OK;
+}
+
+static enum kl_status search_group(struct kl_call *call, kl_item_fn fn, void *arg)
+{
+    const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
+    Kluis__Store__ItemRecord *record = NULL;
+    char name[KL_OBJECT_NAME_MAX + 1];
+    enum kl_status st;
+
+    if (kl_subscription_check(req->subscription, NULL) != KL_OK ||
+        kl_resource_group_check(req->resource_group, NULL) != KL_OK) {
+        return KL_OK; /* No stored group has an invalid name. */
+    }
+    st = group_name(call, req->subscription, req->resource_group, name);
+    st = st == KL_OK ? kl_core_item(&call->read->view, kl_metadata_id(), KL_ITEM_RESOURCE_GROUP,
+                                    name, &record)
+                     : st;
+    if (st == KL_OK) {
+        (void)fn(arg, record);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
+enum kl_status kl_plan_subscription_list_groups(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
+    const ProtobufCMessageDescriptor *type = &kluis__item__resource_group__descriptor;
+    struct groups g = {kl_response(call), req->subscription};
+
+    plan->step = KL_STEP_REPLY;
+    if (g.r != NULL) {
+        g.r->groups = kl_calloc(KL_PAGE_MAX, sizeof *g.r->groups);
+    }
+    if (g.r == NULL || g.r->groups == NULL) {
+        return KL_NO_MEMORY;
+    }
+    return req->resource_group[0] != '\0'
+               ? kl_metadata_search(call, search_group, type, req->page_size, req->page_token,
+                                    add_group, &g, &g.r->next_page_token)
+               : kl_metadata_list(call, KL_ITEM_RESOURCE_GROUP, type, req->page_size,
+                                  req->page_token, add_group, &g, &g.r->next_page_token);
 }
 
 enum kl_status kl_plan_subscription_set_group(struct kl_call *call, struct kl_plan *plan)

@@ -1,7 +1,9 @@
 /* Tests that a role's exclusions, assignable scopes and condition are enforced. */
 #include "server/core/level.h"
+#include "server/core/records/store_keys.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
+#include <ctype.h>
 #include <stdio.h>
 
 #define SUBSCRIPTION "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"
@@ -531,5 +533,118 @@ TEST(roles, changes_do_not_scan_other_assignments)
     }
     /* A scan of one principal's assignments also reads the first one of the next principal. */
     CHECK(scanned_by_changes(f, &owner, "second") < few + OTHERS / 4);
+    fix_free(f);
+}
+
+/* Lists the assignments with the id, one on each page, and returns their number. */
+static size_t count_with_id(struct fix *f, const char *id, const char *scope)
+{
+    Kluis__V1__RoleListAssignmentsRequest req = KLUIS__V1__ROLE_LIST_ASSIGNMENTS_REQUEST__INIT;
+    char page[KL_PAGE_TOKEN_MAX + 1] = "";
+    size_t n = 0;
+
+    req.id = TEXT(id);
+    req.scope = TEXT(scope);
+    req.page_size = 1;
+    req.page_token = page;
+    do {
+        struct answer a = call(f, V1 "Roles/ListAssignments", &req.base);
+        const Kluis__V1__RoleListAssignmentsResponse *r = (const void *)a.response;
+
+        CHECK_OK(a.st);
+        n += r->n_assignments;
+        (void)snprintf(page, sizeof page, "%s", r->next_page_token);
+        answer_free(&a);
+    } while (page[0] != '\0');
+    return n;
+}
+
+/* Copies an assignment to another principal, as two concurrent calls with one id would. */
+static void copy_assignment(struct fix *f, const struct person *from, const struct person *to,
+                            const char *id)
+{
+    struct kl_kv_view kv = {fake_store_kv(f->stores[0]), NULL};
+    const struct kl_view view = kl_kv_view(&kv);
+    Kluis__Log__ItemsChange__Change change = KLUIS__LOG__ITEMS_CHANGE__CHANGE__INIT;
+    Kluis__Log__ItemsChange__Change *changes[] = {&change};
+    Kluis__Log__ItemsChange op = KLUIS__LOG__ITEMS_CHANGE__INIT;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    char name[KL_OBJECT_NAME_MAX + 1];
+
+    (void)snprintf(name, sizeof name, "%s/%s", from->id, id);
+    CHECK_OK(kl_core_item(&view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, name, &change.item));
+    memcpy(change.item->name, to->id, KL_UUID_LEN);
+    change.item->created_ms = change.item->updated_ms = 0;
+    change.any = true;
+    op.n_changes = 1;
+    op.changes = changes;
+    command.op_case = KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE;
+    command.items_change = &op;
+    CHECK_OK(fake_store_apply(f->stores[0], &command));
+    kl_pb_wipe_free(&change.item->base, &kl_pb_allocator);
+}
+
+TEST(roles, assignments_are_listed_by_id_without_a_scan)
+{
+    struct fix *f = people_new();
+    const struct person one = people_service(f, "one");
+    const struct person two = people_service(f, "two");
+    char other[40];
+    char id[40];
+
+    people_assign(f, &one, "Reader", VAULT_SCOPE, id);
+    people_assign(f, &one, "Reader", GROUP_SCOPE, other);
+    fake_store_watch(f->stores[0], NULL, NULL);
+    CHECK_EQ(count_with_id(f, id, "/"), 1);
+    for (char *c = id; *c != '\0'; c++) {
+        *c = (char)toupper((unsigned char)*c);
+    }
+    CHECK_EQ(count_with_id(f, id, GROUP_SCOPE), 1);
+    CHECK_EQ(count_with_id(f, other, VAULT_SCOPE), 0);
+    CHECK_EQ(count_with_id(f, SUBSCRIPTION, "/"), 0);
+    CHECK_EQ(count_with_id(f, "not an id", "/"), 0);
+    CHECK_EQ(fake_store_seen(), 0);
+    copy_assignment(f, &one, &two, other);
+    CHECK_EQ(count_with_id(f, other, "/"), 2);
+    fix_free(f);
+}
+
+static size_t count_groups(struct fix *f, const char *subscription, const char *name)
+{
+    Kluis__V1__SubscriptionListGroupsRequest req =
+        KLUIS__V1__SUBSCRIPTION_LIST_GROUPS_REQUEST__INIT;
+    struct answer a;
+    size_t n;
+
+    req.subscription = TEXT(subscription);
+    req.resource_group = TEXT(name);
+    a = call(f, V1 "Subscriptions/ListGroups", &req.base);
+    CHECK_OK(a.st);
+    n = ((const Kluis__V1__SubscriptionListGroupsResponse *)a.response)->n_groups;
+    answer_free(&a);
+    return n;
+}
+
+TEST(roles, resource_groups_are_listed_by_name_without_a_scan)
+{
+    static const char *const names[] = {"Team", "team-2", "Team_(old).1"};
+    Kluis__V1__SubscriptionSetGroupRequest req = KLUIS__V1__SUBSCRIPTION_SET_GROUP_REQUEST__INIT;
+    Kluis__V1__ResourceGroup group = KLUIS__V1__RESOURCE_GROUP__INIT;
+    struct fix *f = people_new();
+
+    req.group = &group;
+    group.subscription = TEXT(SUBSCRIPTION);
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        group.name = TEXT(names[i]);
+        CHECK_OK(call_status(f, V1 "Subscriptions/SetGroup", &req.base));
+    }
+    CHECK_EQ(count_groups(f, SUBSCRIPTION, ""), 3);
+    fake_store_watch(f->stores[0], NULL, NULL);
+    CHECK_EQ(count_groups(f, SUBSCRIPTION, "tEAM"), 1);
+    CHECK_EQ(count_groups(f, SUBSCRIPTION, "team_(OLD).1"), 1);
+    CHECK_EQ(count_groups(f, SUBSCRIPTION, "tea"), 0);
+    CHECK_EQ(count_groups(f, SUBSCRIPTION, "not/a name"), 0);
+    CHECK_EQ(count_groups(f, "bbbbbbbb-bbbb-cccc-dddd-eeeeeeeeeeee", "team"), 0);
+    CHECK_EQ(fake_store_seen(), 0);
     fix_free(f);
 }
