@@ -553,8 +553,9 @@ bool kl_permissions_need_view(const struct kl_work *w)
            (w->call.who != NULL || kl_permission_is_purge(route->permission));
 }
 
-enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_view *view)
+enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)
 {
+    const struct kl_view *view = read == NULL ? NULL : &read->view;
     const struct kl_route *route = w->call.route;
     struct kl_resource resource = {.method = route->method};
     const char *name = NULL;
@@ -582,7 +583,7 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_view *view)
     if (route->realm != NULL) {
         st = route->realm(&w->call, &resource.at);
     }
-    st = st == KL_OK ? kl_role_of_call(&w->call, view, &resource.role_id) : st;
+    st = st == KL_OK ? kl_role_of_call(&w->call, read, &resource.role_id) : st;
     st = st == KL_OK ? allowed(w, route->permission, &resource) : st;
     for (const enum kl_permission *besides = route->besides;
          st == KL_OK && besides != NULL && *besides != KL_PERMISSION_NONE; besides++) {

@@ -341,10 +341,10 @@ KL_MUST_USE enum kl_status kl_authenticate(struct kl_work *w);
 KL_MUST_USE enum kl_status kl_authorise(struct kl_work *w);
 /* Completes that check after decoding, for a call whose permissions depend on its request. */
 KL_MUST_USE enum kl_status kl_authorise_request(struct kl_work *w);
-/* Checks that the caller has the permission on the specific resource of the request. `view` is the
+/* Checks that the caller has the permission on the specific resource of the request. `read` is the
  * state of the call's group that the handler will see; it may be NULL unless
  * kl_permissions_need_view() is true. */
-KL_MUST_USE enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_view *view);
+KL_MUST_USE enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read);
 /* Returns true if kl_authorise_here() needs to read the state of the call's group. */
 bool kl_permissions_need_view(const struct kl_work *w);
 

@@ -231,7 +231,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
         return st;
     }
     st = kl_firewall_check(w, &w->read.view, &closed);
-    st = st == KL_OK ? kl_authorise_here(w, &w->read.view) : st;
+    st = st == KL_OK ? kl_authorise_here(w, &w->read) : st;
     if (st == KL_OK && barrier) {
         w->call.read = &w->read;
         w->call.stale = w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;

@@ -74,7 +74,7 @@ static enum kl_status gather(struct kl_call *call, struct orphans *o)
 {
     const bool vault = o->at.depth == KL_AT_VAULT;
     const enum kl_status st = kl_assignment_candidates(
-        &call->read->view, vault ? KL_ASSIGNMENT_VAULT : KL_ASSIGNMENT_RESOURCE_GROUP,
+        call->read, vault ? KL_ASSIGNMENT_VAULT : KL_ASSIGNMENT_RESOURCE_GROUP,
         vault ? o->at.vault : o->at.group, visit_orphan, o);
 
     return st == KL_OK ? o->st : st;

@@ -81,8 +81,8 @@ enum kl_status kl_role_find_assignment(const struct kl_call *call, const char *r
                                        char id[KL_UUID_LEN + 1])
 {
     struct assigned used = {.role_id = role_id};
-    const enum kl_status st = kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ROLE,
-                                                       role_id, visit_assignment, &used);
+    const enum kl_status st =
+        kl_assignment_candidates(call->read, KL_ASSIGNMENT_ROLE, role_id, visit_assignment, &used);
 
     (void)snprintf(id, KL_UUID_LEN + 1, "%s", used.found == NULL ? "" : used.found->id);
     kl_pb_wipe_free((ProtobufCMessage *)used.found, &kl_pb_allocator);
@@ -220,7 +220,7 @@ static enum kl_status search_id(struct kl_call *call, kl_item_fn fn, void *arg)
 {
     const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)call->request;
 
-    return kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ID, req->id, fn, arg);
+    return kl_assignment_candidates(call->read, KL_ASSIGNMENT_ID, req->id, fn, arg);
 }
 
 enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_plan *plan)
@@ -313,8 +313,7 @@ static enum kl_status check_id(struct kl_call *call, const Kluis__Item__RoleAssi
     enum kl_status st = KL_OK;
 
     if (there == NULL && req->id[0] != '\0') {
-        st = kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ID, a->id, visit_assignment,
-                                      &s);
+        st = kl_assignment_candidates(call->read, KL_ASSIGNMENT_ID, a->id, visit_assignment, &s);
         there = s.found;
     }
     if (st == KL_OK && there != NULL &&
@@ -377,16 +376,16 @@ enum kl_status kl_plan_role_assign(struct kl_call *call, struct kl_plan *plan)
 }
 
 /* Looks for the assignment that the call removes. The caller frees out->found. */
-static enum kl_status find_unassigned(const struct kl_call *call, const struct kl_view *view,
+static enum kl_status find_unassigned(const struct kl_call *call, const struct kl_read *read,
                                       struct assigned *out)
 {
     const Kluis__V1__RoleUnassignRequest *req = (const void *)call->request;
 
     *out = (struct assigned){.id = req->id, .scope = req->scope[0] == '\0' ? "/" : req->scope};
-    return kl_assignment_candidates(view, KL_ASSIGNMENT_ID, req->id, visit_assignment, out);
+    return kl_assignment_candidates(read, KL_ASSIGNMENT_ID, req->id, visit_assignment, out);
 }
 
-enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_view *view,
+enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_read *read,
                                const char **role_id)
 {
     const struct kl_role *role = NULL;
@@ -396,7 +395,7 @@ enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_view 
     if (call->route->request == &kluis__v1__role_assign_request__descriptor) {
         role = kl_role_built_in(((const Kluis__V1__RoleAssignRequest *)call->request)->role);
     } else if (call->route->request == &kluis__v1__role_unassign_request__descriptor) {
-        st = find_unassigned(call, view, &s);
+        st = find_unassigned(call, read, &s);
         if (s.found == NULL) {
             *role_id = "";
             return st;
@@ -415,7 +414,7 @@ enum kl_status kl_plan_role_unassign(struct kl_call *call, struct kl_plan *plan)
     Kluis__Store__ItemRecord record = KLUIS__STORE__ITEM_RECORD__INIT;
     Kluis__V1__RoleAssignment *shown = NULL;
     struct kl_changes *changes = NULL;
-    enum kl_status st = find_unassigned(call, &call->read->view, &s);
+    enum kl_status st = find_unassigned(call, call->read, &s);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->id);
     plan->step = KL_STEP_REPLY;

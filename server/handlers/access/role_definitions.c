@@ -353,8 +353,7 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
         st = kl_call_needs_level(call, KL_LEVEL_12);
     }
     if (st == KL_OK && role->scopes_n != 0) {
-        st = kl_assignment_candidates(&call->read->view, KL_ASSIGNMENT_ROLE, role->id,
-                                      visit_outside, &o);
+        st = kl_assignment_candidates(call->read, KL_ASSIGNMENT_ROLE, role->id, visit_outside, &o);
     }
     return st == KL_OK && o.found
                ? kl_call_field(call, KL_INVALID_ARGUMENT, "role.assignable_scopes",

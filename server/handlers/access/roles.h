@@ -9,8 +9,8 @@
 
 /* Sets *role_id, for kl_resource.role_id, to the static id of the built-in role that the call
  * assigns or removes. It is "" if the assignment to remove does not exist, and NULL for a custom
- * role or any other call. Only a removal reads `view`. */
-KL_MUST_USE enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_view *view,
+ * role or any other call. Only a removal uses `read`. */
+KL_MUST_USE enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_read *read,
                                            const char **role_id);
 
 /* Writes the id of the role that has the id or name `who`, and checks that the role may be assigned

@@ -344,21 +344,13 @@ static enum kl_status visit_names(const struct kl_view *view, const struct kl_bu
     return st;
 }
 
-/* Returns the read of which the view is a member, or NULL if there is none. The context of such a
- * view is the read's first member, `store`. */
-static const struct kl_read *read_of(const struct kl_view *view)
-{
-    return (uintptr_t)view->ctx + offsetof(struct kl_read, view) == (uintptr_t)view ? view->ctx
-                                                                                    : NULL;
-}
-
-enum kl_status kl_assignment_candidates(const struct kl_view *view, enum kl_assignment_term term,
+enum kl_status kl_assignment_candidates(const struct kl_read *read, enum kl_assignment_term term,
                                         const char *value, kl_item_fn fn, void *arg)
 {
-    const struct kl_read *read = read_of(view);
+    const struct kl_view *view = &read->view;
     struct kl_buf names = KL_BUF(SIZE_MAX / 2);
     const enum kl_status st =
-        read != NULL && read->assignments != NULL && list_names(read, term, hash_of(value), &names)
+        read->assignments != NULL && list_names(read, term, hash_of(value), &names)
             ? visit_names(view, &names, fn, arg)
             : kl_core_items(view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "", fn, arg);
 

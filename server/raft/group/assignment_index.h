@@ -37,11 +37,10 @@ void kl_assignment_index_free(struct kl_assignment_index *index);
 void kl_assignment_index_expect(struct kl_assignment_index *index, const struct kl_batch *batch,
                                 uint64_t entry);
 
-/* Calls fn, in key order and until it returns false, for every assignment in the view
+/* Calls fn, in key order and until it returns false, for every assignment in the read's snapshot
  * whose `term` equals `value`, ignoring case. It may call fn for other assignments too, so fn must
- * check each record. Only the `view` member of a struct kl_read has an index; any other view is
- * scanned. Returns KL_NO_MEMORY or the error of the view. */
-KL_MUST_USE enum kl_status kl_assignment_candidates(const struct kl_view *view,
+ * check each record. Returns KL_NO_MEMORY or the error of the store. */
+KL_MUST_USE enum kl_status kl_assignment_candidates(const struct kl_read *read,
                                                     enum kl_assignment_term term, const char *value,
                                                     kl_item_fn fn, void *arg);
 

@@ -92,7 +92,7 @@ static unsigned candidates(const struct kl_read *read, enum kl_assignment_term t
 {
     unsigned n = 0;
 
-    CHECK_OK(kl_assignment_candidates(&read->view, term, value, count, &n));
+    CHECK_OK(kl_assignment_candidates(read, term, value, count, &n));
     return n;
 }
 
