@@ -2,6 +2,7 @@
 #include "server/audit/line.h"
 
 #include "common/names.h"
+#include "common/span.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -118,15 +119,27 @@ static size_t escape(unsigned char c, bool utf8, char out[8])
     return 1;
 }
 
+static bool needs_no_escape(uint8_t c)
+{
+    return c >= ' ' && c <= '~' && c != '"' && c != '\\';
+}
+
 /* Writes the escaped contents of a JSON string, truncated between characters to at most `max`
  * bytes. `text` may be NULL. */
 static void put_escaped(struct text *t, const char *text, size_t max)
 {
+    const char *const whole = text == NULL ? "" : text;
+    const size_t n = strnlen(whole, max);
     char field[KLUIS_FIELD_MAX + 16];
-    bool utf8 = text != NULL && kl_text_check(text, max) == KL_OK;
     size_t len = 0;
+    bool utf8;
 
-    for (; text != NULL && *text != '\0'; text++) {
+    if (n <= max - 8 && kl_span(kl_bytes_of(whole, n), needs_no_escape) == n) {
+        put_bytes(t, whole, n);
+        return;
+    }
+    utf8 = kl_text_check(whole, max) == KL_OK;
+    for (text = whole; *text != '\0'; text++) {
         unsigned char c = (unsigned char)*text;
 
         if (len >= max - 8 && (!utf8 || (c & 0xc0) != 0x80)) {

@@ -2,6 +2,7 @@
 #include "server/auth/auth.h"
 
 #include "common/alloc.h"
+#include "common/span.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -190,6 +191,11 @@ void kl_auth_token_hash(struct kl_bytes token, uint8_t out[32])
     hash(EVP_sha256(), token, out);
 }
 
+static bool is_visible(uint8_t c)
+{
+    return c > ' ' && c <= '~';
+}
+
 /* The scheme is case-insensitive (RFC 9110, 11.1). The token must be visible ASCII, so it never
  * contains spaces or control characters. */
 bool kl_auth_bearer(const char *authorization, struct kl_bytes *token)
@@ -206,10 +212,8 @@ bool kl_auth_bearer(const char *authorization, struct kl_bytes *token)
     if (n == 0 || n > KL_TOKEN_MAX) {
         return false;
     }
-    for (size_t i = 0; i < n; i++) {
-        if (authorization[i] <= ' ' || authorization[i] > '~') {
-            return false;
-        }
+    if (kl_span(kl_bytes_of(authorization, n), is_visible) != n) {
+        return false;
     }
     *token = kl_bytes_of(authorization, n);
     return true;

@@ -10,6 +10,7 @@
 
 #include "common/alloc.h"
 #include "common/base64.h"
+#include "common/span.h"
 
 #include <openssl/ec.h>
 #include <openssl/err.h>
@@ -50,8 +51,9 @@ __attribute__((format(printf, 2, 3))) static enum kl_status refuse(const struct 
 
 static bool is_digit(uint8_t c)
 {
-    return (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '-' ||
-           c == '_';
+    /* A sum has no branches, which lets kl_span() use vector instructions. */
+    return (uint8_t)(((uint8_t)((c | 0x20) - 'a') < 26) + ((uint8_t)(c - '0') < 10) + (c == '-') +
+                     (c == '_')) != 0;
 }
 
 /* Splits a token at its dots. Returns false unless it has exactly three non-empty base64url
@@ -61,10 +63,12 @@ static bool split(struct kl_bytes token, struct kl_bytes part[3])
     size_t n = 0;
     size_t start = 0;
 
-    for (size_t i = 0; i <= token.len; i++) {
-        if (i < token.len && is_digit(token.ptr[i])) {
-            continue;
-        }
+    while (start <= token.len) {
+        const size_t i =
+            start == token.len
+                ? start
+                : start + kl_span(kl_bytes_of(token.ptr + start, token.len - start), is_digit);
+
         if (n == 3 || i == start || (i < token.len && token.ptr[i] != '.')) {
             return false;
         }

@@ -2,6 +2,7 @@
 #include "server/http/http.h"
 
 #include "common/names.h"
+#include "common/span.h"
 
 #include <string.h>
 #include <strings.h>
@@ -43,9 +44,15 @@ static bool is_visible(const char *text)
     return *text == '\0';
 }
 
+static bool is_printable(uint8_t c)
+{
+    return c >= ' ' && c <= '~';
+}
+
 /* Returns true if `text` has no control characters other than tabs, as a header value requires. */
 static bool is_text(const char *text)
 {
+    text += kl_span(kl_bytes_str(text), is_printable);
     while ((unsigned char)*text >= ' ' || *text == '\t') {
         if (*text == 0x7f) {
             return false;
