@@ -6,6 +6,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* The largest block in glibc's cache for each thread, which malloc() uses and calloc() does not. */
+enum { THREAD_CACHED_MAX = 1024 };
+
 static _Thread_local unsigned long fail_countdown;
 static _Thread_local int fail_struck;
 static _Thread_local const struct kl_heap *heap;
@@ -54,12 +57,12 @@ void *kl_calloc(size_t count, size_t size)
     if (must_fail() || (size != 0 && count > SIZE_MAX / size)) {
         return NULL;
     }
-    if (heap == NULL) {
+    if (heap == NULL && count * size > THREAD_CACHED_MAX) {
         return calloc(count, size);
     }
-    p = heap->alloc(heap->ctx, count * size);
+    p = heap == NULL ? malloc(count * size) : heap->alloc(heap->ctx, count * size);
     if (p != NULL) {
-        memset(p, 0, count * size);
+        kl_wipe(p, count * size); /* The compiler would turn memset() back into calloc(). */
     }
     return p;
 }

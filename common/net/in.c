@@ -158,7 +158,9 @@ static bool make_room(struct kl_conn *conn)
 
 static void decrypt(struct kl_conn *conn)
 {
-    ERR_clear_error();
+    if (ERR_peek_error() != 0) { /* Clearing costs much more than looking. */
+        ERR_clear_error();
+    }
     for (;;) {
         int rc;
 

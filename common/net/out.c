@@ -116,7 +116,9 @@ static bool encrypt(struct kl_conn *conn)
 {
     size_t budget = KL_NET_WRITE_BATCH;
 
-    ERR_clear_error();
+    if (ERR_peek_error() != 0) { /* Clearing costs much more than looking. */
+        ERR_clear_error();
+    }
     while (conn->out_len != 0 && budget != 0) {
         struct kl_chunk *chunk = conn->out_head;
         size_t n = chunk->len - chunk->pos;
