@@ -600,6 +600,23 @@ static enum kl_status hold_sign(struct kl_pkey *key, const struct kl_algorithm *
     return st;
 }
 
+/* Returns a context that is ready to sign, or NULL. An EC key has only one algorithm, and OpenSSL
+ * draws a new nonce for each signature, so its context can be used again. */
+static EVP_PKEY_CTX *take_signer(struct kl_pkey *key, const struct kl_algorithm *algorithm)
+{
+    EVP_PKEY_CTX *ctx = atomic_exchange(&key->signer, NULL);
+
+    if (ctx != NULL) {
+        return ctx;
+    }
+    ctx = EVP_PKEY_CTX_new_from_pkey(NULL, key->evp, NULL);
+    if (ctx != NULL && (EVP_PKEY_sign_init(ctx) != 1 || !set_padding(ctx, algorithm))) {
+        EVP_PKEY_CTX_free(ctx);
+        return NULL;
+    }
+    return ctx;
+}
+
 enum kl_status kl_pkey_sign(struct kl_pkey *key, const struct kl_algorithm *algorithm,
                             struct kl_bytes digest, struct kl_buf *out, struct kl_flaw *flaw)
 {
@@ -619,14 +636,16 @@ enum kl_status kl_pkey_sign(struct kl_pkey *key, const struct kl_algorithm *algo
         return st;
     }
     kl_private_enter();
-    ctx = EVP_PKEY_CTX_new_from_pkey(NULL, key->evp, NULL);
-    if (ctx == NULL || EVP_PKEY_sign_init(ctx) != 1 || !set_padding(ctx, algorithm) ||
-        EVP_PKEY_sign(ctx, raw, &raw_len, digest.ptr, digest.len) != 1) {
+    ctx = take_signer(key, algorithm);
+    if (ctx == NULL || EVP_PKEY_sign(ctx, raw, &raw_len, digest.ptr, digest.len) != 1) {
         st = KL_CRYPTO;
     } else if (algorithm->scheme == KL_SCHEME_ECDSA) {
         st = fix_length(raw, raw_len, to, signature_len(key) / 2) ? KL_OK : KL_CRYPTO;
     } else {
         memcpy(to, raw, raw_len);
+    }
+    if (st == KL_OK && algorithm->scheme == KL_SCHEME_ECDSA) {
+        ctx = atomic_exchange(&key->signer, ctx);
     }
     EVP_PKEY_CTX_free(ctx);
     ERR_clear_error();

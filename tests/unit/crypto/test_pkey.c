@@ -412,6 +412,34 @@ TEST(pkey, algorithms_that_do_not_fit)
     kl_pkey_free(oct);
 }
 
+/* A key uses one context for many signatures. Each must have a new nonce, which determines the
+ * first half of the signature; a repeated nonce would reveal the key. */
+TEST(pkey, ecdsa_nonces_differ)
+{
+    enum { SIGNATURES = 8, HALF = 32 };
+    struct kl_pkey *key = make(KL_KEY_EC, 0, KL_CURVE_P256);
+    struct kl_flaw flaw;
+    const struct kl_algorithm *es256 = find("ES256", KL_KEY_SIGN, key, &flaw);
+    uint8_t seen[SIGNATURES][HALF];
+
+    for (unsigned i = 0; i < SIGNATURES; i++) {
+        const uint8_t digest[32] = {(uint8_t)(i / 2)};
+        struct kl_buf signature = KL_BUF(ROOM);
+        bool valid = false;
+
+        CHECK_OK(kl_pkey_sign(key, es256, kl_bytes_of(digest, sizeof digest), &signature, &flaw));
+        CHECK_OK(kl_pkey_verify(key, es256, kl_bytes_of(digest, sizeof digest),
+                                kl_buf_bytes(&signature), &valid, &flaw));
+        CHECK(valid);
+        memcpy(seen[i], signature.ptr, HALF);
+        for (unsigned k = 0; k < i; k++) {
+            CHECK(memcmp(seen[k], seen[i], HALF) != 0);
+        }
+        kl_buf_wipe(&signature);
+    }
+    kl_pkey_free(key);
+}
+
 static void check_round(struct kl_pkey *key, const char *name, enum kl_key_operation seal,
                         enum kl_key_operation open, size_t n)
 {
