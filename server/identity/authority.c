@@ -41,6 +41,7 @@ struct keyring {
 
 struct kl_authority {
     struct kl_authority_options o;
+    EVP_MD *sha256; /* Fetched once, because every call needs it. */
     pthread_mutex_t lock;
     uint64_t seen;     /* Log index of the metadata group up to which the caches are current. */
     uint64_t revision; /* Log index of the last change to access control that the caches reflect. */
@@ -560,10 +561,11 @@ static enum kl_status proof_of(struct kl_authority *a, const struct kl_token *to
 }
 
 /* Computes the cache key of a token: SHA-256 over the required audience and the token. */
-static enum kl_status digest_of(const struct kl_token *token, uint8_t digest[EVP_MAX_MD_SIZE])
+static enum kl_status digest_of(const struct kl_authority *a, const struct kl_token *token,
+                                uint8_t digest[EVP_MAX_MD_SIZE])
 {
     EVP_MD_CTX *md = EVP_MD_CTX_new();
-    const bool ok = md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1 &&
+    const bool ok = md != NULL && EVP_DigestInit_ex(md, a->sha256, NULL) == 1 &&
                     EVP_DigestUpdate(md, token->audience, strlen(token->audience) + 1) == 1 &&
                     EVP_DigestUpdate(md, token->text.ptr, token->text.len) == 1 &&
                     EVP_DigestFinal_ex(md, digest, NULL) == 1;
@@ -578,7 +580,7 @@ enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token 
 {
     uint8_t digest[EVP_MAX_MD_SIZE];
     struct proven proven = {.expires_ms = 0};
-    enum kl_status st = digest_of(token, digest);
+    enum kl_status st = digest_of(a, token, digest);
 
     if (st != KL_OK) {
         return st;
@@ -666,6 +668,11 @@ enum kl_status kl_authority_new(const struct kl_authority_options *options,
     if (a == NULL) {
         return KL_NO_MEMORY;
     }
+    a->sha256 = EVP_MD_fetch(NULL, "SHA256", NULL);
+    if (a->sha256 == NULL) {
+        kl_free(a);
+        return KL_NO_MEMORY;
+    }
     a->o = *options;
     (void)pthread_mutex_init(&a->lock, NULL);
     *out = a;
@@ -677,6 +684,7 @@ void kl_authority_free(struct kl_authority *a)
     if (a != NULL) {
         forget(a);
         keys_release(a->keys);
+        EVP_MD_free(a->sha256);
         (void)pthread_mutex_destroy(&a->lock);
         kl_free(a);
     }
