@@ -6,6 +6,7 @@
  */
 #include "server/gateway/gate_impl.h"
 
+#include "common/hash.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/wire.h"
 #include "server/runtime/pool.h"
@@ -18,6 +19,53 @@ enum { HOPS_MAX = 4, PAUSE_MIN_MS = 20, PAUSE_MAX_MS = 500, SCAN_MS = 10, ONE_NO
 static uint64_t now_us(const struct kl_exchange *x)
 {
     return x->o->clock->mono_us(x->o->clock->ctx);
+}
+
+/* ---- shortcuts to the leader ---- */
+
+/*
+ * A call normally goes to this node's dispatcher first, which checks the token and names the leader.
+ * Once the leader has accepted a token, that connection's calls to the same vault go straight to the
+ * leader for SHORTCUT_MS. The leader checks each of them in full. The time is below the shortest
+ * election timeout, so a shortcut does not keep calls from a newly elected leader.
+ */
+enum { SHORTCUT_MS = 100 };
+
+/* Returns the entry for the exchange's client and vault, or NULL if the call is not for a vault. */
+static struct kl_shortcut *shortcut_of(const struct kl_exchange *x, uint64_t *key)
+{
+    const struct kl_asking *a = x->asking;
+
+    if (x->front != KL_FRONT_VAULT || a->call->scope != KL_SCOPE_VAULT || a->only != 0) {
+        return NULL;
+    }
+    *key =
+        kl_hash(kl_hash(KL_HASH_START, a->remote, strlen(a->remote)), x->vault, strlen(x->vault));
+    return &x->gate->shortcuts[*key % KL_SHORTCUTS];
+}
+
+static void note_shortcut(const struct kl_exchange *x)
+{
+    uint64_t key = 0;
+    struct kl_shortcut *shortcut = shortcut_of(x, &key);
+
+    if (shortcut != NULL) {
+        atomic_store(&shortcut->node_id, x->asking->asked);
+        atomic_store(&shortcut->until_us, now_us(x) + SHORTCUT_MS * UINT64_C(1000));
+        atomic_store(&shortcut->key, key);
+    }
+}
+
+/* Returns the node for the first attempt of a call, or 0 for this node. */
+static uint64_t first_node(const struct kl_exchange *x)
+{
+    uint64_t key = 0;
+    struct kl_shortcut *shortcut = shortcut_of(x, &key);
+
+    return shortcut != NULL && atomic_load(&shortcut->key) == key &&
+                   now_us(x) < atomic_load(&shortcut->until_us)
+               ? atomic_load(&shortcut->node_id)
+               : x->asking->only;
 }
 
 /* ---- handling replies ---- */
@@ -36,6 +84,9 @@ static void finish(struct kl_exchange *x, enum kl_status status, struct kl_heard
 
     if (is_proof(a, status)) {
         kl_http_known(x->http);
+        if (a->redirected) {
+            note_shortcut(x);
+        }
     }
     kl_buf_wipe(&a->request);
     a->status = status;
@@ -246,6 +297,7 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     }
     if (status == KL_NOT_LEADER && leader != 0 && leader != a->asked &&
         !is_witness(x->o->node, leader) && a->hops++ < HOPS_MAX) {
+        a->redirected = a->asked == x->o->node->node_id;
         a->to = leader;
         send_call(x);
         return;
@@ -429,14 +481,14 @@ static void send_call(struct kl_exchange *x)
 
 /* Derives the request id for the exchange's next write. Each write gets a different id, and a
  * client that repeats its HTTP request gets the same ids again. */
-static void next_id(struct kl_asking *a)
+static void next_id(struct kl_asking *a, const EVP_MD *sha256)
 {
     uint8_t digest[EVP_MAX_MD_SIZE];
     uint8_t text[sizeof a->seed + 4];
 
     memcpy(text, a->seed, sizeof a->seed);
     kl_put_be32(text + sizeof a->seed, a->writes++);
-    if (EVP_Digest(text, sizeof text, digest, NULL, EVP_sha256(), NULL) == 1) {
+    if (EVP_Digest(text, sizeof text, digest, NULL, sha256, NULL) == 1) {
         memcpy(a->request_id, digest, KL_ID_LEN);
     }
 }
@@ -450,12 +502,13 @@ void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessa
 
     a->call = kl_route_find(method);
     a->then = then;
-    a->to = a->only;
+    a->to = first_node(x);
+    a->redirected = false;
     a->hops = a->pause_ms = 0;
     a->unknown = false;
     a->request = KL_BUF(KL_MESSAGE_MAX);
     if (a->call->write) {
-        next_id(a);
+        next_id(a, x->gate->sha256);
     }
     st = st == KL_OK ? kl_buf_grow(&a->request, protobuf_c_message_get_packed_size(request), &to)
                      : st;

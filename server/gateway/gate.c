@@ -20,6 +20,7 @@ enum {
     /* Kept small: a queued body stays in memory even if its connection has closed. */
     RESTORE_QUEUE = 16,
     POOL_QUEUE = 256,
+    USUAL_TEXT_LEN = 128, /* kl_gate_text() formats a shorter text in one pass. */
     /* Larger bodies are parsed on a pool thread, not on the shared network thread. */
     AT_ONCE_MAX = 64 << 10,
 };
@@ -43,13 +44,19 @@ void *kl_gate_keep(struct kl_exchange *x, size_t size)
 char *kl_gate_text(struct kl_exchange *x, const char *format, ...)
 {
     static char none[1] = "";
+    char *text = kl_gate_keep(x, USUAL_TEXT_LEN);
     va_list args;
-    char *text;
     int n;
 
+    if (text == NULL) {
+        return none;
+    }
     va_start(args, format);
-    n = vsnprintf(NULL, 0, format, args);
+    n = vsnprintf(text, USUAL_TEXT_LEN, format, args);
     va_end(args);
+    if (n >= 0 && n < USUAL_TEXT_LEN) {
+        return text;
+    }
     text = n < 0 ? NULL : kl_gate_keep(x, (size_t)n + 1);
     if (text == NULL) {
         return none;
@@ -72,6 +79,11 @@ static char *copy(struct kl_exchange *x, const char *text)
 }
 
 /* ---- selecting the API by host name ---- */
+
+const char *kl_gate_domain(const struct kl_exchange *x)
+{
+    return x->gate->domain;
+}
 
 const char *kl_gate_url(struct kl_exchange *x, const char *name)
 {
@@ -421,7 +433,7 @@ static void seed_ids(struct kl_exchange *x)
 
     if (id != NULL && id[0] != '\0') {
         md = EVP_MD_CTX_new();
-        ok = md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1;
+        ok = md != NULL && EVP_DigestInit_ex(md, x->gate->sha256, NULL) == 1;
         for (size_t i = 0; ok && i < sizeof parts / sizeof parts[0]; i++) {
             ok = EVP_DigestUpdate(md, parts[i], strlen(parts[i]) + 1) == 1;
         }
@@ -671,6 +683,8 @@ enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate
     kl_name_fold(options->domain, gate->domain, sizeof gate->domain);
     (void)pthread_mutex_init(&gate->lock, NULL);
     st = kl_gate_again_start(gate);
+    gate->sha256 = EVP_MD_fetch(NULL, "SHA256", NULL);
+    st = gate->sha256 == NULL ? KL_NO_MEMORY : st;
     st = st == KL_OK ? kl_pool_new_slow("https", POOL_THREADS, POOL_QUEUE, &gate->pool) : st;
     if (st == KL_OK) {
         st = kl_pool_new_slow("https-restore", RESTORE_THREADS, RESTORE_QUEUE, &gate->restores);
@@ -709,6 +723,7 @@ void kl_gate_free(struct kl_gate *gate)
     kl_http_server_free(gate->http);
     kl_pool_free(gate->restores);
     kl_pool_free(gate->pool);
+    EVP_MD_free(gate->sha256);
     (void)pthread_mutex_destroy(&gate->lock);
     kl_free(gate);
 }

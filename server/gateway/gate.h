@@ -115,6 +115,8 @@ const char *kl_gate_query(const struct kl_exchange *x, const char *name);
 /* Returns "https://NAME.DOMAIN:PORT" for one of the gateway's hosts, without a trailing slash.
  * `name` is, for example, "login" or "prod.vault". */
 const char *kl_gate_url(struct kl_exchange *x, const char *name);
+/* Returns the base domain of the gateway's hosts, in lower case. */
+const char *kl_gate_domain(const struct kl_exchange *x);
 
 /* ---- RPC calls (forward.c) ---- */
 

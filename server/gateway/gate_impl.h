@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 
+#include <openssl/types.h>
 #include <pthread.h>
 #include <semaphore.h>
 #include <stdalign.h>
@@ -48,6 +49,7 @@ struct kl_asking {
     uint64_t to, asked;
     uint64_t only; /* If not 0, the call goes only to this node and is not retried. */
     unsigned hops, pause_ms;
+    bool redirected;          /* This node's dispatcher has named another node as the leader. */
     bool unknown;             /* An earlier attempt of this write may have been committed. */
     struct kl_exchange *next; /* Link in the list of exchanges that wait for a retry. */
     uint64_t again_us;
@@ -57,10 +59,19 @@ struct kl_asking {
     struct kl_heard *last;
 };
 
+/* The node that recently answered one client's calls to one vault. Threads may race and mix two
+ * entries, which is harmless: a node that does not lead the vault's group redirects the call. */
+struct kl_shortcut {
+    _Atomic uint64_t key, node_id, until_us;
+};
+enum { KL_SHORTCUTS = 1024 };
+
 struct kl_gate {
     struct kl_gate_options o;
     char domain[KL_DOMAIN_MAX + 1];
     struct kl_http_server *http;
+    EVP_MD *sha256; /* Fetched once, because a fetch costs more than a short digest. */
+    struct kl_shortcut shortcuts[KL_SHORTCUTS];
     struct kl_pool *pool;     /* Threads for routes that block and for large bodies. */
     struct kl_pool *restores; /* Threads for bodies larger than KL_HTTP_VAULT_MAX. */
     pthread_mutex_t lock;
@@ -84,6 +95,9 @@ const struct kl_gate_route *const *kl_gate_tables(enum kl_front front);
  * invalid or exceeds a limit; `why` then completes the sentence "The body ...". An empty `why`
  * means that memory ran out. */
 json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len);
+/* Appends the same bytes as jansson's compact format, several times faster: jansson decodes every
+ * character of a string and formats numbers with printf. Returns false if they do not fit. */
+KL_MUST_USE bool kl_gate_json_write(json_t *json, struct kl_buf *out);
 
 /* ---- forward.c ---- */
 

@@ -1,7 +1,12 @@
-/* Parses JSON request bodies, with limits on nesting depth and on the number of values. */
+/* Parses JSON request bodies, with limits on nesting depth and on the number of values, and writes
+ * JSON response bodies. */
 #include "server/gateway/gate_impl.h"
 
+#include "common/span.h"
+
 #include <stdio.h>
+
+/* ---- reading ---- */
 
 /* A two-byte JSON value can take 300 bytes of memory once parsed, so limiting the body's size is
  * not enough. The largest legitimate body is a vault with all its access policies. */
@@ -106,4 +111,105 @@ json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len)
         json = NULL;
     }
     return json;
+}
+
+/* ---- writing ---- */
+
+static bool put(struct kl_buf *out, const char *text)
+{
+    return kl_buf_put(out, text, strlen(text)) == KL_OK;
+}
+
+static int put_dumped(const char *text, size_t n, void *out)
+{
+    return kl_buf_put(out, text, n) == KL_OK ? 0 : -1;
+}
+
+static bool needs_no_escape(uint8_t c)
+{
+    return c >= ' ' && c != '"' && c != '\\';
+}
+
+static bool put_escape(struct kl_buf *out, uint8_t c)
+{
+    static const char named[] = "\"\\\b\f\n\r\t";
+    static const char names[] = "\"\\bfnrt";
+    static const char hex[] = "0123456789ABCDEF";
+    const char *at = memchr(named, c, sizeof named - 1);
+
+    return at != NULL
+               ? put(out, (const char[]){'\\', names[at - named], '\0'})
+               : put(out, (const char[]){'\\', 'u', '0', '0', hex[c >> 4], hex[c & 15], '\0'});
+}
+
+/* Writes a string. jansson checked that it is UTF-8 when the value was created. */
+static bool put_string(struct kl_buf *out, const char *text, size_t len)
+{
+    bool ok = put(out, "\"");
+
+    for (size_t at = 0; ok && at < len; at++) {
+        const size_t n = kl_span(kl_bytes_of(text + at, len - at), needs_no_escape);
+
+        ok = kl_buf_put(out, text + at, n) == KL_OK;
+        at += n;
+        ok = ok && (at == len || put_escape(out, (uint8_t)text[at]));
+    }
+    return ok && put(out, "\"");
+}
+
+static bool put_integer(struct kl_buf *out, json_int_t value)
+{
+    uint64_t n = value < 0 ? 0 - (uint64_t)value : (uint64_t)value;
+    char digits[20];
+    size_t at = sizeof digits;
+
+    do {
+        digits[--at] = (char)('0' + n % 10);
+        n /= 10;
+    } while (n != 0);
+    return (value >= 0 || put(out, "-")) &&
+           kl_buf_put(out, digits + at, sizeof digits - at) == KL_OK;
+}
+
+static bool put_object(struct kl_buf *out, json_t *object)
+{
+    const char *before = "";
+    bool ok = put(out, "{");
+
+    for (void *at = json_object_iter(object); ok && at != NULL;
+         at = json_object_iter_next(object, at)) {
+        ok = put(out, before) &&
+             put_string(out, json_object_iter_key(at), json_object_iter_key_len(at)) &&
+             put(out, ":") && kl_gate_json_write(json_object_iter_value(at), out);
+        before = ",";
+    }
+    return ok && put(out, "}");
+}
+
+static bool put_array(struct kl_buf *out, json_t *array)
+{
+    bool ok = put(out, "[");
+
+    for (size_t i = 0; ok && i < json_array_size(array); i++) {
+        ok = (i == 0 || put(out, ",")) && kl_gate_json_write(json_array_get(array, i), out);
+    }
+    return ok && put(out, "]");
+}
+
+bool kl_gate_json_write(json_t *json, struct kl_buf *out)
+{
+    switch (json_typeof(json)) {
+    case JSON_OBJECT:
+        return put_object(out, json);
+    case JSON_ARRAY:
+        return put_array(out, json);
+    case JSON_STRING:
+        return put_string(out, json_string_value(json), json_string_length(json));
+    case JSON_INTEGER:
+        return put_integer(out, json_integer_value(json));
+    case JSON_REAL:
+        return json_dump_callback(json, put_dumped, out, JSON_ENCODE_ANY) == 0;
+    default:
+        return put(out, json_is_null(json) ? "null" : json_is_true(json) ? "true" : "false");
+    }
 }

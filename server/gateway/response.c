@@ -11,6 +11,8 @@
 #include <time.h>
 
 enum { MESSAGE_MAX = 2048 };
+/* The first sizes of a response's buffers. Growing from nothing would copy and wipe them often. */
+enum { USUAL_HEADERS_LEN = 512, USUAL_BODY_LEN = 512 };
 
 static const char as_json[] = "application/json; charset=utf-8";
 
@@ -51,6 +53,16 @@ void kl_gate_release(struct kl_exchange *x)
     }
 }
 
+/* Makes room for n more bytes in a buffer without changing its length. */
+static enum kl_status reserve(struct kl_buf *b, size_t n)
+{
+    uint8_t *room;
+    const enum kl_status st = kl_buf_grow(b, n, &room);
+
+    b->len -= st == KL_OK ? n : 0;
+    return st;
+}
+
 /* ---- headers ---- */
 
 /* Returns the client's request id, which the response echoes so that the client can correlate the
@@ -66,31 +78,47 @@ static const char *client_id(const struct kl_exchange *x)
                : "";
 }
 
+/* Returns the Date header line, or "" if the time is not known. It stays valid until this thread
+ * calls the function again. */
+static const char *date_line(const struct kl_exchange *x)
+{
+    static _Thread_local char line[64];
+    static _Thread_local time_t formatted_s;
+    const time_t now_s = (time_t)(x->o->agreed->wall_ms(x->o->agreed->ctx) / 1000);
+    struct tm tm;
+
+    if (now_s != formatted_s) {
+        formatted_s = now_s;
+        if (now_s == 0 || gmtime_r(&now_s, &tm) == NULL ||
+            strftime(line, sizeof line, "Date: %a, %d %b %Y %H:%M:%S GMT\r\n", &tm) == 0) {
+            line[0] = '\0';
+        }
+    }
+    return line;
+}
+
 static void put_headers(const struct kl_exchange *x, const char *more, struct kl_buf *out)
 {
+    static const char fixed[] = "Cache-Control: no-store\r\n"
+                                "Strict-Transport-Security: max-age=31536000; includeSubDomains\r\n"
+                                "X-Content-Type-Options: nosniff\r\n"
+                                "x-ms-request-id: ";
     const char *client = client_id(x);
-    const uint64_t now_ms = x->o->agreed->wall_ms(x->o->agreed->ctx);
-    const time_t now_s = (time_t)(now_ms / 1000);
     uint8_t random[KL_ID_LEN] = {0};
-    char id[KL_UUID_LEN + 1];
-    char date[64] = "";
-    struct tm tm;
+    char id[KL_UUID_LEN + 1] = "";
+    const char *const parts[] = {
+        date_line(x), fixed,  id,  client[0] == '\0' ? "" : "\r\nx-ms-client-request-id: ",
+        client,       "\r\n", more};
+    enum kl_status st = reserve(out, USUAL_HEADERS_LEN);
 
     if (x->o->entropy->fill(x->o->entropy->ctx, random, sizeof random) != KL_OK) {
         memset(random, 0, sizeof random); /* The request id is only for logs, so zeros will do. */
     }
     kl_uuid_format(random, id);
-    if (now_s != 0 && gmtime_r(&now_s, &tm) != NULL) {
-        (void)strftime(date, sizeof date, "Date: %a, %d %b %Y %H:%M:%S GMT\r\n", &tm);
+    for (size_t i = 0; st == KL_OK && i < sizeof parts / sizeof parts[0]; i++) {
+        st = kl_buf_put(out, parts[i], strlen(parts[i]));
     }
-    if (kl_buf_printf(out,
-                      "%sCache-Control: no-store\r\n"
-                      "Strict-Transport-Security: max-age=31536000; includeSubDomains\r\n"
-                      "X-Content-Type-Options: nosniff\r\n"
-                      "x-ms-request-id: %s\r\n%s%s%s%s",
-                      date, id, client[0] == '\0' ? "" : "x-ms-client-request-id: ", client,
-                      client[0] == '\0' ? "" : "\r\n", more) != KL_OK ||
-        kl_buf_put(out, "", 1) != KL_OK) {
+    if (st != KL_OK || kl_buf_put(out, "", 1) != KL_OK) {
         kl_buf_clear(out);
     }
 }
@@ -116,11 +144,6 @@ static void send_answer(struct kl_exchange *x, unsigned status, const char *head
 
 /* ---- responses ---- */
 
-static int put_json(const char *text, size_t n, void *arg)
-{
-    return kl_buf_put(arg, text, n) == KL_OK ? 0 : -1;
-}
-
 void kl_gate_answer(struct kl_exchange *x, unsigned status, const char *headers, json_t *body)
 {
     struct kl_buf text = KL_BUF(KL_HTTP_BLOB_MAX);
@@ -131,8 +154,8 @@ void kl_gate_answer(struct kl_exchange *x, unsigned status, const char *headers,
         kl_gate_end(x);
         return;
     }
-    whole = !x->asking->no_memory &&
-            (body == NULL || json_dump_callback(body, put_json, &text, JSON_COMPACT) == 0);
+    whole = !x->asking->no_memory && reserve(&text, USUAL_BODY_LEN) == KL_OK &&
+            (body == NULL || kl_gate_json_write(body, &text));
 
     json_decref(body);
     if (whole) {
@@ -220,7 +243,7 @@ void kl_gate_refuse_raw(void *arg, unsigned status, const char *why, struct kl_b
                        : status == 429 ? "Throttled"
                                        : "BadRequest",
                        NULL, message);
-    if (json_dump_callback(error, put_json, body, JSON_COMPACT) != 0) {
+    if (error == NULL || !kl_gate_json_write(error, body)) {
         kl_buf_clear(body);
     }
     json_decref(error);

@@ -231,7 +231,7 @@ bool kl_data_is_among(const char *word, const char *list)
 const char *kl_data_id(struct kl_exchange *x, const char *plural, const char *name,
                        const char *version)
 {
-    return kl_gate_text(x, "%s/%s/%s%s%s", kl_gate_url(x, kl_gate_text(x, "%s.vault", x->vault)),
+    return kl_gate_text(x, "https://%s.vault.%s%s/%s/%s%s%s", x->vault, kl_gate_domain(x), x->port,
                         plural, name, version[0] == '\0' ? "" : "/", version);
 }
 

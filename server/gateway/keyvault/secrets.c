@@ -1,15 +1,24 @@
 /* Converts secrets to JSON, and serves the routes that set and update them. */
 #include "server/gateway/keyvault/data.h"
 
+#include "common/span.h"
 #include "server/gateway/api_version.h"
 #include "server/handlers/objects/conditions.h"
 
 #include <string.h>
 
+static bool is_ascii(uint8_t c)
+{
+    return c < 0x80;
+}
+
 json_t *kl_secret_text(const Kluis__V1__Secret *s)
 {
-    json_t *value =
-        json_stringn(s->value.len == 0 ? "" : (const char *)s->value.data, s->value.len);
+    const char *text = s->value.len == 0 ? "" : (const char *)s->value.data;
+    /* jansson's check for UTF-8 is slow, and ASCII does not need it. */
+    json_t *value = kl_span(kl_bytes_of(text, s->value.len), is_ascii) == s->value.len
+                        ? json_stringn_nocheck(text, s->value.len)
+                        : json_stringn(text, s->value.len);
 
     if (value != NULL && strlen(json_string_value(value)) != s->value.len) {
         json_decref(value);

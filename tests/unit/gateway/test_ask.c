@@ -42,6 +42,9 @@ static struct {
 static struct kl_gate *gate;
 static pthread_t again;          /* the gateway's retry thread */
 static atomic_uint sent, looked; /* that thread's calls and clock readings */
+static atomic_uint local_calls;
+static _Atomic uint64_t stopped_us; /* If it is not 0, the gateway's clock shows this time. */
+static struct kl_peers *peers;
 
 /* ---- stubs for http/server.c ---- */
 
@@ -117,7 +120,10 @@ void kl_http_answer(struct kl_http_exchange *x, unsigned status, const char *hea
 
 static void reply(const struct kl_origin *origin)
 {
-    const struct kl_answer answer = {.status = outcome, .response = (void *)(uintptr_t)response};
+    const struct kl_answer answer = {.status = outcome,
+                                     .response = (void *)(uintptr_t)response,
+                                     .hint = outcome == KL_NOT_LEADER,
+                                     .leader_id = 2};
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
     uint8_t error[KL_REPLY_ERROR_MAX];
 
@@ -148,6 +154,7 @@ void __wrap_kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *
     CHECK_EQ(n, 1);
     kl_buf_wipe(bodies);
     (void)atomic_fetch_add(&sent, asks_again());
+    (void)atomic_fetch_add(&local_calls, 1);
     if (!later) {
         reply(origins);
         return;
@@ -165,13 +172,42 @@ enum kl_status __wrap_kl_authority_ids(struct kl_authority *authority, struct kl
     return KL_OK;
 }
 
+/* The stub of the leader, which is node 2. It answers with `leader_outcome`. */
+static enum kl_status leader_outcome;
+static unsigned leader_calls;
+
+enum kl_status __wrap_kl_peers_call(struct kl_peers *all, uint64_t to_node, struct kl_bytes call,
+                                    unsigned timeout_ms, kl_peer_reply_fn fn, void *arg);
+enum kl_status __wrap_kl_peers_call(struct kl_peers *all, uint64_t to_node, struct kl_bytes call,
+                                    unsigned timeout_ms, kl_peer_reply_fn fn, void *arg)
+{
+    const struct kl_answer answer = {.status = leader_outcome,
+                                     .response = (void *)(uintptr_t)response};
+    struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
+    uint8_t error[KL_REPLY_ERROR_MAX];
+
+    (void)all;
+    (void)call;
+    (void)timeout_ms;
+    CHECK_EQ(to_node, 2);
+    leader_calls++;
+    if (answer.status != KL_OK) {
+        fn(arg, KL_OK, kl_bytes_of(error, kl_reply_pack_error(&answer, error)));
+        return KL_OK;
+    }
+    CHECK_OK(kl_reply_pack_ok(&answer, &packed));
+    fn(arg, KL_OK, kl_buf_bytes(&packed));
+    kl_buf_wipe(&packed);
+    return KL_OK;
+}
+
 /* ---- requests ---- */
 
 static uint64_t counted_clock(void *ctx)
 {
     (void)ctx;
     (void)atomic_fetch_add(&looked, asks_again());
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
+    return stopped_us != 0 ? stopped_us : kl_real_clock.mono_us(kl_real_clock.ctx);
 }
 
 /* Opens a gateway whose calls are all answered with `status`. */
@@ -179,7 +215,6 @@ static void open_gate(enum kl_status status)
 {
     static const struct kl_node_view node = {.node_id = 1};
     static const struct kl_clock clock = {.mono_us = counted_clock};
-    static struct kl_peers *peers;
     const struct kl_gate_options o = {.domain = "kluis.test",
                                       .peers = &peers,
                                       .node = &node,
@@ -298,6 +333,52 @@ TEST(ask, unknown_write_is_not_refused)
     CHECK_EQ(purge_with((const enum kl_status[]){KL_SEALED, KL_EXHAUSTED, KL_OK}), 429);
     CHECK_EQ(purge_with((const enum kl_status[]){KL_UNAVAILABLE, KL_NO_SPACE, KL_OK}), 204);
     CHECK_EQ(purge_with((const enum kl_status[]){KL_CLOSED, KL_EXHAUSTED, KL_OK}), 204);
+}
+
+/* ---- shortcuts to the leader ---- */
+
+/* Sends a purge to a vault, and checks its status and the calls to this node and to the leader. */
+static void check_purge(const char *vault, unsigned status, unsigned here, unsigned there)
+{
+    Kluis__V1__SecretPurgeResponse purged = KLUIS__V1__SECRET_PURGE_RESPONSE__INIT;
+    char request[200];
+
+    (void)snprintf(request, sizeof request,
+                   "DELETE /deletedsecrets/a?api-version=7.4 HTTP/1.1\r\n"
+                   "Host: %s.vault.kluis.test\r\nAuthorization: Bearer a.b.c",
+                   vault);
+    local_calls = 0;
+    leader_calls = 0;
+    CHECK_EQ(ask(request, "", &purged.base).status, status);
+    CHECK_EQ(local_calls, here);
+    CHECK_EQ(leader_calls, there);
+}
+
+/* A follower skips its own dispatcher only for a short time after the leader has accepted a token,
+ * and only for the same vault. Further calls do not extend that time. */
+TEST(ask, shortcut_to_the_leader)
+{
+    peers = (struct kl_peers *)&peers; /* The stub needs only a pointer that is not NULL. */
+    stopped_us = 1000000;
+    open_gate(KL_NOT_LEADER);
+    leader_outcome = KL_UNAUTHENTICATED;
+    check_purge("prod", 401, 1, 1);
+    leader_outcome = KL_OK;
+    check_purge("prod", 204, 1, 1);
+    stopped_us += 99000;
+    check_purge("prod", 204, 0, 1);
+    check_purge("other", 204, 1, 1);
+    leader_outcome = KL_UNAUTHENTICATED;
+    check_purge("prod", 401, 0, 1);
+
+    /* This node has become the leader. */
+    stopped_us += 1000;
+    outcome = KL_OK;
+    check_purge("prod", 204, 1, 0);
+    check_purge("prod", 204, 1, 0);
+    kl_gate_free(gate);
+    stopped_us = 0;
+    peers = NULL;
 }
 
 /* ---- many waiting requests ---- */
