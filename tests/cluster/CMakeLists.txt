@@ -86,6 +86,10 @@ foreach(script firewall forwarding issuers joining limits move_carry revocation 
   set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster)
 endforeach()
 
+add_test(NAME memory COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/security/test_memory.py $<TARGET_FILE:kluisd>
+                             $<TARGET_FILE:kluis>)
+set_tests_properties(memory PROPERTIES TIMEOUT 600 LABELS cluster)
+
 add_test(NAME moves COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_moves.py $<TARGET_FILE:kluisd>
                             $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
 set_tests_properties(moves PROPERTIES TIMEOUT 600 LABELS cluster)
