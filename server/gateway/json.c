@@ -142,7 +142,7 @@ static bool put_escape(struct kl_buf *out, uint8_t c)
                : put(out, (const char[]){'\\', 'u', '0', '0', hex[c >> 4], hex[c & 15], '\0'});
 }
 
-/* Writes a string. jansson checked that it is UTF-8 when the value was created. */
+/* Writes a string without checking that it is UTF-8; the code that created the value did that. */
 static bool put_string(struct kl_buf *out, const char *text, size_t len)
 {
     bool ok = put(out, "\"");
