@@ -19,7 +19,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from three_nodes import DOMAIN, NODES, PATIENCE_S, Cluster, Https, free_ports, run, until
+from three_nodes import DOMAIN, NODES, PATIENCE_S, Cluster, Https, base64url, free_ports, run, until
 
 DISCOVERY = "/.well-known/openid-configuration"
 PAUSE_S = 3  # The least time between two refreshes of an issuer.
@@ -28,10 +28,6 @@ SECRET = "the-client-secret-7f3a9c"
 # Keys that real issuers publish and kluis cannot use: another type, one for encryption, a weak one and a broken one.
 UNUSABLE = [{"kty": "OKP", "crv": "Ed25519", "kid": "okp", "x": "AA"}, {"kty": "RSA", "use": "enc", "kid": "enc"},
             {"kty": "RSA", "kid": "weak", "e": "AQAB", "n": "w" + "A" * 169 + "E"}, {"kty": "EC", "crv": "P-256"}]
-
-
-def base64url(data):
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 class Key:

@@ -1,4 +1,5 @@
 """Runs a cluster of three nodes on loopback, for tests that use both the command line and HTTPS."""
+import base64
 import contextlib
 import http.client
 import json
@@ -29,6 +30,10 @@ def run(*words, env=None):
     done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, env=env)
     assert done.returncode == 0, f"{' '.join(words)[:200]}: {done.stderr[:1000]}"
     return done.stdout
+
+
+def base64url(data):
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
 def free_ports(n):
@@ -173,6 +178,15 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
         """Makes the node the leader of both groups."""
         for group in (0, 1):
             until(f"node {n} to lead", lambda: self.succeeds(f"cluster move-leader --group {group} --to n{n}"))
+
+    def access_token(self, service, n):
+        """Logs a service principal in for vaults over HTTPS. Returns None if the node refuses."""
+        form = {"grant_type": "client_credentials", "client_id": service["appId"], "client_secret": service["password"],
+                "scope": f"https://vault.{DOMAIN}/.default"}
+        with contextlib.closing(Https("login", self.ports[n]["https"], None).connection) as connection:
+            connection.request("POST", "/adfs/oauth2/token", urllib.parse.urlencode(form),
+                               {"Content-Type": "application/x-www-form-urlencoded"})
+            return json.load(connection.getresponse()).get("access_token")
 
     def vault(self, name, n):
         return Https(f"{name}.vault", self.ports[n]["https"], "7.4")

@@ -4,17 +4,13 @@ A service principal logs in, stores and reads secrets, and signs with an importe
 through a follower. Afterwards no buffer or cache that a core dump would contain may hold the values, the private key,
 the client secret or the access token.
 """
-import base64
-import json
 import os
 import re
-import ssl
 import sys
-import urllib.parse
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import DOMAIN, NODES, Cluster, Connection, run, until  # noqa: E402
+from three_nodes import NODES, Cluster, base64url, run, until  # noqa: E402
 
 CHUNK = 1 << 20
 OVERLAP = 128
@@ -40,20 +36,6 @@ def found_in(pid, needles):
     return found
 
 
-def base64url(data):
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
-def log_in(cluster, service):
-    connection = Connection(f"login.{DOMAIN}", cluster.ports[2]["https"], context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-    connection.request("POST", "/adfs/oauth2/token", urllib.parse.urlencode({
-        "grant_type": "client_credentials", "client_id": service["appId"], "client_secret": service["password"],
-        "scope": f"https://vault.{DOMAIN}/.default"}), {"Content-Type": "application/x-www-form-urlencoded"})
-    token = json.loads(connection.getresponse().read()).get("access_token")
-    connection.close()
-    return token
-
-
 def new_ec_key():
     """Returns a P-256 key as a JWK, and its private number."""
     run("openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-outform", "DER", "-out", "key.der")
@@ -70,7 +52,7 @@ def main():
         service = cluster.kluis("principal create --name service")
         cluster.kluis("role assignment create", "--assignee", service["appId"], "--role", "Key Vault Administrator",
                       "--scope", scope)
-        token = until("a login", lambda: log_in(cluster, service))
+        token = until("a login", lambda: cluster.access_token(service, 2))
         jwk, d = new_ec_key()
         mark = os.urandom(12).hex()
         # The values are short and long, and with and without characters that JSON escapes.
