@@ -194,8 +194,15 @@ enum kl_status kl_vault_message(const Kluis__Store__VaultRecord *record, Kluis__
 enum kl_status kl_read_vault(struct kl_call *call, const char *name, enum kl_want want,
                              Kluis__Store__VaultRecord **out)
 {
-    enum kl_status st = kl_core_vault(&call->read->view, name, want, out);
+    enum kl_status st;
 
+    if (call->vault != NULL && call->vault->deleted_ms == 0 && want != KL_WANT_DELETED &&
+        strcmp(call->vault->name, name) == 0) {
+        *out = call->vault;
+        call->vault = NULL;
+        return KL_OK;
+    }
+    st = kl_core_vault(&call->read->view, name, want, out);
     return st == KL_VAULT_NOT_FOUND
                ? kl_call_field(call, st, call->route->key_field,
                                want == KL_WANT_DELETED ? "no deleted vault has this name"

@@ -189,6 +189,9 @@ struct kl_call {
     struct kl_group *group; /* The Raft group of the call, or NULL for KL_SCOPE_NODE. */
     /* The open read of the call's group if the route sets `barrier`; otherwise NULL. */
     struct kl_read *read;
+    /* The record of the request's vault, which the dispatcher loaded from the open read for its own
+     * checks, or NULL. kl_read_vault() may take it; otherwise the dispatcher frees it. */
+    Kluis__Store__VaultRecord *vault;
     bool stale; /* The read may return outdated data, because it is not linearizable. */
     /* NULL while the node is sealed; the dispatcher then refuses calls that need keys. */
     struct kl_keyring *keyring;

@@ -443,16 +443,13 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
     const enum kl_permission permission = route->permission;
     const enum kl_permission *besides = route->besides;
     struct kl_resource resource = {.method = route->method};
-    Kluis__Store__VaultRecord *vault = NULL;
+    const Kluis__Store__VaultRecord *vault = w->call.vault;
     enum kl_permission also;
-    enum kl_status st = kl_core_vault(view, name, KL_WANT_ANY, &vault);
+    enum kl_status st = KL_OK;
 
-    if (st == KL_VAULT_NOT_FOUND) {
+    if (vault == NULL) {
         st = kl_guard_note(&w->call, view, name, NULL);
         return st == KL_OK ? no_vault(w, view) : st;
-    }
-    if (st != KL_OK) {
-        return st;
     }
     kl_record_vault(w, vault);
     place_of_vault(vault, permission, &resource.at);
@@ -481,9 +478,7 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
         place_of_vault(vault, *besides, &resource.at);
         st = allowed(w, *besides++, &resource);
     }
-    st = st == KL_OK ? kl_guard_note(&w->call, view, name, vault) : st;
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? kl_guard_note(&w->call, view, name, vault) : st;
 }
 
 static bool sees(const struct kl_call *call, const Kluis__Store__VaultRecord *vault)
@@ -558,7 +553,6 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)
     const struct kl_view *view = read == NULL ? NULL : &read->view;
     const struct kl_route *route = w->call.route;
     struct kl_resource resource = {.method = route->method};
-    const char *name = NULL;
     enum kl_status st = KL_OK;
 
     w->call.may_list = may_list;
@@ -566,8 +560,7 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)
     w->call.approver_may = kl_approver_may;
     w->resolved.authorized_by = NULL; /* Clear the result of any earlier planning of this call. */
     if (kl_permissions_need_view(w)) {
-        memcpy(&name, (const uint8_t *)w->call.request + route->key_at, sizeof name);
-        return in_vault(w, view, name);
+        return in_vault(w, view, kl_work_vault_name(w));
     }
     if (is_deployed(&w->call)) { /* The caller uses a token from the configuration. */
         return may_deploy(w, view, &resource);

@@ -343,12 +343,18 @@ KL_MUST_USE enum kl_status kl_authorise(struct kl_work *w);
 KL_MUST_USE enum kl_status kl_authorise_request(struct kl_work *w);
 /* Checks that the caller has the permission on the specific resource of the request. `read` is the
  * state of the call's group that the handler will see; it may be NULL unless
- * kl_permissions_need_view() is true. */
+ * kl_permissions_need_view() is true. If it is not NULL, call kl_work_load_vault() first. */
 KL_MUST_USE enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read);
 /* Returns true if kl_authorise_here() needs to read the state of the call's group. */
 bool kl_permissions_need_view(const struct kl_work *w);
 
 /* ---- serve.c ---- */
+
+/* Loads the request's vault into w->call.vault if the firewall or the permission check needs it. A
+ * missing vault leaves it NULL and is not an error. Call kl_work_free_vault() before the read is
+ * closed. */
+KL_MUST_USE enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read);
+void kl_work_free_vault(struct kl_work *w);
 
 /* Runs a call on a worker until it ends or has to wait. */
 void kl_serve(struct kl_runner *r, struct kl_work *w);
@@ -357,6 +363,9 @@ void kl_runner_flush(struct kl_runner *r);
 
 /* ---- find.c ---- */
 
+/* Returns the name of the vault that the request addresses. The route's scope must be
+ * KL_SCOPE_VAULT. */
+const char *kl_work_vault_name(const struct kl_work *w);
 /* Finds the call's Raft group and sets call.group, and w->hint for a KL_NOT_LEADER reply. With
  * `fresh` it bypasses the vault cache. */
 KL_MUST_USE enum kl_status kl_find_group(struct kl_work *w, bool fresh);

@@ -177,6 +177,14 @@ static enum kl_status find_numbered(struct kl_work *w, uint32_t id)
                          "the cluster has no group with this number");
 }
 
+const char *kl_work_vault_name(const struct kl_work *w)
+{
+    const char *name = NULL;
+
+    memcpy(&name, (const uint8_t *)w->call.request + w->call.route->key_at, sizeof name);
+    return name;
+}
+
 enum kl_status kl_find_group(struct kl_work *w, bool fresh)
 {
     const struct kl_route *route = w->call.route;
@@ -195,8 +203,7 @@ enum kl_status kl_find_group(struct kl_work *w, bool fresh)
         memcpy(&number, key, sizeof number);
         return find_numbered(w, number);
     case KL_SCOPE_VAULT:
-        memcpy(&name, key, sizeof name);
-        return find_vault(w, name, fresh);
+        return find_vault(w, kl_work_vault_name(w), fresh);
     case KL_SCOPE_VAULTS:
         memcpy(&name, key, sizeof name);
         st = kl_vaults_page_group(route, name, w->d->o.node, &id);

@@ -84,25 +84,16 @@ static enum kl_status decide(struct kl_work *w, const Kluis__Store__VaultRecord 
                           kl_call_field(&w->call, KL_FORBIDDEN, "firewall", limit));
 }
 
-enum kl_status kl_firewall_check(struct kl_work *w, const struct kl_view *view, bool *closed)
+enum kl_status kl_firewall_check(struct kl_work *w, bool *closed)
 {
-    Kluis__Store__VaultRecord *vault = NULL;
-    const char *name = NULL;
-    enum kl_status st;
+    const Kluis__Store__VaultRecord *vault = w->call.vault;
 
-    if (!kl_firewall_applies(w->call.route)) {
-        return KL_OK;
-    }
-    memcpy(&name, (const uint8_t *)w->call.request + w->call.route->key_at, sizeof name);
-    st = kl_core_vault(view, name, KL_WANT_ANY, &vault);
-    if (st != KL_OK) {
-        return st == KL_VAULT_NOT_FOUND ? KL_OK : st; /* A later step reports the missing vault. */
+    if (!kl_firewall_applies(w->call.route) || vault == NULL) {
+        return KL_OK; /* A later step reports a missing vault. */
     }
     kl_record_vault(w, vault);
     *closed = kl_firewall_is_closed(vault->firewall);
-    st = *closed ? decide(w, vault) : KL_OK;
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-    return st;
+    return *closed ? decide(w, vault) : KL_OK;
 }
 
 enum kl_status kl_firewall_check_age(struct kl_work *w)

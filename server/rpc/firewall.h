@@ -8,9 +8,8 @@
 bool kl_firewall_applies(const struct kl_route *route);
 
 /* Returns KL_FORBIDDEN if the vault's firewall refuses the call. Sets *closed if the firewall
- * applies to the call and can refuse clients. */
-KL_MUST_USE enum kl_status kl_firewall_check(struct kl_work *w, const struct kl_view *view,
-                                             bool *closed);
+ * applies to the call and can refuse clients. Call kl_work_load_vault() first. */
+KL_MUST_USE enum kl_status kl_firewall_check(struct kl_work *w, bool *closed);
 
 /* Returns KL_TOO_OLD if a closed firewall was read from a replica that is too far behind. Call it
  * after the read is closed. */

@@ -38,10 +38,9 @@ static void look(const struct kl_work *w, struct whereabouts *out)
     const struct kl_node_view *node = w->d->o.node;
     struct kl_group *metadata = node->group(node->ctx, 0);
     Kluis__Store__VaultRecord *vault = NULL;
-    const char *name = NULL;
+    const char *name = kl_work_vault_name(w);
     struct kl_read read;
 
-    memcpy(&name, (const uint8_t *)w->call.request + w->call.route->key_at, sizeof name);
     if (metadata != NULL && kl_group_read_local(metadata, &read) == KL_OK) {
         if (kl_core_claim(&read.view, name, &out->claim) != KL_OK) {
             out->claim = NULL;

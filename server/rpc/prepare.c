@@ -91,7 +91,7 @@ static enum kl_status check_share(struct kl_work *w)
         return KL_OK;
     }
     if (route->scope == KL_SCOPE_VAULT) {
-        memcpy(&vault, (const uint8_t *)w->call.request + route->key_at, sizeof vault);
+        vault = kl_work_vault_name(w);
     }
     return kl_throttle_take(w->d->throttle, vault, who, kl_throttle_class_of(route),
                             kl_now_us(w->d)) == KL_OK

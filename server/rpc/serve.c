@@ -213,6 +213,28 @@ static void finish(struct kl_runner *r, struct kl_work *w, enum kl_status status
 
 /* ---- plans ---- */
 
+static bool checks_need_vault(const struct kl_work *w)
+{
+    return kl_permissions_need_view(w) || kl_firewall_applies(w->call.route);
+}
+
+enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read)
+{
+    enum kl_status st;
+
+    if (!checks_need_vault(w)) {
+        return KL_OK;
+    }
+    st = kl_core_vault(&read->view, kl_work_vault_name(w), KL_WANT_ANY, &w->call.vault);
+    return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
+}
+
+void kl_work_free_vault(struct kl_work *w)
+{
+    kl_pb_wipe_free((ProtobufCMessage *)w->call.vault, &kl_pb_allocator);
+    w->call.vault = NULL;
+}
+
 /* Checks the vault's firewall, authorizes the call on its resource and runs the route's handler. A
  * read is opened if one of them needs the group's state. */
 static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
@@ -222,7 +244,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     enum kl_status ended;
     enum kl_status st;
 
-    if (!barrier && !kl_permissions_need_view(w) && !kl_firewall_applies(w->call.route)) {
+    if (!barrier && !checks_need_vault(w)) {
         st = kl_authorise_here(w, NULL);
         return st == KL_OK ? w->call.route->plan(&w->call, plan) : st;
     }
@@ -230,7 +252,8 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     if (st != KL_OK) {
         return st;
     }
-    st = kl_firewall_check(w, &w->read.view, &closed);
+    st = kl_work_load_vault(w, &w->read);
+    st = st == KL_OK ? kl_firewall_check(w, &closed) : st;
     st = st == KL_OK ? kl_authorise_here(w, &w->read) : st;
     if (st == KL_OK && barrier) {
         w->call.read = &w->read;
@@ -238,6 +261,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
         st = w->call.route->plan(&w->call, plan);
         w->call.read = NULL;
     }
+    kl_work_free_vault(w);
     kl_record_resolve(w, &w->read.view, st);
     ended = kl_read_close(w, w->call.group, &w->read);
     ended = ended == KL_OK && closed ? kl_firewall_check_age(w) : ended;
