@@ -161,7 +161,8 @@ static void decrypt(struct kl_conn *conn)
     if (ERR_peek_error() != 0) { /* Clearing costs much more than looking. */
         ERR_clear_error();
     }
-    for (;;) {
+    /* Stop when no input is left, because SSL_read() would still allocate and wipe 16 KiB. */
+    while (conn->raw_pos != conn->raw_len || SSL_has_pending(conn->ssl) == 1) {
         int rc;
 
         if (!make_room(conn)) {
