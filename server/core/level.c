@@ -124,16 +124,6 @@ static const struct newer {
     {&kluis__log__object_set__descriptor, 381 /* supersedes_item */, KL_LEVEL_15},
 };
 
-static uint32_t level_of_field(const ProtobufCMessageDescriptor *message, uint32_t field)
-{
-    for (size_t i = 0; i < sizeof newer / sizeof newer[0]; i++) {
-        if (newer[i].message == message && newer[i].field == field) {
-            return newer[i].level;
-        }
-    }
-    return KL_LEVEL_1;
-}
-
 static bool enum_has(const ProtobufCEnumDescriptor *type, int value)
 {
     for (unsigned i = 0; i < type->n_values; i++) {
@@ -187,6 +177,26 @@ static size_t items_of(const ProtobufCMessage *m, const ProtobufCFieldDescriptor
     return is_set(f, *value) ? 1 : 0;
 }
 
+/* Returns the highest level of the fields that a message sets, without looking into their values. */
+static uint32_t level_of_fields(const ProtobufCMessage *m)
+{
+    uint32_t level = KL_LEVEL_1;
+
+    for (size_t i = 0; i < sizeof newer / sizeof newer[0]; i++) {
+        const ProtobufCFieldDescriptor *f;
+        const uint8_t *value;
+
+        if (newer[i].message != m->descriptor || newer[i].level <= level) {
+            continue;
+        }
+        f = protobuf_c_message_descriptor_get_field(m->descriptor, newer[i].field);
+        if (f != NULL && items_of(m, f, &value) != 0) {
+            level = newer[i].level;
+        }
+    }
+    return level;
+}
+
 static uint32_t level_of_message(const ProtobufCMessage *m);
 
 static uint32_t level_of_items(const ProtobufCFieldDescriptor *f, const uint8_t *value, size_t n)
@@ -211,19 +221,18 @@ static uint32_t level_of_items(const ProtobufCFieldDescriptor *f, const uint8_t 
  * contains itself. */
 static uint32_t level_of_message(const ProtobufCMessage *m)
 {
-    uint32_t level = m->n_unknown_fields != 0 ? KL_LEVEL_UNKNOWN : KL_LEVEL_1;
+    uint32_t level = m->n_unknown_fields != 0 ? KL_LEVEL_UNKNOWN : level_of_fields(m);
 
     for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
         const ProtobufCFieldDescriptor *f = &m->descriptor->fields[i];
         const uint8_t *value;
-        size_t n = items_of(m, f, &value);
+        size_t n;
         uint32_t of;
 
-        if (n == 0) {
+        if (f->type != PROTOBUF_C_TYPE_MESSAGE && f->type != PROTOBUF_C_TYPE_ENUM) {
             continue;
         }
-        of = level_of_field(m->descriptor, f->id);
-        level = of > level ? of : level;
+        n = items_of(m, f, &value);
         of = level_of_items(f, value, n);
         level = of > level ? of : level;
     }
