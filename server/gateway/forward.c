@@ -25,9 +25,10 @@ static uint64_t now_us(const struct kl_exchange *x)
 
 /*
  * A call normally goes to this node's dispatcher first, which checks the token and names the leader.
- * Once the leader has accepted a token, that connection's calls to the same vault go straight to the
- * leader for SHORTCUT_MS. The leader checks each of them in full. The time is below the shortest
- * election timeout, so a shortcut does not keep calls from a newly elected leader.
+ * Once the leader has accepted a token, calls from that client address to the same vault go straight
+ * to the leader for SHORTCUT_MS, whatever their token. The address includes the port, unless a proxy
+ * reports none. The leader checks each call in full. The time is below the shortest election
+ * timeout, so a shortcut does not keep calls from a newly elected leader.
  */
 enum { SHORTCUT_MS = 100 };
 
