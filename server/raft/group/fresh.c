@@ -164,15 +164,18 @@ static struct kl_confirm *next_of(const struct kl_confirm *c)
 static void take(struct kl_group *g)
 {
     struct kl_mail *mail = kl_mailbox_take(&g->confirms);
-    uint64_t now = kl_group_now_us(g);
+    const uint64_t now = kl_group_now_us(g);
+    /* The clock may not have advanced since the last request was sent. The replies to that request
+     * must not confirm these reads, so the reads count as arriving after it. */
+    const uint64_t arrived = now > g->requested_us ? now : g->requested_us + 1;
 
     while (mail != NULL) {
         struct kl_confirm *c = (struct kl_confirm *)mail;
 
         mail = mail->next;
         c->mail.next = NULL;
-        c->at_us = now; /* never earlier than the request's arrival */
-        g->confirming_us = now;
+        c->at_us = arrived;
+        g->confirming_us = arrived;
         *g->confirming_tail = c;
         g->confirming_tail = (struct kl_confirm **)(void *)&c->mail.next;
     }
@@ -237,6 +240,7 @@ static void ask(struct kl_group *g, uint64_t now)
     m.body_case = KLUIS__PEER__MESSAGE__BODY_CONFIRM;
     m.confirm = &body;
     g->round_us = now;
+    g->requested_us = now;
     for (unsigned i = 0; i < conf->n; i++) {
         if (conf->servers[i].role == RAFT_VOTER && conf->servers[i].id != g->raft.id) {
             kl_group_send(g, conf->servers[i].id, KL_LANE_CONTROL, &m);
@@ -246,13 +250,14 @@ static void ask(struct kl_group *g, uint64_t now)
 
 void kl_group_confirm_step(struct kl_group *g)
 {
-    uint64_t now = kl_group_now_us(g);
+    uint64_t now;
     uint64_t confirmed;
 
     take(g);
     if (g->confirming == NULL) {
         return;
     }
+    now = kl_group_now_us(g); /* Read after take(), so that a round sent now covers its reads. */
     if (!leads(g)) {
         kl_group_confirm_fail(g);
         return;
@@ -264,6 +269,10 @@ void kl_group_confirm_step(struct kl_group *g)
     confirmed = kl_group_majority_us(g, true);
     end_some(g, pick_confirmed, confirmed, KL_OK);
     if (g->confirming == NULL) {
+        return;
+    }
+    if (now < g->confirming_us) {
+        kl_group_due(g, g->confirming_us); /* A round sent now could not confirm the newest read. */
         return;
     }
     /* Start a new confirmation round for reads that arrived after the last round, or if that round

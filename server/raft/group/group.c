@@ -203,6 +203,7 @@ static void transmit(void *ctx, const struct raft_message *m)
     switch (m->type) {
     case RAFT_APPEND_ENTRIES:
         extra.sent_us = kl_group_now_us(g);
+        g->requested_us = extra.sent_us;
         extra.everywhere = kl_group_everywhere(g);
         kl_group_fresh_send(g, m->server_id, extra.sent_us, &extra);
         transmit_append(g, m, &extra);

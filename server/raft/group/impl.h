@@ -293,6 +293,7 @@ struct kl_group {
     struct kl_confirm *confirming, **confirming_tail; /* pending confirmations, ordered by at_us */
     uint64_t confirming_us; /* arrival time of the newest pending confirmation */
     uint64_t round_us;      /* when the last confirmation round was sent */
+    uint64_t requested_us;  /* when the last Confirm or AppendEntries was sent */
     struct kl_mailbox propagations;
     struct kl_propagation *propagating;
     /* The members as last seen, and when a member was last removed (0 = never). */

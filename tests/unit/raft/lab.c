@@ -42,7 +42,8 @@ uint64_t lab_now_us(const struct lab *lab)
 static void time_passes(struct lab *lab)
 {
     uint64_t real = kl_real_clock.mono_us(kl_real_clock.ctx);
-    uint64_t passed = lab_disk_stalls(lab, real) ? 0 : real - lab->real_us;
+    const bool stopped = lab_disk_stalls(lab, real) || real < lab->stopped_until_us;
+    uint64_t passed = stopped ? 0 : real - lab->real_us;
 
     lab->real_us = real;
     lab->now_us += passed > JUMP_MAX_US ? JUMP_MAX_US : passed;

@@ -59,6 +59,7 @@ struct lab {
     unsigned delay_ms;
     bool woken;
     uint64_t now_us, real_us;
+    uint64_t stopped_until_us;       /* now_us does not advance before this real time */
     uint8_t distance[LAB_NODES + 1]; /* enum kl_distance; may be changed while nodes run */
     unsigned failback_ms;            /* 0 = default; applies from a node's next start */
     unsigned shred_ms;               /* shred_within_ms; applies from a node's next start */

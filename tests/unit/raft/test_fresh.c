@@ -434,6 +434,60 @@ TEST(fresh, quorum_needs_no_clock)
     lab_free(lab);
 }
 
+/* Stops the clock at a time at which no request has been sent yet. It runs again after ten seconds,
+ * so that a test that waits in vain still times out. */
+static void stop_clock(struct lab *lab)
+{
+    lab->now_us++;
+    lab->stopped_until_us = kl_real_clock.mono_us(kl_real_clock.ctx) + 10000000;
+}
+
+/* Isolates the leader while the clock is stopped, and checks that it does not confirm a read. */
+static void check_earlier_replies_do_not_count(struct lab *lab, unsigned leader)
+{
+    struct asked a;
+
+    lab_isolate(lab, leader, true);
+    ask(lab, leader, &a, LAB_ELECTION_MS / 4);
+    kl_group_step(lab->nodes[leader].group);
+    lab->stopped_until_us = 0;
+    CHECK(lab_run_until(lab, was_answered, &a, 20000));
+    CHECK_STATUS(a.status, KL_TIMEOUT);
+}
+
+/* A coarse clock can give a read the same time as a request that was sent before the read arrived.
+ * The replies to that request must not confirm the read. Here the request is a Confirm. */
+TEST(fresh, quorum_at_the_time_of_an_earlier_round)
+{
+    struct lab *lab = lab_new();
+    struct asked first;
+    unsigned leader;
+
+    lab_start(lab, 3, 3);
+    lab_init_group(lab);
+    leader = lab_leader(lab);
+    stop_clock(lab);
+    ask(lab, leader, &first, 5000);
+    kl_group_step(lab->nodes[leader].group);
+    CHECK(lab_run_until(lab, was_answered, &first, 20000));
+    CHECK_OK(first.status);
+    check_earlier_replies_do_not_count(lab, leader);
+    lab_free(lab);
+}
+
+/* The same holds if the earlier request is an AppendEntries. */
+TEST(fresh, quorum_at_the_time_of_an_earlier_write)
+{
+    struct lab *lab = lab_new();
+
+    lab_start(lab, 3, 3);
+    lab_init_group(lab);
+    stop_clock(lab);
+    (void)write_one(lab, 1);
+    check_earlier_replies_do_not_count(lab, lab_leader(lab));
+    lab_free(lab);
+}
+
 static bool drop_confirmed(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
                            struct kl_buf *message)
 {
