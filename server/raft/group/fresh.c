@@ -271,8 +271,8 @@ void kl_group_confirm_step(struct kl_group *g)
     if (g->confirming == NULL) {
         return;
     }
-    if (now < g->confirming_us) {
-        kl_group_due(g, g->confirming_us); /* A round sent now could not confirm the newest read. */
+    if (now < g->confirming->at_us) {
+        kl_group_due(g, g->confirming->at_us); /* A round sent now could not confirm any read. */
         return;
     }
     /* Start a new confirmation round for reads that arrived after the last round, or if that round
@@ -280,7 +280,8 @@ void kl_group_confirm_step(struct kl_group *g)
     if ((g->confirming_us > g->round_us && now - g->round_us >= KL_CONFIRM_GAP_US) ||
         now - g->round_us >= (uint64_t)g->options.tick_ms * 1000) {
         ask(g, now);
-    } else if (g->confirming_us > g->round_us) {
+    }
+    if (g->confirming_us > g->round_us) {
         kl_group_due(g, g->round_us + KL_CONFIRM_GAP_US);
     }
 }

@@ -488,6 +488,37 @@ TEST(fresh, quorum_at_the_time_of_an_earlier_write)
     lab_free(lab);
 }
 
+/* A read that cannot be confirmed yet must not hold back the round for an older one. */
+TEST(fresh, quorum_round_does_not_wait_for_a_newer_read)
+{
+    struct lab *lab = lab_new();
+    struct asked older;
+    struct asked newer;
+    struct kl_group *g;
+    unsigned leader;
+
+    lab_start(lab, 3, 3);
+    lab_init_group(lab);
+    leader = lab_leader(lab);
+    g = lab->nodes[leader].group;
+    stop_clock(lab);
+    g->requested_us = lab->now_us; /* as if an AppendEntries had just been sent */
+    ask(lab, leader, &older, 5000);
+    kl_group_step(g);
+    CHECK(g->round_us < lab->now_us); /* A round sent now would confirm nothing. */
+
+    g->requested_us = ++lab->now_us;
+    ask(lab, leader, &newer, 5000);
+    kl_group_step(g);
+    CHECK_EQ(g->round_us, lab->now_us);
+    CHECK(lab_run_until(lab, was_answered, &older, 20000));
+    CHECK_OK(older.status);
+    lab->stopped_until_us = 0;
+    CHECK(lab_run_until(lab, was_answered, &newer, 20000));
+    CHECK_OK(newer.status);
+    lab_free(lab);
+}
+
 static bool drop_confirmed(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
                            struct kl_buf *message)
 {
