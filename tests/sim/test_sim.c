@@ -167,13 +167,6 @@ TEST(sim, without_workaround_n13)
                      "no recovery"));
 }
 
-/* N15: a snapshot between two configurations keeps the older one. */
-TEST(sim, without_workaround_n15)
-{
-    CHECK(found_from(733, &(struct sim_options){.workarounds_off = 1u << 15, .members = true},
-                     "no recovery"));
-}
-
 /* N20: a transfer that came to nothing, and votes of those who hear another leader. */
 TEST(sim, without_workaround_n20)
 {

@@ -5,7 +5,7 @@ kluis_unit(test_raft_group lab.c lab_disk.c test_group.c test_acknowledged.c tes
 kluis_unit(test_raft_demand lab.c lab_disk.c test_demand.c LINK kl_raft)
 kluis_unit(test_raft_offline test_offline.c LINK kl_raft)
 kluis_unit(test_raft_stream lab.c lab_disk.c test_stream.c LINK kl_raft)
-kluis_unit(test_raft_workarounds lab.c lab_disk.c test_workarounds.c LINK kl_raft)
+kluis_unit(test_raft_workarounds lab.c lab_disk.c test_workarounds.c test_snapshot_configuration.c LINK kl_raft)
 kluis_unit(test_raft_host test_host_uv.c LINK kl_raft)
 kluis_unit(test_raft_shred lab.c lab_disk.c test_shred.c LINK kl_raft)
 kluis_unit(test_raft_pin lab.c lab_disk.c test_pin.c LINK kl_raft)
