@@ -166,7 +166,10 @@ TEST(diverged, outvoted_then_disputed_then_repaired)
     cluster_kill(c, 0);
     cluster_wipe(c, 0);
     cluster_start(c, 0);
-    CHECK_EQ(cluster_replace(c, client, 0, WAIT_MS), KLUIS_OK);
+    if (cluster_replace(c, client, 0, WAIT_MS) != KLUIS_OK) {
+        cluster_explain_failure(c, client);
+        fail_msg("n1 could not be replaced");
+    }
     await_status(c, "all is well", true);
     CHECK(cluster_digests_agree(c, client, 1, WAIT_MS));
     kluis_close(client);

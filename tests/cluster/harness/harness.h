@@ -164,6 +164,9 @@ bool cluster_all_voters(struct cluster *c, struct kluis_client *client, uint32_t
 /* Transfers the group's leadership to a node. Returns KLUIS_OK once that node leads. */
 enum kluis_status cluster_transfer(struct cluster *c, struct kluis_client *client, uint32_t group,
                                    unsigned to, unsigned timeout_ms);
+/* Prints the client's last error, and each node's Raft state and last log line. The lines begin with
+ * "FAIL", so that tests/run repeats them in its summary. */
+void cluster_explain_failure(struct cluster *c, struct kluis_client *client);
 /* Readmits a node that has a new data directory, retrying until the node has contacted the
  * cluster. */
 enum kluis_status cluster_replace(struct cluster *c, struct kluis_client *client, unsigned node,

@@ -2,6 +2,7 @@
 #include "tests/cluster/harness/harness.h"
 #include "tests/lib/test.h"
 
+#include <stdio.h>
 #include <string.h>
 
 enum { POLL_MS = 20, STATUS_MS = 2000, DIGEST_MS = 60000, AGREE_POLL_MS = 100, CALL_MS = 20000 };
@@ -227,6 +228,45 @@ enum kluis_status cluster_replace(struct cluster *c, struct kluis_client *client
         harness_sleep_ms(POLL_MS);
     }
     return st;
+}
+
+static void print_last_log_line(const struct cluster *c, unsigned node)
+{
+    char line[1024] = "";
+    char last[sizeof line] = "the log is empty";
+    FILE *f = fopen(cluster_log(c, node), "r");
+
+    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
+        line[strcspn(line, "\n")] = '\0';
+        memcpy(last, line, sizeof last);
+    }
+    if (f != NULL) {
+        (void)fclose(f);
+    }
+    (void)fprintf(stderr, "FAIL n%u logged: %s\n", node + 1, last);
+}
+
+void cluster_explain_failure(struct cluster *c, struct kluis_client *client)
+{
+    (void)fprintf(stderr, "FAIL last error: %s\n", kluis_last_error());
+    for (unsigned node = 0; node < cluster_size(c); node++) {
+        const bool running = cluster_running(c, node);
+        Kluis__V1__ClusterStatusResponse *s = running ? cluster_status(c, client, node) : NULL;
+
+        (void)fprintf(stderr, "FAIL n%u %s", node + 1, running ? "is running" : "is not running");
+        for (size_t i = 0; s != NULL && i < s->n_groups; i++) {
+            const Kluis__V1__GroupStatus *g = s->groups[i];
+
+            (void)fprintf(stderr, "; g%u %s term=%llu leader=%llu last=%llu commit=%llu", g->group,
+                          g->role, (unsigned long long)g->term, (unsigned long long)g->leader_id,
+                          (unsigned long long)g->last_index, (unsigned long long)g->commit_index);
+        }
+        (void)fputc('\n', stderr);
+        if (s != NULL) {
+            kluis__v1__cluster_status_response__free_unpacked(s, NULL);
+        }
+        print_last_log_line(c, node);
+    }
 }
 
 void cluster_make_vault(struct kluis_client *client, const char *name)
