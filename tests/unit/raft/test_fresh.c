@@ -511,6 +511,7 @@ TEST(fresh, quorum_round_does_not_wait_for_a_newer_read)
     ask(lab, leader, &newer, 5000);
     kl_group_step(g);
     CHECK_EQ(g->round_us, lab->now_us);
+    CHECK(kl_group_due_us(g) != 0 && kl_group_due_us(g) <= lab->now_us + KL_CONFIRM_GAP_US);
     CHECK(lab_run_until(lab, was_answered, &older, 20000));
     CHECK_OK(older.status);
     lab->stopped_until_us = 0;
