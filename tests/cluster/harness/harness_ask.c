@@ -254,6 +254,9 @@ void cluster_explain_failure(struct cluster *c, struct kluis_client *client)
         Kluis__V1__ClusterStatusResponse *s = running ? cluster_status(c, client, node) : NULL;
 
         (void)fprintf(stderr, "FAIL n%u %s", node + 1, running ? "is running" : "is not running");
+        if (running && s == NULL) {
+            (void)fputs(" but did not answer", stderr);
+        }
         for (size_t i = 0; s != NULL && i < s->n_groups; i++) {
             const Kluis__V1__GroupStatus *g = s->groups[i];
 
