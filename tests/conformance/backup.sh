@@ -3,8 +3,9 @@
 # Each kind of object is backed up in one vault and restored into another. It runs in the
 # environment that tests/conformance/run sets up. The last line is "N passed, N failed".
 set -eu
-cd "$KV_WORK"
-passed=0 failed=0
+# shellcheck source=tests/conformance/checks.sh
+source "$(dirname "$0")/checks.sh"
+
 # step COMMAND...: a line of the script, which must succeed.
 step() {
     if "$@" >out 2>err; then
@@ -68,7 +69,7 @@ step az provider register -n Microsoft.KeyVault
 step az keyvault certificate backup --file "$FILE.certificate" --name "$CERTIFICATE" --vault-name "$VAULT" --subscription "$SUBSCRIPTION"
 step az keyvault key backup --file "$FILE.key" --name "$KEY" --vault-name "$VAULT" --subscription "$SUBSCRIPTION"
 step az keyvault secret backup --file "$FILE.secret" --name "$SECRET" --vault-name "$VAULT" --subscription "$SUBSCRIPTION"
-touch "$KV_HALF" # a node may be killed now
+lose_leader # az does not retry a restore whose connection is reset, so the kill comes first
 VAULT=$KV_VAULT_B
 step az keyvault certificate restore --file "$FILE.certificate" --vault-name "$VAULT" --subscription "$SUBSCRIPTION"
 step az keyvault key restore --file "$FILE.key" --vault-name "$VAULT" --subscription "$SUBSCRIPTION"
@@ -77,5 +78,4 @@ step az keyvault secret restore --file "$FILE.secret" --vault-name "$VAULT" --su
 for kind in certificate key secret; do step same $kind; done
 value() { kluis secret show --vault-name "$1" --name a-secret --query value; }
 step [ "$(value "$KV_VAULT_A")" = "$(value "$KV_VAULT_B")" ]
-echo "$passed passed, $failed failed"
-[ $failed = 0 ]
+finish

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by terraform.sh, sops.sh, vault_seal.sh and dev_node.sh, which run in the environment of tests/conformance/run.
+# Shared by the shell suites that run in the environment of tests/conformance/run.
 set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 page=$here/../../client/compatibility.md

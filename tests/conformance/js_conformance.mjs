@@ -5,7 +5,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { createHash, createPublicKey, generateKeyPairSync, randomBytes, verify, X509Certificate } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 
 const sdk = createRequire(process.env.KV_MODULES + '/');
@@ -157,6 +157,12 @@ await refused('secret: a name that cannot be', 400, ['BadParameter'], () => secr
 await refused('secret: a value that is too long', 413, ['value'], () => secrets.setSecret('long', 'x'.repeat(25601)));
 writeFileSync(process.env.KV_HALF, ''); // a node may be killed now
 await Promise.all(Array.from({ length: 30 }, (_, i) => secrets.setSecret(`page${i}`, String(i))));
+// Keep writing until the node is dead, because a restore that is retried after the kill may find its own result.
+const killDeadline = Date.now() + 60000;
+while (process.env.KV_KILLED && !existsSync(process.env.KV_KILLED)) {
+    if (Date.now() > killDeadline) throw new Error('the leader was not killed');
+    await secrets.setSecret('page0', '0');
+}
 await check('secret: list', () => names(secrets.listPropertiesOfSecrets()),
     (l) => l.length === 31 && l.includes('page29'));
 await check('secret: pages of 10', async () => {

@@ -159,6 +159,11 @@ for i in range(N):
     if i == N // 2:
         open(E['KV_HALF'], 'w').close()  # a node may be killed now
     S.set_secret('page%d' % i, str(i))
+# Keep writing until the node is dead. The SDK retries a PUT after a connection reset, but not the POSTs below.
+deadline = time.monotonic() + 60
+while E['KV_KILLED'] and not os.path.exists(E['KV_KILLED']):
+    assert time.monotonic() < deadline, 'the leader was not killed'
+    S.set_secret('page0', '0')
 run('list (paged)', lambda: list(S.list_properties_of_secrets()),
     lambda l: len(l) == N + 1 and all(not p.version for p in l))
 run('list by_page max 10', lambda: [len(list(p)) for p in S.list_properties_of_secrets(max_page_size=10).by_page()],
