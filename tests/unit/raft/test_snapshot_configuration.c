@@ -12,14 +12,9 @@ static bool hide_commit(struct lab *lab, unsigned from, unsigned to, enum kl_lan
     (void)lane;
     CHECK_OK(kl_message_unpack(kl_buf_bytes(message), &m));
     if (to == *follower && m->body_case == KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES) {
-        struct kl_buf changed = KL_BUF(KL_PEER_MESSAGE_MAX);
-
         m->append_entries->leader_commit = 0;
-        CHECK_OK(kl_message_pack(m, &changed));
-        kl_message_unpacked_free(m);
-        kl_buf_wipe(message);
-        *message = changed;
-        return true;
+        kl_buf_clear(message);
+        CHECK_OK(kl_message_pack(m, message));
     }
     kl_message_unpacked_free(m);
     return true;
