@@ -55,7 +55,7 @@ TEST(reads, through_a_failover)
 {
     struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 3});
     struct kluis_client *client = cluster_client(c);
-    char value[16] = "";
+    char value[24] = "";
 
     cluster_make_vault(client, "team");
     for (int round = 0; round < 3; round++) {

@@ -237,6 +237,7 @@ static void change_members(struct sim_replica *r, const struct kl_group_status *
         return;
     }
     for (uint64_t id = 1; id <= SIM_NODES_MAX; id++) {
+        const struct sim_node *other = sim_node(n->w, id);
         struct kl_place *p = &places[places_n];
 
         if (id == n->id || (n->work->registered >> id & 1) == 0) {
@@ -247,7 +248,8 @@ static void change_members(struct sim_replica *r, const struct kl_group_status *
         }
         *p = (struct kl_place){.node_id = id, .member = sim_wants(n, r->group_id, id)};
         p->leaves = !p->member && (n->work->removed >> id & 1) == 0;
-        memcpy(p->address, sim_node(n->w, id)->address, strlen(sim_node(n->w, id)->address));
+        assert(other != NULL);
+        memcpy(p->address, other->address, strlen(other->address));
         places_n += current || !p->leaves;
     }
     place = kl_next_group_change(status, &heard, places, places_n, &what, &address);

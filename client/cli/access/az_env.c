@@ -12,7 +12,6 @@
 
 #include <limits.h>
 #include <netdb.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -36,29 +35,10 @@ struct places {
     size_t addresses_n;
 };
 
-/* Returns a formatted string that is freed when the command ends. */
-static const char *text(struct kl_cli *cli, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-static const char *text(struct kl_cli *cli, const char *format, ...)
-{
-    va_list args, again;
-    char *out;
-    int n;
-
-    va_start(args, format);
-    va_copy(again, args);
-    n = vsnprintf(NULL, 0, format, args);
-    out = kl_cli_keep(cli, (size_t)n + 1);
-    (void)vsnprintf(out, (size_t)n + 1, format, again);
-    va_end(again);
-    va_end(args);
-    return out;
-}
-
 /* Returns the URL of one of the cluster's hosts, such as "https://login.DOMAIN:PORT". */
 static const char *host(const struct places *p, const char *name)
 {
-    return text(p->cli, "https://%s.%s%s", name, p->domain, p->port);
+    return kl_cli_format(p->cli, "https://%s.%s%s", name, p->domain, p->port);
 }
 
 /* ---------------------------------------------------------------- asking a node */
@@ -70,7 +50,7 @@ static const char *given_endpoints(struct kl_cli *cli)
     const char *all = NULL;
 
     for (size_t i = 0; i < cli->args.list_n; i++) {
-        all = all == NULL ? cli->args.list[i] : text(cli, "%s,%s", all, cli->args.list[i]);
+        all = all == NULL ? cli->args.list[i] : kl_cli_format(cli, "%s,%s", all, cli->args.list[i]);
     }
     return all;
 }
@@ -126,10 +106,10 @@ static const char *connect_quietly(struct kl_cli *cli, const struct kluis_settin
         return "you are not logged in";
     }
     if (kluis_open(&options, &cli->client, err, sizeof err) != KLUIS_OK) {
-        return text(cli, "%s", err);
+        return kl_cli_format(cli, "%s", err);
     }
     if (found->token == NULL && kluis_login(cli->client, &credentials, 0, NULL) != KLUIS_OK) {
-        return text(cli, "%s", kluis_last_error());
+        return kl_cli_format(cli, "%s", kluis_last_error());
     }
     return NULL;
 }
@@ -148,7 +128,7 @@ static const char *ask_node(struct places *p)
 
     cli->settings.timeout_ms = timeout_ms == 0 ? KL_CLI_PROBE_MS : timeout_ms;
     if (kluis_settings_load(settings_env, cli, &found, err, sizeof err) != KLUIS_OK) {
-        return text(cli, "%s", err);
+        return kl_cli_format(cli, "%s", err);
     }
     why = connect_quietly(cli, found);
     kluis_settings_free(found);
@@ -157,17 +137,17 @@ static const char *ask_node(struct places *p)
     }
     if (kl_cli_rpc(cli, "/kluis.v1.Discovery/Nodes", &request, false, NULL, 0,
                    &kluis__v1__discovery_nodes_response__descriptor, &response) != KLUIS_OK) {
-        return text(cli, "%s", kluis_last_error());
+        return kl_cli_format(cli, "%s", kluis_last_error());
     }
     https = ((const Kluis__V1__DiscoveryNodesResponse *)response)->https;
     if (https == NULL) {
         why = "the node serves no HTTPS or runs an older release";
     } else {
-        p->node.domain = text(cli, "%s", https->domain);
+        p->node.domain = kl_cli_format(cli, "%s", https->domain);
         p->node.port = https->port;
-        p->node.tenant = text(cli, "%s", https->tenant);
-        p->node.subscription = text(cli, "%s", https->subscription);
-        p->node.location = text(cli, "%s", https->location);
+        p->node.tenant = kl_cli_format(cli, "%s", https->tenant);
+        p->node.subscription = kl_cli_format(cli, "%s", https->subscription);
+        p->node.location = kl_cli_format(cli, "%s", https->location);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return why;
@@ -311,7 +291,7 @@ static int choose_domain(struct places *p)
         p->domain = p->node.domain;
         port = port == 0 ? p->node.port : port;
     }
-    p->port = port == 0 || port == HTTPS_PORT ? "" : text(cli, ":%u", (unsigned)port);
+    p->port = port == 0 || port == HTTPS_PORT ? "" : kl_cli_format(cli, ":%u", (unsigned)port);
     warn_of_assumptions(p, unknown);
     return KL_CLI_OK;
 }
@@ -346,15 +326,16 @@ static int find_places(struct places *p)
 static json_t *cloud(const struct places *p)
 {
     const char *management = host(p, "management");
-    const char *graph = text(p->cli, "%s/", host(p, "graph"));
+    const char *graph = kl_cli_format(p->cli, "%s/", host(p, "graph"));
 
     return kl_cli_must(json_pack(
         "{s:{s:s, s:s, s:s, s:s, s:s, s:s}, s:{s:s, s:s}}", "endpoints", "activeDirectory",
-        text(p->cli, "%s/adfs", host(p, "login")), "resourceManager", management,
-        "activeDirectoryResourceId", text(p->cli, "%s/", management),
+        kl_cli_format(p->cli, "%s/adfs", host(p, "login")), "resourceManager", management,
+        "activeDirectoryResourceId", kl_cli_format(p->cli, "%s/", management),
         "activeDirectoryGraphResourceId", graph, "microsoftGraphResourceId", graph, "management",
-        text(p->cli, "%s/", management), "suffixes", "keyvaultDns",
-        text(p->cli, ".vault.%s%s", p->domain, p->port), "mhsmDns", ".managedhsm.invalid"));
+        kl_cli_format(p->cli, "%s/", management), "suffixes", "keyvaultDns",
+        kl_cli_format(p->cli, ".vault.%s%s", p->domain, p->port), "mhsmDns",
+        ".managedhsm.invalid"));
 }
 
 static json_t *variables(const struct places *p)
@@ -362,7 +343,7 @@ static json_t *variables(const struct places *p)
     json_t *out = kl_cli_must(json_pack(
         "{s:s, s:s, s:s, s:s, s:s, s:s}", "REQUESTS_CA_BUNDLE", p->ca, "NODE_EXTRA_CA_CERTS", p->ca,
         "SSL_CERT_FILE", p->ca, "AZURE_AUTHORITY_HOST", host(p, "login"), "AZURE_TENANT_ID", "adfs",
-        "ARM_METADATA_HOSTNAME", text(p->cli, "management.%s%s", p->domain, p->port)));
+        "ARM_METADATA_HOSTNAME", kl_cli_format(p->cli, "management.%s%s", p->domain, p->port)));
 
     if (p->node.tenant != NULL && p->node.tenant[0] != '\0') {
         kl_cli_put(out, "ARM_TENANT_ID", kl_cli_text(p->node.tenant));
@@ -378,10 +359,10 @@ static json_t *hosts(const struct places *p)
     json_t *out = kl_cli_must(json_array());
 
     for (size_t i = 0; i < p->addresses_n; i++) {
-        kl_cli_append(out,
-                      kl_cli_text(text(p->cli, "%s login.%s management.%s graph.%s %s.vault.%s",
-                                       p->addresses[i].text, p->domain, p->domain, p->domain,
-                                       p->vault, p->domain)));
+        kl_cli_append(
+            out, kl_cli_text(kl_cli_format(p->cli, "%s login.%s management.%s graph.%s %s.vault.%s",
+                                           p->addresses[i].text, p->domain, p->domain, p->domain,
+                                           p->vault, p->domain)));
     }
     return out;
 }
@@ -393,9 +374,9 @@ static json_t *zone(const struct places *p)
 
     for (size_t k = 0; k < sizeof names / sizeof names[0]; k++) {
         for (size_t i = 0; i < p->addresses_n; i++) {
-            kl_cli_append(
-                out, kl_cli_text(text(p->cli, "%s.%s. 300 IN %s %s", names[k], p->domain,
-                                      p->addresses[i].v6 ? "AAAA" : "A", p->addresses[i].text)));
+            kl_cli_append(out, kl_cli_text(kl_cli_format(
+                                   p->cli, "%s.%s. 300 IN %s %s", names[k], p->domain,
+                                   p->addresses[i].v6 ? "AAAA" : "A", p->addresses[i].text)));
         }
     }
     return out;
@@ -407,7 +388,7 @@ static json_t *dnsmasq(const struct places *p)
     json_t *out = kl_cli_must(json_array());
 
     for (size_t i = 0; i < p->addresses_n; i++) {
-        kl_cli_append(out, kl_cli_text(text(
+        kl_cli_append(out, kl_cli_text(kl_cli_format(
                                p->cli, "address=/login.%s/management.%s/graph.%s/vault.%s/%s",
                                p->domain, p->domain, p->domain, p->domain, p->addresses[i].text)));
     }

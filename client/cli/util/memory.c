@@ -37,6 +37,7 @@ char *kl_cli_vformat(struct kl_cli *cli, const char *format, va_list args)
     char *text;
     int n;
 
+    assert(format != NULL);
     va_copy(again, args);
     n = vsnprintf(NULL, 0, format, args);
     text = kl_cli_must(n < 0 ? NULL : kl_cli_keep(cli, (size_t)n + 1));

@@ -343,7 +343,10 @@ static void note_failure(struct slot *s, const Kluis__Store__VaultRecord *vault,
     uint8_t *out = NULL;
     enum kl_status st;
 
-    (void)snprintf(text, sizeof text, "on %s: %s", s->b->options.node, reason);
+    /* A long reason is truncated. */
+    if (snprintf(text, sizeof text, "on %s: %s", s->b->options.node, reason) < 0) {
+        text[0] = '\0';
+    }
     /* The text comes from an external program, so replace unprintable characters. */
     for (size_t i = 0; text[i] != '\0'; i++) {
         text[i] = text[i] < ' ' || text[i] > '~' ? '?' : text[i];

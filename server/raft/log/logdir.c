@@ -179,7 +179,7 @@ static struct file file_of(const char *name)
     if (strlen(name) >= sizeof f.name) {
         return f;
     }
-    (void)snprintf(f.name, sizeof f.name, "%s", name);
+    memcpy(f.name, name, strlen(name) + 1);
     if (strncmp(p, "open-", 5) == 0) {
         p += 5;
         f.kind = take(&p, "", &f.a) && *p == 0 ? OPEN : OTHER;

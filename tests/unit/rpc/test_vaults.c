@@ -153,8 +153,8 @@ TEST(vault_create, bad_tags)
 
     memset(key513, 'k', 513);
     memset(value257, 'v', 257);
-    for (int i = 0; i < 16; i++) {
-        (void)snprintf(keys[i], sizeof keys[i], "k%d", i);
+    for (unsigned i = 0; i < 16; i++) {
+        (void)snprintf(keys[i], sizeof keys[i], "k%u", i);
         tags[i] = (Kluis__V1__Tag)KLUIS__V1__TAG__INIT;
         tags[i].key = keys[i];
         ptrs[i] = &tags[i];

@@ -395,7 +395,7 @@ TEST(groups, most_groups_of_a_principal)
     struct answer a;
 
     for (int i = 0; i <= KL_LOCAL_GROUPS_MAX; i++) {
-        char name[16];
+        char name[24];
 
         (void)snprintf(name, sizeof name, "team %d", i);
         (void)group_new(f, name, "");

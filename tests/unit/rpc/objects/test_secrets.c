@@ -583,7 +583,7 @@ TEST(secret_list, pages)
 {
     enum { N = 40 };
     struct fix *f = with_vault();
-    char name[8];
+    char name[16];
 
     for (int i = 0; i < N; i++) {
         (void)snprintf(name, sizeof name, "S%02d", i);
