@@ -24,7 +24,7 @@ MAPS = ["*/tags", "/systemData"]
 # Members of answers whose values differ between two equal requests.
 VARIES = {"created", "updated", "createdAt", "lastModifiedAt", "createdOn", "updatedOn", "x", "y",
           "cer", "csr", "x5t", "x509Thumbprint", "x509ThumbprintHex", "startDateTime", "hint",
-          "secretText", "timestamp", "duration"}
+          "secretText", "createdDateTime", "timestamp", "duration"}
 
 SUB = "/subscriptions/{subscription}"
 GROUP = SUB + "/resourceGroups/{group}"
