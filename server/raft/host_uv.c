@@ -225,7 +225,8 @@ static enum kl_status store_open(void *ctx, struct kl_group *group, bool staged,
     }
     path_of(h, staged ? "staged" : "state", path);
     if (st == KL_OK) {
-        st = kl_kv_leveldb_open(path, h->options.cache_bytes, out, err, sizeof err);
+        st = staged ? kl_kv_leveldb_open_staged(path, h->options.cache_bytes, out, err, sizeof err)
+                    : kl_kv_leveldb_open(path, h->options.cache_bytes, out, err, sizeof err);
     }
     if (st != KL_OK) {
         kl_log(KL_LOG_ERROR, "raft", "could not open the store group=%u path=%s reason=\"%s\"",

@@ -95,6 +95,7 @@ static void check_says(struct cluster *c, const char *const *command, const char
     char out[16384];
 
     do {
+        harness_sleep_ms(100);
         (void)cluster_cli(c, command, out, sizeof out);
     } while (strstr(out, text) == NULL && harness_now_us() < until);
     if (strstr(out, text) == NULL) {
@@ -343,7 +344,7 @@ static void check_writes_return(struct kluis_client *client)
 
 /* Three equal disks are filled by writes. Reads continue, also after the leader is killed and
  * restarted, and deleting and purging free enough space for writes to return. */
-TEST(disk, full_everywhere)
+static void fill_all_and_purge(bool restart_before_purge)
 {
     char mount_points[NODES][32];
     char data[NODES][64];
@@ -360,7 +361,11 @@ TEST(disk, full_everywhere)
         resize(mount_points[i], "size=150m");
         (void)snprintf(data[i], sizeof data[i], "%.31s/data", mount_points[i]);
     }
-    c = cluster_new(&(struct cluster_options){.nodes = NODES, .data_dirs = dirs});
+    /* A leader keeps its log for an absent node for half of shred_within. */
+    c = cluster_new(&(struct cluster_options){
+        .nodes = NODES,
+        .data_dirs = dirs,
+        .extra_config = restart_before_purge ? NULL : "shred_within = 10s"});
     client = cluster_client(c);
     cluster_make_vault(client, "disk");
     CHECK_EQ(set(client, "before", "x", 1, CALL_MS), KLUIS_OK);
@@ -371,10 +376,19 @@ TEST(disk, full_everywhere)
     CHECK(leader < NODES);
     cluster_kill(c, leader);
     CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
-    cluster_start(c, leader);
+    if (restart_before_purge) {
+        cluster_start(c, leader);
+    }
 
     purge_first(client, SECRETS);
     check_writes_return(client);
+    if (!restart_before_purge) {
+        for (unsigned i = 0; i < NODES; i++) {
+            CHECK(i == leader || cluster_log_wait(c, i, "shredded purged data group=1", WAIT_MS));
+        }
+        cluster_start(c, leader);
+        CHECK(cluster_log_wait(c, leader, "installed a snapshot group=1", WAIT_MS));
+    }
     check_says(c, status, "all is well\n");
     CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
     CHECK(cluster_digests_agree(c, client, 1, 2 * WAIT_MS));
@@ -383,6 +397,17 @@ TEST(disk, full_everywhere)
     for (unsigned i = 0; i < NODES; i++) {
         small_disk_gone(mount_points[i]);
     }
+}
+
+TEST(disk, full_everywhere)
+{
+    fill_all_and_purge(true);
+}
+
+/* The purges are no longer in the log, so the node must receive a snapshot on its full disk. */
+TEST(disk, full_node_misses_the_purges)
+{
+    fill_all_and_purge(false);
 }
 
 /* The purged versions lie between all the others, which do not fit into the reserve at once. Purging

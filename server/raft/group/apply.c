@@ -85,6 +85,11 @@ enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len
     v = (struct kl_kv_view){.kv = kv};
     view = kl_kv_view(&v);
     st = mark_remove(kv);
+    if (st == KL_NO_SPACE && g->options.store_on_reserve != NULL) {
+        /* A snapshot was installed on a full disk, and the old store still takes up its space. */
+        g->space.on_reserve = g->options.store_on_reserve(g->host->ctx, g, kv, true);
+        st = mark_remove(kv);
+    }
     if (st == KL_OK) {
         st = kl_core_applied(&view, &applied);
     }

@@ -96,7 +96,7 @@ static bool path_of(const char *dir, const char *name, char path[PATH_MAX])
     return n > 0 && n < PATH_MAX;
 }
 
-static bool room_for(const char *dir, uint64_t bytes)
+bool kl_leveldb_room_for(const char *dir, uint64_t bytes)
 {
     struct statvfs fs;
 
@@ -117,7 +117,7 @@ bool kl_leveldb_ballast_make(const char *dir)
         (uint64_t)st.st_blocks * 512 >= KL_STORE_BALLAST) {
         return true; /* left by the last run; the next write shows whether there is space */
     }
-    if (!room_for(dir, (uint64_t)KL_STORE_BALLAST + KL_STORE_HEADROOM)) {
+    if (!kl_leveldb_room_for(dir, (uint64_t)KL_STORE_BALLAST + KL_STORE_HEADROOM)) {
         return false;
     }
     fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);

@@ -17,6 +17,8 @@ void kl_leveldb_explain(enum kl_status status, const char *dir, const char *why,
  * it as empty and start again. */
 KL_MUST_USE enum kl_status kl_leveldb_check_dir(const char *dir);
 
+/* Returns true if the directory's file system has this many free bytes. */
+bool kl_leveldb_room_for(const char *dir, uint64_t bytes);
 /* Creates the ballast file if there is space to spare. Returns true if it now exists. */
 bool kl_leveldb_ballast_make(const char *dir);
 void kl_leveldb_ballast_drop(const char *dir);

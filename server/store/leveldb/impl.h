@@ -31,6 +31,7 @@ struct level {
     struct kl_kv kv;           /* must be the first member */
     struct kl_level_bond bond; /* all zeros if the instance references no other */
     char *dir;
+    bool staged;                       /* see kl_kv_leveldb_open_staged() */
     char repaired[KL_LEVELDB_WHY_MAX]; /* message about the data cut off at the last open */
     struct kl_background *background;
     struct kl_manifest manifest;
@@ -114,8 +115,8 @@ static inline const char *chars(struct kl_bytes b)
 /* Like kl_kv_leveldb_open(), for one instance. `bond` may be NULL, and `cache` must outlive the
  * instance. `recent` enables the caches of small records and of empty key ranges. */
 KL_MUST_USE enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recent,
-                                         const struct kl_level_bond *bond, struct level **out,
-                                         char *err, size_t err_len);
+                                         bool staged, const struct kl_level_bond *bond,
+                                         struct level **out, char *err, size_t err_len);
 KL_MUST_USE enum kl_status kl_level_destroy(const char *dir);
 
 /* Converts a batch to a LevelDB write batch for kl_level_write(), which is otherwise like

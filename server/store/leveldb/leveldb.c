@@ -184,10 +184,10 @@ static enum kl_status open_db(struct level *l, char *err, size_t err_len)
     return st;
 }
 
-/* Moves from state FULL to READY if the ballast can be allocated again. */
+/* Moves from state FULL to READY if the ballast can be allocated again, or is not needed. */
 static void take_ballast(struct level *l)
 {
-    if (l->state == FULL && kl_leveldb_ballast_make(l->dir)) {
+    if (l->state == FULL && (l->staged || kl_leveldb_ballast_make(l->dir))) {
         l->state = READY;
     }
 }
@@ -645,7 +645,7 @@ static void make_options(struct level *l, leveldb_cache_t *cache)
     leveldb_options_set_max_open_files(l->options, KL_STORE_FILES_MAX);
 }
 
-enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recent,
+enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recent, bool staged,
                              const struct kl_level_bond *bond, struct level **out, char *err,
                              size_t err_len)
 {
@@ -675,6 +675,7 @@ enum kl_status kl_level_open(const char *dir, leveldb_cache_t *cache, bool recen
         l->bond = *bond;
     }
     l->dir = kl_strdup(dir);
+    l->staged = staged;
     kl_manifest_init(&l->manifest, l->dir);
     l->recent = recent ? kl_recent_new() : NULL;
     l->gaps = l->recent != NULL ? kl_gaps_new() : NULL;

@@ -21,6 +21,12 @@
  */
 bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed);
 
+/* Opens a store that receives a snapshot. It has no reserve of its own, so that it fits
+ * into the space that a live store releases on a full disk. It refuses a write with KL_NO_SPACE
+ * unless KL_STORE_HEADROOM bytes stay free. Otherwise it works like kl_kv_leveldb_open(). */
+KL_MUST_USE enum kl_status kl_kv_leveldb_open_staged(const char *dir, size_t cache_bytes,
+                                                     struct kl_kv **out, char *err, size_t err_len);
+
 /* The rest is internal to the store. A compaction (merge) writes its new tables before removing the
  * old ones, so on a nearly full disk it must cover a narrow key range. */
 struct level;

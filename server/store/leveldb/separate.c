@@ -75,7 +75,7 @@ static void forward(void *ctx, enum kl_status status, const char *why)
 static enum kl_status versions_open(struct store *s, char *err, size_t err_len)
 {
     struct level *l = NULL;
-    enum kl_status st = kl_level_open(s->dir, s->cache, false, NULL, &l, err, err_len);
+    enum kl_status st = kl_level_open(s->dir, s->cache, false, s->staged, NULL, &l, err, err_len);
 
     if (st != KL_OK) {
         return st;
@@ -319,6 +319,9 @@ static enum kl_status store_write(struct kl_kv *kv, const struct kl_batch *batch
     struct level *beside = atomic_load(&s->versions);
     enum kl_status st = kl_batch_status(batch);
 
+    if (s->staged && !kl_leveldb_room_for(s->main->dir, KL_STORE_HEADROOM + batch->ops.len)) {
+        return KL_NO_SPACE;
+    }
     if (!kv->hurries) {
         kl_background_written(s->main->background, batch->ops.len, kv->clock);
     }
@@ -693,7 +696,7 @@ static enum kl_status open_both(struct store *s, const char *dir, char *err, siz
         bond.reached = last.len == 0 ? kl_bytes_of("", 0) : kl_buf_bytes(&last);
     }
     if (st == KL_OK) {
-        st = kl_level_open(dir, s->cache, true, &bond, &s->main, err, err_len);
+        st = kl_level_open(dir, s->cache, true, s->staged, &bond, &s->main, err, err_len);
     }
     if (st == KL_OK) {
         s->main->kv.fault = forward;
@@ -735,8 +738,8 @@ static void store_close(struct kl_kv *kv)
     kl_free(s);
 }
 
-enum kl_status kl_kv_leveldb_open(const char *dir, size_t cache_bytes, struct kl_kv **out,
-                                  char *err, size_t err_len)
+static enum kl_status store_open(const char *dir, size_t cache_bytes, bool staged,
+                                 struct kl_kv **out, char *err, size_t err_len)
 {
     static const struct kl_kv_ops ops = {
         .get = kl_store_get,
@@ -762,6 +765,7 @@ enum kl_status kl_kv_leveldb_open(const char *dir, size_t cache_bytes, struct kl
         return KL_NO_MEMORY;
     }
     s->kv.ops = &ops;
+    s->staged = staged;
     atomic_store(&s->hiding, true); /* assume so until begin() has checked */
     s->cache = leveldb_cache_create_lru(cache_bytes);
     s->greatest = KL_BUF(KEY_MAX);
@@ -784,6 +788,18 @@ enum kl_status kl_kv_leveldb_open(const char *dir, size_t cache_bytes, struct kl
     }
     *out = &s->kv;
     return KL_OK;
+}
+
+enum kl_status kl_kv_leveldb_open(const char *dir, size_t cache_bytes, struct kl_kv **out,
+                                  char *err, size_t err_len)
+{
+    return store_open(dir, cache_bytes, false, out, err, err_len);
+}
+
+enum kl_status kl_kv_leveldb_open_staged(const char *dir, size_t cache_bytes, struct kl_kv **out,
+                                         char *err, size_t err_len)
+{
+    return store_open(dir, cache_bytes, true, out, err, err_len);
 }
 
 enum kl_status kl_kv_leveldb_destroy(const char *dir)

@@ -33,6 +33,7 @@ enum {
 struct store {
     struct kl_kv kv; /* must be the first member */
     char *dir;       /* the directory of the "versions" instance */
+    bool staged;     /* see kl_kv_leveldb_open_staged() */
     leveldb_cache_t *cache;
     struct level *main;
     _Atomic(struct level *) versions; /* NULL until the first record is written to it */

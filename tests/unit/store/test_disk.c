@@ -4,6 +4,7 @@
 
 #include "common/alloc.h"
 #include "common/limits.h"
+#include "server/store/leveldb/reserve.h"
 
 #include <dirent.h>
 #include <fcntl.h>
@@ -698,5 +699,28 @@ TEST(full_disk, readers_unaffected)
     CHECK_EQ(atomic_load(&r.failed), 0);
     model_check(&m, r.kv, NULL, &rng);
     kl_kv_close(r.kv);
+    disk_drop(disk);
+}
+
+/* A staged store accepts writes where no ballast fits, and leaves the headroom to other stores. */
+TEST(full, staged_store)
+{
+    uint64_t rng = test_seed();
+    const char *disk = disk_small(KL_STORE_BALLAST >> 20);
+    struct model m = {{0}};
+    struct kl_kv *kv = NULL;
+    char dir[PATH_MAX];
+
+    (void)snprintf(dir, sizeof dir, "%s/staged", disk);
+    CHECK_OK(kl_kv_leveldb_open_staged(dir, 1 << 20, &kv, NULL, 0));
+    CHECK_OK(write_random(&m, kv, &rng, 10, true));
+    disk_fill(disk, KL_STORE_HEADROOM - (1 << 20));
+    CHECK_STATUS(write_random(&m, kv, &rng, 10, true), KL_NO_SPACE);
+    kl_kv_close(kv);
+    kv = disk_open(dir);
+    model_check(&m, kv, NULL, &rng);
+    CHECK(kl_kv_leveldb_on_reserve(kv, true));
+    CHECK_OK(write_random(&m, kv, &rng, 10, true));
+    kl_kv_close(kv);
     disk_drop(disk);
 }
