@@ -24,7 +24,8 @@ void kl_streams_done(struct kl_streams *s);
 /* Adds a stream. Returns KL_ALREADY_EXISTS if its id is in use, KL_EXHAUSTED if
  * KL_CALLS_PER_CONN_MAX streams are in progress, or KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_streams_add(struct kl_streams *s, uint32_t stream);
-/* Marks a stream as cancelled. It does nothing if the stream is not in progress. */
+/* Marks a stream as cancelled. It does nothing if the stream is not in progress. The id stays in use
+ * until the call ends. A client cannot see that moment, so it must give its next call a new id. */
 void kl_streams_cancel(struct kl_streams *s, uint32_t stream);
 /* Returns true if the stream is in progress and the client has not cancelled it. */
 bool kl_streams_waited_for(const struct kl_streams *s, uint32_t stream);

@@ -3,8 +3,9 @@
  * dispatcher.
  */
 #include "server/crypto/x509/ca.h"
+#include "server/rpc/call.h"
 #include "server/rpc/transport/rpc_server.h"
-#include "tests/unit/rpc/fixtures/fixture.h"
+#include "tests/unit/rpc/fixtures/delayed.h"
 
 #include <sys/resource.h>
 #include <time.h>
@@ -341,6 +342,18 @@ TEST(server, unused_connections_are_evicted)
     site_close(&s);
 }
 
+/* Waits until every call has ended. A client cannot see when a cancelled call does. */
+static void await_no_calls(struct site *s)
+{
+    struct kl_dispatch *d = s->f->nodes[0].dispatch;
+
+    (void)pthread_mutex_lock(&d->lock);
+    while (d->active > 0) {
+        (void)pthread_cond_wait(&d->changed, &d->lock);
+    }
+    (void)pthread_mutex_unlock(&d->lock);
+}
+
 /* PING is answered; a cancelled call is not. */
 TEST(server, ping_and_cancel)
 {
@@ -360,10 +373,39 @@ TEST(server, ping_and_cancel)
     AWAIT(c, c->pongs == 1);
     fake_store_hold(s.f->stores[1], false);
     AWAIT(c, c->times[2] == 1);
+    await_no_calls(&s);
     send_ask(&s, c, 1, &ask); /* the stream is free again */
     AWAIT(c, c->times[1] == 1);
     CHECK_EQ(c->replies, 2);
     CHECK_EQ(c->status[1], KL_OK);
+    drop_client(c);
+    site_close(&s);
+}
+
+/* A cancelled call keeps its stream id until it ends, even if a later call has been answered. */
+TEST(server, cancelled_stream_stays_in_use)
+{
+    struct site s = {0};
+    struct client *c;
+    Kluis__V1__SecretSetRequest set = set_request();
+    const struct ask ask = {.method = "/kluis.v1.Secrets/Set", .request = &set.base};
+    struct kl_proposal *first;
+
+    site_open(&s);
+    c = connect_client(&s);
+    fake_store_hold(s.f->stores[1], true);
+    send_ask(&s, c, 1, &ask);
+    while ((first = fake_store_take(s.f->stores[1])) == NULL) {
+        (void)nanosleep(&(struct timespec){0, 1000000}, NULL);
+    }
+    fake_store_hold(s.f->stores[1], false);
+    send_frame(c, KL_FRAME_CANCEL, 1, kl_bytes_of(NULL, 0));
+    send_ask(&s, c, 2, &ask);
+    AWAIT(c, c->times[2] == 1);
+    send_ask(&s, c, 1, &ask);
+    AWAIT(c, c->closed);
+    CHECK_EQ(c->replies, 1);
+    fake_store_finish(s.f->stores[1], first);
     drop_client(c);
     site_close(&s);
 }
