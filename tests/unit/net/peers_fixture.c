@@ -5,11 +5,16 @@
 #include <time.h>
 
 static _Atomic uint64_t clock_offset_us;
+static _Atomic uint64_t clock_end_us = UINT64_MAX;
 
 static uint64_t clock_mono_us(void *ctx)
 {
+    const uint64_t now_us =
+        kl_real_clock.mono_us(kl_real_clock.ctx) + atomic_load(&clock_offset_us);
+    const uint64_t end_us = atomic_load(&clock_end_us);
+
     (void)ctx;
-    return kl_real_clock.mono_us(kl_real_clock.ctx) + atomic_load(&clock_offset_us);
+    return now_us < end_us ? now_us : end_us;
 }
 
 static const struct kl_clock node_clock = {.mono_us = clock_mono_us};
@@ -17,6 +22,12 @@ static const struct kl_clock node_clock = {.mono_us = clock_mono_us};
 uint64_t node_clock_ms(void)
 {
     return clock_mono_us(NULL) / 1000;
+}
+
+void node_clock_stop(bool stopped)
+{
+    /* It stops a little later, so that no thread sees it go backwards. */
+    atomic_store(&clock_end_us, stopped ? clock_mono_us(NULL) + 500000 : UINT64_MAX);
 }
 
 void node_clock_advance(unsigned ms)

@@ -62,6 +62,8 @@ struct node_setup {
  * timeouts of common/net always use real time. */
 uint64_t node_clock_ms(void);
 void node_clock_advance(unsigned ms);
+/* Stops or restarts that clock. While it stands, a slow node does not count as a silent one. */
+void node_clock_stop(bool stopped);
 
 void node_start(struct node *n, const struct node_setup *setup);
 void node_stop(struct node *n);

@@ -442,8 +442,10 @@ TEST(peers, big_call)
     struct node n[2];
 
     start_all(n, 2);
+    node_clock_stop(true);
     CHECK_OK(kl_peers_call(n[0].peers, 2, kl_bytes_of(body, len), 20000, node_on_reply, &n[0]));
     CHECK(node_wait(&n[0], node_has_replies, 1));
+    node_clock_stop(false);
     CHECK_SEEN(&n[0], reply_status, KL_OK);
     CHECK_SEEN(&n[0], reply_bytes, len);
     stop_all(n, 2);
