@@ -4,7 +4,7 @@ pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 kluis_program(kluis-link link.c)
 target_link_libraries(kluis-link PRIVATE kl_common)
 
-kluis_program(kluis-drill-client client.c ../cluster/harness/workload.c)
+kluis_program(kluis-drill-client client.c)
 target_link_libraries(kluis-drill-client PRIVATE kl_harness kl_checker kl_test)
 
 kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c

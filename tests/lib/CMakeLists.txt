@@ -24,3 +24,12 @@ target_link_libraries(faulty_token PRIVATE ${CMAKE_DL_LIBS})
 
 kluis_library(kl_byok byok.c)
 target_link_libraries(kl_byok PUBLIC kl_test OpenSSL::Crypto)
+
+# kluis_fixture(NAME sources... LINK libraries...) compiles sources once for all the tests that link
+# NAME. They are linked as objects, so their functions replace those of the product's libraries.
+function(kluis_fixture name)
+  cmake_parse_arguments(arg "" "" "LINK" ${ARGN})
+  add_library(${name} OBJECT ${arg_UNPARSED_ARGUMENTS})
+  kluis_flags(${name})
+  target_link_libraries(${name} PUBLIC kl_test ${arg_LINK})
+endfunction()

@@ -16,5 +16,5 @@ kluis_unit(test_sim test_sim.c LINK kl_sim)
 set_tests_properties(test_sim PROPERTIES TIMEOUT 900)
 
 # Conflicting calls through the real dispatcher and handlers, over the groups in memory of tests/unit/rpc.
-kluis_unit(test_sim_races test_races.c ../unit/rpc/fixtures/delayed.c ../unit/rpc/fixtures/people.c ../unit/rpc/fixtures/fixture.c
-           ../unit/rpc/fixtures/fake_group.c LINK kl_rpc kl_handlers kl_store kl_core kl_crypto kl_auth kl_audit kl_runtime)
+kluis_unit(test_sim_races test_races.c
+           LINK rpc_fixture rpc_fake_group rpc_people rpc_delayed kl_rpc kl_handlers kl_store kl_core kl_crypto kl_auth kl_audit kl_runtime)

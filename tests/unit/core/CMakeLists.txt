@@ -23,11 +23,12 @@ kluis_unit(test_core_torture test_torture.c LINK core_world)
 kluis_unit(test_core_model test_model.c model.c model_compare.c LINK core_world)
 
 # Tests the scheduler and the vault reconciler, over a fake group.
+kluis_fixture(core_fake_group fake_group.c LINK core_world)
 kluis_unit(test_retention
-  test_retention.c fake_group.c ${PROJECT_SOURCE_DIR}/server/retention/scheduler.c
+  test_retention.c ${PROJECT_SOURCE_DIR}/server/retention/scheduler.c
   ${PROJECT_SOURCE_DIR}/server/retention/vault_reconciler.c
-  LINK core_world Threads::Threads)
+  LINK core_fake_group core_world Threads::Threads)
 kluis_unit(test_due_queue
-  test_due_queue.c fake_group.c ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c
+  test_due_queue.c ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c
   ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
-  LINK core_world Threads::Threads)
+  LINK core_fake_group core_world Threads::Threads)

@@ -5,5 +5,5 @@ target_link_options(test_gate_ask PRIVATE -Wl,--wrap=kl_dispatch_calls,--wrap=kl
 kluis_unit(test_gateway_deploy test_deploy.c LINK kl_gateway)
 # Budgets of memory and steps, with every allocation counted.
 kluis_unit(test_gateway_budget test_budget_https.c test_budget_rpc.c test_budget_template.c meter.c
-           ../rpc/fixtures/people.c ../rpc/fixtures/fixture.c ../rpc/fixtures/fake_group.c LINK kl_gateway kl_rpc kl_store kl_net_fixture)
+           LINK rpc_fixture rpc_fake_group rpc_people kl_gateway kl_rpc kl_store kl_net_fixture)
 target_link_options(test_gateway_budget PRIVATE -Wl,--wrap=malloc,--wrap=calloc,--wrap=realloc,--wrap=free)

@@ -12,7 +12,7 @@ target_link_options(test_nng PRIVATE -Wl,--wrap=nng_aio_cancel -Wl,--wrap=nng_st
 kluis_unit(test_socket test_socket.c LINK kl_net_fixture)
 target_link_options(test_socket PRIVATE -Wl,--wrap=nng_stream_listener_alloc -Wl,--wrap=nng_stream_dialer_dial)
 # The client listener over the dispatcher's fixture.
-kluis_unit(test_known test_known.c ../rpc/fixtures/fixture.c ../rpc/fixtures/fake_group.c LINK kl_net_fixture kl_rpc kl_handlers
+kluis_unit(test_known test_known.c LINK rpc_fixture rpc_fake_group kl_net_fixture kl_rpc kl_handlers
            kl_store kl_core kl_crypto kl_auth kl_audit kl_runtime)
 kluis_unit(test_peers test_handshake.c peers_fixture.c test_peers_incarnation.c test_peers.c LINK kl_net_fixture kl_peers kl_proto)
 
