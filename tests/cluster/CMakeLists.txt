@@ -1,7 +1,8 @@
 # Defines the tests that run real kluisd processes. kluis_cluster_test(NAME sources...) adds a test
 # program that uses the cluster harness.
-kluis_library(kl_harness harness/harness.c harness/harness_ask.c harness/harness_config.c)
-target_link_libraries(kl_harness PUBLIC kl_client kl_proto)
+kluis_library(kl_harness harness/harness.c harness/harness_ask.c harness/harness_config.c harness/scan.c
+              harness/shell.c harness/tokens.c harness/workload.c)
+target_link_libraries(kl_harness PUBLIC kl_client kl_proto kl_checker kl_byok kl_softhsm)
 
 function(kluis_cluster_test name)
   kluis_program(${name} ${ARGN})
@@ -11,8 +12,8 @@ function(kluis_cluster_test name)
   set_tests_properties(${name} PROPERTIES TIMEOUT 600 LABELS cluster)
 endfunction()
 
-kluis_cluster_test(test_failover test_failover.c harness/workload.c)
-kluis_cluster_test(test_regions test_regions.c harness/workload.c)
+kluis_cluster_test(test_failover test_failover.c)
+kluis_cluster_test(test_regions test_regions.c)
 kluis_cluster_test(test_reads test_reads.c)
 kluis_cluster_test(test_permissions security/test_permissions.c security/partitions.c)
 kluis_cluster_test(test_token_key security/test_token_key.c)
@@ -27,7 +28,7 @@ kluis_cluster_test(test_problems test_problems.c)
 target_link_libraries(test_problems PRIVATE kl_store)
 kluis_cluster_test(test_log test_log.c)
 kluis_cluster_test(test_recover backup/test_recover.c)
-kluis_cluster_test(test_members test_members.c harness/workload.c)
+kluis_cluster_test(test_members test_members.c)
 add_dependencies(test_members kluis)
 kluis_cluster_test(test_operator test_operator.c)
 kluis_cluster_test(test_removed_nodes security/test_removed_nodes.c)
@@ -42,9 +43,9 @@ kluis_cluster_test(test_start test_start.c)
 kluis_cluster_test(test_maintenance test_maintenance.c)
 kluis_cluster_test(test_vault_backup backup/test_vault_backup.c)
 kluis_cluster_test(test_cluster_backup backup/test_cluster_backup.c)
-kluis_cluster_test(test_backup_keys backup/test_backup_keys.c harness/shell.c)
-kluis_cluster_test(test_outcomes test_outcomes.c harness/shell.c)
-kluis_cluster_test(test_drill_all_lost backup/test_drill_all_lost.c harness/shell.c) # also: deploy/drill all-lost
+kluis_cluster_test(test_backup_keys backup/test_backup_keys.c)
+kluis_cluster_test(test_outcomes test_outcomes.c)
+kluis_cluster_test(test_drill_all_lost backup/test_drill_all_lost.c) # also: deploy/drill all-lost
 kluis_cluster_test(test_abandoned backup/test_abandoned.c)
 kluis_cluster_test(test_events test_events.c)
 kluis_cluster_test(test_schedule backup/test_schedule.c)
@@ -54,21 +55,21 @@ kluis_cluster_test(test_shred security/test_shred.c)
 target_link_libraries(test_shred PRIVATE kl_store kl_core)
 kluis_cluster_test(test_diverged test_diverged.c)
 target_link_libraries(test_diverged PRIVATE kl_store)
-kluis_cluster_test(test_leak security/test_leak.c harness/shell.c)
+kluis_cluster_test(test_leak security/test_leak.c)
 target_link_libraries(test_leak PRIVATE kl_identity kl_store)
 target_compile_definitions(test_leak PRIVATE SEAL_PAGE="${PROJECT_SOURCE_DIR}/deploy/seal.md")
 kluis_cluster_test(test_level test_level.c)
-kluis_cluster_test(test_seal security/test_seal.c harness/scan.c harness/workload.c)
+kluis_cluster_test(test_seal security/test_seal.c)
 target_link_libraries(test_seal PRIVATE kl_crypto kl_softhsm)
-kluis_cluster_test(test_key_material security/test_key_material.c harness/scan.c harness/tokens.c)
+kluis_cluster_test(test_key_material security/test_key_material.c)
 target_link_libraries(test_key_material PRIVATE kl_byok kl_softhsm)
-kluis_cluster_test(test_hsm_keys security/test_hsm_keys.c harness/tokens.c)
+kluis_cluster_test(test_hsm_keys security/test_hsm_keys.c)
 target_link_libraries(test_hsm_keys PRIVATE kl_byok kl_softhsm)
 kluis_cluster_test(test_certificates test_certificates.c)
 target_link_libraries(test_certificates PRIVATE kl_crypto kl_common)
 
 # kill -9, SIGSTOP and restarts for as long as one likes: tests/run --soak.
-kluis_program(kluis-chaos chaos.c harness/workload.c)
+kluis_program(kluis-chaos chaos.c)
 target_link_libraries(kluis-chaos PRIVATE kl_harness kl_checker kl_test)
 add_dependencies(kluis-chaos kluisd)
 
@@ -105,9 +106,10 @@ set_tests_properties(agent PROPERTIES TIMEOUT 600 LABELS cluster)
 add_test(NAME make_cluster COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_make_cluster.py $<TARGET_FILE:kluisd>)
 set_tests_properties(make_cluster PROPERTIES TIMEOUT 120 LABELS cluster)
 
-# The commands of README.md and the pages below it, as they stand there; they build kluis, too.
+# The commands of README.md and the pages below it, as they stand there. They build kluis, too,
+# unless KLUIS_PAGES_PREFIX names an installation, as it does in tests/run.
 add_test(NAME pages COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/pages)
 add_test(NAME pages_canary COMMAND bash -c "diff -u expect <(../pages . 2>&1 | grep -v '^no network')"
          WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}/pages_canary)
-set_tests_properties(pages_canary PROPERTIES TIMEOUT 60 LABELS cluster)
-set_tests_properties(pages PROPERTIES TIMEOUT 900 LABELS cluster COST 300) # the longest begins first
+set_tests_properties(pages_canary PROPERTIES TIMEOUT 60 LABELS manual)
+set_tests_properties(pages PROPERTIES TIMEOUT 900 LABELS manual)

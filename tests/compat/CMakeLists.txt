@@ -1,4 +1,5 @@
 # Checks that programs, scripts and data of earlier releases still work. `previous` builds those releases.
+# The tests with the label "recorded" do not need these builds.
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 
@@ -6,16 +7,18 @@ kluis_program(compat_commands commands.c transcript.c)
 target_link_libraries(compat_commands PRIVATE kl_harness kl_test PkgConfig::JANSSON)
 add_dependencies(compat_commands kluisd kluis)
 add_test(NAME compat_commands COMMAND compat_commands ${CMAKE_CURRENT_SOURCE_DIR}/commands.txt)
-set_tests_properties(compat_commands PROPERTIES TIMEOUT 600 LABELS compat RUN_SERIAL ON)
+set_tests_properties(compat_commands PROPERTIES TIMEOUT 600 LABELS recorded)
 
 kluis_program(compat_transcript transcript_main.c transcript.c)
 target_link_libraries(compat_transcript PRIVATE PkgConfig::JANSSON)
 add_test(NAME compat_data COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/data $<TARGET_FILE:compat_transcript>
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
-set_tests_properties(compat_data PROPERTIES TIMEOUT 300 LABELS compat)
-add_test(NAME compat_level_10 COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/level-10 $<TARGET_FILE:compat_transcript>
-                                      $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
-set_tests_properties(compat_level_10 PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
+set_tests_properties(compat_data PROPERTIES TIMEOUT 300 LABELS recorded)
+foreach(level 10 15)
+  add_test(NAME compat_level_${level} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/level-10 $<TARGET_FILE:compat_transcript>
+                                              $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${level})
+  set_tests_properties(compat_level_${level} PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
+endforeach()
 
 if(NOT KLUIS_SANITIZE) # Application programs are not linked with the sanitizer runtime.
   add_test(NAME compat_linked COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/linked $<TARGET_FILE:kluisd>
@@ -27,13 +30,13 @@ if(NOT KLUIS_SANITIZE) # Application programs are not linked with the sanitizer 
   set_tests_properties(compat_abi PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
 endif()
 
-kluis_program(compat_upgrade upgrade.c ../cluster/harness/workload.c)
+kluis_program(compat_upgrade upgrade.c)
 target_link_libraries(compat_upgrade PRIVATE kl_harness kl_checker kl_test)
 add_dependencies(compat_upgrade kluisd)
 add_test(NAME compat_upgrade COMMAND compat_upgrade "upgrade.*")
 add_test(NAME compat_upgrade_between COMMAND compat_upgrade "upgrade_between.*")
-set_tests_properties(compat_upgrade compat_upgrade_between PROPERTIES TIMEOUT 900 LABELS compat RUN_SERIAL ON SKIP_RETURN_CODE 77)
+set_tests_properties(compat_upgrade compat_upgrade_between PROPERTIES TIMEOUT 900 LABELS compat SKIP_RETURN_CODE 77)
 
 add_test(NAME compat_conditions COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/conditions.py $<TARGET_FILE:kluisd>
                                         $<TARGET_FILE:kluis>)
-set_tests_properties(compat_conditions PROPERTIES TIMEOUT 600 LABELS compat RUN_SERIAL ON SKIP_RETURN_CODE 77)
+set_tests_properties(compat_conditions PROPERTIES TIMEOUT 600 LABELS compat SKIP_RETURN_CODE 77)

@@ -2,7 +2,7 @@
  * Tests a rolling upgrade from an earlier release while clients write and read. No acknowledged
  * write may be lost or applied twice, no read may be stale, and all nodes must hold the same data
  * during and after the upgrade. Halfway through, one node is downgraded again. KLUIS_PREVIOUS,
- * KLUIS_PREVIOUS_2 to _5, _10 and _11 name builds of the last releases of those feature levels;
+ * KLUIS_PREVIOUS_2 to _5 and _10 to _15 name builds of the last releases of those feature levels;
  * without them the tests are skipped.
  */
 #include "server/core/level.h"
@@ -228,7 +228,8 @@ static void check_result(struct workload *w)
     CHECK(r.writes_acknowledged > WRITES);
 }
 
-static void node_by_node(const char *previous)
+/* A release that already has the newest level neither delays the upgrade nor is refused after it. */
+static void node_by_node(const char *previous, uint32_t level)
 {
     const struct cluster_options o = {.nodes = NODES};
     struct cluster *c;
@@ -258,18 +259,20 @@ static void node_by_node(const char *previous)
     change(c, w, 1, old); /* and back */
     change(c, w, 1, new);
     make_leader(c, 1);
-    CHECK_NE(upgrade(client), KLUIS_OK); /* one node is still old */
+    CHECK_EQ(upgrade(client) == KLUIS_OK, level == NEWEST); /* one node is still old */
     change(c, w, 2, new);
     before = level_of(c, client);
-    CHECK(before >= 1 && before < NEWEST);
+    CHECK(level == NEWEST ? before == NEWEST : before >= 1 && before < NEWEST);
     mix(c, client, w, 2);
     CHECK_EQ(upgrade(client), KLUIS_OK);
-    for (unsigned i = 0; i < 500 && level_of(c, client) == before; i++) {
+    for (unsigned i = 0; i < 500 && level_of(c, client) != NEWEST; i++) {
         harness_sleep_ms(20);
     }
     CHECK_EQ(level_of(c, client), NEWEST);
     mix(c, client, w, 3);
-    try_old_node(c, w, 0, old, new);
+    if (level < NEWEST) {
+        try_old_node(c, w, 0, old, new);
+    }
     CHECK(workload_progress(w, WRITES));
     check_same(c, w);
     check_result(w);
@@ -279,52 +282,57 @@ static void node_by_node(const char *previous)
 
 TEST(upgrade, of_level_1)
 {
-    node_by_node("KLUIS_PREVIOUS");
+    node_by_node("KLUIS_PREVIOUS", 1);
 }
 
 TEST(upgrade_between, of_level_2)
 {
-    node_by_node("KLUIS_PREVIOUS_2");
+    node_by_node("KLUIS_PREVIOUS_2", 2);
 }
 
 TEST(upgrade_between, of_level_3)
 {
-    node_by_node("KLUIS_PREVIOUS_3");
+    node_by_node("KLUIS_PREVIOUS_3", 3);
 }
 
 TEST(upgrade_between, of_level_4)
 {
-    node_by_node("KLUIS_PREVIOUS_4");
+    node_by_node("KLUIS_PREVIOUS_4", 4);
 }
 
 TEST(upgrade_between, of_level_5)
 {
-    node_by_node("KLUIS_PREVIOUS_5");
+    node_by_node("KLUIS_PREVIOUS_5", 5);
 }
 
 TEST(upgrade, of_level_10)
 {
-    node_by_node("KLUIS_PREVIOUS_10");
+    node_by_node("KLUIS_PREVIOUS_10", 10);
 }
 
 TEST(upgrade_between, of_level_11)
 {
-    node_by_node("KLUIS_PREVIOUS_11");
+    node_by_node("KLUIS_PREVIOUS_11", 11);
 }
 
 TEST(upgrade_between, of_level_12)
 {
-    node_by_node("KLUIS_PREVIOUS_12");
+    node_by_node("KLUIS_PREVIOUS_12", 12);
 }
 
 TEST(upgrade_between, of_level_13)
 {
-    node_by_node("KLUIS_PREVIOUS_13");
+    node_by_node("KLUIS_PREVIOUS_13", 13);
 }
 
 TEST(upgrade, of_level_14)
 {
-    node_by_node("KLUIS_PREVIOUS_14");
+    node_by_node("KLUIS_PREVIOUS_14", 14);
+}
+
+TEST(upgrade, of_level_15)
+{
+    node_by_node("KLUIS_PREVIOUS_15", 15);
 }
 
 /* A node of level 14 ignores the filters and answers at once. The library must then apply the
