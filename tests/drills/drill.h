@@ -66,7 +66,7 @@ struct drill_kind {
     unsigned apart; /* Bit mask of the sites whose clients the drill deliberately cuts off. */
     bool fake_clocks;
     uint8_t small_disks; /* Bit mask of the nodes that get a small disk. */
-    bool brief;          /* True if the drill is one of the short ones that tests/run includes. */
+    bool brief;          /* True if the drill is one of the short ones of tests/run --full. */
 };
 /* The drills that leave the cluster as they found it, so that a random run can use them. */
 extern const struct drill_kind kl_drills[];

@@ -6,6 +6,8 @@ add_test(NAME tidy_example COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/example $<TARGET_
 add_test(NAME tidy_install COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_install)
 add_test(NAME tidy_count COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_count)
 add_test(NAME tidy_folder COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_folder)
+add_test(NAME tidy_runner COMMAND /usr/bin/python3 -B ${PROJECT_SOURCE_DIR}/tests/runner/test_runner.py)
+add_test(NAME tidy_tiers COMMAND /usr/bin/python3 -B ${PROJECT_SOURCE_DIR}/tests/runner/check_tiers.py ${PROJECT_BINARY_DIR})
 add_test(NAME tidy_build_types COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/build_types)
 add_test(NAME tidy_libraft_version COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/libraft_version)
 add_test(NAME tidy_messages COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/messages ${PROJECT_SOURCE_DIR})

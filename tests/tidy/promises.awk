@@ -1,7 +1,7 @@
 # Checks the tables under "Promises" (server/guarantees.md) and "Threat model" (server/security.md);
 # pass both pages in one run. Every row must end with links to the tests that try to break it. A link
-# leads to a file under tests/ that a CMakeLists.txt or tests/run names. If the file has
-# TEST(suite, name) cases, the link's text is one of them, written as `suite.name`.
+# leads to a file under tests/ that a CMakeLists.txt or tests/runner/suites.py names. If the file
+# has TEST(suite, name) cases, the link's text is one of them, written as `suite.name`.
 function report(what) { print FILENAME ":" FNR ": " what; found = 1 }
 
 # Returns 1 if a line of the file holds the text, 0 if none does, and -1 if there is no such file.
@@ -18,7 +18,7 @@ function is_run(file,    dir, base, stem) {
     stem = base
     if (sub(/\.(sh|py)$/, "", stem)) sub(/^test_/, "", stem) # CMake names scripts by their subject alone
     while (sub(/\/[^\/]*$/, "", dir)) if (holds(dir "/CMakeLists.txt", stem) > 0) return 1
-    return holds("tests/run", file) > 0
+    return holds("tests/runner/suites.py", file) > 0
 }
 
 function check_link(name, file,    has_cases, parts) {

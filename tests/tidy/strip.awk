@@ -2,6 +2,7 @@
 # only code. Comments may span lines: feed every line of a file in order; strip_reset() between files.
 function strip_reset() { strip_in_comment = 0 }
 function strip(line,    out, i, n, c, two, quote) {
+    if (!strip_in_comment && line !~ /["'\/]/) return line
     out = ""
     n = length(line)
     for (i = 1; i <= n; i++) {

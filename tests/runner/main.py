@@ -1,0 +1,118 @@
+"""The main program of tests/run, whose opening comment describes the options."""
+import argparse
+import fcntl
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import report
+import suites
+from ctest_files import CORES, TOP, Job, write_queue
+from suites import Tier
+from supervise import STOP_SIGNALS
+
+LOGS = TOP / "build/logs"
+DISK_MIB = 10000
+# Sanitizers end the test at the first finding; otherwise it would pass with a note in its log.
+SANITIZER_OPTIONS = {
+    "ASAN_OPTIONS": "detect_stack_use_after_return=1",
+    "UBSAN_OPTIONS": "halt_on_error=1:print_stacktrace=1",
+    "TSAN_OPTIONS": f"halt_on_error=1:second_deadlock_stack=1:suppressions='{TOP}/tests/lib/tsan.supp'",
+}
+
+
+def select(arguments: list[str]) -> tuple[list[str], Tier]:
+    """Returns the suites that the options ask for, and the tier that sets their depth."""
+    parser = argparse.ArgumentParser(prog="tests/run", allow_abbrev=False)
+    breadth = parser.add_mutually_exclusive_group()
+    breadth.add_argument("--quick", action="store_true")
+    breadth.add_argument("--full", action="store_true")
+    parser.add_argument("--soak", action="store_true")
+    parser.add_argument("--only", action="append", default=[], metavar="SUITE",
+                        choices=sorted({*suites.SUITES, *suites.ALIASES}))
+    options = parser.parse_args(arguments)
+    tier = Tier.SOAK if options.soak else Tier.FULL if options.full else Tier.SOAK if options.only else Tier.DEFAULT
+    chosen = [suite for name in options.only for suite in suites.ALIASES.get(name, [name])]
+    if tier == Tier.FULL and (deeper := set(chosen) & set(suites.TIERS[Tier.SOAK])):
+        parser.error(f"the suite {min(deeper)} is not part of --full; use --only without it")
+    if not chosen:
+        chosen = suites.QUICK if options.quick else [s for t in Tier if t <= tier for s in suites.TIERS[t]]
+    if options.soak:
+        chosen = [*chosen, "az", *suites.TIERS[Tier.SOAK]]
+    return list(dict.fromkeys(chosen)), tier
+
+
+def run_queue(jobs: list[Job], queue: Path, logs: Path) -> list[report.Result]:
+    """Runs the jobs, and prints a line for each one as it ends."""
+    by_name = {job.name: job for job in jobs}
+    for job in jobs:
+        for suffix in "log", "result":
+            (logs / f"{job.name}.{suffix}").unlink(missing_ok=True)
+    with subprocess.Popen(write_queue(jobs, queue, logs), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, process_group=0) as ctest, open(logs / "ctest.log", "w", buffering=1) as log:
+        # The supervisors are in CTest's process group, and each one stops its own job.
+        handlers = {number: signal.signal(number, lambda *_: os.killpg(ctest.pid, signal.SIGTERM))
+                    for number in STOP_SIGNALS}
+        try:
+            for line in ctest.stdout or ():
+                log.write(line)
+                if ended := re.match(r" *(\d+/\d+) +Test +#\d+: (\S+)", line):
+                    result = report.read_result(by_name[ended[2]], logs)
+                    if result.code is not None:
+                        report.print_progress(ended[1], result)
+        except OSError:
+            os.killpg(ctest.pid, signal.SIGTERM)
+            raise
+        finally:
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
+    if ctest.returncode == -signal.SIGTERM:
+        raise KeyboardInterrupt
+    return [report.read_result(job, logs) for job in jobs]
+
+
+def preparation(chosen: list[str], tier: Tier) -> list[Job]:
+    """Returns the jobs that must finish before the tests can be listed."""
+    packages = "test-base" if set(chosen) <= set(suites.TIERS[Tier.DEFAULT]) else "test"
+    install = Job("prepare.packages", ["deploy/install", "build", "run", packages], 1800)
+    return [install, *(Job(f"prepare.{preset}", ["cmake", "--preset", preset, "-DKLUIS_WERROR=ON"], 900,
+                           after=[install]) for preset in sorted(suites.presets(chosen, tier)))]
+
+
+def main() -> int:
+    start = time.monotonic() - int(os.environ.pop("KLUIS_ELAPSED_S", 0))
+    chosen, tier = select(sys.argv[1:])
+    for name, value in SANITIZER_OPTIONS.items():
+        os.environ[name] = os.environ.get(name) or value
+    LOGS.mkdir(parents=True, exist_ok=True)
+    try:
+        fcntl.flock(os.open(LOGS, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        sys.exit("tests/run: another run is using the folder build; wait for it to end, or use another clone")
+    print(f"kluis tests on {CORES} cores: {' '.join(chosen)}")
+    for folder in str(TOP), tempfile.gettempdir():
+        if (free := shutil.disk_usage(folder).free >> 20) < DISK_MIB:
+            print(f"Only {free:,} MiB are free in {folder}. A full run needs {DISK_MIB:,} MiB, including its builds.")
+
+    results = run_queue(preparation(chosen, tier), TOP / "build/queue", LOGS)
+    if not any(result.failed for result in results):
+        jobs = suites.plan(chosen, tier)
+        print(f"Running {len(jobs)} jobs. In a fresh clone, the first build takes several minutes.")
+        results += run_queue(jobs, TOP / "build/queue", LOGS)
+    report.print_summary(results, LOGS, time.monotonic() - start)
+    return int(any(result.failed for result in results))
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (LookupError, OSError) as error:
+        sys.exit(f"tests/run: {error}")
+    except KeyboardInterrupt:
+        sys.exit("tests/run: interrupted; the running jobs are being stopped")

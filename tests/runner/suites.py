@@ -1,0 +1,181 @@
+"""Defines the suites: the tier of each one, its jobs, and the builds that they need."""
+import enum
+import os
+import subprocess
+from collections.abc import Iterator
+from dataclasses import replace
+
+from ctest_files import CORES, TOP, Job, configured_tests
+
+
+class Tier(enum.IntEnum):
+    """Each tier includes the ones before it."""
+    DEFAULT = 0
+    FULL = 1
+    SOAK = 2
+
+
+TIERS = {
+    Tier.DEFAULT: "tidy unit integration fuzz sim cluster manual recorded drills".split(),
+    Tier.FULL: "release clang lint threaded scale compat portal az".split(),
+    Tier.SOAK: "sanitized sdks terraform sops sso regions applications balancer packages kubernetes long".split(),
+}
+SUITES = [suite for suites in TIERS.values() for suite in suites]
+QUICK = "tidy unit integration fuzz sim".split()
+ALIASES = {"azure": ["az", "sdks"], "cluster": ["cluster", "manual"], "compat": ["compat", "recorded"]}
+
+# The suites that run tests from the CMake files: the preset that builds them, and their labels.
+LABELLED = {
+    "tidy": ("dev", {"tidy"}),
+    "unit": ("dev", {"unit"}),
+    "integration": ("dev", {"integration"}),
+    "fuzz": ("dev", {"fuzz"}),
+    "sim": ("release", {"sim"}),
+    "cluster": ("release", {"cluster"}),
+    "manual": ("release", {"manual"}),
+    "recorded": ("release", {"recorded"}),
+    "clang": ("fuzz", {"fuzz"}),
+    "threaded": ("tsan", {"threaded"}),
+    "scale": ("release", {"scale"}),
+    "compat": ("release", {"compat"}),
+    "sanitized": ("dev", {"sim", "cluster"}),
+}
+SOAK_ONLY = {"compat.compat_upgrade_between"}
+
+# The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
+LEVELS = {Tier.FULL: [1, 10, 14, 15], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15]}
+
+PRODUCT = ["proto/all", "common/all", "server/all", "client/all", "deploy/all"]
+PROGRAMS = "build/release/server/kluisd build/release/client/cli/kluis"
+INSTALLED = f"{TOP}/build/release/installed"
+
+
+def script(name: str, seconds: int, command: str, *targets: str, alone: bool = False) -> Job:
+    """Returns a job that runs a command after the release build of the product and of `targets`."""
+    return Job(name, command.split(), seconds, preset="release", targets=[*PRODUCT, *targets], alone=alone)
+
+
+def drill(name: str, arguments: str) -> Job:
+    reports = f"--json build/logs/{name}.json --html build/logs/{name}.html"
+    return script(name, 1200, f"deploy/drill {arguments} {reports}", "kluis-drill", alone=True)
+
+
+def client(suite: str, name: str, option: str = "--disturb") -> Job:
+    """Returns the job of an Azure client. Those of the soak tier may install packages, so they run alone."""
+    job = script(f"{suite}.{name}{'-dev' if option == '--dev' else ''}", 2400,
+                 f"tests/conformance/run {name} {option}", alone=suite in TIERS[Tier.SOAK])
+    if suite == "az":
+        job.after = [Job("build.az", "tests/conformance/run az --dev --install".split(), 1800)]
+    return job
+
+
+def full_tier_scripts(tier: Tier) -> Iterator[Job]:
+    thorough = tier == Tier.SOAK
+    first_page = Job("manual.build", "tests/cluster/pages . README.md".split(), 3000, background=True)
+    tidy = replace(script("lint.clang-tidy", 6000, "tests/tidy/lint clang-tidy build/release"), background=True)
+    if not thorough:
+        first_page.environment = {"CMAKE_C_COMPILER_LAUNCHER": f"{TOP}/tests/lib/unoptimised"}
+        tidy.environment = {"KLUIS_ANALYZER_NODES": "50000", "KLUIS_ANALYZE": "changed"}
+        yield Job("clang.warnings", "tests/tidy/lint clang build/fuzz".split(), 3000, preset="fuzz", targets=PRODUCT,
+                  background=True)
+    yield from (first_page, tidy)
+    yield Job("lint.cppcheck", "tests/tidy/lint cppcheck".split(), 3000, background=True)
+    yield Job("lint.scripts", ["tests/tidy/lint-scripts"], 600)
+    yield Job("lint.canaries", ["tests/tidy/test_lint"], 600)
+    yield script("portal.journeys", 1200, "tests/portal/run")
+    yield client("portal", "portal", "--dev")
+    yield from (client("az", "backup"), client("az", "az"), client("az", "az", "--dev"))
+
+
+def soak_tier_scripts() -> Iterator[Job]:
+    for suite, name in ("sdks", "python"), ("sdks", "js"), ("terraform", "terraform"), ("sops", "sops"):
+        yield from (client(suite, name), client(suite, name, "--dev"))
+    yield from (client("sops", "vault-seal"), client("long", "old-az"), client("long", "az-fields", ""))
+    yield drill("regions.drills", "region-grown region-replaced vault-moved")
+    yield drill("balancer.drills", "brief --balancer")
+    yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
+    simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES}"
+    seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
+    for name, seconds, command in (
+        ("regions.moves", 1800, "unshare --map-root-user --mount python3 -B tests/cluster/test_moves.py "
+                                f"{PROGRAMS} /usr/lib/softhsm/libsofthsm2.so --all"),
+        ("sso.run", 2400, "tests/sso/run"),
+        ("applications.run", 5400, "tests/applications/run"),
+        ("kubernetes.run", 3600, "tests/kubernetes/run"),
+        ("long.sim", 172800, f"{simulator} --seeds {seeds}"),
+        ("long.sim-topology", 14400, f"{simulator} --topology --seeds 10000"),
+        ("long.scale", 3600, "env KLUIS_SCALE_MIB=1024 build/release/tests/scale/scale_backup"),
+        ("long.limits", 3600, f"python3 -B tests/cluster/test_limits.py {PROGRAMS} --largest"),
+        ("long.containers", 6300, "tests/drills/containers"),
+        ("long.kills", 86400, f"build/release/tests/cluster/kluis-chaos --minutes {minutes}"),
+    ):
+        yield script(name, seconds, command, "all", alone=True)
+
+
+def scripts(tier: Tier) -> Iterator[Job]:
+    """Yields the jobs of all suites that are not defined in a CMake file."""
+    drills = "home-lost" if tier == Tier.DEFAULT else "brief"
+    yield drill(f"drills.{drills}", drills)
+    if tier >= Tier.FULL:
+        yield from full_tier_scripts(tier)
+    if tier == Tier.SOAK:
+        yield from soak_tier_scripts()
+
+
+def use_earlier_releases(job: Job, tier: Tier) -> None:
+    """Gives a job the builds of earlier releases. Without the git history, those builds are skipped."""
+    for level in LEVELS.get(tier, []):
+        folder = f"{TOP}/build/previous-{level}"
+        job.after.append(Job(f"build.level-{level}", ["tests/compat/previous", folder, str(level)], 3000,
+                             background=True))
+        if subprocess.run([TOP / "tests/compat/previous", "--available", str(level)],
+                          capture_output=True).returncode == 0:
+            job.environment["KLUIS_PREVIOUS" if level == 1 else f"KLUIS_PREVIOUS_{level}"] = folder
+
+
+def labelled(suite: str, tier: Tier) -> Iterator[Job]:
+    """Yields the jobs of a suite that are defined in the CMake files."""
+    preset, labels = LABELLED[suite]
+    tests = [test for test in configured_tests(TOP / "build" / preset) if test.labels & labels]
+    if not tests:
+        raise LookupError(f"the suite {suite} is empty: no test in build/{preset} has the label {min(labels)}")
+    for test in tests:
+        job = replace(test, name=f"{suite}.{test.name}", preset=preset, own_network=True)
+        if suite not in ("sim", "threaded"):
+            job.targets += PRODUCT
+        if suite in ("compat", "recorded"):
+            use_earlier_releases(job, tier)
+        if job.name in ("manual.pages", "compat.compat_installed"):  # Two installations must not run at once.
+            job.after.append(Job("build.installed", ["cmake", "--install", "build/release", "--prefix", INSTALLED], 300,
+                                 environment={"DESTDIR": ""}, preset="release", targets=PRODUCT))
+            job.environment["KLUIS_PAGES_PREFIX"] = INSTALLED
+        if tier == Tier.SOAK or job.name not in SOAK_ONLY:
+            yield job
+
+
+def complete_builds(suites: list[str], tier: Tier) -> list[str]:
+    """Returns the presets in which every target is built, also the programs that no job runs."""
+    presets = {"unit": "dev", **({"release": "release", "clang": "fuzz"} if tier == Tier.SOAK else {})}
+    return [preset for suite, preset in presets.items() if suite in suites and tier > Tier.DEFAULT]
+
+
+def presets(suites: list[str], tier: Tier) -> set[str]:
+    """Returns the presets that must be configured before plan() is called."""
+    return {*(LABELLED[suite][0] for suite in suites if suite in LABELLED), *complete_builds(suites, tier),
+            *(job.preset for job in scripts(tier) if job.suite in suites and job.preset)}
+
+
+def plan(suites: list[str], tier: Tier) -> list[Job]:
+    """Returns the jobs of these suites at the depth of this tier, with the builds that they need."""
+    jobs = [job for suite in suites if suite in LABELLED for job in labelled(suite, tier)]
+    jobs += [job for job in scripts(tier) if job.suite in suites]
+    jobs += {earlier.name: earlier for job in jobs for earlier in job.after}.values()
+    for preset in sorted(presets(suites, tier)):
+        users = [job for job in jobs if job.preset == preset]
+        targets = ["all"] if preset in complete_builds(suites, tier) else {t for job in users for t in job.targets}
+        build = Job(f"build.{preset}", ["ninja", "-C", f"build/{preset}", "-k0", f"-j{CORES}", *sorted(targets)],
+                    6000, background=True)
+        for job in users:
+            job.after.append(build)
+        jobs.append(build)
+    return jobs
