@@ -150,11 +150,14 @@ static void old_remove(struct kl_job *job)
 }
 
 /* Removes state.old in the background, because it has many files and the group must keep
- * running. */
+ * running. Its reserve is freed first, because the adopted store needs that space to open. */
 static void old_remove_soon(struct kl_host_uv *h)
 {
+    char old[PATH_LEN + 32];
     bool busy;
 
+    path_of(h, "state.old", old);
+    kl_kv_leveldb_drop_reserve(old);
     (void)pthread_mutex_lock(&h->lock);
     busy = h->removal.busy;
     h->removal.busy = true;

@@ -183,13 +183,14 @@ enum {
     KL_SHRED_FULL_MS = 2000
 }; /* On a full disk, the delay from a purge to its shredding round, and between attempts. */
 struct kl_space {
-    bool on_reserve;        /* this node's store is using its reserved space */
-    bool majority_full;     /* at a leader: fewer than a majority of voters have store space */
-    uint64_t looked_us;     /* when the store's reserve was last checked */
-    uint64_t log_fit_us;    /* when this node's log last had enough capacity */
-    uint64_t full_since_us; /* since when this leader's disk has been full; 0 = not full */
-    uint64_t backlog_us;    /* when the current backlog began */
-    uint64_t backlog_last;  /* index of the backlog's last entry */
+    bool on_reserve;             /* this node's store is using its reserved space */
+    bool majority_full;          /* at a leader: fewer than a majority of voters have store space */
+    uint64_t no_stream_until_us; /* snapshots are refused until then, because one did not fit */
+    uint64_t looked_us;          /* when the store's reserve was last checked */
+    uint64_t log_fit_us;         /* when this node's log last had enough capacity */
+    uint64_t full_since_us;      /* since when this leader's disk has been full; 0 = not full */
+    uint64_t backlog_us;         /* when the current backlog began */
+    uint64_t backlog_last;       /* index of the backlog's last entry */
 };
 
 struct kl_group {

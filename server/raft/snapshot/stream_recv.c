@@ -8,6 +8,8 @@
 #include <openssl/crypto.h>
 #include <string.h>
 
+enum { NO_SPACE_PAUSE_MS = 3000 };
+
 enum in_state {
     IN_OPENING, /* the staged store is being created */
     IN_RECEIVING,
@@ -160,12 +162,25 @@ static void in_drop(struct kl_stream_in *s)
     }
 }
 
+/* Lets the live store release its reserve. It receives no writes, so it cannot notice a full disk
+ * itself. The pause keeps the leader from sending a large snapshot again and again. */
+static void on_no_space(struct kl_group *g)
+{
+    if (g->options.store_on_reserve != NULL) {
+        g->space.on_reserve = g->options.store_on_reserve(g->host->ctx, g, g->kv, true);
+    }
+    g->space.no_stream_until_us = kl_group_now_us(g) + (uint64_t)NO_SPACE_PAUSE_MS * 1000;
+}
+
 static void in_fail(struct kl_stream_in *s, enum kl_status status)
 {
     kl_log(KL_LOG_ERROR, "raft",
            "could not receive a snapshot of the store group=%u from=%llu status=%s",
            (unsigned)s->g->options.id, (unsigned long long)s->from, kl_status_name(status));
     acknowledge(s->g, s->from, s->id, s->seq, false, true);
+    if (status == KL_NO_SPACE) {
+        on_no_space(s->g);
+    }
     in_drop(s);
 }
 
@@ -254,6 +269,10 @@ void kl_stream_on_offer(struct kl_group *g, uint64_t from, const Kluis__Peer__St
         } else if (s->state == IN_RECEIVING) {
             ask(s);
         }
+        return;
+    }
+    if (kl_group_now_us(g) < g->space.no_stream_until_us) {
+        acknowledge(g, from, m->stream_id, 0, false, true);
         return;
     }
     s = in_new(g, from, m->stream_id, m->applied_index);

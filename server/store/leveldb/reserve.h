@@ -27,6 +27,9 @@ bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed);
 KL_MUST_USE enum kl_status kl_kv_leveldb_open_staged(const char *dir, size_t cache_bytes,
                                                      struct kl_kv **out, char *err, size_t err_len);
 
+/* Frees the reserved space of a closed store at once, ahead of kl_kv_leveldb_destroy(). */
+void kl_kv_leveldb_drop_reserve(const char *dir);
+
 /* The rest is internal to the store. A compaction (merge) writes its new tables before removing the
  * old ones, so on a nearly full disk it must cover a narrow key range. */
 struct level;

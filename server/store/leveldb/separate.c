@@ -802,6 +802,17 @@ enum kl_status kl_kv_leveldb_open_staged(const char *dir, size_t cache_bytes, st
     return store_open(dir, cache_bytes, true, out, err, err_len);
 }
 
+void kl_kv_leveldb_drop_reserve(const char *dir)
+{
+    char *versions = versions_dir(dir);
+
+    kl_leveldb_ballast_drop(dir);
+    if (versions != NULL) {
+        kl_leveldb_ballast_drop(versions);
+    }
+    kl_free(versions);
+}
+
 enum kl_status kl_kv_leveldb_destroy(const char *dir)
 {
     char *versions = versions_dir(dir);
