@@ -66,7 +66,7 @@ TEST(unreachable, refused)
     FILE *err;
 
     CHECK(master >= 0 && grantpt(master) == 0 && unlockpt(master) == 0);
-    err = fopen(ptsname(master), "r+e");
+    err = fdopen(open(ptsname(master), O_RDWR | O_NOCTTY | O_CLOEXEC), "r+");
     nobody(address);
     CHECK_EQ(show_vault(address, err, "1"), KL_CLI_UNAVAILABLE);
     CHECK_EQ(fflush(err), 0);
