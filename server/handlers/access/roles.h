@@ -6,6 +6,7 @@
 #define KL_HANDLERS_ACCESS_ROLES_H
 
 #include "server/handlers/plan.h"
+#include "server/identity/metadata.h"
 
 /* Sets *role_id, for kl_resource.role_id, to the static id of the built-in role that the call
  * assigns or removes. It is "" if the assignment to remove does not exist, and NULL for a custom
