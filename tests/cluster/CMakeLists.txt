@@ -1,21 +1,29 @@
 # Defines the tests that run real kluisd processes. kluis_cluster_test(NAME sources...) adds a test
-# program that uses the cluster harness.
+# program that uses the cluster harness. With TIMED PATTERN, the matching cases assert time limits. They
+# form the test NAME_timed, which runs alone.
 kluis_library(kl_harness harness/harness.c harness/harness_ask.c harness/harness_config.c harness/scan.c
               harness/shell.c harness/tokens.c harness/workload.c)
 target_link_libraries(kl_harness PUBLIC kl_client kl_proto kl_checker kl_byok kl_softhsm)
 
 function(kluis_cluster_test name)
-  kluis_program(${name} ${ARGN})
+  cmake_parse_arguments(arg "" "TIMED" "" ${ARGN})
+  kluis_program(${name} ${arg_UNPARSED_ARGUMENTS})
   target_link_libraries(${name} PRIVATE kl_harness kl_checker kl_test)
   add_dependencies(${name} kluisd kluis)
-  add_test(NAME ${name} COMMAND ${name})
+  if(arg_TIMED)
+    add_test(NAME ${name}_timed COMMAND ${name} ${arg_TIMED})
+    set_tests_properties(${name}_timed PROPERTIES TIMEOUT 600 LABELS cluster RUN_SERIAL ON)
+    add_test(NAME ${name} COMMAND ${name} * ${arg_TIMED})
+  else()
+    add_test(NAME ${name} COMMAND ${name})
+  endif()
   set_tests_properties(${name} PROPERTIES TIMEOUT 600 LABELS cluster)
 endfunction()
 
 kluis_cluster_test(test_failover test_failover.c)
 kluis_cluster_test(test_regions test_regions.c)
 kluis_cluster_test(test_reads test_reads.c)
-kluis_cluster_test(test_permissions security/test_permissions.c security/partitions.c)
+kluis_cluster_test(test_permissions security/test_permissions.c security/partitions.c TIMED permissions.times)
 kluis_cluster_test(test_token_key security/test_token_key.c)
 kluis_cluster_test(test_faults test_faults.c)
 kluis_cluster_test(test_copies backup/test_copies.c)

@@ -130,6 +130,9 @@ __attribute__((weak)) int main(int argc, char **argv)
     if (argc > 1) {
         cmocka_set_test_filter(argv[1]); /* a name with * and ? */
     }
+    if (argc > 2) {
+        cmocka_set_skip_filter(argv[2]); /* the cases to leave out */
+    }
     if (_cmocka_run_group_tests(argv[0], tests, n, NULL, NULL) == 0) {
         return 0;
     }

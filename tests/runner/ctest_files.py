@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -18,9 +19,9 @@ OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"',
 LOW_PRIORITY = ["sh", "-c", '{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"', "sh"]
 
 # The number of jobs of each kind that run at once. A background job uses every core at low priority.
-SLOTS = {"background": 1, "computing": CORES + 1, "waiting": 2 * CORES}
+SLOTS = {"background": 1, "computing": 2 * CORES, "waiting": 2 * CORES}
 # A job counts as waiting if its recorded CPU time is less than this part of its wall time.
-WAITING_BELOW = 0.15
+WAITING_BELOW = 0.14
 # The wall time and CPU time that are assumed for a job without recorded times.
 UNKNOWN_TIMES = (5.0, 5.0)
 
@@ -83,7 +84,8 @@ def configured_tests(build: Path, folder: str = ".") -> Iterator[Job]:
         if call[1] == "subdirs":
             yield from configured_tests(build, f"{folder}/{name}")
         elif call[1] == "add_test":
-            targets = [os.path.relpath(word, build) for word in words if word.startswith(f"{build}/tests/")]
+            targets = [os.path.relpath(word, build) for word in words
+                       if word.startswith(f"{build}/tests/") and not os.path.isdir(word)]
             tests[name] = Job(name, words, 1500, file.parent, targets=targets, may_skip=False)
         else:
             for key, value in zip(words[1::2], words[2::2]):
@@ -110,6 +112,8 @@ def write_queue(jobs: list[Job], queue: Path, logs: Path) -> list[str]:
         wall += sum(times.get(later.name, UNKNOWN_TIMES)[0] for later in jobs
                     if any(earlier.name == job.name for earlier in later.after))
         command = [sys.executable, "-IS", HERE / "supervise.py", logs / job.name, job.timeout_s,
+                   # The suites' own scripts install packages in a chroot, which lacks the job's TMPDIR.
+                   *([] if job.labels else ["env", f"TMPDIR={tempfile.gettempdir()}"]),
                    *(LOW_PRIORITY if job.background else []),
                    *(OWN_NETWORK if job.own_network and has_networks else []), *job.command]
         properties = {

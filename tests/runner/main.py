@@ -43,6 +43,8 @@ def select(arguments: list[str]) -> tuple[list[str], Tier]:
         parser.error(f"the suite {min(deeper)} is not part of --full; use --only without it")
     if not chosen:
         chosen = suites.QUICK if options.quick else [s for t in Tier if t <= tier for s in suites.TIERS[t]]
+    if options.quick:  # It runs few suites, but all of their tests.
+        tier = max(tier, Tier.FULL)
     if options.soak:
         chosen = [*chosen, "az", *suites.TIERS[Tier.SOAK]]
     return list(dict.fromkeys(chosen)), tier
@@ -50,15 +52,18 @@ def select(arguments: list[str]) -> tuple[list[str], Tier]:
 
 def run_queue(jobs: list[Job], queue: Path, logs: Path) -> list[report.Result]:
     """Runs the jobs, and prints a line for each one as it ends."""
+    if not jobs:
+        raise LookupError("these options select no test")
     by_name = {job.name: job for job in jobs}
     for job in jobs:
         for suffix in "log", "result":
             (logs / f"{job.name}.{suffix}").unlink(missing_ok=True)
-    with subprocess.Popen(write_queue(jobs, queue, logs), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+    command = ["setpriv", "--pdeathsig", "TERM", *write_queue(jobs, queue, logs)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           text=True, process_group=0) as ctest, open(logs / "ctest.log", "w", buffering=1) as log:
         # The supervisors are in CTest's process group, and each one stops its own job.
         handlers = {number: signal.signal(number, lambda *_: os.killpg(ctest.pid, signal.SIGTERM))
-                    for number in STOP_SIGNALS}
+                    for number in STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN}
         try:
             for line in ctest.stdout or ():
                 log.write(line)
@@ -112,7 +117,9 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except (LookupError, OSError) as error:
+    except OSError as error:
+        sys.exit(f"tests/run: {error}; the run writes to {TOP}/build and {tempfile.gettempdir()}")
+    except LookupError as error:
         sys.exit(f"tests/run: {error}")
     except KeyboardInterrupt:
         sys.exit("tests/run: interrupted; the running jobs are being stopped")

@@ -31,14 +31,14 @@ def read_result(job: Job, logs: Path) -> Result:
     code, wall, cpu = measured.read_text().split()
     result = Result(job, log, int(code), float(wall), float(cpu))
     output = log.read_text(errors="replace")
-    if result.code == SKIPPED and job.may_skip:
-        result.skipped = (output.strip().rpartition("\n")[2] or "it cannot run on this machine",)
-        return result
     if not job.labels:
         totals = re.findall(r"^(\d+) passed, (\d+) failed$", output, re.M)
         result.passed = len(re.findall("^PASSED ", output, re.M)) + sum(int(passed) for passed, _ in totals)
         result.failed = len(re.findall("^FAILED ", output, re.M)) + sum(int(failed) for _, failed in totals)
-    if result.code != 0:
+    if result.code == SKIPPED and job.may_skip and not result.failed:
+        result.skipped = (output.strip().rpartition("\n")[2] or "it cannot run on this machine",)
+        return result
+    if result.code != 0 or output.endswith("0 passed, 0 failed\n") and not result.passed:
         result.failed = result.failed or 1
     elif not result.failed:
         result.passed = result.passed or 1

@@ -40,7 +40,17 @@ LABELLED = {
     "compat": ("release", {"compat"}),
     "sanitized": ("dev", {"sim", "cluster"}),
 }
-SOAK_ONLY = {"compat.compat_upgrade_between"}
+# The tests that start at a later tier than their suite, because they need the most CPU time.
+LATER_TIER = {
+    **dict.fromkeys("""unit.test_gateway_budget unit.test_sim integration.gateway_members
+        cluster.issuers cluster.limits cluster.test_copies cluster.test_disk cluster.test_diverged cluster.test_hostile
+        cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
+        cluster.test_recovery cluster.test_seal cluster.test_unauthenticated""".split(), Tier.FULL),
+    **dict.fromkeys("""compat.compat_upgrade_between
+        threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
+}
+# The default tier tries 200 instead of 2,000 mutations of each input with these slow fuzz targets.
+FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
 
 # The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
 LEVELS = {Tier.FULL: [1, 10, 14, 15], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15]}
@@ -79,6 +89,7 @@ def full_tier_scripts(tier: Tier) -> Iterator[Job]:
         yield Job("clang.warnings", "tests/tidy/lint clang build/fuzz".split(), 3000, preset="fuzz", targets=PRODUCT,
                   background=True)
     yield from (first_page, tidy)
+    yield script("release.version", 60, "build/release/client/cli/kluis version")
     yield Job("lint.cppcheck", "tests/tidy/lint cppcheck".split(), 3000, background=True)
     yield Job("lint.scripts", ["tests/tidy/lint-scripts"], 600)
     yield Job("lint.canaries", ["tests/tidy/test_lint"], 600)
@@ -124,7 +135,8 @@ def scripts(tier: Tier) -> Iterator[Job]:
 
 def use_earlier_releases(job: Job, tier: Tier) -> None:
     """Gives a job the builds of earlier releases. Without the git history, those builds are skipped."""
-    for level in LEVELS.get(tier, []):
+    levels = LEVELS.get(tier, [])
+    for level in levels[:1] if job.suite == "recorded" else levels:
         folder = f"{TOP}/build/previous-{level}"
         job.after.append(Job(f"build.level-{level}", ["tests/compat/previous", folder, str(level)], 3000,
                              background=True))
@@ -149,7 +161,9 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
             job.after.append(Job("build.installed", ["cmake", "--install", "build/release", "--prefix", INSTALLED], 300,
                                  environment={"DESTDIR": ""}, preset="release", targets=PRODUCT))
             job.environment["KLUIS_PAGES_PREFIX"] = INSTALLED
-        if tier == Tier.SOAK or job.name not in SOAK_ONLY:
+        if tier == Tier.DEFAULT and job.name in FEWER_MUTATIONS:
+            job.command[1:1] = ["-n", "200"]
+        if tier >= LATER_TIER.get(job.name, Tier.DEFAULT):
             yield job
 
 

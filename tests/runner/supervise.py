@@ -14,6 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
+PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 CLEANUP_S = 10
 SKIPPED = 77
@@ -66,8 +67,10 @@ def run(command: list[str], seconds: float) -> int:
 def main() -> int:
     base, seconds, *command = sys.argv[1:]
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
-    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    # CTest's pipe stays open in this process only. CTest 3.25 spins if it closes before the exit.
+    libc = ctypes.CDLL(None)
+    libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+    libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    # CTest's pipe stays open in this process only, so it closes when the job has ended.
     os.dup(1)
     with open(f"{base}.log", "a") as log:
         os.dup2(log.fileno(), 1)

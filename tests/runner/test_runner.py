@@ -43,6 +43,8 @@ class Runner(unittest.TestCase):
             (self.job("skips-a-case", "echo '[  SKIPPED ] a.b'; echo '[  SKIPPED ] a.b'"), (1, 0, 1)),
             (self.job("counts", "echo 7 passed, 2 failed"), (7, 2, 0)),
             (self.job("fails-last", "echo 7 passed, 0 failed; false"), (7, 1, 0)),
+            (self.job("fails-and-skips", "echo 0 passed, 1 failed; exit 77"), (0, 1, 0)),
+            (self.job("checks-nothing", "echo 0 passed, 0 failed"), (0, 1, 0)),
             (Job("suite.missing", ["/no/such/program"], 100), (0, 1, 0)),
         ]
         results = self.run_jobs(*(job for job, _ in cases))
@@ -51,7 +53,7 @@ class Runner(unittest.TestCase):
         report.print_summary(results, self.dir, 1)
         self.assertIn("the cause", self.output.getvalue())
         self.assertIn("SKIPPED: suite.skips: needs root", self.output.getvalue())
-        self.assertTrue(self.output.getvalue().endswith("\n16 passed, 7 failed, 2 skipped\n"))
+        self.assertTrue(self.output.getvalue().endswith("\n16 passed, 9 failed, 2 skipped\n"))
 
     def test_a_failed_build_fails_its_tests_despite_an_earlier_pass(self):
         for code, expected in (0, (2, 0, 0)), (1, (0, 2, 0)), (77, (1, 0, 1)):
