@@ -289,7 +289,7 @@ TEST(disk, name_of_a_vault)
     /* The first attempt may last as long as a call's deadline. */
     until = harness_now_us() + 90000000u;
     do {
-        st = create(client, "team", 2000);
+        st = create(client, "team", CALL_MS);
     } while (st != KLUIS_OK && harness_now_us() < until);
     CHECK_EQ(st, KLUIS_OK);
     CHECK_EQ(kluis_secret_set(client, "team", "mine", "x", 1, NULL, CALL_MS, NULL), KLUIS_OK);

@@ -350,7 +350,7 @@ TEST(problems, added_region)
     CHECK(shell(c, "! grep 'freeing the name' n1.log n2.log"));
     CHECK(shell(c, "cp n1.good n1.conf; cp n2.good n2.conf"));
     restart_two(c);
-    SAYS(c, "", "vault", "create", "--name", "stuck", "--location", "west", "--timeout", "5");
+    SAYS(c, "", "vault", "create", "--name", "stuck", "--location", "west");
     SAYS(c, "fine", "vault", "list");
     cluster_free(c);
 }
