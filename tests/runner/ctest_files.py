@@ -21,7 +21,7 @@ LOW_PRIORITY = ["sh", "-c", '{ echo 10 >/proc/self/autogroup; } 2>/dev/null; exe
 # The number of jobs of each kind that run at once. A background job uses every core at low priority.
 SLOTS = {"background": 1, "computing": 2 * CORES, "waiting": 2 * CORES}
 # A job counts as waiting if its recorded CPU time is less than this part of its wall time.
-WAITING_BELOW = 0.14
+WAITING_BELOW = 0.11
 # The wall time and CPU time that are assumed for a job without recorded times.
 UNKNOWN_TIMES = (5.0, 5.0)
 
