@@ -51,6 +51,8 @@ LATER_TIER = {
 }
 # The default tier tries 200 instead of 2,000 mutations of each input with these slow fuzz targets.
 FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
+# A test that shares the processors gets this multiple of its TIMEOUT before it counts as hung.
+SHARED_SLOWDOWN = 3
 
 # The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
 LEVELS = {Tier.FULL: [1, 10, 14, 15], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15]}
@@ -153,6 +155,8 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
         raise LookupError(f"the suite {suite} is empty: no test in build/{preset} has the label {min(labels)}")
     for test in tests:
         job = replace(test, name=f"{suite}.{test.name}", preset=preset, own_network=True)
+        if not job.alone:
+            job.timeout_s *= SHARED_SLOWDOWN
         if suite not in ("sim", "threaded"):
             job.targets += PRODUCT
         if suite in ("compat", "recorded"):
