@@ -46,6 +46,7 @@ struct kl_call {
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
     uint8_t request_id[KL_ID_LEN];
     struct kl_buf payload;
+    uint64_t began_us;    /* on the monotonic clock */
     uint64_t deadline_us; /* on the monotonic clock */
     uint64_t expires_ms;  /* sent as Call.expires_ms; 0 = unknown; changes only between attempts */
     atomic_bool forward;  /* sent as Call.forward; changes only between attempts */
@@ -70,7 +71,8 @@ struct kl_call {
     uint64_t tried;   /* a bit for each endpoint that was tried in this round */
     unsigned hops;    /* attempts since the last pause */
     unsigned pauses;
-    size_t nodes_at; /* offset in `nodes` of the address to ask next */
+    uint64_t attempt_us; /* when the last attempt began */
+    size_t nodes_at;     /* offset in `nodes` of the address to ask next */
     unsigned changed_n;
     unsigned no_space_n;
     bool renewed;           /* expires_ms was recomputed after the cluster's time jumped. */

@@ -168,7 +168,8 @@ void kl_attempt(struct kluis_client *client, struct kl_call *call, struct kl_wor
     if (call->nodes != NULL) {
         pin_next(client, call);
     }
-    endpoint = kl_route_choose(client, call, kl_client_now_us(), &at_us, &ask);
+    call->attempt_us = kl_client_now_us();
+    endpoint = kl_route_choose(client, call, call->attempt_us, &at_us, &ask);
     if (ask >= 0) {
         kl_connection_ask(client, ask, work);
     }
@@ -475,6 +476,20 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
     kl_reply_free(reply);
 }
 
+/*
+ * Returns true if the attempt in progress is a retry that began too late to judge its node: it had
+ * less than half of the call's time, and less time than a node needs to count as silent. The
+ * previous failure is then the cause that the caller should see.
+ */
+static bool is_late_retry(const struct kl_call *call)
+{
+    const uint64_t silent_us = (KL_CLIENT_SILENCE_MS + KL_CLIENT_PONG_MS) * 1000ull;
+    const uint64_t before_us = call->attempt_us - call->began_us;
+
+    return kl_status_info(call->status)->retry_safe && call->status != KL_OK &&
+           call->attempt_us + (before_us < silent_us ? before_us : silent_us) > call->deadline_us;
+}
+
 static void deadline_passed(struct kluis_client *client, struct kl_call *call, struct kl_work *work)
 {
     const struct kl_connection *connection = call->connection;
@@ -486,7 +501,8 @@ static void deadline_passed(struct kluis_client *client, struct kl_call *call, s
         work->cancels[work->cancels_n++] =
             (struct kl_send){.connection = call->connection, .stream = call->stream};
     }
-    if (call->state == KL_CALL_SENT && (call->write || !has_node_error(call))) {
+    if (call->state == KL_CALL_SENT &&
+        (call->write || !(has_node_error(call) || is_late_retry(call)))) {
         kl_failure_format(&call->failure, KL_TIMEOUT, KL_REASON_NONE, "%s: no answer in time%s",
                           connection->address,
                           call->write ? "; whether the write was done is not known" : "");

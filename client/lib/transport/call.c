@@ -73,6 +73,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->internal = request->internal;
     call->waits = request->waits;
     call->anybody = kl_login_anybody(request->method);
+    call->began_us = now_us;
     call->deadline_us = now_us + timeout_ms * 1000ull;
     call->wake_us = call->deadline_us;
     call->expires_ms = request->write ? kl_call_expiry(client, now_us, timeout_ms) : 0;

@@ -274,6 +274,39 @@ TEST(retry, backs_off_until_the_deadline)
     pair_stop(&p);
 }
 
+/* Refuses the first call so that its retry starts shortly before the deadline, and never answers
+ * that retry. */
+static void refuse_until_the_end(struct fake_call *c)
+{
+    if (c->nth == 1 && c->call->deadline_ms > SHORT_MS) {
+        fake_retry_after(c, KL_UNAVAILABLE, c->call->deadline_ms - SHORT_MS);
+    }
+}
+
+static void refuse_then_silent(struct fake_call *c)
+{
+    if (c->nth == 1) {
+        fake_status(c, KL_UNAVAILABLE);
+    }
+}
+
+/* A read reports the last refusal if its final retry had little time for an answer. It reports
+ * TIMEOUT if the node had enough time. */
+TEST(retry, late_retry_keeps_the_refusal)
+{
+    struct pair p;
+
+    one_start(&p, refuse_until_the_end);
+    CHECK_EQ(get(p.client, 3000), KLUIS_UNAVAILABLE);
+    CHECK(strstr(kluis_last_error(), "no answer in time") == NULL);
+    pair_stop(&p);
+
+    one_start(&p, refuse_then_silent);
+    CHECK_EQ(get(p.client, 4000), KLUIS_TIMEOUT);
+    CHECK(strstr(kluis_last_error(), "no answer in time") != NULL);
+    pair_stop(&p);
+}
+
 /* Two nodes that redirect to each other do not make the client spin. */
 TEST(retry, hops_are_bounded)
 {
