@@ -39,12 +39,11 @@ def select(arguments: list[str]) -> tuple[list[str], Tier]:
     options = parser.parse_args(arguments)
     tier = Tier.SOAK if options.soak else Tier.FULL if options.full else Tier.SOAK if options.only else Tier.DEFAULT
     chosen = [suite for name in options.only for suite in suites.ALIASES.get(name, [name])]
-    if tier == Tier.FULL and (deeper := set(chosen) & set(suites.TIERS[Tier.SOAK])):
-        parser.error(f"the suite {min(deeper)} is not part of --full; use --only without it")
+    for name in options.only:
+        if tier == Tier.FULL and set(suites.ALIASES.get(name, [name])) & set(suites.TIERS[Tier.SOAK]):
+            parser.error(f"--only {name} has tests that are not part of --full; leave out --full")
     if not chosen:
         chosen = suites.QUICK if options.quick else [s for t in Tier if t <= tier for s in suites.TIERS[t]]
-    if options.quick:  # It runs few suites, but all of their tests.
-        tier = max(tier, Tier.FULL)
     if options.soak:
         chosen = [*chosen, "az", *suites.TIERS[Tier.SOAK]]
     return list(dict.fromkeys(chosen)), tier

@@ -80,10 +80,12 @@ def main() -> int:
 
     start = time.monotonic()
     code = run(command, float(seconds))
+    wall = time.monotonic() - start
+    interrupted = code == STOPPED and wall < float(seconds)
     used = os.times()
     cpu = used.children_user + used.children_system
-    Path(f"{base}.result").write_text(f"{code} {time.monotonic() - start:.1f} {cpu:.1f}\n")
-    if os.listdir(scratch) and (code not in (0, SKIPPED, STOPPED) or "KLUIS_KEEP" in os.environ):
+    Path(f"{base}.result").write_text(f"{code} {wall:.1f} {cpu:.1f}\n")
+    if os.listdir(scratch) and (not (code in (0, SKIPPED) or interrupted) or "KLUIS_KEEP" in os.environ):
         print(f"The temporary files are kept in {scratch}.")
     else:
         shutil.rmtree(scratch, ignore_errors=True)

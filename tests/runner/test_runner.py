@@ -1,11 +1,13 @@
 """Tests the test runner with real runs of CMake and CTest."""
 import contextlib
 import io
+import json
 import os
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import check_tiers
 import main
@@ -65,6 +67,12 @@ class Runner(unittest.TestCase):
         self.assertEqual(report.counts([result]), (0, 1, 0))
         self.assertRaises(ProcessLookupError, os.kill, int((self.dir / "pid").read_text()), 0)
 
+    def test_a_job_that_hangs_keeps_its_files(self):
+        with mock.patch.dict(os.environ, TMPDIR=str(self.dir)):
+            result, = self.run_jobs(self.job("hangs", "touch $TMPDIR/evidence; sleep 1000", seconds=3, labels={"unit"}))
+        evidence, = self.dir.glob("kluis-*/evidence")
+        self.assertIn(f"kept in {evidence.parent}.", result.log.read_text())
+
     def test_cpu_time_includes_abandoned_processes(self):
         (self.dir / "busy.py").write_text("import os, time\nwhile time.process_time() < 0.5: pass\n"
                                           "os.mkdir('done')\ntime.sleep(1000)")
@@ -95,23 +103,31 @@ class Runner(unittest.TestCase):
 
     def test_tests_without_a_tier_are_found(self):
         (self.dir / "tests").mkdir()
-        for name in "test_used.sh", "test_forgotten.c":
+        for name in "test_used.sh", "test_forgotten.c", "test_built.c", "test_run.c":
             (self.dir / "tests" / name).touch()
         build = self.configure("""
             add_test(NAME used COMMAND ${PROJECT_SOURCE_DIR}/tests/test_used.sh)
             set_tests_properties(used PROPERTIES LABELS unit)
+            add_test(NAME run COMMAND ${PROJECT_BINARY_DIR}/run)
+            set_tests_properties(run PROPERTIES LABELS unit)
+            add_test(NAME in_another_build COMMAND true)
+            set_tests_properties(in_another_build PROPERTIES LABELS scale)
             add_test(NAME unlabelled COMMAND true)
             add_test(NAME misspelled COMMAND true)
             set_tests_properties(misspelled PROPERTIES LABELS units)""")
-        self.assertEqual([problem.partition(" belongs")[0] for problem in check_tiers.problems(self.dir, build)],
-                         ["the test unlabelled", "the test misspelled", "tests/test_forgotten.c"])
+        (build / "compile_commands.json").write_text(json.dumps([
+            {"file": f"{self.dir}/tests/test_{name}.c", "command": f"cc -o CMakeFiles/{name}.dir/test_{name}.c.o"}
+            for name in ("built", "run")]))
+        found = [problem.partition(" belongs")[0] for problem in check_tiers.problems(self.dir, {"dev": build})]
+        self.assertEqual(found, ["the test in_another_build", "the test unlabelled", "the test misspelled",
+                                 "tests/test_built.c", "tests/test_forgotten.c"])
 
     def test_options(self):
         default, full = suites.TIERS[Tier.DEFAULT], suites.TIERS[Tier.FULL]
         self.assertEqual(main.select([]), (default, Tier.DEFAULT))
         self.assertEqual(main.select(["--full"]), (default + full, Tier.FULL))
         self.assertEqual(main.select(["--soak"]), (suites.SUITES, Tier.SOAK))
-        self.assertEqual(main.select(["--quick"])[0], ["tidy", "unit", "integration", "fuzz", "sim"])
+        self.assertEqual(main.select(["--quick"]), (["tidy", "unit", "integration", "fuzz", "sim"], Tier.DEFAULT))
         self.assertEqual(main.select(["--only", "azure", "--only", "az"]), (["az", "sdks"], Tier.SOAK))
         self.assertEqual(main.select(["--only", "lint", "--full"]), (["lint"], Tier.FULL))
 
