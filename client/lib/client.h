@@ -86,6 +86,7 @@ struct kl_call {
     /* The result of the last attempt. It is final once the call is DONE. */
     enum kl_status status;
     struct kl_failure failure;
+    bool refused; /* The status is an error that a node returned, not one of the client. */
     Kluis__V1__Reply *reply;
 };
 

@@ -281,6 +281,7 @@ enum kl_status kl_login_await(struct kluis_client *client, struct kl_call *call,
     }
     /* This becomes the result if the call's deadline passes first. */
     call->status = KL_UNAVAILABLE;
+    call->refused = false;
     call->failure = l->why;
     (void)snprintf(call->failure.text, sizeof call->failure.text,
                    "the login has not produced an access token yet%s%.*s",

@@ -205,6 +205,7 @@ void kl_attempt_lost(struct kluis_client *client, struct kl_call *call, int endp
     call->unknown |= sent && call->write;
     if (status != KL_UNAVAILABLE || !has_node_error(call)) {
         call->status = status;
+        call->refused = false;
         kl_failure_format(&call->failure, status, reason, "%s: %s",
                           client->endpoints[endpoint].address, why);
     }
@@ -460,6 +461,7 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
         return;
     }
     call->status = st;
+    call->refused = true;
     call->unknown |= call->write && (st == KL_UNAVAILABLE || st == KL_TIMEOUT || st == KL_CLOSED);
     keep_text(client, call, endpoint, reply);
     if (st == KL_UNAUTHENTICATED && kl_login_again(client, call, reply->server_time_ms)) {
@@ -477,16 +479,17 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
 }
 
 /*
- * Returns true if the attempt in progress is a retry that began too late to judge its node: it had
- * less than half of the call's time, and less time than a node needs to count as silent. The
- * previous failure is then the cause that the caller should see.
+ * Returns true if the attempt in progress follows a refusal, and began too late to judge its node:
+ * it had less than half of the call's time, and less time than a node needs to count as silent. The
+ * refusal is then the cause that the caller should see. A call that has never paused has only
+ * followed redirects, which are no refusals.
  */
 static bool is_late_retry(const struct kl_call *call)
 {
     const uint64_t silent_us = (KL_CLIENT_SILENCE_MS + KL_CLIENT_PONG_MS) * 1000ull;
     const uint64_t before_us = call->attempt_us - call->began_us;
 
-    return kl_status_info(call->status)->retry_safe && call->status != KL_OK &&
+    return call->refused && call->pauses != 0 && kl_status_info(call->status)->retry_safe &&
            call->attempt_us + (before_us < silent_us ? before_us : silent_us) > call->deadline_us;
 }
 
@@ -501,8 +504,9 @@ static void deadline_passed(struct kluis_client *client, struct kl_call *call, s
         work->cancels[work->cancels_n++] =
             (struct kl_send){.connection = call->connection, .stream = call->stream};
     }
-    if (call->state == KL_CALL_SENT &&
-        (call->write || !(has_node_error(call) || is_late_retry(call)))) {
+    if (call->state == KL_CALL_SENT && is_late_retry(call)) {
+        call->unknown |= call->write;
+    } else if (call->state == KL_CALL_SENT && (call->write || !has_node_error(call))) {
         kl_failure_format(&call->failure, KL_TIMEOUT, KL_REASON_NONE, "%s: no answer in time%s",
                           connection->address,
                           call->write ? "; whether the write was done is not known" : "");

@@ -458,3 +458,34 @@ TEST(login, closed_meanwhile)
     }
     stop(&i);
 }
+
+/* Refuses the first read, rejects its token on the retry, logs the client in slowly, and never
+ * answers the read with the new token. */
+static void slow_login_then_silent(struct fake_call *c)
+{
+    if (c->nth == 2) {
+        fake_status(c, KL_UNAVAILABLE);
+    } else if (c->nth == 3) {
+        answer(c);
+    } else if (c->nth == 4) {
+        (void)usleep(700000);
+        answer(c);
+    }
+}
+
+/* A read that times out after a slow login does not blame the login. */
+TEST(login, slow_login_is_not_blamed)
+{
+    struct issuer i;
+    enum kluis_status st;
+
+    start(&i);
+    CHECK_EQ(kluis_login(i.client, &secret, 0, NULL), KLUIS_OK);
+    i.node.server_time_ms += LIFE_MS;
+    i.taken = 2;
+    i.node.answer = slow_login_then_silent;
+    st = kluis_secret_get(i.client, "team", "db", NULL, 1200, NULL);
+    /* On a busy machine, the deadline can pass before the login ends. */
+    CHECK(st == KLUIS_TIMEOUT || (st == KLUIS_UNAVAILABLE && i.node.calls < 5));
+    stop(&i);
+}

@@ -4,6 +4,8 @@
 #include "client/lib/client.h"
 #include "common/alloc.h"
 
+#include <unistd.h>
+
 /* LATE_MS is longer than any scheduling delay, but shorter than the default deadline, which a call
  * would use if it ignored its own. */
 enum { SHORT_MS = 400, LATE_MS = KL_DEADLINE_DEFAULT_MS / 2 };
@@ -290,8 +292,8 @@ static void refuse_then_silent(struct fake_call *c)
     }
 }
 
-/* A read reports the last refusal if its final retry had little time for an answer. It reports
- * TIMEOUT if the node had enough time. */
+/* A call reports the last refusal if its final retry had little time for an answer. The outcome of
+ * a write is then unknown. A node that had enough time is reported as not answering. */
 TEST(retry, late_retry_keeps_the_refusal)
 {
     struct pair p;
@@ -301,9 +303,39 @@ TEST(retry, late_retry_keeps_the_refusal)
     CHECK(strstr(kluis_last_error(), "no answer in time") == NULL);
     pair_stop(&p);
 
+    one_start(&p, refuse_until_the_end);
+    CHECK_EQ(kluis_secret_set(p.client, "team", "db", "x", 1, NULL, 3000, NULL), KLUIS_TIMEOUT);
+    CHECK(strstr(kluis_last_error(), kl_status_info(KL_UNAVAILABLE)->text) != NULL);
+    CHECK(strstr(kluis_last_error(), "whether the write was done is not known") != NULL);
+    CHECK(kluis_last_outcome_unknown());
+    pair_stop(&p);
+
     one_start(&p, refuse_then_silent);
     CHECK_EQ(get(p.client, 4000), KLUIS_TIMEOUT);
     CHECK(strstr(kluis_last_error(), "no answer in time") != NULL);
+    pair_stop(&p);
+}
+
+static void slow_hint(struct fake_call *c)
+{
+    (void)usleep(2 * SHORT_MS * 1000);
+    hint_to_other(c);
+}
+
+/* On a slow link, a redirect may leave little time. That is a timeout, not a lack of a leader. */
+TEST(retry, late_redirect_is_a_timeout)
+{
+    struct fake *nodes[1];
+    struct pair p;
+
+    fake_start(&p.a, CERT_SERVER, hint_to_other, &p.b);
+    fake_start(&p.b, CERT_SERVER, fake_serve, &p.a);
+    nodes[0] = &p.a;
+    p.client = fake_client(nodes, 1, false);
+    CHECK_EQ(get(p.client, 0), KLUIS_OK); /* Connect to both nodes first. */
+    p.a.answer = fake_silent;
+    p.b.answer = slow_hint;
+    CHECK_EQ(get(p.client, 3 * SHORT_MS), KLUIS_TIMEOUT);
     pair_stop(&p);
 }
 
