@@ -632,6 +632,7 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .store_drop_staged = store_drop_staged,
         .store_removing = store_removing,
         .store_on_reserve = store_on_reserve,
+        .store_release_reserve = kl_kv_leveldb_release_reserve,
     };
     enum kl_status st;
 

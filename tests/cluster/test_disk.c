@@ -4,10 +4,12 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <sched.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mount.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum { CALL_MS = 20000, WAIT_MS = 30000 };
@@ -408,6 +410,61 @@ TEST(disk, full_everywhere)
 TEST(disk, full_node_misses_the_purges)
 {
     fill_all_and_purge(false);
+}
+
+/* The disk has more free space than a store needs to keep its reserve, but the snapshot fits only
+ * if the reserve stays released. */
+TEST(disk, snapshot_uses_the_reserve)
+{
+    enum { BEHIND = 2, FREE_MIB = 24, VALUES = 1300 };
+    char mount_point[] = "/tmp/kluis-full-XXXXXX";
+    char data[NODES][PATH_MAX];
+    const char *dirs[NODES] = {data[0], data[1], data[2]};
+    uint64_t rng = test_seed();
+    struct kluis_client *client;
+    struct statvfs fs;
+    struct cluster *c;
+    char text[64];
+
+    if (!small_disk(mount_point)) {
+        skip();
+    }
+    for (unsigned i = 0; i < NODES; i++) {
+        (void)snprintf(data[i], sizeof data[i], "%s/data", i == BEHIND ? mount_point : test_dir());
+    }
+    c = cluster_new(&(struct cluster_options){
+        .nodes = NODES, .data_dirs = dirs, .extra_config = "shred_within = 10s"});
+    client = cluster_client(c);
+    cluster_make_vault(client, "disk");
+    CHECK_EQ(set(client, numbered(0, text), "x", 1, CALL_MS), KLUIS_OK);
+    CHECK(cluster_digests_agree(c, client, 1, WAIT_MS));
+    cluster_kill(c, BEHIND);
+    for (unsigned i = 0; i < VALUES; i++) {
+        static uint64_t value[3000]; /* random, so that it cannot be compressed */
+
+        for (size_t k = 0; k < sizeof value / sizeof value[0]; k++) {
+            value[k] = test_random(&rng);
+        }
+        CHECK_EQ(set(client, "kept", value, sizeof value, CALL_MS), KLUIS_OK);
+    }
+    purge_first(client, 1);
+    for (unsigned i = 0; i < BEHIND; i++) {
+        CHECK(cluster_log_wait(c, i, "shredded purged data group=1", 2 * WAIT_MS));
+    }
+
+    CHECK_EQ(statvfs(mount_point, &fs), 0);
+    (void)snprintf(text, sizeof text, "size=%llum",
+                   ((unsigned long long)(fs.f_blocks - fs.f_bfree) * fs.f_frsize >> 20) + FREE_MIB);
+    resize(mount_point, text);
+    cluster_start(c, BEHIND);
+    CHECK(cluster_log_wait(c, BEHIND, "could not receive a snapshot", 2 * WAIT_MS));
+    CHECK(cluster_log_wait(c, BEHIND, "installed a snapshot group=1", WAIT_MS));
+    resize(mount_point, "size=192m");
+    check_says(c, status, "all is well\n");
+    CHECK(cluster_digests_agree(c, client, 1, 2 * WAIT_MS));
+    kluis_close(client);
+    cluster_free(c);
+    small_disk_gone(mount_point);
 }
 
 /* The purged versions lie between all the others, which do not fit into the reserve at once. Purging

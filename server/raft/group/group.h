@@ -99,6 +99,8 @@ struct kl_group_options {
     bool (*store_removing)(void *ctx, struct kl_group *group);
     /* As kl_kv_leveldb_on_reserve(), for the live store. NULL: the store has no reserve. */
     bool (*store_on_reserve)(void *ctx, struct kl_group *group, struct kl_kv *kv, bool needed);
+    /* As kl_kv_leveldb_release_reserve(). NULL: the reserve cannot make room for a snapshot. */
+    void (*store_release_reserve)(struct kl_kv *kv);
 };
 
 /*

@@ -186,6 +186,7 @@ struct kl_space {
     bool on_reserve;             /* this node's store is using its reserved space */
     bool majority_full;          /* at a leader: fewer than a majority of voters have store space */
     uint64_t no_stream_until_us; /* snapshots are refused until then, because one did not fit */
+    uint64_t released_below;     /* the reserve stays released while the applied index is lower */
     uint64_t looked_us;          /* when the store's reserve was last checked */
     uint64_t log_fit_us;         /* when this node's log last had enough capacity */
     uint64_t full_since_us;      /* since when this leader's disk has been full; 0 = not full */

@@ -94,11 +94,16 @@ static void reserve_check(struct kl_group *g, uint64_t now)
     if (!own_log_is_short(g)) {
         s->log_fit_us = now;
     }
-    /* The log has no reserve of its own, so a log that lacks space also releases the store's
-     * reserve. A brief lack of a preallocated segment is normal and is ignored. */
-    s->on_reserve = g->options.store_on_reserve(
-        g->host->ctx, g, g->kv,
-        s->on_reserve || now - s->log_fit_us >= (uint64_t)KL_LOG_PROBE_MS * 1000 / 2);
+    if (g->options.store_release_reserve != NULL && atomic_load(&g->applied) < s->released_below) {
+        g->options.store_release_reserve(g->kv); /* A snapshot needs the space. */
+        s->on_reserve = true;
+    } else {
+        /* The log has no reserve of its own, so a log that lacks space also releases the store's
+         * reserve. A brief lack of a preallocated segment is normal and is ignored. */
+        s->on_reserve = g->options.store_on_reserve(
+            g->host->ctx, g, g->kv,
+            s->on_reserve || now - s->log_fit_us >= (uint64_t)KL_LOG_PROBE_MS * 1000 / 2);
+    }
     kl_group_backlog_retry(g);
     kl_group_room_changed(g);
     if (s->on_reserve) {

@@ -162,13 +162,12 @@ static void in_drop(struct kl_stream_in *s)
     }
 }
 
-/* Lets the live store release its reserve. It receives no writes, so it cannot notice a full disk
- * itself. The pause keeps the leader from sending a large snapshot again and again. */
+/* Has the live store release its reserve until this node makes progress. It receives no writes, so
+ * it cannot notice a full disk itself. The pause keeps the leader from sending a large snapshot
+ * again and again. */
 static void on_no_space(struct kl_group *g)
 {
-    if (g->options.store_on_reserve != NULL) {
-        g->space.on_reserve = g->options.store_on_reserve(g->host->ctx, g, g->kv, true);
-    }
+    g->space.released_below = atomic_load(&g->applied) + 1;
     g->space.no_stream_until_us = kl_group_now_us(g) + (uint64_t)NO_SPACE_PAUSE_MS * 1000;
 }
 

@@ -131,7 +131,7 @@ static bool restore(struct level *const *levels, size_t n)
     return whole;
 }
 
-bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed)
+void kl_kv_leveldb_release_reserve(struct kl_kv *kv)
 {
     struct store *s = store_of(kv);
     struct level *const levels[INSTANCES] = {s->main, atomic_load(&s->versions)};
@@ -139,18 +139,27 @@ bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed)
     bool exhausted = false;
 
     for (size_t i = 0; i < n; i++) {
-        needed = needed || !accepts_writes(levels[i]);
-    }
-    if (!needed || restore(levels, n)) {
-        return false;
-    }
-    for (size_t i = 0; i < n; i++) {
         exhausted = !hold(levels[i], KEPT) || exhausted;
     }
     exhausted = exhausted || free_bytes(levels[0]) < WORKING_MIN;
     for (size_t i = 0; i < n && exhausted; i++) {
         probe(s, levels[i]);
     }
+}
+
+bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed)
+{
+    struct store *s = store_of(kv);
+    struct level *const levels[INSTANCES] = {s->main, atomic_load(&s->versions)};
+    const size_t n = levels[1] == NULL ? 1 : INSTANCES;
+
+    for (size_t i = 0; i < n; i++) {
+        needed = needed || !accepts_writes(levels[i]);
+    }
+    if (!needed || restore(levels, n)) {
+        return false;
+    }
+    kl_kv_leveldb_release_reserve(kv);
     return true;
 }
 

@@ -21,6 +21,10 @@
  */
 bool kl_kv_leveldb_on_reserve(struct kl_kv *kv, bool needed);
 
+/* Releases the reserve even if the disk has space for it, until kl_kv_leveldb_on_reserve() is
+ * called with `needed`. Call it from the thread that writes. */
+void kl_kv_leveldb_release_reserve(struct kl_kv *kv);
+
 /* Opens a store that receives a snapshot. It has no reserve of its own, so that it fits
  * into the space that a live store releases on a full disk. It refuses a write with KL_NO_SPACE
  * unless KL_STORE_HEADROOM bytes stay free. Otherwise it works like kl_kv_leveldb_open(). */
