@@ -42,7 +42,11 @@ LABELLED = {
 }
 # The tests that start at a later tier than their suite, because they need the most CPU time.
 LATER_TIER = {
-    **dict.fromkeys("""unit.test_gateway_budget unit.test_sim integration.gateway_members
+    **dict.fromkeys("""unit.test_gateway_budget unit.test_net unit.test_pkey unit.test_rpc_guards
+        unit.test_rpc_identity unit.test_rpc_keys unit.test_sim unit.test_sim_races unit.test_store_random
+        unit.test_store_shred integration.client_events integration.client_issuers integration.client_openssl
+        integration.gateway_arm integration.gateway_certificates integration.gateway_keys integration.gateway_members
+        integration.gateway_sign_on integration.network_proxies
         cluster.issuers cluster.limits cluster.test_copies cluster.test_disk cluster.test_diverged cluster.test_hostile
         cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
         cluster.test_recovery cluster.test_seal cluster.test_unauthenticated""".split(), Tier.FULL),
