@@ -152,9 +152,13 @@ TEST(regions, status)
 {
     const struct cluster_options options = cluster_paired();
     struct cluster *c = cluster_new(&options);
+    struct kluis_client *client = cluster_client(c);
     static char out[65536];
 
+    CHECK_EQ(cluster_transfer(c, client, WEST_GROUP, 3, LEADER_MS), KLUIS_OK);
     cluster_kill(c, 3);
+    /* Waits for the election, and chooses a leader that is not the command's first endpoint. */
+    CHECK_EQ(cluster_transfer(c, client, WEST_GROUP, 1, LEADER_MS), KLUIS_OK);
     CHECK_EQ(cluster_cli(c, (const char *[]){"cluster", "status", NULL}, out, sizeof out), 0);
     for (unsigned i = 0; i < 5; i++) {
         CHECK(strstr(out, cluster_endpoint(c, i)) != NULL);
@@ -175,6 +179,7 @@ TEST(regions, status)
                          out, sizeof out),
              0);
     CHECK_STR(out, "leader\n"); /* The leader's view is shown, whichever node was asked. */
+    kluis_close(client);
     cluster_free(c);
 }
 
