@@ -424,7 +424,8 @@ TEST(disk, snapshot_uses_the_reserve)
     struct kluis_client *client;
     struct statvfs fs;
     struct cluster *c;
-    char text[64];
+    char name[32];
+    char size[32];
 
     if (!small_disk(mount_point)) {
         skip();
@@ -436,7 +437,7 @@ TEST(disk, snapshot_uses_the_reserve)
         .nodes = NODES, .data_dirs = dirs, .extra_config = "shred_within = 10s"});
     client = cluster_client(c);
     cluster_make_vault(client, "disk");
-    CHECK_EQ(set(client, numbered(0, text), "x", 1, CALL_MS), KLUIS_OK);
+    CHECK_EQ(set(client, numbered(0, name), "x", 1, CALL_MS), KLUIS_OK);
     CHECK(cluster_digests_agree(c, client, 1, WAIT_MS));
     cluster_kill(c, BEHIND);
     for (unsigned i = 0; i < VALUES; i++) {
@@ -453,9 +454,9 @@ TEST(disk, snapshot_uses_the_reserve)
     }
 
     CHECK_EQ(statvfs(mount_point, &fs), 0);
-    (void)snprintf(text, sizeof text, "size=%llum",
+    (void)snprintf(size, sizeof size, "size=%llum",
                    ((unsigned long long)(fs.f_blocks - fs.f_bfree) * fs.f_frsize >> 20) + FREE_MIB);
-    resize(mount_point, text);
+    resize(mount_point, size);
     cluster_start(c, BEHIND);
     CHECK(cluster_log_wait(c, BEHIND, "could not receive a snapshot", 2 * WAIT_MS));
     CHECK(cluster_log_wait(c, BEHIND, "installed a snapshot group=1", WAIT_MS));

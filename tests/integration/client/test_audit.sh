@@ -80,8 +80,9 @@ grep -q '"operationName":"SecretSet"' trail/audit.log || fail "the call is not i
 # Fill the rest of the file system with a ballast file.
 dd if=/dev/zero of=trail/ballast bs=4k 2>/dev/null || true
 for _ in $(seq 100); do # repeat until the last disk block of the audit log is full
-    kluis secret set --vault-name team -n db --value second --timeout 1 -o none 2>err ||
-        ! grep -q 'cannot write audit records' err || break # a busy machine may let a call time out
+    kluis secret set --vault-name team -n db --value second --timeout 1 -o none 2>err || true
+    # A busy machine may let a call time out, so only the refusal ends the loop.
+    if grep -q 'cannot write audit records' err; then break; fi
 done
 grep -q 'cannot write audit records.*nothing was done' err || fail "not refused, or not clearly: $(cat err)"
 [ "$(counter audit_fails)" = 1 ] || fail "the status does not tell that the trail fails"
