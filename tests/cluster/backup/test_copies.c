@@ -122,6 +122,56 @@ static void start_and_join(struct fixture *f, unsigned node, unsigned other)
     CHECK_EQ(seen, SEEN);
 }
 
+/* The layout of the incarnation counter file (server/peers/peers_incarnation.h). */
+enum { SLOT = 4096, WRITES_AT = 8, INCARNATION_AT = 16, KNOWN_N_AT = 28, KNOWN_AT = 32 };
+enum { KNOWN_LEN = 48, KNOWN_INCARNATION_AT = 16 };
+
+/* Returns the current slot of a data directory's incarnation counter file, in a static buffer. */
+static const uint8_t *read_slot(const char *dir)
+{
+    static uint8_t slots[2 * SLOT];
+    char path[2 * PATH_LEN];
+    int fd;
+
+    (void)snprintf(path, sizeof path, "%s/lives", dir);
+    fd = open(path, O_RDONLY | O_CLOEXEC);
+    CHECK_EQ(read(fd, slots, sizeof slots), sizeof slots);
+    (void)close(fd);
+    return kl_get_be64(slots + WRITES_AT) > kl_get_be64(slots + SLOT + WRITES_AT) ? slots
+                                                                                  : slots + SLOT;
+}
+
+/* Returns the node's incarnation counter as `other` has stored it, or 0 if it has none. */
+static uint64_t remembered(struct fixture *f, unsigned node, unsigned other)
+{
+    const uint8_t *slot = read_slot(cluster_data_dir(f->cluster, other));
+
+    for (size_t i = 0; i < kl_get_be32(slot + KNOWN_N_AT); i++) {
+        const uint8_t *known = slot + KNOWN_AT + i * KNOWN_LEN;
+
+        if (kl_get_be64(known) == node + 1) {
+            return kl_get_be64(known + KNOWN_INCARNATION_AT);
+        }
+    }
+    return 0;
+}
+
+/* Waits until `other` has stored a higher incarnation counter for the node than its copy has. Nodes
+ * advance and store these counters in the background, a few times a second. */
+static void await_outdated(struct fixture *f, unsigned node, unsigned other)
+{
+    const uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
+    char kept[PATH_LEN];
+    uint64_t copied;
+
+    (void)snprintf(kept, sizeof kept, "%s/copy%u", cluster_dir(f->cluster), node);
+    copied = kl_get_be64(read_slot(kept) + INCARNATION_AT);
+    while (remembered(f, node, other) <= copied) {
+        CHECK(harness_now_us() < until);
+        harness_sleep_ms(20);
+    }
+}
+
 /* Readmits a node with an empty data directory, as the error message advises. */
 static void take_in_again(struct fixture *f, unsigned node)
 {
@@ -154,6 +204,7 @@ TEST(copies, of_a_stopped_node)
     stop(&f, 2);
     copy(&f, 2, false);
     start_and_join(&f, 2, 1);
+    await_outdated(&f, 2, 1);
     cluster_kill(f.cluster, 1);
     write_secrets(&f, "kept"); /* acknowledged by nodes 1 and 3 */
     stop(&f, 2);
@@ -191,6 +242,7 @@ TEST(copies, of_a_running_node)
     copy(&f, 2, false);
     cluster_signal(f.cluster, 2, SIGCONT);
     write_secrets(&f, "kept");
+    await_outdated(&f, 2, 0);
     cluster_kill(f.cluster, 2);
     copy(&f, 2, true);
     cluster_start(f.cluster, 2);
@@ -207,21 +259,10 @@ TEST(copies, of_a_running_node)
  * (server/peers/peers_incarnation.h). */
 static bool counts_again(struct fixture *f, unsigned node)
 {
-    enum { SLOT = 4096, INCARNATION_AT = 16, WRITES_AT = 8 };
     uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
-    static uint8_t slots[2 * SLOT];
-    char path[PATH_LEN];
 
-    (void)snprintf(path, sizeof path, "%s/lives", cluster_data_dir(f->cluster, node));
     while (harness_now_us() < until) {
-        int fd = open(path, O_RDONLY | O_CLOEXEC);
-        ssize_t n = read(fd, slots, sizeof slots);
-        const uint8_t *newest =
-            kl_get_be64(slots + WRITES_AT) > kl_get_be64(slots + SLOT + WRITES_AT) ? slots
-                                                                                   : slots + SLOT;
-
-        (void)close(fd);
-        if (n == (ssize_t)sizeof slots && kl_get_be64(newest + INCARNATION_AT) == 1) {
+        if (kl_get_be64(read_slot(cluster_data_dir(f->cluster, node)) + INCARNATION_AT) == 1) {
             return true;
         }
         harness_sleep_ms(20);
