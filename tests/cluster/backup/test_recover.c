@@ -38,6 +38,11 @@ static void setup(struct fixture *f, unsigned nodes)
     f->client = cluster_client(f->cluster);
     (void)snprintf(f->out, sizeof f->out, "%s/recover.out", cluster_dir(f->cluster));
     cluster_make_vault(f->client, "kept");
+    /* The new cluster is still writing to the metadata group. A kill during that write could leave
+     * the wrong survivor ahead in that group. */
+    for (unsigned i = 0; i < nodes; i++) {
+        CHECK(cluster_log_wait(f->cluster, i, "using the stored topology", SETTLE_MS));
+    }
 }
 
 static void teardown(struct fixture *f)
