@@ -223,6 +223,15 @@ static uint64_t failing(struct cluster *c, struct kluis_client *client)
     return n;
 }
 
+/* Waits until the node counts n failing vaults. The counter changes after the vault's record. */
+static void await_failing(struct cluster *c, struct kluis_client *client, uint64_t n)
+{
+    for (unsigned i = 0; failing(c, client) != n; i++) {
+        CHECK(i < 100);
+        harness_sleep_ms(100);
+    }
+}
+
 /* A backup program that ignores SIGTERM does not block the node's shutdown, and killing it does not
  * count as a failed backup. */
 TEST(schedule, node_ends_meanwhile)
@@ -258,12 +267,9 @@ TEST(schedule, program_leaves_another)
 
     begin(client);
     wait_for_failure(client, "on n1: no luck");
-    CHECK_EQ(failing(c, client), 1);
+    await_failing(c, client, 1);
     CHECK_EQ(kluis_vault_schedule_backup(client, "team", NULL, CALL_MS, NULL), KLUIS_OK);
-    for (unsigned i = 0; failing(c, client) != 0; i++) {
-        CHECK(i < 100);
-        harness_sleep_ms(100);
-    }
+    await_failing(c, client, 0);
     kluis_close(client);
     cluster_free(c);
 }
