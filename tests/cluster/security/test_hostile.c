@@ -395,6 +395,7 @@ TEST(hostile, expired_server_certificate)
 {
     struct fixture f;
     struct kluis_client *client;
+    uint64_t until;
 
     setup(&f, 1);
     issue(f.cluster, 1, -1);
@@ -403,8 +404,11 @@ TEST(hostile, expired_server_certificate)
     cluster_start(f.cluster, 0);
     CHECK(cluster_log_wait(f.cluster, 0, "started version=", WAIT_MS));
     client = cluster_client(f.cluster);
-    CHECK_NE(kluis_secret_set(client, "hostile", "x", "x", 1, NULL, 1500, NULL), KLUIS_OK);
-    CHECK(strstr(kluis_last_error(), "expired") != NULL);
+    until = harness_now_us() + WAIT_MS * UINT64_C(1000);
+    do { /* On a busy machine, the call can time out before the TLS handshake ends. */
+        CHECK(harness_now_us() < until);
+        CHECK_NE(kluis_secret_set(client, "hostile", "x", "x", 1, NULL, 1500, NULL), KLUIS_OK);
+    } while (strstr(kluis_last_error(), "expired") == NULL);
     kluis_close(client);
 
     issue(f.cluster, 1, 30);

@@ -708,6 +708,26 @@ static void *put_question(void *arg)
     return NULL;
 }
 
+/* Reads at the first node until it serves or refuses the read. If that node stalls, a call times
+ * out and another node may be elected, so leadership is moved back before the next call. */
+static enum kluis_status decision(const struct town *t, const struct right *r,
+                                  enum kluis_consistency how)
+{
+    const uint64_t until = harness_now_us() + LEADER_MS * 1000ull;
+
+    for (;;) {
+        const enum kluis_status st = use(r, cluster_endpoint(t->c, 0), how, false);
+
+        if (st == KLUIS_OK || st == KLUIS_FORBIDDEN || st == KLUIS_UNAUTHENTICATED ||
+            harness_now_us() >= until) {
+            return st;
+        }
+        for (uint32_t group = 0; group < 2; group++) {
+            CHECK_EQ(cluster_transfer(t->c, t->operator, group, 0, LEADER_MS), KLUIS_OK);
+        }
+    }
+}
+
 /*
  * The leader of all groups is paused until a permission has been revoked. Requests are waiting when
  * it resumes, before it can learn of the new leaders, and more follow for a while.
@@ -727,8 +747,7 @@ TEST(permissions, deposed_leader)
         CHECK_EQ(cluster_transfer(t.c, t.operator, i, 0, LEADER_MS), KLUIS_OK);
     }
     for (unsigned i = 0; i < 2; i++) {
-        CHECK_EQ(use(&rights[i], cluster_endpoint(t.c, 0), KLUIS_READ_LINEARIZABLE, false),
-                 KLUIS_OK);
+        CHECK_EQ(decision(&t, &rights[i], KLUIS_READ_LINEARIZABLE), KLUIS_OK);
     }
     cluster_signal(t.c, 0, SIGSTOP);
     for (unsigned i = 0; i < 2; i++) {
@@ -756,8 +775,7 @@ TEST(permissions, deposed_leader)
         CHECK_EQ(cluster_transfer(t.c, t.operator, i, 0, LEADER_MS), KLUIS_OK);
     }
     for (unsigned i = 0; i < 6; i++) {
-        CHECK_EQ(use(&rights[i % 2], cluster_endpoint(t.c, 0), ways[i / 2], false),
-                 KLUIS_FORBIDDEN);
+        CHECK_EQ(decision(&t, &rights[i % 2], ways[i / 2]), KLUIS_FORBIDDEN);
     }
     for (unsigned i = 0; i < 2; i++) {
         kluis_close(rights[i].who.client);
