@@ -18,6 +18,7 @@ enum {
     WAIT_MS = 30000,
     SETTLE_MS = 60000,
     CALL_MS = 30000,
+    REPLACE_TRIES = 4,
     EXIT_CONFIG = 3,
     EXIT_DATA_DIR = 4,
     EXIT_DUPLICATE = 8,
@@ -145,7 +146,7 @@ static void *replace_last(void *arg)
 {
     struct replacement *r = arg;
 
-    r->status = cluster_replace(r->c, r->client, 2, SETTLE_MS);
+    r->status = cluster_replace(r->c, r->client, 2, SETTLE_MS / REPLACE_TRIES);
     return NULL;
 }
 
@@ -161,10 +162,18 @@ TEST(operator, init_and_replace)
     cluster_make_vault(client, "kept");
     lose_disk(c, client, 2);
     check_kluisd(c, 2, "--init", 0, "lost disk in a running cluster, use --join");
-    /* Request the replacement before the node starts, because the node soon exits. */
-    CHECK_EQ(pthread_create(&thread, NULL, replace_last, &replacement), 0);
-    cluster_start(c, 2);
-    CHECK_EQ(pthread_join(thread, NULL), 0);
+    /* Request the replacement before the node starts, because the node soon exits. It must start
+     * again if the leader refused it between two requests. */
+    for (unsigned tries = 1;; tries++) {
+        CHECK_EQ(pthread_create(&thread, NULL, replace_last, &replacement), 0);
+        cluster_start(c, 2);
+        CHECK_EQ(pthread_join(thread, NULL), 0);
+        if (replacement.status == KLUIS_OK || tries == REPLACE_TRIES) {
+            break;
+        }
+        CHECK_EQ(cluster_wait(c, 2, WAIT_MS), EXIT_DUPLICATE);
+        CHECK_EQ(truncate(cluster_log(c, 2), 0), 0);
+    }
     CHECK_EQ(replacement.status, KLUIS_OK);
     if (cluster_log_wait(c, 2, "; exiting hint=", 5000)) {
         CHECK_EQ(cluster_wait(c, 2, WAIT_MS), EXIT_DUPLICATE);
@@ -427,7 +436,8 @@ TEST(operator, unknown_token)
 
     CHECK(cluster_all_voters(c, client, 0, SETTLE_MS));
     kluis_close(client);
-    (void)snprintf(command, sizeof command, "sed -i 's,^token_sha256 = ..,token_sha256 = 00,' '%s'",
+    (void)snprintf(command, sizeof command,
+                   "sed -i 's,^token_sha256 = ........,token_sha256 = 00000000,' '%s'",
                    cluster_config(c, 1));
     shell(command);
     cluster_signal(c, 1, SIGHUP);
