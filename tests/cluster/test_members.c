@@ -14,6 +14,7 @@
 
 enum {
     VAULT_GROUP = 1,
+    WITNESS = 4, /* of cluster_paired() */
     EXIT_CLI_CONFLICT = 4,
     EXIT_CLI_UNAVAILABLE = 6,
     EXIT_CLI_BAD_INPUT = 7,
@@ -412,7 +413,13 @@ TEST(members, drain_region)
     CHECK(workload_progress(f.load, 100));
     check_kluis(&f, (const char *[]){"drain-region", "--region", "west", NULL}, 0, "GROUP");
     for (uint32_t g = 0; g <= VAULT_GROUP; g++) {
-        leader = cluster_leader(f.cluster, f.client, g, LEADER_MS);
+        const uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
+
+        /* If the east is slow to answer, leadership gets there by way of the witness. */
+        while ((leader = cluster_leader(f.cluster, f.client, g, LEADER_MS)) == WITNESS &&
+               harness_now_us() < until) {
+            harness_sleep_ms(50);
+        }
         CHECK(leader == 2 || leader == 3);
     }
     CHECK(workload_progress(f.load, 100));
