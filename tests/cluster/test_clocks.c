@@ -115,6 +115,17 @@ static void wait_held(struct fixture *f, bool held)
     }
 }
 
+/* Waits until the log of any node contains the text. */
+static void wait_any_log(struct fixture *f, const char *text)
+{
+    uint64_t until = harness_now_us() + WAIT_MS * 1000ULL;
+
+    for (unsigned k = 0; !cluster_log_has(f->cluster, k, text); k = (k + 1) % NODES) {
+        CHECK(harness_now_us() < until);
+        harness_sleep_ms(POLL_MS);
+    }
+}
+
 /* Sends ConfirmTime to one node, with the time that this node reports plus shown_more_ms. */
 static enum kluis_status confirm(struct fixture *f, unsigned node, int64_t shown_more_ms)
 {
@@ -166,7 +177,10 @@ TEST(clocks, minority)
         wait_held(&f, false);
         cluster_set_clock(f.cluster, node, "+0");
         (void)snprintf(line, sizeof line, "clock is right again node=%u", node + 1);
-        CHECK(cluster_log_wait(f.cluster, 0, line, WAIT_MS));
+        /* A node with the old reading would see a majority of wrong clocks after the next jump. */
+        for (unsigned k = 0; k < NODES; k++) {
+            CHECK(cluster_log_wait(f.cluster, k, line, WAIT_MS));
+        }
     }
     for (unsigned k = 0; k < NODES; k++) {
         CHECK(!cluster_log_has(f.cluster, k, "unexplained clock jump"));
@@ -255,9 +269,7 @@ TEST(clocks, restarts)
     wait_held(&f, true);
     /* The first nodes to start can compare only with the log. Later nodes adopt their time, and
      * treat it as doubtful too. */
-    CHECK(cluster_log_has(f.cluster, 0, "ahead of the last log entry") ||
-          cluster_log_has(f.cluster, 1, "ahead of the last log entry") ||
-          cluster_log_has(f.cluster, 2, "ahead of the last log entry"));
+    wait_any_log(&f, "ahead of the last log entry");
     check_stays(&f, "waits", at_us);
     CHECK_EQ(confirm(&f, 2, 0), KLUIS_OK);
     wait_held(&f, false);
