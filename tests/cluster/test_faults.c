@@ -392,6 +392,7 @@ TEST(faults, twin_that_nobody_dials)
     cluster_make_vault(client, "faults");
     twin_config(c, 3, config, data);
     CHECK_EQ(cluster_run(c, 2, (const char *[]){"--init", "--config", config, NULL}), 0);
+    CHECK(cluster_log_wait(c, 2, "unsealed", WAIT_MS)); /* The real node shares this log. */
     CHECK_EQ(truncate(cluster_log(c, 2), 0), 0);
     CHECK(cluster_run_until(c, 2, (const char *[]){"--config", config, NULL},
                             "that no other process runs as n3", WAIT_MS));
