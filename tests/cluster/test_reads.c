@@ -185,6 +185,24 @@ static struct kluis_client *client_of(struct cluster *c, unsigned node)
     return client;
 }
 
+/* Waits until the node's own replica serves the secret to stale reads. */
+static void wait_replicated(struct cluster *c, unsigned node, const char *vault)
+{
+    const uint64_t until_us = harness_now_us() + CALL_MS * UINT64_C(1000);
+    struct kluis_served served = {.node_id = 0};
+    char got[16];
+
+    while (served.node_id != node + 1) {
+        struct kluis_client *client = client_of(c, node);
+
+        if (read_as(client, vault, KLUIS_READ_STALE, 0, CALL_MS, got) == KLUIS_OK) {
+            kluis_last_served(&served);
+        }
+        kluis_close(client);
+        CHECK(harness_now_us() < until_us);
+    }
+}
+
 /*
  * A client that knows any one node, even a witness, finds every vault, also for stale reads. When
  * the home region is lost, a client that knew only that region's node reads and writes through the
@@ -206,6 +224,7 @@ TEST(reads, across_regions)
     CHECK_EQ(kluis_vault_create(client, "in-west", &in_west, CALL_MS, &vault), KLUIS_OK);
     kluis_vault_free(vault);
     set_to(client, "in-west", "one");
+    wait_replicated(c, EAST, "in-west"); /* The west and the witness can commit without it. */
     for (unsigned node = WEST; node <= HILL; node++) {
         struct kluis_client *other = client_of(c, node);
 
