@@ -16,7 +16,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from three_nodes import NODES, PATIENCE_S, Cluster, until
+from three_nodes import NODES, PATIENCE_S, STEADY_LEADER, Cluster, until
 
 CLIENT_HOST = "127.0.0.77"
 FORWARD, CAN_FORWARD = 210, 210
@@ -228,6 +228,7 @@ def a_sealed_node_forwards(cluster):
 
 def main():
     with Hidden(*sys.argv[1:]) as cluster:
+        cluster.cluster_settings = STEADY_LEADER
         cluster.create()
         cluster.kluis("vault create --name app")
         the_envelope_reaches_the_leader(cluster)

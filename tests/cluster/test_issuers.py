@@ -19,7 +19,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from three_nodes import DOMAIN, NODES, PATIENCE_S, Cluster, Https, base64url, free_ports, run, until
+from three_nodes import DOMAIN, NODES, PATIENCE_S, STEADY_LEADER, Cluster, Https, base64url, free_ports, run, until
 
 DISCOVERY = "/.well-known/openid-configuration"
 PAUSE_S = 3  # The least time between two refreshes of an issuer.
@@ -395,6 +395,7 @@ def with_long_interval(programs):
 
 def with_short_interval(programs):
     with Nodes(programs, day_ms=60000) as cluster:
+        cluster.cluster_settings = STEADY_LEADER
         cluster.create()
         server, keys = Server("issuer"), [Key("old"), Key("new")]
         hides_client_secret(cluster, server, keys[0])

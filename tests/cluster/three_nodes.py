@@ -16,6 +16,8 @@ DOMAIN = "kluis.test"
 SUBSCRIPTION = "00000000-0000-4000-8000-000000000001"
 NODES = (1, 2, 3)
 PATIENCE_S = 120
+# A setting for tests that assert which node leads. With the default, a stall of a second can cause an election.
+STEADY_LEADER = "election_timeout_ms = 3000\n"
 
 
 def until(what, condition):
@@ -94,6 +96,8 @@ class Https:
 class Cluster:
     """Runs in a temporary directory, which is the current one until the cluster is closed."""
 
+    cluster_settings = ""  # More lines for the section [cluster].
+
     def __init__(self, kluisd, kluis):
         self.kluisd_path, self.kluis_path = os.path.realpath(kluisd), os.path.realpath(kluis)
         self.processes = {}
@@ -127,7 +131,7 @@ name = example
 geography = europe
 subscription = {SUBSCRIPTION}
 domain = {DOMAIN}
-[this]
+{self.cluster_settings}[this]
 node = n{n}
 data_dir = data-{n}
 ca_file = ca/ca.crt
@@ -152,6 +156,8 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
             self.kluisd("--init", "--config", f"n{n}.conf")
             self.start(n)
         until("the cluster to serve", lambda: self.succeeds("vault list") and self.succeeds("principal list"))
+        # Two nodes can serve, but the level rises only after the third has connected. Listing moves needs level 14.
+        until("the feature level to rise", lambda: self.succeeds("vault list-moves"))
 
     def start(self, n):
         with open(f"n{n}.log", "a") as log:
