@@ -87,12 +87,17 @@ def observers_never_lose_the_vault(cluster):
 
 
 def an_approval_and_a_schedule_move_along(cluster):
+    def schedule():
+        """Returns false if the time passed during the command, which puts the first backup off by a day."""
+        soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 3))
+        vault = cluster.kluis(f"vault schedule-backup --name app --every 24h --first {soon}")
+        return vault["properties"]["backupSchedule"]["next"] == soon
+
     purge = "secret purge --vault-name app --name db"
     cluster.kluis("secret set --vault-name app --name db --value x")
     cluster.kluis("secret delete --vault-name app --name db")
     assert cluster.exit_code(purge) == NEEDS_APPROVAL
-    soon = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 3))
-    cluster.kluis(f"vault schedule-backup --name app --every 24h --first {soon}")
+    until("a backup that is due soon", schedule)
     cluster.move()
     assert cluster.exit_code(purge) == NEEDS_APPROVAL
     assert cluster.exit_code(purge, KLUIS_TOKEN_FILE="approver") == 0
