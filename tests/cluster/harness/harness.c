@@ -267,15 +267,16 @@ static int remove_one(const char *path, const struct stat *st, int flag, struct 
 
 /* ---- the cluster ---- */
 
-/* Returns true once the nodes are registered and every group has reached their feature level. This
- * can happen after a new cluster first serves. */
+/* Returns true once the nodes are connected and registered, and every group has reached their feature
+ * level. This can happen after a new cluster first serves. */
 static bool has_risen(struct cluster *c, struct kluis_client *client, unsigned node)
 {
     Kluis__V1__ClusterStatusResponse *s = cluster_status(c, client, node);
     bool risen = s != NULL;
 
     for (size_t i = 0; risen && i < s->n_nodes; i++) {
-        risen = s->nodes[i]->level == 0 || s->nodes[i]->member_address[0] != 0;
+        risen = s->nodes[i]->connected &&
+                (s->nodes[i]->level == 0 || s->nodes[i]->member_address[0] != 0);
         for (size_t g = 0; risen && g < s->n_groups; g++) {
             risen = s->groups[g]->level >= s->nodes[i]->level;
         }
@@ -307,7 +308,7 @@ static void wait_ready(struct cluster *c, unsigned witnesses)
     for (unsigned i = 0; i < c->n; i++) {
         while ((witnesses >> i & 1u) == 0 && !has_risen(c, client, i)) {
             if (harness_now_us() >= until) {
-                harness_die("n%u in %s stays below the level of its release", i + 1, c->dir);
+                harness_die("n%u in %s lacks a peer or the level of its release", i + 1, c->dir);
             }
             harness_sleep_ms(POLL_MS);
         }
