@@ -138,6 +138,8 @@ struct kl_node_view {
                               size_t why_len);
     enum kl_status (*may_leave)(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                 char *why, size_t why_len);
+    /* True while a call drains or removes nodes. It must not be NULL if may_leave is set. */
+    atomic_bool *leaving;
     /* Starts to replace a node whose data directory is new. Calls `done` exactly once. */
     void (*replace_node)(void *ctx, uint64_t node_id, kl_group_done_fn done, void *arg);
     const struct kl_audit *audit; /* The audit log, for reading; NULL if the node has none. */

@@ -116,12 +116,16 @@ static void drop_unregistered(struct kl_node *node, size_t at,
     }
 }
 
+static unsigned marks_of(const Kluis__Store__NodeRecord *record)
+{
+    return (record->standby ? (unsigned)KL_NODE_STANDBY : 0) |
+           (record->drained ? (unsigned)KL_NODE_DRAINED : 0) |
+           (record->removed ? (unsigned)KL_NODE_REMOVED : 0);
+}
+
 static bool learn_one(void *arg, const Kluis__Store__NodeRecord *record)
 {
     struct kl_node *node = arg;
-    unsigned marks = (record->standby ? (unsigned)KL_NODE_STANDBY : 0) |
-                     (record->drained ? (unsigned)KL_NODE_DRAINED : 0) |
-                     (record->removed ? (unsigned)KL_NODE_REMOVED : 0);
     int i = kl_node_position(node, record->node_id);
 
     if (i < 0 && !record->removed) {
@@ -131,7 +135,7 @@ static bool learn_one(void *arg, const Kluis__Store__NodeRecord *record)
     if (i < 0) {
         return true;
     }
-    node->infos[i].marks = marks;
+    node->infos[i].marks = marks_of(record);
     /* A removed node stays connected until every group has dropped it from its member list. */
     if (record->removed && record->node_id != node->view.node_id &&
         kl_peers_connected(node->peers, record->node_id) &&
@@ -488,6 +492,29 @@ static bool among(const uint64_t *ids, size_t n, uint64_t id)
     return false;
 }
 
+/* Reads the marks of the first `known` nodes of the table from the metadata replica. The table's own
+ * marks can lack a change that was acknowledged since the reconciler's last round. */
+static enum kl_status read_marks(struct kl_node *node, size_t known, unsigned *marks)
+{
+    struct kl_group *metadata = kl_host_uv_group(kl_node_host(node, 0));
+    struct kl_read read;
+    enum kl_status st = kl_group_read_local(metadata, &read);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    for (size_t i = 0; st == KL_OK && i < known; i++) {
+        Kluis__Store__NodeRecord *record = NULL;
+
+        st = kl_core_node(&read.view, node->infos[i].node_id, &record);
+        marks[i] = st == KL_OK ? marks_of(record) : 0;
+        st = st == KL_NOT_FOUND ? KL_OK : st; /* The node has not joined yet. */
+        kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    }
+    kl_group_read_local_end(metadata, &read);
+    return st;
+}
+
 enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                  char *why, size_t why_len)
 {
@@ -496,7 +523,8 @@ enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool 
     const struct kl_heard heard = heard_now(node);
     const size_t known = node->view.nodes_n;
     struct kl_seat seats[KL_NODES_KNOWN_MAX];
-    enum kl_status st = KL_OK;
+    unsigned marks[KL_NODES_KNOWN_MAX] = {0};
+    enum kl_status st = read_marks(node, known, marks);
 
     for (size_t g = 0; st == KL_OK && g < layout->groups_n; g++) {
         struct kl_host_uv *host = kl_node_host(node, layout->groups[g]);
@@ -510,11 +538,11 @@ enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool 
         for (size_t i = 0; i < known; i++) {
             const struct kl_node_info *info = &node->infos[i];
 
-            if ((info->marks & KL_NODE_STANDBY) == 0 &&
+            if ((marks[i] & (KL_NODE_STANDBY | KL_NODE_REMOVED)) == 0 &&
                 node->view.votes(node, layout->groups[g], info->node_id)) {
                 seats[seats_n++] = (struct kl_seat){
                     .node_id = info->node_id,
-                    .may_lead = !info->witness && (info->marks & KL_NODE_DRAINED) == 0,
+                    .may_lead = !info->witness && (marks[i] & KL_NODE_DRAINED) == 0,
                     .goes = among(ids, n, info->node_id),
                 };
             }

@@ -121,6 +121,7 @@ struct kl_node {
     struct kl_node_moves *moves;
     struct kl_verifier *verifier;
     struct kl_node_view view;
+    atomic_bool leaving; /* See view.leaving. */
     /* The known nodes (view.nodes_n entries): first those in the configuration, then those learned
      * from the metadata group. The reconciler thread appends to this array and to config.nodes[],
      * but leaves config.nodes_n unchanged. */

@@ -216,6 +216,7 @@ void kl_node_init_view(struct kl_node *node)
         .counters = view_counters,
         .may_add = kl_node_may_add,
         .may_leave = kl_node_may_leave,
+        .leaving = &node->leaving,
         .replace_node = view_replace,
         .clock = view_clock,
         .level = kl_node_level,

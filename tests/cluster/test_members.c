@@ -7,6 +7,7 @@
 #include "tests/lib/test.h"
 
 #include <fcntl.h>
+#include <pthread.h>
 #include <signal.h>
 #include <string.h>
 #include <sys/wait.h>
@@ -354,6 +355,82 @@ TEST(members, refusals)
     check_kluis(&f, (const char *[]){"drain-region", "--region", "west", NULL}, EXIT_CLI_CONFLICT,
                 "no other node that can lead it");
     teardown(&f);
+}
+
+struct drain {
+    struct kluis_client *client;
+    Kluis__V1__ClusterDrainRequest request;
+    enum kluis_status status;
+    pthread_t thread;
+};
+
+static void *send_drain(void *arg)
+{
+    struct drain *d = arg;
+    uint8_t request[64];
+    uint8_t *response = NULL;
+    size_t len = kluis__v1__cluster_drain_request__pack(&d->request, request);
+
+    d->status = kluis_call(d->client, "/kluis.v1.Cluster/Drain", request, len, true, NULL, CALL_MS,
+                           &response, &len);
+    if (d->status == KLUIS_OK) {
+        kluis_bytes_free(response, len);
+    }
+    return NULL;
+}
+
+/* Asks to drain each of three nodes, checks that exactly one request is refused, and undoes the
+ * drains. */
+static void drain_every_node(struct kluis_client *client, bool together)
+{
+    struct drain drains[3];
+    unsigned refused = 0;
+
+    for (unsigned i = 0; i < 3; i++) {
+        drains[i] =
+            (struct drain){.client = client, .request = KLUIS__V1__CLUSTER_DRAIN_REQUEST__INIT};
+        drains[i].request.node_id = i + 1;
+        if (together) {
+            CHECK_EQ(pthread_create(&drains[i].thread, NULL, send_drain, &drains[i]), 0);
+        } else {
+            (void)send_drain(&drains[i]);
+        }
+    }
+    for (unsigned i = 0; together && i < 3; i++) {
+        CHECK_EQ(pthread_join(drains[i].thread, NULL), 0);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        CHECK(drains[i].status == KLUIS_OK || drains[i].status == KLUIS_QUORUM);
+        refused += drains[i].status == KLUIS_QUORUM;
+        drains[i].request.undrain = true;
+        (void)send_drain(&drains[i]);
+        CHECK_EQ(drains[i].status, KLUIS_OK);
+    }
+    CHECK_EQ(refused, 1);
+}
+
+static void check_one_node_stays_undrained(bool together)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 3});
+    struct kluis_client *client = cluster_client(c);
+
+    for (unsigned round = 0; round < 4; round++) {
+        drain_every_node(client, together);
+    }
+    kluis_close(client);
+    cluster_free(c);
+}
+
+/* The check of a drain includes the drain that was acknowledged a moment earlier. */
+TEST(members, drains_in_quick_succession)
+{
+    check_one_node_stays_undrained(false);
+}
+
+/* The check of a drain includes the drains that other callers request at the same time. */
+TEST(members, drains_at_the_same_time)
+{
+    check_one_node_stays_undrained(true);
 }
 
 /* The metadata group does not know the node yet, so the command must wait instead of reporting an

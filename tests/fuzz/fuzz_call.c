@@ -155,6 +155,7 @@ static const struct kl_node_view node = {
     .confirm_time = view_confirm_time,
     .may_add = view_may_add,
     .may_leave = view_may_leave,
+    .leaving = &(atomic_bool){false},
 };
 
 static void must(bool ok)

@@ -186,6 +186,30 @@ static enum kl_status check_known(struct kl_call *call, uint64_t node_id)
                                "the cluster has no node with this id, or the node was removed");
 }
 
+static void clear_leaving(void *leaving)
+{
+    atomic_store((atomic_bool *)leaving, false);
+}
+
+/* Checks that the nodes can be drained, or removed if permanently is set. Only one such call runs at
+ * a time, from its check until it ends, because two calls could otherwise each count on the nodes of
+ * the other. Clients retry the refused call. */
+static enum kl_status check_may_leave(struct kl_call *call, const uint64_t *ids, size_t n,
+                                      bool permanently, const char *field)
+{
+    char why[sizeof call->limit] = "";
+    enum kl_status st;
+
+    if (atomic_exchange(call->node->leaving, true)) {
+        return kl_call_field(call, KL_UNAVAILABLE, field,
+                             "another drain or removal is being recorded; try again");
+    }
+    call->state = call->node->leaving;
+    call->state_free = clear_leaving;
+    st = call->node->may_leave(call->node->ctx, ids, n, permanently, why, sizeof why);
+    return st == KL_QUORUM ? kl_call_field(call, st, field, why) : st;
+}
+
 enum kl_status kl_plan_cluster_promote_node(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterPromoteNodeRequest *req = (const void *)call->request;
@@ -199,7 +223,6 @@ enum kl_status kl_plan_cluster_promote_node(struct kl_call *call, struct kl_plan
 enum kl_status kl_plan_cluster_remove_node(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterRemoveNodeRequest *req = (const void *)call->request;
-    char why[sizeof call->limit] = "";
     uint64_t id = req->node_id;
     enum kl_status st;
 
@@ -211,9 +234,9 @@ enum kl_status kl_plan_cluster_remove_node(struct kl_call *call, struct kl_plan 
     if (st != KL_OK) {
         return st;
     }
-    st = call->node->may_leave(call->node->ctx, &id, 1, true, why, sizeof why);
+    st = check_may_leave(call, &id, 1, true, "node_id");
     if (st != KL_OK) {
-        return kl_call_field(call, st, "node_id", why);
+        return st;
     }
     return propose_mark(call, &id, 1, KLUIS__LOG__NODE_MARK__MARK__REMOVE, plan);
 }
@@ -250,7 +273,6 @@ static enum kl_status drained_ids(struct kl_call *call, const Kluis__V1__Cluster
 enum kl_status kl_plan_cluster_drain(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterDrainRequest *req = (const void *)call->request;
-    char why[sizeof call->limit] = "";
     uint64_t ids[KL_NODES_MAX];
     size_t n = 0;
     enum kl_status st;
@@ -265,9 +287,9 @@ enum kl_status kl_plan_cluster_drain(struct kl_call *call, struct kl_plan *plan)
     if (req->undrain) {
         return propose_mark(call, ids, n, KLUIS__LOG__NODE_MARK__MARK__UNDRAIN, plan);
     }
-    st = call->node->may_leave(call->node->ctx, ids, n, false, why, sizeof why);
+    st = check_may_leave(call, ids, n, false, req->region[0] != 0 ? "region" : "node_id");
     if (st != KL_OK) {
-        return kl_call_field(call, st, req->region[0] != 0 ? "region" : "node_id", why);
+        return st;
     }
     return propose_mark(call, ids, n, KLUIS__LOG__NODE_MARK__MARK__DRAIN, plan);
 }
