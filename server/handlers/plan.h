@@ -75,6 +75,9 @@ struct kl_plan {
      * dispatcher takes ownership. */
     struct kl_buf command;
     bool upkeep; /* For KL_STEP_PROPOSE: marks a maintenance command; see struct kl_proposal. */
+    /* For KL_STEP_PROPOSE: the cluster time at which the command becomes outdated, or 0. If it has
+     * not entered the log by then, the route's handler runs again with a new call->time_ms. */
+    uint64_t outdated_ms;
     const char *method; /* For KL_STEP_REMOTE: the path of the RPC method to call. */
     uint16_t group;     /* For KL_STEP_REMOTE: the group whose leader receives the call. */
     /* For KL_STEP_WAIT: starts the operation, which must call `done` when it ends. */

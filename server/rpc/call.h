@@ -123,6 +123,7 @@ struct kl_work {
     enum kl_status (*then)(struct kl_call *call, enum kl_status status, struct kl_bytes result,
                            struct kl_plan *plan);
     struct kl_proposal proposal;
+    bool may_become_outdated; /* The step's plan has an outdated_ms. */
     uint64_t index; /* Log index of the call's last committed proposal, or 0 if there is none. */
     enum kl_status outcome;
     struct kl_buf result;

@@ -336,6 +336,20 @@ static void wait_done(void *arg, enum kl_status status)
     kl_work_resume(w);
 }
 
+/* Returns the monotonic time after which the planned command must not enter the log. */
+static uint64_t proposal_deadline_us(const struct kl_work *w, const struct kl_plan *plan)
+{
+    uint64_t now_us, time_ms, outdated_us;
+
+    if (plan->outdated_ms == 0) {
+        return w->deadline_us;
+    }
+    now_us = kl_now_us(w->d);
+    time_ms = kl_time_ms(w->d);
+    outdated_us = now_us + (plan->outdated_ms > time_ms ? plan->outdated_ms - time_ms : 0) * 1000;
+    return outdated_us < w->deadline_us ? outdated_us : w->deadline_us;
+}
+
 /* Proposes the planned command to the call's group. On KL_OK the call is waiting and must not be
  * touched any more. */
 static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
@@ -344,7 +358,7 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
 
     w->proposal = (struct kl_proposal){
         .command = plan->command, /* The proposal takes ownership of the buffer. */
-        .give_up_us = w->deadline_us,
+        .give_up_us = proposal_deadline_us(w, plan),
         .upkeep = plan->upkeep,
         .done = proposal_done,
         .arg = w,
@@ -366,6 +380,7 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
         return KL_TIMEOUT;
     }
     w->then = plan->then;
+    w->may_become_outdated = plan->outdated_ms != 0;
     kl_buf_clear(&w->result);
     switch (plan->step) {
     case KL_STEP_PROPOSE:
@@ -425,6 +440,11 @@ static enum kl_status continue_after_step(struct kl_work *w, struct kl_plan *pla
     if (w->remote_next != 0) {
         w->remote_next = 0;
         w->outcome = KL_TIMEOUT;
+    }
+    if (w->outcome == KL_TIMEOUT && w->may_become_outdated && kl_now_us(w->d) < w->deadline_us) {
+        w->call.time_ms = kl_time_ms(w->d);
+        plan->step = KL_STEP_AGAIN;
+        return KL_OK;
     }
     return w->then(&w->call, w->outcome, kl_buf_bytes(&w->result), plan);
 }

@@ -10,6 +10,9 @@
 #include "server/handlers/vaults/firewall.h"
 #include "server/handlers/vaults/written.h"
 
+/* The time allowed between the check of a proposal's deadline and the stamp of its log entry. */
+enum { STAMP_MARGIN_MS = 500 };
+
 struct kl_placement kl_call_placement(const struct kl_call *call)
 {
     return call->node->placement(call->node->ctx, kl_group_id(call->group));
@@ -399,8 +402,13 @@ static enum kl_status check_schedule(struct kl_call *call, const Kluis__V1__Vaul
         return kl_call_field(call, KL_INVALID_ARGUMENT, "first_s",
                              "the time of the first backup must be given in Unix seconds");
     }
+    if (from->first_s == 0 && call->time_ms == 0) {
+        return kl_call_field(call, KL_UNAVAILABLE, "first_s",
+                             "the cluster time is not known yet; try again");
+    }
     to->every_s = from->every_s;
-    to->first_s = from->first_s != 0 ? from->first_s : call->time_ms / 1000 + 1;
+    /* This leaves at least a second for the command to enter the log. */
+    to->first_s = from->first_s != 0 ? from->first_s : call->time_ms / 1000 + 2;
     to->keep = from->keep;
     return KL_OK;
 }
@@ -478,7 +486,12 @@ static enum kl_status plan_update(struct kl_call *call, struct kl_firewall_input
     update.backup = req->backup == NULL ? NULL : &schedule;
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_UPDATE;
     command.vault_update = &update;
-    return kl_plan_propose(call, &command, false, changed, plan);
+    st = kl_plan_propose(call, &command, false, changed, plan);
+    /* An entry with a time after first_s would postpone the first backup by a whole interval. */
+    if (st == KL_OK && req->backup != NULL && req->backup->first_s == 0) {
+        plan->outdated_ms = schedule.first_s * 1000 - STAMP_MARGIN_MS;
+    }
+    return st;
 }
 
 enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)

@@ -1,5 +1,8 @@
 /* Tests every Vaults method through the dispatcher, with valid and invalid input. */
+#include "server/core/level.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
+
+#include <unistd.h>
 
 #define CREATE       "/kluis.v1.Vaults/Create"
 #define GET          "/kluis.v1.Vaults/Get"
@@ -592,5 +595,40 @@ TEST(vault_life, release_fails)
     answer_free(&a);
     req.name = TEXT("stuck");
     check_call(f, CREATE, &req.base, KL_OK, NULL, NULL);
+    fix_free(f);
+}
+
+/* A schedule that begins now keeps its first backup, however long its command waits for the log. */
+TEST(vault_life, first_backup_survives_a_delay)
+{
+    struct fix *f = fix_new(1);
+    Kluis__V1__VaultUpdateRequest req = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
+    Kluis__V1__BackupSchedule hourly = KLUIS__V1__BACKUP_SCHEDULE__INIT;
+    const struct ask ask = {.method = UPDATE, .request = &req.base, .deadline_ms = 60000};
+    const Kluis__V1__BackupSchedule *stored;
+    struct pending *p;
+    struct answer a;
+
+    fix_raise(f, 0, KL_LEVEL_NEWEST);
+    fix_raise(f, 1, KL_LEVEL_NEWEST);
+    make_vault(f, "team", false);
+    hourly.every_s = 3600;
+    req.name = TEXT("team");
+    req.set_backup = true;
+    req.backup = &hourly;
+    fake_store_hold(f->stores[1], true);
+    p = fix_start(f, &ask);
+    while (fake_store_waiting(f->stores[1]) == 0 && !fix_answered(p)) {
+        (void)usleep(1000);
+    }
+    atomic_fetch_add(&f->wall_ahead_ms, 5000);
+    atomic_fetch_add(&f->mono_ahead_us, 5000000);
+    fake_store_hold(f->stores[1], false);
+    a = fix_wait(p);
+    CHECK_OK(a.st);
+    stored = ((const Kluis__V1__VaultUpdateResponse *)a.response)->vault->backup;
+    CHECK_EQ(stored->next_ms, stored->first_s * 1000);
+    CHECK(stored->next_ms <= f->clock.wall_ms(f) + 2000);
+    answer_free(&a);
     fix_free(f);
 }
