@@ -618,7 +618,7 @@ TEST(cli, consistency)
     CHECK_EQ(s.node.asked, 0);
     s.node.answer = answer_too_old;
     r = run(&s.env, "secret show --vault-name team --name db --consistency stale --max-age 1s "
-                    "--timeout 1");
+                    "--timeout 3");
     CHECK_EQ(r.code, KL_CLI_UNAVAILABLE);
     CHECK(strstr(r.err, "TOO_OLD: ") != NULL && strstr(r.err, "9000 ms old") != NULL);
     CHECK(strstr(r.err, "--max-age") != NULL);

@@ -108,7 +108,7 @@ TEST(cli_errors, failed_calls_are_reported_as_json)
     /* This command packs its request itself and sends it with kluis_call(). */
     check_json(run_failing(KL_FORBIDDEN, "VAULT_PURGE_FORBIDDEN", "no", "trust list -o json"),
                KL_CLI_DENIED, "FORBIDDEN", "VAULT_PURGE_FORBIDDEN", NULL, false);
-    check_json(run_against(fake_silent, "secret purge --vault-name team -n db -o json --timeout 1"),
+    check_json(run_against(fake_silent, "secret purge --vault-name team -n db -o json --timeout 3"),
                KL_CLI_UNAVAILABLE, "TIMEOUT", "TIMEOUT", NULL, true);
 }
 

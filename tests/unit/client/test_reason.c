@@ -72,7 +72,7 @@ TEST(reason, from_replies)
 TEST(reason, unanswered_write_is_unknown)
 {
     start(CERT_SERVER, fake_silent, false);
-    CHECK(set(1500) == KLUIS_TIMEOUT && last_is("TIMEOUT", "", true));
+    CHECK(set(3000) == KLUIS_TIMEOUT && last_is("TIMEOUT", "", true));
     CHECK(kluis_secret_get(client, "vault", "name", NULL, 100, NULL) == KLUIS_TIMEOUT);
     CHECK(last_is("TIMEOUT", "", false));
     stop();

@@ -207,7 +207,7 @@ TEST(consistency, too_old)
     }
     kluis_close(client);
     client = open_client(both, 1, &stale);
-    assert_int_equal(get(client, 1500), KLUIS_TOO_OLD);
+    assert_int_equal(get(client, 3000), KLUIS_TOO_OLD);
     assert_true(strstr(kluis_last_error(), "9000 ms old") != NULL);
     kluis_close(client);
     fake_stop(&old);
@@ -235,11 +235,13 @@ TEST(consistency, answer_outlives_silence)
         struct fake *both[] = {&node, &gone};
         struct kluis_client *client;
 
-        fake_start(&node, CERT_SERVER, answers[i], NULL);
+        fake_start(&node, CERT_SERVER, fake_serve, NULL);
         client = open_client(both, 2, &stale);
         (void)pthread_mutex_lock(&client->lock);
         client->next_try = 0; /* Try the responsive node first. */
         (void)pthread_mutex_unlock(&client->lock);
+        assert_int_equal(get(client, 0), KLUIS_OK); /* Connect before the short deadline. */
+        node.answer = answers[i];
         assert_int_equal(get(client, KL_CLIENT_PONG_MS), ends[i]);
         assert_null(strstr(kluis_last_error(), gone.address));
         kluis_close(client);

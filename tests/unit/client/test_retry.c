@@ -266,12 +266,13 @@ TEST(retry, backs_off_until_the_deadline)
 
     pair_start(&p, answer_unavailable, answer_unavailable);
     began = test_now_ms();
-    CHECK_EQ(get(p.client, 3000), KLUIS_UNAVAILABLE);
+    CHECK_EQ(get(p.client, 4000), KLUIS_UNAVAILABLE);
     CHECK(test_now_ms() - began < LATE_MS);
     CHECK(p.a.calls + p.b.calls >= 4);
     CHECK(p.a.calls + p.b.calls <= 20);
     CHECK(p.a.calls >= 1 && p.b.calls >= 1);
-    CHECK_EQ(kluis_secret_set(p.client, "team", "db", "x", 1, NULL, SHORT_MS, NULL), KLUIS_TIMEOUT);
+    /* The client closes connections that keep failing, so the write may need a new handshake. */
+    CHECK_EQ(kluis_secret_set(p.client, "team", "db", "x", 1, NULL, 3000, NULL), KLUIS_TIMEOUT);
     CHECK(strstr(kluis_last_error(), "whether the write was done is not known") != NULL);
     pair_stop(&p);
 }

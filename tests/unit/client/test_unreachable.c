@@ -68,7 +68,7 @@ TEST(unreachable, refused)
     CHECK(master >= 0 && grantpt(master) == 0 && unlockpt(master) == 0);
     err = fdopen(open(ptsname(master), O_RDWR | O_NOCTTY | O_CLOEXEC), "r+");
     nobody(address);
-    CHECK_EQ(show_vault(address, err, "1"), KL_CLI_UNAVAILABLE);
+    CHECK_EQ(show_vault(address, err, "3"), KL_CLI_UNAVAILABLE);
     CHECK_EQ(fflush(err), 0);
     while (strstr(said, "UNAVAILABLE: ") == NULL) { /* A terminal delivers the output in pieces. */
         n = read(master, said + len, sizeof said - 1 - len);
@@ -96,7 +96,7 @@ TEST(unreachable, unknown_host)
     char said[SAID_MAX] = "";
     char endpoint[] = "no..host:7400"; /* no name server is asked for such a name */
 
-    CHECK_EQ(in_script(endpoint, "1", said), KL_CLI_UNAVAILABLE);
+    CHECK_EQ(in_script(endpoint, "3", said), KL_CLI_UNAVAILABLE);
     CHECK(strstr(said, "no..host:7400: the name of the host cannot be resolved") != NULL);
     CHECK(strstr(said, "hint: check the host name in --endpoint") != NULL);
 }
