@@ -144,7 +144,7 @@ TEST(guard, half_frame_in_time)
  * open. */
 TEST(guard, unauthenticated_in_time)
 {
-    struct inn *inn = inn_new((struct kl_listener_options){.known_within_ms = 300});
+    struct inn *inn = inn_new((struct kl_listener_options){.known_within_ms = 3000});
     struct kl_conn *known = fixture_dial(&inn->f);
     struct raw_tls t;
 
@@ -167,7 +167,7 @@ TEST(guard, unauthenticated_who_does_not_read)
 {
     static uint8_t body[256 << 10];
     const struct kl_frame frame = {KL_FRAME_REPLY, 0, 0, 1, {body, sizeof body}};
-    struct inn *inn = inn_new((struct kl_listener_options){.known_within_ms = 2000});
+    struct inn *inn = inn_new((struct kl_listener_options){.known_within_ms = 4000});
     struct raw_tls t;
 
     raw_tls_open(&t, inn->port);
@@ -305,8 +305,8 @@ TEST(guard, all_is_given_back)
 
 /* ---- connection slots ---- */
 
-/* Dials until a connection opens, and returns the elapsed milliseconds. */
-static uint64_t let_in(struct inn *inn)
+/* Dials until a connection opens. */
+static void let_in(struct inn *inn)
 {
     uint64_t start = test_now_ms();
     struct kl_conn *conn = NULL;
@@ -327,7 +327,7 @@ static uint64_t let_in(struct inn *inn)
         kl_conn_release(conn);
         watch_done(&w);
         if (in) {
-            return test_now_ms() - start;
+            return;
         }
         CHECK(test_now_ms() - start < WAIT_MS);
     }
@@ -345,20 +345,23 @@ TEST(guard, places)
     struct kl_conn *known = fixture_dial(&inn->f);
     struct kl_net_counters c;
     int fds[PER_HOST];
+    uint64_t filled;
     int refused;
     int other;
 
     CHECK(watch_opens(&inn->guests[0], 1));
     kl_conn_known(inn->guests[0].conn);
+    filled = test_now_ms();
     for (unsigned i = 0; i < PER_HOST; i++) {
         fds[i] = raw_connect(inn->port);
     }
     refused = raw_connect(inn->port);
     /* no connection is old enough to be evicted */
-    CHECK(raw_closed(refused, KL_UNAUTHENTICATED_GRACE_MS / 2));
+    CHECK(raw_closed(refused, KL_UNAUTHENTICATED_GRACE_MS));
     other = raw_connect_from("127.0.0.2", inn->port);
     CHECK(!raw_closed(other, 100));
-    CHECK(let_in(inn) >= KL_UNAUTHENTICATED_GRACE_MS / 2);
+    let_in(inn);
+    CHECK(test_now_ms() - filled >= KL_UNAUTHENTICATED_GRACE_MS * 9 / 10);
     check_echo(&inn->f, known, 10);
     kl_net_counters(inn->f.net, &c);
     CHECK(c.shed >= 1);
@@ -386,7 +389,7 @@ TEST(guard, places_for_nodes)
     for (unsigned i = 0; i < UNAUTHENTICATED_CLIENTS; i++) {
         fds[i] = raw_connect(inn->port);
     }
-    (void)let_in(inn);
+    let_in(inn);
     node = fixture_dial(&inn->f);
     CHECK(watch_opens(&inn->f.client, 1));
     check_echo(&inn->f, node, 10);

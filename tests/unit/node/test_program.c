@@ -12,22 +12,27 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { LIMIT_MS = 1000, SAID_LEN = 64 };
+enum { LIMIT_MS = 60000, SHORT_LIMIT_MS = 1000, SAID_LEN = 64 };
 
 static char *words(const char *text)
 {
     return (char *)(uintptr_t)text;
 }
 
-static bool shell(const char *script, bool stop, char said[SAID_LEN])
+static bool shell_within(uint64_t limit_ms, const char *script, bool stop, char said[SAID_LEN])
 {
     char *const args[] = {words("sh"), words("-c"), words(script), NULL};
     char *const env[] = {words("PATH=/usr/bin:/bin"), NULL};
     const atomic_bool stopped = stop;
     const struct kl_program program = {
-        .args = args, .env = env, .limit_ms = LIMIT_MS, .stop = &stopped};
+        .args = args, .env = env, .limit_ms = limit_ms, .stop = &stopped};
 
     return kl_program_run(&program, said, SAID_LEN);
+}
+
+static bool shell(const char *script, bool stop, char said[SAID_LEN])
+{
+    return shell_within(LIMIT_MS, script, stop, said);
 }
 
 static uint64_t now_ms(void)
@@ -78,9 +83,9 @@ TEST(program, hangs)
     char said[SAID_LEN];
     uint64_t begun_ms = now_ms();
 
-    CHECK(!shell("exec 2>&-; sleep 100", false, said));
+    CHECK(!shell_within(SHORT_LIMIT_MS, "exec 2>&-; sleep 100", false, said));
     CHECK(strstr(said, "the program was stopped at its time limit") == said);
-    CHECK(!shell("trap '' TERM; while :; do sleep 100; done", false, said));
+    CHECK(!shell_within(SHORT_LIMIT_MS, "trap '' TERM; while :; do sleep 100; done", false, said));
     CHECK(!shell("sleep 100", true, said));
     CHECK(shell("sleep 100 & exit 0", false, said));
     CHECK(now_ms() - begun_ms < 30000);

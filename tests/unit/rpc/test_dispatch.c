@@ -791,18 +791,26 @@ TEST(trail, tells_the_outcome)
     struct fix *f = with_secret();
     Kluis__V1__VaultPurgeRequest req = KLUIS__V1__VAULT_PURGE_REQUEST__INIT;
     const uint8_t id[KL_ID_LEN] = {0xf1, 0xf2};
-    const struct ask ask = {.method = "/kluis.v1.Vaults/Purge",
-                            .request = &req.base,
-                            .request_id = id,
-                            .deadline_ms = 200};
+    const struct ask ask = {
+        .method = "/kluis.v1.Vaults/Purge", .request = &req.base, .request_id = id};
+    const uint64_t jump_us = 2000ull * KL_DEADLINE_DEFAULT_MS;
     struct kl_dispatch_counters counters;
+    struct pending *p;
+    struct answer a;
 
     req.name = TEXT("vault");
     CHECK_OK(delete_vault(f, "vault"));
     fake_store_hold(f->stores[1], true);
-    expect(f, &ask, KL_TIMEOUT, NULL);
+    p = fix_start(f, &ask);
+    while (fake_store_waiting(f->stores[1]) == 0) {
+        nap();
+    }
+    atomic_fetch_add(&f->mono_ahead_us, jump_us);
+    a = fix_wait(p);
+    CHECK_STATUS(a.st, KL_TIMEOUT);
+    answer_free(&a);
     /* Undo the clock jump, so that the group does not time out the proposal. */
-    atomic_fetch_sub(&f->mono_ahead_us, 1000000);
+    atomic_fetch_sub(&f->mono_ahead_us, jump_us);
     fake_store_hold(f->stores[1], false);
     do {
         nap();
