@@ -8,9 +8,13 @@ until kluis events --vault-name team >/dev/null 2>error; do # wait until the nod
     grep -q QUORUM error || fail "$(cat error)"
     sleep 0.2
 done
-kluis events --vault-name team --after now --follow --maxresults 3 --query type >followed &
+: >calls
+kluis events --vault-name team --after now --follow --maxresults 3 --query type --verbose >followed 2>calls &
 follower=$!
-sleep 2
+until grep -q 'Events/.*: OK after' calls; do # the first reply turns "now" into a position
+    kill -0 $follower || fail "the follower has ended: $(cat calls)"
+    sleep 0.1
+done
 kluis secret set --vault-name team --name db --value x >/dev/null
 at=$(kluis events --vault-name team --query '[-1].position')
 kluis certificate get-default-policy >policy.json
@@ -19,7 +23,7 @@ kluis vault update --name team --enable-rbac-authorization >/dev/null
 kluis secret delete --vault-name team --name db >/dev/null
 
 # --maxresults ends the command after that many events.
-wait $follower
+wait $follower || fail "$(cat calls)"
 is "Microsoft.KeyVault.SecretNewVersionCreated
 Microsoft.KeyVault.CertificateNewVersionCreated
 Microsoft.KeyVault.VaultAccessPolicyChanged" cat followed

@@ -10,6 +10,7 @@ kluis operator export-recovery --directory recovery -o none
 kill "$pid"
 wait "$pid"
 
+: >log # empty it now, because it may be read before the new node opens it
 "$kluisd" --dev --dir "$dir/new" --listen "$KLUIS_ENDPOINT" >log 2>&1 &
 pid=$!
 until grep -q 'kluis is ready' log; do kill -0 "$pid" && sleep 0.1 || fail "$(cat log)"; done

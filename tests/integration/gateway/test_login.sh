@@ -288,6 +288,9 @@ echo 'another horse battery' >password
 kluis principal update --id ann@example.org --password-file password -o none
 token client_id=$app grant_type=refresh_token refresh_token="$refresh" scope="$vault_scope"
 bad '400 invalid_grant 70008' 'the password has changed'
-for _ in $(seq 8); do person grant_type=password username=bob@example.org password=wrong; done
+for _ in $(seq 8); do # the first delay is only a second, so it can end before the next attempt
+    person grant_type=password username=bob@example.org password=wrong
+    [ "$status" != 429 ] || break
+done
 [ "$status" = 429 ] && [ "$(header Retry-After)" -ge 1 ] || fail "failed logins are not throttled: $status $(cat headers)"
 if grep -qF -e "$secret" -e 'horse battery' log; then fail "a secret is in the log"; fi
