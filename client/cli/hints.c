@@ -133,8 +133,8 @@ static const struct status_hint {
     {KLUIS_CHANGED, NULL, NULL,
      "another client changed the object at the same time; check its current state and try again"},
     {KLUIS_QUORUM, NULL, NULL,
-     "start the other nodes first; run kluis cluster status to see which nodes are connected and "
-     "caught up"},
+     "start or undrain the other nodes first; run kluis cluster status to see which nodes are "
+     "connected, caught up or drained"},
     {KLUIS_FIXED, NULL, NULL,
      "a vault's retention period cannot be changed, and its purge approvals cannot be lowered; "
      "create a new vault to get other settings"},

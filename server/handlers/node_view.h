@@ -138,7 +138,7 @@ struct kl_node_view {
                               size_t why_len);
     enum kl_status (*may_leave)(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                 char *why, size_t why_len);
-    /* True while a call drains or removes nodes. It must not be NULL if may_leave is set. */
+    /* True while a call drains or removes nodes; see kl_call_begin_leaving(). */
     atomic_bool *leaving;
     /* Starts to replace a node whose data directory is new. Calls `done` exactly once. */
     void (*replace_node)(void *ctx, uint64_t node_id, kl_group_done_fn done, void *arg);

@@ -254,6 +254,11 @@ enum kl_status kl_answer_done(struct kl_call *call, enum kl_status status, struc
  * before. */
 KL_MUST_USE enum kl_status kl_result_stored(struct kl_call *call, struct kl_buf *out);
 
+/* Makes this call the only one that drains or removes nodes, until it ends. Two such calls could
+ * otherwise each count on the nodes of the other. Uses call->state. While another call is in
+ * progress, returns KL_UNAVAILABLE for `field`, which clients retry. */
+KL_MUST_USE enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field);
+
 /* ---- building messages that protobuf_c_message_free_unpacked() can free ---- */
 
 /* Allocates an empty message of the given type. Returns NULL if memory runs out. */

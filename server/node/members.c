@@ -515,6 +515,16 @@ static enum kl_status read_marks(struct kl_node *node, size_t known, unsigned *m
     return st;
 }
 
+/* Returns true if the node's region is being removed, and the group remains after that. */
+static bool leaves_with_region(const struct kl_topology *t, uint16_t group,
+                               const struct kl_node_info *info)
+{
+    const struct kl_region *region = kl_topology_region(t, info->region);
+
+    return region != NULL && region->removing &&
+           (group == 0 || kl_topology_home_of(t, group) != region);
+}
+
 enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                  char *why, size_t why_len)
 {
@@ -542,7 +552,9 @@ enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool 
                 node->view.votes(node, layout->groups[g], info->node_id)) {
                 seats[seats_n++] = (struct kl_seat){
                     .node_id = info->node_id,
-                    .may_lead = !info->witness && (marks[i] & KL_NODE_DRAINED) == 0,
+                    .may_lead =
+                        !info->witness && (marks[i] & KL_NODE_DRAINED) == 0 &&
+                        !(permanently && leaves_with_region(layout->topology, status.id, info)),
                     .goes = among(ids, n, info->node_id),
                 };
             }

@@ -364,18 +364,26 @@ struct drain {
     pthread_t thread;
 };
 
+static enum kluis_status send_change(struct kluis_client *client, const char *method,
+                                     const ProtobufCMessage *request)
+{
+    uint8_t packed[64];
+    uint8_t *response = NULL;
+    size_t len = protobuf_c_message_pack(request, packed);
+    const enum kluis_status st =
+        kluis_call(client, method, packed, len, true, NULL, CALL_MS, &response, &len);
+
+    if (st == KLUIS_OK) {
+        kluis_bytes_free(response, len);
+    }
+    return st;
+}
+
 static void *send_drain(void *arg)
 {
     struct drain *d = arg;
-    uint8_t request[64];
-    uint8_t *response = NULL;
-    size_t len = kluis__v1__cluster_drain_request__pack(&d->request, request);
 
-    d->status = kluis_call(d->client, "/kluis.v1.Cluster/Drain", request, len, true, NULL, CALL_MS,
-                           &response, &len);
-    if (d->status == KLUIS_OK) {
-        kluis_bytes_free(response, len);
-    }
+    d->status = send_change(d->client, "/kluis.v1.Cluster/Drain", &d->request.base);
     return NULL;
 }
 
@@ -431,6 +439,46 @@ TEST(members, drains_in_quick_succession)
 TEST(members, drains_at_the_same_time)
 {
     check_one_node_stays_undrained(true);
+}
+
+/* Sends a request that makes the only node of the east leave. The only node of the west must then
+ * stay, because the witness cannot serve. */
+static void check_the_west_stays(const char *method, const ProtobufCMessage *request)
+{
+    static const char *const region[] = {"west", "east", "hill"};
+    Kluis__V1__ClusterRemoveNodeRequest west = KLUIS__V1__CLUSTER_REMOVE_NODE_REQUEST__INIT;
+    struct cluster_options options = cluster_paired();
+    struct kluis_client *client;
+    struct cluster *c;
+
+    options.nodes = 3;
+    options.region = region;
+    options.witnesses = 1u << 2;
+    c = cluster_new(&options);
+    client = cluster_client(c);
+    CHECK_EQ(cluster_transfer(c, client, 0, 0, LEADER_MS), KLUIS_OK);
+    CHECK_EQ(send_change(client, method, request), KLUIS_OK);
+    west.node_id = 1;
+    CHECK_EQ(send_change(client, "/kluis.v1.Cluster/RemoveNode", &west.base), KLUIS_QUORUM);
+    kluis_close(client);
+    cluster_free(c);
+}
+
+TEST(members, removals_in_quick_succession)
+{
+    Kluis__V1__ClusterRemoveNodeRequest east = KLUIS__V1__CLUSTER_REMOVE_NODE_REQUEST__INIT;
+
+    east.node_id = 2;
+    check_the_west_stays("/kluis.v1.Cluster/RemoveNode", &east.base);
+}
+
+TEST(members, removal_while_a_region_is_removed)
+{
+    Kluis__V1__RegionChangeRequest east = KLUIS__V1__REGION_CHANGE_REQUEST__INIT;
+
+    east.action = (char[]){"remove"};
+    east.name = (char[]){"east"};
+    check_the_west_stays("/kluis.v1.Regions/Change", &east.base);
 }
 
 /* The metadata group does not know the node yet, so the command must wait instead of reporting an
@@ -490,7 +538,7 @@ TEST(members, drain_region)
     CHECK(workload_progress(f.load, 100));
     check_kluis(&f, (const char *[]){"drain-region", "--region", "west", NULL}, 0, "GROUP");
     for (uint32_t g = 0; g <= VAULT_GROUP; g++) {
-        const uint64_t until = harness_now_us() + SETTLE_MS * 1000ULL;
+        const uint64_t until = harness_now_us() + LEADER_MS * 1000ULL;
 
         /* If the east is slow to answer, leadership gets there by way of the witness. */
         while ((leader = cluster_leader(f.cluster, f.client, g, LEADER_MS)) == WITNESS &&

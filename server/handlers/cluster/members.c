@@ -191,21 +191,27 @@ static void clear_leaving(void *leaving)
     atomic_store((atomic_bool *)leaving, false);
 }
 
-/* Checks that the nodes can be drained, or removed if permanently is set. Only one such call runs at
- * a time, from its check until it ends, because two calls could otherwise each count on the nodes of
- * the other. Clients retry the refused call. */
+enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field)
+{
+    if (atomic_exchange(call->node->leaving, true)) {
+        return kl_call_field(call, KL_UNAVAILABLE, field,
+                             "another drain or removal is being recorded");
+    }
+    call->state = call->node->leaving;
+    call->state_free = clear_leaving;
+    return KL_OK;
+}
+
+/* Checks that the nodes can be drained, or removed if permanently is set. */
 static enum kl_status check_may_leave(struct kl_call *call, const uint64_t *ids, size_t n,
                                       bool permanently, const char *field)
 {
     char why[sizeof call->limit] = "";
-    enum kl_status st;
+    enum kl_status st = kl_call_begin_leaving(call, field);
 
-    if (atomic_exchange(call->node->leaving, true)) {
-        return kl_call_field(call, KL_UNAVAILABLE, field,
-                             "another drain or removal is being recorded; try again");
+    if (st != KL_OK) {
+        return st;
     }
-    call->state = call->node->leaving;
-    call->state_free = clear_leaving;
     st = call->node->may_leave(call->node->ctx, ids, n, permanently, why, sizeof why);
     return st == KL_QUORUM ? kl_call_field(call, st, field, why) : st;
 }

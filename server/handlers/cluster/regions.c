@@ -470,6 +470,9 @@ enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
     }
     st = check_fields(call, req, kl_region_action_named(req->action));
     st = st != KL_OK ? st : kl_call_needs_level(call, KL_LEVEL_14);
+    if (st == KL_OK && !req->dry_run && kl_region_action_named(req->action) == KL_REGION_REMOVE) {
+        st = kl_call_begin_leaving(call, "name");
+    }
     st = st != KL_OK ? st : load(call, &s);
     st = st != KL_OK ? st : prepare(call, s, response);
     if (st == KL_OK && !req->dry_run) {
