@@ -10,7 +10,7 @@
 #include "server/handlers/vaults/firewall.h"
 #include "server/handlers/vaults/written.h"
 
-/* The time allowed between the check of a proposal's deadline and the stamp of its log entry. */
+/* How far the stamp of a log entry may be ahead of the cluster time, as after a change of leader. */
 enum { STAMP_MARGIN_MS = 500 };
 
 struct kl_placement kl_call_placement(const struct kl_call *call)

@@ -222,14 +222,16 @@ static uint64_t stamp(struct kl_group *g)
 }
 
 /* Moves proposals of the queue into one entry. */
-static enum kl_status entry_fill(struct kl_group *g, struct kl_flight *f, uint64_t now)
+static enum kl_status entry_fill(struct kl_group *g, struct kl_flight *f)
 {
     struct kl_proposal **tail = &f->proposals;
+    uint64_t now;
     uint32_t count = 0;
     enum kl_status st;
 
     kl_buf_clear(&g->entry);
     st = kl_entry_begin(&g->entry, stamp(g));
+    now = kl_group_now_us(g); /* Read after the stamp, so that no stamp is past a deadline. */
     while (st == KL_OK && g->queue != NULL && count < KL_ENTRY_PACKED_MAX) {
         struct kl_proposal *p = g->queue;
 
@@ -292,7 +294,7 @@ static bool propose_one(struct kl_group *g, uint64_t now)
         kl_group_write_fail(g, st);
         return false;
     }
-    st = entry_fill(g, f, now);
+    st = entry_fill(g, f);
     if (st == KL_OK) {
         st = entry_submit(g, f);
     }

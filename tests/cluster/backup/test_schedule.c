@@ -294,7 +294,7 @@ TEST(schedule, directory_in_use)
     CHECK(cluster_leader(c, client, 1, CALL_MS) >= 0);
     cluster_make_vault(client, "team");
     begin(client);
-    harness_sleep_ms(4000);
+    harness_sleep_ms(5000);
     CHECK_EQ(kluis_vault_get(client, "team", CALL_MS, &vault), KLUIS_OK);
     CHECK_STR(vault->backup_schedule->failure, "");
     kluis_vault_free(vault);
