@@ -132,6 +132,9 @@ static const struct status_hint {
     {KLUIS_EXHAUSTED, NULL, NULL, "the cluster is busy; try again later"},
     {KLUIS_CHANGED, NULL, NULL,
      "another client changed the object at the same time; check its current state and try again"},
+    {KLUIS_QUORUM, "cluster", "remove-node",
+     "start, undrain or add other nodes first; run kluis cluster status to see the nodes, and "
+     "kluis region list to see a change in progress"},
     {KLUIS_QUORUM, NULL, NULL,
      "start or undrain the other nodes first; run kluis cluster status to see which nodes are "
      "connected, caught up or drained"},

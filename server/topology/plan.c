@@ -153,6 +153,12 @@ static enum kl_status check_group(const struct planner *p, uint16_t group, const
                       "connected; start the missing nodes",
                       what, kl_nodes_count(before & up), kl_nodes_count(before));
     }
+    if ((after & ~kl_census_witnesses(p->c)) == 0) {
+        return refuse(p, KL_QUORUM,
+                      "%s would have no serving node among its voters; add one first with `kluis "
+                      "cluster add-node`",
+                      what);
+    }
     if (!kl_census_can_elect(p->c, after, up)) {
         return refuse(
             p, KL_QUORUM,

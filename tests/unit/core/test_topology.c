@@ -266,6 +266,16 @@ TEST(topology, replaces_a_lost_region)
     }
 }
 
+TEST(topology, a_removal_must_leave_a_serving_node)
+{
+    begin_paired();
+    for (unsigned id = 3; id <= 4; id++) { /* the nodes of the east */
+        CHECK_OK(world_apply(&s.w, node_mark(id, 0, KLUIS__LOG__NODE_MARK__MARK__REMOVE)));
+    }
+    REFUSED(REMOVE("west"), KL_QUORUM, "the metadata group would have no serving node");
+    world_done(&s.w);
+}
+
 /* A running node is not removed while the others need it for a majority. */
 TEST(topology, a_removal_waits_for_a_majority)
 {
