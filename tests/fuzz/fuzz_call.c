@@ -136,6 +136,8 @@ static enum kl_status view_may_leave(void *ctx, const uint64_t *ids, size_t n, b
     return permanently && n == 1 && ids[0] == 1 ? KL_QUORUM : KL_OK;
 }
 
+static atomic_bool leaving;
+
 static const struct kl_node_view node = {
     .cluster = "testing",
     .geography = "lab",
@@ -155,7 +157,7 @@ static const struct kl_node_view node = {
     .confirm_time = view_confirm_time,
     .may_add = view_may_add,
     .may_leave = view_may_leave,
-    .leaving = &(atomic_bool){false},
+    .leaving = &leaving,
 };
 
 static void must(bool ok)
