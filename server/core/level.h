@@ -34,6 +34,7 @@
  *      13  the firewall of vaults; groups of principals; trusted issuers with a URL; single sign-on
  *      14  the stored topology (proto/topology.proto); moves of vaults between groups
  *      15  conditional writes of secrets; webhooks; certificate authorities and revocation
+ *      16  regions that are declared lost; fenced copies of vaults; tokens of emergency logins
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also
@@ -77,7 +78,8 @@ enum kl_level {
     KL_LEVEL_13 = 13,
     KL_LEVEL_14 = 14,
     KL_LEVEL_15 = 15,
-    KL_LEVEL_NEWEST = KL_LEVEL_15, /* the newest level that this release supports */
+    KL_LEVEL_16 = 16,
+    KL_LEVEL_NEWEST = KL_LEVEL_16, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX
 
