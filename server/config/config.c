@@ -47,6 +47,8 @@ static const struct kl_config_key keys[] = {
      7 * KL_DAY_MS},
     {SECTION_CLUSTER, "verify_interval", KIND_MS, IN(kl_config, verify_interval_ms), false, 1000,
      30 * KL_DAY_MS},
+    {SECTION_CLUSTER, "emergency_reads", KIND_MS, IN(kl_config, emergency_reads_ms), false, 0,
+     30 * KL_DAY_MS},
     {SECTION_CLUSTER, "rsa1_5", KIND_SWITCH, IN(kl_config, rsa1_5), false, 0, 0},
     {SECTION_CLUSTER, "domain", KIND_DOMAIN, IN(kl_config, domain), false, 0, 0},
     {SECTION_THIS, "node", KIND_LOCATION, IN(kl_config, self), true, 0, 0},

@@ -57,6 +57,7 @@ struct kl_config {
     unsigned failback_after_ms;   /* 1 s..1 day; default 30 s */
     unsigned shred_within_ms;     /* 10 s..7 days; default 1 h */
     unsigned verify_interval_ms;  /* 1 s..30 days; default 1 day */
+    unsigned emergency_reads_ms;  /* 0..30 days; default 0, which means off */
     /* HTTPS is served for host names under this domain; "" disables HTTPS. */
     char domain[KL_DOMAIN_MAX + 1];
     /* [this] */

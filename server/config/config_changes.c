@@ -6,10 +6,11 @@
 
 /* The keys that a reload applies without a restart. Principals are reloaded too. */
 static const char *const live_keys[] = {
-    "ca_file",   "cert_file",  "https_cert_file", "https_key_file",
-    "key_file",  "log_level",  "backup_dir",      "backup_command",
-    "log_to",    "log_format", "log_file",        "log_socket",
-    "slow_call", "seal_file",  "trusted_proxies", "webhook_destinations"};
+    "ca_file",        "cert_file",  "https_cert_file", "https_key_file",
+    "key_file",       "log_level",  "backup_dir",      "backup_command",
+    "log_to",         "log_format", "log_file",        "log_socket",
+    "slow_call",      "seal_file",  "trusted_proxies", "webhook_destinations",
+    "emergency_reads"};
 
 struct reporter {
     void (*fn)(void *arg, const char *what, bool live);
@@ -140,7 +141,8 @@ void kl_config_take_live(struct kl_config *config, const struct kl_config *from)
     const struct kl_config_key *keys = kl_config_keys(&n);
 
     for (size_t i = 0; i < n; i++) {
-        if (keys[i].section == SECTION_THIS && is_live(keys[i].name)) {
+        if ((keys[i].section == SECTION_CLUSTER || keys[i].section == SECTION_THIS) &&
+            is_live(keys[i].name)) {
             memcpy((char *)config + keys[i].offset, (const char *)from + keys[i].offset,
                    keys[i].size);
         }

@@ -265,7 +265,8 @@ static enum kl_status set_number(const struct kl_config_parser *p, const struct 
     uint64_t n = 0;
 
     if (key->kind == KIND_MS) {
-        ok = parse_number(value, units_ms, sizeof units_ms / sizeof units_ms[0], &n);
+        ok = strcmp(value, "off") == 0 || /* This means 0, which few keys allow. */
+             parse_number(value, units_ms, sizeof units_ms / sizeof units_ms[0], &n);
         (void)snprintf(allowed, sizeof allowed,
                        "%" PRIu64 " to %" PRIu64 " milliseconds, written like 800, 800ms, 1s or 1h",
                        key->min, key->max);

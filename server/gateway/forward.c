@@ -89,6 +89,10 @@ static void finish(struct kl_exchange *x, enum kl_status status, struct kl_heard
             note_shortcut(x);
         }
     }
+    if (heard != NULL && heard->reply->emergency) {
+        a->emergency = true;
+        a->age_ms = heard->reply->age_ms > a->age_ms ? heard->reply->age_ms : a->age_ms;
+    }
     kl_buf_wipe(&a->request);
     a->status = status;
     a->last = heard;
@@ -284,6 +288,53 @@ static bool is_witness(const struct kl_node_view *node, uint64_t id)
     return false;
 }
 
+/* ---- emergency reads ---- */
+
+/* Returns true if the call may be answered with old data. Other requests can base a write on what
+ * they read, and would then undo newer changes. */
+static bool may_be_old(const struct kl_exchange *x)
+{
+    static const char *const posted[] = {"/kluis.v1.Identity/Token", "/kluis.v1.Keys/Encrypt",
+                                         "/kluis.v1.Keys/Decrypt",   "/kluis.v1.Keys/WrapKey",
+                                         "/kluis.v1.Keys/UnwrapKey", "/kluis.v1.Keys/Sign",
+                                         "/kluis.v1.Keys/Verify",    "/kluis.v1.Vaults/Random"};
+
+    for (size_t i = 0; i < sizeof posted / sizeof posted[0]; i++) {
+        if (strcmp(x->asking->call->method, posted[i]) == 0) {
+            return true;
+        }
+    }
+    return x->result == NULL &&
+           (strcmp(x->head->method, "GET") == 0 || strcmp(x->head->method, "HEAD") == 0);
+}
+
+/* Chooses the node for the next attempt of a call that was offered an emergency read: each other
+ * connected node once, because it may have a leader, and then the node that made the offer. Returns
+ * false if the call has no offer, or has already taken it. */
+static bool search_leader(struct kl_exchange *x)
+{
+    const struct kl_node_view *node = x->o->node;
+    struct kl_asking *a = x->asking;
+
+    if (a->offered_by == 0 || a->accepts_emergency) {
+        return false;
+    }
+    while (a->searched < atomic_load(&node->nodes_n)) {
+        const struct kl_node_info *other = &node->nodes[a->searched++];
+
+        if (!other->witness && other->node_id != node->node_id && other->node_id != a->offered_by &&
+            node->connected(node->ctx, other->node_id)) {
+            a->to = other->node_id;
+            return true;
+        }
+    }
+    a->accepts_emergency = true;
+    a->to = a->offered_by;
+    return true;
+}
+
+/* ---- replies ---- */
+
 static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
 {
     struct kl_asking *a = x->asking;
@@ -312,6 +363,9 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     if (a->call->write && (status == KL_UNAVAILABLE || status == KL_CLOSED)) {
         a->unknown = true;
     }
+    if (heard != NULL && heard->reply->emergency_offered && a->offered_by == 0 && may_be_old(x)) {
+        a->offered_by = a->asked;
+    }
     switch (status) {
     case KL_NOT_LEADER:
     case KL_UNAVAILABLE:
@@ -319,6 +373,10 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     case KL_SEALED:
     case KL_TOO_OLD:
         a->hops = 0;
+        if (search_leader(x)) {
+            send_call(x);
+            return;
+        }
         a->to = another(x);
         ask_later(x);
         return;
@@ -384,7 +442,9 @@ static void peer_reply(void *arg, enum kl_status status, struct kl_bytes reply)
         return;
     }
     x->asking->unknown = x->asking->call->write;
-    x->asking->to = another(x);
+    if (!search_leader(x)) {
+        x->asking->to = another(x);
+    }
     ask_later(x);
 }
 
@@ -434,6 +494,7 @@ static enum kl_status pack(const struct kl_exchange *x, unsigned left_ms, struct
         .remote = a->remote,
         .audience = a->audience,
         .stale = a->only != 0,
+        .decline_emergency = !a->accepts_emergency,
     };
 
     return kl_call_pack_for(&call, kl_buf_bytes(&a->request), out);
@@ -476,6 +537,7 @@ static void send_call(struct kl_exchange *x)
              : kl_peers_call(*x->o->peers, to, kl_buf_bytes(&call), left_ms, peer_reply, x);
     kl_buf_wipe(&call);
     if (st != KL_OK) {
+        (void)search_leader(x);
         ask_later(x);
     }
 }
@@ -507,6 +569,8 @@ void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessa
     a->redirected = false;
     a->hops = a->pause_ms = 0;
     a->unknown = false;
+    a->offered_by = a->searched = 0;
+    a->accepts_emergency = false;
     a->request = KL_BUF(KL_MESSAGE_MAX);
     if (a->call->write) {
         next_id(a, x->gate->sha256);

@@ -49,8 +49,14 @@ struct kl_asking {
     uint64_t to, asked;
     uint64_t only; /* If not 0, the call goes only to this node and is not retried. */
     unsigned hops, pause_ms;
-    bool redirected;          /* This node's dispatcher has named another node as the leader. */
-    bool unknown;             /* An earlier attempt of this write may have been committed. */
+    bool redirected; /* This node's dispatcher has named another node as the leader. */
+    bool unknown;    /* An earlier attempt of this write may have been committed. */
+    /* The node that has offered an emergency read for this call, or 0. */
+    uint64_t offered_by;
+    size_t searched;        /* How many of the cluster's nodes were asked or skipped since then. */
+    bool accepts_emergency; /* No other node has served the call, so it takes the offer. */
+    bool emergency;         /* An answer of this exchange was an emergency read. */
+    uint64_t age_ms;        /* The greatest age of those answers. */
     struct kl_exchange *next; /* Link in the list of exchanges that wait for a retry. */
     uint64_t again_us;
 

@@ -135,6 +135,12 @@ static void send_answer(struct kl_exchange *x, unsigned status, const char *head
         /* Without the CORS header, the browser hides the response from the portal. */
         kl_buf_clear(&text);
     }
+    if (x->asking->emergency && kl_buf_printf(&text, "x-kluis-emergency-age-ms: %llu\r\n",
+                                              (unsigned long long)x->asking->age_ms) != KL_OK) {
+        /* Old data must not be sent without its age. */
+        status = 503;
+        body = kl_bytes_of(NULL, 0);
+    }
     put_headers(x, headers, &text);
     kl_http_answer(http, text.len == 0 ? 503 : status, text.len == 0 ? "" : (const char *)text.ptr,
                    type, body);

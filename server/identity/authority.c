@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "common/hash.h"
 #include "server/auth/jwt.h"
+#include "server/identity/credential.h"
 #include "server/identity/membership.h"
 
 #include <openssl/crypto.h>
@@ -28,6 +29,7 @@ struct proven {
     /* Digest of the audience and the token; all zeros marks a free entry. */
     uint8_t digest[DIGEST_LEN];
     char principal_id[KL_UUID_LEN + 1];
+    bool names_credential;          /* The token comes from an emergency login; see credential.h. */
     uint64_t begins_ms, expires_ms; /* The "nbf" and "exp" claims; begins_ms is 0 without "nbf". */
     char *claimed; /* An owned copy of the token's claimed groups, or NULL if it has none. */
 };
@@ -503,6 +505,7 @@ static enum kl_status prove(const struct kl_jwt_keys *keys, const struct kl_clus
         st = KL_UNAUTHENTICATED;
     } else {
         (void)snprintf(out->principal_id, sizeof out->principal_id, "%s", id);
+        out->names_credential = kl_jwt_text(jwt, KL_CLAIM_CREDENTIAL) != NULL;
         out->begins_ms = kl_jwt_time_ms(jwt, "nbf");
         out->expires_ms = kl_jwt_time_ms(jwt, "exp");
         st = copy_claimed(out, kl_jwt_text(jwt, KL_CLAIM_GROUPS));
@@ -574,6 +577,29 @@ static enum kl_status digest_of(const struct kl_authority *a, const struct kl_to
     return ok ? KL_OK : KL_CRYPTO;
 }
 
+/* Checks that the local replica still has the credential that a verified token names. */
+static enum kl_status confirm_credential(const struct kl_authority *a, const struct kl_token *token,
+                                         const char *principal_id, char *why, size_t why_len)
+{
+    struct kl_group *metadata = a->o.metadata(a->o.ctx);
+    char claim[KL_CREDENTIAL_CLAIM_SIZE];
+    struct kl_read read;
+    enum kl_status st = kl_jwt_peek(token->text, KL_CLAIM_CREDENTIAL, claim, sizeof claim);
+
+    st = st == KL_OK && metadata == NULL ? KL_UNAVAILABLE : st;
+    st = st == KL_OK ? kl_group_read_local(metadata, &read) : st;
+    if (st == KL_OK) {
+        st = kl_credential_confirm(&read.view, principal_id, claim);
+        kl_group_read_local_end(metadata, &read);
+    }
+    if (st == KL_UNAUTHENTICATED) {
+        (void)snprintf(why, why_len,
+                       "the token comes from an emergency login with a credential that has been "
+                       "removed; log in again");
+    }
+    return st;
+}
+
 enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token *token,
                                   uint64_t now_ms, uint64_t lease_us, struct kl_caller *out,
                                   char *why, size_t why_len)
@@ -605,6 +631,13 @@ enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token 
     }
     (void)pthread_mutex_unlock(&a->lock);
     kl_free(proven.claimed);
+    if (st == KL_OK && proven.names_credential) {
+        st = confirm_credential(a, token, proven.principal_id, why, why_len);
+        if (st != KL_OK) {
+            kl_who_release(out->who);
+            out->who = NULL;
+        }
+    }
     return st;
 }
 

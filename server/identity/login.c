@@ -26,6 +26,7 @@ enum {
     /* MSAL signs an assertion for ten minutes and sends it with every request for nine. */
     REUSABLE_MS = 600000 + KL_JWT_LEEWAY_MS,
     MAPPINGS_MAX = 10000,
+    ACCESS_CLAIMS = 11, /* The number of claims that every access token has. */
 };
 
 static const char wrong[] = "the client id or the secret is wrong, or the secret has expired";
@@ -57,7 +58,7 @@ static enum kl_status find(const struct kl_login *l, const char *client_id,
 /* ---- secrets and passwords ---- */
 
 static enum kl_status check_secret(const struct kl_login *l, const struct kl_proof *proof,
-                                   struct kl_metadata_entry *out, char *why, size_t why_len)
+                                   struct kl_session *out, char *why, size_t why_len)
 {
     const Kluis__Item__Principal *p;
     uint8_t digest[KL_SECRET_DIGEST_LEN];
@@ -69,12 +70,17 @@ static enum kl_status check_secret(const struct kl_login *l, const struct kl_pro
         return refuse(why, why_len, wrong);
     }
     st = st == KL_OK ? kl_secret_digest(key, kl_bytes_str(proof->secret), digest) : st;
-    st = st == KL_OK ? find(l, proof->client_id, out, &p) : st;
+    st = st == KL_OK ? find(l, proof->client_id, &out->who, &p) : st;
     for (size_t i = 0; st == KL_OK && p != NULL && i < p->n_credentials; i++) {
         const Kluis__Item__Credential *c = p->credentials[i];
+        const bool matches =
+            is_valid(c, KL_CREDENTIAL_SECRET, l->now_ms) &&
+            kl_secret_digest_eq(kl_bytes_of(c->verifier.data, c->verifier.len), digest);
 
-        right |= is_valid(c, KL_CREDENTIAL_SECRET, l->now_ms) &&
-                 kl_secret_digest_eq(kl_bytes_of(c->verifier.data, c->verifier.len), digest);
+        right |= matches;
+        if (matches && l->emergency) {
+            (void)snprintf(out->credential, sizeof out->credential, "%s", c->id);
+        }
     }
     kl_wipe(key, sizeof key);
     kl_wipe(digest, sizeof digest);
@@ -191,9 +197,40 @@ bool kl_is_login_address(const char *domain, const char *address)
     return at[0] == '/';
 }
 
+/* Finds the certificate that has signed a verified assertion, and names it in the session. */
+static enum kl_status name_certificate(const struct kl_login *l, const struct kl_proof *proof,
+                                       struct kl_jwt_want want, struct kl_session *out)
+{
+    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)out->who.value;
+    enum kl_status st = KL_UNAUTHENTICATED;
+
+    for (size_t i = 0; st == KL_UNAUTHENTICATED && i < p->n_credentials; i++) {
+        const Kluis__Item__Credential *c = p->credentials[i];
+        struct kl_jwt_keys *keys = NULL;
+        struct kl_jwt *jwt = NULL;
+        char why[160];
+
+        if (!is_valid(c, KL_CREDENTIAL_CERTIFICATE, l->now_ms)) {
+            continue;
+        }
+        st = kl_jwt_keys_new(&keys);
+        st = st == KL_OK ? add_certificate(keys, c->verifier) : st;
+        want.keys = keys;
+        st = st == KL_OK
+                 ? kl_jwt_verify(kl_bytes_str(proof->assertion), &want, &jwt, why, sizeof why)
+                 : st;
+        if (st == KL_OK) {
+            (void)snprintf(out->credential, sizeof out->credential, "%s", c->id);
+        }
+        kl_jwt_free(jwt);
+        kl_jwt_keys_free(keys);
+    }
+    return st;
+}
+
 static enum kl_status check_assertion(const struct kl_login *l, const struct kl_proof *proof,
-                                      struct kl_changes *changes, struct kl_metadata_entry *out,
-                                      char *why, size_t why_len)
+                                      struct kl_changes *changes, struct kl_session *out, char *why,
+                                      size_t why_len)
 {
     struct kl_jwt_want want = {.issuer = proof->client_id,
                                .audience = KL_AUDIENCE,
@@ -211,7 +248,7 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
         kl_is_login_address(l->domain, audience)) {
         want.audience = audience;
     }
-    st = st == KL_OK ? find(l, proof->client_id, out, &p) : st;
+    st = st == KL_OK ? find(l, proof->client_id, &out->who, &p) : st;
     for (size_t i = 0; st == KL_OK && p != NULL && i < p->n_credentials; i++) {
         if (is_valid(p->credentials[i], KL_CREDENTIAL_CERTIFICATE, l->now_ms)) {
             st = add_certificate(keys, p->credentials[i]->verifier);
@@ -229,6 +266,7 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
         st = refuse(why, why_len, "the \"sub\" claim of the assertion must be the client id");
     }
     st = st == KL_OK ? note_assertion(l, jwt, p->id, changes, why, why_len) : st;
+    st = st == KL_OK && l->emergency ? name_certificate(l, proof, want, out) : st;
     kl_jwt_free(jwt);
     kl_jwt_keys_free(keys);
     return st;
@@ -359,6 +397,10 @@ static enum kl_status check_foreign(const struct kl_login *l, const struct kl_pr
     st = st == KL_OK ? kl_claimed_groups(l->view, trusted->name, trusted->groups_claim, jwt,
                                          session->groups, why, why_len)
                      : st;
+    if (st == KL_OK && l->emergency) {
+        st = kl_credential_name_federated((const Kluis__Item__Principal *)out->value, trusted, jwt,
+                                          token, session->credential);
+    }
     kl_jwt_free(jwt);
     kl_jwt_keys_free(keys);
     kl_metadata_end(&entry);
@@ -480,13 +522,13 @@ enum kl_status kl_login_check(const struct kl_login *l, const struct kl_proof *p
     *out = (struct kl_session){.device = KL_DEVICE_NONE};
     why[0] = '\0';
     if (proof->secret[0] != '\0') {
-        return check_secret(l, proof, &out->who, why, why_len);
+        return check_secret(l, proof, out, why, why_len);
     }
     if (proof->password[0] != '\0') {
         return check_password(l, proof, out, why, why_len);
     }
     if (proof->assertion[0] != '\0') {
-        return check_assertion(l, proof, changes, &out->who, why, why_len);
+        return check_assertion(l, proof, changes, out, why, why_len);
     }
     return proof->foreign[0] != '\0' ? check_foreign(l, proof, out, why, why_len)
                                      : check_ticket(l, proof, changes, out, why, why_len);
@@ -542,24 +584,23 @@ enum kl_status kl_login_token(const struct kl_login *l, const struct kl_session 
     const uint64_t ends_ms = s->signed_on && s->ends_ms < usual_ms ? s->ends_ms : usual_ms;
     const char *app = p->app_id[0] == '\0' ? "kluis" : p->app_id;
     char id[KL_UUID_LEN + 1];
-    const struct kl_jwt_claim claims[] = {
-        {"iss", l->ids.issuer, 0},
-        {"aud", audience, 0},
-        {"tid", l->ids.tenant, 0},
-        {"oid", p->id, 0},
-        {"sub", p->id, 0},
-        {"appid", app, 0},
-        {"iat", NULL, l->now_ms},
-        {"nbf", NULL, l->now_ms},
-        {"exp", NULL, ends_ms},
-        {"jti", id, 0},
+    struct kl_jwt_claim claims[ACCESS_CLAIMS + 2] = {
+        {"iss", l->ids.issuer, 0}, {"aud", audience, 0},
+        {"tid", l->ids.tenant, 0}, {"oid", p->id, 0},
+        {"sub", p->id, 0},         {"appid", app, 0},
+        {"iat", NULL, l->now_ms},  {"nbf", NULL, l->now_ms},
+        {"exp", NULL, ends_ms},    {"jti", id, 0},
         {"use", KL_USE_ACCESS, 0},
-        /* This claim must be last, because it is omitted when it is empty. */
-        {KL_CLAIM_GROUPS, s->groups, 0},
     };
-    const size_t n = sizeof claims / sizeof claims[0] - (s->groups[0] == '\0');
+    size_t n = ACCESS_CLAIMS;
     enum kl_status st = kl_login_new_id(l, id);
 
+    if (s->groups[0] != '\0') {
+        claims[n++] = (struct kl_jwt_claim){KL_CLAIM_GROUPS, s->groups, 0};
+    }
+    if (s->credential[0] != '\0') {
+        claims[n++] = (struct kl_jwt_claim){KL_CLAIM_CREDENTIAL, s->credential, 0};
+    }
     st = st == KL_OK ? sign_claims(l, claims, n, out) : st;
     if (st == KL_OK) {
         *expires_ms = ends_ms;

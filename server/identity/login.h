@@ -4,9 +4,10 @@
 
 #include "server/crypto/keyring/keyring.h"
 #include "server/identity/authority.h"
+#include "server/identity/credential.h"
 #include "server/identity/membership.h"
 
-/* The context of a login, which runs inside a read on the leader of the metadata group. */
+/* The context of a login, which runs inside a read of the metadata group. */
 struct kl_login {
     const struct kl_view *view;
     struct kl_keyring *ring;
@@ -14,6 +15,7 @@ struct kl_login {
     uint64_t now_ms;
     struct kl_cluster_ids ids;
     const char *domain; /* The domain of the HTTPS gateway, or "" if there is none. */
+    bool emergency;     /* The view may be out of date, so tokens name their credential. */
 };
 
 /* The credential of a login. Exactly one of the first seven members is set, and the others are
@@ -53,6 +55,8 @@ struct kl_session {
     char nonce[KL_NONCE_MAX + 1]; /* The OpenID Connect nonce of an authorization code. */
     bool signed_on;               /* The login began at an identity provider (sso.h). */
     char groups[KL_CLAIMED_SIZE]; /* The external groups from the issuer's claim (membership.h). */
+    /* The credential of a service in an emergency login (credential.h), or "". */
+    char credential[KL_CREDENTIAL_CLAIM_SIZE];
     enum kl_device_state device;
     enum kl_reason reason; /* The reason code of a refused login, or KL_REASON_NONE. */
 };

@@ -144,6 +144,15 @@ static void start_download(struct kl_endpoint *p, const char *path, struct answe
     p->o.download(p->o.arg, path, d);
 }
 
+static void probe(const struct kl_endpoint *p, bool (*passes)(void *arg, char *why, size_t why_len),
+                  struct answer *a)
+{
+    char why[160] = "";
+    const bool ok = passes(p->o.arg, why, sizeof why);
+
+    say(a, ok ? 200 : 503, ok ? "ok" : why);
+}
+
 static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct answer *a)
 {
     a->bodiless = strcmp(head->method, "HEAD") == 0;
@@ -152,10 +161,9 @@ static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct
     } else if (strcmp(head->path, "/livez") == 0) {
         say(a, 200, "ok");
     } else if (strcmp(head->path, "/readyz") == 0) {
-        char why[160] = "";
-        const bool ready = p->o.ready(p->o.arg, why, sizeof why);
-
-        say(a, ready ? 200 : 503, ready ? "ok" : why);
+        probe(p, p->o.ready, a);
+    } else if (strcmp(head->path, "/emergencyz") == 0) {
+        probe(p, p->o.readable == NULL ? p->o.ready : p->o.readable, a);
     } else if (strcmp(head->path, "/metrics") == 0) {
         a->status = 200;
         a->type = expose(p, &a->body) == KL_OK ? "text/plain; version=0.0.4; charset=utf-8" : NULL;
@@ -170,7 +178,7 @@ static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct
             start_download(p, head->path + 5, a);
         }
     } else {
-        say(a, 404, "the path must be /metrics, /livez or /readyz");
+        say(a, 404, "the path must be /metrics, /livez, /readyz or /emergencyz");
     }
 }
 

@@ -1,6 +1,6 @@
 /*
- * Serves /metrics, /livez, /readyz and the revocation lists below /crl/ over plain HTTP, one
- * request per connection.
+ * Serves /metrics, /livez, /readyz, /emergencyz and the revocation lists below /crl/ over plain
+ * HTTP, one request per connection.
  *
  * The endpoint has its own thread and sockets, so that it still answers when the connection slots
  * or memory of common/net are exhausted. Its clients are not authenticated, so it allows
@@ -20,9 +20,11 @@ struct kl_endpoint_options {
     const char *address; /* The "host:port" to listen on; port 0 selects a free port. */
     const struct kl_clock *clock;
     /* The callbacks run on the endpoint's thread and must not wait for a disk or another node.
-     * When `ready` returns false, it writes the reason to `why`. */
+     * When `ready` or `readable` returns false, it writes the reason to `why`. */
     void (*expose)(void *arg, struct kl_exposition *e);
     bool (*ready)(void *arg, char *why, size_t why_len);
+    /* Returns true if the node is ready or serves emergency reads. NULL means `ready`. */
+    bool (*readable)(void *arg, char *why, size_t why_len);
     /* Starts to fetch a list, and calls kl_download_end() exactly once. `path` is the borrowed rest
      * after "/crl/". If this is NULL, the endpoint serves no lists. */
     void (*download)(void *arg, const char *path, struct kl_download *download);

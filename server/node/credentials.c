@@ -9,6 +9,7 @@
 #include "server/node/cluster_file.h"
 #include "server/node/proxies.h"
 #include "server/node/tasks/webhooks.h"
+#include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 
 #include <assert.h>
@@ -573,6 +574,17 @@ static void say_certificates(const struct kl_config *c, const struct kl_certific
            same ? "same" : "new", c->cert_file, from, until, c->ca_file, ca);
 }
 
+/* Applies the reloaded settings of the dispatcher, which takes ownership of `auth`. */
+static void configure_dispatch(struct kl_node *node, const struct kl_config *config,
+                               struct kl_auth *auth)
+{
+    kl_dispatch_set_auth(node->dispatch, auth);
+    kl_dispatch_set_slow(node->dispatch, config->slow_call_ms);
+    /* A changed election timeout applies only after a restart. */
+    kl_emergency_configure(node->dispatch, config->emergency_reads_ms,
+                           node->config.election_timeout_ms);
+}
+
 /* All new objects are created before any old one is replaced, so a failed reload changes
  * nothing. */
 enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *config, char *err,
@@ -623,8 +635,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     } else {
         kl_tls_free(tls.web); /* A newly configured listen_https applies only after a restart. */
     }
-    kl_dispatch_set_auth(node->dispatch, auth);
-    kl_dispatch_set_slow(node->dispatch, config->slow_call_ms);
+    configure_dispatch(node, config, auth);
     kl_node_trust_proxies(node->net, config);
     kl_log_set_level(config->log_level);
     kl_log_sink_take(sink);

@@ -13,6 +13,7 @@
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/replicas.h"
 #include "server/node/tasks/webhooks.h"
+#include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 
 #include <sched.h>
@@ -104,6 +105,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     }
     kl_dispatch_set_auth(node->dispatch, auth);
     kl_dispatch_set_slow(node->dispatch, c->slow_call_ms);
+    kl_emergency_configure(node->dispatch, c->emergency_reads_ms, c->election_timeout_ms);
     return KL_OK;
 }
 

@@ -42,6 +42,16 @@ static enum kl_status check_token(struct kl_work *w, struct kl_bytes token)
     st = kl_authority_check(w->d->o.authority, &shown, now_ms,
                             stale ? KL_VIEW_LEASE_STALE_US : KL_VIEW_LEASE_US, &caller, why,
                             sizeof why);
+    if (st == KL_UNAVAILABLE) {
+        st = kl_call_field(&w->call, st, "authorization", why);
+        if (!kl_emergency_enter(w, 0, &st)) {
+            return st;
+        }
+        /* kl_emergency_enter() has checked the age of the replica. */
+        st = kl_authority_check(w->d->o.authority, &shown, now_ms, UINT64_MAX, &caller, why,
+                                sizeof why);
+        w->call.field[0] = w->call.limit[0] = '\0';
+    }
     if (st != KL_OK) {
         return kl_call_reason(&w->call, caller.reason,
                               kl_call_field(&w->call, st, "authorization", why));

@@ -108,8 +108,12 @@ struct kl_work {
     struct kl_group *confirmed[2];
     unsigned confirmed_n;
     struct kl_confirm confirm;
-    uint64_t age_us; /* Age of the state that a stale read saw. */
-    bool fresh;      /* The vault cache was wrong, so lookups must bypass it. */
+    uint64_t age_us;         /* Age of the state that a stale read or an emergency read saw. */
+    uint64_t replica_age_us; /* The same, without the age of an emergency read's permissions. */
+    bool fresh;              /* The vault cache was wrong, so lookups must bypass it. */
+    bool leased;             /* The open read relies on the leader's lease. */
+    bool emergency;          /* The call has used old permissions or data; see emergency.h. */
+    bool emergency_offered;  /* The call has declined an emergency read. */
 
     struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
     bool elsewhere; /* This node has no replica of the group elsewhere_id; used instead of hint. */
@@ -186,6 +190,17 @@ struct kl_runner {
     struct kl_audit_batch audit;
 };
 
+/* The settings and state of emergency reads; see emergency.h. */
+struct kl_emergency {
+    _Atomic uint64_t duration_us; /* The greatest age of the data; 0 turns them off. */
+    _Atomic uint64_t after_us;    /* How long a replica must have been without a leader. */
+    _Atomic uint32_t level;       /* The cluster's feature level, or 0 if it has not been read. */
+    /* The monotonic time since which each replica has had no leader, or 0. */
+    _Atomic uint64_t leaderless_us[KL_GROUPS_MAX];
+    _Atomic uint64_t answers;
+    uint8_t logged[KL_GROUPS_MAX]; /* Each replica's state when kl_emergency_watch() last ran. */
+};
+
 struct kl_dispatch {
     struct kl_dispatch_options o;
     pthread_mutex_t lock;
@@ -214,6 +229,7 @@ struct kl_dispatch {
     struct kl_runner runners[KL_RUNNERS_MAX];
 
     struct kl_vault_cache cache;
+    struct kl_emergency emergency;
     struct kl_waits *waits;
     struct kl_throttle *throttle; /* NULL if throttling is off. */
     const char *region;           /* This node's region, or "" if none is configured. */
@@ -388,12 +404,29 @@ KL_MUST_USE enum kl_status kl_read_open(struct kl_work *w, struct kl_group *grou
  * discarded. */
 KL_MUST_USE enum kl_status kl_read_close(struct kl_work *w, struct kl_group *group,
                                          struct kl_read *read);
+/* Refuses a stale read that has been closed if the vault's `rules` may be too old to decide access,
+ * unless it may be an emergency read. `rules` names them for the message. */
+KL_MUST_USE enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
+                                               const char *rules);
 /* Asks a majority of the group w->wants to confirm this node as its leader. On KL_OK the call is
  * waiting and must not be touched any more. */
 KL_MUST_USE enum kl_status kl_read_confirm(struct kl_work *w);
 /* Returns the result of kl_read_confirm() after the call has resumed, and remembers a confirmed
  * group. */
 KL_MUST_USE enum kl_status kl_read_was_confirmed(struct kl_work *w);
+
+/* ---- emergency.c ---- */
+
+/* Returns true if a call that would be refused with *status, because this node has no leader of the
+ * group, may continue as an emergency read. Otherwise it may change *status and its explanation. */
+bool kl_emergency_enter(struct kl_work *w, uint16_t group, enum kl_status *status);
+/* Raises the age of an emergency read to that of the metadata replica. Returns KL_UNAVAILABLE if
+ * the data has become too old, and must be discarded. */
+KL_MUST_USE enum kl_status kl_emergency_check_age(struct kl_work *w);
+/* These return true if a call that ends with this status has only declined an emergency read, or
+ * was answered by one. */
+bool kl_emergency_was_offered(const struct kl_work *w, enum kl_status status);
+bool kl_emergency_answered(const struct kl_work *w, enum kl_status status);
 
 /* ---- forward.c ---- */
 

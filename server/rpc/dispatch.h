@@ -106,6 +106,7 @@ struct kl_call_head {
      * request, unless the call came from a node. */
     bool forward;
     struct kl_bytes payload;
+    bool decline_emergency; /* The caller wants an offer instead of an emergency read. */
 };
 
 /* The answer to a call. All pointers are borrowed while the answer is being sent. Errors from
@@ -121,7 +122,8 @@ struct kl_answer {
     struct kl_buf *scratch;
     uint64_t node_id; /* Id of the node that answers. */
     const char *region;
-    uint64_t age_ms; /* Age of the state that a stale read saw. */
+    uint64_t age_ms; /* Age of the state that a stale read or an emergency read saw. */
+    bool emergency;  /* The answer is an emergency read; see emergency.h. */
     /* The remaining members describe an error. */
     enum kl_reason reason;
     const char *field; /* The offending request field; NULL or "" if there is none. */
@@ -131,6 +133,7 @@ struct kl_answer {
     uint64_t leader_id;
     const char *leader_address; /* NULL if the address is unknown. */
     bool can_forward;           /* This node would forward the call if the client asked for that. */
+    bool emergency_offered;     /* This node would answer if the call accepted an emergency read. */
     /* The packed reply of the node to which the call was forwarded. If it is not empty, it is sent
      * as it is. */
     struct kl_bytes relayed;

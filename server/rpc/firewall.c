@@ -98,9 +98,5 @@ enum kl_status kl_firewall_check(struct kl_work *w, bool *closed)
 
 enum kl_status kl_firewall_check_age(struct kl_work *w)
 {
-    return w->age_us <= KL_VIEW_LEASE_STALE_US
-               ? KL_OK
-               : kl_call_field(&w->call, KL_TOO_OLD, "consistency",
-                               "this replica's firewall rules may be more than 60 s old, which is "
-                               "the limit for a stale read");
+    return kl_read_check_rules(w, w->call.group, "firewall rules");
 }

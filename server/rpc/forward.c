@@ -140,6 +140,7 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
         .stale = w->head.consistency == KLUIS__V1__CONSISTENCY__STALE,
         .quorum = w->head.consistency == KLUIS__V1__CONSISTENCY__QUORUM,
         .max_age_ms = w->head.max_age_ms,
+        .decline_emergency = w->head.decline_emergency,
         .forwarded = true,
     };
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);

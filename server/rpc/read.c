@@ -1,7 +1,8 @@
 /*
  * Implements the three read consistencies. A linearizable read runs on the leader under its lease,
  * a quorum read runs after a majority has confirmed the leader, and a stale read runs on any
- * replica and reports the age of its state.
+ * replica and reports the age of its state. A linearizable read that finds no leader may become an
+ * emergency read (emergency.h).
  */
 #include "server/rpc/call.h"
 
@@ -49,6 +50,17 @@ static bool is_confirmed(const struct kl_work *w, const struct kl_group *group)
     return false;
 }
 
+static enum kl_status open_linearizable(struct kl_work *w, struct kl_group *group,
+                                        struct kl_read *read)
+{
+    enum kl_status st = kl_group_read_begin(group, read);
+
+    w->leased = st == KL_OK;
+    return st == KL_UNAVAILABLE && kl_emergency_enter(w, kl_group_id(group), &st)
+               ? kl_group_read_stale(group, read)
+               : st;
+}
+
 enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl_read *read)
 {
     enum kl_status st;
@@ -74,29 +86,52 @@ enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl
                                        : "this replica cannot determine the age of its state, "
                                          "because it has heard no leader since it started");
     default:
-        return kl_group_read_begin(group, read);
+        return open_linearizable(w, group, read);
     }
+}
+
+enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
+                                   const char *rules)
+{
+    char limit[sizeof w->call.limit];
+    enum kl_status st = KL_TOO_OLD;
+
+    if (w->head.consistency != KLUIS__V1__CONSISTENCY__STALE ||
+        w->replica_age_us <= KL_VIEW_LEASE_STALE_US ||
+        kl_emergency_enter(w, kl_group_id(group), &st)) {
+        return KL_OK;
+    }
+    (void)snprintf(limit, sizeof limit,
+                   "this replica's %s may be more than 60 s old, which is the limit for a stale "
+                   "read",
+                   rules);
+    return st == KL_TOO_OLD ? kl_call_field(&w->call, st, "consistency", limit) : st;
+}
+
+/* Ends a read and notes its age. */
+static enum kl_status end_read(struct kl_work *w, struct kl_group *group, struct kl_read *read)
+{
+    if (w->leased) {
+        return kl_group_read_end(group, read);
+    }
+    if (w->head.consistency != KLUIS__V1__CONSISTENCY__QUORUM) {
+        w->replica_age_us = kl_group_read_age_us(group, read);
+        w->age_us = w->emergency && w->age_us > w->replica_age_us ? w->age_us : w->replica_age_us;
+    }
+    kl_group_read_local_end(group, read);
+    return KL_OK;
 }
 
 enum kl_status kl_read_close(struct kl_work *w, struct kl_group *group, struct kl_read *read)
 {
     const uint32_t max_ms = w->head.max_age_ms;
     char limit[sizeof w->call.limit];
+    enum kl_status st = end_read(w, group, read);
 
-    if (w->head.consistency == KLUIS__V1__CONSISTENCY__LINEARIZABLE) {
-        return kl_group_read_end(group, read);
-    }
-    if (w->head.consistency == KLUIS__V1__CONSISTENCY__STALE) {
-        w->age_us = kl_group_read_age_us(group, read);
-    }
-    kl_group_read_local_end(group, read);
-    if (w->call.who != NULL && w->age_us > KL_VIEW_LEASE_STALE_US) {
-        return kl_call_field(&w->call, KL_TOO_OLD, "consistency",
-                             "this replica's access policies may be more than 60 s old, which is "
-                             "the limit for a stale read");
-    }
-    if (max_ms == 0 || w->age_us <= max_ms * UINT64_C(1000)) {
-        return KL_OK;
+    st = st == KL_OK && w->call.who != NULL ? kl_read_check_rules(w, group, "access policies") : st;
+    st = st == KL_OK && w->emergency ? kl_emergency_check_age(w) : st;
+    if (st != KL_OK || max_ms == 0 || w->age_us <= max_ms * UINT64_C(1000)) {
+        return st;
     }
     (void)snprintf(limit, sizeof limit,
                    "the state of node %" PRIu64 " is %" PRIu64 " ms old, the read allows %" PRIu32

@@ -214,12 +214,23 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
     kl_details_of_request(out, call->request, vault[0] != '\0');
 }
 
+static void mark_emergency(const struct kl_work *w, struct kl_record_writer *out)
+{
+    char age_ms[24];
+
+    (void)snprintf(age_ms, sizeof age_ms, "%llu", (unsigned long long)((w->age_us + 999) / 1000));
+    kl_details_add(out, "emergency", "true");
+    kl_details_add(out, "age_ms", age_ms);
+}
+
 void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t wall_ms)
 {
     struct kl_record_writer out;
     struct kl_audit_record *record = &out.record;
 
-    if (!is_recorded(w) || kl_forward_is_recorded_elsewhere(w, status)) {
+    /* A caller that has declined an emergency read got nothing, and repeats its call. */
+    if (!is_recorded(w) || kl_forward_is_recorded_elsewhere(w, status) ||
+        kl_emergency_was_offered(w, status)) {
         return;
     }
     out = (struct kl_record_writer){
@@ -242,6 +253,9 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         record->index = w->index;
     } else if (status == KL_OK && !w->write && w->call.route->barrier) {
         record->index = w->read.applied;
+    }
+    if (kl_emergency_answered(w, status)) {
+        mark_emergency(w, &out);
     }
     if (identify(w, status, record)) {
         /* A write that was proposed may have been applied, whatever its status is. */

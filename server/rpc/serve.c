@@ -114,6 +114,8 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
         .node_id = w->d->o.node->node_id,
         .region = w->d->region,
         .age_ms = (w->age_us + 999) / 1000,
+        .emergency = kl_emergency_answered(w, status),
+        .emergency_offered = kl_emergency_was_offered(w, status),
         .reason = w->call.reason,
         .field = w->call.field,
         .limit = w->call.limit,
@@ -122,6 +124,9 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
     };
     const bool is_short = w->call.slot == KL_SLOT_NONE;
 
+    if (answer.emergency) {
+        atomic_fetch_add(&w->d->emergency.answers, 1);
+    }
     if (status == KL_NOT_LEADER) {
         hint(w, &answer);
     } else if (status == KL_SEALED) {
@@ -257,7 +262,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     st = st == KL_OK ? kl_authorise_here(w, &w->read) : st;
     if (st == KL_OK && barrier) {
         w->call.read = &w->read;
-        w->call.stale = w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
+        w->call.stale = w->emergency || w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
         st = w->call.route->plan(&w->call, plan);
         w->call.read = NULL;
     }
@@ -378,6 +383,9 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
 {
     if (w->answered || kl_now_us(w->d) >= w->deadline_us) {
         return KL_TIMEOUT;
+    }
+    if (w->emergency) {
+        return KL_UNAVAILABLE; /* Old permissions must never lead to a change. */
     }
     w->then = plan->then;
     w->may_become_outdated = plan->outdated_ms != 0;

@@ -223,7 +223,9 @@ enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *l, struct k
                            .ring = call->keyring,
                            .entropy = call->entropy,
                            .now_ms = call->time_ms,
-                           .domain = call->node->domain};
+                           .domain = call->node->domain,
+                           /* A login never asks for a stale read, so this is an emergency read. */
+                           .emergency = call->stale};
     /* Every expiry depends on the cluster time, which is unknown just after a start. */
     st = l->now_ms == 0 ? KL_UNAVAILABLE : kl_cluster_ids(&call->read->view, &l->ids);
     return st == KL_OK ? kl_changes_new(call->entropy, changes) : st;
@@ -245,6 +247,22 @@ static enum kl_status refuse_login(struct kl_call *call, const char *field,
                           kl_call_field(call, KL_UNAUTHENTICATED, field, why));
 }
 
+static enum kl_status needs_leader(struct kl_call *call, const char *field)
+{
+    return kl_call_field(
+        call, KL_UNAVAILABLE, field,
+        "this node has no leader; until it has one, only services can log in, with "
+        "a client secret, an assertion that is valid for at most 15 minutes, or a "
+        "token that is signed with a known key of a trusted issuer");
+}
+
+/* Returns true if a verified login is that of a service, and needs no write. */
+static bool suits_emergency(const struct kl_session *s, const struct kl_changes *changes)
+{
+    return s->credential[0] != '\0' && kl_changes_count(changes) == 0 &&
+           ((const Kluis__Item__Principal *)s->who.value)->kind == KL_PRINCIPAL_SERVICE;
+}
+
 static enum kl_status log_in(struct kl_call *call, const struct kl_proof *proof,
                              struct kl_plan *plan)
 {
@@ -257,6 +275,9 @@ static enum kl_status log_in(struct kl_call *call, const struct kl_proof *proof,
     if (st == KL_OK) {
         st = kl_login_check(&l, proof, changes, &session, why, sizeof why);
         st = st == KL_UNAUTHENTICATED ? refuse_login(call, field_of(proof), &session, why) : st;
+    }
+    if (st == KL_OK && l.emergency && !suits_emergency(&session, changes)) {
+        st = needs_leader(call, field_of(proof));
     }
     st = st == KL_OK ? respond(call, &l, &session, changes) : st;
     kl_metadata_end(&session.who);
@@ -294,6 +315,7 @@ enum kl_status kl_plan_identity_token(struct kl_call *call, struct kl_plan *plan
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", later ? req->app : name);
     plan->step = KL_STEP_REPLY;
+    st = st == KL_OK && later && call->stale ? needs_leader(call, field_of(&proof)) : st;
     st = st == KL_OK && guessable ? kl_login_may_try(call, name, "client_id") : st;
     if (st != KL_OK) {
         return st;
@@ -305,6 +327,8 @@ enum kl_status kl_plan_identity_token(struct kl_call *call, struct kl_plan *plan
         kl_login_tried(call, name, st);
     } else if (st == KL_UNAUTHENTICATED) {
         st = kl_trust_await_key(call, req->foreign, plan);
+        /* Only the leader can store the issuer's new keys. */
+        st = st == KL_OK && call->stale ? needs_leader(call, "foreign") : st;
     }
     return st;
 }

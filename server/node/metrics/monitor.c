@@ -1,9 +1,10 @@
-/* Serves /metrics, /livez, /readyz and /crl/ for a node; see monitor.h. */
+/* Serves /metrics, /livez, /readyz, /emergencyz and /crl/ for a node; see monitor.h. */
 #include "server/node/metrics/monitor.h"
 
 #include "common/alloc.h"
 #include "server/metrics/endpoint.h"
 #include "server/node/node_parts.h"
+#include "server/rpc/emergency.h"
 #include "server/rpc/leader.h"
 #include "server/runtime/log.h"
 
@@ -48,6 +49,56 @@ static bool on_ready(void *arg, char *why, size_t why_len)
     return ready;
 }
 
+/* A kl_problem_fn like kl_probe_add(), which skips the problems that come from a missing leader. */
+static void add_unless_leaderless(void *arg, const struct kl_problem *problem)
+{
+    static const char *const kinds[] = {"no_leader", "behind"};
+
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+        if (strcmp(problem->kind, kinds[i]) == 0) {
+            return;
+        }
+    }
+    kl_probe_add(arg, problem);
+}
+
+/* Returns true if a replica serves emergency reads, and no other problem, such as the seal, makes
+ * the node refuse them. The caller holds the lock. */
+static bool serves_emergency_reads(const struct kl_monitor *m)
+{
+    struct kl_probe probe = {.unready = false};
+
+    if (m->disk_scan == NULL || !kl_emergency_status(m->node->dispatch).serving) {
+        return false;
+    }
+    kl_node_problems(m->node, add_unless_leaderless, &probe);
+    return !probe.unready;
+}
+
+static bool on_readable(void *arg, char *why, size_t why_len)
+{
+    struct kl_monitor *m = arg;
+    bool readable;
+
+    (void)pthread_mutex_lock(&m->lock);
+    readable = is_ready(m, why, why_len) || serves_emergency_reads(m);
+    (void)pthread_mutex_unlock(&m->lock);
+    return readable;
+}
+
+static void expose_emergency(const struct kl_monitor *m, struct kl_exposition *e)
+{
+    const struct kl_emergency_status status = kl_emergency_status(m->node->dispatch);
+
+    kl_expose(e, "kluis_emergency_reads", "1 while this node serves emergency reads.",
+              serves_emergency_reads(m));
+    kl_expose(e, "kluis_emergency_age_seconds",
+              "Age of the oldest data that this node serves in emergency reads; otherwise 0.",
+              (double)status.age_us / 1e6);
+    kl_expose(e, "kluis_emergency_answers_total", "Calls that emergency reads have answered.",
+              (double)status.answers);
+}
+
 static void on_expose(void *arg, struct kl_exposition *e)
 {
     struct kl_monitor *m = arg;
@@ -69,6 +120,7 @@ static void on_expose(void *arg, struct kl_exposition *e)
         kl_disk_scan_findings(m->disk_scan, &found);
         kl_expose_node(e, m->node, &found);
         kl_expose_groups(e, m->node, &found);
+        expose_emergency(m, e);
     }
     (void)pthread_mutex_unlock(&m->lock);
     kl_expose_process(e, m->started_ms);
@@ -170,6 +222,7 @@ enum kl_status kl_monitor_new(struct kl_node *node, struct kl_monitor **out, cha
         .clock = &kl_real_clock,
         .expose = on_expose,
         .ready = on_ready,
+        .readable = on_readable,
         .download = node->config.crl_url[0] == '\0' ? NULL : on_download,
         .arg = m,
     };

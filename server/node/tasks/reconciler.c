@@ -8,6 +8,7 @@
 #include "common/alloc.h"
 #include "common/os/os.h"
 #include "server/node/level.h"
+#include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 
 #include <string.h>
@@ -496,6 +497,7 @@ static void *run(void *arg)
         check_isolation(s);
         kl_node_watch_space(s->node);
         kl_node_watch_shredding(s->node);
+        kl_emergency_watch(s->node->dispatch);
         kl_node_sweep_keys(s->node);
         kl_node_note_own(s->node);
         kl_join_tick(s->node);

@@ -56,6 +56,7 @@ static enum kl_status open_call(void *state, const struct kl_origin *origin, str
         .consistency = e->call->consistency,
         .max_age_ms = e->call->max_age_ms,
         .forward = e->call->forward,
+        .decline_emergency = e->call->decline_emergency,
     };
     if (origin->from_node != 0) { /* Only a node may call on behalf of a client. */
         head->remote = metadata(e->call, "remote");
@@ -187,6 +188,7 @@ enum kl_status kl_call_pack_for(const struct kl_call_for *c, struct kl_bytes req
     call.max_age_ms = c->max_age_ms;
     call.expires_ms = c->expires_ms;
     call.forward = c->forwarded;
+    call.decline_emergency = c->decline_emergency;
     call.request_id = kl_pb_data(c->request_id);
     call.payload = kl_pb_data(request);
     call.metadata = metadata;

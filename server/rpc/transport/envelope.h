@@ -33,6 +33,7 @@ struct kl_call_for {
     const char *remote;         /* the client's address */
     const char *audience;       /* The audience that the client's token must have. */
     bool stale;                 /* True for a read that any replica may answer. */
+    bool decline_emergency;     /* See Call.decline_emergency. */
     /* The remaining members are used when a client's RPC call is forwarded. */
     bool forwarded;
     bool quorum;

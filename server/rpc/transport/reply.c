@@ -67,6 +67,9 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
         reply.leader = &hint;
     }
     reply.can_forward = answer->can_forward;
+    reply.emergency_offered = answer->emergency_offered;
+    reply.emergency = answer->emergency;
+    reply.age_ms = answer->emergency ? answer->age_ms : 0;
     reply.code = info->rpc_code;
     reply.status = text(info->name);
     reply.reason = text(kl_reason_name(answer->status, answer->reason));
@@ -103,6 +106,7 @@ enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *o
     reply.status = text(kl_status_name(KL_OK));
     reply.server_time_ms = answer->server_time_ms;
     reply.age_ms = answer->age_ms;
+    reply.emergency = answer->emergency;
     reply.node_id = answer->node_id;
     reply.region = text(answer->region);
     size = kluis__v1__reply__get_packed_size(&reply);

@@ -127,7 +127,7 @@ TEST(endpoint, answers)
         {"GET /metrics?a=b HTTP/1.1\r\n\r\n",
          "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4", "last 1\n"},
         {"HEAD /metrics HTTP/1.1\r\n\r\n", "HTTP/1.1 200", "\r\n\r\n"},
-        {"GET / HTTP/1.1\r\n\r\n", "HTTP/1.1 404", "/metrics, /livez or /readyz\n"},
+        {"GET / HTTP/1.1\r\n\r\n", "HTTP/1.1 404", "/metrics, /livez, /readyz or /emergencyz\n"},
         {"GET /crl/list HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Type: application/pkix-crl",
          "\r\n\r\nlist"},
         {"GET /crl/ HTTP/1.1\r\n\r\n", "HTTP/1.1 404", "AUTHORITY.crl\n"},

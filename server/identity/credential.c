@@ -1,0 +1,89 @@
+/* Names and confirms the credentials of emergency logins; see credential.h. */
+#include "server/identity/credential.h"
+
+#include <stdio.h>
+#include <strings.h>
+
+enum { DERIVED_FROM_MAX = 16384 };
+
+/* Derives the id of a federated credential. It changes with the issuer's URL and audience, because
+ * those decide which external tokens the credential admits. */
+static enum kl_status federated_id(const Kluis__Item__Federated *f,
+                                   const Kluis__Item__TrustedIssuer *issuer,
+                                   char out[KL_UUID_LEN + 1])
+{
+    const char *const parts[] = {f->issuer, f->claim, f->value, issuer->issuer, issuer->audience};
+    struct kl_buf text = KL_BUF(DERIVED_FROM_MAX);
+    enum kl_status st = KL_OK;
+
+    for (size_t i = 0; st == KL_OK && i < sizeof parts / sizeof parts[0]; i++) {
+        st = kl_buf_put(&text, parts[i], strlen(parts[i]) + 1);
+    }
+    st = st == KL_OK ? kl_uuid_derive("federated credential", kl_buf_bytes(&text), out) : st;
+    kl_buf_wipe(&text);
+    return st;
+}
+
+enum kl_status kl_credential_name_federated(const Kluis__Item__Principal *principal,
+                                            const Kluis__Item__TrustedIssuer *issuer,
+                                            const struct kl_jwt *jwt, struct kl_bytes token,
+                                            char out[KL_CREDENTIAL_CLAIM_SIZE])
+{
+    char kid[KL_JWT_KID_MAX + 1];
+
+    for (size_t i = 0; i < principal->n_federated; i++) {
+        const Kluis__Item__Federated *f = principal->federated[i];
+        enum kl_status st;
+
+        if (strcasecmp(f->issuer, issuer->name) != 0 ||
+            !kl_jwt_has(jwt, f->claim[0] == '\0' ? "sub" : f->claim, f->value)) {
+            continue;
+        }
+        st = federated_id(f, issuer, out);
+        if (st == KL_OK && kl_jwt_peek_kid(token, kid) == KL_OK &&
+            kl_jwks_has(kl_bytes_str(issuer->jwks), kid)) {
+            (void)snprintf(out + KL_UUID_LEN, KL_CREDENTIAL_CLAIM_SIZE - KL_UUID_LEN, " %s", kid);
+        }
+        return st;
+    }
+    return KL_NOT_FOUND;
+}
+
+static enum kl_status is_federated(const struct kl_view *view, const Kluis__Item__Federated *f,
+                                   const char *claim, bool *yes)
+{
+    char id[KL_UUID_LEN + 1];
+    struct kl_metadata_entry e;
+    enum kl_status st = kl_metadata_read(view, KL_ITEM_TRUST, f->issuer,
+                                         &kluis__item__trusted_issuer__descriptor, &e);
+
+    if (st == KL_OK && e.value != NULL) {
+        const Kluis__Item__TrustedIssuer *issuer = (const Kluis__Item__TrustedIssuer *)e.value;
+
+        st = federated_id(f, issuer, id);
+        *yes = st == KL_OK && strncmp(claim, id, KL_UUID_LEN) == 0 &&
+               (claim[KL_UUID_LEN] == '\0' ||
+                kl_jwks_has(kl_bytes_str(issuer->jwks), claim + KL_UUID_LEN + 1));
+    }
+    kl_metadata_end(&e);
+    return st;
+}
+
+enum kl_status kl_credential_confirm(const struct kl_view *view, const char *principal_id,
+                                     const char *claim)
+{
+    struct kl_metadata_entry e;
+    enum kl_status st = kl_metadata_read(view, KL_ITEM_PRINCIPAL, principal_id,
+                                         &kluis__item__principal__descriptor, &e);
+    const Kluis__Item__Principal *p = st == KL_OK ? (const Kluis__Item__Principal *)e.value : NULL;
+    bool found = false;
+
+    for (size_t i = 0; p != NULL && !found && i < p->n_credentials; i++) {
+        found = strcmp(p->credentials[i]->id, claim) == 0;
+    }
+    for (size_t i = 0; p != NULL && !found && st == KL_OK && i < p->n_federated; i++) {
+        st = is_federated(view, p->federated[i], claim, &found);
+    }
+    kl_metadata_end(&e);
+    return st == KL_OK && !found ? KL_UNAUTHENTICATED : st;
+}

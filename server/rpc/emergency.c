@@ -1,0 +1,253 @@
+/* Decides when a node serves emergency reads, and which calls may use them; see emergency.h. */
+#include "server/rpc/emergency.h"
+
+#include "server/core/level.h"
+#include "server/rpc/call.h"
+#include "server/runtime/log.h"
+
+#include <inttypes.h>
+
+/*
+ * A new method is refused until it is listed here. Backups and revocation lists are left out,
+ * because they would outlive the outage without showing their age.
+ */
+/* clang-format off */
+static const char *const methods[] = {
+    "Vaults/Get", "Vaults/List", "Vaults/GetDeleted", "Vaults/ListDeleted", "Vaults/ListSkip",
+    "Vaults/Random",
+    "Secrets/Get", "Secrets/List", "Secrets/ListVersions", "Secrets/GetDeleted",
+    "Secrets/ListDeleted", "Secrets/ListDeletedVersions",
+    "Keys/Get", "Keys/List", "Keys/ListVersions", "Keys/GetDeleted", "Keys/ListDeleted",
+    "Keys/ListDeletedVersions", "Keys/GetPolicy",
+    "Keys/Encrypt", "Keys/Decrypt", "Keys/WrapKey", "Keys/UnwrapKey", "Keys/Sign", "Keys/Verify",
+    "Certificates/Get", "Certificates/List", "Certificates/ListVersions", "Certificates/GetDeleted",
+    "Certificates/ListDeleted", "Certificates/ListDeletedVersions", "Certificates/GetPolicy",
+    "Certificates/GetRequest", "Certificates/ListRequests",
+    "Contacts/Get", "Issuers/Get", "Issuers/List", "Events/List", "AccessPolicies/List",
+    "Principals/Get", "Principals/List", "PrincipalGroups/Get", "PrincipalGroups/List",
+    "PrincipalGroups/ListMembers", "Roles/ListDefinitions", "Roles/ListAssignments",
+    "Subscriptions/List", "Subscriptions/ListGroups",
+    "Identity/Token", "Identity/Keys", "Identity/Whoami", "Discovery/Nodes", "Cluster/Status",
+};
+/* clang-format on */
+
+bool kl_emergency_covers(const struct kl_route *route)
+{
+    const char *name = route->method + strlen("/kluis.v1.");
+
+    for (size_t i = 0; i < sizeof methods / sizeof methods[0]; i++) {
+        if (strcmp(methods[i], name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- the state of the node ---- */
+
+enum state {
+    NORMAL,   /* Emergency reads are off, or the replica has not been without a leader for long. */
+    AGELESS,  /* The replica or the metadata replica does not know its age. */
+    WITHHELD, /* One of the two is quarantined, or must shred purged data first. */
+    EXPIRED,  /* One of the two is older than the configured duration. */
+    SERVING,
+};
+
+static const char *refusal_of(enum state state)
+{
+    return state == AGELESS ? "this node has no leader and serves no emergency reads, because it "
+                              "has heard no leader since it started"
+           : state == WITHHELD
+               ? "this node has no leader and serves no emergency reads, because its "
+                 "replica is quarantined or must erase purged data first"
+               : "this node has no leader and serves no emergency reads, because its "
+                 "data is older than emergency_reads allows";
+}
+
+void kl_emergency_configure(struct kl_dispatch *d, unsigned duration_ms,
+                            unsigned election_timeout_ms)
+{
+    atomic_store(&d->emergency.after_us,
+                 election_timeout_ms * UINT64_C(1000) * KL_EMERGENCY_AFTER_PCT / 100);
+    atomic_store(&d->emergency.duration_us, duration_ms * UINT64_C(1000));
+}
+
+static bool is_removed(const struct kl_node_view *node)
+{
+    for (size_t i = 0; i < node->nodes_n; i++) {
+        if (node->nodes[i].node_id == node->node_id) {
+            return (atomic_load(&node->nodes[i].marks) & KL_NODE_REMOVED) != 0;
+        }
+    }
+    return false;
+}
+
+/* Raises *age_us to the age of the replica, which may be NULL, and judges the result. */
+static enum state add_age(const struct kl_dispatch *d, struct kl_group *group, uint64_t *age_us)
+{
+    uint64_t applied;
+    uint64_t own_us;
+
+    if (group != NULL && kl_group_withholds(group)) {
+        return WITHHELD;
+    }
+    if (group == NULL || kl_group_age(group, &applied, &own_us) != KL_OK) {
+        return AGELESS;
+    }
+    *age_us = own_us > *age_us ? own_us : *age_us;
+    return *age_us > atomic_load(&d->emergency.duration_us) ? EXPIRED : SERVING;
+}
+
+static enum state state_of(struct kl_dispatch *d, uint16_t id, uint64_t *age_us)
+{
+    const struct kl_node_view *node = d->o.node;
+    const struct kl_emergency *e = &d->emergency;
+    const uint64_t since_us = atomic_load(&e->leaderless_us[id]);
+    struct kl_group *group;
+    enum state state;
+
+    if (since_us == 0 || atomic_load(&e->duration_us) == 0 ||
+        atomic_load(&e->level) < KL_LEVEL_16 || node->witness ||
+        kl_now_us(d) < since_us + atomic_load(&e->after_us)) {
+        return NORMAL;
+    }
+    group = node->group(node->ctx, id);
+    if (group == NULL || kl_group_leader(group) != 0 ||
+        !node->votes(node->ctx, id, node->node_id) || is_removed(node)) {
+        return NORMAL;
+    }
+    *age_us = 0;
+    state = add_age(d, group, age_us);
+    return state == SERVING ? add_age(d, node->group(node->ctx, 0), age_us) : state;
+}
+
+bool kl_emergency_serves(struct kl_dispatch *d, uint16_t group, uint64_t *age_us)
+{
+    return state_of(d, group, age_us) == SERVING;
+}
+
+bool kl_emergency_lacks_level(const struct kl_dispatch *d)
+{
+    const uint32_t level = atomic_load(&d->emergency.level);
+
+    return atomic_load(&d->emergency.duration_us) != 0 && level != 0 && level < KL_LEVEL_16;
+}
+
+struct kl_emergency_status kl_emergency_status(struct kl_dispatch *d)
+{
+    struct kl_emergency_status status = {.answers = atomic_load(&d->emergency.answers)};
+
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        uint64_t age_us = 0;
+
+        if (kl_emergency_serves(d, id, &age_us)) {
+            status.serving = true;
+            status.age_us = age_us > status.age_us ? age_us : status.age_us;
+        }
+    }
+    return status;
+}
+
+/* Reads the cluster's feature level until it is high enough, because it never falls. Below level
+ * 16, a node of an older release could accept an emergency token without checking its credential. */
+static void watch_level(struct kl_dispatch *d)
+{
+    struct kl_group *metadata = d->o.node->group(d->o.node->ctx, 0);
+    struct kl_read read;
+    uint32_t level;
+
+    if (atomic_load(&d->emergency.duration_us) == 0 ||
+        atomic_load(&d->emergency.level) >= KL_LEVEL_16 || metadata == NULL ||
+        kl_group_read_local(metadata, &read) != KL_OK) {
+        return;
+    }
+    if (kl_core_level(&read.view, &level) == KL_OK) {
+        atomic_store(&d->emergency.level, level);
+    }
+    kl_group_read_local_end(metadata, &read);
+}
+
+static void log_change(struct kl_dispatch *d, uint16_t id)
+{
+    const enum state before = (enum state)d->emergency.logged[id];
+    uint64_t age_us = 0;
+    const enum state state = state_of(d, id, &age_us);
+
+    if (state == before) {
+        return;
+    }
+    d->emergency.logged[id] = (uint8_t)state;
+    if (state == SERVING) {
+        kl_log(KL_LOG_WARN, "rpc",
+               "emergency reads have started, because this node has no leader; its answers may be "
+               "out of date group=%u age_s=%" PRIu64 " limit_s=%" PRIu64,
+               (unsigned)id, age_us / 1000000, atomic_load(&d->emergency.duration_us) / 1000000);
+    } else if (state != NORMAL) {
+        kl_log(KL_LOG_ERROR, "rpc", "%s group=%u", refusal_of(state), (unsigned)id);
+    } else if (before == SERVING) {
+        kl_log(KL_LOG_INFO, "rpc", "emergency reads have ended group=%u", (unsigned)id);
+    }
+}
+
+void kl_emergency_watch(struct kl_dispatch *d)
+{
+    watch_level(d);
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        struct kl_group *group = d->o.node->group(d->o.node->ctx, id);
+        _Atomic uint64_t *since_us = &d->emergency.leaderless_us[id];
+
+        if (group == NULL || kl_group_leader(group) != 0) {
+            atomic_store(since_us, 0);
+        } else if (atomic_load(since_us) == 0) {
+            atomic_store(since_us, kl_now_us(d));
+        }
+        log_change(d, id);
+    }
+}
+
+/* ---- calls ---- */
+
+bool kl_emergency_enter(struct kl_work *w, uint16_t group, enum kl_status *status)
+{
+    uint64_t age_us = 0;
+    const enum state state = state_of(w->d, group, &age_us);
+
+    if (state == NORMAL || w->head.consistency == KLUIS__V1__CONSISTENCY__QUORUM ||
+        w->call.by_schedule || !kl_emergency_covers(w->call.route)) {
+        return false;
+    }
+    if (state != SERVING) {
+        *status = kl_call_field(&w->call, *status, "consistency", refusal_of(state));
+        return false;
+    }
+    if (w->head.decline_emergency) {
+        w->emergency_offered = true;
+        *status = kl_call_field(&w->call, KL_UNAVAILABLE, "consistency",
+                                "this node has no leader and can answer only with an emergency "
+                                "read, which the call declines");
+        return false;
+    }
+    w->emergency = true;
+    w->age_us = age_us > w->age_us ? age_us : w->age_us;
+    return true;
+}
+
+enum kl_status kl_emergency_check_age(struct kl_work *w)
+{
+    const struct kl_node_view *node = w->d->o.node;
+    const enum state state = add_age(w->d, node->group(node->ctx, 0), &w->age_us);
+
+    return state == SERVING
+               ? KL_OK
+               : kl_call_field(&w->call, KL_UNAVAILABLE, "consistency", refusal_of(state));
+}
+
+bool kl_emergency_was_offered(const struct kl_work *w, enum kl_status status)
+{
+    return w->emergency_offered && status == KL_UNAVAILABLE;
+}
+
+bool kl_emergency_answered(const struct kl_work *w, enum kl_status status)
+{
+    return w->emergency && w->forward.to == 0 && !kl_status_info(status)->retry_safe;
+}

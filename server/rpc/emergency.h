@@ -1,0 +1,41 @@
+/*
+ * Emergency reads let a node answer from its own replicas while it has no leader. They are off
+ * unless the operator sets emergency_reads; deploy/emergency-reads.md states their price.
+ *
+ * A replica serves them when it has had no leader for KL_EMERGENCY_AFTER_PCT percent of the
+ * election timeout, and until its age or that of the metadata replica exceeds the configured
+ * duration. A call uses them only at a point where it would otherwise be refused.
+ */
+#ifndef KL_RPC_EMERGENCY_H
+#define KL_RPC_EMERGENCY_H
+
+#include "server/rpc/dispatch.h"
+
+/* This gives 10 s with the default election timeout, which is several times a failover. */
+enum { KL_EMERGENCY_AFTER_PCT = 1250 };
+
+/* Sets the greatest age of the data that emergency reads may return; 0 turns them off. [any] */
+void kl_emergency_configure(struct kl_dispatch *d, unsigned duration_ms,
+                            unsigned election_timeout_ms);
+/* Notes which replicas have no leader, and logs when emergency reads start and end. One thread
+ * calls it several times a second. It may block on the store. */
+void kl_emergency_watch(struct kl_dispatch *d);
+
+/* Returns true, and sets the age of the data, if this node's replica of the group serves emergency
+ * reads. [any; never blocks] */
+bool kl_emergency_serves(struct kl_dispatch *d, uint16_t group, uint64_t *age_us);
+/* Returns true if emergency reads are configured, but the cluster's feature level is too low for
+ * them. [any; never blocks] */
+bool kl_emergency_lacks_level(const struct kl_dispatch *d);
+
+struct kl_emergency_status {
+    bool serving;     /* At least one replica serves emergency reads. */
+    uint64_t age_us;  /* The greatest age among those replicas, or 0. */
+    uint64_t answers; /* The number of calls that emergency reads have answered. */
+};
+struct kl_emergency_status kl_emergency_status(struct kl_dispatch *d); /* [any; never blocks] */
+
+/* Returns true if emergency reads may serve the method. */
+bool kl_emergency_covers(const struct kl_route *route);
+
+#endif
