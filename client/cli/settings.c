@@ -239,6 +239,7 @@ int kl_cli_connect(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         return failed(cli, st, err);
     }
+    kluis_emergency_guard_writes(cli->client);
     kl_cli_progress_waiting(cli);
     kl_cli_trace(cli);
     return is_agent(cli) ? KL_CLI_OK : kl_cli_log_in(cli);

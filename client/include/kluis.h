@@ -221,7 +221,7 @@ KLUIS_API enum kluis_status kluis_read_next(const struct kluis_read *read);
 struct kluis_served {
     uint64_t node_id; /* 0 = no call has succeeded yet */
     char region[65];
-    bool stale; /* The call was a KLUIS_READ_STALE read. */
+    bool stale; /* The call was a KLUIS_READ_STALE read, or an emergency read answered it. */
     uint64_t
         age_ms; /* The read saw every write acknowledged more than this long ago; 0 unless stale. */
 };
@@ -229,6 +229,21 @@ struct kluis_served {
 /* Reports which node served this thread's last successful call. Inside a callback, it describes
  * the completed call. Always writes *out and never blocks. */
 KLUIS_API void kluis_last_served(struct kluis_served *out);
+
+/*
+ * Returns true if an emergency read has answered a call of this client, on any thread, since the
+ * last kluis_emergency_forget(). Such an answer comes from a node without a leader, in a cluster
+ * whose operator allows that. Sets *age_ms so that all those answers include every write that was
+ * acknowledged longer ago. Logins and lists of events do not count. Never blocks.
+ */
+KLUIS_API bool kluis_emergency_seen(struct kluis_client *client, uint64_t *age_ms);
+
+/* Makes kluis_emergency_seen() return false until the next emergency read. Never blocks. */
+KLUIS_API void kluis_emergency_forget(struct kluis_client *client);
+
+/* Makes the client's writes fail with KLUIS_UNAVAILABLE while kluis_emergency_seen() is true,
+ * because a write that is based on old data could undo newer changes. Never blocks. */
+KLUIS_API void kluis_emergency_guard_writes(struct kluis_client *client);
 
 /* ---------------------------------------------------------------- values */
 

@@ -50,6 +50,7 @@ struct kl_call {
     uint64_t deadline_us; /* on the monotonic clock */
     uint64_t expires_ms;  /* sent as Call.expires_ms; 0 = unknown; changes only between attempts */
     atomic_bool forward;  /* sent as Call.forward; changes only between attempts */
+    atomic_bool declines_emergency; /* sent as Call.decline_emergency; changes likewise */
     char key[KL_ROUTE_KEY_MAX];
     /* The only endpoint that the call may use, or -1. With `nodes`, it changes under the lock. */
     int pinned;
@@ -71,8 +72,11 @@ struct kl_call {
     uint64_t tried;   /* a bit for each endpoint that was tried in this round */
     unsigned hops;    /* attempts since the last pause */
     unsigned pauses;
-    uint64_t attempt_us; /* when the last attempt began */
-    size_t nodes_at;     /* offset in `nodes` of the address to ask next */
+    int offer;                /* the first endpoint that offered an emergency read, or -1 */
+    uint64_t searched;        /* a bit for each endpoint that was asked since that offer */
+    uint64_t search_until_us; /* The search waits for new connections until this time. */
+    uint64_t attempt_us;      /* when the last attempt began */
+    size_t nodes_at;          /* offset in `nodes` of the address to ask next */
     unsigned changed_n;
     unsigned no_space_n;
     bool renewed;           /* expires_ms was recomputed after the cluster's time jumped. */
@@ -143,6 +147,7 @@ struct kl_endpoint {
     bool lost;             /* The node cannot serve calls and should be asked for the node list. */
     uint64_t lost_us;      /* when `lost` was last set; 0 = never */
     bool missed;           /* The last dial failed or was slow. */
+    bool passed_over;      /* A search for a leader has waited for this endpoint in vain. */
     bool named;            /* Another node has named this address as the leader's. */
     bool shared;           /* Several nodes have this address, so it is that of a load balancer. */
     uint64_t patient_us;   /* Until this time, a PONG may take the whole KL_CLIENT_PONG_MS. */
@@ -154,8 +159,9 @@ struct kl_endpoint {
 
 struct kl_route_entry {
     char key[KL_ROUTE_KEY_MAX];
-    int endpoint;   /* the cached leader, used while the group is unknown */
-    uint32_t group; /* the vault's Raft group; KL_NO_GROUP = unknown */
+    int endpoint;                /* the cached leader, used while the group is unknown */
+    uint32_t group;              /* the vault's Raft group; KL_NO_GROUP = unknown */
+    uint64_t emergency_until_us; /* Calls accept emergency reads at once until this time. */
 };
 
 struct kluis_client {
@@ -189,12 +195,17 @@ struct kluis_client {
     uint64_t answered;       /* the number of application calls that succeeded */
     uint64_t answered_asked; /* `answered` at the time of the last node discovery */
     uint64_t asked_us;
-    int favourite; /* the endpoint that answered last, or -1 */
-    int next_try;  /* the round-robin position in `endpoints` */
+    uint64_t discovered_us; /* when the last node discovery ended */
+    int favourite;          /* the endpoint that answered last, or -1 */
+    int next_try;           /* the round-robin position in `endpoints` */
     uint64_t uses;
     struct kl_route_entry routes[KL_CLIENT_ROUTES_MAX];
     int leaders[KL_GROUPS_MAX]; /* each Raft group's cached leader endpoint, or -1 */
     uint64_t random;
+
+    bool emergency_seen;        /* see kluis_emergency_seen() */
+    int64_t emergency_as_of_ms; /* the monotonic time up to which those answers were current */
+    bool guards_writes;         /* see kluis_emergency_guard_writes() */
 
     kluis_waiting_fn waiting; /* the kluis_on_waiting() callback, or NULL */
     void *waiting_arg;
@@ -302,6 +313,8 @@ int kl_route_choose(struct kluis_client *client, struct kl_call *call, uint64_t 
  * clears the mark for one endpoint. */
 void kl_route_silent(struct kluis_client *client, int endpoint);
 void kl_route_alive(struct kluis_client *client, int endpoint);
+/* Returns the key's entry in the leader cache, or NULL. */
+struct kl_route_entry *kl_route_find_entry(struct kluis_client *client, const char *key);
 void kl_route_good(struct kluis_client *client, const char *key, int endpoint);
 void kl_route_hint(struct kluis_client *client, const char *key, uint32_t group, int endpoint);
 void kl_route_bad(struct kluis_client *client, const char *key, int endpoint);
@@ -336,6 +349,20 @@ void kl_reach_forwarded(struct kluis_client *client, const char *key, int relay,
  * one may lead to a better node. `lasting` says that waiting for an election will not help. */
 void kl_reach_unfit(struct kluis_client *client, const struct kl_call *call, int endpoint,
                     bool lasting, struct kl_work *work);
+
+/* ---- transport/emergency.c: emergency reads; the caller holds the lock for all of these ---- */
+
+/* Decides whether a new call declines emergency reads at first. */
+void kl_emergency_begin(struct kluis_client *client, struct kl_call *call);
+/* Notes that the endpoint has offered an emergency read, which starts a search for a leader. */
+void kl_emergency_offered(struct kluis_client *client, struct kl_call *call, int endpoint);
+/* Directs the next attempt of a call that has an offer. Returns false if the call must first wait
+ * until *at_us for connections to open. */
+bool kl_emergency_search(struct kluis_client *client, struct kl_call *call, uint64_t *at_us,
+                         struct kl_work *work);
+/* Notes the age of a reply that is an emergency read. */
+void kl_emergency_answered(struct kluis_client *client, const struct kl_call *call,
+                           const Kluis__V1__Reply *reply);
 
 /* ---- transport/connection.c: connections ---- */
 
@@ -433,6 +460,7 @@ KL_MUST_USE enum kl_status kl_message_pack(const struct kl_call *call, const str
 struct kl_token {
     atomic_uint refs;
     uint64_t expires_ms; /* Unix milliseconds on the cluster's clock; 0 = unknown */
+    bool emergency;      /* It comes from an emergency login, so other nodes may refuse it. */
     size_t size;         /* bytes of `text`, including the NUL */
     char text[];         /* "Bearer ..." */
 };
@@ -467,6 +495,8 @@ void kl_login_free(struct kluis_client *client);
 
 /* Returns the read consistency that applies to this request. */
 struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_request *request);
+/* Returns true if this thread's last successful call was answered by an emergency read. */
+bool kl_read_was_emergency(void);
 /* Records which node served a reply, for this thread's kluis_last_served(). */
 void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply);
 

@@ -9,6 +9,7 @@
 static _Thread_local struct kluis_read next;    /* for this thread's next call */
 static _Thread_local struct kluis_read current; /* for the call in progress */
 static _Thread_local struct kluis_served served;
+static _Thread_local bool emergency; /* `served` describes an emergency read. */
 
 enum kl_status kl_read_check(const struct kluis_read *read, char *err, size_t err_len)
 {
@@ -63,10 +64,16 @@ void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply
 {
     served = (struct kluis_served){
         .node_id = reply->node_id,
-        .stale = read->consistency == KLUIS_READ_STALE,
+        .stale = read->consistency == KLUIS_READ_STALE || reply->emergency,
         .age_ms = reply->age_ms,
     };
+    emergency = reply->emergency;
     (void)snprintf(served.region, sizeof served.region, "%s", reply->region);
+}
+
+bool kl_read_was_emergency(void)
+{
+    return emergency;
 }
 
 void kluis_last_served(struct kluis_served *out)

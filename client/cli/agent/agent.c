@@ -284,7 +284,8 @@ static void reload(struct agent *a, struct kl_agent_group *group)
         code = code == KL_CLI_OK ? kl_agent_reloaded(cli, group) : code;
     }
     group->updated = false;
-    kl_cli_task_end(&group->task, code == KL_CLI_OK, a->config->refresh_ms);
+    kl_cli_task_end(&group->task, code == KL_CLI_OK,
+                    kl_cli_refresh_ms(a->config->refresh_ms, group->emergency_ms != 0));
     finish(a, cli, code);
 }
 

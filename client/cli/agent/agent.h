@@ -44,6 +44,9 @@ struct kl_agent_group {
     struct kl_agent_file *files;
     struct kl_agent_reload reload;
     struct kl_cli_task task;
+    uint64_t current_ms; /* The Unix time of the last update without an emergency read, or 0. */
+    /* If the content comes from emergency reads, the Unix time up to which it is current; else 0. */
+    uint64_t emergency_ms;
     bool usable;  /* The files have been in a state that programs can use. */
     bool updated; /* The files have just been brought up to date, and the reload comes next. */
 };
@@ -70,12 +73,13 @@ int kl_agent_config_of_options(struct kl_cli *cli, struct kl_agent_config *confi
 void kl_agent_config_done(struct kl_agent_config *config);
 
 /* ---- content.c ---- */
-/* Reads the group's secrets, each of them once, and sets the content of all its files. */
+/* Reads the group's secrets, each of them once, and sets the content of all its files and the time
+ * up to which that is current. */
 int kl_agent_render(struct kl_cli *cli, struct kl_agent_group *group);
 
 /* ---- install.c ---- */
 /* Replaces the group's files that differ from their content, owner or mode. If one of them cannot
- * be written, none is replaced. A new content is recorded on disk as needing a reload. */
+ * be written, or may be newer than content from emergency reads, none is replaced. A new content is recorded on disk as needing a reload. */
 int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group);
 /* Removes the temporary files that a killed agent has left beside the group's files. */
 void kl_agent_remove_leftovers(struct kl_cli *cli, const struct kl_agent_group *group);

@@ -10,6 +10,7 @@
 #include <openssl/pem.h>
 #include <openssl/pkcs12.h>
 #include <string.h>
+#include <time.h>
 
 /* ---------------------------------------------------------------- certificates */
 
@@ -135,6 +136,23 @@ static int render_file(struct kl_cli *cli, struct kl_agent_file *file)
                                            item->name, wrong);
 }
 
+/* Notes how current the secrets are that have just been read for the group. */
+static void note_age(struct kl_cli *cli, struct kl_agent_group *group)
+{
+    struct timespec now;
+    uint64_t now_ms;
+    uint64_t age_ms = 0;
+
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+    if (kluis_emergency_seen(cli->client, &age_ms)) {
+        group->emergency_ms = age_ms < now_ms ? now_ms - age_ms : 1;
+    } else {
+        group->emergency_ms = 0;
+        group->current_ms = now_ms;
+    }
+}
+
 int kl_agent_render(struct kl_cli *cli, struct kl_agent_group *group)
 {
     json_t *seen = kl_cli_must(json_object());
@@ -148,7 +166,11 @@ int kl_agent_render(struct kl_cli *cli, struct kl_agent_group *group)
             }
         }
     }
+    kluis_emergency_forget(cli->client);
     code = code == KL_CLI_OK ? kl_cli_items_read(cli, &all) : code;
+    if (code == KL_CLI_OK) {
+        note_age(cli, group);
+    }
     for (struct kl_agent_file *file = group->files; file != NULL && code == KL_CLI_OK;
          file = file->next) {
         for (size_t i = 0; i < file->items.n; i++) {

@@ -73,9 +73,20 @@ static enum difference compare(struct kl_cli *cli, const char *path,
                : ACCESS;
 }
 
+/* Returns true if the file may hold newer secrets than the group's emergency reads have returned.
+ * Its modification time covers a file from an earlier run, and is rounded up to a second. */
+static bool may_be_newer(const struct kl_agent_group *group, const char *path)
+{
+    struct stat st;
+
+    return group->emergency_ms != 0 && stat(path, &st) == 0 &&
+           (group->current_ms >= group->emergency_ms ||
+            ((uint64_t)st.st_mtime + 1) * 1000 >= group->emergency_ms);
+}
+
 /* Writes the file under a temporary name if it differs. Sets *changed if its content differs. */
-static int stage(struct kl_cli *cli, const struct kl_agent_file *file, struct staged *out,
-                 bool *changed)
+static int stage(struct kl_cli *cli, const struct kl_agent_group *group,
+                 const struct kl_agent_file *file, struct staged *out, bool *changed)
 {
     int code = kl_cli_may_write(cli, file->path, true);
     enum difference difference;
@@ -86,6 +97,12 @@ static int stage(struct kl_cli *cli, const struct kl_agent_file *file, struct st
     difference = code == KL_CLI_OK ? compare(cli, out->path, file) : SAME;
     if (difference == SAME) {
         return code;
+    }
+    if (difference == CONTENT && may_be_newer(group, out->path)) {
+        return kl_cli_complain(cli, KL_CLI_UNAVAILABLE,
+                               "UNAVAILABLE: %s is kept, because only a node without a leader has "
+                               "answered, and its data may be older than the file",
+                               file->path);
     }
     *changed |= difference == CONTENT;
     temporary = beside(cli, out->path, TEMPORARY);
@@ -144,7 +161,7 @@ int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group)
     n = 0;
     for (const struct kl_agent_file *file = group->files; file != NULL && code == KL_CLI_OK;
          file = file->next) {
-        code = stage(cli, file, &staged[n++], &changed);
+        code = stage(cli, group, file, &staged[n++], &changed);
     }
     code = code == KL_CLI_OK && changed ? mark(cli, group) : code;
     if (code == KL_CLI_OK) {

@@ -29,6 +29,9 @@ struct supervisor {
     int signal;           /* the value of --signal, or 0 to restart */
     struct kl_cli memory; /* owns `environment` after the first change */
     char **environment;
+    /* `environment` has no change that was made after this time of kl_cli_now_ms(). */
+    uint64_t read_ms;
+    bool emergency;     /* The last read was an emergency read. */
     bool denied;        /* The cluster refused the last read. */
     pid_t child;        /* 0 if the program is not running */
     int status;         /* the exit status of the program that ended last */
@@ -38,8 +41,16 @@ struct supervisor {
 static int read_environment(struct supervisor *s, struct kl_cli *scratch, char ***out)
 {
     int code = s->denied ? kl_cli_log_in_again(scratch) : KL_CLI_OK;
+    uint64_t age_ms = 0;
 
+    kluis_emergency_forget(scratch->client);
     code = code == KL_CLI_OK ? kl_cli_exec_environment(scratch, out) : code;
+    s->emergency = kluis_emergency_seen(scratch->client, &age_ms);
+    if (code == KL_CLI_OK && s->emergency && s->child != 0 &&
+        s->read_ms + age_ms >= kl_cli_now_ms()) {
+        code = KL_CLI_UNAVAILABLE; /* The program may already have newer secrets. */
+    }
+    s->read_ms = code == KL_CLI_OK ? kl_cli_now_ms() : s->read_ms;
     if (code == KL_CLI_OK && s->identity != NULL) {
         *out = kl_cli_identity_environment(scratch, s->identity, *out);
     }
@@ -145,7 +156,8 @@ static void refresh(struct supervisor *s)
 
     scratch.args.given[KL_OPT_QUIET] = true; /* The first read has printed the warnings. */
     code = read_environment(s, &scratch, &environment);
-    kl_cli_task_end(&s->task, code == KL_CLI_OK, KL_CLI_REFRESH_MS);
+    kl_cli_task_end(&s->task, code == KL_CLI_OK,
+                    kl_cli_refresh_ms(KL_CLI_REFRESH_MS, s->emergency));
     if (code != KL_CLI_OK || is_same(environment, s->environment)) {
         kl_cli_forget(&scratch);
         return;
@@ -166,7 +178,7 @@ static int run(struct supervisor *s)
 {
     const bool watching = s->cli->args.given[KL_OPT_WATCH_SECRETS];
 
-    kl_cli_task_end(&s->task, true, KL_CLI_REFRESH_MS);
+    kl_cli_task_end(&s->task, true, kl_cli_refresh_ms(KL_CLI_REFRESH_MS, s->emergency));
     while (s->child != 0) {
         if (!watching) {
             attend(s, UINT64_MAX);

@@ -84,6 +84,11 @@ void kl_cli_task_end(struct kl_cli_task *task, bool succeeded, uint64_t refresh_
     task->failures = succeeded ? 0 : task->failures + 1;
 }
 
+uint64_t kl_cli_refresh_ms(uint64_t usual_ms, bool emergency)
+{
+    return emergency && usual_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : usual_ms;
+}
+
 struct kl_cli kl_cli_scratch(const struct kl_cli *cli)
 {
     struct kl_cli copy = *cli;

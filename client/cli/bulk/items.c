@@ -244,7 +244,15 @@ int kl_cli_items_select(struct kl_cli *cli, struct kl_cli_items *items)
 int kl_cli_items_read(struct kl_cli *cli, struct kl_cli_items *items)
 {
     const int code = call_all(cli, items, READ);
+    uint64_t age_ms = 0;
 
+    if (code == KL_CLI_OK && !cli->args.given[KL_OPT_QUIET] &&
+        kluis_emergency_seen(cli->client, &age_ms)) {
+        kl_cli_warn(cli,
+                    "kluis: warning: the secrets come from a node without a leader, and may be "
+                    "%llu s old\n",
+                    (unsigned long long)(age_ms / 1000 + 1));
+    }
     for (size_t i = 0; i < items->n && code == KL_CLI_OK; i++) {
         const struct kluis_secret *s = items->at[i].found;
 
@@ -282,10 +290,16 @@ static json_t *deleted_names(struct kl_cli *cli, const char *vault)
 int kl_cli_items_look(struct kl_cli *cli, struct kl_cli_items *items)
 {
     int code = cli->args.given[KL_OPT_FORCE] ? KL_CLI_OK : call_all(cli, items, LOOK);
+    uint64_t age_ms = 0;
     json_t *deleted;
 
     if (code != KL_CLI_OK || items->n == 0) {
         return code;
+    }
+    if (kluis_emergency_seen(cli->client, &age_ms)) { /* "unchanged" could be wrong. */
+        return kl_cli_complain(cli, KL_CLI_UNAVAILABLE,
+                               "UNAVAILABLE: nothing was written, because only a node without a "
+                               "leader has answered; run the command again when there is a leader");
     }
     deleted = deleted_names(cli, items->at[0].vault);
     for (size_t i = 0; i < items->n; i++) {

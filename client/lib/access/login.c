@@ -45,6 +45,7 @@ struct kl_token *kl_token_new(const char *token, uint64_t expires_ms)
     if (t != NULL) {
         atomic_init(&t->refs, 1);
         t->expires_ms = expires_ms;
+        t->emergency = false;
         t->size = size;
         (void)snprintf(t->text, size, "%s%s", scheme, token);
     }
@@ -165,6 +166,9 @@ static struct kl_token *token_of(const Kluis__V1__Reply *reply)
                           &message) == KL_OK) {
         r = (const Kluis__V1__TokenResponse *)message;
         token = kl_token_new(r->access_token, r->expires_ms);
+    }
+    if (token != NULL) {
+        token->emergency = reply->emergency;
     }
     kl_pb_wipe_free(message, &kl_pb_allocator);
     return token;
@@ -296,7 +300,7 @@ bool kl_login_again(struct kluis_client *client, struct kl_call *call, uint64_t 
     if (client->login == NULL || call->anybody || call->relogged || call->token == NULL) {
         return false;
     }
-    if (client->token == call->token &&
+    if (client->token == call->token && !call->token->emergency &&
         (call->token->expires_ms == 0 || server_ms < call->token->expires_ms)) {
         return false; /* The token has not expired, so a new one would not help. */
     }
@@ -394,6 +398,7 @@ static enum kl_status become(struct kluis_client *client, struct kl_credentials 
 
     st = st == KL_OK && out != NULL ? result(response, out) : st;
     if (st == KL_OK) {
+        token->emergency = kl_read_was_emergency();
         replace(client, l, token);
         return KL_OK;
     }

@@ -165,6 +165,10 @@ void kl_attempt(struct kluis_client *client, struct kl_call *call, struct kl_wor
     if (!has_token(client, call, work)) {
         return;
     }
+    if (!kl_emergency_search(client, call, &at_us, work)) {
+        kl_timer_move(client, call, at_us < call->deadline_us ? at_us : call->deadline_us);
+        return;
+    }
     if (call->nodes != NULL) {
         pin_next(client, call);
     }
@@ -454,6 +458,9 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
     call->state = KL_CALL_PAUSED;
     kl_trace_try(call->trace, &client->endpoints[endpoint], st, reply, "");
     learn_time(client, reply);
+    if (reply->emergency) {
+        kl_emergency_answered(client, call, reply);
+    }
     if (st == KL_OK) {
         client->answered += !call->internal;
         learn_route(client, call, endpoint, reply, work);
@@ -465,6 +472,10 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
     call->unknown |= call->write && (st == KL_UNAVAILABLE || st == KL_TIMEOUT || st == KL_CLOSED);
     keep_text(client, call, endpoint, reply);
     if (st == KL_UNAUTHENTICATED && kl_login_again(client, call, reply->server_time_ms)) {
+        kl_attempt(client, call, work);
+    } else if (reply->emergency_offered &&
+               atomic_load_explicit(&call->declines_emergency, memory_order_relaxed)) {
+        kl_emergency_offered(client, call, endpoint);
         kl_attempt(client, call, work);
     } else if (st == KL_EXPIRED && call->write && !call->renewed && !client->no_wait) {
         renew(client, call, work);

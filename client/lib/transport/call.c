@@ -121,6 +121,11 @@ static enum kl_status admit(struct kluis_client *client, struct kl_call *call, c
         kl_client_explain("the client was closed");
         return KL_CANCELLED;
     }
+    if (call->write && client->guards_writes && client->emergency_seen) {
+        kl_client_explain("nothing was changed, because an earlier read returned old data from a "
+                          "node without a leader; start again when the cluster has a leader");
+        return KL_UNAVAILABLE;
+    }
     if (node != NULL) {
         pinned = strchr(node, ',') != NULL ? take_nodes(client, call, node)
                                            : kl_route_endpoint(client, node, false);
@@ -144,6 +149,7 @@ static enum kl_status admit(struct kluis_client *client, struct kl_call *call, c
     if (pinned >= 0) {
         client->endpoints[pinned].pins++;
     }
+    kl_emergency_begin(client, call);
     client->started++;
     client->active += 2; /* one for the call, one for this thread until kl_client_leave() */
     return KL_OK;

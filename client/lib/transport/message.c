@@ -89,6 +89,8 @@ enum kl_status kl_message_pack(const struct kl_call *call, const struct kl_token
         envelope.max_age_ms = call->read.max_age_ms;
     }
     envelope.forward = atomic_load_explicit(&call->forward, memory_order_relaxed);
+    envelope.decline_emergency =
+        atomic_load_explicit(&call->declines_emergency, memory_order_relaxed);
     envelope.deadline_ms = (uint32_t)((left_us + 999u) / 1000u);
     if (envelope.deadline_ms == 0) {
         envelope.deadline_ms = 1; /* The node would read 0 as the default deadline. */
@@ -164,6 +166,13 @@ void kl_reply_failure(const Kluis__V1__Reply *reply, struct kl_failure *out)
     kl_reply_text(reply, out->text, sizeof out->text);
     if (reason[0] == '\0') { /* Nodes of older releases send no reason code. */
         reason = kl_reason_name(out->status, kl_reason_of_reply(out->status, "", out->text));
+    }
+    if (reply->emergency) {
+        const size_t n = strlen(out->text);
+
+        (void)snprintf(out->text + n, sizeof out->text - n,
+                       " (emergency read: the node has no leader, and its data may be %llu s old)",
+                       (unsigned long long)(reply->age_ms / 1000 + 1));
     }
     (void)snprintf(out->reason, sizeof out->reason, "%s", reason);
     (void)snprintf(out->field, sizeof out->field, "%s",

@@ -40,6 +40,7 @@ static void learned(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
     }
     kl_reply_free(reply);
     (void)pthread_mutex_lock(&client->lock);
+    client->discovered_us = kl_client_now_us();
     r = (const void *)message;
     for (int i = 0; status == KL_OK && r->n_nodes != 0 && i < client->endpoints_n; i++) {
         client->endpoints[i].region[0] = '\0'; /* This drops nodes that left the cluster. */

@@ -110,7 +110,7 @@ static struct kl_route_entry *entry_of(struct kluis_client *client, const char *
     return &client->routes[h & (KL_CLIENT_ROUTES_MAX - 1)];
 }
 
-static struct kl_route_entry *find(struct kluis_client *client, const char *key)
+struct kl_route_entry *kl_route_find_entry(struct kluis_client *client, const char *key)
 {
     struct kl_route_entry *entry = entry_of(client, key);
 
@@ -126,13 +126,14 @@ static struct kl_route_entry *claim(struct kluis_client *client, const char *key
         (void)snprintf(entry->key, sizeof entry->key, "%s", key);
         entry->endpoint = -1;
         entry->group = KL_NO_GROUP;
+        entry->emergency_until_us = 0;
     }
     return entry;
 }
 
 static int known_leader(struct kluis_client *client, const char *key)
 {
-    const struct kl_route_entry *entry = find(client, key);
+    const struct kl_route_entry *entry = kl_route_find_entry(client, key);
 
     if (entry == NULL) {
         return -1;
@@ -173,7 +174,7 @@ void kl_route_hint(struct kluis_client *client, const char *key, uint32_t group,
 
 void kl_route_bad(struct kluis_client *client, const char *key, int endpoint)
 {
-    struct kl_route_entry *entry = find(client, key);
+    struct kl_route_entry *entry = kl_route_find_entry(client, key);
 
     if (client->favourite == endpoint) {
         client->favourite = -1;

@@ -16,7 +16,7 @@ kluis_unit(test_client_region test_region.c LINK kl_client_fake)
 kluis_unit(test_client_retry test_retry.c LINK kl_client_fake)
 kluis_unit(test_client_settings test_settings.c LINK kl_client_fake)
 kluis_unit(test_client_silence test_silence.c LINK kl_client_fake)
-kluis_unit(test_client_slow_link test_slow_link.c test_forward.c LINK kl_client_fake)
+kluis_unit(test_client_slow_link test_slow_link.c test_forward.c test_emergency.c LINK kl_client_fake)
 kluis_unit(test_client_status test_status.c LINK kl_client_fake kl_cli)
 kluis_unit(test_client_unreachable test_unreachable.c LINK kl_client_fake kl_cli)
 
