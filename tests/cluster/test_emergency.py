@@ -111,6 +111,7 @@ pair = west
             self.kluis(f"secret set --vault-name {region} --name db --value first")
         self.kluis(f"role assignment create --assignee {self.service['appId']} --scope /",
                    "--role", "Key Vault Administrator")
+        self.kluis(f"role assignment create --assignee {self.service['appId']} --scope / --role Owner")
         until("a login", lambda: self.access_token(self.service, 1))
 
     def set_duration(self, n, duration):
@@ -232,6 +233,8 @@ def serves_reads_only(c, token):
 def shows_the_mode(c):
     assert c.metric(1, "kluis_emergency_reads") == 1 and c.metric(1, "kluis_emergency_age_seconds") >= 5
     assert c.metric(1, "kluis_emergency_answers_total") > 0
+    status = json.loads(c.attempt("cluster status --timeout 2 -o json", c.as_service(1)).stdout)
+    assert "emergency_reads" in [problem["kind"] for problem in status["nodes"][0]["problems"]], status
     assert "emergency reads have started" in c.log(1)
     marked = [line for line in Path("data-1/audit.log").read_text().splitlines() if '"emergency"' in line]
     for method in "Identity/Token", "Secrets/Get", "Keys/Sign":
