@@ -9,6 +9,8 @@
  */
 #include "server/node/node_parts.h"
 
+#include "server/rpc/emergency.h"
+
 #include <stdio.h>
 
 enum {
@@ -142,6 +144,11 @@ static bool certificate_expires(struct check *c)
            ends_soon(c, "HTTPS", atomic_load(&c->node->https_ends_ms));
 }
 
+static bool emergency_reads_are_inactive(struct check *c)
+{
+    return kl_emergency_lacks_level(c->node->dispatch);
+}
+
 static bool backups_fail(struct check *c)
 {
     uint64_t made;
@@ -224,6 +231,19 @@ static bool has_outvoted_replica(struct check *c)
 static bool has_disputed_replicas(struct check *c)
 {
     return has_verdict(c, KL_REPLICA_DISPUTED);
+}
+
+static bool serves_emergency_reads(struct check *c)
+{
+    uint64_t age_us = 0;
+
+    if (!atomic_load(&c->node->unsealed) ||
+        !kl_emergency_serves(c->node->dispatch, c->replica->id, &age_us)) {
+        return false;
+    }
+    (void)snprintf(c->detail, sizeof c->detail, "the data is %llu s old",
+                   (unsigned long long)(age_us / 1000000));
+    return true;
 }
 
 static bool has_damaged_table(struct check *c)
@@ -320,6 +340,10 @@ static const struct kind {
     {"replicas_disputed", KL_SEVERITY_WARNING, REPLICAS, has_disputed_replicas,
      "has replicas whose data differs, and no majority agrees on one state",
      "See \"Replicas that differ\" in kluisd(8)."},
+    {"emergency_reads", KL_SEVERITY_WARNING, REPLICAS, serves_emergency_reads,
+     "serves emergency reads, which may be out of date",
+     "Restore a majority before the data is older than emergency_reads, and do not restart this "
+     "node."},
     {"table_damaged", KL_SEVERITY_WARNING, REPLICAS, has_damaged_table, "has a damaged table file",
      "Replace this node's data directory; see \"Damaged or lost disk\" in kluisd(8)."},
     {"disk_full", KL_SEVERITY_WARNING, NODE, disk_is_full, "no disk space",
@@ -347,6 +371,9 @@ static const struct kind {
     {"peer_disconnected", KL_SEVERITY_NOTICE, NODE, lacks_peer, "another node is not connected",
      "Check that the other node is running; if it is, check its log, its peer_address and its "
      "certificate."},
+    {"emergency_reads_inactive", KL_SEVERITY_NOTICE, NODE, emergency_reads_are_inactive,
+     "emergency_reads has no effect below feature level 16",
+     "Upgrade all nodes, then run kluis cluster upgrade."},
     {"not_voting", KL_SEVERITY_NOTICE, REPLICAS, does_not_vote,
      "does not count this node as a voter yet",
      "Wait until the node has caught up. After a disk replacement, run kluis cluster "
