@@ -1,10 +1,11 @@
 kluis_library(kl_raft
   host_uv.c
-  group/acknowledged.c group/apply.c group/propagation.c group/demand.c group/fresh.c group/group.c group/lag.c
+  group/acknowledged.c group/apply.c group/propagation.c group/demand.c group/fitness.c group/fresh.c group/group.c group/lag.c
   group/member.c group/overdue.c group/pin.c group/placement.c group/read.c group/request_ids.c group/shred.c
-  group/assignment_index.c group/space.c group/status.c group/write.c
-  libraft/io_wrapper.c libraft/io_wrapper_receive.c libraft/message.c libraft/no_transport.c libraft/workarounds.c
-  log/checksum.c log/files.c log/logdir.c log/logdir_mark.c log/offline.c log/segment.c
+  group/assignment_index.c group/space.c group/stall.c group/status.c group/write.c
+  libraft/election_timer.c libraft/io_wrapper.c libraft/io_wrapper_receive.c libraft/message.c libraft/no_transport.c
+  libraft/workarounds.c
+  log/checksum.c log/files.c log/logdir.c log/logdir_mark.c log/offline.c log/probe.c log/segment.c
   snapshot/snapshot.c snapshot/stream_recv.c snapshot/stream_send.c)
 
 # libraft as an archive: some of its calls go to log/files.c and log/checksum.c, whose headers say why. It brings no list of

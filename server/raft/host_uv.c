@@ -11,6 +11,7 @@
 #include "server/raft/log/files.h"
 #include "server/raft/log/logdir.h"
 #include "server/raft/log/offline.h"
+#include "server/raft/log/probe.h"
 #include "server/runtime/log.h"
 #include "server/store/leveldb/reserve.h"
 
@@ -626,7 +627,9 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .shred_within_ms = h->options.shred_within_ms,
         .distance = h->options.distance,
         .distance_ctx = h->options.ctx,
+        .fitness = h->options.fitness,
         .tick_ms = KL_RAFT_TICK_MS,
+        .probe_disk = kl_log_probe_disk,
         .store_open = store_open,
         .store_adopt = store_adopt,
         .store_drop_staged = store_drop_staged,

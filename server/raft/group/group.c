@@ -194,6 +194,17 @@ static void transmit_append(struct kl_group *g, const struct raft_message *m,
     } while (first < a->n_entries);
 }
 
+/* Names the disk as the cause of a slow election, just after this node has stored its vote. */
+static void warn_of_slow_vote(const struct kl_group *g)
+{
+    if (g->io_wrapper.sync_ms > g->options.election_timeout_ms / 4) {
+        kl_log(KL_LOG_WARN, "raft",
+               "the disk is slow, so elections and writes take longer; check the storage of "
+               "data_dir group=%u sync_ms=%u",
+               (unsigned)g->options.id, g->io_wrapper.sync_ms);
+    }
+}
+
 static void transmit(void *ctx, const struct raft_message *m)
 {
     struct kl_group *g = ctx;
@@ -216,9 +227,21 @@ static void transmit(void *ctx, const struct raft_message *m)
         extra.applied = atomic_load(&g->applied);
         extra.wants_entry = kl_group_shred_wants_entry(g);
         extra.withholds = kl_group_withholds(g);
+        extra.reaches_fit = g->placement.reaches_fit;
+        extra.sync_ms = g->io_wrapper.sync_ms;
         extra.room = kl_group_room(g);
         if (m->append_entries_result.rejected != 0) {
             extra.log_end = raft_last_index(&g->raft) + 1;
+        }
+        break;
+    case RAFT_REQUEST_VOTE:
+        if (!m->request_vote.pre_vote) {
+            warn_of_slow_vote(g);
+        }
+        break;
+    case RAFT_REQUEST_VOTE_RESULT:
+        if (!m->request_vote_result.pre_vote && m->request_vote_result.vote_granted) {
+            warn_of_slow_vote(g);
         }
         break;
     case RAFT_TIMEOUT_NOW:
@@ -290,6 +313,11 @@ static void io_wrapper_damaged(void *ctx, const char *why)
     kl_group_damaged(ctx, "%s", why);
 }
 
+static uint64_t io_wrapper_now_us(void *ctx)
+{
+    return kl_group_now_us(ctx);
+}
+
 /* ---- messages ---- */
 
 /*
@@ -340,6 +368,8 @@ static void receive_result(struct kl_group *g, uint64_t from, struct raft_messag
     kl_group_room_heard(g, ack, extra);
     ack->wants_entry = extra->wants_entry;
     ack->withholds = extra->withholds;
+    ack->reaches_fit = extra->reaches_fit;
+    ack->sync_ms = extra->sync_ms;
     if (extra->sent_us > ack->sent_us && extra->sent_us <= now) {
         ack->sent_us = extra->sent_us;
         kl_group_lease_renew(g);
@@ -454,44 +484,6 @@ void kl_group_peer(struct kl_group *g, uint64_t node, bool connected)
 
 /* ---- the group's step ---- */
 
-/*
- * libraft workaround N9: ends the process if entries are in the log but the storage never reports
- * them as stored. This was seen about once in twenty kill tests; the cause is unknown and a restart
- * cures it. A leader first tries to transfer leadership.
- */
-static void stuck_check(struct kl_group *g, uint64_t now)
-{
-    struct raft *r = &g->raft;
-    bool waits = raft_last_index(r) > r->last_stored && !r->snapshot.installing &&
-                 g->io_wrapper.io->capacity >= KL_LOG_CAPACITY_MIN_KB;
-    /* Time during which the process was suspended does not count: the storage's completion may
-     * arrive in the next loop iteration. */
-    bool away = now - g->stuck_seen_us > (uint64_t)KL_STUCK_MS * 1000 / 4;
-
-    g->stuck_seen_us = now;
-    if (!waits || away || r->last_stored != g->stuck_stored || g->stuck_since_us == 0 ||
-        !kl_group_workarounds(g, KL_WORKAROUND_STUCK)) {
-        g->stuck_stored = r->last_stored;
-        g->stuck_since_us = now;
-        g->stuck_handed_over = false;
-        return;
-    }
-    if (now - g->stuck_since_us < (uint64_t)KL_STUCK_MS * 1000) {
-        return;
-    }
-    if (r->state == RAFT_LEADER && !g->stuck_handed_over) {
-        g->stuck_handed_over = true;
-        if (kl_group_hand_over(g)) {
-            g->stuck_since_us = now - (uint64_t)KL_STUCK_MS * 1000 / 2;
-            return;
-        }
-    }
-    kl_group_fatal(
-        g,
-        "the log has %llu entries that were not stored within %u ms; restart this node to recover",
-        (unsigned long long)(raft_last_index(r) - r->last_stored), KL_STUCK_MS);
-}
-
 void kl_group_step(struct kl_group *g)
 {
     if (g->dead || g->closing || !g->started) {
@@ -524,7 +516,7 @@ void kl_group_step(struct kl_group *g)
     if (g->dead) {
         return;
     }
-    stuck_check(g, kl_group_now_us(g));
+    kl_group_stall_step(g);
     kl_group_publish(g);
     if (g->changed && !g->dead) {
         g->changed = false;
@@ -585,6 +577,7 @@ static void raft_configure(struct kl_group *g, struct raft_io *io)
         .wake = io_wrapper_wake,
         .fatal = io_wrapper_fatal,
         .damaged = io_wrapper_damaged,
+        .now_us = io_wrapper_now_us,
     };
 
     r->tracer = NULL; /* libraft's tracer shares one buffer among all threads */

@@ -28,6 +28,7 @@
 
 struct kl_group;
 struct kl_assignment_index;
+struct kl_fitness;
 struct kl_request_ids;
 struct raft_io;
 
@@ -79,6 +80,8 @@ struct kl_group_options {
      * result may change while the group runs. If NULL, all nodes are in the home region. */
     uint8_t (*distance)(void *ctx, uint16_t group, uint64_t node_id);
     void *distance_ctx;
+    /* The node's table of fitness reports (fitness.h), borrowed. If NULL, all nodes are fit. */
+    struct kl_fitness *fitness;
     /* How long a home node must be healthy before leadership returns to it; 0 = 30 s. */
     unsigned failback_after_ms;
     /* The most log that is kept behind a snapshot for members that lag; 0 = 32 MiB. */
@@ -87,6 +90,8 @@ struct kl_group_options {
      * h. */
     unsigned shred_within_ms;
     unsigned seed; /* raft_seed(); 0 = from entropy */
+    /* As kl_log_probe_disk(). NULL: the disk is assumed to respond (stall.c). */
+    void (*probe_disk)(const char *dir);
     /* store_open opens the live store or, with `staged`, the store being received from a leader;
      * the host chooses LevelDB or memory. store_adopt replaces the live store with the staged one,
      * atomically across crashes; both are closed when it is called. */
@@ -239,6 +244,14 @@ KL_MUST_USE enum kl_status kl_group_read_confirmed(struct kl_group *group, struc
  * beginning a read. Returns KL_UNAVAILABLE if the age is unknown. Cheap; never blocks. [any] */
 KL_MUST_USE enum kl_status kl_group_age(struct kl_group *group, uint64_t *applied,
                                         uint64_t *age_us);
+/* Returns true if the age is known and at most lease_us. Cheap; never blocks. [any] */
+static inline bool kl_group_is_current(struct kl_group *group, uint64_t lease_us)
+{
+    uint64_t applied;
+    uint64_t age_us;
+
+    return kl_group_age(group, &applied, &age_us) == KL_OK && age_us <= lease_us;
+}
 struct kl_propagation {
     struct kl_mail mail; /* must be the first member */
     uint64_t lease_us;   /* the view lease that all replicas observe */
@@ -322,6 +335,13 @@ struct kl_group_status {
 };
 /* Copies a consistent status that is at most one loop iteration old. [any] */
 void kl_group_status(struct kl_group *group, struct kl_group_status *out);
+/* The part that a replica has in the readiness of its node. */
+enum kl_readiness { KL_READY, KL_READY_NO_LEADER, KL_READY_BEHIND };
+/* Returns whether this replica hears a leader, and is at most lease_us behind it. [any] */
+enum kl_readiness kl_group_readiness(struct kl_group *group, uint64_t lease_us);
+/* Returns a value that changes several times a second, unless the group's thread is blocked or its
+ * log waits for the disk. Cheap. [any] */
+uint64_t kl_group_progress(const struct kl_group *group);
 /* Returns true while this replica withholds service from clients, because it has returned with
  * purged data that is overdue for shredding (overdue.c) or is quarantined. Linearizable and stale
  * reads then return KL_UNAVAILABLE, and proposals and confirmations wait. Cheap. [any] */

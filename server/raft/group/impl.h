@@ -16,7 +16,8 @@
  *   shred.c         erasing purged data from the disk
  *   overdue.c       shredding before a returning replica serves clients
  *   member.c        leadership transfer and membership changes
- *   placement.c     keeping leadership in the home region
+ *   placement.c     keeping leadership on a fit node, and in the home region
+ *   stall.c         a log that accepts no entries
  *   lag.c           how far followers lag
  *   pin.c           states kept for backups
  *   acknowledged.c  followers that have lost acknowledged entries
@@ -26,6 +27,7 @@
 #ifndef KL_RAFT_GROUP_IMPL_H
 #define KL_RAFT_GROUP_IMPL_H
 
+#include "server/raft/group/fitness.h"
 #include "server/raft/group/group.h"
 #include "server/raft/group/request_ids.h"
 #include "server/raft/libraft/io_wrapper.h"
@@ -67,6 +69,8 @@ struct kl_ack {
     uint16_t capacity;     /* free log space that the node reported, in KiB */
     uint64_t applied;      /* applied index that the node last reported */
     bool wants_entry, withholds; /* reported by the node; see shred.c and overdue.c */
+    bool reaches_fit;            /* reported by the node; see placement.c */
+    unsigned sync_ms;            /* how long a sync takes, as the node last reported */
     enum kl_room room;           /* store space that the node last reported */
     uint64_t kept_up_us; /* time of its last reply that showed it applying committed entries */
 };
@@ -118,6 +122,14 @@ struct kl_placement_state {
     struct {
         uint64_t node, since_us; /* since when the node could take over; 0 = it cannot now */
     } fits[KL_NODES_MAX];
+    /* The voters and their fitness, as of the last tick. */
+    uint64_t voters[KL_NODES_MAX];
+    enum kl_fit fitness[KL_NODES_MAX];
+    size_t voters_n;
+    bool reaches_fit;        /* another voter is fit and can serve clients */
+    uint64_t unfit_since_us; /* since when this node has been unfit; 0 = it is fit */
+    unsigned detours;        /* transfers through another member since this node was last fit */
+    uint64_t detour_us;      /* earliest start of the next such transfer */
     uint64_t looked_us, retry_us;
     bool busy;        /* a transfer started by placement is in progress */
     uint64_t told_us; /* when this node last received TimeoutNow; 0 = never */
@@ -125,6 +137,15 @@ struct kl_placement_state {
     enum kl_led how;
     uint64_t led_ms, gap_ms;
     struct kl_failover failover;
+};
+
+/* The state of a log that waits for the disk (stall.c). */
+struct kl_stall {
+    _Atomic uint64_t progress; /* see kl_group_progress() */
+    uint64_t stored, since_us; /* the last stored index, and since when the log has waited at it */
+    uint64_t stepped_us;
+    bool handed_over;
+    bool tested, testing; /* a test write was begun during this wait; it has not ended */
 };
 
 enum { KL_LAG_NOTES = 64 };
@@ -281,8 +302,7 @@ struct kl_group {
     struct {
         uint64_t term, node, sent_us, at_us, everywhere;
     } heard;
-    uint64_t stuck_stored, stuck_since_us, stuck_seen_us;
-    bool stuck_handed_over;
+    struct kl_stall stall;
 
     /* Stale reads, quorum reads and propagation barriers. */
     /* random offset, so that echoes of an earlier process's timestamps are ignored */
@@ -522,11 +542,16 @@ uint64_t kl_group_successor(struct kl_group *g);
 uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node);
 /* Returns how many milliseconds later than a home node this node starts an election. */
 unsigned kl_placement_hold_ms(const struct kl_group *g);
+/* Returns true if a voter was fit to lead at the last tick. */
+bool kl_placement_is_fit(const struct kl_group *g, uint64_t node);
 /* Records the current leader, or 0 if there is none. */
 void kl_placement_leader(struct kl_group *g, uint64_t leader);
 /* Records that this node has just become leader, and how. */
 void kl_placement_led(struct kl_group *g);
 void kl_placement_step(struct kl_group *g);
+
+/* stall.c */
+void kl_group_stall_step(struct kl_group *g);
 
 /* lag.c */
 void kl_group_lag_note(struct kl_group *g);

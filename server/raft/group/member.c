@@ -174,7 +174,7 @@ uint64_t kl_group_successor(struct kl_group *g)
         if (kl_group_room_of(g, ack) == KL_ROOM_NONE) {
             rank += 2 * RANK_NOT_AT_ONCE; /* this node could not serve until it has disk space */
         } else if (kl_group_lag_ms(g, match) > g->options.election_timeout_ms / 2 ||
-                   ack->withholds) {
+                   ack->withholds || !kl_placement_is_fit(g, s->id)) {
             rank += RANK_NOT_AT_ONCE;
         }
         if (best == 0 || rank < best_rank || (rank == best_rank && match > best_match)) {
@@ -184,6 +184,15 @@ uint64_t kl_group_successor(struct kl_group *g)
         }
     }
     return best;
+}
+
+/* Returns how much longer than usual a transfer to this node may take because of slow disks. */
+static uint64_t allowance_us(struct kl_group *g, uint64_t node)
+{
+    const struct kl_ack *ack = member_of(g, node) == NULL ? NULL : kl_group_ack(g, node);
+
+    return kl_io_wrapper_sync_allowance_ms(&g->io_wrapper, ack == NULL ? 0 : ack->sync_ms) *
+           UINT64_C(1000);
 }
 
 static void transfer_start(struct kl_group *g, struct kl_steer *s)
@@ -226,7 +235,8 @@ static void transfer_finish(struct kl_group *g, struct kl_steer *s)
                raft_match_index(&g->raft, s->node, &match) != 0 ||
                match == raft_last_index(&g->raft)) {
         transfer_start(g, s); /* libraft rejects an invalid target */
-    } else if (kl_group_now_us(g) - g->step_us > (uint64_t)g->options.election_timeout_ms * 1000) {
+    } else if (kl_group_now_us(g) - g->step_us >
+               kl_group_timeout_us(g) + allowance_us(g, s->node)) {
         steer_finish(g, KL_TIMEOUT);
     }
 }
@@ -280,6 +290,9 @@ static void transfer_step(struct kl_group *g, const struct kl_steer *s)
 
     if (g->lead_term == g->step_term) {
         if (raft_transferee(&g->raft) != 0) {
+            if (waited < allowance_us(g, s->node)) {
+                kl_io_wrapper_prolong_transfer(&g->io_wrapper);
+            }
             return; /* libraft aborts the transfer after an election timeout */
         }
         if (g->timeout_now_sent) {
@@ -292,7 +305,7 @@ static void transfer_step(struct kl_group *g, const struct kl_steer *s)
     }
     if (leader != 0) {
         steer_finish(g, leader == s->node ? KL_OK : KL_UNAVAILABLE);
-    } else if (waited > 2 * (uint64_t)g->options.election_timeout_ms * 1000) {
+    } else if (waited > 2 * kl_group_timeout_us(g) + allowance_us(g, s->node)) {
         steer_finish(g, KL_TIMEOUT);
     }
 }

@@ -1,11 +1,17 @@
 /*
- * Keeps a group's leadership in its home region.
+ * Keeps a group's leadership on a node that is fit to lead (fitness.h), and in its home region if
+ * such a node is there.
  *
+ * - An unfit leader transfers leadership to a fit voter. If it reaches none, it takes a detour: it
+ *   transfers to a voter that reaches one, even a witness, which lets the fit voter catch up and
+ *   transfers again. Merely stepping down could loop, because the fit voter's log may be behind.
+ * - If no voter is fit, the leader stays, so that a fault on all nodes causes no elections.
+ * - Leadership is never transferred automatically to a voter that could not win the election.
  * - Nodes further from home start elections later (kl_placement_hold_ms). This prevents no
  *   election: every voter grants votes once it has heard no leader for the plain election timeout,
  *   whatever its own delay (libraft/io_wrapper_receive.c). Leases therefore depend on one timeout
  *   only.
- * - A leader outside home transfers leadership to a nearer voter that has been responsive and
+ * - A leader outside home transfers leadership to a nearer voter that has been fit, responsive and
  *   caught up continuously for failback_after. The delay doubles each time that home loses
  *   leadership soon after getting it, or a transfer fails, so an unstable home region does not keep
  *   regaining leadership.
@@ -16,9 +22,9 @@
  *   that serves.
  * - A node with a full disk is given leadership only by a leader that serves no reads, and only if
  *   it still applies entries (space.c).
- * - No transfer is begun that could stop writes for longer than an election timeout: the successor
- *   may lack only entries in flight and must reply within a fraction of the timeout. libraft aborts
- *   a transfer that takes longer (member.c).
+ * - No transfer is begun that could stop writes for longer than an election does: the successor may
+ *   lack only entries in flight and must reply within a fraction of the timeout. A transfer that
+ *   takes longer is aborted (member.c).
  */
 #include "server/raft/group/impl.h"
 
@@ -32,6 +38,12 @@ enum {
     WITHHELD_ELECTIONS = 3,
     LAG_PART = 4,        /* a successor may lag by at most 1/4 of the election timeout */
     ROUND_TRIP_PART = 4, /* a successor must reply within 1/4 of the election timeout */
+    /* A leader that lacks a view waits this long before it hands over, because the nodes' reports
+     * differ for a moment whenever the metadata group changes its leader. */
+    NO_VIEW_MS = 4 * KL_FITNESS_PERIOD_MS,
+    UNFIT_HOLD_ELECTIONS = 2, /* election timeouts by which an unfit node delays its election */
+    /* election timeouts for which a new leader waits for the first reply of a fit voter */
+    AWAIT_ELECTIONS = 4,
 };
 
 uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node)
@@ -118,36 +130,118 @@ void kl_placement_led(struct kl_group *g)
     }
 }
 
+/* ---- fitness ---- */
+
+static enum kl_fit fitness_of(const struct kl_group *g, uint64_t node)
+{
+    const struct kl_placement_state *p = &g->placement;
+
+    for (size_t i = 0; i < p->voters_n; i++) {
+        if (p->voters[i] == node) {
+            return p->fitness[i];
+        }
+    }
+    return KL_FIT;
+}
+
+bool kl_placement_is_fit(const struct kl_group *g, uint64_t node)
+{
+    return fitness_of(g, node) == KL_FIT;
+}
+
+/* Returns true if the voter is another node that would serve principals as the leader. */
+static bool would_serve(const struct kl_group *g, uint64_t node)
+{
+    return node != g->raft.id && kl_placement_is_fit(g, node) &&
+           kl_placement_distance(g, node) < KL_DISTANCE_WITNESS;
+}
+
+static void judge_voters(struct kl_group *g, uint64_t now)
+{
+    const struct raft_configuration *conf = &g->raft.configuration;
+    struct kl_placement_state *p = &g->placement;
+
+    p->voters_n = 0;
+    for (unsigned i = 0; i < conf->n && p->voters_n < KL_NODES_MAX; i++) {
+        if (conf->servers[i].role == RAFT_VOTER) {
+            p->fitness[p->voters_n] = KL_FIT;
+            p->voters[p->voters_n++] = conf->servers[i].id;
+        }
+    }
+    if (g->options.fitness == NULL) {
+        return;
+    }
+    kl_fitness_judge(g->options.fitness, g->options.id, p->voters, p->voters_n, now, p->fitness);
+    p->reaches_fit = false;
+    for (size_t i = 0; i < p->voters_n; i++) {
+        p->reaches_fit = p->reaches_fit || would_serve(g, p->voters[i]);
+    }
+    /* Raft itself deposes a leader that is cut off from the majority. */
+    if (fitness_of(g, g->raft.id) == KL_FIT || fitness_of(g, g->raft.id) == KL_FIT_CUT_OFF) {
+        p->unfit_since_us = 0;
+        p->detours = 0;
+    } else if (p->unfit_since_us == 0) {
+        p->unfit_since_us = now;
+    }
+}
+
+/* Returns true if this node has been unfit for long enough to act on it. */
+static bool is_unfit(const struct kl_group *g, uint64_t now)
+{
+    const uint64_t since_us = g->placement.unfit_since_us;
+
+    return since_us != 0 && (fitness_of(g, g->raft.id) == KL_FIT_STALLED ||
+                             now - since_us >= NO_VIEW_MS * UINT64_C(1000));
+}
+
 /* ---- handing over ---- */
 
+/* The position of a leader that looks for a successor. */
+struct search {
+    uint64_t now;
+    uint8_t own;   /* this node's distance */
+    bool unfit;    /* this node is unfit */
+    bool withheld; /* this node has withheld service for too long */
+    bool urgent;   /* this node serves no principals, for any reason */
+    bool awaits;   /* a voter that would serve is within reach, so no other is considered */
+};
+
+/* The kinds of successor, the best first. */
+enum choice {
+    CHOICE_FIT,
+    CHOICE_DETOUR,  /* a voter that reaches a fit one */
+    CHOICE_NO_VIEW, /* a voter that at least serves static tokens, which this node does not */
+    CHOICE_NONE,
+};
+
 /* Returns true if the voter is responsive and caught up enough to take over at once. */
-static bool fits(struct kl_group *g, const struct raft_server *s, uint8_t own, uint64_t now)
+static bool is_ready(struct kl_group *g, uint64_t node, const struct search *s)
 {
-    const struct kl_ack *ack = kl_group_ack(g, s->id);
+    const struct kl_ack *ack = kl_group_ack(g, node);
     raft_index match = 0;
 
     return ack != NULL && !ack->withholds && ack->heard_us != 0 &&
-           now - ack->heard_us <= kl_group_timeout_us(g) / 2 &&
+           s->now - ack->heard_us <= kl_group_timeout_us(g) / 2 &&
            ack->heard_us - ack->sent_us <= kl_group_timeout_us(g) / ROUND_TRIP_PART &&
-           (own >= KL_DISTANCE_WITNESS ? kl_group_room_of(g, ack) != KL_ROOM_NONE
-                                       : !kl_group_is_full(g, ack)) &&
-           raft_match_index(&g->raft, s->id, &match) == 0 &&
+           (s->urgent ? kl_group_room_of(g, ack) != KL_ROOM_NONE : !kl_group_is_full(g, ack)) &&
+           raft_match_index(&g->raft, node, &match) == 0 &&
            (match == raft_last_index(&g->raft) ||
-            kl_group_lag_ms(g, match) <= g->options.election_timeout_ms / LAG_PART);
+            kl_group_lag_ms(g, match) <=
+                g->options.election_timeout_ms / LAG_PART +
+                    (s->urgent ? kl_io_wrapper_sync_allowance_ms(&g->io_wrapper, ack->sync_ms)
+                               : 0));
 }
 
-/* Returns since when the voter has continuously been able to take over, or 0 if it is not able
- * now. */
-static uint64_t fits_since(struct kl_group *g, const struct raft_server *s, uint8_t own,
-                           uint64_t now)
+/* Returns since when the voter has continuously been able to take over, or 0 if `able` says that it
+ * is not able now. */
+static uint64_t able_since(struct kl_group *g, uint64_t node, bool able, uint64_t now)
 {
     struct kl_placement_state *p = &g->placement;
-    bool fit = fits(g, s, own, now);
     unsigned free_slot = KL_NODES_MAX;
 
     for (unsigned i = 0; i < KL_NODES_MAX; i++) {
-        if (p->fits[i].node == s->id) {
-            p->fits[i].since_us = !fit ? 0 : p->fits[i].since_us == 0 ? now : p->fits[i].since_us;
+        if (p->fits[i].node == node) {
+            p->fits[i].since_us = !able ? 0 : p->fits[i].since_us == 0 ? now : p->fits[i].since_us;
             return p->fits[i].since_us;
         }
         if (free_slot == KL_NODES_MAX &&
@@ -155,12 +249,51 @@ static uint64_t fits_since(struct kl_group *g, const struct raft_server *s, uint
             free_slot = i; /* an unused slot, or that of a removed node */
         }
     }
-    if (!fit || free_slot == KL_NODES_MAX) {
+    if (!able || free_slot == KL_NODES_MAX) {
         return 0;
     }
-    p->fits[free_slot].node = s->id;
+    p->fits[free_slot].node = node;
     p->fits[free_slot].since_us = now;
     return now;
+}
+
+/* Returns true if a voter that would serve can be expected to take over once it has caught up. */
+static bool awaits_fit_voter(struct kl_group *g, uint64_t now)
+{
+    const struct kl_placement_state *p = &g->placement;
+
+    for (size_t i = 0; i < p->voters_n; i++) {
+        const struct kl_ack *ack =
+            would_serve(g, p->voters[i]) ? kl_group_ack(g, p->voters[i]) : NULL;
+
+        if (ack != NULL && (ack->heard_us == 0 || kl_group_room_of(g, ack) != KL_ROOM_NONE) &&
+            now - (ack->heard_us == 0 ? g->lead_us : ack->heard_us) <=
+                AWAIT_ELECTIONS * kl_group_timeout_us(g)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static enum choice classify(struct kl_group *g, uint64_t node, const struct search *s)
+{
+    const enum kl_fit fit = fitness_of(g, node);
+    const uint8_t distance = kl_placement_distance(g, node);
+    const bool ready = is_ready(g, node, s);
+    const uint64_t since = able_since(g, node, ready && fit == KL_FIT, s->now);
+    const uint64_t wanted_us = s->urgent ? 0 : failback_us(g) << g->placement.doublings;
+
+    if (since != 0 && s->now - since >= wanted_us &&
+        (distance < s->own || (s->unfit && distance < KL_DISTANCE_WITNESS))) {
+        return CHOICE_FIT;
+    }
+    if (!ready || !s->urgent || s->awaits || fit >= KL_FIT_CUT_OFF) {
+        return CHOICE_NONE;
+    }
+    if (kl_group_ack(g, node)->reaches_fit && s->now >= g->placement.detour_us) {
+        return CHOICE_DETOUR;
+    }
+    return s->own >= KL_DISTANCE_WITNESS && distance < s->own ? CHOICE_NO_VIEW : CHOICE_NONE;
 }
 
 static void handed(void *arg, enum kl_status status)
@@ -177,70 +310,86 @@ static void handed(void *arg, enum kl_status status)
     }
 }
 
-static void hand(struct kl_group *g, uint64_t to, uint8_t own, bool withheld)
+static const char *reason_of(const struct kl_group *g, const struct search *s)
 {
-    static const char *const why[] = {
-        [KL_DISTANCE_HOME] = "", /* a home leader never hands over */
-        [KL_DISTANCE_PAIR] = "a node in the home region is available",
-        [KL_DISTANCE_WITNESS] = "this node is a witness, or is leaving the group",
-        [KL_DISTANCE_DRAINED] = "this node is drained, sealed or quarantined",
-    };
+    if (s->withheld) {
+        return "shredding of purged data is overdue on this node";
+    }
+    if (s->own == KL_DISTANCE_DRAINED) {
+        return "this node is drained, sealed or quarantined";
+    }
+    if (s->own == KL_DISTANCE_WITNESS) {
+        return "this node is a witness, or is leaving the group";
+    }
+    if (!s->unfit) {
+        return "a node in the home region is available";
+    }
+    return fitness_of(g, g->raft.id) == KL_FIT_STALLED
+               ? "this node's disk makes no progress"
+               : "this node has no current view of the metadata group";
+}
+
+static void hand(struct kl_group *g, uint64_t to, enum choice choice, const struct search *s)
+{
+    struct kl_placement_state *p = &g->placement;
 
     kl_log(KL_LOG_INFO, "raft", "handing leadership over group=%u to=%llu why=\"%s\"",
-           (unsigned)g->options.id, (unsigned long long)to,
-           withheld ? "shredding of purged data is overdue on this node" : why[own]);
-    g->placement.busy = true;
+           (unsigned)g->options.id, (unsigned long long)to, reason_of(g, s));
+    /* Leadership comes back if the fit voter cannot take it, so repeated detours slow down. */
+    if (choice == CHOICE_DETOUR) {
+        p->detour_us = s->now + (RETRY_ELECTIONS * kl_group_timeout_us(g) << p->detours);
+        p->detours += p->detours < DOUBLINGS_MAX;
+    }
+    p->busy = true;
     kl_group_yield(g, to, handed);
 }
 
-/* Returns how long a voter must have been able to take over before it is given leadership. */
-static uint64_t wanted_us(const struct kl_group *g, uint8_t own)
+static void find_successor(struct kl_group *g, struct search *s)
 {
-    return own == KL_DISTANCE_PAIR ? failback_us(g) << g->placement.doublings : 0;
+    const struct kl_placement_state *p = &g->placement;
+    enum choice best_choice = CHOICE_NONE;
+    unsigned best_rank = 0;
+    uint64_t best = 0;
+
+    s->awaits = s->urgent && awaits_fit_voter(g, s->now);
+    for (size_t i = 0; i < p->voters_n; i++) {
+        const uint64_t node = p->voters[i];
+        const enum choice choice = node == g->raft.id ? CHOICE_NONE : classify(g, node, s);
+        const unsigned rank = choice == CHOICE_NONE ? 0 : kl_group_rank(g, kl_group_ack(g, node));
+
+        if (choice < best_choice || (choice == best_choice && rank < best_rank)) {
+            best = node;
+            best_choice = choice;
+            best_rank = rank;
+        }
+    }
+    if (best != 0 && !p->busy && s->now >= p->retry_us && kl_group_may_yield(g)) {
+        hand(g, best, best_choice, s);
+    }
 }
 
 void kl_placement_step(struct kl_group *g)
 {
-    const struct raft_configuration *conf = &g->raft.configuration;
     struct kl_placement_state *p = &g->placement;
-    uint64_t now = kl_group_now_us(g);
-    const bool withheld =
-        g->overdue.certain && now - g->lead_us >= WITHHELD_ELECTIONS * kl_group_timeout_us(g);
-    uint8_t own;
-    unsigned best_rank = UINT8_MAX;
-    uint64_t best = 0;
+    struct search s = {.now = kl_group_now_us(g)};
 
-    if (now - p->looked_us < (uint64_t)g->options.tick_ms * 1000) {
+    if (s.now - p->looked_us < (uint64_t)g->options.tick_ms * 1000) {
         return;
     }
-    p->looked_us = now;
-    own = kl_placement_distance(g, g->options.node_id);
-    if (withheld && own < KL_DISTANCE_WITNESS) {
-        own = KL_DISTANCE_WITNESS; /* like a witness, this leader serves no clients */
+    p->looked_us = s.now;
+    judge_voters(g, s.now);
+    s.unfit = is_unfit(g, s.now);
+    s.withheld =
+        g->overdue.certain && s.now - g->lead_us >= WITHHELD_ELECTIONS * kl_group_timeout_us(g);
+    s.own = kl_placement_distance(g, g->options.node_id);
+    if (s.withheld && s.own < KL_DISTANCE_WITNESS) {
+        s.own = KL_DISTANCE_WITNESS; /* like a witness, this leader serves no clients */
     }
+    s.urgent = s.unfit || s.own >= KL_DISTANCE_WITNESS;
     g->io_wrapper.hold_ms =
-        kl_placement_hold_ms(g) + (g->overdue.certain ? g->options.election_timeout_ms : 0);
-    if (g->lead_term == 0 || !g->ready || own == KL_DISTANCE_HOME) {
-        return;
-    }
-    for (unsigned i = 0; i < conf->n; i++) {
-        const struct raft_server *s = &conf->servers[i];
-        uint8_t distance;
-        uint64_t since;
-
-        if (s->role != RAFT_VOTER || s->id == g->raft.id) {
-            continue;
-        }
-        distance = kl_placement_distance(g, s->id);
-        since = fits_since(g, s, own, now);
-        if (distance < own && since != 0 && now - since >= wanted_us(g, own)) {
-            const unsigned rank = kl_group_rank(g, kl_group_ack(g, s->id));
-
-            best = rank < best_rank ? s->id : best;
-            best_rank = rank < best_rank ? rank : best_rank;
-        }
-    }
-    if (best != 0 && !p->busy && now >= p->retry_us && kl_group_may_yield(g)) {
-        hand(g, best, own, withheld);
+        kl_placement_hold_ms(g) + (g->overdue.certain ? g->options.election_timeout_ms : 0) +
+        (s.unfit && p->reaches_fit ? UNFIT_HOLD_ELECTIONS * g->options.election_timeout_ms : 0);
+    if (g->lead_term != 0 && (g->ready || s.unfit) && (s.urgent || s.own != KL_DISTANCE_HOME)) {
+        find_successor(g, &s);
     }
 }

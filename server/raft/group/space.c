@@ -232,8 +232,9 @@ static const struct kl_ack *relief(struct kl_group *g)
     const uint64_t node = kl_group_successor(g);
     const struct kl_ack *ack = node == 0 ? NULL : kl_group_ack(g, node);
 
-    /* A witness or a drained node would only hand leadership back. */
-    if (ack == NULL || ack->withholds || kl_placement_distance(g, node) >= KL_DISTANCE_WITNESS) {
+    /* A witness, a drained node or an unfit one would only hand leadership back. */
+    if (ack == NULL || ack->withholds || kl_placement_distance(g, node) >= KL_DISTANCE_WITNESS ||
+        !kl_placement_is_fit(g, node)) {
         return NULL;
     }
     if (!g->ready && g->backlog != NULL) { /* this leader cannot serve reads */

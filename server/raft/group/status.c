@@ -109,6 +109,20 @@ void kl_group_status(struct kl_group *g, struct kl_group_status *out)
     shredded_now(g, out);
 }
 
+enum kl_readiness kl_group_readiness(struct kl_group *g, uint64_t lease_us)
+{
+    struct kl_group_status status;
+
+    kl_group_status(g, &status);
+    if (status.leader_id == 0) {
+        return KL_READY_NO_LEADER;
+    }
+    /* A quarantined replica has no age, and is reported as a problem of its own. */
+    return kl_group_quarantined(g) || (status.applied_ms != 0 && kl_group_is_current(g, lease_us))
+               ? KL_READY
+               : KL_READY_BEHIND;
+}
+
 uint64_t kl_group_leader(struct kl_group *g)
 {
     return atomic_load(&g->leader);

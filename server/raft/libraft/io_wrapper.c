@@ -19,6 +19,7 @@ struct append {
     struct kl_io_wrapper *w;
     struct raft_io_append *req;
     raft_io_append_cb cb;
+    uint64_t began_us; /* 0 if it waits behind other appends, so that it does not measure a sync */
 };
 
 static struct kl_io_wrapper *wrapper_of(struct raft_io *io)
@@ -57,6 +58,16 @@ void kl_io_wrapper_damaged(struct kl_io_wrapper *w, const char *format, ...)
     va_start(args, format);
     end(w, w->owner.damaged != NULL ? w->owner.damaged : w->owner.fatal, format, args);
     va_end(args);
+}
+
+static uint64_t now_us(const struct kl_io_wrapper *w)
+{
+    return w->owner.now_us == NULL ? 0 : w->owner.now_us(w->owner.ctx);
+}
+
+static void note_sync(struct kl_io_wrapper *w, uint64_t began_us)
+{
+    w->sync_ms = (unsigned)((now_us(w) - began_us) / 1000);
 }
 
 /* ---- snapshots kept in memory ---- */
@@ -132,6 +143,7 @@ static int wrapper_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
             rv = 0;
         }
         w->disk_term = *term;
+        w->led_term = *term;
         if (*snapshot != NULL) {
             snapshot_keep(w, *snapshot, &w->newest);
         }
@@ -172,17 +184,6 @@ static void solo_vote(struct kl_io_wrapper *w)
     kl_io_wrapper_deliver(w, &m);
 }
 
-/* Returns true while this follower's election is delayed by hold_ms. Skipping the tick is safe,
- * because a follower's tick only starts elections. */
-static bool held_back(const struct kl_io_wrapper *w)
-{
-    const struct raft *r = w->raft;
-
-    return r->state == RAFT_FOLLOWER && w->hold_ms != 0 && !kl_io_wrapper_solo(w) &&
-           w->io->time(w->io) - r->election_timer_start <
-               r->follower_state.randomized_election_timeout + w->hold_ms;
-}
-
 static void wrapper_tick(struct raft_io *io)
 {
     struct kl_io_wrapper *w = wrapper_of(io);
@@ -197,7 +198,7 @@ static void wrapper_tick(struct raft_io *io)
     if (w->dead) {
         return;
     }
-    if (!held_back(w)) {
+    if (kl_io_wrapper_tick_is_due(w)) {
         w->tick_cb(io);
     }
     w->owner.after(w->owner.ctx);
@@ -258,13 +259,16 @@ static int wrapper_set_term(struct raft_io *io, raft_term term)
 static int wrapper_set_vote(struct raft_io *io, raft_id id)
 {
     struct kl_io_wrapper *w = wrapper_of(io);
+    uint64_t began_us;
     int rv;
 
     w->owner.before(w->owner.ctx);
     if (w->dead) {
         return RAFT_IOERR;
     }
+    began_us = now_us(w);
     rv = w->inner.set_vote(io, id);
+    note_sync(w, began_us);
     if (rv != 0 && kl_io_wrapper_uses(w, KL_WORKAROUND_META)) {
         kl_io_wrapper_fatal(w, "writing the Raft vote failed: %s", raft_strerror(rv));
     }
@@ -279,6 +283,9 @@ static void append_done(struct raft_io_append *sub, int status)
     struct kl_io_wrapper *w = a->w;
 
     w->appends--;
+    if (a->began_us != 0) {
+        note_sync(w, a->began_us);
+    }
     if (status != 0 && status != RAFT_CANCELED && kl_io_wrapper_uses(w, KL_WORKAROUND_FAULTS)) {
         kl_io_wrapper_fatal(w, "writing the log failed: %s", raft_strerror(status));
     }
@@ -311,7 +318,7 @@ static int wrapper_append(struct raft_io *io, struct raft_io_append *req,
             memset(entries[i].buf.base, 0, entries[i].buf.len);
         }
     }
-    *a = (struct append){.w = w, .req = req, .cb = cb};
+    *a = (struct append){.w = w, .req = req, .cb = cb, .began_us = w->appends == 0 ? now_us(w) : 0};
     w->appends++;
     rv = w->inner.append(io, &a->sub, entries, n, append_done);
     if (rv != 0) {

@@ -62,7 +62,10 @@ enum kl_workaround {
     KL_WORKAROUND_DEPOSED = 1 << 23,
     /* N24: answer a pre-vote for an old term with the current term. */
     KL_WORKAROUND_TERM = 1 << 24,
-    KL_WORKAROUND_ALL = (1 << 25) - 2
+    KL_WORKAROUND_PRE_VOTE = 1 << 26, /* N26: return to the pre-vote after a failed round. */
+    /* N27: extend the election timeout after failed rounds, and when syncs are slow. */
+    KL_WORKAROUND_PATIENCE = 1 << 27,
+    KL_WORKAROUND_ALL = (1 << 28) - 2
 };
 
 /* What to do with an InstallSnapshot that a peer sent. */
@@ -92,6 +95,9 @@ struct kl_io_wrapper_owner {
     /* Like fatal, but for a log that contradicts the cluster's, which a restart does not fix. If
      * NULL, fatal is called. */
     void (*damaged)(void *ctx, const char *why);
+    /* Reads a monotonic clock in microseconds, to measure syncs; the storage's own time stands still
+     * while it blocks. If NULL, syncs are not measured. */
+    uint64_t (*now_us)(void *ctx);
 };
 
 /* An in-memory copy of a Raft snapshot, so that reading the newest one can neither block nor
@@ -119,7 +125,9 @@ struct kl_io_wrapper {
     struct kl_io_wrapper_owner owner;
     unsigned workarounds; /* enum kl_workaround; changed by tests only */
     unsigned tick_ms;
-    unsigned hold_ms; /* extra delay before this node starts an election */
+    unsigned hold_ms;   /* extra delay before this node starts an election */
+    unsigned sync_ms;   /* duration of the last write of the vote, or of a lone append */
+    raft_term led_term; /* the last term in which this node knew a leader, or else the first */
     bool started, closing, dead;
 
     raft_io_tick_cb tick_cb;
@@ -248,6 +256,15 @@ static inline bool kl_io_wrapper_uses(const struct kl_io_wrapper *w, enum kl_wor
 {
     return (w->workarounds & (unsigned)workaround) != 0;
 }
+
+/* ---- election_timer.c ---- */
+
+/* Returns false if libraft must not get this tick, because it would start an election too early. */
+bool kl_io_wrapper_tick_is_due(struct kl_io_wrapper *w);
+/* Returns the time that the syncs of one vote need, if another node's take other_sync_ms each. */
+unsigned kl_io_wrapper_sync_allowance_ms(const struct kl_io_wrapper *w, unsigned other_sync_ms);
+/* Restarts the election timeout after which libraft aborts the transfer in progress. */
+void kl_io_wrapper_prolong_transfer(struct kl_io_wrapper *w);
 
 /* ---- io_wrapper_receive.c, for use by io_wrapper.c ---- */
 

@@ -35,6 +35,8 @@ struct kl_message_extra {
     uint64_t applied;  /* in a result: the follower's applied index */
     bool wants_entry;  /* in a result: the follower needs a new entry to continue shredding */
     bool withholds;    /* in a result: the follower serves no clients */
+    bool reaches_fit;  /* in a result: the follower reaches a voter that is fit to lead */
+    unsigned sync_ms;  /* in a result: how long a sync takes on the follower */
     enum kl_room room; /* in a result: the space in the follower's store */
 };
 

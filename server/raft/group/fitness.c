@@ -1,0 +1,338 @@
+/* Implements the table of fitness reports; see fitness.h. */
+#include "server/raft/group/fitness.h"
+
+#include "common/alloc.h"
+#include "server/raft/group/group.h"
+
+#include "peer.pb-c.h"
+
+#include <pthread.h>
+#include <raft.h>
+#include <string.h>
+
+enum {
+    /* A report is valid for an election timeout, but at least for this many periods. */
+    VALID_PERIODS_MIN = 4,
+    /* A disk is stalled after this many election timeouts without progress, and STALL_MIN_MS. */
+    STALL_TIMEOUTS = 3,
+    STALL_MIN_MS = 2400,
+    REPORT_MAX = 16 + 10 * KL_NODES_MAX, /* bytes of a packed report */
+};
+
+/* The latest report of one node. */
+struct report {
+    uint64_t node_id; /* 0 marks an unused entry */
+    uint64_t heard_us;
+    bool older;    /* The node sends no reports, and heard_us is when it was last connected. */
+    bool hears_us; /* The node had a valid report of this node. */
+    bool has_view;
+    enum kl_disk_state disk;
+    uint64_t reaches[KL_NODES_MAX]; /* the peers that it exchanges messages with */
+    size_t reaches_n;
+};
+
+struct kl_fitness {
+    uint64_t valid_us, stall_us, view_lease_us;
+    /* Only kl_fitness_report() uses the next two members. */
+    uint64_t reported_us;
+    struct {
+        uint64_t progress, still_us;
+    } replicas[KL_GROUPS_MAX]; /* indexed by group id */
+    pthread_mutex_t lock;      /* protects the remaining members */
+    struct report own;
+    struct report peers[KL_NODES_MAX];
+};
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+enum kl_status kl_fitness_new(uint64_t node_id, unsigned election_timeout_ms,
+                              uint64_t view_lease_us, struct kl_fitness **out)
+{
+    struct kl_fitness *f = kl_calloc(1, sizeof *f);
+
+    if (f == NULL) {
+        return KL_NO_MEMORY;
+    }
+    f->valid_us = larger(election_timeout_ms, VALID_PERIODS_MIN * KL_FITNESS_PERIOD_MS) * 1000;
+    f->stall_us = larger((uint64_t)STALL_TIMEOUTS * election_timeout_ms, STALL_MIN_MS) * 1000;
+    f->view_lease_us = view_lease_us;
+    f->own.node_id = node_id;
+    (void)pthread_mutex_init(&f->lock, NULL);
+    *out = f;
+    return KL_OK;
+}
+
+void kl_fitness_free(struct kl_fitness *f)
+{
+    if (f != NULL) {
+        (void)pthread_mutex_destroy(&f->lock);
+        kl_free(f);
+    }
+}
+
+/* ---- the table; the callers of these functions hold the lock ---- */
+
+static const struct report *find(const struct kl_fitness *f, uint64_t node_id)
+{
+    for (size_t i = 0; i < KL_NODES_MAX; i++) {
+        if (f->peers[i].node_id == node_id) {
+            return &f->peers[i];
+        }
+    }
+    return node_id == f->own.node_id ? &f->own : NULL;
+}
+
+/* Stores a peer's report in place of its previous one, or else of the oldest one. */
+static void store(struct kl_fitness *f, const struct report *report)
+{
+    struct report *entry = &f->peers[0];
+
+    for (size_t i = 1; i < KL_NODES_MAX && entry->node_id != report->node_id; i++) {
+        if (f->peers[i].node_id == report->node_id || f->peers[i].heard_us < entry->heard_us) {
+            entry = &f->peers[i];
+        }
+    }
+    *entry = *report;
+}
+
+static bool is_valid(const struct kl_fitness *f, const struct report *r, uint64_t now_us)
+{
+    return r != NULL && r->node_id != 0 && (r == &f->own || r->heard_us + f->valid_us >= now_us);
+}
+
+/* Returns true if messages pass in both directions, and the peer could store them. */
+static bool is_reached(const struct kl_fitness *f, const struct report *r, uint64_t now_us)
+{
+    return is_valid(f, r, now_us) && r->hears_us && r->disk == KL_DISK_WORKS;
+}
+
+static bool reaches(const struct kl_fitness *f, const struct report *from, uint64_t to,
+                    uint64_t now_us)
+{
+    if (to == from->node_id) {
+        return true;
+    }
+    if (from == &f->own) {
+        return is_reached(f, find(f, to), now_us);
+    }
+    for (size_t i = 0; i < from->reaches_n; i++) {
+        if (from->reaches[i] == to) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns false during an election in the metadata group, which must make no node unfit. */
+static bool any_has_view(const struct kl_fitness *f, uint64_t now_us)
+{
+    bool any = f->own.has_view;
+
+    for (size_t i = 0; !any && i < KL_NODES_MAX; i++) {
+        any = is_valid(f, &f->peers[i], now_us) && f->peers[i].has_view;
+    }
+    return any;
+}
+
+static enum kl_fit fit_of(const struct kl_fitness *f, const struct report *r, bool needs_view,
+                          uint64_t now_us)
+{
+    if (!is_valid(f, r, now_us) || (r != &f->own && !r->hears_us)) {
+        return KL_FIT_CUT_OFF;
+    }
+    if (r->disk != KL_DISK_WORKS) {
+        return KL_FIT_STALLED;
+    }
+    return needs_view && !r->older && !r->has_view ? KL_FIT_NO_VIEW : KL_FIT;
+}
+
+static bool reaches_majority(const struct kl_fitness *f, const struct report *r,
+                             const uint64_t *voters, size_t n, uint64_t now_us)
+{
+    size_t reached = 0;
+
+    for (size_t i = 0; i < n; i++) {
+        reached += reaches(f, r, voters[i], now_us);
+    }
+    return r->older || reached > n / 2;
+}
+
+/* ---- questions ---- */
+
+void kl_fitness_judge(struct kl_fitness *f, uint16_t group, const uint64_t *voters, size_t n,
+                      uint64_t now_us, enum kl_fit *out)
+{
+    bool needs_view;
+
+    (void)pthread_mutex_lock(&f->lock);
+    needs_view = group != 0 && any_has_view(f, now_us);
+    for (size_t i = 0; i < n; i++) {
+        const struct report *r = find(f, voters[i]);
+
+        out[i] = fit_of(f, r, needs_view, now_us);
+        if (out[i] < KL_FIT_CUT_OFF && !reaches_majority(f, r, voters, n, now_us)) {
+            out[i] = KL_FIT_CUT_OFF;
+        }
+    }
+    (void)pthread_mutex_unlock(&f->lock);
+}
+
+enum kl_fit kl_fitness_of(struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
+{
+    enum kl_fit fit;
+
+    (void)pthread_mutex_lock(&f->lock);
+    fit = fit_of(f, find(f, node_id), any_has_view(f, now_us), now_us);
+    (void)pthread_mutex_unlock(&f->lock);
+    return fit;
+}
+
+enum kl_disk_state kl_fitness_disk(struct kl_fitness *f, uint64_t node_id)
+{
+    const struct report *r;
+    enum kl_disk_state disk;
+
+    (void)pthread_mutex_lock(&f->lock);
+    r = find(f, node_id);
+    disk = r == NULL ? KL_DISK_WORKS : r->disk;
+    (void)pthread_mutex_unlock(&f->lock);
+    return disk;
+}
+
+/* ---- examining this node ---- */
+
+/* Returns true if any replica has made no progress for stall_us. Time during which the whole
+ * process was suspended does not count. */
+static bool is_stalled(struct kl_fitness *f, const struct kl_fitness_round *round)
+{
+    const uint64_t passed_max_us = UINT64_C(2000) * KL_FITNESS_PERIOD_MS;
+    const uint64_t passed_us = round->now_us - f->reported_us;
+    bool stalled = false;
+
+    f->reported_us = round->now_us;
+    for (size_t i = 0; i < round->groups_n; i++) {
+        const uint16_t id = kl_group_id(round->groups[i]);
+        const uint64_t progress = kl_group_progress(round->groups[i]);
+
+        if (progress != f->replicas[id].progress) {
+            f->replicas[id].progress = progress;
+            f->replicas[id].still_us = 0;
+        } else {
+            f->replicas[id].still_us += passed_us < passed_max_us ? passed_us : passed_max_us;
+        }
+        stalled = stalled || f->replicas[id].still_us >= f->stall_us;
+    }
+    return stalled;
+}
+
+/* Returns true if the healthy peers of this node include a majority of the group's voters. */
+static bool is_replaceable(struct kl_fitness *f, struct kl_group *group, uint64_t now_us)
+{
+    struct kl_group_status status;
+    size_t voters = 0;
+    size_t healthy = 0;
+
+    kl_group_status(group, &status);
+    (void)pthread_mutex_lock(&f->lock);
+    for (size_t i = 0; i < status.members_n; i++) {
+        if (status.members[i].role == RAFT_VOTER) {
+            voters++;
+            healthy += is_reached(f, find(f, status.members[i].node_id), now_us);
+        }
+    }
+    (void)pthread_mutex_unlock(&f->lock);
+    return voters == 0 || healthy > voters / 2;
+}
+
+static enum kl_disk_state disk_state(struct kl_fitness *f, const struct kl_fitness_round *round)
+{
+    if (!is_stalled(f, round)) {
+        return KL_DISK_WORKS;
+    }
+    for (size_t i = 0; i < round->groups_n; i++) {
+        if (!is_replaceable(f, round->groups[i], round->now_us)) {
+            return KL_DISK_STALLED;
+        }
+    }
+    return KL_DISK_HUNG;
+}
+
+/* Returns true if this node hears the metadata leader, and half of its view lease is left. The
+ * other half gives an unfit leader the time to hand over before it refuses principals. */
+static bool has_view(const struct kl_fitness *f, const struct kl_fitness_round *round)
+{
+    for (size_t i = 0; i < round->groups_n; i++) {
+        struct kl_group *group = round->groups[i];
+
+        if (kl_group_id(group) == 0) {
+            return kl_group_leader(group) != 0 && kl_group_is_current(group, f->view_lease_us / 2);
+        }
+    }
+    return false;
+}
+
+/* ---- sending and receiving ---- */
+
+void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *round)
+{
+    Kluis__Peer__Fitness m = KLUIS__PEER__FITNESS__INIT;
+    const enum kl_disk_state disk = disk_state(f, round);
+    const bool view = has_view(f, round);
+    uint64_t reached[KL_NODES_MAX];
+    bool heard[KL_NODES_MAX];
+    uint8_t packed[REPORT_MAX];
+
+    m.reaches = reached;
+    m.has_view = view;
+    m.disk = (uint32_t)disk;
+    (void)pthread_mutex_lock(&f->lock);
+    f->own.has_view = view;
+    f->own.disk = disk;
+    for (size_t i = 0; i < round->peers_n; i++) {
+        const uint64_t id = round->peers[i].node_id;
+
+        if (round->peers[i].older) {
+            store(f,
+                  &(struct report){
+                      .node_id = id, .heard_us = round->now_us, .older = true, .hears_us = true});
+        }
+        heard[i] = is_valid(f, find(f, id), round->now_us);
+        if (is_reached(f, find(f, id), round->now_us)) {
+            reached[m.n_reaches++] = id;
+        }
+    }
+    (void)pthread_mutex_unlock(&f->lock);
+    for (size_t i = 0; i < round->peers_n; i++) {
+        if (!round->peers[i].older) {
+            m.hears_receiver = heard[i];
+            round->send(round->ctx, round->peers[i].node_id,
+                        kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)));
+        }
+    }
+}
+
+void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_bytes packed,
+                        uint64_t now_us)
+{
+    struct report report = {.node_id = from_node, .heard_us = now_us};
+    Kluis__Peer__Fitness *m =
+        packed.len > 2 * REPORT_MAX /* leaves room for the fields of later releases */
+            ? NULL
+            : kluis__peer__fitness__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+
+    if (m != NULL && m->n_reaches <= KL_NODES_MAX && from_node != f->own.node_id) {
+        report.hears_us = m->hears_receiver != 0;
+        report.has_view = m->has_view != 0;
+        report.disk = m->disk < KL_DISK_HUNG ? (enum kl_disk_state)m->disk : KL_DISK_HUNG;
+        for (; report.reaches_n < m->n_reaches; report.reaches_n++) {
+            report.reaches[report.reaches_n] = m->reaches[report.reaches_n];
+        }
+        (void)pthread_mutex_lock(&f->lock);
+        store(f, &report);
+        (void)pthread_mutex_unlock(&f->lock);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)m, &kl_pb_allocator);
+}
