@@ -707,6 +707,13 @@ uint16_t kl_gate_port(const struct kl_gate *gate)
     return gate == NULL ? 0 : kl_http_server_port(gate->http);
 }
 
+void kl_gate_close_waiting(struct kl_gate *gate)
+{
+    if (gate != NULL) {
+        kl_http_server_close_waiting(gate->http);
+    }
+}
+
 void kl_gate_drain(struct kl_gate *gate)
 {
     if (gate != NULL) {

@@ -45,6 +45,8 @@ struct kl_gate_options {
 KL_MUST_USE enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate **out,
                                        char *err, size_t err_len);
 uint16_t kl_gate_port(const struct kl_gate *gate);
+/* Calls kl_http_server_close_waiting(). Accepts NULL. */
+void kl_gate_close_waiting(struct kl_gate *gate);
 /* Stops accepting connections. Requests in progress are still answered. */
 void kl_gate_drain(struct kl_gate *gate);
 /* Waits until all requests are answered, then frees the gateway. Call it before freeing the

@@ -114,6 +114,8 @@ KL_MUST_USE enum kl_status kl_http_server_new(struct kl_net *net, struct kl_tls 
                                               struct kl_http_server **out, char *err,
                                               size_t err_len);
 uint16_t kl_http_server_port(const struct kl_http_server *server);
+/* Closes each connection that has waited for the same response since the previous call. */
+void kl_http_server_close_waiting(struct kl_http_server *server);
 /* Stops accepting connections and closes idle ones. The others close after their next response. */
 void kl_http_server_drain(struct kl_http_server *server);
 /* Waits until every request is answered, closes the connections and frees the server. Accepts

@@ -78,9 +78,10 @@ struct session {
     size_t trailers;
     size_t extensions_len; /* Total length of the request's chunk extensions. */
     size_t body_max;
-    bool admitted;    /* The application has allowed a body longer than KL_HTTP_SHORT_MAX. */
-    size_t counted;   /* Bytes currently charged to this connection in common/net. */
-    uint64_t used_us; /* Time of the last response, or of the accept if there was none. */
+    bool admitted;      /* The application has allowed a body longer than KL_HTTP_SHORT_MAX. */
+    size_t counted;     /* Bytes currently charged to this connection in common/net. */
+    uint64_t used_us;   /* Time of the last response, or of the accept if there was none. */
+    uint64_t waited_us; /* Time when kl_http_server_close_waiting() last found a request. */
 };
 
 struct kl_http_server {
@@ -250,47 +251,6 @@ static void on_refused(void *user, const char *remote)
 }
 
 /* ---- responses ---- */
-
-const char *kl_http_reason(unsigned status)
-{
-    static const struct {
-        unsigned status;
-        const char *text;
-    } reasons[] = {
-        {100, "Continue"},
-        {200, "OK"},
-        {201, "Created"},
-        {202, "Accepted"},
-        {204, "No Content"},
-        {302, "Found"},
-        {400, "Bad Request"},
-        {401, "Unauthorized"},
-        {403, "Forbidden"},
-        {404, "Not Found"},
-        {405, "Method Not Allowed"},
-        {409, "Conflict"},
-        {412, "Precondition Failed"},
-        {413, "Content Too Large"},
-        {414, "URI Too Long"},
-        {415, "Unsupported Media Type"},
-        {417, "Expectation Failed"},
-        {429, "Too Many Requests"},
-        {431, "Request Header Fields Too Large"},
-        {500, "Internal Server Error"},
-        {501, "Not Implemented"},
-        {503, "Service Unavailable"},
-        {504, "Gateway Timeout"},
-        {505, "HTTP Version Not Supported"},
-        {507, "Insufficient Storage"},
-    };
-
-    for (size_t i = 0; i < sizeof reasons / sizeof reasons[0]; i++) {
-        if (reasons[i].status == status) {
-            return reasons[i].text;
-        }
-    }
-    return "Status";
-}
 
 /* Queues a response in a single write, so that a short one fits in one TLS record. */
 static enum kl_status write_answer(struct session *s, unsigned status, const char *headers,
@@ -860,6 +820,24 @@ static void end_sessions(struct kl_http_server *server, bool all)
         }
         (void)pthread_mutex_unlock(&s->lock);
     }
+}
+
+void kl_http_server_close_waiting(struct kl_http_server *server)
+{
+    (void)pthread_mutex_lock(&server->lock);
+    for (struct session *s = server->first; s != NULL; s = s->next) {
+        const bool waits = atomic_load(&s->refs) > 1;
+        bool still_waits;
+
+        (void)pthread_mutex_lock(&s->lock);
+        still_waits = waits && s->waited_us > s->used_us;
+        s->waited_us = waits ? now_us(server) : 0;
+        (void)pthread_mutex_unlock(&s->lock);
+        if (still_waits) {
+            kl_conn_close(s->conn);
+        }
+    }
+    (void)pthread_mutex_unlock(&server->lock);
 }
 
 void kl_http_server_drain(struct kl_http_server *server)

@@ -7,7 +7,7 @@ kluis_library(kl_node
   metrics/problems.c
   tasks/backup_files.c tasks/backups.c tasks/issuer_lookup.c tasks/issuers.c tasks/moves.c
   tasks/program.c tasks/reconciler.c tasks/replicas.c tasks/rotation.c tasks/seal_manager.c tasks/topology_driver.c
-  tasks/webhook_post.c tasks/webhooks.c
+  tasks/watchdog.c tasks/webhook_post.c tasks/webhooks.c
   verifier/compare.c verifier/resurrected.c verifier/verifier.c)
 target_link_libraries(kl_node PUBLIC kl_os kl_config kl_rpc kl_gateway kl_handlers kl_retention kl_peers kl_raft kl_store kl_crypto
                                      kl_audit kl_metrics kl_hsm)

@@ -50,9 +50,7 @@ bool kl_node_level_allows(struct kl_node *node, uint16_t group, const Kluis__Log
            needs <= kl_node_level_here(node, group);
 }
 
-/* Returns the feature level in the last handshake of the node at infos[i], or 0 if it has not
- * connected to this process. */
-static uint32_t level_at_handshake(struct kl_node *node, size_t i)
+uint32_t kl_node_handshake_level(struct kl_node *node, size_t i)
 {
     uint32_t level;
 
@@ -90,7 +88,7 @@ uint32_t kl_node_level(void *ctx, uint64_t id)
     struct kl_read read;
 
     if (i >= 0 && is_here(node, id)) {
-        return level_at_handshake(node, (size_t)i);
+        return kl_node_handshake_level(node, (size_t)i);
     }
     if (host != NULL && kl_group_read_local(kl_host_uv_group(host), &read) == KL_OK) {
         level = level_noted(&read.view, id);
@@ -119,7 +117,7 @@ static bool all_new(struct kl_node *node)
     bool all = true;
 
     for (size_t i = 0; i < n && atomic_load(&node->newborn); i++) {
-        uint32_t level = level_at_handshake(node, i);
+        uint32_t level = kl_node_handshake_level(node, i);
 
         if ((node->infos[i].marks & KL_NODE_REMOVED) != 0) {
             continue;
@@ -141,7 +139,7 @@ static bool note_node(struct kl_node *node, const struct kl_view *metadata,
 
     for (size_t i = 0; i < n; i++) {
         uint64_t id = node->infos[i].node_id;
-        uint32_t level = is_here(node, id) ? level_at_handshake(node, i) : 0;
+        uint32_t level = is_here(node, id) ? kl_node_handshake_level(node, i) : 0;
         Kluis__Store__NodeRecord *record = NULL;
         bool differs = level != 0 && kl_core_node(metadata, id, &record) == KL_OK &&
                        !record->removed && record->level != level;
@@ -198,7 +196,7 @@ void kl_node_level_watch(struct kl_node *node, const struct kl_view *metadata)
     }
     for (size_t i = 0; i < n; i++) {
         const struct kl_config_node *other = &node->config.nodes[i];
-        uint32_t peer_level = level_at_handshake(node, i);
+        uint32_t peer_level = kl_node_handshake_level(node, i);
 
         if (peer_level != 0 && peer_level < level && kl_peers_connected(node->peers, other->id)) {
             /* The peer will reconnect, and its handshake will be rejected as too old. */

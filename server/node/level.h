@@ -27,6 +27,10 @@ bool kl_node_level_allows(struct kl_node *node, uint16_t group, const Kluis__Log
  * cluster. Otherwise writes the reason to `why`. Thread-safe. */
 bool kl_node_level_fits(struct kl_node *node, uint32_t said, char *why, size_t why_len);
 
+/* Returns the feature level in the last handshake of the node at infos[i], or 0 if it has not
+ * connected to this process. Thread-safe; never reads the disk. */
+uint32_t kl_node_handshake_level(struct kl_node *node, size_t i);
+
 /* Returns the highest feature level that a node's release supports, or 0 if unknown. The value
  * comes from the handshake if the node is connected, and otherwise from the metadata group. A
  * callback of struct kl_node_view; thread-safe. */

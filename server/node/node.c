@@ -199,6 +199,10 @@ static enum kl_status open_network(struct kl_node *node, enum kl_exit *exit_code
         st = open_clock(node);
     }
     if (st == KL_OK) {
+        st = kl_fitness_new(node->view.node_id, node->config.election_timeout_ms, KL_VIEW_LEASE_US,
+                            &node->fitness);
+    }
+    if (st == KL_OK) {
         st = kl_net_new(&node->net);
     }
     if (st != KL_OK) {
@@ -237,6 +241,24 @@ static enum kl_status open_gate(struct kl_node *node, char *err, size_t err_len)
         atomic_store(&node->view.https_port, kl_gate_port(node->gate));
         kl_log(KL_LOG_INFO, "node", "HTTPS is served address=%s port=%u", o.address,
                (unsigned)kl_gate_port(node->gate));
+    }
+    return st;
+}
+
+/* Opens the listeners for clients, and starts the watchdog that looks after their connections. */
+static enum kl_status open_listeners(struct kl_node *node, enum kl_exit *exit_code, char *err,
+                                     size_t err_len)
+{
+    enum kl_status st = kl_rpc_server_new(node->net, node->client_tls, node->config.listen_client,
+                                          node->dispatch, &node->rpc, err, err_len);
+
+    *exit_code = KL_EXIT_NETWORK;
+    if (st == KL_OK && node->web_tls != NULL) {
+        st = open_gate(node, err, err_len);
+    }
+    if (st == KL_OK) {
+        *exit_code = KL_EXIT_INTERNAL;
+        st = kl_watchdog_start(node, &node->watchdog);
     }
     return st;
 }
@@ -282,12 +304,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
         atomic_store(&node->started, st == KL_OK);
     }
     if (st == KL_OK) {
-        *exit_code = KL_EXIT_NETWORK;
-        st = kl_rpc_server_new(node->net, node->client_tls, config->listen_client, node->dispatch,
-                               &node->rpc, err, err_len);
-    }
-    if (st == KL_OK && node->web_tls != NULL) {
-        st = open_gate(node, err, err_len);
+        st = open_listeners(node, exit_code, err, err_len);
     }
     if (st == KL_OK && node->monitor != NULL) {
         *exit_code = KL_EXIT_INTERNAL;
@@ -412,6 +429,7 @@ void kl_node_stop(struct kl_node *node)
     kl_issuers_stop(node->issuers);
     kl_webhooks_stop(node->webhooks);
     kl_seal_manager_stop(node->seal_manager);
+    kl_watchdog_stop(node->watchdog);
     kl_gate_free(node->gate);
     if (node->rpc != NULL) {
         kl_rpc_server_free(node->rpc);
@@ -428,6 +446,7 @@ void kl_node_stop(struct kl_node *node)
     kl_reconciler_free(node->reconciler);
     kl_peers_free(node->peers);
     kl_node_clock_free(node->clock);
+    kl_fitness_free(node->fitness);
     kl_net_free(node->net);
     kl_join_free(node->join);
     kl_pool_free(node->pool);

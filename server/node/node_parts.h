@@ -19,8 +19,10 @@
 #include "server/node/tasks/moves.h"
 #include "server/node/tasks/rotation.h"
 #include "server/node/tasks/seal_manager.h"
+#include "server/node/tasks/watchdog.h"
 #include "server/node/verifier/verifier.h"
 #include "server/peers/peers.h"
+#include "server/raft/group/fitness.h"
 #include "server/raft/host_uv.h"
 #include "server/retention/lifetime_runner.h"
 #include "server/retention/scheduler.h"
@@ -86,6 +88,8 @@ struct kl_node {
      * it. */
     atomic_bool peers_open;
     struct kl_node_clock *clock;
+    struct kl_fitness *fitness;
+    struct kl_watchdog *watchdog;
     struct kl_pool *pool;
     struct kl_audit *audit;
     struct kl_authority *authority;
@@ -169,6 +173,7 @@ struct kl_node {
     atomic_uint uses_told;
     /* Consecutive reconciler rounds in which the observed disk state differed from disk_full. */
     unsigned disk_rounds;
+    enum kl_disk_state logged_disk; /* The state that the reconciler logged last. */
     /* True if this process created the cluster and has seen no node of an older release. The
      * feature level then rises automatically (server/node/level.h). */
     atomic_bool newborn;
@@ -308,7 +313,7 @@ KL_MUST_USE enum kl_status kl_node_check_regions(const struct kl_config *config,
 /* ---- metrics/problems.c ---- */
 
 /* Updates disk_full, and logs once when the disk has been full for two seconds and once when it has
- * space again. Runs on the reconciler thread. */
+ * space again. Also logs the start and the end of a stall. Runs on the reconciler thread. */
 void kl_node_watch_space(struct kl_node *node);
 /* Returns a one-line reason why the node is sealed or out of disk space, or NULL if it is neither.
  * The text may be stored in `space`. A callback of struct kl_node_view. */

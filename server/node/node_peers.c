@@ -247,6 +247,10 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
         hear_sealed(node, from, message);
         return;
     }
+    if (group == KL_NODE_FITNESS_FRAMES) {
+        kl_fitness_receive(node->fitness, from, message, kl_real_clock.mono_us(kl_real_clock.ctx));
+        return;
+    }
     if (group == KL_NODE_CLOCK_FRAMES) {
         kl_node_clock_receive(node->clock, from, message);
         return;

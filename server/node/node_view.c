@@ -91,6 +91,14 @@ static bool view_connected(void *ctx, uint64_t node_id)
     return kl_peers_connected(node->peers, node_id);
 }
 
+static bool view_fit(void *ctx, uint64_t node_id)
+{
+    const struct kl_node *node = ctx;
+
+    return kl_fitness_of(node->fitness, node_id, kl_real_clock.mono_us(kl_real_clock.ctx)) ==
+           KL_FIT;
+}
+
 static void view_member_address(void *ctx, uint64_t node_id, char out[KL_MEMBER_ADDRESS_LEN])
 {
     kl_node_registered_address(ctx, node_id, out);
@@ -209,6 +217,7 @@ void kl_node_init_view(struct kl_node *node)
         .place = view_place,
         .placement = view_placement,
         .connected = view_connected,
+        .fit = view_fit,
         .member_address = view_member_address,
         .sealed = view_sealed,
         .problem = kl_node_problem_text,

@@ -159,5 +159,7 @@ typedef void (*kl_peer_reply_fn)(void *arg, enum kl_status status, struct kl_byt
 KL_MUST_USE enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node,
                                          struct kl_bytes call, unsigned timeout_ms,
                                          kl_peer_reply_fn fn, void *arg);
+/* Fails the calls that wait for this node with KL_CLOSED, on the calling thread. Thread-safe. */
+void kl_peers_abandon_calls(struct kl_peers *peers, uint64_t node);
 
 #endif

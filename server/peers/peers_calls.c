@@ -170,6 +170,20 @@ void kl_peer_fail_calls(struct kl_peers *peers, const struct kl_peer_link *link)
     end_all(calls, 0);
 }
 
+void kl_peers_abandon_calls(struct kl_peers *peers, uint64_t node)
+{
+    const struct kl_peer *peer;
+    struct kl_peer_call *calls = NULL;
+
+    nng_mtx_lock(peers->lock);
+    peer = kl_peers_find(peers, node);
+    if (peer != NULL && peer->lanes[KL_LANE_CONTROL].live != NULL) {
+        calls = take_all_locked(peers, peer->lanes[KL_LANE_CONTROL].live, 0);
+    }
+    nng_mtx_unlock(peers->lock);
+    end_all(calls, 0);
+}
+
 void kl_peer_expire_calls(struct kl_peers *peers, uint64_t now_ms)
 {
     struct kl_peer_call *calls;

@@ -6,8 +6,9 @@
  *   running  one worker owns it and checks its deadline between steps
  *   waiting  the group or peer that it waits for owns it, and queues it again when done
  * Queued and waiting calls are in the timer wheel. When a deadline passes, the sweeper thread
- * replies with KL_TIMEOUT and marks the call as answered. The awaited operation still completes
- * later; the worker then sees the mark and ends the call without a second reply.
+ * replies with KL_TIMEOUT and marks the call as answered. When the disk hangs, it does the same
+ * earlier, with KL_UNAVAILABLE. The awaited operation still completes later; the worker then sees
+ * the mark and ends the call without a second reply.
  */
 #ifndef KL_RPC_CALL_H
 #define KL_RPC_CALL_H
@@ -82,7 +83,7 @@ struct kl_work {
     struct kl_dispatch *d;
     struct kl_work *next; /* The next call in the same queue. */
     struct kl_due due;
-    bool answered; /* The sweeper has already replied with KL_TIMEOUT. */
+    bool answered; /* The sweeper has already replied. */
     bool stopped;  /* The dispatcher has stopped, so the call must not use any group or peer. */
     bool called;   /* The call waited for a concurrency slot and has now been given it. */
 
@@ -243,6 +244,7 @@ struct kl_dispatch {
     atomic_size_t forwarding, forwarding_anonymous, forwarding_large, forwarding_waits;
     atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
+    atomic_bool disk_hung;
     const struct kl_route *routes;
     size_t routes_n;
     /* One for each entry of routes[], plus one for calls without a route. */

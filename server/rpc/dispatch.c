@@ -504,13 +504,17 @@ void kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
 
 /* ---- deadlines ---- */
 
-/* Replies with KL_TIMEOUT to every queued or waiting call whose deadline has passed. Each call is
- * freed later, when a worker next takes it. */
+/* Replies to every queued or waiting call whose timer is due: with KL_TIMEOUT after its deadline,
+ * and with KL_UNAVAILABLE if a hung disk made it due earlier. Each call is freed later, when a
+ * worker next takes it. */
 static void sweep(struct kl_dispatch *d)
 {
-    struct kl_origin late[KL_SWEEP_BATCH_MAX];
-    const struct kl_front_end *fronts[KL_SWEEP_BATCH_MAX];
-    struct kl_answer answer = {.status = KL_TIMEOUT, .server_time_ms = kl_time_ms(d)};
+    struct {
+        struct kl_origin origin;
+        const struct kl_front_end *front;
+        enum kl_status status;
+    } late[KL_SWEEP_BATCH_MAX];
+    const uint64_t time_ms = kl_time_ms(d);
     uint64_t now_us = kl_now_us(d);
     struct kl_due *due;
     size_t n;
@@ -522,15 +526,30 @@ static void sweep(struct kl_dispatch *d)
             struct kl_work *w = (struct kl_work *)((char *)due - offsetof(struct kl_work, due));
 
             w->answered = true;
-            kl_tally_add(d, w->call.route, KL_TIMEOUT, w->deadline_us - w->arrived_us);
-            fronts[n] = w->front;
-            late[n++] = w->origin;
+            late[n].origin = w->origin;
+            late[n].front = w->front;
+            late[n].status = due->at_us < w->deadline_us ? KL_UNAVAILABLE : KL_TIMEOUT;
+            kl_tally_add(d, w->call.route, late[n++].status, due->at_us - w->arrived_us);
         }
         (void)pthread_mutex_unlock(&d->lock);
         for (size_t i = 0; i < n; i++) {
-            kl_dispatch_answer(d, fronts[i], &late[i], &answer);
+            struct kl_answer answer = {.status = late[i].status, .server_time_ms = time_ms};
+
+            kl_dispatch_answer(d, late[i].front, &late[i].origin, &answer);
         }
     } while (n == KL_SWEEP_BATCH_MAX);
+}
+
+void kl_dispatch_set_disk_hung(struct kl_dispatch *d, bool hung)
+{
+    enum { GRACE_US = 100000 }; /* lets a free worker take a call that has just arrived */
+
+    atomic_store(&d->disk_hung, hung);
+    if (hung) {
+        (void)pthread_mutex_lock(&d->lock);
+        kl_wheel_hasten(&d->wheel, kl_now_us(d) + GRACE_US);
+        (void)pthread_mutex_unlock(&d->lock);
+    }
 }
 
 /* Returns true if a runner is still serving one of the first `taken` calls. The caller holds the

@@ -55,6 +55,10 @@ kl_dispatch_with_keyring(struct kl_dispatch *d,
 /* Sets the duration from which a call is logged as slow, with the time of each phase. The default,
  * 0, logs none. [any] */
 void kl_dispatch_set_slow(struct kl_dispatch *d, unsigned slow_ms);
+/* Reports whether this node's disk hangs. While it does, the dispatcher refuses all calls except
+ * those about the node itself with KL_UNAVAILABLE, so that their callers try another node. Each
+ * report of a hung disk also ends the queued and waiting calls that way. [any; never blocks] */
+void kl_dispatch_set_disk_hung(struct kl_dispatch *d, bool hung);
 /* Refuses new calls with KL_UNAVAILABLE, and waits until the calls in progress have ended or the
  * timeout has passed. Afterwards the dispatcher no longer uses groups or peers. Close them, which
  * ends the calls that still wait for them, and then call kl_dispatch_free(). */
@@ -185,8 +189,8 @@ void kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
                        struct kl_buf *bodies, const struct kl_origin *origins, size_t n);
 
 /* Chooses another node that serves the group `id`, for a group of which this node has no replica.
- * It prefers connected nodes, and among them those in the group's home region. The node may not be
- * the leader but knows the leader. Returns 0 if there is none. [any] */
+ * It prefers fit nodes, then connected ones, and among them those in the group's home region. The
+ * node may not be the leader but knows the leader. Returns 0 if there is none. [any] */
 uint64_t kl_find_member(const struct kl_node_view *node, uint16_t id);
 
 struct kl_dispatch_counters {

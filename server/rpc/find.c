@@ -65,7 +65,8 @@ uint64_t kl_find_member(const struct kl_node_view *node, uint16_t id)
             !node->votes(node->ctx, id, n->node_id)) {
             continue;
         }
-        rank = (node->connected(node->ctx, n->node_id) ? 2 : 0) + (at_home ? 1 : 0);
+        rank = (node->fit != NULL && node->fit(node->ctx, n->node_id) ? 4 : 0) +
+               (node->connected(node->ctx, n->node_id) ? 2 : 0) + (at_home ? 1 : 0);
         if (rank > best_rank) {
             best = n->node_id;
             best_rank = rank;

@@ -30,6 +30,11 @@ static enum kl_status check_head(struct kl_work *w)
             &w->call, KL_INVALID_ARGUMENT, "deadline_ms",
             "the deadline must be 1 to 60000 ms, or 0 for the default of 30000 ms");
     }
+    /* This precedes authentication, which may have to read the disk. */
+    if (route->scope != KL_SCOPE_NODE && atomic_load(&w->d->disk_hung)) {
+        return kl_call_field(&w->call, KL_UNAVAILABLE, "node",
+                             "this node's disk makes no progress; use another node");
+    }
     return kl_read_check(w);
 }
 

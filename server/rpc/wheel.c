@@ -43,6 +43,23 @@ void kl_wheel_remove(struct kl_wheel *w, struct kl_due *due)
     w->count--;
 }
 
+void kl_wheel_hasten(struct kl_wheel *w, uint64_t at_us)
+{
+    for (size_t i = 0; i < KL_WHEEL_SLOTS; i++) {
+        struct kl_due *next = w->slots[i].next;
+
+        while (next != &w->slots[i]) {
+            struct kl_due *due = next;
+
+            next = due->next;
+            if (due->at_us > at_us) {
+                kl_wheel_remove(w, due);
+                kl_wheel_add(w, due, at_us);
+            }
+        }
+    }
+}
+
 struct kl_due *kl_wheel_take(struct kl_wheel *w, uint64_t now_us)
 {
     uint64_t steps = 0;

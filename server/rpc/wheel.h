@@ -28,6 +28,8 @@ void kl_wheel_init(struct kl_wheel *w, uint64_t now_us);
 void kl_wheel_add(struct kl_wheel *w, struct kl_due *due, uint64_t at_us);
 /* Removes a timer. It does nothing if the timer is not in the wheel. */
 void kl_wheel_remove(struct kl_wheel *w, struct kl_due *due);
+/* Makes every timer due at at_us that is not due by then already. */
+void kl_wheel_hasten(struct kl_wheel *w, uint64_t at_us);
 /* Removes and returns one timer that is due at now_us, or returns NULL if there is none. */
 struct kl_due *kl_wheel_take(struct kl_wheel *w, uint64_t now_us);
 

@@ -87,6 +87,16 @@ static bool disk_is_full(struct check *c)
     return atomic_load(&c->node->disk_full);
 }
 
+static bool disk_is_hung(struct check *c)
+{
+    return kl_fitness_disk(c->node->fitness, c->node->view.node_id) == KL_DISK_HUNG;
+}
+
+static bool disk_is_stalled(struct check *c)
+{
+    return kl_fitness_disk(c->node->fitness, c->node->view.node_id) == KL_DISK_STALLED;
+}
+
 static bool rotation_is_blocked(struct check *c)
 {
     char why[KL_SEAL_WHY_LEN];
@@ -176,20 +186,14 @@ static bool is_closed(struct check *c)
 
 static bool has_no_leader(struct check *c)
 {
-    return c->replica->status.leader_id == 0;
+    return kl_group_readiness(c->replica->group, KL_VIEW_LEASE_US) == KL_READY_NO_LEADER;
 }
 
 /* Returns true if the replica has not caught up with its leader. A rolling restart waits until this
  * clears before it stops the next node. */
 static bool is_behind(struct check *c)
 {
-    const struct replica *r = c->replica;
-    uint64_t applied;
-    uint64_t age_us;
-
-    return r->status.leader_id != 0 && !kl_group_quarantined(r->group) &&
-           (r->status.applied_ms == 0 || kl_group_age(r->group, &applied, &age_us) != KL_OK ||
-            age_us > KL_VIEW_LEASE_US);
+    return kl_group_readiness(c->replica->group, KL_VIEW_LEASE_US) == KL_READY_BEHIND;
 }
 
 static bool withholds(struct check *c)
@@ -317,6 +321,9 @@ static const struct kind {
      "Wait until the node has opened its data directory."},
     {"sealed", KL_SEVERITY_CRITICAL, NODE, is_sealed, "the node is sealed",
      "Provide the seal file, the HSM or the shares; the node's log says which is needed."},
+    {"disk_hung", KL_SEVERITY_CRITICAL, NODE, disk_is_hung,
+     "the disk makes no progress, so the node sends its callers to other nodes",
+     "Check the storage of data_dir. The node serves again as soon as its disk does."},
     {"audit_refusing", KL_SEVERITY_CRITICAL, NODE, audit_refuses,
      "the audit log cannot be written, so audited calls are refused",
      "Free space for audit_file, or repair the other destinations in audit_to."},
@@ -326,7 +333,8 @@ static const struct kind {
      "Replace this node's data directory; see \"Replicas that differ\" in kluisd(8)."},
     {"group_closed", KL_SEVERITY_CRITICAL, GROUPS, is_closed, "is not open on this node",
      "Check the node's log for the error that closed the group."},
-    {"no_leader", KL_SEVERITY_CRITICAL, REPLICAS, has_no_leader, "has no leader",
+    {"no_leader", KL_SEVERITY_CRITICAL, REPLICAS, has_no_leader,
+     "has no leader that this node can reach",
      "Check that a majority of the group's nodes are running and can reach each other."},
     {"behind", KL_SEVERITY_CRITICAL, REPLICAS, is_behind,
      "has not caught up with its leader on this node",
@@ -348,6 +356,10 @@ static const struct kind {
      "Replace this node's data directory; see \"Damaged or lost disk\" in kluisd(8)."},
     {"disk_full", KL_SEVERITY_WARNING, NODE, disk_is_full, "no disk space",
      "Free space in the file system of data_dir, enlarge it, or delete and purge data."},
+    {"disk_stalled", KL_SEVERITY_WARNING, NODE, disk_is_stalled,
+     "the disk makes no progress, and the other nodes cannot take over",
+     "Check the storage of data_dir, and any storage that the nodes share. Do not restart the "
+     "node."},
     {"audit_losing", KL_SEVERITY_WARNING, NODE, audit_loses,
      "the audit log cannot be written, so audit records are lost",
      "Free space for audit_file, or repair the other destinations in audit_to."},

@@ -1,5 +1,5 @@
 /*
- * Detects a full disk, and summarises for the Health call why a node is sealed or cannot write. A
+ * Detects a full disk, logs a stalled one, and summarises for the Health call why a node is sealed or cannot write. A
  * disk counts as full only after two seconds, because a busy Raft log sometimes runs out of
  * preallocated space for a moment.
  */
@@ -28,10 +28,30 @@ static bool lacks_space(struct kl_node *node)
     return false;
 }
 
+/* The watchdog does not write these lines itself, because the log may be on the disk that hangs. */
+static void log_stall(struct kl_node *node)
+{
+    const enum kl_disk_state disk = kl_fitness_disk(node->fitness, node->view.node_id);
+
+    if (disk == node->logged_disk) {
+        return;
+    }
+    node->logged_disk = disk;
+    if (disk == KL_DISK_WORKS) {
+        kl_log(KL_LOG_INFO, "node", "the disk makes progress again data_dir=%s",
+               node->config.data_dir);
+    } else {
+        kl_log(KL_LOG_ERROR, "node",
+               "the disk makes no progress; check the storage data_dir=%s calls=%s",
+               node->config.data_dir, disk == KL_DISK_HUNG ? "refused" : "accepted");
+    }
+}
+
 void kl_node_watch_space(struct kl_node *node)
 {
     const bool full = lacks_space(node);
 
+    log_stall(node);
     if (full == atomic_load(&node->disk_full)) {
         node->disk_rounds = 0;
     } else if (++node->disk_rounds >= LASTS_ROUNDS) {

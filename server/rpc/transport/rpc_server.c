@@ -71,6 +71,7 @@ struct session {
     size_t refs;      /* References held by calls in progress, held replies and the connection. */
     bool closed;      /* The connection has been closed. */
     uint64_t used_us; /* Time when the connection was accepted or last received a request frame. */
+    uint64_t waited_us; /* Time when kl_rpc_server_close_waiting() last found a call in progress. */
 };
 
 /* ---- creating and freeing sessions ---- */
@@ -697,6 +698,25 @@ static void for_each_conn(struct kl_rpc_server *server, void (*fn)(struct kl_con
     server->closing = true;
     for (struct session *s = server->first; s != NULL; s = s->next) {
         fn(s->conn);
+    }
+    (void)pthread_mutex_unlock(&server->lock);
+}
+
+void kl_rpc_server_close_waiting(struct kl_rpc_server *server)
+{
+    const uint64_t now_us = kl_now_us(server->dispatch);
+
+    (void)pthread_mutex_lock(&server->lock);
+    for (struct session *s = server->first; s != NULL; s = s->next) {
+        bool still_waits;
+
+        (void)pthread_mutex_lock(&s->lock);
+        still_waits = s->refs > 1 && s->waited_us > s->used_us;
+        s->waited_us = s->refs > 1 ? now_us : 0;
+        (void)pthread_mutex_unlock(&s->lock);
+        if (still_waits) {
+            kl_conn_close(s->conn);
+        }
     }
     (void)pthread_mutex_unlock(&server->lock);
 }

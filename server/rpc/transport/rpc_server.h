@@ -15,6 +15,9 @@ KL_MUST_USE enum kl_status kl_rpc_server_new(struct kl_net *net, struct kl_tls *
                                              const char *listen, struct kl_dispatch *dispatch,
                                              struct kl_rpc_server **out, char *err, size_t err_len);
 uint16_t kl_rpc_server_port(const struct kl_rpc_server *server);
+/* Closes each connection that had a call in progress at the previous call of this function too,
+ * and has sent no request since. Its client then repeats the call at another node. */
+void kl_rpc_server_close_waiting(struct kl_rpc_server *server);
 /* Stops accepting connections and sends GOAWAY to every client, so that it moves to another
  * node. */
 void kl_rpc_server_drain(struct kl_rpc_server *server);
