@@ -4,6 +4,7 @@
  *
  *   all is well
  *   n3 is down; writes go on
+ *   n1 and n2 cannot reach n3 and n4; writes go on
  *   no majority in west: writes stopped; n1 and n2 are down
  *   writes in west stopped; no disk space on n1
  *
@@ -30,6 +31,7 @@ struct names {
 
 struct verdict {
     struct names down;    /* nodes that are down */
+    struct names cut_off; /* nodes that answer this client, but that their peers do not reach */
     struct names outside; /* nodes that run but have not joined the cluster */
     struct names far;     /* nodes that their peers reach but this client does not */
     struct names sealed;  /* nodes that cannot open the keyring */
@@ -128,8 +130,8 @@ static const json_t *node_of(const json_t *result, const json_t *id)
 
 static bool runs(const json_t *node)
 {
-    return node != NULL &&
-           (strcmp(text_of(node, "state"), "unreachable") != 0 || is_true(node, "connected"));
+    return node != NULL && (strcmp(text_of(node, "state"), "unreachable") != 0 ||
+                            is_true(node, "connected") || is_true(node, "connectedToAny"));
 }
 
 /* ---------------------------------------------------------------- problems that nodes report */
@@ -243,7 +245,11 @@ static void classify_node(struct verdict *v, const json_t *node, const char *soo
         return;
     }
     if (strcmp(state, "unreachable") == 0) {
-        add(is_true(node, "outside") ? &v->outside : runs(node) ? &v->far : &v->down, name);
+        add(is_true(node, "outside")  ? &v->outside
+            : runs(node)              ? &v->far
+            : is_true(node, "cutOff") ? &v->cut_off
+                                      : &v->down,
+            name);
     } else if (strcmp(state, "sealed") == 0) {
         add(&v->sealed, name);
     } else if (strcmp(state, "unauthenticated") == 0 || strcmp(state, "forbidden") == 0) {
@@ -263,6 +269,59 @@ static void classify_node(struct verdict *v, const json_t *node, const char *soo
     if (find_problem(node, "kind", "certificate_expiring") != NULL) {
         add(&v->ending, name);
     }
+}
+
+/* ---------------------------------------------------------------- links */
+
+static bool cannot_reach(const json_t *node, const char *name)
+{
+    const json_t *names = json_object_get(node, "cannotReach");
+
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        const char *other = json_string_value(json_array_get(names, i));
+
+        if (other != NULL && strcmp(other, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Lists the running nodes that nodes[at] cannot reach, except earlier ones that say the same. */
+static void list_unreached(const json_t *nodes, size_t at, struct names *out)
+{
+    const json_t *node = json_array_get(nodes, at);
+
+    out->n = 0;
+    for (size_t i = 0; !is_true(node, "removed") && i < json_array_size(nodes); i++) {
+        const json_t *other = json_array_get(nodes, i);
+
+        if (cannot_reach(node, name_of(other)) && !(i < at && cannot_reach(other, name_of(node)))) {
+            add(out, name_of(other));
+        }
+    }
+}
+
+/* Appends "n1 and n2 cannot reach n3 and n4" for the first node that misses each set of peers. */
+static void put_links(struct verdict *v, const json_t *nodes, size_t at)
+{
+    struct names from = {.n = 0};
+    struct names to;
+    struct names other;
+
+    list_unreached(nodes, at, &to);
+    for (size_t i = 0; to.n != 0 && i < json_array_size(nodes); i++) {
+        list_unreached(nodes, i, &other);
+        if (other.n != to.n || memcmp(other.list, to.list, to.n * sizeof to.list[0]) != 0) {
+            continue;
+        }
+        if (i < at) {
+            return;
+        }
+        add(&from, name_of(json_array_get(nodes, i)));
+    }
+    put_clause(v, "", &from, " cannot reach ", " cannot reach ");
+    put_names(v, &to);
 }
 
 /* ---------------------------------------------------------------- groups */
@@ -394,6 +453,10 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     put_clause(v, "writes in ", &v->refused, " stopped", " stopped");
     put_clause(v, "no keys for the vaults of ", &v->closed, "", "");
     put_clause(v, "", &v->down, " is down", " are down");
+    put_clause(v, "", &v->cut_off, " runs but is cut off", " run but are cut off");
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        put_links(v, nodes, i);
+    }
     put_clause(v, "", &v->outside, " waits to be let in", " wait to be let in");
     put_clause(v, "", &v->far, " does not answer here", " do not answer here");
     put_clause(v, "", &v->sealed, " is sealed, its log says why",

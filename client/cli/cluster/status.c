@@ -461,53 +461,152 @@ static const char *silent_state(struct kl_cli *cli, const Kluis__V1__NodeStatus 
     return why == KLUIS_FORBIDDEN ? "forbidden" : "unauthenticated";
 }
 
-/* Returns true if a node that is not connected to its peers is running with a new data directory
- * and waiting to join. */
-static bool waits_outside(struct kl_cli *cli, const Kluis__V1__NodeStatus *n)
-{
-    Kluis__V1__ClusterStatusResponse *s = NULL;
-    bool waits = !n->connected && !n->removed &&
-                 kl_cli_status_get(cli, n->client_address, PROBE_MS, &s) == KLUIS_OK &&
-                 kl_cli_stand_of(s) == KL_CLI_OUTSIDE;
+/* The answers of the nodes, in the order of the first answer's list of nodes. */
+struct answers {
+    const Kluis__V1__ClusterStatusResponse *first;
+    struct answer {
+        Kluis__V1__ClusterStatusResponse *status; /* NULL for the first node, or a silent one */
+        enum kluis_status outcome;
+        bool asked;
+        bool apart; /* The node answered, but no node of the working cluster is connected to it. */
+    } * of;
+};
 
-    kl_cli_status_free(s);
-    return waits;
+/* Returns the status that node i gave as a part of the cluster, or NULL. */
+static const Kluis__V1__ClusterStatusResponse *status_of(const struct answers *a, size_t i)
+{
+    return a->first->nodes[i]->self ? a->first : a->of[i].apart ? NULL : a->of[i].status;
 }
 
-/* Asks every node that is connected to the first one, and merges the answers into `result`. With
- * --node, no other node is asked. */
+static bool is_connected_to(const Kluis__V1__ClusterStatusResponse *s, uint64_t node_id)
+{
+    const Kluis__V1__NodeStatus *peer = s == NULL ? NULL : kl_cli_node_by_id(s, node_id);
+
+    return peer != NULL && peer->connected;
+}
+
+/* Returns true if node i has answered, or if a node that has answered is connected to it. */
+static bool is_alive(const struct answers *a, size_t i)
+{
+    bool alive = false;
+
+    for (size_t k = 0; !alive && k < a->first->n_nodes; k++) {
+        alive = is_connected_to(status_of(a, k), a->first->nodes[i]->node_id);
+    }
+    return alive;
+}
+
+static bool knows_a_leader(const Kluis__V1__ClusterStatusResponse *s)
+{
+    bool knows = false;
+
+    for (size_t i = 0; i < s->n_groups; i++) {
+        knows = knows || s->groups[i]->leader_id != 0;
+    }
+    return knows && kl_cli_stand_of(s) != KL_CLI_OUTSIDE;
+}
+
+/* Returns the node to ask next, or SIZE_MAX. Nodes that are known to be alive come first, because
+ * their answers may show that another one is alive too. */
+static size_t next_to_ask(const struct answers *a)
+{
+    size_t next = SIZE_MAX;
+
+    for (size_t i = 0; i < a->first->n_nodes; i++) {
+        const Kluis__V1__NodeStatus *n = a->first->nodes[i];
+
+        if (a->of[i].asked || n->self) {
+            continue;
+        }
+        if (is_alive(a, i)) {
+            return i;
+        }
+        next = next == SIZE_MAX && !n->removed ? i : next;
+    }
+    return next;
+}
+
+/* Asks all nodes. A node that no other is connected to gets only a short time to answer. */
+static void collect(struct kl_cli *cli, struct answers *a)
+{
+    for (size_t i = next_to_ask(a); i != SIZE_MAX; i = next_to_ask(a)) {
+        struct answer *answer = &a->of[i];
+        const bool alive = is_alive(a, i);
+        const enum kluis_status st =
+            kl_cli_status_get(cli, a->first->nodes[i]->client_address,
+                              alive ? KL_CLI_PROBE_MS : PROBE_MS, &answer->status);
+
+        answer->asked = true;
+        answer->apart = st == KLUIS_OK && !alive && !knows_a_leader(answer->status);
+        answer->outcome = alive ? st : KLUIS_UNAVAILABLE;
+    }
+}
+
+/* Returns the names of the running nodes to which node i is not connected. */
+static json_t *unreached_json(const struct answers *a, size_t i)
+{
+    const Kluis__V1__ClusterStatusResponse *s = status_of(a, i);
+    json_t *names = kl_cli_must(json_array());
+
+    for (size_t k = 0; s != NULL && k < a->first->n_nodes; k++) {
+        const Kluis__V1__NodeStatus *peer = a->first->nodes[k];
+
+        if (!peer->removed && !is_connected_to(s, peer->node_id) && is_alive(a, k)) {
+            kl_cli_append(names, kl_cli_text(peer->name));
+        }
+    }
+    return names;
+}
+
+/* Fills in the row of node i, and merges what that node knows into `result`. */
+static void merge_answer(struct kl_cli *cli, json_t *result, const struct answers *a, size_t i)
+{
+    const Kluis__V1__ClusterStatusResponse *s = status_of(a, i);
+    const Kluis__V1__NodeStatus *n = a->first->nodes[i];
+    json_t *rows = json_object_get(result, "nodes");
+    json_t *row = json_array_get(rows, i);
+    const bool outside = a->of[i].apart && kl_cli_stand_of(a->of[i].status) == KL_CLI_OUTSIDE;
+
+    if (s != NULL) {
+        note_answer(row, state_of(s, n), s);
+    } else if (cli->args.given[KL_OPT_NODE]) {
+        note_answer(row, n->connected ? "connected" : "unreachable", NULL);
+    } else {
+        note_answer(row, silent_state(cli, n, a->of[i].outcome), NULL);
+        kl_cli_put(row, "outside", json_boolean(outside));
+    }
+    kl_cli_put(row, "connectedToAny", json_boolean(is_alive(a, i)));
+    kl_cli_put(row, "cutOff", json_boolean(a->of[i].apart && !outside));
+    kl_cli_put(row, "cannotReach", unreached_json(a, i));
+    if (s != NULL && !n->self) {
+        json_t *other = kl_cli_status_json(s);
+
+        merge_levels(rows, json_object_get(other, "nodes"));
+        merge_groups(json_object_get(result, "groups"), json_object_get(other, "groups"));
+        json_decref(other);
+    }
+}
+
+/* Asks the other nodes, and merges their answers into `result`. With --node, no other is asked. */
 static void ask_others(struct kl_cli *cli, json_t *result,
                        const Kluis__V1__ClusterStatusResponse *first)
 {
-    json_t *rows = json_object_get(result, "nodes");
+    struct answers a = {first, kl_cli_must(kl_calloc(first->n_nodes + 1, sizeof *a.of))};
     json_t *own = kl_cli_must(json_array());
 
-    note_own(own, first);
+    if (!cli->args.given[KL_OPT_NODE]) {
+        collect(cli, &a);
+    }
     for (size_t i = 0; i < first->n_nodes; i++) {
-        const Kluis__V1__NodeStatus *n = first->nodes[i];
-        json_t *row = json_array_get(rows, i);
-        Kluis__V1__ClusterStatusResponse *s = NULL;
-        enum kluis_status st = KLUIS_UNAVAILABLE;
-
-        if (n->self) {
-            note_answer(row, state_of(first, n), first);
-        } else if (cli->args.given[KL_OPT_NODE]) {
-            note_answer(row, n->connected ? "connected" : "unreachable", NULL);
-        } else if (!n->connected || (st = kl_cli_status_get(cli, n->client_address, KL_CLI_PROBE_MS,
-                                                            &s)) != KLUIS_OK) {
-            note_answer(row, silent_state(cli, n, st), NULL);
-            kl_cli_put(row, "outside", json_boolean(waits_outside(cli, n)));
-        } else {
-            json_t *other = kl_cli_status_json(s);
-
-            note_answer(row, state_of(s, n), s);
-            note_own(own, s);
-            merge_levels(rows, json_object_get(other, "nodes"));
-            merge_groups(json_object_get(result, "groups"), json_object_get(other, "groups"));
-            json_decref(other);
-            kl_cli_status_free(s);
+        merge_answer(cli, result, &a, i);
+        if (status_of(&a, i) != NULL) {
+            note_own(own, status_of(&a, i));
         }
     }
+    for (size_t i = 0; i < first->n_nodes; i++) {
+        kl_cli_status_free(a.of[i].status);
+    }
+    kl_free(a.of);
     merge_own(json_object_get(result, "groups"), own);
     json_decref(own);
     conclude_levels(result);
