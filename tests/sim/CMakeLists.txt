@@ -2,15 +2,16 @@
 kluis_program(kluis-check check_main.c)
 target_link_libraries(kluis-check PRIVATE kl_checker)
 
-kluis_library(kl_sim calls.c clients.c clock.c disk.c faults.c heap.c log.c members.c net.c node.c operator.c pins.c plan.c
-              reconcile.c replicas.c requests.c restores.c run.c serve.c settle.c store.c together.c vaults.c watch.c watch_regions.c
+kluis_library(kl_sim calls.c clients.c clock.c cuts.c disk.c faults.c fitness.c heap.c log.c members.c net.c node.c
+              operator.c pins.c plan.c reconcile.c replicas.c requests.c restores.c run.c serve.c settle.c store.c together.c vaults.c watch.c watch_regions.c
               world.c ${PROJECT_SOURCE_DIR}/server/node/membership.c)
 target_link_libraries(kl_sim PUBLIC kl_checker kl_moves kl_retention kl_topology kl_raft kl_core kl_store)
 
 kluis_program(kluis-sim main.c)
 target_link_libraries(kluis-sim PRIVATE kl_sim)
 add_test(NAME sim COMMAND kluis-sim --seeds 500)
-set_tests_properties(sim PROPERTIES LABELS sim TIMEOUT 1200)
+add_test(NAME sim_cuts COMMAND kluis-sim --cuts --seeds 1024)
+set_tests_properties(sim sim_cuts PROPERTIES LABELS sim TIMEOUT 1200)
 
 kluis_unit(test_sim test_sim.c LINK kl_sim)
 set_tests_properties(test_sim PROPERTIES TIMEOUT 900)

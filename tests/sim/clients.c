@@ -32,12 +32,17 @@ void sim_op_name(unsigned name, char out[16])
     (void)snprintf(out, 16, "s%u", name);
 }
 
-/* A node record in the metadata group and a secret with the same number are different objects. */
+/* A node record in the metadata group and a secret with the same number are different objects,
+ * and so are the secrets of the two vault groups of plan.cuts. */
 static void history_name(const struct sim_world *w, const struct sim_op *op, char out[16])
 {
-    bool directory = w->nodes[0].replicas[op->replica].group_id == 0;
+    const uint16_t group = w->nodes[0].replicas[op->replica].group_id;
 
-    (void)snprintf(out, 16, "%c%u", directory ? 'd' : 's', op->name);
+    (void)snprintf(out, 16, "%c%u",
+                   group == 0                   ? 'd'
+                   : w->plan.cuts && group == 2 ? 'e'
+                                                : 's',
+                   op->name);
 }
 
 static void fill_id(struct sim_world *w, uint8_t id[KL_ID_LEN])
@@ -395,12 +400,14 @@ static void set_up(struct sim_world *w)
 
 static void set_up_vault(struct sim_world *w, enum sim_op_class class)
 {
-    size_t number = op_new(w, class, 0);
+    for (unsigned g = w->plan.cuts ? 1 : w->plan.groups - 1; g < w->plan.groups; g++) {
+        size_t number = op_new(w, class, 0);
 
-    w->clients->ops[number].replica = w->plan.groups - 1;
-    w->clients->ops[number].kind = KL_HISTORY_SET;
-    w->clients->setup_left++;
-    attempt(w, number);
+        w->clients->ops[number].replica = g;
+        w->clients->ops[number].kind = KL_HISTORY_SET;
+        w->clients->setup_left++;
+        attempt(w, number);
+    }
 }
 
 void sim_clients_begin(struct sim_world *w)

@@ -123,11 +123,19 @@ static void op_free(struct sim_disk_op *op)
 
 /* ---- the queue ---- */
 
+/* Returns the time that slow syncs or a hung disk add to a write that begins now. */
+static uint64_t stall_us(const struct sim_disk *d)
+{
+    const uint64_t now = sim_now(d->w);
+
+    return d->sync_us + (d->hung_until_us > now ? d->hung_until_us - now : 0);
+}
+
 static uint64_t delay(struct sim_disk *d)
 {
     uint64_t us = sim_skewed(&d->w->rng, 20, 3 * SIM_MS);
 
-    us *= d->slow > 1 ? d->slow : 1;
+    us = us * (d->slow > 1 ? d->slow : 1) + stall_us(d);
     return d->full ? us + 200 * SIM_MS : us; /* libraft's storage tries again now and then */
 }
 
@@ -350,6 +358,7 @@ static int io_set_term(struct raft_io *io, raft_term term)
         sim_fail(d->w, "n%llu: term goes back from %llu to %llu",
                  (unsigned long long)d->replica->node->id, d->term, term);
     }
+    d->replica->node->lag_us += stall_us(d); /* This write blocks its caller. */
     d->term = term;
     d->voted_for = 0;
     sim_step(d->w);
@@ -365,6 +374,7 @@ static int io_set_vote(struct raft_io *io, raft_id id)
         sim_fail(d->w, "n%llu votes twice in term %llu: for %llu, then for %llu",
                  (unsigned long long)d->replica->node->id, d->term, d->voted_for, id);
     }
+    d->replica->node->lag_us += stall_us(d);
     d->voted_for = id;
     sim_step(d->w);
     return 0;

@@ -49,9 +49,11 @@ struct sim_disk {
     bool broken;   /* True after a failed write; no later write may reach the disk. */
     unsigned gets; /* The number of snapshot reads in progress. */
     /* These fields hold the injected faults. */
-    unsigned slow;  /* multiplies all delays; 0 means 1 */
-    bool full;      /* no room for new segments */
-    bool fail_next; /* the next write fails */
+    unsigned slow;          /* multiplies all delays; 0 means 1 */
+    uint64_t sync_us;       /* is added to every write */
+    uint64_t hung_until_us; /* no write completes before this time */
+    bool full;              /* no room for new segments */
+    bool fail_next;         /* the next write fails */
 };
 
 void sim_disk_init(struct sim_disk *d, struct sim_world *w, struct sim_replica *r);

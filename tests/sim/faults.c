@@ -21,6 +21,7 @@ enum fault {
     FAULT_KILL,
     FAULT_AIMED,
     FAULT_END_TOGETHER,
+    FAULT_CUTS,
 };
 
 struct sim_faults {
@@ -58,6 +59,8 @@ void sim_faults_init(struct sim_world *w)
     sim_members_init(w);
     if (w->plan.together) {
         schedule(w, FAULT_TOGETHER, 0, 0);
+    } else if (w->plan.cuts) {
+        schedule(w, FAULT_CUTS, 0, 0);
     } else {
         draw_later(w);
     }
@@ -348,12 +351,33 @@ static void disk(struct sim_world *w)
     schedule(w, FAULT_END_DISK, n->id, sim_skewed(&w->rng, 200 * SIM_MS, 8 * SIM_S));
 }
 
+/* Makes a node's disk hang, or makes each of its syncs take about half a second. */
+static void stall_disk(struct sim_world *w)
+{
+    struct sim_node *n = any_leader(w);
+    const bool hangs = sim_chance(&w->rng, 500);
+    const uint64_t sync_us = sim_range(&w->rng, 200, 700) * SIM_MS;
+    const uint64_t us = sim_range(&w->rng, SIM_S, 8 * SIM_S);
+
+    n->excused = true;
+    w->stats.hung_disks += hangs;
+    for (unsigned g = 0; g < w->plan.groups; g++) {
+        struct sim_disk *d = &n->replicas[g].disk;
+
+        d->hung_until_us = hangs ? w->now_us + us : d->hung_until_us;
+        d->sync_us = hangs ? d->sync_us : sync_us;
+    }
+    sim_say(w, "n%" PRIu64 "'s disk %s", n->id, hangs ? "hangs" : "has slow syncs");
+    schedule(w, FAULT_END_DISK, n->id, us);
+}
+
 static void end_disk(struct sim_world *w, struct sim_node *n)
 {
     for (unsigned g = 0; g < w->plan.groups; g++) {
         struct sim_replica *r = &n->replicas[g];
 
         r->disk.slow = 1;
+        r->disk.sync_us = 0;
         r->disk.fail_next = false;
         r->live.fail_next = false;
         r->live.full = r->staged.full = r->live.on_reserve = false;
@@ -402,6 +426,7 @@ static void draw(struct sim_world *w)
         {w->plan.pauses, pause_node, 15},
         {w->plan.stalls, stalls, 8},
         {w->plan.disk_faults, disk, 12},
+        {w->plan.disk_faults, stall_disk, 8},
         {w->plan.clock_jumps, clock_jump, 8},
         {w->plan.transfers, sim_transfer, 12},
         {w->plan.regions || (w->plan.topology && w->plan.partitions), lose_region,
@@ -508,6 +533,9 @@ void sim_faults_event(struct sim_world *w, struct sim_event *e)
         break;
     case FAULT_TOGETHER:
         schedule(w, FAULT_TOGETHER, 0, sim_together_step(w));
+        break;
+    case FAULT_CUTS:
+        schedule(w, FAULT_CUTS, 0, sim_cuts_step(w));
         break;
     case FAULT_END_TOGETHER:
         sim_together_end(w);

@@ -60,6 +60,7 @@ static int usage(void)
                   "  --trace      print each seed's trace hash\n"
                   "  --dump FILE  write the history (of the last seed) for kluis-check\n"
                   "  --together   in every seed, the same fault on all nodes at once\n"
+                  "  --cuts       cut links among five nodes; 1,024 seeds try every set\n"
                   "  --topology   in every seed, regions change and vaults move\n"
                   "  --without N  without the workaround for libraft's fault number N\n"
                   "  --sabotage N with a fault of the simulation's own (world.h)\n");
@@ -94,6 +95,8 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.flaps = true;
         } else if (strcmp(argv[i], "--together") == 0) {
             o->sim.together = true;
+        } else if (strcmp(argv[i], "--cuts") == 0) {
+            o->sim.cuts = true;
         } else if (strcmp(argv[i], "--topology") == 0) {
             o->sim.topology = true;
         } else if (strcmp(argv[i], "--trace") == 0) {
@@ -136,6 +139,11 @@ static void print_stats(const struct sim_stats *s, uint64_t ops)
            " fatal ends\n",
            ops, s->elections, s->crashes, s->stops, s->cuts, s->pauses, s->transfers, s->snapshots,
            s->adopted, s->joins, s->removals, s->purges, s->restores, s->fatals);
+    if (s->majorities != 0) {
+        printf("  %" PRIu64 " cuts left a connected majority, with a mean outage of %" PRIu64
+               " ms\n",
+               s->majorities, s->outage_ms / s->majorities);
+    }
     if (s->moved + s->orders != 0) {
         printf("  %" PRIu64 " operator commands during faults, %" PRIu64 " groups created, %" PRIu64
                " replicas shredded, %" PRIu64 " vaults purged\n"

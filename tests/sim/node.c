@@ -251,6 +251,9 @@ void sim_node_init(struct sim_world *w, struct sim_node *n, uint64_t id)
     if (w->plan.vault) {
         replica_init(w, n, &n->replicas[g++], 1);
     }
+    if (w->plan.cuts) {
+        replica_init(w, n, &n->replicas[g++], 2);
+    }
     assert(g == w->plan.groups);
 }
 
@@ -263,6 +266,9 @@ static uint8_t distance(void *ctx, uint16_t group, uint64_t node_id)
 
     if (n->w->plan.topology) {
         return sim_reconcile_distance(n, group, node_id);
+    }
+    if (n->w->plan.cuts) {
+        return sim_cuts_distance(group, node_id);
     }
     if (!n->w->plan.regions) {
         return KL_DISTANCE_HOME;
@@ -318,6 +324,7 @@ void sim_replica_open(struct sim_replica *r, unsigned voters)
         .tick_ms = w->plan.tick_ms,
         .distance = distance,
         .distance_ctx = n,
+        .fitness = n->fitness,
         .failback_after_ms = w->plan.failback_ms,
         .log_keep_bytes = w->plan.log_keep_bytes,
         .shred_within_ms = w->plan.shred_ms,
@@ -360,6 +367,7 @@ void sim_replica_open(struct sim_replica *r, unsigned voters)
 static void start_inside(struct sim_world *w, struct sim_node *n)
 {
     sim_clock_start(n);
+    sim_fitness_start(n);
     if (w->plan.topology) {
         sim_reconcile_start(n);
         return;
@@ -388,6 +396,7 @@ void sim_node_start(struct sim_world *w, struct sim_node *n)
     n->reads = 0;
     n->calls = NULL;
     n->work = NULL;
+    n->fitness = NULL;
     n->groups_closing = false;
     sim_say(w, "n%" PRIu64 " starts", n->id);
     sim_net_node(w, n->id, true);
@@ -517,6 +526,8 @@ static void stopped(struct sim_world *w, struct sim_node *n)
     struct sim_heap *heap = &n->heap;
 
     sim_say(w, "n%" PRIu64 " has stopped", n->id);
+    kl_fitness_free(n->fitness);
+    n->fitness = NULL;
     if (heap->blocks != 0) {
         sim_heap_print(heap);
         sim_fail(w, "n%" PRIu64 " stopped and left %zu blocks (%zu bytes) of memory", n->id,
@@ -559,7 +570,8 @@ static void deliver(struct sim_node *n, struct sim_event *e)
     if (e->replica->group == NULL || !sim_net_arrives(n->w, e->a, n->id, e->b)) {
         return;
     }
-    if (!sim_clock_letter(e->replica, e->a, message) && sim_replica_hears(e->replica, message)) {
+    if (!sim_clock_letter(e->replica, e->a, message) && !sim_fitness_letter(n, e->a, message) &&
+        sim_replica_hears(e->replica, message)) {
         kl_group_receive(e->replica->group, e->a, message);
     }
 }
@@ -649,6 +661,9 @@ void sim_node_event(struct sim_node *n, struct sim_event *e)
         break;
     case SIM_EV_STEER:
         sim_steer_event(n, e);
+        break;
+    case SIM_EV_REPORT:
+        sim_fitness_report(n);
         break;
     case SIM_EV_ROUND:
         sim_reconcile_event(n, e);

@@ -66,6 +66,20 @@ void sim_clock_tick(struct sim_replica *r);
 bool sim_clock_letter(struct sim_replica *r, uint64_t from, struct kl_bytes message);
 bool sim_clock_held(void *ctx); /* ctx is a struct sim_node */
 
+/* fitness.c: exchanges the reports from which leaders are placed, in the node's context. */
+void sim_fitness_start(struct sim_node *n);
+void sim_fitness_report(struct sim_node *n);
+/* Handles a report from another node. Returns false for any other message. */
+bool sim_fitness_letter(struct sim_node *n, uint64_t from, struct kl_bytes message);
+
+/* cuts.c: one set of cut links among five nodes. */
+/* Places the leaders, cuts the links, or checks the service. Returns the delay until the next step. */
+uint64_t sim_cuts_step(struct sim_world *w);
+bool sim_cuts_done(struct sim_world *w);
+uint8_t sim_cuts_distance(uint16_t group, uint64_t node_id);
+/* Returns true if the node would accept a principal: it is no witness, and holds a view lease. */
+bool sim_cuts_authorizes(const struct sim_node *n);
+
 /* watch.c: checks the safety properties. */
 struct sim_entry {
     raft_term term;

@@ -1,6 +1,8 @@
 /* Derives the parameters of a simulation, such as its cluster shape and faults, from the seed. */
 #include "tests/sim/parts.h"
 
+#include "server/identity/authority.h"
+
 /* Chooses some seeds for together.c and removes all other faults from their plan, because those
  * would cause extra elections. */
 static void plan_together(struct sim_world *w)
@@ -35,6 +37,37 @@ static void plan_topology(struct sim_world *w)
     p->heal_us = 180 * SIM_S; /* Most of a procedure may still lie ahead. */
     p->failback_ms = (unsigned)sim_range(&w->rng, 500, 8000);
     p->vaults = (unsigned)sim_range(&w->rng, 1, p->names);
+}
+
+/* With the option, turns the plan into one for cuts.c, with the default timers of kluisd. */
+static void plan_cuts(struct sim_world *w)
+{
+    const struct sim_plan drawn = w->plan;
+
+    if (!w->options.cuts) {
+        return;
+    }
+    w->plan = (struct sim_plan){
+        .cuts = true,
+        .voters = 5,
+        .groups = 3,
+        .directory = true,
+        .vault = true,
+        .clients = 4,
+        .names = 2,
+        .election_ms = 800,
+        .tick_ms = 100,
+        .failback_ms = 2000,
+        .fault_us = 120 * SIM_S,
+        .heal_us = 60 * SIM_S,
+        .latency_us = drawn.latency_us,
+        .jitter_us = drawn.jitter_us,
+        .fifo = true,
+        .log_keep_bytes = drawn.log_keep_bytes,
+        .day_ms = drawn.day_ms,
+        .think_us = 300 * SIM_MS,
+        .view_lease_us = KL_VIEW_LEASE_US,
+    };
 }
 
 /* Each seed selects a different cluster and different faults. Small clusters run for longer, so
@@ -107,6 +140,7 @@ void sim_plan_draw(struct sim_world *w)
         (sim_mix(w->seed) >> 40) % 2 == 0 ? (unsigned)(sim_mix(w->seed) >> 44) % 8000 + 400 : 0;
     plan_topology(w);
     plan_together(w);
+    plan_cuts(w);
     p->nodes = p->voters + (p->members ? 3 : 0);
 }
 

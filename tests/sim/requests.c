@@ -214,6 +214,8 @@ static enum kl_status query_object(struct sim_world *w, const struct kl_view *vi
 enum read_step { READ_LOOK, READ_END };
 
 struct read_job {
+    struct kl_confirm confirm; /* first; `done` is set for a quorum read */
+    uint64_t acked;            /* the index that was acknowledged when a quorum read arrived */
     struct kl_read read;
     struct sim_replica *replica;
     size_t op;
@@ -292,17 +294,18 @@ static void read_later(struct sim_world *w, struct read_job *job)
     e->arg = job;
 }
 
-static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
+static void note_served(const struct sim_replica *r, enum sim_served kind)
 {
-    struct read_job *job = kl_calloc(1, sizeof *job);
-    enum kl_status st;
+    r->node->w->cuts.served_us[r - r->node->replicas][kind] = r->node->w->now_us;
+}
 
-    job->replica = r;
-    job->op = op;
-    job->attempt = attempt;
-    st = begin_read(r, &job->read);
+/* Continues a read that has begun with this status. */
+static void read_begun(struct read_job *job, enum kl_status st)
+{
+    struct sim_replica *r = job->replica;
+
     if (st != KL_OK) {
-        answer_failure(r, op, attempt, st, true);
+        answer_failure(r, job->op, job->attempt, st, true);
         kl_free(job);
         return;
     }
@@ -311,10 +314,48 @@ static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
     read_later(r->node->w, job);
 }
 
+static void confirmed(struct kl_confirm *confirm, enum kl_status st)
+{
+    struct read_job *job = (struct read_job *)confirm;
+    struct sim_replica *r = job->replica;
+
+    st = st == KL_OK ? kl_group_read_confirmed(r->group, &job->read) : st;
+    if (st == KL_OK && job->read.applied < job->acked) {
+        sim_fail(r->node->w,
+                 "n%" PRIu64 " g%u begins a quorum read at %" PRIu64 ", but %" PRIu64
+                 " was acknowledged before",
+                 r->node->id, r->group_id, job->read.applied, job->acked);
+    }
+    read_begun(job, st);
+}
+
+/* Begins a read. One in four asks a majority instead of relying on the leader's lease. */
+static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
+{
+    struct sim_world *w = r->node->w;
+    struct read_job *job = kl_calloc(1, sizeof *job);
+    enum kl_status st;
+
+    job->replica = r;
+    job->op = op;
+    job->attempt = attempt;
+    if (sim_mix(w->seed + op) % 4 != 0) {
+        read_begun(job, begin_read(r, &job->read));
+        return;
+    }
+    job->acked = sim_watch_acked_index(w, r->group_id);
+    job->confirm.done = confirmed;
+    st = kl_group_confirm(r->group, &job->confirm);
+    if (st != KL_OK) {
+        read_begun(job, st);
+    }
+}
+
 static void read_on(struct sim_world *w, struct read_job *job)
 {
     struct sim_replica *r = job->replica;
     struct sim_op *op = &w->clients->ops[job->op];
+    const bool quorum = job->confirm.done != NULL;
     enum kl_status st;
 
     if (job->step == READ_LOOK) {
@@ -325,12 +366,17 @@ static void read_on(struct sim_world *w, struct read_job *job)
         read_later(w, job);
         return;
     }
-    st = end_read(r, &job->read);
+    st = quorum ? KL_OK : end_read(r, &job->read);
+    if (quorum) {
+        kl_group_read_local_end(r->group, &job->read);
+        w->stats.quorum_reads++;
+    }
     r->node->reads--;
     r->reads--;
     if (st != KL_OK) {
         answer_failure(r, job->op, job->attempt, st, true);
     } else {
+        note_served(r, quorum ? SIM_SERVED_QUORUM_READ : SIM_SERVED_READ);
         job->reply.leader = r->node->id;
         answer(r, job->op, job->attempt, &job->reply);
     }
@@ -380,6 +426,7 @@ static void write_done(struct kl_proposal *p, enum kl_status status, uint64_t in
     struct sim_reply reply = {.status = KL_OK, .leader = r->node->id};
 
     if (status == KL_OK) {
+        note_served(r, SIM_SERVED_WRITE);
         sim_watch_acked(w, r, index);
         sim_settle_start(r, index);
         sim_pins_start(r, index);
@@ -668,7 +715,8 @@ void sim_request_event(struct sim_node *n, struct sim_event *e)
         read_on(n->w, e->arg);
         return;
     }
-    if (!sim_replica_serves(r)) {
+    if (!sim_replica_serves(r) ||
+        (n->w->plan.cuts && sim_clients_ready(n->w) && !sim_cuts_authorizes(n))) {
         answer_failure(r, e->a, e->b, KL_UNAVAILABLE, true);
         return;
     }

@@ -155,7 +155,11 @@ static void live(struct sim_world *w)
             describe(w, "no progress although there were no faults");
         }
     }
-    sim_world_run(w, w->now_us + w->plan.fault_us, NULL);
+    sim_world_run(w, w->now_us + w->plan.fault_us, w->plan.cuts ? sim_cuts_done : NULL);
+    if (w->plan.cuts && !w->failed && !sim_cuts_done(w)) {
+        describe(w, "leadership does not settle, or clients are not served");
+        return;
+    }
     in_world(w, sim_faults_end);
     in_world(w, sim_clients_drain);
     sim_world_run(w, w->now_us + w->plan.heal_us, recovered);

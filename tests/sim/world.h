@@ -27,6 +27,7 @@ enum {
     SIM_NODES_MAX = 8,
     SIM_GROUPS_MAX = 16, /* all groups that a run ever has */
     SIM_VAULTS_MAX = 4,
+    SIM_CUT_SETS = 1024, /* the sets of links that can be cut among five nodes */
     SIM_MS = 1000,
     SIM_S = 1000000,
 };
@@ -58,6 +59,7 @@ struct sim_call; /* calls.c */
     X(REPLY)                                                                                       \
     X(MEMBER)                                                                                      \
     X(STEER)                                                                                       \
+    X(REPORT)                                                                                      \
     X(ROUND)                                                                                       \
     X(CALL)                                                                                        \
     X(ANSWER)
@@ -145,6 +147,7 @@ struct sim_node {
     uint64_t time_error_ms; /* The largest possible error of this node's cluster time. */
     struct kl_clock agreed; /* The cluster time as this node sees it. */
     struct kl_entropy entropy;
+    struct kl_fitness *fitness; /* NULL if the run has no fitness reports. */
     struct sim_replica replicas[SIM_GROUPS_MAX];
 };
 
@@ -167,6 +170,7 @@ struct sim_plan {
     bool crashes, partitions, pauses, stalls, disk_faults, clock_jumps, transfers, members;
     bool flaps;    /* Enables failed leadership transfers followed by a partition that moves. */
     bool together; /* Injects the same fault on all nodes at once, and no other faults. */
+    bool cuts;     /* Cuts the set of links that the seed names, and injects no other faults. */
     /* Puts nodes 1 and 2 in the home region and 3 and 4 in its pair; node 5 is the witness. */
     bool regions;
     unsigned failback_ms;
@@ -197,6 +201,7 @@ enum sim_sabotage {
     SIM_SABOTAGE_COPY,       /* a crash rolls the disk back to a recent copy */
     SIM_SABOTAGE_HASTY,      /* the propagation barrier assumes too short a lease */
     SIM_SABOTAGE_RESTLESS,   /* leaders step down during a fault on all nodes */
+    SIM_SABOTAGE_NO_FITNESS, /* leaders are placed without fitness reports */
     /* The others apply to runs with plan.topology. */
     SIM_SABOTAGE_TWO_HOMES, /* a target activates its copy before the source has switched */
     SIM_SABOTAGE_NO_IDS,    /* a move leaves the request ids behind */
@@ -212,6 +217,7 @@ struct sim_options {
     enum sim_sabotage sabotage;
     /* These enable a kind of fault for every seed instead of only for some. */
     bool members, reorder, flaps, together;
+    bool cuts;        /* Cuts one set of links among five nodes in every seed. */
     bool topology;    /* Changes regions and moves vaults in every seed. */
     const char *dump; /* file for the history; NULL = none */
 };
@@ -233,6 +239,9 @@ struct sim_stats {
     /* These count in runs with plan.topology. `orders` are the operator's commands that took effect
      * while faults occurred, and `moved_troubled` the moves that finished then. */
     uint64_t orders, bootstraps, shreds, moved, moved_troubled, cancelled, vault_purges, rerouted;
+    /* These count in runs with plan.cuts that leave a connected majority, and their total outage. */
+    uint64_t majorities, outage_ms;
+    uint64_t quorum_reads, hung_disks;
 };
 
 /* together.c */
@@ -242,6 +251,17 @@ struct sim_together {
     uint64_t served_us; /* The time from which reads must succeed in this episode; 0 if not yet. */
     uint64_t elections; /* The number of elections before the episode. */
     uint64_t read_us[SIM_GROUPS_MAX]; /* the last linearizable read that succeeded */
+};
+
+/* cuts.c */
+enum sim_served { SIM_SERVED_WRITE, SIM_SERVED_READ, SIM_SERVED_QUORUM_READ, SIM_SERVED_KINDS };
+struct sim_cuts {
+    uint64_t cut_us;     /* When the links were cut; 0 before that. */
+    uint64_t settled_us; /* Since when all vaults have been served without an election. */
+    uint64_t elections;  /* The number of elections at that time. */
+    uint64_t outage_us;
+    uint64_t served_us[SIM_GROUPS_MAX][SIM_SERVED_KINDS]; /* the last operation that succeeded */
+    bool done;
 };
 
 struct sim_world {
@@ -275,6 +295,7 @@ struct sim_world {
     struct sim_restores *restores;
     struct sim_regions *regions; /* NULL without plan.topology */
     struct sim_together together;
+    struct sim_cuts cuts;
     struct sim_stats stats;
     struct kl_history history;
 };
