@@ -163,7 +163,7 @@ static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct
     } else if (strcmp(head->path, "/readyz") == 0) {
         probe(p, p->o.ready, a);
     } else if (strcmp(head->path, "/emergencyz") == 0) {
-        probe(p, p->o.readable == NULL ? p->o.ready : p->o.readable, a);
+        probe(p, p->o.readable, a);
     } else if (strcmp(head->path, "/metrics") == 0) {
         a->status = 200;
         a->type = expose(p, &a->body) == KL_OK ? "text/plain; version=0.0.4; charset=utf-8" : NULL;

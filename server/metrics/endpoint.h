@@ -23,7 +23,7 @@ struct kl_endpoint_options {
      * When `ready` or `readable` returns false, it writes the reason to `why`. */
     void (*expose)(void *arg, struct kl_exposition *e);
     bool (*ready)(void *arg, char *why, size_t why_len);
-    /* Returns true if the node is ready or serves emergency reads. NULL means `ready`. */
+    /* Returns true if the node is ready or serves emergency reads. */
     bool (*readable)(void *arg, char *why, size_t why_len);
     /* Starts to fetch a list, and calls kl_download_end() exactly once. `path` is the borrowed rest
      * after "/crl/". If this is NULL, the endpoint serves no lists. */

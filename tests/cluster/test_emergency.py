@@ -51,13 +51,13 @@ class Link:
 
 
 class Sites(Cluster):
-    """Has one node in each of two paired regions, and optionally a witness as node 3."""
+    """Has two paired regions: with one node each and a witness as node 3, or with two nodes each."""
 
     def __init__(self, programs, witness):
         super().__init__(*programs)
-        self.regions = {1: "west", 2: "east", **({3: "hill"} if witness else {})}
-        for n, port in zip(self.regions, free_ports(12)[9:]):
-            self.ports[n]["metrics"] = port
+        self.regions = {1: "west", 2: "east", **({3: "hill"} if witness else {4: "west", 5: "east"})}
+        ports = iter(free_ports(4 * len(self.regions)))
+        self.ports = {n: {use: next(ports) for use in ("client", "peer", "https", "metrics")} for n in self.regions}
         self.links = {(a, b): Link(self.ports[b]["peer"]) for a in self.regions for b in self.regions if a != b}
         self.env["KLUIS_ENDPOINT"] = f"{self.endpoint(1)},{self.endpoint(2)}"
 
@@ -123,9 +123,9 @@ pair = west
         self.processes[n].send_signal(signal.SIGHUP)
         until("the reload", lambda: self.log(n).count("configuration reloaded") > reloads)
 
-    def cut(self, n, cut=True):
+    def cut_off_west(self, cut=True):
         for pair, link in self.links.items():
-            link.cut = cut and n in pair
+            link.cut = cut and [self.regions[n] for n in pair].count("west") == 1
 
     def log(self, n):
         return Path(f"n{n}.log").read_text()
@@ -259,7 +259,7 @@ def site_alone(programs):
             c.set_duration(n, "1h")
         until("all nodes to be ready", lambda: all(c.probes(n) == (200, 200) for n in c.regions))
         assert "cred" not in claims(c.access_token(leaked, 1))
-        c.cut(1)
+        c.cut_off_west()
         east = dict(c.env, KLUIS_ENDPOINT=c.endpoint(2))
         c.kluis("secret set --vault-name west --name db --value second", env=east)
         c.kluis(f"principal credential remove --id {app} --key-id {leaked_id}", env=east)
@@ -303,7 +303,7 @@ def site_alone(programs):
                                                          dict(c.env, KLUIS_ENDPOINT=c.endpoint(1)))
         c.set_duration(1, "1h")
 
-        c.cut(1, False)
+        c.cut_off_west(False)
         c.start(2)
         until("a leader", lambda: c.probes(1) == (200, 200))
         until("the agent to catch up", lambda: holds("new", "second"))
@@ -321,11 +321,12 @@ def two_regions(programs):
             "/CN=shop", "-keyout", "shop.pem", "-out", "shop.crt")
         c.kluis(f"principal credential add --id {c.service['appId']} --certificate shop.crt")
         Path("shop.pem").write_text(Path("shop.pem").read_text() + Path("shop.crt").read_text())
-        c.set_duration(1, "1h")
+        for n in 1, 4:
+            c.set_duration(n, "1h")
         until("all nodes to be ready", lambda: all(c.probes(n) == (200, 200) for n in c.regions))
-        c.cut(1)
-        until("emergency reads", lambda: c.probes(1) == (503, 200))
-        reads_without_a_leader(c, 1)
+        c.cut_off_west()
+        until("emergency reads", lambda: c.probes(1) == c.probes(4) == (503, 200))
+        token = reads_without_a_leader(c, 1)
         signed = dict(c.as_service(1), KLUIS_CLIENT_CERTIFICATE_FILE="shop.pem")
         del signed["KLUIS_CLIENT_SECRET_FILE"]
         assert c.kluis("secret show --vault-name east --name db", env=signed)["value"] == "first"
@@ -340,7 +341,9 @@ def two_regions(programs):
         c.start(1)
         until("the restarted node", lambda: "heard no leader since it started" in c.log(1))
         assert c.probes(1) == (503, 503)
-        assert c.kluis("secret show --vault-name west --name db", env=c.as_service(1, 2))["staleRead"]["nodeId"] == 2
+        assert c.kluis("secret show --vault-name west --name db", env=c.as_service(1, 4))["staleRead"]["nodeId"] == 4
+        status, age_ms, _ = c.https(1, "west", token, "/secrets/db")  # The gateway asks the other node of its site.
+        assert status == 200 and age_ms and c.metric(1, "kluis_emergency_answers_total") == 0
 
 
 def main():

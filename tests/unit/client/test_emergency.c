@@ -96,6 +96,46 @@ TEST(emergency, a_load_balancer_is_asked_for_another_node)
     fake_stop(&balancer);
 }
 
+/* Gives out an emergency token and then an ordinary one, and accepts only the second. */
+static void confirm(struct fake_call *c)
+{
+    atomic_uint *logins = c->node->arg;
+    Kluis__V1__TokenResponse token = KLUIS__V1__TOKEN_RESPONSE__INIT;
+    Kluis__V1__Reply reply = KLUIS__V1__REPLY__INIT;
+    char text[] = "token";
+    uint8_t payload[64], packed[128];
+
+    if (strcmp(c->call->method, "/kluis.v1.Identity/Token") == 0) {
+        token.access_token = text;
+        token.expires_ms = UINT64_C(1) << 42;
+        reply.payload =
+            (ProtobufCBinaryData){kluis__v1__token_response__pack(&token, payload), payload};
+        reply.emergency = atomic_fetch_add(logins, 1) == 0;
+        fake_raw(c, packed, kluis__v1__reply__pack(&reply, packed));
+    } else if (*logins < 2) {
+        fake_field(c, KL_UNAUTHENTICATED, "authorization", "the credential has been removed");
+    } else {
+        lead(c);
+    }
+}
+
+TEST(emergency, a_refused_emergency_token_causes_a_new_login)
+{
+    const struct kluis_credentials secret = {.client_id = "app", .secret = "secret"};
+    struct fake node;
+    struct fake *nodes[] = {&node};
+    struct kluis_client *client;
+    atomic_uint logins = 0;
+
+    fake_start(&node, CERT_SERVER, confirm, &logins);
+    client = fake_client(nodes, 1, false);
+    CHECK_EQ(kluis_login(client, &secret, 0, NULL), KLUIS_OK);
+    CHECK(!read_is_old(client));
+    CHECK_EQ(logins, 2);
+    kluis_close(client);
+    fake_stop(&node);
+}
+
 TEST(emergency, a_guarded_client_does_not_write_after_an_old_answer)
 {
     struct fake alone;

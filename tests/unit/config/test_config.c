@@ -50,6 +50,7 @@ TEST(config, defaults)
     CHECK_EQ(c->failback_after_ms, 30000);
     CHECK_EQ(c->shred_within_ms, 3600000);
     CHECK_EQ(c->verify_interval_ms, 86400000);
+    CHECK_EQ(c->emergency_reads_ms, 0);
     CHECK_STR(c->listen_client, "127.0.0.1:1");
     CHECK_STR(c->listen_peer, "127.0.0.1:2");
     CHECK_STR(c->geography_key_file, "");
@@ -162,7 +163,8 @@ static const struct bad bad[] = {
     {"[cluster]\nnane = c\n",
      "2: nane: unknown key in [cluster]; the allowed keys are name, geography, subscription, "
      "day_ms, test_cluster, "
-     "election_timeout_ms, failback_after, shred_within, verify_interval, rsa1_5, domain"},
+     "election_timeout_ms, failback_after, shred_within, verify_interval, emergency_reads, "
+     "rsa1_5, domain"},
     {CLUSTER "workers = 3\n", "5: workers: unknown key in [cluster]"},
     {CLUSTER "name = d\n", "5: name: this key appears twice in [cluster]"},
     {CLUSTER CLUSTER, "5: cluster: this section appears twice"},
@@ -223,6 +225,8 @@ static const struct bad bad[] = {
      "12: log_file: set both log_file and log_to = file"},
     {CLUSTER THIS "log_file = /l\nlog_to = file\naudit_file = /l\n" NODE1 PRINCIPAL,
      "12: log_file: the path is the same as audit_file"},
+    {"[cluster]\nemergency_reads = 721h\n", "2: emergency_reads: \"721h\" is not allowed"},
+    {"[cluster]\nshred_within = off\n", "2: shred_within: \"off\" is not allowed"},
     {"[this]\nslow_call = 1h\n",
      "2: slow_call: \"1h\" is not allowed: the value must be 0 to 60000 milliseconds"},
     {"[this]\ntrusted_proxies = ::1 proxy-protocol, 10.0.0.0/33\n",
@@ -679,6 +683,22 @@ TEST(config, token)
         CHECK_STATUS(kl_config_parse("f.conf", text, &c, err, sizeof err), KL_INVALID_ARGUMENT);
         CHECK(strstr(err, wrong[i][1]) != NULL);
     }
+}
+
+/* An operator can change emergency_reads during an outage, when a restart would end them. */
+TEST(config, emergency_reads_are_reloaded)
+{
+    static struct kl_config old;
+    static struct kl_config now;
+    char text[1024] = "";
+
+    (void)parse(CLUSTER "emergency_reads = off\n" THIS NODE1 PRINCIPAL, &old);
+    (void)parse(CLUSTER "emergency_reads = 720h\n" THIS NODE1 PRINCIPAL, &now);
+    CHECK_EQ(old.emergency_reads_ms, 0);
+    kl_config_changes(&old, &now, collect, text);
+    CHECK_STR(text, "emergency_reads\n");
+    kl_config_take_live(&old, &now);
+    CHECK_EQ(old.emergency_reads_ms, 30 * KL_DAY_MS);
 }
 
 /* A reload reports which settings changed and which of them need a restart. */

@@ -1,4 +1,4 @@
-/* Tests the HTTP endpoint that serves /metrics, /livez, /readyz and /crl/. */
+/* Tests the HTTP endpoint that serves /metrics, /livez, /readyz, /emergencyz and /crl/. */
 #include "tests/lib/test.h"
 
 #include "common/limits.h"
@@ -52,6 +52,12 @@ static bool ready(void *arg, char *why, size_t why_len)
     return atomic_load(&((struct fixture *)arg)->ready);
 }
 
+static bool readable(void *arg, char *why, size_t why_len)
+{
+    (void)ready(arg, why, why_len);
+    return true;
+}
+
 /* Holds the download of the path "later", and answers any other with its path. */
 static void download(void *arg, const char *path, struct kl_download *d)
 {
@@ -67,7 +73,8 @@ static void download(void *arg, const char *path, struct kl_download *d)
 
 static void setup(struct fixture *f)
 {
-    const struct kl_endpoint_options o = {"127.0.0.1:0", &f->clock, expose, ready, download, f};
+    const struct kl_endpoint_options o = {"127.0.0.1:0", &f->clock, expose, ready,
+                                          readable,      download,  f};
     char err[256];
 
     *f = (struct fixture){.clock = {.ctx = f, .mono_us = mono_us}};
@@ -124,6 +131,7 @@ TEST(endpoint, answers)
 {
     static const char *const cases[][3] = {
         {"GET /readyz HTTP/1.0\r\n\r\n", "HTTP/1.1 503", "\r\n\r\nnot yet\n"},
+        {"GET /emergencyz HTTP/1.0\r\n\r\n", "HTTP/1.1 200", "\r\n\r\nok\n"},
         {"GET /metrics?a=b HTTP/1.1\r\n\r\n",
          "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4", "last 1\n"},
         {"HEAD /metrics HTTP/1.1\r\n\r\n", "HTTP/1.1 200", "\r\n\r\n"},
