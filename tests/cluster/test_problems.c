@@ -354,3 +354,22 @@ TEST(problems, added_region)
     SAYS(c, "fine", "vault", "list");
     cluster_free(c);
 }
+
+/* A vault group without a majority stops a rolling restart, but leaves the balancer a backup pool. */
+TEST(problems, one_group_has_no_leader)
+{
+    static const char *const regions[] = {"west", "west", "east", "east", "east"};
+    struct cluster *c =
+        cluster_new(&(struct cluster_options){.nodes = 5,
+                                              .region = regions,
+                                              .regions = "[region west]\n[region east]\n",
+                                              .this_config = METRICS});
+
+    await(c, "get /readyz -f >/dev/null");
+    cluster_kill(c, 1);
+    await(c, "get /readyz | grep -q 'group 1 has no leader' && get /emergencyz -f >/dev/null");
+    cluster_kill(c, 2);
+    cluster_kill(c, 3);
+    await(c, "get /emergencyz | grep -q 'group 0 has no leader'");
+    cluster_free(c);
+}

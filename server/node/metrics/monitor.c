@@ -62,17 +62,30 @@ static void add_unless_leaderless(void *arg, const struct kl_problem *problem)
     kl_probe_add(arg, problem);
 }
 
+/* Returns true if only missing leaders keep the node unready. The caller holds the lock. */
+static bool lacks_only_leaders(const struct kl_monitor *m)
+{
+    struct kl_probe probe = {.unready = m->disk_scan == NULL};
+
+    if (!probe.unready) {
+        kl_node_problems(m->node, add_unless_leaderless, &probe);
+    }
+    return !probe.unready;
+}
+
 /* Returns true if a replica serves emergency reads, and no other problem, such as the seal, makes
  * the node refuse them. The caller holds the lock. */
 static bool serves_emergency_reads(const struct kl_monitor *m)
 {
-    struct kl_probe probe = {.unready = false};
+    return lacks_only_leaders(m) && kl_emergency_status(m->node->dispatch).serving;
+}
 
-    if (m->disk_scan == NULL || !kl_emergency_status(m->node->dispatch).serving) {
-        return false;
-    }
-    kl_node_problems(m->node, add_unless_leaderless, &probe);
-    return !probe.unready;
+/* Returns true if the node authorizes calls, and so serves the vaults whose groups have a leader.
+ * The caller holds the lock. */
+static bool serves_other_groups(const struct kl_monitor *m)
+{
+    return lacks_only_leaders(m) && kl_group_readiness(kl_host_uv_group(kl_node_host(m->node, 0)),
+                                                       KL_VIEW_LEASE_US) == KL_READY;
 }
 
 static bool on_readable(void *arg, char *why, size_t why_len)
@@ -81,7 +94,7 @@ static bool on_readable(void *arg, char *why, size_t why_len)
     bool readable;
 
     (void)pthread_mutex_lock(&m->lock);
-    readable = is_ready(m, why, why_len) || serves_emergency_reads(m);
+    readable = is_ready(m, why, why_len) || serves_other_groups(m) || serves_emergency_reads(m);
     (void)pthread_mutex_unlock(&m->lock);
     return readable;
 }
