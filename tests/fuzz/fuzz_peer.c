@@ -6,6 +6,7 @@
 #include "server/raft/libraft/message.h"
 
 #include "common/limits.h"
+#include "server/raft/group/fitness.h"
 
 #include <assert.h>
 #include <string.h>
@@ -57,6 +58,21 @@ static void again(struct raft_message *m, const struct kl_message_extra *extra)
     kl_buf_wipe(&second);
 }
 
+/* Also reads the input as a fitness report, which cannot vouch for a third node. */
+static void report_check(struct kl_bytes report)
+{
+    static const uint64_t voters[] = {1, FROM, 3};
+    struct kl_fitness *fitness = NULL;
+    enum kl_fit fit[3];
+
+    assert(kl_fitness_new(1, 800, 10000000, &fitness) == KL_OK);
+    kl_fitness_receive(fitness, FROM, report, 1);
+    kl_fitness_judge(fitness, 1, voters, 3, 1, fit);
+    assert(fit[2] == KL_FIT_CUT_OFF);
+    assert(fit[1] != KL_FIT || fit[0] < KL_FIT_CUT_OFF);
+    kl_fitness_free(fitness);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     Kluis__Peer__Message *in = NULL;
@@ -64,6 +80,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct kl_message_extra extra;
     enum kl_status st = kl_message_unpack(kl_bytes_of(data, size), &in);
 
+    report_check(kl_bytes_of(data, size));
     if (st != KL_OK) {
         assert(st == KL_PROTOCOL || st == KL_TOO_LARGE);
         return 0;

@@ -49,7 +49,8 @@ LATER_TIER = {
         integration.gateway_sign_on integration.network_proxies
         cluster.issuers cluster.limits cluster.test_copies cluster.test_disk cluster.test_diverged cluster.test_hostile
         cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
-        cluster.test_recovery cluster.test_seal cluster.test_unauthenticated""".split(), Tier.FULL),
+        cluster.test_recovery cluster.test_seal cluster.test_stalled_storage cluster.test_unauthenticated
+        sim.sim_cuts""".split(), Tier.FULL),
     **dict.fromkeys("""compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
@@ -120,6 +121,7 @@ def soak_tier_scripts() -> Iterator[Job]:
         ("applications.run", 5400, "tests/applications/run"),
         ("kubernetes.run", 3600, "tests/kubernetes/run"),
         ("long.sim", 172800, f"{simulator} --seeds {seeds}"),
+        ("long.sim-cuts", 14400, f"{simulator} --cuts --seeds 10240"),
         ("long.sim-topology", 14400, f"{simulator} --topology --seeds 10000"),
         ("long.scale", 3600, "env KLUIS_SCALE_MIB=1024 build/release/tests/scale/scale_backup"),
         ("long.limits", 3600, f"python3 -B tests/cluster/test_limits.py {PROGRAMS} --largest"),

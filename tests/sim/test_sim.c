@@ -79,10 +79,13 @@ TEST(sim, faults_happen)
         sum.settled += out.stats.settled;
         sum.pins += out.stats.pins;
         sum.restores += out.stats.restores;
+        sum.quorum_reads += out.stats.quorum_reads;
+        sum.hung_disks += out.stats.hung_disks;
     }
     CHECK(sum.crashes > 100 && sum.cuts > 100 && sum.snapshots > 100 && sum.elections > 200);
     CHECK(sum.adopted > 10 && sum.joins > 10 && sum.purges > 10 && sum.fatals > 0);
     CHECK(sum.region_losses > 10 && sum.settled > 100 && sum.pins > 100 && sum.restores > 10);
+    CHECK(sum.quorum_reads > 100 && sum.hung_disks > 5);
 }
 
 /* Reads without a lease are stale sooner or later. */
@@ -152,6 +155,13 @@ TEST(sim, finds_leaks)
 TEST(sim, finds_astray_leaders)
 {
     CHECK(finds(SIM_SABOTAGE_ASTRAY, "does not come home"));
+}
+
+/* Without fitness reports, some set of cut links stops a connected majority from serving. */
+TEST(sim, finds_unfit_leaders)
+{
+    CHECK(found(&(struct sim_options){.sabotage = SIM_SABOTAGE_NO_FITNESS, .cuts = true},
+                "a connected majority does not serve"));
 }
 
 /* N11: the only voter leads again in an old term. */

@@ -12,9 +12,11 @@ enum { NODES = 5, GROUPS = 3, DAY_S = 86400 };
  * and n5 is a witness in a third region. All vote in the metadata group and in both regions'
  * groups. */
 struct view {
-    const char *state[NODES]; /* NULL means "up" */
-    bool reached[NODES];      /* its peers reach the node, although this client does not */
-    bool outside[NODES];      /* the node runs with a new data directory */
+    const char *state[NODES];        /* NULL means "up" */
+    bool reached[NODES];             /* its peers reach the node, although this client does not */
+    bool outside[NODES];             /* the node runs with a new data directory */
+    bool cut_off[NODES];             /* the node answers this client, but none of its peers */
+    const char *cannot_reach[NODES]; /* the names of running peers as a JSON array, or NULL */
     bool disk_full[NODES];
     /* days until the certificate expires; 0 means far in the future */
     unsigned certificate_days[NODES];
@@ -48,6 +50,10 @@ static json_t *node_json(const struct view *view, size_t i, uint64_t now_s)
                   strcmp(state, "unreachable") != 0 || view->reached[i], "removed",
                   strcmp(state, "removed") == 0, "diskFull", view->disk_full[i], "outside",
                   view->outside[i], "certificateEnds", kl_cli_date(now_s + (uint64_t)days * DAY_S));
+    kl_cli_put(node, "cutOff", json_boolean(view->cut_off[i]));
+    if (view->cannot_reach[i] != NULL) {
+        kl_cli_put(node, "cannotReach", json_loads(view->cannot_reach[i], 0, NULL));
+    }
     if (view->problem[i].kind != NULL) {
         const int group = view->problem[i].group;
 
@@ -119,6 +125,24 @@ static void check(const struct view *view, const char *want)
 }
 
 #define DOWN "unreachable"
+
+/* A cut link is named once, from the side of the earlier nodes, and no node is called down. */
+TEST(verdict, links)
+{
+    static const char west[] = "[\"n1\", \"n2\"]";
+    static const char east[] = "[\"n3\", \"n4\"]";
+
+    check(&(struct view){.cannot_reach = {east, east, west, west}},
+          "n1 and n2 cannot reach n3 and n4; writes go on");
+    check(&(struct view){.cannot_reach = {"[\"n3\"]", "[\"n5\"]", "[\"n1\"]", NULL, "[\"n2\"]"}},
+          "n1 cannot reach n3; n2 cannot reach n5; writes go on");
+    check(&(struct view){.state = {DOWN, DOWN},
+                         .reached = {true, true},
+                         .cannot_reach = {[2] = west, west}},
+          "n3 and n4 cannot reach n1 and n2; n1 and n2 do not answer here; writes go on");
+    check(&(struct view){.state = {[2] = DOWN, DOWN}, .cut_off = {[2] = true}},
+          "n4 is down; n3 runs but is cut off; writes go on");
+}
 
 /* Missing nodes do not stop writes as long as each group has a majority and a leader. */
 TEST(verdict, nodes)

@@ -14,7 +14,7 @@ kluis_unit(test_raft_workarounds test_workarounds.c test_snapshot_configuration.
 kluis_unit(test_raft_host test_host_uv.c LINK kl_raft)
 kluis_unit(test_raft_shred test_shred.c LINK raft_lab kl_raft)
 kluis_unit(test_raft_pin test_pin.c LINK raft_lab kl_raft)
-kluis_unit(test_raft_placement test_placement.c LINK raft_lab kl_raft)
+kluis_unit(test_raft_placement test_placement.c test_elections.c test_fitness.c LINK raft_lab kl_raft)
 kluis_unit(test_raft_request_ids test_request_ids.c LINK kl_raft)
 kluis_unit(test_raft_assignment_index test_assignment_index.c LINK raft_lab kl_raft)
 kluis_unit(test_raft_segment test_segment.c LINK kl_raft)

@@ -2,6 +2,7 @@
  * Tests the known bugs of libraft 0.22.1 with each workaround off, to show that the bug still
  * exists, and on, to show that the workaround prevents it. Bugs that crash run in a child process.
  */
+#include "server/raft/log/probe.h"
 #include "tests/unit/raft/lab.h"
 
 #include <signal.h>
@@ -579,6 +580,7 @@ static void stuck(bool on)
     lab_init_group(lab);
     g = lab->nodes[1].group;
     g->io_wrapper.inner.append = append_swallow;
+    g->options.probe_disk = kl_log_probe_disk;
     (void)lab_vault(lab, 1, 1, 10);
     lab_run_ms(lab, 3 * LAB_TICK_MS);
     CHECK_EQ(lab->nodes[1].fatals, 0);
@@ -592,7 +594,7 @@ static void stuck(bool on)
     _exit(lab->nodes[1].fatals == 1 && strstr(lab->nodes[1].why, "not stored") != NULL ? 0 : 1);
 }
 
-/* N9: if log appends stop completing, the process ends, because a restart fixes that. */
+/* N9: if log appends stop completing on a disk that works, the process ends. */
 TEST(workaround, n9_stuck_log)
 {
     CHECK_EQ(in_child("stuck", true), 0);

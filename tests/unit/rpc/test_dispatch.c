@@ -433,6 +433,34 @@ TEST(deadline, in_the_queue)
     fix_free(f);
 }
 
+/* A hung disk ends a waiting write long before its deadline, and refuses calls until it works. */
+TEST(deadline, hung_disk)
+{
+    struct fix *f = with_secret();
+    Kluis__V1__SecretSetRequest set = set_request();
+    Kluis__V1__SecretGetRequest get = get_request();
+    Kluis__V1__HealthCheckRequest health = KLUIS__V1__HEALTH_CHECK_REQUEST__INIT;
+    struct pending *p;
+    struct answer a;
+
+    fake_store_hold(f->stores[1], true);
+    p = fix_start(f, &(struct ask){.method = SET, .request = &set.base});
+    while (fake_store_waiting(f->stores[1]) == 0) {
+        nap();
+    }
+    kl_dispatch_set_disk_hung(f->nodes[0].dispatch, true);
+    a = fix_wait(p);
+    CHECK_STATUS(a.st, KL_UNAVAILABLE);
+    answer_free(&a);
+    expect(f, &(struct ask){.method = GET, .request = &get.base}, KL_UNAVAILABLE, "node");
+    expect(f, &(struct ask){.method = "/kluis.v1.Health/Check", .request = &health.base}, KL_OK,
+           NULL);
+    kl_dispatch_set_disk_hung(f->nodes[0].dispatch, false);
+    fake_store_hold(f->stores[1], false);
+    expect(f, &(struct ask){.method = GET, .request = &get.base}, KL_OK, NULL);
+    fix_free(f);
+}
+
 /* ---- limits ---- */
 
 /* At the limit of calls in progress, more calls are refused with retry advice until some finish. */

@@ -1,0 +1,188 @@
+/*
+ * Tests the table of fitness reports, as node 1 of five voters sees it. The simulator tests what
+ * leader placement makes of it.
+ */
+#include "tests/unit/raft/lab.h"
+
+#include <string.h>
+
+enum { VOTERS = 5, TIMEOUT_MS = 800, PERIOD_US = KL_FITNESS_PERIOD_MS * 1000, VAULTS = 1 };
+
+struct bench {
+    struct kl_fitness *fitness;
+    struct kl_fitness_round round;
+    unsigned sent_to;        /* one bit for each node that got a report in the last round */
+    unsigned heard, reached; /* the peers that those reports call heard, and reached */
+};
+
+static void note_report(void *ctx, uint64_t to_node, struct kl_bytes report)
+{
+    struct bench *b = ctx;
+    Kluis__Peer__Fitness *m = kluis__peer__fitness__unpack(NULL, report.len, report.ptr);
+
+    CHECK(m != NULL);
+    b->sent_to |= 1u << to_node;
+    b->heard |= m->hears_receiver ? 1u << to_node : 0;
+    for (size_t i = 0; i < m->n_reaches; i++) {
+        b->reached |= 1u << m->reaches[i];
+    }
+    kluis__peer__fitness__free_unpacked(m, NULL);
+}
+
+static void bench_init(struct bench *b)
+{
+    *b = (struct bench){.round = {.now_us = 1000000, .send = note_report, .ctx = b}};
+    for (uint64_t id = 2; id <= VOTERS; id++) {
+        b->round.peers[b->round.peers_n++].node_id = id;
+    }
+    CHECK_EQ(kl_fitness_new(1, TIMEOUT_MS, 10000000, &b->fitness), KL_OK);
+}
+
+static void run_round(struct bench *b, uint64_t after_us)
+{
+    b->sent_to = b->heard = b->reached = 0;
+    b->round.now_us += after_us;
+    kl_fitness_report(b->fitness, &b->round);
+}
+
+/* Delivers a peer's report. `reaches` has one digit for each node that the peer reaches. */
+static void hear(struct bench *b, uint64_t from, const char *reaches, bool has_view,
+                 enum kl_disk_state disk)
+{
+    Kluis__Peer__Fitness m = KLUIS__PEER__FITNESS__INIT;
+    uint64_t ids[VOTERS];
+    uint8_t packed[64];
+
+    m.reaches = ids;
+    for (; reaches[m.n_reaches] != '\0'; m.n_reaches++) {
+        ids[m.n_reaches] = (uint64_t)(reaches[m.n_reaches] - '0');
+    }
+    m.hears_receiver = strchr(reaches, '1') != NULL;
+    m.has_view = has_view;
+    m.disk = (uint32_t)disk;
+    kl_fitness_receive(b->fitness, from,
+                       kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)),
+                       b->round.now_us);
+}
+
+/* Compares the fitness of the voters with one letter each: Fit, no View, Cut off or Stalled. */
+static void check_voters(struct bench *b, uint16_t group, const char *want)
+{
+    static const uint64_t voters[VOTERS] = {1, 2, 3, 4, 5};
+    static const char letters[] = {
+        [KL_FIT] = 'F', [KL_FIT_NO_VIEW] = 'V', [KL_FIT_CUT_OFF] = 'C', [KL_FIT_STALLED] = 'S'};
+    enum kl_fit fit[VOTERS];
+    char got[VOTERS + 1] = "";
+
+    kl_fitness_judge(b->fitness, group, voters, VOTERS, b->round.now_us, fit);
+    for (size_t i = 0; i < VOTERS; i++) {
+        got[i] = letters[fit[i]];
+    }
+    CHECK_STR(got, want);
+}
+
+/* A node needs messages in both directions with a majority, and its reports expire. */
+TEST(fitness, majority)
+{
+    struct bench b;
+
+    bench_init(&b);
+    check_voters(&b, VAULTS, "CCCCC");
+    hear(&b, 2, "1", false, KL_DISK_WORKS);
+    hear(&b, 3, "45", false, KL_DISK_WORKS);
+    check_voters(&b, VAULTS, "CCCCC");
+    hear(&b, 5, "134", false, KL_DISK_WORKS);
+    check_voters(&b, VAULTS, "FCCCF");
+    run_round(&b, PERIOD_US);
+    CHECK_EQ(b.heard, 1u << 2 | 1u << 3 | 1u << 5);
+    CHECK_EQ(b.reached, 1u << 2 | 1u << 5);
+    run_round(&b, TIMEOUT_MS * UINT64_C(1000));
+    check_voters(&b, VAULTS, "CCCCC");
+    CHECK_EQ(b.heard | b.reached, 0);
+    kl_fitness_free(b.fitness);
+}
+
+/* A missing view counts only while another node has one, and never in the metadata group. */
+TEST(fitness, view)
+{
+    struct bench b;
+
+    bench_init(&b);
+    hear(&b, 2, "15", false, KL_DISK_WORKS);
+    hear(&b, 5, "1234", false, KL_DISK_WORKS);
+    check_voters(&b, VAULTS, "FFCCF");
+    hear(&b, 5, "1234", true, KL_DISK_WORKS);
+    check_voters(&b, VAULTS, "VVCCF");
+    check_voters(&b, 0, "FFCCF");
+    kl_fitness_free(b.fitness);
+}
+
+/* A node of an older release is fit and counts towards a majority, but is sent no reports. */
+TEST(fitness, older_release)
+{
+    struct bench b;
+
+    bench_init(&b);
+    b.round.peers[0].older = b.round.peers[1].older = true;
+    hear(&b, 5, "1", true, KL_DISK_WORKS);
+    run_round(&b, PERIOD_US);
+    check_voters(&b, VAULTS, "VFFCC");
+    CHECK_EQ(b.sent_to, 1u << 4 | 1u << 5);
+    b.round.peers_n = 1;
+    run_round(&b, TIMEOUT_MS * UINT64_C(1000) + 1);
+    check_voters(&b, VAULTS, "CFCCC");
+    kl_fitness_free(b.fitness);
+}
+
+TEST(fitness, bad_reports_are_ignored)
+{
+    static const uint8_t truncated[] = {0x08, 0x01, 0x12, 0x05, 0x01};
+    uint8_t too_many[4 + KL_NODES_MAX + 1] = {0x08, 0x01, 0x12, KL_NODES_MAX + 1};
+    struct bench b;
+
+    bench_init(&b);
+    memset(too_many + 4, 1, KL_NODES_MAX + 1);
+    kl_fitness_receive(b.fitness, 2, kl_bytes_of(truncated, sizeof truncated), b.round.now_us);
+    kl_fitness_receive(b.fitness, 3, kl_bytes_of(too_many, sizeof too_many), b.round.now_us);
+    hear(&b, 1, "12345", true, KL_DISK_HUNG);
+    run_round(&b, PERIOD_US);
+    CHECK_EQ(b.heard, 0);
+    CHECK_EQ(kl_fitness_disk(b.fitness, 1), KL_DISK_WORKS);
+    kl_fitness_free(b.fitness);
+}
+
+/* Runs rounds in which the replica makes no progress, and returns the state of its disk. */
+static enum kl_disk_state disk_after(struct bench *b, unsigned rounds, enum kl_disk_state peers)
+{
+    for (unsigned i = 0; i < rounds; i++) {
+        for (uint64_t id = 2; id <= VOTERS; id++) {
+            hear(b, id, "12345", false, peers);
+        }
+        run_round(b, PERIOD_US);
+    }
+    return kl_fitness_disk(b->fitness, 1);
+}
+
+/* A replica that stands still stalls the node. It withdraws only if the others can take over. */
+TEST(fitness, stalled_disk)
+{
+    struct lab *lab = lab_new();
+    struct bench b;
+
+    lab_start(lab, VOTERS, VOTERS);
+    lab_init_group(lab);
+    lab_converge_stored(lab);
+    bench_init(&b);
+    b.round.groups[b.round.groups_n++] = lab->nodes[1].group;
+    CHECK_EQ(disk_after(&b, 1, KL_DISK_WORKS), KL_DISK_WORKS);
+    run_round(&b, 60000000); /* The whole process was suspended for a minute. */
+    CHECK_EQ(disk_after(&b, 8, KL_DISK_WORKS), KL_DISK_WORKS);
+    CHECK_EQ(disk_after(&b, 3, KL_DISK_WORKS), KL_DISK_HUNG);
+    check_voters(&b, VAULTS, "SFFFF");
+    CHECK_EQ(disk_after(&b, 1, KL_DISK_STALLED), KL_DISK_STALLED);
+    check_voters(&b, VAULTS, "SSSSS");
+    lab_run_ms(lab, 2 * LAB_TICK_MS);
+    CHECK_EQ(disk_after(&b, 1, KL_DISK_WORKS), KL_DISK_WORKS);
+    kl_fitness_free(b.fitness);
+    lab_free(lab);
+}
