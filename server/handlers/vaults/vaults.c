@@ -407,7 +407,7 @@ static enum kl_status check_schedule(struct kl_call *call, const Kluis__V1__Vaul
                              "the cluster time is not known yet; try again");
     }
     to->every_s = from->every_s;
-    /* This leaves at least a second for the command to enter the log. */
+    /* After the stamp's margin, this leaves half a second for the command to enter the log. */
     to->first_s = from->first_s != 0 ? from->first_s : call->time_ms / 1000 + 2;
     to->keep = from->keep;
     return KL_OK;
