@@ -234,7 +234,7 @@ KLUIS_API void kluis_last_served(struct kluis_served *out);
  * Returns true if an emergency read has answered a call of this client, on any thread, since the
  * last kluis_emergency_forget(). Such an answer comes from a node without a leader, in a cluster
  * whose operator allows that. Sets *age_ms so that all those answers include every write that was
- * acknowledged longer ago. Logins and lists of events do not count. Never blocks.
+ * acknowledged longer ago. Logins, events and the status of nodes do not count. Never blocks.
  */
 KLUIS_API bool kluis_emergency_seen(struct kluis_client *client, uint64_t *age_ms);
 

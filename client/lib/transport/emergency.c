@@ -104,13 +104,22 @@ bool kl_emergency_search(struct kluis_client *client, struct kl_call *call, uint
 
 /* ---------------------------------------------------------------- the age of answers */
 
+/* Returns false for calls whose answers are no basis for a value or a write. In particular, asking a
+ * node that is cut off for its status must not keep an operator from removing it. */
+static bool reads_data(const struct kl_call *call)
+{
+    return !call->anybody && strcmp(call->method, "/kluis.v1.Events/List") != 0 &&
+           strcmp(call->method, "/kluis.v1.Cluster/Status") != 0 &&
+           strcmp(call->method, "/kluis.v1.Discovery/Nodes") != 0;
+}
+
 void kl_emergency_answered(struct kluis_client *client, const struct kl_call *call,
                            const Kluis__V1__Reply *reply)
 {
     const int64_t age_ms = reply->age_ms > INT64_MAX / 2 ? INT64_MAX / 2 : (int64_t)reply->age_ms;
     const int64_t as_of_ms = (int64_t)(call->attempt_us / 1000) - age_ms;
 
-    if (call->internal || call->anybody || strcmp(call->method, "/kluis.v1.Events/List") == 0) {
+    if (!reads_data(call)) {
         return;
     }
     if (!client->emergency_seen || as_of_ms < client->emergency_as_of_ms) {

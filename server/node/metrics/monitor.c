@@ -49,17 +49,15 @@ static bool on_ready(void *arg, char *why, size_t why_len)
     return ready;
 }
 
-/* A kl_problem_fn like kl_probe_add(), which skips the problems that come from a missing leader. */
+/* A kl_problem_fn like kl_probe_add(), which skips the problems that allow emergency reads. */
 static void add_unless_leaderless(void *arg, const struct kl_problem *problem)
 {
-    static const char *const kinds[] = {"no_leader", "behind"};
+    /* A metadata replica that is behind its leader authorizes no call. */
+    const bool vaults_behind = strcmp(problem->kind, "behind") == 0 && problem->groups[0] != 0;
 
-    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
-        if (strcmp(problem->kind, kinds[i]) == 0) {
-            return;
-        }
+    if (!vaults_behind && strcmp(problem->kind, "no_leader") != 0) {
+        kl_probe_add(arg, problem);
     }
-    kl_probe_add(arg, problem);
 }
 
 /* Returns true if only missing leaders keep the node unready. The caller holds the lock. */

@@ -149,13 +149,17 @@ TEST(emergency, a_guarded_client_does_not_write_after_an_old_answer)
     fake_start(&alone, CERT_SERVER, leaderless, &offers);
     client = fake_client(nodes, 1, true);
     kluis_emergency_guard_writes(client);
+    CHECK_EQ(
+        kluis_call(client, "/kluis.v1.Cluster/Status", NULL, 0, false, NULL, 0, &response, &len),
+        KLUIS_OK);
+    kluis_bytes_free(response, len);
     CHECK(!kluis_emergency_seen(client, &age_ms));
     CHECK(read_is_old(client));
     CHECK_EQ(offers, 0); /* A client with no_wait has only one attempt. */
     CHECK(kluis_emergency_seen(client, &age_ms) && age_ms >= AGE_MS);
     CHECK_EQ(kluis_call(client, "/kluis.v1.Secrets/Set", NULL, 0, true, NULL, 0, &response, &len),
              KLUIS_UNAVAILABLE);
-    CHECK_EQ(alone.calls, 1);
+    CHECK_EQ(alone.calls, 2);
     kluis_emergency_forget(client);
     CHECK_EQ(kluis_call(client, "/kluis.v1.Secrets/Set", NULL, 0, true, NULL, 0, &response, &len),
              KLUIS_OK);
