@@ -117,8 +117,8 @@ TEST(sim, finds_old_copies)
 {
     const struct sim_options options = {.sabotage = SIM_SABOTAGE_COPY};
 
-    /* Raft itself falls over what such a disk of seed 1 lacks. */
-    CHECK(found_from(2, &options, "lacks what it had acknowledged"));
+    /* In some seeds, Raft itself fails first on such a disk. */
+    CHECK(found_from(9, &options, "lacks what it had acknowledged"));
 }
 
 /* A node that forgets its vote may give it to two. */
@@ -173,15 +173,18 @@ TEST(sim, without_workaround_n11)
 /* N13: a promotion that a crash interrupts leaves nobody to vote. */
 TEST(sim, without_workaround_n13)
 {
-    CHECK(found_from(103, &(struct sim_options){.workarounds_off = 1u << 13, .members = true},
+    CHECK(found_from(234, &(struct sim_options){.workarounds_off = 1u << 13, .members = true},
                      "no recovery"));
 }
 
-/* N20: a transfer that came to nothing, and votes of those who hear another leader. */
+/* N20: after a failed transfer, followers vote although they hear another leader. N26 and N27 make
+ * the repeated rounds that show this rare, so they are disabled too. */
 TEST(sim, without_workaround_n20)
 {
-    CHECK(found_from(706, &(struct sim_options){.workarounds_off = 1u << 20, .flaps = true},
-                     "the age is not true"));
+    const struct sim_options options = {.workarounds_off = 1u << 20 | 1u << 26 | 1u << 27,
+                                        .flaps = true};
+
+    CHECK(found_from(1566, &options, "the age is not true"));
 }
 
 /* The same faults must occur, and be survived, with the workaround enabled. */
@@ -265,19 +268,19 @@ static bool finds_with_topology(uint64_t from, enum sim_sabotage sabotage, const
 /* A target serves the vault although the source has not given it up. */
 TEST(sim, finds_two_homes)
 {
-    CHECK(finds_with_topology(2, SIM_SABOTAGE_TWO_HOMES, "two groups accept writes"));
+    CHECK(finds_with_topology(4, SIM_SABOTAGE_TWO_HOMES, "two groups accept writes"));
 }
 
 /* A write that is retried across a move is applied in both groups. */
 TEST(sim, finds_request_ids_left_behind)
 {
-    CHECK(finds_with_topology(10, SIM_SABOTAGE_NO_IDS, "done twice"));
+    CHECK(finds_with_topology(21, SIM_SABOTAGE_NO_IDS, "done twice"));
 }
 
 /* The copy keeps a record that the source has removed. The move's own digests must notice that. */
 TEST(sim, finds_bad_copies)
 {
-    CHECK(finds_with_topology(3, SIM_SABOTAGE_BAD_COPY, ": digest"));
+    CHECK(finds_with_topology(9, SIM_SABOTAGE_BAD_COPY, ": digest"));
 }
 
 /* A node shreds a replica before the group has committed its removal. */
