@@ -22,7 +22,8 @@ function problems({ nodes, groups, regions }) {
   }
   return [
     ...groups.map((group) => !group.leader && !inactive.includes(group.id) && `${groupName(group)}: no leader is elected, so writes are unavailable.`),
-    ...nodes.map(({ name, region, answers }) => !answers && `${name} in ${region} does not answer.`),
+    ...nodes.map(({ name, region, answers, connectedToAny }) => !answers
+      && `${name} in ${region} does not answer${connectedToAny ? ' here, but another node is connected to it' : ''}.`),
     ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
   ].filter(Boolean);
 }

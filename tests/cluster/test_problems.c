@@ -270,6 +270,7 @@ TEST(problems, portal)
 
     cluster_kill(c, 2);
     await(c, "portal '[.groups[1].members[] | select(.connected | not).node] == [\"n3\"]'");
+    await(c, "portal '[.nodes[].connectedToAny] == [true, true, false]'");
     cluster_free(c);
 }
 

@@ -101,6 +101,24 @@ static json_t *ask_node(struct kl_exchange *x, const Kluis__V1__NodeStatus *node
                      ends_ms == 0 ? NULL : kl_arm_time(x, ends_ms));
 }
 
+/* Adds to each node whether a node that answered is connected to it. That tells a node behind a cut
+ * link from one that is down. */
+static void add_connections(const struct scan *s, json_t *nodes)
+{
+    for (size_t k = 0; k < json_array_size(nodes); k++) {
+        json_t *row = json_array_get(nodes, k);
+        const uint64_t id = (uint64_t)json_integer_value(json_object_get(row, "id"));
+        bool connected = false;
+
+        for (size_t i = 0; !connected && i < s->n; i++) {
+            const Kluis__V1__NodeStatus *peer = node_in(s->answers[i], id);
+
+            connected = peer != NULL && peer->connected;
+        }
+        (void)json_object_set_new(row, "connectedToAny", json_boolean(connected));
+    }
+}
+
 /* Returns a group's status as reported by the leader with the highest term, or NULL if no leader
  * answered. */
 static const Kluis__V1__GroupStatus *as_led(const struct scan *s, uint16_t group)
@@ -261,6 +279,7 @@ void kl_arm_cluster_status(struct kl_exchange *x)
             (void)json_array_append_new(nodes, ask_node(x, s.first->nodes[i], &s));
         }
     }
+    add_connections(&s, nodes);
     groups = json_array();
     for (size_t i = 0; i < layout->all_n; i++) {
         (void)json_array_append_new(groups, group_json(node, &s, layout->all[i]));
