@@ -81,25 +81,33 @@ static void find_kluisd(struct cluster *c)
     (void)snprintf(c->kluisd, sizeof c->kluisd, "%s/../../server/kluisd", self);
 }
 
-/* Builds the environment for libfaketime, which reads `file` about once a second. Its workaround
+/* Builds the variables that preload `library`, which may be NULL, and libfaketime if the node has a
+ * clock file. Returns their number. libfaketime reads that file about once a second. Its workaround
  * for monotonic waits is meant for an older C library, and makes them return at once with the
  * current one. */
-static void fake_clock_environment(const char *file, char text[FAKE_MAX][2 * PATH_LEN])
+static size_t preload_environment(const char *library, const char *clock,
+                                  char text[FAKE_MAX][2 * PATH_LEN])
 {
     const char *asan = getenv("ASAN_OPTIONS");
     glob_t found = {0};
 
+    (void)snprintf(text[1], sizeof text[1], "ASAN_OPTIONS=%s:verify_asan_link_order=0",
+                   asan == NULL ? "" : asan);
+    if (clock[0] == 0) {
+        (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s", library == NULL ? "" : library);
+        return library == NULL ? 0 : 2;
+    }
     if (glob("/usr/lib/*/faketime/libfaketimeMT.so.1", 0, NULL, &found) != 0) {
         harness_die("libfaketime is not installed: apt-get install faketime");
     }
-    (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s", found.gl_pathv[0]);
-    (void)snprintf(text[1], sizeof text[1], "FAKETIME_TIMESTAMP_FILE=%s", file);
-    (void)snprintf(text[2], sizeof text[2], "FAKETIME_DONT_FAKE_MONOTONIC=1");
-    (void)snprintf(text[3], sizeof text[3], "FAKETIME_FORCE_MONOTONIC_FIX=0");
-    (void)snprintf(text[4], sizeof text[4], "FAKETIME_CACHE_DURATION=1");
-    (void)snprintf(text[5], sizeof text[5], "ASAN_OPTIONS=%s:verify_asan_link_order=0",
-                   asan == NULL ? "" : asan);
+    (void)snprintf(text[0], sizeof text[0], "LD_PRELOAD=%s %s", library == NULL ? "" : library,
+                   found.gl_pathv[0]);
+    (void)snprintf(text[2], sizeof text[2], "FAKETIME_TIMESTAMP_FILE=%s", clock);
+    (void)snprintf(text[3], sizeof text[3], "FAKETIME_DONT_FAKE_MONOTONIC=1");
+    (void)snprintf(text[4], sizeof text[4], "FAKETIME_FORCE_MONOTONIC_FIX=0");
+    (void)snprintf(text[5], sizeof text[5], "FAKETIME_CACHE_DURATION=1");
     globfree(&found);
+    return FAKE_MAX;
 }
 
 /* Starts a program. If `node` is not NULL, the process runs in that node's environment and with its
@@ -122,12 +130,13 @@ static pid_t spawn_program(const struct cluster *c, const char *program, const c
     }
     memcpy(out, argv, sizeof out);
     out[n] = NULL;
-    if (node != NULL && node->clock[0] != 0) {
-        fake_clock_environment(node->clock, variables);
-        /* If a variable occurs twice, the first one wins. */
-        for (size_t i = 0; i < FAKE_MAX; i++) {
-            environment[variables_n++] = variables[i];
-        }
+    if (node != NULL) {
+        variables_n =
+            preload_environment(place == NULL ? NULL : place->preload, node->clock, variables);
+    }
+    /* If a variable occurs twice, the first one wins. */
+    for (size_t i = 0; i < variables_n; i++) {
+        environment[i] = variables[i];
     }
     for (size_t i = 0; i < ENVIRON_MAX && environ[i] != NULL; i++) {
         environment[variables_n++] = environ[i];
@@ -221,7 +230,7 @@ static void make_certificate(struct cluster *c, unsigned i, unsigned node_id)
 {
     char name[16];
     char id[16];
-    char hosts[128];
+    char hosts[256];
     const char *shared = c->place == NULL ? NULL : c->place->shared_hosts;
 
     (void)snprintf(hosts, sizeof hosts, "127.0.0.1,localhost%s%s%s%s", c->place == NULL ? "" : ",",

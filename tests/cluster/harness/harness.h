@@ -25,6 +25,7 @@ struct cluster_place {
     const char *const *hosts; /* The address of each node. The ports are fixed. */
     /* Further names for every node's certificate, separated by commas; may be NULL. */
     const char *shared_hosts;
+    const char *preload; /* A library that the nodes load with LD_PRELOAD, or NULL. */
     /* Called after all files have been created; may be NULL. */
     void (*prepare)(void *arg, const char *dir);
     /* Called in a node's child process before it executes kluisd; may be NULL. */

@@ -9,7 +9,7 @@
 #include <stdatomic.h>
 #include <string.h>
 
-enum { THREADS_MAX = 32, WORD_LEN = 64, VERSIONS_KEPT = 8, LINE_LEN = 512, PAUSE_POLL_MS = 5 };
+enum { THREADS_MAX = 32, VERSIONS_KEPT = 8, LINE_LEN = 512, PAUSE_POLL_MS = 5 };
 
 struct worker {
     struct workload *w;
@@ -18,8 +18,8 @@ struct worker {
     uint64_t random;
     uint64_t written;
     /* The versions that this worker received recently, kept so that it can read them again. */
-    char version_name[VERSIONS_KEPT][WORD_LEN];
-    char version[VERSIONS_KEPT][WORD_LEN];
+    char version_name[VERSIONS_KEPT][WORKLOAD_WORD_LEN];
+    char version[VERSIONS_KEPT][WORKLOAD_WORD_LEN];
     unsigned versions_n;
 };
 
@@ -34,14 +34,7 @@ struct workload {
     uint64_t last_write_us;
 };
 
-struct op {
-    enum kl_history_kind kind;
-    char name[WORD_LEN];
-    char value[WORD_LEN];
-    char version[WORD_LEN];
-};
-
-static void choose(struct worker *k, struct op *op)
+static void choose(struct worker *k, struct workload_op *op)
 {
     static const enum kl_history_kind mix[] = {
         KL_HISTORY_SET,         KL_HISTORY_SET,     KL_HISTORY_SET,     KL_HISTORY_GET,
@@ -50,20 +43,26 @@ static void choose(struct worker *k, struct op *op)
         KL_HISTORY_GET_DELETED,
     };
     const struct workload_options *o = &k->w->o;
+    const unsigned position = k->id - o->first_client;
+    const bool setter = position > o->readers && position <= o->readers + o->setters;
     unsigned long long number;
     uint64_t round = 0;
 
-    *op = (struct op){.kind = mix[test_random(&k->random) % (sizeof mix / sizeof mix[0])]};
+    *op = (struct workload_op){.kind = mix[test_random(&k->random) % (sizeof mix / sizeof mix[0])]};
     if (o->round_ms != 0) {
         round = (harness_now_us() - k->w->started_us) / 1000u / o->round_ms;
     }
     number = test_random(&k->random) % o->names;
-    (void)snprintf(op->name, sizeof op->name, "r%llu-s%llu", (unsigned long long)round, number);
+    number -= setter ? number % 2 : 0;
+    (void)snprintf(op->name, sizeof op->name, "%sr%llu-s%llu",
+                   o->name_prefix == NULL ? "" : o->name_prefix, (unsigned long long)round, number);
     if (o->keep_even && number % 2 == 0 && op->kind != KL_HISTORY_GET_VERSION) {
         op->kind = test_random(&k->random) % 2 == 0 ? KL_HISTORY_SET : KL_HISTORY_GET;
     }
-    if (k->id - o->first_client <= o->readers) {
+    if (position <= o->readers) {
         op->kind = KL_HISTORY_GET;
+    } else if (setter) {
+        op->kind = KL_HISTORY_SET;
     }
     if (op->kind == KL_HISTORY_SET) {
         (void)snprintf(op->value, sizeof op->value, "c%u-%llu", k->id,
@@ -85,30 +84,57 @@ static void choose(struct worker *k, struct op *op)
     }
 }
 
-static enum kluis_status call(struct worker *k, const struct op *op, struct kluis_secret **out)
+static enum kluis_status call_library(struct kluis_client *c, const char *vault,
+                                      unsigned timeout_ms, const struct workload_op *op,
+                                      struct kluis_secret **out)
 {
-    const struct workload_options *o = &k->w->o;
-    struct kluis_client *c = o->client;
-
     switch (op->kind) {
     case KL_HISTORY_SET:
-        return kluis_secret_set(c, o->vault, op->name, op->value, strlen(op->value), NULL,
-                                o->timeout_ms, out);
+        return kluis_secret_set(c, vault, op->name, op->value, strlen(op->value), NULL, timeout_ms,
+                                out);
     case KL_HISTORY_GET:
-        return kluis_secret_get(c, o->vault, op->name, NULL, o->timeout_ms, out);
+        return kluis_secret_get(c, vault, op->name, NULL, timeout_ms, out);
     case KL_HISTORY_GET_VERSION:
-        return kluis_secret_get(c, o->vault, op->name, op->version, o->timeout_ms, out);
+        return kluis_secret_get(c, vault, op->name, op->version, timeout_ms, out);
     case KL_HISTORY_DELETE:
-        return kluis_secret_delete(c, o->vault, op->name, o->timeout_ms, out);
+        return kluis_secret_delete(c, vault, op->name, timeout_ms, out);
     case KL_HISTORY_RECOVER:
-        return kluis_secret_recover(c, o->vault, op->name, o->timeout_ms, out);
+        return kluis_secret_recover(c, vault, op->name, timeout_ms, out);
     case KL_HISTORY_PURGE:
-        return kluis_secret_purge(c, o->vault, op->name, o->timeout_ms);
+        return kluis_secret_purge(c, vault, op->name, timeout_ms);
     case KL_HISTORY_GET_DELETED:
-        return kluis_secret_get_deleted(c, o->vault, op->name, o->timeout_ms, out);
+        return kluis_secret_get_deleted(c, vault, op->name, timeout_ms, out);
     default:
         return KLUIS_INTERNAL;
     }
+}
+
+enum kluis_status workload_rpc(struct kluis_client *client, const char *vault, unsigned timeout_ms,
+                               const struct workload_op *op, struct workload_answer *out)
+{
+    struct kluis_secret *s = NULL;
+    const enum kluis_status st = call_library(client, vault, timeout_ms, op, &s);
+
+    if (s != NULL) {
+        (void)snprintf(out->version, sizeof out->version, "%s", s->version);
+    }
+    if (s != NULL && s->value != NULL) {
+        (void)snprintf(out->value, sizeof out->value, "%.*s", (int)s->value_len,
+                       (const char *)s->value);
+    }
+    kluis_secret_free(s);
+    return st;
+}
+
+static enum kluis_status call(struct worker *k, const struct workload_op *op,
+                              struct workload_answer *out)
+{
+    const struct workload_options *o = &k->w->o;
+
+    if (o->call != NULL) {
+        return o->call(o->call_arg, k->id - o->first_client - 1, op, out);
+    }
+    return workload_rpc(o->client, o->vault, o->timeout_ms, op, out);
 }
 
 static bool is_read(enum kl_history_kind kind)
@@ -123,12 +149,12 @@ static bool decided(enum kluis_status st)
     return st == KLUIS_OK || st == KLUIS_NOT_FOUND || st == KLUIS_DELETED;
 }
 
-static void remember_version(struct worker *k, const struct op *op, const struct kluis_secret *s)
+static void remember_version(struct worker *k, const struct workload_op *op, const char *version)
 {
     unsigned i = k->versions_n++ % VERSIONS_KEPT;
 
     memcpy(k->version_name[i], op->name, sizeof op->name);
-    (void)snprintf(k->version[i], sizeof k->version[i], "%s", s->version);
+    (void)snprintf(k->version[i], sizeof k->version[i], "%s", version);
 }
 
 static void note_write(struct workload *w, uint64_t now)
@@ -142,7 +168,7 @@ static void note_write(struct workload *w, uint64_t now)
 
 /* Writes an operation to the history stream. An operation that had no effect is written as a
  * comment, for tools that count failures. */
-static void stream(struct workload *w, size_t index, enum kluis_status st)
+static void stream(struct workload *w, size_t index, enum kluis_status st, bool emergency)
 {
     const struct kl_history_op *op = &w->history.ops[index];
     char line[LINE_LEN];
@@ -150,32 +176,32 @@ static void stream(struct workload *w, size_t index, enum kluis_status st)
     kl_history_line(&w->history, index, line, sizeof line);
     (void)fprintf(w->o.stream, "%s%s\n", op->outcome == KL_HISTORY_FAILED ? "# " : "", line);
     if (op->outcome != KL_HISTORY_DONE) {
-        (void)fprintf(w->o.stream, "# failed %u %s %llu %llu %s\n", op->client,
-                      kl_history_kind_name(op->kind), (unsigned long long)op->invoked_us,
-                      (unsigned long long)harness_now_us(), kluis_status_name(st));
+        (void)fprintf(w->o.stream, "# %s %u %s %llu %llu %s\n", emergency ? "emergency" : "failed",
+                      op->client, kl_history_kind_name(op->kind),
+                      (unsigned long long)op->invoked_us, (unsigned long long)harness_now_us(),
+                      kluis_status_name(st));
     }
     (void)fflush(w->o.stream);
 }
 
-static void note(struct worker *k, const struct op *op, size_t index, enum kluis_status st,
-                 const struct kluis_secret *s)
+static void note(struct worker *k, const struct workload_op *op, size_t index, enum kluis_status st,
+                 const struct workload_answer *a)
 {
     struct workload *w = k->w;
-    char value[WORD_LEN] = "";
+    const bool emergency = a->emergency && is_read(op->kind) && decided(st);
     uint64_t now = harness_now_us();
     const char *version = NULL;
 
-    if (s != NULL && s->value != NULL) {
-        (void)snprintf(value, sizeof value, "%.*s", (int)s->value_len, (const char *)s->value);
-    }
-    if (s != NULL && (op->kind == KL_HISTORY_SET || is_read(op->kind)) && s->version[0] != 0 &&
+    if ((op->kind == KL_HISTORY_SET || is_read(op->kind)) && a->version[0] != 0 &&
         op->kind != KL_HISTORY_GET_DELETED) {
-        version = s->version;
+        version = a->version;
     }
     (void)pthread_mutex_lock(&w->lock);
-    if (decided(st)) {
+    if (emergency) {
+        kl_history_fail(&w->history, index);
+    } else if (decided(st)) {
         CHECK_OK(kl_history_return(&w->history, index, (enum kl_status)st,
-                                   value[0] == 0 ? NULL : value, version, now));
+                                   a->value[0] == 0 ? NULL : a->value, version, now));
         w->r.ok += st == KLUIS_OK;
         w->r.refused += st != KLUIS_OK;
         if (st == KLUIS_OK && !is_read(op->kind)) {
@@ -194,7 +220,7 @@ static void note(struct worker *k, const struct op *op, size_t index, enum kluis
         }
     }
     if (w->o.stream != NULL) {
-        stream(w, index, st);
+        stream(w, index, st, emergency);
     }
     (void)pthread_mutex_unlock(&w->lock);
 }
@@ -205,11 +231,11 @@ static void *work(void *arg)
     struct workload *w = k->w;
 
     while (!atomic_load(&w->stop)) {
-        struct kluis_secret *s = NULL;
+        struct workload_answer answer = {.emergency = false};
         uint64_t begun_us = harness_now_us();
         uint64_t took_us;
         enum kluis_status st;
-        struct op op;
+        struct workload_op op;
         size_t index = 0;
 
         choose(k, &op);
@@ -218,12 +244,11 @@ static void *work(void *arg)
             &w->history, k->id, op.kind, op.name, op.value[0] == 0 ? NULL : op.value,
             op.version[0] == 0 ? NULL : op.version, harness_now_us(), &index));
         (void)pthread_mutex_unlock(&w->lock);
-        st = call(k, &op, &s);
-        note(k, &op, index, st, s);
-        if (st == KLUIS_OK && op.kind == KL_HISTORY_SET && s != NULL) {
-            remember_version(k, &op, s);
+        st = call(k, &op, &answer);
+        note(k, &op, index, st, &answer);
+        if (st == KLUIS_OK && op.kind == KL_HISTORY_SET) {
+            remember_version(k, &op, answer.version);
         }
-        kluis_secret_free(s);
         took_us = harness_now_us() - begun_us;
         if (took_us < w->o.pace_ms * 1000ULL) {
             harness_sleep_ms((unsigned)(w->o.pace_ms - took_us / 1000u));

@@ -14,12 +14,37 @@
 
 struct workload;
 
+enum { WORKLOAD_WORD_LEN = 64 };
+
+/* One operation on a secret. A member that the operation does not have is empty. */
+struct workload_op {
+    enum kl_history_kind kind;
+    char name[WORKLOAD_WORD_LEN];
+    char value[WORKLOAD_WORD_LEN];
+    char version[WORKLOAD_WORD_LEN];
+};
+
+struct workload_answer {
+    char value[WORKLOAD_WORD_LEN];
+    char version[WORKLOAD_WORD_LEN];
+    /* True if the answer says that it may be out of date. Such a read is left out of the history,
+     * and the stream gets the comment "# emergency CLIENT KIND BEGUN ENDED STATUS". */
+    bool emergency;
+};
+
+/* Performs an operation for the thread with this index, from 0, and fills in the zeroed answer. */
+typedef enum kluis_status workload_call(void *arg, unsigned thread, const struct workload_op *op,
+                                        struct workload_answer *out);
+
 struct workload_options {
     struct kluis_client *client;
     const char *vault; /* The name of an existing vault. */
     unsigned threads;  /* 1..32 */
     /* The number of threads that only read, so that blocked writes do not delay them. */
     unsigned readers;
+    /* The number of further threads that only set the names of keep_even, so that a slow workload
+     * still has writes at a steady rate. */
+    unsigned setters;
     unsigned names;      /* The number of secret names in each round. */
     unsigned round_ms;   /* The time after which a new set of names is used; 0 means never. */
     unsigned timeout_ms; /* deadline of each call */
@@ -31,6 +56,10 @@ struct workload_options {
     bool keep_even;   /* If true, every second name is only written and read, never deleted. */
     /* If not NULL, receives each finished operation as a line, and the history is not checked. */
     FILE *stream;
+    const char *name_prefix; /* The start of each secret's name, or NULL. */
+    /* If not NULL, performs the operations in place of `client`, and receives call_arg. */
+    workload_call *call;
+    void *call_arg;
 };
 
 struct workload_result {
@@ -42,6 +71,10 @@ struct workload_result {
     bool linearizable;
     char violation[2048];
 };
+
+/* Performs an operation with libkluis, and fills in the zeroed answer. */
+enum kluis_status workload_rpc(struct kluis_client *client, const char *vault, unsigned timeout_ms,
+                               const struct workload_op *op, struct workload_answer *out);
 
 struct workload *workload_start(const struct workload_options *options);
 /* Restarts the measurement of the longest gap between acknowledged writes. */
