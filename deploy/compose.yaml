@@ -33,8 +33,10 @@ x-node: &node
   environment: &environment
     KLUIS_CA_FILE: ${KLUIS_FILES}/ca.crt
     KLUIS_TOKEN_FILE: ${KLUIS_FILES}/token
-    # Clock drills set these to libfaketime and the file with the clock offset. Otherwise they are empty.
+    # Clock drills preload libfaketime, and disk drills a library that delays the disks. Otherwise nothing
+    # is preloaded, and the other variables have no effect.
     LD_PRELOAD: ${KLUIS_PRELOAD:-}
+    KLUIS_SLOW_DISKS: ${KLUIS_SLOW_DISKS:-}
     FAKETIME_DONT_FAKE_MONOTONIC: "1"
     FAKETIME_FORCE_MONOTONIC_FIX: "0"
     FAKETIME_CACHE_DURATION: "1"

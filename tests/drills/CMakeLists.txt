@@ -1,18 +1,24 @@
 # Builds the drills, which inject faults into a loaded cluster of two regions and a witness.
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
+pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl)
 
 kluis_program(kluis-link link.c)
 target_link_libraries(kluis-link PRIVATE kl_common)
 
-kluis_program(kluis-drill-client client.c)
-target_link_libraries(kluis-drill-client PRIVATE kl_harness kl_checker kl_test)
+kluis_program(kluis-drill-client client.c rest.c)
+target_link_libraries(kluis-drill-client PRIVATE kl_harness kl_checker kl_test PkgConfig::JANSSON
+                                                 PkgConfig::CURL)
+
+add_library(kluis-slow-disk MODULE slow_disk.c)
+kluis_flags(kluis-slow-disk)
+target_link_libraries(kluis-slow-disk PRIVATE ${CMAKE_DL_LIBS})
 
 kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c
-              disks.c ledger.c maintenance.c regions.c)
+              disks.c ledger.c maintenance.c regions.c load.c partial.c watch.c agreement.c judge.c)
 target_link_libraries(kl_drills PUBLIC kl_harness kl_checker kl_test kl_common PkgConfig::JANSSON)
 
 kluis_program(kluis-drill main.c)
 target_link_libraries(kluis-drill PRIVATE kl_drills)
-add_dependencies(kluis-drill kluisd kluis kluis-load kluis-link kluis-drill-client)
+add_dependencies(kluis-drill kluisd kluis kluis-load kluis-link kluis-drill-client kluis-slow-disk)
 
 kluis_unit(test_drills test_memory.c test_measure.c test_ledger.c LINK kl_drills)

@@ -1,22 +1,37 @@
 /*
- * Generates the load of one region in a drill. Worker threads use a vault as described in
- * tests/cluster/harness/workload.h. A purge observer (the "garden" in options and output) deletes
- * secrets that have a short retention and records when they are purged. One more thread only reads,
- * so that reads are measured even while all writes wait. The program stops at SIGTERM.
+ * Generates the load of one region in a drill. All calls come from a service principal that logs in.
+ * The program stops at SIGTERM.
  *
- *   kluis-drill-client --endpoints HOST:PORT,... --ca FILE --token FILE --out FILE
- *                      --first N --threads N --pace-ms N --timeout-ms N --retention-ms N --vault NAME [--garden VAULT]
+ * - Four streams (streams.h) use the vaults of both regions over RPC and HTTPS, as described in
+ *   tests/cluster/harness/workload.h. One thread of each stream only reads, so that reads are
+ *   measured even while all writes wait.
+ * - For each protocol, a thread acts like a series of services that start: each opens a new client,
+ *   logs in and reads a secret from both vaults.
+ * - A purge observer (the "garden" in options and output) deletes secrets that have a short
+ *   retention and records when they are purged.
  *
- * FILE gets the history (tests/lib/history.h) line by line, and as comments of it
- *   # failed CLIENT KIND BEGUN ENDED STATUS     a call that did not get an answer from the model
- *   # garden NAME DELETED SEEN STATE            microseconds; STATE: early, purged, or kept at the end
+ *   kluis-drill-client --endpoints HOST:PORT,... --ca FILE --login FILE --out FILE --first N
+ *                      --timeout-ms N --retention-ms N --west VAULT --east VAULT [--garden VAULT]
+ *
+ * HTTPS uses the hosts of the endpoints. The login file has the client id and the client secret, one
+ * on each line. The output file gets the history (tests/lib/history.h) line by line, with these
+ * comments. Times are in microseconds.
+ *
+ *   # failed CLIENT KIND BEGUN ENDED STATUS      a call that did not get an answer from the model
+ *   # emergency CLIENT KIND BEGUN ENDED STATUS   a read whose answer is marked as an emergency read
+ *   # start CLIENT PROTOCOL BEGUN ENDED STATUS   a service that started; CORRUPT is a wrong value
+ *   # garden NAME DELETED SEEN STATE             STATE: early, purged, or kept at the end
+ *
  * Exits 0, or 2 with a message when it cannot work.
  */
 #include "common/names.h"
 #include "tests/cluster/harness/harness.h"
 #include "tests/cluster/harness/workload.h"
+#include "tests/drills/rest.h"
+#include "tests/drills/streams.h"
 #include "tests/lib/test.h"
 
+#include <curl/curl.h>
 #include <getopt.h>
 #include <pthread.h>
 #include <signal.h>
@@ -25,17 +40,44 @@
 
 enum {
     ENDPOINTS_MAX = 16,
-    NAMES = 8,
+    NAMES = 4,
     ROUND_MS = 3000,
     BED_MAX = 4096,
     PLANT_MS = 500,
     CALL_MS = 5000,
-    TOKEN_LEN = 256
+    RPC_THREADS = 4, /* of each stream */
+    HTTPS_THREADS = 3,
+    PACE_MS = 100,
+    START_MS = 30000, /* The deadline of a starting service, which is the library's default. */
+    START_PAUSE_MS = 750,
+    WORD_LEN = 256
 };
 
 struct setting {
-    const char *endpoints, *ca, *token, *out, *vault, *garden;
-    uint64_t first, threads, pace_ms, timeout_ms, retention_ms;
+    const char *endpoint_list, *ca, *login, *out, *vaults[DRILL_VAULTS], *garden;
+    uint64_t first, timeout_ms, retention_ms;
+    /* The members below are derived from the options. */
+    char endpoint_text[ENDPOINTS_MAX][WORD_LEN], host_text[ENDPOINTS_MAX][WORD_LEN];
+    const char *endpoints[ENDPOINTS_MAX], *hosts[ENDPOINTS_MAX];
+    size_t endpoints_n;
+    char client_id[WORD_LEN], client_secret[WORD_LEN];
+};
+
+struct stream {
+    const struct setting *s;
+    const char *vault;
+    struct kluis_client *client; /* NULL if the stream uses HTTPS. */
+    struct rest *rest[HTTPS_THREADS];
+    struct workload *workload;
+};
+
+/* A thread that acts like services that start. */
+struct starter {
+    const struct setting *s;
+    enum drill_protocol protocol;
+    FILE *out;
+    atomic_bool stop;
+    pthread_t thread;
 };
 
 struct plant {
@@ -53,18 +95,25 @@ struct garden {
     size_t n;
 };
 
+__attribute__((noreturn)) static void die(const char *problem, const char *cause)
+{
+    (void)fprintf(stderr, "kluis-drill-client: %s: %s\n", problem, cause);
+    exit(2);
+}
+
+/* ---- settings ---- */
+
 static bool parse(int argc, char **argv, struct setting *s)
 {
     static const struct option options[] = {
         {"endpoints", required_argument, NULL, 'e'},
         {"ca", required_argument, NULL, 'c'},
-        {"token", required_argument, NULL, 't'},
+        {"login", required_argument, NULL, 'l'},
         {"out", required_argument, NULL, 'o'},
         {"garden", required_argument, NULL, 'g'},
-        {"vault", required_argument, NULL, 'v'},
+        {"west", required_argument, NULL, 'W'},
+        {"east", required_argument, NULL, 'E'},
         {"first", required_argument, NULL, 'f'},
-        {"threads", required_argument, NULL, 'n'},
-        {"pace-ms", required_argument, NULL, 'p'},
         {"timeout-ms", required_argument, NULL, 'd'},
         {"retention-ms", required_argument, NULL, 'r'},
         {NULL, 0, NULL, 0},
@@ -72,16 +121,15 @@ static bool parse(int argc, char **argv, struct setting *s)
     int id;
 
     while ((id = getopt_long(argc, argv, "", options, NULL)) != -1) {
-        const char **text = id == 'e'   ? &s->endpoints
+        const char **text = id == 'e'   ? &s->endpoint_list
                             : id == 'c' ? &s->ca
-                            : id == 't' ? &s->token
+                            : id == 'l' ? &s->login
                             : id == 'o' ? &s->out
                             : id == 'g' ? &s->garden
-                            : id == 'v' ? &s->vault
+                            : id == 'W' ? &s->vaults[0]
+                            : id == 'E' ? &s->vaults[1]
                                         : NULL;
         uint64_t *number = id == 'f'   ? &s->first
-                           : id == 'n' ? &s->threads
-                           : id == 'p' ? &s->pace_ms
                            : id == 'd' ? &s->timeout_ms
                            : id == 'r' ? &s->retention_ms
                                        : NULL;
@@ -92,40 +140,169 @@ static bool parse(int argc, char **argv, struct setting *s)
             return false;
         }
     }
-    return s->endpoints != NULL && s->ca != NULL && s->token != NULL && s->out != NULL &&
-           s->vault != NULL && s->threads >= 1 && s->threads <= 31 && s->timeout_ms != 0;
+    return s->endpoint_list != NULL && s->ca != NULL && s->login != NULL && s->out != NULL &&
+           s->vaults[0] != NULL && s->vaults[1] != NULL && s->timeout_ms != 0;
 }
 
-static struct kluis_client *open_client(const struct setting *s)
+static void split_endpoints(struct setting *s)
 {
-    const char *endpoints[ENDPOINTS_MAX];
-    struct kluis_options o = {.endpoints = endpoints, .ca_file = s->ca};
-    struct kluis_client *client = NULL;
-    char token[TOKEN_LEN] = "";
-    char err[256] = "no token";
-    char *list = strdup(s->endpoints);
-    char *save = NULL;
-    FILE *f = fopen(s->token, "r");
+    for (const char *p = s->endpoint_list; *p != 0 && s->endpoints_n < ENDPOINTS_MAX;) {
+        const size_t i = s->endpoints_n++;
+        const size_t len = strcspn(p, ",");
 
-    for (char *p = strtok_r(list, ",", &save); p != NULL && o.endpoints_n < ENDPOINTS_MAX;
-         p = strtok_r(NULL, ",", &save)) {
-        endpoints[o.endpoints_n++] = p;
+        (void)snprintf(s->endpoint_text[i], WORD_LEN, "%.*s", (int)len, p);
+        (void)snprintf(s->host_text[i], WORD_LEN, "%.*s", (int)strcspn(p, ":,"), p);
+        s->endpoints[i] = s->endpoint_text[i];
+        s->hosts[i] = s->host_text[i];
+        p += len + (p[len] == ',');
     }
-    if (f != NULL && fgets(token, sizeof token, f) != NULL) {
-        token[strcspn(token, "\n")] = 0;
-        o.token = token;
-        (void)kluis_open(&o, &client, err, sizeof err);
+}
+
+static void read_login(struct setting *s)
+{
+    FILE *f = fopen(s->login, "r");
+
+    if (f == NULL || fgets(s->client_id, WORD_LEN, f) == NULL ||
+        fgets(s->client_secret, WORD_LEN, f) == NULL) {
+        die("cannot read a client id and a secret", s->login);
     }
-    if (f != NULL) {
-        (void)fclose(f);
-    }
-    free(list);
-    if (client == NULL) {
-        (void)fprintf(stderr, "kluis-drill-client: %s\n", err);
-        exit(2);
+    (void)fclose(f);
+    s->client_id[strcspn(s->client_id, "\n")] = 0;
+    s->client_secret[strcspn(s->client_secret, "\n")] = 0;
+}
+
+/* ---- clients ---- */
+
+static struct kluis_client *open_rpc(const struct setting *s)
+{
+    const struct kluis_options o = {
+        .endpoints = s->endpoints, .endpoints_n = s->endpoints_n, .ca_file = s->ca};
+    struct kluis_client *client = NULL;
+    char err[256] = "";
+
+    if (kluis_open(&o, &client, err, sizeof err) != KLUIS_OK) {
+        die("cannot open a client", err);
     }
     return client;
 }
+
+static enum kluis_status log_in(const struct setting *s, struct kluis_client *client)
+{
+    const struct kluis_credentials login = {.client_id = s->client_id, .secret = s->client_secret};
+
+    return kluis_login(client, &login, START_MS, NULL);
+}
+
+static struct rest *open_https(const struct setting *s)
+{
+    struct rest *r = rest_new(&(struct rest_options){.hosts = s->hosts,
+                                                     .hosts_n = s->endpoints_n,
+                                                     .ca_file = s->ca,
+                                                     .client_id = s->client_id,
+                                                     .client_secret = s->client_secret});
+
+    if (r == NULL) {
+        die("cannot open a client", "out of memory");
+    }
+    return r;
+}
+
+/* ---- the streams ---- */
+
+static enum kluis_status stream_call(void *arg, unsigned thread, const struct workload_op *op,
+                                     struct workload_answer *out)
+{
+    struct stream *t = arg;
+    const unsigned timeout_ms = (unsigned)t->s->timeout_ms;
+
+    if (t->client == NULL) {
+        return rest_call(t->rest[thread], t->vault, timeout_ms, op, out);
+    }
+    return workload_rpc(t->client, t->vault, timeout_ms, op, out);
+}
+
+static void stream_start(struct stream *t, const struct setting *s, unsigned number,
+                         struct kluis_client *client, FILE *out)
+{
+    const unsigned vault = drill_stream_vault(number);
+
+    *t = (struct stream){.s = s, .vault = s->vaults[vault]};
+    if (drill_stream_protocol(number) == DRILL_RPC) {
+        t->client = client;
+    }
+    for (unsigned i = 0; t->client == NULL && i < HTTPS_THREADS; i++) {
+        t->rest[i] = open_https(s);
+    }
+    t->workload = workload_start(&(struct workload_options){
+        .threads = t->client == NULL ? HTTPS_THREADS : RPC_THREADS,
+        .readers = 1,
+        .setters = 1,
+        .names = NAMES,
+        .round_ms = ROUND_MS,
+        .seed = harness_now_us(),
+        .first_client = (uint32_t)s->first + number * DRILL_STREAM_NUMBERS,
+        .pace_ms = PACE_MS,
+        .keep_even = true,
+        .stream = out,
+        .name_prefix = vault == 0 ? NULL : DRILL_EAST_PREFIX,
+        .call = stream_call,
+        .call_arg = t});
+}
+
+static void stream_stop(struct stream *t)
+{
+    struct workload_result result;
+
+    workload_stop(t->workload, NULL, &result);
+    for (unsigned i = 0; i < HTTPS_THREADS; i++) {
+        rest_free(t->rest[i]);
+    }
+}
+
+/* ---- services that start ---- */
+
+/* Opens a client, logs in, and reads the startup secret from both vaults. */
+static enum kluis_status start_service(const struct setting *s, enum drill_protocol protocol)
+{
+    const struct workload_op get = {.kind = KL_HISTORY_GET, .name = DRILL_STARTUP_NAME};
+    struct kluis_client *client = protocol == DRILL_RPC ? open_rpc(s) : NULL;
+    struct rest *rest = protocol == DRILL_HTTPS ? open_https(s) : NULL;
+    enum kluis_status st = client == NULL ? KLUIS_OK : log_in(s, client);
+
+    for (unsigned v = 0; v < DRILL_VAULTS && st == KLUIS_OK; v++) {
+        struct workload_answer answer = {.emergency = false};
+
+        st = client == NULL ? rest_call(rest, s->vaults[v], START_MS, &get, &answer)
+                            : workload_rpc(client, s->vaults[v], START_MS, &get, &answer);
+        if (st == KLUIS_OK && strcmp(answer.value, DRILL_STARTUP_VALUE) != 0) {
+            st = KLUIS_CORRUPT;
+        }
+    }
+    kluis_close(client);
+    rest_free(rest);
+    return st;
+}
+
+static void *start_services(void *arg)
+{
+    struct starter *t = arg;
+    const uint64_t number =
+        t->s->first + (uint64_t)t->protocol * DRILL_VAULTS * DRILL_STREAM_NUMBERS;
+
+    while (!atomic_load(&t->stop)) {
+        const uint64_t begun_us = harness_now_us();
+        const enum kluis_status st = start_service(t->s, t->protocol);
+
+        (void)fprintf(t->out, "# start %llu %s %llu %llu %s\n", (unsigned long long)number,
+                      drill_protocol_name(t->protocol), (unsigned long long)begun_us,
+                      (unsigned long long)harness_now_us(), kluis_status_name(st));
+        (void)fflush(t->out);
+        harness_sleep_ms(START_PAUSE_MS);
+    }
+    return NULL;
+}
+
+/* ---- the purge observer ---- */
 
 static void plant_one(struct garden *g)
 {
@@ -185,50 +362,73 @@ static void *tend(void *arg)
     return NULL;
 }
 
+/* Runs all threads until one of the signals in `end` arrives. */
+static void run(const struct setting *s, struct garden *garden, const sigset_t *end)
+{
+    struct stream streams[DRILL_STREAMS];
+    struct starter starters[DRILL_PROTOCOLS];
+    pthread_t gardener;
+    int got = 0;
+
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        stream_start(&streams[i], s, i, garden->client, garden->out);
+    }
+    for (unsigned i = 0; i < DRILL_PROTOCOLS; i++) {
+        starters[i] =
+            (struct starter){.s = s, .protocol = (enum drill_protocol)i, .out = garden->out};
+        if (pthread_create(&starters[i].thread, NULL, start_services, &starters[i]) != 0) {
+            die("cannot start a thread", "out of resources");
+        }
+    }
+    if (s->garden != NULL && pthread_create(&gardener, NULL, tend, garden) != 0) {
+        die("cannot start a thread", "out of resources");
+    }
+    (void)sigwait(end, &got);
+    atomic_store(&garden->stop, true);
+    for (unsigned i = 0; i < DRILL_PROTOCOLS; i++) {
+        atomic_store(&starters[i].stop, true);
+    }
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        workload_pause(streams[i].workload, true);
+    }
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        stream_stop(&streams[i]);
+    }
+    for (unsigned i = 0; i < DRILL_PROTOCOLS; i++) {
+        (void)pthread_join(starters[i].thread, NULL);
+    }
+    if (s->garden != NULL) {
+        (void)pthread_join(gardener, NULL);
+    }
+}
+
 int main(int argc, char **argv)
 {
     static struct garden garden;
-    struct setting s = {.threads = 4, .timeout_ms = 10000};
-    struct workload_result result;
-    struct workload *w;
-    pthread_t gardener;
+    static struct setting s = {.timeout_ms = 10000};
     sigset_t end;
-    int got = 0;
 
     if (!parse(argc, argv, &s)) {
-        (void)fprintf(stderr, "kluis-drill-client: see the head of tests/drills/client.c\n");
-        return 2;
+        die("invalid arguments", "see the head of tests/drills/client.c");
     }
+    split_endpoints(&s);
+    read_login(&s);
     (void)sigemptyset(&end);
     (void)sigaddset(&end, SIGTERM);
-    (void)pthread_sigmask(SIG_BLOCK, &end, NULL); /* all threads; it is waited for below */
-    garden = (struct garden){.client = open_client(&s), .s = &s, .out = fopen(s.out, "w")};
+    (void)pthread_sigmask(SIG_BLOCK, &end,
+                          NULL); /* All threads inherit this; run() waits for it. */
+    if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK) {
+        die("cannot start", "libcurl failed to initialise");
+    }
+    garden = (struct garden){.client = open_rpc(&s), .s = &s, .out = fopen(s.out, "w")};
     if (garden.out == NULL) {
-        perror(s.out);
-        return 2;
+        die("cannot write the history", s.out);
     }
     (void)fprintf(garden.out, "kluis-history 1\n");
-    w = workload_start(&(struct workload_options){.client = garden.client,
-                                                  .vault = s.vault,
-                                                  .threads = (unsigned)s.threads + 1,
-                                                  .readers = 1,
-                                                  .names = NAMES,
-                                                  .round_ms = ROUND_MS,
-                                                  .timeout_ms = (unsigned)s.timeout_ms,
-                                                  .seed = harness_now_us(),
-                                                  .first_client = (uint32_t)s.first,
-                                                  .pace_ms = (unsigned)s.pace_ms,
-                                                  .keep_even = true,
-                                                  .stream = garden.out});
-    if (s.garden != NULL && pthread_create(&gardener, NULL, tend, &garden) != 0) {
-        return 2;
+    if (log_in(&s, garden.client) != KLUIS_OK) {
+        die("cannot log in", kluis_last_error());
     }
-    (void)sigwait(&end, &got);
-    atomic_store(&garden.stop, true);
-    workload_stop(w, NULL, &result);
-    if (s.garden != NULL) {
-        (void)pthread_join(gardener, NULL);
-    }
+    run(&s, &garden, &end);
     kluis_close(garden.client);
     return fclose(garden.out) == 0 ? 0 : 2;
 }

@@ -1,11 +1,18 @@
-/* Puts data directories on small file systems of their own, so that a drill can fill them. */
+/*
+ * Injects disk faults. To fill a disk, it puts a data directory on a small file system of its own.
+ * To delay a disk, it controls the library that slow_disk.h describes.
+ */
 #include "tests/drills/drill.h"
+#include "tests/drills/slow_disk.h"
 
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <unistd.h>
 
 enum { PATH_LEN = 512, OPTIONS_LEN = 48, TRIES = 1000 };
 
@@ -73,4 +80,44 @@ bool drill_disk_fill(const struct drill *d, unsigned node)
 bool drill_disk_free(const struct drill *d, unsigned node)
 {
     return resize(cluster_data_dir(d->cluster, node), (uint64_t)d->disk_mib << 20);
+}
+
+/* ---- slow and hung disks ---- */
+
+/* The control file of this process's cluster. A process runs only one cluster. */
+static struct slow_disks *slow_disks;
+
+void drill_disk_faults_make(struct drill *d, const char *dir)
+{
+    char path[PATH_LEN];
+    char *real = realpath(dir, NULL);
+    int fd;
+
+    /* The library is copied, because containers see only the cluster's directory. */
+    (void)snprintf(d->preload, sizeof d->preload, "%s/" SLOW_DISK_LIBRARY, dir);
+    (void)snprintf(path, sizeof path, "%s/" SLOW_DISK_FILE, dir);
+    fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (real == NULL || fd < 0 || ftruncate(fd, sizeof *slow_disks) != 0 ||
+        !copy(site_program(SLOW_DISK_LIBRARY), d->preload) ||
+        setenv(SLOW_DISK_VARIABLE, real, 1) != 0) {
+        perror("drill: cannot prepare slow disks");
+        exit(1);
+    }
+    slow_disks = mmap(NULL, sizeof *slow_disks, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    if (slow_disks == MAP_FAILED) {
+        perror(path);
+        exit(1);
+    }
+    (void)close(fd);
+    free(real);
+}
+
+void drill_disk_delay(unsigned node, uint32_t ms)
+{
+    atomic_store(&slow_disks->delay_ms[node], ms);
+}
+
+uint32_t drill_disk_delayed(unsigned node)
+{
+    return atomic_load(&slow_disks->delayed[node]);
 }

@@ -9,6 +9,7 @@
 #include "tests/drills/maintenance.h"
 #include "tests/drills/memory.h"
 #include "tests/drills/site.h"
+#include "tests/drills/streams.h"
 #include "tests/lib/history.h"
 
 #include <jansson.h>
@@ -17,13 +18,13 @@
 enum {
     DRILL_EVENTS_MAX = 64,
     DRILL_TEXT = 200,
-    /* The client threads of site S are numbered from S * DRILL_CLIENT_NUMBERS + 1. */
-    DRILL_CLIENT_NUMBERS = 1000,
     DRILL_DAY_MS = 1000,
     DRILL_GARDEN_DAYS = 7,
     DRILL_VAULT_DAYS = 90,
     DRILL_GROUPS = 3, /* The metadata group and the vault groups of west and east. */
     DRILL_GROUP_WEST = 1,
+    DRILL_GROUP_EAST = 2,
+    DRILL_SERVING_NODES = SITE_NODES - 1, /* All nodes but the witness. */
     DRILL_ALL_NODES = (1u << SITE_NODES) - 1,
     SOAK_ROUNDS_MAX = 2000
 };
@@ -39,6 +40,15 @@ struct drill_event {
 /* The measurements of a drill. The drill passes only if all counts of violations are 0. */
 struct drill_cost {
     uint64_t no_writes_ms, no_reads_ms; /* the longest outages in any region that was not cut off */
+    /* The same outages for each stream of calls. */
+    uint64_t stream_no_writes_ms[DRILL_STREAMS], stream_no_reads_ms[DRILL_STREAMS];
+    /* The services that started after the fault began, in the regions that were not cut off. */
+    uint64_t starts[DRILL_PROTOCOLS], failed_starts, slowest_start_ms;
+    uint64_t emergency_reads; /* The number of reads whose answers were marked as such. */
+    /* The number of results of /readyz and of the status that were compared with the clients. */
+    uint64_t ready_probes, status_probes;
+    uint64_t disagreement_ms; /* The longest time for which one of them contradicted the clients. */
+    char disagreement[DRILL_TEXT];
     uint64_t lost, doubled, stale, early;
     uint64_t writes, reads, failed_calls; /* failed: missed the deadline while not cut off */
     uint64_t planted; /* Secrets that were deleted in order to observe their automatic purge. */
@@ -62,8 +72,16 @@ struct drill_kind {
     void (*run)(struct drill *d);
     unsigned no_writes_max_ms; /* The longest outages with which the drill still passes. */
     unsigned no_reads_max_ms;
+    /* If not 0, raises both limits for the vault of east to this. */
+    unsigned east_max_ms;
+    /* If not 0, replaces the time for which a probe may contradict the clients. */
+    unsigned disagreement_max_ms;
+    unsigned call_ms; /* If not 0, replaces the deadline of the clients' calls. */
     unsigned failed_max;
-    unsigned apart; /* Bit mask of the sites whose clients the drill deliberately cuts off. */
+    /* The drill needs emergency reads. They count as reads, and writes are expected to fail. */
+    bool emergency;
+    bool disk_faults; /* The drill needs drill_disk_delay(). */
+    unsigned apart;   /* Bit mask of the sites whose clients the drill deliberately cuts off. */
     bool fake_clocks;
     uint8_t small_disks; /* Bit mask of the nodes that get a small disk. */
     bool brief;          /* True if the drill is one of the short ones of tests/run --full. */
@@ -88,16 +106,23 @@ struct drill {
     unsigned round;
     /* The runner's process id. It is part of resource names, so that leftovers can be found. */
     pid_t owner;
+    /* Bit mask of the sites whose clients are cut off. It starts as the kind's, and the drill may
+     * change it. */
+    unsigned apart;
+    bool emergency_reads; /* The cluster has the setting emergency_reads. */
+    bool disk_faults;     /* The nodes load the library that delays their disks. */
     bool fake_clocks;
     unsigned small_disks;            /* Bit mask of the nodes that have a small disk. */
     unsigned disk_mib;               /* The size of each small disk. */
     struct maintenance *maintenance; /* The maintenance jobs that run during the fault, or NULL. */
-    char vault[24];                  /* The vault that the client threads use. */
+    char vaults[DRILL_VAULTS][24];   /* The vaults of west and east that the clients use. */
     char garden[24];                 /* The vault in which automatic purges are observed. */
     /* The site backend's hooks, extended to mount small disks where needed. */
     struct cluster_place place;
     char out[SITE_CLIENTS][256]; /* The paths of the clients' history files. */
     char all[256];               /* The path of the merged history. */
+    char probes[256];            /* The path of the probes' results (see watch.c). */
+    char preload[256];           /* The path of the library that delays the disks. */
     pid_t clients[SITE_CLIENTS];
     uint64_t begun_us, fault_us, ended_us;
     struct drill_event events[DRILL_EVENTS_MAX];
@@ -151,8 +176,13 @@ void drill_event(struct drill *d, const char *format, ...) __attribute__((format
 void drill_fault(struct drill *d, const char *format, ...) __attribute__((format(printf, 2, 3)));
 /* Makes the drill fail with this reason. */
 void drill_broken(struct drill *d, const char *format, ...) __attribute__((format(printf, 2, 3)));
-/* Waits until the client of each site in the mask has had this many more writes acknowledged. */
-bool drill_writes(struct drill *d, unsigned sites, unsigned more, unsigned timeout_ms);
+/* Waits until every stream of each site in the mask has had a few new writes acknowledged. */
+bool drill_writes(struct drill *d, unsigned sites, unsigned timeout_ms);
+/* Waits for the same from at least one site. */
+bool drill_writes_anywhere(struct drill *d, unsigned timeout_ms);
+/* Waits until every stream of a site has had a few new emergency reads, and a new service has
+ * started there with each protocol. */
+bool drill_emergency_reads(struct drill *d, unsigned site, unsigned timeout_ms);
 /* Waits for writes from the sites in the mask, and records the event. Without them the drill fails. */
 void drill_wait_writes(struct drill *d, unsigned sites, const char *when);
 /* Cuts a site off and kills its nodes, or reconnects it and starts every stopped node. */
@@ -164,6 +194,32 @@ struct cluster_options drill_options(const struct drill *d);
 bool drill_settled(struct drill *d, unsigned timeout_ms);
 /* Returns the node that leads the west region's vault group, as the other nodes see it, or -1. */
 int drill_leader(struct drill *d, unsigned timeout_ms);
+
+/* Creates a service principal with a role for the clients of each site. */
+void drill_make_principals(struct drill *d);
+/* Starts the client of each site and waits until it works. Otherwise the drill fails. */
+void drill_start_clients(struct drill *d);
+
+/* Returns a bit mask of the serving nodes that answer a probe, such as "/readyz", with 200. */
+unsigned drill_probe(const struct drill *d, const char *path);
+/* Starts threads that write the results of /readyz and `kluis cluster status` to d->probes. */
+struct drill_watch *drill_watch_start(const struct drill *d);
+/* Stops those threads and frees the watch. */
+void drill_watch_stop(struct drill_watch *w);
+
+/* The drills in which a part of the cluster fails while its nodes keep running. */
+void drill_link_cut(struct drill *d);
+void drill_link_cut_node_down(struct drill *d);
+void drill_disk_hung(struct drill *d);
+void drill_disks_slow(struct drill *d);
+void drill_alone(struct drill *d);
+
+/* Prepares a cluster's directory for drill_disk_delay(), and sets d->preload. */
+void drill_disk_faults_make(struct drill *d, const char *dir);
+/* Sets the time that each sync of a node takes: 0, a number of milliseconds, or SLOW_DISK_HUNG. */
+void drill_disk_delay(unsigned node, uint32_t ms);
+/* Returns the number of a node's disk operations that have been delayed so far. */
+uint32_t drill_disk_delayed(unsigned node);
 
 /* Moves a node's initialised data directory, below the cluster's directory, to a small disk. */
 void drill_disk_make(const char *dir, unsigned node, unsigned mib);
@@ -187,8 +243,19 @@ drill_versions drill_held;
 
 /* Merges the histories in d->out into d->all, and fills in the cost. */
 void drill_measure(struct drill *d, drill_versions *versions_of);
-/* Returns the time by which a load balancer's checks extend the drill's limits, or 0. */
-unsigned drill_check_ms(const struct drill *d);
+/* The sorted times at which the calls of one kind on one vault succeeded, at any site. */
+struct drill_answers {
+    uint64_t *at_us;
+    size_t n;
+};
+/* Compares the results in d->probes with the clients' sets and reads, and fills in that part of the
+ * cost. Both arrays have one element for each vault. */
+void drill_compare_probes(struct drill *d, const struct drill_answers *sets,
+                          const struct drill_answers *reads);
+/* Returns the longest allowed time without reads or writes in a vault. */
+unsigned drill_limit_ms(const struct drill *d, unsigned vault, bool reads);
+/* Returns the longest time that a service may need to start. */
+unsigned drill_start_limit_ms(const struct drill *d);
 /* Returns true if the measured cost is within the drill's limits. Otherwise d->why gives the
  * reason. */
 bool drill_judge(struct drill *d);

@@ -322,10 +322,10 @@ static int make_files(const char *dir)
 static void list(void)
 {
     for (size_t i = 0; drill_kind_at(i) != NULL; i++) {
-        printf("%-16s %s\n", drill_kind_at(i)->name, drill_kind_at(i)->what);
+        printf("%-18s %s\n", drill_kind_at(i)->name, drill_kind_at(i)->what);
     }
     /* deploy/drill starts another program for this one. */
-    printf("%-16s %s\n", "all-lost",
+    printf("%-18s %s\n", "all-lost",
            "every node is destroyed; vaults are restored from backups (runs only by itself)");
 }
 

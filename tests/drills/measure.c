@@ -3,6 +3,7 @@
  * contents.
  */
 #include "common/alloc.h"
+#include "common/names.h"
 #include "tests/drills/drill.h"
 #include "tests/lib/checker.h"
 
@@ -10,7 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { LINE_LEN = 512, CALL_MS = 30000, PAGE = 100 };
+enum { LINE_LEN = 512, CALL_MS = 30000, PAGE = 100, ANSWERS_STEP = 4096 };
 
 struct set {
     uint64_t invoked_us, returned_us,
@@ -18,7 +19,26 @@ struct set {
     uint32_t value;
 };
 
+/* The times at which the clients were served. */
+struct served {
+    struct drill_answers writes[SITE_CLIENTS][DRILL_STREAMS], reads[SITE_CLIENTS][DRILL_STREAMS];
+    /* These leave out emergency reads, and the deletions and purges that a full disk allows. */
+    struct drill_answers vault_sets[DRILL_VAULTS], vault_reads[DRILL_VAULTS];
+};
+
+/* A comment of the form "# TYPE CLIENT WHAT BEGUN ENDED STATUS" in a site's history. */
+struct remark {
+    unsigned site;
+    uint64_t client, begun_us, ended_us;
+    const char *what, *status;
+};
+
 /* ---- reading ---- */
+
+static bool is_apart(const struct drill *d, unsigned site)
+{
+    return (d->apart & 1u << site) != 0;
+}
 
 static void note_garden(struct drill *d, const char *state)
 {
@@ -27,9 +47,65 @@ static void note_garden(struct drill *d, const char *state)
     d->cost.purged += strncmp(state, "purged", 6) == 0;
 }
 
-/* "# failed CLIENT KIND BEGUN ENDED STATUS", "# garden NAME DELETED SEEN STATE". */
-static void note_comment(struct drill *d, unsigned site, char *line)
+static void add_answer(struct drill *d, struct drill_answers *a, uint64_t at_us)
 {
+    if (a->n % ANSWERS_STEP == 0) {
+        uint64_t *more = kl_realloc(a->at_us, (a->n + ANSWERS_STEP) * sizeof *more);
+
+        if (more == NULL) {
+            drill_broken(d, "the histories do not fit into memory");
+            return;
+        }
+        a->at_us = more;
+    }
+    a->at_us[a->n++] = at_us;
+}
+
+static void note_failure(struct drill *d, const struct remark *r)
+{
+    const unsigned stream = drill_client_stream(r->client);
+
+    if (is_apart(d, r->site) || (d->kind->emergency && strncmp(r->what, "get", 3) != 0)) {
+        return;
+    }
+    if (d->cost.failed_calls++ == 0) {
+        (void)snprintf(d->cost.first_failure, sizeof d->cost.first_failure,
+                       "%s in %s over %s, on the vault of %s: %s", r->what, site_name(r->site),
+                       drill_protocol_name(drill_stream_protocol(stream)),
+                       site_name(drill_stream_vault(stream)), r->status);
+    }
+}
+
+static void note_start(struct drill *d, const struct remark *r)
+{
+    const uint64_t took_ms = (r->ended_us - r->begun_us) / 1000;
+    struct drill_cost *c = &d->cost;
+
+    c->stale += strcmp(r->status, "CORRUPT") == 0;
+    if (is_apart(d, r->site) || r->ended_us < d->fault_us) {
+        return;
+    }
+    c->starts[drill_stream_protocol(drill_client_stream(r->client))] += r->begun_us >= d->fault_us;
+    c->slowest_start_ms = took_ms > c->slowest_start_ms ? took_ms : c->slowest_start_ms;
+    if (strcmp(r->status, "OK") != 0 && c->failed_starts++ == 0 && c->first_failure[0] == 0) {
+        (void)snprintf(c->first_failure, sizeof c->first_failure, "a start in %s over %s: %s",
+                       site_name(r->site), r->what, r->status);
+    }
+}
+
+/* An emergency read ends an outage only in the drill that is about such reads. */
+static void note_emergency(struct drill *d, struct served *served, const struct remark *r)
+{
+    d->cost.emergency_reads++;
+    if (d->kind->emergency) {
+        add_answer(d, &served->reads[r->site][drill_client_stream(r->client)], r->ended_us);
+    }
+}
+
+/* Handles the comments that the head of client.c lists. */
+static void note_comment(struct drill *d, struct served *served, unsigned site, char *line)
+{
+    struct remark r = {.site = site};
     char *save = NULL;
     char *words[8] = {NULL};
     size_t n = 0;
@@ -40,16 +116,25 @@ static void note_comment(struct drill *d, unsigned site, char *line)
     }
     if (n == 6 && strcmp(words[1], "garden") == 0) {
         note_garden(d, words[5]);
-    } else if (n == 7 && strcmp(words[1], "failed") == 0 && (d->kind->apart & 1u << site) == 0) {
-        if (d->cost.failed_calls++ == 0) {
-            (void)snprintf(d->cost.first_failure, sizeof d->cost.first_failure, "%s in %s: %s",
-                           words[3], site_name(site), words[6]);
-        }
+    }
+    if (n != 7 || kl_number_parse(words[2], 0, UINT32_MAX, &r.client) != KL_OK ||
+        kl_number_parse(words[4], 0, UINT64_MAX, &r.begun_us) != KL_OK ||
+        kl_number_parse(words[5], 0, UINT64_MAX, &r.ended_us) != KL_OK) {
+        return;
+    }
+    r.what = words[3];
+    r.status = words[6];
+    if (strcmp(words[1], "failed") == 0) {
+        note_failure(d, &r);
+    } else if (strcmp(words[1], "start") == 0) {
+        note_start(d, &r);
+    } else if (strcmp(words[1], "emergency") == 0) {
+        note_emergency(d, served, &r);
     }
 }
 
 /* All histories as one. */
-static bool read_all(struct drill *d, struct kl_history *h)
+static bool read_all(struct drill *d, struct kl_history *h, struct served *served)
 {
     char line[LINE_LEN];
     char err[128] = "";
@@ -67,7 +152,7 @@ static bool read_all(struct drill *d, struct kl_history *h)
 
         while (good && f != NULL && fgets(line, sizeof line, f) != NULL) {
             if (line[0] == '#') {
-                note_comment(d, s, line);
+                note_comment(d, served, s, line);
             } else if (strncmp(line, "kluis-history", 13) != 0) {
                 (void)fputs(line, all);
             }
@@ -109,15 +194,22 @@ int drill_compare_u64(const void *a, const void *b)
     return *x < *y ? -1 : *x > *y;
 }
 
+static void sort_answers(struct drill_answers *a)
+{
+    if (a->n != 0) {
+        qsort(a->at_us, a->n, sizeof *a->at_us, drill_compare_u64);
+    }
+}
+
 /* Longest time without one between the fault and the end, in milliseconds. Sorts. */
-static uint64_t longest_gap_ms(const struct drill *d, uint64_t *ends, size_t n)
+static uint64_t longest_gap_ms(const struct drill *d, struct drill_answers *a)
 {
     uint64_t last = d->fault_us;
     uint64_t gap = 0;
 
-    qsort(ends, n, sizeof *ends, drill_compare_u64);
-    for (size_t i = 0; i <= n; i++) {
-        uint64_t at = i == n || ends[i] > d->ended_us ? d->ended_us : ends[i];
+    sort_answers(a);
+    for (size_t i = 0; i <= a->n; i++) {
+        uint64_t at = i == a->n || a->at_us[i] > d->ended_us ? d->ended_us : a->at_us[i];
 
         if (at > last) {
             gap = at - last > gap ? at - last : gap;
@@ -127,41 +219,78 @@ static uint64_t longest_gap_ms(const struct drill *d, uint64_t *ends, size_t n)
     return gap / 1000;
 }
 
-static void note_curve(struct drill *d, unsigned site, const struct kl_history_op *op)
+static void note_curve(const struct drill *d, uint16_t *slots, const struct drill_answers *a)
 {
-    uint64_t slot =
-        op->returned_us < d->begun_us ? 0 : (op->returned_us - d->begun_us) / 1000u / DRILL_SLOT_MS;
+    for (size_t i = 0; i < a->n; i++) {
+        const uint64_t at = a->at_us[i];
+        const uint64_t slot = at < d->begun_us ? 0 : (at - d->begun_us) / 1000u / DRILL_SLOT_MS;
 
-    if (slot < DRILL_SLOTS_MAX) {
-        uint16_t *at =
-            is_read(op->kind) ? &d->curves[site].reads[slot] : &d->curves[site].writes[slot];
-
-        *at = (uint16_t)(*at + 1);
+        if (slot < DRILL_SLOTS_MAX) {
+            slots[slot]++;
+        }
     }
 }
 
-static void measure_gaps(struct drill *d, const struct kl_history *h, unsigned site, bool reads)
+static void raise_to(uint64_t *worst, uint64_t value)
 {
-    uint64_t *ends = kl_calloc(h->ops_n + 1, sizeof *ends);
-    uint64_t gap;
-    uint64_t *worst = reads ? &d->cost.no_reads_ms : &d->cost.no_writes_ms;
-    size_t n = 0;
+    *worst = value > *worst ? value : *worst;
+}
 
-    for (size_t i = 0; ends != NULL && i < h->ops_n; i++) {
+static void collect_answers(struct drill *d, const struct kl_history *h, struct served *served)
+{
+    for (size_t i = 0; i < h->ops_n; i++) {
         const struct kl_history_op *op = &h->ops[i];
+        const unsigned site = op->client / DRILL_CLIENT_NUMBERS % SITE_CLIENTS;
+        const unsigned stream = drill_client_stream(op->client);
 
-        if (op->client / DRILL_CLIENT_NUMBERS == site && op->outcome == KL_HISTORY_DONE &&
-            (reads ? is_read(op->kind) : is_write(op))) {
-            ends[n++] = op->returned_us;
-            note_curve(d, site, op);
+        if (op->outcome == KL_HISTORY_DONE && is_read(op->kind)) {
+            add_answer(d, &served->reads[site][stream], op->returned_us);
+            add_answer(d, &served->vault_reads[drill_stream_vault(stream)], op->returned_us);
+        } else if (op->outcome == KL_HISTORY_DONE && is_write(op)) {
+            add_answer(d, &served->writes[site][stream], op->returned_us);
+            if (op->kind == KL_HISTORY_SET) {
+                add_answer(d, &served->vault_sets[drill_stream_vault(stream)], op->returned_us);
+            }
         }
     }
-    *(reads ? &d->cost.reads : &d->cost.writes) += n;
-    gap = ends == NULL ? UINT64_MAX : longest_gap_ms(d, ends, n);
-    if ((d->kind->apart & 1u << site) == 0 && gap > *worst) {
-        *worst = gap;
+}
+
+/* Measures the outages of one stream at one site, and frees its answers. */
+static void measure_gaps(struct drill *d, struct served *served, unsigned site, unsigned stream)
+{
+    struct drill_answers *writes = &served->writes[site][stream];
+    struct drill_answers *reads = &served->reads[site][stream];
+    struct drill_cost *c = &d->cost;
+
+    c->writes += writes->n;
+    c->reads += reads->n;
+    note_curve(d, d->curves[site].writes, writes);
+    note_curve(d, d->curves[site].reads, reads);
+    if (!is_apart(d, site)) {
+        raise_to(&c->stream_no_writes_ms[stream], longest_gap_ms(d, writes));
+        raise_to(&c->stream_no_reads_ms[stream], longest_gap_ms(d, reads));
+        raise_to(&c->no_writes_ms, c->stream_no_writes_ms[stream]);
+        raise_to(&c->no_reads_ms, c->stream_no_reads_ms[stream]);
     }
-    kl_free(ends);
+    kl_free(writes->at_us);
+    kl_free(reads->at_us);
+}
+
+/* Measures all outages and compares the probes with them. Frees the answers. */
+static void measure_service(struct drill *d, struct served *served)
+{
+    for (unsigned i = 0; i < SITE_CLIENTS * DRILL_STREAMS; i++) {
+        measure_gaps(d, served, i / DRILL_STREAMS, i % DRILL_STREAMS);
+    }
+    for (unsigned v = 0; v < DRILL_VAULTS; v++) {
+        sort_answers(&served->vault_sets[v]);
+        sort_answers(&served->vault_reads[v]);
+    }
+    drill_compare_probes(d, served->vault_sets, served->vault_reads);
+    for (unsigned v = 0; v < DRILL_VAULTS; v++) {
+        kl_free(served->vault_sets[v].at_us);
+        kl_free(served->vault_reads[v].at_us);
+    }
 }
 
 /* ---- names that are only written and read ---- */
@@ -226,13 +355,15 @@ static bool is_stale(const struct set *sets, size_t n, const struct kl_history_o
 
 size_t drill_held(struct drill *d, const char *name, struct drill_version *out, size_t max)
 {
+    const bool east = strncmp(name, DRILL_EAST_PREFIX, strlen(DRILL_EAST_PREFIX)) == 0;
+    const char *vault = d->vaults[east ? SITE_EAST : SITE_WEST];
     char *token = NULL;
     size_t n = 0;
 
     do {
         struct kluis_secret_list *page = NULL;
         enum kluis_status st =
-            kluis_secret_list_versions(d->client, d->vault, name, PAGE, token, CALL_MS, &page);
+            kluis_secret_list_versions(d->client, vault, name, PAGE, token, CALL_MS, &page);
 
         kl_free(token);
         token = NULL;
@@ -243,8 +374,7 @@ size_t drill_held(struct drill *d, const char *name, struct drill_version *out, 
             struct kluis_secret *s = NULL;
 
             (void)snprintf(out[n].version, sizeof out[n].version, "%s", page->items[i]->version);
-            if (kluis_secret_get(d->client, d->vault, name, out[n].version, CALL_MS, &s) ==
-                KLUIS_OK) {
+            if (kluis_secret_get(d->client, vault, name, out[n].version, CALL_MS, &s) == KLUIS_OK) {
                 (void)snprintf(out[n].value, sizeof out[n].value, "%.*s", (int)s->value_len,
                                (const char *)s->value);
             }
@@ -311,14 +441,15 @@ static void check_all_kept(struct drill *d, const struct kl_history *h, drill_ve
 void drill_measure(struct drill *d, drill_versions *versions_of)
 {
     struct kl_check_result result = {.verdict = KL_CHECK_UNDECIDED};
+    struct served served = {.vault_sets = {{.n = 0}}};
     struct kl_history h;
+    bool readable;
 
     kl_history_init(&h);
-    if (read_all(d, &h)) {
-        for (unsigned s = 0; s < SITE_CLIENTS; s++) {
-            measure_gaps(d, &h, s, false);
-            measure_gaps(d, &h, s, true);
-        }
+    readable = read_all(d, &h, &served);
+    collect_answers(d, &h, &served);
+    measure_service(d, &served);
+    if (readable) {
         check_all_kept(d, &h, versions_of);
         d->measured = true;
         d->cost.linearizable =

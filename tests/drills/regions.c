@@ -15,7 +15,6 @@ enum {
     POLL_MS = 5,
     OUTPUT_LEN = 8192,
     FIRST_NODES = 2,
-    GROUP_EAST = 2,
     /* A move of this much data over these links stays in each phase long enough to be seen there. */
     BALLAST_SECRETS = 128,
     BALLAST_LEN = 16384,
@@ -128,8 +127,8 @@ static void add_ballast(struct drill *d)
 
     for (unsigned i = 0; i < BALLAST_SECRETS && !d->broken; i++) {
         (void)snprintf(name, sizeof name, "ballast-%u", i);
-        if (kluis_secret_set(d->client, d->vault, name, value, sizeof value, NULL, WAIT_MS, NULL) !=
-            KLUIS_OK) {
+        if (kluis_secret_set(d->client, d->vaults[SITE_WEST], name, value, sizeof value, NULL,
+                             WAIT_MS, NULL) != KLUIS_OK) {
             drill_broken(d, "%s cannot be written: %s", name, kluis_last_error());
         }
     }
@@ -225,8 +224,8 @@ static bool move_and_kill(struct drill *d, bool eastward, const struct phase *ph
                           enum party party)
 {
     static const char *const names[PARTIES] = {"metadata", "source", "target"};
-    const uint32_t groups[PARTIES] = {0, eastward ? DRILL_GROUP_WEST : GROUP_EAST,
-                                      eastward ? GROUP_EAST : DRILL_GROUP_WEST};
+    const uint32_t groups[PARTIES] = {0, eastward ? DRILL_GROUP_WEST : DRILL_GROUP_EAST,
+                                      eastward ? DRILL_GROUP_EAST : DRILL_GROUP_WEST};
     const char *to = eastward ? "east" : "west";
     uint64_t before;
     int source, victim;
@@ -235,7 +234,7 @@ static bool move_and_kill(struct drill *d, bool eastward, const struct phase *ph
     /* Three different nodes lead, so that each kill hits one group's leader. */
     (void)cluster_transfer(d->cluster, d->client, 0, 1, WAIT_MS);
     (void)cluster_transfer(d->cluster, d->client, DRILL_GROUP_WEST, 0, WAIT_MS);
-    (void)cluster_transfer(d->cluster, d->client, GROUP_EAST, 2, WAIT_MS);
+    (void)cluster_transfer(d->cluster, d->client, DRILL_GROUP_EAST, 2, WAIT_MS);
     source = cluster_leader(d->cluster, d->client, groups[SOURCE], WAIT_MS);
     victim = cluster_leader(d->cluster, d->client, groups[party], WAIT_MS);
     if (source < 0 || victim < 0) {
@@ -244,11 +243,11 @@ static bool move_and_kill(struct drill *d, bool eastward, const struct phase *ph
     }
     if (phase->counter == NULL) {
         start_move(d, d->garden, to);
-        start_move(d, d->vault, to);
-        seen = !d->broken && reaches(d, d->vault, phase->name);
+        start_move(d, d->vaults[SITE_WEST], to);
+        seen = !d->broken && reaches(d, d->vaults[SITE_WEST], phase->name);
     } else {
         before = counter_of(d, (unsigned)source, phase->counter);
-        start_move(d, d->vault, to);
+        start_move(d, d->vaults[SITE_WEST], to);
         seen = !d->broken && rises(d, (unsigned)source, phase->counter, before);
     }
     if (seen) {
@@ -259,12 +258,12 @@ static bool move_and_kill(struct drill *d, bool eastward, const struct phase *ph
     if (phase->counter != NULL) { /* Its calls would have raised the counter too. */
         start_move(d, d->garden, to);
     }
-    (void)reaches(d, d->vault, "done");
+    (void)reaches(d, d->vaults[SITE_WEST], "done");
     (void)reaches(d, d->garden, "done");
     if (seen) {
         cluster_start(d->cluster, (unsigned)victim);
     }
-    if (!drill_settled(d, MOVE_MS) || !drill_writes(d, BOTH, 10, WAIT_MS)) {
+    if (!drill_settled(d, MOVE_MS) || !drill_writes(d, BOTH, WAIT_MS)) {
         drill_broken(d, "the cluster does not serve after the move");
     }
     return seen;
@@ -300,12 +299,27 @@ static void vault_moved(struct drill *d)
 }
 
 static const struct drill_kind drills[] = {
-    {"region-grown", "One region grows into two and a witness, and is then lost.", region_grown,
-     FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
-    {"region-replaced", "The home region is permanently lost, and a new region replaces it.",
-     region_replaced, FAILOVER_MS, FAILOVER_MS, SOME_CALLS, WEST, false, 0, false},
-    {"vault-moved", "Vaults move while each group's leader is killed in each phase.", vault_moved,
-     MOVE_FAILOVER_MS, MOVE_FAILOVER_MS, SOME_CALLS, 0, false, 0, false},
+    {.name = "region-grown",
+     .what = "One region grows into two and a witness, and is then lost.",
+     .run = region_grown,
+     .no_writes_max_ms = FAILOVER_MS,
+     .no_reads_max_ms = FAILOVER_MS,
+     .failed_max = SOME_CALLS,
+     .apart = WEST},
+    {.name = "region-replaced",
+     .what = "The home region is permanently lost, and a new region replaces it.",
+     .run = region_replaced,
+     .no_writes_max_ms = FAILOVER_MS,
+     .no_reads_max_ms = FAILOVER_MS,
+     .failed_max = SOME_CALLS,
+     .apart = WEST},
+    {.name = "vault-moved",
+     .what = "Vaults move while each group's leader is killed in each phase.",
+     .run = vault_moved,
+     .no_writes_max_ms = MOVE_FAILOVER_MS,
+     .no_reads_max_ms = MOVE_FAILOVER_MS,
+     .disagreement_max_ms = FAILOVER_MS,
+     .failed_max = SOME_CALLS},
 };
 
 const struct drill_kind *drill_kind_at(size_t i)

@@ -22,6 +22,35 @@ static void print_maintenance(const struct maintenance_result *m, FILE *out)
                   (unsigned long long)m->found.lost, (unsigned long long)m->found.doubled);
 }
 
+static void print_service(const struct drill *d, FILE *out)
+{
+    const struct drill_cost *c = &d->cost;
+
+    (void)fprintf(out, "  longest write outage: %llu ms; longest read outage: %llu ms\n",
+                  (unsigned long long)c->no_writes_ms, (unsigned long long)c->no_reads_ms);
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        const unsigned vault = drill_stream_vault(i);
+
+        (void)fprintf(
+            out, "    vault of %s, %-5s  writes %5llu ms (limit %u), reads %5llu ms (limit %u)\n",
+            site_name(vault), drill_protocol_name(drill_stream_protocol(i)),
+            (unsigned long long)c->stream_no_writes_ms[i], drill_limit_ms(d, vault, false),
+            (unsigned long long)c->stream_no_reads_ms[i], drill_limit_ms(d, vault, true));
+    }
+    (void)fprintf(
+        out,
+        "  services started: %llu over RPC, %llu over HTTPS, %llu failed; slowest: %llu ms "
+        "(limit %u)\n  probes: %llu of /readyz, %llu of the status; emergency reads: %llu\n",
+        (unsigned long long)c->starts[DRILL_RPC], (unsigned long long)c->starts[DRILL_HTTPS],
+        (unsigned long long)c->failed_starts, (unsigned long long)c->slowest_start_ms,
+        drill_start_limit_ms(d), (unsigned long long)c->ready_probes,
+        (unsigned long long)c->status_probes, (unsigned long long)c->emergency_reads);
+    if (c->disagreement_ms != 0) {
+        (void)fprintf(out, "  longest disagreement, %llu ms: %s\n",
+                      (unsigned long long)c->disagreement_ms, c->disagreement);
+    }
+}
+
 void drill_print(const struct drill *d, FILE *out)
 {
     const struct drill_cost *c = &d->cost;
@@ -34,13 +63,11 @@ void drill_print(const struct drill *d, FILE *out)
     }
     (void)fprintf(out, "%s %s%s%s\n", d->passed ? "PASSED" : "FAILED", d->kind->name,
                   d->passed ? "" : ": ", d->passed ? "" : d->why);
+    print_service(d, out);
     (void)fprintf(
         out,
-        "  longest write outage: %llu ms (limit %u); longest read outage: %llu ms (limit %u)\n"
         "  writes: %llu, lost: %llu, duplicated: %llu; reads: %llu, stale: %llu\n"
         "  purges on time: %llu, too early: %llu; failed calls: %llu; history %s; digests %s\n",
-        (unsigned long long)c->no_writes_ms, d->kind->no_writes_max_ms + drill_check_ms(d),
-        (unsigned long long)c->no_reads_ms, d->kind->no_reads_max_ms + drill_check_ms(d),
         (unsigned long long)c->writes, (unsigned long long)c->lost, (unsigned long long)c->doubled,
         (unsigned long long)c->reads, (unsigned long long)c->stale, (unsigned long long)c->purged,
         (unsigned long long)c->early, (unsigned long long)c->failed_calls,
@@ -112,6 +139,25 @@ static json_t *maintenance_json(const struct maintenance_result *m)
     return o;
 }
 
+static json_t *streams_json(const struct drill *d)
+{
+    json_t *list = json_array();
+
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        const unsigned vault = drill_stream_vault(i);
+        json_t *o = json_object();
+
+        put(o, "vault", json_string(site_name(vault)));
+        put(o, "protocol", json_string(drill_protocol_name(drill_stream_protocol(i))));
+        put(o, "no_writes_ms", number(d->cost.stream_no_writes_ms[i]));
+        put(o, "no_writes_max_ms", number(drill_limit_ms(d, vault, false)));
+        put(o, "no_reads_ms", number(d->cost.stream_no_reads_ms[i]));
+        put(o, "no_reads_max_ms", number(drill_limit_ms(d, vault, true)));
+        (void)json_array_append_new(list, o);
+    }
+    return list;
+}
+
 json_t *drill_json(const struct drill *d)
 {
     const struct drill_cost *c = &d->cost;
@@ -129,9 +175,16 @@ json_t *drill_json(const struct drill *d)
     put(o, "duration_ms", number((d->ended_us - d->begun_us) / 1000));
     put(o, "fault_ms", number((d->fault_us - d->begun_us) / 1000));
     put(o, "no_writes_ms", number(c->no_writes_ms));
-    put(o, "no_writes_max_ms", number(d->kind->no_writes_max_ms + drill_check_ms(d)));
+    put(o, "no_writes_max_ms", number(drill_limit_ms(d, SITE_EAST, false)));
     put(o, "no_reads_ms", number(c->no_reads_ms));
-    put(o, "no_reads_max_ms", number(d->kind->no_reads_max_ms + drill_check_ms(d)));
+    put(o, "no_reads_max_ms", number(drill_limit_ms(d, SITE_EAST, true)));
+    put(o, "streams", streams_json(d));
+    put(o, "starts", number(c->starts[DRILL_RPC] + c->starts[DRILL_HTTPS]));
+    put(o, "failed_starts", number(c->failed_starts));
+    put(o, "slowest_start_ms", number(c->slowest_start_ms));
+    put(o, "emergency_reads", number(c->emergency_reads));
+    put(o, "disagreement_ms", number(c->disagreement_ms));
+    put(o, "disagreement", json_string(c->disagreement));
     put(o, "writes", number(c->writes));
     put(o, "reads", number(c->reads));
     put(o, "writes_lost", number(c->lost));

@@ -10,7 +10,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -19,13 +18,9 @@ enum {
     HEAL_MS = 60000,
     STEADY_MS = 2000,
     AFTER_MS = 2000,
-    THREADS = 4,
-    SERVING_NODES = SITE_NODES - 1,
-    PACE_MS = 20,
-    CLIENT_TIMEOUT_MS = 10000,
     POLL_MS = 20,
     BEHIND_MAX = 100, /* log entries: caught up, under load */
-    LINE_LEN = 512,
+    SETTINGS_LEN = 256,
     DISK_MIB = 192,
     LARGE_DISK_MIB = 1024
 };
@@ -75,43 +70,6 @@ void drill_broken(struct drill *d, const char *format, ...)
         (void)snprintf(d->why, sizeof d->why, "%s", d->events[d->events_n - 1].text);
     }
     d->broken = true;
-}
-
-/* Acknowledged writes in a client's history so far. */
-static unsigned writes_so_far(const char *path)
-{
-    char line[LINE_LEN];
-    unsigned n = 0;
-    FILE *f = fopen(path, "r");
-
-    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
-        n += line[0] != '#' && strstr(line, " set ") != NULL && strstr(line, " ok") != NULL;
-    }
-    if (f != NULL) {
-        (void)fclose(f);
-    }
-    return n;
-}
-
-bool drill_writes(struct drill *d, unsigned sites, unsigned more, unsigned timeout_ms)
-{
-    uint64_t until = harness_now_us() + timeout_ms * 1000ULL;
-    unsigned goal[SITE_CLIENTS];
-    bool all;
-
-    for (unsigned s = 0; s < SITE_CLIENTS; s++) {
-        goal[s] = writes_so_far(d->out[s]) + more;
-    }
-    do {
-        all = true;
-        for (unsigned s = 0; s < SITE_CLIENTS; s++) {
-            all = all && ((sites & 1u << s) == 0 || writes_so_far(d->out[s]) >= goal[s]);
-        }
-        if (!all) {
-            harness_sleep_ms(POLL_MS);
-        }
-    } while (!all && harness_now_us() < until);
-    return all;
 }
 
 /* Every group of the node has a leader, and whoever this node leads has nearly all it has. */
@@ -173,19 +131,21 @@ static void prepare(void *arg, const char *dir)
     }
 }
 
-static void make_vault(struct drill *d, const char *name, uint32_t days)
+static void make_vault(struct drill *d, const char *name, unsigned site, uint32_t days)
 {
-    const struct kluis_vault_options o = {.location = "west", .retention_days = days};
-    struct kluis_vault *v = NULL;
+    const struct kluis_vault_options o = {.location = site_name(site), .retention_days = days};
+    const struct kluis_vault_access access = {.role_based = true};
 
-    if (kluis_vault_create(d->client, name, &o, CALL_MS, &v) != KLUIS_OK) {
+    if (kluis_vault_create_with(d->client, name, &o, &access, CALL_MS, NULL) != KLUIS_OK ||
+        kluis_secret_set(d->client, name, DRILL_STARTUP_NAME, DRILL_STARTUP_VALUE,
+                         strlen(DRILL_STARTUP_VALUE), NULL, CALL_MS, NULL) != KLUIS_OK) {
         drill_broken(d, "vault %s: %s", name, kluis_last_error());
     }
-    kluis_vault_free(v);
 }
 
 struct cluster_options drill_options(const struct drill *d)
 {
+    static char settings[SETTINGS_LEN], node_settings[SETTINGS_LEN];
     struct cluster_options o = cluster_paired();
 
     o.nodes = drill_first_nodes(d->kind);
@@ -195,11 +155,15 @@ struct cluster_options drill_options(const struct drill *d)
     }
     o.day_ms = DRILL_DAY_MS;
     /* In a random run, purged data is shredded often enough for that to meet the faults. */
-    o.extra_config =
-        d->kind == NULL ? "failback_after = 5s\nshred_within = 120s" : "failback_after = 5s";
-    /* More audit files would fill a small disk in a long run. A balancer checks the metrics port. */
-    o.this_config = d->site->balancers == NULL ? "audit_files = 1\n"
-                                               : "audit_files = 1\nlisten_metrics = 0.0.0.0:7402\n";
+    (void)snprintf(settings, sizeof settings, "domain = " DRILL_DOMAIN "\nfailback_after = 5s%s%s",
+                   d->kind == NULL ? "\nshred_within = 120s" : "",
+                   d->emergency_reads ? "\nemergency_reads = 600s" : "");
+    o.extra_config = settings;
+    /* More audit files would fill a small disk in a long run. */
+    (void)snprintf(node_settings, sizeof node_settings,
+                   "audit_files = 1\nlisten_metrics = 0.0.0.0:%d\nlisten_https = 0.0.0.0:%d\n",
+                   DRILL_METRICS_PORT, DRILL_HTTPS_PORT);
+    o.this_config = node_settings;
     o.fake_clocks = d->fake_clocks;
     return o;
 }
@@ -229,92 +193,57 @@ static void make_cluster(struct drill *d)
     d->place = d->site->place;
     d->place.arg = d; /* no backend needs its own */
     d->place.prepare = prepare;
+    if (d->disk_faults) {
+        drill_disk_faults_make(d, dir);
+        d->place.preload = d->preload;
+    }
     o.place = &d->place;
     d->cluster = cluster_new(&o);
     d->client = cluster_client(d->cluster);
+    drill_make_principals(d);
 }
 
-/* Vaults for this drill, led by n1, and wires of its length. */
+static void place_leader(struct drill *d, uint32_t group, unsigned node)
+{
+    if (cluster_transfer(d->cluster, d->client, group, node, WAIT_MS) != KLUIS_OK) {
+        drill_broken(d, "n%u does not lead group %u", node + 1, (unsigned)group);
+    }
+}
+
+/* Sets the delay of the links and creates the drill's vaults. n1 then leads the metadata group and
+ * the vaults of west, and n3 those of east. Until east exists, west has its vault too. */
 static void make_vaults(struct drill *d)
 {
+    const bool has_east = cluster_size(d->cluster) == SITE_NODES;
+
     site_rule("* * delay_us=%u", d->delay_ms * 1000);
-    (void)snprintf(d->vault, sizeof d->vault, "drill%.0u", d->round);
+    (void)snprintf(d->vaults[SITE_WEST], sizeof d->vaults[0], "drill%.0u", d->round);
+    (void)snprintf(d->vaults[SITE_EAST], sizeof d->vaults[0], "drill-east%.0u", d->round);
     (void)snprintf(d->garden, sizeof d->garden, "garden%.0u", d->round);
-    make_vault(d, d->vault, DRILL_VAULT_DAYS);
-    make_vault(d, d->garden, DRILL_GARDEN_DAYS);
-    if (cluster_transfer(d->cluster, d->client, DRILL_GROUP_WEST, 0, WAIT_MS) != KLUIS_OK) {
-        drill_broken(d, "n1 does not lead the vaults of west");
-    }
-}
-
-static void start_client(struct drill *d, unsigned site)
-{
-    char endpoints[512];
-    char token[512];
-    char first[32];
-    char text[5][32];
-
-    /* The nodes of its own region come first, also if they join the cluster only later. */
-    for (size_t i = 0, len = 0; i < SERVING_NODES; i++) {
-        len +=
-            (size_t)snprintf(endpoints + len, sizeof endpoints - len, "%s%s:%d", i == 0 ? "" : ",",
-                             d->site->place.hosts[((size_t)2 * site + i) % SERVING_NODES],
-                             CLUSTER_PLACED_CLIENT_PORT);
-    }
-    if (d->site->balancers != NULL) {
-        (void)snprintf(endpoints, sizeof endpoints, "%s", d->site->balancers[site]);
-    }
-    (void)snprintf(token, sizeof token, "%s/token", cluster_dir(d->cluster));
-    (void)snprintf(first, sizeof first, "%u", site * DRILL_CLIENT_NUMBERS);
-    (void)snprintf(text[0], sizeof text[0], "%d", THREADS);
-    (void)snprintf(text[1], sizeof text[1], "%d", PACE_MS);
-    (void)snprintf(text[2], sizeof text[2], "%d", CLIENT_TIMEOUT_MS);
-    (void)snprintf(text[3], sizeof text[3], "%d", DRILL_GARDEN_DAYS * DRILL_DAY_MS);
-    (void)snprintf(d->out[site], sizeof d->out[site], "%s/clients/%s%.0u.history",
-                   cluster_dir(d->cluster), site_name(site), d->round);
-    d->clients[site] = d->site->client(site, "kluis-drill-client",
-                                       (const char *[]){"--endpoints",
-                                                        endpoints,
-                                                        "--ca",
-                                                        cluster_ca(d->cluster),
-                                                        "--token",
-                                                        token,
-                                                        "--out",
-                                                        d->out[site],
-                                                        "--first",
-                                                        first,
-                                                        "--threads",
-                                                        text[0],
-                                                        "--pace-ms",
-                                                        text[1],
-                                                        "--timeout-ms",
-                                                        text[2],
-                                                        "--retention-ms",
-                                                        text[3],
-                                                        "--vault",
-                                                        d->vault,
-                                                        "--garden",
-                                                        d->garden,
-                                                        NULL});
-}
-
-static void start_clients(struct drill *d)
-{
-    char path[512];
-
-    (void)snprintf(path, sizeof path, "%s/clients", cluster_dir(d->cluster));
-    (void)mkdir(path, 0777);
-    (void)snprintf(d->all, sizeof d->all, "%s/all%.0u.history", cluster_dir(d->cluster), d->round);
-    (void)chmod(path, 0777); /* a container's user is another */
-    for (unsigned s = 0; s < SITE_CLIENTS; s++) {
-        start_client(d, s);
-    }
-    if (!drill_writes(d, (1u << SITE_CLIENTS) - 1, 20, WAIT_MS)) {
-        drill_broken(d, "the clients do not get to work");
+    make_vault(d, d->vaults[SITE_WEST], SITE_WEST, DRILL_VAULT_DAYS);
+    make_vault(d, d->vaults[SITE_EAST], has_east ? SITE_EAST : SITE_WEST, DRILL_VAULT_DAYS);
+    make_vault(d, d->garden, SITE_WEST, DRILL_GARDEN_DAYS);
+    place_leader(d, 0, 0);
+    place_leader(d, DRILL_GROUP_WEST, 0);
+    if (has_east) {
+        place_leader(d, DRILL_GROUP_EAST, 2);
     }
 }
 
 /* ---- the end ---- */
+
+static void await_ready(struct drill *d)
+{
+    const uint64_t until = harness_now_us() + WAIT_MS * 1000ULL;
+
+    while (drill_probe(d, "/readyz") != (1u << DRILL_SERVING_NODES) - 1) {
+        if (harness_now_us() >= until) {
+            drill_broken(d, "a node is still unready after the repair");
+            return;
+        }
+        harness_sleep_ms(5 * POLL_MS);
+    }
+}
 
 static void settle(struct drill *d)
 {
@@ -330,51 +259,6 @@ static void settle(struct drill *d)
             cluster_digests_agree(d->cluster, d->client, s->groups[i]->group, HEAL_MS);
     }
     kluis__v1__cluster_status_response__free_unpacked(s, NULL);
-}
-
-static bool over(struct drill *d, uint64_t found, uint64_t most, const char *what)
-{
-    if (found > most && !d->broken) {
-        (void)snprintf(d->why, sizeof d->why, "%s: %llu, at most %llu", what,
-                       (unsigned long long)found, (unsigned long long)most);
-    }
-    return found > most;
-}
-
-static bool judge_maintenance(struct drill *d)
-{
-    const struct maintenance_result *m = &d->cost.maintenance;
-
-    if (m->found.lost + m->found.doubled + m->found.resurrected == 0 && m->error[0] == 0) {
-        return true;
-    }
-    (void)snprintf(d->why, sizeof d->why, "%s", m->found.first[0] != 0 ? m->found.first : m->error);
-    return false;
-}
-
-unsigned drill_check_ms(const struct drill *d)
-{
-    return d->site == NULL ? 0 : d->site->check_ms;
-}
-
-bool drill_judge(struct drill *d)
-{
-    const struct drill_cost *c = &d->cost;
-    const struct drill_kind *k = d->kind;
-
-    if (d->broken || !judge_maintenance(d) || over(d, c->lost, 0, "acknowledged writes lost") ||
-        over(d, c->doubled, 0, "writes done twice") || over(d, c->stale, 0, "stale reads") ||
-        over(d, c->early, 0, "purges too early") ||
-        over(d, !c->linearizable, 0, "history not linearizable") ||
-        over(d, !c->digests_equal, 0, "digests differ") ||
-        over(d, c->planted == 0, 0, "no deleted secrets were watched") ||
-        over(d, c->writes == 0 || c->reads == 0, 0, "no writes or reads were checked") ||
-        over(d, !c->nodes_good, 0, "a node ended by itself") ||
-        over(d, c->no_writes_ms, k->no_writes_max_ms + drill_check_ms(d), "ms without writes") ||
-        over(d, c->no_reads_ms, k->no_reads_max_ms + drill_check_ms(d), "ms without reads")) {
-        return false;
-    }
-    return !over(d, c->failed_calls, k->failed_max, "failed calls");
 }
 
 /* ---- one, and many ---- */
@@ -425,8 +309,11 @@ static void end_clients(struct drill *d)
 /* The drill and its verdict, on a cluster that is there. */
 static void run_on_cluster(struct drill *d)
 {
+    struct drill_watch *watch;
+
+    d->apart = d->kind->apart;
     make_vaults(d);
-    start_clients(d);
+    drill_start_clients(d);
     if (d->broken) {
         end_clients(d);
         d->fault_us = d->ended_us;
@@ -435,18 +322,22 @@ static void run_on_cluster(struct drill *d)
     d->started = true;
     drill_event(d, "steady: clients in west and east, %u ms between sites", d->delay_ms);
     if (d->maintenance != NULL) {
-        maintenance_start(d->maintenance, d->vault);
+        maintenance_start(d->maintenance, d->vaults[SITE_WEST]);
     }
+    watch = drill_watch_start(d);
     harness_sleep_ms(STEADY_MS);
     d->fault_us = harness_now_us();
     d->kind->run(d);
     if (cluster_size(d->cluster) < SITE_NODES) { /* The drill broke before the cluster had grown. */
+        drill_watch_stop(watch);
         end_clients(d);
         return;
     }
     (void)drill_settled(d, HEAL_MS);
+    await_ready(d);
     drill_event(d, "settled");
     harness_sleep_ms(AFTER_MS);
+    drill_watch_stop(watch);
     end_clients(d);
     if (d->maintenance != NULL) {
         maintenance_stop(d->maintenance, &d->cost.maintenance);
@@ -460,6 +351,8 @@ void drill_run(struct drill *d)
 {
     d->begun_us = harness_now_us();
     d->fake_clocks = d->kind->fake_clocks;
+    d->emergency_reads = d->kind->emergency;
+    d->disk_faults = d->kind->disk_faults;
     d->small_disks = d->kind->small_disks;
     d->disk_mib = d->small_disks == DRILL_ALL_NODES ? LARGE_DISK_MIB : DISK_MIB;
     printf("%s: %s\n", d->kind->name, d->kind->what);
@@ -485,7 +378,8 @@ static void sample(struct soak *s, const struct drill *d)
 /* The vaults go, with all they hold, and the histories of what went well. */
 static void forget(struct drill *d)
 {
-    if (kluis_vault_delete(d->client, d->vault, CALL_MS, NULL) != KLUIS_OK ||
+    if (kluis_vault_delete(d->client, d->vaults[SITE_WEST], CALL_MS, NULL) != KLUIS_OK ||
+        kluis_vault_delete(d->client, d->vaults[SITE_EAST], CALL_MS, NULL) != KLUIS_OK ||
         kluis_vault_delete(d->client, d->garden, CALL_MS, NULL) != KLUIS_OK) {
         drill_broken(d, "the vaults cannot be deleted: %s", kluis_last_error());
         d->passed = false;
@@ -495,6 +389,7 @@ static void forget(struct drill *d)
     }
     if (d->passed) {
         (void)unlink(d->all);
+        (void)unlink(d->probes);
     }
 }
 
@@ -514,6 +409,8 @@ static bool soak_round(struct soak *s, struct drill *d)
         .delay_ms = s->random * 2685821657736338717u >> 40 & 15,
         .seed = base->seed,
         .owner = base->owner,
+        .emergency_reads = base->emergency_reads,
+        .disk_faults = base->disk_faults,
         .small_disks = base->small_disks,
         .disk_mib = base->disk_mib,
         .maintenance = base->maintenance,
@@ -535,6 +432,8 @@ void drill_soak(struct soak *s)
 
     s->base.begun_us = harness_now_us();
     s->base.fake_clocks = true;
+    s->base.emergency_reads = true;
+    s->base.disk_faults = true;
     s->base.small_disks = DRILL_ALL_NODES;
     s->base.disk_mib = LARGE_DISK_MIB;
     open_cluster(&s->base);

@@ -27,6 +27,17 @@ unsigned site_of_node(unsigned node)
     return node / 2;
 }
 
+void site_endpoints(const struct site_backend *backend, unsigned site, char *out, size_t out_len)
+{
+    const size_t serving = SITE_NODES - 1;
+
+    for (size_t i = 0, len = 0; i < serving && len < out_len; i++) {
+        len += (size_t)snprintf(out + len, out_len - len, "%s%s:%d", i == 0 ? "" : ",",
+                                backend->place.hosts[((size_t)2 * site + i) % serving],
+                                CLUSTER_PLACED_CLIENT_PORT);
+    }
+}
+
 /* One datagram and its answer; the router may still be starting. */
 void site_rule(const char *format, ...)
 {

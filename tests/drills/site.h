@@ -16,6 +16,12 @@
 #define KL_SITE_H
 
 #include "tests/cluster/harness/harness.h"
+#include "tests/drills/streams.h"
+
+/* The HTTPS names that the certificate of each node has. */
+#define SITE_HTTPS_NAMES                                                                           \
+    "*.vault." DRILL_DOMAIN ",login." DRILL_DOMAIN ",management." DRILL_DOMAIN                     \
+    ",graph." DRILL_DOMAIN
 
 enum {
     SITE_WEST,
@@ -33,7 +39,8 @@ struct site_backend {
     const char *(*missing)(void);
     bool outside; /* the resources of up() outlive the process, so down() must be called */
     struct cluster_place place;
-    /* The only endpoint of each site's clients, or NULL if they connect to the nodes. */
+    /* The only RPC endpoint of each site's clients, or NULL if they connect to the nodes. Its host
+     * also relays HTTPS. */
     const char *const *balancers;
     /* The time that a balancer takes to notice a failed node. It is added to a drill's limits. */
     unsigned check_ms;
@@ -54,6 +61,8 @@ extern const struct site_backend site_netns, site_balanced, site_compose;
 
 const char *site_name(unsigned site);
 unsigned site_of_node(unsigned node);
+/* Writes the RPC endpoints of the serving nodes, separated by commas. Those of `site` come first. */
+void site_endpoints(const struct site_backend *backend, unsigned site, char *out, size_t out_len);
 /* Sends a rule to the router (see link.c), such as "west * down=1". */
 void site_rule(const char *format, ...) __attribute__((format(printf, 1, 2)));
 /* Blocks all packets to and from the site, or unblocks them. */

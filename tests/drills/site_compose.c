@@ -6,6 +6,7 @@
 #include "tests/drills/site.h"
 
 #include "common/names.h"
+#include "tests/drills/slow_disk.h"
 
 #include <assert.h>
 #include <ftw.h>
@@ -98,6 +99,8 @@ static int give_one(const char *path, const struct stat *st, int flag, struct FT
 static void prepare(void *arg, const char *dir)
 {
     char clock[512];
+    char library[512];
+    char preload[1024];
 
     (void)arg;
     if (nftw(dir, give_one, 16, FTW_PHYS) != 0) {
@@ -106,9 +109,11 @@ static void prepare(void *arg, const char *dir)
     }
     (void)setenv("KLUIS_FILES", dir, 1);
     (void)snprintf(clock, sizeof clock, "%s/n1.clock", dir);
-    if (access(clock, F_OK) == 0) { /* the loader knows what $LIB is */
-        (void)setenv("KLUIS_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1", 1);
-    }
+    (void)snprintf(library, sizeof library, "%s/" SLOW_DISK_LIBRARY, dir);
+    /* The loader knows what $LIB is. */
+    (void)snprintf(preload, sizeof preload, "%s %s", access(library, F_OK) == 0 ? library : "",
+                   access(clock, F_OK) == 0 ? "/usr/$LIB/faketime/libfaketimeMT.so.1" : "");
+    (void)setenv("KLUIS_PRELOAD", preload, 1);
 }
 
 /* The same image under another name counts as another version, so the container is recreated. */
@@ -225,7 +230,11 @@ const struct site_backend site_compose = {
     .name = "containers of deploy/compose.yaml, wires by kluis-link",
     .missing = missing,
     .outside = true,
-    .place = {.hosts = hosts, .prepare = prepare, .start = start, .exit_code = exit_code},
+    .place = {.hosts = hosts,
+              .shared_hosts = SITE_HTTPS_NAMES,
+              .prepare = prepare,
+              .start = start,
+              .exit_code = exit_code},
     .up = up,
     .down = down,
     .warn = warn,

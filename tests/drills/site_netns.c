@@ -18,6 +18,7 @@
 #include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -26,9 +27,12 @@ enum {
     HOSTS = SITE_NODES + SITE_CLIENTS,
     ROUTER = HOSTS,
     FIRST_BALANCER,
+    SERVERS = SITE_NODES - 1, /* all nodes but the witness */
+    ROUTER_NICE = -10,
     PATH_LEN = 64,
     RPC_PORT = 7000, /* of the nodes */
-    CHECK_MS = 1000  /* two failed checks, 500 ms apart */
+    BALANCER_RPC_PORT = 7400,
+    CHECK_MS = 1000 /* two failed checks, 500 ms apart */
 };
 
 /* What the sites are made of while they are up. */
@@ -203,6 +207,8 @@ static pid_t spawn_in(unsigned host, const char *program, const char *const *wor
         }
         if (host == ROUTER) {
             forward_nothing();
+            /* A real link does not become slow when the hosts at its ends are busy. */
+            (void)setpriority(PRIO_PROCESS, 0, ROUTER_NICE);
         }
         (void)execvp(argv[0], argv);
         _exit(127);
@@ -273,7 +279,7 @@ static void client_end(unsigned site, pid_t pid)
 const struct site_backend site_netns = {
     .name = "network namespaces, wires by kluis-link",
     .missing = missing,
-    .place = {.hosts = hosts, .enter = enter},
+    .place = {.hosts = hosts, .shared_hosts = SITE_HTTPS_NAMES, .enter = enter},
     .up = up,
     .down = down,
     .client = client,
@@ -297,9 +303,6 @@ static const char balancer_config[] = "global\n"
                                       "    timeout client 11m\n"
                                       "    timeout server 11m\n"
                                       "    option allbackups\n"
-                                      "listen rpc\n"
-                                      "    bind :7400\n"
-                                      "    option httpchk GET /readyz\n"
                                       "    timeout check 2s\n";
 
 static const char *balancer_missing(void)
@@ -310,24 +313,56 @@ static const char *balancer_missing(void)
     return missing();
 }
 
-/* Starts a site's HAProxy. Its first connection goes to a different node in each run. */
+/* Writes a backend that only checks a probe, such as "readyz", on the serving nodes. */
+static bool write_checks(int fd, const char *probe)
+{
+    bool good = dprintf(fd, "backend %s\n    option httpchk GET /%s\n", probe, probe) > 0;
+
+    for (unsigned n = 0; n < SERVERS && good; n++) {
+        good = dprintf(fd, "    server n%u %s:%d check inter 500ms fall 2 rise 1\n", n + 1,
+                       hosts[n], DRILL_METRICS_PORT) > 0;
+    }
+    return good;
+}
+
+/* Writes a backend of the nodes that pass a probe. If none does, it uses all nodes. Its first
+ * connection goes to a different node in each run. */
+static bool write_pool(int fd, const char *probe, int port)
+{
+    const unsigned first = (unsigned)(harness_now_us() / 1000 % SERVERS);
+    bool good = dprintf(fd, "backend %s-%d\n", probe, port) > 0;
+
+    for (unsigned i = 0; i < SERVERS && good; i++) {
+        const unsigned n = (first + i) % SERVERS;
+
+        good = dprintf(fd, "    server n%u %s:%d track %s/n%u\n    server n%u-any %s:%d backup\n",
+                       n + 1, hosts[n], port, probe, n + 1, n + 1, hosts[n], port) > 0;
+    }
+    return good;
+}
+
+/* Writes the sections that relay one port: to the ready nodes, or else to those that serve
+ * emergency reads. */
+static bool write_relay(int fd, int own_port, int port)
+{
+    return dprintf(fd,
+                   "frontend port-%d\n    bind :%d\n"
+                   "    use_backend readyz-%d if { nbsrv(readyz) gt 0 }\n"
+                   "    default_backend emergencyz-%d\n",
+                   own_port, own_port, port, port) > 0 &&
+           write_pool(fd, "readyz", port) && write_pool(fd, "emergencyz", port);
+}
+
 static pid_t start_balancer(unsigned site)
 {
-    const unsigned servers = SITE_NODES - 1; /* all but the witness */
-    const unsigned first = (unsigned)(harness_now_us() / 1000 % servers);
     const int fd = memfd_create("haproxy.cfg", 0);
+    const bool good = fd >= 0 && dprintf(fd, "%s", balancer_config) > 0 &&
+                      write_checks(fd, "readyz") && write_checks(fd, "emergencyz") &&
+                      write_relay(fd, BALANCER_RPC_PORT, RPC_PORT) &&
+                      write_relay(fd, DRILL_HTTPS_PORT, DRILL_HTTPS_PORT);
     char path[PATH_LEN];
-    bool good = fd >= 0 && dprintf(fd, "%s", balancer_config) > 0;
     pid_t pid;
 
-    for (unsigned i = 0; i < servers && good; i++) {
-        const unsigned n = (first + i) % servers;
-
-        good = dprintf(fd,
-                       "    server n%u %s:%d check port 7402 inter 500ms fall 2 rise 1\n"
-                       "    server n%u-unready %s:%d backup\n",
-                       n + 1, hosts[n], RPC_PORT, n + 1, hosts[n], RPC_PORT) > 0;
-    }
     if (!good) {
         (void)fprintf(stderr, "sites: cannot write HAProxy's configuration: %s\n", strerror(errno));
         exit(1);
@@ -421,7 +456,9 @@ static pid_t confined_client(unsigned site, const char *program, const char *con
 const struct site_backend site_balanced = {
     .name = "network namespaces, clients behind HAProxy",
     .missing = balancer_missing,
-    .place = {.hosts = hosts, .shared_hosts = "10.89.1.50,10.89.2.50", .enter = enter},
+    .place = {.hosts = hosts,
+              .shared_hosts = "10.89.1.50,10.89.2.50," SITE_HTTPS_NAMES,
+              .enter = enter},
     .balancers = balancers,
     .check_ms = CHECK_MS,
     .up = balanced_up,

@@ -35,8 +35,23 @@ static void write_file(const char *path, const char *text)
     "1 set s0 1000 2000 ok value=a version=A\n"                                                    \
     "1 set s0 3000 4000 ok value=b version=B\n"
 
-/* Measures a drill of ten milliseconds whose client in west did this, and judges it. */
-static struct drill *measured(const char *west, const struct drill_version *versions, size_t n)
+#define STARTS "# start 1000 RPC 1000 2000 OK\n# start 1200 HTTPS 1000 2000 OK\n"
+#define PROBES "ready 1000 2000 15\nwest 1000 2000 all is well\n"
+
+static void write_probes(struct drill *d, const char *text)
+{
+    FILE *f;
+
+    (void)snprintf(d->probes, sizeof d->probes, "%s/probes", test_dir());
+    f = fopen(d->probes, "w");
+    assert_non_null(f);
+    CHECK(fputs(text, f) >= 0);
+    CHECK_EQ(fclose(f), 0);
+}
+
+/* Measures a drill of ten milliseconds whose clients did this, and judges it. */
+static struct drill *measured_sites(const char *west, const char *east,
+                                    const struct drill_version *versions, size_t n)
 {
     static struct drill d;
 
@@ -45,13 +60,19 @@ static struct drill *measured(const char *west, const struct drill_version *vers
     d = (struct drill){.kind = &kl_drills[0], .ended_us = 10000};
     for (unsigned s = 0; s < SITE_CLIENTS; s++) {
         (void)snprintf(d.out[s], sizeof d.out[s], "%s/%s", test_dir(), site_name(s));
-        write_file(d.out[s], s == SITE_WEST ? west : "");
+        write_file(d.out[s], s == SITE_WEST ? west : east);
     }
     (void)snprintf(d.all, sizeof d.all, "%s/all", test_dir());
+    write_probes(&d, PROBES);
     d.cost.digests_equal = d.cost.nodes_good = true;
     drill_measure(&d, versions_held);
     d.passed = drill_judge(&d);
     return &d;
+}
+
+static struct drill *measured(const char *west, const struct drill_version *versions, size_t n)
+{
+    return measured_sites(west, STARTS, versions, n);
 }
 
 static const struct drill_version both[] = {{"A", "a"}, {"B", "b"}};
@@ -175,6 +196,109 @@ TEST(measure, maintenance_findings_fail)
     d->cost.maintenance = (struct maintenance_result){.error = "vault_backups: CORRUPT"};
     CHECK(!drill_judge(d));
     CHECK_STR(d->why, "vault_backups: CORRUPT");
+}
+
+#define CLEAN WRITES "1 get s0 5000 6000 ok value=b version=B\n" GARDEN
+
+TEST(measure, services_must_start_with_both_protocols)
+{
+    CHECK_STR(measured_sites(CLEAN, "# start 1000 RPC 1000 2000 OK\n", both, 2)->why,
+              "no service started after the fault: 1, at most 0");
+    CHECK_STR(
+        measured_sites(CLEAN, STARTS "# start 1200 HTTPS 3000 4000 FORBIDDEN\n", both, 2)->why,
+        "services that could not start: 1, at most 0");
+    CHECK_STR(measured_sites(CLEAN, STARTS "# start 1000 RPC 3000 6003000 OK\n", both, 2)->why,
+              "ms to start a service: 6000, at most 5000");
+}
+
+TEST(measure, emergency_read_without_the_setting_fails)
+{
+    CHECK_STR(measured(CLEAN "# emergency 1 get 7000 8000 OK\n", both, 2)->why,
+              "emergency reads without the setting: 1, at most 0");
+}
+
+/* Working streams, of this site or of the other, must not hide one that gets no answers. */
+TEST(measure, each_stream_has_its_own_outage)
+{
+    struct drill *d = measured(CLEAN, both, 2);
+    char text[SITE_CLIENTS][2048] = {CLEAN, STARTS};
+
+    for (unsigned i = 0; i < SITE_CLIENTS * DRILL_STREAMS - 1; i++) {
+        const unsigned site = i / DRILL_STREAMS;
+        const unsigned client =
+            site * DRILL_CLIENT_NUMBERS + i % DRILL_STREAMS * DRILL_STREAM_NUMBERS + 1;
+        const size_t len = strlen(text[site]);
+
+        (void)snprintf(text[site] + len, sizeof text[site] - len,
+                       "%u set n%u-1 2900000 3000000 ok value=v%u version=V%u\n"
+                       "%u get n%u-1 3000001 3000002 ok value=v%u version=V%u\n",
+                       client, i, i, i, client, i, i, i);
+    }
+    write_file(d->out[SITE_WEST], text[SITE_WEST]);
+    write_file(d->out[SITE_EAST], text[SITE_EAST]);
+    d->ended_us = 6000000;
+    drill_measure(d, versions_held);
+    CHECK(!drill_judge(d));
+    CHECK_STR(d->why, "ms without writes over HTTPS in the vault of east: 6000, at most 5000");
+
+    d->cost = (struct drill_cost){.digests_equal = true, .nodes_good = true};
+    d->apart = 1u << SITE_EAST;
+    drill_measure(d, versions_held);
+    CHECK_EQ(d->cost.no_writes_ms, 3000);
+}
+
+/* Judges a drill of ten seconds with these probes, in which the vaults in the mask are served. */
+static struct drill *probed(unsigned vaults, const char *probes)
+{
+    static uint64_t seconds[] = {1000000, 2000000, 3000000, 4000000, 5000000,
+                                 6000000, 7000000, 8000000, 9000000};
+    struct drill *d = measured(CLEAN, both, 2);
+    struct drill_answers answers[DRILL_VAULTS];
+
+    for (unsigned v = 0; v < DRILL_VAULTS; v++) {
+        answers[v] = (struct drill_answers){
+            .at_us = seconds,
+            .n = (vaults & 1u << v) == 0 ? 0 : sizeof seconds / sizeof seconds[0]};
+    }
+    d->ended_us = 10000000;
+    write_probes(d, probes);
+    drill_compare_probes(d, answers, answers);
+    d->passed = drill_judge(d);
+    return d;
+}
+
+/* The same result twice, four seconds apart. */
+#define TWICE(probe, text) probe " 1000000 2000000 " text "\n" probe " 6000000 7000000 " text "\n"
+
+TEST(measure, readiness_must_agree_with_the_clients)
+{
+    CHECK(probed(3, TWICE("ready", "4"))->passed);
+    CHECK(probed(0, TWICE("ready", "0"))->passed);
+    CHECK_STR(probed(1, TWICE("ready", "0"))->why, "no node was ready while clients were served");
+    CHECK_STR(probed(0, TWICE("ready", "4"))->why, "a node was ready while no client was served");
+}
+
+TEST(measure, status_must_agree_with_the_clients)
+{
+    CHECK(probed(3, TWICE("west", "n3 is down; writes go on"))->passed);
+    CHECK(probed(1, TWICE("west", "no leader in east: writes wait for one"))->passed);
+    CHECK_STR(probed(3, TWICE("east", "no leader in east"))->why,
+              "both vaults accepted writes, but the status was: no leader in east");
+    CHECK_STR(probed(1, TWICE("west", "all is well"))->why,
+              "a vault accepted no writes, but the status was: all is well");
+    CHECK(!probed(2, TWICE("west", "n1 is down; writes go on"))->passed);
+    CHECK(!probed(3, TWICE("west", ""))->passed);
+}
+
+/* A true result ends a disagreement, but only that of its own probe. */
+TEST(measure, short_disagreements_pass)
+{
+    CHECK(probed(3, "west 1000000 2000000 no leader in east\nwest 3000000 4000000 all is well\n"
+                    "west 6000000 7000000 no leader in east\n")
+              ->passed);
+    CHECK(!probed(3, "west 1000000 2000000 no leader in east\neast 3000000 4000000 all is well\n"
+                     "west 6000000 7000000 no leader in east\n")
+               ->passed);
 }
 
 /* A drill without measurements must not be reported as if the cluster had lost data. */
