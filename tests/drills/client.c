@@ -207,6 +207,25 @@ static struct rest *open_https(const struct setting *s)
     return r;
 }
 
+/* Returns true if the long-lived RPC client has received an emergency read since begun_us. The
+ * library marks a single call only if it succeeds, so this is the test for NOT_FOUND. */
+static bool emergency_since(struct kluis_client *client, uint64_t begun_us)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static uint64_t last_us;
+    uint64_t age_ms = 0;
+    bool since;
+
+    (void)pthread_mutex_lock(&lock);
+    if (kluis_emergency_seen(client, &age_ms)) {
+        kluis_emergency_forget(client);
+        last_us = harness_now_us();
+    }
+    since = last_us >= begun_us;
+    (void)pthread_mutex_unlock(&lock);
+    return since;
+}
+
 /* ---- the streams ---- */
 
 static enum kluis_status stream_call(void *arg, unsigned thread, const struct workload_op *op,
@@ -214,11 +233,20 @@ static enum kluis_status stream_call(void *arg, unsigned thread, const struct wo
 {
     struct stream *t = arg;
     const unsigned timeout_ms = (unsigned)t->s->timeout_ms;
+    const uint64_t begun_us = harness_now_us();
+    struct kluis_served served;
+    enum kluis_status st;
 
     if (t->client == NULL) {
         return rest_call(t->rest[thread], t->vault, timeout_ms, op, out);
     }
-    return workload_rpc(t->client, t->vault, timeout_ms, op, out);
+    st = workload_rpc(t->client, t->vault, timeout_ms, op, out);
+    out->emergency = emergency_since(t->client, begun_us);
+    if (st == KLUIS_OK) {
+        kluis_last_served(&served);
+        out->emergency = served.stale;
+    }
+    return st;
 }
 
 static void stream_start(struct stream *t, const struct setting *s, unsigned number,
@@ -323,11 +351,12 @@ static void plant_one(struct garden *g)
  * begun. */
 static void look(struct garden *g, struct plant *p)
 {
+    const uint64_t begun_us = harness_now_us();
     enum kluis_status st =
         kluis_secret_get_deleted(g->client, g->s->garden, p->name, CALL_MS, NULL);
     uint64_t now = harness_now_us();
 
-    if (st != KLUIS_NOT_FOUND) {
+    if (st != KLUIS_NOT_FOUND || emergency_since(g->client, begun_us)) {
         return;
     }
     p->gone = true;

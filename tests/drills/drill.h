@@ -78,7 +78,7 @@ struct drill_kind {
     unsigned disagreement_max_ms;
     unsigned call_ms; /* If not 0, replaces the deadline of the clients' calls. */
     unsigned failed_max;
-    /* The drill needs emergency reads. They count as reads, and writes are expected to fail. */
+    /* The drill turns emergency reads on. They count as reads, and writes are expected to fail. */
     bool emergency;
     bool disk_faults; /* The drill needs drill_disk_delay(). */
     unsigned apart;   /* Bit mask of the sites whose clients the drill deliberately cuts off. */
@@ -109,8 +109,7 @@ struct drill {
     /* Bit mask of the sites whose clients are cut off. It starts as the kind's, and the drill may
      * change it. */
     unsigned apart;
-    bool emergency_reads; /* The cluster has the setting emergency_reads. */
-    bool disk_faults;     /* The nodes load the library that delays their disks. */
+    bool disk_faults; /* The nodes load the library that delays their disks. */
     bool fake_clocks;
     unsigned small_disks;            /* Bit mask of the nodes that have a small disk. */
     unsigned disk_mib;               /* The size of each small disk. */

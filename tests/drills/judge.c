@@ -58,7 +58,7 @@ static bool judge_data(struct drill *d)
 
     return !over(d, c->lost, 0, "acknowledged writes lost") &&
            !over(d, c->doubled, 0, "writes done twice") && !over(d, c->stale, 0, "stale reads") &&
-           !over(d, d->emergency_reads ? 0 : c->emergency_reads, 0,
+           !over(d, d->kind->emergency ? 0 : c->emergency_reads, 0,
                  "emergency reads without the setting") &&
            !over(d, c->early, 0, "purges too early") &&
            !over(d, !c->linearizable, 0, "history not linearizable") &&

@@ -93,15 +93,6 @@ static void note_start(struct drill *d, const struct remark *r)
     }
 }
 
-/* An emergency read ends an outage only in the drill that is about such reads. */
-static void note_emergency(struct drill *d, struct served *served, const struct remark *r)
-{
-    d->cost.emergency_reads++;
-    if (d->kind->emergency) {
-        add_answer(d, &served->reads[r->site][drill_client_stream(r->client)], r->ended_us);
-    }
-}
-
 /* Handles the comments that the head of client.c lists. */
 static void note_comment(struct drill *d, struct served *served, unsigned site, char *line)
 {
@@ -129,7 +120,8 @@ static void note_comment(struct drill *d, struct served *served, unsigned site, 
     } else if (strcmp(words[1], "start") == 0) {
         note_start(d, &r);
     } else if (strcmp(words[1], "emergency") == 0) {
-        note_emergency(d, served, &r);
+        d->cost.emergency_reads++;
+        add_answer(d, &served->reads[site][drill_client_stream(r.client)], r.ended_us);
     }
 }
 

@@ -5,6 +5,8 @@
 #include "tests/drills/drill.h"
 #include "tests/drills/slow_disk.h"
 
+#include <signal.h>
+
 enum {
     WEST = 1u << SITE_WEST,
     EAST = 1u << SITE_EAST,
@@ -162,10 +164,26 @@ void drill_disks_slow(struct drill *d)
 
 /* ---- one site alone ---- */
 
+/* Edits the configuration of the serving nodes with a sed command, and makes them reload it. Only
+ * this drill has the setting, so that every read of the others must be linearizable, also when they
+ * share its cluster. */
+static void reconfigure(struct drill *d, const char *edit)
+{
+    for (unsigned n = 0; n < DRILL_SERVING_NODES; n++) {
+        const char *config = cluster_config(d->cluster, n);
+
+        if (site_run((const char *[]){"sed", "-i", edit, config, NULL}, NULL, 0) != 0) {
+            drill_broken(d, "cannot change the configuration of n%u", n + 1);
+        }
+        cluster_signal(d->cluster, n, SIGHUP);
+    }
+}
+
 void drill_alone(struct drill *d)
 {
     const char *vault = d->vaults[SITE_EAST];
 
+    reconfigure(d, "/^\\[cluster\\]/a emergency_reads = 600s");
     drill_fault(d, "west and hill lose power, so east has no majority");
     drill_power_off(d, SITE_WEST);
     drill_power_off(d, SITE_HILL);
@@ -187,4 +205,9 @@ void drill_alone(struct drill *d)
     drill_event(d, "power is back in hill");
     drill_power_on(d, SITE_WEST);
     drill_wait_writes(d, BOTH, "from both regions");
+    /* A node that is still starting might not yet handle the signal. */
+    if (!drill_settled(d, WAIT_MS)) {
+        drill_broken(d, "the nodes do not catch up");
+    }
+    reconfigure(d, "/^emergency_reads/d");
 }

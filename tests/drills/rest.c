@@ -262,7 +262,10 @@ static enum kluis_status read_answer(struct rest *r, long status, const struct w
     json_t *body = json_loadb(r->response, r->response_len, 0, NULL);
     const enum kluis_status st = status_of(status, body);
     const char *version = strrchr(text_of(body, "id"), '/');
+    struct curl_header *age = NULL;
 
+    out->emergency = curl_easy_header(r->curl, "x-kluis-emergency-age-ms", 0, CURLH_HEADER, -1,
+                                      &age) == CURLHE_OK;
     if (st == KLUIS_OK && version != NULL) {
         (void)snprintf(out->version, sizeof out->version, "%s", version + 1);
     }

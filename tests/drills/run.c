@@ -12,6 +12,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#define SETTINGS "domain = " DRILL_DOMAIN "\nfailback_after = 5s\n"
+
 enum {
     CALL_MS = 30000,
     WAIT_MS = 30000,
@@ -145,7 +147,7 @@ static void make_vault(struct drill *d, const char *name, unsigned site, uint32_
 
 struct cluster_options drill_options(const struct drill *d)
 {
-    static char settings[SETTINGS_LEN], node_settings[SETTINGS_LEN];
+    static char node_settings[SETTINGS_LEN];
     struct cluster_options o = cluster_paired();
 
     o.nodes = drill_first_nodes(d->kind);
@@ -155,10 +157,7 @@ struct cluster_options drill_options(const struct drill *d)
     }
     o.day_ms = DRILL_DAY_MS;
     /* In a random run, purged data is shredded often enough for that to meet the faults. */
-    (void)snprintf(settings, sizeof settings, "domain = " DRILL_DOMAIN "\nfailback_after = 5s%s%s",
-                   d->kind == NULL ? "\nshred_within = 120s" : "",
-                   d->emergency_reads ? "\nemergency_reads = 600s" : "");
-    o.extra_config = settings;
+    o.extra_config = d->kind == NULL ? SETTINGS "shred_within = 120s" : SETTINGS;
     /* More audit files would fill a small disk in a long run. */
     (void)snprintf(node_settings, sizeof node_settings,
                    "audit_files = 1\nlisten_metrics = 0.0.0.0:%d\nlisten_https = 0.0.0.0:%d\n",
@@ -351,7 +350,6 @@ void drill_run(struct drill *d)
 {
     d->begun_us = harness_now_us();
     d->fake_clocks = d->kind->fake_clocks;
-    d->emergency_reads = d->kind->emergency;
     d->disk_faults = d->kind->disk_faults;
     d->small_disks = d->kind->small_disks;
     d->disk_mib = d->small_disks == DRILL_ALL_NODES ? LARGE_DISK_MIB : DISK_MIB;
@@ -409,7 +407,6 @@ static bool soak_round(struct soak *s, struct drill *d)
         .delay_ms = s->random * 2685821657736338717u >> 40 & 15,
         .seed = base->seed,
         .owner = base->owner,
-        .emergency_reads = base->emergency_reads,
         .disk_faults = base->disk_faults,
         .small_disks = base->small_disks,
         .disk_mib = base->disk_mib,
@@ -432,7 +429,6 @@ void drill_soak(struct soak *s)
 
     s->base.begun_us = harness_now_us();
     s->base.fake_clocks = true;
-    s->base.emergency_reads = true;
     s->base.disk_faults = true;
     s->base.small_disks = DRILL_ALL_NODES;
     s->base.disk_mib = LARGE_DISK_MIB;
