@@ -66,10 +66,13 @@ static bool claims_outage(const char *summary)
 static const char *contradiction(const struct result *r, struct service sets, struct service reads)
 {
     if (r->probe == SITE_CLIENTS) {
-        const bool ready = strcmp(r->text, "0") != 0;
+        const bool ready = r->text[0] != '0';
 
-        if (!ready && sets.up != 0) {
+        if (!ready && sets.up == DRILL_VAULTS) {
             return "no node was ready while clients were served";
+        }
+        if (strcmp(r->text, "0 0") == 0 && sets.up != 0) {
+            return "no node passed /readyz or /emergencyz while a vault was served";
         }
         return ready && reads.down == DRILL_VAULTS ? "a node was ready while no client was served"
                                                    : NULL;

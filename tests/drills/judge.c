@@ -2,7 +2,8 @@
 #include "tests/drills/drill.h"
 
 enum {
-    START_MS = 5000,       /* A new service may need as long as a failover. */
+    FAILOVER_MS = 5000,
+    START_MS = 1000, /* The time for a new service's handshakes, login and reads without a fault. */
     DISAGREEMENT_MS = 3000 /* A probe may take this long to notice a fault or its end. */
 };
 
@@ -28,7 +29,7 @@ unsigned drill_limit_ms(const struct drill *d, unsigned vault, bool reads)
 
 unsigned drill_start_limit_ms(const struct drill *d)
 {
-    return larger(drill_limit_ms(d, SITE_EAST, true), START_MS + check_ms(d));
+    return larger(drill_limit_ms(d, SITE_EAST, true), FAILOVER_MS + check_ms(d)) + START_MS;
 }
 
 /* Returns true, and records the reason, if a measurement exceeds its limit. */

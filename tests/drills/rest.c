@@ -16,11 +16,11 @@ enum {
     CONNECT_MS = 500,
     FIRST_ATTEMPT_MS = 1000,
     LATER_ATTEMPT_MS = 2000,
-    /* After this many attempts the cause may be a busy machine, which quick retries would burden.
-     * The client then pauses longer, and gives a handshake the whole time of an attempt. */
-    QUICK_ATTEMPTS = 4,
-    QUICK_PAUSE_MS = 100,
-    LATER_PAUSE_MS = 400,
+    /* After this many handshakes in a row have failed, the cause may be a busy machine. The client
+     * then gives a handshake the whole time of an attempt. */
+    QUICK_HANDSHAKES = 4,
+    SILENCE_PAUSE_MS = 100, /* The pause after an attempt without a response. */
+    REFUSAL_PAUSE_MS = 300, /* The pause after a response that asks for a retry. */
     TEXT_LEN = 512,
     TOKEN_LEN = 4096,
     RESPONSE_LEN = 8192
@@ -29,8 +29,9 @@ enum {
 struct rest {
     struct rest_options o;
     CURL *curl;
-    size_t host;           /* The index of the address in use. */
-    char token[TOKEN_LEN]; /* Empty until the client has logged in. */
+    size_t host;                /* The index of the address in use. */
+    unsigned failed_handshakes; /* The number of attempts in a row that could not connect. */
+    char token[TOKEN_LEN];      /* Empty until the client has logged in. */
     char response[RESPONSE_LEN];
     size_t response_len;
 };
@@ -86,6 +87,7 @@ static long attempt(struct rest *r, const struct request *q, long timeout_ms)
 {
     char route[TEXT_LEN];
     struct curl_slist *routes;
+    long sent = 0;
     long status = 0;
 
     (void)snprintf(route, sizeof route, "::%s:%d", r->o.hosts[r->host], DRILL_HTTPS_PORT);
@@ -108,13 +110,15 @@ static long attempt(struct rest *r, const struct request *q, long timeout_ms)
     (void)curl_easy_setopt(r->curl, CURLOPT_FRESH_CONNECT, (long)(q->attempts != 0));
     (void)curl_easy_setopt(r->curl, CURLOPT_MAXCONNECTS, 1L);
     (void)curl_easy_setopt(r->curl, CURLOPT_CONNECTTIMEOUT_MS,
-                           q->attempts < QUICK_ATTEMPTS ? (long)CONNECT_MS : timeout_ms);
+                           r->failed_handshakes < QUICK_HANDSHAKES ? (long)CONNECT_MS : timeout_ms);
     (void)curl_easy_setopt(r->curl, CURLOPT_TIMEOUT_MS, timeout_ms);
     (void)curl_easy_setopt(r->curl, CURLOPT_WRITEFUNCTION, receive);
     (void)curl_easy_setopt(r->curl, CURLOPT_WRITEDATA, r);
     if (curl_easy_perform(r->curl) == CURLE_OK) {
         (void)curl_easy_getinfo(r->curl, CURLINFO_RESPONSE_CODE, &status);
     }
+    (void)curl_easy_getinfo(r->curl, CURLINFO_REQUEST_SIZE, &sent);
+    r->failed_handshakes = sent == 0 ? r->failed_handshakes + 1 : 0;
     curl_slist_free_all(routes);
     return status;
 }
@@ -135,7 +139,7 @@ static long send_request(struct rest *r, struct request *q, uint64_t until_us)
             break;
         }
         r->host = (r->host + 1) % r->o.hosts_n;
-        harness_sleep_ms(q->attempts < QUICK_ATTEMPTS ? QUICK_PAUSE_MS : LATER_PAUSE_MS);
+        harness_sleep_ms(status == 0 ? SILENCE_PAUSE_MS : REFUSAL_PAUSE_MS);
     }
     curl_slist_free_all(q->headers);
     q->headers = NULL;

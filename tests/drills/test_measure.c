@@ -207,8 +207,8 @@ TEST(measure, services_must_start_with_both_protocols)
     CHECK_STR(
         measured_sites(CLEAN, STARTS "# start 1200 HTTPS 3000 4000 FORBIDDEN\n", both, 2)->why,
         "services that could not start: 1, at most 0");
-    CHECK_STR(measured_sites(CLEAN, STARTS "# start 1000 RPC 3000 6003000 OK\n", both, 2)->why,
-              "ms to start a service: 6000, at most 5000");
+    CHECK_STR(measured_sites(CLEAN, STARTS "# start 1000 RPC 3000 7003000 OK\n", both, 2)->why,
+              "ms to start a service: 7000, at most 6000");
 }
 
 TEST(measure, emergency_read_without_the_setting_fails)
@@ -273,8 +273,12 @@ static struct drill *probed(unsigned vaults, const char *probes)
 TEST(measure, readiness_must_agree_with_the_clients)
 {
     CHECK(probed(3, TWICE("ready", "4"))->passed);
-    CHECK(probed(0, TWICE("ready", "0"))->passed);
-    CHECK_STR(probed(1, TWICE("ready", "0"))->why, "no node was ready while clients were served");
+    CHECK(probed(0, TWICE("ready", "0 0"))->passed);
+    CHECK(probed(1, TWICE("ready", "0 12"))->passed);
+    CHECK_STR(probed(3, TWICE("ready", "0 12"))->why,
+              "no node was ready while clients were served");
+    CHECK_STR(probed(1, TWICE("ready", "0 0"))->why,
+              "no node passed /readyz or /emergencyz while a vault was served");
     CHECK_STR(probed(0, TWICE("ready", "4"))->why, "a node was ready while no client was served");
 }
 

@@ -2,7 +2,8 @@
  * Records what a load balancer and an operator see during a drill. The probes bypass the router, so
  * they reach every running node. The file has one result on each line, with times in microseconds:
  *
- *   ready BEGUN ENDED MASK      the bit mask of the serving nodes whose /readyz returned 200
+ *   ready BEGUN ENDED MASK      the bit mask of the serving nodes whose /readyz returned 200; a mask
+ *                               of 0 is followed by the mask for /emergencyz
  *   west BEGUN ENDED SUMMARY    the first line of `kluis cluster status`, which asks west first
  *   east BEGUN ENDED SUMMARY    the same when it asks east first
  *
@@ -75,6 +76,17 @@ unsigned drill_probe(const struct drill *d, const char *path)
     return nodes;
 }
 
+static void ask_ready(const struct drill *d, char masks[OUTPUT_LEN])
+{
+    const unsigned ready = drill_probe(d, "/readyz");
+
+    if (ready != 0) {
+        (void)snprintf(masks, OUTPUT_LEN, "%u", ready);
+    } else {
+        (void)snprintf(masks, OUTPUT_LEN, "0 %u", drill_probe(d, "/emergencyz"));
+    }
+}
+
 /* Runs `kluis cluster status` with the nodes of a site as its first endpoints. */
 static void ask_status(const struct drill *d, unsigned site, char summary[OUTPUT_LEN])
 {
@@ -112,7 +124,7 @@ static void *watch(void *arg)
         char result[OUTPUT_LEN];
 
         if (ready) {
-            (void)snprintf(result, sizeof result, "%u", drill_probe(w->d, "/readyz"));
+            ask_ready(w->d, result);
         } else {
             ask_status(w->d, t->site, result);
         }
