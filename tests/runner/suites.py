@@ -110,7 +110,8 @@ def soak_tier_scripts() -> Iterator[Job]:
         yield from (client(suite, name), client(suite, name, "--dev"))
     yield from (client("sops", "vault-seal"), client("long", "old-az"), client("long", "az-fields", ""))
     yield drill("regions.drills", "region-grown region-replaced vault-moved")
-    yield drill("balancer.drills", "brief --balancer")
+    yield drill("regions.partial", "link-cut-degraded disks-slow")
+    yield drill("balancer.drills", "brief link-cut-degraded disks-slow --balancer")
     yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
     simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES}"
     seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
