@@ -415,6 +415,7 @@ static void receive_raft(struct kl_group *g, uint64_t from, struct raft_message 
             kl_message_free(m);
             return;
         }
+        kl_placement_candidate(g, from, &m->request_vote);
         break;
     default:
         break;

@@ -125,6 +125,8 @@ struct kl_placement_state {
     /* The voters and their fitness, as of the last tick. */
     uint64_t voters[KL_NODES_MAX];
     enum kl_fit fitness[KL_NODES_MAX];
+    /* When each voter last asked for a pre-vote with a log that is behind this node's; 0 = never. */
+    uint64_t behind_us[KL_NODES_MAX];
     size_t voters_n;
     bool reaches_fit;        /* another voter is fit and can serve clients */
     uint64_t unfit_since_us; /* since when this node has been unfit; 0 = it is fit */
@@ -544,6 +546,8 @@ uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node);
 unsigned kl_placement_hold_ms(const struct kl_group *g);
 /* Returns true if a voter was fit to lead at the last tick. */
 bool kl_placement_is_fit(const struct kl_group *g, uint64_t node);
+/* Notes a request for a vote that another node has sent. */
+void kl_placement_candidate(struct kl_group *g, uint64_t node, const struct raft_request_vote *v);
 /* Records the current leader, or 0 if there is none. */
 void kl_placement_leader(struct kl_group *g, uint64_t leader);
 /* Records that this node has just become leader, and how. */

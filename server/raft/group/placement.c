@@ -10,7 +10,8 @@
  * - Nodes further from home start elections later (kl_placement_hold_ms). This prevents no
  *   election: every voter grants votes once it has heard no leader for the plain election timeout,
  *   whatever its own delay (libraft/io_wrapper_receive.c). Leases therefore depend on one timeout
- *   only.
+ *   only. A witness stops waiting once it has had to refuse all fit voters, because their logs are
+ *   behind its own.
  * - A leader outside home transfers leadership to a nearer voter that has been fit, responsive and
  *   caught up continuously for failback_after. The delay doubles each time that home loses
  *   leadership soon after getting it, or a transfer fails, so an unstable home region does not keep
@@ -192,6 +193,48 @@ static bool is_unfit(const struct kl_group *g, uint64_t now)
 
     return since_us != 0 && (fitness_of(g, g->raft.id) == KL_FIT_STALLED ||
                              now - since_us >= NO_VIEW_MS * UINT64_C(1000));
+}
+
+/* ---- delaying elections ---- */
+
+void kl_placement_candidate(struct kl_group *g, uint64_t node, const struct raft_request_vote *v)
+{
+    struct kl_placement_state *p = &g->placement;
+    const raft_index last = raft_last_index(&g->raft);
+    const raft_term term = kl_io_wrapper_term_at(&g->io_wrapper, last);
+    const bool behind =
+        v->last_log_term < term || (v->last_log_term == term && v->last_log_index < last);
+
+    for (size_t i = 0; i < p->voters_n; i++) {
+        if (p->voters[i] == node) {
+            p->behind_us[i] = v->pre_vote && behind ? kl_group_now_us(g) : 0;
+        }
+    }
+}
+
+/* Returns true if every voter that would serve has stood with a shorter log than this node's since
+ * a leader was last heard. */
+static bool fit_voters_are_behind(const struct kl_group *g)
+{
+    const struct kl_placement_state *p = &g->placement;
+
+    for (size_t i = 0; i < p->voters_n; i++) {
+        if (would_serve(g, p->voters[i]) && p->behind_us[i] <= g->heard.at_us) {
+            return false;
+        }
+    }
+    return p->reaches_fit;
+}
+
+static unsigned election_delay_ms(const struct kl_group *g, bool unfit)
+{
+    const unsigned t = g->options.election_timeout_ms;
+
+    if (kl_placement_distance(g, g->raft.id) == KL_DISTANCE_WITNESS && fit_voters_are_behind(g)) {
+        return 0;
+    }
+    return kl_placement_hold_ms(g) + (g->overdue.certain ? t : 0) +
+           (unfit && g->placement.reaches_fit ? UNFIT_HOLD_ELECTIONS * t : 0);
 }
 
 /* ---- handing over ---- */
@@ -386,9 +429,7 @@ void kl_placement_step(struct kl_group *g)
         s.own = KL_DISTANCE_WITNESS; /* like a witness, this leader serves no clients */
     }
     s.urgent = s.unfit || s.own >= KL_DISTANCE_WITNESS;
-    g->io_wrapper.hold_ms =
-        kl_placement_hold_ms(g) + (g->overdue.certain ? g->options.election_timeout_ms : 0) +
-        (s.unfit && p->reaches_fit ? UNFIT_HOLD_ELECTIONS * g->options.election_timeout_ms : 0);
+    g->io_wrapper.hold_ms = election_delay_ms(g, s.unfit);
     if (g->lead_term != 0 && (g->ready || s.unfit) && (s.urgent || s.own != KL_DISTANCE_HOME)) {
         find_successor(g, &s);
     }
