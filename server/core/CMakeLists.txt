@@ -4,7 +4,7 @@ kluis_library(kl_core
   apply/expiry.c apply/guard.c apply/item.c apply/node.c
   apply/object.c apply/pending.c apply/policy.c apply/purge.c apply/requests.c apply/restore.c apply/rewrap.c
   apply/stage.c apply/topology.c apply/vault.c apply/version.c
-  move/batch.c move/departed.c move/events.c move/expiring.c
+  move/batch.c move/departed.c move/events.c move/expiring.c move/fence.c
   move/gate.c move/kinds.c move/next.c move/records.c move/steps.c move/table.c
   query/due.c query/list.c query/query.c query/resurrected.c query/topology.c
   records/arena.c records/events.c records/feed.c

@@ -122,6 +122,10 @@ static const struct newer {
     {&kluis__store__certificate_policy__descriptor, 381 /* internal_issuer */, KL_LEVEL_15},
     {&kluis__log__object_set__descriptor, 380 /* signer */, KL_LEVEL_15},
     {&kluis__log__object_set__descriptor, 381 /* supersedes_item */, KL_LEVEL_15},
+    {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_COPY_STEP, KL_LEVEL_16},
+    {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR, KL_LEVEL_16},
+    {&kluis__log__move_step__descriptor, 440 /* return_to */, KL_LEVEL_16},
+    {&kluis__store__topology_region__descriptor, 440 /* lost */, KL_LEVEL_16},
 };
 
 static bool enum_has(const ProtobufCEnumDescriptor *type, int value)

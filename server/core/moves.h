@@ -42,5 +42,8 @@ struct kl_txn;
 /* Sets *yes if a running move cannot end without the group. A move that has only garbage left in
  * the group does not need it. Returns KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_moves_need_group(struct kl_txn *txn, uint32_t group, bool *yes);
+/* Returns to their sources the claims of vaults that have just moved to a group that is lost. The
+ * driver then has each source take its vault back. Returns KL_OK or a fault. */
+KL_MUST_USE enum kl_status kl_moves_lose_group(struct kl_txn *txn, uint32_t group);
 
 #endif

@@ -76,6 +76,8 @@ static const struct row rows[] = {
     ROW(COLLECT, false, KL_COMMAND_MAX, kl_apply_collect),
     ROW(EXPIRY_DUE, true, KL_COMMAND_MAX, kl_apply_expiry_due),
     ROW(MOVE_STEP, true, KL_COMMAND_MAX, kl_apply_move_step),
+    ROW(COPY_STEP, true, KL_RECORD_MAX, kl_apply_copy_step),
+    ROW(CLAIM_REPAIR, true, KL_RECORD_MAX, kl_apply_claim_repair),
 };
 
 enum { ROWS = sizeof rows / sizeof rows[0] };

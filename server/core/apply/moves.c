@@ -1,4 +1,5 @@
-/* Applies MoveUpdate in the metadata group, and reads its record; see server/core/moves.h. */
+/* Applies MoveUpdate and ClaimRepair in the metadata group, and reads the record of the moves; see
+ * server/core/moves.h. */
 #include "server/core/moves.h"
 
 #include "common/alloc.h"
@@ -271,11 +272,21 @@ static enum kl_status advance(struct kl_txn *txn, Kluis__Store__MoveRecord *move
                               const Kluis__Store__MoveRecord *to, struct kl_outcome *out)
 {
     const bool switches = to->phase == KL_MOVE_IS(CLEANING) && move->phase != to->phase;
+    bool gone = false;
 
     if (kl_text_check(to->detail, KL_MOVE_DETAIL_MAX) != KL_OK) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "detail");
     }
-    if (!may_follow(move->phase, to->phase)) {
+    if (switches && !to->failed && kl_log_level(txn) >= KL_LEVEL_16) {
+        /* The target's region was declared lost since the driver heard from it. The claim may
+         * follow only once the driver has found that the source has no copy any more. */
+        const enum kl_status st = kl_txn_group_is_gone(txn, move->to_group, &gone);
+
+        if (st != KL_OK) {
+            return st;
+        }
+    }
+    if (gone || !may_follow(move->phase, to->phase)) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
     /* A report of progress must not undo a cancellation that arrived before it. */
@@ -327,4 +338,106 @@ enum kl_status kl_apply_move_update(struct kl_txn *txn, const Kluis__Log__Comman
         store_moves(txn, &moves);
     }
     return st;
+}
+
+/* ---- after a disaster ---- */
+
+enum kl_status kl_moves_lose_group(struct kl_txn *txn, uint32_t group)
+{
+    Kluis__Store__MovesRecord moves;
+    enum kl_status st = load_moves(txn, &moves);
+
+    for (size_t i = 0; st == KL_OK && i < moves.n_moves; i++) {
+        Kluis__Store__MoveRecord *move = moves.moves[i];
+        Kluis__Store__ClaimRecord *claim = NULL;
+
+        if (move->phase == KL_MOVE_IS(CLEANING) && move->to_group == group) {
+            st = load_claim(txn, move, &claim);
+        }
+        if (claim != NULL) {
+            move->phase = KL_MOVE_IS(CANCELLING);
+            claim->group = move->from_group;
+            kl_txn_store(txn, kl_key_claim(claim->name), &claim->base);
+            kl_txn_store(txn, moves_key(), &moves.base);
+        }
+    }
+    return st;
+}
+
+static void end_move(struct kl_txn *txn, Kluis__Store__MovesRecord *moves, uint64_t epoch)
+{
+    static const char why[] = "kluisd recover has interrupted the move; check where the vault is, "
+                              "and run kluis vault list-copies";
+
+    for (size_t i = 0; i < moves->n_moves; i++) {
+        Kluis__Store__MoveRecord *move = moves->moves[i];
+
+        if (move->epoch == epoch && !kl_move_has_ended(move)) {
+            move->phase = KL_MOVE_IS(FAILED);
+            move->failed = true;
+            move->detail = (char *)(uintptr_t)why; /* the cast is safe: packing only reads it */
+            move->ended_ms = txn->time_ms;
+            store_moves(txn, moves);
+            return;
+        }
+    }
+}
+
+static enum kl_status repair_claim(struct kl_txn *txn, const Kluis__Store__ClaimRepair *op,
+                                   Kluis__Store__MovesRecord *moves, struct kl_outcome *out)
+{
+    Kluis__Store__ClaimRecord fresh = KLUIS__STORE__CLAIM_RECORD__INIT;
+    Kluis__Store__ClaimRecord *claim = &fresh;
+    bool gone = false;
+    enum kl_status st;
+
+    fresh.name = op->vault;
+    fresh.vault_id = op->claim_id;
+    fresh.state = KLUIS__STORE__CLAIM_STATE__CLAIM_CONFIRMED;
+    fresh.claimed_ms = txn->time_ms;
+    st = kl_txn_load(txn, kl_key_claim(op->vault), &kluis__store__claim_record__descriptor, &claim);
+    st = st == KL_OK || st == KL_NOT_FOUND ? kl_txn_group_is_gone(txn, op->group, &gone) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    if (gone || claim->group != op->seen_group || claim->move_epoch != op->seen_epoch ||
+        !kl_pb_eq(claim->vault_id, op->claim_id) || kl_moves_obstacle(moves, op->vault) != NULL) {
+        return kl_refuse(out, KL_CHANGED, NULL);
+    }
+    if (claim->state != KLUIS__STORE__CLAIM_STATE__CLAIM_CONFIRMED) {
+        kl_txn_del(txn, kl_key_pending(kl_pb_bytes(claim->vault_id)));
+    }
+    claim->state = KLUIS__STORE__CLAIM_STATE__CLAIM_CONFIRMED;
+    claim->vault = NULL;
+    claim->group = op->group;
+    claim->move_epoch = op->epoch;
+    kl_txn_store(txn, kl_key_claim(op->vault), &claim->base);
+    if (op->epoch > moves->last_epoch) {
+        moves->last_epoch = op->epoch;
+        store_moves(txn, moves);
+    }
+    return KL_OK;
+}
+
+enum kl_status kl_apply_claim_repair(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                     struct kl_outcome *out)
+{
+    const Kluis__Store__ClaimRepair *op = cmd->claim_repair;
+    Kluis__Store__MovesRecord moves;
+    const enum kl_status st = load_moves(txn, &moves);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    if (op->ends_move != 0) {
+        end_move(txn, &moves, op->ends_move);
+        return KL_OK;
+    }
+    if (kl_vault_name_check(op->vault, NULL) != KL_OK || !kl_is_id(op->claim_id)) {
+        return kl_refuse(out, KL_INVALID_ARGUMENT, "vault");
+    }
+    if (op->group == 0 || op->group >= KL_GROUPS_MAX) {
+        return kl_refuse(out, KL_INVALID_ARGUMENT, "group");
+    }
+    return repair_claim(txn, op, &moves, out);
 }

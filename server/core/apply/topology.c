@@ -1,7 +1,8 @@
 /*
  * Applies TopologyPut. server/topology plans each change, but claims and nodes can change before the
  * command is applied. This file therefore checks again that no vault and no node is left in a group
- * or region that goes away, and that a group id never gets a second meaning.
+ * or region that goes away, and that a group id never gets a second meaning. The exception is a
+ * region that is declared lost: one command drops its groups and removes all its nodes.
  */
 #include "server/core/apply/topology.h"
 
@@ -38,6 +39,13 @@ static bool is_active(const Kluis__Store__TopologyGroup *g)
     return g != NULL && g->state == KLUIS__STORE__TOPOLOGY_GROUP__STATE__ACTIVE;
 }
 
+static bool is_lost(const Kluis__Store__TopologyRecord *t, const char *region)
+{
+    const Kluis__Store__TopologyRegion *r = region_of(t, region);
+
+    return r != NULL && r->lost;
+}
+
 static enum kl_status load(struct kl_txn *txn, Kluis__Store__TopologyRecord **out)
 {
     return kl_txn_load(txn, kl_key_topology(), &kluis__store__topology_record__descriptor, out);
@@ -63,6 +71,9 @@ static const char *check_region(const Kluis__Store__TopologyRecord *t,
                             strcmp(pair->geography, r->geography) != 0)) {
         return "pair";
     }
+    if (r->lost && (!r->removing || r->pair[0] != 0)) {
+        return "lost";
+    }
     if (r->evacuate_to[0] != 0 && region_of(t, r->evacuate_to) == NULL) {
         return "to";
     }
@@ -75,7 +86,7 @@ static bool group_valid(const Kluis__Store__TopologyRecord *t, size_t i)
     const bool creating = g->state == KLUIS__STORE__TOPOLOGY_GROUP__STATE__CREATING;
 
     return g->id > (i == 0 ? 0 : t->groups[i - 1]->id) && g->id < t->next_group &&
-           region_of(t, g->region) != NULL &&
+           region_of(t, g->region) != NULL && !is_lost(t, g->region) &&
            (is_active(g) || creating ||
             g->state == KLUIS__STORE__TOPOLOGY_GROUP__STATE__RETIRING) &&
            (g->bootstrap_node == 0 ? !creating && g->bootstrap_uuid.len == 0
@@ -208,7 +219,8 @@ static enum kl_status check_vaults(struct kl_txn *txn, const Kluis__Store__Topol
     bool closes = old == NULL;
 
     for (size_t i = 0; old != NULL && i < old->n_groups; i++) {
-        if (is_active(old->groups[i]) && !is_active(group_of(t, old->groups[i]->id))) {
+        if (is_active(old->groups[i]) && !is_active(group_of(t, old->groups[i]->id)) &&
+            !is_lost(t, old->groups[i]->region)) {
             bool needed = false;
             enum kl_status st = kl_moves_need_group(txn, old->groups[i]->id, &needed);
 
@@ -219,6 +231,46 @@ static enum kl_status check_vaults(struct kl_txn *txn, const Kluis__Store__Topol
         }
     }
     return closes ? refuse_if_found(txn, 'd', &claims, KL_NOT_ALLOWED, "vaults", out) : KL_OK;
+}
+
+/* Removes the nodes of the regions that `t` declares lost, and turns back the moves to them. */
+static enum kl_status lose_regions(struct kl_txn *txn, const Kluis__Store__TopologyRecord *old,
+                                   const Kluis__Store__TopologyRecord *t)
+{
+    enum { NODE_RECORDS_MAX = 4096 };
+    const struct kl_key family = kl_key_family('n');
+    struct kl_bytes *keys = NULL;
+    size_t n = 0;
+    enum kl_status st =
+        kl_txn_keys(txn, family, kl_key_prefix_end(&family), NODE_RECORDS_MAX, &keys, &n);
+
+    for (size_t i = 0; st == KL_OK && i < n; i++) {
+        Kluis__Store__NodeRecord *node = NULL;
+
+        st = keys[i].len != 1 + sizeof(uint64_t)
+                 ? KL_CORRUPT
+                 : kl_txn_load(txn, kl_key_node(kl_get_be64(keys[i].ptr + 1)),
+                               &kluis__store__node_record__descriptor, &node);
+        if (st == KL_OK && !node->removed && is_lost(t, node->region)) {
+            node->removed = true;
+            kl_txn_store(txn, kl_key_node(node->node_id), &node->base);
+        }
+    }
+    for (size_t i = 0; st == KL_OK && i < old->n_groups; i++) {
+        st = is_lost(t, old->groups[i]->region) ? kl_moves_lose_group(txn, old->groups[i]->id)
+                                                : KL_OK;
+    }
+    return st;
+}
+
+static bool has_lost_region(const Kluis__Store__TopologyRecord *t)
+{
+    for (size_t i = 0; i < t->n_regions; i++) {
+        if (t->regions[i]->lost) {
+            return true;
+        }
+    }
+    return false;
 }
 
 enum kl_status kl_apply_topology_put(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -252,6 +304,9 @@ enum kl_status kl_apply_topology_put(struct kl_txn *txn, const Kluis__Log__Comma
 
         st = refuse_if_found(txn, 'n', &nodes, KL_NOT_ALLOWED, "nodes", out);
     }
+    if (st == KL_OK && out->status == KL_OK && old != NULL && has_lost_region(t)) {
+        st = lose_regions(txn, old, t);
+    }
     if (st == KL_OK && out->status == KL_OK) {
         kl_txn_store(txn, kl_key_topology(), &t->base);
         out->count = (uint32_t)t->revision; /* A retry of the request is answered from this. */
@@ -260,6 +315,15 @@ enum kl_status kl_apply_topology_put(struct kl_txn *txn, const Kluis__Log__Comma
 }
 
 /* ---- checks for other commands ---- */
+
+enum kl_status kl_txn_group_is_gone(struct kl_txn *txn, uint32_t group, bool *yes)
+{
+    Kluis__Store__TopologyRecord *t = NULL;
+    const enum kl_status st = load(txn, &t);
+
+    *yes = st == KL_OK && !is_active(group_of(t, group));
+    return st == KL_NOT_FOUND ? KL_OK : st;
+}
 
 enum kl_status kl_txn_group_takes_vaults(struct kl_txn *txn, uint32_t group, bool *yes)
 {

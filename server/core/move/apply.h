@@ -39,5 +39,7 @@ Kluis__Log__MoveState *kl_move_in(const Kluis__Log__MoveTable *table, struct kl_
 
 enum kl_status kl_apply_move_step(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                   struct kl_outcome *out);
+enum kl_status kl_apply_copy_step(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                  struct kl_outcome *out);
 
 #endif

@@ -67,6 +67,13 @@ enum kl_status kl_departed_keep(struct kl_txn *txn, const Kluis__Log__MoveState 
     return KL_OK;
 }
 
+void kl_departed_forget(struct kl_txn *txn, const char *vault)
+{
+    const struct kl_key vault_key = kl_key_vault(vault);
+
+    kl_txn_del(txn, record_key(kl_key_bytes(&vault_key)));
+}
+
 enum kl_status kl_departed_expire(struct kl_txn *txn, struct kl_bytes vault_id, uint64_t index)
 {
     struct kl_bytes value;

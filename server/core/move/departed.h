@@ -26,6 +26,8 @@ struct kl_view kl_departed_view(struct kl_departed *d);
 /* Keeps the record of a vault whose move is SWITCHED, and then notes when it became MOVED. Returns
  * KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_departed_keep(struct kl_txn *txn, const Kluis__Log__MoveState *move);
+/* Removes the record of a SWITCHED vault that will not arrive in its target. */
+void kl_departed_forget(struct kl_txn *txn, const char *vault);
 /* Removes the record that the log entry at `index` kept. Returns KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_departed_expire(struct kl_txn *txn, struct kl_bytes vault_id,
                                               uint64_t index);

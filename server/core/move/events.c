@@ -156,6 +156,21 @@ static void written(struct kl_txn *txn, struct kl_bytes store_key, const struct 
     }
 }
 
+/* Stores the handover in the source too, so that the feed can continue there if the switch is
+ * undone. The sweep removes it. */
+static enum kl_status keep_handover(struct kl_txn *txn, struct kl_bytes vault_id)
+{
+    uint8_t handover[KL_FEED_HANDOVER_LEN];
+    struct kl_view view;
+    enum kl_status st = kl_txn_view(txn, &view);
+
+    st = st == KL_OK ? kl_feed_handover(&view, vault_id, handover) : st;
+    if (st == KL_OK) {
+        kl_txn_put(txn, kl_key_feed_handover(vault_id), kl_bytes_of(handover, sizeof handover));
+    }
+    return st;
+}
+
 static enum kl_status stepped(struct kl_txn *txn, Kluis__Log__MoveState *move,
                               Kluis__Log__MoveStep__Action action)
 {
@@ -168,7 +183,10 @@ static enum kl_status stepped(struct kl_txn *txn, Kluis__Log__MoveState *move,
     if (action != KL_MOVE_ACTION(SWITCH) && action != KL_MOVE_ACTION(CLEAN)) {
         return KL_OK;
     }
-    st = kl_feed_leave(txn, vault_id);
+    st = action == KL_MOVE_ACTION(SWITCH) && kl_log_level(txn) >= KL_LEVEL_16
+             ? keep_handover(txn, vault_id)
+             : KL_OK;
+    st = st == KL_OK ? kl_feed_leave(txn, vault_id) : st;
     return st == KL_OK ? kl_departed_keep(txn, move) : st;
 }
 

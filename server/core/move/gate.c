@@ -143,6 +143,9 @@ enum kl_status kl_move_before_command(struct kl_txn *txn, const Kluis__Log__Comm
                                       : kl_move_named(txn, address.vault);
     const Kluis__Log__MoveState__Phase phase = move == NULL ? KL_MOVE_PHASE(NONE) : move->phase;
 
+    if (cmd->op_case == OP(VAULT_CREATE) && move != NULL && move->fenced) {
+        return kl_refuse(out, KL_ALREADY_EXISTS, KL_MOVE_FIELD_FENCED);
+    }
     /* The name of a MOVED or DISCARDED vault may belong to a new vault already. */
     if (phase == KL_MOVE_PHASE(SWITCHED) || phase == KL_MOVE_PHASE(STAGING)) {
         return kl_refuse(out, KL_UNAVAILABLE, KL_MOVE_FIELD_MOVED);

@@ -14,7 +14,8 @@
  *   ACTIVATE  The target publishes the copy, in constant time.
  *   CLEAN     The source makes its data garbage, which its retention scheduler then removes.
  *
- * CANCEL competes with SWITCH in the source's log. DISCARD follows a CANCEL that has won.
+ * CANCEL competes with SWITCH in the source's log. DISCARD follows a CANCEL that has won. Only the
+ * loss of the target's region undoes a SWITCH. fence.c handles copies that a recovery has left.
  */
 #ifndef KL_CORE_MOVE_MOVE_H
 #define KL_CORE_MOVE_MOVE_H
@@ -28,6 +29,8 @@
 
 /* The most moves that one group takes part in at a time, including those being swept. */
 #define KL_GROUP_MOVES_MAX 16
+/* The most fenced copies that one group keeps, in addition to its moves. */
+#define KL_GROUP_FENCED_MAX 1000
 /* The most records that one batch copies or compares. */
 #define KL_MOVE_BATCH_MAX 1024
 /* The length of a move's first freeze. Each further freeze lasts twice as long, up to the limit. */
@@ -44,6 +47,9 @@
 /* A vault restore or a vault key rotation during a move is refused with KL_NOT_ALLOWED and this
  * field. */
 #define KL_MOVE_FIELD_MOVING "moving"
+/* The creation of a vault that has the name of a fenced copy is refused with KL_ALREADY_EXISTS and
+ * this field. */
+#define KL_MOVE_FIELD_FENCED "fenced"
 
 /* The values of MoveState.failure. */
 #define KL_MOVE_FAILED_MISSING  "missing"  /* the source has no such vault, or it was purged */
@@ -52,6 +58,7 @@
 #define KL_MOVE_FAILED_JOURNAL  "journal"  /* the target fell KL_MOVE_JOURNAL_MAX changes behind */
 #define KL_MOVE_FAILED_NAME     "name"     /* the target has a vault of that name */
 #define KL_MOVE_FAILED_DIGEST   "digest"   /* the two copies differ */
+#define KL_MOVE_FAILED_FENCED   "fenced"   /* the group has a fenced copy of that name */
 
 /* Describes a move to kl_move_next(). All members are borrowed. */
 struct kl_move {
@@ -99,5 +106,7 @@ KL_MUST_USE enum kl_status kl_move_hidden_vault(const struct kl_view *view, cons
 /* Returns true if the state explains why the group has no vault of that name: the vault has left
  * for the group `peer`, or is arriving from it. */
 bool kl_move_is_elsewhere(const Kluis__Log__MoveState *state);
+/* Returns true if the hidden copy of a SWITCHED or STAGING state holds the whole vault. */
+bool kl_move_is_complete(const Kluis__Log__MoveState *state);
 
 #endif

@@ -37,6 +37,12 @@ enum kl_status kl_move_save(struct kl_txn *txn, Kluis__Log__MoveState **move);
 
 /* Cancels a COPYING move that is in the table (steps.c). `failure` is a static string. */
 enum kl_status kl_move_cancel(struct kl_txn *txn, Kluis__Log__MoveState *move, const char *failure);
+/* Writes or removes a vault's record with its entries in the indexes (steps.c). */
+void kl_move_publish(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault, bool visible);
+/* Publishes the complete hidden copy of a SWITCHED or STAGING state again, in the group with the id
+ * `group` (fence.c). The caller then changes the state's phase. */
+enum kl_status kl_move_reveal(struct kl_txn *txn, const Kluis__Log__MoveState *move,
+                              uint32_t group);
 
 /* Applies a PUT to a STAGING move (batch.c). Afterwards *move borrows from the batch. */
 enum kl_status kl_move_put(struct kl_txn *txn, Kluis__Log__MoveState *move,

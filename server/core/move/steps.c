@@ -171,7 +171,7 @@ static bool table_is_full(const struct kl_txn *txn)
     size_t open = 0;
 
     for (size_t i = 0; txn->moves != NULL && i < txn->moves->n_moves; i++) {
-        open += kl_move_is_open(txn->moves->moves[i]);
+        open += kl_move_is_open(txn->moves->moves[i]) && !txn->moves->moves[i]->fenced;
     }
     return open >= KL_GROUP_MOVES_MAX;
 }
@@ -180,7 +180,8 @@ static bool table_is_full(const struct kl_txn *txn)
  * Handles a step that finds an open move of an older epoch, whose driver has given up. Cancelling
  * is always safe. An OPEN follows a successful BEGIN, which proves that another group serves the
  * vault, so it may also make the data here garbage. The step is then repeated after the sweep. Any
- * other step must leave that data alone, and returns `fresh` without storing it.
+ * other step must leave that data alone, and returns `fresh` without storing it. No step changes
+ * a fenced copy.
  */
 static enum kl_status replace_older(struct kl_txn *txn, const Kluis__Log__MoveStep *op,
                                     Kluis__Log__MoveState *older, Kluis__Log__MoveState *fresh,
@@ -188,6 +189,11 @@ static enum kl_status replace_older(struct kl_txn *txn, const Kluis__Log__MoveSt
 {
     enum kl_status st = KL_OK;
 
+    if (older->fenced) {
+        fresh->failure = text(KL_MOVE_FAILED_FENCED);
+        out->move = fresh;
+        return KL_OK;
+    }
     if (older->phase == KL_MOVE_PHASE(COPYING)) {
         st = kl_move_cancel(txn, older, "");
     } else if (!older->sweeping && op->action == KL_MOVE_ACTION(OPEN)) {
@@ -241,8 +247,7 @@ static enum kl_status first_step(struct kl_txn *txn, const Kluis__Log__MoveStep 
 
 /* ---- Handing the vault over ---- */
 
-/* Writes or removes a vault's record with its entries in the indexes. */
-static void publish(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault, bool visible)
+void kl_move_publish(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault, bool visible)
 {
     const struct kl_bytes id = kl_pb_bytes(vault->vault_id);
     Kluis__Store__PurgeRecord purge = KLUIS__STORE__PURGE_RECORD__INIT;
@@ -299,7 +304,7 @@ static enum kl_status switch_over(struct kl_txn *txn, Kluis__Log__MoveState *mov
     move->phase = KL_MOVE_PHASE(SWITCHED);
     move->switch_index = txn->index;
     move->switch_ms = move->time_ms = txn->time_ms;
-    publish(txn, vault, false);
+    kl_move_publish(txn, vault, false);
     kl_txn_store(txn, kl_key_vault_hidden(move->vault), &vault->base);
     return tell_kinds(txn, move, KL_MOVE_ACTION(SWITCH));
 }
@@ -327,7 +332,7 @@ static enum kl_status activate(struct kl_txn *txn, const Kluis__Log__MoveStep *o
     move->switch_ms = op->switch_ms;
     vault->location = move->location;
     kl_txn_del(txn, kl_key_vault_hidden(move->vault));
-    publish(txn, vault, true);
+    kl_move_publish(txn, vault, true);
     if (move->lead_ms != 0) {
         kl_put_be64(delay, move->lead_ms);
         kl_txn_put(txn, kl_key_purge_delay(kl_pb_bytes(move->vault_id)),
@@ -369,6 +374,9 @@ static enum kl_status next_step(struct kl_txn *txn, const Kluis__Log__MoveStep *
         st = while_copying(txn, op, move);
     } else if (op->action == (staging ? KL_MOVE_ACTION(DISCARD) : KL_MOVE_ACTION(CLEAN))) {
         st = give_up(txn, move);
+    } else if (!staging && op->action == KL_MOVE_ACTION(CANCEL) && op->return_to != 0) {
+        st = kl_move_reveal(txn, move, op->return_to);
+        st = st == KL_OK ? kl_move_cancel(txn, move, "") : st;
     } else if (staging && op->action == KL_MOVE_ACTION(PUT)) {
         st = kl_move_put(txn, move, op->batch, out);
     } else if (staging && op->action == KL_MOVE_ACTION(ACTIVATE)) {
@@ -424,7 +432,7 @@ enum kl_status kl_apply_move_step(struct kl_txn *txn, const Kluis__Log__Command 
     if (st != KL_OK) {
         return st;
     }
-    if (move == NULL || move->epoch < op->epoch) {
+    if (move == NULL || move->epoch < op->epoch || move->fenced) {
         st = first_step(txn, op, move, out);
     } else if (move->epoch > op->epoch) {
         return kl_refuse(out, KL_CHANGED, "epoch");

@@ -310,6 +310,9 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     /* A purge may need a role assignment, an approval or the revocation of backups. */
     case KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE:
     case KLUIS__LOG__COMMAND__OP_RESTORE_FENCE:
+    /* A recovered group serves no call, and so no purge, until its copies are checked. */
+    case KLUIS__LOG__COMMAND__OP_COPY_STEP:
+    case KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR:
         return true;
     case KLUIS__LOG__COMMAND__OP_STATE_PIN: /* a pinned state keeps purged records on the disk */
         return c->state_pin != NULL && c->state_pin->release;
