@@ -26,7 +26,7 @@ kluis_library(kl_cli
   bulk/transfer.c bulk/variables.c
   bulk/foreign.c bulk/records.c bulk/yaml.c
   cluster/audit.c cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c cluster/requests.c
-  cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
+  cluster/copies.c cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
   identity/identity.c identity/request.c
   migrate/azure.c migrate/copy.c migrate/kv.c migrate/run.c migrate/source.c migrate/target.c
   objects/certificate.c objects/contacts.c objects/encodings.c objects/ids.c objects/key.c objects/key_use.c

@@ -94,6 +94,10 @@ enum kl_cli_opt {
     KL_OPT_TO_REGION,
     KL_OPT_TO_GROUP,
     KL_OPT_CANCEL,
+    KL_OPT_LOST,
+    KL_OPT_ACCEPT_DATA_LOSS,
+    KL_OPT_KEEP_COPY,
+    KL_OPT_DISCARD_COPY,
     /* Options of the key and certificate commands. */
     KL_OPT_KTY,
     KL_OPT_SIZE,

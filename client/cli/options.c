@@ -122,6 +122,17 @@ const struct kl_cli_option kl_cli_options[KL_OPT_N] = {
                      "Region to pair with; \"\" dissolves the pair."},
     [KL_OPT_TO_REGION] = {KL_OPT_TO_REGION, "--to", NULL, 0, KL_KIND_TEXT, "REGION", NULL, 0, 0,
                           "Region that receives the vaults; default: the paired region."},
+    [KL_OPT_LOST] = {KL_OPT_LOST, "--lost", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
+                     "Give up a permanently lost region with its vaults. Without "
+                     "--accept-data-loss, this only lists what would be lost."},
+    [KL_OPT_ACCEPT_DATA_LOSS] = {KL_OPT_ACCEPT_DATA_LOSS, "--accept-data-loss", NULL, 0,
+                                 KL_KIND_FLAG, NULL, NULL, 0, 0,
+                                 "Confirm that the region's nodes are off and stay off, and that "
+                                 "its vaults are lost."},
+    [KL_OPT_KEEP_COPY] = {KL_OPT_KEEP_COPY, "--keep", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0, 0,
+                          "Make the copy the vault. Refused if another group serves the vault."},
+    [KL_OPT_DISCARD_COPY] = {KL_OPT_DISCARD_COPY, "--discard", NULL, 0, KL_KIND_FLAG, NULL, NULL, 0,
+                             0, "Shred the copy."},
     [KL_OPT_TO_GROUP] = {KL_OPT_TO_GROUP, "--group", NULL, 0, KL_KIND_NUMBER, "N", NULL, 1,
                          KL_GROUPS_MAX - 1,
                          "Raft group to move the vault to, as kluis region show lists them; "

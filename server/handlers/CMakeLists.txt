@@ -13,7 +13,7 @@ kluis_library(kl_handlers
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
   cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c
-  moves/groups.c moves/moves.c
+  moves/copies.c moves/groups.c moves/moves.c
   objects/backup.c objects/objects.c objects/order.c objects/read.c objects/secrets.c objects/versions.c
   objects/write.c
   vaults/audit.c vaults/create.c vaults/event_names.c vaults/events.c vaults/purge.c vaults/purge_approvals.c vaults/vaults.c

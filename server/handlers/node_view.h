@@ -141,6 +141,9 @@ struct kl_node_view {
                               size_t why_len);
     enum kl_status (*may_leave)(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                 char *why, size_t why_len);
+    /* Indexed by group id: kluisd recover has taken over this node's replica, which has not been
+     * compared with the other groups yet (server/node/tasks/copies.h). See kl_node_is_held(). */
+    atomic_bool unchecked[KL_GROUPS_MAX];
     /* True while a call drains or removes nodes; see kl_call_begin_leaving(). */
     atomic_bool *leaving;
     /* Starts to replace a node whose data directory is new. Calls `done` exactly once. */
@@ -186,6 +189,12 @@ struct kl_node_view {
 static inline const struct kl_node_layout *kl_node_layout(const struct kl_node_view *node)
 {
     return node->layout(node->ctx);
+}
+
+/* Returns true if this node's replica of a vault group must do no work before its check. */
+static inline bool kl_node_is_held(const struct kl_node_view *node, uint16_t group)
+{
+    return group != 0 && atomic_load(&node->unchecked[group]);
 }
 
 /* Returns the lowest id above `group` that belongs to an active vault group, or 0 if there is none.

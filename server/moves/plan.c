@@ -362,6 +362,8 @@ const char *kl_move_failure_text(const char *failure)
          "a key rotation is in progress; move the vault when it has finished"},
         {KL_MOVE_FAILED_JOURNAL, "the vault changed faster than the target could copy it; move it "
                                  "when it receives fewer writes"},
+        {KL_MOVE_FAILED_FENCED, "a group has a fenced copy of a vault with this name; run kluis "
+                                "vault list-copies, and resolve the copy first"},
         {KL_MOVE_FAILED_NAME, "the target group already holds a vault of this name"},
         {KL_MOVE_FAILED_DIGEST, "the copy differed from the vault and was discarded; the vault is "
                                 "unchanged; check kluis cluster status and try again"},

@@ -4,6 +4,7 @@
 
 #include "server/crypto/pkey/cache.h"
 #include "server/node/level.h"
+#include "server/node/tasks/copies.h"
 #include "server/node/tasks/reconciler_parts.h"
 
 struct kl_host_uv *kl_node_host(struct kl_node *node, uint16_t group)
@@ -239,4 +240,5 @@ void kl_node_init_view(struct kl_node *node)
         .damaged = kl_verifier_damaged,
         .free_bytes = kl_node_free_bytes,
     };
+    kl_copies_hold(node);
 }

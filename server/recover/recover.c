@@ -8,6 +8,7 @@
 #include "server/core/entry.h"
 #include "server/node/datadir.h"
 #include "server/node/node.h"
+#include "server/node/tasks/copies.h"
 #include "server/recover/recover_files.h"
 #include "server/recover/recover_plan.h"
 
@@ -440,7 +441,7 @@ static enum kl_status take_over(struct recovery *r, size_t i)
     struct kl_buf entry = KL_BUF(KL_ENTRY_MAX);
     const char *address = "";
     char dir[PATH_LEN];
-    enum kl_status st = KL_OK;
+    enum kl_status st;
 
     for (size_t k = 0; k < g->log.members_n; k++) {
         if (g->log.members[k].node_id == r->own.node) {
@@ -448,7 +449,8 @@ static enum kl_status take_over(struct recovery *r, size_t i)
         }
     }
     (void)snprintf(dir, sizeof dir, "%s/g%u", r->config->data_dir, (unsigned)g->id);
-    if (g->id == 0) {
+    st = kl_copies_note_recovery(r->config->data_dir, g->id);
+    if (st == KL_OK && g->id == 0) {
         st = make_fence(r, &entry);
     }
     if (st != KL_OK) {
@@ -534,7 +536,9 @@ static int act(struct recovery *r)
         "        replace each gN/log with the copy there)\n"
         "  next: start this node, then the other survivors with their data unchanged; for each\n"
         "        lost node, empty the data directory, run kluisd --join, start it, and run\n"
-        "        kluis cluster replace-node --node-id ID\n",
+        "        kluis cluster replace-node --node-id ID\n"
+        "  a recovered group serves no vault until every group has a leader and it has checked\n"
+        "        that its vaults have not moved; kluis cluster status reports the result\n",
         (unsigned long long)r->own.node, kept);
     return KL_EXIT_OK;
 }

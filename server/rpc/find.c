@@ -75,14 +75,27 @@ uint64_t kl_find_member(const struct kl_node_view *node, uint16_t id)
     return best;
 }
 
+/* Returns true if a recovered group may serve the route before its vaults are checked. Such a route
+ * concerns the replica itself, or is a part of that check. */
+static bool needs_no_check(const struct kl_route *route)
+{
+    return route->keyless || (route->scope == KL_SCOPE_GROUP && !route->barrier &&
+                              route->permission != KL_PERMISSION_NODE);
+}
+
 /* Sets the call's group to the local replica of group `id`. Returns KL_UNAVAILABLE while that
- * replica is being opened or closed, and KL_NOT_LEADER if only other nodes hold the group. */
+ * replica is being opened, closed or checked, and KL_NOT_LEADER if only other nodes hold the group. */
 static enum kl_status take_group(struct kl_work *w, uint16_t id)
 {
     const struct kl_node_view *node = w->d->o.node;
 
     w->call.group = node->group(node->ctx, id);
     w->hint = w->call.group;
+    if (w->call.group != NULL && kl_node_is_held(node, id) && !needs_no_check(w->call.route)) {
+        return kl_call_field(&w->call, KL_UNAVAILABLE, w->call.route->key_field,
+                             "the group was recovered, and is still checking that its vaults have "
+                             "not moved; kluis cluster status shows what it waits for");
+    }
     if (w->call.group != NULL) {
         return KL_OK;
     }

@@ -63,6 +63,15 @@ static bool was_refused_by_move(const struct kl_work *w, enum kl_status status)
                                         strcmp(w->call.field, KL_MOVE_FIELD_MOVED) == 0);
 }
 
+/* The error is one that clients retry, because this node's copy of the claim may be outdated. */
+static enum verdict refuse_fenced(struct kl_work *w, enum kl_status *status)
+{
+    *status = kl_call_field(&w->call, KL_UNAVAILABLE, w->call.route->key_field,
+                            "the vault is fenced, because a recovery has lost a part of its move; "
+                            "an operator must run kluis vault list-copies and resolve it");
+    return UNRELATED;
+}
+
 static enum verdict judge(struct kl_work *w, const struct whereabouts *at, enum kl_status *status)
 {
     const Kluis__Store__ClaimRecord *claim = at->claim;
@@ -79,7 +88,7 @@ static enum verdict judge(struct kl_work *w, const struct whereabouts *at, enum 
     if (!at->present && move != NULL && kl_move_is_elsewhere(move)) {
         if (kl_bytes_eq(kl_bytes_of(move->claim_id.data, move->claim_id.len),
                         kl_bytes_of(claim->vault_id.data, claim->vault_id.len))) {
-            return WAIT;
+            return move->fenced ? refuse_fenced(w, status) : WAIT;
         }
         /* The vault that moved was purged, and a new one of that name does not exist yet. */
         *status = kl_call_field(&w->call, KL_VAULT_NOT_FOUND, w->call.route->key_field,

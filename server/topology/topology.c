@@ -1,6 +1,7 @@
 /* Answers questions about a topology: which groups exist, where they are, and who votes in them. */
 #include "server/topology/topology.h"
 
+#include <stdio.h>
 #include <string.h>
 
 static const char *const action_names[] = {
@@ -164,4 +165,31 @@ enum kl_topology_distance kl_topology_distance_of(const struct kl_topology *t, u
         return KL_NODE_WITNESS;
     }
     return home != NULL && strcmp(region, home->name) == 0 ? KL_NODE_HOME : KL_NODE_PAIR;
+}
+
+const struct kl_region *kl_topology_lost_region(const struct kl_topology *t)
+{
+    for (size_t i = 0; i < t->regions_n; i++) {
+        if (t->regions[i].lost) {
+            return &t->regions[i];
+        }
+    }
+    return NULL;
+}
+
+void kl_topology_explain_silence(const struct kl_topology *t, uint16_t group,
+                                 char out[KL_SILENCE_LEN])
+{
+    const struct kl_region *home = group == 0 || t == NULL ? NULL : kl_topology_home_of(t, group);
+
+    if (home == NULL) {
+        (void)snprintf(out, KL_SILENCE_LEN, "group %u does not answer; run kluis cluster status",
+                       (unsigned)group);
+    } else {
+        (void)snprintf(out, KL_SILENCE_LEN,
+                       "group %u of region %s does not answer; start its nodes or, if they are "
+                       "permanently lost, see %s",
+                       (unsigned)group, home->name,
+                       home->pair[0] != 0 ? "kluisd recover" : "kluis region remove --lost");
+    }
 }

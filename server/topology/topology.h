@@ -25,6 +25,8 @@ struct kl_region {
     bool evacuating; /* The region takes no new vaults, and its vaults move to evacuate_to. */
     char evacuate_to[KL_LOCATION_MAX + 1];
     bool removing; /* The region's groups and nodes are being removed. */
+    /* With `removing`: the region was declared lost, and has no groups and no nodes any more. */
+    bool lost;
 };
 
 /* The values are those of TopologyGroup.State. */
@@ -107,6 +109,21 @@ bool kl_topology_wants(const struct kl_topology *t, uint16_t group, const char *
 /* Returns the distance from the group's home of a node with this region and role. */
 enum kl_topology_distance kl_topology_distance_of(const struct kl_topology *t, uint16_t group,
                                                   const char *region, bool witness);
+
+/* Returns the first region that was declared lost and is still in the topology, or NULL. */
+const struct kl_region *kl_topology_lost_region(const struct kl_topology *t);
+
+/* Returns true if a call to a group's leader has failed because it reached no leader. */
+static inline bool kl_is_silence(enum kl_status status)
+{
+    return status == KL_UNAVAILABLE || status == KL_CLOSED || status == KL_TIMEOUT ||
+           status == KL_NOT_LEADER;
+}
+
+enum { KL_SILENCE_LEN = 200 };
+/* Writes to `out` that a group does not answer, and what an operator can do about it. */
+void kl_topology_explain_silence(const struct kl_topology *t, uint16_t group,
+                                 char out[KL_SILENCE_LEN]);
 
 /* Returns "add", "update", "remove" or "evacuate", or "" for KL_REGION_NO_ACTION. */
 const char *kl_region_action_name(enum kl_region_action action);

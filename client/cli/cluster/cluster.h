@@ -73,6 +73,10 @@ enum kluis_status kl_cli_moves_get(struct kl_cli *cli, uint32_t timeout_ms,
 json_t *kl_cli_moves_json(const Kluis__V1__MoveListResponse *list);
 void kl_cli_moves_table(FILE *out, const json_t *moves);
 
+/* ---- seal.c ---- */
+/* Reads the operator token that --proof-file names. Returns the exit code. */
+int kl_cli_read_proof(struct kl_cli *cli, const char **out);
+
 /* ---- pages.c ---- */
 /* Describes a paged list RPC. `token` points to the request's page token field, `next_at` is the
  * offset of the next token in a response, and `add` appends a response's entries to the list. */

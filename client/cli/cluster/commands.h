@@ -24,6 +24,10 @@ int kl_cli_vault_move(struct kl_cli *cli);
 int kl_cli_vault_move_status(struct kl_cli *cli);
 int kl_cli_vault_list_moves(struct kl_cli *cli);
 
+/* ---- copies.c ---- */
+int kl_cli_vault_list_copies(struct kl_cli *cli);
+int kl_cli_vault_resolve(struct kl_cli *cli);
+
 /* ---- commands ---- */
 int kl_cli_cluster_status(struct kl_cli *cli);
 int kl_cli_cluster_digest(struct kl_cli *cli);

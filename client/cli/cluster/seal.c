@@ -63,6 +63,11 @@ static int read_text(struct kl_cli *cli, const char *path, const char *what, con
                : code;
 }
 
+int kl_cli_read_proof(struct kl_cli *cli, const char **out)
+{
+    return read_text(cli, cli->args.text[KL_OPT_PROOF_FILE], "operator token", out);
+}
+
 static json_t *node_row(const char *address, const Kluis__V1__SealState *s)
 {
     json_t *row = kl_cli_must(json_object());
@@ -501,7 +506,7 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
                                "--provider file takes --file, --provider shares takes --directory, "
                                "and --provider pkcs11 may take --label");
     }
-    code = read_text(cli, a->text[KL_OPT_PROOF_FILE], "operator token", &proof);
+    code = kl_cli_read_proof(cli, &proof);
     if (code == KL_CLI_OK && (file || shares)) {
         code = file ? read_text(cli, a->text[KL_OPT_FILE], "seal", &text)
                     : read_shares(cli, a->text[KL_OPT_DIRECTORY], &request);
@@ -613,7 +618,7 @@ int kl_cli_operator_retire(struct kl_cli *cli)
     if (!a->given[KL_OPT_PROOF_FILE]) {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--force needs --proof-file");
     }
-    code = read_text(cli, a->text[KL_OPT_PROOF_FILE], "operator token", &proof);
+    code = kl_cli_read_proof(cli, &proof);
     request.id = kl_cli_pb(a->text[KL_OPT_KEY_ID]);
     request.proof = kl_cli_pb(proof);
     code = code == KL_CLI_OK ? change(cli, "/kluis.v1.Seal/Retire", &request,
@@ -674,7 +679,7 @@ static int read_import(struct kl_cli *cli, Kluis__V1__RecoveryImportRequest *req
                                    ? "is incomplete; use another copy"
                                    : "is not a recovery file; those are named cluster-ID.recovery");
     }
-    code = read_text(cli, a->text[KL_OPT_PROOF_FILE], "operator token", &proof);
+    code = kl_cli_read_proof(cli, &proof);
     if (code == KL_CLI_OK && a->given[KL_OPT_SEAL_FILE]) {
         code = read_text(cli, a->text[KL_OPT_SEAL_FILE], "seal", &seal);
     }

@@ -22,6 +22,20 @@ static uint64_t gone_until(const Kluis__V1__ClusterStatusResponse *s)
     return until == UINT64_MAX ? 0 : until;
 }
 
+/* Returns the state of a node that has answered. */
+static const char *state_of(const Kluis__V1__ClusterStatusResponse *s)
+{
+    for (size_t i = 0; i < s->n_problems; i++) {
+        if (strcmp(s->problems[i]->kind, "group_unchecked") == 0) {
+            return "holds unchecked vaults";
+        }
+        if (strcmp(s->problems[i]->kind, "copy_fenced") == 0) {
+            return "holds a fenced copy";
+        }
+    }
+    return gone_until(s) == 0 ? "does not say" : "up";
+}
+
 static json_t *row_of(const Kluis__V1__NodeStatus *node, const char *state, uint64_t until)
 {
     json_t *row = kl_cli_must(json_object());
@@ -33,22 +47,28 @@ static json_t *row_of(const Kluis__V1__NodeStatus *node, const char *state, uint
     return row;
 }
 
+/* A fenced or unchecked copy may hold data that was purged at any time, so it leaves no date. */
+static json_t *row_of_answer(const Kluis__V1__NodeStatus *node,
+                             const Kluis__V1__ClusterStatusResponse *s)
+{
+    const char *state = state_of(s);
+
+    return row_of(node, state, strcmp(state, "up") == 0 ? gone_until(s) : 0);
+}
+
 static json_t *ask(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *first,
                    const Kluis__V1__NodeStatus *node)
 {
     Kluis__V1__ClusterStatusResponse *s = NULL;
-    uint64_t until;
     json_t *row;
 
     if (node->self) {
-        until = gone_until(first);
-        return row_of(node, until == 0 ? "does not say" : "up", until);
+        return row_of_answer(node, first);
     }
     if (!node->connected || kl_cli_status_get(cli, node->client_address, 0, &s) != KLUIS_OK) {
         return row_of(node, "unreachable", 0);
     }
-    until = gone_until(s);
-    row = row_of(node, until == 0 ? "does not say" : "up", until);
+    row = row_of_answer(node, s);
     kl_cli_status_free(s);
     return row;
 }

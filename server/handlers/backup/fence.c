@@ -112,7 +112,7 @@ struct check {
 static bool is_settled(const struct check *c, const Kluis__Log__MoveState *state)
 {
     if (state->phase != KL_MOVE_PHASE(ACTIVE)) {
-        return state->phase != KL_MOVE_PHASE(SWITCHED);
+        return state->phase != KL_MOVE_PHASE(SWITCHED) || state->fenced;
     }
     if (state->epoch > c->recorded->last_epoch) {
         return c->time_ms > state->switch_ms + UNKNOWN_MOVE_MS;

@@ -9,6 +9,7 @@
 #include "server/crypto/backup/recovery.h"
 #include "server/crypto/keyring/change.h"
 #include "server/crypto/memory.h"
+#include "server/handlers/cluster/disaster.h"
 
 #include <openssl/crypto.h>
 #include <stdio.h>
@@ -341,6 +342,17 @@ static enum kl_status check_proof(struct kl_call *call, const struct kl_seal *se
                      kl_call_field(call, KL_FORBIDDEN, "proof",
                                    "this operation needs a token that kluisd --operator-token made "
                                    "from the current seal in the last 15 minutes"));
+}
+
+enum kl_status kl_call_check_proof(struct kl_call *call, const char *proof)
+{
+    const struct kl_seal_view *view = call->node->seal;
+    struct kl_seal *seal = NULL;
+    enum kl_status st = view == NULL ? KL_SEALED : view->held(view->ctx, &seal);
+
+    st = st == KL_OK ? check_proof(call, seal, proof) : st;
+    kl_seal_free(seal);
+    return st;
 }
 
 /* Builds the new seal from a complete set of shares, and stores the shares in `shares` in the order

@@ -15,6 +15,7 @@
  * the vault reconciler (server/retention) removes the remaining claims. Both first withdraw the
  * vault in its home group, so that a delayed message cannot place it.
  */
+#include "server/core/move/move.h"
 #include "server/handlers/parts.h"
 #include "server/handlers/vaults/firewall.h"
 #include "server/handlers/vaults/written.h"
@@ -278,6 +279,18 @@ static enum kl_status confirmed(struct kl_call *call, enum kl_status status, str
                                                                   : respond_placed(call, plan);
 }
 
+/* Runs after the claim was released, because the home group has a fenced copy of that name. */
+static enum kl_status name_is_fenced(struct kl_call *call, enum kl_status status,
+                                     struct kl_bytes packed, struct kl_plan *plan)
+{
+    (void)status; /* After a failure, the vault reconciler releases the claim. */
+    (void)packed;
+    plan->step = KL_STEP_REPLY;
+    return kl_call_field(call, KL_ALREADY_EXISTS, "name",
+                         "the region has a fenced copy of an earlier vault with this name; an "
+                         "operator must resolve it first with kluis vault resolve");
+}
+
 static enum kl_status placed(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                              struct kl_plan *plan)
 {
@@ -293,6 +306,9 @@ static enum kl_status placed(struct kl_call *call, enum kl_status status, struct
             return respond_placed(call, plan);
         }
         return st;
+    }
+    if (st == KL_ALREADY_EXISTS && strcmp(call->field, KL_MOVE_FIELD_FENCED) == 0) {
+        return plan_end(call, false, name_is_fenced, plan);
     }
     if (status == KL_OK && !kl_status_info(st)->retry_safe) {
         /* This request can no longer place the vault: it was withdrawn, or the

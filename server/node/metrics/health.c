@@ -9,6 +9,7 @@
  */
 #include "server/node/node_parts.h"
 
+#include "server/node/tasks/copies.h"
 #include "server/rpc/emergency.h"
 
 #include <stdio.h>
@@ -250,6 +251,21 @@ static bool serves_emergency_reads(struct check *c)
     return true;
 }
 
+static bool is_unchecked(struct check *c)
+{
+    if (c->replica->id == 0) {
+        (void)snprintf(c->message, sizeof c->message,
+                       "was recovered, and has not yet checked where the vaults are");
+    }
+    return kl_node_copies_unchecked(kl_node_moves_copies(c->node->moves), c->replica->id,
+                                    c->detail);
+}
+
+static bool has_fenced_copy(struct check *c)
+{
+    return kl_node_copies_fenced(kl_node_moves_copies(c->node->moves), c->replica->id, c->detail);
+}
+
 static bool has_damaged_table(struct check *c)
 {
     return kl_verifier_damaged(c->node, c->replica->status.id);
@@ -342,6 +358,13 @@ static const struct kind {
     {"purge_overdue", KL_SEVERITY_CRITICAL, REPLICAS, withholds,
      "is not served by this node until overdue purged data has been erased from its disk",
      "Wait; erasing the data takes 30 seconds at most."},
+    {"group_unchecked", KL_SEVERITY_WARNING, REPLICAS, is_unchecked,
+     "was recovered, and serves no vault until it has compared its vaults with the other groups",
+     "Start or recover the groups that have no leader. For a permanently lost region, run kluis "
+     "region remove --lost."},
+    {"copy_fenced", KL_SEVERITY_WARNING, REPLICAS, has_fenced_copy,
+     "has a fenced copy of a vault, which may hold purged data",
+     "Run kluis vault list-copies, and keep or discard each copy with kluis vault resolve."},
     {"replica_outvoted", KL_SEVERITY_WARNING, REPLICAS, has_outvoted_replica,
      "has a replica that differs from the majority",
      "Replace the data directory of the named node; see \"Replicas that differ\" in kluisd(8)."},

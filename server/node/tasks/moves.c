@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "server/moves/driver.h"
 #include "server/node/node_parts.h"
+#include "server/node/tasks/copies.h"
 #include "server/runtime/log.h"
 
 #include <sys/statvfs.h>
@@ -14,6 +15,7 @@ struct kl_node_moves {
     struct kl_node *node;
     struct kl_group *metadata;
     struct kl_move_driver *driver;
+    struct kl_node_copies *copies;
     pthread_t thread;
     pthread_mutex_t lock; /* Guards the two flags. */
     pthread_cond_t changed;
@@ -92,7 +94,9 @@ enum kl_status kl_node_moves_start(struct kl_node *node, struct kl_node_moves **
     (void)pthread_mutex_init(&m->lock, NULL);
     kl_node_cond_init(&m->changed);
     st = kl_move_driver_new(&options, &m->driver);
+    st = st == KL_OK ? kl_node_copies_start(node, &m->copies) : st;
     if (st != KL_OK || pthread_create(&m->thread, NULL, run, m) != 0) {
+        kl_node_copies_stop(m->copies);
         kl_node_moves_free(m);
         return KL_NO_MEMORY;
     }
@@ -109,13 +113,20 @@ void kl_node_moves_stop(struct kl_node_moves *m)
         (void)pthread_cond_signal(&m->changed);
         (void)pthread_mutex_unlock(&m->lock);
         (void)pthread_join(m->thread, NULL);
+        kl_node_copies_stop(m->copies);
     }
+}
+
+struct kl_node_copies *kl_node_moves_copies(const struct kl_node_moves *m)
+{
+    return m->copies;
 }
 
 void kl_node_moves_free(struct kl_node_moves *m)
 {
     if (m != NULL) {
         kl_move_driver_free(m->driver);
+        kl_node_copies_free(m->copies);
         (void)pthread_cond_destroy(&m->changed);
         (void)pthread_mutex_destroy(&m->lock);
         kl_free(m);

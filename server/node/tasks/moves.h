@@ -22,5 +22,7 @@ void kl_node_moves_free(struct kl_node_moves *moves);
 /* Measures the free disk space, which the target of a move needs. A callback of struct
  * kl_node_view. */
 uint64_t kl_node_free_bytes(void *ctx);
+/* Returns the check of recovered groups (copies.h), which starts and stops with the moves. */
+struct kl_node_copies *kl_node_moves_copies(const struct kl_node_moves *moves);
 
 #endif

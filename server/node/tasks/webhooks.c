@@ -123,7 +123,7 @@ static struct kl_group *led_group(const struct kl_webhooks *s, uint16_t id, uint
     struct kl_group *group = host == NULL ? NULL : kl_host_uv_group(host);
     struct kl_group_status status;
 
-    if (group == NULL || kl_group_withholds(group)) {
+    if (group == NULL || kl_group_withholds(group) || kl_node_is_held(&s->node->view, id)) {
         return NULL;
     }
     kl_group_status(group, &status);

@@ -1,0 +1,403 @@
+/*
+ * Handles the calls for the copies of vaults that a recovery has left: the Internal methods of the
+ * check (server/node/tasks/copies.h), and the operator's calls that list and resolve fenced copies.
+ */
+#include "server/handlers/moves/moves.h"
+
+#include "server/core/move/move.h"
+#include "server/core/moves.h"
+#include "server/core/records/store_keys.h"
+#include "server/handlers/cluster/disaster.h"
+#include "server/moves/copies.h"
+
+#include <stdio.h>
+
+#define ACTION(name) KLUIS__LOG__COPY_STEP__ACTION__##name
+
+enum {
+    PAGE_RECORDS = 1024,
+    /* The first page also has the table of moves. */
+    PAGE_FACTS_MAX = PAGE_RECORDS + KL_GROUP_FENCED_MAX + KL_GROUP_MOVES_MAX + KL_MOVES_RUNNING_MAX,
+};
+
+/* ---- Internal/CopyFacts ---- */
+
+static enum kl_status add_fact(void *arg, const struct kl_copy *fact)
+{
+    Kluis__V1__CopyFactsResponse *r = arg;
+    Kluis__V1__CopyFact *to;
+    enum kl_status st;
+
+    if (r->n_facts == PAGE_FACTS_MAX) {
+        return KL_CORRUPT;
+    }
+    to = kl_pb_new(&kluis__v1__copy_fact__descriptor);
+    if (to == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->facts[r->n_facts++] = to;
+    to->kind = fact->kind;
+    to->owner = fact->owner;
+    to->source = fact->source;
+    to->epoch = fact->epoch;
+    to->rank = fact->rank;
+    to->journal = fact->journal;
+    to->sweeping = fact->sweeping;
+    st = kl_pb_string(&to->vault, fact->vault);
+    return st == KL_OK ? kl_pb_copy(&to->claim_id, kl_bytes_of(fact->claim_id, KL_ID_LEN)) : st;
+}
+
+static enum kl_status add_groups(const struct kl_call *call, Kluis__V1__CopyFactsResponse *r)
+{
+    const struct kl_node_layout *layout = kl_node_layout(call->node);
+
+    r->groups = kl_calloc(layout->groups_n, sizeof *r->groups);
+    for (size_t i = 1; r->groups != NULL && i < layout->groups_n; i++) {
+        r->groups[r->n_groups++] = layout->groups[i];
+    }
+    return r->groups == NULL ? KL_NO_MEMORY : KL_OK;
+}
+
+enum kl_status kl_plan_internal_copy_facts(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__CopyFactsRequest *req = (const void *)call->request;
+    const uint16_t group = kl_group_id(call->group);
+    Kluis__V1__CopyFactsResponse *r = kl_response(call);
+    struct kl_buf next = KL_BUF(KL_KEY_MAX);
+    enum kl_status st;
+
+    plan->step = KL_STEP_REPLY;
+    if (r == NULL || (r->facts = kl_calloc(PAGE_FACTS_MAX, sizeof(void *))) == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->unchecked = atomic_load(&call->node->unchecked[group]);
+    st = kl_call_level(call, &r->level);
+    st = st == KL_NOT_FOUND ? KL_OK : st;
+    st = st == KL_OK && group == 0 ? add_groups(call, r) : st;
+    st = st == KL_OK ? kl_copies_list(&call->read->view, group, kl_pb_view(req->after),
+                                      PAGE_RECORDS, add_fact, r, &next)
+                     : st;
+    st = st == KL_OK ? kl_pb_copy(&r->next, kl_buf_bytes(&next)) : st;
+    kl_buf_wipe(&next);
+    return st;
+}
+
+/* ---- Internal/CopyStep ---- */
+
+static enum kl_status stepped(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
+                              struct kl_plan *plan)
+{
+    Kluis__V1__CopyStepResponse *r = status == KL_OK ? kl_response(call) : NULL;
+
+    plan->step = KL_STEP_REPLY;
+    return status != KL_OK ? status : r == NULL ? KL_NO_MEMORY : kl_pb_copy(&r->result, packed);
+}
+
+static bool is_repair(const Kluis__Log__Command *c, uint16_t group)
+{
+    if (c->op_case == KLUIS__LOG__COMMAND__OP_MOVE_STEP) {
+        return group != 0 && (c->move_step->action == KL_MOVE_ACTION(CANCEL) ||
+                              c->move_step->action == KL_MOVE_ACTION(SWEEP));
+    }
+    return c->op_case ==
+           (group == 0 ? KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR : KLUIS__LOG__COMMAND__OP_COPY_STEP);
+}
+
+enum kl_status kl_plan_internal_copy_step(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__CopyStepRequest *req = (const void *)call->request;
+    Kluis__Log__Command *command =
+        kluis__log__command__unpack(&kl_pb_allocator, req->command.len, req->command.data);
+    const enum kl_status st =
+        command != NULL && is_repair(command, kl_group_id(call->group))
+            ? kl_plan_propose(call, command, true, stepped, plan)
+            : kl_call_field(call, KL_INVALID_ARGUMENT, "command",
+                            "the field must hold a packed command that repairs this group");
+
+    kl_pb_wipe_free((ProtobufCMessage *)command, &kl_pb_allocator);
+    return st;
+}
+
+/* ---- Moves/ListCopies ---- */
+
+static enum kl_status add_copy(const struct kl_call *call, const Kluis__Log__MoveState *state,
+                               Kluis__V1__MoveListCopiesResponse *r)
+{
+    Kluis__V1__FencedCopy *copy = kl_pb_new(&kluis__v1__fenced_copy__descriptor);
+    enum kl_status st;
+
+    if (copy == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->copies[r->n_copies++] = copy;
+    copy->group = kl_group_id(call->group);
+    st = kl_pb_string(&copy->vault, state->vault);
+    st = st == KL_OK ? kl_pb_string(&copy->location, kl_call_placement(call).home) : st;
+    return st == KL_OK ? kl_pb_string(&copy->content, state->missing               ? "missing"
+                                                      : kl_move_is_complete(state) ? "complete"
+                                                                                   : "partial")
+                       : st;
+}
+
+enum kl_status kl_plan_move_list_copies(struct kl_call *call, struct kl_plan *plan)
+{
+    Kluis__V1__MoveListCopiesResponse *r = kl_response(call);
+    Kluis__Log__MoveTable *table = NULL;
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_move_table(&call->read->view, &table);
+
+    plan->step = KL_STEP_REPLY;
+    if (st != KL_OK) {
+        return st;
+    }
+    r->copies = kl_calloc(table->n_moves + 1, sizeof(void *));
+    st = r->copies == NULL ? KL_NO_MEMORY : KL_OK;
+    for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
+        st = table->moves[i]->fenced ? add_copy(call, table->moves[i], r) : KL_OK;
+    }
+    kl_pb_wipe_free(&table->base, &kl_pb_allocator);
+    return st;
+}
+
+/*
+ * ---- Moves/Resolve ----
+ *
+ * Keeping a copy takes four steps. The copy gets a new epoch. The group that the claim names gets it
+ * too, which proves that this group does not serve the vault and stops an earlier attempt to keep
+ * its copy. The claim is pointed at the copy, and only then is the copy published. An interrupted
+ * call can be repeated.
+ */
+
+struct resolution {
+    uint8_t claim_id[KL_ID_LEN];
+    uint16_t claimed; /* The group in the vault's claim, or 0 if it has none. */
+    uint64_t claimed_epoch;
+    uint64_t epoch;
+};
+
+static enum kl_status send_step(struct kl_call *call, uint16_t group,
+                                Kluis__Log__CopyStep__Action action, kl_then_fn then,
+                                struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    struct resolution *s = call->state;
+    Kluis__V1__CopyStepRequest request = KLUIS__V1__COPY_STEP_REQUEST__INIT;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__CopyStep step = KLUIS__LOG__COPY_STEP__INIT;
+    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    enum kl_status st;
+
+    step.action = action;
+    step.vault = req->vault;
+    step.epoch = s->epoch;
+    step.group = request.group = group;
+    if (action == ACTION(KEEP) || s->claimed == group) {
+        step.claim_id = (ProtobufCBinaryData){KL_ID_LEN, s->claim_id};
+    }
+    if (action == ACTION(DISCARD)) { /* A retry of the client's call then gets the same result. */
+        command.request_id = (ProtobufCBinaryData){KL_ID_LEN, call->request_id};
+        command.expires_ms = call->expires_ms;
+    }
+    command.op_case = KLUIS__LOG__COMMAND__OP_COPY_STEP;
+    command.copy_step = &step;
+    st = kl_pb_pack(&command.base, &packed);
+    request.command = kl_pb_data(kl_buf_bytes(&packed));
+    st = st == KL_OK
+             ? kl_plan_remote("/kluis.v1.Internal/CopyStep", group, &request.base, then, plan)
+             : st;
+    kl_buf_wipe(&packed);
+    return st;
+}
+
+/* Returns the status of a step. On KL_OK, the caller frees *out. */
+static enum kl_status open_step(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
+                                Kluis__Log__CommandResult **out)
+{
+    Kluis__V1__CopyStepResponse *r;
+
+    if (status != KL_OK) {
+        return status;
+    }
+    r = kluis__v1__copy_step_response__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    status = r == NULL ? KL_NO_MEMORY : kl_result_open(call, KL_OK, kl_pb_view(r->result), out);
+    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+    return status;
+}
+
+static enum kl_status step_status(struct kl_call *call, enum kl_status status,
+                                  struct kl_bytes packed)
+{
+    Kluis__Log__CommandResult *result = NULL;
+    const enum kl_status st = open_step(call, status, packed, &result);
+
+    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
+    return st;
+}
+
+static enum kl_status no_such_copy(struct kl_call *call)
+{
+    return kl_call_field(
+        call, KL_NOT_FOUND, "vault",
+        "the group has no fenced copy of a vault with this name; run kluis vault list-copies");
+}
+
+static enum kl_status resolved(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
+                               struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    const enum kl_status st = step_status(call, status, packed);
+
+    plan->step = KL_STEP_REPLY;
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? no_such_copy(call) : st;
+    }
+    (void)snprintf(call->note, sizeof call->note,
+                   "resolved a fenced copy of a vault vault=%s group=%u action=%s", req->vault,
+                   req->group, req->action);
+    return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
+}
+
+static enum kl_status claim_pointed(struct kl_call *call, enum kl_status status,
+                                    struct kl_bytes packed, struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    const enum kl_status st = kl_result_status(call, status, packed);
+
+    if (st == KL_CHANGED) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
+                             "the vault is being moved, or its name has changed hands; run kluis "
+                             "vault list-moves, and try again");
+    }
+    return st == KL_OK ? send_step(call, (uint16_t)req->group, ACTION(KEEP), resolved, plan) : st;
+}
+
+static enum kl_status point_claim(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    struct resolution *s = call->state;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Store__ClaimRepair repair = KLUIS__STORE__CLAIM_REPAIR__INIT;
+
+    repair.vault = req->vault;
+    repair.claim_id = (ProtobufCBinaryData){KL_ID_LEN, s->claim_id};
+    repair.seen_group = s->claimed;
+    repair.seen_epoch = s->claimed_epoch;
+    repair.group = req->group;
+    repair.epoch = s->epoch;
+    command.op_case = KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR;
+    command.claim_repair = &repair;
+    return kl_plan_propose(call, &command, true, claim_pointed, plan);
+}
+
+static enum kl_status rival_outranked(struct kl_call *call, enum kl_status status,
+                                      struct kl_bytes packed, struct kl_plan *plan)
+{
+    const struct resolution *s = call->state;
+    const enum kl_status st = step_status(call, status, packed);
+    char why[sizeof call->limit];
+
+    if (st == KL_ALREADY_EXISTS) {
+        (void)snprintf(why, sizeof why,
+                       "group %u serves the vault, so this copy is outdated and can only be "
+                       "discarded",
+                       (unsigned)s->claimed);
+        return kl_call_field(call, KL_NOT_ALLOWED, "action", why);
+    }
+    return st == KL_OK ? point_claim(call, plan) : st;
+}
+
+/* Checks that the fenced copy can be kept, and takes its id. `copy` is NULL if there is none. */
+static enum kl_status take_copy(struct kl_call *call, const Kluis__Log__MoveState *copy)
+{
+    struct resolution *s = call->state;
+
+    if (copy == NULL || copy->claim_id.len != KL_ID_LEN) {
+        return no_such_copy(call);
+    }
+    if (!kl_move_is_complete(copy)) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "action",
+                             "the group does not have the whole vault, so its copy can only be "
+                             "discarded");
+    }
+    if (s->claimed != 0 && memcmp(copy->claim_id.data, s->claim_id, KL_ID_LEN) != 0) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
+                             "another vault has taken this name, so the copy cannot be kept");
+    }
+    memcpy(s->claim_id, copy->claim_id.data, KL_ID_LEN);
+    s->epoch = copy->epoch;
+    return KL_OK;
+}
+
+static enum kl_status copy_outranked(struct kl_call *call, enum kl_status status,
+                                     struct kl_bytes packed, struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    const struct resolution *s = call->state;
+    Kluis__Log__CommandResult *result = NULL;
+    enum kl_status st = open_step(call, status, packed, &result);
+
+    plan->step = KL_STEP_REPLY;
+    if (st == KL_ALREADY_EXISTS) { /* The group serves the vault, perhaps after an earlier call. */
+        return s->claimed != req->group    ? no_such_copy(call)
+               : kl_response(call) == NULL ? KL_NO_MEMORY
+                                           : KL_OK;
+    }
+    st = st == KL_OK ? take_copy(call, result->move) : st;
+    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
+    if (st != KL_OK) {
+        return st;
+    }
+    return s->claimed != 0 && s->claimed != req->group && kl_node_has_group(call->node, s->claimed)
+               ? send_step(call, s->claimed, ACTION(OUTRANK), rival_outranked, plan)
+               : point_claim(call, plan);
+}
+
+/* Reads the vault's claim into a new call->state, and chooses an epoch above all earlier ones. */
+static enum kl_status read_claim(struct kl_call *call, const char *vault)
+{
+    Kluis__Store__MovesRecord *moves = NULL;
+    Kluis__Store__ClaimRecord *claim = NULL;
+    struct resolution *s = call->state = kl_calloc(1, sizeof *s);
+    enum kl_status st = s == NULL ? KL_NO_MEMORY : kl_core_moves(&call->read->view, &moves);
+
+    call->state_free = kl_free;
+    if (st != KL_OK) {
+        return st;
+    }
+    s->epoch = call->time_ms > moves->last_epoch ? call->time_ms : moves->last_epoch + 1;
+    st = kl_core_claim(&call->read->view, vault, &claim);
+    if (st == KL_OK && claim->vault_id.len == KL_ID_LEN) {
+        memcpy(s->claim_id, claim->vault_id.data, KL_ID_LEN);
+        s->claimed = (uint16_t)claim->group;
+        s->claimed_epoch = claim->move_epoch;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)claim, &kl_pb_allocator);
+    kl_pb_wipe_free(&moves->base, &kl_pb_allocator);
+    return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? KL_OK : st;
+}
+
+enum kl_status kl_plan_move_resolve(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    const bool keep = strcmp(req->action, "keep") == 0;
+    const char *limit = NULL;
+    enum kl_status st = kl_vault_name_check(req->vault, &limit);
+
+    if (st != KL_OK) {
+        return kl_call_field(call, st, "vault", limit);
+    }
+    (void)snprintf(call->subject, sizeof call->subject, "%s", req->vault);
+    if (!keep && strcmp(req->action, "discard") != 0) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "action",
+                             "the action must be keep or discard");
+    }
+    if (req->group == 0 || !kl_node_has_group(call->node, req->group)) {
+        return kl_call_field(call, KL_NOT_FOUND, "group",
+                             "the cluster has no vault group with this number");
+    }
+    st = kl_call_needs_level(call, KL_LEVEL_16);
+    st = st == KL_OK ? kl_call_check_proof(call, req->proof) : st;
+    st = st == KL_OK ? read_claim(call, req->vault) : st;
+    return st != KL_OK ? st
+           : keep ? send_step(call, (uint16_t)req->group, ACTION(OUTRANK), copy_outranked, plan)
+                  : send_step(call, (uint16_t)req->group, ACTION(DISCARD), resolved, plan);
+}

@@ -1,0 +1,41 @@
+/*
+ * Checks the groups that `kluisd recover` has taken over, and watches for fenced copies of vaults.
+ *
+ * The recovery writes the file DIR/recovered-gN for each such group. While it exists, the replica is
+ * unchecked: it serves no vault, runs no scheduled work and adds no members. It therefore stays the
+ * group's only voter, and no other node needs to know of the file. The metadata group is checked too,
+ * but is not held back: a stale claim can only lead to a group that refuses the call.
+ *
+ * The check collects the facts of every group, proposes the repairs that server/moves/copies.h
+ * chooses, and starts again until it finds none. It needs feature level 16. Below that level the
+ * groups serve without it, and it runs after the upgrade.
+ */
+#ifndef KL_NODE_TASKS_COPIES_H
+#define KL_NODE_TASKS_COPIES_H
+
+#include "server/handlers/problem.h"
+
+#include "common/status.h"
+
+struct kl_node;
+struct kl_node_copies;
+
+/* Notes durably in a data directory that the group needs the check. Returns KL_OK or KL_IO. */
+KL_MUST_USE enum kl_status kl_copies_note_recovery(const char *data_dir, uint16_t group);
+/* Sets node->view.unchecked from those notes. Call it before any replica is opened. */
+void kl_copies_hold(struct kl_node *node);
+
+KL_MUST_USE enum kl_status kl_node_copies_start(struct kl_node *node, struct kl_node_copies **out);
+/* Ends the thread, which first waits for its call in progress. Both functions accept NULL. */
+void kl_node_copies_stop(struct kl_node_copies *copies);
+void kl_node_copies_free(struct kl_node_copies *copies);
+
+/* Returns true if the group awaits its check, and writes what that waits for, or "". Thread-safe,
+ * like the next function. */
+bool kl_node_copies_unchecked(struct kl_node_copies *copies, uint16_t group,
+                              char out[KL_PROBLEM_TEXT_LEN]);
+/* Returns true if this node's replica of the group has fenced copies, and names the first one. */
+bool kl_node_copies_fenced(struct kl_node_copies *copies, uint16_t group,
+                           char out[KL_PROBLEM_TEXT_LEN]);
+
+#endif
