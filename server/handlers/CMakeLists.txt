@@ -11,7 +11,7 @@ kluis_library(kl_handlers
   certificates/requests.c
   certificates/crl.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
-  cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
+  cluster/lost_region.c cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c
   moves/copies.c moves/groups.c moves/moves.c
   objects/backup.c objects/objects.c objects/order.c objects/read.c objects/secrets.c objects/versions.c

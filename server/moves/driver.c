@@ -34,6 +34,7 @@ struct progress {
     unsigned checks;    /* The number of checks that the move has passed. */
     bool finished;      /* The step that cleans or discards has been committed. */
     bool failed;        /* The move must be cancelled, for the reason in `detail`. */
+    bool stranded;      /* The region of the source or the target was declared lost. */
     unsigned failures;  /* The number of steps that have failed in a row. */
     uint64_t next_us;   /* No step starts before this time. */
     uint64_t report_us; /* No progress is reported before this time. */
@@ -50,6 +51,7 @@ struct job {
     enum errand errand;
     Kluis__Store__MoveRecord__Phase phase; /* The move's phase when the errand began. */
     uint32_t group;                        /* The group that the errand waits for. */
+    bool relayed;                          /* That group calls the move's other group in turn. */
     enum kl_status status;
     struct kl_buf reply;
     struct progress p;
@@ -172,6 +174,7 @@ static void send_step(struct job *j, const Kluis__Store__MoveRecord *move, enum 
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
     enum kl_status st = kl_move_pack(step != NULL ? &step->base : &j->p.at_target->base, &packed);
 
+    j->relayed = step == NULL;
     request.group = side == AT_SOURCE ? move->from_group : move->to_group;
     if (step != NULL) {
         request.step = (ProtobufCBinaryData){packed.len, packed.ptr};
@@ -188,6 +191,7 @@ static void send_check(struct job *j, const Kluis__Store__MoveRecord *move)
 {
     Kluis__V1__MoveCheckRequest request = KLUIS__V1__MOVE_CHECK_REQUEST__INIT;
 
+    j->relayed = true;
     request.group = move->from_group;
     request.vault = move->vault;
     request.target = move->to_group;
@@ -305,7 +309,20 @@ static enum kl_status take_step(struct job *j)
     return st;
 }
 
-static void note_failure(struct job *j, const Kluis__Store__MoveRecord *move, enum kl_status st)
+/* Says in the move's record which group does not answer, with its region and the remedy. */
+static void explain_silence(struct job *j, const struct kl_view *view)
+{
+    struct kl_topology *t = kl_malloc(sizeof *t);
+    char why[KL_SILENCE_LEN];
+
+    kl_topology_explain_silence(t != NULL && kl_topology_read(view, t) == KL_OK ? t : NULL,
+                                (uint16_t)j->group, why);
+    (void)snprintf(j->p.detail, sizeof j->p.detail, "waiting for a leader: %s", why);
+    kl_free(t);
+}
+
+static void note_failure(struct job *j, const Kluis__Store__MoveRecord *move,
+                         const struct kl_view *view, enum kl_status st)
 {
     struct progress *p = &j->p;
     const unsigned steps = p->failures < DELAY_STEPS ? p->failures : DELAY_STEPS;
@@ -326,17 +343,23 @@ static void note_failure(struct job *j, const Kluis__Store__MoveRecord *move, en
     if (st == KL_NO_SPACE && j->errand == AT_TARGET && j->phase == KL_MOVE_IS(COPYING) &&
         p->at_source != NULL && p->at_source->phase == KL_MOVE_PHASE(COPYING)) {
         give_up(j, "the target region ran out of disk space; free space there and try again");
-    } else if (j->errand == AT_SOURCE || j->phase == KL_MOVE_IS(DISCARDING)) {
+    } else if (!j->relayed && kl_is_silence(st)) {
+        explain_silence(j, view);
+    } else if (!j->relayed) {
         (void)snprintf(p->detail, sizeof p->detail, "waiting for group %u: %s", j->group,
                        kl_status_info(st)->text);
     } else {
         /* The failure may be that of the called group's call to the other one. */
-        (void)snprintf(p->detail, sizeof p->detail, "waiting for groups %u and %u: %s",
-                       move->from_group, move->to_group, kl_status_info(st)->text);
+        (void)snprintf(p->detail, sizeof p->detail,
+                       "waiting for groups %u and %u, of regions %.40s and %.40s: %s; run kluis "
+                       "cluster status",
+                       move->from_group, move->to_group, move->from_location, move->to_location,
+                       kl_status_info(st)->text);
     }
 }
 
-static void take_answer(struct job *j, const Kluis__Store__MoveRecord *move)
+static void take_answer(struct job *j, const Kluis__Store__MoveRecord *move,
+                        const struct kl_view *view)
 {
     enum kl_status st = j->status;
 
@@ -346,7 +369,7 @@ static void take_answer(struct job *j, const Kluis__Store__MoveRecord *move)
                                   : take_step(j);
     }
     if (st != KL_OK) {
-        note_failure(j, move, st);
+        note_failure(j, move, view, st);
     } else if (j->errand != UPDATE) {
         j->p.failures = 0;
         if (!j->p.failed) {
@@ -481,6 +504,54 @@ static void carry_on(struct job *j, const Kluis__Store__MoveRecord *move)
     }
 }
 
+/* Ends an undecided move after the region of its source or its target was declared lost. The group
+ * that is left decides: a source takes the vault back if it still has it, and a target keeps the
+ * vault only if it has already activated it. */
+static void end_without(struct job *j, const Kluis__Store__MoveRecord *move, bool source_lost,
+                        bool target_lost)
+{
+    const Kluis__Log__MoveState *state = source_lost ? j->p.at_target : j->p.at_source;
+    const Kluis__Log__MoveState__Phase phase = state == NULL ? KL_MOVE_PHASE(NONE) : state->phase;
+    const bool arrived = phase == KL_MOVE_PHASE(ACTIVE) || phase == KL_MOVE_PHASE(MOVED);
+    Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
+
+    if (arrived || phase == KL_MOVE_PHASE(CANCELLED) || phase == KL_MOVE_PHASE(DISCARDED) ||
+        (source_lost && target_lost)) {
+        j->p.failed = false;
+        j->p.detail[0] = '\0';
+        if (target_lost || !arrived) {
+            give_up(j, source_lost || arrived
+                           ? "the vault was lost with its region"
+                           : "the target region was lost, with any write that it had accepted");
+        }
+        enter(j, move, arrived ? KL_MOVE_IS(CLEANING) : KL_MOVE_IS(DISCARDING));
+    } else if (!report(j, move)) {
+        step.action = source_lost ? KL_MOVE_ACTION(DISCARD) : KL_MOVE_ACTION(CANCEL);
+        step.vault = move->vault;
+        step.epoch = move->epoch;
+        step.claim_id = move->claim_id;
+        step.peer = source_lost ? move->from_group : move->to_group;
+        step.return_to = source_lost ? 0 : move->from_group;
+        send_step(j, move, source_lost ? AT_TARGET : AT_SOURCE, &step);
+    }
+}
+
+/* Only a loss retires a group of an undecided move. Looking for one reads the topology, so it is
+ * done only for a move that has failed a step or is being cancelled. */
+static void carry_on_or_end(struct job *j, const Kluis__Store__MoveRecord *move,
+                            const struct kl_view *view)
+{
+    const bool source_lost = is_retired(view, move->from_group);
+    const bool target_lost = is_retired(view, move->to_group);
+
+    j->p.stranded = source_lost || target_lost;
+    if (j->p.stranded) {
+        end_without(j, move, source_lost, target_lost);
+    } else {
+        carry_on(j, move);
+    }
+}
+
 /* Returns the move's job, or a free job for it, or NULL. */
 static struct job *job_for(struct kl_move_driver *d, uint64_t epoch)
 {
@@ -507,7 +578,7 @@ static void drive(struct kl_move_driver *d, const Kluis__Store__MoveRecord *move
         return;
     }
     if (atomic_load(&j->state) == ANSWERED) {
-        take_answer(j, move);
+        take_answer(j, move, view);
     }
     if (now_us(d) < j->p.next_us) {
         return;
@@ -518,6 +589,8 @@ static void drive(struct kl_move_driver *d, const Kluis__Store__MoveRecord *move
     }
     if (move->phase == KL_MOVE_IS(CLEANING) || move->phase == KL_MOVE_IS(DISCARDING)) {
         tidy_up(j, move, view);
+    } else if (j->p.failures != 0 || j->p.stranded || move->phase == KL_MOVE_IS(CANCELLING)) {
+        carry_on_or_end(j, move, view);
     } else {
         carry_on(j, move);
     }

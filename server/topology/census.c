@@ -1,4 +1,6 @@
 /* Reads the nodes and the numbers of vaults from the metadata group, and selects sets of nodes. */
+#include "common/alloc.h"
+#include "server/core/moves.h"
 #include "server/core/topology.h"
 #include "server/topology/parts.h"
 
@@ -60,6 +62,34 @@ enum kl_status kl_census_count_vaults(const struct kl_view *metadata, struct kl_
 {
     memset(out->vaults, 0, sizeof out->vaults);
     return kl_core_all_claims(metadata, count_claim, out);
+}
+
+enum kl_status kl_census_count_stranded(const struct kl_view *metadata, const struct kl_topology *t,
+                                        struct kl_census *out)
+{
+    Kluis__Store__MovesRecord *moves = NULL;
+    const enum kl_status st = kl_core_moves(metadata, &moves);
+
+    out->stranded_moves = 0;
+    for (size_t i = 0; st == KL_OK && i < moves->n_moves; i++) {
+        const Kluis__Store__MoveRecord *move = moves->moves[i];
+
+        out->stranded_moves +=
+            !kl_move_has_ended(move) && (kl_topology_is_retired(t, (uint16_t)move->to_group) ||
+                                         kl_topology_is_retired(t, (uint16_t)move->from_group));
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
+    return st;
+}
+
+uint64_t kl_census_stranded_vaults(const struct kl_census *c, const struct kl_topology *t)
+{
+    uint64_t n = 0;
+
+    for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
+        n += kl_topology_is_retired(t, id) ? c->vaults[id] : 0;
+    }
+    return n;
 }
 
 uint64_t kl_census_vaults_in(const struct kl_census *c, const struct kl_topology *t,

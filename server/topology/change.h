@@ -42,14 +42,22 @@ struct kl_census {
     uint64_t nodes_lost; /* The number of times that a node was removed or replaced. */
     struct kl_census_group groups[KL_GROUPS_MAX]; /* Indexed by group id. */
     uint64_t vaults[KL_GROUPS_MAX]; /* The number of claims in each group, indexed by its id. */
+    size_t stranded_moves;          /* The number of running moves from or to a retired group. */
 };
 /* Clears *out and fills in the nodes from a view of the metadata group. The caller then sets
  * `connected` and `groups`. */
 KL_MUST_USE enum kl_status kl_census_read_nodes(const struct kl_view *metadata,
                                                 struct kl_census *out);
-/* Fills in `vaults` by reading every claim. Only kl_topology_plan() needs them. */
+/* Fills in `vaults` by reading every claim. Only kl_topology_plan() and the removal of a lost
+ * region need them. */
 KL_MUST_USE enum kl_status kl_census_count_vaults(const struct kl_view *metadata,
                                                   struct kl_census *out);
+/* Fills in `stranded_moves`, which only the removal of a lost region needs. */
+KL_MUST_USE enum kl_status kl_census_count_stranded(const struct kl_view *metadata,
+                                                    const struct kl_topology *t,
+                                                    struct kl_census *out);
+/* Returns the number of claims that name a retired group, which was lost with its region. */
+uint64_t kl_census_stranded_vaults(const struct kl_census *c, const struct kl_topology *t);
 
 /* ---- planning a change ---- */
 
@@ -61,6 +69,7 @@ struct kl_region_request {
     const char *pair;      /* For KL_REGION_UPDATE: NULL keeps the pair, and "" dissolves it. */
     const char *to; /* For KL_REGION_EVACUATE: the receiving region; NULL or "" = the pair. */
     bool cancel;    /* For KL_REGION_EVACUATE: the region takes vaults again. */
+    bool lost;      /* For KL_REGION_REMOVE: the region is given up with its vaults. */
     uint64_t now_ms;
 };
 /* Checks a request, and writes the topology that starts the change to *next, for

@@ -351,8 +351,11 @@ static enum kl_status plan_remove(const struct planner *p)
     if (vaults != 0) {
         return refuse(p, KL_NOT_ALLOWED,
                       "region %s holds %llu vault%s, counting deleted ones; move them away with "
-                      "`kluis region evacuate --name %s`",
-                      r->name, (unsigned long long)vaults, vaults == 1 ? "" : "s", r->name);
+                      "`kluis region evacuate --name %s`%s",
+                      r->name, (unsigned long long)vaults, vaults == 1 ? "" : "s", r->name,
+                      r->pair[0] == 0 && is_down(p->c, r->name)
+                          ? ", or give them up with --lost if the region is permanently lost"
+                          : "");
     }
     if (witnesses != 0 && (witnesses & ~kl_census_nodes_in(p->c, r->name)) == 0) {
         return refuse(
@@ -378,6 +381,78 @@ static enum kl_status plan_remove(const struct planner *p)
     st = st != KL_OK ? st : check_majorities(p);
     begin_change(p);
     return st;
+}
+
+/* ---- remove a lost region ---- */
+
+/* Refuses unless the region's vaults are out of reach, so that nobody can destroy vaults this way
+ * that purge protection would keep. */
+static enum kl_status check_lost(const struct planner *p)
+{
+    const struct kl_region *r = p->region;
+    const uint32_t up = kl_census_connected(p->c);
+    const uint32_t answering = kl_census_nodes_in(p->c, r->name) & up;
+    const uint32_t mirrors = r->pair[0] == 0 ? 0 : kl_census_nodes_in(p->c, r->pair) & up;
+    /* A pair that is still being set up may have no copy, and then nothing could be recovered. */
+    const bool pairing =
+        p->t->change.action == KL_REGION_UPDATE &&
+        (strcmp(p->t->change.region, r->name) == 0 || strcmp(p->t->change.region, r->pair) == 0);
+
+    if (answering != 0) {
+        return refuse(p, KL_NOT_ALLOWED,
+                      "region %s is not lost, because its node %s answers; evacuate the region and "
+                      "remove it without --lost",
+                      r->name, kl_nodes_first(p->c, answering)->name);
+    }
+    if (holds_witnesses(p->c, r->name)) {
+        return refuse(p, KL_INVALID_ARGUMENT,
+                      "region %s holds witnesses and no vaults; remove it without --lost", r->name);
+    }
+    if (mirrors != 0 && !pairing && kl_census_vaults_in(p->c, p->next, r) != 0) {
+        return refuse(p, KL_NOT_ALLOWED,
+                      "the vaults of region %s are not lost, because its pair %s holds them; run "
+                      "`kluis region evacuate`, after `kluisd recover` if they have no leader",
+                      r->name, r->pair);
+    }
+    return KL_OK;
+}
+
+/* Drops the region's groups at once. The state machine removes its nodes with the same command.
+ * This needs nothing from the other groups, so it does not wait for another change either. */
+static enum kl_status plan_loss(const struct planner *p)
+{
+    struct kl_topology *t = p->next;
+    struct kl_region *r = p->region;
+    const char *open[KL_REGIONS_MAX];
+    const enum kl_status st = check_lost(p);
+    size_t kept = 0;
+
+    if (st != KL_OK) {
+        return st;
+    }
+    dissolve_pair(p, r);
+    r->removing = r->lost = true;
+    for (struct kl_region *other = t->regions; other != t->regions + t->regions_n; other++) {
+        if (other == r || strcmp(other->evacuate_to, r->name) == 0) {
+            other->evacuating = false;
+            other->evacuate_to[0] = 0;
+        }
+    }
+    for (size_t i = 0; i < t->groups_n; i++) {
+        if (&t->regions[t->groups[i].region] != r) {
+            t->groups[kept++] = t->groups[i];
+        }
+    }
+    t->groups_n = kept;
+    if (strcmp(t->change.region, r->name) == 0) {
+        memset(&t->change, 0, sizeof t->change);
+    }
+    return kl_topology_open_regions(t, open) != 0
+               ? KL_OK
+               : refuse(p, KL_NOT_ALLOWED,
+                        "region %s is the only one that takes vaults; add another region and its "
+                        "nodes first, or cancel an evacuation",
+                        r->name);
 }
 
 /* ---- evacuate ---- */
@@ -461,9 +536,10 @@ enum kl_status kl_topology_plan(const struct kl_topology *t, const struct kl_cen
     st = request->action == KL_REGION_ADD ? plan_add(&p)
                                           : lookup(&p, "name", request->name, &p.region);
     if (st == KL_OK && request->action != KL_REGION_ADD) {
-        st = request->action == KL_REGION_UPDATE   ? plan_update(&p)
-             : request->action == KL_REGION_REMOVE ? plan_remove(&p)
-                                                   : plan_evacuate(&p);
+        st = request->action == KL_REGION_UPDATE ? plan_update(&p)
+             : request->action == KL_REGION_REMOVE
+                 ? (request->lost ? plan_loss(&p) : plan_remove(&p))
+                 : plan_evacuate(&p);
     }
     if (st == KL_OK) {
         *next = draft;

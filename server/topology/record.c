@@ -27,6 +27,7 @@ enum kl_status kl_topology_from_record(const Kluis__Store__TopologyRecord *recor
         r->shards = from->shards;
         r->evacuating = from->evacuating;
         r->removing = from->removing;
+        r->lost = from->lost;
     }
     for (size_t i = 0; i < record->n_groups; i++) {
         const Kluis__Store__TopologyGroup *from = record->groups[i];
@@ -76,6 +77,7 @@ static void fill_regions(struct kl_topology_command *c)
         r->evacuating = from->evacuating;
         r->evacuate_to = from->evacuate_to;
         r->removing = from->removing;
+        r->lost = from->lost;
         c->region_list[i] = r;
     }
     c->record.regions = c->region_list;

@@ -3,7 +3,8 @@
  *
  * A region with a serving voter gets its groups, whether or not a change is in progress. An update
  * is complete when the groups' leaders have reached the wanted voters. A removal drops the region's
- * empty groups, removes its nodes one at a time, and then drops the region and its pairing.
+ * empty groups, removes its nodes one at a time, and then drops the region and its pairing. A
+ * lost region has neither groups nor nodes, and is dropped once no claim or move names its groups.
  */
 #include "server/topology/parts.h"
 
@@ -263,10 +264,12 @@ static void drop_region(struct kl_topology *t, size_t at)
     for (size_t i = 0; i < t->groups_n; i++) {
         t->groups[i].region = (uint8_t)(t->groups[i].region - (t->groups[i].region > at));
     }
+    if (strcmp(t->change.region, t->regions[at].name) == 0) {
+        memset(&t->change, 0, sizeof t->change);
+    }
     t->regions_n--;
     memmove(&t->regions[at], &t->regions[at + 1], (t->regions_n - at) * sizeof t->regions[0]);
     memset(&t->regions[t->regions_n], 0, sizeof t->regions[0]);
-    memset(&t->change, 0, sizeof t->change);
 }
 
 /* Waits if a group would have no connected majority after the removal. That was checked when the
@@ -332,9 +335,16 @@ bool kl_topology_is_changing(const struct kl_topology *t)
 void kl_topology_next_step(const struct kl_topology *t, const struct kl_census *c,
                            struct kl_topology_step *out)
 {
+    const struct kl_region *lost = kl_topology_lost_region(t);
+
     memset(out, 0, sizeof *out);
     out->next = *t;
     if (t->revision == 0) {
+        return;
+    }
+    if (lost != NULL && c->stranded_moves == 0 && kl_census_stranded_vaults(c, t) == 0) {
+        drop_region(&out->next, (size_t)(lost - t->regions));
+        decide(out, KL_TOPOLOGY_PUT, "completing the removal of the lost region %s", lost->name);
         return;
     }
     advance_groups(t, c, out);
@@ -354,7 +364,12 @@ enum kl_replica_action kl_topology_replica(const struct kl_topology *t, uint16_t
                                            const struct kl_replica_facts *f)
 {
     const struct kl_shard *g = kl_topology_shard(t, group);
+    const struct kl_region *own = kl_topology_region(t, f->region);
 
+    /* A node of a lost region keeps its data, which may be the only copy of the region's vaults. */
+    if (g == NULL && group != 0 && f->exists && t->revision != 0 && (own == NULL || own->lost)) {
+        return KL_REPLICA_KEEP;
+    }
     if (g == NULL && group != 0) {
         return !f->exists                         ? KL_REPLICA_NONE
                : kl_topology_is_retired(t, group) ? KL_REPLICA_SHRED

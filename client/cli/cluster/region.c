@@ -115,6 +115,11 @@ json_t *kl_cli_regions_json(const Regions *list)
     return out;
 }
 
+static bool declares_loss(const Kluis__V1__RegionChangeRequest *request)
+{
+    return strcmp(request->action, "remove-lost") == 0;
+}
+
 static json_t *effect_json(const Kluis__V1__RegionChangeRequest *request,
                            const Kluis__V1__RegionChangeResponse *r)
 {
@@ -149,6 +154,11 @@ static json_t *effect_json(const Kluis__V1__RegionChangeRequest *request,
     kl_cli_put(out, "groups", groups);
     kl_cli_put(out, "siteLosses", losses);
     kl_cli_put(out, "warnings", texts_json(r->warnings, r->n_warnings));
+    if (declares_loss(request)) {
+        kl_cli_put(out, "lostVaults", texts_json(r->lost_vaults, r->n_lost_vaults));
+        kl_cli_put(out, "returnedVaults", texts_json(r->returned_vaults, r->n_returned_vaults));
+        kl_cli_put(out, "fencedNodes", texts_json(r->fenced_nodes, r->n_fenced_nodes));
+    }
     return out;
 }
 
@@ -467,8 +477,8 @@ static const char *result_of(struct kl_cli *cli, const Kluis__V1__RegionChangeRe
     }
     return kl_cli_format(cli, "%s was %s", name,
                          strcmp(request->action, "add") == 0      ? "added"
-                         : strcmp(request->action, "remove") == 0 ? "removed"
-                                                                  : "updated");
+                         : strcmp(request->action, "update") == 0 ? "updated"
+                                                                  : "removed");
 }
 
 static void print_rows(FILE *out, const json_t *rows, const struct kl_cli_column *columns, size_t n)
@@ -476,6 +486,16 @@ static void print_rows(FILE *out, const json_t *rows, const struct kl_cli_column
     if (json_array_size(rows) != 0) {
         kl_cli_table(out, rows, columns, n);
         (void)fputc('\n', out);
+    }
+}
+
+/* Prints a heading and one name on each line. `total` may exceed the number of names. */
+static void print_names(FILE *out, const char *heading, char *const *names, size_t n,
+                        uint64_t total)
+{
+    (void)fprintf(out, "%s: %llu\n", heading, (unsigned long long)total);
+    for (size_t i = 0; i < n; i++) {
+        (void)fprintf(out, "  %s\n", names[i]);
     }
 }
 
@@ -494,6 +514,14 @@ static int print_effect(struct kl_cli *cli, const Kluis__V1__RegionChangeRequest
     }
     print_rows(out, json_object_get(result, "groups"), COLUMNS(voter_rows));
     print_rows(out, json_object_get(result, "siteLosses"), COLUMNS(loss_rows));
+    if (declares_loss(request) && r->n_groups != 0) { /* A retry returns only the revision. */
+        print_names(out, "Vaults that are lost, including deleted ones", r->lost_vaults,
+                    r->n_lost_vaults, r->vaults);
+        print_names(out, "Vaults that return to their source", r->returned_vaults,
+                    r->n_returned_vaults, r->n_returned_vaults);
+        print_names(out, "Nodes that are refused from then on", r->fenced_nodes, r->n_fenced_nodes,
+                    r->n_fenced_nodes);
+    }
     (void)fprintf(out, "%s\n", text);
     json_decref(result);
     return KL_CLI_OK;
@@ -514,10 +542,36 @@ static void fill_request(const struct kl_cli *cli, Kluis__V1__RegionChangeReques
     request->dry_run = args->given[KL_OPT_DRY_RUN];
 }
 
+/* Makes the request that of `region remove --lost`, which is a dry run until the user confirms it.
+ * Returns the exit code. */
+static int fill_loss(struct kl_cli *cli, Kluis__V1__RegionChangeRequest *request)
+{
+    const bool *given = cli->args.given;
+    const char *proof = NULL;
+    int code = KL_CLI_OK;
+
+    if (!given[KL_OPT_LOST]) {
+        return given[KL_OPT_ACCEPT_DATA_LOSS] || given[KL_OPT_PROOF_FILE]
+                   ? kl_cli_complain(cli, KL_CLI_USAGE,
+                                     "--accept-data-loss and --proof-file need --lost")
+                   : KL_CLI_OK;
+    }
+    request->action = kl_cli_pb("remove-lost");
+    request->dry_run = request->dry_run || !given[KL_OPT_ACCEPT_DATA_LOSS];
+    if (given[KL_OPT_PROOF_FILE]) {
+        code = kl_cli_read_proof(cli, &proof);
+    } else if (!request->dry_run) {
+        code = kl_cli_complain(cli, KL_CLI_USAGE,
+                               "--accept-data-loss needs --proof-file, with the output of kluisd "
+                               "--operator-token");
+    }
+    request->proof = kl_cli_pb(proof);
+    return code;
+}
+
 int kl_cli_region_change(struct kl_cli *cli)
 {
     const bool *given = cli->args.given;
-    const bool waits = !given[KL_OPT_DRY_RUN] && !given[KL_OPT_NO_WAIT] && !given[KL_OPT_CANCEL];
     Kluis__V1__RegionChangeRequest request = KLUIS__V1__REGION_CHANGE_REQUEST__INIT;
     const Kluis__V1__RegionChangeResponse *r;
     struct watch w = {
@@ -525,9 +579,15 @@ int kl_cli_region_change(struct kl_cli *cli)
     Regions *list = NULL;
     void *response = NULL;
     enum kluis_status st;
-    int code = KL_CLI_OK;
+    bool waits;
+    int code;
 
     fill_request(cli, &request);
+    code = fill_loss(cli, &request);
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    waits = !request.dry_run && !given[KL_OPT_NO_WAIT] && !given[KL_OPT_CANCEL];
     if (strcmp(request.action, "update") == 0 && !given[KL_OPT_PAIR] && !given[KL_OPT_SHARDS]) {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--pair or --shards is required");
     }
@@ -552,6 +612,11 @@ int kl_cli_region_change(struct kl_cli *cli)
     }
     if (code == KL_CLI_OK) {
         code = print_effect(cli, &request, r, list);
+    }
+    if (code == KL_CLI_OK && request.dry_run && !given[KL_OPT_DRY_RUN]) {
+        code = kl_cli_complain(cli, KL_CLI_CONFLICT,
+                               "nothing was changed; make sure that the region's nodes are off and "
+                               "stay off, then add --accept-data-loss and --proof-file");
     }
     kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
     kl_pb_wipe_free(response, &kl_pb_allocator);

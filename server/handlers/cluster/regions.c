@@ -2,7 +2,8 @@
  * Lists and changes the cluster's regions. server/topology decides whether a change is allowed.
  * These handlers only record it in the metadata group, whose leader then carries it out.
  */
-#include "server/handlers/parts.h"
+#include "server/core/moves.h"
+#include "server/handlers/cluster/disaster.h"
 #include "server/topology/effects.h"
 #include "server/topology/record.h"
 
@@ -172,13 +173,17 @@ static enum kl_status add_region(const struct regions *s, const struct kl_region
     return st != KL_OK ? st : add_groups(s, r, to);
 }
 
-/* Finds the change to show: the stored one, or else an evacuation or the creation of groups. Returns
- * its region, or NULL if there is no change. */
+/* Finds the change to show: the removal of a lost region, the stored change, or else an evacuation
+ * or the creation of groups. Returns its region, or NULL if there is no change. */
 static const struct kl_region *change_shown(const struct regions *s, enum kl_region_action *action)
 {
     const struct kl_topology *t = &s->now;
     const struct kl_region *creating = NULL;
 
+    if (kl_topology_lost_region(t) != NULL) {
+        *action = KL_REGION_REMOVE;
+        return kl_topology_lost_region(t);
+    }
     *action = t->change.action;
     if (*action != KL_REGION_NO_ACTION) {
         return kl_topology_region(t, t->change.region);
@@ -196,6 +201,46 @@ static const struct kl_region *change_shown(const struct regions *s, enum kl_reg
     return creating;
 }
 
+/* Says what an evacuation is doing. No move starts during a root key rotation. */
+static void describe_evacuation(const struct kl_call *call, const struct kl_region *r, char *step,
+                                size_t len)
+{
+    const struct kl_seal_view *seal = call->node->seal;
+    Kluis__Store__KeyringRecord *keyring = NULL;
+    struct kl_rotation_view rotation = {.root = 0};
+
+    if (kl_core_keyring(&call->read->view, &keyring) == KL_OK && keyring->n_roots > 1) {
+        if (seal != NULL) {
+            seal->rotation(seal->ctx, &rotation);
+        }
+        (void)snprintf(step, len, "waiting for the root key rotation to finish%s%s",
+                       rotation.waits[0] == 0 ? "" : "; it waits because ", rotation.waits);
+    } else {
+        (void)snprintf(step, len, "moving the vaults to region %s", r->evacuate_to);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
+}
+
+/* Says what the removal of a lost region is doing. */
+static void describe_loss(const struct kl_call *call, const struct kl_topology *t, char *step,
+                          size_t len)
+{
+    Kluis__Store__MovesRecord *moves = NULL;
+    const enum kl_status st = kl_core_moves(&call->read->view, &moves);
+
+    (void)snprintf(step, len, "freeing the names of the lost vaults");
+    for (size_t i = 0; st == KL_OK && i < moves->n_moves; i++) {
+        const Kluis__Store__MoveRecord *m = moves->moves[i];
+
+        if (!kl_move_has_ended(m) && (kl_topology_is_retired(t, (uint16_t)m->to_group) ||
+                                      kl_topology_is_retired(t, (uint16_t)m->from_group))) {
+            (void)snprintf(step, len, "ending the move of vault %s%s%s", m->vault,
+                           m->detail[0] == 0 ? "" : ": ", m->detail);
+        }
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
+}
+
 static enum kl_status add_change(const struct kl_call *call, const struct regions *s,
                                  Kluis__V1__RegionListResponse *response)
 {
@@ -211,7 +256,10 @@ static enum kl_status add_change(const struct kl_call *call, const struct region
     }
     if (action == KL_REGION_EVACUATE) {
         left = (unsigned)kl_census_vaults_in(&s->census, &s->now, r);
-        (void)snprintf(step, sizeof step, "moving the vaults to region %s", r->evacuate_to);
+        describe_evacuation(call, r, step, sizeof step);
+    } else if (r->lost) {
+        left = (unsigned)kl_census_stranded_vaults(&s->census, &s->now);
+        describe_loss(call, &s->now, step, sizeof step);
     } else if (call->node->topology_step != NULL) {
         call->node->topology_step(call->node->ctx, step, sizeof step, &left);
     }
@@ -220,7 +268,7 @@ static enum kl_status add_change(const struct kl_call *call, const struct region
         return KL_NO_MEMORY;
     }
     response->change = change;
-    change->started_ms = s->now.change.started_ms;
+    change->started_ms = r->lost ? 0 : s->now.change.started_ms;
     change->steps_left = left;
     st = kl_pb_string(&change->action, kl_region_action_name(action));
     st = st != KL_OK ? st : kl_pb_string(&change->region, r->name);
@@ -351,7 +399,7 @@ static enum kl_status add_warnings(const struct regions *s,
 {
     enum kl_status st = KL_OK;
 
-    response->warnings = kl_calloc(KL_REGIONS_MAX, sizeof(char *));
+    response->warnings = kl_calloc(KL_REGIONS_MAX + KL_LOSS_WARNINGS_MAX, sizeof(char *));
     if (response->warnings == NULL) {
         return KL_NO_MEMORY;
     }
@@ -368,6 +416,16 @@ static enum kl_status add_warnings(const struct regions *s,
 
 /* ---- Regions/Change ---- */
 
+static bool declares_loss(const Kluis__V1__RegionChangeRequest *req)
+{
+    return strcmp(req->action, "remove-lost") == 0;
+}
+
+static enum kl_region_action action_of(const Kluis__V1__RegionChangeRequest *req)
+{
+    return declares_loss(req) ? KL_REGION_REMOVE : kl_region_action_named(req->action);
+}
+
 static enum kl_status recorded(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                struct kl_plan *plan)
 {
@@ -379,11 +437,16 @@ static enum kl_status recorded(struct kl_call *call, enum kl_status status, stru
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK) {
         response->revision = result->count;
+        if (declares_loss((const void *)call->request)) {
+            call->alarming = true;
+            (void)snprintf(call->note, sizeof call->note, "%s was declared lost", call->subject);
+        }
     } else if (st == KL_NOT_ALLOWED) {
-        st =
-            kl_call_field(call, st, "name",
-                          "a vault is being created in the region, or a move into or out of it has "
-                          "not finished; `kluis vault list-moves` shows the moves");
+        st = kl_call_field(
+            call, st, "name",
+            "a vault is being created in the region, or a move into or out of it has "
+            "not finished; `kluis vault list-moves` shows the moves, and --lost gives up a "
+            "permanently lost region");
     }
     kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st;
@@ -397,7 +460,7 @@ static enum kl_status check_fields(struct kl_call *call, const Kluis__V1__Region
 
     if (action == KL_REGION_NO_ACTION) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "action",
-                             "the action must be add, update, remove or evacuate");
+                             "the action must be add, update, remove, remove-lost or evacuate");
     }
     if (req->geography[0] != 0 && action != KL_REGION_ADD) {
         field = "geography";
@@ -409,6 +472,8 @@ static enum kl_status check_fields(struct kl_call *call, const Kluis__V1__Region
         field = "to";
     } else if (req->cancel && action != KL_REGION_EVACUATE) {
         field = "cancel";
+    } else if (req->proof[0] != 0 && !declares_loss(req)) {
+        field = "proof";
     }
     return field == NULL ? KL_OK
                          : kl_call_field(call, KL_INVALID_ARGUMENT, field,
@@ -421,13 +486,14 @@ static enum kl_status prepare(struct kl_call *call, struct regions *s,
 {
     const Kluis__V1__RegionChangeRequest *req = (const void *)call->request;
     const struct kl_region_request request = {
-        .action = kl_region_action_named(req->action),
+        .action = action_of(req),
         .name = req->name,
         .geography = req->geography[0] != 0 ? req->geography : call->node->geography,
         .shards = req->shards,
         .pair = req->set_pair ? req->pair : NULL,
         .to = req->to,
         .cancel = req->cancel,
+        .lost = declares_loss(req),
         .now_ms = call->time_ms,
     };
     char why[KL_TOPOLOGY_WHY_LEN];
@@ -450,7 +516,11 @@ static enum kl_status prepare(struct kl_call *call, struct regions *s,
     kl_topology_anticipate(&s->next, &s->census);
     st = add_voters(s, response);
     st = st != KL_OK ? st : add_losses(s, response);
-    return st != KL_OK ? st : add_warnings(s, response);
+    st = st != KL_OK ? st : add_warnings(s, response);
+    return st != KL_OK || !request.lost
+               ? st
+               : kl_region_describe_loss(call, &s->now, &s->census,
+                                         kl_topology_region(&s->now, req->name), response);
 }
 
 enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
@@ -468,9 +538,13 @@ enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
         st = st != KL_OK ? st : recorded(call, KL_OK, kl_buf_bytes(&stored), plan);
         goto out;
     }
-    st = check_fields(call, req, kl_region_action_named(req->action));
-    st = st != KL_OK ? st : kl_call_needs_level(call, KL_LEVEL_14);
-    if (st == KL_OK && !req->dry_run && kl_region_action_named(req->action) == KL_REGION_REMOVE) {
+    st = check_fields(call, req, action_of(req));
+    st = st != KL_OK ? st
+                     : kl_call_needs_level(call, declares_loss(req) ? KL_LEVEL_16 : KL_LEVEL_14);
+    if (st == KL_OK && declares_loss(req) && (!req->dry_run || req->proof[0] != 0)) {
+        st = kl_call_check_proof(call, req->proof);
+    }
+    if (st == KL_OK && !req->dry_run && action_of(req) == KL_REGION_REMOVE) {
         st = kl_call_begin_leaving(call, "name");
     }
     st = st != KL_OK ? st : load(call, &s);

@@ -6,6 +6,8 @@
 #include "server/node/tasks/reconciler_parts.h"
 
 #include "common/alloc.h"
+#include "server/core/moves.h"
+#include "server/core/topology.h"
 #include "server/node/level.h"
 #include "server/runtime/log.h"
 #include "server/topology/change.h"
@@ -13,7 +15,11 @@
 
 #include <stdio.h>
 
-enum { REDIRECTS_MAX = 2 };
+enum {
+    REDIRECTS_MAX = 2,
+    RELEASES_MAX = 64, /* The most names of lost vaults that are released in one round. */
+    RELEASE_LEN = KL_VAULT_NAME_MAX + KL_ID_LEN + 8,
+};
 
 /* The question to one group's leader. Its reply's thread owns it while the pass is pending. */
 struct question {
@@ -33,7 +39,8 @@ struct kl_topology_driver {
     struct kl_topology_step step;
     struct kl_topology_command put;
     bool said_adopting;
-    pthread_mutex_t lock; /* Guards the members below. */
+    atomic_uint releasing; /* The number of ReleaseVault calls in progress. */
+    pthread_mutex_t lock;  /* Guards the members below. */
     char text[KL_TOPOLOGY_WHY_LEN];
     unsigned left;
 };
@@ -139,6 +146,64 @@ static bool count_nodes(struct kl_topology_driver *d, const struct kl_view *meta
     return true;
 }
 
+/* ---- lost regions ---- */
+
+struct releases {
+    struct kl_topology_driver *driver;
+    const struct kl_topology *topology;
+    Kluis__Store__MovesRecord *moves;
+    unsigned left;
+};
+
+static void released(void *arg, enum kl_status status, struct kl_bytes response)
+{
+    struct kl_topology_driver *d = arg;
+
+    (void)status; /* A failure is ignored, because a later round finds the claim again. */
+    (void)response;
+    atomic_fetch_sub(&d->releasing, 1);
+}
+
+/* Releases the name of a lost vault, and with it the vault's role assignments. A vault that is
+ * moving may turn out to be in the other group of its move. */
+static bool release_if_lost(void *arg, const Kluis__Store__ClaimRecord *claim)
+{
+    struct releases *r = arg;
+    Kluis__V1__ReleaseVaultRequest request = KLUIS__V1__RELEASE_VAULT_REQUEST__INIT;
+    uint8_t packed[RELEASE_LEN];
+    size_t len;
+
+    request.name = claim->name;
+    request.vault_id = claim->vault_id;
+    if (!kl_topology_is_retired(r->topology, (uint16_t)claim->group) ||
+        kl_moves_obstacle(r->moves, claim->name) != NULL ||
+        kluis__v1__release_vault_request__get_packed_size(&request) > sizeof packed) {
+        return true;
+    }
+    len = kluis__v1__release_vault_request__pack(&request, packed);
+    atomic_fetch_add(&r->driver->releasing, 1);
+    if (kl_node_call_leader(r->driver->reconciler->node, 0, "/kluis.v1.Internal/ReleaseVault",
+                            kl_bytes_of(packed, len), released, r->driver) != KL_OK) {
+        atomic_fetch_sub(&r->driver->releasing, 1);
+    }
+    return --r->left != 0;
+}
+
+/* Frees some names of a lost region's vaults, and counts what is left. Returns false on a fault. */
+static bool clear_loss(struct kl_topology_driver *d, const struct kl_topology *t,
+                       const struct kl_view *metadata)
+{
+    struct releases r = {.driver = d, .topology = t, .left = RELEASES_MAX};
+    enum kl_status st = kl_core_moves(metadata, &r.moves);
+
+    if (st == KL_OK && atomic_load(&d->releasing) == 0) {
+        st = kl_core_all_claims(metadata, release_if_lost, &r);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)r.moves, &kl_pb_allocator);
+    return st == KL_OK && kl_census_count_vaults(metadata, &d->census) == KL_OK &&
+           kl_census_count_stranded(metadata, t, &d->census) == KL_OK;
+}
+
 /* ---- the steps ---- */
 
 static void show_step(struct kl_topology_driver *d, const char *text, unsigned left)
@@ -224,7 +289,8 @@ void kl_topology_driver_tick(struct kl_topology_driver *d, struct kl_group_work 
         return;
     }
     if ((changing && !has_answers(d, layout)) || !count_nodes(d, metadata) ||
-        (changing && !count_groups(d, metadata))) {
+        (changing && !count_groups(d, metadata)) ||
+        (kl_topology_lost_region(t) != NULL && !clear_loss(d, t, metadata))) {
         return;
     }
     kl_topology_next_step(t, &d->census, &d->step);
