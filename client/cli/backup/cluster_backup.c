@@ -26,7 +26,11 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { PATIENCE_S = 60, CAPTURE_TRIES = 50 };
+enum {
+    PATIENCE_S = 60,
+    QUIET_MS = 5000, /* After this time, the command says which group it waits for. */
+    CAPTURE_TRIES = 50,
+};
 
 struct saver {
     struct kl_cli *cli;
@@ -85,6 +89,16 @@ static bool answers(struct saver *s, const Kluis__V1__NodeStatus *node)
     return st != KLUIS_UNAVAILABLE;
 }
 
+static void say_wait(const struct saver *s, uint32_t group)
+{
+    const char *why = kl_cli_format(s->cli, "%s", kluis_last_error());
+
+    (void)kl_cli_complain(s->cli, KL_CLI_OK,
+                          "waiting for group %u: %s; kluis cluster status shows its nodes, and "
+                          "kluis region remove --lost gives up a permanently lost region",
+                          (unsigned)group, why);
+}
+
 /* Starts the backup of a group. Its leader and the other members keep a snapshot to read from. */
 static enum kluis_status begin(struct saver *s, uint32_t group,
                                Kluis__V1__ClusterBackupBeginResponse **out)
@@ -96,9 +110,15 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
 
     request.group = group;
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
-    st =
-        kl_cli_rpc(s->cli, "/kluis.v1.Cluster/BackupBegin", &request, true, NULL, PATIENCE_S * 1000,
-                   &kluis__v1__cluster_backup_begin_response__descriptor, &response);
+    /* The same id makes the second attempt use a snapshot that the first has left. */
+    for (unsigned ms = QUIET_MS;; ms = PATIENCE_S * 1000 - QUIET_MS) {
+        st = kl_cli_rpc(s->cli, "/kluis.v1.Cluster/BackupBegin", &request, true, NULL, ms,
+                        &kluis__v1__cluster_backup_begin_response__descriptor, &response);
+        if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
+            break;
+        }
+        say_wait(s, group);
+    }
     *out = response;
     kluis_last_served(&served);
     for (size_t i = 0; st == KLUIS_OK && i < s->status->n_nodes; i++) {

@@ -294,12 +294,15 @@ static enum kl_status revoked(struct kl_call *call, enum kl_status status, struc
     if (status != KL_OK) {
         return p->fenced == 0
                    ? status
-                   : kl_call_reason(call, KL_REASON_BACKUP_REVOKED,
-                                    kl_object_refuse(
-                                        call, status, "name",
-                                        "the object's backups are revoked, but it is not purged: "
-                                        "group %u did not confirm the revocation; repeat the purge",
-                                        (unsigned)p->fenced));
+                   : kl_call_reason(
+                         call, KL_REASON_BACKUP_REVOKED,
+                         kl_object_refuse(call, status, "name",
+                                          "the object's backups are revoked, but it is not purged: "
+                                          "group %u of region %s did not confirm the revocation; "
+                                          "repeat the purge when that group has a leader or the "
+                                          "region is removed",
+                                          (unsigned)p->fenced,
+                                          node->placement(node->ctx, p->fenced).home));
     }
     for (uint16_t group = kl_node_group_after(node, p->fenced); p->fences && group != 0;
          group = kl_node_group_after(node, group)) {

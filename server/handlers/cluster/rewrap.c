@@ -160,8 +160,12 @@ static void find_hindrance(struct batch *b, uint64_t index)
         for (size_t k = 0;
              m->node_id != node->node_id && m->match_index < index && k < node->nodes_n; k++) {
             if (node->nodes[k].node_id == m->node_id) {
-                (void)snprintf(b->waits, sizeof b->waits, "node %s is behind in group %u",
-                               node->nodes[k].name, (unsigned)status.id);
+                (void)snprintf(b->waits, sizeof b->waits, "node %s is behind in group %u%s",
+                               node->nodes[k].name, (unsigned)status.id,
+                               node->connected(node->ctx, m->node_id)
+                                   ? ""
+                                   : " and is not connected; start it, or run kluis cluster "
+                                     "remove-node if it is permanently lost");
             }
         }
     }
@@ -181,7 +185,12 @@ static enum kl_status find_hidden(struct batch *b)
 
         st = kl_move_hidden_vault(view, table->moves[i]->vault, &vault);
         if (st == KL_OK && is_old(b, kl_pb_view(vault->wrapped_key))) {
-            (void)snprintf(b->waits, sizeof b->waits, "vault %s is being moved", vault->name);
+            (void)snprintf(b->waits, sizeof b->waits,
+                           table->moves[i]->fenced
+                               ? "vault %s has a fenced copy, which needs the old root key; run "
+                                 "kluis vault list-copies, and resolve it"
+                               : "vault %s is being moved",
+                           vault->name);
         }
         kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
         st = st == KL_NOT_FOUND ? KL_OK : st;

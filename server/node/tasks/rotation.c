@@ -7,7 +7,10 @@
 #include "server/node/node_parts.h"
 #include "server/runtime/log.h"
 
+#include <assert.h>
 #include <stdio.h>
+
+static_assert((int)KL_SILENCE_LEN <= (int)KL_SEAL_WHY_LEN, "the explanation must fit");
 
 enum {
     REQUEST_MAX = KL_KEY_MAX + 64,
@@ -147,6 +150,8 @@ static void root_stepped(void *arg, enum kl_status status, struct kl_bytes respo
             memcpy(r->after.bytes, a->after.data, r->after.len);
         }
         (void)snprintf(p->waits, sizeof p->waits, "%s", a->waits);
+    } else if (kl_is_silence(status)) {
+        kl_topology_explain_silence(kl_node_topology(r->node), r->group, p->waits);
     } else if (status != KL_CHANGED) {
         (void)snprintf(p->waits, sizeof p->waits, "group %u: %s", (unsigned)r->group,
                        kl_status_info(status)->text);
