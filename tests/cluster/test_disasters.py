@@ -1,0 +1,276 @@
+"""Recovers groups that have lost moves of vaults, and gives up regions that are lost.
+
+Usage: test_disasters.py KLUISD KLUIS [CASE...]
+"""
+import json
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from three_nodes import NODES, SUBSCRIPTION, Cluster, until
+
+NOT_FOUND, CONFLICT, DENIED = 3, 4, 5
+
+
+class Regions(Cluster):
+    """Has the three nodes in the given regions."""
+
+    def __init__(self, *regions, sections="[region west]\n[region east]\n", election_ms=500):
+        super().__init__(*sys.argv[1:3])
+        self.regions, self.sections = dict(zip(NODES, regions)), sections
+        self.cluster_settings = f"election_timeout_ms = {election_ms}\n"
+
+    def configuration(self, n, token_sha256):
+        text = super().configuration(n, token_sha256)
+        for i, region in self.regions.items():
+            text = text.replace(f"id = {i}\nregion = west\n", f"id = {i}\nregion = {region}\n")
+        return text.replace("[node n1]", self.sections + "[node n1]")
+
+    def create(self):
+        super().create()
+        until("feature level 16", lambda: "not lost" in self.attempt("region remove --name east --lost").stderr)
+        self.await_health()
+        Path("proof").write_text(self.kluisd("--operator-token", "seal"))
+
+    def ask(self, *nodes):
+        self.env["KLUIS_ENDPOINT"] = ",".join(map(self.endpoint, nodes))
+
+    def attempt(self, command):
+        return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
+                              text=True, env=self.env)
+
+    def background(self, command):
+        return subprocess.Popen([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL,
+                                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=self.env)
+
+    def refuses(self, command, code, text):
+        """Checks that a command fails with this text, and with this exit code unless that is None."""
+        done = self.attempt(command)
+        assert done.returncode != 0 and code in (None, done.returncode) and text in done.stderr, done
+        return done
+
+    def vault(self, name, place):
+        """Creates a vault with the secret `db`, whose value is the vault's name."""
+        self.kluis(f"vault create --name {name} --location {place}")
+        self.kluis(f"secret set --vault-name {name} --name db --value {name}")
+
+    def serves(self, vault):
+        return self.kluis(f"secret show --vault-name {vault} --name db")["value"] == vault
+
+    def status(self):
+        return json.loads(self.attempt("cluster status --timeout 3 -o json").stdout or "{}")
+
+    def problems(self, n):
+        """Returns the messages of the node's health problems, by their kinds."""
+        return {problem["kind"]: problem["message"] for node in self.status().get("nodes", [])
+                if node["name"] == f"n{n}" for problem in node.get("problems") or []}
+
+    def await_health(self):
+        until("all to be well", lambda: self.status().get("health") == "all is well")
+
+    def copies(self):
+        return {copy["vault"]: (copy["group"], copy["content"]) for copy in self.kluis("vault list-copies")}
+
+    def remember(self, group):
+        """Keeps the state of a replica of n1, as a node that is down from now on would."""
+        self.kill(1)
+        shutil.copytree(f"data-1/g{group}", "outdated")
+        self.start(1)
+        self.await_health()
+
+    def recover(self, group, lost):
+        """Kills all nodes, and recovers the group from the remembered replica. n1 is started again."""
+        for n in NODES:
+            self.kill(n)
+        shutil.rmtree(f"data-1/g{group}")
+        shutil.move("outdated", f"data-1/g{group}")
+        self.kluisd("recover", "--config", "n1.conf", "--lost", lost, "--groups", str(group), "--accept-data-loss")
+        self.start(1)
+        self.ask(1)
+
+
+def purge_vault(c, name):
+    c.kluis(f"vault delete --name {name}")
+    c.kluis(f"vault purge --name {name}")
+
+
+def recovered_vault_group():
+    """West's group forgets that one vault has left, that another has arrived, and that a third was purged."""
+    with Regions("west", "west", "east") as c:
+        c.create()
+        for name, place in (("stays", "west"), ("left", "west"), ("purged", "west"), ("came", "east")):
+            c.vault(name, place)
+        c.kluis("secret set --vault-name left --name leaked --value x")
+        c.remember(1)
+        c.kluis("vault move --name left --location east")
+        c.kluis("secret delete --vault-name left --name leaked")
+        c.kluis("secret purge --vault-name left --name leaked")
+        c.kluis("vault move --name came --location west")
+        c.kluis("vault backup --name came --file came.vault")
+        purge_vault(c, "purged")
+        until("the free name", lambda: c.kluis("region show --name west")["vaults"] == 2)
+        c.recover(1, lost="2")
+
+        # Alone, n1 leads the group but cannot ask the others. That also holds after a restart.
+        c.kill(1)
+        c.start(1)
+        until("the report", lambda: "does not answer" in c.problems(1).get("group_unchecked", ""))
+        c.refuses("secret set --vault-name stays --name new --value x --timeout 1", None, "was recovered")
+        c.start(3)
+        until("the check", lambda: "group_unchecked" not in c.problems(1) and "copy_fenced" in c.problems(1))
+        assert c.copies() == {"left": (1, "complete"), "purged": (1, "complete"), "came": (1, "missing")}
+        assert "fenced copy" in c.status()["health"]
+        state = c.kluis("vault purge-status")[0]
+        assert (state["state"], state["purgedBefore"]) == ("holds a fenced copy", None), state
+
+        assert c.serves("stays") and c.serves("left")
+        assert sorted(vault["name"] for vault in c.kluis("vault list")) == ["left", "stays"]
+        c.refuses("secret show --vault-name left --name leaked", NOT_FOUND, "")
+        c.refuses("vault create --name purged --location west", CONFLICT, "fenced copy")
+        c.refuses("secret show --vault-name purged --name db", NOT_FOUND, "")
+        c.refuses("secret show --vault-name came --name db --timeout 1", None, "the vault is fenced")
+        c.refuses("vault move --name left --location west", CONFLICT, "fenced copy")
+        c.kluis("cluster backup --file fenced.cluster")
+
+        Path("no-proof").write_text(Path("token").read_text())
+        c.refuses("vault resolve --name left --group 1 --discard --proof-file no-proof", DENIED, "operator-token")
+        c.refuses("vault resolve --name left --group 1 --keep --proof-file proof", DENIED, "group 2 serves")
+        c.refuses("vault resolve --name came --group 1 --keep --proof-file proof", DENIED, "whole vault")
+        c.refuses("vault resolve --name stays --group 1 --discard --proof-file proof", NOT_FOUND, "no fenced copy")
+        c.kluis("vault resolve --name left --group 1 --discard --proof-file proof")
+        c.kluis("vault resolve --name purged --group 1 --keep --proof-file proof")
+        c.kluis("vault resolve --name came --group 1 --discard --proof-file proof")
+        until("the restore", lambda: c.succeeds("vault restore --file came.vault --timeout 2"))
+        assert c.copies() == {} and all(map(c.serves, ("stays", "left", "purged", "came")))
+        c.kluis("vault move --name left --location west")
+        c.refuses("secret show --vault-name left --name leaked", NOT_FOUND, "")
+        until("the end of the problem", lambda: "copy_fenced" not in c.problems(1))
+
+
+def recovered_metadata_group():
+    """The metadata group forgets a move between two shards and a new vault, and the other region is lost."""
+    with Regions("west", "east", "east", sections="[region west]\nshards = 2\n[region east]\n") as c:
+        c.create()
+        c.vault("moved", "west")
+        empty = min(c.kluis("region show --name west")["groups"], key=lambda group: group["vaults"])["group"]
+        c.remember(0)
+        c.kluis(f"vault move --name moved --group {empty}")
+        c.vault("new", "west")
+        c.recover(0, lost="2,3")
+
+        # The check needs every group, so it ends only when east is given up.
+        until("the report", lambda: "region east does not answer" in c.problems(1).get("group_unchecked", ""))
+        c.kluis("region remove --name east --lost --accept-data-loss --proof-file proof")
+        c.await_health()
+        assert c.serves("moved") and c.serves("new") and c.copies() == {}
+        c.kluis("cluster backup --file all.cluster")
+
+
+def move_and_kill_target(c, vault):
+    """Runs n2 and n3 in turns, so that only one side of a move can commit, until the source has switched."""
+    n2, n3 = c.processes[2], c.processes[3]
+
+    def has_switched():
+        for running in (n3, n2):
+            running.send_signal(signal.SIGCONT)
+            time.sleep(0.1)
+            running.send_signal(signal.SIGSTOP)
+        time.sleep(0.05)
+        return "switching" in c.attempt(f"secret show --vault-name {vault} --name db --timeout 1").stderr
+
+    n2.send_signal(signal.SIGSTOP)
+    c.kluis(f"vault move --name {vault} --location east --no-wait")
+    until("the switch", has_switched)
+    c.kill(3)
+    n2.send_signal(signal.SIGCONT)
+
+
+def lost_region():
+    """East has no pair. It is lost with a vault of its own, and just after another has switched to it."""
+    with Regions("west", "west", "east", election_ms=2000) as c:
+        c.create()
+        c.lead(1)
+        c.ask(1)
+        c.vault("moving", "west")
+        c.vault("lost", "east")
+        c.vault("other", "west")
+        c.kluis("secret delete --vault-name other --name db")
+        c.kluis("vault backup --name lost --file lost.vault")
+        service = c.kluis("principal create --name service")
+        scope = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Microsoft.KeyVault/vaults/lost"
+        assert c.kluis("vault show --name lost")["id"] == scope
+        c.kluis(f"role assignment create --assignee {service['appId']} --role Reader --scope {scope}")
+        give_up = "region remove --name east --lost --accept-data-loss --proof-file"
+        c.refuses(f"{give_up} proof", DENIED, "its node n3 answers")
+
+        move_and_kill_target(c, "moving")
+        c.ask(1, 2)
+
+        # Everything that waits for east says so.
+        revoking_purge = "secret purge --vault-name other --name db --with-backups"
+        with c.background("operator rotate") as rotation, c.background("cluster backup --file all.cluster") as backup:
+            silence = "group 2 of region east does not answer"
+            until("the move's reason", lambda: silence in (c.kluis("vault list-moves")[0]["detail"] or ""))
+            c.refuses("region remove --name east", DENIED, "--lost")
+            assert "waiting for group 2" in backup.stderr.readline()
+            backup.kill()
+            until("the rotation's reason", lambda: "node n3 is behind in group 0 and is not connected"
+                  in (c.kluis("operator key-status")["rotation"] or ""))
+            rotation.kill()
+        until("the purge's reason",
+              lambda: "group 2 of region east" in c.attempt(f"{revoking_purge} --timeout 2").stderr)
+
+        preview = json.loads(c.refuses("region remove --name east --lost -o json", CONFLICT, "nothing was").stdout)
+        assert (preview["lostVaults"], preview["returnedVaults"], preview["fencedNodes"]) == (
+            ["lost"], ["moving"], ["n3"])
+        assert "accepted after the switch" in preview["warnings"][0]
+        c.refuses(f"{give_up} token", DENIED, "operator-token")
+        assert c.kluis("region show --name east")["state"] == "active"
+        c.kluis(f"{give_up} proof")
+
+        assert [region["name"] for region in c.kluis("region list")] == ["west"]
+        assert c.serves("moving") and c.kluis("vault list-moves")[0]["phase"] == "failed"
+        assert c.kluis(f"role assignment list --assignee {service['appId']}") == []
+        c.kluis("vault restore --file lost.vault")
+        assert c.serves("lost")
+        assert c.kluis("operator key-status --wait")["olderRootKeys"] == 0
+        c.kluis(revoking_purge)
+        c.kluis("cluster backup --file all.cluster")
+        c.kluis("region update --name west --shards 2")
+        shard = c.kluis("region show --name west")["groups"][1]["group"]
+        c.kluis(f"vault move --name moving --group {shard}")
+
+        c.start(3)
+        assert c.processes[3].wait(60) != 0 and "refused" in Path("n3.log").read_text()
+        assert any(Path("data-3/g2/log").iterdir())
+        c.await_health()
+
+
+def evacuation_during_rotation():
+    """The rotation waits for the lost node of west, and the evacuation of west waits for the rotation."""
+    with Regions("west", "east", "east", sections="[region west]\npair = east\n[region east]\npair = west\n") as c:
+        c.create()
+        c.vault("app", "west")
+        c.kill(1)
+        c.ask(2, 3)
+        with c.background("operator rotate") as rotation:
+            until("the rotation", lambda: c.kluis("operator key-status")["olderRootKeys"] == 1)
+            rotation.kill()
+        c.refuses("region remove --name west --lost", DENIED, "its pair east holds them")
+        with c.background("region evacuate --name west") as evacuation:
+            step = next(line for line in evacuation.stderr if "remove-node" in line)
+            assert "waiting for the root key rotation" in step and "node n1" in step, step
+            c.kluis("cluster remove-node --node-id 1")
+            assert evacuation.wait() == 0
+        assert c.serves("app") and c.kluis("vault show --name app")["location"] == "east"
+
+
+if __name__ == "__main__":
+    for case in (recovered_vault_group, recovered_metadata_group, lost_region, evacuation_during_rotation):
+        if case.__name__ in sys.argv[3:] or not sys.argv[3:]:
+            started = time.monotonic()
+            case()
+            print(f"ok {case.__name__} ({time.monotonic() - started:.0f} s)", flush=True)
