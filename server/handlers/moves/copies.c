@@ -47,13 +47,16 @@ static enum kl_status add_fact(void *arg, const struct kl_copy *fact)
     return st == KL_OK ? kl_pb_copy(&to->claim_id, kl_bytes_of(fact->claim_id, KL_ID_LEN)) : st;
 }
 
+/* A recovered metadata group may have forgotten that a new group became active and took vaults. */
 static enum kl_status add_groups(const struct kl_call *call, Kluis__V1__CopyFactsResponse *r)
 {
     const struct kl_node_layout *layout = kl_node_layout(call->node);
+    const uint16_t *ids = r->unchecked ? layout->all : layout->groups;
+    const size_t n = r->unchecked ? layout->all_n : layout->groups_n;
 
-    r->groups = kl_calloc(layout->groups_n, sizeof *r->groups);
-    for (size_t i = 1; r->groups != NULL && i < layout->groups_n; i++) {
-        r->groups[r->n_groups++] = layout->groups[i];
+    r->groups = kl_calloc(n, sizeof *r->groups);
+    for (size_t i = 1; r->groups != NULL && i < n; i++) {
+        r->groups[r->n_groups++] = ids[i];
     }
     return r->groups == NULL ? KL_NO_MEMORY : KL_OK;
 }
