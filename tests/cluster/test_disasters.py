@@ -8,10 +8,12 @@ import signal
 import subprocess
 import sys
 import time
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from three_nodes import NODES, SUBSCRIPTION, Cluster, until
 
+PROGRAMS = [Path(path).resolve() for path in sys.argv[1:3]]  # Each case changes the current directory.
 NOT_FOUND, CONFLICT, DENIED = 3, 4, 5
 
 
@@ -19,7 +21,7 @@ class Regions(Cluster):
     """Has the three nodes in the given regions."""
 
     def __init__(self, *regions, sections="[region west]\n[region east]\n", election_ms=500):
-        super().__init__(*sys.argv[1:3])
+        super().__init__(*PROGRAMS)
         self.regions, self.sections = dict(zip(NODES, regions)), sections
         self.cluster_settings = f"election_timeout_ms = {election_ms}\n"
 
@@ -268,9 +270,14 @@ def evacuation_during_rotation():
         assert c.serves("app") and c.kluis("vault show --name app")["location"] == "east"
 
 
+def run(case):
+    started = time.monotonic()
+    case()
+    print(f"ok {case.__name__} ({time.monotonic() - started:.0f} s)", flush=True)
+
+
 if __name__ == "__main__":
-    for case in (recovered_vault_group, recovered_metadata_group, lost_region, evacuation_during_rotation):
-        if case.__name__ in sys.argv[3:] or not sys.argv[3:]:
-            started = time.monotonic()
-            case()
-            print(f"ok {case.__name__} ({time.monotonic() - started:.0f} s)", flush=True)
+    cases = (lost_region, recovered_vault_group, recovered_metadata_group, evacuation_during_rotation)
+    # The cases mostly wait, so two of them run at a time.
+    with ProcessPoolExecutor(2) as pool:
+        list(pool.map(run, [case for case in cases if case.__name__ in sys.argv[3:] or not sys.argv[3:]]))
