@@ -262,6 +262,8 @@ static void reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
     if (st == KL_OK && status.ready && kl_node_level_due(s->node, w->id, &read.view, &level)) {
         propose_level(s, w, &level);
     }
+    /* A recovered group does no further work before its check (tasks/copies.h). */
+    status.ready = status.ready && (st != KL_OK || !kl_node_is_held(&s->node->view, w->id));
     if (st == KL_NOT_FOUND && status.ready) {
         propose_init(s, w);
     } else if (st == KL_OK && w->id == 0) {
@@ -409,7 +411,7 @@ static void wait_for_round(struct kl_reconciler *s)
         s->hurry_us = 0;
         (void)pthread_mutex_unlock(&s->lock);
         for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
-            if (s->groups[i] != NULL) {
+            if (s->groups[i] != NULL && !kl_node_is_held(&s->node->view, (uint16_t)i)) {
                 kl_scheduler_tick(s->groups[i]->scheduler);
                 kl_vault_reconciler_tick(s->groups[i]->vault_reconciler);
                 kl_lifetime_runner_tick(s->groups[i]->lifetime_runner);
