@@ -48,7 +48,7 @@ bool kl_emergency_covers(const struct kl_route *route)
 enum state {
     NORMAL,   /* Emergency reads are off, or the replica has not been without a leader for long. */
     AGELESS,  /* The replica or the metadata replica does not know its age. */
-    WITHHELD, /* One of the two is quarantined, or must shred purged data first. */
+    WITHHELD, /* One of the two is quarantined, or must first shred data or check its vaults. */
     EXPIRED,  /* One of the two is older than the configured duration. */
     SERVING,
 };
@@ -59,7 +59,7 @@ static const char *refusal_of(enum state state)
                               "has heard no leader since it started"
            : state == WITHHELD
                ? "this node has no leader and serves no emergency reads, because its "
-                 "replica is quarantined or must erase purged data first"
+                 "replica is quarantined, must erase purged data, or is unchecked after a recovery"
                : "this node has no leader and serves no emergency reads, because its "
                  "data is older than emergency_reads allows";
 }
@@ -88,7 +88,8 @@ static enum state add_age(const struct kl_dispatch *d, struct kl_group *group, u
     uint64_t applied;
     uint64_t own_us;
 
-    if (group != NULL && kl_group_withholds(group)) {
+    if (group != NULL &&
+        (kl_group_withholds(group) || kl_node_is_held(d->o.node, kl_group_id(group)))) {
         return WITHHELD;
     }
     if (group == NULL || kl_group_age(group, &applied, &own_us) != KL_OK) {

@@ -207,6 +207,21 @@ TEST(emergency, the_last_known_permissions_apply)
     fix_free(o.f);
 }
 
+/* A recovered replica may hold a vault that has moved, so it is neither served nor reported. */
+TEST(emergency, a_recovered_replica_waits_for_its_check)
+{
+    struct outage o;
+    uint64_t age_us = 0;
+
+    outage_init(&o, DURATION_MS);
+    lose_majority(&o);
+    CHECK(kl_emergency_serves(o.d, VAULTS, &age_us));
+    atomic_store(&o.f->nodes[0].view.unchecked[VAULTS], true);
+    expect_plain(&o, KL_UNAVAILABLE, 0);
+    CHECK(!kl_emergency_serves(o.d, VAULTS, &age_us));
+    fix_free(o.f);
+}
+
 TEST(emergency, need_the_feature_level)
 {
     struct fix *f = fix_new(1);
