@@ -450,6 +450,16 @@ static void check(struct kl_node_copies *c)
     }
 }
 
+static bool is_due(const struct kl_node_copies *c)
+{
+    bool noted = false;
+
+    for (size_t id = 0; id < KL_GROUPS_MAX; id++) {
+        noted = noted || c->noted[id];
+    }
+    return noted && kl_real_clock.mono_us(kl_real_clock.ctx) >= c->due_us;
+}
+
 static void *run(void *arg)
 {
     struct kl_node_copies *c = arg;
@@ -457,8 +467,7 @@ static void *run(void *arg)
     (void)pthread_mutex_lock(&c->lock);
     while (!c->stop) {
         (void)pthread_mutex_unlock(&c->lock);
-        if (memchr(c->noted, true, sizeof c->noted) != NULL &&
-            kl_real_clock.mono_us(kl_real_clock.ctx) >= c->due_us) {
+        if (is_due(c)) {
             check(c);
         }
         count_all_fenced(c);
