@@ -123,8 +123,15 @@ static long attempt(struct rest *r, const struct request *q, long timeout_ms)
     return status;
 }
 
-/* Repeats the request until it gets a response that client/rest-api.md calls final, or until the
- * deadline. Returns the last HTTP status, or 0. Frees the request's headers. */
+/* Returns true for the results that client/rest-api.md says to retry. A full disk is among them, as
+ * in libkluis. Otherwise it would leave more writes of unknown outcome than the checker can order. */
+static bool is_temporary(long status)
+{
+    return status == 0 || status == 429 || status == 503 || status == 504 || status == 507;
+}
+
+/* Repeats the request until it gets a final response, or until the deadline. Returns the last HTTP
+ * status, or 0. Frees the request's headers. */
 static long send_request(struct rest *r, struct request *q, uint64_t until_us)
 {
     long status = 0;
@@ -135,7 +142,7 @@ static long send_request(struct rest *r, struct request *q, uint64_t until_us)
 
         status = attempt(r, q, left_ms < most_ms ? left_ms : most_ms);
         q->attempts++;
-        if (status != 0 && status != 429 && status != 503 && status != 504) {
+        if (!is_temporary(status)) {
             break;
         }
         r->host = (r->host + 1) % r->o.hosts_n;
