@@ -228,23 +228,41 @@ static bool is_stalled(struct kl_fitness *f, const struct kl_fitness_round *roun
     return stalled;
 }
 
-/* Returns true if the healthy peers of this node include a majority of the group's voters. */
+/* Returns true if the node of this report reaches a majority of the voters, not counting this node.
+ * The caller holds the lock. */
+static bool has_other_majority(const struct kl_fitness *f, const struct report *r,
+                               const struct kl_group_status *status, uint64_t now_us)
+{
+    size_t voters = 0;
+    size_t reached = 0;
+
+    for (size_t i = 0; i < status->members_n; i++) {
+        const uint64_t id = status->members[i].node_id;
+
+        if (status->members[i].role == RAFT_VOTER) {
+            voters++;
+            reached += id != f->own.node_id && reaches(f, r, id, now_us);
+        }
+    }
+    return voters == 0 || reached > voters / 2;
+}
+
+/* Returns true if the group has a healthy majority without this node. A peer may reach one that
+ * this node does not, because a link is cut. */
 static bool is_replaceable(struct kl_fitness *f, struct kl_group *group, uint64_t now_us)
 {
     struct kl_group_status status;
-    size_t voters = 0;
-    size_t healthy = 0;
+    bool replaceable;
 
     kl_group_status(group, &status);
     (void)pthread_mutex_lock(&f->lock);
-    for (size_t i = 0; i < status.members_n; i++) {
-        if (status.members[i].role == RAFT_VOTER) {
-            voters++;
-            healthy += is_reached(f, find(f, status.members[i].node_id), now_us);
-        }
+    replaceable = has_other_majority(f, &f->own, &status, now_us);
+    for (size_t i = 0; !replaceable && i < KL_NODES_MAX; i++) {
+        replaceable = is_reached(f, &f->peers[i], now_us) &&
+                      has_other_majority(f, &f->peers[i], &status, now_us);
     }
     (void)pthread_mutex_unlock(&f->lock);
-    return voters == 0 || healthy > voters / 2;
+    return replaceable;
 }
 
 static enum kl_disk_state disk_state(struct kl_fitness *f, const struct kl_fitness_round *round)

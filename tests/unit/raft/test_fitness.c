@@ -181,6 +181,12 @@ TEST(fitness, stalled_disk)
     check_voters(&b, VAULTS, "SFFFF");
     CHECK_EQ(disk_after(&b, 1, KL_DISK_STALLED), KL_DISK_STALLED);
     check_voters(&b, VAULTS, "SSSSS");
+    /* Behind a cut link, only the witness sees the majority that can take over. */
+    run_round(&b, TIMEOUT_MS * UINT64_C(1000));
+    hear(&b, 2, "15", false, KL_DISK_WORKS);
+    hear(&b, 5, "1234", false, KL_DISK_WORKS);
+    run_round(&b, PERIOD_US);
+    CHECK_EQ(kl_fitness_disk(b.fitness, 1), KL_DISK_HUNG);
     lab_run_ms(lab, 2 * LAB_TICK_MS);
     CHECK_EQ(disk_after(&b, 1, KL_DISK_WORKS), KL_DISK_WORKS);
     kl_fitness_free(b.fitness);
