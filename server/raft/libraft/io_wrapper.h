@@ -65,7 +65,8 @@ enum kl_workaround {
     KL_WORKAROUND_PRE_VOTE = 1 << 26, /* N26: return to the pre-vote after a failed round. */
     /* N27: extend the election timeout after failed rounds, and when syncs are slow. */
     KL_WORKAROUND_PATIENCE = 1 << 27,
-    KL_WORKAROUND_ALL = (1 << 28) - 2
+    KL_WORKAROUND_COMMIT = 1 << 28, /* N28: never let a repeated message lower the commit index. */
+    KL_WORKAROUND_ALL = (1 << 29) - 2
 };
 
 /* What to do with an InstallSnapshot that a peer sent. */
@@ -215,6 +216,8 @@ void kl_io_wrapper_calm_sent(struct kl_io_wrapper *w, struct raft_request_vote *
 void kl_io_wrapper_calm_heard(struct kl_io_wrapper *w, struct raft_request_vote *v);
 /* Alters an incoming AppendEntries of an older term so that libraft rejects it (N23). */
 void kl_io_wrapper_deposed(const struct kl_io_wrapper *w, struct raft_append_entries *a);
+/* Clears the commit index of an incoming AppendEntries that would lower this node's (N28). */
+void kl_io_wrapper_keep_commit(const struct kl_io_wrapper *w, struct raft_append_entries *a);
 /* Puts the current term into the refusal of an outdated pre-vote (N24). */
 void kl_io_wrapper_tell_term(const struct kl_io_wrapper *w,
                              struct raft_request_vote_result *result);

@@ -8,6 +8,7 @@ void kl_io_wrapper_deliver(struct kl_io_wrapper *w, struct raft_message *m)
 {
     if (m->type == RAFT_APPEND_ENTRIES) {
         kl_io_wrapper_chain(w, &m->append_entries);
+        kl_io_wrapper_keep_commit(w, &m->append_entries);
         kl_io_wrapper_deposed(w, &m->append_entries);
     }
     w->recv_cb(w->io, m);

@@ -1,6 +1,6 @@
 /*
  * Self-contained workarounds for libraft bugs: voting (N11, N13, N20, N24), repeated or late
- * messages (N10, N12, N17, N18, N23), and configuration changes in quick succession (N19).
+ * messages (N10, N12, N17, N18, N23, N28), and configuration changes in quick succession (N19).
  *
  * N11: the sole voter of a configuration makes itself leader without a new term or a vote. After a
  * restart it leads the old term again. Entries that it sent but had not stored before the crash are
@@ -184,6 +184,20 @@ void kl_io_wrapper_deposed(const struct kl_io_wrapper *w, struct raft_append_ent
 {
     if ((w->workarounds & KL_WORKAROUND_DEPOSED) != 0 && a->term < w->raft->current_term) {
         a->prev_log_index = KL_RAFT_INDEX_MAX;
+    }
+}
+
+/*
+ * libraft workaround N28. If the leader's commit index is higher than a follower's, libraft takes
+ * the smaller of it and the message's last index. A message that repeats old entries therefore lowers
+ * the commit index. A snapshot taken then is named after the lower index but describes the applied
+ * one, and the node refuses it as damaged at its next start.
+ */
+void kl_io_wrapper_keep_commit(const struct kl_io_wrapper *w, struct raft_append_entries *a)
+{
+    if (kl_io_wrapper_uses(w, KL_WORKAROUND_COMMIT) &&
+        a->prev_log_index + a->n_entries < w->raft->commit_index) {
+        a->leader_commit = 0;
     }
 }
 
