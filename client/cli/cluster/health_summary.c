@@ -44,6 +44,7 @@ struct verdict {
     struct names waiting; /* regions whose vault groups have a majority but no leader */
     struct names refused; /* regions whose leader refuses writes */
     struct names closed;  /* regions whose leader is sealed */
+    struct names blind;   /* regions whose leader has no current view of the metadata group */
     struct names growing; /* regions with a new group that cannot accept writes yet */
     struct kl_buf text;
 };
@@ -227,6 +228,22 @@ static bool refuses_calls(const json_t *node, const json_t *group_id)
         }
         if (affected && style_of(problem) == QUOTED &&
             strcmp(text_of(problem, "severity"), "critical") == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if the node hears no metadata leader or lags behind it, so that it refuses
+ * principals once its view lease has ended. */
+static bool lacks_view(const json_t *node)
+{
+    static const char *const kinds[] = {"no_leader", "behind"};
+
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+        const json_t *groups = json_object_get(find_problem(node, "kind", kinds[i]), "groups");
+
+        if (json_array_size(groups) != 0 && json_integer_value(json_array_get(groups, 0)) == 0) {
             return true;
         }
     }
@@ -471,6 +488,9 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     } else if (vaults && v->text.len != 0) {
         put(v, "; writes go on");
     }
+    put_clause(v, "principals cannot use the vaults of ", &v->blind,
+               " until their leader hears the metadata leader",
+               " until their leaders hear the metadata leader");
     put_clause(v, "a new group is not ready in ", &v->growing, "", "");
     put_clause(v, "", &v->filling, " does not vote yet", " do not vote yet");
     put_clause(v, "", &v->denying, " refuses this token", " refuse this token");
@@ -508,6 +528,10 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
             metadata = to;
         } else if (to != NULL) {
             add(is_new(result, id) ? &v->growing : to, text_of(group, "home"));
+        }
+        if (id != 0 && to == NULL &&
+            lacks_view(node_of(result, json_object_get(group, "leaderId")))) {
+            add(&v->blind, text_of(group, "home"));
         }
         if (to == NULL && strcmp(text_of(group, "role"), "leader") == 0) {
             find_filling(v, result, group, first);

@@ -574,6 +574,9 @@ static void merge_answer(struct kl_cli *cli, json_t *result, const struct answer
     } else {
         note_answer(row, silent_state(cli, n, a->of[i].outcome), NULL);
         kl_cli_put(row, "outside", json_boolean(outside));
+        if (a->of[i].apart && !outside) {
+            kl_cli_put(row, "problems", problems_json(a->of[i].status));
+        }
     }
     kl_cli_put(row, "connectedToAny", json_boolean(is_alive(a, i)));
     kl_cli_put(row, "cutOff", json_boolean(a->of[i].apart && !outside));

@@ -6,7 +6,7 @@
 
 #include <string.h>
 
-enum { NODES = 5, GROUPS = 3, DAY_S = 86400 };
+enum { NODES = 5, GROUPS = 3, DAY_S = 86400, METADATA = -1 };
 
 /* Describes a cluster by its deviations from full health. n1 and n2 are in west, n3 and n4 in east,
  * and n5 is a witness in a third region. All vote in the metadata group and in both regions'
@@ -30,7 +30,7 @@ struct view {
     bool creating; /* the group of east is still being created */
     struct {
         const char *kind, *severity, *message; /* `kind` is NULL if the node reports no problem */
-        int group;                             /* the affected group; 0 means the whole node */
+        int group; /* the affected group or METADATA; 0 means the whole node */
     } problem[NODES];
 };
 
@@ -57,10 +57,11 @@ static json_t *node_json(const struct view *view, size_t i, uint64_t now_s)
     if (view->problem[i].kind != NULL) {
         const int group = view->problem[i].group;
 
-        kl_cli_put(node, "problems",
-                   json_pack("[{s:s, s:s, s:s, s:o}]", "kind", view->problem[i].kind, "severity",
-                             view->problem[i].severity, "message", view->problem[i].message,
-                             "groups", group == 0 ? json_array() : json_pack("[i]", group)));
+        kl_cli_put(
+            node, "problems",
+            json_pack("[{s:s, s:s, s:s, s:o}]", "kind", view->problem[i].kind, "severity",
+                      view->problem[i].severity, "message", view->problem[i].message, "groups",
+                      group == 0 ? json_array() : json_pack("[i]", group == METADATA ? 0 : group)));
     }
     return node;
 }
@@ -142,6 +143,12 @@ TEST(verdict, links)
           "n3 and n4 cannot reach n1 and n2; n1 and n2 do not answer here; writes go on");
     check(&(struct view){.state = {[2] = DOWN, DOWN}, .cut_off = {[2] = true}},
           "n4 is down; n3 runs but is cut off; writes go on");
+    check(&(struct view){.leader = {[2] = 3},
+                         .cannot_reach = {"[\"n3\"]"},
+                         .problem = {[2] = {"no_leader", "critical", "group 0 has no leader",
+                                            METADATA}}},
+          "n1 cannot reach n3; writes go on; principals cannot use the vaults of east until their "
+          "leader hears the metadata leader");
 }
 
 /* Missing nodes do not stop writes as long as each group has a majority and a leader. */
