@@ -16,6 +16,7 @@ enum {
     /* A disk is stalled after this many election timeouts without progress, and STALL_MIN_MS. */
     STALL_TIMEOUTS = 3,
     STALL_MIN_MS = 2400,
+    RECENT_STALLS = 10, /* a stall is recent for this many times its minimum duration */
     REPORT_MAX = 16 + 10 * KL_NODES_MAX, /* bytes of a packed report */
 };
 
@@ -26,6 +27,7 @@ struct report {
     bool older;    /* The node sends no reports, and heard_us is when it was last connected. */
     bool hears_us; /* The node had a valid report of this node. */
     bool has_view;
+    bool stalled_recently;
     enum kl_disk_state disk;
     uint64_t reaches[KL_NODES_MAX]; /* the peers that it exchanges messages with */
     size_t reaches_n;
@@ -33,8 +35,9 @@ struct report {
 
 struct kl_fitness {
     uint64_t valid_us, stall_us, view_lease_us;
-    /* Only kl_fitness_report() uses the next two members. */
+    /* Only kl_fitness_report() uses the next three members. */
     uint64_t reported_us;
+    uint64_t recent_until_us; /* until when this node's last stall is recent */
     struct {
         uint64_t progress, still_us;
     } replicas[KL_GROUPS_MAX]; /* indexed by group id */
@@ -160,6 +163,15 @@ static bool reaches_majority(const struct kl_fitness *f, const struct report *r,
     return r->older || reached > n / 2;
 }
 
+/* Returns true if a peer's disk is no better than this node's stalled one. Disks that are all very
+ * slow stall in turn, and leadership must not follow them around. */
+static bool is_no_better(const struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
+{
+    const struct report *r = find(f, node_id);
+
+    return is_valid(f, r, now_us) && r->stalled_recently;
+}
+
 /* ---- questions ---- */
 
 void kl_fitness_judge(struct kl_fitness *f, uint16_t group, const uint64_t *voters, size_t n,
@@ -175,6 +187,9 @@ void kl_fitness_judge(struct kl_fitness *f, uint16_t group, const uint64_t *vote
         out[i] = fit_of(f, r, needs_view, now_us);
         if (out[i] < KL_FIT_CUT_OFF && !reaches_majority(f, r, voters, n, now_us)) {
             out[i] = KL_FIT_CUT_OFF;
+        }
+        if (f->own.disk != KL_DISK_WORKS && is_no_better(f, voters[i], now_us)) {
+            out[i] = KL_FIT_STALLED;
         }
     }
     (void)pthread_mutex_unlock(&f->lock);
@@ -241,7 +256,8 @@ static bool has_other_majority(const struct kl_fitness *f, const struct report *
 
         if (status->members[i].role == RAFT_VOTER) {
             voters++;
-            reached += id != f->own.node_id && reaches(f, r, id, now_us);
+            reached +=
+                id != f->own.node_id && !is_no_better(f, id, now_us) && reaches(f, r, id, now_us);
         }
     }
     return voters == 0 || reached > voters / 2;
@@ -306,6 +322,10 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
     m.reaches = reached;
     m.has_view = view;
     m.disk = (uint32_t)disk;
+    if (disk != KL_DISK_WORKS) {
+        f->recent_until_us = round->now_us + RECENT_STALLS * f->stall_us;
+    }
+    m.stalled_recently = round->now_us < f->recent_until_us;
     (void)pthread_mutex_lock(&f->lock);
     f->own.has_view = view;
     f->own.disk = disk;
@@ -344,6 +364,7 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
     if (m != NULL && m->n_reaches <= KL_NODES_MAX && from_node != f->own.node_id) {
         report.hears_us = m->hears_receiver != 0;
         report.has_view = m->has_view != 0;
+        report.stalled_recently = m->stalled_recently != 0;
         report.disk = m->disk < KL_DISK_HUNG ? (enum kl_disk_state)m->disk : KL_DISK_HUNG;
         for (; report.reaches_n < m->n_reaches; report.reaches_n++) {
             report.reaches[report.reaches_n] = m->reaches[report.reaches_n];

@@ -15,7 +15,9 @@ enum { STUCK_US = KL_STUCK_MS * 1000 };
 
 uint64_t kl_group_progress(const struct kl_group *g)
 {
-    return atomic_load_explicit(&g->stall.progress, memory_order_relaxed);
+    /* A vote blocks the group's thread for two syncs in a row, and each of them is progress. */
+    return atomic_load_explicit(&g->stall.progress, memory_order_relaxed) +
+           atomic_load(&g->io_wrapper.syncs);
 }
 
 static void test_write(void *arg)

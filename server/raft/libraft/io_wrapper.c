@@ -248,6 +248,7 @@ static int wrapper_set_term(struct raft_io *io, raft_term term)
         return 0;
     }
     rv = w->inner.set_term(io, term);
+    atomic_fetch_add(&w->syncs, 1);
     if (rv == 0) {
         w->disk_term = term;
     } else if (kl_io_wrapper_uses(w, KL_WORKAROUND_META)) {
@@ -268,6 +269,7 @@ static int wrapper_set_vote(struct raft_io *io, raft_id id)
     }
     began_us = now_us(w);
     rv = w->inner.set_vote(io, id);
+    atomic_fetch_add(&w->syncs, 1);
     note_sync(w, began_us);
     if (rv != 0 && kl_io_wrapper_uses(w, KL_WORKAROUND_META)) {
         kl_io_wrapper_fatal(w, "writing the Raft vote failed: %s", raft_strerror(rv));

@@ -17,6 +17,7 @@
 #include "common/status.h"
 
 #include <raft.h>
+#include <stdatomic.h>
 #include <stdint.h>
 
 /*
@@ -156,7 +157,8 @@ struct kl_io_wrapper {
     } put;
     struct raft_message held; /* a postponed InstallSnapshot; type 0 = none */
 
-    unsigned appends; /* number of appends that the storage has not completed */
+    _Atomic uint64_t syncs; /* completed writes of the term or the vote; read by any thread */
+    unsigned appends;       /* number of appends that the storage has not completed */
     raft_term disk_term;
     raft_term first_term; /* the term loaded at startup */
     raft_id first_vote;

@@ -11,8 +11,9 @@ enum { VOTERS = 5, TIMEOUT_MS = 800, PERIOD_US = KL_FITNESS_PERIOD_MS * 1000, VA
 struct bench {
     struct kl_fitness *fitness;
     struct kl_fitness_round round;
-    unsigned sent_to;        /* one bit for each node that got a report in the last round */
-    unsigned heard, reached; /* the peers that those reports call heard, and reached */
+    bool peers_stalled_recently; /* goes into the reports that hear() delivers */
+    unsigned sent_to;            /* one bit for each node that got a report in the last round */
+    unsigned heard, reached;     /* the peers that those reports call heard, and reached */
 };
 
 static void note_report(void *ctx, uint64_t to_node, struct kl_bytes report)
@@ -60,6 +61,7 @@ static void hear(struct bench *b, uint64_t from, const char *reaches, bool has_v
     m.hears_receiver = strchr(reaches, '1') != NULL;
     m.has_view = has_view;
     m.disk = (uint32_t)disk;
+    m.stalled_recently = b->peers_stalled_recently;
     kl_fitness_receive(b->fitness, from,
                        kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)),
                        b->round.now_us);
@@ -181,6 +183,10 @@ TEST(fitness, stalled_disk)
     check_voters(&b, VAULTS, "SFFFF");
     CHECK_EQ(disk_after(&b, 1, KL_DISK_STALLED), KL_DISK_STALLED);
     check_voters(&b, VAULTS, "SSSSS");
+    b.peers_stalled_recently = true;
+    CHECK_EQ(disk_after(&b, 1, KL_DISK_WORKS), KL_DISK_STALLED);
+    check_voters(&b, VAULTS, "SSSSS");
+    b.peers_stalled_recently = false;
     /* Behind a cut link, only the witness sees the majority that can take over. */
     run_round(&b, TIMEOUT_MS * UINT64_C(1000));
     hear(&b, 2, "15", false, KL_DISK_WORKS);
