@@ -366,6 +366,12 @@ static bool has_space(const json_t *node)
     return !is_true(node, "diskFull");
 }
 
+static bool disk_makes_progress(const json_t *node)
+{
+    return find_problem(node, "kind", "disk_stalled") == NULL &&
+           find_problem(node, "kind", "disk_hung") == NULL;
+}
+
 /* Returns true if the group is still being created, so that it holds no vaults. */
 static bool is_new(const json_t *result, json_int_t id)
 {
@@ -394,7 +400,8 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
     if (!runs(leader) || (from_leader && !is_true(group, "lease"))) {
         return most_voters(result, group, runs) ? &v->waiting : &v->stopped;
     }
-    if (refuses_calls(leader, json_object_get(group, "group")) ||
+    if (refuses_calls(leader, json_object_get(group, "group")) || !disk_makes_progress(leader) ||
+        !most_voters(result, group, disk_makes_progress) ||
         (v->full.n != 0 && !most_voters(result, group, has_space))) {
         return &v->refused;
     }

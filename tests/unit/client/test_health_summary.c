@@ -151,6 +151,14 @@ TEST(verdict, links)
           "leader hears the metadata leader");
 }
 
+TEST(verdict, stalled_disks)
+{
+    check(&(struct view){.problem = {[1] = {"disk_hung", "critical", "the disk hangs", 0}}},
+          "n2: the disk hangs; writes go on");
+    check(&(struct view){.problem = {{"disk_stalled", "warning", "the disk hangs", 0}}},
+          "writes in west and east stopped; n1: the disk hangs");
+}
+
 /* Missing nodes do not stop writes as long as each group has a majority and a leader. */
 TEST(verdict, nodes)
 {
