@@ -12,7 +12,8 @@ static enum kl_status federated_id(const Kluis__Item__Federated *f,
                                    const Kluis__Item__TrustedIssuer *issuer,
                                    char out[KL_UUID_LEN + 1])
 {
-    const char *const parts[] = {f->issuer, f->claim, f->value, issuer->issuer, issuer->audience};
+    const char *const parts[] = {f->issuer,      f->claim,         f->value,
+                                 issuer->issuer, issuer->audience, issuer->groups_claim};
     struct kl_buf text = KL_BUF(DERIVED_FROM_MAX);
     enum kl_status st = KL_OK;
 
