@@ -618,6 +618,22 @@ static enum kl_status check_log(struct kl_config_parser *p)
     return KL_OK;
 }
 
+/* Refuses a duration that would be over before emergency reads could start. */
+static enum kl_status check_emergency(struct kl_config_parser *p)
+{
+    const struct kl_config *c = p->config;
+    const unsigned after_ms = c->election_timeout_ms * KL_CONFIG_EMERGENCY_AFTER_PCT / 100;
+
+    if (c->emergency_reads_ms == 0 || c->emergency_reads_ms > after_ms) {
+        return KL_OK;
+    }
+    p->line = line_of(p, SECTION_CLUSTER, "emergency_reads");
+    return kl_config_bad(p, "emergency_reads",
+                         "the duration must exceed the %u ms after which emergency reads start; "
+                         "write it like 15min or 4h, or write off",
+                         after_ms);
+}
+
 /* Checks that a file without `join` has the required keys of [cluster]. */
 static enum kl_status check_omitted(struct kl_config_parser *p)
 {
@@ -665,6 +681,7 @@ static enum kl_status check_whole(struct kl_config_parser *p)
     if (st == KL_OK) {
         st = kl_config_check_regions(p);
     }
+    st = st == KL_OK ? check_emergency(p) : st;
     return st == KL_OK ? check_seal(p) : st;
 }
 

@@ -45,6 +45,9 @@ enum kl_config_audit_loss { KL_CONFIG_AUDIT_COUNT, KL_CONFIG_AUDIT_REFUSE };
 enum kl_config_throttle { KL_CONFIG_THROTTLE_GENEROUS, KL_CONFIG_THROTTLE_AZURE };
 enum { KL_CONFIG_AUDIT_FILE = 1, KL_CONFIG_AUDIT_SYSLOG = 2, KL_CONFIG_AUDIT_STDOUT = 4 };
 
+/* Emergency reads start after this percentage of the election timeout (server/rpc/emergency.h). */
+enum { KL_CONFIG_EMERGENCY_AFTER_PCT = 1250 };
+
 struct kl_config {
     /* [cluster] */
     char cluster[KL_LOCATION_MAX + 1]; /* The cluster's name (key `name`). */

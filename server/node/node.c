@@ -30,6 +30,9 @@ enum {
     FILES_WANTED = 65536,
 };
 
+_Static_assert((int)KL_CONFIG_EMERGENCY_AFTER_PCT == (int)KL_EMERGENCY_AFTER_PCT,
+               "the configuration must be checked against the dispatcher's delay");
+
 static void sleep_ms(unsigned ms)
 {
     struct timespec t = {ms / 1000, (long)(ms % 1000) * 1000000L};

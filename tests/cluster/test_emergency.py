@@ -299,8 +299,8 @@ def site_alone(programs):
               and holds("new", "first"))
         assert holds("running", "second") and holds("restarted", "second")
 
-        c.set_duration(1, "5s")
-        assert c.probes(1) == (503, 503)
+        c.set_duration(1, "6s")
+        until("the data to be too old", lambda: c.probes(1) == (503, 503))
         until("the reason", lambda: "older than emergency_reads" in c.refuses(
             "secret show --vault-name west --name db", dict(c.env, KLUIS_ENDPOINT=c.endpoint(1))))
         c.set_duration(1, "1h")

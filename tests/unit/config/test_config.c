@@ -226,6 +226,8 @@ static const struct bad bad[] = {
     {CLUSTER THIS "log_file = /l\nlog_to = file\naudit_file = /l\n" NODE1 PRINCIPAL,
      "12: log_file: the path is the same as audit_file"},
     {"[cluster]\nemergency_reads = 721h\n", "2: emergency_reads: \"721h\" is not allowed"},
+    {CLUSTER "emergency_reads = 60\n" THIS NODE1 PRINCIPAL,
+     "5: emergency_reads: the duration must exceed the 10000 ms after which"},
     {"[cluster]\nshred_within = off\n", "2: shred_within: \"off\" is not allowed"},
     {"[this]\nslow_call = 1h\n",
      "2: slow_call: \"1h\" is not allowed: the value must be 0 to 60000 milliseconds"},
