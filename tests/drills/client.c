@@ -150,8 +150,8 @@ static void split_endpoints(struct setting *s)
         const size_t i = s->endpoints_n++;
         const size_t len = strcspn(p, ",");
 
-        (void)snprintf(s->endpoint_text[i], WORD_LEN, "%.*s", (int)len, p);
-        (void)snprintf(s->host_text[i], WORD_LEN, "%.*s", (int)strcspn(p, ":,"), p);
+        memcpy(s->endpoint_text[i], p, len < WORD_LEN ? len : WORD_LEN - 1);
+        memcpy(s->host_text[i], s->endpoint_text[i], strcspn(s->endpoint_text[i], ":"));
         s->endpoints[i] = s->endpoint_text[i];
         s->hosts[i] = s->host_text[i];
         p += len + (p[len] == ',');

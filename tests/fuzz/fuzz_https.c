@@ -59,6 +59,11 @@ uint16_t kl_http_server_port(const struct kl_http_server *s)
     return s == &server ? 443 : 0;
 }
 
+void kl_http_server_close_waiting(struct kl_http_server *s)
+{
+    (void)s;
+}
+
 void kl_http_server_drain(struct kl_http_server *s)
 {
     (void)s;
