@@ -121,6 +121,8 @@ struct kl_node_view {
     /* Returns true if a peer exchanges messages with this node, has a working disk and hears the
      * metadata leader (server/raft/group/fitness.h). May be NULL. */
     bool (*fit)(void *ctx, uint64_t node_id);
+    /* Returns true if a node is connected to this node, or to a peer of this node. May be NULL. */
+    bool (*alive)(void *ctx, uint64_t node_id);
     /* Writes the address by which Raft member lists identify the node's registered data directory,
      * or "" if none is registered. */
     void (*member_address)(void *ctx, uint64_t node_id, char out[KL_MEMBER_ADDRESS_LEN]);

@@ -92,6 +92,14 @@ static bool view_connected(void *ctx, uint64_t node_id)
     return kl_peers_connected(node->peers, node_id);
 }
 
+static bool view_alive(void *ctx, uint64_t node_id)
+{
+    const struct kl_node *node = ctx;
+
+    return view_connected(ctx, node_id) ||
+           kl_fitness_any_reaches(node->fitness, node_id, kl_real_clock.mono_us(kl_real_clock.ctx));
+}
+
 static bool view_fit(void *ctx, uint64_t node_id)
 {
     const struct kl_node *node = ctx;
@@ -219,6 +227,7 @@ void kl_node_init_view(struct kl_node *node)
         .placement = view_placement,
         .connected = view_connected,
         .fit = view_fit,
+        .alive = view_alive,
         .member_address = view_member_address,
         .sealed = view_sealed,
         .problem = kl_node_problem_text,

@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.parse
 from pathlib import Path
@@ -48,6 +49,33 @@ def free_ports(n):
             ports.append(port)
         port += 1
     return ports
+
+
+class Link:
+    """Relays one node's connections to another node's peer port, unless it is cut."""
+
+    def __init__(self, port):
+        self.port, self.cut = port, False
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        while True:
+            near = self.listener.accept()[0]
+            with contextlib.suppress(OSError):
+                far = socket.create_connection(("127.0.0.1", self.port))
+                for pair in (near, far), (far, near):
+                    pair[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    threading.Thread(target=self.relay, args=pair, daemon=True).start()
+                continue
+            near.close()
+
+    def relay(self, source, target):
+        with source, contextlib.suppress(OSError):
+            while (data := source.recv(65536)) and not self.cut:
+                target.sendall(data)
+            target.shutdown(socket.SHUT_RDWR)
 
 
 class Connection(http.client.HTTPSConnection):

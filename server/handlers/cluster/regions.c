@@ -504,6 +504,10 @@ static enum kl_status prepare(struct kl_call *call, struct regions *s,
                              "the cluster has not stored its regions yet; if this persists, read "
                              "the log of the metadata group's leader");
     }
+    /* A region is not lost if only its links to this node are cut. */
+    for (size_t i = 0; request.lost && call->node->alive != NULL && i < s->census.nodes_n; i++) {
+        s->census.nodes[i].connected |= call->node->alive(call->node->ctx, s->census.nodes[i].id);
+    }
     st = kl_topology_plan(&s->now, &s->census, &request, &s->next, why);
     if (st != KL_OK) {
         return kl_call_field(call, st, kl_topology_refused_field(&s->now, &request), why);

@@ -205,6 +205,19 @@ enum kl_fit kl_fitness_of(struct kl_fitness *f, uint64_t node_id, uint64_t now_u
     return fit;
 }
 
+bool kl_fitness_any_reaches(struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
+{
+    bool any;
+
+    (void)pthread_mutex_lock(&f->lock);
+    any = node_id == f->own.node_id;
+    for (size_t i = 0; !any && i < KL_NODES_MAX; i++) {
+        any = is_valid(f, &f->peers[i], now_us) && reaches(f, &f->peers[i], node_id, now_us);
+    }
+    (void)pthread_mutex_unlock(&f->lock);
+    return any;
+}
+
 enum kl_disk_state kl_fitness_disk(struct kl_fitness *f, uint64_t node_id)
 {
     const struct report *r;

@@ -136,6 +136,20 @@ TEST(fitness, older_release)
     kl_fitness_free(b.fitness);
 }
 
+TEST(fitness, a_node_that_only_a_peer_reaches_is_alive)
+{
+    struct bench b;
+
+    bench_init(&b);
+    hear(&b, 2, "13", true, KL_DISK_WORKS);
+    CHECK(kl_fitness_any_reaches(b.fitness, 2, b.round.now_us));
+    CHECK(kl_fitness_any_reaches(b.fitness, 3, b.round.now_us));
+    CHECK(!kl_fitness_any_reaches(b.fitness, 4, b.round.now_us));
+    run_round(&b, 2 * TIMEOUT_MS * UINT64_C(1000));
+    CHECK(!kl_fitness_any_reaches(b.fitness, 3, b.round.now_us));
+    kl_fitness_free(b.fitness);
+}
+
 TEST(fitness, bad_reports_are_ignored)
 {
     static const uint8_t truncated[] = {0x08, 0x01, 0x12, 0x05, 0x01};
