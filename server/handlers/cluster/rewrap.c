@@ -165,7 +165,7 @@ static void find_hindrance(struct batch *b, uint64_t index)
                                node->connected(node->ctx, m->node_id)
                                    ? ""
                                    : " and is not connected; start it, or run kluis cluster "
-                                     "remove-node if it is permanently lost");
+                                     "remove-node or kluis region remove --lost if it is lost");
             }
         }
     }
