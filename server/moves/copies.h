@@ -68,6 +68,8 @@ struct kl_copies_groups {
 struct kl_copy_repair {
     uint16_t group;   /* The group in which to propose the command. */
     const char *what; /* A static text for the log, or NULL for a step that is of no interest. */
+    /* There is no command. The name of `subject` must be released with Internal/ReleaseVault. */
+    bool releases;
     Kluis__Log__Command command;
     Kluis__Log__CopyStep copy_step;
     Kluis__Log__MoveStep move_step;

@@ -94,6 +94,14 @@ static void point_claim(const struct dossier *d, const struct kl_copy *subject,
     op->epoch = owner->rank == 0 ? 0 : (owner->rank - 1) / 2;
 }
 
+static void release_claim(const struct dossier *d)
+{
+    struct kl_copy_repair *r = d->out;
+
+    begin(d, 0, d->claim, "freed the name of a vault whose purge the metadata group had lost");
+    r->releases = true;
+}
+
 static void step_move(const struct dossier *d, const struct kl_copy *state,
                       Kluis__Log__MoveStep__Action action)
 {
@@ -181,6 +189,22 @@ static bool is_tended(const struct dossier *d, const struct kl_copy *copy)
     return false;
 }
 
+/* Returns true if the recovered metadata group has lost the purge of the claimed vault and the
+ * creation of the vault in `copy`, which took its name. */
+static bool claim_is_outdated(const struct dossier *d, const struct kl_copy *copy)
+{
+    if (!d->groups->recovered[0] || d->claim == NULL || d->claim->kind != KL_COPY_CLAIM ||
+        d->move != NULL || !is(copy, SERVED)) {
+        return false;
+    }
+    for (const struct kl_copy *f = d->facts; f != d->end; f++) {
+        if (same_vault(f, d->claim) && is(f, COPIES | KIND(FENCED))) {
+            return false;
+        }
+    }
+    return true;
+}
+
 /* Judges one copy. `owner` shows where the claimed vault belongs, and is NULL without a claim. */
 static bool judge_copy(const struct dossier *d, const struct kl_copy *copy,
                        const struct kl_copy *owner)
@@ -193,10 +217,12 @@ static bool judge_copy(const struct dossier *d, const struct kl_copy *copy,
         }
         return copy->kind == KL_COPY_LEAVING;
     }
-    /* A group that has lost nothing proves that the vault was not purged, so it is the metadata
-     * group that has lost the vault's creation. */
-    if (served && d->claim == NULL && d->move == NULL && d->groups->recovered[0] &&
-        !d->groups->recovered[copy->group] && latest(d, copy)->owner == copy->group) {
+    if (claim_is_outdated(d, copy)) {
+        release_claim(d);
+    } else if (served && d->claim == NULL && d->move == NULL && d->groups->recovered[0] &&
+               !d->groups->recovered[copy->group] && latest(d, copy)->owner == copy->group) {
+        /* A group that has lost nothing proves that the vault was not purged, so it is the metadata
+         * group that has lost the vault's creation. */
         point_claim(d, copy, latest(d, copy));
     } else {
         fence(d, copy->group, copy);

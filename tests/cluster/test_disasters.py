@@ -11,7 +11,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from three_nodes import NODES, SUBSCRIPTION, Cluster, until
+from three_nodes import NODES, SUBSCRIPTION, Cluster, Link, until
 
 PROGRAMS = [Path(path).resolve() for path in sys.argv[1:3]]  # Each case changes the current directory.
 NOT_FOUND, CONFLICT, DENIED = 3, 4, 5
@@ -23,12 +23,16 @@ class Regions(Cluster):
     def __init__(self, *regions, sections="[region west]\n[region east]\n", election_ms=500):
         super().__init__(*PROGRAMS)
         self.regions, self.sections = dict(zip(NODES, regions)), sections
+        self.links = {}  # Maps (from, to) to the Link that those connections pass through.
         self.cluster_settings = f"election_timeout_ms = {election_ms}\n"
 
     def configuration(self, n, token_sha256):
         text = super().configuration(n, token_sha256)
         for i, region in self.regions.items():
             text = text.replace(f"id = {i}\nregion = west\n", f"id = {i}\nregion = {region}\n")
+        for (source, _), link in self.links.items():
+            if source == n:
+                text = text.replace(f"peer_address = 127.0.0.1:{link.port}\n", f"peer_address = {link.address}\n")
         return text.replace("[node n1]", self.sections + "[node n1]")
 
     def create(self):
@@ -53,6 +57,13 @@ class Regions(Cluster):
         done = self.attempt(command)
         assert done.returncode != 0 and code in (None, done.returncode) and text in done.stderr, done
         return done
+
+    def keeps_refusing(self, command, text):
+        """Checks that a call is retried until its timeout with this reason. A slow answer has no reason."""
+        def names_the_reason():
+            return text in self.refuses(f"{command} --timeout 1", None, "").stderr
+
+        until(f"the reason '{text}'", names_the_reason)
 
     def vault(self, name, place):
         """Creates a vault with the secret `db`, whose value is the vault's name."""
@@ -120,7 +131,7 @@ def recovered_vault_group():
         c.kill(1)
         c.start(1)
         until("the report", lambda: "does not answer" in c.problems(1).get("group_unchecked", ""))
-        c.refuses("secret set --vault-name stays --name new --value x --timeout 1", None, "was recovered")
+        c.keeps_refusing("secret set --vault-name stays --name new --value x", "was recovered")
         c.start(3)
         until("the check", lambda: "group_unchecked" not in c.problems(1) and "copy_fenced" in c.problems(1))
         assert c.copies() == {"left": (1, "complete"), "purged": (1, "complete"), "came": (1, "missing")}
@@ -133,7 +144,7 @@ def recovered_vault_group():
         c.refuses("secret show --vault-name left --name leaked", NOT_FOUND, "")
         c.refuses("vault create --name purged --location west", CONFLICT, "fenced copy")
         c.refuses("secret show --vault-name purged --name db", NOT_FOUND, "")
-        c.refuses("secret show --vault-name came --name db --timeout 1", None, "the vault is fenced")
+        c.keeps_refusing("secret show --vault-name came --name db", "the vault is fenced")
         c.refuses("vault move --name left --location west", CONFLICT, "fenced copy")
         c.kluis("cluster backup --file fenced.cluster")
 
@@ -153,21 +164,27 @@ def recovered_vault_group():
 
 
 def recovered_metadata_group():
-    """The metadata group forgets a move between two shards and a new vault, and the other region is lost."""
+    """The metadata group forgets a move, a new vault and the reuse of a name, and the other region is lost."""
     with Regions("west", "east", "east", sections="[region west]\nshards = 2\n[region east]\n") as c:
         c.create()
         c.vault("moved", "west")
         empty = min(c.kluis("region show --name west")["groups"], key=lambda group: group["vaults"])["group"]
+        scope = c.kluis("vault create --name reused --location west")["id"]
+        service = c.kluis("principal create --name service")["appId"]
+        c.kluis(f"role assignment create --assignee {service} --role Reader --scope {scope}")
         c.remember(0)
         c.kluis(f"vault move --name moved --group {empty}")
         c.vault("new", "west")
+        purge_vault(c, "reused")
+        c.vault("reused", "west")
         c.recover(0, lost="2,3")
 
         # The check needs every group, so it ends only when east is given up.
         until("the report", lambda: "region east does not answer" in c.problems(1).get("group_unchecked", ""))
         c.kluis("region remove --name east --lost --accept-data-loss --proof-file proof")
         c.await_health()
-        assert c.serves("moved") and c.serves("new") and c.copies() == {}
+        assert all(map(c.serves, ("moved", "new", "reused"))) and c.copies() == {}
+        assert c.kluis(f"role assignment list --assignee {service}") == []
         c.kluis("cluster backup --file all.cluster")
 
 
@@ -251,6 +268,23 @@ def lost_region():
         c.await_health()
 
 
+def region_behind_a_cut_link():
+    """The metadata leader cannot reach east, but n2 can, so east cannot be given up."""
+    with Regions("west", "west", "east") as c:
+        c.links = {(a, b): Link(c.ports[b]["peer"]) for a, b in ((1, 3), (3, 1))}
+        c.create()
+        c.vault("app", "east")
+        c.lead(1)
+        c.ask(1)
+        for link in c.links.values():
+            link.cut = True
+        until("the cut", lambda: "cannot reach" in c.status().get("health", ""))
+        give_up = "region remove --name east --lost"
+        c.refuses(f"{give_up} --accept-data-loss --proof-file proof", DENIED, "its node n3 answers")
+        c.kill(3)
+        until("the loss", lambda: c.attempt(f"{give_up} --dry-run").returncode == 0)
+
+
 def evacuation_during_rotation():
     """The rotation waits for the lost node of west, and the evacuation of west waits for the rotation."""
     with Regions("west", "east", "east", sections="[region west]\npair = east\n[region east]\npair = west\n") as c:
@@ -277,7 +311,8 @@ def run(case):
 
 
 if __name__ == "__main__":
-    cases = (lost_region, recovered_vault_group, recovered_metadata_group, evacuation_during_rotation)
+    cases = (lost_region, recovered_vault_group, recovered_metadata_group, evacuation_during_rotation,
+             region_behind_a_cut_link)
     # The cases mostly wait, so two of them run at a time.
     with ProcessPoolExecutor(2) as pool:
         list(pool.map(run, [case for case in cases if case.__name__ in sys.argv[3:] or not sys.argv[3:]]))

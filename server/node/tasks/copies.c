@@ -281,6 +281,26 @@ static enum kl_status propose(struct kl_node_copies *c, struct pass *p,
     return st == KL_CHANGED ? KL_OK : st; /* The next pass sees what has changed. */
 }
 
+/* Removes the role assignments of a vault that no longer exists, and frees its name. */
+static enum kl_status free_name(struct kl_node_copies *c, struct pass *p,
+                                struct kl_copy_repair *repair)
+{
+    Kluis__V1__ReleaseVaultRequest request = KLUIS__V1__RELEASE_VAULT_REQUEST__INIT;
+    void *answer = NULL;
+    enum kl_status st;
+
+    p->group = 0;
+    request.name = repair->subject.vault;
+    request.vault_id = (ProtobufCBinaryData){KL_ID_LEN, repair->subject.claim_id};
+    st = call(c, 0, "/kluis.v1.Internal/ReleaseVault", &request.base,
+              &kluis__v1__release_vault_response__descriptor, &answer);
+    if (st == KL_OK) {
+        kl_log(KL_LOG_WARN, "recover", "%s vault=%s", repair->what, repair->subject.vault);
+    }
+    kl_pb_wipe_free(answer, &kl_pb_allocator);
+    return st;
+}
+
 static bool concerns_recovery(const struct pass *p, const struct kl_copy *facts, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
@@ -313,7 +333,7 @@ static enum kl_status judge_all(struct kl_node_copies *c, struct pass *p)
             p->repaired = p->repaired || concerns_recovery(p, facts + i, named);
         } else if (kl_copies_judge(&p->groups, facts + i, named, &repair)) {
             p->repaired = true;
-            st = propose(c, p, &repair);
+            st = repair.releases ? free_name(c, p, &repair) : propose(c, p, &repair);
         }
     }
     return st;

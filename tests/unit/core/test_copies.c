@@ -254,6 +254,9 @@ static const char *verdict(unsigned recovered, const struct kl_copy *facts, size
     if (r.claim_repair.ends_move != 0) {
         return "end the move";
     }
+    if (r.releases) {
+        return "free the name";
+    }
     (void)snprintf(text, sizeof text, "%s %u",
                    r.group == 0                                   ? "claim"
                    : r.move_step.action == KL_MOVE_ACTION(CANCEL) ? "cancel"
@@ -301,6 +304,18 @@ TEST(copies, an_unclaimed_vault_gets_its_name_only_from_a_group_that_lost_nothin
     CHECK_VERDICT("fence 1", METADATA, SERVED(1), ARRIVED);
     CHECK_VERDICT("fence 1", SOURCE, FACT(PENDING, .owner = 1, .claim_id = {9}), SERVED(1));
     CHECK_VERDICT("agreed", SOURCE, FACT(PENDING, .owner = 1), SERVED(1));
+}
+
+TEST(copies, a_claim_of_a_purged_vault_gives_way_to_the_vault_that_took_its_name)
+{
+    CHECK_VERDICT("free the name", METADATA, FACT(CLAIM, .owner = 1, .claim_id = {9}), SERVED(1));
+    CHECK_VERDICT("free the name", METADATA | SOURCE, FACT(CLAIM, .owner = 2, .claim_id = {9}),
+                  SERVED(1));
+    /* The claim is right if the metadata group has lost nothing, or if its vault exists. */
+    CHECK_VERDICT("fence 1", SOURCE, FACT(CLAIM, .owner = 1, .claim_id = {9}), SERVED(1));
+    CHECK_VERDICT("fence 1", METADATA, FACT(CLAIM, .owner = 2, .claim_id = {9}), SERVED(1),
+                  FACT(SERVED, .group = 2, .owner = 2, .claim_id = {9}));
+    CHECK_VERDICT("fence 1", METADATA, FACT(PENDING, .owner = 2, .claim_id = {9}), SERVED(1));
 }
 
 TEST(copies, a_running_move_continues_only_if_its_groups_agree)
