@@ -50,8 +50,10 @@ static struct lost_votes failed_transfer(bool on)
     struct lost_votes l = {0};
     unsigned leader;
 
+    /* N26 and N27 would keep the candidate from reaching the later terms. */
     for (unsigned i = 1; i <= 3; i++) {
-        lab->nodes[i].workarounds_off = on ? 0 : KL_WORKAROUND_DISRUPT;
+        lab->nodes[i].workarounds_off =
+            KL_WORKAROUND_PRE_VOTE | KL_WORKAROUND_PATIENCE | (on ? 0 : KL_WORKAROUND_DISRUPT);
     }
     lab_start(lab, 3, 3);
     lab_init_group(lab);
