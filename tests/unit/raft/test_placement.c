@@ -63,8 +63,8 @@ static bool leader_is_given_up(struct lab *lab, void *arg)
 
 static void lose_home(struct lab *lab)
 {
+    lab_node_stop(lab, 2); /* If node 1 leads, node 2 cannot take over between the two stops. */
     lab_node_stop(lab, 1);
-    lab_node_stop(lab, 2);
 }
 
 static void home_comes_back(struct lab *lab)
@@ -161,6 +161,8 @@ TEST(placement, handed_back)
     unsigned pair;
 
     CHECK_OK(lab_transfer(lab, lab_leader(lab), 1));
+    lab_fill(lab, 20, 1, 10);
+    lab_converge(lab); /* Every node has now heard node 1 as the leader. */
     lose_home(lab);
     CHECK(led_from(lab, KL_DISTANCE_PAIR, SETTLE_MS));
     pair = lab_leader(lab);
