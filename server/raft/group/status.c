@@ -111,7 +111,7 @@ void kl_group_status(struct kl_group *g, struct kl_group_status *out)
 
 enum kl_readiness kl_group_readiness(struct kl_group *g, uint64_t lease_us)
 {
-    struct kl_group_status status;
+    struct kl_group_status status = {0};
 
     kl_group_status(g, &status);
     if (status.leader_id == 0) {
