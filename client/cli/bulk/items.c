@@ -251,7 +251,7 @@ int kl_cli_items_read(struct kl_cli *cli, struct kl_cli_items *items)
         kl_cli_warn(cli,
                     "kluis: warning: the secrets come from a node without a leader, and may be "
                     "%llu s old\n",
-                    (unsigned long long)(age_ms / 1000 + 1));
+                    (unsigned long long)age_ms / 1000 + 1);
     }
     for (size_t i = 0; i < items->n && code == KL_CLI_OK; i++) {
         const struct kluis_secret *s = items->at[i].found;
