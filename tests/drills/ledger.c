@@ -119,12 +119,16 @@ enum kluis_status ledger_check(const struct ledger *l, struct kluis_client *clie
     if (seen == NULL) {
         return KLUIS_NO_MEMORY;
     }
+    kluis_emergency_forget(client);
     st = count_listed(l, client, vault, false, seen);
     st = st == KLUIS_OK ? count_listed(l, client, vault, true, seen) : st;
     for (uint32_t i = 0; i < l->n && st == KLUIS_OK; i++) {
         if (l->state[i] == LEDGER_LIVE && seen[i].live != 0) {
             st = read_entry(client, vault, i, &seen[i]);
         }
+    }
+    if (st == KLUIS_OK && kluis_emergency_seen(client, NULL)) {
+        st = KLUIS_UNAVAILABLE;
     }
     if (st == KLUIS_OK) {
         ledger_compare(l, seen, found);

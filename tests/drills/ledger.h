@@ -41,7 +41,8 @@ void ledger_value(uint32_t entry, uint8_t value[LEDGER_VALUE_LEN]);
 /* Adds the differences between the ledger and `seen`, which has one element for each entry. */
 void ledger_compare(const struct ledger *l, const struct ledger_seen *seen,
                     struct ledger_findings *found);
-/* Reads a vault and compares it. If a call fails, returns its status and adds no findings. */
+/* Reads a vault and compares it. If a call fails, returns its status and adds no findings. An
+ * emergency read may lack recent writes, and counts as a failure with KLUIS_UNAVAILABLE. */
 enum kluis_status ledger_check(const struct ledger *l, struct kluis_client *client,
                                const char *vault, struct ledger_findings *found);
 
