@@ -257,6 +257,20 @@ static void store_number(const struct kl_config_key *key, uint64_t n, void *to)
     }
 }
 
+/* Writes the range of a duration. A long limit is also given in hours, the largest unit. */
+static void describe_durations(const struct kl_config_key *key, char *out, size_t len)
+{
+    enum { HOUR_MS = 3600000 };
+    char hours[48] = "";
+
+    if (key->max > HOUR_MS) {
+        (void)snprintf(hours, sizeof hours, "; the longest is %" PRIu64 "h", key->max / HOUR_MS);
+    }
+    (void)snprintf(out, len,
+                   "%" PRIu64 " to %" PRIu64 " milliseconds, written like 800, 800ms, 1s or 1h%s",
+                   key->min, key->max, hours);
+}
+
 static enum kl_status set_number(const struct kl_config_parser *p, const struct kl_config_key *key,
                                  const char *value, void *to)
 {
@@ -267,9 +281,7 @@ static enum kl_status set_number(const struct kl_config_parser *p, const struct 
     if (key->kind == KIND_MS) {
         ok = strcmp(value, "off") == 0 || /* This means 0, which few keys allow. */
              parse_number(value, units_ms, sizeof units_ms / sizeof units_ms[0], &n);
-        (void)snprintf(allowed, sizeof allowed,
-                       "%" PRIu64 " to %" PRIu64 " milliseconds, written like 800, 800ms, 1s or 1h",
-                       key->min, key->max);
+        describe_durations(key, allowed, sizeof allowed);
     } else if (key->kind == KIND_BYTES) {
         ok = parse_number(value, units_bytes, sizeof units_bytes / sizeof units_bytes[0], &n);
         (void)snprintf(allowed, sizeof allowed,

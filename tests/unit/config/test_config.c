@@ -225,6 +225,9 @@ static const struct bad bad[] = {
      "12: log_file: set both log_file and log_to = file"},
     {CLUSTER THIS "log_file = /l\nlog_to = file\naudit_file = /l\n" NODE1 PRINCIPAL,
      "12: log_file: the path is the same as audit_file"},
+    {"[cluster]\nemergency_reads = 30d\n",
+     "2: emergency_reads: \"30d\" is not allowed: the value must be 0 to 2592000000 milliseconds, "
+     "written like 800, 800ms, 1s or 1h; the longest is 720h"},
     {"[cluster]\nemergency_reads = 721h\n", "2: emergency_reads: \"721h\" is not allowed"},
     {CLUSTER "emergency_reads = 60\n" THIS NODE1 PRINCIPAL,
      "5: emergency_reads: the duration must exceed the 10000 ms after which"},
