@@ -97,7 +97,8 @@ static bool view_alive(void *ctx, uint64_t node_id)
     const struct kl_node *node = ctx;
 
     return view_connected(ctx, node_id) ||
-           kl_fitness_any_reaches(node->fitness, node_id, kl_real_clock.mono_us(kl_real_clock.ctx));
+           kl_fitness_any_is_connected(node->fitness, node_id,
+                                       kl_real_clock.mono_us(kl_real_clock.ctx));
 }
 
 static bool view_fit(void *ctx, uint64_t node_id)

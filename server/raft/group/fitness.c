@@ -17,7 +17,7 @@ enum {
     STALL_TIMEOUTS = 3,
     STALL_MIN_MS = 2400,
     RECENT_STALLS = 10, /* a stall is recent for this many times its minimum duration */
-    REPORT_MAX = 16 + 10 * KL_NODES_MAX, /* bytes of a packed report */
+    REPORT_MAX = 24 + 10 * KL_NODES_MAX, /* bytes of a packed report */
 };
 
 /* The latest report of one node. */
@@ -29,8 +29,9 @@ struct report {
     bool has_view;
     bool stalled_recently;
     enum kl_disk_state disk;
-    uint64_t reaches[KL_NODES_MAX]; /* the peers that it exchanges messages with */
-    size_t reaches_n;
+    /* Its connected peers. It exchanges messages with the first reaches_n, whose disks work. */
+    uint64_t peers[KL_NODES_MAX];
+    size_t reaches_n, peers_n;
 };
 
 struct kl_fitness {
@@ -122,7 +123,7 @@ static bool reaches(const struct kl_fitness *f, const struct report *from, uint6
         return is_reached(f, find(f, to), now_us);
     }
     for (size_t i = 0; i < from->reaches_n; i++) {
-        if (from->reaches[i] == to) {
+        if (from->peers[i] == to) {
             return true;
         }
     }
@@ -205,14 +206,16 @@ enum kl_fit kl_fitness_of(struct kl_fitness *f, uint64_t node_id, uint64_t now_u
     return fit;
 }
 
-bool kl_fitness_any_reaches(struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
+bool kl_fitness_any_is_connected(struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
 {
     bool any;
 
     (void)pthread_mutex_lock(&f->lock);
-    any = node_id == f->own.node_id;
-    for (size_t i = 0; !any && i < KL_NODES_MAX; i++) {
-        any = is_valid(f, &f->peers[i], now_us) && reaches(f, &f->peers[i], node_id, now_us);
+    any = is_valid(f, find(f, node_id), now_us);
+    for (const struct report *r = f->peers; !any && r != f->peers + KL_NODES_MAX; r++) {
+        for (size_t i = 0; !any && is_valid(f, r, now_us) && i < r->peers_n; i++) {
+            any = r->peers[i] == node_id;
+        }
     }
     (void)pthread_mutex_unlock(&f->lock);
     return any;
@@ -329,10 +332,12 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
     const enum kl_disk_state disk = disk_state(f, round);
     const bool view = has_view(f, round);
     uint64_t reached[KL_NODES_MAX];
+    uint64_t others[KL_NODES_MAX];
     bool heard[KL_NODES_MAX];
     uint8_t packed[REPORT_MAX];
 
     m.reaches = reached;
+    m.also_connected = others;
     m.has_view = view;
     m.disk = (uint32_t)disk;
     if (disk != KL_DISK_WORKS) {
@@ -353,6 +358,8 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
         heard[i] = is_valid(f, find(f, id), round->now_us);
         if (is_reached(f, find(f, id), round->now_us)) {
             reached[m.n_reaches++] = id;
+        } else {
+            others[m.n_also_connected++] = id;
         }
     }
     (void)pthread_mutex_unlock(&f->lock);
@@ -374,13 +381,17 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
             ? NULL
             : kluis__peer__fitness__unpack(&kl_pb_allocator, packed.len, packed.ptr);
 
-    if (m != NULL && m->n_reaches <= KL_NODES_MAX && from_node != f->own.node_id) {
+    if (m != NULL && m->n_reaches + m->n_also_connected <= KL_NODES_MAX &&
+        from_node != f->own.node_id) {
         report.hears_us = m->hears_receiver != 0;
         report.has_view = m->has_view != 0;
         report.stalled_recently = m->stalled_recently != 0;
         report.disk = m->disk < KL_DISK_HUNG ? (enum kl_disk_state)m->disk : KL_DISK_HUNG;
         for (; report.reaches_n < m->n_reaches; report.reaches_n++) {
-            report.reaches[report.reaches_n] = m->reaches[report.reaches_n];
+            report.peers[report.peers_n++] = m->reaches[report.reaches_n];
+        }
+        for (size_t i = 0; i < m->n_also_connected; i++) {
+            report.peers[report.peers_n++] = m->also_connected[i];
         }
         (void)pthread_mutex_lock(&f->lock);
         store(f, &report);

@@ -70,8 +70,9 @@ void kl_fitness_judge(struct kl_fitness *fitness, uint16_t group, const uint64_t
                       uint64_t now_us, enum kl_fit *out);
 /* Returns the fitness of this node or a peer, without regard to the majority of any group. */
 enum kl_fit kl_fitness_of(struct kl_fitness *fitness, uint64_t node_id, uint64_t now_us);
-/* Returns true if this node or any peer that it hears exchanges messages with the given node. */
-bool kl_fitness_any_reaches(struct kl_fitness *fitness, uint64_t node_id, uint64_t now_us);
+/* Returns true if this node hears the given node, or hears a peer that is connected to it. The state
+ * of the given node's disk does not matter. */
+bool kl_fitness_any_is_connected(struct kl_fitness *fitness, uint64_t node_id, uint64_t now_us);
 /* Returns the state of this node's disk, or the state that a peer reported last. */
 enum kl_disk_state kl_fitness_disk(struct kl_fitness *fitness, uint64_t node_id);
 

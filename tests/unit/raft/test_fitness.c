@@ -142,11 +142,37 @@ TEST(fitness, a_node_that_only_a_peer_reaches_is_alive)
 
     bench_init(&b);
     hear(&b, 2, "13", true, KL_DISK_WORKS);
-    CHECK(kl_fitness_any_reaches(b.fitness, 2, b.round.now_us));
-    CHECK(kl_fitness_any_reaches(b.fitness, 3, b.round.now_us));
-    CHECK(!kl_fitness_any_reaches(b.fitness, 4, b.round.now_us));
+    CHECK(kl_fitness_any_is_connected(b.fitness, 2, b.round.now_us));
+    CHECK(kl_fitness_any_is_connected(b.fitness, 3, b.round.now_us));
+    CHECK(!kl_fitness_any_is_connected(b.fitness, 4, b.round.now_us));
     run_round(&b, 2 * TIMEOUT_MS * UINT64_C(1000));
-    CHECK(!kl_fitness_any_reaches(b.fitness, 3, b.round.now_us));
+    CHECK(!kl_fitness_any_is_connected(b.fitness, 3, b.round.now_us));
+    kl_fitness_free(b.fitness);
+}
+
+static void relay_to_node_2(void *ctx, uint64_t to_node, struct kl_bytes report)
+{
+    if (to_node == 2) {
+        kl_fitness_receive(ctx, 1, report, 1000000);
+    }
+}
+
+/* Node 2 hears only node 1, which is connected to node 3. The disk of node 3 hangs. */
+TEST(fitness, a_node_with_a_hung_disk_is_alive)
+{
+    struct kl_fitness *second = NULL;
+    struct bench b;
+
+    bench_init(&b);
+    CHECK_EQ(kl_fitness_new(2, TIMEOUT_MS, 10000000, &second), KL_OK);
+    b.round.peers_n = 2;
+    b.round.send = relay_to_node_2;
+    b.round.ctx = second;
+    hear(&b, 3, "1", true, KL_DISK_HUNG);
+    run_round(&b, 0);
+    CHECK(kl_fitness_any_is_connected(second, 3, b.round.now_us));
+    CHECK(!kl_fitness_any_is_connected(second, 4, b.round.now_us));
+    kl_fitness_free(second);
     kl_fitness_free(b.fitness);
 }
 
