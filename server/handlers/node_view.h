@@ -123,6 +123,9 @@ struct kl_node_view {
     bool (*fit)(void *ctx, uint64_t node_id);
     /* Returns true if a node is connected to this node, or to a peer of this node. May be NULL. */
     bool (*alive)(void *ctx, uint64_t node_id);
+    /* Returns true if a member has said that this node was removed, which this node cannot verify
+     * without a metadata leader. May be NULL. */
+    bool (*told_removed)(void *ctx);
     /* Writes the address by which Raft member lists identify the node's registered data directory,
      * or "" if none is registered. */
     void (*member_address)(void *ctx, uint64_t node_id, char out[KL_MEMBER_ADDRESS_LEN]);

@@ -101,6 +101,13 @@ static bool view_alive(void *ctx, uint64_t node_id)
                                        kl_real_clock.mono_us(kl_real_clock.ctx));
 }
 
+static bool view_told_removed(void *ctx)
+{
+    const struct kl_node *node = ctx;
+
+    return kl_join_was_told_removed(node->join);
+}
+
 static bool view_fit(void *ctx, uint64_t node_id)
 {
     const struct kl_node *node = ctx;
@@ -229,6 +236,7 @@ void kl_node_init_view(struct kl_node *node)
         .connected = view_connected,
         .fit = view_fit,
         .alive = view_alive,
+        .told_removed = view_told_removed,
         .member_address = view_member_address,
         .sealed = view_sealed,
         .problem = kl_node_problem_text,

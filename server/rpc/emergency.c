@@ -74,6 +74,9 @@ void kl_emergency_configure(struct kl_dispatch *d, unsigned duration_ms,
 
 static bool is_removed(const struct kl_node_view *node)
 {
+    if (node->told_removed != NULL && node->told_removed(node->ctx)) {
+        return true;
+    }
     for (size_t i = 0; i < node->nodes_n; i++) {
         if (node->nodes[i].node_id == node->node_id) {
             return (atomic_load(&node->nodes[i].marks) & KL_NODE_REMOVED) != 0;

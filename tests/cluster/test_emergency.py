@@ -319,9 +319,26 @@ def two_regions(programs):
         assert status == 200 and age_ms and c.metric(1, "kluis_emergency_answers_total") == 0
 
 
+def removed_node(programs):
+    """A node is removed while it is cut off. It stops serving when it reaches one member that says so."""
+    with Sites(programs, witness=False) as c:
+        c.create()
+        c.set_duration(1, "1h")
+        until("all nodes to be ready", lambda: all(c.probes(n) == (200, 200) for n in c.regions))
+        for pair, link in c.links.items():
+            link.cut = 1 in pair
+        others = dict(c.env, KLUIS_ENDPOINT=c.endpoint(2))
+        until("emergency reads", lambda: c.metric(1, "kluis_emergency_reads") == 1)
+        c.kluis("cluster remove-node --node-id 1", env=others)
+        c.links[1, 2].cut = False
+        until("the end of emergency reads", lambda: c.probes(1) == (503, 503))
+        assert c.metric(1, "kluis_emergency_reads") == 0
+        assert "reports that this node was removed" in c.log(1)
+
+
 def main():
     programs = [os.path.realpath(program) for program in sys.argv[1:3]]
-    for case in site_alone, two_regions:
+    for case in site_alone, two_regions, removed_node:
         if sys.argv[3:] in ([], [case.__name__]):
             case(programs)
             print(f"passed: {case.__name__}")
