@@ -21,7 +21,9 @@ function problems({ nodes, groups, regions }) {
     for (const text of problemsOf(node)) reporters.set(text, [...(reporters.get(text) ?? []), node.name]);
   }
   return [
-    ...groups.map((group) => !group.leader && !inactive.includes(group.id) && `${groupName(group)}: no leader is elected, so writes are unavailable.`),
+    ...groups.map((group) => !group.leader && !inactive.includes(group.id) && `${groupName(group)}: ${group.unreachableLeader
+      ? `the leader ${group.unreachableLeader} cannot be reached from this node, so writes must go to another node`
+      : 'no leader is elected, so writes are unavailable'}.`),
     ...nodes.map(({ name, region, answers, connectedToAny }) => !answers
       && `${name} in ${region} does not answer${connectedToAny ? ' here, but another node is connected to it' : ''}.`),
     ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
@@ -89,6 +91,7 @@ export async function clusterPage() {
   const cluster = await management.get('/providers/Kluis.Cluster/status');
   const found = problems(cluster);
   function leader(group) {
+    if (group.unreachableLeader) return [`${group.unreachableLeader} `, badge('No answer', 'warn')];
     if (!group.leader) return badge('No leader', 'bad');
     const region = cluster.nodes.find((node) => node.name === group.leader)?.region;
     if (!region) return group.leader; // A removed node leads until it has handed over.

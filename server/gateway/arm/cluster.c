@@ -138,6 +138,23 @@ static const Kluis__V1__GroupStatus *as_led(const struct scan *s, uint16_t group
     return best;
 }
 
+/* Returns the name of a group's leader that an answering node is connected to and follows, or NULL.
+ * If no leader answered, such a leader is behind a cut link. */
+static const char *followed_leader(const struct scan *s, uint16_t group)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        for (size_t k = 0; k < s->answers[i]->n_groups; k++) {
+            const Kluis__V1__GroupStatus *g = s->answers[i]->groups[k];
+            const Kluis__V1__NodeStatus *leader = node_in(s->answers[i], g->leader_id);
+
+            if (g->group == group && leader != NULL && leader->connected) {
+                return leader->name;
+            }
+        }
+    }
+    return NULL;
+}
+
 /* Returns true when the group's leader has a connection to the member. */
 static bool is_connected(const struct scan *s, const Kluis__V1__GroupStatus *g, uint64_t node_id)
 {
@@ -176,8 +193,9 @@ static json_t *group_json(const struct kl_node_view *node, const struct scan *s,
                                m->role, "connected", is_connected(s, g, m->node_id), "lagEntries",
                                lag_json(g, m), "lagMs", (json_int_t)m->lag_ms));
     }
-    return json_pack("{s:i, s:s?, s:s?, s:s?, s:o}", "id", (int)group, "home", place.home, "mirror",
-                     place.mirror, "leader", g == NULL ? NULL : name_of(s, g->leader_id), "members",
+    return json_pack("{s:i, s:s?, s:s?, s:s?, s:s?, s:o}", "id", (int)group, "home", place.home,
+                     "mirror", place.mirror, "leader", g == NULL ? NULL : name_of(s, g->leader_id),
+                     "unreachableLeader", g == NULL ? followed_leader(s, group) : NULL, "members",
                      members);
 }
 
