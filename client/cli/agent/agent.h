@@ -79,7 +79,8 @@ int kl_agent_render(struct kl_cli *cli, struct kl_agent_group *group);
 
 /* ---- install.c ---- */
 /* Replaces the group's files that differ from their content, owner or mode. If one of them cannot
- * be written, or may be newer than content from emergency reads, none is replaced. A new content is recorded on disk as needing a reload. */
+ * be written, or may be newer than content from emergency reads, none is replaced. A new content
+ * is recorded on disk as needing a reload. */
 int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group);
 /* Removes the temporary files that a killed agent has left beside the group's files. */
 void kl_agent_remove_leftovers(struct kl_cli *cli, const struct kl_agent_group *group);

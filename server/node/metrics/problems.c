@@ -1,7 +1,7 @@
 /*
- * Detects a full disk, logs a stalled one, and summarises for the Health call why a node is sealed or cannot write. A
- * disk counts as full only after two seconds, because a busy Raft log sometimes runs out of
- * preallocated space for a moment.
+ * Detects a full disk, logs a stalled one, and summarises for the Health call why a node is sealed
+ * or cannot write. A disk counts as full only after two seconds, because a busy Raft log sometimes
+ * runs out of preallocated space for a moment.
  */
 #include "server/node/node_parts.h"
 
