@@ -269,7 +269,8 @@ static bool match_member(void *arg, const Kluis__Store__VaultRecord *vault)
 }
 
 /* Returns the status for a claimed name whose vault this group does not have. KL_VAULT_NOT_FOUND
- * makes the caller release the claim, so a vault that has only moved must not get it. */
+ * makes the caller release the claim, so a vault that has only moved gets KL_CHANGED, and one that
+ * is fenced gets KL_ALREADY_EXISTS. */
 static enum kl_status why_missing(const struct kl_view *view,
                                   const Kluis__V1__ShowVaultRequest *req)
 {
@@ -281,7 +282,7 @@ static enum kl_status why_missing(const struct kl_view *view,
     }
     st = kl_move_is_elsewhere(move) &&
                  kl_bytes_eq(kl_pb_view(move->claim_id), kl_pb_view(req->claim_id))
-             ? KL_CHANGED
+             ? (move->fenced ? KL_ALREADY_EXISTS : KL_CHANGED)
              : KL_VAULT_NOT_FOUND;
     kl_pb_wipe_free(&move->base, &kl_pb_allocator);
     return st;

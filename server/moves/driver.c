@@ -25,7 +25,7 @@ enum {
 };
 
 enum job_state { IDLE, WAITING, ANSWERED };
-enum errand { AT_SOURCE, AT_TARGET, CHECK, UPDATE };
+enum errand { AT_SOURCE, AT_TARGET, CHECK, FENCE, UPDATE };
 
 /* What this leader knows about one move. Only the tick uses it. */
 struct progress {
@@ -35,6 +35,8 @@ struct progress {
     bool finished;      /* The step that cleans or discards has been committed. */
     bool failed;        /* The move must be cancelled, for the reason in `detail`. */
     bool stranded;      /* The region of the source or the target was declared lost. */
+    bool surveyed;      /* The target has been asked for its state since the source was lost. */
+    bool fenced;        /* The target has then fenced its complete copy. */
     unsigned failures;  /* The number of steps that have failed in a row. */
     uint64_t next_us;   /* No step starts before this time. */
     uint64_t report_us; /* No progress is reported before this time. */
@@ -153,7 +155,9 @@ static void call(struct job *j, enum errand errand, uint32_t group, const Protob
                  enum kl_status st)
 {
     const struct kl_move_driver_options *o = &j->driver->o;
-    const char *method = errand == CHECK ? KL_MOVE_CHECK_METHOD : KL_MOVE_STEP_METHOD;
+    const char *method = errand == CHECK   ? KL_MOVE_CHECK_METHOD
+                         : errand == FENCE ? KL_COPY_STEP_METHOD
+                                           : KL_MOVE_STEP_METHOD;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
 
     begin(j, errand, group);
@@ -196,6 +200,28 @@ static void send_check(struct job *j, const Kluis__Store__MoveRecord *move)
     request.vault = move->vault;
     request.target = move->to_group;
     call(j, CHECK, move->from_group, &request.base, KL_OK);
+}
+
+static void send_fence(struct job *j, const Kluis__Store__MoveRecord *move)
+{
+    Kluis__V1__CopyStepRequest request = KLUIS__V1__COPY_STEP_REQUEST__INIT;
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__CopyStep step = KLUIS__LOG__COPY_STEP__INIT;
+    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    enum kl_status st;
+
+    step.action = KLUIS__LOG__COPY_STEP__ACTION__FENCE;
+    step.vault = move->vault;
+    step.claim_id = move->claim_id;
+    step.epoch = move->epoch;
+    command.op_case = KLUIS__LOG__COMMAND__OP_COPY_STEP;
+    command.copy_step = &step;
+    st = kl_move_pack(&command.base, &packed);
+    j->relayed = false;
+    request.group = move->to_group;
+    request.command = (ProtobufCBinaryData){packed.len, packed.ptr};
+    call(j, FENCE, move->to_group, &request.base, st);
+    kl_buf_wipe(&packed);
 }
 
 /* ---- the move's record ---- */
@@ -309,6 +335,18 @@ static enum kl_status take_step(struct job *j)
     return st;
 }
 
+static enum kl_status take_fence(struct job *j)
+{
+    Kluis__V1__CopyStepResponse *r =
+        kluis__v1__copy_step_response__unpack(&kl_pb_allocator, j->reply.len, j->reply.ptr);
+    const enum kl_status st =
+        r == NULL ? KL_NO_MEMORY : take_result(j, kl_bytes_of(r->result.data, r->result.len));
+
+    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+    j->p.fenced = st == KL_OK;
+    return st;
+}
+
 /* Says in the move's record which group does not answer, with its region and the remedy. */
 static void explain_silence(struct job *j, const struct kl_view *view)
 {
@@ -366,6 +404,7 @@ static void take_answer(struct job *j, const Kluis__Store__MoveRecord *move,
     if (st == KL_OK) {
         st = j->errand == UPDATE  ? take_result(j, kl_buf_bytes(&j->reply))
              : j->errand == CHECK ? take_check(j)
+             : j->errand == FENCE ? take_fence(j)
                                   : take_step(j);
     }
     if (st != KL_OK) {
@@ -504,8 +543,31 @@ static void carry_on(struct job *j, const Kluis__Store__MoveRecord *move)
     }
 }
 
+/* Chooses the step for the target of a move whose source is lost. The source may have switched, so a
+ * complete copy is the newest state of the vault, and is fenced for the operator instead of being
+ * discarded. Returns false if it has started that. */
+static bool choose_for_target(struct job *j, const Kluis__Store__MoveRecord *move,
+                              Kluis__Log__MoveStep *step)
+{
+    const Kluis__Log__MoveState *state = j->p.at_target;
+
+    if (!j->p.surveyed) {
+        keep_state(&j->p.at_target, NULL);
+        j->p.surveyed = true;
+        state = NULL;
+    }
+    if (state != NULL && state->phase == KL_MOVE_PHASE(STAGING) && kl_move_is_complete(state)) {
+        send_fence(j, move);
+        return false;
+    }
+    /* A CANCEL leaves a target's copy as it is, and only returns its state. */
+    step->action = state == NULL ? KL_MOVE_ACTION(CANCEL) : KL_MOVE_ACTION(DISCARD);
+    step->peer = move->from_group;
+    return true;
+}
+
 /* Ends an undecided move after the region of its source or its target was declared lost. The group
- * that is left decides: a source takes the vault back if it still has it, and a target keeps the
+ * that is left decides: a source takes the vault back if it still has it, and a target serves the
  * vault only if it has already activated it. */
 static void end_without(struct job *j, const Kluis__Store__MoveRecord *move, bool source_lost,
                         bool target_lost)
@@ -513,25 +575,33 @@ static void end_without(struct job *j, const Kluis__Store__MoveRecord *move, boo
     const Kluis__Log__MoveState *state = source_lost ? j->p.at_target : j->p.at_source;
     const Kluis__Log__MoveState__Phase phase = state == NULL ? KL_MOVE_PHASE(NONE) : state->phase;
     const bool arrived = phase == KL_MOVE_PHASE(ACTIVE) || phase == KL_MOVE_PHASE(MOVED);
+    /* A group with a fenced copy refuses every step, which tells a later driver about the fence. */
+    const bool fenced =
+        source_lost && !target_lost &&
+        (j->p.fenced || (state != NULL && strcmp(state->failure, KL_MOVE_FAILED_FENCED) == 0));
     Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
 
-    if (arrived || phase == KL_MOVE_PHASE(CANCELLED) || phase == KL_MOVE_PHASE(DISCARDED) ||
-        (source_lost && target_lost)) {
+    if (arrived || fenced || phase == KL_MOVE_PHASE(CANCELLED) ||
+        phase == KL_MOVE_PHASE(DISCARDED) || (source_lost && target_lost)) {
         j->p.failed = false;
         j->p.detail[0] = '\0';
         if (target_lost || !arrived) {
-            give_up(j, source_lost || arrived
+            give_up(j, fenced ? "the source region was lost, but the target has a fenced copy of "
+                                "the vault; run kluis vault list-copies"
+                       : source_lost || arrived
                            ? "the vault was lost with its region"
                            : "the target region was lost, with any write that it had accepted");
         }
         enter(j, move, arrived ? KL_MOVE_IS(CLEANING) : KL_MOVE_IS(DISCARDING));
-    } else if (!report(j, move)) {
-        step.action = source_lost ? KL_MOVE_ACTION(DISCARD) : KL_MOVE_ACTION(CANCEL);
-        step.vault = move->vault;
-        step.epoch = move->epoch;
-        step.claim_id = move->claim_id;
-        step.peer = source_lost ? move->from_group : move->to_group;
-        step.return_to = source_lost ? 0 : move->from_group;
+        return;
+    }
+    step.action = KL_MOVE_ACTION(CANCEL);
+    step.vault = move->vault;
+    step.epoch = move->epoch;
+    step.claim_id = move->claim_id;
+    step.peer = move->to_group;
+    step.return_to = source_lost ? 0 : move->from_group;
+    if (!report(j, move) && (!source_lost || choose_for_target(j, move, &step))) {
         send_step(j, move, source_lost ? AT_TARGET : AT_SOURCE, &step);
     }
 }

@@ -3,6 +3,7 @@
 Usage: test_disasters.py KLUISD KLUIS [CASE...]
 """
 import json
+import os
 import shutil
 import signal
 import subprocess
@@ -85,22 +86,29 @@ class Regions(Cluster):
         until("all to be well", lambda: self.status().get("health") == "all is well")
 
     def copies(self):
-        return {copy["vault"]: (copy["group"], copy["content"]) for copy in self.kluis("vault list-copies")}
+        """Returns the groups and contents of each vault's fenced copies."""
+        found = {}
+        for copy in sorted(self.kluis("vault list-copies"), key=lambda copy: copy["group"]):
+            found.setdefault(copy["vault"], []).append((copy["group"], copy["content"]))
+        return found
 
-    def remember(self, group):
-        """Keeps the state of a replica of n1, as a node that is down from now on would."""
+    def remember(self, *groups):
+        """Keeps the state of these replicas of n1, as a node that is down from now on would."""
         self.kill(1)
-        shutil.copytree(f"data-1/g{group}", "outdated")
+        for group in groups:
+            shutil.copytree(f"data-1/g{group}", f"outdated-g{group}")
         self.start(1)
         self.await_health()
 
-    def recover(self, group, lost):
-        """Kills all nodes, and recovers the group from the remembered replica. n1 is started again."""
+    def recover(self, *groups, lost):
+        """Kills all nodes, and recovers the groups from the remembered replicas. n1 is started again."""
         for n in NODES:
             self.kill(n)
-        shutil.rmtree(f"data-1/g{group}")
-        shutil.move("outdated", f"data-1/g{group}")
-        self.kluisd("recover", "--config", "n1.conf", "--lost", lost, "--groups", str(group), "--accept-data-loss")
+        for group in groups:
+            shutil.rmtree(f"data-1/g{group}")
+            shutil.move(f"outdated-g{group}", f"data-1/g{group}")
+        self.kluisd("recover", "--config", "n1.conf", "--lost", lost, "--groups", ",".join(map(str, groups)),
+                    "--accept-data-loss")
         self.start(1)
         self.ask(1)
 
@@ -134,7 +142,7 @@ def recovered_vault_group():
         c.keeps_refusing("secret set --vault-name stays --name new --value x", "was recovered")
         c.start(3)
         until("the check", lambda: "group_unchecked" not in c.problems(1) and "copy_fenced" in c.problems(1))
-        assert c.copies() == {"left": (1, "complete"), "purged": (1, "complete"), "came": (1, "missing")}
+        assert c.copies() == {"left": [(1, "complete")], "purged": [(1, "complete")], "came": [(1, "missing")]}
         assert "fenced copy" in c.status()["health"]
         state = c.kluis("vault purge-status")[0]
         assert (state["state"], state["purgedBefore"]) == ("holds a fenced copy", None), state
@@ -188,23 +196,70 @@ def recovered_metadata_group():
         c.kluis("cluster backup --file all.cluster")
 
 
-def move_and_kill_target(c, vault):
-    """Runs n2 and n3 in turns, so that only one side of a move can commit, until the source has switched."""
-    n2, n3 = c.processes[2], c.processes[3]
+def recovered_source_and_target():
+    """Only the metadata group remembers a move, so the source's fenced copy is all that is left of the vault."""
+    with Regions("west", "west", "east", sections="[region west]\nshards = 2\n[region east]\n") as c:
+        c.create()
+        c.vault("app", "west")
+        target, source = (group["group"] for group in sorted(c.kluis("region show --name west")["groups"],
+                                                             key=lambda group: group["vaults"]))
+        c.remember(source, target)
+        c.kluis(f"vault move --name app --group {target}")
+        c.recover(source, target, lost="2")
+        c.start(3)
+        until("the check", lambda: not {"group_unchecked", "no_leader"} & set(c.problems(1))
+              and "copy_fenced" in c.problems(1))
+        assert c.copies() == {"app": sorted([(source, "complete"), (target, "missing")])}
+
+        c.refuses("vault create --name app --location east", CONFLICT, "is fenced")
+        resolve = "vault resolve --name app --proof-file proof --group"
+        c.refuses(f"{resolve} {source} --discard", DENIED, "no group serves the vault")
+        c.kluis(f"{resolve} {source} --keep")
+        c.kluis(f"{resolve} {target} --discard")
+        assert c.serves("app") and c.copies() == {}
+
+
+def move_until_switch(c, vault, location, source, target):
+    """Runs two nodes in turns, so that only one side of a move can commit, and ends with the target paused."""
+    source, target = c.processes[source], c.processes[target]
 
     def has_switched():
-        for running in (n3, n2):
+        for paused, running in (source, target), (target, source):
+            paused.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, paused.pid, os.WSTOPPED | os.WNOWAIT)
             running.send_signal(signal.SIGCONT)
             time.sleep(0.1)
-            running.send_signal(signal.SIGSTOP)
-        time.sleep(0.05)
         return "switching" in c.attempt(f"secret show --vault-name {vault} --name db --timeout 1").stderr
 
-    n2.send_signal(signal.SIGSTOP)
-    c.kluis(f"vault move --name {vault} --location east --no-wait")
-    until("the switch", has_switched)
-    c.kill(3)
-    n2.send_signal(signal.SIGCONT)
+    target.send_signal(signal.SIGSTOP)
+    with c.background(f"vault move --name {vault} --location {location} --no-wait") as start:
+        until("the switch", has_switched)
+        start.kill()
+
+
+def lost_source():
+    """East is lost after its vault has switched to west, and no other node knows of the switch."""
+    with Regions("west", "north", "east", sections="[region west]\n[region east]\n[region north]\n",
+                 election_ms=2000) as c:
+        c.create()
+        c.vault("app", "east")
+        until("n2 to lead", lambda: c.succeeds("cluster move-leader --group 0 --to n2"))
+        c.ask(2)
+        move_until_switch(c, "app", "west", source=3, target=1)
+        for n in NODES:
+            c.kill(n)
+        c.start(1)
+        c.start(2)
+
+        preview = c.kluis("region remove --name east --lost --dry-run")
+        assert preview["lostVaults"] == ["app"] and "list-copies" in preview["warnings"][0], preview
+        c.kluis("region remove --name east --lost --accept-data-loss --proof-file proof")
+        move = c.kluis("vault list-moves")[0]
+        assert move["phase"] == "failed" and "list-copies" in move["detail"], move
+        assert c.copies() == {"app": [(1, "complete")]}
+        c.kluis("vault resolve --name app --group 1 --keep --proof-file proof")
+        assert c.serves("app") and c.kluis("vault show --name app")["location"] == "west"
+        c.await_health()
 
 
 def lost_region():
@@ -225,7 +280,8 @@ def lost_region():
         give_up = "region remove --name east --lost --accept-data-loss --proof-file"
         c.refuses(f"{give_up} proof", DENIED, "its node n3 answers")
 
-        move_and_kill_target(c, "moving")
+        move_until_switch(c, "moving", "east", source=2, target=3)
+        c.kill(3)
         c.ask(1, 2)
 
         # Everything that waits for east says so.
@@ -279,6 +335,12 @@ def region_behind_a_cut_link():
         for link in c.links.values():
             link.cut = True
         until("the cut", lambda: "cannot reach" in c.status().get("health", ""))
+        group = c.management(1).ask("GET", "/providers/Kluis.Cluster/status")["groups"][1]
+        assert (group["leader"], group["unreachableLeader"]) == ("n1", None), group
+        until("the portal's status in the east", lambda: [
+            (group["leader"], group["unreachableLeader"])
+            for group in c.management(3).ask("GET", "/providers/Kluis.Cluster/status")["groups"]
+        ] == [(None, "n1"), (None, "n1"), ("n3", None)])
         give_up = "region remove --name east --lost"
         c.refuses(f"{give_up} --accept-data-loss --proof-file proof", DENIED, "its node n3 answers")
         c.kill(3)
@@ -311,8 +373,8 @@ def run(case):
 
 
 if __name__ == "__main__":
-    cases = (lost_region, recovered_vault_group, recovered_metadata_group, evacuation_during_rotation,
-             region_behind_a_cut_link)
+    cases = (lost_region, lost_source, recovered_vault_group, recovered_metadata_group, recovered_source_and_target,
+             evacuation_during_rotation, region_behind_a_cut_link)
     # The cases mostly wait, so two of them run at a time.
     with ProcessPoolExecutor(2) as pool:
         list(pool.map(run, [case for case in cases if case.__name__ in sys.argv[3:] or not sys.argv[3:]]))

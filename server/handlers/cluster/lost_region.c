@@ -40,6 +40,13 @@ static bool turns_back(const struct loss *l, const Kluis__Store__MoveRecord *mov
            kl_topology_is_active(l->t, (uint16_t)move->from_group);
 }
 
+/* Returns true if the move, which may be NULL, leads from the region to a target that remains. */
+static bool leads_out(const struct loss *l, const Kluis__Store__MoveRecord *move)
+{
+    return move != NULL && is_lost(l, move->from_group) && !is_lost(l, move->to_group) &&
+           kl_topology_is_active(l->t, (uint16_t)move->to_group);
+}
+
 static bool visit_claim(void *arg, const Kluis__Store__ClaimRecord *claim)
 {
     struct loss *l = arg;
@@ -57,6 +64,13 @@ static bool visit_claim(void *arg, const Kluis__Store__ClaimRecord *claim)
         l->st = l->st == KL_OK ? append(&r->n_warnings, r->warnings, line) : l->st;
     } else if (is_lost(l, claim->group) && r->vaults++ < NAMES_MAX) {
         l->st = append(&r->n_lost_vaults, r->lost_vaults, claim->name);
+    }
+    if (l->st == KL_OK && leads_out(l, move) && is_lost(l, claim->group)) {
+        (void)snprintf(line, sizeof line,
+                       "vault %s was moving to region %s, which may have a complete copy; run "
+                       "kluis vault list-copies afterwards, before you restore the vault",
+                       claim->name, move->to_location);
+        l->st = append(&r->n_warnings, r->warnings, line);
     }
     return l->st == KL_OK;
 }

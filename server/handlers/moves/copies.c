@@ -168,6 +168,10 @@ enum kl_status kl_plan_move_list_copies(struct kl_call *call, struct kl_plan *pl
  * too, which proves that this group does not serve the vault and stops an earlier attempt to keep
  * its copy. The claim is pointed at the copy, and only then is the copy published. An interrupted
  * call can be repeated.
+ *
+ * A complete copy of a vault that still has its claim is discarded only while a group serves that
+ * vault. The copy could otherwise be the last one, and discarding it would bypass purge protection.
+ * An OUTRANK with the epoch 0 changes nothing, and tells what a group has.
  */
 
 struct resolution {
@@ -354,8 +358,57 @@ static enum kl_status copy_outranked(struct kl_call *call, enum kl_status status
                : point_claim(call, plan);
 }
 
-/* Reads the vault's claim into a new call->state, and chooses an epoch above all earlier ones. */
-static enum kl_status read_claim(struct kl_call *call, const char *vault)
+static enum kl_status discard_copy(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+
+    return send_step(call, (uint16_t)req->group, ACTION(DISCARD), resolved, plan);
+}
+
+static enum kl_status refuse_last_copy(struct kl_call *call)
+{
+    return kl_call_field(call, KL_NOT_ALLOWED, "action",
+                         "no group serves the vault, so this complete copy may be its last; keep "
+                         "one copy first, and delete the vault afterwards if it is not needed");
+}
+
+static enum kl_status owner_examined(struct kl_call *call, enum kl_status status,
+                                     struct kl_bytes packed, struct kl_plan *plan)
+{
+    const enum kl_status st = step_status(call, status, packed);
+
+    return st == KL_ALREADY_EXISTS ? discard_copy(call, plan)
+           : st == KL_OK           ? refuse_last_copy(call)
+                                   : st;
+}
+
+static enum kl_status copy_examined(struct kl_call *call, enum kl_status status,
+                                    struct kl_bytes packed, struct kl_plan *plan)
+{
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    const struct resolution *s = call->state;
+    Kluis__Log__CommandResult *result = NULL;
+    const enum kl_status st = open_step(call, status, packed, &result);
+    const Kluis__Log__MoveState *copy = st == KL_OK ? result->move : NULL;
+    const bool holds_vault =
+        copy != NULL && kl_move_is_complete(copy) &&
+        kl_bytes_eq(kl_pb_view(copy->claim_id), kl_bytes_of(s->claim_id, KL_ID_LEN));
+
+    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
+    if (st != KL_OK && st != KL_ALREADY_EXISTS) {
+        return st;
+    }
+    if (!holds_vault) {
+        return discard_copy(call, plan);
+    }
+    return s->claimed != req->group && kl_node_has_group(call->node, s->claimed)
+               ? send_step(call, s->claimed, ACTION(OUTRANK), owner_examined, plan)
+               : refuse_last_copy(call);
+}
+
+/* Reads the vault's claim into a new call->state. For a copy that is to be kept, it also chooses an
+ * epoch above all earlier ones. */
+static enum kl_status read_claim(struct kl_call *call, const char *vault, bool keep)
 {
     Kluis__Store__MovesRecord *moves = NULL;
     Kluis__Store__ClaimRecord *claim = NULL;
@@ -366,7 +419,9 @@ static enum kl_status read_claim(struct kl_call *call, const char *vault)
     if (st != KL_OK) {
         return st;
     }
-    s->epoch = call->time_ms > moves->last_epoch ? call->time_ms : moves->last_epoch + 1;
+    if (keep) {
+        s->epoch = call->time_ms > moves->last_epoch ? call->time_ms : moves->last_epoch + 1;
+    }
     st = kl_core_claim(&call->read->view, vault, &claim);
     if (st == KL_OK && claim->vault_id.len == KL_ID_LEN) {
         memcpy(s->claim_id, claim->vault_id.data, KL_ID_LEN);
@@ -399,8 +454,8 @@ enum kl_status kl_plan_move_resolve(struct kl_call *call, struct kl_plan *plan)
     }
     st = kl_call_needs_level(call, KL_LEVEL_16);
     st = st == KL_OK ? kl_call_check_proof(call, req->proof) : st;
-    st = st == KL_OK ? read_claim(call, req->vault) : st;
+    st = st == KL_OK ? read_claim(call, req->vault, keep) : st;
     return st != KL_OK ? st
-           : keep ? send_step(call, (uint16_t)req->group, ACTION(OUTRANK), copy_outranked, plan)
-                  : send_step(call, (uint16_t)req->group, ACTION(DISCARD), resolved, plan);
+                       : send_step(call, (uint16_t)req->group, ACTION(OUTRANK),
+                                   keep ? copy_outranked : copy_examined, plan);
 }

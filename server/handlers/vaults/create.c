@@ -215,6 +215,11 @@ static enum kl_status shown(struct kl_call *call, enum kl_status status, struct 
         plan->step = KL_STEP_AGAIN; /* The vault has moved since its claim was read. */
         return KL_OK;
     }
+    if (st == KL_ALREADY_EXISTS) {
+        return kl_call_field(call, st, "name",
+                             "the vault with this name is fenced after a recovery; an operator "
+                             "must run kluis vault list-copies and resolve it");
+    }
     if (st != KL_OK) {
         return st;
     }
