@@ -110,6 +110,9 @@ struct kl_route {
     /* The method verifies credentials, so a replica that may be stale never serves it. */
     bool login;
     bool keyless; /* The method needs no keys, so witnesses and sealed nodes also serve it. */
+    /* The handler uses call->keyring. Only routes with the permission cluster/read or cluster/admin
+     * must say so, because witnesses and sealed nodes serve their other routes without a keyring. */
+    bool needs_keys;
     enum kl_slot slot;
     enum kl_permission permission;
     enum kl_audit_class audit;

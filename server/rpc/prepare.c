@@ -106,6 +106,14 @@ static enum kl_status check_share(struct kl_work *w)
                                "this vault or caller; nothing was done");
 }
 
+/* Returns false for the routes that an operator or a peer must be able to call without a seal. */
+static bool needs_keys(const struct kl_route *route)
+{
+    return route->needs_keys || (route->scope != KL_SCOPE_NODE && !route->keyless &&
+                                 route->permission != KL_PERMISSION_CLUSTER_READ &&
+                                 route->permission != KL_PERMISSION_CLUSTER_ADMIN);
+}
+
 /* Redirects a call that reached a witness, which serves no vaults, to a node that holds the
  * group. */
 static enum kl_status send_elsewhere(struct kl_work *w)
@@ -184,9 +192,7 @@ enum kl_status kl_prepare(struct kl_work *w)
     if (st != KL_OK) {
         return st;
     }
-    if (w->ring == NULL && w->call.route->scope != KL_SCOPE_NODE && !w->call.route->keyless &&
-        w->call.route->permission != KL_PERMISSION_CLUSTER_READ &&
-        w->call.route->permission != KL_PERMISSION_CLUSTER_ADMIN) {
+    if (w->ring == NULL && needs_keys(w->call.route)) {
         return d->o.node->witness ? send_elsewhere(w) : KL_SEALED;
     }
     w->call.keyring = w->ring == NULL ? NULL : w->ring->ring;

@@ -381,3 +381,26 @@ TEST(internal, bad_input)
     answer_free(&a);
     fix_free(f);
 }
+
+/* A node without keys can lead for a moment. It must refuse the administrative calls that need them. */
+TEST(cluster, calls_that_need_keys)
+{
+    static uint8_t id[KL_ID_LEN];
+    struct fix *f = fix_new(1);
+    Kluis__V1__ClusterBackupBeginRequest begin = KLUIS__V1__CLUSTER_BACKUP_BEGIN_REQUEST__INIT;
+    Kluis__V1__ClusterBackupReadRequest read = KLUIS__V1__CLUSTER_BACKUP_READ_REQUEST__INIT;
+    Kluis__V1__RotateKeyRequest rotate = KLUIS__V1__ROTATE_KEY_REQUEST__INIT;
+
+    begin.group = read.group = 1;
+    begin.id = (ProtobufCBinaryData){sizeof id, id};
+    fix_seal(f, &f->nodes[0], true);
+    for (int witness = 0; witness < 2; witness++) {
+        const enum kl_status refusal = witness ? KL_NOT_LEADER : KL_SEALED;
+
+        f->nodes[0].view.witness = witness;
+        CHECK_STATUS(call_status(f, "/kluis.v1.Cluster/BackupBegin", &begin.base), refusal);
+        CHECK_STATUS(call_status(f, "/kluis.v1.Cluster/BackupRead", &read.base), refusal);
+        CHECK_STATUS(call_status(f, "/kluis.v1.Identity/RotateKey", &rotate.base), refusal);
+    }
+    fix_free(f);
+}
