@@ -164,7 +164,9 @@ static void node_paused(struct drill *d)
 
 static void disk_full(struct drill *d)
 {
+    enum { REFILL_MS = 500 };
     static const char zeros[65536];
+    const uint64_t until_us = harness_now_us() + WAIT_MS * UINT64_C(1000);
     char ballast[512];
     int leader;
     int fd;
@@ -172,8 +174,13 @@ static void disk_full(struct drill *d)
     (void)snprintf(ballast, sizeof ballast, "%s/ballast", cluster_data_dir(d->cluster, 0));
     fd = open(ballast, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     drill_fault(d, "the disk of the leader, n1, is full");
-    while (fd >= 0 && write(fd, zeros, sizeof zeros) > 0) {
-    }
+    /* The node frees space by releasing its reserve and by shredding, so the disk is filled again
+     * until west's group has noticed. */
+    do {
+        while (fd >= 0 && write(fd, zeros, sizeof zeros) > 0) {
+        }
+        harness_sleep_ms(REFILL_MS);
+    } while (drill_leader(d, WAIT_MS) == 0 && harness_now_us() < until_us);
     (void)close(fd);
     harness_sleep_ms(HOLD_MS);
     drill_wait_writes(d, BOTH, "with the disk full");
