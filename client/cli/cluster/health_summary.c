@@ -366,6 +366,23 @@ static bool has_space(const json_t *node)
     return !is_true(node, "diskFull");
 }
 
+/* Returns true if a leader with a full disk can hand over to a voter that serves and has space. */
+static bool has_relief(const json_t *result, const json_t *group)
+{
+    const json_t *members = json_object_get(group, "members");
+
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *m = json_array_get(members, i);
+        const json_t *node = node_of(result, json_object_get(m, "nodeId"));
+
+        if (strcmp(text_of(m, "role"), "voter") == 0 && strcmp(text_of(node, "state"), "up") == 0 &&
+            has_space(node)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool disk_makes_progress(const json_t *node)
 {
     return find_problem(node, "kind", "disk_stalled") == NULL &&
@@ -405,7 +422,7 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
         (v->full.n != 0 && !most_voters(result, group, has_space))) {
         return &v->refused;
     }
-    return is_true(leader, "diskFull")                       ? &v->refused
+    return !has_space(leader) && !has_relief(result, group)  ? &v->refused
            : strcmp(text_of(leader, "state"), "sealed") == 0 ? &v->closed
                                                              : NULL;
 }

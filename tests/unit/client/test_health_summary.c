@@ -204,8 +204,10 @@ TEST(verdict, regions)
     check(&view, "no leader in west: writes wait for one; n1 is down");
     view = (struct view){.leader = {6}, .role = {"follower"}};
     check(&view, "writes go on, but no vault can be made or purged");
-    check(&(struct view){.disk_full = {[1] = true}, .leader = {2}},
-          "no disk space on n2; writes go on, but no vault can be made");
+    view = (struct view){.state = {"drained", NULL, "drained", "drained", "witness"},
+                         .disk_full = {[1] = true},
+                         .leader = {2}};
+    check(&view, "no disk space on n2; writes go on, but no vault can be made");
     check(&(struct view){.state = {"sealed"}, .leader = {2, 1, 2}},
           "no keys for the vaults of west; n1 is sealed, its log says why");
 }
@@ -222,11 +224,15 @@ TEST(verdict, lost_groups)
     check(&view, "no majority in east: writes stopped; n3 and n4 are down");
 }
 
-/* A full disk stops writes once its node is the leader. */
+/* A leader's full disk stops writes only if no serving voter with space can take over. */
 TEST(verdict, disks)
 {
     check(&(struct view){.disk_full = {[2] = true}}, "no disk space on n3; writes go on");
     check(&(struct view){.disk_full = {true, true}, .leader = {1, 1, 3}},
+          "no disk space on n1 and n2; writes go on");
+    check(&(struct view){.state = {NULL, NULL, "drained", "drained", "witness"},
+                         .disk_full = {true, true},
+                         .leader = {3, 1, 3}},
           "writes in west stopped; no disk space on n1 and n2");
     /* A majority of full disks stops writes even if the leader has space. */
     check(&(struct view){.disk_full = {false, true, true, true}},
