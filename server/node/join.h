@@ -52,6 +52,9 @@ void kl_join_tick(struct kl_node *node);
 /* Returns true if the cluster is known to store its topology, even if this node's replica does not
  * have it yet. Thread-safe. */
 bool kl_join_is_adopted(const struct kl_join *join);
+/* Notes that another node has refused this one as removed. It has no effect while this node hears a
+ * metadata leader. Thread-safe. */
+void kl_join_hear_removal(struct kl_node *node, uint64_t from_node);
 /* Returns true if this node has no metadata leader, and a member has said that it was removed.
  * Thread-safe. */
 bool kl_join_was_told_removed(const struct kl_join *join);

@@ -329,15 +329,17 @@ static void learn_answer(struct kl_node *node, struct kl_join *j)
 
 /* A node can leave the metadata group before it has applied its own removal. If it then kept leading
  * another group, the members that already refuse it would have no leader. */
-static void learn_removal(struct kl_node *node, struct kl_join *j)
+void kl_join_hear_removal(struct kl_node *node, uint64_t from_node)
 {
-    j->answer_removed = false;
-    if (kl_node_position(node, j->answered_by) >= 0 && !is_removed(node, j->answered_by) &&
-        !atomic_exchange(&j->told_removed, true)) {
+    struct kl_host_uv *host = kl_node_host(node, 0);
+
+    if (host != NULL && kl_group_leader(kl_host_uv_group(host)) == 0 &&
+        kl_node_position(node, from_node) >= 0 && !is_removed(node, from_node) &&
+        !atomic_exchange(&node->join->told_removed, true)) {
         kl_log(KL_LOG_WARN, "node",
                "another node reports that this node was removed from the cluster; giving up "
                "leadership by=%llu",
-               (unsigned long long)j->answered_by);
+               (unsigned long long)from_node);
     }
 }
 
@@ -403,7 +405,8 @@ void kl_join_tick(struct kl_node *node)
         learn_answer(node, j);
     }
     if (j->answer_removed) {
-        learn_removal(node, j);
+        j->answer_removed = false;
+        kl_join_hear_removal(node, j->answered_by);
     }
     if (round % ASK_ROUNDS == ASK_ROUNDS / 2) {
         ask(node, j);

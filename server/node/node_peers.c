@@ -367,6 +367,9 @@ static bool on_refused(void *ctx, const struct kl_peer_refusal *r)
     if (at < 0 || (node->infos[at].marks & KL_NODE_REMOVED) != 0) {
         return false;
     }
+    if (r->status == KL_NOT_FOUND && known) {
+        kl_join_hear_removal(node, r->by_node);
+    }
     if (r->status == KL_TOO_OLD) {
         kl_log(KL_LOG_ERROR, "node",
                "this data directory is an old copy: node=%llu has seen a newer state of it, so "

@@ -331,6 +331,8 @@ def removed_node(programs):
         until("emergency reads", lambda: c.metric(1, "kluis_emergency_reads") == 1)
         c.kluis("cluster remove-node --node-id 1", env=others)
         c.links[1, 2].cut = False
+        until("the refusal", lambda: "was removed from the cluster" in c.log(1))
+        c.links[1, 2].cut = True
         until("the end of emergency reads", lambda: c.probes(1) == (503, 503))
         assert c.metric(1, "kluis_emergency_reads") == 0
         assert "reports that this node was removed" in c.log(1)
