@@ -14,6 +14,12 @@ function problemsOf({ problems, trouble, certificateExpires }) {
   return [trouble && `${trouble}.`, endsSoon(certificateExpires) && `the certificate expires in less than ${CERTIFICATE_DAYS} days.`].filter(Boolean);
 }
 
+function whyNoLeader({ unreachableLeader }, nodes) {
+  if (unreachableLeader) return `the leader ${unreachableLeader} cannot be reached from this node, so writes must go to another node`;
+  if (nodes.some(({ answers, connectedToAny }) => !answers && connectedToAny)) return 'no leader answers here, but one may be behind a cut link';
+  return 'no leader is elected, so writes are unavailable';
+}
+
 function problems({ nodes, groups, regions }) {
   const inactive = regions?.flatMap((region) => region.inactiveGroups) ?? []; // These hold no vaults, so no write needs them.
   const reporters = new Map(); // Each text is shown once, with all the nodes that report it.
@@ -21,9 +27,7 @@ function problems({ nodes, groups, regions }) {
     for (const text of problemsOf(node)) reporters.set(text, [...(reporters.get(text) ?? []), node.name]);
   }
   return [
-    ...groups.map((group) => !group.leader && !inactive.includes(group.id) && `${groupName(group)}: ${group.unreachableLeader
-      ? `the leader ${group.unreachableLeader} cannot be reached from this node, so writes must go to another node`
-      : 'no leader is elected, so writes are unavailable'}.`),
+    ...groups.map((group) => !group.leader && !inactive.includes(group.id) && `${groupName(group)}: ${whyNoLeader(group, nodes)}.`),
     ...nodes.map(({ name, region, answers, connectedToAny }) => !answers
       && `${name} in ${region} does not answer${connectedToAny ? ' here, but another node is connected to it' : ''}.`),
     ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
