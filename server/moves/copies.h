@@ -46,7 +46,9 @@ struct kl_copy {
     uint16_t source;  /* The source of a running move. */
     uint64_t epoch;   /* The epoch of the move, or of the last move that the record knows. */
     uint64_t journal; /* For a hidden copy, the position in the source's journal. */
-    bool sweeping;    /* The group is still removing the garbage of that move. */
+    /* When the claim was made or the served vault was created; 0 if the node does not report it. */
+    uint64_t created_ms;
+    bool sweeping; /* The group is still removing the garbage of that move. */
 };
 
 /* Receives a fact, which is borrowed. Any status but KL_OK ends the list. */

@@ -189,20 +189,28 @@ static bool is_tended(const struct dossier *d, const struct kl_copy *copy)
     return false;
 }
 
+/* Returns the first fact of one of these kinds about the claimed vault, or NULL. */
+static const struct kl_copy *find_claimed(const struct dossier *d, unsigned kinds)
+{
+    for (const struct kl_copy *f = d->facts; f != d->end; f++) {
+        if (same_vault(f, d->claim) && is(f, kinds)) {
+            return f;
+        }
+    }
+    return NULL;
+}
+
 /* Returns true if the recovered metadata group has lost the purge of the claimed vault and the
- * creation of the vault in `copy`, which took its name. */
+ * creation of the vault in `copy`, which took its name. If the claimed vault is back too, only the
+ * later creation proves that. */
 static bool claim_is_outdated(const struct dossier *d, const struct kl_copy *copy)
 {
     if (!d->groups->recovered[0] || d->claim == NULL || d->claim->kind != KL_COPY_CLAIM ||
-        d->move != NULL || !is(copy, SERVED)) {
+        d->move != NULL || !is(copy, SERVED) || same_vault(copy, d->claim)) {
         return false;
     }
-    for (const struct kl_copy *f = d->facts; f != d->end; f++) {
-        if (same_vault(f, d->claim) && is(f, COPIES | KIND(FENCED))) {
-            return false;
-        }
-    }
-    return true;
+    return find_claimed(d, COPIES | KIND(FENCED)) == NULL ||
+           (d->claim->created_ms != 0 && copy->created_ms > d->claim->created_ms);
 }
 
 /* Judges one copy. `owner` shows where the claimed vault belongs, and is NULL without a claim. */
@@ -218,7 +226,13 @@ static bool judge_copy(const struct dossier *d, const struct kl_copy *copy,
         return copy->kind == KL_COPY_LEAVING;
     }
     if (claim_is_outdated(d, copy)) {
-        release_claim(d);
+        const struct kl_copy *revived = find_claimed(d, COPIES);
+
+        if (revived != NULL) {
+            fence(d, revived->group, revived);
+        } else {
+            release_claim(d);
+        }
     } else if (served && d->claim == NULL && d->move == NULL && d->groups->recovered[0] &&
                !d->groups->recovered[copy->group] && latest(d, copy)->owner == copy->group) {
         /* A group that has lost nothing proves that the vault was not purged, so it is the metadata

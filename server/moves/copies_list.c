@@ -69,7 +69,8 @@ static enum kl_status list_state(const struct lister *l, const Kluis__Log__MoveS
 
 static enum kl_status list_vault(const struct lister *l, const Kluis__Store__VaultRecord *vault)
 {
-    struct kl_copy fact = {.kind = KL_COPY_SERVED, .owner = l->group};
+    struct kl_copy fact = {
+        .kind = KL_COPY_SERVED, .owner = l->group, .created_ms = vault->created_ms};
     Kluis__Log__MoveState *state = NULL;
     const enum kl_status st = kl_move_state(l->view, vault->name, &state);
 
@@ -112,6 +113,7 @@ static enum kl_status list_claim(const struct lister *l, const Kluis__Store__Cla
         .owner = (uint16_t)(claim->group % KL_GROUPS_MAX),
         .rank = 2 * claim->move_epoch + 1,
         .epoch = claim->move_epoch,
+        .created_ms = claim->claimed_ms,
     };
 
     return report(l, &fact, claim->name, bytes_of(claim->vault_id));

@@ -42,6 +42,7 @@ static enum kl_status add_fact(void *arg, const struct kl_copy *fact)
     to->epoch = fact->epoch;
     to->rank = fact->rank;
     to->journal = fact->journal;
+    to->created_ms = fact->created_ms;
     to->sweeping = fact->sweeping;
     st = kl_pb_string(&to->vault, fact->vault);
     return st == KL_OK ? kl_pb_copy(&to->claim_id, kl_bytes_of(fact->claim_id, KL_ID_LEN)) : st;

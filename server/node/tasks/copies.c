@@ -164,6 +164,7 @@ static enum kl_status add_fact(const Kluis__V1__CopyFact *from, uint16_t group, 
                             .source = (uint16_t)from->source,
                             .epoch = from->epoch,
                             .journal = from->journal,
+                            .created_ms = from->created_ms,
                             .sweeping = from->sweeping};
     (void)snprintf(fact.vault, sizeof fact.vault, "%s", from->vault);
     memcpy(fact.claim_id, from->claim_id.data, KL_ID_LEN);

@@ -318,6 +318,19 @@ TEST(copies, a_claim_of_a_purged_vault_gives_way_to_the_vault_that_took_its_name
     CHECK_VERDICT("fence 1", METADATA, FACT(PENDING, .owner = 2, .claim_id = {9}), SERVED(1));
 }
 
+/* The purged vault {9} was created at the time 10, and its group has gone back with the metadata. */
+TEST(copies, a_purged_vault_that_is_back_gives_way_to_a_later_one)
+{
+#define OLD_CLAIM      FACT(CLAIM, .owner = 1, .claim_id = {9}, .created_ms = 10)
+#define OLD_COPY(kind) FACT(kind, .group = 1, .owner = 1, .claim_id = {9}, .created_ms = 11)
+#define OTHER(time)    FACT(SERVED, .group = 2, .owner = 2, .created_ms = (time))
+    CHECK_VERDICT("fence 1", METADATA | SOURCE, OLD_CLAIM, OLD_COPY(SERVED), OTHER(20));
+    CHECK_VERDICT("free the name", METADATA | SOURCE, OLD_CLAIM, OLD_COPY(FENCED), OTHER(20));
+    CHECK_VERDICT("claim 2", METADATA | SOURCE, OLD_COPY(FENCED), OTHER(20));
+    CHECK_VERDICT("fence 2", METADATA | TARGET, OLD_CLAIM, OLD_COPY(SERVED), OTHER(5));
+    CHECK_VERDICT("fence 2", SOURCE, OLD_CLAIM, OLD_COPY(SERVED), OTHER(20));
+}
+
 TEST(copies, a_running_move_continues_only_if_its_groups_agree)
 {
     CHECK_VERDICT("agreed", METADATA, CLAIM(1, 0), RUNNING(MOVING), SERVED(1), STAGED(3));
