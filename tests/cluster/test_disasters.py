@@ -213,7 +213,8 @@ def recovered_source_and_target():
 
         c.refuses("vault create --name app --location east", CONFLICT, "is fenced")
         resolve = "vault resolve --name app --proof-file proof --group"
-        c.refuses(f"{resolve} {source} --discard", DENIED, "no group serves the vault")
+        for group in source, target:
+            c.refuses(f"{resolve} {group} --discard", DENIED, f"the complete copy in group {source} may be its last")
         c.kluis(f"{resolve} {source} --keep")
         c.kluis(f"{resolve} {target} --discard")
         assert c.serves("app") and c.copies() == {}

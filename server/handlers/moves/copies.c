@@ -172,6 +172,7 @@ enum kl_status kl_plan_move_list_copies(struct kl_call *call, struct kl_plan *pl
  *
  * A complete copy of a vault that still has its claim is discarded only while a group serves that
  * vault. The copy could otherwise be the last one, and discarding it would bypass purge protection.
+ * For the same reason, the claim is not released while another group has a complete copy.
  * An OUTRANK with the epoch 0 changes nothing, and tells what a group has.
  */
 
@@ -180,6 +181,7 @@ struct resolution {
     uint16_t claimed; /* The group in the vault's claim, or 0 if it has none. */
     uint64_t claimed_epoch;
     uint64_t epoch;
+    uint16_t asked; /* The group that was last asked for its copy. */
 };
 
 static enum kl_status send_step(struct kl_call *call, uint16_t group,
@@ -366,45 +368,101 @@ static enum kl_status discard_copy(struct kl_call *call, struct kl_plan *plan)
     return send_step(call, (uint16_t)req->group, ACTION(DISCARD), resolved, plan);
 }
 
-static enum kl_status refuse_last_copy(struct kl_call *call)
+static enum kl_status examine(struct kl_call *call, uint16_t group, kl_then_fn then,
+                              struct kl_plan *plan)
 {
-    return kl_call_field(call, KL_NOT_ALLOWED, "action",
-                         "no group serves the vault, so this complete copy may be its last; keep "
-                         "one copy first, and delete the vault afterwards if it is not needed");
+    struct resolution *s = call->state;
+
+    s->asked = group;
+    return send_step(call, group, ACTION(OUTRANK), then, plan);
+}
+
+/* What a group has of the claimed vault. */
+enum holding { HOLDS_NOTHING, HOLDS_PART, HOLDS_WHOLE, SERVES };
+
+/* Reads the answer to examine(). A copy that is missing counts as a part. */
+static enum kl_status read_holding(struct kl_call *call, enum kl_status status,
+                                   struct kl_bytes packed, enum holding *out)
+{
+    const struct resolution *s = call->state;
+    Kluis__Log__CommandResult *result = NULL;
+    const enum kl_status st = open_step(call, status, packed, &result);
+    const Kluis__Log__MoveState *copy = st == KL_OK ? result->move : NULL;
+    char why[sizeof call->limit];
+
+    *out = st == KL_ALREADY_EXISTS ? SERVES : HOLDS_NOTHING;
+    if (copy != NULL && s->claimed != 0 &&
+        kl_bytes_eq(kl_pb_view(copy->claim_id), kl_bytes_of(s->claim_id, KL_ID_LEN))) {
+        *out = kl_move_is_complete(copy) ? HOLDS_WHOLE : HOLDS_PART;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
+    if (st == KL_OK || st == KL_ALREADY_EXISTS) {
+        return KL_OK;
+    }
+    (void)snprintf(why, sizeof why,
+                   "nothing was discarded, because group %u did not say what it has of the vault; "
+                   "run kluis cluster status",
+                   (unsigned)s->asked);
+    return kl_call_field(call, st, "group", why);
+}
+
+static enum kl_status refuse_last_copy(struct kl_call *call, uint32_t group)
+{
+    char why[sizeof call->limit];
+
+    (void)snprintf(why, sizeof why,
+                   "no group serves the vault, so the complete copy in group %u may be its last; "
+                   "keep one copy first, and delete the vault afterwards if it is not needed",
+                   (unsigned)group);
+    return kl_call_field(call, KL_NOT_ALLOWED, "action", why);
 }
 
 static enum kl_status owner_examined(struct kl_call *call, enum kl_status status,
                                      struct kl_bytes packed, struct kl_plan *plan)
 {
-    const enum kl_status st = step_status(call, status, packed);
+    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
+    enum holding holding;
+    const enum kl_status st = read_holding(call, status, packed, &holding);
 
-    return st == KL_ALREADY_EXISTS ? discard_copy(call, plan)
-           : st == KL_OK           ? refuse_last_copy(call)
-                                   : st;
+    return st != KL_OK         ? st
+           : holding == SERVES ? discard_copy(call, plan)
+                               : refuse_last_copy(call, req->group);
+}
+
+/* Asks one group after another for a complete copy, before the claim is released. */
+static enum kl_status other_examined(struct kl_call *call, enum kl_status status,
+                                     struct kl_bytes packed, struct kl_plan *plan)
+{
+    const struct resolution *s = call->state;
+    const uint16_t next = kl_node_group_after(call->node, s->asked);
+    enum holding holding;
+    const enum kl_status st = read_holding(call, status, packed, &holding);
+
+    if (st != KL_OK || holding == HOLDS_WHOLE) {
+        return st != KL_OK ? st : refuse_last_copy(call, s->asked);
+    }
+    return next == 0 ? discard_copy(call, plan) : examine(call, next, other_examined, plan);
 }
 
 static enum kl_status copy_examined(struct kl_call *call, enum kl_status status,
                                     struct kl_bytes packed, struct kl_plan *plan)
 {
-    const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
     const struct resolution *s = call->state;
-    Kluis__Log__CommandResult *result = NULL;
-    const enum kl_status st = open_step(call, status, packed, &result);
-    const Kluis__Log__MoveState *copy = st == KL_OK ? result->move : NULL;
-    const bool holds_vault =
-        copy != NULL && kl_move_is_complete(copy) &&
-        kl_bytes_eq(kl_pb_view(copy->claim_id), kl_bytes_of(s->claim_id, KL_ID_LEN));
+    const bool is_owner = s->claimed == s->asked;
+    enum holding holding;
+    const enum kl_status st = read_holding(call, status, packed, &holding);
 
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    if (st != KL_OK && st != KL_ALREADY_EXISTS) {
+    if (st != KL_OK) {
         return st;
     }
-    if (!holds_vault) {
-        return discard_copy(call, plan);
+    if (holding == HOLDS_WHOLE) {
+        return !is_owner && kl_node_has_group(call->node, s->claimed)
+                   ? examine(call, s->claimed, owner_examined, plan)
+                   : refuse_last_copy(call, s->asked);
     }
-    return s->claimed != req->group && kl_node_has_group(call->node, s->claimed)
-               ? send_step(call, s->claimed, ACTION(OUTRANK), owner_examined, plan)
-               : refuse_last_copy(call);
+    return holding == HOLDS_PART && is_owner
+               ? examine(call, kl_node_group_after(call->node, 0), other_examined, plan)
+               : discard_copy(call, plan);
 }
 
 /* Reads the vault's claim into a new call->state. For a copy that is to be kept, it also chooses an
@@ -456,7 +514,7 @@ enum kl_status kl_plan_move_resolve(struct kl_call *call, struct kl_plan *plan)
     st = kl_call_needs_level(call, KL_LEVEL_16);
     st = st == KL_OK ? kl_call_check_proof(call, req->proof) : st;
     st = st == KL_OK ? read_claim(call, req->vault, keep) : st;
-    return st != KL_OK ? st
-                       : send_step(call, (uint16_t)req->group, ACTION(OUTRANK),
-                                   keep ? copy_outranked : copy_examined, plan);
+    return st != KL_OK
+               ? st
+               : examine(call, (uint16_t)req->group, keep ? copy_outranked : copy_examined, plan);
 }
