@@ -234,7 +234,7 @@ static void describe(struct job *j, const Kluis__Store__MoveRecord *move,
 
     kl_move_command_init(c, KLUIS__STORE__MOVE_UPDATE__ACTION__ADVANCE, move->epoch);
     c->move.phase = phase;
-    c->move.records = target != NULL ? target->records : move->records;
+    c->move.records = target != NULL && target->records != 0 ? target->records : move->records;
     c->move.comparing =
         target != NULL && target->cursor != NULL ? target->cursor->scan_done : move->comparing;
     c->move.paused_ms = j->p.paused_ms != 0 ? j->p.paused_ms : move->paused_ms;
@@ -543,8 +543,8 @@ static void carry_on(struct job *j, const Kluis__Store__MoveRecord *move)
     }
 }
 
-/* Chooses the step for the target of a move whose source is lost. The source may have switched, so a
- * complete copy is the newest state of the vault, and is fenced for the operator instead of being
+/* Chooses the step for the target of a move whose source is lost. A complete copy is the newest
+ * state of the vault if the source had switched, so it is fenced for the operator instead of being
  * discarded. Returns false if it has started that. */
 static bool choose_for_target(struct job *j, const Kluis__Store__MoveRecord *move,
                               Kluis__Log__MoveStep *step)

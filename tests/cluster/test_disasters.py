@@ -258,6 +258,7 @@ def lost_source():
         move = c.kluis("vault list-moves")[0]
         assert move["phase"] == "failed" and "list-copies" in move["detail"], move
         assert c.copies() == {"app": [(1, "complete")]}
+        assert move["started"] <= c.kluis("vault list-copies")[0]["copied"] <= move["ended"] and move["records"] > 0
         c.kluis("vault resolve --name app --group 1 --keep --proof-file proof")
         assert c.serves("app") and c.kluis("vault show --name app")["location"] == "west"
         c.await_health()

@@ -26,7 +26,12 @@ static enum kluis_status add_copies(struct kl_cli *cli, uint32_t group, json_t *
         kl_cli_put(row, "group", kl_cli_integer(r->copies[i]->group));
         kl_cli_put(row, "location", kl_cli_text(r->copies[i]->location));
         kl_cli_put(row, "content", kl_cli_text(r->copies[i]->content));
+        kl_cli_put(row, "copied", kl_cli_date(r->copies[i]->copied_ms / 1000));
         kl_cli_append(rows, row);
+    }
+    if (kl_cli_exit_of(st) == KL_CLI_UNAVAILABLE) {
+        cli->failure = kl_cli_format(cli, "group %u did not list its copies: %s", (unsigned)group,
+                                     kluis_last_error());
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
@@ -34,8 +39,11 @@ static enum kluis_status add_copies(struct kl_cli *cli, uint32_t group, json_t *
 
 int kl_cli_vault_list_copies(struct kl_cli *cli)
 {
-    static const struct kl_cli_column columns[] = {
-        {"VAULT", "vault"}, {"GROUP", "group"}, {"LOCATION", "location"}, {"CONTENT", "content"}};
+    static const struct kl_cli_column columns[] = {{"VAULT", "vault"},
+                                                   {"GROUP", "group"},
+                                                   {"LOCATION", "location"},
+                                                   {"CONTENT", "content"},
+                                                   {"COPIED", "copied"}};
     Kluis__V1__RegionListResponse *list = NULL;
     enum kluis_status st = kl_cli_regions_get(cli, 0, &list);
     json_t *rows = kl_cli_must(json_array());
