@@ -403,8 +403,8 @@ static enum kl_status read_holding(struct kl_call *call, enum kl_status status,
         return KL_OK;
     }
     (void)snprintf(why, sizeof why,
-                   "nothing was discarded, because group %u did not say what it has of the vault; "
-                   "run kluis cluster status",
+                   "group %u must first say what it has of the vault, and did not answer; run "
+                   "kluis cluster status",
                    (unsigned)s->asked);
     return kl_call_field(call, st, "group", why);
 }
