@@ -135,9 +135,7 @@ static enum kl_status add_copy(const struct kl_call *call, const Kluis__Log__Mov
     }
     r->copies[r->n_copies++] = copy;
     copy->group = kl_group_id(call->group);
-    if (state->phase == KL_MOVE_PHASE(STAGING) && kl_move_is_complete(state)) {
-        copy->copied_ms = state->time_ms;
-    }
+    copy->copied_ms = kl_move_is_complete(state) ? state->time_ms : 0;
     st = kl_pb_string(&copy->vault, state->vault);
     st = st == KL_OK ? kl_pb_string(&copy->location, kl_call_placement(call).home) : st;
     return st == KL_OK ? kl_pb_string(&copy->content, state->missing               ? "missing"
