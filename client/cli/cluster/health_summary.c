@@ -366,21 +366,31 @@ static bool has_space(const json_t *node)
     return !is_true(node, "diskFull");
 }
 
-/* Returns true if a leader with a full disk can hand over to a voter that serves and has space. */
-static bool has_relief(const json_t *result, const json_t *group)
+/* Returns true if the test holds for at least one of the group's voters. */
+static bool any_voter(const json_t *result, const json_t *group, bool (*test)(const json_t *node))
 {
     const json_t *members = json_object_get(group, "members");
 
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
-        const json_t *node = node_of(result, json_object_get(m, "nodeId"));
 
-        if (strcmp(text_of(m, "role"), "voter") == 0 && strcmp(text_of(node, "state"), "up") == 0 &&
-            has_space(node)) {
+        if (strcmp(text_of(m, "role"), "voter") == 0 &&
+            test(node_of(result, json_object_get(m, "nodeId")))) {
             return true;
         }
     }
     return false;
+}
+
+/* Returns true if a leader with a full disk can hand over to the node. */
+static bool can_relieve(const json_t *node)
+{
+    return strcmp(text_of(node, "state"), "up") == 0 && has_space(node);
+}
+
+static bool has_keys(const json_t *node)
+{
+    return runs(node) && !is_true(node, "witness") && strcmp(text_of(node, "state"), "sealed") != 0;
 }
 
 static bool disk_makes_progress(const json_t *node)
@@ -422,9 +432,13 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
         (v->full.n != 0 && !most_voters(result, group, has_space))) {
         return &v->refused;
     }
-    return !has_space(leader) && !has_relief(result, group)  ? &v->refused
-           : strcmp(text_of(leader, "state"), "sealed") == 0 ? &v->closed
-                                                             : NULL;
+    if (!has_space(leader) && !any_voter(result, group, can_relieve)) {
+        return &v->refused;
+    }
+    /* A witness hands over as soon as a node with keys can take over. */
+    return (is_true(leader, "witness") ? any_voter(result, group, has_keys) : has_keys(leader))
+               ? NULL
+               : &v->closed;
 }
 
 /* Finds groups that no answering node hosts. All their nodes are down, so those nodes' regions are

@@ -50,6 +50,7 @@ static json_t *node_json(const struct view *view, size_t i, uint64_t now_s)
                   strcmp(state, "unreachable") != 0 || view->reached[i], "removed",
                   strcmp(state, "removed") == 0, "diskFull", view->disk_full[i], "outside",
                   view->outside[i], "certificateEnds", kl_cli_date(now_s + (uint64_t)days * DAY_S));
+    kl_cli_put(node, "witness", json_boolean(i == NODES - 1));
     kl_cli_put(node, "cutOff", json_boolean(view->cut_off[i]));
     if (view->cannot_reach[i] != NULL) {
         kl_cli_put(node, "cannotReach", json_loads(view->cannot_reach[i], 0, NULL));
@@ -210,6 +211,17 @@ TEST(verdict, regions)
     check(&view, "no disk space on n2; writes go on, but no vault can be made");
     check(&(struct view){.state = {"sealed"}, .leader = {2, 1, 2}},
           "no keys for the vaults of west; n1 is sealed, its log says why");
+}
+
+/* A witness that leads has no keys, and can pass leadership only to a node that is not sealed. */
+TEST(verdict, leading_witness)
+{
+    struct view view = {.state = {"sealed", DOWN, "sealed", DOWN}, .leader = {5, 5, 5}};
+
+    check(&view, "no keys for the vaults of west and east; n2 and n4 are down; n1 and n3 are "
+                 "sealed, their logs say why");
+    view.state[2] = NULL;
+    check(&view, "n2 and n4 are down; n1 is sealed, its log says why; writes go on");
 }
 
 /* A group whose nodes are all down is missing from the answers. That is reported as a lost
