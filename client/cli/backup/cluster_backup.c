@@ -89,14 +89,17 @@ static bool answers(struct saver *s, const Kluis__V1__NodeStatus *node)
     return st != KLUIS_UNAVAILABLE;
 }
 
-static void say_wait(const struct saver *s, uint32_t group)
+static void say_wait(const struct saver *s, uint32_t group, enum kluis_status st)
 {
     const char *why = kl_cli_format(s->cli, "%s", kluis_last_error());
+    const bool answered = st == KLUIS_SEALED || st == KLUIS_NO_SPACE;
 
-    (void)kl_cli_complain(s->cli, KL_CLI_OK,
-                          "waiting for group %u: %s; kluis cluster status shows its nodes, and "
-                          "kluis region remove --lost gives up a permanently lost region",
-                          (unsigned)group, why);
+    (void)kl_cli_complain(
+        s->cli, KL_CLI_OK, "waiting for group %u: %s; kluis cluster status shows its nodes%s",
+        (unsigned)group, why,
+        answered || group == 0
+            ? ""
+            : ", and kluis region remove --lost gives up a permanently lost region");
 }
 
 /* Starts the backup of a group. Its leader and the other members keep a snapshot to read from. */
@@ -117,7 +120,7 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
         if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             break;
         }
-        say_wait(s, group);
+        say_wait(s, group, st);
     }
     *out = response;
     kluis_last_served(&served);
