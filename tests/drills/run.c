@@ -158,10 +158,12 @@ struct cluster_options drill_options(const struct drill *d)
     o.day_ms = DRILL_DAY_MS;
     /* In a random run, purged data is shredded often enough for that to meet the faults. */
     o.extra_config = d->kind == NULL ? SETTINGS "shred_within = 120s" : SETTINGS;
-    /* More audit files would fill a small disk in a long run. */
+    /* More audit files would fill a small disk in a long run. The default block caches fill more
+     * slowly than a random run restarts the nodes, which would look like a leak (memory.h). */
     (void)snprintf(node_settings, sizeof node_settings,
-                   "audit_files = 1\nlisten_metrics = 0.0.0.0:%d\nlisten_https = 0.0.0.0:%d\n",
-                   DRILL_METRICS_PORT, DRILL_HTTPS_PORT);
+                   "audit_files = 1\nlisten_metrics = 0.0.0.0:%d\nlisten_https = 0.0.0.0:%d\n%s",
+                   DRILL_METRICS_PORT, DRILL_HTTPS_PORT,
+                   d->kind == NULL ? "cache_bytes = 1MiB\n" : "");
     o.this_config = node_settings;
     o.fake_clocks = d->fake_clocks;
     return o;
