@@ -68,6 +68,7 @@ enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method
     }
     /* After a successful send, finish() frees the call when the reply arrives. */
     if (st != KL_OK) {
+        learn(w, st, 0);
         kl_leader_ask_wipe(&w->ask);
         kl_free(w);
     }

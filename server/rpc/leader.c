@@ -11,7 +11,8 @@ uint64_t kl_leader_find(const struct kl_node_view *node, uint16_t group, uint64_
     if (held != NULL) {
         return kl_group_leader(held);
     }
-    return last_hint != 0 ? last_hint : kl_find_member(node, group);
+    return last_hint != 0 && node->connected(node->ctx, last_hint) ? last_hint
+                                                                   : kl_find_member(node, group);
 }
 
 static void local_reply(void *arg, uint32_t stream, struct kl_bytes reply)

@@ -10,7 +10,7 @@
 /*
  * Returns the node to which a request for the group's leader should be sent, or 0 if there is none.
  * With a local replica, this is the leader known to that replica. Otherwise it is `last_hint`, the
- * leader named by the last reply, or a member of the group if `last_hint` is 0. [any]
+ * leader named by the last reply, or a member of the group if that is 0 or not connected. [any]
  */
 uint64_t kl_leader_find(const struct kl_node_view *node, uint16_t group, uint64_t last_hint);
 

@@ -80,6 +80,20 @@ TEST(leader, answers)
     fix_free(f);
 }
 
+/* A node without a replica must not keep calling a leader that has died since it was named. */
+TEST(leader, a_hint_needs_a_connection)
+{
+    struct fix *f = fix_new(1);
+    struct node *n = &f->nodes[0];
+
+    atomic_store(&n->lacks, 1u << 1);
+    atomic_store(&n->reaches_all, true);
+    CHECK_EQ(kl_leader_find(&n->view, 1, 3), 3);
+    atomic_store(&n->reaches_all, false);
+    CHECK_EQ(kl_leader_find(&n->view, 1, 3), kl_find_member(&n->view, 1));
+    fix_free(f);
+}
+
 /* At its call limits a node still runs internal methods, but none that clients may call. */
 TEST(leader, only_its_own_work_passes_the_caps)
 {
