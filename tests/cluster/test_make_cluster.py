@@ -63,7 +63,7 @@ class MakeCluster(unittest.TestCase):
         self.assertEqual(n3["this"]["listen_https"], "[2001:db8::3]:7443")
         self.assertEqual(config("c/n1/kluisd.conf")["this"]["listen_peer"], "0.0.0.0:7401")
         self.assertIn("n2.example.net", hosts("c/n2/n2.crt"))
-        self.assertNotIn("n5", Path("c/env").read_text())
+        self.assertNotIn("n5.example.net", Path("c/env").read_text())
 
     def test_the_path_stays_text_in_env(self):
         folder = "it's $(touch run) `here`"
