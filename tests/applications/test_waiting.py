@@ -25,7 +25,7 @@ WOKEN_S = 35
 class Watched(Cluster):
     def __init__(self, prefix, hidden=False):
         super().__init__(f"{prefix}/sbin/kluisd", f"{prefix}/bin/kluis")
-        self.metrics = dict(zip(NODES, free_ports(12)[9:]))
+        self.metrics = dict(zip(NODES, free_ports(len(NODES))))
         self.hidden, self.refusing = hidden, socket.socket()
         self.refusing.bind(("127.0.0.1", 0))
 

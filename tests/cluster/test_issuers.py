@@ -131,7 +131,7 @@ class Nodes(Cluster):
     def __init__(self, programs, day_ms=86400000):
         super().__init__(*programs)
         self.day_ms = day_ms
-        self.metrics = dict(zip(NODES, free_ports(12)[9:]))
+        self.metrics = dict(zip(NODES, free_ports(len(NODES))))
 
     def configuration(self, n, token_sha256):
         return super().configuration(n, token_sha256).replace(

@@ -26,7 +26,7 @@ class Pki(Cluster):
     def __init__(self, kluisd, kluis, settings=""):
         super().__init__(kluisd, kluis)
         self.settings = settings
-        for n, port in zip(NODES, free_ports(4 * len(NODES))[-len(NODES):]):
+        for n, port in zip(NODES, free_ports(len(NODES))):
             self.ports[n]["metrics"] = port
 
     def configuration(self, n, token_sha256):

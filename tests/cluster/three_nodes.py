@@ -21,10 +21,10 @@ PATIENCE_S = 120
 STEADY_LEADER = "election_timeout_ms = 3000\n"
 
 
-def until(what, condition):
+def until(what, condition, explain=str):
     end = time.monotonic() + PATIENCE_S
     while not (result := condition()):
-        assert time.monotonic() < end, f"timed out waiting for {what}"
+        assert time.monotonic() < end, f"timed out waiting for {what} {explain()}"
         time.sleep(0.1)
     return result
 
@@ -40,12 +40,18 @@ def base64url(data):
 
 
 def free_ports(n):
-    """Returns unused ports below the range that the kernel gives to outgoing connections."""
+    """Returns unused ports below the range that the kernel gives to outgoing connections.
+
+    An abstract Unix socket reserves each port until this process ends, so that no other call, in any process, returns
+    the port while its node is not running.
+    """
     ports = []
     port = 20000 + os.getpid() % 1000 * 12
     while len(ports) < n:
-        with socket.socket() as probe, contextlib.suppress(OSError):
+        with socket.socket() as probe, socket.socket(socket.AF_UNIX) as reservation, contextlib.suppress(OSError):
+            reservation.bind(f"\0kluis-test-port-{port}")
             probe.bind(("127.0.0.1", port))
+            reservation.detach()
             ports.append(port)
         port += 1
     return ports
@@ -183,7 +189,8 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
             Path(f"n{n}.conf").write_text(self.configuration(n, token_sha256))
             self.kluisd("--init", "--config", f"n{n}.conf")
             self.start(n)
-        until("the cluster to serve", lambda: self.succeeds("vault list") and self.succeeds("principal list"))
+        until("the cluster to serve", lambda: self.succeeds("vault list") and self.succeeds("principal list"),
+              self.last_log_lines)
         # Two nodes can serve, but the level rises only after the third has connected. Listing moves needs level 14.
         until("the feature level to rise", lambda: self.succeeds("vault list-moves"))
 
@@ -196,6 +203,11 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
         process = self.processes.pop(n)
         process.kill()
         process.wait()
+
+    def last_log_lines(self):
+        """Returns each node's exit code, which is None while it runs, and the last line of its log."""
+        return {n: (process.poll(), *Path(f"n{n}.log").read_text().splitlines()[-1:])
+                for n, process in self.processes.items()}
 
     def kluisd(self, *words):
         return run(self.kluisd_path, *words)

@@ -74,7 +74,7 @@ class Posting(Cluster):
     def __init__(self, kluisd, kluis, destinations):
         super().__init__(kluisd, kluis)
         self.destinations = destinations
-        self.metrics = dict(zip(NODES, free_ports(4 * len(NODES))[-len(NODES):]))
+        self.metrics = dict(zip(NODES, free_ports(len(NODES))))
 
     def configuration(self, n, token_sha256):
         return super().configuration(n, token_sha256).replace(
