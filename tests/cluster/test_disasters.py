@@ -221,21 +221,41 @@ def recovered_source_and_target():
 
 
 def move_until_switch(c, vault, location, source, target):
-    """Runs two nodes in turns, so that only one side of a move can commit, and ends with the target paused."""
-    source, target = c.processes[source], c.processes[target]
+    """Runs two nodes in turns, so that only one side of a move can commit, and ends with the target paused.
 
-    def has_switched():
+    On a busy machine the switch can be committed too late to be seen. The vault is then moved back for another try.
+    """
+    source, target = c.processes[source], c.processes[target]
+    home = c.kluis(f"vault show --name {vault}")["location"]
+
+    def stage():
+        """Returns how far the move has come, or None if the answer was too slow to have a reason."""
+        shown = c.attempt(f"secret show --vault-name {vault} --name db --timeout 1")
+        latest = max(c.kluis("vault list-moves"), key=lambda move: move["epoch"], default={})
+        if latest.get("toLocation") == location and latest["phase"] in ("cleaning", "done"):
+            return "arrived"
+        return "copying" if shown.returncode == 0 else "switched" if "switching" in shown.stderr else None
+
+    def stage_after_turns():
         for paused, running in (source, target), (target, source):
             paused.send_signal(signal.SIGSTOP)
             os.waitid(os.P_PID, paused.pid, os.WSTOPPED | os.WNOWAIT)
             running.send_signal(signal.SIGCONT)
             time.sleep(0.1)
-        return "switching" in c.attempt(f"secret show --vault-name {vault} --name db --timeout 1").stderr
+        reached = until("the stage of the move", stage)
+        return None if reached == "copying" else reached
 
-    target.send_signal(signal.SIGSTOP)
-    with c.background(f"vault move --name {vault} --location {location} --no-wait") as start:
-        until("the switch", has_switched)
-        start.kill()
+    for _ in range(5):
+        target.send_signal(signal.SIGSTOP)
+        with c.background(f"vault move --name {vault} --location {location} --no-wait") as start:
+            reached = until("the switch", stage_after_turns)
+            start.kill()
+        if reached == "switched":
+            return
+        target.send_signal(signal.SIGCONT)
+        c.kluis(f"vault move-status --name {vault} --wait")
+        c.kluis(f"vault move --name {vault} --location {home}")
+    raise AssertionError("the vault arrived five times before its switch was seen")
 
 
 def lost_source():
