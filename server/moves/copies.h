@@ -12,6 +12,10 @@
 
 #include "server/core/core.h"
 
+#include "rpc.pb-c.h"
+
+#define KL_COPY_STEP_METHOD "/kluis.v1.Internal/CopyStep"
+
 /* The values travel in CopyFact.kind. */
 enum kl_copy_kind {
     /* Facts of a vault group. */
@@ -83,5 +87,13 @@ struct kl_copy_repair {
  * once that is committed, collect the facts and judge them again. */
 bool kl_copies_judge(const struct kl_copies_groups *groups, const struct kl_copy *facts, size_t n,
                      struct kl_copy_repair *out);
+
+/* Fills in the request that has the leader of a group propose the command. *out points into
+ * *storage, which the caller wipes, even after a failure. */
+KL_MUST_USE enum kl_status kl_copy_step_request(uint32_t group, const Kluis__Log__Command *command,
+                                                struct kl_buf *storage,
+                                                Kluis__V1__CopyStepRequest *out);
+/* Returns the status with which the group applied the command, from the packed response. */
+KL_MUST_USE enum kl_status kl_copy_step_status(struct kl_bytes response);
 
 #endif

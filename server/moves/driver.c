@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "server/core/move/move.h"
+#include "server/moves/copies.h"
 #include "server/moves/plan.h"
 #include "server/moves/step.h"
 #include "server/topology/record.h"
@@ -35,8 +36,8 @@ struct progress {
     bool finished;      /* The step that cleans or discards has been committed. */
     bool failed;        /* The move must be cancelled, for the reason in `detail`. */
     bool stranded;      /* The region of the source or the target was declared lost. */
-    bool surveyed;      /* The target has been asked for its state since the source was lost. */
-    bool fenced;        /* The target has then fenced its complete copy. */
+    bool state_renewed; /* `at_target` was not read before the source was declared lost. */
+    bool fenced;        /* The source is lost, and the target has fenced its complete copy. */
     unsigned failures;  /* The number of steps that have failed in a row. */
     uint64_t next_us;   /* No step starts before this time. */
     uint64_t report_us; /* No progress is reported before this time. */
@@ -204,7 +205,7 @@ static void send_check(struct job *j, const Kluis__Store__MoveRecord *move)
 
 static void send_fence(struct job *j, const Kluis__Store__MoveRecord *move)
 {
-    Kluis__V1__CopyStepRequest request = KLUIS__V1__COPY_STEP_REQUEST__INIT;
+    Kluis__V1__CopyStepRequest request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__CopyStep step = KLUIS__LOG__COPY_STEP__INIT;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
@@ -216,10 +217,8 @@ static void send_fence(struct job *j, const Kluis__Store__MoveRecord *move)
     step.epoch = move->epoch;
     command.op_case = KLUIS__LOG__COMMAND__OP_COPY_STEP;
     command.copy_step = &step;
-    st = kl_move_pack(&command.base, &packed);
+    st = kl_copy_step_request(move->to_group, &command, &packed, &request);
     j->relayed = false;
-    request.group = move->to_group;
-    request.command = (ProtobufCBinaryData){packed.len, packed.ptr};
     call(j, FENCE, move->to_group, &request.base, st);
     kl_buf_wipe(&packed);
 }
@@ -337,12 +336,8 @@ static enum kl_status take_step(struct job *j)
 
 static enum kl_status take_fence(struct job *j)
 {
-    Kluis__V1__CopyStepResponse *r =
-        kluis__v1__copy_step_response__unpack(&kl_pb_allocator, j->reply.len, j->reply.ptr);
-    const enum kl_status st =
-        r == NULL ? KL_NO_MEMORY : take_result(j, kl_bytes_of(r->result.data, r->result.len));
+    const enum kl_status st = kl_copy_step_status(kl_buf_bytes(&j->reply));
 
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
     j->p.fenced = st == KL_OK;
     return st;
 }
@@ -543,27 +538,28 @@ static void carry_on(struct job *j, const Kluis__Store__MoveRecord *move)
     }
 }
 
-/* Chooses the step for the target of a move whose source is lost. A complete copy is the newest
+/* Sends the next step to the target of a move whose source is lost. A complete copy is the newest
  * state of the vault if the source had switched, so it is fenced for the operator instead of being
- * discarded. Returns false if it has started that. */
-static bool choose_for_target(struct job *j, const Kluis__Store__MoveRecord *move,
-                              Kluis__Log__MoveStep *step)
+ * discarded. `step` names the move. */
+static void end_at_target(struct job *j, const Kluis__Store__MoveRecord *move,
+                          Kluis__Log__MoveStep *step)
 {
-    const Kluis__Log__MoveState *state = j->p.at_target;
+    const Kluis__Log__MoveState *state;
 
-    if (!j->p.surveyed) {
+    /* The copy may have become complete since the target last reported its state. */
+    if (!j->p.state_renewed) {
         keep_state(&j->p.at_target, NULL);
-        j->p.surveyed = true;
-        state = NULL;
+        j->p.state_renewed = true;
     }
+    state = j->p.at_target;
     if (state != NULL && state->phase == KL_MOVE_PHASE(STAGING) && kl_move_is_complete(state)) {
         send_fence(j, move);
-        return false;
+        return;
     }
     /* A CANCEL leaves a target's copy as it is, and only returns its state. */
     step->action = state == NULL ? KL_MOVE_ACTION(CANCEL) : KL_MOVE_ACTION(DISCARD);
     step->peer = move->from_group;
-    return true;
+    send_step(j, move, AT_TARGET, step);
 }
 
 /* Ends an undecided move after the region of its source or its target was declared lost. The group
@@ -595,15 +591,20 @@ static void end_without(struct job *j, const Kluis__Store__MoveRecord *move, boo
         enter(j, move, arrived ? KL_MOVE_IS(CLEANING) : KL_MOVE_IS(DISCARDING));
         return;
     }
-    step.action = KL_MOVE_ACTION(CANCEL);
+    if (report(j, move)) {
+        return;
+    }
     step.vault = move->vault;
     step.epoch = move->epoch;
     step.claim_id = move->claim_id;
-    step.peer = move->to_group;
-    step.return_to = source_lost ? 0 : move->from_group;
-    if (!report(j, move) && (!source_lost || choose_for_target(j, move, &step))) {
-        send_step(j, move, source_lost ? AT_TARGET : AT_SOURCE, &step);
+    if (source_lost) {
+        end_at_target(j, move, &step);
+        return;
     }
+    step.action = KL_MOVE_ACTION(CANCEL);
+    step.peer = move->to_group;
+    step.return_to = move->from_group;
+    send_step(j, move, AT_SOURCE, &step);
 }
 
 /* Only a loss retires a group of an undecided move. Looking for one reads the topology, so it is

@@ -13,7 +13,6 @@
 #include "server/raft/group/group.h"
 
 #define KL_MOVE_CHECK_METHOD "/kluis.v1.Internal/MoveCheck"
-#define KL_COPY_STEP_METHOD  "/kluis.v1.Internal/CopyStep"
 
 struct kl_move_driver;
 

@@ -191,7 +191,7 @@ static enum kl_status send_step(struct kl_call *call, uint16_t group,
 {
     const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
     struct resolution *s = call->state;
-    Kluis__V1__CopyStepRequest request = KLUIS__V1__COPY_STEP_REQUEST__INIT;
+    Kluis__V1__CopyStepRequest request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__CopyStep step = KLUIS__LOG__COPY_STEP__INIT;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
@@ -200,7 +200,7 @@ static enum kl_status send_step(struct kl_call *call, uint16_t group,
     step.action = action;
     step.vault = req->vault;
     step.epoch = s->epoch;
-    step.group = request.group = group;
+    step.group = group;
     if (action == ACTION(KEEP) || s->claimed == group) {
         step.claim_id = (ProtobufCBinaryData){KL_ID_LEN, s->claim_id};
     }
@@ -210,11 +210,8 @@ static enum kl_status send_step(struct kl_call *call, uint16_t group,
     }
     command.op_case = KLUIS__LOG__COMMAND__OP_COPY_STEP;
     command.copy_step = &step;
-    st = kl_pb_pack(&command.base, &packed);
-    request.command = kl_pb_data(kl_buf_bytes(&packed));
-    st = st == KL_OK
-             ? kl_plan_remote("/kluis.v1.Internal/CopyStep", group, &request.base, then, plan)
-             : st;
+    st = kl_copy_step_request(group, &command, &packed, &request);
+    st = st == KL_OK ? kl_plan_remote(KL_COPY_STEP_METHOD, group, &request.base, then, plan) : st;
     kl_buf_wipe(&packed);
     return st;
 }
@@ -378,10 +375,15 @@ static enum kl_status examine(struct kl_call *call, uint16_t group, kl_then_fn t
     return send_step(call, group, ACTION(OUTRANK), then, plan);
 }
 
-/* What a group has of the claimed vault. */
-enum holding { HOLDS_NOTHING, HOLDS_PART, HOLDS_WHOLE, SERVES };
+/* What a group has of the vault that the name's claim belongs to. */
+enum holding {
+    HOLDS_NOTHING, /* It has no fenced copy, or only one of another vault with this name. */
+    HOLDS_PART,    /* Its fenced copy is partial or missing. */
+    HOLDS_WHOLE,   /* Its fenced copy is complete. */
+    SERVES,        /* It serves a vault with this name. */
+};
 
-/* Reads the answer to examine(). A copy that is missing counts as a part. */
+/* Reads the answer to examine(). */
 static enum kl_status read_holding(struct kl_call *call, enum kl_status status,
                                    struct kl_bytes packed, enum holding *out)
 {

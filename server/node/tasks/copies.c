@@ -115,10 +115,9 @@ static enum kl_status call_once(struct kl_node_copies *c, uint16_t group, const 
     return st;
 }
 
-/* Calls a method on a group's leader, and waits for the response, which the caller frees. */
+/* Calls a method on a group's leader, and waits until c->reply has the packed response. */
 static enum kl_status call(struct kl_node_copies *c, uint16_t group, const char *method,
-                           const ProtobufCMessage *request, const ProtobufCMessageDescriptor *type,
-                           void **out)
+                           const ProtobufCMessage *request)
 {
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
     enum kl_status st = kl_move_pack(request, &packed);
@@ -130,10 +129,7 @@ static enum kl_status call(struct kl_node_copies *c, uint16_t group, const char 
         st = call_once(c, group, method, kl_buf_bytes(&packed));
     }
     kl_buf_wipe(&packed);
-    *out = st == KL_OK
-               ? protobuf_c_message_unpack(type, &kl_pb_allocator, c->reply.len, c->reply.ptr)
-               : NULL;
-    return st == KL_OK && *out == NULL ? KL_NO_MEMORY : st;
+    return st;
 }
 
 /* ---- one pass ---- */
@@ -181,14 +177,14 @@ static enum kl_status collect(struct kl_node_copies *c, struct pass *p, uint16_t
 
     request.group = p->group = group;
     do {
-        void *next = NULL;
-
-        st = call(c, group, "/kluis.v1.Internal/CopyFacts", &request.base,
-                  &kluis__v1__copy_facts_response__descriptor, &next);
+        st = call(c, group, "/kluis.v1.Internal/CopyFacts", &request.base);
         kl_pb_wipe_free((ProtobufCMessage *)page, &kl_pb_allocator);
-        page = next;
         if (st != KL_OK) {
             return st;
+        }
+        page = kluis__v1__copy_facts_response__unpack(&kl_pb_allocator, c->reply.len, c->reply.ptr);
+        if (page == NULL) {
+            return KL_NO_MEMORY;
         }
         st = group == 0 && page->level < KL_LEVEL_16 ? KL_UNIMPLEMENTED : KL_OK;
         p->groups.recovered[group] = p->groups.recovered[group] || page->unchecked;
@@ -254,30 +250,17 @@ static bool is_steady(const struct kl_copy *facts, size_t n, const struct kl_cop
 static enum kl_status propose(struct kl_node_copies *c, struct pass *p,
                               const struct kl_copy_repair *repair)
 {
-    Kluis__V1__CopyStepRequest request = KLUIS__V1__COPY_STEP_REQUEST__INIT;
-    const Kluis__V1__CopyStepResponse *response;
-    Kluis__Log__CommandResult *result = NULL;
+    Kluis__V1__CopyStepRequest request;
     struct kl_buf command = KL_BUF(KL_RECORD_MAX);
-    void *answer = NULL;
-    enum kl_status st = kl_move_pack(&repair->command.base, &command);
+    enum kl_status st = kl_copy_step_request(repair->group, &repair->command, &command, &request);
 
-    request.group = p->group = repair->group;
-    request.command = (ProtobufCBinaryData){command.len, command.ptr};
-    st = st == KL_OK ? call(c, repair->group, "/kluis.v1.Internal/CopyStep", &request.base,
-                            &kluis__v1__copy_step_response__descriptor, &answer)
-                     : st;
-    response = answer;
-    if (st == KL_OK) {
-        result = kluis__log__command_result__unpack(&kl_pb_allocator, response->result.len,
-                                                    response->result.data);
-        st = result == NULL ? KL_NO_MEMORY : kl_status_info((enum kl_status)result->status)->status;
-    }
+    p->group = repair->group;
+    st = st == KL_OK ? call(c, repair->group, KL_COPY_STEP_METHOD, &request.base) : st;
+    st = st == KL_OK ? kl_copy_step_status(kl_buf_bytes(&c->reply)) : st;
     if (st == KL_OK && repair->what != NULL) {
         kl_log(KL_LOG_WARN, "recover", "%s vault=%s group=%u", repair->what, repair->subject.vault,
                (unsigned)(repair->group != 0 ? repair->group : repair->claim_repair.group));
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    kl_pb_wipe_free(answer, &kl_pb_allocator);
     kl_buf_wipe(&command);
     return st == KL_CHANGED ? KL_OK : st; /* The next pass sees what has changed. */
 }
@@ -287,18 +270,15 @@ static enum kl_status free_name(struct kl_node_copies *c, struct pass *p,
                                 struct kl_copy_repair *repair)
 {
     Kluis__V1__ReleaseVaultRequest request = KLUIS__V1__RELEASE_VAULT_REQUEST__INIT;
-    void *answer = NULL;
     enum kl_status st;
 
     p->group = 0;
     request.name = repair->subject.vault;
     request.vault_id = (ProtobufCBinaryData){KL_ID_LEN, repair->subject.claim_id};
-    st = call(c, 0, "/kluis.v1.Internal/ReleaseVault", &request.base,
-              &kluis__v1__release_vault_response__descriptor, &answer);
+    st = call(c, 0, "/kluis.v1.Internal/ReleaseVault", &request.base);
     if (st == KL_OK) {
         kl_log(KL_LOG_WARN, "recover", "%s vault=%s", repair->what, repair->subject.vault);
     }
-    kl_pb_wipe_free(answer, &kl_pb_allocator);
     return st;
 }
 
