@@ -343,43 +343,31 @@ static void put_links(struct verdict *v, const json_t *nodes, size_t at)
 
 /* ---------------------------------------------------------------- groups */
 
-/* Returns true if the test holds for more than half of the group's voters. */
-static bool most_voters(const json_t *result, const json_t *group, bool (*test)(const json_t *node))
+typedef bool (*node_test)(const json_t *node);
+
+/* Counts the group's voters for which the test holds, or all of them if `test` is NULL. */
+static size_t count_voters(const json_t *result, const json_t *group, node_test test)
 {
     const json_t *members = json_object_get(group, "members");
-    size_t voters = 0;
-    size_t passing = 0;
+    size_t n = 0;
 
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
 
-        if (strcmp(text_of(m, "role"), "voter") == 0) {
-            voters++;
-            passing += test(node_of(result, json_object_get(m, "nodeId")));
-        }
+        n += strcmp(text_of(m, "role"), "voter") == 0 &&
+             (test == NULL || test(node_of(result, json_object_get(m, "nodeId"))));
     }
-    return 2 * passing > voters;
+    return n;
+}
+
+static bool most_voters(const json_t *result, const json_t *group, node_test test)
+{
+    return 2 * count_voters(result, group, test) > count_voters(result, group, NULL);
 }
 
 static bool has_space(const json_t *node)
 {
     return !is_true(node, "diskFull");
-}
-
-/* Returns true if the test holds for at least one of the group's voters. */
-static bool any_voter(const json_t *result, const json_t *group, bool (*test)(const json_t *node))
-{
-    const json_t *members = json_object_get(group, "members");
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (strcmp(text_of(m, "role"), "voter") == 0 &&
-            test(node_of(result, json_object_get(m, "nodeId")))) {
-            return true;
-        }
-    }
-    return false;
 }
 
 /* Returns true if a leader with a full disk can hand over to the node. */
@@ -432,11 +420,12 @@ static struct names *standing(struct verdict *v, const json_t *result, const jso
         (v->full.n != 0 && !most_voters(result, group, has_space))) {
         return &v->refused;
     }
-    if (!has_space(leader) && !any_voter(result, group, can_relieve)) {
+    if (!has_space(leader) && count_voters(result, group, can_relieve) == 0) {
         return &v->refused;
     }
     /* A witness hands over as soon as a node with keys can take over. */
-    return (is_true(leader, "witness") ? any_voter(result, group, has_keys) : has_keys(leader))
+    return (is_true(leader, "witness") ? count_voters(result, group, has_keys) != 0
+                                       : has_keys(leader))
                ? NULL
                : &v->closed;
 }
