@@ -83,6 +83,9 @@ static void finish(struct kl_exchange *x, enum kl_status status, struct kl_heard
 {
     struct kl_asking *a = x->asking;
 
+    if (status == KL_TIMEOUT && a->refusal != NULL) {
+        heard = a->refusal; /* It says what the call has waited for. */
+    }
     if (is_proof(a, status)) {
         kl_http_known(x->http);
         if (a->redirected) {
@@ -372,6 +375,7 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     case KL_CLOSED:
     case KL_SEALED:
     case KL_TOO_OLD:
+        a->refusal = heard;
         a->hops = 0;
         if (search_leader(x)) {
             send_call(x);
@@ -569,6 +573,7 @@ void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessa
     a->redirected = false;
     a->hops = a->pause_ms = 0;
     a->unknown = false;
+    a->refusal = NULL;
     a->offered_by = a->searched = 0;
     a->accepts_emergency = false;
     a->request = KL_BUF(KL_MESSAGE_MAX);

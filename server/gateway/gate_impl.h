@@ -51,6 +51,8 @@ struct kl_asking {
     unsigned hops, pause_ms;
     bool redirected; /* This node's dispatcher has named another node as the leader. */
     bool unknown;    /* An earlier attempt of this write may have been committed. */
+    /* The latest reply that made the call wait for another attempt, or NULL. */
+    struct kl_heard *refusal;
     /* The node that has offered an emergency read for this call, or 0. */
     uint64_t offered_by;
     size_t searched;        /* How many of the cluster's nodes were asked or skipped since then. */

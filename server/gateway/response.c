@@ -329,6 +329,22 @@ static void refuse_address(struct kl_exchange *x, const Kluis__V1__Reply *reply)
         address, disabled ? "enable public network access" : "add a network rule for it");
 }
 
+/* Reports a timeout. `reply` may be the refusal of an earlier attempt, which is then the cause. */
+static void refuse_late(struct kl_exchange *x, const Kluis__V1__Reply *reply)
+{
+    const struct kl_status_info *info = kl_status_info(KL_TIMEOUT);
+    const enum kl_status last = reply == NULL ? KL_TIMEOUT : kl_status_from_name(reply->status);
+    const char *cause = kl_gate_limit(reply);
+
+    if (cause[0] == '\0' && last != KL_TIMEOUT) {
+        /* A node that names a reachable leader does not make the call wait. */
+        cause = kl_status_info(last == KL_NOT_LEADER ? KL_UNAVAILABLE : last)->text;
+    }
+    kl_gate_refuse(x, info->http_code, info->azure, NULL, "%c%s%s%s.",
+                   toupper((unsigned char)info->text[0]), info->text + 1,
+                   cause[0] == '\0' ? "" : ". The last attempt failed: ", cause);
+}
+
 void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply)
 {
     const struct kl_status_info *info = kl_status_info(status);
@@ -352,6 +368,9 @@ void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V
         kl_gate_refuse(x, 403, "Forbidden", "AccessDenied",
                        "The caller is not authorized to perform this action%s%s.",
                        limit[0] == '\0' ? "" : ": ", limit);
+        return;
+    case KL_TIMEOUT:
+        refuse_late(x, reply);
         return;
     default:
         kl_gate_refuse(x, info->http_code == 499 ? 503 : info->http_code, info->azure, NULL,

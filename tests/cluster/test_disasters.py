@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import time
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
 from three_nodes import NODES, SUBSCRIPTION, Cluster, Link, until
@@ -144,6 +144,8 @@ def recovered_vault_group():
         until("the check", lambda: "group_unchecked" not in c.problems(1) and "copy_fenced" in c.problems(1))
         assert c.copies() == {"left": [(1, "complete")], "purged": [(1, "complete")], "came": [(1, "missing")]}
         assert "fenced copy" in c.status()["health"]
+        # The gateway retries this write until its deadline of 30 s.
+        put = ThreadPoolExecutor(1).submit(Cluster.vault(c, "came", 3).send, "PUT", "/secrets/new", {"value": "x"})
         state = c.kluis("vault purge-status")[0]
         assert (state["state"], state["purgedBefore"]) == ("holds a fenced copy", None), state
 
@@ -155,6 +157,9 @@ def recovered_vault_group():
         c.keeps_refusing("secret show --vault-name came --name db", "the vault is fenced")
         c.refuses("vault move --name left --location west", CONFLICT, "fenced copy")
         c.kluis("cluster backup --file fenced.cluster")
+
+        status, answer = put.result()
+        assert status == 504 and "the vault is fenced" in answer["error"]["message"], answer
 
         Path("no-proof").write_text(Path("token").read_text())
         c.refuses("vault resolve --name left --group 1 --discard --proof-file no-proof", DENIED, "operator-token")
