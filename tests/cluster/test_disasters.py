@@ -317,7 +317,7 @@ def lost_region():
             silence = "group 2 of region east does not answer"
             until("the move's reason", lambda: silence in (c.kluis("vault list-moves")[0]["detail"] or ""))
             c.refuses("region remove --name east", DENIED, "--lost")
-            assert "waiting for group 2" in backup.stderr.readline()
+            assert "waiting for group 2, whose nodes are not connected" in backup.stderr.readline()
             backup.kill()
             until("the rotation's reason", lambda: "node n3 is behind in group 0 and is not connected"
                   in (c.kluis("operator key-status")["rotation"] or ""))

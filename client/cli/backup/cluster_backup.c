@@ -89,17 +89,35 @@ static bool answers(struct saver *s, const Kluis__V1__NodeStatus *node)
     return st != KLUIS_UNAVAILABLE;
 }
 
-static void say_wait(const struct saver *s, uint32_t group, enum kluis_status st)
+/* Returns true if the group has nodes, and the cluster reports that none of them is connected. */
+static bool is_out_of_reach(const struct saver *s, uint32_t group)
 {
-    const char *why = kl_cli_format(s->cli, "%s", kluis_last_error());
-    const bool answered = st == KLUIS_SEALED || st == KLUIS_NO_SPACE;
+    Kluis__V1__ClusterStatusResponse *status = NULL;
+    const enum kluis_status st = kl_cli_status_get(s->cli, NULL, 0, &status);
+    bool has_nodes = false;
+    bool connected = false;
 
-    (void)kl_cli_complain(
-        s->cli, KL_CLI_OK, "waiting for group %u: %s; kluis cluster status shows its nodes%s",
-        (unsigned)group, why,
-        answered || group == 0
-            ? ""
-            : ", and kluis region remove --lost gives up a permanently lost region");
+    for (size_t i = 0; st == KLUIS_OK && i < status->n_nodes; i++) {
+        const Kluis__V1__NodeStatus *node = status->nodes[i];
+
+        for (size_t k = 0; !node->removed && k < node->n_groups; k++) {
+            if (node->groups[k] == group) {
+                has_nodes = true;
+                connected = connected || node->self || node->connected;
+            }
+        }
+    }
+    kl_cli_status_free(status);
+    return has_nodes && !connected;
+}
+
+static void say_wait(const struct saver *s, uint32_t group)
+{
+    (void)kl_cli_complain(s->cli, KL_CLI_OK, "waiting for group %u, %s", (unsigned)group,
+                          is_out_of_reach(s, group)
+                              ? "whose nodes are not connected; start them or, if their region is "
+                                "permanently lost, see kluis region remove --lost"
+                              : "which cannot start its backup; run kluis cluster status");
 }
 
 /* Starts the backup of a group. Its leader and the other members keep a snapshot to read from. */
@@ -120,7 +138,7 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
         if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             break;
         }
-        say_wait(s, group, st);
+        say_wait(s, group);
     }
     *out = response;
     kluis_last_served(&served);
