@@ -299,8 +299,8 @@ enum kl_status kl_may_leave(const struct kl_group_status *status, const struct k
     if (leaders == 0) {
         (void)snprintf(why, why_len,
                        "group %u would have no leader: no other node that can lead it is connected "
-                       "and caught up; witnesses, drained nodes and nodes that are being removed "
-                       "cannot lead it",
+                       "and caught up; witnesses and nodes that are drained, sealed or being "
+                       "removed do not count",
                        (unsigned)status->id);
         return KL_QUORUM;
     }

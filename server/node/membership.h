@@ -125,7 +125,7 @@ bool kl_may_hear(const struct kl_departure *departure, uint64_t last_index,
 /* Describes one intended voter of a group, as input for kl_may_leave(). */
 struct kl_seat {
     uint64_t node_id;
-    bool may_lead; /* True if the node is neither a witness nor drained. */
+    bool may_lead; /* False for a witness, a drained node and others that should not lead. */
     bool goes;
 };
 /* Checks that the voters marked `goes` can be drained, or removed if permanently is set. A remaining

@@ -76,6 +76,17 @@ static void on_damaged(void *ctx, uint16_t group, enum kl_status status, const c
     _exit(KL_EXIT_CORRUPT);
 }
 
+bool kl_node_is_unable(struct kl_node *node, uint64_t node_id)
+{
+    const int i = kl_node_position(node, node_id);
+
+    if (node_id == node->view.node_id) {
+        return kl_node_cannot_serve(node) || kl_join_was_told_removed(node->join);
+    }
+    return i >= 0 &&
+           atomic_load(&node->sealed_until_us[i]) > kl_real_clock.mono_us(kl_real_clock.ctx);
+}
+
 static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
 {
     static const uint8_t distances[] = {[KL_NODE_HOME] = KL_DISTANCE_HOME,
@@ -83,18 +94,13 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
                                         [KL_NODE_WITNESS] = KL_DISTANCE_WITNESS};
     struct kl_node *node = ctx;
     const struct kl_topology *t = kl_node_topology(node);
-    int i = kl_node_position(node, node_id);
+    const int i = kl_node_position(node, node_id);
+    const unsigned marks = i < 0 ? 0 : atomic_load(&node->infos[i].marks);
+    const bool drained = (marks & KL_NODE_DRAINED) != 0;
 
-    if (node_id == node->view.node_id
-            ? kl_node_cannot_serve(node) || kl_join_was_told_removed(node->join)
-            : i >= 0 && atomic_load(&node->sealed_until_us[i]) >
-                            kl_real_clock.mono_us(kl_real_clock.ctx)) {
-        /* A node that cannot serve calls ranks like a drained node, so that it does not become
-         * leader. */
-        return KL_DISTANCE_DRAINED;
-    }
-    if (i >= 0 && (node->infos[i].marks & (KL_NODE_DRAINED | KL_NODE_REMOVED)) != 0) {
-        return KL_DISTANCE_DRAINED;
+    if (kl_node_is_unable(node, node_id) || (marks & KL_NODE_REMOVED) != 0 ||
+        (drained && node->infos[i].witness)) {
+        return KL_DISTANCE_UNABLE;
     }
     if (i < 0) {
         return KL_DISTANCE_PAIR;
@@ -106,6 +112,9 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
         !node->view.votes(node, group, node->view.node_id) &&
         !node->view.votes(node, group, node_id)) {
         return KL_DISTANCE_WITNESS;
+    }
+    if (drained) {
+        return KL_DISTANCE_DRAINED;
     }
     return distances[kl_topology_distance_of(t, group, node->infos[i].region,
                                              node->infos[i].witness)];

@@ -173,7 +173,7 @@ static enum kl_status check_group(const struct planner *p, uint16_t group, const
                       "remove it with `kluis cluster remove-node`",
                       kl_nodes_first(p->c, after & ~before & ~up)->name, what);
     }
-    /* A drained node leaves the leadership to a witness, which serves no calls. */
+    /* A drained node may be stopped at any time, and a witness serves no calls. */
     if ((servers & ~drained_nodes(p->c)) == 0) {
         return refuse(p, KL_QUORUM,
                       "%s would have no node that may lead it, because %s is drained; run `kluis "

@@ -251,9 +251,9 @@ static void flap_back(struct sim_world *w)
 /* A whole region: its power, or its lines. */
 static void lose_region(struct sim_world *w)
 {
+    static const uint8_t regions[] = {KL_DISTANCE_HOME, KL_DISTANCE_PAIR, KL_DISTANCE_WITNESS};
     const bool named = w->plan.topology; /* `which` is then any node of the region */
-    uint8_t which =
-        (uint8_t)(named ? any_node(w)->id : sim_below(&w->rng, KL_DISTANCE_WITNESS + 1));
+    uint8_t which = named ? (uint8_t)any_node(w)->id : regions[sim_below(&w->rng, sizeof regions)];
     bool power = w->plan.crashes && sim_chance(&w->rng, 500);
     unsigned side = 0;
 

@@ -168,7 +168,7 @@ uint8_t sim_reconcile_distance(const struct sim_node *n, uint16_t group, uint64_
         return KL_DISTANCE_PAIR;
     }
     if ((work->removed >> node_id & 1) != 0) {
-        return KL_DISTANCE_DRAINED;
+        return KL_DISTANCE_UNABLE;
     }
     if (work->topology.revision != 0 && !sim_wants(n, group, n->id) &&
         !sim_wants(n, group, node_id)) {

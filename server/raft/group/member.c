@@ -19,7 +19,7 @@ enum {
     /* Transfers are half an election timeout apart, but this gap is capped here. */
     TRANSFER_GAP_MAX_MS = 1000,
     YIELD_GAP_ELECTIONS = 4, /* election timeouts between two automatic transfers */
-    /* Rank penalty for a full disk: worse than a home or paired node, better than a witness. */
+    /* Rank penalty for a full disk: worse than a home or paired node, better than the others. */
     RANK_FULL = 2,
     RANK_NOT_AT_ONCE = 8, /* rank penalty for a node that could not serve at once */
 };
@@ -143,7 +143,7 @@ unsigned kl_group_rank(struct kl_group *g, const struct kl_ack *ack)
 {
     const unsigned distance = kl_placement_distance(g, ack->node);
 
-    return distance >= KL_DISTANCE_WITNESS || kl_group_is_full(g, ack) ? distance + RANK_FULL
+    return distance >= KL_DISTANCE_DRAINED || kl_group_is_full(g, ack) ? distance + RANK_FULL
                                                                        : distance;
 }
 
@@ -246,7 +246,7 @@ static bool is_too_full(struct kl_group *g, uint64_t node)
 {
     const struct kl_ack *ack = member_of(g, node) == NULL ? NULL : kl_group_ack(g, node);
     const bool serves = (g->ready || g->backlog == NULL) && !kl_group_withholds(g) &&
-                        kl_placement_distance(g, g->raft.id) < KL_DISTANCE_WITNESS;
+                        kl_placement_distance(g, g->raft.id) < KL_DISTANCE_DRAINED;
 
     return serves && ack != NULL && kl_group_room_of(g, ack) != KL_ROOM_FREE;
 }

@@ -17,7 +17,8 @@
  *   leadership soon after getting it, or a transfer fails, so an unstable home region does not keep
  *   regaining leadership.
  * - A witness or a drained node does not wait: it transfers as soon as a nearer voter has caught
- *   up.
+ *   up. A drained node can serve, so it is nearer than a witness. It is given leadership only
+ *   while no other fit voter is within reach.
  * - A node that withholds service (overdue.c) starts elections later and is not chosen as a
  *   successor. If it leads anyway and does not finish shredding soon, it transfers to any voter
  *   that serves.
@@ -50,7 +51,7 @@ enum {
 uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node)
 {
     if (node == g->options.node_id && kl_group_quarantined(g)) {
-        return KL_DISTANCE_DRAINED;
+        return KL_DISTANCE_UNABLE;
     }
     return g->options.distance == NULL
                ? KL_DISTANCE_HOME
@@ -150,11 +151,11 @@ bool kl_placement_is_fit(const struct kl_group *g, uint64_t node)
     return fitness_of(g, node) == KL_FIT;
 }
 
-/* Returns true if the voter is another node that would serve principals as the leader. */
+/* Returns true if the voter is another node that would serve principals, and stay the leader. */
 static bool would_serve(const struct kl_group *g, uint64_t node)
 {
     return node != g->raft.id && kl_placement_is_fit(g, node) &&
-           kl_placement_distance(g, node) < KL_DISTANCE_WITNESS;
+           kl_placement_distance(g, node) < KL_DISTANCE_DRAINED;
 }
 
 static void judge_voters(struct kl_group *g, uint64_t now)
@@ -245,7 +246,7 @@ struct search {
     uint8_t own;   /* this node's distance */
     bool unfit;    /* this node is unfit */
     bool withheld; /* this node has withheld service for too long */
-    bool urgent;   /* this node serves no principals, for any reason */
+    bool urgent;   /* this node is drained, or serves no principals for any reason */
     bool awaits;   /* a voter that would serve is within reach, so no other is considered */
 };
 
@@ -327,6 +328,7 @@ static enum choice classify(struct kl_group *g, uint64_t node, const struct sear
     const uint64_t wanted_us = s->urgent ? 0 : failback_us(g) << g->placement.doublings;
 
     if (since != 0 && s->now - since >= wanted_us &&
+        (distance != KL_DISTANCE_DRAINED || !s->awaits) &&
         (distance < s->own || (s->unfit && distance < KL_DISTANCE_WITNESS))) {
         return CHOICE_FIT;
     }
@@ -358,7 +360,7 @@ static const char *reason_of(const struct kl_group *g, const struct search *s)
     if (s->withheld) {
         return "shredding of purged data is overdue on this node";
     }
-    if (s->own == KL_DISTANCE_DRAINED) {
+    if (s->own == KL_DISTANCE_DRAINED || s->own == KL_DISTANCE_UNABLE) {
         return "this node is drained, sealed or quarantined";
     }
     if (s->own == KL_DISTANCE_WITNESS) {
@@ -428,7 +430,7 @@ void kl_placement_step(struct kl_group *g)
     if (s.withheld && s.own < KL_DISTANCE_WITNESS) {
         s.own = KL_DISTANCE_WITNESS; /* like a witness, this leader serves no clients */
     }
-    s.urgent = s.unfit || s.own >= KL_DISTANCE_WITNESS;
+    s.urgent = s.unfit || s.own >= KL_DISTANCE_DRAINED;
     g->io_wrapper.hold_ms = election_delay_ms(g, s.unfit);
     if (g->lead_term != 0 && (g->ready || s.unfit) && (s.urgent || s.own != KL_DISTANCE_HOME)) {
         find_successor(g, &s);

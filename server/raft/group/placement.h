@@ -6,12 +6,12 @@
 #define KL_RAFT_GROUP_PLACEMENT_H
 
 enum kl_distance {
-    KL_DISTANCE_HOME,    /* in the home region: the preferred leader */
-    KL_DISTANCE_PAIR,    /* in the paired region: leads while no home node can */
-    KL_DISTANCE_WITNESS, /* transfers leadership as soon as a nearer voter has caught up */
-    /* A node that cannot or should not serve. It transfers like a witness and starts elections
-     * last. */
-    KL_DISTANCE_DRAINED,
+    KL_DISTANCE_HOME, /* in the home region: the preferred leader */
+    KL_DISTANCE_PAIR, /* in the paired region: leads while no home node can */
+    /* The others transfer leadership as soon as a nearer voter has caught up. */
+    KL_DISTANCE_DRAINED, /* can serve, but leads only while no nearer voter can */
+    KL_DISTANCE_WITNESS, /* serves no calls, but has a log that others can catch up from */
+    KL_DISTANCE_UNABLE,  /* sealed, quarantined or removed */
 };
 
 /* How this node came to lead. */

@@ -233,7 +233,7 @@ static const struct kl_ack *relief(struct kl_group *g)
     const struct kl_ack *ack = node == 0 ? NULL : kl_group_ack(g, node);
 
     /* A witness, a drained node or an unfit one would only hand leadership back. */
-    if (ack == NULL || ack->withholds || kl_placement_distance(g, node) >= KL_DISTANCE_WITNESS ||
+    if (ack == NULL || ack->withholds || kl_placement_distance(g, node) >= KL_DISTANCE_DRAINED ||
         !kl_placement_is_fit(g, node)) {
         return NULL;
     }

@@ -398,7 +398,7 @@ TEST(membership, somebody_must_lead)
     CHECK_STATUS(go(&s, &heard, 2, 3, false, why), KL_QUORUM);
     CHECK_STR(
         why, "group 7 would have no leader: no other node that can lead it is connected and caught "
-             "up; witnesses, drained nodes and nodes that are being removed cannot lead it");
+             "up; witnesses and nodes that are drained, sealed or being removed do not count");
 }
 
 /* A node that does not lead the group judges a departure only by which nodes are connected. */

@@ -239,6 +239,21 @@ TEST(placement, drained)
     lab_free(lab);
 }
 
+/* A drained node leads instead of the witness, until another node can take over. */
+TEST(placement, drained_as_the_last_resort)
+{
+    struct lab *lab = regions(60000);
+
+    lab->distance[1] = lab->distance[2] = KL_DISTANCE_DRAINED;
+    CHECK(led_from(lab, KL_DISTANCE_PAIR, SETTLE_MS));
+    lab_isolate(lab, 3, true);
+    lab_isolate(lab, 4, true);
+    CHECK(led_from(lab, KL_DISTANCE_DRAINED, SETTLE_MS));
+    lab_isolate(lab, 3, false);
+    CHECK(led_from(lab, KL_DISTANCE_PAIR, SETTLE_MS));
+    lab_free(lab);
+}
+
 /* The leader does not transfer leadership to an unreachable home node. */
 TEST(placement, not_to_one_that_is_away)
 {

@@ -1,0 +1,67 @@
+"""Tests that a drained node serves when only a witness and sealed nodes are left, and that it hands over afterwards.
+
+Usage: test_drained.py KLUISD KLUIS
+"""
+import sys
+import time
+from pathlib import Path
+
+from test_emergency import Sites
+from three_nodes import until
+
+CONFLICT = 4
+
+
+def restart_n1(c, seal):
+    if 1 in c.processes:
+        c.kill(1)
+    lines = [f"seal_file = {seal}" if line.startswith("seal_file") else line
+             for line in Path("n1.conf").read_text().splitlines()]
+    Path("n1.conf").write_text("\n".join(lines) + "\n")
+    c.start(1)
+
+
+def await_writes(c):
+    for vault in "west", "east":
+        write = f"secret set --vault-name {vault} --name db --value next --timeout 5"
+        until(f"a write to {vault}", lambda: c.attempt(write, c.as_service(1, 2)).returncode == 0)
+
+
+def await_leader(c, n):
+    until(f"n{n} to lead", lambda: all(f'kluis_raft_is_leader{{group="{group}"}} 1' in c.monitor(n, "/metrics")[1]
+                                       for group in range(3)))
+
+
+def main():
+    with Sites(sys.argv[1:3], witness=True) as c:
+        c.create()
+        c.kluisd("--make-seal", "wrong")
+        until("the drain", lambda: c.succeeds("cluster drain-node --node-id 2"))
+        c.kill(1)
+        await_writes(c)
+        await_leader(c, 2)
+        transfers = c.log(2).count("handing leadership over")
+        time.sleep(4)  # Ten election timeouts.
+        assert c.log(2).count("handing leadership over") == transfers, c.log(2)
+
+        restart_n1(c, "wrong")
+        until("the status", lambda: "n1 is sealed" in c.attempt("cluster status --timeout 3", c.env).stdout)
+        await_writes(c)
+        await_leader(c, 2)
+        c.kluis("cluster undrain-node --node-id 2")
+        refused = c.attempt("cluster drain-node --node-id 2", c.env)
+        assert refused.returncode == CONFLICT and "sealed" in refused.stderr, refused
+
+        restart_n1(c, "seal")
+        until("the drain", lambda: c.succeeds("cluster drain-node --node-id 2"))
+        c.kill(1)
+        await_leader(c, 2)
+        c.start(1)
+        until("n1 to start", lambda: c.probes(1))
+        await_leader(c, 1)
+        await_writes(c)
+    print("passed")
+
+
+if __name__ == "__main__":
+    main()
