@@ -152,6 +152,7 @@ struct kl_node {
     /* Indexed like infos[]: the monotonic time until which a peer that reported being sealed is
      * treated as sealed. */
     atomic_ullong sealed_until_us[KL_NODES_KNOWN_MAX];
+    atomic_bool peer_is_new; /* A peer has connected, and may not know that this node is sealed. */
     /* The last unknown node id that tried to connect, kept so that it is logged only once. */
     atomic_ullong unauthenticated;
     /* The generation of this node's data directory; valid once own_known is set. */

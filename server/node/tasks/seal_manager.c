@@ -558,11 +558,13 @@ static void tell_others(struct kl_seal_manager *w)
     Kluis__Peer__Message message = KLUIS__PEER__MESSAGE__INIT;
     Kluis__Peer__Sealed said = KLUIS__PEER__SEALED__INIT;
     const size_t nodes_n = node->view.nodes_n;
+    const bool due = atomic_exchange(&node->peer_is_new, false) || w->told_us == 0 ||
+                     now_us() - w->told_us >= AGAIN_US;
     uint8_t packed[16];
     size_t n;
 
     said.sealed = kl_node_cannot_serve(node);
-    if (said.sealed ? w->told_us != 0 && now_us() - w->told_us < AGAIN_US : w->told_us == 0) {
+    if (said.sealed ? !due : w->told_us == 0) {
         return;
     }
     w->told_us = said.sealed ? now_us() : 0;
