@@ -252,6 +252,13 @@ static bool lacks_view(const json_t *node)
 
 /* ---------------------------------------------------------------- the state of a node */
 
+/* The state of a drained node or a standby does not show that it is also sealed. */
+static bool is_sealed(const json_t *node)
+{
+    return strcmp(text_of(node, "state"), "sealed") == 0 ||
+           find_problem(node, "kind", "sealed") != NULL;
+}
+
 static void classify_node(struct verdict *v, const json_t *node, const char *soon)
 {
     const char *name = name_of(node);
@@ -267,7 +274,7 @@ static void classify_node(struct verdict *v, const json_t *node, const char *soo
             : is_true(node, "cutOff") ? &v->cut_off
                                       : &v->down,
             name);
-    } else if (strcmp(state, "sealed") == 0) {
+    } else if (is_sealed(node)) {
         add(&v->sealed, name);
     } else if (strcmp(state, "unauthenticated") == 0 || strcmp(state, "forbidden") == 0) {
         add(&v->denying, name);
@@ -378,7 +385,7 @@ static bool can_relieve(const json_t *node)
 
 static bool has_keys(const json_t *node)
 {
-    return runs(node) && !is_true(node, "witness") && strcmp(text_of(node, "state"), "sealed") != 0;
+    return runs(node) && !is_true(node, "witness") && !is_sealed(node);
 }
 
 static bool disk_makes_progress(const json_t *node)
