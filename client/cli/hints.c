@@ -133,11 +133,11 @@ static const struct status_hint {
     {KLUIS_CHANGED, NULL, NULL,
      "another client changed the object at the same time; check its current state and try again"},
     {KLUIS_QUORUM, "cluster", "remove-node",
-     "start, undrain or add other nodes first; run kluis cluster status to see the nodes, and "
-     "kluis region list to see a change in progress"},
+     "start, unseal, undrain or add other nodes first; run kluis cluster status to see the nodes, "
+     "and kluis region list to see a change in progress"},
     {KLUIS_QUORUM, NULL, NULL,
-     "start or undrain the other nodes first; run kluis cluster status to see which nodes are "
-     "connected, caught up or drained"},
+     "start, unseal or undrain the other nodes first; run kluis cluster status to see which nodes "
+     "are connected, caught up, sealed or drained"},
     {KLUIS_FIXED, NULL, NULL,
      "a vault's retention period cannot be changed, and its purge approvals cannot be lowered; "
      "create a new vault to get other settings"},

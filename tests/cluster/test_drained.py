@@ -12,13 +12,21 @@ from three_nodes import until
 CONFLICT = 4
 
 
-def restart_n1(c, seal):
-    if 1 in c.processes:
-        c.kill(1)
-    lines = [f"seal_file = {seal}" if line.startswith("seal_file") else line
-             for line in Path("n1.conf").read_text().splitlines()]
-    Path("n1.conf").write_text("\n".join(lines) + "\n")
-    c.start(1)
+def restart(c, n, seal):
+    if n in c.processes:
+        c.kill(n)
+    path = Path(f"n{n}.conf")
+    lines = [f"seal_file = {seal}" if line.startswith("seal_file") else line for line in path.read_text().splitlines()]
+    path.write_text("\n".join(lines) + "\n")
+    c.start(n)
+
+
+def await_status(c, *texts):
+    def agrees():
+        status = c.attempt("cluster status --timeout 3", c.env).stdout
+        return all(text in status for text in texts)
+
+    until(f"the status {texts}", agrees)
 
 
 def await_writes(c):
@@ -44,15 +52,19 @@ def main():
         time.sleep(4)  # Ten election timeouts.
         assert c.log(2).count("handing leadership over") == transfers, c.log(2)
 
-        restart_n1(c, "wrong")
-        until("the status", lambda: "n1 is sealed" in c.attempt("cluster status --timeout 3", c.env).stdout)
+        restart(c, 1, "wrong")
+        restart(c, 2, "wrong")
+        await_status(c, "no keys for the vaults of west and east", "n1 and n2 are sealed")
+        restart(c, 2, "seal")
+        await_status(c, "n1 is sealed", "writes go on")
         await_writes(c)
         await_leader(c, 2)
         c.kluis("cluster undrain-node --node-id 2")
-        refused = c.attempt("cluster drain-node --node-id 2", c.env)
-        assert refused.returncode == CONFLICT and "sealed" in refused.stderr, refused
+        for command in "drain-node", "remove-node":
+            refused = c.attempt(f"cluster {command} --node-id 2", c.env)
+            assert refused.returncode == CONFLICT and "unseal" in refused.stderr, refused
 
-        restart_n1(c, "seal")
+        restart(c, 1, "seal")
         until("the drain", lambda: c.succeeds("cluster drain-node --node-id 2"))
         c.kill(1)
         await_leader(c, 2)
