@@ -1,7 +1,7 @@
 # Builds three libraries from the same objects: kl_client for this tree, and libkluis.so and
 # libkluis.a for installation. Only the functions that the headers mark KLUIS_API are visible.
 kluis_library(kl_client
-  async.c client.c convert.c failure.c options.c read.c request.c results.c settings.c trace.c
+  async.c client.c convert.c dispatch.c failure.c options.c read.c request.c results.c settings.c trace.c
   access/credentials.c access/identity.c access/login.c
   backup/backup.c backup/restore.c backup/revocations.c
   objects/certificates.c objects/issuers.c objects/key_use.c objects/keys.c objects/newest.c objects/objects.c

@@ -29,6 +29,7 @@
 struct kl_connection;
 struct kl_token;
 struct kl_login;
+struct kl_notice;
 struct kl_trace;
 
 /* ---------------------------------------------------------------- calls */
@@ -183,6 +184,8 @@ struct kluis_client {
     struct kl_call *ended; /* ended calls whose callbacks the timer thread must run */
     uint64_t started;      /* the total number of calls started */
 
+    struct kl_notice *notices, *last_notice; /* the queue of dispatch.c */
+
     struct kl_call **heap; /* a min-heap of all unfinished calls, ordered by wake_us */
     size_t heap_n, heap_cap;
 
@@ -214,6 +217,8 @@ struct kluis_client {
 
     atomic_llong server_ahead_ms; /* server time minus our monotonic time */
     atomic_bool server_time_known;
+    /* Increases before the client makes calls as a different principal. */
+    atomic_uint principal_version;
 };
 
 uint64_t kl_client_now_us(void);

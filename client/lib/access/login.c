@@ -366,6 +366,7 @@ static void replace(struct kluis_client *client, struct kl_login *l, struct kl_t
     struct kl_login *old;
 
     (void)pthread_mutex_lock(&client->lock);
+    (void)atomic_fetch_add(&client->principal_version, 1);
     old = client->login;
     client->login = l;
     take(client, l, token);

@@ -3,6 +3,7 @@
  * heap of calls, and checks for silent connections.
  */
 #include "client/lib/client.h"
+#include "client/lib/dispatch.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -195,6 +196,9 @@ static void *timer_main(void *arg)
         next = run_due(client, idle, &work);
         if (!kl_work_empty(&work)) {
             kl_work_flush(client, &work);
+            continue;
+        }
+        if (kl_dispatch_on_timer(client)) {
             continue;
         }
         if (kl_regions_ask_due(client, kl_client_now_us())) {
