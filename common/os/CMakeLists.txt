@@ -1,1 +1,2 @@
-kluis_library(kl_os datetime.c os.c)
+kluis_library(kl_os datetime.c fork.c os.c)
+target_link_libraries(kl_os PUBLIC Threads::Threads)

@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <libgen.h>
 #include <limits.h>
+#include <signal.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -82,4 +83,26 @@ struct timespec kl_os_deadline(uint64_t us)
 
     return (struct timespec){.tv_sec = (time_t)(until / US_PER_S),
                              .tv_nsec = (long)(until % US_PER_S) * NS_PER_US};
+}
+
+bool kl_os_random(void *out, size_t n)
+{
+    return getentropy(out, n) == 0;
+}
+
+bool kl_os_thread_start(pthread_t *thread, void *(*run)(void *), void *arg)
+{
+    static const int faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT, SIGTRAP, SIGSYS};
+    sigset_t all, before;
+    int error;
+
+    (void)sigfillset(&all);
+    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++) {
+        (void)sigdelset(&all, faults[i]);
+    }
+    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
+    error = pthread_create(thread, NULL, run, arg);
+    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
+    errno = error;
+    return error == 0;
 }

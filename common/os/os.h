@@ -7,6 +7,7 @@
 
 #include "common/bytes.h"
 
+#include <pthread.h>
 #include <time.h>
 
 /* Flushes the entries of a directory, so that a created, renamed or removed name survives a crash. */
@@ -29,5 +30,13 @@ uint64_t kl_os_monotonic_us(void);
 
 /* Returns the deadline that is `us` microseconds from now, for a timed wait on CLOCK_MONOTONIC. */
 struct timespec kl_os_deadline(uint64_t us);
+
+/* Fills up to 256 bytes from the kernel's generator. It has no state in the process, so a child
+ * never repeats the numbers of its parent. */
+bool kl_os_random(void *out, size_t n);
+
+/* Starts a thread with all signals blocked except faults, so that the application decides which of
+ * its own threads handle signals. */
+bool kl_os_thread_start(pthread_t *thread, void *(*run)(void *), void *arg);
 
 #endif

@@ -21,8 +21,8 @@ BEGIN {
         "^server/runtime/clock\\.c$|^client/|^common/(net|os)/|^server/peers/peers\\.c$",
         "the server reads clocks through struct kl_clock only")
     # Who makes keys with OpenSSL draws all that belongs to them where it does.
-    ban("RAND_bytes|RAND_priv_bytes|getrandom|getentropy", product,
-        "^server/runtime/clock\\.c$|^server/crypto/(x509/(ca|certificate)|pkey/(pkey|use))\\.c$|^client/",
+    ban("RAND_bytes|RAND_priv_bytes|getrandom|getentropy|kl_os_random", product,
+        "^server/runtime/clock\\.c$|^server/crypto/(x509/(ca|certificate)|pkey/(pkey|use))\\.c$|^client/|^common/(net/service|os/os)\\.[ch]$",
         "the server draws through struct kl_entropy only")
     ban("memcmp", "^server/(auth|crypto)/", "^$",
         "compare secrets with CRYPTO_memcmp; a public comparison says \"not secret\"")
