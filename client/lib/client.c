@@ -4,8 +4,8 @@
 #include "common/os/os.h"
 
 #include <assert.h>
-#include <openssl/rand.h>
-#include <signal.h>
+#include <errno.h>
+#include <openssl/crypto.h>
 #include <stdio.h>
 #include <time.h>
 
@@ -144,8 +144,11 @@ static void init_tables(struct kluis_client *client, const struct kluis_options 
 
 static void client_free(struct kluis_client *client)
 {
+    kl_fork_block();
+    kl_fork_unwatch(&client->fork);
     kl_login_free(client);
     kl_tls_free(client->tls);
+    kl_fork_unblock();
     kl_free(client->heap);
     (void)pthread_cond_destroy(&client->timer_wake);
     (void)pthread_mutex_destroy(&client->lock);
@@ -169,23 +172,16 @@ static enum kl_status client_new(struct kluis_client **out)
     return KL_OK;
 }
 
-/* Starts the client's threads with all signals blocked except faults, so that the application
- * decides which of its own threads handle signals. */
-static enum kl_status start_threads(struct kluis_client *client)
+static enum kl_status start_threads(struct kluis_client *client, char *err, size_t err_len)
 {
-    static const int faults[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT, SIGTRAP, SIGSYS};
-    sigset_t all, before;
-    enum kl_status st;
+    enum kl_status st = kl_net_new_client(&client->net);
 
-    (void)sigfillset(&all);
-    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++) {
-        (void)sigdelset(&all, faults[i]);
+    if (st == KL_IO) {
+        (void)snprintf(err, err_len, "cannot open the client's file descriptors: %s",
+                       strerror(errno));
     }
-    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
-    st = kl_net_new(&client->net);
-    st = st == KL_OK ? kl_timer_start(client) : st;
-    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
-    return st;
+    kl_inherited_watch(client);
+    return st == KL_OK ? kl_timer_start(client) : st;
 }
 
 enum kluis_status kluis_open(const struct kluis_options *options, struct kluis_client **out,
@@ -214,9 +210,9 @@ enum kluis_status kluis_open(const struct kluis_options *options, struct kluis_c
         return kl_public(st);
     }
     st = KL_CRYPTO;
-    if (RAND_bytes((unsigned char *)&client->random, sizeof client->random) != 1) {
+    if (!kl_os_random(&client->random, sizeof client->random)) {
         (void)snprintf(err, err_len,
-                       "cannot open the client: OpenSSL's random number generator failed");
+                       "cannot open the client: the system's random number generator failed");
         goto out;
     }
     client->random |= 1;
@@ -227,11 +223,16 @@ enum kluis_status kluis_open(const struct kluis_options *options, struct kluis_c
         goto out;
     }
     files.ca_file = options->ca_file;
+    kl_fork_block();
+    /* If the program exits without closing the client, OpenSSL must not free its state under the
+     * client's threads. This has no effect if the program has initialised OpenSSL itself. */
+    (void)OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
     st = kl_tls_new(KL_TLS_CLIENT, &files, &client->tls, err, err_len);
+    kl_fork_unblock();
     if (st != KL_OK) {
         goto out;
     }
-    st = start_threads(client);
+    st = start_threads(client, err, err_len);
     if (st != KL_OK) {
         goto out;
     }
@@ -263,7 +264,11 @@ void kluis_close(struct kluis_client *client)
     if (client == NULL) {
         return;
     }
-    kl_timer_stop(client);    /* cancels all calls and waits for their callbacks */
+    if (client->inherited) {
+        kl_inherited_discard(client);
+    } else {
+        kl_timer_stop(client); /* cancels all calls and waits for their callbacks */
+    }
     kl_net_free(client->net); /* waits until every connection has closed */
     assert(client->connections == NULL && client->active == 0);
     client_free(client);

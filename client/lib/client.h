@@ -4,7 +4,8 @@
  *
  * One lock per client protects everything that is not marked otherwise. Functions of common/net and
  * application callbacks are never called with that lock held. Instead, such work is queued in a
- * struct kl_work under the lock, and kl_work_run() performs it afterwards.
+ * struct kl_work under the lock, and kl_work_run() performs it afterwards. OpenSSL is not called with
+ * the lock held either, and only between kl_fork_block() and kl_fork_unblock().
  *
  * A call goes through these states (call.c, attempt.c):
  *
@@ -17,6 +18,7 @@
 
 #include "client/lib/request.h"
 #include "common/net/net.h"
+#include "common/os/fork.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -168,6 +170,8 @@ struct kl_route_entry {
 struct kluis_client {
     struct kl_net *net;
     struct kl_tls *tls;
+    struct kl_fork_watch fork;
+    bool inherited; /* This process got the client through fork(). Read without the lock. */
     uint32_t timeout_ms;
     bool no_wait;
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
@@ -441,6 +445,15 @@ void kl_timer_stop(struct kluis_client *client);
 KL_MUST_USE enum kl_status kl_timer_add(struct kluis_client *client, struct kl_call *call);
 void kl_timer_move(struct kluis_client *client, struct kl_call *call, uint64_t wake_us);
 void kl_timer_remove(struct kluis_client *client, struct kl_call *call);
+
+/* ---- inherited.c ---- */
+
+/* Arranges for a child process to find `inherited` set and the lock free. */
+void kl_inherited_watch(struct kluis_client *client);
+/* Returns KL_CLOSED, with a message, if the client has been inherited. */
+KL_MUST_USE enum kl_status kl_inherited_check(const struct kluis_client *client);
+/* Wipes and frees the calls and connections of an inherited client, without any callback. */
+void kl_inherited_discard(struct kluis_client *client);
 
 /* ---- trace.c ---- */
 

@@ -52,13 +52,6 @@ bool kl_address_literal(const char *host, bool *v6)
     return *v6 || inet_pton(AF_INET, host, &a4) == 1;
 }
 
-/* nng reports getaddrinfo's small negative codes as NNG_ESYSERR + code, some as NNG_EADDRINVAL, and
- * a temporary failure as NNG_EAGAIN. */
-bool kl_address_unresolved(int rv)
-{
-    return rv == NNG_EADDRINVAL || rv == NNG_EAGAIN || (rv < NNG_ESYSERR && rv > NNG_ESYSERR - 256);
-}
-
 static bool is_loopback(const struct kl_ip *ip, bool v6)
 {
     return v6 ? memcmp(ip->bytes, &in6addr_loopback, sizeof ip->bytes) == 0

@@ -15,8 +15,6 @@
 #include <openssl/err.h>
 #include <stdio.h>
 
-static void on_dial(void *arg);
-
 static void free_conn(struct kl_conn *conn)
 {
     (void)pthread_mutex_destroy(&conn->lock);
@@ -29,10 +27,7 @@ static enum kl_status make_parts(struct kl_conn *conn, struct kl_tls *tls)
 
     conn->raw = kl_malloc(KL_NET_READ_MIN);
     conn->raw_cap = KL_NET_READ_MIN;
-    if (conn->raw == NULL || nng_aio_alloc(&conn->read_aio, kl_conn_on_read, conn) != 0 ||
-        nng_aio_alloc(&conn->write_aio, kl_conn_on_write, conn) != 0 ||
-        nng_aio_alloc(&conn->at_once_aio, NULL, NULL) != 0 ||
-        (!conn->accepted && nng_aio_alloc(&conn->dial_aio, on_dial, conn) != 0)) {
+    if (conn->raw == NULL || conn->transport->attach(conn) != KL_OK) {
         return KL_NO_MEMORY;
     }
     conn->ssl = kl_tls_ssl(tls, &conn->tls_version);
@@ -70,6 +65,7 @@ enum kl_status kl_conn_new(struct kl_net *net, struct kl_tls *tls,
     kl_link_init(&conn->wheel);
     atomic_init(&conn->refs, 1);
     conn->net = net;
+    conn->transport = net->transport;
     conn->tls = tls;
     kl_tls_retain(tls);
     conn->handler = options->handler;
@@ -79,7 +75,7 @@ enum kl_status kl_conn_new(struct kl_net *net, struct kl_tls *tls,
     conn->expect_node = options->expect_node;
     conn->out_max = options->out_max == 0 ? KL_CONN_OUT_MAX : options->out_max;
     conn->idle_ms = options->idle_timeout_ms;
-    conn->born_ms = nng_clock();
+    conn->born_ms = kl_net_now_ms();
     conn->accepted = accepted;
     /* Only connections from clients are throttled. If both ends stopped reading while they had much
      * to send, they would deadlock. Peers are trusted, and their heartbeats must be read even while
@@ -89,11 +85,13 @@ enum kl_status kl_conn_new(struct kl_net *net, struct kl_tls *tls,
         (void)snprintf(conn->cluster, sizeof conn->cluster, "%s", options->cluster);
     }
     (void)pthread_mutex_init(&conn->lock, NULL);
-    conn->started_ms = conn->active_ms = conn->progress_ms = nng_clock();
+    conn->started_ms = conn->active_ms = conn->progress_ms = kl_net_now_ms();
+    kl_fork_block();
     st = make_parts(conn, tls);
     if (st == KL_OK && options->expect_host != NULL && !accepted) {
         st = kl_tls_expect_host(conn->ssl, options->expect_host);
     }
+    kl_fork_unblock();
     if (st != KL_OK) {
         kl_conn_finish(conn, false);
         return st;
@@ -104,117 +102,23 @@ enum kl_status kl_conn_new(struct kl_net *net, struct kl_tls *tls,
 
 /* ---- dialling ---- */
 
-static enum kl_status add_dialer(struct kl_conn *conn, const char *scheme, const char *host,
-                                 bool v6, unsigned port)
-{
-    char url[KL_NET_HOST_MAX + 32];
-    nng_stream_dialer *dialer;
-    int rv;
-
-    (void)snprintf(url, sizeof url, v6 ? "%s://[%s]:%u" : "%s://%s:%u", scheme, host, port);
-    rv = nng_stream_dialer_alloc(&dialer, url);
-    if (rv != 0) {
-        return rv == NNG_ENOMEM ? KL_NO_MEMORY : KL_INVALID_ARGUMENT;
-    }
-    conn->dialers[conn->dialers_n++] = dialer;
-    (void)nng_stream_dialer_set_bool(dialer, NNG_OPT_TCP_NODELAY, true);
-    (void)nng_stream_dialer_set_bool(dialer, NNG_OPT_TCP_KEEPALIVE, true);
-    return KL_OK;
-}
-
-/* nng takes only the first address of a name, so a name is tried as IPv4 and then as IPv6. */
-static enum kl_status add_dialers(struct kl_conn *conn, const char *address)
-{
-    char host[KL_NET_HOST_MAX + 1];
-    uint16_t port;
-    bool v6;
-    enum kl_status st = kl_address_split(address, host, &port);
-
-    if (st != KL_OK || port == 0) {
-        return KL_INVALID_ARGUMENT;
-    }
-    if (kl_address_literal(host, &v6)) {
-        return add_dialer(conn, "tcp", host, v6, port);
-    }
-    st = add_dialer(conn, "tcp4", host, false, port);
-    if (st == KL_OK) {
-        st = add_dialer(conn, "tcp6", host, false, port);
-    }
-    return st;
-}
-
-/* Dials the address family of the last dialer without nng, which could not resolve the host.
- * Returns 0 if on_dial() will follow, or else the error to report. */
-static int dial_socket_locked(struct kl_conn *conn, int rv)
-{
-    char host[KL_NET_HOST_MAX + 1];
-    struct kl_ip ip;
-    uint16_t port;
-
-    if (kl_address_split(conn->remote, host, &port) != KL_OK ||
-        !kl_address_local(host, conn->dialer_next > 1, &ip)) {
-        return rv;
-    }
-    return kl_socket_connect(conn->net->poller, &ip, port, conn->dial_aio, &conn->stream.socket);
-}
-
-/* Tries the host's next address family, or fails the connection. A resolution failure is reported
- * only if both families had one, because many hosts have only IPv4 or only IPv6. */
-static void dial_failed_locked(struct kl_conn *conn, int rv)
-{
-    if (conn->stream.socket != NULL) {
-        kl_socket_free(conn->stream.socket);
-        conn->stream.socket = NULL;
-    } else if (kl_address_unresolved(rv)) {
-        rv = dial_socket_locked(conn, rv);
-        if (rv == 0) {
-            return;
-        }
-    }
-    if (conn->dial_error == 0 || kl_address_unresolved(conn->dial_error)) {
-        conn->dial_error = rv;
-    }
-    if (conn->dialer_next < conn->dialers_n) {
-        nng_stream_dialer_dial(conn->dialers[conn->dialer_next++], conn->dial_aio);
-    } else if (conn->dialers_n > 1 && kl_address_unresolved(conn->dial_error)) {
-        kl_conn_fail_locked(conn, KL_NOT_FOUND, "the name of the host cannot be resolved");
-    } else {
-        kl_conn_fail_locked(conn, KL_CLOSED, nng_strerror(conn->dial_error));
-    }
-}
-
-static void on_dial(void *arg)
-{
-    struct kl_conn *conn = arg;
-    int rv = nng_aio_result(conn->dial_aio);
-    struct kl_stream stream;
-
-    (void)pthread_mutex_lock(&conn->lock);
-    stream = conn->stream;
-    if (rv == 0 && stream.socket == NULL) {
-        stream.nng = nng_aio_get_output(conn->dial_aio, 0);
-    }
-    if (conn->state != KL_CONN_CONNECTING) {
-        nng_stream_free(stream.nng); /* A socket already belongs to the connection. */
-    } else if (rv == 0) {
-        kl_conn_start_tls_locked(conn, stream);
-    } else {
-        dial_failed_locked(conn, rv);
-    }
-    (void)pthread_mutex_unlock(&conn->lock);
-}
-
 enum kl_status kl_conn_dial(struct kl_net *net, struct kl_tls *tls, const char *address,
                             const struct kl_conn_options *options, struct kl_conn **out)
 {
+    char host[KL_NET_HOST_MAX + 1];
+    uint16_t port;
     struct kl_conn *conn = NULL;
-    enum kl_status st = kl_conn_new(net, tls, options, false, &conn);
+    enum kl_status st;
 
+    if (kl_address_split(address, host, &port) != KL_OK || port == 0) {
+        return KL_INVALID_ARGUMENT;
+    }
+    st = kl_conn_new(net, tls, options, false, &conn);
     if (st != KL_OK) {
         return st;
     }
     (void)snprintf(conn->remote, sizeof conn->remote, "%s", address);
-    st = add_dialers(conn, address);
+    st = conn->transport->set_address(conn, host, port);
     /* Take the caller's reference first, because the connection can close as soon as it is in the
      * set. */
     kl_conn_retain(conn);
@@ -227,19 +131,18 @@ enum kl_status kl_conn_dial(struct kl_net *net, struct kl_tls *tls, const char *
         return st;
     }
     *out = conn;
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (conn->state == KL_CONN_CONNECTING) { /* The set may already have closed the connection. */
-        nng_stream_dialer_dial(conn->dialers[conn->dialer_next++], conn->dial_aio);
+        conn->transport->dial(conn);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     return KL_OK;
 }
 
-void kl_conn_start_tls_locked(struct kl_conn *conn, struct kl_stream stream)
+void kl_conn_start_tls_locked(struct kl_conn *conn)
 {
-    conn->stream = stream;
     conn->state = KL_CONN_HANDSHAKE;
-    conn->started_ms = nng_clock();
+    conn->started_ms = kl_net_now_ms();
     if (!conn->accepted) {
         ERR_clear_error();
         /* This only sends the ClientHello; the handshake cannot finish before the server
@@ -262,7 +165,7 @@ void kl_conn_fail_locked(struct kl_conn *conn, enum kl_status status, const char
         (void)snprintf(conn->reason, sizeof conn->reason, "%s", reason);
     }
     conn->state = KL_CONN_CLOSED;
-    kl_stream_close(conn->stream);
+    conn->transport->close(conn);
     kl_net_reap(conn->net, conn);
 }
 
@@ -273,7 +176,7 @@ void kl_conn_die_locked(struct kl_conn *conn, enum kl_status status, const char 
         kl_conn_fail_locked(conn, status, reason);
     } else if (conn->state != KL_CONN_CLOSED) {
         conn->state = KL_CONN_DYING;
-        conn->linger_ms = nng_clock();
+        conn->linger_ms = kl_net_now_ms();
         conn->status = status;
         (void)snprintf(conn->reason, sizeof conn->reason, "%s", reason);
     }
@@ -297,58 +200,50 @@ void kl_conn_check_trust_locked(struct kl_conn *conn)
 void kl_conn_close(struct kl_conn *conn)
 {
     atomic_store(&conn->deaf, true);
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     kl_conn_fail_locked(conn, KL_CLOSED, "the connection was closed by this side");
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 void kl_conn_drain(struct kl_conn *conn)
 {
     atomic_store(&conn->deaf, true);
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (conn->state == KL_CONN_OPEN || (conn->state != KL_CONN_CLOSED && conn->out_len != 0)) {
         if (!conn->draining) {
             conn->draining = true;
-            conn->drain_ms = nng_clock();
+            conn->drain_ms = kl_net_now_ms();
             kl_conn_flush_locked(conn);
             kl_conn_read_locked(conn); /* Keep reading in order to notice when the peer closes. */
         }
     } else {
         kl_conn_fail_locked(conn, KL_CLOSED, "the connection was closed by this side");
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 void kl_conn_finish(struct kl_conn *conn, bool tell)
 {
     struct kl_listener *listener = conn->listener;
 
-    /* End a dial by closing its dialer, not by cancelling it. If a cancelled dial is just
-     * completing, nng 1.10 frees it while it is in use, and nng 1.12 can leak its socket. */
-    for (size_t i = 0; i < conn->dialers_n; i++) {
-        nng_stream_dialer_close(conn->dialers[i]);
+    if (conn->stream != NULL && conn->transport->stop != NULL) {
+        conn->transport->stop(conn);
     }
-    nng_aio_stop(conn->dial_aio);
-    nng_aio_stop(conn->read_aio);
-    nng_aio_stop(conn->write_aio);
     /* Other threads may still call functions such as kl_conn_send(). */
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->state = KL_CONN_CLOSED;
-    nng_aio_free(conn->dial_aio);
-    nng_aio_free(conn->read_aio);
-    nng_aio_free(conn->write_aio);
-    nng_aio_free(conn->at_once_aio);
-    for (size_t i = 0; i < conn->dialers_n; i++) {
-        nng_stream_dialer_free(conn->dialers[i]);
+    if (conn->stream != NULL) {
+        conn->transport->detach(conn);
     }
-    kl_stream_free(conn->stream);
     SSL_free(conn->ssl);
     kl_tls_free(conn->tls);
-    conn->dial_aio = conn->read_aio = conn->write_aio = conn->at_once_aio = NULL;
-    conn->dialers_n = 0;
-    conn->stream = (struct kl_stream){NULL, NULL};
+    conn->stream = NULL;
     conn->ssl = NULL;
     conn->tls = NULL;
+    if (conn->pumping) { /* In a child process, the buffer may be in any state. */
+        conn->in = NULL;
+        conn->in_len = 0;
+    }
     kl_free(conn->raw);
     kl_wipe(conn->in, conn->in_len);
     kl_free(conn->in);
@@ -356,7 +251,7 @@ void kl_conn_finish(struct kl_conn *conn, bool tell)
     conn->raw_cap = conn->in_seen = conn->kept = 0;
     kl_conn_free_out(conn);
     kl_conn_known_locked(conn); /* Stop counting the connection as unauthenticated. */
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     /* Release the slot before on_close, whose handler may rely on the slot being free. */
     if (listener != NULL) {
         (void)atomic_fetch_sub(&listener->conns, 1);
@@ -436,7 +331,7 @@ uint64_t kl_conn_check(struct kl_conn *conn, uint64_t now_ms)
 {
     uint64_t again = KL_NET_CHECK_MS;
 
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     kl_conn_check_trust_locked(conn);
     switch (conn->state) {
     case KL_CONN_CONNECTING:
@@ -460,7 +355,7 @@ uint64_t kl_conn_check(struct kl_conn *conn, uint64_t now_ms)
     case KL_CONN_CLOSED:
         break;
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     return again;
 }
 
@@ -476,6 +371,11 @@ void kl_conn_release(struct kl_conn *conn)
     if (conn != NULL && atomic_fetch_sub(&conn->refs, 1) == 1) {
         free_conn(conn);
     }
+}
+
+bool kl_conn_was_delivering(const struct kl_conn *conn)
+{
+    return conn->pumping;
 }
 
 const char *kl_conn_remote(const struct kl_conn *conn)

@@ -1,13 +1,12 @@
 /*
  * The private structures and functions of common/net. Other folders must not include this header.
  *
- * Lock order: conn->lock before net->lock. No lock is held while a handler is called, and nng holds
- * none of its own during callbacks.
+ * Lock order: kl_fork_block(), conn->lock, net->lock. None is held while a handler is called.
  *
- * Threads: dial, read and write callbacks run on nng's threads. At most one read is in progress, so
- * a connection's on_open and on_frames never overlap. Only the service thread (service.c) calls
- * on_close and stops and frees nng objects, because nng deadlocks if they are stopped from their
- * own callbacks.
+ * Threads: dial, read and write callbacks run on the transport's threads. At most one read is in
+ * progress, so a connection's on_open and on_frames never overlap. Only the service thread
+ * (service.c) calls on_close and frees streams, because nng deadlocks if its objects are stopped
+ * from their own callbacks.
  */
 #ifndef KL_NET_CONN_H
 #define KL_NET_CONN_H
@@ -15,9 +14,9 @@
 #include "common/limits.h"
 #include "common/net/net.h"
 #include "common/net/socket.h"
+#include "common/os/fork.h"
+#include "common/os/os.h"
 
-#include <nng/nng.h>
-#include <nng/supplemental/util/platform.h>
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -39,7 +38,6 @@ enum {
     /* Slots of the timer wheel, one per tick. They must span more than the longest delay between
      * checks. */
     KL_NET_SLOTS = 64,
-    KL_NET_DIALERS_MAX = 2,
     /* Number of hash buckets in which unauthenticated connections are counted per host. */
     KL_NET_HOSTS = 4096,
     KL_NET_PROXY_HOST = KL_NET_HOSTS, /* One more bucket, without a limit, for trusted proxies. */
@@ -62,9 +60,34 @@ struct kl_link { /* A node of a circular doubly linked list that has a head node
     struct kl_link *next, *prev;
 };
 
-struct kl_stream { /* A TCP connection. At most one member is set. */
-    nng_stream *nng;
-    struct kl_socket *socket;
+#define KL_NET_UNRESOLVED "the name of the host cannot be resolved"
+
+/*
+ * The source of a set's TCP streams: nng_transport.c for nodes, or socket_transport.c for libkluis.
+ * Operations never call back before they return. The caller holds conn->lock, unless noted.
+ */
+struct kl_transport {
+    bool survives_fork; /* The set follows the rules of common/os/fork.h. */
+    /* These two run while no other thread knows the connection. The first sets conn->stream. */
+    enum kl_status (*attach)(struct kl_conn *conn);
+    enum kl_status (*set_address)(struct kl_conn *conn, const char *host, uint16_t port);
+    /* Leads to kl_conn_start_tls_locked() or kl_conn_fail_locked(). */
+    void (*dial)(struct kl_conn *conn);
+    /* These two transfer at least one byte, and lead to kl_conn_on_read() or kl_conn_on_write(). */
+    void (*recv)(struct kl_conn *conn, void *to, size_t room);
+    void (*send)(struct kl_conn *conn, void *from, size_t n);
+    /* Sends what the kernel takes without waiting. Returns the number of bytes; 0 on errors. */
+    size_t (*send_now)(struct kl_conn *conn, void *from, size_t n);
+    void (*close)(struct kl_conn *conn);
+    /* Waits for running callbacks, without the lock. NULL if they run on the service thread. */
+    void (*stop)(struct kl_conn *conn);
+    void (*detach)(struct kl_conn *conn); /* Frees conn->stream. */
+
+    /* The remaining functions may be NULL. The service thread calls the first after each wait, and
+     * the second with net->lock at each tick. The third runs after that thread has ended. */
+    void (*run_callbacks)(struct kl_net *net);
+    void (*tend_listeners)(struct kl_net *net);
+    void (*end)(struct kl_net *net);
 };
 
 enum kl_conn_state {
@@ -112,9 +135,8 @@ struct kl_conn {
     uint64_t born_ms; /* When the connection was accepted. */
     /* Time allowed to authenticate before the connection is closed; 0 means unlimited. */
     unsigned known_ms;
-    nng_aio *dial_aio, *read_aio, *write_aio, *at_once_aio;
-    nng_stream_dialer *dialers[KL_NET_DIALERS_MAX];
-    size_t dialers_n;
+    const struct kl_transport *transport;
+    void *stream; /* The state of the transport, until the connection is finished. */
 
     /* The first bytes from a client set the next six members; nothing changes them later. */
     char remote[KL_NET_HOST_MAX + 16];
@@ -127,10 +149,6 @@ struct kl_conn {
 
     pthread_mutex_t lock; /* Guards the members below. */
     enum kl_conn_state state;
-    size_t dialer_next;
-    /* The nng error to report: the first that is not a name resolution failure, if there is one. */
-    int dial_error;
-    struct kl_stream stream;
     /* True until the first bytes from a client have shown whether they are a PROXY header. */
     bool awaits_proxy_header;
     atomic_uint host; /* For an accepted connection, its index in listener->hosts. */
@@ -146,7 +164,7 @@ struct kl_conn {
     /* Start of the time allowed to authenticate: the handshake, or the last full-size frame of a
      * long message. */
     uint64_t unauthenticated_ms;
-    /* Each is true while that nng operation or its callback is in progress. */
+    /* Each is true while that operation or its callback is in progress. */
     bool reading, pumping, writing;
     bool heard; /* True if input has arrived since the last write began. */
     bool throttled;
@@ -204,9 +222,7 @@ struct kl_listener {
     atomic_uint hosts[KL_NET_HOSTS + 1]; /* Number of unauthenticated connections per host hash. */
     struct kl_listener_options options;
     char cluster[KL_LOCATION_MAX + 1];
-    nng_stream_listener *listener;
-    struct kl_socket *socket; /* Replaces `listener` for an address that nng refuses. */
-    nng_aio *aio;
+    struct kl_acceptor *acceptor; /* The listening socket (listener.c). */
     uint16_t port;
     bool closing; /* True once the listener is being freed. Guarded by net->lock. */
     /* True if the last accept failed and is retried at the next tick. Guarded by net->lock. */
@@ -221,9 +237,11 @@ struct kl_net_limits {
 };
 
 struct kl_net {
-    nng_mtx *lock;
-    nng_cv *cv;
-    nng_thread *thread;
+    const struct kl_transport *transport;
+    pthread_mutex_t lock;
+    pthread_t thread;
+    struct kl_fork_watch fork;
+    bool inherited; /* True in a child process, which has neither the thread nor the descriptors. */
     BIO_METHOD *bio;
     struct kl_link slots[KL_NET_SLOTS];
     struct kl_link listeners;
@@ -231,7 +249,10 @@ struct kl_net {
     struct kl_conn **reap_tail;
     uint64_t swept; /* The last tick whose timer wheel slot has been processed. */
     size_t conns;
-    bool stopping;
+    bool stopping, closed; /* `closed` is set once the service thread has acted on `stopping`. */
+    /* For socket_transport.c: the streams that wait for the service thread, and the lookups in
+     * progress. Only the service thread uses the lookups. */
+    struct kl_link completed, lookups;
     /* Until this time, no further attempt is made to free memory by closing a connection. */
     uint64_t relief_ms;
     struct kl_net_limits limits;
@@ -246,6 +267,29 @@ struct kl_net {
     struct kl_proxies proxies;
     kl_proxy_warning_fn warn;
 };
+
+static inline uint64_t kl_net_now_ms(void)
+{
+    return kl_os_monotonic_us() / 1000u;
+}
+
+/* Every use of a connection's SSL object and descriptor happens under its lock. */
+static inline void kl_conn_lock(struct kl_conn *conn)
+{
+    if (conn->transport->survives_fork) {
+        kl_fork_block();
+    }
+    (void)pthread_mutex_lock(&conn->lock);
+}
+static inline void kl_conn_unlock(struct kl_conn *conn)
+{
+    const bool blocked = conn->transport->survives_fork;
+
+    (void)pthread_mutex_unlock(&conn->lock);
+    if (blocked) {
+        kl_fork_unblock();
+    }
+}
 
 /* ---- tls.c ---- */
 void kl_tls_retain(struct kl_tls *tls);
@@ -276,24 +320,12 @@ BIO_METHOD *kl_tls_bio_method(void);
 
 /* ---- address.c ---- */
 bool kl_address_literal(const char *host, bool *v6);
-/* Returns true if the nng error means that the host did not resolve. */
-bool kl_address_unresolved(int rv);
 /* Finds the host's address of one family without the resolver: a numeric address, or a loopback
  * address for "localhost" or from /etc/hosts. Returns false if there is none. */
 bool kl_address_local(const char *host, bool v6, struct kl_ip *out);
 /* Hashes the remote host (an IPv4 address, or the first 64 bits of an IPv6 address) to a number
  * below KL_NET_HOSTS. */
 unsigned kl_address_host(const struct kl_ip *ip, uint64_t seed);
-
-/* The next functions are in stream.c. They work like nng's for both kinds of stream. */
-void kl_stream_recv(struct kl_stream stream, nng_iov iov, nng_aio *aio);
-void kl_stream_send(struct kl_stream stream, nng_iov iov, nng_aio *aio);
-/* Returns the number of bytes that a successful receive or send transferred. */
-size_t kl_stream_count(struct kl_stream stream, nng_aio *aio);
-/* Returns false if the peer has already reset the connection. */
-bool kl_stream_remote(struct kl_stream stream, struct kl_ip *ip, uint16_t *port);
-void kl_stream_close(struct kl_stream stream);
-void kl_stream_free(struct kl_stream stream);
 
 /* ---- proxy.c ---- */
 enum kl_proxy_trust kl_net_trust_of(struct kl_net *net, const struct kl_ip *ip);
@@ -308,7 +340,7 @@ bool kl_conn_still_attributed_locked(struct kl_conn *conn);
 KL_MUST_USE enum kl_status kl_conn_new(struct kl_net *net, struct kl_tls *tls,
                                        const struct kl_conn_options *options, bool accepted,
                                        struct kl_conn **out);
-void kl_conn_start_tls_locked(struct kl_conn *conn, struct kl_stream stream);
+void kl_conn_start_tls_locked(struct kl_conn *conn);
 void kl_conn_fail_locked(struct kl_conn *conn, enum kl_status status, const char *reason);
 /* Closes the connection after a TLS failure, once the peer has closed or KL_NET_LINGER_MS has
  * passed. Closing at once with unread input would reset the connection and lose the TLS alert that
@@ -318,20 +350,21 @@ void kl_conn_die_locked(struct kl_conn *conn, enum kl_status status, const char 
 void kl_conn_check_trust_locked(struct kl_conn *conn);
 /* Checks the connection's deadlines and returns the milliseconds until the next check. */
 uint64_t kl_conn_check(struct kl_conn *conn, uint64_t now_ms);
-/* Frees the connection's nng objects and buffers, and calls on_close if `tell` is set. Only the
+/* Frees the connection's stream and buffers, and calls on_close if `tell` is set. Only the
  * service thread may call it, unless no other thread knows the connection. */
 void kl_conn_finish(struct kl_conn *conn, bool tell);
 
 /* ---- in.c ---- */
 void kl_conn_read_locked(struct kl_conn *conn);
-void kl_conn_on_read(void *arg);
+/* Handles the end of a read. `error` is NULL if it has transferred `count` bytes. */
+void kl_conn_on_read(struct kl_conn *conn, const char *error, size_t count);
 /* Resumes reading after throttling. The frame deadline restarts, so that the pause does not count
  * against the peer. */
 void kl_conn_hear_again_locked(struct kl_conn *conn);
 
 /* ---- out.c ---- */
 void kl_conn_flush_locked(struct kl_conn *conn);
-void kl_conn_on_write(void *arg);
+void kl_conn_on_write(struct kl_conn *conn, const char *error, size_t count);
 void kl_conn_trim_out_locked(struct kl_conn *conn);
 void kl_conn_free_out(struct kl_conn *conn);
 
@@ -349,6 +382,7 @@ static inline size_t kl_conn_soft(const struct kl_conn *conn)
                : KL_CONN_OUT_SOFT;
 }
 void kl_conn_known_locked(struct kl_conn *conn);
+void kl_listener_release(struct kl_listener *listener);
 /* Assigns a listener slot to a new connection and counts it as unauthenticated. kl_conn_finish()
  * releases the slot. */
 void kl_conn_is_unauthenticated(struct kl_conn *conn, struct kl_listener *listener, unsigned host);
@@ -367,11 +401,7 @@ void kl_net_relieve_locked(struct kl_net *net, uint64_t now_ms);
  * freeing when it is added. */
 KL_MUST_USE enum kl_status kl_net_add(struct kl_net *net, struct kl_conn *conn);
 void kl_net_reap(struct kl_net *net, struct kl_conn *conn);
-KL_MUST_USE enum kl_status kl_net_add_listener(struct kl_net *net, struct kl_listener *listener);
-
-/* ---- listener.c ---- */
-void kl_listener_release(struct kl_listener *listener);
-void kl_listener_accept_locked(struct kl_listener *listener); /* The caller holds net->lock. */
+KL_MUST_USE enum kl_status kl_net_start(const struct kl_transport *transport, struct kl_net **out);
 
 static inline void kl_link_init(struct kl_link *head)
 {

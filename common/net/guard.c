@@ -17,6 +17,8 @@
  */
 #include "common/net/conn.h"
 
+#include "common/alloc.h"
+
 #include <assert.h>
 
 enum {
@@ -64,9 +66,7 @@ void kl_conn_count_locked(struct kl_conn *conn)
         (void)atomic_fetch_add(&net->unauthenticated_bytes, now - was);
     }
     if (now > was && is_short(net) && !atomic_exchange(&net->shortage, true)) {
-        nng_mtx_lock(net->lock);
-        nng_cv_wake(net->cv);
-        nng_mtx_unlock(net->lock);
+        kl_poller_wake(net->poller);
     }
 }
 
@@ -83,12 +83,12 @@ bool kl_conn_may_queue(const struct kl_conn *conn, size_t n)
 
 void kl_conn_keep(struct kl_conn *conn, size_t bytes)
 {
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (conn->state != KL_CONN_CLOSED) {
         conn->kept = bytes;
         kl_conn_count_locked(conn);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 /* ---- unauthenticated connections ---- */
@@ -113,21 +113,21 @@ void kl_conn_known(struct kl_conn *conn)
     if (!atomic_load_explicit(&conn->unauthenticated, memory_order_relaxed)) {
         return; /* This is the common case, and needs no lock. */
     }
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     leave_unauthenticated_locked(conn);
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 /* The connection stops counting as unauthenticated at once, before it has finished closing. */
 void kl_conn_shed(struct kl_conn *conn, const char *why)
 {
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (conn->state != KL_CONN_CLOSED) {
         leave_unauthenticated_locked(conn);
         (void)atomic_fetch_add(&conn->net->shed, 1);
         kl_conn_fail_locked(conn, KL_EXHAUSTED, why);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 /* The next functions choose a connection to evict. They hold net->lock but not conn->lock, so they
@@ -215,23 +215,31 @@ void kl_net_relieve_locked(struct kl_net *net, uint64_t now_ms)
         net->relief_ms = now_ms + KL_NET_TICK_MS;
         return;
     }
-    nng_mtx_unlock(net->lock);
+    (void)pthread_mutex_unlock(&net->lock);
     kl_conn_shed(conn, "the connection was closed because connections exceed their memory limit");
     kl_conn_release(conn);
-    nng_mtx_lock(net->lock);
+    (void)pthread_mutex_lock(&net->lock);
 }
 
 /* ---- connection slots ---- */
 
+void kl_listener_release(struct kl_listener *listener)
+{
+    if (atomic_fetch_sub(&listener->refs, 1) == 1) {
+        kl_tls_free(listener->tls);
+        kl_free(listener);
+    }
+}
+
 static bool evict_oldest(struct kl_listener *listener, int host)
 {
     const struct choice c = {
-        .listener = listener, .host = host, .unauthenticated = true, .now_ms = nng_clock()};
+        .listener = listener, .host = host, .unauthenticated = true, .now_ms = kl_net_now_ms()};
     struct kl_conn *conn;
 
-    nng_mtx_lock(listener->net->lock);
+    (void)pthread_mutex_lock(&listener->net->lock);
     conn = choose_locked(listener->net, &c);
-    nng_mtx_unlock(listener->net->lock);
+    (void)pthread_mutex_unlock(&listener->net->lock);
     if (conn != NULL) {
         kl_conn_shed(
             conn,
@@ -286,22 +294,22 @@ bool kl_conn_count_as(struct kl_conn *conn, const struct kl_ip *client)
     bool full;
 
     /* The listener is alive for as long as the connection counts as unauthenticated. */
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (!atomic_load(&conn->unauthenticated) || conn->host == host) {
-        (void)pthread_mutex_unlock(&conn->lock);
+        kl_conn_unlock(conn);
         return true;
     }
     (void)atomic_fetch_add(&listener->refs, 1);
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     full = is_host_full(listener, host) && !evict_oldest(listener, (int)host);
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (full) {
         (void)atomic_fetch_add(&conn->net->refused, 1);
     } else if (atomic_load(&conn->unauthenticated)) {
         (void)atomic_fetch_sub(&listener->hosts[atomic_exchange(&conn->host, host)], 1);
         (void)atomic_fetch_add(&listener->hosts[host], 1);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     kl_listener_release(listener);
     return !full;
 }

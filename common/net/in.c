@@ -36,30 +36,28 @@ void kl_conn_read_locked(struct kl_conn *conn)
         conn->raw_pos = conn->raw_len = 0;
     }
     conn->reading = true;
-    kl_stream_recv(conn->stream,
-                   (nng_iov){conn->raw + conn->raw_len, conn->raw_cap - conn->raw_len},
-                   conn->read_aio);
+    conn->transport->recv(conn, conn->raw + conn->raw_len, conn->raw_cap - conn->raw_len);
 }
 
 void kl_conn_pause(struct kl_conn *conn)
 {
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->pauses++;
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 void kl_conn_resume(struct kl_conn *conn)
 {
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->pauses--;
     kl_conn_read_locked(conn);
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 void kl_conn_hear_again_locked(struct kl_conn *conn)
 {
     if (conn->frame_ms != 0) {
-        conn->frame_ms = nng_clock();
+        conn->frame_ms = kl_net_now_ms();
     }
     kl_conn_read_locked(conn);
 }
@@ -307,7 +305,7 @@ static void pump(struct kl_conn *conn)
     conn->frames = conn->full_frames = 0;
     conn->in_seen = conn->in_cap;
     kl_conn_count_locked(conn);
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     if (opened && conn->handler->on_open != NULL) {
         conn->handler->on_open(conn->user, conn, node);
     }
@@ -316,7 +314,7 @@ static void pump(struct kl_conn *conn)
     } else if (conn->in_pos != conn->in_len) {
         st = deliver(conn);
     }
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->corks--;
     conn->pumping = false;
     note_frames(conn);
@@ -331,32 +329,29 @@ static void pump(struct kl_conn *conn)
 uint64_t kl_conn_silent_ms(const struct kl_conn *conn)
 {
     const uint64_t heard_ms = atomic_load_explicit(&conn->heard_ms, memory_order_relaxed);
-    const uint64_t now_ms = nng_clock();
+    const uint64_t now_ms = kl_net_now_ms();
 
     return now_ms > heard_ms ? now_ms - heard_ms : 0;
 }
 
-void kl_conn_on_read(void *arg)
+void kl_conn_on_read(struct kl_conn *conn, const char *error, size_t count)
 {
-    struct kl_conn *conn = arg;
-    int rv = nng_aio_result(conn->read_aio);
-
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->reading = false;
     if (conn->state == KL_CONN_CLOSED) {
         goto out;
     }
-    if (rv != 0) {
+    if (error != NULL) {
         kl_conn_fail_locked(conn, KL_CLOSED,
                             conn->draining ? "the connection was closed by this side"
                             : conn->state == KL_CONN_HANDSHAKE
                                 ? "the connection was closed during the TLS handshake"
-                                : nng_strerror(rv));
+                                : error);
         goto out;
     }
-    conn->raw_len += kl_stream_count(conn->stream, conn->read_aio);
+    conn->raw_len += count;
     conn->heard = true;
-    conn->active_ms = nng_clock();
+    conn->active_ms = kl_net_now_ms();
     atomic_store_explicit(&conn->heard_ms, conn->active_ms, memory_order_relaxed);
     if (conn->state != KL_CONN_DYING) {
         pump(conn);
@@ -366,5 +361,5 @@ void kl_conn_on_read(void *arg)
     }
     kl_conn_read_locked(conn);
 out:
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }

@@ -3,31 +3,33 @@
  * errors. This loop always accepts again: at once after a success, or at the next tick after a
  * failure.
  */
-#include "common/net/conn.h"
+#include "common/net/nng_transport.h"
 
 #include "common/alloc.h"
 
 #include <stdio.h>
 #include <sys/resource.h>
 
-void kl_listener_release(struct kl_listener *listener)
-{
-    if (atomic_fetch_sub(&listener->refs, 1) == 1) {
-        kl_tls_free(listener->tls);
-        kl_free(listener);
-    }
-}
+struct kl_acceptor {
+    nng_stream_listener *nng;
+    struct kl_socket *socket; /* Replaces `nng` for an address that nng refuses. */
+    struct kl_operation accept;
+};
 
-void kl_listener_accept_locked(struct kl_listener *listener)
+/* The caller holds net->lock. */
+static void accept_locked(struct kl_listener *listener)
 {
+    struct kl_acceptor *a = listener->acceptor;
+    struct kl_socket_done done;
+
     listener->retry = false;
     if (listener->closing) {
         return;
     }
-    if (listener->socket != NULL) {
-        kl_socket_accept(listener->socket, listener->aio);
-    } else {
-        nng_stream_listener_accept(listener->listener, listener->aio);
+    if (a->socket == NULL) {
+        nng_stream_listener_accept(a->nng, a->accept.aio);
+    } else if (kl_operation_begin(&a->accept, &done)) {
+        kl_socket_accept(a->socket, done);
     }
 }
 
@@ -91,13 +93,13 @@ static void welcome(struct kl_listener *listener, struct kl_stream stream)
         kl_conn_release(conn);
         return;
     }
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     if (conn->state == KL_CONN_CONNECTING) {
-        kl_conn_start_tls_locked(conn, stream);
+        kl_stream_start_locked(conn, stream);
     } else { /* The connection was closed by on_accept or by kl_net_free(). */
         kl_stream_free(stream);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     kl_conn_release(conn);
 }
 
@@ -105,39 +107,41 @@ static void on_accept(void *arg)
 {
     struct kl_listener *listener = arg;
     struct kl_net *net = listener->net;
-    int rv = nng_aio_result(listener->aio);
+    const struct kl_acceptor *a = listener->acceptor;
+    int rv = nng_aio_result(a->accept.aio);
 
-    if (rv == 0 && listener->socket == NULL) {
-        welcome(listener, (struct kl_stream){.nng = nng_aio_get_output(listener->aio, 0)});
+    if (rv == 0 && a->socket == NULL) {
+        welcome(listener, (struct kl_stream){.nng = nng_aio_get_output(a->accept.aio, 0)});
     } else if (rv == 0) {
-        struct kl_socket *accepted = kl_socket_accepted(listener->socket, listener->aio);
+        struct kl_socket *accepted = kl_socket_accepted(a->socket, a->accept.count);
 
         if (accepted != NULL) {
             welcome(listener, (struct kl_stream){.socket = accepted});
         }
     }
-    nng_mtx_lock(net->lock);
+    (void)pthread_mutex_lock(&net->lock);
     if (listener->closing) {
         /* kl_listener_free() is waiting for this callback, so do not accept again. */
     } else if (rv == 0) {
-        kl_listener_accept_locked(listener);
+        accept_locked(listener);
     } else {
         /* Descriptors or memory have probably run out, so wait for the next tick. */
         listener->retry = true;
     }
-    nng_mtx_unlock(net->lock);
+    (void)pthread_mutex_unlock(&net->lock);
 }
 
 static int listen_with_nng(struct kl_listener *listener)
 {
+    const struct kl_acceptor *a = listener->acceptor;
     int bound = 0;
     int rv;
 
-    (void)nng_stream_listener_set_bool(listener->listener, NNG_OPT_TCP_NODELAY, true);
-    (void)nng_stream_listener_set_bool(listener->listener, NNG_OPT_TCP_KEEPALIVE, true);
-    rv = nng_stream_listener_listen(listener->listener);
+    (void)nng_stream_listener_set_bool(a->nng, NNG_OPT_TCP_NODELAY, true);
+    (void)nng_stream_listener_set_bool(a->nng, NNG_OPT_TCP_KEEPALIVE, true);
+    rv = nng_stream_listener_listen(a->nng);
     if (rv == 0) {
-        rv = nng_stream_listener_get_int(listener->listener, NNG_OPT_TCP_BOUND_PORT, &bound);
+        rv = nng_stream_listener_get_int(a->nng, NNG_OPT_TCP_BOUND_PORT, &bound);
     }
     listener->port = (uint16_t)bound;
     return rv;
@@ -146,6 +150,7 @@ static int listen_with_nng(struct kl_listener *listener)
 static enum kl_status start(struct kl_listener *listener, const char *address, char *err,
                             size_t err_len)
 {
+    struct kl_acceptor *a = listener->acceptor;
     char host[KL_NET_HOST_MAX + 1];
     char url[KL_NET_HOST_MAX + 32];
     uint16_t port;
@@ -159,13 +164,14 @@ static enum kl_status start(struct kl_listener *listener, const char *address, c
     }
     (void)kl_address_literal(host, &v6);
     (void)snprintf(url, sizeof url, v6 ? "tcp://[%s]:%u" : "tcp://%s:%u", host, (unsigned)port);
-    rv = nng_stream_listener_alloc(&listener->listener, url);
+    rv = nng_stream_listener_alloc(&a->nng, url);
     if (rv == 0) {
         rv = listen_with_nng(listener);
-    } else if (kl_address_unresolved(rv) &&
+    } else if (kl_nng_unresolved(rv) &&
                (kl_address_local(host, false, &ip) || kl_address_local(host, true, &ip))) {
         listener->port = port;
-        rv = kl_socket_listen(listener->net->poller, &ip, &listener->port, &listener->socket);
+        rv =
+            kl_nng_error(kl_socket_listen(listener->net->poller, &ip, &listener->port, &a->socket));
     }
     if (rv != 0) {
         (void)snprintf(err, err_len, "cannot listen on %s: %s", address, nng_strerror(rv));
@@ -176,16 +182,19 @@ static enum kl_status start(struct kl_listener *listener, const char *address, c
 
 static void stop(struct kl_listener *listener)
 {
-    if (listener->listener != NULL) {
-        nng_stream_listener_close(listener->listener);
+    struct kl_acceptor *a = listener->acceptor;
+
+    if (a->nng != NULL) {
+        nng_stream_listener_close(a->nng);
     }
-    if (listener->socket != NULL) {
-        kl_socket_close(listener->socket);
+    if (a->socket != NULL) {
+        kl_socket_close(a->socket);
     }
-    nng_aio_stop(listener->aio);
-    nng_aio_free(listener->aio);
-    nng_stream_listener_free(listener->listener);
-    kl_socket_free(listener->socket);
+    nng_aio_stop(a->accept.aio);
+    nng_aio_free(a->accept.aio);
+    nng_stream_listener_free(a->nng);
+    kl_socket_free(a->socket);
+    kl_free(a);
     kl_listener_release(listener);
 }
 
@@ -221,20 +230,39 @@ static void set_slots(struct kl_listener_options *options)
     }
 }
 
+static enum kl_status add_to_set(struct kl_net *net, struct kl_listener *listener)
+{
+    enum kl_status st = KL_CLOSED;
+
+    (void)pthread_mutex_lock(&net->lock);
+    if (!net->stopping) {
+        kl_link_add(&net->listeners, &listener->link);
+        accept_locked(listener);
+        kl_poller_wake(net->poller);
+        st = KL_OK;
+    }
+    (void)pthread_mutex_unlock(&net->lock);
+    return st;
+}
+
 enum kl_status kl_listener_new(struct kl_net *net, struct kl_tls *tls, const char *address,
                                const struct kl_listener_options *options, struct kl_listener **out,
                                char *err, size_t err_len)
 {
     struct kl_listener *listener = kl_calloc(1, sizeof *listener);
+    struct kl_acceptor *a = kl_calloc(1, sizeof *a);
     enum kl_status st;
 
-    if (listener == NULL) {
+    if (listener == NULL || a == NULL) {
+        kl_free(listener);
+        kl_free(a);
         (void)snprintf(err, err_len, "out of memory");
         return KL_NO_MEMORY;
     }
     kl_link_init(&listener->link);
     atomic_init(&listener->refs, 1);
     listener->net = net;
+    listener->acceptor = a;
     listener->tls = tls;
     kl_tls_retain(tls);
     listener->options = *options;
@@ -245,14 +273,14 @@ enum kl_status kl_listener_new(struct kl_net *net, struct kl_tls *tls, const cha
     }
     listener->options.conn.expect_host = NULL;
     set_slots(&listener->options);
-    if (nng_aio_alloc(&listener->aio, on_accept, listener) != 0) {
+    if (nng_aio_alloc(&a->accept.aio, on_accept, listener) != 0) {
         (void)snprintf(err, err_len, "out of memory");
         st = KL_NO_MEMORY;
     } else {
         st = start(listener, address, err, err_len);
     }
     if (st == KL_OK) {
-        st = kl_net_add_listener(net, listener);
+        st = add_to_set(net, listener);
         if (st != KL_OK) {
             (void)snprintf(err, err_len,
                            "cannot listen because the network layer is shutting down");
@@ -276,9 +304,27 @@ void kl_listener_free(struct kl_listener *listener)
     if (listener == NULL) {
         return;
     }
-    nng_mtx_lock(listener->net->lock);
+    (void)pthread_mutex_lock(&listener->net->lock);
     listener->closing = true;
     kl_link_remove(&listener->link);
-    nng_mtx_unlock(listener->net->lock);
+    (void)pthread_mutex_unlock(&listener->net->lock);
     stop(listener);
+}
+
+void kl_listeners_tend_locked(struct kl_net *net)
+{
+    while (net->stopping && !kl_link_empty(&net->listeners)) {
+        struct kl_listener *listener = (struct kl_listener *)(void *)net->listeners.next;
+
+        (void)pthread_mutex_unlock(&net->lock);
+        kl_listener_free(listener);
+        (void)pthread_mutex_lock(&net->lock);
+    }
+    for (struct kl_link *node = net->listeners.next; node != &net->listeners; node = node->next) {
+        struct kl_listener *listener = (struct kl_listener *)(void *)node;
+
+        if (listener->retry) {
+            accept_locked(listener);
+        }
+    }
 }

@@ -1,8 +1,11 @@
 /*
- * The connection layer of both client and server: TCP byte streams from nng, TLS 1.3 from OpenSSL
- * on top, and the frames of common/formats/frame.h on top of that. All functions are thread-safe.
- * Callbacks run on nng's threads, must be short and must not block. They may call kl_conn_send,
- * kl_conn_close, kl_conn_retain and kl_conn_release.
+ * The connection layer of both client and server: TCP byte streams, TLS 1.3 from OpenSSL on top,
+ * and the frames of common/formats/frame.h on top of that. Nodes get the streams from nng. libkluis
+ * uses plain sockets, because nng's global threads can neither survive fork() nor be stopped.
+ *
+ * All functions are thread-safe. Callbacks run on nng's threads or on the set's service thread, must
+ * be short and must not block. They may call kl_conn_send, kl_conn_close, kl_conn_retain and
+ * kl_conn_release.
  *
  * nng's sockets are not used because hostile peers can make them lose messages, hang and crash (see
  * server/libraries.md). nng's TLS is not used because it hides errors and has no working handshake
@@ -61,7 +64,15 @@ void kl_tls_free(struct kl_tls *tls);
 
 /* ---- connection sets ---- */
 
+/* Creates a set on nng. Returns KL_NO_MEMORY, or KL_IO with errno if descriptors have run out. */
 KL_MUST_USE enum kl_status kl_net_new(struct kl_net **out);
+/* Creates a set that can only dial, does not need nng, and leaves nothing behind when it is freed.
+ * fork() closes its descriptors in the child without disturbing the parent. The child may only call
+ * kl_net_free(), which then calls no handler, and release its references. */
+KL_MUST_USE enum kl_status kl_net_new_client(struct kl_net **out);
+/* Frees this thread's state in OpenSSL. OpenSSL would otherwise do that when the thread exits, and
+ * fork() would not wait for the locks that it takes. */
+void kl_net_thread_ends(void);
 /* Closes every connection and listener of the set, waits for all callbacks to end, and frees the
  * set. Must not be called from a callback. References that callers still hold stay valid and refer
  * to closed connections. */
@@ -224,6 +235,9 @@ void kl_conn_keep(struct kl_conn *conn, size_t bytes);
 
 void kl_conn_retain(struct kl_conn *conn);
 void kl_conn_release(struct kl_conn *conn);
+
+/* Returns true if fork() interrupted a call of the handler, whose state is then unusable. */
+bool kl_conn_was_delivering(const struct kl_conn *conn);
 
 /* Returns the remote address as "ip:port", or "unknown". The text is owned by the connection. From
  * on_open on, it is the client that a trusted proxy's PROXY header named, or the text of

@@ -146,34 +146,16 @@ static bool encrypt(struct kl_conn *conn)
 
 static void write_wire(struct kl_conn *conn)
 {
-    nng_iov iov = {conn->wire.ptr + conn->wire.pos, conn->wire.len - conn->wire.pos};
-
     conn->writing = true;
-    kl_stream_send(conn->stream, iov, conn->write_aio);
+    conn->transport->send(conn, conn->wire.ptr + conn->wire.pos, conn->wire.len - conn->wire.pos);
 }
 
-/*
- * Tries to write synchronously and returns true if everything was written. The kernel usually
- * accepts a write at once, but nng still wakes a thread for the callback. An operation without a
- * callback avoids that: it is either complete when the send returns, or is cancelled here with
- * nothing written. After an error, write_wire() meets it again and reports it. Newer nng may end
- * the wait while its poller still uses the operation, so the stream is closed before the operation
- * is freed.
- */
+/* Tries to write synchronously and returns true if everything was written. The kernel usually
+ * accepts a write at once, and this saves waking a thread for the callback. After an error,
+ * write_wire() meets it again and reports it. */
 static bool write_at_once(struct kl_conn *conn)
 {
-    nng_iov iov = {conn->wire.ptr, conn->wire.len};
-
-    if (conn->stream.socket != NULL) {
-        conn->wire.pos = kl_socket_send_now(conn->stream.socket, iov);
-    } else {
-        kl_stream_send(conn->stream, iov, conn->at_once_aio);
-        nng_aio_cancel(conn->at_once_aio);
-        nng_aio_wait(conn->at_once_aio);
-        /* Only the count is reliable: nng 1.12 reports a finished send as cancelled. A send that
-         * failed or was really cancelled has a count of 0. */
-        conn->wire.pos = nng_aio_count(conn->at_once_aio);
-    }
+    conn->wire.pos = conn->transport->send_now(conn, conn->wire.ptr, conn->wire.len);
     if (conn->wire.pos < conn->wire.len) {
         return false;
     }
@@ -203,7 +185,7 @@ static void end_drain(struct kl_conn *conn)
     }
     if (conn->enc.len == 0 && !conn->lingering) {
         conn->lingering = true;
-        conn->linger_ms = nng_clock();
+        conn->linger_ms = kl_net_now_ms();
     }
 }
 
@@ -230,7 +212,7 @@ void kl_conn_flush_locked(struct kl_conn *conn)
         empty.pos = empty.len = 0;
         conn->wire = conn->enc;
         conn->enc = empty;
-        conn->progress_ms = nng_clock();
+        conn->progress_ms = kl_net_now_ms();
         if (!nothing_follows(conn) || !write_at_once(conn)) {
             write_wire(conn);
         }
@@ -239,22 +221,19 @@ void kl_conn_flush_locked(struct kl_conn *conn)
     count_queued(conn);
 }
 
-void kl_conn_on_write(void *arg)
+void kl_conn_on_write(struct kl_conn *conn, const char *error, size_t count)
 {
-    struct kl_conn *conn = arg;
-    int rv = nng_aio_result(conn->write_aio);
-
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->writing = false;
     if (conn->state == KL_CONN_CLOSED) {
         goto out;
     }
-    if (rv != 0) {
-        kl_conn_fail_locked(conn, KL_CLOSED, nng_strerror(rv));
+    if (error != NULL) {
+        kl_conn_fail_locked(conn, KL_CLOSED, error);
         goto out;
     }
-    conn->wire.pos += kl_stream_count(conn->stream, conn->write_aio);
-    conn->active_ms = conn->progress_ms = nng_clock();
+    conn->wire.pos += count;
+    conn->active_ms = conn->progress_ms = kl_net_now_ms();
     if (conn->wire.pos < conn->wire.len) {
         write_wire(conn);
         count_queued(conn);
@@ -267,7 +246,7 @@ void kl_conn_on_write(void *arg)
         kl_conn_hear_again_locked(conn);
     }
 out:
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 /* ---- public functions for sending ---- */
@@ -316,14 +295,14 @@ enum kl_status kl_conn_send(struct kl_conn *conn, const struct kl_frame *message
     if (len > KL_MESSAGE_MAX) {
         return KL_TOO_LARGE;
     }
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     st = admit(conn, len + frames * KL_FRAME_HEAD);
     if (st == KL_OK) {
         put_message(conn, message);
         count_queued(conn);
         kl_conn_flush_locked(conn);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     return st;
 }
 
@@ -335,7 +314,7 @@ enum kl_status kl_conn_write(struct kl_conn *conn, const struct kl_bytes *pieces
     for (size_t i = 0; i < n; i++) {
         total += pieces[i].len;
     }
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     st = admit(conn, total);
     if (st == KL_OK && total != 0) {
         for (size_t i = 0; i < n; i++) {
@@ -344,24 +323,24 @@ enum kl_status kl_conn_write(struct kl_conn *conn, const struct kl_bytes *pieces
         count_queued(conn);
         kl_conn_flush_locked(conn);
     }
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     return st;
 }
 
 void kl_conn_cork(struct kl_conn *conn)
 {
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->corks++;
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 void kl_conn_uncork(struct kl_conn *conn)
 {
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     assert(conn->corks != 0);
     conn->corks--;
     kl_conn_flush_locked(conn);
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
 }
 
 bool kl_conn_worn(const struct kl_conn *conn)

@@ -169,9 +169,9 @@ bool kl_conn_take_proxy_header_locked(struct kl_conn *conn)
     conn->proxies_version = atomic_load(&conn->net->proxies_version);
     /* Admitting the client may close another connection, which needs that connection's lock. */
     conn->pumping = true;
-    (void)pthread_mutex_unlock(&conn->lock);
+    kl_conn_unlock(conn);
     st = judge(conn, st, &header, &reason);
-    (void)pthread_mutex_lock(&conn->lock);
+    kl_conn_lock(conn);
     conn->pumping = false;
     if (st != KL_OK) {
         kl_conn_fail_locked(conn, st, reason);

@@ -1,18 +1,19 @@
 /*
- * Non-blocking sockets under one edge-triggered epoll thread. An operation is tried at once, and
+ * Non-blocking sockets under edge-triggered epoll. An operation is tried at once, and
  * again after each event of its socket until it no longer would block.
  * Lock order: the poller's lock, then a socket's lock.
  */
 #include "common/net/socket.h"
 
 #include "common/alloc.h"
+#include "common/os/fork.h"
 
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <nng/supplemental/util/platform.h>
 #include <poll.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
@@ -22,11 +23,13 @@ enum { EVENTS_MAX = 64, BUCKETS = 256 };
 
 enum kind { ACCEPT, RECV, CONNECT, SEND };
 
+enum waiter { AWAKE, ASLEEP, WOKEN };
+
 struct operation {
-    nng_aio *aio; /* NULL if no operation is in progress. */
+    struct kl_socket_done done; /* Its function is NULL if no operation is in progress. */
     enum kind kind;
-    nng_iov iov;
-    size_t result; /* The byte count or the accepted descriptor. The aio's output points to it. */
+    void *bytes;
+    size_t len;
 };
 
 struct kl_socket {
@@ -35,13 +38,15 @@ struct kl_socket {
     int fd;
     pthread_mutex_t lock; /* Guards the members below. */
     bool closed;
+    bool drained; /* A receive has emptied the socket, and no event has come since. */
+    bool ending;  /* The peer has closed or failed. No further event will report that. */
     struct operation in, out;
 };
 
 struct kl_poller {
     pthread_mutex_t lock;
-    nng_thread *thread;
-    int epoll, stop;
+    int epoll, wake; /* Both are -1 after kl_poller_abandon(). */
+    _Atomic enum waiter waiter;
     /* An event names a descriptor instead of a socket, which may be freed before it is handled. */
     struct kl_socket *buckets[BUCKETS];
 };
@@ -52,24 +57,11 @@ union address {
     struct sockaddr_in6 v6;
 };
 
-/* Translates errno as nng does, so that messages do not depend on the kind of socket. */
-static int translate(int error)
+const char *kl_socket_error_text(int error)
 {
-    switch (error) {
-    case EADDRINUSE:
-        return NNG_EADDRINUSE;
-    case EADDRNOTAVAIL:
-    case EAFNOSUPPORT:
-        return NNG_EADDRINVAL;
-    case ECONNREFUSED:
-        return NNG_ECONNREFUSED;
-    case ECONNRESET:
-        return NNG_ECONNRESET;
-    case EPIPE:
-        return NNG_ECLOSED;
-    default:
-        return NNG_ESYSERR + error;
-    }
+    const char *text = strerrordesc_np(error);
+
+    return text == NULL ? "the connection was closed by this side" : text;
 }
 
 /* ---- operations ---- */
@@ -94,86 +86,83 @@ static ssize_t perform(int fd, const struct operation *op)
     case ACCEPT:
         return accept4(fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
     case RECV:
-        return recv(fd, op->iov.iov_buf, op->iov.iov_len, 0);
+        return recv(fd, op->bytes, op->len, 0);
     case SEND:
-        return send(fd, op->iov.iov_buf, op->iov.iov_len, MSG_NOSIGNAL);
+        return send(fd, op->bytes, op->len, MSG_NOSIGNAL);
     default:
         return connected(fd);
     }
 }
 
 /* Completes the operation unless it would block. The caller holds the socket's lock. */
-static void attempt(const struct kl_socket *s, struct operation *op)
+static void attempt(struct kl_socket *s, struct operation *op)
 {
-    nng_aio *aio = op->aio;
-    int rv = NNG_ECLOSED;
+    const struct kl_socket_done done = op->done;
+    int error = KL_SOCKET_CLOSED;
+    ssize_t n = 0;
 
-    if (aio == NULL) {
+    if (done.fn == NULL) {
         return;
     }
     if (!s->closed) {
-        const ssize_t n = perform(s->fd, op);
-
+        if (op->kind == RECV && s->drained && !s->ending) {
+            return;
+        }
+        n = perform(s->fd, op);
         if (n < 0 && errno == EAGAIN) {
             return;
         }
-        rv = n < 0 ? translate(errno) : n == 0 && op->kind == RECV ? NNG_ECONNSHUT : 0;
-        op->result = n < 0 ? 0 : (size_t)n;
+        error = n < 0 ? errno : n == 0 && op->kind == RECV ? KL_SOCKET_END : 0;
+        if (op->kind == RECV) {
+            s->drained = n > 0 && (size_t)n < op->len;
+        }
     }
-    op->aio = NULL;
-    (void)nng_aio_set_output(aio, 0, &op->result);
-    nng_aio_finish(aio, rv);
+    op->done.fn = NULL;
+    done.fn(done.arg, error, n < 0 ? 0 : (size_t)n);
 }
 
-static void begin(struct kl_socket *s, enum kind kind, nng_iov iov, nng_aio *aio)
+static void begin(struct kl_socket *s, struct operation next)
 {
-    struct operation *op = kind == ACCEPT || kind == RECV ? &s->in : &s->out;
+    struct operation *op = next.kind == ACCEPT || next.kind == RECV ? &s->in : &s->out;
 
-    if (nng_aio_begin(aio)) {
-        (void)pthread_mutex_lock(&s->lock);
-        *op = (struct operation){.aio = aio, .kind = kind, .iov = iov};
-        attempt(s, op);
-        (void)pthread_mutex_unlock(&s->lock);
-    }
+    (void)pthread_mutex_lock(&s->lock);
+    *op = next;
+    attempt(s, op);
+    (void)pthread_mutex_unlock(&s->lock);
 }
 
-/* Tries both operations again, after marking the socket as closed if `closing` is set. */
-static void advance(struct kl_socket *s, bool closing)
+/* Tries both operations again, after epoll has reported `events` or the socket has been closed. */
+static void advance(struct kl_socket *s, uint32_t events, bool closing)
 {
     (void)pthread_mutex_lock(&s->lock);
     s->closed = s->closed || closing;
+    s->drained = false;
+    s->ending = s->ending || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
     attempt(s, &s->in);
     attempt(s, &s->out);
     (void)pthread_mutex_unlock(&s->lock);
 }
 
-void kl_socket_accept(struct kl_socket *listener, nng_aio *aio)
+void kl_socket_accept(struct kl_socket *listener, struct kl_socket_done done)
 {
-    begin(listener, ACCEPT, (nng_iov){NULL, 0}, aio);
+    begin(listener, (struct operation){done, ACCEPT, NULL, 0});
 }
 
-void kl_socket_recv(struct kl_socket *s, nng_iov iov, nng_aio *aio)
+void kl_socket_recv(struct kl_socket *s, void *to, size_t room, struct kl_socket_done done)
 {
-    begin(s, RECV, iov, aio);
+    begin(s, (struct operation){done, RECV, to, room});
 }
 
-void kl_socket_send(struct kl_socket *s, nng_iov iov, nng_aio *aio)
+void kl_socket_send(struct kl_socket *s, void *from, size_t n, struct kl_socket_done done)
 {
-    begin(s, SEND, iov, aio);
+    begin(s, (struct operation){done, SEND, from, n});
 }
 
-size_t kl_socket_count(nng_aio *aio)
+size_t kl_socket_send_now(struct kl_socket *s, const void *from, size_t n)
 {
-    const size_t *result = nng_aio_get_output(aio, 0);
+    const ssize_t sent = send(s->fd, from, n, MSG_NOSIGNAL);
 
-    return *result;
-}
-
-size_t kl_socket_send_now(struct kl_socket *s, nng_iov iov)
-{
-    const ssize_t n = send(s->fd, iov.iov_buf, iov.iov_len, MSG_NOSIGNAL);
-
-    return n < 0 ? 0 : (size_t)n;
+    return sent < 0 ? 0 : (size_t)sent;
 }
 
 /* ---- the poller ---- */
@@ -189,27 +178,33 @@ static struct kl_socket **link_of(struct kl_poller *poller, int fd)
     return link;
 }
 
-static void run(void *arg)
+void kl_poller_wait(struct kl_poller *poller, int timeout_ms)
 {
-    struct kl_poller *poller = arg;
+    struct epoll_event events[EVENTS_MAX];
+    const bool woken = atomic_exchange(&poller->waiter, ASLEEP) == WOKEN;
+    const int n = epoll_wait(poller->epoll, events, EVENTS_MAX, woken ? 0 : timeout_ms);
 
-    for (;;) {
-        struct epoll_event events[EVENTS_MAX];
-        const int n = epoll_wait(poller->epoll, events, EVENTS_MAX, -1);
+    (void)atomic_exchange(&poller->waiter, AWAKE);
+    kl_fork_block();
+    (void)pthread_mutex_lock(&poller->lock);
+    for (int i = 0; i < n; i++) {
+        struct kl_socket *s = *link_of(poller, events[i].data.fd);
 
-        for (int i = 0; i < n; i++) {
-            struct kl_socket *s;
-
-            if (events[i].data.fd == poller->stop) {
-                return;
-            }
-            (void)pthread_mutex_lock(&poller->lock);
-            s = *link_of(poller, events[i].data.fd);
-            if (s != NULL) {
-                advance(s, false);
-            }
-            (void)pthread_mutex_unlock(&poller->lock);
+        if (s != NULL) {
+            advance(s, events[i].events, false);
         }
+    }
+    (void)pthread_mutex_unlock(&poller->lock);
+    kl_fork_unblock();
+    /* The caller is about to look for all work that has been announced so far. */
+    (void)atomic_exchange(&poller->waiter, AWAKE);
+}
+
+void kl_poller_wake(struct kl_poller *poller)
+{
+    /* Each write is an edge, so the counter need not be read. */
+    if (atomic_exchange(&poller->waiter, WOKEN) == ASLEEP && poller->wake >= 0) {
+        (void)eventfd_write(poller->wake, 1);
     }
 }
 
@@ -217,7 +212,7 @@ static int watch(const struct kl_poller *poller, int fd, uint32_t events)
 {
     struct epoll_event event = {.events = events, .data.fd = fd};
 
-    return epoll_ctl(poller->epoll, EPOLL_CTL_ADD, fd, &event) == 0 ? 0 : translate(errno);
+    return epoll_ctl(poller->epoll, EPOLL_CTL_ADD, fd, &event) == 0 ? 0 : errno;
 }
 
 static void close_descriptors(struct kl_poller *poller)
@@ -225,52 +220,50 @@ static void close_descriptors(struct kl_poller *poller)
     if (poller->epoll >= 0) {
         (void)close(poller->epoll);
     }
-    if (poller->stop >= 0) {
-        (void)close(poller->stop);
+    if (poller->wake >= 0) {
+        (void)close(poller->wake);
     }
-    poller->epoll = poller->stop = -1;
+    poller->epoll = poller->wake = -1;
 }
 
-static int start_locked(struct kl_poller *poller)
-{
-    int rv;
-
-    poller->epoll = epoll_create1(EPOLL_CLOEXEC);
-    poller->stop = poller->epoll < 0 ? -1 : eventfd(0, EFD_CLOEXEC);
-    rv = poller->stop < 0 ? translate(errno) : watch(poller, poller->stop, EPOLLIN);
-    if (rv == 0) {
-        rv = nng_thread_create(&poller->thread, run, poller);
-    }
-    if (rv != 0) {
-        poller->thread = NULL;
-        close_descriptors(poller);
-    }
-    return rv;
-}
-
-struct kl_poller *kl_poller_new(void)
+enum kl_status kl_poller_new(struct kl_poller **out)
 {
     struct kl_poller *poller = kl_calloc(1, sizeof *poller);
+    int error;
 
-    if (poller != NULL) {
-        (void)pthread_mutex_init(&poller->lock, NULL);
-        poller->epoll = poller->stop = -1;
+    if (poller == NULL) {
+        return KL_NO_MEMORY;
     }
-    return poller;
+    (void)pthread_mutex_init(&poller->lock, NULL);
+    poller->epoll = epoll_create1(EPOLL_CLOEXEC);
+    poller->wake = poller->epoll < 0 ? -1 : eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    error = poller->wake < 0 ? errno : watch(poller, poller->wake, EPOLLIN | EPOLLET);
+    if (error != 0) {
+        kl_poller_free(poller);
+        errno = error;
+        return KL_IO;
+    }
+    *out = poller;
+    return KL_OK;
 }
 
 void kl_poller_free(struct kl_poller *poller)
 {
-    if (poller == NULL) {
-        return;
+    if (poller != NULL) {
+        close_descriptors(poller);
+        (void)pthread_mutex_destroy(&poller->lock);
+        kl_free(poller);
     }
-    if (poller->thread != NULL) {
-        (void)eventfd_write(poller->stop, 1);
-        nng_thread_destroy(poller->thread); /* This waits for the thread to exit. */
-    }
+}
+
+void kl_poller_abandon(struct kl_poller *poller)
+{
     close_descriptors(poller);
-    (void)pthread_mutex_destroy(&poller->lock);
-    kl_free(poller);
+    for (size_t i = 0; i < BUCKETS; i++) {
+        for (const struct kl_socket *s = poller->buckets[i]; s != NULL; s = s->next) {
+            (void)close(s->fd);
+        }
+    }
 }
 
 /* ---- opening and closing ---- */
@@ -286,17 +279,12 @@ static void enable(int fd, int level, int option)
 static int adopt(struct kl_poller *poller, int fd, struct kl_socket **out)
 {
     struct kl_socket *s = kl_calloc(1, sizeof *s);
-    int rv = NNG_ENOMEM;
+    int rv;
 
     enable(fd, IPPROTO_TCP, TCP_NODELAY);
     enable(fd, SOL_SOCKET, SO_KEEPALIVE);
     (void)pthread_mutex_lock(&poller->lock);
-    if (s != NULL) {
-        rv = poller->thread == NULL ? start_locked(poller) : 0;
-    }
-    if (rv == 0) {
-        rv = watch(poller, fd, EPOLLIN | EPOLLOUT | EPOLLET);
-    }
+    rv = s == NULL ? ENOMEM : watch(poller, fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET);
     if (rv == 0) {
         s->poller = poller;
         s->fd = fd;
@@ -334,7 +322,7 @@ static uint16_t port_of(const union address *at)
 /* Closes the descriptor of a failed call and returns that call's error. */
 static int abandon(int fd)
 {
-    const int rv = translate(errno);
+    const int rv = errno;
 
     (void)close(fd);
     return rv;
@@ -348,7 +336,7 @@ int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint16_t 
     const int fd = open_for(ip, *port, &at, &len);
 
     if (fd < 0) {
-        return translate(errno);
+        return errno;
     }
     enable(fd, SOL_SOCKET, SO_REUSEADDR);
     if (bind(fd, &at.any, len) != 0 || listen(fd, SOMAXCONN) != 0 ||
@@ -359,16 +347,16 @@ int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint16_t 
     return adopt(poller, fd, out);
 }
 
-struct kl_socket *kl_socket_accepted(struct kl_socket *listener, nng_aio *aio)
+struct kl_socket *kl_socket_accepted(struct kl_socket *listener, size_t count)
 {
     struct kl_socket *s = NULL;
 
-    (void)adopt(listener->poller, (int)kl_socket_count(aio), &s);
+    (void)adopt(listener->poller, (int)count, &s);
     return s;
 }
 
-int kl_socket_connect(struct kl_poller *poller, const struct kl_ip *ip, uint16_t port, nng_aio *aio,
-                      struct kl_socket **out)
+int kl_socket_connect(struct kl_poller *poller, const struct kl_ip *ip, uint16_t port,
+                      struct kl_socket_done done, struct kl_socket **out)
 {
     union address at;
     socklen_t len;
@@ -376,16 +364,30 @@ int kl_socket_connect(struct kl_poller *poller, const struct kl_ip *ip, uint16_t
     int rv;
 
     if (fd < 0) {
-        return translate(errno);
+        return errno;
     }
     if (connect(fd, &at.any, len) != 0 && errno != EINPROGRESS) {
         return abandon(fd);
     }
     rv = adopt(poller, fd, out);
     if (rv == 0) {
-        begin(*out, CONNECT, (nng_iov){NULL, 0}, aio);
+        begin(*out, (struct operation){done, CONNECT, NULL, 0});
     }
     return rv;
+}
+
+struct kl_ip kl_socket_ip_of(const struct sockaddr *address)
+{
+    union address at;
+    struct kl_ip ip;
+
+    if (address->sa_family == AF_INET) {
+        memcpy(&at.v4, address, sizeof at.v4);
+        return kl_ip_v4((const uint8_t *)&at.v4.sin_addr);
+    }
+    memcpy(&at.v6, address, sizeof at.v6);
+    memcpy(ip.bytes, &at.v6.sin6_addr, sizeof ip.bytes);
+    return ip;
 }
 
 bool kl_socket_remote(const struct kl_socket *s, struct kl_ip *ip, uint16_t *port)
@@ -396,19 +398,17 @@ bool kl_socket_remote(const struct kl_socket *s, struct kl_ip *ip, uint16_t *por
     if (getpeername(s->fd, &at.any, &len) != 0) {
         return false;
     }
-    if (at.any.sa_family == AF_INET) {
-        *ip = kl_ip_v4((const uint8_t *)&at.v4.sin_addr);
-    } else {
-        memcpy(ip->bytes, &at.v6.sin6_addr, sizeof ip->bytes);
-    }
+    *ip = kl_socket_ip_of(&at.any);
     *port = port_of(&at);
     return true;
 }
 
 void kl_socket_close(struct kl_socket *s)
 {
-    advance(s, true);
-    (void)shutdown(s->fd, SHUT_RDWR);
+    advance(s, 0, true);
+    if (s->poller->epoll >= 0) {
+        (void)shutdown(s->fd, SHUT_RDWR);
+    }
 }
 
 void kl_socket_free(struct kl_socket *s)
@@ -419,9 +419,11 @@ void kl_socket_free(struct kl_socket *s)
     kl_socket_close(s);
     (void)pthread_mutex_lock(&s->poller->lock);
     *link_of(s->poller, s->fd) = s->next;
-    (void)epoll_ctl(s->poller->epoll, EPOLL_CTL_DEL, s->fd, NULL);
+    if (s->poller->epoll >= 0) {
+        (void)epoll_ctl(s->poller->epoll, EPOLL_CTL_DEL, s->fd, NULL);
+        (void)close(s->fd);
+    }
     (void)pthread_mutex_unlock(&s->poller->lock);
-    (void)close(s->fd);
     (void)pthread_mutex_destroy(&s->lock);
     kl_free(s);
 }

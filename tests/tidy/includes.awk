@@ -14,7 +14,7 @@ BEGIN {
     row("common/fetch", "common/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
     row("common/fs", "", no_net)
     row("common/os", "common/bytes.h", no_net)
-    row("common/net", "common/*", "-^(uv|raft)\\.h$|^(leveldb|raft)/|^protobuf-c/")
+    row("common/net", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|raft)/|^protobuf-c/")
     row("server/core", "common/* record.pb-c.h command.pb-c.h item.pb-c.h move.pb-c.h move_progress.pb-c.h", pure)
     row("server/topology", "common/* server/core/* *.pb-c.h", "+^(assert|stdarg|stdbool|stddef|stdint|stdio|string)\\.h$")
     row("server/store", "common/* common/os/*", no_net)

@@ -7,6 +7,7 @@
 
 #include "common/base64.h"
 #include "common/names.h"
+#include "common/os/fork.h"
 #include "common/os/os.h"
 
 #include <errno.h>
@@ -118,10 +119,12 @@ static enum kl_status read_key(const char *path, EVP_PKEY **out)
     struct kl_buf file;
     bool encrypted = false;
     enum kl_status st = read_file(path, KL_KEY_FILE_MAX, &file);
-    BIO *pem = st == KL_OK ? BIO_new_mem_buf(file.ptr, (int)file.len) : NULL;
-    EVP_PKEY *key =
-        pem == NULL ? NULL : PEM_read_bio_PrivateKey(pem, NULL, no_password, &encrypted);
+    BIO *pem;
+    EVP_PKEY *key;
 
+    kl_fork_block();
+    pem = st == KL_OK ? BIO_new_mem_buf(file.ptr, (int)file.len) : NULL;
+    key = pem == NULL ? NULL : PEM_read_bio_PrivateKey(pem, NULL, no_password, &encrypted);
     if (st == KL_OK && key == NULL) {
         kl_client_explain(encrypted ? "%s: the private key is encrypted; save it without a password"
                                     : "%s has no private key in PEM format",
@@ -139,10 +142,11 @@ static enum kl_status read_key(const char *path, EVP_PKEY **out)
     ERR_clear_error();
     if (st != KL_OK) {
         EVP_PKEY_free(key);
-        return st;
+    } else {
+        *out = key;
     }
-    *out = key;
-    return KL_OK;
+    kl_fork_unblock();
+    return st;
 }
 
 /* ---------------------------------------------------------------- copying credentials */
@@ -163,7 +167,9 @@ void kl_credentials_free(struct kl_credentials *c)
         wipe_text(c->password);
         wipe_text(c->token);
         wipe_text(c->token_file);
+        kl_fork_block();
         EVP_PKEY_free(c->key);
+        kl_fork_unblock();
         kl_free(c);
     }
 }
@@ -382,7 +388,9 @@ enum kl_status kl_credentials_request(const struct kl_credentials *c, const char
     message.password = kl_pb_text(c->password == NULL ? "" : c->password);
     message.foreign = kl_pb_text(c->token == NULL ? "" : c->token);
     if (c->key != NULL) {
+        kl_fork_block();
         st = sign(c, now_ms, &made);
+        kl_fork_unblock();
         message.assertion = (char *)made.ptr;
     } else if (c->token_file != NULL) {
         st = read_token(c->token_file, &made);

@@ -159,6 +159,18 @@ struct making {
     struct kl_backup_sum sum;
 };
 
+/* Starts the checksum again. Updating it takes no lock in OpenSSL, unlike the other steps. */
+static enum kl_status restart_digest(struct making *m)
+{
+    bool ok;
+
+    kl_fork_block();
+    m->md = m->md == NULL ? EVP_MD_CTX_new() : m->md;
+    ok = m->md != NULL && EVP_DigestInit_ex(m->md, EVP_sha256(), NULL) == 1;
+    kl_fork_unblock();
+    return ok ? KL_OK : KL_CRYPTO;
+}
+
 static enum kl_status append(struct making *m, struct kl_bytes parts)
 {
     if (!write_at(m->fd, parts.ptr, parts.len, m->sum.bytes)) {
@@ -170,11 +182,14 @@ static enum kl_status append(struct making *m, struct kl_bytes parts)
 
 static bool digest(const struct making *m, uint8_t out[SUM_LEN])
 {
-    EVP_MD_CTX *md = EVP_MD_CTX_new();
-    const bool ok =
-        md != NULL && EVP_MD_CTX_copy_ex(md, m->md) == 1 && EVP_DigestFinal_ex(md, out, NULL) == 1;
+    EVP_MD_CTX *md;
+    bool ok;
 
+    kl_fork_block();
+    md = EVP_MD_CTX_new();
+    ok = md != NULL && EVP_MD_CTX_copy_ex(md, m->md) == 1 && EVP_DigestFinal_ex(md, out, NULL) == 1;
     EVP_MD_CTX_free(md);
+    kl_fork_unblock();
     return ok;
 }
 
@@ -268,7 +283,7 @@ static enum kl_status begin(struct making *m)
         kl_buf_clear(&m->cursor);
         st = kl_buf_put(&m->cursor, r->cursor.data, r->cursor.len);
         m->sum.bytes = m->saved = 0;
-        st = st == KL_OK && EVP_DigestInit_ex(m->md, EVP_sha256(), NULL) != 1 ? KL_CRYPTO : st;
+        st = st == KL_OK ? restart_digest(m) : st;
         st = st == KL_OK ? append(m, kl_bytes_of(m->head, sizeof m->head)) : st;
     }
     kl_pb_wipe_free(answer, &kl_pb_allocator);
@@ -541,7 +556,9 @@ static void making_done(struct making *m)
     if (m->fd >= 0) {
         (void)close(m->fd);
     }
+    kl_fork_block();
     EVP_MD_CTX_free(m->md);
+    kl_fork_unblock();
     kl_free(m->part);
     kl_free(m->at);
     kl_buf_wipe(&m->cursor);
@@ -563,8 +580,8 @@ static enum kl_status backup(struct kluis_client *client, const char *vault, con
         return st;
     }
     kl_patience_new(&m.patience, client, options);
-    m.md = EVP_MD_CTX_new();
-    st = m.md != NULL && EVP_DigestInit_ex(m.md, EVP_sha256(), NULL) == 1 ? make(&m) : KL_CRYPTO;
+    st = restart_digest(&m);
+    st = st == KL_OK ? make(&m) : st;
     if (st == KL_OK) {
         kl_backup_head(m.head, &m.sum);
         m.sum.resumed = m.beginnings == 0;

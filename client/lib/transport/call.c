@@ -1,8 +1,9 @@
 /* Creates and starts calls, and waits for the result of a blocking call. */
 #include "client/lib/client.h"
 
+#include "common/os/os.h"
+
 #include <assert.h>
-#include <openssl/rand.h>
 #include <stdio.h>
 
 void kl_call_retain(struct kl_call *call)
@@ -61,7 +62,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     if (call == NULL) {
         return KL_NO_MEMORY;
     }
-    if (request->write && RAND_bytes(call->request_id, KL_ID_LEN) != 1) {
+    if (request->write && !kl_os_random(call->request_id, KL_ID_LEN)) {
         kl_free(call);
         return KL_CRYPTO;
     }
@@ -160,8 +161,9 @@ enum kl_status kl_call_start(struct kluis_client *client, struct kl_request *req
 {
     struct kl_call *call = NULL;
     struct kl_work work;
-    enum kl_status st = call_new(client, request, done, arg, &call);
+    enum kl_status st = kl_inherited_check(client);
 
+    st = st == KL_OK ? call_new(client, request, done, arg, &call) : st;
     if (st != KL_OK) {
         goto out;
     }

@@ -4,6 +4,7 @@
  */
 #include "client/lib/client.h"
 #include "client/lib/dispatch.h"
+#include "common/os/os.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -224,12 +225,13 @@ static void *timer_main(void *arg)
         sleep_until(client, wake);
     }
     (void)pthread_mutex_unlock(&client->lock);
+    kl_net_thread_ends();
     return NULL;
 }
 
 enum kl_status kl_timer_start(struct kluis_client *client)
 {
-    if (pthread_create(&client->timer, NULL, timer_main, client) != 0) {
+    if (!kl_os_thread_start(&client->timer, timer_main, client)) {
         return KL_NO_MEMORY;
     }
     client->timer_runs = true;

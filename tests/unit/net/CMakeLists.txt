@@ -11,6 +11,9 @@ target_link_options(test_nng PRIVATE -Wl,--wrap=nng_aio_cancel -Wl,--wrap=nng_st
 # The sockets for addresses that nng refuses.
 kluis_unit(test_socket test_socket.c LINK kl_net_fixture)
 target_link_options(test_socket PRIVATE -Wl,--wrap=nng_stream_listener_alloc -Wl,--wrap=nng_stream_dialer_dial)
+# The connection sets of libkluis.
+kluis_unit(test_client_set test_client_set.c LINK kl_net_fixture)
+target_link_options(test_client_set PRIVATE -Wl,--wrap=getaddrinfo)
 # The client listener over the dispatcher's fixture.
 kluis_unit(test_known test_known.c LINK rpc_fixture rpc_fake_group kl_net_fixture kl_rpc kl_handlers
            kl_store kl_core kl_crypto kl_auth kl_audit kl_runtime)

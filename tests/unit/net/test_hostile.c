@@ -190,7 +190,7 @@ TEST(hostile, alert_behind_a_write)
     CHECK_EQ(sem_wait(&w.accepted), 0);
     CHECK_EQ(send(fd, noise, sizeof noise, MSG_NOSIGNAL), (ssize_t)sizeof noise);
     CHECK(is_dying(w.conn));
-    kl_conn_on_write(w.conn); /* the write has ended */
+    kl_conn_on_write(w.conn, NULL, 0); /* the write has ended */
     CHECK_EQ(recv(fd, alert, sizeof alert, MSG_WAITALL), (ssize_t)sizeof alert);
     CHECK_EQ(alert[0], 0x15); /* record type: alert (RFC 8446, section 5.1) */
     CHECK_EQ(alert[5], 2);    /* alert level: fatal (section 6) */

@@ -17,10 +17,10 @@ static unsigned unauthenticated_n(struct site *s)
     const struct kl_listener *listener;
     unsigned n;
 
-    nng_mtx_lock(s->net->lock);
+    (void)pthread_mutex_lock(&s->net->lock);
     listener = (struct kl_listener *)(void *)s->net->listeners.next;
     n = atomic_load(&listener->unauthenticated_n);
-    nng_mtx_unlock(s->net->lock);
+    (void)pthread_mutex_unlock(&s->net->lock);
     return n;
 }
 

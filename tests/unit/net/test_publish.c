@@ -19,9 +19,9 @@ static size_t conns_of(struct kl_net *net)
 {
     size_t n;
 
-    nng_mtx_lock(net->lock);
+    (void)pthread_mutex_lock(&net->lock);
     n = net->conns;
-    nng_mtx_unlock(net->lock);
+    (void)pthread_mutex_unlock(&net->lock);
     return n;
 }
 

@@ -5,7 +5,7 @@
  */
 #include "tests/unit/net/net_fixture.h"
 
-#include "common/net/conn.h"
+#include "common/net/nng_transport.h"
 
 #include <unistd.h>
 
@@ -40,7 +40,7 @@ TEST(socket, carries_long_messages_and_reports_the_close)
     (void)snprintf(f.address, sizeof f.address, "LocalHost:%u", (unsigned)f.port);
     conn = fixture_dial(&f);
     CHECK(watch_opens(&f.server, 1));
-    CHECK(conn->stream.socket != NULL && f.server.conn->stream.socket != NULL);
+    CHECK(kl_stream_of(conn).socket != NULL && kl_stream_of(f.server.conn).socket != NULL);
     CHECK_MEM(kl_conn_remote(f.server.conn), "127.0.0.1:", 10);
     kl_conn_known(f.server.conn);
     for (int i = 0; i < ROUNDS; i++) {
