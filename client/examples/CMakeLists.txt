@@ -1,6 +1,6 @@
 # Builds the examples as an application would: against the shared library and kluis.h only, in plain
 # C17 without _GNU_SOURCE.
-foreach(example set_get backup_restore async_many tls_server remote_key)
+foreach(example prefork set_get backup_restore async_many tls_server remote_key)
   add_executable(example_${example} ${example}.c)
   set_target_properties(example_${example} PROPERTIES OUTPUT_NAME ${example})
   target_compile_options(example_${example} PRIVATE -Wall -Wextra -Wpedantic

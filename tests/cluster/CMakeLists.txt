@@ -97,6 +97,17 @@ foreach(script ca_change disasters drained emergency firewall forwarding issuers
   set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster)
 endforeach()
 
+# libkluis in a process that forks, exits or unloads it. The allocator of gcc 12's AddressSanitizer is not safe across
+# fork() while other threads allocate, so a build with sanitizers leaves out the case that provokes that.
+kluis_program(host_process host_process.c)
+target_link_libraries(host_process PRIVATE kl_client kl_test ${CMAKE_DL_LIBS})
+target_compile_definitions(host_process PRIVATE KLUIS_SHARED_LIBRARY="$<TARGET_FILE:kluis_shared>")
+add_dependencies(host_process kluis_shared)
+add_test(NAME host_process COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_host_process.py $<TARGET_FILE:kluisd>
+         $<TARGET_FILE:kluis> $<TARGET_FILE:host_process> fork.* close.* exiting.*
+         $<$<NOT:$<BOOL:${KLUIS_SANITIZE}>>:busy.*> COMMAND_EXPAND_LISTS)
+set_tests_properties(host_process PROPERTIES TIMEOUT 600 LABELS cluster)
+
 add_test(NAME memory COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/security/test_memory.py $<TARGET_FILE:kluisd>
                              $<TARGET_FILE:kluis>)
 set_tests_properties(memory PROPERTIES TIMEOUT 600 LABELS cluster)

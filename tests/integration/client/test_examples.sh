@@ -3,8 +3,8 @@
 set -eu
 kluisd=$(realpath "$1") examples=$(realpath "$2") kluis=$(realpath "$3")
 dir=$(mktemp -d)
-pid='' server=''
-trap 'kill -9 $pid $server 2>/dev/null || true; rm -rf "$dir"' EXIT
+pid='' server='' forking=''
+trap 'kill $forking 2>/dev/null || true; kill -9 $pid $server 2>/dev/null || true; rm -rf "$dir"' EXIT
 
 touch "$dir/log" "$dir/server" # they may be read before the programs open them
 "$kluisd" --dev --dir "$dir/node" --listen 127.0.0.1:0 >"$dir/log" 2>&1 &
@@ -29,6 +29,27 @@ says '^1 versions, [0-9]* bytes$' "$examples/backup_restore" backup examples pas
 says '^others/other is at version ' "$examples/set_get" others other
 says '^restored others/passphrase, now at version ' "$examples/backup_restore" restore others "$dir/blob"
 says '^200 reads, 0 failed, ' "$examples/async_many" others passphrase 200 16
+
+# Each worker of the pre-forking server has its own client, and sees a new version.
+touch "$dir/prefork"
+"$examples/prefork" examples passphrase 0 >"$dir/prefork" 2>&1 &
+forking=$!
+for _ in $(seq 300); do
+    at=$(sed -n 's/^port //p' "$dir/prefork")
+    [ -z "$at" ] || break
+    sleep 0.1
+done
+version=$("$kluis" secret set --vault-name examples -n passphrase --value new --query id | sed 's|.*/||')
+touch "$dir/workers"
+for _ in $(seq 1000); do
+    says "^worker [0-9]*: version $version$" bash -c "cat </dev/tcp/127.0.0.1/$at"
+    sort -u -o "$dir/workers" "$dir/workers" "$dir/out"
+    [ "$(wc -l <"$dir/workers")" -lt 4 ] || break
+done
+[ "$(wc -l <"$dir/workers")" = 4 ] || { echo "not all workers answer:"; cat "$dir/workers" "$dir/prefork"; exit 1; }
+kill $forking
+wait $forking
+forking=''
 
 # A certificate whose key stays in the vault.
 "$kluis" key create --vault-name examples -n authority --kty EC -o none
