@@ -3,8 +3,6 @@
 
 #include <string.h>
 
-#define LAST_SECOND INT64_C(253402300799) /* 9999-12-31T23:59:59Z */
-
 /* Reads a number of `least` to `most` digits and advances *p. */
 static bool digits(const char **p, int least, int most, int *out)
 {
@@ -118,10 +116,10 @@ bool kl_datetime_parse(const char *text, enum kl_datetime_rules rules, uint64_t 
         return false;
     }
     t -= east;
-    if (t <= 0 || (rules == KL_DATETIME_STRICT && t > LAST_SECOND)) {
+    if (t <= 0 || (rules == KL_DATETIME_STRICT && t > KL_DATETIME_MAX_S)) {
         return false;
     }
-    *seconds = (uint64_t)(t > LAST_SECOND ? LAST_SECOND : t);
+    *seconds = (uint64_t)(t > KL_DATETIME_MAX_S ? KL_DATETIME_MAX_S : t);
     return true;
 }
 
@@ -131,6 +129,6 @@ bool kl_datetime_format(uint64_t seconds, char out[KL_DATETIME_LEN])
     struct tm tm;
 
     out[0] = '\0';
-    return seconds <= LAST_SECOND && gmtime_r(&t, &tm) != NULL &&
+    return seconds <= KL_DATETIME_MAX_S && gmtime_r(&t, &tm) != NULL &&
            strftime(out, KL_DATETIME_LEN, "%Y-%m-%dT%H:%M:%SZ", &tm) != 0;
 }

@@ -6,7 +6,8 @@
 #include <stdint.h>
 #include <time.h>
 
-enum { KL_DATETIME_LEN = 24 }; /* The size of a buffer for kl_datetime_format(). */
+#define KL_DATETIME_MAX_S INT64_C(253402300799) /* 9999-12-31T23:59:59Z */
+enum { KL_DATETIME_LEN = 24 };                  /* The size of a buffer for kl_datetime_format(). */
 
 enum kl_datetime_rules {
     /* A time of day needs "Z" or an offset with hours and minutes. */

@@ -15,8 +15,6 @@
 #include "common/names.h"
 #include "common/os/datetime.h"
 
-#define LAST_SECOND INT64_C(253402300799) /* the end of the year 9999 */
-
 struct record {
     struct kl_cli *cli;
     struct kl_json_reader reader;
@@ -153,7 +151,7 @@ static uint64_t read_date(struct record *r, const json_t *attributes, const char
     const json_int_t number = json_is_integer(value) ? json_integer_value(value) : -1;
     uint64_t seconds = 0;
 
-    if (number >= 0 && number <= LAST_SECOND) {
+    if (number >= 0 && number <= KL_DATETIME_MAX_S) {
         return (uint64_t)number;
     }
     if (value != NULL &&

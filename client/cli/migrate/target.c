@@ -4,6 +4,7 @@
 #include "common/hash.h"
 #include "common/json_reader.h"
 #include "common/names.h"
+#include "common/os/datetime.h"
 
 #include <string.h>
 #include <strings.h>
@@ -272,7 +273,6 @@ bool kl_migrate_target_read(struct kl_migrate_worker *w, struct kl_migrate_versi
  * member that every release refuses. If that member is the only complaint, the earlier checks have
  * passed. */
 
-#define YEAR_9999_S UINT64_C(253402300799)
 static const struct kluis_tag nameless_tag = {"", ""};
 
 static bool tags_fit(const struct kluis_tag *tags, size_t n)
@@ -297,7 +297,7 @@ const char *kl_migrate_target_bad_attributes(struct kl_migrate_worker *w,
         (version->valid_until_s != 0 && version->valid_until_s <= version->valid_from_s)) {
         return "has an expiry date that is not after its activation date";
     }
-    if (version->expires_s > YEAR_9999_S || version->not_before_s > YEAR_9999_S) {
+    if (version->expires_s > KL_DATETIME_MAX_S || version->not_before_s > KL_DATETIME_MAX_S) {
         return "has a date after the year 9999";
     }
     if (kl_text_check(version->content_type, KL_CONTENT_TYPE_MAX) != KL_OK) {

@@ -277,7 +277,7 @@ enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_issuing *iss
 }
 
 /* Describes a signed certificate in call->issued, for the audit record. `ca` may be "". */
-static enum kl_status audit(struct kl_call *call, const char *ca, struct kl_bytes der)
+static enum kl_status describe_issued(struct kl_call *call, const char *ca, struct kl_bytes der)
 {
     Kluis__V1__AuditedCertificate *c = kl_pb_new(&kluis__v1__audited_certificate__descriptor);
     Kluis__Store__CertificatePolicy *names =
@@ -319,8 +319,8 @@ enum kl_status kl_issuing_done(struct kl_call *call, const Kluis__Log__CommandRe
         !object->certificate->internal_issuer) {
         return KL_OK;
     }
-    st = audit(call, call->issued == NULL ? "" : call->issued->ca,
-               kl_pb_view(result->version->certificate));
+    st = describe_issued(call, call->issued == NULL ? "" : call->issued->ca,
+                         kl_pb_view(result->version->certificate));
     return st == KL_OK ? kl_pb_hex(&call->issued->version, &result->version->version_id) : st;
 }
 
@@ -407,7 +407,8 @@ enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issuing *issuing,
             ? kl_call_flaw(call, kl_issuance_check_chain(chain, call->time_ms / 1000, &flaw), &flaw)
             : st;
     /* The record must name the certificate even if the call ends before its outcome is known. */
-    return st == KL_OK ? audit(call, issuing->signer.ca, kl_buf_bytes(&chain->der[0])) : st;
+    return st == KL_OK ? describe_issued(call, issuing->signer.ca, kl_buf_bytes(&chain->der[0]))
+                       : st;
 }
 
 void kl_issuing_end(struct kl_issuing *issuing)
