@@ -456,6 +456,10 @@
 #define KL_CLIENT_ROUTES_MAX 1024
 /* Maximum number of calls in progress in one client. */
 #define KL_CLIENT_CALLS_MAX 65536
+/* Callbacks that one kluis_loop_dispatch() runs. */
+#define KL_CLIENT_DISPATCH_MAX 64
+/* Traces and outage reports that wait for the application's event loop; more are dropped. */
+#define KL_CLIENT_REPORTS_MAX 1024
 /* Shortest back-off before a call is retried. */
 #define KL_CLIENT_BACKOFF_MIN_MS 20
 /* Longest back-off before a call is retried. */

@@ -209,7 +209,8 @@ KLUIS_API enum kluis_status kluis_settings_load(kluis_env_fn env, void *ctx,
 KLUIS_API void kluis_settings_free(struct kluis_settings *settings);
 
 /* Ends the calls in progress with KLUIS_CANCELLED, waits for their callbacks and frees the
- * client. Accepts NULL. Must not be called from a callback. */
+ * client. After kluis_loop_fd(), it runs the pending callbacks itself, on the calling thread.
+ * Accepts NULL. Must not be called from a callback. */
 KLUIS_API void kluis_close(struct kluis_client *client);
 
 /* Sets the read consistency for this thread's next call, blocking or asynchronous, and for that
@@ -297,6 +298,7 @@ KLUIS_API const char *kluis_version(void);
 #include "kluis_events.h" /* the event feed of a vault */
 #include "kluis_extras.h" /* more settings for certificates and imports */
 #include "kluis_hsm.h"    /* keys in a hardware security module */
+#include "kluis_loop.h"   /* running callbacks in an event loop */
 #include "kluis_options.h"
 #include "kluis_trace.h"    /* callbacks that trace calls and report outages */
 #include "kluis_versions.h" /* deleting and recovering single versions */

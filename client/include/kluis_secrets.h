@@ -158,6 +158,7 @@ KLUIS_API enum kluis_status kluis_secret_restore(struct kluis_client *client, co
 
 /* Receives the result of an asynchronous call. It runs exactly once, on a thread of the client,
  * possibly before the starting function returns. It does not run if the starting function fails.
+ * After kluis_loop_fd(), it runs in the program's event loop instead.
  *
  * The callback must not block: a blocking call inside it returns KLUIS_INVALID_ARGUMENT, and
  * kluis_close() aborts. `result` is NULL unless the status is KLUIS_OK; free it with

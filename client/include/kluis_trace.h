@@ -1,5 +1,6 @@
 /*
  * Declares callbacks that report what a client does with its calls, for logs and progress messages.
+ * After kluis_loop_fd(), they run in the event loop instead of on the threads that are named below.
  * Include kluis.h instead of this file.
  */
 #ifndef KLUIS_TRACE_H
@@ -43,7 +44,8 @@ struct kluis_trace {
 /*
  * Receives the trace of each call when it ends, before its caller gets the result. This includes
  * the client's own background calls. The callback runs on a thread of the client, until
- * kluis_close() returns, and must not block. The trace is borrowed.
+ * kluis_close() returns, and must not block. The trace is borrowed. In an event loop, the trace of
+ * a blocking call arrives after that call has returned.
  */
 typedef void (*kluis_trace_fn)(void *arg, const struct kluis_trace *trace);
 

@@ -14,7 +14,7 @@ target_compile_options(kl_client PRIVATE -fvisibility=hidden)
 target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_conn kl_proto kl_common Threads::Threads)
 
 set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_certificates.h kluis_crl.h kluis_events.h
-  kluis_extras.h kluis_hsm.h kluis_issuers.h kluis_keys.h kluis_options.h kluis_secrets.h
+  kluis_extras.h kluis_hsm.h kluis_issuers.h kluis_keys.h kluis_loop.h kluis_options.h kluis_secrets.h
   kluis_trace.h kluis_vaults.h kluis_versions.h kluis_webhooks.h)
 list(TRANSFORM public_headers PREPEND ${PROJECT_SOURCE_DIR}/client/include/)
 

@@ -270,6 +270,7 @@ void kluis_close(struct kluis_client *client)
         kl_timer_stop(client); /* cancels all calls and waits for their callbacks */
     }
     kl_net_free(client->net); /* waits until every connection has closed */
+    kl_dispatch_close(client);
     assert(client->connections == NULL && client->active == 0);
     client_free(client);
 }

@@ -16,6 +16,7 @@
 #ifndef KL_CLIENT_CLIENT_H
 #define KL_CLIENT_CLIENT_H
 
+#include "client/lib/dispatch.h"
 #include "client/lib/request.h"
 #include "common/net/net.h"
 #include "common/os/fork.h"
@@ -31,7 +32,6 @@
 struct kl_connection;
 struct kl_token;
 struct kl_login;
-struct kl_notice;
 struct kl_trace;
 
 /* ---------------------------------------------------------------- calls */
@@ -39,11 +39,14 @@ struct kl_trace;
 enum kl_call_state { KL_CALL_QUEUED, KL_CALL_SENT, KL_CALL_PAUSED, KL_CALL_DONE };
 
 struct kl_call {
+    struct kl_notice notice; /* queues the ended call for the application's event loop */
+
     /* These members are set when the call starts and are read without the lock. */
     atomic_uint refs;
     char method[KL_METHOD_MAX + 1];
     bool write;
     bool internal;
+    bool calls_back;
     bool waits;
     bool anybody;           /* The method needs no token. */
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
@@ -188,7 +191,7 @@ struct kluis_client {
     struct kl_call *ended; /* ended calls whose callbacks the timer thread must run */
     uint64_t started;      /* the total number of calls started */
 
-    struct kl_notice *notices, *last_notice; /* the queue of dispatch.c */
+    struct kl_notices notices; /* the queue of dispatch.c */
 
     struct kl_call **heap; /* a min-heap of all unfinished calls, ordered by wake_us */
     size_t heap_n, heap_cap;
@@ -464,8 +467,16 @@ struct kl_trace *kl_trace_new(const struct kluis_client *client);
  * be NULL. The caller holds the lock. */
 void kl_trace_try(struct kl_trace *trace, const struct kl_endpoint *at, enum kl_status status,
                   const Kluis__V1__Reply *reply, const char *why);
-/* Passes a finished call to the trace callback. The caller must not hold the lock. */
+/* Records the result and the duration of a finished call in its trace, if it has one. */
+void kl_trace_end(const struct kl_call *call);
+/* Passes that trace to the trace callback. The caller must not hold the lock. */
 void kl_trace_tell(const struct kl_call *call);
+/* Hands that trace over to the application's event loop. The caller must not hold the lock. */
+void kl_trace_queue(struct kluis_client *client, struct kl_call *call);
+/* Queues a kluis_on_waiting() callback for the application's event loop. Returns false if the client
+ * has no loop. The caller must not hold the lock. */
+bool kl_waiting_queue(struct kluis_client *client, kluis_waiting_fn fn, void *arg,
+                      const char *address, const char *why);
 
 /* ---- message.c ---- */
 

@@ -25,13 +25,14 @@ struct kl_request {
     uint32_t timeout_ms;        /* 0 = client default */
     bool internal;              /* The library's own request; it ignores kluis_read_next(). */
     bool waits;                 /* The node may hold the reply back until an event occurs. */
+    bool calls_back;            /* `done` calls the application, so an event loop must run it. */
     struct kl_buf payload;      /* the packed request; the call takes it over and wipes it */
 };
 
 /*
  * Receives the result of a call, exactly once, on a thread of the client. `reply` is NULL unless
  * the status is KL_OK; the callee frees it with kl_reply_free(). `failure` is borrowed and is
- * meaningful only for an error.
+ * meaningful only for an error. With kl_request.calls_back, it may run in an event loop instead.
  */
 typedef void (*kl_call_fn)(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
                            const struct kl_failure *failure);

@@ -126,6 +126,7 @@ enum kl_status kl_object_send(struct kluis_client *client, const struct kl_kind 
         return KL_NO_MEMORY;
     }
     *to = (struct told){kind, whole, done, arg};
+    request->calls_back = true;
     st = kl_call_start(client, request, deliver, to);
     if (st != KL_OK) {
         kl_free(to);

@@ -72,6 +72,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->write = request->write;
     call->read = kl_read_of(client, request);
     call->internal = request->internal;
+    call->calls_back = request->calls_back;
     call->waits = request->waits;
     call->anybody = kl_login_anybody(request->method);
     call->began_us = now_us;
@@ -126,6 +127,9 @@ static enum kl_status admit(struct kluis_client *client, struct kl_call *call, c
         kl_client_explain("nothing was changed, because an earlier read returned old data from a "
                           "node without a leader; start again when the cluster has a leader");
         return KL_UNAVAILABLE;
+    }
+    if (call->calls_back && kl_dispatch_admit(client) != KL_OK) {
+        return KL_EXHAUSTED;
     }
     if (node != NULL) {
         pinned = strchr(node, ',') != NULL ? take_nodes(client, call, node)

@@ -257,7 +257,7 @@ static void report_waiting(struct kl_connection *connection, const char *why)
     arg = client->waiting_arg;
     client->endpoints[connection->endpoint].told |= waiting != NULL;
     (void)pthread_mutex_unlock(&client->lock);
-    if (waiting != NULL) {
+    if (waiting != NULL && !kl_waiting_queue(client, waiting, arg, connection->address, why)) {
         kl_client_in_callback(true);
         waiting(arg, connection->address, why);
         kl_client_in_callback(!could_block);

@@ -173,6 +173,21 @@ static void leave_to_timer(struct kluis_client *client, struct kl_work *work)
     (void)pthread_mutex_unlock(&client->lock);
 }
 
+/* Runs the callbacks of an ended call, and releases the client's reference to it. */
+static void complete(struct kl_notice *notice)
+{
+    struct kl_call *call = (struct kl_call *)notice;
+    Kluis__V1__Reply *reply = call->reply;
+
+    call->reply = NULL;
+    if (reply != NULL) {
+        kl_read_served(&call->read, reply);
+    }
+    kl_trace_tell(call);
+    call->done(call->arg, call->status, reply, &call->failure);
+    kl_call_release(call);
+}
+
 static void do_ends(struct kluis_client *client, struct kl_work *work)
 {
     size_t n = work->ends_n;
@@ -187,17 +202,20 @@ static void do_ends(struct kluis_client *client, struct kl_work *work)
     }
     for (size_t i = 0; i < n; i++) {
         struct kl_call *call = work->ends[i];
-        Kluis__V1__Reply *reply = call->reply;
+        const bool on_loop = kl_dispatch_on_loop(client);
 
-        call->reply = NULL;
-        if (reply != NULL) {
-            kl_read_served(&call->read, reply);
+        kl_trace_end(call);
+        if (on_loop && call->calls_back) {
+            call->notice.run = complete;
+            kl_dispatch(client, &call->notice);
+            continue;
+        }
+        if (on_loop) { /* Only the trace of such a call waits for the loop. */
+            kl_trace_queue(client, call);
         }
         kl_client_in_callback(true);
-        kl_trace_tell(call);
-        call->done(call->arg, call->status, reply, &call->failure);
+        complete(&call->notice);
         kl_client_in_callback(false);
-        kl_call_release(call);
     }
     work->ends_n = 0;
     kl_client_leave(client, n);
