@@ -9,7 +9,7 @@
  * - The caller owns each result. Everything that a result points to is freed with it.
  * - timeout_ms covers the whole call, including retries. 0 means the client's default, and the
  *   maximum is 60,000.
- * - Reads are linearizable unless kluis_options.read or kluis_read_next() says otherwise.
+ * - Reads are linearizable unless kluis_options.read or kluis_call_options.read says otherwise.
  * - A write carries a request id, so it is applied at most once however often it is retried. After
  *   KLUIS_TIMEOUT, it may or may not have been applied; see kluis_last_outcome_unknown().
  * - Paging: page_size is 1 to 100, or 0 for 25. Pass NULL as the token for the first page, then
@@ -213,9 +213,11 @@ KLUIS_API void kluis_settings_free(struct kluis_settings *settings);
  * Accepts NULL. Must not be called from a callback. */
 KLUIS_API void kluis_close(struct kluis_client *client);
 
-/* Sets the read consistency for this thread's next call, blocking or asynchronous, and for that
- * call only. NULL withdraws the setting. Never blocks. Returns KLUIS_INVALID_ARGUMENT for an
- * unknown consistency, or for a maximum age without KLUIS_READ_STALE. */
+/* Remains for existing programs; use kluis_call_options.read or kluis_options.read instead. Sets
+ * the read consistency for this thread's next call that takes no struct kluis_call_options, even if
+ * that is not the intended read. NULL withdraws the setting. Never blocks. Returns
+ * KLUIS_INVALID_ARGUMENT for an unknown consistency, or for a maximum age without
+ * KLUIS_READ_STALE. */
 KLUIS_API enum kluis_status kluis_read_next(const struct kluis_read *read);
 
 /* Describes the node that served a call and how fresh its data was. */

@@ -181,7 +181,7 @@ kluis_certificate_cancel_request(struct kluis_client *client, const char *vault,
                                  uint32_t timeout_ms, struct kluis_certificate_request **out);
 
 /* Deletes a pending or cancelled signing request. Returns KLUIS_NOT_FOUND if there is none. See
- * also KLUIS_CALL_DELETE_COMPLETED. Blocks for up to timeout_ms. Free *out with
+ * also kluis_certificate_delete_request_ex(). Blocks for up to timeout_ms. Free *out with
  * kluis_certificate_request_free(); out may be NULL. */
 KLUIS_API enum kluis_status
 kluis_certificate_delete_request(struct kluis_client *client, const char *vault, const char *name,

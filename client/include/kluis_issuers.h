@@ -58,7 +58,7 @@ struct kluis_issuer_admin {
     const char *email, *first_name, *last_name, *phone; /* NULL = "" */
 };
 /* The settings of an issuer with the provider "Kluis", which signs with a CA of its vault. Pass
- * them to kluis_issuer_set() or kluis_issuer_update() as `authority` of struct kluis_call_options.
+ * them to kluis_issuer_set_ex() or kluis_issuer_update_ex() as the call option `authority`.
  * In an update, a NULL member leaves the setting unchanged. This struct cannot grow. */
 struct kluis_issuer_authority {
     const char *ca; /* the name of a certificate that was created with KLUIS_CALL_CA */

@@ -1,5 +1,6 @@
 /*
- * Declares the option structs that can grow. Include kluis.h instead of this file.
+ * Declares the option structs that can grow, and the functions that take them. Include kluis.h
+ * instead of this file.
  *
  * All other structs that a caller allocates are frozen: they carry no size, so a new member would
  * break programs that are already linked. New options are appended to the two structs below.
@@ -36,48 +37,155 @@ struct kluis_open_options {
 KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *options,
                                             struct kluis_client **out, char *err, size_t err_len);
 
-/* Makes kluis_certificate_list() include certificates whose first version is waiting to be signed.
- * They have no `der`. Nodes of releases before feature level 12 ignore this flag. */
+/* Makes kluis_certificate_list_ex() include certificates whose first version is waiting to be
+ * signed. They have no `der`. Nodes of releases before feature level 12 ignore this flag. */
 #define KLUIS_CALL_INCLUDE_PENDING UINT64_C(1)
-/* Makes kluis_certificate_delete_request() delete the completed request of the current version if
- * no request is pending. Requires feature level 12. */
+/* Makes kluis_certificate_delete_request_ex() delete the completed request of the current version
+ * if no request is pending. Requires feature level 12. */
 #define KLUIS_CALL_DELETE_COMPLETED UINT64_C(2)
-/* Makes kluis_vault_update() replace all IP rules with those of `firewall`, instead of adding. */
+/* Makes kluis_vault_update_ex() replace all IP rules with those of `firewall`. */
 #define KLUIS_CALL_REPLACE_IP_RULES UINT64_C(4)
-/* Makes kluis_vault_update() remove the IP rules of `firewall`, instead of adding them. */
+/* Makes kluis_vault_update_ex() remove the IP rules of `firewall`, instead of adding them. */
 #define KLUIS_CALL_REMOVE_IP_RULES UINT64_C(8)
-/* Makes kluis_secret_set() and kluis_secret_set_async() write only if no secret has the name. They
- * fail with KLUIS_CONDITION_FAILED otherwise. Requires feature level 15. */
+/* Makes kluis_secret_set_ex() and kluis_secret_set_async_ex() write only if no secret has the name.
+ * They fail with KLUIS_CONDITION_FAILED otherwise. Requires feature level 15. */
 #define KLUIS_CALL_IF_MISSING UINT64_C(16)
-/* Makes kluis_certificate_create() create a new certificate as a CA that issuers can use. Its policy
- * must have not_exportable. The certificate then stays a CA, with or without this flag. With
- * kluis_certificate_set_policy(), the flag requires a CA. Requires feature level 15. */
+/* Makes kluis_certificate_create_ex() create a new certificate as a CA that issuers can use. Its
+ * policy must have not_exportable. The certificate then stays a CA, with or without this flag. With
+ * kluis_certificate_set_policy_ex(), the flag requires a CA. Requires feature level 15. */
 #define KLUIS_CALL_CA UINT64_C(32)
 
-struct kluis_firewall;         /* kluis_vaults.h */
-struct kluis_issuer_authority; /* kluis_issuers.h */
-
-/* Additional options for one call on vaults, secrets, keys, certificates or any other subject. Each
- * option names the functions that use it, and other functions ignore it. */
+/*
+ * The options of one call, which the functions below and the asynchronous key operations take as
+ * the argument `call`. NULL means no options.
+ *
+ * Each of these functions names the options that it accepts. For any other option, or an invalid
+ * `size`, it returns KLUIS_INVALID_ARGUMENT and sends nothing. It neither uses nor withdraws the
+ * settings of kluis_options_next() and kluis_read_next().
+ */
 struct kluis_call_options {
     size_t size;    /* sizeof(struct kluis_call_options) */
     uint64_t flags; /* KLUIS_CALL_* */
-    /* The firewall for kluis_vault_create(), or the change to it for kluis_vault_update(), also in
-     * their _with forms. It must stay valid until that call returns. */
+    /* The firewall of a new vault, or the change to the firewall of an existing one. */
     const struct kluis_firewall *firewall;
-    /* Makes kluis_secret_set() and kluis_secret_set_async() write only if this is the secret's
-     * current version. They fail with KLUIS_CONDITION_FAILED otherwise. The string must stay valid
-     * until that call returns, and must not be empty. Requires feature level 15. */
+    /* Makes a secret be written only if this is its current version. The call fails with
+     * KLUIS_CONDITION_FAILED otherwise. It must not be empty. Requires feature level 15. */
     const char *if_version;
-    /* The settings of the provider "Kluis" for kluis_issuer_set() or kluis_issuer_update(). They
-     * must stay valid until that call returns. Requires feature level 15. */
+    /* The settings of an issuer with the provider "Kluis". Requires feature level 15. */
     const struct kluis_issuer_authority *authority;
+    /* The consistency of a read; zero = the client's setting. */
+    struct kluis_read read;
 };
 
-/* Sets options for this thread's next call to the cluster, blocking or asynchronous, and for
- * that call only. The struct is copied; NULL withdraws the options. Never blocks. Returns
- * KLUIS_INVALID_ARGUMENT if `size` is invalid, and KLUIS_UNIMPLEMENTED for an unknown option.
- * After a failure, no options are set. */
+/* Works like kluis_secret_set(). Accepts one condition: if_version or KLUIS_CALL_IF_MISSING. */
+KLUIS_API enum kluis_status kluis_secret_set_ex(struct kluis_client *client, const char *vault,
+                                                const char *name, const void *value,
+                                                size_t value_len,
+                                                const struct kluis_secret_options *options,
+                                                const struct kluis_call_options *call,
+                                                uint32_t timeout_ms, struct kluis_secret **out);
+
+/* Starts kluis_secret_set_ex() without blocking. The arguments are copied before this returns. */
+KLUIS_API enum kluis_status kluis_secret_set_async_ex(
+    struct kluis_client *client, const char *vault, const char *name, const void *value,
+    size_t value_len, const struct kluis_secret_options *options,
+    const struct kluis_call_options *call, uint32_t timeout_ms, kluis_secret_fn done, void *arg);
+
+/* Works like kluis_secret_get(), and always asks the cluster. Accepts `read`. */
+KLUIS_API enum kluis_status kluis_secret_get_ex(struct kluis_client *client, const char *vault,
+                                                const char *name, const char *version,
+                                                const struct kluis_call_options *call,
+                                                uint32_t timeout_ms, struct kluis_secret **out);
+
+/* Starts kluis_secret_get_ex() without blocking. `done` receives the secret with its value. */
+KLUIS_API enum kluis_status
+kluis_secret_get_async_ex(struct kluis_client *client, const char *vault, const char *name,
+                          const char *version, const struct kluis_call_options *call,
+                          uint32_t timeout_ms, kluis_secret_fn done, void *arg);
+
+/* Works like kluis_key_get(). Accepts `read`. */
+KLUIS_API enum kluis_status kluis_key_get_ex(struct kluis_client *client, const char *vault,
+                                             const char *name, const char *version,
+                                             const struct kluis_call_options *call,
+                                             uint32_t timeout_ms, struct kluis_key **out);
+
+/* Works like kluis_certificate_get(). Accepts `read`. */
+KLUIS_API enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const char *vault,
+                                                     const char *name, const char *version,
+                                                     const struct kluis_call_options *call,
+                                                     uint32_t timeout_ms,
+                                                     struct kluis_certificate **out);
+
+/* Works like kluis_certificate_list(). Accepts `read` and KLUIS_CALL_INCLUDE_PENDING. */
+KLUIS_API enum kluis_status
+kluis_certificate_list_ex(struct kluis_client *client, const char *vault, uint32_t page_size,
+                          const char *token, const struct kluis_call_options *call,
+                          uint32_t timeout_ms, struct kluis_certificate_list **out);
+
+/* Works like kluis_certificate_create_with(). Accepts KLUIS_CALL_CA, together with a policy. */
+KLUIS_API enum kluis_status kluis_certificate_create_ex(
+    struct kluis_client *client, const char *vault, const char *name,
+    const struct kluis_certificate_policy *policy, const struct kluis_policy_extras *more,
+    const struct kluis_certificate_options *options, const struct kluis_call_options *call,
+    uint32_t timeout_ms, struct kluis_certificate **certificate,
+    struct kluis_certificate_request **request);
+
+/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_CA, together with a policy. */
+KLUIS_API enum kluis_status kluis_certificate_import_ex(
+    struct kluis_client *client, const char *vault, const char *name, const void *file,
+    size_t file_len, const char *password, const struct kluis_certificate_policy *policy,
+    const struct kluis_policy_extras *more, const struct kluis_certificate_options *options,
+    const struct kluis_call_options *call, uint32_t timeout_ms, struct kluis_certificate **out);
+
+/* Works like kluis_certificate_set_policy_with(). Accepts KLUIS_CALL_CA. */
+KLUIS_API enum kluis_status
+kluis_certificate_set_policy_ex(struct kluis_client *client, const char *vault, const char *name,
+                                const struct kluis_certificate_policy *policy,
+                                const struct kluis_policy_extras *more,
+                                const struct kluis_call_options *call, uint32_t timeout_ms,
+                                struct kluis_certificate_policy **out);
+
+/* Works like kluis_certificate_delete_request(). Accepts KLUIS_CALL_DELETE_COMPLETED. */
+KLUIS_API enum kluis_status
+kluis_certificate_delete_request_ex(struct kluis_client *client, const char *vault,
+                                    const char *name, const struct kluis_call_options *call,
+                                    uint32_t timeout_ms, struct kluis_certificate_request **out);
+
+/* Works like kluis_issuer_set(). Accepts `authority`. */
+KLUIS_API enum kluis_status kluis_issuer_set_ex(struct kluis_client *client, const char *vault,
+                                                const char *name,
+                                                const struct kluis_issuer_options *options,
+                                                const struct kluis_call_options *call,
+                                                uint32_t timeout_ms, struct kluis_issuer **out);
+
+/* Works like kluis_issuer_update(). Accepts `authority`. */
+KLUIS_API enum kluis_status kluis_issuer_update_ex(struct kluis_client *client, const char *vault,
+                                                   const char *name,
+                                                   const struct kluis_issuer_update *update,
+                                                   const struct kluis_call_options *call,
+                                                   uint32_t timeout_ms, struct kluis_issuer **out);
+
+/* Works like kluis_vault_create_with(). Accepts `firewall`. */
+KLUIS_API enum kluis_status kluis_vault_create_ex(struct kluis_client *client, const char *name,
+                                                  const struct kluis_vault_options *options,
+                                                  const struct kluis_vault_access *access,
+                                                  const struct kluis_call_options *call,
+                                                  uint32_t timeout_ms, struct kluis_vault **out);
+
+/* Works like kluis_vault_update_with(). Accepts `firewall`, whose IP rules are added unless the
+ * call also has KLUIS_CALL_REPLACE_IP_RULES or KLUIS_CALL_REMOVE_IP_RULES. */
+KLUIS_API enum kluis_status kluis_vault_update_ex(struct kluis_client *client, const char *name,
+                                                  const struct kluis_vault_update *update,
+                                                  const struct kluis_vault_access *access,
+                                                  const struct kluis_call_options *call,
+                                                  uint32_t timeout_ms, struct kluis_vault **out);
+
+/* Remains for existing programs; use the functions above instead. Sets options, except `read`, for
+ * this thread's next call to the cluster, whichever function that is. A function without an _ex
+ * form discards them, so a read before a conditional write removes the condition. The struct is
+ * copied, but what it points to must stay valid until that call returns. NULL withdraws the
+ * options. Never blocks. Returns KLUIS_INVALID_ARGUMENT if `size` is invalid or `read` is set, and
+ * KLUIS_UNIMPLEMENTED for an unknown option. After a failure, no options are set. */
 KLUIS_API enum kluis_status kluis_options_next(const struct kluis_call_options *options);
 
 #ifdef __cplusplus

@@ -54,7 +54,7 @@ struct kluis_secret_options {
 /* Creates a secret, or adds a version to an existing one. The value is 0 to 25,600 arbitrary
  * bytes. options may be NULL. The result does not contain the value. Returns KLUIS_DELETED if a
  * deleted secret holds the name. Blocks for up to timeout_ms. Free *out with
- * kluis_secret_free(); out may be NULL. kluis_options_next() can make the write conditional. */
+ * kluis_secret_free(); out may be NULL. kluis_secret_set_ex() can make the write conditional. */
 KLUIS_API enum kluis_status kluis_secret_set(struct kluis_client *client, const char *vault,
                                              const char *name, const void *value, size_t value_len,
                                              const struct kluis_secret_options *options,

@@ -1,9 +1,10 @@
 /*
  * Reads the option structs that start with their size (kluis_options.h).
  *
- * To add an option, define a flag or append a member, and read it through kl_call_options(). Zero
- * must mean the previous behaviour. New members must leave no padding, because callers need not
- * clear padding and a later release could not tell it from an option.
+ * To add an option, define a flag or append a member, list it in check_use(), and accept it in a
+ * function that calls kl_begin_explicit(). Zero must mean the previous behaviour. New members must
+ * leave no padding, because callers need not clear padding and a later release could not tell it
+ * from an option.
  */
 #include "client/lib/request.h"
 
@@ -80,16 +81,57 @@ enum kluis_status kluis_open_with(const struct kluis_open_options *options,
     return (enum kluis_status)st;
 }
 
-enum kluis_status kluis_options_next(const struct kluis_call_options *options)
+/* Refuses the first option that is set but not accepted, and an invalid consistency. */
+static enum kl_status check_use(const struct kluis_call_options *o, uint64_t accepted)
 {
-    struct kluis_call_options own = {0};
-    enum kl_status st = KL_OK;
+    const struct {
+        const char *name;
+        uint64_t bit;
+        bool is_set;
+    } members[] = {
+        {"firewall", KL_CALL_FIREWALL, o->firewall != NULL},
+        {"if_version", KL_CALL_IF_VERSION, o->if_version != NULL},
+        {"authority", KL_CALL_AUTHORITY, o->authority != NULL},
+        {"read", KL_CALL_READ,
+         o->read.consistency != KLUIS_READ_DEFAULT || o->read.max_age_ms != 0},
+    };
+    char err[KL_CLIENT_MESSAGE_MAX] = "";
+
+    if ((o->flags & ~accepted) != 0) {
+        kl_client_refuse("flags", "the flags 0x%llx do not apply to this function",
+                         (unsigned long long)(o->flags & ~accepted));
+        return KL_INVALID_ARGUMENT;
+    }
+    for (size_t i = 0; i < sizeof members / sizeof members[0]; i++) {
+        if (members[i].is_set && (accepted & members[i].bit) == 0) {
+            kl_client_refuse(members[i].name, "the option does not apply to this function");
+            return KL_INVALID_ARGUMENT;
+        }
+    }
+    if (kl_read_check(&o->read, err, sizeof err) != KL_OK) {
+        kl_client_refuse("read", "%s", err);
+        return KL_INVALID_ARGUMENT;
+    }
+    return KL_OK;
+}
+
+enum kl_status kl_begin_explicit(const struct kluis_call_options *given, uint64_t accepted,
+                                 struct kluis_call_options *out)
+{
+    enum kl_status st;
 
     kl_failure_clear();
-    if (options != NULL) {
-        st = kl_options_copy(options, sizeof own.size, &own, sizeof own);
-        st = st == KL_OK ? check_flags(own.flags, CALL_FLAGS) : st;
-    }
+    *out = (struct kluis_call_options){0};
+    st = given == NULL ? KL_OK : kl_options_copy(given, sizeof out->size, out, sizeof *out);
+    st = st == KL_OK ? check_flags(out->flags, CALL_FLAGS) : st;
+    return st == KL_OK ? check_use(out, accepted) : st;
+}
+
+enum kluis_status kluis_options_next(const struct kluis_call_options *options)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(options, ~KL_CALL_READ, &own);
+
     next = st == KL_OK ? own : (struct kluis_call_options){0};
     return kl_finish(st);
 }

@@ -18,15 +18,16 @@
 
 /* Describes one RPC for kl_call_start(). */
 struct kl_request {
-    const char *method;         /* the RPC method; the call copies it */
-    bool write;                 /* A write gets a request id and an expiry time. */
-    char key[KL_ROUTE_KEY_MAX]; /* the key in the leader cache; "" = none */
-    const char *node;           /* one or more "host:port" to use; NULL = the leader */
-    uint32_t timeout_ms;        /* 0 = client default */
-    bool internal;              /* The library's own request; it ignores kluis_read_next(). */
-    bool waits;                 /* The node may hold the reply back until an event occurs. */
-    bool calls_back;            /* `done` calls the application, so an event loop must run it. */
-    struct kl_buf payload;      /* the packed request; the call takes it over and wipes it */
+    const char *method;            /* the RPC method; the call copies it */
+    bool write;                    /* A write gets a request id and an expiry time. */
+    char key[KL_ROUTE_KEY_MAX];    /* the key in the leader cache; "" = none */
+    const char *node;              /* one or more "host:port" to use; NULL = the leader */
+    uint32_t timeout_ms;           /* 0 = client default */
+    bool internal;                 /* The library's own request; it ignores kluis_read_next(). */
+    bool waits;                    /* The node may hold the reply back until an event occurs. */
+    bool calls_back;               /* `done` calls the application, so an event loop must run it. */
+    const struct kluis_read *read; /* an explicit consistency; NULL = that of kluis_read_next() */
+    struct kl_buf payload;         /* the packed request; the call takes it over and wipes it */
 };
 
 /*
@@ -70,6 +71,16 @@ KL_MUST_USE enum kl_status kl_options_copy(const void *from, size_t size_min, vo
                                            size_t to_size);
 /* Returns the options of this thread's current public call; all zero if none were set. */
 const struct kluis_call_options *kl_call_options(void);
+/* These name the members of struct kluis_call_options, in one mask with the KLUIS_CALL_* flags. */
+#define KL_CALL_FIREWALL   (UINT64_C(1) << 60)
+#define KL_CALL_IF_VERSION (UINT64_C(1) << 61)
+#define KL_CALL_AUTHORITY  (UINT64_C(1) << 62)
+#define KL_CALL_READ       (UINT64_C(1) << 63)
+/* Replaces kl_begin() in a public call that takes its options as an argument, and leaves the
+ * thread's options alone. Copies `given`, which may be NULL, to *out, which is always written.
+ * Refuses every option that is not in the mask `accepted`. */
+KL_MUST_USE enum kl_status kl_begin_explicit(const struct kluis_call_options *given,
+                                             uint64_t accepted, struct kluis_call_options *out);
 
 /* ---- message.c ---- */
 

@@ -445,11 +445,10 @@ static enum kluis_status set_secret(struct kl_migrate_worker *w, struct kl_bytes
     };
 
     if (!atomic_load(&w->run->unconditional)) {
-        enum kluis_status st = kluis_options_next(&condition);
+        enum kluis_status st =
+            kluis_secret_set_ex(w->cli.client, vault_of(w), w->object->name, value.ptr, value.len,
+                                options, &condition, 0, out);
 
-        st = st == KLUIS_OK ? kluis_secret_set(w->cli.client, vault_of(w), w->object->name,
-                                               value.ptr, value.len, options, 0, out)
-                            : st;
         if (st != KLUIS_QUORUM && st != KLUIS_UNIMPLEMENTED) {
             return st;
         }
@@ -569,13 +568,15 @@ static bool parse_policy(struct kl_migrate_worker *w, const char *text,
     const struct kl_cli_world *real = w->cli.world;
     struct kl_cli_world world = *real;
     char said[KL_MIGRATE_WHY_LEN / 2] = "";
+    /* Unused: a policy of Azure marks an imported CA certificate, which issuers cannot use. */
+    struct kluis_call_options as_ca;
     const char *why;
     int code;
 
     world.err = kl_cli_must(fmemopen(said, sizeof said - 1, "w"));
     w->cli.world = &world;
     w->cli.args.text[KL_OPT_POLICY] = text;
-    code = kl_cli_certificate_policy(&w->cli, KL_OPT_POLICY, policy, extras);
+    code = kl_cli_certificate_policy(&w->cli, KL_OPT_POLICY, policy, extras, &as_ca);
     w->cli.world = real;
     w->cli.errors = NULL;
     (void)fclose(world.err);

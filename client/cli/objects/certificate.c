@@ -375,13 +375,14 @@ int kl_cli_certificate_create(struct kl_cli *cli)
     const struct kluis_certificate_options options = options_of(cli);
     struct kluis_certificate_policy *policy = NULL;
     struct kluis_policy_extras extras = {0};
+    struct kluis_call_options call = {.size = sizeof call};
     struct kluis_certificate_request *request = NULL;
     struct kluis_certificate *certificate = NULL;
     enum kluis_status st;
     int code = KL_CLI_OK;
 
     if (cli->args.given[KL_OPT_POLICY]) {
-        code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras);
+        code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras, &call);
     } else if (cli->args.given[KL_OPT_VALIDITY]) {
         code = kl_cli_complain(
             cli, KL_CLI_USAGE,
@@ -393,8 +394,8 @@ int kl_cli_certificate_create(struct kl_cli *cli)
     if (cli->args.given[KL_OPT_VALIDITY]) {
         policy->validity_months = (uint32_t)cli->args.number[KL_OPT_VALIDITY];
     }
-    st = kluis_certificate_create_with(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
-                                       policy, &extras, &options, 0, &certificate, &request);
+    st = kluis_certificate_create_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), policy,
+                                     &extras, &options, &call, 0, &certificate, &request);
     code = st == KLUIS_OK ? check_names_kept(cli, &extras) : kl_cli_failed(cli, st);
     if (code == KL_CLI_OK) {
         code = kl_cli_print(cli,
@@ -412,6 +413,7 @@ int kl_cli_certificate_import(struct kl_cli *cli)
     const struct kluis_certificate_options options = options_of(cli);
     struct kluis_certificate_policy *policy = NULL;
     struct kluis_policy_extras extras = {0};
+    struct kluis_call_options call = {.size = sizeof call};
     struct kluis_certificate *certificate = NULL;
     const char *password = NULL;
     struct kl_bytes pem;
@@ -421,7 +423,7 @@ int kl_cli_certificate_import(struct kl_cli *cli)
     int code = kl_cli_password(cli, &password);
 
     if (code == KL_CLI_OK && cli->args.given[KL_OPT_POLICY]) {
-        code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras);
+        code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras, &call);
     }
     if (code == KL_CLI_OK) {
         code = kl_cli_read(cli, cli->args.text[KL_OPT_FILE], KL_KEY_FILE_MAX, "certificate", &file,
@@ -431,9 +433,9 @@ int kl_cli_certificate_import(struct kl_cli *cli)
         return code;
     }
     pem = kl_cli_saved_pem(cli, kl_bytes_of(file, n));
-    st = kluis_certificate_import_with(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
-                                       pem.ptr, pem.len, password, policy, &extras, &options, 0,
-                                       &certificate);
+    st = kluis_certificate_import_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
+                                     pem.ptr, pem.len, password, policy, &extras, &options, &call,
+                                     0, &certificate);
     code = st == KLUIS_OK ? check_names_kept(cli, &extras) : KL_CLI_OK;
     if (code != KL_CLI_OK) {
         kluis_certificate_free(certificate);
@@ -489,15 +491,16 @@ int kl_cli_certificate_set_attributes(struct kl_cli *cli)
     const char *name = kl_cli_name_of(cli);
     struct kluis_certificate_policy *policy = NULL;
     struct kluis_policy_extras extras = {0};
+    struct kluis_call_options call = {.size = sizeof call};
     struct kluis_certificate *certificate = NULL;
     enum kluis_status st = KLUIS_OK;
 
     if (a->given[KL_OPT_POLICY]) {
-        int code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras);
+        int code = kl_cli_certificate_policy(cli, KL_OPT_POLICY, &policy, &extras, &call);
 
         if (code == KL_CLI_OK) {
-            st = kluis_certificate_set_policy_with(cli->client, vault, name, policy, &extras, 0,
-                                                   NULL);
+            st = kluis_certificate_set_policy_ex(cli->client, vault, name, policy, &extras, &call,
+                                                 0, NULL);
             code = st == KLUIS_OK ? check_names_kept(cli, &extras) : code;
         }
         if (code != KL_CLI_OK) {

@@ -134,16 +134,13 @@ static bool enabled(const struct kl_cli *cli)
            (!cli->args.given[KL_OPT_ENABLED] || cli->args.number[KL_OPT_ENABLED] != 0);
 }
 
-/* Passes the options of the provider Kluis to the next call. *room must stay valid until then. */
-static enum kluis_status with_authority(const struct kl_cli *cli,
-                                        struct kluis_issuer_authority *room)
+/* Returns the options of the provider Kluis. */
+static struct kluis_issuer_authority authority_of(const struct kl_cli *cli)
 {
     const struct kl_cli_words names = cli->args.words_of[KL_OPT_ISSUER_DNS_NAMES];
-    const struct kluis_call_options next = {.size = sizeof next, .authority = room};
 
-    *room = (struct kluis_issuer_authority){text_of(cli, KL_OPT_CA), cli->args.words + names.at,
-                                            names.n, text_of(cli, KL_OPT_MAX_LIFETIME)};
-    return kluis_options_next(&next);
+    return (struct kluis_issuer_authority){text_of(cli, KL_OPT_CA), cli->args.words + names.at,
+                                           names.n, text_of(cli, KL_OPT_MAX_LIFETIME)};
 }
 
 int kl_cli_issuer_create(struct kl_cli *cli)
@@ -154,7 +151,8 @@ int kl_cli_issuer_create(struct kl_cli *cli)
         .organization = text_of(cli, KL_OPT_ORGANIZATION_ID),
         .disabled = !enabled(cli),
     };
-    struct kluis_issuer_authority authority;
+    const struct kluis_issuer_authority authority = authority_of(cli);
+    const struct kluis_call_options call = {.size = sizeof call, .authority = &authority};
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st;
     int code = kl_cli_password(cli, &options.password);
@@ -162,10 +160,8 @@ int kl_cli_issuer_create(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = with_authority(cli, &authority);
-    st = st == KLUIS_OK ? kluis_issuer_set(cli->client, kl_cli_vault_of(cli),
-                                           text_of(cli, KL_OPT_ISSUER_NAME), &options, 0, &issuer)
-                        : st;
+    st = kluis_issuer_set_ex(cli->client, kl_cli_vault_of(cli), text_of(cli, KL_OPT_ISSUER_NAME),
+                             &options, &call, 0, &issuer);
     return finish_issuer(cli, st, issuer);
 }
 
@@ -185,7 +181,8 @@ int kl_cli_issuer_update(struct kl_cli *cli)
         .set_enabled = cli->args.given[KL_OPT_DISABLED] || cli->args.given[KL_OPT_ENABLED],
         .enabled = enabled(cli),
     };
-    struct kluis_issuer_authority authority;
+    const struct kluis_issuer_authority authority = authority_of(cli);
+    const struct kluis_call_options call = {.size = sizeof call, .authority = &authority};
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st;
     int code = kl_cli_password(cli, &change.password);
@@ -193,8 +190,8 @@ int kl_cli_issuer_update(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = with_authority(cli, &authority);
-    st = st == KLUIS_OK ? update(cli, &change, &issuer) : st;
+    st = kluis_issuer_update_ex(cli->client, kl_cli_vault_of(cli), text_of(cli, KL_OPT_ISSUER_NAME),
+                                &change, &call, 0, &issuer);
     return finish_issuer(cli, st, issuer);
 }
 

@@ -422,7 +422,7 @@ static int read_policy(struct reader *r, enum kl_cli_opt option, void *to)
 
 int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
                               struct kluis_certificate_policy **out,
-                              struct kluis_policy_extras *extras)
+                              struct kluis_policy_extras *extras, struct kluis_call_options *call)
 {
     struct certificate *c = kl_cli_keep(cli, sizeof *c);
     struct reader r = {.cli = cli,
@@ -431,12 +431,6 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
                        .actions_n = &c->actions_n};
     int code = read_policy(&r, option, c);
 
-    if (code == KL_CLI_OK && c->ca) {
-        const struct kluis_call_options next = {.size = sizeof next, .flags = KLUIS_CALL_CA};
-        const enum kluis_status st = kluis_options_next(&next);
-
-        code = st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
-    }
     if (code == KL_CLI_OK && c->disabled) {
         code = kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "%s: attributes.enabled is false, but a policy cannot be disabled; "
@@ -449,6 +443,7 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
     c->policy.actions_n = c->actions_n;
     *out = &c->policy;
     *extras = c->extras;
+    *call = (struct kluis_call_options){.size = sizeof *call, .flags = c->ca ? KLUIS_CALL_CA : 0};
     return code;
 }
 

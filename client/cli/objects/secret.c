@@ -168,11 +168,9 @@ static enum kluis_status write_value(struct kl_cli *cli, struct kl_bytes value, 
         .not_before_s = a->number[KL_OPT_NOT_BEFORE],
         .expires_s = a->number[KL_OPT_EXPIRES],
     };
-    const enum kluis_status st = kluis_options_next(&condition);
 
-    return st != KLUIS_OK ? st
-                          : kluis_secret_set(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
-                                             value.ptr, value.len, &options, 0, out);
+    return kluis_secret_set_ex(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), value.ptr,
+                               value.len, &options, &condition, 0, out);
 }
 
 static int set_value(struct kl_cli *cli, struct kl_bytes value)

@@ -288,14 +288,15 @@ static int fetch_and_check_place(struct kl_cli *cli, bool deleted)
 
 /* ---------------------------------------------------------------- the firewall */
 
-/* Passes the command's firewall options, if it has any, to the next library call. `rules` is the
- * option with the IP rules, and *firewall must stay valid until that call returns. */
-static enum kluis_status send_firewall(const struct kl_cli *cli, enum kl_cli_opt rules,
-                                       uint64_t flags, struct kluis_firewall *firewall)
+/* Returns the call options for the command's firewall options, if it has any. `rules` is the option
+ * with the IP rules, and the result points to *firewall. */
+static struct kluis_call_options firewall_of(const struct kl_cli *cli, enum kl_cli_opt rules,
+                                             uint64_t flags, struct kluis_firewall *firewall)
 {
     const struct kl_cli_args *a = &cli->args;
-    const struct kluis_call_options next = {
-        .size = sizeof next, .flags = flags, .firewall = firewall};
+    const struct kluis_call_options none = {.size = sizeof none};
+    const struct kluis_call_options call = {
+        .size = sizeof call, .flags = flags, .firewall = firewall};
 
     *firewall = (struct kluis_firewall){
         .default_action = a->text[KL_OPT_DEFAULT_ACTION],
@@ -306,8 +307,8 @@ static enum kluis_status send_firewall(const struct kl_cli *cli, enum kl_cli_opt
     };
     return a->given[rules] || a->given[KL_OPT_DEFAULT_ACTION] || a->given[KL_OPT_BYPASS] ||
                    a->given[KL_OPT_PUBLIC_NETWORK_ACCESS]
-               ? kluis_options_next(&next)
-               : KLUIS_OK;
+               ? call
+               : none;
 }
 
 static size_t rules_of(const struct kluis_vault *vault)
@@ -330,6 +331,7 @@ static int change_rules(struct kl_cli *cli, uint64_t flags)
     static const struct kluis_vault_update nothing;
     const char *name = cli->args.text[KL_OPT_NAME];
     struct kluis_firewall firewall;
+    const struct kluis_call_options call = firewall_of(cli, KL_OPT_IP_ADDRESS, flags, &firewall);
     struct kluis_vault *vault = NULL;
     enum kluis_status st = kluis_vault_get(cli->client, name, 0, &vault);
     const int code = st == KLUIS_OK ? check_place(cli, vault) : kl_cli_failed(cli, st);
@@ -340,8 +342,7 @@ static int change_rules(struct kl_cli *cli, uint64_t flags)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = send_firewall(cli, KL_OPT_IP_ADDRESS, flags, &firewall);
-    st = st == KLUIS_OK ? kluis_vault_update(cli->client, name, &nothing, 0, &vault) : st;
+    st = kluis_vault_update_ex(cli->client, name, &nothing, NULL, &call, 0, &vault);
     if (st == KLUIS_OK && flags == 0) {
         warn_if_open(cli, vault);
     } else if (st == KLUIS_OK && rules_of(vault) + firewall.ip_rules_n > before) {
@@ -420,12 +421,10 @@ int kl_cli_vault_create(struct kl_cli *cli)
     const struct kluis_vault_access access = access_of(cli);
     struct kluis_vault *vault = NULL;
     struct kluis_firewall firewall;
-    enum kluis_status st = send_firewall(cli, KL_OPT_NETWORK_ACLS_IPS, 0, &firewall);
+    const struct kluis_call_options call = firewall_of(cli, KL_OPT_NETWORK_ACLS_IPS, 0, &firewall);
+    const enum kluis_status st = kluis_vault_create_ex(cli->client, a->text[KL_OPT_NAME], &options,
+                                                       &access, &call, 0, &vault);
 
-    if (st == KLUIS_OK) {
-        st = kluis_vault_create_with(cli->client, a->text[KL_OPT_NAME], &options, &access, 0,
-                                     &vault);
-    }
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
@@ -456,6 +455,9 @@ int kl_cli_vault_update(struct kl_cli *cli)
     };
     const struct kluis_vault_access access = access_of(cli);
     struct kluis_firewall firewall;
+    const struct kluis_call_options call =
+        firewall_of(cli, KL_OPT_NETWORK_ACLS_IPS,
+                    a->given[KL_OPT_NETWORK_ACLS_IPS] ? KLUIS_CALL_REPLACE_IP_RULES : 0, &firewall);
     struct kluis_vault *vault = NULL;
     enum kluis_status st;
     int code;
@@ -468,13 +470,8 @@ int kl_cli_vault_update(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = send_firewall(cli, KL_OPT_NETWORK_ACLS_IPS,
-                       a->given[KL_OPT_NETWORK_ACLS_IPS] ? KLUIS_CALL_REPLACE_IP_RULES : 0,
-                       &firewall);
-    if (st == KLUIS_OK) {
-        st =
-            kluis_vault_update_with(cli->client, a->text[KL_OPT_NAME], &update, &access, 0, &vault);
-    }
+    st = kluis_vault_update_ex(cli->client, a->text[KL_OPT_NAME], &update, &access, &call, 0,
+                               &vault);
     if (st == KLUIS_OK && a->given[KL_OPT_NETWORK_ACLS_IPS]) {
         warn_if_open(cli, vault);
     }

@@ -382,8 +382,8 @@ static enum kl_status create_behind(struct kluis_client *client, const char *nam
                                     const Kluis__V1__Firewall *from)
 {
     struct kluis_firewall firewall;
-    const struct kluis_call_options next = {.size = sizeof next, .firewall = &firewall};
-    enum kluis_status st = KLUIS_OK;
+    const struct kluis_call_options call = {.size = sizeof call,
+                                            .firewall = from == NULL ? NULL : &firewall};
 
     if (from != NULL) {
         firewall = (struct kluis_firewall){
@@ -393,10 +393,8 @@ static enum kl_status create_behind(struct kluis_client *client, const char *nam
             .ip_rules = (const char *const *)from->ip_rules,
             .ip_rules_n = from->n_ip_rules,
         };
-        st = kluis_options_next(&next);
     }
-    st = st == KLUIS_OK ? kluis_vault_create_with(client, name, options, access, 0, NULL) : st;
-    return (enum kl_status)st;
+    return (enum kl_status)kluis_vault_create_ex(client, name, options, access, &call, 0, NULL);
 }
 
 /* Creates the target vault with the settings of the backed-up vault. Falls back on the default

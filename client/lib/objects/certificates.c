@@ -236,7 +236,6 @@ static enum kl_status wish_of(const struct kluis_certificate_policy *from, struc
     to->validity_months = from->validity_months;
     to->certificate_type = kl_pb_text_or_empty(from->certificate_type);
     to->transparency = from->transparency;
-    to->ca = (kl_call_options()->flags & KLUIS_CALL_CA) != 0;
     for (size_t i = 0; st == KL_OK && i < sizeof lists / sizeof lists[0]; i++) {
         st = kl_texts_in(lists[i].texts, lists[i].n, lists[i].field, lists[i].to, lists[i].to_n);
     }
@@ -272,7 +271,8 @@ struct extras {
 
 static enum kl_status extras_of(const struct kluis_certificate_policy *policy,
                                 const struct kluis_policy_extras *more,
-                                const struct kluis_certificate_options *options, struct extras *out)
+                                const struct kluis_certificate_options *options, uint64_t flags,
+                                struct extras *out)
 {
     static const struct kluis_certificate_options defaults;
     enum kl_status st;
@@ -280,6 +280,7 @@ static enum kl_status extras_of(const struct kluis_certificate_policy *policy,
     *out = (struct extras){.options = options == NULL ? &defaults : options};
     st = kl_tags_in(out->options->tags, out->options->tags_n, KL_TAGS_MAX, &out->tags);
     st = st == KL_OK && policy != NULL ? wish_of(policy, &out->wish) : st;
+    out->wish.policy.ca = (flags & KLUIS_CALL_CA) != 0;
     return st == KL_OK && policy != NULL && more != NULL ? add_names(more, &out->wish.policy) : st;
 }
 
@@ -287,6 +288,20 @@ static void extras_done(struct extras *extras)
 {
     kl_tags_done(&extras->tags);
     kl_actions_done(&extras->wish.actions);
+}
+
+/* Begins a call whose only option is KLUIS_CALL_CA, which is sent as a part of the policy. */
+static enum kl_status begin_with_policy(const struct kluis_call_options *call,
+                                        const struct kluis_certificate_policy *policy,
+                                        struct kluis_call_options *out)
+{
+    const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_CA, out);
+
+    if (st == KL_OK && out->flags != 0 && policy == NULL) {
+        kl_client_refuse("policy", "must not be NULL with KLUIS_CALL_CA");
+        return KL_INVALID_ARGUMENT;
+    }
+    return st;
 }
 
 enum kluis_status kluis_certificate_create(struct kluis_client *client, const char *vault,
@@ -301,11 +316,12 @@ enum kluis_status kluis_certificate_create(struct kluis_client *client, const ch
                                          certificate, request);
 }
 
-enum kluis_status kluis_certificate_create_with(
+static enum kluis_status create_certificate(
     struct kluis_client *client, const char *vault, const char *name,
     const struct kluis_certificate_policy *policy, const struct kluis_policy_extras *more,
-    const struct kluis_certificate_options *options, uint32_t timeout_ms,
-    struct kluis_certificate **certificate, struct kluis_certificate_request **request)
+    const struct kluis_certificate_options *options, const struct kluis_call_options *call,
+    uint32_t timeout_ms, struct kluis_certificate **certificate,
+    struct kluis_certificate_request **request)
 {
     const struct kl_ask ask = {METHOD("Create"), true, vault, timeout_ms,
                                &kluis__v1__certificate_create_response__descriptor};
@@ -315,11 +331,10 @@ enum kluis_status kluis_certificate_create_with(
     struct extras extras = {.options = NULL};
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(certificate, "certificate") : st;
     st = st == KL_OK ? kl_require(request, "request") : st;
-    st = st == KL_OK ? extras_of(policy, more, options, &extras) : st;
+    st = st == KL_OK ? extras_of(policy, more, options, call->flags, &extras) : st;
     if (st == KL_OK) {
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
@@ -343,6 +358,32 @@ enum kluis_status kluis_certificate_create_with(
     return kl_finish(st);
 }
 
+enum kluis_status kluis_certificate_create_with(
+    struct kluis_client *client, const char *vault, const char *name,
+    const struct kluis_certificate_policy *policy, const struct kluis_policy_extras *more,
+    const struct kluis_certificate_options *options, uint32_t timeout_ms,
+    struct kluis_certificate **certificate, struct kluis_certificate_request **request)
+{
+    kl_begin();
+    return create_certificate(client, vault, name, policy, more, options, kl_call_options(),
+                              timeout_ms, certificate, request);
+}
+
+enum kluis_status kluis_certificate_create_ex(
+    struct kluis_client *client, const char *vault, const char *name,
+    const struct kluis_certificate_policy *policy, const struct kluis_policy_extras *more,
+    const struct kluis_certificate_options *options, const struct kluis_call_options *call,
+    uint32_t timeout_ms, struct kluis_certificate **certificate,
+    struct kluis_certificate_request **request)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = begin_with_policy(call, policy, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : create_certificate(client, vault, name, policy, more, options, &own,
+                                            timeout_ms, certificate, request);
+}
+
 enum kluis_status kluis_certificate_import(struct kluis_client *client, const char *vault,
                                            const char *name, const void *file, size_t file_len,
                                            const char *password,
@@ -354,22 +395,19 @@ enum kluis_status kluis_certificate_import(struct kluis_client *client, const ch
                                          NULL, options, timeout_ms, out);
 }
 
-enum kluis_status kluis_certificate_import_with(struct kluis_client *client, const char *vault,
-                                                const char *name, const void *file, size_t file_len,
-                                                const char *password,
-                                                const struct kluis_certificate_policy *policy,
-                                                const struct kluis_policy_extras *more,
-                                                const struct kluis_certificate_options *options,
-                                                uint32_t timeout_ms, struct kluis_certificate **out)
+static enum kluis_status import_certificate(
+    struct kluis_client *client, const char *vault, const char *name, const void *file,
+    size_t file_len, const char *password, const struct kluis_certificate_policy *policy,
+    const struct kluis_policy_extras *more, const struct kluis_certificate_options *options,
+    const struct kluis_call_options *call, uint32_t timeout_ms, struct kluis_certificate **out)
 {
     Kluis__V1__CertificateImportRequest message = KLUIS__V1__CERTIFICATE_IMPORT_REQUEST__INIT;
     struct extras extras = {.options = NULL};
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_file_check(file, file_len) : st;
-    st = st == KL_OK ? extras_of(policy, more, options, &extras) : st;
+    st = st == KL_OK ? extras_of(policy, more, options, call->flags, &extras) : st;
     if (st == KL_OK) {
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
@@ -386,6 +424,33 @@ enum kluis_status kluis_certificate_import_with(struct kluis_client *client, con
     }
     extras_done(&extras);
     return kl_finish(st);
+}
+
+enum kluis_status kluis_certificate_import_with(struct kluis_client *client, const char *vault,
+                                                const char *name, const void *file, size_t file_len,
+                                                const char *password,
+                                                const struct kluis_certificate_policy *policy,
+                                                const struct kluis_policy_extras *more,
+                                                const struct kluis_certificate_options *options,
+                                                uint32_t timeout_ms, struct kluis_certificate **out)
+{
+    kl_begin();
+    return import_certificate(client, vault, name, file, file_len, password, policy, more, options,
+                              kl_call_options(), timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_import_ex(
+    struct kluis_client *client, const char *vault, const char *name, const void *file,
+    size_t file_len, const char *password, const struct kluis_certificate_policy *policy,
+    const struct kluis_policy_extras *more, const struct kluis_certificate_options *options,
+    const struct kluis_call_options *call, uint32_t timeout_ms, struct kluis_certificate **out)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = begin_with_policy(call, policy, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : import_certificate(client, vault, name, file, file_len, password, policy,
+                                            more, options, &own, timeout_ms, out);
 }
 
 enum kluis_status kluis_certificate_merge(struct kluis_client *client, const char *vault,
@@ -410,7 +475,7 @@ enum kluis_status kluis_certificate_merge(struct kluis_client *client, const cha
         st = kl_file_check(files[i].data, files[i].len);
         parts[i] = kl_pb_bytes(files[i].data, files[i].len);
     }
-    st = st == KL_OK ? extras_of(NULL, NULL, options, &extras) : st;
+    st = st == KL_OK ? extras_of(NULL, NULL, options, 0, &extras) : st;
     if (st == KL_OK) {
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
@@ -495,8 +560,8 @@ enum kluis_status kluis_certificate_list_requests(struct kluis_client *client, c
 
 /* Gets, cancels or deletes a signing request. The three methods have compatible messages. */
 static enum kluis_status on_request(struct kluis_client *client, const char *method, bool write,
-                                    const char *vault, const char *name, uint32_t timeout_ms,
-                                    struct kluis_certificate_request **out)
+                                    const char *vault, const char *name, uint64_t flags,
+                                    uint32_t timeout_ms, struct kluis_certificate_request **out)
 {
     const struct kl_ask ask = {method, write, vault, timeout_ms,
                                &kluis__v1__certificate_get_request_response__descriptor};
@@ -505,13 +570,11 @@ static enum kluis_status on_request(struct kluis_client *client, const char *met
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     if (st == KL_OK) {
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
-        message.also_completed = strcmp(method, METHOD("DeleteRequest")) == 0 &&
-                                 (kl_call_options()->flags & KLUIS_CALL_DELETE_COMPLETED) != 0;
+        message.also_completed = (flags & KLUIS_CALL_DELETE_COMPLETED) != 0;
         st = kl_ask(client, &ask, &message, &response);
     }
     if (st == KL_OK && out != NULL) {
@@ -525,21 +588,39 @@ enum kluis_status kluis_certificate_get_request(struct kluis_client *client, con
                                                 const char *name, uint32_t timeout_ms,
                                                 struct kluis_certificate_request **out)
 {
-    return on_request(client, METHOD("GetRequest"), false, vault, name, timeout_ms, out);
+    kl_begin();
+    return on_request(client, METHOD("GetRequest"), false, vault, name, 0, timeout_ms, out);
 }
 
 enum kluis_status kluis_certificate_cancel_request(struct kluis_client *client, const char *vault,
                                                    const char *name, uint32_t timeout_ms,
                                                    struct kluis_certificate_request **out)
 {
-    return on_request(client, METHOD("CancelRequest"), true, vault, name, timeout_ms, out);
+    kl_begin();
+    return on_request(client, METHOD("CancelRequest"), true, vault, name, 0, timeout_ms, out);
 }
 
 enum kluis_status kluis_certificate_delete_request(struct kluis_client *client, const char *vault,
                                                    const char *name, uint32_t timeout_ms,
                                                    struct kluis_certificate_request **out)
 {
-    return on_request(client, METHOD("DeleteRequest"), true, vault, name, timeout_ms, out);
+    kl_begin();
+    return on_request(client, METHOD("DeleteRequest"), true, vault, name, kl_call_options()->flags,
+                      timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_delete_request_ex(struct kluis_client *client,
+                                                      const char *vault, const char *name,
+                                                      const struct kluis_call_options *call,
+                                                      uint32_t timeout_ms,
+                                                      struct kluis_certificate_request **out)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_DELETE_COMPLETED, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : on_request(client, METHOD("DeleteRequest"), true, vault, name, own.flags,
+                                    timeout_ms, out);
 }
 
 /* ---------------------------------------------------------------- policy */
@@ -603,12 +684,11 @@ enum kluis_status kluis_certificate_set_policy(struct kluis_client *client, cons
     return kluis_certificate_set_policy_with(client, vault, name, policy, NULL, timeout_ms, out);
 }
 
-enum kluis_status kluis_certificate_set_policy_with(struct kluis_client *client, const char *vault,
-                                                    const char *name,
-                                                    const struct kluis_certificate_policy *policy,
-                                                    const struct kluis_policy_extras *more,
-                                                    uint32_t timeout_ms,
-                                                    struct kluis_certificate_policy **out)
+static enum kluis_status set_policy(struct kluis_client *client, const char *vault,
+                                    const char *name, const struct kluis_certificate_policy *policy,
+                                    const struct kluis_policy_extras *more,
+                                    const struct kluis_call_options *call, uint32_t timeout_ms,
+                                    struct kluis_certificate_policy **out)
 {
     const struct kl_ask ask = {METHOD("SetPolicy"), true, vault, timeout_ms,
                                &kluis__v1__certificate_set_policy_response__descriptor};
@@ -618,10 +698,9 @@ enum kluis_status kluis_certificate_set_policy_with(struct kluis_client *client,
     struct extras extras = {.options = NULL};
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(policy, "policy") : st;
-    st = st == KL_OK ? extras_of(policy, more, NULL, &extras) : st;
+    st = st == KL_OK ? extras_of(policy, more, NULL, call->flags, &extras) : st;
     if (st == KL_OK) {
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
@@ -636,6 +715,32 @@ enum kluis_status kluis_certificate_set_policy_with(struct kluis_client *client,
     return kl_finish(st);
 }
 
+enum kluis_status kluis_certificate_set_policy_with(struct kluis_client *client, const char *vault,
+                                                    const char *name,
+                                                    const struct kluis_certificate_policy *policy,
+                                                    const struct kluis_policy_extras *more,
+                                                    uint32_t timeout_ms,
+                                                    struct kluis_certificate_policy **out)
+{
+    kl_begin();
+    return set_policy(client, vault, name, policy, more, kl_call_options(), timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_set_policy_ex(struct kluis_client *client, const char *vault,
+                                                  const char *name,
+                                                  const struct kluis_certificate_policy *policy,
+                                                  const struct kluis_policy_extras *more,
+                                                  const struct kluis_call_options *call,
+                                                  uint32_t timeout_ms,
+                                                  struct kluis_certificate_policy **out)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = begin_with_policy(call, policy, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : set_policy(client, vault, name, policy, more, &own, timeout_ms, out);
+}
+
 /* ---------------------------------------------------------------- operations shared by all
  * kinds */
 
@@ -645,6 +750,21 @@ enum kluis_status kluis_certificate_get(struct kluis_client *client, const char 
 {
     const struct kl_object object = {
         .kind = &certificates, .vault = vault, .name = name, .version = version};
+
+    return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const char *vault,
+                                           const char *name, const char *version,
+                                           const struct kluis_call_options *call,
+                                           uint32_t timeout_ms, struct kluis_certificate **out)
+{
+    const struct kl_object object = {.kind = &certificates,
+                                     .vault = vault,
+                                     .name = name,
+                                     .version = version,
+                                     .is_explicit = true,
+                                     .options = call};
 
     return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
 }
@@ -689,6 +809,18 @@ enum kluis_status kluis_certificate_list(struct kluis_client *client, const char
                                          struct kluis_certificate_list **out)
 {
     const struct kl_object object = {.kind = &certificates, .vault = vault};
+
+    return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
+}
+
+enum kluis_status kluis_certificate_list_ex(struct kluis_client *client, const char *vault,
+                                            uint32_t page_size, const char *token,
+                                            const struct kluis_call_options *call,
+                                            uint32_t timeout_ms,
+                                            struct kluis_certificate_list **out)
+{
+    const struct kl_object object = {
+        .kind = &certificates, .vault = vault, .is_explicit = true, .options = call};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
 }

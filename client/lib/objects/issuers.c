@@ -246,11 +246,11 @@ static enum kluis_status put_authority(struct kluis_client *client, const struct
 static enum kluis_status put_issuer(struct kluis_client *client, enum kl_status st,
                                     Kluis__V1__IssuerSetRequest *message,
                                     const struct kluis_issuer_admin *admins, size_t n,
+                                    const struct kluis_issuer_authority *authority,
                                     uint32_t timeout_ms, struct kluis_issuer **out)
 {
     const struct kl_ask ask = {"/kluis.v1.Issuers/Set", true, message->vault, timeout_ms,
                                &kluis__v1__issuer_set_response__descriptor};
-    const struct kluis_issuer_authority *authority = kl_call_options()->authority;
     Kluis__V1__Administrator all[CONTACTS_MAX], *list[CONTACTS_MAX];
 
     if (st == KL_OK && n != 0) {
@@ -274,15 +274,15 @@ static enum kluis_status put_issuer(struct kluis_client *client, enum kl_status 
     return issuer_call(client, &ask, st, message, out);
 }
 
-enum kluis_status kluis_issuer_set(struct kluis_client *client, const char *vault, const char *name,
-                                   const struct kluis_issuer_options *options, uint32_t timeout_ms,
-                                   struct kluis_issuer **out)
+static enum kluis_status set_issuer(struct kluis_client *client, const char *vault,
+                                    const char *name, const struct kluis_issuer_options *options,
+                                    const struct kluis_call_options *call, uint32_t timeout_ms,
+                                    struct kluis_issuer **out)
 {
     static const struct kluis_issuer_options none;
     Kluis__V1__IssuerSetRequest message = KLUIS__V1__ISSUER_SET_REQUEST__INIT;
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(options, "options") : st;
     options = options == NULL ? &none : options;
@@ -293,18 +293,39 @@ enum kluis_status kluis_issuer_set(struct kluis_client *client, const char *vaul
     message.password = kl_pb_text_or_empty(options->password);
     message.organization = kl_pb_text_or_empty(options->organization);
     message.disabled = options->disabled;
-    return put_issuer(client, st, &message, options->admins, options->admins_n, timeout_ms, out);
+    return put_issuer(client, st, &message, options->admins, options->admins_n, call->authority,
+                      timeout_ms, out);
 }
 
-enum kluis_status kluis_issuer_update(struct kluis_client *client, const char *vault,
-                                      const char *name, const struct kluis_issuer_update *update,
-                                      uint32_t timeout_ms, struct kluis_issuer **out)
+enum kluis_status kluis_issuer_set(struct kluis_client *client, const char *vault, const char *name,
+                                   const struct kluis_issuer_options *options, uint32_t timeout_ms,
+                                   struct kluis_issuer **out)
+{
+    kl_begin();
+    return set_issuer(client, vault, name, options, kl_call_options(), timeout_ms, out);
+}
+
+enum kluis_status kluis_issuer_set_ex(struct kluis_client *client, const char *vault,
+                                      const char *name, const struct kluis_issuer_options *options,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      struct kluis_issuer **out)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call, KL_CALL_AUTHORITY, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : set_issuer(client, vault, name, options, &own, timeout_ms, out);
+}
+
+static enum kluis_status update_issuer(struct kluis_client *client, const char *vault,
+                                       const char *name, const struct kluis_issuer_update *update,
+                                       const struct kluis_call_options *call, uint32_t timeout_ms,
+                                       struct kluis_issuer **out)
 {
     static const struct kluis_issuer_update none;
     Kluis__V1__IssuerSetRequest message = KLUIS__V1__ISSUER_SET_REQUEST__INIT;
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
     st = st == KL_OK ? kl_require(update, "update") : st;
     update = update == NULL ? &none : update;
@@ -320,7 +341,27 @@ enum kluis_status kluis_issuer_update(struct kluis_client *client, const char *v
     message.add_administrators = true;
     message.remove_administrator = kl_pb_text_or_empty(update->remove_admin);
     return put_issuer(client, st, &message, update->add_admin, update->add_admin != NULL,
-                      timeout_ms, out);
+                      call->authority, timeout_ms, out);
+}
+
+enum kluis_status kluis_issuer_update(struct kluis_client *client, const char *vault,
+                                      const char *name, const struct kluis_issuer_update *update,
+                                      uint32_t timeout_ms, struct kluis_issuer **out)
+{
+    kl_begin();
+    return update_issuer(client, vault, name, update, kl_call_options(), timeout_ms, out);
+}
+
+enum kluis_status kluis_issuer_update_ex(struct kluis_client *client, const char *vault,
+                                         const char *name, const struct kluis_issuer_update *update,
+                                         const struct kluis_call_options *call, uint32_t timeout_ms,
+                                         struct kluis_issuer **out)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call, KL_CALL_AUTHORITY, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : update_issuer(client, vault, name, update, &own, timeout_ms, out);
 }
 
 /* Gets or deletes an issuer. Both requests have the same layout. */

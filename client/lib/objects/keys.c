@@ -393,6 +393,20 @@ enum kluis_status kluis_key_get(struct kluis_client *client, const char *vault, 
     return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
 }
 
+enum kluis_status kluis_key_get_ex(struct kluis_client *client, const char *vault, const char *name,
+                                   const char *version, const struct kluis_call_options *call,
+                                   uint32_t timeout_ms, struct kluis_key **out)
+{
+    const struct kl_object object = {.kind = &keys,
+                                     .vault = vault,
+                                     .name = name,
+                                     .version = version,
+                                     .is_explicit = true,
+                                     .options = call};
+
+    return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
+}
+
 enum kluis_status kluis_key_delete(struct kluis_client *client, const char *vault, const char *name,
                                    uint32_t timeout_ms, struct kluis_key **out)
 {

@@ -27,6 +27,20 @@ static struct kl_request request_of(enum kl_object_call call, const struct kl_ob
     return request;
 }
 
+/* Begins a public call, and stores the options that apply to it in *options. */
+static enum kl_status begin(enum kl_object_call call, const struct kl_object *object,
+                            struct kluis_call_options *options)
+{
+    const uint64_t pending = call == KL_OBJECT_LIST ? KLUIS_CALL_INCLUDE_PENDING : 0;
+
+    if (object->is_explicit) {
+        return kl_begin_explicit(object->options, KL_CALL_READ | pending, options);
+    }
+    kl_begin();
+    *options = *kl_call_options();
+    return KL_OK;
+}
+
 /* Packs a request that holds only a vault, an object name and an optional version. */
 static enum kl_status pack_named(struct kl_request *request, const struct kl_object *object)
 {
@@ -43,8 +57,13 @@ static enum kl_status pack_named(struct kl_request *request, const struct kl_obj
 static enum kl_status read_one(const struct kl_kind *kind, const Kluis__V1__Reply *reply,
                                ProtobufCMessage **one)
 {
-    return kl_message_unpack(kind->one, (struct kl_bytes){reply->payload.data, reply->payload.len},
-                             one);
+    const enum kl_status st = kl_message_unpack(
+        kind->one, (struct kl_bytes){reply->payload.data, reply->payload.len}, one);
+
+    if (st == KL_PROTOCOL) {
+        kl_client_explain("the node's reply cannot be decoded");
+    }
+    return st;
 }
 
 enum kl_status kl_object_wait(struct kluis_client *client, const struct kl_kind *kind,
@@ -68,15 +87,16 @@ enum kl_status kl_object_wait(struct kluis_client *client, const struct kl_kind 
 enum kluis_status kl_object_run(struct kluis_client *client, enum kl_object_call call,
                                 const struct kl_object *object, uint32_t timeout_ms, void *out)
 {
+    struct kluis_call_options options;
     struct kl_request request;
-    enum kl_status st;
+    enum kl_status st = begin(call, object, &options);
 
-    kl_begin();
-    st = kl_object_require(client, object->vault, object->name);
+    st = st == KL_OK ? kl_object_require(client, object->vault, object->name) : st;
     if (st != KL_OK) {
         return kl_finish(st);
     }
     request = request_of(call, object, timeout_ms);
+    request.read = object->is_explicit ? &options.read : NULL;
     st = pack_named(&request, object);
     if (st == KL_OK) {
         st = kl_object_wait(client, object->kind, &request, call == KL_OBJECT_GET, out);
@@ -115,6 +135,17 @@ static void deliver(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
     kl_free(to);
 }
 
+enum kluis_status kl_object_result(const struct kl_kind *kind, enum kl_status status,
+                                   ProtobufCMessage *one, bool whole, const char **text, void *out)
+{
+    if (status == KL_OK) {
+        status = kind->object_out(one, whole, out);
+        *text = status == KL_OK ? "" : kl_status_info(status)->text;
+        kl_failure_finish(status);
+    }
+    return kl_public(status);
+}
+
 enum kl_status kl_object_send(struct kluis_client *client, const struct kl_kind *kind,
                               struct kl_request *request, bool whole, void (*done)(void), void *arg)
 {
@@ -138,11 +169,11 @@ enum kluis_status kl_object_start(struct kluis_client *client, enum kl_object_ca
                                   const struct kl_object *object, uint32_t timeout_ms,
                                   void (*done)(void), void *arg)
 {
+    struct kluis_call_options options;
     struct kl_request request;
-    enum kl_status st;
+    enum kl_status st = begin(call, object, &options);
 
-    kl_begin();
-    st = kl_object_require(client, object->vault, object->name);
+    st = st == KL_OK ? kl_object_require(client, object->vault, object->name) : st;
     if (st == KL_OK && done == NULL) {
         st = kl_require(NULL, "done");
     }
@@ -150,6 +181,7 @@ enum kluis_status kl_object_start(struct kluis_client *client, enum kl_object_ca
         return kl_finish(st);
     }
     request = request_of(call, object, timeout_ms);
+    request.read = object->is_explicit ? &options.read : NULL;
     st = pack_named(&request, object);
     if (st == KL_OK) {
         st = kl_object_send(client, object->kind, &request, call == KL_OBJECT_GET, done, arg);
@@ -161,7 +193,8 @@ enum kluis_status kl_object_start(struct kluis_client *client, enum kl_object_ca
 /* ---------------------------------------------------------------- lists */
 
 static enum kl_status pack_list(struct kl_request *request, const struct kl_object *object,
-                                enum kl_object_call call, uint32_t page_size, const char *token)
+                                enum kl_object_call call, uint64_t flags, uint32_t page_size,
+                                const char *token)
 {
     Kluis__V1__CertificateListRequest all = KLUIS__V1__CERTIFICATE_LIST_REQUEST__INIT;
     Kluis__V1__SecretListVersionsRequest one = KLUIS__V1__SECRET_LIST_VERSIONS_REQUEST__INIT;
@@ -176,7 +209,7 @@ static enum kl_status pack_list(struct kl_request *request, const struct kl_obje
     }
     all.vault = kl_pb_text(object->vault);
     all.include_pending = call == KL_OBJECT_LIST && object->kind->has_pending &&
-                          (kl_call_options()->flags & KLUIS_CALL_INCLUDE_PENDING) != 0;
+                          (flags & KLUIS_CALL_INCLUDE_PENDING) != 0;
     all.page_size = page_size;
     all.page_token = kl_pb_text(token == NULL ? "" : token);
     return kl_request_pack(request, &all, KL_CLIENT_REQUEST_MAX);
@@ -188,11 +221,11 @@ enum kluis_status kl_object_list(struct kluis_client *client, enum kl_object_cal
 {
     const bool versions = call == KL_OBJECT_LIST_VERSIONS;
     ProtobufCMessage *page = NULL;
+    struct kluis_call_options options;
     struct kl_request request;
-    enum kl_status st;
+    enum kl_status st = begin(call, object, &options);
 
-    kl_begin();
-    st = kl_object_require(client, object->vault, versions ? object->name : "");
+    st = st == KL_OK ? kl_object_require(client, object->vault, versions ? object->name : "") : st;
     if (st == KL_OK) {
         st = kl_require(out, "out");
     }
@@ -200,7 +233,8 @@ enum kluis_status kl_object_list(struct kluis_client *client, enum kl_object_cal
         return kl_finish(st);
     }
     request = request_of(call, object, timeout_ms);
-    st = pack_list(&request, object, call, page_size, token);
+    request.read = object->is_explicit ? &options.read : NULL;
+    st = pack_list(&request, object, call, options.flags, page_size, token);
     if (st == KL_OK) {
         st = kl_request_run(client, &request, object->kind->page, &page);
     }

@@ -60,6 +60,10 @@ struct kl_object { /* identifies an object; all strings are borrowed */
     const char *name;    /* unused by List, ListDeleted and Restore */
     const char *version; /* used by Get; NULL = the current version */
     bool newest_first;   /* used by ListVersions */
+    /* The function takes its options as an argument, `options`, which may be NULL. It then ignores
+     * the thread's options. Only Get and List support this. */
+    bool is_explicit;
+    const struct kluis_call_options *options;
 };
 
 /* ---- complete public calls; `out` is passed to the kind's object_out or page_out ---- */
@@ -87,6 +91,10 @@ enum kluis_status kl_object_start(struct kluis_client *client, enum kl_object_ca
 /* Returns KL_INVALID_ARGUMENT, naming the argument, if the client, vault or name is NULL. */
 KL_MUST_USE enum kl_status kl_object_require(const struct kluis_client *client, const char *vault,
                                              const char *name);
+/* Converts the response of an asynchronous call for its callback, in a kind's `tell`. Returns the
+ * final status, and sets *text to its message. */
+enum kluis_status kl_object_result(const struct kl_kind *kind, enum kl_status status,
+                                   ProtobufCMessage *one, bool whole, const char **text, void *out);
 /* Sends a request that returns one object, and blocks for the result. `out` may be NULL. */
 KL_MUST_USE enum kl_status kl_object_wait(struct kluis_client *client, const struct kl_kind *kind,
                                           struct kl_request *request, bool whole, void *out);

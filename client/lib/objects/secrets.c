@@ -21,13 +21,9 @@ static void tell(void (*done)(void), void *arg, enum kl_status status, ProtobufC
                  bool whole, const char *text)
 {
     struct kluis_secret *secret = NULL;
+    const enum kluis_status st = kl_object_result(&kl_secrets, status, one, whole, &text, &secret);
 
-    if (status == KL_OK) {
-        status = secret_out(one, whole, &secret);
-        text = status == KL_OK ? "" : kl_status_info(status)->text;
-        kl_failure_finish(status);
-    }
-    ((kluis_secret_fn)done)(arg, kl_public(status), secret, text);
+    ((kluis_secret_fn)done)(arg, st, secret, text);
 }
 
 const struct kl_kind kl_secrets = {
@@ -41,13 +37,16 @@ const struct kl_kind kl_secrets = {
 
 /* ---------------------------------------------------------------- set */
 
-/* Adds the condition from kluis_options_next(), if there is one, and chooses the method. */
+#define CONDITIONS (KL_CALL_IF_VERSION | KLUIS_CALL_IF_MISSING)
+
+/* Adds the condition of the call's options, if there is one, and chooses the method. */
 static enum kl_status set_condition(struct kl_request *request,
+                                    const struct kluis_call_options *call,
                                     Kluis__V1__SecretSetRequest *message)
 {
-    const char *version = kl_call_options()->if_version;
+    const char *version = call->if_version;
 
-    message->if_missing = (kl_call_options()->flags & KLUIS_CALL_IF_MISSING) != 0;
+    message->if_missing = (call->flags & KLUIS_CALL_IF_MISSING) != 0;
     message->if_version = kl_pb_text(version == NULL ? "" : version);
     request->method = version != NULL || message->if_missing ? METHOD("SetIf") : METHOD("Set");
     if (version != NULL && message->if_missing) {
@@ -63,7 +62,8 @@ static enum kl_status set_condition(struct kl_request *request,
 
 static enum kl_status set_request(struct kl_request *request, const char *vault, const char *name,
                                   const void *value, size_t value_len,
-                                  const struct kluis_secret_options *options)
+                                  const struct kluis_secret_options *options,
+                                  const struct kluis_call_options *call)
 {
     static const struct kluis_secret_options defaults;
     Kluis__V1__SecretSetRequest message = KLUIS__V1__SECRET_SET_REQUEST__INIT;
@@ -82,7 +82,7 @@ static enum kl_status set_request(struct kl_request *request, const char *vault,
             return st;
         }
     }
-    st = set_condition(request, &message);
+    st = set_condition(request, call, &message);
     st = st == KL_OK ? kl_tags_in(o->tags, o->tags_n, KL_TAGS_MAX, &tags) : st;
     if (st != KL_OK) {
         return st;
@@ -103,21 +103,68 @@ static enum kl_status set_request(struct kl_request *request, const char *vault,
     return st;
 }
 
+static enum kluis_status set_and_wait(struct kluis_client *client, const char *vault,
+                                      const char *name, const void *value, size_t value_len,
+                                      const struct kluis_secret_options *options,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      struct kluis_secret **out)
+{
+    struct kl_request request = {.timeout_ms = timeout_ms};
+    enum kl_status st;
+
+    st = kl_object_require(client, vault, name);
+    if (st == KL_OK) {
+        st = set_request(&request, vault, name, value, value_len, options, call);
+    }
+    if (st == KL_OK) {
+        st = kl_object_wait(client, &kl_secrets, &request, false, out);
+    }
+    kl_buf_wipe(&request.payload);
+    return kl_finish(st);
+}
+
 enum kluis_status kluis_secret_set(struct kluis_client *client, const char *vault, const char *name,
                                    const void *value, size_t value_len,
                                    const struct kluis_secret_options *options, uint32_t timeout_ms,
                                    struct kluis_secret **out)
 {
+    kl_begin();
+    return set_and_wait(client, vault, name, value, value_len, options, kl_call_options(),
+                        timeout_ms, out);
+}
+
+enum kluis_status kluis_secret_set_ex(struct kluis_client *client, const char *vault,
+                                      const char *name, const void *value, size_t value_len,
+                                      const struct kluis_secret_options *options,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      struct kluis_secret **out)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call, CONDITIONS, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : set_and_wait(client, vault, name, value, value_len, options, &own,
+                                      timeout_ms, out);
+}
+
+static enum kluis_status start_set(struct kluis_client *client, const char *vault, const char *name,
+                                   const void *value, size_t value_len,
+                                   const struct kluis_secret_options *options,
+                                   const struct kluis_call_options *call, uint32_t timeout_ms,
+                                   kluis_secret_fn done, void *arg)
+{
     struct kl_request request = {.timeout_ms = timeout_ms};
     enum kl_status st;
 
-    kl_begin();
     st = kl_object_require(client, vault, name);
-    if (st == KL_OK) {
-        st = set_request(&request, vault, name, value, value_len, options);
+    if (st == KL_OK && done == NULL) {
+        st = kl_require(NULL, "done");
     }
     if (st == KL_OK) {
-        st = kl_object_wait(client, &kl_secrets, &request, false, out);
+        st = set_request(&request, vault, name, value, value_len, options, call);
+    }
+    if (st == KL_OK) {
+        st = kl_object_send(client, &kl_secrets, &request, false, (void (*)(void))done, arg);
     }
     kl_buf_wipe(&request.payload);
     return kl_finish(st);
@@ -128,22 +175,23 @@ enum kluis_status kluis_secret_set_async(struct kluis_client *client, const char
                                          const struct kluis_secret_options *options,
                                          uint32_t timeout_ms, kluis_secret_fn done, void *arg)
 {
-    struct kl_request request = {.timeout_ms = timeout_ms};
-    enum kl_status st;
-
     kl_begin();
-    st = kl_object_require(client, vault, name);
-    if (st == KL_OK && done == NULL) {
-        st = kl_require(NULL, "done");
-    }
-    if (st == KL_OK) {
-        st = set_request(&request, vault, name, value, value_len, options);
-    }
-    if (st == KL_OK) {
-        st = kl_object_send(client, &kl_secrets, &request, false, (void (*)(void))done, arg);
-    }
-    kl_buf_wipe(&request.payload);
-    return kl_finish(st);
+    return start_set(client, vault, name, value, value_len, options, kl_call_options(), timeout_ms,
+                     done, arg);
+}
+
+enum kluis_status kluis_secret_set_async_ex(struct kluis_client *client, const char *vault,
+                                            const char *name, const void *value, size_t value_len,
+                                            const struct kluis_secret_options *options,
+                                            const struct kluis_call_options *call,
+                                            uint32_t timeout_ms, kluis_secret_fn done, void *arg)
+{
+    struct kluis_call_options own;
+    const enum kl_status st = kl_begin_explicit(call, CONDITIONS, &own);
+
+    return st != KL_OK ? kl_finish(st)
+                       : start_set(client, vault, name, value, value_len, options, &own, timeout_ms,
+                                   done, arg);
 }
 
 /* ---------------------------------------------------------------- update */
@@ -307,6 +355,36 @@ enum kluis_status kluis_secret_get_async(struct kluis_client *client, const char
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
 
     return kl_object_start(client, KL_OBJECT_GET, &secret, timeout_ms, (void (*)(void))done, arg);
+}
+
+enum kluis_status kluis_secret_get_ex(struct kluis_client *client, const char *vault,
+                                      const char *name, const char *version,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      struct kluis_secret **out)
+{
+    const struct kl_object object = {.kind = &kl_secrets,
+                                     .vault = vault,
+                                     .name = name,
+                                     .version = version,
+                                     .is_explicit = true,
+                                     .options = call};
+
+    return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
+}
+
+enum kluis_status kluis_secret_get_async_ex(struct kluis_client *client, const char *vault,
+                                            const char *name, const char *version,
+                                            const struct kluis_call_options *call,
+                                            uint32_t timeout_ms, kluis_secret_fn done, void *arg)
+{
+    const struct kl_object object = {.kind = &kl_secrets,
+                                     .vault = vault,
+                                     .name = name,
+                                     .version = version,
+                                     .is_explicit = true,
+                                     .options = call};
+
+    return kl_object_start(client, KL_OBJECT_GET, &object, timeout_ms, (void (*)(void))done, arg);
 }
 
 enum kluis_status kluis_secret_delete_async(struct kluis_client *client, const char *vault,

@@ -42,6 +42,16 @@ uint64_t kl_call_expiry(struct kluis_client *client, uint64_t now_us, uint32_t t
     return server_ms <= 0 ? 0 : (uint64_t)server_ms + timeout_ms + KL_CLOCK_SKEW_MS / 2;
 }
 
+/* Returns the request's consistency, which does not depend on the thread if it is explicit. */
+static struct kluis_read read_of(const struct kluis_client *client,
+                                 const struct kl_request *request)
+{
+    if (request->read == NULL || request->write) {
+        return kl_read_of(client, request);
+    }
+    return request->read->consistency == KLUIS_READ_DEFAULT ? client->read : *request->read;
+}
+
 static enum kl_status call_new(struct kluis_client *client, struct kl_request *request,
                                kl_call_fn done, void *arg, struct kl_call **out)
 {
@@ -70,7 +80,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     (void)snprintf(call->method, sizeof call->method, "%s", request->method);
     (void)snprintf(call->key, sizeof call->key, "%s", request->key);
     call->write = request->write;
-    call->read = kl_read_of(client, request);
+    call->read = read_of(client, request);
     call->internal = request->internal;
     call->calls_back = request->calls_back;
     call->waits = request->waits;
@@ -241,7 +251,7 @@ enum kl_status kl_call_wait(struct kluis_client *client, struct kl_request *requ
         (void)pthread_mutex_unlock(&w.lock);
         st = w.status;
         if (st == KL_OK) {
-            const struct kluis_read read = kl_read_of(client, request);
+            const struct kluis_read read = read_of(client, request);
 
             *reply = w.reply;
             kl_read_served(&read, w.reply);

@@ -95,7 +95,8 @@ static const struct kluis_vault_access as_ever;
 
 static enum kl_status create(struct kluis_client *client, const char *name,
                              const struct kluis_vault_options *options,
-                             const struct kluis_vault_access *access, uint32_t timeout_ms,
+                             const struct kluis_vault_access *access,
+                             const struct kluis_call_options *call, uint32_t timeout_ms,
                              struct kluis_vault **out)
 {
     static const struct kluis_vault_options defaults;
@@ -110,10 +111,10 @@ static enum kl_status create(struct kluis_client *client, const char *name,
     if (st == KL_OK) {
         st = kl_require(name, "name");
     }
-    if (st == KL_OK && kl_call_options()->firewall != NULL) {
+    if (st == KL_OK && call->firewall != NULL) {
         request.method = METHOD("CreateWithFirewall");
         message.firewall = &firewall;
-        st = firewall_in(kl_call_options()->firewall, &firewall);
+        st = firewall_in(call->firewall, &firewall);
     }
     if (st == KL_OK) {
         st = kl_tags_in(o->tags, o->tags_n, KL_VAULT_TAGS_MAX, &tags);
@@ -154,8 +155,24 @@ enum kluis_status kluis_vault_create_with(struct kluis_client *client, const cha
                                           uint32_t timeout_ms, struct kluis_vault **out)
 {
     kl_begin();
-    return kl_finish(
-        create(client, name, options, access == NULL ? &as_ever : access, timeout_ms, out));
+    return kl_finish(create(client, name, options, access == NULL ? &as_ever : access,
+                            kl_call_options(), timeout_ms, out));
+}
+
+enum kluis_status kluis_vault_create_ex(struct kluis_client *client, const char *name,
+                                        const struct kluis_vault_options *options,
+                                        const struct kluis_vault_access *access,
+                                        const struct kluis_call_options *call, uint32_t timeout_ms,
+                                        struct kluis_vault **out)
+{
+    struct kluis_call_options own;
+    enum kl_status st = kl_begin_explicit(call, KL_CALL_FIREWALL, &own);
+
+    if (st == KL_OK) {
+        st = create(client, name, options, access == NULL ? &as_ever : access, &own, timeout_ms,
+                    out);
+    }
+    return kl_finish(st);
 }
 
 enum kluis_status kluis_vault_get(struct kluis_client *client, const char *name,
@@ -300,7 +317,8 @@ enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool delete
 
 static enum kl_status update_vault(struct kluis_client *client, const char *name,
                                    const struct kluis_vault_update *update,
-                                   const struct kluis_vault_access *access, uint32_t timeout_ms,
+                                   const struct kluis_vault_access *access,
+                                   const struct kluis_call_options *call, uint32_t timeout_ms,
                                    struct kluis_vault **out)
 {
     Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
@@ -317,11 +335,11 @@ static enum kl_status update_vault(struct kluis_client *client, const char *name
     if (st == KL_OK) {
         st = kl_require(update, "update");
     }
-    if (st == KL_OK && kl_call_options()->firewall != NULL) {
+    if (st == KL_OK && call->firewall != NULL) {
         request.method = METHOD("UpdateWithFirewall");
         message.firewall = &change;
         change.settings = &firewall;
-        st = change_in(kl_call_options(), &change);
+        st = change_in(call, &change);
     }
     if (st == KL_OK) {
         st = kl_tags_in(update->tags, update->tags_n, KL_VAULT_TAGS_MAX, &tags);
@@ -412,6 +430,27 @@ enum kluis_status kluis_vault_update_with(struct kluis_client *client, const cha
                                           uint32_t timeout_ms, struct kluis_vault **out)
 {
     kl_begin();
-    return kl_finish(
-        update_vault(client, name, update, access == NULL ? &as_ever : access, timeout_ms, out));
+    return kl_finish(update_vault(client, name, update, access == NULL ? &as_ever : access,
+                                  kl_call_options(), timeout_ms, out));
+}
+
+enum kluis_status kluis_vault_update_ex(struct kluis_client *client, const char *name,
+                                        const struct kluis_vault_update *update,
+                                        const struct kluis_vault_access *access,
+                                        const struct kluis_call_options *call, uint32_t timeout_ms,
+                                        struct kluis_vault **out)
+{
+    const uint64_t rule_flags = KLUIS_CALL_REPLACE_IP_RULES | KLUIS_CALL_REMOVE_IP_RULES;
+    struct kluis_call_options own;
+    enum kl_status st = kl_begin_explicit(call, KL_CALL_FIREWALL | rule_flags, &own);
+
+    if (st == KL_OK && own.flags != 0 && own.firewall == NULL) {
+        kl_client_refuse("firewall", "must not be NULL with a flag for IP rules");
+        st = KL_INVALID_ARGUMENT;
+    }
+    if (st == KL_OK) {
+        st = update_vault(client, name, update, access == NULL ? &as_ever : access, &own,
+                          timeout_ms, out);
+    }
+    return kl_finish(st);
 }
