@@ -297,6 +297,77 @@ kluis_key_verify(struct kluis_client *client, const char *vault, const char *nam
 KLUIS_API enum kluis_status kluis_random(struct kluis_client *client, const char *vault, size_t n,
                                          uint32_t timeout_ms, uint8_t **out);
 
+/*
+ * The asynchronous forms copy their arguments before they return. `call` may be NULL, and accepts
+ * only `read`. Their callbacks follow the rules of kluis_secret_fn: each runs exactly once unless
+ * the starting function fails, must not block, and borrows `message`.
+ */
+struct kluis_call_options; /* kluis_options.h */
+
+/* Receives a key, which is NULL unless the status is KLUIS_OK. Free it with kluis_key_free(). */
+typedef void (*kluis_key_fn)(void *arg, enum kluis_status status, struct kluis_key *result,
+                             const char *message);
+/* Receives a result, which is NULL unless the status is KLUIS_OK. Wipe and free it with
+ * kluis_crypted_free(). */
+typedef void (*kluis_crypted_fn)(void *arg, enum kluis_status status, struct kluis_crypted *result,
+                                 const char *message);
+/* Receives the verdict on a signature. `valid` is false unless the status is KLUIS_OK. */
+typedef void (*kluis_verdict_fn)(void *arg, enum kluis_status status, bool valid,
+                                 const char *message);
+
+/* Starts kluis_key_get() without blocking. */
+KLUIS_API enum kluis_status kluis_key_get_async(struct kluis_client *client, const char *vault,
+                                                const char *name, const char *version,
+                                                const struct kluis_call_options *call,
+                                                uint32_t timeout_ms, kluis_key_fn done, void *arg);
+
+/* Starts kluis_key_encrypt() without blocking. */
+KLUIS_API enum kluis_status kluis_key_encrypt_async(struct kluis_client *client, const char *vault,
+                                                    const char *name, const char *version,
+                                                    const struct kluis_crypt *in,
+                                                    const struct kluis_call_options *call,
+                                                    uint32_t timeout_ms, kluis_crypted_fn done,
+                                                    void *arg);
+
+/* Starts kluis_key_decrypt() without blocking. */
+KLUIS_API enum kluis_status kluis_key_decrypt_async(struct kluis_client *client, const char *vault,
+                                                    const char *name, const char *version,
+                                                    const struct kluis_crypt *in,
+                                                    const struct kluis_call_options *call,
+                                                    uint32_t timeout_ms, kluis_crypted_fn done,
+                                                    void *arg);
+
+/* Starts kluis_key_wrap() without blocking. */
+KLUIS_API enum kluis_status kluis_key_wrap_async(struct kluis_client *client, const char *vault,
+                                                 const char *name, const char *version,
+                                                 const struct kluis_crypt *in,
+                                                 const struct kluis_call_options *call,
+                                                 uint32_t timeout_ms, kluis_crypted_fn done,
+                                                 void *arg);
+
+/* Starts kluis_key_unwrap() without blocking. */
+KLUIS_API enum kluis_status kluis_key_unwrap_async(struct kluis_client *client, const char *vault,
+                                                   const char *name, const char *version,
+                                                   const struct kluis_crypt *in,
+                                                   const struct kluis_call_options *call,
+                                                   uint32_t timeout_ms, kluis_crypted_fn done,
+                                                   void *arg);
+
+/* Starts kluis_key_sign() without blocking. */
+KLUIS_API enum kluis_status
+kluis_key_sign_async(struct kluis_client *client, const char *vault, const char *name,
+                     const char *version, const char *algorithm, const void *digest,
+                     size_t digest_len, const struct kluis_call_options *call, uint32_t timeout_ms,
+                     kluis_crypted_fn done, void *arg);
+
+/* Starts kluis_key_verify() without blocking. */
+KLUIS_API enum kluis_status
+kluis_key_verify_async(struct kluis_client *client, const char *vault, const char *name,
+                       const char *version, const char *algorithm, const void *digest,
+                       size_t digest_len, const void *signature, size_t signature_len,
+                       const struct kluis_call_options *call, uint32_t timeout_ms,
+                       kluis_verdict_fn done, void *arg);
+
 #ifdef __cplusplus
 }
 #endif

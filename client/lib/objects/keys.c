@@ -68,12 +68,22 @@ static enum kl_status page_out(ProtobufCMessage *page, void *out)
     return kl_result_page(r->keys, r->n_keys, r->next_page_token, key_take, out);
 }
 
+static void tell(void (*done)(void), void *arg, enum kl_status status, ProtobufCMessage *one,
+                 bool whole, const char *text)
+{
+    struct kluis_key *key = NULL;
+    const enum kluis_status st = kl_object_result(key_out, status, one, whole, &text, &key);
+
+    ((kluis_key_fn)done)(arg, st, key, text);
+}
+
 static const struct kl_kind keys = {
     .methods = KL_OBJECT_METHODS("/kluis.v1.Keys/"),
     .one = &kluis__v1__key_get_response__descriptor,
     .page = &kluis__v1__key_list_response__descriptor,
     .object_out = key_out,
     .page_out = page_out,
+    .tell = tell,
 };
 
 void kluis_key_free(struct kluis_key *key)
@@ -405,6 +415,21 @@ enum kluis_status kluis_key_get_ex(struct kluis_client *client, const char *vaul
                                      .options = call};
 
     return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
+}
+
+enum kluis_status kluis_key_get_async(struct kluis_client *client, const char *vault,
+                                      const char *name, const char *version,
+                                      const struct kluis_call_options *call, uint32_t timeout_ms,
+                                      kluis_key_fn done, void *arg)
+{
+    const struct kl_object object = {.kind = &keys,
+                                     .vault = vault,
+                                     .name = name,
+                                     .version = version,
+                                     .is_explicit = true,
+                                     .options = call};
+
+    return kl_object_start(client, KL_OBJECT_GET, &object, timeout_ms, (void (*)(void))done, arg);
 }
 
 enum kluis_status kluis_key_delete(struct kluis_client *client, const char *vault, const char *name,

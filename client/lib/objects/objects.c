@@ -135,11 +135,12 @@ static void deliver(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
     kl_free(to);
 }
 
-enum kluis_status kl_object_result(const struct kl_kind *kind, enum kl_status status,
-                                   ProtobufCMessage *one, bool whole, const char **text, void *out)
+enum kluis_status kl_object_result(enum kl_status (*object_out)(ProtobufCMessage *, bool, void *),
+                                   enum kl_status status, ProtobufCMessage *one, bool whole,
+                                   const char **text, void *out)
 {
     if (status == KL_OK) {
-        status = kind->object_out(one, whole, out);
+        status = object_out(one, whole, out);
         *text = status == KL_OK ? "" : kl_status_info(status)->text;
         kl_failure_finish(status);
     }

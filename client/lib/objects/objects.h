@@ -93,8 +93,9 @@ KL_MUST_USE enum kl_status kl_object_require(const struct kluis_client *client, 
                                              const char *name);
 /* Converts the response of an asynchronous call for its callback, in a kind's `tell`. Returns the
  * final status, and sets *text to its message. */
-enum kluis_status kl_object_result(const struct kl_kind *kind, enum kl_status status,
-                                   ProtobufCMessage *one, bool whole, const char **text, void *out);
+enum kluis_status kl_object_result(enum kl_status (*object_out)(ProtobufCMessage *, bool, void *),
+                                   enum kl_status status, ProtobufCMessage *one, bool whole,
+                                   const char **text, void *out);
 /* Sends a request that returns one object, and blocks for the result. `out` may be NULL. */
 KL_MUST_USE enum kl_status kl_object_wait(struct kluis_client *client, const struct kl_kind *kind,
                                           struct kl_request *request, bool whole, void *out);

@@ -21,7 +21,7 @@ static void tell(void (*done)(void), void *arg, enum kl_status status, ProtobufC
                  bool whole, const char *text)
 {
     struct kluis_secret *secret = NULL;
-    const enum kluis_status st = kl_object_result(&kl_secrets, status, one, whole, &text, &secret);
+    const enum kluis_status st = kl_object_result(secret_out, status, one, whole, &text, &secret);
 
     ((kluis_secret_fn)done)(arg, st, secret, text);
 }
