@@ -1,6 +1,6 @@
 # Builds the examples as an application would: against the shared library and kluis.h only, in plain
 # C17 without _GNU_SOURCE.
-foreach(example prefork set_get backup_restore async_many tls_server remote_key)
+foreach(example prefork set_get backup_restore async_many tls_server remote_key event_loop)
   add_executable(example_${example} ${example}.c)
   set_target_properties(example_${example} PROPERTIES OUTPUT_NAME ${example})
   target_compile_options(example_${example} PRIVATE -Wall -Wextra -Wpedantic
@@ -14,3 +14,5 @@ endforeach()
 # These two examples also use OpenSSL.
 target_link_libraries(example_tls_server PRIVATE OpenSSL::SSL)
 target_link_libraries(example_remote_key PRIVATE OpenSSL::Crypto)
+# This one uses libuv, which libkluis itself does not need.
+target_link_libraries(example_event_loop PRIVATE PkgConfig::UV)

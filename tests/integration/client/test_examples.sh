@@ -57,6 +57,14 @@ says 'BEGIN CERTIFICATE' "$examples/remote_key" examples authority 'An authority
 cp "$dir/out" "$dir/ca.pem"
 says ': OK$' openssl verify -check_ss_sig -CAfile "$dir/ca.pem" "$dir/ca.pem"
 
+# The libuv example signs and verifies without a thread of its own, and reports a failed call.
+says '^300 signatures verified, 0 failed$' "$examples/event_loop" examples authority 300
+if "$examples/event_loop" examples missing 3 >"$dir/out" 2>&1 || ! grep -q '^0 signatures verified, 3 failed$' "$dir/out"; then
+    echo "event_loop does not report a missing key:"
+    cat "$dir/out"
+    exit 1
+fi
+
 # The example server presents the new certificate after it is renewed.
 shown() {
     openssl s_client -connect "127.0.0.1:$at" </dev/null 2>/dev/null | openssl x509 -noout -fingerprint -sha1 |
