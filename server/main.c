@@ -73,7 +73,7 @@ static const char usage[] =
     "  kluisd --issue DIR --name NAME --cluster NAME --node-id ID --hosts HOST[,HOST...]\n"
     "         [--days N]                  create DIR/NAME.crt and DIR/NAME.key, signed by the CA\n"
     "  kluisd --issue DIR --name NAME --renew [--days N]\n"
-    "                                     renew a node's certificate, keeping its names\n"
+    "                                     renew a certificate, keeping its names\n"
     "  kluisd --make-ca DIR --renew [--days N]\n"
     "                                     extend DIR/ca.crt; issued certificates stay valid\n"
     "  kluisd --make-seal FILE            create a seal key, which protects all stored secrets;\n"

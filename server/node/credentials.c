@@ -97,6 +97,15 @@ static void publish_ends(struct kl_node *node)
     atomic_store(&node->https_ends_ms, node->web_tls == NULL ? 0 : node->https.until_ms);
 }
 
+/* Returns true if the HTTPS certificate comes from a CA that the cluster has given up. A node that
+ * serves HTTPS with its own certificate is left out, because read_certificates() reports that. */
+static bool https_has_former_ca(const struct kl_config *c)
+{
+    return c->listen_https[0] != '\0' && !kl_config_self(c)->witness &&
+           strcmp(c->https_cert_file, c->cert_file) != 0 &&
+           kl_certificate_has_former_ca(c->https_cert_file, c->ca_file, c->cluster);
+}
+
 /* ---- start-up and kluisd --check ---- */
 
 enum kl_status kl_node_open_credentials(struct kl_node *node, char *err, size_t err_len)
@@ -126,6 +135,7 @@ enum kl_status kl_node_open_credentials(struct kl_node *node, char *err, size_t 
     if (st == KL_OK) {
         st = kl_validity_read(c->https_cert_file, &node->https, err, err_len);
         publish_ends(node);
+        atomic_store(&node->https_untrusted, https_has_former_ca(c));
     }
     return st;
 }
@@ -469,6 +479,26 @@ static void warn_of_https_names(const struct kl_config *c, void (*fn)(void *arg,
     }
 }
 
+/* Warns if the HTTPS certificate was overlooked in a change of the CA, and returns true if so. This
+ * is no error, because it must not keep a node from dropping a CA whose key has leaked. */
+static bool warn_of_https_ca(const struct kl_config *c, void (*fn)(void *arg, const char *line),
+                             void *arg)
+{
+    char line[LINE_LEN + 2 * KL_PATH_MAX];
+
+    if (!https_has_former_ca(c)) {
+        return false;
+    }
+    (void)snprintf(line, sizeof line,
+                   "the HTTPS certificate %s comes from a cluster CA that is no longer in %s, so "
+                   "HTTPS clients will reject it: copy it to DIR/https.crt in the current CA's "
+                   "folder, run kluisd --issue DIR --name https --renew, install the new "
+                   "certificate and key, then send SIGHUP to kluisd",
+                   c->https_cert_file, c->ca_file);
+    fn(arg, line);
+    return true;
+}
+
 void kl_node_warn(const struct kl_config *config, const char *path,
                   void (*fn)(void *arg, const char *line), void *arg)
 {
@@ -488,6 +518,7 @@ void kl_node_warn(const struct kl_config *config, const char *path,
     warn_of_files(config, path, fn, arg);
     warn_of_backups(config, fn, arg);
     warn_of_https_names(config, fn, arg);
+    (void)warn_of_https_ca(config, fn, arg);
 }
 
 uint64_t kl_node_certificate_days(const struct kl_node *node)
@@ -585,6 +616,17 @@ static void configure_dispatch(struct kl_node *node, const struct kl_config *con
                            node->config.election_timeout_ms);
 }
 
+/* Records the HTTPS certificate of a reload, and logs what is wrong with it. */
+static void adopt_https(struct kl_node *node, const struct kl_config *config,
+                        const struct kl_validity *validity)
+{
+    warn_of_https_names(config, log_warning, NULL);
+    atomic_store(&node->https_untrusted,
+                 node->web_tls != NULL && warn_of_https_ca(config, log_warning, NULL));
+    node->https = *validity;
+    node->https_told_ms = 0;
+}
+
 /* All new objects are created before any old one is replaced, so a failed reload changes
  * nothing. */
 enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *config, char *err,
@@ -649,9 +691,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     if (node->seal_manager != NULL) {
         kl_seal_manager_configure(node->seal_manager, config);
     }
-    warn_of_https_names(config, log_warning, NULL);
-    node->https = https;
-    node->https_told_ms = 0;
+    adopt_https(node, config, &https);
     say_certificates(config, &node->certificates, &certificates);
     node->certificates = certificates;
     node->certificates_told_ms = 0;

@@ -1,14 +1,18 @@
-"""test_ca_change.py KLUISD KLUIS: replaces the cluster's CA as deploy/tls.md says, but overlooks node 3."""
+"""test_ca_change.py KLUISD KLUIS: replaces the cluster's CA as deploy/tls.md says, but overlooks node 3,
+and then the HTTPS certificate.
+"""
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 from pathlib import Path
 
-from three_nodes import NODES, Cluster, until
+from three_nodes import DOMAIN, NODES, Cluster, run, until
 
 CHANGED, OVERLOOKED = (1, 2), 3
 WITHDRAWN = "the CA of the other side's certificate is no longer trusted"
+FORMER_CA = "comes from a cluster CA that is no longer in"
 
 
 def log(n):
@@ -41,8 +45,75 @@ def issue(cluster, n):
         shutil.copy(f"new-ca/n{n}.{suffix}", "ca")
 
 
+class WithHttpsCertificate(Cluster):
+    """The nodes share the HTTPS certificate of --make-cluster, and trust the CA in ca/ca.crt."""
+
+    def configuration(self, n, token_sha256):
+        if not Path("https.crt").exists():
+            self.kluisd("--make-cluster", "made", "--cluster", "example", "--domain", DOMAIN,
+                        "--node", "n1,west,127.0.0.1")
+            renew_https(self, "made/ca/https.crt", "ca")
+        files = "[this]\nhttps_cert_file = https.crt\nhttps_key_file = https.key\n"
+        return super().configuration(n, token_sha256).replace("[this]\n", files)
+
+
+def renew_https(cluster, old, ca):
+    shutil.copy(old, ca)
+    cluster.kluisd("--issue", ca, "--name", "https", "--renew")
+    for suffix in "crt", "key":
+        shutil.copy(f"{ca}/https.{suffix}", ".")
+
+
+def https_works(cluster):
+    try:
+        return cluster.vault("app", 1).send("GET", "/secrets/db")[0] == 200
+    except ssl.SSLCertVerificationError:
+        return False
+
+
+def check_warns(cluster):
+    done = subprocess.run([cluster.kluisd_path, "--check", "--config", "n1.conf"], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return FORMER_CA in done.stdout
+
+
+def expect_no_alarm(cluster):
+    before = [log(n).count(FORMER_CA) for n in NODES]
+    reload(cluster, NODES)
+    until("the status to be clean", lambda: health(cluster) == "all is well", lambda: health(cluster))
+    assert [log(n).count(FORMER_CA) for n in NODES] == before and not check_warns(cluster)
+
+
+def health(cluster):
+    return subprocess.run([cluster.kluis_path, "cluster", "status", "--query", "health", "--output", "tsv"],
+                          capture_output=True, text=True, env=cluster.env).stdout.strip()
+
+
+def replace_https_certificate(cluster):
+    assert not https_works(cluster) and check_warns(cluster)
+    assert all(FORMER_CA in log(n) for n in NODES)
+    until("the status to name the HTTPS certificate", lambda: "n1, n2 and n3: the HTTPS certificate" in health(cluster),
+          lambda: health(cluster))
+    before = log(OVERLOOKED).count(FORMER_CA)
+    cluster.restart(OVERLOOKED)
+    until("the restarted node to report it", lambda: cluster.problem("https_untrusted").count("https_untrusted") == 3)
+    assert log(OVERLOOKED).count(FORMER_CA) == before + 1
+
+    renew_https(cluster, "https.crt", "new-ca")
+    expect_no_alarm(cluster)
+    until("HTTPS to work with the new CA", lambda: https_works(cluster))
+
+    # The CA of another cluster, and a company's CA, were never this cluster's CA.
+    cluster.kluisd("--make-ca", "other-ca", "--cluster", "other")
+    renew_https(cluster, "https.crt", "other-ca")
+    assert not check_warns(cluster)
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-days", "90",
+        "-keyout", "https.key", "-out", "https.crt", "-subj", "/O=example/CN=Company root")
+    expect_no_alarm(cluster)
+
+
 def main():
-    with Cluster(*sys.argv[1:]) as cluster:
+    with WithHttpsCertificate(*sys.argv[1:]) as cluster:
         cluster.create()
         cluster.kluis("vault create --name app")
         cluster.lead(1)
@@ -55,7 +126,8 @@ def main():
         reload(cluster, CHANGED)
         write(cluster, "before")
         until("the overlooked node to get the value", lambda: stored_at(cluster, OVERLOOKED) == "before")
-        assert not any(WITHDRAWN in log(n) for n in NODES)
+        assert not any(WITHDRAWN in log(n) or FORMER_CA in log(n) for n in NODES)
+        until("HTTPS to work while both CAs are trusted", lambda: https_works(cluster))
 
         shutil.copy("new-ca/ca.crt", "ca/ca.crt")
         reload(cluster, CHANGED)
@@ -67,6 +139,7 @@ def main():
         issue(cluster, OVERLOOKED)
         reload(cluster, [OVERLOOKED])
         until("the node to catch up with its new certificate", lambda: stored_at(cluster, OVERLOOKED) == "after")
+        replace_https_certificate(cluster)
 
 
 if __name__ == "__main__":

@@ -213,7 +213,7 @@ static X509 *new_cert(EVP_PKEY *key, X509 *issuer, const char *cluster, const ch
 
 static X509 *make_ca(EVP_PKEY *key, const char *cluster, int days)
 {
-    X509 *cert = new_cert(key, NULL, cluster, "kluis CA", days);
+    X509 *cert = new_cert(key, NULL, cluster, KL_CA_COMMON_NAME, days);
     X509V3_CTX ctx;
 
     if (cert == NULL) {

@@ -11,6 +11,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/* The common name of every CA that kl_ca_create() makes. Its organization is the cluster's name. */
+#define KL_CA_COMMON_NAME "kluis CA"
+
 /* Creates a CA that is valid for `days`, in DIR/ca.crt and DIR/ca.key (0600). Creates DIR (0700) if
  * needed, but not its parents. Never overwrites an existing CA. */
 KL_MUST_USE enum kl_status kl_ca_create(const char *dir, const char *cluster, unsigned days,

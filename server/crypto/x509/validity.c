@@ -2,6 +2,7 @@
 #include "server/crypto/x509/validity.h"
 
 #include "common/limits.h"
+#include "server/crypto/x509/ca.h"
 
 #include <errno.h>
 #include <openssl/err.h>
@@ -147,6 +148,33 @@ bool kl_certificate_lacks_host(const char *cert_file, const char *host)
         X509_free(certs[i]);
     }
     return lacks;
+}
+
+static bool has_attribute(const X509_NAME *name, int nid, const char *value)
+{
+    char text[HOST_LEN];
+
+    return X509_NAME_get_text_by_NID(name, nid, text, sizeof text) >= 0 && strcmp(text, value) == 0;
+}
+
+bool kl_certificate_has_former_ca(const char *cert_file, const char *ca_file, const char *cluster)
+{
+    X509 *own[CERTS_MAX] = {NULL};
+    X509 *cas[CERTS_MAX] = {NULL};
+    char err[HOST_LEN];
+    size_t own_n = 0;
+    size_t cas_n = 0;
+    const bool former =
+        load(cert_file, own, &own_n, err, sizeof err) == KL_OK &&
+        has_attribute(X509_get_issuer_name(own[0]), NID_commonName, KL_CA_COMMON_NAME) &&
+        has_attribute(X509_get_issuer_name(own[0]), NID_organizationName, cluster) &&
+        load(ca_file, cas, &cas_n, err, sizeof err) == KL_OK && issuer(cas, cas_n, own[0]) == NULL;
+
+    for (size_t i = 0; i < CERTS_MAX; i++) {
+        X509_free(own[i]);
+        X509_free(cas[i]);
+    }
+    return former;
 }
 
 enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out, char *err,

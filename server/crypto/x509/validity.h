@@ -45,6 +45,11 @@ KL_MUST_USE enum kl_status kl_validity_check(const struct kl_validity *v, const 
  * a wildcard as "*.example.org". Returns false when the file cannot be read. */
 bool kl_certificate_lacks_host(const char *cert_file, const char *host);
 
+/* Returns true when the first certificate of cert_file was issued by a CA that kluisd made for this
+ * cluster, but by none of those in ca_file. Returns false for the certificate of any other CA, and
+ * when a file cannot be read. */
+bool kl_certificate_has_former_ca(const char *cert_file, const char *ca_file, const char *cluster);
+
 /* kl_validity_date() formats a time like "2026-01-02 03:04 UTC". */
 enum { KL_DATE_LEN = 32 };
 void kl_validity_date(uint64_t ms, char out[KL_DATE_LEN]);

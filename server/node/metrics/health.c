@@ -157,6 +157,11 @@ static bool certificate_expires(struct check *c)
            ends_soon(c, "HTTPS", atomic_load(&c->node->https_ends_ms));
 }
 
+static bool https_is_untrusted(struct check *c)
+{
+    return atomic_load(&c->node->https_untrusted);
+}
+
 static bool emergency_reads_are_inactive(struct check *c)
 {
     return kl_emergency_lacks_level(c->node->dispatch);
@@ -427,6 +432,10 @@ static const struct kind {
     {"stray_records", KL_SEVERITY_WARNING, REPLICAS, has_resurrected,
      "holds purged records that came back",
      "The node's log names the records; see \"Records that came back\" in kluisd(8)."},
+    {"https_untrusted", KL_SEVERITY_WARNING, NODE, https_is_untrusted,
+     "the HTTPS certificate comes from a CA that the node no longer trusts",
+     "Issue the HTTPS certificate from the current CA, then send SIGHUP; the node's log has the "
+     "command."},
     {"seal_file_stale", KL_SEVERITY_NOTICE, NODE, seal_file_is_stale,
      "seal_file is not the cluster's seal, so the node would be sealed after a restart",
      "Copy the cluster's current seal to the path in seal_file."},
