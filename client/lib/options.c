@@ -6,7 +6,7 @@
  * leave no padding, because callers need not clear padding and a later release could not tell it
  * from an option.
  */
-#include "client/lib/request.h"
+#include "client/lib/client.h"
 
 #include <stdio.h>
 
@@ -125,6 +125,12 @@ enum kl_status kl_begin_explicit(const struct kluis_call_options *given, uint64_
     st = given == NULL ? KL_OK : kl_options_copy(given, sizeof out->size, out, sizeof *out);
     st = st == KL_OK ? check_flags(out->flags, CALL_FLAGS) : st;
     return st == KL_OK ? check_use(out, accepted) : st;
+}
+
+struct kluis_read kl_read_explicit(const struct kluis_client *client,
+                                   const struct kluis_call_options *options)
+{
+    return options->read.consistency == KLUIS_READ_DEFAULT ? client->read : options->read;
 }
 
 enum kluis_status kluis_options_next(const struct kluis_call_options *options)

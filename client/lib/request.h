@@ -18,16 +18,16 @@
 
 /* Describes one RPC for kl_call_start(). */
 struct kl_request {
-    const char *method;            /* the RPC method; the call copies it */
-    bool write;                    /* A write gets a request id and an expiry time. */
-    char key[KL_ROUTE_KEY_MAX];    /* the key in the leader cache; "" = none */
-    const char *node;              /* one or more "host:port" to use; NULL = the leader */
-    uint32_t timeout_ms;           /* 0 = client default */
-    bool internal;                 /* The library's own request; it ignores kluis_read_next(). */
-    bool waits;                    /* The node may hold the reply back until an event occurs. */
-    bool calls_back;               /* `done` calls the application, so an event loop must run it. */
-    const struct kluis_read *read; /* an explicit consistency; NULL = that of kluis_read_next() */
-    struct kl_buf payload;         /* the packed request; the call takes it over and wipes it */
+    const char *method;         /* the RPC method; the call copies it */
+    bool write;                 /* A write gets a request id and an expiry time. */
+    char key[KL_ROUTE_KEY_MAX]; /* the key in the leader cache; "" = none */
+    const char *node;           /* one or more "host:port" to use; NULL = the leader */
+    uint32_t timeout_ms;        /* 0 = client default */
+    bool internal;              /* The library's own request; it ignores kluis_read_next(). */
+    bool waits;                 /* The node may hold the reply back until an event occurs. */
+    bool calls_back;            /* `done` calls the application, so an event loop must run it. */
+    struct kluis_read read;     /* KLUIS_READ_DEFAULT = that of the thread or the client */
+    struct kl_buf payload;      /* the packed request; the call takes it over and wipes it */
 };
 
 /*
@@ -81,6 +81,9 @@ const struct kluis_call_options *kl_call_options(void);
  * Refuses every option that is not in the mask `accepted`. */
 KL_MUST_USE enum kl_status kl_begin_explicit(const struct kluis_call_options *given,
                                              uint64_t accepted, struct kluis_call_options *out);
+/* Returns kl_request.read for such a call: the consistency in `options`, or else the client's. */
+struct kluis_read kl_read_explicit(const struct kluis_client *client,
+                                   const struct kluis_call_options *options);
 
 /* ---- message.c ---- */
 

@@ -141,7 +141,7 @@ static enum kluis_status run(const struct use *use, const struct kl_kind *kind, 
 
     kl_route_key('s', use->key.vault, request.key);
     if (st == KL_OK && use->async.chosen) {
-        request.read = &use->options.read;
+        request.read = kl_read_explicit(use->key.client, &use->options);
         st = kl_object_send(use->key.client, kind, &request, true, use->async.done, use->async.arg);
     } else if (st == KL_OK) {
         st = kl_object_wait(use->key.client, kind, &request, true, use->out);

@@ -96,7 +96,9 @@ enum kluis_status kl_object_run(struct kluis_client *client, enum kl_object_call
         return kl_finish(st);
     }
     request = request_of(call, object, timeout_ms);
-    request.read = object->is_explicit ? &options.read : NULL;
+    if (object->is_explicit) {
+        request.read = kl_read_explicit(client, &options);
+    }
     st = pack_named(&request, object);
     if (st == KL_OK) {
         st = kl_object_wait(client, object->kind, &request, call == KL_OBJECT_GET, out);
@@ -182,7 +184,9 @@ enum kluis_status kl_object_start(struct kluis_client *client, enum kl_object_ca
         return kl_finish(st);
     }
     request = request_of(call, object, timeout_ms);
-    request.read = object->is_explicit ? &options.read : NULL;
+    if (object->is_explicit) {
+        request.read = kl_read_explicit(client, &options);
+    }
     st = pack_named(&request, object);
     if (st == KL_OK) {
         st = kl_object_send(client, object->kind, &request, call == KL_OBJECT_GET, done, arg);
@@ -234,7 +238,9 @@ enum kluis_status kl_object_list(struct kluis_client *client, enum kl_object_cal
         return kl_finish(st);
     }
     request = request_of(call, object, timeout_ms);
-    request.read = object->is_explicit ? &options.read : NULL;
+    if (object->is_explicit) {
+        request.read = kl_read_explicit(client, &options);
+    }
     st = pack_list(&request, object, call, options.flags, page_size, token);
     if (st == KL_OK) {
         st = kl_request_run(client, &request, object->kind->page, &page);

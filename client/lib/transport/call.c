@@ -46,10 +46,8 @@ uint64_t kl_call_expiry(struct kluis_client *client, uint64_t now_us, uint32_t t
 static struct kluis_read read_of(const struct kluis_client *client,
                                  const struct kl_request *request)
 {
-    if (request->read == NULL || request->write) {
-        return kl_read_of(client, request);
-    }
-    return request->read->consistency == KLUIS_READ_DEFAULT ? client->read : *request->read;
+    return request->read.consistency == KLUIS_READ_DEFAULT ? kl_read_of(client, request)
+                                                           : request->read;
 }
 
 static enum kl_status call_new(struct kluis_client *client, struct kl_request *request,
