@@ -52,7 +52,7 @@ BEGIN {
     row("client/cli", "client/cli/agent/* common/* common/fetch/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
     # The agent converts certificates from PKCS#12 to PEM with OpenSSL.
     row("client/cli/agent", "common/* common/os/* common/fs/* client/cli/*", "-^(raft|uv)\\.h$|^(leveldb|raft|nng)/")
-    row("client/examples", "kluis.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|protobuf-c)/")
+    row("client/examples", "kluis.h", "-^raft\\.h$|^(leveldb|raft|nng|protobuf-c)/")
 }
 function row(folder, quoted, sys,    n, i, words, re) {
     n = split(quoted, words, " ")
