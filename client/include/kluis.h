@@ -5,6 +5,8 @@
  * These rules hold for all functions unless a function's comment says otherwise:
  *
  * - Any thread may call any function. Strings are UTF-8 and NUL-terminated.
+ * - A client works only in the process that opened it. After fork(), calls on an inherited client
+ *   return KLUIS_CLOSED at once; the child closes it and opens its own.
  * - Arguments are borrowed only until the function returns. Outputs are written only on KLUIS_OK.
  * - The caller owns each result. Everything that a result points to is freed with it.
  * - timeout_ms covers the whole call, including retries. 0 means the client's default, and the

@@ -275,6 +275,8 @@ void kl_client_leave(struct kluis_client *client, size_t n);
 uint64_t kl_call_expiry(struct kluis_client *client, uint64_t now_us, uint32_t timeout_ms);
 void kl_call_retain(struct kl_call *call);
 void kl_call_release(struct kl_call *call);
+/* Frees a call of an inherited client, whatever references the parent's threads had. */
+void kl_call_discard(struct kl_call *call);
 /* Makes the call's next attempt use the client's current token. The caller holds the lock. */
 void kl_call_show(const struct kluis_client *client, struct kl_call *call);
 

@@ -112,21 +112,41 @@ bool kl_dispatch_on_timer(struct kluis_client *client)
     return ran != 0;
 }
 
+/* Frees the notices of an inherited client. The parent process runs its own copies of them. */
+static void discard_all(struct kl_notices *queue)
+{
+    for (; queue->n != 0; queue->n--) {
+        struct kl_notice *notice = queue->first;
+
+        queue->first = notice->next;
+        if (notice->discard != NULL) {
+            notice->discard(notice);
+        } else {
+            kl_free(notice);
+        }
+    }
+    queue->dispatching = false;
+}
+
 void kl_dispatch_close(struct kluis_client *client)
 {
     /* A program may close its client before it reports the failure of its last call. */
     const struct kl_failure failure = *kl_failure_last();
 
     (void)pthread_mutex_lock(&client->lock);
+    if (client->inherited) {
+        discard_all(&client->notices);
+    }
     assert(!client->notices.dispatching); /* A callback must not close its client. */
     client->notices.dispatching = true;
     while (client->notices.n != 0) {
         run_first(client);
     }
-    (void)pthread_mutex_unlock(&client->lock);
-    if (kl_dispatch_on_loop(client)) {
+    /* fork() must not find the number of a descriptor that is already closed. */
+    if (atomic_exchange(&client->notices.on_loop, false) && !client->inherited) {
         (void)close(client->notices.fd);
     }
+    (void)pthread_mutex_unlock(&client->lock);
     *kl_failure_last() = failure;
 }
 
@@ -154,6 +174,7 @@ enum kluis_status kluis_loop_fd(struct kluis_client *client, int *fd)
     kl_failure_clear();
     st = kl_require(client, "client");
     st = st == KL_OK ? kl_require(fd, "fd") : st;
+    st = st == KL_OK ? kl_inherited_check(client) : st;
     if (st != KL_OK) {
         return kl_finish(st);
     }
@@ -185,6 +206,9 @@ static enum kl_status run_batch(struct kluis_client *client)
     queue->dispatching = true;
     for (size_t i = 0; i < n; i++) {
         run_first(client);
+        if (client->inherited) { /* The callback has forked, and this is the child. */
+            return kl_inherited_check(client);
+        }
     }
     queue->dispatching = false;
     signal_pending(queue);
@@ -197,6 +221,7 @@ enum kluis_status kluis_loop_dispatch(struct kluis_client *client)
 
     kl_failure_clear();
     st = kl_require(client, "client");
+    st = st == KL_OK ? kl_inherited_check(client) : st;
     if (st == KL_OK) {
         (void)pthread_mutex_lock(&client->lock);
         st = run_batch(client);

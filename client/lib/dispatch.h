@@ -13,7 +13,9 @@
 struct kl_notice {
     struct kl_notice *next;
     void (*run)(struct kl_notice *notice); /* Calls the application, then frees the notice. */
-    bool is_report;                        /* set by the queue; see kl_dispatch_report() */
+    /* Wipes and frees the notice without calling the application. NULL if kl_free() is enough. */
+    void (*discard)(struct kl_notice *notice);
+    bool is_report; /* set by the queue; see kl_dispatch_report() */
 };
 
 /* The queue of a client, which the client's lock protects. All zero is an empty queue. */
@@ -21,7 +23,7 @@ struct kl_notices {
     struct kl_notice *first, *last;
     size_t n;
     size_t reports_n;    /* how many of them are reports */
-    atomic_bool on_loop; /* set once, by kluis_loop_fd(); also read without the lock */
+    atomic_bool on_loop; /* set by kluis_loop_fd(); also read without the lock */
     int fd;           /* with on_loop, an eventfd that is readable while the queue is not empty */
     bool dispatching; /* A thread is inside kluis_loop_dispatch(). */
 };
@@ -41,7 +43,7 @@ KL_MUST_USE enum kl_status kl_dispatch_admit(const struct kluis_client *client);
  * caller holds the client's lock, which is released meanwhile. */
 bool kl_dispatch_on_timer(struct kluis_client *client);
 /* Runs the remaining notices on the calling thread and closes the descriptor. kluis_close() calls
- * it after the client's threads have stopped. */
+ * it after the client's threads have stopped. An inherited client's notices are discarded. */
 void kl_dispatch_close(struct kluis_client *client);
 
 #endif

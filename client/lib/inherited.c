@@ -5,11 +5,16 @@
  */
 #include "client/lib/client.h"
 
+#include <unistd.h>
+
 static void in_child(void *arg)
 {
     struct kluis_client *client = arg;
 
     client->inherited = true;
+    if (kl_dispatch_on_loop(client)) {
+        (void)close(client->notices.fd);
+    }
     /* The old condition variable counts the parent's timer thread as a waiter. */
     (void)pthread_cond_init(&client->timer_wake, NULL);
     kl_client_in_callback(false); /* A child of a callback may block in a client of its own. */
@@ -32,13 +37,6 @@ enum kl_status kl_inherited_check(const struct kluis_client *client)
     return KL_OK;
 }
 
-/* Frees a call whatever references the parent's threads had. */
-static void discard_call(struct kl_call *call)
-{
-    atomic_store(&call->refs, 1);
-    kl_call_release(call);
-}
-
 static void discard_connection(struct kl_connection *connection)
 {
     if (connection->conn == NULL || !kl_conn_was_delivering(connection->conn)) {
@@ -51,13 +49,13 @@ static void discard_connection(struct kl_connection *connection)
 void kl_inherited_discard(struct kluis_client *client)
 {
     while (client->heap_n != 0) {
-        discard_call(client->heap[--client->heap_n]);
+        kl_call_discard(client->heap[--client->heap_n]);
     }
     while (client->ended != NULL) {
         struct kl_call *call = client->ended;
 
         client->ended = call->next;
-        discard_call(call);
+        kl_call_discard(call);
     }
     while (client->connections != NULL) {
         struct kl_connection *connection = client->connections;

@@ -114,7 +114,7 @@ void kl_trace_queue(struct kluis_client *client, struct kl_call *call)
 
     if (trace != NULL) {
         call->trace = NULL;
-        trace->notice.run = run_trace;
+        trace->notice = (struct kl_notice){.run = run_trace};
         kl_dispatch_report(client, &trace->notice);
     }
 }

@@ -8,6 +8,7 @@
 #include <dirent.h>
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -207,6 +208,41 @@ TEST(fork, an_inherited_client_fails_and_disturbs_nobody)
     CHECK_EQ(in_child(keeps_its_files, client), 0);
     CHECK(writes_own_value(client));
     CHECK_EQ(sockets(), before);
+    kluis_close(client);
+}
+
+static void note_process(void *arg, enum kluis_status status, struct kluis_secret *result,
+                         const char *message)
+{
+    (void)message;
+    kluis_secret_free(result);
+    *(pid_t *)arg = status == KLUIS_OK ? getpid() : -1;
+}
+
+static pid_t called_in; /* the process in which note_process() has run */
+
+static bool runs_no_callback(struct kluis_client *inherited)
+{
+    int fd;
+    const bool ok =
+        is_refused(kluis_loop_dispatch(inherited)) && is_refused(kluis_loop_fd(inherited, &fd));
+
+    return keeps_its_files(inherited) && ok && called_in == 0;
+}
+
+TEST(fork, pending_callbacks_run_only_in_the_parent)
+{
+    struct kluis_client *client = open_client();
+    struct pollfd ready = {.events = POLLIN};
+
+    CHECK_EQ(kluis_loop_fd(client, &ready.fd), KLUIS_OK);
+    CHECK_EQ(kluis_secret_get_async(client, VAULT, "db", NULL, 0, note_process, &called_in),
+             KLUIS_OK);
+    CHECK_EQ(poll(&ready, 1, PATIENCE_S * 1000), 1);
+    CHECK_EQ(in_child(runs_no_callback, client), 0);
+    CHECK_EQ(poll(&ready, 1, 0), 1);
+    CHECK_EQ(kluis_loop_dispatch(client), KLUIS_OK);
+    CHECK_EQ(called_in, getpid());
     kluis_close(client);
 }
 

@@ -23,6 +23,12 @@ void kl_call_release(struct kl_call *call)
     }
 }
 
+void kl_call_discard(struct kl_call *call)
+{
+    atomic_store(&call->refs, 1);
+    kl_call_release(call);
+}
+
 void kl_call_show(const struct kluis_client *client, struct kl_call *call)
 {
     kl_token_retain(client->token);

@@ -188,6 +188,11 @@ static void complete(struct kl_notice *notice)
     kl_call_release(call);
 }
 
+static void discard(struct kl_notice *notice)
+{
+    kl_call_discard((struct kl_call *)notice);
+}
+
 static void do_ends(struct kluis_client *client, struct kl_work *work)
 {
     size_t n = work->ends_n;
@@ -206,7 +211,7 @@ static void do_ends(struct kluis_client *client, struct kl_work *work)
 
         kl_trace_end(call);
         if (on_loop && call->calls_back) {
-            call->notice.run = complete;
+            call->notice = (struct kl_notice){.run = complete, .discard = discard};
             kl_dispatch(client, &call->notice);
             continue;
         }
