@@ -371,8 +371,9 @@ struct kl_cli_settings {
     size_t endpoints_n;
     const char *ca_file;
     char *token; /* The bearer token, or NULL. It is wiped when the command ends. */
-    /* Service principal credentials to log in with instead of a token, or NULL. */
-    const char *client_id, *client_secret, *client_certificate_file;
+    const char *client_id; /* The service principal that logs in instead of a token, or NULL. */
+    struct kluis_settings *found; /* The credentials for the library. Freed after the client. */
+    bool in_use;                  /* The client has taken over those credentials. */
     /* The name stored by kluis login, or NULL. It is set even if that login was for other
      * endpoints. */
     const char *session;

@@ -276,6 +276,7 @@ int kl_cli_complete(const struct kl_cli_world *world)
         complete(&cli, argc, argv, begun);
     }
     kluis_close(cli.client);
+    kluis_settings_free(cli.settings.found);
     kl_cli_forget(&cli);
     (void)fclose(quiet.err);
     return code;

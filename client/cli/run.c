@@ -54,6 +54,7 @@ static int run_command(struct kl_cli *cli)
     kl_cli_say_out_of_reach(cli);
     kl_jmespath_free(cli->query);
     kluis_close(cli->client);
+    kluis_settings_free(cli->settings.found);
     return code;
 }
 

@@ -146,15 +146,13 @@ int kl_cli_settings_load(struct kl_cli *cli)
         cli->settings.token = kl_cli_keep_text(cli, found->token, strlen(found->token));
     }
     cli->settings.client_id = keep(cli, found->client_id);
-    cli->settings.client_secret = keep(cli, found->client_secret);
-    cli->settings.client_certificate_file = keep(cli, found->client_certificate_file);
     cli->settings.session = keep(cli, found->session);
     cli->settings.vault = keep(cli, found->vault);
     cli->settings.timeout_ms = (uint32_t)cli->args.number[KL_OPT_TIMEOUT] * 1000;
     if (found->warning != NULL) {
         kl_cli_warn(cli, "kluis: warning: %s\n", found->warning);
     }
-    kluis_settings_free(found);
+    cli->settings.found = found;
     return code;
 }
 
@@ -175,20 +173,27 @@ static int set_read(struct kl_cli *cli, struct kluis_read *read)
                : KL_CLI_OK;
 }
 
+/* Hands the credentials to the library, which follows their file from then on. */
+static enum kluis_status use_credentials(struct kl_cli *cli)
+{
+    struct kl_cli_settings *s = &cli->settings;
+    enum kluis_status st = KLUIS_OK;
+
+    if (!s->in_use && (s->token != NULL || s->client_id != NULL) &&
+        cli->command->run != kl_cli_login) {
+        st = kluis_use_settings(cli->client, s->found);
+        s->in_use = st == KLUIS_OK;
+    }
+    return st;
+}
+
 int kl_cli_log_in(struct kl_cli *cli)
 {
-    const struct kluis_credentials credentials = {
-        .client_id = cli->settings.client_id,
-        .secret = cli->settings.client_secret,
-        .certificate_file = cli->settings.client_certificate_file,
-    };
-    enum kluis_status st;
+    enum kluis_status st = use_credentials(cli);
 
-    if (credentials.client_id == NULL || cli->settings.token != NULL ||
-        cli->command->run == kl_cli_login) {
-        return KL_CLI_OK;
+    if (st == KLUIS_OK && cli->settings.in_use && cli->settings.token == NULL) {
+        st = kluis_login(cli->client, NULL, 0, NULL);
     }
-    st = kluis_login(cli->client, &credentials, 0, NULL);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_login_failed(cli, st);
 }
 
@@ -242,5 +247,9 @@ int kl_cli_connect(struct kl_cli *cli)
     kluis_emergency_guard_writes(cli->client);
     kl_cli_progress_waiting(cli);
     kl_cli_trace(cli);
-    return is_agent(cli) ? KL_CLI_OK : kl_cli_log_in(cli);
+    if (is_agent(cli)) {
+        (void)use_credentials(cli); /* Its first login reports an unusable file, and tries again. */
+        return KL_CLI_OK;
+    }
+    return kl_cli_log_in(cli);
 }

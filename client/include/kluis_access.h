@@ -28,8 +28,7 @@ struct kluis_credentials {
      * order. The key only signs the login request and is never sent. */
     const char *certificate_file;
     const char *token; /* a token from an external issuer that the cluster trusts */
-    /* A file with such a token. A regular file is read again for each renewal. */
-    const char *token_file;
+    const char *token_file; /* a file with such a token */
 };
 struct kluis_login {
     const char *token;   /* usable as kluis_options.token in any client of this cluster */
@@ -37,12 +36,17 @@ struct kluis_login {
     const char *principal_id, *name, *tenant;
 };
 
-/* Logs in, and uses the new access token for all later calls of the client. The client keeps a
- * copy of the credentials to renew the token before it expires, and wipes the copy on close.
- * After a failure, the client keeps its previous identity. Returns KLUIS_UNAUTHENTICATED for
- * wrong credentials, KLUIS_EXHAUSTED after too many failed logins, and KLUIS_IO or KLUIS_CRYPTO
- * for an unusable file. Blocks for up to timeout_ms. Free *out with kluis_login_free(); out may
- * be NULL. */
+/*
+ * Logs in, and uses the new access token for all later calls of the client. The client keeps a
+ * copy of the credentials, and wipes it on close. It logs in again before the token expires, when
+ * a node refuses the token, and when certificate_file or token_file has been replaced; a pipe is
+ * read only once. If `credentials` is NULL, the client logs in now with those that it has.
+ *
+ * A login is always linearizable, and goes to the leader even with no_wait. After a failure, the
+ * client keeps its previous identity. Returns KLUIS_UNAUTHENTICATED for wrong credentials,
+ * KLUIS_EXHAUSTED after too many failed logins, and KLUIS_IO or KLUIS_CRYPTO for an unusable file.
+ * Blocks for up to timeout_ms. Free *out with kluis_login_free(); out may be NULL.
+ */
 KLUIS_API enum kluis_status kluis_login(struct kluis_client *client,
                                         const struct kluis_credentials *credentials,
                                         uint32_t timeout_ms, struct kluis_login **out);
@@ -50,11 +54,18 @@ KLUIS_API enum kluis_status kluis_login(struct kluis_client *client,
 /* Requests an access token for one of the cluster's HTTPS services, without changing the client's
  * own identity. `audience` is "https://vault.DOMAIN", or the same with "management" or "graph" in
  * place of "vault"; for any other service the call returns KLUIS_INVALID_ARGUMENT. Otherwise it
- * fails and blocks as kluis_login() does. Free *out with kluis_login_free(). */
+ * takes credentials, fails and blocks as kluis_login() does. Free *out with kluis_login_free(). */
 KLUIS_API enum kluis_status kluis_login_token(struct kluis_client *client,
                                               const struct kluis_credentials *credentials,
                                               const char *audience, uint32_t timeout_ms,
                                               struct kluis_login **out);
+
+/* Makes the client use the token or the service's credentials in `settings`, which must come from
+ * kluis_settings_load(), and follow their file as kluis_open_default() does. A service logs in on
+ * its first call. Blocks only to read a certificate file. Returns KLUIS_INVALID_ARGUMENT if the
+ * settings have no credentials, and KLUIS_IO or KLUIS_CRYPTO for an unusable file. */
+KLUIS_API enum kluis_status kluis_use_settings(struct kluis_client *client,
+                                               const struct kluis_settings *settings);
 
 /* Wipes and frees a login result, including its token. Accepts NULL. */
 KLUIS_API void kluis_login_free(struct kluis_login *login);

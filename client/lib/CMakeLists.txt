@@ -2,7 +2,7 @@
 # libkluis.a for installation. Only the functions that the headers mark KLUIS_API are visible.
 kluis_library(kl_client
   async.c client.c convert.c dispatch.c failure.c options.c read.c request.c results.c settings.c trace.c
-  access/credentials.c access/identity.c access/login.c
+  access/credentials.c access/files.c access/identity.c access/login.c access/renewal.c access/trust.c
   backup/backup.c backup/restore.c backup/revocations.c
   objects/certificates.c objects/issuers.c objects/key_use.c objects/keys.c objects/newest.c objects/objects.c
   objects/crl.c

@@ -1,6 +1,7 @@
 /* Opens and closes clients, and validates their options. */
 #include "client/lib/client.h"
 
+#include "client/lib/access/trust.h"
 #include "common/os/os.h"
 
 #include <assert.h>
@@ -69,7 +70,7 @@ uint64_t kl_client_random(struct kluis_client *client)
 }
 
 /* Accepts only visible ASCII, because a bearer token must be valid in an HTTP header. */
-static bool token_ok(const char *token)
+bool kl_token_ok(const char *token)
 {
     size_t n = strlen(token);
 
@@ -106,7 +107,7 @@ static enum kl_status options_check(const struct kluis_options *options, char *e
         (void)snprintf(err, err_len, "ca_file: the PEM file of the cluster's CA is needed");
         return KL_INVALID_ARGUMENT;
     }
-    if (options->token != NULL && !token_ok(options->token)) {
+    if (options->token != NULL && !kl_token_ok(options->token)) {
         (void)snprintf(err, err_len,
                        "token: the token must have 1 to %d visible ASCII characters without blanks",
                        KL_TOKEN_MAX);
@@ -147,7 +148,7 @@ static void client_free(struct kluis_client *client)
     kl_fork_block();
     kl_fork_unwatch(&client->fork);
     kl_login_free(client);
-    kl_tls_free(client->tls);
+    kl_trust_release(client->trust);
     kl_fork_unblock();
     kl_free(client->heap);
     (void)pthread_cond_destroy(&client->timer_wake);
@@ -188,7 +189,6 @@ enum kluis_status kluis_open(const struct kluis_options *options, struct kluis_c
                              char *err, size_t err_len)
 {
     char unused[1];
-    struct kl_tls_files files = {0};
     struct kluis_client *client = NULL;
     enum kl_status st;
 
@@ -222,13 +222,12 @@ enum kluis_status kluis_open(const struct kluis_options *options, struct kluis_c
         st = KL_NO_MEMORY;
         goto out;
     }
-    files.ca_file = options->ca_file;
     kl_fork_block();
     /* If the program exits without closing the client, OpenSSL must not free its state under the
      * client's threads. This has no effect if the program has initialised OpenSSL itself. */
     (void)OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
-    st = kl_tls_new(KL_TLS_CLIENT, &files, &client->tls, err, err_len);
     kl_fork_unblock();
+    st = kl_trust_open(client, options->ca_file, err, err_len);
     if (st != KL_OK) {
         goto out;
     }

@@ -33,6 +33,7 @@ struct kl_connection;
 struct kl_token;
 struct kl_login;
 struct kl_trace;
+struct kl_trust;
 
 /* ---------------------------------------------------------------- calls */
 
@@ -47,6 +48,7 @@ struct kl_call {
     bool write;
     bool internal;
     bool calls_back;
+    bool login;
     bool waits;
     bool anybody;           /* The method needs no token. */
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
@@ -88,9 +90,9 @@ struct kl_call {
     bool renewed;           /* expires_ms was recomputed after the cluster's time jumped. */
     bool unknown;           /* An attempt may have applied the write without a reply reaching us. */
     struct kl_token *token; /* the token of the last attempt (retained), or NULL */
-    bool outdated;          /* The token had expired, and the call waits for a new one. */
-    bool relogged;          /* The call has already waited once for a new token. */
-    unsigned logins;        /* kl_login.ended when the call began to wait for a token */
+    unsigned refusals;      /* how often a node has refused the call's token */
+    uint64_t refused_us;    /* when that first happened */
+    uint64_t waiting_us;    /* since when the call waits for a new token; 0 = it does not */
     struct kl_trace *trace; /* owned; NULL if tracing is off */
 
     /* The result of the last attempt. It is final once the call is DONE. */
@@ -122,6 +124,7 @@ struct kl_connection {
     bool introduced;  /* A request was started to authenticate this standby connection. */
     bool awaited;     /* a call was sent, and nothing has arrived since */
     bool overtaken;   /* It was slow to open, and its calls wait for another dial of the address. */
+    unsigned withdrawals; /* kl_trust.withdrawals of the CAs that checked the node */
     unsigned redials; /* the number of slow dials that this one has overtaken */
     uint64_t opened_us; /* when it opened */
     uint64_t unfit_us;  /* since when its node has been unable to serve calls; 0 = it serves */
@@ -172,7 +175,6 @@ struct kl_route_entry {
 
 struct kluis_client {
     struct kl_net *net;
-    struct kl_tls *tls;
     struct kl_fork_watch fork;
     bool inherited; /* This process got the client through fork(). Read without the lock. */
     uint32_t timeout_ms;
@@ -186,6 +188,8 @@ struct kluis_client {
     uint64_t timer_at_us;   /* when the timer thread's current sleep ends */
     struct kl_token *token; /* the token for new attempts, or NULL */
     struct kl_login *login; /* renews the token; NULL for a fixed token */
+    struct kl_trust *trust; /* the CAs for new connections */
+    uint64_t trust_checked_us;
     bool closing;
     size_t active;         /* unfinished calls, plus threads inside kl_call_start() */
     struct kl_call *ended; /* ended calls whose callbacks the timer thread must run */
@@ -486,12 +490,11 @@ bool kl_waiting_queue(struct kluis_client *client, kluis_waiting_fn fn, void *ar
 KL_MUST_USE enum kl_status kl_message_pack(const struct kl_call *call, const struct kl_token *token,
                                            uint64_t now_us, struct kl_buf *out);
 
-/* ---- login.c: the access token and its renewal ---- */
+/* ---- access/renewal.c: the access token and its renewal ---- */
 
 struct kl_token {
     atomic_uint refs;
     uint64_t expires_ms; /* Unix milliseconds on the cluster's clock; 0 = unknown */
-    bool emergency;      /* It comes from an emergency login, so other nodes may refuse it. */
     size_t size;         /* bytes of `text`, including the NUL */
     char text[];         /* "Bearer ..." */
 };
@@ -499,24 +502,24 @@ struct kl_token {
 struct kl_token *kl_token_new(const char *token, uint64_t expires_ms);
 void kl_token_retain(struct kl_token *token); /* Retain and release accept NULL. */
 void kl_token_release(struct kl_token *token);
-/* Stores credentials for a login when the first call needs a token. Does not contact the cluster.
- * Fails as kl_credentials_new() does. */
-KL_MUST_USE enum kl_status kl_login_later(struct kluis_client *client,
-                                          const struct kluis_credentials *credentials);
+/* Returns true if the text can be sent as a bearer token. */
+bool kl_token_ok(const char *token);
 /* Returns true if the method can be called without a token. */
 bool kl_login_anybody(const char *method);
 /*
- * Returns KL_OK if the call can be sent, or KL_UNAVAILABLE if it must wait for a token until at
- * least *at_us. Any other status means that the login failed, and call->failure has the details.
- * The caller holds the lock.
+ * Returns KL_OK if the call can be sent. Otherwise it must wait for a token until *at_us, or, if
+ * that is 0, end with the returned status and call->failure. The caller holds the lock.
  */
 KL_MUST_USE enum kl_status kl_login_await(struct kluis_client *client, struct kl_call *call,
                                           uint64_t now_us, uint64_t *at_us);
-/* Returns true if a call whose token was rejected should be retried with a newer token. The caller
- * holds the lock. */
-bool kl_login_again(struct kluis_client *client, struct kl_call *call, uint64_t server_ms);
-/* Returns true if a token request is due, or lowers *next_us to its time. The caller holds the
- * lock, and releases it to call kl_login_renew(). */
+/* Decides what happens to a call whose token a node has refused: it ends, is attempted again with
+ * a newer token, or pauses before it uses the same token again. The caller holds the lock. */
+enum kl_refused { KL_REFUSED_END, KL_REFUSED_AGAIN, KL_REFUSED_PAUSE };
+enum kl_refused kl_login_refused(struct kluis_client *client, struct kl_call *call);
+/* Notes that a node has accepted the call's token. The caller holds the lock. */
+void kl_login_accepted(struct kluis_client *client, const struct kl_call *call);
+/* Returns true if a token request or a check of the credentials' file is due, or lowers *next_us.
+ * The caller holds the lock, and releases it to call kl_login_renew(). */
 bool kl_login_due(struct kluis_client *client, uint64_t now_us, uint64_t *next_us);
 void kl_login_renew(struct kluis_client *client);
 /* Frees the token and the credentials when the client closes, after all calls have ended. */

@@ -24,6 +24,7 @@ struct kl_request {
     const char *node;           /* one or more "host:port" to use; NULL = the leader */
     uint32_t timeout_ms;        /* 0 = client default */
     bool internal;              /* The library's own request; it ignores kluis_read_next(). */
+    bool login;                 /* It asks for a token, and is linearizable in every client. */
     bool waits;                 /* The node may hold the reply back until an event occurs. */
     bool calls_back;            /* `done` calls the application, so an event loop must run it. */
     struct kluis_read read;     /* KLUIS_READ_DEFAULT = that of the thread or the client */

@@ -10,6 +10,9 @@
  * Earlier releases reject unknown keys and may share the profile. The vault line may therefore
  * start with "#+ ", which they read as a comment.
  */
+#include "client/lib/settings.h"
+
+#include "client/lib/access/files.h"
 #include "client/lib/client.h"
 #include "common/fs/files.h"
 #include "common/os/os.h"
@@ -30,6 +33,8 @@ enum {
     PATH_LEN_MAX = 4096,
 };
 
+_Static_assert((int)SESSION_MAX <= (int)KL_SETTINGS_FILE_MAX, "a session must be readable again");
+
 static const char *const keys[] = {"endpoint", "ca_file", "token_file", "output", "vault"};
 enum { KEY_ENDPOINT, KEY_CA_FILE, KEY_TOKEN_FILE, KEY_OUTPUT, KEY_VAULT, KEYS_N };
 
@@ -46,6 +51,8 @@ struct found {
     char client_id[PATH_LEN_MAX];
     char certificate_file[PATH_LEN_MAX];
     char session[SESSION_MAX + 1];
+    char file[PATH_MAX]; /* see kl_settings_file() */
+    bool from_session;
     char warning[2 * PATH_LEN_MAX + 64];
 };
 
@@ -243,6 +250,20 @@ static void find_vault(const struct source *from, struct found *f)
     }
 }
 
+char *kl_settings_first_line(char *text)
+{
+    text[strcspn(text, "\n")] = '\0';
+    return trim(text);
+}
+
+const char *kl_settings_file(const struct kluis_settings *settings, bool *session)
+{
+    const struct found *f = (const struct found *)settings;
+
+    *session = f->from_session;
+    return f->file;
+}
+
 /* Reads a token or client secret from the first line of a file, without surrounding blanks. */
 static enum kl_status read_token(const struct source *from, const char *what, const char *named,
                                  struct found *f, const char **out)
@@ -264,9 +285,10 @@ static enum kl_status read_token(const struct source *from, const char *what, co
     if (st != KL_OK) {
         return st;
     }
-    token = trim(f->token);
-    token[strcspn(token, "\n")] = '\0';
-    token = trim(token);
+    if (strcmp(path, "-") != 0) {
+        kl_file_lasting_name(path, f->file);
+    }
+    token = kl_settings_first_line(f->token);
     *out = token;
     return token[0] != '\0' ? KL_OK : complain(from, KL_IO, "the %s %s is empty", what, path);
 }
@@ -315,10 +337,9 @@ static enum kl_status find_client(const struct source *from, const char *id, str
 
 /* ---------------------------------------------------------------- the session of kluis login */
 
-static bool is_in_list(const char *list, const char *one)
+/* Returns true if the list has the address in the n bytes at `one`. */
+static bool is_in_list(const char *list, const char *one, size_t n)
 {
-    const size_t n = strlen(one);
-
     for (; *list != '\0'; list += strcspn(list, ", ")) {
         list += strspn(list, ", ");
         if (strcspn(list, ", ") == n && n != 0 && strncmp(list, one, n) == 0) {
@@ -331,7 +352,7 @@ static bool is_in_list(const char *list, const char *one)
 static bool is_for(const char *endpoints, const struct kluis_settings *s)
 {
     for (size_t i = 0; i < s->endpoints_n; i++) {
-        if (!is_in_list(endpoints, s->endpoints[i])) {
+        if (!is_in_list(endpoints, s->endpoints[i], strlen(s->endpoints[i]))) {
             return false;
         }
     }
@@ -350,14 +371,47 @@ static const char *session_value(char *line, const char *key)
                : NULL;
 }
 
+struct session {
+    const char *endpoints, *token, *name;
+};
+
+static struct session parse_session(char *text)
+{
+    struct session s = {.endpoints = ""};
+
+    while (text != NULL) {
+        char *line = strsep(&text, "\n");
+        const char *value;
+
+        s.endpoints = (value = session_value(line, "endpoint")) != NULL ? value : s.endpoints;
+        s.token = (value = session_value(line, "token")) != NULL ? value : s.token;
+        s.name = (value = session_value(line, "name")) != NULL ? value : s.name;
+    }
+    return s;
+}
+
+const char *kl_settings_session_token(char *text, const char *endpoints)
+{
+    const struct session s = parse_session(text);
+
+    while (*endpoints != '\0') {
+        const size_t n = strcspn(endpoints, ",");
+
+        if (!is_in_list(s.endpoints, endpoints, n)) {
+            return NULL;
+        }
+        endpoints += n + (endpoints[n] == ',');
+    }
+    return s.token;
+}
+
 /* Loads the session saved by `kluis login`. An unreadable file is ignored, since the next login
  * replaces it. */
 static void find_session(const struct source *from, struct found *f)
 {
     const struct source quiet = {from->env, from->ctx, f->warning, 1};
     const char *config = from->env(from->ctx, "XDG_CONFIG_HOME");
-    const char *endpoints = "", *token = NULL, *name = NULL;
-    char *rest = f->session;
+    struct session s;
     char named[PATH_LEN_MAX];
     char path[PATH_LEN_MAX];
     const int n = snprintf(named, sizeof named, "%s/kluis/session",
@@ -367,16 +421,11 @@ static void find_session(const struct source *from, struct found *f)
         read_file(&quiet, "session", path, f->session, SESSION_MAX) != KL_OK) {
         return;
     }
-    while (rest != NULL) {
-        char *line = strsep(&rest, "\n");
-        const char *value;
-
-        endpoints = (value = session_value(line, "endpoint")) != NULL ? value : endpoints;
-        token = (value = session_value(line, "token")) != NULL ? value : token;
-        name = (value = session_value(line, "name")) != NULL ? value : name;
-    }
-    f->settings.session = token == NULL ? NULL : name;
-    f->settings.token = is_for(endpoints, &f->settings) ? token : NULL;
+    s = parse_session(f->session);
+    f->settings.session = s.token == NULL ? NULL : s.name;
+    f->settings.token = is_for(s.endpoints, &f->settings) ? s.token : NULL;
+    f->from_session = true;
+    kl_file_lasting_name(path, f->file);
 }
 
 /* ---------------------------------------------------------------- credentials */
@@ -494,17 +543,11 @@ static enum kluis_status open_found(const struct kluis_options *all,
                                     const struct kluis_settings *found, struct kluis_client **out,
                                     char *err, size_t err_len)
 {
-    const struct kluis_credentials credentials = {
-        .client_id = found->client_id,
-        .secret = found->client_secret,
-        .certificate_file = found->client_certificate_file,
-    };
     struct kluis_client *client = NULL;
     enum kluis_status st = kluis_open(all, &client, err, err_len);
 
-    if (st == KLUIS_OK && all->token == NULL && found->client_id != NULL) {
-        kl_failure_clear();
-        st = kl_finish(kl_login_later(client, &credentials));
+    if (st == KLUIS_OK && (found->client_id != NULL || found->token != NULL)) {
+        st = kluis_use_settings(client, found);
         (void)snprintf(err, err_len, "%s", kluis_last_error());
     }
     if (st != KLUIS_OK) {

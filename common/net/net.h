@@ -46,6 +46,7 @@ struct kl_tls_files {
     /* If not NULL, the certificate must identify node `node_id` of this cluster. */
     const char *cluster;
     uint64_t node_id;
+    struct kl_bytes ca_pem; /* the content of ca_file, if the caller has already read it */
 };
 
 /*

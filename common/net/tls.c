@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <openssl/err.h>
+#include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 
@@ -226,16 +227,36 @@ static int note_date(int ok, X509_STORE_CTX *store)
     return ok;
 }
 
+/* Trusts the certificates in a PEM text. Returns false if there is none, or if any is damaged. */
+static bool trust_pem(SSL_CTX *ctx, struct kl_bytes pem)
+{
+    BIO *in = pem.len > INT_MAX ? NULL : BIO_new_mem_buf(pem.ptr, (int)pem.len);
+    STACK_OF(X509_INFO) *all = in == NULL ? NULL : PEM_X509_INFO_read_bio(in, NULL, no_password, NULL);
+    bool any = false;
+    bool ok = true;
+
+    for (int i = 0; i < sk_X509_INFO_num(all) && ok; i++) {
+        X509 *cert = sk_X509_INFO_value(all, i)->x509;
+
+        any |= cert != NULL;
+        ok = cert == NULL || X509_STORE_add_cert(SSL_CTX_get_cert_store(ctx), cert) == 1;
+    }
+    sk_X509_INFO_pop_free(all, X509_INFO_free);
+    BIO_free(in);
+    return any && ok;
+}
+
 static enum kl_status load_ca(SSL_CTX *ctx, const struct kl_tls_files *files, char *err,
                               size_t err_len)
 {
-    enum kl_status st = readable("CA", files->ca_file, err, err_len);
+    const bool given = files->ca_pem.len != 0;
+    enum kl_status st = given ? KL_OK : readable("CA", files->ca_file, err, err_len);
 
     if (st != KL_OK) {
         return st;
     }
     ERR_clear_error();
-    if (SSL_CTX_load_verify_file(ctx, files->ca_file) != 1) {
+    if (given ? !trust_pem(ctx, files->ca_pem) : SSL_CTX_load_verify_file(ctx, files->ca_file) != 1) {
         (void)snprintf(err, err_len, "CA file %s: %s", files->ca_file, last_error());
         return KL_CRYPTO;
     }

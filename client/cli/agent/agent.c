@@ -28,7 +28,6 @@ struct agent {
     char **environment; /* for reload commands */
     struct kl_cli_task login;
     int login_code; /* the result of the last login */
-    bool tried; /* A login has been attempted with the credentials that were read at the start. */
     bool logged_in; /* A login has succeeded, so the library has credentials to renew it with. */
     bool once, ready, stopping;
     bool hangup;   /* A SIGHUP has arrived, and is not handled yet. */
@@ -228,12 +227,11 @@ static void log_in(struct agent *a)
         return;
     }
     scratch = kl_cli_scratch(a->cli);
-    a->login_code = a->tried ? kl_cli_log_in_again(&scratch) : kl_cli_log_in(&scratch);
-    a->tried = true;
+    a->login_code = kl_cli_log_in(&scratch);
     a->login_code = a->login_code == KL_CLI_OK ? kl_cli_watch_start(a->watch) : a->login_code;
     kl_cli_task_end(&a->login, a->login_code == KL_CLI_OK, 0);
     if (a->login_code == KL_CLI_OK) {
-        a->login.due_ms = UINT64_MAX; /* The library renews the access token from now on. */
+        a->login.due_ms = UINT64_MAX; /* From now on, the library logs in whenever necessary. */
         a->logged_in = true;
     }
     if (a->login_code == KL_CLI_OK && had_failed) {
@@ -281,9 +279,6 @@ static int update(struct agent *a, struct kl_agent_group *group)
         code = can_read ? kl_agent_render(cli, group) : a->login_code;
         a->works |=
             can_read && needs_cluster(group) && (code == KL_CLI_OK || code == KL_CLI_BAD_INPUT);
-    }
-    if (can_read && code == KL_CLI_DENIED && a->login.due_ms == UINT64_MAX) {
-        a->login.due_ms = 0; /* The credentials may have been replaced. */
     }
     code = code == KL_CLI_OK ? kl_agent_install(cli, group) : code;
     group->updated = code == KL_CLI_OK;

@@ -38,7 +38,6 @@ struct supervisor {
     /* `environment` has no change that was made after this time of kl_cli_now_ms(). */
     uint64_t read_ms;
     bool emergency;     /* The last read was an emergency read. */
-    bool denied;        /* The cluster refused the last read. */
     pid_t child;        /* 0 if the program is not running */
     int status;         /* the exit status of the program that ended last */
     uint64_t ending_ms; /* The program may be shutting down at the user's request until then. */
@@ -47,11 +46,11 @@ struct supervisor {
 
 static int read_environment(struct supervisor *s, struct kl_cli *scratch, char ***out)
 {
-    int code = s->denied ? kl_cli_log_in_again(scratch) : KL_CLI_OK;
     uint64_t age_ms = 0;
+    int code;
 
     kluis_emergency_forget(scratch->client);
-    code = code == KL_CLI_OK ? kl_cli_exec_environment(scratch, s->variables, out) : code;
+    code = kl_cli_exec_environment(scratch, s->variables, out);
     s->emergency = kluis_emergency_seen(scratch->client, &age_ms);
     if (code == KL_CLI_OK && s->emergency && s->child != 0 &&
         s->read_ms + age_ms >= kl_cli_now_ms()) {
@@ -61,7 +60,6 @@ static int read_environment(struct supervisor *s, struct kl_cli *scratch, char *
     if (code == KL_CLI_OK && s->identity != NULL) {
         *out = kl_cli_identity_environment(scratch, s->identity, *out);
     }
-    s->denied = code == KL_CLI_DENIED;
     return code;
 }
 

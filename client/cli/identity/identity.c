@@ -39,7 +39,7 @@ enum {
 struct kl_cli_identity {
     /* These members do not change while the thread runs. */
     struct kluis_client *client;
-    struct kluis_credentials credentials;
+    const char *client_id;
     uint32_t timeout_ms;
     uint16_t port;
     char secret[2 * SECRET_BYTES + 1];
@@ -47,8 +47,7 @@ struct kl_cli_identity {
     pthread_t thread;
     bool runs;
 
-    /* Only the thread uses this copy of the command. It has the client secret that was read last. */
-    struct kl_cli reread;
+    struct kl_cli cli; /* Only the thread uses this copy of the command. */
     bool failing; /* The last login has failed, and that has been printed. */
 
     atomic_bool stopping;
@@ -112,48 +111,17 @@ static bool selects(const char *given, const char *own)
     return given == NULL || strcasecmp(given, own) == 0;
 }
 
-/* Reads the client secret again. Returns true if it has been replaced. */
-static bool reread_secret(struct kl_cli_identity *identity)
-{
-    struct kl_cli now = kl_cli_scratch(&identity->reread);
-    const bool replaced =
-        kl_cli_settings_load(&now) == KL_CLI_OK && now.settings.client_secret != NULL &&
-        strcmp(now.settings.client_secret, identity->reread.settings.client_secret) != 0;
-
-    if (replaced) {
-        kl_cli_forget(&identity->reread);
-        identity->reread = now;
-    } else {
-        kl_cli_forget(&now);
-    }
-    return replaced;
-}
-
-static enum kluis_status ask(const struct kl_cli_identity *identity, const char *audience,
-                             struct kluis_login **out)
-{
-    struct kluis_credentials credentials = identity->credentials;
-
-    credentials.secret = identity->reread.settings.client_secret;
-    return kluis_login_token(identity->client, &credentials, audience, identity->timeout_ms, out);
-}
-
-/* Gets a token. If the cluster refuses or throttles the client secret, its file may have a new one.
- * The library reads a certificate file for every login. Fills `why` after a failure. */
+/* Gets a token with the client's credentials. Fills `why` after a failure. */
 static enum kluis_status get_token(struct kl_cli_identity *identity, const char *audience,
                                    struct kluis_login **out, char why[KL_CLIENT_MESSAGE_MAX])
 {
-    enum kluis_status st = ask(identity, audience, out);
+    const enum kluis_status st =
+        kluis_login_token(identity->client, NULL, audience, identity->timeout_ms, out);
 
     (void)snprintf(why, KL_CLIENT_MESSAGE_MAX, "%s", kluis_last_error());
-    if ((st == KLUIS_UNAUTHENTICATED || st == KLUIS_EXHAUSTED) &&
-        identity->credentials.secret != NULL && reread_secret(identity)) {
-        st = ask(identity, audience, out);
-        (void)snprintf(why, KL_CLIENT_MESSAGE_MAX, "%s", kluis_last_error());
-    }
     if (st != KLUIS_OK && st != KLUIS_INVALID_ARGUMENT && !identity->failing) {
-        kl_cli_warn(&identity->reread, "kluis %s: the managed identity cannot get a token: %s\n",
-                    identity->reread.command->name, why);
+        kl_cli_warn(&identity->cli, "kluis %s: the managed identity cannot get a token: %s\n",
+                    identity->cli.command->name, why);
         identity->failing = true;
     }
     identity->failing &= st != KLUIS_OK;
@@ -163,7 +131,7 @@ static enum kluis_status get_token(struct kl_cli_identity *identity, const char 
 static void send_token(struct kl_cli_identity *identity, int fd,
                        const struct kl_identity_request *request)
 {
-    const char *client_id = identity->credentials.client_id;
+    const char *client_id = identity->client_id;
     struct kluis_login *login = NULL;
     char text[KL_CLIENT_MESSAGE_MAX + 2 * KL_IDENTITY_RESOURCE_MAX];
     char why[KL_CLIENT_MESSAGE_MAX];
@@ -376,11 +344,8 @@ int kl_cli_identity_start(struct kl_cli *cli, uint16_t port, const char *saved,
     (void)prctl(PR_SET_DUMPABLE, 0UL);
     identity = kl_cli_must(kl_calloc(1, sizeof *identity));
     identity->client = cli->client;
-    identity->credentials =
-        (struct kluis_credentials){.client_id = s->client_id,
-                                   .secret = s->client_secret,
-                                   .certificate_file = s->client_certificate_file};
-    identity->reread = kl_cli_scratch(cli);
+    identity->client_id = s->client_id;
+    identity->cli = kl_cli_scratch(cli);
     identity->timeout_ms = s->timeout_ms == 0 ? TOKEN_MS : s->timeout_ms;
     atomic_init(&identity->stopping, false);
     for (size_t i = 0; i <= STOP; i++) {
@@ -418,7 +383,7 @@ int kl_cli_identity_check(struct kl_cli *cli, struct kl_cli_identity *identity)
                    ? ""
                    : kl_cli_format(cli, "https://vault.%s", https->domain);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    st = kluis_login_token(cli->client, &identity->credentials, audience, 0, &login);
+    st = kluis_login_token(identity->client, NULL, audience, 0, &login);
     kluis_login_free(login);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_login_failed(cli, st);
 }
@@ -436,7 +401,7 @@ void kl_cli_identity_stop(struct kl_cli_identity *identity)
     for (size_t i = 0; i <= STOP; i++) {
         hang_up(identity, i);
     }
-    kl_cli_forget(&identity->reread);
+    kl_cli_forget(&identity->cli);
     kl_wipe(identity, sizeof *identity);
     kl_free(identity);
 }

@@ -5,6 +5,9 @@
  */
 #include "client/lib/access/credentials.h"
 
+#include "client/lib/access/files.h"
+#include "client/lib/client.h"
+#include "client/lib/settings.h"
 #include "common/base64.h"
 #include "common/names.h"
 #include "common/os/fork.h"
@@ -18,7 +21,6 @@
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 #include <stdio.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -30,9 +32,16 @@ enum {
     SCALAR = 32,                               /* bytes in each of r and s of a P-256 signature */
 };
 
+enum kind { SECRET, PASSWORD, CERTIFICATE, FOREIGN, BEARER };
+
 struct kl_credentials {
-    char *client_id, *secret, *password, *token, *token_file; /* NULL = none */
+    atomic_uint refs;
+    enum kind kind;
+    char *client_id; /* NULL = none */
+    char *proof;     /* the secret, password or token, or the PEM text that `key` comes from */
     EVP_PKEY *key;
+    char *path;      /* the file that has the proof; NULL if there is none to read again */
+    char *endpoints; /* for a session, the endpoints that it must be for; otherwise NULL */
 };
 
 /* ---------------------------------------------------------------- files */
@@ -67,21 +76,34 @@ static enum kl_status read_file(const char *path, size_t max, struct kl_buf *out
     return st;
 }
 
-/* Reads a token from a file. The token ends at the first whitespace character. */
-static enum kl_status read_token(const char *path, struct kl_buf *out)
+/* Returns the proof in the text of the credentials' file, which is modified. Returns NULL, with an
+ * explanation, if there is none. */
+static const char *proof_in(const struct kl_credentials *c, const char *path, char *text)
 {
-    enum kl_status st = read_file(path, TOKEN_FILE_MAX, out);
-    char *text = (char *)out->ptr;
+    const char *proof = text;
 
-    if (st == KL_OK) {
-        text[strcspn(text, " \t\r\n")] = '\0';
-        if (text[0] == '\0') {
-            kl_client_explain("%s is empty, or does not begin with a token", path);
-            kl_buf_wipe(out);
-            return KL_IO;
-        }
+    if (c->kind == CERTIFICATE) {
+        return text;
     }
-    return st;
+    if (c->kind == FOREIGN) {
+        text[strcspn(text, " \t\r\n")] = '\0';
+    } else {
+        proof = c->endpoints == NULL ? kl_settings_first_line(text)
+                                     : kl_settings_session_token(text, c->endpoints);
+    }
+    if (proof == NULL || proof[0] == '\0' || (c->kind == BEARER && !kl_token_ok(proof))) {
+        kl_client_explain("%s is empty, or does not begin with a %s", path,
+                          c->kind == SECRET ? "client secret" : "token");
+        return NULL;
+    }
+    return proof;
+}
+
+static size_t file_max(const struct kl_credentials *c)
+{
+    return c->kind == CERTIFICATE ? KL_KEY_FILE_MAX
+           : c->kind == FOREIGN   ? TOKEN_FILE_MAX
+                                  : KL_SETTINGS_FILE_MAX;
 }
 
 /* Stops OpenSSL from prompting for a password, and records that the key is encrypted. */
@@ -114,16 +136,16 @@ static bool is_p256(const EVP_PKEY *key)
            strcmp(curve, "prime256v1") == 0;
 }
 
-static enum kl_status read_key(const char *path, EVP_PKEY **out)
+static enum kl_status parse_key(const char *path, const char *text, EVP_PKEY **out)
 {
-    struct kl_buf file;
     bool encrypted = false;
-    enum kl_status st = read_file(path, KL_KEY_FILE_MAX, &file);
+    enum kl_status st;
     BIO *pem;
     EVP_PKEY *key;
 
     kl_fork_block();
-    pem = st == KL_OK ? BIO_new_mem_buf(file.ptr, (int)file.len) : NULL;
+    pem = BIO_new_mem_buf(text, -1);
+    st = pem == NULL ? KL_NO_MEMORY : KL_OK;
     key = pem == NULL ? NULL : PEM_read_bio_PrivateKey(pem, NULL, no_password, &encrypted);
     if (st == KL_OK && key == NULL) {
         kl_client_explain(encrypted ? "%s: the private key is encrypted; save it without a password"
@@ -138,7 +160,6 @@ static enum kl_status read_key(const char *path, EVP_PKEY **out)
         st = KL_CRYPTO;
     }
     BIO_free(pem);
-    kl_buf_wipe(&file);
     ERR_clear_error();
     if (st != KL_OK) {
         EVP_PKEY_free(key);
@@ -159,19 +180,36 @@ static void wipe_text(char *text)
     }
 }
 
-void kl_credentials_free(struct kl_credentials *c)
+struct kl_credentials *kl_credentials_retain(struct kl_credentials *c)
 {
     if (c != NULL) {
+        (void)atomic_fetch_add(&c->refs, 1);
+    }
+    return c;
+}
+
+void kl_credentials_free(struct kl_credentials *c)
+{
+    if (c != NULL && atomic_fetch_sub(&c->refs, 1) == 1) {
         wipe_text(c->client_id);
-        wipe_text(c->secret);
-        wipe_text(c->password);
-        wipe_text(c->token);
-        wipe_text(c->token_file);
+        wipe_text(c->proof);
+        kl_free(c->path);
+        kl_free(c->endpoints);
         kl_fork_block();
         EVP_PKEY_free(c->key);
         kl_fork_unblock();
         kl_free(c);
     }
+}
+
+const char *kl_credentials_bearer(const struct kl_credentials *c)
+{
+    return c->kind == BEARER ? c->proof : NULL;
+}
+
+bool kl_credentials_have_file(const struct kl_credentials *c)
+{
+    return c->path != NULL;
 }
 
 bool kl_credentials_sign(const struct kl_credentials *c)
@@ -233,56 +271,145 @@ static enum kl_status copy(const char *from, char **to)
     return from != NULL && *to == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
-/* Reads the token now if its file is not a regular file. A pipe delivers its token only once, and
- * opening it again could block forever. */
-static enum kl_status keep_token(struct kl_credentials *c)
+/* Creates credentials without a proof. `path` may be "". Returns NULL if memory runs out. */
+static struct kl_credentials *create(enum kind kind, const char *client_id, const char *path)
 {
-    struct kl_buf token;
-    struct stat info;
+    struct kl_credentials *c = kl_calloc(1, sizeof *c);
+
+    if (c == NULL) {
+        return NULL;
+    }
+    atomic_init(&c->refs, 1);
+    c->kind = kind;
+    if (copy(client_id, &c->client_id) != KL_OK ||
+        copy(path[0] == '\0' ? NULL : path, &c->path) != KL_OK) {
+        kl_credentials_free(c);
+        return NULL;
+    }
+    return c;
+}
+
+/* Gives new credentials their proof and stores them in *out, if `st` is KL_OK. Frees them after any
+ * failure. `path` names the proof's file in messages. */
+static enum kl_status complete(enum kl_status st, struct kl_credentials *c, const char *proof,
+                               const char *path, struct kl_credentials **out)
+{
+    st = st == KL_OK ? copy(proof, &c->proof) : st;
+    st = st == KL_OK && c->kind == CERTIFICATE ? parse_key(path, proof, &c->key) : st;
+    if (st == KL_OK) {
+        *out = c;
+    } else {
+        kl_credentials_free(c);
+    }
+    return st;
+}
+
+static enum kl_status from_file(enum kind kind, const char *client_id, const char *path,
+                                struct kl_credentials **out)
+{
+    struct kl_credentials *c;
+    struct kl_buf text = KL_BUF(0);
+    const char *proof = NULL;
+    char name[PATH_MAX];
     enum kl_status st;
 
-    if (stat(c->token_file, &info) != 0 || S_ISREG(info.st_mode)) {
-        return KL_OK;
-    }
-    st = read_token(c->token_file, &token);
+    kl_file_lasting_name(path, name);
+    c = create(kind, client_id, name);
+    st = c == NULL ? KL_NO_MEMORY : read_file(path, file_max(c), &text);
     if (st == KL_OK) {
-        wipe_text(c->token_file);
-        c->token_file = NULL;
-        st = copy((const char *)token.ptr, &c->token);
-        kl_buf_wipe(&token);
+        proof = proof_in(c, path, (char *)text.ptr);
+        st = proof == NULL ? KL_IO : KL_OK;
     }
+    st = complete(st, c, proof, path, out);
+    kl_buf_wipe(&text);
     return st;
 }
 
 enum kl_status kl_credentials_new(const struct kluis_credentials *from, struct kl_credentials **out)
 {
-    struct kl_credentials *c = NULL;
-    enum kl_status st = check(from);
+    const enum kind kind = from->secret != NULL ? SECRET : from->password != NULL ? PASSWORD : FOREIGN;
+    const char *proof = kind == SECRET ? from->secret : kind == PASSWORD ? from->password : from->token;
+    const enum kl_status st = check(from);
+    struct kl_credentials *c;
 
     if (st != KL_OK) {
         return st;
     }
-    c = kl_calloc(1, sizeof *c);
-    if (c == NULL) {
-        return KL_NO_MEMORY;
+    if (from->certificate_file != NULL) {
+        return from_file(CERTIFICATE, from->client_id, from->certificate_file, out);
     }
-    st = copy(from->client_id, &c->client_id);
-    st = st == KL_OK ? copy(from->secret, &c->secret) : st;
-    st = st == KL_OK ? copy(from->password, &c->password) : st;
-    st = st == KL_OK ? copy(from->token, &c->token) : st;
-    st = st == KL_OK ? copy(from->token_file, &c->token_file) : st;
-    if (st == KL_OK && from->certificate_file != NULL) {
-        st = read_key(from->certificate_file, &c->key);
+    if (from->token_file != NULL) {
+        return from_file(FOREIGN, from->client_id, from->token_file, out);
     }
-    if (st == KL_OK && c->token_file != NULL) {
-        st = keep_token(c);
+    c = create(kind, from->client_id, "");
+    return complete(c == NULL ? KL_NO_MEMORY : KL_OK, c, proof, "", out);
+}
+
+static enum kl_status copy_endpoints(const struct kluis_settings *settings, char **to)
+{
+    struct kl_buf all = KL_BUF(KL_SETTINGS_FILE_MAX);
+    enum kl_status st = KL_OK;
+
+    for (size_t i = 0; i < settings->endpoints_n && st == KL_OK; i++) {
+        st = kl_buf_printf(&all, "%s,", settings->endpoints[i]);
     }
-    if (st != KL_OK) {
-        kl_credentials_free(c);
-        return st;
+    st = st == KL_OK ? kl_buf_put_u8(&all, 0) : st;
+    st = st == KL_OK ? copy((const char *)all.ptr, to) : st;
+    kl_buf_wipe(&all);
+    return st;
+}
+
+enum kl_status kl_credentials_of_settings(const struct kluis_settings *settings,
+                                          struct kl_credentials **out)
+{
+    const struct kluis_credentials service = {
+        .client_id = settings->client_id,
+        .secret = settings->client_secret,
+        .certificate_file = settings->client_certificate_file,
+    };
+    const char *token = settings->token;
+    bool session = false;
+    const char *path = kl_settings_file(settings, &session);
+    enum kl_status st = token == NULL ? check(&service) : KL_OK;
+    struct kl_credentials *c;
+
+    if (token != NULL && !kl_token_ok(token)) {
+        kl_client_refuse("token", "the token must have 1 to %d visible ASCII characters without "
+                         "blanks", KL_TOKEN_MAX);
+        return KL_INVALID_ARGUMENT;
     }
-    *out = c;
-    return KL_OK;
+    if (st != KL_OK || (token == NULL && service.secret == NULL)) {
+        return st == KL_OK ? kl_credentials_new(&service, out) : st;
+    }
+    c = create(token == NULL ? SECRET : BEARER, service.client_id, path);
+    st = c == NULL ? KL_NO_MEMORY : session ? copy_endpoints(settings, &c->endpoints) : KL_OK;
+    return complete(st, c, token == NULL ? service.secret : token, path, out);
+}
+
+enum kl_status kl_credentials_reread(const struct kl_credentials *old, struct kl_credentials **out)
+{
+    struct kl_buf text;
+    const char *proof;
+    enum kl_status st;
+
+    *out = NULL;
+    if (old->path == NULL) {
+        return KL_OK;
+    }
+    if (!kl_file_read_again(old->path, file_max(old), &text, NULL)) {
+        kl_client_explain("cannot read %s: %s", old->path, strerror(errno));
+        return KL_IO;
+    }
+    proof = proof_in(old, old->path, (char *)text.ptr);
+    st = proof == NULL ? KL_IO : KL_OK;
+    if (st == KL_OK && strcmp(proof, old->proof) != 0) {
+        struct kl_credentials *c = create(old->kind, old->client_id, old->path);
+
+        st = c == NULL ? KL_NO_MEMORY : copy(old->endpoints, &c->endpoints);
+        st = complete(st, c, proof, old->path, out);
+    }
+    kl_buf_wipe(&text);
+    return st;
 }
 
 /* ---------------------------------------------------------------- the assertion */
@@ -381,20 +508,18 @@ enum kl_status kl_credentials_request(const struct kl_credentials *c, const char
     enum kl_status st = KL_OK;
 
     request->method =
-        c->password == NULL ? "/kluis.v1.Identity/Token" : "/kluis.v1.Identity/UserToken";
+        c->kind == PASSWORD ? "/kluis.v1.Identity/UserToken" : "/kluis.v1.Identity/Token";
+    request->login = true;
     message.audience = kl_pb_text(audience);
     message.client_id = kl_pb_text(c->client_id == NULL ? "" : c->client_id);
-    message.secret = kl_pb_text(c->secret == NULL ? "" : c->secret);
-    message.password = kl_pb_text(c->password == NULL ? "" : c->password);
-    message.foreign = kl_pb_text(c->token == NULL ? "" : c->token);
+    message.secret = kl_pb_text(c->kind == SECRET ? c->proof : "");
+    message.password = kl_pb_text(c->kind == PASSWORD ? c->proof : "");
+    message.foreign = kl_pb_text(c->kind == FOREIGN ? c->proof : "");
     if (c->key != NULL) {
         kl_fork_block();
         st = sign(c, now_ms, &made);
         kl_fork_unblock();
         message.assertion = (char *)made.ptr;
-    } else if (c->token_file != NULL) {
-        st = read_token(c->token_file, &made);
-        message.foreign = (char *)made.ptr;
     }
     st = st == KL_OK ? kl_request_pack(request, &message, KL_CLIENT_REQUEST_MAX) : st;
     kl_buf_wipe(&made);

@@ -106,6 +106,13 @@ static void pause_call(struct kluis_client *client, struct kl_call *call, uint64
     pause_until(client, call, kl_client_now_us() + (us > least_us ? us : least_us), work);
 }
 
+/* Returns true if the call may go on to another node. A login may do so despite no_wait, because
+ * only the leader of the metadata group serves it, and the caller cannot direct it there. */
+static bool may_hop(const struct kluis_client *client, const struct kl_call *call)
+{
+    return !client->no_wait || call->login;
+}
+
 /* Returns true if every endpoint that the call may use has failed in a way that retrying cannot
  * fix. */
 static bool no_endpoint_left(const struct kluis_client *client, const struct kl_call *call)
@@ -128,9 +135,10 @@ static bool has_token(struct kluis_client *client, struct kl_call *call, struct 
     uint64_t at_us = 0;
     enum kl_status st = kl_login_await(client, call, kl_client_now_us(), &at_us);
 
-    if (st == KL_UNAVAILABLE) {
+    if (at_us != 0) {
         kl_timer_move(client, call, at_us < call->deadline_us ? at_us : call->deadline_us);
     } else if (st != KL_OK) {
+        say_unknown(call);
         kl_attempt_end(client, call, st, NULL, work);
     }
     return st == KL_OK;
@@ -227,7 +235,7 @@ void kl_attempt_lost(struct kluis_client *client, struct kl_call *call, int endp
     if (call->sought == endpoint) {
         kl_reach_forward(client, call, call->relay);
     }
-    if (client->no_wait || no_endpoint_left(client, call)) {
+    if (!may_hop(client, call) || no_endpoint_left(client, call)) {
         give_up(client, call, work);
     } else if (call->hops < KL_CLIENT_HOPS_MAX) {
         kl_attempt(client, call, work);
@@ -450,6 +458,24 @@ static void learn_route(struct kluis_client *client, const struct kl_call *call,
     }
 }
 
+/* Retries a call whose token was refused, if that can help. Returns false otherwise. A handler that
+ * refuses a credential in the request names another field. */
+static bool retry_unauthenticated(struct kluis_client *client, struct kl_call *call, int endpoint,
+                                  const Kluis__V1__Reply *reply, struct kl_work *work)
+{
+    const bool of_token =
+        reply->n_fields == 0 || strcmp(reply->fields[0]->field, "authorization") == 0;
+    const enum kl_refused next = of_token ? kl_login_refused(client, call) : KL_REFUSED_END;
+
+    if (next == KL_REFUSED_AGAIN) {
+        kl_attempt(client, call, work);
+    } else if (next == KL_REFUSED_PAUSE) {
+        call->avoid = endpoint;
+        pause_call(client, call, 0, work);
+    }
+    return next != KL_REFUSED_END;
+}
+
 void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int endpoint,
                         Kluis__V1__Reply *reply, struct kl_work *work)
 {
@@ -461,6 +487,9 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
     if (reply->emergency) {
         kl_emergency_answered(client, call, reply);
     }
+    if (st == KL_OK || st == KL_FORBIDDEN || st == KL_NOT_FOUND) {
+        kl_login_accepted(client, call);
+    }
     if (st == KL_OK) {
         client->answered += !call->internal;
         learn_route(client, call, endpoint, reply, work);
@@ -471,15 +500,17 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
     call->refused = true;
     call->unknown |= call->write && (st == KL_UNAVAILABLE || st == KL_TIMEOUT || st == KL_CLOSED);
     keep_text(client, call, endpoint, reply);
-    if (st == KL_UNAUTHENTICATED && kl_login_again(client, call, reply->server_time_ms)) {
-        kl_attempt(client, call, work);
+    if (st == KL_UNAUTHENTICATED) {
+        if (!retry_unauthenticated(client, call, endpoint, reply, work)) {
+            end_refused(client, call, work);
+        }
     } else if (reply->emergency_offered &&
                atomic_load_explicit(&call->declines_emergency, memory_order_relaxed)) {
         kl_emergency_offered(client, call, endpoint);
         kl_attempt(client, call, work);
     } else if (st == KL_EXPIRED && call->write && !call->renewed && !client->no_wait) {
         renew(client, call, work);
-    } else if (is_redirect(call, reply) && !client->no_wait) {
+    } else if (is_redirect(call, reply) && may_hop(client, call)) {
         follow_hint(client, call, endpoint, reply, work);
     } else if (kl_status_info(st)->retry_safe && st != KL_NOT_LEADER && !client->no_wait) {
         try_again(client, call, endpoint, reply, work);

@@ -87,6 +87,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->read = read_of(client, request);
     call->internal = request->internal;
     call->calls_back = request->calls_back;
+    call->login = request->login;
     call->waits = request->waits;
     call->anybody = kl_login_anybody(request->method);
     call->began_us = now_us;

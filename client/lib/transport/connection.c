@@ -2,6 +2,7 @@
  * Manages one connection to a node (struct kl_connection) and its calls. Calls wait in the connection's
  * queue while it is being dialled, and while KL_CALLS_PER_CONN_MAX calls are in progress.
  */
+#include "client/lib/access/trust.h"
 #include "client/lib/client.h"
 
 #include <assert.h>
@@ -231,9 +232,12 @@ void kl_connection_dial(struct kl_connection *connection, bool foreign)
         .expect_host = connection->host,
         .out_max = KL_CONN_OUT_MAX,
     };
-    enum kl_status st =
-        kl_conn_dial(client->net, client->tls, connection->address, &options, &conn);
+    struct kl_trust *trust = kl_trust_current(client);
+    enum kl_status st;
 
+    connection->withdrawals = trust->withdrawals; /* It is read only after the connection opens. */
+    st = kl_conn_dial(client->net, trust->tls, connection->address, &options, &conn);
+    kl_trust_release(trust);
     if (st != KL_OK) {
         kl_connection_closed(connection, st, kl_status_info(st)->text, foreign);
         return;
@@ -382,6 +386,42 @@ static void hear_bytes(struct kl_connection *connection, uint64_t now_us)
     }
 }
 
+/* Takes a call off its connection, and lets the timer attempt it again without counting a
+ * failure. */
+static void hand_back(struct kl_call *call, uint64_t now_us, struct kl_work *work)
+{
+    struct kluis_client *client = call->connection->client;
+
+    kl_connection_take(call, work);
+    call->state = KL_CALL_PAUSED;
+    kl_timer_move(client, call, now_us);
+}
+
+/* Ends a connection whose CA may have been withdrawn. Its calls in progress get their replies,
+ * except that waits for events, which can last a minute, continue on a new connection. */
+static void phase_out(struct kl_connection *connection, uint64_t now_us, struct kl_work *work)
+{
+    if (!connection->leaving) {
+        kl_connection_retire(connection);
+        kl_connection_reconcile(connection, 0, work);
+    }
+    while (connection->queue.first != NULL && !kl_work_full(work)) {
+        hand_back(connection->queue.first, now_us, work);
+    }
+    for (size_t i = 0; i < KL_CLIENT_BUCKETS && connection->waiting_n != 0; i++) {
+        struct kl_call *next = connection->buckets[i].first;
+
+        while (next != NULL && !kl_work_full(work)) {
+            struct kl_call *call = next;
+
+            next = call->next;
+            if (call->waits) {
+                hand_back(call, now_us, work);
+            }
+        }
+    }
+}
+
 /* Pings or closes a silent connection, and returns the time of its next check. */
 static uint64_t sweep_one(struct kl_connection *connection, uint64_t now_us, struct kl_work *work)
 {
@@ -400,6 +440,9 @@ static uint64_t sweep_one(struct kl_connection *connection, uint64_t now_us, str
     }
     if (!connection->open) {
         return sweep_dial(connection, now_us, work);
+    }
+    if (connection->withdrawals < connection->client->trust->withdrawals) {
+        phase_out(connection, now_us, work);
     }
     hear_bytes(connection, now_us);
     if (idle && !kept && connection->pinged_us == 0) {

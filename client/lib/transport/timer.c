@@ -2,6 +2,7 @@
  * Runs each client's timer thread. The thread handles deadlines and retry pauses, using a binary
  * heap of calls, and checks for silent connections.
  */
+#include "client/lib/access/trust.h"
 #include "client/lib/client.h"
 #include "client/lib/dispatch.h"
 #include "common/os/os.h"
@@ -199,7 +200,7 @@ static void *timer_main(void *arg)
             kl_work_flush(client, &work);
             continue;
         }
-        if (kl_dispatch_on_timer(client)) {
+        if (kl_trust_check(client) || kl_dispatch_on_timer(client)) {
             continue;
         }
         if (kl_regions_ask_due(client, kl_client_now_us())) {
