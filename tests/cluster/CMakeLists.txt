@@ -116,6 +116,13 @@ add_test(NAME moves COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_moves.py
                             $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
 set_tests_properties(moves PROPERTIES TIMEOUT 600 LABELS cluster)
 
+# A service, an agent and an HTTPS client keep running through the maintenance procedures: tests/drills.md.
+kluis_program(lasting_service lasting_service.c)
+target_link_libraries(lasting_service PRIVATE kl_client)
+add_test(NAME lasting COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_lasting.py $<TARGET_FILE:kluisd>
+                              $<TARGET_FILE:kluis> $<TARGET_FILE:lasting_service>)
+set_tests_properties(lasting PROPERTIES TIMEOUT 900 LABELS cluster)
+
 # One node: backups of vaults with the same name, and listings over HTTPS.
 add_test(NAME names COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_names.py $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
 set_tests_properties(names PROPERTIES TIMEOUT 600 LABELS cluster)
