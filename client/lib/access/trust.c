@@ -9,7 +9,7 @@
 
 #include "client/lib/access/files.h"
 
-#include <stdio.h>
+#include <errno.h>
 
 enum { CA_FILE_MAX = 4 << 20, PEM_MAX = 4 * CA_FILE_MAX };
 
@@ -36,18 +36,17 @@ void kl_trust_release(struct kl_trust *trust)
     }
 }
 
-/* Appends the file's content to t->pem, and creates the TLS context. Returns false on failure. */
-static bool load(struct kl_trust *t, struct kl_bytes content)
+/* Appends the file's content to t->pem, and creates the TLS context. */
+static enum kl_status load(struct kl_trust *t, struct kl_bytes content)
 {
     struct kl_tls_files files = {.ca_file = t->path};
     char unused[1];
+    enum kl_status st;
 
     t->kept = t->pem.len;
-    if (content.len == 0 || kl_buf_put(&t->pem, content.ptr, content.len) != KL_OK) {
-        return false;
-    }
+    st = content.len == 0 ? KL_CRYPTO : kl_buf_put(&t->pem, content.ptr, content.len);
     files.ca_pem = kl_buf_bytes(&t->pem);
-    return kl_tls_new(KL_TLS_CLIENT, &files, &t->tls, unused, sizeof unused) == KL_OK;
+    return st == KL_OK ? kl_tls_new(KL_TLS_CLIENT, &files, &t->tls, unused, sizeof unused) : st;
 }
 
 enum kl_status kl_trust_open(struct kluis_client *client, const char *path, char *err,
@@ -56,7 +55,7 @@ enum kl_status kl_trust_open(struct kluis_client *client, const char *path, char
     const struct kl_tls_files files = {.ca_file = path};
     struct kl_buf content = KL_BUF(0);
     char name[PATH_MAX];
-    bool loaded;
+    enum kl_status st = KL_IO;
 
     kl_file_lasting_name(path, name);
     client->trust = trust_new(name);
@@ -64,19 +63,24 @@ enum kl_status kl_trust_open(struct kluis_client *client, const char *path, char
     if (client->trust == NULL) {
         return KL_NO_MEMORY;
     }
-    loaded = name[0] != '\0' && kl_file_read_again(name, CA_FILE_MAX, &content, NULL) &&
-             load(client->trust, kl_buf_bytes(&content));
+    if (name[0] != '\0' && kl_file_read_again(name, CA_FILE_MAX, &content, NULL)) {
+        st = load(client->trust, kl_buf_bytes(&content));
+    } else if (name[0] != '\0' && errno == ENOMEM) {
+        st = KL_NO_MEMORY;
+    }
     kl_buf_wipe(&content);
+    if (st == KL_OK || st == KL_NO_MEMORY) {
+        return st;
+    }
     /* This reads a pipe, and explains what is wrong with an unusable file. */
-    return loaded ? KL_OK : kl_tls_new(KL_TLS_CLIENT, &files, &client->trust->tls, err, err_len);
+    return kl_tls_new(KL_TLS_CLIENT, &files, &client->trust->tls, err, err_len);
 }
 
 /* Returns the state that follows `old` if the file has this content, or NULL if `old` stays. */
 static struct kl_trust *successor(const struct kl_trust *old, struct kl_bytes content, bool quiet)
 {
-    const struct kl_bytes before =
-        kl_bytes_of(old->kept == 0 ? old->pem.ptr : old->pem.ptr + old->kept,
-                    old->pem.len - old->kept);
+    const struct kl_bytes before = kl_bytes_of(
+        old->kept == 0 ? old->pem.ptr : old->pem.ptr + old->kept, old->pem.len - old->kept);
     const bool same = kl_bytes_eq(before, content);
     const bool settled = quiet || (same && kl_client_now_us() - old->read_us >= KL_FILE_CHECK_US);
     struct kl_trust *t;
@@ -92,7 +96,7 @@ static struct kl_trust *successor(const struct kl_trust *old, struct kl_bytes co
         (removes && !settled &&
          (kl_buf_put(&t->pem, old->pem.ptr, old->pem.len) != KL_OK ||
           kl_buf_put_u8(&t->pem, '\n') != KL_OK)) ||
-        !load(t, content)) {
+        load(t, content) != KL_OK) {
         kl_trust_release(t);
         return NULL;
     }
