@@ -1,9 +1,10 @@
 /*
  * Discovers the cluster's nodes and keeps one connection to each region open, ready for a failover.
  *
- * The client requests the node list after its first call, and periodically while it is in use. It
- * pings a region's connection when that has been idle, and replaces a lost connection in the
- * background with exponential backoff. The timer thread drives all of this.
+ * The client requests the node list after its first call, and periodically from then on, because
+ * all the nodes that it knows may be replaced while it is idle. It pings a region's connection when
+ * that has been idle, and replaces a lost connection in the background with exponential backoff.
+ * The timer thread drives all of this.
  */
 #include "client/lib/client.h"
 
@@ -56,7 +57,8 @@ static void learned(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
 
 bool kl_regions_ask_due(struct kluis_client *client, uint64_t now_us)
 {
-    if (client->brief || client->closing || client->answered == client->answered_asked ||
+    if (client->brief || client->closing ||
+        (client->answered == client->answered_asked && !client->keeps) ||
         (client->asked_us != 0 && now_us - client->asked_us < KL_CLIENT_NODES_MS * 1000ull)) {
         return false;
     }

@@ -3,6 +3,8 @@
 
 #include "client/lib/client.h"
 
+#include "client/lib/client.h"
+
 #include <time.h>
 
 static void nap_ms(unsigned ms)
@@ -375,4 +377,37 @@ TEST(regions, brief_and_unknown)
     assert_int_equal(node.asked, 1); /* Discovery is not repeated within a minute. */
     kluis_close(client);
     fake_stop(&node);
+}
+
+/* A client that makes no calls still learns of a new node, and so outlives the old one. */
+TEST(region, idle_client_follows_a_replacement)
+{
+    struct fake old, new;
+    struct fake *nodes[] = {&old};
+    const struct fake_region list[] = {{&old, "west", false}, {&new, "east", false}};
+    struct kluis_client *client;
+    bool known = false;
+
+    fake_start(&old, CERT_SERVER, fake_serve, NULL);
+    fake_start(&new, CERT_SERVER, fake_serve, NULL);
+    old.regions = list;
+    old.regions_n = 1;
+    client = open_client(nodes, 1, NULL);
+    assert_int_equal(get(client, 0), KLUIS_OK);
+    for (const uint64_t until_ms = test_now_ms() + WAIT_MS; !known; nap_ms(5)) {
+        assert_true(test_now_ms() < until_ms);
+        (void)pthread_mutex_lock(&client->lock);
+        known = client->keeps;
+        if (known) { /* The cluster grows, and a minute passes. */
+            old.regions_n = 2;
+            client->asked_us -= KL_CLIENT_NODES_MS * 1000ull;
+            (void)pthread_cond_signal(&client->timer_wake);
+        }
+        (void)pthread_mutex_unlock(&client->lock);
+    }
+    assert_true(fake_conns(&new, 1));
+    fake_stop(&old);
+    assert_int_equal(get(client, 0), KLUIS_OK);
+    kluis_close(client);
+    fake_stop(&new);
 }
