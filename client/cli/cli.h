@@ -370,7 +370,7 @@ struct kl_cli_settings {
     const char *endpoints[KL_CLI_ENDPOINTS_MAX];
     size_t endpoints_n;
     const char *ca_file;
-    char *token; /* The bearer token, or NULL. It is wiped when the command ends. */
+    char *token;           /* The bearer token, or NULL. It is wiped when the command ends. */
     const char *client_id; /* The service principal that logs in instead of a token, or NULL. */
     struct kluis_settings *found; /* The credentials for the library. Freed after the client. */
     bool in_use;                  /* The client has taken over those credentials. */

@@ -27,7 +27,7 @@ struct kluis_credentials {
     /* A PEM file with a service's certificate and private key (RSA, or EC on P-256), in either
      * order. The key only signs the login request and is never sent. */
     const char *certificate_file;
-    const char *token; /* a token from an external issuer that the cluster trusts */
+    const char *token;      /* a token from an external issuer that the cluster trusts */
     const char *token_file; /* a file with such a token */
 };
 struct kluis_login {

@@ -121,13 +121,13 @@ struct kl_connection {
     bool open;                         /* The TLS handshake is complete. */
     bool leaving;                      /* takes no new calls, after GOAWAY or a failure */
     bool closed;                       /* on_close has run. */
-    bool introduced;  /* A request was started to authenticate this standby connection. */
-    bool awaited;     /* a call was sent, and nothing has arrived since */
-    bool overtaken;   /* It was slow to open, and its calls wait for another dial of the address. */
+    bool introduced; /* A request was started to authenticate this standby connection. */
+    bool awaited;    /* a call was sent, and nothing has arrived since */
+    bool overtaken;  /* It was slow to open, and its calls wait for another dial of the address. */
     unsigned withdrawals; /* kl_trust.withdrawals of the CAs that checked the node */
-    unsigned redials; /* the number of slow dials that this one has overtaken */
-    uint64_t opened_us; /* when it opened */
-    uint64_t unfit_us;  /* since when its node has been unable to serve calls; 0 = it serves */
+    unsigned redials;     /* the number of slow dials that this one has overtaken */
+    uint64_t opened_us;   /* when it opened */
+    uint64_t unfit_us;    /* since when its node has been unable to serve calls; 0 = it serves */
     uint32_t last_stream;
     unsigned sent_n;
     unsigned waiting_n; /* the number of sent calls that wait for events */

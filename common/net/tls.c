@@ -231,7 +231,8 @@ static int note_date(int ok, X509_STORE_CTX *store)
 static bool trust_pem(SSL_CTX *ctx, struct kl_bytes pem)
 {
     BIO *in = pem.len > INT_MAX ? NULL : BIO_new_mem_buf(pem.ptr, (int)pem.len);
-    STACK_OF(X509_INFO) *all = in == NULL ? NULL : PEM_X509_INFO_read_bio(in, NULL, no_password, NULL);
+    STACK_OF(X509_INFO) *all =
+        in == NULL ? NULL : PEM_X509_INFO_read_bio(in, NULL, no_password, NULL);
     bool any = false;
     bool ok = true;
 
@@ -256,7 +257,8 @@ static enum kl_status load_ca(SSL_CTX *ctx, const struct kl_tls_files *files, ch
         return st;
     }
     ERR_clear_error();
-    if (given ? !trust_pem(ctx, files->ca_pem) : SSL_CTX_load_verify_file(ctx, files->ca_file) != 1) {
+    if (given ? !trust_pem(ctx, files->ca_pem)
+              : SSL_CTX_load_verify_file(ctx, files->ca_file) != 1) {
         (void)snprintf(err, err_len, "CA file %s: %s", files->ca_file, last_error());
         return KL_CRYPTO;
     }

@@ -483,10 +483,9 @@ def test_agent_follows_changes(app):
     put("db", "hunter, not JSON")
     until("the value to be refused", lambda: "not a JSON object" in text("first.log"))
 
-    # A refused secret makes the agent log in again. If that fails, it continues with the login that it has.
+    # The agent logs in again with the secret that it has read, although the file is gone.
     os.rename("app.secret", "moved.secret")
-    kluis("secret set-attributes --name db --enabled false")
-    until("the login to fail", lambda: "app.secret" in text("first.log"))
+    kluis("operator rotate-key --revoke")
     os.remove("app.conf")
     put("db", '{"password": "hunter-b"}')
     holds("seen", '"hunter-a"\n"hunter-b"\n"hunter-b"\n')

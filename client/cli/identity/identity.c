@@ -48,7 +48,7 @@ struct kl_cli_identity {
     bool runs;
 
     struct kl_cli cli; /* Only the thread uses this copy of the command. */
-    bool failing; /* The last login has failed, and that has been printed. */
+    bool failing;      /* The last login has failed, and that has been printed. */
 
     atomic_bool stopping;
     struct pollfd fds[STOP + 1];

@@ -327,8 +327,12 @@ static enum kl_status from_file(enum kind kind, const char *client_id, const cha
 
 enum kl_status kl_credentials_new(const struct kluis_credentials *from, struct kl_credentials **out)
 {
-    const enum kind kind = from->secret != NULL ? SECRET : from->password != NULL ? PASSWORD : FOREIGN;
-    const char *proof = kind == SECRET ? from->secret : kind == PASSWORD ? from->password : from->token;
+    const enum kind kind = from->secret != NULL     ? SECRET
+                           : from->password != NULL ? PASSWORD
+                                                    : FOREIGN;
+    const char *proof = kind == SECRET     ? from->secret
+                        : kind == PASSWORD ? from->password
+                                           : from->token;
     const enum kl_status st = check(from);
     struct kl_credentials *c;
 
@@ -374,8 +378,10 @@ enum kl_status kl_credentials_of_settings(const struct kluis_settings *settings,
     struct kl_credentials *c;
 
     if (token != NULL && !kl_token_ok(token)) {
-        kl_client_refuse("token", "the token must have 1 to %d visible ASCII characters without "
-                         "blanks", KL_TOKEN_MAX);
+        kl_client_refuse("token",
+                         "the token must have 1 to %d visible ASCII characters without "
+                         "blanks",
+                         KL_TOKEN_MAX);
         return KL_INVALID_ARGUMENT;
     }
     if (st != KL_OK || (token == NULL && service.secret == NULL)) {

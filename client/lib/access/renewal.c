@@ -18,13 +18,13 @@
 #include <time.h>
 
 enum {
-    ASK_MS = 15000,      /* timeout of a background token request */
-    POLL_US = 5000,      /* how often a waiting call checks for the token */
-    AGAIN_MS = 250,      /* first retry delay */
-    RARELY_MS = 64000,   /* longest retry delay; a node forgets one failed login per minute */
-    PATIENCE_MS = 1000,  /* how long a call waits for the next login, or before it retries without */
-    SPACING_MS = 4000,   /* longest time between logins while nodes refuse each new token */
-    LAG_MS = 12000,      /* Only stale reads reach a replica that lags for longer. */
+    ASK_MS = 15000,     /* timeout of a background token request */
+    POLL_US = 5000,     /* how often a waiting call checks for the token */
+    AGAIN_MS = 250,     /* first retry delay */
+    RARELY_MS = 64000,  /* longest retry delay; a node forgets one failed login per minute */
+    PATIENCE_MS = 1000, /* how long a call waits for the next login, or before it retries without */
+    SPACING_MS = 4000,  /* longest time between logins while nodes refuse each new token */
+    LAG_MS = 12000,     /* Only stale reads reach a replica that lags for longer. */
     BEARER_REFUSALS = 4, /* how often one call may have a token from a file refused */
 };
 
@@ -554,7 +554,8 @@ enum kl_status kl_login_await(struct kluis_client *client, struct kl_call *call,
         (void)pthread_cond_signal(&client->timer_wake);
     } else if (!final && !l->busy) {
         /* The long delays during an outage must not hold up a call after it. */
-        want(client, l, l->failures == 0 || is_hopeless(l) ? l->at_us : l->ended_us + PATIENCE_MS * 1000ull);
+        want(client, l,
+             l->failures == 0 || is_hopeless(l) ? l->at_us : l->ended_us + PATIENCE_MS * 1000ull);
     }
     explain(l, call, final); /* If the call's deadline passes, this becomes its result. */
     *at_us = final ? 0 : now_us + POLL_US;

@@ -101,10 +101,13 @@ static void answer(struct fake_call *call)
 
 void cluster_fake_start(struct cluster_fake *c)
 {
-    static const char *const unset[] = {
-        "KLUIS_TOKEN",     "KLUIS_TOKEN_FILE",    "KLUIS_PROFILE",
-        "KLUIS_CLIENT_ID", "KLUIS_CLIENT_SECRET", "KLUIS_CLIENT_SECRET_FILE",
-        "KLUIS_CLIENT_CERTIFICATE_FILE"};
+    static const char *const unset[] = {"KLUIS_TOKEN",
+                                        "KLUIS_TOKEN_FILE",
+                                        "KLUIS_PROFILE",
+                                        "KLUIS_CLIENT_ID",
+                                        "KLUIS_CLIENT_SECRET",
+                                        "KLUIS_CLIENT_SECRET_FILE",
+                                        "KLUIS_CLIENT_CERTIFICATE_FILE"};
     const char *folder = test_dir();
 
     *c = (struct cluster_fake){.oldest_secret = 1};

@@ -34,7 +34,8 @@ struct batch {
     atomic_uint failed;
 };
 
-static void count_result(void *arg, enum kluis_status status, struct kluis_secret *secret, const char *error)
+static void count_result(void *arg, enum kluis_status status, struct kluis_secret *secret,
+                         const char *error)
 {
     struct batch *b = arg;
 
@@ -104,8 +105,8 @@ TEST(relogin, logins_are_spaced)
     as_service(&c, NULL);
     CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
     c.revoked = 1000000;
-    CHECK_NE(kluis_secret_get(c.client, "team", "db", NULL, 1500, NULL), KLUIS_OK);
-    CHECK(c.logins <= 6); /* The pauses double from 250 ms, so the deadline allows no more. */
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_UNAUTHENTICATED);
+    CHECK(c.logins <= 14); /* The pauses double up to 4 s, so the deadline allows no more. */
     cluster_fake_stop(&c);
 }
 
@@ -235,6 +236,9 @@ TEST(relogin, files_are_replaced)
             c.key = keys[n % 2];
             cluster_fake_revoke(&c);
             CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+        }
+        if (way != TOKEN_FILE && way != SESSION) { /* This ends the pauses between logins. */
+            CHECK_EQ(kluis_login(c.client, NULL, 0, NULL), KLUIS_OK);
         }
         damage(&c, "session");
         cluster_fake_stop(&c);
@@ -408,7 +412,8 @@ static enum kluis_status quorum_next(struct cluster_fake *c)
     const struct kluis_read read = {KLUIS_READ_QUORUM, 0};
     const unsigned others = reads_with(c, KLUIS__V1__CONSISTENCY__LINEARIZABLE) +
                             reads_with(c, KLUIS__V1__CONSISTENCY__STALE);
-    const enum kluis_status st = kluis_read_next(&read) == KLUIS_OK ? cluster_fake_get(c) : KLUIS_IO;
+    const enum kluis_status st =
+        kluis_read_next(&read) == KLUIS_OK ? cluster_fake_get(c) : KLUIS_IO;
 
     CHECK_EQ(reads_with(c, KLUIS__V1__CONSISTENCY__LINEARIZABLE) +
                  reads_with(c, KLUIS__V1__CONSISTENCY__STALE),
@@ -419,7 +424,8 @@ static enum kluis_status quorum_next(struct cluster_fake *c)
 static enum kluis_status stale_next(struct cluster_fake *c)
 {
     const struct kluis_read read = {KLUIS_READ_STALE, 5000};
-    const enum kluis_status st = kluis_read_next(&read) == KLUIS_OK ? cluster_fake_get(c) : KLUIS_IO;
+    const enum kluis_status st =
+        kluis_read_next(&read) == KLUIS_OK ? cluster_fake_get(c) : KLUIS_IO;
     struct kluis_served served;
 
     kluis_last_served(&served);
@@ -437,7 +443,8 @@ static enum kluis_status asynchronous(struct cluster_fake *c)
     return get_many(c, 3, count_result) == 0 ? KLUIS_OK : KLUIS_INTERNAL;
 }
 
-static void get_again(void *arg, enum kluis_status status, struct kluis_secret *secret, const char *error)
+static void get_again(void *arg, enum kluis_status status, struct kluis_secret *secret,
+                      const char *error)
 {
     struct batch *b = arg;
 
@@ -445,7 +452,8 @@ static void get_again(void *arg, enum kluis_status status, struct kluis_secret *
     b->failed += status != KLUIS_OK;
     kluis_secret_free(secret);
     cluster_fake_revoke(b->cluster);
-    CHECK_EQ(kluis_secret_get_async(b->cluster->client, "team", "db", NULL, 0, count_result, b), KLUIS_OK);
+    CHECK_EQ(kluis_secret_get_async(b->cluster->client, "team", "db", NULL, 0, count_result, b),
+             KLUIS_OK);
 }
 
 static enum kluis_status in_a_callback(struct cluster_fake *c)
