@@ -56,7 +56,8 @@ class Trial(Cluster):
             config = re.sub(r"listen_metrics.*\n", "", text(f"n{n}/kluisd.conf"))
             config = config.replace(f"127.0.0.1{n}:7443", f"127.0.0.1:{self.ports[n]['https']}")
             for i in NODES:
-                config = config.replace(f"127.0.0.1{i}:7400", self.endpoint(i)).replace(f"127.0.0.1{i}:7401", self.peer(i))
+                config = config.replace(f"127.0.0.1{i}:7400", self.endpoint(i))
+                config = config.replace(f"127.0.0.1{i}:7401", self.peer(i))
             Path(f"n{n}.conf").write_text(config)
             self.kluisd("--init", "--config", f"n{n}.conf")
             self.start(n)
@@ -137,7 +138,8 @@ class Clients(contextlib.AbstractContextManager):
         self.write()
         made = cluster.kluis("principal create --name app")
         self.id = made["appId"]
-        cluster.kluis(f"role assignment create --assignee {self.id} --scope {scope} --role", "Key Vault Secrets Officer")
+        cluster.kluis(f"role assignment create --assignee {self.id} --scope {scope} --role",
+                      "Key Vault Secrets Officer")
         replace("app.secret", made["password"])
         Path("agent.json").write_text(json.dumps({"vault": "team", "files": [{"secret": "db", "path": "db.txt"}]}))
         env = cluster.env | {"KLUIS_CLIENT_ID": self.id, "KLUIS_CLIENT_SECRET_FILE": "app.secret"}

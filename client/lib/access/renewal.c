@@ -490,7 +490,7 @@ static void explain(const struct kl_login *l, struct kl_call *call, bool final)
     char *text = call->failure.text;
     size_t n;
 
-    if (l->bearer || strcmp(call->failure.reason, disabled) == 0) {
+    if (l->bearer || (call->refused && strcmp(call->failure.reason, disabled) == 0)) {
         return;
     }
     call->status = final ? l->status : KL_UNAVAILABLE;

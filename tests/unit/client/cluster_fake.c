@@ -86,7 +86,9 @@ static void answer(struct fake_call *call)
 {
     struct cluster_fake *c = call->node->arg;
 
-    if (strncmp(call->call->method, "/kluis.v1.Identity/", 19) != 0) {
+    if (c->disabled) {
+        fake_reason(call, KL_UNAUTHENTICATED, "PRINCIPAL_DISABLED", "the principal is disabled");
+    } else if (strncmp(call->call->method, "/kluis.v1.Identity/", 19) != 0) {
         serve(call, c);
     } else if (call->call->consistency == KLUIS__V1__CONSISTENCY__STALE) {
         fake_field(call, KL_INVALID_ARGUMENT, "consistency", "a login cannot be stale");

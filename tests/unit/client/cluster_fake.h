@@ -20,6 +20,7 @@ struct cluster_fake {
     atomic_uint revoked;   /* the number of the last token that is revoked */
     atomic_uint lag;       /* the number of further calls for which the follower knows no token */
     atomic_uint waits;     /* Event waits get no reply while this is above 0; each one lowers it. */
+    atomic_bool disabled;  /* The principal is disabled. */
     atomic_bool down;      /* Logins fail with KL_UNAVAILABLE. */
 };
 

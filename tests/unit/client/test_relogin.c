@@ -136,6 +136,25 @@ TEST(relogin, revoked_service)
     cluster_fake_stop(&c);
 }
 
+/* Every call of a disabled principal names that cause, whether or not the client has a token. */
+TEST(relogin, disabled_principal)
+{
+    struct cluster_fake c;
+
+    cluster_fake_start(&c);
+    as_service(&c, NULL);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    c.disabled = true;
+    for (int i = 0; i < 6; i++) {
+        if (i == 3) {
+            as_service(&c, NULL);
+        }
+        CHECK_EQ(cluster_fake_get(&c), KLUIS_UNAUTHENTICATED);
+        CHECK_STR(kluis_last_reason(), "PRINCIPAL_DISABLED");
+    }
+    cluster_fake_stop(&c);
+}
+
 /* With no_wait, a call reports a login that cannot be served, and the next call tries again. */
 TEST(relogin, no_wait_during_an_outage)
 {
