@@ -8,6 +8,7 @@
 #include "client/lib/access/trust.h"
 
 #include "client/lib/access/files.h"
+#include "common/os/fork.h"
 
 #include <errno.h>
 
@@ -30,10 +31,23 @@ static struct kl_trust *trust_new(const char *path)
 void kl_trust_release(struct kl_trust *trust)
 {
     if (trust != NULL && atomic_fetch_sub(&trust->refs, 1) == 1) {
+        kl_fork_block();
         kl_tls_free(trust->tls);
+        kl_fork_unblock();
         kl_buf_wipe(&trust->pem);
         kl_free(trust);
     }
+}
+
+static enum kl_status new_tls(const struct kl_tls_files *files, struct kl_tls **out, char *err,
+                              size_t err_len)
+{
+    enum kl_status st;
+
+    kl_fork_block();
+    st = kl_tls_new(KL_TLS_CLIENT, files, out, err, err_len);
+    kl_fork_unblock();
+    return st;
 }
 
 /* Appends the file's content to t->pem, and creates the TLS context. */
@@ -46,7 +60,7 @@ static enum kl_status load(struct kl_trust *t, struct kl_bytes content)
     t->kept = t->pem.len;
     st = content.len == 0 ? KL_CRYPTO : kl_buf_put(&t->pem, content.ptr, content.len);
     files.ca_pem = kl_buf_bytes(&t->pem);
-    return st == KL_OK ? kl_tls_new(KL_TLS_CLIENT, &files, &t->tls, unused, sizeof unused) : st;
+    return st == KL_OK ? new_tls(&files, &t->tls, unused, sizeof unused) : st;
 }
 
 enum kl_status kl_trust_open(struct kluis_client *client, const char *path, char *err,
@@ -73,7 +87,7 @@ enum kl_status kl_trust_open(struct kluis_client *client, const char *path, char
         return st;
     }
     /* This reads a pipe, and explains what is wrong with an unusable file. */
-    return kl_tls_new(KL_TLS_CLIENT, &files, &client->trust->tls, err, err_len);
+    return new_tls(&files, &client->trust->tls, err, err_len);
 }
 
 /* Returns the state that follows `old` if the file has this content, or NULL if `old` stays. */
