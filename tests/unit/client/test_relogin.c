@@ -510,8 +510,11 @@ TEST(relogin, every_way_with_every_option)
         CHECK_EQ(mkdir("kluis", 0700), 0);
         put_credential(&c, way, "kluis/session", 1, key);
         for (size_t i = 0; i < COUNT(options) * COUNT(calls); i++) {
+            /* The callback revokes the token itself, and a third login would have to pause. */
+            const int rounds = calls[i % COUNT(calls)] == in_a_callback ? 1 : 2;
+
             open_as(&c, way, &options[i / COUNT(calls)]);
-            for (int round = 0; round < 2; round++) {
+            for (int round = 0; round < rounds; round++) {
                 if (calls[i % COUNT(calls)](&c) != KLUIS_OK) {
                     fail_msg("way %d, options %zu, call %zu, round %d: %s", (int)way,
                              i / COUNT(calls), i % COUNT(calls), round, kluis_last_error());
