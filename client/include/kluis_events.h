@@ -91,6 +91,49 @@ KLUIS_API enum kluis_status kluis_events_wait(struct kluis_client *client, const
                                               const struct kluis_event_wait *wait,
                                               uint32_t timeout_ms, struct kluis_events **out);
 
+/* ---------------------------------------------------------------- watches */
+
+/* Follows a vault's feed in the background, without a thread of its own. */
+struct kluis_watch;
+
+/* Describes what a watch has learned. Later releases may append members. */
+struct kluis_watch_report {
+    enum kluis_status status; /* KLUIS_OK, or why the feed cannot be read now */
+    const char *message;      /* the message of that failure, or "" */
+    const struct kluis_event *events;
+    size_t events_n;
+    uint32_t failures; /* the number of consecutive failures before this report */
+    bool outage;       /* The failure is an outage. Its events are reported when it has ended. */
+    /* Changes may have gone unreported, so read the objects again. The watch has fetched its first
+     * position or replaced a lost one, or it has failed for a reason other than an outage. */
+    bool missed;
+};
+/* Receives events, a gap, a failure or the end of failures. The report is borrowed. The callback
+ * runs where those of asynchronous calls do, and must not block. */
+typedef void (*kluis_watch_fn)(void *arg, const struct kluis_watch_report *report);
+
+/* Describes a watch. It can grow like the structs of kluis_options.h. */
+struct kluis_watch_options {
+    size_t size;       /* sizeof(struct kluis_watch_options) */
+    const char *after; /* a position, or NULL to start after the newest event */
+    const struct kluis_event_filter *filters;
+    size_t filters_n; /* 1 to KLUIS_EVENT_FILTERS_MAX */
+    kluis_watch_fn on_report;
+    void *arg;
+};
+
+/* Starts reporting the events that the filters select, in order. The watch continues through
+ * failovers and vault moves, and tries again after any failure, with pauses of up to 30 s. It reads
+ * with the client's default consistency. Never blocks. End *out with kluis_watch_stop(), or leave
+ * that to kluis_close(). */
+KLUIS_API enum kluis_status kluis_watch_start(struct kluis_client *client, const char *vault,
+                                              const struct kluis_watch_options *options,
+                                              struct kluis_watch **out);
+
+/* Stops and frees a watch, whose callback is not called afterwards. Outside a callback, it waits
+ * until a running callback of the watch has returned. Accepts NULL. */
+KLUIS_API void kluis_watch_stop(struct kluis_watch *watch);
+
 #ifdef __cplusplus
 }
 #endif

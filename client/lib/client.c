@@ -2,6 +2,7 @@
 #include "client/lib/client.h"
 
 #include "client/lib/access/trust.h"
+#include "client/lib/vaults/follow.h"
 #include "common/os/os.h"
 
 #include <assert.h>
@@ -145,6 +146,7 @@ static void init_tables(struct kluis_client *client, const struct kluis_options 
 
 static void client_free(struct kluis_client *client)
 {
+    kl_follow_free(client);
     kl_fork_block();
     kl_fork_unwatch(&client->fork);
     kl_login_free(client);

@@ -196,6 +196,7 @@ struct kluis_client {
     uint64_t started;      /* the total number of calls started */
 
     struct kl_notices notices; /* the queue of dispatch.c */
+    struct kl_follower *followers;           /* the list of vaults/follow.c */
 
     struct kl_call **heap; /* a min-heap of all unfinished calls, ordered by wake_us */
     size_t heap_n, heap_cap;

@@ -1,7 +1,6 @@
 /*
- * Waits for changes of secrets and for signals. Each event feed has a thread that blocks in
- * kluis_events_wait(), marks the tasks that an event concerns, and wakes the main thread. The main
- * thread does all other work.
+ * Waits for changes of secrets and for signals. The library follows each event feed. Its callback
+ * marks the tasks that an event concerns, and wakes the main thread, which does all other work.
  */
 #include "client/cli/agent/watch.h"
 #include "client/cli/util/util.h"
@@ -21,11 +20,8 @@
 enum {
     FEEDS_MAX = 64,
     FILTERS_MAX = KLUIS_EVENT_FILTERS_MAX,
-    PAGE = 100,
-    WAIT_MS = 50000,
     PAUSE_MIN_MS = 500,
     PAUSE_MAX_MS = 30000,
-    POSITION_MAX = 128,
 };
 
 struct feed {
@@ -35,15 +31,13 @@ struct feed {
     struct kluis_event_filter filters[FILTERS_MAX];
     char *names[FILTERS_MAX]; /* a prefix if the filter has no name */
     struct kl_cli_task *tasks[FILTERS_MAX];
-    char position[POSITION_MAX]; /* "" if there is none yet, or if it was lost */
-    pthread_t thread;
-    bool running;
+    struct kluis_watch *follower; /* NULL until kl_cli_watch_start() */
 };
 
 struct kl_cli_watch {
     struct kl_cli *cli;
     sigset_t mask;
-    int signals, wake, stop; /* a signalfd and two eventfds */
+    int signals, wake; /* a signalfd and an eventfd */
     struct feed *feeds[FEEDS_MAX];
     size_t feeds_n;
 };
@@ -143,71 +137,52 @@ static void mark(struct feed *feed, const char *name)
     }
 }
 
-/* Waits for the next events, or fetches the current position if the feed has none. */
-static enum kluis_status advance(struct feed *feed)
-{
-    const struct kluis_event_wait wait = {
-        .size = sizeof wait,
-        .after = feed->position[0] == '\0' ? KLUIS_EVENTS_NOW : feed->position,
-        .filters = feed->filters,
-        .filters_n = feed->n,
-        .stop_fd = &feed->watch->stop,
-        .max = PAGE,
-        .wait_ms = WAIT_MS,
-    };
-    struct kluis_events *page = NULL;
-    const enum kluis_status st =
-        kluis_events_wait(feed->watch->cli->client, feed->vault, &wait, 0, &page);
-
-    if (st == KLUIS_OK) {
-        (void)snprintf(feed->position, sizeof feed->position, "%s", page->position);
-        for (size_t i = 0; i < page->n; i++) {
-            mark(feed, page->items[i].name);
-        }
-        kluis_events_free(page);
-    }
-    return st;
-}
-
-/* Pauses for `ms`. Returns false if the watch is being stopped. */
-static bool pause_for(const struct feed *feed, uint64_t ms)
-{
-    struct pollfd stop = {.fd = feed->watch->stop, .events = POLLIN};
-
-    return poll(&stop, 1, (int)ms) <= 0;
-}
-
-static void *follow(void *arg)
+static void take_report(void *arg, const struct kluis_watch_report *report)
 {
     struct feed *feed = arg;
     const struct kl_cli *cli = feed->watch->cli;
-    unsigned failures = 0;
 
-    while (pause_for(feed, failures == 0 ? 0 : back_off_ms(failures - 1))) {
-        const bool had_position = feed->position[0] != '\0';
-        const enum kluis_status st = advance(feed);
-        /* An outage loses no events, because the position stays valid. */
-        const bool outage = kl_cli_exit_of(st) == KL_CLI_UNAVAILABLE && st != KLUIS_EXHAUSTED;
-
-        if (st == KLUIS_NOT_FOUND && had_position) {
-            feed->position[0] =
-                '\0'; /* The next call fetches a new one, and all tasks are marked. */
-            continue;
-        }
-        if (st != KLUIS_OK && st != KLUIS_CANCELLED && failures == 0) {
-            kl_cli_warn(cli, "kluis %s: cannot follow the events of the vault %s: %s; %s\n",
-                        cli->command->name, feed->vault, kluis_last_error(),
-                        outage ? "trying again" : "reading its secrets every 30 s instead");
-        } else if (st == KLUIS_OK && failures != 0) {
-            kl_cli_warn(cli, "kluis %s: following the events of the vault %s again\n",
-                        cli->command->name, feed->vault);
-        }
-        if (st == KLUIS_OK ? !had_position : !outage) {
-            mark(feed, "");
-        }
-        failures = st == KLUIS_OK ? 0 : failures + 1;
+    if (report->status != KLUIS_OK && report->failures == 0) {
+        kl_cli_warn(cli, "kluis %s: cannot follow the events of the vault %s: %s; %s\n",
+                    cli->command->name, feed->vault, report->message,
+                    report->outage ? "trying again" : "reading its secrets every 30 s instead");
+    } else if (report->status == KLUIS_OK && report->failures != 0) {
+        kl_cli_warn(cli, "kluis %s: following the events of the vault %s again\n",
+                    cli->command->name, feed->vault);
     }
-    return NULL;
+    for (size_t i = 0; i < report->events_n; i++) {
+        mark(feed, report->events[i].name);
+    }
+    if (report->missed) {
+        mark(feed, "");
+    }
+}
+
+/* Starts following a feed. A position from before the first read saves a second read, so it is
+ * fetched here while *reachable is true. Without it, the first report marks all tasks. */
+static enum kluis_status follow(struct feed *feed, bool *reachable)
+{
+    struct kluis_client *client = feed->watch->cli->client;
+    const struct kluis_event_wait now = {.size = sizeof now,
+                                         .after = KLUIS_EVENTS_NOW,
+                                         .filters = feed->filters,
+                                         .filters_n = feed->n};
+    struct kluis_watch_options options = {.size = sizeof options,
+                                          .filters = feed->filters,
+                                          .filters_n = feed->n,
+                                          .on_report = take_report,
+                                          .arg = feed};
+    struct kluis_events *page = NULL;
+    enum kluis_status st;
+
+    if (*reachable) {
+        st = kluis_events_wait(client, feed->vault, &now, 0, &page);
+        *reachable = kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE;
+    }
+    options.after = page == NULL ? NULL : page->position;
+    st = kluis_watch_start(client, feed->vault, &options, &feed->follower);
+    kluis_events_free(page);
+    return st;
 }
 
 int kl_cli_watch_add(struct kl_cli_watch *watch, const char *vault, const char *name,
@@ -240,22 +215,16 @@ int kl_cli_watch_add(struct kl_cli_watch *watch, const char *vault, const char *
 
 void kl_cli_watch_clear(struct kl_cli_watch *watch)
 {
-    eventfd_t count;
-
-    (void)eventfd_write(watch->stop, 1);
     while (watch->feeds_n != 0) {
         struct feed *feed = watch->feeds[--watch->feeds_n];
 
-        if (feed->running) {
-            (void)pthread_join(feed->thread, NULL);
-        }
+        kluis_watch_stop(feed->follower);
         for (size_t i = 0; i < feed->n; i++) {
             kl_free(feed->names[i]);
         }
         kl_free(feed->vault);
         kl_free(feed);
     }
-    (void)eventfd_read(watch->stop, &count);
 }
 
 int kl_cli_watch_start(struct kl_cli_watch *watch)
@@ -264,20 +233,11 @@ int kl_cli_watch_start(struct kl_cli_watch *watch)
 
     for (size_t i = 0; i < watch->feeds_n; i++) {
         struct feed *feed = watch->feeds[i];
-        int error;
+        const enum kluis_status st = feed->follower == NULL ? follow(feed, &reachable) : KLUIS_OK;
 
-        if (feed->running) {
-            continue;
+        if (st != KLUIS_OK) {
+            return kl_cli_failed(watch->cli, st);
         }
-        /* A position from before the first read saves a second read. If this fails, the thread
-         * fetches the position and then marks all tasks. */
-        reachable = reachable && kl_cli_exit_of(advance(feed)) != KL_CLI_UNAVAILABLE;
-        error = pthread_create(&feed->thread, NULL, follow, feed);
-        if (error != 0) {
-            return kl_cli_complain(watch->cli, KL_CLI_INTERNAL, "cannot start a thread: %s",
-                                   strerror(error));
-        }
-        feed->running = true;
     }
     return KL_CLI_OK;
 }
@@ -300,8 +260,7 @@ int kl_cli_watch_new(struct kl_cli *cli, struct kl_cli_watch **out)
     }
     watch->signals = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
     watch->wake = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    watch->stop = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    if (watch->signals < 0 || watch->wake < 0 || watch->stop < 0) {
+    if (watch->signals < 0 || watch->wake < 0) {
         const int error = errno;
 
         kl_cli_watch_free(watch);
@@ -329,7 +288,6 @@ void kl_cli_watch_free(struct kl_cli_watch *watch)
     kl_cli_watch_clear(watch);
     close_if_open(watch->signals);
     close_if_open(watch->wake);
-    close_if_open(watch->stop);
     kl_free(watch);
 }
 

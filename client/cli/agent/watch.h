@@ -50,7 +50,7 @@ struct kl_cli kl_cli_scratch(const struct kl_cli *cli);
 /* Disables core dumps, and blocks the signals that kl_cli_watch_wait() reports. They stay blocked
  * until the process ends. Returns an exit code. */
 int kl_cli_watch_new(struct kl_cli *cli, struct kl_cli_watch **out);
-/* Stops the watch's threads and frees it. Accepts NULL. */
+/* Stops following the feeds and frees the watch. Accepts NULL. */
 void kl_cli_watch_free(struct kl_cli_watch *watch);
 /* Makes the task due whenever the named secret changes. If `is_prefix`, this applies to all secrets
  * whose names begin with `name`. The task must outlive the watch. Call it before

@@ -5,6 +5,7 @@
 #include "client/lib/access/trust.h"
 #include "client/lib/client.h"
 #include "client/lib/dispatch.h"
+#include "client/lib/vaults/follow.h"
 #include "common/os/os.h"
 
 #include <assert.h>
@@ -220,6 +221,9 @@ static void *timer_main(void *arg)
             (void)pthread_mutex_unlock(&client->lock);
             kl_regions_introduce(client, address);
             (void)pthread_mutex_lock(&client->lock);
+            continue;
+        }
+        if (kl_follow_on_timer(client, &wake)) {
             continue;
         }
         seen = client->started;

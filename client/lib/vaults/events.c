@@ -1,6 +1,7 @@
 /* Implements the functions that read a vault's event feed (kluis_events.h). */
 #include "client/lib/client.h"
 #include "client/lib/results.h"
+#include "client/lib/vaults/follow.h"
 #include "common/event_filter.h"
 
 #include <assert.h>
@@ -108,7 +109,83 @@ enum kluis_status kluis_events_now(struct kluis_client *client, const char *vaul
     return kl_finish(ask(client, &message, vault, timeout_ms, out));
 }
 
-/* ---- waiting for events ---- */
+/* ---- one call that waits for events ---- */
+
+enum kl_status kl_events_check_filters(const struct kluis_event_filter *filters, size_t n)
+{
+    if (n > KL_EVENT_FILTERS_MAX) {
+        kl_client_refuse("filters", "a call may have at most %d filters", KL_EVENT_FILTERS_MAX);
+        return KL_TOO_LARGE;
+    }
+    if (n != 0 && filters == NULL) {
+        return kl_require(NULL, "filters");
+    }
+    for (size_t i = 0; i < n; i++) {
+        const char *kind = kl_pb_text_or_empty(filters[i].kind);
+
+        if (strcmp(kind, "secret") != 0 && strcmp(kind, "key") != 0 &&
+            strcmp(kind, "certificate") != 0) {
+            kl_client_refuse("filters.kind", "the kind must be secret, key or certificate");
+            return KL_INVALID_ARGUMENT;
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_status kl_events_request(const struct kluis_client *client, const char *vault,
+                                 const struct kluis_event_wait *wait, uint32_t timeout_ms,
+                                 struct kl_request *request, ProtobufCMessage **asked)
+{
+    Kluis__V1__EventListRequest message = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
+    Kluis__V1__EventFilter filters[KL_EVENT_FILTERS_MAX];
+    Kluis__V1__EventFilter *list[KL_EVENT_FILTERS_MAX];
+    uint64_t total_ms = timeout_ms == 0 ? client->timeout_ms : timeout_ms;
+    enum kl_status st;
+
+    for (size_t i = 0; i < wait->filters_n; i++) {
+        kluis__v1__event_filter__init(&filters[i]);
+        filters[i].kind = kl_pb_text(wait->filters[i].kind);
+        filters[i].name = kl_pb_text_or_empty(wait->filters[i].name);
+        list[i] = &filters[i];
+    }
+    message.vault = kl_pb_text(vault);
+    message.now = wait->after != NULL && strcmp(wait->after, KLUIS_EVENTS_NOW) == 0;
+    message.after = kl_pb_text_or_empty(message.now ? NULL : wait->after);
+    message.page_size = wait->max;
+    message.wait_ms = message.now ? 0 : wait->wait_ms;
+    message.filters = list;
+    message.n_filters = wait->filters_n;
+    total_ms += message.wait_ms;
+    request->method = "/kluis.v1.Events/List";
+    request->timeout_ms = total_ms < KL_DEADLINE_MAX_MS ? (uint32_t)total_ms : KL_DEADLINE_MAX_MS;
+    request->waits = message.wait_ms != 0;
+    kl_route_key('s', vault, request->key);
+    st = kl_request_pack(request, &message, KL_CLIENT_REQUEST_MAX);
+    if (st == KL_OK) {
+        st = kl_message_unpack(message.base.descriptor, kl_buf_bytes(&request->payload), asked);
+    }
+    if (st != KL_OK) {
+        kl_buf_wipe(&request->payload);
+    }
+    return st;
+}
+
+enum kl_status kl_events_page(const ProtobufCMessage *asked, const Kluis__V1__Reply *reply,
+                              struct kluis_events **out, uint32_t *pause_ms)
+{
+    ProtobufCMessage *response = NULL;
+    enum kl_status st =
+        kl_message_unpack(&kluis__v1__event_list_response__descriptor,
+                          kl_bytes_of(reply->payload.data, reply->payload.len), &response);
+    const bool waited = st == KL_OK && ((const Kluis__V1__EventListResponse *)response)->waited;
+
+    st = st == KL_OK ? take((const Kluis__V1__EventListRequest *)asked, &response, out) : st;
+    *pause_ms = st == KL_OK && !waited && (*out)->n == 0 && !(*out)->more ? POLL_MS : 0;
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return st;
+}
+
+/* ---- kluis_events_wait() ---- */
 
 /* The result of a waiting call. The caller may leave before the call ends, so both hold a
  * reference. */
@@ -169,7 +246,7 @@ static enum kl_status sleep_on(int fd, const int *stop_fd, int timeout_ms)
 /* Makes a blocking call that `stop_fd` can interrupt. An interrupted call continues in the
  * background until it ends or the client is closed. */
 static enum kl_status run(struct kluis_client *client, struct kl_request *request,
-                          const int *stop_fd, ProtobufCMessage **response)
+                          const int *stop_fd, Kluis__V1__Reply **reply)
 {
     const struct kluis_read read = kl_read_of(client, request);
     struct pending *p = kl_calloc(1, sizeof *p);
@@ -193,45 +270,10 @@ static enum kl_status run(struct kluis_client *client, struct kl_request *reques
         *kl_failure_last() = p->failure;
     } else if (st == KL_OK) {
         kl_read_served(&read, p->reply);
-        st =
-            kl_message_unpack(&kluis__v1__event_list_response__descriptor,
-                              kl_bytes_of(p->reply->payload.data, p->reply->payload.len), response);
+        *reply = p->reply;
+        p->reply = NULL;
     }
     pending_release(p);
-    return st;
-}
-
-static enum kl_status ask_and_wait(struct kluis_client *client,
-                                   const Kluis__V1__EventListRequest *message, const int *stop_fd,
-                                   uint32_t timeout_ms, struct kluis_events **out)
-{
-    const uint64_t total_ms =
-        (uint64_t)message->wait_ms + (timeout_ms == 0 ? client->timeout_ms : timeout_ms);
-    struct kl_request request = {
-        .method = "/kluis.v1.Events/List",
-        .timeout_ms = total_ms < KL_DEADLINE_MAX_MS ? (uint32_t)total_ms : KL_DEADLINE_MAX_MS,
-        .waits = message->wait_ms != 0,
-    };
-    ProtobufCMessage *response = NULL;
-    struct kluis_events *page = NULL;
-    bool waited;
-    enum kl_status st = sleep_on(-1, stop_fd, 0);
-
-    kl_route_key('s', message->vault, request.key);
-    st = st == KL_OK ? kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX) : st;
-    st = st == KL_OK ? run(client, &request, stop_fd, &response) : st;
-    waited = st == KL_OK && ((const Kluis__V1__EventListResponse *)response)->waited;
-    st = st == KL_OK ? take(message, &response, &page) : st;
-    if (st == KL_OK && !waited && page->n == 0 && !page->more) {
-        st = sleep_on(-1, stop_fd, message->wait_ms < POLL_MS ? (int)message->wait_ms : POLL_MS);
-    }
-    if (st == KL_OK) {
-        *out = page;
-    } else {
-        kluis_events_free(page);
-    }
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    kl_buf_wipe(&request.payload);
     return st;
 }
 
@@ -247,47 +289,37 @@ static enum kl_status check_wait(const struct kluis_event_wait *wait)
         kl_client_refuse("wait_ms", "a call may wait for at most %d ms", KL_EVENT_WAIT_MAX_MS);
         return KL_INVALID_ARGUMENT;
     }
-    if (wait->filters_n > KL_EVENT_FILTERS_MAX) {
-        kl_client_refuse("filters", "a call may have at most %d filters", KL_EVENT_FILTERS_MAX);
-        return KL_TOO_LARGE;
-    }
-    if (wait->filters_n != 0 && wait->filters == NULL) {
-        return kl_require(NULL, "filters");
-    }
-    for (size_t i = 0; i < wait->filters_n; i++) {
-        const char *kind = kl_pb_text_or_empty(wait->filters[i].kind);
-
-        if (strcmp(kind, "secret") != 0 && strcmp(kind, "key") != 0 &&
-            strcmp(kind, "certificate") != 0) {
-            kl_client_refuse("filters.kind", "the kind must be secret, key or certificate");
-            return KL_INVALID_ARGUMENT;
-        }
-    }
-    return KL_OK;
+    return kl_events_check_filters(wait->filters, wait->filters_n);
 }
 
 static enum kl_status wait_for(struct kluis_client *client, const char *vault,
                                const struct kluis_event_wait *wait, uint32_t timeout_ms,
                                struct kluis_events **out)
 {
-    Kluis__V1__EventListRequest message = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
-    Kluis__V1__EventFilter filters[KL_EVENT_FILTERS_MAX];
-    Kluis__V1__EventFilter *list[KL_EVENT_FILTERS_MAX];
+    struct kl_request request = {0};
+    ProtobufCMessage *asked = NULL;
+    Kluis__V1__Reply *reply = NULL;
+    struct kluis_events *page = NULL;
+    uint32_t pause_ms = 0;
+    enum kl_status st = sleep_on(-1, wait->stop_fd, 0);
 
-    for (size_t i = 0; i < wait->filters_n; i++) {
-        kluis__v1__event_filter__init(&filters[i]);
-        filters[i].kind = kl_pb_text(wait->filters[i].kind);
-        filters[i].name = kl_pb_text_or_empty(wait->filters[i].name);
-        list[i] = &filters[i];
+    st = st == KL_OK ? kl_events_request(client, vault, wait, timeout_ms, &request, &asked) : st;
+    st = st == KL_OK ? run(client, &request, wait->stop_fd, &reply) : st;
+    st = st == KL_OK ? kl_events_page(asked, reply, &page, &pause_ms) : st;
+    if (st == KL_OK && pause_ms != 0) {
+        const uint32_t wait_ms = request.waits ? wait->wait_ms : 0;
+
+        st = sleep_on(-1, wait->stop_fd, (int)(wait_ms < pause_ms ? wait_ms : pause_ms));
     }
-    message.vault = kl_pb_text(vault);
-    message.now = wait->after != NULL && strcmp(wait->after, KLUIS_EVENTS_NOW) == 0;
-    message.after = kl_pb_text_or_empty(message.now ? NULL : wait->after);
-    message.page_size = wait->max;
-    message.wait_ms = message.now ? 0 : wait->wait_ms;
-    message.filters = list;
-    message.n_filters = wait->filters_n;
-    return ask_and_wait(client, &message, wait->stop_fd, timeout_ms, out);
+    if (st == KL_OK) {
+        *out = page;
+    } else {
+        kluis_events_free(page);
+    }
+    kl_reply_free(reply);
+    kl_pb_wipe_free(asked, &kl_pb_allocator);
+    kl_buf_wipe(&request.payload);
+    return st;
 }
 
 enum kluis_status kluis_events_wait(struct kluis_client *client, const char *vault,
