@@ -298,6 +298,7 @@ KLUIS_API const char *kluis_version(void);
 
 #include "kluis_access.h" /* logging in, roles, access policies */
 #include "kluis_backup.h" /* backups of whole vaults */
+#include "kluis_cache.h"  /* the cache of secrets */
 #include "kluis_crl.h"    /* revoking certificates */
 #include "kluis_events.h" /* the event feed of a vault */
 #include "kluis_extras.h" /* more settings for certificates and imports */

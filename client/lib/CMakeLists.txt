@@ -4,6 +4,7 @@ kluis_library(kl_client
   async.c client.c convert.c dispatch.c failure.c options.c read.c request.c results.c settings.c trace.c
   access/credentials.c access/files.c access/identity.c access/login.c access/renewal.c access/trust.c
   backup/backup.c backup/restore.c backup/revocations.c
+  cache/cache.c cache/changes.c cache/store.c
   objects/certificates.c objects/issuers.c objects/key_use.c objects/keys.c objects/newest.c objects/objects.c
   objects/crl.c
   objects/secrets.c objects/versions.c
@@ -13,7 +14,7 @@ kluis_library(kl_client
 target_compile_options(kl_client PRIVATE -fvisibility=hidden)
 target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_conn kl_proto kl_common Threads::Threads)
 
-set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_certificates.h kluis_crl.h kluis_events.h
+set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_cache.h kluis_certificates.h kluis_crl.h kluis_events.h
   kluis_extras.h kluis_hsm.h kluis_issuers.h kluis_keys.h kluis_loop.h kluis_options.h kluis_secrets.h
   kluis_trace.h kluis_vaults.h kluis_versions.h kluis_webhooks.h)
 list(TRANSFORM public_headers PREPEND ${PROJECT_SOURCE_DIR}/client/include/)

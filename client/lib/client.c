@@ -2,6 +2,7 @@
 #include "client/lib/client.h"
 
 #include "client/lib/access/trust.h"
+#include "client/lib/cache/cache.h"
 #include "client/lib/vaults/follow.h"
 #include "common/os/os.h"
 
@@ -146,6 +147,7 @@ static void init_tables(struct kluis_client *client, const struct kluis_options 
 
 static void client_free(struct kluis_client *client)
 {
+    kl_cache_free(client);
     kl_follow_free(client);
     kl_fork_block();
     kl_fork_unwatch(&client->fork);

@@ -65,6 +65,11 @@ struct kl_call {
     char *nodes; /* owned; NULL, or the only addresses to ask, separated by commas */
     kl_call_fn done;
     void *arg;
+    struct { /* For a write, `done` tells the cache and then calls this. */
+        struct kluis_client *client;
+        kl_call_fn done;
+        void *arg;
+    } writer;
 
     /* The client's lock protects the following members. */
     enum kl_call_state state;
@@ -197,6 +202,7 @@ struct kluis_client {
 
     struct kl_notices notices; /* the queue of dispatch.c */
     struct kl_follower *followers;           /* the list of vaults/follow.c */
+    struct kl_cache *_Atomic cache;          /* NULL until kluis_cache_enable() */
 
     struct kl_call **heap; /* a min-heap of all unfinished calls, ordered by wake_us */
     size_t heap_n, heap_cap;
@@ -534,5 +540,10 @@ struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_
 bool kl_read_was_emergency(void);
 /* Records which node served a reply, for this thread's kluis_last_served(). */
 void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply);
+/* These two split kl_read_served(), for a result that is kept or passed to another thread. */
+struct kluis_served kl_read_served_by(const struct kluis_read *read, const Kluis__V1__Reply *reply);
+void kl_read_set_served(const struct kluis_served *by, bool was_emergency);
+/* Returns the read consistency of this thread's next public call, without using it up. */
+struct kluis_read kl_read_peek(const struct kluis_client *client);
 
 #endif

@@ -104,6 +104,43 @@ enum kl_status kl_secret_out(const Kluis__V1__Secret *from, bool with_value,
     return KL_OK;
 }
 
+size_t kl_secret_size(const struct kluis_secret *secret)
+{
+    return ((const struct secret_block *)secret)->size;
+}
+
+static const void *moved(const void *pointer, const void *copy, uintptr_t from)
+{
+    return pointer == NULL ? NULL : (const char *)copy + ((uintptr_t)pointer - from);
+}
+
+struct kluis_secret *kl_secret_moved(void *copy, uintptr_t from)
+{
+    struct secret_block *block = copy;
+    struct kluis_secret *s = &block->secret;
+
+    s->vault = moved(s->vault, copy, from);
+    s->name = moved(s->name, copy, from);
+    s->version = moved(s->version, copy, from);
+    s->value = moved(s->value, copy, from);
+    s->content_type = moved(s->content_type, copy, from);
+    s->recovery_level = moved(s->recovery_level, copy, from);
+    s->tags = moved(s->tags, copy, from);
+    for (size_t i = 0; i < s->tags_n; i++) {
+        block->tags[i].key = moved(block->tags[i].key, copy, from);
+        block->tags[i].value = moved(block->tags[i].value, copy, from);
+    }
+    return s;
+}
+
+struct kluis_secret *kl_secret_copy(const struct kluis_secret *secret)
+{
+    const size_t size = kl_secret_size(secret);
+    void *copy = kl_malloc(size);
+
+    return copy == NULL ? NULL : kl_secret_moved(memcpy(copy, secret, size), (uintptr_t)secret);
+}
+
 static size_t firewall_size(const Kluis__V1__Firewall *from)
 {
     size_t size;

@@ -63,15 +63,33 @@ struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_
     return current.consistency == KLUIS_READ_DEFAULT ? client->read : current;
 }
 
-void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply)
+struct kluis_read kl_read_peek(const struct kluis_client *client)
 {
-    served = (struct kluis_served){
+    return next.consistency == KLUIS_READ_DEFAULT ? client->read : next;
+}
+
+struct kluis_served kl_read_served_by(const struct kluis_read *read, const Kluis__V1__Reply *reply)
+{
+    struct kluis_served by = {
         .node_id = reply->node_id,
         .stale = read->consistency == KLUIS_READ_STALE || reply->emergency,
         .age_ms = reply->age_ms,
     };
+
+    (void)snprintf(by.region, sizeof by.region, "%s", reply->region);
+    return by;
+}
+
+void kl_read_set_served(const struct kluis_served *by, bool was_emergency)
+{
+    served = *by;
+    emergency = was_emergency;
+}
+
+void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply)
+{
+    served = kl_read_served_by(read, reply);
     emergency = reply->emergency;
-    (void)snprintf(served.region, sizeof served.region, "%s", reply->region);
 }
 
 bool kl_read_was_emergency(void)

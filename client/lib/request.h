@@ -147,6 +147,12 @@ KL_MUST_USE enum kl_status kl_tags_in(const struct kluis_tag *tags, size_t n, un
 void kl_tags_done(struct kl_tag_array *tags);
 KL_MUST_USE enum kl_status kl_secret_out(const Kluis__V1__Secret *from, bool with_value,
                                          struct kluis_secret **out);
+/* Returns the size of the single allocation that holds a secret from kl_secret_out(). */
+size_t kl_secret_size(const struct kluis_secret *secret);
+/* Repairs the pointers in a copy of that allocation, whose original was at the address `from`. */
+struct kluis_secret *kl_secret_moved(void *copy, uintptr_t from);
+/* Returns a copy for kluis_secret_free(), or NULL if memory runs out. */
+struct kluis_secret *kl_secret_copy(const struct kluis_secret *secret);
 KL_MUST_USE enum kl_status kl_vault_out(const Kluis__V1__Vault *from, struct kluis_vault **out);
 KL_MUST_USE enum kl_status kl_secrets_out(Kluis__V1__Secret *const *from, size_t n,
                                           const char *next, struct kluis_secret_list **out);

@@ -1,4 +1,5 @@
 /* Implements the public functions for secrets, both blocking and asynchronous. */
+#include "client/lib/cache/cache.h"
 #include "client/lib/objects/objects.h"
 
 #define METHOD(name) "/kluis.v1.Secrets/" name
@@ -260,7 +261,12 @@ enum kluis_status kluis_secret_get(struct kluis_client *client, const char *vaul
 {
     const struct kl_object secret = {
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
+    const struct kl_cache_reader reader = {.out = out};
+    enum kluis_status status;
 
+    if (kl_cache_read(client, &secret, timeout_ms, &reader, &status)) {
+        return status;
+    }
     return kl_object_run(client, KL_OBJECT_GET, &secret, timeout_ms, out);
 }
 
@@ -353,7 +359,12 @@ enum kluis_status kluis_secret_get_async(struct kluis_client *client, const char
 {
     const struct kl_object secret = {
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
+    const struct kl_cache_reader reader = {.done = done, .arg = arg};
+    enum kluis_status status;
 
+    if (kl_cache_read(client, &secret, timeout_ms, &reader, &status)) {
+        return status;
+    }
     return kl_object_start(client, KL_OBJECT_GET, &secret, timeout_ms, (void (*)(void))done, arg);
 }
 

@@ -1,4 +1,5 @@
 /* Creates and starts calls, and waits for the result of a blocking call. */
+#include "client/lib/cache/cache.h"
 #include "client/lib/client.h"
 
 #include "common/os/os.h"
@@ -56,6 +57,16 @@ static struct kluis_read read_of(const struct kluis_client *client,
                                                            : request->read;
 }
 
+/* Invalidates cached secrets before the writer learns that its write has ended. */
+static void write_ended(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
+                        const struct kl_failure *failure)
+{
+    const struct kl_call *call = arg;
+
+    kl_cache_wrote(call->writer.client, call);
+    call->writer.done(call->writer.arg, status, reply, failure);
+}
+
 static enum kl_status call_new(struct kluis_client *client, struct kl_request *request,
                                kl_call_fn done, void *arg, struct kl_call **out)
 {
@@ -94,8 +105,11 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->deadline_us = now_us + timeout_ms * 1000ull;
     call->wake_us = call->deadline_us;
     call->expires_ms = request->write ? kl_call_expiry(client, now_us, timeout_ms) : 0;
-    call->done = done;
-    call->arg = arg;
+    call->done = request->write ? write_ended : done;
+    call->arg = request->write ? call : arg;
+    call->writer.client = client;
+    call->writer.done = done;
+    call->writer.arg = arg;
     call->state = KL_CALL_PAUSED;
     call->pinned = -1;
     call->hint = -1;

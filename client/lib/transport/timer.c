@@ -3,6 +3,7 @@
  * heap of calls, and checks for silent connections.
  */
 #include "client/lib/access/trust.h"
+#include "client/lib/cache/cache.h"
 #include "client/lib/client.h"
 #include "client/lib/dispatch.h"
 #include "client/lib/vaults/follow.h"
@@ -223,7 +224,7 @@ static void *timer_main(void *arg)
             (void)pthread_mutex_lock(&client->lock);
             continue;
         }
-        if (kl_follow_on_timer(client, &wake)) {
+        if (kl_cache_on_timer(client, &wake) || kl_follow_on_timer(client, &wake)) {
             continue;
         }
         seen = client->started;

@@ -14,6 +14,7 @@ enum {
     PAUSE_MIN_MS = 500,
     PAUSE_MAX_MS = 30000,
     OUTAGE_PAUSE_MAX_MS = 2000, /* A follower should resume soon after an outage. */
+    REFILTER_US = 20000,        /* the shortest time between two changes of the filters */
     ACCEPTED_US = 1000000,      /* A node that keeps a retried call this long is serving it. */
 };
 
@@ -26,6 +27,7 @@ struct kl_follower {
     struct kluis_read read;
     char position[POSITION_MAX]; /* "" if there is none yet, or if it was lost */
     uint64_t due_us;             /* the earliest time of the next call */
+    uint64_t refilter_us;        /* the earliest time of a call with new filters */
     uint32_t failures;           /* consecutive failed calls */
     ProtobufCMessage *asked;     /* the request of the call in progress, or NULL */
     struct kl_call *call;        /* that call while it is known to be unfinished, or NULL */
@@ -82,7 +84,6 @@ static void follower_free(struct kl_follower *f)
 {
     if (f->watch != NULL) {
         kluis_events_free(f->watch->page);
-        (void)pthread_cond_destroy(&f->watch->returned);
         kl_free(f->watch);
     }
     kl_pb_wipe_free(f->asked, &kl_pb_allocator);
@@ -249,6 +250,7 @@ static void start_call(struct kl_follower *f)
     struct kl_request request = {.read = f->read};
     enum kl_status st;
 
+    f->refilter_us = f->refilter ? kl_client_now_us() + REFILTER_US : f->refilter_us;
     f->refilter = false;
     f->cancelled = false;
     if (wait.filters_n == 0) {
@@ -292,6 +294,10 @@ bool kl_follow_on_timer(struct kluis_client *client, uint64_t *next_us)
          at = &(*at)->next) {
         struct kl_follower *f = *at;
 
+        if (f->refilter && !f->stopped && kl_client_now_us() < f->refilter_us) {
+            *next_us = f->refilter_us < *next_us ? f->refilter_us : *next_us;
+            continue;
+        }
         if (f->call != NULL && f->call->state != KL_CALL_DONE &&
             (f->stopped || (f->refilter && f->call->waits))) {
             cancel_call(f);
@@ -302,6 +308,9 @@ bool kl_follow_on_timer(struct kluis_client *client, uint64_t *next_us)
         }
         if (f->stopped) {
             *at = f->next;
+            if (f->watch != NULL) { /* follower_free() cannot, as it may block after a fork. */
+                (void)pthread_cond_destroy(&f->watch->returned);
+            }
             follower_free(f);
             return true;
         }

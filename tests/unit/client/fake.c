@@ -306,6 +306,7 @@ static void reply(struct fake_call *c, Kluis__V1__Reply *r)
     r->server_time_ms = c->node->server_time_ms;
     r->age_ms = c->node->age_ms;
     r->node_id = c->node->node_id;
+    r->emergency = c->node->emergency;
     if (kluis__v1__reply__get_packed_size(r) != 0) {
         assert_int_equal(kl_buf_grow(&packed, kluis__v1__reply__get_packed_size(r), &p), KL_OK);
         (void)kluis__v1__reply__pack(r, p);

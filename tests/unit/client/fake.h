@@ -65,6 +65,7 @@ struct fake {
     uint32_t last_stream;
     _Atomic uint64_t server_time_ms;  /* sent in replies; 0 = omitted */
     _Atomic uint64_t age_ms, node_id; /* sent in replies */
+    atomic_bool emergency;            /* marks replies as emergency reads */
     uint8_t value[KL_SECRET_VALUE_MAX];
     size_t value_len;
 };
