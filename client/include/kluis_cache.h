@@ -27,7 +27,8 @@ extern "C" {
 
 /* Receives the new current version of a secret, with its value. The secret is borrowed. The callback
  * runs where those of asynchronous calls do, and must not block. If versions follow each other
- * quickly, it may receive only the last one. */
+ * quickly, it may receive only the last one. It may receive a version again after a read has returned
+ * an older one. */
 typedef void (*kluis_version_fn)(void *arg, const struct kluis_secret *secret);
 
 /* Describes a cache. It can grow like the structs of kluis_options.h. */

@@ -94,8 +94,8 @@ static void unlock(struct kl_cache *cache)
 
 static bool has_news(const struct kl_cache *cache, const struct kl_cache_entry *e)
 {
-    return cache->options.on_new_version != NULL && e->value != NULL &&
-           e->key.version[0] == '\0' && strcmp(e->held, e->seen) != 0;
+    return cache->options.on_new_version != NULL && e->value != NULL && e->key.version[0] == '\0' &&
+           strcmp(e->held, e->seen) != 0;
 }
 
 /* Reports the first entry of `news`. The notice is queued again for the next one. */
@@ -265,7 +265,8 @@ static void store(struct kl_cache *cache, struct kl_cache_fetch *f, const struct
     struct kl_cache_entry *e = f->entry;
     const uint64_t unsettled_us = kl_cache_unsettled_us(cache, e);
 
-    for (struct kl_cache_fetch *o = LIST_FIRST(&e->fetches); o != NULL; o = LIST_NEXT(o, in_entry)) {
+    for (struct kl_cache_fetch *o = LIST_FIRST(&e->fetches); o != NULL;
+         o = LIST_NEXT(o, in_entry)) {
         o->invalid |= o != f && o->sent_us != 0 && o->sent_us <= f->sent_us;
     }
     e->feed->down_until_us = 0;
@@ -303,6 +304,7 @@ static void store_stale(struct kl_cache *cache, struct kl_cache_fetch *f, const 
     }
 }
 
+/* Stores an answer unless it may be outdated, and gives it to the reads that wait. */
 static void succeed(struct kl_cache *cache, struct kl_cache_fetch *f, const struct answer *a)
 {
     struct kl_cache_entry *e = f->entry;
@@ -318,10 +320,13 @@ static void succeed(struct kl_cache *cache, struct kl_cache_fetch *f, const stru
     }
     for (struct kl_cache_waiter *w = f->waiters, *next; w != NULL; w = next) {
         next = w->next;
-        if (a->served.stale && e->as_of_us > as_of(f, a) &&
-            is_within(e, &w->read, UINT64_MAX, now_us)) {
-            end_wait(cache, w, answer_from(e, true, now_us, &w->answer));
+        if ((a->served.stale || e->fresh) && e->as_of_us > as_of(f, a) &&
+            is_within(e, &w->read, UINT64_MAX, now_us)) { /* The cache has a newer answer. */
+            end_wait(cache, w, answer_from(e, a->served.stale, now_us, &w->answer));
         } else {
+            if ((f->invalid || a->served.stale) && strcmp(a->secret->version, e->seen) != 0) {
+                e->seen[0] = '\0'; /* The reader may be behind, so the next value is reported. */
+            }
             w->answer = *a;
             w->answer.secret = kl_secret_copy(a->secret);
             end_wait(cache, w, w->answer.secret == NULL ? KL_NO_MEMORY : KL_OK);
@@ -329,6 +334,7 @@ static void succeed(struct kl_cache *cache, struct kl_cache_fetch *f, const stru
     }
 }
 
+/* Evicts after a refusal. Each read that waits gets the last value, another call or the failure. */
 static void fail(struct kl_cache *cache, struct kl_cache_fetch *f, enum kl_status st,
                  const struct kl_failure *failure)
 {

@@ -76,14 +76,15 @@ struct kl_cache_entry {
     uint64_t as_of_us;                /* The value includes all writes before this time. */
     bool fresh;                       /* A leader supplied it, and no change is known. */
 
-    bool known;                       /* A call has returned the secret at least once. */
-    char seen[KL_CACHE_VERSION_SIZE]; /* the last version that was reported, or the first one read */
-    uint64_t changed_us;              /* when the entry was last invalidated */
-    uint64_t due_us;                  /* when it is refreshed or removed */
-    unsigned failures;                /* consecutive failed fetches */
-    bool watched;                     /* It belongs in the feed's filters. */
-    bool filtered;                    /* The feed's last call had its filter. */
-    bool queued, news;                /* It is in the cache's list of that name. */
+    bool known; /* A call has returned the secret at least once. */
+    char
+        seen[KL_CACHE_VERSION_SIZE]; /* the last version that was reported, or the first one read */
+    uint64_t changed_us;             /* when the entry was last invalidated */
+    uint64_t due_us;                 /* when it is refreshed or removed */
+    unsigned failures;               /* consecutive failed fetches */
+    bool watched;                    /* It belongs in the feed's filters. */
+    bool filtered;                   /* The feed's last call had its filter. */
+    bool queued, news;               /* It is in the cache's list of that name. */
 };
 
 struct kl_cache {
@@ -97,11 +98,11 @@ struct kl_cache {
     struct kl_cache_chunk *spare;
     size_t bytes; /* the size of all entries and of the chunks in use */
     struct kl_cache_entry **buckets;
-    size_t buckets_n;              /* a power of two */
-    struct kl_cache_entries used;  /* all entries, the least recently read first */
-    struct kl_cache_entries queue; /* the entries to refresh now */
-    struct kl_cache_entries news;  /* the entries that have a version to report */
-    bool notifying;                /* The notice is queued or running. */
+    size_t buckets_n;                 /* a power of two */
+    struct kl_cache_entries used;     /* all entries, the least recently read first */
+    struct kl_cache_entries queue;    /* the entries to refresh now */
+    struct kl_cache_entries news;     /* the entries that have a version to report */
+    bool notifying;                   /* The notice is queued or running. */
     uint64_t sweep_us, rest_until_us; /* The next sweep is due at the later of these times. */
 
     LIST_HEAD(, kl_cache_feed) feeds;
