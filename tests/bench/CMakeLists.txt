@@ -43,6 +43,9 @@ add_dependencies(regions kluisd kluis)
 kluis_program(waiting waiting.c)
 target_link_libraries(waiting PRIVATE kl_harness kl_test)
 add_dependencies(waiting kluisd)
+kluis_program(cached cached.c ../cluster/harness/service.c)
+target_link_libraries(cached PRIVATE kl_harness kl_test)
+add_dependencies(cached kluisd kluis)
 
 # What one group's store feels of another's housekeeping.
 kluis_program(store_neighbour store_neighbour.c)

@@ -57,6 +57,7 @@ kluis_cluster_test(test_outcomes test_outcomes.c)
 kluis_cluster_test(test_drill_all_lost backup/test_drill_all_lost.c) # also: deploy/drill all-lost
 kluis_cluster_test(test_abandoned backup/test_abandoned.c)
 kluis_cluster_test(test_events test_events.c)
+kluis_cluster_test(test_cache test_cache.c harness/service.c)
 kluis_cluster_test(test_schedule backup/test_schedule.c)
 kluis_cluster_test(test_watch test_watch.c)
 target_compile_definitions(test_watch PRIVATE SERVED="${CMAKE_CURRENT_SOURCE_DIR}/served")

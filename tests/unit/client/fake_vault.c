@@ -157,7 +157,8 @@ void vault_wake(struct fake_vault *v)
 
 /* ---------------------------------------------------------------- secrets */
 
-static void send_secret(struct fake_vault *v, struct fake_call *c, unsigned number, unsigned version)
+static void send_secret(struct fake_vault *v, struct fake_call *c, unsigned number,
+                        unsigned version)
 {
     Kluis__V1__SecretGetResponse response = KLUIS__V1__SECRET_GET_RESPONSE__INIT;
     Kluis__V1__Secret secret = KLUIS__V1__SECRET__INIT;

@@ -19,10 +19,11 @@ struct vault_held { /* a call without a reply */
 struct fake_vault {
     struct fake node;
     atomic_uint versions[VAULT_SECRETS]; /* starting at 1 */
-    atomic_int statuses[VAULT_SECRETS];  /* the result of a read; KL_FORBIDDEN refuses its filter too */
-    atomic_int status;                   /* the result of every call, unless it is KL_OK */
-    atomic_int feed_status;              /* the result of every call for events, likewise */
-    atomic_uint value_len;               /* pads the values with zeros to this length */
+    atomic_int
+        statuses[VAULT_SECRETS]; /* the result of a read; KL_FORBIDDEN refuses its filter too */
+    atomic_int status;           /* the result of every call, unless it is KL_OK */
+    atomic_int feed_status;      /* the result of every call for events, likewise */
+    atomic_uint value_len;       /* pads the values with zeros to this length */
     atomic_bool holds_reads, holds_writes;
     atomic_bool polls; /* The feed neither waits nor filters, as before feature level 15. */
     atomic_uint reads, feed_calls;

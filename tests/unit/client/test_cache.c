@@ -303,8 +303,9 @@ TEST(cache, a_new_version_arrives_without_a_read)
 
     OPEN(&w, .on_new_version = note_version);
     fill(&w, 1);
-    CHECK_EQ(kluis_secret_get(w.client, "team", "s0", "00000000000000000000000000000001", 0, &secret),
-             KLUIS_OK);
+    CHECK_EQ(
+        kluis_secret_get(w.client, "team", "s0", "00000000000000000000000000000001", 0, &secret),
+        KLUIS_OK);
     kluis_secret_free(secret);
     for (unsigned version = 2; version < 5; version++) {
         vault_rotate(w.v, 0);
@@ -314,8 +315,9 @@ TEST(cache, a_new_version_arrives_without_a_read)
     }
     CHECK(w.v->reads <= reads + 1); /* The first version may have been fetched again. */
     CHECK_EQ(w.tellings, 3);
-    CHECK_EQ(kluis_secret_get(w.client, "team", "s0", "00000000000000000000000000000001", 0, &secret),
-             KLUIS_OK);
+    CHECK_EQ(
+        kluis_secret_get(w.client, "team", "s0", "00000000000000000000000000000001", 0, &secret),
+        KLUIS_OK);
     CHECK_EQ(value_of(secret), 1);
     kluis_secret_free(secret);
     close_world(&w);
@@ -593,10 +595,11 @@ static enum kluis_status write_raw(struct world *w, const char *method, uint32_t
 TEST(cache, reads_its_own_writes_without_an_event)
 {
     static const char *const methods[] = {
-        "Secrets/Update",      "Secrets/Delete",     "Secrets/Recover",       "Secrets/Purge",
-        "Secrets/Restore",     "Secrets/SetIf",      "Secrets/DeleteVersion", "Certificates/Import",
-        "Certificates/Restore", "Vaults/Delete",     "Vaults/Update",         "Backups/Restore",
-        "Roles/Unassign",      "AccessPolicies/Set", "Future/Method"};
+        "Secrets/Update",        "Secrets/Delete",      "Secrets/Recover",
+        "Secrets/Purge",         "Secrets/Restore",     "Secrets/SetIf",
+        "Secrets/DeleteVersion", "Certificates/Import", "Certificates/Restore",
+        "Vaults/Delete",         "Vaults/Update",       "Backups/Restore",
+        "Roles/Unassign",        "AccessPolicies/Set",  "Future/Method"};
     struct world w;
     char method[64];
 
