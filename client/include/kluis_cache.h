@@ -25,10 +25,10 @@
 extern "C" {
 #endif
 
-/* Receives the new current version of a secret, with its value. The secret is borrowed. The callback
- * runs where those of asynchronous calls do, and must not block. If versions follow each other
- * quickly, it may receive only the last one. It may receive a version again after a read has returned
- * an older one. */
+/* Receives the new current version of a secret, with its value. The secret is borrowed. The
+ * callback runs where those of asynchronous calls do, and must not block. If versions follow each
+ * other quickly, it may receive only the last one. It may receive a version again after a read has
+ * returned an older one. */
 typedef void (*kluis_version_fn)(void *arg, const struct kluis_secret *secret);
 
 /* Describes a cache. It can grow like the structs of kluis_options.h. */
@@ -41,8 +41,8 @@ struct kluis_cache_options {
     /* How long after its maximum age a value may still be served while the cluster is unreachable;
      * 0 = not at all. A read that has such a value waits for the cluster for at most a second. */
     uint32_t outage_ms;
-    /* Reports each secret in the cache whose current version has changed, whether or not the program
-     * reads it again. May be NULL. */
+    /* Reports each secret in the cache whose current version has changed, whether or not the
+     * program reads it again. May be NULL. */
     kluis_version_fn on_new_version;
     void *arg;
 };

@@ -456,7 +456,8 @@ static void send_fetch(struct kl_cache *cache, struct kl_cache_fetch *f)
 
 /* ---------------------------------------------------------------- the timer thread */
 
-/* Ends a read whose deadline has passed before that of its fetch, with the cause if one is known. */
+/* Ends a read whose deadline has passed before that of its fetch, with the cause if one is
+ * known. */
 static void time_out(struct kl_cache *cache, const struct kl_cache_fetch *f,
                      struct kl_cache_waiter *w)
 {

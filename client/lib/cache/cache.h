@@ -29,8 +29,8 @@ void kl_cache_wrote(struct kluis_client *client, const struct kl_call *call);
 /* Does the work that is due and returns true, or lowers *next_us to the time of the next work. Only
  * the timer thread calls it. The caller holds the lock, which is released meanwhile. */
 bool kl_cache_on_timer(struct kluis_client *client, uint64_t *next_us);
-/* Wipes and frees the cache, if there is one. It needs no lock and no thread, and calls no callback,
- * even if reads are in progress. */
+/* Wipes and frees the cache, if there is one. It needs no lock and no thread, and calls no
+ * callback, even if reads are in progress. */
 void kl_cache_free(struct kluis_client *client);
 
 #endif

@@ -143,7 +143,8 @@ static size_t list_filters(void *arg, struct kluis_event_filter *out)
         fetched = LIST_EMPTY(&e->fetches) ? fetched : e;
     }
     if (n == 0 && fetched != NULL && kl_follower_is_starting(feed->follower)) {
-        /* Even the call for the first position needs a filter, or else it needs more permissions. */
+        /* Even the call for the first position needs a filter, or else it needs more
+         * permissions. */
         out[n++] = (struct kluis_event_filter){"secret", fetched->key.name};
     }
     return n;

@@ -166,7 +166,8 @@ void kl_cache_leave_feed(struct kl_cache *cache, struct kl_cache_entry *e);
 void kl_cache_watch(struct kl_cache_entry *e);
 /* Evicts all values if the client's principal has changed. */
 void kl_cache_check_principal(struct kl_cache *cache);
-/* Evicts what a fetch's failure shows to be deleted or forbidden. Returns false for other failures. */
+/* Evicts what a fetch's failure shows to be deleted or forbidden. Returns false for other
+ * failures. */
 bool kl_cache_refused(struct kl_cache *cache, const struct kl_cache_fetch *fetch,
                       enum kl_status st);
 /* Returns the time until which a write with an unknown outcome may still change the entry. */

@@ -29,7 +29,8 @@ struct kl_follower *kl_follower_new(struct kluis_client *client, const char *vau
                                     const struct kl_follower_owner *owner, void *arg);
 /* Stops a follower, which then calls its owner no more. The client frees it. */
 void kl_follower_stop(struct kl_follower *f);
-/* Makes the follower ask its owner for the filters again. `at_once` ends a pause after a failure. */
+/* Makes the follower ask its owner for the filters again. `at_once` ends a pause after a
+ * failure. */
 void kl_follower_refilter(struct kl_follower *f, bool at_once);
 /* Returns true if the follower has no position yet, and has not failed to get one. */
 bool kl_follower_is_starting(const struct kl_follower *f);

@@ -1,6 +1,6 @@
 /*
- * Provides a service principal that logs in with a client secret, and has roles on single secrets of
- * one vault. On an error these functions fail the test.
+ * Provides a service principal that logs in with a client secret, and has roles on single secrets
+ * of one vault. On an error these functions fail the test.
  */
 #ifndef KL_HARNESS_SERVICE_H
 #define KL_HARNESS_SERVICE_H

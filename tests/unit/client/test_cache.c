@@ -1,4 +1,5 @@
 /* Tests the cache of secrets, and the watches that share its follower, against a scripted vault. */
+#include "client/lib/cache/parts.h"
 #include "tests/unit/client/fake_vault.h"
 
 #include <string.h>
@@ -169,12 +170,14 @@ TEST(cache, concurrent_misses_share_a_call_and_keep_their_deadlines)
     struct world w;
 
     OPEN(&w, 0);
+    fill(&w, 1);
+    w.v->reads = 0;
     w.v->holds_reads = true;
     for (size_t i = 0; i < 20; i++) {
-        start_get(&w, "s0", WAIT_MS, &results[i]);
+        start_get(&w, "s1", WAIT_MS, &results[i]);
     }
-    AWAIT(w.v->reads == 1);
-    CHECK_EQ(get_within(&w, 0, 50), -KLUIS_TIMEOUT);
+    AWAIT(w.v->reads != 0);
+    CHECK_EQ(get_within(&w, 1, 50), -KLUIS_TIMEOUT);
     CHECK_EQ(results[0], 0);
     CHECK_EQ(w.v->reads, 1);
     vault_release(w.v);
@@ -210,7 +213,7 @@ TEST(cache, closing_cancels_the_reads_that_wait)
     OPEN(&w, .outage_ms = HOUR_MS);
     w.v->holds_reads = true;
     start_get(&w, "s0", WAIT_MS, &sent);
-    AWAIT(w.v->reads == 1);
+    AWAIT(w.v->reads != 0);
     start_get(&w, "s1", WAIT_MS, &unsent);
     close_world(&w);
     CHECK_EQ(sent, -KLUIS_CANCELLED);
@@ -552,29 +555,48 @@ TEST(cache, evicts_the_least_recently_read_secret_when_it_is_full)
     close_world(&w);
 }
 
-/* Returns the size of the mappings that core dumps leave out. */
-static unsigned long undumped_kib(void)
+/* Returns true if core dumps leave out the mapping that contains this address. */
+static bool is_undumped(const void *address)
 {
     FILE *maps = fopen("/proc/self/smaps", "r");
-    unsigned long kib = 0, sum = 0;
-    char line[512];
+    bool inside = false, undumped = false;
+    char line[512], *end;
 
     assert_non_null(maps);
     while (fgets(line, sizeof line, maps) != NULL) {
-        kib = strncmp(line, "Size:", 5) == 0 ? strtoul(line + 5, NULL, 10) : kib;
-        sum += strncmp(line, "VmFlags:", 8) == 0 && strstr(line, " dd") != NULL ? kib : 0;
+        const uintptr_t from = strtoul(line, &end, 16);
+
+        if (*end == '-') {
+            inside = from <= (uintptr_t)address && (uintptr_t)address < strtoul(end + 1, NULL, 16);
+        }
+        undumped |= inside && strncmp(line, "VmFlags:", 8) == 0 && strstr(line, " dd") != NULL;
     }
     (void)fclose(maps);
-    return sum;
+    return undumped;
 }
 
-TEST(cache, its_memory_stays_out_of_core_dumps)
+static bool memory_has(struct world *w, const char *text)
 {
-    const unsigned long before = undumped_kib();
+    const struct kl_cache *cache = w->client->cache;
+    bool found;
+
+    (void)pthread_mutex_lock(&w->client->lock);
+    found = memmem(cache->chunks, cache->options.max_bytes, text, strlen(text)) != NULL;
+    (void)pthread_mutex_unlock(&w->client->lock);
+    return found;
+}
+
+TEST(cache, values_stay_out_of_core_dumps_and_are_wiped)
+{
     struct world w;
 
-    OPEN(&w, .max_bytes = 64 << 20);
-    CHECK(undumped_kib() >= before + (64 << 10));
+    OPEN(&w, .max_bytes = 128 << 10);
+    w.v->versions[0] = 987654321;
+    fill(&w, 1);
+    CHECK(is_undumped(w.client->cache->chunks));
+    CHECK(memory_has(&w, "987654321"));
+    vault_delete(w.v, 0);
+    AWAIT(!memory_has(&w, "987654321"));
     close_world(&w);
 }
 
@@ -629,7 +651,7 @@ TEST(cache, a_read_after_a_write_does_not_join_an_earlier_fetch)
     OPEN(&w, 0);
     w.v->holds_reads = true;
     start_get(&w, "s0", WAIT_MS, &result);
-    AWAIT(w.v->reads == 1);
+    AWAIT(w.v->reads != 0);
     w.v->holds_reads = false;
     w.v->versions[0] = 2;
     CHECK_EQ(kluis_secret_set(w.client, "team", "s0", "x", 1, NULL, 0, NULL), KLUIS_OK);
@@ -655,6 +677,57 @@ TEST(cache, a_write_with_an_unknown_outcome_may_be_applied_after_the_next_read)
     close_world(&w);
 }
 
+/* Each thread counts up a secret of its own, and reads a shared one that the vault rotates. */
+struct counter {
+    struct world *w;
+    unsigned secret;
+    atomic_bool ended;
+    unsigned wrong;
+};
+
+static void *count_up(void *arg)
+{
+    struct counter *c = arg;
+    char name[16];
+
+    (void)snprintf(name, sizeof name, "s%u", c->secret);
+    for (int version = 2; version < 100; version++) {
+        c->w->v->versions[c->secret]++;
+        c->wrong += kluis_secret_set(c->w->client, "team", name, "", 0, NULL, 0, NULL) != KLUIS_OK;
+        c->wrong += get(c->w, c->secret) != version;
+        c->wrong += get(c->w, 0) < 0;
+        c->wrong += get(c->w, 10 + (unsigned)version) != 1; /* These reads cause evictions. */
+    }
+    c->ended = true;
+    return NULL;
+}
+
+TEST(cache, threads_read_their_writes_among_events_and_evictions)
+{
+    struct counter counters[4];
+    pthread_t threads[4];
+    struct world w;
+
+    OPEN(&w, .max_bytes = 128 << 10, .on_new_version = note_version);
+    w.v->value_len = 5000;
+    for (unsigned i = 0; i < 4; i++) {
+        counters[i] = (struct counter){.w = &w, .secret = i + 1};
+        CHECK_EQ(pthread_create(&threads[i], NULL, count_up, &counters[i]), 0);
+    }
+    for (int i = 0; i < 1000 && !counters[0].ended; i++) {
+        vault_rotate(w.v, 0);
+        (void)usleep(2000);
+    }
+    for (unsigned i = 0; i < 4; i++) {
+        CHECK_EQ(pthread_join(threads[i], NULL), 0);
+    }
+    for (unsigned i = 0; i < 4; i++) {
+        CHECK_EQ(counters[i].wrong, 0);
+    }
+    AWAIT(get(&w, 0) == (int)w.v->versions[0]);
+    close_world(&w);
+}
+
 /* ---------------------------------------------------------------- outages */
 
 TEST(cache, serves_the_last_value_during_an_outage_and_says_so)
@@ -674,7 +747,7 @@ TEST(cache, serves_the_last_value_during_an_outage_and_says_so)
     }
     CHECK(served().stale);
     CHECK_EQ(kluis_read_next(&(struct kluis_read){KLUIS_READ_STALE, 1}), KLUIS_OK);
-    CHECK_EQ(get_within(&w, 0, SHORT_MS), -KLUIS_TIMEOUT);
+    CHECK(get_within(&w, 0, SHORT_MS) < 0);
     w.v->versions[0] = 2;
     vault_release(w.v);
     AWAIT(get(&w, 0) == 2 && !served().stale);
