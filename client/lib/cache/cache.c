@@ -1,6 +1,7 @@
 /*
  * Serves reads from the cache, and fetches the secrets that it lacks. A read that misses joins a
- * fetch and waits. The timer thread sends the fetches, and ends the waits that pass their deadline.
+ * fetch and waits. The timer thread sends the fetches that no reader could send at once, and ends
+ * the waits that pass their deadline.
  */
 #include "client/lib/cache/parts.h"
 #include "common/names.h"
@@ -413,7 +414,6 @@ static void fetch_ended(void *arg, enum kl_status st, Kluis__V1__Reply *reply,
     TAILQ_REMOVE(&cache->sent, f, in_cache);
     LIST_REMOVE(f, in_entry);
     cache->background_n -= f->background;
-    cache->client->active--;
     kl_free(f);
     if (!e->known) {
         (void)kl_cache_remove(cache, e);
@@ -425,8 +425,18 @@ static void fetch_ended(void *arg, enum kl_status st, Kluis__V1__Reply *reply,
     }
     unlock(cache);
     kluis_secret_free(a.secret);
+    kl_client_leave(cache->client, 1);
 }
 
+/* Returns false while a fetch waits for its feed's first position, which saves a second fetch. */
+static bool is_ready(const struct kl_cache_fetch *f, uint64_t now_us)
+{
+    const struct kl_follower *follower = f->entry->feed->follower;
+
+    return now_us >= f->send_by_us || follower == NULL || !kl_follower_is_starting(follower);
+}
+
+/* Starts the call of a fetch. It releases the lock. */
 static void send_fetch(struct kl_cache *cache, struct kl_cache_fetch *f)
 {
     const struct kl_cache_key *key = &f->entry->key;
@@ -451,7 +461,6 @@ static void send_fetch(struct kl_cache *cache, struct kl_cache_fetch *f)
     if (st != KL_OK) {
         fetch_ended(f, st, NULL, kl_failure_last());
     }
-    (void)pthread_mutex_lock(&cache->client->lock);
 }
 
 /* ---------------------------------------------------------------- the timer thread */
@@ -544,12 +553,9 @@ bool kl_cache_on_timer(struct kluis_client *client, uint64_t *next_us)
     at_us = cache->waiters_us < at_us ? cache->waiters_us : at_us;
     for (struct kl_cache_fetch *f = TAILQ_FIRST(&cache->unsent); f != NULL;
          f = TAILQ_NEXT(f, in_cache)) {
-        const struct kl_follower *follower = f->entry->feed->follower;
-
-        /* A secret that is fetched before its feed has a position must be fetched twice. */
-        if (client->closing || now_us >= f->send_by_us || follower == NULL ||
-            !kl_follower_is_starting(follower)) {
+        if (client->closing || is_ready(f, now_us)) {
             send_fetch(cache, f);
+            (void)pthread_mutex_lock(&client->lock);
             return true;
         }
         at_us = f->send_by_us < at_us ? f->send_by_us : at_us;
@@ -590,6 +596,7 @@ static enum kluis_status read_slowly(struct kl_cache *cache, struct kl_cache_ent
                                      struct kl_cache_waiter *w, uint64_t now_us)
 {
     const bool blocks = w->reader.done == NULL;
+    struct kl_cache_fetch *f = NULL;
     enum kl_status st = KL_OK;
     enum kluis_status status;
 
@@ -602,8 +609,14 @@ static enum kluis_status read_slowly(struct kl_cache *cache, struct kl_cache_ent
         end_wait(cache, w, answer_from(e, stale, now_us, &w->answer));
     } else {
         st = miss(cache, e, w, now_us);
+        f = st == KL_OK ? LIST_FIRST(&e->fetches) : NULL;
     }
-    unlock(cache);
+    /* A slow callback on the timer thread should not delay this read. */
+    if (f != NULL && f->sent_us == 0 && is_ready(f, now_us)) {
+        send_fetch(cache, f);
+    } else {
+        unlock(cache);
+    }
     if (st != KL_OK) {
         waiter_free(w);
     }

@@ -326,6 +326,30 @@ TEST(cache, a_new_version_arrives_without_a_read)
     close_world(&w);
 }
 
+static void linger(void *arg, const struct kluis_secret *secret)
+{
+    struct world *w = arg;
+
+    note_version(w, secret);
+    while (w->tellings != 0) {
+        (void)usleep(1000);
+    }
+}
+
+TEST(cache, a_miss_does_not_wait_for_a_slow_callback)
+{
+    struct world w;
+
+    OPEN(&w, .on_new_version = linger);
+    fill(&w, 1);
+    vault_rotate(w.v, 0);
+    AWAIT(w.told[0] == 2);
+    CHECK_EQ(get(&w, 0), 2);
+    CHECK_EQ(get(&w, 1), 1);
+    w.tellings = 0;
+    close_world(&w);
+}
+
 TEST(cache, an_event_invalidates_a_fetch_in_progress)
 {
     struct world w;
