@@ -200,9 +200,9 @@ struct kluis_client {
     struct kl_call *ended; /* ended calls whose callbacks the timer thread must run */
     uint64_t started;      /* the total number of calls started */
 
-    struct kl_notices notices; /* the queue of dispatch.c */
-    struct kl_follower *followers;           /* the list of vaults/follow.c */
-    struct kl_cache *_Atomic cache;          /* NULL until kluis_cache_enable() */
+    struct kl_notices notices;      /* the queue of dispatch.c */
+    struct kl_follower *followers;  /* the list of vaults/follow.c */
+    struct kl_cache *_Atomic cache; /* NULL until kluis_cache_enable() */
 
     struct kl_call **heap; /* a min-heap of all unfinished calls, ordered by wake_us */
     size_t heap_n, heap_cap;

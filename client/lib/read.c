@@ -57,9 +57,6 @@ struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_
     if (request->write || request->internal || request->login) {
         return (struct kluis_read){KLUIS_READ_LINEARIZABLE, 0};
     }
-    if (request->read.consistency != KLUIS_READ_DEFAULT) {
-        return request->read;
-    }
     return current.consistency == KLUIS_READ_DEFAULT ? client->read : current;
 }
 

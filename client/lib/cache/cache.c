@@ -68,6 +68,14 @@ static void run_done(struct kl_notice *notice)
     waiter_free(w);
 }
 
+static void discard_done(struct kl_notice *notice)
+{
+    struct kl_cache_waiter *w = (struct kl_cache_waiter *)notice;
+
+    kluis_secret_free(w->answer.secret);
+    waiter_free(w);
+}
+
 /* Releases the lock, and then completes the reads and queues the callbacks that are ready. */
 static void unlock(struct kl_cache *cache)
 {
@@ -600,7 +608,7 @@ static enum kluis_status read_slowly(struct kl_cache *cache, struct kl_cache_ent
     enum kl_status st = KL_OK;
     enum kluis_status status;
 
-    w->notice.run = run_done;
+    w->notice = (struct kl_notice){.run = run_done, .discard = discard_done};
     (void)sem_init(&w->ended, 0, 0);
     if (is_hit(cache, e, &w->read, now_us)) {
         const bool stale = w->read.consistency == KLUIS_READ_STALE || is_cut_off(e, now_us);
@@ -665,7 +673,7 @@ bool kl_cache_read(struct kluis_client *client, const struct kl_object *secret, 
     struct kluis_read read;
     uint64_t now_us;
 
-    if (cache == NULL || secret->vault == NULL || secret->name == NULL ||
+    if (cache == NULL || client->inherited || secret->vault == NULL || secret->name == NULL ||
         timeout_ms > KL_DEADLINE_MAX_MS ||
         (reader->done == NULL && (reader->out == NULL || !kl_client_may_block())) ||
         !kl_cache_key(secret->vault, secret->name, secret->version, &key)) {
@@ -675,7 +683,8 @@ bool kl_cache_read(struct kluis_client *client, const struct kl_object *secret, 
     (void)pthread_mutex_lock(&client->lock);
     now_us = kl_client_now_us();
     kl_cache_check_principal(cache);
-    e = entry_for(cache, &key, &read);
+    e = reader->done == NULL || kl_dispatch_admit(client) == KL_OK ? entry_for(cache, &key, &read)
+                                                                   : NULL;
     if (e != NULL && reader->done == NULL && is_hit(cache, e, &read, now_us)) {
         const bool stale = read.consistency == KLUIS_READ_STALE || is_cut_off(e, now_us);
         struct answer a;
@@ -732,6 +741,7 @@ enum kluis_status kluis_cache_enable(struct kluis_client *client,
 
     kl_failure_clear();
     st = kl_require(client, "client");
+    st = st == KL_OK ? kl_inherited_check(client) : st;
     st = st == KL_OK ? take_options(options, &own) : st;
     if (st != KL_OK) {
         return kl_finish(st);
@@ -740,7 +750,7 @@ enum kluis_status kluis_cache_enable(struct kluis_client *client,
     if (cache == NULL) {
         return kl_finish(KL_NO_MEMORY);
     }
-    cache->notice.run = run_news;
+    cache->notice = (struct kl_notice){.run = run_news, .discard = kl_notice_leave};
     if (!atomic_compare_exchange_strong(&client->cache, &none, cache)) {
         kl_cache_destroy(cache);
         kl_client_explain("the cache of this client is enabled already");

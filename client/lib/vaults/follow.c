@@ -354,6 +354,11 @@ static void watch_report(void *arg, const struct kluis_watch_report *report)
     }
 }
 
+void kl_notice_leave(struct kl_notice *notice)
+{
+    (void)notice;
+}
+
 static void run_callback(struct kl_notice *notice)
 {
     struct kluis_watch *watch = (struct kluis_watch *)notice;
@@ -407,7 +412,7 @@ static struct kluis_watch *watch_new(const struct kluis_watch_options *o)
         watch->filters[i].name = name == NULL ? NULL : append_text(&tail, name);
     }
     watch->filters_n = o->filters_n;
-    watch->notice.run = run_callback;
+    watch->notice = (struct kl_notice){.run = run_callback, .discard = kl_notice_leave};
     watch->fn = o->on_report;
     watch->arg = o->arg;
     return watch;
@@ -466,6 +471,7 @@ enum kluis_status kluis_watch_start(struct kluis_client *client, const char *vau
 
     kl_begin();
     st = kl_object_require(client, vault, "");
+    st = st == KL_OK ? kl_inherited_check(client) : st;
     st = st == KL_OK ? kl_require(options, "options") : st;
     st = st == KL_OK ? kl_require(out, "out") : st;
     if (st == KL_OK) {
@@ -486,7 +492,7 @@ void kluis_watch_stop(struct kluis_watch *watch)
     }
     client = watch->follower->client;
     (void)pthread_mutex_lock(&client->lock);
-    while (watch->running && kl_client_may_block()) {
+    while (watch->running && kl_client_may_block() && !client->inherited) {
         (void)pthread_cond_wait(&watch->returned, &client->lock);
     }
     kl_follower_stop(watch->follower);

@@ -12,6 +12,7 @@
 
 struct kl_call;
 struct kl_follower;
+struct kl_notice;
 
 struct kl_follower_owner {
     /* Writes up to KLUIS_EVENT_FILTERS_MAX filters for the next call, and returns their number.
@@ -44,6 +45,8 @@ bool kl_follower_is_cut_off(const struct kl_follower *f, uint64_t now_us);
 bool kl_follow_on_timer(struct kluis_client *client, uint64_t *next_us);
 /* Frees all followers and watches of a client that is closing. It needs no lock and no thread. */
 void kl_follow_free(struct kluis_client *client);
+/* Serves as kl_notice.discard for a notice that is part of an object which the client frees. */
+void kl_notice_leave(struct kl_notice *notice);
 /* Returns the unfinished call that has this callback argument, or NULL. */
 struct kl_call *kl_call_find(const struct kluis_client *client, const void *arg);
 

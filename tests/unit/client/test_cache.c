@@ -3,6 +3,7 @@
 #include "tests/unit/client/fake_vault.h"
 
 #include <string.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 enum { HOUR_MS = 3600000, SHORT_MS = 200 };
@@ -804,6 +805,47 @@ TEST(cache, a_hit_is_marked_as_stale_while_the_feed_has_no_leader)
     w.v->status = KL_OK;
     AWAIT((CHECK_EQ(get(&w, 0), 1), !served().stale));
     close_world(&w);
+}
+
+/* ---------------------------------------------------------------- event loops and fork() */
+
+static bool has_news(struct world *w)
+{
+    bool notifying;
+
+    (void)pthread_mutex_lock(&w->client->lock);
+    notifying = w->client->notices.n != 0 && w->client->cache->notifying;
+    (void)pthread_mutex_unlock(&w->client->lock);
+    return notifying;
+}
+
+TEST(cache, callbacks_wait_for_the_event_loop_and_stay_in_the_parent)
+{
+    struct world w;
+    atomic_int result;
+    int fd = -1, status = -1;
+    pid_t child;
+
+    OPEN(&w, .on_new_version = note_version);
+    CHECK_EQ(kluis_loop_fd(w.client, &fd), KLUIS_OK);
+    fill(&w, 1);
+    vault_rotate(w.v, 0);
+    AWAIT(has_news(&w));
+    start_get(&w, "s0", 0, &result);
+    CHECK_EQ(get(&w, 0), 2);
+    CHECK_EQ(get(&w, 1), 1);
+    child = fork();
+    if (child == 0) {
+        const int refused = get(&w, 0);
+
+        kluis_close(w.client);
+        _exit(refused != -KLUIS_CLOSED || w.tellings != 0 || result != 0);
+    }
+    CHECK_EQ(waitpid(child, &status, 0), child);
+    CHECK_EQ(status, 0);
+    CHECK(w.tellings == 0 && result == 0);
+    close_world(&w);
+    CHECK(w.told[0] == 2 && result == 2);
 }
 
 /* ---------------------------------------------------------------- watches */
