@@ -26,6 +26,10 @@ endif()
 kluis_program(load_kluis load_kluis.c)
 target_link_libraries(load_kluis PRIVATE kl_client)
 
+# The load program of tests/bench/library, which chooses the shared library when it runs.
+kluis_program(calls calls.c)
+target_link_libraries(calls PRIVATE kluis_shared Threads::Threads)
+set_target_properties(calls PROPERTIES SKIP_BUILD_RPATH ON)
 
 kluis_program(load_keys load_keys.c)
 target_link_libraries(load_keys PRIVATE kl_client)
