@@ -11,7 +11,8 @@
  * - The caller owns each result. Everything that a result points to is freed with it.
  * - timeout_ms covers the whole call, including retries. 0 means the client's default, and the
  *   maximum is 60,000.
- * - Reads are linearizable unless kluis_options.read or kluis_call_options.read says otherwise.
+ * - Reads are linearizable unless kluis_options.read or kluis_call_options.read says otherwise,
+ *   or the cache answers them (kluis_cache.h).
  * - A write carries a request id, so it is applied at most once however often it is retried. After
  *   KLUIS_TIMEOUT, it may or may not have been applied; see kluis_last_outcome_unknown().
  * - Paging: page_size is 1 to 100, or 0 for 25. Pass NULL as the token for the first page, then
@@ -136,10 +137,10 @@ struct kluis_read {
 struct kluis_options {
     const char *const *endpoints; /* "host:port" of one or more nodes */
     size_t endpoints_n;
-    const char *ca_file;    /* PEM file of the cluster's CA */
+    const char *ca_file;    /* PEM file of the cluster's CA; may be replaced later */
     const char *token;      /* bearer token; copied, wiped on close */
     uint32_t timeout_ms;    /* default timeout of a call; 0 = 30,000 */
-    bool no_wait;           /* Disables all retries (for tests and tools). */
+    bool no_wait;           /* Disables all retries except those of a login. */
     struct kluis_read read; /* the default consistency of reads */
     /* Set this in programs that make only a few calls. By default, the client periodically
      * discovers the cluster's nodes and keeps a connection to each region open for fast
@@ -170,6 +171,9 @@ KLUIS_API enum kluis_status kluis_open(const struct kluis_options *options,
  * KLUIS_CLIENT_CERTIFICATE_FILE. Without any credentials, the session that `kluis login` saved for
  * these endpoints is used. A leading "~/" in a path means $HOME, and "-" as the token file or
  * profile means standard input.
+ *
+ * The client follows later changes of the CA, token, session, secret and certificate files. The
+ * profile, standard input and pipes are read once.
  *
  * Blocks only to read files. As with getenv(), no other thread may change the environment
  * meanwhile. Fails as kluis_open() does, or with KLUIS_TOO_LARGE for an oversized file. On success,
@@ -212,7 +216,8 @@ KLUIS_API void kluis_settings_free(struct kluis_settings *settings);
 
 /* Ends the calls in progress with KLUIS_CANCELLED, waits for their callbacks and frees the
  * client. After kluis_loop_fd(), it runs the pending callbacks itself, on the calling thread.
- * Accepts NULL. Must not be called from a callback. */
+ * No thread or descriptor stays behind. In a child process, it only wipes and frees the inherited
+ * copy. Accepts NULL. Must not be called from a callback. */
 KLUIS_API void kluis_close(struct kluis_client *client);
 
 /* Remains for existing programs; use kluis_call_options.read or kluis_options.read instead. Sets
@@ -226,7 +231,9 @@ KLUIS_API enum kluis_status kluis_read_next(const struct kluis_read *read);
 struct kluis_served {
     uint64_t node_id; /* 0 = no call has succeeded yet */
     char region[65];
-    bool stale; /* The call was a KLUIS_READ_STALE read, or an emergency read answered it. */
+    /* The call was a KLUIS_READ_STALE read, or an emergency read answered it, or the cache did so
+     * during an outage. */
+    bool stale;
     uint64_t
         age_ms; /* The read saw every write acknowledged more than this long ago; 0 unless stale. */
 };
