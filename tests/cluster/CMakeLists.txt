@@ -104,9 +104,12 @@ kluis_program(host_process host_process.c)
 target_link_libraries(host_process PRIVATE kl_client kl_test ${CMAKE_DL_LIBS})
 target_compile_definitions(host_process PRIVATE KLUIS_SHARED_LIBRARY="$<TARGET_FILE:kluis_shared>")
 add_dependencies(host_process kluis_shared)
+set(host_cases fork.* close.* exiting.*)
+if(NOT KLUIS_SANITIZE)
+  list(APPEND host_cases busy.*)
+endif()
 add_test(NAME host_process COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_host_process.py $<TARGET_FILE:kluisd>
-         $<TARGET_FILE:kluis> $<TARGET_FILE:host_process> fork.* close.* exiting.*
-         $<$<NOT:$<BOOL:${KLUIS_SANITIZE}>>:busy.*> COMMAND_EXPAND_LISTS)
+         $<TARGET_FILE:kluis> $<TARGET_FILE:host_process> ${host_cases})
 set_tests_properties(host_process PROPERTIES TIMEOUT 600 LABELS cluster)
 
 add_test(NAME memory COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/security/test_memory.py $<TARGET_FILE:kluisd>

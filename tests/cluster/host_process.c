@@ -200,6 +200,8 @@ TEST(fork, an_inherited_client_fails_and_disturbs_nobody)
     uint64_t before;
 
     CHECK_EQ(kluis_open_default(&brief, &client, NULL, 0), KLUIS_OK);
+    CHECK_EQ(kluis_cache_enable(client, NULL), KLUIS_OK);
+    CHECK_EQ(get(client), KLUIS_OK); /* The child must not be served from the cache either. */
     CHECK(writes_own_value(client));
     before = sockets();
     CHECK_NE(before, 0);
@@ -372,6 +374,8 @@ TEST(close, leaves_nothing_behind)
 
     note_signals(&before);
     client = open_client();
+    CHECK_EQ(kluis_cache_enable(client, NULL), KLUIS_OK);
+    CHECK_EQ(get(client), KLUIS_OK);
     CHECK(writes_own_value(client));
     CHECK(threads_fall_to(1 + 2));
     kluis_close(client);

@@ -108,17 +108,23 @@ int main(void)
     struct activity all[] = {{.name = "read", .step = read_secret},
                              {.name = "stale", .step = read_stale},
                              {.name = "write", .step = write_and_read},
-                             {.name = "events", .step = follow_events}};
+                             {.name = "events", .step = follow_events},
+                             {.name = "cached", .step = read_secret}};
+    /* The last activity has a client of its own, so that the cache hides no failure of the others.
+     * Within this maximum age, only the event feed can bring a new value. */
+    const struct kluis_cache_options cache = {.size = sizeof cache, .max_age_ms = 3600000};
     const size_t n = sizeof all / sizeof all[0];
-    struct kluis_client *client = NULL;
+    struct kluis_client *client = NULL, *caching = NULL;
 
     (void)setvbuf(stdout, NULL, _IOLBF, 0);
-    if (open_client(&client) != KLUIS_OK || chdir("/") != 0) { /* A daemon leaves its folder. */
+    if (open_client(&client) != KLUIS_OK || open_client(&caching) != KLUIS_OK ||
+        kluis_cache_enable(caching, &cache) != KLUIS_OK ||
+        chdir("/") != 0) { /* A daemon leaves its folder. */
         (void)printf("FAILED to start: %s\n", kluis_last_error());
         return 1;
     }
     for (size_t i = 0; i < n; i++) {
-        all[i].client = client;
+        all[i].client = i == n - 1 ? caching : client;
         if (pthread_create(&all[i].thread, NULL, repeat, &all[i]) != 0) {
             return 1;
         }
@@ -127,5 +133,6 @@ int main(void)
         (void)pthread_join(all[i].thread, NULL);
     }
     kluis_close(client);
+    kluis_close(caching);
     return 0;
 }

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from three_nodes import DOMAIN, NODES, PATIENCE_S, Cluster, free_ports, until
 
-ACTIVITIES = ("read", "stale", "write", "events")
+ACTIVITIES = ("read", "stale", "write", "events", "cached")
 LATER_NODES = (4, 5, 6)
 
 
