@@ -91,7 +91,7 @@ KLUIS_API enum kluis_status kluis_secret_set_async_ex(
     size_t value_len, const struct kluis_secret_options *options,
     const struct kluis_call_options *call, uint32_t timeout_ms, kluis_secret_fn done, void *arg);
 
-/* Works like kluis_secret_get(), and always asks the cluster. Accepts `read`. */
+/* Works like kluis_secret_get(). Accepts `read`. */
 KLUIS_API enum kluis_status kluis_secret_get_ex(struct kluis_client *client, const char *vault,
                                                 const char *name, const char *version,
                                                 const struct kluis_call_options *call,

@@ -536,13 +536,11 @@ void kl_login_free(struct kluis_client *client);
 
 /* Returns the read consistency that applies to this request. */
 struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_request *request);
-/* Returns true if this thread's last successful call was answered by an emergency read. */
-bool kl_read_was_emergency(void);
 /* Records which node served a reply, for this thread's kluis_last_served(). */
 void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply);
 /* These two split kl_read_served(), for a result that is kept or passed to another thread. */
 struct kluis_served kl_read_served_by(const struct kluis_read *read, const Kluis__V1__Reply *reply);
-void kl_read_set_served(const struct kluis_served *by, bool was_emergency);
+void kl_read_set_served(const struct kluis_served *by);
 /* Returns the read consistency of this thread's next public call, without using it up. */
 struct kluis_read kl_read_peek(const struct kluis_client *client);
 

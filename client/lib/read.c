@@ -9,7 +9,6 @@
 static _Thread_local struct kluis_read next;    /* for this thread's next call */
 static _Thread_local struct kluis_read current; /* for the call in progress */
 static _Thread_local struct kluis_served served;
-static _Thread_local bool emergency; /* `served` describes an emergency read. */
 
 enum kl_status kl_read_check(const struct kluis_read *read, char *err, size_t err_len)
 {
@@ -77,21 +76,14 @@ struct kluis_served kl_read_served_by(const struct kluis_read *read, const Kluis
     return by;
 }
 
-void kl_read_set_served(const struct kluis_served *by, bool was_emergency)
+void kl_read_set_served(const struct kluis_served *by)
 {
     served = *by;
-    emergency = was_emergency;
 }
 
 void kl_read_served(const struct kluis_read *read, const Kluis__V1__Reply *reply)
 {
     served = kl_read_served_by(read, reply);
-    emergency = reply->emergency;
-}
-
-bool kl_read_was_emergency(void)
-{
-    return emergency;
 }
 
 void kluis_last_served(struct kluis_served *out)

@@ -112,16 +112,6 @@ struct kl_cli kl_cli_scratch(const struct kl_cli *cli)
     return copy;
 }
 
-int kl_cli_log_in_again(struct kl_cli *scratch)
-{
-    int code = KL_CLI_OK;
-
-    if (scratch->settings.client_id != NULL) {
-        code = kl_cli_settings_load(scratch);
-    }
-    return code == KL_CLI_OK ? kl_cli_log_in(scratch) : code;
-}
-
 /* ---------------------------------------------------------------- event feeds */
 
 /* Marks the tasks that an event of the named object concerns; "" concerns all of them. */

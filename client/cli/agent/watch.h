@@ -1,6 +1,6 @@
 /*
  * Declares what the long-running commands (kluis agent, template --watch and exec --watch) share:
- * waiting for changes and signals, logging in again, and starting programs.
+ * waiting for changes and signals, and starting programs.
  *
  * A function that returns an exit code has already printed the error.
  */
@@ -68,9 +68,6 @@ int kl_cli_watch_start(struct kl_cli_watch *watch);
 struct signalfd_siginfo kl_cli_watch_wait(struct kl_cli_watch *watch, uint64_t until_ms);
 /* Returns the signal mask from before kl_cli_watch_new(), for the programs that kluis starts. */
 const sigset_t *kl_cli_watch_mask(const struct kl_cli_watch *watch);
-/* Reads a service principal's credentials again and logs in with them, so that a replaced secret
- * file or certificate takes effect. Does nothing for other callers. Returns an exit code. */
-int kl_cli_log_in_again(struct kl_cli *scratch);
 
 /* ---- process.c ---- */
 struct kl_cli_program {

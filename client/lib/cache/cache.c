@@ -23,7 +23,6 @@ enum {
 struct answer {
     struct kluis_secret *secret;
     struct kluis_served served;
-    bool emergency;
 };
 
 /* A read that the cache could not answer at once, or an asynchronous one. */
@@ -46,7 +45,7 @@ struct kl_cache_waiter {
 static enum kluis_status conclude(const struct kl_cache_waiter *w)
 {
     if (w->status == KL_OK) {
-        kl_read_set_served(&w->answer.served, w->answer.emergency);
+        kl_read_set_served(&w->answer.served);
     } else {
         *kl_failure_last() = w->failure;
     }
@@ -176,7 +175,6 @@ static enum kl_status answer_from(const struct kl_cache_entry *e, bool stale, ui
     out->served = e->source;
     out->served.stale = stale;
     out->served.age_ms = stale ? age_ms_of(e->as_of_us, now_us) : 0;
-    out->emergency = false;
     return out->secret == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
@@ -394,7 +392,6 @@ static enum kl_status read_reply(const struct kl_cache_fetch *f, const Kluis__V1
     st = st == KL_OK ? kl_secrets.object_out(message, true, &out->secret) : st;
     kl_pb_wipe_free(message, &kl_pb_allocator);
     out->served = kl_read_served_by(&f->read, reply);
-    out->emergency = reply->emergency;
     return st;
 }
 
@@ -663,6 +660,31 @@ static struct kl_cache_entry *entry_for(struct kl_cache *cache, const struct kl_
     return e;
 }
 
+/* Finds the consistency of a read. Returns false if its explicit options are invalid. */
+static bool consistency_of(const struct kluis_client *client, const struct kl_object *secret,
+                           struct kluis_read *out)
+{
+    struct kluis_call_options options;
+
+    if (!secret->is_explicit) {
+        *out = kl_read_peek(client);
+        return true;
+    }
+    if (kl_begin_explicit(secret->options, KL_CALL_READ, &options) != KL_OK) {
+        return false;
+    }
+    *out = kl_read_explicit(client, &options);
+    return true;
+}
+
+/* Uses up the thread's settings for its next call, unless the read has explicit options. */
+static void begin(const struct kl_object *secret)
+{
+    if (!secret->is_explicit) {
+        kl_begin();
+    }
+}
+
 bool kl_cache_read(struct kluis_client *client, const struct kl_object *secret, uint32_t timeout_ms,
                    const struct kl_cache_reader *reader, enum kluis_status *status)
 {
@@ -676,10 +698,10 @@ bool kl_cache_read(struct kluis_client *client, const struct kl_object *secret, 
     if (cache == NULL || client->inherited || secret->vault == NULL || secret->name == NULL ||
         timeout_ms > KL_DEADLINE_MAX_MS ||
         (reader->done == NULL && (reader->out == NULL || !kl_client_may_block())) ||
-        !kl_cache_key(secret->vault, secret->name, secret->version, &key)) {
+        !kl_cache_key(secret->vault, secret->name, secret->version, &key) ||
+        !consistency_of(client, secret, &read)) {
         return false;
     }
-    read = kl_read_peek(client);
     (void)pthread_mutex_lock(&client->lock);
     now_us = kl_client_now_us();
     kl_cache_check_principal(cache);
@@ -691,9 +713,9 @@ bool kl_cache_read(struct kluis_client *client, const struct kl_object *secret, 
         const enum kl_status st = answer_from(e, stale, now_us, &a);
 
         (void)pthread_mutex_unlock(&client->lock);
-        kl_begin();
+        begin(secret);
         if (st == KL_OK) {
-            kl_read_set_served(&a.served, false);
+            kl_read_set_served(&a.served);
             *reader->out = a.secret;
         }
         *status = kl_finish(st);
@@ -707,7 +729,7 @@ bool kl_cache_read(struct kluis_client *client, const struct kl_object *secret, 
         (void)pthread_mutex_unlock(&client->lock);
         return false;
     }
-    kl_begin();
+    begin(secret);
     w->reader = *reader;
     w->read = read;
     w->deadline_us = kl_client_until_us(client, timeout_ms);

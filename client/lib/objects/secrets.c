@@ -255,19 +255,38 @@ enum kluis_status kluis_secret_update(struct kluis_client *client, const char *v
 /* ---------------------------------------------------------------- operations shared by all
  * kinds */
 
+static enum kluis_status get(struct kluis_client *client, const struct kl_object *secret,
+                             uint32_t timeout_ms, struct kluis_secret **out)
+{
+    const struct kl_cache_reader reader = {.out = out};
+    enum kluis_status status;
+
+    if (kl_cache_read(client, secret, timeout_ms, &reader, &status)) {
+        return status;
+    }
+    return kl_object_run(client, KL_OBJECT_GET, secret, timeout_ms, out);
+}
+
+static enum kluis_status get_async(struct kluis_client *client, const struct kl_object *secret,
+                                   uint32_t timeout_ms, kluis_secret_fn done, void *arg)
+{
+    const struct kl_cache_reader reader = {.done = done, .arg = arg};
+    enum kluis_status status;
+
+    if (kl_cache_read(client, secret, timeout_ms, &reader, &status)) {
+        return status;
+    }
+    return kl_object_start(client, KL_OBJECT_GET, secret, timeout_ms, (void (*)(void))done, arg);
+}
+
 enum kluis_status kluis_secret_get(struct kluis_client *client, const char *vault, const char *name,
                                    const char *version, uint32_t timeout_ms,
                                    struct kluis_secret **out)
 {
     const struct kl_object secret = {
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
-    const struct kl_cache_reader reader = {.out = out};
-    enum kluis_status status;
 
-    if (kl_cache_read(client, &secret, timeout_ms, &reader, &status)) {
-        return status;
-    }
-    return kl_object_run(client, KL_OBJECT_GET, &secret, timeout_ms, out);
+    return get(client, &secret, timeout_ms, out);
 }
 
 enum kluis_status kluis_secret_delete(struct kluis_client *client, const char *vault,
@@ -359,13 +378,8 @@ enum kluis_status kluis_secret_get_async(struct kluis_client *client, const char
 {
     const struct kl_object secret = {
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
-    const struct kl_cache_reader reader = {.done = done, .arg = arg};
-    enum kluis_status status;
 
-    if (kl_cache_read(client, &secret, timeout_ms, &reader, &status)) {
-        return status;
-    }
-    return kl_object_start(client, KL_OBJECT_GET, &secret, timeout_ms, (void (*)(void))done, arg);
+    return get_async(client, &secret, timeout_ms, done, arg);
 }
 
 enum kluis_status kluis_secret_get_ex(struct kluis_client *client, const char *vault,
@@ -380,7 +394,7 @@ enum kluis_status kluis_secret_get_ex(struct kluis_client *client, const char *v
                                      .is_explicit = true,
                                      .options = call};
 
-    return kl_object_run(client, KL_OBJECT_GET, &object, timeout_ms, out);
+    return get(client, &object, timeout_ms, out);
 }
 
 enum kluis_status kluis_secret_get_async_ex(struct kluis_client *client, const char *vault,
@@ -395,7 +409,7 @@ enum kluis_status kluis_secret_get_async_ex(struct kluis_client *client, const c
                                      .is_explicit = true,
                                      .options = call};
 
-    return kl_object_start(client, KL_OBJECT_GET, &object, timeout_ms, (void (*)(void))done, arg);
+    return get_async(client, &object, timeout_ms, done, arg);
 }
 
 enum kluis_status kluis_secret_delete_async(struct kluis_client *client, const char *vault,

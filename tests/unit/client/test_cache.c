@@ -239,6 +239,35 @@ TEST(cache, a_quorum_read_makes_a_call_and_corrects_the_cache)
     close_world(&w);
 }
 
+static int get_explicitly(struct world *w, enum kluis_consistency consistency)
+{
+    const struct kluis_call_options call = {.size = sizeof call, .read = {consistency, 0}};
+    struct kluis_secret *secret = NULL;
+    const enum kluis_status st =
+        kluis_secret_get_ex(w->client, "team", "s0", NULL, &call, WAIT_MS, &secret);
+    const int value = st == KLUIS_OK ? (int)value_of(secret) : -(int)st;
+
+    kluis_secret_free(secret);
+    return value;
+}
+
+TEST(cache, explicit_reads_use_the_cache_and_leave_the_threads_setting)
+{
+    struct world w;
+
+    OPEN(&w, .outage_ms = HOUR_MS);
+    fill(&w, 1);
+    w.v->versions[0] = 2;
+    CHECK_EQ(kluis_read_next(&(struct kluis_read){KLUIS_READ_QUORUM, 0}), KLUIS_OK);
+    CHECK_EQ(get_explicitly(&w, KLUIS_READ_DEFAULT), 1);
+    CHECK_EQ(get(&w, 0), 2);
+    CHECK_EQ(get_explicitly(&w, (enum kluis_consistency)9), -KLUIS_INVALID_ARGUMENT);
+    w.v->statuses[0] = KL_DISABLED;
+    CHECK_EQ(get_explicitly(&w, KLUIS_READ_QUORUM), -KLUIS_DISABLED);
+    CHECK_EQ(get(&w, 0), -KLUIS_DISABLED);
+    close_world(&w);
+}
+
 TEST(cache, a_stale_read_keeps_its_maximum_age_and_never_replaces_newer_data)
 {
     struct world w;
