@@ -50,6 +50,7 @@ struct kl_call {
     bool calls_back;
     bool login;
     bool waits;
+    bool for_cache;
     bool anybody;           /* The method needs no token. */
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
     uint8_t request_id[KL_ID_LEN];
@@ -385,6 +386,8 @@ void kl_emergency_offered(struct kluis_client *client, struct kl_call *call, int
  * until *at_us for connections to open. */
 bool kl_emergency_search(struct kluis_client *client, struct kl_call *call, uint64_t *at_us,
                          struct kl_work *work);
+/* Notes that the program has received an emergency answer that was age_ms old at at_us. */
+void kl_emergency_note(struct kluis_client *client, uint64_t at_us, uint64_t age_ms);
 /* Notes the age of a reply that is an emergency read. */
 void kl_emergency_answered(struct kluis_client *client, const struct kl_call *call,
                            const Kluis__V1__Reply *reply);

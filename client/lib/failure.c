@@ -13,6 +13,7 @@ static void reset(struct kl_failure *failure, enum kl_status status)
 {
     failure->status = status;
     failure->outcome_unknown = false;
+    failure->emergency = false;
     failure->reason[0] = '\0';
     failure->field[0] = '\0';
     failure->text[0] = '\0';

@@ -9,12 +9,15 @@
 #include "common/reason.h"
 
 #include <stdbool.h>
+#include <stdint.h>
 
 enum { KL_FAILURE_NAME_MAX = 96 }; /* bytes of a reason code or field name, including the NUL */
 
 struct kl_failure {
     enum kl_status status;            /* the status that `reason` belongs to */
     bool outcome_unknown;             /* The call is a write that may have been applied. */
+    bool emergency;                   /* An emergency read has returned the failure. */
+    uint64_t age_ms;                  /* the age of that read's data */
     char reason[KL_FAILURE_NAME_MAX]; /* "" if the status is the whole reason */
     char field[KL_FAILURE_NAME_MAX];  /* "" if no single field is at fault */
     char text[KL_CLIENT_MESSAGE_MAX];

@@ -23,6 +23,7 @@ enum {
 struct answer {
     struct kluis_secret *secret;
     struct kluis_served served;
+    bool emergency;
 };
 
 /* A read that the cache could not answer at once, or an asynchronous one. */
@@ -171,6 +172,9 @@ static bool is_cut_off(const struct kl_cache_entry *e, uint64_t now_us)
 static enum kl_status answer_from(const struct kl_cache_entry *e, bool stale, uint64_t now_us,
                                   struct answer *out)
 {
+    if (e->emergency) {
+        kl_emergency_note(e->feed->cache->client, e->as_of_us, 0);
+    }
     out->secret = kl_cache_copy(e);
     out->served = e->source;
     out->served.stale = stale;
@@ -282,6 +286,7 @@ static void store(struct kl_cache *cache, struct kl_cache_fetch *f, const struct
         return;
     }
     e->source = a->served;
+    e->emergency = false;
     e->fresh = f->sent_us > unsettled_us;
     kl_cache_schedule_usual(cache, e, f->sent_us);
     if (!e->fresh && unsettled_us < e->due_us) {
@@ -303,6 +308,7 @@ static void store_stale(struct kl_cache *cache, struct kl_cache_fetch *f, const 
     if (!e->fresh && us > e->as_of_us && us > e->changed_us && us > cache->wrote_us &&
         kl_cache_put(cache, e, a->secret, us)) {
         e->source = a->served;
+        e->emergency = a->emergency;
     }
     if (f->read.consistency != KLUIS_READ_STALE) {
         kl_cache_schedule_retry(cache, e);
@@ -324,6 +330,9 @@ static void succeed(struct kl_cache *cache, struct kl_cache_fetch *f, const stru
     if (!f->invalid) {
         kl_cache_watch(e);
         (a->served.stale ? store_stale : store)(cache, f, a);
+    }
+    if (a->emergency && f->waiters != NULL) {
+        kl_emergency_note(cache->client, f->sent_us, a->served.age_ms);
     }
     for (struct kl_cache_waiter *w = f->waiters, *next; w != NULL; w = next) {
         next = w->next;
@@ -358,6 +367,9 @@ static void fail(struct kl_cache *cache, struct kl_cache_fetch *f, enum kl_statu
         kl_cache_schedule_retry(cache, e);
     }
     f->invalid = true;
+    if (failure->emergency && f->waiters != NULL) {
+        kl_emergency_note(cache->client, f->sent_us, failure->age_ms);
+    }
     for (const struct kl_cache_waiter *w = f->waiters; w != NULL; w = w->next) {
         latest_us = w->deadline_us > latest_us ? w->deadline_us : latest_us;
     }
@@ -392,6 +404,7 @@ static enum kl_status read_reply(const struct kl_cache_fetch *f, const Kluis__V1
     st = st == KL_OK ? kl_secrets.object_out(message, true, &out->secret) : st;
     kl_pb_wipe_free(message, &kl_pb_allocator);
     out->served = kl_read_served_by(&f->read, reply);
+    out->emergency = reply->emergency;
     return st;
 }
 
@@ -448,6 +461,7 @@ static void send_fetch(struct kl_cache *cache, struct kl_cache_fetch *f)
     Kluis__V1__SecretGetRequest message = KLUIS__V1__SECRET_GET_REQUEST__INIT;
     struct kl_request request = {.method = kl_secrets.methods[KL_OBJECT_GET],
                                  .timeout_ms = kl_client_left_ms(f->deadline_us),
+                                 .for_cache = true,
                                  .read = f->read};
     enum kl_status st;
 

@@ -74,6 +74,7 @@ struct kl_cache_entry {
     char held[KL_CACHE_VERSION_SIZE]; /* the version of the value */
     struct kluis_served source;       /* the node that supplied the value */
     uint64_t as_of_us;                /* The value includes all writes before this time. */
+    bool emergency;                   /* An emergency read supplied it. */
     bool fresh;                       /* A leader supplied it, and no change is known. */
 
     bool known; /* A call has returned the secret at least once. */

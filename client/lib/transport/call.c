@@ -100,6 +100,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->calls_back = request->calls_back;
     call->login = request->login;
     call->waits = request->waits;
+    call->for_cache = request->for_cache;
     call->anybody = kl_login_anybody(request->method);
     call->began_us = now_us;
     call->deadline_us = now_us + timeout_ms * 1000ull;

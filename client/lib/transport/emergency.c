@@ -113,19 +113,23 @@ static bool reads_data(const struct kl_call *call)
            strcmp(call->method, "/kluis.v1.Discovery/Nodes") != 0;
 }
 
-void kl_emergency_answered(struct kluis_client *client, const struct kl_call *call,
-                           const Kluis__V1__Reply *reply)
+void kl_emergency_note(struct kluis_client *client, uint64_t at_us, uint64_t age_ms)
 {
-    const int64_t age_ms = reply->age_ms > INT64_MAX / 2 ? INT64_MAX / 2 : (int64_t)reply->age_ms;
-    const int64_t as_of_ms = (int64_t)(call->attempt_us / 1000) - age_ms;
+    const int64_t as_of_ms =
+        (int64_t)(at_us / 1000) - (age_ms > INT64_MAX / 2 ? INT64_MAX / 2 : (int64_t)age_ms);
 
-    if (!reads_data(call)) {
-        return;
-    }
     if (!client->emergency_seen || as_of_ms < client->emergency_as_of_ms) {
         client->emergency_as_of_ms = as_of_ms;
     }
     client->emergency_seen = true;
+}
+
+void kl_emergency_answered(struct kluis_client *client, const struct kl_call *call,
+                           const Kluis__V1__Reply *reply)
+{
+    if (reads_data(call) && !call->for_cache) {
+        kl_emergency_note(client, call->attempt_us, reply->age_ms);
+    }
 }
 
 bool kluis_emergency_seen(struct kluis_client *client, uint64_t *age_ms)

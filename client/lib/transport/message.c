@@ -163,6 +163,8 @@ void kl_reply_failure(const Kluis__V1__Reply *reply, struct kl_failure *out)
 
     out->status = kl_reply_status(reply);
     out->outcome_unknown = false;
+    out->emergency = reply->emergency;
+    out->age_ms = reply->age_ms;
     kl_reply_text(reply, out->text, sizeof out->text);
     if (reason[0] == '\0') { /* Nodes of older releases send no reason code. */
         reason = kl_reason_name(out->status, kl_reason_of_reply(out->status, "", out->text));

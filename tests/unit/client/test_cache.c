@@ -322,6 +322,29 @@ TEST(cache, an_emergency_answer_is_neither_fresh_nor_newer)
     close_world(&w);
 }
 
+TEST(cache, only_emergency_answers_to_the_programs_reads_count_as_seen)
+{
+    struct world w;
+
+    OPEN(&w, .max_age_ms = 1, .outage_ms = HOUR_MS);
+    w.v->feed_status = KL_UNIMPLEMENTED;
+    w.v->statuses[2] = KL_NOT_FOUND;
+    CHECK_EQ(get(&w, 0), 1);
+    (void)pthread_mutex_lock(&w.v->lock);
+    w.v->node.emergency = true;
+    w.v->reads = 0;
+    (void)pthread_mutex_unlock(&w.v->lock);
+    AWAIT(w.v->reads >= 2); /* A refresh has had its answer. */
+    for (unsigned i = 0; i < 3; i++) {
+        CHECK(!kluis_emergency_seen(w.client, NULL));
+        w.v->holds_reads = i == 1; /* The second read gets the stored answer of the first. */
+        CHECK_EQ(get(&w, 1 + i / 2), i < 2 ? 1 : -KLUIS_NOT_FOUND);
+        CHECK(kluis_emergency_seen(w.client, NULL));
+        kluis_emergency_forget(w.client);
+    }
+    close_world(&w);
+}
+
 /* ---------------------------------------------------------------- events */
 
 TEST(cache, a_new_version_arrives_without_a_read)
