@@ -5,6 +5,7 @@
  *
  * A half-written secret looks like a wrong one. The client therefore keeps the earlier content of a
  * file until the cluster has accepted the newer one, and uses it if the newer one is refused.
+ * The newer one is tried again later, because the nodes may learn of it after the client.
  *
  * A call waits for a new token if there is none, or if a node has refused its token. If the
  * credentials are refused too, the call fails with that error. Later calls only check the file and
@@ -37,6 +38,9 @@ struct kl_login {
     struct kl_credentials *earlier; /* the content before, until `newest` is accepted; or NULL */
     bool fall_back;         /* The next login uses `earlier`, or the calls use the earlier token. */
     struct kl_token *spare; /* of a bearer token's two contents, the one that is not in use */
+    uint64_t retry_us;      /* when the calls try the newest bearer token again */
+    unsigned fallbacks;     /* how often they have fallen back from it */
+    bool retrying;          /* They are trying it again now. */
     bool check;             /* A call waits for the file to be read. */
     uint64_t checked_us;    /* when the last completed reading of the file began */
     char unusable[KL_CLIENT_MESSAGE_MAX / 2]; /* what was wrong with the file then, or "" */
@@ -249,6 +253,7 @@ static void exchange(struct kluis_client *client, struct kl_login *l)
     l->spare = client->token;
     client->token = token;
     l->fall_back = !l->fall_back;
+    l->retrying = false;
 }
 
 /* Starts using the file's new content. Takes over `c` and its bearer token, and returns credentials
@@ -265,6 +270,7 @@ static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login
         }
         kl_token_release(l->spare);
         l->spare = token;
+        l->fallbacks = 0;
         exchange(client, l);
     } else {
         if (l->earlier == NULL && !is_hopeless(l)) {
@@ -330,10 +336,16 @@ void kl_login_accepted(struct kluis_client *client, const struct kl_call *call)
 {
     struct kl_login *l = client->login;
 
-    if (l != NULL && l->spare != NULL && !l->fall_back && !call->anybody &&
-        call->token == client->token) {
+    if (l == NULL || l->spare == NULL || call->anybody || call->token != client->token) {
+        return;
+    }
+    if (!l->fall_back) {
         kl_token_release(l->spare);
         l->spare = NULL;
+    } else if (kl_client_now_us() >= l->retry_us) {
+        /* This waits for a reply, so that it does not empty the cache during an outage. */
+        exchange(client, l);
+        l->retrying = true;
     }
 }
 
@@ -572,8 +584,10 @@ static enum kl_refused bearer_refused(struct kluis_client *client, struct kl_cal
         (client->token == call->token && !kl_credentials_have_file(l->newest))) {
         return KL_REFUSED_END;
     }
-    if (client->token == call->token && l->spare != NULL && call->refusals == 1) {
+    if (client->token == call->token && l->spare != NULL && (call->refusals == 1 || l->retrying)) {
         exchange(client, l);
+        l->fallbacks += l->fall_back;
+        l->retry_us = now_us + doubled_us(2 * l->fallbacks, RARELY_MS);
     }
     call->waiting_us = now_us;
     return KL_REFUSED_AGAIN;

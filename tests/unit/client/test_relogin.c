@@ -272,6 +272,18 @@ static void check_token(struct cluster_fake *c, const char *authorization)
     CHECK_STR(c->follower.authorization, authorization);
 }
 
+/* Repeats a read, which must succeed, until the client makes it with this token. */
+static void await_token(struct cluster_fake *c, const char *authorization)
+{
+    const uint64_t until_ms = test_now_ms() + WAIT_MS;
+
+    do {
+        CHECK_EQ(cluster_fake_get(c), KLUIS_OK);
+        CHECK(test_now_ms() < until_ms);
+        (void)usleep(5000);
+    } while (strcmp(c->follower.authorization, authorization) != 0);
+}
+
 /* A new token takes effect while the old one is still valid. The old one covers a new one that the
  * nodes refuse, but only until they have accepted it. */
 TEST(relogin, token_file_changes_the_principal)
@@ -289,11 +301,30 @@ TEST(relogin, token_file_changes_the_principal)
     check_token(&c, "Bearer good-3-admin");
     version = c.client->principal_version;
     put_file("token", "good-1-reader");
-    read_until(&c, &c.client->principal_version, version + 1);
-    check_token(&c, "Bearer good-1-reader");
+    await_token(&c, "Bearer good-1-reader");
+    CHECK(c.client->principal_version != version);
     c.oldest_secret = 2;
     CHECK_EQ(cluster_fake_get(&c), KLUIS_UNAUTHENTICATED);
     CHECK_STR(kluis_last_reason(), "TOKEN_UNKNOWN");
+    cluster_fake_stop(&c);
+}
+
+/* The client gets its new token before the nodes know it, and the old token stays valid. */
+TEST(relogin, refused_token_is_tried_again)
+{
+    struct cluster_fake c;
+
+    cluster_fake_start(&c);
+    c.oldest_secret = 2;
+    put_file("token", "good-2-admin");
+    CHECK_EQ(setenv("KLUIS_TOKEN_FILE", "token", 1), 0);
+    cluster_fake_open(&c, NULL);
+    put_file("token", "good-1-reader");
+    /* The principal changes with the new token, with the fallback, and twice for a second try. */
+    read_until(&c, &c.client->principal_version, c.client->principal_version + 4);
+    check_token(&c, "Bearer good-2-admin");
+    c.oldest_secret = 1;
+    await_token(&c, "Bearer good-1-reader");
     cluster_fake_stop(&c);
 }
 
