@@ -120,7 +120,8 @@ static int no_password(char *out, int size, int writing, void *encrypted)
 /* Returns false if the PEM file has a certificate that does not belong to the private key. */
 static bool fits(BIO *pem, EVP_PKEY *key)
 {
-    X509 *x = BIO_seek(pem, 0) == 0 ? PEM_read_bio_X509(pem, NULL, no_password, NULL) : NULL;
+    bool encrypted = false;
+    X509 *x = BIO_seek(pem, 0) == 0 ? PEM_read_bio_X509(pem, NULL, no_password, &encrypted) : NULL;
     const bool ok = x == NULL || X509_check_private_key(x, key) == 1;
 
     X509_free(x);

@@ -397,6 +397,29 @@ TEST(relogin, a_pipe_in_place_of_the_file_does_not_block)
     cluster_fake_stop(&c);
 }
 
+/* OpenSSL asks for a password for any PEM block with these headers, even for a certificate. */
+TEST(relogin, encrypted_certificate_block)
+{
+    EVP_PKEY *key = EVP_RSA_gen(2048);
+    const struct kluis_credentials credentials = {.client_id = "app", .certificate_file = "pem"};
+    struct cluster_fake c;
+    FILE *f;
+
+    cluster_fake_start(&c);
+    c.key = key;
+    put_key("pem", key);
+    f = fopen("pem", "ae");
+    CHECK(f != NULL && fputs("-----BEGIN CERTIFICATE-----\nProc-Type: 4,ENCRYPTED\n"
+                             "DEK-Info: AES-128-CBC,00000000000000000000000000000000\n\n"
+                             "AAAA\n-----END CERTIFICATE-----\n",
+                             f) >= 0);
+    CHECK_EQ(fclose(f), 0);
+    cluster_fake_open(&c, NULL);
+    CHECK_EQ(kluis_login(c.client, &credentials, 0, NULL), KLUIS_OK);
+    cluster_fake_stop(&c);
+    EVP_PKEY_free(key);
+}
+
 /* The managed identity endpoint gets its tokens in this way. */
 TEST(relogin, tokens_for_other_services_follow_the_file)
 {
