@@ -6,6 +6,7 @@
 #include "common/os/os.h"
 
 #include <errno.h>
+#include <execinfo.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <semaphore.h>
@@ -88,6 +89,15 @@ bool kl_lookup_result(const struct kl_lookup *lookup, struct kl_addresses *out)
     return true;
 }
 
+/* pthread_cancel() aborts the process if it cannot load libgcc_s, as in a chroot or at the limit of
+ * open files. backtrace() loads the same library, and reports the failure instead. */
+static bool can_cancel(void)
+{
+    void *frame;
+
+    return backtrace(&frame, 1) != 0;
+}
+
 /* A name server that does not answer would delay kluis_close() by many seconds, and a thread that
  * is left behind would crash once a plug-in is unloaded. The thread is therefore cancelled, but only
  * after it has settled, because glibc before 2.38 can keep a lock if it is cancelled earlier. */
@@ -97,7 +107,7 @@ static void stop(struct kl_lookup *lookup)
            errno == EINTR) {
         /* A signal handler of the application has run. */
     }
-    if (!atomic_load(&lookup->done)) {
+    if (!atomic_load(&lookup->done) && can_cancel()) {
         (void)pthread_cancel(lookup->thread);
     }
     (void)pthread_join(lookup->thread, NULL);

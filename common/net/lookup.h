@@ -23,7 +23,8 @@ struct kl_lookup *kl_lookup_start(struct kl_poller *poller, const char *host, bo
 bool kl_lookup_is_for(const struct kl_lookup *lookup, const char *host, bool v6);
 /* Returns false while the lookup is in progress. */
 bool kl_lookup_result(const struct kl_lookup *lookup, struct kl_addresses *out);
-/* Ends the lookup and its thread. This takes up to KL_LOOKUP_SETTLE_MS if it is in progress.
+/* Ends the lookup and its thread. This takes up to KL_LOOKUP_SETTLE_MS if it is in progress,
+ * or until the resolver gives up if the process cannot cancel threads.
  * `inherited` says that the thread stayed behind in the parent process. */
 void kl_lookup_free(struct kl_lookup *lookup, bool inherited);
 

@@ -8,6 +8,7 @@
 #include <netinet/in.h>
 #include <poll.h>
 #include <stdio.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -16,7 +17,7 @@ int __real_getaddrinfo(const char *host, const char *service, const struct addri
 int __wrap_getaddrinfo(const char *host, const char *service, const struct addrinfo *hints,
                        struct addrinfo **out);
 
-static atomic_uint silent_lookups;
+static atomic_uint silent_lookups, slow_lookups;
 static const struct addrinfo numeric = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
 
 int __wrap_getaddrinfo(const char *host, const char *service, const struct addrinfo *hints,
@@ -25,6 +26,10 @@ int __wrap_getaddrinfo(const char *host, const char *service, const struct addri
     if (strcmp(host, "silent.test") == 0) {
         silent_lookups++;
         (void)poll(NULL, 0, -1);
+    }
+    if (strcmp(host, "slow.test") == 0) {
+        slow_lookups++;
+        (void)usleep(1000000);
     }
     if (strcmp(host, "two.test") != 0 || hints->ai_family != AF_INET) {
         return EAI_NONAME;
@@ -132,6 +137,25 @@ TEST(client_set, errors_name_their_cause)
     CHECK(watch_closes(&f.client, 2));
     CHECK_STR(f.client.reason, "Connection refused");
     kl_net_free(net);
+    fixture_done(&f);
+}
+
+/* glibc opens a library at the first cancellation, so this case must precede all that cancel. */
+TEST(client_set, ends_a_lookup_when_no_file_can_be_opened)
+{
+    struct fixture f;
+    struct kl_net *net = begin(&f);
+    struct rlimit files;
+
+    kl_conn_release(dial(&f, net, "slow.test"));
+    while (slow_lookups == 0) {
+        (void)usleep(1000);
+    }
+    CHECK_EQ(getrlimit(RLIMIT_NOFILE, &files), 0);
+    CHECK_EQ(setrlimit(RLIMIT_NOFILE, &(struct rlimit){0, files.rlim_max}), 0);
+    kl_net_free(net);
+    CHECK_EQ(setrlimit(RLIMIT_NOFILE, &files), 0);
+    CHECK_EQ(f.client.closes, 1);
     fixture_done(&f);
 }
 
