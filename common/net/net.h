@@ -71,9 +71,6 @@ KL_MUST_USE enum kl_status kl_net_new(struct kl_net **out);
  * fork() closes its descriptors in the child without disturbing the parent. The child may only call
  * kl_net_free(), which then calls no handler, and release its references. */
 KL_MUST_USE enum kl_status kl_net_new_client(struct kl_net **out);
-/* Frees this thread's state in OpenSSL. OpenSSL would otherwise do that when the thread exits, and
- * fork() would not wait for the locks that it takes. */
-void kl_net_thread_ends(void);
 /* Closes every connection and listener of the set, waits for all callbacks to end, and frees the
  * set. Must not be called from a callback. References that callers still hold stay valid and refer
  * to closed connections. */

@@ -9,7 +9,6 @@
 #include "common/alloc.h"
 
 #include <assert.h>
-#include <openssl/crypto.h>
 
 static void insert(struct kl_net *net, struct kl_conn *conn, uint64_t now_ms, uint64_t delay_ms)
 {
@@ -179,15 +178,8 @@ static void *run(void *arg)
             net->transport->run_callbacks(net);
         }
     }
-    kl_net_thread_ends();
+    kl_fork_thread_ends();
     return NULL;
-}
-
-void kl_net_thread_ends(void)
-{
-    kl_fork_block();
-    OPENSSL_thread_stop();
-    kl_fork_unblock();
 }
 
 /* ---- creating and freeing ---- */

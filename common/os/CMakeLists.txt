@@ -1,2 +1,2 @@
 kluis_library(kl_os datetime.c fork.c os.c)
-target_link_libraries(kl_os PUBLIC Threads::Threads)
+target_link_libraries(kl_os PUBLIC OpenSSL::Crypto Threads::Threads)

@@ -3,6 +3,8 @@
 
 #include "common/os/os.h"
 
+#include <openssl/crypto.h>
+
 static struct {
     /* It prefers the writer, because busy threads would otherwise delay fork() without limit. */
     pthread_rwlock_t sections;
@@ -11,16 +13,23 @@ static struct {
     unsigned lookups;
     struct timespec settled; /* When the youngest lookup is KL_LOOKUP_SETTLE_MS old. */
     pthread_cond_t lookup_ended;
+    /* These two are written only while this code is being loaded. */
+    pthread_key_t thread_end;
+    bool has_thread_end;
 } fork_state = {.sections = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP,
                 .lock = PTHREAD_MUTEX_INITIALIZER,
                 .lookup_ended = PTHREAD_COND_INITIALIZER};
 
 static _Thread_local unsigned depth;
+static _Thread_local bool awaits_end; /* True if this thread has a value for `thread_end`. */
 
 void kl_fork_block(void)
 {
     if (depth++ == 0) {
         (void)pthread_rwlock_rdlock(&fork_state.sections);
+    }
+    if (!awaits_end && fork_state.has_thread_end) {
+        awaits_end = pthread_setspecific(fork_state.thread_end, &fork_state) == 0;
     }
 }
 
@@ -29,6 +38,20 @@ void kl_fork_unblock(void)
     if (--depth == 0) {
         (void)pthread_rwlock_unlock(&fork_state.sections);
     }
+}
+
+void kl_fork_thread_ends(void)
+{
+    kl_fork_block();
+    OPENSSL_thread_stop();
+    kl_fork_unblock();
+}
+
+static void at_thread_end(void *value)
+{
+    (void)value;
+    kl_fork_thread_ends();
+    awaits_end = false; /* A later destructor of the application may make another call. */
 }
 
 void kl_fork_lookup_begin(void)
@@ -120,8 +143,19 @@ static void in_child(void)
 
 /* Handlers that are registered first are prepared last. The application's own handlers can
  * therefore wait for its locks while the threads that hold them finish their calls. The C library
- * removes the handlers when it unloads this code. */
+ * removes the handlers when it unloads this code.
+ *
+ * glibc runs the destructors of keys in the order of their numbers, and hands out the lowest free
+ * number. This key therefore precedes that of OpenSSL, unless OpenSSL is already initialised. */
 __attribute__((constructor)) static void register_handlers(void)
 {
     (void)pthread_atfork(before_fork, in_parent, in_child);
+    fork_state.has_thread_end = pthread_key_create(&fork_state.thread_end, at_thread_end) == 0;
+}
+
+__attribute__((destructor)) static void remove_key(void)
+{
+    if (fork_state.has_thread_end) {
+        (void)pthread_key_delete(fork_state.thread_end);
+    }
 }

@@ -18,6 +18,12 @@
 void kl_fork_block(void);
 void kl_fork_unblock(void);
 
+/* Frees this thread's state in OpenSSL inside a section, because that takes a global lock. It also
+ * runs automatically when a thread ends that has been in a section. The library's own threads call
+ * it earlier, because OpenSSL's destructor runs first if it was registered before this code was
+ * loaded. */
+void kl_fork_thread_ends(void);
+
 /* These enclose a call of getaddrinfo(), which may take too long for a section. It takes locks when
  * it starts and then waits for the name server, so fork() waits only while a lookup is younger than
  * KL_LOOKUP_SETTLE_MS. */

@@ -99,14 +99,14 @@ foreach(script ca_change disasters drained emergency firewall forwarding issuers
 endforeach()
 
 # libkluis in a process that forks, exits or unloads it. The allocator of gcc 12's AddressSanitizer is not safe across
-# fork() while other threads allocate, so a build with sanitizers leaves out the case that provokes that.
+# fork() while other threads allocate, so a build with sanitizers leaves out the cases that provoke that.
 kluis_program(host_process host_process.c)
 target_link_libraries(host_process PRIVATE kl_client kl_test ${CMAKE_DL_LIBS})
 target_compile_definitions(host_process PRIVATE KLUIS_SHARED_LIBRARY="$<TARGET_FILE:kluis_shared>")
 add_dependencies(host_process kluis_shared)
 set(host_cases fork.* close.* exiting.*)
 if(NOT KLUIS_SANITIZE)
-  list(APPEND host_cases busy.*)
+  list(APPEND host_cases busy.* ending.*)
 endif()
 add_test(NAME host_process COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_host_process.py $<TARGET_FILE:kluisd>
          $<TARGET_FILE:kluis> $<TARGET_FILE:host_process> ${host_cases})

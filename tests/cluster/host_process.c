@@ -8,6 +8,7 @@
 #include <dirent.h>
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <openssl/crypto.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
@@ -299,6 +300,62 @@ TEST(busy, forks_while_other_threads_are_in_calls)
     CHECK_NE(b.rounds, 0);
 }
 
+static _Thread_local bool thread_is_ending;
+static atomic_bool openssl_is_cleaning_up;
+
+/* Holds an ending thread in OpenSSL, which has a global lock while it frees the thread's state. */
+static void free_slowly(void *p, const char *file, int line)
+{
+    (void)file, (void)line;
+    if (thread_is_ending) {
+        thread_is_ending = false;
+        atomic_store(&openssl_is_cleaning_up, true);
+        (void)usleep(300000);
+    }
+    free(p);
+}
+
+static void *plain_malloc(size_t n, const char *file, int line)
+{
+    (void)file, (void)line;
+    return malloc(n);
+}
+
+static void *plain_realloc(void *p, size_t n, const char *file, int line)
+{
+    (void)file, (void)line;
+    return realloc(p, n);
+}
+
+static void *read_and_end(void *client)
+{
+    const bool ok = get(client) == KLUIS_OK;
+
+    thread_is_ending = true;
+    return ok ? client : NULL;
+}
+
+/* This case must be the only one of its process, because it replaces OpenSSL's allocator. */
+TEST(ending, forks_while_a_thread_that_made_a_call_ends)
+{
+    struct kluis_client *client;
+    pthread_t thread;
+    void *result;
+
+    CHECK_EQ(CRYPTO_set_mem_functions(plain_malloc, plain_realloc, free_slowly), 1);
+    client = open_client();
+    CHECK_EQ(get(client), KLUIS_OK);
+    CHECK_EQ(pthread_create(&thread, NULL, read_and_end, client), 0);
+    for (int i = 0; i < PATIENCE_S * 1000 && !atomic_load(&openssl_is_cleaning_up); i++) {
+        (void)usleep(1000);
+    }
+    CHECK(atomic_load(&openssl_is_cleaning_up));
+    CHECK_EQ(in_child(opens_its_own, client), 0);
+    CHECK_EQ(pthread_join(thread, &result), 0);
+    CHECK(result != NULL);
+    kluis_close(client);
+}
+
 static void fork_here(void *arg, enum kluis_status status, struct kluis_secret *result,
                       const char *message)
 {
@@ -383,6 +440,33 @@ TEST(close, leaves_nothing_behind)
     CHECK_EQ(entries("/proc/self/fd"), files);
     note_signals(&after);
     CHECK_MEM(&before, &after, sizeof before);
+}
+
+/* Returns its argument on success. */
+static void *unload_and_end(void *arg)
+{
+    void *library = dlopen(KLUIS_SHARED_LIBRARY, RTLD_NOW | RTLD_LOCAL);
+    __typeof__(kluis_open_default) *open_default;
+    __typeof__(kluis_close) *close_client;
+    struct kluis_client *client = NULL;
+
+    *(void **)&open_default = dlsym(library, "kluis_open_default");
+    *(void **)&close_client = dlsym(library, "kluis_close");
+    if (open_default(NULL, &client, NULL, 0) != KLUIS_OK) {
+        return NULL;
+    }
+    close_client(client);
+    return dlclose(library) == 0 ? arg : NULL;
+}
+
+TEST(close, a_thread_can_end_after_unloading)
+{
+    pthread_t thread;
+    void *result;
+
+    CHECK_EQ(pthread_create(&thread, NULL, unload_and_end, &thread), 0);
+    CHECK_EQ(pthread_join(thread, &result), 0);
+    CHECK(result != NULL);
 }
 
 /* This program has its own copy of the library, so the shared one can really be unloaded. */

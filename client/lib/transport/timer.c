@@ -231,7 +231,7 @@ static void *timer_main(void *arg)
         sleep_until(client, wake);
     }
     (void)pthread_mutex_unlock(&client->lock);
-    kl_net_thread_ends();
+    kl_fork_thread_ends();
     return NULL;
 }
 
