@@ -186,7 +186,13 @@ static enum kl_status start_threads(struct kluis_client *client, char *err, size
                        strerror(errno));
     }
     kl_inherited_watch(client);
-    return st == KL_OK ? kl_timer_start(client) : st;
+    st = st == KL_OK ? kl_timer_start(client) : st;
+    if (st == KL_NO_MEMORY) {
+        (void)snprintf(err, err_len,
+                       "cannot start the client's threads: the process has reached its limit of "
+                       "threads or memory");
+    }
+    return st;
 }
 
 enum kluis_status kluis_open(const struct kluis_options *options, struct kluis_client **out,

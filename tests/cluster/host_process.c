@@ -378,6 +378,23 @@ TEST(fork, inside_a_callback)
     kluis_close(client);
 }
 
+TEST(busy, opening_names_a_lack_of_threads)
+{
+    pthread_attr_t before, impossible;
+    struct kluis_client *client = NULL;
+    enum kluis_status st;
+    char err[512];
+
+    CHECK_EQ(pthread_getattr_default_np(&before), 0);
+    CHECK_EQ(pthread_attr_init(&impossible), 0);
+    CHECK_EQ(pthread_attr_setstacksize(&impossible, SIZE_MAX / 4 * 3), 0);
+    CHECK_EQ(pthread_setattr_default_np(&impossible), 0);
+    st = kluis_open_default(NULL, &client, err, sizeof err);
+    CHECK_EQ(pthread_setattr_default_np(&before), 0);
+    CHECK_EQ(st, KLUIS_NO_MEMORY);
+    CHECK(strstr(err, "limit of threads") != NULL);
+}
+
 /* ---- the end of a client or a process ---- */
 
 static void read_again(void *arg, enum kluis_status status, struct kluis_secret *result,
