@@ -327,33 +327,30 @@ static void *plain_realloc(void *p, size_t n, const char *file, int line)
     return realloc(p, n);
 }
 
-static void *read_and_end(void *client)
+/* Returns its argument on success. */
+static void *call_and_end(void *arg)
 {
-    const bool ok = get(client) == KLUIS_OK;
+    const bool ok = new_client_works();
 
     thread_is_ending = true;
-    return ok ? client : NULL;
+    return ok ? arg : NULL;
 }
 
 /* This case must be the only one of its process, because it replaces OpenSSL's allocator. */
 TEST(ending, forks_while_a_thread_that_made_a_call_ends)
 {
-    struct kluis_client *client;
     pthread_t thread;
     void *result;
 
     CHECK_EQ(CRYPTO_set_mem_functions(plain_malloc, plain_realloc, free_slowly), 1);
-    client = open_client();
-    CHECK_EQ(get(client), KLUIS_OK);
-    CHECK_EQ(pthread_create(&thread, NULL, read_and_end, client), 0);
+    CHECK_EQ(pthread_create(&thread, NULL, call_and_end, &result), 0);
     for (int i = 0; i < PATIENCE_S * 1000 && !atomic_load(&openssl_is_cleaning_up); i++) {
         (void)usleep(1000);
     }
     CHECK(atomic_load(&openssl_is_cleaning_up));
-    CHECK_EQ(in_child(opens_its_own, client), 0);
+    CHECK_EQ(in_child(opens_its_own, NULL), 0);
     CHECK_EQ(pthread_join(thread, &result), 0);
     CHECK(result != NULL);
-    kluis_close(client);
 }
 
 static void fork_here(void *arg, enum kluis_status status, struct kluis_secret *result,
@@ -481,7 +478,7 @@ TEST(close, a_thread_can_end_after_unloading)
     pthread_t thread;
     void *result;
 
-    CHECK_EQ(pthread_create(&thread, NULL, unload_and_end, &thread), 0);
+    CHECK_EQ(pthread_create(&thread, NULL, unload_and_end, &result), 0);
     CHECK_EQ(pthread_join(thread, &result), 0);
     CHECK(result != NULL);
 }
