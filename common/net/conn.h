@@ -253,6 +253,9 @@ struct kl_net {
     /* For socket_transport.c: the streams that wait for the service thread, and the lookups in
      * progress. Only the service thread uses the lookups. */
     struct kl_link completed, lookups;
+    /* Where a dial starts among the addresses of a name: after the one that last timed out. Only
+     * the service thread uses it. */
+    size_t first_address;
     /* Until this time, no further attempt is made to free memory by closing a connection. */
     uint64_t relief_ms;
     struct kl_net_limits limits;

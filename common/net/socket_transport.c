@@ -40,8 +40,8 @@ struct stream {
     uint16_t port;
     unsigned families; /* how many address families have been looked up; IPv4 comes first */
     struct kl_addresses addresses;
-    size_t next;
-    int error; /* the error of the first address, or 0 if none has been tried */
+    size_t first, tried; /* The addresses are tried in a circle, starting at `first`. */
+    int error;           /* the error of the first address, or 0 if none has been tried */
 };
 
 static const char *error_text(int error)
@@ -120,10 +120,10 @@ static void dial_next_locked(struct stream *s)
     }
     kl_socket_free(s->socket);
     s->socket = NULL;
-    while (s->next < s->addresses.n) {
-        const int error =
-            kl_socket_connect(conn->net->poller, &s->addresses.ips[s->next++], s->port,
-                              (struct kl_socket_done){on_connected, s}, &s->socket);
+    while (s->tried < s->addresses.n) {
+        const size_t at = (s->first + s->tried++) % s->addresses.n;
+        const int error = kl_socket_connect(conn->net->poller, &s->addresses.ips[at], s->port,
+                                            (struct kl_socket_done){on_connected, s}, &s->socket);
 
         if (error == 0) {
             return;
@@ -168,7 +168,8 @@ static bool answer(struct query *query)
 
         kl_link_remove(&s->waiting);
         s->addresses = addresses;
-        s->next = 0;
+        s->first = s->conn->net->first_address;
+        s->tried = 0;
         complete(s, BEGIN_DIAL, 0, 0);
     }
     kl_fork_unblock();
@@ -310,6 +311,9 @@ static void detach(struct kl_conn *conn)
 {
     struct stream *s = conn->stream;
 
+    if (conn->status == KL_TIMEOUT && s->addresses.n > 1) {
+        conn->net->first_address = s->first + s->tried;
+    }
     kl_socket_free(s->socket);
     kl_link_remove(&s->waiting);
     (void)pthread_mutex_lock(&conn->net->lock);

@@ -82,6 +82,30 @@ TEST(client_set, tries_each_address_and_carries_long_messages)
     fixture_done(&f);
 }
 
+/* The kernel ignores connection attempts at the first address, because its queue is full. */
+TEST(client_set, moves_past_a_silent_address)
+{
+    struct fixture f;
+    struct kl_net *net = begin(&f);
+    const struct sockaddr_in first = {
+        .sin_family = AF_INET, .sin_port = htons(f.port), .sin_addr = {htonl(INADDR_LOOPBACK + 1)}};
+    const int listener = socket(AF_INET, SOCK_STREAM, 0);
+    const int filler = socket(AF_INET, SOCK_STREAM, 0);
+
+    CHECK_EQ(bind(listener, (const struct sockaddr *)&first, sizeof first), 0);
+    CHECK_EQ(listen(listener, 0), 0);
+    CHECK_EQ(connect(filler, (const struct sockaddr *)&first, sizeof first), 0);
+    kl_conn_release(dial(&f, net, "two.test"));
+    CHECK(watch_closes(&f.client, 1));
+    CHECK_EQ(f.client.status, KL_TIMEOUT);
+    kl_conn_release(dial(&f, net, "two.test"));
+    CHECK(watch_opens(&f.client, 1));
+    kl_net_free(net);
+    (void)close(filler);
+    (void)close(listener);
+    fixture_done(&f);
+}
+
 static void hold_thread(void *user, struct kl_conn *conn, uint64_t node)
 {
     struct fixture *f = user;
