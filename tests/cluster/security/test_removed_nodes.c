@@ -129,7 +129,7 @@ TEST(removed_nodes, removed_certificate)
     struct kluis_client *client = cluster_client(c);
     char paths[3][PATH_LEN];
     char out[OUT_LEN] = "";
-    struct kl_tls_files files = {paths[0], paths[1], paths[2], NULL, 0};
+    struct kl_tls_files files = {.ca_file = paths[0], .cert_file = paths[1], .key_file = paths[2]};
     struct kl_tls *tls = NULL;
     struct kl_net *net = NULL;
 
