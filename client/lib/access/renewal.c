@@ -498,6 +498,7 @@ bool kl_login_anybody(const char *method)
 /* Describes in the call why it has no token. A node's refusal stays if the login cannot say more. */
 static void explain(const struct kl_login *l, struct kl_call *call, bool final)
 {
+    static const struct kl_failure pending = {.status = KL_UNAVAILABLE};
     const char *disabled = kl_reason_name(KL_UNAUTHENTICATED, KL_REASON_PRINCIPAL_DISABLED);
     char *text = call->failure.text;
     size_t n;
@@ -507,7 +508,7 @@ static void explain(const struct kl_login *l, struct kl_call *call, bool final)
     }
     call->status = final ? l->status : KL_UNAVAILABLE;
     call->refused = false;
-    call->failure = l->failures == 0 ? (struct kl_failure){.status = KL_UNAVAILABLE} : l->why;
+    call->failure = l->failures == 0 ? pending : l->why;
     (void)snprintf(text, sizeof call->failure.text, "%s%s%.*s",
                    final ? "cannot log in" : "the login has not produced an access token yet",
                    l->failures == 0 ? "" : ": ", (int)sizeof call->failure.text - 50,

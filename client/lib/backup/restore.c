@@ -381,7 +381,7 @@ static enum kl_status create_behind(struct kluis_client *client, const char *nam
                                     const struct kluis_vault_access *access,
                                     const Kluis__V1__Firewall *from)
 {
-    struct kluis_firewall firewall;
+    struct kluis_firewall firewall = {0};
     const struct kluis_call_options call = {.size = sizeof call,
                                             .firewall = from == NULL ? NULL : &firewall};
 

@@ -27,6 +27,8 @@ struct kl_cache_chunk;
 struct kl_cache_waiter;
 TAILQ_HEAD(kl_cache_entries, kl_cache_entry);
 TAILQ_HEAD(kl_cache_fetches, kl_cache_fetch);
+LIST_HEAD(kl_cache_entry_fetches, kl_cache_fetch);
+LIST_HEAD(kl_cache_feeds, kl_cache_feed);
 
 /* Identifies an entry. The strings are in lower case. */
 struct kl_cache_key {
@@ -66,7 +68,7 @@ struct kl_cache_entry {
     struct kl_cache_entry *next; /* in its bucket */
     TAILQ_ENTRY(kl_cache_entry) by_use, in_feed, in_queue, in_news;
     struct kl_cache_feed *feed;
-    LIST_HEAD(, kl_cache_fetch) fetches; /* the newest first */
+    struct kl_cache_entry_fetches fetches; /* the newest first */
 
     struct kl_cache_chunk *value; /* the bytes of a struct kluis_secret, or NULL */
     size_t size;
@@ -106,7 +108,7 @@ struct kl_cache {
     bool notifying;                   /* The notice is queued or running. */
     uint64_t sweep_us, rest_until_us; /* The next sweep is due at the later of these times. */
 
-    LIST_HEAD(, kl_cache_feed) feeds;
+    struct kl_cache_feeds feeds;
     size_t followers_n;
     uint64_t wrote_us; /* when the last write of this client ended */
     /* A write with an unknown outcome may still be applied until these times. The array is indexed

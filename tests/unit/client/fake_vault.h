@@ -12,8 +12,14 @@
 
 /* Waits until the condition holds, and fails the test after WAIT_MS. */
 #define AWAIT(condition)                                                                           \
-    for (const uint64_t until_ms = test_now_ms() + WAIT_MS; !(condition); (void)usleep(1000))      \
-    CHECK(test_now_ms() < until_ms)
+    do {                                                                                           \
+        for (const uint64_t until_ms = test_now_ms() + WAIT_MS;; (void)usleep(1000)) {             \
+            if (condition) {                                                                       \
+                break;                                                                             \
+            }                                                                                      \
+            CHECK(test_now_ms() < until_ms);                                                       \
+        }                                                                                          \
+    } while (0)
 
 enum { VAULT_SECRETS = 600, VAULT_EVENTS_MAX = 4096, VAULT_HELD_MAX = 4096 };
 

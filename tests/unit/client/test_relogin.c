@@ -210,7 +210,7 @@ static void open_as(struct cluster_fake *c, enum way way, const struct kluis_opt
         CHECK_EQ(setenv("KLUIS_CLIENT_ID", "app", 1), 0);
     }
     cluster_fake_open(c, options);
-    if (way >= ISSUER_FILE) {
+    if (way == ISSUER_FILE || way == SECRET || way == PASSWORD) {
         CHECK_EQ(kluis_login(c->client, &explicit[way], 0, NULL), KLUIS_OK);
     }
 }

@@ -22,7 +22,7 @@ TEST(watch, reports_events_gaps_and_failures_until_it_is_stopped)
     struct fake_vault *v = vault_start();
     struct kluis_client *client = fake_client((struct fake *[]){&v->node}, 1, false);
     const struct kluis_event_filter filter = {"secret", "s1"};
-    struct reports r = {0};
+    struct reports r = {.events = 0};
     struct kluis_watch_options o = {
         .size = sizeof o, .filters = &filter, .on_report = count_report, .arg = &r};
     struct kluis_watch *watch = NULL;
