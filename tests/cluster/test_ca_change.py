@@ -1,6 +1,7 @@
 """test_ca_change.py KLUISD KLUIS: replaces the cluster's CA as deploy/tls.md says, but overlooks node 3,
 and then the HTTPS certificate.
 """
+import os
 import shutil
 import signal
 import ssl
@@ -13,6 +14,7 @@ from three_nodes import DOMAIN, NODES, Cluster, run, until
 CHANGED, OVERLOOKED = (1, 2), 3
 WITHDRAWN = "the CA of the other side's certificate is no longer trusted"
 FORMER_CA = "comes from a cluster CA that is no longer in"
+KLUIS_RESTART = Path(__file__).resolve().parents[2] / "deploy/systemd/kluis-restart"
 
 
 def log(n):
@@ -89,6 +91,28 @@ def health(cluster):
                           capture_output=True, text=True, env=cluster.env).stdout.strip()
 
 
+def start_kluis_restart(cluster, timeout_s):
+    """Starts kluis-restart with a command that asks this test to restart a node."""
+    env = {**cluster.env, "PATH": f"{Path(cluster.kluis_path).parent}:{os.environ['PATH']}"}
+    return subprocess.Popen([KLUIS_RESTART, "--timeout", str(timeout_s), "touch", "restart-{name}"], env=env,
+                            stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+
+
+def restart_all(cluster):
+    """The HTTPS certificate does not stop a rolling restart, but a node that is down does."""
+    cluster.kill(OVERLOOKED)
+    until("the node to be reported", lambda: "n3 is down" in health(cluster), lambda: health(cluster))
+    with start_kluis_restart(cluster, 1) as script:
+        assert "n3 is down" in script.stderr.read() and script.wait() == 1
+    assert not Path("restart-n1").exists()
+    cluster.start(OVERLOOKED)
+    with start_kluis_restart(cluster, 60) as script:
+        for n in NODES:
+            until(f"kluis-restart to reach node {n}", Path(f"restart-n{n}").exists, lambda: health(cluster))
+            cluster.restart(n)
+        assert script.wait() == 0, script.stderr.read()
+
+
 def replace_https_certificate(cluster):
     assert not https_works(cluster) and check_warns(cluster)
     assert all(FORMER_CA in log(n) for n in NODES)
@@ -98,6 +122,7 @@ def replace_https_certificate(cluster):
     cluster.restart(OVERLOOKED)
     until("the restarted node to report it", lambda: cluster.problem("https_untrusted").count("https_untrusted") == 3)
     assert log(OVERLOOKED).count(FORMER_CA) == before + 1
+    restart_all(cluster)
 
     renew_https(cluster, "https.crt", "new-ca")
     expect_no_alarm(cluster)

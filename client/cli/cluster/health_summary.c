@@ -141,6 +141,7 @@ enum style {
     QUOTED,  /* The node's message is always included in the summary. */
     SYMPTOM, /* The message is included only if the summary names no cause, such as a lost node. */
     WORDED,  /* The summary has its own wording, which also works for nodes of older releases. */
+    LATE,    /* The message is always included, after the problems that make a restart unsafe. */
 };
 
 /* The problems of scheduled work. They do not affect writes, so the summary ends with them. */
@@ -168,6 +169,7 @@ static enum style style_of(const json_t *problem)
         {"purges_held", WORDED},
         {"certificate_expiring", WORDED},
         {"backups_failing", WORDED},
+        {"https_untrusted", LATE},
     };
 
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
@@ -527,6 +529,7 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
 {
     /* true if every vault group accepts writes */
     const bool vaults = v->stopped.n + v->waiting.n + v->refused.n + v->closed.n == 0;
+    bool may_restart;
 
     put_clause(v, "no majority in ", &v->stopped, ": writes stopped", ": writes stopped");
     put_clause(v, "no leader in ", &v->waiting, ": writes wait for one", ": writes wait for one");
@@ -560,6 +563,9 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     if (v->text.len == 0) {
         quote_all(v, nodes, SYMPTOM);
     }
+    may_restart = v->text.len == 0;
+    quote_all(v, nodes, LATE);
+    put(v, may_restart && v->text.len != 0 ? "; writes go on" : "");
     put_clause(v, "the certificate ends soon of ", &v->ending, "", "");
     put_clause(v, "scheduled backups fail on ", &v->unsaved, "", "");
     put_scheduled(v, nodes);

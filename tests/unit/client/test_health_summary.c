@@ -293,3 +293,19 @@ TEST(verdict, symptoms)
     check(&(struct view){.problem = {[1] = {"certificate_expiring", "notice", "HTTPS", 0}}},
           "the certificate ends soon of n2");
 }
+
+/* kluis-restart reads only the first clause, so a problem that it accepts must not hide another. */
+TEST(verdict, https_certificate_follows_the_problems_of_replication)
+{
+    struct view view = {.problem = {{"https_untrusted", "warning", "a former CA", 0}}};
+
+    check(&view, "n1: a former CA; writes go on");
+    view.state[2] = DOWN;
+    check(&view, "n3 is down; writes go on; n1: a former CA");
+    check(&(struct view){.problem = {{"https_untrusted", "warning", "a former CA", 0},
+                                     {"peer_disconnected", "notice", "n3 is not connected", 0}}},
+          "n2: n3 is not connected; n1: a former CA");
+    check(&(struct view){.problem = {{"https_untrusted", "warning", "a former CA", 0},
+                                     {"seal_file_stale", "notice", "an old seal", 0}}},
+          "n2: an old seal; writes go on; n1: a former CA");
+}
