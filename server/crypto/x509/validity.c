@@ -13,7 +13,6 @@
 #include <time.h>
 
 enum {
-    CERTS_MAX = 64, /* At most this many certificates are read from one file. */
     DEPTH_MAX = 4,
     HOST_LEN = 256,
 };
@@ -35,38 +34,53 @@ static struct kl_validity validity_of(const X509 *cert)
     return (struct kl_validity){ms_of(X509_get0_notBefore(cert)), ms_of(X509_get0_notAfter(cert))};
 }
 
-/* Loads the certificates of a PEM file, and fails if there are none. */
-static enum kl_status load(const char *path, X509 *certs[CERTS_MAX], size_t *n, char *err,
-                           size_t err_len)
+/* Loads the certificates of a PEM file, and fails if there are none. The caller frees *certs with
+ * unload(), also after a failure. */
+static enum kl_status load(const char *path, STACK_OF(X509) * *certs, char *err, size_t err_len)
 {
     FILE *f = fopen(path, "re");
+    X509 *cert;
 
     if (f == NULL) {
         (void)snprintf(err, err_len, "%s: %s", path, strerrordesc_np(errno));
         return KL_IO;
     }
-    while (*n < CERTS_MAX && (certs[*n] = PEM_read_X509_AUX(f, NULL, NULL, NULL)) != NULL) {
-        (*n)++;
-    }
+    *certs = sk_X509_new_null();
+    do {
+        cert = PEM_read_X509_AUX(f, NULL, NULL, NULL);
+    } while (cert != NULL && sk_X509_push(*certs, cert) > 0);
     (void)fclose(f);
     ERR_clear_error();
-    if (*n == 0) {
+    if (cert != NULL) {
+        X509_free(cert);
+        (void)snprintf(err, err_len, "%s: there is not enough memory to read the file", path);
+        return KL_NO_MEMORY;
+    }
+    if (sk_X509_num(*certs) <= 0) {
         (void)snprintf(err, err_len, "%s: the file holds no certificate in PEM format", path);
         return KL_CRYPTO;
     }
     return KL_OK;
 }
 
-/* Returns the issuer of cert that expires last, or NULL if none of the certificates signed it. */
-static X509 *issuer(X509 *const certs[], size_t n, X509 *cert)
+static void unload(STACK_OF(X509) * certs)
+{
+    sk_X509_pop_free(certs, X509_free);
+}
+
+/* Returns the issuer of cert that expires last, or NULL if none of the certificates from the index
+ * `first` onwards signed it. */
+static X509 *issuer(const STACK_OF(X509) * certs, int first, X509 *cert)
 {
     X509 *found = NULL;
 
-    for (size_t i = 0; i < n; i++) {
-        if (X509_check_issued(certs[i], cert) == X509_V_OK &&
-            X509_verify(cert, X509_get0_pubkey(certs[i])) == 1 &&
-            (found == NULL || validity_of(certs[i]).until_ms > validity_of(found).until_ms)) {
-            found = certs[i];
+    for (int i = first; i < sk_X509_num(certs); i++) {
+        X509 *ca = sk_X509_value(certs, i);
+
+        if (X509_check_issued(ca, cert) == X509_V_OK &&
+            X509_verify(cert, X509_get0_pubkey(ca)) == 1 &&
+            (found == NULL || validity_of(ca).until_ms > validity_of(found).until_ms)) {
+            found = ca;
         }
     }
     ERR_clear_error();
@@ -93,60 +107,51 @@ static bool names(X509 *cert, const char *address)
 enum kl_status kl_certificates_read(const char *cert_file, const char *ca_file, const char *address,
                                     struct kl_certificates *out, char *err, size_t err_len)
 {
-    X509 *own[CERTS_MAX] = {NULL};
-    X509 *cas[CERTS_MAX] = {NULL};
+    STACK_OF(X509) *own = NULL;
+    STACK_OF(X509) *cas = NULL;
     struct kl_certificates c = {.own = {0, 0}};
     uint64_t until_ms = UINT64_MAX; /* The earliest expiry among the intermediate certificates. */
-    size_t own_n = 0;
-    size_t cas_n = 0;
     X509 *cert;
-    enum kl_status st = load(cert_file, own, &own_n, err, err_len);
+    enum kl_status st = load(cert_file, &own, err, err_len);
 
     if (st == KL_OK) {
-        st = load(ca_file, cas, &cas_n, err, err_len);
+        st = load(ca_file, &cas, err, err_len);
     }
     if (st != KL_OK) {
         goto out;
     }
-    cert = own[0];
+    cert = sk_X509_value(own, 0);
     c.own = validity_of(cert);
     c.named = names(cert, address);
     for (unsigned depth = 0; cert != NULL && depth < DEPTH_MAX; depth++) {
-        X509 *ca = issuer(cas, cas_n, cert);
+        X509 *ca = issuer(cas, 0, cert);
 
         if (ca != NULL) {
             c.ca = validity_of(ca);
             c.ca.until_ms = c.ca.until_ms < until_ms ? c.ca.until_ms : until_ms;
             break;
         }
-        cert = issuer(own + 1, own_n - 1, cert);
+        cert = issuer(own, 1, cert);
         if (cert != NULL && validity_of(cert).until_ms < until_ms) {
             until_ms = validity_of(cert).until_ms;
         }
     }
     *out = c;
 out:
-    for (size_t i = 0; i < own_n; i++) {
-        X509_free(own[i]);
-    }
-    for (size_t i = 0; i < cas_n; i++) {
-        X509_free(cas[i]);
-    }
+    unload(own);
+    unload(cas);
     return st;
 }
 
 bool kl_certificate_lacks_host(const char *cert_file, const char *host)
 {
-    X509 *certs[CERTS_MAX] = {NULL};
+    STACK_OF(X509) *certs = NULL;
     char err[HOST_LEN];
-    size_t n = 0;
-    const bool lacks =
-        load(cert_file, certs, &n, err, sizeof err) == KL_OK &&
-        X509_check_host(certs[0], host, 0, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, NULL) != 1;
+    const bool lacks = load(cert_file, &certs, err, sizeof err) == KL_OK &&
+                       X509_check_host(sk_X509_value(certs, 0), host, 0,
+                                       X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, NULL) != 1;
 
-    for (size_t i = 0; i < n; i++) {
-        X509_free(certs[i]);
-    }
+    unload(certs);
     return lacks;
 }
 
@@ -159,37 +164,31 @@ static bool has_attribute(const X509_NAME *name, int nid, const char *value)
 
 bool kl_certificate_has_former_ca(const char *cert_file, const char *ca_file, const char *cluster)
 {
-    X509 *own[CERTS_MAX] = {NULL};
-    X509 *cas[CERTS_MAX] = {NULL};
+    STACK_OF(X509) *own = NULL;
+    STACK_OF(X509) *cas = NULL;
     char err[HOST_LEN];
-    size_t own_n = 0;
-    size_t cas_n = 0;
+    X509 *cert = load(cert_file, &own, err, sizeof err) == KL_OK ? sk_X509_value(own, 0) : NULL;
     const bool former =
-        load(cert_file, own, &own_n, err, sizeof err) == KL_OK &&
-        has_attribute(X509_get_issuer_name(own[0]), NID_commonName, KL_CA_COMMON_NAME) &&
-        has_attribute(X509_get_issuer_name(own[0]), NID_organizationName, cluster) &&
-        load(ca_file, cas, &cas_n, err, sizeof err) == KL_OK && issuer(cas, cas_n, own[0]) == NULL;
+        cert != NULL &&
+        has_attribute(X509_get_issuer_name(cert), NID_commonName, KL_CA_COMMON_NAME) &&
+        has_attribute(X509_get_issuer_name(cert), NID_organizationName, cluster) &&
+        load(ca_file, &cas, err, sizeof err) == KL_OK && issuer(cas, 0, cert) == NULL;
 
-    for (size_t i = 0; i < CERTS_MAX; i++) {
-        X509_free(own[i]);
-        X509_free(cas[i]);
-    }
+    unload(own);
+    unload(cas);
     return former;
 }
 
 enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out, char *err,
                                 size_t err_len)
 {
-    X509 *certs[CERTS_MAX] = {NULL};
-    size_t n = 0;
-    enum kl_status st = load(cert_file, certs, &n, err, err_len);
+    STACK_OF(X509) *certs = NULL;
+    enum kl_status st = load(cert_file, &certs, err, err_len);
 
     if (st == KL_OK) {
-        *out = validity_of(certs[0]);
+        *out = validity_of(sk_X509_value(certs, 0));
     }
-    for (size_t i = 0; i < n; i++) {
-        X509_free(certs[i]);
-    }
+    unload(certs);
     return st;
 }
 

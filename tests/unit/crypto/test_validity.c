@@ -95,6 +95,41 @@ TEST(validity, another_ca)
                  KL_CRYPTO);
 }
 
+static void append(const char *to, const char *from)
+{
+    char pem[4096];
+    FILE *in = fopen(from, "re");
+    FILE *out = fopen(to, "ae");
+    size_t n;
+
+    CHECK(in != NULL && out != NULL);
+    n = fread(pem, 1, sizeof pem, in);
+    CHECK_EQ(fwrite(pem, 1, n, out), n);
+    CHECK(fclose(in) == 0 && fclose(out) == 0);
+}
+
+/* TLS trusts every certificate of the CA file, so the checks must read all of them too. */
+TEST(validity, ca_at_the_end_of_a_long_file)
+{
+    struct kl_certificates c;
+    struct files f;
+    struct files other;
+    char bundle[PATH_LEN];
+    char err[512] = "";
+
+    make(&f, 200, 100);
+    make(&other, 3650, 100);
+    (void)snprintf(bundle, sizeof bundle, "%s/bundle.crt", test_dir());
+    for (int i = 0; i < 200; i++) {
+        append(bundle, other.ca);
+    }
+    CHECK(kl_certificate_has_former_ca(f.cert, bundle, "test"));
+    append(bundle, f.ca);
+    CHECK(!kl_certificate_has_former_ca(f.cert, bundle, "test"));
+    CHECK_OK(kl_certificates_read(f.cert, bundle, "localhost:7400", &c, err, sizeof err));
+    CHECK_EQ(c.ca.until_ms, f.c.ca.until_ms);
+}
+
 /* A new certificate is refused, with the reason, unless every client and peer that accepts the old
  * one would accept it. */
 TEST(validity, compare)
