@@ -66,11 +66,6 @@ struct kl_call {
     char *nodes; /* owned; NULL, or the only addresses to ask, separated by commas */
     kl_call_fn done;
     void *arg;
-    struct { /* For a write, `done` tells the cache and then calls this. */
-        struct kluis_client *client;
-        kl_call_fn done;
-        void *arg;
-    } writer;
 
     /* The client's lock protects the following members. */
     enum kl_call_state state;

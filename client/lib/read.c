@@ -53,6 +53,9 @@ void kl_read_begin(void)
 
 struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_request *request)
 {
+    if (request->read.consistency != KLUIS_READ_DEFAULT) {
+        return request->read;
+    }
     if (request->write || request->internal || request->login) {
         return (struct kluis_read){KLUIS_READ_LINEARIZABLE, 0};
     }

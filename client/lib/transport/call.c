@@ -1,5 +1,4 @@
 /* Creates and starts calls, and waits for the result of a blocking call. */
-#include "client/lib/cache/cache.h"
 #include "client/lib/client.h"
 
 #include "common/os/os.h"
@@ -49,24 +48,6 @@ uint64_t kl_call_expiry(struct kluis_client *client, uint64_t now_us, uint32_t t
     return server_ms <= 0 ? 0 : (uint64_t)server_ms + timeout_ms + KL_CLOCK_SKEW_MS / 2;
 }
 
-/* Returns the request's consistency, which does not depend on the thread if it is explicit. */
-static struct kluis_read read_of(const struct kluis_client *client,
-                                 const struct kl_request *request)
-{
-    return request->read.consistency == KLUIS_READ_DEFAULT ? kl_read_of(client, request)
-                                                           : request->read;
-}
-
-/* Invalidates cached secrets before the writer learns that its write has ended. */
-static void write_ended(void *arg, enum kl_status status, Kluis__V1__Reply *reply,
-                        const struct kl_failure *failure)
-{
-    const struct kl_call *call = arg;
-
-    kl_cache_wrote(call->writer.client, call);
-    call->writer.done(call->writer.arg, status, reply, failure);
-}
-
 static enum kl_status call_new(struct kluis_client *client, struct kl_request *request,
                                kl_call_fn done, void *arg, struct kl_call **out)
 {
@@ -95,7 +76,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     (void)snprintf(call->method, sizeof call->method, "%s", request->method);
     (void)snprintf(call->key, sizeof call->key, "%s", request->key);
     call->write = request->write;
-    call->read = read_of(client, request);
+    call->read = kl_read_of(client, request);
     call->internal = request->internal;
     call->calls_back = request->calls_back;
     call->login = request->login;
@@ -106,11 +87,8 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->deadline_us = now_us + timeout_ms * 1000ull;
     call->wake_us = call->deadline_us;
     call->expires_ms = request->write ? kl_call_expiry(client, now_us, timeout_ms) : 0;
-    call->done = request->write ? write_ended : done;
-    call->arg = request->write ? call : arg;
-    call->writer.client = client;
-    call->writer.done = done;
-    call->writer.arg = arg;
+    call->done = done;
+    call->arg = arg;
     call->state = KL_CALL_PAUSED;
     call->pinned = -1;
     call->hint = -1;
@@ -271,7 +249,7 @@ enum kl_status kl_call_wait(struct kluis_client *client, struct kl_request *requ
         (void)pthread_mutex_unlock(&w.lock);
         st = w.status;
         if (st == KL_OK) {
-            const struct kluis_read read = read_of(client, request);
+            const struct kluis_read read = kl_read_of(client, request);
 
             *reply = w.reply;
             kl_read_served(&read, w.reply);

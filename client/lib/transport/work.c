@@ -2,6 +2,7 @@
  * Performs the work that was queued under the client's lock but must run without it: dialling,
  * sending and calling callbacks.
  */
+#include "client/lib/cache/cache.h"
 #include "client/lib/client.h"
 
 #include <assert.h>
@@ -210,6 +211,9 @@ static void do_ends(struct kluis_client *client, struct kl_work *work)
         const bool on_loop = kl_dispatch_on_loop(client);
 
         kl_trace_end(call);
+        if (call->write) {
+            kl_cache_wrote(client, call);
+        }
         if (on_loop && call->calls_back) {
             call->notice = (struct kl_notice){.run = complete, .discard = discard};
             kl_dispatch(client, &call->notice);
