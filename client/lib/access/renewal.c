@@ -4,8 +4,8 @@
  * needs no login, and is replaced by the file's new content.
  *
  * A half-written secret looks like a wrong one. The client therefore keeps the earlier content of a
- * file until the cluster has accepted the newer one, and uses it if the newer one is refused.
- * The newer one is tried again later, because the nodes may learn of it after the client.
+ * file until the cluster has accepted the newer one, and uses it if the newer one is refused or
+ * throttled. The newer one is tried again later, because the nodes may learn of it after the client.
  *
  * A call waits for a new token if there is none, or if a node has refused its token. If the
  * credentials are refused too, the call fails with that error. Later calls only check the file and
@@ -358,7 +358,8 @@ struct renewal {
 };
 
 /* Chooses the credentials for the login after one that ended with `status`, and schedules it at
- * once if they differ. Returns credentials to free after unlocking. The caller holds the lock. */
+ * once if they are new or replace refused ones. Returns credentials to free after unlocking. The
+ * caller holds the lock. */
 static struct kl_credentials *choose_next(const struct renewal *r, enum kl_status status)
 {
     struct kl_login *l = r->login;
@@ -368,8 +369,10 @@ static struct kl_credentials *choose_next(const struct renewal *r, enum kl_statu
         unused = l->earlier;
         l->earlier = NULL;
     }
-    l->fall_back = is_refusal(status) && r->used == l->newest && l->earlier != NULL;
-    if (l->fall_back || l->changed) {
+    l->fall_back = (is_refusal(status) || status == KL_EXHAUSTED) && r->used == l->newest &&
+                   l->earlier != NULL;
+    /* While both credentials are throttled, they take turns with the usual delays. */
+    if (l->changed || (l->fall_back && is_refusal(status))) {
         l->failures = 0;
         want(r->client, l, 0);
     }

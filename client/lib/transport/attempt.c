@@ -437,6 +437,14 @@ static void end_refused(struct kluis_client *client, struct kl_call *call, struc
     kl_attempt_end(client, call, st, NULL, work);
 }
 
+/* A background login ends when it is throttled, because the next one may have other credentials. */
+static bool may_try_again(const struct kluis_client *client, const struct kl_call *call,
+                          enum kl_status st)
+{
+    return kl_status_info(st)->retry_safe && st != KL_NOT_LEADER && !client->no_wait &&
+           !(st == KL_EXHAUSTED && call->login && call->internal);
+}
+
 /* Remembers the node that has served a call. */
 static void learn_route(struct kluis_client *client, const struct kl_call *call, int endpoint,
                         const Kluis__V1__Reply *reply, struct kl_work *work)
@@ -512,7 +520,7 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
         renew(client, call, work);
     } else if (is_redirect(call, reply) && may_hop(client, call)) {
         follow_hint(client, call, endpoint, reply, work);
-    } else if (kl_status_info(st)->retry_safe && st != KL_NOT_LEADER && !client->no_wait) {
+    } else if (may_try_again(client, call, st)) {
         try_again(client, call, endpoint, reply, work);
     } else {
         end_refused(client, call, work);

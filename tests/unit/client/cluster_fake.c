@@ -46,6 +46,9 @@ static void log_in(struct fake_call *call, struct cluster_fake *c)
         r.principal_id =
             request->foreign[0] == '\0' ? request->client_id : strrchr(request->foreign, '-');
         fake_ok(call, &r);
+    } else if (c->throttles) {
+        c->wrong++;
+        fake_field(call, KL_EXHAUSTED, "client_id", "too many wrong tries: the next one in 60 s");
     } else {
         c->wrong++;
         fake_field(call, KL_UNAUTHENTICATED, "client_id", "the client id or the secret is wrong");

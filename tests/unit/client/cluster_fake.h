@@ -22,6 +22,7 @@ struct cluster_fake {
     atomic_uint waits;     /* Event waits get no reply while this is above 0; each one lowers it. */
     atomic_bool disabled;  /* The principal is disabled. */
     atomic_bool down;      /* Logins fail with KL_UNAVAILABLE. */
+    atomic_bool throttles; /* Logins with a wrong credential fail with KL_EXHAUSTED. */
 };
 
 /* Starts the nodes, changes to a new folder, and points the environment at the follower. */

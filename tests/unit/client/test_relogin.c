@@ -136,6 +136,31 @@ TEST(relogin, revoked_service)
     cluster_fake_stop(&c);
 }
 
+/* The workers of one server fail together, so the nodes throttle their secret instead of refusing
+ * it. The client still falls back on its previous secret, and takes up a new one at once. */
+TEST(relogin, throttled_secret)
+{
+    struct kluis_secret *secret = NULL;
+    struct cluster_fake c;
+
+    cluster_fake_start(&c);
+    c.throttles = true;
+    as_service(&c, NULL);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    put_file("secret", "wrong\n");
+    cluster_fake_revoke(&c);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    CHECK_EQ(c.wrong, 1);
+
+    c.oldest_secret = 2;
+    cluster_fake_revoke(&c);
+    CHECK_NE(kluis_secret_get(c.client, "team", "db", NULL, 2500, &secret), KLUIS_OK);
+    CHECK(strstr(kluis_last_error(), "too many wrong tries") != NULL);
+    put_file("secret", "good-2-\n");
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    cluster_fake_stop(&c);
+}
+
 /* Every call of a disabled principal names that cause, whether or not the client has a token. */
 TEST(relogin, disabled_principal)
 {
