@@ -1,8 +1,9 @@
 /*
  * Counts failed logins in "accounts". Each pair of address and name has an account of its failures,
- * and each address has an account of the different names for which it failed. Every full minute
- * without a failure removes one from the count.
- * The table has no locks: an account is two words, each updated atomically. Its owner is identified
+ * and each address has an account of the different names for which it failed. A client secret
+ * or certificate has a third account, which alone counts its repetitions. Every full minute without
+ * a failure removes one from a count.
+ * A table has no locks: an account is two words, each updated atomically. Its owner is identified
  * by 64 bits of a digest in the first word and 16 more in the second. A lookup during the
  * reassignment of an account finds nothing, so a failure may be missed, but it is never charged to
  * another owner.
@@ -22,7 +23,7 @@
 #include <stdio.h>
 
 enum {
-    ACCOUNTS = 4096, /* At 16 bytes each, the table takes 64 KiB. */
+    ACCOUNTS = 4096, /* At 16 bytes each, a table takes 64 KiB. */
     FREE_TRIES = 5,  /* Failures of one address for one name before delays begin. */
     FREE_NAMES = 50, /* Different names for which one address may fail before delays begin. */
     STEPS = 7,       /* The delay doubles in this many steps, from 1 s to WAIT_MAX_S. */
@@ -40,6 +41,7 @@ struct account {
 };
 struct kl_login_throttle {
     struct account accounts[ACCOUNTS];
+    struct account credentials[ACCOUNTS]; /* separate, so that they evict none of the above */
 };
 
 /* The digest that identifies the owner of an account. */
@@ -157,15 +159,30 @@ static bool owners_of(const char *name, const char *address, struct owner *named
            owner_of(text, DIGEST_LEN + n, named) && owner_of(text + DIGEST_LEN, n, alone);
 }
 
+/* Computes the owner of a credential's account. Returns false if the credential has none. */
+static bool owner_of_credential(const char *name, const char *address, struct kl_bytes credential,
+                                struct owner *out)
+{
+    uint8_t text[DIGEST_LEN + sizeof out->id];
+    struct owner named;
+    struct owner alone;
+
+    if (credential.len == 0 || !owners_of(name, address, &named, &alone)) {
+        return false;
+    }
+    kl_put_be64(text + DIGEST_LEN, named.id);
+    return EVP_Digest(credential.ptr, credential.len, text, NULL, EVP_sha256(), NULL) == 1 &&
+           owner_of(text, sizeof text, out);
+}
+
 /* ---- accounts ---- */
 
 /* Returns the owner's account and stores its state word in *was, or returns NULL if there is
  * none. */
-static struct account *find(struct kl_login_throttle *login_throttle, const struct owner *owner,
-                            uint64_t *was)
+static struct account *find(struct account *table, const struct owner *owner, uint64_t *was)
 {
     for (size_t i = 0; i < ACCOUNTS; i++) {
-        struct account *account = &login_throttle->accounts[i];
+        struct account *account = &table[i];
 
         if (atomic_load(&account->id) == owner->id) {
             *was = atomic_load(&account->state);
@@ -178,16 +195,16 @@ static struct account *find(struct kl_login_throttle *login_throttle, const stru
 }
 
 /* Returns the account to reuse: an unused one, or the one whose delay ends first. */
-static struct account *oldest(struct kl_login_throttle *login_throttle, uint64_t *was)
+static struct account *oldest(struct account *table, uint64_t *was)
 {
-    struct account *found = &login_throttle->accounts[0];
+    struct account *found = &table[0];
 
     *was = atomic_load(&found->state);
     for (size_t i = 1; i < ACCOUNTS; i++) {
-        uint64_t word = atomic_load(&login_throttle->accounts[i].state);
+        uint64_t word = atomic_load(&table[i].state);
 
         if (unpack(word).until_ms < unpack(*was).until_ms) {
-            found = &login_throttle->accounts[i];
+            found = &table[i];
             *was = word;
         }
     }
@@ -211,12 +228,12 @@ static uint64_t wait_after(unsigned wrong, unsigned free_of)
 
 /* Records a failed attempt and sets the next delay. Returns true if the account had no remembered
  * failure before. */
-static bool charge(struct kl_login_throttle *login_throttle, const struct owner *owner,
-                   unsigned free_of, uint64_t now_ms)
+static bool charge(struct account *table, const struct owner *owner, unsigned free_of,
+                   uint64_t now_ms)
 {
     for (;;) {
         uint64_t was = 0;
-        struct account *account = find(login_throttle, owner, &was);
+        struct account *account = find(table, owner, &was);
         const bool known = account != NULL;
         struct state s = {.check = owner->check};
         bool first;
@@ -224,7 +241,7 @@ static bool charge(struct kl_login_throttle *login_throttle, const struct owner 
         if (known) {
             s = forgiven(unpack(was), now_ms);
         } else {
-            account = oldest(login_throttle, &was);
+            account = oldest(table, &was);
         }
         first = s.wrong == 0;
         s.wrong += s.wrong < free_of + STEPS;
@@ -240,11 +257,11 @@ static bool charge(struct kl_login_throttle *login_throttle, const struct owner 
 
 /* Returns the milliseconds to wait, or 0 if an attempt may start now. Once the free failures are
  * used up, only one attempt is admitted at a time, so that parallel guesses gain nothing. */
-static uint32_t enter(struct kl_login_throttle *login_throttle, const struct owner *owner,
-                      unsigned free_of, uint64_t now_ms)
+static uint32_t enter(struct account *table, const struct owner *owner, unsigned free_of,
+                      uint64_t now_ms)
 {
     uint64_t was = 0;
-    struct account *account = find(login_throttle, owner, &was);
+    struct account *account = find(table, owner, &was);
     struct state s = unpack(was);
 
     if (account == NULL) {
@@ -263,11 +280,10 @@ static uint32_t enter(struct kl_login_throttle *login_throttle, const struct own
 
 /* Ends the reservation for an attempt after a successful login, so that other attempts need not
  * wait. Earlier failures still count. */
-static void leave(struct kl_login_throttle *login_throttle, const struct owner *owner,
-                  uint64_t now_ms)
+static void leave(struct account *table, const struct owner *owner, uint64_t now_ms)
 {
     uint64_t was = 0;
-    struct account *account = find(login_throttle, owner, &was);
+    struct account *account = find(table, owner, &was);
     struct state s = unpack(was);
 
     if (account != NULL && s.until_ms > now_ms && s.until_ms - now_ms <= TRY_MS) {
@@ -276,10 +292,10 @@ static void leave(struct kl_login_throttle *login_throttle, const struct owner *
     }
 }
 
-static void clear(struct kl_login_throttle *login_throttle, const struct owner *owner)
+static void clear(struct account *table, const struct owner *owner)
 {
     uint64_t was = 0;
-    struct account *account = find(login_throttle, owner, &was);
+    struct account *account = find(table, owner, &was);
 
     if (account != NULL) {
         (void)atomic_compare_exchange_strong(&account->state, &was, 0);
@@ -298,8 +314,8 @@ uint32_t kl_login_wait_ms(struct kl_login_throttle *login_throttle, const char *
     if (!owners_of(name, address, &named, &alone)) {
         return TRY_MS;
     }
-    wait = enter(login_throttle, &named, FREE_TRIES, now_ms);
-    return wait != 0 ? wait : enter(login_throttle, &alone, FREE_NAMES, now_ms);
+    wait = enter(login_throttle->accounts, &named, FREE_TRIES, now_ms);
+    return wait != 0 ? wait : enter(login_throttle->accounts, &alone, FREE_NAMES, now_ms);
 }
 
 void kl_login_attempt_ended(struct kl_login_throttle *login_throttle, const char *name,
@@ -312,9 +328,37 @@ void kl_login_attempt_ended(struct kl_login_throttle *login_throttle, const char
         return;
     }
     if (right) {
-        clear(login_throttle, &named);
-        leave(login_throttle, &alone, now_ms);
-    } else if (charge(login_throttle, &named, FREE_TRIES, now_ms)) {
-        (void)charge(login_throttle, &alone, FREE_NAMES, now_ms);
+        clear(login_throttle->accounts, &named);
+        leave(login_throttle->accounts, &alone, now_ms);
+    } else if (charge(login_throttle->accounts, &named, FREE_TRIES, now_ms)) {
+        (void)charge(login_throttle->accounts, &alone, FREE_NAMES, now_ms);
     }
+}
+
+uint32_t kl_login_credential_wait_ms(struct kl_login_throttle *login_throttle, const char *name,
+                                     const char *address, struct kl_bytes credential,
+                                     uint64_t now_ms)
+{
+    struct owner owner;
+    const uint32_t wait = owner_of_credential(name, address, credential, &owner)
+                              ? enter(login_throttle->credentials, &owner, FREE_TRIES, now_ms)
+                              : 0;
+
+    return wait != 0 ? wait : kl_login_wait_ms(login_throttle, name, address, now_ms);
+}
+
+void kl_login_credential_ended(struct kl_login_throttle *login_throttle, const char *name,
+                               const char *address, struct kl_bytes credential, bool right,
+                               uint64_t now_ms)
+{
+    struct owner owner;
+
+    if (owner_of_credential(name, address, credential, &owner)) {
+        if (right) {
+            clear(login_throttle->credentials, &owner);
+        } else if (!charge(login_throttle->credentials, &owner, FREE_TRIES, now_ms)) {
+            return;
+        }
+    }
+    kl_login_attempt_ended(login_throttle, name, address, right, now_ms);
 }

@@ -7,6 +7,7 @@
 #ifndef KL_AUTH_LOGIN_THROTTLE_H
 #define KL_AUTH_LOGIN_THROTTLE_H
 
+#include "common/bytes.h"
 #include "common/status.h"
 
 #include <stdbool.h>
@@ -27,5 +28,16 @@ uint32_t kl_login_wait_ms(struct kl_login_throttle *login_throttle, const char *
  * name. */
 void kl_login_attempt_ended(struct kl_login_throttle *login_throttle, const char *name,
                             const char *address, bool right, uint64_t now_ms);
+
+/* These two take the place of the functions above if the bytes in `credential` tell the credentials
+ * of one name apart. A wrong credential counts once for the name, and its repetitions delay only
+ * itself. Programs that keep using a removed secret thus do not lock out those with a valid one.
+ * If `credential` is empty, every failure counts for the name. */
+uint32_t kl_login_credential_wait_ms(struct kl_login_throttle *login_throttle, const char *name,
+                                     const char *address, struct kl_bytes credential,
+                                     uint64_t now_ms);
+void kl_login_credential_ended(struct kl_login_throttle *login_throttle, const char *name,
+                               const char *address, struct kl_bytes credential, bool right,
+                               uint64_t now_ms);
 
 #endif

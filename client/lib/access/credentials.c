@@ -434,6 +434,28 @@ static enum kl_status put_base64(struct kl_buf *out, struct kl_bytes bytes)
     return st;
 }
 
+/* The key id is a digest of the public key. It lets a node throttle the logins with a removed
+ * certificate without delaying those with another one. */
+static enum kl_status put_header(struct kl_buf *out, const EVP_PKEY *key)
+{
+    uint8_t digest[EVP_MAX_MD_SIZE];
+    char id[2 * KL_ID_LEN + 1];
+    char header[sizeof id + 64];
+    unsigned char *der = NULL;
+    const int n = i2d_PublicKey(key, &der);
+    const bool ok = n > 0 && EVP_Digest(der, (size_t)n, digest, NULL, EVP_sha256(), NULL) == 1;
+
+    OPENSSL_free(der);
+    if (!ok) {
+        ERR_clear_error();
+        return KL_CRYPTO;
+    }
+    kl_hex_encode(digest, KL_ID_LEN, id);
+    (void)snprintf(header, sizeof header, "{\"alg\":\"%s\",\"typ\":\"JWT\",\"kid\":\"%s\"}",
+                   EVP_PKEY_get_base_id(key) == EVP_PKEY_EC ? "ES256" : "RS256", id);
+    return put_base64(out, kl_bytes_str(header));
+}
+
 static enum kl_status put_claims(struct kl_buf *out, const char *client_id, uint64_t now_ms)
 {
     const uint64_t now = now_ms / 1000;
@@ -494,10 +516,7 @@ static enum kl_status put_signature(struct kl_buf *out, EVP_PKEY *key)
 /* Writes a signed JWT assertion to *out as a NUL-terminated string. */
 static enum kl_status sign(const struct kl_credentials *c, uint64_t now_ms, struct kl_buf *out)
 {
-    const char *head = EVP_PKEY_get_base_id(c->key) == EVP_PKEY_EC
-                           ? "{\"alg\":\"ES256\",\"typ\":\"JWT\"}"
-                           : "{\"alg\":\"RS256\",\"typ\":\"JWT\"}";
-    enum kl_status st = put_base64(out, kl_bytes_str(head));
+    enum kl_status st = put_header(out, c->key);
 
     st = st == KL_OK ? kl_buf_put(out, ".", 1) : st;
     st = st == KL_OK ? put_claims(out, c->client_id, now_ms) : st;

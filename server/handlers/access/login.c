@@ -24,12 +24,28 @@ static void *new_response(struct kl_call *call)
 
 /* ---- login throttling ---- */
 
+/* Returns the bytes that identify the client secret or certificate of a login, or no bytes. Every
+ * assertion is different, but its header names the key, and a signature cannot be guessed. A
+ * password is left out, because it must not be kept under a fast hash. */
+static struct kl_bytes credential_of(const struct kl_call *call)
+{
+    const Kluis__V1__TokenRequest *req = (const void *)call->request;
+
+    if (call->request->descriptor != &kluis__v1__token_request__descriptor) {
+        return kl_bytes_str("");
+    }
+    return req->secret[0] != '\0' ? kl_bytes_str(req->secret)
+                                  : kl_bytes_of(req->assertion, strcspn(req->assertion, "."));
+}
+
 enum kl_status kl_login_may_try(struct kl_login_throttle *throttle, struct kl_call *call,
                                 const char *name, const char *field)
 {
     const uint64_t now_ms = call->clock->mono_us(call->clock->ctx) / 1000;
-    const uint32_t wait_ms =
-        throttle == NULL ? 0 : kl_login_wait_ms(throttle, name, call->remote, now_ms);
+    const uint32_t wait_ms = throttle == NULL
+                                 ? 0
+                                 : kl_login_credential_wait_ms(throttle, name, call->remote,
+                                                               credential_of(call), now_ms);
     char limit[80];
 
     if (wait_ms == 0) {
@@ -45,7 +61,8 @@ void kl_login_tried(struct kl_login_throttle *throttle, const struct kl_call *ca
     const uint64_t now_ms = call->clock->mono_us(call->clock->ctx) / 1000;
 
     if (throttle != NULL && (status == KL_OK || status == KL_UNAUTHENTICATED)) {
-        kl_login_attempt_ended(throttle, name, call->remote, status == KL_OK, now_ms);
+        kl_login_credential_ended(throttle, name, call->remote, credential_of(call),
+                                  status == KL_OK, now_ms);
     }
 }
 

@@ -69,6 +69,55 @@ TEST(login_throttle, only_the_failing_client_waits)
     kl_login_throttle_free(g);
 }
 
+/* Returns the delay for a login of "app" with that credential. Without one, records the result. */
+static uint32_t attempt(struct kl_login_throttle *g, const char *credential, bool right,
+                        uint64_t now)
+{
+    const struct kl_bytes bytes = kl_bytes_str(credential);
+    const uint32_t wait = kl_login_credential_wait_ms(g, "app", HERE, bytes, now);
+
+    if (wait == 0) {
+        kl_login_credential_ended(g, "app", HERE, bytes, right, now);
+    }
+    return wait;
+}
+
+TEST(login_throttle, a_repeated_credential_delays_only_itself)
+{
+    struct kl_login_throttle *g = table();
+    uint64_t now = 5000;
+    uint32_t wait;
+
+    while ((wait = attempt(g, "removed", false, now)) < 60000) {
+        now += wait;
+        CHECK(now < 100000);
+    }
+    CHECK_EQ(attempt(g, "valid", true, now), 0);
+    CHECK_EQ(attempt(g, "removed", false, now), 60000);
+    CHECK_EQ(kl_login_credential_wait_ms(g, "app", THERE, kl_bytes_str("removed"), now), 0);
+
+    /* A credential that the cluster learns of late loses its delay with its first success. */
+    CHECK_EQ(attempt(g, "removed", true, now + wait), 0);
+    CHECK_EQ(attempt(g, "removed", true, now + wait), 0);
+    kl_login_throttle_free(g);
+}
+
+/* A guess is a credential that has not been tried before, and repetitions earn no further guess. */
+TEST(login_throttle, different_credentials_delay_the_name)
+{
+    struct kl_login_throttle *g = table();
+    char guess[16];
+
+    for (unsigned i = 0; i < 6; i++) {
+        number_name(guess, i);
+        CHECK_EQ(attempt(g, guess, false, 5000), 0);
+        CHECK(i >= 4 || attempt(g, guess, false, 5000) == 0);
+    }
+    CHECK_EQ(attempt(g, "valid", true, 5000), 1000);
+    CHECK_EQ(kl_login_wait_ms(g, "app", HERE, 5000), 1000);
+    kl_login_throttle_free(g);
+}
+
 /* A successful login clears the failures of that name and address only. */
 TEST(login_throttle, success_clears)
 {
