@@ -36,6 +36,7 @@ struct kl_login {
     /* The client's lock protects the following members. */
     struct kl_credentials *newest;  /* the last usable content of the file */
     struct kl_credentials *earlier; /* the content before, until `newest` is accepted; or NULL */
+    bool refused;           /* The cluster has refused `newest`, and has not accepted it since. */
     bool fall_back;         /* The next login uses `earlier`, or the calls use the earlier token. */
     struct kl_token *spare; /* of a bearer token's two contents, the one that is not in use */
     uint64_t retry_us;      /* when the calls try the newest bearer token again */
@@ -273,10 +274,11 @@ static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login
         l->fallbacks = 0;
         exchange(client, l);
     } else {
-        if (l->earlier == NULL && !is_hopeless(l)) {
+        if (l->earlier == NULL && !is_hopeless(l) && !l->refused) {
             l->earlier = unused;
             unused = NULL;
         }
+        l->refused = false;
         l->changed = true;
         l->failures = 0;
         want(client, l, 0);
@@ -365,14 +367,18 @@ static struct kl_credentials *choose_next(const struct renewal *r, enum kl_statu
     struct kl_login *l = r->login;
     struct kl_credentials *unused = NULL;
 
+    if (r->used == l->newest && (status == KL_OK || is_refusal(status))) {
+        l->refused = status != KL_OK;
+    }
     if (status == KL_OK ? r->used == l->newest : is_refusal(status) && r->used == l->earlier) {
         unused = l->earlier;
         l->earlier = NULL;
     }
     l->fall_back = (is_refusal(status) || status == KL_EXHAUSTED) && r->used == l->newest &&
                    l->earlier != NULL;
-    /* While both credentials are throttled, they take turns with the usual delays. */
-    if (l->changed || (l->fall_back && is_refusal(status))) {
+    /* A refusal is not final while the other credentials may be valid. If both are throttled, they
+     * take turns with the usual delays. */
+    if (l->changed || (is_refusal(status) && (l->fall_back || !l->refused))) {
         l->failures = 0;
         want(r->client, l, 0);
     }

@@ -100,6 +100,8 @@ static void answer(struct fake_call *call)
         fake_status(call, KL_UNAVAILABLE);
     } else if (call->node == &c->follower) {
         fake_not_leader(call, 0, &c->leader);
+    } else if (use_up(&c->busy)) {
+        fake_status(call, KL_EXHAUSTED);
     } else {
         log_in(call, c);
     }

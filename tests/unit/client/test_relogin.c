@@ -161,6 +161,23 @@ TEST(relogin, throttled_secret)
     cluster_fake_stop(&c);
 }
 
+/* The refusal of the previous secret says nothing about a new one that was only throttled. */
+TEST(relogin, valid_secret_is_throttled)
+{
+    struct cluster_fake c;
+
+    cluster_fake_start(&c);
+    as_service(&c, NULL);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    c.oldest_secret = 2;
+    c.busy = 1;
+    put_file("secret", "good-2-\n");
+    cluster_fake_revoke(&c);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    CHECK_EQ(c.wrong, 1);
+    cluster_fake_stop(&c);
+}
+
 /* Every call of a disabled principal names that cause, whether or not the client has a token. */
 TEST(relogin, disabled_principal)
 {
