@@ -340,11 +340,15 @@ uint32_t kl_login_credential_wait_ms(struct kl_login_throttle *login_throttle, c
                                      uint64_t now_ms)
 {
     struct owner owner;
-    const uint32_t wait = owner_of_credential(name, address, credential, &owner)
-                              ? enter(login_throttle->credentials, &owner, FREE_TRIES, now_ms)
-                              : 0;
+    uint64_t was = 0;
 
-    return wait != 0 ? wait : kl_login_wait_ms(login_throttle, name, address, now_ms);
+    /* A repetition is no guess, so it must not take the one attempt that its name may have. */
+    if (owner_of_credential(name, address, credential, &owner) &&
+        find(login_throttle->credentials, &owner, &was) != NULL &&
+        forgiven(unpack(was), now_ms).wrong != 0) {
+        return enter(login_throttle->credentials, &owner, FREE_TRIES, now_ms);
+    }
+    return kl_login_wait_ms(login_throttle, name, address, now_ms);
 }
 
 void kl_login_credential_ended(struct kl_login_throttle *login_throttle, const char *name,

@@ -102,6 +102,19 @@ TEST(login_throttle, a_repeated_credential_delays_only_itself)
     kl_login_throttle_free(g);
 }
 
+TEST(login_throttle, repetitions_do_not_reserve_the_name)
+{
+    struct kl_login_throttle *g = table();
+    char removed[16];
+
+    for (unsigned i = 0; i < 15; i++) {
+        number_name(removed, i % 5);
+        CHECK_EQ(attempt(g, removed, false, 5000), 0);
+    }
+    CHECK_EQ(attempt(g, "valid", true, 5000), 0);
+    kl_login_throttle_free(g);
+}
+
 /* A guess is a credential that has not been tried before, and repetitions earn no further guess. */
 TEST(login_throttle, different_credentials_delay_the_name)
 {
