@@ -137,6 +137,23 @@ def replace_https_certificate(cluster):
     expect_no_alarm(cluster)
 
 
+def refuse_invalid_chain(cluster):
+    """A CA from --make-ca permits no intermediate, so a reload must keep the working certificate."""
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-days", "90",
+        "-CA", "new-ca/ca.crt", "-CAkey", "new-ca/ca.key", "-subj", "/CN=Intermediate",
+        "-keyout", "intermediate.key", "-out", "intermediate.crt")
+    run("openssl", "x509", "-x509toreq", "-in", "ca/n1.crt", "-key", "ca/n1.key", "-copy_extensions", "copy",
+        "-ext", "subjectAltName", "-out", "n1.csr")
+    leaf = run("openssl", "x509", "-req", "-in", "n1.csr", "-CA", "intermediate.crt", "-CAkey", "intermediate.key",
+               "-days", "90", "-copy_extensions", "copy")
+    Path("ca/n1.crt").write_text(leaf + Path("intermediate.crt").read_text())
+    cause = "is invalid (path length constraint exceeded)"
+    assert cause in cluster.kluisd("--check", "--config", "n1.conf")
+    cluster.processes[1].send_signal(signal.SIGHUP)
+    until("the reload to be refused", lambda: "reload refused" in log(1) and cause in log(1), cluster.last_log_lines)
+    until("the node to answer", lambda: stored_at(cluster, 1) == "after")
+
+
 def main():
     with WithHttpsCertificate(*sys.argv[1:]) as cluster:
         cluster.create()
@@ -165,6 +182,7 @@ def main():
         reload(cluster, [OVERLOOKED])
         until("the node to catch up with its new certificate", lambda: stored_at(cluster, OVERLOOKED) == "after")
         replace_https_certificate(cluster)
+        refuse_invalid_chain(cluster)
 
 
 if __name__ == "__main__":

@@ -87,6 +87,22 @@ static X509 *issuer(const STACK_OF(X509) * certs, int first, X509 *cert)
     return found;
 }
 
+/* Returns why OpenSSL rejects the chain in `own`, apart from its dates, or NULL if it does not. */
+static const char *chain_error(STACK_OF(X509) * own, STACK_OF(X509) * cas)
+{
+    X509_STORE_CTX *ctx = X509_STORE_CTX_new();
+    int error = X509_V_ERR_OUT_OF_MEM;
+
+    if (ctx != NULL && X509_STORE_CTX_init(ctx, NULL, sk_X509_value(own, 0), own) == 1) {
+        X509_STORE_CTX_set0_trusted_stack(ctx, cas);
+        X509_STORE_CTX_set_flags(ctx, X509_V_FLAG_NO_CHECK_TIME | X509_V_FLAG_PARTIAL_CHAIN);
+        error = X509_verify_cert(ctx) == 1 ? X509_V_OK : X509_STORE_CTX_get_error(ctx);
+    }
+    X509_STORE_CTX_free(ctx);
+    ERR_clear_error();
+    return error == X509_V_OK ? NULL : X509_verify_cert_error_string(error);
+}
+
 /* Returns true if the certificate is valid for the host of `address`, by the rules that clients
  * apply (common/net/tls.c). */
 static bool names(X509 *cert, const char *address)
@@ -127,6 +143,7 @@ enum kl_status kl_certificates_read(const char *cert_file, const char *ca_file, 
         X509 *ca = issuer(cas, 0, cert);
 
         if (ca != NULL) {
+            c.chain_error = chain_error(own, cas);
             c.ca = validity_of(ca);
             c.ca.until_ms = c.ca.until_ms < until_ms ? c.ca.until_ms : until_ms;
             break;
@@ -253,6 +270,16 @@ static void say_unsigned(const char *cert_file, const char *ca_file, char *line,
                    n == 0 ? "" : "; ", ca_file, cert_file);
 }
 
+static void say_invalid(const char *cert_file, const char *why, char *line, size_t line_len)
+{
+    size_t n = strlen(line);
+
+    (void)snprintf(line + n, line_len - n,
+                   "%sthe chain in certificate file %s is invalid (%s), so clients and other nodes "
+                   "will refuse it; issue a certificate that the CA permits",
+                   n == 0 ? "" : "; ", cert_file, why);
+}
+
 static void say_unnamed(const char *cert_file, char *line, size_t line_len)
 {
     size_t n = strlen(line);
@@ -291,6 +318,9 @@ enum kl_status kl_certificates_check(const struct kl_certificates *c, const char
     if (st == KL_OK && c->ca.until_ms == 0) {
         say_unsigned(cert_file, ca_file, line, line_len);
     }
+    if (st == KL_OK && c->chain_error != NULL) {
+        say_invalid(cert_file, c->chain_error, line, line_len);
+    }
     if (st == KL_OK && !c->named) {
         say_unnamed(cert_file, line, line_len);
     }
@@ -304,6 +334,10 @@ enum kl_status kl_certificates_compare(const struct kl_certificates *old,
     line[0] = '\0';
     if (old->ca.until_ms != 0 && now->ca.until_ms == 0) {
         say_unsigned(cert_file, ca_file, line, line_len);
+        return KL_FORBIDDEN;
+    }
+    if (old->ca.until_ms != 0 && old->chain_error == NULL && now->chain_error != NULL) {
+        say_invalid(cert_file, now->chain_error, line, line_len);
         return KL_FORBIDDEN;
     }
     if (old->named && !now->named) {

@@ -23,6 +23,7 @@ struct kl_certificates {
     struct kl_validity
         ca;     /* Validity of the issuing CA in ca_file; until_ms is 0 if there is none. */
     bool named; /* The certificate is valid for the host that clients connect to. */
+    const char *chain_error; /* Why the chain to the issuing CA is invalid, or NULL. Static text. */
 };
 
 /* Reads the validity of the first certificate in cert_file and of its issuer in ca_file, following
