@@ -3,7 +3,7 @@ target_link_libraries(kl_client_fake PUBLIC kl_net_fixture kl_client)
 
 kluis_unit(test_client_access test_access.c LINK kl_client_fake)
 kluis_unit(test_client_api test_api.c LINK kl_client_fake)
-kluis_unit(test_client_cache test_cache.c test_watches.c fake_vault.c LINK kl_client_fake)
+kluis_unit(test_client_cache test_cache.c test_cache_loop.c test_watches.c fake_vault.c LINK kl_client_fake)
 kluis_unit(test_client_close test_close.c LINK kl_client_fake)
 kluis_unit(test_client_issuers test_issuers.c LINK kl_client_fake)
 kluis_unit(test_client_key_use test_key_use.c LINK kl_client_fake)

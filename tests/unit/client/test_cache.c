@@ -2,7 +2,6 @@
 #include "client/lib/cache/parts.h"
 #include "tests/unit/client/fake_vault.h"
 
-#include <poll.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -866,33 +865,6 @@ static bool has_news(struct world *w)
     notifying = w->client->notices.n != 0 && w->client->cache->notifying;
     (void)pthread_mutex_unlock(&w->client->lock);
     return notifying;
-}
-
-static void note_end(void *arg, enum kluis_status st, struct kluis_secret *secret,
-                     const char *message)
-{
-    (void)message;
-    *(atomic_int *)arg = st == KLUIS_OK ? 1 : -(int)st;
-    kluis_secret_free(secret);
-}
-
-TEST(cache, a_write_takes_effect_before_the_event_loop_runs_its_callback)
-{
-    struct pollfd ended = {.events = POLLIN};
-    struct world w;
-    atomic_int result = 0;
-
-    OPEN(&w, 0);
-    CHECK_EQ(kluis_loop_fd(w.client, &ended.fd), KLUIS_OK);
-    fill(&w, 1);
-    w.v->versions[0]++;
-    CHECK_EQ(kluis_secret_set_async(w.client, "team", "s0", "2", 1, NULL, 0, note_end, &result),
-             KLUIS_OK);
-    CHECK_EQ(poll(&ended, 1, WAIT_MS), 1);
-    CHECK_EQ(get(&w, 0), 2);
-    CHECK_EQ(result, 0);
-    close_world(&w);
-    CHECK_EQ(result, 1);
 }
 
 TEST(cache, callbacks_wait_for_the_event_loop_and_stay_in_the_parent)
