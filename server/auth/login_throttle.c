@@ -142,37 +142,35 @@ static bool owner_of(const uint8_t *text, size_t n, struct owner *out)
     return true;
 }
 
-/* Computes the owners of two accounts: the address with the case-folded name, and the address
- * alone. Returns false if hashing fails. */
-static bool owners_of(const char *name, const char *address, struct owner *named,
-                      struct owner *alone)
+/* The owners of the accounts that one attempt concerns. */
+struct owners {
+    struct owner address;
+    struct owner name;       /* the address with the case-folded name */
+    struct owner credential; /* both with the credential; set only if the attempt has one */
+};
+
+/* Computes the owners for an attempt. Returns false if hashing fails. */
+static bool owners_of(const struct kl_login_attempt *attempt, struct owners *out)
 {
     /* The digest of the name, followed by the network address. */
     uint8_t text[DIGEST_LEN + HOST_MAX];
-    const size_t n = place_of(address, text + DIGEST_LEN);
+    const size_t n = place_of(attempt->address, text + DIGEST_LEN);
+    const struct kl_bytes credential = attempt->credential;
     char begin[KL_OBJECT_NAME_MAX + 1]; /* Longer names are truncated; no principal can have one. */
     char folded[KL_OBJECT_NAME_MAX + 1];
 
-    (void)snprintf(begin, sizeof begin, "%s", name);
+    (void)snprintf(begin, sizeof begin, "%s", attempt->name);
     kl_name_fold(begin, folded, sizeof folded);
-    return EVP_Digest(folded, strlen(folded), text, NULL, EVP_sha256(), NULL) == 1 &&
-           owner_of(text, DIGEST_LEN + n, named) && owner_of(text + DIGEST_LEN, n, alone);
-}
-
-/* Computes the owner of a credential's account. Returns false if the credential has none. */
-static bool owner_of_credential(const char *name, const char *address, struct kl_bytes credential,
-                                struct owner *out)
-{
-    uint8_t text[DIGEST_LEN + sizeof out->id];
-    struct owner named;
-    struct owner alone;
-
-    if (credential.len == 0 || !owners_of(name, address, &named, &alone)) {
+    if (EVP_Digest(folded, strlen(folded), text, NULL, EVP_sha256(), NULL) != 1 ||
+        !owner_of(text, DIGEST_LEN + n, &out->name) ||
+        !owner_of(text + DIGEST_LEN, n, &out->address)) {
         return false;
     }
-    kl_put_be64(text + DIGEST_LEN, named.id);
-    return EVP_Digest(credential.ptr, credential.len, text, NULL, EVP_sha256(), NULL) == 1 &&
-           owner_of(text, sizeof text, out);
+    /* The buffer now takes the digest of the credential, followed by the id of the name's owner. */
+    kl_put_be64(text + DIGEST_LEN, out->name.id);
+    return credential.len == 0 ||
+           (EVP_Digest(credential.ptr, credential.len, text, NULL, EVP_sha256(), NULL) == 1 &&
+            owner_of(text, DIGEST_LEN + sizeof out->name.id, &out->credential));
 }
 
 /* ---- accounts ---- */
@@ -304,65 +302,50 @@ static void clear(struct account *table, const struct owner *owner)
 
 /* ---- login attempts ---- */
 
-uint32_t kl_login_wait_ms(struct kl_login_throttle *login_throttle, const char *name,
-                          const char *address, uint64_t now_ms)
+uint32_t kl_login_wait_ms(struct kl_login_throttle *login_throttle,
+                          const struct kl_login_attempt *attempt, uint64_t now_ms)
 {
-    struct owner named;
-    struct owner alone;
+    struct owners owners;
+    uint64_t was = 0;
     uint32_t wait;
 
-    if (!owners_of(name, address, &named, &alone)) {
+    if (!owners_of(attempt, &owners)) {
         return TRY_MS;
     }
-    wait = enter(login_throttle->accounts, &named, FREE_TRIES, now_ms);
-    return wait != 0 ? wait : enter(login_throttle->accounts, &alone, FREE_NAMES, now_ms);
+    /* A repetition is no guess, so it must not take the one attempt that its name may have. */
+    if (attempt->credential.len != 0 &&
+        find(login_throttle->credentials, &owners.credential, &was) != NULL &&
+        forgiven(unpack(was), now_ms).wrong != 0) {
+        return enter(login_throttle->credentials, &owners.credential, FREE_TRIES, now_ms);
+    }
+    wait = enter(login_throttle->accounts, &owners.name, FREE_TRIES, now_ms);
+    return wait != 0 ? wait : enter(login_throttle->accounts, &owners.address, FREE_NAMES, now_ms);
 }
 
-void kl_login_attempt_ended(struct kl_login_throttle *login_throttle, const char *name,
-                            const char *address, bool right, uint64_t now_ms)
+void kl_login_attempt_ended(struct kl_login_throttle *login_throttle,
+                            const struct kl_login_attempt *attempt, bool right, uint64_t now_ms)
 {
-    struct owner named;
-    struct owner alone;
+    const bool has_credential = attempt->credential.len != 0;
+    struct owners owners;
 
-    if (!owners_of(name, address, &named, &alone)) {
+    if (!owners_of(attempt, &owners)) {
         return;
     }
     if (right) {
-        clear(login_throttle->accounts, &named);
-        leave(login_throttle->accounts, &alone, now_ms);
-    } else if (charge(login_throttle->accounts, &named, FREE_TRIES, now_ms)) {
-        (void)charge(login_throttle->accounts, &alone, FREE_NAMES, now_ms);
-    }
-}
-
-uint32_t kl_login_credential_wait_ms(struct kl_login_throttle *login_throttle, const char *name,
-                                     const char *address, struct kl_bytes credential,
-                                     uint64_t now_ms)
-{
-    struct owner owner;
-    uint64_t was = 0;
-
-    /* A repetition is no guess, so it must not take the one attempt that its name may have. */
-    if (owner_of_credential(name, address, credential, &owner) &&
-        find(login_throttle->credentials, &owner, &was) != NULL &&
-        forgiven(unpack(was), now_ms).wrong != 0) {
-        return enter(login_throttle->credentials, &owner, FREE_TRIES, now_ms);
-    }
-    return kl_login_wait_ms(login_throttle, name, address, now_ms);
-}
-
-void kl_login_credential_ended(struct kl_login_throttle *login_throttle, const char *name,
-                               const char *address, struct kl_bytes credential, bool right,
-                               uint64_t now_ms)
-{
-    struct owner owner;
-
-    if (owner_of_credential(name, address, credential, &owner)) {
-        if (right) {
-            clear(login_throttle->credentials, &owner);
-        } else if (!charge(login_throttle->credentials, &owner, FREE_TRIES, now_ms)) {
-            return;
+        if (has_credential) {
+            clear(login_throttle->credentials, &owners.credential);
         }
+        clear(login_throttle->accounts, &owners.name);
+        leave(login_throttle->accounts, &owners.address, now_ms);
+        return;
     }
-    kl_login_attempt_ended(login_throttle, name, address, right, now_ms);
+    /* Only the first failure of a credential counts for its name, and only the first failure of a
+     * name counts for its address. */
+    if (has_credential &&
+        !charge(login_throttle->credentials, &owners.credential, FREE_TRIES, now_ms)) {
+        return;
+    }
+    if (charge(login_throttle->accounts, &owners.name, FREE_TRIES, now_ms)) {
+        (void)charge(login_throttle->accounts, &owners.address, FREE_NAMES, now_ms);
+    }
 }

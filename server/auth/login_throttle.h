@@ -18,26 +18,23 @@ struct kl_login_throttle;
 KL_MUST_USE enum kl_status kl_login_throttle_new(struct kl_login_throttle **out);
 void kl_login_throttle_free(struct kl_login_throttle *login_throttle); /* NULL is allowed */
 
+struct kl_login_attempt {
+    const char *name;    /* It is case-insensitive and need not exist. */
+    const char *address; /* It may have a port. IPv6 counts by its /64 prefix. */
+    /* The bytes that tell the credentials of one name apart. A wrong credential counts once for the
+     * name, and its repetitions delay only itself. Programs that keep using a removed secret thus
+     * do not lock out those with a valid one. If this is empty, every failure counts for the name. */
+    struct kl_bytes credential;
+};
+
 /* Call this before checking a credential. If it returns 0, check the credential and then call
  * kl_login_attempt_ended(). Otherwise refuse the login without checking; the result is the
- * milliseconds to wait. The name is case-insensitive and need not exist. The address may have a
- * port, and IPv6 counts by its /64 prefix. now_ms is monotonic. */
-uint32_t kl_login_wait_ms(struct kl_login_throttle *login_throttle, const char *name,
-                          const char *address, uint64_t now_ms);
+ * milliseconds to wait. now_ms is monotonic. */
+uint32_t kl_login_wait_ms(struct kl_login_throttle *login_throttle,
+                          const struct kl_login_attempt *attempt, uint64_t now_ms);
 /* Records the result of a login attempt. A success clears the failures of this address for this
- * name. */
-void kl_login_attempt_ended(struct kl_login_throttle *login_throttle, const char *name,
-                            const char *address, bool right, uint64_t now_ms);
-
-/* These two take the place of the functions above if the bytes in `credential` tell the credentials
- * of one name apart. A wrong credential counts once for the name, and its repetitions delay only
- * itself. Programs that keep using a removed secret thus do not lock out those with a valid one.
- * If `credential` is empty, every failure counts for the name. */
-uint32_t kl_login_credential_wait_ms(struct kl_login_throttle *login_throttle, const char *name,
-                                     const char *address, struct kl_bytes credential,
-                                     uint64_t now_ms);
-void kl_login_credential_ended(struct kl_login_throttle *login_throttle, const char *name,
-                               const char *address, struct kl_bytes credential, bool right,
-                               uint64_t now_ms);
+ * name and for this credential. */
+void kl_login_attempt_ended(struct kl_login_throttle *login_throttle,
+                            const struct kl_login_attempt *attempt, bool right, uint64_t now_ms);
 
 #endif

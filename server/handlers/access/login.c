@@ -42,10 +42,8 @@ enum kl_status kl_login_may_try(struct kl_login_throttle *throttle, struct kl_ca
                                 const char *name, const char *field)
 {
     const uint64_t now_ms = call->clock->mono_us(call->clock->ctx) / 1000;
-    const uint32_t wait_ms = throttle == NULL
-                                 ? 0
-                                 : kl_login_credential_wait_ms(throttle, name, call->remote,
-                                                               credential_of(call), now_ms);
+    const struct kl_login_attempt attempt = {name, call->remote, credential_of(call)};
+    const uint32_t wait_ms = throttle == NULL ? 0 : kl_login_wait_ms(throttle, &attempt, now_ms);
     char limit[80];
 
     if (wait_ms == 0) {
@@ -59,10 +57,10 @@ void kl_login_tried(struct kl_login_throttle *throttle, const struct kl_call *ca
                     const char *name, enum kl_status status)
 {
     const uint64_t now_ms = call->clock->mono_us(call->clock->ctx) / 1000;
+    const struct kl_login_attempt attempt = {name, call->remote, credential_of(call)};
 
     if (throttle != NULL && (status == KL_OK || status == KL_UNAUTHENTICATED)) {
-        kl_login_credential_ended(throttle, name, call->remote, credential_of(call),
-                                  status == KL_OK, now_ms);
+        kl_login_attempt_ended(throttle, &attempt, status == KL_OK, now_ms);
     }
 }
 

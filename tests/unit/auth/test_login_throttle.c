@@ -16,19 +16,33 @@ static struct kl_login_throttle *table(void)
     return g;
 }
 
+/* These two stand for a login with a password, which has no account of its own. */
+static uint32_t wait_ms(struct kl_login_throttle *g, const char *name, const char *address,
+                        uint64_t now)
+{
+    return kl_login_wait_ms(g, &(struct kl_login_attempt){.name = name, .address = address}, now);
+}
+
+static void ended(struct kl_login_throttle *g, const char *name, const char *address, bool right,
+                  uint64_t now)
+{
+    kl_login_attempt_ended(g, &(struct kl_login_attempt){.name = name, .address = address}, right,
+                           now);
+}
+
 /* Advances *now until an attempt is allowed, records a failed login, and returns the time
  * waited. */
 static uint32_t wrong(struct kl_login_throttle *g, const char *name, const char *address,
                       uint64_t *now)
 {
-    uint32_t waited = kl_login_wait_ms(g, name, address, *now);
+    uint32_t waited = wait_ms(g, name, address, *now);
 
     if (waited != 0) {
-        CHECK(kl_login_wait_ms(g, name, address, *now + waited - 1) == 1);
+        CHECK(wait_ms(g, name, address, *now + waited - 1) == 1);
         *now += waited;
-        CHECK_EQ(kl_login_wait_ms(g, name, address, *now), 0);
+        CHECK_EQ(wait_ms(g, name, address, *now), 0);
     }
-    kl_login_attempt_ended(g, name, address, false, *now);
+    ended(g, name, address, false, *now);
     return waited;
 }
 
@@ -62,9 +76,9 @@ TEST(login_throttle, only_the_failing_client_waits)
 
     for (int i = 0; i < 30; i++) {
         (void)wrong(g, "ann", HERE, &now);
-        CHECK_EQ(kl_login_wait_ms(g, "ann", THERE, now), 0);
-        CHECK_EQ(kl_login_wait_ms(g, "bob", HERE, now), 0);
-        CHECK_NE(i < 5 ? 1 : kl_login_wait_ms(g, "ann", HERE, now), 0);
+        CHECK_EQ(wait_ms(g, "ann", THERE, now), 0);
+        CHECK_EQ(wait_ms(g, "bob", HERE, now), 0);
+        CHECK_NE(i < 5 ? 1 : wait_ms(g, "ann", HERE, now), 0);
     }
     kl_login_throttle_free(g);
 }
@@ -73,17 +87,18 @@ TEST(login_throttle, only_the_failing_client_waits)
 static uint32_t attempt(struct kl_login_throttle *g, const char *credential, bool right,
                         uint64_t now)
 {
-    const struct kl_bytes bytes = kl_bytes_str(credential);
-    const uint32_t wait = kl_login_credential_wait_ms(g, "app", HERE, bytes, now);
+    const struct kl_login_attempt login = {"app", HERE, kl_bytes_str(credential)};
+    const uint32_t wait = kl_login_wait_ms(g, &login, now);
 
     if (wait == 0) {
-        kl_login_credential_ended(g, "app", HERE, bytes, right, now);
+        kl_login_attempt_ended(g, &login, right, now);
     }
     return wait;
 }
 
 TEST(login_throttle, a_repeated_credential_delays_only_itself)
 {
+    const struct kl_login_attempt elsewhere = {"app", THERE, kl_bytes_str("removed")};
     struct kl_login_throttle *g = table();
     uint64_t now = 5000;
     uint32_t wait;
@@ -94,7 +109,7 @@ TEST(login_throttle, a_repeated_credential_delays_only_itself)
     }
     CHECK_EQ(attempt(g, "valid", true, now), 0);
     CHECK_EQ(attempt(g, "removed", false, now), 60000);
-    CHECK_EQ(kl_login_credential_wait_ms(g, "app", THERE, kl_bytes_str("removed"), now), 0);
+    CHECK_EQ(kl_login_wait_ms(g, &elsewhere, now), 0);
 
     /* A credential that the cluster learns of late loses its delay with its first success. */
     CHECK_EQ(attempt(g, "removed", true, now + wait), 0);
@@ -127,7 +142,7 @@ TEST(login_throttle, different_credentials_delay_the_name)
         CHECK(i >= 4 || attempt(g, guess, false, 5000) == 0);
     }
     CHECK_EQ(attempt(g, "valid", true, 5000), 1000);
-    CHECK_EQ(kl_login_wait_ms(g, "app", HERE, 5000), 1000);
+    CHECK_EQ(wait_ms(g, "app", HERE, 5000), 1000);
     kl_login_throttle_free(g);
 }
 
@@ -142,14 +157,14 @@ TEST(login_throttle, success_clears)
         (void)wrong(g, "bob", HERE, &now);
     }
     now += 60000;
-    CHECK_EQ(kl_login_wait_ms(g, "ann", HERE, now), 0);
-    kl_login_attempt_ended(g, "ann", HERE, true, now);
+    CHECK_EQ(wait_ms(g, "ann", HERE, now), 0);
+    ended(g, "ann", HERE, true, now);
     for (int i = 0; i < 6; i++) {
         CHECK_EQ(wrong(g, "ann", HERE, &now), 0);
     }
-    CHECK_EQ(kl_login_wait_ms(g, "bob", HERE, now), 0);
-    kl_login_attempt_ended(g, "bob", HERE, false, now);
-    CHECK(kl_login_wait_ms(g, "bob", HERE, now) >= 4000);
+    CHECK_EQ(wait_ms(g, "bob", HERE, now), 0);
+    ended(g, "bob", HERE, false, now);
+    CHECK(wait_ms(g, "bob", HERE, now) >= 4000);
     kl_login_throttle_free(g);
 }
 
@@ -180,11 +195,11 @@ TEST(login_throttle, one_at_a_time)
     for (int i = 0; i < 5; i++) {
         CHECK_EQ(wrong(g, "ann", HERE, &now), 0);
     }
-    CHECK_EQ(kl_login_wait_ms(g, "ann", HERE, now), 0);
-    CHECK_EQ(kl_login_wait_ms(g, "ann", HERE, now), 1000);
-    kl_login_attempt_ended(g, "ann", HERE, true, now + 50);
+    CHECK_EQ(wait_ms(g, "ann", HERE, now), 0);
+    CHECK_EQ(wait_ms(g, "ann", HERE, now), 1000);
+    ended(g, "ann", HERE, true, now + 50);
     for (int i = 0; i < 100; i++) { /* Successful logins are never delayed. */
-        CHECK_EQ(kl_login_wait_ms(g, "ann", HERE, now + 50), 0);
+        CHECK_EQ(wait_ms(g, "ann", HERE, now + 50), 0);
     }
     kl_login_throttle_free(g);
 }
@@ -207,17 +222,17 @@ TEST(login_throttle, many_names)
         number_name(name, i);
         waited = wrong(g, name, HERE, &now);
         CHECK(waited >= 1000 && waited >= last && waited <= 60000);
-        CHECK_EQ(kl_login_wait_ms(g, name, THERE, now), 0);
+        CHECK_EQ(wait_ms(g, name, THERE, now), 0);
         last = waited;
     }
     CHECK_EQ(last, 60000);
-    CHECK_EQ(kl_login_wait_ms(g, "new", HERE, now), 60000);
+    CHECK_EQ(wait_ms(g, "new", HERE, now), 60000);
     now += 60000;
-    CHECK_EQ(kl_login_wait_ms(g, "new", HERE, now), 0);
+    CHECK_EQ(wait_ms(g, "new", HERE, now), 0);
     /* Other attempts wait until the one in progress has ended. */
-    CHECK_EQ(kl_login_wait_ms(g, "newer", HERE, now), 1000);
-    kl_login_attempt_ended(g, "new", HERE, true, now);
-    CHECK_EQ(kl_login_wait_ms(g, "newer", HERE, now), 0);
+    CHECK_EQ(wait_ms(g, "newer", HERE, now), 1000);
+    ended(g, "new", HERE, true, now);
+    CHECK_EQ(wait_ms(g, "newer", HERE, now), 0);
     kl_login_throttle_free(g);
 }
 
@@ -248,7 +263,7 @@ TEST(login_throttle, addresses)
         for (int j = 0; j < 6; j++) {
             (void)wrong(g, "ann", pairs[i].a, &now);
         }
-        CHECK_EQ(kl_login_wait_ms(g, "ann", pairs[i].b, now), pairs[i].same ? 1000 : 0);
+        CHECK_EQ(wait_ms(g, "ann", pairs[i].b, now), pairs[i].same ? 1000 : 0);
         kl_login_throttle_free(g);
     }
 }
@@ -266,9 +281,9 @@ TEST(login_throttle, full)
     }
     for (unsigned i = 0; i < 5000; i++) {
         (void)snprintf(address, sizeof address, "10.0.%u.%u", i / 250, i % 250);
-        kl_login_attempt_ended(g, "ann", address, false, now + i);
+        ended(g, "ann", address, false, now + i);
     }
-    CHECK_EQ(kl_login_wait_ms(g, "ann", HERE, now + 5000), 55000);
+    CHECK_EQ(wait_ms(g, "ann", HERE, now + 5000), 55000);
     kl_login_throttle_free(g);
 }
 
@@ -291,8 +306,8 @@ static void *work(void *arg)
     (void)snprintf(address, sizeof address, "10.1.1.%u:80", w->number);
     for (unsigned i = 0; i < 400; i++) {
         number_name(name, i % 8);
-        w->waits += kl_login_wait_ms(w->g, name, address, 5000 + i) != 0;
-        kl_login_attempt_ended(w->g, name, address, w->number % 2 == 1, 5000 + i);
+        w->waits += wait_ms(w->g, name, address, 5000 + i) != 0;
+        ended(w->g, name, address, w->number % 2 == 1, 5000 + i);
     }
     return NULL;
 }
@@ -323,6 +338,6 @@ TEST(login_throttle, other_case)
     for (size_t i = 0; i < 6; i++) {
         CHECK_EQ(wrong(g, names[i % 5], HERE, &now), 0);
     }
-    CHECK_EQ(kl_login_wait_ms(g, "AnN", HERE, now), 1000);
+    CHECK_EQ(wait_ms(g, "AnN", HERE, now), 1000);
     kl_login_throttle_free(g);
 }
