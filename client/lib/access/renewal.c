@@ -274,7 +274,7 @@ static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login
         l->fallbacks = 0;
         exchange(client, l);
     } else {
-        if (l->earlier == NULL && !is_hopeless(l) && !l->refused) {
+        if (l->earlier == NULL && !l->refused) {
             l->earlier = unused;
             unused = NULL;
         }
@@ -376,9 +376,10 @@ static struct kl_credentials *choose_next(const struct renewal *r, enum kl_statu
     }
     l->fall_back = (is_refusal(status) || status == KL_EXHAUSTED) && r->used == l->newest &&
                    l->earlier != NULL;
-    /* A refusal is not final while the other credentials may be valid. If both are throttled, they
-     * take turns with the usual delays. */
-    if (l->changed || (is_refusal(status) && (l->fall_back || !l->refused))) {
+    /* A failure is not final while the other credentials may be valid. If both are throttled, they
+     * take turns with the usual delays after the first round. */
+    if (l->changed || (is_refusal(status) && (l->fall_back || !l->refused)) ||
+        (l->fall_back && l->failures == 1)) {
         l->failures = 0;
         want(r->client, l, 0);
     }

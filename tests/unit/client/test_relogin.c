@@ -147,8 +147,8 @@ TEST(relogin, throttled_secret)
     c.throttles = true;
     as_service(&c, NULL);
     CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    cluster_fake_revoke(&c); /* This comes first, so that one login serves both changes. */
     put_file("secret", "wrong\n");
-    cluster_fake_revoke(&c);
     CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
     CHECK_EQ(c.wrong, 1);
 
@@ -158,6 +158,27 @@ TEST(relogin, throttled_secret)
     CHECK(strstr(kluis_last_error(), "too many wrong tries") != NULL);
     put_file("secret", "good-2-\n");
     CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    cluster_fake_stop(&c);
+}
+
+/* A call with no_wait fails only after both secrets have been tried, and then does fail. */
+TEST(relogin, no_wait_with_a_throttled_secret)
+{
+    const struct kluis_options options = {.no_wait = true};
+    struct cluster_fake c;
+
+    cluster_fake_start(&c);
+    c.throttles = true;
+    as_service(&c, &options);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    cluster_fake_revoke(&c);
+    put_file("secret", "wrong\n");
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+
+    c.oldest_secret = 2;
+    cluster_fake_revoke(&c);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_EXHAUSTED);
+    CHECK(c.wrong <= 6);
     cluster_fake_stop(&c);
 }
 
