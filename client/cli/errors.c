@@ -89,7 +89,7 @@ int kl_cli_failed(struct kl_cli *cli, enum kluis_status status)
     const enum kl_reason reason = kl_reason_of_reply((enum kl_status)status, cause.reason, "");
     const char *message = message_of(cli, status);
     const char *unknown = kl_cli_unknown_outcome(cli, status, &cause);
-    const char *hint = kl_cli_find_hint(cli, status, reason);
+    const char *hint = kl_cli_find_hint(cli, status, reason, cause.field);
     int code = kl_cli_exit_of(status);
 
     kl_cli_print_prefix(cli);

@@ -9,6 +9,9 @@
 #define PROOF_HINT                                                                                 \
     "run kluisd --operator-token SEAL-FILE (or - for shares, or pkcs11 --config FILE), and pass "  \
     "its output with --proof-file"
+#define THROTTLED_HINT                                                                             \
+    "logins are throttled after repeated failures; check the credentials, wait up to a minute, "   \
+    "and try again"
 
 /* The hints that depend only on the status and the command. The first matching row is used. */
 static const struct status_hint {
@@ -126,9 +129,7 @@ static const struct status_hint {
     {KLUIS_SEALED, NULL, NULL, "run kluis health to see why the node is sealed"},
     {KLUIS_NO_SPACE, NULL, NULL,
      "free disk space on the nodes, or delete and purge data; reads continue to work"},
-    {KLUIS_EXHAUSTED, NULL, "login",
-     "logins are throttled after repeated failures; check the credentials, wait up to a minute, "
-     "and try again"},
+    {KLUIS_EXHAUSTED, NULL, "login", THROTTLED_HINT},
     {KLUIS_EXHAUSTED, NULL, NULL, "the cluster is busy; try again later"},
     {KLUIS_CHANGED, NULL, NULL,
      "another client changed the object at the same time; check its current state and try again"},
@@ -283,7 +284,7 @@ static const char *permission_hint(const struct kl_cli *cli)
 }
 
 const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
-                             enum kl_reason reason)
+                             enum kl_reason reason, const char *field)
 {
     const char *hint = reason_hint(cli, reason);
 
@@ -297,6 +298,10 @@ const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
         cli->args.text[KL_OPT_VAULT_NAME] == cli->settings.vault) {
         return "%v is the default vault (from KLUIS_VAULT or kluis configure); run kluis vault "
                "list to see the existing vaults";
+    }
+    /* Any command can begin with a login, and only a login has a client id to throttle. */
+    if (status == KLUIS_EXHAUSTED && strcmp(field, "client_id") == 0) {
+        return THROTTLED_HINT;
     }
     if (hint == NULL && status == KLUIS_UNAUTHENTICATED) {
         hint = credentials_hint(cli, reason);

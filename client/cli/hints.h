@@ -8,9 +8,10 @@
 #include "client/cli/cli.h"
 #include "common/reason.h"
 
-/* Returns the static template of the hint for a failure, or NULL if there is no hint. */
+/* Returns the static template of the hint for a failure, or NULL if there is no hint. `field` is
+ * the request field at fault, or "". */
 const char *kl_cli_find_hint(const struct kl_cli *cli, enum kluis_status status,
-                             enum kl_reason reason);
+                             enum kl_reason reason, const char *field);
 
 /* Prints a hint to standard error. In the template, %v is the vault, %n the object's name, %g the
  * kind of object, and %r the --version option if it was given. */

@@ -27,11 +27,16 @@ def log_in(cluster, app, credential, timeout_s):
 
 
 def wait_s(cluster, app, credential):
-    """Tries a wrong credential, and returns the delay that the node demands."""
-    done = log_in(cluster, app, credential, 1)
-    assert done.returncode != 0
-    delay = re.search(r"too many wrong tries: the next one in (\d+) s", done.stderr)
-    return int(delay[1]) if delay else 0
+    """Tries a wrong credential until a node answers, and returns the delay that the node demands."""
+    for timeout_s in 1, 2, 4, 8, 16, 32:
+        done = log_in(cluster, app, credential, timeout_s)
+        assert done.returncode != 0
+        if "UNAUTHENTICATED" in done.stderr:
+            return 0
+        if delay := re.search(r"too many wrong tries: the next one in (\d+) s", done.stderr):
+            assert "logins are throttled after repeated failures" in done.stderr, done.stderr
+            return int(delay[1])
+    raise AssertionError(done.stderr)
 
 
 def check(cluster, add):
