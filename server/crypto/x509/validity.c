@@ -145,7 +145,8 @@ enum kl_status kl_certificates_read(const char *cert_file, const char *ca_file, 
         if (ca != NULL) {
             c.chain_error = chain_error(own, cas);
             c.ca = validity_of(ca);
-            c.ca.until_ms = c.ca.until_ms < until_ms ? c.ca.until_ms : until_ms;
+            c.intermediate_ends_first = until_ms < c.ca.until_ms;
+            c.ca.until_ms = c.intermediate_ends_first ? until_ms : c.ca.until_ms;
             break;
         }
         cert = issuer(own, 1, cert);
@@ -298,10 +299,15 @@ enum kl_status kl_certificates_check(const struct kl_certificates *c, const char
                                    "nodes and clients, then send SIGHUP to kluisd";
     static const char renew[] =
         "renew it with kluisd --issue DIR --name NAME --renew, then send SIGHUP to kluisd";
+    static const char renew_chain[] =
+        "get a newer chain from the CA that issued it, then send SIGHUP to kluisd";
     enum kl_status st = KL_OK;
 
     line[0] = '\0';
-    if (c->ca.until_ms != 0) {
+    if (c->intermediate_ends_first && now_ms >= c->ca.from_ms) {
+        st = check(&c->ca, "an intermediate CA in certificate file", cert_file, renew_chain, now_ms,
+                   line, line_len);
+    } else if (c->ca.until_ms != 0) {
         st = check(&c->ca, "CA file", ca_file, renew_ca, now_ms, line, line_len);
     }
     /* Report the certificate that expires first. A warning about a CA that outlasts the leaf can

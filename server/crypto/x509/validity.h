@@ -23,6 +23,8 @@ struct kl_certificates {
     struct kl_validity
         ca;     /* Validity of the issuing CA in ca_file; until_ms is 0 if there is none. */
     bool named; /* The certificate is valid for the host that clients connect to. */
+    /* An intermediate in cert_file expires before the CA, and ca.until_ms is its expiry. */
+    bool intermediate_ends_first;
     const char *chain_error; /* Why the chain to the issuing CA is invalid, or NULL. Static text. */
 };
 
