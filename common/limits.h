@@ -205,6 +205,8 @@
 #define KL_FRAME_TIMEOUT_MS 60000
 /* Maximum total memory of all connections of a process. */
 #define KL_NET_BYTES_MAX (1ull << 30)
+/* Maximum number of intermediate CAs between a TLS certificate and its root CA. */
+#define KL_TLS_INTERMEDIATES_MAX 4
 /* TLS keys are updated after this many records. RFC 8446, section 5.5 allows about 24 million. */
 #define KL_TLS_KEY_RECORDS (1u << 22)
 /* TLS keys are updated after this many bytes. */

@@ -29,8 +29,6 @@ struct kl_tls {
 static const char ciphers[] =
     "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256";
 
-enum { CHAIN_DEPTH_MAX = 4 };
-
 static const char *last_error(void)
 {
     const char *text = ERR_reason_error_string(ERR_peek_last_error());
@@ -79,7 +77,7 @@ static SSL_CTX *context(void)
     (void)SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET | SSL_OP_CLEANSE_PLAINTEXT);
     (void)SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_ENABLE_PARTIAL_WRITE |
                                     SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-    SSL_CTX_set_verify_depth(ctx, CHAIN_DEPTH_MAX);
+    SSL_CTX_set_verify_depth(ctx, KL_TLS_INTERMEDIATES_MAX);
     SSL_CTX_set_default_passwd_cb(ctx, no_password);
     return ctx;
 }
@@ -405,7 +403,7 @@ static bool leads_to(X509_STORE *cas, const SSL *ssl)
 
     if (leads) {
         X509_STORE_CTX_set_flags(check, X509_V_FLAG_NO_CHECK_TIME);
-        X509_STORE_CTX_set_depth(check, CHAIN_DEPTH_MAX);
+        X509_STORE_CTX_set_depth(check, KL_TLS_INTERMEDIATES_MAX);
         leads = X509_verify_cert(check) == 1;
     }
     X509_STORE_CTX_free(check);

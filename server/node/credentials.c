@@ -93,7 +93,8 @@ static void publish_ends(struct kl_node *node)
 {
     atomic_store(&node->certificate_ends_ms, kl_certificates_end_ms(&node->certificates));
     atomic_store(&node->own_ends_ms, node->certificates.own.until_ms);
-    atomic_store(&node->ca_ends_ms, node->certificates.ca.until_ms);
+    atomic_store(&node->ca_ends_ms, kl_certificates_ca_end_ms(&node->certificates));
+    atomic_store(&node->intermediate_ends_ms, node->certificates.intermediates.until_ms);
     atomic_store(&node->https_ends_ms, node->web_tls == NULL ? 0 : node->https.until_ms);
 }
 
@@ -590,7 +591,8 @@ static void say_certificates(const struct kl_config *c, const struct kl_certific
 {
     const bool same = old->own.from_ms == now->own.from_ms &&
                       old->own.until_ms == now->own.until_ms &&
-                      old->ca.until_ms == now->ca.until_ms;
+                      old->ca.until_ms == now->ca.until_ms &&
+                      old->intermediates.until_ms == now->intermediates.until_ms;
     char from[KL_DATE_LEN];
     char until[KL_DATE_LEN];
     char ca[KL_DATE_LEN] = "";

@@ -119,6 +119,8 @@ struct kl_node {
     atomic_ullong certificate_ends_ms;
     /* Expiry times of the node, CA and HTTPS certificates; 0 if there is no such certificate. */
     atomic_ullong own_ends_ms, ca_ends_ms, https_ends_ms;
+    /* The earliest expiry of an intermediate CA, or 0. ca_ends_ms is never later than this. */
+    atomic_ullong intermediate_ends_ms;
     /* The HTTPS certificate in use comes from a cluster CA that is no longer in ca_file. */
     atomic_bool https_untrusted;
     /* The metrics and health endpoint; NULL if listen_metrics is not set. */

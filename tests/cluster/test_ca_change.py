@@ -139,7 +139,7 @@ def replace_https_certificate(cluster):
 
 def refuse_invalid_chain(cluster):
     """A CA from --make-ca permits no intermediate, so a reload must keep the working certificate."""
-    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-days", "9",
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-days", "90",
         "-CA", "new-ca/ca.crt", "-CAkey", "new-ca/ca.key", "-subj", "/CN=Intermediate",
         "-keyout", "intermediate.key", "-out", "intermediate.crt")
     run("openssl", "x509", "-x509toreq", "-in", "ca/n1.crt", "-key", "ca/n1.key", "-copy_extensions", "copy",
@@ -148,10 +148,7 @@ def refuse_invalid_chain(cluster):
                "-days", "90", "-copy_extensions", "copy")
     Path("ca/n1.crt").write_text(leaf + Path("intermediate.crt").read_text())
     cause = "is invalid (path length constraint exceeded)"
-    warnings = cluster.kluisd("--check", "--config", "n1.conf")
-    assert cause in warnings, warnings
-    # The CA file is not the one to renew when the intermediate expires first.
-    assert "an intermediate CA in certificate file" in warnings and "--make-ca" not in warnings, warnings
+    assert cause in cluster.kluisd("--check", "--config", "n1.conf")
     cluster.processes[1].send_signal(signal.SIGHUP)
     until("the reload to be refused", lambda: "reload refused" in log(1) and cause in log(1), cluster.last_log_lines)
     until("the node to answer", lambda: stored_at(cluster, 1) == "after")

@@ -7,13 +7,15 @@
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
+#include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
 
 enum {
-    DEPTH_MAX = 4,
+    /* A chain is followed beyond the limit of TLS, so that its length can be named as the fault. */
+    DEPTH_MAX = 4 * KL_TLS_INTERMEDIATES_MAX,
     HOST_LEN = 256,
 };
 
@@ -68,37 +70,87 @@ static void unload(STACK_OF(X509) * certs)
     sk_X509_pop_free(certs, X509_free);
 }
 
-/* Returns the issuer of cert that expires last, or NULL if none of the certificates from the index
- * `first` onwards signed it. */
-static X509 *issuer(const STACK_OF(X509) * certs, int first, X509 *cert)
+/* Returns an issuer of cert, preferably a root, or NULL if none of the certificates from the index
+ * `first` onwards signed it. Sets *valid to the time from the earliest start to the latest end of
+ * all its issuers. */
+static X509 *issuer(const STACK_OF(X509) * certs, int first, X509 *cert, struct kl_validity *valid)
 {
     X509 *found = NULL;
 
+    *valid = (struct kl_validity){UINT64_MAX, 0};
     for (int i = first; i < sk_X509_num(certs); i++) {
         X509 *ca = sk_X509_value(certs, i);
 
         if (X509_check_issued(ca, cert) == X509_V_OK &&
-            X509_verify(cert, X509_get0_pubkey(ca)) == 1 &&
-            (found == NULL || validity_of(ca).until_ms > validity_of(found).until_ms)) {
-            found = ca;
+            X509_verify(cert, X509_get0_pubkey(ca)) == 1) {
+            const struct kl_validity v = validity_of(ca);
+
+            valid->from_ms = v.from_ms < valid->from_ms ? v.from_ms : valid->from_ms;
+            valid->until_ms = v.until_ms > valid->until_ms ? v.until_ms : valid->until_ms;
+            found = found == NULL || X509_self_signed(ca, 0) == 1 ? ca : found;
         }
     }
     ERR_clear_error();
     return found;
 }
 
-/* Returns why OpenSSL rejects the chain in `own`, apart from its dates, or NULL if it does not. */
-static const char *chain_error(STACK_OF(X509) * own, STACK_OF(X509) * cas)
+/* Follows the chain upwards, and sets c->ca and c->intermediates if it reaches one of `cas`. */
+static void follow_chain(const STACK_OF(X509) * own, const STACK_OF(X509) * cas,
+                         struct kl_certificates *c)
+{
+    struct kl_validity below = {0, 0}; /* The time in which all CAs passed so far are valid. */
+    X509 *cert = sk_X509_value(own, 0);
+
+    for (unsigned depth = 0; depth < DEPTH_MAX; depth++) {
+        struct kl_validity v;
+        X509 *ca = issuer(cas, 0, cert, &v);
+
+        if (ca != NULL) {
+            c->ca = v;
+            c->intermediates = below;
+        }
+        cert = ca != NULL ? ca : issuer(own, 1, cert, &v);
+        if (cert == NULL || X509_self_signed(cert, 0) == 1) {
+            return;
+        }
+        below.from_ms = v.from_ms > below.from_ms ? v.from_ms : below.from_ms;
+        below.until_ms = depth == 0 || v.until_ms < below.until_ms ? v.until_ms : below.until_ms;
+    }
+}
+
+/* Verifies the chain in `own` as a handshake does (common/net/tls.c), apart from its dates. Returns
+ * OpenSSL's result. `use` is "ssl_server" or "ssl_client". */
+static int verify(STACK_OF(X509) * own, STACK_OF(X509) * cas, const char *use, int security_level)
 {
     X509_STORE_CTX *ctx = X509_STORE_CTX_new();
     int error = X509_V_ERR_OUT_OF_MEM;
 
-    if (ctx != NULL && X509_STORE_CTX_init(ctx, NULL, sk_X509_value(own, 0), own) == 1) {
+    if (ctx != NULL && X509_STORE_CTX_init(ctx, NULL, sk_X509_value(own, 0), own) == 1 &&
+        X509_STORE_CTX_set_default(ctx, use) == 1) {
         X509_STORE_CTX_set0_trusted_stack(ctx, cas);
-        X509_STORE_CTX_set_flags(ctx, X509_V_FLAG_NO_CHECK_TIME | X509_V_FLAG_PARTIAL_CHAIN);
+        X509_STORE_CTX_set_flags(ctx, X509_V_FLAG_NO_CHECK_TIME);
+        X509_STORE_CTX_set_depth(ctx, KL_TLS_INTERMEDIATES_MAX);
+        X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(ctx), security_level);
         error = X509_verify_cert(ctx) == 1 ? X509_V_OK : X509_STORE_CTX_get_error(ctx);
     }
     X509_STORE_CTX_free(ctx);
+    return error;
+}
+
+/* Returns why a handshake would reject the chain in `own`, apart from its dates, or NULL if it
+ * would not. A node is a TLS server, and also a TLS client of the other nodes. */
+static const char *chain_error(STACK_OF(X509) * own, STACK_OF(X509) * cas)
+{
+    SSL_CTX *defaults = SSL_CTX_new(TLS_method());
+    int error = X509_V_ERR_OUT_OF_MEM;
+
+    if (defaults != NULL) {
+        const int level = SSL_CTX_get_security_level(defaults);
+
+        error = verify(own, cas, "ssl_server", level);
+        error = error == X509_V_OK ? verify(own, cas, "ssl_client", level) : error;
+    }
+    SSL_CTX_free(defaults);
     ERR_clear_error();
     return error == X509_V_OK ? NULL : X509_verify_cert_error_string(error);
 }
@@ -126,7 +178,6 @@ enum kl_status kl_certificates_read(const char *cert_file, const char *ca_file, 
     STACK_OF(X509) *own = NULL;
     STACK_OF(X509) *cas = NULL;
     struct kl_certificates c = {.own = {0, 0}};
-    uint64_t until_ms = UINT64_MAX; /* The earliest expiry among the intermediate certificates. */
     X509 *cert;
     enum kl_status st = load(cert_file, &own, err, err_len);
 
@@ -139,21 +190,8 @@ enum kl_status kl_certificates_read(const char *cert_file, const char *ca_file, 
     cert = sk_X509_value(own, 0);
     c.own = validity_of(cert);
     c.named = names(cert, address);
-    for (unsigned depth = 0; cert != NULL && depth < DEPTH_MAX; depth++) {
-        X509 *ca = issuer(cas, 0, cert);
-
-        if (ca != NULL) {
-            c.chain_error = chain_error(own, cas);
-            c.ca = validity_of(ca);
-            c.intermediate_ends_first = until_ms < c.ca.until_ms;
-            c.ca.until_ms = c.intermediate_ends_first ? until_ms : c.ca.until_ms;
-            break;
-        }
-        cert = issuer(own, 1, cert);
-        if (cert != NULL && validity_of(cert).until_ms < until_ms) {
-            until_ms = validity_of(cert).until_ms;
-        }
-    }
+    follow_chain(own, cas, &c);
+    c.chain_error = c.ca.until_ms == 0 ? NULL : chain_error(own, cas);
     *out = c;
 out:
     unload(own);
@@ -184,13 +222,14 @@ bool kl_certificate_has_former_ca(const char *cert_file, const char *ca_file, co
 {
     STACK_OF(X509) *own = NULL;
     STACK_OF(X509) *cas = NULL;
+    struct kl_validity unused;
     char err[HOST_LEN];
     X509 *cert = load(cert_file, &own, err, sizeof err) == KL_OK ? sk_X509_value(own, 0) : NULL;
     const bool former =
         cert != NULL &&
         has_attribute(X509_get_issuer_name(cert), NID_commonName, KL_CA_COMMON_NAME) &&
         has_attribute(X509_get_issuer_name(cert), NID_organizationName, cluster) &&
-        load(ca_file, &cas, err, sizeof err) == KL_OK && issuer(cas, 0, cert) == NULL;
+        load(ca_file, &cas, err, sizeof err) == KL_OK && issuer(cas, 0, cert, &unused) == NULL;
 
     unload(own);
     unload(cas);
@@ -210,10 +249,20 @@ enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out, 
     return st;
 }
 
+/* Returns the earlier of two expiry times, of which the second is 0 if it does not exist. */
+static uint64_t earlier_end(uint64_t end_ms, uint64_t other_ms)
+{
+    return other_ms != 0 && other_ms < end_ms ? other_ms : end_ms;
+}
+
+uint64_t kl_certificates_ca_end_ms(const struct kl_certificates *c)
+{
+    return earlier_end(c->ca.until_ms, c->intermediates.until_ms);
+}
+
 uint64_t kl_certificates_end_ms(const struct kl_certificates *c)
 {
-    return c->ca.until_ms != 0 && c->ca.until_ms < c->own.until_ms ? c->ca.until_ms
-                                                                   : c->own.until_ms;
+    return earlier_end(c->own.until_ms, kl_certificates_ca_end_ms(c));
 }
 
 void kl_validity_date(uint64_t ms, char out[KL_DATE_LEN])
@@ -277,7 +326,8 @@ static void say_invalid(const char *cert_file, const char *why, char *line, size
 
     (void)snprintf(line + n, line_len - n,
                    "%sthe chain in certificate file %s is invalid (%s), so clients and other nodes "
-                   "will refuse it; issue a certificate that the CA permits",
+                   "will refuse it; use a chain that its CAs permit, that allows both TLS server "
+                   "and client authentication, and whose root is in ca_file",
                    n == 0 ? "" : "; ", cert_file, why);
 }
 
@@ -300,25 +350,31 @@ enum kl_status kl_certificates_check(const struct kl_certificates *c, const char
     static const char renew[] =
         "renew it with kluisd --issue DIR --name NAME --renew, then send SIGHUP to kluisd";
     static const char renew_chain[] =
-        "get a newer chain from the CA that issued it, then send SIGHUP to kluisd";
+        "replace it with a newer certificate of that CA, then send SIGHUP to kluisd";
+    const struct {
+        const struct kl_validity *validity;
+        const char *what, *file, *cure;
+    } parts[] = {
+        {&c->ca, "CA file", ca_file, renew_ca},
+        {&c->intermediates, "an intermediate CA of certificate file", cert_file, renew_chain},
+        {&c->own, "certificate file", cert_file, renew},
+    };
+    uint64_t warned_ms = UINT64_MAX;
     enum kl_status st = KL_OK;
 
+    /* Report the first error, or else the certificate that expires first. */
     line[0] = '\0';
-    if (c->intermediate_ends_first && now_ms >= c->ca.from_ms) {
-        st = check(&c->ca, "an intermediate CA in certificate file", cert_file, renew_chain, now_ms,
-                   line, line_len);
-    } else if (c->ca.until_ms != 0) {
-        st = check(&c->ca, "CA file", ca_file, renew_ca, now_ms, line, line_len);
-    }
-    /* Report the certificate that expires first. A warning about a CA that outlasts the leaf can
-     * wait. */
-    if (st == KL_OK && (line[0] == '\0' || c->own.until_ms <= kl_certificates_end_ms(c) ||
-                        now_ms < c->own.from_ms)) {
-        char own[1024] = "";
+    for (size_t i = 0; st == KL_OK && i < sizeof parts / sizeof parts[0]; i++) {
+        const struct kl_validity *v = parts[i].validity;
+        char text[1024] = "";
 
-        st = check(&c->own, "certificate file", cert_file, renew, now_ms, own, sizeof own);
-        if (own[0] != '\0') {
-            (void)snprintf(line, line_len, "%s", own);
+        if (v->until_ms == 0 && v != &c->own) {
+            continue;
+        }
+        st = check(v, parts[i].what, parts[i].file, parts[i].cure, now_ms, text, sizeof text);
+        if (st != KL_OK || (text[0] != '\0' && v->until_ms <= warned_ms)) {
+            (void)snprintf(line, line_len, "%s", text);
+            warned_ms = v->until_ms;
         }
     }
     if (st == KL_OK && c->ca.until_ms == 0) {

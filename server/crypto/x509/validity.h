@@ -20,16 +20,16 @@ struct kl_validity {
 
 struct kl_certificates {
     struct kl_validity own;
-    struct kl_validity
-        ca;     /* Validity of the issuing CA in ca_file; until_ms is 0 if there is none. */
-    bool named; /* The certificate is valid for the host that clients connect to. */
-    /* An intermediate in cert_file expires before the CA, and ca.until_ms is its expiry. */
-    bool intermediate_ends_first;
-    const char *chain_error; /* Why the chain to the issuing CA is invalid, or NULL. Static text. */
+    /* The last CA of the chain, which is in ca_file. until_ms is 0 if there is none. */
+    struct kl_validity ca;
+    /* The time in which all CAs below that one are valid. until_ms is 0 if there are none. */
+    struct kl_validity intermediates;
+    bool named;              /* The certificate is valid for the host that clients connect to. */
+    const char *chain_error; /* Why a handshake would reject the chain, or NULL. Static text. */
 };
 
-/* Reads the validity of the first certificate in cert_file and of its issuer in ca_file, following
- * any intermediates in cert_file. Among several issuers, the one that expires last is used.
+/* Reads the validity of the first certificate in cert_file and of its CAs, following the
+ * intermediates in both files. A CA with several certificates is valid as long as any of them is.
  * `address` is the node's client address as "HOST:PORT". Fails with KL_IO or KL_CRYPTO (no
  * certificate) and a message in err. */
 KL_MUST_USE enum kl_status kl_certificates_read(const char *cert_file, const char *ca_file,
@@ -57,13 +57,15 @@ bool kl_certificate_has_former_ca(const char *cert_file, const char *ca_file, co
 enum { KL_DATE_LEN = 32 };
 void kl_validity_date(uint64_t ms, char out[KL_DATE_LEN]);
 
-/* Returns the earlier of the expiry times of the certificate and its CA. */
+/* Returns the earliest expiry time of the certificate's CAs, or 0 if ca_file has none of them. */
+uint64_t kl_certificates_ca_end_ms(const struct kl_certificates *c);
+/* Returns the earliest expiry time of the certificate and its CAs. */
 uint64_t kl_certificates_end_ms(const struct kl_certificates *c);
 
 /* Checks that the certificate and its CA are usable at now_ms. Returns KL_FORBIDDEN if one is
  * expired or not yet valid; `line` then gives the file, the date and the remedy. On KL_OK, `line`
  * is empty or warns that one expires within KL_CERT_WARN_DAYS, that no CA in ca_file signed the
- * certificate, or that it does not name the node's host. */
+ * certificate, that its chain is invalid, or that it does not name the node's host. */
 KL_MUST_USE enum kl_status kl_certificates_check(const struct kl_certificates *c,
                                                  const char *cert_file, const char *ca_file,
                                                  uint64_t now_ms, char *line, size_t line_len);

@@ -153,6 +153,7 @@ static bool ends_soon(struct check *c, const char *which, uint64_t ends_ms)
 static bool certificate_expires(struct check *c)
 {
     return ends_soon(c, "node", atomic_load(&c->node->own_ends_ms)) ||
+           ends_soon(c, "intermediate CA", atomic_load(&c->node->intermediate_ends_ms)) ||
            ends_soon(c, "CA", atomic_load(&c->node->ca_ends_ms)) ||
            ends_soon(c, "HTTPS", atomic_load(&c->node->https_ends_ms));
 }
