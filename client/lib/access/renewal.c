@@ -39,9 +39,9 @@ struct kl_login {
     bool refused;           /* The cluster has refused `newest`, and has not accepted it since. */
     bool fall_back;         /* The next login uses `earlier`, or the calls use the earlier token. */
     struct kl_token *spare; /* of a bearer token's two contents, the one that is not in use */
-    uint64_t retry_us;      /* when the calls try the newest bearer token again */
-    unsigned fallbacks;     /* how often they have fallen back from it */
-    bool retrying;          /* They are trying it again now. */
+    uint64_t retry_us;      /* when `newest` is tried again after a refusal */
+    unsigned fallbacks;     /* how often the client has fallen back from it after a refusal */
+    bool retrying;          /* The calls are trying the newest bearer token again now. */
     bool check;             /* A call waits for the file to be read. */
     uint64_t checked_us;    /* when the last completed reading of the file began */
     char unusable[KL_CLIENT_MESSAGE_MAX / 2]; /* what was wrong with the file then, or "" */
@@ -271,7 +271,6 @@ static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login
         }
         kl_token_release(l->spare);
         l->spare = token;
-        l->fallbacks = 0;
         exchange(client, l);
     } else {
         if (l->earlier == NULL && !l->refused) {
@@ -283,6 +282,7 @@ static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login
         l->failures = 0;
         want(client, l, 0);
     }
+    l->fallbacks = 0;
     l->fall_back = false;
     return unused;
 }
@@ -365,21 +365,31 @@ struct renewal {
 static struct kl_credentials *choose_next(const struct renewal *r, enum kl_status status)
 {
     struct kl_login *l = r->login;
+    const bool used_newest = r->used == l->newest;
     struct kl_credentials *unused = NULL;
 
-    if (r->used == l->newest && (status == KL_OK || is_refusal(status))) {
+    if (used_newest && (status == KL_OK || is_refusal(status))) {
         l->refused = status != KL_OK;
     }
-    if (status == KL_OK ? r->used == l->newest : is_refusal(status) && r->used == l->earlier) {
+    if (status == KL_OK ? used_newest : is_refusal(status) && r->used == l->earlier) {
         unused = l->earlier;
         l->earlier = NULL;
     }
-    l->fall_back = (is_refusal(status) || status == KL_EXHAUSTED) && r->used == l->newest &&
-                   l->earlier != NULL;
+    if (l->earlier == NULL || status == KL_OK) {
+        l->fall_back = false;
+    } else if (!used_newest) {
+        /* While the earlier credentials get no verdict, refused ones keep their long delays. */
+        l->fall_back = l->refused && l->ended_us < l->retry_us;
+    } else if (is_refusal(status)) {
+        l->fall_back = true;
+        l->retry_us = l->ended_us + doubled_us(2 * ++l->fallbacks, RARELY_MS);
+    } else {
+        l->fall_back = status == KL_EXHAUSTED;
+    }
     /* A failure is not final while the other credentials may be valid. If both are throttled, they
      * take turns with the usual delays after the first round. */
     if (l->changed || (is_refusal(status) && (l->fall_back || !l->refused)) ||
-        (l->fall_back && l->failures == 1)) {
+        (used_newest && l->fall_back && l->failures == 1)) {
         l->failures = 0;
         want(r->client, l, 0);
     }

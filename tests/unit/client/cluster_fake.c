@@ -34,11 +34,14 @@ static void log_in(struct fake_call *call, struct cluster_fake *c)
     Kluis__V1__TokenRequest *request =
         kluis__v1__token_request__unpack(NULL, call->call->payload.len, call->call->payload.data);
     Kluis__V1__TokenResponse r = KLUIS__V1__TOKEN_RESPONSE__INIT;
+    const char *throttled = c->throttled_secret;
     char token[32];
 
     CHECK(request != NULL);
-    if (is_good(c, request->secret) || is_good(c, request->password) ||
-        is_good(c, request->foreign) || is_signed(c->key, request->assertion)) {
+    if (throttled != NULL && strcmp(request->secret, throttled) == 0) {
+        fake_status(call, KL_EXHAUSTED);
+    } else if (is_good(c, request->secret) || is_good(c, request->password) ||
+               is_good(c, request->foreign) || is_signed(c->key, request->assertion)) {
         (void)snprintf(token, sizeof token, "t%u", ++c->logins);
         r.access_token = token;
         r.expires_ms = call->node->server_time_ms + 3600000;

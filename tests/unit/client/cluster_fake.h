@@ -24,6 +24,7 @@ struct cluster_fake {
     atomic_bool down;      /* Logins fail with KL_UNAVAILABLE. */
     atomic_bool throttles; /* Logins with a wrong credential fail with KL_EXHAUSTED. */
     atomic_uint busy;      /* So does this number of further logins with any credential. */
+    const char *_Atomic throttled_secret; /* So does every login with this secret, unless NULL. */
 };
 
 /* Starts the nodes, changes to a new folder, and points the environment at the follower. */

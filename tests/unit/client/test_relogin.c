@@ -199,6 +199,29 @@ TEST(relogin, valid_secret_is_throttled)
     cluster_fake_stop(&c);
 }
 
+/* While the previous secret is throttled, a refused new one is tried at the usual long intervals,
+ * so that it is neither throttled too nor forgotten. */
+TEST(relogin, refused_secret_keeps_its_delays)
+{
+    struct kluis_secret *secret = NULL;
+    struct cluster_fake c;
+
+    cluster_fake_start(&c);
+    as_service(&c, NULL);
+    put_file("secret", "good-3-\n");
+    cluster_fake_open(&c, NULL);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    c.throttled_secret = "good-3-";
+    c.oldest_secret = 3;
+    cluster_fake_revoke(&c);
+    put_file("secret", "good-2-\n");
+    CHECK_NE(kluis_secret_get(c.client, "team", "db", NULL, 2500, &secret), KLUIS_OK);
+    CHECK(c.wrong <= 3);
+    c.oldest_secret = 2;
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    cluster_fake_stop(&c);
+}
+
 /* Every call of a disabled principal names that cause, whether or not the client has a token. */
 TEST(relogin, disabled_principal)
 {
