@@ -216,7 +216,7 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
              ? add_later(req, l, s, changes, r)
              : st;
     if (st == KL_UNAVAILABLE) {
-        st = kl_call_field(call, st, "",
+        st = kl_call_field(call, st, "client_id",
                            "the token signing key is still being created; try again shortly");
     }
     st = st == KL_OK ? kl_pb_string(&r->principal_id, p->id) : st;

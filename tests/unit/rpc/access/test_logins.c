@@ -13,7 +13,7 @@ static const char password[] = "correct horse battery";
 static const char verifier[] = "a-verifier-of-at-least-43-characters-that-nobody-guesses";
 static const char redirect[] = "http://localhost:8400";
 
-static struct fix *with_ann(void)
+static struct fix *with_ann_and_no_signing_key(void)
 {
     struct fix *f = people_new();
     Kluis__V1__PrincipalCreateRequest req = KLUIS__V1__PRINCIPAL_CREATE_REQUEST__INIT;
@@ -22,6 +22,13 @@ static struct fix *with_ann(void)
     req.name = TEXT("ann@example.org");
     req.password = TEXT(password);
     CHECK_OK(call_status(f, "/kluis.v1.Principals/Create", &req.base));
+    return f;
+}
+
+static struct fix *with_ann(void)
+{
+    struct fix *f = with_ann_and_no_signing_key();
+
     people_tend(f);
     return f;
 }
@@ -63,6 +70,22 @@ static Kluis__V1__TokenRequest refresh(const char *refresh_token)
     req.refresh_token = TEXT(refresh_token);
     req.app = TEXT(app);
     return req;
+}
+
+/* The status alone would blame a missing leader. */
+TEST(logins, missing_signing_key_is_named)
+{
+    struct fix *f = with_ann_and_no_signing_key();
+    Kluis__V1__TokenRequest req = KLUIS__V1__TOKEN_REQUEST__INIT;
+    struct answer a;
+
+    req.client_id = TEXT("ann@example.org");
+    req.password = TEXT(password);
+    a = call(f, "/kluis.v1.Identity/UserToken", &req.base);
+    CHECK_STATUS(a.st, KL_UNAVAILABLE);
+    CHECK(strstr(a.reply->message, "signing key is still being created") != NULL);
+    answer_free(&a);
+    fix_free(f);
 }
 
 /* A refresh token is valid only for the application that received it, and only until the password
