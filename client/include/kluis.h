@@ -137,10 +137,12 @@ struct kluis_read {
 struct kluis_options {
     const char *const *endpoints; /* "host:port" of one or more nodes */
     size_t endpoints_n;
-    const char *ca_file;    /* PEM file of the cluster's CA; may be replaced later */
-    const char *token;      /* bearer token; copied, wiped on close */
-    uint32_t timeout_ms;    /* default timeout of a call; 0 = 30,000 */
-    bool no_wait;           /* Disables all retries except those of a login. */
+    const char *ca_file; /* PEM file of the cluster's CA; may be replaced later */
+    const char *token;   /* bearer token; copied, wiped on close */
+    uint32_t timeout_ms; /* default timeout of a call; 0 = 30,000 */
+    /* Disables retries. A call still logs in again if its token is refused, and a login still goes
+     * to the leader, but the call fails if that login fails. */
+    bool no_wait;
     struct kluis_read read; /* the default consistency of reads */
     /* Set this in programs that make only a few calls. By default, the client periodically
      * discovers the cluster's nodes and keeps a connection to each region open for fast
