@@ -146,6 +146,12 @@ static uint64_t doubled_us(unsigned n, uint64_t max_ms)
     return (ms < max_ms ? ms : max_ms) * 1000;
 }
 
+/* Returns the delay after the nth refusal of a credential: 1, 4, 16 and then 64 s. */
+static uint64_t refusal_delay_us(unsigned n)
+{
+    return doubled_us(2 * n, RARELY_MS);
+}
+
 /* Schedules a login, unless an earlier one is scheduled. */
 static void want(struct kluis_client *client, struct kl_login *l, uint64_t at_us)
 {
@@ -206,7 +212,7 @@ static void fail(struct kl_login *l, enum kl_status status, const struct kl_fail
     }
     l->wanted = !is_hopeless(l); /* After a permanent error, only a new call triggers a login. */
     if (!l->wanted) {
-        l->at_us = l->ended_us + doubled_us(2 * l->refusals, RARELY_MS);
+        l->at_us = l->ended_us + refusal_delay_us(l->refusals);
     }
 }
 
@@ -378,11 +384,12 @@ static struct kl_credentials *choose_next(const struct renewal *r, enum kl_statu
     if (l->earlier == NULL || status == KL_OK) {
         l->fall_back = false;
     } else if (!used_newest) {
-        /* While the earlier credentials get no verdict, refused ones keep their long delays. */
+        /* The earlier credentials were neither accepted nor refused. If the newest ones were
+         * refused, keep using the earlier ones until retry_us. */
         l->fall_back = l->refused && l->ended_us < l->retry_us;
     } else if (is_refusal(status)) {
         l->fall_back = true;
-        l->retry_us = l->ended_us + doubled_us(2 * ++l->fallbacks, RARELY_MS);
+        l->retry_us = l->ended_us + refusal_delay_us(++l->fallbacks);
     } else {
         l->fall_back = status == KL_EXHAUSTED;
     }
@@ -608,7 +615,7 @@ static enum kl_refused bearer_refused(struct kluis_client *client, struct kl_cal
     if (client->token == call->token && l->spare != NULL && (call->refusals == 1 || l->retrying)) {
         exchange(client, l);
         l->fallbacks += l->fall_back;
-        l->retry_us = now_us + doubled_us(2 * l->fallbacks, RARELY_MS);
+        l->retry_us = now_us + refusal_delay_us(l->fallbacks);
     }
     call->waiting_us = now_us;
     return KL_REFUSED_AGAIN;
