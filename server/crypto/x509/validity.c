@@ -94,6 +94,12 @@ static X509 *issuer(const STACK_OF(X509) * certs, int first, X509 *cert, struct 
     return found;
 }
 
+/* Returns the earlier of two expiry times, of which the second is 0 if it does not exist. */
+static uint64_t earlier_end(uint64_t end_ms, uint64_t other_ms)
+{
+    return other_ms != 0 && other_ms < end_ms ? other_ms : end_ms;
+}
+
 /* Follows the chain upwards, and sets c->ca and c->intermediates if it reaches one of `cas`. */
 static void follow_chain(const STACK_OF(X509) * own, const STACK_OF(X509) * cas,
                          struct kl_certificates *c)
@@ -114,7 +120,7 @@ static void follow_chain(const STACK_OF(X509) * own, const STACK_OF(X509) * cas,
             return;
         }
         below.from_ms = v.from_ms > below.from_ms ? v.from_ms : below.from_ms;
-        below.until_ms = depth == 0 || v.until_ms < below.until_ms ? v.until_ms : below.until_ms;
+        below.until_ms = earlier_end(v.until_ms, below.until_ms);
     }
 }
 
@@ -247,12 +253,6 @@ enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out, 
     }
     unload(certs);
     return st;
-}
-
-/* Returns the earlier of two expiry times, of which the second is 0 if it does not exist. */
-static uint64_t earlier_end(uint64_t end_ms, uint64_t other_ms)
-{
-    return other_ms != 0 && other_ms < end_ms ? other_ms : end_ms;
 }
 
 uint64_t kl_certificates_ca_end_ms(const struct kl_certificates *c)
