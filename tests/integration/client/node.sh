@@ -8,11 +8,12 @@ cd "$dir"
 : >log # create it now, because it may be read before the node opens it
 "$kluisd" --dev --dir "$dir/node" --listen 127.0.0.1:0 >log 2>&1 &
 pid=$!
-for _ in $(seq 300); do
-    port=$(sed -n 's/.* started .* port=\([0-9]*\).*/\1/p' log)
-    [ -z "$port" ] || break
+# The node listens before its feature level has risen, so wait until it says that it is ready.
+for _ in $(seq 600); do
+    ! grep -q 'kluis is ready' log || break
     sleep 0.1
 done
+port=$(sed -n 's/.* started .* port=\([0-9]*\).*/\1/p' log)
 export KLUIS_ENDPOINT=127.0.0.1:$port KLUIS_CA_FILE=$dir/node/ca.crt KLUIS_TOKEN_FILE=$dir/node/admin.token
 unset KLUIS_TOKEN KLUIS_PROFILE KLUIS_VAULT
 # Leak detection doubles the run time of each short command. The unit tests of client/cli cover leaks.
