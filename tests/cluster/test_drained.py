@@ -31,6 +31,19 @@ def await_leader(c, n):
                                        for group in range(3)))
 
 
+def await_refusal(c, command):
+    """Every attempt must be refused. While a voter lags, the refusal names the missing majority instead."""
+    def names_the_sealed_node():
+        refused = c.attempt(f"cluster {command} --node-id 2", c.env)
+        assert refused.returncode == CONFLICT and "unseal" in refused.stderr, refused
+        if "no majority" in refused.stderr:
+            return False
+        assert "do not count" in refused.stderr, refused
+        return True
+
+    until(f"the refusal of {command}", names_the_sealed_node)
+
+
 def main():
     with Sites(sys.argv[1:3], witness=True) as c:
         c.create()
@@ -52,9 +65,7 @@ def main():
         await_leader(c, 2)
         c.kluis("cluster undrain-node --node-id 2")
         for command in "drain-node", "remove-node":
-            refused = c.attempt(f"cluster {command} --node-id 2", c.env)
-            assert refused.returncode == CONFLICT and "unseal" in refused.stderr, refused
-            assert "do not count" in refused.stderr, refused
+            await_refusal(c, command)
 
         c.restart(1, WRONG_SEAL, SEAL)
         until("the drain", lambda: c.succeeds("cluster drain-node --node-id 2"))
