@@ -11,6 +11,7 @@
 #include "common/alloc.h"
 #include "common/base64.h"
 #include "common/limits.h"
+#include "common/names.h"
 #include "common/span.h"
 
 #include <openssl/ec.h>
@@ -25,6 +26,7 @@ enum { SIGNATURE_MAX = 1024 };    /* Bytes of a signature by an 8192-bit RSA key
 struct kl_jwt {
     json_t *claims;
     char kid[KL_JWT_KID_MAX + 1]; /* The id of the key that has verified the signature. */
+    bool text_times;              /* See struct kl_jwt_want. */
 };
 
 /* The buffer for the message that explains why a token is refused. */
@@ -259,8 +261,15 @@ static enum kl_status check_head(const json_t *head, const struct reason *why)
 
 /* Converts a NumericDate (RFC 7519, 2), which is in seconds and may have a fraction, to
  * milliseconds. */
-static bool time_of(const json_t *value, uint64_t *ms)
+static bool time_of(const struct kl_jwt *jwt, const json_t *value, uint64_t *ms)
 {
+    uint64_t whole_s;
+
+    if (jwt->text_times && json_is_string(value) &&
+        kl_number_parse(json_string_value(value), 0, TIME_MAX_S, &whole_s) == KL_OK) {
+        *ms = whole_s * 1000;
+        return true;
+    }
     if (json_is_integer(value) && json_integer_value(value) >= 0 &&
         json_integer_value(value) <= TIME_MAX_S) {
         *ms = (uint64_t)json_integer_value(value) * 1000;
@@ -291,7 +300,7 @@ static enum kl_status check_times(const struct kl_jwt *jwt, const struct kl_jwt_
     for (size_t i = 0; i < 3; i++) {
         const json_t *value = json_object_get(jwt->claims, names[i]);
 
-        if (value != NULL && !time_of(value, &times[i])) {
+        if (value != NULL && !time_of(jwt, value, &times[i])) {
             return refuse(why,
                           "the token's \"%s\" must be a time in seconds from 1970 to the year 9999",
                           names[i]);
@@ -358,7 +367,7 @@ uint64_t kl_jwt_time_ms(const struct kl_jwt *jwt, const char *claim)
 {
     uint64_t ms = 0;
 
-    return time_of(json_object_get(jwt->claims, claim), &ms) ? ms : 0;
+    return time_of(jwt, json_object_get(jwt->claims, claim), &ms) ? ms : 0;
 }
 
 bool kl_jwt_has(const struct kl_jwt *jwt, const char *claim, const char *value)
@@ -439,6 +448,7 @@ enum kl_status kl_jwt_verify(struct kl_bytes token, const struct kl_jwt_want *wa
         return KL_NO_MEMORY;
     }
     (void)snprintf(jwt->kid, sizeof jwt->kid, "%s", signer == NULL ? "" : signer->kid);
+    jwt->text_times = want->text_times;
     st = part_json(part[1], &jwt->claims);
     st = st == KL_OK ? check_claims(jwt, want, &reason)
          : st == KL_INVALID_ARGUMENT

@@ -67,6 +67,7 @@ struct kl_jwt_want {
     uint64_t now_ms;
     /* Maximum time from now_ms to "exp", not counting the leeway; 0 means no limit. */
     uint64_t life_max_ms;
+    bool text_times; /* Times may also be strings of digits, as in the assertions of .NET. */
 };
 struct kl_jwt; /* A token that kl_jwt_verify() has accepted. */
 

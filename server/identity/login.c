@@ -235,7 +235,8 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
     struct kl_jwt_want want = {.issuer = proof->client_id,
                                .audience = KL_AUDIENCE,
                                .now_ms = l->now_ms,
-                               .life_max_ms = ASSERTION_LIFE_MS};
+                               .life_max_ms = ASSERTION_LIFE_MS,
+                               .text_times = true};
     const Kluis__Item__Principal *p = NULL;
     struct kl_jwt_keys *keys = NULL;
     struct kl_jwt *jwt = NULL;

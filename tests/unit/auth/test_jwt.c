@@ -325,6 +325,41 @@ TEST(jwt, life_that_is_too_long)
     kl_jwt_keys_free(keys);
 }
 
+/* Times that are strings of digits need `text_times`, and are then enforced like numbers. */
+TEST(jwt, times_as_text)
+{
+    static const char *const refused[][2] = {
+        {"{" WHO ",\"exp\":\"1899999000\"}", "expired"},
+        {"{" WHO ",\"exp\":\"1900003600\",\"nbf\":\"1900000301\"}", "becomes valid only"},
+        {"{" WHO ",\"exp\":\"1900090000\"}", "the limit is"},
+        {"{" WHO ",\"exp\":\"\"}", "must be a time"},
+        {"{" WHO ",\"exp\":\" 1900003600\"}", "must be a time"},
+        {"{" WHO ",\"exp\":\"+1900003600\"}", "must be a time"},
+        {"{" WHO ",\"exp\":\"1900003600.5\"}", "must be a time"},
+        {"{" WHO ",\"exp\":\"253402300800\"}", "must be a time"},
+        {"{" WHO ",\"exp\":\"99999999999999999999\"}", "must be a time"},
+    };
+    struct kl_jwt_keys *keys = fixture_keys("k1", KL_JWT_RS256);
+    struct kl_jwt_want want = fixture_want(keys);
+    struct kl_buf token = fixture_token(HEAD, "{" WHO ",\"exp\":\"1900003600\"}");
+    struct kl_jwt *jwt = NULL;
+    char why[256];
+
+    fixture_refuses(&want, kl_buf_bytes(&token), "must be a time");
+    want.text_times = true;
+    want.life_max_ms = 3600000;
+    CHECK_OK(kl_jwt_verify(kl_buf_bytes(&token), &want, &jwt, why, sizeof why));
+    CHECK_EQ(kl_jwt_time_ms(jwt, "exp"), NOW_MS + 3600000);
+    kl_jwt_free(jwt);
+    kl_buf_wipe(&token);
+    for (size_t i = 0; i < sizeof refused / sizeof refused[0]; i++) {
+        token = fixture_token(HEAD, refused[i][0]);
+        fixture_refuses(&want, kl_buf_bytes(&token), refused[i][1]);
+        kl_buf_wipe(&token);
+    }
+    kl_jwt_keys_free(keys);
+}
+
 /* ---- the text of a token ---- */
 
 /* A token is refused after any truncation, or after changing, inserting or removing a character,
