@@ -15,6 +15,7 @@
 #include <openssl/evp.h>
 #include <openssl/x509.h>
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <strings.h>
 
@@ -95,9 +96,28 @@ static void discover_instance(struct kl_exchange *x)
 static void discover_user(struct kl_exchange *x)
 {
     kl_gate_answer(x, 200, "",
-                   json_pack("{s:s, s:s, s:s, s:s}", "ver", "1.0", "account_type", "Managed",
-                             "domain_name", x->gate->domain, "cloud_audience_urn",
-                             "urn:federation:MicrosoftOnline"));
+                   json_pack("{s:s, s:s, s:s, s:s, s:s}", "ver", "1.0", "account_type", "Managed",
+                             "domain_name", x->gate->domain, "cloud_instance_name", x->gate->domain,
+                             "cloud_audience_urn", "urn:federation:MicrosoftOnline"));
+}
+
+/* Serves WebFinger (RFC 7033), with which .NET checks that it may trust an ADFS authority. It
+ * compares the link with the URL of the login host, which never has a port. */
+static void discover_realm(struct kl_exchange *x)
+{
+    const char *resource = kl_gate_query(x, "resource");
+    const char *own = kl_gate_text(x, "https://%s", x->head->host);
+
+    if (resource[0] == '\0') {
+        kl_login_refuse(x, 400, "invalid_request", 900144,
+                        "The query must contain the parameter resource.");
+    } else if (strcasecmp(resource, own) != 0) {
+        kl_login_refuse(x, 404, "invalid_resource", 0, "The only known resource is %s.", own);
+    } else {
+        kl_gate_answer(x, 200, "",
+                       json_pack("{s:s, s:[{s:s, s:s}]}", "subject", own, "links", "rel",
+                                 "http://schemas.microsoft.com/rel/trusted-realm", "href", own));
+    }
 }
 
 /* ---- keys ---- */
@@ -203,6 +223,7 @@ struct asked {
     bool no_audience; /* The scope names none of the gateway's hosts. */
     const struct grant *grant;
     const char *scope;
+    const char *resource; /* The parameter that replaces the scope in version 1, or "". */
     bool client_info;
     bool is_signed; /* The client authenticates with a signed assertion instead of a secret. */
 };
@@ -306,6 +327,19 @@ static void refuse_scope(struct kl_exchange *x)
                     x->gate->domain);
 }
 
+/* Adds the members that only the token endpoint of version 1 has. Its times are strings. */
+static void add_version_1(struct kl_exchange *x, const Kluis__V1__TokenResponse *r, uint64_t now_ms,
+                          json_t *body)
+{
+    const struct asked *asked = x->state;
+
+    (void)json_object_set_new(body, "not_before", json_sprintf("%" PRIu64, now_ms / 1000));
+    (void)json_object_set_new(body, "expires_on", json_sprintf("%" PRIu64, r->expires_ms / 1000));
+    if (asked->resource[0] != '\0') {
+        (void)json_object_set_new(body, "resource", json_string(asked->resource));
+    }
+}
+
 static void issued(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                    const ProtobufCMessage *response)
 {
@@ -340,6 +374,9 @@ static void issued(struct kl_exchange *x, enum kl_status status, const Kluis__V1
     body =
         json_pack("{s:s, s:s, s:I, s:I, s:s}", "token_type", "Bearer", "scope", asked->scope,
                   "expires_in", left_s, "ext_expires_in", left_s, "access_token", r->access_token);
+    if (strstr(x->route->path, "/v2.0/") == NULL) {
+        add_version_1(x, r, now_ms, body);
+    }
     if (r->id_token[0] != '\0') {
         (void)json_object_set_new(body, "id_token", json_string(r->id_token));
         (void)json_object_set_new(body, "refresh_token", json_string(r->refresh_token));
@@ -438,7 +475,8 @@ static void token(struct kl_exchange *x)
     x->state = asked;
     asked->grant = grant;
     asked->scope = kl_form_get(&form, "scope");
-    asked->scope = asked->scope[0] == '\0' ? kl_form_get(&form, "resource") : asked->scope;
+    asked->resource = kl_form_get(&form, "resource");
+    asked->scope = asked->scope[0] == '\0' ? asked->resource : asked->scope;
     asked->client_info = strcmp(kl_form_get(&form, "client_info"), "1") == 0;
     grant->fill(&form, &r);
     asked->is_signed = !grant->person && r.secret[0] == '\0';
@@ -515,6 +553,7 @@ const struct kl_gate_route kl_login_routes[] = {
     OPEN("GET", "/{tenant}/discovery/keys", keys),
     OPEN("GET", "/{tenant}/discovery/instance", discover_instance),
     OPEN("GET", "/{tenant}/userrealm/{user}", discover_user),
+    OPEN("GET", "/.well-known/webfinger", discover_realm),
     OPEN("GET", "/{tenant}/oauth2/v2.0/authorize", kl_login_authorize),
     OPEN("GET", "/{tenant}/oauth2/authorize", kl_login_authorize),
     OPEN("POST", "/{tenant}/oauth2/v2.0/authorize", kl_login_authorized),

@@ -71,7 +71,16 @@ web "/common/discovery/instance?api-version=1.1&authorization_endpoint=$login/co
 [ "$(get '.metadata[0].aliases | join(" ")')" = "login.kluis.localhost:$https login.kluis.localhost" ] ||
     fail "$(cat answer)"
 web /common/userrealm/nobody@example.org?api-version=1.0
-[ "$(get .account_type)" = Managed ] || fail "$(cat answer)"
+is 'Managed kluis.localhost' get '"\(.account_type) \(.cloud_instance_name)"' # Go requires both.
+
+# .NET asks for this document before it trusts an ADFS authority.
+realm=http://schemas.microsoft.com/rel/trusted-realm
+web "/.well-known/webfinger?rel=$realm&resource=https://login.kluis.localhost"
+is "$realm https://login.kluis.localhost" get '.links[] | "\(.rel) \(.href)"'
+web "/.well-known/webfinger?rel=$realm&resource=https://login.example.org"
+bad '404 invalid_resource 0' https://login.kluis.localhost
+web /.well-known/webfinger
+bad '400 invalid_request 900144' resource
 
 # ---- services
 for _ in $(seq 100); do # the first key is made when somebody is there to log in
@@ -86,6 +95,11 @@ good client_credentials
 [ "$(claims .access_token | jq -r '"\(.aud) \(.appid)"')" = "https://vault.kluis.localhost $id" ] || fail "claims"
 post /adfs/oauth2/token grant_type=client_credentials client_id="$id" client_secret="$secret" resource="$vault_scope"
 good adfs
+# Only the endpoint of version 1 has these members. go-autorest takes a token without expires_on as expired.
+is "$(claims .access_token | jq '.exp | tostring')" jq .expires_on answer
+is "$vault_scope true" get '"\(.resource) \(.not_before | tonumber - now | fabs < 60)"'
+token grant_type=client_credentials client_id="$id" client_secret="$secret" scope="$vault_scope"
+is false get 'has("expires_on")'
 token grant_type=client_credentials client_id="$id" client_secret=wrong scope="$vault_scope"
 bad '401 invalid_client 7000215' 'the client id or the secret is wrong'
 cp answer wrong_secret
@@ -133,6 +147,21 @@ bad '401 invalid_client 700027' 'used before'
 asserted "$(sign '{"alg":"RS256","typ":"JWT"}' "$(said https://login.kluis.localhost.example.org/token 3)")"
 bad '401 invalid_client 700027' '"aud"'
 
+# .NET writes the times as strings of digits. They are enforced like numbers.
+# with_times JTI NBF EXP: sends an assertion whose times are these strings.
+with_times() {
+    asserted "$(sign '{"alg":"RS256","typ":"JWT"}' \
+        "$(said "$login/adfs/oauth2/token" "$1" | jq -c --arg nbf "$2" --arg exp "$3" '.nbf = $nbf | .exp = $exp')")"
+}
+with_times 5 "$now" $((now + 600))
+good 'assertion with strings as times'
+with_times 6 $((now - 4000)) $((now - 3400))
+bad '401 invalid_client 700027' expired
+with_times 9 "$now" $((now + 3000))
+good 'assertion with strings as times that lasts 50 minutes'
+with_times 9 "$now" $((now + 3000))
+bad '401 invalid_client 700027' 'used before'
+
 n=$(openssl rsa -in key.pem -noout -modulus 2>/dev/null | cut -d= -f2 | xxd -r -p | b64)
 echo "{\"keys\":[{\"kty\":\"RSA\",\"use\":\"sig\",\"kid\":\"k\",\"n\":\"$n\",\"e\":\"AQAB\"}]}" >jwks
 kluis trust set --name cluster --issuer https://k8s.example.org --audience api://kluis --jwks jwks -o none
@@ -141,6 +170,8 @@ workload=$(sign '{"alg":"RS256","kid":"k"}' "{\"iss\":\"https://k8s.example.org\
     \"aud\":[\"api://kluis\"],\"exp\":$((now + 600))}")
 asserted "$workload"
 good workload
+asserted "$(sign '{"alg":"RS256","kid":"k"}' "$(echo "$workload" | cut -d. -f2 | unb64 | jq -c '.exp |= tostring')")"
+bad '401 invalid_client 700027' '"exp" must be a time' # Only a client's own assertion may have strings.
 own=$id id=00000000-0000-0000-0000-000000000001
 asserted "$workload"
 bad '401 invalid_client 700027' 'another principal'
