@@ -255,6 +255,14 @@ static bool find_route(struct kl_exchange *x, struct path *path)
         return false;
     }
     x->route = find(x, x->head->method, path);
+    /* The .NET SDK posts to /keys//restore and /certificates//NAME/import. An empty segment that
+     * fits a route keeps its meaning, which is the current version or a missing name. */
+    if (x->route == NULL && x->front == KL_FRONT_VAULT && strcmp(x->head->method, "POST") == 0 &&
+        path->n > 2 && path->segments[1][0] == '\0') {
+        path->n--;
+        memmove(&path->segments[1], &path->segments[2], (path->n - 1) * sizeof path->segments[0]);
+        x->route = find(x, x->head->method, path);
+    }
     return true;
 }
 

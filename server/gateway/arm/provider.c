@@ -45,8 +45,8 @@ static json_t *cloud_json(struct kl_exchange *x)
     return out;
 }
 
-/* Returns the endpoint metadata in the format of API version 2015-01-01, which msrestazure and
- * Ansible read. */
+/* Returns the endpoint metadata in the format of the API versions 1.0 and 2015-01-01, which
+ * PowerShell, msrestazure and Ansible read. */
 static json_t *endpoints_json(struct kl_exchange *x)
 {
     const char *management = kl_gate_text(x, "%s/", kl_gate_url(x, "management"));
@@ -56,13 +56,13 @@ static json_t *endpoints_json(struct kl_exchange *x)
                      "authentication", authentication_json(x));
 }
 
-/* Serves the endpoint metadata. Its format depends on api-version: a flat object for 2015-01-01,
- * one cloud from 2022-09-01 on, and otherwise a list of clouds. */
+/* Serves the endpoint metadata. Its format depends on api-version: a flat object for 1.0 and
+ * 2015-01-01, one cloud from 2022-09-01 on, and otherwise a list of clouds. */
 void kl_arm_metadata(struct kl_exchange *x)
 {
     const char *api = kl_gate_query(x, "api-version");
 
-    if (strcmp(api, "2015-01-01") == 0) {
+    if (strcmp(api, "1.0") == 0 || strcmp(api, "2015-01-01") == 0) {
         kl_gate_answer(x, 200, "", endpoints_json(x));
     } else if (strcmp(api, "2022-09-01") < 0) {
         kl_gate_answer(x, 200, "", json_pack("[o]", cloud_json(x)));

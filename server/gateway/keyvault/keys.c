@@ -195,6 +195,7 @@ static void create_key(struct kl_exchange *x)
     struct wish w = {.enabled = true};
     uint64_t exponent = EXPONENT;
     uint64_t size = 0;
+    bool hsm;
 
     kl_data_text(x, x->json, "kty", &r.key_type);
     kl_data_number(x, x->json, "key_size", UINT32_MAX, &size);
@@ -210,6 +211,11 @@ static void create_key(struct kl_exchange *x)
     }
     if (kl_data_is_wrong(x)) {
         return;
+    }
+    /* Azure ignores the curve of an RSA key, and Ansible relies on that. */
+    if (kl_key_type_of(r.key_type, &hsm) == KL_KEY_RSA &&
+        kl_key_curve_of(r.curve) != KL_CURVE_NONE) {
+        r.curve = (char *)(uintptr_t)protobuf_c_empty_string;
     }
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);

@@ -74,10 +74,30 @@ for agent in 'azsdk-js-keyvault-keys/4.11.0' ''; do
     is "Bearer authorization=\"https://login.$at/$tenant\", resource=\"https://vault.$at\"" header WWW-Authenticate
 done
 
+# ---- .NET writes two slashes after the collection in three requests
+kluis certificate create --vault-name team --name c --policy "$(kluis certificate get-default-policy)" -o none
+kluis vault create -n copy -o none
+for object in keys/k certificates/c; do
+    ask POST "/$object/backup"
+    vault=copy gives "$object" '.id // .key.kid | split("/")[3:5] | join("/")' POST "/${object%/*}//restore" "$(cat answer)"
+done
+ask GET /secrets/c
+gives "$(url team)/certificates/imported/policy" .policy.id POST /certificates//imported/import "$(jq -c '{value}' answer)"
+# Elsewhere an empty segment is still an empty name, so that a missing name never selects another object.
+refuses '400 BadParameter' name GET /secrets//db
+refuses '400 BadParameter' name POST /keys//k/sign '{"alg":"ES256","value":"AAAA"}'
+refuses '405 MethodNotAllowed' 'HTTP method' DELETE /secrets//db
+
+# ---- Ansible sends a curve with the default key type
+gives 'RSA false' '.key | "\(.kty) \(has("crv"))"' POST /keys/curved/create '{"kty":"RSA","crv":"P-521"}'
+refuses '400 BadParameter' crv POST /keys/curved/create '{"kty":"RSA","crv":"P-1"}'
+
 # ---- cloud metadata, and the token endpoint that Terraform derives from it
-sends 200 "management.$at/metadata/endpoints?api-version=2015-01-01"
-is "https://graph.$at/ https://management.$at/ https://login.$at/adfs" \
-    get '[.graphEndpoint, .galleryEndpoint, .authentication.loginEndpoint] | join(" ")'
+for version in 1.0 2015-01-01; do
+    sends 200 "management.$at/metadata/endpoints?api-version=$version"
+    is "https://graph.$at/ https://management.$at/ https://login.$at/adfs" \
+        get '[.graphEndpoint, .galleryEndpoint, .authentication.loginEndpoint] | join(" ")'
+done
 sends 200 "management.$at/metadata/endpoints?api-version=2022-09-01"
 is 'AAD common' get '.authentication | "\(.identityProvider) \(.tenant)"'
 login=$(get '.authentication.loginEndpoint | ltrimstr("https://")')
