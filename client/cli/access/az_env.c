@@ -448,19 +448,54 @@ static void put_terraform(FILE *out, const struct places *p)
     }
 }
 
-static void put_untested(FILE *out, const struct places *p)
+static const char *tenant_id(const struct places *p)
 {
+    return p->node.tenant != NULL && p->node.tenant[0] != '\0' ? p->node.tenant : "TENANT_ID";
+}
+
+static void put_dotnet(FILE *out, const struct places *p)
+{
+    (void)fputs(
+        "\n# ---- .NET reads the AZURE_ variables above, and on Linux also SSL_CERT_FILE.\n", out);
+    if (p->port[0] != '\0') {
+        (void)fputs("# It checks the login host on port 443. For this port, set "
+                    "DisableInstanceDiscovery = true in the\n"
+                    "# options of the credential, or run the program under "
+                    "kluis exec --managed-identity.\n",
+                    out);
+    }
+}
+
+static void put_java(FILE *out, const struct places *p)
+{
+    (void)fprintf(out,
+                  "\n# ---- Java needs the CA in its trust store. The AZURE_ variables above "
+                  "suffice if the cluster\n"
+                  "# has adfs_challenge = yes. Otherwise call disableInstanceDiscovery() on the "
+                  "credential's builder,\n"
+                  "# and set AZURE_TENANT_ID=%s for the Java program.\n",
+                  tenant_id(p));
+}
+
+static void put_powershell(FILE *out, const struct places *p)
+{
+    if (p->port[0] != '\0') {
+        (void)fputs(
+            "\n# ---- PowerShell reaches vaults only on port 443. If a load balancer serves "
+            "that port, run\n# this command with --https-port 443.\n",
+            out);
+        return;
+    }
     (void)fprintf(
         out,
-        "\n# ---- .NET: UNTESTED. Its SDK is documented to read the AZURE_ variables above.\n"
-        "\n# ---- PowerShell: UNTESTED\n"
+        "\n# ---- PowerShell\n"
         "Add-AzEnvironment -Name kluis -EnableAdfsAuthentication -ActiveDirectoryEndpoint %s/adfs/ "
         "-ResourceManagerEndpoint %s/ -ActiveDirectoryServiceEndpointResourceId %s/ "
-        "-AzureKeyVaultDnsSuffix vault.%s%s -AzureKeyVaultServiceEndpointResourceId "
-        "https://vault.%s\n"
-        "Connect-AzAccount -Environment kluis\n",
-        host(p, "login"), host(p, "management"), host(p, "management"), p->domain, p->port,
-        p->domain);
+        "-AzureKeyVaultDnsSuffix vault.%s -AzureKeyVaultServiceEndpointResourceId %s "
+        "-MicrosoftGraphUrl %s -MicrosoftGraphEndpointResourceId %s/\n"
+        "Connect-AzAccount -Environment kluis -Tenant %s\n",
+        host(p, "login"), host(p, "management"), host(p, "management"), p->domain, host(p, "vault"),
+        host(p, "graph"), host(p, "graph"), tenant_id(p));
 }
 
 static void put_guide(const struct places *p, json_t *all)
@@ -486,7 +521,9 @@ static void put_guide(const struct places *p, json_t *all)
                 "-n kluis\naz login\n",
                 out);
     put_terraform(out, p);
-    put_untested(out, p);
+    put_dotnet(out, p);
+    put_java(out, p);
+    put_powershell(out, p);
 }
 
 int kl_cli_az_env(struct kl_cli *cli)

@@ -309,6 +309,32 @@ static void list(struct kl_exchange *x)
     kl_graph_answer_list(x, values, "");
 }
 
+/* Returns the principal or group with this object id as JSON, or NULL if there is none. If the
+ * lookup fails, answers the request and sets *failed. */
+static json_t *directory_object(struct kl_exchange *x, const char *id, bool *failed)
+{
+    const Kluis__V1__Principal *p = kl_graph_find(x, id, failed);
+    const Kluis__V1__PrincipalGroup *g =
+        *failed || p != NULL ? NULL : kl_graph_group_find(x, id, failed);
+
+    if (p != NULL && strcasecmp(p->id, id) == 0) {
+        return kl_graph_principal_json(x, p, false);
+    }
+    return g != NULL && strcasecmp(g->id, id) == 0 ? kl_graph_group_json(x, g) : NULL;
+}
+
+static void get_directory_object(struct kl_exchange *x)
+{
+    bool failed;
+    json_t *found = directory_object(x, x->args[0], &failed);
+
+    if (found != NULL) {
+        kl_gate_answer(x, 200, "", found);
+    } else if (!failed) {
+        kl_graph_not_found(x, x->args[0]);
+    }
+}
+
 enum { IDS_MAX = 1000 };
 
 /* Serves getByIds: sends the principals and groups listed in {"ids": […]}, and skips ids that do
@@ -332,19 +358,14 @@ static void get_by_ids(struct kl_exchange *x)
     values = json_array();
     for (size_t i = 0; i < n; i++) {
         bool failed;
-        const Kluis__V1__Principal *p = kl_graph_find(x, ids[i], &failed);
-        const bool found = p != NULL && strcasecmp(p->id, ids[i]) == 0;
-        const Kluis__V1__PrincipalGroup *g =
-            failed || p != NULL ? NULL : kl_graph_group_find(x, ids[i], &failed);
+        json_t *found = directory_object(x, ids[i], &failed);
 
         if (failed) {
             json_decref(values);
             return;
         }
-        if (found) {
-            (void)json_array_append_new(values, kl_graph_principal_json(x, p, false));
-        } else if (g != NULL && strcasecmp(g->id, ids[i]) == 0) {
-            (void)json_array_append_new(values, kl_graph_group_json(x, g));
+        if (found != NULL) {
+            (void)json_array_append_new(values, found);
         }
     }
     kl_graph_answer_list(x, values, "");
@@ -373,7 +394,10 @@ const struct kl_gate_route kl_graph_routes[] = {
     ROUTE("DELETE", "/v1.0/servicePrincipals/{id}", kl_graph_delete, ANY),
     ROUTE("POST", "/v1.0/servicePrincipals/{id}/addPassword", kl_graph_password_add, ANY),
     ROUTE("POST", "/v1.0/servicePrincipals/{id}/removePassword", kl_graph_password_remove, ANY),
+    ROUTE("GET", "/v1.0/directoryObjects/{id}", get_directory_object, ANY),
     ROUTE("POST", "/v1.0/directoryObjects/getByIds", get_by_ids, ANY),
+    /* PowerShell uses the qualified name of the action. */
+    ROUTE("POST", "/v1.0/directoryObjects/microsoft.graph.getByIds", get_by_ids, ANY),
     ROUTE("POST", "/v1.0/directoryObjects/{id}/checkMemberGroups", kl_graph_member_check, ANY),
     ROUTE("GET", "/v1.0/groups", kl_graph_group_list, ANY),
     ROUTE("POST", "/v1.0/groups", kl_graph_group_post, ANY),

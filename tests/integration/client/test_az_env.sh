@@ -59,7 +59,7 @@ env_of --json >all
 jq -e --slurpfile shown kluis-cloud.json '.cloud == $shown[0]' all >/dev/null || fail "$(cat kluis-cloud.json)"
 is '.vault.kluis.example https://login.kluis.example/adfs' \
     jq -r '"\(.suffixes.keyvaultDns) \(.endpoints.activeDirectory)"' kluis-cloud.json
-env_of | grep -c UNTESTED | grep -qx 2 || fail "what was not tried is not marked"
+env_of | grep -q "AZURE_TENANT_ID=TENANT_ID for the Java" || fail "Java lacks its settings: $(env_of)"
 
 # ---- host names
 is '127.0.0.2 login.kluis.example management.kluis.example graph.kluis.example team.vault.kluis.example' \

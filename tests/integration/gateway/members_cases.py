@@ -503,6 +503,11 @@ def _(n):
     return request("POST", "/v1.0/directoryObjects/getByIds", {"ids": [new_service(n)["id"]]})
 
 
+@case("POST /v1.0/directoryObjects/microsoft.graph.getByIds")
+def _(n):
+    return request("POST", "/v1.0/directoryObjects/microsoft.graph.getByIds", {"ids": [new_service(n)["id"]]})
+
+
 @case("POST /v1.0/groups", strict=ALL)
 def _(n):
     document = {"displayName": n, "description": "a", "mailNickname": "a", "mailEnabled": False,

@@ -1,46 +1,125 @@
 #!/usr/bin/env bash
 # Usage: test_powershell.sh KLUISD KLUIS
-# Replays the requests of the documented Az.KeyVault cmdlets Backup-, Restore-, Remove- (also with
-# -InRemovedState) and Undo-…Removal, because PowerShell itself is not available to the tests. Like
-# that client, the test first sends each request without a token or body to learn where to log in.
+# Replays the requests of Azure PowerShell, as the source of Az.Accounts and Az.KeyVault makes them,
+# because those modules are not available to the tests. A comment names the cmdlet of each step.
 set -eu
 . "$(dirname "$(realpath "$0")")/gate.sh"
 
-# cmdlet STATUS METHOD PATH [JSON]: the challenge, and then the question itself.
-cmdlet() {
-    local want=$1 method=$2 host=$vault.vault.kluis.localhost path="$3?api-version=7.0"
-    local to=(curl -sS -g --max-time 60 --noproxy '*' --resolve "$host:$https:127.0.0.1" --cacert "$KLUIS_CA_FILE" -X "$method"
-        -H 'Accept: application/json' -H 'Accept-Language: en-US' -H "x-ms-client-request-id: $(cat /proc/sys/kernel/random/uuid)"
-        -D headers -o answer -w '%{http_code}')
-    [ "$("${to[@]}" -H 'Content-Length: 0' "https://$host:$https$path")" = 401 ] || fail "$2 $3: no challenge: $(cat answer)"
-    grep -qi "^www-authenticate: Bearer authorization=\"https://login\.kluis\.localhost:$https/[0-9a-f-]*\", resource=\"https://vault\.kluis\.localhost:$https\"" headers ||
+at=kluis.localhost:$https
+# send STATUS METHOD URL CURL-OPTIONS...: the body is then in `answer`, and the headers in `headers`.
+send() {
+    status=$(curl -sS -g --max-time 60 --noproxy '*' --connect-to "::127.0.0.1:$https" --cacert "$KLUIS_CA_FILE" -X "$2" \
+        -H 'Accept-Language: en-US' -H "x-ms-client-request-id: $(cat /proc/sys/kernel/random/uuid)" \
+        "${@:4}" -D headers -o answer -w '%{http_code}' "$3") || fail "$2 $3: no answer"
+    [ "$status" = "$1" ] || fail "$2 $3: $status, not $1: $(cat answer)"
+}
+# call TOKEN STATUS METHOD URL [JSON]
+call() {
+    printf '%s' "${5-}" >question
+    send "$2" "$3" "$4" -H "Authorization: Bearer $1" -H 'Content-Type: application/json; charset=utf-8' --data-binary @question
+}
+arm() { call "$arm_token" "$1" "$2" "https://management.$at$3" "${4-}"; }
+graph() { call "$graph_token" "$1" "$2" "https://graph.$at/v1.0$3" "${4-}"; }
+# data STATUS METHOD PATH [JSON]: like the client, it first sends the request without a token or body.
+data() {
+    local url="https://$vault.vault.$at$3?api-version=7.0"
+    send 401 "$2" "$url" -H 'Content-Length: 0'
+    grep -qiF "www-authenticate: Bearer authorization=\"https://login.$at/$tenant\", resource=\"https://vault.$at\"" headers ||
         fail "$2 $3: $(cat headers)"
-    printf '%s' "${4-}" >question
-    status=$("${to[@]}" -H "Authorization: Bearer $(cat "$KLUIS_TOKEN_FILE")" -H 'Content-Type: application/json; charset=utf-8' \
-        --data-binary @question "https://$host:$https$path")
-    [ "$status" = "$want" ] || fail "$2 $3: $status, not $want: $(cat answer)"
+    call "$vault_token" "$1" "$2" "$url" "${4-}"
 }
 
-cmdlet 200 PUT /secrets/s '{"value":"one","tags":{},"attributes":{"enabled":true}}'
-cmdlet 200 POST /keys/k/create '{"kty":"RSA","attributes":{"enabled":true}}'
-cmdlet 202 POST /certificates/c/create '{"policy":{"key_props":{"kty":"RSA","key_size":2048,"exportable":true,"reuse_key":false},
+# ---- Add-AzEnvironment -ARMEndpoint
+send 200 GET "https://management.$at/metadata/endpoints?api-version=1.0"
+authority=$(get .authentication.loginEndpoint) arm_resource=$(get '.authentication.audiences[0]')
+graph_resource=$(get .graphEndpoint)
+is "https://login.$at/adfs" echo "$authority" # This ending makes it an ADFS environment.
+
+# ---- Add-AzEnvironment as kluis az-env prints it. The DNS suffix must be a host name without a port.
+kluis az-env --domain kluis.localhost --https-port 443 >guide
+for setting in '-EnableAdfsAuthentication' '-ActiveDirectoryEndpoint https://login.kluis.localhost/adfs/' \
+    '-AzureKeyVaultDnsSuffix vault.kluis.localhost ' '-MicrosoftGraphUrl https://graph.kluis.localhost ' \
+    '-MicrosoftGraphEndpointResourceId https://graph.kluis.localhost/' "-Tenant $(kluis whoami --query tenantId)"; do
+    grep -qF -e "$setting" guide || fail "az-env leaves out $setting"
+done
+kluis az-env >guide
+if grep -q Add-AzEnvironment guide || ! grep -q 'PowerShell.*443' guide; then fail "$(cat guide)"; fi
+
+# ---- Connect-AzAccount -ServicePrincipal
+{ read -r client && read -r secret; } <node/service.login
+send 200 GET 'https://login.kluis.localhost/.well-known/webfinger?rel=http://schemas.microsoft.com/rel/trusted-realm&resource=https://login.kluis.localhost'
+log_in() { # RESOURCE
+    send 200 POST "$authority/oauth2/token" -d grant_type=client_credentials -d "client_id=$client" \
+        --data-urlencode "client_secret=$secret" --data-urlencode "scope=$1/.default"
+    get .access_token
+}
+arm_token=$(log_in "$arm_resource") graph_token=$(log_in "$graph_resource") vault_token=$(log_in "https://vault.$at")
+arm 200 GET '/tenants?api-version=2021-01-01'
+tenant=$(get '.value[0].tenantId')
+arm 200 GET '/subscriptions?api-version=2021-01-01'
+is "Enabled $tenant" get '.value[0] | "\(.state) \(.tenantId)"'
+subscription=$(get '.value[0].id')
+
+# ---- New-AzKeyVault -DisableRbacAuthorization
+vaults="$subscription/resources?\$filter=resourceType%20eq%20'Microsoft.KeyVault%2Fvaults'&api-version=2016-09-01"
+arm 200 GET "$vaults"
+is team get '[.value[].name] | join(" ")'
+for vault in shop other; do
+    arm 200 PUT "$subscription/resourceGroups/default/providers/Microsoft.KeyVault/vaults/$vault?api-version=2023-07-01" '{
+        "location": "local", "properties": {"tenantId": "'"$tenant"'", "sku": {"name": "standard", "family": "A"},
+        "accessPolicies": [], "vaultUri": "", "enableRbacAuthorization": false, "softDeleteRetentionInDays": 90,
+        "networkAcls": {"bypass": "AzureServices", "defaultAction": "Allow"}}}'
+done
+
+# ---- Set-AzKeyVaultAccessPolicy -ObjectId, for a service, a user and a group
+# set_policy VAULT ID TYPE: checks the id in Graph, and then writes back the whole vault with one more policy.
+set_policy() {
+    local id
+    arm 200 GET "$vaults"
+    id=$(get ".value[] | select(.name == \"$1\") | .id")
+    graph 200 GET "/directoryObjects/$2"
+    is "$2 #microsoft.graph.$3" get '"\(.id) \(."@odata.type")"'
+    arm 200 GET "$id?api-version=2023-07-01"
+    arm 200 PUT "$id?api-version=2023-07-01" "$(jq -c --arg id "$2" '{location, tags, properties} |
+        .properties.accessPolicies += [{tenantId: .properties.tenantId, objectId: $id, permissions: {
+            keys: ["all", "purge"], secrets: ["all", "purge"], certificates: ["all", "purge"], storage: []}}]' answer)"
+    graph 200 POST /directoryObjects/microsoft.graph.getByIds "$(jq -c '{ids: [.properties.accessPolicies[].objectId]}' answer)"
+    is true get "any(.value[]; .id == \"$2\")"
+}
+graph 200 GET "/servicePrincipals?\$filter=servicePrincipalNames/any(c:%20c%20eq%20'$client')" # -ServicePrincipalName
+service=$(get '.value[0].id')
+graph 200 GET "/users/$(head -n 1 node/portal.login)" # -UserPrincipalName
+user=$(get .id)
+vault=shop
+data 403 GET /secrets
+set_policy shop "$service" servicePrincipal
+set_policy shop "$user" user
+set_policy shop "$(kluis group create --name readers --query id)" group
+set_policy other "$service" servicePrincipal
+graph 404 GET /directoryObjects/11111111-2222-3333-4444-555555555555
+graph 404 GET "/directoryObjects/$client" # A client id is not an object id.
+
+# ---- Set-AzKeyVaultSecret, Add-AzKeyVaultKey and Add-AzKeyVaultCertificate
+data 200 PUT /secrets/s '{"value":"one","tags":{},"attributes":{"enabled":true}}'
+data 200 POST /keys/k/create '{"kty":"RSA","attributes":{"enabled":true}}'
+data 202 POST /certificates/c/create '{"policy":{"key_props":{"kty":"RSA","key_size":2048,"exportable":true,"reuse_key":false},
     "secret_props":{"contentType":"application/x-pkcs12"},"x509_props":{"subject":"CN=example.org","validity_months":6},
     "issuer":{"name":"Self"}},"attributes":{"enabled":true}}'
-kluis vault create -n other -o none
+data 200 GET /secrets/c/
+data 200 POST /certificates//imported/import "$(jq -c '{value}' answer)" # Import-AzKeyVaultCertificate
+
 for object in secrets/s keys/k certificates/c; do
-    kind=${object%/*} name=${object#*/}
-    cmdlet 200 POST "/$object/backup"                                  # Backup-AzKeyVaultSecret
-    blob=$(get .value)
-    cmdlet 409 POST "/$kind/restore" "{\"value\":\"$blob\"}"           # Restore-…, where it still is
-    vault=other
-    cmdlet 200 POST "/$kind/restore" "{\"value\":\"$blob\"}"           # Restore-AzKeyVaultSecret
-    [ "$(get '.id // .key.kid' | cut -d / -f 3-5)" = "other.vault.kluis.localhost:$https/$object" ] || fail "$(cat answer)"
-    vault=team
-    cmdlet 200 DELETE "/$object"                                       # Remove-AzKeyVaultSecret
-    cmdlet 200 GET "/deleted$object"                                   # Get-… -InRemovedState
-    cmdlet 200 POST "/deleted$object/recover"                          # Undo-AzKeyVaultSecretRemoval
-    cmdlet 200 GET "/$object/"
-    cmdlet 200 DELETE "/$object"
-    cmdlet 204 DELETE "/deleted$object"                                # Remove-… -InRemovedState
-    cmdlet 404 GET "/deleted$object"
+    kind=${object%/*}
+    data 200 POST "/$object/backup"                      # Backup-AzKeyVaultSecret
+    backup=$(cat answer)
+    data 409 POST "/$kind/restore" "$backup"             # Restore-AzKeyVaultSecret, while the object exists
+    vault=other data 200 POST "/$kind/restore" "$backup" # Restore-AzKeyVaultSecret
+    is "other.vault.$at/$object" get '.id // .key.kid | split("/")[2:5] | join("/")'
+    data 200 DELETE "/$object"                           # Remove-AzKeyVaultSecret
+    data 200 GET "/deleted$object"                       # Get-AzKeyVaultSecret -InRemovedState
+    data 200 POST "/deleted$object/recover"              # Undo-AzKeyVaultSecretRemoval
+    data 200 GET "/$object/"
+    data 200 DELETE "/$object"
+    data 204 DELETE "/deleted$object"                    # Remove-AzKeyVaultSecret -InRemovedState
+    data 404 GET "/deleted$object"
 done

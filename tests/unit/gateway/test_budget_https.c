@@ -93,7 +93,7 @@ static const struct {
     {"/v1.0/groups",
      "{'displayName': '<name>', 'mailNickname': '<name>', 'securityEnabled': true}"},
     {"/members/$ref", "{'@odata.id': 'https://graph.kluis.test/v1.0/directoryObjects/" ID "'}"},
-    {"/getByIds", "{'ids': [<'$$',>]}"},
+    {"getByIds", "{'ids': [<'$$',>]}"},
     {"/token", FORM},
     {"/authorize", FORM},
     {"/devicecode", FORM},
