@@ -100,6 +100,8 @@
 #define KL_FOREIGN_TOKEN_MAX 16384
 /* Maximum length of the domain under which HTTPS is served. */
 #define KL_DOMAIN_MAX 200
+/* Maximum length of the list of aliases for one of the HTTPS hosts. */
+#define KL_ALIASES_MAX 200
 /* Buffer size for a token audience such as "https://management.DOMAIN", with its NUL. */
 #define KL_AUDIENCE_MAX 232
 

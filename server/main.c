@@ -53,9 +53,11 @@ static const char usage[] =
     "                                     member for the cluster's nodes and settings\n"
     "  kluisd --check --config FILE       check the configuration and report errors\n"
     "  kluisd --dev [--dir DIR] [--listen HOST:PORT] [--https HOST:PORT] [--day-ms N]\n"
-    "                                     run a development node with its own CA, token and data\n"
+    "         [--microsoft-names]         run a development node with its own CA, token and data\n"
     "                                     in DIR (default: a new directory in /tmp, not deleted);\n"
-    "                                     DIR/env has the settings for kluis, az, SDKs, Terraform\n"
+    "                                     DIR/env has the settings for kluis, az, SDKs, "
+    "Terraform;\n"
+    "                                     the last option adds Azure's host names, on port 443\n"
     "\n"
     "Recover after a majority of the nodes is permanently lost (kluisd recover --help):\n"
     "  kluisd recover --config FILE --lost ID[,ID...] [--reports FILE[,FILE...]]\n"
@@ -65,7 +67,7 @@ static const char usage[] =
     "Create all files for a new cluster (kluisd --make-cluster --help):\n"
     "  kluisd --make-cluster DIR --domain DOMAIN --node NAME,REGION,HOST [--node ...]\n"
     "         [--witness NAME,REGION,HOST] [--pair REGION,REGION] [--hosts HOST[,HOST...]]\n"
-    "         [--cluster NAME] [--geography NAME] [--days N]\n"
+    "         [--cluster NAME] [--geography NAME] [--days N] [--microsoft-names]\n"
     "\n"
     "Create single files that a node needs:\n"
     "  kluisd --make-ca DIR --cluster NAME [--days N]\n"
@@ -109,7 +111,7 @@ struct arguments {
         *https, *make_shares;
     const char *name, *cluster, *hosts;
     uint64_t node_id, day_ms, days, shares, threshold;
-    bool init, join, check, dev, renew, make_hsm_keys;
+    bool init, join, check, dev, renew, make_hsm_keys, microsoft_names;
 };
 
 enum option_id {
@@ -122,6 +124,7 @@ enum option_id {
     OPT_LISTEN,
     OPT_HTTPS,
     OPT_DAY_MS,
+    OPT_MICROSOFT_NAMES,
     OPT_MAKE_CA,
     OPT_ISSUE,
     OPT_MAKE_SEAL,
@@ -151,6 +154,7 @@ static const struct option options[] = {
     {"listen", required_argument, NULL, OPT_LISTEN},
     {"https", required_argument, NULL, OPT_HTTPS},
     {"day-ms", required_argument, NULL, OPT_DAY_MS},
+    {"microsoft-names", no_argument, NULL, OPT_MICROSOFT_NAMES},
     {"make-ca", required_argument, NULL, OPT_MAKE_CA},
     {"issue", required_argument, NULL, OPT_ISSUE},
     {"make-seal", required_argument, NULL, OPT_MAKE_SEAL},
@@ -228,6 +232,9 @@ static int take_option(struct arguments *a, int id)
         return -1;
     case OPT_DEV:
         a->dev = true;
+        return -1;
+    case OPT_MICROSOFT_NAMES:
+        a->microsoft_names = true;
         return -1;
     case OPT_RENEW:
         a->renew = true;
@@ -722,10 +729,12 @@ static int run_dev(struct arguments *a)
     char made[] = "/tmp/kluis-dev-XXXXXX";
     struct kl_dev_options o = {.dir = a->dir,
                                .listen = a->listen != NULL ? a->listen : "127.0.0.1:7400",
-                               .https = a->https != NULL    ? a->https
-                                        : a->listen != NULL ? "127.0.0.1:0"
-                                                            : "127.0.0.1:7443",
-                               .day_ms = a->day_ms};
+                               .https = a->https != NULL     ? a->https
+                                        : a->microsoft_names ? "127.0.0.1:443"
+                                        : a->listen != NULL  ? "127.0.0.1:0"
+                                                             : "127.0.0.1:7443",
+                               .day_ms = a->day_ms,
+                               .microsoft_names = a->microsoft_names};
     /* The printed paths must be absolute, because the user pastes them into another shell. */
     char absolute[PATH_LEN];
     char here[PATH_LEN / 2];
@@ -808,6 +817,10 @@ int main(int argc, char **argv)
     }
     if ((a.shares != 0 || a.threshold != 0) && a.make_shares == NULL) {
         return fail(KL_EXIT_USAGE, "--shares and --threshold can only be used with --make-shares");
+    }
+    if (a.microsoft_names && !a.dev) {
+        return fail(KL_EXIT_USAGE,
+                    "--microsoft-names can only be used with --dev or --make-cluster");
     }
     if (a.dev && a.config != NULL) {
         return fail(KL_EXIT_USAGE, "--dev writes its own configuration: only one of --dev and "

@@ -32,7 +32,9 @@ static const char byte_order_mark[] = "\xef\xbb\xbf";
 static const char *const section_names[] = {"", "cluster", "this", "node", "principal", "region"};
 
 #define IN(type, member) offsetof(struct type, member), sizeof(((struct type *)NULL)->member)
+#define ALIASES(front)   IN(kl_config, hosts.aliases[front])
 
+/* The keys of [cluster] come first, because kl_config.omitted has bits for only 64 rows. */
 static const struct kl_config_key keys[] = {
     {SECTION_CLUSTER, "name", KIND_LOCATION, IN(kl_config, cluster), true, 0, 0},
     {SECTION_CLUSTER, "geography", KIND_LOCATION, IN(kl_config, geography), true, 0, 0},
@@ -50,7 +52,12 @@ static const struct kl_config_key keys[] = {
     {SECTION_CLUSTER, "emergency_reads", KIND_MS, IN(kl_config, emergency_reads_ms), false, 0,
      30 * KL_DAY_MS},
     {SECTION_CLUSTER, "rsa1_5", KIND_SWITCH, IN(kl_config, rsa1_5), false, 0, 0},
-    {SECTION_CLUSTER, "domain", KIND_DOMAIN, IN(kl_config, domain), false, 0, 0},
+    {SECTION_CLUSTER, "domain", KIND_DOMAIN, IN(kl_config, hosts.domain), false, 0, 0},
+    {SECTION_CLUSTER, "vault_aliases", KIND_HOSTS, ALIASES(KL_FRONT_VAULT), false, 0, 0},
+    {SECTION_CLUSTER, "management_aliases", KIND_HOSTS, ALIASES(KL_FRONT_MANAGEMENT), false, 0, 0},
+    {SECTION_CLUSTER, "login_aliases", KIND_HOSTS, ALIASES(KL_FRONT_LOGIN), false, 0, 0},
+    {SECTION_CLUSTER, "graph_aliases", KIND_HOSTS, ALIASES(KL_FRONT_GRAPH), false, 0, 0},
+    {SECTION_CLUSTER, "adfs_challenge", KIND_SWITCH, IN(kl_config, adfs_challenge), false, 0, 0},
     {SECTION_THIS, "node", KIND_LOCATION, IN(kl_config, self), true, 0, 0},
     {SECTION_THIS, "join", KIND_ADDRESSES, IN(kl_config, join), false, 0, 0},
     {SECTION_THIS, "data_dir", KIND_PATH, IN(kl_config, data_dir), true, 0, 0},
@@ -112,8 +119,7 @@ static const struct kl_config_key keys[] = {
 
 enum { KEYS_N = sizeof keys / sizeof keys[0] };
 
-static_assert((int)KEYS_N <= (int)KL_CONFIG_KEYS_MAX,
-              "the keys seen in a section must fit a 64-bit mask");
+static_assert((int)KEYS_N <= (int)KL_CONFIG_KEYS_MAX, "the parser must have room for every key");
 
 const struct kl_config_key *kl_config_keys(size_t *n)
 {
@@ -180,7 +186,7 @@ static enum kl_status end_section(struct kl_config_parser *p)
 
     p->line = p->section_line; /* Errors refer to the line of the section header. */
     for (size_t i = 0; i < KEYS_N && st == KL_OK; i++) {
-        if (keys[i].section != p->section || (p->seen & 1ull << i) != 0) {
+        if (keys[i].section != p->section || p->seen[i]) {
             continue;
         }
         if (kl_config_is_shared(&keys[i])) {
@@ -313,7 +319,7 @@ static enum kl_status begin_section(struct kl_config_parser *p, char *title)
     p->sections |= 1ull << section;
     p->section = section;
     p->section_line = p->line;
-    p->seen = 0;
+    memset(p->seen, 0, sizeof p->seen);
     return st;
 }
 
@@ -364,10 +370,10 @@ static enum kl_status parse_pair(struct kl_config_parser *p, const char *name, c
         if (key->section != p->section || strcmp(key->name, name) != 0) {
             continue;
         }
-        if ((p->seen & 1ull << i) != 0) {
+        if (p->seen[i]) {
             return kl_config_bad(p, name, "this key appears twice in [%s]", p->title);
         }
-        p->seen |= 1ull << i;
+        p->seen[i] = true;
         p->lines[i] = p->line;
         return kl_config_set_value(p, key, value, (char *)section_base(p) + key->offset);
     }
@@ -585,8 +591,10 @@ static enum kl_status check_token(struct kl_config_parser *p)
 static enum kl_status check_https(struct kl_config_parser *p)
 {
     const struct kl_config *c = p->config;
+    char key[KL_CONFIG_KEY_SIZE];
+    char why[KL_CONFIG_WHY_SIZE];
 
-    if (c->listen_https[0] != '\0' && c->domain[0] == '\0' && !kl_config_joins(c)) {
+    if (c->listen_https[0] != '\0' && c->hosts.domain[0] == '\0' && !kl_config_joins(c)) {
         p->line = line_of(p, SECTION_THIS, "listen_https");
         return kl_config_bad(p, "listen_https",
                              "this key needs domain in [cluster], because HTTPS is served for host "
@@ -597,6 +605,12 @@ static enum kl_status check_https(struct kl_config_parser *p)
                           c->https_key_file[0] == '\0' ? "https_cert_file" : "https_key_file");
         return kl_config_bad(p, "https_cert_file",
                              "set both https_cert_file and https_key_file, or neither");
+    }
+    /* A joining node that has no domain yet checks its aliases when it inherits one. */
+    if ((c->hosts.domain[0] != '\0' || !kl_config_joins(c)) &&
+        kl_config_aliases_are_wrong(c, key, why)) {
+        p->line = line_of(p, SECTION_CLUSTER, key);
+        return kl_config_bad(p, key, "%s", why);
     }
     return KL_OK;
 }
@@ -643,7 +657,7 @@ static enum kl_status check_omitted(struct kl_config_parser *p)
         return KL_OK;
     }
     for (size_t i = 0; i < KEYS_N; i++) {
-        if (keys[i].required && (c->omitted & 1ull << i) != 0) {
+        if (keys[i].required && kl_config_omits(c, i)) {
             p->line = p->cluster_line;
             return kl_config_bad(p, keys[i].name, "this required key is missing in [cluster]");
         }

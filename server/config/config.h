@@ -5,6 +5,7 @@
 #ifndef KL_CONFIG_H
 #define KL_CONFIG_H
 
+#include "common/host_names.h"
 #include "common/limits.h"
 #include "server/auth/auth.h"
 #include "server/runtime/log.h"
@@ -37,7 +38,7 @@ enum { KL_NODES_KNOWN_MAX = 256 };
 enum {
     KL_CONFIG_JOIN_MAX = 8,      /* Maximum number of addresses in `join`. */
     KL_CONFIG_ADDRESS_LEN = 128, /* Buffer size for one of them. */
-    KL_CONFIG_SHARED_LEN = 1024, /* Buffer size for the text of kl_config_shared(). */
+    KL_CONFIG_SHARED_LEN = 2048, /* Buffer size for the text of kl_config_shared(). */
 };
 
 enum kl_config_audit_format { KL_CONFIG_AUDIT_KLUIS, KL_CONFIG_AUDIT_AZURE };
@@ -61,8 +62,8 @@ struct kl_config {
     unsigned shred_within_ms;     /* 10 s..7 days; default 1 h */
     unsigned verify_interval_ms;  /* 1 s..30 days; default 1 day */
     unsigned emergency_reads_ms;  /* 0..30 days; default 0, which means off */
-    /* HTTPS is served for host names under this domain; "" disables HTTPS. */
-    char domain[KL_DOMAIN_MAX + 1];
+    struct kl_host_names hosts;   /* The keys `domain`, `vault_aliases` and so on. */
+    bool adfs_challenge; /* Challenges to the SDKs for Go and Java name the tenant "adfs". */
     /* [this] */
     char self[KL_LOCATION_MAX + 1]; /* The name of this node (key `node`). */
     /* The peer addresses of members to ask about the cluster (key `join`); the rest are "". */

@@ -13,6 +13,11 @@ bool kl_config_joins(const struct kl_config *config)
     return config->join[0][0] != '\0';
 }
 
+bool kl_config_omits(const struct kl_config *config, size_t row)
+{
+    return row < 64 && (config->omitted & 1ull << row) != 0;
+}
+
 static uint64_t number_at(const struct kl_config_key *key, const char *at)
 {
     uint64_t wide = 0;
@@ -38,8 +43,7 @@ void kl_config_shared(const struct kl_config *config, bool only_omitted,
         const char *value = (const char *)config + keys[i].offset;
         char number[24];
 
-        if (!kl_config_is_shared(&keys[i]) ||
-            (only_omitted && (config->omitted & 1ull << i) == 0)) {
+        if (!kl_config_is_shared(&keys[i]) || (only_omitted && !kl_config_omits(config, i))) {
             continue;
         }
         if (keys[i].kind == KIND_SWITCH) {
@@ -77,10 +81,17 @@ static bool find_value(const char *shared, const char *name, char value[KL_CONFI
 /* Repeats the checks of the parser that depend on an inherited key. */
 static enum kl_status check_inherited(const struct kl_config *c, char *err, size_t err_len)
 {
-    if (c->listen_https[0] != '\0' && c->domain[0] == '\0') {
+    char key[KL_CONFIG_KEY_SIZE];
+    char why[KL_CONFIG_WHY_SIZE];
+
+    if (c->listen_https[0] != '\0' && c->hosts.domain[0] == '\0') {
         (void)snprintf(err, err_len,
                        "listen_https: this key needs domain in [cluster], and the member that was "
                        "asked has none; set domain on all nodes, or remove listen_https");
+        return KL_INVALID_ARGUMENT;
+    }
+    if (kl_config_aliases_are_wrong(c, key, why)) {
+        (void)snprintf(err, err_len, "%s: %s", key, why);
         return KL_INVALID_ARGUMENT;
     }
     if (c->day_ms != KL_DAY_MS && !c->test_cluster) {
@@ -102,7 +113,7 @@ enum kl_status kl_config_inherit(struct kl_config *config, const char *source, c
     enum kl_status st = KL_OK;
 
     for (size_t i = 0; i < keys_n && st == KL_OK; i++) {
-        if ((config->omitted & 1ull << i) == 0) {
+        if (!kl_config_omits(config, i)) {
             continue;
         }
         if (find_value(shared, keys[i].name, value)) {

@@ -25,6 +25,7 @@ enum kl_config_kind {
     KIND_PROXIES,
     KIND_ORIGINS,
     KIND_DOMAIN,
+    KIND_HOSTS, /* Takes a list, and stores it like kl_host_names.aliases. */
     KIND_URL,
     KIND_SWITCH,
     KIND_MS,
@@ -56,11 +57,17 @@ struct kl_config_key {
 const struct kl_config_key *kl_config_keys(size_t *n);
 /* Returns true for a key that a file with `join` may omit, because a member supplies it. */
 bool kl_config_is_shared(const struct kl_config_key *key);
+/* Returns true if the file omits the key in this row of the table, so that a member supplies it. */
+bool kl_config_omits(const struct kl_config *config, size_t row);
 
 #define KL_CONFIG_MIB    (1ull << 20)
 #define KL_CONFIG_BLANKS " \t\r"
 
-enum { KL_CONFIG_KEYS_MAX = 64 }; /* The keys seen in a section are tracked in a 64-bit mask. */
+enum {
+    KL_CONFIG_KEYS_MAX = 96,
+    KL_CONFIG_KEY_SIZE = 32,
+    KL_CONFIG_WHY_SIZE = 2 * KL_HOST_NAME_SIZE + 160,
+};
 
 struct kl_config_parser {
     const char *file;
@@ -70,10 +77,10 @@ struct kl_config_parser {
     struct kl_config *config;
     enum kl_config_section section;
     unsigned section_line;
-    unsigned cluster_line; /* The line of the header [cluster]. */
-    char title[128];       /* The current section header as written, for error messages. */
-    uint64_t seen;         /* Keys seen in this section: one bit per row of the key table. */
-    uint64_t sections;     /* Section types seen so far, as a mask of 1 << section. */
+    unsigned cluster_line;         /* The line of the header [cluster]. */
+    char title[128];               /* The current section header as written, for error messages. */
+    bool seen[KL_CONFIG_KEYS_MAX]; /* The rows of the key table that this section has set. */
+    uint64_t sections;             /* Section types seen so far, as a mask of 1 << section. */
     unsigned lines[KL_CONFIG_KEYS_MAX]; /* The line on which each key last appeared. */
 };
 
@@ -85,6 +92,11 @@ enum kl_status kl_config_bad(const struct kl_config_parser *p, const char *key, 
 KL_MUST_USE enum kl_status kl_config_set_value(const struct kl_config_parser *p,
                                                const struct kl_config_key *key, const char *value,
                                                void *to);
+
+/* Returns true if a list of aliases has no domain or makes a host name ambiguous. It then writes
+ * the key of that list and the explanation. */
+bool kl_config_aliases_are_wrong(const struct kl_config *c, char key[KL_CONFIG_KEY_SIZE],
+                                 char why[KL_CONFIG_WHY_SIZE]);
 
 /* Checks that every region has nodes, that pairs are mutual and in one geography, and that
  * witnesses do not share a region with other nodes. A file with `join` describes only a part of the

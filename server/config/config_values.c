@@ -167,6 +167,64 @@ static enum kl_status set_folded(const struct kl_config_parser *p, const struct 
     return st;
 }
 
+/* Parses a list of host names, and stores it in lower case and without blanks. */
+static enum kl_status set_hosts(const struct kl_config_parser *p, const struct kl_config_key *key,
+                                const char *value, char *to)
+{
+    char list[KL_ALIASES_MAX + 1];
+    char *rest = list;
+    size_t len = 0;
+    enum kl_status st;
+
+    assert(key->size == sizeof list);
+    st = set_folded(p, key, value, list);
+    while (st == KL_OK && rest != NULL) {
+        char *name = strsep(&rest, ",");
+        size_t n;
+
+        name += strspn(name, blanks);
+        n = strlen(name);
+        while (n != 0 && strchr(blanks, name[n - 1]) != NULL) {
+            name[--n] = '\0';
+        }
+        if (n == 0 || !is_domain(name)) {
+            return bad_value(p, key, value,
+                             "DNS names that are separated by commas, without https://, a port or "
+                             "a wildcard");
+        }
+        len += (size_t)snprintf(to + len, key->size - len, "%s%s", len == 0 ? "" : ",", name);
+    }
+    return st;
+}
+
+bool kl_config_aliases_are_wrong(const struct kl_config *c, char key[KL_CONFIG_KEY_SIZE],
+                                 char why[KL_CONFIG_WHY_SIZE])
+{
+    struct kl_host alias;
+    struct kl_host other;
+
+    for (unsigned front = 0; front < KL_FRONTS_N && c->hosts.domain[0] == '\0'; front++) {
+        if (c->hosts.aliases[front][0] != '\0') {
+            (void)snprintf(key, KL_CONFIG_KEY_SIZE, "%s_aliases", kl_front_label(front));
+            (void)snprintf(why, KL_CONFIG_WHY_SIZE,
+                           "this key needs domain in [cluster], because an alias stands for a "
+                           "host name under that domain");
+            return true;
+        }
+    }
+    if (!kl_host_names_conflict(&c->hosts, &alias, &other)) {
+        return false;
+    }
+    (void)snprintf(key, KL_CONFIG_KEY_SIZE, "%s_aliases", kl_front_label(alias.front));
+    (void)snprintf(why, KL_CONFIG_WHY_SIZE,
+                   "%s%s overlaps with %s%s, which is a name of the %s API; a host name can serve "
+                   "only one API, so choose another alias",
+                   alias.front == KL_FRONT_VAULT ? "*." : "", alias.name,
+                   other.front == KL_FRONT_VAULT ? "*." : "", other.name,
+                   kl_front_label(other.front));
+    return true;
+}
+
 static enum kl_status set_proxies(const struct kl_config_parser *p, const struct kl_config_key *key,
                                   const char *value, char *to)
 {
@@ -419,6 +477,8 @@ enum kl_status kl_config_set_value(const struct kl_config_parser *p,
     case KIND_DOMAIN:
         return is_domain(value) ? set_folded(p, key, value, to)
                                 : bad_value(p, key, value, "a domain name such as kluis.example");
+    case KIND_HOSTS:
+        return set_hosts(p, key, value, to);
     case KIND_URL:
         return is_base_url(value)
                    ? set_text(p, key, value, to)

@@ -30,7 +30,11 @@ void kl_settings_digest(const struct kl_config *c, uint32_t out[KL_SETTINGS_N])
     d[KL_SETTING_GEOGRAPHY] = add_text(d[KL_SETTING_GEOGRAPHY], c->geography);
     d[KL_SETTING_SUBSCRIPTION] = add_text(d[KL_SETTING_SUBSCRIPTION], c->subscription);
     d[KL_SETTING_DAY_MS] = add_number(d[KL_SETTING_DAY_MS], c->day_ms);
-    d[KL_SETTING_DOMAIN] = add_text(d[KL_SETTING_DOMAIN], c->domain);
+    d[KL_SETTING_DOMAIN] = add_text(d[KL_SETTING_DOMAIN], c->hosts.domain);
+    for (size_t i = 0; i < KL_FRONTS_N; i++) {
+        d[KL_SETTING_ALIASES] = add_text(d[KL_SETTING_ALIASES], c->hosts.aliases[i]);
+    }
+    d[KL_SETTING_ADFS_CHALLENGE] = add_number(d[KL_SETTING_ADFS_CHALLENGE], c->adfs_challenge);
     for (size_t i = 0; i < c->regions_n; i++) {
         const struct kl_config_region *r = &c->regions[i];
 
@@ -82,6 +86,8 @@ const char *kl_settings_name(enum kl_setting setting)
         [KL_SETTING_REGION_GEOGRAPHIES] = "geography in a [region]",
         [KL_SETTING_SHARDS] = "shards in a [region]",
         [KL_SETTING_DOMAIN] = "domain in [cluster]",
+        [KL_SETTING_ALIASES] = "vault_aliases, management_aliases, login_aliases or graph_aliases",
+        [KL_SETTING_ADFS_CHALLENGE] = "adfs_challenge in [cluster]",
     };
 
     return setting < KL_SETTINGS_N ? names[setting] : "nothing";

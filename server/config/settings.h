@@ -11,6 +11,8 @@
  *   region geography   as for geography                         no
  *   shards             vaults go to groups that others lack     no
  *   domain             nodes reject each other's HTTPS tokens   yes, on all nodes
+ *   aliases            some nodes refuse names and logins       yes, on all nodes
+ *   adfs_challenge     Go and Java fail with some nodes         yes, on all nodes
  * The cluster name and node id are checked against the data directory, the certificate and every
  * peer handshake. All other settings are local to a node.
  */
@@ -29,6 +31,8 @@ enum kl_setting {
     KL_SETTING_REGION_GEOGRAPHIES,
     KL_SETTING_SHARDS,
     KL_SETTING_DOMAIN,
+    KL_SETTING_ALIASES,
+    KL_SETTING_ADFS_CHALLENGE,
     KL_SETTINGS_N,
 };
 

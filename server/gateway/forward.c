@@ -37,7 +37,7 @@ static struct kl_shortcut *shortcut_of(const struct kl_exchange *x, uint64_t *ke
 {
     const struct kl_asking *a = x->asking;
 
-    if (x->front != KL_FRONT_VAULT || a->call->scope != KL_SCOPE_VAULT || a->only != 0) {
+    if (x->host.front != KL_FRONT_VAULT || a->call->scope != KL_SCOPE_VAULT || a->only != 0) {
         return NULL;
     }
     *key =

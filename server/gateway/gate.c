@@ -82,52 +82,69 @@ static char *copy(struct kl_exchange *x, const char *text)
 
 const char *kl_gate_domain(const struct kl_exchange *x)
 {
-    return x->gate->domain;
+    return x->o->node->hosts.domain;
 }
 
-const char *kl_gate_url(struct kl_exchange *x, const char *name)
+static struct kl_host host_for(const struct kl_exchange *x, enum kl_front front)
 {
-    return kl_gate_text(x, "https://%s.%s%s", name, x->gate->domain, x->port);
+    return front == x->host.front ? x->host
+                                  : kl_host_of(&x->o->node->hosts, front, x->host.is_alias);
+}
+
+const char *kl_gate_host(struct kl_exchange *x, enum kl_front front)
+{
+    const struct kl_host host = host_for(x, front);
+
+    return kl_gate_text(x, "%s%s", host.name, x->port);
+}
+
+const char *kl_gate_url(struct kl_exchange *x, enum kl_front front)
+{
+    const struct kl_host host = host_for(x, front);
+
+    return kl_gate_text(x, "https://%s%s", host.name, x->port);
+}
+
+const char *kl_gate_vault_url(struct kl_exchange *x, const char *vault)
+{
+    const struct kl_host host = host_for(x, KL_FRONT_VAULT);
+
+    return kl_gate_text(x, "https://%s.%s%s", vault, host.name, x->port);
+}
+
+/* Reads a host name of the form VAULT.SUFFIX into x->vault and x->host, if it has that form. */
+static bool read_vault_host(struct kl_exchange *x, const char *name)
+{
+    const size_t n = strcspn(name, ".");
+    struct kl_host suffix;
+
+    if (name[n] != '.' || n > KL_VAULT_NAME_MAX ||
+        !kl_host_find(&x->o->node->hosts, kl_bytes_str(name + n + 1), &suffix) ||
+        suffix.front != KL_FRONT_VAULT) {
+        return false;
+    }
+    memcpy(x->vault, name, n);
+    x->host = suffix;
+    return kl_vault_name_check(x->vault, NULL) == KL_OK;
 }
 
 /* Sets the API, vault, port and token audience from the Host header. Returns false if the host is
  * not one of the gateway's. */
 static bool read_host(struct kl_exchange *x)
 {
-    static const struct {
-        const char *name;
-        enum kl_front front;
-    } fronts[] = {
-        {"management", KL_FRONT_MANAGEMENT}, {"login", KL_FRONT_LOGIN}, {"graph", KL_FRONT_GRAPH}};
-    const char *host = x->head->host;
-    const char *domain = x->gate->domain;
-    const size_t host_n = strlen(host);
-    const size_t domain_n = strlen(domain);
-    /* Length of the part of the host name before the domain. */
-    size_t n = host_n > domain_n ? host_n - domain_n : 0;
+    const struct kl_host_names *names = &x->o->node->hosts;
+    const char *name = x->head->host;
     const char *port = x->head->port;
 
     (void)snprintf(x->port, sizeof x->port, "%s%s",
                    port[0] == '\0' || strcmp(port, "443") == 0 ? "" : ":",
                    strcmp(port, "443") == 0 ? "" : port);
-    if (n < 2 || strcmp(host + n, domain) != 0 || host[n - 1] != '.') {
+    if (!read_vault_host(x, name) &&
+        (!kl_host_find(names, kl_bytes_str(name), &x->host) || x->host.front == KL_FRONT_VAULT)) {
         return false;
     }
-    n--;
-    for (size_t i = 0; i < sizeof fronts / sizeof fronts[0]; i++) {
-        if (strlen(fronts[i].name) == n && memcmp(host, fronts[i].name, n) == 0) {
-            x->front = fronts[i].front;
-            (void)snprintf(x->asking->audience, sizeof x->asking->audience, "https://%s", host);
-            return true;
-        }
-    }
-    if (n < 7 || memcmp(host + n - 6, ".vault", 6) != 0 || n - 6 > KL_VAULT_NAME_MAX) {
-        return false;
-    }
-    memcpy(x->vault, host, n - 6);
-    x->front = KL_FRONT_VAULT;
-    (void)snprintf(x->asking->audience, sizeof x->asking->audience, "https://vault.%s", domain);
-    return kl_vault_name_check(x->vault, NULL) == KL_OK;
+    kl_host_audience(names, x->host.front, x->asking->audience);
+    return true;
 }
 
 /* ---- finding the route ---- */
@@ -170,7 +187,7 @@ static bool split(struct kl_exchange *x, const char **out, size_t *n)
     char *segment;
 
     *n = 0;
-    if (path != NULL && x->front == KL_FRONT_VAULT) {
+    if (path != NULL && x->host.front == KL_FRONT_VAULT) {
         path += strspn(path, "/"); /* Terraform appends "/keys" to a URI that ends in a slash. */
     }
     while ((segment = next_segment(&path)) != NULL) {
@@ -227,7 +244,7 @@ const struct kl_gate_route *const *kl_gate_tables(enum kl_front front)
 static const struct kl_gate_route *find_exact(struct kl_exchange *x, const char *method,
                                               const struct path *path)
 {
-    for (const struct kl_gate_route *const *t = kl_gate_tables(x->front); *t != NULL; t++) {
+    for (const struct kl_gate_route *const *t = kl_gate_tables(x->host.front); *t != NULL; t++) {
         for (const struct kl_gate_route *route = *t; route->path != NULL; route++) {
             if (strcmp(route->method, method) == 0 &&
                 fits(route->path, path->segments, path->n, x->args)) {
@@ -257,8 +274,8 @@ static bool find_route(struct kl_exchange *x, struct path *path)
     x->route = find(x, x->head->method, path);
     /* The .NET SDK posts to /keys//restore and /certificates//NAME/import. An empty segment that
      * fits a route keeps its meaning, which is the current version or a missing name. */
-    if (x->route == NULL && x->front == KL_FRONT_VAULT && strcmp(x->head->method, "POST") == 0 &&
-        path->n > 2 && path->segments[1][0] == '\0') {
+    if (x->route == NULL && x->host.front == KL_FRONT_VAULT &&
+        strcmp(x->head->method, "POST") == 0 && path->n > 2 && path->segments[1][0] == '\0') {
         path->n--;
         memmove(&path->segments[1], &path->segments[2], (path->n - 1) * sizeof path->segments[0]);
         x->route = find(x, x->head->method, path);
@@ -315,7 +332,8 @@ static bool read_query(struct kl_exchange *x)
         if (value != NULL) {
             *value++ = '\0';
         }
-        if (value != NULL && x->front == KL_FRONT_LOGIN && strcmp(at, "error_description") == 0) {
+        if (value != NULL && x->host.front == KL_FRONT_LOGIN &&
+            strcmp(at, "error_description") == 0) {
             join_lines(value);
         }
         if (x->query_n == KL_GATE_QUERY_MAX || !decode(at, true, KL_HTTP_TARGET_MAX) ||
@@ -344,10 +362,10 @@ const char *kl_gate_query(const struct kl_exchange *x, const char *name)
 static bool check_version(struct kl_exchange *x)
 {
     x->api = kl_gate_query(x, "api-version");
-    if (x->front == KL_FRONT_LOGIN || x->front == KL_FRONT_GRAPH) {
+    if (x->host.front == KL_FRONT_LOGIN || x->host.front == KL_FRONT_GRAPH) {
         return true;
     }
-    if (x->api[0] == '\0' && x->front == KL_FRONT_VAULT) {
+    if (x->api[0] == '\0' && x->host.front == KL_FRONT_VAULT) {
         kl_gate_refuse(x, 400, "BadParameter", NULL,
                        "api-version must be specified, for example ?api-version=7.4");
         return false;
@@ -358,7 +376,7 @@ static bool check_version(struct kl_exchange *x)
                        "requests.");
         return false;
     }
-    if (x->front == KL_FRONT_MANAGEMENT) {
+    if (x->host.front == KL_FRONT_MANAGEMENT) {
         if (strspn(x->api, "0123456789-") >= 10 && strlen(x->api) <= 32 &&
             strspn(x->api, "0123456789-.abcdefghijklmnopqrstuvwxyz") == strlen(x->api)) {
             return true;
@@ -505,7 +523,7 @@ static bool read_target(struct kl_exchange *x)
     struct path path;
     const bool well_formed = find_route(x, &path);
 
-    if ((x->route == NULL || !x->route->open) && x->front != KL_FRONT_LOGIN &&
+    if ((x->route == NULL || !x->route->open) && x->host.front != KL_FRONT_LOGIN &&
         kl_http_header(x->head, "Authorization") == NULL) {
         /* Azure's SDKs first send a request without a token to learn where to log in. */
         kl_gate_challenge(x, NULL);
@@ -581,6 +599,7 @@ static struct kl_exchange *begin(struct kl_gate *gate, struct kl_http_exchange *
                                  const struct kl_http_head *head, struct kl_buf *body)
 {
     struct kl_exchange *x = new_exchange(gate, http, head, body);
+    const char *domain = gate->o.node->hosts.domain;
 
     if (x == NULL) {
         kl_http_answer(http, 503, "Retry-After: 1\r\n", "", kl_bytes_of(NULL, 0));
@@ -590,7 +609,7 @@ static struct kl_exchange *begin(struct kl_gate *gate, struct kl_http_exchange *
     if (!read_host(x)) {
         kl_gate_refuse(x, 404, "NotFound", NULL,
                        "Unknown host name. Use NAME.vault.%s, management.%s, login.%s or graph.%s.",
-                       gate->domain, gate->domain, gate->domain, gate->domain);
+                       domain, domain, domain, domain);
         return NULL;
     }
     return x;
@@ -688,7 +707,6 @@ enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate
         return KL_NO_MEMORY;
     }
     gate->o = *options;
-    kl_name_fold(options->domain, gate->domain, sizeof gate->domain);
     (void)pthread_mutex_init(&gate->lock, NULL);
     st = kl_gate_again_start(gate);
     gate->sha256 = EVP_MD_fetch(NULL, "SHA256", NULL);

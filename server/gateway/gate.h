@@ -9,6 +9,8 @@
  *                       the web portal                        portal.c
  *   login.DOMAIN        OAuth 2.0 tokens and login pages      login/
  *   graph.DOMAIN        principals (Microsoft Graph)          graph/
+ * Each host may have aliases (common/host_names.h). The URLs in the answer to a request for an alias
+ * use aliases too.
  *
  * An exchange is one request and its response. gate.c creates the exchange and finds its route. The
  * route's function builds the RPC request, forward.c sends it, and response.c writes the response
@@ -17,6 +19,7 @@
 #ifndef KL_GATE_H
 #define KL_GATE_H
 
+#include "common/host_names.h"
 #include "common/json_reader.h"
 #include "common/limits.h"
 #include "server/http/http.h"
@@ -32,7 +35,7 @@ struct kl_gate_options {
     struct kl_net *net;
     struct kl_tls *tls;  /* TLS context of kind KL_TLS_WEB. */
     const char *address; /* Address to listen on, as "host:port". */
-    const char *domain;  /* Base domain of the gateway's host names, such as "kluis.example". */
+    bool adfs_challenge; /* Challenges to the SDKs for Go and Java name the tenant "adfs". */
     struct kl_dispatch *dispatch;
     struct kl_authority *authority;
     /* Points to the node's peer connections. *peers is NULL until they have been set up. */
@@ -57,8 +60,6 @@ void kl_gate_free(struct kl_gate *gate);
 
 enum { KL_GATE_ARGS_MAX = 12, KL_GATE_QUERY_MAX = 32 };
 
-enum kl_front { KL_FRONT_VAULT, KL_FRONT_MANAGEMENT, KL_FRONT_LOGIN, KL_FRONT_GRAPH };
-
 /* A response that is returned to other gateway code instead of being sent to the client. */
 struct kl_gate_result {
     unsigned status;
@@ -76,7 +77,7 @@ struct kl_exchange {
     struct kl_http_exchange *http;
     const struct kl_http_head *head;
     struct kl_buf *body; /* The raw request body. A JSON body is wiped once it is parsed. */
-    enum kl_front front;
+    struct kl_host host; /* The API, and its name in the Host header without the vault. */
     /* The vault named in the Host header, or "" for the other hosts. */
     char vault[KL_VAULT_NAME_MAX + 1];
     char port[8]; /* Port suffix for ids and URLs, such as ":8443"; "" for port 443. */
@@ -114,10 +115,13 @@ char *kl_gate_text(struct kl_exchange *x, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 /* Returns the value of a query parameter, or "" if it is absent. Names ignore case. */
 const char *kl_gate_query(const struct kl_exchange *x, const char *name);
-/* Returns "https://NAME.DOMAIN:PORT" for one of the gateway's hosts, without a trailing slash.
- * `name` is, for example, "login" or "prod.vault". */
-const char *kl_gate_url(struct kl_exchange *x, const char *name);
-/* Returns the base domain of the gateway's hosts, in lower case. */
+/* Returns the "HOST:PORT" of an API for this request, without port 443. The request's own API has
+ * the name that the request used. */
+const char *kl_gate_host(struct kl_exchange *x, enum kl_front front);
+/* Return "https://HOST:PORT" for an API or a vault, without a trailing slash. */
+const char *kl_gate_url(struct kl_exchange *x, enum kl_front front);
+const char *kl_gate_vault_url(struct kl_exchange *x, const char *vault);
+/* Returns the cluster's domain, in lower case. */
 const char *kl_gate_domain(const struct kl_exchange *x);
 
 /* ---- RPC calls (forward.c) ---- */

@@ -76,7 +76,6 @@ enum { KL_SHORTCUTS = 1024 };
 
 struct kl_gate {
     struct kl_gate_options o;
-    char domain[KL_DOMAIN_MAX + 1];
     struct kl_http_server *http;
     EVP_MD *sha256; /* Fetched once, because a fetch costs more than a short digest. */
     struct kl_shortcut shortcuts[KL_SHORTCUTS];

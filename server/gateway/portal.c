@@ -3,11 +3,16 @@
 
 #include "server/gateway/gate_impl.h"
 
+const char *kl_portal_origin(struct kl_exchange *x)
+{
+    return kl_gate_text(x, "https://management.%s%s", kl_gate_domain(x), x->port);
+}
+
 bool kl_portal_is_origin(struct kl_exchange *x)
 {
     const char *origin = kl_http_header(x->head, "Origin");
 
-    return origin != NULL && strcmp(origin, kl_gate_url(x, "management")) == 0;
+    return origin != NULL && strcmp(origin, kl_portal_origin(x)) == 0;
 }
 
 void kl_portal_preflight(struct kl_exchange *x)
@@ -32,8 +37,8 @@ static const char *page_headers(struct kl_exchange *x)
                         "Cross-Origin-Opener-Policy: same-origin\r\n"
                         "Cross-Origin-Resource-Policy: same-origin\r\n"
                         "Referrer-Policy: strict-origin\r\n",
-                        kl_gate_url(x, "login"), kl_gate_url(x, "graph"),
-                        kl_gate_url(x, "*.vault"));
+                        kl_gate_url(x, KL_FRONT_LOGIN), kl_gate_url(x, KL_FRONT_GRAPH),
+                        kl_gate_vault_url(x, "*"));
 }
 
 static void serve_file(struct kl_exchange *x)
@@ -45,7 +50,11 @@ static void serve_file(struct kl_exchange *x)
     while (file->name != NULL && strcmp(file->name, name) != 0) {
         file++;
     }
-    if (file->name == NULL) {
+    if (x->host.is_alias && strcmp(kl_gate_url(x, KL_FRONT_MANAGEMENT), kl_portal_origin(x)) != 0) {
+        /* The portal derives the other hosts from its own, which does not work with an alias. */
+        kl_gate_answer(x, 302, kl_gate_text(x, "Location: %s/portal/\r\n", kl_portal_origin(x)),
+                       NULL);
+    } else if (file->name == NULL) {
         kl_gate_refuse(x, 404, "NotFound", NULL, "The portal has no such file.");
     } else if (headers[0] == '\0') {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);

@@ -18,6 +18,8 @@ struct kl_portal_file {
 /* The list of files, generated at build time by embed.cmake. */
 extern const struct kl_portal_file kl_portal_files[];
 
+/* Returns the portal's origin, which is the management host under the domain and never an alias. */
+const char *kl_portal_origin(struct kl_exchange *x);
 /* Returns true if the request's Origin header is the portal's origin. */
 bool kl_portal_is_origin(struct kl_exchange *x);
 /* Answers a CORS preflight (OPTIONS) request with the methods and headers that the portal may

@@ -266,30 +266,37 @@ const char *kl_gate_limit(const Kluis__V1__Reply *reply)
 }
 
 /*
- * Returns the tenant that a challenge names. This is the only place where an answer depends on the
- * User-Agent, because no single challenge suits all of Microsoft's SDKs. Programs log in to the
- * tenant "adfs", so that they do not ask Microsoft whether the login host is trusted. The Go SDK
- * then fails ("ADFS doesn't support tenants") if the challenge names another tenant. The JavaScript
- * SDK, configured with the tenant's id, fails if the challenge names "adfs". Go clients therefore
- * get no tenant and use their own, and all other clients get the id, as they do from Azure.
+ * Returns the tenant for a challenge. It depends on the User-Agent, because no single challenge
+ * suits all of Microsoft's SDKs. Programs log in to the tenant "adfs", so that they do not ask
+ * Microsoft whether the login host is trusted. Others are configured with the tenant's id.
+ *
+ * The SDKs for Go and Java fail unless the challenge names their own tenant. Go also accepts a
+ * challenge without a tenant, but then sends every call twice. The other SDKs always accept the id,
+ * and JavaScript refuses "adfs" if it is configured with the id.
+ *
+ * Under an alias of the login host, programs use the id, as they do with Azure.
  */
 static const char *challenge_tenant(const struct kl_exchange *x, const struct kl_cluster_ids *ids)
 {
     const char *agent = kl_http_header(x->head, "User-Agent");
     const bool go_sdk = agent != NULL && strstr(agent, "azsdk-go-") != NULL;
+    const bool java_sdk = agent != NULL && strstr(agent, "azsdk-java-") != NULL;
+    const struct kl_host login = kl_host_of(&x->o->node->hosts, KL_FRONT_LOGIN, x->host.is_alias);
 
-    return go_sdk && x->front == KL_FRONT_VAULT ? "" : ids->tenant;
+    if (x->host.front != KL_FRONT_VAULT || login.is_alias) {
+        return ids->tenant;
+    }
+    if (x->o->adfs_challenge && (go_sdk || java_sdk)) {
+        return "adfs";
+    }
+    return go_sdk ? "" : ids->tenant;
 }
 
 void kl_gate_challenge(struct kl_exchange *x, const char *why)
 {
-    static const char *const names[] = {[KL_FRONT_VAULT] = "vault",
-                                        [KL_FRONT_MANAGEMENT] = "management",
-                                        [KL_FRONT_LOGIN] = "login",
-                                        [KL_FRONT_GRAPH] = "graph"};
     struct kl_cluster_ids ids = {.tenant = ""};
-    const char *login = kl_gate_url(x, "login");
-    const char *resource = kl_gate_url(x, names[x->front]);
+    const char *login = kl_gate_url(x, KL_FRONT_LOGIN);
+    const char *resource = kl_gate_url(x, x->host.front);
     const char *headers;
 
     if (kl_authority_ids(x->o->authority, &ids) != KL_OK) {

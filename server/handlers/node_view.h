@@ -5,6 +5,7 @@
 #ifndef KL_NODE_VIEW_H
 #define KL_NODE_VIEW_H
 
+#include "common/host_names.h"
 #include "server/handlers/problem.h"
 #include "server/handlers/seal_view.h"
 #include "server/raft/group/group.h"
@@ -88,7 +89,7 @@ struct kl_node_view {
     const char *cluster;
     const char *geography;
     const char *default_subscription;
-    const char *domain; /* The DNS domain that the HTTPS gateway serves; "" if HTTPS is off. */
+    struct kl_host_names hosts; /* The names that the HTTPS gateway serves. */
     /* The start of the URLs of revocation lists; NULL or "" selects the HTTPS gateway. */
     const char *crl_url;
     /* The port of the HTTPS gateway; 0 until the gateway is serving. */

@@ -183,18 +183,12 @@ static enum kl_status note_assertion(const struct kl_login *l, const struct kl_j
                                    "the assertion was used before: sign a new one", why, why_len);
 }
 
-bool kl_is_login_address(const char *domain, const char *address)
+bool kl_is_login_address(const struct kl_host_names *hosts, const char *address)
 {
-    static const char before[] = "https://login.";
-    const size_t n = strlen(domain);
-    const char *at = address + strlen(before);
+    struct kl_host host;
+    const char *path = kl_host_find_url(hosts, address, &host);
 
-    if (n == 0 || strncmp(address, before, strlen(before)) != 0 || strncmp(at, domain, n) != 0) {
-        return false;
-    }
-    at += n;
-    at += at[0] == ':' ? 1 + strspn(at + 1, "0123456789") : 0;
-    return at[0] == '/';
+    return path != NULL && path[0] == '/' && host.front == KL_FRONT_LOGIN;
 }
 
 /* Finds the certificate that has signed a verified assertion, and names it in the session. */
@@ -246,7 +240,7 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
 
     /* Azure's clients use the URL of the token endpoint as the audience. */
     if (kl_jwt_peek(kl_bytes_str(proof->assertion), "aud", audience, sizeof audience) == KL_OK &&
-        kl_is_login_address(l->domain, audience)) {
+        kl_is_login_address(l->hosts, audience)) {
         want.audience = audience;
     }
     st = st == KL_OK ? find(l, proof->client_id, &out->who, &p) : st;

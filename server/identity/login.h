@@ -2,6 +2,7 @@
 #ifndef KL_LOGIN_H
 #define KL_LOGIN_H
 
+#include "common/host_names.h"
 #include "server/crypto/keyring/keyring.h"
 #include "server/identity/authority.h"
 #include "server/identity/credential.h"
@@ -14,8 +15,8 @@ struct kl_login {
     const struct kl_entropy *entropy;
     uint64_t now_ms;
     struct kl_cluster_ids ids;
-    const char *domain; /* The domain of the HTTPS gateway, or "" if there is none. */
-    bool emergency;     /* The view may be out of date, so tokens name their credential. */
+    const struct kl_host_names *hosts; /* The names of the HTTPS gateway. */
+    bool emergency; /* The view may be out of date, so tokens name their credential. */
 };
 
 /* The credential of a login. Exactly one of the first seven members is set, and the others are
@@ -88,8 +89,9 @@ KL_MUST_USE enum kl_status kl_login_new_id(const struct kl_login *login, char id
  * including released ones, parse this text for Retry-After, so it must not change. */
 #define KL_LOGIN_WAIT "too many wrong tries: the next one in "
 
-/* Returns true if the address is a URL below https://login.DOMAIN, with any port. */
-bool kl_is_login_address(const char *domain, const char *address);
+/* Returns true if the address is a URL below https://login.DOMAIN or an alias of that host,
+ * with any port. */
+bool kl_is_login_address(const struct kl_host_names *hosts, const char *address);
 
 /* Appends a signed access token for the session to *out. Returns KL_UNAVAILABLE if there is no
  * signing key yet. */

@@ -448,23 +448,23 @@ static void warn_of_backups(const struct kl_config *c, void (*fn)(void *arg, con
     }
 }
 
-/* Warns if the HTTPS certificate lacks the host names of the domain. Clients verify these names, so
+/* Warns if the HTTPS certificate lacks a host name or an alias. Clients verify these names, so
  * HTTPS would fail although the node is ready. */
 static void warn_of_https_names(const struct kl_config *c, void (*fn)(void *arg, const char *line),
                                 void *arg)
 {
-    static const char *const fronts[] = {"*.vault", "management", "login", "graph"};
-    char missing[LINE_LEN] = "";
-    char line[2 * LINE_LEN + KL_PATH_MAX];
+    char names[KL_HOST_LIST_SIZE];
+    char missing[KL_HOST_LIST_SIZE] = "";
+    char line[LINE_LEN + KL_HOST_LIST_SIZE + KL_PATH_MAX];
 
     if (c->listen_https[0] == '\0' || kl_config_self(c)->witness) {
         return;
     }
-    for (size_t i = 0; i < sizeof fronts / sizeof fronts[0]; i++) {
+    kl_host_names_list(&c->hosts, names);
+    for (char *rest = names[0] == '\0' ? NULL : names; rest != NULL;) {
+        const char *host = strsep(&rest, ",");
         const size_t used = strlen(missing);
-        char host[sizeof c->domain + 16];
 
-        (void)snprintf(host, sizeof host, "%s.%s", fronts[i], c->domain);
         if (kl_certificate_lacks_host(c->https_cert_file, host)) {
             (void)snprintf(missing + used, sizeof missing - used, "%s%s", used == 0 ? "" : ",",
                            host);

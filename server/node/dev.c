@@ -24,8 +24,23 @@ enum { PATH_LEN = 1200, TOKEN_BYTES = 32, TOKEN_HEX = 64, CERT_DAYS = 3650 };
 enum { ATTEMPTS_MAX = 600 };
 
 static const char dev_cluster[] = "dev";
-static const char https_hosts[] = "*.vault." KL_DEV_DOMAIN ",management." KL_DEV_DOMAIN
-                                  ",login." KL_DEV_DOMAIN ",graph." KL_DEV_DOMAIN;
+
+static struct kl_host_names dev_hosts(const struct kl_dev_options *o)
+{
+    struct kl_host_names names = {.domain = KL_DEV_DOMAIN};
+
+    if (o->microsoft_names) {
+        kl_host_names_add_microsoft(&names);
+    }
+    return names;
+}
+
+/* Returns the name of the HTTPS certificate's files. The certificate with Microsoft's names has its
+ * own files, so that the option can be added to or dropped from an existing directory. */
+static const char *https_files(const struct kl_dev_options *o)
+{
+    return o->microsoft_names ? "https-microsoft" : "https";
+}
 
 static void hash_hex(const char *token, char sha256_hex[65])
 {
@@ -103,8 +118,12 @@ static enum kl_status dev_token(const char *dir, char sha256_hex[65], char *err,
     return st;
 }
 
-static enum kl_status dev_certificates(const char *dir, char *err, size_t err_len)
+static enum kl_status dev_certificates(const struct kl_dev_options *o, char *err, size_t err_len)
 {
+    const struct kl_host_names names = dev_hosts(o);
+    const char *dir = o->dir;
+    char hosts[KL_HOST_LIST_SIZE];
+    char https_crt[32];
     char path[PATH_LEN];
     enum kl_status st = join_path(path, dir, "ca.crt");
 
@@ -119,10 +138,12 @@ static enum kl_status dev_certificates(const char *dir, char *err, size_t err_le
                          err_len);
     }
     if (st == KL_OK) {
-        st = join_path(path, dir, "https.crt");
+        (void)snprintf(https_crt, sizeof https_crt, "%s.crt", https_files(o));
+        st = join_path(path, dir, https_crt);
     }
     if (st == KL_OK && access(path, F_OK) != 0) {
-        st = kl_ca_issue(dir, "https", dev_cluster, 0, https_hosts, CERT_DAYS, err, err_len);
+        kl_host_names_list(&names, hosts);
+        st = kl_ca_issue(dir, https_files(o), dev_cluster, 0, hosts, CERT_DAYS, err, err_len);
     }
     if (st == KL_OK) {
         st = join_path(path, dir, "seal.key");
@@ -136,6 +157,7 @@ static enum kl_status dev_certificates(const char *dir, char *err, size_t err_le
 static enum kl_status dev_config(const struct kl_dev_options *o, const char *path,
                                  const char *token_hash, char *err, size_t err_len)
 {
+    const struct kl_host_names names = dev_hosts(o);
     struct kl_buf text = KL_BUF(16384);
     const char *dir = o->dir;
     /* A node in a container listens on every address, but its certificate names only loopback. */
@@ -147,9 +169,9 @@ static enum kl_status dev_config(const struct kl_dev_options *o, const char *pat
                        "[cluster]\n"
                        "name = %s\n"
                        "geography = dev\n"
-                       "subscription = " KL_DEV_SUBSCRIPTION "\n"
-                       "domain = " KL_DEV_DOMAIN "\n",
+                       "subscription = " KL_DEV_SUBSCRIPTION "\n",
                        dev_cluster);
+    st = st == KL_OK ? kl_host_names_config(&names, &text) : st;
     if (st == KL_OK && o->day_ms != 0) {
         st = kl_buf_printf(&text, "test_cluster = yes\nday_ms = %llu\n",
                            (unsigned long long)o->day_ms);
@@ -163,8 +185,8 @@ static enum kl_status dev_config(const struct kl_dev_options *o, const char *pat
             "listen_client = %s\n"
             "listen_peer = 127.0.0.1:0\n"
             "listen_https = %s\n"
-            "https_cert_file = %s/https.crt\n"
-            "https_key_file = %s/https.key\n"
+            "https_cert_file = %s/%s.crt\n"
+            "https_key_file = %s/%s.key\n"
             "ca_file = %s/ca.crt\n"
             "cert_file = %s/node.crt\n"
             "key_file = %s/node.key\n"
@@ -177,8 +199,8 @@ static enum kl_status dev_config(const struct kl_dev_options *o, const char *pat
             "\n[principal admin]\n"
             "token_sha256 = %s\n"
             "rights = *, vaults/purge, secrets/purge, keys/purge, certificates/purge\n",
-            dir, o->listen, o->https, dir, dir, dir, dir, dir, dir, anywhere ? "127.0.0.1" : "",
-            anywhere ? strchr(o->listen, ':') : o->listen, token_hash);
+            dir, o->listen, o->https, dir, https_files(o), dir, https_files(o), dir, dir, dir, dir,
+            anywhere ? "127.0.0.1" : "", anywhere ? strchr(o->listen, ':') : o->listen, token_hash);
     }
     /* The configuration is rewritten on every start, because the listen addresses may have
      * changed. */
@@ -204,6 +226,8 @@ static enum kl_status dev_guard(const char *dir, char *err, size_t err_len)
         {"ca.key", KL_GUARD_READ},
         {"https.crt", KL_GUARD_CHANGE},
         {"https.key", KL_GUARD_READ},
+        {"https-microsoft.crt", KL_GUARD_CHANGE},
+        {"https-microsoft.key", KL_GUARD_READ},
         {"node.crt", KL_GUARD_CHANGE},
         {"node.key", KL_GUARD_READ},
         {"seal.key", KL_GUARD_READ},
@@ -256,7 +280,7 @@ enum kl_status kl_dev_prepare(const struct kl_dev_options *o, char *config_path,
         (void)snprintf(err, err_len, "%s: path too long", o->dir);
         return KL_TOO_LARGE;
     }
-    st = dev_certificates(o->dir, err, err_len);
+    st = dev_certificates(o, err, err_len);
     if (st == KL_OK) {
         st = dev_token(o->dir, token_hash, err, err_len);
     }
@@ -300,13 +324,40 @@ static const char *client_host(const struct kl_node *node)
     return strncmp(node->config.listen_client, "[::1]:", 6) == 0 ? "[::1]" : "127.0.0.1";
 }
 
+static bool has_microsoft_names(const struct kl_node *node)
+{
+    return node->config.hosts.aliases[KL_FRONT_LOGIN][0] != '\0';
+}
+
+/* Appends the variables that tell Azure's clients where to log in. Under Microsoft's names they
+ * need only the tenant, and the variables of an earlier start must not stay set. */
+static enum kl_status put_cloud(struct kl_buf *out, const struct kl_node *node, const char *tenant)
+{
+    const unsigned https = kl_node_https_port(node);
+    char port[8] = "";
+
+    if (has_microsoft_names(node)) {
+        return kl_buf_printf(out,
+                             "unset AZURE_CLOUD_NAME AZURE_AUTHORITY_HOST ARM_METADATA_HOSTNAME\n"
+                             "export AZURE_TENANT_ID=%s\n",
+                             tenant);
+    }
+    if (https != 443) {
+        (void)snprintf(port, sizeof port, ":%u", https);
+    }
+    return kl_buf_printf(out,
+                         "export AZURE_CLOUD_NAME=kluis\n"
+                         "export AZURE_AUTHORITY_HOST=https://login." KL_DEV_DOMAIN "%s\n"
+                         "export AZURE_TENANT_ID=adfs\n"
+                         "export ARM_METADATA_HOSTNAME=management." KL_DEV_DOMAIN "%s\n",
+                         port, port);
+}
+
 /* Appends the lines of DIR/env. `dir` is already quoted. Without a service principal, only the
  * variables of kluis are set, so that no credentials for Azure are sent to this node. */
 static enum kl_status put_env(struct kl_buf *out, const struct kl_node *node, const char *dir,
                               const struct kl_dev_access *access)
 {
-    const unsigned https = kl_node_https_port(node);
-    char port[8] = "";
     enum kl_status st =
         kl_buf_printf(out,
                       "# Source this file in a shell. It holds a client secret. kluisd --dev "
@@ -321,32 +372,25 @@ static enum kl_status put_env(struct kl_buf *out, const struct kl_node *node, co
     if (st != KL_OK || access == NULL) {
         return st;
     }
-    if (https != 443) {
-        (void)snprintf(port, sizeof port, ":%u", https);
-    }
     st = kl_buf_printf(out,
                        "\n# az, the Azure SDKs and Terraform\n"
                        "export REQUESTS_CA_BUNDLE=\"$KLUIS_CA_FILE\"\n"
                        "export NODE_EXTRA_CA_CERTS=\"$KLUIS_CA_FILE\"\n"
                        "export SSL_CERT_FILE=\"$KLUIS_CA_FILE\"\n"
-                       "export AZURE_CONFIG_DIR=%s/azure\n"
-                       "export AZURE_CLOUD_NAME=kluis\n"
-                       "export AZURE_AUTHORITY_HOST=https://login." KL_DEV_DOMAIN "%s\n"
-                       "export AZURE_TENANT_ID=adfs\n"
-                       "export AZURE_CLIENT_ID=",
-                       dir, port);
+                       "export AZURE_CONFIG_DIR=%s/azure\n",
+                       dir);
+    st = st == KL_OK ? put_cloud(out, node, access->tenant) : st;
+    st = st == KL_OK ? kl_buf_printf(out, "export AZURE_CLIENT_ID=") : st;
     st = st == KL_OK ? put_word(out, access->service.name) : st;
     st = st == KL_OK ? kl_buf_printf(out, "\nexport AZURE_CLIENT_SECRET=") : st;
     st = st == KL_OK ? put_word(out, access->service.secret) : st;
-    return st != KL_OK
-               ? st
-               : kl_buf_printf(out,
-                               "\nexport ARM_METADATA_HOSTNAME=management." KL_DEV_DOMAIN "%s\n"
-                               "export ARM_TENANT_ID=%s\n"
-                               "export ARM_SUBSCRIPTION_ID=" KL_DEV_SUBSCRIPTION "\n"
-                               "export ARM_CLIENT_ID=\"$AZURE_CLIENT_ID\"\n"
-                               "export ARM_CLIENT_SECRET=\"$AZURE_CLIENT_SECRET\"\n",
-                               port, access->tenant);
+    return st != KL_OK ? st
+                       : kl_buf_printf(out,
+                                       "\nexport ARM_TENANT_ID=%s\n"
+                                       "export ARM_SUBSCRIPTION_ID=" KL_DEV_SUBSCRIPTION "\n"
+                                       "export ARM_CLIENT_ID=\"$AZURE_CLIENT_ID\"\n"
+                                       "export ARM_CLIENT_SECRET=\"$AZURE_CLIENT_SECRET\"\n",
+                                       access->tenant);
 }
 
 /* Writes DIR/azure/clouds.config, the file in which `az cloud register` would store this node. */
@@ -429,6 +473,15 @@ static void print_ready(const struct kl_node *node, const char *dir, bool has_ac
                      "The browser must trust %s/ca.crt. To see the user name and the password:\n\n"
                      "  cat %s/" KL_DEV_USER_FILE "\n\n",
                      dir, https, dir, dir);
+    }
+    if (has_microsoft_names(node)) {
+        (void)printf(
+            "This node also serves Microsoft's host names. Point them at it before you use "
+            "the file env,\nor clients send its credentials to Microsoft. Add this line to "
+            "/etc/hosts, with a name for each vault:\n\n"
+            "  %s login.microsoftonline.com management.azure.com graph.microsoft.com "
+            "demo.vault.azure.net\n\n",
+            strncmp(node->config.listen_https, "[::1]:", 6) == 0 ? "::1" : "127.0.0.1");
     }
     (void)printf("For host names and other client settings, run: kluis az-env\n\n");
     (void)fflush(stdout);

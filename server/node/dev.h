@@ -25,7 +25,8 @@ struct kl_dev_options {
     const char *listen; /* The "host:port" on which to listen for RPC clients. */
     /* The "host:port" on which to serve HTTPS for the names under KL_DEV_DOMAIN. */
     const char *https;
-    uint64_t day_ms; /* The length of a retention day in milliseconds; 0 means 24 hours. */
+    uint64_t day_ms;      /* The length of a retention day in milliseconds; 0 means 24 hours. */
+    bool microsoft_names; /* The node also answers under Microsoft's host names. */
 };
 
 /* Creates the CA, certificates, seal, token, configuration and data directory of a one-node cluster

@@ -230,7 +230,7 @@ static enum kl_status open_gate(struct kl_node *node, char *err, size_t err_len)
         .net = node->net,
         .tls = node->web_tls,
         .address = node->config.listen_https,
-        .domain = node->config.domain,
+        .adfs_challenge = node->config.adfs_challenge,
         .dispatch = node->dispatch,
         .authority = node->authority,
         .peers = &node->peers,

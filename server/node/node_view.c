@@ -221,7 +221,7 @@ void kl_node_init_view(struct kl_node *node)
         .cluster = c->cluster,
         .geography = c->geography,
         .default_subscription = c->subscription,
-        .domain = c->domain,
+        .hosts = c->hosts,
         .node_id = kl_config_self(c)->id,
         .witness = kl_config_self(c)->witness,
         .nodes = node->infos,

@@ -258,6 +258,10 @@ enum kl_status kl_layout_finish(struct kl_layout *l, const char *shared_hosts, c
     if (st != KL_OK) {
         return st;
     }
+    kl_name_fold(l->domain, l->hosts.domain, sizeof l->hosts.domain);
+    if (l->microsoft_names) {
+        kl_host_names_add_microsoft(&l->hosts);
+    }
     for (size_t i = 0; i < l->regions_n; i++) {
         if (!l->regions[i].witness) {
             homes[homes_n++] = &l->regions[i];

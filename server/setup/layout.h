@@ -35,6 +35,8 @@ struct kl_layout_region {
 struct kl_layout {
     const char *dir; /* The absolute path of the folder that receives the files. */
     const char *cluster, *geography, *domain;
+    bool microsoft_names;       /* The cluster also answers under Microsoft's host names. */
+    struct kl_host_names hosts; /* Set by kl_layout_finish(). */
     char subscription[37];
     char token_sha256[65]; /* The digest of the operator's static token, in hexadecimal. */
     struct kl_layout_node nodes[KL_NODES_MAX];

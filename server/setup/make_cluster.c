@@ -59,6 +59,8 @@ static const char usage[] =
     "                              regions hold vaults, they are paired without this option\n"
     "  --hosts HOST[,HOST...]      further hosts, such as a load balancer, for the certificates\n"
     "                              of all nodes but the witnesses\n"
+    "  --microsoft-names           also serve *.vault.azure.net, login.microsoftonline.com and\n"
+    "                              Azure's other host names; only for sites that do not use Azure\n"
     "  --cluster NAME              the name of the cluster (default: kluis)\n"
     "  --geography NAME            the geography, within which backups can be restored\n"
     "                              (default: the name of the cluster)\n"
@@ -139,6 +141,9 @@ static enum kl_status take_option(struct job *j, int id)
         return take_once(j, "geography", &j->layout.geography);
     case 'H':
         return take_once(j, "hosts", &j->shared_hosts);
+    case 'M':
+        j->layout.microsoft_names = true;
+        return KL_OK;
     case 'n':
     case 'w':
         return kl_layout_add_node(&j->layout, optarg, id == 'w', j->err, sizeof j->err);
@@ -165,11 +170,17 @@ static enum kl_status take_option(struct job *j, int id)
 static enum kl_status read_arguments(struct job *j, int argc, char **argv)
 {
     static const struct option options[] = {
-        {"make-cluster", required_argument, NULL, 'm'}, {"domain", required_argument, NULL, 'd'},
-        {"cluster", required_argument, NULL, 'c'},      {"geography", required_argument, NULL, 'g'},
-        {"hosts", required_argument, NULL, 'H'},        {"node", required_argument, NULL, 'n'},
-        {"witness", required_argument, NULL, 'w'},      {"pair", required_argument, NULL, 'p'},
-        {"days", required_argument, NULL, 'D'},         {NULL, 0, NULL, 0},
+        {"make-cluster", required_argument, NULL, 'm'},
+        {"domain", required_argument, NULL, 'd'},
+        {"cluster", required_argument, NULL, 'c'},
+        {"geography", required_argument, NULL, 'g'},
+        {"hosts", required_argument, NULL, 'H'},
+        {"node", required_argument, NULL, 'n'},
+        {"witness", required_argument, NULL, 'w'},
+        {"pair", required_argument, NULL, 'p'},
+        {"days", required_argument, NULL, 'D'},
+        {"microsoft-names", no_argument, NULL, 'M'},
+        {NULL, 0, NULL, 0},
     };
     struct kl_layout *l = &j->layout;
     enum kl_status st = KL_OK;
@@ -296,11 +307,10 @@ static enum kl_status write_cluster(struct job *j)
     const struct path token = path_of(j, "", "operator.token", "");
     const struct path env = path_of(j, "", "env", "");
     struct kl_buf text = KL_BUF(TEXT_MAX);
-    char https_hosts[4 * (KL_DOMAIN_MAX + 16)];
+    char https_hosts[KL_HOST_LIST_SIZE];
     enum kl_status st = draw_subscription(j);
 
-    (void)snprintf(https_hosts, sizeof https_hosts, "*.vault.%s,management.%s,login.%s,graph.%s",
-                   l->domain, l->domain, l->domain, l->domain);
+    kl_host_names_list(&l->hosts, https_hosts);
     if (st == KL_OK) {
         st = kl_ca_create(ca.text, l->cluster, j->days > CA_DAYS ? (unsigned)j->days : CA_DAYS,
                           j->err, sizeof j->err);

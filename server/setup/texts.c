@@ -69,9 +69,10 @@ enum kl_status kl_layout_config(const struct kl_layout *l, size_t i, struct kl_b
         out,
         "# The configuration of node %s. Only the section [this] differs between the nodes.\n"
         "# kluisd(8) describes every key.\n\n"
-        "[cluster]\nname = %s\ngeography = %s\nsubscription = %s\ndomain = %s\n",
-        l->nodes[i].name, l->cluster, l->geography, l->subscription, l->domain);
+        "[cluster]\nname = %s\ngeography = %s\nsubscription = %s\n",
+        l->nodes[i].name, l->cluster, l->geography, l->subscription);
 
+    st = st == KL_OK ? kl_host_names_config(&l->hosts, out) : st;
     st = st == KL_OK ? put_this(l, &l->nodes[i], out) : st;
     for (size_t r = 0; st == KL_OK && r < l->regions_n; r++) {
         st = kl_buf_printf(
@@ -235,6 +236,14 @@ enum kl_status kl_layout_summary(const struct kl_layout *l, struct kl_buf *out)
             "Keep this folder safe. Without the file seal, the data and the backups "
             "cannot be decrypted.\n",
             l->domain);
+    }
+    if (st == KL_OK && l->microsoft_names) {
+        st = kl_buf_printf(
+            out,
+            "\nThe cluster also serves Microsoft's host names, which the keys *_aliases in "
+            "kluisd.conf list.\nClients use them on port 443, so add a load balancer or change "
+            "listen_https. Point these names\nat the cluster, and trust its CA, only on "
+            "machines that never use Azure itself.\n");
     }
     return st;
 }

@@ -65,6 +65,15 @@ class MakeCluster(unittest.TestCase):
         self.assertIn("n2.example.net", hosts("c/n2/n2.crt"))
         self.assertNotIn("n5.example.net", Path("c/env").read_text())
 
+    def test_microsoft_names_are_configured_and_certified(self):
+        for folder, words in ("without", []), ("with", ["--microsoft-names"]):
+            self.assertEqual(make(folder, *ONE, *words).returncode, 0)
+            cluster, names = config(f"{folder}/n1/kluisd.conf")["cluster"], hosts(f"{folder}/n1/https.crt")
+            self.assertEqual(cluster.get("vault_aliases"), "vault.azure.net" if words else None)
+            for name in "*.vault.azure.net", "login.microsoftonline.com", "management.azure.com", "graph.microsoft.com":
+                self.assertEqual(name in names, bool(words), name)
+            self.assertIn("*.vault.kv.example.net", names)
+
     def test_the_path_stays_text_in_env(self):
         folder = "it's $(touch run) `here`"
         self.assertEqual(make(folder, *ONE).returncode, 0)

@@ -269,13 +269,15 @@ static const struct kl_node_layout *view_layout(void *ctx)
 
 static void open_gate(void)
 {
-    static const struct kl_node_view node = {.node_id = 1,
-                                             .layout = view_layout,
-                                             .default_subscription =
-                                                 "00000000-0000-0000-0000-000000000000"};
+    static const struct kl_node_view node = {
+        .node_id = 1,
+        .hosts = {.domain = "kluis.test",
+                  .aliases = {"vault.azure.net", "management.azure.com",
+                              "login.microsoftonline.com,login.windows.net"}},
+        .layout = view_layout,
+        .default_subscription = "00000000-0000-0000-0000-000000000000"};
     static struct kl_peers *peers;
-    const struct kl_gate_options o = {.domain = "kluis.test",
-                                      .peers = &peers,
+    const struct kl_gate_options o = {.peers = &peers,
                                       .node = &node,
                                       .clock = &kl_real_clock,
                                       .agreed = &kl_real_clock,

@@ -260,7 +260,7 @@ void kl_arm_answer_list(struct kl_exchange *x, json_t *values, const char *token
     if (token[0] != '\0') {
         (void)json_object_set_new(
             out, "nextLink",
-            json_string(kl_gate_text(x, "%s%s?%s$skiptoken=%s", kl_gate_url(x, "management"),
+            json_string(kl_gate_text(x, "%s%s?%s$skiptoken=%s", kl_gate_url(x, KL_FRONT_MANAGEMENT),
                                      x->head->path, query_again(x), token)));
     }
     kl_gate_answer(x, 200, "", out);

@@ -147,7 +147,7 @@ void kl_arm_deleted_purge(struct kl_exchange *x)
         kl_gate_text(x,
                      "Location: %s/subscriptions/%s/providers/Microsoft.KeyVault/locations/%s/"
                      "operationResults/%s.%s?api-version=%s\r\nRetry-After: 1\r\n",
-                     kl_gate_url(x, "management"), vault->subscription, vault->location,
+                     kl_gate_url(x, KL_FRONT_MANAGEMENT), vault->subscription, vault->location,
                      vault->name, vault->id, x->api),
         NULL);
 }

@@ -40,7 +40,7 @@ static uint64_t now_us(const struct kl_exchange *x)
 
 static json_t *objects_of(struct kl_exchange *x, json_t *group)
 {
-    const char *suffix = kl_gate_text(x, ".vault.%s%s", x->o->domain, x->port);
+    const char *suffix = kl_gate_text(x, ".%s", kl_gate_host(x, KL_FRONT_VAULT));
 
     return json_pack("{s:o, s:{s:s, s:s, s:s}, s:{s:s, s:s}, s:{s:s, s:{s:s}}, s:{s:s, s:{s:s}}}",
                      "resourceGroup", group, "subscription", "id",

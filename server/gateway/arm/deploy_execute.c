@@ -107,7 +107,7 @@ static struct inner *begin(struct kl_exchange *outer, const char *id, const char
                              .o = outer->o,
                              .http = outer->http,
                              .head = &in->head,
-                             .front = outer->front,
+                             .host = outer->host,
                              .api = api,
                              .deadline_us = clock->mono_us(clock->ctx) + EACH_MS * UINT64_C(1000),
                              .asking = &in->asking};

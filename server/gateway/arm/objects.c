@@ -34,8 +34,8 @@ static json_t *object_json(struct kl_exchange *x, const Kluis__V1__Vault *vault,
 static const char *uri_of(struct kl_exchange *x, const char *vault, const char *plural,
                           const char *name, const char *version)
 {
-    return kl_gate_text(x, "%s/%s/%s%s%s", kl_gate_url(x, kl_gate_text(x, "%s.vault", vault)),
-                        plural, name, version[0] == '\0' ? "" : "/", version);
+    return kl_gate_text(x, "%s/%s/%s%s%s", kl_gate_vault_url(x, vault), plural, name,
+                        version[0] == '\0' ? "" : "/", version);
 }
 
 static json_t *secret_json(struct kl_exchange *x, const Kluis__V1__Vault *vault,

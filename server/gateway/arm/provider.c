@@ -17,19 +17,19 @@
  */
 static json_t *authentication_json(struct kl_exchange *x)
 {
-    const char *management = kl_gate_url(x, "management");
+    const char *management = kl_gate_url(x, KL_FRONT_MANAGEMENT);
 
     return json_pack("{s:s, s:[s, s], s:s, s:s}", "loginEndpoint",
-                     kl_gate_text(x, "%s/adfs", kl_gate_url(x, "login")), "audiences",
+                     kl_gate_text(x, "%s/adfs", kl_gate_url(x, KL_FRONT_LOGIN)), "audiences",
                      kl_gate_text(x, "%s/", management), management, "tenant", "common",
                      "identityProvider", "AAD");
 }
 
 static json_t *cloud_json(struct kl_exchange *x)
 {
-    const char *management = kl_gate_url(x, "management");
-    const char *graph = kl_gate_url(x, "graph");
-    const char *domain = kl_gate_text(x, "%s%s", x->o->node->domain, x->port);
+    const char *management = kl_gate_url(x, KL_FRONT_MANAGEMENT);
+    const char *graph = kl_gate_url(x, KL_FRONT_GRAPH);
+    const char *domain = kl_gate_text(x, "%s%s", kl_gate_domain(x), x->port);
     json_t *out = json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s}", "name", "Kluis", "portal",
                             management, "resourceManager", management, "gallery", management,
                             "graph", graph, "graphAudience", kl_gate_text(x, "%s/", graph),
@@ -38,7 +38,7 @@ static json_t *cloud_json(struct kl_exchange *x)
     (void)json_object_set_new(out, "authentication", authentication_json(x));
     (void)json_object_set_new(out, "suffixes",
                               json_pack("{s:s, s:s, s:s, s:s}", "keyVaultDns",
-                                        kl_gate_text(x, "vault.%s", domain), "mhsmDns",
+                                        kl_gate_host(x, KL_FRONT_VAULT), "mhsmDns",
                                         kl_gate_text(x, "managedhsm.%s", domain), "storage",
                                         kl_gate_text(x, "core.%s", domain), "acrLoginServer",
                                         kl_gate_text(x, "azurecr.%s", domain)));
@@ -49,11 +49,11 @@ static json_t *cloud_json(struct kl_exchange *x)
  * PowerShell, msrestazure and Ansible read. */
 static json_t *endpoints_json(struct kl_exchange *x)
 {
-    const char *management = kl_gate_text(x, "%s/", kl_gate_url(x, "management"));
+    const char *management = kl_gate_text(x, "%s/", kl_gate_url(x, KL_FRONT_MANAGEMENT));
 
     return json_pack("{s:s, s:s, s:s, s:o}", "galleryEndpoint", management, "graphEndpoint",
-                     kl_gate_text(x, "%s/", kl_gate_url(x, "graph")), "portalEndpoint", management,
-                     "authentication", authentication_json(x));
+                     kl_gate_text(x, "%s/", kl_gate_url(x, KL_FRONT_GRAPH)), "portalEndpoint",
+                     management, "authentication", authentication_json(x));
 }
 
 /* Serves the endpoint metadata. Its format depends on api-version: a flat object for 1.0 and

@@ -154,7 +154,7 @@ void kl_arm_tenant_list(struct kl_exchange *x)
                            json_pack("[{s:s, s:s, s:s, s:s, s:s}]", "id",
                                      kl_gate_text(x, "/tenants/%s", who->tenant), "tenantId",
                                      who->tenant, "tenantCategory", "Home", "displayName",
-                                     x->o->node->cluster, "defaultDomain", x->o->node->domain),
+                                     x->o->node->cluster, "defaultDomain", kl_gate_domain(x)),
                            "");
     }
 }

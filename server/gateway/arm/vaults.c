@@ -180,7 +180,7 @@ static json_t *system_data_json(struct kl_exchange *x, const Kluis__V1__Vault *v
 static json_t *vault_json(struct kl_exchange *x, const Kluis__V1__Vault *vault, json_t *policies)
 {
     json_t *out = kl_arm_vault_resource(x, vault);
-    const char *uri = kl_gate_url(x, kl_gate_text(x, "%s.vault", vault->name));
+    const char *uri = kl_gate_vault_url(x, vault->name);
     bool enabled[FLAGS] = {false};
     json_t *p;
 

@@ -213,15 +213,15 @@ static void get_me(struct kl_exchange *x)
 
 void kl_graph_answer_list(struct kl_exchange *x, json_t *values, const char *token)
 {
-    json_t *out =
-        json_pack("{s:s, s:o}", "@odata.context",
-                  kl_gate_text(x, "%s/v1.0/$metadata#directoryObjects", kl_gate_url(x, "graph")),
-                  "value", values);
+    json_t *out = json_pack(
+        "{s:s, s:o}", "@odata.context",
+        kl_gate_text(x, "%s/v1.0/$metadata#directoryObjects", kl_gate_url(x, KL_FRONT_GRAPH)),
+        "value", values);
 
     if (token[0] != '\0') {
         (void)json_object_set_new(
             out, "@odata.nextLink",
-            json_string(kl_gate_text(x, "%s%s?$skiptoken=%s", kl_gate_url(x, "graph"),
+            json_string(kl_gate_text(x, "%s%s?$skiptoken=%s", kl_gate_url(x, KL_FRONT_GRAPH),
                                      x->head->path, token)));
     }
     kl_gate_answer(x, 200, "", out);

@@ -188,8 +188,7 @@ static json_t *next_link(struct kl_exchange *x, const struct sources *all)
         return json_null();
     }
     return json_string(kl_gate_text(x, "%s/auditrecords?api-version=%s&$skiptoken=%s",
-                                    kl_gate_url(x, kl_gate_text(x, "%s.vault", x->vault)), x->api,
-                                    token));
+                                    kl_gate_vault_url(x, x->vault), x->api, token));
 }
 
 /* Lists a vault's audit records. The leader is called first, because it checks the caller's current

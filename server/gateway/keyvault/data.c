@@ -231,8 +231,8 @@ bool kl_data_is_among(const char *word, const char *list)
 const char *kl_data_id(struct kl_exchange *x, const char *plural, const char *name,
                        const char *version)
 {
-    return kl_gate_text(x, "https://%s.vault.%s%s/%s/%s%s%s", x->vault, kl_gate_domain(x), x->port,
-                        plural, name, version[0] == '\0' ? "" : "/", version);
+    return kl_gate_text(x, "https://%s.%s%s/%s/%s%s%s", x->vault, x->host.name, x->port, plural,
+                        name, version[0] == '\0' ? "" : "/", version);
 }
 
 static void add_time(json_t *to, const char *name, uint64_t seconds)
@@ -346,7 +346,7 @@ bool kl_data_newest_first(const struct kl_exchange *x)
 void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next_page_token)
 {
     json_t *next = json_null();
-    const char *host = kl_gate_url(x, kl_gate_text(x, "%s.vault", x->vault));
+    const char *host = kl_gate_vault_url(x, x->vault);
     const char *size = kl_gate_query(x, "maxresults");
     const bool pending = strcasecmp(kl_gate_query(x, "includePending"), "true") == 0;
 

@@ -218,7 +218,7 @@ bool kl_login_tenant(struct kl_exchange *x, struct kl_cluster_ids *out)
                         "This node has not loaded the cluster's identity yet. Retry shortly.");
         return false;
     }
-    if (strcasecmp(tenant, out->tenant) == 0 || strcasecmp(tenant, x->gate->domain) == 0 ||
+    if (strcasecmp(tenant, out->tenant) == 0 || strcasecmp(tenant, kl_gate_domain(x)) == 0 ||
         strcasecmp(tenant, "common") == 0 || strcasecmp(tenant, "organizations") == 0 ||
         strcasecmp(tenant, "adfs") == 0) {
         return true;

@@ -9,6 +9,7 @@
 #include "common/alloc.h"
 #include "common/base64.h"
 #include "server/auth/jwt.h"
+#include "server/identity/login.h"
 
 #include <openssl/bn.h>
 #include <openssl/core_names.h>
@@ -30,7 +31,7 @@ static bool is_adfs(const struct kl_exchange *x)
  * with the real tenant id. */
 static const char *issuer_of(struct kl_exchange *x, const struct kl_cluster_ids *ids)
 {
-    const char *login = kl_gate_url(x, "login");
+    const char *login = kl_gate_url(x, KL_FRONT_LOGIN);
 
     return is_adfs(x) ? kl_gate_text(x, "%s/adfs", login)
                       : kl_gate_text(x, "%s/%s/v2.0", login, ids->tenant);
@@ -38,7 +39,7 @@ static const char *issuer_of(struct kl_exchange *x, const struct kl_cluster_ids 
 
 static void discover(struct kl_exchange *x)
 {
-    const char *base = kl_gate_text(x, "%s/%s", kl_gate_url(x, "login"), x->args[0]);
+    const char *base = kl_gate_text(x, "%s/%s", kl_gate_url(x, KL_FRONT_LOGIN), x->args[0]);
     const char *oauth = kl_gate_text(x, "%s/oauth2%s", base, is_adfs(x) ? "" : "/v2.0");
     struct kl_cluster_ids ids;
     json_t *body;
@@ -70,18 +71,24 @@ static void discover(struct kl_exchange *x)
  * its aliases. */
 static void discover_instance(struct kl_exchange *x)
 {
-    const char *login = kl_gate_url(x, "login");
-    const char *host = login + strlen("https://");
-    const char *bare = kl_gate_text(x, "login.%s", x->gate->domain);
+    const char *login = kl_gate_url(x, KL_FRONT_LOGIN);
+    const char *host = kl_gate_host(x, KL_FRONT_LOGIN);
+    const char *asked = kl_gate_query(x, "authorization_endpoint");
     struct kl_cluster_ids ids;
-    json_t *aliases = json_pack("[s]", host);
+    json_t *aliases;
 
-    if (strcmp(bare, host) != 0) {
-        (void)json_array_append_new(aliases, json_string(bare));
-    }
     if (!kl_login_tenant(x, &ids)) {
-        json_decref(aliases);
         return;
+    }
+    /* Clients ask Microsoft's host about any other authority, and trust the one that it confirms. */
+    if (x->host.is_alias && asked[0] != '\0' && !kl_is_login_address(&x->o->node->hosts, asked)) {
+        kl_login_refuse(x, 400, "invalid_instance", 50049,
+                        "The authorization endpoint is not on a login host of this cluster.");
+        return;
+    }
+    aliases = json_pack("[s]", host);
+    if (x->port[0] != '\0') {
+        (void)json_array_append_new(aliases, json_string(x->host.name));
     }
     kl_gate_answer(
         x, 200, "",
@@ -97,8 +104,9 @@ static void discover_user(struct kl_exchange *x)
 {
     kl_gate_answer(x, 200, "",
                    json_pack("{s:s, s:s, s:s, s:s, s:s}", "ver", "1.0", "account_type", "Managed",
-                             "domain_name", x->gate->domain, "cloud_instance_name", x->gate->domain,
-                             "cloud_audience_urn", "urn:federation:MicrosoftOnline"));
+                             "domain_name", kl_gate_domain(x), "cloud_instance_name",
+                             kl_gate_domain(x), "cloud_audience_urn",
+                             "urn:federation:MicrosoftOnline"));
 }
 
 /* Serves WebFinger (RFC 7033), with which .NET checks that it may trust an ADFS authority. It
@@ -106,7 +114,7 @@ static void discover_user(struct kl_exchange *x)
 static void discover_realm(struct kl_exchange *x)
 {
     const char *resource = kl_gate_query(x, "resource");
-    const char *own = kl_gate_text(x, "https://%s", x->head->host);
+    const char *own = kl_gate_text(x, "https://%s", x->host.name);
 
     if (resource[0] == '\0') {
         kl_login_refuse(x, 400, "invalid_request", 900144,
@@ -179,26 +187,21 @@ static void keys(struct kl_exchange *x)
 /* ---- tokens ---- */
 
 /* Returns the token audience for a scope: "https://vault.DOMAIN:8443/.default openid" gives
- * "https://vault.DOMAIN". Returns NULL if the scope names none of the gateway's hosts. */
+ * "https://vault.DOMAIN", and so does an alias. Returns NULL if the scope names none of the
+ * gateway's APIs. */
 static const char *audience_of(struct kl_exchange *x, const char *scope)
 {
-    static const char *const names[] = {"vault", "management", "graph"};
-    const char *host = strcasestr(scope, "https://");
-    size_t n;
+    const struct kl_host_names *names = &x->o->node->hosts;
+    const char *url = strcasestr(scope, "https://");
+    char audience[KL_AUDIENCE_MAX];
+    struct kl_host host;
 
-    if (host == NULL) {
+    if (url == NULL || kl_host_find_url(names, url, &host) == NULL ||
+        host.front == KL_FRONT_LOGIN) {
         return NULL;
     }
-    host += strlen("https://");
-    n = strcspn(host, ":/ ");
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
-        const char *own = kl_gate_text(x, "%s.%s", names[i], x->gate->domain);
-
-        if (strlen(own) == n && strncasecmp(own, host, n) == 0) {
-            return kl_gate_text(x, "https://%s", own);
-        }
-    }
-    return NULL;
+    kl_host_audience(names, host.front, audience);
+    return kl_gate_text(x, "%s", audience);
 }
 
 static char *text(const char *s)
@@ -321,10 +324,15 @@ static const char *client_info(struct kl_exchange *x, const Kluis__V1__TokenResp
 
 static void refuse_scope(struct kl_exchange *x)
 {
+    const struct kl_host_names *names = &x->o->node->hosts;
+    const struct kl_host vault = kl_host_of(names, KL_FRONT_VAULT, x->host.is_alias);
+    const struct kl_host management = kl_host_of(names, KL_FRONT_MANAGEMENT, x->host.is_alias);
+    const struct kl_host graph = kl_host_of(names, KL_FRONT_GRAPH, x->host.is_alias);
+
     kl_login_refuse(x, 400, "invalid_scope", 500011,
-                    "The scope must be https://vault.%s/.default, or the same URL with management "
-                    "or graph in place of vault.",
-                    x->gate->domain);
+                    "The scope must be https://%s/.default, https://%s/.default or "
+                    "https://%s/.default.",
+                    vault.name, management.name, graph.name);
 }
 
 /* Adds the members that only the token endpoint of version 1 has. Its times are strings. */
@@ -411,7 +419,7 @@ static const char *wanted(struct kl_exchange *x, const struct grant *grant, cons
     const char *audience = audience_of(x, scope);
 
     if (audience == NULL && grant->person && strstr(scope, "://") == NULL) {
-        return kl_gate_text(x, "https://graph.%s", x->gate->domain);
+        return kl_gate_text(x, "https://graph.%s", kl_gate_domain(x));
     }
     if (audience == NULL && !grant->person) {
         return "";
@@ -503,7 +511,7 @@ static void device_begun(struct kl_exchange *x, enum kl_status status,
 {
     const Kluis__V1__DeviceCodeResponse *r = (const void *)response;
     const uint64_t now_ms = x->o->agreed->wall_ms(x->o->agreed->ctx);
-    const char *page = kl_gate_text(x, "%s/device", kl_gate_url(x, "login"));
+    const char *page = kl_gate_text(x, "%s/device", kl_gate_url(x, KL_FRONT_LOGIN));
 
     if (status != KL_OK) {
         kl_login_failed(x, status, reply);

@@ -9,6 +9,7 @@
  * state for a page.
  */
 #include "server/gateway/login/forms.h"
+#include "server/gateway/portal.h"
 
 #include "common/base64.h"
 #include "common/names.h"
@@ -253,8 +254,8 @@ static bool read_ours(struct kl_exchange *x, struct kl_form *form)
     }
     expected = token_for(x, seed);
     token = kl_form_get(form, "token");
-    if (origin != NULL && strcasecmp(origin, kl_gate_url(x, "login")) == 0 && seed[0] != '\0' &&
-        strlen(expected) == SEED_LEN && strlen(token) == SEED_LEN &&
+    if (origin != NULL && strcasecmp(origin, kl_gate_url(x, KL_FRONT_LOGIN)) == 0 &&
+        seed[0] != '\0' && strlen(expected) == SEED_LEN && strlen(token) == SEED_LEN &&
         CRYPTO_memcmp(expected, token, SEED_LEN) == 0) {
         return true;
     }
@@ -368,7 +369,7 @@ static void go_to_provider(struct kl_exchange *x, const char *provider, const ch
 
     r.provider = text(provider);
     r.browser = text(need_seed(x, &t->cookie));
-    r.callback = kl_gate_text(x, "%s/sso/%s", kl_gate_url(x, "login"), provider);
+    r.callback = kl_gate_text(x, "%s/sso/%s", kl_gate_url(x, KL_FRONT_LOGIN), provider);
     r.user_code = text(user_code);
     r.app = text(kl_gate_query(x, "client_id"));
     r.redirect = text(kl_gate_query(x, "redirect_uri"));
@@ -411,13 +412,13 @@ static bool is_loopback(struct kl_exchange *x, const char *url, const char **ori
 
 static bool is_portal(struct kl_exchange *x, const char *url)
 {
-    return strcmp(url, kl_gate_text(x, "%s/portal/", kl_gate_url(x, "management"))) == 0;
+    return strcmp(url, kl_gate_text(x, "%s/portal/", kl_portal_origin(x))) == 0;
 }
 
 /* Returns true if `url` may receive codes, and sets *origin like is_loopback(). */
 static bool is_receiver(struct kl_exchange *x, const char *url, const char **origin)
 {
-    *origin = kl_gate_url(x, "management");
+    *origin = kl_portal_origin(x);
     return is_portal(x, url) || is_loopback(x, url, origin);
 }
 

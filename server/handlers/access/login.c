@@ -76,23 +76,28 @@ static void tried(const struct kl_call *call, const char *name, enum kl_status s
 
 /* ---- tokens ---- */
 
-/* Returns true if tokens may be issued for this audience. Only this cluster's own services qualify,
- * because no other service could detect that a token was revoked. */
-static bool is_audience(const char *domain, const char *audience)
+/*
+ * Writes the "aud" claim for the audience that a client asks for. An alias gets the claim of the
+ * name under the domain, which every node accepts at every name of that API. Returns false for any
+ * other service than this cluster's, because it could not detect that a token was revoked.
+ */
+static bool find_audience(const struct kl_host_names *hosts, const char *asked,
+                          char claim[KL_AUDIENCE_MAX])
 {
-    static const char *const hosts[] = {"https://vault.", "https://management.", "https://graph."};
+    static const char scheme[] = "https://";
+    struct kl_host host;
 
-    if (audience[0] == '\0' || strcmp(audience, KL_AUDIENCE) == 0) {
+    if (asked[0] == '\0' || strcmp(asked, KL_AUDIENCE) == 0) {
+        (void)snprintf(claim, KL_AUDIENCE_MAX, "%s", KL_AUDIENCE);
         return true;
     }
-    for (size_t i = 0; i < sizeof hosts / sizeof hosts[0]; i++) {
-        const size_t n = strlen(hosts[i]);
-
-        if (strncmp(audience, hosts[i], n) == 0 && strcmp(audience + n, domain) == 0) {
-            return domain[0] != '\0';
-        }
+    if (strncmp(asked, scheme, strlen(scheme)) != 0 ||
+        !kl_host_find(hosts, kl_bytes_str(asked + strlen(scheme)), &host) ||
+        host.front == KL_FRONT_LOGIN) {
+        return false;
     }
-    return false;
+    kl_host_audience(hosts, host.front, claim);
+    return true;
 }
 
 /* Checks that an application's client id is a UUID, so that the audience of its tokens can never be
@@ -113,7 +118,7 @@ static enum kl_status check_people(struct kl_call *call, const Kluis__V1__TokenR
     enum kl_status st = later || req->app[0] != '\0' ? check_app(call, req->app) : KL_OK;
 
     if (st == KL_OK && req->issuer[0] != '\0' &&
-        !kl_is_login_address(call->node->domain, req->issuer)) {
+        !kl_is_login_address(&call->node->hosts, req->issuer)) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "issuer",
                            "the issuer must be a URL under https://login.DOMAIN, where DOMAIN is "
                            "the cluster's domain");
@@ -130,6 +135,7 @@ static enum kl_status check_proof(struct kl_call *call, const Kluis__V1__TokenRe
 {
     const char *const proofs[] = {req->secret,        req->password, req->assertion,  req->foreign,
                                   req->refresh_token, req->code,     req->device_code};
+    char audience[KL_AUDIENCE_MAX];
     size_t n = 0;
     size_t which = 0;
 
@@ -148,7 +154,7 @@ static enum kl_status check_proof(struct kl_call *call, const Kluis__V1__TokenRe
             call, KL_INVALID_ARGUMENT, "client_id",
             "the client id of a service principal or the name of a user is required");
     }
-    if (!is_audience(call->node->domain, req->audience)) {
+    if (!find_audience(&call->node->hosts, req->audience, audience)) {
         return kl_call_field(
             call, KL_INVALID_ARGUMENT, "audience",
             "the audience must be \"kluis\", https://vault.DOMAIN, https://management.DOMAIN or "
@@ -200,7 +206,7 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
 {
     const Kluis__V1__TokenRequest *req = (const void *)call->request;
     const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)s->who.value;
-    const char *audience = req->audience[0] == '\0' ? KL_AUDIENCE : req->audience;
+    char audience[KL_AUDIENCE_MAX];
     Kluis__V1__TokenResponse *r = new_response(call);
     struct kl_buf token = KL_BUF(KL_TOKEN_MAX);
     enum kl_status st = r == NULL ? KL_NO_MEMORY : KL_OK;
@@ -210,6 +216,9 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s",
                    p->app_id[0] == '\0' ? p->name : p->app_id);
+    if (st == KL_OK && !find_audience(l->hosts, req->audience, audience)) {
+        st = KL_INTERNAL; /* check_proof() has accepted the audience. */
+    }
     st = st == KL_OK ? kl_login_token(l, s, audience, &token, &r->expires_ms) : st;
     st = st == KL_OK ? put_text(&token, &r->access_token) : st;
     st = st == KL_OK && s->credential_id[0] != '\0' && req->app[0] != '\0'
@@ -248,7 +257,7 @@ enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *l, struct k
                            .ring = call->keyring,
                            .entropy = call->entropy,
                            .now_ms = call->time_ms,
-                           .domain = call->node->domain,
+                           .hosts = &call->node->hosts,
                            /* A login never asks for a stale read, so this is an emergency read. */
                            .emergency = call->stale};
     /* Every expiry depends on the cluster time, which is unknown just after a start. */
@@ -498,7 +507,7 @@ enum kl_status kl_plan_identity_device_code(struct kl_call *call, struct kl_plan
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->app);
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK && call->node->domain[0] == '\0') {
+    if (st == KL_OK && call->node->hosts.domain[0] == '\0') {
         st = kl_call_field(call, KL_NOT_ALLOWED, "app",
                            "device login needs the login page, but this node does not serve HTTPS");
     }

@@ -64,9 +64,9 @@ enum kl_status kl_plan_identity_providers(struct kl_call *call, struct kl_plan *
         return st;
     }
     if (port == 443) {
-        (void)snprintf(url, sizeof url, "https://login.%s", call->node->domain);
+        (void)snprintf(url, sizeof url, "https://login.%s", call->node->hosts.domain);
     } else {
-        (void)snprintf(url, sizeof url, "https://login.%s:%u", call->node->domain, port);
+        (void)snprintf(url, sizeof url, "https://login.%s:%u", call->node->hosts.domain, port);
     }
     return kl_pb_string(&l.r->login_url, url);
 }
@@ -84,9 +84,9 @@ static enum kl_status add_fields(struct kl_buf *form, const char *const (*fields
 }
 
 /* Returns true if the URL is the provider's own redirect URI on this cluster's login host. */
-static bool is_callback(const char *domain, const char *url, const char *provider)
+static bool is_callback(const struct kl_host_names *hosts, const char *url, const char *provider)
 {
-    const char *path = kl_is_login_address(domain, url) && strlen(url) <= KL_URL_MAX
+    const char *path = kl_is_login_address(hosts, url) && strlen(url) <= KL_URL_MAX
                            ? strchr(url + strlen("https://"), '/')
                            : NULL;
 
@@ -101,7 +101,7 @@ static enum kl_status check_begin(struct kl_call *call, const Kluis__V1__SignOnB
         return kl_call_field(call, KL_INVALID_ARGUMENT, "browser",
                              "the browser's value must have 43 characters");
     }
-    if (!is_callback(call->node->domain, req->callback, req->provider)) {
+    if (!is_callback(&call->node->hosts, req->callback, req->provider)) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "callback",
                              "the callback must be https://login.DOMAIN/sso/PROVIDER, where DOMAIN "
                              "is the cluster's domain");

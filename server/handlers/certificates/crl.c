@@ -101,7 +101,7 @@ enum kl_status kl_crl_url(const struct kl_call *call, const char *vault, const c
             (void)snprintf(port, sizeof port, ":%u", https_port);
         }
         (void)snprintf(url, KL_CRL_URL_SIZE, "https://%s.vault.%s%s/crl/%s/%s.crl", vault,
-                       node->domain, port, authority, hex);
+                       node->hosts.domain, port, authority, hex);
     }
     return KL_OK;
 }

@@ -50,7 +50,7 @@ static enum kl_status add_https(const struct kl_call *call, Kluis__V1__Discovery
         return KL_NO_MEMORY;
     }
     r->https->port = port;
-    st = kl_pb_string(&r->https->domain, node->domain);
+    st = kl_pb_string(&r->https->domain, node->hosts.domain);
     st = st == KL_OK ? kl_pb_string(&r->https->subscription, node->default_subscription) : st;
     if (st == KL_OK && layout->locations_n != 0) {
         st = kl_pb_string(&r->https->location, layout->locations[0]);

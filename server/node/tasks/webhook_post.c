@@ -37,12 +37,12 @@ static enum kl_status put_object_id(struct kl_buf *to, const struct kl_node_view
                                     const char *vault, const struct kl_webhook_event *event)
 {
     const unsigned port = atomic_load(&node->https_port);
-    const bool https = node->domain[0] != '\0';
+    const bool https = node->hosts.domain[0] != '\0';
     char host[KL_VAULT_NAME_MAX + 1];
     enum kl_status st;
 
     kl_name_fold(vault, host, sizeof host);
-    st = https ? kl_buf_printf(to, "https://%s.vault.%s", host, node->domain)
+    st = https ? kl_buf_printf(to, "https://%s.vault.%s", host, node->hosts.domain)
                : kl_buf_printf(to, "kluis://%s", vault);
     st = st == KL_OK && https && port != 0 && port != 443 ? kl_buf_printf(to, ":%u", port) : st;
     return st == KL_OK && event->kind != KL_KIND_VAULT

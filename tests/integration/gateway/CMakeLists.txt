@@ -1,6 +1,6 @@
 # Each script starts a node of its own and calls it over HTTPS.
-foreach(script arm audit bad_input certificate_policies certificates deployments dev groups keys login pending portal powershell
-               quickstarts restrictions roles round_trip_objects sign_on specs wire written)
+foreach(script aliases arm audit bad_input certificate_policies certificates deployments dev groups java keys login pending portal
+               powershell quickstarts restrictions roles round_trip_objects sign_on specs wire written)
   kluis_script(${script} 300 ${programs})
 endforeach()
 

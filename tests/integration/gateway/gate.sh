@@ -42,3 +42,35 @@ refuses() {
     [ "$got" = "$1" ] || fail "$3 $4 ${5-}: \"$got\", not \"$1\": $(cat answer)"
     get .error.message | grep -qF -e "$2" || fail "$3 $4 ${5-}: no \"$2\" in $(get .error.message)"
 }
+# send STATUS METHOD URL CURL-OPTIONS...: sends a request for any host to the node. The body is then in
+# `answer`, and the headers are in `headers`.
+send() {
+    status=$(curl -sS -g --max-time 60 --noproxy '*' --connect-to "::127.0.0.1:$https" --cacert "$KLUIS_CA_FILE" -X "$2" \
+        -H "x-ms-client-request-id: $(cat /proc/sys/kernel/random/uuid)" \
+        "${@:4}" -D headers -o answer -w '%{http_code}' "$3") || fail "$2 $3: no answer"
+    [ "$status" = "$1" ] || fail "$2 $3: $status, not $1: $(cat answer)"
+}
+# call TOKEN STATUS METHOD URL [JSON]: works like send, with a token and a body.
+call() {
+    printf '%s' "${5-}" >question
+    send "$2" "$3" "$4" -H "Authorization: Bearer $1" -H 'Content-Type: application/json; charset=utf-8' --data-binary @question
+}
+# challenge URL USER-AGENT: prints the challenge that this client gets without a token.
+challenge() {
+    send 401 GET "$1" -A "$2"
+    tr -d '\r' <headers | sed -n 's/^WWW-Authenticate: Bearer //Ip'
+}
+# restart KLUISD-OPTIONS...: stops the node, starts it with these options, and waits until it serves the vault.
+restart() {
+    kill "$pid"
+    wait "$pid"
+    "$kluisd" "$@" >log 2>&1 &
+    pid=$!
+    kluis secret list --vault-name team --timeout 60 -o none || fail "not ready: $(cat log)"
+}
+# reconfigure LINES: restarts the node on the same ports, with these further lines in [cluster].
+reconfigure() {
+    printf '%s\n' "$1" | sed -e '/^\[cluster\]/r /dev/stdin' -e "s/^\(listen_client = .*\):0$/\1:$port/" \
+        -e "s/^\(listen_https = .*\):0$/\1:$https/" node/kluisd.conf >node/changed.conf
+    restart --config node/changed.conf
+}

@@ -6,18 +6,6 @@ set -eu
 . "$(dirname "$(realpath "$0")")/gate.sh"
 
 at=kluis.localhost:$https
-# send STATUS METHOD URL CURL-OPTIONS...: the body is then in `answer`, and the headers in `headers`.
-send() {
-    status=$(curl -sS -g --max-time 60 --noproxy '*' --connect-to "::127.0.0.1:$https" --cacert "$KLUIS_CA_FILE" -X "$2" \
-        -H 'Accept-Language: en-US' -H "x-ms-client-request-id: $(cat /proc/sys/kernel/random/uuid)" \
-        "${@:4}" -D headers -o answer -w '%{http_code}' "$3") || fail "$2 $3: no answer"
-    [ "$status" = "$1" ] || fail "$2 $3: $status, not $1: $(cat answer)"
-}
-# call TOKEN STATUS METHOD URL [JSON]
-call() {
-    printf '%s' "${5-}" >question
-    send "$2" "$3" "$4" -H "Authorization: Bearer $1" -H 'Content-Type: application/json; charset=utf-8' --data-binary @question
-}
 arm() { call "$arm_token" "$1" "$2" "https://management.$at$3" "${4-}"; }
 graph() { call "$graph_token" "$1" "$2" "https://graph.$at/v1.0$3" "${4-}"; }
 # data STATUS METHOD PATH [JSON]: like the client, it first sends the request without a token or body.

@@ -86,6 +86,46 @@ TEST(join, takes_what_the_file_omits)
     CHECK(strstr(taken, "domain = kv.test\n") != NULL && strstr(taken, "rsa1_5") == NULL);
 }
 
+TEST(join, takes_aliases)
+{
+    char shared[KL_CONFIG_SHARED_LEN];
+
+    CHECK_EQ(parse(SHARED "domain = kv.test\nadfs_challenge = yes\n"
+                          "login_aliases = Login.A.example ,\tb.example\n",
+                   "", ""),
+             KL_OK);
+    kl_config_shared(&config, false, shared);
+    CHECK_EQ(parse("graph_aliases = c.example\n", "join = a:1\n", ""), KL_OK);
+    CHECK_EQ(kl_config_inherit(&config, "f", shared, err, sizeof err), KL_OK);
+    CHECK_STR(config.hosts.aliases[KL_FRONT_LOGIN], "login.a.example,b.example");
+    CHECK(config.adfs_challenge);
+    CHECK_EQ(parse("graph_aliases = b.example\n", "join = a:1\n", ""), KL_OK);
+    check_refused(kl_config_inherit(&config, "f", shared, err, sizeof err), "overlaps with");
+}
+
+TEST(join, bad_aliases)
+{
+    static const char *const cases[][2] = {
+        {"login_aliases = a.example\n", "f:5: login_aliases: this key needs domain"},
+        {"domain = d\nvault_aliases = *.vault.azure.net\n", "or a wildcard"},
+        {"domain = d\nlogin_aliases = https://a.example\n", "without https://"},
+        {"domain = d\nlogin_aliases = a.example:443\n", "a port"},
+        {"domain = d\nlogin_aliases = a.example b.example\n", "separated by commas"},
+        {"domain = d\nlogin_aliases = a.example,\n", "separated by commas"},
+        {"domain = d\ngraph_aliases = login.d\n",
+         "f:6: graph_aliases: login.d overlaps with login.d"},
+        {"domain = d\nvault_aliases = d\n", "vault_aliases: *.d overlaps with management.d"},
+    };
+    char lines[512];
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        (void)snprintf(lines, sizeof lines, SHARED "%s", cases[i][0]);
+        check_refused(parse(lines, "", ""), cases[i][1]);
+    }
+    (void)snprintf(lines, sizeof lines, SHARED "domain = d\nlogin_aliases = %0201d\n", 0);
+    check_refused(parse(lines, "", ""), "longer than 200 bytes");
+}
+
 TEST(join, checks_what_it_takes)
 {
     static const struct {

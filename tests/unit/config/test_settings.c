@@ -56,6 +56,11 @@ TEST(settings, differences)
              KL_SETTING_SUBSCRIPTION);
 
     paired();
+    kl_host_names_add_microsoft(&config.hosts);
+    kl_settings_digest(&config, theirs);
+    CHECK_EQ(kl_settings_differ(ours, KL_SETTINGS_N, theirs, KL_SETTINGS_N), KL_SETTING_ALIASES);
+
+    paired();
     config.workers = 9;
     config.election_timeout_ms = 1000;
     kl_settings_digest(&config, theirs);

@@ -218,10 +218,9 @@ static uint64_t counted_clock(void *ctx)
 /* Opens a gateway whose calls are all answered with `status`. */
 static void open_gate(enum kl_status status)
 {
-    static const struct kl_node_view node = {.node_id = 1};
+    static const struct kl_node_view node = {.node_id = 1, .hosts.domain = "kluis.test"};
     static const struct kl_clock clock = {.mono_us = counted_clock};
-    const struct kl_gate_options o = {.domain = "kluis.test",
-                                      .peers = &peers,
+    const struct kl_gate_options o = {.peers = &peers,
                                       .node = &node,
                                       .clock = &clock,
                                       .agreed = &kl_real_clock,

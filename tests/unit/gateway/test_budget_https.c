@@ -339,7 +339,6 @@ static const struct kl_entropy holding_entropy = {.fill = fill_or_hold};
 static void site_open(void)
 {
     struct kl_gate_options o = {.address = "127.0.0.1:0",
-                                .domain = "kluis.test",
                                 .agreed = &kl_real_clock,
                                 .clock = &kl_real_clock,
                                 .entropy = &holding_entropy};

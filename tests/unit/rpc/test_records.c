@@ -166,7 +166,7 @@ TEST(records, no_route_lets_an_unauthenticated_caller_fill_the_audit_log)
     people_tend(f);
     forget_records(f);
     f->token = "";
-    f->nodes[0].view.domain = "kluis.test";
+    f->nodes[0].view.hosts = (struct kl_host_names){.domain = "kluis.test"};
     begin.app = TEXT(APP);
     a = call(f, "/kluis.v1.Identity/DeviceCode", &begin.base);
     CHECK_OK(a.st);

@@ -407,7 +407,7 @@ static void add_provider(struct fix *f)
 
     f->nodes[0].view.issuers = &issuers;
     f->nodes[0].view.redeem = redeem;
-    f->nodes[0].view.domain = "kluis.test";
+    f->nodes[0].view.hosts = (struct kl_host_names){.domain = "kluis.test"};
     issuer.client_id = TEXT("kluis");
     set.issuer = &issuer;
     CHECK_OK(call_status(f, "/kluis.v1.Trust/Set", &set.base));
