@@ -72,3 +72,35 @@ lose_leader() {
     done
     return 1
 }
+
+with() { (export "${1?}" && "${@:2}"); } # VARIABLE=VALUE COMMAND...
+
+base64url() { basenc --base64url -w 0 | tr -d =; }
+
+# service_account_token SUBJECT: prints a token like those that Kubernetes projects into a pod.
+service_account_token() {
+    local header claims
+    header=$(printf '{"alg":"RS256","kid":"cluster"}' | base64url)
+    claims=$(printf '{"iss":"%s","sub":"%s","aud":["api://AzureADTokenExchange"],"iat":%d,"exp":%d}' \
+        "$ISSUER" "$1" "$EPOCHSECONDS" $((EPOCHSECONDS + 3600)) | base64url)
+    printf '%s.%s.' "$header" "$claims"
+    printf '%s.%s' "$header" "$claims" | openssl dgst -sha256 -sign issuer.key | base64url
+}
+
+# Writes the keys of the issuer $ISSUER to jwks.json, and the tokens of two service accounts to $TOKEN_FILE and other.token.
+make_issuer() {
+    local modulus
+    openssl genrsa -out issuer.key 2048 || return
+    modulus=$(openssl rsa -in issuer.key -noout -modulus | sed 's/.*=//' | basenc --base16 -d | base64url)
+    printf '{"keys":[{"kid":"cluster","kty":"RSA","alg":"RS256","use":"sig","n":"%s","e":"AQAB"}]}' "$modulus" >jwks.json
+    service_account_token system:serviceaccount:shop:web >"$TOKEN_FILE"
+    service_account_token system:serviceaccount:shop:other >other.token
+}
+
+# Compiles the program in dotnet/ to $KV_WORK/dotnet/Conformance. It needs no package source.
+build_dotnet() {
+    export DOTNET_ROOT=$KV_CLIENTS/conda/dotnet/lib/dotnet DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1 \
+        DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE=1 DOTNET_NOLOGO=1 DOTNET_LTTNG=0
+    "$DOTNET_ROOT/dotnet" build "$here/dotnet" --disable-build-servers --source "$KV_WORK" --artifacts-path "$KV_WORK/artifacts" \
+        --output "$KV_WORK/dotnet" "-p:AzureSdk=$KV_CLIENTS/dotnet-assemblies"
+}

@@ -9,29 +9,7 @@ export SOPS_DISABLE_VERSION_CHECK=true
 # An older azidentity ignores this variable, and would go on to look for a managed identity.
 check "sops can be limited to one kind of credential" grep -qa AZURE_TOKEN_CREDENTIALS "$(command -v sops)" || finish
 
-base64url() { basenc --base64url -w 0 | tr -d =; }
-
-# service_account_token SUBJECT: prints a token like those that Kubernetes projects into a pod.
-service_account_token() {
-    local header claims
-    header=$(printf '{"alg":"RS256","kid":"cluster"}' | base64url)
-    claims=$(printf '{"iss":"%s","sub":"%s","aud":["api://AzureADTokenExchange"],"iat":%d,"exp":%d}' \
-        "$ISSUER" "$1" "$EPOCHSECONDS" $((EPOCHSECONDS + 3600)) | base64url)
-    printf '%s.%s.' "$header" "$claims"
-    printf '%s.%s' "$header" "$claims" | openssl dgst -sha256 -sign issuer.key | base64url
-}
-
-make_issuer() {
-    local modulus
-    openssl genrsa -out issuer.key 2048 || return
-    modulus=$(openssl rsa -in issuer.key -noout -modulus | sed 's/.*=//' | basenc --base16 -d | base64url)
-    printf '{"keys":[{"kid":"cluster","kty":"RSA","alg":"RS256","use":"sig","n":"%s","e":"AQAB"}]}' "$modulus" >jwks.json
-    service_account_token system:serviceaccount:shop:web >"$TOKEN_FILE"
-    service_account_token system:serviceaccount:shop:other >other.token
-}
-
 password() { sops decrypt --extract '["password"]' "$1"; }
-with() { (export "${1?}" && "${@:2}"); } # VARIABLE=VALUE COMMAND...
 key() { kluis key "$1" --vault-name tools --name sops "${@:2}"; }
 
 check "recipe: preparation" recipe Preparation || finish
