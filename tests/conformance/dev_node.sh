@@ -42,13 +42,15 @@ use_resolved() {
 
 echo 'nameserver 127.0.0.53' | replace /etc/resolv.conf
 case $KV_SUITE in
-python | js) use_myhostname ;;
-portal) ;; # Browsers resolve names under .localhost themselves.
+python | js | dotnet) use_myhostname ;;
+portal | microsoft-names) ;; # Browsers resolve names under .localhost themselves, and Microsoft's are in /etc/hosts.
 *) use_resolved ;;
 esac
-[ "$KV_SUITE" = portal ] || check "the names resolve" eventually resolves || { cat ./*.log; finish; }
+[[ $KV_SUITE =~ portal|microsoft-names ]] || check "the names resolve" eventually resolves || { cat ./*.log; finish; }
 
-kluisd --dev --dir ~/kluis-dev &>node.log &
+options=()
+[ "$KV_SUITE" != microsoft-names ] || options=(--microsoft-names)
+kluisd --dev --dir ~/kluis-dev "${options[@]}" &>node.log &
 check "the node starts" eventually grep -q 'kluis is ready' node.log || finish
 
 case $KV_SUITE in
@@ -61,6 +63,20 @@ js)
     check "a vault" recipe "A vault for an SDK" && check "JavaScript" recipe JavaScript
     ;;
 sops) check "a vault" recipe "A vault for an SDK" && check "Go" recipe Go ;;
+dotnet)
+    check "a vault" recipe "A vault for an SDK" && check "the program compiles" build_dotnet || finish
+    kluis secret set --vault-name sdk-demo --name db --value s3cret -o none
+    reads=(https://sdk-demo.vault.kluis.localhost:7443 read db)
+    check "the check of the login host fails" refused 'Connection refused \(login.kluis.localhost:443\)' \
+        dotnet/Conformance secret "${reads[@]}"
+    check "without that check" prints s3cret dotnet/Conformance no-discovery "${reads[@]}"
+    check "with a managed identity" prints s3cret env -u KLUIS_TOKEN_FILE -u AZURE_CLIENT_SECRET KLUIS_CLIENT_ID="$AZURE_CLIENT_ID" \
+        KLUIS_CLIENT_SECRET="$AZURE_CLIENT_SECRET" kluis exec --managed-identity -- dotnet/Conformance managed "${reads[@]}"
+    ;;
+microsoft-names)
+    page=$here/../../client/microsoft-names.md
+    check "the development node" recipe "On the development node" && check "az" recipe az && check "chezmoi" recipe chezmoi
+    ;;
 az) check "az" recipe az ;;
 terraform)
     printf 'provider_installation {\n  filesystem_mirror { path = "%s/plugins" }\n}\n' "$KV_PROGRAMS" >terraformrc

@@ -18,7 +18,8 @@ class Tier(enum.IntEnum):
 TIERS = {
     Tier.DEFAULT: "tidy unit integration fuzz sim cluster manual recorded drills".split(),
     Tier.FULL: "release clang lint threaded scale compat portal az".split(),
-    Tier.SOAK: "sanitized sdks terraform sops sso regions applications balancer packages kubernetes long".split(),
+    Tier.SOAK: """sanitized sdks dotnet microsoft-names terraform sops sso regions applications balancer packages
+        kubernetes long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
@@ -106,8 +107,10 @@ def full_tier_scripts(tier: Tier) -> Iterator[Job]:
 
 
 def soak_tier_scripts() -> Iterator[Job]:
-    for suite, name in ("sdks", "python"), ("sdks", "js"), ("terraform", "terraform"), ("sops", "sops"):
+    for suite, name in (("sdks", "python"), ("sdks", "js"), ("dotnet", "dotnet"), ("microsoft-names", "microsoft-names"),
+                        ("terraform", "terraform"), ("sops", "sops")):
         yield from (client(suite, name), client(suite, name, "--dev"))
+    yield from (client("sdks", "ansible"), client("terraform", "opentofu"))
     yield from (client("sops", "vault-seal"), client("long", "old-az"), client("long", "az-fields", ""))
     yield drill("regions.drills", "region-grown region-replaced vault-moved")
     yield drill("regions.partial", "link-cut-degraded disks-slow")
