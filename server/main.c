@@ -57,7 +57,7 @@ static const char usage[] =
     "                                     in DIR (default: a new directory in /tmp, not deleted);\n"
     "                                     DIR/env has the settings for kluis, az, SDKs, "
     "Terraform;\n"
-    "                                     the last option adds Azure's host names, on port 443\n"
+    "                                     --microsoft-names adds Azure's host names, on port 443\n"
     "\n"
     "Recover after a majority of the nodes is permanently lost (kluisd recover --help):\n"
     "  kluisd recover --config FILE --lost ID[,ID...] [--reports FILE[,FILE...]]\n"
@@ -73,7 +73,8 @@ static const char usage[] =
     "  kluisd --make-ca DIR --cluster NAME [--days N]\n"
     "                                     create the cluster's CA: DIR/ca.crt and DIR/ca.key\n"
     "  kluisd --issue DIR --name NAME --cluster NAME --node-id ID --hosts HOST[,HOST...]\n"
-    "         [--days N]                  create DIR/NAME.crt and DIR/NAME.key, signed by the CA\n"
+    "         [--days N]                  create DIR/NAME.crt and DIR/NAME.key, signed by the CA;\n"
+    "                                     with --node-id none, the certificate serves only HTTPS\n"
     "  kluisd --issue DIR --name NAME --renew [--days N]\n"
     "                                     renew a certificate, keeping its names\n"
     "  kluisd --make-ca DIR --renew [--days N]\n"
@@ -112,6 +113,7 @@ struct arguments {
     const char *name, *cluster, *hosts;
     uint64_t node_id, day_ms, days, shares, threshold;
     bool init, join, check, dev, renew, make_hsm_keys, microsoft_names;
+    bool no_node; /* --node-id none asks for a certificate that does not identify a node. */
 };
 
 enum option_id {
@@ -243,7 +245,11 @@ static int take_option(struct arguments *a, int id)
         a->make_hsm_keys = true;
         return -1;
     case OPT_NODE_ID:
-        return number("node-id", optarg, 1, KL_NODE_ID_MAX, &a->node_id) ? -1 : KL_EXIT_USAGE;
+        a->node_id = 0;
+        a->no_node = strcmp(optarg, "none") == 0;
+        return a->no_node || number("node-id", optarg, 1, KL_NODE_ID_MAX, &a->node_id)
+                   ? -1
+                   : KL_EXIT_USAGE;
     case OPT_DAY_MS:
         return number("day-ms", optarg, 1, KL_DAY_MS, &a->day_ms) ? -1 : KL_EXIT_USAGE;
     case OPT_DAYS:
@@ -305,10 +311,11 @@ static int make_ca(const struct arguments *a)
 static int issue(const struct arguments *a)
 {
     const int days = a->days == 0 ? CERT_DAYS : (int)a->days;
+    const bool has_id = a->node_id != 0 || a->no_node;
     char err[ERR_LEN] = "";
     enum kl_status st;
 
-    if (a->renew && (a->cluster != NULL || a->node_id != 0 || a->hosts != NULL)) {
+    if (a->renew && (a->cluster != NULL || has_id || a->hosts != NULL)) {
         return fail(KL_EXIT_USAGE,
                     "--renew keeps the cluster, node id and hosts of the existing certificate; "
                     "omit --cluster, --node-id and --hosts, or omit --renew");
@@ -319,8 +326,9 @@ static int issue(const struct arguments *a)
     if (!a->renew && a->cluster == NULL) {
         return fail(KL_EXIT_USAGE, "--cluster NAME is needed");
     }
-    if (!a->renew && (a->name == NULL || a->node_id == 0 || a->hosts == NULL || a->hosts[0] == 0)) {
-        return fail(KL_EXIT_USAGE, "--issue needs --name, --node-id and --hosts");
+    if (!a->renew && (a->name == NULL || !has_id || a->hosts == NULL || a->hosts[0] == 0)) {
+        return fail(KL_EXIT_USAGE, "--issue needs --name, --node-id and --hosts; for an HTTPS "
+                                   "certificate, give --node-id none");
     }
     st = a->renew ? kl_ca_renew_leaf(a->issue, a->name, days, err, sizeof err)
                   : kl_ca_issue(a->issue, a->name, a->cluster, a->node_id, a->hosts, days, err,
@@ -766,9 +774,33 @@ static int modes(const struct arguments *a)
            (a->operator_token != NULL) + (a->make_shares != NULL);
 }
 
+/* Returns a message if some of the options cannot be used together, and otherwise NULL. */
+static const char *wrong_combination(const struct arguments *a)
+{
+    if (modes(a) > 1) {
+        return "only one of --init, --join, --check, --dev, --make-ca, --issue, --make-seal, "
+               "--make-shares, --make-hsm-keys and --make-token can be given at a time\n"
+               "Try 'kluisd --help'.";
+    }
+    if (a->renew && a->issue == NULL && a->make_ca == NULL) {
+        return "--renew can only be used with --issue or --make-ca";
+    }
+    if ((a->shares != 0 || a->threshold != 0) && a->make_shares == NULL) {
+        return "--shares and --threshold can only be used with --make-shares";
+    }
+    if (a->microsoft_names && !a->dev) {
+        return "--microsoft-names can only be used with --dev or --make-cluster";
+    }
+    if (a->dev && a->config != NULL) {
+        return "--dev writes its own configuration: only one of --dev and --config can be given";
+    }
+    return NULL;
+}
+
 int main(int argc, char **argv)
 {
     struct arguments a = {.config = NULL};
+    const char *why;
     sigset_t early;
     int id;
 
@@ -806,25 +838,9 @@ int main(int argc, char **argv)
                       argv[optind]);
         return KL_EXIT_USAGE;
     }
-    if (modes(&a) > 1) {
-        return fail(KL_EXIT_USAGE,
-                    "only one of --init, --join, --check, --dev, --make-ca, --issue, --make-seal, "
-                    "--make-shares, --make-hsm-keys and --make-token can be given at a time\n"
-                    "Try 'kluisd --help'.");
-    }
-    if (a.renew && a.issue == NULL && a.make_ca == NULL) {
-        return fail(KL_EXIT_USAGE, "--renew can only be used with --issue or --make-ca");
-    }
-    if ((a.shares != 0 || a.threshold != 0) && a.make_shares == NULL) {
-        return fail(KL_EXIT_USAGE, "--shares and --threshold can only be used with --make-shares");
-    }
-    if (a.microsoft_names && !a.dev) {
-        return fail(KL_EXIT_USAGE,
-                    "--microsoft-names can only be used with --dev or --make-cluster");
-    }
-    if (a.dev && a.config != NULL) {
-        return fail(KL_EXIT_USAGE, "--dev writes its own configuration: only one of --dev and "
-                                   "--config can be given");
+    why = wrong_combination(&a);
+    if (why != NULL) {
+        return fail(KL_EXIT_USAGE, why);
     }
     if (a.make_ca != NULL || a.issue != NULL || a.make_seal != NULL || a.make_token != NULL ||
         a.operator_token != NULL || a.make_shares != NULL) {

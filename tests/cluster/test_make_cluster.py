@@ -74,6 +74,12 @@ class MakeCluster(unittest.TestCase):
                 self.assertEqual(name in names, bool(words), name)
             self.assertIn("*.vault.kv.example.net", names)
 
+    def test_a_new_https_certificate_does_not_identify_a_node(self):
+        self.assertEqual(make("c", *ONE).returncode, 0)
+        subprocess.run([KLUISD, "--issue", "c/ca", "--name", "https", "--cluster", "kluis", "--node-id", "none",
+                        "--hosts", "*.vault.azure.net"], capture_output=True, check=True)
+        self.assertEqual(hosts("c/ca/https.crt").split("\n")[1].strip(), "DNS:*.vault.azure.net")
+
     def test_the_path_stays_text_in_env(self):
         folder = "it's $(touch run) `here`"
         self.assertEqual(make(folder, *ONE).returncode, 0)
