@@ -167,7 +167,16 @@ static enum kl_status set_folded(const struct kl_config_parser *p, const struct 
     return st;
 }
 
-/* Parses a list of host names, and stores it in lower case and without blanks. */
+/* Returns true for a DNS name of several labels that is not an IPv4 address. */
+static bool is_alias(const char *name)
+{
+    const char *last = strrchr(name, '.');
+
+    return last != NULL && is_domain(name) && !all_of(last + 1, strlen(last + 1), "0123456789");
+}
+
+/* Parses a list of host names, and stores it in lower case and without blanks. The value "off" is
+ * the empty list, with which a joined node overrides the list that it has inherited. */
 static enum kl_status set_hosts(const struct kl_config_parser *p, const struct kl_config_key *key,
                                 const char *value, char *to)
 {
@@ -177,6 +186,9 @@ static enum kl_status set_hosts(const struct kl_config_parser *p, const struct k
     enum kl_status st;
 
     assert(key->size == sizeof list);
+    if (strcmp(value, "off") == 0) {
+        return KL_OK;
+    }
     st = set_folded(p, key, value, list);
     while (st == KL_OK && rest != NULL) {
         char *name = strsep(&rest, ",");
@@ -187,10 +199,10 @@ static enum kl_status set_hosts(const struct kl_config_parser *p, const struct k
         while (n != 0 && strchr(blanks, name[n - 1]) != NULL) {
             name[--n] = '\0';
         }
-        if (n == 0 || !is_domain(name)) {
+        if (!is_alias(name)) {
             return bad_value(p, key, value,
-                             "DNS names that are separated by commas, without https://, a port or "
-                             "a wildcard");
+                             "off, or DNS names such as vault.azure.net that are separated by "
+                             "commas, without https://, a port or a wildcard");
         }
         len += (size_t)snprintf(to + len, key->size - len, "%s%s", len == 0 ? "" : ",", name);
     }
@@ -217,11 +229,11 @@ bool kl_config_aliases_are_wrong(const struct kl_config *c, char key[KL_CONFIG_K
     }
     (void)snprintf(key, KL_CONFIG_KEY_SIZE, "%s_aliases", kl_front_label(alias.front));
     (void)snprintf(why, KL_CONFIG_WHY_SIZE,
-                   "%s%s overlaps with %s%s, which is a name of the %s API; a host name can serve "
-                   "only one API, so choose another alias",
-                   alias.front == KL_FRONT_VAULT ? "*." : "", alias.name,
-                   other.front == KL_FRONT_VAULT ? "*." : "", other.name,
-                   kl_front_label(other.front));
+                   "a host name can serve only one API, but the %s API would have %s%s and the %s "
+                   "API has %s%s; choose another alias",
+                   kl_front_label(alias.front), alias.front == KL_FRONT_VAULT ? "*." : "",
+                   alias.name, kl_front_label(other.front),
+                   other.front == KL_FRONT_VAULT ? "*." : "", other.name);
     return true;
 }
 

@@ -100,7 +100,10 @@ TEST(join, takes_aliases)
     CHECK_STR(config.hosts.aliases[KL_FRONT_LOGIN], "login.a.example,b.example");
     CHECK(config.adfs_challenge);
     CHECK_EQ(parse("graph_aliases = b.example\n", "join = a:1\n", ""), KL_OK);
-    check_refused(kl_config_inherit(&config, "f", shared, err, sizeof err), "overlaps with");
+    check_refused(kl_config_inherit(&config, "f", shared, err, sizeof err), "only one API");
+    CHECK_EQ(parse("login_aliases = off\n", "join = a:1\n", ""), KL_OK);
+    CHECK_EQ(kl_config_inherit(&config, "f", shared, err, sizeof err), KL_OK);
+    CHECK_STR(config.hosts.aliases[KL_FRONT_LOGIN], "");
 }
 
 TEST(join, bad_aliases)
@@ -113,8 +116,11 @@ TEST(join, bad_aliases)
         {"domain = d\nlogin_aliases = a.example b.example\n", "separated by commas"},
         {"domain = d\nlogin_aliases = a.example,\n", "separated by commas"},
         {"domain = d\ngraph_aliases = login.d\n",
-         "f:6: graph_aliases: login.d overlaps with login.d"},
-        {"domain = d\nvault_aliases = d\n", "vault_aliases: *.d overlaps with management.d"},
+         "f:6: graph_aliases: a host name can serve only one API"},
+        {"domain = a.b\nvault_aliases = a.b\n",
+         "would have *.a.b and the management API has management.a.b"},
+        {"domain = d\nvault_aliases = none\n", "must be off, or DNS names"},
+        {"domain = d\nvault_aliases = 10.0.0.1\n", "must be off, or DNS names"},
     };
     char lines[512];
 
