@@ -265,6 +265,22 @@ const char *kl_gate_limit(const Kluis__V1__Reply *reply)
     return reply == NULL || reply->n_fields == 0 ? "" : reply->fields[0]->limit;
 }
 
+/* Returns true if the caller takes this vault for one of Azure: the request used a name that the
+ * vault has only as an alias, and the challenge names a login host of Microsoft. */
+static bool stands_in_for_azure(const struct kl_exchange *x)
+{
+    static const char *const microsoft[] = {"login.microsoftonline.com", "login.windows.net",
+                                            "login.microsoftonline.us", "login.chinacloudapi.cn"};
+    const struct kl_host own = kl_host_of(&x->o->node->hosts, KL_FRONT_VAULT, false);
+    const struct kl_host login = kl_host_of(&x->o->node->hosts, KL_FRONT_LOGIN, true);
+    bool found = false;
+
+    for (size_t i = 0; i < sizeof microsoft / sizeof microsoft[0]; i++) {
+        found = found || strcmp(login.name, microsoft[i]) == 0;
+    }
+    return found && strcmp(x->host.name, own.name) != 0;
+}
+
 /*
  * Returns the tenant for a challenge. It depends on the User-Agent, because no single challenge
  * suits all of Microsoft's SDKs. Programs log in to the tenant "adfs", so that they do not ask
@@ -274,16 +290,15 @@ const char *kl_gate_limit(const Kluis__V1__Reply *reply)
  * challenge without a tenant, but then sends every call twice. The other SDKs always accept the id,
  * and JavaScript refuses "adfs" if it is configured with the id.
  *
- * Under an alias of the login host, programs use the id, as they do with Azure.
+ * Under Microsoft's host names, programs use the id, as they do with Azure.
  */
 static const char *challenge_tenant(const struct kl_exchange *x, const struct kl_cluster_ids *ids)
 {
     const char *agent = kl_http_header(x->head, "User-Agent");
     const bool go_sdk = agent != NULL && strstr(agent, "azsdk-go-") != NULL;
     const bool java_sdk = agent != NULL && strstr(agent, "azsdk-java-") != NULL;
-    const struct kl_host login = kl_host_of(&x->o->node->hosts, KL_FRONT_LOGIN, x->host.is_alias);
 
-    if (x->host.front != KL_FRONT_VAULT || login.is_alias) {
+    if (x->host.front != KL_FRONT_VAULT || stands_in_for_azure(x)) {
         return ids->tenant;
     }
     if (x->o->adfs_challenge && (go_sdk || java_sdk)) {

@@ -120,3 +120,11 @@ send 200 GET 'https://shop.vault.old.example/secrets/one?api-version=7.4' --inse
 is https://shop.vault.old.example get '.id | split("/secrets")[0]'
 is 'authorization="https://login.kluis.localhost/", resource="https://vault.azure.net"' challenge "$secrets" azsdk-go-azsecrets/v1.4.0
 send 404 GET "$login/common/discovery/keys"
+
+# ---- a Go program with the tenant adfs keeps its challenge under a former domain, and under the domain azure.net
+go_tenant() { challenge "$secrets" azsdk-go-azsecrets/v1.4.0 | sed 's|authorization="https://[^/]*/\([^"]*\)".*|\1|'; }
+reconfigure $'vault_aliases = vault.azure.net\nlogin_aliases = login.azure.net\nadfs_challenge = yes'
+is adfs go_tenant
+sed -i 's/^domain = .*/domain = azure.net/' node/kluisd.conf
+reconfigure $'vault_aliases = vault.azure.net\nlogin_aliases = login.microsoftonline.com'
+is '' go_tenant
