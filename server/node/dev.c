@@ -448,6 +448,26 @@ static enum kl_status write_env(const struct kl_node *node, const char *dir, con
     return st;
 }
 
+static void print_microsoft_names(const struct kl_node *node)
+{
+    const char *listen = node->config.listen_https;
+    const int brackets = listen[0] == '[';
+    const int host_len = (int)(strrchr(listen, ':') - listen) - 2 * brackets;
+    const bool anywhere = strncmp(listen, "0.0.0.0:", 8) == 0 || strncmp(listen, "[::]:", 5) == 0;
+
+    (void)printf(
+        "This node also serves Microsoft's host names. Point them at it before you use the "
+        "file env,\nor clients send its credentials to Microsoft. Add this line to "
+        "/etc/hosts, with a name for each vault:\n\n"
+        "  %.*s login.microsoftonline.com management.azure.com graph.microsoft.com "
+        "demo.vault.azure.net\n\n",
+        anywhere ? (int)strlen("127.0.0.1") : host_len, anywhere ? "127.0.0.1" : listen + brackets);
+    if (kl_node_https_port(node) != 443) {
+        (void)printf("Clients use these names on port 443, so forward that port to port %u.\n\n",
+                     (unsigned)kl_node_https_port(node));
+    }
+}
+
 /* Prints the instructions. Scripts read the first line, the `export` lines and the vault's URL. */
 static void print_ready(const struct kl_node *node, const char *dir, bool has_access)
 {
@@ -475,15 +495,10 @@ static void print_ready(const struct kl_node *node, const char *dir, bool has_ac
                      dir, https, dir, dir);
     }
     if (has_microsoft_names(node)) {
-        (void)printf(
-            "This node also serves Microsoft's host names. Point them at it before you use "
-            "the file env,\nor clients send its credentials to Microsoft. Add this line to "
-            "/etc/hosts, with a name for each vault:\n\n"
-            "  %s login.microsoftonline.com management.azure.com graph.microsoft.com "
-            "demo.vault.azure.net\n\n",
-            strncmp(node->config.listen_https, "[::1]:", 6) == 0 ? "::1" : "127.0.0.1");
+        print_microsoft_names(node);
+    } else {
+        (void)printf("For host names and other client settings, run: kluis az-env\n\n");
     }
-    (void)printf("For host names and other client settings, run: kluis az-env\n\n");
     (void)fflush(stdout);
 }
 

@@ -46,11 +46,18 @@ asks 400 https://login.kluis.localhost https://vault.azure.net
 asserts 401 "$login/$tenant/oauth2/v2.0/token"
 refused 2 'only be used with --dev' "$kluisd" --microsoft-names --config node/kluisd.conf
 
-# ---- an existing development node gets the names, on port 443
-rm node/env
-restart --dev --dir "$PWD/node" --listen "127.0.0.1:$port" --microsoft-names
+# ---- an existing development node gets the names, by default on port 443
+with_names() {
+    restart --dev --dir "$PWD/node" --listen "127.0.0.1:$port" --microsoft-names "$@"
+    for _ in $(seq 600); do
+        ! grep -q 'kluis is ready' log || break
+        sleep 0.1
+    done
+}
+with_names --https 127.0.0.2:7443
+if ! grep -q '^  127.0.0.2 login' log || ! grep -q 'forward that port to port 7443' log; then fail "$(cat log)"; fi
+with_names
 https=443
-for _ in $(seq 600); do grep -q 'kluis is ready' log || sleep 0.1; done
 is "$tenant unset" env AZURE_AUTHORITY_HOST=earlier sh -c '. node/env && echo "$AZURE_TENANT_ID ${AZURE_AUTHORITY_HOST-unset}"'
 curl -sS --fail --noproxy '*' --cacert "$KLUIS_CA_FILE" -o answer "$login/$tenant/v2.0/.well-known/openid-configuration"
 is "$login/$tenant/v2.0 $login/$tenant/oauth2/v2.0/token" get '"\(.issuer) \(.token_endpoint)"'
