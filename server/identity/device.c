@@ -108,9 +108,10 @@ static enum kl_status draw(const struct kl_login *l, char code[KL_USER_CODE_LEN 
     return st;
 }
 
-enum kl_status kl_device_begin(const struct kl_login *l, const char *app, const char *address,
-                               struct kl_changes *changes, struct kl_buf *device_code,
-                               char user_code[KL_USER_CODE_LEN + 2], uint64_t *expires_ms)
+enum kl_status kl_device_begin(const struct kl_login *l, const char *app, const char *audience,
+                               const char *address, struct kl_changes *changes,
+                               struct kl_buf *device_code, char user_code[KL_USER_CODE_LEN + 2],
+                               uint64_t *expires_ms)
 {
     Kluis__Item__Assertion waits = KLUIS__ITEM__ASSERTION__INIT;
     Kluis__Item__Device device = KLUIS__ITEM__DEVICE__INIT;
@@ -133,6 +134,7 @@ enum kl_status kl_device_begin(const struct kl_login *l, const char *app, const 
         /* The cast is safe, because packing only reads the string. */
         device.app = ticket.app = (char *)(uintptr_t)app;
         device.address = (char *)(uintptr_t)address;
+        ticket.audience = (char *)(uintptr_t)audience;
         waits.device = &device;
         waits.expires_ms = ticket.ends_ms = *expires_ms;
         ticket.id = name;

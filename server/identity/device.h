@@ -11,11 +11,11 @@
 enum { KL_USER_CODE_LEN = 8, KL_DEVICES_MAX = 1000 };
 
 /* Starts a device login and adds it to `changes`. It appends the device code without a NUL, and
- * writes the code that the user must type to user_code. `address` is the requester's address.
- * Returns KL_EXHAUSTED if KL_DEVICES_MAX logins are pending. */
+ * writes the code that the user must type to user_code. `address` is the requester's address,
+ * and `audience` may be "". Returns KL_EXHAUSTED if KL_DEVICES_MAX logins are pending. */
 KL_MUST_USE enum kl_status kl_device_begin(const struct kl_login *login, const char *app,
-                                           const char *address, struct kl_changes *changes,
-                                           struct kl_buf *device_code,
+                                           const char *audience, const char *address,
+                                           struct kl_changes *changes, struct kl_buf *device_code,
                                            char user_code[KL_USER_CODE_LEN + 2],
                                            uint64_t *expires_ms);
 /* Finds a pending login by its user code, ignoring case and the dash. out->value is a

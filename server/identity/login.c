@@ -456,6 +456,7 @@ static enum kl_status check_ticket(const struct kl_login *l, const struct kl_pro
     } else if (use == KL_TICKET_CODE) {
         st = check_code(l, proof, t, changes, out, why, why_len);
     } else if (use == KL_TICKET_DEVICE) {
+        (void)snprintf(out->audience, sizeof out->audience, "%s", t->audience);
         st = kl_device_take(l, t, changes, out, principal_id);
     }
     kl_pb_wipe_free((ProtobufCMessage *)t, &kl_pb_allocator);

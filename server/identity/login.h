@@ -60,6 +60,7 @@ struct kl_session {
     char credential[KL_CREDENTIAL_CLAIM_SIZE];
     /* Another principal of the same account at a trusted issuer (accounts.h), or "". */
     char duplicate_id[KL_UUID_LEN + 1];
+    char audience[KL_AUDIENCE_MAX]; /* The audience that a device code names, or "". */
     enum kl_device_state device;
     enum kl_reason reason; /* The reason code of a refused login, or KL_REASON_NONE. */
 };

@@ -204,6 +204,13 @@ static const char *audience_of(struct kl_exchange *x, const char *scope)
     return kl_gate_text(x, "%s", audience);
 }
 
+static const char *scope_of(const struct kl_form *form)
+{
+    const char *scope = kl_form_get(form, "scope");
+
+    return scope[0] == '\0' ? kl_form_get(form, "resource") : scope;
+}
+
 static char *text(const char *s)
 {
     /* protobuf-c fields are not const, but serialising only reads them. */
@@ -482,9 +489,8 @@ static void token(struct kl_exchange *x)
     }
     x->state = asked;
     asked->grant = grant;
-    asked->scope = kl_form_get(&form, "scope");
+    asked->scope = scope_of(&form);
     asked->resource = kl_form_get(&form, "resource");
-    asked->scope = asked->scope[0] == '\0' ? asked->resource : asked->scope;
     asked->client_info = strcmp(kl_form_get(&form, "client_info"), "1") == 0;
     grant->fill(&form, &r);
     asked->is_signed = !grant->person && r.secret[0] == '\0';
@@ -498,6 +504,7 @@ static void token(struct kl_exchange *x)
     r.audience = text(wanted(x, grant, asked->scope));
     if (r.audience != NULL) {
         asked->no_audience = r.audience[0] == '\0';
+        r.audience_is_default = r.device_code[0] != '\0' && audience_of(x, asked->scope) == NULL;
         kl_gate_ask(
             x, r.password[0] == '\0' ? "/kluis.v1.Identity/Token" : "/kluis.v1.Identity/UserToken",
             &r.base, issued);
@@ -532,6 +539,7 @@ static void device_begun(struct kl_exchange *x, enum kl_status status,
 static void begin_device(struct kl_exchange *x)
 {
     Kluis__V1__DeviceCodeRequest r = KLUIS__V1__DEVICE_CODE_REQUEST__INIT;
+    const char *audience;
     struct kl_cluster_ids ids;
     struct kl_form form;
 
@@ -540,6 +548,9 @@ static void begin_device(struct kl_exchange *x)
         return;
     }
     r.app = text(kl_form_get(&form, "client_id"));
+    /* A client that follows RFC 8628 names its scope only here, and not when it polls. */
+    audience = audience_of(x, scope_of(&form));
+    r.audience = text(audience == NULL ? "" : audience);
     kl_gate_ask(x, "/kluis.v1.Identity/DeviceCode", &r.base, device_begun);
 }
 

@@ -100,6 +100,19 @@ static bool find_audience(const struct kl_host_names *hosts, const char *asked,
     return true;
 }
 
+static enum kl_status check_audience(struct kl_call *call, const char *asked)
+{
+    char claim[KL_AUDIENCE_MAX];
+
+    if (find_audience(&call->node->hosts, asked, claim)) {
+        return KL_OK;
+    }
+    return kl_call_field(
+        call, KL_INVALID_ARGUMENT, "audience",
+        "the audience must be \"kluis\", https://vault.DOMAIN, https://management.DOMAIN or "
+        "https://graph.DOMAIN, where DOMAIN is the cluster's domain");
+}
+
 /* Checks that an application's client id is a UUID, so that the audience of its tokens can never be
  * that of another service. */
 static enum kl_status check_app(struct kl_call *call, const char *app)
@@ -135,7 +148,6 @@ static enum kl_status check_proof(struct kl_call *call, const Kluis__V1__TokenRe
 {
     const char *const proofs[] = {req->secret,        req->password, req->assertion,  req->foreign,
                                   req->refresh_token, req->code,     req->device_code};
-    char audience[KL_AUDIENCE_MAX];
     size_t n = 0;
     size_t which = 0;
 
@@ -154,11 +166,8 @@ static enum kl_status check_proof(struct kl_call *call, const Kluis__V1__TokenRe
             call, KL_INVALID_ARGUMENT, "client_id",
             "the client id of a service principal or the name of a user is required");
     }
-    if (!find_audience(&call->node->hosts, req->audience, audience)) {
-        return kl_call_field(
-            call, KL_INVALID_ARGUMENT, "audience",
-            "the audience must be \"kluis\", https://vault.DOMAIN, https://management.DOMAIN or "
-            "https://graph.DOMAIN, where DOMAIN is the cluster's domain");
+    if (check_audience(call, req->audience) != KL_OK) {
+        return KL_INVALID_ARGUMENT;
     }
     *out = (struct kl_proof){.secret = req->secret,
                              .password = req->password,
@@ -206,6 +215,8 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
 {
     const Kluis__V1__TokenRequest *req = (const void *)call->request;
     const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)s->who.value;
+    const char *asked =
+        req->audience_is_default && s->audience[0] != '\0' ? s->audience : req->audience;
     char audience[KL_AUDIENCE_MAX];
     Kluis__V1__TokenResponse *r = new_response(call);
     struct kl_buf token = KL_BUF(KL_TOKEN_MAX);
@@ -216,8 +227,8 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s",
                    p->app_id[0] == '\0' ? p->name : p->app_id);
-    if (st == KL_OK && !find_audience(l->hosts, req->audience, audience)) {
-        st = KL_INTERNAL; /* check_proof() has accepted the audience. */
+    if (st == KL_OK && !find_audience(l->hosts, asked, audience)) {
+        st = check_audience(call, asked); /* The domain has changed since the device login began. */
     }
     st = st == KL_OK ? kl_login_token(l, s, audience, &token, &r->expires_ms) : st;
     st = st == KL_OK ? put_text(&token, &r->access_token) : st;
@@ -511,14 +522,15 @@ enum kl_status kl_plan_identity_device_code(struct kl_call *call, struct kl_plan
         st = kl_call_field(call, KL_NOT_ALLOWED, "app",
                            "device login needs the login page, but this node does not serve HTTPS");
     }
+    st = st == KL_OK ? check_audience(call, req->audience) : st;
     st = st == KL_OK ? may_try(call, device_code_name, "app") : st;
     if (st != KL_OK) {
         return st;
     }
     tried(call, device_code_name, KL_UNAUTHENTICATED);
     st = kl_login_begin(call, &l, &changes);
-    st = st == KL_OK ? kl_device_begin(&l, req->app, call->remote, changes, &device_code, user_code,
-                                       &r->expires_ms)
+    st = st == KL_OK ? kl_device_begin(&l, req->app, req->audience, call->remote, changes,
+                                       &device_code, user_code, &r->expires_ms)
                      : st;
     if (st == KL_EXHAUSTED) {
         st = kl_call_field(call, st, "app",

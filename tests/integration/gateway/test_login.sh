@@ -314,6 +314,14 @@ good device
 poll
 bad '400 expired_token 70019' 'Start the login again'
 
+# Python names its scope only at the start, as RFC 8628 says.
+post "/$tenant/oauth2/v2.0/devicecode" client_id=$app scope="$vault_scope openid"
+device=$(get .device_code) user_code=$(get .user_code)
+web /device
+submit /device -d "user_code=$user_code" -d name=ann@example.org --data-urlencode "password=$(cat password)"
+token client_id=$app grant_type=$device_grant device_code="$device"
+is https://vault.kluis.localhost jq -r .aud <(claims .access_token)
+
 # ---- a password change invalidates refresh tokens; repeated failed logins are throttled
 echo 'another horse battery' >password
 kluis principal update --id ann@example.org --password-file password -o none
