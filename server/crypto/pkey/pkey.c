@@ -87,7 +87,8 @@ enum kl_status kl_pkey_check(Kluis__Store__KeyPart *wanted, struct kl_flaw *flaw
         if (wanted->bits != 0 &&
             wanted->bits != kl_key_curve_bits((enum kl_key_curve)wanted->curve)) {
             return kl_flaw(flaw, KL_INVALID_ARGUMENT, "key_size",
-                           "the size of an EC key is determined by its curve; omit the size");
+                           "the size of an EC key is determined by its curve; omit the size, and "
+                           "name the curve, such as P-384");
         }
         wanted->bits = kl_key_curve_bits((enum kl_key_curve)wanted->curve);
         return KL_OK;

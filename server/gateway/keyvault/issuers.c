@@ -40,6 +40,17 @@ static void answer_contacts(struct kl_exchange *x, enum kl_status status,
                              "contacts", list));
 }
 
+/* Answers a request that has replaced the contacts with an empty list. */
+static void answer_no_contacts(struct kl_exchange *x, enum kl_status status,
+                               const Kluis__V1__Reply *reply, const ProtobufCMessage *response)
+{
+    const Kluis__V1__ContactsGetResponse none = KLUIS__V1__CONTACTS_GET_RESPONSE__INIT;
+    const bool had_none = status == KL_NOT_FOUND;
+
+    (void)response;
+    answer_contacts(x, had_none ? KL_OK : status, reply, &none.base);
+}
+
 void kl_contacts_get(struct kl_exchange *x)
 {
     Kluis__V1__ContactsGetRequest r = KLUIS__V1__CONTACTS_GET_REQUEST__INIT;
@@ -95,6 +106,14 @@ void kl_contacts_set(struct kl_exchange *x)
         r.n_contacts = i + 1;
     }
     if (kl_data_is_wrong(x)) {
+        return;
+    }
+    /* PowerShell removes the last contact with the body {}. A missing body is still refused. */
+    if (n == 0 && (x->head->length != 0 || x->head->chunked)) {
+        Kluis__V1__ContactsDeleteRequest all = KLUIS__V1__CONTACTS_DELETE_REQUEST__INIT;
+
+        all.vault = x->vault;
+        kl_gate_ask(x, "/kluis.v1.Contacts/Delete", &all.base, answer_no_contacts);
         return;
     }
     r.vault = x->vault;

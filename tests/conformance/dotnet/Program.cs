@@ -27,14 +27,21 @@ for (var round = 1; !File.Exists(argument); round++)
 static string Variable(string name) =>
     Environment.GetEnvironmentVariable(name) ?? throw new InvalidOperationException($"{name} is not set");
 
-static TokenCredential NewCredential(string login) => login switch
+// Az.Accounts uses this authority and this scope in an environment with -EnableAdfsAuthentication.
+TokenCredential LikePowerShell()
+{
+    var credential = new ClientSecretCredential("adfs", Variable("AZURE_CLIENT_ID"), Variable("AZURE_CLIENT_SECRET"),
+        new ClientSecretCredentialOptions { AuthorityHost = new Uri(Variable("AZURE_AUTHORITY_HOST") + "/adfs/") });
+    var scope = new TokenRequestContext([$"https://{vault.Host.Split('.', 2)[1]}/openid"]);
+    return DelegatedTokenCredential.Create((_, cancellation) => credential.GetToken(scope, cancellation));
+}
+
+TokenCredential NewCredential(string login) => login switch
 {
     "secret" or "certificate" => new EnvironmentCredential(),
     "federated" => new WorkloadIdentityCredential(),
     "managed" => new ManagedIdentityCredential(),
     "no-discovery" => new EnvironmentCredential(new EnvironmentCredentialOptions { DisableInstanceDiscovery = true }),
-    // Az.Accounts creates this credential for an environment with -EnableAdfsAuthentication.
-    "powershell" => new ClientSecretCredential("adfs", Variable("AZURE_CLIENT_ID"), Variable("AZURE_CLIENT_SECRET"),
-        new ClientSecretCredentialOptions { AuthorityHost = new Uri(Variable("AZURE_AUTHORITY_HOST") + "/adfs/") }),
+    "powershell" => LikePowerShell(),
     _ => throw new ArgumentException($"unknown login {login}", nameof(login)),
 };

@@ -161,7 +161,8 @@ refuses '409 Conflict' 'there is no secret' POST $c/greeting/create "$whole"
 refuses '404 ContactsNotFound' 'Contacts not found' GET $c/contacts
 refuses '404 ContactsNotFound' 'Contacts not found' DELETE $c/contacts
 refuses '400 BadParameter' 'email has' PUT $c/contacts '{"contacts":[{"email":"nobody"}]}'
-refuses '400 BadParameter' 'contacts has' PUT $c/contacts '{"contacts":[]}'
+refuses '400 BadParameter' 'contacts has' PUT $c/contacts ''
+gives '[]' '.contacts | tojson' PUT $c/contacts '{"contacts":[]}'
 refuses '400 BadParameter' 'contacts has' PUT $c/contacts '{"contacts":["a@example.com"]}'
 all='[{"email":"a@example.com","name":"Ann","phone":"020"},{"email":"b@example.com"}]'
 gives "$(url team)$c/contacts $all" '"\(.id) \(.contacts)"' PUT $c/contacts "{\"contacts\":$all}"

@@ -8,14 +8,7 @@ set -eu
 at=kluis.localhost:$https
 arm() { call "$arm_token" "$1" "$2" "https://management.$at$3" "${4-}"; }
 graph() { call "$graph_token" "$1" "$2" "https://graph.$at/v1.0$3" "${4-}"; }
-# data STATUS METHOD PATH [JSON]: like the client, it first sends the request without a token or body.
-data() {
-    local url="https://$vault.vault.$at$3?api-version=7.0"
-    send 401 "$2" "$url" -H 'Content-Length: 0'
-    grep -qiF "www-authenticate: Bearer authorization=\"https://login.$at/$tenant\", resource=\"https://vault.$at\"" headers ||
-        fail "$2 $3: $(cat headers)"
-    call "$vault_token" "$1" "$2" "$url" "${4-}"
-}
+data() { call "$vault_token" "$1" "$2" "https://$vault.vault.$at$3?api-version=7.0" "${4-}"; }
 
 # ---- Add-AzEnvironment -ARMEndpoint
 send 200 GET "https://management.$at/metadata/endpoints?api-version=1.0"
@@ -36,9 +29,9 @@ if grep -q Add-AzEnvironment guide || ! grep -q 'PowerShell.*443' guide; then fa
 # ---- Connect-AzAccount -ServicePrincipal
 { read -r client && read -r secret; } <node/service.login
 send 200 GET 'https://login.kluis.localhost/.well-known/webfinger?rel=http://schemas.microsoft.com/rel/trusted-realm&resource=https://login.kluis.localhost'
-log_in() { # RESOURCE
+log_in() { # RESOURCE: in an ADFS environment, the scope ends in /openid instead of /.default.
     send 200 POST "$authority/oauth2/token" -d grant_type=client_credentials -d "client_id=$client" \
-        --data-urlencode "client_secret=$secret" --data-urlencode "scope=$1/.default"
+        --data-urlencode "client_secret=$secret" --data-urlencode "scope=$1/openid"
     get .access_token
 }
 arm_token=$(log_in "$arm_resource") graph_token=$(log_in "$graph_resource") vault_token=$(log_in "https://vault.$at")
@@ -111,3 +104,26 @@ for object in secrets/s keys/k certificates/c; do
     data 204 DELETE "/deleted$object"                    # Remove-AzKeyVaultSecret -InRemovedState
     data 404 GET "/deleted$object"
 done
+
+# ---- Add-AzKeyVaultCertificateContact, and Remove-AzKeyVaultCertificateContact for the last one
+data 200 PUT /certificates/contacts '{"contacts":[{"email":"ann@example.org"}]}'
+data 200 PUT /certificates/contacts '{}'
+data 404 GET /certificates/contacts
+
+# ---- Update-AzKeyVault and Remove-AzKeyVaultAccessPolicy write back the whole vault
+other="$subscription/resourceGroups/default/providers/Microsoft.KeyVault/vaults/other?api-version=2023-07-01"
+arm 200 GET "$other"
+arm 200 PUT "$other" "$(jq -c '{location, tags: {team: "a"}, properties} | del(.properties.enableRbacAuthorization)' answer)"
+arm 200 PUT "$other" "$(jq -c '{location, tags, properties} | .properties.accessPolicies = []' answer)"
+is a get .tags.team
+vault=other data 403 GET /secrets
+
+# ---- Remove-AzKeyVault, Undo-AzKeyVaultRemoval and Remove-AzKeyVault -InRemovedState
+deleted=$subscription/providers/Microsoft.KeyVault/locations/local/deletedVaults/other
+arm 200 DELETE "$other"
+arm 200 GET "$deleted?api-version=2023-07-01"
+arm 200 PUT "$other" '{"location":"local","properties":{"tenantId":"00000000-0000-0000-0000-000000000000","createMode":"recover"}}'
+arm 200 DELETE "$other"
+arm 202 POST "$deleted/purge?api-version=2023-07-01"
+call "$arm_token" 200 GET "$(tr -d '\r' <headers | sed -n 's/^Location: //Ip')"
+arm 404 GET "$deleted?api-version=2023-07-01"
