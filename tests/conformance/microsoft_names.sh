@@ -12,7 +12,7 @@ ln -s /usr/bin/python3 ~/bin/
 settings() { compgen -e | grep -E '^(AZURE|ARM)_' | grep -vE '^AZURE_(CONFIG_DIR|CORE_)' | sort | xargs; }
 
 one_round_of_dotnet() {
-    dotnet/Conformance "$1" $url life "$1.stop" | { read -r && touch "$1.stop" && cat; }
+    dotnet/Conformance "$1" "$url" life "$1.stop" | { read -r && touch "$1.stop" && cat; }
     [ "${PIPESTATUS[*]}" = '0 0' ]
 }
 

@@ -107,8 +107,8 @@ def full_tier_scripts(tier: Tier) -> Iterator[Job]:
 
 
 def soak_tier_scripts() -> Iterator[Job]:
-    for suite, name in (("sdks", "python"), ("sdks", "js"), ("dotnet", "dotnet"), ("microsoft-names", "microsoft-names"),
-                        ("terraform", "terraform"), ("sops", "sops")):
+    for suite, name in (("sdks", "python"), ("sdks", "js"), ("dotnet", "dotnet"),
+                        ("microsoft-names", "microsoft-names"), ("terraform", "terraform"), ("sops", "sops")):
         yield from (client(suite, name), client(suite, name, "--dev"))
     yield from (client("sdks", "ansible"), client("terraform", "opentofu"))
     yield from (client("sops", "vault-seal"), client("long", "old-az"), client("long", "az-fields", ""))

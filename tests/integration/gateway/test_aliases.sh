@@ -58,6 +58,7 @@ with_names --https 127.0.0.2:7443
 if ! grep -q '^  127.0.0.2 login' log || ! grep -q 'forward that port to port 7443' log; then fail "$(cat log)"; fi
 with_names
 https=443
+# shellcheck disable=SC2016 # The inner shell expands the variables.
 is "$tenant unset" env AZURE_AUTHORITY_HOST=earlier sh -c '. node/env && echo "$AZURE_TENANT_ID ${AZURE_AUTHORITY_HOST-unset}"'
 curl -sS --fail --noproxy '*' --cacert "$KLUIS_CA_FILE" -o answer "$login/$tenant/v2.0/.well-known/openid-configuration"
 is "$login/$tenant/v2.0 $login/$tenant/oauth2/v2.0/token" get '"\(.issuer) \(.token_endpoint)"'
