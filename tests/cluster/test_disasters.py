@@ -384,7 +384,9 @@ def evacuation_during_rotation():
         with c.background("operator rotate") as rotation:
             until("the rotation", lambda: c.kluis("operator key-status")["olderRootKeys"] == 1)
             rotation.kill()
-        c.refuses("region remove --name west --lost", DENIED, "its pair east holds them")
+        # n1 counts as alive until the other follower's next report no longer names it.
+        until("the refusal because of the pair", lambda: "its pair east holds them" in
+              c.refuses("region remove --name west --lost", DENIED, "not lost").stderr)
         with c.background("region evacuate --name west") as evacuation:
             step = next(line for line in evacuation.stderr if "remove-node" in line)
             assert "waiting for the root key rotation" in step and "node n1" in step, step
