@@ -1,7 +1,7 @@
 /* Tests how often, and after how long, a candidate repeats an election (workarounds N26 and N27). */
 #include "tests/unit/raft/lab.h"
 
-enum { NODES = 3, ELECTED_MS = 90000 };
+enum { NODES = 3, ELECTED_MS = 90000, CONTROL_RUNS = 5 };
 
 static struct lab *started(unsigned workarounds_off)
 {
@@ -81,8 +81,15 @@ static bool elects_despite_slow_votes(unsigned workarounds_off, unsigned within_
 /* N27: the timeout doubles with each failed round, until a vote fits into it. */
 TEST(elections, timeout_grows_with_failed_rounds)
 {
+    bool elected = true;
+
     CHECK(elects_despite_slow_votes(0, ELECTED_MS));
-    CHECK(!elects_despite_slow_votes(KL_WORKAROUND_PATIENCE, 20 * LAB_ELECTION_MS));
+    /* The lab runs in real time. If a busy machine pauses it, a late vote can arrive before the
+     * overdue tick and elect a leader even without the workaround, so one run proves nothing. */
+    for (unsigned run = 0; elected && run < CONTROL_RUNS; run++) {
+        elected = elects_despite_slow_votes(KL_WORKAROUND_PATIENCE, 20 * LAB_ELECTION_MS);
+    }
+    CHECK(!elected);
 }
 
 /* The allowance covers the four syncs of a vote on the slower of two disks, up to a limit. */
