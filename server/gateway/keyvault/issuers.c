@@ -108,8 +108,9 @@ void kl_contacts_set(struct kl_exchange *x)
     if (kl_data_is_wrong(x)) {
         return;
     }
-    /* PowerShell removes the last contact with the body {}. A missing body is still refused. */
-    if (n == 0 && (x->head->length != 0 || x->head->chunked)) {
+    /* PowerShell removes the last contact with the body {}. A missing body reads the same, so only
+     * a request that states the length of its body may remove the contacts. */
+    if (n == 0 && x->head->length != 0) {
         Kluis__V1__ContactsDeleteRequest all = KLUIS__V1__CONTACTS_DELETE_REQUEST__INIT;
 
         all.vault = x->vault;

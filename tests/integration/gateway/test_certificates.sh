@@ -162,6 +162,8 @@ refuses '404 ContactsNotFound' 'Contacts not found' GET $c/contacts
 refuses '404 ContactsNotFound' 'Contacts not found' DELETE $c/contacts
 refuses '400 BadParameter' 'email has' PUT $c/contacts '{"contacts":[{"email":"nobody"}]}'
 refuses '400 BadParameter' 'contacts has' PUT $c/contacts ''
+send 400 PUT "$(url team)$c/contacts?api-version=$api" -H "Authorization: Bearer $(cat "$KLUIS_TOKEN_FILE")" \
+    -H 'Transfer-Encoding: chunked' --data-binary ''
 gives '[]' '.contacts | tojson' PUT $c/contacts '{"contacts":[]}'
 refuses '400 BadParameter' 'contacts has' PUT $c/contacts '{"contacts":["a@example.com"]}'
 all='[{"email":"a@example.com","name":"Ann","phone":"020"},{"email":"b@example.com"}]'
