@@ -78,39 +78,37 @@ static void tried(const struct kl_call *call, const char *name, enum kl_status s
 
 /*
  * Writes the "aud" claim for the audience that a client asks for. An alias gets the claim of the
- * name under the domain, which every node accepts at every name of that API. Returns false for any
- * other service than this cluster's, because it could not detect that a token was revoked.
+ * name under the domain, which every node accepts at every name of that API. Refuses any service
+ * outside this cluster, because it could not detect that a token was revoked.
  */
-static bool find_audience(const struct kl_host_names *hosts, const char *asked,
-                          char claim[KL_AUDIENCE_MAX])
+static enum kl_status read_audience(struct kl_call *call, const char *asked,
+                                    char claim[KL_AUDIENCE_MAX])
 {
     static const char scheme[] = "https://";
+    const struct kl_host_names *hosts = &call->node->hosts;
     struct kl_host host;
 
     if (asked[0] == '\0' || strcmp(asked, KL_AUDIENCE) == 0) {
         (void)snprintf(claim, KL_AUDIENCE_MAX, "%s", KL_AUDIENCE);
-        return true;
+        return KL_OK;
     }
     if (strncmp(asked, scheme, strlen(scheme)) != 0 ||
         !kl_host_find(hosts, kl_bytes_str(asked + strlen(scheme)), &host) ||
         host.front == KL_FRONT_LOGIN) {
-        return false;
+        return kl_call_field(
+            call, KL_INVALID_ARGUMENT, "audience",
+            "the audience must be \"kluis\", https://vault.DOMAIN, https://management.DOMAIN or "
+            "https://graph.DOMAIN, where DOMAIN is the cluster's domain");
     }
     kl_host_audience(hosts, host.front, claim);
-    return true;
+    return KL_OK;
 }
 
 static enum kl_status check_audience(struct kl_call *call, const char *asked)
 {
     char claim[KL_AUDIENCE_MAX];
 
-    if (find_audience(&call->node->hosts, asked, claim)) {
-        return KL_OK;
-    }
-    return kl_call_field(
-        call, KL_INVALID_ARGUMENT, "audience",
-        "the audience must be \"kluis\", https://vault.DOMAIN, https://management.DOMAIN or "
-        "https://graph.DOMAIN, where DOMAIN is the cluster's domain");
+    return read_audience(call, asked, claim);
 }
 
 /* Checks that an application's client id is a UUID, so that the audience of its tokens can never be
@@ -227,9 +225,7 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s",
                    p->app_id[0] == '\0' ? p->name : p->app_id);
-    if (st == KL_OK && !find_audience(l->hosts, asked, audience)) {
-        st = check_audience(call, asked); /* The domain has changed since the device login began. */
-    }
+    st = st == KL_OK ? read_audience(call, asked, audience) : st;
     st = st == KL_OK ? kl_login_token(l, s, audience, &token, &r->expires_ms) : st;
     st = st == KL_OK ? put_text(&token, &r->access_token) : st;
     st = st == KL_OK && s->credential_id[0] != '\0' && req->app[0] != '\0'
