@@ -81,6 +81,15 @@ static bool all_of(const char *text, size_t n, const char *allowed)
     return strspn(text, allowed) >= n;
 }
 
+/* Returns the length of the first n bytes of the text without the blanks at their end. */
+static size_t trimmed_len(const char *text, size_t n)
+{
+    while (n != 0 && strchr(blanks, text[n - 1]) != NULL) {
+        n--;
+    }
+    return n;
+}
+
 /* Returns true for "host:port", "192.0.2.1:port" or "[2001:db8::1]:port". */
 static bool is_address(const char *value)
 {
@@ -108,11 +117,8 @@ static enum kl_status set_addresses(const struct kl_config_parser *p,
 
     for (size_t i = 0; i < KL_CONFIG_JOIN_MAX; i++) {
         const size_t len = strcspn(at, ",");
-        size_t n = len;
+        const size_t n = trimmed_len(at, len);
 
-        while (n != 0 && strchr(blanks, at[n - 1]) != NULL) {
-            n--;
-        }
         if (n >= sizeof to[i]) {
             return kl_config_bad(p, key->name, "an address is longer than %zu bytes",
                                  sizeof to[i] - 1);
@@ -192,13 +198,9 @@ static enum kl_status set_hosts(const struct kl_config_parser *p, const struct k
     st = set_folded(p, key, value, list);
     while (st == KL_OK && rest != NULL) {
         char *name = strsep(&rest, ",");
-        size_t n;
 
         name += strspn(name, blanks);
-        n = strlen(name);
-        while (n != 0 && strchr(blanks, name[n - 1]) != NULL) {
-            name[--n] = '\0';
-        }
+        name[trimmed_len(name, strlen(name))] = '\0';
         if (!is_alias(name)) {
             return bad_value(p, key, value,
                              "off, or DNS names such as vault.azure.net that are separated by "
@@ -446,13 +448,9 @@ static enum kl_status set_words(const struct kl_config_parser *p, const struct k
 
     for (const char *at = value; at != NULL;) {
         const char *comma = many ? strchr(at, ',') : NULL;
-        size_t n = comma == NULL ? strlen(at) : (size_t)(comma - at);
-        int place;
+        const size_t len = comma == NULL ? strlen(at) : (size_t)(comma - at);
+        const int place = place_of(words, at, trimmed_len(at, len));
 
-        while (n != 0 && strchr(blanks, at[n - 1]) != NULL) {
-            n--;
-        }
-        place = place_of(words, at, n);
         if (place < 0) {
             list_words(words, " or ", allowed, sizeof allowed);
             return bad_value(p, key, value, allowed);
