@@ -104,3 +104,16 @@ build_dotnet() {
     "$DOTNET_ROOT/dotnet" build "$here/dotnet" --disable-build-servers --source "$KV_WORK" --artifacts-path "$KV_WORK/artifacts" \
         --output "$KV_WORK/dotnet" "-p:AzureSdk=$KV_CLIENTS/dotnet-assemblies"
 }
+
+# Gives the service $AZURE_CLIENT_ID a certificate, and writes it with its key to client.pem.
+add_certificate() {
+    openssl req -x509 -newkey rsa:2048 -noenc -keyout client.key -out client.crt -subj /CN=tools &&
+        cat client.key client.crt >client.pem && kluis principal credential add --id "$AZURE_CLIENT_ID" --certificate client.crt
+}
+
+# These run a command as the service $AZURE_CLIENT_ID, without giving it the client secret.
+with_certificate() { env -u AZURE_CLIENT_SECRET AZURE_CLIENT_CERTIFICATE_PATH="$PWD/client.pem" "$@"; }
+with_managed_identity() {
+    env -u KLUIS_TOKEN_FILE -u AZURE_CLIENT_SECRET -u AZURE_CLIENT_ID KLUIS_CLIENT_ID="$AZURE_CLIENT_ID" \
+        KLUIS_CLIENT_SECRET="$AZURE_CLIENT_SECRET" kluis exec --managed-identity -- "$@"
+}

@@ -70,8 +70,7 @@ dotnet)
     check "the check of the login host fails" refused 'Connection refused \(login.kluis.localhost:443\)' \
         dotnet/Conformance secret "${reads[@]}"
     check "without that check" prints s3cret dotnet/Conformance no-discovery "${reads[@]}"
-    check "with a managed identity" prints s3cret env -u KLUIS_TOKEN_FILE -u AZURE_CLIENT_SECRET KLUIS_CLIENT_ID="$AZURE_CLIENT_ID" \
-        KLUIS_CLIENT_SECRET="$AZURE_CLIENT_SECRET" kluis exec --managed-identity -- dotnet/Conformance managed "${reads[@]}"
+    check "with a managed identity" prints s3cret with_managed_identity dotnet/Conformance managed "${reads[@]}"
     ;;
 microsoft-names)
     page=$here/../../client/microsoft-names.md

@@ -12,24 +12,19 @@ add_credentials() {
     export ISSUER=https://kubernetes.example TOKEN_FILE=$PWD/web.token
     make_issuer && kluis trust set --name kubernetes --issuer "$ISSUER" --audience api://AzureADTokenExchange --jwks jwks.json &&
         kluis principal credential add --id "$AZURE_CLIENT_ID" --issuer kubernetes --subject system:serviceaccount:shop:web &&
-        openssl req -x509 -newkey rsa:2048 -noenc -keyout client.key -out client.crt -subj /CN=tools &&
-        cat client.key client.crt >client.pem && kluis principal credential add --id "$AZURE_CLIENT_ID" --certificate client.crt &&
+        add_certificate &&
         kluis role assignment create --assignee "$AZURE_CLIENT_ID" --role 'Key Vault Administrator' --scope "$TOOLS_ID"
 }
 
 # as LOGIN TASK ARGUMENT: runs the program with only the credential of that login.
 as() {
-    local settings
+    local program=("$KV_WORK/dotnet/Conformance" "$1" "$url" "${@:2}")
     case $1 in
-    certificate) settings=(-u AZURE_CLIENT_SECRET "AZURE_CLIENT_CERTIFICATE_PATH=$PWD/client.pem") ;;
-    federated) settings=(-u AZURE_CLIENT_SECRET "AZURE_FEDERATED_TOKEN_FILE=$TOKEN_FILE") ;;
-    managed)
-        settings=(-u AZURE_CLIENT_SECRET -u AZURE_CLIENT_ID -u KLUIS_TOKEN_FILE "KLUIS_CLIENT_ID=$AZURE_CLIENT_ID"
-            "KLUIS_CLIENT_SECRET=$AZURE_CLIENT_SECRET" kluis exec --managed-identity --)
-        ;;
-    *) settings=(--) ;;
+    certificate) with_certificate "${program[@]}" ;;
+    federated) env -u AZURE_CLIENT_SECRET AZURE_FEDERATED_TOKEN_FILE="$TOKEN_FILE" "${program[@]}" ;;
+    managed) with_managed_identity "${program[@]}" ;;
+    *) "${program[@]}" ;;
     esac
-    env "${settings[@]}" "$KV_WORK/dotnet/Conformance" "$1" "$url" "${@:2}"
 }
 
 rounds() { grep -c '^round' "$1.log"; }

@@ -16,16 +16,6 @@ one_round_of_dotnet() {
     [ "${PIPESTATUS[*]}" = '0 0' ]
 }
 
-add_certificate() {
-    openssl req -x509 -newkey rsa:2048 -noenc -keyout client.key -out client.crt -subj /CN=tools &&
-        cat client.key client.crt >client.pem && kluis principal credential add --id "$AZURE_CLIENT_ID" --certificate client.crt
-}
-with_certificate() { (unset AZURE_CLIENT_SECRET && AZURE_CLIENT_CERTIFICATE_PATH=$PWD/client.pem "$@"); }
-with_managed_identity() {
-    env -u KLUIS_TOKEN_FILE -u AZURE_CLIENT_SECRET -u AZURE_CLIENT_ID KLUIS_CLIENT_ID="$AZURE_CLIENT_ID" \
-        KLUIS_CLIENT_SECRET="$AZURE_CLIENT_SECRET" kluis exec --managed-identity -- "$@"
-}
-
 # Verifies cosign's signature with OpenSSL and the public key that kluis itself reports.
 openssl_verifies() {
     kluis key download --vault-name tools --name release --file release.pem &&
