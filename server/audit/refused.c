@@ -6,11 +6,6 @@
 #include <stdio.h>
 #include <string.h>
 
-static uint64_t now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
-
 void kl_refusals_init(struct kl_refusals *r)
 {
     *r = (struct kl_refusals){.interval_ms = KL_AUDIT_REFUSED_MS};
@@ -71,7 +66,7 @@ static struct kl_refused *find(struct kl_refusals *r, const char *remote, bool *
 
 static bool has_ended(const struct kl_refusals *r)
 {
-    return now_us() - r->began_us >= r->interval_ms * 1000ull;
+    return kl_clock_mono_us(&kl_real_clock) - r->began_us >= r->interval_ms * 1000ull;
 }
 
 static void begin(struct kl_refusals *r)
@@ -79,7 +74,7 @@ static void begin(struct kl_refusals *r)
     memset(r->hosts, 0, sizeof r->hosts);
     r->hosts_n = 0;
     r->counted = false;
-    r->began_us = now_us();
+    r->began_us = kl_clock_mono_us(&kl_real_clock);
 }
 
 bool kl_refusals_add(struct kl_refusals *r, const struct kl_audit_record *record, bool *wake)
@@ -112,7 +107,7 @@ int kl_refusals_due_ms(struct kl_refusals *r)
 
     (void)pthread_mutex_lock(&r->lock);
     if (r->counted) {
-        passed_ms = (now_us() - r->began_us) / 1000u;
+        passed_ms = (kl_clock_mono_us(&kl_real_clock) - r->began_us) / 1000u;
         due_ms = passed_ms < r->interval_ms ? (int)(r->interval_ms - passed_ms) : 0;
     }
     (void)pthread_mutex_unlock(&r->lock);

@@ -16,11 +16,6 @@
 
 enum { HOPS_MAX = 4, PAUSE_MIN_MS = 20, PAUSE_MAX_MS = 500, SCAN_MS = 10, ONE_NODE_MS = 5000 };
 
-static uint64_t now_us(const struct kl_exchange *x)
-{
-    return x->o->clock->mono_us(x->o->clock->ctx);
-}
-
 /* ---- shortcuts to the leader ---- */
 
 /*
@@ -52,7 +47,8 @@ static void note_shortcut(const struct kl_exchange *x)
 
     if (shortcut != NULL) {
         atomic_store(&shortcut->node_id, x->asking->asked);
-        atomic_store(&shortcut->until_us, now_us(x) + SHORTCUT_MS * UINT64_C(1000));
+        atomic_store(&shortcut->until_us,
+                     kl_clock_mono_us(x->o->clock) + SHORTCUT_MS * UINT64_C(1000));
         atomic_store(&shortcut->key, key);
     }
 }
@@ -64,7 +60,7 @@ static uint64_t first_node(const struct kl_exchange *x)
     struct kl_shortcut *shortcut = shortcut_of(x, &key);
 
     return shortcut != NULL && atomic_load(&shortcut->key) == key &&
-                   now_us(x) < atomic_load(&shortcut->until_us)
+                   kl_clock_mono_us(x->o->clock) < atomic_load(&shortcut->until_us)
                ? atomic_load(&shortcut->node_id)
                : x->asking->only;
 }
@@ -145,7 +141,7 @@ static void ask_later(struct kl_exchange *x)
 
     a->pause_ms = a->pause_ms == 0 ? PAUSE_MIN_MS : a->pause_ms * 2;
     a->pause_ms = a->pause_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : a->pause_ms;
-    a->again_us = now_us(x) + a->pause_ms * UINT64_C(1000);
+    a->again_us = kl_clock_mono_us(x->o->clock) + a->pause_ms * UINT64_C(1000);
     (void)pthread_mutex_lock(&gate->lock);
     ending = gate->ending || a->only != 0 || kl_http_gone(x->http);
     if (!ending) {
@@ -509,7 +505,7 @@ static enum kl_status pack(const struct kl_exchange *x, unsigned left_ms, struct
 static void send_call(struct kl_exchange *x)
 {
     struct kl_asking *a = x->asking;
-    const uint64_t now = now_us(x);
+    const uint64_t now = kl_clock_mono_us(x->o->clock);
     const unsigned left_ms = now < x->deadline_us ? (unsigned)((x->deadline_us - now) / 1000) : 0;
     const uint64_t self = x->o->node->node_id;
     const uint64_t to = a->to == 0 ? self : a->to;
@@ -624,7 +620,7 @@ enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id, const 
                                  const ProtobufCMessage *request, const ProtobufCMessage **response)
 {
     const uint64_t deadline_us = x->deadline_us;
-    const uint64_t soon_us = now_us(x) + ONE_NODE_MS * UINT64_C(1000);
+    const uint64_t soon_us = kl_clock_mono_us(x->o->clock) + ONE_NODE_MS * UINT64_C(1000);
     enum kl_status st;
 
     x->deadline_us = soon_us < deadline_us ? soon_us : deadline_us;

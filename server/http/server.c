@@ -96,11 +96,6 @@ struct kl_http_server {
     size_t sessions;
 };
 
-static uint64_t now_us(const struct kl_http_server *server)
-{
-    return server->o.clock->mono_us(server->o.clock->ctx);
-}
-
 /* ---- creating and freeing sessions ---- */
 
 static void free_session(struct session *s)
@@ -154,7 +149,7 @@ static void *on_accept(void *user, struct kl_conn *conn)
     s->body = KL_BUF(KL_HTTP_BLOB_MAX);
     s->line = KL_BUF(LINE_MAX_LEN);
     s->ahead = KL_BUF(PAUSED_MAX);
-    s->used_us = now_us(server);
+    s->used_us = kl_clock_mono_us(server->o.clock);
     (void)pthread_mutex_lock(&server->lock);
     if (atomic_load(&server->draining)) {
         (void)pthread_mutex_unlock(&server->lock);
@@ -215,7 +210,7 @@ static uint64_t unused_since_us(struct session *s)
 static bool make_room(void *user)
 {
     struct kl_http_server *server = user;
-    const uint64_t now = now_us(server);
+    const uint64_t now = kl_clock_mono_us(server->o.clock);
     uint64_t oldest_us = UINT64_MAX;
     struct session *oldest = NULL;
     struct kl_conn *conn = NULL;
@@ -662,7 +657,7 @@ static void forget_request(struct session *s)
     }
     s->chunk_ended = s->bodiless = s->admitted = false;
     s->trailers = s->extensions_len = 0;
-    s->used_us = now_us(s->server);
+    s->used_us = kl_clock_mono_us(s->server->o.clock);
 }
 
 /* Resumes reading a body that was admitted. The caller holds the session's lock. */
@@ -831,7 +826,7 @@ void kl_http_server_close_waiting(struct kl_http_server *server)
 
         (void)pthread_mutex_lock(&s->lock);
         still_waits = waits && s->waited_us > s->used_us;
-        s->waited_us = waits ? now_us(server) : 0;
+        s->waited_us = waits ? kl_clock_mono_us(server->o.clock) : 0;
         (void)pthread_mutex_unlock(&s->lock);
         if (still_waits) {
             kl_conn_close(s->conn);

@@ -55,11 +55,6 @@ struct kl_endpoint {
     struct visitor visitors[KL_METRICS_CONNS_MAX];
 };
 
-static uint64_t now_us(const struct kl_endpoint *p)
-{
-    return p->o.clock->mono_us(p->o.clock->ctx);
-}
-
 static void release(struct kl_download *d)
 {
     if (d != NULL && atomic_fetch_sub(&d->owners, 1) == 1) {
@@ -108,7 +103,7 @@ static void say(struct answer *a, unsigned status, const char *line)
  * generate, so that a flood of scrapes does not delay health probes. */
 static enum kl_status expose(struct kl_endpoint *p, struct kl_buf *out)
 {
-    const uint64_t began_us = now_us(p);
+    const uint64_t began_us = kl_clock_mono_us(p->o.clock);
 
     if (began_us >= p->reuse_until_us) {
         struct kl_exposition e = {.text = &p->exposition};
@@ -119,7 +114,7 @@ static enum kl_status expose(struct kl_endpoint *p, struct kl_buf *out)
         if (e.status != KL_OK) {
             return e.status;
         }
-        reuse_us = (now_us(p) - began_us) * REUSE_TIMES;
+        reuse_us = (kl_clock_mono_us(p->o.clock) - began_us) * REUSE_TIMES;
         p->reuse_until_us = began_us + (reuse_us < REUSE_MAX_US ? reuse_us : REUSE_MAX_US);
     }
     return kl_buf_put(out, p->exposition.ptr, p->exposition.len);
@@ -320,8 +315,10 @@ static bool admit(struct kl_endpoint *p)
         }
     }
     dismiss(place);
-    *place = (struct visitor){
-        .state = READING, .fd = fd, .came_us = now_us(p), .bytes = KL_BUF(KL_HTTP_HEAD_MAX)};
+    *place = (struct visitor){.state = READING,
+                              .fd = fd,
+                              .came_us = kl_clock_mono_us(p->o.clock),
+                              .bytes = KL_BUF(KL_HTTP_HEAD_MAX)};
     return true;
 }
 
@@ -357,7 +354,8 @@ static void *run(void *arg)
             struct visitor *v = &p->visitors[i];
             const bool goes_on = serve(p, v, fds[i].revents != 0);
 
-            if (!goes_on || now_us(p) - v->came_us > KL_METRICS_EXCHANGE_MS * UINT64_C(1000)) {
+            if (!goes_on || kl_clock_mono_us(p->o.clock) - v->came_us >
+                                KL_METRICS_EXCHANGE_MS * UINT64_C(1000)) {
                 dismiss(v);
             }
         }

@@ -68,11 +68,6 @@ struct kl_move_driver {
     char after[KL_VAULT_NAME_MAX + 1]; /* The next search starts after this vault. */
 };
 
-static uint64_t now_us(const struct kl_move_driver *d)
-{
-    return d->o.clock->mono_us(d->o.clock->ctx);
-}
-
 static uint64_t period_us(const struct kl_move_driver *d)
 {
     return d->o.period_ms * UINT64_C(1000);
@@ -253,7 +248,7 @@ static void enter(struct job *j, const Kluis__Store__MoveRecord *move,
 /* Stores the progress if that is due and has changed. Returns true if it proposed a command. */
 static bool report(struct job *j, const Kluis__Store__MoveRecord *move)
 {
-    const uint64_t now = now_us(j->driver);
+    const uint64_t now = kl_clock_mono_us(j->driver->o.clock);
     struct kl_move_command c;
 
     /* While writes are paused, a report would only prolong the pause. */
@@ -361,7 +356,7 @@ static void note_failure(struct job *j, const Kluis__Store__MoveRecord *move,
     const unsigned steps = p->failures < DELAY_STEPS ? p->failures : DELAY_STEPS;
 
     /* The first retry is immediate, because the reply has usually named the leader. */
-    p->next_us = now_us(j->driver) + period_us(j->driver) * steps / DELAY_STEPS;
+    p->next_us = kl_clock_mono_us(j->driver->o.clock) + period_us(j->driver) * steps / DELAY_STEPS;
     p->failures++;
     if (j->errand == UPDATE) {
         return;
@@ -433,7 +428,7 @@ static void tidy_up(struct job *j, const Kluis__Store__MoveRecord *move, const s
     Kluis__Log__MoveStep step = KLUIS__LOG__MOVE_STEP__INIT;
 
     if (j->p.frozen_us != 0 && moved) {
-        j->p.paused_ms = (now_us(j->driver) - j->p.frozen_us + 999) / 1000;
+        j->p.paused_ms = (kl_clock_mono_us(j->driver->o.clock) - j->p.frozen_us + 999) / 1000;
     }
     j->p.frozen_us = 0;
     if (j->p.finished ||
@@ -458,7 +453,7 @@ static bool read_states(struct job *j)
 {
     const Kluis__Log__MoveState *source = j->p.at_source;
     const Kluis__Log__MoveState *target = j->p.at_target;
-    const uint64_t now = now_us(j->driver);
+    const uint64_t now = kl_clock_mono_us(j->driver->o.clock);
 
     if (source != NULL && source->phase != KL_MOVE_PHASE(COPYING) &&
         source->phase != KL_MOVE_PHASE(CANCELLED)) {
@@ -532,7 +527,7 @@ static void carry_on(struct job *j, const Kluis__Store__MoveRecord *move)
                ((opens && j->p.checks < 1) || (freezes && j->p.checks < 2))) {
         send_check(j, move);
     } else {
-        j->p.frozen_us = freezes ? now_us(j->driver) : j->p.frozen_us;
+        j->p.frozen_us = freezes ? kl_clock_mono_us(j->driver->o.clock) : j->p.frozen_us;
         send_step(j, move, turn == KL_MOVE_TO_SOURCE ? AT_SOURCE : AT_TARGET,
                   proposes ? &step : NULL);
     }
@@ -651,7 +646,7 @@ static void drive(struct kl_move_driver *d, const Kluis__Store__MoveRecord *move
     if (atomic_load(&j->state) == ANSWERED) {
         take_answer(j, move, view);
     }
-    if (now_us(d) < j->p.next_us) {
+    if (kl_clock_mono_us(d->o.clock) < j->p.next_us) {
         return;
     }
     j->phase = move->phase;
@@ -678,10 +673,10 @@ static void evacuate(struct kl_move_driver *d, const struct kl_view *view, uint6
 
     if (atomic_load(&j->state) == ANSWERED) {
         st = j->status == KL_OK ? take_result(j, kl_buf_bytes(&j->reply)) : j->status;
-        j->p.next_us = st == KL_OK ? 0 : now_us(d) + period_us(d);
+        j->p.next_us = st == KL_OK ? 0 : kl_clock_mono_us(d->o.clock) + period_us(d);
         atomic_store(&j->state, IDLE);
     }
-    if (now_us(d) < j->p.next_us) {
+    if (kl_clock_mono_us(d->o.clock) < j->p.next_us) {
         return;
     }
     st = kl_move_plan_evacuation(view, d->after, before_ms, &c);
@@ -690,7 +685,8 @@ static void evacuate(struct kl_move_driver *d, const struct kl_view *view, uint6
         st = kl_move_plan_evacuation(view, d->after, before_ms, &c);
     }
     if (st != KL_OK) {
-        j->p.next_us = now_us(d) + period_us(d) * (st == KL_NOT_FOUND ? SEARCH_PERIODS : 1);
+        j->p.next_us =
+            kl_clock_mono_us(d->o.clock) + period_us(d) * (st == KL_NOT_FOUND ? SEARCH_PERIODS : 1);
         return;
     }
     memcpy(d->after, c.vault, sizeof d->after);

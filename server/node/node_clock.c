@@ -30,11 +30,6 @@ struct kl_node_clock {
     bool said_off[KL_NODES_MAX];
 };
 
-static uint64_t mono_us(const struct kl_node_clock *nc)
-{
-    return nc->options.clock->mono_us(nc->options.clock->ctx);
-}
-
 static uint64_t wall_ms(const struct kl_node_clock *nc)
 {
     return nc->options.clock->wall_ms(nc->options.clock->ctx);
@@ -44,7 +39,7 @@ static uint64_t wall_ms(const struct kl_node_clock *nc)
 
 static uint64_t agreed_mono_us(void *ctx)
 {
-    return mono_us(ctx);
+    return kl_clock_mono_us(ctx->options.clock);
 }
 
 static uint64_t agreed_ms(void *ctx)
@@ -56,7 +51,7 @@ static uint64_t agreed_ms(void *ctx)
     if (offset == INT64_MIN) {
         return 0;
     }
-    us = (int64_t)mono_us(nc) + offset;
+    us = (int64_t)kl_clock_mono_us(nc->options.clock) + offset;
     return us < 0 ? 0 : (uint64_t)us / 1000;
 }
 
@@ -95,7 +90,7 @@ void kl_node_clock_connected(struct kl_node_clock *nc, uint64_t node_id)
     Kluis__Peer__Message message = KLUIS__PEER__MESSAGE__INIT;
     Kluis__Peer__ClockAsk ask = KLUIS__PEER__CLOCK_ASK__INIT;
 
-    ask.sent_us = mono_us(nc);
+    ask.sent_us = kl_clock_mono_us(nc->options.clock);
     message.body_case = KLUIS__PEER__MESSAGE__BODY_CLOCK_ASK;
     message.clock_ask = &ask;
     send(nc, node_id, &message);
@@ -109,7 +104,7 @@ static void answer(struct kl_node_clock *nc, uint64_t to, uint64_t sent_us)
     tell.sent_us = sent_us;
     (void)pthread_mutex_lock(&nc->lock);
     tell.wall_ms = wall_ms(nc);
-    tell.time_ms = kl_cluster_clock_offer_ms(&nc->clock, mono_us(nc));
+    tell.time_ms = kl_cluster_clock_offer_ms(&nc->clock, kl_clock_mono_us(nc->options.clock));
     tell.lead_ms = nc->clock.lead_us / 1000;
     (void)pthread_mutex_unlock(&nc->lock);
     message.body_case = KLUIS__PEER__MESSAGE__BODY_CLOCK_TELL;
@@ -128,7 +123,7 @@ static void told(struct kl_node_clock *nc, uint64_t from, const Kluis__Peer__Clo
 
     (void)pthread_mutex_lock(&nc->lock);
     /* Read under the lock, so that readings are processed in time order. */
-    r.mono_us = mono_us(nc);
+    r.mono_us = kl_clock_mono_us(nc->options.clock);
     if (tell->sent_us <= r.mono_us) {
         r.round_trip_us = r.mono_us - tell->sent_us;
         kl_cluster_clock_hear(&nc->clock, &r);
@@ -245,7 +240,7 @@ void kl_node_clock_tick(struct kl_node_clock *nc, uint64_t last_entry_ms)
     bool ask;
 
     (void)pthread_mutex_lock(&nc->lock);
-    now_us = mono_us(nc);
+    now_us = kl_clock_mono_us(nc->options.clock);
     kl_cluster_clock_look(&nc->clock, now_us, wall_ms(nc), last_entry_ms);
     publish_locked(nc);
     say_off_locked(nc);
@@ -270,7 +265,7 @@ void kl_node_clock_view(struct kl_node_clock *nc, struct kl_clock_view *out)
 
     *out = (struct kl_clock_view){.wall_ms = wall_ms(nc)};
     (void)pthread_mutex_lock(&nc->lock);
-    now_us = mono_us(nc);
+    now_us = kl_clock_mono_us(nc->options.clock);
     out->time_ms = kl_cluster_clock_time_ms(c, now_us);
     out->clocks_ms = kl_cluster_clock_clocks_ms(c, now_us);
     out->lead_ms = c->lead_us / 1000;
@@ -293,9 +288,9 @@ enum kl_status kl_node_clock_confirm(struct kl_node_clock *nc, uint64_t shown_ms
     uint64_t after_ms;
 
     (void)pthread_mutex_lock(&nc->lock);
-    before_ms = kl_cluster_clock_time_ms(&nc->clock, mono_us(nc));
-    st = kl_cluster_clock_confirm(&nc->clock, mono_us(nc), shown_ms, step);
-    after_ms = kl_cluster_clock_time_ms(&nc->clock, mono_us(nc));
+    before_ms = kl_cluster_clock_time_ms(&nc->clock, kl_clock_mono_us(nc->options.clock));
+    st = kl_cluster_clock_confirm(&nc->clock, kl_clock_mono_us(nc->options.clock), shown_ms, step);
+    after_ms = kl_cluster_clock_time_ms(&nc->clock, kl_clock_mono_us(nc->options.clock));
     if (st == KL_OK) {
         kl_log(KL_LOG_WARN, "clock",
                "the clocks were confirmed by an operator before_ms=%llu time_ms=%llu lead_ms=%lld",

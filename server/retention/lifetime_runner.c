@@ -62,11 +62,6 @@ static void drop(struct kl_lifetime_runner *a)
     }
 }
 
-static uint64_t now_us(const struct kl_lifetime_runner *a)
-{
-    return a->options.clock->mono_us(a->options.clock->ctx);
-}
-
 static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
 {
     struct kl_lifetime_runner *a = arg;
@@ -75,7 +70,7 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
     (void)pthread_mutex_lock(&a->lock);
     a->calling = false;
     if (status != KL_OK) {
-        const uint64_t at_us = now_us(a);
+        const uint64_t at_us = kl_clock_mono_us(a->options.clock);
 
         a->retry_us = at_us + RETRY_US;
         if (a->error[0] == '\0' || at_us - a->last_error_us > STUCK_US / 2) {
@@ -85,7 +80,7 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
         (void)snprintf(a->error, sizeof a->error, "%s: its action keeps ending with %s",
                        a->calling_for, kl_status_name(status));
     } else if (a->options.again != NULL) {
-        a->options.again(a->options.again_ctx, now_us(a));
+        a->options.again(a->options.again_ctx, kl_clock_mono_us(a->options.clock));
     }
     (void)pthread_mutex_unlock(&a->lock);
     drop(a);
@@ -128,7 +123,7 @@ static bool may_start(struct kl_lifetime_runner *a)
     bool may;
 
     (void)pthread_mutex_lock(&a->lock);
-    may = !a->calling && now_us(a) >= a->retry_us;
+    may = !a->calling && kl_clock_mono_us(a->options.clock) >= a->retry_us;
     (void)pthread_mutex_unlock(&a->lock);
     return may;
 }
@@ -174,7 +169,7 @@ static void search_failures(struct kl_lifetime_runner *a)
     struct kl_read read;
     enum kl_status st;
 
-    if ((!s->running && now_us(a) < s->rest_us) ||
+    if ((!s->running && kl_clock_mono_us(a->options.clock) < s->rest_us) ||
         kl_group_read_local(a->options.group, &read) != KL_OK) {
         return;
     }
@@ -190,7 +185,8 @@ static void search_failures(struct kl_lifetime_runner *a)
         return;
     }
     s->running = false;
-    s->rest_us = now_us(a) + (uint64_t)a->queue.period_ms * SEARCH_PERIODS * 1000;
+    s->rest_us =
+        kl_clock_mono_us(a->options.clock) + (uint64_t)a->queue.period_ms * SEARCH_PERIODS * 1000;
     if (st == KL_OK) {
         (void)pthread_mutex_lock(&a->lock);
         a->stored = s->found;
@@ -203,7 +199,7 @@ void kl_lifetime_runner_failures(struct kl_lifetime_runner *a, struct kl_action_
     (void)pthread_mutex_lock(&a->lock);
     *out = a->stored;
     if (a->last_error_us - a->first_error_us >= STUCK_US &&
-        now_us(a) - a->last_error_us <= STUCK_US / 2 && out->n++ == 0) {
+        kl_clock_mono_us(a->options.clock) - a->last_error_us <= STUCK_US / 2 && out->n++ == 0) {
         memcpy(out->first, a->error, sizeof out->first);
     }
     (void)pthread_mutex_unlock(&a->lock);

@@ -42,11 +42,6 @@ struct kl_scheduler {
     unsigned refs; /* Reference count: one for the owner, and one for a proposal in progress. */
 };
 
-static uint64_t now_us(const struct kl_scheduler *s)
-{
-    return s->options.clock->mono_us(s->options.clock->ctx);
-}
-
 static void drop(struct kl_scheduler *s)
 {
     bool last;
@@ -72,12 +67,12 @@ static void look_in(struct kl_scheduler *s, uint64_t ms)
 {
     uint64_t period = s->options.period_ms;
 
-    look_at(s, now_us(s) + (ms < period ? ms : period) * 1000);
+    look_at(s, kl_clock_mono_us(s->options.clock) + (ms < period ? ms : period) * 1000);
 }
 
 static bool time_to_look(struct kl_scheduler *s)
 {
-    uint64_t now = now_us(s);
+    uint64_t now = kl_clock_mono_us(s->options.clock);
     bool time;
 
     (void)pthread_mutex_lock(&s->lock);
@@ -120,7 +115,7 @@ static void proposed(struct kl_proposal *p, enum kl_status status, uint64_t inde
 {
     struct kl_scheduler *s = p->arg;
     uint32_t count = status == KL_OK ? count_of(result) : 0;
-    const uint64_t now = now_us(s);
+    const uint64_t now = kl_clock_mono_us(s->options.clock);
     const uint64_t paced_us = s->proposed_us + s->batch * PACE_US;
     const uint64_t at_us = paced_us > now && kl_group_in_demand(s->options.group) ? paced_us : now;
 
@@ -173,9 +168,10 @@ static enum kl_status look(struct kl_scheduler *s, uint64_t wall_ms, struct kl_b
 
     if (st == KL_OK) {
         /* Occasionally restart the search from the earliest due time. */
-        if (now_us(s) >= s->again_us) {
+        if (kl_clock_mono_us(s->options.clock) >= s->again_us) {
             s->from_ms = 0;
-            s->again_us = now_us(s) + s->options.period_ms * UINT64_C(1000) * RESTART_PERIODS;
+            s->again_us = kl_clock_mono_us(s->options.clock) +
+                          s->options.period_ms * UINT64_C(1000) * RESTART_PERIODS;
         }
         s->batch = held ? KL_PURGE_BATCH_MAX : batch_max(s);
         st = held ? kl_core_due_collect(&read.view, wall_ms, command, next_ms)
@@ -215,7 +211,7 @@ void kl_scheduler_tick(struct kl_scheduler *s)
     s->purging = is_purge(kl_buf_bytes(&command));
     s->proposal =
         (struct kl_proposal){.command = command, .upkeep = true, .done = proposed, .arg = s};
-    s->proposed_us = now_us(s);
+    s->proposed_us = kl_clock_mono_us(s->options.clock);
     begin(s);
     st = kl_group_propose(s->options.group, &s->proposal);
     if (st != KL_OK) { /* The proposal queue is full; a later tick retries. */

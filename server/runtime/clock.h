@@ -17,6 +17,16 @@ struct kl_clock {
     uint64_t (*wall_ms)(void *ctx); /* Returns Unix milliseconds, which may jump. */
 };
 
+static inline uint64_t kl_clock_mono_us(const struct kl_clock *clock)
+{
+    return clock->mono_us(clock->ctx);
+}
+
+static inline uint64_t kl_clock_wall_ms(const struct kl_clock *clock)
+{
+    return clock->wall_ms(clock->ctx);
+}
+
 struct kl_entropy {
     void *ctx;
     /* Fills out with n random bytes. Returns KL_OK or KL_CRYPTO. */

@@ -31,11 +31,6 @@ struct deployment {
     bool *failed;
 };
 
-static uint64_t now_us(const struct kl_exchange *x)
-{
-    return x->o->clock->mono_us(x->o->clock->ctx);
-}
-
 /* ---- data that template functions can read ---- */
 
 static json_t *objects_of(struct kl_exchange *x, json_t *group)
@@ -351,7 +346,7 @@ static bool put(struct deployment *p, size_t i)
             return false;
         }
     }
-    if (now_us(p->x) - p->began_us > ALL_MS * UINT64_C(1000)) {
+    if (kl_clock_mono_us(p->x->o->clock) - p->began_us > ALL_MS * UINT64_C(1000)) {
         note_error(
             p, r->id, "DeploymentTimeout",
             "This resource was not deployed, because the deployment reached its limit of 120 "
@@ -412,7 +407,7 @@ static json_t *deployment_json(struct deployment *p, const char *state)
 {
     struct kl_exchange *x = p->x;
     const struct kl_clock *agreed = x->o->agreed;
-    const uint64_t ms = (now_us(x) - p->began_us) / 1000;
+    const uint64_t ms = (kl_clock_mono_us(x->o->clock) - p->began_us) / 1000;
     uint8_t random[KL_ID_LEN] = {0};
     char id[KL_UUID_LEN + 1];
     json_t *properties;
@@ -478,7 +473,7 @@ static void validate(struct deployment *p)
 static void serve(struct kl_exchange *x)
 {
     struct kl_gate *gate = x->gate;
-    struct deployment p = {.x = x, .began_us = now_us(x)};
+    struct deployment p = {.x = x, .began_us = kl_clock_mono_us(x->o->clock)};
     const bool creates = strcmp(x->head->method, "PUT") == 0;
 
     /* Authenticate before parsing the body or taking a concurrency slot. */

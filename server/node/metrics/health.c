@@ -40,11 +40,6 @@ struct check {
     char detail[KL_PROBLEM_TEXT_LEN];
 };
 
-static uint64_t now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
-
 /* ---- checks of the whole node ---- */
 
 static bool is_stopping(struct check *c)
@@ -315,7 +310,7 @@ static bool shredding_is_blocked(struct check *c)
 {
     const uint64_t within_us = (uint64_t)c->node->config.shred_within_ms * 1000;
     const uint64_t since_us = atomic_load(&c->node->shredded_us[c->replica->id]);
-    const uint64_t waited_us = since_us == 0 ? 0 : now_us() - since_us;
+    const uint64_t waited_us = since_us == 0 ? 0 : kl_clock_mono_us(&kl_real_clock) - since_us;
     const char *why = kl_group_pins(c->replica->group) != 0
                           ? "a running backup still reads the purged data"
                       : atomic_load(&c->node->disk_full) ? "the disk is full"
@@ -548,7 +543,7 @@ void kl_node_watch_shredding(struct kl_node *node)
             kl_group_age(kl_host_uv_group(host), &applied, &age_us) != KL_OK ||
             age_us > KL_VIEW_LEASE_US || atomic_load(&node->shredded_us[i]) == 0) {
             node->shredded_ms[i] = status.shredded_ms;
-            atomic_store(&node->shredded_us[i], now_us());
+            atomic_store(&node->shredded_us[i], kl_clock_mono_us(&kl_real_clock));
         }
     }
 }
