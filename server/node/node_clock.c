@@ -39,7 +39,9 @@ static uint64_t wall_ms(const struct kl_node_clock *nc)
 
 static uint64_t agreed_mono_us(void *ctx)
 {
-    return kl_clock_mono_us(ctx->options.clock);
+    const struct kl_node_clock *nc = ctx;
+
+    return kl_clock_mono_us(nc->options.clock);
 }
 
 static uint64_t agreed_ms(void *ctx)
