@@ -9,5 +9,6 @@ kluis_library(kl_core
   query/due.c query/list.c query/query.c query/resurrected.c query/topology.c
   records/arena.c records/events.c records/feed.c
   records/firewall.c records/object.c records/store_keys.c records/tags.c records/txn.c
-  records/txn_scan.c records/usage.c records/version.c records/webhooks.c records/wrapped.c)
+  records/txn_scan.c records/usage.c records/version.c records/webhooks.c records/wrapped.c
+  records/item_kind.c)
 target_link_libraries(kl_core PUBLIC kl_common kl_proto)

@@ -111,7 +111,7 @@ KL_MUST_USE enum kl_status kl_core_version_place(const struct kl_view *view,
                                                  struct kl_bytes object_id, bool deleted,
                                                  size_t *looks, struct kl_version_place *place);
 /* Loads an item, such as an issuer or an access policy. `kind` is an enum kl_item_kind
- * (records/store_keys.h). Returns KL_NOT_FOUND if there is none. */
+ * (records/item_kind.def). Returns KL_NOT_FOUND if there is none. */
 KL_MUST_USE enum kl_status kl_core_item(const struct kl_view *view, struct kl_bytes vault_id,
                                         uint32_t kind, const char *name,
                                         Kluis__Store__ItemRecord **out);

@@ -10,7 +10,7 @@
 /* Validates an item for ItemPut and ItemDelete, which accept only the kinds of feature level 5. */
 static bool name_valid(uint32_t kind, const char *name)
 {
-    return kind <= KL_ITEM_CONTACTS && kl_item_name_valid(false, kind, name);
+    return kl_item_rules(kind)->level == KL_LEVEL_5 && kl_item_name_valid(false, kind, name);
 }
 
 /* Refuses to change the signing request of a deleted certificate, so that only a purge destroys its
@@ -123,12 +123,12 @@ enum kl_status kl_apply_item_delete(struct kl_txn *txn, const Kluis__Log__Comman
 /* ---- ItemsChange: several items in one command ---- */
 
 /* Checks that the items' vault exists, and reports a refusal in out->status. A deleted vault is
- * accepted only if all the items are purge approvals. */
+ * accepted only if the kinds of all the items allow it. */
 static enum kl_status find_owner(struct kl_txn *txn, const Kluis__Log__ItemsChange *op,
                                  struct kl_outcome *out)
 {
     Kluis__Store__VaultRecord *vault = NULL;
-    bool purges = true;
+    bool may_be_deleted = true;
     enum kl_status st;
 
     if (op->vault[0] == 0) {
@@ -138,28 +138,34 @@ static enum kl_status find_owner(struct kl_txn *txn, const Kluis__Log__ItemsChan
         return kl_refuse(out, KL_INVALID_ARGUMENT, "vault");
     }
     for (size_t i = 0; i < op->n_changes; i++) {
-        purges =
-            purges && op->changes[i]->item != NULL && op->changes[i]->item->kind == KL_ITEM_PURGE;
+        const Kluis__Store__ItemRecord *item = op->changes[i]->item;
+
+        may_be_deleted = may_be_deleted && item != NULL &&
+                         kl_item_rules(item->kind)->owner == KL_ITEM_OWNER_ANY_VAULT;
     }
     st = kl_load_vault(txn, op->vault, &vault);
-    if (st == KL_NOT_FOUND || (st == KL_OK && ((vault->deleted_ms != 0 && !purges) ||
+    if (st == KL_NOT_FOUND || (st == KL_OK && ((vault->deleted_ms != 0 && !may_be_deleted) ||
                                                !kl_pb_eq(vault->vault_id, op->vault_id)))) {
         return kl_refuse(out, KL_VAULT_NOT_FOUND, NULL);
     }
     return st;
 }
 
-/* Refuses a new webhook in a vault that has reached the limit since the command was planned. */
-static enum kl_status check_webhook_room(struct kl_txn *txn, struct kl_bytes vault_id,
-                                         struct kl_outcome *out)
+/* Refuses a new item if its owner has reached the kind's limit since the command was planned. */
+static enum kl_status check_count(struct kl_txn *txn, struct kl_bytes owner, uint32_t kind,
+                                  struct kl_outcome *out)
 {
-    const struct kl_key all = kl_key_items_of(vault_id, KL_ITEM_WEBHOOK);
+    const size_t max = kl_item_rules(kind)->count_max;
+    const struct kl_key all = kl_key_items_of(owner, kind);
     struct kl_bytes *keys = NULL;
     size_t n = 0;
-    const enum kl_status st =
-        kl_txn_keys(txn, all, kl_key_prefix_end(&all), KL_WEBHOOKS_MAX, &keys, &n);
+    enum kl_status st;
 
-    return st == KL_OK && n == KL_WEBHOOKS_MAX ? kl_refuse(out, KL_CHANGED, NULL) : st;
+    if (max == 0) {
+        return KL_OK;
+    }
+    st = kl_txn_keys(txn, all, kl_key_prefix_end(&all), max, &keys, &n);
+    return st == KL_OK && n == max ? kl_refuse(out, KL_CHANGED, NULL) : st;
 }
 
 /* Validates one change against the stored item, and sets the new item's timestamps. */
@@ -172,10 +178,7 @@ static enum kl_status check_change(struct kl_txn *txn, struct kl_bytes owner, bo
     enum kl_status st;
 
     if (item == NULL || !kl_item_name_valid(metadata, item->kind, item->name) ||
-        (item->kind == KL_ITEM_REVOCATION && kl_log_level(txn) < KL_LEVEL_9) ||
-        (!metadata && item->kind > KL_ITEM_PURGE && kl_log_level(txn) < KL_LEVEL_15) ||
-        (item->kind == KL_ITEM_SAVED_KEY && kl_log_level(txn) < KL_LEVEL_11) ||
-        (item->kind >= KL_ITEM_PRINCIPAL_GROUP && kl_log_level(txn) < KL_LEVEL_13) ||
+        kl_log_level(txn) < kl_item_rules(item->kind)->level ||
         (item->item_id.len != 0 && !kl_is_id(item->item_id)) ||
         protobuf_c_message_get_packed_size(&item->base) > KL_RECORD_MAX) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "item");
@@ -191,8 +194,7 @@ static enum kl_status check_change(struct kl_txn *txn, struct kl_bytes owner, bo
     }
     item->created_ms = old == NULL ? txn->time_ms : old->created_ms;
     item->updated_ms = txn->time_ms;
-    return item->kind == KL_ITEM_WEBHOOK && old == NULL ? check_webhook_room(txn, owner, out)
-                                                        : KL_OK;
+    return old == NULL ? check_count(txn, owner, item->kind, out) : KL_OK;
 }
 
 static bool is_revocation(const Kluis__Store__EventRecord *event)
@@ -221,8 +223,8 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
     const Kluis__Log__ItemsChange *op = cmd->items_change;
     const bool metadata = op->vault[0] == 0;
     const struct kl_bytes owner = metadata ? kl_metadata_id() : kl_pb_bytes(op->vault_id);
-    bool says = false; /* true if a change affects access control */
-    bool policy = false;
+    bool access_changed = false;
+    bool policy_changed = false;
     uint8_t index[8];
     enum kl_status st = op->event != NULL && (metadata || !is_revocation(op->event))
                             ? kl_refuse(out, KL_INVALID_ARGUMENT, "event")
@@ -240,10 +242,10 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
     for (size_t i = 0; i < op->n_changes; i++) {
         const Kluis__Store__ItemRecord *item = op->changes[i]->item;
         const struct kl_key key = kl_key_item(owner, item->kind, item->name);
+        const enum kl_item_effect effect = kl_item_rules(item->kind)->effect;
 
-        says = says || (item->kind != KL_ITEM_ASSERTION && item->kind != KL_ITEM_REVOCATION &&
-                        item->kind != KL_ITEM_SAVED_KEY);
-        policy = policy || item->kind == KL_ITEM_POLICY;
+        access_changed = access_changed || effect == KL_ITEM_EFFECT_ACCESS;
+        policy_changed = policy_changed || effect == KL_ITEM_EFFECT_POLICY_EVENT;
         if (item->item_id.len != 0) {
             kl_txn_store(txn, key, &item->base);
         } else {
@@ -251,11 +253,11 @@ enum kl_status kl_apply_items_change(struct kl_txn *txn, const Kluis__Log__Comma
         }
         kl_webhook_index(txn, key, item->item_id.len != 0);
     }
-    if (metadata && says) {
+    if (access_changed) {
         kl_put_be64(index, txn->index);
         kl_txn_put(txn, kl_key_authority(), kl_bytes_of(index, sizeof index));
     }
-    if (policy) {
+    if (policy_changed) {
         kl_event_note(txn, KL_EVENT_POLICY, owner, KL_KIND_VAULT, "", NULL);
     }
     if (op->event != NULL) {

@@ -67,11 +67,12 @@ static bool object_valid(const Kluis__Log__VaultStage__Object *o)
            (r->deleted_ms != 0) == (r->purge_ms != 0);
 }
 
-static bool item_valid(const Kluis__Store__ItemRecord *item)
+static bool item_valid(const Kluis__Store__ItemRecord *item, uint32_t level)
 {
+    const struct kl_item_rules *rules = kl_item_rules(item->kind);
+
     return kl_is_id(item->item_id) && kl_item_name_valid(false, item->kind, item->name) &&
-           item->kind != KL_ITEM_REQUEST && item->kind != KL_ITEM_PURGE &&
-           item->kind != KL_ITEM_WEBHOOK;
+           rules->backup != KL_ITEM_BACKUP_OMIT && level >= rules->level;
 }
 
 static const char *check_part(const Kluis__Log__VaultStage *op, uint32_t level)
@@ -96,8 +97,7 @@ static const char *check_part(const Kluis__Log__VaultStage *op, uint32_t level)
         }
     }
     for (size_t i = 0; i < op->n_items; i++) {
-        if (!item_valid(op->items[i]) ||
-            (op->items[i]->kind > KL_ITEM_PURGE && level < KL_LEVEL_15)) {
+        if (!item_valid(op->items[i], level)) {
             return "items";
         }
     }
@@ -455,8 +455,7 @@ static bool keep_item(void *arg, struct kl_bytes key, struct kl_bytes value)
         if (k->crl_bytes > KEPT_CRLS_MAX) {
             return false;
         }
-    } else if (key.ptr[ITEM_KIND_AT] != KL_ITEM_POLICY &&
-               key.ptr[ITEM_KIND_AT] != KL_ITEM_POLICIES) {
+    } else if (kl_item_rules(key.ptr[ITEM_KIND_AT])->backup != KL_ITEM_BACKUP_MERGE) {
         k->others = true;
         return false;
     }

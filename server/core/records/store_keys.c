@@ -127,36 +127,6 @@ struct kl_bytes kl_metadata_id(void)
     return kl_bytes_of(zeros, sizeof zeros);
 }
 
-/* Validates an item name that the cluster composes from checked names. It must be visible ASCII. */
-static bool is_composed(const char *name)
-{
-    size_t n = 0;
-
-    while (name[n] > ' ' && name[n] <= '~') {
-        n++;
-    }
-    return n != 0 && name[n] == '\0' && n <= KL_OBJECT_NAME_MAX;
-}
-
-bool kl_item_name_valid(bool metadata, uint32_t kind, const char *name)
-{
-    switch (kind) {
-    case KL_ITEM_REQUEST:
-    case KL_ITEM_CRL:
-    case KL_ITEM_ISSUER:
-    case KL_ITEM_WEBHOOK:
-        return !metadata && kl_object_name_check(name, NULL) == KL_OK;
-    case KL_ITEM_CONTACTS:
-    case KL_ITEM_POLICIES:
-        return !metadata && name[0] == '\0';
-    case KL_ITEM_POLICY:
-    case KL_ITEM_PURGE:
-        return !metadata && is_composed(name);
-    default:
-        return metadata && kind >= KL_ITEM_PRINCIPAL && kind < KL_ITEM_KINDS && is_composed(name);
-    }
-}
-
 enum { POSITION_LEN = 8 + 4, RECORDS = 'w' };
 _Static_assert(RECORDS == KL_STORE_LARGE, "the store knows this family");
 
@@ -175,10 +145,9 @@ bool kl_key_is_secret(struct kl_bytes key)
     case 'v':
     case RECORDS:
         return true;
-    /* Items other than login records and purge approvals can hold passwords or keys. */
     case 'y':
-        return key.len > ITEM_KIND_AT && key.ptr[ITEM_KIND_AT] != KL_ITEM_ASSERTION &&
-               key.ptr[ITEM_KIND_AT] != KL_ITEM_PURGE;
+        return key.len > ITEM_KIND_AT &&
+               kl_item_rules(key.ptr[ITEM_KIND_AT])->erasure == KL_ITEM_ERASURE_SHRED;
     default:
         return false;
     }

@@ -69,6 +69,7 @@
 
 #include "common/buf.h"
 #include "common/limits.h"
+#include "server/core/records/item_kind.h"
 
 #define KL_KEY_MAX          256
 #define KL_KIND_VAULT       0u
@@ -76,45 +77,8 @@
 #define KL_KIND_KEY         2u
 #define KL_KIND_CERTIFICATE 3u
 
-/* The kinds of item. An item is a small record that is not a secret, key or certificate. */
-enum kl_item_kind {
-    KL_ITEM_REQUEST = 1, /* a pending signing request, named after its certificate */
-    KL_ITEM_ISSUER = 2,
-    KL_ITEM_CONTACTS = 3, /* the vault's certificate contacts; a single unnamed item */
-    /* The kinds below need feature level 6 or later. */
-    KL_ITEM_POLICY = 4, /* an access policy, named by its principal's id */
-    /* A single unnamed item whose id changes whenever any access policy changes. */
-    KL_ITEM_POLICIES = 5,
-    KL_ITEM_PURGE = 6,   /* a purge that awaits approvals, named KIND/NAME */
-    KL_ITEM_WEBHOOK = 7, /* a destination for events (webhooks.h); feature level 15 */
-    KL_ITEM_CRL = 8,     /* the revocation lists of the certificate authority NAME; level 15 */
-
-    /* The kinds below belong to the metadata group, and are stored under an all-zero vault_id. */
-    KL_ITEM_PRINCIPAL = 16, /* a user or service principal, named by its id */
-    /* Maps a login identity to its principal. It is named "app/ID" or "user/NAME" or, for a trusted
-     * issuer, "sub/ISSUER/DIGEST" or "claim/ISSUER/DIGEST". */
-    KL_ITEM_PRINCIPAL_NAME = 17,
-    KL_ITEM_ASSIGNMENT = 18,     /* a role assignment, named PRINCIPAL/ID */
-    KL_ITEM_ROLE = 19,           /* a role definition, named by its id */
-    KL_ITEM_SUBSCRIPTION = 20,   /* named by the subscription's id */
-    KL_ITEM_RESOURCE_GROUP = 21, /* named SUBSCRIPTION/NAME */
-    KL_ITEM_TRUST = 22,          /* a trusted token issuer, stored under its name */
-    KL_ITEM_KEY = 23,            /* one of the cluster's own keys, such as "digest" or "sign/KID" */
-    /* A short-lived login record, named by a digest; it grants no permissions. */
-    KL_ITEM_ASSERTION = 24,
-    KL_ITEM_REVOCATION = 25, /* a backup revocation, named by its id; feature level 9 */
-    /* A single item that records which backup key was last exported; feature level 11. */
-    KL_ITEM_SAVED_KEY = 26,
-    /* The two kinds below need feature level 13; see server/identity/membership.h. */
-    KL_ITEM_PRINCIPAL_GROUP = 27, /* a group of principals, named by its id */
-    KL_ITEM_MEMBERSHIP = 28,      /* named both GROUP/PRINCIPAL and PRINCIPAL/GROUP */
-    KL_ITEM_KINDS,
-};
 /* Returns the all-zero vault_id under which the metadata group stores its items. */
 struct kl_bytes kl_metadata_id(void);
-/* Returns true if the kind and name are valid for an item of a vault or, if `metadata` is set, of
- * the metadata group. */
-bool kl_item_name_valid(bool metadata, uint32_t kind, const char *name);
 
 /* Returns true if the record at this key may hold encrypted values or wrapped keys, which must be
  * erased from the disk after deletion. This is a pure function that any thread may call. */

@@ -5,41 +5,23 @@
 #include "server/core/apply/apply.h"
 #include "server/core/query/query.h"
 
-#include "item.pb-c.h"
-
 enum kl_status kl_item_wrapped(const Kluis__Store__ItemRecord *item, ProtobufCAllocator *allocator,
                                ProtobufCMessage **value, struct kl_wrapped *out)
 {
-    const ProtobufCMessageDescriptor *type =
-        item->kind == KL_ITEM_KEY       ? &kluis__item__cluster_key__descriptor
-        : item->kind == KL_ITEM_ISSUER  ? &kluis__item__issuer__descriptor
-        : item->kind == KL_ITEM_WEBHOOK ? &kluis__item__webhook__descriptor
-        : item->kind == KL_ITEM_REQUEST ? &kluis__item__certificate_request__descriptor
-                                        : NULL;
+    const struct kl_item_rules *rules = kl_item_rules(item->kind);
 
     *out = (struct kl_wrapped){.kind = KL_KIND_CERTIFICATE};
-    *value = type == NULL
-                 ? NULL
-                 : protobuf_c_message_unpack(type, allocator, item->value.len, item->value.data);
+    *value = NULL;
+    if (rules->find_key == NULL) {
+        return KL_OK;
+    }
+    *value =
+        protobuf_c_message_unpack(rules->message, allocator, item->value.len, item->value.data);
     if (*value == NULL) {
-        return type == NULL ? KL_OK : KL_CORRUPT;
+        return KL_CORRUPT;
     }
-    if (item->kind == KL_ITEM_KEY) {
-        out->ciphertexts = kl_pb_bytes(((const Kluis__Item__ClusterKey *)*value)->outer_key);
-    } else if (item->kind == KL_ITEM_ISSUER) {
-        const Kluis__Item__Issuer *issuer = (const void *)*value;
-
-        out->ciphertexts = kl_pb_bytes(issuer->wrapped_key);
-        out->object_id = kl_pb_bytes(issuer->password_id);
-    } else if (item->kind == KL_ITEM_WEBHOOK) {
-        out->ciphertexts = kl_pb_bytes(((const Kluis__Item__Webhook *)*value)->wrapped_key);
-        out->object_id = kl_pb_bytes(item->item_id);
-    } else {
-        const Kluis__Item__CertificateRequest *request = (const void *)*value;
-
-        out->ciphertexts = kl_pb_bytes(request->wrapped_key);
-        out->object_id = kl_pb_bytes(request->object_id);
-    }
+    out->object_id = kl_pb_bytes(item->item_id);
+    rules->find_key(*value, out);
     return KL_OK;
 }
 
@@ -143,25 +125,38 @@ static enum kl_status walk(const struct kl_view *view, const struct kl_key *pref
     return st;
 }
 
+/* Lists the prefixes of the owner's items that hold wrapped keys, and returns their number. */
+static size_t item_prefixes(bool metadata, struct kl_bytes owner, struct kl_key out[KL_ITEM_KINDS])
+{
+    size_t n = 0;
+
+    for (uint32_t kind = 0; kind < KL_ITEM_KINDS; kind++) {
+        if (kl_item_kind_valid(metadata, kind) && kl_item_rules(kind)->find_key != NULL) {
+            out[n++] = kl_key_items_of(owner, kind);
+        }
+    }
+    return n;
+}
+
 enum kl_status kl_core_under_root(const struct kl_view *view, struct kl_bytes after,
                                   kl_wrapped_fn fn, void *arg)
 {
-    const struct kl_key prefixes[] = {kl_key_family('b'), kl_key_family('d'), kl_key_family('v'),
-                                      kl_key_items_of(kl_metadata_id(), KL_ITEM_KEY)};
+    struct kl_key prefixes[3 + KL_ITEM_KINDS] = {kl_key_family('b'), kl_key_family('d'),
+                                                 kl_key_family('v')};
+    const size_t n = 3 + item_prefixes(true, kl_metadata_id(), prefixes + 3);
     struct walk w = {kl_metadata_id(), fn, arg, KL_OK, false};
 
-    return walk(view, prefixes, sizeof prefixes / sizeof prefixes[0], after, &w);
+    return walk(view, prefixes, n, after, &w);
 }
 
 enum kl_status kl_core_under_vault(const struct kl_view *view, struct kl_bytes vault_id,
                                    struct kl_bytes after, kl_wrapped_fn fn, void *arg)
 {
-    const struct kl_key prefixes[] = {
-        kl_key_content_of(vault_id), kl_key_items_of(vault_id, KL_ITEM_REQUEST),
-        kl_key_items_of(vault_id, KL_ITEM_ISSUER), kl_key_items_of(vault_id, KL_ITEM_WEBHOOK)};
+    struct kl_key prefixes[1 + KL_ITEM_KINDS] = {kl_key_content_of(vault_id)};
+    const size_t n = 1 + item_prefixes(false, vault_id, prefixes + 1);
     struct walk w = {vault_id, fn, arg, KL_OK, false};
 
-    return walk(view, prefixes, sizeof prefixes / sizeof prefixes[0], after, &w);
+    return walk(view, prefixes, n, after, &w);
 }
 
 /* ---- Vault key rotations in progress ---- */
