@@ -13,7 +13,7 @@ static _Thread_local unsigned long fail_countdown;
 static _Thread_local int fail_struck;
 static _Thread_local const struct kl_heap *heap;
 
-static int must_fail(void)
+int kl_alloc_must_fail(void)
 {
     if (fail_countdown == 0) {
         return 0;
@@ -44,7 +44,7 @@ void kl_alloc_use(const struct kl_heap *other)
 
 void *kl_malloc(size_t n)
 {
-    if (must_fail()) {
+    if (kl_alloc_must_fail()) {
         return NULL;
     }
     return heap == NULL ? malloc(n) : heap->alloc(heap->ctx, n);
@@ -54,7 +54,7 @@ void *kl_calloc(size_t count, size_t size)
 {
     void *p;
 
-    if (must_fail() || (size != 0 && count > SIZE_MAX / size)) {
+    if (kl_alloc_must_fail() || (size != 0 && count > SIZE_MAX / size)) {
         return NULL;
     }
     if (heap == NULL && count * size > THREAD_CACHED_MAX) {
@@ -69,7 +69,7 @@ void *kl_calloc(size_t count, size_t size)
 
 void *kl_realloc(void *p, size_t n)
 {
-    if (must_fail()) {
+    if (kl_alloc_must_fail()) {
         return NULL;
     }
     return heap == NULL ? realloc(p, n) : heap->realloc(heap->ctx, p, n);
@@ -86,8 +86,17 @@ char *kl_strdup(const char *s)
     return copy;
 }
 
+/* Some handlers still free by hand, and their messages mix memory of the heap and of an arena. */
+static bool is_in_arena(const void *p)
+{
+    return (uintptr_t)p % 16 == 8 || p == protobuf_c_empty_string;
+}
+
 void kl_free(void *p)
 {
+    if (is_in_arena(p)) {
+        return;
+    }
     if (heap == NULL) {
         free(p);
     } else if (p != NULL) {
@@ -149,12 +158,11 @@ static void wipe_value(const ProtobufCFieldDescriptor *field, void *member)
     if (field->type == PROTOBUF_C_TYPE_BYTES) {
         ProtobufCBinaryData *data = member;
 
-        kl_wipe(data->data, data->data == NULL ? 0 : data->len);
+        kl_wipe(data->data, data->data == NULL || is_in_arena(data->data) ? 0 : data->len);
     } else if (field->type == PROTOBUF_C_TYPE_STRING) {
         char *text = *(char **)member;
 
-        if (text != NULL && text != protobuf_c_empty_string &&
-            text != (const char *)field->default_value) {
+        if (text != NULL && !is_in_arena(text) && text != (const char *)field->default_value) {
             kl_wipe(text, strlen(text));
         }
     } else if (field->type == PROTOBUF_C_TYPE_MESSAGE) {
@@ -171,33 +179,32 @@ static size_t value_size(const ProtobufCFieldDescriptor *field)
         return sizeof(char *);
     case PROTOBUF_C_TYPE_MESSAGE:
         return sizeof(ProtobufCMessage *);
+    case PROTOBUF_C_TYPE_INT64:
+    case PROTOBUF_C_TYPE_SINT64:
+    case PROTOBUF_C_TYPE_SFIXED64:
+    case PROTOBUF_C_TYPE_UINT64:
+    case PROTOBUF_C_TYPE_FIXED64:
+    case PROTOBUF_C_TYPE_DOUBLE:
+        return sizeof(uint64_t);
     default:
-        return 0; /* Numeric fields are not wiped. */
+        return sizeof(uint32_t); /* Booleans and enums have this size too. */
     }
 }
 
-static void wipe_field(const ProtobufCFieldDescriptor *field, uint8_t *base)
+struct kl_pb_values kl_pb_values(ProtobufCMessage *message, const ProtobufCFieldDescriptor *field)
 {
-    size_t size = value_size(field);
-    size_t count;
-    uint8_t *items;
+    void *member = (uint8_t *)message + field->offset;
+    const void *quantifier = (uint8_t *)message + field->quantifier_offset;
+    struct kl_pb_values values = {.first = member, .n = 1, .size = value_size(field)};
 
-    if (size == 0) {
-        return;
+    if (field->label == PROTOBUF_C_LABEL_REPEATED) {
+        values.first = *(void **)member;
+        values.n = *(const size_t *)quantifier;
+    } else if ((field->flags & PROTOBUF_C_FIELD_FLAG_ONEOF) != 0 &&
+               *(const uint32_t *)quantifier != field->id) {
+        values.n = 0; /* Another member of the oneof is set. */
     }
-    if ((field->flags & PROTOBUF_C_FIELD_FLAG_ONEOF) != 0 &&
-        *(uint32_t *)(void *)(base + field->quantifier_offset) != field->id) {
-        return; /* Another member of the oneof is set. */
-    }
-    if (field->label != PROTOBUF_C_LABEL_REPEATED) {
-        wipe_value(field, base + field->offset);
-        return;
-    }
-    count = *(size_t *)(void *)(base + field->quantifier_offset);
-    items = *(uint8_t **)(void *)(base + field->offset);
-    for (size_t i = 0; i < count; i++) {
-        wipe_value(field, items + i * size);
-    }
+    return values;
 }
 
 void kl_pb_wipe(ProtobufCMessage *message)
@@ -206,7 +213,12 @@ void kl_pb_wipe(ProtobufCMessage *message)
         return;
     }
     for (unsigned i = 0; i < message->descriptor->n_fields; i++) {
-        wipe_field(&message->descriptor->fields[i], (uint8_t *)message);
+        const ProtobufCFieldDescriptor *field = &message->descriptor->fields[i];
+        const struct kl_pb_values values = kl_pb_values(message, field);
+
+        for (size_t k = 0; k < values.n; k++) {
+            wipe_value(field, (uint8_t *)values.first + k * values.size);
+        }
     }
     for (unsigned i = 0; i < message->n_unknown_fields; i++) {
         kl_wipe(message->unknown_fields[i].data, message->unknown_fields[i].len);

@@ -49,6 +49,13 @@ void kl_pb_budget_init(struct kl_pb_budget *b, size_t budget);
 /* A protobuf-c allocator that uses kl_malloc() without a budget, for messages that kluis wrote. */
 extern ProtobufCAllocator kl_pb_allocator;
 
+/* The values that one field has in a message: an array of `n` values of `size` bytes each. */
+struct kl_pb_values {
+    void *first;
+    size_t n, size;
+};
+struct kl_pb_values kl_pb_values(ProtobufCMessage *message, const ProtobufCFieldDescriptor *field);
+
 /*
  * Wipes every bytes and string field of a message, sub-messages included, before it is freed.
  * message may be NULL.
@@ -64,6 +71,8 @@ void kl_pb_wipe_free(ProtobufCMessage *message, ProtobufCAllocator *allocator);
  */
 void kl_alloc_fail_at(unsigned long n);
 int kl_alloc_failed(void);
+/* Counts an allocation from an arena for that hook, and returns nonzero if it must fail. */
+int kl_alloc_must_fail(void);
 
 /*
  * Test hook: a replacement heap for the calling thread, so that all memory of a simulated node can
@@ -84,6 +93,18 @@ static inline ProtobufCBinaryData kl_pb_data(struct kl_bytes bytes)
 {
     /* The cast is safe: protobuf-c has no const fields, but packing only reads the data. */
     return (ProtobufCBinaryData){bytes.len, (uint8_t *)(uintptr_t)bytes.ptr};
+}
+
+/* Lends a string in the same way. */
+static inline char *kl_pb_text(const char *text)
+{
+    return (char *)(uintptr_t)text;
+}
+
+/* Borrows the bytes of a field. */
+static inline struct kl_bytes kl_pb_view(ProtobufCBinaryData data)
+{
+    return (struct kl_bytes){data.data, data.len};
 }
 
 #endif

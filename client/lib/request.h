@@ -101,16 +101,6 @@ void kl_reply_text(const Kluis__V1__Reply *reply, char *out, size_t out_len);
 /* Fills *out with the status, text, reason code and first field of a failed reply. */
 void kl_reply_failure(const Kluis__V1__Reply *reply, struct kl_failure *out);
 
-/* Casts away const for protobuf-c, whose structs are not const although packing only reads them. */
-static inline char *kl_pb_text(const char *text)
-{
-    union {
-        const char *in;
-        char *out;
-    } u = {.in = text};
-
-    return u.out;
-}
 static inline ProtobufCBinaryData kl_pb_bytes(const void *p, size_t n)
 {
     union {

@@ -12,6 +12,7 @@
 #ifndef KL_CORE_H
 #define KL_CORE_H
 
+#include "common/arena.h"
 #include "common/batch.h"
 #include "common/limits.h"
 #include "common/view.h"
@@ -57,37 +58,39 @@ KL_MUST_USE enum kl_status kl_core_apply(uint64_t index, struct kl_bytes entry,
                                          struct kl_results *results);
 
 /*
- * The queries below return records that the caller must free with kl_pb_wipe_free() and
- * kl_pb_allocator. If a record is missing or in the wrong state, a query returns the status that a
- * command would get. Any other error is a fault.
+ * The queries below return a record in `arena`. If that is NULL, the caller frees the record with
+ * kl_pb_wipe_free() and kl_pb_allocator. If a record is missing or in the wrong state, a query
+ * returns the status that a command would get. Any other error is a fault.
  */
 enum kl_want { KL_WANT_LIVE, KL_WANT_DELETED, KL_WANT_ANY };
 
-KL_MUST_USE enum kl_status kl_core_applied(const struct kl_view *view,
+KL_MUST_USE enum kl_status kl_core_applied(const struct kl_view *view, struct kl_arena *arena,
                                            Kluis__Store__AppliedRecord **out);
-KL_MUST_USE enum kl_status kl_core_group(const struct kl_view *view,
+KL_MUST_USE enum kl_status kl_core_group(const struct kl_view *view, struct kl_arena *arena,
                                          Kluis__Store__GroupRecord **out);
-KL_MUST_USE enum kl_status kl_core_keyring(const struct kl_view *view,
+KL_MUST_USE enum kl_status kl_core_keyring(const struct kl_view *view, struct kl_arena *arena,
                                            Kluis__Store__KeyringRecord **out);
-KL_MUST_USE enum kl_status kl_core_node(const struct kl_view *view, uint64_t node_id,
-                                        Kluis__Store__NodeRecord **out);
-KL_MUST_USE enum kl_status kl_core_claim(const struct kl_view *view, const char *name,
-                                         Kluis__Store__ClaimRecord **out);
+KL_MUST_USE enum kl_status kl_core_node(const struct kl_view *view, struct kl_arena *arena,
+                                        uint64_t node_id, Kluis__Store__NodeRecord **out);
+KL_MUST_USE enum kl_status kl_core_claim(const struct kl_view *view, struct kl_arena *arena,
+                                         const char *name, Kluis__Store__ClaimRecord **out);
 /* Loads a vault by name. Returns KL_VAULT_NOT_FOUND if the vault is missing or is not in the state
  * (live or deleted) that `want` asks for. */
-KL_MUST_USE enum kl_status kl_core_vault(const struct kl_view *view, const char *name,
-                                         enum kl_want want, Kluis__Store__VaultRecord **out);
+KL_MUST_USE enum kl_status kl_core_vault(const struct kl_view *view, struct kl_arena *arena,
+                                         const char *name, enum kl_want want,
+                                         Kluis__Store__VaultRecord **out);
 /* Loads an object by name. Returns KL_NOT_FOUND if the object is missing or is not in the state
  * that `want` asks for. The state of its vault is not checked. */
-KL_MUST_USE enum kl_status kl_core_object(const struct kl_view *view, struct kl_bytes vault_id,
-                                          uint32_t kind, const char *name, enum kl_want want,
-                                          Kluis__Store__ObjectRecord **out);
-KL_MUST_USE enum kl_status kl_core_version(const struct kl_view *view, struct kl_bytes object_id,
-                                           struct kl_bytes version_id,
+KL_MUST_USE enum kl_status kl_core_object(const struct kl_view *view, struct kl_arena *arena,
+                                          struct kl_bytes vault_id, uint32_t kind, const char *name,
+                                          enum kl_want want, Kluis__Store__ObjectRecord **out);
+KL_MUST_USE enum kl_status kl_core_version(const struct kl_view *view, struct kl_arena *arena,
+                                           struct kl_bytes object_id, struct kl_bytes version_id,
                                            Kluis__Store__VersionRecord **out);
 /* Loads the record of an individually deleted version, which kl_core_version() does not find. For a
  * purged version, the record holds only its link in the version chain (record.proto). */
 KL_MUST_USE enum kl_status kl_core_version_deleted(const struct kl_view *view,
+                                                   struct kl_arena *arena,
                                                    struct kl_bytes object_id,
                                                    struct kl_bytes version_id,
                                                    Kluis__Store__DeletedVersionRecord **out);
@@ -112,12 +115,12 @@ KL_MUST_USE enum kl_status kl_core_version_place(const struct kl_view *view,
                                                  size_t *looks, struct kl_version_place *place);
 /* Loads an item, such as an issuer or an access policy. `kind` is an enum kl_item_kind
  * (records/item_kind.def). Returns KL_NOT_FOUND if there is none. */
-KL_MUST_USE enum kl_status kl_core_item(const struct kl_view *view, struct kl_bytes vault_id,
-                                        uint32_t kind, const char *name,
+KL_MUST_USE enum kl_status kl_core_item(const struct kl_view *view, struct kl_arena *arena,
+                                        struct kl_bytes vault_id, uint32_t kind, const char *name,
                                         Kluis__Store__ItemRecord **out);
 /* Loads the state of an unfinished restore into the vault, or returns KL_NOT_FOUND. The restore may
  * have expired already, so check its not_before_ms. */
-KL_MUST_USE enum kl_status kl_core_staged_vault(const struct kl_view *view,
+KL_MUST_USE enum kl_status kl_core_staged_vault(const struct kl_view *view, struct kl_arena *arena,
                                                 struct kl_bytes vault_id,
                                                 Kluis__Store__StagedVaultRecord **out);
 /* Returns the id under which the metadata group knows the vault. A restore changes vault_id but not
@@ -127,7 +130,8 @@ struct kl_bytes kl_vault_claim_id(const Kluis__Store__VaultRecord *vault);
  * if no entry has. */
 KL_MUST_USE enum kl_status kl_core_authority(const struct kl_view *view, uint64_t *index);
 /* Loads the stored result of the request with this id, or returns KL_NOT_FOUND. */
-KL_MUST_USE enum kl_status kl_core_request(const struct kl_view *view, struct kl_bytes request_id,
+KL_MUST_USE enum kl_status kl_core_request(const struct kl_view *view, struct kl_arena *arena,
+                                           struct kl_bytes request_id,
                                            Kluis__Store__RequestRecord **out);
 
 /*

@@ -255,7 +255,7 @@ uint32_t kl_level_of(const Kluis__Log__Command *command)
 enum kl_status kl_core_level(const struct kl_view *view, uint32_t *level)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(view, &group);
+    enum kl_status st = kl_core_group(view, NULL, &group);
 
     if (st == KL_OK) {
         *level = kl_level_said(group->level);

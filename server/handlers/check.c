@@ -4,10 +4,11 @@
 #include <stdio.h>
 
 enum kl_status kl_call_field(struct kl_call *call, enum kl_status status, const char *field,
-                             const char *limit)
+                             const char *explanation)
 {
     (void)snprintf(call->field, sizeof call->field, "%s", field);
-    (void)snprintf(call->limit, sizeof call->limit, "%s", limit == NULL ? "" : limit);
+    (void)snprintf(call->explanation, sizeof call->explanation, "%s",
+                   explanation == NULL ? "" : explanation);
     call->reason = KL_REASON_NONE;
     return status;
 }
@@ -135,7 +136,7 @@ enum kl_status kl_field_tags(struct kl_call *call, enum kl_tag_owner owner, size
                              Kluis__V1__Tag *const *tags)
 {
     struct tag_fault fault = {"", ""};
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
     enum kl_status reached;
     enum kl_status st = find_fault(kl_tag_limits(owner, KL_LEVEL_NEWEST), n, tags, &fault);
 

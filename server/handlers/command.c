@@ -92,7 +92,7 @@ enum kl_status kl_result_open(struct kl_call *call, enum kl_status status, struc
     if (status != KL_OK) {
         return status;
     }
-    result = kluis__log__command_result__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    result = kluis__log__command_result__unpack(&call->arena->allocator, packed.len, packed.ptr);
     if (result == NULL) {
         return KL_NO_MEMORY;
     }
@@ -112,17 +112,14 @@ enum kl_status kl_result_open(struct kl_call *call, enum kl_status status, struc
     } else if (result->field != NULL && result->field[0] != 0) {
         st = kl_call_field(call, st, result->field, kl_status_info(st)->text);
     }
-    kl_pb_wipe_free(&result->base, &kl_pb_allocator);
     return st;
 }
 
 enum kl_status kl_result_status(struct kl_call *call, enum kl_status status, struct kl_bytes packed)
 {
     Kluis__Log__CommandResult *result = NULL;
-    enum kl_status st = kl_result_open(call, status, packed, &result);
 
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    return st;
+    return kl_result_open(call, status, packed, &result);
 }
 
 enum kl_status kl_answer_done(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -140,15 +137,10 @@ enum kl_status kl_answer_done(struct kl_call *call, enum kl_status status, struc
 enum kl_status kl_result_stored(struct kl_call *call, struct kl_buf *out)
 {
     Kluis__Store__RequestRecord *record = NULL;
-    enum kl_status st =
-        !call->route->write
-            ? KL_NOT_FOUND
-            : kl_core_request(&call->read->view, kl_bytes_of(call->request_id, KL_ID_LEN), &record);
+    enum kl_status st = !call->route->write
+                            ? KL_NOT_FOUND
+                            : kl_core_request(&call->read->view, call->arena,
+                                              kl_bytes_of(call->request_id, KL_ID_LEN), &record);
 
-    if (st != KL_OK) {
-        return st;
-    }
-    st = kl_buf_put(out, record->result.data, record->result.len);
-    kl_pb_wipe_free(&record->base, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? kl_buf_put(out, record->result.data, record->result.len) : st;
 }

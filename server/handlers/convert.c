@@ -60,10 +60,35 @@ enum kl_status kl_pb_hex(char **slot, const ProtobufCBinaryData *id)
     return kl_pb_string(slot, text);
 }
 
+enum kl_status kl_id_text(struct kl_arena *arena, ProtobufCBinaryData id, char **out)
+{
+    char text[KL_ID_HEX_LEN + 1];
+
+    if (id.len != 0 && id.len != KL_ID_LEN) {
+        return KL_CORRUPT;
+    }
+    kl_hex_encode(id.data, id.len, text);
+    *out = kl_arena_text(arena, text);
+    return KL_OK;
+}
+
+Kluis__V1__Tag **kl_tag_messages(struct kl_arena *arena, size_t n, Kluis__Store__Tag *const *from,
+                                 size_t *n_out)
+{
+    Kluis__V1__Tag **tags = kl_arena_messages(arena, &kluis__v1__tag__descriptor, n);
+
+    *n_out = tags == NULL ? 0 : n;
+    for (size_t i = 0; tags != NULL && i < n; i++) {
+        tags[i]->key = kl_arena_text(arena, from[i]->key);
+        tags[i]->value = kl_arena_text(arena, from[i]->value);
+    }
+    return tags;
+}
+
 void *kl_response(struct kl_call *call)
 {
     if (call->response == NULL) {
-        call->response = kl_pb_new(call->route->response);
+        call->response = kl_arena_message(call->arena, call->route->response);
     }
     return call->response;
 }
@@ -202,7 +227,7 @@ enum kl_status kl_read_vault(struct kl_call *call, const char *name, enum kl_wan
         call->vault = NULL;
         return KL_OK;
     }
-    st = kl_core_vault(&call->read->view, name, want, out);
+    st = kl_core_vault(&call->read->view, call->arena, name, want, out);
     return st == KL_VAULT_NOT_FOUND
                ? kl_call_field(call, st, call->route->key_field,
                                want == KL_WANT_DELETED ? "no deleted vault has this name"

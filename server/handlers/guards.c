@@ -26,7 +26,7 @@ static enum kl_status note_item(struct kl_write_guard *guard, const struct kl_vi
                                 const char *name)
 {
     Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st = kl_core_item(view, kl_pb_view(vault->vault_id), kind, name, &record);
+    enum kl_status st = kl_core_item(view, NULL, kl_pb_view(vault->vault_id), kind, name, &record);
 
     assert(guard->items_n < KL_GUARD_ITEMS_MAX);
     guard->items[guard->items_n].kind = kind;
@@ -75,7 +75,7 @@ enum kl_status kl_guard_policies(struct kl_call *call)
 {
     const struct kl_view *view = &call->read->view;
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_core_vault(view, call->guard.vault, KL_WANT_ANY, &vault);
+    enum kl_status st = kl_core_vault(view, NULL, call->guard.vault, KL_WANT_ANY, &vault);
 
     st = st == KL_OK ? note_item(&call->guard, view, vault, KL_ITEM_POLICIES, "") : st;
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);

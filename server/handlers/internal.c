@@ -59,7 +59,7 @@ static enum kl_status read_after_withdrawal(struct kl_call *call, Kluis__Store__
     if (st != KL_OK) {
         return st;
     }
-    st = kl_core_vault(&read.view, call->subject, KL_WANT_ANY, &vault);
+    st = kl_core_vault(&read.view, NULL, call->subject, KL_WANT_ANY, &vault);
     kl_group_read_local_end(call->group, &read);
     if (st == KL_OK &&
         !kl_bytes_eq(kl_vault_claim_id(vault), kl_bytes_of(call->state, KL_ID_LEN))) {
@@ -210,7 +210,7 @@ static enum kl_status has_name(struct kl_call *call, const Kluis__V1__ReleaseVau
                                bool *yes)
 {
     Kluis__Store__ClaimRecord *claim = NULL;
-    enum kl_status st = kl_core_claim(&call->read->view, req->name, &claim);
+    enum kl_status st = kl_core_claim(&call->read->view, NULL, req->name, &claim);
 
     *yes = st == KL_OK && kl_bytes_eq(kl_pb_view(claim->vault_id), kl_pb_view(req->vault_id));
     kl_pb_wipe_free((ProtobufCMessage *)claim, &kl_pb_allocator);
@@ -301,14 +301,14 @@ static enum kl_status find_shown(struct kl_call *call, Kluis__Store__VaultRecord
     if (req->resource_group[0] != '\0') {
         st = kl_core_vaults(&view, KL_WANT_LIVE, "", match_member, &m);
         st = st == KL_OK && m.name[0] == '\0' ? KL_VAULT_NOT_FOUND : st;
-        return st == KL_OK ? kl_core_vault(&view, m.name, KL_WANT_LIVE, out) : st;
+        return st == KL_OK ? kl_core_vault(&view, NULL, m.name, KL_WANT_LIVE, out) : st;
     }
     st = kl_vault_name_check(req->name, &limit);
     if (st != KL_OK) {
         return kl_call_field(call, st, "name", limit);
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->name);
-    st = kl_core_vault(&view, req->name, KL_WANT_ANY, out);
+    st = kl_core_vault(&view, NULL, req->name, KL_WANT_ANY, out);
     return st == KL_VAULT_NOT_FOUND ? why_missing(&view, req) : st;
 }
 

@@ -18,14 +18,12 @@ enum kl_status kl_item_read(struct kl_call *call, const char *vault, enum kl_ite
     if (st != KL_OK) {
         return st;
     }
-    st =
-        kl_core_item(&call->read->view, kl_pb_view(out->vault->vault_id), kind, name, &out->record);
+    st = kl_core_item(&call->read->view, call->arena, kl_pb_view(out->vault->vault_id), kind, name,
+                      &out->record);
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    out->value = protobuf_c_message_unpack(type, &kl_pb_allocator, out->record->value.len,
-                                           out->record->value.data);
-    return out->value == NULL ? KL_CORRUPT : KL_OK;
+    return kl_arena_unpack(call->arena, type, kl_pb_view(out->record->value), &out->value);
 }
 
 void kl_item_end(struct kl_item *item)

@@ -177,7 +177,7 @@ enum kl_status kl_realm_of_subscription_list_groups(struct kl_call *call, struct
 enum kl_status kl_realm_of_subscription_set_group(struct kl_call *call, struct kl_realm *out);
 enum kl_status kl_realm_of_subscription_delete_group(struct kl_call *call, struct kl_realm *out);
 
-/* ---- field checks; on failure they set call->field and call->limit ---- */
+/* ---- field checks; on failure they set call->field and call->explanation ---- */
 
 /* Validates an object name, and records "vault/name" as the call's subject for the audit log. */
 KL_MUST_USE enum kl_status kl_field_object(struct kl_call *call, const char *vault,
@@ -236,8 +236,7 @@ KL_MUST_USE enum kl_status kl_plan_remote(const char *method, uint16_t group,
 
 /*
  * Decodes the outcome of a proposal. Returns the error if the proposal failed or the state machine
- * refused the command, and records the refused field. On KL_OK, the caller frees *out with
- * kl_pb_wipe_free().
+ * refused the command, and records the refused field. *out is in the call's arena.
  */
 KL_MUST_USE enum kl_status kl_result_open(struct kl_call *call, enum kl_status status,
                                           struct kl_bytes packed, Kluis__Log__CommandResult **out);
@@ -270,13 +269,13 @@ KL_MUST_USE enum kl_status kl_pb_hex(char **slot, const ProtobufCBinaryData *id)
  * after a failure. */
 KL_MUST_USE enum kl_status kl_pb_tags(size_t n, Kluis__Store__Tag *const *from, size_t *n_out,
                                       Kluis__V1__Tag ***out);
+/* Copies a stored id, which may be empty, as hex digits. Returns KL_CORRUPT for a wrong length. */
+KL_MUST_USE enum kl_status kl_id_text(struct kl_arena *arena, ProtobufCBinaryData id, char **out);
+/* Copies a stored record's tags for an API message, and sets *n_out to the length of the result. */
+Kluis__V1__Tag **kl_tag_messages(struct kl_arena *arena, size_t n, Kluis__Store__Tag *const *from,
+                                 size_t *n_out);
 /* Appends a packed message to *out. */
 KL_MUST_USE enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl_buf *out);
-
-static inline struct kl_bytes kl_pb_view(ProtobufCBinaryData data)
-{
-    return (struct kl_bytes){data.data, data.len};
-}
 
 /* Returns the call's response message, allocating it on first use. Returns NULL if memory runs
  * out. */

@@ -149,6 +149,10 @@ static inline bool kl_route_is_guarded(const struct kl_route *route)
 /* The state of one RPC call, as its handler sees it. The dispatcher owns all members. */
 struct kl_call {
     const struct kl_route *route;
+    /* Holds the request, the records that the handler reads, its state and the response. All but the
+     * request are released before the handler starts again, and everything when the call ends. If an
+     * allocation has failed, the dispatcher discards the plan and replies with KL_NO_MEMORY. */
+    struct kl_arena *arena;
     /* The call's concurrency slot, initially that of the route. A handler that finds that its short
      * call will be slow sets a slot here and returns KL_CHANGED. The dispatcher then runs the
      * handler again when that slot is free. */
@@ -206,7 +210,7 @@ struct kl_call {
     const struct kl_node_view *node;
     enum kl_reason reason; /* The reason code for an error reply. */
     char field[64];        /* The name of the request field that caused the error, for the reply. */
-    char limit[240];       /* A human-readable explanation of what is wrong with `field`. */
+    char explanation[240]; /* Tells the caller what is wrong with `field`. */
     /* The target of the call as "vault/name", for the audit log. */
     char subject[KL_VAULT_NAME_MAX + KL_OBJECT_NAME_MAX + 2];
     /* A certificate that an internal CA has signed for this call, or NULL. The dispatcher adds it to
@@ -221,7 +225,7 @@ struct kl_call {
 /* Records the invalid request field and an explanation for the error reply, and returns
  * `status`. */
 enum kl_status kl_call_field(struct kl_call *call, enum kl_status status, const char *field,
-                             const char *limit);
+                             const char *explanation);
 
 /* Sets the reason code of the reply and returns status. kl_call_field() clears the reason, so wrap
  * it: kl_call_reason(call, KL_REASON_..., kl_call_field(...)). */

@@ -320,7 +320,7 @@ static enum kl_status load_who(struct kl_authority *a, const struct kl_view *vie
 enum kl_status kl_cluster_ids(const struct kl_view *view, struct kl_cluster_ids *out)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(view, &group);
+    enum kl_status st = kl_core_group(view, NULL, &group);
 
     if (st == KL_OK && group->cluster_id.len != KL_ID_LEN) {
         st = KL_CORRUPT;

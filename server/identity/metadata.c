@@ -19,7 +19,7 @@ enum kl_status kl_metadata_read(const struct kl_view *view, enum kl_item_kind ki
     enum kl_status st;
 
     *out = (struct kl_metadata_entry){NULL, NULL};
-    st = kl_core_item(view, kl_metadata_id(), kind, name, &out->record);
+    st = kl_core_item(view, NULL, kl_metadata_id(), kind, name, &out->record);
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }

@@ -483,7 +483,7 @@ static void notice_purge(struct job *j, const Kluis__Store__MoveRecord *move,
                          const struct kl_view *view)
 {
     Kluis__Store__ClaimRecord *claim = NULL;
-    const enum kl_status st = kl_core_claim(view, move->vault, &claim);
+    const enum kl_status st = kl_core_claim(view, NULL, move->vault, &claim);
 
     if (st == KL_NOT_FOUND ||
         (st == KL_OK && !kl_bytes_eq(kl_bytes_of(claim->vault_id.data, claim->vault_id.len),

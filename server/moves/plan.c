@@ -44,7 +44,7 @@ static enum kl_status facts_read(const struct kl_view *view, struct facts **out)
         return st;
     }
     f->view = view;
-    st = kl_core_keyring(view, &keyring);
+    st = kl_core_keyring(view, NULL, &keyring);
     f->rotating = st == KL_OK && keyring->n_roots > 1;
     kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
@@ -250,7 +250,7 @@ enum kl_status kl_move_plan_start(const struct kl_view *metadata, const struct k
         st = refuse(c, KL_QUORUM, "vault",
                     "the cluster has not stored its regions yet; run kluis cluster upgrade");
     } else if (st == KL_OK) {
-        st = kl_core_claim(metadata, wish->vault, &claim);
+        st = kl_core_claim(metadata, NULL, wish->vault, &claim);
         if (st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND) {
             st = refuse(c, KL_VAULT_NOT_FOUND, "vault", "no vault has this name");
         }

@@ -214,7 +214,7 @@ static bool is_removed(struct kl_node *node, uint64_t id)
     bool removed = false;
 
     if (host != NULL && kl_group_read_local(kl_host_uv_group(host), &read) == KL_OK) {
-        removed = kl_core_node(&read.view, id, &record) == KL_OK && record->removed;
+        removed = kl_core_node(&read.view, NULL, id, &record) == KL_OK && record->removed;
         kl_group_read_local_end(kl_host_uv_group(host), &read);
     }
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

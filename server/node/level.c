@@ -73,7 +73,7 @@ static bool is_here(struct kl_node *node, uint64_t id)
 static uint32_t level_noted(const struct kl_view *metadata, uint64_t id)
 {
     Kluis__Store__NodeRecord *record = NULL;
-    uint32_t level = kl_core_node(metadata, id, &record) == KL_OK ? record->level : 0;
+    uint32_t level = kl_core_node(metadata, NULL, id, &record) == KL_OK ? record->level : 0;
 
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return level;
@@ -141,7 +141,7 @@ static bool note_node(struct kl_node *node, const struct kl_view *metadata,
         uint64_t id = node->infos[i].node_id;
         uint32_t level = is_here(node, id) ? kl_node_handshake_level(node, i) : 0;
         Kluis__Store__NodeRecord *record = NULL;
-        bool differs = level != 0 && kl_core_node(metadata, id, &record) == KL_OK &&
+        bool differs = level != 0 && kl_core_node(metadata, NULL, id, &record) == KL_OK &&
                        !record->removed && record->level != level;
 
         kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

@@ -213,7 +213,7 @@ static void propose_register(struct kl_reconciler *s, struct kl_group_work *w, u
 static bool to_be_registered(const struct kl_view *view, uint64_t id)
 {
     Kluis__Store__NodeRecord *record = NULL;
-    enum kl_status st = kl_core_node(view, id, &record);
+    enum kl_status st = kl_core_node(view, NULL, id, &record);
     bool yes = st == KL_NOT_FOUND || (st == KL_OK && !record->removed &&
                                       (record->data_uuid.len == 0 || record->name[0] == 0));
 
@@ -320,7 +320,7 @@ static enum kl_replace_step decide_replacement(struct kl_reconciler *s, bool lea
 
     if (host != NULL && kl_group_read_local(kl_host_uv_group(host), &read) == KL_OK) {
         r.readable = true;
-        r.record = kl_core_node(&read.view, id, &record) == KL_OK ? record : NULL;
+        r.record = kl_core_node(&read.view, NULL, id, &record) == KL_OK ? record : NULL;
         kl_group_read_local_end(kl_host_uv_group(host), &read);
     }
     step = kl_may_be_replaced(&r, status);
@@ -416,7 +416,8 @@ static size_t read_places(struct kl_node *node, const struct kl_view *metadata, 
         Kluis__Store__NodeRecord *record = NULL;
 
         if (info->node_id != node->view.node_id &&
-            kl_core_node(metadata, info->node_id, &record) == KL_OK && record->data_uuid.len != 0) {
+            kl_core_node(metadata, NULL, info->node_id, &record) == KL_OK &&
+            record->data_uuid.len != 0) {
             const bool stays = (info->marks & KL_NODE_REMOVED) == 0;
             const bool wanted = kl_topology_wants(t, group, info->region, info->witness);
 
@@ -506,7 +507,7 @@ static enum kl_status read_marks(struct kl_node *node, size_t known, unsigned *m
     for (size_t i = 0; st == KL_OK && i < known; i++) {
         Kluis__Store__NodeRecord *record = NULL;
 
-        st = kl_core_node(&read.view, node->infos[i].node_id, &record);
+        st = kl_core_node(&read.view, NULL, node->infos[i].node_id, &record);
         marks[i] = st == KL_OK ? marks_of(record) : 0;
         st = st == KL_NOT_FOUND ? KL_OK : st; /* The node has not joined yet. */
         kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

@@ -44,7 +44,7 @@ static enum kl_status check_seal(const struct kl_config *c, const struct kl_view
     enum kl_status st =
         c->seal_file[0] == 0 ? KL_OK : kl_seal_file_open(c->seal_file, &seal, err, err_len);
 
-    if (st == KL_OK && kl_core_keyring(metadata, &record) == KL_OK &&
+    if (st == KL_OK && kl_core_keyring(metadata, NULL, &record) == KL_OK &&
         kl_keyring_provider(record) == KL_SEAL_FILE &&
         (seal == NULL || !kl_keyring_is_under(record, seal))) {
         st = KL_CRYPTO;
@@ -67,7 +67,7 @@ static enum kl_status check_group(struct kl_node *node, uint16_t id, const struc
     if (host == NULL || kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
         return KL_OK;
     }
-    if (kl_core_group(&read.view, &record) == KL_OK) {
+    if (kl_core_group(&read.view, NULL, &record) == KL_OK) {
         st = check_record(c, id, record, err, err_len);
     }
     /* Check seal_file only if its path changed. The operator may have moved the current seal file

@@ -355,7 +355,7 @@ static bool group_served(struct kl_node *node, size_t i)
     if (kl_group_read_local(group, &read) != KL_OK) {
         return false;
     }
-    served = kl_core_group(&read.view, &record) == KL_OK;
+    served = kl_core_group(&read.view, NULL, &record) == KL_OK;
     kl_group_read_local_end(group, &read);
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return served;

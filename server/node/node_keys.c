@@ -16,7 +16,7 @@ static bool is_enabled(const struct kl_view *view, const struct kl_pkey_place *p
     Kluis__Store__VersionRecord *version = NULL;
     bool enabled = kl_bytes_eq(kl_bytes_of(object->object_id.data, object->object_id.len),
                                kl_bytes_of(place->object_id, KL_ID_LEN)) &&
-                   kl_core_version(view, kl_bytes_of(place->object_id, KL_ID_LEN),
+                   kl_core_version(view, NULL, kl_bytes_of(place->object_id, KL_ID_LEN),
                                    kl_bytes_of(place->version_id, KL_ID_LEN), &version) == KL_OK &&
                    version->meta->attributes->enabled;
 
@@ -35,8 +35,8 @@ static bool keeps(void *arg, const struct kl_pkey_place *place)
     if (host == NULL || kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
         return false;
     }
-    if (kl_core_vault(&read.view, place->vault, KL_WANT_LIVE, &vault) == KL_OK &&
-        kl_core_object(&read.view, kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
+    if (kl_core_vault(&read.view, NULL, place->vault, KL_WANT_LIVE, &vault) == KL_OK &&
+        kl_core_object(&read.view, NULL, kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
                        place->kind, place->name, KL_WANT_LIVE, &object) == KL_OK) {
         yes = is_enabled(&read.view, place, object);
     }

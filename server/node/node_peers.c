@@ -30,7 +30,7 @@ static enum kl_status record_of(struct kl_node *node, uint64_t id, Kluis__Store_
     if (host == NULL || kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
         return KL_UNAVAILABLE;
     }
-    st = kl_core_node(&read.view, id, out);
+    st = kl_core_node(&read.view, NULL, id, out);
     kl_group_read_local_end(kl_host_uv_group(host), &read);
     return st;
 }

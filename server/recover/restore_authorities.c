@@ -67,11 +67,11 @@ static bool wake(void *arg, uint64_t due_ms, const Kluis__Store__DueRecord *due)
     if (due->kind != KL_KIND_CERTIFICATE || due_ms <= w->time_ms) {
         return true;
     }
-    st = kl_core_vault(&w->view, due->vault, KL_WANT_LIVE, &vault);
+    st = kl_core_vault(&w->view, NULL, due->vault, KL_WANT_LIVE, &vault);
     /* The ids differ for the content of an unfinished vault restore, which must keep waiting. */
     if (st == KL_OK && kl_bytes_eq(bytes_of(vault->vault_id), bytes_of(due->vault_id))) {
-        st = kl_core_object(&w->view, bytes_of(due->vault_id), due->kind, due->name, KL_WANT_LIVE,
-                            &object);
+        st = kl_core_object(&w->view, NULL, bytes_of(due->vault_id), due->kind, due->name,
+                            KL_WANT_LIVE, &object);
     }
     if (object != NULL && object->certificate != NULL && object->certificate->authority &&
         object->due_ms == due_ms) {

@@ -138,7 +138,7 @@ static bool count_failure(void *arg, uint64_t due_ms, const Kluis__Store__DueRec
     (void)due_ms;
     /* The records of a deleted vault stay, and a new vault may have the name of a purged one. */
     if (due->failure[0] != '\0' &&
-        kl_core_vault(s->view, due->vault, KL_WANT_LIVE, &vault) == KL_OK &&
+        kl_core_vault(s->view, NULL, due->vault, KL_WANT_LIVE, &vault) == KL_OK &&
         kl_bytes_eq(kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
                     kl_bytes_of(due->vault_id.data, due->vault_id.len)) &&
         s->found.n++ == 0) {
@@ -153,7 +153,7 @@ static void begin_search(struct failure_search *s, const struct kl_read *read, u
 {
     Kluis__Store__GroupRecord *group = NULL;
 
-    if (kl_core_group(&read->view, &group) == KL_OK) {
+    if (kl_core_group(&read->view, NULL, &group) == KL_OK) {
         *s = (struct failure_search){.running = true,
                                      .scan.until_ms = now_ms + group->day_ms + KL_CLOCK_SKEW_MS,
                                      .applied = read->applied};

@@ -31,7 +31,7 @@ static enum kl_status check_token(struct kl_work *w, struct kl_bytes token)
         .audience = w->head.audience == NULL ? KL_AUDIENCE : w->head.audience,
     };
     struct kl_caller caller = {.reason = KL_REASON_NONE};
-    char why[sizeof w->call.limit] = "";
+    char why[sizeof w->call.explanation] = "";
     const uint64_t now_ms = kl_time_ms(w->d);
     enum kl_status st;
 
@@ -50,7 +50,7 @@ static enum kl_status check_token(struct kl_work *w, struct kl_bytes token)
         /* kl_emergency_enter() has checked the age of the replica. */
         st = kl_authority_check(w->d->o.authority, &shown, now_ms, UINT64_MAX, &caller, why,
                                 sizeof why);
-        w->call.field[0] = w->call.limit[0] = '\0';
+        w->call.field[0] = w->call.explanation[0] = '\0';
     }
     if (st != KL_OK) {
         return kl_call_reason(&w->call, caller.reason,
@@ -262,8 +262,9 @@ static enum kl_status add_policy(const struct kl_view *view, const Kluis__Store_
 {
     Kluis__Store__ItemRecord *record = NULL;
     Kluis__Item__AccessPolicy *policy;
-    enum kl_status st = kl_core_item(view, kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
-                                     KL_ITEM_POLICY, who->id, &record);
+    enum kl_status st =
+        kl_core_item(view, NULL, kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
+                     KL_ITEM_POLICY, who->id, &record);
 
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
@@ -413,7 +414,7 @@ static enum kl_status no_vault(struct kl_work *w, const struct kl_view *view)
 {
     Kluis__Store__RequestRecord *done = NULL;
     enum kl_status st =
-        w->write ? kl_core_request(view, kl_bytes_of(w->call.request_id, KL_ID_LEN), &done)
+        w->write ? kl_core_request(view, NULL, kl_bytes_of(w->call.request_id, KL_ID_LEN), &done)
                  : KL_NOT_FOUND;
 
     kl_pb_wipe_free((ProtobufCMessage *)done, &kl_pb_allocator);

@@ -87,6 +87,9 @@ struct kl_work {
     bool stopped;  /* The dispatcher has stopped, so the call must not use any group or peer. */
     bool called;   /* The call waited for a concurrency slot and has now been given it. */
 
+    struct kl_arena arena;
+    struct kl_arena_mark prepared; /* The end of the request in the arena. */
+
     struct kl_origin origin;
     const struct kl_front_end *front;
     struct kl_buf body; /* The raw request, kept until the front end has opened it. */

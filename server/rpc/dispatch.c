@@ -413,6 +413,8 @@ static struct kl_work *work_new(struct kl_dispatch *d, const struct kl_front_end
     if (deadline_ms == 0 || deadline_ms > KL_DEADLINE_MAX_MS) {
         deadline_ms = KL_DEADLINE_DEFAULT_MS;
     }
+    kl_arena_init(&w->arena);
+    w->call.arena = &w->arena;
     w->d = d;
     w->origin = *origin;
     w->front = front;

@@ -131,7 +131,7 @@ struct kl_answer {
     /* The remaining members describe an error. */
     enum kl_reason reason;
     const char *field; /* The offending request field; NULL or "" if there is none. */
-    const char *limit;
+    const char *explanation;
     bool hint; /* True if the next three members name a node to try instead. */
     uint16_t group;
     uint64_t leader_id;

@@ -110,7 +110,7 @@ static enum kl_status take_group(struct kl_work *w, uint16_t id)
 static enum kl_status claim_group(const struct kl_view *view, const char *name, uint16_t *group)
 {
     Kluis__Store__ClaimRecord *claim = NULL;
-    enum kl_status st = kl_core_claim(view, name, &claim);
+    enum kl_status st = kl_core_claim(view, NULL, name, &claim);
 
     if (st == KL_OK) {
         *group = (uint16_t)claim->group;

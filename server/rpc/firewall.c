@@ -65,7 +65,7 @@ static enum kl_status decide(struct kl_work *w, const Kluis__Store__VaultRecord 
 {
     const bool disabled = kl_firewall_is_disabled(vault->firewall);
     char address[KL_IP_TEXT_SIZE] = "(unknown)";
-    char limit[sizeof w->call.limit];
+    char limit[sizeof w->call.explanation];
     struct kl_ip ip;
     const bool known = kl_ip_parse_remote(kl_bytes_str(w->origin.remote), &ip, NULL) == KL_OK;
 

@@ -42,7 +42,7 @@ static void look(const struct kl_work *w, struct whereabouts *out)
     struct kl_read read;
 
     if (metadata != NULL && kl_group_read_local(metadata, &read) == KL_OK) {
-        if (kl_core_claim(&read.view, name, &out->claim) != KL_OK) {
+        if (kl_core_claim(&read.view, NULL, name, &out->claim) != KL_OK) {
             out->claim = NULL;
         }
         kl_group_read_local_end(metadata, &read);
@@ -51,7 +51,7 @@ static void look(const struct kl_work *w, struct whereabouts *out)
         if (kl_move_state(&read.view, name, &out->move) != KL_OK) {
             out->move = NULL;
         }
-        out->present = kl_core_vault(&read.view, name, KL_WANT_ANY, &vault) == KL_OK;
+        out->present = kl_core_vault(&read.view, NULL, name, KL_WANT_ANY, &vault) == KL_OK;
         kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
         kl_group_read_local_end(w->call.group, &read);
     }

@@ -182,6 +182,7 @@ enum kl_status kl_prepare(struct kl_work *w)
     }
     if (st == KL_OK) {
         st = w->front->request(w->state, &w->call);
+        w->prepared = kl_arena_mark(&w->arena);
     }
     if (st == KL_OK) {
         st = kl_authorise_request(w);

@@ -93,7 +93,7 @@ enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl
 enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
                                    const char *rules)
 {
-    char limit[sizeof w->call.limit];
+    char limit[sizeof w->call.explanation];
     enum kl_status st = KL_TOO_OLD;
 
     if (w->head.consistency != KLUIS__V1__CONSISTENCY__STALE ||
@@ -125,7 +125,7 @@ static enum kl_status end_read(struct kl_work *w, struct kl_group *group, struct
 enum kl_status kl_read_close(struct kl_work *w, struct kl_group *group, struct kl_read *read)
 {
     const uint32_t max_ms = w->head.max_age_ms;
-    char limit[sizeof w->call.limit];
+    char limit[sizeof w->call.explanation];
     enum kl_status st = end_read(w, group, read);
 
     st = st == KL_OK && w->call.who != NULL ? kl_read_check_rules(w, group, "access policies") : st;

@@ -71,7 +71,7 @@ void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_st
     } else if (route->request == &kluis__v1__principal_delete_request__descriptor) {
         resolve_principal(w, view, "id");
     } else if (route->scope != KL_SCOPE_METADATA && w->resolved.vault_id[0] == '\0' &&
-               kl_core_vault(view, vault_of(&w->call), KL_WANT_ANY, &vault) == KL_OK) {
+               kl_core_vault(view, NULL, vault_of(&w->call), KL_WANT_ANY, &vault) == KL_OK) {
         kl_record_vault(w, vault);
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     }

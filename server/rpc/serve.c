@@ -118,7 +118,7 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
         .emergency_offered = kl_emergency_was_offered(w, status),
         .reason = w->call.reason,
         .field = w->call.field,
-        .limit = w->call.limit,
+        .explanation = w->call.explanation,
         .can_forward = kl_forward_possible(w, status),
         .relayed = kl_buf_bytes(&w->forward.reply),
     };
@@ -159,11 +159,12 @@ static void forget(struct kl_work *w)
     if (w->call.state_free != NULL) {
         w->call.state_free(w->call.state);
     }
+    kl_arena_rewind(&w->arena, w->prepared);
     w->call.state = NULL;
     w->call.state_free = NULL;
     w->call.reason = KL_REASON_NONE;
     w->call.field[0] = 0;
-    w->call.limit[0] = 0;
+    w->call.explanation[0] = 0;
     w->resolved.vault_id[0] = 0;
 }
 
@@ -171,6 +172,7 @@ static void release(struct kl_work *w)
 {
     forget(w);
     w->front->close(w->state);
+    kl_arena_done(&w->arena);
     kl_buf_wipe(&w->body);
     kl_buf_wipe(&w->result);
     kl_leader_ask_wipe(&w->remote);
@@ -232,7 +234,7 @@ enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read)
     if (!checks_need_vault(w)) {
         return KL_OK;
     }
-    st = kl_core_vault(&read->view, kl_work_vault_name(w), KL_WANT_ANY, &w->call.vault);
+    st = kl_core_vault(&read->view, &w->arena, kl_work_vault_name(w), KL_WANT_ANY, &w->call.vault);
     return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }
 
@@ -414,7 +416,9 @@ static bool carry_out(struct kl_work *w, struct kl_plan *plan, enum kl_status *s
         struct kl_plan next;
 
         *status = retry_without_cache(w, *status, plan);
-        if (w->wants != NULL) {
+        if (w->arena.no_memory) {
+            *status = KL_NO_MEMORY;
+        } else if (w->wants != NULL) {
             *status = kl_read_confirm(w);
             if (*status == KL_OK) {
                 return true;

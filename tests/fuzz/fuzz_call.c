@@ -252,7 +252,9 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
 {
     struct kl_read read = {.view = {NULL, view_get, view_scan}};
     struct kl_plan next = {.step = KL_STEP_REPLY};
+    struct kl_arena arena;
     struct kl_call call = {
+        .arena = &arena,
         .route = route,
         .request = request,
         .request_id = {1, 2, 3},
@@ -288,15 +290,18 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
             return;
         }
     }
+    kl_arena_init(&arena);
     st = route->plan(&call, &next);
     must(st != KL_OK || next.step != KL_STEP_REPLY || call.response != NULL);
     must(st == KL_OK || next.command.ptr == NULL);
-    must(strlen(call.field) < sizeof call.field && strlen(call.limit) < sizeof call.limit);
+    must(strlen(call.field) < sizeof call.field &&
+         strlen(call.explanation) < sizeof call.explanation);
     kl_buf_wipe(&next.command);
     if (call.state_free != NULL) {
         call.state_free(call.state);
     }
     kl_pb_wipe_free(call.response, &kl_pb_allocator);
+    kl_arena_done(&arena);
 }
 
 static void try_request(const struct kl_route *route, struct kl_bytes packed)

@@ -194,7 +194,7 @@ static void reply(const struct kl_route *route, const struct kl_origin *origin)
 {
     struct kl_answer answer = {.status = ++exchange.calls > CALLS_MAX ? KL_INTERNAL : outcome,
                                .field = "name",
-                               .limit = "a \"limit\""};
+                               .explanation = "a \"limit\""};
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
     uint8_t error[KL_REPLY_ERROR_MAX];
 

@@ -111,15 +111,15 @@ static void ask_singles(const struct kl_view *v)
     Kluis__Store__VersionRecord *version = NULL;
     Kluis__Store__RequestRecord *request = NULL;
 
-    fair(kl_core_applied(v, &applied));
-    fair(kl_core_group(v, &group));
-    fair(kl_core_keyring(v, &ring));
-    fair(kl_core_node(v, 3, &node));
-    fair(kl_core_claim(v, "vault", &claim));
-    fair(kl_core_vault(v, "vault", KL_WANT_ANY, &vault));
-    fair(kl_core_object(v, id('v'), KL_KIND_SECRET, "gone", KL_WANT_DELETED, &object));
-    fair(kl_core_version(v, id('g'), id('2'), &version));
-    fair(kl_core_request(v, id('r'), &request));
+    fair(kl_core_applied(v, NULL, &applied));
+    fair(kl_core_group(v, NULL, &group));
+    fair(kl_core_keyring(v, NULL, &ring));
+    fair(kl_core_node(v, NULL, 3, &node));
+    fair(kl_core_claim(v, NULL, "vault", &claim));
+    fair(kl_core_vault(v, NULL, "vault", KL_WANT_ANY, &vault));
+    fair(kl_core_object(v, NULL, id('v'), KL_KIND_SECRET, "gone", KL_WANT_DELETED, &object));
+    fair(kl_core_version(v, NULL, id('g'), id('2'), &version));
+    fair(kl_core_request(v, NULL, id('r'), &request));
     drop(applied);
     drop(group);
     drop(ring);

@@ -235,7 +235,7 @@ static bool add_nodes(struct sim_replica *r, const struct kl_view *view,
         if (w->regions->region_of[id] != region || n->member) {
             continue;
         }
-        if (kl_core_node(view, id, &record) != KL_OK) {
+        if (kl_core_node(view, NULL, id, &record) != KL_OK) {
             add_node(r, view, t, n);
             return false;
         }
@@ -290,7 +290,7 @@ static bool lose_founder(struct sim_replica *r, const struct kl_view *view,
         }
         return s->lost_founder == 0;
     }
-    removed = kl_core_node(view, s->lost_founder, &record) == KL_OK && record->removed;
+    removed = kl_core_node(view, NULL, s->lost_founder, &record) == KL_OK && record->removed;
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     if (!removed) {
         sim_propose_removal(r, s->lost_founder);

@@ -192,7 +192,7 @@ static bool initialise(struct sim_replica *r, const struct kl_view *view)
     char geography[] = "sim";
     bool done = false;
 
-    if (kl_core_group(view, &record) != KL_OK) {
+    if (kl_core_group(view, NULL, &record) != KL_OK) {
         fresh.cluster_id = (ProtobufCBinaryData){KL_ID_LEN, id};
         fresh.geography = geography;
         fresh.day_ms = r->node->w->plan.day_ms;

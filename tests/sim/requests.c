@@ -113,7 +113,7 @@ static enum kl_status query_node(const struct kl_view *view, const struct sim_op
                                  struct sim_reply *reply)
 {
     Kluis__Store__NodeRecord *node = NULL;
-    enum kl_status st = kl_core_node(view, sim_op_node_id(op->name), &node);
+    enum kl_status st = kl_core_node(view, NULL, sim_op_node_id(op->name), &node);
 
     if (st == KL_OK) {
         uint64_t from = kl_get_be64(node->data_uuid.data);
@@ -137,7 +137,7 @@ static enum kl_status find_vault(const struct sim_world *w, const struct kl_view
     char name[SIM_VAULT_NAME_LEN];
 
     sim_vault_name(sim_op_vault(w, op), name);
-    return kl_core_vault(view, name, KL_WANT_LIVE, vault);
+    return kl_core_vault(view, NULL, name, KL_WANT_LIVE, vault);
 }
 
 static enum kl_status find_object(const struct sim_world *w, const struct kl_view *view,
@@ -152,8 +152,8 @@ static enum kl_status find_object(const struct sim_world *w, const struct kl_vie
         return st;
     }
     sim_op_name(op->name, name);
-    st = kl_core_object(view, (struct kl_bytes){vault->vault_id.data, vault->vault_id.len}, kind,
-                        name, want, object);
+    st = kl_core_object(view, NULL, (struct kl_bytes){vault->vault_id.data, vault->vault_id.len},
+                        kind, name, want, object);
     kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     return st;
 }
@@ -196,7 +196,8 @@ static enum kl_status query_object(struct sim_world *w, const struct kl_view *vi
     id = op->kind == KL_HISTORY_GET_VERSION
              ? (struct kl_bytes){op->ask, KL_ID_LEN}
              : (struct kl_bytes){object->current_version.data, object->current_version.len};
-    st = kl_core_version(view, (struct kl_bytes){object->object_id.data, KL_ID_LEN}, id, &version);
+    st = kl_core_version(view, NULL, (struct kl_bytes){object->object_id.data, KL_ID_LEN}, id,
+                         &version);
     if (st == KL_NOT_FOUND && op->kind != KL_HISTORY_GET_VERSION) {
         sim_fail(w, "an object's current version is missing");
     }

@@ -188,7 +188,7 @@ static enum kl_status make(struct part *p, const Kluis__Store__ObjectRecord *rec
     Kluis__Store__ObjectRecord content = *record;
     Kluis__Store__VersionRecord *current = NULL;
     uint8_t id[KL_ID_LEN];
-    enum kl_status st = kl_core_version(p->view, view_of(record->object_id),
+    enum kl_status st = kl_core_version(p->view, NULL, view_of(record->object_id),
                                         view_of(record->current_version), &current);
 
     p->place.objects += begins;
@@ -231,11 +231,11 @@ static void read_part(struct sim_replica *r, const struct kl_view *view)
     struct part p = {.w = w, .view = view, .place = v->place, .st = KL_OK};
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_vault(view, SIM_VAULT, KL_WANT_LIVE, &vault);
+    enum kl_status st = kl_core_vault(view, NULL, SIM_VAULT, KL_WANT_LIVE, &vault);
     struct kl_bytes id = st == KL_OK ? view_of(vault->vault_id) : (struct kl_bytes){NULL, 0};
 
     if (st == KL_OK && p.place.within) {
-        st = kl_core_object(view, id, sim_kind(w), p.place.name, p.place.want, &object);
+        st = kl_core_object(view, NULL, id, sim_kind(w), p.place.name, p.place.want, &object);
         st = st == KL_OK ? make(&p, object) : st;
     } else if (st == KL_OK) {
         st = kl_core_objects(view, id, sim_kind(w), p.place.want, p.place.name, begin_object, &p);
@@ -409,12 +409,12 @@ static bool object_is(const struct kl_view *view, struct kl_bytes vault_id,
                       const Kluis__Log__VaultStage__Object *o)
 {
     Kluis__Store__ObjectRecord *now = NULL;
-    const bool is = kl_core_object(view, vault_id, o->kind, o->name, KL_WANT_ANY, &now) == KL_OK &&
-                    same(now->object_id, o->object->object_id) &&
-                    same(now->current_version, o->object->current_version) &&
-                    now->version_count == o->object->version_count &&
-                    now->deleted_ms == o->object->deleted_ms &&
-                    now->purge_ms >= o->object->purge_ms;
+    const bool is =
+        kl_core_object(view, NULL, vault_id, o->kind, o->name, KL_WANT_ANY, &now) == KL_OK &&
+        same(now->object_id, o->object->object_id) &&
+        same(now->current_version, o->object->current_version) &&
+        now->version_count == o->object->version_count &&
+        now->deleted_ms == o->object->deleted_ms && now->purge_ms >= o->object->purge_ms;
 
     kl_pb_wipe_free((ProtobufCMessage *)now, &kl_pb_allocator);
     return is;
@@ -424,7 +424,7 @@ static bool version_is(const struct kl_view *view, const Kluis__Log__VaultStage_
 {
     const Kluis__Store__VersionRecord *was = version->version;
     Kluis__Store__VersionRecord *now = NULL;
-    const bool is = kl_core_version(view, view_of(version->object_id),
+    const bool is = kl_core_version(view, NULL, view_of(version->object_id),
                                     view_of(was->meta->version_id), &now) == KL_OK &&
                     same(now->sealed, was->sealed) && same(now->previous, was->previous);
 
@@ -461,7 +461,7 @@ static bool equal(const struct sim_world *w, const struct kl_view *view)
     bool is;
 
     name_of(v, name);
-    is = kl_core_vault(view, name, KL_WANT_LIVE, &vault) == KL_OK &&
+    is = kl_core_vault(view, NULL, name, KL_WANT_LIVE, &vault) == KL_OK &&
          kl_bytes_eq(view_of(vault->vault_id), staged);
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     for (size_t i = 0; is && i < v->parts_n; i++) {

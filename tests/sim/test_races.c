@@ -73,13 +73,13 @@ static void read_secret(const struct world *w, const struct kl_view *view, struc
     Kluis__Store__DeletedVersionRecord *version = NULL;
     uint8_t id[KL_ID_LEN];
 
-    if (kl_core_object(view, vault_id, KL_KIND_SECRET, "db", KL_WANT_ANY, &object) != KL_OK) {
+    if (kl_core_object(view, NULL, vault_id, KL_KIND_SECRET, "db", KL_WANT_ANY, &object) != KL_OK) {
         return;
     }
     s->exists[SECRET] = s->exists[VERSION] = true;
     s->deleted_ms[SECRET] = object->deleted_ms;
     CHECK_OK(kl_hex_decode(w->version, id, sizeof id));
-    if (kl_core_version_deleted(view, kl_bytes_of(object->object_id.data, KL_ID_LEN),
+    if (kl_core_version_deleted(view, NULL, kl_bytes_of(object->object_id.data, KL_ID_LEN),
                                 kl_bytes_of(id, sizeof id), &version) == KL_OK) {
         s->exists[VERSION] = version->position.len != 0;
         s->deleted_ms[VERSION] = version->deleted_ms;
@@ -96,7 +96,7 @@ static struct state read_state(const struct world *w)
     struct state s = {.approvals = 0};
     struct kl_bytes id;
 
-    if (kl_core_vault(&view, w->vault, KL_WANT_ANY, &vault) != KL_OK) {
+    if (kl_core_vault(&view, NULL, w->vault, KL_WANT_ANY, &vault) != KL_OK) {
         return s;
     }
     id = kl_bytes_of(vault->vault_id.data, KL_ID_LEN);
@@ -107,7 +107,7 @@ static struct state read_state(const struct world *w)
     for (unsigned i = 0; i < PEOPLE; i++) {
         Kluis__Store__ItemRecord *item = NULL;
 
-        if (kl_core_item(&view, id, KL_ITEM_POLICY, w->people[i].id, &item) == KL_OK) {
+        if (kl_core_item(&view, NULL, id, KL_ITEM_POLICY, w->people[i].id, &item) == KL_OK) {
             s.policies |= 1u << i;
             kl_pb_wipe_free(&item->base, &kl_pb_allocator);
         }

@@ -123,7 +123,7 @@ static bool step_claim(struct sim_replica *r, const struct kl_view *view,
     bool confirmed;
 
     sim_vault_name(v, name);
-    if (kl_core_claim(view, name, &claimed) != KL_OK) {
+    if (kl_core_claim(view, NULL, name, &claimed) != KL_OK) {
         if (v < w->plan.vaults ? !sim_clients_ready(w)
                                : busy && sim_chance(&w->rng, SPARE_CREATE_1000)) {
             claim(r, t, name);

@@ -108,7 +108,7 @@ static bool accepts_writes(struct sim_world *w, const struct kl_view *view,
 static bool name_was_reused(const struct kl_view *view, const Kluis__Log__MoveState *move)
 {
     Kluis__Store__VaultRecord *vault = NULL;
-    const bool reused = kl_core_vault(view, move->vault, KL_WANT_ANY, &vault) != KL_OK ||
+    const bool reused = kl_core_vault(view, NULL, move->vault, KL_WANT_ANY, &vault) != KL_OK ||
                         vault->created_ms > move->epoch;
 
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
@@ -135,7 +135,7 @@ static void watch_vaults(struct sim_replica *r, const struct kl_view *view)
     const unsigned bit = 1u << sim_group_at(w, r->group_id);
     Kluis__Store__AppliedRecord *applied = NULL;
 
-    must(w, kl_core_applied(view, &applied), "the applied index");
+    must(w, kl_core_applied(view, NULL, &applied), "the applied index");
     for (unsigned v = 0; v <= w->plan.vaults && !w->failed; v++) {
         struct sim_vault *vault = &w->regions->vaults[v];
         char name[SIM_VAULT_NAME_LEN];
@@ -163,7 +163,7 @@ static void watch_claim(struct sim_world *w, const struct kl_view *view, unsigne
     char name[SIM_VAULT_NAME_LEN];
 
     sim_vault_name(v, name);
-    vault->claimed = kl_core_claim(view, name, &claim) == KL_OK;
+    vault->claimed = kl_core_claim(view, NULL, name, &claim) == KL_OK;
     if (vault->claimed) {
         vault->pending = claim->state == KLUIS__STORE__CLAIM_STATE__CLAIM_PENDING;
         vault->group = (uint16_t)claim->group;
@@ -218,7 +218,7 @@ static void watch_metadata(struct sim_world *w, const struct kl_view *view)
     for (unsigned v = 0; v <= w->plan.vaults; v++) {
         watch_claim(w, view, v);
     }
-    if (kl_core_applied(view, &applied) == KL_OK) {
+    if (kl_core_applied(view, NULL, &applied) == KL_OK) {
         watch_moves(w, view, applied->time_ms);
         kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     }

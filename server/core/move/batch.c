@@ -315,7 +315,7 @@ static enum kl_status describe_source(struct reader *r, const Kluis__Log__MoveSt
         return KL_CHANGED;
     }
     st = kl_move_purge_delay(r->view, kl_pb_bytes(r->move->vault_id), &delay_ms);
-    st = st == KL_OK ? kl_core_applied(r->view, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(r->view, NULL, &applied) : st;
     if (st != KL_OK) {
         return st;
     }

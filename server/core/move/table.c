@@ -283,7 +283,7 @@ enum kl_status kl_move_state(const struct kl_view *view, const char *vault,
     } else if (st == KL_OK) {
         st = kl_query_load(view, kl_key_move(vault), &kluis__log__move_state__descriptor, &move);
     }
-    st = st == KL_OK ? kl_core_applied(view, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(view, NULL, &applied) : st;
     if (st == KL_OK) {
         move->time_ms = applied->time_ms;
         *out = move;

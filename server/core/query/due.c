@@ -5,10 +5,10 @@
  */
 #include "server/core/query/due.h"
 
+#include "common/arena.h"
 #include "server/core/level.h"
 #include "server/core/move/apply.h"
 #include "server/core/query/query.h"
-#include "server/core/records/arena.h"
 
 #include "common/alloc.h"
 
@@ -275,7 +275,7 @@ static const struct family {
 static enum kl_status check_group(const struct kl_view *view, uint32_t needed)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = needed > KL_LEVEL_1 ? kl_core_group(view, &group) : KL_OK;
+    enum kl_status st = needed > KL_LEVEL_1 ? kl_core_group(view, NULL, &group) : KL_OK;
 
     if (group != NULL && (group->day_ms == 0 || kl_level_said(group->level) < needed)) {
         st = KL_CORRUPT;

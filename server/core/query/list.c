@@ -196,7 +196,7 @@ static bool visit_version(void *arg, struct kl_bytes key, struct kl_bytes value)
     bool more;
 
     (void)key;
-    v->st = kl_query_version(v->view, value, &version);
+    v->st = kl_query_version(v->view, NULL, value, &version);
     if (v->st == KL_NOT_FOUND) {
         v->st = KL_OK;
         return true;
@@ -221,7 +221,7 @@ static bool visit_deleted_version(void *arg, struct kl_bytes key, struct kl_byte
     /* A purged version has no position, and is skipped. */
     if (v->st == KL_OK && deleted->position.len != 0) {
         v->st = kl_query_version(
-            v->view, kl_bytes_of(deleted->position.data, deleted->position.len), &version);
+            v->view, NULL, kl_bytes_of(deleted->position.data, deleted->position.len), &version);
         more = v->st == KL_OK && v->deleted(v->arg, deleted, version);
         v->st = v->st == KL_NOT_FOUND ? KL_OK : v->st;
     }
@@ -292,7 +292,7 @@ static bool visit_pending(void *arg, struct kl_bytes key, struct kl_bytes value)
         return false;
     }
     memcpy(name, value.ptr, value.len);
-    p->st = kl_core_claim(p->view, name, &claim);
+    p->st = kl_core_claim(p->view, NULL, name, &claim);
     if (p->st == KL_NOT_FOUND) {
         p->st = KL_OK;
         return true;

@@ -13,7 +13,8 @@ KL_MUST_USE enum kl_status kl_query_load(const struct kl_view *view, struct kl_k
                                          const ProtobufCMessageDescriptor *descriptor, void *out);
 /* Loads the version at a position taken from an 'o' record. Its meta and attributes are never NULL.
  * Returns KL_NOT_FOUND if the view is not a snapshot and the version was removed meanwhile. */
-KL_MUST_USE enum kl_status kl_query_version(const struct kl_view *view, struct kl_bytes position,
+KL_MUST_USE enum kl_status kl_query_version(const struct kl_view *view, struct kl_arena *arena,
+                                            struct kl_bytes position,
                                             Kluis__Store__VersionRecord **out);
 bool kl_query_wanted(enum kl_want want, uint64_t deleted_ms);
 

@@ -353,7 +353,7 @@ void kl_core_changed(const struct kl_view *view, uint64_t index, struct kl_chang
     Kluis__Store__AppliedRecord *applied = NULL;
 
     memset(out->bits, 0, sizeof out->bits);
-    if (kl_core_applied(view, &applied) != KL_OK || applied->events_swept > index ||
+    if (kl_core_applied(view, NULL, &applied) != KL_OK || applied->events_swept > index ||
         view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), note_changed, out) != KL_OK) {
         memset(out->bits, UINT8_MAX, sizeof out->bits);
     }
@@ -431,7 +431,7 @@ static enum kl_status check_place(const struct kl_view *view, struct kl_bytes va
     struct kl_feed feed;
     enum kl_status st = kl_core_feed(view, vault_id, &feed);
 
-    st = st == KL_OK ? kl_core_applied(view, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(view, NULL, &applied) : st;
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }

@@ -120,7 +120,7 @@ void kl_feed_drop(struct kl_txn *txn, struct kl_bytes vault_id)
 static enum kl_status own_log_id(const struct kl_view *view, uint32_t *out)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(view, &group);
+    enum kl_status st = kl_core_group(view, NULL, &group);
 
     if (st == KL_OK) {
         *out = group->cluster_id.len < 4 ? 0 : kl_get_be32(group->cluster_id.data);
@@ -137,7 +137,7 @@ enum kl_status kl_feed_handover(const struct kl_view *view, struct kl_bytes vaul
     enum kl_status st = kl_core_feed(view, vault_id, &feed);
 
     st = st == KL_OK && feed.origin == 0 ? own_log_id(view, &feed.log_id) : st;
-    st = st == KL_OK ? kl_core_applied(view, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(view, NULL, &applied) : st;
     if (st == KL_OK) {
         kl_put_be32(out, feed.origin);
         kl_put_be64(out + 4, feed.start);

@@ -13,9 +13,9 @@
 #ifndef KL_CORE_RECORDS_FIREWALL_H
 #define KL_CORE_RECORDS_FIREWALL_H
 
+#include "common/arena.h"
 #include "common/ip.h"
 #include "common/limits.h"
-#include "server/core/records/arena.h"
 
 #include "command.pb-c.h"
 

@@ -6,10 +6,10 @@
 #ifndef KL_CORE_RECORDS_TXN_H
 #define KL_CORE_RECORDS_TXN_H
 
+#include "common/arena.h"
 #include "common/batch.h"
 #include "common/view.h"
 #include "server/core/core.h"
-#include "server/core/records/arena.h"
 #include "server/core/records/store_keys.h"
 
 #include "command.pb-c.h"

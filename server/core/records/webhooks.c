@@ -61,12 +61,12 @@ enum kl_status kl_core_webhook(const struct kl_view *view, struct kl_bytes vault
     enum kl_status st;
 
     *out = (struct kl_webhook){NULL, NULL, NULL};
-    st = kl_core_item(view, vault_id, KL_ITEM_WEBHOOK, name, &out->record);
+    st = kl_core_item(view, NULL, vault_id, KL_ITEM_WEBHOOK, name, &out->record);
     st = st == KL_OK && !kl_is_id(out->record->item_id) ? KL_CORRUPT : st;
     st = st == KL_OK ? kl_query_unpack(&kluis__item__webhook__descriptor,
                                        kl_pb_bytes(out->record->value), &out->value)
                      : st;
-    st = st == KL_OK ? kl_core_vault(view, out->value->vault, KL_WANT_LIVE, &out->vault) : st;
+    st = st == KL_OK ? kl_core_vault(view, NULL, out->value->vault, KL_WANT_LIVE, &out->vault) : st;
     /* The items of a purged vault remain for a while, and a new vault may have its name. */
     return st == KL_VAULT_NOT_FOUND ||
                    (st == KL_OK && !kl_bytes_eq(kl_pb_bytes(out->vault->vault_id), vault_id))
@@ -90,7 +90,7 @@ static enum kl_status read_bounds(const struct kl_view *view, struct kl_bytes va
     struct kl_feed feed;
     enum kl_status st = kl_core_feed(view, vault_id, &feed);
 
-    st = st == KL_OK ? kl_core_applied(view, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(view, NULL, &applied) : st;
     if (st == KL_OK) {
         *lost = kl_feed_lost(&feed, applied->events_gone);
         *end = kl_feed_index(&feed, applied->index);

@@ -130,7 +130,8 @@ static enum kl_status revision_of(struct kl_call *call, struct kl_bytes vault_id
                                   char out[KL_ID_HEX_LEN + 1])
 {
     Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st = kl_core_item(&call->read->view, vault_id, KL_ITEM_POLICIES, "", &record);
+    enum kl_status st =
+        kl_core_item(&call->read->view, NULL, vault_id, KL_ITEM_POLICIES, "", &record);
 
     out[0] = '\0';
     if (st == KL_OK) {
@@ -302,7 +303,7 @@ static enum kl_status set_one(struct setting *s, const Kluis__V1__AccessPolicy *
                              "the principal id must be a UUID");
     }
     kl_name_fold(wanted->principal_id, id, sizeof id);
-    st = kl_core_item(&s->call->read->view, s->vault_id, KL_ITEM_POLICY, id, &record);
+    st = kl_core_item(&s->call->read->view, NULL, s->vault_id, KL_ITEM_POLICY, id, &record);
     st = st == KL_NOT_FOUND ? KL_OK : st;
     if (st == KL_OK && record != NULL) {
         old = kluis__item__access_policy__unpack(&kl_pb_allocator, record->value.len,
@@ -338,7 +339,7 @@ static enum kl_status set_revision(struct setting *s, char revision[KL_ID_HEX_LE
     Kluis__Store__ItemRecord *record = NULL;
     char now[KL_ID_HEX_LEN + 1] = "";
     enum kl_status st =
-        kl_core_item(&s->call->read->view, s->vault_id, KL_ITEM_POLICIES, "", &record);
+        kl_core_item(&s->call->read->view, NULL, s->vault_id, KL_ITEM_POLICIES, "", &record);
 
     if (st == KL_OK) {
         kl_hex_encode(record->item_id.data, KL_ID_LEN, now);
@@ -436,8 +437,8 @@ enum kl_status kl_plan_access_policy_delete(struct kl_call *call, struct kl_plan
     struct kl_changes *changes = NULL;
     enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
-    st = st == KL_OK ? kl_core_item(&call->read->view, kl_pb_view(vault->vault_id), KL_ITEM_POLICY,
-                                    req->principal_id, &record)
+    st = st == KL_OK ? kl_core_item(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+                                    KL_ITEM_POLICY, req->principal_id, &record)
                      : st;
     if (st == KL_NOT_FOUND) {
         plan->step = KL_STEP_REPLY;

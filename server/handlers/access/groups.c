@@ -187,7 +187,8 @@ static enum kl_status drop_item(struct kl_call *call, struct kl_changes *changes
                                 enum kl_item_kind kind, const char *name)
 {
     Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st = kl_core_item(&call->read->view, kl_metadata_id(), kind, name, &record);
+    enum kl_status st =
+        kl_core_item(&call->read->view, NULL, kl_metadata_id(), kind, name, &record);
 
     if (st == KL_OK) {
         kl_changes_delete(changes, record);
@@ -200,7 +201,8 @@ static enum kl_status has_item(struct kl_call *call, enum kl_item_kind kind, con
                                bool *yes)
 {
     Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st = kl_core_item(&call->read->view, kl_metadata_id(), kind, name, &record);
+    enum kl_status st =
+        kl_core_item(&call->read->view, NULL, kl_metadata_id(), kind, name, &record);
 
     *yes = st == KL_OK;
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

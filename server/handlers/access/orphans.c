@@ -259,7 +259,7 @@ enum kl_status kl_vault_outlived_group(const struct kl_node_view *node,
         return KL_UNAVAILABLE;
     }
     (void)snprintf(item, sizeof item, "%s/%s", vault->subscription, vault->resource_group);
-    st = kl_core_item(&read.view, kl_metadata_id(), KL_ITEM_RESOURCE_GROUP, item, &group);
+    st = kl_core_item(&read.view, NULL, kl_metadata_id(), KL_ITEM_RESOURCE_GROUP, item, &group);
     kl_group_read_local_end(metadata, &read);
     *yes = st == KL_OK && vault->deleted_ms != 0 && group->created_ms > vault->deleted_ms;
     kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);

@@ -210,7 +210,7 @@ static enum kl_status check_actions(struct kl_call *call, const char *field, siz
 static enum kl_status check_exclusions(struct kl_call *call, bool data, size_t n,
                                        char *const *texts)
 {
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
 
     for (size_t i = 0; i < n; i++) {
         if (kl_exclusion_is_void(texts[i], data)) {
@@ -384,7 +384,7 @@ static void take_scopes(const Kluis__V1__RoleDefinition *role,
  * assignment. That happens when an assignment overlaps the deletion. */
 static enum kl_status check_unassigned(struct kl_call *call, const char *role_id)
 {
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
     char assignment[KL_UUID_LEN + 1];
     const enum kl_status st = kl_role_find_assignment(call, role_id, assignment);
 

@@ -97,7 +97,7 @@ static enum kl_status retire(struct kl_call *call, const char *name, struct kl_c
 {
     Kluis__Store__ItemRecord *record = NULL;
     enum kl_status st =
-        kl_core_item(&call->read->view, kl_metadata_id(), KL_ITEM_KEY, name, &record);
+        kl_core_item(&call->read->view, NULL, kl_metadata_id(), KL_ITEM_KEY, name, &record);
 
     if (st == KL_OK) {
         kl_changes_delete(changes, record);

@@ -224,7 +224,7 @@ static enum kl_status fail(struct kl_call *call, const Kluis__Item__SignOnState 
     call->alarming = true;
     tried(call, state, blame == BLAME_CALLER ? KL_UNAUTHENTICATED : KL_OK);
     (void)kl_call_field(call, KL_UNAUTHENTICATED, "provider", shown);
-    make_printable(call->limit);
+    make_printable(call->explanation);
     return KL_UNAUTHENTICATED;
 }
 

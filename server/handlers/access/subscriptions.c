@@ -225,8 +225,8 @@ static enum kl_status search_group(struct kl_call *call, kl_item_fn fn, void *ar
         return KL_OK; /* No stored group has an invalid name. */
     }
     st = group_name(call, req->subscription, req->resource_group, name);
-    st = st == KL_OK ? kl_core_item(&call->read->view, kl_metadata_id(), KL_ITEM_RESOURCE_GROUP,
-                                    name, &record)
+    st = st == KL_OK ? kl_core_item(&call->read->view, NULL, kl_metadata_id(),
+                                    KL_ITEM_RESOURCE_GROUP, name, &record)
                      : st;
     if (st == KL_OK) {
         (void)fn(arg, record);

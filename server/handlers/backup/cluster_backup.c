@@ -146,7 +146,7 @@ static enum kl_status add_keyring(struct kl_call *call, const struct kl_view *vi
 {
     Kluis__Store__KeyringRecord *ring = NULL;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
-    enum kl_status st = kl_core_keyring(view, &ring);
+    enum kl_status st = kl_core_keyring(view, NULL, &ring);
 
     st = st == KL_OK ? check_handover(call, ring) : st;
     st = st == KL_OK ? kl_pb_pack(&ring->base, &packed) : st;
@@ -236,7 +236,7 @@ enum kl_status kl_plan_cluster_backup_begin(struct kl_call *call, struct kl_plan
     Kluis__Store__KeyringRecord *ring = NULL;
     enum kl_status st = check_id(call, req->id);
 
-    if (st == KL_OK && kl_core_keyring(&call->read->view, &ring) == KL_OK) {
+    if (st == KL_OK && kl_core_keyring(&call->read->view, NULL, &ring) == KL_OK) {
         st = check_handover(call, ring);
         kl_pb_wipe_free(&ring->base, &kl_pb_allocator);
     }

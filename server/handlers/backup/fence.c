@@ -58,7 +58,7 @@ static bool is_moving(const struct kl_view *pinned, const Kluis__Store__Topology
                       const Kluis__Store__MovesRecord *moves)
 {
     Kluis__Store__AppliedRecord *applied = NULL;
-    const uint64_t now_ms = kl_core_applied(pinned, &applied) == KL_OK ? applied->time_ms : 0;
+    const uint64_t now_ms = kl_core_applied(pinned, NULL, &applied) == KL_OK ? applied->time_ms : 0;
     bool moving = false;
 
     kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);

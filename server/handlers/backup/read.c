@@ -274,7 +274,7 @@ static enum kl_status put_object(struct writer *w, const char *name,
     Kluis__Archive__Object object = KLUIS__ARCHIVE__OBJECT__INIT;
     Kluis__Store__ObjectRecord content = *record;
     Kluis__Store__VersionRecord *current = NULL;
-    enum kl_status st = kl_core_version(&w->read.view, kl_pb_view(record->object_id),
+    enum kl_status st = kl_core_version(&w->read.view, NULL, kl_pb_view(record->object_id),
                                         kl_pb_view(record->current_version), &current);
 
     if (st != KL_OK) {
@@ -326,7 +326,7 @@ static enum kl_status resume_object(struct writer *w)
 {
     const struct step *s = &steps[w->step - STEP_FIRST];
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_object(&w->read.view, kl_pb_view(w->vault->vault_id), s->kind,
+    enum kl_status st = kl_core_object(&w->read.view, NULL, kl_pb_view(w->vault->vault_id), s->kind,
                                        w->name, s->want, &object);
 
     st = st == KL_OK ? put_versions(w, object) : st;
@@ -640,7 +640,7 @@ static enum kl_status open_state(struct writer *w, const char *name)
     }
     st = st == KL_OK ? kl_backup_read_pinned(w->call, w->archive, &w->read) : st;
     if (st == KL_OK) {
-        st = kl_core_vault(&w->read.view, name, KL_WANT_LIVE, &w->vault);
+        st = kl_core_vault(&w->read.view, NULL, name, KL_WANT_LIVE, &w->vault);
         if (st == KL_OK &&
             !kl_bytes_eq(kl_pb_view(w->vault->vault_id), kl_pb_view(now->vault_id))) {
             st = kl_call_field(
@@ -709,7 +709,7 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_OK) {
         op.pin_id = kl_pb_data(kl_bytes_of(kl_archive_head(archive)->id, KL_ID_LEN));
         op.release = true;
-        st = kl_core_vault(&call->read->view, req->vault, KL_WANT_LIVE, &vault);
+        st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
         st = st == KL_VAULT_NOT_FOUND || st == KL_VAULT_DELETED ? KL_OK : st;
     }
     if (!cancelled && vault != NULL && vault->created_ms <= kl_archive_head(archive)->time_ms &&

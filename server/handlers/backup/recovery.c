@@ -31,10 +31,10 @@ static enum kl_status identity_of(const struct kl_view *view, uint8_t out[KL_ID_
 {
     Kluis__Store__GroupRecord *group = NULL;
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_group(view, &group);
+    enum kl_status st = kl_core_group(view, NULL, &group);
 
     st = st == KL_OK && group->cluster_id.len != KL_ID_LEN ? KL_CORRUPT : st;
-    st = st == KL_OK ? kl_core_applied(view, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(view, NULL, &applied) : st;
     if (st == KL_OK) {
         memcpy(out, group->cluster_id.data, KL_ID_LEN);
         kl_put_be64(out + 8, kl_get_be64(out + 8) ^ applied->events_gone);
@@ -140,7 +140,7 @@ enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *pla
     (void)snprintf(call->subject, sizeof call->subject, "%s",
                    req->with_file ? "recovery file" : "backup key");
     st = st == KL_OK ? view->held(view->ctx, &seal) : st;
-    st = st == KL_OK ? kl_core_keyring(&call->read->view, &record) : st;
+    st = st == KL_OK ? kl_core_keyring(&call->read->view, NULL, &record) : st;
     if (st == KL_OK && !kl_keyring_is_under(record, seal)) {
         st = KL_SEALED; /* This node has not switched to the new seal yet. */
     }

@@ -533,7 +533,8 @@ static enum kl_status read_staged(struct kl_call *call, uint64_t *next)
 {
     struct restore *r = call->state;
     Kluis__Store__StagedVaultRecord *s = NULL;
-    enum kl_status st = kl_core_staged_vault(&call->read->view, kl_pb_view(r->vault->vault_id), &s);
+    enum kl_status st =
+        kl_core_staged_vault(&call->read->view, NULL, kl_pb_view(r->vault->vault_id), &s);
 
     if (st == KL_NOT_FOUND) {
         return KL_OK;
@@ -559,7 +560,7 @@ static enum kl_status read_staged(struct kl_call *call, uint64_t *next)
         }
         st = kl_buf_put(&r->wrapped_key, s->wrapped_key.data, s->wrapped_key.len);
         if (st == KL_OK && s->name[0] != 0) {
-            st = kl_core_object(&call->read->view, kl_pb_view(s->staged_id), s->kind, s->name,
+            st = kl_core_object(&call->read->view, NULL, kl_pb_view(s->staged_id), s->kind, s->name,
                                 KL_WANT_ANY, &r->before);
         }
         if (st == KL_OK && r->before != NULL) {
@@ -675,7 +676,8 @@ static enum kl_status cancel(struct kl_call *call, struct kl_plan *plan)
 {
     struct restore *r = call->state;
     Kluis__Store__StagedVaultRecord *s = NULL;
-    enum kl_status st = kl_core_staged_vault(&call->read->view, kl_pb_view(r->vault->vault_id), &s);
+    enum kl_status st =
+        kl_core_staged_vault(&call->read->view, NULL, kl_pb_view(r->vault->vault_id), &s);
 
     r->cancels = st == KL_OK && kl_staged_is_live(call, s) && is_source(r, s->source);
     kl_pb_wipe_free((ProtobufCMessage *)s, &kl_pb_allocator);
@@ -692,7 +694,7 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
     struct restore *r = call->state;
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
     uint64_t next = 0;
     bool done = false;
     enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &r->vault);

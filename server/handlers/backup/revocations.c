@@ -206,7 +206,7 @@ static enum kl_status test_staged(const void *arg, const Kluis__Item__Revocation
     Kluis__Store__ObjectRecord *object = NULL;
     enum kl_status st =
         strcasecmp(r->subscription, staged->head->subscription) == 0
-            ? kl_core_object(staged->view, staged->id, r->kind, r->name, KL_WANT_ANY, &object)
+            ? kl_core_object(staged->view, NULL, staged->id, r->kind, r->name, KL_WANT_ANY, &object)
             : KL_NOT_FOUND;
 
     if (st == KL_OK && !object->managed) {
@@ -234,7 +234,7 @@ enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *
 enum kl_status kl_restore_fence(const struct kl_call *call, uint64_t *fence)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, &group);
+    enum kl_status st = kl_core_group(&call->read->view, NULL, &group);
 
     if (st == KL_OK) {
         *fence = group->restore_fence;

@@ -12,8 +12,8 @@ enum kl_status kl_ca_read(struct kl_call *call, const Kluis__Store__VaultRecord 
     enum kl_status st;
 
     *out = (struct kl_ca){.object = NULL};
-    st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE, name,
-                        KL_WANT_LIVE, &out->object);
+    st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE,
+                        name, KL_WANT_LIVE, &out->object);
     if (st == KL_NOT_FOUND) {
         return kl_object_refuse(call, KL_INVALID_ARGUMENT, field,
                                 "the CA %s is missing, deleted or not merged yet; create, recover "
@@ -266,8 +266,8 @@ enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_issuing *iss
     issuing->crls.kind = KL_ITEM_CRL;
     issuing->crls.name = issuing->signer.ca;
     out->signer_crls = &issuing->crls;
-    st = kl_core_item(&call->read->view, kl_pb_view(issuing->issuer.vault->vault_id), KL_ITEM_CRL,
-                      issuing->signer.ca, &item);
+    st = kl_core_item(&call->read->view, NULL, kl_pb_view(issuing->issuer.vault->vault_id),
+                      KL_ITEM_CRL, issuing->signer.ca, &item);
     if (st == KL_OK && item->item_id.len == KL_ID_LEN) {
         memcpy(issuing->crls_id, item->item_id.data, KL_ID_LEN);
         issuing->crls.item_id = kl_pb_data(kl_bytes_of(issuing->crls_id, KL_ID_LEN));

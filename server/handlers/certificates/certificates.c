@@ -528,8 +528,8 @@ static enum kl_status own_policy(struct kl_call *call, const char *vault_name, c
     enum kl_status st = kl_read_vault(call, vault_name, KL_WANT_LIVE, &vault);
 
     if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE,
-                            name, KL_WANT_LIVE, &object);
+        st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+                            KL_KIND_CERTIFICATE, name, KL_WANT_LIVE, &object);
         if (st == KL_NOT_FOUND) {
             /* Report a name conflict, such as a deleted certificate, before the missing policy. */
             st = kl_certificate_names(call, vault, name);

@@ -193,8 +193,9 @@ static enum kl_status act(struct kl_crls *a, struct kl_action_failure *failure,
         return st;
     }
     if (st != KL_OK) {
-        note_failure(a, call->limit[0] != '\0' ? call->limit : kl_status_name(st), failure);
-        call->field[0] = call->limit[0] = '\0';
+        note_failure(a, call->explanation[0] != '\0' ? call->explanation : kl_status_name(st),
+                     failure);
+        call->field[0] = call->explanation[0] = '\0';
         next_ms = call->time_ms + a->period_ms / RETRIES_A_DAY;
     }
     st = policy_due_ms(a, &policy_ms);
@@ -212,10 +213,10 @@ static enum kl_status await_recovery(struct kl_call *call, struct kl_plan *plan,
     uint64_t day_ms = 0;
     enum kl_status st = kl_call_day(call, &day_ms);
 
-    call->field[0] = call->limit[0] = '\0';
+    call->field[0] = call->explanation[0] = '\0';
     if (st == KL_OK && req->vault_id.len == KL_ID_LEN) {
-        st = kl_core_object(&call->read->view, kl_pb_view(req->vault_id), req->kind, req->name,
-                            KL_WANT_LIVE, &object);
+        st = kl_core_object(&call->read->view, NULL, kl_pb_view(req->vault_id), req->kind,
+                            req->name, KL_WANT_LIVE, &object);
     }
     *planned = kl_is_ca(object);
     kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);

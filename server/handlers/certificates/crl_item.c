@@ -210,7 +210,7 @@ enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want w
                                      &kluis__item__crls__descriptor, &a->item);
 
     if (st == KL_OK) {
-        st = kl_core_object(&a->call->read->view, kl_pb_view(a->item.vault->vault_id),
+        st = kl_core_object(&a->call->read->view, NULL, kl_pb_view(a->item.vault->vault_id),
                             KL_KIND_CERTIFICATE, a->name, want, &a->object);
     }
     return st == KL_OK && !kl_is_ca(a->object) ? KL_NOT_FOUND : st;

@@ -98,7 +98,7 @@ static enum kl_status find_object(struct kl_call *call, const Kluis__Store__Vaul
                                   const char *name)
 {
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id),
+    enum kl_status st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
                                        KL_KIND_CERTIFICATE, name, KL_WANT_ANY, &object);
 
     kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
@@ -113,8 +113,9 @@ static enum kl_status read_pending(struct kl_call *call, struct kl_item *item)
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     /* The ordinary plan reports a missing vault, or answers a retry from the stored result. */
-    st =
-        st == KL_OK ? kl_core_vault(&call->read->view, req->vault, KL_WANT_LIVE, &item->vault) : st;
+    st = st == KL_OK
+             ? kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &item->vault)
+             : st;
     if (st != KL_OK) {
         return st == KL_VAULT_NOT_FOUND ? KL_NOT_FOUND : st;
     }

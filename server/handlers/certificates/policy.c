@@ -308,9 +308,9 @@ enum kl_status kl_certificate_now_read(struct kl_call *call, struct kl_certifica
     enum kl_status st;
 
     *out = (struct kl_certificate_now){NULL, NULL, NULL};
-    st = kl_core_vault(view, req->vault, KL_WANT_LIVE, &out->vault);
-    st = st == KL_OK ? kl_core_object(view, kl_pb_view(out->vault->vault_id), KL_KIND_CERTIFICATE,
-                                      req->name, KL_WANT_LIVE, &out->object)
+    st = kl_core_vault(view, NULL, req->vault, KL_WANT_LIVE, &out->vault);
+    st = st == KL_OK ? kl_core_object(view, NULL, kl_pb_view(out->vault->vault_id),
+                                      KL_KIND_CERTIFICATE, req->name, KL_WANT_LIVE, &out->object)
                      : st;
     st = st == KL_OK ? kl_object_version(call, out->object, NULL, &out->current) : st;
     return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? KL_OK : st;

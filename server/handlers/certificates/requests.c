@@ -216,7 +216,7 @@ enum kl_status kl_certificate_names(struct kl_call *call, const Kluis__Store__Va
 
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         Kluis__Store__ObjectRecord *object = NULL;
-        enum kl_status st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id),
+        enum kl_status st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
                                            kinds[i].kind, name, KL_WANT_ANY, &object);
         bool deleted = st == KL_OK && object->deleted_ms != 0;
 
@@ -251,8 +251,8 @@ enum kl_status kl_certificate_waits(struct kl_call *call, const Kluis__Store__Va
                                     const char *name)
 {
     Kluis__Store__ItemRecord *item = NULL;
-    enum kl_status st =
-        kl_core_item(&call->read->view, kl_pb_view(vault->vault_id), KL_ITEM_REQUEST, name, &item);
+    enum kl_status st = kl_core_item(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+                                     KL_ITEM_REQUEST, name, &item);
 
     kl_pb_wipe_free((ProtobufCMessage *)item, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK
@@ -460,7 +460,7 @@ static enum kl_status answer_completed(struct kl_call *call, const char *vault_n
     struct kl_buf csr = KL_BUF(KL_KEY_FILE_MAX);
     enum kl_status st = kl_read_vault(call, vault_name, KL_WANT_LIVE, &vault);
 
-    st = st == KL_OK ? kl_core_object(&call->read->view, kl_pb_view(vault->vault_id),
+    st = st == KL_OK ? kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
                                       KL_KIND_CERTIFICATE, name, KL_WANT_LIVE, &object)
                      : st;
     if (st == KL_NOT_FOUND || (st == KL_OK && kl_bytes_eq(kl_pb_view(object->request_deleted),
@@ -505,8 +505,8 @@ static enum kl_status check_live(struct kl_call *call, const struct kl_item *ite
 {
     Kluis__Store__ObjectRecord *object = NULL;
     enum kl_status st =
-        kl_core_object(&call->read->view, kl_pb_view(item->vault->vault_id), KL_KIND_CERTIFICATE,
-                       item->record->name, KL_WANT_DELETED, &object);
+        kl_core_object(&call->read->view, NULL, kl_pb_view(item->vault->vault_id),
+                       KL_KIND_CERTIFICATE, item->record->name, KL_WANT_DELETED, &object);
 
     kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return st == KL_OK ? KL_DELETED : st == KL_NOT_FOUND ? KL_OK : st;

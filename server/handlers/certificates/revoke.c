@@ -203,7 +203,7 @@ static enum kl_status read_revoked(struct kl_call *call, struct revocation *r)
     enum kl_status st = kl_field_version(call, req->version, id, &given);
 
     if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, kl_pb_view(r->crls.item.vault->vault_id),
+        st = kl_core_object(&call->read->view, NULL, kl_pb_view(r->crls.item.vault->vault_id),
                             KL_KIND_CERTIFICATE, req->certificate, KL_WANT_ANY, &r->object);
     }
     if (st == KL_NOT_FOUND) {

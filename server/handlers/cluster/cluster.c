@@ -401,7 +401,7 @@ enum kl_status kl_plan_internal_group_state(struct kl_call *call, struct kl_plan
     r->committed = status.members_committed;
     r->term = status.term;
     r->commit_index = status.commit_index;
-    st = kl_core_group(&call->read->view, &record);
+    st = kl_core_group(&call->read->view, NULL, &record);
     if (st == KL_OK) {
         r->level = kl_level_said(record->level);
         r->root_floor = record->root_floor;

@@ -11,7 +11,7 @@
 static enum kl_status digest_index(const struct kl_read *read, uint64_t *out)
 {
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_applied(&read->view, &applied);
+    enum kl_status st = kl_core_applied(&read->view, NULL, &applied);
 
     *out = st == KL_OK ? applied->index : 0;
     kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);

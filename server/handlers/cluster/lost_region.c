@@ -78,7 +78,7 @@ static bool visit_claim(void *arg, const Kluis__Store__ClaimRecord *claim)
 /* Refuses if this node's own replica shows that a group of the region is alive. */
 static enum kl_status check_leaderless(struct kl_call *call, const struct loss *l)
 {
-    char why[sizeof call->limit];
+    char why[sizeof call->explanation];
 
     for (size_t i = 0; i < l->t->groups_n; i++) {
         const uint16_t id = l->t->groups[i].id;

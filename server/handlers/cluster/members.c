@@ -100,7 +100,7 @@ enum kl_status kl_plan_cluster_add_node(struct kl_call *call, struct kl_plan *pl
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__NodeAdd op = KLUIS__LOG__NODE_ADD__INIT;
     Kluis__Store__NodeRecord node = KLUIS__STORE__NODE_RECORD__INIT;
-    char why[sizeof call->limit] = "";
+    char why[sizeof call->explanation] = "";
     enum kl_status st;
 
     note_subject(call, req->node_id);
@@ -134,7 +134,7 @@ enum kl_status kl_plan_cluster_add_node(struct kl_call *call, struct kl_plan *pl
  * gets its record shortly after it first joins. */
 static enum kl_status check_registered(struct kl_call *call, const uint64_t *ids, size_t n)
 {
-    char why[sizeof call->limit];
+    char why[sizeof call->explanation];
     struct kl_read read;
     enum kl_status st = kl_group_read_local(call->group, &read);
 
@@ -144,7 +144,7 @@ static enum kl_status check_registered(struct kl_call *call, const uint64_t *ids
     for (size_t i = 0; st == KL_OK && i < n; i++) {
         Kluis__Store__NodeRecord *record = NULL;
 
-        st = kl_core_node(&read.view, ids[i], &record);
+        st = kl_core_node(&read.view, NULL, ids[i], &record);
         kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
         if (st == KL_NOT_FOUND) {
             (void)snprintf(why, sizeof why,
@@ -206,7 +206,7 @@ enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field)
 static enum kl_status check_may_leave(struct kl_call *call, const uint64_t *ids, size_t n,
                                       bool permanently, const char *field)
 {
-    char why[sizeof call->limit] = "";
+    char why[sizeof call->explanation] = "";
     enum kl_status st = kl_call_begin_leaving(call, field);
 
     if (st != KL_OK) {

@@ -209,7 +209,7 @@ static void describe_evacuation(const struct kl_call *call, const struct kl_regi
     Kluis__Store__KeyringRecord *keyring = NULL;
     struct kl_rotation_view rotation = {.root = 0};
 
-    if (kl_core_keyring(&call->read->view, &keyring) == KL_OK && keyring->n_roots > 1) {
+    if (kl_core_keyring(&call->read->view, NULL, &keyring) == KL_OK && keyring->n_roots > 1) {
         if (seal != NULL) {
             seal->rotation(seal->ctx, &rotation);
         }

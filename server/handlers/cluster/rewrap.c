@@ -207,7 +207,7 @@ static enum kl_status step_of_root(struct batch *b, const Kluis__V1__RewrapReque
     struct kl_call *call = b->call;
     Kluis__V1__RewrapResponse *r = kl_response(call);
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, &group);
+    enum kl_status st = kl_core_group(&call->read->view, NULL, &group);
     const bool fenced = st == KL_OK && group->root_floor >= req->root;
     const uint64_t last_step = fenced ? group->rewrapped_index : 0;
 
@@ -249,7 +249,7 @@ static enum kl_status step_of_vault(struct batch *b, struct kl_bytes vault_id, s
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    st = kl_core_vault(&call->read->view, rekey->vault, KL_WANT_ANY, &vault);
+    st = kl_core_vault(&call->read->view, NULL, rekey->vault, KL_WANT_ANY, &vault);
     if (st == KL_OK && kl_bytes_eq(kl_pb_view(vault->vault_id), kl_pb_view(rekey->vault_id))) {
         b->vault = vault;
         st = kl_core_under_vault(&call->read->view, kl_pb_view(vault->vault_id),

@@ -23,7 +23,7 @@ static enum kl_status read_here(struct kl_call *call, Kluis__Store__KeyringRecor
     enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
 
     if (st == KL_OK) {
-        st = kl_core_keyring(&read.view, out);
+        st = kl_core_keyring(&read.view, NULL, out);
         kl_group_read_local_end(metadata, &read);
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
@@ -305,7 +305,7 @@ static enum kl_status change(struct kl_call *call, edit_fn edit, struct kl_plan 
         return st;
     }
     st = view->held(view->ctx, &seal);
-    st = st == KL_OK ? kl_core_keyring(&call->read->view, &op.keyring) : st;
+    st = st == KL_OK ? kl_core_keyring(&call->read->view, NULL, &op.keyring) : st;
     if (st == KL_OK && !kl_keyring_is_under(op.keyring, seal)) {
         /* Just after a reseal, this node may not have switched to the new seal yet. */
         st = KL_SEALED;

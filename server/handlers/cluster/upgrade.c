@@ -11,10 +11,10 @@
 /* ---- nodes that block an upgrade ---- */
 
 /* NAMES_LEN is chosen so that both lists of node names and the text around them fit into
- * call->limit. Truncation could split a UTF-8 character. */
+ * call->explanation. Truncation could split a UTF-8 character. */
 enum { NAMES_LEN = 79, LEVEL_LEN = sizeof "this operation needs level 4294967295: " - 1 };
 static_assert(LEVEL_LEN + sizeof "install this release on ; not connected: " + 2 * NAMES_LEN <=
-                  sizeof((struct kl_call *)NULL)->limit,
+                  sizeof((struct kl_call *)NULL)->explanation,
               "nothing is cut off");
 
 struct names {
@@ -94,8 +94,8 @@ static bool is_about_to_reach(const struct kl_call *call, uint32_t needs)
 
 enum kl_status kl_call_needs_level(struct kl_call *call, uint32_t needs)
 {
-    char why[sizeof call->limit - LEVEL_LEN] = "run kluis cluster upgrade";
-    char limit[sizeof call->limit];
+    char why[sizeof call->explanation - LEVEL_LEN] = "run kluis cluster upgrade";
+    char limit[sizeof call->explanation];
     uint32_t level = KL_LEVEL_1;
     enum kl_status st = needs <= KL_LEVEL_1 ? KL_OK : kl_call_level(call, &level);
 
@@ -158,7 +158,7 @@ enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *pla
     const uint32_t level = req->level == 0 ? KL_LEVEL_NEWEST : req->level;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__LevelRaise op = KLUIS__LOG__LEVEL_RAISE__INIT;
-    char why[sizeof call->limit] = "";
+    char why[sizeof call->explanation] = "";
     uint32_t before = KL_LEVEL_1;
     struct step *step;
     enum kl_status st = kl_call_level(call, &before);

@@ -79,10 +79,10 @@ static enum kl_status find_action(struct kl_call *call, uint64_t day_ms, struct 
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ObjectRecord *object = NULL;
     Kluis__Store__VersionRecord *version = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, req->vault, KL_WANT_LIVE, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
 
-    st = st == KL_OK ? kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), req->kind,
-                                      req->name, KL_WANT_LIVE, &object)
+    st = st == KL_OK ? kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+                                      req->kind, req->name, KL_WANT_LIVE, &object)
                      : st;
     if (st == KL_OK && object->due_ms != req->due_ms) {
         st = KL_NOT_FOUND;
@@ -90,7 +90,7 @@ static enum kl_status find_action(struct kl_call *call, uint64_t day_ms, struct 
         /* The previous leader's clock was ahead; the action is requested again when it is due. */
         st = KL_UNAVAILABLE;
     }
-    st = st == KL_OK ? kl_core_version(&call->read->view, kl_pb_view(object->object_id),
+    st = st == KL_OK ? kl_core_version(&call->read->view, NULL, kl_pb_view(object->object_id),
                                        kl_pb_view(object->current_version), &version)
                      : st;
     if (st == KL_OK) {
@@ -122,7 +122,7 @@ static enum kl_status plan_retry(struct kl_call *call, enum kl_status st, const 
                                  uint64_t day_ms, struct kl_action_failure *failure,
                                  struct kl_plan *plan)
 {
-    const char *why = call->limit[0] != 0 ? call->limit : kl_status_name(st);
+    const char *why = call->explanation[0] != 0 ? call->explanation : kl_status_name(st);
 
     /* The certificates of an internal issuer may be valid for only a day. */
     note(call, true,
@@ -133,7 +133,7 @@ static enum kl_status plan_retry(struct kl_call *call, enum kl_status st, const 
     if (st != KL_DISABLED) {
         kl_action_failed(failure, "it cannot be renewed", why);
     }
-    call->field[0] = call->limit[0] = 0;
+    call->field[0] = call->explanation[0] = 0;
     return kl_plan_acted(call,
                          call->time_ms + (due->internal ? day_ms / HOURS : AGAIN_DAYS * day_ms),
                          failure, plan);

@@ -238,7 +238,7 @@ enum kl_status kl_lifetime_message(const Kluis__Store__LifetimePolicy *policy, b
 enum kl_status kl_call_day(struct kl_call *call, uint64_t *day_ms)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, &group);
+    enum kl_status st = kl_core_group(&call->read->view, NULL, &group);
 
     if (st == KL_OK) {
         *day_ms = group->day_ms;

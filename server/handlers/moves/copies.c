@@ -301,7 +301,7 @@ static enum kl_status rival_outranked(struct kl_call *call, enum kl_status statu
 {
     const struct resolution *s = call->state;
     const enum kl_status st = step_status(call, status, packed);
-    char why[sizeof call->limit];
+    char why[sizeof call->explanation];
 
     if (st == KL_ALREADY_EXISTS) {
         (void)snprintf(why, sizeof why,
@@ -391,7 +391,7 @@ static enum kl_status read_holding(struct kl_call *call, enum kl_status status,
     Kluis__Log__CommandResult *result = NULL;
     const enum kl_status st = open_step(call, status, packed, &result);
     const Kluis__Log__MoveState *copy = st == KL_OK ? result->move : NULL;
-    char why[sizeof call->limit];
+    char why[sizeof call->explanation];
 
     *out = st == KL_ALREADY_EXISTS ? SERVES : HOLDS_NOTHING;
     if (copy != NULL && s->claimed != 0 &&
@@ -411,7 +411,7 @@ static enum kl_status read_holding(struct kl_call *call, enum kl_status status,
 
 static enum kl_status refuse_last_copy(struct kl_call *call, uint32_t group)
 {
-    char why[sizeof call->limit];
+    char why[sizeof call->explanation];
 
     (void)snprintf(why, sizeof why,
                    "no group serves the vault, so the complete copy in group %u may be its last; "
@@ -484,7 +484,7 @@ static enum kl_status read_claim(struct kl_call *call, const char *vault, bool k
     if (keep) {
         s->epoch = call->time_ms > moves->last_epoch ? call->time_ms : moves->last_epoch + 1;
     }
-    st = kl_core_claim(&call->read->view, vault, &claim);
+    st = kl_core_claim(&call->read->view, NULL, vault, &claim);
     if (st == KL_OK && claim->vault_id.len == KL_ID_LEN) {
         memcpy(s->claim_id, claim->vault_id.data, KL_ID_LEN);
         s->claimed = (uint16_t)claim->group;

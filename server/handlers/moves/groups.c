@@ -199,7 +199,7 @@ static enum kl_status find_obstacle(struct kl_call *call, const Kluis__Store__Va
     const struct kl_view *view = &call->read->view;
     Kluis__Store__StagedVaultRecord *staged = NULL;
     Kluis__Store__RekeyRecord *rekey = NULL;
-    enum kl_status st = kl_core_staged_vault(view, kl_pb_view(vault->vault_id), &staged);
+    enum kl_status st = kl_core_staged_vault(view, NULL, kl_pb_view(vault->vault_id), &staged);
 
     if (st == KL_OK && staged->not_before_ms > call->time_ms) {
         *failure = KL_MOVE_FAILED_RESTORE;
@@ -217,7 +217,7 @@ static enum kl_status check_source(struct kl_call *call, struct kl_plan *plan)
     const Kluis__V1__MoveCheckRequest *req = (const void *)call->request;
     Kluis__Store__VaultRecord *vault = NULL;
     const char *failure = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, req->vault, KL_WANT_ANY, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_ANY, &vault);
 
     if (st == KL_VAULT_NOT_FOUND) {
         return kl_move_refuse(call, KL_CHANGED, "vault", "the vault was purged or has just moved");

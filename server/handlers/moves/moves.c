@@ -131,7 +131,7 @@ static enum kl_status after_check(struct kl_call *call, enum kl_status status,
 {
     const struct asking *a = call->state;
     Kluis__V1__MoveCheckResponse *r;
-    char why[sizeof call->limit];
+    char why[sizeof call->explanation];
 
     if (status == KL_UNAVAILABLE || status == KL_SEALED) {
         (void)snprintf(why, sizeof why,
@@ -344,9 +344,10 @@ static enum kl_status cancel(struct kl_call *call, const Kluis__Store__MoveRecor
 static enum kl_status was_applied(struct kl_call *call, ProtobufCBinaryData request_id, bool *yes)
 {
     Kluis__Store__RequestRecord *record = NULL;
-    enum kl_status st = request_id.len != KL_ID_LEN
-                            ? KL_NOT_FOUND
-                            : kl_core_request(&call->read->view, kl_pb_view(request_id), &record);
+    enum kl_status st =
+        request_id.len != KL_ID_LEN
+            ? KL_NOT_FOUND
+            : kl_core_request(&call->read->view, NULL, kl_pb_view(request_id), &record);
 
     *yes = st == KL_OK && kl_result_status(call, KL_OK, kl_pb_view(record->result)) == KL_OK;
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

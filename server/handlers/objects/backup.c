@@ -494,7 +494,7 @@ static enum kl_status check_free(struct kl_call *call, const struct restore *sta
 {
     Kluis__Store__ObjectRecord *object = NULL;
     enum kl_status st = kl_core_object(
-        &call->read->view, kl_pb_view(state->vault->vault_id), kl_kind_of(call)->number,
+        &call->read->view, NULL, kl_pb_view(state->vault->vault_id), kl_kind_of(call)->number,
         kl_blob_reader_head(state->reader)->name, KL_WANT_ANY, &object);
 
     if (st == KL_NOT_FOUND) {
@@ -529,7 +529,7 @@ static enum kl_status admit_issuer(struct kl_call *call, struct restore *state)
         policy != NULL && policy->internal_issuer ? kl_issuer_admit(call, policy) : KL_OK;
 
     if (st == KL_FORBIDDEN) {
-        call->field[0] = call->limit[0] = 0;
+        call->field[0] = call->explanation[0] = 0;
         return KL_OK;
     }
     return st;

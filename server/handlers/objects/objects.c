@@ -65,7 +65,7 @@ enum kl_reason kl_deleted_reason(uint32_t kind)
 enum kl_status kl_object_refuse(struct kl_call *call, enum kl_status status, const char *field,
                                 const char *format, ...)
 {
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
     va_list args;
 
     va_start(args, format);
@@ -78,8 +78,8 @@ enum kl_status kl_object_read(struct kl_call *call, const Kluis__Store__VaultRec
                               const char *name, enum kl_want want, Kluis__Store__ObjectRecord **out)
 {
     const struct kl_kind *kind = kl_kind_of(call);
-    enum kl_status st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), kind->number,
-                                       name, want, out);
+    enum kl_status st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+                                       kind->number, name, want, out);
 
     return st == KL_NOT_FOUND
                ? kl_object_refuse(call, st, "name", "no %s%s has this name",
@@ -91,7 +91,7 @@ enum kl_status kl_object_version(struct kl_call *call, const Kluis__Store__Objec
                                  const uint8_t *id, Kluis__Store__VersionRecord **out)
 {
     enum kl_status st = kl_core_version(
-        &call->read->view, kl_pb_view(object->object_id),
+        &call->read->view, NULL, kl_pb_view(object->object_id),
         id != NULL ? kl_bytes_of(id, KL_ID_LEN) : kl_pb_view(object->current_version), out);
 
     return st != KL_NOT_FOUND ? st
@@ -229,7 +229,7 @@ enum kl_status kl_note_facts(struct kl_call *call, const char *name)
 {
     Kluis__Store__VaultRecord *vault = NULL;
     struct kl_vault_facts facts = {.retention_days = 0};
-    enum kl_status st = kl_core_vault(&call->read->view, name, KL_WANT_ANY, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, name, KL_WANT_ANY, &vault);
 
     if (st == KL_OK) {
         facts = kl_facts_of(vault);

@@ -117,7 +117,7 @@ static enum kl_status list_one(struct kl_call *call, const struct kl_vault_facts
                                struct place *p, ProtobufCMessage **out)
 {
     Kluis__Store__VersionRecord *version = NULL;
-    enum kl_status st = kl_core_version(&call->read->view, kl_pb_view(object->object_id),
+    enum kl_status st = kl_core_version(&call->read->view, NULL, kl_pb_view(object->object_id),
                                         kl_bytes_of(p->next, KL_ID_LEN), &version);
 
     if (st != KL_OK) {

@@ -157,7 +157,7 @@ static enum kl_status step(struct walk *w)
     const struct kl_view *view = &w->call->read->view;
     Kluis__Store__VersionRecord *version = NULL;
     enum kl_status st =
-        kl_core_version(view, w->object_id, kl_bytes_of(w->place.id, KL_ID_LEN), &version);
+        kl_core_version(view, NULL, w->object_id, kl_bytes_of(w->place.id, KL_ID_LEN), &version);
 
     memcpy(w->passed, w->place.id, KL_ID_LEN);
     st = st == KL_OK ? kl_version_place_of(kl_pb_view(version->previous), &w->place) : st;
@@ -194,7 +194,8 @@ static enum kl_status pass_gone(struct walk *w, const struct kl_page *from, bool
     st = st == KL_OK ? pass_deleted(w) : st;
     *there = st == KL_OK && kl_version_place_is_end(&w->place);
     if (st == KL_OK && !*there && w->place.known) {
-        st = kl_core_version(view, w->object_id, kl_bytes_of(w->place.id, KL_ID_LEN), &version);
+        st = kl_core_version(view, NULL, w->object_id, kl_bytes_of(w->place.id, KL_ID_LEN),
+                             &version);
         *there = st == KL_OK;
         kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
     }
@@ -361,14 +362,15 @@ static enum kl_status purge_approved(struct kl_call *call, const uint8_t id[KL_I
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ObjectRecord *object = NULL;
     Kluis__Store__DeletedVersionRecord *version = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, req->vault, KL_WANT_LIVE, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
 
     if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), kind, req->name,
+        st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id), kind, req->name,
                             KL_WANT_LIVE, &object);
-        st = st == KL_OK ? kl_core_version_deleted(&call->read->view, kl_pb_view(object->object_id),
-                                                   version_id, &version)
-                         : st;
+        st = st == KL_OK
+                 ? kl_core_version_deleted(&call->read->view, NULL, kl_pb_view(object->object_id),
+                                           version_id, &version)
+                 : st;
     }
     if (st == KL_OK && version != NULL && version->position.len != 0) {
         const struct kl_purge_of of = {.vault = vault,

@@ -173,9 +173,9 @@ static enum kl_status explain(struct kl_call *call)
     if (st != KL_OK) {
         return KL_EXHAUSTED;
     }
-    st = kl_core_vault(&read.view, req->vault, KL_WANT_LIVE, &vault);
+    st = kl_core_vault(&read.view, NULL, req->vault, KL_WANT_LIVE, &vault);
     if (st == KL_OK) {
-        st = kl_core_object(&read.view, kl_pb_view(vault->vault_id), kl_kind_of(call)->number,
+        st = kl_core_object(&read.view, NULL, kl_pb_view(vault->vault_id), kl_kind_of(call)->number,
                             req->name, KL_WANT_LIVE, &object);
     }
     kl_group_read_local_end(call->group, &read);
@@ -322,8 +322,8 @@ static enum kl_status plan_set(struct kl_call *call, kl_make_fn make, void *arg,
     if (st != KL_OK) {
         return st;
     }
-    st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), kl_kind_of(call)->number,
-                        req->name, KL_WANT_ANY, &object);
+    st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+                        kl_kind_of(call)->number, req->name, KL_WANT_ANY, &object);
     if (st == KL_OK || st == KL_NOT_FOUND) {
         st = check_object(call, object);
     }
@@ -474,10 +474,10 @@ static enum kl_status purge_approved(struct kl_call *call, uint32_t kind,
 {
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, req->vault, KL_WANT_LIVE, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
 
     if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, kl_pb_view(vault->vault_id), kind, req->name,
+        st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id), kind, req->name,
                             KL_WANT_DELETED, &object);
     }
     if (st == KL_OK) {

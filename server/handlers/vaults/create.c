@@ -359,7 +359,7 @@ static enum kl_status claimed(struct kl_call *call, enum kl_status status, struc
 static enum kl_status check_location(struct kl_call *call, const char *location, const char **out)
 {
     const struct kl_node_layout *layout = kl_node_layout(call->node);
-    char list[sizeof call->limit] = "the location must be one of ";
+    char list[sizeof call->explanation] = "the location must be one of ";
     size_t n = strlen(list);
 
     if (location[0] == 0 && layout->locations_n > 0) {
@@ -553,7 +553,7 @@ static enum kl_status plan_create(struct kl_call *call, struct kl_firewall_input
     }
     v.vault_id = kl_pb_data(kl_bytes_of(s->vault_id, KL_ID_LEN));
     s->group = call->node->place(call->node->ctx, v.location, s->vault_id);
-    st = kl_core_claim(&call->read->view, req->name, &claim);
+    st = kl_core_claim(&call->read->view, NULL, req->name, &claim);
     if (st == KL_OK) {
         st = plan_known(call, claim, plan);
     } else if (st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND) {

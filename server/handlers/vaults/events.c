@@ -208,7 +208,7 @@ enum kl_status kl_events_since(const struct kl_view *view, const char *vault,
     struct kl_event_place place = {*index, UINT32_MAX};
     Kluis__Store__VaultRecord *record = NULL;
     bool more = false;
-    enum kl_status st = kl_core_vault(view, vault, KL_WANT_LIVE, &record);
+    enum kl_status st = kl_core_vault(view, NULL, vault, KL_WANT_LIVE, &record);
 
     if (st == KL_OK && !kl_bytes_eq(kl_pb_view(record->vault_id), id)) {
         st = KL_CHANGED;
@@ -241,13 +241,12 @@ static enum kl_status note_interest(struct kl_call *call, const Kluis__Store__Va
 {
     const Kluis__V1__EventListRequest *req = kl_events_request(call);
     struct kl_event_interest *interest =
-        call->state != NULL ? call->state : kl_malloc(sizeof *interest);
+        call->state != NULL ? call->state : kl_arena_alloc(call->arena, sizeof *interest);
 
     if (interest == NULL) {
         return KL_NO_MEMORY;
     }
     call->state = interest;
-    call->state_free = kl_free;
     *interest = (struct kl_event_interest){.index = end.index};
     if (vault->vault_id.len != KL_ID_LEN) {
         return KL_CORRUPT;
@@ -307,7 +306,7 @@ static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
 static enum kl_status begin(struct feed *f, const Kluis__Store__VaultRecord *vault)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&f->call->read->view, &group);
+    enum kl_status st = kl_core_group(&f->call->read->view, NULL, &group);
 
     if (st == KL_OK && group->cluster_id.len < CLUSTER_LEN) {
         st = KL_CORRUPT;
@@ -355,7 +354,7 @@ static enum kl_status to_the_end(const struct feed *f, struct kl_event_place *pl
 {
     struct kl_call *call = f->call;
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_applied(&call->read->view, &applied);
+    enum kl_status st = kl_core_applied(&call->read->view, NULL, &applied);
     const uint64_t end = st == KL_OK ? kl_feed_index(&f->numbering, applied->index) : 0;
 
     if (st == KL_OK && end >= place->index) {

@@ -22,7 +22,7 @@ static enum kl_status take_word(struct kl_call *call, const char *field, char *g
 /* Names the rule by its position, because its text may be anything. */
 static enum kl_status refuse_rule(struct kl_call *call, const char *field, size_t i)
 {
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
 
     (void)snprintf(limit, sizeof limit,
                    "rule %zu is not an IPv4 or IPv6 address or a CIDR range, such as 192.0.2.7, "

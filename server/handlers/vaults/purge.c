@@ -96,7 +96,7 @@ enum kl_status kl_plan_vault_purge(struct kl_call *call, struct kl_plan *plan)
     Kluis__Log__VaultPurge op = KLUIS__LOG__VAULT_PURGE__INIT;
     Kluis__Store__VaultRecord *vault = NULL;
     bool may = true;
-    enum kl_status st = kl_core_vault(&call->read->view, req->name, KL_WANT_DELETED, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->name, KL_WANT_DELETED, &vault);
 
     if (st == KL_OK) {
         const struct kl_purge_of of = {.vault = vault,

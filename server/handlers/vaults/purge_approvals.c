@@ -112,7 +112,7 @@ static enum kl_status count_backers(const struct kl_call *call, const Kluis__Ite
 
 static enum kl_status waits(struct kl_call *call, const struct kl_purge_of *of, uint32_t lacks)
 {
-    char limit[sizeof call->limit];
+    char limit[sizeof call->explanation];
 
     (void)snprintf(limit, sizeof limit,
                    "the purge is requested and needs %u more %s: other principals must purge it%s "
@@ -193,7 +193,7 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
     }
     name_item(of, name);
     caller(call, who);
-    st = kl_core_item(&call->read->view, kl_pb_view(of->vault->vault_id), KL_ITEM_PURGE, name,
+    st = kl_core_item(&call->read->view, NULL, kl_pb_view(of->vault->vault_id), KL_ITEM_PURGE, name,
                       &record);
     st = st == KL_NOT_FOUND ? KL_OK : st;
     if (st == KL_OK && record != NULL) {
@@ -349,7 +349,7 @@ static enum kl_status version_waits(const struct kl_call *call,
     uint8_t id[KL_ID_LEN];
     enum kl_status st =
         kl_hex_decode(version, id, sizeof id) == KL_OK
-            ? kl_core_version_deleted(&call->read->view, kl_pb_view(from->object_id),
+            ? kl_core_version_deleted(&call->read->view, NULL, kl_pb_view(from->object_id),
                                       kl_bytes_of(id, sizeof id), &record)
             : KL_NOT_FOUND;
 
@@ -374,7 +374,7 @@ static enum kl_status still_waits(const struct kl_call *call, const struct kl_it
     if (form_of(name) == VERSION) {
         return version_waits(call, from, name + 2, yes);
     }
-    st = kl_core_object(&call->read->view, kl_pb_view(item->vault->vault_id),
+    st = kl_core_object(&call->read->view, NULL, kl_pb_view(item->vault->vault_id),
                         (uint32_t)(name[0] - '0'), object_of(name, from), KL_WANT_DELETED, &object);
     *yes = st == KL_OK && object->deleted_ms == from->deleted_ms &&
            kl_bytes_eq(kl_pb_view(object->object_id), kl_pb_view(from->object_id));

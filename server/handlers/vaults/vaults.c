@@ -81,7 +81,7 @@ static enum kl_status add_restore(struct kl_call *call, const Kluis__Store__Vaul
     Kluis__V1__Vault *vault = ((Kluis__V1__VaultGetResponse *)call->response)->vault;
     Kluis__Store__StagedVaultRecord *staged = NULL;
     enum kl_status st =
-        kl_core_staged_vault(&call->read->view, kl_pb_view(record->vault_id), &staged);
+        kl_core_staged_vault(&call->read->view, NULL, kl_pb_view(record->vault_id), &staged);
 
     if (st == KL_OK && kl_staged_is_live(call, staged)) {
         vault->restore = kl_pb_new(&kluis__v1__restore_progress__descriptor);
@@ -371,7 +371,7 @@ static enum kl_status changes_model(struct kl_call *call, const Kluis__V1__Vault
                                     protobuf_c_boolean *yes)
 {
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, req->name, KL_WANT_ANY, &vault);
+    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->name, KL_WANT_ANY, &vault);
 
     *yes = req->set_role_based &&
            (vault == NULL || kl_also_of_vault_update(call, vault) != KL_PERMISSION_NONE);

@@ -207,7 +207,7 @@ static enum kl_status check_request(struct kl_call *call,
                                     const Kluis__V1__WebhookCreateRequest *req)
 {
     const struct kl_webhook_view *task = call->node->webhooks;
-    char text[sizeof call->limit];
+    char text[sizeof call->explanation];
     struct kl_url url;
 
     if (kl_url_parse(req->url, &url) != KL_OK) {

@@ -243,7 +243,7 @@ static Kluis__Store__VaultRecord *scheduled(struct kl_group *group, const char *
     if (st != KL_OK) {
         return NULL;
     }
-    st = kl_core_vault(&read.view, name, KL_WANT_LIVE, &vault);
+    st = kl_core_vault(&read.view, NULL, name, KL_WANT_LIVE, &vault);
     kl_group_read_local_end(group, &read);
     if (st == KL_OK && vault->backup == NULL) {
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
@@ -494,7 +494,7 @@ static bool read_revision(const struct kl_node_view *view, uint64_t *revision)
     enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
 
     if (st == KL_OK) {
-        st = kl_core_keyring(&read.view, &record);
+        st = kl_core_keyring(&read.view, NULL, &record);
         kl_group_read_local_end(metadata, &read);
     }
     *revision = st == KL_OK ? record->revision : 0;

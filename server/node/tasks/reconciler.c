@@ -85,7 +85,7 @@ static Kluis__Store__GroupRecord *metadata_record(struct kl_node *node)
     struct kl_read read;
 
     if (kl_group_read_local(metadata, &read) == KL_OK) {
-        if (kl_core_group(&read.view, &record) != KL_OK) {
+        if (kl_core_group(&read.view, NULL, &record) != KL_OK) {
             record = NULL;
         }
         kl_group_read_local_end(metadata, &read);
@@ -200,7 +200,7 @@ static void check_metadata(struct kl_reconciler *s, struct kl_group_work *w,
                            const struct kl_view *view, bool leads)
 {
     Kluis__Store__KeyringRecord *keyring = NULL;
-    enum kl_status st = kl_core_keyring(view, &keyring);
+    enum kl_status st = kl_core_keyring(view, NULL, &keyring);
 
     if (leads && st == KL_OK && atomic_load(&s->node->unsealed)) {
         kl_rotation_of_root(s->node->rotation, keyring);
@@ -250,7 +250,7 @@ static void reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
     if (kl_group_read_local(group, &read) != KL_OK) {
         return;
     }
-    st = kl_core_group(&read.view, &record);
+    st = kl_core_group(&read.view, NULL, &record);
     if (st == KL_OK) {
         kl_node_compare_record(s->node, w->id, record);
         if (w->said_new) {

@@ -392,7 +392,7 @@ static enum kl_status read_keyring(struct kl_seal_manager *w, Kluis__Store__Keyr
         host == NULL ? KL_UNAVAILABLE : kl_group_read_local(kl_host_uv_group(host), &read);
 
     if (st == KL_OK) {
-        st = kl_core_keyring(&read.view, out);
+        st = kl_core_keyring(&read.view, NULL, out);
         kl_group_read_local_end(kl_host_uv_group(host), &read);
     }
     return st;

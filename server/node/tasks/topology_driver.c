@@ -113,7 +113,7 @@ static void add_members(struct kl_census_group *g, const uint64_t *ids, size_t n
 static bool count_groups(struct kl_topology_driver *d, const struct kl_view *metadata)
 {
     Kluis__Store__GroupRecord *record = NULL;
-    bool committed = kl_core_group(metadata, &record) == KL_OK;
+    bool committed = kl_core_group(metadata, NULL, &record) == KL_OK;
 
     for (size_t i = 0; committed && i < KL_GROUPS_MAX; i++) {
         const Kluis__V1__GroupStateResponse *a = d->questions[i].answer;

@@ -91,7 +91,7 @@ enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len
         st = mark_remove(kv);
     }
     if (st == KL_OK) {
-        st = kl_core_applied(&view, &applied);
+        st = kl_core_applied(&view, NULL, &applied);
     }
     if (st == KL_NOT_FOUND) {
         st = KL_OK; /* nothing was ever applied */

@@ -336,7 +336,7 @@ static enum kl_status visit_names(const struct kl_view *view, const struct kl_bu
         if (at != 0 && strcmp(name, name - NAME_SIZE) == 0) {
             continue; /* A replaced assignment has several entries. */
         }
-        st = kl_core_item(view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, name, &record);
+        st = kl_core_item(view, NULL, kl_metadata_id(), KL_ITEM_ASSIGNMENT, name, &record);
         more = st != KL_OK || fn(arg, record);
         st = st == KL_NOT_FOUND ? KL_OK : st;
         kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);

@@ -91,7 +91,8 @@ static bool blocks_rotation(const struct kl_group *g, const struct kl_pin *pin)
     struct kl_kv_view store = {.kv = g->kv};
     const struct kl_view view = kl_kv_view(&store);
     Kluis__Store__GroupRecord *group = NULL;
-    const bool older = kl_core_group(&view, &group) == KL_OK && pin->index < group->rewrapped_index;
+    const bool older =
+        kl_core_group(&view, NULL, &group) == KL_OK && pin->index < group->rewrapped_index;
 
     kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
     return older;

@@ -441,7 +441,7 @@ static enum kl_status look_state(const char *dir, bool flush, struct kl_offline_
         return st;
     }
     view = kl_kv_view(&store);
-    st = kl_core_applied(&view, &record);
+    st = kl_core_applied(&view, NULL, &record);
     if (st == KL_OK) {
         out->applied_index = record->index;
         out->last_ms = record->time_ms > out->last_ms ? record->time_ms : out->last_ms;

@@ -294,7 +294,7 @@ static enum kl_status mark(struct kl_stream_in *s)
     Kluis__Store__AppliedRecord *applied = NULL;
     uint8_t value[MARK_VALUE_LEN];
     struct kl_batch batch;
-    enum kl_status st = kl_core_applied(&view, &applied);
+    enum kl_status st = kl_core_applied(&view, NULL, &applied);
 
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_CORRUPT : st;

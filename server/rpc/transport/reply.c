@@ -44,7 +44,7 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
     (void)snprintf(message, TEXT_MAX, "%s", info->text);
     if (answer->field != NULL && answer->field[0] != 0) {
         error.field = text(answer->field);
-        error.limit = text(answer->limit == NULL ? "" : answer->limit);
+        error.limit = text(answer->explanation == NULL ? "" : answer->explanation);
         reply.fields = errors;
         reply.n_fields = 1;
         /* A detail that only repeats the status text is given once, and for a backup blob without

@@ -73,7 +73,7 @@ static void compute_tokens(struct leak *leak)
     const Kluis__Item__Principal *ann;
     uint64_t expires_ms;
 
-    CHECK_OK(kl_core_group(login.view, &group));
+    CHECK_OK(kl_core_group(login.view, NULL, &group));
     kl_uuid_format(group->cluster_id.data, login.ids.tenant);
     (void)snprintf(login.ids.issuer, sizeof login.ids.issuer, "urn:kluis:%s", login.ids.tenant);
     kl_pb_wipe_free(&group->base, &kl_pb_allocator);
@@ -100,7 +100,7 @@ static void take_copy(struct shell *s, struct leak *leak)
     copy_disk(s, "leaked-disk", &leak->disk);
     (void)snprintf(path, sizeof path, "%s/leaked-seal", cluster_dir(s->c));
     CHECK_OK(kl_seal_file_open(path, &leak->seal, err, sizeof err));
-    CHECK_OK(kl_core_keyring(&leak->disk.views[0], &record));
+    CHECK_OK(kl_core_keyring(&leak->disk.views[0], NULL, &record));
     CHECK_OK(kl_keyring_open(leak->seal, &kl_real_entropy, record, &leak->ring));
     kl_pb_wipe_free(&record->base, &kl_pb_allocator);
     compute_tokens(leak);
@@ -164,10 +164,10 @@ static struct secret read_secret(const struct disk *disk, const char *name)
     const struct kl_view *view = &disk->views[1];
     struct secret s;
 
-    CHECK_OK(kl_core_vault(view, "team", KL_WANT_LIVE, &s.vault));
-    CHECK_OK(kl_core_object(view, bytes_of(s.vault->vault_id), KL_KIND_SECRET, name, KL_WANT_LIVE,
-                            &s.object));
-    CHECK_OK(kl_core_version(view, bytes_of(s.object->object_id),
+    CHECK_OK(kl_core_vault(view, NULL, "team", KL_WANT_LIVE, &s.vault));
+    CHECK_OK(kl_core_object(view, NULL, bytes_of(s.vault->vault_id), KL_KIND_SECRET, name,
+                            KL_WANT_LIVE, &s.object));
+    CHECK_OK(kl_core_version(view, NULL, bytes_of(s.object->object_id),
                              bytes_of(s.object->current_version), &s.version));
     return s;
 }
@@ -211,7 +211,7 @@ static void check_values(const struct leak *leak, const struct disk *later)
     CHECK(open_value(leak->ring, &other, &other) != KL_OK);
 
     /* The leaked seal neither opens the later keyring nor leads to the new seal. */
-    CHECK_OK(kl_core_keyring(&later->views[0], &record));
+    CHECK_OK(kl_core_keyring(&later->views[0], NULL, &record));
     CHECK_STATUS(kl_keyring_open(leak->seal, &kl_real_entropy, record, &ring), KL_CRYPTO);
     CHECK_STATUS(kl_keyring_follow(record, leak->seal, &next), KL_CRYPTO);
     kl_pb_wipe_free(&record->base, &kl_pb_allocator);

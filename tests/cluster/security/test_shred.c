@@ -75,7 +75,7 @@ static void note_all(struct cluster *c, unsigned node, const char *vault_name)
     CHECK_OK(kl_kv_leveldb_open(dir, 1 << 20, &kv, err, sizeof err));
     v = (struct kl_kv_view){.kv = kv};
     view = kl_kv_view(&v);
-    CHECK_OK(kl_core_vault(&view, vault_name, KL_WANT_ANY, &vault));
+    CHECK_OK(kl_core_vault(&view, NULL, vault_name, KL_WANT_ANY, &vault));
     note(vault->wrapped_key);
     l = (struct look){&view, kl_bytes_of(vault->vault_id.data, vault->vault_id.len)};
     for (uint32_t kind = KL_KIND_SECRET; kind <= KL_KIND_CERTIFICATE; kind++) {

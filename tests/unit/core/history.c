@@ -64,7 +64,7 @@ static unsigned number_of(ProtobufCBinaryData id)
 static unsigned vault_id(struct history *h, const char *name)
 {
     Kluis__Store__VaultRecord *v = NULL;
-    unsigned id = kl_core_vault(&h->w->view, name, KL_WANT_ANY, &v) == KL_OK
+    unsigned id = kl_core_vault(&h->w->view, NULL, name, KL_WANT_ANY, &v) == KL_OK
                       ? number_of(v->vault_id)
                       : h->next_id++;
 
@@ -75,10 +75,10 @@ static unsigned vault_id(struct history *h, const char *name)
 static unsigned object_id(struct history *h, unsigned vault, const char *name)
 {
     Kluis__Store__ObjectRecord *o = NULL;
-    unsigned id =
-        kl_core_object(&h->w->view, id_of(vault), KL_KIND_SECRET, name, KL_WANT_ANY, &o) == KL_OK
-            ? number_of(o->object_id)
-            : h->next_id++;
+    unsigned id = kl_core_object(&h->w->view, NULL, id_of(vault), KL_KIND_SECRET, name, KL_WANT_ANY,
+                                 &o) == KL_OK
+                      ? number_of(o->object_id)
+                      : h->next_id++;
 
     kl_pb_wipe_free((ProtobufCMessage *)o, &kl_pb_allocator);
     return id;

@@ -46,8 +46,8 @@ static void compare_object(struct world *w, const struct m_vault *v, size_t kind
     const struct m_object *o = &v->objects[kind][name];
     struct versions versions = {.o = o};
     Kluis__Store__ObjectRecord *got = NULL;
-    enum kl_status st = kl_core_object(&w->view, id_of(v->id), (uint32_t)kind + 1, m_names[name],
-                                       KL_WANT_ANY, &got);
+    enum kl_status st = kl_core_object(&w->view, NULL, id_of(v->id), (uint32_t)kind + 1,
+                                       m_names[name], KL_WANT_ANY, &got);
 
     CHECK_STATUS(st, o->present ? KL_OK : KL_NOT_FOUND);
     if (!o->present) {
@@ -104,7 +104,7 @@ static void compare_lists(struct world *w, const struct m_vault *v, size_t kind)
 static void compare_vault(struct world *w, const struct m_vault *v, const char *name)
 {
     Kluis__Store__VaultRecord *got = NULL;
-    enum kl_status st = kl_core_vault(&w->view, name, KL_WANT_ANY, &got);
+    enum kl_status st = kl_core_vault(&w->view, NULL, name, KL_WANT_ANY, &got);
 
     CHECK_STATUS(st, v->present ? KL_OK : KL_VAULT_NOT_FOUND);
     if (!v->present) {
@@ -164,7 +164,7 @@ static void compare_claims(const struct model *m, struct world *w)
 
     for (size_t i = 0; i < VAULTS; i++) {
         Kluis__Store__ClaimRecord *c = NULL;
-        enum kl_status st = kl_core_claim(&w->view, m_vault_names[i], &c);
+        enum kl_status st = kl_core_claim(&w->view, NULL, m_vault_names[i], &c);
 
         CHECK_STATUS(st, m->claims[i].present ? KL_OK : KL_NOT_FOUND);
         if (st == KL_OK) {
@@ -186,7 +186,7 @@ static void compare_requests(const struct model *m, struct world *w)
 
     for (unsigned i = 0; i < m->requests_n; i++) {
         Kluis__Store__RequestRecord *r = NULL;
-        enum kl_status st = kl_core_request(&w->view, id_of(100000 + i), &r);
+        enum kl_status st = kl_core_request(&w->view, NULL, id_of(100000 + i), &r);
 
         CHECK_STATUS(st, m->requests[i].present ? KL_OK : KL_NOT_FOUND);
         if (st == KL_OK) {
@@ -196,7 +196,7 @@ static void compare_requests(const struct model *m, struct world *w)
             want++;
         }
     }
-    CHECK_OK(kl_core_applied(&w->view, &a));
+    CHECK_OK(kl_core_applied(&w->view, NULL, &a));
     CHECK_EQ(a->requests, want);
     CHECK_EQ(a->index, w->index);
     CHECK_EQ(a->time_ms, m->now);

@@ -68,7 +68,7 @@ static bool is_listed(struct world *w)
     struct kl_departed departed = {w->view, 1, 0};
     const struct kl_view view = kl_departed_view(&departed);
     Kluis__Store__VaultRecord *vault = NULL;
-    const enum kl_status st = kl_core_vault(&view, "vault", KL_WANT_ANY, &vault);
+    const enum kl_status st = kl_core_vault(&view, NULL, "vault", KL_WANT_ANY, &vault);
 
     kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st == KL_OK;

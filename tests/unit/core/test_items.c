@@ -77,7 +77,7 @@ TEST(items, all_or_none)
     add(&c, KL_ITEM_PRINCIPAL, "one", 10, 0);
     add(&c, KL_ITEM_ROLE, "two", 11, 5); /* there is no item 5 */
     CHECK_EQ(world_apply(&w, &c.command), KL_CHANGED);
-    CHECK_STATUS(kl_core_item(&w.view, kl_metadata_id(), KL_ITEM_PRINCIPAL, "one", &item),
+    CHECK_STATUS(kl_core_item(&w.view, NULL, kl_metadata_id(), KL_ITEM_PRINCIPAL, "one", &item),
                  KL_NOT_FOUND);
     CHECK_EQ(revision(&w), 0);
     begin(&c, "", 0);
@@ -86,13 +86,13 @@ TEST(items, all_or_none)
     CHECK_EQ(world_apply(&w, &c.command), KL_OK);
     CHECK_EQ(w.result->count, 2);
     CHECK_EQ(revision(&w), w.index);
-    CHECK_OK(kl_core_item(&w.view, kl_metadata_id(), KL_ITEM_PRINCIPAL, "ONE", &item));
+    CHECK_OK(kl_core_item(&w.view, NULL, kl_metadata_id(), KL_ITEM_PRINCIPAL, "ONE", &item));
     CHECK_EQ(item->created_ms, w.now);
     kl_pb_wipe_free(&item->base, &kl_pb_allocator);
     begin(&c, "", 0);
     add(&c, KL_ITEM_PRINCIPAL, "one", 0, 10);
     CHECK_EQ(world_apply(&w, &c.command), KL_OK);
-    CHECK_STATUS(kl_core_item(&w.view, kl_metadata_id(), KL_ITEM_PRINCIPAL, "one", &item),
+    CHECK_STATUS(kl_core_item(&w.view, NULL, kl_metadata_id(), KL_ITEM_PRINCIPAL, "one", &item),
                  KL_NOT_FOUND);
     world_done(&w);
 }
@@ -114,7 +114,7 @@ TEST(items, any)
         CHECK_EQ(world_apply(&w, &c.command), KL_OK);
         w.now += 10;
     }
-    CHECK_OK(kl_core_item(&w.view, id_of(2), KL_ITEM_POLICIES, "", &item));
+    CHECK_OK(kl_core_item(&w.view, NULL, id_of(2), KL_ITEM_POLICIES, "", &item));
     CHECK_EQ(item->created_ms, made);
     CHECK_EQ(item->updated_ms, made + 10);
     CHECK_EQ(revision(&w), 0); /* A vault's items do not change the metadata group's revision. */

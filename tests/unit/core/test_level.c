@@ -173,7 +173,7 @@ TEST(level, newer_store_stops)
     size_t len;
 
     fixture(&w);
-    CHECK_OK(kl_core_group(&w.view, &group));
+    CHECK_OK(kl_core_group(&w.view, NULL, &group));
     group->level = KL_LEVEL_NEWEST + 1;
     p = packed_of(&group->base, &len);
     kl_batch_init(&batch, KL_BATCH_MAX);
@@ -235,7 +235,7 @@ static uint32_t noted(struct world *w, uint64_t node)
     Kluis__Store__NodeRecord *record = NULL;
     uint32_t level;
 
-    CHECK_OK(kl_core_node(&w->view, node, &record));
+    CHECK_OK(kl_core_node(&w->view, NULL, node, &record));
     level = record->level;
     kl_pb_wipe_free(&record->base, &kl_pb_allocator);
     return level;
@@ -303,7 +303,7 @@ static Kluis__Store__ObjectRecord *object(struct world *w, const char *name)
 {
     Kluis__Store__ObjectRecord *o = NULL;
 
-    CHECK_OK(kl_core_object(&w->view, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o));
+    CHECK_OK(kl_core_object(&w->view, NULL, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o));
     return o;
 }
 
@@ -322,7 +322,7 @@ static void check_previous(struct world *w, unsigned id, int previous)
     Kluis__Store__VersionRecord *v = NULL;
     uint8_t none[KL_ID_LEN] = {0};
 
-    CHECK_OK(kl_core_version(&w->view, id_of(O), id_of(id), &v));
+    CHECK_OK(kl_core_version(&w->view, NULL, id_of(O), id_of(id), &v));
     CHECK_EQ(v->previous.len, previous < 0 ? 0 : KL_ID_LEN);
     if (previous >= 0) {
         CHECK_MEM(v->previous.data, previous == 0 ? none : id_of((unsigned)previous).ptr,

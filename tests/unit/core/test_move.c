@@ -89,7 +89,8 @@ TEST(move, only_one_group_accepts_writes_at_each_step)
     CHECK_OK(pair_write(&p, set("during", 3, 30)));
     check_refused(&p.group[1], set("db", 4, 40), KL_MOVE_FIELD_MOVED);
     check_refused(&p.group[1], vault_create("VAULT", 9), KL_MOVE_FIELD_MOVED);
-    CHECK_STATUS(kl_core_vault(&p.group[1].view, "vault", KL_WANT_ANY, &vault), KL_VAULT_NOT_FOUND);
+    CHECK_STATUS(kl_core_vault(&p.group[1].view, NULL, "vault", KL_WANT_ANY, &vault),
+                 KL_VAULT_NOT_FOUND);
     CHECK_OK(kl_core_orphans(&p.group[1].view, &orphans));
     CHECK_EQ(orphans, 0);
 
@@ -103,7 +104,7 @@ TEST(move, only_one_group_accepts_writes_at_each_step)
     check_refused(&p.group[1], set("db", 4, 40), KL_MOVE_FIELD_MOVED);
     run_through(&p, ACTION(ACTIVATE));
     CHECK_OK(world_apply(&p.group[1], with_request(set("db", 4, 40), 7, 0)));
-    CHECK_OK(kl_core_vault(&p.group[1].view, "vault", KL_WANT_LIVE, &vault));
+    CHECK_OK(kl_core_vault(&p.group[1].view, NULL, "vault", KL_WANT_LIVE, &vault));
     CHECK_STR(vault->location, "east");
     CHECK_EQ(world_count(&p.group[0], 's'), 21); /* the source keeps its data until CLEAN */
 
@@ -622,7 +623,7 @@ static void write_version(struct play *g, unsigned n, const char *name)
     Kluis__Store__ObjectRecord *object = NULL;
     Kluis__Log__Command *cmd;
 
-    if (kl_core_object(&g->p.control.view, id_of(VAULT_ID), kind_at(n), name, KL_WANT_ANY,
+    if (kl_core_object(&g->p.control.view, NULL, id_of(VAULT_ID), kind_at(n), name, KL_WANT_ANY,
                        &object) != KL_OK) {
         g->object[n] = ++g->ids;
     }

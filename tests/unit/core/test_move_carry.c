@@ -284,7 +284,7 @@ TEST(carry, request_ids_from_before_the_upgrade_move_and_expire)
     for (unsigned ms = 0; ms < LONG_MS; ms += 5000) {
         pair_wait(&p, 5000);
     }
-    CHECK_OK(kl_core_applied(&p.group[1].view, &applied));
+    CHECK_OK(kl_core_applied(&p.group[1].view, NULL, &applied));
     CHECK_EQ(applied->requests + world_count(&p.group[1], 'q'), 0);
     kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     pair_done(&p);

@@ -107,7 +107,7 @@ static uint32_t group_of(struct world *w, unsigned n)
     Kluis__Store__ClaimRecord *claim = NULL;
     uint32_t group;
 
-    CHECK_OK(kl_core_claim(&w->view, name_of(n), &claim));
+    CHECK_OK(kl_core_claim(&w->view, NULL, name_of(n), &claim));
     group = claim->group;
     kl_pb_wipe_free(&claim->base, &kl_pb_allocator);
     return group;

@@ -16,7 +16,7 @@ static Kluis__Store__ObjectRecord *object(struct world *w, const char *name)
 {
     Kluis__Store__ObjectRecord *o = NULL;
 
-    CHECK_OK(kl_core_object(&w->view, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o));
+    CHECK_OK(kl_core_object(&w->view, NULL, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o));
     return o;
 }
 
@@ -28,7 +28,7 @@ static void free_message(void *m)
 static enum kl_status get(struct world *w, const char *name, enum kl_want want)
 {
     Kluis__Store__ObjectRecord *o = NULL;
-    enum kl_status st = kl_core_object(&w->view, id_of(V), KL_KIND_SECRET, name, want, &o);
+    enum kl_status st = kl_core_object(&w->view, NULL, id_of(V), KL_KIND_SECRET, name, want, &o);
 
     free_message(o);
     return st;
@@ -67,11 +67,12 @@ TEST(objects, set)
     CHECK_EQ(o->created_ms, w.now - 10);
     CHECK_NE(o->wrapped_key.len, 0);
     free_message(o);
-    CHECK_OK(kl_core_version(&w.view, id_of(O), id_of(30), &v)); /* the old one is still there */
+    CHECK_OK(
+        kl_core_version(&w.view, NULL, id_of(O), id_of(30), &v)); /* the old one is still there */
     CHECK_EQ(v->meta->attributes->updated_ms, w.now - 10);
     CHECK_EQ(v->sealed.len, strlen("sealed payload"));
     free_message(v);
-    CHECK_STATUS(kl_core_version(&w.view, id_of(O), id_of(32), &v), KL_NOT_FOUND);
+    CHECK_STATUS(kl_core_version(&w.view, NULL, id_of(O), id_of(32), &v), KL_NOT_FOUND);
     world_done(&w);
 }
 
@@ -239,7 +240,7 @@ TEST(objects, update_merges)
     CHECK(!w.result->version->attributes->enabled);
     CHECK_EQ(w.result->version->attributes->expires_s, 0);
     CHECK(same_id(w.result->object->current_version, 31)); /* current does not move */
-    CHECK_OK(kl_core_version(&w.view, id_of(O), id_of(31), &v));
+    CHECK_OK(kl_core_version(&w.view, NULL, id_of(O), id_of(31), &v));
     CHECK(v->meta->attributes->enabled);
     CHECK_EQ(v->sealed.len, strlen("sealed payload"));
     free_message(v);

@@ -23,7 +23,8 @@ static void protect(struct world *w)
 static enum kl_status get(struct world *w, const char *name)
 {
     Kluis__Store__ObjectRecord *o = NULL;
-    enum kl_status st = kl_core_object(&w->view, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o);
+    enum kl_status st =
+        kl_core_object(&w->view, NULL, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o);
 
     kl_pb_wipe_free((ProtobufCMessage *)o, &kl_pb_allocator);
     return st;

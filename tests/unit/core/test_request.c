@@ -17,7 +17,7 @@ static uint64_t remembered(struct world *w)
     Kluis__Store__AppliedRecord *a = NULL;
     uint64_t n;
 
-    CHECK_OK(kl_core_applied(&w->view, &a));
+    CHECK_OK(kl_core_applied(&w->view, NULL, &a));
     n = a->requests;
     kl_pb_wipe_free(&a->base, &kl_pb_allocator);
     CHECK_EQ(n, world_count(w, 'q'));
@@ -176,14 +176,14 @@ TEST(requests, sweep)
     pass(&w, expires + KL_CLOCK_SKEW_MS);
     CHECK_EQ(remembered(&w), 1); /* A client's last retry still gets the original result. */
     CHECK_EQ(world_apply(&w, cmd), KL_OK);
-    CHECK_OK(kl_core_request(&w.view, id_of(R), &r));
+    CHECK_OK(kl_core_request(&w.view, NULL, id_of(R), &r));
     CHECK_EQ(r->expires_ms, expires);
     kl_pb_wipe_free(&r->base, &kl_pb_allocator);
     w.now++;
     CHECK_EQ(world_apply(&w, cmd), KL_EXPIRED);
     CHECK_EQ(remembered(&w), 0);
     CHECK_EQ(world_count(&w, 'e'), 0);
-    CHECK_STATUS(kl_core_request(&w.view, id_of(R), &r), KL_NOT_FOUND);
+    CHECK_STATUS(kl_core_request(&w.view, NULL, id_of(R), &r), KL_NOT_FOUND);
     world_done(&w);
 }
 
@@ -268,7 +268,7 @@ TEST(requests, exhausted)
     size_t len;
 
     fixture(&w);
-    CHECK_OK(kl_core_applied(&w.view, &a));
+    CHECK_OK(kl_core_applied(&w.view, NULL, &a));
     a->requests = KL_REQUESTS_MAX;
     p = packed_of(&a->base, &len);
     kl_pb_wipe_free(&a->base, &kl_pb_allocator);
@@ -318,7 +318,7 @@ TEST(requests, entry_applied_before)
     CHECK_OK(kl_core_apply(w.index + 7, kl_buf_bytes(&w.entry), &w.view, &batch, &w.results));
     CHECK_EQ(w.results.count, 1);
     CHECK_OK(kl_kv_write(w.kv, &batch, false));
-    CHECK_OK(kl_core_applied(&w.view, &a));
+    CHECK_OK(kl_core_applied(&w.view, NULL, &a));
     CHECK_EQ(a->index, w.index + 7);
     kl_pb_wipe_free(&a->base, &kl_pb_allocator);
     kl_batch_done(&batch);

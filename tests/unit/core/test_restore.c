@@ -15,7 +15,8 @@ static void fixture(struct world *w)
 static enum kl_status get(struct world *w, const char *name)
 {
     Kluis__Store__ObjectRecord *o = NULL;
-    enum kl_status st = kl_core_object(&w->view, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o);
+    enum kl_status st =
+        kl_core_object(&w->view, NULL, id_of(V), KL_KIND_SECRET, name, KL_WANT_ANY, &o);
 
     kl_pb_wipe_free((ProtobufCMessage *)o, &kl_pb_allocator);
     return st;
@@ -39,11 +40,11 @@ TEST(restore, all_at_once)
     CHECK_EQ(w.result->count, 5);
     CHECK_EQ(w.result->object->wrapped_key.len, 0);
     CHECK(w.result->version != NULL);
-    CHECK_OK(kl_core_object(&w.view, id_of(V), KL_KIND_SECRET, "db", KL_WANT_LIVE, &o));
+    CHECK_OK(kl_core_object(&w.view, NULL, id_of(V), KL_KIND_SECRET, "db", KL_WANT_LIVE, &o));
     CHECK_EQ(o->version_count, 5);
     CHECK_EQ(o->created_ms, 66);
     kl_pb_wipe_free(&o->base, &kl_pb_allocator);
-    CHECK_OK(kl_core_version(&w.view, id_of(O), id_of(41), &v));
+    CHECK_OK(kl_core_version(&w.view, NULL, id_of(O), id_of(41), &v));
     CHECK_EQ(v->meta->attributes->created_ms, 78);
     CHECK_EQ(v->meta->attributes->updated_ms, 89);
     kl_pb_wipe_free(&v->base, &kl_pb_allocator);

@@ -414,7 +414,7 @@ static bool pending_is(struct desk *d, const char *name)
     Kluis__Store__ClaimRecord *claim = NULL;
     bool pending;
 
-    CHECK_OK(kl_core_claim(&d->w.view, name, &claim));
+    CHECK_OK(kl_core_claim(&d->w.view, NULL, name, &claim));
     pending = claim->state == KLUIS__STORE__CLAIM_STATE__CLAIM_PENDING;
     kl_pb_wipe_free(&claim->base, &kl_pb_allocator);
     return pending;

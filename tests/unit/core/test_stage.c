@@ -103,7 +103,7 @@ static enum kl_status find(struct world *w, unsigned vault_id, const char *name)
 {
     Kluis__Store__ObjectRecord *o = NULL;
     enum kl_status st =
-        kl_core_object(&w->view, id_of(vault_id), KL_KIND_SECRET, name, KL_WANT_ANY, &o);
+        kl_core_object(&w->view, NULL, id_of(vault_id), KL_KIND_SECRET, name, KL_WANT_ANY, &o);
 
     kl_pb_wipe_free((ProtobufCMessage *)o, &kl_pb_allocator);
     return st;
@@ -113,7 +113,7 @@ static Kluis__Store__VaultRecord *vault(struct world *w)
 {
     Kluis__Store__VaultRecord *v = NULL;
 
-    CHECK_OK(kl_core_vault(&w->view, "vault", KL_WANT_ANY, &v));
+    CHECK_OK(kl_core_vault(&w->view, NULL, "vault", KL_WANT_ANY, &v));
     return v;
 }
 

@@ -143,10 +143,10 @@ TEST(torture, queries)
         enum kl_status st[5];
 
         kl_alloc_fail_at(fail);
-        st[0] = kl_core_vault(&w.view, "vault", KL_WANT_LIVE, &vault);
+        st[0] = kl_core_vault(&w.view, NULL, "vault", KL_WANT_LIVE, &vault);
         failed[0] = kl_alloc_failed();
         kl_alloc_fail_at(fail);
-        st[1] = kl_core_request(&w.view, id_of(R + 3), &request);
+        st[1] = kl_core_request(&w.view, NULL, id_of(R + 3), &request);
         failed[1] = kl_alloc_failed();
         kl_alloc_fail_at(fail);
         st[2] =

@@ -13,7 +13,7 @@ TEST(groups, init_once)
     Kluis__Store__GroupRecord *group = NULL;
 
     world_init(&w);
-    CHECK_STATUS(kl_core_group(&w.view, &group), KL_NOT_FOUND);
+    CHECK_STATUS(kl_core_group(&w.view, NULL, &group), KL_NOT_FOUND);
     CHECK_EQ(world_apply(&w, with_request(vault_create("vault", 2), 9, w.now)), KL_UNAVAILABLE);
     CHECK_EQ(world_apply(&w, object_delete("vault", "x")), KL_UNAVAILABLE);
     CHECK_EQ(world_apply(&w, group_init(0)), KL_INVALID_ARGUMENT);
@@ -21,7 +21,7 @@ TEST(groups, init_once)
     CHECK_EQ(world_apply(&w, group_init(KL_DAY_MS + 1)), KL_INVALID_ARGUMENT);
     CHECK_EQ(world_apply(&w, group_init(DAY_MS)), KL_OK);
     CHECK_EQ(world_apply(&w, group_init(2 * DAY_MS)), KL_ALREADY_EXISTS);
-    CHECK_OK(kl_core_group(&w.view, &group));
+    CHECK_OK(kl_core_group(&w.view, NULL, &group));
     CHECK_EQ(group->day_ms, DAY_MS);
     CHECK_STR(group->geography, "europe");
     kl_pb_wipe_free(&group->base, &kl_pb_allocator);
@@ -58,17 +58,17 @@ TEST(groups, nodes)
     w.now += 10;
     CHECK_EQ(world_apply(&w, node_register(3, 5, false)), KL_OK);
     CHECK_EQ(world_apply(&w, node_register(3, 6, false)), KL_ALREADY_EXISTS);
-    CHECK_OK(kl_core_node(&w.view, 3, &node));
+    CHECK_OK(kl_core_node(&w.view, NULL, 3, &node));
     CHECK(kl_bytes_eq(kl_bytes_of(node->data_uuid.data, node->data_uuid.len), id_of(5)));
     CHECK_EQ(node->registered_ms, w.now - 10);
     CHECK_EQ(node->generation, 0);
     kl_pb_wipe_free(&node->base, &kl_pb_allocator);
     CHECK_EQ(world_apply(&w, node_register(3, 6, true)), KL_OK);
-    CHECK_OK(kl_core_node(&w.view, 3, &node));
+    CHECK_OK(kl_core_node(&w.view, NULL, 3, &node));
     CHECK(kl_bytes_eq(kl_bytes_of(node->data_uuid.data, node->data_uuid.len), id_of(6)));
     CHECK_EQ(node->generation, 1);
     kl_pb_wipe_free(&node->base, &kl_pb_allocator);
-    CHECK_STATUS(kl_core_node(&w.view, 4, &node), KL_NOT_FOUND);
+    CHECK_STATUS(kl_core_node(&w.view, NULL, 4, &node), KL_NOT_FOUND);
     world_done(&w);
 }
 
@@ -76,7 +76,7 @@ static Kluis__Store__NodeRecord *node_of(struct world *w, uint64_t id)
 {
     Kluis__Store__NodeRecord *node = NULL;
 
-    CHECK_OK(kl_core_node(&w->view, id, &node));
+    CHECK_OK(kl_core_node(&w->view, NULL, id, &node));
     return node;
 }
 
@@ -184,7 +184,7 @@ TEST(groups, keyring)
     CHECK_EQ(world_apply(&w, keyring_put(1, 0)), KL_CHANGED);
     CHECK_EQ(world_apply(&w, keyring_put(3, 1)), KL_OK);
     CHECK_EQ(world_apply(&w, keyring_put(2, 3)), KL_INVALID_ARGUMENT);
-    CHECK_OK(kl_core_keyring(&w.view, &ring));
+    CHECK_OK(kl_core_keyring(&w.view, NULL, &ring));
     CHECK_EQ(ring->n_roots, 3);
     kl_pb_wipe_free(&ring->base, &kl_pb_allocator);
     world_done(&w);
@@ -195,7 +195,7 @@ TEST(groups, keyring)
 static enum kl_status claim_state(struct world *w, const char *name, int *state)
 {
     Kluis__Store__ClaimRecord *claim = NULL;
-    enum kl_status st = kl_core_claim(&w->view, name, &claim);
+    enum kl_status st = kl_core_claim(&w->view, NULL, name, &claim);
 
     if (st == KL_OK) {
         *state = (int)claim->state;
@@ -284,7 +284,7 @@ static void fixture(struct world *w)
 static enum kl_status get(struct world *w, const char *name, enum kl_want want)
 {
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_core_vault(&w->view, name, want, &vault);
+    enum kl_status st = kl_core_vault(&w->view, NULL, name, want, &vault);
 
     if (st == KL_OK) {
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
@@ -306,7 +306,7 @@ TEST(vaults, create)
     cmd->vault_create->vault->purge_ms = 7;
     CHECK_EQ(world_apply(&w, cmd), KL_OK);
     CHECK_EQ(w.result->vault->wrapped_key.len, 0);
-    CHECK_OK(kl_core_vault(&w.view, "vAULT", KL_WANT_LIVE, &vault));
+    CHECK_OK(kl_core_vault(&w.view, NULL, "vAULT", KL_WANT_LIVE, &vault));
     CHECK_STR(vault->name, "Vault");
     CHECK_EQ(vault->created_ms, w.now);
     CHECK_EQ(vault->updated_ms, w.now);

@@ -85,12 +85,13 @@ static void check_order(struct play *p, bool deleted)
         CHECK_OK(kl_core_version_place(&p->w.view, id_of(O), deleted, &looks, &at));
         CHECK(kl_bytes_eq(kl_bytes_of(at.id, KL_ID_LEN), id_of(FIRST + i)));
         if (live) {
-            CHECK_OK(kl_core_version(&p->w.view, id_of(O), id_of(FIRST + i), &version));
+            CHECK_OK(kl_core_version(&p->w.view, NULL, id_of(O), id_of(FIRST + i), &version));
             CHECK_OK(kl_version_place_of(kl_bytes_of(version->previous.data, version->previous.len),
                                          &at));
             kl_pb_wipe_free(&version->base, &kl_pb_allocator);
         } else {
-            CHECK_OK(kl_core_version_deleted(&p->w.view, id_of(O), id_of(FIRST + i), &record));
+            CHECK_OK(
+                kl_core_version_deleted(&p->w.view, NULL, id_of(O), id_of(FIRST + i), &record));
             CHECK_OK(
                 kl_version_place_of(kl_bytes_of(record->previous.data, record->previous.len), &at));
             kl_pb_wipe_free(&record->base, &kl_pb_allocator);
@@ -111,7 +112,8 @@ static void check_all(struct play *p)
         live += p->versions[i].state == LIVE;
         deleted += p->versions[i].state == DELETED;
     }
-    CHECK_OK(kl_core_object(&p->w.view, id_of(V), KL_KIND_SECRET, "db", KL_WANT_LIVE, &object));
+    CHECK_OK(
+        kl_core_object(&p->w.view, NULL, id_of(V), KL_KIND_SECRET, "db", KL_WANT_LIVE, &object));
     CHECK_EQ(object->version_count, live);
     kl_pb_wipe_free(&object->base, &kl_pb_allocator);
     CHECK_OK(kl_core_versions(&p->w.view, id_of(O), start, count_live, p));

@@ -853,7 +853,7 @@ bool lab_has_vault(struct lab *lab, unsigned node, unsigned n)
     enum kl_status st;
 
     (void)snprintf(name, sizeof name, "vault-%08u", n);
-    st = kl_core_vault(&view, name, KL_WANT_ANY, &vault);
+    st = kl_core_vault(&view, NULL, name, KL_WANT_ANY, &vault);
     if (st == KL_OK) {
         kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     }

@@ -66,7 +66,7 @@ TEST(cluster, digest)
     req.group = 1;
     a = call(f, "/kluis.v1.Cluster/Digest", &req.base);
     CHECK_OK(a.st);
-    CHECK_OK(kl_core_applied(&view, &applied));
+    CHECK_OK(kl_core_applied(&view, NULL, &applied));
     CHECK_EQ(((Kluis__V1__ClusterDigestResponse *)a.response)->applied_index, applied->index);
     kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     CHECK_OK(kl_kv_digest(store.kv, NULL, sum, &records));
@@ -229,11 +229,11 @@ TEST(cluster, add_node)
     req = new_node(4);
     req.peer_address = TEXT("host:65536");
     check_call(f, method, &req.base, KL_INVALID_ARGUMENT, "peer_address", "host:port");
-    CHECK_STATUS(kl_core_node(&view, 4, &node), KL_NOT_FOUND);
+    CHECK_STATUS(kl_core_node(&view, NULL, 4, &node), KL_NOT_FOUND);
     req = new_node(4);
     req.standby = true;
     check_call(f, method, &req.base, KL_OK, NULL, NULL);
-    CHECK_OK(kl_core_node(&view, 4, &node));
+    CHECK_OK(kl_core_node(&view, NULL, 4, &node));
     CHECK_STR(node->name, "four");
     CHECK(node->standby && !node->witness && node->data_uuid.len == 0);
     kl_pb_wipe_free(&node->base, &kl_pb_allocator);

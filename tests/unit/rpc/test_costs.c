@@ -189,7 +189,7 @@ static Kluis__Store__VaultRecord *vault_of(struct fix *f, const char *name)
     const struct kl_view view = kl_kv_view(&kv);
     Kluis__Store__VaultRecord *vault = NULL;
 
-    CHECK_OK(kl_core_vault(&view, name, KL_WANT_ANY, &vault));
+    CHECK_OK(kl_core_vault(&view, NULL, name, KL_WANT_ANY, &vault));
     return vault;
 }
 
@@ -352,7 +352,7 @@ static void set_count(void *arg)
     Kluis__Store__ObjectRecord *object = NULL;
     struct kl_batch b;
 
-    CHECK_OK(kl_core_object(&view, vault_id, KL_KIND_SECRET, "s", KL_WANT_LIVE, &object));
+    CHECK_OK(kl_core_object(&view, NULL, vault_id, KL_KIND_SECRET, "s", KL_WANT_LIVE, &object));
     object->version_count = full->versions;
     kl_batch_init(&b, KL_BATCH_MAX);
     put_record(&b, kl_key_object(vault_id, KL_KIND_SECRET, "s"), &object->base);

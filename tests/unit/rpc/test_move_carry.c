@@ -38,7 +38,7 @@ static void open_scene(struct scene *s)
     req.resource_group = TEXT("shop");
     check_call(s->f, "/kluis.v1.Vaults/Create", &req.base, KL_OK, NULL, NULL);
     set_secret(s->f, "team", "db", "value", NULL);
-    CHECK_OK(kl_core_claim(&s->views[0], "team", &s->claim));
+    CHECK_OK(kl_core_claim(&s->views[0], NULL, "team", &s->claim));
     s->move = (struct kl_move){.vault = "team",
                                .claim_id = kl_bytes_of(s->claim->vault_id.data, KL_ID_LEN),
                                .epoch = 1,

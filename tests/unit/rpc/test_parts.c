@@ -359,11 +359,11 @@ TEST(streams, cap)
 TEST(reply, largest_error)
 {
     char field[sizeof((struct kl_call *)NULL)->field];
-    char limit[sizeof((struct kl_call *)NULL)->limit];
+    char limit[sizeof((struct kl_call *)NULL)->explanation];
     char address[128];
     struct kl_answer answer = {.status = KL_VAULT_DELETED,
                                .field = field,
-                               .limit = limit,
+                               .explanation = limit,
                                .hint = true,
                                .group = 65535,
                                .leader_id = UINT64_MAX,

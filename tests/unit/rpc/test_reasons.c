@@ -16,8 +16,10 @@ static const struct row {
 
 static Kluis__V1__Reply *reply_with(enum kl_status status, enum kl_reason reason)
 {
-    const struct kl_answer answer = {
-        .status = status, .reason = reason, .field = "name", .limit = "this text was reworded"};
+    const struct kl_answer answer = {.status = status,
+                                     .reason = reason,
+                                     .field = "name",
+                                     .explanation = "this text was reworded"};
     uint8_t packed[KL_REPLY_ERROR_MAX];
     Kluis__V1__Reply *reply =
         kluis__v1__reply__unpack(NULL, kl_reply_pack_error(&answer, packed), packed);

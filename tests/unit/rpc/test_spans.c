@@ -96,8 +96,8 @@ static bool whole(struct fix *f, const char *name)
     const struct kl_view home = kl_kv_view(&vaults);
     Kluis__Store__ClaimRecord *claim = NULL;
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status claimed = kl_core_claim(&directory, name, &claim);
-    enum kl_status there = kl_core_vault(&home, name, KL_WANT_ANY, &vault);
+    enum kl_status claimed = kl_core_claim(&directory, NULL, name, &claim);
+    enum kl_status there = kl_core_vault(&home, NULL, name, KL_WANT_ANY, &vault);
     unsigned left = 0;
 
     CHECK_EQ(claimed == KL_OK, there == KL_OK);
@@ -306,7 +306,7 @@ TEST(spans, name_without_vault)
 
     fake_store_refuse(f->stores[1], 1, KL_NO_SPACE);
     CHECK_EQ(create(f, "team"), KL_NO_SPACE);
-    CHECK_OK(kl_core_claim(&directory, "team", &claim));
+    CHECK_OK(kl_core_claim(&directory, NULL, "team", &claim));
     confirm.name = claim->name;
     confirm.vault_id = claim->vault_id;
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_CONFIRM;
@@ -358,7 +358,7 @@ TEST(spans, late_message)
 
     fake_store_refuse(f->stores[1], 1, KL_NO_SPACE);
     CHECK_EQ(create(f, "team"), KL_NO_SPACE);
-    CHECK_OK(kl_core_claim(&directory, "team", &claim));
+    CHECK_OK(kl_core_claim(&directory, NULL, "team", &claim));
     packed.len = kluis__store__vault_record__pack(claim->vault, vault);
     expires_ms = claim->claimed_ms + KL_DEADLINE_MAX_MS;
     kl_pb_wipe_free(&claim->base, &kl_pb_allocator);
@@ -381,7 +381,7 @@ TEST(spans, placed_before)
     fake_fault_at(3, FAKE_REFUSED); /* claim, place, confirm */
     CHECK_OK(create(f, "team"));
     CHECK(fake_fault_struck());
-    CHECK_OK(kl_core_claim(&directory, "team", &claim));
+    CHECK_OK(kl_core_claim(&directory, NULL, "team", &claim));
     CHECK_EQ(claim->state, KLUIS__STORE__CLAIM_STATE__CLAIM_PENDING);
     kl_pb_wipe_free(&claim->base, &kl_pb_allocator);
     pass(f, 6000);

@@ -86,12 +86,12 @@ TEST(upgrade, too_early)
     command.node_level = &op;
     CHECK_OK(kl_call_needs_level(&c, KL_LEVEL_1));
     CHECK_STATUS(kl_call_may_propose(&c, &command), KL_QUORUM);
-    CHECK_STR(c.limit, "this operation needs level 2: install this release on two");
+    CHECK_STR(c.explanation, "this operation needs level 2: install this release on two");
     atomic_store(&level_of_two, KL_LEVEL_2);
     CHECK_STATUS(kl_call_may_propose(&c, &command), KL_QUORUM);
-    CHECK_STR(c.limit, "this operation needs level 2: run kluis cluster upgrade");
+    CHECK_STR(c.explanation, "this operation needs level 2: run kluis cluster upgrade");
     CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_UNKNOWN), KL_QUORUM);
-    CHECK(strstr(c.limit, "release does not support") != NULL);
+    CHECK(strstr(c.explanation, "release does not support") != NULL);
     atomic_store(&level_of_two, KL_LEVEL_NEWEST);
     check_call(f, "/kluis.v1.Cluster/Upgrade", &req.base, KL_OK, NULL, NULL);
     CHECK_OK(kl_call_may_propose(&c, &command));
@@ -143,9 +143,9 @@ TEST(upgrade, many_in_the_way)
             const char *away;
 
             CHECK_STATUS(kl_call_needs_level(&c, KL_LEVEL_2), KL_QUORUM);
-            CHECK_OK(kl_text_check(c.limit, sizeof c.limit));
-            CHECK(strstr(c.limit, "install this release on n") != NULL);
-            away = strstr(c.limit, "; not connected: n");
+            CHECK_OK(kl_text_check(c.explanation, sizeof c.explanation));
+            CHECK(strstr(c.explanation, "install this release on n") != NULL);
+            away = strstr(c.explanation, "; not connected: n");
             CHECK(away != NULL && strstr(away, name) != NULL);
         }
     }

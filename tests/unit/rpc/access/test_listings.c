@@ -220,7 +220,7 @@ static void copy_vault(struct fix *f, const char *name)
     Kluis__Store__VaultRecord *vault = NULL;
     struct kl_batch batch;
 
-    CHECK_OK(kl_core_vault(&view, name, KL_WANT_ANY, &vault));
+    CHECK_OK(kl_core_vault(&view, NULL, name, KL_WANT_ANY, &vault));
     kl_batch_init(&batch, KL_BATCH_MAX);
     for (unsigned i = 0; i <= KL_LIST_SCAN_MAX; i++) {
         uint8_t packed[1024];

@@ -572,7 +572,7 @@ static void copy_assignment(struct fix *f, const struct person *from, const stru
     char name[KL_OBJECT_NAME_MAX + 1];
 
     (void)snprintf(name, sizeof name, "%s/%s", from->id, id);
-    CHECK_OK(kl_core_item(&view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, name, &change.item));
+    CHECK_OK(kl_core_item(&view, NULL, kl_metadata_id(), KL_ITEM_ASSIGNMENT, name, &change.item));
     memcpy(change.item->name, to->id, KL_UUID_LEN);
     change.item->created_ms = change.item->updated_ms = 0;
     change.any = true;

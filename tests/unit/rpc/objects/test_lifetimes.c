@@ -624,9 +624,9 @@ void flip_ca_key(struct fix *f)
     struct kl_batch batch;
     struct kl_key key;
 
-    CHECK_OK(kl_core_vault(&view, "vault", KL_WANT_LIVE, &vault));
+    CHECK_OK(kl_core_vault(&view, NULL, "vault", KL_WANT_LIVE, &vault));
     key = kl_key_object(kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE, "root");
-    CHECK_OK(kl_core_object(&view, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE, "root",
+    CHECK_OK(kl_core_object(&view, NULL, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE, "root",
                             KL_WANT_LIVE, &ca));
     ca->wrapped_key.data[ca->wrapped_key.len - 1] ^= 1;
     CHECK_OK(kl_pb_pack(&ca->base, &packed));

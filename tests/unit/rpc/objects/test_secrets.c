@@ -282,7 +282,7 @@ static void make_another(struct meddling *m)
     uint8_t id[KL_ID_LEN] = {1};
     struct kl_identity identity = {.object_id = {id, KL_ID_LEN}, .kind = KL_KIND_SECRET};
 
-    if (kl_core_vault(&view, "vault", KL_WANT_ANY, &vault) != KL_OK) {
+    if (kl_core_vault(&view, NULL, "vault", KL_WANT_ANY, &vault) != KL_OK) {
         return;
     }
     kl_put_be64(id + 8, m->times);
