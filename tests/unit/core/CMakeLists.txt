@@ -33,3 +33,22 @@ kluis_unit(test_due_queue
   test_due_queue.c ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c
   ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
   LINK core_fake_group core_world Threads::Threads)
+
+# protobuf-c has no descriptor for a whole file, so list the top-level messages of the stored
+# formats here. The test then also finds a new record to which no other message refers.
+set(descriptors "")
+foreach(name archive command item move move_progress record topology)
+  set(proto ${PROJECT_SOURCE_DIR}/proto/${name}.proto)
+  set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${proto})
+  file(READ ${proto} text)
+  string(REGEX MATCH "\npackage kluis\\.([a-z]+)" package "${text}")
+  set(package ${CMAKE_MATCH_1})
+  string(REGEX MATCHALL "\nmessage [A-Za-z0-9]+" messages "${text}")
+  list(TRANSFORM messages REPLACE "([a-z0-9])([A-Z])" "\\1_\\2")
+  list(TRANSFORM messages REPLACE "\nmessage (.+)" "&kluis__${package}__\\1__descriptor,\n")
+  list(TRANSFORM messages TOLOWER)
+  string(APPEND descriptors ${messages})
+endforeach()
+file(GENERATE OUTPUT stored_messages.inc CONTENT "${descriptors}")
+kluis_unit(test_core_stored_fields test_stored_fields.c LINK kl_core)
+target_include_directories(test_core_stored_fields PRIVATE ${CMAKE_CURRENT_BINARY_DIR})
