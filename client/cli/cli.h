@@ -1,6 +1,6 @@
 /*
- * Declares the core of the `kluis` command line program. A table of options (options.c) and a table
- * of commands (commands.c) drive parsing, help and completion. Each command builds its result as
+ * Declares the core of the `kluis` command line program. The tables of options (options.def) and
+ * commands (commands.def) drive parsing, help and completion. Each command builds its result as
  * JSON, and one printer turns that into a table, JSON, YAML or TSV.
  * The program exits when memory runs out, so kl_cli_ functions that allocate never return NULL.
  */
@@ -49,225 +49,9 @@ enum {
 /* ---------------------------------------------------------------- option and command tables */
 
 enum kl_cli_opt {
-    KL_OPT_NAME,
-    KL_OPT_VAULT_NAME,
-    KL_OPT_VALUE,
-    KL_OPT_FILE,
-    KL_OPT_ENCODING,
-    KL_OPT_VERSION,
-    KL_OPT_ID,
-    KL_OPT_CONTENT_TYPE,
-    KL_OPT_TAGS,
-    KL_OPT_EXPIRES,
-    KL_OPT_NOT_BEFORE,
-    KL_OPT_DISABLED,
-    KL_OPT_ENABLED,
-    KL_OPT_RETENTION_DAYS,
-    KL_OPT_PURGE_PROTECTION,
-    KL_OPT_RESOURCE_GROUP,
-    KL_OPT_LOCATION,
-    KL_OPT_SUBSCRIPTION,
-    KL_OPT_MAXRESULTS,
-    KL_OPT_NEWEST,
-    KL_OPT_FORCE,
-    KL_OPT_MODE,
-    KL_OPT_OWNER,
-    KL_OPT_OVERWRITE,
-    KL_OPT_STEP,
-    KL_OPT_GROUP,
-    KL_OPT_TO,
-    KL_OPT_NODE_ID,
-    KL_OPT_NODE,
-    KL_OPT_WATCH,
-    KL_OPT_REGION,
-    KL_OPT_CLIENT_ADDRESS,
-    KL_OPT_PEER_ADDRESS,
-    KL_OPT_WITNESS,
-    KL_OPT_STANDBY,
-    KL_OPT_NO_WAIT,
-    KL_OPT_CONSISTENCY,
-    KL_OPT_MAX_AGE,
-    /* Options for regions and for moving vaults. */
-    KL_OPT_GEOGRAPHY,
-    KL_OPT_SHARDS,
-    KL_OPT_PAIR,
-    KL_OPT_TO_REGION,
-    KL_OPT_TO_GROUP,
-    KL_OPT_CANCEL,
-    KL_OPT_LOST,
-    KL_OPT_ACCEPT_DATA_LOSS,
-    KL_OPT_KEEP_COPY,
-    KL_OPT_DISCARD_COPY,
-    /* Options of the key and certificate commands. */
-    KL_OPT_KTY,
-    KL_OPT_SIZE,
-    KL_OPT_CURVE,
-    KL_OPT_OPS,
-    KL_OPT_PROTECTION,
-    KL_OPT_PEM_FILE,
-    KL_OPT_PEM_STRING,
-    KL_OPT_BYOK_FILE,
-    KL_OPT_PASSWORD,
-    KL_OPT_PASSWORD_FILE,
-    KL_OPT_ALGORITHM,
-    KL_OPT_DATA_TYPE,
-    KL_OPT_IV,
-    KL_OPT_TAG,
-    KL_OPT_AAD,
-    KL_OPT_DIGEST,
-    KL_OPT_SIGNATURE,
-    KL_OPT_COUNT,
-    KL_OPT_POLICY,
-    KL_OPT_VALIDITY,
-    KL_OPT_FORMAT,
-    KL_OPT_CA,
-    KL_OPT_SERIAL,
-    KL_OPT_REASON,
-    KL_OPT_EMAIL,
-    KL_OPT_PHONE,
-    KL_OPT_FIRST_NAME,
-    KL_OPT_LAST_NAME,
-    KL_OPT_ISSUER_NAME,
-    KL_OPT_PROVIDER_NAME,
-    KL_OPT_ACCOUNT_ID,
-    KL_OPT_ORGANIZATION_ID,
-    KL_OPT_ISSUER_DNS_NAMES,
-    KL_OPT_MAX_LIFETIME,
-    /* Options of kluis audit verify. */
-    KL_OPT_KEY_FILE,
-    KL_OPT_FIRST,
-    KL_OPT_LAST,
-    /* Options for logins, principals and trusted issuers. */
-    KL_OPT_USERNAME,
-    KL_OPT_SECRET,
-    KL_OPT_SERVICE_PRINCIPAL,
-    KL_OPT_CERTIFICATE,
-    KL_OPT_FEDERATED_TOKEN,
-    KL_OPT_FEDERATED_TOKEN_FILE,
-    KL_OPT_SSO,
-    KL_OPT_USE_DEVICE_CODE,
-    KL_OPT_LOGIN_URL,
-    KL_OPT_TENANT,
-    KL_OPT_PRINCIPAL,
-    KL_OPT_KIND,
-    KL_OPT_NO_SECRET,
-    KL_OPT_DISPLAY_NAME,
-    KL_OPT_KEY_ID,
-    KL_OPT_ISSUER,
-    KL_OPT_SUBJECT,
-    KL_OPT_CLAIM,
-    KL_OPT_AUDIENCE,
-    KL_OPT_JWKS,
-    KL_OPT_JWKS_URL,
-    KL_OPT_ISSUER_CA,
-    KL_OPT_ALLOWED_HOSTS,
-    KL_OPT_GROUPS_CLAIM,
-    KL_OPT_SSO_CLIENT_ID,
-    KL_OPT_SSO_SECRET_FILE,
-    KL_OPT_SSO_SCOPES,
-    KL_OPT_USER_CLAIM,
-    /* Options for roles, access policies, purges, events and backups. */
-    KL_OPT_ROLE_DEFINITION,
-    KL_OPT_CUSTOM,
-    KL_OPT_ASSIGNEE,
-    KL_OPT_ROLE,
-    KL_OPT_SCOPE,
-    KL_OPT_ASSIGNMENT,
-    KL_OPT_PRINCIPAL_GROUP,
-    KL_OPT_MEMBER,
-    KL_OPT_DESCRIPTION,
-    KL_OPT_CLAIM_VALUE,
-    KL_OPT_OBJECT_ID,
-    KL_OPT_SPN,
-    KL_OPT_UPN,
-    KL_OPT_SECRET_PERMISSIONS,
-    KL_OPT_KEY_PERMISSIONS,
-    KL_OPT_CERTIFICATE_PERMISSIONS,
-    KL_OPT_ROLE_BASED,
-    KL_OPT_PURGE_APPROVALS,
-    KL_OPT_NO_SELF_PERMS,
-    KL_OPT_DEFAULT_ACTION,
-    KL_OPT_BYPASS,
-    KL_OPT_PUBLIC_NETWORK_ACCESS,
-    KL_OPT_NETWORK_ACLS_IPS,
-    KL_OPT_IP_ADDRESS,
-    KL_OPT_DIRECTORY,
-    KL_OPT_KEEP,
-    KL_OPT_AFTER,
-    KL_OPT_FOLLOW,
-    KL_OPT_EVENT_OBJECTS,
-    KL_OPT_WEBHOOK_URL,
-    KL_OPT_WEBHOOK_SECRET_FILE,
-    KL_OPT_DESTINATION_CA,
-    KL_OPT_KEEP_NEWEST,
-    KL_OPT_EVERY,
-    KL_OPT_AT,
-    KL_OPT_NEVER,
-    KL_OPT_WAIT,
-    KL_OPT_VERSION_DELETION,
-    KL_OPT_NOT_DELETABLE,
-    KL_OPT_REVOKE,
-    KL_OPT_WITH_BACKUPS,
-    KL_OPT_REVOCATION,
-    /* Options for the seal and the recovery file. */
-    KL_OPT_PROVIDER,
-    KL_OPT_PROOF_FILE,
-    KL_OPT_LABEL,
-    KL_OPT_BACKUP_KEY,
-    KL_OPT_SEAL_FILE,
-    KL_OPT_RECOVERY_ONLY,
-    /* Options for moving secrets to and from files and programs. */
-    KL_OPT_FORM,
-    KL_OPT_DRY_RUN,
-    KL_OPT_SECRETS,
-    KL_OPT_PREFIX,
-    KL_OPT_ENV_PREFIX,
-    KL_OPT_ALLOW,
-    KL_OPT_KEEP_CREDENTIALS,
-    KL_OPT_OUT_FILE,
-    KL_OPT_ALL,
-    KL_OPT_TO_VAULT,
-    KL_OPT_TO_NAME,
-    KL_OPT_LENGTH,
-    KL_OPT_CHARACTERS,
-    KL_OPT_IF_MISSING,
-    KL_OPT_IF_VERSION,
-    /* Options of kluis agent and its short forms. */
-    KL_OPT_CONFIG,
-    KL_OPT_ONCE,
-    KL_OPT_WATCH_SECRETS,
-    KL_OPT_SIGNAL,
-    KL_OPT_RELOAD_DELAY,
-    KL_OPT_MANAGED_IDENTITY,
-    /* Options of kluis configure. */
-    KL_OPT_DEFAULTS,
-    KL_OPT_LIST_DEFAULTS,
-    /* Options of kluis migrate. */
-    KL_OPT_FROM,
-    KL_OPT_FROM_TOKEN_FILE,
-    KL_OPT_FROM_CA_FILE,
-    KL_OPT_FROM_CLIENT_ID,
-    KL_OPT_FROM_SECRET_FILE,
-    KL_OPT_FROM_AUTHORITY,
-    KL_OPT_KV_PATH,
-    KL_OPT_KV_NAMESPACE,
-    /* Options of kluis az-env. */
-    KL_OPT_DOMAIN,
-    KL_OPT_HTTPS_PORT,
-    KL_OPT_SHELL,
-    KL_OPT_JSON,
-    /* Global options, which every command accepts. */
-    KL_OPT_ENDPOINT,
-    KL_OPT_CA_FILE,
-    KL_OPT_TOKEN_FILE,
-    KL_OPT_PROFILE,
-    KL_OPT_OUTPUT,
-    KL_OPT_QUERY,
-    KL_OPT_TIMEOUT,
-    KL_OPT_QUIET,
-    KL_OPT_VERBOSE,
-    KL_OPT_DEBUG,
-    KL_OPT_HELP,
+#define KL_OPTION(id, ...) id,
+#include "client/cli/options.def"
+#undef KL_OPTION
     KL_OPT_N,
 };
 #define KL_OPT_FIRST_GLOBAL KL_OPT_ENDPOINT
@@ -287,6 +71,17 @@ enum kl_cli_kind {
     KL_KIND_CHOICE, /* One of the words in the option's choices. */
 };
 
+/* The names that shell completion fetches from the cluster for the value of an option. */
+enum kl_cli_names {
+    KL_NAMES_DEFAULT, /* The row does not say. If no other row does, nothing is offered. */
+    KL_NAMES_NONE,
+    KL_NAMES_VAULTS,
+    KL_NAMES_REGIONS,
+    KL_NAMES_SECRETS,
+    KL_NAMES_OBJECTS, /* The objects of the kind that the command's group manages. */
+    KL_NAMES_VERSIONS,
+};
+
 struct kl_cli_option {
     enum kl_cli_opt id;
     const char *name;  /* The long name, such as "--name". */
@@ -298,27 +93,71 @@ struct kl_cli_option {
     const char *choices;
     uint64_t min, max;
     const char *help;
+    bool secret; /* The text is wiped from argv, which removes it from the process list. */
+    enum kl_cli_names completes;
 };
 extern const struct kl_cli_option kl_cli_options[KL_OPT_N];
 
 struct kl_cli_use { /* Describes how one command uses an option. */
     enum kl_cli_opt option;
     bool required;
-    const char *help; /* Replaces the option's default help text, unless NULL. */
+    const char *help;            /* Replaces the option's default help text, unless NULL. */
+    enum kl_cli_names completes; /* Overrides the rows of the option and the group. */
+};
+
+/* The arguments that a command takes besides its options. */
+enum kl_cli_operands {
+    KL_OPERANDS_NONE,
+    KL_OPERANDS_FILES,   /* One or more file names. */
+    KL_OPERANDS_VAULTS,  /* Any number of vault names. */
+    KL_OPERANDS_SHELL,   /* One of KL_CLI_SHELLS. */
+    KL_OPERANDS_PROGRAM, /* A program and its arguments, after "--". */
+    KL_OPERANDS_OPTIONAL_PROGRAM,
+};
+
+/* The state of the client when a command's function is called. */
+enum kl_cli_connection {
+    KL_CONNECTION_LOGGED_IN,
+    KL_CONNECTION_OFFLINE,   /* The profile is not loaded, and there is no client. */
+    KL_CONNECTION_ANONYMOUS, /* No token is read, as its file may depend on the cluster. */
+    KL_CONNECTION_OWN_LOGIN, /* The command logs in with the credentials in its options. */
+    KL_CONNECTION_AGENT,     /* The command logs in later if it keeps files up to date. */
+};
+
+struct kl_cli_result { /* Describes the JSON that a command prints. */
+    enum { KL_RESULT_UNCHECKED, KL_RESULT_FIELDS, KL_RESULT_VAULT, KL_RESULT_OBJECT } type;
+    const char *fields; /* Space-separated names. One that ends with a dot has any subfields. */
+    bool list;
+    bool deleted; /* The vault or object has the deletion and purge dates. */
+    bool whole;   /* The object has the fields that only `show` prints. */
 };
 
 struct kl_cli;
+struct kl_cli_hint; /* Defined in hints.h. */
 struct kl_cli_command {
-    const char *group; /* The command's group, or "" for a top-level command. */
-    const char *name;
-    const char *summary;  /* One line of help without a final full stop. */
-    const char *details;  /* Further help, with a newline between paragraphs; may be "". */
-    const char *examples; /* Example command lines, each without the leading "kluis ". */
+    /* Every row has these members, which commands.def explains. */
+    const char *group, *name;
+    int (*run)(struct kl_cli *cli);
+    const char *summary, *details, *examples;
     const struct kl_cli_use *uses;
     size_t uses_n;
-    /* True if the command runs without loading the profile and connecting to a cluster first. */
-    bool offline;
-    int (*run)(struct kl_cli *cli);
+    struct kl_cli_result result;
+    const char *outcome_advice;
+
+    /* The other members are optional. */
+    const struct kl_cli_hint *hints; /* These take precedence over the group's hints. */
+    const char *proof_hint;          /* Replaces the hint for a missing proof of the seal. */
+    enum kl_cli_connection connection;
+    enum kl_cli_operands operands;
+    /* The message for an unexpected argument that may be a secret, and so is not printed. */
+    const char *secret_operand_error;
+    bool acts_on_deleted;  /* The options name a deleted vault or object, or deleted versions. */
+    bool no_default_vault; /* The command is a purge, which must name its vault explicitly. */
+    /* --tags may have no value, as in az. An update must not allow this, because an empty shell
+     * variable would remove the existing tags. */
+    bool tags_may_be_empty;
+    /* The hint for a missing permission mentions access policies, as it does for objects. */
+    bool suggests_access_policy;
 };
 extern const struct kl_cli_command kl_cli_commands[];
 extern const size_t kl_cli_commands_n;
@@ -329,6 +168,9 @@ struct kl_cli_group {
     const char *summary;
     const char *examples;
     const struct kl_cli_object_kind *kind; /* The kind of object that the group manages, or NULL. */
+    bool manages_versions;                 /* Its commands act on single versions of an object. */
+    enum kl_cli_names names;               /* The names that completion offers for --name. */
+    const struct kl_cli_hint *hints;       /* These take precedence over the hints in hints.c. */
 };
 extern const struct kl_cli_group kl_cli_groups[];
 extern const size_t kl_cli_groups_n;
@@ -406,6 +248,7 @@ struct kl_cli_cause {
 struct kl_cli {
     const struct kl_cli_world *world;
     const struct kl_cli_command *command;
+    const struct kl_cli_group *group; /* NULL for a top-level command. */
     /* The kind of object that the command's group manages, or NULL. */
     const struct kl_cli_object_kind *kind;
     struct kl_cli_args args;
@@ -448,7 +291,6 @@ const char *kl_cli_env(const struct kl_cli *cli, const char *name);
  * parts. */
 bool kl_cli_has_logged_in(const struct kl_cli *cli);
 /* Returns true if --verbose or --debug was given. */
-/* ---- verbose.c: --verbose and --debug ---- */
 bool kl_cli_is_verbose(const struct kl_cli *cli);
 
 /* ---- util/messages.c: messages on standard error ---- */
@@ -473,14 +315,12 @@ const char *kl_cli_exit_reason(int code);
 
 /* ---- parse.c: parsing of the command line ---- */
 /* Parses the command line into cli->command and cli->args. On KL_CLI_OK, a NULL cli->command means
- * that the user asked for the version (*version is true) or for help on *group (on the whole
+ * that the user asked for the version (*version is true) or for help on cli->group (on the whole
  * program if that is NULL). On failure, prints the problem to standard error. */
-int kl_cli_parse(struct kl_cli *cli, int argc, char **argv, const struct kl_cli_group **group,
-                 bool *version);
+int kl_cli_parse(struct kl_cli *cli, int argc, char **argv, bool *version);
 /* Parses as much as possible of an incomplete command line, for completion. Returns false if the
  * first words are not a group or a command. */
-bool kl_cli_parse_begun(struct kl_cli *cli, int argc, char **argv,
-                        const struct kl_cli_group **group);
+bool kl_cli_parse_begun(struct kl_cli *cli, int argc, char **argv);
 /* Returns the option of `command` that the first n bytes of `word` name, or NULL. If `command` is
  * NULL, only global options match. */
 const struct kl_cli_option *kl_cli_option_named(const struct kl_cli_command *command,
@@ -490,10 +330,6 @@ bool kl_cli_has_default(const struct kl_cli_command *command, enum kl_cli_opt op
 /* Uses the default vault if --vault-name was not given, or reports that a required vault is
  * missing. Call it after the settings are loaded. Returns an exit code. */
 int kl_cli_default_vault(struct kl_cli *cli);
-/* Returns true if the command requires one or more file names as positional arguments. */
-bool kl_cli_takes_files(const struct kl_cli_command *command);
-/* Returns true if the command takes any number of vault names as positional arguments. */
-bool kl_cli_takes_vaults(const struct kl_cli_command *command);
 
 /* ---- help.c, complete.c: help and shell completion ---- */
 void kl_cli_help(FILE *out);
@@ -523,6 +359,7 @@ int kl_cli_connect(struct kl_cli *cli);
  * does this for all commands except those that keep files up to date. Returns an exit code. */
 int kl_cli_log_in(struct kl_cli *cli);
 
+/* ---- verbose.c: --verbose and --debug ---- */
 /* Starts logging the calls of cli->client if --verbose or --debug was given. */
 void kl_cli_trace(struct kl_cli *cli);
 
@@ -542,15 +379,5 @@ int kl_cli_failed(struct kl_cli *cli, enum kluis_status status);
 /* Reports a failure of kluis_login() like kl_cli_failed(), but treats an unreadable credential file
  * as a local error. */
 int kl_cli_login_failed(struct kl_cli *cli, enum kluis_status status);
-
-/* ---- outcome.c: writes with an unknown outcome ---- */
-/* Returns advice if a failure leaves it unknown whether the command's change was made, or NULL. */
-const char *kl_cli_unknown_outcome(const struct kl_cli *cli, enum kluis_status status,
-                                   const struct kl_cli_cause *cause);
-
-/* ---- commands implemented in this folder ---- */
-int kl_cli_configure(struct kl_cli *cli);
-int kl_cli_completion(struct kl_cli *cli);
-int kl_cli_version(struct kl_cli *cli);
 
 #endif

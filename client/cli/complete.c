@@ -151,29 +151,33 @@ static void offer_objects(const struct completion *w, const struct kl_cli_object
     }
 }
 
+static enum kl_cli_names names_for(const struct kl_cli *cli, enum kl_cli_opt id)
+{
+    const struct kl_cli_use *use = kl_cli_use_of(cli->command, id);
+
+    if (use != NULL && use->completes != KL_NAMES_DEFAULT) {
+        return use->completes;
+    }
+    return id == KL_OPT_NAME && cli->group != NULL ? cli->group->names
+                                                   : kl_cli_options[id].completes;
+}
+
 static void offer_names(const struct completion *w, enum kl_cli_opt id)
 {
     const struct kl_cli *cli = w->cli;
-    const char *group = cli->command->group;
-    const bool deleted = kl_cli_is_choice("recover purge show-deleted", cli->command->name);
+    const enum kl_cli_names names = names_for(cli, id);
+    const bool deleted = cli->command->acts_on_deleted;
 
-    if (id == KL_OPT_VAULT_NAME || id == KL_OPT_TO_VAULT) {
-        offer_vaults(w, false);
-    } else if (id == KL_OPT_PAIR || id == KL_OPT_TO_REGION ||
-               (id == KL_OPT_LOCATION && cli->command->run == kl_cli_vault_move) ||
-               (id == KL_OPT_NAME && strcmp(group, "region") == 0 &&
-                strcmp(cli->command->name, "add") != 0)) {
+    if (names == KL_NAMES_VAULTS) {
+        offer_vaults(w, deleted && id == KL_OPT_NAME);
+    } else if (names == KL_NAMES_REGIONS) {
         offer_regions(w);
-    } else if (id == KL_OPT_SECRETS && !cli->args.given[KL_OPT_PREFIX]) {
+    } else if (names == KL_NAMES_SECRETS && !cli->args.given[KL_OPT_PREFIX]) {
         offer_objects(w, &kl_cli_secrets, KL_CLI_LIST);
-    } else if (id == KL_OPT_NAME && strcmp(group, "vault") == 0 &&
-               strcmp(cli->command->name, "create") != 0) {
-        offer_vaults(w, deleted);
-    } else if (id == KL_OPT_NAME && cli->kind != NULL &&
-               strcmp(group, "certificate contact") != 0) {
+    } else if (names == KL_NAMES_OBJECTS) {
         offer_objects(w, cli->kind,
-                      deleted && strchr(group, ' ') == NULL ? KL_CLI_LIST_DELETED : KL_CLI_LIST);
-    } else if (id == KL_OPT_VERSION && cli->kind != NULL && kl_cli_name_of(cli) != NULL &&
+                      deleted && !cli->group->manages_versions ? KL_CLI_LIST_DELETED : KL_CLI_LIST);
+    } else if (names == KL_NAMES_VERSIONS && cli->kind != NULL && kl_cli_name_of(cli) != NULL &&
                !deleted) {
         offer_objects(w, cli->kind, KL_CLI_LIST_VERSIONS);
     }
@@ -209,8 +213,7 @@ static const struct kl_cli_option *option_at(struct completion *w, int argc, cha
 static void complete(struct kl_cli *cli, int argc, char **argv, const char *begun)
 {
     struct completion w = {.cli = cli, .before = "", .begun = begun};
-    const struct kl_cli_group *group = NULL;
-    const bool known = kl_cli_parse_begun(cli, argc, argv, &group);
+    const bool known = kl_cli_parse_begun(cli, argc, argv);
     const struct kl_cli_command *command = cli->command;
     const struct kl_cli_option *o = option_at(&w, argc, argv);
     const bool word = o == NULL && begun[0] != '-';
@@ -218,17 +221,17 @@ static void complete(struct kl_cli *cli, int argc, char **argv, const char *begu
     if (cli->args.program != NULL) {
         (void)fputs(cli->args.program[0] == NULL ? ":programs\n" : ":files\n", cli->world->out);
     } else if ((o != NULL && o->kind == KL_KIND_FILE) ||
-               (word && command != NULL && kl_cli_takes_files(command))) {
+               (word && command != NULL && command->operands == KL_OPERANDS_FILES)) {
         (void)fputs(":files\n", cli->world->out);
     } else if (o != NULL && (o->choices != NULL || command == NULL)) {
         offer_choices(&w, o->choices == NULL ? "" : o->choices);
     } else if (o != NULL) {
         offer_names(&w, o->id);
     } else if (word && command == NULL && known) {
-        offer_commands(&w, group == NULL ? "" : group->name);
-    } else if (word && command != NULL && command->run == kl_cli_completion) {
+        offer_commands(&w, cli->group == NULL ? "" : cli->group->name);
+    } else if (word && command != NULL && command->operands == KL_OPERANDS_SHELL) {
         offer_choices(&w, KL_CLI_SHELLS);
-    } else if (word && command != NULL && kl_cli_takes_vaults(command)) {
+    } else if (word && command != NULL && command->operands == KL_OPERANDS_VAULTS) {
         offer_vaults(&w, false);
     } else {
         offer_options(&w);

@@ -2,6 +2,7 @@
  * Implements `kluis configure`, which edits single lines of the profile and preserves all others,
  * including comments. It accepts an invalid profile, because the user may be repairing it.
  */
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

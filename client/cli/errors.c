@@ -83,12 +83,28 @@ int kl_cli_login_failed(struct kl_cli *cli, enum kluis_status status)
                : kl_cli_failed(cli, status);
 }
 
+/* Returns advice if a failure leaves it unknown whether the command's change was made, or NULL. The
+ * request may have reached a leader, although no answer came back. */
+static const char *unknown_outcome_advice(const struct kl_cli *cli, enum kluis_status status,
+                                          const struct kl_cli_cause *cause)
+{
+    const char *advice = cli->command->outcome_advice;
+
+    if (advice != NULL) {
+        return cause->outcome_unknown || status == KLUIS_TIMEOUT ? advice : NULL;
+    }
+    return cause->outcome_unknown && status == KLUIS_TIMEOUT
+               ? "check the current state before you try again with a longer --timeout; run kluis "
+                 "health to see which nodes are serving"
+               : NULL;
+}
+
 int kl_cli_failed(struct kl_cli *cli, enum kluis_status status)
 {
     struct kl_cli_cause cause = cli->failure != NULL ? cli->failure_cause : kl_cli_last_cause();
     const enum kl_reason reason = kl_reason_of_reply((enum kl_status)status, cause.reason, "");
     const char *message = message_of(cli, status);
-    const char *unknown = kl_cli_unknown_outcome(cli, status, &cause);
+    const char *unknown = unknown_outcome_advice(cli, status, &cause);
     const char *hint = kl_cli_find_hint(cli, status, reason, cause.field);
     int code = kl_cli_exit_of(status);
 

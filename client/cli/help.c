@@ -1,7 +1,7 @@
 /*
  * Prints --help for the program, a group or a command, from the tables of commands and options.
  */
-#include "client/cli/bulk/bulk.h"
+#include "client/cli/cli.h"
 
 #include <string.h>
 
@@ -192,12 +192,16 @@ const char *kl_cli_required_note(const struct kl_cli_command *command, const str
 
 const char *kl_cli_usage_tail(const struct kl_cli_command *command)
 {
-    return command->run == kl_cli_completion ? "bash|zsh|fish"
-           : command->run == kl_cli_exec     ? "[OPTIONS] -- PROGRAM [ARGUMENT...]"
-           : command->run == kl_cli_template ? "[OPTIONS] [-- COMMAND [ARGUMENT...]]"
-           : kl_cli_takes_files(command)     ? "[OPTIONS] FILE..."
-           : kl_cli_takes_vaults(command)    ? "[OPTIONS] [VAULT...]"
-                                             : "[OPTIONS]";
+    static const char *const tails[] = {
+        [KL_OPERANDS_NONE] = "[OPTIONS]",
+        [KL_OPERANDS_FILES] = "[OPTIONS] FILE...",
+        [KL_OPERANDS_VAULTS] = "[OPTIONS] [VAULT...]",
+        [KL_OPERANDS_SHELL] = "bash|zsh|fish",
+        [KL_OPERANDS_PROGRAM] = "[OPTIONS] -- PROGRAM [ARGUMENT...]",
+        [KL_OPERANDS_OPTIONAL_PROGRAM] = "[OPTIONS] [-- COMMAND [ARGUMENT...]]",
+    };
+
+    return tails[command->operands];
 }
 
 void kl_cli_help_command(FILE *out, const struct kl_cli_command *command)

@@ -2,8 +2,6 @@
  * Parses the command line into a command and its options. Each mistake is reported in one line,
  * with a suggestion if a valid word is similar.
  */
-#include "client/cli/bulk/bulk.h"
-#include "client/cli/cluster/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
@@ -134,10 +132,8 @@ static int unexpected_word(const struct parser *p, const char *word)
                      "contains spaces",
                      NULL, NULL);
     }
-    if (meant == NULL && p->cli->command->run == kl_cli_operator_unseal) {
-        return usage(p->cli,
-                     "unexpected word: enter the share at the prompt, or give it with --file", NULL,
-                     NULL);
+    if (meant == NULL && p->cli->command->secret_operand_error != NULL) {
+        return usage(p->cli, p->cli->command->secret_operand_error, NULL, NULL);
     }
     return meant == NULL ? usage(p->cli, "unexpected word", word, NULL)
                          : usage(p->cli, "unknown option", before, meant->name);
@@ -248,13 +244,6 @@ static int take_words(const struct parser *p, const struct kl_cli_option *o, con
     return KL_CLI_OK;
 }
 
-/* Returns true for options whose value is secret. */
-static bool is_private(enum kl_cli_opt id)
-{
-    return id == KL_OPT_VALUE || id == KL_OPT_PASSWORD || id == KL_OPT_PEM_STRING ||
-           id == KL_OPT_SECRET || id == KL_OPT_FEDERATED_TOKEN;
-}
-
 /* Parses and stores one value of an option. A secret value is copied and then wiped from argv,
  * which removes it from the process list. */
 static int take_value(const struct parser *p, const struct kl_cli_option *o, char *text)
@@ -290,7 +279,7 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
     case KL_KIND_LIST:
         return take_list(p, text);
     case KL_KIND_TEXT:
-        if (is_private(o->id)) {
+        if (o->secret) {
             args->text[o->id] = kl_cli_keep_text(p->cli, text, strlen(text));
             kl_wipe(text, strlen(text));
         }
@@ -303,14 +292,6 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
 }
 
 /* ---------------------------------------------------------------- options */
-
-/* Returns true if --tags may have no value. As in az, an empty shell variable means no tags when
- * an object is created. In an update it is an error, so that existing tags are not lost by
- * accident. */
-static bool may_lack_tags(const struct kl_cli_command *command)
-{
-    return strcmp(command->name, "set") == 0 || strcmp(command->name, "create") == 0;
-}
 
 static bool next_is_option(const struct parser *p)
 {
@@ -345,7 +326,7 @@ static int take_option(struct parser *p, const struct kl_cli_option *o, char *at
         args->number[o->id] = 1;
         return KL_CLI_OK;
     }
-    if (o->kind == KL_KIND_TAGS && may_lack_tags(p->cli->command) &&
+    if (o->kind == KL_KIND_TAGS && p->cli->command->tags_may_be_empty &&
         (p->at == p->argc || next_is_option(p))) {
         return KL_CLI_OK;
     }
@@ -449,7 +430,7 @@ static int unknown_command(struct kl_cli *cli, const struct kl_cli_group *group,
 
 /* Parses the leading [GROUP] COMMAND words, or a request for help. Global options may appear
  * between them. */
-static int take_command(struct parser *p, const struct kl_cli_group **group, bool *version)
+static int take_command(struct parser *p, bool *version)
 {
     struct kl_cli *cli = p->cli;
     int code = KL_CLI_OK;
@@ -457,28 +438,27 @@ static int take_command(struct parser *p, const struct kl_cli_group **group, boo
     while (p->at < p->argc && cli->command == NULL && code == KL_CLI_OK) {
         char *word = p->argv[p->at++];
 
-        if (*group == NULL && (strcmp(word, "--version") == 0 || strcmp(word, "-V") == 0)) {
+        if (cli->group == NULL && (strcmp(word, "--version") == 0 || strcmp(word, "-V") == 0)) {
             *version = true;
         } else if (strcmp(word, "help") == 0) {
             cli->args.given[KL_OPT_HELP] = true;
         } else if (word[0] == '-') {
             code = take_dashed(p, word);
-        } else if (find_group(*group, word) != NULL) {
-            *group = find_group(*group, word);
-            cli->kind = (*group)->kind;
+        } else if (find_group(cli->group, word) != NULL) {
+            cli->group = find_group(cli->group, word);
+            cli->kind = cli->group->kind;
         } else {
-            cli->command = find_command(*group == NULL ? "" : (*group)->name, word);
-            code = cli->command == NULL ? unknown_command(cli, *group, word) : KL_CLI_OK;
+            cli->command = find_command(cli->group == NULL ? "" : cli->group->name, word);
+            code = cli->command == NULL ? unknown_command(cli, cli->group, word) : KL_CLI_OK;
         }
     }
     return code;
 }
 
-/* A purge is irreversible, so it must name its vault explicitly. The `kluis vault` commands use
- * --name, which never has a default. */
+/* The `kluis vault` commands use --name, which never has a default. */
 bool kl_cli_has_default(const struct kl_cli_command *command, enum kl_cli_opt option)
 {
-    return option == KL_OPT_VAULT_NAME && strcmp(command->name, "purge") != 0;
+    return option == KL_OPT_VAULT_NAME && !command->no_default_vault;
 }
 
 static int check_given(struct kl_cli *cli, const struct kl_cli_use *use)
@@ -534,24 +514,13 @@ static int check_required(struct kl_cli *cli)
         return usage(cli, "--only-show-errors cannot be combined with --verbose or --debug", NULL,
                      NULL);
     }
-    if (cli->command->run == kl_cli_exec &&
+    if (cli->command->operands == KL_OPERANDS_PROGRAM &&
         (cli->args.program == NULL || cli->args.program[0] == NULL)) {
         return usage(cli, WHICH_PROGRAM, NULL, NULL);
     }
-    return kl_cli_takes_files(cli->command) && cli->args.files_n == 0
+    return cli->command->operands == KL_OPERANDS_FILES && cli->args.files_n == 0
                ? usage(cli, "at least one FILE argument is required", NULL, NULL)
                : KL_CLI_OK;
-}
-
-bool kl_cli_takes_files(const struct kl_cli_command *command)
-{
-    return strcmp(command->group, "audit") == 0 ||
-           (strcmp(command->group, "backup") == 0 && !kl_cli_takes_vaults(command));
-}
-
-bool kl_cli_takes_vaults(const struct kl_cli_command *command)
-{
-    return strcmp(command->group, "backup") == 0 && strcmp(command->name, "run") == 0;
 }
 
 /* Stores a positional argument: a file, a vault, or the shell of `kluis completion`. Returns false
@@ -559,10 +528,11 @@ bool kl_cli_takes_vaults(const struct kl_cli_command *command)
 static bool takes_word(struct kl_cli *cli, const char *word)
 {
     struct kl_cli_args *args = &cli->args;
-    const bool shell = cli->command->run == kl_cli_completion && args->files_n == 0 &&
+    const bool shell = cli->command->operands == KL_OPERANDS_SHELL && args->files_n == 0 &&
                        kl_cli_is_choice(KL_CLI_SHELLS, word);
 
-    if ((shell || kl_cli_takes_files(cli->command) || kl_cli_takes_vaults(cli->command)) &&
+    if ((shell || cli->command->operands == KL_OPERANDS_FILES ||
+         cli->command->operands == KL_OPERANDS_VAULTS) &&
         args->files_n < KL_CLI_FILES_MAX) {
         args->files[args->files_n++] = word;
         return true;
@@ -573,12 +543,12 @@ static bool takes_word(struct kl_cli *cli, const char *word)
 /* Parses the next argument after the command name, together with its values if it is an option. */
 static int take_next(struct parser *p)
 {
-    const bool exec = p->cli->command->run == kl_cli_exec;
+    const bool exec = p->cli->command->operands == KL_OPERANDS_PROGRAM;
     char *word = p->argv[p->at++];
 
     if (!p->plain && strcmp(word, "--") == 0) {
         p->plain = true;
-        if (exec || p->cli->command->run == kl_cli_template) {
+        if (exec || p->cli->command->operands == KL_OPERANDS_OPTIONAL_PROGRAM) {
             p->cli->args.program = &p->argv[p->at];
             p->at = p->argc;
         }
@@ -593,12 +563,11 @@ static int take_next(struct parser *p)
     return takes_word(p->cli, word) ? KL_CLI_OK : unexpected_word(p, word);
 }
 
-bool kl_cli_parse_begun(struct kl_cli *cli, int argc, char **argv,
-                        const struct kl_cli_group **group)
+bool kl_cli_parse_begun(struct kl_cli *cli, int argc, char **argv)
 {
     struct parser p = {.cli = cli, .argc = argc, .argv = argv, .at = 1};
     bool version = false;
-    const int code = take_command(&p, group, &version);
+    const int code = take_command(&p, &version);
 
     while (cli->command != NULL && p.at < p.argc) {
         (void)take_next(&p);
@@ -606,17 +575,16 @@ bool kl_cli_parse_begun(struct kl_cli *cli, int argc, char **argv,
     return code == KL_CLI_OK;
 }
 
-int kl_cli_parse(struct kl_cli *cli, int argc, char **argv, const struct kl_cli_group **group,
-                 bool *version)
+int kl_cli_parse(struct kl_cli *cli, int argc, char **argv, bool *version)
 {
     struct parser p = {.cli = cli, .argc = argc, .argv = argv, .at = 1};
-    int code = take_command(&p, group, version);
+    int code = take_command(&p, version);
 
     while (code == KL_CLI_OK && cli->command != NULL && p.at < p.argc) {
         code = take_next(&p);
     }
     if (code == KL_CLI_OK && cli->command == NULL && !cli->args.given[KL_OPT_HELP] && !*version) {
-        code = usage_of(cli, group_title(cli, *group == NULL ? "" : (*group)->name),
+        code = usage_of(cli, group_title(cli, cli->group == NULL ? "" : cli->group->name),
                         "a command is required", NULL, NULL);
     }
     if (code == KL_CLI_OK && cli->command != NULL && !cli->args.given[KL_OPT_HELP]) {

@@ -3,6 +3,7 @@
  * command.
  */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/jmespath/jmespath.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -11,7 +12,7 @@
 
 /* Prints the help or the version if requested, and returns true if it did. Neither needs valid
  * settings. */
-static bool only_text(struct kl_cli *cli, const struct kl_cli_group *group, bool version)
+static bool only_text(struct kl_cli *cli, bool version)
 {
     FILE *out = cli->world->out;
 
@@ -19,8 +20,8 @@ static bool only_text(struct kl_cli *cli, const struct kl_cli_group *group, bool
         (void)kl_cli_version(cli);
     } else if (cli->args.given[KL_OPT_HELP] && cli->command != NULL) {
         kl_cli_help_command(out, cli->command);
-    } else if (cli->args.given[KL_OPT_HELP] && group != NULL) {
-        kl_cli_help_group(out, group);
+    } else if (cli->args.given[KL_OPT_HELP] && cli->group != NULL) {
+        kl_cli_help_group(out, cli->group);
     } else if (cli->args.given[KL_OPT_HELP]) {
         kl_cli_help(out);
     } else {
@@ -45,7 +46,7 @@ static int run_command(struct kl_cli *cli)
     if (code == KL_CLI_OK) {
         code = kl_cli_default_vault(cli);
     }
-    if (code == KL_CLI_OK && !cli->command->offline) {
+    if (code == KL_CLI_OK && cli->command->connection != KL_CONNECTION_OFFLINE) {
         code = kl_cli_connect(cli);
     }
     if (code == KL_CLI_OK) {
@@ -78,15 +79,14 @@ static bool asks_for_json(int argc, char **argv)
 int kl_cli_run(const struct kl_cli_world *world, int argc, char **argv)
 {
     struct kl_cli cli = {.world = world};
-    const struct kl_cli_group *group = NULL;
     bool version = false;
     int code;
 
     if (argc == 2 && strcmp(argv[1], "__complete") == 0) {
         return kl_cli_complete(world);
     }
-    code = kl_cli_parse(&cli, argc, argv, &group, &version);
-    if (code == KL_CLI_OK && !only_text(&cli, group, version)) {
+    code = kl_cli_parse(&cli, argc, argv, &version);
+    if (code == KL_CLI_OK && !only_text(&cli, version)) {
         code = run_command(&cli);
     }
     if (fflush(world->out) != 0 && code == KL_CLI_OK) {

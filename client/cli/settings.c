@@ -2,10 +2,6 @@
  * Determines the endpoints and credentials, and connects to the cluster. Options take precedence
  * over the settings that the library finds in the environment and the profile.
  */
-#include "client/cli/access/access.h"
-#include "client/cli/agent/agent.h"
-#include "client/cli/bulk/bulk.h"
-#include "client/cli/cluster/commands.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 
@@ -34,13 +30,6 @@ static const char *given_endpoints(struct kl_cli *cli)
     return text;
 }
 
-/* Returns true for commands that need no credentials. They skip loading the token, because its file
- * may depend on the cluster that is down. */
-static bool is_anonymous(const struct kl_cli *cli)
-{
-    return cli->command->run == kl_cli_operator_unseal || cli->command->run == kl_cli_health;
-}
-
 /* Looks up an environment variable for the library, but returns the equivalent option if it was
  * given. */
 static const char *options_first(void *ctx, const char *name)
@@ -58,7 +47,7 @@ static const char *options_first(void *ctx, const char *name)
             return cli->args.text[same[i].option];
         }
     }
-    if (strcmp(name, "KLUIS_TOKEN") == 0 && is_anonymous(cli)) {
+    if (strcmp(name, "KLUIS_TOKEN") == 0 && cli->command->connection == KL_CONNECTION_ANONYMOUS) {
         return ""; /* An empty KLUIS_TOKEN stops the library from looking for other credentials. */
     }
     if (strcmp(name, "KLUIS_TOKEN") == 0 && cli->args.text[KL_OPT_TOKEN_FILE] != NULL) {
@@ -132,7 +121,7 @@ int kl_cli_settings_load(struct kl_cli *cli)
     enum kluis_status st;
     int code;
 
-    if (cli->command->offline) {
+    if (cli->command->connection == KL_CONNECTION_OFFLINE) {
         return set_output(cli, output);
     }
     st = kluis_settings_load(options_first, cli, &found, err, sizeof err);
@@ -142,7 +131,7 @@ int kl_cli_settings_load(struct kl_cli *cli)
     code = set_output(cli, output == NULL ? found->output : output);
     take_endpoints(cli, found);
     cli->settings.ca_file = keep(cli, found->ca_file);
-    if (found->token != NULL && !is_anonymous(cli)) {
+    if (found->token != NULL && cli->command->connection != KL_CONNECTION_ANONYMOUS) {
         cli->settings.token = kl_cli_keep_text(cli, found->token, strlen(found->token));
     }
     cli->settings.client_id = keep(cli, found->client_id);
@@ -180,7 +169,7 @@ static enum kluis_status use_credentials(struct kl_cli *cli)
     enum kluis_status st = KLUIS_OK;
 
     if (!s->in_use && (s->token != NULL || s->client_id != NULL) &&
-        cli->command->run != kl_cli_login) {
+        cli->command->connection != KL_CONNECTION_OWN_LOGIN) {
         st = kluis_use_settings(cli->client, s->found);
         s->in_use = st == KLUIS_OK;
     }
@@ -201,9 +190,11 @@ int kl_cli_log_in(struct kl_cli *cli)
  * it logs in later. */
 static bool is_agent(const struct kl_cli *cli)
 {
-    return cli->command->run == kl_cli_agent
-               ? !cli->args.given[KL_OPT_ONCE]
-               : cli->command->run == kl_cli_template && cli->args.given[KL_OPT_WATCH_SECRETS];
+    const bool watches = kl_cli_use_of(cli->command, KL_OPT_ONCE) != NULL
+                             ? !cli->args.given[KL_OPT_ONCE]
+                             : cli->args.given[KL_OPT_WATCH_SECRETS];
+
+    return cli->command->connection == KL_CONNECTION_AGENT && watches;
 }
 
 /* Returns true if the command uses its client until it is stopped. */

@@ -3,6 +3,7 @@
  * never expand or evaluate the candidates that they receive.
  */
 #include "client/cli/cli.h"
+#include "client/cli/commands.h"
 
 /* clang-format off */
 static const char bash[] =

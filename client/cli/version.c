@@ -2,6 +2,7 @@
  * Implements `kluis version`.
  */
 #include "client/cli/cli.h"
+#include "client/cli/commands.h"
 
 int kl_cli_version(struct kl_cli *cli)
 {

@@ -3,8 +3,8 @@
  * at a cluster that serves HTTPS. It asks a node for the domain, port, tenant and subscription.
  * With --domain it also works without a node, and warns about the missing values.
  */
-#include "client/cli/access/access.h"
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

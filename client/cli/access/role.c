@@ -1,7 +1,7 @@
 /* Implements the `kluis role definition` and `kluis role assignment` commands. */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 
-#include "client/cli/access/access.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -469,12 +469,12 @@ int kl_cli_assignment_create(struct kl_cli *cli)
     return kl_cli_print(cli, out, COLUMNS(one));
 }
 
-static bool is_wanted(const struct kl_cli *cli, const struct kluis_role_assignment *a)
+static bool is_wanted(const struct kl_cli *cli, bool exact_scope,
+                      const struct kluis_role_assignment *a)
 {
     const char *role = text_of(cli, KL_OPT_ROLE);
     const char *id = text_of(cli, KL_OPT_ASSIGNMENT);
-    const char *scope =
-        strcmp(cli->command->name, "delete") == 0 ? text_of(cli, KL_OPT_SCOPE) : NULL;
+    const char *scope = exact_scope ? text_of(cli, KL_OPT_SCOPE) : NULL;
 
     return (scope == NULL || strcasecmp(scope, a->scope) == 0) &&
            (role == NULL || strcasecmp(role, a->role_name) == 0 ||
@@ -482,9 +482,9 @@ static bool is_wanted(const struct kl_cli *cli, const struct kluis_role_assignme
            (id == NULL || strcasecmp(id, a->id) == 0);
 }
 
-/* Lists the role assignments that match the options. For delete, the scope must equal --scope; for
- * list, assignments below it match too. */
-static enum kluis_status find_assignments(struct kl_cli *cli, json_t **out)
+/* Lists the role assignments that match the options. Without `exact_scope`, assignments below
+ * --scope match too. */
+static enum kluis_status find_assignments(struct kl_cli *cli, bool exact_scope, json_t **out)
 {
     json_t *list = kl_cli_must(json_array());
     const char *token = NULL;
@@ -497,7 +497,7 @@ static enum kluis_status find_assignments(struct kl_cli *cli, json_t **out)
         st = kluis_role_assignment_list(cli->client, text_of(cli, KL_OPT_ASSIGNEE),
                                         text_of(cli, KL_OPT_SCOPE), KL_PAGE_MAX, token, 0, &page);
         for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
-            if (is_wanted(cli, &page->items[i])) {
+            if (is_wanted(cli, exact_scope, &page->items[i])) {
                 kl_cli_append(list, assignment_json(&page->items[i]));
             }
         }
@@ -520,7 +520,7 @@ int kl_cli_assignment_list(struct kl_cli *cli)
                                                 {"SCOPE", "scope"},
                                                 {"ID", "id"}};
     json_t *list = NULL;
-    enum kluis_status st = find_assignments(cli, &list);
+    enum kluis_status st = find_assignments(cli, false, &list);
 
     return st == KLUIS_OK ? kl_cli_print(cli, list, COLUMNS(rows)) : kl_cli_failed(cli, st);
 }
@@ -537,7 +537,7 @@ int kl_cli_assignment_delete(struct kl_cli *cli)
                                "no assignment is named; give --assignee, --role and --scope, or "
                                "--ids (see kluis role assignment list)");
     }
-    st = find_assignments(cli, &list);
+    st = find_assignments(cli, true, &list);
     if (st == KLUIS_OK && json_array_size(list) == 0) {
         json_decref(list);
         return kl_cli_complain(cli, KL_CLI_NOT_FOUND,

@@ -4,6 +4,7 @@
  * reload command may wait for a service that systemd starts only after the agent.
  */
 #include "client/cli/agent/agent.h"
+#include "client/cli/commands.h"
 #include "client/cli/identity/identity.h"
 #include "client/cli/util/util.h"
 

@@ -76,7 +76,6 @@ struct kl_agent_config {
 };
 
 /* ---- agent.c ---- */
-int kl_cli_agent(struct kl_cli *cli);
 /* Runs kluis template --watch. */
 int kl_cli_template_watch(struct kl_cli *cli);
 

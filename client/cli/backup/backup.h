@@ -1,4 +1,4 @@
-/* Declares the commands that back up, verify and restore vaults and the cluster. */
+/* Declares the helpers of the commands that back up, verify and restore vaults and the cluster. */
 #ifndef KL_CLI_BACKUP_H
 #define KL_CLI_BACKUP_H
 
@@ -16,9 +16,6 @@ int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir,
 /* Warns if the current backup key has no copy outside the cluster. Needs the permission to back up
  * `vault`, or cluster/admin if `vault` is NULL. */
 void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault);
-int kl_cli_operator_export_recovery(struct kl_cli *cli);
-/* Backs up the cluster, then records in the cluster that its backup key has an external copy. */
-int kl_cli_cluster_backup_and_report(struct kl_cli *cli);
 
 /* ---- backup.c: output and messages about backup files ---- */
 /* Reports a failure like kl_cli_failed(), but maps KLUIS_IO to the exit code for local I/O errors
@@ -37,14 +34,7 @@ bool kl_cli_is_rehearsal(const char *vault);
  * first failure, or else the result of printing. */
 int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code);
 
-/* ---- commands ---- */
-int kl_cli_vault_backup(struct kl_cli *cli);
-int kl_cli_vault_restore(struct kl_cli *cli);
-int kl_cli_backup_verify(struct kl_cli *cli);
-int kl_cli_backup_rehearse(struct kl_cli *cli);
-int kl_cli_backup_run(struct kl_cli *cli);
-int kl_cli_revocation_list(struct kl_cli *cli);
-int kl_cli_revocation_delete(struct kl_cli *cli);
+/* ---- cluster_backup.c ---- */
 int kl_cli_cluster_backup(struct kl_cli *cli);
 
 #endif

@@ -7,6 +7,7 @@
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -244,6 +245,7 @@ int kl_cli_operator_export_recovery(struct kl_cli *cli)
 
 /* The key state is read before the backup, so that a key created during the backup is not recorded
  * as saved. */
+/* Backs up the cluster, then records in the cluster that its backup key has an external copy. */
 int kl_cli_cluster_backup_and_report(struct kl_cli *cli)
 {
     Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;

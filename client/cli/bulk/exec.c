@@ -7,6 +7,7 @@
 #include "client/cli/agent/watch.h"
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 

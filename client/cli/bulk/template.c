@@ -11,6 +11,7 @@
 #include "client/cli/agent/agent.h"
 #include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

@@ -7,7 +7,7 @@
  * PATH.chain, which the node writes, or from --first and --last when only copies of the log exist.
  */
 #include "client/cli/cluster/cluster.h"
-#include "client/cli/cluster/commands.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

@@ -3,7 +3,7 @@
  * health`.
  */
 #include "client/cli/cluster/cluster.h"
-#include "client/cli/cluster/commands.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

@@ -5,7 +5,6 @@
 #ifndef KL_CLI_CLUSTER_CLUSTER_H
 #define KL_CLI_CLUSTER_CLUSTER_H
 
-#include "client/cli/cluster/commands.h"
 #include "client/cli/output/output.h"
 #include "common/alloc.h"
 
@@ -131,8 +130,6 @@ json_t *kl_cli_status_json(const Kluis__V1__ClusterStatusResponse *status);
 json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
                        bool all);
 json_t *kl_cli_clock_json(const Kluis__V1__ClockStatus *clock);
-
-int kl_cli_cluster_upgrade(struct kl_cli *cli);
 
 json_t *kl_cli_integer(uint64_t n);
 

@@ -3,6 +3,7 @@
  * cluster has fenced after `kluisd recover`.
  */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 

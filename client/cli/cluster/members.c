@@ -6,7 +6,7 @@
  * command then polls their status and shows the remaining work until it is done.
  */
 #include "client/cli/cluster/cluster.h"
-#include "client/cli/cluster/commands.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

@@ -3,6 +3,7 @@
  * itself, so these commands only start, cancel and watch it.
  */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 

@@ -3,6 +3,7 @@
  * out. The command then polls the list of regions and shows the current step until it is done.
  */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 
@@ -531,7 +532,6 @@ static void fill_request(const struct kl_cli *cli, Kluis__V1__RegionChangeReques
 {
     const struct kl_cli_args *args = &cli->args;
 
-    request->action = kl_cli_pb(cli->command->name);
     request->name = kl_cli_pb(args->text[KL_OPT_NAME]);
     request->geography = kl_cli_pb(args->text[KL_OPT_GEOGRAPHY]);
     request->shards = (uint32_t)args->number[KL_OPT_SHARDS];
@@ -569,28 +569,25 @@ static int fill_loss(struct kl_cli *cli, Kluis__V1__RegionChangeRequest *request
     return code;
 }
 
-int kl_cli_region_change(struct kl_cli *cli)
+static int change_region(struct kl_cli *cli, const char *action)
 {
     const bool *given = cli->args.given;
     Kluis__V1__RegionChangeRequest request = KLUIS__V1__REGION_CHANGE_REQUEST__INIT;
     const Kluis__V1__RegionChangeResponse *r;
-    struct watch w = {
-        .wait = {.cli = cli}, .action = cli->command->name, .name = cli->args.text[KL_OPT_NAME]};
+    struct watch w = {.wait = {.cli = cli}, .action = action, .name = cli->args.text[KL_OPT_NAME]};
     Regions *list = NULL;
     void *response = NULL;
     enum kluis_status st;
     bool waits;
     int code;
 
+    request.action = kl_cli_pb(action);
     fill_request(cli, &request);
     code = fill_loss(cli, &request);
     if (code != KL_CLI_OK) {
         return code;
     }
     waits = !request.dry_run && !given[KL_OPT_NO_WAIT] && !given[KL_OPT_CANCEL];
-    if (strcmp(request.action, "update") == 0 && !given[KL_OPT_PAIR] && !given[KL_OPT_SHARDS]) {
-        return kl_cli_complain(cli, KL_CLI_USAGE, "--pair or --shards is required");
-    }
     if (given[KL_OPT_CANCEL] && given[KL_OPT_TO_REGION]) {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--cancel cannot be combined with --to");
     }
@@ -621,4 +618,27 @@ int kl_cli_region_change(struct kl_cli *cli)
     kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return code;
+}
+
+int kl_cli_region_add(struct kl_cli *cli)
+{
+    return change_region(cli, "add");
+}
+
+int kl_cli_region_update(struct kl_cli *cli)
+{
+    if (!cli->args.given[KL_OPT_PAIR] && !cli->args.given[KL_OPT_SHARDS]) {
+        return kl_cli_complain(cli, KL_CLI_USAGE, "--pair or --shards is required");
+    }
+    return change_region(cli, "update");
+}
+
+int kl_cli_region_evacuate(struct kl_cli *cli)
+{
+    return change_region(cli, "evacuate");
+}
+
+int kl_cli_region_remove(struct kl_cli *cli)
+{
+    return change_region(cli, "remove");
 }

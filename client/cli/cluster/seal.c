@@ -4,7 +4,7 @@
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/cluster/cluster.h"
-#include "client/cli/cluster/commands.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -303,7 +303,7 @@ static enum kluis_status scan(struct kl_cli *cli, struct scan *s)
     return KLUIS_OK;
 }
 
-int kl_cli_operator_seal_status(struct kl_cli *cli)
+static int print_seal_status(struct kl_cli *cli, bool resealed)
 {
     static const struct kl_cli_column columns[] = {
         {"Node", "node"},
@@ -320,7 +320,7 @@ int kl_cli_operator_seal_status(struct kl_cli *cli)
                                              sizeof columns / sizeof columns[0])
                               : kl_cli_failed(cli, st);
 
-    if (s.away != 0 && cli->command->run == kl_cli_operator_reseal) {
+    if (s.away != 0 && resealed) {
         (void)kl_cli_complain(
             cli, KL_CLI_OK,
             "%u of the nodes do not answer; they will be sealed until they get the new seal",
@@ -334,6 +334,11 @@ int kl_cli_operator_seal_status(struct kl_cli *cli)
     }
     scan_end(&s);
     return code;
+}
+
+int kl_cli_operator_seal_status(struct kl_cli *cli)
+{
+    return print_seal_status(cli, false);
 }
 
 static const char *rotation_text(struct kl_cli *cli, const Kluis__V1__SealStatusResponse *r)
@@ -539,7 +544,7 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
                               "existing recovery files open only with the old seal. Keep it until "
                               "they are written again: " REWRITTEN_BY);
         /* The reseal has succeeded, even if the status cannot be shown. */
-        (void)kl_cli_operator_seal_status(cli);
+        (void)print_seal_status(cli, true);
     }
     return code;
 }

@@ -1,5 +1,5 @@
 /* Implements kluis migrate azure, which reads a key vault over version 7.4 of the REST API. */
-#include "client/cli/migrate/commands.h"
+#include "client/cli/commands.h"
 #include "client/cli/migrate/migrate.h"
 #include "client/cli/output/output.h"
 #include "common/base64.h"

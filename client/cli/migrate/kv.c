@@ -2,7 +2,7 @@
  * Implements kluis migrate vault, which reads the KV secrets engine of HashiCorp Vault or OpenBao.
  * An object's path includes the mount, as in "secret/shop/db".
  */
-#include "client/cli/migrate/commands.h"
+#include "client/cli/commands.h"
 #include "client/cli/migrate/migrate.h"
 #include "common/names.h"
 #include "common/os/datetime.h"

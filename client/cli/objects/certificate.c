@@ -3,6 +3,7 @@
  * contact and issuer commands are in contacts.c.
  */
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/kind_calls.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
@@ -127,7 +128,7 @@ static json_t *sample(struct kl_cli *cli, bool whole, bool deleted)
                                             .content_type = "",
                                             .deleted_ms = deleted,
                                             .recovery_level = ""};
-    const bool with_policy = whole || strncmp(cli->command->name, "list", 4) != 0;
+    const bool with_policy = whole || !cli->command->result.list;
     json_t *out = certificate_json(cli, &certificate, with_policy);
 
     /* The policy is added by hand, because only policies allocated by the library have extras. */
@@ -151,6 +152,7 @@ static json_t *row_json(struct kl_cli *cli, const struct kluis_certificate *cert
 KL_CLI_KIND_CALLS(certificate, one_json, row_json, kluis_certificate_list_versions)
 
 const struct kl_cli_object_kind kl_cli_certificates = {
+    .name = "certificate",
     .collection = "certificates",
     .one = {COLUMNS(one)},
     .rows = {COLUMNS(rows)},

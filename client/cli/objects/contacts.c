@@ -2,6 +2,7 @@
  * Implements `kluis certificate contact` and `kluis certificate issuer`, which manage a vault's
  * certificate contacts and its certificate authorities.
  */
+#include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"

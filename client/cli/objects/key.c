@@ -2,6 +2,7 @@
  * Implements the `kluis key` commands that manage keys, and the key descriptor for object.c. The
  * cryptographic operations are in key_use.c.
  */
+#include "client/cli/commands.h"
 #include "client/cli/objects/kind_calls.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
@@ -112,6 +113,7 @@ static json_t *sample(struct kl_cli *cli, bool whole, bool deleted)
 KL_CLI_KIND_CALLS(key, key_json, key_json, kluis_key_list_versions)
 
 const struct kl_cli_object_kind kl_cli_keys = {
+    .name = "key",
     .collection = "keys",
     .one = {COLUMNS(one)},
     .rows = {COLUMNS(rows)},

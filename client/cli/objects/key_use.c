@@ -2,6 +2,7 @@
  * Implements the cryptographic `kluis key` commands, such as encrypt and sign. Input and output are
  * base64, as in az. With --data-type plaintext, the plaintext is taken and shown as text.
  */
+#include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
@@ -119,18 +120,8 @@ typedef enum kluis_status (*crypt_fn)(struct kluis_client *client, const char *v
                                       const struct kluis_crypt *in, uint32_t timeout_ms,
                                       struct kluis_crypted **out);
 
-int kl_cli_key_crypt(struct kl_cli *cli)
+static int run_crypt(struct kl_cli *cli, crypt_fn call, bool decrypts)
 {
-    static const struct {
-        const char *name;
-        crypt_fn run;
-        bool opens;
-    } calls[] = {
-        {"encrypt", kluis_key_encrypt, false},
-        {"decrypt", kluis_key_decrypt, true},
-        {"wrap", kluis_key_wrap, false},
-        {"unwrap", kluis_key_unwrap, true},
-    };
     static const struct kl_cli_column columns[] = {
         {"Algorithm", "algorithm"},
         {"Key", "kid"},
@@ -142,13 +133,9 @@ int kl_cli_key_crypt(struct kl_cli *cli)
     struct kluis_crypted *crypted = NULL;
     struct kluis_crypt in;
     enum kluis_status st;
-    size_t i = 0;
     int code;
 
-    while (strcmp(calls[i].name, cli->command->name) != 0) {
-        i++;
-    }
-    code = input(cli, calls[i].opens, &value);
+    code = input(cli, decrypts, &value);
     code = code == KL_CLI_OK ? bytes_of(cli, KL_OPT_IV, &iv) : code;
     code = code == KL_CLI_OK ? bytes_of(cli, KL_OPT_AAD, &aad) : code;
     code = code == KL_CLI_OK ? bytes_of(cli, KL_OPT_TAG, &tag) : code;
@@ -164,13 +151,32 @@ int kl_cli_key_crypt(struct kl_cli *cli)
                               aad.len,
                               tag.ptr,
                               tag.len};
-    st = calls[i].run(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
-                      cli->args.text[KL_OPT_VERSION], &in, 0, &crypted);
-    code = st == KLUIS_OK
-               ? kl_cli_print(cli, result_json(cli, crypted, calls[i].opens), COLUMNS(columns))
-               : kl_cli_failed(cli, st);
+    st = call(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
+              cli->args.text[KL_OPT_VERSION], &in, 0, &crypted);
+    code = st == KLUIS_OK ? kl_cli_print(cli, result_json(cli, crypted, decrypts), COLUMNS(columns))
+                          : kl_cli_failed(cli, st);
     kluis_crypted_free(crypted);
     return code;
+}
+
+int kl_cli_key_encrypt(struct kl_cli *cli)
+{
+    return run_crypt(cli, kluis_key_encrypt, false);
+}
+
+int kl_cli_key_decrypt(struct kl_cli *cli)
+{
+    return run_crypt(cli, kluis_key_decrypt, true);
+}
+
+int kl_cli_key_wrap(struct kl_cli *cli)
+{
+    return run_crypt(cli, kluis_key_wrap, false);
+}
+
+int kl_cli_key_unwrap(struct kl_cli *cli)
+{
+    return run_crypt(cli, kluis_key_unwrap, true);
 }
 
 int kl_cli_key_sign(struct kl_cli *cli)

@@ -1,5 +1,6 @@
 /* Implements the commands that secrets, keys and certificates share; see object.h. */
 #include "client/cli/objects/object.h"
+#include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
@@ -246,11 +247,11 @@ int kl_cli_object_purge(struct kl_cli *cli)
         return code;
     }
     st = cli->args.given[KL_OPT_WITH_BACKUPS]
-             ? kluis_purge_with_backups(cli->client, cli->command->group, kl_cli_vault_of(cli),
+             ? kluis_purge_with_backups(cli->client, cli->kind->name, kl_cli_vault_of(cli),
                                         kl_cli_name_of(cli), 0)
              : cli->kind->purge(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli), 0);
     return st == KLUIS_OK ? KL_CLI_OK
-                          : kl_cli_purge_failed(cli, st, kl_cli_vault_of(cli), cli->command->group,
+                          : kl_cli_purge_failed(cli, st, kl_cli_vault_of(cli), cli->kind->name,
                                                 kl_cli_name_of(cli));
 }
 

@@ -53,6 +53,7 @@ struct kl_cli_columns {
  * scheduledPurgeDate and attributes.recoveryLevel.
  */
 struct kl_cli_object_kind {
+    const char *name;       /* the name of the kind in requests, such as "secret" */
     const char *collection; /* the path segment in ids, such as "secrets" */
     /* The table columns for a single object, for `list`, and for `list-versions`. */
     struct kl_cli_columns one, rows, version_rows;
@@ -83,16 +84,5 @@ const char *kl_cli_name_of(const struct kl_cli *cli);
 /* Prints like kl_cli_print(). A table gets a "Managed" column if it shows a secret or key that
  * belongs to a certificate. */
 int kl_cli_object_print(struct kl_cli *cli, json_t *result, const struct kl_cli_columns *columns);
-
-/* ---- commands that act on the kind of object in cli->kind ---- */
-int kl_cli_object_list(struct kl_cli *cli);
-int kl_cli_object_list_versions(struct kl_cli *cli);
-int kl_cli_object_list_deleted(struct kl_cli *cli);
-int kl_cli_object_delete(struct kl_cli *cli);
-int kl_cli_object_show_deleted(struct kl_cli *cli);
-int kl_cli_object_recover(struct kl_cli *cli);
-int kl_cli_object_purge(struct kl_cli *cli);
-int kl_cli_object_backup(struct kl_cli *cli);
-int kl_cli_object_restore(struct kl_cli *cli);
 
 #endif

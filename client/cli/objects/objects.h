@@ -1,4 +1,4 @@
-/* Declares the commands for secrets, keys and certificates, and their JSON output. */
+/* Declares the input and the JSON output of the commands for secrets, keys and certificates. */
 #ifndef KL_CLI_OBJECTS_H
 #define KL_CLI_OBJECTS_H
 
@@ -74,53 +74,5 @@ int kl_cli_rotation_policy(struct kl_cli *cli, enum kl_cli_opt option,
 json_t *kl_cli_certificate_policy_json(const struct kluis_certificate_policy *policy,
                                        const struct kluis_policy_extras *extras);
 json_t *kl_cli_rotation_policy_json(const struct kluis_rotation_policy *policy);
-
-/* ---- commands ---- */
-int kl_cli_secret_set(struct kl_cli *cli);
-int kl_cli_secret_show(struct kl_cli *cli);
-int kl_cli_secret_set_attributes(struct kl_cli *cli);
-int kl_cli_secret_download(struct kl_cli *cli);
-int kl_cli_secret_generate(struct kl_cli *cli);
-int kl_cli_key_create(struct kl_cli *cli);
-int kl_cli_key_import(struct kl_cli *cli);
-int kl_cli_key_show(struct kl_cli *cli);
-int kl_cli_key_set_attributes(struct kl_cli *cli);
-int kl_cli_key_rotate(struct kl_cli *cli);
-int kl_cli_key_hsm_usage(struct kl_cli *cli);
-int kl_cli_key_download(struct kl_cli *cli);
-int kl_cli_key_policy_show(struct kl_cli *cli);
-int kl_cli_key_policy_update(struct kl_cli *cli);
-int kl_cli_key_crypt(struct kl_cli *cli); /* runs encrypt, decrypt, wrap or unwrap */
-int kl_cli_key_sign(struct kl_cli *cli);
-int kl_cli_key_verify(struct kl_cli *cli);
-int kl_cli_key_random(struct kl_cli *cli);
-int kl_cli_certificate_create(struct kl_cli *cli);
-int kl_cli_certificate_import(struct kl_cli *cli);
-int kl_cli_certificate_show(struct kl_cli *cli);
-int kl_cli_certificate_set_attributes(struct kl_cli *cli);
-int kl_cli_certificate_download(struct kl_cli *cli);
-int kl_cli_certificate_default_policy(struct kl_cli *cli);
-int kl_cli_certificate_revoke(struct kl_cli *cli);
-int kl_cli_pending_show(struct kl_cli *cli);
-int kl_cli_pending_list(struct kl_cli *cli);
-int kl_cli_pending_merge(struct kl_cli *cli);
-int kl_cli_pending_cancel(struct kl_cli *cli);
-int kl_cli_pending_delete(struct kl_cli *cli);
-int kl_cli_contact_add(struct kl_cli *cli);
-int kl_cli_contact_list(struct kl_cli *cli);
-int kl_cli_contact_delete(struct kl_cli *cli);
-int kl_cli_issuer_create(struct kl_cli *cli);
-int kl_cli_issuer_update(struct kl_cli *cli);
-int kl_cli_issuer_show(struct kl_cli *cli);
-int kl_cli_issuer_list(struct kl_cli *cli);
-int kl_cli_issuer_delete(struct kl_cli *cli);
-int kl_cli_admin_add(struct kl_cli *cli);
-int kl_cli_admin_list(struct kl_cli *cli);
-int kl_cli_admin_delete(struct kl_cli *cli);
-/* The version commands act on the kind of object in cli->kind. */
-int kl_cli_version_delete(struct kl_cli *cli);
-int kl_cli_version_list_deleted(struct kl_cli *cli);
-int kl_cli_version_recover(struct kl_cli *cli);
-int kl_cli_version_purge(struct kl_cli *cli);
 
 #endif

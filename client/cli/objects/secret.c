@@ -2,6 +2,7 @@
  * Implements the `kluis secret` commands for a single secret, and the secret descriptor for
  * object.c.
  */
+#include "client/cli/commands.h"
 #include "client/cli/objects/kind_calls.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
@@ -88,6 +89,7 @@ static enum kluis_status list_versions(struct kluis_client *client, const char *
 KL_CLI_KIND_CALLS(secret, secret_json, secret_json, list_versions)
 
 const struct kl_cli_object_kind kl_cli_secrets = {
+    .name = "secret",
     .collection = "secrets",
     .one = {COLUMNS(one)},
     .rows = {COLUMNS(rows)},

@@ -2,6 +2,7 @@
  * Implements `kluis secret version`, `kluis key version` and `kluis certificate version`, which
  * delete, recover and purge individual versions.
  */
+#include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
@@ -11,12 +12,6 @@
 #include <string.h>
 
 #define COLUMNS(array) array, sizeof array / sizeof array[0]
-
-/* Returns the first word of the command group, such as "secret" for "secret version". */
-static const char *kind_of(struct kl_cli *cli)
-{
-    return kl_cli_keep_text(cli, cli->command->group, strcspn(cli->command->group, " "));
-}
 
 int kl_cli_version_delete(struct kl_cli *cli)
 {
@@ -35,12 +30,12 @@ int kl_cli_version_delete(struct kl_cli *cli)
     if (keep) {
         struct kl_cli_progress *progress = kl_cli_progress_start(cli, "deleting versions");
 
-        st = kluis_version_keep_newest(cli->client, kind_of(cli), kl_cli_vault_of(cli),
+        st = kluis_version_keep_newest(cli->client, cli->kind->name, kl_cli_vault_of(cli),
                                        kl_cli_name_of(cli),
                                        (uint32_t)cli->args.number[KL_OPT_KEEP_NEWEST], 0, &deleted);
         kl_cli_progress_end(progress);
     } else {
-        st = kluis_version_delete(cli->client, kind_of(cli), kl_cli_vault_of(cli),
+        st = kluis_version_delete(cli->client, cli->kind->name, kl_cli_vault_of(cli),
                                   kl_cli_name_of(cli), version, 0, &purge_ms);
     }
     if (st != KLUIS_OK) {
@@ -96,7 +91,7 @@ int kl_cli_version_list_deleted(struct kl_cli *cli)
         struct kluis_deleted_version_list *last = page;
 
         page = NULL;
-        st = kluis_version_list_deleted(cli->client, kind_of(cli), kl_cli_vault_of(cli),
+        st = kluis_version_list_deleted(cli->client, cli->kind->name, kl_cli_vault_of(cli),
                                         kl_cli_name_of(cli), KL_PAGE_MAX,
                                         last == NULL ? NULL : last->next, 0, &page);
         kluis_deleted_version_list_free(last);
@@ -130,8 +125,8 @@ int kl_cli_version_recover(struct kl_cli *cli)
     if (version == NULL) {
         return without_version(cli);
     }
-    st = kluis_version_recover(cli->client, kind_of(cli), kl_cli_vault_of(cli), kl_cli_name_of(cli),
-                               version, 0);
+    st = kluis_version_recover(cli->client, cli->kind->name, kl_cli_vault_of(cli),
+                               kl_cli_name_of(cli), version, 0);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
 
@@ -145,8 +140,8 @@ int kl_cli_version_purge(struct kl_cli *cli)
     if (version == NULL) {
         return without_version(cli);
     }
-    st = kluis_version_purge(cli->client, kind_of(cli), kl_cli_vault_of(cli), kl_cli_name_of(cli),
-                             version, 0);
+    st = kluis_version_purge(cli->client, cli->kind->name, kl_cli_vault_of(cli),
+                             kl_cli_name_of(cli), version, 0);
     if (st == KLUIS_OK) {
         return KL_CLI_OK;
     }
@@ -154,5 +149,5 @@ int kl_cli_version_purge(struct kl_cli *cli)
     memcpy(what, kl_cli_name_of(cli), n - 1);
     what[n - 1] = '/';
     memcpy(what + n, version, strlen(version) + 1);
-    return kl_cli_purge_failed(cli, st, kl_cli_vault_of(cli), kind_of(cli), what);
+    return kl_cli_purge_failed(cli, st, kl_cli_vault_of(cli), cli->kind->name, what);
 }

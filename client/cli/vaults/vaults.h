@@ -1,4 +1,4 @@
-/* Declares the commands that manage vaults, their access policies and their purges. */
+/* Declares the helpers of the commands that manage vaults, their access policies and purges. */
 #ifndef KL_CLI_VAULTS_H
 #define KL_CLI_VAULTS_H
 
@@ -49,26 +49,5 @@ bool kl_cli_vault_is_new(json_t *seen, const char *name);
  * KL_CLI_PARTIAL if there is one. `consequence` completes the sentence "so its vaults ...". */
 int kl_cli_vault_walk_report(struct kl_cli *cli, const struct kl_cli_vault_walk *w,
                              const char *location, const char *consequence);
-
-/* ---- commands ---- */
-int kl_cli_vault_create(struct kl_cli *cli);
-int kl_cli_vault_show(struct kl_cli *cli);
-int kl_cli_vault_list(struct kl_cli *cli);
-int kl_cli_vault_update(struct kl_cli *cli);
-int kl_cli_vault_delete(struct kl_cli *cli);
-int kl_cli_vault_show_deleted(struct kl_cli *cli);
-int kl_cli_vault_list_deleted(struct kl_cli *cli);
-int kl_cli_vault_recover(struct kl_cli *cli);
-int kl_cli_vault_purge(struct kl_cli *cli);
-int kl_cli_vault_schedule_backup(struct kl_cli *cli);
-int kl_cli_network_rule_add(struct kl_cli *cli);
-int kl_cli_network_rule_remove(struct kl_cli *cli);
-int kl_cli_network_rule_list(struct kl_cli *cli);
-int kl_cli_policy_set(struct kl_cli *cli);
-int kl_cli_policy_delete(struct kl_cli *cli);
-int kl_cli_policy_list(struct kl_cli *cli);
-int kl_cli_purges_list(struct kl_cli *cli);
-int kl_cli_purge_status(struct kl_cli *cli);
-int kl_cli_events(struct kl_cli *cli);
 
 #endif

@@ -1,5 +1,5 @@
 /* Implements `kluis webhook create`, `list`, `delete` and `test`. */
-#include "client/cli/vaults/webhooks.h"
+#include "client/cli/commands.h"
 
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"

@@ -128,7 +128,6 @@ TEST(cli, examples_parse)
             char *words[WORDS_MAX];
             char *cut;
             struct kl_cli cli = {.world = &world};
-            const struct kl_cli_group *group = NULL;
             bool version = false;
 
             (void)snprintf(line, sizeof line, "kluis %.*s", (int)n, p);
@@ -137,8 +136,7 @@ TEST(cli, examples_parse)
                 memmove(line, cut, strlen(cut) + 1);
             }
             line[strcspn(line, "|>")] = '\0';
-            CHECK_EQ(kl_cli_parse(&cli, split(line, buffer, words), words, &group, &version),
-                     KL_CLI_OK);
+            CHECK_EQ(kl_cli_parse(&cli, split(line, buffer, words), words, &version), KL_CLI_OK);
             CHECK(cli.command == &kl_cli_commands[i]);
             kl_cli_forget(&cli);
             p += n + (p[n] == '\n');

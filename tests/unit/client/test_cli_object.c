@@ -4,6 +4,7 @@
  */
 #include "tests/unit/client/cli_run.h"
 
+#include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
@@ -94,6 +95,7 @@ static enum kluis_status backup(struct kluis_client *client, const char *vault, 
 
 static const struct kl_cli_column rows[] = {{"NAME", "name"}, {"VERSION", "version"}};
 static const struct kl_cli_object_kind things = {
+    .name = "thing",
     .collection = "things",
     .one = {COLUMNS(rows)},
     .rows = {COLUMNS(rows)},
@@ -108,7 +110,8 @@ static const struct kl_cli_object_kind things = {
 static struct run run_on(int (*command)(struct kl_cli *cli), const char *id, enum kl_cli_opt option,
                          const char *value)
 {
-    static const struct kl_cli_use uses[] = {{KL_OPT_NAME, true, NULL}, {KL_OPT_ID, false, NULL}};
+    static const struct kl_cli_use uses[] = {{.option = KL_OPT_NAME, .required = true},
+                                             {.option = KL_OPT_ID}};
     const struct kl_cli_command row = {
         .group = "thing", .name = "do", .uses = uses, .uses_n = 2, .run = command};
     struct run r = {.code = -1};
