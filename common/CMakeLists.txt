@@ -10,5 +10,6 @@ target_link_libraries(kl_json PUBLIC kl_common PkgConfig::JANSSON)
 
 add_subdirectory(fetch)
 add_subdirectory(fs)
+add_subdirectory(http)
 add_subdirectory(net)
 add_subdirectory(os)

@@ -1,27 +1,18 @@
-/* Implements the metrics and health endpoint as a small single-threaded HTTP server. */
+/* Implements the routes of the metrics and health endpoint. */
 #include "server/metrics/endpoint.h"
 
 #include "common/alloc.h"
+#include "common/http/listener.h"
 #include "common/limits.h"
 #include "server/http/http.h"
 
 #include <errno.h>
 #include <netdb.h>
-#include <netinet/in.h>
-#include <poll.h>
-#include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
-#include <sys/eventfd.h>
-#include <sys/socket.h>
-#include <unistd.h>
 
-enum { TICK_MS = 250, ANSWER_HEAD_MAX = 512, TLS_HANDSHAKE = 0x16 };
+enum { ANSWER_HEAD_MAX = 512, TLS_HANDSHAKE = 0x16 };
 enum { REUSE_TIMES = 10, REUSE_MAX_US = 1000000 };
-
-/* The state of a connection. LINGERING follows the response: closing with unread input would reset
- * the connection and could lose the response. */
-enum state { FREE, READING, WAITING, WRITING, LINGERING };
 
 /* A download has two owners, its connection and its producer, and either may end first. */
 struct kl_download {
@@ -33,31 +24,19 @@ struct kl_download {
     bool bodiless;
 };
 
-struct visitor {
-    enum state state;
-    int fd;
-    uint64_t came_us;
-    struct kl_buf bytes; /* Holds the request, and later the response. */
-    size_t sent;
-    struct kl_download *download; /* Set in the state WAITING. */
-};
-
 struct kl_endpoint {
     struct kl_endpoint_options o;
-    int listener;
-    int stop;              /* An eventfd that tells the thread to stop. */
-    int wake;              /* An eventfd that tells the thread that a download has ended. */
-    atomic_uint downloads; /* The downloads that exist, including those of closed connections. */
-    uint16_t port;
-    pthread_t thread;
+    struct kl_http_listener *listener;
+    atomic_uint downloads;    /* The downloads that exist, including those of closed connections. */
     struct kl_buf exposition; /* The most recently generated metrics text. */
     uint64_t reuse_until_us;
-    struct visitor visitors[KL_METRICS_CONNS_MAX];
 };
 
-static void release(struct kl_download *d)
+static void release(void *download)
 {
-    if (d != NULL && atomic_fetch_sub(&d->owners, 1) == 1) {
+    struct kl_download *d = download;
+
+    if (atomic_fetch_sub(&d->owners, 1) == 1) {
         atomic_fetch_sub(&d->endpoint->downloads, 1);
         kl_buf_wipe(&d->der);
         kl_free(d);
@@ -68,19 +47,8 @@ void kl_download_end(struct kl_download *download, enum kl_status status, struct
 {
     download->status = status == KL_OK ? kl_buf_put(&download->der, der.ptr, der.len) : status;
     atomic_store(&download->ended, true);
-    (void)eventfd_write(download->endpoint->wake, 1);
+    kl_http_listener_wake(download->endpoint->listener);
     release(download);
-}
-
-static void dismiss(struct visitor *v)
-{
-    release(v->download);
-    v->download = NULL;
-    if (v->state != FREE) {
-        (void)close(v->fd);
-        kl_buf_wipe(&v->bytes);
-        v->state = FREE;
-    }
 }
 
 /* ---- responses ---- */
@@ -179,23 +147,23 @@ static void route(struct kl_endpoint *p, const struct kl_http_head *head, struct
 
 /* Parses the request and chooses the response. Leaves a->status at 0 while the request is
  * incomplete, and for a download. */
-static void consider(struct kl_endpoint *p, struct kl_buf *request, struct answer *a)
+static void read_request(struct kl_endpoint *p, char *request, size_t len, struct answer *a)
 {
-    const size_t end = kl_http_head_end(kl_buf_bytes(request));
+    const size_t end = kl_http_head_end(kl_bytes_of(request, len));
 
-    if (request->ptr[0] == TLS_HANDSHAKE) {
+    if (request[0] == TLS_HANDSHAKE) {
         say(a, 400, "this port speaks plain HTTP: use http://");
     } else if (end != 0) {
         struct kl_http_head head;
         const char *why = "";
-        const unsigned refusal = kl_http_line_read((char *)request->ptr, end, &head, &why);
+        const unsigned refusal = kl_http_line_read(request, end, &head, &why);
 
         if (refusal == 0) {
             route(p, &head, a);
         } else {
             say(a, refusal, why);
         }
-    } else if (request->len == request->max) {
+    } else if (len == KL_HTTP_HEAD_MAX) {
         say(a, 431, "request line and headers are longer than 24 KiB");
     }
 }
@@ -216,152 +184,43 @@ static enum kl_status pack(const struct answer *a, struct kl_buf *out)
     return st != KL_OK || a->bodiless ? st : kl_buf_put(out, a->body.ptr, a->body.len);
 }
 
-/* The next functions serve one connection, and return false when it must be closed. */
-
-static bool send_more(struct visitor *v)
+/* Chooses the response for a download that has ended, and releases the download. */
+static void finish_download(struct kl_download *d, struct answer *a)
 {
-    const ssize_t n = send(v->fd, v->bytes.ptr + v->sent, v->bytes.len - v->sent, MSG_NOSIGNAL);
-
-    if (n < 0) {
-        return errno == EAGAIN || errno == EINTR;
-    }
-    v->sent += (size_t)n;
-    if (v->sent < v->bytes.len) {
-        return true;
-    }
-    kl_buf_wipe(&v->bytes);
-    v->state = LINGERING;
-    return shutdown(v->fd, SHUT_WR) == 0;
-}
-
-/* Starts to send the response, and frees its body. */
-static bool respond(struct visitor *v, struct answer *a)
-{
-    enum kl_status st;
-
-    kl_buf_wipe(&v->bytes);
-    v->bytes = KL_BUF(ANSWER_HEAD_MAX + a->body.len);
-    v->state = WRITING;
-    st = pack(a, &v->bytes);
-    kl_buf_wipe(&a->body);
-    return st == KL_OK && send_more(v);
-}
-
-static bool await_download(struct visitor *v)
-{
-    struct kl_download *d = v->download;
-    struct answer a = {.bodiless = d->bodiless, .body = KL_BUF(KL_RECORD_MAX)};
-
-    if (!atomic_load(&d->ended)) {
-        return true;
-    }
+    a->bodiless = d->bodiless;
     if (d->status == KL_OK) {
-        a.status = 200;
-        a.type = "application/pkix-crl";
-        a.body = d->der;
+        a->status = 200;
+        a->type = "application/pkix-crl";
+        a->body = d->der;
         d->der = KL_BUF(0);
     } else if (d->status == KL_NOT_FOUND) {
-        say(&a, 404, "no revocation list exists at this path; use /crl/VAULT/AUTHORITY.crl");
+        say(a, 404, "no revocation list exists at this path; use /crl/VAULT/AUTHORITY.crl");
     } else {
-        say(&a, 503, "the revocation list is not available at the moment; try again");
+        say(a, 503, "the revocation list is not available at the moment; try again");
     }
-    v->download = NULL;
     release(d);
-    return respond(v, &a);
 }
 
-static bool receive_more(struct kl_endpoint *p, struct visitor *v)
+static enum kl_http_step handle(void *endpoint, struct kl_http_transfer *t)
 {
-    uint8_t in[4096];
-    const size_t room = v->bytes.max - v->bytes.len;
-    const ssize_t n = recv(v->fd, in, room < sizeof in ? room : sizeof in, 0);
+    struct kl_download *download = t->pending;
     struct answer a = {.body = KL_BUF(KL_METRICS_BYTES_MAX)};
+    enum kl_status st;
 
-    if (n <= 0 || v->state == LINGERING) {
-        return n > 0 || (n < 0 && (errno == EAGAIN || errno == EINTR));
+    if (download == NULL) {
+        read_request(endpoint, t->request, t->request_len, &a);
+        t->pending = a.download;
+    } else if (atomic_load(&download->ended)) {
+        finish_download(download, &a);
+        t->pending = NULL;
     }
-    if (kl_buf_put(&v->bytes, in, (size_t)n) != KL_OK) {
-        return false;
+    if (a.status == 0) {
+        return t->pending == NULL ? KL_HTTP_READ : KL_HTTP_WAIT;
     }
-    consider(p, &v->bytes, &a);
-    if (a.download != NULL) {
-        v->download = a.download;
-        v->state = WAITING;
-    }
-    return a.status == 0 || respond(v, &a);
-}
-
-static bool serve(struct kl_endpoint *p, struct visitor *v, bool ready)
-{
-    if (v->state == WAITING) {
-        return await_download(v);
-    }
-    return !ready || (v->state == WRITING ? send_more(v) : receive_more(p, v));
-}
-
-/* Accepts one connection per loop iteration, so that a pending request is answered before new
- * connections can evict it. */
-static bool admit(struct kl_endpoint *p)
-{
-    const int fd = accept4(p->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
-    struct visitor *place = &p->visitors[0];
-
-    if (fd < 0) {
-        return false;
-    }
-    for (size_t i = 1; i < KL_METRICS_CONNS_MAX && place->state != FREE; i++) {
-        if (p->visitors[i].state == FREE || p->visitors[i].came_us < place->came_us) {
-            place = &p->visitors[i];
-        }
-    }
-    dismiss(place);
-    *place = (struct visitor){.state = READING,
-                              .fd = fd,
-                              .came_us = kl_clock_mono_us(p->o.clock),
-                              .bytes = KL_BUF(KL_HTTP_HEAD_MAX)};
-    return true;
-}
-
-static void *run(void *arg)
-{
-    enum { LISTENER = KL_METRICS_CONNS_MAX, STOP, WAKE, FDS };
-    struct kl_endpoint *p = arg;
-    struct pollfd fds[FDS];
-    /* Accepting pauses when descriptors run out, because the listener stays readable and the loop
-     * would spin. */
-    bool pause = false;
-
-    do {
-        bool ticks = pause;
-
-        for (size_t i = 0; i < KL_METRICS_CONNS_MAX; i++) {
-            const struct visitor *v = &p->visitors[i];
-
-            fds[i] = (struct pollfd){.fd = v->state == FREE || v->state == WAITING ? -1 : v->fd,
-                                     .events = v->state == WRITING ? POLLOUT : POLLIN};
-            ticks = ticks || v->state != FREE;
-        }
-        fds[LISTENER] = (struct pollfd){.fd = pause ? -1 : p->listener, .events = POLLIN};
-        fds[STOP] = (struct pollfd){.fd = p->stop, .events = POLLIN};
-        fds[WAKE] = (struct pollfd){.fd = p->wake, .events = POLLIN};
-        (void)poll(fds, FDS, ticks ? TICK_MS : -1);
-        if (fds[WAKE].revents != 0) {
-            eventfd_t ended;
-
-            (void)eventfd_read(p->wake, &ended);
-        }
-        for (size_t i = 0; i < KL_METRICS_CONNS_MAX; i++) {
-            struct visitor *v = &p->visitors[i];
-            const bool goes_on = serve(p, v, fds[i].revents != 0);
-
-            if (!goes_on || kl_clock_mono_us(p->o.clock) - v->came_us >
-                                KL_METRICS_EXCHANGE_MS * UINT64_C(1000)) {
-                dismiss(v);
-            }
-        }
-        pause = fds[LISTENER].revents != 0 && !admit(p);
-    } while (fds[STOP].revents == 0);
-    return NULL;
+    t->response = KL_BUF(ANSWER_HEAD_MAX + a.body.len);
+    st = pack(&a, &t->response);
+    kl_buf_wipe(&a.body);
+    return st == KL_OK ? KL_HTTP_SEND : KL_HTTP_CLOSE;
 }
 
 /* ---- starting and stopping ---- */
@@ -369,23 +228,19 @@ static void *run(void *arg)
 /* The next two functions return NULL on success, or else the reason for the failure. */
 static const char *listen_at(struct kl_endpoint *p, const struct addrinfo *at)
 {
-    const int yes = 1;
-    union {
-        struct sockaddr any;
-        struct sockaddr_in v4;
-        struct sockaddr_in6 v6;
-    } bound = {.v6 = {.sin6_port = 0}};
-    socklen_t len = sizeof bound;
+    const struct kl_http_listener_options options = {
+        .connections_max = KL_METRICS_CONNS_MAX,
+        .request_max = KL_HTTP_HEAD_MAX,
+        .timeout_us = KL_METRICS_EXCHANGE_MS * UINT64_C(1000),
+        .now_us = p->o.clock->mono_us,
+        .clock = p->o.clock->ctx,
+        .handle = handle,
+        .release = release,
+        .arg = p,
+    };
 
-    p->listener = socket(at->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    if (p->listener < 0 ||
-        setsockopt(p->listener, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
-        bind(p->listener, at->ai_addr, at->ai_addrlen) != 0 ||
-        listen(p->listener, SOMAXCONN) != 0 || getsockname(p->listener, &bound.any, &len) != 0) {
-        return strerrordesc_np(errno);
-    }
-    p->port = ntohs(at->ai_family == AF_INET ? bound.v4.sin_port : bound.v6.sin6_port);
-    return NULL;
+    p->listener = kl_http_listener_new(&options, at->ai_addr, at->ai_addrlen);
+    return p->listener == NULL ? strerrordesc_np(errno) : NULL;
 }
 
 static const char *open_listener(struct kl_endpoint *p)
@@ -396,12 +251,13 @@ static const char *open_listener(struct kl_endpoint *p)
     char host[KL_NET_HOST_MAX + 1];
     char service[8];
     const char *why;
+    uint16_t port;
     int rc;
 
-    if (kl_address_split(p->o.address, host, &p->port) != KL_OK) {
+    if (kl_address_split(p->o.address, host, &port) != KL_OK) {
         return "the address must have the form HOST:PORT";
     }
-    (void)snprintf(service, sizeof service, "%u", (unsigned)p->port);
+    (void)snprintf(service, sizeof service, "%u", (unsigned)port);
     rc = getaddrinfo(host, service, &hints, &found);
     if (rc != 0) {
         return gai_strerror(rc);
@@ -416,24 +272,6 @@ static const char *open_listener(struct kl_endpoint *p)
     return why;
 }
 
-static void destroy(struct kl_endpoint *p)
-{
-    for (size_t i = 0; i < KL_METRICS_CONNS_MAX; i++) {
-        dismiss(&p->visitors[i]);
-    }
-    if (p->listener >= 0) {
-        (void)close(p->listener);
-    }
-    if (p->stop >= 0) {
-        (void)close(p->stop);
-    }
-    if (p->wake >= 0) {
-        (void)close(p->wake);
-    }
-    kl_buf_wipe(&p->exposition);
-    kl_free(p);
-}
-
 enum kl_status kl_endpoint_new(const struct kl_endpoint_options *options, struct kl_endpoint **out,
                                char *err, size_t err_len)
 {
@@ -446,34 +284,30 @@ enum kl_status kl_endpoint_new(const struct kl_endpoint_options *options, struct
     }
     p->o = *options;
     p->exposition = KL_BUF(KL_METRICS_BYTES_MAX);
-    p->listener = -1;
-    p->stop = eventfd(0, EFD_CLOEXEC);
-    p->wake = eventfd(0, EFD_CLOEXEC);
-    why = p->stop < 0 || p->wake < 0 ? strerrordesc_np(errno) : open_listener(p);
-    if (why == NULL && pthread_create(&p->thread, NULL, run, p) != 0) {
+    why = open_listener(p);
+    if (why == NULL && !kl_http_listener_start(p->listener, "kluis-metrics")) {
         why = "the thread of the metrics endpoint could not be started";
     }
     if (why != NULL) {
         (void)snprintf(err, err_len, "listen_metrics: cannot listen on %s: %s", options->address,
                        why);
-        destroy(p);
+        kl_endpoint_free(p);
         return KL_IO;
     }
-    (void)pthread_setname_np(p->thread, "kluis-metrics");
     *out = p;
     return KL_OK;
 }
 
 uint16_t kl_endpoint_port(const struct kl_endpoint *endpoint)
 {
-    return endpoint->port;
+    return kl_http_listener_port(endpoint->listener);
 }
 
 void kl_endpoint_free(struct kl_endpoint *endpoint)
 {
     if (endpoint != NULL) {
-        (void)eventfd_write(endpoint->stop, 1);
-        (void)pthread_join(endpoint->thread, NULL);
-        destroy(endpoint);
+        kl_http_listener_free(endpoint->listener);
+        kl_buf_wipe(&endpoint->exposition);
+        kl_free(endpoint);
     }
 }

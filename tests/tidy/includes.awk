@@ -13,6 +13,7 @@ BEGIN {
     row("common", "", no_io_but_inet)
     row("common/fetch", "common/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
     row("common/fs", "", no_net)
+    row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
     row("common/os", "common/bytes.h", no_net)
     row("common/net", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|raft)/|^protobuf-c/")
     row("server/core", "common/* record.pb-c.h command.pb-c.h item.pb-c.h move.pb-c.h move_progress.pb-c.h", pure)
@@ -37,7 +38,7 @@ BEGIN {
     row("server/template", "common/* common/os/* server/auth/roles.h server/identity/metadata.h", no_net)
     row("server/gateway", "common/* server/topology/* common/os/* server/http/* server/template/template.h common/net/* server/auth/* server/crypto/* server/handlers/* server/identity/* server/rpc/* " \
         "server/peers/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
-    row("server/metrics", "common/* server/http/http.h server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
+    row("server/metrics", "common/* common/http/* server/http/http.h server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
     row("server/retention", "common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
     row("server/node", "common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
         "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/moves/* server/raft/* server/retention/* " \
@@ -49,7 +50,7 @@ BEGIN {
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/*", no_net)
     row("client/lib", "common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("client/include", "kluis_*.h", "+^std(bool|def|int)\\.h$")
-    row("client/cli", "client/cli/agent/* common/* common/fetch/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
+    row("client/cli", "client/cli/agent/* common/* common/fetch/* common/http/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
     # The agent converts certificates from PKCS#12 to PEM with OpenSSL.
     row("client/cli/agent", "common/* common/os/* common/fs/* client/cli/*", "-^(raft|uv)\\.h$|^(leveldb|raft|nng)/")
     row("client/examples", "kluis.h", "-^raft\\.h$|^(leveldb|raft|nng|protobuf-c)/")

@@ -8,17 +8,15 @@
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/util/util.h"
 #include "common/base64.h"
+#include "common/http/listener.h"
+#include "common/os/os.h"
 #include "common/pkce.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <netinet/in.h>
-#include <poll.h>
 #include <spawn.h>
 #include <string.h>
 #include <sys/random.h>
-#include <sys/socket.h>
-#include <time.h>
 #include <unistd.h>
 
 enum {
@@ -133,12 +131,9 @@ static int with_device_code(struct kl_cli *cli, const char *url, Kluis__V1__Toke
 
 /* ---------------------------------------------------------------- the authorization code flow */
 
-/* The listener that receives the browser's redirect. */
-struct receiver {
-    struct pollfd fds[CONNECTIONS + 1]; /* The last entry is the listening socket. */
-    char *requests[CONNECTIONS];
-    size_t lengths[CONNECTIONS];
-    size_t next; /* The entry for the next connection, which replaces the oldest one. */
+/* The browser's redirect that this login waits for. */
+struct redirect {
+    struct kl_cli *cli;
     const char *state;
     char *code; /* NULL until the code has arrived. */
 };
@@ -154,26 +149,6 @@ static char *draw(struct kl_cli *cli)
     }
     kl_base64url_encode(kl_bytes_of(bytes, 32), text);
     return text;
-}
-
-/* Listens on a free port of 127.0.0.1. Returns the socket, or -1 with errno. */
-static int listen_here(unsigned *port)
-{
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
-    socklen_t len = sizeof address;
-    const int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-
-    if (fd >= 0 &&
-        (bind(fd, (struct sockaddr *)&address, len) != 0 || listen(fd, CONNECTIONS) != 0 ||
-         getsockname(fd, (struct sockaddr *)&address, &len) != 0)) {
-        const int error = errno;
-
-        (void)close(fd);
-        errno = error;
-        return -1;
-    }
-    *port = ntohs(address.sin_port);
-    return fd;
 }
 
 /* Starts $BROWSER, or xdg-open on a desktop. A failure is harmless, because the URL is printed. */
@@ -215,124 +190,81 @@ static char *code_in(struct kl_cli *cli, const char *request, const char *state)
                : NULL;
 }
 
-static void hang_up(struct receiver *r, size_t i)
-{
-    if (r->fds[i].fd >= 0) {
-        (void)close(r->fds[i].fd);
-    }
-    r->fds[i] = (struct pollfd){.fd = -1, .events = POLLIN};
-}
-
-/* Reads from a connection, and answers once the request's head is complete. */
-static void receive(struct kl_cli *cli, struct receiver *r, size_t i)
+/* Answers once the request's head is complete. Refuses all requests but the redirect. */
+static enum kl_http_step handle(void *arg, struct kl_http_transfer *t)
 {
     static const char thanks[] = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nCache-Control: "
                                  "no-store\r\nConnection: close\r\n\r\nThe kluis command has "
                                  "received your login. You can close this page.\n";
     static const char unknown[] = "HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n";
-    char *request = r->requests[i];
-    const ssize_t n = recv(r->fds[i].fd, request + r->lengths[i], REQUEST_MAX - r->lengths[i], 0);
+    struct redirect *redirect = arg;
+    enum kl_status st;
 
-    if (n > 0) {
-        const char *answer;
-
-        r->lengths[i] += (size_t)n;
-        request[r->lengths[i]] = '\0';
-        if (strstr(request, "\r\n\r\n") == NULL && r->lengths[i] < REQUEST_MAX) {
-            return;
-        }
-        r->code = code_in(cli, request, r->state);
-        answer = r->code == NULL ? unknown : thanks;
-        (void)send(r->fds[i].fd, answer, strlen(answer), MSG_NOSIGNAL);
+    if (redirect->code != NULL) {
+        return KL_HTTP_CLOSE;
     }
-    hang_up(r, i);
+    if (strstr(t->request, "\r\n\r\n") == NULL && t->request_len < REQUEST_MAX) {
+        return KL_HTTP_READ;
+    }
+    redirect->code = code_in(redirect->cli, t->request, redirect->state);
+    t->response = KL_BUF(sizeof thanks);
+    st = kl_buf_printf(&t->response, "%s", redirect->code == NULL ? unknown : thanks);
+    return st == KL_OK ? KL_HTTP_SEND : KL_HTTP_CLOSE;
 }
 
-static void admit(struct receiver *r)
+/* Waits for the redirect and frees the listener. Returns the code, or NULL after WAIT_S seconds. */
+static char *await_code(struct kl_http_listener *listener, const struct redirect *redirect)
 {
-    const int fd = accept4(r->fds[CONNECTIONS].fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
+    const uint64_t end_us = kl_os_monotonic_us() + WAIT_S * UINT64_C(1000000);
 
-    if (fd >= 0) {
-        hang_up(r, r->next);
-        r->fds[r->next].fd = fd;
-        r->lengths[r->next] = 0;
-        r->next = (r->next + 1) % CONNECTIONS;
+    while (redirect->code == NULL && kl_os_monotonic_us() < end_us) {
+        kl_http_listener_poll(listener, 1000);
     }
-}
-
-static time_t now_s(void)
-{
-    struct timespec now = {0, 0};
-
-    (void)clock_gettime(CLOCK_MONOTONIC, &now);
-    return now.tv_sec;
-}
-
-/* Waits for the redirect with this state, and closes the listener. Returns the code, or NULL after
- * WAIT_S seconds. Other requests are refused, and do not end the wait. */
-static char *await_code(struct kl_cli *cli, int listener, const char *state)
-{
-    const time_t end_s = now_s() + WAIT_S;
-    struct receiver r = {.state = state};
-
-    for (size_t i = 0; i < CONNECTIONS; i++) {
-        r.fds[i] = (struct pollfd){.fd = -1, .events = POLLIN};
-        r.requests[i] = kl_cli_keep(cli, REQUEST_MAX + 1);
-    }
-    r.fds[CONNECTIONS] = (struct pollfd){.fd = listener, .events = POLLIN};
-    while (r.code == NULL && now_s() < end_s) {
-        if (poll(r.fds, CONNECTIONS + 1, 1000) <= 0) {
-            continue;
-        }
-        for (size_t i = 0; i < CONNECTIONS && r.code == NULL; i++) {
-            if (r.fds[i].revents != 0) {
-                receive(cli, &r, i);
-            }
-        }
-        if (r.fds[CONNECTIONS].revents != 0) {
-            admit(&r);
-        }
-    }
-    for (size_t i = 0; i <= CONNECTIONS; i++) {
-        hang_up(&r, i);
-    }
-    return r.code;
+    kl_http_listener_free(listener);
+    return redirect->code;
 }
 
 static int with_redirect(struct kl_cli *cli, const char *url, Kluis__V1__TokenResponse **out)
 {
     Kluis__V1__TokenRequest request = KLUIS__V1__TOKEN_REQUEST__INIT;
-    const char *state = draw(cli);
+    struct redirect redirect = {.cli = cli, .state = draw(cli)};
+    const struct kl_http_listener_options options = {
+        .connections_max = CONNECTIONS,
+        .request_max = REQUEST_MAX,
+        .handle = handle,
+        .arg = &redirect,
+    };
+    struct kl_http_listener *listener = NULL;
     char challenge[KL_CHALLENGE_LEN + 1];
     enum kluis_status st;
-    unsigned port = 0;
-    int listener = -1;
+    unsigned port;
     char *page;
 
     request.verifier = draw(cli);
-    if (state != NULL && request.verifier != NULL &&
+    if (redirect.state != NULL && request.verifier != NULL &&
         kl_pkce_challenge(request.verifier, challenge) == KL_OK) {
-        listener = listen_here(&port);
+        listener = kl_http_listener_new_local(&options, 0);
     }
-    if (listener < 0) {
+    if (listener == NULL) {
         return kl_cli_complain(
             cli, kl_cli_exit_of(KLUIS_IO),
             "cannot wait for the browser on 127.0.0.1: %s; give --use-device-code",
             strerror(errno));
     }
+    port = kl_http_listener_port(listener);
     request.redirect = kl_cli_format(cli, "http://127.0.0.1:%u/", port);
     page = kl_cli_format(cli,
                          "%s/common/oauth2/v2.0/authorize?client_id=%s&response_type=code&redirect_"
                          "uri=http%%3A%%2F%%2F127.0.0.1%%3A%u%%2F&state=%s&code_challenge=%s&code_"
                          "challenge_method=S256",
-                         url, app, port, state, challenge);
+                         url, app, port, redirect.state, challenge);
     (void)fprintf(cli->world->err,
                   "To log in, open this page in a browser on this machine:\n%s\nIf your browser "
                   "runs on another machine, press Ctrl-C and give --use-device-code.\n",
                   page);
     (void)fflush(cli->world->err);
     open_browser(cli, page);
-    request.code = await_code(cli, listener, state);
+    request.code = await_code(listener, &redirect);
     if (request.code == NULL) {
         return too_late(cli);
     }

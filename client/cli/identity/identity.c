@@ -10,24 +10,17 @@
 #include "client/cli/identity/request.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
+#include "common/http/listener.h"
 #include "common/names.h"
 
 #include <errno.h>
-#include <netinet/in.h>
-#include <poll.h>
-#include <pthread.h>
-#include <stdatomic.h>
 #include <strings.h>
-#include <sys/eventfd.h>
 #include <sys/prctl.h>
 #include <sys/random.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 enum {
     CONNECTIONS = 64,
-    LISTENER = CONNECTIONS, /* The last two entries of `fds`. */
-    STOP,
     SECRET_BYTES = 32,
     TOKEN_MS = 10000, /* The default timeout for a token, which outlasts a leader election. */
     RESPONSE_MAX = 65536,
@@ -44,47 +37,38 @@ struct kl_cli_identity {
     uint16_t port;
     char secret[2 * SECRET_BYTES + 1];
     char file[256];
-    pthread_t thread;
-    bool runs;
+    struct kl_http_listener *listener;
 
     struct kl_cli cli; /* Only the thread uses this copy of the command. */
     bool failing;      /* The last login has failed, and that has been printed. */
-
-    atomic_bool stopping;
-    struct pollfd fds[STOP + 1];
-    struct {
-        size_t len;
-        char text[KL_IDENTITY_REQUEST_MAX + 1];
-    } requests[CONNECTIONS];
-    size_t next; /* The entry to replace if all are in use. */
 };
 
 /* ---------------------------------------------------------------- responses */
 
-/* Sends a response and releases `body`. A response fits into the buffer of a new socket. */
-static void respond(int fd, unsigned status, json_t *body)
+/* Writes a response and releases `body`. Leaves `out` empty on failure. */
+static void respond(struct kl_buf *out, unsigned status, json_t *body)
 {
     const size_t len = json_dumpb(kl_cli_must(body), NULL, 0, JSON_COMPACT);
-    struct kl_buf out = KL_BUF(RESPONSE_MAX);
     uint8_t *at = NULL;
 
-    if (kl_buf_printf(&out,
+    *out = KL_BUF(RESPONSE_MAX);
+    if (kl_buf_printf(out,
                       "HTTP/1.1 %u %s\r\nContent-Type: application/json\r\nContent-Length: %zu\r\n"
                       "Cache-Control: no-store\r\nAllow: GET\r\nConnection: close\r\n\r\n",
                       status, status == 200 ? "OK" : "Error", len) == KL_OK &&
-        kl_buf_grow(&out, len, &at) == KL_OK) {
+        kl_buf_grow(out, len, &at) == KL_OK) {
         (void)json_dumpb(body, (char *)at, len, JSON_COMPACT);
-        (void)send(fd, out.ptr, out.len, MSG_NOSIGNAL);
+    } else {
+        kl_buf_wipe(out);
     }
-    kl_buf_wipe(&out);
     json_decref(body);
 }
 
-/* Sends an error. The SDKs show App Service's `message`; MSAL also needs `error` to see a failure. */
-static void refuse(int fd, unsigned status, const char *why)
+/* Writes an error. The SDKs show App Service's `message`; MSAL needs `error` to see a failure. */
+static void refuse(struct kl_buf *out, unsigned status, const char *why)
 {
     respond(
-        fd, status,
+        out, status,
         json_pack("{s:i, s:s, s:o}", "statusCode", (int)status, "error",
                   status == 429 || status >= 500 ? "temporarily_unavailable" : "invalid_request",
                   "message", kl_cli_text(why)));
@@ -128,8 +112,8 @@ static enum kluis_status get_token(struct kl_cli_identity *identity, const char 
     return st;
 }
 
-static void send_token(struct kl_cli_identity *identity, int fd,
-                       const struct kl_identity_request *request)
+static void respond_with_token(struct kl_cli_identity *identity, struct kl_buf *out,
+                               const struct kl_identity_request *request)
 {
     const char *client_id = identity->client_id;
     struct kluis_login *login = NULL;
@@ -140,17 +124,17 @@ static void send_token(struct kl_cli_identity *identity, int fd,
     if (st != KLUIS_OK) {
         (void)snprintf(text, sizeof text, "kluis cannot get a token for %s: %s", request->audience,
                        why);
-        refuse(fd, status_of(st), text);
+        refuse(out, status_of(st), text);
     } else if (!selects(request->client_id, client_id) ||
                !selects(request->principal_id, login->principal_id)) {
         (void)snprintf(text, sizeof text,
                        "the program selects an identity that this endpoint does not serve; select "
                        "the client id %s, or none",
                        client_id);
-        refuse(fd, 400, text);
+        refuse(out, 400, text);
     } else {
         (void)snprintf(text, sizeof text, "%llu", (unsigned long long)(login->expires_ms / 1000));
-        respond(fd, 200,
+        respond(out, 200,
                 json_pack("{s:o, s:s, s:s, s:s, s:s}", "access_token", kl_cli_text(login->token),
                           "expires_on", text, "resource", request->resource, "token_type", "Bearer",
                           "client_id", client_id));
@@ -158,91 +142,25 @@ static void send_token(struct kl_cli_identity *identity, int fd,
     kluis_login_free(login);
 }
 
-/* ---------------------------------------------------------------- connections */
-
-static void hang_up(struct kl_cli_identity *identity, size_t i)
-{
-    if (identity->fds[i].fd >= 0) {
-        (void)close(identity->fds[i].fd);
-    }
-    identity->fds[i].fd = -1;
-}
-
-/* Reads from a connection, and answers once the head of its request is complete. */
-static void receive(struct kl_cli_identity *identity, size_t i)
-{
-    const int fd = identity->fds[i].fd;
-    char *text = identity->requests[i].text;
-    size_t *len = &identity->requests[i].len;
-    const ssize_t n = recv(fd, text + *len, KL_IDENTITY_REQUEST_MAX - *len, 0);
-
-    if (n < 0 && errno == EAGAIN) {
-        return;
-    }
-    if (n > 0) {
-        struct kl_identity_request request;
-        const char *why = "the request exceeds the limit of 8192 bytes";
-        unsigned status = 431;
-
-        *len += (size_t)n;
-        text[*len] = '\0';
-        if (memmem(text, *len, "\r\n\r\n", 4) != NULL) {
-            status = kl_identity_request_parse(text, identity->secret, &request, &why);
-        } else if (*len < KL_IDENTITY_REQUEST_MAX) {
-            return;
-        }
-        if (status == 200) {
-            send_token(identity, fd, &request);
-        } else {
-            refuse(fd, status, why);
-        }
-    }
-    kl_wipe(text, *len);
-    hang_up(identity, i);
-}
-
-/* Accepts a connection. At the limit it replaces another one, so that idle connections cannot
- * block the endpoint. */
-static void admit(struct kl_cli_identity *identity)
-{
-    const int fd = accept4(identity->fds[LISTENER].fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
-    size_t i = 0;
-
-    if (fd < 0) {
-        /* The listener stays readable while descriptors are short, so pause before the next try. */
-        (void)poll(&identity->fds[STOP], 1, 100);
-        return;
-    }
-    while (i < CONNECTIONS && identity->fds[i].fd >= 0) {
-        i++;
-    }
-    if (i == CONNECTIONS) {
-        i = identity->next;
-        identity->next = (i + 1) % CONNECTIONS;
-        hang_up(identity, i);
-    }
-    identity->fds[i].fd = fd;
-    identity->requests[i].len = 0;
-}
-
-static void *serve(void *arg)
+/* Answers once the head of the request is complete. */
+static enum kl_http_step handle(void *arg, struct kl_http_transfer *t)
 {
     struct kl_cli_identity *identity = arg;
+    struct kl_identity_request request;
+    const char *why = "the request exceeds the limit of 8192 bytes";
+    unsigned status = 431;
 
-    while (!atomic_load(&identity->stopping)) {
-        if (poll(identity->fds, STOP + 1, -1) <= 0) {
-            continue;
-        }
-        for (size_t i = 0; i < CONNECTIONS && !atomic_load(&identity->stopping); i++) {
-            if (identity->fds[i].revents != 0) {
-                receive(identity, i);
-            }
-        }
-        if (identity->fds[LISTENER].revents != 0) {
-            admit(identity);
-        }
+    if (memmem(t->request, t->request_len, "\r\n\r\n", 4) != NULL) {
+        status = kl_identity_request_parse(t->request, identity->secret, &request, &why);
+    } else if (t->request_len < KL_IDENTITY_REQUEST_MAX) {
+        return KL_HTTP_READ;
     }
-    return NULL;
+    if (status == 200) {
+        respond_with_token(identity, &t->response, &request);
+    } else {
+        refuse(&t->response, status, why);
+    }
+    return t->response.len == 0 ? KL_HTTP_CLOSE : KL_HTTP_SEND;
 }
 
 /* ---------------------------------------------------------------- starting and stopping */
@@ -250,22 +168,15 @@ static void *serve(void *arg)
 /* Listens on a port of 127.0.0.1, or on a free one for 0. Returns false with errno set. */
 static bool listen_on(struct kl_cli_identity *identity, uint16_t port)
 {
-    struct sockaddr_in address = {
-        .sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
-    socklen_t len = sizeof address;
-    const int yes = 1;
-    int fd;
+    const struct kl_http_listener_options options = {
+        .connections_max = CONNECTIONS,
+        .request_max = KL_IDENTITY_REQUEST_MAX,
+        .handle = handle,
+        .arg = identity,
+    };
 
-    hang_up(identity, LISTENER);
-    fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    identity->fds[LISTENER].fd = fd;
-    if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
-        bind(fd, (struct sockaddr *)&address, len) != 0 || listen(fd, SOMAXCONN) != 0 ||
-        getsockname(fd, (struct sockaddr *)&address, &len) != 0) {
-        return false;
-    }
-    identity->port = ntohs(address.sin_port);
-    return true;
+    identity->listener = kl_http_listener_new_local(&options, port);
+    return identity->listener != NULL;
 }
 
 /* Copies the characters from `allowed` that follow `before` in a saved file, as far as they fit. */
@@ -302,29 +213,11 @@ static bool open_endpoint(struct kl_cli_identity *identity, uint16_t port, const
         kl_hex_encode(random, sizeof random, identity->secret);
         kl_wipe(random, sizeof random);
     }
+    identity->port = kl_http_listener_port(identity->listener);
     (void)snprintf(identity->file, sizeof identity->file,
                    ENDPOINT_IS "%u" KL_IDENTITY_PATH "\n" HEADER_IS "%s\n",
                    (unsigned)identity->port, identity->secret);
     return true;
-}
-
-/* Starts the thread with all signals blocked. Returns false with errno set. */
-static bool start_thread(struct kl_cli_identity *identity)
-{
-    sigset_t all, before;
-    int error;
-
-    identity->fds[STOP].fd = eventfd(0, EFD_CLOEXEC);
-    if (identity->fds[STOP].fd < 0) {
-        return false;
-    }
-    (void)sigfillset(&all);
-    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
-    error = pthread_create(&identity->thread, NULL, serve, identity);
-    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
-    identity->runs = error == 0;
-    errno = error;
-    return identity->runs;
 }
 
 int kl_cli_identity_start(struct kl_cli *cli, uint16_t port, const char *saved,
@@ -347,11 +240,8 @@ int kl_cli_identity_start(struct kl_cli *cli, uint16_t port, const char *saved,
     identity->client_id = s->client_id;
     identity->cli = kl_cli_scratch(cli);
     identity->timeout_ms = s->timeout_ms == 0 ? TOKEN_MS : s->timeout_ms;
-    atomic_init(&identity->stopping, false);
-    for (size_t i = 0; i <= STOP; i++) {
-        identity->fds[i] = (struct pollfd){.fd = -1, .events = POLLIN};
-    }
-    if (!open_endpoint(identity, port, saved) || !start_thread(identity)) {
+    if (!open_endpoint(identity, port, saved) ||
+        !kl_http_listener_start(identity->listener, "kluis-identity")) {
         const int error = errno;
 
         kl_cli_identity_stop(identity);
@@ -393,14 +283,7 @@ void kl_cli_identity_stop(struct kl_cli_identity *identity)
     if (identity == NULL) {
         return;
     }
-    if (identity->runs) {
-        atomic_store(&identity->stopping, true);
-        (void)eventfd_write(identity->fds[STOP].fd, 1);
-        (void)pthread_join(identity->thread, NULL);
-    }
-    for (size_t i = 0; i <= STOP; i++) {
-        hang_up(identity, i);
-    }
+    kl_http_listener_free(identity->listener);
     kl_cli_forget(&identity->cli);
     kl_wipe(identity, sizeof *identity);
     kl_free(identity);
