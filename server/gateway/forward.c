@@ -14,7 +14,7 @@
 #include <openssl/evp.h>
 #include <time.h>
 
-enum { HOPS_MAX = 4, PAUSE_MIN_MS = 20, PAUSE_MAX_MS = 500, SCAN_MS = 10, ONE_NODE_MS = 5000 };
+enum { PAUSE_MIN_MS = 20, PAUSE_MAX_MS = 500, SCAN_MS = 10, ONE_NODE_MS = 5000 };
 
 /* ---- shortcuts to the leader ---- */
 
@@ -46,7 +46,7 @@ static void note_shortcut(const struct kl_exchange *x)
     struct kl_shortcut *shortcut = shortcut_of(x, &key);
 
     if (shortcut != NULL) {
-        atomic_store(&shortcut->node_id, x->asking->asked);
+        atomic_store(&shortcut->node_id, x->asking->hops.target);
         atomic_store(&shortcut->until_us,
                      kl_clock_mono_us(x->o->clock) + SHORTCUT_MS * UINT64_C(1000));
         atomic_store(&shortcut->key, key);
@@ -260,31 +260,19 @@ static uint64_t another(const struct kl_exchange *x)
     const size_t n = atomic_load(&node->nodes_n);
     size_t from = 0;
 
-    while (from < n && node->nodes[from].node_id != x->asking->asked) {
+    while (from < n && node->nodes[from].node_id != x->asking->hops.target) {
         from++;
     }
     for (size_t i = 1; i < n; i++) {
         const struct kl_node_info *other = &node->nodes[(from + i) % n];
 
-        if (!other->witness && (atomic_load(&other->marks) & KL_NODE_REMOVED) == 0 &&
+        if (kl_leader_may_receive(node, x->asking->call, other->node_id) &&
+            (atomic_load(&other->marks) & KL_NODE_REMOVED) == 0 &&
             (other->node_id == node->node_id || node->connected(node->ctx, other->node_id))) {
             return other->node_id;
         }
     }
     return node->node_id;
-}
-
-/* Returns true for a witness. It can lead a group for a moment, but must never see plaintext. */
-static bool is_witness(const struct kl_node_view *node, uint64_t id)
-{
-    const size_t n = atomic_load(&node->nodes_n);
-
-    for (size_t i = 0; i < n; i++) {
-        if (node->nodes[i].node_id == id) {
-            return node->nodes[i].witness;
-        }
-    }
-    return false;
 }
 
 /* ---- emergency reads ---- */
@@ -321,7 +309,8 @@ static bool search_leader(struct kl_exchange *x)
     while (a->searched < atomic_load(&node->nodes_n)) {
         const struct kl_node_info *other = &node->nodes[a->searched++];
 
-        if (!other->witness && other->node_id != node->node_id && other->node_id != a->offered_by &&
+        if (kl_leader_may_receive(node, x->asking->call, other->node_id) &&
+            other->node_id != node->node_id && other->node_id != a->offered_by &&
             node->connected(node->ctx, other->node_id)) {
             a->to = other->node_id;
             return true;
@@ -339,6 +328,7 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     struct kl_asking *a = x->asking;
     enum kl_status status;
     struct kl_heard *heard = hear(x, packed, &status);
+    const bool from_this_node = a->hops.target == x->o->node->node_id;
     const uint64_t leader =
         heard != NULL && heard->reply->leader != NULL ? heard->reply->leader->node_id : 0;
 
@@ -346,16 +336,15 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
         finish(x, status, heard);
         return;
     }
-    if (status == KL_NOT_LEADER && leader != 0 && leader != a->asked &&
-        !is_witness(x->o->node, leader) && a->hops++ < HOPS_MAX) {
-        a->redirected = a->asked == x->o->node->node_id;
+    if (status == KL_NOT_LEADER && kl_hops_follow(&a->hops, x->o->node, a->call, leader)) {
+        a->redirected = from_this_node;
         a->to = leader;
         send_call(x);
         return;
     }
     if (a->unknown && (status == KL_NO_SPACE || status == KL_EXHAUSTED)) {
         /* Retry, because this refusal does not show whether the earlier attempt was committed. */
-        a->to = a->asked;
+        a->to = a->hops.target;
         ask_later(x);
         return;
     }
@@ -363,7 +352,7 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
         a->unknown = true;
     }
     if (heard != NULL && heard->reply->emergency_offered && a->offered_by == 0 && may_be_old(x)) {
-        a->offered_by = a->asked;
+        a->offered_by = a->hops.target;
     }
     switch (status) {
     case KL_NOT_LEADER:
@@ -372,7 +361,7 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     case KL_SEALED:
     case KL_TOO_OLD:
         a->refusal = heard;
-        a->hops = 0;
+        a->hops.count = 0;
         if (search_leader(x)) {
             send_call(x);
             return;
@@ -519,7 +508,7 @@ static void send_call(struct kl_exchange *x)
     struct kl_buf call = KL_BUF(KL_MESSAGE_MAX);
     enum kl_status st = left_ms == 0 ? KL_TIMEOUT : pack(x, left_ms, &call);
 
-    a->asked = to;
+    a->hops.target = to;
     a->to = 0;
     if (st != KL_OK) {
         kl_buf_wipe(&call);
@@ -567,7 +556,7 @@ void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessa
     a->then = then;
     a->to = first_node(x);
     a->redirected = false;
-    a->hops = a->pause_ms = 0;
+    a->hops.count = a->pause_ms = 0;
     a->unknown = false;
     a->refusal = NULL;
     a->offered_by = a->searched = 0;

@@ -5,6 +5,7 @@
 #include "server/gateway/gate.h"
 
 #include "common/alloc.h"
+#include "server/rpc/leader.h"
 
 #include <openssl/types.h>
 #include <pthread.h>
@@ -45,10 +46,10 @@ struct kl_asking {
     struct kl_buf request; /* The serialised RPC request, kept for retries. */
     uint8_t request_id[KL_ID_LEN];
     kl_gate_then then;
-    /* Ids of the node to call next (0 for this node) and of the node called last. */
-    uint64_t to, asked;
-    uint64_t only; /* If not 0, the call goes only to this node and is not retried. */
-    unsigned hops, pause_ms;
+    struct kl_hops hops; /* Its target is the node that was called last. */
+    uint64_t to;         /* The node to call next, or 0 for this node. */
+    uint64_t only;       /* If not 0, the call goes only to this node and is not retried. */
+    unsigned pause_ms;
     bool redirected; /* This node's dispatcher has named another node as the leader. */
     bool unknown;    /* An earlier attempt of this write may have been committed. */
     /* The latest reply that made the call wait for another attempt, or NULL. */

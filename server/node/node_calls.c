@@ -64,7 +64,7 @@ enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method
     *w = (struct waiting){node, group, {.done = finish, .arg = w}, done, arg};
     st = kl_leader_ask_pack(&w->ask, method, request, ms);
     if (st == KL_OK) {
-        st = kl_leader_ask_send(&w->ask, node->dispatch, leader, ms);
+        st = kl_leader_ask_follow(&w->ask, node->dispatch, leader, ms);
     }
     /* After a successful send, finish() frees the call when the reply arrives. */
     if (st != KL_OK) {

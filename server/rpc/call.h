@@ -34,6 +34,21 @@ struct kl_shared {
 struct kl_shared *kl_shared_retain(struct kl_shared *s);
 void kl_shared_release(struct kl_shared *s);
 
+/* The states of a call. The diagram in serve.c shows the transitions. A call that has resumed keeps
+ * its state in the queue, so that the worker knows what has completed. */
+enum kl_call_state {
+    KL_CALL_NEW,        /* It has been admitted, but not decoded yet. */
+    KL_CALL_RUNNING,    /* A worker serves it. */
+    KL_CALL_NEEDS_SLOT, /* It waits for a concurrency slot. */
+    KL_CALL_CONFIRMING, /* It waits until a majority has confirmed the leader; see read.c. */
+    KL_CALL_PROPOSING,  /* It waits until its command has been applied. */
+    KL_CALL_REMOTE,     /* It waits for a step on the leader of another group; see remote.c. */
+    KL_CALL_OPERATION,  /* It waits for an operation that its handler has started. */
+    KL_CALL_HELD,       /* It waits for a move of its vault; see moved.c. */
+    KL_CALL_WATCHING,   /* It waits for events; see wait.c. */
+    KL_CALL_FORWARDED,  /* It waits for the leader's reply; see forward.c. */
+};
+
 /* The phases into which the duration of a call is divided for the slow-call log. */
 enum kl_phase {
     KL_PHASE_QUEUE,  /* Waiting for a worker. Every call starts here. */
@@ -59,23 +74,16 @@ struct kl_resolved {
 
 /* The state of a call that is forwarded to the leader; see forward.c. */
 struct kl_forward {
-    uint64_t to; /* The node to which the call was last sent, or 0 if it was not forwarded. */
-    unsigned hops;
+    struct kl_hops hops;    /* Its target is 0 unless the call was forwarded. */
     enum kl_status instead; /* The answer if no node accepts the call as the leader. */
     struct kl_buf reply;    /* The packed reply for the client, or empty. */
 };
 
 /* The state of a call that waits for a vault move; see moved.c. */
 struct kl_hold {
-    enum kl_status status; /* The result of the last attempt while the call is held, else KL_OK. */
+    enum kl_status status; /* The result of the last attempt. */
     uint64_t until_us;     /* When the call stops waiting, or 0 if it was never held. */
     bool looked_again;
-};
-
-/* The state of a call that waits for events; see wait.c. */
-struct kl_wait {
-    bool resumes;      /* The call waits, or has been queued after a wait. */
-    uint64_t until_us; /* When the call stops waiting. */
 };
 
 struct kl_work {
@@ -83,9 +91,11 @@ struct kl_work {
     struct kl_dispatch *d;
     struct kl_work *next; /* The next call in the same queue. */
     struct kl_due due;
+    enum kl_call_state state;
+    bool checked;  /* The call has passed the checks of prepare.c. */
     bool answered; /* The sweeper has already replied. */
     bool stopped;  /* The dispatcher has stopped, so the call must not use any group or peer. */
-    bool called;   /* The call waited for a concurrency slot and has now been given it. */
+    bool has_slot; /* A concurrency slot has been passed to the waiting call. */
 
     struct kl_arena arena;
     struct kl_arena_mark prepared; /* The end of the request in the arena. */
@@ -107,7 +117,7 @@ struct kl_work {
 
     /* The following members implement read consistency; see read.c. */
     /* The group whose leadership a majority must confirm before the call continues, or NULL. */
-    struct kl_group *wants;
+    struct kl_group *to_confirm;
     /* Groups that are already confirmed: at most the metadata group and the vault's home group. */
     struct kl_group *confirmed[2];
     unsigned confirmed_n;
@@ -136,16 +146,13 @@ struct kl_work {
     enum kl_status outcome;
     struct kl_buf result;
     struct kl_leader_ask remote; /* The request for a step that runs on another node. */
-    uint64_t remote_to;
-    /* The node to which the remote step is resent after KL_NOT_LEADER, or 0. */
-    uint64_t remote_next;
-    unsigned remote_hops;
+    uint64_t remote_leader;      /* The node that the reply to that request names as the leader. */
     struct kl_forward forward;
     struct kl_hold hold;
-    struct kl_wait wait;
+    uint64_t wait_until_us; /* When the call stops waiting for events. */
 
     /* Private state of the front end, state_size bytes long. */
-    alignas(max_align_t) unsigned char state[];
+    alignas(max_align_t) unsigned char front_state[];
 };
 
 /* A cache entry that maps a vault name to its home group. It can be out of date after the vault was
@@ -299,15 +306,15 @@ void kl_dispatch_admit(struct kl_dispatch *d, const struct kl_front_end *front,
  * through this function. If the response cannot be packed, it sends an error instead. */
 void kl_dispatch_answer(struct kl_dispatch *d, const struct kl_front_end *front,
                         const struct kl_origin *origin, struct kl_answer *answer);
-/* Marks the call as waiting and adds its deadline to the timer wheel. Call this before starting the
- * operation that the call will wait for. */
-void kl_work_park(struct kl_work *w, enum kl_phase phase);
+/* Puts the call into a waiting state and its deadline into the timer wheel. Call this before starting
+ * the operation that the call will wait for. */
+void kl_work_park(struct kl_work *w, enum kl_call_state state);
 /* Undoes kl_work_park() when the operation could not be started. The worker owns the call again. */
 void kl_work_unpark(struct kl_work *w);
 /* Queues a waiting call after its operation has completed. Any thread may use this, and must not
  * touch the call afterwards. */
 void kl_work_resume(struct kl_work *w);
-/* Makes the call wait for the sweeper's next tick; it must not be touched afterwards. Returns false
+/* Holds the call until the sweeper's next tick; it must not be touched afterwards. Returns false
  * and does nothing if the dispatcher is draining. */
 bool kl_work_pause(struct kl_work *w);
 /* Returns a call that was counted in `untimed` to the timer wheel. The caller holds the lock. */
@@ -378,6 +385,8 @@ bool kl_permissions_need_view(const struct kl_work *w);
 KL_MUST_USE enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read);
 void kl_work_free_vault(struct kl_work *w);
 
+/* Moves a call out of KL_CALL_RUNNING or back into it, and starts the phase of the new state. */
+void kl_work_set_state(struct kl_work *w, enum kl_call_state state);
 /* Runs a call on a worker until it ends or has to wait. */
 void kl_serve(struct kl_runner *r, struct kl_work *w);
 /* Writes the runner's batched audit records and then sends the replies that it held back. */
@@ -399,7 +408,7 @@ void kl_vault_cache_done(struct kl_vault_cache *c);
 /* Checks that the consistency and max_age_ms of the call are valid for its route. */
 KL_MUST_USE enum kl_status kl_read_check(struct kl_work *w);
 /*
- * Opens a read of the group with the consistency that the call asks for. If w->wants is set
+ * Opens a read of the group with the consistency that the call asks for. If w->to_confirm is set
  * afterwards, the caller must confirm the leader with kl_read_confirm() and then find the group
  * again.
  */
@@ -413,7 +422,7 @@ KL_MUST_USE enum kl_status kl_read_close(struct kl_work *w, struct kl_group *gro
  * unless it may be an emergency read. `rules` names them for the message. */
 KL_MUST_USE enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
                                                const char *rules);
-/* Asks a majority of the group w->wants to confirm this node as its leader. On KL_OK the call is
+/* Asks a majority of the group w->to_confirm to confirm this node as its leader. On KL_OK the call is
  * waiting and must not be touched any more. */
 KL_MUST_USE enum kl_status kl_read_confirm(struct kl_work *w);
 /* Returns the result of kl_read_confirm() after the call has resumed, and remembers a confirmed
@@ -470,10 +479,11 @@ bool kl_wait_start(struct kl_work *w, enum kl_status status);
 
 /* ---- remote.c ---- */
 
-/* Parks the call and sends the planned request to the leader of plan->group. It consumes
- * plan->command. */
-void kl_remote_start(struct kl_work *w, struct kl_plan *plan);
-/* Parks the call again and resends its request to the node w->remote_next. */
-void kl_remote_again(struct kl_work *w);
+/* Sends the planned request to the leader of plan->group, and consumes plan->command. On KL_OK the
+ * call is waiting and must not be touched any more. */
+KL_MUST_USE enum kl_status kl_remote_start(struct kl_work *w, struct kl_plan *plan);
+/* Handles the reply to that request. Returns true if it was a redirect and the call waits again.
+ * Otherwise w->outcome and w->result are the result of the step. */
+bool kl_remote_continue(struct kl_work *w);
 
 #endif

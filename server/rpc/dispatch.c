@@ -126,11 +126,11 @@ static struct kl_work *dequeue(struct kl_dispatch *d)
     return w;
 }
 
-void kl_work_park(struct kl_work *w, enum kl_phase phase)
+void kl_work_park(struct kl_work *w, enum kl_call_state state)
 {
     struct kl_dispatch *d = w->d;
 
-    kl_work_enter(w, phase);
+    kl_work_set_state(w, state);
     (void)pthread_mutex_lock(&d->lock);
     kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
     (void)pthread_mutex_unlock(&d->lock);
@@ -140,7 +140,7 @@ void kl_work_unpark(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
 
-    kl_work_enter(w, KL_PHASE_WORK);
+    kl_work_set_state(w, KL_CALL_RUNNING);
     (void)pthread_mutex_lock(&d->lock);
     kl_wheel_remove(&d->wheel, &w->due);
     (void)pthread_mutex_unlock(&d->lock);
@@ -164,10 +164,10 @@ bool kl_work_pause(struct kl_work *w)
     struct kl_dispatch *d = w->d;
     bool pauses;
 
-    kl_work_enter(w, KL_PHASE_NODES);
     (void)pthread_mutex_lock(&d->lock);
     pauses = !d->draining;
     if (pauses) {
+        kl_work_set_state(w, KL_CALL_HELD);
         kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
         w->next = d->paused;
         d->paused = w;
@@ -239,7 +239,7 @@ static void pass_slot(struct kl_dispatch *d, struct kl_slots *t)
         t->head = w->next;
         t->tail = t->head == NULL ? &t->head : t->tail;
         t->waiting--;
-        w->called = true;
+        w->has_slot = true;
         enqueue(d, w);
     }
 }
@@ -256,21 +256,21 @@ enum kl_status kl_slot_begin(struct kl_work *w, bool *waits)
     bool pause_over; /* The slot's pause is over, but the sweeper has not reopened it yet. */
 
     (void)pthread_mutex_lock(&d->lock);
-    t->window_own += !w->called; /* Count each call once, not again when it resumes. */
+    t->window_own += !w->has_slot; /* Count each call once, not again when it resumes. */
     pause_over = t->paused_until_us != 0 && t->paused_until_us <= now_us && t->head == NULL;
-    *waits = t->taken && !w->called && !pause_over;
+    *waits = t->taken && !w->has_slot && !pause_over;
     if (!*waits) {
         t->taken = true;
         t->paused_until_us = 0;
         t->began_us = now_us;
-        w->called = false; /* The call has now used the slot that was passed to it. */
+        w->has_slot = false; /* The call has now used the slot that was passed to it. */
         d->busy--;
         r = want_runner(d, KL_RUNNER_SHARE);
     } else if (t->waiting == KL_SLOT_WAITING_MAX) {
         *waits = false;
         st = KL_EXHAUSTED;
     } else {
-        kl_work_enter(w, KL_PHASE_SLOT);
+        kl_work_set_state(w, KL_CALL_NEEDS_SLOT);
         kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
         w->next = NULL;
         *t->tail = w;
@@ -631,12 +631,9 @@ static void destroy(struct kl_dispatch *d)
 /* Returns this node's region, or "" if it is unknown. */
 static const char *region_of(const struct kl_node_view *node)
 {
-    for (size_t i = 0; i < node->nodes_n; i++) {
-        if (node->nodes[i].node_id == node->node_id && node->nodes[i].region != NULL) {
-            return node->nodes[i].region;
-        }
-    }
-    return "";
+    const struct kl_node_info *self = kl_find_node(node, node->node_id);
+
+    return self == NULL || self->region == NULL ? "" : self->region;
 }
 
 enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct kl_dispatch **out)

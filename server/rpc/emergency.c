@@ -253,5 +253,5 @@ bool kl_emergency_was_offered(const struct kl_work *w, enum kl_status status)
 
 bool kl_emergency_answered(const struct kl_work *w, enum kl_status status)
 {
-    return w->emergency && w->forward.to == 0 && !kl_status_info(status)->retry_safe;
+    return w->emergency && w->forward.hops.target == 0 && !kl_status_info(status)->retry_safe;
 }

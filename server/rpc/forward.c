@@ -15,8 +15,6 @@
 #include "server/rpc/transport/envelope.h"
 
 enum {
-    /* Allows for the metadata group's leader, a member of the vault's group and its leader. */
-    HOPS_MAX = 3,
     /* Leaves a quarter of the calls between nodes to the cluster's own work. */
     FORWARDED_MAX = KL_CALLS_PER_CONN_MAX / 4 * 3,
     /* Logins need no token, so they get only a small part of that. */
@@ -26,24 +24,6 @@ enum {
     /* Calls that wait for events last long, and must leave room for the others. */
     WAITS_MAX = FORWARDED_MAX / 3 * 2,
 };
-
-static const struct kl_node_info *info_of(const struct kl_node_view *node, uint64_t id)
-{
-    for (size_t i = 0; i < node->nodes_n; i++) {
-        if (node->nodes[i].node_id == id) {
-            return &node->nodes[i];
-        }
-    }
-    return NULL;
-}
-
-/* Returns true if a call may be sent to this node. A witness must never see plaintext. */
-static bool may_receive(const struct kl_node_view *node, uint64_t id)
-{
-    const struct kl_node_info *info = info_of(node, id);
-
-    return info != NULL && !info->witness && id != node->node_id;
-}
 
 /* Returns the node that the call's redirect would name, or 0. */
 static uint64_t first_target(const struct kl_work *w, enum kl_status status)
@@ -64,10 +44,15 @@ static uint64_t first_target(const struct kl_work *w, enum kl_status status)
 bool kl_forward_possible(const struct kl_work *w, enum kl_status status)
 {
     const struct kl_dispatch_options *o = &w->d->o;
+    uint64_t to;
 
-    return (status == KL_NOT_LEADER || status == KL_SEALED) && w->origin.from_node == 0 &&
-           !o->node->witness && o->peers != NULL && !w->stopped && w->call.route != NULL &&
-           w->call.route->scope != KL_SCOPE_NODE && may_receive(o->node, first_target(w, status));
+    if ((status != KL_NOT_LEADER && status != KL_SEALED) || w->origin.from_node != 0 ||
+        o->node->witness || o->peers == NULL || w->stopped || w->call.route == NULL ||
+        w->call.route->scope == KL_SCOPE_NODE) {
+        return false;
+    }
+    to = first_target(w, status);
+    return to != o->node->node_id && kl_leader_may_receive(o->node, w->call.route, to);
 }
 
 /* ---- limits ---- */
@@ -87,7 +72,7 @@ static atomic_size_t *class_of(const struct kl_work *w, size_t *max)
     return w->head.payload.len > KL_FRAME_BODY_MAX ? &w->d->forwarding_large : NULL;
 }
 
-static void give_back(struct kl_work *w)
+static void release_capacity(struct kl_work *w)
 {
     size_t max = 0;
     atomic_size_t *counter = class_of(w, &max);
@@ -98,7 +83,7 @@ static void give_back(struct kl_work *w)
     }
 }
 
-static bool take(struct kl_work *w)
+static bool reserve_capacity(struct kl_work *w)
 {
     size_t max = 0;
     atomic_size_t *counter = class_of(w, &max);
@@ -108,7 +93,7 @@ static bool take(struct kl_work *w)
         fits = false;
     }
     if (!fits) {
-        give_back(w);
+        release_capacity(w);
     }
     return fits;
 }
@@ -116,7 +101,7 @@ static bool take(struct kl_work *w)
 /* ---- one hop ---- */
 
 /* Runs on the peer connection's thread, so it only keeps the reply for a worker. */
-static void came_back(void *arg, enum kl_status status, struct kl_bytes reply)
+static void keep_reply(void *arg, enum kl_status status, struct kl_bytes reply)
 {
     struct kl_work *w = arg;
 
@@ -146,15 +131,14 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
     enum kl_status st;
 
-    if (peers == NULL || call.deadline_ms == 0 || !may_receive(w->d->o.node, to)) {
+    if (peers == NULL || call.deadline_ms == 0 || to == w->d->o.node->node_id ||
+        !kl_hops_follow(&w->forward.hops, w->d->o.node, w->call.route, to)) {
         return KL_UNAVAILABLE;
     }
     st = kl_call_pack_for(&call, w->head.payload, &packed);
     if (st == KL_OK) {
-        w->forward.to = to;
-        w->forward.hops++;
-        kl_work_park(w, kl_work_may_wait(w) ? KL_PHASE_EVENTS : KL_PHASE_NODES);
-        st = kl_peers_call(peers, to, kl_buf_bytes(&packed), call.deadline_ms, came_back, w);
+        kl_work_park(w, KL_CALL_FORWARDED);
+        st = kl_peers_call(peers, to, kl_buf_bytes(&packed), call.deadline_ms, keep_reply, w);
         if (st != KL_OK) {
             kl_work_unpark(w);
         }
@@ -166,11 +150,10 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
 bool kl_forward_start(struct kl_work *w, enum kl_status *status)
 {
     /* A call that has committed a step here needs this node's audit record. */
-    if (!w->head.forward || w->answered || w->index != 0 || w->forward.to != 0 ||
-        !kl_forward_possible(w, *status)) {
+    if (!w->head.forward || w->answered || w->index != 0 || !kl_forward_possible(w, *status)) {
         return false;
     }
-    if (!take(w)) {
+    if (!reserve_capacity(w)) {
         *status = kl_call_field(&w->call, KL_EXHAUSTED, "forward",
                                 "this node is forwarding too many calls to the leader; nothing was "
                                 "done");
@@ -181,8 +164,8 @@ bool kl_forward_start(struct kl_work *w, enum kl_status *status)
     if (send_to(w, first_target(w, *status)) == KL_OK) {
         return true;
     }
-    w->forward.to = 0;
-    give_back(w);
+    w->forward.hops.target = 0;
+    release_capacity(w);
     return false;
 }
 
@@ -214,9 +197,9 @@ static struct verdict verdict_of(const struct kl_buf *reply)
 /* Tells the client which node served the call, so that it can try that node's own address. */
 static enum kl_status name_leader(struct kl_work *w)
 {
-    const struct kl_node_info *info = info_of(w->d->o.node, w->forward.to);
+    const struct kl_node_info *info = kl_find_node(w->d->o.node, w->forward.hops.target);
 
-    return kl_reply_add_leader(&w->forward.reply, w->forward.to,
+    return kl_reply_add_leader(&w->forward.reply, w->forward.hops.target,
                                info == NULL ? NULL : info->client_address);
 }
 
@@ -228,8 +211,7 @@ bool kl_forward_continue(struct kl_work *w, enum kl_status *status)
     *status = verdict.status;
     if (verdict.status == KL_NOT_LEADER) {
         kl_buf_clear(&w->forward.reply);
-        if (!w->stopped && !w->answered && w->forward.hops < HOPS_MAX &&
-            verdict.leader != w->forward.to && send_to(w, verdict.leader) == KL_OK) {
+        if (!w->stopped && !w->answered && send_to(w, verdict.leader) == KL_OK) {
             return true;
         }
         *status = w->forward.instead;
@@ -240,12 +222,12 @@ bool kl_forward_continue(struct kl_work *w, enum kl_status *status)
                                 "this node forwarded the call to the leader and got no reply");
         kl_buf_wipe(&w->forward.reply);
     }
-    give_back(w);
+    release_capacity(w);
     return false;
 }
 
 bool kl_forward_is_recorded_elsewhere(const struct kl_work *w, enum kl_status status)
 {
-    return w->forward.to != 0 || (w->head.forward && w->origin.from_node != 0 &&
-                                  status == KL_NOT_LEADER && w->index == 0);
+    return w->forward.hops.target != 0 || (w->head.forward && w->origin.from_node != 0 &&
+                                           status == KL_NOT_LEADER && w->index == 0);
 }

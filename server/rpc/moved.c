@@ -33,7 +33,7 @@ struct whereabouts {
     bool present;                /* The call's group has a live or deleted vault of that name. */
 };
 
-static void look(const struct kl_work *w, struct whereabouts *out)
+static void read_whereabouts(const struct kl_work *w, struct whereabouts *out)
 {
     const struct kl_node_view *node = w->d->o.node;
     struct kl_group *metadata = node->group(node->ctx, 0);
@@ -72,7 +72,7 @@ static enum verdict refuse_fenced(struct kl_work *w, enum kl_status *status)
     return UNRELATED;
 }
 
-static enum verdict judge(struct kl_work *w, const struct whereabouts *at, enum kl_status *status)
+static enum verdict decide(struct kl_work *w, const struct whereabouts *at, enum kl_status *status)
 {
     const Kluis__Store__ClaimRecord *claim = at->claim;
     const Kluis__Log__MoveState *move = at->move;
@@ -119,8 +119,8 @@ static enum verdict verdict_of(struct kl_work *w, enum kl_status *status)
     struct whereabouts at = {NULL, NULL, false};
     enum verdict verdict;
 
-    look(w, &at);
-    verdict = judge(w, &at, status);
+    read_whereabouts(w, &at);
+    verdict = decide(w, &at, status);
     kl_pb_wipe_free((ProtobufCMessage *)at.claim, &kl_pb_allocator);
     kl_pb_wipe_free((ProtobufCMessage *)at.move, &kl_pb_allocator);
     return verdict;
@@ -140,7 +140,6 @@ static bool pause_or_refuse(struct kl_work *w, enum kl_status *status)
         if (kl_work_pause(w)) {
             return true;
         }
-        w->hold.status = KL_OK;
     }
     *status = kl_call_field(&w->call, stale ? KL_TOO_OLD : KL_UNAVAILABLE, w->call.route->key_field,
                             "the vault is switching to another group; try again, or run kluis "
@@ -152,9 +151,8 @@ bool kl_moved_hold(struct kl_work *w, enum kl_status *status)
 {
     enum verdict verdict;
 
-    /* call.node is set only for a call that has passed all checks of kl_prepare(). */
     if ((*status != KL_UNAVAILABLE && *status != KL_VAULT_NOT_FOUND) || w->home == 0 ||
-        w->call.node == NULL || w->stopped || w->answered || w->forward.to != 0) {
+        !w->checked || w->answered) {
         return false;
     }
     verdict = verdict_of(w, status);
@@ -169,8 +167,7 @@ bool kl_moved_hold(struct kl_work *w, enum kl_status *status)
 bool kl_moved_resume(struct kl_work *w, enum kl_status *status)
 {
     *status = w->hold.status;
-    w->hold.status = KL_OK;
-    if (w->stopped || w->answered) {
+    if (w->answered) {
         *status = KL_UNAVAILABLE;
         return false;
     }

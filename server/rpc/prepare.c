@@ -21,7 +21,7 @@ static enum kl_status check_head(struct kl_work *w)
     if (route->permission != KL_PERMISSION_NODE) {
         atomic_fetch_add(route->write ? &w->d->writes : &w->d->reads, 1);
     }
-    st = w->front->check(w->state, &w->call, &w->head);
+    st = w->front->check(w->front_state, &w->call, &w->head);
     if (st != KL_OK) {
         return st;
     }
@@ -153,7 +153,7 @@ static enum kl_status find_group(struct kl_work *w)
 enum kl_status kl_prepare(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
-    enum kl_status st = w->front->open(w->state, &w->origin, &w->body, &w->call, &w->head);
+    enum kl_status st = w->front->open(w->front_state, &w->origin, &w->body, &w->call, &w->head);
 
     if (st == KL_OK && w->head.remote != NULL) {
         (void)snprintf(w->origin.remote, sizeof w->origin.remote, "%s", w->head.remote);
@@ -181,7 +181,7 @@ enum kl_status kl_prepare(struct kl_work *w)
         st = check_write(w);
     }
     if (st == KL_OK) {
-        st = w->front->request(w->state, &w->call);
+        st = w->front->request(w->front_state, &w->call);
         w->prepared = kl_arena_mark(&w->arena);
     }
     if (st == KL_OK) {
@@ -205,6 +205,7 @@ enum kl_status kl_prepare(struct kl_work *w)
     w->call.remote = w->origin.remote;
     w->call.gone = gone;
     w->call.charge = charge;
+    w->checked = true;
     return find_group(w);
 }
 
@@ -213,7 +214,7 @@ enum kl_status kl_prepare_again(struct kl_work *w)
     struct kl_dispatch *d = w->d;
     enum kl_status st;
 
-    w->call.node = NULL; /* This tells kl_moved_hold() not to start a refused call again. */
+    w->checked = false;
     kl_who_release((struct kl_who *)(uintptr_t)w->call.who);
     w->call.who = NULL;
     w->call.principal = NULL;
@@ -229,7 +230,7 @@ enum kl_status kl_prepare_again(struct kl_work *w)
         return st == KL_OK ? KL_SEALED : st;
     }
     w->call.keyring = w->ring->ring;
-    w->call.node = d->o.node;
     w->call.time_ms = kl_time_ms(d);
+    w->checked = true;
     return find_group(w);
 }

@@ -70,7 +70,7 @@ enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl
         if (is_confirmed(w, group)) {
             return kl_group_read_confirmed(group, read);
         }
-        w->wants = group;
+        w->to_confirm = group;
         return KL_UNAVAILABLE;
     case KLUIS__V1__CONSISTENCY__STALE:
         st = kl_group_read_stale(group, read);
@@ -153,7 +153,7 @@ enum kl_status kl_read_confirm(struct kl_work *w)
     enum kl_status st;
 
     if (w->confirmed_n == sizeof w->confirmed / sizeof w->confirmed[0]) {
-        w->wants = NULL; /* The vault's group changed again during the confirmations. */
+        w->to_confirm = NULL; /* The vault's group changed again during the confirmations. */
         return KL_CHANGED;
     }
     w->confirm = (struct kl_confirm){
@@ -161,20 +161,20 @@ enum kl_status kl_read_confirm(struct kl_work *w)
         .done = confirm_done,
         .arg = w,
     };
-    kl_work_park(w, KL_PHASE_NODES);
-    st = kl_group_confirm(w->wants, &w->confirm);
+    kl_work_park(w, KL_CALL_CONFIRMING);
+    st = kl_group_confirm(w->to_confirm, &w->confirm);
     if (st != KL_OK) {
         kl_work_unpark(w);
-        w->wants = NULL;
+        w->to_confirm = NULL;
     }
     return st == KL_CLOSED ? KL_UNAVAILABLE : st;
 }
 
 enum kl_status kl_read_was_confirmed(struct kl_work *w)
 {
-    struct kl_group *group = w->wants;
+    struct kl_group *group = w->to_confirm;
 
-    w->wants = NULL;
+    w->to_confirm = NULL;
     if (w->outcome == KL_OK) {
         w->confirmed[w->confirmed_n++] = group;
     }

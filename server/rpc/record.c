@@ -83,7 +83,7 @@ void kl_record_denied(struct kl_work *w)
     struct kl_call scratch = {.route = w->call.route};
 
     if (is_recorded(w) && w->size <= DENIED_BYTES_MAX &&
-        w->front->request(w->state, &scratch) == KL_OK) {
+        w->front->request(w->front_state, &scratch) == KL_OK) {
         w->call.request = scratch.request;
     }
 }

@@ -2,12 +2,33 @@
  * Takes one call through its steps on a worker. The call is prepared (prepare.c), a read is opened,
  * and the handler returns a plan: reply, propose a command, call another node, wait, or plan again.
  * This file carries out each plan, then writes the audit record and replies.
+ *
+ *   NEW --prepare--+
+ *                  v
+ *   +---------> RUNNING -----------------------------------------------> audit record and reply
+ *   |              |                                                                 ^
+ *   |              | before the handler                                              |
+ *   +<--plan-------+--> NEEDS_SLOT   another slow call has the slot                  |
+ *   +<--plan-------+--> CONFIRMING   a quorum read needs a majority                  |
+ *   |              | for a step of the plan                                          |
+ *   +<--then-------+--> PROPOSING    KL_STEP_PROPOSE                                 |
+ *   +<--then-------+--> REMOTE       KL_STEP_REMOTE, again after each redirect       |
+ *   +<--then-------+--> OPERATION    KL_STEP_WAIT                                    |
+ *   |              | instead of the reply                                            |
+ *   +<--plan-------+--> HELD         the vault is moving                             |
+ *   +<--prepare----+--> WATCHING     there are no events yet                         |
+ *                  +--> FORWARDED    another node leads, again after each redirect --+
+ *
+ * The labels on the left say where a call continues when its wait is over: with the checks of its
+ * caller, with its handler, or with the handler's continuation. Only RUNNING occupies a worker.
+ *
  * If the caller leaves, the step in progress still completes, and the audit log records the
  * outcome. No new step starts after the deadline; the handler's continuation receives KL_TIMEOUT as
  * if the step had failed.
  */
 #include "server/rpc/call.h"
 
+#include "server/handlers/vaults/events.h"
 #include "server/rpc/firewall.h"
 #include "server/runtime/log.h"
 
@@ -59,12 +80,9 @@ static bool hold(struct kl_runner *r, const struct kl_work *w)
 
 static const char *address_of(const struct kl_node_view *node, uint64_t id)
 {
-    for (size_t i = 0; i < node->nodes_n; i++) {
-        if (node->nodes[i].node_id == id) {
-            return node->nodes[i].client_address;
-        }
-    }
-    return NULL;
+    const struct kl_node_info *info = kl_find_node(node, id);
+
+    return info == NULL ? NULL : info->client_address;
 }
 
 /* Adds the group's leader to a KL_NOT_LEADER answer, or a member that knows the leader. */
@@ -148,9 +166,8 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
     }
 }
 
-/* Frees the response and handler state of the last plan and clears its error, so that the call can
- * be planned again. */
-static void forget(struct kl_work *w)
+/* Releases all that the handler has read and built. */
+static void free_plan(struct kl_work *w)
 {
     kl_pb_wipe_free(w->call.response, &kl_pb_allocator);
     w->call.response = NULL;
@@ -162,6 +179,12 @@ static void forget(struct kl_work *w)
     kl_arena_rewind(&w->arena, w->prepared);
     w->call.state = NULL;
     w->call.state_free = NULL;
+}
+
+/* Also clears the error of the last plan, so that the call can be planned again. */
+static void discard_plan(struct kl_work *w)
+{
+    free_plan(w);
     w->call.reason = KL_REASON_NONE;
     w->call.field[0] = 0;
     w->call.explanation[0] = 0;
@@ -170,8 +193,8 @@ static void forget(struct kl_work *w)
 
 static void release(struct kl_work *w)
 {
-    forget(w);
-    w->front->close(w->state);
+    discard_plan(w);
+    w->front->close(w->front_state);
     kl_arena_done(&w->arena);
     kl_buf_wipe(&w->body);
     kl_buf_wipe(&w->result);
@@ -195,7 +218,7 @@ static void finish(struct kl_runner *r, struct kl_work *w, enum kl_status status
      * call at once. */
     atomic_fetch_sub(&d->taking, 1);
     atomic_fetch_sub(&d->bytes, w->size);
-    if (status == KL_OK && w->call.response == NULL && w->forward.to == 0) {
+    if (status == KL_OK && w->call.response == NULL && w->forward.hops.target == 0) {
         status = KL_INTERNAL; /* The handler reported success without setting a response. */
     }
     kl_record_call(r, w, status, wall_ms);
@@ -289,8 +312,7 @@ static enum kl_status retry_without_cache(struct kl_work *w, enum kl_status st,
     const struct kl_group *old = w->call.group;
     enum kl_status found;
 
-    if (!w->cached || w->stopped || w->answered ||
-        (st != KL_VAULT_NOT_FOUND && st != KL_NOT_LEADER)) {
+    if (!w->cached || w->answered || (st != KL_VAULT_NOT_FOUND && st != KL_NOT_LEADER)) {
         return st;
     }
     w->fresh = true;
@@ -303,7 +325,7 @@ static enum kl_status retry_without_cache(struct kl_work *w, enum kl_status st,
     if (found != KL_OK) {
         return found;
     }
-    forget(w);
+    discard_plan(w);
     return plan_read(w, plan);
 }
 
@@ -313,7 +335,7 @@ static enum kl_status plan_first(struct kl_work *w, struct kl_plan *plan)
 {
     enum kl_status st = KL_OK;
 
-    if (w->wants != NULL) {
+    if (w->to_confirm != NULL) {
         st = kl_read_was_confirmed(w);
         if (st == KL_OK) {
             st = kl_find_group(w, w->fresh);
@@ -373,7 +395,7 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
         .arg = w,
     };
     plan->command = KL_BUF(0);
-    kl_work_park(w, KL_PHASE_COMMIT);
+    kl_work_park(w, KL_CALL_PROPOSING);
     st = kl_group_propose(w->call.group, &w->proposal);
     if (st != KL_OK) {
         kl_work_unpark(w);
@@ -398,11 +420,10 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
     case KL_STEP_PROPOSE:
         return propose(w, plan);
     case KL_STEP_REMOTE:
-        kl_remote_start(w, plan);
-        return KL_OK;
+        return kl_remote_start(w, plan);
     default:
         assert(plan->step == KL_STEP_WAIT);
-        kl_work_park(w, KL_PHASE_NODES);
+        kl_work_park(w, KL_CALL_OPERATION);
         plan->start(&w->call, wait_done, w);
         return KL_OK;
     }
@@ -418,7 +439,7 @@ static bool carry_out(struct kl_work *w, struct kl_plan *plan, enum kl_status *s
         *status = retry_without_cache(w, *status, plan);
         if (w->arena.no_memory) {
             *status = KL_NO_MEMORY;
-        } else if (w->wants != NULL) {
+        } else if (w->to_confirm != NULL) {
             *status = kl_read_confirm(w);
             if (*status == KL_OK) {
                 return true;
@@ -438,7 +459,7 @@ static bool carry_out(struct kl_work *w, struct kl_plan *plan, enum kl_status *s
             kl_buf_wipe(&next.command);
             *status = next.then(&w->call, *status, (struct kl_bytes){NULL, 0}, plan);
         } else if (++w->replans <= KL_REPLANS_MAX) {
-            forget(w);
+            discard_plan(w);
             *status = plan_read(w, plan);
         } else {
             *status = KL_CHANGED;
@@ -446,137 +467,186 @@ static bool carry_out(struct kl_work *w, struct kl_plan *plan, enum kl_status *s
     }
 }
 
-/* Passes the result of the completed step to the handler's continuation, which makes the next
- * plan. */
-static enum kl_status continue_after_step(struct kl_work *w, struct kl_plan *plan)
+/* ---- states ---- */
+
+/* The stay of a call on a worker. The functions that take it return true if the call is waiting and
+ * must not be touched any more. Otherwise `status` is the call's result. */
+struct run {
+    struct kl_runner *runner;
+    enum kl_slot slot; /* The concurrency slot that the worker holds. */
+    enum kl_status status;
+};
+
+void kl_work_set_state(struct kl_work *w, enum kl_call_state state)
 {
-    /* The remote step was redirected to another node, but the deadline has passed. */
-    if (w->remote_next != 0) {
-        w->remote_next = 0;
-        w->outcome = KL_TIMEOUT;
-    }
-    if (w->outcome == KL_TIMEOUT && w->may_become_outdated && kl_now_us(w->d) < w->deadline_us) {
-        w->call.time_ms = kl_time_ms(w->d);
-        plan->step = KL_STEP_AGAIN;
-        return KL_OK;
-    }
-    return w->then(&w->call, w->outcome, kl_buf_bytes(&w->result), plan);
+    static const enum kl_phase phases[] = {
+        [KL_CALL_RUNNING] = KL_PHASE_WORK,     [KL_CALL_NEEDS_SLOT] = KL_PHASE_SLOT,
+        [KL_CALL_CONFIRMING] = KL_PHASE_NODES, [KL_CALL_PROPOSING] = KL_PHASE_COMMIT,
+        [KL_CALL_REMOTE] = KL_PHASE_NODES,     [KL_CALL_OPERATION] = KL_PHASE_NODES,
+        [KL_CALL_HELD] = KL_PHASE_NODES,       [KL_CALL_WATCHING] = KL_PHASE_EVENTS,
+        [KL_CALL_FORWARDED] = KL_PHASE_NODES,
+    };
+    const bool watches_at_leader = state == KL_CALL_FORWARDED && kl_work_may_wait(w);
+
+    assert(state != KL_CALL_NEW && (state == KL_CALL_RUNNING) != (w->state == KL_CALL_RUNNING));
+    w->state = state;
+    kl_work_enter(w, watches_at_leader ? KL_PHASE_EVENTS : phases[state]);
 }
 
-/* Acquires the concurrency slot that a slow call needs, unless the call already holds it. Sets
- * *waits if the call was queued for the slot. */
-static enum kl_status take_slot(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
-                                bool *waits)
+/* Returns KL_OK unless it is too late to run the call's handler. */
+static enum kl_status check_deadline(const struct kl_work *w)
+{
+    return w->answered || w->entered_us >= w->deadline_us ? KL_TIMEOUT : KL_OK;
+}
+
+/* Acquires the concurrency slot that a slow call needs, unless the worker already holds it. */
+static bool take_slot(struct run *run, struct kl_work *w)
 {
     const enum kl_slot slot = w->call.slot;
-    enum kl_status st;
-
-    if (slot == *held) {
-        return KL_OK;
-    }
-    kl_runner_flush(r); /* Send the held replies now, so that the slow call does not delay them. */
-    st = kl_slot_begin(w, waits);
-    *held = st == KL_OK && !*waits ? slot : KL_SLOT_NONE;
-    return st;
-}
-
-/* Prepares a call, acquires its slot, and makes and carries out its first plan. Returns true if the
- * call is waiting. */
-static bool start(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
-                  enum kl_status *status)
-{
-    struct kl_plan plan = {.step = KL_STEP_REPLY};
     bool waits = false;
 
-    if (w->answered || w->entered_us >= w->deadline_us) {
-        *status = KL_TIMEOUT;
-        return false;
+    if (slot != run->slot) {
+        kl_runner_flush(run->runner); /* The slow call must not delay the held replies. */
+        run->status = kl_slot_begin(w, &waits);
+        run->slot = run->status == KL_OK && !waits ? slot : KL_SLOT_NONE;
     }
-    *status = w->call.route == NULL ? kl_prepare(w) : KL_OK;
-    while (*status == KL_OK) {
-        *status = take_slot(r, w, held, &waits);
-        if (waits) {
-            return true;
-        }
-        *status = *status == KL_OK ? plan_first(w, &plan) : *status;
-        if (*status != KL_CHANGED || w->call.slot == *held) {
-            break;
-        }
-        forget(w); /* The handler asked for a concurrency slot; plan again while holding it. */
-        *status = KL_OK;
-    }
-    return carry_out(w, &plan, status);
+    return waits;
 }
 
-/* Starts a call again that was held for a vault move, unless it must wait longer. Returns true if
- * the call is waiting. */
-static bool start_held(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
-                       enum kl_status *status)
+/* Runs the handler from its start, and carries out its plans. */
+static bool run_handler(struct run *run, struct kl_work *w)
 {
-    if (kl_moved_resume(w, status)) {
+    struct kl_plan first = {.step = KL_STEP_REPLY};
+
+    run->status = check_deadline(w);
+    if (run->status != KL_OK) {
+        return false;
+    }
+    while (!take_slot(run, w)) {
+        if (run->status == KL_OK) {
+            run->status = plan_first(w, &first);
+        }
+        if (run->status != KL_CHANGED || w->call.slot == run->slot) {
+            return carry_out(w, &first, &run->status);
+        }
+        discard_plan(w); /* The handler asked for a slot, and runs again while holding it. */
+    }
+    return true;
+}
+
+/* Continues after the checks of prepare.c, whose result is in run->status. Their lookup of the
+ * vault may need a confirmed leader, or a second attempt without the cache. */
+static bool continue_after_checks(struct run *run, struct kl_work *w)
+{
+    struct kl_plan none = {.step = KL_STEP_REPLY};
+
+    return run->status == KL_OK ? run_handler(run, w) : carry_out(w, &none, &run->status);
+}
+
+/* Passes the result of the completed step to the handler's continuation, which makes the next
+ * plan. */
+static bool continue_after_step(struct run *run, struct kl_work *w)
+{
+    struct kl_plan next = {.step = KL_STEP_REPLY};
+
+    if (w->outcome == KL_TIMEOUT && w->may_become_outdated && kl_now_us(w->d) < w->deadline_us) {
+        w->call.time_ms = kl_time_ms(w->d);
+        next.step = KL_STEP_AGAIN;
+        run->status = KL_OK;
+    } else {
+        run->status = w->then(&w->call, w->outcome, kl_buf_bytes(&w->result), &next);
+    }
+    return carry_out(w, &next, &run->status);
+}
+
+/* Starts a call again that was held for a vault move, unless it must wait longer. */
+static bool continue_after_hold(struct run *run, struct kl_work *w)
+{
+    if (kl_moved_resume(w, &run->status)) {
         return true;
     }
-    if (*status != KL_OK) {
+    if (run->status != KL_OK) {
         w->home = 0; /* The call must not be held again. */
         return false;
     }
-    forget(w);
-    w->then = NULL;
+    discard_plan(w);
     w->proposal.done = NULL;
     w->index = 0;
     w->replans = w->confirmed_n = 0;
     w->fresh = true;
-    return start(r, w, held, status);
+    return run_handler(run, w);
 }
 
 /* Starts a call again that has waited for events. The handler keeps its state, which says how much
- * of the feed it can skip. Returns true if the call is waiting. */
-static bool start_after_wait(struct kl_runner *r, struct kl_work *w, enum kl_slot *held,
-                             enum kl_status *status)
+ * of the feed it can skip. */
+static bool continue_after_events(struct run *run, struct kl_work *w)
 {
-    kl_pb_wipe_free(w->call.response, &kl_pb_allocator);
-    w->call.response = NULL;
-    w->wait.resumes = false;
+    const struct kl_event_interest interest = *kl_events_interest(&w->call);
+
+    free_plan(w);
+    w->call.state = kl_arena_bytes(&w->arena, kl_bytes_of(&interest, sizeof interest)).data;
     w->hold = (struct kl_hold){.status = KL_OK};
     w->replans = w->confirmed_n = 0;
-    *status = w->stopped ? KL_UNAVAILABLE : w->outcome;
-    *status = *status == KL_OK ? kl_prepare_again(w) : *status;
-    return *status == KL_OK && start(r, w, held, status);
+    run->status = w->outcome == KL_OK ? kl_prepare_again(w) : w->outcome;
+    return continue_after_checks(run, w);
+}
+
+/* Continues a call that has left `state`. */
+static bool continue_from(enum kl_call_state state, struct run *run, struct kl_work *w)
+{
+    switch (state) {
+    case KL_CALL_NEW:
+        run->status = check_deadline(w);
+        run->status = run->status == KL_OK ? kl_prepare(w) : run->status;
+        return continue_after_checks(run, w);
+    case KL_CALL_NEEDS_SLOT:
+    case KL_CALL_CONFIRMING:
+        return run_handler(run, w);
+    case KL_CALL_PROPOSING:
+    case KL_CALL_OPERATION:
+        return continue_after_step(run, w);
+    case KL_CALL_REMOTE:
+        return kl_remote_continue(w) || continue_after_step(run, w);
+    case KL_CALL_HELD:
+        return continue_after_hold(run, w);
+    case KL_CALL_WATCHING:
+        return continue_after_events(run, w);
+    case KL_CALL_FORWARDED:
+        return kl_forward_continue(w, &run->status);
+    case KL_CALL_RUNNING:
+        break;
+    }
+    assert(!"a running call is never in the queue");
+    return false;
+}
+
+/* Lets a call wait that has a result, if a later attempt or another node can give a better one. */
+static bool postpone_reply(struct run *run, struct kl_work *w)
+{
+    return kl_moved_hold(w, &run->status) || kl_forward_start(w, &run->status) ||
+           kl_wait_start(w, run->status);
 }
 
 void kl_serve(struct kl_runner *r, struct kl_work *w)
 {
-    struct kl_dispatch *d = r->d;
-    struct kl_plan plan = {.step = KL_STEP_REPLY};
-    enum kl_status st = KL_UNAVAILABLE;
+    const enum kl_call_state state = w->state;
+    struct run run = {.runner = r, .slot = KL_SLOT_NONE, .status = KL_UNAVAILABLE};
     bool waits = false;
-    enum kl_slot held = KL_SLOT_NONE;
 
-    kl_work_enter(w, KL_PHASE_WORK);
-    /* A slot that was passed to this call must be taken and released even if the call has timed
-     * out. */
-    if (w->called && kl_slot_begin(w, &waits) == KL_OK) {
-        held = w->call.slot;
+    kl_work_set_state(w, KL_CALL_RUNNING);
+    /* A slot that was passed to this call must be taken and released even after a timeout. */
+    if (state == KL_CALL_NEEDS_SLOT && kl_slot_begin(w, &waits) == KL_OK) {
+        run.slot = w->call.slot;
     }
-    if (w->forward.to != 0) {
-        waits = kl_forward_continue(w, &st);
-    } else if (w->wait.resumes) {
-        waits = start_after_wait(r, w, &held, &st);
-    } else if (w->hold.status != KL_OK) {
-        waits = start_held(r, w, &held, &st);
-    } else if (!w->stopped && (w->then == NULL || w->wants != NULL)) {
-        waits = start(r, w, &held, &st);
-    } else if (!w->stopped && w->remote_next != 0 && !w->answered) {
-        kl_remote_again(w);
-        waits = true;
+    if (state == KL_CALL_FORWARDED) {
+        waits = continue_from(state, &run, w); /* The leader's reply is final. */
     } else if (!w->stopped) {
-        st = continue_after_step(w, &plan);
-        waits = carry_out(w, &plan, &st);
+        waits = continue_from(state, &run, w) || postpone_reply(&run, w);
     }
-    if (!waits && !kl_moved_hold(w, &st) && !kl_forward_start(w, &st) && !kl_wait_start(w, st)) {
-        finish(r, w, st);
+    if (!waits) {
+        finish(r, w, run.status);
     }
-    if (held != KL_SLOT_NONE) {
-        kl_slot_end(d, held);
+    if (run.slot != KL_SLOT_NONE) {
+        kl_slot_end(r->d, run.slot);
     }
 }

@@ -113,7 +113,7 @@ static bool hand_over(struct kl_work *w)
         atomic_fetch_add(&waits->calls, 1);
         waits->bytes += w->size;
         d->untimed++;
-        w->wait.resumes = true;
+        kl_work_set_state(w, KL_CALL_WATCHING);
         w->next = waits->arrivals;
         waits->arrivals = w;
     }
@@ -126,18 +126,17 @@ static bool hand_over(struct kl_work *w)
 
 bool kl_wait_start(struct kl_work *w, enum kl_status status)
 {
-    if (status != KL_OK || w->forward.to != 0 || kl_events_interest(&w->call) == NULL) {
+    if (status != KL_OK || kl_events_interest(&w->call) == NULL) {
         return false;
     }
-    w->wait.until_us = end_of_wait_us(w);
-    if (kl_now_us(w->d) >= w->wait.until_us || kl_caller_gone(w)) {
+    w->wait_until_us = end_of_wait_us(w);
+    if (kl_now_us(w->d) >= w->wait_until_us || kl_caller_gone(w)) {
         return false;
     }
     /* A waiting call must not keep the keys in memory after the node has been sealed. */
     kl_shared_release(w->ring);
     w->ring = NULL;
     w->call.keyring = NULL;
-    kl_work_enter(w, KL_PHASE_EVENTS);
     if (hand_over(w)) {
         return true;
     }
@@ -189,7 +188,7 @@ static void add(struct kl_waits *waits, struct kl_work *w)
     }
     watch->applied = w->read.applied < watch->applied ? w->read.applied : watch->applied;
     watch->index = interest->index < watch->index ? interest->index : watch->index;
-    watch->until_us = w->wait.until_us < watch->until_us ? w->wait.until_us : watch->until_us;
+    watch->until_us = w->wait_until_us < watch->until_us ? w->wait_until_us : watch->until_us;
     w->outcome = KL_OK;
     w->next = watch->calls;
     watch->calls = w;
@@ -243,7 +242,7 @@ static void examine(struct kl_waits *waits, struct watch *watch, const struct pa
     while (*at != NULL) {
         struct kl_work *w = *at;
 
-        if (all || pass->now_us >= w->wait.until_us || (pass->check && kl_caller_gone(w)) ||
+        if (all || pass->now_us >= w->wait_until_us || (pass->check && kl_caller_gone(w)) ||
             (some && kl_event_sets_meet(&changed, &kl_events_interest(&w->call)->objects))) {
             struct kl_event_interest *interest = kl_events_interest(&w->call);
 
@@ -252,7 +251,7 @@ static void examine(struct kl_waits *waits, struct watch *watch, const struct pa
             resume(waits, w);
         } else {
             watch->until_us =
-                w->wait.until_us < watch->until_us ? w->wait.until_us : watch->until_us;
+                w->wait_until_us < watch->until_us ? w->wait_until_us : watch->until_us;
             at = &w->next;
         }
     }

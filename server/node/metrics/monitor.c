@@ -139,14 +139,13 @@ static void on_expose(void *arg, struct kl_exposition *e)
 
 /* ---- revocation lists ---- */
 
-enum { DOWNLOAD_MS = 2000, HOPS_MAX = 3 };
+enum { DOWNLOAD_MS = 2000 };
 
 /* A call for a list. It starts on this node and follows the redirects to the vault's leader. */
 struct list_call {
     struct kl_node *node;
     struct kl_leader_ask ask;
     struct kl_download *download;
-    unsigned hops;
 };
 
 static void list_heard(void *arg, enum kl_status status, struct kl_bytes response, uint64_t leader)
@@ -154,9 +153,8 @@ static void list_heard(void *arg, enum kl_status status, struct kl_bytes respons
     struct list_call *c = arg;
     Kluis__V1__CertificateGetCrlResponse *r = NULL;
 
-    if (status == KL_NOT_LEADER && leader != 0 && c->hops++ < HOPS_MAX &&
-        !atomic_load(&c->node->stopping) &&
-        kl_leader_ask_send(&c->ask, c->node->dispatch, leader, DOWNLOAD_MS) == KL_OK) {
+    if (status == KL_NOT_LEADER && !atomic_load(&c->node->stopping) &&
+        kl_leader_ask_follow(&c->ask, c->node->dispatch, leader, DOWNLOAD_MS) == KL_OK) {
         return;
     }
     if (status == KL_OK) {
@@ -208,7 +206,7 @@ static void on_download(void *arg, const char *path, struct kl_download *downloa
         kl_download_end(download, KL_NO_MEMORY, kl_bytes_of(NULL, 0));
         return;
     }
-    *c = (struct list_call){m->node, {.done = list_heard, .arg = c}, download, 0};
+    *c = (struct list_call){m->node, {.done = list_heard, .arg = c}, download};
     st = pack_list_call(path, &c->ask);
     (void)pthread_mutex_lock(&m->lock);
     if (st == KL_OK) {

@@ -215,10 +215,23 @@ static uint64_t counted_clock(void *ctx)
     return stopped_us != 0 ? stopped_us : kl_real_clock.mono_us(kl_real_clock.ctx);
 }
 
+/* Keeps the retries on this node. A redirect is followed in any case. */
+static bool never_connected(void *ctx, uint64_t node_id)
+{
+    (void)ctx;
+    (void)node_id;
+    return false;
+}
+
 /* Opens a gateway whose calls are all answered with `status`. */
 static void open_gate(enum kl_status status)
 {
-    static const struct kl_node_view node = {.node_id = 1, .hosts.domain = "kluis.test"};
+    static struct kl_node_info nodes[] = {{.node_id = 1}, {.node_id = 2}};
+    static const struct kl_node_view node = {.node_id = 1,
+                                             .nodes = nodes,
+                                             .nodes_n = 2,
+                                             .connected = never_connected,
+                                             .hosts.domain = "kluis.test"};
     static const struct kl_clock clock = {.mono_us = counted_clock};
     const struct kl_gate_options o = {.peers = &peers,
                                       .node = &node,

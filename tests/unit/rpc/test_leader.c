@@ -94,6 +94,41 @@ TEST(leader, a_hint_needs_a_connection)
     fix_free(f);
 }
 
+/* A witness receives only the calls between nodes that need no keys. */
+TEST(leader, witness_rule)
+{
+    static const struct kl_node_info nodes[] = {{.node_id = 1}, {.node_id = 2, .witness = true}};
+    const struct kl_node_view view = {.nodes = nodes, .nodes_n = 2};
+    size_t n = 0, allowed = 0;
+    const struct kl_route *routes = kl_routes(&n);
+
+    for (const struct kl_route *route = routes; route < routes + n; route++) {
+        CHECK(!kl_leader_may_receive(&view, route, 0));
+        CHECK(kl_leader_may_receive(&view, route, 1));
+        CHECK_EQ(kl_leader_may_receive(&view, route, 3), route->permission == KL_PERMISSION_NODE);
+        if (kl_leader_may_receive(&view, route, 2)) {
+            CHECK(route->permission == KL_PERMISSION_NODE && route->keyless);
+            allowed++;
+        }
+    }
+    CHECK(allowed > 0);
+}
+
+/* Two nodes that name each other as the leader cannot keep a call circling. */
+TEST(leader, hops_are_limited)
+{
+    static const struct kl_node_info nodes[] = {{.node_id = 1}, {.node_id = 2}};
+    const struct kl_node_view view = {.nodes = nodes, .nodes_n = 2};
+    const struct kl_route *route = kl_route_find("/kluis.v1.Secrets/Get");
+    struct kl_hops hops = {0};
+
+    for (unsigned i = 0; i < KL_HOPS_MAX; i++) {
+        CHECK(kl_hops_follow(&hops, &view, route, 1 + i % 2));
+        CHECK(!kl_hops_follow(&hops, &view, route, hops.target));
+    }
+    CHECK(!kl_hops_follow(&hops, &view, route, 3 - hops.target));
+}
+
 /* At its call limits a node still runs internal methods, but none that clients may call. */
 TEST(leader, only_its_own_work_passes_the_caps)
 {
