@@ -30,13 +30,13 @@ enum { SHORTCUT_MS = 100 };
 /* Returns the entry for the exchange's client and vault, or NULL if the call is not for a vault. */
 static struct kl_shortcut *shortcut_of(const struct kl_exchange *x, uint64_t *key)
 {
-    const struct kl_asking *a = x->asking;
+    const struct kl_gate_rpc *rpc = x->rpc;
 
-    if (x->host.front != KL_FRONT_VAULT || a->call->scope != KL_SCOPE_VAULT || a->only != 0) {
+    if (x->host.front != KL_FRONT_VAULT || rpc->route->scope != KL_SCOPE_VAULT || rpc->only != 0) {
         return NULL;
     }
-    *key =
-        kl_hash(kl_hash(KL_HASH_START, a->remote, strlen(a->remote)), x->vault, strlen(x->vault));
+    *key = kl_hash(kl_hash(KL_HASH_START, rpc->remote, strlen(rpc->remote)), x->vault,
+                   strlen(x->vault));
     return &x->gate->shortcuts[*key % KL_SHORTCUTS];
 }
 
@@ -46,7 +46,7 @@ static void note_shortcut(const struct kl_exchange *x)
     struct kl_shortcut *shortcut = shortcut_of(x, &key);
 
     if (shortcut != NULL) {
-        atomic_store(&shortcut->node_id, x->asking->hops.target);
+        atomic_store(&shortcut->node_id, x->rpc->hops.target);
         atomic_store(&shortcut->until_us,
                      kl_clock_mono_us(x->o->clock) + SHORTCUT_MS * UINT64_C(1000));
         atomic_store(&shortcut->key, key);
@@ -62,71 +62,60 @@ static uint64_t first_node(const struct kl_exchange *x)
     return shortcut != NULL && atomic_load(&shortcut->key) == key &&
                    kl_clock_mono_us(x->o->clock) < atomic_load(&shortcut->until_us)
                ? atomic_load(&shortcut->node_id)
-               : x->asking->only;
+               : x->rpc->only;
 }
 
 /* ---- handling replies ---- */
 
 /* Returns true if the status shows that the caller's token is valid. The gateway must infer this,
  * because a remote node does not report it. */
-static bool is_proof(const struct kl_asking *a, enum kl_status status)
+static bool is_proof(const struct kl_gate_rpc *rpc, enum kl_status status)
 {
     return (status == KL_OK || status == KL_FORBIDDEN || status == KL_NOT_FOUND) &&
-           (a->call->permission != KL_PERMISSION_NONE || a->call->known);
+           (rpc->route->permission != KL_PERMISSION_NONE || rpc->route->known);
 }
 
-static void finish(struct kl_exchange *x, enum kl_status status, struct kl_heard *heard)
+static void finish(struct kl_exchange *x, enum kl_status status, struct kl_decoded_reply *decoded)
 {
-    struct kl_asking *a = x->asking;
+    struct kl_gate_rpc *rpc = x->rpc;
 
-    if (status == KL_TIMEOUT && a->refusal != NULL) {
-        heard = a->refusal; /* It says what the call has waited for. */
+    if (status == KL_TIMEOUT && rpc->refusal != NULL) {
+        decoded = rpc->refusal; /* It says what the call has waited for. */
     }
-    if (is_proof(a, status)) {
+    if (is_proof(rpc, status)) {
         kl_http_known(x->http);
-        if (a->redirected) {
+        if (rpc->redirected) {
             note_shortcut(x);
         }
     }
-    if (heard != NULL && heard->reply->emergency) {
-        a->emergency = true;
-        a->age_ms = heard->reply->age_ms > a->age_ms ? heard->reply->age_ms : a->age_ms;
+    if (decoded != NULL && decoded->reply->emergency) {
+        rpc->emergency = true;
+        rpc->age_ms = decoded->reply->age_ms > rpc->age_ms ? decoded->reply->age_ms : rpc->age_ms;
     }
-    kl_buf_wipe(&a->request);
-    a->status = status;
-    a->last = heard;
-    a->then(x, status, heard == NULL ? NULL : heard->reply, heard == NULL ? NULL : heard->response);
+    rpc->status = status;
+    rpc->last = decoded;
+    rpc->then(x, status, decoded == NULL ? NULL : decoded->reply,
+              decoded == NULL ? NULL : decoded->response);
 }
 
-/* Decodes a reply and its response, keeps both in the exchange, and sets *status. Returns NULL if
- * memory runs out or the reply is malformed. */
-static struct kl_heard *hear(struct kl_exchange *x, struct kl_bytes packed, enum kl_status *status)
+/* Decodes a reply and its response, and sets *status. Returns NULL if memory runs out or the reply
+ * is malformed. */
+static struct kl_decoded_reply *decode_reply(struct kl_exchange *x, struct kl_bytes packed,
+                                             enum kl_status *status)
 {
-    struct kl_heard *heard = kl_gate_keep(x, sizeof *heard);
-    ProtobufCMessage *reply = NULL;
-    enum kl_status st;
+    struct kl_decoded_reply *decoded = kl_arena_alloc(&x->arena, sizeof *decoded);
 
-    if (heard == NULL) {
-        *status = KL_NO_MEMORY;
+    *status = decoded == NULL ? KL_NO_MEMORY : kl_reply_unpack(packed, &x->arena, &decoded->reply);
+    if (*status != KL_OK) {
         return NULL;
     }
-    st = kl_reply_unpack(packed, &heard->reply_memory, &heard->reply);
-    if (st != KL_OK) {
-        *status = st;
-        return NULL;
-    }
-    heard->next = x->asking->heard;
-    x->asking->heard = heard;
-    *status = kl_status_from_name(heard->reply->status);
+    *status = kl_status_from_name(decoded->reply->status);
     if (*status == KL_OK) {
-        st = kl_wire_unpack_response(
-            x->asking->call->response,
-            kl_bytes_of(heard->reply->payload.data, heard->reply->payload.len),
-            &heard->response_memory, &reply);
-        heard->response = reply;
-        *status = st;
+        *status =
+            kl_wire_unpack_response(x->rpc->route->response, kl_pb_view(decoded->reply->payload),
+                                    &x->arena, &decoded->response);
     }
-    return heard;
+    return decoded;
 }
 
 /* ---- retries ---- */
@@ -136,19 +125,19 @@ static void send_call(struct kl_exchange *x);
 static void ask_later(struct kl_exchange *x)
 {
     struct kl_gate *gate = x->gate;
-    struct kl_asking *a = x->asking;
+    struct kl_gate_rpc *rpc = x->rpc;
     bool ending;
 
-    a->pause_ms = a->pause_ms == 0 ? PAUSE_MIN_MS : a->pause_ms * 2;
-    a->pause_ms = a->pause_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : a->pause_ms;
-    a->again_us = kl_clock_mono_us(x->o->clock) + a->pause_ms * UINT64_C(1000);
+    rpc->pause_ms = rpc->pause_ms == 0 ? PAUSE_MIN_MS : rpc->pause_ms * 2;
+    rpc->pause_ms = rpc->pause_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : rpc->pause_ms;
+    rpc->again_us = kl_clock_mono_us(x->o->clock) + rpc->pause_ms * UINT64_C(1000);
     (void)pthread_mutex_lock(&gate->lock);
-    ending = gate->ending || a->only != 0 || kl_http_gone(x->http);
+    ending = gate->ending || rpc->only != 0 || kl_http_gone(x->http);
     if (!ending) {
         if (gate->waiting == NULL) {
             (void)pthread_cond_signal(&gate->changed);
         }
-        a->next = gate->waiting;
+        rpc->next = gate->waiting;
         gate->waiting = x;
     }
     (void)pthread_mutex_unlock(&gate->lock);
@@ -167,12 +156,12 @@ static struct kl_exchange *take_due(struct kl_gate *gate, uint64_t now)
     while (*at != NULL) {
         struct kl_exchange *x = *at;
 
-        if (gate->ending || x->asking->again_us <= now) {
-            *at = x->asking->next;
-            x->asking->next = due;
+        if (gate->ending || x->rpc->again_us <= now) {
+            *at = x->rpc->next;
+            x->rpc->next = due;
             due = x;
         } else {
-            at = &x->asking->next;
+            at = &x->rpc->next;
         }
     }
     return due;
@@ -214,7 +203,7 @@ static void *ask_again(void *arg)
         while (due != NULL) {
             struct kl_exchange *x = due;
 
-            due = x->asking->next;
+            due = x->rpc->next;
             if (ending) {
                 finish(x, KL_UNAVAILABLE, NULL);
             } else {
@@ -254,19 +243,19 @@ void kl_gate_again_stop(struct kl_gate *gate)
 
 /* Returns the next node to try, in round-robin order. Skips witnesses and removed or disconnected
  * nodes, and returns this node if no other is left. */
-static uint64_t another(const struct kl_exchange *x)
+static uint64_t next_node(const struct kl_exchange *x)
 {
     const struct kl_node_view *node = x->o->node;
     const size_t n = atomic_load(&node->nodes_n);
     size_t from = 0;
 
-    while (from < n && node->nodes[from].node_id != x->asking->hops.target) {
+    while (from < n && node->nodes[from].node_id != x->rpc->hops.target) {
         from++;
     }
     for (size_t i = 1; i < n; i++) {
         const struct kl_node_info *other = &node->nodes[(from + i) % n];
 
-        if (kl_leader_may_receive(node, x->asking->call, other->node_id) &&
+        if (kl_leader_may_receive(node, x->rpc->route, other->node_id) &&
             (atomic_load(&other->marks) & KL_NODE_REMOVED) == 0 &&
             (other->node_id == node->node_id || node->connected(node->ctx, other->node_id))) {
             return other->node_id;
@@ -287,7 +276,7 @@ static bool may_be_old(const struct kl_exchange *x)
                                          "/kluis.v1.Keys/Verify",    "/kluis.v1.Vaults/Random"};
 
     for (size_t i = 0; i < sizeof posted / sizeof posted[0]; i++) {
-        if (strcmp(x->asking->call->method, posted[i]) == 0) {
+        if (strcmp(x->rpc->route->method, posted[i]) == 0) {
             return true;
         }
     }
@@ -301,58 +290,59 @@ static bool may_be_old(const struct kl_exchange *x)
 static bool search_leader(struct kl_exchange *x)
 {
     const struct kl_node_view *node = x->o->node;
-    struct kl_asking *a = x->asking;
+    struct kl_gate_rpc *rpc = x->rpc;
 
-    if (a->offered_by == 0 || a->accepts_emergency) {
+    if (rpc->offered_by == 0 || rpc->accepts_emergency) {
         return false;
     }
-    while (a->searched < atomic_load(&node->nodes_n)) {
-        const struct kl_node_info *other = &node->nodes[a->searched++];
+    while (rpc->searched < atomic_load(&node->nodes_n)) {
+        const struct kl_node_info *other = &node->nodes[rpc->searched++];
 
-        if (kl_leader_may_receive(node, x->asking->call, other->node_id) &&
-            other->node_id != node->node_id && other->node_id != a->offered_by &&
+        if (kl_leader_may_receive(node, x->rpc->route, other->node_id) &&
+            other->node_id != node->node_id && other->node_id != rpc->offered_by &&
             node->connected(node->ctx, other->node_id)) {
-            a->to = other->node_id;
+            rpc->to = other->node_id;
             return true;
         }
     }
-    a->accepts_emergency = true;
-    a->to = a->offered_by;
+    rpc->accepts_emergency = true;
+    rpc->to = rpc->offered_by;
     return true;
 }
 
 /* ---- replies ---- */
 
-static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
+static void handle_reply(struct kl_exchange *x, struct kl_bytes packed)
 {
-    struct kl_asking *a = x->asking;
+    struct kl_gate_rpc *rpc = x->rpc;
     enum kl_status status;
-    struct kl_heard *heard = hear(x, packed, &status);
-    const bool from_this_node = a->hops.target == x->o->node->node_id;
+    struct kl_decoded_reply *decoded = decode_reply(x, packed, &status);
+    const bool from_this_node = rpc->hops.target == x->o->node->node_id;
     const uint64_t leader =
-        heard != NULL && heard->reply->leader != NULL ? heard->reply->leader->node_id : 0;
+        decoded != NULL && decoded->reply->leader != NULL ? decoded->reply->leader->node_id : 0;
 
-    if (a->only != 0) {
-        finish(x, status, heard);
+    if (rpc->only != 0) {
+        finish(x, status, decoded);
         return;
     }
-    if (status == KL_NOT_LEADER && kl_hops_follow(&a->hops, x->o->node, a->call, leader)) {
-        a->redirected = from_this_node;
-        a->to = leader;
+    if (status == KL_NOT_LEADER && kl_hops_follow(&rpc->hops, x->o->node, rpc->route, leader)) {
+        rpc->redirected = from_this_node;
+        rpc->to = leader;
         send_call(x);
         return;
     }
-    if (a->unknown && (status == KL_NO_SPACE || status == KL_EXHAUSTED)) {
+    if (rpc->unknown && (status == KL_NO_SPACE || status == KL_EXHAUSTED)) {
         /* Retry, because this refusal does not show whether the earlier attempt was committed. */
-        a->to = a->hops.target;
+        rpc->to = rpc->hops.target;
         ask_later(x);
         return;
     }
-    if (a->call->write && (status == KL_UNAVAILABLE || status == KL_CLOSED)) {
-        a->unknown = true;
+    if (rpc->route->write && (status == KL_UNAVAILABLE || status == KL_CLOSED)) {
+        rpc->unknown = true;
     }
-    if (heard != NULL && heard->reply->emergency_offered && a->offered_by == 0 && may_be_old(x)) {
-        a->offered_by = a->hops.target;
+    if (decoded != NULL && decoded->reply->emergency_offered && rpc->offered_by == 0 &&
+        may_be_old(x)) {
+        rpc->offered_by = rpc->hops.target;
     }
     switch (status) {
     case KL_NOT_LEADER:
@@ -360,24 +350,24 @@ static void heard_reply(struct kl_exchange *x, struct kl_bytes packed)
     case KL_CLOSED:
     case KL_SEALED:
     case KL_TOO_OLD:
-        a->refusal = heard;
-        a->hops.count = 0;
+        rpc->refusal = decoded;
+        rpc->hops.count = 0;
         if (search_leader(x)) {
             send_call(x);
             return;
         }
-        a->to = another(x);
+        rpc->to = next_node(x);
         ask_later(x);
         return;
     default:
-        finish(x, status, heard);
+        finish(x, status, decoded);
     }
 }
 
 static void local_reply(void *arg, uint32_t stream, struct kl_bytes reply)
 {
     (void)stream;
-    heard_reply(arg, reply);
+    handle_reply(arg, reply);
 }
 
 static void wake(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
@@ -394,7 +384,7 @@ static void run_long_reply(struct kl_job *job)
 {
     const struct long_reply *r = (struct long_reply *)job;
 
-    heard_reply(r->x, kl_bytes_of(r->packed, r->len));
+    handle_reply(r->x, kl_bytes_of(r->packed, r->len));
 }
 
 /*
@@ -406,10 +396,10 @@ static bool pass_to_pool(struct kl_exchange *x, struct kl_bytes reply)
 {
     struct long_reply *r;
 
-    if (reply.len <= KL_FRAME_BODY_MAX || x->asking->then == wake) {
+    if (reply.len <= KL_FRAME_BODY_MAX || x->rpc->then == wake) {
         return false;
     }
-    r = kl_gate_keep(x, sizeof *r + reply.len);
+    r = kl_arena_alloc(&x->arena, sizeof *r + reply.len);
     if (r == NULL) {
         return false;
     }
@@ -426,13 +416,13 @@ static void peer_reply(void *arg, enum kl_status status, struct kl_bytes reply)
 
     if (status == KL_OK) {
         if (!pass_to_pool(x, reply)) {
-            heard_reply(x, reply);
+            handle_reply(x, reply);
         }
         return;
     }
-    x->asking->unknown = x->asking->call->write;
+    x->rpc->unknown = x->rpc->route->write;
     if (!search_leader(x)) {
-        x->asking->to = another(x);
+        x->rpc->to = next_node(x);
     }
     ask_later(x);
 }
@@ -443,7 +433,7 @@ static void hold(void *arg)
 {
     struct kl_exchange *x = arg;
 
-    (void)atomic_fetch_add(&x->asking->refs, 1);
+    (void)atomic_fetch_add(&x->rpc->refs, 1);
     kl_http_hold(x->http);
 }
 
@@ -472,106 +462,103 @@ static void known(void *arg)
 
 /* ---- sending ---- */
 
-static enum kl_status pack(const struct kl_exchange *x, unsigned left_ms, struct kl_buf *out)
+static enum kl_status send_to_dispatcher(struct kl_exchange *x, const struct kl_call_head *head)
 {
-    const struct kl_asking *a = x->asking;
-    const struct kl_call_for call = {
-        .method = a->call->method,
-        .deadline_ms = left_ms,
-        .request_id = kl_bytes_of(a->request_id, a->call->write ? KL_ID_LEN : 0),
-        .authorization = kl_http_header(x->head, "Authorization"),
-        .remote = a->remote,
-        .audience = a->audience,
-        .stale = a->only != 0,
-        .decline_emergency = !a->accepts_emergency,
-    };
-
-    return kl_call_pack_for(&call, kl_buf_bytes(&a->request), out);
-}
-
-/* Sends one attempt of the current call. The reply may arrive and end the exchange before this
- * function returns. */
-static void send_call(struct kl_exchange *x)
-{
-    struct kl_asking *a = x->asking;
-    const uint64_t now = kl_clock_mono_us(x->o->clock);
-    const unsigned left_ms = now < x->deadline_us ? (unsigned)((x->deadline_us - now) / 1000) : 0;
-    const uint64_t self = x->o->node->node_id;
-    const uint64_t to = a->to == 0 ? self : a->to;
-    struct kl_origin origin = {.from_node = self,
+    struct kl_origin origin = {.from_node = x->o->node->node_id,
                                .reply = local_reply,
                                .arg = x,
                                .hold = hold,
                                .release = let_go,
                                .gone = gone,
                                .known = known};
-    struct kl_buf call = KL_BUF(KL_MESSAGE_MAX);
-    enum kl_status st = left_ms == 0 ? KL_TIMEOUT : pack(x, left_ms, &call);
 
-    a->hops.target = to;
-    a->to = 0;
-    if (st != KL_OK) {
-        kl_buf_wipe(&call);
-        finish(x, st, NULL);
-        return;
-    }
-    if (to == self) {
-        memcpy(origin.remote, a->remote, sizeof origin.remote);
-        /* The dispatcher takes ownership of `call`. */
-        kl_dispatch_calls(x->o->dispatch, &kl_rpc_front_end, &call, &origin, 1);
-        return;
-    }
-    st = *x->o->peers == NULL
-             ? KL_UNAVAILABLE
-             : kl_peers_call(*x->o->peers, to, kl_buf_bytes(&call), left_ms, peer_reply, x);
-    kl_buf_wipe(&call);
-    if (st != KL_OK) {
+    memcpy(origin.remote, x->rpc->remote, sizeof origin.remote);
+    return kl_dispatch_message(x->o->dispatch, &origin, head, x->rpc->request);
+}
+
+/* Fails only if the call cannot be packed. A peer that is not connected leads to a retry. */
+static enum kl_status send_to_peer(struct kl_exchange *x, const struct kl_call_head *head)
+{
+    struct kl_peers *peers = *x->o->peers;
+    struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
+    const enum kl_status st = kl_call_pack_message(head, x->rpc->request, &packed);
+
+    if (st == KL_OK &&
+        (peers == NULL || kl_peers_call(peers, x->rpc->hops.target, kl_buf_bytes(&packed),
+                                        head->deadline_ms, peer_reply, x) != KL_OK)) {
         (void)search_leader(x);
         ask_later(x);
+    }
+    kl_buf_wipe(&packed);
+    return st;
+}
+
+/* Sends one attempt of the current call. The reply may arrive and end the exchange before this
+ * function returns. */
+static void send_call(struct kl_exchange *x)
+{
+    struct kl_gate_rpc *rpc = x->rpc;
+    const uint64_t now_us = kl_clock_mono_us(x->o->clock);
+    const uint64_t self = x->o->node->node_id;
+    const struct kl_call_head head = {
+        .method = rpc->route->method,
+        .deadline_ms = now_us < x->deadline_us ? (unsigned)((x->deadline_us - now_us) / 1000) : 0,
+        .request_id = kl_bytes_of(rpc->request_id, rpc->route->write ? KL_ID_LEN : 0),
+        .authorization = kl_http_header(x->head, "Authorization"),
+        .remote = rpc->remote,
+        .audience = rpc->audience,
+        .consistency =
+            rpc->only != 0 ? KLUIS__V1__CONSISTENCY__STALE : KLUIS__V1__CONSISTENCY__LINEARIZABLE,
+        .decline_emergency = !rpc->accepts_emergency,
+    };
+    enum kl_status st = KL_TIMEOUT;
+
+    rpc->hops.target = rpc->to == 0 ? self : rpc->to;
+    rpc->to = 0;
+    if (head.deadline_ms != 0) {
+        st = rpc->hops.target == self ? send_to_dispatcher(x, &head) : send_to_peer(x, &head);
+    }
+    if (st != KL_OK) {
+        finish(x, st, NULL);
     }
 }
 
 /* Derives the request id for the exchange's next write. Each write gets a different id, and a
  * client that repeats its HTTP request gets the same ids again. */
-static void next_id(struct kl_asking *a, const EVP_MD *sha256)
+static void next_id(struct kl_gate_rpc *rpc, const EVP_MD *sha256)
 {
     uint8_t digest[EVP_MAX_MD_SIZE];
-    uint8_t text[sizeof a->seed + 4];
+    uint8_t text[sizeof rpc->seed + 4];
 
-    memcpy(text, a->seed, sizeof a->seed);
-    kl_put_be32(text + sizeof a->seed, a->writes++);
+    memcpy(text, rpc->seed, sizeof rpc->seed);
+    kl_put_be32(text + sizeof rpc->seed, rpc->writes++);
     if (EVP_Digest(text, sizeof text, digest, NULL, sha256, NULL) == 1) {
-        memcpy(a->request_id, digest, KL_ID_LEN);
+        memcpy(rpc->request_id, digest, KL_ID_LEN);
     }
 }
 
 void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessage *request,
                  kl_gate_then then)
 {
-    struct kl_asking *a = x->asking;
-    uint8_t *to = NULL;
-    enum kl_status st = a->no_memory ? KL_NO_MEMORY : KL_OK;
+    struct kl_gate_rpc *rpc = x->rpc;
 
-    a->call = kl_route_find(method);
-    a->then = then;
-    a->to = first_node(x);
-    a->redirected = false;
-    a->hops.count = a->pause_ms = 0;
-    a->unknown = false;
-    a->refusal = NULL;
-    a->offered_by = a->searched = 0;
-    a->accepts_emergency = false;
-    a->request = KL_BUF(KL_MESSAGE_MAX);
-    if (a->call->write) {
-        next_id(a, x->gate->sha256);
+    rpc->route = kl_route_find(method);
+    rpc->then = then;
+    rpc->to = first_node(x);
+    rpc->redirected = false;
+    rpc->hops.count = rpc->pause_ms = 0;
+    rpc->unknown = false;
+    rpc->refusal = NULL;
+    rpc->offered_by = rpc->searched = 0;
+    rpc->accepts_emergency = false;
+    rpc->request = x->arena.no_memory ? NULL : kl_arena_clone(&x->arena, request);
+    if (rpc->route->write) {
+        next_id(rpc, x->gate->sha256);
     }
-    st = st == KL_OK ? kl_buf_grow(&a->request, protobuf_c_message_get_packed_size(request), &to)
-                     : st;
-    if (st != KL_OK) {
-        finish(x, st, NULL);
+    if (rpc->request == NULL) {
+        finish(x, KL_NO_MEMORY, NULL);
         return;
     }
-    (void)protobuf_c_message_pack(request, to);
     send_call(x);
 }
 
@@ -583,26 +570,26 @@ static void wake(struct kl_exchange *x, enum kl_status status, const Kluis__V1__
     (void)status;
     (void)reply;
     (void)response;
-    (void)sem_post(&x->asking->heard_it);
+    (void)sem_post(&x->rpc->replied);
 }
 
 enum kl_status kl_gate_call(struct kl_exchange *x, const char *method,
                             const ProtobufCMessage *request, const Kluis__V1__Reply **reply,
                             const ProtobufCMessage **response)
 {
-    const struct kl_heard *heard;
+    const struct kl_decoded_reply *decoded;
 
     kl_gate_ask(x, method, request, wake);
-    while (sem_wait(&x->asking->heard_it) != 0) {
+    while (sem_wait(&x->rpc->replied) != 0) {
     }
-    heard = x->asking->last;
+    decoded = x->rpc->last;
     if (reply != NULL) {
-        *reply = heard == NULL ? NULL : heard->reply;
+        *reply = decoded == NULL ? NULL : decoded->reply;
     }
     if (response != NULL) {
-        *response = heard == NULL ? NULL : heard->response;
+        *response = decoded == NULL ? NULL : decoded->response;
     }
-    return x->asking->status;
+    return x->rpc->status;
 }
 
 enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id, const char *method,
@@ -613,9 +600,9 @@ enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id, const 
     enum kl_status st;
 
     x->deadline_us = soon_us < deadline_us ? soon_us : deadline_us;
-    x->asking->only = node_id;
+    x->rpc->only = node_id;
     st = kl_gate_call(x, method, request, NULL, response);
-    x->asking->only = 0;
+    x->rpc->only = 0;
     x->deadline_us = deadline_us;
     return st;
 }

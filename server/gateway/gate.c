@@ -27,24 +27,10 @@ enum {
 
 /* ---- memory ---- */
 
-void *kl_gate_keep(struct kl_exchange *x, size_t size)
-{
-    struct kl_kept *kept = kl_calloc(1, sizeof *kept + size);
-
-    if (kept == NULL) {
-        x->asking->no_memory = true;
-        return NULL;
-    }
-    kept->size = size;
-    kept->next = x->asking->kept;
-    x->asking->kept = kept;
-    return kept->data;
-}
-
 char *kl_gate_text(struct kl_exchange *x, const char *format, ...)
 {
     static char none[1] = "";
-    char *text = kl_gate_keep(x, USUAL_TEXT_LEN);
+    char *text = kl_arena_alloc(&x->arena, USUAL_TEXT_LEN);
     va_list args;
     int n;
 
@@ -57,7 +43,7 @@ char *kl_gate_text(struct kl_exchange *x, const char *format, ...)
     if (n >= 0 && n < USUAL_TEXT_LEN) {
         return text;
     }
-    text = n < 0 ? NULL : kl_gate_keep(x, (size_t)n + 1);
+    text = n < 0 ? NULL : kl_arena_alloc(&x->arena, (size_t)n + 1);
     if (text == NULL) {
         return none;
     }
@@ -70,7 +56,7 @@ char *kl_gate_text(struct kl_exchange *x, const char *format, ...)
 static char *copy(struct kl_exchange *x, const char *text)
 {
     const size_t n = strlen(text) + 1;
-    char *kept = kl_gate_keep(x, n);
+    char *kept = kl_arena_alloc(&x->arena, n);
 
     if (kept != NULL) {
         memcpy(kept, text, n);
@@ -143,7 +129,7 @@ static bool read_host(struct kl_exchange *x)
         (!kl_host_find(names, kl_bytes_str(name), &x->host) || x->host.front == KL_FRONT_VAULT)) {
         return false;
     }
-    kl_host_audience(names, x->host.front, x->asking->audience);
+    kl_host_audience(names, x->host.front, x->rpc->audience);
     return true;
 }
 
@@ -454,7 +440,7 @@ static void seed_ids(struct kl_exchange *x)
                                  x->head->path,
                                  x->head->query};
     EVP_MD_CTX *md = NULL;
-    uint8_t *seed = x->asking->seed;
+    uint8_t *seed = x->rpc->seed;
     bool ok;
 
     if (id != NULL && id[0] != '\0') {
@@ -471,9 +457,9 @@ static void seed_ids(struct kl_exchange *x)
             return;
         }
     }
-    x->asking->no_memory =
-        x->o->entropy->fill(x->o->entropy->ctx, seed, sizeof x->asking->seed) != KL_OK ||
-        x->asking->no_memory;
+    x->arena.no_memory =
+        x->o->entropy->fill(x->o->entropy->ctx, seed, sizeof x->rpc->seed) != KL_OK ||
+        x->arena.no_memory;
 }
 
 /* ---- serving ---- */
@@ -502,14 +488,14 @@ static void serve_on_thread(struct kl_exchange *x, void (*serve)(struct kl_excha
     struct kl_pool *pool = x->body->len > KL_HTTP_VAULT_MAX ? x->gate->restores : x->gate->pool;
     struct blocking *b;
 
-    if (x->asking->on_thread) {
+    if (x->rpc->on_thread) {
         serve(x);
         return;
     }
-    b = kl_gate_keep(x, sizeof *b);
+    b = kl_arena_alloc(&x->arena, sizeof *b);
     if (b != NULL) {
         *b = (struct blocking){.job = {.run = run}, .x = x, .serve = serve};
-        x->asking->on_thread = true;
+        x->rpc->on_thread = true;
         if (kl_pool_submit(pool, &b->job) == KL_OK) {
             return;
         }
@@ -558,7 +544,7 @@ static void serve_route(struct kl_exchange *x)
     if ((!x->route->open && !check_version(x)) || !read_json(x)) {
         return;
     }
-    if (x->asking->no_memory) {
+    if (x->arena.no_memory) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
     } else if (x->route->blocks) {
         serve_on_thread(x, x->route->serve);
@@ -573,7 +559,7 @@ static struct kl_exchange *new_exchange(struct kl_gate *gate, struct kl_http_exc
 {
     struct {
         struct kl_exchange x;
-        struct kl_asking asking;
+        struct kl_gate_rpc rpc;
     } *whole = kl_calloc(1, sizeof *whole);
     struct kl_exchange *x;
 
@@ -587,10 +573,11 @@ static struct kl_exchange *new_exchange(struct kl_gate *gate, struct kl_http_exc
                               .head = head,
                               .body = body,
                               .api = "",
-                              .asking = &whole->asking};
+                              .rpc = &whole->rpc};
     x->deadline_us = gate->o.clock->mono_us(gate->o.clock->ctx) + WAIT_MS * UINT64_C(1000);
-    atomic_init(&x->asking->refs, 1);
-    (void)sem_init(&x->asking->heard_it, 0, 0);
+    kl_arena_init(&x->arena);
+    atomic_init(&x->rpc->refs, 1);
+    (void)sem_init(&x->rpc->replied, 0, 0);
     return x;
 }
 
@@ -605,7 +592,7 @@ static struct kl_exchange *begin(struct kl_gate *gate, struct kl_http_exchange *
         kl_http_answer(http, 503, "Retry-After: 1\r\n", "", kl_bytes_of(NULL, 0));
         return NULL;
     }
-    (void)snprintf(x->asking->remote, sizeof x->asking->remote, "%s", kl_http_remote(http));
+    (void)snprintf(x->rpc->remote, sizeof x->rpc->remote, "%s", kl_http_remote(http));
     if (!read_host(x)) {
         kl_gate_refuse(x, 404, "NotFound", NULL,
                        "Unknown host name. Use NAME.vault.%s, management.%s, login.%s or graph.%s.",

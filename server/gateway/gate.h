@@ -72,6 +72,9 @@ struct kl_wrong {       /* The first invalid property that was found in a reques
 };
 
 struct kl_exchange {
+    /* Memory that is wiped and freed when the exchange ends. After a failed allocation, RPC calls
+     * fail and a JSON response becomes a 503. */
+    struct kl_arena arena;
     struct kl_gate *gate;
     const struct kl_gate_options *o;
     struct kl_http_exchange *http;
@@ -101,16 +104,11 @@ struct kl_exchange {
      * error was recorded first. */
     const char *unread;
     struct kl_json_reader reader; /* Records which members of `json` the route has read. */
-    void *state;                  /* Private state of the route, allocated with kl_gate_keep(). */
-    struct kl_asking *asking;     /* The gateway's internal state; see gate_impl.h. */
+    void *state;                  /* Private state of the route, in the arena. */
+    struct kl_gate_rpc *rpc;      /* The gateway's internal state; see gate_impl.h. */
 };
 
-/* Returns zeroed memory that is wiped and freed when the exchange ends. Returns NULL if memory runs
- * out; later calls then fail, and a JSON response becomes a 503. */
-void *kl_gate_keep(struct kl_exchange *x, size_t size);
-/* Wipes and frees all memory from kl_gate_keep(). kl_gate_end() calls this. */
-void kl_gate_free_kept(struct kl_asking *a);
-/* Formats a string in memory from kl_gate_keep(). Returns "" if memory runs out. */
+/* Formats a string in the exchange's arena. Returns "" if memory runs out. */
 char *kl_gate_text(struct kl_exchange *x, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 /* Returns the value of a query parameter, or "" if it is absent. Names ignore case. */
@@ -134,7 +132,7 @@ typedef void (*kl_gate_then)(struct kl_exchange *x, enum kl_status status,
                              const Kluis__V1__Reply *reply, const ProtobufCMessage *response);
 /* Calls an RPC method with the caller's token and passes the result to `then`. Follows redirects to
  * the leader, and retries until the exchange's deadline while no leader is available. `request` is
- * serialised before this function returns. */
+ * copied before this function returns. */
 void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessage *request,
                  kl_gate_then then);
 /* Works like kl_gate_ask(), but waits for the result. Only routes with `blocks` may use it. */
@@ -164,9 +162,9 @@ void kl_gate_refuse(struct kl_exchange *x, unsigned status, const char *code, co
  * permission, throttling, no leader or an invalid field. The route must first handle errors that
  * are specific to its object, such as "not found" or "deleted". */
 void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply);
-/* Return the explanation ("limit") and the field name of the first field error in a reply. Both
+/* Return the explanation and the field name of the first field error in a reply. Both
  * return "" if the reply is NULL or has no field error. */
-const char *kl_gate_limit(const Kluis__V1__Reply *reply);
+const char *kl_gate_explanation(const Kluis__V1__Reply *reply);
 const char *kl_gate_field(const Kluis__V1__Reply *reply);
 
 /* ---- routes ---- */

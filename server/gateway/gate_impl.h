@@ -10,40 +10,27 @@
 #include <openssl/types.h>
 #include <pthread.h>
 #include <semaphore.h>
-#include <stdalign.h>
 #include <stdatomic.h>
 
-/* One allocation made by kl_gate_keep(). The exchange holds a list of them. */
-struct kl_kept {
-    struct kl_kept *next;
-    size_t size;
-    alignas(max_align_t) unsigned char data[];
-};
-
-/* A decoded RPC reply, which is kept until the exchange ends. */
-struct kl_heard {
-    struct kl_heard *next;
-    struct kl_pb_budget reply_memory, response_memory;
+/* A decoded RPC reply and its response, in the exchange's arena. */
+struct kl_decoded_reply {
     Kluis__V1__Reply *reply;
     ProtobufCMessage *response;
 };
 
-/* Internal state of an exchange: its memory, its current RPC call and the retry state of that call.
+/* Internal state of an exchange: its current RPC call and the retry state of that call.
  * It is allocated in the same block as the exchange. */
-struct kl_asking {
+struct kl_gate_rpc {
     /* One reference until the response is sent, plus one for each hold by the dispatcher. */
     atomic_uint refs;
-    struct kl_kept *kept;
-    struct kl_heard *heard;
-    bool no_memory;
     bool on_thread; /* The exchange runs on a pool thread, where it may block. */
     char audience[KL_AUDIENCE_MAX];
     char remote[64];
     uint8_t seed[32]; /* Seed from which the request ids of writes are derived. */
     uint32_t writes;  /* Counter that is hashed with `seed` to give the next request id. */
 
-    const struct kl_route *call;
-    struct kl_buf request; /* The serialised RPC request, kept for retries. */
+    const struct kl_route *route;
+    const ProtobufCMessage *request; /* A copy of the request, for retries. */
     uint8_t request_id[KL_ID_LEN];
     kl_gate_then then;
     struct kl_hops hops; /* Its target is the node that was called last. */
@@ -53,7 +40,7 @@ struct kl_asking {
     bool redirected; /* This node's dispatcher has named another node as the leader. */
     bool unknown;    /* An earlier attempt of this write may have been committed. */
     /* The latest reply that made the call wait for another attempt, or NULL. */
-    struct kl_heard *refusal;
+    struct kl_decoded_reply *refusal;
     /* The node that has offered an emergency read for this call, or 0. */
     uint64_t offered_by;
     size_t searched;        /* How many of the cluster's nodes were asked or skipped since then. */
@@ -63,9 +50,9 @@ struct kl_asking {
     struct kl_exchange *next; /* Link in the list of exchanges that wait for a retry. */
     uint64_t again_us;
 
-    sem_t heard_it; /* Posted when the reply arrives; kl_gate_call() waits on it. */
+    sem_t replied; /* Posted when the reply arrives; kl_gate_call() waits on it. */
     enum kl_status status;
-    struct kl_heard *last;
+    struct kl_decoded_reply *last;
 };
 
 /* The node that recently answered one client's calls to one vault. Threads may race and mix two

@@ -18,38 +18,22 @@ static const char as_json[] = "application/json; charset=utf-8";
 
 /* ---- the end of an exchange ---- */
 
-void kl_gate_free_kept(struct kl_asking *a)
-{
-    while (a->kept != NULL) {
-        struct kl_kept *kept = a->kept;
-
-        a->kept = kept->next;
-        kl_wipe(kept->data, kept->size);
-        kl_free(kept);
-    }
-}
-
 void kl_gate_end(struct kl_exchange *x)
 {
-    struct kl_asking *a = x->asking;
+    struct kl_gate_rpc *a = x->rpc;
 
-    for (struct kl_heard *h = a->heard; h != NULL; h = h->next) {
-        kl_pb_wipe_free(h->response, &h->response_memory.allocator);
-        kl_pb_wipe_free((ProtobufCMessage *)h->reply, &h->reply_memory.allocator);
-    }
-    kl_gate_free_kept(a);
     kl_json_reader_done(&x->reader);
     json_decref(x->json);
-    kl_buf_wipe(&a->request);
-    (void)sem_destroy(&a->heard_it);
+    kl_arena_done(&x->arena);
+    (void)sem_destroy(&a->replied);
     kl_wipe(a->seed, sizeof a->seed);
     kl_gate_release(x);
 }
 
 void kl_gate_release(struct kl_exchange *x)
 {
-    if (atomic_fetch_sub(&x->asking->refs, 1) == 1) {
-        kl_free(x); /* This also frees x->asking, which is in the same allocation. */
+    if (atomic_fetch_sub(&x->rpc->refs, 1) == 1) {
+        kl_free(x); /* This also frees x->rpc, which is in the same allocation. */
     }
 }
 
@@ -135,8 +119,8 @@ static void send_answer(struct kl_exchange *x, unsigned status, const char *head
         /* Without the CORS header, the browser hides the response from the portal. */
         kl_buf_clear(&text);
     }
-    if (x->asking->emergency && kl_buf_printf(&text, "x-kluis-emergency-age-ms: %llu\r\n",
-                                              (unsigned long long)x->asking->age_ms) != KL_OK) {
+    if (x->rpc->emergency && kl_buf_printf(&text, "x-kluis-emergency-age-ms: %llu\r\n",
+                                           (unsigned long long)x->rpc->age_ms) != KL_OK) {
         /* Old data must not be sent without its age. */
         status = 503;
         body = kl_bytes_of(NULL, 0);
@@ -156,11 +140,11 @@ void kl_gate_answer(struct kl_exchange *x, unsigned status, const char *headers,
     bool whole;
 
     if (x->result != NULL) {
-        *x->result = (struct kl_gate_result){x->asking->no_memory ? 503 : status, body};
+        *x->result = (struct kl_gate_result){x->arena.no_memory ? 503 : status, body};
         kl_gate_end(x);
         return;
     }
-    whole = !x->asking->no_memory && reserve(&text, USUAL_BODY_LEN) == KL_OK &&
+    whole = !x->arena.no_memory && reserve(&text, USUAL_BODY_LEN) == KL_OK &&
             (body == NULL || kl_gate_json_write(body, &text));
 
     json_decref(body);
@@ -260,7 +244,7 @@ const char *kl_gate_field(const Kluis__V1__Reply *reply)
     return reply == NULL || reply->n_fields == 0 ? "" : reply->fields[0]->field;
 }
 
-const char *kl_gate_limit(const Kluis__V1__Reply *reply)
+const char *kl_gate_explanation(const Kluis__V1__Reply *reply)
 {
     return reply == NULL || reply->n_fields == 0 ? "" : reply->fields[0]->limit;
 }
@@ -339,7 +323,7 @@ static void refuse_address(struct kl_exchange *x, const Kluis__V1__Reply *reply)
         strcmp(reply->reason, kl_reason_name(KL_FORBIDDEN, KL_REASON_PUBLIC_ACCESS_DISABLED)) == 0;
     char address[KL_IP_TEXT_SIZE] = "unknown";
     struct kl_ip ip;
-    const bool known = kl_ip_parse_remote(kl_bytes_str(x->asking->remote), &ip, NULL) == KL_OK;
+    const bool known = kl_ip_parse_remote(kl_bytes_str(x->rpc->remote), &ip, NULL) == KL_OK;
 
     if (known) {
         kl_ip_format(&ip, address);
@@ -360,7 +344,7 @@ static void refuse_late(struct kl_exchange *x, const Kluis__V1__Reply *reply)
 {
     const struct kl_status_info *info = kl_status_info(KL_TIMEOUT);
     const enum kl_status last = reply == NULL ? KL_TIMEOUT : kl_status_from_name(reply->status);
-    const char *cause = kl_gate_limit(reply);
+    const char *cause = kl_gate_explanation(reply);
 
     if (cause[0] == '\0' && last != KL_TIMEOUT) {
         /* A node that names a reachable leader does not make the call wait. */
@@ -374,17 +358,17 @@ static void refuse_late(struct kl_exchange *x, const Kluis__V1__Reply *reply)
 void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply)
 {
     const struct kl_status_info *info = kl_status_info(status);
-    const char *limit = kl_gate_limit(reply);
+    const char *explanation = kl_gate_explanation(reply);
     const char *field = kl_gate_field(reply);
 
     switch (status) {
     case KL_UNAUTHENTICATED:
-        kl_gate_challenge(x, limit);
+        kl_gate_challenge(x, explanation);
         return;
     case KL_EXHAUSTED:
         kl_gate_refuse(x, 429, "Throttled", NULL,
                        "Request was not processed because too many requests were received.%s%s",
-                       limit[0] == '\0' ? "" : " Reason: ", limit);
+                       explanation[0] == '\0' ? "" : " Reason: ", explanation);
         return;
     case KL_FORBIDDEN:
         if (strcmp(field, "firewall") == 0) {
@@ -393,7 +377,7 @@ void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V
         }
         kl_gate_refuse(x, 403, "Forbidden", "AccessDenied",
                        "The caller is not authorized to perform this action%s%s.",
-                       limit[0] == '\0' ? "" : ": ", limit);
+                       explanation[0] == '\0' ? "" : ": ", explanation);
         return;
     case KL_TIMEOUT:
         refuse_late(x, reply);
@@ -401,6 +385,7 @@ void kl_gate_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V
     default:
         kl_gate_refuse(x, info->http_code == 499 ? 503 : info->http_code, info->azure, NULL,
                        "%c%s%s%s%s%s.", toupper((unsigned char)info->text[0]), info->text + 1,
-                       field[0] == '\0' ? "" : ": ", field, limit[0] == '\0' ? "" : ": ", limit);
+                       field[0] == '\0' ? "" : ": ", field, explanation[0] == '\0' ? "" : ": ",
+                       explanation);
     }
 }

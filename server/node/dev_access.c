@@ -22,7 +22,6 @@
 enum {
     PATH_LEN = 1200,
     CALL_MS = 20000,
-    REQUEST_MAX = 1024,
     PASSWORD_BYTES = 12,
     SECRET_DAYS = 3650,
     NAMES_MAX = 9 /* The number of user names to try: kluis-dev, kluis-dev2 and so on. */
@@ -72,45 +71,29 @@ static enum kl_status call(struct setup *s, const char *method, const ProtobufCM
                            const ProtobufCMessageDescriptor *type, ProtobufCMessage **response)
 {
     uint8_t id[KL_ID_LEN] = {0};
-    uint8_t packed[REQUEST_MAX];
     struct pending p = {.type = type};
-    struct kl_buf body = KL_BUF(2 * REQUEST_MAX);
     const struct kl_origin origin = {.remote = "self", .reply = take_reply, .arg = &p};
-    const struct kl_call_for head = {.method = method,
-                                     .deadline_ms = CALL_MS,
-                                     .request_id = kl_bytes_of(id, sizeof id),
-                                     .authorization = s->authorization};
-    enum kl_status st = protobuf_c_message_get_packed_size(request) > sizeof packed
-                            ? KL_TOO_LARGE
-                            : kl_real_entropy.fill(kl_real_entropy.ctx, id, sizeof id);
+    const struct kl_call_head head = {.method = method,
+                                      .deadline_ms = CALL_MS,
+                                      .request_id = kl_bytes_of(id, sizeof id),
+                                      .authorization = s->authorization};
+    enum kl_status st = kl_real_entropy.fill(kl_real_entropy.ctx, id, sizeof id);
 
+    (void)sem_init(&p.answered, 0, 0);
+    st = st == KL_OK ? kl_dispatch_message(s->node->dispatch, &origin, &head, request) : st;
     if (st == KL_OK) {
-        st = kl_call_pack_for(&head, kl_bytes_of(packed, protobuf_c_message_pack(request, packed)),
-                              &body);
-    }
-    if (st == KL_OK) {
-        (void)sem_init(&p.answered, 0, 0);
-        kl_dispatch_calls(s->node->dispatch, &kl_rpc_front_end, &body, &origin, 1);
         while (sem_wait(&p.answered) != 0) {
             /* The wait was interrupted. The dispatcher always answers by the deadline. */
         }
-        (void)sem_destroy(&p.answered);
         st = p.status;
     }
-    kl_buf_wipe(&body);
-    kl_wipe(packed, sizeof packed);
+    (void)sem_destroy(&p.answered);
     if (st != KL_OK) {
         (void)snprintf(s->err, s->err_len, "%s failed: %s", method, kl_status_info(st)->text);
     } else if (type != NULL) {
         *response = p.response;
     }
     return st == KL_NOT_LEADER || st == KL_EXHAUSTED || st == KL_SEALED ? KL_UNAVAILABLE : st;
-}
-
-/* Casts away const for the string members of requests, which are only read. */
-static char *text_of(const char *text)
-{
-    return (char *)(uintptr_t)text;
 }
 
 /* ---- files ---- */
@@ -171,7 +154,7 @@ static enum kl_status create_service(struct setup *s, struct kl_dev_login *out)
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
-    r.name = text_of("kluis-dev-service");
+    r.name = kl_pb_text("kluis-dev-service");
     r.with_secret = true;
     r.secret_expires_ms =
         kl_real_clock.wall_ms(kl_real_clock.ctx) + (uint64_t)SECRET_DAYS * KL_DAY_MS;
@@ -200,7 +183,7 @@ static enum kl_status create_user(struct setup *s, struct kl_dev_login *out)
     }
     kl_hex_encode(bytes, sizeof bytes, out->secret);
     kl_wipe(bytes, sizeof bytes);
-    r.kind = text_of("user");
+    r.kind = kl_pb_text("user");
     r.name = out->name;
     r.password = out->secret;
     (void)snprintf(out->name, sizeof out->name, "kluis-dev");
@@ -226,9 +209,9 @@ static enum kl_status assign_roles(struct setup *s, const char *principal)
     for (size_t i = 0; st == KL_OK && i < sizeof roles / sizeof roles[0]; i++) {
         Kluis__V1__RoleAssignRequest r = KLUIS__V1__ROLE_ASSIGN_REQUEST__INIT;
 
-        r.principal_id = text_of(principal);
-        r.role = text_of(roles[i][0]);
-        r.scope = text_of(roles[i][1]);
+        r.principal_id = kl_pb_text(principal);
+        r.role = kl_pb_text(roles[i][0]);
+        r.scope = kl_pb_text(roles[i][1]);
         st = call(s, "/kluis.v1.Roles/Assign", &r.base, NULL, NULL);
     }
     return st;
@@ -242,7 +225,7 @@ static void discard(const struct setup *s, const char *principal)
     struct setup quiet = *s;
 
     quiet.err_len = 0;
-    r.id = text_of(principal);
+    r.id = kl_pb_text(principal);
     (void)call(&quiet, "/kluis.v1.Principals/Delete", &r.base, NULL, NULL);
     kl_wipe(&quiet, sizeof quiet);
 }

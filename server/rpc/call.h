@@ -302,6 +302,13 @@ static inline bool kl_caller_gone(const struct kl_work *w)
 void kl_dispatch_admit(struct kl_dispatch *d, const struct kl_front_end *front,
                        struct kl_buf *bodies, const struct kl_origin *origins, size_t n,
                        bool internal);
+/* Returns a call without contents that has arrived at now_us, or NULL if memory runs out. */
+struct kl_work *kl_work_new(struct kl_dispatch *d, const struct kl_front_end *front,
+                            const struct kl_origin *origin, uint64_t now_us, uint32_t deadline_ms);
+/* Queues up to KL_BURST_MAX new calls, or refuses and frees them. NULL gets KL_NO_MEMORY. */
+void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
+                   struct kl_work *const *works, const struct kl_origin *origins, size_t n,
+                   bool internal);
 /* Sends an answer and counts it if it is an error. Workers, admission and the sweeper all answer
  * through this function. If the response cannot be packed, it sends an error instead. */
 void kl_dispatch_answer(struct kl_dispatch *d, const struct kl_front_end *front,

@@ -194,11 +194,20 @@ static void resume_paused(struct kl_dispatch *d)
     }
 }
 
+static void work_free(struct kl_work *w)
+{
+    if (w != NULL) {
+        kl_arena_done(&w->arena);
+        kl_buf_wipe(&w->body);
+        kl_free(w);
+    }
+}
+
 void kl_work_end(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
 
-    kl_free(w);
+    work_free(w);
     (void)pthread_mutex_lock(&d->lock);
     d->active--;
     if (d->active == 0) {
@@ -399,17 +408,14 @@ static void refuse(struct kl_dispatch *d, const struct kl_front_end *front,
     kl_dispatch_answer(d, front, origin, &answer);
 }
 
-static struct kl_work *work_new(struct kl_dispatch *d, const struct kl_front_end *front,
-                                struct kl_buf *body, const struct kl_origin *origin,
-                                uint64_t now_us)
+struct kl_work *kl_work_new(struct kl_dispatch *d, const struct kl_front_end *front,
+                            const struct kl_origin *origin, uint64_t now_us, uint32_t deadline_ms)
 {
     struct kl_work *w = kl_calloc(1, sizeof *w + front->state_size);
-    uint32_t deadline_ms;
 
     if (w == NULL) {
         return NULL;
     }
-    deadline_ms = front->deadline_ms(origin, kl_buf_bytes(body));
     if (deadline_ms == 0 || deadline_ms > KL_DEADLINE_MAX_MS) {
         deadline_ms = KL_DEADLINE_DEFAULT_MS;
     }
@@ -418,9 +424,6 @@ static struct kl_work *work_new(struct kl_dispatch *d, const struct kl_front_end
     w->d = d;
     w->origin = *origin;
     w->front = front;
-    w->size = body->len;
-    w->body = *body; /* The call takes ownership of the buffer. */
-    *body = KL_BUF(0);
     w->arrived_us = w->entered_us = now_us;
     w->deadline_us = now_us + deadline_ms * UINT64_C(1000);
     w->result = KL_BUF(KL_COMMAND_MAX);
@@ -450,19 +453,15 @@ static enum kl_status admit_one(struct kl_dispatch *d, struct kl_work *w, bool i
     return KL_OK;
 }
 
-static void admit_burst(struct kl_dispatch *d, const struct kl_front_end *front,
-                        struct kl_buf *bodies, const struct kl_origin *origins, size_t n,
-                        bool internal)
+void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
+                   struct kl_work *const *works, const struct kl_origin *origins, size_t n,
+                   bool internal)
 {
-    struct kl_work *works[KL_BURST_MAX];
     enum kl_status outcome[KL_BURST_MAX];
-    uint64_t now_us = kl_now_us(d);
     struct kl_runner *r;
 
     assert(n <= KL_BURST_MAX);
-    for (size_t i = 0; i < n; i++) {
-        works[i] = work_new(d, front, &bodies[i], &origins[i], now_us);
-    }
+    atomic_fetch_add(&d->calls, n);
     (void)pthread_mutex_lock(&d->lock);
     for (size_t i = 0; i < n; i++) {
         outcome[i] = admit_one(d, works[i], internal);
@@ -473,11 +472,7 @@ static void admit_burst(struct kl_dispatch *d, const struct kl_front_end *front,
     submit(d, r);
     for (size_t i = 0; i < n; i++) {
         if (outcome[i] != KL_OK) {
-            if (works[i] != NULL) {
-                kl_buf_wipe(&works[i]->body);
-                kl_free(works[i]);
-            }
-            kl_buf_wipe(&bodies[i]);
+            work_free(works[i]);
             refuse(d, front, &origins[i], outcome[i]);
         }
     }
@@ -487,11 +482,23 @@ void kl_dispatch_admit(struct kl_dispatch *d, const struct kl_front_end *front,
                        struct kl_buf *bodies, const struct kl_origin *origins, size_t n,
                        bool internal)
 {
-    atomic_fetch_add(&d->calls, n);
     while (n > 0) {
-        size_t some = n < KL_BURST_MAX ? n : KL_BURST_MAX;
+        const size_t some = n < KL_BURST_MAX ? n : KL_BURST_MAX;
+        const uint64_t now_us = kl_now_us(d);
+        struct kl_work *works[KL_BURST_MAX];
 
-        admit_burst(d, front, bodies, origins, some, internal);
+        for (size_t i = 0; i < some; i++) {
+            works[i] = kl_work_new(d, front, &origins[i], now_us,
+                                   front->deadline_ms(&origins[i], kl_buf_bytes(&bodies[i])));
+            if (works[i] == NULL) {
+                kl_buf_wipe(&bodies[i]);
+                continue;
+            }
+            works[i]->size = bodies[i].len;
+            works[i]->body = bodies[i]; /* The call takes ownership of the buffer. */
+            bodies[i] = KL_BUF(0);
+        }
+        kl_work_admit(d, front, works, origins, some, internal);
         bodies += some;
         origins += some;
         n -= some;

@@ -92,8 +92,8 @@ struct kl_origin {
     void (*known)(void *arg);
 };
 
-/* The header fields of a call, which is everything except its request message. They are borrowed
- * from the front end until it closes the call. */
+/* The header fields of a call, which is everything except its request message. They stay valid
+ * until the call ends. */
 struct kl_call_head {
     const char *method;         /* For example "/kluis.v1.Secrets/Set"; never NULL. */
     const char *authorization;  /* "Bearer TOKEN", or NULL if the call has none. */
@@ -145,8 +145,9 @@ struct kl_answer {
 
 /*
  * A front end decodes calls and encodes answers for one wire format. It gets state_size bytes of
- * zeroed, maximally aligned state for each call. An error from open, check or request ends the call
- * with that status; these functions name the offending field with kl_call_field().
+ * zeroed, maximally aligned state for each call, and allocates from the call's arena. An error from
+ * open, check or request ends the call with that status; these functions name the offending field
+ * with kl_call_field().
  */
 struct kl_front_end {
     size_t state_size;
@@ -160,17 +161,13 @@ struct kl_front_end {
     enum kl_status (*open)(void *state, const struct kl_origin *origin, struct kl_buf *body,
                            struct kl_call *call, struct kl_call_head *head);
     /* Checks that the call is well-formed and not too large for call->route, which is known by now.
-     * It may add to `head`. */
+     * It may add to `head`. This member may be NULL. */
     enum kl_status (*check)(void *state, struct kl_call *call, struct kl_call_head *head);
     /* Decodes the request into call->request, a message of type call->route->request, once the
      * caller is authorized. The memory used must be bounded by the size of the input. Strings are
      * never NULL, and a string with a zero byte is refused. This also runs for the audit record of
-     * a small denied call; then only call->route is set. */
+     * a small denied call; then only call->route and call->arena are set. */
     enum kl_status (*request)(void *state, struct kl_call *call);
-    /* Wipes and frees the memory that `state` refers to, and nothing else. It runs for every
-     * admitted call, even one that was never opened, but not for a call refused at admission. The
-     * answer may still be in transit; sending it ends the lifetime of origin->arg. */
-    void (*close)(void *state);
 
     /*
      * Packs and sends the answer, on any thread and without blocking. Returns KL_OK if it was sent,
@@ -187,6 +184,14 @@ struct kl_front_end {
  */
 void kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
                        struct kl_buf *bodies, const struct kl_origin *origins, size_t n);
+
+/* Submits a call that was made in this process, without packing it. The head and the request are
+ * copied before this function returns. On KL_OK, origin->reply receives one packed Reply, as it does
+ * from another node. Fails with KL_TOO_LARGE or KL_NO_MEMORY. [any thread; never blocks] */
+KL_MUST_USE enum kl_status kl_dispatch_message(struct kl_dispatch *d,
+                                               const struct kl_origin *origin,
+                                               const struct kl_call_head *head,
+                                               const ProtobufCMessage *request);
 
 /* Chooses another node that serves the group `id`, for a group of which this node has no replica.
  * It prefers fit nodes, then connected ones, and among them those in the group's home region. The

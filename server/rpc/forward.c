@@ -115,30 +115,20 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
 {
     struct kl_peers *peers = *w->d->o.peers;
     const uint64_t now_us = kl_now_us(w->d);
-    const struct kl_call_for call = {
-        .method = w->head.method,
-        .deadline_ms = now_us < w->deadline_us ? (unsigned)((w->deadline_us - now_us) / 1000) : 0,
-        .request_id = w->head.request_id,
-        .expires_ms = w->head.expires_ms,
-        .authorization = w->head.authorization,
-        .remote = w->origin.remote,
-        .stale = w->head.consistency == KLUIS__V1__CONSISTENCY__STALE,
-        .quorum = w->head.consistency == KLUIS__V1__CONSISTENCY__QUORUM,
-        .max_age_ms = w->head.max_age_ms,
-        .decline_emergency = w->head.decline_emergency,
-        .forwarded = true,
-    };
+    struct kl_call_head head = w->head;
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
     enum kl_status st;
 
-    if (peers == NULL || call.deadline_ms == 0 || to == w->d->o.node->node_id ||
+    head.deadline_ms = now_us < w->deadline_us ? (unsigned)((w->deadline_us - now_us) / 1000) : 0;
+    head.remote = w->origin.remote;
+    if (peers == NULL || head.deadline_ms == 0 || to == w->d->o.node->node_id ||
         !kl_hops_follow(&w->forward.hops, w->d->o.node, w->call.route, to)) {
         return KL_UNAVAILABLE;
     }
-    st = kl_call_pack_for(&call, w->head.payload, &packed);
+    st = kl_call_pack(&head, &packed);
     if (st == KL_OK) {
         kl_work_park(w, KL_CALL_FORWARDED);
-        st = kl_peers_call(peers, to, kl_buf_bytes(&packed), call.deadline_ms, keep_reply, w);
+        st = kl_peers_call(peers, to, kl_buf_bytes(&packed), head.deadline_ms, keep_reply, w);
         if (st != KL_OK) {
             kl_work_unpark(w);
         }

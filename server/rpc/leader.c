@@ -76,11 +76,14 @@ void kl_leader_ask_wipe(struct kl_leader_ask *ask)
 enum kl_status kl_leader_ask_pack(struct kl_leader_ask *ask, const char *method,
                                   struct kl_bytes request, unsigned deadline_ms)
 {
+    const struct kl_call_head head = {
+        .method = method, .deadline_ms = deadline_ms, .payload = request};
+
     ask->route = kl_route_find(method);
     ask->hops = (struct kl_hops){0};
     kl_leader_ask_wipe(ask);
     ask->packed = KL_BUF(KL_CLIENT_REQUEST_MAX + KL_REPLY_ERROR_MAX);
-    return kl_call_pack(method, deadline_ms, request, &ask->packed);
+    return kl_call_pack(&head, &ask->packed);
 }
 
 static void send_here(struct kl_leader_ask *ask, struct kl_dispatch *d, struct kl_buf *packed)

@@ -21,7 +21,7 @@ static enum kl_status check_head(struct kl_work *w)
     if (route->permission != KL_PERMISSION_NODE) {
         atomic_fetch_add(route->write ? &w->d->writes : &w->d->reads, 1);
     }
-    st = w->front->check(w->front_state, &w->call, &w->head);
+    st = w->front->check == NULL ? KL_OK : w->front->check(w->front_state, &w->call, &w->head);
     if (st != KL_OK) {
         return st;
     }

@@ -80,7 +80,7 @@ void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_st
 void kl_record_denied(struct kl_work *w)
 {
     /* A malformed request must not change the reply, which names the missing permission. */
-    struct kl_call scratch = {.route = w->call.route};
+    struct kl_call scratch = {.route = w->call.route, .arena = &w->arena};
 
     if (is_recorded(w) && w->size <= DENIED_BYTES_MAX &&
         w->front->request(w->front_state, &scratch) == KL_OK) {

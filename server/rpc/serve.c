@@ -194,9 +194,6 @@ static void discard_plan(struct kl_work *w)
 static void release(struct kl_work *w)
 {
     discard_plan(w);
-    w->front->close(w->front_state);
-    kl_arena_done(&w->arena);
-    kl_buf_wipe(&w->body);
     kl_buf_wipe(&w->result);
     kl_leader_ask_wipe(&w->remote);
     kl_buf_wipe(&w->forward.reply);

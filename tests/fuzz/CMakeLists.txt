@@ -55,4 +55,4 @@ kluis_fuzz(archive LINK rpc_fake_group)
 kluis_fuzz(http LINK kl_gateway)
 # Over stand-ins for the server and the dispatcher.
 kluis_fuzz(https LINK kl_gateway)
-target_link_options(fuzz_https PRIVATE -Wl,--wrap=kl_dispatch_calls,--wrap=kl_pool_submit,--wrap=kl_authority_ids)
+target_link_options(fuzz_https PRIVATE -Wl,--wrap=kl_dispatch_message,--wrap=kl_pool_submit,--wrap=kl_authority_ids)

@@ -228,6 +228,7 @@ static enum kl_status free_of_charge(struct kl_call *call, size_t bytes)
     return KL_OK;
 }
 
+static struct kl_arena arena; /* The memory of one input. */
 static const struct kl_principal caller = {.name = "fuzz"};
 
 static enum kl_status lists_all(const struct kl_call *call, const Kluis__Store__VaultRecord *record,
@@ -252,7 +253,6 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
 {
     struct kl_read read = {.view = {NULL, view_get, view_scan}};
     struct kl_plan next = {.step = KL_STEP_REPLY};
-    struct kl_arena arena;
     struct kl_call call = {
         .arena = &arena,
         .route = route,
@@ -290,7 +290,6 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
             return;
         }
     }
-    kl_arena_init(&arena);
     st = route->plan(&call, &next);
     must(st != KL_OK || next.step != KL_STEP_REPLY || call.response != NULL);
     must(st == KL_OK || next.command.ptr == NULL);
@@ -301,35 +300,31 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
         call.state_free(call.state);
     }
     kl_pb_wipe_free(call.response, &kl_pb_allocator);
-    kl_arena_done(&arena);
 }
 
 static void try_request(const struct kl_route *route, struct kl_bytes packed)
 {
-    struct kl_pb_budget memory;
     ProtobufCMessage *request = NULL;
     const char *field = NULL;
 
     if (packed.len > route->request_max ||
-        kl_wire_unpack(route->request, packed, &memory, &request, &field) != KL_OK) {
+        kl_wire_unpack(route->request, packed, &arena, &request, &field) != KL_OK) {
         return;
     }
     if (can_plan(route) || route->scope == KL_SCOPE_VAULTS) {
         plan(route, request);
     }
-    kl_pb_wipe_free(request, &memory.allocator);
 }
 
 static void try_call(struct kl_bytes packed)
 {
-    struct kl_pb_budget memory;
     ProtobufCMessage *message = NULL;
     const char *field = NULL;
     const Kluis__V1__Call *call;
     const struct kl_route *route;
 
     (void)kl_wire_deadline_ms(packed);
-    if (kl_wire_unpack(&kluis__v1__call__descriptor, packed, &memory, &message, &field) != KL_OK) {
+    if (kl_wire_unpack(&kluis__v1__call__descriptor, packed, &arena, &message, &field) != KL_OK) {
         return;
     }
     call = (const void *)message;
@@ -337,7 +332,6 @@ static void try_call(struct kl_bytes packed)
     if (route != NULL) {
         try_request(route, kl_bytes_of(call->payload.data, call->payload.len));
     }
-    kl_pb_wipe_free(message, &memory.allocator);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -346,6 +340,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct kl_route *routes = kl_routes(&n);
 
     if (ring == NULL) {
+        kl_arena_init(&arena);
         make_ring();
         fill_vault();
         store = fake_store_new(1, &kl_real_clock);
@@ -358,5 +353,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     } else {
         try_request(&routes[data[0] % n], kl_bytes_of(data + 1, size - 1));
     }
+    kl_arena_done(&arena);
     return 0;
 }

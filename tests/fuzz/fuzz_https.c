@@ -211,33 +211,36 @@ static void reply(const struct kl_route *route, const struct kl_origin *origin)
     kl_buf_wipe(&packed);
 }
 
-void __wrap_kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
-                              struct kl_buf *bodies, const struct kl_origin *origins, size_t n);
-void __wrap_kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
-                              struct kl_buf *bodies, const struct kl_origin *origins, size_t n)
+enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin *origin,
+                                          const struct kl_call_head *head,
+                                          const ProtobufCMessage *request);
+enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin *origin,
+                                          const struct kl_call_head *head,
+                                          const ProtobufCMessage *request)
 {
-    struct kl_pb_budget memory;
-    struct kl_pb_budget inner;
+    const struct kl_route *route = kl_route_find(head->method);
+    struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
+    struct kl_arena arena;
     ProtobufCMessage *message = NULL;
-    ProtobufCMessage *request = NULL;
-    const struct kl_route *route;
     const Kluis__V1__Call *call;
     const char *field = NULL;
 
     (void)d;
-    must(front == &kl_rpc_front_end && n == 1);
-    must(kl_wire_unpack(&kluis__v1__call__descriptor, kl_buf_bytes(bodies), &memory, &message,
+    must(route != NULL && route->permission != KL_PERMISSION_NODE);
+    must(route->request == request->descriptor);
+    /* The call must also survive the way to another node. */
+    kl_arena_init(&arena);
+    must(kl_call_pack_message(head, request, &packed) == KL_OK);
+    must(kl_wire_unpack(&kluis__v1__call__descriptor, kl_buf_bytes(&packed), &arena, &message,
                         &field) == KL_OK);
     call = (const void *)message;
-    route = kl_route_find(call->method);
-    must(route != NULL && route->permission != KL_PERMISSION_NODE);
     must(call->request_id.len == (route->write ? KL_ID_LEN : 0));
-    must(kl_wire_unpack(route->request, kl_bytes_of(call->payload.data, call->payload.len), &inner,
-                        &request, &field) == KL_OK);
-    kl_pb_wipe_free(request, &inner.allocator);
-    kl_pb_wipe_free(message, &memory.allocator);
-    kl_buf_wipe(bodies);
-    reply(route, origins);
+    must(kl_wire_unpack(route->request, kl_pb_view(call->payload), &arena, &message, &field) ==
+         KL_OK);
+    kl_arena_done(&arena);
+    kl_buf_wipe(&packed);
+    reply(route, origin);
+    return KL_OK;
 }
 
 enum kl_status __wrap_kl_pool_submit(struct kl_pool *pool, struct kl_job *job);

@@ -39,14 +39,14 @@ static void number_write(struct kl_exchange *x, const char *method)
         w = w->next;
     }
     if (w == NULL) {
-        w = kl_gate_keep(x, sizeof *w);
+        w = kl_arena_alloc(&x->arena, sizeof *w);
         if (w == NULL) {
             return; /* The allocation failure is recorded, so the call will fail. */
         }
         *w = (struct writer){.method = method, .next = x->state};
         x->state = w;
     }
-    x->asking->writes = kl_hash(KL_HASH_START, method, strlen(method)) + w->times++;
+    x->rpc->writes = kl_hash(KL_HASH_START, method, strlen(method)) + w->times++;
 }
 
 struct kl_arm_heard kl_arm_call(struct kl_exchange *x, const char *method,
@@ -79,7 +79,7 @@ const Kluis__V1__WhoamiResponse *kl_arm_who(struct kl_exchange *x)
 static void forbidden(struct kl_exchange *x, const struct kl_arm_heard *heard)
 {
     const enum kl_permission permission = kl_route_find(heard->method)->permission;
-    const char *limit = kl_gate_limit(heard->reply);
+    const char *limit = kl_gate_explanation(heard->reply);
     const Kluis__V1__WhoamiResponse *who;
 
     if (limit[0] != '\0' && strcmp(limit, kl_permission_name(permission)) != 0) {
@@ -100,7 +100,7 @@ static void forbidden(struct kl_exchange *x, const struct kl_arm_heard *heard)
 void kl_arm_failed(struct kl_exchange *x, const struct kl_arm_heard *heard)
 {
     const char *field = kl_gate_field(heard->reply);
-    const char *limit = kl_gate_limit(heard->reply);
+    const char *limit = kl_gate_explanation(heard->reply);
 
     switch (heard->status) {
     case KL_FORBIDDEN:
@@ -128,7 +128,7 @@ void kl_arm_failed(struct kl_exchange *x, const struct kl_arm_heard *heard)
 
 bool kl_arm_read(struct kl_exchange *x)
 {
-    if (x->asking->no_memory) {
+    if (x->arena.no_memory) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
         return false;
     }
@@ -162,12 +162,11 @@ const char *kl_arm_refused_member(struct kl_exchange *x, const char *type, json_
                   {"Microsoft.KeyVault/vaults/secrets", kl_arm_secret_check},
                   {"Microsoft.KeyVault/vaults/keys", kl_arm_key_check},
                   {"Microsoft.Authorization/roleAssignments", kl_arm_assignment_check}};
-    struct kl_asking memory = {.kept = NULL};
     /* An error is recorded from the start, so that the readers skip their costly value checks. */
-    struct kl_exchange trial = {
-        .o = x->o, .json = body, .api = x->api, .wrong = {"", ""}, .asking = &memory};
+    struct kl_exchange trial = {.o = x->o, .json = body, .api = x->api, .wrong = {"", ""}};
     const char *path;
 
+    kl_arena_init(&trial.arena);
     for (size_t i = 0; i < sizeof checks / sizeof checks[0]; i++) {
         if (strcasecmp(type, checks[i].type) == 0) {
             checks[i].check(&trial);
@@ -175,9 +174,9 @@ const char *kl_arm_refused_member(struct kl_exchange *x, const char *type, json_
     }
     path = trial.reader.twice != NULL ? trial.reader.twice : trial.unread;
     path = path == NULL ? NULL : kl_gate_text(x, "%s", path);
-    x->asking->no_memory = x->asking->no_memory || memory.no_memory || trial.reader.no_memory;
+    x->arena.no_memory = x->arena.no_memory || trial.arena.no_memory || trial.reader.no_memory;
     kl_json_reader_done(&trial.reader);
-    kl_gate_free_kept(&memory);
+    kl_arena_done(&trial.arena);
     return path;
 }
 

@@ -125,7 +125,7 @@ static json_t *secret_of(struct kl_exchange *x, const char *name, const json_t *
         kl_gate_refuse(x, 400, "KeyVaultParameterReferenceSecretRetrieveFailed", NULL,
                        "The secret of KeyVault parameter '%s' cannot be retrieved: %s.", name,
                        strcmp(kl_gate_field(heard.reply), "firewall") == 0
-                           ? kl_gate_limit(heard.reply)
+                           ? kl_gate_explanation(heard.reply)
                            : kl_status_info(heard.status)->text);
         return NULL;
     }
@@ -272,7 +272,7 @@ static bool begin(struct deployment *p)
     }
     p->d.s.objects = objects_of(x, group.body);
     p->d.s.now_s = (int64_t)(x->o->agreed->wall_ms(x->o->agreed->ctx) / 1000);
-    memcpy(p->d.s.seed, x->asking->seed, sizeof p->d.s.seed);
+    memcpy(p->d.s.seed, x->rpc->seed, sizeof p->d.s.seed);
     p->d.fetch = fetch;
     p->d.refused_member = refused_member;
     p->d.arg = p;
@@ -303,7 +303,7 @@ static void note_error(struct deployment *p, const char *target, const char *cod
                               "target", target);
 
     if (json_array_append_new(p->errors, error) != 0) {
-        p->x->asking->no_memory = true;
+        p->x->arena.no_memory = true;
     }
 }
 
@@ -379,7 +379,7 @@ static void carry_out(struct deployment *p)
      * could stop the deployment halfway. */
     p->d.s.left = KL_DEPLOY_WORK_MAX;
     p->errors = json_array();
-    p->failed = kl_gate_keep(p->x, p->d.n + 1);
+    p->failed = kl_arena_alloc(&p->x->arena, p->d.n + 1);
     for (size_t i = 0; i < p->d.n && p->failed != NULL; i++) {
         const size_t next = p->d.order[i];
 

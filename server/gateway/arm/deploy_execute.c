@@ -71,7 +71,7 @@ const char *kl_deploy_type_of(struct kl_exchange *x, const char *id)
 struct inner {
     /* Must be first, because ending the exchange frees the whole struct through it. */
     struct kl_exchange x;
-    struct kl_asking asking;
+    struct kl_gate_rpc rpc;
     struct kl_http_head head;
 };
 
@@ -80,9 +80,9 @@ static bool seed(const struct kl_exchange *outer, struct inner *in)
 {
     EVP_MD_CTX *md = EVP_MD_CTX_new();
     const bool ok = md != NULL && EVP_DigestInit_ex(md, EVP_sha256(), NULL) == 1 &&
-                    EVP_DigestUpdate(md, outer->asking->seed, sizeof outer->asking->seed) == 1 &&
+                    EVP_DigestUpdate(md, outer->rpc->seed, sizeof outer->rpc->seed) == 1 &&
                     EVP_DigestUpdate(md, in->head.path, strlen(in->head.path)) == 1 &&
-                    EVP_DigestFinal_ex(md, in->asking.seed, NULL) == 1;
+                    EVP_DigestFinal_ex(md, in->rpc.seed, NULL) == 1;
 
     EVP_MD_CTX_free(md);
     return ok;
@@ -110,16 +110,17 @@ static struct inner *begin(struct kl_exchange *outer, const char *id, const char
                              .host = outer->host,
                              .api = api,
                              .deadline_us = clock->mono_us(clock->ctx) + EACH_MS * UINT64_C(1000),
-                             .asking = &in->asking};
+                             .rpc = &in->rpc};
     memcpy(in->x.port, outer->port, sizeof in->x.port);
-    memcpy(in->asking.audience, outer->asking->audience, sizeof in->asking.audience);
-    memcpy(in->asking.remote, outer->asking->remote, sizeof in->asking.remote);
-    atomic_init(&in->asking.refs, 1);
-    (void)sem_init(&in->asking.heard_it, 0, 0);
+    memcpy(in->rpc.audience, outer->rpc->audience, sizeof in->rpc.audience);
+    memcpy(in->rpc.remote, outer->rpc->remote, sizeof in->rpc.remote);
+    kl_arena_init(&in->x.arena);
+    atomic_init(&in->rpc.refs, 1);
+    (void)sem_init(&in->rpc.replied, 0, 0);
     for (size_t i = 0; i < ARGS; i++) {
         in->x.args[i] = segment(outer, id, places[i]);
     }
-    in->asking.no_memory = outer->asking->no_memory || !seed(outer, in);
+    in->x.arena.no_memory = outer->arena.no_memory || !seed(outer, in);
     return in;
 }
 

@@ -35,7 +35,7 @@ static void read_rules(struct kl_exchange *x, const json_t *list, Kluis__V1__Fir
         return;
     }
     to->n_ip_rules = 0;
-    to->ip_rules = kl_gate_keep(x, (n + 1) * sizeof *to->ip_rules);
+    to->ip_rules = kl_arena_array(&x->arena, n + 1, sizeof *to->ip_rules);
     for (size_t i = 0; i < n && to->ip_rules != NULL; i++) {
         const char *text = json_string_value(kl_data_get(x, json_array_get(list, i), "value"));
         struct kl_ip_range range;
@@ -82,8 +82,8 @@ Kluis__V1__FirewallChange *kl_arm_firewall_read(struct kl_exchange *x, const jso
                                                 bool patch)
 {
     const json_t *acls = kl_data_object(x, properties, "networkAcls");
-    Kluis__V1__FirewallChange *change = kl_gate_keep(x, sizeof *change);
-    Kluis__V1__Firewall *to = kl_gate_keep(x, sizeof *to);
+    Kluis__V1__FirewallChange *change = kl_arena_alloc(&x->arena, sizeof *change);
+    Kluis__V1__Firewall *to = kl_arena_alloc(&x->arena, sizeof *to);
     const json_t *bypass = NULL;
     const char *word;
 

@@ -485,9 +485,9 @@ static bool read_rotation(struct kl_exchange *x, const json_t *in, Kluis__V1__Ro
     const json_t *attributes = kl_data_object(x, policy, "attributes");
     const json_t *list = kl_data_get(x, policy, "lifetimeActions");
     const size_t n = json_array_size(list);
-    Kluis__V1__LifetimeAction *each = kl_gate_keep(x, (n + 1) * sizeof *each);
+    Kluis__V1__LifetimeAction *each = kl_arena_array(&x->arena, n + 1, sizeof *each);
 
-    out->actions = kl_gate_keep(x, (n + 1) * sizeof *out->actions);
+    out->actions = kl_arena_array(&x->arena, n + 1, sizeof *out->actions);
     if (policy == NULL || each == NULL || out->actions == NULL) {
         return false;
     }

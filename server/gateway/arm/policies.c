@@ -202,8 +202,8 @@ bool kl_arm_policies_read(struct kl_exchange *x, const json_t *properties, size_
         kl_data_accept(x, properties, "accessPolicies");
         return false;
     }
-    each = kl_gate_keep(x, (count + 1) * sizeof *each);
-    *out = kl_gate_keep(x, (count + 1) * sizeof **out);
+    each = kl_arena_array(&x->arena, count + 1, sizeof *each);
+    *out = kl_arena_array(&x->arena, count + 1, sizeof **out);
     for (; each != NULL && *out != NULL && *n < count; ++*n) {
         each[*n] = (Kluis__V1__AccessPolicy)KLUIS__V1__ACCESS_POLICY__INIT;
         (*out)[*n] = &each[*n];
@@ -219,7 +219,7 @@ bool kl_arm_policies_read(struct kl_exchange *x, const json_t *properties, size_
 static void subtract_words(struct kl_exchange *x, const char *kind, uint64_t gone, struct words w)
 {
     const size_t room = *w.n + 64;
-    char **kept = kl_gate_keep(x, room * sizeof *kept);
+    char **kept = kl_arena_array(&x->arena, room, sizeof *kept);
     size_t n = 0;
 
     for (size_t i = 0; kept != NULL && i < *w.n; i++) {
@@ -245,7 +245,7 @@ static void subtract_words(struct kl_exchange *x, const char *kind, uint64_t gon
 static void subtract_storage(struct kl_exchange *x, Kluis__V1__AccessPolicy *from,
                              const Kluis__V1__AccessPolicy *gone)
 {
-    char **kept = kl_gate_keep(x, (from->n_storage + 1) * sizeof *kept);
+    char **kept = kl_arena_array(&x->arena, from->n_storage + 1, sizeof *kept);
     size_t n = 0;
 
     for (size_t i = 0; kept != NULL && i < from->n_storage; i++) {
@@ -291,10 +291,10 @@ static void subtract(struct kl_exchange *x, Kluis__V1__AccessPolicy *from,
 static void take_away(struct kl_exchange *x, const struct policies *now, size_t n,
                       Kluis__V1__AccessPolicy *const *gone, Kluis__V1__AccessPolicySetRequest *r)
 {
-    Kluis__V1__AccessPolicy *left = kl_gate_keep(x, (n + 1) * sizeof *left);
+    Kluis__V1__AccessPolicy *left = kl_arena_array(&x->arena, n + 1, sizeof *left);
 
     r->n_policies = 0;
-    r->policies = kl_gate_keep(x, (n + 1) * sizeof *r->policies);
+    r->policies = kl_arena_array(&x->arena, n + 1, sizeof *r->policies);
     for (size_t i = 0; i < now->n && left != NULL && r->policies != NULL; i++) {
         for (size_t k = 0; k < n; k++) {
             if (strcasecmp(now->all[i]->principal_id, gone[k]->principal_id) == 0) {

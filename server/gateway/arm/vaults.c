@@ -385,8 +385,8 @@ static void read_tags(struct kl_exchange *x, const json_t *properties, bool patc
     const bool keeps = patch && w->now != NULL && kl_data_object(x, x->json, "tags") == NULL;
     const size_t room =
         (keeps ? w->now->n_tags : json_object_size(kl_data_get(x, x->json, "tags")));
-    Kluis__V1__Tag **tags = kl_gate_keep(x, (room + 1) * sizeof *tags);
-    Kluis__V1__Tag *kept = kl_gate_keep(x, sizeof *kept);
+    Kluis__V1__Tag **tags = kl_arena_array(&x->arena, room + 1, sizeof *tags);
+    Kluis__V1__Tag *kept = kl_arena_alloc(&x->arena, sizeof *kept);
     Kluis__V1__Tag **from = NULL;
     bool enabled[FLAGS] = {false};
     const char *words = "";
@@ -537,7 +537,7 @@ static void create_failed(struct kl_exchange *x, const struct kl_arm_heard *hear
     } else if (heard->status == KL_INVALID_ARGUMENT &&
                strcmp(kl_gate_field(heard->reply), "name") == 0) {
         kl_gate_refuse(x, 400, "VaultNameNotValid", NULL, "The vault name '%s' is invalid: %s.",
-                       name, kl_gate_limit(heard->reply));
+                       name, kl_gate_explanation(heard->reply));
     } else if (heard->status == KL_UNIMPLEMENTED) { /* The leader has no WithFirewall methods. */
         kl_gate_refuse(x, 409, "Conflict", NULL,
                        "A firewall needs feature level 13. Upgrade all nodes first.");

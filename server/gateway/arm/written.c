@@ -48,8 +48,8 @@ bool kl_arm_written_read(struct kl_exchange *x, enum kl_written_kind kind, size_
     while (members[room].path != NULL) {
         room++;
     }
-    each = kl_gate_keep(x, room * sizeof *each);
-    out = kl_gate_keep(x, room * sizeof *out);
+    each = kl_arena_array(&x->arena, room, sizeof *each);
+    out = kl_arena_array(&x->arena, room, sizeof *out);
     for (size_t i = 0; i < room && each != NULL && out != NULL; i++) {
         const char *value = members[i].kind == kind ? text_at(x, members[i].path) : NULL;
 

@@ -74,7 +74,7 @@ static bool read_certificate(struct kl_exchange *x, const json_t *in, ProtobufCB
             text[n++] = *at;
         }
     }
-    out->data = kl_gate_keep(x, n / 4 * 3 + 3);
+    out->data = kl_arena_alloc(&x->arena, n / 4 * 3 + 3);
     if (out->data == NULL || !kl_base64url_decode(kl_bytes_of(text, n), out->data, &out->len)) {
         kl_data_wrong(x, "keyCredentials.key", "a certificate in base64");
         return false;

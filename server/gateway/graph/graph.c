@@ -92,7 +92,7 @@ static const char *own_app_id(struct kl_exchange *x)
     const char *token = kl_http_header(x->head, "Authorization");
     const char *claims = token == NULL ? NULL : strchr(token, '.');
     const size_t n = claims == NULL ? 0 : strcspn(claims + 1, ".");
-    uint8_t *text = kl_gate_keep(x, n + 3);
+    uint8_t *text = kl_arena_alloc(&x->arena, n + 3);
     const char *app_id = "";
     size_t len = 0;
     json_t *json;
@@ -117,7 +117,7 @@ static const Kluis__V1__Principal *self(struct kl_exchange *x, bool *failed)
 
     *failed = who == NULL;
     if (who != NULL && who->principal_id[0] != '\0') {
-        p = kl_gate_keep(x, sizeof *p);
+        p = kl_arena_alloc(&x->arena, sizeof *p);
     }
     if (p != NULL) {
         *p = (Kluis__V1__Principal)KLUIS__V1__PRINCIPAL__INIT;

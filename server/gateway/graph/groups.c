@@ -64,7 +64,7 @@ static void group_failed(struct kl_exchange *x, const struct kl_arm_heard *heard
     } else if (heard->status == KL_ALREADY_EXISTS || heard->status == KL_NOT_ALLOWED ||
                strcmp(field, "issuer") == 0) {
         kl_gate_refuse(x, 400, "Request_BadRequest", NULL, "%s: %s.", field,
-                       kl_gate_limit(heard->reply));
+                       kl_gate_explanation(heard->reply));
     } else {
         kl_graph_failed(x, heard);
     }

@@ -189,9 +189,9 @@ static void read_actions(struct kl_exchange *x, const json_t *in, Kluis__V1__Cer
 {
     const json_t *list = kl_data_get(x, in, "lifetime_actions");
     const size_t n = json_array_size(list);
-    Kluis__V1__LifetimeAction *each = kl_gate_keep(x, (n + 1) * sizeof *each);
+    Kluis__V1__LifetimeAction *each = kl_arena_array(&x->arena, n + 1, sizeof *each);
 
-    to->actions = kl_gate_keep(x, (n + 1) * sizeof(Kluis__V1__LifetimeAction *));
+    to->actions = kl_arena_array(&x->arena, n + 1, sizeof(Kluis__V1__LifetimeAction *));
     if (each == NULL || to->actions == NULL) {
         return;
     }

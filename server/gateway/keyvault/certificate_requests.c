@@ -321,7 +321,7 @@ static void read_files(struct kl_exchange *x, Kluis__V1__CertificateMergeRequest
     const json_t *list = kl_data_get(x, x->json, "x5c");
     const size_t n = json_array_size(list);
 
-    r->files = kl_gate_keep(x, (n + 1) * sizeof *r->files);
+    r->files = kl_arena_array(&x->arena, n + 1, sizeof *r->files);
     if (n == 0) {
         kl_data_wrong(x, "x5c", "present and be an array of certificates in base64");
     }
@@ -336,7 +336,7 @@ static void read_files(struct kl_exchange *x, Kluis__V1__CertificateMergeRequest
 
 void kl_request_merge(struct kl_exchange *x)
 {
-    Kluis__V1__CertificateMergeRequest *r = kl_gate_keep(x, sizeof *r);
+    Kluis__V1__CertificateMergeRequest *r = kl_arena_alloc(&x->arena, sizeof *r);
     bool disabled;
 
     if (r == NULL) {

@@ -53,13 +53,13 @@ bool kl_certificate_file(struct kl_exchange *x, const json_t *text, ProtobufCBin
 {
     const char *from = json_string_value(text);
     const size_t n = json_string_length(text);
-    char *whole = kl_gate_keep(x, n + 1);
+    char *whole = kl_arena_alloc(&x->arena, n + 1);
     size_t len = 0;
 
     if (from == NULL || n == 0) {
         return false;
     }
-    out->data = kl_gate_keep(x, n);
+    out->data = kl_arena_alloc(&x->arena, n);
     if (whole == NULL || out->data == NULL) {
         return true; /* The allocation failure is recorded, so the request will fail with 503. */
     }
@@ -224,7 +224,7 @@ void kl_certificate_failed(struct kl_exchange *x, const char *doing, enum kl_sta
 {
     const struct kl_status_info *info = kl_status_info(status);
     const char *field = kl_gate_field(reply);
-    const char *limit = kl_gate_limit(reply);
+    const char *limit = kl_gate_explanation(reply);
 
     if (status == KL_ALREADY_EXISTS && limit[0] != '\0') {
         kl_gate_refuse(x, 409, "Conflict", NULL, "The name of certificate %s is in use: %s.",
@@ -266,7 +266,7 @@ static void imported(struct kl_exchange *x, enum kl_status status, const Kluis__
         kl_gate_refuse(x, 400, "BadParameter", NULL,
                        "The specified X.509 certificate content can not be read. Property %s has "
                        "an invalid value: %s.",
-                       json_name(field), kl_gate_limit(reply));
+                       json_name(field), kl_gate_explanation(reply));
     } else {
         kl_certificate_failed(x, "import", status, reply);
     }

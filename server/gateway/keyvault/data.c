@@ -146,7 +146,7 @@ void kl_data_bytes(struct kl_exchange *x, const json_t *in, const char *name,
     if (value == NULL) {
         return;
     }
-    out->data = kl_gate_keep(x, n / 4 * 3 + 3);
+    out->data = kl_arena_alloc(&x->arena, n / 4 * 3 + 3);
     if (!json_is_string(value) || out->data == NULL ||
         !kl_base64url_decode(kl_bytes_of(json_string_value(value), n), out->data, &out->len)) {
         kl_data_wrong(x, name, "a base64url string");
@@ -163,7 +163,7 @@ void kl_data_texts(struct kl_exchange *x, const json_t *in, const char *name, si
     if (list == NULL) {
         return;
     }
-    texts = kl_gate_keep(x, (count + 1) * sizeof *texts);
+    texts = kl_arena_array(&x->arena, count + 1, sizeof *texts);
     if (!json_is_array(list) || texts == NULL) {
         kl_data_wrong(x, name, "an array of strings");
         return;
@@ -185,8 +185,8 @@ void kl_data_tags(struct kl_exchange *x, const json_t *in, size_t *n, Kluis__V1_
 {
     const json_t *tags = kl_data_object(x, in, "tags");
     const size_t count = json_object_size(tags);
-    Kluis__V1__Tag *each = kl_gate_keep(x, (count + 1) * sizeof *each);
-    Kluis__V1__Tag **list = kl_gate_keep(x, (count + 1) * sizeof *list);
+    Kluis__V1__Tag *each = kl_arena_array(&x->arena, count + 1, sizeof *each);
+    Kluis__V1__Tag **list = kl_arena_array(&x->arena, count + 1, sizeof *list);
     const char *key;
     json_t *value;
 
@@ -323,7 +323,7 @@ static const char *encode(struct kl_exchange *x, const char *text)
     static const char plain[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~";
     static const char digits[] = "0123456789ABCDEF";
-    char *out = kl_gate_keep(x, strlen(text) * 3 + 1);
+    char *out = kl_arena_alloc(&x->arena, strlen(text) * 3 + 1);
     size_t n = 0;
 
     for (; out != NULL && *text != '\0'; text++) {
@@ -427,7 +427,7 @@ static void refuse_blob(struct kl_exchange *x, enum kl_status status, const Klui
     const bool damaged =
         status == KL_BLOB_MALFORMED || status == KL_BLOB_TRUNCATED || status == KL_BLOB_TAMPERED;
     const char *text = kl_status_info(status)->text;
-    const char *limit = kl_gate_limit(reply);
+    const char *limit = kl_gate_explanation(reply);
     const bool detail = !foreign && limit[0] != '\0' && strcmp(limit, text) != 0;
 
     kl_gate_refuse(x, 400, damaged ? "Malformed backup blob" : "BadParameter", NULL, "%s%c%s%s%s.",

@@ -80,9 +80,9 @@ static void *make_list(struct kl_exchange *x, const json_t *in, const char *name
         kl_data_wrong(x, name, "an array of objects");
     }
     *n = json_array_size(array);
-    all = kl_gate_keep(x, (*n + 1) * sizeof *all);
+    all = kl_arena_array(&x->arena, *n + 1, sizeof *all);
     memcpy(list, &all, sizeof all);
-    return all == NULL ? NULL : kl_gate_keep(x, (*n + 1) * size);
+    return all == NULL ? NULL : kl_arena_alloc(&x->arena, (*n + 1) * size);
 }
 
 void kl_contacts_set(struct kl_exchange *x)

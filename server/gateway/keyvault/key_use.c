@@ -124,7 +124,7 @@ static void require_algorithm(struct kl_exchange *x, char **out)
 void kl_key_serve_crypt(struct kl_exchange *x)
 {
     Kluis__V1__KeyCryptRequest r = KLUIS__V1__KEY_CRYPT_REQUEST__INIT;
-    struct sealing *s = kl_gate_keep(x, sizeof *s);
+    struct sealing *s = kl_arena_alloc(&x->arena, sizeof *s);
 
     if (s == NULL) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);

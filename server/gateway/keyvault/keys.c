@@ -126,7 +126,7 @@ void kl_key_failed(struct kl_exchange *x, const char *doing, enum kl_status stat
     }
     kl_gate_refuse(x, 400, "BadParameter",
                    strcmp(property, "kty") == 0 ? "KeyTypeNotSupported" : NULL,
-                   "Property %s has an invalid value: %s.", property, kl_gate_limit(reply));
+                   "Property %s has an invalid value: %s.", property, kl_gate_explanation(reply));
 }
 
 /* ---- creating a key version ---- */
@@ -254,7 +254,7 @@ static bool pack_key(struct kl_exchange *x, const json_t *key, const char *type,
                                   json_string(kl_key_type_name(kl_key_type_of(type, &hsm))));
     }
     n = json_dumpb(whole, NULL, 0, JSON_COMPACT);
-    out->data = n == 0 ? NULL : kl_gate_keep(x, n);
+    out->data = n == 0 ? NULL : kl_arena_alloc(&x->arena, n);
     if (out->data != NULL) {
         out->len = json_dumpb(whole, (char *)out->data, n, JSON_COMPACT);
     }
@@ -424,9 +424,9 @@ static void read_actions(struct kl_exchange *x, Kluis__V1__RotationPolicy *p)
 {
     const json_t *list = kl_data_get(x, x->json, "lifetimeActions");
     const size_t n = json_array_size(list);
-    Kluis__V1__LifetimeAction *each = kl_gate_keep(x, (n + 1) * sizeof *each);
+    Kluis__V1__LifetimeAction *each = kl_arena_array(&x->arena, n + 1, sizeof *each);
 
-    p->actions = kl_gate_keep(x, (n + 1) * sizeof(Kluis__V1__LifetimeAction *));
+    p->actions = kl_arena_array(&x->arena, n + 1, sizeof(Kluis__V1__LifetimeAction *));
     if (each == NULL || p->actions == NULL) {
         return; /* The allocation failure is recorded, so kl_gate_ask() will fail. */
     }

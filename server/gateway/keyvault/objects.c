@@ -125,7 +125,7 @@ static ProtobufCMessage *request_of(struct kl_exchange *x, const char *method,
     ProtobufCMessage *request;
 
     *route = kl_route_find(path);
-    request = *route == NULL ? NULL : kl_gate_keep(x, (*route)->request->sizeof_message);
+    request = *route == NULL ? NULL : kl_arena_alloc(&x->arena, (*route)->request->sizeof_message);
     if (request != NULL) {
         protobuf_c_message_init((*route)->request, request);
         set_text(request, "vault", x->vault);

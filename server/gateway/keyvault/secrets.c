@@ -142,7 +142,7 @@ static void was_set(struct kl_exchange *x, enum kl_status status, const Kluis__V
 
     if (status == KL_CONDITION_FAILED) {
         kl_gate_refuse(x, 412, "PreconditionFailed", NULL, "Secret %s was not written: %s.",
-                       x->args[0], kl_gate_limit(reply));
+                       x->args[0], kl_gate_explanation(reply));
         return;
     }
     if (status == KL_UNIMPLEMENTED) { /* The leader has no method SetIf. */

@@ -20,7 +20,7 @@ static bool decode(char *text)
 
 bool kl_form_read(struct kl_exchange *x, struct kl_form *out)
 {
-    char *at = kl_gate_keep(x, x->body->len + 1);
+    char *at = kl_arena_alloc(&x->arena, x->body->len + 1);
 
     out->n = 0;
     if (at != NULL && x->body->len != 0) {
@@ -122,7 +122,7 @@ bool kl_form_add_basic(struct kl_exchange *x, struct kl_form *form)
         kl_form_get(form, "client_assertion")[0] != '\0') {
         return true;
     }
-    id = kl_gate_keep(x, strlen(credentials) + 4);
+    id = kl_arena_alloc(&x->arena, strlen(credentials) + 4);
     if (id == NULL) {
         kl_login_failed(x, KL_NO_MEMORY, NULL);
         return false;
@@ -179,7 +179,7 @@ void kl_login_refuse(struct kl_exchange *x, unsigned status, const char *error, 
 
 const char *kl_login_retry(struct kl_exchange *x, const Kluis__V1__Reply *reply)
 {
-    const char *limit = kl_gate_limit(reply);
+    const char *limit = kl_gate_explanation(reply);
     const size_t n = strlen(KL_LOGIN_WAIT);
     const bool waits = strncmp(limit, KL_LOGIN_WAIT, n) == 0;
     const char *seconds = kl_gate_text(x, "%.*s", waits ? (int)strspn(limit + n, "0123456789") : 0,
@@ -190,7 +190,7 @@ const char *kl_login_retry(struct kl_exchange *x, const Kluis__V1__Reply *reply)
 
 void kl_login_failed(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply)
 {
-    const char *limit = kl_gate_limit(reply);
+    const char *limit = kl_gate_explanation(reply);
 
     switch (status) {
     case KL_EXHAUSTED:

@@ -140,7 +140,7 @@ static const char *number_text(struct kl_exchange *x, const EVP_PKEY *key, const
     if (key != NULL && EVP_PKEY_get_bn_param(key, name, &number) == 1 &&
         BN_num_bytes(number) <= (int)sizeof bytes) {
         n = BN_bn2bin(number, bytes);
-        text = kl_gate_keep(x, kl_base64url_len((size_t)n) + 1);
+        text = kl_arena_alloc(&x->arena, kl_base64url_len((size_t)n) + 1);
     }
     if (text != NULL) {
         kl_base64url_encode(kl_bytes_of(bytes, (size_t)n), text);
@@ -305,10 +305,10 @@ static void token_failed(struct kl_exchange *x, enum kl_status status,
 
     if (status == KL_UNAUTHENTICATED && asked->is_signed) {
         kl_login_refuse(x, 401, "invalid_client", 700027, "The client assertion is not valid: %s.",
-                        kl_gate_limit(reply));
+                        kl_gate_explanation(reply));
     } else if (status == KL_UNAUTHENTICATED) {
         kl_login_refuse(x, g->status, g->error, g->number, "%s: %s.", g->said,
-                        kl_gate_limit(reply));
+                        kl_gate_explanation(reply));
     } else {
         kl_login_failed(x, status, reply);
     }
@@ -320,7 +320,7 @@ static const char *client_info(struct kl_exchange *x, const Kluis__V1__TokenResp
 {
     const char *json =
         kl_gate_text(x, "{\"uid\":\"%s\",\"utid\":\"%s\"}", r->principal_id, r->tenant);
-    char *out = kl_gate_keep(x, kl_base64url_len(strlen(json)) + 1);
+    char *out = kl_arena_alloc(&x->arena, kl_base64url_len(strlen(json)) + 1);
 
     if (out == NULL) {
         return "";
@@ -465,7 +465,7 @@ static bool has_proof(struct kl_exchange *x, const struct grant *grant,
 static void token(struct kl_exchange *x)
 {
     Kluis__V1__TokenRequest r = KLUIS__V1__TOKEN_REQUEST__INIT;
-    struct asked *asked = kl_gate_keep(x, sizeof *asked);
+    struct asked *asked = kl_arena_alloc(&x->arena, sizeof *asked);
     const struct grant *grant;
     struct kl_cluster_ids ids;
     struct kl_form form;

@@ -130,7 +130,7 @@ static void show(struct kl_exchange *x, const struct page *p, const char *conten
         "<body><h1>%s</h1>%s</body></html>\n",
         p->title, style, p->title, content);
 
-    if (x->asking->no_memory) {
+    if (x->arena.no_memory) {
         kl_login_failed(x, KL_NO_MEMORY, NULL);
     } else {
         kl_gate_answer_text(x, p->status, headers, "text/html; charset=utf-8", html);
@@ -160,7 +160,7 @@ static void show_wrong(struct kl_exchange *x, unsigned status, const char *text)
 static const char *failure(struct kl_exchange *x, enum kl_status st, const Kluis__V1__Reply *reply,
                            struct page *page)
 {
-    const char *limit = kl_gate_limit(reply);
+    const char *limit = kl_gate_explanation(reply);
     const char *said = limit[0] == '\0' ? kl_status_info(st)->text : limit;
 
     page->status = st == KL_UNAUTHENTICATED || st == KL_NOT_FOUND || st == KL_INVALID_ARGUMENT ? 400
@@ -198,7 +198,7 @@ static const char *seed_of(struct kl_exchange *x)
 static const char *token_for(struct kl_exchange *x, const char *seed)
 {
     const char *where = kl_gate_text(x, "%s?%s", x->head->path, x->head->query);
-    char *out = kl_gate_keep(x, SEED_LEN + 1);
+    char *out = kl_arena_alloc(&x->arena, SEED_LEN + 1);
     uint8_t digest[EVP_MAX_MD_SIZE];
     unsigned n = 0;
 
@@ -222,7 +222,7 @@ static const char *need_seed(struct kl_exchange *x, const char **cookie)
     if (seed[0] == '\0') {
         if (x->o->entropy->fill(x->o->entropy->ctx, random, sizeof random) != KL_OK) {
             /* Fail the request, because a form without a random token would be unsafe. */
-            x->asking->no_memory = true;
+            x->arena.no_memory = true;
             return "";
         }
         kl_base64url_encode(kl_bytes_of(random, sizeof random), made);
@@ -282,7 +282,7 @@ static void got_providers(struct kl_exchange *x, enum kl_status status,
 
     (void)status;
     (void)reply;
-    x->asking->only = 0;
+    x->rpc->only = 0;
     t->providers = (const void *)response;
     t->next(x);
 }
@@ -292,7 +292,7 @@ static void got_providers(struct kl_exchange *x, enum kl_status status,
 static void with_providers(struct kl_exchange *x, void (*next)(struct kl_exchange *x))
 {
     const Kluis__V1__ProvidersRequest r = KLUIS__V1__PROVIDERS_REQUEST__INIT;
-    struct trying *t = kl_gate_keep(x, sizeof *t);
+    struct trying *t = kl_arena_alloc(&x->arena, sizeof *t);
 
     if (t == NULL) {
         kl_login_failed(x, KL_NO_MEMORY, NULL);
@@ -300,7 +300,7 @@ static void with_providers(struct kl_exchange *x, void (*next)(struct kl_exchang
     }
     t->next = next;
     x->state = t;
-    x->asking->only = x->o->node->node_id;
+    x->rpc->only = x->o->node->node_id;
     kl_gate_ask(x, "/kluis.v1.Identity/Providers", &r.base, got_providers);
 }
 
@@ -469,7 +469,7 @@ static void send_back(struct kl_exchange *x, struct way_back way, const char *ti
                          way.origin, way.to, fields));
     } else if (way.from_provider) {
         move_on(x, title, kl_gate_text(x, "%s%s", way.to, fields), "");
-    } else if (x->asking->no_memory) {
+    } else if (x->arena.no_memory) {
         kl_login_failed(x, KL_NO_MEMORY, NULL);
     } else {
         kl_gate_answer_text(x, 302, kl_gate_text(x, "Location: %s%s\r\n", way.to, fields),

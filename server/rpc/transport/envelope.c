@@ -1,17 +1,16 @@
 /* Implements the RPC front end of the dispatcher, and packs the calls that nodes make. */
 #include "server/rpc/transport/envelope.h"
 
+#include "server/handlers/parts.h"
 #include "server/rpc/transport/wire.h"
 
-#include "common/alloc.h"
+enum { PAYLOAD_FIELD = 5 }; /* Call.payload */
 
 /* ---- incoming calls ---- */
 
-/* The front end's state for one call: the unpacked messages and their memory budgets. */
+/* The front end's state for one call. */
 struct envelope {
-    struct kl_pb_budget call_memory, request_memory;
     Kluis__V1__Call *call;
-    ProtobufCMessage *request;
     bool keep_payload; /* The call may be forwarded, which needs the packed request. */
 };
 
@@ -38,7 +37,7 @@ static enum kl_status open_call(void *state, const struct kl_origin *origin, str
     const char *field = NULL;
     ProtobufCMessage *message = NULL;
     enum kl_status st = kl_wire_unpack(&kluis__v1__call__descriptor, kl_buf_bytes(packed),
-                                       &e->call_memory, &message, &field);
+                                       call->arena, &message, &field);
 
     kl_buf_wipe(packed);
     if (st == KL_INVALID_ARGUMENT) {
@@ -88,21 +87,18 @@ static enum kl_status unpack_request(void *state, struct kl_call *call)
 {
     struct envelope *e = state;
     const ProtobufCBinaryData payload = e->call->payload;
+    ProtobufCMessage *request = NULL;
     const char *field = NULL;
     enum kl_status st = kl_wire_unpack(call->route->request, kl_bytes_of(payload.data, payload.len),
-                                       &e->request_memory, &e->request, &field);
+                                       call->arena, &request, &field);
 
     if (!e->keep_payload) {
         kl_wipe(payload.data, payload.len);
-    }
-    /* Free a large payload now, so that it is not in memory twice. */
-    if (!e->keep_payload && payload.len > KL_SCRATCH_KEEP_MAX) {
-        e->call_memory.allocator.free(e->call_memory.allocator.allocator_data, payload.data);
-        e->call->payload = (ProtobufCBinaryData){0, NULL};
+        kl_arena_discard(call->arena, payload.data); /* A large one must not be in memory twice. */
     }
     switch (st) {
     case KL_OK:
-        call->request = e->request;
+        call->request = request;
         return st;
     case KL_INVALID_ARGUMENT:
         return kl_call_field(call, st, field, "a string must not contain zero bytes");
@@ -117,15 +113,7 @@ static enum kl_status unpack_request(void *state, struct kl_call *call)
     }
 }
 
-static void close_call(void *state)
-{
-    struct envelope *e = state;
-
-    kl_pb_wipe_free(e->request, &e->request_memory.allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)e->call, &e->call_memory.allocator);
-}
-
-static enum kl_status answer_call(const struct kl_origin *origin, struct kl_answer *answer)
+enum kl_status kl_reply_send(const struct kl_origin *origin, struct kl_answer *answer)
 {
     uint8_t error[KL_REPLY_ERROR_MAX];
     struct kl_bytes packed;
@@ -157,71 +145,56 @@ const struct kl_front_end kl_rpc_front_end = {
     .open = open_call,
     .check = check_call,
     .request = unpack_request,
-    .close = close_call,
-    .answer = answer_call,
+    .answer = kl_reply_send,
 };
 
 /* ---- calls to other nodes ---- */
 
-/* These two cast away const for protobuf-c, which only reads the data when packing. */
-static char *text_of(const char *text)
+enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out)
 {
-    return (char *)(uintptr_t)text;
-}
-
-enum kl_status kl_call_pack_for(const struct kl_call_for *c, struct kl_bytes request,
-                                struct kl_buf *out)
-{
-    const char *const said[][2] = {
-        {"authorization", c->authorization}, {"remote", c->remote}, {"audience", c->audience}};
+    const char *const pairs[][2] = {{"authorization", head->authorization},
+                                    {"remote", head->remote},
+                                    {"audience", head->audience}};
     Kluis__V1__Call call = KLUIS__V1__CALL__INIT;
     Kluis__V1__Metadata entries[3];
     Kluis__V1__Metadata *metadata[3];
-    uint8_t *p = NULL;
-    enum kl_status st;
 
-    call.method = text_of(c->method);
-    call.deadline_ms = c->deadline_ms;
-    call.consistency = c->stale    ? KLUIS__V1__CONSISTENCY__STALE
-                       : c->quorum ? KLUIS__V1__CONSISTENCY__QUORUM
-                                   : KLUIS__V1__CONSISTENCY__LINEARIZABLE;
-    call.max_age_ms = c->max_age_ms;
-    call.expires_ms = c->expires_ms;
-    call.forward = c->forwarded;
-    call.decline_emergency = c->decline_emergency;
-    call.request_id = kl_pb_data(c->request_id);
-    call.payload = kl_pb_data(request);
+    call.method = kl_pb_text(head->method);
+    call.deadline_ms = head->deadline_ms;
+    call.consistency = head->consistency;
+    call.max_age_ms = head->max_age_ms;
+    call.expires_ms = head->expires_ms;
+    call.forward = head->forward;
+    call.decline_emergency = head->decline_emergency;
+    call.request_id = kl_pb_data(head->request_id);
+    call.payload = kl_pb_data(head->payload);
     call.metadata = metadata;
     for (size_t i = 0; i < 3; i++) {
-        if (said[i][1] != NULL) {
+        if (pairs[i][1] != NULL) {
             entries[i] = (Kluis__V1__Metadata)KLUIS__V1__METADATA__INIT;
-            entries[i].key = text_of(said[i][0]);
-            entries[i].value = text_of(said[i][1]);
+            entries[i].key = kl_pb_text(pairs[i][0]);
+            entries[i].value = kl_pb_text(pairs[i][1]);
             metadata[call.n_metadata++] = &entries[i];
         }
     }
-    st = kl_buf_grow(out, kluis__v1__call__get_packed_size(&call), &p);
-    if (st == KL_OK) {
-        (void)kluis__v1__call__pack(&call, p);
-    }
-    return st;
+    return kl_pb_pack(&call.base, out);
 }
 
-enum kl_status kl_call_pack(const char *method, unsigned deadline_ms, struct kl_bytes request,
-                            struct kl_buf *out)
+enum kl_status kl_call_pack_message(const struct kl_call_head *head,
+                                    const ProtobufCMessage *request, struct kl_buf *out)
 {
-    const struct kl_call_for call = {.method = method, .deadline_ms = deadline_ms};
+    const enum kl_status st = kl_call_pack(head, out);
 
-    return kl_call_pack_for(&call, request, out);
+    return st == KL_OK ? kl_payload_pack(PAYLOAD_FIELD, request, out) : st;
 }
 
-enum kl_status kl_reply_unpack(struct kl_bytes packed, struct kl_pb_budget *memory,
+enum kl_status kl_reply_unpack(struct kl_bytes packed, struct kl_arena *arena,
                                Kluis__V1__Reply **out)
 {
     ProtobufCMessage *message = NULL;
     const char *field = NULL;
     enum kl_status st =
-        kl_wire_unpack(&kluis__v1__reply__descriptor, packed, memory, &message, &field);
+        kl_wire_unpack(&kluis__v1__reply__descriptor, packed, arena, &message, &field);
 
     *out = (Kluis__V1__Reply *)message;
     return st == KL_OK || st == KL_NO_MEMORY ? st : KL_PROTOCOL;
@@ -229,15 +202,16 @@ enum kl_status kl_reply_unpack(struct kl_bytes packed, struct kl_pb_budget *memo
 
 void kl_reply_open(struct kl_bytes packed, kl_reply_opened_fn fn, void *arg)
 {
-    struct kl_pb_budget memory;
+    struct kl_arena arena;
     Kluis__V1__Reply *reply = NULL;
     struct kl_bytes response = {NULL, 0};
     uint64_t leader = 0;
-    enum kl_status st = kl_reply_unpack(packed, &memory, &reply);
+    enum kl_status st;
 
+    kl_arena_init(&arena);
+    st = kl_reply_unpack(packed, &arena, &reply);
     if (st != KL_OK) {
-        fn(arg, st, response, leader);
-        return;
+        goto out;
     }
     st = kl_status_from_name(reply->status);
     if (reply->code != kl_status_info(st)->rpc_code) {
@@ -247,6 +221,7 @@ void kl_reply_open(struct kl_bytes packed, kl_reply_opened_fn fn, void *arg)
     } else if (st == KL_NOT_LEADER && reply->leader != NULL) {
         leader = reply->leader->node_id;
     }
+out:
     fn(arg, st, response, leader);
-    kl_pb_wipe_free(&reply->base, &memory.allocator);
+    kl_arena_done(&arena);
 }

@@ -12,40 +12,19 @@
  * packed Reply. */
 extern const struct kl_front_end kl_rpc_front_end;
 
-/*
- * Appends a packed Call from one node to another, without a token or request id. deadline_ms must
- * be 1 to KL_DEADLINE_MAX_MS. `request` is the packed request message and is borrowed. Fails with
- * KL_TOO_LARGE or KL_NO_MEMORY.
- */
-KL_MUST_USE enum kl_status kl_call_pack(const char *method, unsigned deadline_ms,
-                                        struct kl_bytes request, struct kl_buf *out);
+/* The `answer` function of that front end. */
+enum kl_status kl_reply_send(const struct kl_origin *origin, struct kl_answer *answer);
 
-/*
- * Describes a Call that this node makes on behalf of a client. The receiver honours `remote` and
- * `audience` only if the call comes from a node. kl_call_pack_for() appends it, and otherwise works
- * like kl_call_pack().
- */
-struct kl_call_for {
-    const char *method;
-    unsigned deadline_ms;       /* 1..KL_DEADLINE_MAX_MS */
-    struct kl_bytes request_id; /* KL_ID_LEN bytes for a write; otherwise empty. */
-    const char *authorization;  /* The value that the client sent, or NULL. */
-    const char *remote;         /* the client's address */
-    const char *audience;       /* The audience that the client's token must have. */
-    bool stale;                 /* True for a read that any replica may answer. */
-    bool decline_emergency;     /* See Call.decline_emergency. */
-    /* The remaining members are used when a client's RPC call is forwarded. */
-    bool forwarded;
-    bool quorum;
-    uint32_t max_age_ms;
-    uint64_t expires_ms;
-};
-KL_MUST_USE enum kl_status kl_call_pack_for(const struct kl_call_for *call, struct kl_bytes request,
-                                            struct kl_buf *out);
+/* Appends a packed Call, whose request is head->payload. The receiver honours `remote` and `audience`
+ * only if the call comes from a node. Fails with KL_TOO_LARGE or KL_NO_MEMORY. */
+KL_MUST_USE enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out);
+/* Works like kl_call_pack(), with a request that is not packed yet. */
+KL_MUST_USE enum kl_status kl_call_pack_message(const struct kl_call_head *head,
+                                                const ProtobufCMessage *request,
+                                                struct kl_buf *out);
 
-/* Unpacks a Reply. Free *out with kl_pb_wipe_free() and the allocator of `memory`. Fails with
- * KL_PROTOCOL or KL_NO_MEMORY. */
-KL_MUST_USE enum kl_status kl_reply_unpack(struct kl_bytes packed, struct kl_pb_budget *memory,
+/* Unpacks a Reply into the arena. Fails with KL_PROTOCOL or KL_NO_MEMORY. */
+KL_MUST_USE enum kl_status kl_reply_unpack(struct kl_bytes packed, struct kl_arena *arena,
                                            Kluis__V1__Reply **out);
 
 /*
@@ -59,6 +38,10 @@ void kl_reply_open(struct kl_bytes packed, kl_reply_opened_fn fn, void *arg);
 
 /* ---- reply.c ---- */
 
+/* Appends a message as the bytes of the field with this number, which must be below 16. The message
+ * is packed in place, so that a value is copied once. Fails with KL_TOO_LARGE or KL_NO_MEMORY. */
+KL_MUST_USE enum kl_status kl_payload_pack(unsigned field, const ProtobufCMessage *message,
+                                           struct kl_buf *out);
 /* Packs an error Reply into `out` without allocating memory, and returns its length. */
 size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_ERROR_MAX]);
 /* Appends a packed Reply with the response as its payload. Fails with KL_TOO_LARGE or

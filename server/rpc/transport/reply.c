@@ -3,6 +3,8 @@
  */
 #include "server/rpc/transport/envelope.h"
 
+#include "server/handlers/parts.h"
+
 #include <assert.h>
 #include <stdio.h>
 
@@ -25,12 +27,6 @@ static uint32_t retry_after_ms(enum kl_status st)
     }
 }
 
-/* protobuf-c has no const for strings; packing only reads them. */
-static char *text(const char *s)
-{
-    return (char *)(uintptr_t)s;
-}
-
 size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_ERROR_MAX])
 {
     const struct kl_status_info *info = kl_status_info(answer->status);
@@ -43,8 +39,8 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
 
     (void)snprintf(message, TEXT_MAX, "%s", info->text);
     if (answer->field != NULL && answer->field[0] != 0) {
-        error.field = text(answer->field);
-        error.limit = text(answer->explanation == NULL ? "" : answer->explanation);
+        error.field = kl_pb_text(answer->field);
+        error.limit = kl_pb_text(answer->explanation == NULL ? "" : answer->explanation);
         reply.fields = errors;
         reply.n_fields = 1;
         /* A detail that only repeats the status text is given once, and for a backup blob without
@@ -63,7 +59,7 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
     if (answer->hint) {
         hint.group = answer->group;
         hint.node_id = answer->leader_id;
-        hint.address = text(answer->leader_address == NULL ? "" : answer->leader_address);
+        hint.address = kl_pb_text(answer->leader_address == NULL ? "" : answer->leader_address);
         reply.leader = &hint;
     }
     reply.can_forward = answer->can_forward;
@@ -71,8 +67,8 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
     reply.emergency = answer->emergency;
     reply.age_ms = answer->emergency ? answer->age_ms : 0;
     reply.code = info->rpc_code;
-    reply.status = text(info->name);
-    reply.reason = text(kl_reason_name(answer->status, answer->reason));
+    reply.status = kl_pb_text(info->name);
+    reply.reason = kl_pb_text(kl_reason_name(answer->status, answer->reason));
     reply.message = message;
     reply.server_time_ms = answer->server_time_ms;
     reply.retry_after_ms = retry_after_ms(answer->status);
@@ -92,34 +88,34 @@ static size_t put_varint(uint8_t *p, uint64_t v)
     return n;
 }
 
-/* The payload is packed in place behind the other fields: a value is copied once, not twice. */
+enum kl_status kl_payload_pack(unsigned field, const ProtobufCMessage *message, struct kl_buf *out)
+{
+    const size_t len = protobuf_c_message_get_packed_size(message);
+    uint8_t head[1 + VARINT_MAX] = {(uint8_t)(field << 3 | WIRE_BYTES)};
+    const size_t head_len = 1 + put_varint(head + 1, len);
+    uint8_t *p = NULL;
+    const enum kl_status st = kl_buf_grow(out, head_len + len, &p);
+
+    if (st == KL_OK) {
+        memcpy(p, head, head_len);
+        (void)protobuf_c_message_pack(message, p + head_len);
+    }
+    return st;
+}
+
 enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *out)
 {
     Kluis__V1__Reply reply = KLUIS__V1__REPLY__INIT;
-    size_t payload = protobuf_c_message_get_packed_size(answer->response);
-    uint8_t head[1 + VARINT_MAX];
-    size_t head_len;
-    size_t size;
-    uint8_t *p = NULL;
     enum kl_status st;
 
-    reply.status = text(kl_status_name(KL_OK));
+    reply.status = kl_pb_text(kl_status_name(KL_OK));
     reply.server_time_ms = answer->server_time_ms;
     reply.age_ms = answer->age_ms;
     reply.emergency = answer->emergency;
     reply.node_id = answer->node_id;
-    reply.region = text(answer->region);
-    size = kluis__v1__reply__get_packed_size(&reply);
-    head[0] = PAYLOAD_FIELD << 3 | WIRE_BYTES;
-    head_len = 1 + put_varint(head + 1, payload);
-    st = kl_buf_grow(out, size + head_len + payload, &p);
-    if (st != KL_OK) {
-        return st;
-    }
-    p += kluis__v1__reply__pack(&reply, p);
-    memcpy(p, head, head_len);
-    (void)protobuf_c_message_pack(answer->response, p + head_len);
-    return KL_OK;
+    reply.region = kl_pb_text(answer->region);
+    st = kl_pb_pack(&reply.base, out);
+    return st == KL_OK ? kl_payload_pack(PAYLOAD_FIELD, answer->response, out) : st;
 }
 
 /* Protobuf merges messages that follow each other, so the reply need not be unpacked. */
@@ -127,15 +123,9 @@ enum kl_status kl_reply_add_leader(struct kl_buf *reply, uint64_t node_id, const
 {
     Kluis__V1__Reply more = KLUIS__V1__REPLY__INIT;
     Kluis__V1__LeaderHint hint = KLUIS__V1__LEADER_HINT__INIT;
-    uint8_t *p = NULL;
-    enum kl_status st;
 
     hint.node_id = node_id;
-    hint.address = text(address == NULL ? "" : address);
+    hint.address = kl_pb_text(address == NULL ? "" : address);
     more.leader = &hint;
-    st = kl_buf_grow(reply, kluis__v1__reply__get_packed_size(&more), &p);
-    if (st == KL_OK) {
-        (void)kluis__v1__reply__pack(&more, p);
-    }
-    return st;
+    return kl_pb_pack(&more.base, reply);
 }

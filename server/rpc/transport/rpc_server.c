@@ -393,8 +393,8 @@ static enum kl_status check_token(struct session *s, struct long_call *call)
 {
     const struct kl_bytes shown = kl_wire_authorization(kl_buf_bytes(&call->start));
     char token[KL_TOKEN_MAX + 1] = "";
-    const struct kl_call_for whoami = {.method = "/kluis.v1.Identity/Whoami",
-                                       .authorization = token};
+    const struct kl_call_head whoami = {.method = "/kluis.v1.Identity/Whoami",
+                                        .authorization = token};
     struct kl_origin origin = {.reply = token_checked, .arg = call, .known = token_valid};
     struct kl_buf packed = KL_BUF(CALL_START_MAX);
     enum kl_status st;
@@ -402,7 +402,7 @@ static enum kl_status check_token(struct session *s, struct long_call *call)
     if (shown.len != 0 && shown.len <= KL_TOKEN_MAX) {
         memcpy(token, shown.ptr, shown.len);
     }
-    st = kl_call_pack_for(&whoami, kl_bytes_of(NULL, 0), &packed);
+    st = kl_call_pack(&whoami, &packed);
     kl_wipe(token, sizeof token);
     kl_buf_wipe(&call->start);
     if (st != KL_OK) {

@@ -147,43 +147,59 @@ static size_t budget_of(const ProtobufCMessageDescriptor *descriptor, size_t len
     return (words ? 16 : 2) * len + KL_UNPACK_EXTRA;
 }
 
-static enum kl_status unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
-                             struct kl_pb_budget *memory, ProtobufCMessage **out,
-                             const char **field)
+struct budget {
+    struct kl_arena *arena;
+    size_t left;
+};
+
+static void *allocate(void *arg, size_t size)
 {
+    struct budget *budget = arg;
+
+    if (size > budget->left) {
+        budget->left = 0;
+        return NULL;
+    }
+    budget->left -= size;
+    return budget->arena->allocator.alloc(budget->arena, size);
+}
+
+static enum kl_status unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
+                             struct budget budget, ProtobufCMessage **out, const char **field)
+{
+    ProtobufCAllocator allocator = {allocate, budget.arena->allocator.free, &budget};
     enum kl_status st = kl_wire_check(descriptor, packed, field);
     ProtobufCMessage *message;
 
     if (st != KL_OK) {
         return st;
     }
-    message = protobuf_c_message_unpack(descriptor, &memory->allocator, packed.len, packed.ptr);
+    message = protobuf_c_message_unpack(descriptor, &allocator, packed.len, packed.ptr);
     if (message != NULL) {
         *out = message;
         return KL_OK;
     }
-    if (memory->no_memory) {
+    if (budget.arena->no_memory) {
         return KL_NO_MEMORY;
     }
-    return memory->left == 0 ? KL_TOO_LARGE : KL_PROTOCOL;
+    return budget.left == 0 ? KL_TOO_LARGE : KL_PROTOCOL;
 }
 
 enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
-                              struct kl_pb_budget *memory, ProtobufCMessage **out,
-                              const char **field)
+                              struct kl_arena *arena, ProtobufCMessage **out, const char **field)
 {
-    kl_pb_budget_init(memory, budget_of(descriptor, packed.len));
-    return unpack(descriptor, packed, memory, out, field);
+    const struct budget budget = {arena, budget_of(descriptor, packed.len)};
+
+    return unpack(descriptor, packed, budget, out, field);
 }
 
 enum kl_status kl_wire_unpack_response(const ProtobufCMessageDescriptor *descriptor,
-                                       struct kl_bytes packed, struct kl_pb_budget *memory,
+                                       struct kl_bytes packed, struct kl_arena *arena,
                                        ProtobufCMessage **out)
 {
     const char *field = NULL;
 
-    kl_pb_budget_init(memory, SIZE_MAX);
-    return unpack(descriptor, packed, memory, out, &field);
+    return unpack(descriptor, packed, (struct budget){arena, SIZE_MAX}, out, &field);
 }
 
 uint32_t kl_wire_deadline_ms(struct kl_bytes packed_call)

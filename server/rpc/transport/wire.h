@@ -6,7 +6,7 @@
 #ifndef KL_RPC_TRANSPORT_WIRE_H
 #define KL_RPC_TRANSPORT_WIRE_H
 
-#include "common/alloc.h"
+#include "common/arena.h"
 #include "common/bytes.h"
 #include "common/status.h"
 
@@ -19,12 +19,11 @@ KL_MUST_USE enum kl_status kl_wire_check(const ProtobufCMessageDescriptor *descr
                                          struct kl_bytes packed, const char **field);
 
 /*
- * Validates and unpacks a message, with a memory budget proportional to its packed size. Free *out
- * with kl_pb_wipe_free(*out, &memory->allocator). Returns an error of kl_wire_check(), KL_TOO_LARGE
- * if the budget is exceeded, or KL_NO_MEMORY.
+ * Validates a message and unpacks it into the arena, with a budget proportional to its packed size.
+ * Returns an error of kl_wire_check(), KL_TOO_LARGE if the budget is exceeded, or KL_NO_MEMORY.
  */
 KL_MUST_USE enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *descriptor,
-                                          struct kl_bytes packed, struct kl_pb_budget *memory,
+                                          struct kl_bytes packed, struct kl_arena *arena,
                                           ProtobufCMessage **out, const char **field);
 
 /*
@@ -32,8 +31,7 @@ KL_MUST_USE enum kl_status kl_wire_unpack(const ProtobufCMessageDescriptor *desc
  * node that built it has applied the limits of its method, and had the same message in memory.
  */
 KL_MUST_USE enum kl_status kl_wire_unpack_response(const ProtobufCMessageDescriptor *descriptor,
-                                                   struct kl_bytes packed,
-                                                   struct kl_pb_budget *memory,
+                                                   struct kl_bytes packed, struct kl_arena *arena,
                                                    ProtobufCMessage **out);
 
 /* Returns the unvalidated deadline_ms of a packed kluis.v1.Call, or 0 if it has none. */

@@ -149,24 +149,25 @@ static bool asks_again(void)
     return pthread_equal(pthread_self(), again) != 0;
 }
 
-void __wrap_kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
-                              struct kl_buf *bodies, const struct kl_origin *origins, size_t n);
-void __wrap_kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
-                              struct kl_buf *bodies, const struct kl_origin *origins, size_t n)
+enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin *origin,
+                                          const struct kl_call_head *head,
+                                          const ProtobufCMessage *request);
+enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin *origin,
+                                          const struct kl_call_head *head,
+                                          const ProtobufCMessage *request)
 {
     (void)d;
-    (void)front;
-    CHECK_EQ(n, 1);
-    kl_buf_wipe(bodies);
+    CHECK(kl_route_find(head->method)->request == request->descriptor);
     (void)atomic_fetch_add(&sent, asks_again());
     (void)atomic_fetch_add(&local_calls, 1);
     if (!later) {
-        reply(origins);
-        return;
+        reply(origin);
+        return KL_OK;
     }
     (void)pthread_mutex_lock(&queue.lock);
-    queue.calls[queue.n++] = *origins;
+    queue.calls[queue.n++] = *origin;
     (void)pthread_mutex_unlock(&queue.lock);
+    return KL_OK;
 }
 
 enum kl_status __wrap_kl_authority_ids(struct kl_authority *authority, struct kl_cluster_ids *out);

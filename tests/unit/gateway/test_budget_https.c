@@ -323,7 +323,7 @@ static atomic_uint held;
 static enum kl_status fill_or_hold(void *ctx, uint8_t *out, size_t n)
 {
     (void)ctx;
-    if (n == sizeof((struct kl_asking *)NULL)->seed && atomic_load(&holding)) {
+    if (n == sizeof((struct kl_gate_rpc *)NULL)->seed && atomic_load(&holding)) {
         (void)atomic_fetch_add(&held, 1);
         while (atomic_load(&holding)) {
             (void)usleep(1000);

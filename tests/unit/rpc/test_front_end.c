@@ -37,18 +37,22 @@ static uint32_t visit_deadline(const struct kl_origin *origin, struct kl_bytes b
     return g->head.deadline_ms;
 }
 
+static void visit_close(void *count)
+{
+    atomic_fetch_sub((atomic_int *)count, 1);
+}
+
 static enum kl_status visit_open(void *state, const struct kl_origin *origin, struct kl_buf *body,
                                  struct kl_call *call, struct kl_call_head *head)
 {
     struct visit *v = state;
 
     (void)body;
-    (void)call;
     CHECK(v->guest == NULL);
     v->guest = origin->arg;
     *head = v->guest->head;
     atomic_fetch_add(&open_calls, 1);
-    return KL_OK;
+    return kl_arena_defer(call->arena, visit_close, &open_calls);
 }
 
 static enum kl_status visit_check(void *state, struct kl_call *call, struct kl_call_head *head)
@@ -68,13 +72,6 @@ static enum kl_status visit_request(void *state, struct kl_call *call)
     CHECK(call->principal != NULL); /* never for unauthenticated callers */
     call->request = v->guest->request;
     return KL_OK;
-}
-
-static void visit_close(void *state)
-{
-    const struct visit *v = state;
-
-    atomic_fetch_sub(&open_calls, v->guest != NULL);
 }
 
 static enum kl_status visit_answer(const struct kl_origin *origin, struct kl_answer *answer)
@@ -108,7 +105,6 @@ static const struct kl_front_end visits = {
     .open = visit_open,
     .check = visit_check,
     .request = visit_request,
-    .close = visit_close,
     .answer = visit_answer,
 };
 

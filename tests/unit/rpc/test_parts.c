@@ -200,9 +200,10 @@ TEST(wire, bomb)
     enum { N = 200000 };
     uint8_t *bytes = malloc((size_t)2 * N);
     const char *field = NULL;
-    struct kl_pb_budget u;
+    struct kl_arena u;
     ProtobufCMessage *m = NULL;
 
+    kl_arena_init(&u);
     CHECK(bytes != NULL);
     for (size_t i = 0; i < N; i++) {
         bytes[2 * i] = 0x2a; /* an empty tag */
@@ -212,6 +213,7 @@ TEST(wire, bomb)
                                 kl_bytes_of(bytes, (size_t)2 * N), &u, &m, &field),
                  KL_TOO_LARGE);
     CHECK(m == NULL);
+    kl_arena_done(&u);
     free(bytes);
 }
 
@@ -221,9 +223,10 @@ TEST(wire, bomb_of_policies)
     static const uint8_t empty_policy[] = {0x12, 0};
     struct kl_buf packed = KL_BUF(KL_CLIENT_REQUEST_MAX);
     const char *field = NULL;
-    struct kl_pb_budget u;
+    struct kl_arena u;
     ProtobufCMessage *m = NULL;
 
+    kl_arena_init(&u);
     for (size_t n = 4096; n <= KL_CLIENT_REQUEST_MAX; n *= 2) {
         while (packed.len < n) {
             CHECK_OK(kl_buf_put(&packed, empty_policy, sizeof empty_policy));
@@ -231,6 +234,7 @@ TEST(wire, bomb_of_policies)
         CHECK_STATUS(kl_wire_unpack(&kluis__v1__access_policy_set_request__descriptor,
                                     kl_buf_bytes(&packed), &u, &m, &field),
                      KL_TOO_LARGE);
+        kl_arena_done(&u);
     }
     kl_buf_wipe(&packed);
 }
