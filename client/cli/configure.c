@@ -172,7 +172,7 @@ static int print_defaults(struct kl_cli *cli, const char *const now[KEYS_N])
                                                       json_string(now[k]))));
         }
     }
-    return kl_cli_print(cli, rows, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_configure(struct kl_cli *cli)

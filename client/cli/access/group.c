@@ -9,13 +9,7 @@
 #include <stddef.h>
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-#define SERVICE        "/kluis.v1.PrincipalGroups/"
-
-static char *text_of(const struct kl_cli *cli, enum kl_cli_opt option)
-{
-    return kl_cli_pb(cli->args.text[option]);
-}
+#define SERVICE "/kluis.v1.PrincipalGroups/"
 
 /* ---------------------------------------------------------------- groups */
 
@@ -43,7 +37,7 @@ static int show(struct kl_cli *cli, void *response, const Kluis__V1__PrincipalGr
     json_t *out = group_json(g);
 
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
 /* Sends a change whose response is not printed. */
@@ -65,10 +59,10 @@ int kl_cli_group_create(struct kl_cli *cli)
     void *response = NULL;
     enum kluis_status st;
 
-    message.name = text_of(cli, KL_OPT_NAME);
-    message.description = text_of(cli, KL_OPT_DESCRIPTION);
-    message.issuer = text_of(cli, KL_OPT_ISSUER);
-    message.claim_value = text_of(cli, KL_OPT_CLAIM_VALUE);
+    message.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
+    message.description = kl_cli_pb(cli->args.text[KL_OPT_DESCRIPTION]);
+    message.issuer = kl_cli_pb(cli->args.text[KL_OPT_ISSUER]);
+    message.claim_value = kl_cli_pb(cli->args.text[KL_OPT_CLAIM_VALUE]);
     st = kl_cli_rpc(cli, SERVICE "Create", &message, true, NULL, 0,
                     &kluis__v1__principal_group_create_response__descriptor, &response);
     r = response;
@@ -81,7 +75,7 @@ static enum kluis_status get(struct kl_cli *cli, Kluis__V1__PrincipalGroupGetRes
     void *response = NULL;
     enum kluis_status st;
 
-    message.group = text_of(cli, KL_OPT_PRINCIPAL_GROUP);
+    message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
     st = kl_cli_rpc(cli, SERVICE "Get", &message, false, NULL, 0,
                     &kluis__v1__principal_group_get_response__descriptor, &response);
     *out = response;
@@ -135,8 +129,8 @@ int kl_cli_group_list(struct kl_cli *cli)
         add_groups,
     };
 
-    message.member = text_of(cli, KL_OPT_MEMBER);
-    return kl_cli_print_pages(cli, &pages, COLUMNS(rows));
+    message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
+    return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
 }
 
 int kl_cli_group_delete(struct kl_cli *cli)
@@ -144,7 +138,7 @@ int kl_cli_group_delete(struct kl_cli *cli)
     Kluis__V1__PrincipalGroupDeleteRequest message =
         KLUIS__V1__PRINCIPAL_GROUP_DELETE_REQUEST__INIT;
 
-    message.group = text_of(cli, KL_OPT_PRINCIPAL_GROUP);
+    message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
     return change(cli, SERVICE "Delete", &message,
                   &kluis__v1__principal_group_delete_response__descriptor);
 }
@@ -156,8 +150,8 @@ static int change_member(struct kl_cli *cli, const char *method)
     Kluis__V1__PrincipalGroupMemberRequest message =
         KLUIS__V1__PRINCIPAL_GROUP_MEMBER_REQUEST__INIT;
 
-    message.group = text_of(cli, KL_OPT_PRINCIPAL_GROUP);
-    message.member = text_of(cli, KL_OPT_MEMBER);
+    message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
+    message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
     return change(cli, method, &message, &kluis__v1__principal_group_member_response__descriptor);
 }
 
@@ -199,8 +193,8 @@ static enum kluis_status find_members(struct kl_cli *cli, json_t **out)
         add_members,
     };
 
-    message.group = text_of(cli, KL_OPT_PRINCIPAL_GROUP);
-    message.member = text_of(cli, KL_OPT_MEMBER);
+    message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
+    message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
     return kl_cli_pages(cli, &pages, out);
 }
 
@@ -211,7 +205,7 @@ int kl_cli_group_member_list(struct kl_cli *cli)
     json_t *list = NULL;
     enum kluis_status st = find_members(cli, &list);
 
-    return st == KLUIS_OK ? kl_cli_print(cli, list, COLUMNS(rows)) : kl_cli_failed(cli, st);
+    return st == KLUIS_OK ? kl_cli_print(cli, list, KL_CLI_COLUMNS(rows)) : kl_cli_failed(cli, st);
 }
 
 int kl_cli_group_member_check(struct kl_cli *cli)
@@ -222,7 +216,7 @@ int kl_cli_group_member_check(struct kl_cli *cli)
     bool yes;
 
     /* Without a member, the call would list the whole group. */
-    if (text_of(cli, KL_OPT_MEMBER)[0] == '\0') {
+    if (kl_cli_pb(cli->args.text[KL_OPT_MEMBER])[0] == '\0') {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--member is empty; name a principal");
     }
     st = find_members(cli, &list);
@@ -231,5 +225,5 @@ int kl_cli_group_member_check(struct kl_cli *cli)
     }
     yes = json_array_size(list) != 0;
     json_decref(list);
-    return kl_cli_print(cli, kl_cli_must(json_pack("{s:b}", "value", yes)), COLUMNS(one));
+    return kl_cli_print(cli, kl_cli_must(json_pack("{s:b}", "value", yes)), KL_CLI_COLUMNS(one));
 }

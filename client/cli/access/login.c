@@ -9,19 +9,12 @@
 #include <string.h>
 #include <strings.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 /* ---------------------------------------------------------------- login */
-
-static const char *text_of(const struct kl_cli *cli, enum kl_cli_opt option)
-{
-    return cli->args.text[option];
-}
 
 /* Returns the path given by an option, with "-" translated to /dev/stdin. */
 static const char *file_of(const struct kl_cli *cli, enum kl_cli_opt option)
 {
-    const char *path = text_of(cli, option);
+    const char *path = cli->args.text[option];
 
     return path != NULL && strcmp(path, "-") == 0 ? "/dev/stdin" : path;
 }
@@ -35,9 +28,9 @@ static int read_proof(struct kl_cli *cli, struct kluis_credentials *c)
     int code = kl_cli_password(cli, &secret);
     int n;
 
-    c->client_id = text_of(cli, KL_OPT_USERNAME);
+    c->client_id = cli->args.text[KL_OPT_USERNAME];
     c->certificate_file = file_of(cli, KL_OPT_CERTIFICATE);
-    c->token = text_of(cli, KL_OPT_FEDERATED_TOKEN);
+    c->token = cli->args.text[KL_OPT_FEDERATED_TOKEN];
     c->token_file = file_of(cli, KL_OPT_FEDERATED_TOKEN_FILE);
     n = (secret != NULL) + (c->certificate_file != NULL) + (c->token != NULL) +
         (c->token_file != NULL);
@@ -105,13 +98,13 @@ static int show_login(struct kl_cli *cli, const struct kluis_login *login)
     out = json_pack("{s:o,s:o,s:o,s:o}", "name", kl_cli_text(login->name), "principalId",
                     kl_cli_text(login->principal_id), "tenantId", kl_cli_text(login->tenant),
                     "expires", kl_cli_date(login->expires_ms / 1000));
-    return kl_cli_print(cli, kl_cli_must(out), COLUMNS(columns));
+    return kl_cli_print(cli, kl_cli_must(out), KL_CLI_COLUMNS(columns));
 }
 
 /* Checks the tenant, saves the session and prints it. */
 static int keep_login(struct kl_cli *cli, const struct kluis_login *login)
 {
-    const char *tenant = text_of(cli, KL_OPT_TENANT);
+    const char *tenant = cli->args.text[KL_OPT_TENANT];
     int code;
 
     if (tenant != NULL && strcasecmp(tenant, login->tenant) != 0) {
@@ -267,5 +260,5 @@ int kl_cli_whoami(struct kl_cli *cli)
                     kl_cli_date(me->expires_ms / 1000));
     kl_cli_put(kl_cli_must(out), "groups", groups_json(me));
     kluis_whoami_free(me);
-    return kl_cli_print(cli, out, COLUMNS(columns));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }

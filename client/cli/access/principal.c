@@ -11,8 +11,6 @@
 #include <stddef.h>
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 static const struct kl_cli_column one[] = {
     {"Name", "name"},
     {"Kind", "kind"},
@@ -25,11 +23,6 @@ static const struct kl_cli_column one[] = {
     {"Created", "created"},
     {"Updated", "updated"},
 };
-
-static const char *text_of(const struct kl_cli *cli, enum kl_cli_opt option)
-{
-    return cli->args.text[option];
-}
 
 /* ---------------------------------------------------------------- as JSON */
 
@@ -92,7 +85,7 @@ static int show(struct kl_cli *cli, enum kluis_status st, void *response,
     json_t *out = st == KLUIS_OK ? principal_json(cli, p) : NULL;
 
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st == KLUIS_OK ? kl_cli_print(cli, out, COLUMNS(one)) : kl_cli_failed(cli, st);
+    return st == KLUIS_OK ? kl_cli_print(cli, out, KL_CLI_COLUMNS(one)) : kl_cli_failed(cli, st);
 }
 
 /* Prints a principal with its new secret, if any, and frees `response`. The notice that the
@@ -114,7 +107,7 @@ static int show_secret(struct kl_cli *cli, void *response, const Kluis__V1__Prin
         kl_cli_put(out, "tenant", kl_cli_text(tenant));
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
 /* ---------------------------------------------------------------- create */
@@ -126,7 +119,7 @@ int kl_cli_operator_init(struct kl_cli *cli)
     void *response = NULL;
     enum kluis_status st;
 
-    message.name = kl_cli_pb(text_of(cli, KL_OPT_NAME));
+    message.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
     st = kl_cli_rpc(cli, "/kluis.v1.Identity/FirstAdministrator", &message, true, NULL, 0,
                     &kluis__v1__first_administrator_response__descriptor, &response);
     r = response;
@@ -158,7 +151,7 @@ int kl_cli_operator_rotate(struct kl_cli *cli)
 int kl_cli_principal_create(struct kl_cli *cli)
 {
     Kluis__V1__PrincipalCreateRequest message = KLUIS__V1__PRINCIPAL_CREATE_REQUEST__INIT;
-    const char *kind = text_of(cli, KL_OPT_KIND);
+    const char *kind = cli->args.text[KL_OPT_KIND];
     const bool user = kind != NULL && strcmp(kind, "user") == 0;
     const Kluis__V1__PrincipalCreateResponse *r;
     const char *password = NULL;
@@ -170,7 +163,7 @@ int kl_cli_principal_create(struct kl_cli *cli)
         return code;
     }
     message.kind = kl_cli_pb(kind);
-    message.name = kl_cli_pb(text_of(cli, KL_OPT_NAME));
+    message.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
     message.password = kl_cli_pb(password);
     message.with_secret = !user && !cli->args.given[KL_OPT_NO_SECRET];
     message.secret_expires_ms = cli->args.number[KL_OPT_EXPIRES] * 1000;
@@ -200,7 +193,7 @@ enum kluis_status kl_cli_principal_get(struct kl_cli *cli, const char *who,
 int kl_cli_principal_show(struct kl_cli *cli)
 {
     Kluis__V1__PrincipalGetResponse *r = NULL;
-    enum kluis_status st = kl_cli_principal_get(cli, text_of(cli, KL_OPT_PRINCIPAL), &r);
+    enum kluis_status st = kl_cli_principal_get(cli, cli->args.text[KL_OPT_PRINCIPAL], &r);
 
     return show(cli, st, r, r == NULL ? NULL : r->principal);
 }
@@ -233,7 +226,7 @@ int kl_cli_principal_list(struct kl_cli *cli)
         add_principals,
     };
 
-    return kl_cli_print_pages(cli, &pages, COLUMNS(rows));
+    return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
 }
 
 int kl_cli_principal_update(struct kl_cli *cli)
@@ -253,7 +246,7 @@ int kl_cli_principal_update(struct kl_cli *cli)
             cli, KL_CLI_USAGE,
             "nothing to change; give --enabled true, --enabled false or --password-file");
     }
-    message.id = kl_cli_pb(text_of(cli, KL_OPT_PRINCIPAL));
+    message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.password = kl_cli_pb(password);
     message.set_disabled = cli->args.given[KL_OPT_ENABLED];
     message.disabled = cli->args.number[KL_OPT_ENABLED] == 0;
@@ -269,7 +262,7 @@ int kl_cli_principal_delete(struct kl_cli *cli)
     void *response = NULL;
     enum kluis_status st;
 
-    message.id = kl_cli_pb(text_of(cli, KL_OPT_PRINCIPAL));
+    message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     st = kl_cli_rpc(cli, "/kluis.v1.Principals/Delete", &message, true, NULL, 0,
                     &kluis__v1__principal_delete_response__descriptor, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
@@ -301,14 +294,14 @@ static int change_federated(struct kl_cli *cli, bool add)
     Kluis__V1__PrincipalGetResponse *there = NULL;
     const Kluis__V1__PrincipalUpdateResponse *r;
     void *response = NULL;
-    enum kluis_status st = kl_cli_principal_get(cli, text_of(cli, KL_OPT_PRINCIPAL), &there);
+    enum kluis_status st = kl_cli_principal_get(cli, cli->args.text[KL_OPT_PRINCIPAL], &there);
 
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    one_more.issuer = kl_cli_pb(text_of(cli, KL_OPT_ISSUER));
-    one_more.claim = kl_cli_pb(claim_of(text_of(cli, KL_OPT_CLAIM)));
-    one_more.value = kl_cli_pb(text_of(cli, KL_OPT_SUBJECT));
+    one_more.issuer = kl_cli_pb(cli->args.text[KL_OPT_ISSUER]);
+    one_more.claim = kl_cli_pb(claim_of(cli->args.text[KL_OPT_CLAIM]));
+    one_more.value = kl_cli_pb(cli->args.text[KL_OPT_SUBJECT]);
     for (size_t i = 0; i < there->principal->n_federated && i < FEDERATED_MAX; i++) {
         Kluis__V1__Federated *f = there->principal->federated[i];
 
@@ -340,7 +333,7 @@ static int change_federated(struct kl_cli *cli, bool add)
 static int read_certificate(struct kl_cli *cli, ProtobufCBinaryData *out)
 {
     static const char begin[] = "-----BEGIN CERTIFICATE-----", end[] = "-----END CERTIFICATE-----";
-    const char *path = text_of(cli, KL_OPT_CERTIFICATE);
+    const char *path = cli->args.text[KL_OPT_CERTIFICATE];
     uint8_t *file = NULL;
     char *from;
     char *to;
@@ -399,8 +392,8 @@ int kl_cli_credential_add(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    message.id = kl_cli_pb(text_of(cli, KL_OPT_PRINCIPAL));
-    message.name = kl_cli_pb(text_of(cli, KL_OPT_DISPLAY_NAME));
+    message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
+    message.name = kl_cli_pb(cli->args.text[KL_OPT_DISPLAY_NAME]);
     message.expires_ms = cli->args.number[KL_OPT_EXPIRES] * 1000;
     st = kl_cli_rpc(cli, "/kluis.v1.Principals/AddCredential", &message, true, NULL, 0,
                     &kluis__v1__principal_add_credential_response__descriptor, &response);
@@ -427,8 +420,8 @@ int kl_cli_credential_remove(struct kl_cli *cli)
                                "no credential is named; give --key-id (see kluis principal show), "
                                "or --issuer and --subject");
     }
-    message.id = kl_cli_pb(text_of(cli, KL_OPT_PRINCIPAL));
-    message.credential_id = kl_cli_pb(text_of(cli, KL_OPT_KEY_ID));
+    message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
+    message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
     st = kl_cli_rpc(cli, "/kluis.v1.Principals/RemoveCredential", &message, true, NULL, 0,
                     &kluis__v1__principal_remove_credential_response__descriptor, &response);
     r = response;

@@ -12,28 +12,16 @@
 #include <string.h>
 #include <strings.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
-static const char *text_of(const struct kl_cli *cli, enum kl_cli_opt option)
-{
-    return cli->args.text[option];
-}
-
 /* ---------------------------------------------------------------- definitions as JSON */
-
-static json_t *texts_json(char *const *texts, size_t n)
-{
-    return kl_cli_texts((const char *const *)texts, n);
-}
 
 static json_t *role_json(const Kluis__V1__RoleDefinition *r)
 {
     json_t *permission = kl_cli_must(
-        json_pack("{s:o,s:o,s:o,s:o}", "actions", texts_json(r->actions, r->n_actions),
-                  "notActions", texts_json(r->not_actions, r->n_not_actions), "dataActions",
-                  texts_json(r->data_actions, r->n_data_actions), "notDataActions",
-                  texts_json(r->not_data_actions, r->n_not_data_actions)));
-    json_t *scopes = texts_json(r->assignable_scopes, r->n_assignable_scopes);
+        json_pack("{s:o,s:o,s:o,s:o}", "actions", kl_cli_pb_texts(r->actions, r->n_actions),
+                  "notActions", kl_cli_pb_texts(r->not_actions, r->n_not_actions), "dataActions",
+                  kl_cli_pb_texts(r->data_actions, r->n_data_actions), "notDataActions",
+                  kl_cli_pb_texts(r->not_data_actions, r->n_not_data_actions)));
+    json_t *scopes = kl_cli_pb_texts(r->assignable_scopes, r->n_assignable_scopes);
 
     /* Nodes of earlier releases send no scopes, which means "/". */
     if (r->n_assignable_scopes == 0) {
@@ -55,7 +43,7 @@ static json_t *role_json(const Kluis__V1__RoleDefinition *r)
 static void add_roles(struct kl_cli *cli, json_t *list, const void *answer)
 {
     const Kluis__V1__RoleListDefinitionsResponse *r = answer;
-    const char *name = text_of(cli, KL_OPT_NAME);
+    const char *name = cli->args.text[KL_OPT_NAME];
 
     for (size_t i = 0; i < r->n_roles; i++) {
         const Kluis__V1__RoleDefinition *role = r->roles[i];
@@ -90,7 +78,7 @@ int kl_cli_role_list(struct kl_cli *cli)
     json_t *list = NULL;
     enum kluis_status st = list_roles(cli, &list);
 
-    return st == KLUIS_OK ? kl_cli_print(cli, list, COLUMNS(rows)) : kl_cli_failed(cli, st);
+    return st == KLUIS_OK ? kl_cli_print(cli, list, KL_CLI_COLUMNS(rows)) : kl_cli_failed(cli, st);
 }
 
 /* The functions below read a role definition from JSON. They accept az's input format ("Name",
@@ -351,7 +339,7 @@ static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefin
     }
     out = role_json(((Kluis__V1__RoleSetDefinitionResponse *)response)->role);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
 /* Returns true if the text is a UUID that no role is known to have. */
@@ -403,7 +391,7 @@ int kl_cli_role_delete(struct kl_cli *cli)
     int code = KL_CLI_OK;
     enum kluis_status st;
 
-    message.id = kl_cli_pb(own_role(cli, text_of(cli, KL_OPT_NAME), &code));
+    message.id = kl_cli_pb(own_role(cli, cli->args.text[KL_OPT_NAME], &code));
     if (code != KL_CLI_OK) {
         return code;
     }
@@ -458,23 +446,23 @@ int kl_cli_assignment_create(struct kl_cli *cli)
     struct kluis_role_assignment_list *made = NULL;
     json_t *out;
     enum kluis_status st =
-        kluis_role_assign(cli->client, text_of(cli, KL_OPT_ASSIGNEE), text_of(cli, KL_OPT_ROLE),
-                          text_of(cli, KL_OPT_SCOPE), 0, &made);
+        kluis_role_assign(cli->client, cli->args.text[KL_OPT_ASSIGNEE], cli->args.text[KL_OPT_ROLE],
+                          cli->args.text[KL_OPT_SCOPE], 0, &made);
 
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
     out = assignment_json(&made->items[0]);
     kluis_role_assignment_list_free(made);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
 static bool is_wanted(const struct kl_cli *cli, bool exact_scope,
                       const struct kluis_role_assignment *a)
 {
-    const char *role = text_of(cli, KL_OPT_ROLE);
-    const char *id = text_of(cli, KL_OPT_ASSIGNMENT);
-    const char *scope = exact_scope ? text_of(cli, KL_OPT_SCOPE) : NULL;
+    const char *role = cli->args.text[KL_OPT_ROLE];
+    const char *id = cli->args.text[KL_OPT_ASSIGNMENT];
+    const char *scope = exact_scope ? cli->args.text[KL_OPT_SCOPE] : NULL;
 
     return (scope == NULL || strcasecmp(scope, a->scope) == 0) &&
            (role == NULL || strcasecmp(role, a->role_name) == 0 ||
@@ -494,8 +482,8 @@ static enum kluis_status find_assignments(struct kl_cli *cli, bool exact_scope, 
     while (more) {
         struct kluis_role_assignment_list *page = NULL;
 
-        st = kluis_role_assignment_list(cli->client, text_of(cli, KL_OPT_ASSIGNEE),
-                                        text_of(cli, KL_OPT_SCOPE), KL_PAGE_MAX, token, 0, &page);
+        st = kluis_role_assignment_list(cli->client, cli->args.text[KL_OPT_ASSIGNEE],
+                                        cli->args.text[KL_OPT_SCOPE], KL_PAGE_MAX, token, 0, &page);
         for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
             if (is_wanted(cli, exact_scope, &page->items[i])) {
                 kl_cli_append(list, assignment_json(&page->items[i]));
@@ -522,7 +510,7 @@ int kl_cli_assignment_list(struct kl_cli *cli)
     json_t *list = NULL;
     enum kluis_status st = find_assignments(cli, false, &list);
 
-    return st == KLUIS_OK ? kl_cli_print(cli, list, COLUMNS(rows)) : kl_cli_failed(cli, st);
+    return st == KLUIS_OK ? kl_cli_print(cli, list, KL_CLI_COLUMNS(rows)) : kl_cli_failed(cli, st);
 }
 
 int kl_cli_assignment_delete(struct kl_cli *cli)
@@ -530,9 +518,9 @@ int kl_cli_assignment_delete(struct kl_cli *cli)
     json_t *list = NULL;
     enum kluis_status st;
 
-    if (text_of(cli, KL_OPT_ASSIGNMENT) == NULL &&
-        (text_of(cli, KL_OPT_ASSIGNEE) == NULL || text_of(cli, KL_OPT_ROLE) == NULL ||
-         text_of(cli, KL_OPT_SCOPE) == NULL)) {
+    if (cli->args.text[KL_OPT_ASSIGNMENT] == NULL &&
+        (cli->args.text[KL_OPT_ASSIGNEE] == NULL || cli->args.text[KL_OPT_ROLE] == NULL ||
+         cli->args.text[KL_OPT_SCOPE] == NULL)) {
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "no assignment is named; give --assignee, --role and --scope, or "
                                "--ids (see kluis role assignment list)");

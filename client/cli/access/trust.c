@@ -10,14 +10,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 /* ---------------------------------------------------------------- trusted issuers */
-
-static json_t *text_or_null(const char *text)
-{
-    return text[0] == '\0' ? json_null() : kl_cli_text(text);
-}
 
 static json_t *issuer_json(const Kluis__V1__TrustedIssuer *i)
 {
@@ -35,20 +28,19 @@ static json_t *issuer_json(const Kluis__V1__TrustedIssuer *i)
                kl_cli_text(i->jwks_uri[0] == '\0'        ? "fixed"
                            : i->refresh_error[0] == '\0' ? "fetched"
                                                          : "stale"));
-    kl_cli_put(out, "refreshed",
-               i->refreshed_ms == 0 ? json_null() : kl_cli_date(i->refreshed_ms / 1000));
-    kl_cli_put(out, "refreshError", text_or_null(i->refresh_error));
-    kl_cli_put(out, "jwksUrl", text_or_null(i->jwks_url));
-    kl_cli_put(out, "jwksUri", text_or_null(i->jwks_uri));
-    kl_cli_put(out, "ca", text_or_null(i->ca));
+    kl_cli_put(out, "refreshed", kl_cli_date(i->refreshed_ms / 1000));
+    kl_cli_put(out, "refreshError", kl_cli_text(i->refresh_error));
+    kl_cli_put(out, "jwksUrl", kl_cli_text(i->jwks_url));
+    kl_cli_put(out, "jwksUri", kl_cli_text(i->jwks_uri));
+    kl_cli_put(out, "ca", kl_cli_text(i->ca));
     kl_cli_put(out, "allowedHosts", hosts);
-    kl_cli_put(out, "groupsClaim", text_or_null(i->groups_claim));
-    kl_cli_put(out, "clientId", text_or_null(i->client_id));
+    kl_cli_put(out, "groupsClaim", kl_cli_text(i->groups_claim));
+    kl_cli_put(out, "clientId", kl_cli_text(i->client_id));
     kl_cli_put(out, "hasClientSecret", json_boolean(i->has_client_secret));
-    kl_cli_put(out, "scopes", text_or_null(i->scopes));
-    kl_cli_put(out, "userClaim", text_or_null(i->user_claim));
-    kl_cli_put(out, "authorizationEndpoint", text_or_null(i->authorization_endpoint));
-    kl_cli_put(out, "tokenEndpoint", text_or_null(i->token_endpoint));
+    kl_cli_put(out, "scopes", kl_cli_text(i->scopes));
+    kl_cli_put(out, "userClaim", kl_cli_text(i->user_claim));
+    kl_cli_put(out, "authorizationEndpoint", kl_cli_text(i->authorization_endpoint));
+    kl_cli_put(out, "tokenEndpoint", kl_cli_text(i->token_endpoint));
     return out;
 }
 
@@ -82,7 +74,7 @@ int kl_cli_trust_list(struct kl_cli *cli)
         add_issuers,
     };
 
-    return kl_cli_print_pages(cli, &pages, COLUMNS(rows));
+    return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
 }
 
 /* Reads the text file that an option names, or leaves *out alone if the option is not given. `what`
@@ -229,7 +221,7 @@ int kl_cli_trust_set(struct kl_cli *cli)
     }
     out = issuer_json(stored);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
 int kl_cli_trust_delete(struct kl_cli *cli)
@@ -278,7 +270,7 @@ int kl_cli_subscription_list(struct kl_cli *cli)
         add_subscriptions,
     };
 
-    return kl_cli_print_pages(cli, &pages, COLUMNS(rows));
+    return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
 }
 
 int kl_cli_subscription_set(struct kl_cli *cli)
@@ -301,5 +293,5 @@ int kl_cli_subscription_set(struct kl_cli *cli)
     }
     out = subscription_json(((Kluis__V1__SubscriptionSetResponse *)response)->subscription);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }

@@ -95,7 +95,7 @@ static int print(struct kl_cli *cli, json_t *result)
         {"Bytes", "bytes"}, {"Time", "time"},   {"Index", "index"},
     };
 
-    return kl_cli_print(cli, result, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code)
@@ -252,7 +252,7 @@ int kl_cli_revocation_list(struct kl_cli *cli)
         json_decref(list);
         return kl_cli_failed(cli, st);
     }
-    return kl_cli_print(cli, list, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, list, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_revocation_delete(struct kl_cli *cli)

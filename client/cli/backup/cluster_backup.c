@@ -411,7 +411,7 @@ static int print(struct saver *s)
     /* Report the time of the group that was read first, because later changes may be missing. */
     kl_cli_put(out, "time", json_incref(json_object_get(json_array_get(s->groups, 0), "time")));
     kl_cli_put(out, "groups", json_incref(s->groups));
-    return kl_cli_print(s->cli, out, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(s->cli, out, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_cluster_backup(struct kl_cli *cli)

@@ -240,7 +240,7 @@ int kl_cli_operator_export_recovery(struct kl_cli *cli)
     }
     out = kl_cli_must(json_object());
     kl_cli_put(out, "file", kl_cli_text(path));
-    return kl_cli_print(cli, out, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 /* The key state is read before the backup, so that a key created during the backup is not recorded

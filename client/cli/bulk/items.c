@@ -357,7 +357,7 @@ int kl_cli_items_write(struct kl_cli *cli, struct kl_cli_items *items)
         kl_cli_append(rows, row);
         there += now != NULL;
     }
-    printed = kl_cli_print(cli, rows, columns, sizeof columns / sizeof columns[0]);
+    printed = kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
     return code == KL_CLI_OK
                ? printed
                : kl_cli_complain(

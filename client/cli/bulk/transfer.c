@@ -217,7 +217,7 @@ static int print_plan(struct kl_cli *cli, const struct kl_cli_items *items)
         kl_cli_append(rows, kl_cli_must(json_pack("{ssssss}", "name", item->found->name, "to",
                                                   item->key, "version", item->found->version)));
     }
-    return kl_cli_print(cli, rows, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
 }
 
 static int write_out(struct kl_cli *cli, struct kl_cli_items *items, enum kl_cli_form form)

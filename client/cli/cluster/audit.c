@@ -28,8 +28,6 @@ enum {
     KEY_FILE_MAX = 4096,
 };
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 struct part {
     const char *path;
     FILE *file;
@@ -383,7 +381,7 @@ static int print_result(const struct check *c)
     kl_cli_put(out, "firstRecord", kl_cli_integer(c->parts[0]->first));
     kl_cli_put(out, "lastRecord", kl_cli_integer(c->chain.next - 1));
     kl_cli_put(out, "files", kl_cli_integer(c->parts_n));
-    return kl_cli_print(c->cli, out, COLUMNS(columns));
+    return kl_cli_print(c->cli, out, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_audit_verify(struct kl_cli *cli)

@@ -11,8 +11,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 /* ---------------------------------------------------------------- digest */
 
 static const struct kl_cli_column digest_rows[] = {
@@ -147,7 +145,7 @@ int kl_cli_cluster_digest(struct kl_cli *cli)
             "no node holds that group; run kluis cluster status to list the groups");
     }
     same = agree(rows);
-    code = kl_cli_print(cli, rows, COLUMNS(digest_rows));
+    code = kl_cli_print(cli, rows, KL_CLI_COLUMNS(digest_rows));
     if (!same) {
         return kl_cli_complain(
             cli, KL_CLI_INTERNAL,
@@ -255,10 +253,11 @@ int kl_cli_cluster_confirm_time(struct kl_cli *cli)
         code = kl_cli_failed(cli, st);
     } else {
         if (cli->settings.output == KL_OUTPUT_TABLE && !cli->args.given[KL_OPT_QUERY]) {
-            kl_cli_table(cli->world->out, json_object_get(result, "nodes"), COLUMNS(clock_rows));
+            kl_cli_table(cli->world->out, json_object_get(result, "nodes"),
+                         KL_CLI_COLUMNS(clock_rows));
             (void)fputc('\n', cli->world->out);
         }
-        code = kl_cli_print(cli, json_incref(result), COLUMNS(confirm_fields));
+        code = kl_cli_print(cli, json_incref(result), KL_CLI_COLUMNS(confirm_fields));
     }
     json_decref(all);
     json_decref(result);
@@ -308,6 +307,6 @@ int kl_cli_health(struct kl_cli *cli)
     for (size_t i = 0; i < cli->settings.endpoints_n; i++) {
         all &= health_one(cli, cli->settings.endpoints[i], rows);
     }
-    code = kl_cli_print(cli, rows, COLUMNS(health_rows));
+    code = kl_cli_print(cli, rows, KL_CLI_COLUMNS(health_rows));
     return code == KL_CLI_OK && !all ? KL_CLI_UNAVAILABLE : code;
 }

@@ -7,8 +7,6 @@
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 static enum kluis_status add_copies(struct kl_cli *cli, uint32_t group, json_t *rows)
 {
     Kluis__V1__MoveListCopiesRequest request = KLUIS__V1__MOVE_LIST_COPIES_REQUEST__INIT;
@@ -63,7 +61,7 @@ int kl_cli_vault_list_copies(struct kl_cli *cli)
         json_decref(rows);
         return kl_cli_failed(cli, st);
     }
-    return kl_cli_print(cli, rows, COLUMNS(columns));
+    return kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_vault_resolve(struct kl_cli *cli)
@@ -99,5 +97,5 @@ int kl_cli_vault_resolve(struct kl_cli *cli)
     kl_cli_put(result, "vault", kl_cli_text(request.vault));
     kl_cli_put(result, "group", kl_cli_integer(request.group));
     kl_cli_put(result, "result", kl_cli_text(keep ? "kept" : "discarded"));
-    return kl_cli_print(cli, result, COLUMNS(columns));
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }

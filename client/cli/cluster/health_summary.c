@@ -94,13 +94,6 @@ static void put_clause(struct verdict *v, const char *before, const struct names
 
 /* ---------------------------------------------------------------- nodes */
 
-static const char *text_of(const json_t *object, const char *key)
-{
-    const char *text = json_string_value(json_object_get(object, key));
-
-    return text == NULL ? "" : text;
-}
-
 static bool is_true(const json_t *object, const char *key)
 {
     return json_is_true(json_object_get(object, key));
@@ -110,7 +103,7 @@ static bool is_true(const json_t *object, const char *key)
  * incomplete). */
 static const char *name_of(const json_t *node)
 {
-    const char *name = text_of(node, "name");
+    const char *name = kl_cli_get_text(node, "name");
 
     return name[0] == '\0' ? "a node" : name;
 }
@@ -131,7 +124,7 @@ static const json_t *node_of(const json_t *result, const json_t *id)
 
 static bool runs(const json_t *node)
 {
-    return node != NULL && (strcmp(text_of(node, "state"), "unreachable") != 0 ||
+    return node != NULL && (strcmp(kl_cli_get_text(node, "state"), "unreachable") != 0 ||
                             is_true(node, "connected") || is_true(node, "connectedToAny"));
 }
 
@@ -173,12 +166,12 @@ static enum style style_of(const json_t *problem)
     };
 
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
-        if (strcmp(text_of(problem, "kind"), kinds[i].kind) == 0) {
+        if (strcmp(kl_cli_get_text(problem, "kind"), kinds[i].kind) == 0) {
             return kinds[i].style;
         }
     }
     for (size_t i = 0; i < SCHEDULED; i++) {
-        if (strcmp(text_of(problem, "kind"), scheduled[i].kind) == 0) {
+        if (strcmp(kl_cli_get_text(problem, "kind"), scheduled[i].kind) == 0) {
             return WORDED;
         }
     }
@@ -191,7 +184,7 @@ static const json_t *find_problem(const json_t *node, const char *key, const cha
     const json_t *problems = json_object_get(node, "problems");
 
     for (size_t i = 0; !is_true(node, "removed") && i < json_array_size(problems); i++) {
-        if (strcmp(text_of(json_array_get(problems, i), key), value) == 0) {
+        if (strcmp(kl_cli_get_text(json_array_get(problems, i), key), value) == 0) {
             return json_array_get(problems, i);
         }
     }
@@ -224,7 +217,7 @@ static void quote_all(struct verdict *v, const json_t *nodes, enum style style)
 
         for (size_t k = 0; !is_true(node, "removed") && k < json_array_size(problems); k++) {
             if (style_of(json_array_get(problems, k)) == style) {
-                quote(v, nodes, i, text_of(json_array_get(problems, k), "message"));
+                quote(v, nodes, i, kl_cli_get_text(json_array_get(problems, k), "message"));
             }
         }
     }
@@ -258,7 +251,7 @@ static bool refuses_calls(const json_t *node, const json_t *group_id)
             affected = affected || json_equal(json_array_get(groups, k), group_id) != 0;
         }
         if (affected && style_of(problem) == QUOTED &&
-            strcmp(text_of(problem, "severity"), "critical") == 0) {
+            strcmp(kl_cli_get_text(problem, "severity"), "critical") == 0) {
             return true;
         }
     }
@@ -286,15 +279,15 @@ static bool lacks_view(const json_t *node)
 /* The state of a drained node or a standby does not show that it is also sealed. */
 static bool is_sealed(const json_t *node)
 {
-    return strcmp(text_of(node, "state"), "sealed") == 0 ||
+    return strcmp(kl_cli_get_text(node, "state"), "sealed") == 0 ||
            find_problem(node, "kind", "sealed") != NULL;
 }
 
 static void classify_node(struct verdict *v, const json_t *node, const char *soon)
 {
     const char *name = name_of(node);
-    const char *state = text_of(node, "state");
-    const char *ends = text_of(node, "certificateEnds");
+    const char *state = kl_cli_get_text(node, "state");
+    const char *ends = kl_cli_get_text(node, "certificateEnds");
 
     if (is_true(node, "removed")) {
         return;
@@ -392,7 +385,7 @@ static size_t count_voters(const json_t *result, const json_t *group, node_test 
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *m = json_array_get(members, i);
 
-        n += strcmp(text_of(m, "role"), "voter") == 0 &&
+        n += strcmp(kl_cli_get_text(m, "role"), "voter") == 0 &&
              (test == NULL || test(node_of(result, json_object_get(m, "nodeId"))));
     }
     return n;
@@ -411,7 +404,7 @@ static bool has_space(const json_t *node)
 /* Returns true if a leader with a full disk can hand over to the node. */
 static bool can_relieve(const json_t *node)
 {
-    return strcmp(text_of(node, "state"), "up") == 0 && has_space(node);
+    return strcmp(kl_cli_get_text(node, "state"), "up") == 0 && has_space(node);
 }
 
 static bool has_keys(const json_t *node)
@@ -437,7 +430,7 @@ static bool is_new(const json_t *result, json_int_t id)
             const json_t *group = json_array_get(groups, k);
 
             if (json_integer_value(json_object_get(group, "group")) == id) {
-                return strcmp(text_of(group, "state"), "creating") == 0;
+                return strcmp(kl_cli_get_text(group, "state"), "creating") == 0;
             }
         }
     }
@@ -448,7 +441,7 @@ static bool is_new(const json_t *result, json_int_t id)
 static struct names *standing(struct verdict *v, const json_t *result, const json_t *group)
 {
     const json_t *leader = node_of(result, json_object_get(group, "leaderId"));
-    const bool from_leader = strcmp(text_of(group, "role"), "leader") == 0;
+    const bool from_leader = strcmp(kl_cli_get_text(group, "role"), "leader") == 0;
 
     if (!runs(leader) || (from_leader && !is_true(group, "lease"))) {
         return most_voters(result, group, runs) ? &v->waiting : &v->stopped;
@@ -491,7 +484,7 @@ static void find_lost(struct verdict *v, const json_t *result,
         for (size_t k = 0; gone && k < node->n_groups; k++) {
             if (node->groups[k] < KL_GROUPS_MAX && !answered[node->groups[k]]) {
                 add(is_new(result, node->groups[k]) ? &v->growing : &v->stopped,
-                    text_of(row, "region"));
+                    kl_cli_get_text(row, "region"));
             }
         }
     }
@@ -513,7 +506,7 @@ static void find_filling(struct verdict *v, const json_t *result, const json_t *
             const json_t *m = json_array_get(members, k);
 
             votes = json_equal(json_object_get(m, "nodeId"), json_object_get(row, "nodeId")) != 0 &&
-                    strcmp(text_of(m, "role"), "voter") == 0;
+                    strcmp(kl_cli_get_text(m, "role"), "voter") == 0;
         }
         if (!votes) {
             add(&v->filling, name_of(row));
@@ -597,13 +590,13 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
         if (id == 0) {
             metadata = to;
         } else if (to != NULL) {
-            add(is_new(result, id) ? &v->growing : to, text_of(group, "home"));
+            add(is_new(result, id) ? &v->growing : to, kl_cli_get_text(group, "home"));
         }
         if (id != 0 && to == NULL &&
             lacks_view(node_of(result, json_object_get(group, "leaderId")))) {
-            add(&v->blind, text_of(group, "home"));
+            add(&v->blind, kl_cli_get_text(group, "home"));
         }
-        if (to == NULL && strcmp(text_of(group, "role"), "leader") == 0) {
+        if (to == NULL && strcmp(kl_cli_get_text(group, "role"), "leader") == 0) {
             find_filling(v, result, group, first);
         }
     }
@@ -614,7 +607,7 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
     if (is_true(clock, "purgesHeld")) {
         put(v, v->text.len == 0 ? "" : "; ");
         put(v, "scheduled purges wait: ");
-        put(v, text_of(clock, "reason"));
+        put(v, kl_cli_get_text(clock, "reason"));
     }
     if (v->text.len == 0) {
         /* A node other than the first may be the only one that holds back purges. */

@@ -408,7 +408,7 @@ static int wait_for(struct watch *w)
     }
     return w->goal == GOAL_QUIET
                ? kl_cli_print(cli, w->rows, leaders_of, sizeof leaders_of / sizeof leaders_of[0])
-               : kl_cli_print(cli, w->rows, rows_of, sizeof rows_of / sizeof rows_of[0]);
+               : kl_cli_print(cli, w->rows, KL_CLI_COLUMNS(rows_of));
 }
 
 /* Sends the change to the metadata group, then waits for it to complete. */
@@ -420,23 +420,16 @@ static int submit(struct watch *w, const char *method, const void *request,
     return st == KLUIS_OK ? wait_for(w) : kl_cli_failed(w->cli, st);
 }
 
-static char *text_of(struct kl_cli *cli, enum kl_cli_opt option)
-{
-    const char *text = cli->args.text[option];
-
-    return text == NULL ? (char *)(uintptr_t) "" : kl_cli_keep_text(cli, text, strlen(text));
-}
-
 int kl_cli_cluster_add_node(struct kl_cli *cli)
 {
     Kluis__V1__ClusterAddNodeRequest request = KLUIS__V1__CLUSTER_ADD_NODE_REQUEST__INIT;
     struct watch w = {.cli = cli, .goal = GOAL_IN, .node_id = cli->args.number[KL_OPT_NODE_ID]};
 
     request.node_id = w.node_id;
-    request.name = text_of(cli, KL_OPT_NAME);
-    request.region = text_of(cli, KL_OPT_REGION);
-    request.client_address = text_of(cli, KL_OPT_CLIENT_ADDRESS);
-    request.peer_address = text_of(cli, KL_OPT_PEER_ADDRESS);
+    request.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
+    request.region = kl_cli_pb(cli->args.text[KL_OPT_REGION]);
+    request.client_address = kl_cli_pb(cli->args.text[KL_OPT_CLIENT_ADDRESS]);
+    request.peer_address = kl_cli_pb(cli->args.text[KL_OPT_PEER_ADDRESS]);
     request.witness = cli->args.given[KL_OPT_WITNESS];
     request.standby = w.standby = cli->args.given[KL_OPT_STANDBY];
     return submit(&w, "/kluis.v1.Cluster/AddNode", &request,
@@ -546,7 +539,7 @@ static int drain(struct kl_cli *cli, bool undrain)
     enum kluis_status st;
 
     request.node_id = w.node_id;
-    request.region = text_of(cli, KL_OPT_REGION);
+    request.region = kl_cli_pb(cli->args.text[KL_OPT_REGION]);
     request.undrain = undrain;
     if (!undrain) {
         return submit(&w, "/kluis.v1.Cluster/Drain", &request,
@@ -629,6 +622,5 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     kl_pb_wipe_free(response, &kl_pb_allocator);
     wait_until(&w);
     kl_cli_put(result, "groups", w.rows);
-    return kl_cli_print(cli, result, upgrade_fields,
-                        sizeof upgrade_fields / sizeof upgrade_fields[0]);
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(upgrade_fields));
 }

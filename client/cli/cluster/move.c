@@ -9,8 +9,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 typedef Kluis__V1__VaultMove Move;
 
 static const struct kl_cli_column move_fields[] = {
@@ -57,7 +55,7 @@ json_t *kl_cli_moves_json(const Kluis__V1__MoveListResponse *list)
 
 void kl_cli_moves_table(FILE *out, const json_t *moves)
 {
-    kl_cli_table(out, moves, COLUMNS(move_rows));
+    kl_cli_table(out, moves, KL_CLI_COLUMNS(move_rows));
 }
 
 enum kluis_status kl_cli_moves_get(struct kl_cli *cli, uint32_t timeout_ms,
@@ -84,17 +82,10 @@ int kl_cli_vault_list_moves(struct kl_cli *cli)
     }
     moves = kl_cli_moves_json(list);
     kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
-    return kl_cli_print(cli, moves, COLUMNS(move_rows));
+    return kl_cli_print(cli, moves, KL_CLI_COLUMNS(move_rows));
 }
 
 /* ---------------------------------------------------------------- waiting */
-
-static const char *text_of(const json_t *move, const char *key)
-{
-    const char *text = json_string_value(json_object_get(move, key));
-
-    return text == NULL ? "" : text;
-}
 
 static uint64_t number_of(const json_t *move, const char *key)
 {
@@ -103,7 +94,7 @@ static uint64_t number_of(const json_t *move, const char *key)
 
 static bool in_phase(const json_t *move, const char *phases)
 {
-    return kl_cli_is_choice(phases, text_of(move, "phase"));
+    return kl_cli_is_choice(phases, kl_cli_get_text(move, "phase"));
 }
 
 /* Updates `move` from the vault's newest move. If that is a later one, the cluster has replaced the
@@ -129,12 +120,12 @@ static enum kluis_status follow(struct kl_cli_wait *w, json_t *move)
 
     request.vault = kl_cli_pb(w->cli->args.text[KL_OPT_NAME]);
     while (st == KLUIS_OK && !in_phase(move, "done cancelled failed")) {
-        const char *detail = text_of(move, "detail");
+        const char *detail = kl_cli_get_text(move, "detail");
         const Kluis__V1__MoveShowResponse *r;
         void *response = NULL;
 
-        kl_cli_wait_say(w, "%s to %s: %s, %llu records copied%s%s", text_of(move, "vault"),
-                        text_of(move, "toLocation"), text_of(move, "phase"),
+        kl_cli_wait_say(w, "%s to %s: %s, %llu records copied%s%s", kl_cli_get_text(move, "vault"),
+                        kl_cli_get_text(move, "toLocation"), kl_cli_get_text(move, "phase"),
                         (unsigned long long)number_of(move, "records"),
                         detail[0] == '\0' ? "" : "; ", detail);
         kl_cli_wait_pause(w);
@@ -155,7 +146,7 @@ static enum kluis_status follow(struct kl_cli_wait *w, json_t *move)
  * for. */
 static int judge(struct kl_cli *cli, const json_t *move)
 {
-    const char *detail = text_of(move, "detail");
+    const char *detail = kl_cli_get_text(move, "detail");
 
     if (in_phase(move, "done") != cli->args.given[KL_OPT_CANCEL]) {
         return KL_CLI_OK;
@@ -164,11 +155,12 @@ static int judge(struct kl_cli *cli, const json_t *move)
         return kl_cli_complain(cli, KL_CLI_CONFLICT,
                                "the move had already passed its switch, so the vault is now in %s; "
                                "move it back if necessary",
-                               text_of(move, "toLocation"));
+                               kl_cli_get_text(move, "toLocation"));
     }
     return kl_cli_complain(cli, KL_CLI_CONFLICT, "the move %s, and the vault stays in %s%s%s",
                            in_phase(move, "failed") ? "failed" : "was cancelled",
-                           text_of(move, "fromLocation"), detail[0] == '\0' ? "" : ": ", detail);
+                           kl_cli_get_text(move, "fromLocation"), detail[0] == '\0' ? "" : ": ",
+                           detail);
 }
 
 /* Prints the move that a call returned, after waiting for its end if `wait` is true. Returns the
@@ -195,7 +187,7 @@ static int report(struct kl_cli_wait *w, const Move *first, bool wait)
             w, st, kl_cli_format(cli, "vault move-status --name %s --wait", first->vault));
     } else {
         kl_cli_wait_end(w);
-        code = kl_cli_print(cli, json_incref(move), COLUMNS(move_fields));
+        code = kl_cli_print(cli, json_incref(move), KL_CLI_COLUMNS(move_fields));
         code = code == KL_CLI_OK && wait ? judge(cli, move) : code;
     }
     json_decref(move);

@@ -10,8 +10,6 @@
 #include <string.h>
 #include <strings.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 typedef Kluis__V1__RegionListResponse Regions;
 
 static const char list_method[] = "/kluis.v1.Regions/List";
@@ -45,16 +43,6 @@ static const struct kl_cli_column loss_rows[] = {{"LOSS_OF", "region"},
                                                  {"DETAIL", "detail"}};
 
 /* ---------------------------------------------------------------- as JSON */
-
-static json_t *texts_json(char *const *texts, size_t n)
-{
-    json_t *out = kl_cli_must(json_array());
-
-    for (size_t i = 0; i < n; i++) {
-        kl_cli_append(out, kl_cli_text(texts[i]));
-    }
-    return out;
-}
 
 json_t *kl_cli_region_change_json(const Kluis__V1__RegionChange *change)
 {
@@ -90,7 +78,7 @@ static json_t *region_json(const Regions *list, const Kluis__V1__Region *r)
 
         kl_cli_put(row, "group", kl_cli_integer(g->group));
         kl_cli_put(row, "state", kl_cli_text(g->state));
-        kl_cli_put(row, "voters", texts_json(g->voters, g->n_voters));
+        kl_cli_put(row, "voters", kl_cli_pb_texts(g->voters, g->n_voters));
         kl_cli_put(row, "vaults", kl_cli_integer(g->vaults));
         kl_cli_append(groups, row);
     }
@@ -99,7 +87,7 @@ static json_t *region_json(const Regions *list, const Kluis__V1__Region *r)
     kl_cli_put(out, "pair", kl_cli_text(r->pair));
     kl_cli_put(out, "shards", kl_cli_integer(r->shards));
     kl_cli_put(out, "state", kl_cli_text(r->state));
-    kl_cli_put(out, "nodes", texts_json(r->nodes, r->n_nodes));
+    kl_cli_put(out, "nodes", kl_cli_pb_texts(r->nodes, r->n_nodes));
     kl_cli_put(out, "vaults", kl_cli_integer(r->vaults));
     kl_cli_put(out, "groups", groups);
     kl_cli_put(out, "change", kl_cli_region_change_json(change_of(list, r->name)));
@@ -134,8 +122,8 @@ static json_t *effect_json(const Kluis__V1__RegionChangeRequest *request,
 
         kl_cli_put(row, "group", kl_cli_integer(g->group));
         kl_cli_put(row, "region", kl_cli_text(g->region));
-        kl_cli_put(row, "votersBefore", texts_json(g->voters_before, g->n_voters_before));
-        kl_cli_put(row, "votersAfter", texts_json(g->voters_after, g->n_voters_after));
+        kl_cli_put(row, "votersBefore", kl_cli_pb_texts(g->voters_before, g->n_voters_before));
+        kl_cli_put(row, "votersAfter", kl_cli_pb_texts(g->voters_after, g->n_voters_after));
         kl_cli_append(groups, row);
     }
     for (size_t i = 0; i < r->n_losses; i++) {
@@ -154,11 +142,12 @@ static json_t *effect_json(const Kluis__V1__RegionChangeRequest *request,
     kl_cli_put(out, "vaults", kl_cli_integer(r->vaults));
     kl_cli_put(out, "groups", groups);
     kl_cli_put(out, "siteLosses", losses);
-    kl_cli_put(out, "warnings", texts_json(r->warnings, r->n_warnings));
+    kl_cli_put(out, "warnings", kl_cli_pb_texts(r->warnings, r->n_warnings));
     if (declares_loss(request)) {
-        kl_cli_put(out, "lostVaults", texts_json(r->lost_vaults, r->n_lost_vaults));
-        kl_cli_put(out, "returnedVaults", texts_json(r->returned_vaults, r->n_returned_vaults));
-        kl_cli_put(out, "fencedNodes", texts_json(r->fenced_nodes, r->n_fenced_nodes));
+        kl_cli_put(out, "lostVaults", kl_cli_pb_texts(r->lost_vaults, r->n_lost_vaults));
+        kl_cli_put(out, "returnedVaults",
+                   kl_cli_pb_texts(r->returned_vaults, r->n_returned_vaults));
+        kl_cli_put(out, "fencedNodes", kl_cli_pb_texts(r->fenced_nodes, r->n_fenced_nodes));
     }
     return out;
 }
@@ -361,7 +350,7 @@ void kl_cli_region_change_table(FILE *out, json_t *change)
     if (json_is_object(change)) {
         kl_cli_append(rows, json_incref(change));
         (void)fputc('\n', out);
-        kl_cli_table(out, rows, COLUMNS(change_rows));
+        kl_cli_table(out, rows, KL_CLI_COLUMNS(change_rows));
     }
     json_decref(rows);
 }
@@ -379,7 +368,7 @@ enum kluis_status kl_cli_regions_get(struct kl_cli *cli, uint32_t timeout_ms, Re
 
 static int print_list(struct kl_cli *cli, const Regions *list)
 {
-    const int code = kl_cli_print(cli, kl_cli_regions_json(list), COLUMNS(region_rows));
+    const int code = kl_cli_print(cli, kl_cli_regions_json(list), KL_CLI_COLUMNS(region_rows));
 
     if (prints_tables(cli)) {
         json_t *change = kl_cli_region_change_json(list->change);
@@ -435,10 +424,11 @@ int kl_cli_region_show(struct kl_cli *cli)
     } else {
         json_t *result = region_json(list, region);
 
-        code = kl_cli_print(cli, json_incref(result), COLUMNS(region_fields));
+        code = kl_cli_print(cli, json_incref(result), KL_CLI_COLUMNS(region_fields));
         if (prints_tables(cli) && region->n_groups != 0) {
             (void)fputc('\n', cli->world->out);
-            kl_cli_table(cli->world->out, json_object_get(result, "groups"), COLUMNS(group_rows));
+            kl_cli_table(cli->world->out, json_object_get(result, "groups"),
+                         KL_CLI_COLUMNS(group_rows));
         }
         json_decref(result);
     }
@@ -511,10 +501,10 @@ static int print_effect(struct kl_cli *cli, const Kluis__V1__RegionChangeRequest
                json_boolean(list != NULL || (request->cancel && !request->dry_run)));
     kl_cli_put(result, "result", kl_cli_text(text));
     if (!prints_tables(cli)) {
-        return kl_cli_print(cli, result, COLUMNS(effect_fields));
+        return kl_cli_print(cli, result, KL_CLI_COLUMNS(effect_fields));
     }
-    print_rows(out, json_object_get(result, "groups"), COLUMNS(voter_rows));
-    print_rows(out, json_object_get(result, "siteLosses"), COLUMNS(loss_rows));
+    print_rows(out, json_object_get(result, "groups"), KL_CLI_COLUMNS(voter_rows));
+    print_rows(out, json_object_get(result, "siteLosses"), KL_CLI_COLUMNS(loss_rows));
     if (declares_loss(request) && r->n_groups != 0) { /* A retry returns only the revision. */
         print_names(out, "Vaults that are lost, including deleted ones", r->lost_vaults,
                     r->n_lost_vaults, r->vaults);

@@ -205,7 +205,7 @@ int kl_cli_operator_unseal(struct kl_cli *cli)
         json_decref(rows);
         return code;
     }
-    code = kl_cli_print(cli, rows, columns, sizeof columns / sizeof columns[0]);
+    code = kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
     if (code == KL_CLI_OK && c.taken == 0 && c.repeated != 0) {
         code = kl_cli_complain(cli, KL_CLI_CONFLICT,
                                "that share was given before; a different share is needed");
@@ -316,8 +316,7 @@ static int print_seal_status(struct kl_cli *cli, bool resealed)
     };
     struct scan s = {.rows = NULL};
     enum kluis_status st = scan(cli, &s);
-    int code = st == KLUIS_OK ? kl_cli_print(cli, json_incref(s.rows), columns,
-                                             sizeof columns / sizeof columns[0])
+    int code = st == KLUIS_OK ? kl_cli_print(cli, json_incref(s.rows), KL_CLI_COLUMNS(columns))
                               : kl_cli_failed(cli, st);
 
     if (s.away != 0 && resealed) {
@@ -375,7 +374,7 @@ static int print_keys(struct kl_cli *cli, const Kluis__V1__SealStatusResponse *r
                    kl_cli_date(r->backup_keys[i]->replaced_ms / 1000));
     }
     kl_cli_put(out, "olderBackupKeys", older);
-    return kl_cli_print(cli, out, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 /* Prints the status of the root and backup keys. With `wait`, first waits until no older root key
@@ -803,7 +802,7 @@ static int show_vault_key(struct kl_cli *cli, bool wait)
     kl_cli_put(out, "rotating", json_boolean(r->rotating));
     kl_cli_put(out, "rewrapped", r->rotating ? kl_cli_integer(r->rewrapped) : json_null());
     kl_pb_wipe_free(&r->base, &kl_pb_allocator);
-    return kl_cli_print(cli, out, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_vault_key_status(struct kl_cli *cli)

@@ -11,8 +11,6 @@
 
 enum { PROBE_MS = 500 }; /* the timeout for probing a node that its peers cannot reach */
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 /* ---------------------------------------------------------------- clocks */
 
 /* The dates are rounded down to seconds; the *Ms members hold the exact values. */
@@ -147,9 +145,7 @@ static json_t *node_json(const Kluis__V1__NodeStatus *n)
     kl_cli_put(node, "connected", json_boolean(n->connected));
     kl_cli_put(node, "clockAheadMs",
                n->clock_known ? json_integer((json_int_t)n->clock_ahead_ms) : json_null());
-    kl_cli_put(node, "certificateEnds",
-               n->certificate_ends_ms == 0 ? json_null()
-                                           : kl_cli_date(n->certificate_ends_ms / 1000));
+    kl_cli_put(node, "certificateEnds", kl_cli_date(n->certificate_ends_ms / 1000));
     kl_cli_put(node, "level", level_json(n->level));
     return node;
 }
@@ -357,7 +353,7 @@ static void conclude_levels(json_t *result)
         }
     }
     kl_cli_put(result, "level", level == 0 ? json_null() : json_integer(level));
-    kl_cli_put(result, "upgrade", text[0] == '\0' ? json_null() : kl_cli_text(text));
+    kl_cli_put(result, "upgrade", kl_cli_text(text));
 }
 
 /* ---------------------------------------------------------------- asking all nodes */
@@ -750,20 +746,20 @@ static int print_tables(struct kl_cli *cli, json_t *result)
     code = kl_cli_print(cli, json_incref(result), status_fields,
                         sizeof status_fields / sizeof status_fields[0] - 1);
     (void)fputc('\n', out);
-    kl_cli_table(out, json_object_get(result, "nodes"), COLUMNS(node_rows));
+    kl_cli_table(out, json_object_get(result, "nodes"), KL_CLI_COLUMNS(node_rows));
     (void)fputc('\n', out);
-    kl_cli_table(out, json_object_get(result, "groups"), COLUMNS(group_rows));
+    kl_cli_table(out, json_object_get(result, "groups"), KL_CLI_COLUMNS(group_rows));
     (void)fputc('\n', out);
-    kl_cli_table(out, members, COLUMNS(member_rows));
+    kl_cli_table(out, members, KL_CLI_COLUMNS(member_rows));
     if (json_array_size(lost) != 0) {
         (void)fputc('\n', out);
-        kl_cli_table(out, lost, COLUMNS(failover_rows));
+        kl_cli_table(out, lost, KL_CLI_COLUMNS(failover_rows));
     }
     kl_cli_region_change_table(out, json_object_get(result, "topologyChange"));
     print_moves(out, json_object_get(result, "moves"));
     if (json_array_size(problems) != 0) {
         (void)fputc('\n', out);
-        kl_cli_table(out, problems, COLUMNS(problem_rows));
+        kl_cli_table(out, problems, KL_CLI_COLUMNS(problem_rows));
     }
     json_decref(problems);
     json_decref(lost);
@@ -790,7 +786,7 @@ static int show(struct kl_cli *cli)
     kl_cli_put(result, "health", kl_cli_verdict(result, status, !cli->args.given[KL_OPT_NODE]));
     kl_cli_status_free(status);
     if (cli->settings.output != KL_OUTPUT_TABLE || cli->args.given[KL_OPT_QUERY]) {
-        return kl_cli_print(cli, result, COLUMNS(status_fields));
+        return kl_cli_print(cli, result, KL_CLI_COLUMNS(status_fields));
     }
     code = print_tables(cli, result);
     json_decref(result);

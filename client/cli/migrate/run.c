@@ -314,7 +314,7 @@ static int report(struct kl_migrate *run)
         noted += o->detail.len != 0;
         code = code == KL_CLI_OK ? o->code : code;
     }
-    printed = kl_cli_print(cli, rows, columns, sizeof columns / sizeof columns[0]);
+    printed = kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
     if (run->renamed != 0) {
         kl_cli_warn(cli,
                     "Names changed, because a name has only letters, digits and dashes: %zu. The "

@@ -12,8 +12,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 enum { THUMBPRINT_LEN = 20 };
 
 static const struct kl_cli_column one[] = {
@@ -25,14 +23,7 @@ static const struct kl_cli_column one[] = {
     {"Key", "kid"},
     {"Secret", "sid"},
     {"ContentType", "contentType"},
-    {"Enabled", "attributes.enabled"},
-    {"NotBefore", "attributes.notBefore"},
-    {"Expires", "attributes.expires"},
-    {"Created", "attributes.created"},
-    {"Updated", "attributes.updated"},
-    {"Deleted", "deletedDate"},
-    {"ScheduledPurge", "scheduledPurgeDate"},
-    {"RecoveryLevel", "attributes.recoveryLevel"},
+    KL_CLI_LIFECYCLE_COLUMNS,
     {"Tags", "tags"},
 };
 static const struct kl_cli_column rows[] = {
@@ -99,9 +90,7 @@ static json_t *certificate_json(struct kl_cli *cli, const struct kluis_certifica
     kl_cli_put_lifecycle(out, &life);
     kl_cli_put_recovery_id(out, c->vault, "certificates", c->name);
     if (whole) {
-        kl_cli_put(out, "cer",
-                   c->der_len == 0 ? json_null()
-                                   : kl_cli_text(kl_cli_base64(cli, c->der, c->der_len)));
+        kl_cli_put(out, "cer", kl_cli_base64_json(cli, c->der, c->der_len));
         kl_cli_put(out, "kid", kl_cli_id(c->vault, "keys", c->name, c->version));
         kl_cli_put(out, "sid", kl_cli_id(c->vault, "secrets", c->name, c->version));
         kl_cli_put(out, "policy",
@@ -154,9 +143,9 @@ KL_CLI_KIND_CALLS(certificate, one_json, row_json, kluis_certificate_list_versio
 const struct kl_cli_object_kind kl_cli_certificates = {
     .name = "certificate",
     .collection = "certificates",
-    .one = {COLUMNS(one)},
-    .rows = {COLUMNS(rows)},
-    .version_rows = {COLUMNS(version_rows)},
+    .one = {KL_CLI_COLUMNS(one)},
+    .rows = {KL_CLI_COLUMNS(rows)},
+    .version_rows = {KL_CLI_COLUMNS(version_rows)},
     .sample = sample,
     .run = run,
     .list_page = list_page,
@@ -203,8 +192,7 @@ static json_t *request_json(struct kl_cli *cli, const struct kluis_certificate_r
     json_t *out = operation_json(r->vault, r->name, kl_cli_text(r->issuer), policy);
 
     kl_cli_put(out, "cancellationRequested", json_boolean(r->cancelled));
-    kl_cli_put(out, "csr",
-               r->csr_len == 0 ? json_null() : kl_cli_text(kl_cli_base64(cli, r->csr, r->csr_len)));
+    kl_cli_put(out, "csr", kl_cli_base64_json(cli, r->csr, r->csr_len));
     kl_cli_put(out, "requestId", completed ? json_null() : kl_cli_text(r->id));
     kl_cli_put(out, "status", kl_cli_text(r->status));
     kl_cli_put(out, "statusDetails", kl_cli_text(r->status_details));
@@ -216,9 +204,9 @@ static json_t *request_json(struct kl_cli *cli, const struct kluis_certificate_r
 static int finish_request(struct kl_cli *cli, enum kluis_status st,
                           struct kluis_certificate_request *request)
 {
-    int code = st == KLUIS_OK
-                   ? kl_cli_print(cli, request_json(cli, request, NULL), COLUMNS(request_columns))
-                   : kl_cli_failed(cli, st);
+    int code = st == KLUIS_OK ? kl_cli_print(cli, request_json(cli, request, NULL),
+                                             KL_CLI_COLUMNS(request_columns))
+                              : kl_cli_failed(cli, st);
 
     kluis_certificate_request_free(request);
     return code;
@@ -284,7 +272,7 @@ int kl_cli_pending_list(struct kl_cli *cli)
         json_decref(out);
         return kl_cli_failed(cli, st);
     }
-    return kl_cli_print(cli, out, COLUMNS(waiting));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(waiting));
 }
 
 int kl_cli_pending_cancel(struct kl_cli *cli)
@@ -309,9 +297,9 @@ int kl_cli_pending_delete(struct kl_cli *cli)
 
 static int finish(struct kl_cli *cli, enum kluis_status st, struct kluis_certificate *certificate)
 {
-    int code = st == KLUIS_OK
-                   ? kl_cli_print(cli, certificate_json(cli, certificate, true), COLUMNS(one))
-                   : kl_cli_failed(cli, st);
+    int code = st == KLUIS_OK ? kl_cli_print(cli, certificate_json(cli, certificate, true),
+                                             KL_CLI_COLUMNS(one))
+                              : kl_cli_failed(cli, st);
 
     kluis_certificate_free(certificate);
     return code;
@@ -403,7 +391,7 @@ int kl_cli_certificate_create(struct kl_cli *cli)
         code = kl_cli_print(cli,
                             certificate == NULL ? request_json(cli, request, policy)
                                                 : completed_json(certificate),
-                            COLUMNS(request_columns));
+                            KL_CLI_COLUMNS(request_columns));
     }
     kluis_certificate_request_free(request);
     kluis_certificate_free(certificate);

@@ -9,13 +9,6 @@
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
-static const char *text_of(const struct kl_cli *cli, enum kl_cli_opt option)
-{
-    return cli->args.text[option];
-}
-
 /* ---------------------------------------------------------------- contacts */
 
 static int finish_contacts(struct kl_cli *cli, enum kluis_status st,
@@ -37,13 +30,13 @@ static int finish_contacts(struct kl_cli *cli, enum kluis_status st,
                                       kl_cli_text(c->name), "phone", kl_cli_text(c->phone)));
     }
     kluis_contacts_free(contacts);
-    return kl_cli_print(cli, list, COLUMNS(rows));
+    return kl_cli_print(cli, list, KL_CLI_COLUMNS(rows));
 }
 
 int kl_cli_contact_add(struct kl_cli *cli)
 {
-    const struct kluis_contact contact = {text_of(cli, KL_OPT_EMAIL), text_of(cli, KL_OPT_NAME),
-                                          text_of(cli, KL_OPT_PHONE)};
+    const struct kluis_contact contact = {cli->args.text[KL_OPT_EMAIL], cli->args.text[KL_OPT_NAME],
+                                          cli->args.text[KL_OPT_PHONE]};
     struct kluis_contacts *all = NULL;
     enum kluis_status st = kluis_contacts_add(cli->client, kl_cli_vault_of(cli), &contact, 0, &all);
 
@@ -54,7 +47,7 @@ int kl_cli_contact_delete(struct kl_cli *cli)
 {
     struct kluis_contacts *left = NULL;
     enum kluis_status st = kluis_contacts_delete(cli->client, kl_cli_vault_of(cli),
-                                                 text_of(cli, KL_OPT_EMAIL), 0, &left);
+                                                 cli->args.text[KL_OPT_EMAIL], 0, &left);
 
     return finish_contacts(cli, st, left);
 }
@@ -122,7 +115,7 @@ static json_t *issuer_json(const struct kluis_issuer *i)
 static int finish_issuer(struct kl_cli *cli, enum kluis_status st, struct kluis_issuer *issuer)
 {
     const int code = st == KLUIS_OK
-                         ? kl_cli_print(cli, issuer_json(issuer), COLUMNS(issuer_columns))
+                         ? kl_cli_print(cli, issuer_json(issuer), KL_CLI_COLUMNS(issuer_columns))
                          : kl_cli_failed(cli, st);
 
     kluis_issuer_free(issuer);
@@ -140,16 +133,16 @@ static struct kluis_issuer_authority authority_of(const struct kl_cli *cli)
 {
     const struct kl_cli_words names = cli->args.words_of[KL_OPT_ISSUER_DNS_NAMES];
 
-    return (struct kluis_issuer_authority){text_of(cli, KL_OPT_CA), cli->args.words + names.at,
-                                           names.n, text_of(cli, KL_OPT_MAX_LIFETIME)};
+    return (struct kluis_issuer_authority){cli->args.text[KL_OPT_CA], cli->args.words + names.at,
+                                           names.n, cli->args.text[KL_OPT_MAX_LIFETIME]};
 }
 
 int kl_cli_issuer_create(struct kl_cli *cli)
 {
     struct kluis_issuer_options options = {
-        .provider = text_of(cli, KL_OPT_PROVIDER_NAME),
-        .account_id = text_of(cli, KL_OPT_ACCOUNT_ID),
-        .organization = text_of(cli, KL_OPT_ORGANIZATION_ID),
+        .provider = cli->args.text[KL_OPT_PROVIDER_NAME],
+        .account_id = cli->args.text[KL_OPT_ACCOUNT_ID],
+        .organization = cli->args.text[KL_OPT_ORGANIZATION_ID],
         .disabled = !enabled(cli),
     };
     const struct kluis_issuer_authority authority = authority_of(cli);
@@ -161,7 +154,7 @@ int kl_cli_issuer_create(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = kluis_issuer_set_ex(cli->client, kl_cli_vault_of(cli), text_of(cli, KL_OPT_ISSUER_NAME),
+    st = kluis_issuer_set_ex(cli->client, kl_cli_vault_of(cli), cli->args.text[KL_OPT_ISSUER_NAME],
                              &options, &call, 0, &issuer);
     return finish_issuer(cli, st, issuer);
 }
@@ -169,16 +162,16 @@ int kl_cli_issuer_create(struct kl_cli *cli)
 static enum kluis_status update(struct kl_cli *cli, const struct kluis_issuer_update *change,
                                 struct kluis_issuer **out)
 {
-    return kluis_issuer_update(cli->client, kl_cli_vault_of(cli), text_of(cli, KL_OPT_ISSUER_NAME),
-                               change, 0, out);
+    return kluis_issuer_update(cli->client, kl_cli_vault_of(cli),
+                               cli->args.text[KL_OPT_ISSUER_NAME], change, 0, out);
 }
 
 int kl_cli_issuer_update(struct kl_cli *cli)
 {
     struct kluis_issuer_update change = {
-        .provider = text_of(cli, KL_OPT_PROVIDER_NAME),
-        .account_id = text_of(cli, KL_OPT_ACCOUNT_ID),
-        .organization = text_of(cli, KL_OPT_ORGANIZATION_ID),
+        .provider = cli->args.text[KL_OPT_PROVIDER_NAME],
+        .account_id = cli->args.text[KL_OPT_ACCOUNT_ID],
+        .organization = cli->args.text[KL_OPT_ORGANIZATION_ID],
         .set_enabled = cli->args.given[KL_OPT_DISABLED] || cli->args.given[KL_OPT_ENABLED],
         .enabled = enabled(cli),
     };
@@ -191,8 +184,8 @@ int kl_cli_issuer_update(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = kluis_issuer_update_ex(cli->client, kl_cli_vault_of(cli), text_of(cli, KL_OPT_ISSUER_NAME),
-                                &change, &call, 0, &issuer);
+    st = kluis_issuer_update_ex(cli->client, kl_cli_vault_of(cli),
+                                cli->args.text[KL_OPT_ISSUER_NAME], &change, &call, 0, &issuer);
     return finish_issuer(cli, st, issuer);
 }
 
@@ -200,7 +193,7 @@ int kl_cli_issuer_show(struct kl_cli *cli)
 {
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st = kluis_issuer_get(cli->client, kl_cli_vault_of(cli),
-                                            text_of(cli, KL_OPT_ISSUER_NAME), 0, &issuer);
+                                            cli->args.text[KL_OPT_ISSUER_NAME], 0, &issuer);
 
     return finish_issuer(cli, st, issuer);
 }
@@ -209,7 +202,7 @@ int kl_cli_issuer_delete(struct kl_cli *cli)
 {
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st = kluis_issuer_delete(cli->client, kl_cli_vault_of(cli),
-                                               text_of(cli, KL_OPT_ISSUER_NAME), 0, &issuer);
+                                               cli->args.text[KL_OPT_ISSUER_NAME], 0, &issuer);
 
     return finish_issuer(cli, st, issuer);
 }
@@ -241,7 +234,7 @@ int kl_cli_issuer_list(struct kl_cli *cli)
         json_decref(out);
         return kl_cli_failed(cli, st);
     }
-    return kl_cli_print(cli, out, COLUMNS(rows));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(rows));
 }
 
 /* ---------------------------------------------------------------- an issuer's administrators */
@@ -252,7 +245,7 @@ static int finish_admins(struct kl_cli *cli, enum kluis_status st, struct kluis_
                                                 {"FIRSTNAME", "firstName"},
                                                 {"LASTNAME", "lastName"},
                                                 {"PHONE", "phone"}};
-    const int code = st == KLUIS_OK ? kl_cli_print(cli, admins_json(issuer), COLUMNS(rows))
+    const int code = st == KLUIS_OK ? kl_cli_print(cli, admins_json(issuer), KL_CLI_COLUMNS(rows))
                                     : kl_cli_failed(cli, st);
 
     kluis_issuer_free(issuer);
@@ -262,10 +255,10 @@ static int finish_admins(struct kl_cli *cli, enum kluis_status st, struct kluis_
 int kl_cli_admin_add(struct kl_cli *cli)
 {
     const struct kluis_issuer_admin admin = {
-        .email = text_of(cli, KL_OPT_EMAIL),
-        .first_name = text_of(cli, KL_OPT_FIRST_NAME),
-        .last_name = text_of(cli, KL_OPT_LAST_NAME),
-        .phone = text_of(cli, KL_OPT_PHONE),
+        .email = cli->args.text[KL_OPT_EMAIL],
+        .first_name = cli->args.text[KL_OPT_FIRST_NAME],
+        .last_name = cli->args.text[KL_OPT_LAST_NAME],
+        .phone = cli->args.text[KL_OPT_PHONE],
     };
     const struct kluis_issuer_update change = {.add_admin = &admin};
     struct kluis_issuer *issuer = NULL;
@@ -276,7 +269,7 @@ int kl_cli_admin_add(struct kl_cli *cli)
 
 int kl_cli_admin_delete(struct kl_cli *cli)
 {
-    const struct kluis_issuer_update change = {.remove_admin = text_of(cli, KL_OPT_EMAIL)};
+    const struct kluis_issuer_update change = {.remove_admin = cli->args.text[KL_OPT_EMAIL]};
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st = update(cli, &change, &issuer);
 
@@ -287,7 +280,7 @@ int kl_cli_admin_list(struct kl_cli *cli)
 {
     struct kluis_issuer *issuer = NULL;
     enum kluis_status st = kluis_issuer_get(cli->client, kl_cli_vault_of(cli),
-                                            text_of(cli, KL_OPT_ISSUER_NAME), 0, &issuer);
+                                            cli->args.text[KL_OPT_ISSUER_NAME], 0, &issuer);
 
     return finish_admins(cli, st, issuer);
 }

@@ -14,8 +14,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 static const struct kl_cli_column one[] = {
     {"Name", "name"},
     {"Vault", "vault"},
@@ -24,14 +22,7 @@ static const struct kl_cli_column one[] = {
     {"Curve", "key.crv"},
     {"Size", "key.keySize"},
     {"Operations", "key.keyOps"},
-    {"Enabled", "attributes.enabled"},
-    {"NotBefore", "attributes.notBefore"},
-    {"Expires", "attributes.expires"},
-    {"Created", "attributes.created"},
-    {"Updated", "attributes.updated"},
-    {"Deleted", "deletedDate"},
-    {"ScheduledPurge", "scheduledPurgeDate"},
-    {"RecoveryLevel", "attributes.recoveryLevel"},
+    KL_CLI_LIFECYCLE_COLUMNS,
     {"Managed", "managed"},
     {"Tags", "tags"},
 };
@@ -55,11 +46,6 @@ static const struct kl_cli_column version_rows[] = {
 
 /* ---------------------------------------------------------------- descriptor for object.c */
 
-static json_t *number_json(struct kl_cli *cli, const uint8_t *p, size_t n)
-{
-    return n == 0 ? json_null() : kl_cli_text(kl_cli_base64(cli, p, n));
-}
-
 static json_t *key_json(struct kl_cli *cli, const struct kluis_key *k)
 {
     const struct kl_cli_lifecycle life = KL_CLI_LIFECYCLE(k);
@@ -69,14 +55,14 @@ static json_t *key_json(struct kl_cli *cli, const struct kluis_key *k)
     bool hsm = false;
 
     kl_cli_put(key, "crv", kl_cli_text(k->curve));
-    kl_cli_put(key, "e", number_json(cli, k->e, k->e_len));
+    kl_cli_put(key, "e", kl_cli_base64_json(cli, k->e, k->e_len));
     kl_cli_put(key, "keyOps", kl_cli_texts(k->operations, k->operations_n));
     kl_cli_put(key, "keySize", json_integer(k->bits));
     kl_cli_put(key, "kid", kl_cli_id(k->vault, "keys", k->name, k->version));
     kl_cli_put(key, "kty", kl_cli_text(k->type));
-    kl_cli_put(key, "n", number_json(cli, k->n, k->n_len));
-    kl_cli_put(key, "x", number_json(cli, k->x, k->x_len));
-    kl_cli_put(key, "y", number_json(cli, k->y, k->y_len));
+    kl_cli_put(key, "n", kl_cli_base64_json(cli, k->n, k->n_len));
+    kl_cli_put(key, "x", kl_cli_base64_json(cli, k->x, k->x_len));
+    kl_cli_put(key, "y", kl_cli_base64_json(cli, k->y, k->y_len));
     /* The private JWK members are always null, because the cluster never returns them. */
     kl_cli_put_nulls(key, "d dp dq k p q qi t");
     kl_cli_put(out, "id", kl_cli_id(k->vault, "keys", k->name, k->version));
@@ -115,9 +101,9 @@ KL_CLI_KIND_CALLS(key, key_json, key_json, kluis_key_list_versions)
 const struct kl_cli_object_kind kl_cli_keys = {
     .name = "key",
     .collection = "keys",
-    .one = {COLUMNS(one)},
-    .rows = {COLUMNS(rows)},
-    .version_rows = {COLUMNS(version_rows)},
+    .one = {KL_CLI_COLUMNS(one)},
+    .rows = {KL_CLI_COLUMNS(rows)},
+    .version_rows = {KL_CLI_COLUMNS(version_rows)},
     .sample = sample,
     .run = run,
     .list_page = list_page,
@@ -129,7 +115,7 @@ const struct kl_cli_object_kind kl_cli_keys = {
 
 static int finish(struct kl_cli *cli, enum kluis_status st, struct kluis_key *key)
 {
-    int code = st == KLUIS_OK ? kl_cli_print(cli, key_json(cli, key), COLUMNS(one))
+    int code = st == KLUIS_OK ? kl_cli_print(cli, key_json(cli, key), KL_CLI_COLUMNS(one))
                               : kl_cli_failed(cli, st);
 
     kluis_key_free(key);
@@ -300,7 +286,7 @@ int kl_cli_key_hsm_usage(struct kl_cli *cli)
     out = kl_cli_must(json_object());
     kl_cli_put(out, "vault", kl_cli_text(kl_cli_vault_of(cli)));
     kl_cli_put(out, "versionsUsed", json_integer((json_int_t)versions));
-    return kl_cli_print(cli, out, COLUMNS(columns));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_key_show(struct kl_cli *cli)
@@ -483,7 +469,7 @@ static int print_policy(struct kl_cli *cli, enum kluis_status st,
     if (st == KLUIS_OK && policy->created_ms == 0 && cli->settings.output == KL_OUTPUT_TABLE) {
         kl_cli_warn(cli, "The key has no rotation policy.\n");
     }
-    code = st == KLUIS_OK ? kl_cli_print(cli, policy_json(cli, policy), COLUMNS(columns))
+    code = st == KLUIS_OK ? kl_cli_print(cli, policy_json(cli, policy), KL_CLI_COLUMNS(columns))
                           : kl_cli_failed(cli, st);
 
     kluis_rotation_policy_free(policy);

@@ -10,8 +10,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 /* Decodes an option given in base64 or base64url. *out is empty if the option is absent. */
 static int bytes_of(struct kl_cli *cli, enum kl_cli_opt option, struct kl_bytes *out)
 {
@@ -61,11 +59,6 @@ static bool is_plain(const struct kl_cli *cli)
     return type != NULL && strcmp(type, "plaintext") == 0;
 }
 
-static json_t *base64_json(struct kl_cli *cli, const uint8_t *p, size_t n)
-{
-    return n == 0 ? json_null() : kl_cli_text(kl_cli_base64(cli, p, n));
-}
-
 /* Reads the data to encrypt or decrypt from --value or --file. `opens` is true for decrypt and
  * unwrap. */
 static int input(struct kl_cli *cli, bool opens, struct kl_bytes *out)
@@ -104,8 +97,8 @@ static json_t *result_json(struct kl_cli *cli, const struct kluis_crypted *c, bo
                plain ? json_stringn((const char *)c->value, c->value_len)
                      : json_string(kl_cli_base64(cli, c->value, c->value_len)));
     if (!opens && c->tag_len != 0) {
-        kl_cli_put(out, "iv", base64_json(cli, c->iv, c->iv_len));
-        kl_cli_put(out, "tag", base64_json(cli, c->tag, c->tag_len));
+        kl_cli_put(out, "iv", kl_cli_base64_json(cli, c->iv, c->iv_len));
+        kl_cli_put(out, "tag", kl_cli_base64_json(cli, c->tag, c->tag_len));
     } else if (!opens) {
         kl_cli_put_nulls(out, "iv tag");
     }
@@ -153,8 +146,9 @@ static int run_crypt(struct kl_cli *cli, crypt_fn call, bool decrypts)
                               tag.len};
     st = call(cli->client, kl_cli_vault_of(cli), kl_cli_name_of(cli),
               cli->args.text[KL_OPT_VERSION], &in, 0, &crypted);
-    code = st == KLUIS_OK ? kl_cli_print(cli, result_json(cli, crypted, decrypts), COLUMNS(columns))
-                          : kl_cli_failed(cli, st);
+    code = st == KLUIS_OK
+               ? kl_cli_print(cli, result_json(cli, crypted, decrypts), KL_CLI_COLUMNS(columns))
+               : kl_cli_failed(cli, st);
     kluis_crypted_free(crypted);
     return code;
 }
@@ -203,9 +197,9 @@ int kl_cli_key_sign(struct kl_cli *cli)
     kl_cli_put(out, "kid",
                kl_cli_id(kl_cli_vault_of(cli), "keys", kl_cli_name_of(cli), signature->version));
     kl_cli_put(out, "keyId", json_incref(json_object_get(out, "kid")));
-    kl_cli_put(out, "signature", base64_json(cli, signature->value, signature->value_len));
+    kl_cli_put(out, "signature", kl_cli_base64_json(cli, signature->value, signature->value_len));
     kluis_crypted_free(signature);
-    return kl_cli_print(cli, out, COLUMNS(columns));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_key_verify(struct kl_cli *cli)
@@ -241,7 +235,7 @@ int kl_cli_key_verify(struct kl_cli *cli)
     kl_cli_put(out, "keyId",
                kl_cli_id(kl_cli_vault_of(cli), "keys", kl_cli_name_of(cli),
                          cli->args.text[KL_OPT_VERSION]));
-    return kl_cli_print(cli, out, COLUMNS(columns));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_key_random(struct kl_cli *cli)
@@ -256,7 +250,7 @@ int kl_cli_key_random(struct kl_cli *cli)
         return kl_cli_failed(cli, st);
     }
     out = kl_cli_must(json_object());
-    kl_cli_put(out, "value", base64_json(cli, bytes, n));
+    kl_cli_put(out, "value", kl_cli_base64_json(cli, bytes, n));
     kluis_bytes_free(bytes, n);
-    return kl_cli_print(cli, out, COLUMNS(columns));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }

@@ -11,8 +11,6 @@
 #include <string.h>
 #include <unistd.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 const char *kl_cli_vault_of(const struct kl_cli *cli)
 {
     return cli->args.text[KL_OPT_VAULT_NAME];
@@ -186,7 +184,7 @@ int kl_cli_object_list_deleted(struct kl_cli *cli)
         {"SCHEDULEDPURGE", "scheduledPurgeDate"},
         {"RECOVERYLEVEL", "attributes.recoveryLevel"},
     };
-    static const struct kl_cli_columns columns = {COLUMNS(rows)};
+    static const struct kl_cli_columns columns = {KL_CLI_COLUMNS(rows)};
 
     return list(cli, KL_CLI_LIST_DELETED, &columns);
 }
@@ -300,7 +298,7 @@ int kl_cli_object_backup(struct kl_cli *cli)
         kl_cli_put(result, "file", kl_cli_text(path));
         kl_cli_put(result, "bytes", json_integer((json_int_t)blob->len));
         kl_cli_put(result, "versions", json_integer(blob->version_count));
-        code = kl_cli_print(cli, result, COLUMNS(columns));
+        code = kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
     } else {
         kl_cli_say_age(cli);
     }

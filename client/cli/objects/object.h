@@ -41,6 +41,15 @@ void kl_cli_found_sort(struct kl_cli_found *found);
 /* Moves the rows into a JSON array, which the caller owns, and frees the row storage. */
 json_t *kl_cli_found_take(struct kl_cli_found *found);
 
+/* The lines that the table of a single secret, key or certificate has for its attributes. */
+/* clang-format off */
+#define KL_CLI_LIFECYCLE_COLUMNS                                                                   \
+    {"Enabled", "attributes.enabled"}, {"NotBefore", "attributes.notBefore"},                      \
+    {"Expires", "attributes.expires"}, {"Created", "attributes.created"},                          \
+    {"Updated", "attributes.updated"}, {"Deleted", "deletedDate"},                                 \
+    {"ScheduledPurge", "scheduledPurgeDate"}, {"RecoveryLevel", "attributes.recoveryLevel"}
+/* clang-format on */
+
 struct kl_cli_columns {
     const struct kl_cli_column *items;
     size_t n;

@@ -54,5 +54,5 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
                                    "reason", kl_cli_text(entry->reason), "revoked",
                                    kl_cli_date(entry->revoked_s)));
     kluis_crl_entry_free(entry);
-    return kl_cli_print(cli, result, rows, sizeof rows / sizeof rows[0]);
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(rows));
 }

@@ -13,8 +13,6 @@
 #include <string.h>
 #include <unistd.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 /* The punctuation for generated passwords. It omits quotes and characters that a shell expands
  * inside quotes. */
 #define SIGNS "#%*+-.:=?@^_~"
@@ -26,14 +24,7 @@ static const struct kl_cli_column one[] = {
     {"Version", "version"},
     {"Value", "value"},
     {"ContentType", "contentType"},
-    {"Enabled", "attributes.enabled"},
-    {"NotBefore", "attributes.notBefore"},
-    {"Expires", "attributes.expires"},
-    {"Created", "attributes.created"},
-    {"Updated", "attributes.updated"},
-    {"Deleted", "deletedDate"},
-    {"ScheduledPurge", "scheduledPurgeDate"},
-    {"RecoveryLevel", "attributes.recoveryLevel"},
+    KL_CLI_LIFECYCLE_COLUMNS,
     {"Tags", "tags"},
 };
 static const struct kl_cli_column rows[] = {
@@ -91,9 +82,9 @@ KL_CLI_KIND_CALLS(secret, secret_json, secret_json, list_versions)
 const struct kl_cli_object_kind kl_cli_secrets = {
     .name = "secret",
     .collection = "secrets",
-    .one = {COLUMNS(one)},
-    .rows = {COLUMNS(rows)},
-    .version_rows = {COLUMNS(version_rows)},
+    .one = {KL_CLI_COLUMNS(one)},
+    .rows = {KL_CLI_COLUMNS(rows)},
+    .version_rows = {KL_CLI_COLUMNS(version_rows)},
     .sample = sample,
     .run = run,
     .list_page = list_page,

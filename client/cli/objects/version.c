@@ -11,8 +11,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 int kl_cli_version_delete(struct kl_cli *cli)
 {
     static const struct kl_cli_column columns[] = {{"Deleted", "deleted"},
@@ -46,7 +44,7 @@ int kl_cli_version_delete(struct kl_cli *cli)
     if (purge_ms != 0) {
         kl_cli_put(result, "scheduledPurgeDate", kl_cli_date(purge_ms / 1000));
     }
-    return kl_cli_print(cli, result, COLUMNS(columns));
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }
 
 static json_t *deleted_json(struct kl_cli *cli, const struct kluis_deleted_version *v)
@@ -106,7 +104,7 @@ int kl_cli_version_list_deleted(struct kl_cli *cli)
         json_decref(out);
         return kl_cli_failed(cli, st);
     }
-    return kl_cli_print(cli, out, COLUMNS(columns));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(columns));
 }
 
 /* Reports that --id names an object but no version, and returns the exit code. */

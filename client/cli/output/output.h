@@ -29,6 +29,8 @@ struct kl_cli_column {
     /* The path of the column's value in a row's JSON, such as "attributes.enabled". */
     const char *path;
 };
+/* Expands to an array of columns and its length. */
+#define KL_CLI_COLUMNS(array) (array), sizeof(array) / sizeof((array)[0])
 /* Prints `result` according to --output and --query, and releases it. In a table, an array is
  * printed as rows, and an object with one field on each line. Returns an exit code. */
 int kl_cli_print(struct kl_cli *cli, json_t *result, const struct kl_cli_column *columns,

@@ -23,6 +23,13 @@ void kl_cli_put(json_t *object, const char *key, json_t *value)
     }
 }
 
+const char *kl_cli_get_text(const json_t *object, const char *key)
+{
+    const char *text = json_string_value(json_object_get(object, key));
+
+    return text == NULL ? "" : text;
+}
+
 void kl_cli_append(json_t *array, json_t *value)
 {
     if (json_array_append_new(array, value) != 0) {

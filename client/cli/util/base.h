@@ -13,6 +13,8 @@
 void *kl_cli_must(void *p);
 /* Sets a member of a JSON object, and takes ownership of `value`. */
 void kl_cli_put(json_t *object, const char *key, json_t *value);
+/* Returns a string member of a JSON object, or "" if there is none. */
+const char *kl_cli_get_text(const json_t *object, const char *key);
 /* Appends an element to a JSON array, and takes ownership of `value`. */
 void kl_cli_append(json_t *array, json_t *value);
 /* Returns the json_dump flag for the lowest precision that preserves every real number in `value`,

@@ -46,6 +46,8 @@ bool kl_cli_from_base64(struct kl_cli *cli, struct kl_bytes text, struct kl_byte
 bool kl_cli_from_hex(struct kl_cli *cli, struct kl_bytes text, struct kl_bytes *out);
 /* Returns a new JSON string, or JSON null if `text` is NULL or empty. */
 json_t *kl_cli_text(const char *text);
+/* Returns a new JSON string with the bytes in base64, or JSON null if n is 0. */
+json_t *kl_cli_base64_json(struct kl_cli *cli, const uint8_t *p, size_t n);
 bool kl_cli_utf8(const uint8_t *p, size_t n);
 /* Decodes the first character of n > 0 bytes of valid UTF-8, and returns its length in bytes. */
 size_t kl_cli_character(const uint8_t *p, size_t n, uint32_t *out);

@@ -178,3 +178,8 @@ json_t *kl_cli_text(const char *text)
     }
     return kl_cli_must(json_string(text));
 }
+
+json_t *kl_cli_base64_json(struct kl_cli *cli, const uint8_t *p, size_t n)
+{
+    return n == 0 ? json_null() : kl_cli_text(kl_cli_base64(cli, p, n));
+}

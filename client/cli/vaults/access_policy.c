@@ -9,8 +9,6 @@
 
 #include <string.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 static const struct kl_cli_column rows[] = {{"PRINCIPALID", "objectId"},
                                             {"SECRETS", "permissions.secrets"},
                                             {"KEYS", "permissions.keys"},
@@ -91,7 +89,7 @@ static int finish(struct kl_cli *cli, enum kluis_status st, struct kluis_access_
     out = policy_json(&list->items[0]);
     kluis_access_policy_list_free(list);
     kl_cli_vault_add(cli, cli->args.text[KL_OPT_NAME], out);
-    return kl_cli_print(cli, out, COLUMNS(one));
+    return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
 /* Warns if the vault uses RBAC, because an access policy then has no effect. */
@@ -180,7 +178,7 @@ int kl_cli_policy_list(struct kl_cli *cli)
     json_t *list = NULL;
     enum kluis_status st = kl_cli_policies(cli, cli->args.text[KL_OPT_NAME], &list);
 
-    return st == KLUIS_OK ? kl_cli_print(cli, list, COLUMNS(rows)) : kl_cli_failed(cli, st);
+    return st == KLUIS_OK ? kl_cli_print(cli, list, KL_CLI_COLUMNS(rows)) : kl_cli_failed(cli, st);
 }
 
 /* ---------------------------------------------------------------- the creator of a vault */

@@ -19,16 +19,6 @@ static const struct kl_cli_column columns[] = {
 };
 enum { COLUMNS_N = sizeof columns / sizeof columns[0] };
 
-static json_t *text_or_null(const char *text)
-{
-    return text[0] == '\0' ? json_null() : kl_cli_text(text);
-}
-
-static json_t *date_or_null(uint64_t s)
-{
-    return s == 0 ? json_null() : kl_cli_date(s);
-}
-
 static json_t *event_json(const struct kluis_event *e)
 {
     json_t *row = kl_cli_must(json_object());
@@ -36,10 +26,10 @@ static json_t *event_json(const struct kluis_event *e)
     kl_cli_put(row, "time", kl_cli_date(e->time_ms / 1000));
     kl_cli_put(row, "type", kl_cli_text(e->type));
     kl_cli_put(row, "kind", kl_cli_text(e->kind));
-    kl_cli_put(row, "name", text_or_null(e->name));
-    kl_cli_put(row, "version", text_or_null(e->version));
-    kl_cli_put(row, "notBefore", date_or_null(e->not_before_s));
-    kl_cli_put(row, "expires", date_or_null(e->expires_s));
+    kl_cli_put(row, "name", kl_cli_text(e->name));
+    kl_cli_put(row, "version", kl_cli_text(e->version));
+    kl_cli_put(row, "notBefore", kl_cli_date(e->not_before_s));
+    kl_cli_put(row, "expires", kl_cli_date(e->expires_s));
     kl_cli_put(row, "position", kl_cli_text(e->position));
     return row;
 }

@@ -44,7 +44,7 @@ static json_t *row_of(const Kluis__V1__NodeStatus *node, const char *state, uint
     kl_cli_put(row, "node", kl_cli_text(node->name));
     kl_cli_put(row, "region", kl_cli_text(node->region));
     kl_cli_put(row, "state", kl_cli_text(state));
-    kl_cli_put(row, "purgedBefore", until == 0 ? json_null() : kl_cli_date(until / 1000));
+    kl_cli_put(row, "purgedBefore", kl_cli_date(until / 1000));
     return row;
 }
 
@@ -97,5 +97,5 @@ int kl_cli_purge_status(struct kl_cli *cli)
         }
     }
     kl_cli_status_free(first);
-    return kl_cli_print(cli, rows, columns, sizeof columns / sizeof columns[0]);
+    return kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
 }

@@ -9,8 +9,6 @@
 #include <string.h>
 #include <strings.h>
 
-#define COLUMNS(array) array, sizeof array / sizeof array[0]
-
 static const struct kl_cli_column live[] = {
     {"Name", "name"},
     {"Location", "location"},
@@ -210,7 +208,7 @@ int kl_cli_vault_print(struct kl_cli *cli, enum kluis_status st, struct kluis_va
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    code = kl_cli_print(cli, detailed_json(cli, vault), COLUMNS(live));
+    code = kl_cli_print(cli, detailed_json(cli, vault), KL_CLI_COLUMNS(live));
     kluis_vault_free(vault);
     return code;
 }
@@ -378,7 +376,8 @@ int kl_cli_network_rule_list(struct kl_cli *cli)
         if (vault->firewall == NULL) {
             add_details(cli, vault->name, whole); /* The vault may store a bypass setting. */
         }
-        code = kl_cli_print(cli, kl_cli_path(whole, "properties.networkAcls"), COLUMNS(columns));
+        code = kl_cli_print(cli, kl_cli_path(whole, "properties.networkAcls"),
+                            KL_CLI_COLUMNS(columns));
         json_decref(whole);
     }
     kluis_vault_free(vault);
@@ -601,8 +600,8 @@ static int list(struct kl_cli *cli, bool deleted)
     if (!deleted && wants_details(cli, out)) {
         add_addresses(cli, out);
     }
-    code = deleted ? kl_cli_print(cli, out, COLUMNS(deleted_rows))
-                   : kl_cli_print(cli, out, COLUMNS(rows));
+    code = deleted ? kl_cli_print(cli, out, KL_CLI_COLUMNS(deleted_rows))
+                   : kl_cli_print(cli, out, KL_CLI_COLUMNS(rows));
     return code != KL_CLI_OK ? code
                              : kl_cli_vault_walk_report(cli, &walk, cli->args.text[KL_OPT_LOCATION],
                                                         "are missing from this list");

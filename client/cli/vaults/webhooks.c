@@ -10,8 +10,6 @@
 
 enum { SECRET_BYTES = 32, FILE_MAX = 16 << 10 };
 
-#define COLUMNS(array) (array), sizeof(array) / sizeof((array)[0])
-
 /* Sets *out to the text of the file that the option names, if the option was given. */
 static int read_text(struct kl_cli *cli, enum kl_cli_opt option, const char *what, const char **out)
 {
@@ -80,12 +78,7 @@ int kl_cli_webhook_create(struct kl_cli *cli)
     kl_cli_put(result, "name", kl_cli_text(cli->args.text[KL_OPT_NAME]));
     kl_cli_put(result, "url", kl_cli_text(kl_cli_keep_text(cli, url, strcspn(url, "?"))));
     kl_cli_put(result, "secret", kl_cli_text(generated ? secret : NULL));
-    return kl_cli_print(cli, result, COLUMNS(columns));
-}
-
-static json_t *date_or_null(uint64_t ms)
-{
-    return ms == 0 ? json_null() : kl_cli_date(ms / 1000);
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }
 
 static json_t *webhook_json(const struct kluis_webhook *w)
@@ -95,13 +88,13 @@ static json_t *webhook_json(const struct kluis_webhook *w)
     kl_cli_put(row, "name", kl_cli_text(w->name));
     kl_cli_put(row, "url", kl_cli_text(w->url));
     kl_cli_put(row, "state", kl_cli_text(w->state));
-    kl_cli_put(row, "created", date_or_null(w->created_ms));
+    kl_cli_put(row, "created", kl_cli_date(w->created_ms / 1000));
     kl_cli_put(row, "backlog", json_integer(w->backlog));
     kl_cli_put(row, "backlogTruncated", json_boolean(w->backlog_more));
-    kl_cli_put(row, "oldestEvent", date_or_null(w->oldest_ms));
-    kl_cli_put(row, "lastDelivery", date_or_null(w->delivered_ms));
+    kl_cli_put(row, "oldestEvent", kl_cli_date(w->oldest_ms / 1000));
+    kl_cli_put(row, "lastDelivery", kl_cli_date(w->delivered_ms / 1000));
     kl_cli_put(row, "failures", json_integer(w->failures));
-    kl_cli_put(row, "nextAttempt", date_or_null(w->retry_ms));
+    kl_cli_put(row, "nextAttempt", kl_cli_date(w->retry_ms / 1000));
     kl_cli_put(row, "gaps", json_integer(w->gaps));
     kl_cli_put(row, "error", kl_cli_text(w->error));
     return row;
@@ -127,7 +120,7 @@ int kl_cli_webhook_list(struct kl_cli *cli)
         }
     }
     kluis_webhooks_free(list);
-    return kl_cli_print(cli, rows, COLUMNS(columns));
+    return kl_cli_print(cli, rows, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_webhook_delete(struct kl_cli *cli)
@@ -158,5 +151,5 @@ int kl_cli_webhook_test(struct kl_cli *cli)
     result = kl_cli_must(json_object());
     kl_cli_put(result, "name", kl_cli_text(name));
     kl_cli_put(result, "httpStatus", json_integer(answer.http_status));
-    return kl_cli_print(cli, result, COLUMNS(columns));
+    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }
