@@ -268,7 +268,7 @@ struct kl_cli {
     bool committed;
     /* How many calls to a node's own address got an answer, and how many got none. */
     unsigned nodes_answered, nodes_silent;
-    /* Memory from kl_cli_keep(), which is wiped and freed when the command ends. */
+    /* Memory from kl_cli_alloc(), which is wiped and freed when the command ends. */
     struct kl_cli_block *blocks;
 };
 

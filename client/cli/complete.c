@@ -40,7 +40,7 @@ static void offer_choices(const struct completion *w, const char *choices)
     while (*choices != '\0') {
         const size_t n = strcspn(choices, " ");
 
-        offer(w, kl_cli_keep_text(w->cli, choices, n), "");
+        offer(w, kl_cli_copy_text(w->cli, choices, n), "");
         choices += n + (choices[n] != '\0');
     }
 }
@@ -196,7 +196,7 @@ static const struct kl_cli_option *option_at(struct completion *w, int argc, cha
     if (w->begun[0] == '-') {
         o = w->begun[n] == '=' ? kl_cli_option_named(command, w->begun, n) : NULL;
         if (o != NULL) {
-            w->before = kl_cli_keep_text(w->cli, w->begun, n + 1);
+            w->before = kl_cli_copy_text(w->cli, w->begun, n + 1);
             w->begun += n + 1;
         }
         return o;
@@ -265,7 +265,7 @@ int kl_cli_complete(const struct kl_cli_world *world)
     /* This stream discards all error messages. */
     quiet.err = kl_cli_must(fopencookie(NULL, "w", (cookie_io_functions_t){0}));
     code = kl_cli_read(&cli, "-", INPUT_MAX, "line", &input, &n);
-    argv = kl_cli_keep(&cli, (n + 1) * sizeof *argv);
+    argv = kl_cli_alloc(&cli, (n + 1) * sizeof *argv);
     for (size_t at = 0; at < n;) {
         char *word = (char *)input + at;
 
@@ -280,7 +280,7 @@ int kl_cli_complete(const struct kl_cli_world *world)
     }
     kluis_close(cli.client);
     kluis_settings_free(cli.settings.found);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     (void)fclose(quiet.err);
     return code;
 }

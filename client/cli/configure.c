@@ -38,7 +38,7 @@ static const char *profile_path(struct kl_cli *cli, bool make)
 {
     const char *home = kl_cli_env(cli, "HOME");
     const char *path = cli->args.text[KL_OPT_PROFILE];
-    char *real = kl_cli_keep(cli, PATH_MAX);
+    char *real = kl_cli_alloc(cli, PATH_MAX);
 
     path = path == NULL ? kl_cli_env(cli, "KLUIS_PROFILE") : path;
     /* A failure of mkdir() is reported later, when the profile is written. */
@@ -106,7 +106,7 @@ static size_t read_line(struct kl_cli *cli, const char *line, const char **value
     for (n = strcspn(p, "\n"); n != 0 && strchr(BLANKS, p[n - 1]) != NULL;) {
         n--;
     }
-    *value = kl_cli_keep_text(cli, p, n);
+    *value = kl_cli_copy_text(cli, p, n);
     return key_of(key, key_len);
 }
 

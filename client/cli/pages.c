@@ -20,7 +20,7 @@ enum kluis_status kl_cli_pages(struct kl_cli *cli, const struct kl_cli_pages *pa
         if (st == KLUIS_OK) {
             pages->add(cli, list, answer);
             memcpy(&next, (const uint8_t *)answer + pages->next_at, sizeof next);
-            *pages->token = kl_cli_keep_text(cli, next, strlen(next));
+            *pages->token = kl_cli_strdup(cli, next);
         }
         kl_pb_wipe_free(answer, &kl_pb_allocator);
     } while (st == KLUIS_OK && (*pages->token)[0] != '\0');

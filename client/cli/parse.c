@@ -189,7 +189,7 @@ static int take_tag(const struct parser *p, const struct kl_cli_option *o, const
     if (n == 0 || (text[0] == '-' && text[n] == '\0')) {
         return bad_value(p, o, text);
     }
-    if (!kl_cli_tag(&p->cli->args, kl_cli_keep_text(p->cli, text, n),
+    if (!kl_cli_tag(&p->cli->args, kl_cli_copy_text(p->cli, text, n),
                     text + n + (text[n] == '='))) {
         (void)snprintf(what, sizeof what, "%s takes at most %d tags, or %d for a vault", o->name,
                        KL_TAGS_MAX, KL_VAULT_TAGS_MAX);
@@ -212,7 +212,7 @@ static int take_list(const struct parser *p, const char *text)
                                KL_CLI_ENDPOINTS_MAX);
                 return usage(p->cli, what, NULL, NULL);
             }
-            args->list[args->list_n++] = kl_cli_keep_text(p->cli, text, n);
+            args->list[args->list_n++] = kl_cli_copy_text(p->cli, text, n);
         }
         text += n + (text[n] != '\0');
     }
@@ -236,7 +236,7 @@ static int take_words(const struct parser *p, const struct kl_cli_option *o, con
                                KL_CLI_WORDS_MAX);
                 return usage(p->cli, what, NULL, NULL);
             }
-            args->words[args->words_n++] = kl_cli_keep_text(p->cli, text, n);
+            args->words[args->words_n++] = kl_cli_copy_text(p->cli, text, n);
             own->n++;
         }
         text += n + (text[n] != '\0');
@@ -280,7 +280,7 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
         return take_list(p, text);
     case KL_KIND_TEXT:
         if (o->secret) {
-            args->text[o->id] = kl_cli_keep_text(p->cli, text, strlen(text));
+            args->text[o->id] = kl_cli_strdup(p->cli, text);
             kl_wipe(text, strlen(text));
         }
         break;

@@ -44,7 +44,7 @@ static json_t *fields_sample(struct kl_cli *cli, const char *names)
     while (*names != '\0') {
         const size_t n = strcspn(names, ". ");
 
-        kl_cli_put(out, kl_cli_keep_text(cli, names, n),
+        kl_cli_put(out, kl_cli_copy_text(cli, names, n),
                    names[n] == '.' ? json_object() : json_null());
         names += n + strspn(names + n, ". ");
     }
@@ -106,7 +106,7 @@ static int refuse(struct kl_cli *cli, const char *wrong, json_t *where)
     const char *key;
     json_t *value;
 
-    kl_cli_nearest_init(&nearest, kl_cli_keep_text(cli, wrong, strcspn(wrong, ".[")));
+    kl_cli_nearest_init(&nearest, kl_cli_copy_text(cli, wrong, strcspn(wrong, ".[")));
     json_object_foreach(where, key, value)
     {
         kl_cli_nearest_add(&nearest, key);

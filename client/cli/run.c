@@ -97,6 +97,6 @@ int kl_cli_run(const struct kl_cli_world *world, int argc, char **argv)
         (cli.settings.output == KL_OUTPUT_JSON || asks_for_json(argc, argv))) {
         kl_cli_print_json_error(&cli, code);
     }
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     return code;
 }

@@ -16,7 +16,7 @@ enum { SESSION_MAX = 32768 };
 static char *join(struct kl_cli *cli, const char *a, const char *b)
 {
     const size_t n = strlen(a) + strlen(b) + 1;
-    char *out = kl_cli_keep(cli, n);
+    char *out = kl_cli_alloc(cli, n);
 
     (void)snprintf(out, n, "%s%s", a, b);
     return out;

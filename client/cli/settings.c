@@ -16,7 +16,7 @@ enum { LASTING_TIMEOUT_MS = 10000 };
 static const char *given_endpoints(struct kl_cli *cli)
 {
     enum { TEXT_MAX = KL_CLI_ENDPOINTS_MAX * KL_CLIENT_ADDRESS_MAX };
-    char *text = kl_cli_keep(cli, TEXT_MAX);
+    char *text = kl_cli_alloc(cli, TEXT_MAX);
     size_t at = 0;
 
     for (size_t i = 0; i < cli->args.list_n; i++) {
@@ -82,11 +82,6 @@ static int set_output(struct kl_cli *cli, const char *text)
                                  text);
 }
 
-static const char *keep(struct kl_cli *cli, const char *text)
-{
-    return text == NULL ? NULL : kl_cli_keep_text(cli, text, strlen(text));
-}
-
 static void take_endpoints(struct kl_cli *cli, const struct kluis_settings *found)
 {
     struct kl_cli_settings *s = &cli->settings;
@@ -94,7 +89,7 @@ static void take_endpoints(struct kl_cli *cli, const struct kluis_settings *foun
 
     s->endpoints_n = given ? cli->args.list_n : found->endpoints_n;
     for (size_t i = 0; i < s->endpoints_n; i++) {
-        s->endpoints[i] = given ? cli->args.list[i] : keep(cli, found->endpoints[i]);
+        s->endpoints[i] = given ? cli->args.list[i] : kl_cli_strdup(cli, found->endpoints[i]);
     }
 }
 
@@ -130,13 +125,13 @@ int kl_cli_settings_load(struct kl_cli *cli)
     }
     code = set_output(cli, output == NULL ? found->output : output);
     take_endpoints(cli, found);
-    cli->settings.ca_file = keep(cli, found->ca_file);
+    cli->settings.ca_file = kl_cli_strdup(cli, found->ca_file);
     if (found->token != NULL && cli->command->connection != KL_CONNECTION_ANONYMOUS) {
-        cli->settings.token = kl_cli_keep_text(cli, found->token, strlen(found->token));
+        cli->settings.token = kl_cli_strdup(cli, found->token);
     }
-    cli->settings.client_id = keep(cli, found->client_id);
-    cli->settings.session = keep(cli, found->session);
-    cli->settings.vault = keep(cli, found->vault);
+    cli->settings.client_id = kl_cli_strdup(cli, found->client_id);
+    cli->settings.session = kl_cli_strdup(cli, found->session);
+    cli->settings.vault = kl_cli_strdup(cli, found->vault);
     cli->settings.timeout_ms = (uint32_t)cli->args.number[KL_OPT_TIMEOUT] * 1000;
     if (found->warning != NULL) {
         kl_cli_warn(cli, "kluis: warning: %s\n", found->warning);

@@ -13,7 +13,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct kl_cli_world world = {.err = kl_cli_must(fopen("/dev/null", "we"))};
     struct kl_cli cli = {.world = &world, .args.text[KL_OPT_VAULT_NAME] = "team"};
-    const char *text = size == 0 ? "" : kl_cli_keep_text(&cli, (const char *)data, size);
+    const char *text = size == 0 ? "" : kl_cli_copy_text(&cli, (const char *)data, size);
     const size_t tail = size < 8 ? size : 8;
     struct kl_cli_items items = {0};
     struct kl_buf out = KL_BUF(SIZE_MAX);
@@ -30,7 +30,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     kl_buf_wipe(&out);
     kl_cli_items_done(&items);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     (void)fclose(world.err);
     return 0;
 }

@@ -12,7 +12,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 /* Returns the secret that a vault would hold after the import of this item. */
 static struct kluis_secret *stored(struct kl_cli *cli, const struct kl_cli_item *item)
 {
-    struct kluis_secret *s = kl_cli_keep(cli, sizeof *s);
+    struct kluis_secret *s = kl_cli_alloc(cli, sizeof *s);
 
     *s = (struct kluis_secret){.vault = "v",
                                .name = item->name,
@@ -81,7 +81,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     assert(kl_bytes_eq(pem, again));
     import(&cli, kl_bytes_of(data, size), NULL);
     import(&cli, kl_bytes_of(data, size), formats[size % (sizeof formats / sizeof formats[0])]);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     (void)fclose(world.err);
     return 0;
 }

@@ -50,6 +50,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     } else {
         assert(!taken);
     }
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     return 0;
 }

@@ -9,7 +9,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct kl_cli cli = {0};
-    const char *text = size == 0 ? "" : kl_cli_keep_text(&cli, (const char *)data, size);
+    const char *text = size == 0 ? "" : kl_cli_copy_text(&cli, (const char *)data, size);
     json_t *whole = json_loads(text, JSON_REJECT_DUPLICATES, NULL);
     struct kl_migrate_version version = {.content_type = ""};
     struct kl_bytes span = {0};
@@ -27,6 +27,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     kl_migrate_read_tag(&cli, text, "host:443/kv/a b", &version);
     assert(version.id == NULL || strchr(version.id, ' ') == NULL);
     json_decref(whole);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     return 0;
 }

@@ -179,7 +179,7 @@ static void add_address(struct places *p, const struct sockaddr *address, sockle
     }
     if (p->addresses_n < ADDRESSES_MAX) {
         p->addresses[p->addresses_n].v6 = address->sa_family == AF_INET6;
-        p->addresses[p->addresses_n++].text = kl_cli_keep_text(p->cli, found, strlen(found));
+        p->addresses[p->addresses_n++].text = kl_cli_strdup(p->cli, found);
     }
 }
 
@@ -193,7 +193,7 @@ static const char *host_of(struct kl_cli *cli, const char *endpoint)
     if (colon == NULL || colon == endpoint) {
         return NULL;
     }
-    return kl_cli_keep_text(cli, endpoint + bracketed,
+    return kl_cli_copy_text(cli, endpoint + bracketed,
                             (size_t)(colon - endpoint) - 2 * (size_t)bracketed);
 }
 
@@ -240,7 +240,7 @@ static int take_settings(struct places *p, const struct kluis_settings *found)
         return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "the CA file %s cannot be read",
                                found->ca_file);
     }
-    p->ca = kl_cli_keep_text(cli, absolute, strlen(absolute));
+    p->ca = kl_cli_strdup(cli, absolute);
     for (size_t i = 0; code == KL_CLI_OK && i < n; i++) {
         code = resolve(p, given ? cli->args.list[i] : found->endpoints[i]);
     }

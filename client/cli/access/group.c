@@ -98,7 +98,7 @@ int kl_cli_group_id(struct kl_cli *cli, const char **id)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    *id = kl_cli_keep_text(cli, r->group->id, strlen(r->group->id));
+    *id = kl_cli_strdup(cli, r->group->id);
     kl_pb_wipe_free(&r->base, &kl_pb_allocator);
     return KL_CLI_OK;
 }

@@ -226,7 +226,7 @@ static json_t *roles_text(struct kl_cli *cli, const struct kluis_whoami *me)
     for (size_t i = 0; i < me->assignments_n; i++) {
         n += strlen(me->assignments[i].role_name) + strlen(me->assignments[i].scope) + 6;
     }
-    at = text = kl_cli_keep(cli, n);
+    at = text = kl_cli_alloc(cli, n);
     for (size_t i = 0; i < me->assignments_n; i++) {
         at += snprintf(at, n - (size_t)(at - text), "%s%s at %s", i == 0 ? "" : ", ",
                        me->assignments[i].role_name, me->assignments[i].scope);

@@ -128,7 +128,7 @@ static size_t take_list(struct reading *r, const json_t *in, size_t which)
             refuse(r, names[which], "the value must be a list of up to 100 strings");
             break;
         }
-        lists->texts[which][lists->n[which]++] = kl_cli_keep_text(r->cli, text, strlen(text));
+        lists->texts[which][lists->n[which]++] = kl_cli_strdup(r->cli, text);
     }
     return json_array_size(value);
 }
@@ -180,7 +180,7 @@ static void take_text(struct reading *r, const json_t *document, const char *nam
     const char *text = json_string_value(value);
 
     if (text != NULL) {
-        *out = kl_cli_keep_text(r->cli, text, strlen(text));
+        *out = kl_cli_strdup(r->cli, text);
     } else if (value != NULL && !json_is_null(value)) {
         refuse(r, name, "the value must be a string");
     }
@@ -264,7 +264,7 @@ static const char *own_role(struct kl_cli *cli, const char *name, int *code)
         return NULL;
     }
     id = json_string_value(json_object_get(json_array_get(list, 0), "id"));
-    id = id == NULL ? NULL : kl_cli_keep_text(cli, id, strlen(id));
+    id = kl_cli_strdup(cli, id);
     json_decref(list);
     if (id == NULL) {
         *code = kl_cli_complain(cli, KL_CLI_NOT_FOUND,
@@ -490,7 +490,7 @@ static enum kluis_status find_assignments(struct kl_cli *cli, bool exact_scope, 
             }
         }
         more = st == KLUIS_OK && page->next != NULL;
-        token = more ? kl_cli_keep_text(cli, page->next, strlen(page->next)) : NULL;
+        token = more ? kl_cli_strdup(cli, page->next) : NULL;
         kluis_role_assignment_list_free(page);
     }
     if (st != KLUIS_OK) {

@@ -103,7 +103,7 @@ static int read_text(struct kl_cli *cli, enum kl_cli_opt option, const char *wha
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s is empty; it must hold the %s", path,
                                what);
     }
-    *out = kl_cli_pb(kl_cli_keep_text(cli, (const char *)text.ptr, text.len));
+    *out = kl_cli_pb(kl_cli_copy_text(cli, (const char *)text.ptr, text.len));
     return KL_CLI_OK;
 }
 
@@ -117,7 +117,7 @@ static char *joined_scopes(struct kl_cli *cli)
     for (size_t i = 0; i < of.n; i++) {
         size += strlen(cli->args.words[of.at + i]) + 1;
     }
-    text = kl_cli_keep(cli, size);
+    text = kl_cli_alloc(cli, size);
     text[0] = '\0';
     for (size_t i = 0; i < of.n; i++) {
         at += (size_t)snprintf(text + at, size - at, "%s%s", i == 0 ? "" : " ",
@@ -144,7 +144,7 @@ static int read_issuer(struct kl_cli *cli, Kluis__V1__TrustedIssuer *issuer)
     issuer->client_id = kl_cli_pb(cli->args.text[KL_OPT_SSO_CLIENT_ID]);
     issuer->user_claim = kl_cli_pb(cli->args.text[KL_OPT_USER_CLAIM]);
     issuer->scopes = joined_scopes(cli);
-    issuer->allowed_hosts = kl_cli_keep(cli, (hosts.n + 1) * sizeof *issuer->allowed_hosts);
+    issuer->allowed_hosts = kl_cli_alloc(cli, (hosts.n + 1) * sizeof *issuer->allowed_hosts);
     issuer->n_allowed_hosts = hosts.n;
     for (size_t i = 0; i < hosts.n; i++) {
         issuer->allowed_hosts[i] = kl_cli_pb(cli->args.words[hosts.at + i]);

@@ -86,7 +86,7 @@ static void finish(struct agent *a, struct kl_cli *cli, int code)
 {
     a->failure = a->failure == KL_CLI_OK ? code : a->failure;
     if (cli != a->cli) {
-        kl_cli_forget(cli);
+        kl_cli_free_all(cli);
     }
 }
 
@@ -238,7 +238,7 @@ static void log_in(struct agent *a)
     if (a->login_code == KL_CLI_OK && had_failed) {
         make_all_due(a);
     }
-    kl_cli_forget(&scratch);
+    kl_cli_free_all(&scratch);
 }
 
 /* Returns true if the group has secrets, or may turn out to have some. */
@@ -265,7 +265,7 @@ static void keep_earlier(struct agent *a, struct kl_agent_group *group, bool out
                                      : "from an earlier run until its update succeeds");
         group->usable = true;
     }
-    kl_cli_forget(&scratch);
+    kl_cli_free_all(&scratch);
 }
 
 /* Updates the group's files, and returns the exit code of the attempt. */
@@ -388,7 +388,7 @@ static char **command_environment(struct kl_cli *cli)
     while (environ[n] != NULL) {
         n++;
     }
-    all = kl_cli_keep(cli, (n + 1) * sizeof *all);
+    all = kl_cli_alloc(cli, (n + 1) * sizeof *all);
     n = 0;
     for (char **at = environ; *at != NULL; at++) {
         const char *entry = *at;
@@ -451,7 +451,7 @@ static void follow_templates(struct agent *a)
         a->outdated |= a->logged_in && kl_cli_watch_start(a->watch) != KL_CLI_OK;
         make_all_due(a); /* No feed was running for a moment. */
     }
-    kl_cli_forget(&scratch);
+    kl_cli_free_all(&scratch);
 }
 
 /* Prepares every group. A failure is returned only if it leaves the agent with nothing to do. */

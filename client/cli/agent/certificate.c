@@ -139,7 +139,7 @@ static bool is_current(const X509 *x)
 
 static const char *date_of(struct kl_cli *cli, const ASN1_TIME *when)
 {
-    char *text = kl_cli_keep(cli, KL_DATETIME_LEN);
+    char *text = kl_cli_alloc(cli, KL_DATETIME_LEN);
     struct tm date;
     int64_t seconds = 0;
 
@@ -232,7 +232,7 @@ static struct kl_bytes pem_of(struct kl_cli *cli, const struct parts *parts,
         ok = ok && PEM_write_bio_X509(out, sk_X509_value(parts->chain, i)) == 1;
     }
     n = (size_t)BIO_get_mem_data(out, &text);
-    copy = kl_cli_keep_text(cli, kl_cli_must(ok ? text : NULL), n);
+    copy = kl_cli_copy_text(cli, kl_cli_must(ok ? text : NULL), n);
     BIO_free(out);
     return kl_bytes_of(copy, n);
 }
@@ -271,7 +271,7 @@ static struct kl_bytes pkcs12_of(struct kl_cli *cli, const struct parts *parts)
     file = kl_cli_must(ok ? PKCS12_add_safes(safes, 0) : NULL);
     ok = PKCS12_set_mac(file, "", 0, id, PFX_SALT_LEN, PFX_ROUNDS, EVP_sha256()) == 1;
     n = i2d_PKCS12(file, NULL);
-    der = end = kl_cli_must(ok && n > 0 ? kl_cli_keep(cli, (size_t)n) : NULL);
+    der = end = kl_cli_must(ok && n > 0 ? kl_cli_alloc(cli, (size_t)n) : NULL);
     (void)i2d_PKCS12(file, &end);
     PKCS12_free(file);
     sk_PKCS7_pop_free(safes, PKCS7_free);
@@ -300,7 +300,7 @@ const char *kl_agent_certificate_render(struct kl_cli *cli, struct kl_agent_file
         file->content = file->source != KL_AGENT_PFX ? pem_of(cli, &parts, file->source)
                         : parts.pkcs12.len == 0
                             ? pkcs12_of(cli, &parts)
-                            : kl_bytes_of(kl_cli_keep_text(cli, (const char *)parts.pkcs12.ptr,
+                            : kl_bytes_of(kl_cli_copy_text(cli, (const char *)parts.pkcs12.ptr,
                                                            parts.pkcs12.len),
                                           parts.pkcs12.len);
         file->untimely = has_leaf ? untimely(cli, &parts) : NULL;

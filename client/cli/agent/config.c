@@ -66,7 +66,7 @@ static const char *text_of(struct reader *r, const json_t *object, const char *k
         refuse(r, "\"%s\" must be a string of 1 to %d bytes, in double quotes", key, PATH_MAX - 1);
         return NULL;
     }
-    return value == NULL ? NULL : kl_cli_keep_text(r->cli, json_string_value(value), n);
+    return value == NULL ? NULL : kl_cli_copy_text(r->cli, json_string_value(value), n);
 }
 
 static const char *folder_of(struct kl_cli *cli, const char *path)
@@ -74,7 +74,7 @@ static const char *folder_of(struct kl_cli *cli, const char *path)
     const char *slash = strrchr(path, '/');
 
     return slash == NULL ? "."
-                         : kl_cli_keep_text(cli, path, slash == path ? 1 : (size_t)(slash - path));
+                         : kl_cli_copy_text(cli, path, slash == path ? 1 : (size_t)(slash - path));
 }
 
 static const char *path_of(struct reader *r, const json_t *object, const char *key)
@@ -112,14 +112,14 @@ static void claim(struct reader *r, const char *path, bool written)
 static char **command_of(struct reader *r, const json_t *list)
 {
     const size_t n = json_array_size(list);
-    char **words = kl_cli_keep(r->cli, (n + 1) * sizeof *words);
+    char **words = kl_cli_alloc(r->cli, (n + 1) * sizeof *words);
     bool valid = n <= KL_CLI_WORDS_MAX && json_string_length(json_array_get(list, 0)) != 0;
 
     for (size_t i = 0; i < n && valid; i++) {
         const char *word = json_string_value(json_array_get(list, i));
 
         valid = word != NULL;
-        words[i] = valid ? kl_cli_keep_text(r->cli, word, strlen(word)) : NULL;
+        words[i] = valid ? kl_cli_strdup(r->cli, word) : NULL;
     }
     if (!valid) {
         refuse(r,
@@ -178,7 +178,7 @@ static struct kl_agent_group *group_for(struct reader *r, struct kl_agent_reload
         at = &(*at)->next;
     }
     if (*at == NULL) {
-        *at = kl_cli_keep(r->cli, sizeof **at);
+        *at = kl_cli_alloc(r->cli, sizeof **at);
         (*at)->reload = reload;
     }
     return *at;
@@ -211,7 +211,7 @@ static struct kl_agent_file *add_file(struct reader *r, struct kl_agent_group *g
         return NULL;
     }
     at = end_of(group);
-    *at = kl_cli_keep(r->cli, sizeof **at);
+    *at = kl_cli_alloc(r->cli, sizeof **at);
     **at = (struct kl_agent_file){
         .path = path, .access = access, .owner = r->owner, .place = r->place, .source = source};
     return *at;
@@ -515,25 +515,25 @@ int kl_agent_config_of_options(struct kl_cli *cli, struct kl_agent_config *confi
 
 /* ---------------------------------------------------------------- templates and owners */
 
-static void forget_template(struct kl_cli *cli, struct kl_agent_file *file)
+static void free_template(struct kl_cli *cli, struct kl_agent_file *file)
 {
     struct kl_cli owner = kl_cli_scratch(cli);
 
     owner.blocks = file->memory;
     file->memory = NULL;
-    kl_cli_forget(&owner);
+    kl_cli_free_all(&owner);
     kl_cli_items_done(&file->items);
 }
 
 /* Gives the file its own copy of a template that has been checked. */
-static int keep_template(struct kl_cli *cli, struct kl_agent_file *file, const char *text)
+static int copy_template(struct kl_cli *cli, struct kl_agent_file *file, const char *text)
 {
     struct kl_cli owner = kl_cli_scratch(cli);
     int code;
 
-    forget_template(cli, file);
+    free_template(cli, file);
     owner.args.given[KL_OPT_QUIET] = true; /* The check has printed the warnings. */
-    file->text = kl_cli_keep_text(&owner, text, strlen(text));
+    file->text = kl_cli_strdup(&owner, text);
     code = kl_cli_template_walk(&owner, file->template_path, file->text, &file->items, NULL);
     file->memory = owner.blocks;
     return code;
@@ -546,7 +546,7 @@ static int read_template(struct kl_cli *cli, struct kl_agent_file *file, bool *c
     int code = kl_cli_template_read(cli, &file->template_path, &text, &items);
 
     if (code == KL_CLI_OK && (file->text == NULL || strcmp(text, file->text) != 0)) {
-        code = keep_template(cli, file, text);
+        code = copy_template(cli, file, text);
         *changed = true;
     }
     kl_cli_items_done(&items);
@@ -607,7 +607,7 @@ void kl_agent_config_done(struct kl_cli *cli, struct kl_agent_config *config)
 {
     for (struct kl_agent_group *group = config->groups; group != NULL; group = group->next) {
         for (struct kl_agent_file *file = group->files; file != NULL; file = file->next) {
-            forget_template(cli, file);
+            free_template(cli, file);
         }
     }
 }

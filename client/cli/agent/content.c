@@ -15,7 +15,7 @@ static int render_template(struct kl_cli *cli, struct kl_agent_file *file)
     const int code = kl_cli_template_walk(cli, file->template_path, file->text, &file->items, &out);
 
     file->content = kl_bytes_of(
-        kl_cli_keep_text(cli, out.len == 0 ? "" : (const char *)out.ptr, out.len), out.len);
+        kl_cli_copy_text(cli, out.len == 0 ? "" : (const char *)out.ptr, out.len), out.len);
     kl_buf_wipe(&out);
     return code;
 }
@@ -27,7 +27,7 @@ static const char *render_secret(struct kl_cli *cli, struct kl_agent_file *file)
     const char *wrong;
 
     file->content =
-        kl_bytes_of(kl_cli_keep_text(cli, (const char *)value.ptr, value.len), value.len);
+        kl_bytes_of(kl_cli_copy_text(cli, (const char *)value.ptr, value.len), value.len);
     wrong = file->member == NULL ? NULL : kl_cli_member_take(cli, file->member, &file->content);
     if (wrong == NULL && file->base64 && !kl_cli_from_base64(cli, file->content, &file->content)) {
         wrong = "the value is not base64 with the standard alphabet and padding; correct the "

@@ -55,7 +55,7 @@ static int cannot_write(struct kl_cli *cli, const char *path)
 bool kl_agent_read(struct kl_cli *cli, const char *path, size_t max, struct kl_agent_found *out)
 {
     char target[PATH_MAX];
-    uint8_t *bytes = kl_cli_keep(cli, max + 1);
+    uint8_t *bytes = kl_cli_alloc(cli, max + 1);
     const enum kl_link result = kl_link_follow(path, target);
     const int fd = result == KL_LINK_OK
                        ? open(target, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOFOLLOW | O_NOCTTY)
@@ -246,7 +246,7 @@ int kl_agent_install(struct kl_cli *cli, const struct kl_agent_group *group)
     for (const struct kl_agent_file *file = group->files; file != NULL; file = file->next) {
         n++;
     }
-    staged = kl_cli_keep(cli, n * sizeof *staged);
+    staged = kl_cli_alloc(cli, n * sizeof *staged);
     n = 0;
     for (const struct kl_agent_file *file = group->files; file != NULL && code == KL_CLI_OK;
          file = file->next) {

@@ -29,7 +29,7 @@ static pid_t pid_of(struct kl_cli *cli, struct kl_bytes content)
     const bool whole = text[to] != '\0' || (to + 1 >= content.len && content.len < PID_FILE_MAX);
     uint64_t pid = 0;
 
-    return whole && kl_number_parse(kl_cli_keep_text(cli, text + from, to - from), 1, INT32_MAX,
+    return whole && kl_number_parse(kl_cli_copy_text(cli, text + from, to - from), 1, INT32_MAX,
                                     &pid) == KL_OK
                ? (pid_t)pid
                : 0;

@@ -220,9 +220,9 @@ static void refresh(struct supervisor *s)
     kl_cli_task_end(&s->task, code == KL_CLI_OK,
                     kl_cli_refresh_ms(KL_CLI_REFRESH_MS, s->emergency));
     if (code != KL_CLI_OK || is_same(environment, s->environment)) {
-        kl_cli_forget(&scratch);
+        kl_cli_free_all(&scratch);
     } else {
-        kl_cli_forget(&s->memory);
+        kl_cli_free_all(&s->memory);
         s->memory = scratch;
         s->environment = environment;
         changed = true;
@@ -310,6 +310,6 @@ int kl_cli_supervise(struct kl_cli *cli)
     kl_cli_identity_stop(s.identity);
     kl_cli_family_done(&s.family);
     json_decref(s.variables);
-    kl_cli_forget(&s.memory);
+    kl_cli_free_all(&s.memory);
     return code;
 }

@@ -68,7 +68,7 @@ struct run {
 static char *path_in(const struct run *r, const char *before, const char *name, const char *ending)
 {
     const size_t n = strlen(r->dir) + strlen(before) + strlen(name) + strlen(ending) + 2;
-    char *path = kl_cli_keep(r->cli, n);
+    char *path = kl_cli_alloc(r->cli, n);
 
     (void)snprintf(path, n, "%s/%s%s%s", r->dir, before, name, ending);
     return path;
@@ -79,7 +79,7 @@ static char *path_in(const struct run *r, const char *before, const char *name, 
 static void append(const struct run *r, struct names *names, const char *name, size_t len)
 {
     if (names->n == names->cap) {
-        const char **more = kl_cli_keep(r->cli, (2 * names->cap + 16) * sizeof *more);
+        const char **more = kl_cli_alloc(r->cli, (2 * names->cap + 16) * sizeof *more);
 
         if (names->at != NULL) {
             memcpy(more, names->at, names->n * sizeof *more);
@@ -87,7 +87,7 @@ static void append(const struct run *r, struct names *names, const char *name, s
         names->at = more;
         names->cap = 2 * names->cap + 16;
     }
-    names->at[names->n++] = kl_cli_keep_text(r->cli, name, len);
+    names->at[names->n++] = kl_cli_copy_text(r->cli, name, len);
 }
 
 /* Returns the names in the backup directory that `is` accepts, or none if it cannot be read. */

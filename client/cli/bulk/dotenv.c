@@ -181,7 +181,7 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s: expected KEY=VALUE: %s", item.place,
                                not_a_pair(key, n));
     }
-    item.spelling = kl_cli_keep_text(cli, key, n);
+    item.spelling = kl_cli_copy_text(cli, key, n);
     item.key = kl_cli_sections_joined(cli, item.spelling);
     r->p += strspn(r->p, BLANKS);
     r->doubt = NULL;
@@ -194,7 +194,7 @@ static int read_pair(struct kl_cli *cli, const char *path, struct reader *r,
         (void)kl_cli_complain(cli, KL_CLI_OK, "%s: %s: %s", item.place, item.key, r->doubt);
     }
     item.value = kl_bytes_str(
-        r->value.len == 0 ? "" : kl_cli_keep_text(cli, (const char *)r->value.ptr, r->value.len));
+        r->value.len == 0 ? "" : kl_cli_copy_text(cli, (const char *)r->value.ptr, r->value.len));
     return kl_cli_items_add(cli, items, &item);
 }
 

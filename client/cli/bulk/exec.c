@@ -25,7 +25,7 @@ static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *it
     while (environ[inherited] != NULL) {
         inherited++;
     }
-    all = kl_cli_keep(cli, (inherited + items->n + 1) * sizeof *all);
+    all = kl_cli_alloc(cli, (inherited + items->n + 1) * sizeof *all);
     for (size_t i = 0; i < items->n; i++) {
         const struct kl_cli_item *item = &items->at[i];
         const char *set = cli->world->env(cli->world->ctx, item->key);
@@ -33,7 +33,7 @@ static char **environment_with(struct kl_cli *cli, const struct kl_cli_items *it
         if (set == NULL || kl_cli_is_allowed(cli, item)) {
             all[n++] = kl_cli_format(
                 cli, "%s=%s", item->key,
-                kl_cli_keep_text(cli, (const char *)item->value.ptr, item->value.len));
+                kl_cli_copy_text(cli, (const char *)item->value.ptr, item->value.len));
             kl_cli_put(added, item->key, json_true());
         } else if (!kl_bytes_eq(kl_bytes_str(set), item->value)) {
             (void)kl_cli_complain(cli, KL_CLI_OK,

@@ -160,7 +160,7 @@ int kl_cli_folder_write(struct kl_cli *cli, const char *path, const struct kl_cl
     while (n > 1 && path[n - 1] == '/') {
         n--;
     }
-    path = kl_cli_keep_text(cli, path, n);
+    path = kl_cli_copy_text(cli, path, n);
     temporary = kl_cli_format(cli, "%s.XXXXXX", path);
     /* Block Ctrl-C and similar signals, which would leave secrets behind in the temporary
      * directory. */

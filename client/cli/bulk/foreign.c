@@ -94,7 +94,7 @@ static int read_data(struct kl_cli *cli, const char *where, const json_t *secret
             .key = kl_cli_format(cli, "%s", key),
             .place = kl_cli_format(cli, "%s, member %zu of %s", where, ++nth, section),
             .value =
-                kl_bytes_of(kl_cli_keep_text(cli, n == 0 ? "" : json_string_value(value), n), n),
+                kl_bytes_of(kl_cli_copy_text(cli, n == 0 ? "" : json_string_value(value), n), n),
         };
 
         if (encoded && json_object_get(json_object_get(secret, "stringData"), key) != NULL) {
@@ -233,7 +233,7 @@ const char *kl_cli_dotnet_plain(struct kl_cli *cli, const char *text)
             kl_cli_add(&out, text, n);
         }
     }
-    plain = out.len == 0 ? "" : kl_cli_keep_text(cli, (const char *)out.ptr, out.len);
+    plain = out.len == 0 ? "" : kl_cli_copy_text(cli, (const char *)out.ptr, out.len);
     kl_buf_wipe(&out);
     return plain;
 }

@@ -136,7 +136,7 @@ static int call_all(struct kl_cli *cli, struct kl_cli_items *items, enum job job
 {
     struct window w = {
         .job = job, .lock = PTHREAD_MUTEX_INITIALIZER, .room = PTHREAD_COND_INITIALIZER};
-    struct call *calls = kl_cli_keep(cli, items->n * sizeof *calls);
+    struct call *calls = kl_cli_alloc(cli, items->n * sizeof *calls);
     struct kl_cli_progress *progress =
         kl_cli_progress_start(cli, job == WRITE ? "writing" : "reading");
     size_t started = 0;
@@ -173,7 +173,7 @@ static int select_named(struct kl_cli *cli, struct kl_cli_items *items)
         const struct kl_cli_item item = {
             .vault = kl_cli_vault_of(cli),
             .name = kl_cli_name_for(cli, eq == NULL ? word : eq + 1),
-            .key = eq == NULL ? NULL : kl_cli_keep_text(cli, word, (size_t)(eq - word)),
+            .key = eq == NULL ? NULL : kl_cli_copy_text(cli, word, (size_t)(eq - word)),
             .chosen = eq != NULL,
         };
 

@@ -80,7 +80,7 @@ static struct kl_bytes print(struct kl_cli *cli, const json_t *value, const char
 {
     const size_t flags = JSON_ENCODE_ANY | JSON_COMPACT;
     const size_t size = json_dumpb(value, NULL, 0, flags);
-    char *p = kl_cli_keep(cli, size + 1);
+    char *p = kl_cli_alloc(cli, size + 1);
     struct kl_buf out = KL_BUF(SIZE_MAX);
     struct kl_bytes kept;
 
@@ -91,13 +91,13 @@ static struct kl_bytes print(struct kl_cli *cli, const json_t *value, const char
         uint64_t offset = 0;
 
         kl_cli_add(&out, p, skipped);
-        if (kl_number_parse(kl_cli_keep_text(cli, p + skipped, digits), 0, SIZE_MAX, &offset) ==
+        if (kl_number_parse(kl_cli_copy_text(cli, p + skipped, digits), 0, SIZE_MAX, &offset) ==
             KL_OK) {
             kl_cli_add(&out, text + offset, number_length(text + offset));
         }
         p += skipped + digits;
     }
-    kept = kl_bytes_of(kl_cli_keep_text(cli, (const char *)out.ptr, out.len), out.len);
+    kept = kl_bytes_of(kl_cli_copy_text(cli, (const char *)out.ptr, out.len), out.len);
     kl_buf_wipe(&out);
     return kept;
 }
@@ -119,7 +119,7 @@ const char *kl_cli_member_take(struct kl_cli *cli, const char *name, struct kl_b
 {
     struct kl_bytes plain;
     const bool is_text = kl_cli_plain_text(cli, *value, &plain) && plain.len != 0;
-    const char *text = is_text ? kl_cli_keep_text(cli, (const char *)plain.ptr, plain.len) : "";
+    const char *text = is_text ? kl_cli_copy_text(cli, (const char *)plain.ptr, plain.len) : "";
     json_error_t error;
     json_t *object = parse(text, is_text ? plain.len : 0, &error);
     const json_t *member = json_object_get(object, name);
@@ -133,7 +133,7 @@ const char *kl_cli_member_take(struct kl_cli *cli, const char *name, struct kl_b
     } else if (json_is_string(member)) {
         const size_t n = json_string_length(member);
 
-        *value = kl_bytes_of(kl_cli_keep_text(cli, json_string_value(member), n), n);
+        *value = kl_bytes_of(kl_cli_copy_text(cli, json_string_value(member), n), n);
     } else {
         *value = print(cli, member, text);
     }

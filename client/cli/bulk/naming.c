@@ -24,7 +24,7 @@ int kl_cli_prefix_check(struct kl_cli *cli)
 const char *kl_cli_folded(struct kl_cli *cli, const char *name)
 {
     const size_t n = strlen(name) + 1;
-    char *out = kl_cli_keep(cli, n);
+    char *out = kl_cli_alloc(cli, n);
 
     kl_name_fold(name, out, n);
     return out;
@@ -49,7 +49,7 @@ const char *kl_cli_name_for(struct kl_cli *cli, const char *key)
 
 const char *kl_cli_sections_joined(struct kl_cli *cli, const char *key)
 {
-    char *joined = kl_cli_keep(cli, 2 * strlen(key) + 1);
+    char *joined = kl_cli_alloc(cli, 2 * strlen(key) + 1);
 
     for (char *to = joined; *key != '\0'; key++) {
         if (*key == ':') {

@@ -50,9 +50,8 @@ static const char *text_of(struct kl_cli *cli, const json_t *value)
 {
     const char *text = json_string_value(value);
 
-    return text == NULL || strlen(text) != json_string_length(value)
-               ? NULL
-               : kl_cli_keep_text(cli, text, strlen(text));
+    return text == NULL || strlen(text) != json_string_length(value) ? NULL
+                                                                     : kl_cli_strdup(cli, text);
 }
 
 static void read_name(struct record *r, const json_t *from)
@@ -63,7 +62,7 @@ static void read_name(struct record *r, const json_t *from)
 
     at = at == NULL ? NULL : strchr(at + 3, '/');
     if (name == NULL && at != NULL && kl_cli_skip(&at, "/secrets/")) {
-        name = kl_cli_keep_text(r->cli, at, strcspn(at, "/"));
+        name = kl_cli_copy_text(r->cli, at, strcspn(at, "/"));
     }
     if (name == NULL) {
         note(r, "it needs a \"name\", or the \"id\" of a secret");
@@ -86,7 +85,7 @@ static void read_value(struct record *r, const json_t *from)
                               : "\"value\" must be a string");
         return;
     }
-    text = kl_bytes_of(kl_cli_keep_text(r->cli, json_string_value(value), n), n);
+    text = kl_bytes_of(kl_cli_copy_text(r->cli, json_string_value(value), n), n);
     r->item.value = text;
     if (encoding != NULL && (strcmp(encoding, "base64") == 0 || strcmp(encoding, "hex") == 0)) {
         if (!(encoding[0] == 'b' ? kl_cli_from_base64 : kl_cli_from_hex)(r->cli, text,
@@ -124,7 +123,7 @@ static void read_tags(struct record *r, const json_t *from)
                               KL_TAGS_MAX));
         return;
     }
-    tags = kl_cli_keep(r->cli, json_object_size(all) * sizeof *tags);
+    tags = kl_cli_alloc(r->cli, json_object_size(all) * sizeof *tags);
     for (void *at = json_object_iter(all); at != NULL; at = json_object_iter_next(all, at)) {
         const char *key = kl_cli_format(r->cli, "%s", json_object_iter_key(at));
         const char *value = text_of(r->cli, json_object_iter_value(at));

@@ -47,7 +47,7 @@ static int take_member(struct kl_cli *cli, struct kl_cli_item *item, const json_
     if (json_is_string(value)) {
         const size_t n = json_string_length(value);
 
-        item->value = kl_bytes_of(kl_cli_keep_text(cli, json_string_value(value), n), n);
+        item->value = kl_bytes_of(kl_cli_copy_text(cli, json_string_value(value), n), n);
     } else if (json_is_integer(value)) {
         item->value =
             kl_bytes_str(kl_cli_format(cli, "%lld", (long long)json_integer_value(value)));

@@ -114,7 +114,7 @@ static void add_key(json_t *keys, const char *key)
 static void note_new(struct kl_cli *cli, const struct kl_cli_items *items, json_t *known)
 {
     struct search s = {.client = cli->client,
-                       .questions = kl_cli_keep(cli, items->n * sizeof *s.questions)};
+                       .questions = kl_cli_alloc(cli, items->n * sizeof *s.questions)};
 
     for (size_t i = 0; i < items->n; i++) {
         const struct kl_cli_item *item = &items->at[i];
@@ -154,8 +154,8 @@ static bool is_refused(struct kl_cli *cli, const struct kl_cli_items *items, con
 /* Returns a copy of the item whose secret has `key` as its spelling. */
 static struct kl_cli_item spelled(struct kl_cli *cli, struct kl_cli_item item, const char *key)
 {
-    struct kluis_secret *secret = kl_cli_keep(cli, sizeof *secret);
-    struct kluis_tag *tag = kl_cli_keep(cli, sizeof *tag);
+    struct kluis_secret *secret = kl_cli_alloc(cli, sizeof *secret);
+    struct kluis_tag *tag = kl_cli_alloc(cli, sizeof *tag);
 
     *tag = (struct kluis_tag){KL_CLI_KEY_TAG, kl_cli_format(cli, "%s", key)};
     *secret = (struct kluis_secret){.name = item.found->name, .tags = tag, .tags_n = 1};
@@ -166,7 +166,7 @@ static struct kl_cli_item spelled(struct kl_cli *cli, struct kl_cli_item item, c
 int kl_cli_variables_of(struct kl_cli *cli, const struct kl_cli_items *items, json_t *known,
                         struct kl_cli_items *out)
 {
-    *out = (struct kl_cli_items){.at = kl_cli_keep(cli, KEYS_MAX * items->n * sizeof *out->at)};
+    *out = (struct kl_cli_items){.at = kl_cli_alloc(cli, KEYS_MAX * items->n * sizeof *out->at)};
     note_new(cli, items, known);
     for (size_t nth = 0; nth < items->n; nth++) {
         const struct kl_cli_item *item = &items->at[nth];

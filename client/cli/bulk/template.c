@@ -138,7 +138,7 @@ static bool is_mistyped(const char *text, const char *p)
 
 static const char *read_word(struct kl_cli *cli, const char **p)
 {
-    const char *word = kl_cli_keep_text(cli, *p, strspn(*p, KL_CLI_ALPHANUMERIC "_.-"));
+    const char *word = kl_cli_copy_text(cli, *p, strspn(*p, KL_CLI_ALPHANUMERIC "_.-"));
 
     *p += strlen(word);
     return word;
@@ -198,7 +198,7 @@ static const char *read_member(struct kl_cli *cli, const char **p, struct steps 
         return kl_cli_format(cli, "a placeholder may name at most %d members", MEMBERS_MAX);
     }
     if (kl_cli_skip(p, "\"")) {
-        name = kl_cli_keep_text(cli, *p, strcspn(*p, "\"\n"));
+        name = kl_cli_copy_text(cli, *p, strcspn(*p, "\"\n"));
         *p += strlen(name);
         name = kl_cli_skip(p, "\"") ? name : "";
     } else {

@@ -136,7 +136,7 @@ static int plan_import(struct kl_cli *cli, struct kl_cli_item *item, enum kl_cli
 {
     const struct kluis_secret none = {.name = item->name};
     const struct kluis_secret *last = item->found == NULL ? &none : item->found;
-    struct kluis_tag *tags = kl_cli_keep(cli, (last->tags_n + 1) * sizeof *tags);
+    struct kluis_tag *tags = kl_cli_alloc(cli, (last->tags_n + 1) * sizeof *tags);
     size_t n = 0;
 
     item->unchanged = item->found != NULL && is_there(cli, item, form);
@@ -169,7 +169,7 @@ static void plan_record(struct kl_cli *cli, struct kl_cli_item *item)
 
     if (strpbrk(item->key, "_.") != NULL && o->tags_n < KL_TAGS_MAX &&
         kl_cli_tag_of(&tagged, KL_CLI_KEY_TAG) == NULL) {
-        struct kluis_tag *tags = kl_cli_keep(cli, (o->tags_n + 1) * sizeof *tags);
+        struct kluis_tag *tags = kl_cli_alloc(cli, (o->tags_n + 1) * sizeof *tags);
 
         memcpy(tags, o->tags, o->tags_n * sizeof *tags);
         tags[o->tags_n++] = (struct kluis_tag){KL_CLI_KEY_TAG, item->key};

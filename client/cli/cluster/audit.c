@@ -208,7 +208,7 @@ static void find_first(const struct check *c, struct part *p)
  * such as empty files and those written with audit_format = kluis. */
 static int add_part(struct check *c, const char *path, bool looked_for)
 {
-    struct part *p = kl_cli_keep(c->cli, sizeof *p);
+    struct part *p = kl_cli_alloc(c->cli, sizeof *p);
     size_t i;
 
     *p = (struct part){.path = path, .file = fopen(path, "re")};
@@ -247,7 +247,7 @@ static bool ends_with(const char *text, const char *end)
 static const char *beside(const struct check *c, const char *suffix)
 {
     const size_t len = strlen(c->path) + strlen(suffix) + 1;
-    char *path = kl_cli_keep(c->cli, len);
+    char *path = kl_cli_alloc(c->cli, len);
 
     (void)snprintf(path, len, "%s%s", c->path, suffix);
     return path;
@@ -293,7 +293,7 @@ static void find_path(struct check *c)
     }
     n = path[n] != '\0' && path[n - 1] == '.' ? n - 1 : strlen(path);
     n -= ends_with(path, ".key") ? 4 : ends_with(path, ".chain") ? 6 : 0;
-    c->path = kl_cli_keep_text(c->cli, path, n);
+    c->path = kl_cli_copy_text(c->cli, path, n);
     c->all = c->cli->args.files_n == 1 && path[n] == '\0';
 }
 
@@ -386,7 +386,7 @@ static int print_result(const struct check *c)
 
 int kl_cli_audit_verify(struct kl_cli *cli)
 {
-    struct check *c = kl_cli_keep(cli, sizeof *c);
+    struct check *c = kl_cli_alloc(cli, sizeof *c);
     int code;
 
     *c = (struct check){.cli = cli};

@@ -58,7 +58,7 @@ static void collect(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *
 {
     const char *self = self_address(s);
 
-    add(out, kl_cli_keep_text(cli, self, strlen(self)));
+    add(out, kl_cli_strdup(cli, self));
     for (size_t i = 0; i < cli->settings.endpoints_n; i++) {
         add(out, cli->settings.endpoints[i]);
     }
@@ -66,7 +66,7 @@ static void collect(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *
         const char *address = s->nodes[i]->client_address;
 
         if (!s->nodes[i]->removed) {
-            add(out, kl_cli_keep_text(cli, address, strlen(address)));
+            add(out, kl_cli_strdup(cli, address));
         }
     }
 }

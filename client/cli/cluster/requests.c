@@ -51,7 +51,7 @@ enum kluis_status kl_cli_rpc(struct kl_cli *cli, const char *method, const void 
                              const ProtobufCMessageDescriptor *type, void **out)
 {
     size_t n = protobuf_c_message_get_packed_size(request);
-    uint8_t *packed = kl_cli_keep(cli, n + 1);
+    uint8_t *packed = kl_cli_alloc(cli, n + 1);
     uint8_t *response = NULL;
     size_t response_len = 0;
     enum kluis_status st;

@@ -56,7 +56,7 @@ static int read_text(struct kl_cli *cli, const char *path, const char *what, con
     while (n != 0 && strchr(" \t\n", text[n - 1]) != NULL) {
         n--;
     }
-    *out = kl_cli_keep_text(cli, text, n);
+    *out = kl_cli_copy_text(cli, text, n);
     return code == KL_CLI_OK && n == 0
                ? kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s: holds no %s",
                                  strcmp(path, "-") == 0 ? "standard input" : path, what)
@@ -479,7 +479,7 @@ static int read_shares(struct kl_cli *cli, const char *dir, Kluis__V1__ResealReq
 {
     int code = KL_CLI_OK;
 
-    request->shares = kl_cli_keep(cli, KL_SHARES_MAX * sizeof *request->shares);
+    request->shares = kl_cli_alloc(cli, KL_SHARES_MAX * sizeof *request->shares);
     while (code == KL_CLI_OK && request->n_shares < KL_SHARES_MAX) {
         const char *path = kl_cli_format(cli, "%s/share-%zu", dir, request->n_shares + 1);
         const char *share = NULL;
@@ -645,7 +645,7 @@ static int read_some_shares(struct kl_cli *cli, const char *dir,
 {
     int code = KL_CLI_OK;
 
-    request->shares = kl_cli_keep(cli, KL_SHARES_MAX * sizeof *request->shares);
+    request->shares = kl_cli_alloc(cli, KL_SHARES_MAX * sizeof *request->shares);
     for (unsigned number = 1; code == KL_CLI_OK && number <= KL_SHARES_MAX; number++) {
         const char *path = kl_cli_format(cli, "%s/share-%u", dir, number);
         const char *share = NULL;

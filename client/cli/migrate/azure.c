@@ -65,7 +65,7 @@ static const char *segment(struct kl_migrate_worker *w, const char *id, unsigned
         id = strchr(id, '/');
         id = id == NULL ? NULL : id + 1;
     }
-    return id == NULL ? "" : kl_cli_keep_text(&w->cli, id, strcspn(id, "/"));
+    return id == NULL ? "" : kl_cli_copy_text(&w->cli, id, strcspn(id, "/"));
 }
 
 static bool add_object(struct kl_migrate_worker *w, json_t *item, void *arg)
@@ -272,7 +272,7 @@ static bool read_version(struct kl_migrate_worker *w, struct kl_migrate_version 
         return kl_migrate_refused(w, "read the value");
     }
     v->value.len = json_string_length(value);
-    v->value.ptr = (uint8_t *)kl_cli_keep_text(&w->cli, json_string_value(value), v->value.len);
+    v->value.ptr = (uint8_t *)kl_cli_copy_text(&w->cli, json_string_value(value), v->value.len);
     return w->object->kind == KL_MIGRATE_SECRET || take_file(w, v);
 }
 
@@ -291,7 +291,7 @@ static bool policy(struct kl_migrate_worker *w, const char **out)
     (void)json_object_del(w->json, "attributes");
     (void)json_object_del(json_object_get(w->json, "x509_props"), "basic_constraints");
     kl_cli_add_json(&text, w->json, JSON_COMPACT);
-    *out = kl_cli_keep_text(&w->cli, (const char *)text.ptr, text.len);
+    *out = kl_cli_copy_text(&w->cli, (const char *)text.ptr, text.len);
     kl_buf_wipe(&text);
     return true;
 }

@@ -82,7 +82,7 @@ bool kl_migrate_member(struct kl_bytes object, const char *name, struct kl_bytes
 
 static const char *encoded(struct kl_cli *cli, const char *path)
 {
-    char *out = kl_cli_keep(cli, 3 * strlen(path) + 1);
+    char *out = kl_cli_alloc(cli, 3 * strlen(path) + 1);
 
     for (char *to = out; *path != '\0'; path++) {
         if (strchr(KL_CLI_ALPHANUMERIC "/-._~", *path) != NULL) {
@@ -145,7 +145,7 @@ static bool is_absent(const struct kl_migrate_worker *w)
 
 static const char *name_for(struct kl_cli *cli, const char *path)
 {
-    char *name = kl_cli_keep(cli, 2 * strlen(path) + 1);
+    char *name = kl_cli_alloc(cli, 2 * strlen(path) + 1);
 
     for (char *to = name; *path != '\0'; path++) {
         if (strchr(KL_CLI_ALPHANUMERIC, *path) != NULL) {
@@ -270,7 +270,7 @@ static enum presence find_in_parent(struct kl_migrate_worker *w, const char *pat
 {
     const size_t n = (size_t)(strrchr(w->run->scope, '/') + 1 - w->run->scope);
     json_t *keys = kl_cli_must(json_array());
-    enum presence found = list_keys(w, kl_cli_keep_text(&w->cli, path, n), keys) ? ABSENT : UNKNOWN;
+    enum presence found = list_keys(w, kl_cli_copy_text(&w->cli, path, n), keys) ? ABSENT : UNKNOWN;
 
     for (size_t i = 0; i < json_array_size(keys); i++) {
         const char *key = json_string_value(json_array_get(keys, i));
@@ -444,7 +444,7 @@ static bool read_version(struct kl_migrate_worker *w, struct kl_migrate_version 
         (!unversioned && !kl_migrate_member(data, "data", &data)) || data.ptr[0] != '{') {
         return refused(w, "read the value");
     }
-    v->value = kl_bytes_of(kl_cli_keep_text(&w->cli, (const char *)data.ptr, data.len), data.len);
+    v->value = kl_bytes_of(kl_cli_copy_text(&w->cli, (const char *)data.ptr, data.len), data.len);
     return true;
 }
 
@@ -514,7 +514,7 @@ static int read_path(struct kl_cli *cli, const char **out)
                                "most %d bytes",
                                PATH_LEN_MAX);
     }
-    *out = kl_cli_keep_text(cli, path, n - (path[n - 1] == '/'));
+    *out = kl_cli_copy_text(cli, path, n - (path[n - 1] == '/'));
     return KL_CLI_OK;
 }
 

@@ -107,7 +107,7 @@ static int read_ca_directory(struct kl_cli *cli, struct kl_migrate *run, const c
     if (code == KL_CLI_OK) {
         code = kl_migrate_set_ca(
             run, kl_cli_format(cli, "VAULT_CAPATH %s", path),
-            all.len == 0 ? "" : kl_cli_keep_text(cli, (const char *)all.ptr, all.len));
+            all.len == 0 ? "" : kl_cli_copy_text(cli, (const char *)all.ptr, all.len));
     }
     kl_buf_wipe(&all);
     return code;
@@ -283,6 +283,6 @@ void kl_migrate_kv_keep_token(struct kl_migrate_worker *w)
 
     do {
         wait_ms = tend_token(w, &renew);
-        kl_cli_forget(&w->cli);
+        kl_cli_free_all(&w->cli);
     } while (wait_ms != 0 && kl_migrate_wait(w->run, wait_ms));
 }

@@ -69,7 +69,7 @@ void kl_migrate_note(struct kl_migrate_object *object, const char *text)
 
 static char *printable(struct kl_cli *cli, const void *text, size_t n)
 {
-    char *copy = kl_cli_keep_text(cli, n == 0 ? "" : text, n);
+    char *copy = kl_cli_copy_text(cli, n == 0 ? "" : text, n);
 
     make_printable(copy);
     return copy;
@@ -96,7 +96,7 @@ struct kl_migrate_object *kl_migrate_add(struct kl_migrate_worker *w, enum kl_mi
         const struct kl_migrate_object *before = run->objects;
 
         run->objects_room = 2 * run->objects_room + 64;
-        run->objects = kl_cli_keep(run->cli, run->objects_room * sizeof *before);
+        run->objects = kl_cli_alloc(run->cli, run->objects_room * sizeof *before);
         if (run->objects_n != 0) {
             memcpy(run->objects, before, run->objects_n * sizeof *before);
         }
@@ -169,7 +169,7 @@ static bool step(struct kl_migrate_worker *w)
     if (is_due(w->object)) {
         kl_migrate_copy(w);
     }
-    kl_cli_forget(&w->cli);
+    kl_cli_free_all(&w->cli);
     (void)atomic_fetch_add(&run->done, 1);
     return true;
 }
@@ -377,7 +377,7 @@ static int migrate(struct kl_migrate *run, struct kl_migrate_worker *workers,
 
 int kl_migrate_run(struct kl_migrate *run, bool (*start)(struct kl_migrate_worker *w))
 {
-    struct kl_migrate_worker *workers = kl_cli_keep(run->cli, (WORKERS + 1) * sizeof *workers);
+    struct kl_migrate_worker *workers = kl_cli_alloc(run->cli, (WORKERS + 1) * sizeof *workers);
     int code;
 
     (void)pthread_mutex_init(&run->login_lock, NULL);
@@ -391,7 +391,7 @@ int kl_migrate_run(struct kl_migrate *run, bool (*start)(struct kl_migrate_worke
     }
     code = migrate(run, workers, start);
     for (size_t i = 0; i <= WORKERS; i++) {
-        kl_cli_forget(&workers[i].cli);
+        kl_cli_free_all(&workers[i].cli);
         kl_fetch_session_free(workers[i].session);
         kl_buf_wipe(&workers[i].body);
         json_decref(workers[i].json);

@@ -38,7 +38,7 @@ int kl_migrate_address(struct kl_cli *cli, const char *given_as, const char *tex
                                given_as);
     }
     n -= text[n - 1] == '/';
-    *out = kl_cli_keep_text(cli, text, n);
+    *out = kl_cli_copy_text(cli, text, n);
     return KL_CLI_OK;
 }
 
@@ -337,7 +337,7 @@ struct kl_migrate_version *kl_migrate_version_add(struct kl_cli *cli,
         const struct kl_migrate_version *before = to->at;
 
         to->room = 2 * to->room + 4;
-        to->at = kl_cli_keep(cli, to->room * sizeof *to->at);
+        to->at = kl_cli_alloc(cli, to->room * sizeof *to->at);
         if (to->n != 0) {
             memcpy(to->at, before, to->n * sizeof *to->at);
         }
@@ -384,7 +384,7 @@ void kl_migrate_take_tags(struct kl_cli *cli, json_t *tags, struct kl_migrate_ve
     const char *key;
     json_t *value;
 
-    to->tags = kl_cli_keep(cli, json_object_size(tags) * sizeof *to->tags);
+    to->tags = kl_cli_alloc(cli, json_object_size(tags) * sizeof *to->tags);
     json_object_foreach(tags, key, value)
     {
         if (strcmp(key, KL_MIGRATE_TAG) != 0) {

@@ -73,7 +73,7 @@ static uint32_t checksum(const struct kl_migrate_version *v)
  * blanks. Returns NULL if there are too few words. */
 static const char *split_tag(struct kl_cli *cli, const char *text, const char *words[3])
 {
-    char *copy = kl_cli_keep_text(cli, text, strlen(text));
+    char *copy = kl_cli_strdup(cli, text);
 
     for (size_t i = 3; i-- > 0;) {
         char *blank = strrchr(copy, ' ');
@@ -110,7 +110,7 @@ static const char *origin_of(struct kl_migrate_worker *w)
 static struct kluis_tag *tags_for(struct kl_migrate_worker *w, const struct kl_migrate_version *v,
                                   uint64_t serial, size_t *n)
 {
-    struct kluis_tag *tags = kl_cli_keep(&w->cli, (v->tags_n + 1) * sizeof *tags);
+    struct kluis_tag *tags = kl_cli_alloc(&w->cli, (v->tags_n + 1) * sizeof *tags);
 
     for (*n = 0; *n < v->tags_n; ++*n) {
         tags[*n] = v->tags[*n];
@@ -161,7 +161,7 @@ static void take_tags(struct kl_migrate_worker *w, const struct kluis_tag *tags,
 
 static const char *kept(struct kl_migrate_worker *w, const char *text)
 {
-    return text == NULL ? NULL : kl_cli_keep_text(&w->cli, text, strlen(text));
+    return kl_cli_strdup(&w->cli, text);
 }
 
 /* Appends one page of versions, or only the current one, and advances *token. */
@@ -258,7 +258,7 @@ bool kl_migrate_target_read(struct kl_migrate_worker *w, struct kl_migrate_versi
 
     if (st == KLUIS_OK) {
         version->value =
-            kl_bytes_of(kl_cli_keep_text(&w->cli, s->value_len == 0 ? "" : (const char *)s->value,
+            kl_bytes_of(kl_cli_copy_text(&w->cli, s->value_len == 0 ? "" : (const char *)s->value,
                                          s->value_len),
                         s->value_len);
     }
@@ -589,7 +589,7 @@ static bool parse_policy(struct kl_migrate_worker *w, const char *text,
 /* Gives a parsed policy the form of one that the library returns, so that both can be compared. */
 static void normalise(struct kl_cli *cli, struct kluis_certificate_policy *policy)
 {
-    struct kluis_lifetime_action *actions = kl_cli_keep(cli, policy->actions_n * sizeof *actions);
+    struct kluis_lifetime_action *actions = kl_cli_alloc(cli, policy->actions_n * sizeof *actions);
 
     for (size_t i = 0; i < policy->actions_n; i++) {
         actions[i] = policy->actions[i];
@@ -607,7 +607,7 @@ static void normalise(struct kl_cli *cli, struct kluis_certificate_policy *polic
 static void hold_renewal(struct kl_migrate_worker *w, struct kluis_certificate_policy *policy)
 {
     enum { DEFAULT_PERCENT = 80 };
-    struct kluis_lifetime_action *notice = kl_cli_keep(&w->cli, sizeof *notice);
+    struct kluis_lifetime_action *notice = kl_cli_alloc(&w->cli, sizeof *notice);
     /* Without any action, the cluster renews each certificate that it signs itself. */
     bool renews = policy->actions_n == 0 &&
                   (policy->issuer == NULL || strcasecmp(policy->issuer, "Unknown") != 0);

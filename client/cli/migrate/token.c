@@ -31,7 +31,7 @@ int kl_migrate_credential(struct kl_cli *cli, const char *given_as, const char *
     while (n != 0 && strchr(" \t\n", text[n - 1]) != NULL) {
         n--;
     }
-    *out = kl_cli_keep_text(cli, text, n);
+    *out = kl_cli_copy_text(cli, text, n);
     return kl_migrate_is_token(*out) && text[0] != '{' && text[0] != '"'
                ? KL_CLI_OK
                : kl_cli_complain(cli, KL_CLI_BAD_INPUT,
@@ -105,13 +105,13 @@ bool kl_migrate_replace_token(struct kl_migrate_worker *w, unsigned login)
 const char *const *kl_migrate_headers(struct kl_migrate_worker *w, unsigned *login)
 {
     struct kl_migrate *run = w->run;
-    const char **headers = kl_cli_keep(&w->cli, (run->headers_n + 2) * sizeof *headers);
+    const char **headers = kl_cli_alloc(&w->cli, (run->headers_n + 2) * sizeof *headers);
 
     memcpy(headers, run->headers, run->headers_n * sizeof *headers);
     (void)pthread_mutex_lock(&run->login_lock);
     if (run->logins != 0) {
         headers[run->headers_n] =
-            kl_cli_keep_text(&w->cli, (const char *)run->token.ptr, run->token.len);
+            kl_cli_copy_text(&w->cli, (const char *)run->token.ptr, run->token.len);
     }
     *login = run->logins;
     (void)pthread_mutex_unlock(&run->login_lock);

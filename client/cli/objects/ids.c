@@ -15,7 +15,7 @@
 static const char *part(struct kl_cli *cli, const char **p)
 {
     size_t n = strcspn(*p, "/");
-    const char *text = n == 0 ? NULL : kl_cli_keep_text(cli, *p, n);
+    const char *text = n == 0 ? NULL : kl_cli_copy_text(cli, *p, n);
 
     *p += n + ((*p)[n] == '/');
     return text;

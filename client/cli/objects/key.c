@@ -135,7 +135,7 @@ static const char *type_of(struct kl_cli *cli)
         return type;
     }
     (void)snprintf(whole, sizeof whole, "%s-HSM", type);
-    return kl_cli_keep_text(cli, whole, strlen(whole));
+    return kl_cli_strdup(cli, whole);
 }
 
 static struct kluis_key_options options_of(struct kl_cli *cli)

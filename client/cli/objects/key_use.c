@@ -22,7 +22,7 @@ static int bytes_of(struct kl_cli *cli, enum kl_cli_opt option, struct kl_bytes 
         return KL_CLI_OK;
     }
     n = strlen(text);
-    plain = kl_cli_keep(cli, n + 4);
+    plain = kl_cli_alloc(cli, n + 4);
     memcpy(plain, text, n);
     for (size_t i = 0; i < n; i++) {
         plain[i] = plain[i] == '-' ? '+' : plain[i] == '_' ? '/' : plain[i];

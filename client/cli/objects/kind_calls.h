@@ -66,8 +66,7 @@
         for (size_t i = 0; i < page->n; i++) {                                                     \
             kl_cli_found_add(found, row_json(cli, page->items[i]), page->items[i]->created_ms);    \
         }                                                                                          \
-        *token =                                                                                   \
-            page->next == NULL ? NULL : kl_cli_keep_text(cli, page->next, strlen(page->next));     \
+        *token = kl_cli_strdup(cli, page->next);                                                   \
         kluis_##kind##_list_free(page);                                                            \
         return KLUIS_OK;                                                                           \
     }

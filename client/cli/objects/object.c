@@ -36,7 +36,7 @@ int kl_cli_object_print(struct kl_cli *cli, json_t *result, const struct kl_cli_
 {
     /* Only tables get the extra column. Scripts read TSV, so its columns must not vary. */
     bool mark = cli->settings.output == KL_OUTPUT_TABLE && has_managed(result);
-    struct kl_cli_column *all = kl_cli_keep(cli, (columns->n + 1) * sizeof *all);
+    struct kl_cli_column *all = kl_cli_alloc(cli, (columns->n + 1) * sizeof *all);
 
     for (size_t i = 0; i < columns->n; i++) {
         all[i] = columns->items[i];

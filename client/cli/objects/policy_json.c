@@ -202,7 +202,7 @@ static int unknown(const struct reader *r, const struct kl_json_unread *unread)
     for (const struct member *m = r->members; m->section != NULL; m++) {
         if (strcmp(m->section, section) == 0) {
             kl_cli_nearest_add(&nearest,
-                               kl_cli_keep_text(r->cli, m->names, strcspn(m->names, " ")));
+                               kl_cli_copy_text(r->cli, m->names, strcspn(m->names, " ")));
         }
     }
     best = kl_cli_nearest(&nearest);
@@ -231,7 +231,7 @@ static int refuse_rest(struct reader *r, const json_t *document)
 static int read_texts(const struct reader *r, const char *key, const json_t *value, void *to)
 {
     const size_t n = json_array_size(value);
-    const char **texts = kl_cli_keep(r->cli, (n + 1) * sizeof *texts);
+    const char **texts = kl_cli_alloc(r->cli, (n + 1) * sizeof *texts);
     struct texts {
         const char *const *texts;
         size_t n;
@@ -244,7 +244,7 @@ static int read_texts(const struct reader *r, const char *key, const json_t *val
             return kl_cli_complain(r->cli, KL_CLI_BAD_INPUT, "%s: %s must be a list of strings",
                                    r->option, key);
         }
-        texts[i] = kl_cli_keep_text(r->cli, text, strlen(text));
+        texts[i] = kl_cli_strdup(r->cli, text);
     }
     memcpy(to, &found, sizeof found);
     return KL_CLI_OK;
@@ -287,7 +287,7 @@ static int read_member(struct reader *r, const struct member *m, json_t *value, 
     const char *text = json_string_value(value);
 
     if ((m->kind == TEXT || m->kind == NAMED) && text != NULL) {
-        *(const char **)to = kl_cli_keep_text(r->cli, text, strlen(text));
+        *(const char **)to = kl_cli_strdup(r->cli, text);
         return KL_CLI_OK;
     }
     if (m->kind == TEXTS && json_is_array(value)) {
@@ -348,7 +348,7 @@ static int read_section(struct reader *r, const char *section, json_t *from, voi
 static int finish_actions(const struct reader *r, const struct action *from,
                           const struct kluis_lifetime_action **out)
 {
-    struct kluis_lifetime_action *to = kl_cli_keep(r->cli, (*r->actions_n + 1) * sizeof *to);
+    struct kluis_lifetime_action *to = kl_cli_alloc(r->cli, (*r->actions_n + 1) * sizeof *to);
 
     for (size_t i = 0; i < *r->actions_n; i++) {
         char days[16];
@@ -361,7 +361,7 @@ static int finish_actions(const struct reader *r, const struct action *from,
         }
         if (from[i].days != 0) {
             (void)snprintf(days, sizeof days, "P%uD", from[i].days);
-            to[i].before_expiry = kl_cli_keep_text(r->cli, days, strlen(days));
+            to[i].before_expiry = kl_cli_strdup(r->cli, days);
         }
     }
     *out = to;
@@ -424,7 +424,7 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
                               struct kluis_certificate_policy **out,
                               struct kluis_policy_extras *extras, struct kluis_call_options *call)
 {
-    struct certificate *c = kl_cli_keep(cli, sizeof *c);
+    struct certificate *c = kl_cli_alloc(cli, sizeof *c);
     struct reader r = {.cli = cli,
                        .option = kl_cli_document_name(cli, option),
                        .members = certificate_members,
@@ -450,8 +450,8 @@ int kl_cli_certificate_policy(struct kl_cli *cli, enum kl_cli_opt option,
 int kl_cli_rotation_policy(struct kl_cli *cli, enum kl_cli_opt option,
                            struct kluis_rotation_policy **out)
 {
-    struct kluis_rotation_policy *policy = kl_cli_keep(cli, sizeof *policy);
-    struct rotation *from = kl_cli_keep(cli, sizeof *from);
+    struct kluis_rotation_policy *policy = kl_cli_alloc(cli, sizeof *policy);
+    struct rotation *from = kl_cli_alloc(cli, sizeof *from);
     struct reader r = {.cli = cli,
                        .option = kl_cli_document_name(cli, option),
                        .members = rotation_members,

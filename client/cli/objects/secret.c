@@ -229,7 +229,7 @@ static int make_random(struct kl_cli *cli, struct kl_bytes *out)
                            : strcmp(kind, "hex") == 0    ? "0123456789abcdef"
                            : strcmp(kind, "digits") == 0 ? "0123456789"
                                                          : KL_CLI_ALPHANUMERIC;
-    char *value = kl_cli_keep(cli, n + 1);
+    char *value = kl_cli_alloc(cli, n + 1);
 
     do {
         if (!draw(alphabet, value, n)) {

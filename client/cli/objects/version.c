@@ -143,7 +143,7 @@ int kl_cli_version_purge(struct kl_cli *cli)
     if (st == KLUIS_OK) {
         return KL_CLI_OK;
     }
-    what = kl_cli_keep(cli, n + strlen(version) + 1);
+    what = kl_cli_alloc(cli, n + strlen(version) + 1);
     memcpy(what, kl_cli_name_of(cli), n - 1);
     what[n - 1] = '/';
     memcpy(what + n, version, strlen(version) + 1);

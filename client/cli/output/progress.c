@@ -80,7 +80,7 @@ struct kl_cli_progress *kl_cli_progress_start(struct kl_cli *cli, const char *wh
     if (!at_terminal(cli) || kl_cli_is_verbose(cli)) {
         return NULL;
     }
-    p = kl_cli_keep(cli, sizeof *p);
+    p = kl_cli_alloc(cli, sizeof *p);
     p->err = cli->world->err;
     p->what = what;
     (void)pthread_mutex_init(&p->lock, NULL);

@@ -62,7 +62,7 @@ static bool is_tag(struct kl_cli *cli, const char *text)
 
     return key[0] != '\0' && key[strcspn(key, ".[]{}()\"'`|&!<>=*@,?")] == '\0' &&
            (tags == text || tags[-1] == '.') &&
-           is_path(kl_cli_keep_text(cli, text, (size_t)(key - 1 - text)));
+           is_path(kl_cli_copy_text(cli, text, (size_t)(key - 1 - text)));
 }
 
 static json_t *each(json_t *from, const char *rest)

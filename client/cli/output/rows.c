@@ -58,16 +58,15 @@ static void name_columns(struct kl_cli *cli, json_t *names, struct kl_cli_rows *
     const char *key;
     json_t *number;
 
-    out->columns = kl_cli_keep(cli, json_object_size(names) * sizeof(struct kl_cli_column) + 1);
+    out->columns = kl_cli_alloc(cli, json_object_size(names) * sizeof(struct kl_cli_column) + 1);
     out->columns_n = 0;
     json_object_foreach(names, key, number)
     {
         const char *path = json_string_value(number);
-        char *title = kl_cli_keep_text(cli, key, strlen(key));
+        char *title = kl_cli_strdup(cli, key);
 
         title[0] = (char)(title[0] >= 'a' && title[0] <= 'z' ? title[0] - 'a' + 'A' : title[0]);
-        out->columns[out->columns_n++] =
-            (struct kl_cli_column){title, kl_cli_keep_text(cli, path, strlen(path))};
+        out->columns[out->columns_n++] = (struct kl_cli_column){title, kl_cli_strdup(cli, path)};
     }
 }
 

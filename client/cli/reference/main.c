@@ -90,6 +90,6 @@ int main(int argc, char **argv)
         update(&cli, kl_cli_format(&cli, "%s/client/commands.md", argv[2]), write_markdown, write);
     manual =
         update(&cli, kl_cli_format(&cli, "%s/deploy/man/kluis.1", argv[2]), write_manual, write);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     return markdown != KL_CLI_OK ? markdown : manual;
 }

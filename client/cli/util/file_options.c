@@ -66,7 +66,7 @@ static int read_owner(struct kl_cli *cli, const char *prefix, const char *text,
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%sowner must be USER, USER:GROUP or :GROUP",
                                prefix);
     }
-    code = read_id(cli, prefix, kl_cli_keep_text(cli, text, n), false, &out->user);
+    code = read_id(cli, prefix, kl_cli_copy_text(cli, text, n), false, &out->user);
     return code == KL_CLI_OK ? read_id(cli, prefix, group, true, &out->group) : code;
 }
 

@@ -65,7 +65,7 @@ int kl_cli_read(struct kl_cli *cli, const char *path, size_t max, const char *wh
     }
     code = read_all(cli, in, std ? "standard input" : path, max, what, &bytes);
     if (code == KL_CLI_OK) {
-        *out = (uint8_t *)kl_cli_keep_text(cli, bytes.len == 0 ? "" : (const char *)bytes.ptr,
+        *out = (uint8_t *)kl_cli_copy_text(cli, bytes.len == 0 ? "" : (const char *)bytes.ptr,
                                            bytes.len);
         *out_len = bytes.len;
     }
@@ -85,7 +85,7 @@ int kl_cli_follow(struct kl_cli *cli, const char *path, const char **out)
         return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "cannot write %s: %s", end,
                                kl_link_problem(result));
     }
-    *out = kl_cli_keep_text(cli, end, strlen(end));
+    *out = kl_cli_strdup(cli, end);
     return KL_CLI_OK;
 }
 
@@ -230,7 +230,7 @@ int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label
     const char *text = kl_cli_base64(cli, der.ptr, der.len);
     const size_t n = strlen(text);
     const size_t max = n + n / LINE + 2 * strlen(label) + 64;
-    char *pem = kl_cli_keep(cli, max);
+    char *pem = kl_cli_alloc(cli, max);
     size_t at;
 
     if (encoding != NULL && strcasecmp(encoding, "DER") == 0) {
@@ -280,6 +280,6 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
     for (n = 0; n < text.len && text.ptr[n] != '\r' && text.ptr[n] != '\n';) {
         n++;
     }
-    *out = kl_cli_keep_text(cli, (const char *)text.ptr, n);
+    *out = kl_cli_copy_text(cli, (const char *)text.ptr, n);
     return KL_CLI_OK;
 }

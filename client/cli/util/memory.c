@@ -13,7 +13,7 @@ struct kl_cli_block {
     _Alignas(max_align_t) unsigned char bytes[];
 };
 
-void *kl_cli_keep(struct kl_cli *cli, size_t n)
+void *kl_cli_alloc(struct kl_cli *cli, size_t n)
 {
     struct kl_cli_block *block = kl_cli_must(kl_calloc(1, sizeof *block + n));
 
@@ -23,12 +23,17 @@ void *kl_cli_keep(struct kl_cli *cli, size_t n)
     return block->bytes;
 }
 
-char *kl_cli_keep_text(struct kl_cli *cli, const char *text, size_t n)
+char *kl_cli_copy_text(struct kl_cli *cli, const char *text, size_t n)
 {
-    char *copy = kl_cli_keep(cli, n + 1);
+    char *copy = kl_cli_alloc(cli, n + 1);
 
     memcpy(copy, text, n);
     return copy;
+}
+
+char *kl_cli_strdup(struct kl_cli *cli, const char *text)
+{
+    return text == NULL ? NULL : kl_cli_copy_text(cli, text, strlen(text));
 }
 
 char *kl_cli_vformat(struct kl_cli *cli, const char *format, va_list args)
@@ -40,7 +45,7 @@ char *kl_cli_vformat(struct kl_cli *cli, const char *format, va_list args)
     assert(format != NULL);
     va_copy(again, args);
     n = vsnprintf(NULL, 0, format, args);
-    text = kl_cli_must(n < 0 ? NULL : kl_cli_keep(cli, (size_t)n + 1));
+    text = kl_cli_must(n < 0 ? NULL : kl_cli_alloc(cli, (size_t)n + 1));
     (void)vsnprintf(text, (size_t)n + 1, format, again);
     va_end(again);
     return text;
@@ -64,7 +69,7 @@ void kl_cli_add(struct kl_buf *to, const void *p, size_t n)
     }
 }
 
-void kl_cli_forget(struct kl_cli *cli)
+void kl_cli_free_all(struct kl_cli *cli)
 {
     while (cli->blocks != NULL) {
         struct kl_cli_block *next = cli->blocks->next;

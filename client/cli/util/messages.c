@@ -88,12 +88,12 @@ const char *kl_cli_exit_reason(int code)
 void kl_cli_record_error(struct kl_cli *cli, int code, const char *status,
                          const struct kl_cli_cause *cause, const char *message)
 {
-    struct kl_cli_error *error = kl_cli_keep(cli, sizeof *error);
+    struct kl_cli_error *error = kl_cli_alloc(cli, sizeof *error);
 
     error->earlier = cli->errors;
     error->code = code;
     error->status = status;
-    error->message = kl_cli_keep_text(cli, message, strlen(message));
+    error->message = kl_cli_strdup(cli, message);
     if (cause != NULL) {
         error->cause = *cause;
     }
@@ -106,7 +106,7 @@ static json_t *lenient_text(struct kl_cli *cli, const char *text)
 {
     const size_t n = strlen(text);
     const bool valid = kl_cli_utf8((const uint8_t *)text, n);
-    char *copy = kl_cli_keep_text(cli, text, n);
+    char *copy = kl_cli_copy_text(cli, text, n);
 
     for (size_t i = 0; !valid && i < n; i++) {
         copy[i] = (char)((unsigned char)copy[i] < 0x80 ? copy[i] : '?');

@@ -114,7 +114,7 @@ static int ask(struct kl_cli *cli, const char *prompt, const char *otherwise, bo
     }
     ok = ask_quietly(in, cli->world->err, prompt, text, alone ? &more : NULL);
     (void)fputc('\n', cli->world->err);
-    *out = kl_cli_keep_text(cli, text, strlen(text));
+    *out = kl_cli_strdup(cli, text);
     kl_wipe(text, sizeof text);
     if (more) {
         return kl_cli_complain(

@@ -28,7 +28,7 @@ static const char *lines_of(struct kl_cli *cli, struct kl_bytes file)
     }
     /* Drops a trailing Ctrl-Z, the DOS end-of-file marker. */
     text.len -= text.len != 0 && text.ptr[text.len - 1] == 0x1a;
-    out = kl_cli_keep(cli, text.len + 1);
+    out = kl_cli_alloc(cli, text.len + 1);
     for (size_t i = 0; i < text.len; i++) {
         if (text.ptr[i] != '\n' || i == 0 || text.ptr[i - 1] != '\r') {
             out[n++] = (char)(text.ptr[i] == '\r' ? '\n' : text.ptr[i]);
@@ -135,7 +135,7 @@ struct kl_bytes kl_cli_saved_pem(struct kl_cli *cli, struct kl_bytes file)
         whole = copy_block(&p, &pem);
     }
     if (whole && pem.len != 0 && pem.len <= KL_KEY_FILE_MAX) {
-        file = kl_bytes_str(kl_cli_keep_text(cli, (const char *)pem.ptr, pem.len));
+        file = kl_bytes_str(kl_cli_copy_text(cli, (const char *)pem.ptr, pem.len));
     }
     kl_buf_wipe(&pem);
     return file;

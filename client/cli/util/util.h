@@ -8,15 +8,21 @@
 #include <stdarg.h>
 
 /* ---- memory.c: allocations that are wiped and freed when the command ends ---- */
-void *kl_cli_keep(struct kl_cli *cli, size_t n);
+/* Returns n zeroed bytes. */
+void *kl_cli_alloc(struct kl_cli *cli, size_t n);
 /* Copies n bytes and appends a NUL. */
-char *kl_cli_keep_text(struct kl_cli *cli, const char *text, size_t n);
+char *kl_cli_copy_text(struct kl_cli *cli, const char *text, size_t n);
+/* Copies a string. Returns NULL for NULL. */
+char *kl_cli_strdup(struct kl_cli *cli, const char *text);
 char *kl_cli_format(struct kl_cli *cli, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 char *kl_cli_vformat(struct kl_cli *cli, const char *format, va_list args)
     __attribute__((format(printf, 2, 0)));
 /* Wipes and frees everything that the functions above have allocated. */
-void kl_cli_forget(struct kl_cli *cli);
+void kl_cli_free_all(struct kl_cli *cli);
+#define kl_cli_keep      kl_cli_alloc
+#define kl_cli_keep_text kl_cli_copy_text
+#define kl_cli_forget    kl_cli_free_all
 /* Appends n bytes to a buffer that has no size limit. Exits if memory runs out. */
 void kl_cli_add(struct kl_buf *to, const void *p, size_t n);
 /* Makes Jansson wipe its memory when freeing it. Call this once, before any other use of

@@ -15,7 +15,7 @@ static bool is_blank(uint8_t c)
 
 char *kl_cli_hex(struct kl_cli *cli, const uint8_t *p, size_t n)
 {
-    char *out = kl_cli_keep(cli, 2 * n + 1);
+    char *out = kl_cli_alloc(cli, 2 * n + 1);
 
     kl_hex_encode(p, n, out);
     return out;
@@ -23,8 +23,8 @@ char *kl_cli_hex(struct kl_cli *cli, const uint8_t *p, size_t n)
 
 bool kl_cli_from_hex(struct kl_cli *cli, struct kl_bytes text, struct kl_bytes *out)
 {
-    char *digits = kl_cli_keep(cli, text.len + 1);
-    uint8_t *bytes = kl_cli_keep(cli, text.len / 2 + 1);
+    char *digits = kl_cli_alloc(cli, text.len + 1);
+    uint8_t *bytes = kl_cli_alloc(cli, text.len / 2 + 1);
     size_t n = 0;
 
     for (size_t i = 0; i < text.len; i++) {
@@ -41,7 +41,7 @@ bool kl_cli_from_hex(struct kl_cli *cli, struct kl_bytes text, struct kl_bytes *
 
 char *kl_cli_base64(struct kl_cli *cli, const uint8_t *p, size_t n)
 {
-    char *out = kl_cli_keep(cli, kl_base64_len(n) + 1);
+    char *out = kl_cli_alloc(cli, kl_base64_len(n) + 1);
 
     kl_base64_encode(kl_bytes_of(p, n), out);
     return out;
@@ -49,7 +49,7 @@ char *kl_cli_base64(struct kl_cli *cli, const uint8_t *p, size_t n)
 
 bool kl_cli_from_base64(struct kl_cli *cli, struct kl_bytes text, struct kl_bytes *out)
 {
-    uint8_t *bytes = kl_cli_keep(cli, text.len / 4 * 3 + 3);
+    uint8_t *bytes = kl_cli_alloc(cli, text.len / 4 * 3 + 3);
     size_t n = 0;
 
     if (!kl_base64_decode(text, bytes, &n)) {
@@ -121,7 +121,7 @@ bool kl_cli_has_line_end(struct kl_bytes text)
 
 bool kl_cli_from_utf16(struct kl_cli *cli, struct kl_bytes text, bool big, struct kl_bytes *out)
 {
-    uint8_t *bytes = kl_cli_keep(cli, kl_utf16_decoded_max(text.len) + 1);
+    uint8_t *bytes = kl_cli_alloc(cli, kl_utf16_decoded_max(text.len) + 1);
     size_t n = 0;
     const bool ok = kl_utf16_decode(text, big, bytes, &n);
 
@@ -138,7 +138,7 @@ static uint8_t *put_unit(uint8_t *to, uint32_t unit, bool big)
 
 struct kl_bytes kl_cli_to_utf16(struct kl_cli *cli, struct kl_bytes text, bool big)
 {
-    uint8_t *bytes = kl_cli_keep(cli, 2 * text.len + 2);
+    uint8_t *bytes = kl_cli_alloc(cli, 2 * text.len + 2);
     uint8_t *to = put_unit(bytes, 0xfeff, big);
 
     for (size_t i = 0; i < text.len;) {

@@ -58,7 +58,7 @@ static int read_principal(struct kl_cli *cli, const char **out)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    *out = kl_cli_keep_text(cli, r->principal->id, strlen(r->principal->id));
+    *out = kl_cli_strdup(cli, r->principal->id);
     kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
     return KL_CLI_OK;
 }
@@ -160,9 +160,7 @@ enum kluis_status kl_cli_policies(struct kl_cli *cli, const char *vault, json_t 
         for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
             kl_cli_append(out, policy_json(&page->items[i]));
         }
-        token = st == KLUIS_OK && page->next != NULL
-                    ? kl_cli_keep_text(cli, page->next, strlen(page->next))
-                    : NULL;
+        token = st == KLUIS_OK && page->next != NULL ? kl_cli_strdup(cli, page->next) : NULL;
         kluis_access_policy_list_free(page);
     } while (token != NULL);
     if (st != KLUIS_OK) {

@@ -95,7 +95,7 @@ static const char *until(struct kl_cli *cli, const char *vault, const char *kind
             expires = json_string_value(json_object_get(one, "expires"));
         }
     }
-    expires = expires == NULL ? "" : kl_cli_keep_text(cli, expires, strlen(expires));
+    expires = expires == NULL ? "" : kl_cli_strdup(cli, expires);
     json_decref(list);
     return expires;
 }
@@ -113,7 +113,7 @@ int kl_cli_purge_failed(struct kl_cli *cli, enum kluis_status status, const char
     /* Leave out the status and the field name, which would make the wait look like an error. */
     why = detail == NULL ? why : detail + strlen(kluis_last_field()) + strlen(": ");
     /* Copy the text, because the next library call overwrites the last error. */
-    why = kl_cli_keep_text(cli, why, strcspn(why, ";"));
+    why = kl_cli_copy_text(cli, why, strcspn(why, ";"));
     expires = until(cli, vault, kind, name);
     (void)kl_cli_complain(cli, KL_CLI_WAITS, "%s%s%s", why,
                           expires[0] == '\0' ? "" : "; the request is valid until ", expires);

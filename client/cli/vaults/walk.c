@@ -20,11 +20,6 @@ static bool has_failed(const struct kl_cli_vault_walk *w, const char *location)
     return false;
 }
 
-static const char *keep(struct kl_cli *cli, const char *text)
-{
-    return text == NULL ? NULL : kl_cli_keep_text(cli, text, strlen(text));
-}
-
 /* Notes the group that has failed with `status` and moves on to the next. Returns false if no node
  * can name that group, for example because the cluster runs an earlier release. */
 static bool skip(struct kl_cli *cli, struct kl_cli_vault_walk *w, enum kluis_status status)
@@ -38,9 +33,9 @@ static bool skip(struct kl_cli *cli, struct kl_cli_vault_walk *w, enum kluis_sta
         return false;
     }
     w->gaps[w->gaps_n].group = gap->group;
-    w->gaps[w->gaps_n].location = keep(cli, gap->location);
+    w->gaps[w->gaps_n].location = kl_cli_strdup(cli, gap->location);
     w->gaps[w->gaps_n++].status = status;
-    w->token = keep(cli, gap->next);
+    w->token = kl_cli_strdup(cli, gap->next);
     w->done = gap->next == NULL;
     /* The groups of a region share their nodes, so after one has failed the others get less time. */
     w->timeout_ms = !w->done && has_failed(w, gap->next_location) ? kl_cli_probe_ms(cli) : 0;
@@ -60,12 +55,12 @@ enum kluis_status kl_cli_vault_walk_next(struct kl_cli *cli, struct kl_cli_vault
         if (st == KLUIS_OK) {
             w->answered = true;
             w->timeout_ms = 0;
-            w->token = keep(cli, (*page)->next);
+            w->token = kl_cli_strdup(cli, (*page)->next);
             w->done = w->token == NULL;
             return st;
         }
         /* The next call replaces the library's error text, so keep it for kl_cli_failed(). */
-        cli->failure = keep(cli, kluis_last_error());
+        cli->failure = kl_cli_strdup(cli, kluis_last_error());
         cli->failure_cause = kl_cli_last_cause();
         if (kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE || !skip(cli, w, st) ||
             (w->done && !w->answered)) {

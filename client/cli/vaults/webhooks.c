@@ -30,7 +30,7 @@ static int read_text(struct kl_cli *cli, enum kl_cli_opt option, const char *wha
     while (n != 0 && (*out)[n - 1] == '\n') {
         n--;
     }
-    *out = kl_cli_keep_text(cli, *out, n);
+    *out = kl_cli_copy_text(cli, *out, n);
     return n == 0 ? kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s is empty; it must hold the %s", path,
                                     what)
                   : KL_CLI_OK;
@@ -38,7 +38,7 @@ static int read_text(struct kl_cli *cli, enum kl_cli_opt option, const char *wha
 
 static int generate_secret(struct kl_cli *cli, const char **out)
 {
-    uint8_t *bytes = kl_cli_keep(cli, SECRET_BYTES);
+    uint8_t *bytes = kl_cli_alloc(cli, SECRET_BYTES);
 
     if (getrandom(bytes, SECRET_BYTES, 0) != SECRET_BYTES) {
         return kl_cli_complain(cli, KL_CLI_INTERNAL, "cannot get random bytes for the secret");
@@ -76,7 +76,7 @@ int kl_cli_webhook_create(struct kl_cli *cli)
     }
     result = kl_cli_must(json_object());
     kl_cli_put(result, "name", kl_cli_text(cli->args.text[KL_OPT_NAME]));
-    kl_cli_put(result, "url", kl_cli_text(kl_cli_keep_text(cli, url, strcspn(url, "?"))));
+    kl_cli_put(result, "url", kl_cli_text(kl_cli_copy_text(cli, url, strcspn(url, "?"))));
     kl_cli_put(result, "secret", kl_cli_text(generated ? secret : NULL));
     return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }

@@ -287,7 +287,7 @@ TEST(az, values_there_and_back)
         CHECK(kl_cli_from_hex(&cli, kl_bytes_str(kl_cli_hex(&cli, bytes, n)), &back));
         CHECK(kl_bytes_eq(back, kl_bytes_of(bytes, n)));
     }
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
 }
 
 TEST(az, what_is_no_base64)
@@ -305,7 +305,7 @@ TEST(az, what_is_no_base64)
     CHECK(!kl_cli_from_hex(&cli, kl_bytes_str("abc"), &out));
     CHECK(!kl_cli_from_hex(&cli, kl_bytes_str("0g"), &out));
     CHECK(!kl_cli_from_hex(&cli, kl_bytes_of("0\0", 2), &out));
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
 }
 
 /* ---------------------------------------------------------------- tags and dates */

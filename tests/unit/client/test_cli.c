@@ -138,7 +138,7 @@ TEST(cli, examples_parse)
             line[strcspn(line, "|>")] = '\0';
             CHECK_EQ(kl_cli_parse(&cli, split(line, buffer, words), words, &version), KL_CLI_OK);
             CHECK(cli.command == &kl_cli_commands[i]);
-            kl_cli_forget(&cli);
+            kl_cli_free_all(&cli);
             p += n + (p[n] == '\n');
         }
     }
@@ -334,7 +334,7 @@ TEST(cli, base64)
         CHECK_STR(kl_cli_base64(&cli, (const uint8_t *)pairs[i][0], strlen(pairs[i][0])),
                   pairs[i][1]);
     }
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
 }
 
 /* ---------------------------------------------------------------- with a node */

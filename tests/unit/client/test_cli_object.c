@@ -130,7 +130,7 @@ static struct run run_on(int (*command)(struct kl_cli *cli), const char *id, enu
     cli.args.text[KL_OPT_ID] = id;
     r.code = kl_cli_id_take(&cli);
     r.code = r.code == KL_CLI_OK ? command(&cli) : r.code;
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     CHECK_EQ(fclose(world.out) + fclose(world.err), 0);
     return r;
 }

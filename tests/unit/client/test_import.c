@@ -21,7 +21,7 @@ static void describe(struct kl_cli *cli, const struct kl_cli_item *item, FILE *o
     const struct kl_bytes v = item->value;
 
     (void)fprintf(out, "%s=%s", item->name,
-                  kl_cli_utf8(v.ptr, v.len) ? kl_cli_keep_text(cli, (const char *)v.ptr, v.len)
+                  kl_cli_utf8(v.ptr, v.len) ? kl_cli_copy_text(cli, (const char *)v.ptr, v.len)
                                             : kl_cli_hex(cli, v.ptr, v.len));
     if (o->content_type != NULL || o->expires_s != 0 || o->disabled) {
         (void)fprintf(out, " (%s %llu %llu%s)", o->content_type == NULL ? "-" : o->content_type,
@@ -71,7 +71,7 @@ static void check_import(const struct import_case *c, int want_code, bool utf16)
     free(said);
     kl_buf_wipe(&text);
     kl_cli_items_done(&items);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
 }
 
 static void check_accepted(const struct import_case *cases, size_t n)

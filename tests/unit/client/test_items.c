@@ -36,7 +36,7 @@ static void desk_free(struct desk *d)
     free(d->said);
     kl_buf_wipe(&d->out);
     kl_cli_items_done(&d->items);
-    kl_cli_forget(&d->cli);
+    kl_cli_free_all(&d->cli);
     free(d);
 }
 

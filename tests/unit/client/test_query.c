@@ -49,7 +49,7 @@ static struct printed print(const char *result, const char *query, const char *o
         p.code = kl_cli_print(&cli, json_loads(result, JSON_ALLOW_NUL, NULL), columns, 2);
     }
     kl_jmespath_free(cli.query);
-    kl_cli_forget(&cli);
+    kl_cli_free_all(&cli);
     CHECK_EQ(fclose(world.out), 0);
     CHECK_EQ(fclose(world.err), 0);
     return p;
