@@ -361,3 +361,14 @@ TEST(cli_regions, add_node_waits_for_the_groups_of_its_region)
     check(ADD_NODE, KL_CLI_OK, "", "creating the Raft groups of west");
     CHECK_EQ(script.polls, 3);
 }
+
+/* A query that fits the result gets as far as the missing endpoint. */
+TEST(cli_regions, queries_name_the_fields_of_fenced_copies)
+{
+    check_usage("vault list-copies --query [].content", "no endpoint is configured");
+    check_usage("vault list-copies --query [].properties", "there is no \"[].properties\"");
+    check_usage("vault resolve -n team --group 1 --keep --proof-file p --query result",
+                "no endpoint is configured");
+    check_usage("vault resolve -n team --group 1 --keep --proof-file p --query name",
+                "there is no \"name\"");
+}
