@@ -21,13 +21,17 @@
 
 /* ---- the gate ---- */
 
+/* Never counts a refused reader, so that a gate that is shut and empty stays empty. */
 bool kl_group_gate_enter(struct kl_group *g)
 {
-    if ((atomic_fetch_add(&g->gate, 1) & KL_GATE_SHUT) != 0) {
-        atomic_fetch_sub(&g->gate, 1);
-        return false;
+    uint64_t gate = atomic_load(&g->gate);
+
+    while ((gate & KL_GATE_SHUT) == 0) {
+        if (atomic_compare_exchange_weak(&g->gate, &gate, gate + 1)) {
+            return true;
+        }
     }
-    return true;
+    return false;
 }
 
 void kl_group_gate_leave(struct kl_group *g)

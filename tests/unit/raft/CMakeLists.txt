@@ -1,6 +1,7 @@
 kluis_fixture(raft_lab lab.c lab_disk.c LINK kl_raft)
 
 kluis_unit(test_raft_checksum test_checksum.c LINK kl_raft)
+kluis_unit(test_raft_gate test_gate.c LINK kl_raft)
 kluis_unit(test_raft_logdir test_logdir.c LINK kl_raft)
 kluis_unit(test_raft_message test_message.c LINK kl_raft)
 kluis_unit(test_raft_group test_group.c test_acknowledged.c test_member.c test_lease.c test_lease_timeouts.c test_fresh.c test_propagation.c test_disrupt.c LINK raft_lab kl_raft)
