@@ -242,7 +242,8 @@ enum kl_status kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecor
         return st;
     }
     outbox.name = vault->name;
-    outbox.vault_id = vault->claim_id.len != 0 ? vault->claim_id : vault->vault_id;
+    /* VaultCreate does not check claim_id, and a malformed one must not stop every replica. */
+    outbox.vault_id = kl_is_id(vault->claim_id) ? vault->claim_id : vault->vault_id;
     outbox.purged_ms = txn->time_ms;
     garbage.vault_id = vault->vault_id;
     garbage.not_before_ms = txn->time_ms;
@@ -250,7 +251,7 @@ enum kl_status kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecor
     kl_txn_del(txn, kl_key_vault(vault->name));
     kl_txn_del(txn, kl_key_vault_deleted(vault->name));
     kl_txn_del(txn, vault_purge_key(vault));
-    kl_txn_store(txn, kl_key_outbox(kl_vault_claim_id(vault)), &outbox.base);
+    kl_txn_store(txn, kl_key_outbox(kl_pb_bytes(outbox.vault_id)), &outbox.base);
     kl_txn_store(txn, kl_key_garbage(txn->time_ms, id, (struct kl_bytes){NULL, 0}), &garbage.base);
     if (kl_log_level(txn) >= KL_LEVEL_7) {
         kl_txn_del(txn, kl_key_staged_vault(id));

@@ -20,6 +20,7 @@ kluis_unit(test_core_move_plan test_move_plan.c LINK core_world kl_moves)
 kluis_unit(test_core_copies test_copies.c move_pair.c LINK core_world kl_moves)
 kluis_unit(test_core_level test_level.c history.c LINK core_world)
 kluis_unit(test_core_topology test_topology.c LINK core_world kl_topology)
+kluis_unit(test_core_malformed test_malformed.c LINK core_world)
 kluis_unit(test_core_torture test_torture.c LINK core_world)
 kluis_unit(test_core_model test_model.c model.c model_compare.c LINK core_world)
 
