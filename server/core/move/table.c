@@ -35,6 +35,7 @@ static bool state_valid(const Kluis__Log__MoveState *move)
     return kl_vault_name_check(move->vault, NULL) == KL_OK &&
            (!kl_move_is_open(move) || (kl_is_id(move->vault_id) && kl_is_id(move->claim_id))) &&
            (move->phase != KL_MOVE_PHASE(STAGING) || move->cursor != NULL) &&
+           (move->cursor == NULL || move->cursor->compared.len < KL_KEY_MAX) &&
            move->swept.len < KL_KEY_MAX;
 }
 

@@ -27,7 +27,8 @@ static enum kl_status load(const struct kl_view *view, struct kl_arena *arena, s
                            const ProtobufCMessageDescriptor *descriptor, void *out)
 {
     struct kl_buf value = KL_BUF(KL_ENTRY_MAX);
-    enum kl_status st = view->get(view->ctx, kl_key_bytes(&key), &value);
+    enum kl_status st =
+        kl_key_is_malformed(&key) ? KL_CORRUPT : view->get(view->ctx, kl_key_bytes(&key), &value);
 
     if (st == KL_OK) {
         st = arena == NULL ? kl_query_unpack(descriptor, kl_buf_bytes(&value), out)

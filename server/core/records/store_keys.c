@@ -15,9 +15,13 @@ static struct kl_key begin(char letter)
 
 static void add_id(struct kl_key *k, struct kl_bytes id)
 {
-    assert(id.len == KL_ID_LEN && k->len + id.len <= sizeof k->bytes);
-    memcpy(k->bytes + k->len, id.ptr, id.len);
-    k->len += id.len;
+    assert(k->len + KL_ID_LEN <= sizeof k->bytes);
+    if (id.len == KL_ID_LEN) {
+        memcpy(k->bytes + k->len, id.ptr, KL_ID_LEN);
+    } else {
+        k->bytes[0] = KL_KEY_MALFORMED;
+    }
+    k->len += KL_ID_LEN;
 }
 
 static void add_be64(struct kl_key *k, uint64_t v)
@@ -29,7 +33,10 @@ static void add_be64(struct kl_key *k, uint64_t v)
 
 static void add_kind(struct kl_key *k, uint32_t kind)
 {
-    assert(kind < KL_ITEM_KINDS && k->len < sizeof k->bytes);
+    assert(k->len < sizeof k->bytes);
+    if (kind >= KL_ITEM_KINDS) {
+        k->bytes[0] = KL_KEY_MALFORMED;
+    }
     k->bytes[k->len++] = (uint8_t)kind;
 }
 
@@ -39,9 +46,23 @@ static void add_name(struct kl_key *k, const char *name)
 {
     size_t n = strlen(name);
 
-    assert(n <= KL_OBJECT_NAME_MAX && k->len + n < sizeof k->bytes);
+    if (n > KL_OBJECT_NAME_MAX) {
+        k->bytes[0] = KL_KEY_MALFORMED;
+        k->len++;
+        return;
+    }
+    assert(k->len + n < sizeof k->bytes);
     kl_name_fold(name, (char *)k->bytes + k->len, sizeof k->bytes - k->len);
     k->len += n + 1;
+}
+
+/* Moves a key to another family with the same layout. */
+static struct kl_key in_family(char letter, struct kl_key k)
+{
+    if (!kl_key_is_malformed(&k)) {
+        k.bytes[0] = (uint8_t)letter;
+    }
+    return k;
 }
 
 static struct kl_key id_key(char letter, struct kl_bytes id)
@@ -199,10 +220,7 @@ struct kl_key kl_key_version(struct kl_bytes object_id, struct kl_bytes version_
 
 struct kl_key kl_key_version_deleted(struct kl_bytes object_id, struct kl_bytes version_id)
 {
-    struct kl_key k = kl_key_version(object_id, version_id);
-
-    k.bytes[0] = 'z';
-    return k;
+    return in_family('z', kl_key_version(object_id, version_id));
 }
 
 struct kl_key kl_key_record(uint64_t index, uint32_t n)
@@ -276,19 +294,13 @@ struct kl_key kl_key_staged_vault(struct kl_bytes vault_id)
 
 struct kl_key kl_key_due(uint64_t due_ms, struct kl_bytes vault_id, uint32_t kind, const char *name)
 {
-    struct kl_key k = kl_key_purge(due_ms, vault_id, kind, name);
-
-    k.bytes[0] = 'l';
-    return k;
+    return in_family('l', kl_key_purge(due_ms, vault_id, kind, name));
 }
 
 struct kl_key kl_key_expiring(uint64_t due_ms, struct kl_bytes vault_id, uint32_t kind,
                               const char *name)
 {
-    struct kl_key k = kl_key_purge(due_ms, vault_id, kind, name);
-
-    k.bytes[0] = 'j';
-    return k;
+    return in_family('j', kl_key_purge(due_ms, vault_id, kind, name));
 }
 
 /* The three sub-families of the event feed: the index by age, the events, and each vault's last

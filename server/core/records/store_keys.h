@@ -95,6 +95,16 @@ static inline struct kl_bytes kl_key_bytes(const struct kl_key *k)
     return (struct kl_bytes){k->bytes, k->len};
 }
 
+/* The parts of a key often come from stored records, which may be damaged. For an id of the wrong
+ * length, or a kind or name beyond its limit, the functions below return a key of this family. It
+ * has no records and sorts last. Transactions and kl_query_load() report it as KL_CORRUPT. */
+#define KL_KEY_MALFORMED '~'
+
+static inline bool kl_key_is_malformed(const struct kl_key *k)
+{
+    return k->len != 0 && k->bytes[0] == KL_KEY_MALFORMED;
+}
+
 struct kl_key kl_key_applied(void);
 struct kl_key kl_key_group(void);
 struct kl_key kl_key_request(struct kl_bytes request_id);

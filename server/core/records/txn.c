@@ -140,6 +140,9 @@ enum kl_status kl_txn_get(struct kl_txn *txn, struct kl_key key, struct kl_bytes
     struct kl_bytes found;
     enum kl_status st;
 
+    if (kl_key_is_malformed(&key)) {
+        return KL_CORRUPT;
+    }
     if (txn->slots_used != 0) {
         const struct kl_txn_slot *slot = slot_of(txn, bytes, hash_of(bytes));
 
@@ -214,7 +217,7 @@ static void added(struct kl_txn *txn, struct kl_key key, const struct kl_bytes *
     if (key.bytes[0] == VAULT_FAMILY) {
         txn->vault = NULL;
     }
-    latch(txn, kl_batch_status(txn->batch));
+    latch(txn, kl_key_is_malformed(&key) ? KL_CORRUPT : kl_batch_status(txn->batch));
     if (txn->fault == KL_OK) {
         latch(txn, index_batch(txn));
     }

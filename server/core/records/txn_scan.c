@@ -129,8 +129,12 @@ enum kl_status kl_txn_scan(struct kl_txn *txn, struct kl_key from, struct kl_key
 {
     struct merge m = {.fn = fn, .arg = arg};
     struct op *ops = NULL;
-    enum kl_status st = gather(txn, kl_key_bytes(&from), kl_key_bytes(&to), &ops, &m.n);
+    enum kl_status st;
 
+    if (kl_key_is_malformed(&from) || kl_key_is_malformed(&to)) {
+        return KL_CORRUPT;
+    }
+    st = gather(txn, kl_key_bytes(&from), kl_key_bytes(&to), &ops, &m.n);
     m.ops = ops;
     return st == KL_OK ? scan_merged(txn->view, kl_key_bytes(&from), kl_key_bytes(&to), &m) : st;
 }
