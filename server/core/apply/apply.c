@@ -270,6 +270,7 @@ static enum kl_status apply_entry(struct kl_txn *txn, struct kl_entry *entry,
         return st;
     }
     kl_moves_finish(txn);
+    assert(txn->index > txn->applied.index && txn->time_ms >= txn->applied.time_ms);
     txn->applied.index = txn->index;
     txn->applied.time_ms = txn->time_ms;
     kl_txn_store(txn, kl_key_applied(), &txn->applied.base);
@@ -345,6 +346,8 @@ enum kl_status kl_core_apply(uint64_t index, struct kl_bytes entry, const struct
     txn.index = index;
     txn.time_ms = parsed.time_ms > txn.applied.time_ms ? parsed.time_ms : txn.applied.time_ms;
     st = apply_entry(&txn, &parsed, results);
+    /* The leader matches results to proposals by their position. */
+    assert(st != KL_OK || results->count - results_count == parsed.count);
 out:
     if (st != KL_OK) {
         cut(&batch->ops, ops_len);

@@ -7,6 +7,8 @@
 #include "server/core/apply/topology.h"
 #include "server/core/query/query.h"
 
+#include <assert.h>
+
 static struct kl_key moves_key(void)
 {
     return (struct kl_key){.bytes = {'M'}, .len = 1};
@@ -260,6 +262,7 @@ static enum kl_status follow(struct kl_txn *txn, const Kluis__Store__MoveRecord 
     Kluis__Store__ClaimRecord *claim = NULL;
     enum kl_status st = load_claim(txn, move, &claim);
 
+    assert(move->phase == KL_MOVE_IS(CLEANING));
     if (claim != NULL) {
         claim->group = move->to_group;
         claim->move_epoch = move->epoch;

@@ -13,6 +13,8 @@
 #include "server/core/apply/pending.h"
 #include "server/core/move/apply.h"
 
+#include <assert.h>
+
 enum kl_status kl_find_target(struct kl_txn *txn, uint32_t kind, const char *vault,
                               const char *name, struct kl_target *target, struct kl_outcome *out)
 {
@@ -99,6 +101,7 @@ static void chain(const struct kl_txn *txn, const Kluis__Store__ObjectRecord *ob
 {
     static const uint8_t none[KL_ID_LEN];
 
+    assert(object->deleted_ms == 0 && object->version_count < KL_VERSIONS_MAX);
     if (kl_log_level(txn) >= KL_LEVEL_3) {
         /* The cast is safe: packing only reads the bytes. */
         version->previous = object->version_count != 0

@@ -1,6 +1,8 @@
 /* Deletes and recovers a certificate that has only a pending signing request (see pending.h). */
 #include "server/core/apply/pending.h"
 
+#include <assert.h>
+
 static bool placeholder_valid(const struct kl_txn *txn, const Kluis__Log__ObjectDelete *op)
 {
     const Kluis__Log__ObjectSet *set = op->placeholder;
@@ -97,6 +99,8 @@ enum kl_status kl_pending_recover(struct kl_txn *txn, const struct kl_target *t,
     const struct kl_bytes vault_id = kl_pb_bytes(t->vault->vault_id);
     enum kl_status st = kl_version_drop_all(txn, t->object);
 
+    /* Only a placeholder may lose its versions without a purge. */
+    assert(t->object->pending && t->object->deleted_ms != 0);
     if (st != KL_OK) {
         return st;
     }

@@ -13,12 +13,15 @@
 
 #include "server/core/move/apply.h"
 
+#include <assert.h>
+
 enum kl_status kl_purge_object(struct kl_txn *txn, struct kl_bytes vault_id, uint32_t kind,
                                const char *name, const Kluis__Store__ObjectRecord *object)
 {
     Kluis__Store__GarbageRecord garbage = KLUIS__STORE__GARBAGE_RECORD__INIT;
     struct kl_bytes object_id = kl_pb_bytes(object->object_id);
 
+    assert(object->deleted_ms != 0);
     if (object->version_count <= KL_PURGE_INLINE_MAX && !object->versions_apart) {
         enum kl_status st = kl_version_drop_all(txn, object);
 

@@ -12,6 +12,8 @@
 #include "server/core/move/apply.h"
 #include "server/core/records/firewall.h"
 
+#include <assert.h>
+
 enum kl_status kl_load_vault(struct kl_txn *txn, const char *name, Kluis__Store__VaultRecord **out)
 {
     Kluis__Store__VaultRecord *vault = NULL;
@@ -233,10 +235,12 @@ enum kl_status kl_purge_vault(struct kl_txn *txn, const Kluis__Store__VaultRecor
     Kluis__Store__OutboxRecord outbox = KLUIS__STORE__OUTBOX_RECORD__INIT;
     Kluis__Store__GarbageRecord garbage = KLUIS__STORE__GARBAGE_RECORD__INIT;
     struct kl_bytes id = kl_pb_bytes(vault->vault_id);
-    /* Below feature level 11, an unfinished restore into the vault stays until its own deadline. */
-    enum kl_status st =
-        kl_log_level(txn) >= KL_LEVEL_11 ? kl_staged_vault_discard(txn, vault->vault_id) : KL_OK;
+    enum kl_status st;
 
+    assert(vault->deleted_ms != 0);
+    assert(!vault->purge_protection || txn->time_ms >= vault->purge_ms);
+    /* Below feature level 11, an unfinished restore into the vault stays until its own deadline. */
+    st = kl_log_level(txn) >= KL_LEVEL_11 ? kl_staged_vault_discard(txn, vault->vault_id) : KL_OK;
     st = st == KL_OK ? kl_move_vault_purged(txn, id) : st;
     if (st != KL_OK) {
         return st;

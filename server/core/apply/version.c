@@ -11,6 +11,8 @@
 
 #include "server/core/move/apply.h"
 
+#include <assert.h>
+
 enum { LINKS_JOINED_MAX = 64 }; /* the most chain links that one purge merges */
 
 static struct kl_key place_of(ProtobufCBinaryData object_id, ProtobufCBinaryData version_id)
@@ -244,6 +246,7 @@ static enum kl_status purge(struct kl_txn *txn, ProtobufCBinaryData object_id,
     Kluis__Store__DeletedVersionRecord link = KLUIS__STORE__DELETED_VERSION_RECORD__INIT;
     struct kl_key version;
 
+    assert(!is_link(record));
     if (!kl_key_at(kl_pb_bytes(record->position), &version)) {
         return KL_CORRUPT;
     }

@@ -15,6 +15,8 @@
 
 #include "common/alloc.h"
 
+#include <assert.h>
+
 enum {
     BATCH_BYTES = 384 << 10,                       /* a batch ends once it has this size */
     BATCH_BYTES_MAX = KL_COMMAND_MAX - (8u << 10), /* it never exceeds this size */
@@ -483,6 +485,7 @@ enum kl_status kl_move_put(struct kl_txn *txn, Kluis__Log__MoveState *move,
     const uint64_t lead_ms = txn->time_ms > batch->source_ms ? txn->time_ms - batch->source_ms : 0;
     enum kl_status st = KL_OK;
 
+    assert(move->phase == KL_MOVE_PHASE(STAGING) && !move->fenced);
     if (batch->number != move->batches || batch->source_index < move->source_index ||
         move->failure[0] != 0) {
         return KL_OK;

@@ -11,6 +11,8 @@
 #include "server/core/move/parts.h"
 #include "server/core/records/feed.h"
 
+#include <assert.h>
+
 #define ACTION(name) KLUIS__LOG__COPY_STEP__ACTION__##name
 
 static bool is_hidden(const Kluis__Log__MoveState *state)
@@ -142,6 +144,7 @@ static enum kl_status keep(struct kl_txn *txn, const Kluis__Log__CopyStep *op,
 {
     enum kl_status st;
 
+    assert(move->fenced);
     if (move->epoch != op->epoch || !kl_pb_eq(move->claim_id, op->claim_id)) {
         return kl_refuse(out, KL_CHANGED, NULL);
     }
@@ -164,6 +167,7 @@ static enum kl_status discard(struct kl_txn *txn, const Kluis__Log__CopyStep *op
     const bool has_feed = move->phase == KL_MOVE_PHASE(SWITCHED) && !move->missing;
     Kluis__Store__OutboxRecord outbox = KLUIS__STORE__OUTBOX_RECORD__INIT;
 
+    assert(move->fenced);
     if (kl_pb_eq(op->claim_id, move->claim_id)) {
         outbox.name = move->vault;
         outbox.vault_id = move->claim_id;

@@ -4,6 +4,8 @@
  */
 #include "server/core/move/parts.h"
 
+#include <assert.h>
+
 enum {
     TRIM_MAX = 16384, /* the most journal entries that one TRIM removes */
     SWEEP_MAX = KL_COLLECT_BUDGET_MAX,
@@ -42,6 +44,7 @@ static size_t trim(struct kl_txn *txn, Kluis__Log__MoveState *move, uint64_t unt
 
 enum kl_status kl_move_cancel(struct kl_txn *txn, Kluis__Log__MoveState *move, const char *failure)
 {
+    assert(move->phase == KL_MOVE_PHASE(COPYING) || move->phase == KL_MOVE_PHASE(SWITCHED));
     move->phase = KL_MOVE_PHASE(CANCELLED);
     move->failure = text(failure);
     move->frozen_until_ms = 0;
@@ -67,6 +70,8 @@ static enum kl_status give_up(struct kl_txn *txn, Kluis__Log__MoveState *move)
     const bool switched = move->phase == KL_MOVE_PHASE(SWITCHED);
     enum kl_status st;
 
+    /* A move never removes a copy that this group serves, or that awaits an operator. */
+    assert((switched || move->phase == KL_MOVE_PHASE(STAGING)) && !move->fenced);
     move->phase = switched ? KL_MOVE_PHASE(MOVED) : KL_MOVE_PHASE(DISCARDED);
     move->sweeping = true;
     move->cursor = NULL;
@@ -189,6 +194,7 @@ static enum kl_status replace_older(struct kl_txn *txn, const Kluis__Log__MoveSt
 {
     enum kl_status st = KL_OK;
 
+    assert(older->fenced || older->epoch < fresh->epoch);
     if (older->fenced) {
         fresh->failure = text(KL_MOVE_FAILED_FENCED);
         out->move = fresh;
@@ -298,6 +304,7 @@ static enum kl_status switch_over(struct kl_txn *txn, Kluis__Log__MoveState *mov
     Kluis__Store__VaultRecord *vault = NULL;
     enum kl_status st = kl_load_vault(txn, move->vault, &vault);
 
+    assert(move->phase == KL_MOVE_PHASE(COPYING) && move->freezes != 0);
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_CORRUPT : st;
     }
@@ -318,6 +325,7 @@ static enum kl_status activate(struct kl_txn *txn, const Kluis__Log__MoveStep *o
     enum kl_status st = kl_txn_load(txn, kl_key_vault_hidden(move->vault),
                                     &kluis__store__vault_record__descriptor, &vault);
 
+    assert(move->phase == KL_MOVE_PHASE(STAGING));
     if (st == KL_NOT_FOUND || !move->cursor->compare_done || move->cursor->journal != op->journal) {
         return st == KL_OK || st == KL_NOT_FOUND ? kl_refuse(out, KL_CHANGED, "journal") : st;
     }
@@ -368,6 +376,7 @@ static enum kl_status next_step(struct kl_txn *txn, const Kluis__Log__MoveStep *
     const bool staging = move->phase == KL_MOVE_PHASE(STAGING);
     enum kl_status st = KL_OK;
 
+    assert(move->epoch == op->epoch && kl_move_is_open(move) && !move->fenced);
     if (move->sweeping) {
         st = op->action == KL_MOVE_ACTION(SWEEP) ? sweep(txn, move, out) : KL_OK;
     } else if (move->phase == KL_MOVE_PHASE(COPYING)) {

@@ -37,6 +37,7 @@ static struct kl_txn_slot *slot_of(const struct kl_txn *txn, struct kl_bytes key
 {
     size_t mask = txn->slots_n - 1;
 
+    assert(txn->slots_used < txn->slots_n);
     for (size_t i = hash & mask;; i = (i + 1) & mask) {
         struct kl_txn_slot *slot = &txn->slots[i];
         struct kl_bytes other;
