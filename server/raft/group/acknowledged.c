@@ -22,6 +22,8 @@
 
 #include "server/runtime/log.h"
 
+#include <assert.h>
+
 bool kl_acked_is_lost(const struct kl_acked_index *p, const struct kl_acked_case *c)
 {
     uint64_t must_have = p->term == c->term ? c->match : 0;
@@ -78,6 +80,7 @@ void kl_group_note_acked(struct kl_group *g, uint64_t node, uint64_t stored)
     uint64_t last = raft_last_index(&g->raft);
     uint64_t committed = g->raft.configuration_uncommitted_index == 0 ? g->raft.commit_index : 0;
 
+    assert(g->lead_term != 0);
     kl_acked_note(acked_index_of(g, node), g->lead_term, configuration(&g->raft),
                   stored < last ? stored : last, committed, kl_group_now_us(g));
 }

@@ -116,6 +116,7 @@ enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len
         kl_kv_close(kv);
         return st;
     }
+    assert(g->kv == NULL);
     g->kv = kv;
     atomic_store(&g->applied, applied == NULL ? 0 : applied->index);
     g->applied_ms = applied == NULL ? 0 : applied->time_ms;
@@ -128,6 +129,7 @@ enum kl_status kl_group_store_open(struct kl_group *g, char *err, size_t err_len
 
 void kl_group_store_close(struct kl_group *g)
 {
+    assert(kl_group_gate_empty(g));
     kl_group_pins_drop(g);
     kl_request_ids_done(&g->ids);
     assignments_drop(g);
@@ -217,6 +219,9 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     struct kl_entry entry;
     enum kl_status st;
 
+    /* An entry is applied only once, and never overtakes one that waits for disk space. */
+    assert(index > atomic_load(&g->applied));
+    assert(g->backlog == NULL || g->backlog->index == index);
     kl_group_view(g, &newest);
     newest.view.scan = newest_scan;
     kl_results_init(&results);
@@ -354,6 +359,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     if (g->dead) {
         return 0; /* the process is exiting; the entry is applied after the restart */
     }
+    assert(index <= g->raft.commit_index);
     entry_count(g, buf->len);
     if (index <= atomic_load(&g->applied)) {
         return 0; /* the store may be newer than the snapshot that Raft started from */

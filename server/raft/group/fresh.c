@@ -235,6 +235,7 @@ static void ask(struct kl_group *g, uint64_t now)
     Kluis__Peer__Confirm body = KLUIS__PEER__CONFIRM__INIT;
     Kluis__Peer__Message m = KLUIS__PEER__MESSAGE__INIT;
 
+    assert(leads(g));
     body.term = g->lead_term;
     body.asked_us = now;
     m.body_case = KLUIS__PEER__MESSAGE__BODY_CONFIRM;

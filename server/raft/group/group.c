@@ -90,6 +90,8 @@ static void led(struct kl_group *g)
 {
     struct raft *r = &g->raft;
 
+    /* The previous term as leader has left nothing behind. */
+    assert(g->flights == NULL && atomic_load(&g->lease_until_us) == 0);
     g->lead_term = r->current_term;
     g->lead_us = kl_group_now_us(g);
     g->lead_floor = raft_last_index(r);
@@ -135,6 +137,7 @@ static void leadership(struct kl_group *g)
     if (r->state == RAFT_LEADER && g->lead_term == 0) {
         led(g);
     }
+    assert(g->lead_term == (r->state == RAFT_LEADER ? r->current_term : 0));
     if (g->lead_term != 0 && !g->ready && r->last_applied >= g->lead_floor && g->backlog == NULL) {
         g->ready = true;
         g->changed = true;
@@ -485,6 +488,21 @@ void kl_group_peer(struct kl_group *g, uint64_t node, bool connected)
 
 /* ---- the group's step ---- */
 
+/* Checks what holds between two steps, whatever the peers, the disk and the clocks have done. */
+static void assert_invariants(const struct kl_group *g)
+{
+    assert(g->lead_term != 0 || !g->ready);
+    /* A lease needs the writes of all earlier leaders, and a term without a transfer. */
+    assert(atomic_load(&g->lease_until_us) == 0 || (g->ready && g->lease_off_term != g->lead_term));
+    /* Proposals fail when their term ends, because another entry may take their index. */
+    assert(g->flights == NULL || g->flights->term == g->lead_term);
+    /* A count that outlived its list would delay or block writes permanently. */
+    assert(g->flights != NULL || (g->flights_bytes == 0 && g->flights_awaited == 0));
+    assert(g->queue != NULL || (g->queue_bytes == 0 && g->queue_awaited == 0));
+    assert(g->backlog != NULL || g->backlog_bytes == 0);
+    assert(g->steers != NULL || (g->steers_n == 0 && g->step == KL_STEP_IDLE));
+}
+
 void kl_group_step(struct kl_group *g)
 {
     if (g->dead || g->closing || !g->started) {
@@ -517,6 +535,7 @@ void kl_group_step(struct kl_group *g)
     if (g->dead) {
         return;
     }
+    assert_invariants(g);
     kl_group_stall_step(g);
     kl_group_publish(g);
     if (g->changed && !g->dead) {
@@ -736,6 +755,7 @@ static void close_finish(void *arg)
     void (*done)(void *) = g->closed;
     void *done_arg = g->closed_arg;
 
+    assert(g->closing && !g->raft_open);
     if (g->works != 0 || !kl_group_gate_empty(g)) {
         g->host->post(g->host->ctx, g, close_finish, g);
         return;

@@ -12,6 +12,7 @@
 
 #include "common/alloc.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -200,6 +201,7 @@ static void transfer_start(struct kl_group *g, struct kl_steer *s)
     const uint64_t gap_ms = g->options.election_timeout_ms / 2;
     int rv;
 
+    assert(g->step == KL_STEP_SETTLING && g->step_term == g->lead_term);
     g->lease_off_term = g->lead_term;
     kl_group_lease_drop(g);
     g->timeout_now_sent = false;
@@ -289,6 +291,7 @@ static void transfer_step(struct kl_group *g, const struct kl_steer *s)
     uint64_t leader = atomic_load(&g->leader);
 
     if (g->lead_term == g->step_term) {
+        assert(atomic_load(&g->lease_until_us) == 0);
         if (raft_transferee(&g->raft) != 0) {
             if (waited < allowance_us(g, s->node)) {
                 kl_io_wrapper_prolong_transfer(&g->io_wrapper);
@@ -363,6 +366,8 @@ static void change_submit(struct kl_group *g, struct kl_steer *s)
 {
     int rv;
 
+    /* A leader may change the members only after it has committed an entry of its own term. */
+    assert(g->step_term == g->lead_term && g->raft.last_applied >= g->step_index);
     if (change_holds(g, s)) {
         steer_finish(g, s->change == KL_MEMBER_ADD ? KL_ALREADY_EXISTS : KL_OK);
         return;

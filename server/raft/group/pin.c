@@ -17,6 +17,8 @@
 #include "server/raft/group/compare_pin.h"
 #include "server/runtime/log.h"
 
+#include <assert.h>
+
 enum { IDLE_MIN_MS = 30000 }; /* a running backup may wait this long for one page */
 
 void kl_group_pins_init(struct kl_group *g)
@@ -248,6 +250,7 @@ enum kl_status kl_group_read_pinned(struct kl_group *g, const uint8_t id[KL_ID_L
 
 void kl_group_read_pinned_end(struct kl_group *g, struct kl_read *read)
 {
+    assert(read->epoch < KL_PINS_MAX);
     read->store = (struct kl_kv_view){NULL, NULL};
     atomic_store(&g->pins[read->epoch].read_us, kl_group_now_us(g));
     atomic_fetch_sub(&g->pins[read->epoch].users, 1);

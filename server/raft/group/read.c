@@ -36,7 +36,9 @@ bool kl_group_gate_enter(struct kl_group *g)
 
 void kl_group_gate_leave(struct kl_group *g)
 {
-    atomic_fetch_sub(&g->gate, 1);
+    const uint64_t readers = atomic_fetch_sub(&g->gate, 1) & ~KL_GATE_SHUT;
+
+    assert(readers != 0);
 }
 
 void kl_group_gate_shut(struct kl_group *g)
@@ -215,6 +217,8 @@ enum kl_status kl_group_read_end(struct kl_group *g, struct kl_read *read)
 {
     bool held = lease_holds(g) && atomic_load(&g->epoch) == read->epoch;
 
+    /* Epochs only rise, so an equal epoch proves that the lease was never dropped. */
+    assert(read->epoch <= atomic_load(&g->epoch));
     kl_group_read_local_end(g, read);
     return held ? KL_OK : KL_UNAVAILABLE;
 }

@@ -26,6 +26,8 @@
 #include "server/raft/group/compare_pin.h"
 #include "server/runtime/log.h"
 
+#include <assert.h>
+
 enum { BARRIER_MS = 1000, HASTY_RETRY_MS = 100 };
 
 static uint64_t part_us(const struct kl_group *g, unsigned part)
@@ -248,6 +250,7 @@ static void store_done(void *arg)
     struct kl_group *g = arg;
     struct kl_shred *s = &g->shred;
 
+    assert(s->busy && s->step == KL_SHRED_STORE);
     kl_group_worked(g);
     kl_group_gate_leave(g);
     s->busy = false;

@@ -1,6 +1,7 @@
 /* Publishes a group's status to other threads without a lock. */
 #include "server/raft/group/impl.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -37,6 +38,7 @@ void kl_group_publish(struct kl_group *g)
     const uint64_t *from = (const uint64_t *)(const void *)&s;
     uint64_t version = atomic_load_explicit(&g->version, memory_order_relaxed);
 
+    assert(version % 2 == 0);
     kl_group_lag_note(g);
     memset(&s, 0, sizeof s);
     s.id = g->options.id;

@@ -284,6 +284,7 @@ static void append_done(struct raft_io_append *sub, int status)
     struct append *a = (struct append *)sub;
     struct kl_io_wrapper *w = a->w;
 
+    assert(w->appends != 0);
     w->appends--;
     if (a->began_us != 0) {
         note_sync(w, a->began_us);

@@ -130,6 +130,8 @@ static struct kl_stream_in *in_new(struct kl_group *g, uint64_t from, uint64_t i
     s->key = KL_BUF(KL_PEER_MESSAGE_MAX);
     s->queue_tail = &s->queue;
     s->heard_us = kl_group_now_us(g);
+    /* All streams would share one staged store. */
+    assert(g->in == NULL);
     g->in = s;
     return s;
 }
@@ -211,6 +213,7 @@ static void open_work(void *arg)
  * stream has ended. */
 static bool job_ended(struct kl_stream_in *s)
 {
+    assert(s->working && s->g->in == s);
     kl_group_worked(s->g);
     s->working = false;
     chunk_free(s->job.chunk);
@@ -404,6 +407,8 @@ static void chunk_start(struct kl_stream_in *s)
     if (c == NULL || s->working || s->state != IN_RECEIVING) {
         return;
     }
+    /* kl_stream_on_chunk() queues only consecutive chunks. */
+    assert(s->kv != NULL && c->message->stream_chunk->seq == s->seq + 1);
     s->queue = c->next;
     if (s->queue == NULL) {
         s->queue_tail = &s->queue;

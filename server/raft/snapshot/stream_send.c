@@ -109,6 +109,7 @@ static enum kl_status place_copy(const struct place *from, struct place *to)
 
 static void unpin(struct kl_stream_out *s)
 {
+    assert(!s->working);
     if (s->store.snap != NULL) {
         kl_kv_snap_free(s->store.kv, s->store.snap);
         s->store.snap = NULL;
@@ -569,9 +570,12 @@ static void out_step(struct kl_stream_out *s, uint64_t now)
         if (silent > retry && now - s->told_us > retry) {
             offer(s); /* the receiver may have restarted and forgotten the stream */
         }
+        assert(s->acked <= s->at.seq);
         if (now < s->paused_until_us) {
             kl_group_due(s->g, s->paused_until_us);
         } else if (!s->working && !s->last_sent && s->at.seq - s->acked < s->credit) {
+            /* Without its snapshot, the stream would mix the states of several indexes. */
+            assert(s->store.snap != NULL);
             s->working = true;
             s->began_us = now;
             kl_group_work(s->g, chunk_work, chunk_done, s);

@@ -477,11 +477,13 @@ static void adopt(void *arg)
     struct kl_group *g = a->g;
     char err[512];
 
+    kl_group_gate_shut(g);
     kl_group_store_close(g);
     a->status = g->options.store_adopt(g->host->ctx, g);
     if (a->status == KL_OK) {
         a->status = kl_group_store_open(g, err, sizeof err);
     }
+    kl_group_gate_open(g);
     atomic_fetch_add(&a->done, 1);
 }
 
