@@ -716,13 +716,14 @@ static void clear_ended(struct kl_move_driver *d, const Kluis__Store__MovesRecor
     }
 }
 
-void kl_move_driver_tick(struct kl_move_driver *d)
+enum kl_status kl_move_driver_tick(struct kl_move_driver *d)
 {
     const bool may_evacuate = atomic_load(&d->evacuation.state) != WAITING;
     Kluis__Store__MovesRecord *moves = NULL;
     bool idle[KL_MOVES_RUNNING_MAX];
     struct kl_group_status status;
     struct kl_read read;
+    enum kl_status st;
 
     /* A job acts only if its proposal ended before the snapshot, which then shows its effect. */
     for (size_t i = 0; i < KL_MOVES_RUNNING_MAX; i++) {
@@ -731,12 +732,14 @@ void kl_move_driver_tick(struct kl_move_driver *d)
     kl_group_status(d->o.group, &status);
     if (!status.ready) {
         clear_ended(d, NULL, idle);
-        return;
+        return KL_OK;
     }
-    if (kl_group_read_local(d->o.group, &read) != KL_OK) {
-        return;
+    st = kl_group_read_local(d->o.group, &read);
+    if (st != KL_OK) {
+        return st;
     }
-    if (kl_core_moves(&read.view, &moves) == KL_OK) {
+    st = kl_core_moves(&read.view, &moves);
+    if (st == KL_OK) {
         clear_ended(d, moves, idle);
         for (size_t i = 0; i < moves->n_moves; i++) {
             if (!kl_move_has_ended(moves->moves[i])) {
@@ -749,6 +752,7 @@ void kl_move_driver_tick(struct kl_move_driver *d)
         kl_pb_wipe_free(&moves->base, &kl_pb_allocator);
     }
     kl_group_read_local_end(d->o.group, &read);
+    return st;
 }
 
 enum kl_status kl_move_driver_new(const struct kl_move_driver_options *options,

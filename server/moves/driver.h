@@ -45,8 +45,8 @@ struct kl_move_driver_options {
 KL_MUST_USE enum kl_status kl_move_driver_new(const struct kl_move_driver_options *options,
                                               struct kl_move_driver **out);
 /* Starts the steps that are due. Call it from one thread at a time, about ten times a second and
- * after each wake(). */
-void kl_move_driver_tick(struct kl_move_driver *driver);
+ * after each wake(). Returns the result of reading the moves from the local replica. */
+enum kl_status kl_move_driver_tick(struct kl_move_driver *driver);
 /* Releases the driver. If calls or proposals are in progress, the last one frees the memory.
  * Accepts NULL. */
 void kl_move_driver_free(struct kl_move_driver *driver);

@@ -227,7 +227,8 @@ bool kl_node_check_fixed(const struct kl_config *config, uint16_t group,
  * cannot tell until its replica of the metadata group has caught up. */
 static bool regions_apply(struct kl_node *node)
 {
-    return !kl_join_is_adopted(node->join) && (node->data.initial || kl_node_has_caught_up(node)) &&
+    return !kl_join_is_adopted(node->join) &&
+           (node->data.initial || kl_env_has_caught_up(&node->env)) &&
            kl_node_read_layout(node)->topology->revision == 0;
 }
 

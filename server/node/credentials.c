@@ -123,7 +123,18 @@ enum kl_status kl_node_open_credentials(struct kl_node *node, char *err, size_t 
         node->web_tls = tls.web;
     }
     if (st == KL_OK && !kl_config_self(c)->witness) {
-        st = kl_seal_manager_new(node, &node->seal_manager, err, err_len);
+        const struct kl_seal_manager_options o = {
+            .env = &node->env,
+            .config = c,
+            .hsm = node->hsm,
+            .state = &node->seal,
+            .dispatch = &node->dispatch,
+            .peers = &node->peers,
+            .rotation = &node->rotation,
+            .cannot_serve = kl_node_cannot_serve,
+        };
+
+        st = kl_seal_manager_new(&o, &node->seal_manager, err, err_len);
     }
     if (st == KL_OK && c->geography_key_file[0] != 0) {
         st = kl_key_file_read(c->geography_key_file, key, err, err_len);
@@ -687,10 +698,10 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     memcpy(node->config.cert_file, config->cert_file, sizeof config->cert_file);
     memcpy(node->config.ca_file, config->ca_file, sizeof config->ca_file);
     memcpy(node->config.https_cert_file, config->https_cert_file, sizeof config->https_cert_file);
-    kl_reconciler_configure(node->reconciler, config);
     kl_webhooks_configure(node->webhooks, config);
     kl_join_configure(node->join, config);
     if (node->seal_manager != NULL) {
+        kl_backups_configure(node->backups, config);
         kl_seal_manager_configure(node->seal_manager, config);
     }
     adopt_https(node, config, &https);

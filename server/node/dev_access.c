@@ -286,7 +286,7 @@ static enum kl_status read_tenant(struct setup *s, char tenant[KL_UUID_LEN + 1])
 /* Checks that the cluster can store principals. A new cluster raises its level by itself. */
 static enum kl_status check_level(struct setup *s)
 {
-    const uint32_t level = kl_node_level_here(s->node, 0);
+    const uint32_t level = kl_env_level(&s->node->env, 0);
 
     if (level < KL_LEVEL_NEWEST && atomic_load(&s->node->newborn)) {
         (void)snprintf(s->err, s->err_len, "the new cluster has not raised its feature level");

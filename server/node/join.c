@@ -229,9 +229,7 @@ static enum kl_status ask_patiently(const struct asker *a, struct question *q,
         if (st == KL_OK || !again || kl_real_clock.mono_us(kl_real_clock.ctx) >= until_us) {
             return st;
         }
-        (void)pthread_mutex_lock(&q->lock);
-        (void)kl_node_wait_us(&q->wake, &q->lock, PAUSE_MS * UINT64_C(1000));
-        (void)pthread_mutex_unlock(&q->lock);
+        kl_node_sleep_ms(PAUSE_MS);
     }
 }
 
@@ -253,7 +251,7 @@ enum kl_status kl_join_ask(struct kl_config *config, struct kl_buf *packed, enum
     if (st != KL_OK) {
         return st;
     }
-    kl_node_cond_init(&q.wake);
+    (void)pthread_cond_init(&q.wake, NULL);
     st = kl_net_new(&a.net);
     if (st == KL_OK) {
         st = ask_patiently(&a, &q, exit_code, err, err_len);

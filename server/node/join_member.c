@@ -174,7 +174,7 @@ static enum kl_status describe(struct kl_node *node, const char *settings, struc
     struct kl_read read;
     enum kl_status st;
 
-    if (host == NULL || !atomic_load(&node->own_known) || !kl_node_has_caught_up(node) ||
+    if (host == NULL || !atomic_load(&node->own_known) || !kl_env_has_caught_up(&node->env) ||
         kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
         return KL_UNAVAILABLE;
     }
@@ -237,7 +237,7 @@ enum kl_status kl_join_introduce(void *ctx, uint64_t node_id, struct kl_buf *out
     }
     kl_config_shared(&node->config, false, settings);
     st = is_removed(node, node->view.node_id) ? KL_UNAVAILABLE
-         : kl_node_has_caught_up(node)        ? describe(node, settings, out)
+         : kl_env_has_caught_up(&node->env)   ? describe(node, settings, out)
                                               : describe_stored(node, settings, out);
     if (st == KL_NOT_FOUND) {
         /* A new cluster stores its topology a moment after all its nodes have started. */

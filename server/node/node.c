@@ -10,6 +10,7 @@
 #include "server/node/metrics/monitor.h"
 #include "server/node/proxies.h"
 #include "server/node/redeemer.h"
+#include "server/node/tasks/copies.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/replicas.h"
 #include "server/node/tasks/webhooks.h"
@@ -33,7 +34,7 @@ enum {
 _Static_assert((int)KL_CONFIG_EMERGENCY_AFTER_PCT == (int)KL_EMERGENCY_AFTER_PCT,
                "the configuration must be checked against the dispatcher's delay");
 
-static void sleep_ms(unsigned ms)
+void kl_node_sleep_ms(unsigned ms)
 {
     struct timespec t = {ms / 1000, (long)(ms % 1000) * 1000000L};
 
@@ -94,12 +95,8 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     node->view.hsm = node->hsm;
     o.authority = node->authority;
     node->view.seal = node->seal_manager == NULL ? NULL : kl_seal_manager_view(node->seal_manager);
-    st = st == KL_OK ? kl_rotation_new(node, &node->rotation) : st;
-    st = st == KL_OK ? kl_issuers_new(node, &node->issuers) : st;
-    st = st == KL_OK ? kl_webhooks_new(node, &node->webhooks) : st;
-    st = st == KL_OK ? kl_replicas_new(node, &node->replicas) : st;
-    st = st == KL_OK ? kl_verifier_new(node, &node->verifier) : st;
     st = st == KL_OK ? kl_dispatch_new(&o, &node->dispatch) : st;
+    st = st == KL_OK ? kl_node_add_tasks(node) : st;
     if (st == KL_OK) {
         st = kl_auth_new(c->principals, c->principals_n, &auth);
     }
@@ -203,6 +200,7 @@ static enum kl_status open_network(struct kl_node *node, enum kl_exit *exit_code
         st = open_clock(node);
     }
     if (st == KL_OK) {
+        node->env.clock = kl_node_clock_agreed(node->clock);
         st = kl_fitness_new(node->view.node_id, node->config.election_timeout_ms, KL_VIEW_LEASE_US,
                             &node->fitness);
     }
@@ -261,10 +259,19 @@ static enum kl_status open_listeners(struct kl_node *node, enum kl_exit *exit_co
         st = open_gate(node, err, err_len);
     }
     if (st == KL_OK) {
+        const struct kl_watchdog_options o = {
+            .env = &node->env,
+            .fitness = node->fitness,
+            .peers = node->peers,
+            .dispatch = node->dispatch,
+            .rpc = node->rpc,
+            .gate = node->gate,
+        };
+
         *exit_code = KL_EXIT_INTERNAL;
-        st = kl_watchdog_start(node, &node->watchdog);
+        st = kl_watchdog_new(&o, &node->watchdog);
     }
-    return st;
+    return st == KL_OK ? kl_runner_start(node->env.runner) : st;
 }
 
 enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **out,
@@ -276,7 +283,9 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
     if (node != NULL) {
         node->config = *config;
     }
-    if (node == NULL || kl_join_new(&node->config, &node->join) != KL_OK) {
+    if (node == NULL || kl_node_init_env(node) != KL_OK ||
+        kl_join_new(&node->config, &node->join) != KL_OK) {
+        kl_runner_free(node == NULL ? NULL : node->env.runner);
         kl_free(node);
         *exit_code = KL_EXIT_INTERNAL;
         (void)snprintf(err, err_len, "out of memory");
@@ -298,13 +307,7 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
     }
     if (st == KL_OK) {
         *exit_code = KL_EXIT_INTERNAL;
-        st = node->seal_manager == NULL ? KL_OK : kl_seal_manager_start(node->seal_manager);
-        st = st == KL_OK ? kl_reconciler_start(node, &node->reconciler) : st;
-        st = st == KL_OK ? kl_node_moves_start(node, &node->moves) : st;
-        st = st == KL_OK ? kl_replicas_start(node->replicas) : st;
-        st = st == KL_OK ? kl_issuers_start(node->issuers) : st;
-        st = st == KL_OK ? kl_webhooks_start(node->webhooks) : st;
-        st = st == KL_OK ? kl_verifier_start(node->verifier) : st;
+        st = kl_node_start_tasks(node);
         atomic_store(&node->started, st == KL_OK);
     }
     if (st == KL_OK) {
@@ -363,7 +366,7 @@ static bool group_served(struct kl_node *node, size_t i)
 
 bool kl_node_is_ready(struct kl_node *node)
 {
-    bool ready = atomic_load(&node->unsealed) || node->view.witness;
+    bool ready = atomic_load(&node->seal.unsealed) || node->view.witness;
 
     for (size_t i = 0; ready && i < KL_GROUPS_MAX; i++) {
         ready = !atomic_load(&node->expected[i]) || group_served(node, i);
@@ -404,17 +407,55 @@ static void hand_over(struct kl_node *node)
             }
         }
         if (leads) {
-            sleep_ms(POLL_MS);
+            kl_node_sleep_ms(POLL_MS);
         }
     }
+}
+
+static void free_node(struct kl_node *node)
+{
+    kl_dispatch_free(node->dispatch);
+    kl_redeemer_free(node->redeemer);
+    kl_authority_free(node->authority);
+    kl_login_throttle_free(node->view.login_throttle);
+    kl_login_throttle_free(node->view.sign_on_throttle);
+    kl_pkey_cache_free(node->view.pkeys);
+    kl_reconciler_free(node->reconciler);
+    kl_backups_free(node->backups);
+    kl_peers_free(node->peers);
+    kl_fitness_free(node->fitness);
+    kl_net_free(node->net);
+    kl_join_free(node->join);
+    kl_pool_free(node->pool);
+    /* Late replies may use a task, the runner or the clock until the pool has ended. */
+    kl_node_free_closed(node);
+    kl_replicas_free(node->replicas);
+    kl_rotation_free(node->rotation);
+    kl_node_moves_free(node->moves);
+    kl_node_copies_free(node->copies);
+    kl_issuers_free(node->issuers);
+    kl_webhooks_free(node->webhooks);
+    kl_verifier_free(node->verifier);
+    kl_free(node->watchdog);
+    kl_runner_free(node->env.runner);
+    kl_node_clock_free(node->clock);
+    kl_audit_free(node->audit);
+    kl_node_close_credentials(node);
+    kl_hsm_free(node->hsm);
+    kl_monitor_free(node->monitor);
+    kl_datadir_close(&node->data);
+    kl_node_topology_done(node);
+    (void)pthread_mutex_destroy(&node->peers_lock);
+    kl_free(node);
 }
 
 void kl_node_stop(struct kl_node *node)
 {
     atomic_store(&node->stopping, true);
+    kl_runner_stop(node->env.runner, KL_TASK_REPLICAS);
     kl_verifier_stop(node->verifier);
-    kl_node_moves_stop(node->moves);
-    kl_replicas_stop(node->replicas);
+    kl_runner_stop(node->env.runner, KL_TASK_MOVES);
+    kl_runner_stop(node->env.runner, KL_TASK_COPIES);
     if (node->rpc != NULL && node->view.nodes_n > 1) {
         hand_over(node);
     }
@@ -430,10 +471,11 @@ void kl_node_stop(struct kl_node *node)
     if (node->reconciler != NULL) {
         kl_reconciler_stop(node->reconciler);
     }
+    kl_backups_stop(node->backups);
     kl_issuers_stop(node->issuers);
     kl_webhooks_stop(node->webhooks);
-    kl_seal_manager_stop(node->seal_manager);
-    kl_watchdog_stop(node->watchdog);
+    kl_runner_stop(node->env.runner, KL_TASK_SEAL_MANAGER);
+    kl_runner_stop(node->env.runner, KL_TASK_WATCHDOG);
     kl_gate_free(node->gate);
     if (node->rpc != NULL) {
         kl_rpc_server_free(node->rpc);
@@ -442,31 +484,5 @@ void kl_node_stop(struct kl_node *node)
      * dropped. */
     kl_peers_stop(node->peers);
     kl_node_close_groups(node);
-    kl_dispatch_free(node->dispatch);
-    kl_redeemer_free(node->redeemer);
-    kl_authority_free(node->authority);
-    kl_login_throttle_free(node->view.login_throttle);
-    kl_login_throttle_free(node->view.sign_on_throttle);
-    kl_pkey_cache_free(node->view.pkeys);
-    kl_reconciler_free(node->reconciler);
-    kl_peers_free(node->peers);
-    kl_node_clock_free(node->clock);
-    kl_fitness_free(node->fitness);
-    kl_net_free(node->net);
-    kl_join_free(node->join);
-    kl_pool_free(node->pool);
-    kl_replicas_free(node->replicas);
-    kl_rotation_free(node->rotation);
-    kl_node_moves_free(node->moves);
-    kl_issuers_free(node->issuers);
-    kl_webhooks_free(node->webhooks);
-    kl_verifier_free(node->verifier);
-    kl_audit_free(node->audit);
-    kl_node_close_credentials(node);
-    kl_hsm_free(node->hsm);
-    kl_monitor_free(node->monitor);
-    kl_datadir_close(&node->data);
-    kl_node_topology_done(node);
-    (void)pthread_mutex_destroy(&node->peers_lock);
-    kl_free(node);
+    free_node(node);
 }

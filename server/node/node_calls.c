@@ -123,7 +123,8 @@ void kl_node_maintain_signing_keys(struct kl_node *node, const struct kl_view *m
     enum kl_key_step step = KL_KEYS_FINE;
     char name[KL_OBJECT_NAME_MAX + 1];
 
-    if (++node->token_rounds < KEY_CHECK_ROUNDS || now_ms == 0 || !atomic_load(&node->unsealed)) {
+    if (++node->token_rounds < KEY_CHECK_ROUNDS || now_ms == 0 ||
+        !atomic_load(&node->seal.unsealed)) {
         return;
     }
     node->token_rounds = 0;

@@ -2,6 +2,7 @@
  * changes, damage and fatal errors. */
 #include "server/node/node_parts.h"
 
+#include "common/alloc.h"
 #include "server/node/tasks/replicas.h"
 #include "server/runtime/log.h"
 
@@ -63,7 +64,7 @@ static void on_damaged(void *ctx, uint16_t group, enum kl_status status, const c
     /* A replica comparison reads all replicas at once, so exiting on damage that it finds could
      * stop a majority. Let the verifier report the damage instead. */
     if (kl_comparing_here()) {
-        kl_verifier_suspect(ctx, group);
+        kl_verifier_suspect(((struct kl_node *)ctx)->verifier, group);
         return;
     }
     (void)snprintf(text, sizeof text, "this node's replica of group %u cannot be used (%s)",
@@ -122,9 +123,11 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
 
 /* ---- opening and closing ---- */
 
-enum kl_status kl_node_start_group(struct kl_node *node, uint16_t group,
-                                   const struct kl_member *voters, size_t voters_n,
-                                   struct kl_host_uv **out, char *err, size_t err_len)
+/* Starts a replica, which receives no messages until publish_group(). If `voters` is not NULL, an
+ * empty log is bootstrapped with them. */
+static enum kl_status start_group(struct kl_node *node, uint16_t group,
+                                  const struct kl_member *voters, size_t voters_n,
+                                  struct kl_host_uv **out, char *err, size_t err_len)
 {
     const struct kl_config *c = &node->config;
     char dir[PATH_LEN];
@@ -164,7 +167,7 @@ enum kl_status kl_node_start_group(struct kl_node *node, uint16_t group,
     return kl_host_uv_start(&o, out, err, err_len);
 }
 
-void kl_node_publish_group(struct kl_node *node, uint16_t group, struct kl_host_uv *host)
+static void publish_group(struct kl_node *node, uint16_t group, struct kl_host_uv *host)
 {
     const size_t n = node->view.nodes_n;
 
@@ -203,9 +206,9 @@ static enum kl_status open_at_start(struct kl_node *node, uint16_t group, char *
             n++;
         }
     }
-    st = kl_node_start_group(node, group, first ? voters : NULL, n, &host, err, err_len);
+    st = start_group(node, group, first ? voters : NULL, n, &host, err, err_len);
     if (st == KL_OK) {
-        kl_node_publish_group(node, group, host);
+        publish_group(node, group, host);
     }
     return st;
 }
@@ -255,5 +258,100 @@ void kl_node_close_groups(struct kl_node *node)
         if (host != NULL) {
             kl_host_uv_stop(host);
         }
+    }
+}
+
+/* ---- changes while the node runs, which tasks/replicas.c decides ---- */
+
+struct kl_closed_replica {
+    struct kl_host_uv *host;
+    struct kl_closed_replica *older;
+};
+
+static enum kl_status open_replica(void *ctx, uint16_t group, const struct kl_member *first_voter,
+                                   char *err, size_t err_len)
+{
+    struct kl_node *node = ctx;
+    struct kl_host_uv *host = NULL;
+    enum kl_status st = start_group(node, group, first_voter, 1, &host, err, err_len);
+
+    if (st == KL_CORRUPT) {
+        kl_node_append_recovery_advice(node, err, err_len);
+        kl_log(KL_LOG_ERROR, "node", "this replica is damaged; exiting why=\"%s\"", err);
+        _exit(KL_EXIT_CORRUPT);
+    }
+    if (st == KL_OK) {
+        st = kl_datadir_note_groups(node->config.data_dir, &node->data, &group, 1, err, err_len);
+    }
+    if (st == KL_OK) {
+        publish_group(node, group, host);
+    } else if (host != NULL) {
+        kl_host_uv_stop(host);
+    }
+    return st;
+}
+
+static bool close_replica(void *ctx, uint16_t group)
+{
+    struct kl_node *node = ctx;
+    struct kl_closed_replica *closed = kl_malloc(sizeof *closed);
+
+    if (closed == NULL) {
+        return false;
+    }
+    atomic_store(&node->expected[group], false);
+    closed->host = atomic_exchange(&node->hosts[group], NULL);
+    closed->older = node->closed;
+    node->closed = closed;
+    kl_host_uv_retire(closed->host);
+    return true;
+}
+
+static enum kl_status shred_replica(void *ctx, uint16_t group, char *err, size_t err_len)
+{
+    struct kl_node *node = ctx;
+
+    return kl_datadir_shred_group(node->config.data_dir, &node->data, group, err, err_len);
+}
+
+static enum kl_status note_left(void *ctx, uint16_t group, const struct kl_datadir_left *left)
+{
+    return kl_datadir_note_left(((struct kl_node *)ctx)->config.data_dir, group, left);
+}
+
+static enum kl_status read_left(void *ctx, uint16_t group, struct kl_datadir_left *out)
+{
+    return kl_datadir_read_left(((struct kl_node *)ctx)->config.data_dir, group, out);
+}
+
+enum kl_status kl_node_add_replicas_task(struct kl_node *node)
+{
+    const struct kl_replicas_options o = {
+        .env = &node->env,
+        .region = kl_config_self(&node->config)->region,
+        .data_dir = node->config.data_dir,
+        .data = &node->data,
+        .fresh = node->fresh,
+        .registered = &node->own_known,
+        .generation = &node->own_generation,
+        .expected = node->expected,
+        .open = open_replica,
+        .close = close_replica,
+        .shred = shred_replica,
+        .note_left = note_left,
+        .read_left = read_left,
+    };
+
+    return kl_replicas_new(&o, &node->replicas);
+}
+
+void kl_node_free_closed(struct kl_node *node)
+{
+    while (node->closed != NULL) {
+        struct kl_closed_replica *closed = node->closed;
+
+        node->closed = closed->older;
+        kl_host_uv_stop(closed->host);
+        kl_free(closed);
     }
 }

@@ -16,7 +16,9 @@
 #include "server/node/node.h"
 #include "server/node/node_clock.h"
 #include "server/node/node_hsm.h"
+#include "server/node/tasks/backups.h"
 #include "server/node/tasks/moves.h"
+#include "server/node/tasks/reconciler.h"
 #include "server/node/tasks/rotation.h"
 #include "server/node/tasks/seal_manager.h"
 #include "server/node/tasks/watchdog.h"
@@ -24,8 +26,6 @@
 #include "server/peers/peers.h"
 #include "server/raft/group/fitness.h"
 #include "server/raft/host_uv.h"
-#include "server/retention/lifetime_runner.h"
-#include "server/retention/scheduler.h"
 #include "server/rpc/dispatch.h"
 #include "server/rpc/transport/rpc_server.h"
 #include "server/topology/topology.h"
@@ -66,9 +66,18 @@ struct kl_node_revision {
     struct kl_node_revision *older;
 };
 
+/* The state of the node's own work in the reconciler's rounds. Only that thread uses it. */
+struct kl_node_upkeep {
+    unsigned alone_ms; /* The time without any connected peer. */
+    uint64_t commands; /* The number of commands that all groups had applied in the last round. */
+    uint64_t trimmed;  /* The value of `commands` when the heap was last trimmed. */
+    unsigned region_rounds;
+    bool regions_noted;
+    bool said_keyring, said_no_keyring; /* These events have been logged. */
+};
+
 struct kl_issuers;
 struct kl_monitor;
-struct kl_reconciler;
 struct kl_redeemer;
 struct kl_replicas;
 struct kl_webhooks;
@@ -126,9 +135,13 @@ struct kl_node {
     /* The metrics and health endpoint; NULL if listen_metrics is not set. */
     struct kl_monitor *monitor;
     struct kl_reconciler *reconciler;
+    struct kl_node_upkeep upkeep;
+    struct kl_backups *backups; /* NULL on a witness, which makes no backups. */
     struct kl_node_moves *moves;
+    struct kl_node_copies *copies;
     struct kl_verifier *verifier;
     struct kl_node_view view;
+    struct kl_task_env env;
     atomic_bool leaving; /* See view.leaving. */
     /* The known nodes (view.nodes_n entries): first those in the configuration, then those learned
      * from the metadata group. The reconciler thread appends to this array and to config.nodes[],
@@ -143,6 +156,7 @@ struct kl_node {
      * group id. An entry is NULL if this node does not host the group. A host that is taken out of
      * the array stays allocated until the node stops. */
     _Atomic(struct kl_host_uv *) hosts[KL_GROUPS_MAX];
+    struct kl_closed_replica *closed; /* The hosts that were taken out. */
     /* True if the node's readiness and health depend on its replica. A replica that is added while
      * the node runs counts only once it votes, so that a new pairing takes no node out of service. */
     atomic_bool expected[KL_GROUPS_MAX];
@@ -156,7 +170,6 @@ struct kl_node {
     /* Indexed like infos[]: the monotonic time until which a peer that reported being sealed is
      * treated as sealed. */
     atomic_ullong sealed_until_us[KL_NODES_KNOWN_MAX];
-    atomic_bool peer_is_new; /* A peer has connected, and may not know that this node is sealed. */
     /* The last unknown node id that tried to connect, kept so that it is logged only once. */
     atomic_ullong unauthenticated;
     /* The generation of this node's data directory; valid once own_known is set. */
@@ -164,11 +177,7 @@ struct kl_node {
     /* True once the local metadata replica shows this data directory as registered. */
     atomic_bool own_known;
     atomic_bool told_refused; /* True once a peer's rejection of this node has been logged. */
-    atomic_bool unsealed;     /* True while the keyring is open. Always false on a witness. */
-    /* True if the cluster has a keyring but this node has no seal that opens it. */
-    atomic_bool wrong_seal;
-    /* For metrics: the creation time of the newest root key, and the number of older root keys. */
-    atomic_ullong root_ms, older_roots;
+    struct kl_seal_state seal;
     atomic_bool disk_full; /* True once a group has lacked disk space for two seconds. */
     unsigned key_rounds;   /* Reconciler rounds since the last sweep of the private key cache. */
     /* Reconciler rounds since the last check of the keys that sign access tokens. */
@@ -192,11 +201,12 @@ struct kl_node {
     atomic_ullong told_leader[KL_GROUPS_MAX];
 };
 
+void kl_node_sleep_ms(unsigned ms);
 /* Returns this node's running replica of the group, or NULL if it has none. Thread-safe. */
 struct kl_host_uv *kl_node_host(struct kl_node *node, uint16_t group);
 /* Returns true if this node cannot serve any vault, because its seal is wrong or its replica of the
  * metadata group is quarantined. Such a node gives up leadership of all groups. Thread-safe. */
-bool kl_node_cannot_serve(struct kl_node *node);
+bool kl_node_cannot_serve(void *ctx);
 /* Returns true if the node with this id is known to be unable to serve: this node itself, or another
  * that has recently said so. Thread-safe. */
 bool kl_node_is_known_unable(struct kl_node *node, uint64_t node_id);
@@ -242,12 +252,6 @@ bool kl_node_adopted(const struct kl_node *node);
 /* Reads the topology again if the local metadata replica has changed, and returns its layout. A
  * callback of struct kl_node_view; thread-safe. */
 const struct kl_node_layout *kl_node_read_layout(void *ctx);
-/* Returns true if the local metadata replica has caught up with a leader at least once since this
- * process started. Until then it may lack the stored topology. Thread-safe. */
-bool kl_node_has_caught_up(struct kl_node *node);
-/* Sends Internal/GroupState to a group's leader, like kl_node_call_leader(). */
-KL_MUST_USE enum kl_status kl_node_ask_group(struct kl_node *node, uint16_t group,
-                                             kl_vault_reconciler_reply_fn done, void *arg);
 
 /* ---- node_groups.c ---- */
 
@@ -255,12 +259,10 @@ KL_MUST_USE enum kl_status kl_node_ask_group(struct kl_node *node, uint16_t grou
  * err. */
 KL_MUST_USE enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code,
                                                char *err, size_t err_len);
-/* Starts a replica, which receives no messages until kl_node_publish_group(). If `voters` is not
- * NULL, an empty log is bootstrapped with them. */
-KL_MUST_USE enum kl_status kl_node_start_group(struct kl_node *node, uint16_t group,
-                                               const struct kl_member *voters, size_t voters_n,
-                                               struct kl_host_uv **out, char *err, size_t err_len);
-void kl_node_publish_group(struct kl_node *node, uint16_t group, struct kl_host_uv *host);
+/* Adds the task that opens and closes replicas while the node runs. */
+KL_MUST_USE enum kl_status kl_node_add_replicas_task(struct kl_node *node);
+/* Frees the replicas that this task has closed. Call it when all other threads have ended. */
+void kl_node_free_closed(struct kl_node *node);
 /* Stops and closes every open group. */
 void kl_node_close_groups(struct kl_node *node);
 /* Appends recovery instructions for a damaged data directory to the error message in `what`. */
@@ -317,6 +319,10 @@ void kl_node_watch_shredding(struct kl_node *node);
  * that the cluster was not created with. Reads data_dir, but does not need its lock. */
 KL_MUST_USE enum kl_status kl_node_check_regions(const struct kl_config *config, char *err,
                                                  size_t err_len);
+/* Records the cluster's regions in the data directory. The metadata group's leader also releases
+ * vault names that were reserved in a region which does not exist. Runs on the reconciler
+ * thread. */
+void kl_regions_maintain(struct kl_node *node, const struct kl_reconciler_visit *metadata);
 
 /* ---- metrics/problems.c ---- */
 
@@ -377,20 +383,6 @@ bool kl_node_is_member(struct kl_node *node, uint64_t node_id);
 /* Updates the node table from the metadata group: adds new nodes and copies the standby, drained
  * and removed flags. Runs on the reconciler thread. */
 void kl_node_learn(struct kl_node *node, const struct kl_view *metadata);
-/* The state of membership changes in one group. It must stay allocated until the group has
- * closed. */
-struct kl_member_work {
-    uint16_t group;
-    atomic_bool changing; /* True while a membership change is in progress. */
-};
-/* Starts the next change that brings a group's Raft members in line with the metadata group, unless
- * one is in progress. Runs on the reconciler thread of the group's leader.
- * The member list identifies each data directory by generation: "ID" for the first, "ID.N" for
- * later ones. A voter that lost its disk must not vote before it has caught up, so the leader
- * removes it and adds it again step by step. The same applies to a survivor that a recovery
- * (server/recover/recover.h) left out. */
-void kl_node_reconcile(struct kl_node *node, struct kl_group *group,
-                       const struct kl_group_status *status, struct kl_member_work *w);
 /* These two callbacks of struct kl_node_view check whether a node may be added, and whether nodes
  * may be drained or removed. See membership.h. */
 enum kl_status kl_node_may_add(void *ctx, const char *region, bool witness, char *why,
@@ -398,35 +390,13 @@ enum kl_status kl_node_may_add(void *ctx, const char *region, bool witness, char
 enum kl_status kl_node_may_leave(void *ctx, const uint64_t *ids, size_t n, bool permanently,
                                  char *why, size_t why_len);
 
-/* Helpers for periodic threads. kl_node_cond_init() creates a condition variable that uses the
- * monotonic clock. kl_node_wait_us() waits on it with `lock` held, and returns true on timeout and
- * false when signalled. */
-void kl_node_cond_init(pthread_cond_t *cond);
-bool kl_node_wait_us(pthread_cond_t *cond, pthread_mutex_t *lock, uint64_t us);
+/* ---- node_tasks.c ---- */
 
-/*
- * Starts the reconciler, the thread that does the node's background work. For each group that this
- * node leads, it writes the group's first record, registers data directories, creates the keyring,
- * changes members, and drives scheduled purges, the vault reconciler and key rotations.
- */
-KL_MUST_USE enum kl_status kl_reconciler_start(struct kl_node *node, struct kl_reconciler **out);
-/* Stops the reconciler thread. Its proposals may still complete, so free it only after the groups
- * have closed. */
-void kl_reconciler_stop(struct kl_reconciler *reconciler);
-void kl_reconciler_free(struct kl_reconciler *reconciler); /* NULL is allowed */
-/* Asks the reconciler to register the new data directory with which node_id tries to connect, and
- * to call `done` with the result. Succeeds only on the metadata group's leader. */
-void kl_reconciler_replace(struct kl_reconciler *reconciler, uint64_t node_id,
-                           kl_group_done_fn done, void *arg);
-uint64_t kl_reconciler_purged(const struct kl_reconciler *reconciler);
-/* Passes the reloaded backup settings to the scheduled backups. */
-void kl_reconciler_configure(struct kl_reconciler *reconciler, const struct kl_config *config);
-/* Returns the number of scheduled backups that this process has made, and the number of vaults
- * whose last backup failed on this node. */
-void kl_reconciler_backups(const struct kl_reconciler *reconciler, uint64_t *made,
-                           uint64_t *failing);
-/* Finds the failing lifetime actions of a group. There are none unless this node leads it. */
-void kl_reconciler_failures(const struct kl_reconciler *reconciler,
-                            const struct kl_group_status *group, struct kl_action_failures *out);
+/* Fills in node->env, except for its clock, and creates the runner. May return KL_NO_MEMORY. */
+KL_MUST_USE enum kl_status kl_node_init_env(struct kl_node *node);
+/* Adds the tasks that must exist before a peer connects or a group opens. Needs the dispatcher. */
+KL_MUST_USE enum kl_status kl_node_add_tasks(struct kl_node *node);
+/* Adds the tasks that need open groups, and starts all tasks. */
+KL_MUST_USE enum kl_status kl_node_start_tasks(struct kl_node *node);
 
 #endif

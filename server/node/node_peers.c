@@ -291,7 +291,7 @@ static void on_peer(void *ctx, uint64_t id, bool connected)
            (unsigned long long)id);
     if (connected) {
         kl_node_clock_connected(node->clock, id);
-        atomic_store(&node->peer_is_new, true);
+        atomic_store(&node->seal.peer_is_new, true);
     }
     kl_node_tell_groups(node, id, connected);
 }

@@ -55,27 +55,6 @@ bool kl_node_adopted(const struct kl_node *node)
     return kl_node_topology(node)->revision != 0;
 }
 
-bool kl_node_has_caught_up(struct kl_node *node)
-{
-    struct kl_host_uv *host = kl_node_host(node, 0);
-    uint64_t applied;
-    uint64_t age_us;
-
-    return host != NULL && kl_group_age(kl_host_uv_group(host), &applied, &age_us) == KL_OK;
-}
-
-enum kl_status kl_node_ask_group(struct kl_node *node, uint16_t group,
-                                 kl_vault_reconciler_reply_fn done, void *arg)
-{
-    Kluis__V1__GroupStateRequest request = KLUIS__V1__GROUP_STATE_REQUEST__INIT;
-    uint8_t packed[8];
-
-    request.group = group;
-    return kl_node_call_leader(
-        node, group, "/kluis.v1.Internal/GroupState",
-        kl_bytes_of(packed, kluis__v1__group_state_request__pack(&request, packed)), done, arg);
-}
-
 /* Publishes the stored topology if it is newer than the current one. After a failure, the next
  * caller tries again. The caller holds topology_lock. */
 static void read_topology(struct kl_node *node, struct kl_group *metadata)

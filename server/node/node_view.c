@@ -5,18 +5,20 @@
 #include "server/crypto/pkey/cache.h"
 #include "server/node/level.h"
 #include "server/node/tasks/copies.h"
-#include "server/node/tasks/reconciler_parts.h"
+
+#include <sys/statvfs.h>
 
 struct kl_host_uv *kl_node_host(struct kl_node *node, uint16_t group)
 {
     return group < KL_GROUPS_MAX ? atomic_load(&node->hosts[group]) : NULL;
 }
 
-bool kl_node_cannot_serve(struct kl_node *node)
+bool kl_node_cannot_serve(void *ctx)
 {
+    struct kl_node *node = ctx;
     struct kl_host_uv *metadata = atomic_load(&node->hosts[0]);
 
-    return atomic_load(&node->wrong_seal) ||
+    return atomic_load(&node->seal.wrong_seal) ||
            (metadata != NULL && kl_group_quarantined(kl_host_uv_group(metadata)));
 }
 
@@ -81,7 +83,7 @@ static void view_topology_step(void *ctx, char *text, size_t text_len, unsigned 
     text[0] = 0;
     *left = 0;
     if (atomic_load(&node->started)) {
-        kl_topology_driver_step(node->reconciler->topology, text, text_len, left);
+        kl_reconciler_topology_step(node->reconciler, text, text_len, left);
     }
 }
 
@@ -125,7 +127,7 @@ static bool view_sealed(void *ctx)
 {
     struct kl_node *node = ctx;
 
-    return !atomic_load(&node->unsealed);
+    return !atomic_load(&node->seal.unsealed);
 }
 
 static void view_counters(void *ctx, void (*fn)(void *arg, const char *name, uint64_t value),
@@ -157,10 +159,10 @@ static void view_counters(void *ctx, void (*fn)(void *arg, const char *name, uin
     fn(arg, "audit_records", kl_audit_records(node->audit));
     fn(arg, "purged_total", kl_reconciler_purged(node->reconciler));
     fn(arg, "purges_held", kl_node_clock_held(node->clock));
-    kl_reconciler_backups(node->reconciler, &backups, &failing);
+    kl_backups_counts(node->backups, &backups, &failing);
     fn(arg, "scheduled_backups_total", backups);
     fn(arg, "scheduled_backups_failing", failing);
-    fn(arg, "feature_level", kl_node_level_here(node, 0));
+    fn(arg, "feature_level", kl_env_level(&node->env, 0));
     fn(arg, "clock_jumps_total", kl_node_clock_jumps(node->clock));
     fn(arg, "certificate_days_left", kl_node_certificate_days(node));
     fn(arg, "disk_full", atomic_load(&node->disk_full));
@@ -206,6 +208,25 @@ static void view_replace(void *ctx, uint64_t node_id, kl_group_done_fn done, voi
     struct kl_node *node = ctx;
 
     kl_reconciler_replace(node->reconciler, node_id, done, arg);
+}
+
+static void view_compared(void *ctx, const Kluis__V1__CompareResultRequest *result)
+{
+    kl_verifier_compared(((struct kl_node *)ctx)->verifier, result);
+}
+
+static bool view_damaged(void *ctx, uint16_t group)
+{
+    return kl_verifier_damaged(((struct kl_node *)ctx)->verifier, group);
+}
+
+static uint64_t view_free_bytes(void *ctx)
+{
+    const struct kl_node *node = ctx;
+    struct statvfs disk;
+
+    return statvfs(node->config.data_dir, &disk) == 0 ? (uint64_t)disk.f_bavail * disk.f_frsize
+                                                      : UINT64_MAX;
 }
 
 void kl_node_init_view(struct kl_node *node)
@@ -254,9 +275,9 @@ void kl_node_init_view(struct kl_node *node)
         .rsa1_5 = c->rsa1_5,
         .crl_url = c->crl_url,
         .key_used = kl_node_key_used,
-        .compared = kl_verifier_compared,
-        .damaged = kl_verifier_damaged,
-        .free_bytes = kl_node_free_bytes,
+        .compared = view_compared,
+        .damaged = view_damaged,
+        .free_bytes = view_free_bytes,
     };
-    kl_copies_hold(node);
+    kl_copies_hold(c->data_dir, node->view.unchecked);
 }

@@ -6,7 +6,7 @@
  * each region with vaults, counted from 1. The file is written once, so a region that was
  * temporarily left out of the configuration may return.
  */
-#include "server/node/tasks/reconciler_parts.h"
+#include "server/node/node_parts.h"
 
 #include "common/alloc.h"
 #include "server/core/topology.h"
@@ -135,7 +135,7 @@ static bool is_stuck(const struct kl_node *node, const Kluis__Store__ClaimRecord
 }
 
 struct sweep {
-    struct kl_reconciler *reconciler;
+    const struct kl_node *node;
     struct kl_group_work *work;
 };
 
@@ -146,14 +146,14 @@ static bool release_if_stuck(void *arg, const Kluis__Store__ClaimRecord *claim)
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__VaultRelease release = KLUIS__LOG__VAULT_RELEASE__INIT;
 
-    if (!is_stuck(sweep->reconciler->node, claim)) {
+    if (!is_stuck(sweep->node, claim)) {
         return true;
     }
     release.name = claim->name;
     release.vault_id = claim->vault_id;
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_RELEASE;
     command.vault_release = &release;
-    if (kl_reconciler_propose(sweep->reconciler, sweep->work, &command, NULL, NULL)) {
+    if (kl_reconciler_propose(sweep->work, &command, NULL, NULL)) {
         kl_log(KL_LOG_INFO, "reconciler",
                "freeing the name of a vault whose region does not exist vault=%s region=%s",
                claim->name, claim->vault->location);
@@ -171,20 +171,20 @@ static bool is_stored(const struct kl_view *metadata)
     return st != KL_NOT_FOUND;
 }
 
-void kl_regions_maintain(struct kl_reconciler *s, struct kl_group_work *w,
-                         const struct kl_view *metadata, bool leads)
+void kl_regions_maintain(struct kl_node *node, const struct kl_reconciler_visit *metadata)
 {
-    struct sweep sweep = {s, w};
+    struct sweep sweep = {node, metadata->work};
 
-    if (s->region_rounds++ % CHECK_ROUNDS != 0 || is_stored(metadata)) {
+    if (node->upkeep.region_rounds++ % CHECK_ROUNDS != 0 || is_stored(metadata->view)) {
         return;
     }
     /* Record the regions only after the cluster has accepted this node, because its configuration
      * may be corrected until then. */
-    if (!s->regions_noted && atomic_load(&s->node->own_known)) {
-        s->regions_noted = note_regions(&s->node->config);
+    if (!node->upkeep.regions_noted && atomic_load(&node->own_known)) {
+        node->upkeep.regions_noted = note_regions(&node->config);
     }
-    if (leads && kl_core_pending_claims(metadata, release_if_stuck, &sweep) != KL_OK) {
+    if (metadata->leads &&
+        kl_core_pending_claims(metadata->view, release_if_stuck, &sweep) != KL_OK) {
         kl_log(KL_LOG_DEBUG, "reconciler", "could not read the pending vault names; trying again");
     }
 }

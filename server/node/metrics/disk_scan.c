@@ -2,16 +2,15 @@
 #include "server/node/metrics/disk_scan.h"
 
 #include "common/alloc.h"
+#include "server/core/core.h"
+#include "server/identity/authority.h"
 #include "server/identity/cluster_key.h"
-#include "server/node/level.h"
 
 #include <fts.h>
-#include <poll.h>
+#include <pthread.h>
 #include <stdio.h>
-#include <sys/eventfd.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
-#include <unistd.h>
 
 enum {
     SOON_MS = 200, /* The scan interval while the cluster time is unknown, and in test clusters. */
@@ -33,22 +32,15 @@ struct vault_totals {
 };
 
 struct kl_disk_scan {
-    struct kl_node *node;
-    pthread_t thread;
-    int stop; /* An eventfd that is signalled to stop the thread. */
+    const struct kl_task_env *env;
+    const struct kl_config *config;
+    struct kl_task *task;
     /* The results of the scan in progress; only the scan thread uses them. */
     struct kl_findings next;
     struct vault_totals totals[KL_GROUPS_MAX]; /* Indexed by group id. */
     pthread_mutex_t lock;                      /* Guards `found`, the results of the last scan. */
     struct kl_findings found;
 };
-
-static bool stops_within(const struct kl_disk_scan *s, uint64_t ms)
-{
-    struct pollfd p = {.fd = s->stop, .events = POLLIN};
-
-    return poll(&p, 1, (int)ms) > 0;
-}
 
 /* Returns the allocated disk space under DATA_DIR/gN/NAME in bytes, counted as du(1) does. */
 static uint64_t bytes_below(const char *data_dir, uint16_t group, const char *name)
@@ -124,7 +116,7 @@ static enum kl_status read_vaults(const struct kl_disk_scan *s, struct kl_group 
         struct kl_read read;
 
         w->left = PAGE_VAULTS;
-        st = stops_within(s, 0) ? KL_CANCELLED : kl_group_read_local(group, &read);
+        st = kl_task_continue(s->task) ? kl_group_read_local(group, &read) : KL_CANCELLED;
         if (st == KL_OK) {
             st = kl_core_vaults(&read.view, KL_WANT_LIVE, w->last, count_vault, w);
             kl_group_read_local_end(group, &read);
@@ -207,9 +199,9 @@ static enum kl_status read_group(struct kl_disk_scan *s, struct kl_group *group,
     kl_group_read_local_end(group, &read);
     st = st == KL_OK ? find_vaults(s, group, applied, &w) : st;
     if (st == KL_OK) {
-        w.found.level = kl_node_level_here(s->node, id);
-        w.found.store_bytes = bytes_below(s->node->config.data_dir, id, "state");
-        w.found.log_bytes = bytes_below(s->node->config.data_dir, id, "log");
+        w.found.level = kl_env_level(s->env, id);
+        w.found.store_bytes = bytes_below(s->config->data_dir, id, "state");
+        w.found.log_bytes = bytes_below(s->config->data_dir, id, "log");
         *out = w.found;
     }
     return st;
@@ -217,30 +209,30 @@ static enum kl_status read_group(struct kl_disk_scan *s, struct kl_group *group,
 
 /* ---- the scan thread ---- */
 
-/* Scans the file system and all replicas once. Returns the milliseconds to wait before the next
- * scan. */
-static uint64_t make_round(struct kl_disk_scan *s)
+/* Scans the file system and all replicas once. */
+static struct kl_round run_round(void *ctx)
 {
-    struct kl_node *node = s->node;
-    const struct kl_clock *clock = kl_node_clock_agreed(node->clock);
-    const uint64_t began_us = clock->mono_us(clock->ctx);
-    const uint64_t now_ms = clock->wall_ms(clock->ctx);
-    const uint64_t period_ms = now_ms == 0 || node->config.test_cluster ? SOON_MS : KL_DISK_SCAN_MS;
+    struct kl_disk_scan *s = ctx;
+    const struct kl_clock *clock = s->env->clock;
+    const uint64_t began_us = kl_clock_mono_us(clock);
+    const uint64_t now_ms = kl_clock_wall_ms(clock);
+    const uint64_t period_ms = now_ms == 0 || s->config->test_cluster ? SOON_MS : KL_DISK_SCAN_MS;
     bool whole = now_ms != 0;
+    enum kl_status fault = KL_OK;
     struct statvfs disk;
     uint64_t rest_ms;
 
-    if (statvfs(node->config.data_dir, &disk) == 0) {
+    if (statvfs(s->config->data_dir, &disk) == 0) {
         s->next.disk_bytes = (uint64_t)disk.f_blocks * disk.f_frsize;
         s->next.disk_free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
     }
-    for (size_t i = 0; now_ms != 0 && i < KL_GROUPS_MAX; i++) {
-        struct kl_host_uv *host = atomic_load(&node->hosts[i]);
+    for (uint16_t id = 0; now_ms != 0 && id < KL_GROUPS_MAX; id++) {
+        struct kl_group *group = kl_env_replica(s->env, id);
+        const enum kl_status st =
+            group == NULL ? KL_OK : read_group(s, group, now_ms, &s->next.groups[id]);
 
-        if (host != NULL &&
-            read_group(s, kl_host_uv_group(host), now_ms, &s->next.groups[i]) != KL_OK) {
-            whole = false;
-        }
+        whole = whole && st == KL_OK;
+        fault = kl_first_fault(fault, st);
     }
     if (whole) {
         s->next.whole_us = began_us;
@@ -249,15 +241,9 @@ static uint64_t make_round(struct kl_disk_scan *s)
     s->found = s->next;
     (void)pthread_mutex_unlock(&s->lock);
     rest_ms =
-        node->config.test_cluster ? 0 : (clock->mono_us(clock->ctx) - began_us) * REST_TIMES / 1000;
-    return rest_ms < period_ms ? period_ms : rest_ms < REST_MAX_MS ? rest_ms : REST_MAX_MS;
-}
-
-static void *run(void *arg)
-{
-    while (!stops_within(arg, make_round(arg))) {
-    }
-    return NULL;
+        s->config->test_cluster ? 0 : (kl_clock_mono_us(clock) - began_us) * REST_TIMES / 1000;
+    rest_ms = rest_ms < period_ms ? period_ms : rest_ms < REST_MAX_MS ? rest_ms : REST_MAX_MS;
+    return (struct kl_round){fault, rest_ms * 1000};
 }
 
 void kl_disk_scan_findings(struct kl_disk_scan *disk_scan, struct kl_findings *out)
@@ -267,31 +253,23 @@ void kl_disk_scan_findings(struct kl_disk_scan *disk_scan, struct kl_findings *o
     (void)pthread_mutex_unlock(&disk_scan->lock);
 }
 
-static void destroy(struct kl_disk_scan *s)
-{
-    if (s->stop >= 0) {
-        (void)close(s->stop);
-    }
-    (void)pthread_mutex_destroy(&s->lock);
-    kl_free(s);
-}
-
-enum kl_status kl_disk_scan_new(struct kl_node *node, struct kl_disk_scan **out)
+enum kl_status kl_disk_scan_new(const struct kl_task_env *env, const struct kl_config *config,
+                                struct kl_disk_scan **out)
 {
     struct kl_disk_scan *s = kl_calloc(1, sizeof *s);
 
     if (s == NULL) {
         return KL_NO_MEMORY;
     }
-    s->node = node;
-    s->found.whole_us = s->next.whole_us = kl_real_clock.mono_us(kl_real_clock.ctx);
+    s->env = env;
+    s->config = config;
+    s->found.whole_us = s->next.whole_us = kl_clock_mono_us(env->clock);
     (void)pthread_mutex_init(&s->lock, NULL);
-    s->stop = eventfd(0, EFD_CLOEXEC);
-    if (s->stop < 0 || pthread_create(&s->thread, NULL, run, s) != 0) {
-        destroy(s);
+    s->task = kl_runner_add(env->runner, KL_TASK_DISK_SCAN, run_round, s);
+    if (kl_runner_start(env->runner) != KL_OK) {
+        kl_disk_scan_free(s);
         return KL_NO_MEMORY;
     }
-    (void)pthread_setname_np(s->thread, "kluis-survey");
     *out = s;
     return KL_OK;
 }
@@ -299,8 +277,8 @@ enum kl_status kl_disk_scan_new(struct kl_node *node, struct kl_disk_scan **out)
 void kl_disk_scan_free(struct kl_disk_scan *disk_scan)
 {
     if (disk_scan != NULL) {
-        (void)eventfd_write(disk_scan->stop, 1);
-        (void)pthread_join(disk_scan->thread, NULL);
-        destroy(disk_scan);
+        kl_runner_stop(disk_scan->env->runner, KL_TASK_DISK_SCAN);
+        (void)pthread_mutex_destroy(&disk_scan->lock);
+        kl_free(disk_scan);
     }
 }

@@ -7,12 +7,9 @@
 #ifndef KL_NODE_METRICS_DISK_SCAN_H
 #define KL_NODE_METRICS_DISK_SCAN_H
 
-#include "common/limits.h"
-#include "common/status.h"
+#include "server/config/config.h"
+#include "server/node/tasks/env.h"
 
-#include <stdint.h>
-
-struct kl_node;
 struct kl_disk_scan;
 
 /* The scan results of one replica. Each duration is the worst case in the group, measured in
@@ -41,9 +38,11 @@ struct kl_findings {
     struct kl_group_findings groups[KL_GROUPS_MAX]; /* Indexed by group id. */
 };
 
-/* Starts the scan thread. The node's groups must stay open until the scanner is freed. Returns
- * KL_NO_MEMORY if memory, a thread or a descriptor is unavailable. */
-KL_MUST_USE enum kl_status kl_disk_scan_new(struct kl_node *node, struct kl_disk_scan **out);
+/* Adds and starts the task KL_TASK_DISK_SCAN. The node's groups must stay open until the scanner is
+ * freed. Returns KL_NO_MEMORY if memory or a thread is unavailable. */
+KL_MUST_USE enum kl_status kl_disk_scan_new(const struct kl_task_env *env,
+                                            const struct kl_config *config,
+                                            struct kl_disk_scan **out);
 /* Copies the results of the last scan. Thread-safe; does not wait for the disk. */
 void kl_disk_scan_findings(struct kl_disk_scan *disk_scan, struct kl_findings *out);
 void kl_disk_scan_free(struct kl_disk_scan *disk_scan); /* NULL is allowed */

@@ -57,7 +57,7 @@ static bool is_sealed(struct check *c)
     char space[KL_PROBLEM_SUMMARY_LEN];
     const char *why;
 
-    if (c->node->view.witness || atomic_load(&c->node->unsealed)) {
+    if (c->node->view.witness || atomic_load(&c->node->seal.unsealed)) {
         return false;
     }
     why = kl_node_problem_text(c->node, space);
@@ -67,7 +67,8 @@ static bool is_sealed(struct check *c)
 
 static bool seal_file_is_stale(struct check *c)
 {
-    return atomic_load(&c->node->unsealed) && kl_seal_manager_file_is_stale(c->node->seal_manager);
+    return atomic_load(&c->node->seal.unsealed) &&
+           kl_seal_manager_file_is_stale(c->node->seal_manager);
 }
 
 static bool audit_refuses(struct check *c)
@@ -168,7 +169,7 @@ static bool backups_fail(struct check *c)
     uint64_t made;
     uint64_t failing;
 
-    kl_reconciler_backups(c->node->reconciler, &made, &failing);
+    kl_backups_counts(c->node->backups, &made, &failing);
     return failing != 0;
 }
 
@@ -260,7 +261,7 @@ static bool serves_emergency_reads(struct check *c)
 {
     uint64_t age_us = 0;
 
-    if (!atomic_load(&c->node->unsealed) ||
+    if (!atomic_load(&c->node->seal.unsealed) ||
         !kl_emergency_serves(c->node->dispatch, c->replica->id, &age_us)) {
         return false;
     }
@@ -275,18 +276,17 @@ static bool is_unchecked(struct check *c)
         (void)snprintf(c->message, sizeof c->message,
                        "was recovered, and has not yet checked where the vaults are");
     }
-    return kl_node_copies_unchecked(kl_node_moves_copies(c->node->moves), c->replica->id,
-                                    c->detail);
+    return kl_node_copies_unchecked(c->node->copies, c->replica->id, c->detail);
 }
 
 static bool has_fenced_copy(struct check *c)
 {
-    return kl_node_copies_fenced(kl_node_moves_copies(c->node->moves), c->replica->id, c->detail);
+    return kl_node_copies_fenced(c->node->copies, c->replica->id, c->detail);
 }
 
 static bool has_damaged_table(struct check *c)
 {
-    return kl_verifier_damaged(c->node, c->replica->status.id);
+    return kl_verifier_damaged(c->node->verifier, c->replica->status.id);
 }
 
 static bool does_not_vote(struct check *c)

@@ -261,7 +261,7 @@ enum kl_status kl_monitor_attach(struct kl_monitor *m, char *err, size_t err_len
     enum kl_status st;
 
     (void)pthread_mutex_lock(&m->lock);
-    st = kl_disk_scan_new(m->node, &m->disk_scan);
+    st = kl_disk_scan_new(&m->node->env, &m->node->config, &m->disk_scan);
     (void)pthread_mutex_unlock(&m->lock);
     if (st != KL_OK) {
         (void)snprintf(err, err_len,

@@ -11,6 +11,7 @@
 #include "server/node/metrics/disk_scan.h"
 
 struct kl_monitor;
+struct kl_node;
 
 /* Starts listening at listen_metrics. Returns KL_IO or KL_NO_MEMORY, with a message in err, on
  * failure. */

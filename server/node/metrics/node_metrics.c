@@ -130,7 +130,7 @@ static void expose_maintenance(struct kl_exposition *e, const struct kl_node *no
     uint64_t made;
     uint64_t failing;
 
-    kl_reconciler_backups(node->reconciler, &made, &failing);
+    kl_backups_counts(node->backups, &made, &failing);
     kl_expose(e, "kluis_backups_total", "Scheduled backups that this node has made.", (double)made);
     kl_expose(e, "kluis_purges_total", "Scheduled purges that this node has carried out.",
               (double)kl_reconciler_purged(node->reconciler));
@@ -173,12 +173,13 @@ static void expose_keys(struct kl_exposition *e, const struct kl_node *node,
 {
     kl_expose(e, "kluis_sealed",
               "1 while the node is sealed and cannot decrypt secrets; always 0 on a witness.",
-              !node->view.witness && !atomic_load(&node->unsealed));
+              !node->view.witness && !atomic_load(&node->seal.unsealed));
     kl_expose(e, "kluis_root_key_created_timestamp_seconds",
-              "Creation time of the newest root key, in Unix time.", seconds_of(node->root_ms));
+              "Creation time of the newest root key, in Unix time.",
+              seconds_of(node->seal.root_ms));
     kl_expose(e, "kluis_older_root_keys",
               "Previous root keys that the running rotation has not destroyed yet.",
-              (double)node->older_roots);
+              (double)node->seal.older_roots);
     kl_expose_family(e, "kluis_certificate_expiry_timestamp_seconds",
                      "Expiry time of a certificate that this node uses, in Unix time.");
     kl_expose_sample(e, KL_LABELS("certificate", "node"), seconds_of(node->own_ends_ms));

@@ -75,7 +75,7 @@ const char *kl_node_problem_text(void *ctx, char space[KL_PROBLEM_SUMMARY_LEN])
     const bool full = atomic_load(&node->disk_full);
     char why[KL_SEAL_WHY_LEN];
 
-    if (node->view.witness || atomic_load(&node->unsealed)) {
+    if (node->view.witness || atomic_load(&node->seal.unsealed)) {
         return full ? "no disk space" : NULL;
     }
     if (kl_seal_manager_waits(node->seal_manager, why)) {

@@ -98,11 +98,6 @@ struct kl_backups {
     size_t failing_n;
 };
 
-static uint64_t now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
-
 /* ---- running the backup program ---- */
 
 struct texts { /* The backup program's environment, as "NAME=VALUE" strings. */
@@ -317,7 +312,8 @@ static void release_slot(struct slot *s, bool back_off)
     struct kl_backups *b = s->b;
 
     (void)pthread_mutex_lock(&b->lock);
-    b->paused_until_us = back_off ? now_us() + PAUSE_US : b->paused_until_us;
+    b->paused_until_us =
+        back_off ? kl_clock_mono_us(b->options.clock) + PAUSE_US : b->paused_until_us;
     s->busy = false;
     (void)pthread_mutex_unlock(&b->lock);
 }
@@ -543,7 +539,8 @@ static void refresh(struct kl_job *job)
     }
     r->settings = ready ? b->next : r->settings;
     (void)pthread_mutex_unlock(&b->lock);
-    if (ready && !r->done && r->settings.dir[0] != '\0' && now_us() >= r->retry_us) {
+    if (ready && !r->done && r->settings.dir[0] != '\0' &&
+        kl_clock_mono_us(b->options.clock) >= r->retry_us) {
         r->done = write_recovery(r, reason);
         if (!r->done && !atomic_load(&b->stopping)) {
             kl_log(KL_LOG_WARN, "backup",
@@ -551,7 +548,7 @@ static void refresh(struct kl_job *job)
                    "retried; keep the previous seal until it succeeds\"",
                    reason);
         }
-        r->retry_us = now_us() + r->pause_us;
+        r->retry_us = kl_clock_mono_us(b->options.clock) + r->pause_us;
         r->pause_us = r->pause_us < AGAIN_MS * UINT64_C(500) ? 2 * r->pause_us : r->pause_us;
     }
     atomic_store(&r->busy, false);
@@ -561,10 +558,10 @@ static void start_refresh(struct kl_backups *b)
 {
     struct refresher *r = &b->refresher;
 
-    if (now_us() < b->refresh_us || atomic_exchange(&r->busy, true)) {
+    if (kl_clock_mono_us(b->options.clock) < b->refresh_us || atomic_exchange(&r->busy, true)) {
         return;
     }
-    b->refresh_us = now_us() + REFRESH_US;
+    b->refresh_us = kl_clock_mono_us(b->options.clock) + REFRESH_US;
     r->job = (struct kl_job){.run = refresh};
     if (kl_pool_submit(b->pool, &r->job) != KL_OK) {
         atomic_store(&r->busy, false);
@@ -579,7 +576,7 @@ static void start_refresh(struct kl_backups *b)
 static struct slot *free_slot(struct kl_backups *b, const struct kl_group *group,
                               struct search *search)
 {
-    const uint64_t at_us = now_us();
+    const uint64_t at_us = kl_clock_mono_us(b->options.clock);
     struct slot *found = NULL;
     bool may;
 
@@ -625,7 +622,7 @@ void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads)
     (void)pthread_mutex_unlock(&b->lock);
     b->last = group;
     s->due = search.due;
-    s->begun_us = now_us();
+    s->begun_us = kl_clock_mono_us(b->options.clock);
     s->job = (struct kl_job){.run = run};
     if (kl_pool_submit(b->pool, &s->job) != KL_OK) {
         release_slot(s, false);
@@ -644,6 +641,10 @@ void kl_backups_configure(struct kl_backups *b, const struct kl_config *config)
 
 void kl_backups_counts(struct kl_backups *b, uint64_t *made, uint64_t *failing)
 {
+    if (b == NULL) {
+        *made = *failing = 0;
+        return;
+    }
     (void)pthread_mutex_lock(&b->lock);
     *made = b->made;
     *failing = b->failing_n;

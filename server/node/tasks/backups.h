@@ -35,7 +35,7 @@ void kl_backups_configure(struct kl_backups *b, const struct kl_config *config);
  * from one thread at a time; it is cheap when no backup is due. */
 void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads);
 /* Returns the number of backups that this process has made, and the number of vaults whose backup
- * failed here and has not succeeded since. Thread-safe. */
+ * failed here and has not succeeded since. Thread-safe; accepts NULL. */
 void kl_backups_counts(struct kl_backups *b, uint64_t *made, uint64_t *failing);
 /* Terminates running backup programs, which takes at most 15 seconds. Do not call kl_backups_tick()
  * afterwards. A pending proposal may still complete. */

@@ -1,4 +1,4 @@
-/* The thread that checks recovered groups and counts fenced copies; see copies.h. */
+/* The task that checks recovered groups and counts fenced copies; see copies.h. */
 #include "server/node/tasks/copies.h"
 
 #include "common/alloc.h"
@@ -7,9 +7,10 @@
 #include "server/core/move/move.h"
 #include "server/moves/copies.h"
 #include "server/moves/step.h"
-#include "server/node/node_parts.h"
+#include "server/node/datadir.h"
 #include "server/runtime/log.h"
 
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
@@ -26,8 +27,10 @@ enum {
 };
 
 struct kl_node_copies {
-    struct kl_node *node;
-    pthread_t thread;
+    const struct kl_task_env *env;
+    struct kl_task *task;
+    const char *data_dir;
+    atomic_bool *unchecked;
     bool noted[KL_GROUPS_MAX]; /* The data directory has the group's note. */
     bool said_level;
     uint64_t due_us;                 /* The monotonic time before which no pass starts. */
@@ -35,7 +38,7 @@ struct kl_node_copies {
 
     pthread_mutex_t lock; /* Guards the members below. */
     pthread_cond_t changed;
-    bool stop, answered;
+    bool answered;
     enum kl_status status; /* This and `reply` are the answer to the call in progress. */
     struct kl_buf reply;
     char waits[KL_PROBLEM_TEXT_LEN];
@@ -52,19 +55,19 @@ static void note_name(uint16_t group, char out[NOTE_LEN])
     (void)snprintf(out, NOTE_LEN, "recovered-g%u", (unsigned)group);
 }
 
-static void note_path(const struct kl_node *node, uint16_t group, char out[PATH_LEN])
+static void note_path(const char *data_dir, uint16_t group, char out[PATH_LEN])
 {
     char name[NOTE_LEN];
 
     note_name(group, name);
-    (void)snprintf(out, PATH_LEN, "%s/%s", node->config.data_dir, name);
+    (void)snprintf(out, PATH_LEN, "%s/%s", data_dir, name);
 }
 
-static bool has_note(const struct kl_node *node, uint16_t group)
+static bool has_note(const char *data_dir, uint16_t group)
 {
     char path[PATH_LEN];
 
-    note_path(node, group, path);
+    note_path(data_dir, group, path);
     return access(path, F_OK) == 0;
 }
 
@@ -77,10 +80,10 @@ enum kl_status kl_copies_note_recovery(const char *data_dir, uint16_t group)
                                  "The group was recovered, and its vaults are not checked yet.\n");
 }
 
-void kl_copies_hold(struct kl_node *node)
+void kl_copies_hold(const char *data_dir, atomic_bool unchecked[KL_GROUPS_MAX])
 {
     for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
-        atomic_store(&node->view.unchecked[id], has_note(node, id));
+        atomic_store(&unchecked[id], has_note(data_dir, id));
     }
 }
 
@@ -101,7 +104,7 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
 static enum kl_status call_once(struct kl_node_copies *c, uint16_t group, const char *method,
                                 struct kl_bytes request)
 {
-    enum kl_status st = kl_node_call_leader(c->node, group, method, request, answered, c);
+    enum kl_status st = c->env->call_leader(c->env->ctx, group, method, request, answered, c);
 
     if (st == KL_OK) {
         (void)pthread_mutex_lock(&c->lock);
@@ -126,7 +129,8 @@ static enum kl_status call(struct kl_node_copies *c, uint16_t group, const char 
         st = KL_NOT_LEADER;
     }
     for (unsigned i = 0; st == KL_NOT_LEADER && i <= REDIRECTS_MAX; i++) {
-        st = call_once(c, group, method, kl_buf_bytes(&packed));
+        st = kl_task_continue(c->task) ? call_once(c, group, method, kl_buf_bytes(&packed))
+                                       : KL_UNAVAILABLE;
     }
     kl_buf_wipe(&packed);
     return st;
@@ -340,7 +344,7 @@ static enum kl_status run_pass(struct kl_node_copies *c, struct pass *p)
                        "kluis vault resolve",
                        (unsigned)p->group, KL_GROUP_FENCED_MAX);
     } else if (kl_is_silence(st)) {
-        kl_topology_explain_silence(kl_node_topology(c->node), p->group, p->waits);
+        kl_topology_explain_silence(c->env->topology(c->env->ctx), p->group, p->waits);
     } else if (st != KL_OK) {
         (void)snprintf(p->waits, sizeof p->waits, "group %u: %s", (unsigned)p->group,
                        kl_status_info(st)->text);
@@ -350,16 +354,18 @@ static enum kl_status run_pass(struct kl_node_copies *c, struct pass *p)
 
 /* ---- fenced copies ---- */
 
-static void count_fenced(struct kl_node_copies *c, uint16_t id)
+static enum kl_status count_fenced(struct kl_node_copies *c, uint16_t id)
 {
-    struct kl_host_uv *host = kl_node_host(c->node, id);
+    struct kl_group *group = kl_env_replica(c->env, id);
     Kluis__Log__MoveTable *table = NULL;
     struct kl_read read;
+    enum kl_status st = group == NULL ? KL_NOT_FOUND : kl_group_read_local(group, &read);
 
-    if (host == NULL || kl_group_read_local(kl_host_uv_group(host), &read) != KL_OK) {
-        return;
+    if (st != KL_OK) {
+        return st;
     }
-    if (read.applied != c->counted[id] && kl_move_table(&read.view, &table) == KL_OK) {
+    st = read.applied == c->counted[id] ? KL_NOT_FOUND : kl_move_table(&read.view, &table);
+    if (st == KL_OK) {
         c->counted[id] = read.applied;
         (void)pthread_mutex_lock(&c->lock);
         c->fenced[id].n = 0;
@@ -372,14 +378,18 @@ static void count_fenced(struct kl_node_copies *c, uint16_t id)
         (void)pthread_mutex_unlock(&c->lock);
         kl_pb_wipe_free(&table->base, &kl_pb_allocator);
     }
-    kl_group_read_local_end(kl_host_uv_group(host), &read);
+    kl_group_read_local_end(group, &read);
+    return st;
 }
 
-static void count_all_fenced(struct kl_node_copies *c)
+static enum kl_status count_all_fenced(struct kl_node_copies *c)
 {
+    enum kl_status st = KL_OK;
+
     for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
-        count_fenced(c, id);
+        st = kl_first_fault(st, count_fenced(c, id));
     }
+    return st;
 }
 
 bool kl_node_copies_fenced(struct kl_node_copies *c, uint16_t group, char out[KL_PROBLEM_TEXT_LEN])
@@ -398,7 +408,7 @@ bool kl_node_copies_fenced(struct kl_node_copies *c, uint16_t group, char out[KL
     return n != 0;
 }
 
-/* ---- the thread ---- */
+/* ---- the task ---- */
 
 bool kl_node_copies_unchecked(struct kl_node_copies *c, uint16_t group,
                               char out[KL_PROBLEM_TEXT_LEN])
@@ -406,24 +416,24 @@ bool kl_node_copies_unchecked(struct kl_node_copies *c, uint16_t group,
     (void)pthread_mutex_lock(&c->lock);
     memcpy(out, c->waits, KL_PROBLEM_TEXT_LEN);
     (void)pthread_mutex_unlock(&c->lock);
-    return atomic_load(&c->node->view.unchecked[group]);
+    return atomic_load(&c->unchecked[group]);
 }
 
 /* Lets the recovered groups serve. Unless they are `checked`, their notes stay. */
 static void release(struct kl_node_copies *c, bool checked)
 {
-    count_all_fenced(c); /* The node must not look healthy between the two problems. */
+    (void)count_all_fenced(c); /* The node must not look healthy between the two problems. */
     for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
         char path[PATH_LEN];
 
         if (c->noted[id] && checked) {
-            note_path(c->node, id, path);
+            note_path(c->data_dir, id, path);
             (void)unlink(path); /* If this fails, the next start repeats the check. */
             c->noted[id] = false;
             kl_log(KL_LOG_INFO, "recover", "checked the vaults of a recovered group group=%u",
                    (unsigned)id);
         }
-        atomic_store(&c->node->view.unchecked[id], false);
+        atomic_store(&c->unchecked[id], false);
     }
 }
 
@@ -444,7 +454,7 @@ static void check(struct kl_node_copies *c)
                    "that may have moved away hint=\"run kluis cluster upgrade to check them\"");
         }
         c->said_level = true;
-        c->due_us = kl_real_clock.mono_us(kl_real_clock.ctx) + UPGRADE_US;
+        c->due_us = kl_clock_mono_us(c->env->clock) + UPGRADE_US;
         release(c, false);
     } else if (st == KL_OK && !p.repaired) {
         release(c, true);
@@ -458,62 +468,40 @@ static bool is_due(const struct kl_node_copies *c)
     for (size_t id = 0; id < KL_GROUPS_MAX; id++) {
         noted = noted || c->noted[id];
     }
-    return noted && kl_real_clock.mono_us(kl_real_clock.ctx) >= c->due_us;
+    return noted && kl_clock_mono_us(c->env->clock) >= c->due_us;
 }
 
-static void *run(void *arg)
+static struct kl_round run_round(void *ctx)
 {
-    struct kl_node_copies *c = arg;
+    struct kl_node_copies *c = ctx;
 
-    (void)pthread_mutex_lock(&c->lock);
-    while (!c->stop) {
-        (void)pthread_mutex_unlock(&c->lock);
-        if (is_due(c)) {
-            check(c);
-        }
-        count_all_fenced(c);
-        (void)pthread_mutex_lock(&c->lock);
-        if (!c->stop) {
-            (void)kl_node_wait_us(&c->changed, &c->lock, PERIOD_US);
-        }
+    if (is_due(c)) {
+        check(c); /* The problem group_unchecked reports a check that cannot finish. */
     }
-    (void)pthread_mutex_unlock(&c->lock);
-    return NULL;
+    return (struct kl_round){count_all_fenced(c), PERIOD_US};
 }
 
-enum kl_status kl_node_copies_start(struct kl_node *node, struct kl_node_copies **out)
+enum kl_status kl_node_copies_new(const struct kl_task_env *env, const char *data_dir,
+                                  atomic_bool unchecked[KL_GROUPS_MAX], struct kl_node_copies **out)
 {
     struct kl_node_copies *c = kl_calloc(1, sizeof *c);
 
     if (c == NULL) {
         return KL_NO_MEMORY;
     }
-    c->node = node;
+    c->env = env;
+    c->data_dir = data_dir;
+    c->unchecked = unchecked;
     c->reply = KL_BUF(REPLY_MAX);
     for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
-        c->noted[id] = atomic_load(&node->view.unchecked[id]);
+        c->noted[id] = atomic_load(&unchecked[id]);
     }
     (void)pthread_mutex_init(&c->lock, NULL);
-    kl_node_cond_init(&c->changed);
-    count_all_fenced(c);
-    if (pthread_create(&c->thread, NULL, run, c) != 0) {
-        kl_node_copies_free(c);
-        return KL_NO_MEMORY;
-    }
-    (void)pthread_setname_np(c->thread, "kluis-copies");
+    (void)pthread_cond_init(&c->changed, NULL);
+    (void)count_all_fenced(c);
+    c->task = kl_runner_add(env->runner, KL_TASK_COPIES, run_round, c);
     *out = c;
     return KL_OK;
-}
-
-void kl_node_copies_stop(struct kl_node_copies *c)
-{
-    if (c != NULL) {
-        (void)pthread_mutex_lock(&c->lock);
-        c->stop = true;
-        (void)pthread_cond_signal(&c->changed);
-        (void)pthread_mutex_unlock(&c->lock);
-        (void)pthread_join(c->thread, NULL);
-    }
 }
 
 void kl_node_copies_free(struct kl_node_copies *c)

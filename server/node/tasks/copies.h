@@ -13,22 +13,21 @@
 #ifndef KL_NODE_TASKS_COPIES_H
 #define KL_NODE_TASKS_COPIES_H
 
-#include "server/handlers/problem.h"
+#include "server/node/tasks/env.h"
 
-#include "common/status.h"
-
-struct kl_node;
 struct kl_node_copies;
 
 /* Notes durably in a data directory that the group needs the check. Returns KL_OK or KL_IO. */
 KL_MUST_USE enum kl_status kl_copies_note_recovery(const char *data_dir, uint16_t group);
-/* Sets node->view.unchecked from those notes. Call it before any replica is opened. */
-void kl_copies_hold(struct kl_node *node);
+/* Sets kl_node_view.unchecked from those notes. Call it before any replica is opened. */
+void kl_copies_hold(const char *data_dir, atomic_bool unchecked[KL_GROUPS_MAX]);
 
-KL_MUST_USE enum kl_status kl_node_copies_start(struct kl_node *node, struct kl_node_copies **out);
-/* Ends the thread, which first waits for its call in progress. Both functions accept NULL. */
-void kl_node_copies_stop(struct kl_node_copies *copies);
-void kl_node_copies_free(struct kl_node_copies *copies);
+/* Adds the task KL_TASK_COPIES, which clears those flags. Stopping it waits for its call in
+ * progress. The arguments are borrowed. */
+KL_MUST_USE enum kl_status kl_node_copies_new(const struct kl_task_env *env, const char *data_dir,
+                                              atomic_bool unchecked[KL_GROUPS_MAX],
+                                              struct kl_node_copies **out);
+void kl_node_copies_free(struct kl_node_copies *copies); /* NULL is allowed */
 
 /* Returns true if the group awaits its check, and writes what that waits for, or "". Thread-safe,
  * like the next function. */

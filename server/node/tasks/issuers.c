@@ -6,9 +6,9 @@
 #include "server/node/tasks/issuers.h"
 
 #include "server/handlers/parts.h"
-#include "server/node/node_parts.h"
 #include "server/runtime/log.h"
 
+#include <pthread.h>
 #include <strings.h>
 
 enum {
@@ -72,32 +72,18 @@ struct entry {
 };
 
 struct kl_issuers {
-    struct kl_node *node;
+    const struct kl_task_env *env;
+    struct kl_task *task;
     struct kl_issuer_view view;
     uint64_t interval_us;
-    pthread_t thread;
-    bool started;
     struct waiter *released; /* Waiters whose callback is due after the lock is released. */
 
     pthread_mutex_t lock; /* Guards the members below, and `ended` and `status` of each job. */
-    pthread_cond_t wake;
-    bool woken, stop;
+    bool stop;
     struct waiter *waiters;
     struct job *jobs;
     struct entry entries[ENTRIES_MAX];
 };
-
-static uint64_t now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
-
-/* Makes the task run a round at once. The caller holds the lock. */
-static void wake(struct kl_issuers *s)
-{
-    s->woken = true;
-    (void)pthread_cond_signal(&s->wake);
-}
 
 static struct entry *entry_named(struct kl_issuers *s, const char *name)
 {
@@ -123,7 +109,7 @@ static void end_job(struct job *j, enum kl_status status)
     (void)pthread_mutex_lock(&s->lock);
     j->status = status;
     j->ended = true;
-    wake(s);
+    kl_task_wake(s->task);
     (void)pthread_mutex_unlock(&s->lock);
 }
 
@@ -188,7 +174,7 @@ static void start_refresh(struct kl_issuers *s, struct entry *e,
     j->entry = e;
     if (start_job(s, j)) {
         e->job = j;
-        e->started_us = now_us();
+        e->started_us = kl_clock_mono_us(s->env->clock);
     }
 }
 
@@ -219,11 +205,12 @@ static enum kl_status store(struct job *j, struct kl_group *group)
     if (st == KL_OK && kl_bytes_eq(kl_buf_bytes(&value), kl_pb_view(j->record->value))) {
         st = KL_NOT_FOUND;
     }
-    j->proposal = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX),
-                                       .give_up_us = now_us() + STORE_US,
-                                       .done = stored,
-                                       .arg = j};
-    st = st == KL_OK ? kl_changes_new(&kl_real_entropy, &changes) : st;
+    j->proposal =
+        (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX),
+                             .give_up_us = kl_clock_mono_us(j->owner->env->clock) + STORE_US,
+                             .done = stored,
+                             .arg = j};
+    st = st == KL_OK ? kl_changes_new(j->owner->env->entropy, &changes) : st;
     if (st == KL_OK) {
         kl_changes_put(changes, KL_ITEM_TRUST, j->record->name, j->record, &j->own.issuer->base);
         memcpy(j->new_id, kl_changes_last_id(changes), KL_ID_LEN);
@@ -243,7 +230,7 @@ static enum kl_status store(struct job *j, struct kl_group *group)
  * The caller holds the lock. */
 static void note_result(const struct kl_issuers *s, struct job *j, enum kl_status st)
 {
-    const struct kl_clock *clock = kl_node_clock_agreed(s->node->clock);
+    const uint64_t now_us = kl_clock_mono_us(s->env->clock);
     struct entry *e = j->entry;
     const bool failed_before = e->state.error[0] != '\0';
 
@@ -261,8 +248,8 @@ static void note_result(const struct kl_issuers *s, struct job *j, enum kl_statu
                    "refreshed the keys of a trusted issuer issuer=%s changed=%s", e->of.name,
                    st == KL_OK ? "yes" : "no");
         }
-        e->state = (struct kl_refresh_state){.refreshed_ms = clock->wall_ms(clock->ctx)};
-        e->due_us = now_us() + s->interval_us;
+        e->state = (struct kl_refresh_state){.refreshed_ms = kl_clock_wall_ms(s->env->clock)};
+        e->due_us = now_us + s->interval_us;
         return;
     }
     if (j->own.why[0] == '\0') {
@@ -270,9 +257,9 @@ static void note_result(const struct kl_issuers *s, struct job *j, enum kl_statu
                        kl_status_info(st)->text);
     }
     memcpy(e->state.error, j->own.why, sizeof e->state.error);
-    e->due_us = now_us() + (s->interval_us < RETRY_US ? s->interval_us : RETRY_US);
-    if (!failed_before || now_us() - e->logged_us > LOG_AGAIN_US) {
-        e->logged_us = now_us();
+    e->due_us = now_us + (s->interval_us < RETRY_US ? s->interval_us : RETRY_US);
+    if (!failed_before || now_us - e->logged_us > LOG_AGAIN_US) {
+        e->logged_us = now_us;
         kl_log(KL_LOG_WARN, "issuers",
                "cannot refresh the keys of a trusted issuer; the last keys stay in use issuer=%s "
                "why=\"%s\"",
@@ -369,6 +356,7 @@ static bool answer_waiters(struct kl_issuers *s, const struct entry *e,
  * holds the lock. */
 static void examine(struct kl_issuers *s, struct entry *e, const Kluis__Store__ItemRecord *record)
 {
+    const uint64_t now_us = kl_clock_mono_us(s->env->clock);
     bool wanted;
 
     e->seen = true;
@@ -380,8 +368,8 @@ static void examine(struct kl_issuers *s, struct entry *e, const Kluis__Store__I
         atomic_store(&e->job->cancel, true);
     }
     wanted = answer_waiters(s, e, record);
-    if (e->job == NULL && (e->started_us == 0 || now_us() - e->started_us >= PAUSE_US) &&
-        (wanted || (now_us() >= e->due_us && count_jobs(s, true) < BACKGROUND_MAX))) {
+    if (e->job == NULL && (e->started_us == 0 || now_us - e->started_us >= PAUSE_US) &&
+        (wanted || (now_us >= e->due_us && count_jobs(s, true) < BACKGROUND_MAX))) {
         start_refresh(s, e, record);
     }
 }
@@ -445,49 +433,33 @@ static void call_released(struct kl_issuers *s)
     }
 }
 
-static void run_round(struct kl_issuers *s)
+static struct kl_round run_round(void *ctx)
 {
-    struct kl_host_uv *host = kl_node_host(s->node, 0);
-    struct kl_group *group = host == NULL ? NULL : kl_host_uv_group(host);
+    struct kl_issuers *s = ctx;
+    struct kl_group *group = kl_env_replica(s->env, 0);
+    enum kl_status st = KL_OK;
     struct kl_group_status status = {.ready = false};
     struct kl_read read;
 
+    (void)pthread_mutex_lock(&s->lock);
+    for (struct waiter *w = s->waiters; w != NULL; w = w->next) {
+        w->in_round = true;
+    }
+    (void)pthread_mutex_unlock(&s->lock);
     continue_jobs(s, group);
     if (group != NULL) {
         kl_group_status(group, &status);
     }
     if (status.ready && kl_group_read_local(group, &read) == KL_OK) {
-        const enum kl_status st =
-            kl_core_items(&read.view, kl_metadata_id(), KL_ITEM_TRUST, "", visit_issuer, s);
-
-        (void)st; /* After a fault, the waiters are planned again and report it. */
+        /* After a fault, the waiters are planned again and report it. */
+        st = kl_core_items(&read.view, kl_metadata_id(), KL_ITEM_TRUST, "", visit_issuer, s);
         kl_group_read_local_end(group, &read);
     }
     (void)pthread_mutex_lock(&s->lock);
     forget_unseen(s);
     (void)pthread_mutex_unlock(&s->lock);
     call_released(s);
-}
-
-static void *run(void *arg)
-{
-    struct kl_issuers *s = arg;
-
-    (void)pthread_mutex_lock(&s->lock);
-    while (!s->stop) {
-        s->woken = false;
-        for (struct waiter *w = s->waiters; w != NULL; w = w->next) {
-            w->in_round = true;
-        }
-        (void)pthread_mutex_unlock(&s->lock);
-        run_round(s);
-        (void)pthread_mutex_lock(&s->lock);
-        if (!s->woken) {
-            (void)kl_node_wait_us(&s->wake, &s->lock, ROUND_US);
-        }
-    }
-    (void)pthread_mutex_unlock(&s->lock);
-    return NULL;
+    return (struct kl_round){st, ROUND_US};
 }
 
 /* ---- the handlers' interface ---- */
@@ -539,10 +511,13 @@ static void await_keys(void *ctx, const struct kl_key_wait *wait, kl_group_done_
 
         st = w == NULL ? KL_NO_MEMORY : KL_OK;
         if (w != NULL) {
-            *w = (struct waiter){
-                .next = s->waiters, .wait = *wait, .since_us = now_us(), .done = done, .arg = arg};
+            *w = (struct waiter){.next = s->waiters,
+                                 .wait = *wait,
+                                 .since_us = kl_clock_mono_us(s->env->clock),
+                                 .done = done,
+                                 .arg = arg};
             s->waiters = w;
-            wake(s);
+            kl_task_wake(s->task);
         }
     }
     (void)pthread_mutex_unlock(&s->lock);
@@ -582,36 +557,27 @@ size_t kl_issuers_failing(struct kl_issuers *s)
 
 /* ---- starting and stopping ---- */
 
-enum kl_status kl_issuers_new(struct kl_node *node, struct kl_issuers **out)
+enum kl_status kl_issuers_new(const struct kl_task_env *env, uint64_t day_ms,
+                              struct kl_issuers **out)
 {
-    struct kl_issuers *s;
+    struct kl_issuers *s = kl_calloc(1, sizeof *s);
 
-    if (node->view.witness) {
-        *out = NULL;
-        return KL_OK;
-    }
-    s = kl_calloc(1, sizeof *s);
     if (s == NULL) {
         return KL_NO_MEMORY;
     }
-    s->node = node;
+    s->env = env;
     s->view = (struct kl_issuer_view){s, look_up, await_keys, state_of};
     /* The interval follows day_ms, so that it is short in a test cluster. */
-    s->interval_us = node->config.day_ms * 1000 / REFRESHES_PER_DAY;
+    s->interval_us = day_ms * 1000 / REFRESHES_PER_DAY;
     (void)pthread_mutex_init(&s->lock, NULL);
-    kl_node_cond_init(&s->wake);
-    node->view.issuers = &s->view;
+    s->task = kl_runner_add(env->runner, KL_TASK_ISSUERS, run_round, s);
     *out = s;
     return KL_OK;
 }
 
-enum kl_status kl_issuers_start(struct kl_issuers *s)
+const struct kl_issuer_view *kl_issuers_view(const struct kl_issuers *s)
 {
-    if (s == NULL) {
-        return KL_OK;
-    }
-    s->started = pthread_create(&s->thread, NULL, run, s) == 0;
-    return s->started ? KL_OK : KL_NO_MEMORY;
+    return s == NULL ? NULL : &s->view;
 }
 
 void kl_issuers_stop(struct kl_issuers *s)
@@ -621,11 +587,8 @@ void kl_issuers_stop(struct kl_issuers *s)
     }
     (void)pthread_mutex_lock(&s->lock);
     s->stop = true;
-    wake(s);
     (void)pthread_mutex_unlock(&s->lock);
-    if (s->started) {
-        (void)pthread_join(s->thread, NULL);
-    }
+    kl_runner_stop(s->env->runner, KL_TASK_ISSUERS);
     /* From here on, no other thread changes the lists. */
     for (struct job *j = s->jobs; j != NULL; j = j->next) {
         atomic_store(&j->cancel, true);
@@ -656,6 +619,5 @@ void kl_issuers_free(struct kl_issuers *s)
         free_job(j);
     }
     (void)pthread_mutex_destroy(&s->lock);
-    (void)pthread_cond_destroy(&s->wake);
     kl_free(s);
 }

@@ -7,17 +7,17 @@
 #define KL_NODE_TASKS_ISSUERS_H
 
 #include "server/handlers/access/trust.h"
+#include "server/node/tasks/env.h"
 
 #include <stdatomic.h>
 
-struct kl_node;
 struct kl_issuers;
 
-/* Creates the task and sets node->view.issuers. It sets *out to NULL on a witness, which contacts
- * no issuer. The other functions accept NULL. */
-KL_MUST_USE enum kl_status kl_issuers_new(struct kl_node *node, struct kl_issuers **out);
-/* Starts the task's thread. The groups must be open. */
-KL_MUST_USE enum kl_status kl_issuers_start(struct kl_issuers *s);
+/* Adds the task KL_TASK_ISSUERS. A witness has none, so the other functions accept NULL. */
+KL_MUST_USE enum kl_status kl_issuers_new(const struct kl_task_env *env, uint64_t day_ms,
+                                          struct kl_issuers **out);
+/* Returns the interface through which request handlers use the task. */
+const struct kl_issuer_view *kl_issuers_view(const struct kl_issuers *s);
 /* Cancels all requests and ends the calls that wait. A proposal may still complete, so free the
  * task only after the groups have closed. */
 void kl_issuers_stop(struct kl_issuers *s);

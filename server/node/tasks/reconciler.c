@@ -1,39 +1,26 @@
-/*
- * The reconciler is the thread that does a node's background work. Ten times a second it examines
- * each local group, and proposes whatever the group's leader has to do next (see
- * kl_reconciler_start() in node_parts.h).
- */
+/* Runs the reconciler's rounds, and initialises new groups; see reconciler.h. */
 #include "server/node/tasks/reconciler_parts.h"
 
 #include "common/alloc.h"
-#include "common/os/os.h"
-#include "server/node/level.h"
-#include "server/rpc/emergency.h"
+#include "server/core/level.h"
 #include "server/runtime/log.h"
 
-#include <string.h>
-#include <time.h>
-#include <unistd.h>
-
-enum {
-    PERIOD_MS = 100,        /* The interval between reconciler rounds. */
-    SCHEDULER_MS = 1000,    /* The interval between searches for due purges. */
-    SCHEDULER_TEST_MS = 50, /* The interval between searches for due purges in a test cluster. */
-    /* Free heap memory is returned to the system after at least this many applied commands. */
-    TRIM_COMMANDS = 2000,
-    ALONE_MS = 5000, /* A node logs a warning after this long without any peer connection. */
-};
+enum { PERIOD_US = KL_RECONCILER_PERIOD_MS * 1000 };
 
 /* ---- proposing ---- */
 
-static void errand_done(struct kl_proposal *p, enum kl_status status, uint64_t index,
-                        struct kl_bytes result)
+static void proposal_done(struct kl_proposal *p, enum kl_status status, uint64_t index,
+                          struct kl_bytes result)
 {
-    struct kl_reconciler_proposal *e = (struct kl_reconciler_proposal *)(void *)p;
+    struct kl_group_work *w = p->arg;
+    const struct kl_reconciler_options *o = &w->reconciler->o;
+    struct kl_reconciler_proposal *e = &w->proposal;
     kl_group_done_fn done = e->done;
     void *arg = e->done_arg;
 
-    (void)index;
+    if (status == KL_OK && o->committed != NULL) {
+        o->committed(o->env->ctx, w->id, index);
+    }
     if (status == KL_OK) {
         Kluis__Log__CommandResult *r =
             kluis__log__command_result__unpack(&kl_pb_allocator, result.len, result.ptr);
@@ -48,17 +35,25 @@ static void errand_done(struct kl_proposal *p, enum kl_status status, uint64_t i
     }
 }
 
-bool kl_reconciler_propose(struct kl_reconciler *s, struct kl_group_work *w,
-                           const Kluis__Log__Command *command, kl_group_done_fn done, void *arg)
+static bool level_allows(const struct kl_group_work *w, const Kluis__Log__Command *command)
 {
-    struct kl_reconciler_proposal *e = &w->errand;
+    const uint32_t needs = kl_level_of(command);
+
+    return needs <= KL_LEVEL_1 || command->op_case == KLUIS__LOG__COMMAND__OP_LEVEL_RAISE ||
+           needs <= kl_env_level(w->reconciler->o.env, w->id);
+}
+
+bool kl_reconciler_propose(struct kl_group_work *w, const Kluis__Log__Command *command,
+                           kl_group_done_fn done, void *arg)
+{
+    struct kl_reconciler_proposal *e = &w->proposal;
     size_t size = kluis__log__command__get_packed_size(command);
     uint8_t *out = NULL;
 
-    if (!kl_node_level_allows(s->node, w->id, command) || atomic_exchange(&e->busy, true)) {
+    if (!level_allows(w, command) || atomic_exchange(&e->busy, true)) {
         return false;
     }
-    e->p = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = errand_done};
+    e->p = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = proposal_done, .arg = w};
     e->done = done;
     e->done_arg = arg;
     if (kl_buf_grow(&e->p.command, size, &out) != KL_OK) {
@@ -66,7 +61,7 @@ bool kl_reconciler_propose(struct kl_reconciler *s, struct kl_group_work *w,
         return false;
     }
     (void)kluis__log__command__pack(command, out);
-    if (kl_group_propose(kl_host_uv_group(w->host), &e->p) != KL_OK) {
+    if (kl_group_propose(w->group, &e->p) != KL_OK) {
         kl_buf_wipe(&e->p.command);
         atomic_store(&e->busy, false);
         return false;
@@ -74,13 +69,13 @@ bool kl_reconciler_propose(struct kl_reconciler *s, struct kl_group_work *w,
     return true;
 }
 
-/* ---- initialising a new group and the keyring ---- */
+/* ---- initialising a new group ---- */
 
 /* Reads the metadata group's record from the local replica. Returns NULL if there is none yet. The
  * caller frees the record. */
-static Kluis__Store__GroupRecord *metadata_record(struct kl_node *node)
+static Kluis__Store__GroupRecord *metadata_record(const struct kl_reconciler *s)
 {
-    struct kl_group *metadata = kl_host_uv_group(kl_node_host(node, 0));
+    struct kl_group *metadata = kl_env_replica(s->o.env, 0);
     Kluis__Store__GroupRecord *record = NULL;
     struct kl_read read;
 
@@ -95,15 +90,15 @@ static Kluis__Store__GroupRecord *metadata_record(struct kl_node *node)
 
 /* Returns the length of a day for a new group, or 0 if it is not known now. A group that is added
  * later takes the cluster's value, whatever this node's configuration says. */
-static uint64_t day_ms(struct kl_node *node)
+static uint64_t day_ms(const struct kl_reconciler *s)
 {
     Kluis__Store__GroupRecord *metadata;
     uint64_t ms;
 
-    if (!kl_node_adopted(node)) {
-        return node->config.day_ms;
+    if (s->o.env->topology(s->o.env->ctx)->revision == 0) {
+        return s->o.day_ms;
     }
-    metadata = metadata_record(node);
+    metadata = metadata_record(s);
     ms = metadata == NULL ? 0 : metadata->day_ms;
     kl_pb_wipe_free((ProtobufCMessage *)metadata, &kl_pb_allocator);
     return ms;
@@ -116,12 +111,12 @@ static void propose_init(struct kl_reconciler *s, struct kl_group_work *w)
     Kluis__Store__GroupRecord record = KLUIS__STORE__GROUP_RECORD__INIT;
     /* The cast drops const because protobuf-c has no const fields; the region is not modified. */
     struct kl_region *home =
-        (void *)(uintptr_t)kl_topology_home_of(kl_node_topology(s->node), w->id);
+        (void *)(uintptr_t)kl_topology_home_of(s->o.env->topology(s->o.env->ctx), w->id);
     uint8_t id[KL_ID_LEN];
 
-    record.day_ms = day_ms(s->node);
+    record.day_ms = day_ms(s);
     if (home == NULL || record.day_ms == 0 ||
-        kl_real_entropy.fill(kl_real_entropy.ctx, id, sizeof id) != KL_OK) {
+        s->o.env->entropy->fill(s->o.env->entropy->ctx, id, sizeof id) != KL_OK) {
         return;
     }
     record.cluster_id = (ProtobufCBinaryData){sizeof id, id};
@@ -132,7 +127,7 @@ static void propose_init(struct kl_reconciler *s, struct kl_group_work *w)
     command.group_init = &init;
     /* The proposal is repeated every round until it succeeds, which can take long on a full disk,
      * so log it only once. */
-    if (kl_reconciler_propose(s, w, &command, NULL, NULL) && !w->said_new) {
+    if (kl_reconciler_propose(w, &command, NULL, NULL) && !w->said_new) {
         kl_log(KL_LOG_INFO, "reconciler", "creating a new group group=%u day_ms=%llu",
                (unsigned)w->id, (unsigned long long)record.day_ms);
         w->said_new = true;
@@ -144,7 +139,7 @@ static void propose_init(struct kl_reconciler *s, struct kl_group_work *w)
 static void propose_root_floor(struct kl_reconciler *s, struct kl_group_work *w,
                                const Kluis__Store__GroupRecord *record)
 {
-    Kluis__Store__GroupRecord *metadata = metadata_record(s->node);
+    Kluis__Store__GroupRecord *metadata = metadata_record(s);
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__Rewrap rewrap = KLUIS__LOG__REWRAP__INIT;
 
@@ -152,273 +147,82 @@ static void propose_root_floor(struct kl_reconciler *s, struct kl_group_work *w,
         rewrap.root_floor = metadata->root_floor;
         command.op_case = KLUIS__LOG__COMMAND__OP_REWRAP;
         command.rewrap = &rewrap;
-        (void)kl_reconciler_propose(s, w, &command, NULL, NULL);
+        (void)kl_reconciler_propose(w, &command, NULL, NULL);
     }
     kl_pb_wipe_free((ProtobufCMessage *)metadata, &kl_pb_allocator);
 }
 
-/* Logs once that the keyring could not be created. Creation is retried in every round. */
-static void no_keyring(struct kl_group_work *w, const char *why)
-{
-    if (!w->said_no_keyring) {
-        kl_log(KL_LOG_ERROR, "reconciler", "cannot make the keyring why=\"%s\"", why);
-        w->said_no_keyring = true;
-    }
-}
-
-static void propose_keyring(struct kl_reconciler *s, struct kl_group_work *w)
-{
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__KeyringPut put = KLUIS__LOG__KEYRING_PUT__INIT;
-    const struct kl_clock *agreed = kl_node_clock_agreed(s->node->clock);
-    Kluis__Store__KeyringRecord *record = NULL;
-    char why[KL_SEAL_WHY_LEN] = "";
-    enum kl_status st = kl_seal_manager_first_keyring(s->node->seal_manager,
-                                                      agreed->wall_ms(agreed->ctx), &record, why);
-
-    if (st != KL_OK) {
-        /* KL_SEALED without a reason means that the HSM has not answered yet, which is no error. */
-        if (why[0] != 0 || st != KL_SEALED) {
-            no_keyring(w, why[0] != 0 ? why : kl_status_info(st)->text);
-        }
-        return;
-    }
-    w->said_no_keyring = false;
-    put.keyring = record;
-    command.op_case = KLUIS__LOG__COMMAND__OP_KEYRING_PUT;
-    command.keyring_put = &put;
-    if (kl_reconciler_propose(s, w, &command, NULL, NULL) && !w->said_keyring) {
-        kl_log(KL_LOG_INFO, "reconciler", "proposed the first keyring of a new cluster");
-        w->said_keyring = true;
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-}
-
 /* ---- one reconciler round ---- */
 
-static void check_metadata(struct kl_reconciler *s, struct kl_group_work *w,
-                           const struct kl_view *view, bool leads)
+static void tick_retention(const struct kl_group_work *w)
 {
-    Kluis__Store__KeyringRecord *keyring = NULL;
-    enum kl_status st = kl_core_keyring(view, NULL, &keyring);
-
-    if (leads && st == KL_OK && atomic_load(&s->node->unsealed)) {
-        kl_rotation_of_root(s->node->rotation, keyring);
-    } else if (leads && st == KL_NOT_FOUND && s->node->seal_manager != NULL) {
-        propose_keyring(s, w);
-    }
-    if (leads) {
-        kl_registry_fill(s, w, view);
-        kl_node_maintain_signing_keys(s->node, view);
-    }
-    kl_topology_driver_tick(s->topology, w, view, leads);
-    kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
+    kl_scheduler_tick(w->scheduler);
+    kl_vault_reconciler_tick(w->vault_reconciler);
+    kl_lifetime_runner_tick(w->lifetime_runner);
 }
 
-static void propose_level(struct kl_reconciler *s, struct kl_group_work *w,
-                          const struct kl_level_command *c)
+/* Does the work that needs the state of a group which has its record. */
+static void visit_group(struct kl_reconciler *s, const struct kl_reconciler_visit *v)
 {
-    const bool rises = c->command.op_case == KLUIS__LOG__COMMAND__OP_LEVEL_RAISE;
-    /* Node ids are never 0, so the two kinds of value cannot collide. */
-    const uint64_t what = rises ? c->raise.level : c->note.node_id << 32 | c->note.level;
+    const struct kl_task_env *env = s->o.env;
+    struct kl_group_work *w = v->work;
 
-    /* A rejected command is proposed again in the next round, so log each one only once. */
-    if (!kl_reconciler_propose(s, w, &c->command, NULL, NULL) || what == w->said_level) {
-        return;
+    if (w->said_new) {
+        kl_log(KL_LOG_INFO, "reconciler", "the new group was created group=%u", (unsigned)w->id);
+        w->said_new = false;
     }
-    w->said_level = what;
-    if (rises) {
-        kl_log(KL_LOG_INFO, "reconciler", "raising the feature level group=%u level=%u",
-               (unsigned)w->id, (unsigned)c->raise.level);
-    } else {
-        kl_log(KL_LOG_INFO, "reconciler",
-               "recording the feature level of a node node=%llu level=%u",
-               (unsigned long long)c->note.node_id, (unsigned)c->note.level);
+    s->o.visit(env->ctx, v);
+    if (w->id == 0) {
+        if (v->leads) {
+            kl_registry_fill(s, w, v->view);
+        }
+        kl_topology_driver_tick(s->topology, w, v->view, v->leads);
+    } else if (v->leads && !kl_topology_is_active(env->topology(env->ctx), w->id)) {
+        propose_root_floor(s, w, v->record);
     }
 }
 
-static void reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
+static enum kl_status reconcile_group(struct kl_reconciler *s, struct kl_group_work *w)
 {
-    struct kl_group *group = kl_host_uv_group(w->host);
     Kluis__Store__GroupRecord *record = NULL;
     struct kl_group_status status;
-    struct kl_level_command level;
     struct kl_read read;
     enum kl_status st;
 
-    kl_group_status(group, &status);
-    if (kl_group_read_local(group, &read) != KL_OK) {
-        return;
+    kl_group_status(w->group, &status);
+    st = kl_group_read_local(w->group, &read);
+    if (st != KL_OK) {
+        return st;
     }
     st = kl_core_group(&read.view, NULL, &record);
-    if (st == KL_OK) {
-        kl_node_compare_record(s->node, w->id, record);
-        if (w->said_new) {
-            kl_log(KL_LOG_INFO, "reconciler", "the new group was created group=%u",
-                   (unsigned)w->id);
-            w->said_new = false;
-        }
-    }
-    if (st == KL_OK && status.ready && kl_node_level_due(s->node, w->id, &read.view, &level)) {
-        propose_level(s, w, &level);
-    }
-    /* A recovered group does no further work before its check (tasks/copies.h). */
-    status.ready = status.ready && (st != KL_OK || !kl_node_is_held(&s->node->view, w->id));
     if (st == KL_NOT_FOUND && status.ready) {
         propose_init(s, w);
-    } else if (st == KL_OK && w->id == 0) {
-        kl_node_learn(s->node, &read.view);
-        kl_node_level_watch(s->node, &read.view);
-        check_metadata(s, w, &read.view, status.ready);
-        kl_regions_maintain(s, w, &read.view, status.ready);
-    } else if (st == KL_OK && status.ready &&
-               !kl_topology_is_active(kl_node_topology(s->node), w->id)) {
-        propose_root_floor(s, w, record);
-    } else if (st == KL_OK && status.ready && atomic_load(&s->node->unsealed)) {
-        kl_rotation_of_vaults(s->node->rotation, w->id, &read.view);
+    } else if (st == KL_OK) {
+        if (status.ready) {
+            kl_reconcile_level(w, &read.view);
+        }
+        /* A recovered group does no further work before its check (tasks/copies.h). */
+        status.ready = status.ready && !kl_node_is_held(s->o.env->view, w->id);
+        visit_group(s,
+                    &(struct kl_reconciler_visit){w->group, w, &read.view, record, status.ready});
     }
-    kl_group_read_local_end(group, &read);
+    kl_group_read_local_end(w->group, &read);
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     if (w->id == 0) {
         kl_registry_replace(s, w, status.ready);
     }
     if (st == KL_OK && status.ready) {
-        kl_node_reconcile(s->node, group, &status, &w->members);
-        kl_scheduler_tick(w->scheduler);
-        kl_vault_reconciler_tick(w->vault_reconciler);
-        kl_lifetime_runner_tick(w->lifetime_runner);
+        kl_reconcile_members(w, &status);
+        tick_retention(w);
     }
-    if (st == KL_OK && w->id != 0 && s->backups != NULL) {
-        kl_backups_tick(s->backups, group, status.ready && atomic_load(&s->node->unsealed));
-    }
-}
-
-/* Warns when no peer has been connected for ALONE_MS, and exits if this node was removed. For a
- * node that normally only accepts connections, this may be the only sign of a wrong address or a
- * duplicate node id. */
-static void check_isolation(struct kl_reconciler *s)
-{
-    const struct kl_config *c = &s->node->config;
-    const size_t n = s->node->view.nodes_n;
-    bool alone = n > 1;
-
-    for (size_t i = 0; alone && i < n; i++) {
-        alone = !kl_peers_connected(s->node->peers, c->nodes[i].id);
-    }
-    if (!alone) {
-        s->alone_ms = 0;
-        return;
-    }
-    if (s->alone_ms < ALONE_MS && s->alone_ms + PERIOD_MS >= ALONE_MS &&
-        (s->node->infos[kl_node_position(s->node, s->node->view.node_id)].marks &
-         KL_NODE_REMOVED) != 0) {
-        kl_log(KL_LOG_ERROR, "reconciler",
-               "this node was removed from the cluster and the other nodes have disconnected; "
-               "exiting");
-        _exit(KL_EXIT_DUPLICATE);
-    }
-    if (s->alone_ms < ALONE_MS && s->alone_ms + PERIOD_MS >= ALONE_MS) {
-        kl_log(
-            KL_LOG_WARN, "reconciler",
-            "no other node is connected hint=\"check that the other nodes are running, that their "
-            "peer_address for %s points to this node, and that no other process runs as %s\"",
-            c->self, c->self);
-    }
-    s->alone_ms += s->alone_ms < ALONE_MS ? PERIOD_MS : 0;
-}
-
-/* Advances the cluster clock, which must never be behind the newest applied log entry, and trims
- * the heap after a burst of writes. */
-static void follow_applied(struct kl_reconciler *s)
-{
-    uint64_t last_entry_ms = 0;
-    uint64_t commands = 0;
-
-    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
-        struct kl_host_uv *host = kl_node_host(s->node, id);
-        struct kl_group_status status;
-
-        if (host != NULL) {
-            kl_group_status(kl_host_uv_group(host), &status);
-            last_entry_ms = status.applied_ms > last_entry_ms ? status.applied_ms : last_entry_ms;
-            commands += status.commands_applied;
-        }
-    }
-    kl_node_clock_tick(s->node->clock, last_entry_ms);
-    /* Return the heap memory of a burst of writes to the system at the first pause. During the
-     * burst it is still being reused. */
-    if (commands == s->commands && commands - s->trimmed >= TRIM_COMMANDS) {
-        s->trimmed = commands;
-        kl_alloc_trim();
-    }
-    s->commands = commands;
+    return st;
 }
 
 /* Wakes the reconciler at at_us, because a task of server/retention has finished a step and may
  * have more work. Runs on any thread. */
-static void hurry(void *ctx, uint64_t at_us)
+static void wake_at(void *task, uint64_t at_us)
 {
-    struct kl_reconciler *s = ctx;
-
-    (void)pthread_mutex_lock(&s->lock);
-    if (s->hurry_us == 0 || at_us < s->hurry_us) {
-        s->hurry_us = at_us;
-        (void)pthread_cond_signal(&s->wake);
-    }
-    (void)pthread_mutex_unlock(&s->lock);
-}
-
-static uint64_t mono_us(const struct kl_reconciler *s)
-{
-    const struct kl_clock *clock = kl_node_clock_agreed(s->node->clock);
-
-    return clock->mono_us(clock->ctx);
-}
-
-void kl_node_cond_init(pthread_cond_t *cond)
-{
-    pthread_condattr_t monotonic;
-
-    (void)pthread_condattr_init(&monotonic);
-    (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(cond, &monotonic);
-    (void)pthread_condattr_destroy(&monotonic);
-}
-
-bool kl_node_wait_us(pthread_cond_t *cond, pthread_mutex_t *lock, uint64_t us)
-{
-    const struct timespec until = kl_os_deadline(us);
-
-    return pthread_cond_timedwait(cond, lock, &until) != 0;
-}
-
-/* Sleeps until the next round or until woken, and meanwhile ticks the tasks of server/retention
- * if one asked for it through hurry(). The caller holds the lock. */
-static void wait_for_round(struct kl_reconciler *s)
-{
-    const uint64_t until_us = mono_us(s) + PERIOD_MS * 1000;
-    uint64_t now_us;
-
-    while (!s->stop && (now_us = mono_us(s)) < until_us) {
-        const uint64_t at_us = s->hurry_us != 0 && s->hurry_us < until_us ? s->hurry_us : until_us;
-
-        if (now_us < at_us) {
-            if (!kl_node_wait_us(&s->wake, &s->lock, at_us - now_us) && s->hurry_us == 0) {
-                return;
-            }
-            continue;
-        }
-        s->hurry_us = 0;
-        (void)pthread_mutex_unlock(&s->lock);
-        for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
-            if (s->groups[i] != NULL && !kl_node_is_held(&s->node->view, (uint16_t)i)) {
-                kl_scheduler_tick(s->groups[i]->scheduler);
-                kl_vault_reconciler_tick(s->groups[i]->vault_reconciler);
-                kl_lifetime_runner_tick(s->groups[i]->lifetime_runner);
-            }
-        }
-        (void)pthread_mutex_lock(&s->lock);
-    }
+    kl_task_wake_at(task, at_us);
 }
 
 static void work_free(struct kl_group_work *w)
@@ -430,34 +234,34 @@ static void work_free(struct kl_group_work *w)
 }
 
 /* Returns NULL if there is no memory. */
-static struct kl_group_work *work_new(struct kl_reconciler *s, uint16_t id, struct kl_host_uv *host)
+static struct kl_group_work *work_new(struct kl_reconciler *s, uint16_t id, struct kl_group *group)
 {
-    struct kl_node *node = s->node;
+    const struct kl_task_env *env = s->o.env;
     const struct kl_scheduler_options so = {
-        .group = kl_host_uv_group(host),
-        .clock = kl_node_clock_agreed(node->clock),
-        .held = kl_node_clock_held,
-        .held_ctx = node->clock,
-        .period_ms = node->config.test_cluster ? SCHEDULER_TEST_MS : SCHEDULER_MS,
-        .again = hurry,
-        .again_ctx = s,
+        .group = group,
+        .clock = env->clock,
+        .held = s->o.purges_held,
+        .held_ctx = env->ctx,
+        .period_ms = s->o.purge_period_ms,
+        .again = wake_at,
+        .again_ctx = s->task,
     };
     const struct kl_vault_reconciler_options vo = {
         .group = so.group,
         .clock = so.clock,
-        .ctx = node,
-        .call = kl_node_call_leader,
-        .again = hurry,
-        .again_ctx = s,
+        .ctx = env->ctx,
+        .call = env->call_leader,
+        .again = wake_at,
+        .again_ctx = s->task,
     };
     struct kl_group_work *w = kl_calloc(1, sizeof *w);
 
     if (w == NULL) {
         return NULL;
     }
-    w->id = w->members.group = id;
-    w->host = host;
-    w->errand.reconciler = s;
+    w->id = id;
+    w->group = group;
+    w->reconciler = s;
     if (kl_scheduler_new(&so, &w->scheduler) != KL_OK ||
         kl_vault_reconciler_new(&vo, &w->vault_reconciler) != KL_OK ||
         kl_lifetime_runner_new(&vo, &w->lifetime_runner) != KL_OK) {
@@ -469,85 +273,59 @@ static struct kl_group_work *work_new(struct kl_reconciler *s, uint16_t id, stru
     return w;
 }
 
-/* Returns the work of the group's open replica, and creates it for a new replica. Returns NULL if
- * the node has no such replica. */
-static struct kl_group_work *work_of(struct kl_reconciler *s, uint16_t id)
+static enum kl_status reconcile_all(struct kl_reconciler *s)
 {
-    struct kl_host_uv *host = kl_node_host(s->node, id);
+    enum kl_status st = KL_OK;
 
-    if (s->groups[id] == NULL || s->groups[id]->host != host) {
-        s->groups[id] = host == NULL ? NULL : work_new(s, id, host);
-    }
-    return s->groups[id];
-}
+    s->o.begin_round(s->o.env->ctx);
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        struct kl_group *group = kl_env_replica(s->o.env, id);
 
-static void *run(void *arg)
-{
-    struct kl_reconciler *s = arg;
-
-    (void)pthread_mutex_lock(&s->lock);
-    while (!s->stop) {
-        (void)pthread_mutex_unlock(&s->lock);
-        follow_applied(s);
-        for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
-            struct kl_group_work *w = work_of(s, id);
-
-            if (w != NULL) {
-                reconcile_group(s, w);
-            }
+        if (s->groups[id] == NULL || s->groups[id]->group != group) {
+            s->groups[id] = group == NULL ? NULL : work_new(s, id, group);
         }
-        check_isolation(s);
-        kl_node_watch_space(s->node);
-        kl_node_watch_shredding(s->node);
-        kl_emergency_watch(s->node->dispatch);
-        kl_node_sweep_keys(s->node);
-        kl_node_note_own(s->node);
-        kl_join_tick(s->node);
-        (void)pthread_mutex_lock(&s->lock);
-        wait_for_round(s);
+        if (group != NULL) {
+            st = kl_first_fault(st, s->groups[id] == NULL ? KL_NO_MEMORY
+                                                          : reconcile_group(s, s->groups[id]));
+        }
     }
-    (void)pthread_mutex_unlock(&s->lock);
-    return NULL;
-}
-
-static enum kl_status open_backups(struct kl_reconciler *s)
-{
-    const struct kl_config *c = &s->node->config;
-    const struct kl_backups_options o = {
-        .clock = kl_node_clock_agreed(s->node->clock),
-        .node = c->self,
-        .endpoint = kl_config_self(c)->client_address,
-        .seal = s->node->view.seal,
-        .view = &s->node->view,
-    };
-
-    enum kl_status st = o.seal == NULL ? KL_OK : kl_backups_new(&o, &s->backups);
-
-    kl_reconciler_configure(s, c);
+    s->o.end_round(s->o.env->ctx);
     return st;
 }
 
-enum kl_status kl_reconciler_start(struct kl_node *node, struct kl_reconciler **out)
+/* The node measures time by counting whole rounds, so an early round only ticks the tasks of
+ * server/retention, which have asked for it. */
+static struct kl_round run_round(void *ctx)
+{
+    struct kl_reconciler *s = ctx;
+    const uint64_t now_us = kl_clock_mono_us(s->o.env->clock);
+    const uint64_t round_us = atomic_load(&s->round_us);
+
+    if (now_us >= round_us) {
+        s->status = reconcile_all(s);
+        atomic_store(&s->round_us, kl_clock_mono_us(s->o.env->clock) + PERIOD_US);
+        return (struct kl_round){s->status, PERIOD_US};
+    }
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        if (s->groups[id] != NULL && !kl_node_is_held(s->o.env->view, id)) {
+            tick_retention(s->groups[id]);
+        }
+    }
+    return (struct kl_round){s->status, round_us - now_us};
+}
+
+enum kl_status kl_reconciler_new(const struct kl_reconciler_options *options,
+                                 struct kl_reconciler **out)
 {
     struct kl_reconciler *s = kl_calloc(1, sizeof *s);
-    enum kl_status st;
 
-    if (s == NULL) {
+    if (s == NULL || kl_topology_driver_new(options->env, &s->topology) != KL_OK) {
+        kl_free(s);
         return KL_NO_MEMORY;
     }
-    s->node = node;
+    s->o = *options;
     (void)pthread_mutex_init(&s->lock, NULL);
-    kl_node_cond_init(&s->wake);
-    st = kl_topology_driver_new(s, &s->topology);
-    st = st == KL_OK ? open_backups(s) : st;
-    if (st == KL_OK && pthread_create(&s->thread, NULL, run, s) != 0) {
-        st = KL_NO_MEMORY;
-    }
-    if (st != KL_OK) {
-        s->stop = true;
-        kl_reconciler_free(s);
-        return st;
-    }
+    s->task = kl_runner_add(options->env->runner, KL_TASK_RECONCILER, run_round, s);
     *out = s;
     return KL_OK;
 }
@@ -562,10 +340,8 @@ void kl_reconciler_stop(struct kl_reconciler *s)
     done = s->replace_node != 0 ? s->replace_done : NULL;
     arg = s->replace_arg;
     s->replace_node = 0;
-    (void)pthread_cond_signal(&s->wake);
     (void)pthread_mutex_unlock(&s->lock);
-    (void)pthread_join(s->thread, NULL);
-    kl_backups_stop(s->backups);
+    kl_runner_stop(s->o.env->runner, KL_TASK_RECONCILER);
     if (done != NULL) {
         done(arg, KL_UNAVAILABLE);
     }
@@ -581,26 +357,14 @@ void kl_reconciler_free(struct kl_reconciler *s)
         work_free(w);
     }
     kl_topology_driver_free(s->topology);
-    kl_backups_stop(s->backups); /* This is needed when the reconciler thread was never started. */
-    kl_backups_free(s->backups);
     (void)pthread_mutex_destroy(&s->lock);
-    (void)pthread_cond_destroy(&s->wake);
     kl_free(s);
 }
 
-void kl_reconciler_configure(struct kl_reconciler *s, const struct kl_config *config)
+void kl_reconciler_topology_step(const struct kl_reconciler *s, char *text, size_t text_len,
+                                 unsigned *left)
 {
-    if (s->backups != NULL) {
-        kl_backups_configure(s->backups, config);
-    }
-}
-
-void kl_reconciler_backups(const struct kl_reconciler *s, uint64_t *made, uint64_t *failing)
-{
-    *made = *failing = 0;
-    if (s->backups != NULL) {
-        kl_backups_counts(s->backups, made, failing);
-    }
+    kl_topology_driver_step(s->topology, text, text_len, left);
 }
 
 void kl_reconciler_failures(const struct kl_reconciler *s, const struct kl_group_status *group,

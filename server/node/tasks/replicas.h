@@ -6,19 +6,41 @@
 #ifndef KL_NODE_TASKS_REPLICAS_H
 #define KL_NODE_TASKS_REPLICAS_H
 
-#include "server/raft/group/group.h"
+#include "server/node/datadir.h"
+#include "server/node/tasks/env.h"
 
-struct kl_node;
 struct kl_replicas;
 
-KL_MUST_USE enum kl_status kl_replicas_new(struct kl_node *node, struct kl_replicas **out);
+struct kl_replicas_options {
+    const struct kl_task_env *env;
+    const char *region, *data_dir;
+    const struct kl_datadir *data;
+    bool fresh; /* The metadata group's log was empty at start-up. */
+    /* Whether the data directory is known to be registered, and its generation if it is. */
+    const atomic_bool *registered;
+    const atomic_ullong *generation;
+    /* Indexed by group id. The task sets whether the node's readiness depends on the replica. */
+    atomic_bool *expected;
+
+    /* Opens a replica, and notes it in `data` before it receives a message. Bootstraps the group
+     * with first_voter unless that is NULL. */
+    enum kl_status (*open)(void *ctx, uint16_t group, const struct kl_member *first_voter,
+                           char *err, size_t err_len);
+    /* Closes an open replica, whose status stays readable. Returns false if it is still open. */
+    bool (*close)(void *ctx, uint16_t group);
+    /* These act like kl_datadir_shred_group(), kl_datadir_note_left() and _read_left(). */
+    enum kl_status (*shred)(void *ctx, uint16_t group, char *err, size_t err_len);
+    enum kl_status (*note_left)(void *ctx, uint16_t group, const struct kl_datadir_left *left);
+    enum kl_status (*read_left)(void *ctx, uint16_t group, struct kl_datadir_left *out);
+};
+
+/* Adds the task KL_TASK_REPLICAS. */
+KL_MUST_USE enum kl_status kl_replicas_new(const struct kl_replicas_options *options,
+                                           struct kl_replicas **out);
 /* Reads which groups the data directory has left, and completes shredding that was interrupted.
  * Call this before any group is opened. Returns KL_CORRUPT or KL_IO, with a message in err. */
 KL_MUST_USE enum kl_status kl_replicas_load(struct kl_replicas *r, char *err, size_t err_len);
-KL_MUST_USE enum kl_status kl_replicas_start(struct kl_replicas *r);
-/* Ends the thread. NULL is allowed. */
-void kl_replicas_stop(struct kl_replicas *r);
-/* Frees the closed replicas, so call it when all other threads have ended. NULL is allowed. */
+/* Frees the stopped task after its calls have ended. NULL is allowed. */
 void kl_replicas_free(struct kl_replicas *r);
 
 /* Applies kl_may_hear() to a packed message for this node's replica. Thread-safe, and cheap unless

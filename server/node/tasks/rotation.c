@@ -2,12 +2,14 @@
 #include "server/node/tasks/rotation.h"
 
 #include "common/alloc.h"
+#include "server/core/core.h"
 #include "server/core/records/store_keys.h"
 #include "server/core/records/wrapped.h"
-#include "server/node/node_parts.h"
+#include "server/crypto/keyring/keyring.h"
 #include "server/runtime/log.h"
 
 #include <assert.h>
+#include <pthread.h>
 #include <stdio.h>
 
 static_assert((int)KL_SILENCE_LEN <= (int)KL_SEAL_WHY_LEN, "the explanation must fit");
@@ -31,11 +33,12 @@ struct lane {
     uint8_t vault_id[KL_ID_LEN];
     char vault[KL_VAULT_NAME_MAX + 1];
     uint64_t said_us;
+    const struct kl_clock *clock;
     atomic_ullong failed_us; /* When a step last failed permanently; 0: never. */
 };
 
 struct kl_rotation {
-    struct kl_node *node;
+    const struct kl_task_env *env;
     struct lane vaults[KL_GROUPS_MAX];
     struct lane root, handover;
     /* The timestamp of the last seal change, and the monotonic time at which the reconciler first
@@ -51,9 +54,9 @@ struct kl_rotation {
     uint64_t stepped_us; /* When the last step ended. */
 };
 
-static bool is_recent(uint64_t us)
+static bool is_recent(const struct kl_rotation *r, uint64_t us)
 {
-    return us != 0 && kl_real_clock.mono_us(kl_real_clock.ctx) - us < RECENT_US;
+    return us != 0 && kl_clock_mono_us(r->env->clock) - us < RECENT_US;
 }
 
 static void call(struct kl_rotation *r, struct lane *lane, uint16_t group, const char *method,
@@ -64,7 +67,7 @@ static void call(struct kl_rotation *r, struct lane *lane, uint16_t group, const
     enum kl_status st;
 
     atomic_store(&lane->busy, true);
-    st = kl_node_call_leader(r->node, group, method, kl_bytes_of(packed, n), done, arg);
+    st = r->env->call_leader(r->env->ctx, group, method, kl_bytes_of(packed, n), done, arg);
     if (st != KL_OK) {
         done(arg, st, kl_bytes_of(NULL, 0));
     }
@@ -81,8 +84,8 @@ static Kluis__V1__RewrapResponse *answer_of(enum kl_status status, struct kl_byt
 
 static void vault_stepped(void *arg, enum kl_status status, struct kl_bytes response)
 {
-    const uint64_t now_us = kl_real_clock.mono_us(kl_real_clock.ctx);
     struct lane *lane = arg;
+    const uint64_t now_us = kl_clock_mono_us(lane->clock);
 
     (void)response;
     if (status == KL_CRYPTO || status == KL_CORRUPT) {
@@ -124,9 +127,9 @@ void kl_rotation_of_vaults(struct kl_rotation *r, uint16_t group, const struct k
  * lock. */
 static void note_wait(struct kl_rotation *r, bool progressed)
 {
-    const bool continues = r->waits_us != 0 && is_recent(r->stepped_us);
+    const bool continues = r->waits_us != 0 && is_recent(r, r->stepped_us);
 
-    r->stepped_us = kl_real_clock.mono_us(kl_real_clock.ctx);
+    r->stepped_us = kl_clock_mono_us(r->env->clock);
     if (progressed || r->progress.waits[0] == 0) {
         r->waits_us = 0;
     } else if (!continues) {
@@ -151,7 +154,7 @@ static void root_stepped(void *arg, enum kl_status status, struct kl_bytes respo
         }
         (void)snprintf(p->waits, sizeof p->waits, "%s", a->waits);
     } else if (kl_is_silence(status)) {
-        kl_topology_explain_silence(kl_node_topology(r->node), r->group, p->waits);
+        kl_topology_explain_silence(r->env->topology(r->env->ctx), r->group, p->waits);
     } else if (status != KL_CHANGED) {
         (void)snprintf(p->waits, sizeof p->waits, "group %u: %s", (unsigned)r->group,
                        kl_status_info(status)->text);
@@ -184,7 +187,7 @@ static void prune_keyring(struct kl_rotation *r, struct lane *lane,
 
 static void end_handover(struct kl_rotation *r, const Kluis__Store__KeyringRecord *keyring)
 {
-    const uint64_t now_us = kl_real_clock.mono_us(kl_real_clock.ctx);
+    const uint64_t now_us = kl_clock_mono_us(r->env->clock);
 
     if (keyring->n_handovers == 0 || keyring->seal == NULL) {
         return;
@@ -219,7 +222,7 @@ void kl_rotation_of_root(struct kl_rotation *r, const Kluis__Store__KeyringRecor
 {
     const uint32_t root = keyring->roots[keyring->n_roots - 1]->version;
     Kluis__V1__RewrapRequest step = KLUIS__V1__REWRAP_REQUEST__INIT;
-    const struct kl_node_layout *layout = kl_node_layout(&r->node->view);
+    const struct kl_node_layout *layout = kl_node_layout(r->env->view);
     struct kl_key after;
     bool more;
 
@@ -258,7 +261,7 @@ uint64_t kl_rotation_waited_us(struct kl_rotation *r, char why[KL_SEAL_WHY_LEN])
     uint64_t us;
 
     (void)pthread_mutex_lock(&r->lock);
-    us = r->waits_us != 0 && is_recent(r->stepped_us) ? r->stepped_us - r->waits_us : 0;
+    us = r->waits_us != 0 && is_recent(r, r->stepped_us) ? r->stepped_us - r->waits_us : 0;
     memcpy(why, r->progress.waits, KL_SEAL_WHY_LEN);
     (void)pthread_mutex_unlock(&r->lock);
     return us;
@@ -267,21 +270,24 @@ uint64_t kl_rotation_waited_us(struct kl_rotation *r, char why[KL_SEAL_WHY_LEN])
 bool kl_rotation_vault_fails(struct kl_rotation *r)
 {
     for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
-        if (is_recent(atomic_load(&r->vaults[i].failed_us))) {
+        if (is_recent(r, atomic_load(&r->vaults[i].failed_us))) {
             return true;
         }
     }
     return false;
 }
 
-enum kl_status kl_rotation_new(struct kl_node *node, struct kl_rotation **out)
+enum kl_status kl_rotation_new(const struct kl_task_env *env, struct kl_rotation **out)
 {
     struct kl_rotation *r = kl_calloc(1, sizeof *r);
 
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
-    r->node = node;
+    r->env = env;
+    for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
+        r->vaults[i].clock = env->clock;
+    }
     (void)pthread_mutex_init(&r->lock, NULL);
     *out = r;
     return KL_OK;

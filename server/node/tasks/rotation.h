@@ -9,12 +9,11 @@
 #define KL_NODE_TASKS_ROTATION_H
 
 #include "common/view.h"
-#include "server/handlers/seal_view.h"
+#include "server/node/tasks/env.h"
 
-struct kl_node;
 struct kl_rotation;
 
-KL_MUST_USE enum kl_status kl_rotation_new(struct kl_node *node, struct kl_rotation **out);
+KL_MUST_USE enum kl_status kl_rotation_new(const struct kl_task_env *env, struct kl_rotation **out);
 /* Frees `r` once no reply to its calls can arrive any more. Accepts NULL. */
 void kl_rotation_free(struct kl_rotation *r);
 /* These two functions start the next step of a root key rotation (on the metadata group's leader)

@@ -4,13 +4,19 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "server/auth/operator.h"
+#include "server/core/core.h"
 #include "server/crypto/keyring/change.h"
 #include "server/crypto/memory.h"
-#include "server/node/node_parts.h"
+#include "server/node/datadir.h"
+#include "server/node/node_hsm.h"
+#include "server/node/tasks/rotation.h"
+#include "server/peers/peers.h"
+#include "server/rpc/dispatch.h"
 #include "server/runtime/log.h"
 
 #include "peer.pb-c.h"
 
+#include <pthread.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -23,10 +29,8 @@ enum {
 };
 
 struct kl_seal_manager {
-    struct kl_node *node;
+    struct kl_seal_manager_options o;
     struct kl_seal_view view;
-    pthread_t thread;
-    bool started;
     /* When the peers were last notified that this node is sealed; 0 if it is not. Only the seal
      * manager thread uses it. */
     uint64_t told_us;
@@ -46,8 +50,6 @@ struct kl_seal_manager {
 
     pthread_mutex_t lock; /* Guards the members below. Never held across slow operations. */
     struct kl_seal *seal; /* The most recently obtained seal; NULL if there is none. */
-    pthread_cond_t wake;
-    bool stop;
     char file[KL_PATH_MAX];
     char waits[KL_SEAL_WHY_LEN];
     /* The shares submitted so far: an array of KL_SHARES_MAX in protected key memory. */
@@ -55,11 +57,6 @@ struct kl_seal_manager {
     unsigned shares_n;
     uint64_t shares_us; /* When the last share was submitted. */
 };
-
-static uint64_t now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
 
 /* ---- loading a seal from a file, an HSM or shares ---- */
 
@@ -117,7 +114,7 @@ static enum kl_status provided(void *ctx, enum kl_seal_provider provider, const 
     char file[KL_PATH_MAX];
 
     file_of(w, file);
-    return kl_seal_provided(provider, file, w->node->hsm, label, out, why, KL_SEAL_WHY_LEN);
+    return kl_seal_provided(provider, file, w->o.hsm, label, out, why, KL_SEAL_WHY_LEN);
 }
 
 static bool would_start(void *ctx, char why[KL_SEAL_WHY_LEN])
@@ -134,7 +131,7 @@ static bool would_start(void *ctx, char why[KL_SEAL_WHY_LEN])
 
 static enum kl_status geography_key(void *ctx, uint8_t out[KL_KEY_LEN], char why[KL_SEAL_WHY_LEN])
 {
-    const char *file = ((struct kl_seal_manager *)ctx)->node->config.geography_key_file;
+    const char *file = ((struct kl_seal_manager *)ctx)->o.config->geography_key_file;
 
     return file[0] == 0 ? KL_NOT_FOUND : kl_key_file_read(file, out, why, KL_SEAL_WHY_LEN);
 }
@@ -163,7 +160,7 @@ static enum kl_status held(void *ctx, struct kl_seal **out)
 {
     struct kl_seal_manager *w = ctx;
 
-    return atomic_load(&w->node->unsealed) ? copy_of(w, out) : KL_SEALED;
+    return atomic_load(&w->o.state->unsealed) ? copy_of(w, out) : KL_SEALED;
 }
 
 static bool token_key(void *ctx, bool backups, uint8_t out[KL_KEY_LEN])
@@ -173,7 +170,7 @@ static bool token_key(void *ctx, bool backups, uint8_t out[KL_KEY_LEN])
     bool has;
 
     (void)pthread_mutex_lock(&w->lock);
-    has = w->seal != NULL && !atomic_load(&w->node->wrong_seal) &&
+    has = w->seal != NULL && !atomic_load(&w->o.state->wrong_seal) &&
           kl_operator_key(kl_seal_key(w->seal), backups ? first : out) == KL_OK &&
           (!backups || kl_operator_key(first, out) == KL_OK);
     (void)pthread_mutex_unlock(&w->lock);
@@ -210,7 +207,7 @@ static void note_seal(struct kl_seal_manager *w, const Kluis__Store__KeyringReco
         return;
     }
     memcpy(w->noted, text, sizeof text);
-    if (kl_datadir_note_write(w->node->config.data_dir, note_name, text) != KL_OK) {
+    if (kl_datadir_note_write(w->o.config->data_dir, note_name, text) != KL_OK) {
         kl_log(KL_LOG_WARN, "seal",
                "could not write to data_dir; kluisd --check cannot verify the seal until this "
                "node is restarted file=%s",
@@ -259,15 +256,15 @@ static struct kl_seal *ask(struct kl_seal_manager *w, enum kl_seal_provider prov
     struct kl_seal *seal = NULL;
     char file[KL_PATH_MAX];
 
-    if (w->asked_us != 0 && now_us() - w->asked_us < AGAIN_US) {
+    if (w->asked_us != 0 && kl_clock_mono_us(w->o.env->clock) - w->asked_us < AGAIN_US) {
         return NULL;
     }
     file_of(w, file);
-    if (kl_seal_provided(provider, file, w->node->hsm, label, &seal, w->failure,
-                         sizeof w->failure) == KL_OK) {
+    if (kl_seal_provided(provider, file, w->o.hsm, label, &seal, w->failure, sizeof w->failure) ==
+        KL_OK) {
         w->failure[0] = 0;
     }
-    w->asked_us = now_us();
+    w->asked_us = kl_clock_mono_us(w->o.env->clock);
     return seal;
 }
 
@@ -284,7 +281,7 @@ static struct kl_seal *find_seal(struct kl_seal_manager *w,
     }
     /* Only a node that is already unsealed follows a reseal. A node that starts with the old seal
      * must report that now, and not at its next restart. */
-    if (had != NULL && atomic_load(&w->node->unsealed) &&
+    if (had != NULL && atomic_load(&w->o.state->unsealed) &&
         kl_keyring_follow(record, had, &seal) != KL_OK) {
         seal = NULL;
     }
@@ -315,7 +312,7 @@ static void say_sealed(struct kl_seal_manager *w, const Kluis__Store__KeyringRec
 
     (void)pthread_mutex_lock(&w->lock);
     if (kl_keyring_provider(record) == KL_SEAL_SHARES) {
-        if (now_us() - w->shares_us > KL_SHARES_KEEP_MS * UINT64_C(1000) ||
+        if (kl_clock_mono_us(w->o.env->clock) - w->shares_us > KL_SHARES_KEEP_MS * UINT64_C(1000) ||
             (record->seal->id.len == KL_SEAL_ID_LEN &&
              memcmp(w->shares[0].set, record->seal->id.data, KL_SEAL_ID_LEN) != 0)) {
             forget_shares(w);
@@ -349,20 +346,19 @@ static void say_sealed(struct kl_seal_manager *w, const Kluis__Store__KeyringRec
 
 static void take_over(struct kl_seal_manager *w, const Kluis__Store__KeyringRecord *record)
 {
-    struct kl_node *node = w->node;
     struct kl_seal *seal = find_seal(w, record);
     struct kl_keyring *ring = NULL;
     const enum kl_status st =
-        seal == NULL ? KL_CRYPTO : kl_keyring_open(seal, &kl_real_entropy, record, &ring);
+        seal == NULL ? KL_CRYPTO : kl_keyring_open(seal, w->o.env->entropy, record, &ring);
 
     note_seal(w, record, seal);
     if (st != KL_OK) {
         kl_seal_free(seal);
         say_sealed(w, record);
-        atomic_store(&node->wrong_seal, true);
+        atomic_store(&w->o.state->wrong_seal, true);
         /* The node missed the handover of a reseal, so it must close its old keyring. */
-        if (atomic_exchange(&node->unsealed, false)) {
-            kl_dispatch_set_keyring(node->dispatch, NULL);
+        if (atomic_exchange(&w->o.state->unsealed, false)) {
+            kl_dispatch_set_keyring(*w->o.dispatch, NULL);
         }
         return;
     }
@@ -372,28 +368,27 @@ static void take_over(struct kl_seal_manager *w, const Kluis__Store__KeyringReco
     (void)pthread_mutex_unlock(&w->lock);
     w->revision = record->revision;
     w->file_compared = false;
-    atomic_store(&node->root_ms, record->roots[record->n_roots - 1]->created_ms);
-    atomic_store(&node->older_roots, record->n_roots - 1);
+    atomic_store(&w->o.state->root_ms, record->roots[record->n_roots - 1]->created_ms);
+    atomic_store(&w->o.state->older_roots, record->n_roots - 1);
     w->asked_us = 0;
     w->said[0] = w->failure[0] = 0;
-    kl_dispatch_set_keyring(node->dispatch, ring);
-    atomic_store(&node->wrong_seal, false);
+    kl_dispatch_set_keyring(*w->o.dispatch, ring);
+    atomic_store(&w->o.state->wrong_seal, false);
     kl_log(KL_LOG_INFO, "seal", "%s roots=%zu root=%u seal=%s",
-           atomic_exchange(&node->unsealed, true) ? "the keyring has changed" : "unsealed",
+           atomic_exchange(&w->o.state->unsealed, true) ? "the keyring has changed" : "unsealed",
            record->n_roots, (unsigned)record->roots[record->n_roots - 1]->version,
            kl_seal_provider_name(kl_keyring_provider(record)));
 }
 
 static enum kl_status read_keyring(struct kl_seal_manager *w, Kluis__Store__KeyringRecord **out)
 {
-    struct kl_host_uv *host = kl_node_host(w->node, 0);
+    struct kl_group *group = kl_env_replica(w->o.env, 0);
     struct kl_read read;
-    enum kl_status st =
-        host == NULL ? KL_UNAVAILABLE : kl_group_read_local(kl_host_uv_group(host), &read);
+    enum kl_status st = group == NULL ? KL_UNAVAILABLE : kl_group_read_local(group, &read);
 
     if (st == KL_OK) {
         st = kl_core_keyring(&read.view, NULL, out);
-        kl_group_read_local_end(kl_host_uv_group(host), &read);
+        kl_group_read_local_end(group, &read);
     }
     return st;
 }
@@ -428,21 +423,28 @@ bool kl_seal_manager_file_is_stale(struct kl_seal_manager *w)
     return atomic_load(&w->file_is_stale);
 }
 
-static void follow(void *ctx)
+/* Opens the stored keyring unless it is open already. Returns the result of reading it. */
+static enum kl_status update_keyring(struct kl_seal_manager *w)
 {
-    struct kl_seal_manager *w = ctx;
     Kluis__Store__KeyringRecord *record = NULL;
+    enum kl_status st;
 
     (void)pthread_mutex_lock(&w->looking);
-    if (read_keyring(w, &record) == KL_OK &&
-        (!atomic_load(&w->node->unsealed) || record->revision != w->revision)) {
+    st = read_keyring(w, &record);
+    if (st == KL_OK && (!atomic_load(&w->o.state->unsealed) || record->revision != w->revision)) {
         take_over(w, record);
     }
-    if (record != NULL && atomic_load(&w->node->unsealed)) {
+    if (record != NULL && atomic_load(&w->o.state->unsealed)) {
         compare_file(w, record);
     }
     (void)pthread_mutex_unlock(&w->looking);
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return st;
+}
+
+static void follow(void *ctx)
+{
+    (void)update_keyring(ctx);
 }
 
 /* ---- shares ---- */
@@ -461,9 +463,9 @@ static bool give(void *ctx, const struct kl_share *share)
     for (unsigned i = 0; i < w->shares_n; i++) {
         fresh = fresh && w->shares[i].number != share->number;
     }
-    if (fresh && !atomic_load(&w->node->unsealed)) {
+    if (fresh && !atomic_load(&w->o.state->unsealed)) {
         w->shares[w->shares_n++] = *share;
-        w->shares_us = now_us();
+        w->shares_us = kl_clock_mono_us(w->o.env->clock);
     }
     if (w->shares_n >= share->threshold) {
         if (kl_shares_combine(w->shares, w->shares_n, &seal, &why) == KL_OK) {
@@ -499,7 +501,7 @@ static void prepare_first(struct kl_seal_manager *w)
 
     (void)pthread_mutex_lock(&w->looking);
     if (copy_of(w, &seal) == KL_SEALED && read_keyring(w, &record) == KL_NOT_FOUND &&
-        w->node->hsm != NULL) {
+        w->o.hsm != NULL) {
         hold(w, ask(w, KL_SEAL_PKCS11, ""));
         (void)pthread_mutex_lock(&w->lock);
         (void)snprintf(w->waits, sizeof w->waits, "%.*s", KL_SEAL_WHY_LEN - 1, w->failure);
@@ -515,7 +517,7 @@ enum kl_status kl_seal_manager_first_keyring(struct kl_seal_manager *w, uint64_t
                                              char why[KL_SEAL_WHY_LEN])
 {
     struct kl_seal_description d = {
-        .provider = KL_SEAL_PKCS11, .label = w->node->config.pkcs11_seal_key, .now_ms = now_ms};
+        .provider = KL_SEAL_PKCS11, .label = w->o.config->pkcs11_seal_key, .now_ms = now_ms};
     Kluis__Store__KeyringRecord *record = NULL;
     uint8_t key[KL_KEY_LEN] = {0};
     enum kl_status shared = KL_NOT_FOUND;
@@ -523,19 +525,19 @@ enum kl_status kl_seal_manager_first_keyring(struct kl_seal_manager *w, uint64_t
 
     (void)pthread_mutex_lock(&w->lock);
     (void)snprintf(why, KL_SEAL_WHY_LEN, "%s",
-                   w->node->hsm != NULL ? w->waits
-                                        : "a new cluster needs a seal_file or an HSM; switch to "
-                                          "shares later with kluis operator reseal");
+                   w->o.hsm != NULL ? w->waits
+                                    : "a new cluster needs a seal_file or an HSM; switch to "
+                                      "shares later with kluis operator reseal");
     (void)pthread_mutex_unlock(&w->lock);
     if (st == KL_OK) {
         why[0] = 0;
         shared = geography_key(w, key, why);
         st = shared == KL_NOT_FOUND ? KL_OK : shared;
     }
-    st = st == KL_OK ? kl_keyring_create(d.seal, &kl_real_entropy, shared == KL_OK ? key : NULL,
+    st = st == KL_OK ? kl_keyring_create(d.seal, w->o.env->entropy, shared == KL_OK ? key : NULL,
                                          now_ms, &record)
                      : st;
-    if (st == KL_OK && w->node->config.seal_file[0] == 0) {
+    if (st == KL_OK && w->o.config->seal_file[0] == 0) {
         st = kl_keyring_describe(record, &d);
     }
     if (st == KL_OK) {
@@ -548,65 +550,57 @@ enum kl_status kl_seal_manager_first_keyring(struct kl_seal_manager *w, uint64_t
     return st;
 }
 
-/* ---- the thread ---- */
+/* ---- the task ---- */
 
 /* Reports to the peers whether this node is sealed. Without that, sealed nodes could pass
  * leadership among themselves forever, and never to an unsealed node. */
 static void tell_others(struct kl_seal_manager *w)
 {
-    struct kl_node *node = w->node;
+    const struct kl_node_view *view = w->o.env->view;
     Kluis__Peer__Message message = KLUIS__PEER__MESSAGE__INIT;
     Kluis__Peer__Sealed said = KLUIS__PEER__SEALED__INIT;
-    const size_t nodes_n = node->view.nodes_n;
-    const bool due = atomic_exchange(&node->peer_is_new, false) || w->told_us == 0 ||
-                     now_us() - w->told_us >= AGAIN_US;
+    const size_t nodes_n = view->nodes_n;
+    const bool due = atomic_exchange(&w->o.state->peer_is_new, false) || w->told_us == 0 ||
+                     kl_clock_mono_us(w->o.env->clock) - w->told_us >= AGAIN_US;
     uint8_t packed[16];
     size_t n;
 
-    said.sealed = kl_node_cannot_serve(node);
+    said.sealed = w->o.cannot_serve(w->o.env->ctx);
     if (said.sealed ? !due : w->told_us == 0) {
         return;
     }
-    w->told_us = said.sealed ? now_us() : 0;
+    w->told_us = said.sealed ? kl_clock_mono_us(w->o.env->clock) : 0;
     message.body_case = KLUIS__PEER__MESSAGE__BODY_SEALED;
     message.sealed = &said;
     n = kluis__peer__message__pack(&message, packed);
     for (size_t i = 0; i < nodes_n; i++) {
-        if (node->infos[i].node_id != node->view.node_id) {
-            kl_peers_send(node->peers, node->infos[i].node_id, KL_NODE_SEALED_FRAMES,
+        if (view->nodes[i].node_id != view->node_id) {
+            kl_peers_send(*w->o.peers, view->nodes[i].node_id, KL_NODE_SEALED_FRAMES,
                           KL_LANE_CONTROL, kl_bytes_of(packed, n));
         }
     }
 }
 
-static void *run(void *arg)
+/* A missing or wrong seal is no failure of the task, because the problem `sealed` reports it. */
+static struct kl_round run_round(void *ctx)
 {
-    struct kl_seal_manager *w = arg;
-    bool stop = false;
+    struct kl_seal_manager *w = ctx;
+    const enum kl_status st = update_keyring(w);
 
-    while (!stop) {
-        follow(w);
-        if (!atomic_load(&w->node->unsealed)) {
-            prepare_first(w);
-        }
-        tell_others(w);
-        (void)pthread_mutex_lock(&w->lock);
-        if (!w->stop) {
-            (void)kl_node_wait_us(&w->wake, &w->lock, PERIOD_MS * UINT64_C(1000));
-        }
-        stop = w->stop;
-        (void)pthread_mutex_unlock(&w->lock);
+    if (!atomic_load(&w->o.state->unsealed)) {
+        prepare_first(w);
     }
-    return NULL;
+    tell_others(w);
+    return (struct kl_round){st, PERIOD_MS * UINT64_C(1000)};
 }
 
 static void rotation(void *ctx, struct kl_rotation_view *out)
 {
-    kl_rotation_view(((struct kl_seal_manager *)ctx)->node->rotation, out);
+    kl_rotation_view(*((struct kl_seal_manager *)ctx)->o.rotation, out);
 }
 
-enum kl_status kl_seal_manager_new(struct kl_node *node, struct kl_seal_manager **out, char *err,
-                                   size_t err_len)
+enum kl_status kl_seal_manager_new(const struct kl_seal_manager_options *options,
+                                   struct kl_seal_manager **out, char *err, size_t err_len)
 {
     struct kl_seal_manager *w = kl_calloc(1, sizeof *w);
     void *memory = NULL;
@@ -618,14 +612,13 @@ enum kl_status kl_seal_manager_new(struct kl_node *node, struct kl_seal_manager 
         (void)snprintf(err, err_len, "cannot allocate protected memory for the seal");
         return st;
     }
-    w->node = node;
+    w->o = *options;
     w->shares = memory;
     w->view = (struct kl_seal_view){w,    held,   provided,      would_start, follow,
                                     give, shares, geography_key, token_key,   rotation};
-    kl_node_cond_init(&w->wake);
     (void)pthread_mutex_init(&w->looking, NULL);
     (void)pthread_mutex_init(&w->lock, NULL);
-    kl_seal_manager_configure(w, &node->config);
+    kl_seal_manager_configure(w, options->config);
     st = w->file[0] == 0 ? KL_OK : kl_seal_file_open(w->file, &w->seal, err, err_len);
     if (st == KL_IO) {
         (void)snprintf(err + strlen(err), err_len - strlen(err),
@@ -639,22 +632,9 @@ enum kl_status kl_seal_manager_new(struct kl_node *node, struct kl_seal_manager 
     return KL_OK;
 }
 
-enum kl_status kl_seal_manager_start(struct kl_seal_manager *w)
+void kl_seal_manager_add_task(struct kl_seal_manager *w)
 {
-    w->started = pthread_create(&w->thread, NULL, run, w) == 0;
-    return w->started ? KL_OK : KL_NO_MEMORY;
-}
-
-void kl_seal_manager_stop(struct kl_seal_manager *w)
-{
-    if (w != NULL && w->started) {
-        (void)pthread_mutex_lock(&w->lock);
-        w->stop = true;
-        (void)pthread_cond_signal(&w->wake);
-        (void)pthread_mutex_unlock(&w->lock);
-        (void)pthread_join(w->thread, NULL);
-        w->started = false;
-    }
+    (void)kl_runner_add(w->o.env->runner, KL_TASK_SEAL_MANAGER, run_round, w);
 }
 
 void kl_seal_manager_free(struct kl_seal_manager *w)
@@ -662,7 +642,6 @@ void kl_seal_manager_free(struct kl_seal_manager *w)
     if (w != NULL) {
         kl_seal_free(w->seal);
         kl_key_memory_free(w->shares, KL_SHARES_MAX * sizeof *w->shares);
-        (void)pthread_cond_destroy(&w->wake);
         (void)pthread_mutex_destroy(&w->looking);
         (void)pthread_mutex_destroy(&w->lock);
         kl_free(w);
@@ -683,7 +662,7 @@ void kl_seal_manager_configure(struct kl_seal_manager *w, const struct kl_config
 
 bool kl_seal_manager_waits(struct kl_seal_manager *w, char why[KL_SEAL_WHY_LEN])
 {
-    const bool waits = atomic_load(&w->node->wrong_seal);
+    const bool waits = atomic_load(&w->o.state->wrong_seal);
 
     (void)pthread_mutex_lock(&w->lock);
     memcpy(why, w->waits, KL_SEAL_WHY_LEN);

@@ -10,22 +10,42 @@
 #include "server/config/config.h"
 #include "server/handlers/seal_view.h"
 #include "server/hsm/hsm.h"
+#include "server/node/tasks/env.h"
 
 /* The reserved group id that marks peer frames in which a node reports whether it is sealed. */
 #define KL_NODE_SEALED_FRAMES 65533
 
-struct kl_node;
 struct kl_seal_manager;
 
+/* The state that the seal manager shares with the rest of the node. */
+struct kl_seal_state {
+    atomic_bool unsealed; /* True while the keyring is open. Always false on a witness. */
+    /* True if the cluster has a keyring but this node has no seal that opens it. */
+    atomic_bool wrong_seal;
+    /* For metrics: the creation time of the newest root key, and the number of older root keys. */
+    atomic_ullong root_ms, older_roots;
+    atomic_bool peer_is_new; /* A peer has connected, and may not know that this node is sealed. */
+};
+
+struct kl_seal_manager_options {
+    const struct kl_task_env *env;
+    const struct kl_config *config;
+    struct kl_hsm *hsm; /* NULL if no HSM is configured. */
+    struct kl_seal_state *state;
+    /* The node creates these three later, before the task starts. */
+    struct kl_dispatch *const *dispatch;
+    struct kl_peers *const *peers;
+    struct kl_rotation *const *rotation;
+    bool (*cannot_serve)(void *ctx); /* Returns the state that the task reports to the peers. */
+};
+
 /* Creates the seal manager and reads seal_file, if one is configured. Returns the errors of
- * kl_seal_file_open(). `node` is borrowed. */
-KL_MUST_USE enum kl_status kl_seal_manager_new(struct kl_node *node, struct kl_seal_manager **out,
-                                               char *err, size_t err_len);
-/* Starts the thread. Call it after the metadata group and the dispatcher are open, and stop it
- * before they close. May return KL_NO_MEMORY. */
-KL_MUST_USE enum kl_status kl_seal_manager_start(struct kl_seal_manager *w);
-/* Stops the thread. Accepts NULL, and a seal manager that was never started. */
-void kl_seal_manager_stop(struct kl_seal_manager *w);
+ * kl_seal_file_open(). It does not use the environment yet, because kluisd --check has none. */
+KL_MUST_USE enum kl_status kl_seal_manager_new(const struct kl_seal_manager_options *options,
+                                               struct kl_seal_manager **out, char *err,
+                                               size_t err_len);
+/* Adds the task KL_TASK_SEAL_MANAGER, which may run only while the metadata group is open. */
+void kl_seal_manager_add_task(struct kl_seal_manager *w);
 void kl_seal_manager_free(struct kl_seal_manager *w); /* NULL is allowed */
 
 /* Returns the interface through which request handlers use the seal. This function and those below

@@ -6,9 +6,9 @@
 #include "server/node/tasks/reconciler_parts.h"
 
 #include "common/alloc.h"
+#include "server/core/level.h"
 #include "server/core/moves.h"
 #include "server/core/topology.h"
-#include "server/node/level.h"
 #include "server/runtime/log.h"
 #include "server/topology/change.h"
 #include "server/topology/record.h"
@@ -30,7 +30,7 @@ struct question {
 };
 
 struct kl_topology_driver {
-    struct kl_reconciler *reconciler;
+    const struct kl_task_env *env;
     struct question questions[KL_GROUPS_MAX];
     atomic_uint pending; /* The number of questions that await their replies. */
     /* The layout for which the questions were asked; NULL if their answers must not be used. */
@@ -53,7 +53,7 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes response)
 
     /* kl_node_call_leader() has noted the leader that the refusal names. */
     if (status == KL_NOT_LEADER && q->redirects++ < REDIRECTS_MAX &&
-        kl_node_ask_group(q->driver->reconciler->node, q->group, answered, q) == KL_OK) {
+        kl_env_ask_group(q->driver->env, q->group, answered, q) == KL_OK) {
         return;
     }
     if (status == KL_OK) {
@@ -79,7 +79,7 @@ static void begin_pass(struct kl_topology_driver *d, const struct kl_node_layout
     for (size_t i = 0; i < layout->all_n; i++) {
         struct question *q = &d->questions[layout->all[i]];
 
-        if (kl_node_ask_group(d->reconciler->node, q->group, answered, q) != KL_OK) {
+        if (kl_env_ask_group(d->env, q->group, answered, q) != KL_OK) {
             atomic_fetch_sub(&d->pending, 1);
         }
     }
@@ -133,15 +133,13 @@ static bool count_groups(struct kl_topology_driver *d, const struct kl_view *met
 
 static bool count_nodes(struct kl_topology_driver *d, const struct kl_view *metadata)
 {
-    const struct kl_node *node = d->reconciler->node;
-
     if (kl_census_read_nodes(metadata, &d->census) != KL_OK) {
         return false;
     }
     for (size_t i = 0; i < d->census.nodes_n; i++) {
         struct kl_census_node *n = &d->census.nodes[i];
 
-        n->connected = n->id == node->view.node_id || kl_peers_connected(node->peers, n->id);
+        n->connected = kl_env_reaches(d->env, n->id);
     }
     return true;
 }
@@ -182,8 +180,8 @@ static bool release_if_lost(void *arg, const Kluis__Store__ClaimRecord *claim)
     }
     len = kluis__v1__release_vault_request__pack(&request, packed);
     atomic_fetch_add(&r->driver->releasing, 1);
-    if (kl_node_call_leader(r->driver->reconciler->node, 0, "/kluis.v1.Internal/ReleaseVault",
-                            kl_bytes_of(packed, len), released, r->driver) != KL_OK) {
+    if (r->driver->env->call_leader(r->driver->env->ctx, 0, "/kluis.v1.Internal/ReleaseVault",
+                                    kl_bytes_of(packed, len), released, r->driver) != KL_OK) {
         atomic_fetch_sub(&r->driver->releasing, 1);
     }
     return --r->left != 0;
@@ -223,7 +221,7 @@ static void show_step(struct kl_topology_driver *d, const char *text, unsigned l
 static void adopt(struct kl_topology_driver *d, struct kl_group_work *w,
                   const struct kl_node_layout *layout, const struct kl_view *metadata)
 {
-    const struct kl_node_view *view = &d->reconciler->node->view;
+    const struct kl_node_view *view = d->env->view;
     char why[KL_TOPOLOGY_WHY_LEN] = "";
     uint32_t level = 0;
 
@@ -243,7 +241,7 @@ static void adopt(struct kl_topology_driver *d, struct kl_group_work *w,
         return;
     }
     kl_topology_command_init(&d->put, layout->topology);
-    if (kl_reconciler_propose(d->reconciler, w, &d->put.command, NULL, NULL) && !d->said_adopting) {
+    if (kl_reconciler_propose(w, &d->put.command, NULL, NULL) && !d->said_adopting) {
         kl_log(KL_LOG_INFO, "reconciler",
                "storing the regions of the configuration in the metadata group");
         d->said_adopting = true;
@@ -258,21 +256,21 @@ static void take_step(struct kl_topology_driver *d, struct kl_group_work *w)
 
     if (d->step.what == KL_TOPOLOGY_PUT) {
         kl_topology_command_init(&d->put, &d->step.next);
-        (void)kl_reconciler_propose(d->reconciler, w, &d->put.command, NULL, NULL);
+        (void)kl_reconciler_propose(w, &d->put.command, NULL, NULL);
     } else if (d->step.what == KL_TOPOLOGY_REMOVE_NODE) {
         mark.node_ids = &d->step.node_id;
         mark.n_node_ids = 1;
         mark.mark = KLUIS__LOG__NODE_MARK__MARK__REMOVE;
         command.op_case = KLUIS__LOG__COMMAND__OP_NODE_MARK;
         command.node_mark = &mark;
-        (void)kl_reconciler_propose(d->reconciler, w, &command, NULL, NULL);
+        (void)kl_reconciler_propose(w, &command, NULL, NULL);
     }
 }
 
 void kl_topology_driver_tick(struct kl_topology_driver *d, struct kl_group_work *w,
                              const struct kl_view *metadata, bool leads)
 {
-    const struct kl_node_layout *layout = kl_node_read_layout(d->reconciler->node);
+    const struct kl_node_layout *layout = kl_node_layout(d->env->view);
     const struct kl_topology *t = layout->topology;
     const bool changing = kl_topology_is_changing(t);
 
@@ -281,7 +279,7 @@ void kl_topology_driver_tick(struct kl_topology_driver *d, struct kl_group_work 
         show_step(d, "", 0);
         return;
     }
-    if (atomic_load(&w->errand.busy)) {
+    if (atomic_load(&w->proposal.busy)) {
         return;
     }
     if (t->revision == 0) {
@@ -307,7 +305,7 @@ void kl_topology_driver_step(struct kl_topology_driver *d, char *text, size_t te
     (void)pthread_mutex_unlock(&d->lock);
 }
 
-enum kl_status kl_topology_driver_new(struct kl_reconciler *reconciler,
+enum kl_status kl_topology_driver_new(const struct kl_task_env *env,
                                       struct kl_topology_driver **out)
 {
     struct kl_topology_driver *d = kl_calloc(1, sizeof *d);
@@ -315,7 +313,7 @@ enum kl_status kl_topology_driver_new(struct kl_reconciler *reconciler,
     if (d == NULL) {
         return KL_NO_MEMORY;
     }
-    d->reconciler = reconciler;
+    d->env = env;
     (void)pthread_mutex_init(&d->lock, NULL);
     *out = d;
     return KL_OK;

@@ -11,10 +11,10 @@
 #include "server/core/core.h"
 
 struct kl_group_work;
-struct kl_reconciler;
+struct kl_task_env;
 struct kl_topology_driver;
 
-KL_MUST_USE enum kl_status kl_topology_driver_new(struct kl_reconciler *reconciler,
+KL_MUST_USE enum kl_status kl_topology_driver_new(const struct kl_task_env *env,
                                                   struct kl_topology_driver **out);
 /* Frees the driver after its calls have ended. NULL is allowed. */
 void kl_topology_driver_free(struct kl_topology_driver *d);

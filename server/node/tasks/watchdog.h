@@ -7,17 +7,24 @@
 #ifndef KL_NODE_TASKS_WATCHDOG_H
 #define KL_NODE_TASKS_WATCHDOG_H
 
-#include "common/status.h"
+#include "server/node/tasks/env.h"
 
 /* The reserved group id that marks peer frames with a kluis.peer.Fitness. */
 #define KL_NODE_FITNESS_FRAMES 65531
 
-struct kl_node;
 struct kl_watchdog;
 
-/* Starts the thread. The node's groups and listeners must be open. */
-KL_MUST_USE enum kl_status kl_watchdog_start(struct kl_node *node, struct kl_watchdog **out);
-/* Stops the thread and frees the watchdog, which may be NULL. */
-void kl_watchdog_stop(struct kl_watchdog *watchdog);
+struct kl_watchdog_options {
+    const struct kl_task_env *env;
+    struct kl_fitness *fitness;
+    struct kl_peers *peers;
+    struct kl_dispatch *dispatch;
+    struct kl_rpc_server *rpc;
+    struct kl_gate *gate; /* NULL if HTTPS is not served. */
+};
+
+/* Adds the task KL_TASK_WATCHDOG. Once that has stopped, free the watchdog with kl_free(). */
+KL_MUST_USE enum kl_status kl_watchdog_new(const struct kl_watchdog_options *options,
+                                           struct kl_watchdog **out);
 
 #endif

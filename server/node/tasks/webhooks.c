@@ -11,12 +11,14 @@
 #include "server/node/tasks/webhooks.h"
 
 #include "common/fetch/allow_list.h"
+#include "server/config/config.h"
 #include "server/core/records/changed.h"
-#include "server/node/node_parts.h"
 #include "server/node/tasks/webhook_post.h"
+#include "server/rpc/dispatch.h"
 #include "server/runtime/log.h"
 
 #include <inttypes.h>
+#include <pthread.h>
 #include <stdio.h>
 
 enum {
@@ -71,19 +73,19 @@ struct group_state {
     uint64_t read;         /* The state that it read includes at least this log index. */
     uint64_t due_us;       /* When a round is needed even if no entry was applied. */
     uint64_t pause_us;     /* No round starts before this time. */
+    enum kl_status status; /* The result of the last round. */
 };
 
 struct kl_webhooks {
-    struct kl_node *node;
+    const struct kl_task_env *env;
+    struct kl_task *task;
+    struct kl_dispatch *dispatch;
     struct kl_webhook_view view;
-    pthread_t thread;
-    bool started;
     atomic_bool stop;
     struct kl_changed changed; /* The vaults with events since the previous round. */
 
     pthread_mutex_t lock; /* Guards the remaining members. */
-    pthread_cond_t wake, work;
-    bool woken;
+    pthread_cond_t work;
     char destinations[KL_PATH_MAX];
     struct group_state groups[KL_GROUPS_MAX];
     struct entry *retired; /* Entries that are freed once no sender or proposal uses them. */
@@ -98,18 +100,6 @@ struct kl_webhooks {
     uint64_t delivered, failed, gaps;
 };
 
-static uint64_t now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
-
-static uint64_t now_ms(const struct kl_webhooks *s)
-{
-    const struct kl_clock *clock = kl_node_clock_agreed(s->node->clock);
-
-    return clock->wall_ms(clock->ctx);
-}
-
 static uint64_t least(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
@@ -118,11 +108,10 @@ static uint64_t least(uint64_t a, uint64_t b)
 /* Returns the group if this node leads it, and NULL otherwise. Sets *applied unless it is NULL. */
 static struct kl_group *led_group(const struct kl_webhooks *s, uint16_t id, uint64_t *applied)
 {
-    struct kl_host_uv *host = kl_node_host(s->node, id);
-    struct kl_group *group = host == NULL ? NULL : kl_host_uv_group(host);
+    struct kl_group *group = kl_env_replica(s->env, id);
     struct kl_group_status status;
 
-    if (group == NULL || kl_group_withholds(group) || kl_node_is_held(&s->node->view, id)) {
+    if (group == NULL || kl_group_withholds(group) || kl_node_is_held(s->env->view, id)) {
         return NULL;
     }
     kl_group_status(group, &status);
@@ -136,8 +125,7 @@ static struct kl_group *led_group(const struct kl_webhooks *s, uint16_t id, uint
 static void wake(struct kl_webhooks *s, uint16_t group)
 {
     s->groups[group].due_us = 0;
-    s->woken = true;
-    (void)pthread_cond_signal(&s->wake);
+    kl_task_wake(s->task);
 }
 
 /* Finds the entry of a webhook, or returns NULL. The caller holds the lock. */
@@ -223,15 +211,17 @@ static enum kl_status read_batch(const struct entry *e, struct kl_event_place cu
     st = st == KL_OK && backlog.suspended ? KL_NOT_FOUND : st;
     b->gap = st == KL_OK && backlog.gap;
     if (b->gap) {
-        b->events[b->n++] = (struct kl_webhook_event){
-            .place = backlog.after, .time_ms = now_ms(e->owner), .type = KL_WEBHOOK_EVENTS_MISSED};
+        b->events[b->n++] =
+            (struct kl_webhook_event){.place = backlog.after,
+                                      .time_ms = kl_clock_wall_ms(e->owner->env->clock),
+                                      .type = KL_WEBHOOK_EVENTS_MISSED};
     }
     st = st == KL_OK ? kl_core_events(&read.view, vault_id, &backlog.after, BATCH_MAX,
                                       &backlog.more, add_event, b)
                      : st;
     kl_group_read_local_end(group, &read);
     st = st == KL_OK ? b->st : st;
-    return st == KL_OK ? kl_dispatch_with_keyring(e->owner->node->dispatch, decrypt, &b->to) : st;
+    return st == KL_OK ? kl_dispatch_with_keyring(e->owner->dispatch, decrypt, &b->to) : st;
 }
 
 static bool post_if_allowed(struct kl_webhooks *s, const struct kl_webhook_post *post,
@@ -243,14 +233,14 @@ static bool post_if_allowed(struct kl_webhooks *s, const struct kl_webhook_post 
     *answer = (struct kl_webhook_answer){.http_status = 0};
     (void)snprintf(answer->error, sizeof answer->error,
                    "the destination is not in webhook_destinations of node %" PRIu64,
-                   s->node->view.node_id);
+                   s->env->view->node_id);
     return false;
 }
 
 static void note_success(struct entry *e, struct kl_event_place place, bool gap)
 {
     struct kl_webhooks *s = e->owner;
-    const uint64_t time_ms = now_ms(s);
+    const uint64_t time_ms = kl_clock_wall_ms(s->env->clock);
     bool failed;
 
     (void)pthread_mutex_lock(&s->lock);
@@ -276,7 +266,7 @@ static void note_success(struct entry *e, struct kl_event_place place, bool gap)
 static void note_failure(struct entry *e, const struct kl_webhook_answer *answer)
 {
     struct kl_webhooks *s = e->owner;
-    const uint64_t time_ms = now_ms(s);
+    const uint64_t time_ms = kl_clock_wall_ms(s->env->clock);
     uint64_t pause_s;
     bool first;
 
@@ -284,7 +274,7 @@ static void note_failure(struct entry *e, const struct kl_webhook_answer *answer
     first = e->progress.failures == 0;
     pause_s = UINT64_C(1) << least(e->progress.failures++, 16);
     pause_s = least(answer->retry_after_s > pause_s ? answer->retry_after_s : pause_s, RETRY_MAX_S);
-    e->retry_us = now_us() + pause_s * 1000000;
+    e->retry_us = kl_clock_mono_us(s->env->clock) + pause_s * 1000000;
     e->progress.retry_ms = time_ms + pause_s * 1000;
     memcpy(e->progress.error, answer->error, sizeof e->progress.error);
     s->failed++;
@@ -300,18 +290,18 @@ static void note_failure(struct entry *e, const struct kl_webhook_answer *answer
 static void deliver(struct entry *e, const struct kl_webhook_progress *from)
 {
     struct kl_webhooks *s = e->owner;
-    const uint64_t end_us = now_us() + BATCH_US;
+    const uint64_t end_us = kl_clock_mono_us(s->env->clock) + BATCH_US;
     struct batch *b = kl_calloc(1, sizeof *b);
     struct kl_webhook_answer answer = {.http_status = 0};
     const enum kl_status st = b == NULL ? KL_NO_MEMORY : read_batch(e, from->cursor, b);
 
     if (st == KL_OK) {
-        struct kl_webhook_post post = {&s->node->view,         &b->to,
+        struct kl_webhook_post post = {s->env->view,           &b->to,
                                        kl_fetch_session_new(), &e->cancel,
                                        KL_WEBHOOK_TIMEOUT_MS,  from->failures};
 
-        for (size_t i = 0; i < b->n && (i == 0 || now_us() < end_us) && !atomic_load(&e->cancel) &&
-                           led_group(s, e->group, NULL) != NULL &&
+        for (size_t i = 0; i < b->n && (i == 0 || kl_clock_mono_us(s->env->clock) < end_us) &&
+                           !atomic_load(&e->cancel) && led_group(s, e->group, NULL) != NULL &&
                            post_if_allowed(s, &post, &b->events[i], &answer);
              i++) {
             note_success(e, b->events[i].place, b->gap && i == 0);
@@ -335,12 +325,13 @@ static void deliver(struct entry *e, const struct kl_webhook_progress *from)
 static void run_test(struct kl_webhooks *s, const struct test *t)
 {
     struct kl_webhook_test *r = t->request;
-    const uint64_t start_us = now_us();
+    const uint64_t start_us = kl_clock_mono_us(s->env->clock);
     const uint64_t left_ms = (r->deadline_us - least(r->deadline_us, start_us)) / 1000;
-    const struct kl_webhook_event event = {
-        .place = {start_us, 0}, .time_ms = now_ms(s), .type = "Kluis.WebhookTest"};
+    const struct kl_webhook_event event = {.place = {start_us, 0},
+                                           .time_ms = kl_clock_wall_ms(s->env->clock),
+                                           .type = "Kluis.WebhookTest"};
     const struct kl_webhook_post post = {
-        .node = &s->node->view,
+        .node = s->env->view,
         .to = &r->to,
         .stop = &s->stop,
         .timeout_ms = (unsigned)least(left_ms - least(left_ms / 2, TEST_REPLY_MS) + 1,
@@ -474,11 +465,12 @@ static void store_cursor(struct entry *e, struct kl_group *group, const struct k
     st = kl_pb_pack(&value.base, &packed);
     record.value = (ProtobufCBinaryData){packed.len, packed.ptr};
     kl_webhook_change(&change, webhook->vault, &record, record.item_id);
-    e->proposal = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX),
-                                       .give_up_us = now_us() + PROPOSE_US,
-                                       .upkeep = true,
-                                       .done = stored,
-                                       .arg = e};
+    e->proposal =
+        (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX),
+                             .give_up_us = kl_clock_mono_us(e->owner->env->clock) + PROPOSE_US,
+                             .upkeep = true,
+                             .done = stored,
+                             .arg = e};
     st = st == KL_OK ? kl_pb_pack(&change.command.base, &e->proposal.command) : st;
     st = st == KL_OK ? kl_group_propose(group, &e->proposal) : st;
     if (st != KL_OK) {
@@ -551,7 +543,7 @@ static bool has_backlog(const struct entry *e)
 static void examine(struct round *r, struct entry *e, const struct kl_webhook *webhook)
 {
     const struct kl_webhook_progress saved = kl_webhook_stored_progress(webhook->value);
-    const uint64_t now = now_us();
+    const uint64_t now = kl_clock_mono_us(r->s->env->clock);
     const bool recount = !has_backlog(e) || now >= e->recount_us;
     struct kl_webhook_progress progress;
     struct kl_backlog backlog = e->backlog;
@@ -613,19 +605,19 @@ static bool visit_webhook(void *arg, struct kl_bytes vault_id, const char *name)
         st = e == NULL ? KL_NO_MEMORY : KL_OK;
     }
     if (st != KL_OK && st != KL_NOT_FOUND) {
-        r->due_us = least(r->due_us, now_us() + RECOUNT_US);
+        r->due_us = least(r->due_us, kl_clock_mono_us(r->s->env->clock) + RECOUNT_US);
     }
     kl_webhook_done(&webhook);
-    return !atomic_load(&r->s->stop);
+    return kl_task_continue(r->s->task);
 }
 
 /* Runs a round of the group if one is needed. The caller holds the lock, which is released
  * meanwhile. */
-static void run_round(struct kl_webhooks *s, uint16_t id)
+static void visit_group(struct kl_webhooks *s, uint16_t id)
 {
     struct group_state *g = &s->groups[id];
     struct round r = {.s = s, .id = id, .at = &g->entries, .due_us = UINT64_MAX};
-    const uint64_t start_us = now_us();
+    const uint64_t start_us = kl_clock_mono_us(s->env->clock);
     uint64_t applied = 0;
     enum kl_status st = KL_NOT_LEADER;
 
@@ -633,6 +625,8 @@ static void run_round(struct kl_webhooks *s, uint16_t id)
     r.group = led_group(s, id, &applied);
     (void)pthread_mutex_lock(&s->lock);
     if (r.group != NULL) {
+        uint64_t end_us;
+
         if (start_us < g->pause_us || (applied == g->applied && start_us < g->due_us)) {
             return;
         }
@@ -649,8 +643,10 @@ static void run_round(struct kl_webhooks *s, uint16_t id)
             kl_group_read_local_end(r.group, &r.read);
         }
         (void)pthread_mutex_lock(&s->lock);
-        g->pause_us = now_us() + least(PAUSE_FACTOR * (now_us() - start_us), PAUSE_US);
+        end_us = kl_clock_mono_us(s->env->clock);
+        g->pause_us = end_us + least(PAUSE_FACTOR * (end_us - start_us), PAUSE_US);
     }
+    g->status = st;
     g->due_us = st == KL_OK ? least(g->due_us, r.due_us) : 0;
     while (*r.at != NULL) {
         retire(s, r.at);
@@ -672,33 +668,28 @@ static void free_retired(struct kl_webhooks *s)
     }
 }
 
-static void *run(void *arg)
+static struct kl_round run_round(void *ctx)
 {
-    struct kl_webhooks *s = arg;
+    struct kl_webhooks *s = ctx;
+    uint64_t next_us = kl_clock_mono_us(s->env->clock) + POLL_US;
+    enum kl_status st = KL_OK;
 
     (void)pthread_mutex_lock(&s->lock);
-    while (!atomic_load(&s->stop)) {
-        uint64_t next_us = now_us() + POLL_US;
+    for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
+        const struct group_state *g = &s->groups[id];
 
-        s->woken = false;
-        for (unsigned id = 1; id < KL_GROUPS_MAX; id++) {
-            const struct group_state *g = &s->groups[id];
-
-            if (g->entries != NULL || kl_node_host(s->node, (uint16_t)id) != NULL) {
-                run_round(s, (uint16_t)id);
-            }
-            /* A sender that finished during the pause continues right after it. */
-            if (g->entries != NULL && g->due_us == 0) {
-                next_us = least(next_us, g->pause_us);
-            }
+        if (g->entries != NULL || kl_env_replica(s->env, id) != NULL) {
+            visit_group(s, id);
+            st = kl_first_fault(st, g->status);
         }
-        free_retired(s);
-        if (!s->woken) {
-            (void)kl_node_wait_us(&s->wake, &s->lock, next_us - least(next_us, now_us()));
+        /* A sender that finished during the pause continues right after it. */
+        if (g->entries != NULL && g->due_us == 0) {
+            next_us = least(next_us, g->pause_us);
         }
     }
+    free_retired(s);
     (void)pthread_mutex_unlock(&s->lock);
-    return NULL;
+    return (struct kl_round){st, next_us - least(next_us, kl_clock_mono_us(s->env->clock))};
 }
 
 /* ---- the interface of the handlers and the node ---- */
@@ -768,7 +759,7 @@ void kl_webhooks_count(struct kl_webhooks *s, struct kl_webhook_counts *out)
     if (s == NULL) {
         return;
     }
-    oldest_ms = time_ms = now_ms(s);
+    oldest_ms = time_ms = kl_clock_wall_ms(s->env->clock);
     (void)pthread_mutex_lock(&s->lock);
     for (size_t id = 1; id < KL_GROUPS_MAX; id++) {
         for (const struct entry *w = s->groups[id].entries; w != NULL; w = w->next) {
@@ -791,36 +782,27 @@ void kl_webhooks_count(struct kl_webhooks *s, struct kl_webhook_counts *out)
 
 /* ---- starting and stopping ---- */
 
-enum kl_status kl_webhooks_new(struct kl_node *node, struct kl_webhooks **out)
+enum kl_status kl_webhooks_new(const struct kl_task_env *env, struct kl_dispatch *dispatch,
+                               struct kl_webhooks **out)
 {
-    struct kl_webhooks *s;
+    struct kl_webhooks *s = kl_calloc(1, sizeof *s);
 
-    if (node->view.witness) {
-        *out = NULL;
-        return KL_OK;
-    }
-    s = kl_calloc(1, sizeof *s);
     if (s == NULL) {
         return KL_NO_MEMORY;
     }
-    s->node = node;
+    s->env = env;
+    s->dispatch = dispatch;
     s->view = (struct kl_webhook_view){s, allows, progress_of, start_test};
-    memcpy(s->destinations, node->config.webhook_destinations, sizeof s->destinations);
     (void)pthread_mutex_init(&s->lock, NULL);
-    kl_node_cond_init(&s->wake);
-    kl_node_cond_init(&s->work);
-    node->view.webhooks = &s->view;
+    (void)pthread_cond_init(&s->work, NULL);
+    s->task = kl_runner_add(env->runner, KL_TASK_WEBHOOKS, run_round, s);
     *out = s;
     return KL_OK;
 }
 
-enum kl_status kl_webhooks_start(struct kl_webhooks *s)
+const struct kl_webhook_view *kl_webhooks_view(const struct kl_webhooks *s)
 {
-    if (s == NULL) {
-        return KL_OK;
-    }
-    s->started = pthread_create(&s->thread, NULL, run, s) == 0;
-    return s->started ? KL_OK : KL_NO_MEMORY;
+    return s == NULL ? NULL : &s->view;
 }
 
 void kl_webhooks_stop(struct kl_webhooks *s)
@@ -830,12 +812,9 @@ void kl_webhooks_stop(struct kl_webhooks *s)
     }
     (void)pthread_mutex_lock(&s->lock);
     atomic_store(&s->stop, true);
-    wake(s, 0);
     (void)pthread_cond_broadcast(&s->work);
     (void)pthread_mutex_unlock(&s->lock);
-    if (s->started) {
-        (void)pthread_join(s->thread, NULL);
-    }
+    kl_runner_stop(s->env->runner, KL_TASK_WEBHOOKS);
     (void)pthread_mutex_lock(&s->lock);
     for (size_t id = 1; id < KL_GROUPS_MAX; id++) {
         while (s->groups[id].entries != NULL) {
@@ -868,7 +847,6 @@ void kl_webhooks_free(struct kl_webhooks *s)
         kl_free(e);
     }
     (void)pthread_mutex_destroy(&s->lock);
-    (void)pthread_cond_destroy(&s->wake);
     (void)pthread_cond_destroy(&s->work);
     kl_free(s);
 }

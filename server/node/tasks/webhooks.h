@@ -6,25 +6,23 @@
 #ifndef KL_NODE_TASKS_WEBHOOKS_H
 #define KL_NODE_TASKS_WEBHOOKS_H
 
-#include "common/limits.h"
-#include "common/status.h"
-
-#include <stdint.h>
+#include "server/node/tasks/env.h"
 
 struct kl_config;
-struct kl_node;
+struct kl_dispatch;
 struct kl_webhooks;
 
-/* Creates the task and sets node->view.webhooks. It sets *out to NULL on a witness, which has no
- * keys. The other functions accept NULL. */
-KL_MUST_USE enum kl_status kl_webhooks_new(struct kl_node *node, struct kl_webhooks **out);
-/* Starts the task's thread. The groups must be open. */
-KL_MUST_USE enum kl_status kl_webhooks_start(struct kl_webhooks *s);
+/* Adds the task KL_TASK_WEBHOOKS, which uses the dispatcher's keyring. A witness has none, so the
+ * other functions accept NULL. */
+KL_MUST_USE enum kl_status kl_webhooks_new(const struct kl_task_env *env,
+                                           struct kl_dispatch *dispatch, struct kl_webhooks **out);
+/* Returns the interface through which request handlers use the task. */
+const struct kl_webhook_view *kl_webhooks_view(const struct kl_webhooks *s);
 /* Cancels all requests and ends the calls that wait. A proposal may still complete, so free the
  * task only after the groups have closed. */
 void kl_webhooks_stop(struct kl_webhooks *s);
 void kl_webhooks_free(struct kl_webhooks *s);
-/* Takes the allow-list of a reloaded configuration. Thread-safe. */
+/* Takes the allow-list of the configuration, at start-up and after a reload. Thread-safe. */
 void kl_webhooks_configure(struct kl_webhooks *s, const struct kl_config *config);
 
 /* The state of the webhooks that this node delivers to. */

@@ -19,7 +19,6 @@
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/parts.h"
-#include "server/node/level.h"
 #include "server/rpc/leader.h"
 
 #include <raft.h>
@@ -48,7 +47,8 @@ struct voter {
 
 struct kl_comparison {
     struct kl_verifier *verifier;
-    struct kl_node *node;
+    const struct kl_task_env *env;
+    struct kl_dispatch *dispatch;
     struct kl_group *group;
     struct kl_proposal pin;
     uint64_t pin_index; /* The log index of the pinned state; 0 if the proposal failed. */
@@ -111,7 +111,8 @@ static bool move_pin(struct kl_comparison *c, bool release)
     command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
     command.state_pin = &op;
     c->pin = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX),
-                                  .give_up_us = kl_verifier_now_us() + CALL_MS * UINT64_C(1000),
+                                  .give_up_us =
+                                      kl_clock_mono_us(c->env->clock) + CALL_MS * UINT64_C(1000),
                                   .upkeep = true,
                                   .done = pinned,
                                   .arg = c};
@@ -161,10 +162,10 @@ static void on_result(void *arg, enum kl_status status, struct kl_bytes response
 static void ask(struct voter *v, const char *method, const ProtobufCMessage *request,
                 void (*done)(void *, enum kl_status, struct kl_bytes, uint64_t))
 {
-    struct kl_node *node = v->c->node;
+    const struct kl_node_view *view = v->c->env->view;
     struct kl_buf packed = KL_BUF(KL_COMMAND_MAX);
     /* Releases before feature level 11 do not implement the comparison methods. */
-    enum kl_status st = kl_node_level(node, v->node_id) < KL_LEVEL_11
+    enum kl_status st = view->level(view->ctx, v->node_id) < KL_LEVEL_11
                             ? KL_UNIMPLEMENTED
                             : kl_pb_pack(request, &packed);
 
@@ -172,7 +173,7 @@ static void ask(struct voter *v, const char *method, const ProtobufCMessage *req
     v->ask.arg = v;
     add_pending(v->c, 1);
     st = st == KL_OK ? kl_leader_ask_pack(&v->ask, method, kl_buf_bytes(&packed), CALL_MS) : st;
-    st = st == KL_OK ? kl_leader_ask_send(&v->ask, node->dispatch, v->node_id, CALL_MS) : st;
+    st = st == KL_OK ? kl_leader_ask_send(&v->ask, v->c->dispatch, v->node_id, CALL_MS) : st;
     if (st != KL_OK) {
         done(v, st, kl_bytes_of(NULL, 0), 0);
     }
@@ -309,7 +310,7 @@ static const struct voter *judge(struct kl_comparison *c, bool *changed)
  * false if too few remain for a comparison. */
 static bool choose_voters(struct kl_comparison *c)
 {
-    struct kl_node *node = c->node;
+    const struct kl_node_view *view = c->env->view;
     struct kl_group_status status;
     size_t able = 0;
 
@@ -323,8 +324,8 @@ static bool choose_voters(struct kl_comparison *c)
 
             kl_leader_ask_wipe(&v->ask);
             *v = (struct voter){.c = c, .node_id = id};
-            v->absent = id != node->view.node_id && (!kl_peers_connected(node->peers, id) ||
-                                                     kl_node_level(node, id) < KL_LEVEL_11);
+            v->absent = id != view->node_id && (!view->connected(view->ctx, id) ||
+                                                view->level(view->ctx, id) < KL_LEVEL_11);
             able += !v->absent;
         }
     }
@@ -339,13 +340,13 @@ static bool compare_slices(struct kl_comparison *c)
     do {
         const struct voter *agreeing;
         bool changed = false;
-        uint64_t began_us = kl_verifier_now_us();
+        uint64_t began_us = kl_clock_mono_us(c->env->clock);
 
         if (pinned_us == 0 || began_us - pinned_us > PIN_MS * UINT64_C(1000)) {
             if (!move_pin(c, false)) {
                 return false;
             }
-            began_us = pinned_us = kl_verifier_now_us();
+            began_us = pinned_us = kl_clock_mono_us(c->env->clock);
         }
         agreeing = collect(c, &from) ? judge(c, &changed) : NULL;
         if (agreeing == NULL) {
@@ -370,7 +371,7 @@ bool kl_comparison_run(struct kl_comparison *c, struct kl_group *group)
     c->group = group;
     /* A comparison pins the state, which needs feature level 7. It is skipped when over half of the
      * pins are in use, because backups have priority. */
-    if (kl_node_level_here(c->node, kl_group_id(group)) < KL_LEVEL_7 ||
+    if (kl_env_level(c->env, kl_group_id(group)) < KL_LEVEL_7 ||
         kl_group_pins(group) > KL_PINS_MAX / 2 || !choose_voters(c)) {
         return false;
     }
@@ -380,13 +381,15 @@ bool kl_comparison_run(struct kl_comparison *c, struct kl_group *group)
     return finished && await(c) && announce(c, true);
 }
 
-struct kl_comparison *kl_comparison_new(struct kl_verifier *v, struct kl_node *node)
+struct kl_comparison *kl_comparison_new(struct kl_verifier *v,
+                                        const struct kl_verifier_options *options)
 {
     struct kl_comparison *c = kl_calloc(1, sizeof *c);
 
     if (c != NULL) {
         c->verifier = v;
-        c->node = node;
+        c->env = options->env;
+        c->dispatch = options->dispatch;
         (void)pthread_mutex_init(&c->lock, NULL);
         (void)pthread_cond_init(&c->answered, NULL);
     }

@@ -2,8 +2,10 @@
 #ifndef KL_NODE_VERIFIER_IMPL_H
 #define KL_NODE_VERIFIER_IMPL_H
 
-#include "server/node/node_parts.h"
+#include "server/core/core.h"
 #include "server/node/verifier/verifier.h"
+
+#include <pthread.h>
 
 struct kl_comparison;
 
@@ -14,16 +16,13 @@ bool kl_verifier_sleep(struct kl_verifier *v, uint64_t us);
 bool kl_verifier_throttle(struct kl_verifier *v, uint64_t began_us);
 
 /* Looks for deleted records that came back in this node's replica, and logs them. Sets *count on KL_OK only. */
-KL_MUST_USE enum kl_status kl_verifier_resurrected(struct kl_verifier *v, struct kl_group *group,
-                                                   uint64_t *count);
-
-static inline uint64_t kl_verifier_now_us(void)
-{
-    return kl_real_clock.mono_us(kl_real_clock.ctx);
-}
+KL_MUST_USE enum kl_status kl_verifier_resurrected(struct kl_verifier *v,
+                                                   const struct kl_clock *clock,
+                                                   struct kl_group *group, uint64_t *count);
 
 /* Creates the state for replica comparisons. Returns NULL if memory is exhausted. */
-struct kl_comparison *kl_comparison_new(struct kl_verifier *v, struct kl_node *node);
+struct kl_comparison *kl_comparison_new(struct kl_verifier *v,
+                                        const struct kl_verifier_options *options);
 /* Compares the whole state of the group, which this node leads, and sends the result to every voter. Returns false if it
  * could not finish, for example because too few voters answer. The verifier's thread. */
 bool kl_comparison_run(struct kl_comparison *c, struct kl_group *group);

@@ -32,8 +32,8 @@ static void log_resurrected(void *arg, const struct kl_resurrected *resurrected)
     }
 }
 
-enum kl_status kl_verifier_resurrected(struct kl_verifier *v, struct kl_group *group,
-                                       uint64_t *count)
+enum kl_status kl_verifier_resurrected(struct kl_verifier *v, const struct kl_clock *clock,
+                                       struct kl_group *group, uint64_t *count)
 {
     struct report r = {.group = kl_group_id(group)};
     struct kl_resurrected_walk walk = {.done = false};
@@ -41,7 +41,7 @@ enum kl_status kl_verifier_resurrected(struct kl_verifier *v, struct kl_group *g
     uint64_t orphans = 0;
 
     while (st == KL_OK && !walk.done) {
-        const uint64_t began_us = kl_verifier_now_us();
+        const uint64_t began_us = kl_clock_mono_us(clock);
         struct kl_read read;
 
         st = kl_group_read_local(group, &read);

@@ -5,6 +5,7 @@
 #include "server/node/verifier/impl.h"
 
 #include "common/alloc.h"
+#include "server/config/config.h"
 #include "server/crypto/files.h"
 #include "server/runtime/log.h"
 
@@ -31,18 +32,18 @@ struct replica {
     uint64_t compare_due_us;
     _Atomic uint64_t tables_due_us; /* When the table files are next verified. */
     atomic_bool suspect;            /* Set to have the table files verified immediately. */
+    /* The result of the last check of the table files, and an error that has prevented two checks
+     * in a row. Damage is a finding, and no such error. Only the task uses these two. */
+    enum kl_status tables_status, repeated_error;
 };
 
 struct kl_verifier {
-    struct kl_node *node;
+    struct kl_verifier_options o;
+    struct kl_task *task;
     struct kl_comparison *comparison;
-    pthread_t thread;
-    bool started;
     /* Serialises changes to this node's own verdicts. Take it before `lock`. */
     pthread_mutex_t storing;
-    pthread_mutex_t lock; /* Guards the members below. */
-    pthread_cond_t wake;
-    bool stop;
+    pthread_mutex_t lock;                   /* Guards the members below. */
     struct replica replicas[KL_GROUPS_MAX]; /* Indexed by group id. */
 };
 
@@ -50,27 +51,20 @@ struct kl_verifier {
  * sooner. */
 static uint64_t due_us(const struct kl_verifier *v, uint64_t at_most_ms)
 {
-    const uint64_t interval_ms = v->node->config.verify_interval_ms;
+    const uint64_t interval_ms = v->o.interval_ms;
 
-    return kl_verifier_now_us() + (interval_ms < at_most_ms ? interval_ms : at_most_ms) * 1000;
+    return kl_clock_mono_us(v->o.env->clock) +
+           (interval_ms < at_most_ms ? interval_ms : at_most_ms) * 1000;
 }
 
 bool kl_verifier_sleep(struct kl_verifier *v, uint64_t us)
 {
-    bool stop;
-
-    (void)pthread_mutex_lock(&v->lock);
-    if (!v->stop) {
-        (void)kl_node_wait_us(&v->wake, &v->lock, us);
-    }
-    stop = v->stop;
-    (void)pthread_mutex_unlock(&v->lock);
-    return !stop;
+    return kl_task_sleep(v->task, us);
 }
 
 bool kl_verifier_throttle(struct kl_verifier *v, uint64_t began_us)
 {
-    const uint64_t rest_us = (kl_verifier_now_us() - began_us) * REST_TIMES;
+    const uint64_t rest_us = (kl_clock_mono_us(v->o.env->clock) - began_us) * REST_TIMES;
     const uint64_t max_us = REST_MAX_MS * UINT64_C(1000);
 
     return kl_verifier_sleep(v, rest_us < max_us ? rest_us : max_us);
@@ -121,7 +115,8 @@ static void forget_replaced(struct kl_verifier *v, size_t i, const struct kl_gro
     for (size_t k = r->found.differing_n; k-- > 0;) {
         const uint64_t id = r->found.differing[k].node_id;
 
-        if (id != v->node->view.node_id && strcmp(r->address[k], member_address(status, id)) != 0) {
+        if (id != v->o.env->view->node_id &&
+            strcmp(r->address[k], member_address(status, id)) != 0) {
             (void)set_verdict(r, id, "", KL_REPLICA_AGREES);
         }
     }
@@ -130,7 +125,7 @@ static void forget_replaced(struct kl_verifier *v, size_t i, const struct kl_gro
 
 static void marker_path(const struct kl_verifier *v, size_t i, char path[LINE_LEN])
 {
-    (void)snprintf(path, LINE_LEN, "%s/g%u/diverged", v->node->config.data_dir, (unsigned)i);
+    (void)snprintf(path, LINE_LEN, "%s/g%u/diverged", v->o.data_dir, (unsigned)i);
 }
 
 /* Starts or ends the quarantine of this node's replica, and persists that in the file `diverged`.
@@ -182,7 +177,7 @@ static void take_verdicts(struct kl_verifier *v, size_t i, struct kl_group *grou
 
     kl_group_status(group, &status);
     for (size_t k = 0; k < n; k++) {
-        const bool own = ids[k] == v->node->view.node_id;
+        const bool own = ids[k] == v->o.env->view->node_id;
         enum kl_replica_verdict old;
 
         if (own && verdict == KL_REPLICA_DISPUTED && kl_group_quarantined(group)) {
@@ -201,19 +196,15 @@ static void take_verdicts(struct kl_verifier *v, size_t i, struct kl_group *grou
     }
 }
 
-void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *result)
+void kl_verifier_compared(struct kl_verifier *v, const Kluis__V1__CompareResultRequest *result)
 {
-    struct kl_node *node = ctx;
-    struct kl_verifier *v = node->verifier;
     const size_t i = result->group;
-    struct kl_host_uv *host = i < KL_GROUPS_MAX ? kl_node_host(node, (uint16_t)i) : NULL;
+    struct kl_group *group = i < KL_GROUPS_MAX ? kl_env_replica(v->o.env, (uint16_t)i) : NULL;
     struct kl_group_status status;
-    struct kl_group *group;
 
-    if (host == NULL) {
+    if (group == NULL) {
         return;
     }
-    group = kl_host_uv_group(host);
     (void)pthread_mutex_lock(&v->storing);
     take_verdicts(v, i, group, result->agreed, result->n_agreed, KL_REPLICA_AGREES);
     take_verdicts(v, i, group, result->disputed, result->n_disputed, KL_REPLICA_DISPUTED);
@@ -227,8 +218,8 @@ void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *resu
     v->replicas[i].compare_due_us =
         due_us(v, result->n_agreed == status.members_n ? UINT32_MAX : AGAIN_MS);
     for (size_t k = 0; k < result->n_agreed; k++) {
-        if (result->agreed[k] == node->view.node_id) {
-            v->replicas[i].found.compared_us = kl_verifier_now_us();
+        if (result->agreed[k] == v->o.env->view->node_id) {
+            v->replicas[i].found.compared_us = kl_clock_mono_us(v->o.env->clock);
         }
     }
     (void)pthread_mutex_unlock(&v->lock);
@@ -236,7 +227,7 @@ void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *resu
 
 void kl_verifier_restore(struct kl_verifier *v, size_t i, struct kl_group *group)
 {
-    const uint64_t now_us = kl_verifier_now_us();
+    const uint64_t now_us = kl_clock_mono_us(v->o.env->clock);
     struct replica *r = &v->replicas[i];
     char path[LINE_LEN];
 
@@ -248,7 +239,7 @@ void kl_verifier_restore(struct kl_verifier *v, size_t i, struct kl_group *group
     marker_path(v, i, path);
     if (access(path, F_OK) == 0) {
         (void)pthread_mutex_lock(&v->storing);
-        take_verdicts(v, i, group, &v->node->view.node_id, 1, KL_REPLICA_OUTVOTED);
+        take_verdicts(v, i, group, &v->o.env->view->node_id, 1, KL_REPLICA_OUTVOTED);
         (void)pthread_mutex_unlock(&v->storing);
     }
 }
@@ -262,18 +253,17 @@ void kl_verifier_findings(struct kl_verifier *v, size_t i, struct kl_verified *o
 
 /* ---- verifying table files ---- */
 
-bool kl_verifier_damaged(void *ctx, uint16_t group)
+bool kl_verifier_damaged(struct kl_verifier *v, uint16_t group)
 {
-    struct kl_node *node = ctx;
     struct kl_verified found = {.damaged = false};
 
-    kl_verifier_findings(node->verifier, group, &found);
+    kl_verifier_findings(v, group, &found);
     return found.damaged;
 }
 
-void kl_verifier_suspect(struct kl_node *node, uint16_t group)
+void kl_verifier_suspect(struct kl_verifier *v, uint16_t group)
 {
-    atomic_store(&node->verifier->replicas[group].suspect, true);
+    atomic_store(&v->replicas[group].suspect, true);
 }
 
 /* Verifies all table files of a replica. Each table gets its own short read transaction, because an
@@ -290,7 +280,7 @@ static enum kl_status read_tables(struct kl_verifier *v, struct kl_group *group,
         kl_group_read_local_end(group, &read);
     }
     for (size_t at = 0; st == KL_OK && at < tables.len; at += sizeof(struct kl_kv_table)) {
-        const uint64_t began_us = kl_verifier_now_us();
+        const uint64_t began_us = kl_clock_mono_us(v->o.env->clock);
         struct kl_kv_table table;
 
         memcpy(&table, tables.ptr + at, sizeof table);
@@ -314,7 +304,7 @@ static void check_resurrected(struct kl_verifier *v, size_t i, struct kl_group *
     struct replica *r = &v->replicas[i];
     uint64_t count = 0;
 
-    if (kl_verifier_resurrected(v, group, &count) != KL_OK) {
+    if (kl_verifier_resurrected(v, v->o.env->clock, group, &count) != KL_OK) {
         r->tables_due_us = due_us(v, AGAIN_MS);
         return;
     }
@@ -336,13 +326,15 @@ static void check_tables(struct kl_verifier *v, size_t i, struct kl_group *group
     bool known;
 
     r->tables_due_us = due_us(v, st == KL_OK ? UINT32_MAX : st == KL_CORRUPT ? AGAIN_MS : RETRY_MS);
+    r->repeated_error = st == r->tables_status && st != KL_CORRUPT ? st : KL_OK;
+    r->tables_status = st;
     if (st != KL_OK && st != KL_CORRUPT) {
         return;
     }
     (void)pthread_mutex_lock(&v->lock);
     known = r->found.damaged;
     r->found.damaged = st == KL_CORRUPT;
-    r->found.tables_us = kl_verifier_now_us();
+    r->found.tables_us = kl_clock_mono_us(v->o.env->clock);
     (void)pthread_mutex_unlock(&v->lock);
     if (st == KL_OK) {
         /* Search only when the tables are intact, because reading a damaged one would stop the
@@ -358,7 +350,7 @@ static void check_tables(struct kl_verifier *v, size_t i, struct kl_group *group
     }
 }
 
-/* ---- the thread ---- */
+/* ---- the task ---- */
 
 static void verify_group(struct kl_verifier *v, size_t i, struct kl_group *group)
 {
@@ -366,7 +358,8 @@ static void verify_group(struct kl_verifier *v, size_t i, struct kl_group *group
     struct kl_group_status status;
     bool due;
 
-    if (atomic_exchange(&r->suspect, false) || kl_verifier_now_us() >= r->tables_due_us) {
+    if (atomic_exchange(&r->suspect, false) ||
+        kl_clock_mono_us(v->o.env->clock) >= r->tables_due_us) {
         check_tables(v, i, group);
     }
     kl_group_status(group, &status);
@@ -374,9 +367,10 @@ static void verify_group(struct kl_verifier *v, size_t i, struct kl_group *group
     (void)pthread_mutex_lock(&v->lock);
     if (status.members_n == 1) {
         /* A group with one replica counts as compared. */
-        r->found.compared_us = kl_verifier_now_us();
+        r->found.compared_us = kl_clock_mono_us(v->o.env->clock);
     }
-    due = status.ready && status.members_n > 1 && kl_verifier_now_us() >= r->compare_due_us;
+    due = status.ready && status.members_n > 1 &&
+          kl_clock_mono_us(v->o.env->clock) >= r->compare_due_us;
     (void)pthread_mutex_unlock(&v->lock);
     if (due && !kl_comparison_run(v->comparison, group)) {
         (void)pthread_mutex_lock(&v->lock);
@@ -385,64 +379,48 @@ static void verify_group(struct kl_verifier *v, size_t i, struct kl_group *group
     }
 }
 
-static void *run(void *arg)
+static struct kl_round run_round(void *ctx)
 {
-    struct kl_verifier *v = arg;
+    struct kl_verifier *v = ctx;
+    enum kl_status st = KL_OK;
 
-    while (kl_verifier_sleep(v, LOOK_MS * UINT64_C(1000))) {
-        for (size_t i = 0; i < KL_GROUPS_MAX; i++) {
-            struct kl_host_uv *host = atomic_load(&v->node->hosts[i]);
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        struct kl_group *group = kl_env_replica(v->o.env, id);
 
-            if (host != NULL && kl_verifier_sleep(v, 0)) {
-                verify_group(v, i, kl_host_uv_group(host));
-            }
+        if (group != NULL && kl_task_continue(v->task)) {
+            verify_group(v, id, group);
+            st = kl_first_fault(st, v->replicas[id].repeated_error);
         }
     }
-    return NULL;
+    return (struct kl_round){st, LOOK_MS * UINT64_C(1000)};
 }
 
-enum kl_status kl_verifier_new(struct kl_node *node, struct kl_verifier **out)
+enum kl_status kl_verifier_new(const struct kl_verifier_options *options, struct kl_verifier **out)
 {
     struct kl_verifier *v = kl_calloc(1, sizeof *v);
 
     if (v == NULL) {
         return KL_NO_MEMORY;
     }
-    v->node = node;
+    v->o = *options;
     (void)pthread_mutex_init(&v->storing, NULL);
     (void)pthread_mutex_init(&v->lock, NULL);
-    kl_node_cond_init(&v->wake);
-    v->comparison = kl_comparison_new(v, node);
+    v->comparison = kl_comparison_new(v, options);
     if (v->comparison == NULL) {
         kl_verifier_free(v);
         return KL_NO_MEMORY;
     }
+    v->task = kl_runner_add(options->env->runner, KL_TASK_VERIFIER, run_round, v);
     *out = v;
-    return KL_OK;
-}
-
-enum kl_status kl_verifier_start(struct kl_verifier *v)
-{
-    v->started = pthread_create(&v->thread, NULL, run, v) == 0;
-    if (!v->started) {
-        return KL_NO_MEMORY;
-    }
-    (void)pthread_setname_np(v->thread, "kluis-verify");
     return KL_OK;
 }
 
 void kl_verifier_stop(struct kl_verifier *v)
 {
-    if (v == NULL || !v->started) {
-        return;
+    if (v != NULL) {
+        kl_comparison_stop(v->comparison);
+        kl_runner_stop(v->o.env->runner, KL_TASK_VERIFIER);
     }
-    (void)pthread_mutex_lock(&v->lock);
-    v->stop = true;
-    (void)pthread_cond_signal(&v->wake);
-    (void)pthread_mutex_unlock(&v->lock);
-    kl_comparison_stop(v->comparison);
-    (void)pthread_join(v->thread, NULL);
-    v->started = false;
 }
 
 void kl_verifier_free(struct kl_verifier *v)
@@ -451,7 +429,6 @@ void kl_verifier_free(struct kl_verifier *v)
         return;
     }
     kl_comparison_free(v->comparison);
-    (void)pthread_cond_destroy(&v->wake);
     (void)pthread_mutex_destroy(&v->lock);
     (void)pthread_mutex_destroy(&v->storing);
     kl_free(v);

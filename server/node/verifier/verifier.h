@@ -9,11 +9,10 @@
 #ifndef KL_NODE_VERIFIER_VERIFIER_H
 #define KL_NODE_VERIFIER_VERIFIER_H
 
-#include "server/raft/group/group.h"
+#include "server/node/tasks/env.h"
 
 #include "rpc.pb-c.h"
 
-struct kl_node;
 struct kl_verifier;
 
 enum kl_replica_verdict {
@@ -38,26 +37,32 @@ struct kl_verified {
     } differing[KL_NODES_MAX];
 };
 
-/* Call this before the node's groups are opened. Returns KL_OK or KL_NO_MEMORY. */
-KL_MUST_USE enum kl_status kl_verifier_new(struct kl_node *node, struct kl_verifier **out);
+struct kl_verifier_options {
+    const struct kl_task_env *env;
+    struct kl_dispatch *dispatch;
+    const char *data_dir;
+    uint64_t interval_ms;
+};
+
+/* Adds the task KL_TASK_VERIFIER. Call this before the node's groups are opened. */
+KL_MUST_USE enum kl_status kl_verifier_new(const struct kl_verifier_options *options,
+                                           struct kl_verifier **out);
 /* Starts the results for a new replica of group i, with the verdict that an earlier process stored.
  * Call this before the group serves. */
 void kl_verifier_restore(struct kl_verifier *v, size_t i, struct kl_group *group);
-KL_MUST_USE enum kl_status kl_verifier_start(struct kl_verifier *v);
 /* Ends the thread. Answers may still arrive, so free the verifier after the groups and connections. NULL is allowed. */
 void kl_verifier_stop(struct kl_verifier *v);
 void kl_verifier_free(struct kl_verifier *v);
 
 /* Copies the latest results for group i. Thread-safe; does not wait for the disk. */
 void kl_verifier_findings(struct kl_verifier *v, size_t i, struct kl_verified *out);
-/* Applies the verdicts of a replica comparison that the group's leader sent. A callback of struct
- * kl_node_view; ctx is the node. Thread-safe; may block. */
-void kl_verifier_compared(void *ctx, const Kluis__V1__CompareResultRequest *result);
+/* Applies the verdicts of a replica comparison that the group's leader sent. Thread-safe;
+ * may block. */
+void kl_verifier_compared(struct kl_verifier *v, const Kluis__V1__CompareResultRequest *result);
 /* Schedules an immediate check of the group's table files, because a comparison could not read one.
  * Thread-safe. */
-void kl_verifier_suspect(struct kl_node *node, uint16_t group);
-/* Returns true if this node's replica of the group has a damaged table file. A callback of struct
- * kl_node_view; ctx is the node. Thread-safe. */
-bool kl_verifier_damaged(void *ctx, uint16_t group);
+void kl_verifier_suspect(struct kl_verifier *v, uint16_t group);
+/* Returns true if this node's replica of the group has a damaged table file. Thread-safe. */
+bool kl_verifier_damaged(struct kl_verifier *v, uint16_t group);
 
 #endif
