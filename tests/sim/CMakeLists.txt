@@ -2,10 +2,13 @@
 kluis_program(kluis-check check_main.c)
 target_link_libraries(kluis-check PRIVATE kl_checker)
 
-kluis_library(kl_sim calls.c clients.c clock.c cuts.c disk.c faults.c fitness.c heap.c log.c members.c net.c node.c
-              operator.c pins.c plan.c reconcile.c replicas.c requests.c restores.c run.c serve.c settle.c store.c together.c vaults.c watch.c watch_regions.c
-              world.c ${PROJECT_SOURCE_DIR}/server/node/membership.c)
-target_link_libraries(kl_sim PUBLIC kl_checker kl_moves kl_retention kl_topology kl_raft kl_core kl_store)
+set(node_sources membership.c tasks/env.c tasks/moves.c tasks/reconciler.c tasks/reconciler_levels.c
+                 tasks/reconciler_members.c tasks/replicas.c tasks/runner.c tasks/topology_driver.c)
+list(TRANSFORM node_sources PREPEND ${PROJECT_SOURCE_DIR}/server/node/)
+kluis_library(kl_sim calls.c clients.c clock.c cuts.c datadir.c disk.c faults.c fitness.c heap.c log.c members.c net.c
+              node.c node_view.c operator.c pins.c plan.c requests.c restores.c run.c serve.c settle.c store.c tasks.c
+              together.c vaults.c watch.c watch_regions.c world.c ${node_sources})
+target_link_libraries(kl_sim PUBLIC kl_checker kl_moves kl_retention kl_topology kl_raft kl_core kl_store kl_os)
 
 kluis_program(kluis-sim main.c)
 target_link_libraries(kluis-sim PRIVATE kl_sim)

@@ -238,7 +238,11 @@ void sim_node_init(struct sim_world *w, struct sim_node *n, uint64_t id)
     unsigned g = 0;
 
     *n = (struct sim_node){.w = w, .id = id};
-    (void)snprintf(n->address, sizeof n->address, "10.0.0.%" PRIu64 ":7000", id);
+    if (w->plan.topology) {
+        kl_member_address(id, 0, n->address);
+    } else {
+        (void)snprintf(n->address, sizeof n->address, "10.0.0.%" PRIu64 ":7000", id);
+    }
     n->rng.state = sim_random(&w->rng);
     n->mono_base_us = sim_range(&w->rng, 1, 1000) * SIM_S;
     n->rate_ppm = (int64_t)sim_below(&w->rng, 2001) - 1000; /* a bad quartz: 0.1 % */
@@ -265,7 +269,7 @@ static uint8_t distance(void *ctx, uint16_t group, uint64_t node_id)
     const struct sim_node *n = ctx;
 
     if (n->w->plan.topology) {
-        return sim_reconcile_distance(n, group, node_id);
+        return sim_view_distance(n, group, node_id);
     }
     if (n->w->plan.cuts) {
         return sim_cuts_distance(group, node_id);
@@ -354,7 +358,7 @@ void sim_replica_open(struct sim_replica *r, unsigned voters)
         sim_say(w, "g%u cannot start on this disk: %s", r->group_id, err);
         sim_crash_here(w);
     }
-    if (st == KL_OK) {
+    if (st == KL_OK && !w->plan.topology) { /* Otherwise the reconciler has a scheduler. */
         scheduler.group = r->group;
         st = kl_scheduler_new(&scheduler, &r->scheduler);
     }
@@ -369,7 +373,7 @@ static void start_inside(struct sim_world *w, struct sim_node *n)
     sim_clock_start(n);
     sim_fitness_start(n);
     if (w->plan.topology) {
-        sim_reconcile_start(n);
+        sim_tasks_start(n);
         return;
     }
     for (unsigned g = 0; g < w->plan.groups && !w->failed; g++) {
@@ -461,16 +465,31 @@ static void group_closed(void *arg)
     r->group = NULL;
 }
 
-void sim_replica_close(struct sim_replica *r)
+static void close_replica(struct sim_replica *r)
 {
     if (r->group == NULL || r->closing) {
         return;
     }
     r->closing = true;
-    sim_reconcile_close(r);
     kl_scheduler_free(r->scheduler);
     r->scheduler = NULL;
     kl_group_close(r->group, group_closed, r);
+}
+
+void sim_replica_retire(struct sim_replica *r)
+{
+    r->closing = true;
+    kl_group_retire(r->group, group_closed, r);
+}
+
+void sim_replica_closed(struct sim_replica *r)
+{
+    struct sim_world *w = r->node->w;
+
+    replica_gone(r);
+    sim_disk_crash(&r->disk, &w->rng);
+    sim_store_crash(&r->live, &w->rng, false);
+    sim_store_crash(&r->staged, &w->rng, false);
 }
 
 void sim_replica_erase(struct sim_replica *r)
@@ -508,9 +527,9 @@ static void stop_inside(struct sim_world *w, struct sim_node *n)
     }
     n->groups_closing = true;
     for (unsigned g = 0; g < w->plan.groups; g++) {
-        sim_replica_close(&n->replicas[g]);
+        close_replica(&n->replicas[g]);
     }
-    sim_reconcile_stop(n);
+    sim_calls_fail(n);
 }
 
 void sim_node_stop(struct sim_world *w, struct sim_node *n)
@@ -526,6 +545,7 @@ static void stopped(struct sim_world *w, struct sim_node *n)
     struct sim_heap *heap = &n->heap;
 
     sim_say(w, "n%" PRIu64 " has stopped", n->id);
+    sim_tasks_free(n);
     kl_fitness_free(n->fitness);
     n->fitness = NULL;
     if (heap->blocks != 0) {
@@ -539,10 +559,7 @@ static void stopped(struct sim_world *w, struct sim_node *n)
         if (r->live.open || r->staged.open) {
             sim_fail(w, "n%" PRIu64 " g%u stopped with an open store", n->id, r->group_id);
         }
-        replica_gone(r);
-        sim_disk_crash(&r->disk, &w->rng);
-        sim_store_crash(&r->live, &w->rng, false);
-        sim_store_crash(&r->staged, &w->rng, false);
+        sim_replica_closed(r);
     }
     sim_heap_drop(heap);
     node_down(w, n);
@@ -666,7 +683,7 @@ void sim_node_event(struct sim_node *n, struct sim_event *e)
         sim_fitness_report(n);
         break;
     case SIM_EV_ROUND:
-        sim_reconcile_event(n, e);
+        sim_tasks_event(n, e);
         break;
     case SIM_EV_CALL:
     case SIM_EV_ANSWER:

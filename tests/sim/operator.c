@@ -6,6 +6,8 @@
 #include "tests/sim/work.h"
 
 #include "common/alloc.h"
+#include "server/moves/step.h"
+#include "server/topology/record.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -184,7 +186,76 @@ bool sim_is_witness(const struct sim_world *w, uint64_t node_id)
     return w->regions->region_of[node_id] == hill;
 }
 
+/* ---- proposing ---- */
+
+struct errand {
+    struct kl_proposal proposal; /* first */
+    struct sim_replica *replica;
+};
+
+static void errand_done(struct kl_proposal *p, enum kl_status status, uint64_t index,
+                        struct kl_bytes result)
+{
+    struct sim_replica *r = ((struct errand *)p)->replica;
+
+    (void)result;
+    if (status == KL_OK) {
+        sim_watch_acked(r->node->w, r, index);
+    }
+    r->errands--;
+    kl_free(p);
+}
+
+void sim_propose(struct sim_replica *r, const Kluis__Log__Command *command)
+{
+    struct errand *e = kl_calloc(1, sizeof *e);
+
+    e->proposal = (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = errand_done};
+    e->replica = r;
+    if (kl_move_pack(&command->base, &e->proposal.command) == KL_OK &&
+        kl_group_propose(r->group, &e->proposal) == KL_OK) {
+        r->errands++;
+        return;
+    }
+    kl_buf_wipe(&e->proposal.command);
+    kl_free(e);
+}
+
 /* ---- commands ---- */
+
+/* Fills in the nodes of the world's scratch census as this node sees them. */
+static enum kl_status count_nodes(struct sim_node *n, const struct kl_view *metadata)
+{
+    struct kl_census *c = &n->w->regions->census;
+    enum kl_status st = kl_census_read_nodes(metadata, c);
+
+    for (size_t i = 0; st == KL_OK && i < c->nodes_n; i++) {
+        c->nodes[i].connected = sim_net_connected(n->w, n->id, c->nodes[i].id);
+    }
+    return st;
+}
+
+static void propose_topology(struct sim_replica *r, const struct kl_topology *next)
+{
+    struct kl_topology_command *c = kl_malloc(sizeof *c);
+
+    kl_topology_command_init(c, next);
+    sim_propose(r, &c->command);
+    kl_free(c);
+}
+
+static void propose_removal(struct sim_replica *r, uint64_t node_id)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__NodeMark mark = KLUIS__LOG__NODE_MARK__INIT;
+
+    mark.node_ids = &node_id;
+    mark.n_node_ids = 1;
+    mark.mark = KLUIS__LOG__NODE_MARK__MARK__REMOVE;
+    command.op_case = KLUIS__LOG__COMMAND__OP_NODE_MARK;
+    command.node_mark = &mark;
+    sim_propose(r, &command);
+}
 
 static void request(struct sim_replica *r, const struct kl_view *view, const struct kl_topology *t,
                     struct kl_region_request asked)
@@ -194,10 +265,9 @@ static void request(struct sim_replica *r, const struct kl_view *view, const str
 
     asked.now_ms = sim_true_wall_ms(r->node->w);
     s->refusal[0] = '\0';
-    if (sim_census_nodes(r->node, view) == KL_OK &&
-        kl_census_count_vaults(view, &s->census) == KL_OK &&
+    if (count_nodes(r->node, view) == KL_OK && kl_census_count_vaults(view, &s->census) == KL_OK &&
         kl_topology_plan(t, &s->census, &asked, next, s->refusal) == KL_OK) {
-        sim_propose_topology(r, next);
+        propose_topology(r, next);
     }
     sim_say(r->node->w, "the operator asks to %s %s: %s", kl_region_action_name(asked.action),
             asked.name, s->refusal);
@@ -215,7 +285,7 @@ static void add_node(struct sim_replica *r, const struct kl_view *view, const st
     add.node = &details.record;
     command.op_case = KLUIS__LOG__COMMAND__OP_NODE_ADD;
     command.node_add = &add;
-    if (sim_census_nodes(r->node, view) == KL_OK &&
+    if (count_nodes(r->node, view) == KL_OK &&
         kl_topology_may_add(t, &s->census, details.region, details.record.witness, s->refusal,
                             sizeof s->refusal) == KL_OK) {
         sim_propose(r, &command);
@@ -293,7 +363,7 @@ static bool lose_founder(struct sim_replica *r, const struct kl_view *view,
     removed = kl_core_node(view, NULL, s->lost_founder, &record) == KL_OK && record->removed;
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     if (!removed) {
-        sim_propose_removal(r, s->lost_founder);
+        propose_removal(r, s->lost_founder);
     }
     return removed;
 }

@@ -51,8 +51,10 @@ unsigned sim_group_at(struct sim_world *w, uint16_t group_id);
 /* Opens and starts a replica. `voters` has a bit for each node id; if it includes this node and the
  * log is empty, the group is bootstrapped with these voters. */
 void sim_replica_open(struct sim_replica *r, unsigned voters);
-/* Begins to close a replica, if it is open. It has closed when r->group is NULL. */
-void sim_replica_close(struct sim_replica *r);
+/* Begins to close an open replica, whose group stays allocated. It has closed when r->group is
+ * NULL, and sim_replica_closed() then prepares it to be opened again. */
+void sim_replica_retire(struct sim_replica *r);
+void sim_replica_closed(struct sim_replica *r);
 /* Erases the log and the stores of a closed replica. */
 void sim_replica_erase(struct sim_replica *r);
 uint64_t sim_node_wall_ms(struct sim_node *n);

@@ -1,12 +1,13 @@
 /*
  * Declares the parts of a run in which regions change and vaults move (plan.topology). The nodes use
- * the real decisions of server/topology and server/node, and the real move driver.
+ * the real reconciler, and the real tasks for moves and replicas.
  *
  *   operator.c      follows one of the manual's procedures, such as replacing a lost region
  *   vaults.c        creates, deletes and moves vaults
  *   serve.c         answers the calls between leaders
- *   reconcile.c     does the work of a leader: members, the steps of a change, and moves
- *   replicas.c      opens, bootstraps and shreds a node's replicas
+ *   tasks.c         runs the real background tasks of a node
+ *   node_view.c     gives them the node's knowledge of the cluster
+ *   datadir.c       gives them the node's replicas
  *   watch_regions.c checks the properties of changes and moves
  */
 #ifndef SIM_REGIONS_H
@@ -89,6 +90,8 @@ bool sim_is_witness(const struct sim_world *w, uint64_t node_id);
 /* Gives the operator's next command at the leader of the metadata group. */
 void sim_operator_step(struct sim_replica *r, const struct kl_view *view,
                        const struct kl_topology *t);
+/* Proposes a command without waiting for its result. */
+void sim_propose(struct sim_replica *r, const Kluis__Log__Command *command);
 
 /* vaults.c */
 /* Writes the name of a vault. Vault plan.vaults has no objects, and is deleted and created again. */
@@ -106,31 +109,25 @@ uint16_t sim_vault_route(struct sim_replica *r, unsigned vault);
 void sim_serve(struct sim_replica *r, struct sim_caller caller, const char *method,
                struct kl_bytes request);
 
-/* reconcile.c */
+/* tasks.c */
 /* Opens the replicas of a node that starts, and begins its rounds. */
-void sim_reconcile_start(struct sim_node *n);
-void sim_reconcile_event(struct sim_node *n, struct sim_event *e);
-/* Ends the background work of a replica that closes. */
-void sim_reconcile_close(struct sim_replica *r);
-/* Ends the background work of a node that stops, after its replicas have begun to close. */
-void sim_reconcile_stop(struct sim_node *n);
-uint8_t sim_reconcile_distance(const struct sim_node *n, uint16_t group, uint64_t node_id);
-/* Fills in the nodes of the world's scratch census as this node sees them. */
-enum kl_status sim_census_nodes(struct sim_node *n, const struct kl_view *metadata);
+void sim_tasks_start(struct sim_node *n);
+void sim_tasks_event(struct sim_node *n, const struct sim_event *e);
+/* Frees the tasks of a node that stops, after its replicas have closed. */
+void sim_tasks_free(struct sim_node *n);
+
+/* node_view.c */
+uint8_t sim_view_distance(const struct sim_node *n, uint16_t group, uint64_t node_id);
 /* The NodeRecord with which a node is added, and the texts that it points to. */
 struct sim_node_details {
     Kluis__Store__NodeRecord record;
     char name[16], region[16];
 };
 void sim_node_details(struct sim_node *n, struct sim_node_details *out);
-/* Proposes a command without waiting for its result. */
-void sim_propose(struct sim_replica *r, const Kluis__Log__Command *command);
-void sim_propose_topology(struct sim_replica *r, const struct kl_topology *next);
-void sim_propose_removal(struct sim_replica *r, uint64_t node_id);
-
-/* replicas.c */
 /* Returns false if the node ignores the sender, which it does not know or knows to be removed. */
 bool sim_node_hears(const struct sim_node *n, uint64_t from);
+
+/* datadir.c */
 /* Returns false if a replica that was created after a shredding must ignore the message. */
 bool sim_replica_hears(struct sim_replica *r, struct kl_bytes message);
 

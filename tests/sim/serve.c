@@ -246,6 +246,10 @@ void sim_serve(struct sim_replica *r, struct sim_caller caller, const char *meth
         serve_state(s);
     } else if (strcmp(method, "/kluis.v1.Internal/ReleaseVault") == 0) {
         serve_release(s, request);
+    } else if (strcmp(method, "/kluis.v1.Internal/PlaceVault") == 0 ||
+               strcmp(method, "/kluis.v1.Internal/Act") == 0) {
+        /* vaults.c completes every claim, and the clients' model has no lifetime actions. */
+        end(s, KL_UNAVAILABLE, nothing);
     } else {
         /* The simulation has no HSM keys and no measure of disk space, so every check passes. */
         assert(strcmp(method, KL_MOVE_CHECK_METHOD) == 0);

@@ -1,56 +1,72 @@
-/* Declares the state that reconcile.c and replicas.c keep for a running node. A crash loses it. */
+/* Declares the state that a node keeps for its background tasks. A crash loses it. */
 #ifndef SIM_WORK_H
 #define SIM_WORK_H
 
 #include "tests/sim/regions.h"
 
-#include "server/moves/driver.h"
-#include "server/retention/vault_reconciler.h"
+#include "server/node/tasks/moves.h"
+#include "server/node/tasks/reconciler.h"
+#include "server/node/tasks/replicas.h"
 
-#include "rpc.pb-c.h"
-
-/* The work for one group. */
-struct sim_group_work {
-    struct sim_node *node;
-    struct kl_vault_reconciler *vault_reconciler;
-
-    /* The metadata leader's question to this group's leader has this answer, or NULL. */
-    Kluis__V1__GroupStateResponse *state;
-
-    /* These fields belong to the question whether this node has left the group. */
-    uint64_t ask_us;      /* When the next question is due. */
-    uint64_t asked_index; /* The replica's last log index when the question was sent. */
-    bool asking, removed;
-    struct kl_departure departure;
-    bool erase; /* True if the replica is being closed, and must then be erased. */
+/* As in a real node, old layouts and closed replicas stay allocated until the node stops. */
+struct sim_layout {
+    struct kl_node_layout layout;
+    uint16_t all[SIM_GROUPS_MAX];
+    struct sim_layout *older;
+};
+struct sim_closed {
+    struct kl_group *group;
+    struct sim_closed *older;
 };
 
 struct sim_work {
-    /* The node's knowledge of the cluster, from its own replica of the metadata group. */
+    /* node_view.c takes the node's knowledge of the cluster from its own metadata replica. */
     uint64_t learned; /* The applied index at which it was read. */
     struct kl_topology topology;
+    struct sim_layout *layout;
     unsigned known, registered, removed; /* A bit for each node id. */
-
-    unsigned recorded; /* The known nodes that the replica has a record of. */
+    unsigned recorded;                   /* The known nodes that the replica has a record of. */
+    unsigned listed;                     /* The known nodes that are in the two tables below. */
+    struct kl_config_node nodes[SIM_NODES_MAX];
+    struct kl_node_info infos[SIM_NODES_MAX];
+    struct kl_node_view view;
+    atomic_bool own_registered;
     unsigned rounds;
 
-    struct kl_move_driver *driver;
-    bool woken;       /* True if an extra tick of the driver is scheduled. */
-    unsigned pending; /* The questions of a census that await their answers. */
-    uint64_t asked;   /* The revision for which they were asked; 0 if the answers are useless. */
-    struct sim_group_work groups[SIM_GROUPS_MAX]; /* By the position of the group. */
+    /* datadir.c keeps these members. The arrays are indexed by group id. */
+    struct kl_datadir data;
+    atomic_ullong generation;
+    atomic_bool expected[KL_GROUPS_MAX];
+    struct kl_group *open[KL_GROUPS_MAX];
+    struct sim_closed *closed;
+    struct kl_task_env replicas_env;
+    struct kl_replicas *replicas;
+
+    /* tasks.c keeps the remaining members. */
+    struct kl_task_env env;
+    struct kl_reconciler *reconciler;
+    struct kl_node_moves *moves;
+    atomic_bool new_cluster;
+    uint64_t poll_us; /* The node's monotonic time of the next poll of the runner. */
 };
 
-/* Returns true if the node's topology is that of a replica that has heard from its leader. */
-bool sim_has_caught_up(const struct sim_node *n);
+/* node_view.c */
+/* Fills in the view from the node's configuration and data directory. */
+void sim_view_init(struct sim_node *n);
+/* Updates the view from the node's replica of the metadata group. */
+void sim_view_update(struct sim_node *n);
+/* Keeps the list of nodes outside the store, which a power cut may take back to an old state. A
+ * node without a leader also asks a node that it knows for the others (server/node/join_member.c). */
+void sim_keep_nodes(void *node);
 /* Returns true if the node's own topology wants another node, or itself, in the group. */
 bool sim_wants(const struct sim_node *n, uint16_t group, uint64_t node_id);
 /* Writes the id of a node's data directory. */
 void sim_node_uuid(uint64_t node_id, uint8_t out[KL_ID_LEN]);
 
-/* Opens the replicas of the vault groups when a node starts. */
-void sim_replicas_start(struct sim_node *n);
-/* Opens, bootstraps and shreds the node's replicas as its topology demands. */
-void sim_replicas_follow(struct sim_node *n);
+/* datadir.c */
+/* Adds the task that opens and shreds replicas, and opens those with which the node starts. */
+void sim_datadir_open(struct sim_node *n);
+/* Erases the shredded replicas that have finished closing. */
+void sim_datadir_erase(void *node);
 
 #endif

@@ -97,6 +97,7 @@ struct sim_replica {
     struct sim_store live, staged;
     /* These notes of the data directory also survive a crash. They are used with plan.topology. */
     bool exists, left; /* `left` is true once a replica of the group has been shredded here. */
+    bool shredded;     /* The log and the stores await their erasure. */
     struct kl_departure departure;
     struct kl_group_host host;
     struct kl_group *group;
@@ -116,7 +117,7 @@ struct sim_replica {
 struct sim_node {
     struct sim_world *w;
     uint64_t id;
-    char address[32];
+    char address[KL_MEMBER_ADDRESS_LEN];
     bool exists; /* True once the node has been started at least once. */
     bool up, closing;
     bool wanted;    /* True if the node should be running, so it is restarted after a crash. */
