@@ -374,3 +374,57 @@ TEST(problems, one_group_has_no_leader)
     await(c, "get /emergencyz | grep -q 'group 0 has no leader'");
     cluster_free(c);
 }
+
+/* A file in the place of a new group's directory makes the task for replicas fail until the file is
+ * removed. The node stays ready. */
+TEST(problems, a_task_keeps_failing)
+{
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 1, .this_config = METRICS});
+    char path[TEXT_LEN];
+    FILE *obstacle;
+
+    HEALTH_HAS(c, "all is well");
+    await(c, "[ $(get /metrics | grep -c '^kluis_task_last_success.* [1-9]') = 10 ]");
+    (void)snprintf(path, sizeof path, "%s/g2", cluster_data_dir(c, 0));
+    obstacle = fopen(path, "w");
+    CHECK(obstacle != NULL && fclose(obstacle) == 0);
+    SAYS(c, "", "region", "update", "--name", "west", "--shards", "2", "--no-wait");
+
+    HEALTH_HAS(c, "n1: a background task keeps failing: replicas (");
+    SAYS(c, "permissions of data_dir", "cluster", "status");
+    await(c, "get /metrics | grep -q '^kluis_problem{kind=\"task_failing\".* 1$'");
+    await(c, "get /metrics | grep '^kluis_task_last_failure.* [1-9]' >series && "
+             "! grep -qv replicas series");
+    CHECK(shell(c, "get /readyz -f | grep -qx ok"));
+
+    CHECK_EQ(remove(path), 0);
+    HEALTH_HAS(c, "all is well");
+    cluster_free(c);
+}
+
+/* No round of a task fails while the node has no majority, during elections, or while it is
+ * sealed. */
+TEST(problems, tasks_do_not_fail_for_other_problems)
+{
+    static const char none_failed[] =
+        "get /metrics >series && [ $(grep -c '^kluis_task_last_failure.* 0$' series) = 10 ] && "
+        "[ $(grep -c '^kluis_task_last_success.* [1-9]' series) = 10 ]";
+    struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 3, .this_config = METRICS});
+
+    HEALTH_HAS(c, "all is well");
+    cluster_signal(c, 1, SIGSTOP);
+    cluster_signal(c, 2, SIGSTOP);
+    await(c, "get /readyz | grep -q 'has no leader'");
+    cluster_signal(c, 1, SIGCONT);
+    cluster_signal(c, 2, SIGCONT);
+    HEALTH_HAS(c, "all is well");
+    await(c, none_failed);
+
+    cluster_signal(c, 0, SIGTERM);
+    CHECK_EQ(cluster_wait(c, 0, WAIT_MS), 0);
+    CHECK(shell(c, "sed -i 's/^seal_file.*/seal_file = off/' n1.conf"));
+    cluster_start(c, 0);
+    await(c, "get /readyz | grep -q 'cannot load the seal'");
+    await(c, none_failed);
+    cluster_free(c);
+}

@@ -197,6 +197,37 @@ static bool purges_are_held(struct check *c)
     return clock.held;
 }
 
+/* Lists the stuck or the failing tasks in the detail text. A disk that hangs or is full stops tasks
+ * too, but it has a problem of its own, with different advice. */
+static bool list_tasks(struct check *c, bool stuck)
+{
+    if (disk_is_hung(c) || disk_is_stalled(c) || disk_is_full(c)) {
+        return false;
+    }
+    for (enum kl_task_id id = 0; id < KL_TASKS; id++) {
+        const size_t used = strlen(c->detail);
+        struct kl_task_report task;
+
+        if (kl_runner_report(c->node->env.runner, id, &task) &&
+            (stuck ? task.stuck : task.failing)) {
+            (void)snprintf(c->detail + used, sizeof c->detail - used, "%s%s (%s)",
+                           used == 0 ? "" : ", ", task.name,
+                           stuck ? "no progress" : kl_status_info(task.fault)->text);
+        }
+    }
+    return c->detail[0] != '\0';
+}
+
+static bool task_is_stuck(struct check *c)
+{
+    return list_tasks(c, true);
+}
+
+static bool task_fails(struct check *c)
+{
+    return list_tasks(c, false);
+}
+
 /* ---- checks of each group ---- */
 
 static bool is_closed(struct check *c)
@@ -414,6 +445,12 @@ static const struct kind {
     {"audit_losing", KL_SEVERITY_WARNING, NODE, audit_loses,
      "the audit log cannot be written, so audit records are lost",
      "Free space for audit_file, or repair the other destinations in audit_to."},
+    {"task_stuck", KL_SEVERITY_WARNING, NODE, task_is_stuck, "a background task is stuck",
+     "Check the storage of data_dir, seal_file and the log. If it works, save the node's log and "
+     "restart the node."},
+    {"task_failing", KL_SEVERITY_WARNING, NODE, task_fails, "a background task keeps failing",
+     "Check the node's log, its memory, and the storage and permissions of data_dir. The task "
+     "retries automatically."},
     {"rotation_blocked", KL_SEVERITY_WARNING, NODE, rotation_is_blocked,
      "the root key rotation is blocked",
      "Wait for the running backup, or start the node that the rotation waits for; see kluis "

@@ -142,6 +142,26 @@ static void expose_maintenance(struct kl_exposition *e, const struct kl_node *no
               (double)kl_audit_fails(node->audit));
 }
 
+static void expose_tasks(struct kl_exposition *e, struct kl_runner *runner)
+{
+    struct kl_task_report tasks[KL_TASKS];
+    size_t n = 0;
+
+    for (enum kl_task_id id = 0; id < KL_TASKS; id++) {
+        n += kl_runner_report(runner, id, &tasks[n]);
+    }
+    kl_expose_family(e, "kluis_task_last_success_timestamp_seconds",
+                     "When a round of a background task last succeeded, in Unix time, or 0.");
+    for (size_t i = 0; i < n; i++) {
+        kl_expose_sample(e, KL_LABELS("task", tasks[i].name), (double)tasks[i].success_ms / 1e3);
+    }
+    kl_expose_family(e, "kluis_task_last_failure_timestamp_seconds",
+                     "When a round of a background task last failed, in Unix time, or 0.");
+    for (size_t i = 0; i < n; i++) {
+        kl_expose_sample(e, KL_LABELS("task", tasks[i].name), (double)tasks[i].failure_ms / 1e3);
+    }
+}
+
 static void expose_webhooks(struct kl_exposition *e, struct kl_webhooks *webhooks)
 {
     struct kl_webhook_counts n;
@@ -225,6 +245,7 @@ void kl_expose_node(struct kl_exposition *e, struct kl_node *node, const struct 
     expose_load(e, node);
     expose_cluster(e, node);
     expose_maintenance(e, node);
+    expose_tasks(e, node->env.runner);
     expose_keys(e, node, found);
     expose_disk(e, node, found);
 }

@@ -78,7 +78,6 @@ static void record_round(struct kl_task *t, struct kl_round round)
         t->failing_us = earlier(t->failing_us, now_us);
         t->report.failing = now_us - t->failing_us >= KL_TASK_FAILING_US;
         t->report.failure_ms = kl_clock_wall_ms(t->o->clock);
-        t->report.failures++;
         t->report.fault = round.status;
     } else {
         t->failing_us = NEVER;

@@ -87,7 +87,6 @@ struct kl_task_report {
     const char *name;
     /* The Unix times at which a round last succeeded and last failed; 0 if none has. */
     uint64_t success_ms, failure_ms;
-    uint64_t failures;    /* The number of rounds that have failed. */
     enum kl_status fault; /* The cause of the last failure. */
     bool failing, stuck;
 };
