@@ -51,6 +51,7 @@ struct assigned {
     char name[KL_OBJECT_NAME_MAX + 1];
     uint8_t item_id[KL_ID_LEN];
     uint64_t created_ms, updated_ms;
+    enum kl_status st;
 };
 
 static bool visit_assignment(void *arg, const Kluis__Store__ItemRecord *record)
@@ -63,8 +64,11 @@ static bool visit_assignment(void *arg, const Kluis__Store__ItemRecord *record)
     }
     s->found = kluis__item__role_assignment__unpack(&kl_pb_allocator, record->value.len,
                                                     record->value.data);
-    if (s->found != NULL &&
-        (s->role_id == NULL || strcasecmp(s->found->role_id, s->role_id) == 0) &&
+    if (s->found == NULL) {
+        s->st = KL_NO_MEMORY;
+        return false;
+    }
+    if ((s->role_id == NULL || strcasecmp(s->found->role_id, s->role_id) == 0) &&
         (s->scope == NULL || strcasecmp(s->found->scope, s->scope) == 0)) {
         (void)snprintf(s->name, sizeof s->name, "%s", record->name);
         memcpy(s->item_id, record->item_id.data, KL_ID_LEN);
@@ -86,7 +90,7 @@ enum kl_status kl_role_find_assignment(const struct kl_call *call, const char *r
 
     (void)snprintf(id, KL_UUID_LEN + 1, "%s", used.found == NULL ? "" : used.found->id);
     kl_pb_wipe_free((ProtobufCMessage *)used.found, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? used.st : st;
 }
 
 /* Sets the name and the type of the assignment's principal or group, unless that is gone. */
@@ -314,6 +318,7 @@ static enum kl_status check_id(struct kl_call *call, const Kluis__Item__RoleAssi
 
     if (there == NULL && req->id[0] != '\0') {
         st = kl_assignment_candidates(call->read, KL_ASSIGNMENT_ID, a->id, visit_assignment, &s);
+        st = st == KL_OK ? s.st : st;
         there = s.found;
     }
     if (st == KL_OK && there != NULL &&
@@ -380,9 +385,11 @@ static enum kl_status find_unassigned(const struct kl_call *call, const struct k
                                       struct assigned *out)
 {
     const Kluis__V1__RoleUnassignRequest *req = (const void *)call->request;
+    enum kl_status st;
 
     *out = (struct assigned){.id = req->id, .scope = req->scope[0] == '\0' ? "/" : req->scope};
-    return kl_assignment_candidates(read, KL_ASSIGNMENT_ID, req->id, visit_assignment, out);
+    st = kl_assignment_candidates(read, KL_ASSIGNMENT_ID, req->id, visit_assignment, out);
+    return st == KL_OK ? out->st : st;
 }
 
 enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_read *read,

@@ -124,6 +124,7 @@ struct search {
     const char *name;
     char id[KL_UUID_LEN + 1]; /* id of the role with that name, or "" */
     size_t n;
+    enum kl_status st;
 };
 
 static bool visit_name(void *arg, const Kluis__Store__ItemRecord *record)
@@ -132,8 +133,12 @@ static bool visit_name(void *arg, const Kluis__Store__ItemRecord *record)
     Kluis__Item__RoleDefinition *r = kluis__item__role_definition__unpack(
         &kl_pb_allocator, record->value.len, record->value.data);
 
+    if (r == NULL) {
+        s->st = KL_NO_MEMORY;
+        return false;
+    }
     s->n++;
-    if (r != NULL && strcasecmp(r->name, s->name) == 0) {
+    if (strcasecmp(r->name, s->name) == 0) {
         (void)snprintf(s->id, sizeof s->id, "%s", r->id);
     }
     kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
@@ -166,6 +171,7 @@ enum kl_status kl_role_find_assignable(struct kl_call *call, const char *who,
      * its name, so look for those too. */
     if (built_in == NULL || built_in->condition != NULL) {
         st = kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s);
+        st = st == KL_OK ? s.st : st;
     }
     if (st == KL_OK && built_in != NULL) {
         (void)snprintf(id, KL_UUID_LEN + 1, "%s", built_in->id);
@@ -281,6 +287,7 @@ static enum kl_status check_role(struct kl_call *call, const Kluis__V1__RoleDefi
     st = st == KL_OK
              ? kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s)
              : st;
+    st = st == KL_OK ? s.st : st;
     if (st == KL_OK && s.n >= ROLES_MAX && role->id[0] == '\0') {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "role",
                            "the cluster has reached the limit of 500 custom roles");
@@ -315,6 +322,7 @@ static enum kl_status read_own(struct kl_call *call, const char *wanted, char id
 struct outside {
     const struct kl_role *role;
     bool found;
+    enum kl_status st;
 };
 
 static bool visit_outside(void *arg, const Kluis__Store__ItemRecord *record)
@@ -325,7 +333,11 @@ static bool visit_outside(void *arg, const Kluis__Store__ItemRecord *record)
     struct kl_realm place;
     const char *limit;
 
-    o->found = a != NULL && strcasecmp(a->role_id, o->role->id) == 0 &&
+    if (a == NULL) {
+        o->st = KL_NO_MEMORY;
+        return false;
+    }
+    o->found = strcasecmp(a->role_id, o->role->id) == 0 &&
                kl_realm_parse(a->scope, &place, &limit) == KL_OK &&
                !kl_role_assignable_at(o->role, &place);
     kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
@@ -336,7 +348,7 @@ static bool visit_outside(void *arg, const Kluis__Store__ItemRecord *record)
  * assignments. */
 static enum kl_status check_stored(struct kl_call *call, const struct kl_role *role)
 {
-    struct outside o = {role, false};
+    struct outside o = {role, false, KL_OK};
     struct kl_role exact = *role;
     enum kl_status st = KL_OK;
 
@@ -354,6 +366,7 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
     }
     if (st == KL_OK && role->scopes_n != 0) {
         st = kl_assignment_candidates(call->read, KL_ASSIGNMENT_ROLE, role->id, visit_outside, &o);
+        st = st == KL_OK ? o.st : st;
     }
     return st == KL_OK && o.found
                ? kl_call_field(call, KL_INVALID_ARGUMENT, "role.assignable_scopes",

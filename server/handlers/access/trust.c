@@ -269,6 +269,7 @@ struct clash {
     const Kluis__V1__TrustedIssuer *wanted;
     size_t others;
     bool found;
+    enum kl_status st;
 };
 
 static bool visit_issuer(void *arg, const Kluis__Store__ItemRecord *record)
@@ -277,7 +278,11 @@ static bool visit_issuer(void *arg, const Kluis__Store__ItemRecord *record)
     Kluis__Item__TrustedIssuer *i = kluis__item__trusted_issuer__unpack(
         &kl_pb_allocator, record->value.len, record->value.data);
 
-    if (i != NULL && strcasecmp(i->name, c->wanted->name) != 0) {
+    if (i == NULL) {
+        c->st = KL_NO_MEMORY;
+        return false;
+    }
+    if (strcasecmp(i->name, c->wanted->name) != 0) {
         c->found = c->found || strcmp(i->issuer, c->wanted->issuer) == 0;
         c->others++;
     }
@@ -292,6 +297,7 @@ static enum kl_status check_others(struct kl_call *call, const struct kl_view *v
     enum kl_status st =
         kl_core_items(view, kl_metadata_id(), KL_ITEM_TRUST, "", visit_issuer, &clash);
 
+    st = st == KL_OK ? clash.st : st;
     if (st == KL_OK && clash.found) {
         return kl_call_field(call, KL_ALREADY_EXISTS, "issuer.issuer",
                              "another trusted issuer has this \"iss\" value; give each Kubernetes "

@@ -505,3 +505,98 @@ TEST(sign_on, needs_level_13)
     CHECK_STATUS(call_status(f, "/kluis.v1.Identity/SignOnBegin", &begin.base), KL_QUORUM);
     fix_free(f);
 }
+
+/* ---- failed allocations ---- */
+
+/* Runs a handler of the metadata group once for each of its allocations, which fails. The handler
+ * must return `expected` or report a fault. Its plans are not carried out. */
+static void fail_each_allocation(struct fix *f, const char *method, const ProtobufCMessage *request,
+                                 enum kl_status expected)
+{
+    static const struct kl_principal caller = {.name = "test"};
+    struct kl_group *metadata = fake_store_group(f->stores[0], 1);
+    struct kl_keyring *ring = NULL;
+    struct kl_arena arena;
+    struct kl_read read;
+    bool failed = true;
+
+    kl_arena_init(&arena);
+    CHECK_OK(kl_keyring_open(f->seal, &kl_real_entropy, f->keyring, &ring));
+    CHECK_OK(kl_group_read_local(metadata, &read));
+    for (unsigned long n = 1; failed; n++) {
+        struct kl_call c = {.route = kl_route_find(method),
+                            .request = request,
+                            .arena = &arena,
+                            .principal = &caller,
+                            .remote = "test",
+                            .time_ms = f->clock.wall_ms(f->clock.ctx),
+                            .group = metadata,
+                            .read = &read,
+                            .keyring = ring,
+                            .entropy = &kl_real_entropy,
+                            .clock = &f->clock,
+                            .node = &f->nodes[0].view};
+        struct kl_plan plan = {.step = KL_STEP_REPLY};
+        enum kl_status st;
+
+        kl_alloc_fail_at(n);
+        st = c.route->plan(&c, &plan);
+        failed = kl_alloc_failed();
+        kl_alloc_fail_at(0);
+        if (!failed || !(arena.no_memory || st == KL_NO_MEMORY || st == KL_CORRUPT)) {
+            CHECK_EQ(st, expected);
+        }
+        kl_buf_wipe(&plan.command);
+        kl_arena_done(&arena);
+    }
+    kl_group_read_local_end(metadata, &read);
+    kl_keyring_free(ring);
+}
+
+TEST(no_memory, duplicate_issuer_is_refused)
+{
+    struct fix *f = people_new();
+    struct person p = people_service(f, "job");
+    Kluis__V1__TrustSetRequest set = KLUIS__V1__TRUST_SET_REQUEST__INIT;
+    Kluis__V1__TrustedIssuer issuer = KLUIS__V1__TRUSTED_ISSUER__INIT;
+    char jwks[1024];
+
+    trust(f, &p);
+    write_jwks(jwks);
+    issuer.name = TEXT("second");
+    issuer.issuer = TEXT(ISSUER);
+    issuer.audience = TEXT(AUDIENCE);
+    issuer.jwks = jwks;
+    set.issuer = &issuer;
+    fail_each_allocation(f, "/kluis.v1.Trust/Set", &set.base, KL_ALREADY_EXISTS);
+    fix_free(f);
+}
+
+/* A role that is assigned at "/" cannot be duplicated, deleted or limited to a subscription. */
+TEST(no_memory, role_conflicts_are_refused)
+{
+    struct fix *f = people_new();
+    struct person p = people_service(f, "job");
+    Kluis__V1__RoleSetDefinitionRequest set = KLUIS__V1__ROLE_SET_DEFINITION_REQUEST__INIT;
+    Kluis__V1__RoleDeleteDefinitionRequest del = KLUIS__V1__ROLE_DELETE_DEFINITION_REQUEST__INIT;
+    Kluis__V1__RoleDefinition role = KLUIS__V1__ROLE_DEFINITION__INIT;
+    char *actions[] = {TEXT("Microsoft.KeyVault/vaults/read")};
+    char *scopes[] = {TEXT("/subscriptions/aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee")};
+    char id[40];
+
+    role.name = TEXT("viewer");
+    role.actions = actions;
+    role.n_actions = 1;
+    set.role = &role;
+    set.new_id = del.id = TEXT("01234567-89ab-cdef-0123-456789abcdef");
+    CHECK_OK(call_status(f, "/kluis.v1.Roles/SetDefinition", &set.base));
+    people_assign(f, &p, "viewer", "/", id);
+    set.new_id = TEXT("");
+    fail_each_allocation(f, "/kluis.v1.Roles/SetDefinition", &set.base, KL_ALREADY_EXISTS);
+    fail_each_allocation(f, "/kluis.v1.Roles/DeleteDefinition", &del.base, KL_NOT_ALLOWED);
+    role.id = del.id;
+    role.assignable_scopes = scopes;
+    role.n_assignable_scopes = 1;
+    fail_each_allocation(f, "/kluis.v1.Roles/SetDefinition", &set.base, KL_INVALID_ARGUMENT);
+    fix_free(f);
+}
