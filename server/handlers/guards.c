@@ -21,12 +21,14 @@ static struct kl_bytes id_bytes(const struct kl_guard_id *id)
     return kl_bytes_of(id->bytes, id->present ? KL_ID_LEN : 0);
 }
 
-static enum kl_status note_item(struct kl_write_guard *guard, const struct kl_view *view,
+static enum kl_status note_item(struct kl_call *call, const struct kl_view *view,
                                 const Kluis__Store__VaultRecord *vault, enum kl_item_kind kind,
                                 const char *name)
 {
+    struct kl_write_guard *guard = &call->guard;
     Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st = kl_core_item(view, NULL, kl_pb_view(vault->vault_id), kind, name, &record);
+    enum kl_status st =
+        kl_core_item(view, call->arena, kl_pb_view(vault->vault_id), kind, name, &record);
 
     assert(guard->items_n < KL_GUARD_ITEMS_MAX);
     guard->items[guard->items_n].kind = kind;
@@ -35,7 +37,6 @@ static enum kl_status note_item(struct kl_write_guard *guard, const struct kl_vi
         guard->items[guard->items_n].id = id_from(kl_pb_view(record->item_id));
     }
     guard->items_n++;
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -67,19 +68,17 @@ enum kl_status kl_guard_note(struct kl_call *call, const struct kl_view *view, c
         return KL_OK;
     }
     /* The policy of any of the caller's groups may allow the write. The revision covers them all. */
-    return call->who->groups_n == 0 ? note_item(guard, view, vault, KL_ITEM_POLICY, call->who->id)
-                                    : note_item(guard, view, vault, KL_ITEM_POLICIES, "");
+    return call->who->groups_n == 0 ? note_item(call, view, vault, KL_ITEM_POLICY, call->who->id)
+                                    : note_item(call, view, vault, KL_ITEM_POLICIES, "");
 }
 
 enum kl_status kl_guard_policies(struct kl_call *call)
 {
     const struct kl_view *view = &call->read->view;
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_core_vault(view, NULL, call->guard.vault, KL_WANT_ANY, &vault);
+    enum kl_status st = kl_core_vault(view, call->arena, call->guard.vault, KL_WANT_ANY, &vault);
 
-    st = st == KL_OK ? note_item(&call->guard, view, vault, KL_ITEM_POLICIES, "") : st;
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? note_item(call, view, vault, KL_ITEM_POLICIES, "") : st;
 }
 
 void kl_guard_object(struct kl_call *call, struct kl_bytes object_id)
@@ -91,15 +90,12 @@ void kl_guard_object(struct kl_call *call, struct kl_bytes object_id)
 static enum kl_status guard_checked(struct kl_call *call, enum kl_status status,
                                     struct kl_bytes packed, struct kl_plan *plan)
 {
-    Kluis__Log__CommandResult *result =
-        status == KL_OK
-            ? kluis__log__command_result__unpack(&kl_pb_allocator, packed.len, packed.ptr)
-            : NULL;
-    const bool refused =
-        result != NULL && result->status == KL_CHANGED && strcmp(result->field, "guard") == 0;
+    Kluis__Log__CommandResult *result = NULL;
 
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    if (refused) {
+    if (status == KL_OK &&
+        kl_arena_unpack(call->arena, &kluis__log__command_result__descriptor, packed, &result) ==
+            KL_OK &&
+        result->status == KL_CHANGED && strcmp(result->field, "guard") == 0) {
         plan->step = KL_STEP_AGAIN;
         return KL_OK;
     }
@@ -117,13 +113,11 @@ static enum kl_status append_guard(const struct kl_write_guard *from, struct kl_
     for (size_t i = 0; i < from->items_n; i++) {
         items[i] = (Kluis__Log__Guard__Item)KLUIS__LOG__GUARD__ITEM__INIT;
         items[i].kind = from->items[i].kind;
-        /* The cast is safe because packing only reads the string. */
-        items[i].name = (char *)(uintptr_t)from->items[i].name;
+        items[i].name = kl_pb_text(from->items[i].name);
         items[i].item_id = kl_pb_data(id_bytes(&from->items[i].id));
         list[i] = &items[i];
     }
-    /* The cast is safe because packing only reads the string. */
-    guard.vault = (char *)(uintptr_t)from->vault;
+    guard.vault = kl_pb_text(from->vault);
     guard.vault_id = kl_pb_data(id_bytes(&from->vault_id));
     guard.role_based = from->role_based;
     guard.purge_approvals = from->purge_approvals;

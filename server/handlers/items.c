@@ -28,19 +28,36 @@ enum kl_status kl_item_read(struct kl_call *call, const char *vault, enum kl_ite
 
 void kl_item_end(struct kl_item *item)
 {
-    kl_pb_wipe_free(item->value, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)item->record, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)item->vault, &kl_pb_allocator);
     *item = (struct kl_item){NULL, NULL, NULL};
+}
+
+enum kl_status kl_read_metadata(const struct kl_call *call, enum kl_item_kind kind,
+                                const char *name, struct kl_metadata_entry *out)
+{
+    return kl_metadata_get(&call->read->view, call->arena, kind, name, out);
+}
+
+enum kl_status kl_metadata_exists(const struct kl_call *call, enum kl_item_kind kind,
+                                  const char *name, bool *yes)
+{
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
+    struct kl_metadata_entry e;
+    const enum kl_status st = kl_read_metadata(call, kind, name, &e);
+
+    *yes = e.record != NULL;
+    kl_arena_rewind(call->arena, mark);
+    return st;
 }
 
 /* ---- lists ---- */
 
 struct page {
-    const ProtobufCMessageDescriptor *type;
-    struct kl_item item; /* The vault and the item that is currently passed to add(). */
+    kl_item_search_fn search; /* NULL lists all items of the kind. */
+    struct kl_item item;      /* The vault and the item that is currently passed to add(). */
+    struct kl_arena scratch;  /* Holds the value of that item. */
     kl_item_add_fn add;
     void *arg;
+    struct kl_page from;
     size_t left;
     char last[KL_OBJECT_NAME_MAX + 1];
     bool more;
@@ -51,16 +68,18 @@ static bool visit_item(void *arg, const Kluis__Store__ItemRecord *record)
 {
     struct page *p = arg;
 
+    if (p->search != NULL && strcasecmp(record->name, (const char *)p->from.after) <= 0) {
+        return true;
+    }
     p->more = p->left == 0;
     if (p->more) {
         return false;
     }
     /* The cast is safe because add() only reads the record. */
     p->item.record = (Kluis__Store__ItemRecord *)(uintptr_t)record;
-    p->item.value =
-        protobuf_c_message_unpack(p->type, &kl_pb_allocator, record->value.len, record->value.data);
-    p->st = p->item.value == NULL ? KL_CORRUPT : p->add(p->arg, &p->item);
-    kl_pb_wipe_free(p->item.value, &kl_pb_allocator);
+    p->st = kl_item_unpack(&p->scratch, record, &p->item.value);
+    p->st = p->st == KL_OK ? p->add(p->arg, &p->item) : p->st;
+    kl_arena_reset(&p->scratch);
     if (p->st == KL_FORBIDDEN) {
         p->st = KL_OK;
         return true;
@@ -74,13 +93,17 @@ static enum kl_status list(struct kl_call *call, struct page *p, struct kl_bytes
                            enum kl_item_kind kind, uint32_t page_size, const char *page_token,
                            char **next)
 {
-    struct kl_page from;
     enum kl_status st = kl_field_page_size(call, page_size, &p->left);
 
-    st = st == KL_OK ? kl_field_page_token(call, owner, page_token, &from) : st;
-    st = st == KL_OK ? kl_core_items(&call->read->view, owner, kind, (const char *)from.after,
-                                     visit_item, p)
-                     : st;
+    st = st == KL_OK ? kl_field_page_token(call, owner, page_token, &p->from) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    kl_arena_init(&p->scratch);
+    st = p->search != NULL ? p->search(call, visit_item, p)
+                           : kl_core_items(&call->read->view, owner, kind,
+                                           (const char *)p->from.after, visit_item, p);
+    kl_arena_done(&p->scratch);
     st = st == KL_OK ? p->st : st;
     return st == KL_OK && p->more ? kl_next_page(call, owner, kl_bytes_str(p->last), next) : st;
 }
@@ -89,53 +112,33 @@ enum kl_status kl_item_list(struct kl_call *call, const char *vault, enum kl_ite
                             const ProtobufCMessageDescriptor *type, uint32_t page_size,
                             const char *page_token, kl_item_add_fn add, void *arg, char **next)
 {
-    struct page p = {.type = type, .add = add, .arg = arg, .st = KL_OK};
-    enum kl_status st = kl_read_vault(
-        call, vault, kind == KL_ITEM_PURGE ? KL_WANT_ANY : KL_WANT_LIVE, &p.item.vault);
+    const bool any_vault = kl_item_rules(kind)->owner == KL_ITEM_OWNER_ANY_VAULT;
+    struct page p = {.add = add, .arg = arg, .st = KL_OK};
+    const enum kl_status st =
+        kl_read_vault(call, vault, any_vault ? KL_WANT_ANY : KL_WANT_LIVE, &p.item.vault);
 
-    st = st == KL_OK
-             ? list(call, &p, kl_pb_view(p.item.vault->vault_id), kind, page_size, page_token, next)
-             : st;
-    kl_pb_wipe_free((ProtobufCMessage *)p.item.vault, &kl_pb_allocator);
-    return st;
+    (void)type;
+    if (st != KL_OK) {
+        return st;
+    }
+    return list(call, &p, kl_pb_view(p.item.vault->vault_id), kind, page_size, page_token, next);
 }
 
 enum kl_status kl_metadata_list(struct kl_call *call, enum kl_item_kind kind,
                                 const ProtobufCMessageDescriptor *type, uint32_t page_size,
                                 const char *page_token, kl_item_add_fn add, void *arg, char **next)
 {
-    struct page p = {.type = type, .add = add, .arg = arg, .st = KL_OK};
+    (void)type;
+    return kl_metadata_page(call, kind, NULL, page_size, page_token, add, arg, next);
+}
+
+enum kl_status kl_metadata_page(struct kl_call *call, enum kl_item_kind kind,
+                                kl_item_search_fn search, uint32_t page_size,
+                                const char *page_token, kl_item_add_fn add, void *arg, char **next)
+{
+    struct page p = {.search = search, .add = add, .arg = arg, .st = KL_OK};
 
     return list(call, &p, kl_metadata_id(), kind, page_size, page_token, next);
-}
-
-struct search {
-    struct page page;
-    struct kl_page from;
-};
-
-static bool visit_found(void *arg, const Kluis__Store__ItemRecord *record)
-{
-    struct search *s = arg;
-
-    return strcasecmp(record->name, (const char *)s->from.after) <= 0 ||
-           visit_item(&s->page, record);
-}
-
-enum kl_status kl_metadata_search(struct kl_call *call, kl_item_search_fn search,
-                                  const ProtobufCMessageDescriptor *type, uint32_t page_size,
-                                  const char *page_token, kl_item_add_fn add, void *arg,
-                                  char **next)
-{
-    struct search s = {.page = {.type = type, .add = add, .arg = arg, .st = KL_OK}};
-    enum kl_status st = kl_field_page_size(call, page_size, &s.page.left);
-
-    st = st == KL_OK ? kl_field_page_token(call, kl_metadata_id(), page_token, &s.from) : st;
-    st = st == KL_OK ? search(call, visit_found, &s) : st;
-    st = st == KL_OK ? s.page.st : st;
-    return st == KL_OK && s.page.more
-               ? kl_next_page(call, kl_metadata_id(), kl_bytes_str(s.page.last), next)
-               : st;
 }
 
 /* ---- changes ---- */
@@ -169,8 +172,7 @@ enum kl_status kl_item_put(struct kl_call *call, const struct kl_item *item, enu
     enum kl_status st = kl_pb_pack(value, &packed);
 
     record.kind = kind;
-    /* The cast is safe because packing only reads the string. */
-    record.name = (char *)(uintptr_t)name;
+    record.name = kl_pb_text(name);
     record.item_id = kl_pb_data(kl_bytes_of(item_id, KL_ID_LEN));
     record.value = kl_pb_data(kl_buf_bytes(&packed));
     op.vault = item->vault->name;
@@ -220,9 +222,58 @@ enum kl_status kl_item_done(struct kl_call *call, enum kl_status status, struct 
     return st == KL_CHANGED ? KL_OK : st;
 }
 
+enum kl_status kl_item_step_done(struct kl_call *call, enum kl_status status,
+                                 struct kl_bytes packed, struct kl_plan *plan)
+{
+    const enum kl_status st = kl_result_status(call, status, packed);
+
+    plan->step = KL_STEP_AGAIN;
+    return st == KL_CHANGED ? KL_OK : st;
+}
+
+static void free_changes(void *changes)
+{
+    kl_changes_free(changes);
+}
+
+enum kl_status kl_call_changes(struct kl_call *call, struct kl_changes **out)
+{
+    struct kl_changes *changes = NULL;
+    enum kl_status st = kl_changes_new(call->entropy, &changes);
+
+    st = st == KL_OK ? kl_arena_defer(call->arena, free_changes, changes) : st;
+    *out = st == KL_OK ? changes : NULL;
+    return st;
+}
+
+enum kl_status kl_metadata_drop(const struct kl_call *call, struct kl_changes *changes,
+                                enum kl_item_kind kind, const char *name)
+{
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
+    struct kl_metadata_entry e;
+    const enum kl_status st = kl_read_metadata(call, kind, name, &e);
+
+    if (e.record != NULL) {
+        kl_changes_delete(changes, e.record);
+    }
+    kl_arena_rewind(call->arena, mark);
+    return st;
+}
+
+enum kl_status kl_propose_changes(struct kl_call *call, struct kl_changes *changes, bool own,
+                                  kl_then_fn then, struct kl_plan *plan)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    enum kl_status st = kl_changes_command(changes, &command);
+
+    st = st == KL_OK ? kl_plan_propose(call, &command, own, then, plan) : st;
+    kl_changes_clear(changes);
+    return st;
+}
+
 /* ---- changes that must reach every node before the reply ---- */
 
-struct propagating {
+struct barrier {
     /* Must be the first member, because the callback casts its address to this struct. */
     struct kl_propagation propagation;
     kl_group_done_fn done;
@@ -231,27 +282,25 @@ struct propagating {
 
 static void propagated(struct kl_propagation *propagation, enum kl_status status)
 {
-    struct propagating *s = (struct propagating *)propagation;
+    struct barrier *s = (struct barrier *)propagation;
 
     s->done(s->arg, status);
-    kl_free(s);
 }
 
 void kl_start_propagation(struct kl_call *call, kl_group_done_fn done, void *arg)
 {
-    struct propagating *s = kl_calloc(1, sizeof *s);
+    struct barrier *s = kl_arena_alloc(call->arena, sizeof *s);
     enum kl_status st = KL_NO_MEMORY;
 
     if (s != NULL) {
-        *s = (struct propagating){.propagation = {.lease_us = KL_VIEW_LEASE_US,
-                                                  .give_up_us = call->deadline_us,
-                                                  .done = propagated},
-                                  .done = done,
-                                  .arg = arg};
+        *s = (struct barrier){.propagation = {.lease_us = KL_VIEW_LEASE_US,
+                                              .give_up_us = call->deadline_us,
+                                              .done = propagated},
+                              .done = done,
+                              .arg = arg};
         st = kl_group_await_propagation(call->group, &s->propagation);
     }
     if (st != KL_OK) {
-        kl_free(s);
         done(arg, st == KL_CLOSED ? KL_UNAVAILABLE : st);
     }
 }
@@ -281,22 +330,54 @@ static enum kl_status changes_done(struct kl_call *call, enum kl_status status,
     return st;
 }
 
+enum kl_status kl_plan_metadata_changes(struct kl_call *call, struct kl_changes *changes,
+                                        struct kl_plan *plan)
+{
+    return kl_response(call) == NULL ? KL_NO_MEMORY
+                                     : kl_propose_changes(call, changes, false, changes_done, plan);
+}
+
+enum kl_status kl_plan_metadata_put(struct kl_call *call, enum kl_item_kind kind, const char *name,
+                                    const Kluis__Store__ItemRecord *old,
+                                    const ProtobufCMessage *value, struct kl_plan *plan)
+{
+    struct kl_changes *changes = NULL;
+    const enum kl_status st = kl_call_changes(call, &changes);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    kl_changes_put(changes, kind, name, old, value);
+    return kl_plan_metadata_changes(call, changes, plan);
+}
+
+enum kl_status kl_plan_metadata_delete(struct kl_call *call, const Kluis__Store__ItemRecord *old,
+                                       struct kl_plan *plan)
+{
+    struct kl_changes *changes = NULL;
+    const enum kl_status st = kl_call_changes(call, &changes);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    kl_changes_delete(changes, old);
+    return kl_plan_metadata_changes(call, changes, plan);
+}
+
 enum kl_status kl_plan_changes(struct kl_call *call, struct kl_changes *changes,
                                struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    enum kl_status st = kl_changes_command(changes, &command);
+    const enum kl_status st = kl_plan_metadata_changes(call, changes, plan);
 
-    st = st == KL_OK ? kl_plan_propose(call, &command, false, changes_done, plan) : st;
     kl_changes_free(changes);
     return st;
 }
 
-enum kl_status kl_plan_gone(struct kl_call *call, const char *field, const char *limit,
+enum kl_status kl_plan_gone(struct kl_call *call, const char *field, const char *explanation,
                             struct kl_plan *plan)
 {
     if (!kl_call_is_retry(call)) {
-        return kl_call_field(call, KL_NOT_FOUND, field, limit);
+        return kl_call_field(call, KL_NOT_FOUND, field, explanation);
     }
     *plan = (struct kl_plan){.step = KL_STEP_WAIT, .start = kl_start_propagation, .then = answer};
     return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;

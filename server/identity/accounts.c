@@ -42,7 +42,6 @@ struct search {
     size_t compared;
     bool may_record; /* The links may record subjects and duplicates. */
     bool has_principal;
-    enum kl_status st;
     struct match matches[MATCHES_MAX];
     size_t n;
     char *why;
@@ -57,25 +56,24 @@ static enum kl_status refuse(const struct search *s, const char *text)
 
 static const Kluis__Item__PrincipalName *index_in(const struct kl_metadata_entry *entry)
 {
-    return (const Kluis__Item__PrincipalName *)entry->value;
+    return entry->value;
 }
 
 static const Kluis__Item__Principal *principal_in(const struct kl_metadata_entry *entry)
 {
-    return (const Kluis__Item__Principal *)entry->value;
+    return entry->value;
 }
 
-static enum kl_status read_index(const struct kl_view *view, const char *item,
+static enum kl_status read_index(const struct kl_login *l, const char *item,
                                  struct kl_metadata_entry *out)
 {
-    return kl_metadata_read(view, KL_ITEM_PRINCIPAL_NAME, item,
-                            &kluis__item__principal_name__descriptor, out);
+    return kl_metadata_get(l->view, l->arena, KL_ITEM_PRINCIPAL_NAME, item, out);
 }
 
-static enum kl_status read_principal(const struct kl_view *view, const char *id,
+static enum kl_status read_principal(const struct kl_login *l, const char *id,
                                      struct kl_metadata_entry *out)
 {
-    return kl_metadata_read(view, KL_ITEM_PRINCIPAL, id, &kluis__item__principal__descriptor, out);
+    return kl_metadata_get(l->view, l->arena, KL_ITEM_PRINCIPAL, id, out);
 }
 
 /* Refuses an index item that was used for single sign-on with another "iss", because the same
@@ -160,19 +158,13 @@ static bool is_personal(const struct search *s, const struct match *m)
             (principal_in(&m->owner)->kind == KL_PRINCIPAL_USER || strcmp(claim, "email") == 0));
 }
 
-static bool visit_link(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_link(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
+    const Kluis__Item__PrincipalName *link = value;
     struct search *s = arg;
-    Kluis__Item__PrincipalName *link;
     enum fit fit;
 
-    if (strncmp(record->name, s->prefix, strlen(s->prefix)) != 0 || ++s->compared > LINKS_MAX) {
-        return false;
-    }
-    link = kluis__item__principal_name__unpack(&kl_pb_allocator, record->value.len,
-                                               record->value.data);
-    if (link == NULL) {
-        s->st = KL_NO_MEMORY;
+    if (++s->compared > LINKS_MAX) {
         return false;
     }
     fit = fit_of(s, link);
@@ -182,7 +174,6 @@ static bool visit_link(void *arg, const Kluis__Store__ItemRecord *record)
         (void)snprintf(s->matches[s->n].item, sizeof s->matches[s->n].item, "%s", record->name);
         s->matches[s->n++].fit = fit;
     }
-    kl_pb_wipe_free(&link->base, &kl_pb_allocator);
     return s->n < MATCHES_MAX;
 }
 
@@ -195,16 +186,16 @@ static enum kl_status find_matches(struct search *s)
 
     s->may_record = level >= KL_LEVEL_17 && !s->login->emergency;
     kl_federated_claims(s->account->issuer->name, s->prefix);
-    st = st == KL_OK ? kl_core_items(view, kl_metadata_id(), KL_ITEM_PRINCIPAL_NAME, s->prefix,
-                                     visit_link, s)
+    st = st == KL_OK ? kl_item_scan(view, kl_metadata_id(), KL_ITEM_PRINCIPAL_NAME, s->prefix,
+                                    visit_link, s)
                      : st;
-    st = st == KL_OK ? s->st : st;
     for (size_t i = 0; st == KL_OK && i < s->n; i++) {
         struct match *m = &s->matches[i];
 
-        st = read_index(view, m->item, &m->index);
+        st = read_index(s->login, m->item, &m->index);
         st = st == KL_OK && m->index.value == NULL ? KL_CORRUPT : st;
-        st = st == KL_OK ? read_principal(view, index_in(&m->index)->principal_id, &m->owner) : st;
+        st = st == KL_OK ? read_principal(s->login, index_in(&m->index)->principal_id, &m->owner)
+                         : st;
         st = st == KL_OK && m->owner.value == NULL ? KL_CORRUPT : st;
     }
     return st;
@@ -220,18 +211,17 @@ static enum kl_status find_by_subject(const struct search *s, struct kl_metadata
     struct kl_metadata_entry e = {NULL, NULL};
     enum kl_status st = kl_federated_name(issuer->name, "sub", s->subject, item);
 
-    st = st == KL_OK ? read_index(s->login->view, item, &e) : st;
+    st = st == KL_OK ? read_index(s->login, item, &e) : st;
     if (st == KL_OK && e.value != NULL) {
         Kluis__Item__PrincipalName index = *index_in(&e);
 
         st = check_pin(s, &index);
-        st = st == KL_OK ? read_principal(s->login->view, index.principal_id, out) : st;
+        st = st == KL_OK ? read_principal(s->login, index.principal_id, out) : st;
         if (st == KL_OK && s->account->signs_on && index.pinned_issuer[0] == '\0') {
             index.pinned_issuer = issuer->issuer;
             kl_changes_put(s->changes, KL_ITEM_PRINCIPAL_NAME, item, e.record, &index.base);
         }
     }
-    kl_metadata_end(&e);
     return st;
 }
 
@@ -272,7 +262,9 @@ static enum kl_status has_other_account(const struct search *s, const Kluis__Ite
         char subject[KL_SUBJECT_MAX + 1] = "";
 
         if (strcasecmp(f->issuer, s->account->issuer->name) == 0) {
-            st = kl_federated_is_link(f) ? kl_link_subject(s->login->view, f, subject) : KL_OK;
+            st = kl_federated_is_link(f)
+                     ? kl_link_subject(s->login->view, s->login->arena, f, subject)
+                     : KL_OK;
             *yes = !kl_federated_is_link(f) || subject[0] != '\0';
         }
     }
@@ -300,8 +292,7 @@ static enum kl_status record_subject(const struct search *s, const struct match 
     } else if (!s->may_record) {
         obstacle = "the cluster is below feature level 17";
     } else if (s->subject[0] != '\0' && kl_text_check(s->subject, KL_SUBJECT_MAX) == KL_OK) {
-        /* The cast is safe, because packing only reads the string. */
-        index.linked_subject = (char *)(uintptr_t)s->subject;
+        index.linked_subject = kl_pb_text(s->subject);
         index.pinned_issuer = s->account->issuer->issuer;
         kl_changes_put(s->changes, KL_ITEM_PRINCIPAL_NAME, m->item, m->index.record, &index.base);
     }
@@ -336,7 +327,7 @@ static enum kl_status find_by_link(struct search *s, struct kl_metadata_entry *o
         st = record_subject(s, m);
     }
     s->has_principal = m->fit == FIT_SUBJECT;
-    return st == KL_OK ? read_principal(s->login->view, owner->id, out) : st;
+    return st == KL_OK ? read_principal(s->login, owner->id, out) : st;
 }
 
 /* Records the account's principal in the personal links of other principals. Refuses the account if
@@ -389,12 +380,7 @@ enum kl_status kl_account_find(const struct kl_login *login, const struct kl_acc
     }
     st = find_matches(&s);
     st = st == KL_OK && !s.has_principal ? find_by_link(&s, &out->who) : st;
-    st = st == KL_OK && s.has_principal ? note_duplicates(&s, out) : st;
-    for (size_t i = 0; i < s.n; i++) {
-        kl_metadata_end(&s.matches[i].index);
-        kl_metadata_end(&s.matches[i].owner);
-    }
-    return st;
+    return st == KL_OK && s.has_principal ? note_duplicates(&s, out) : st;
 }
 
 /* ---- what a link has recorded ---- */
@@ -404,27 +390,28 @@ bool kl_federated_is_link(const Kluis__Item__Federated *federated)
     return federated->claim[0] != '\0' && strcmp(federated->claim, "sub") != 0;
 }
 
-static enum kl_status read_link(const struct kl_view *view, const Kluis__Item__Federated *link,
-                                struct kl_metadata_entry *out)
+static enum kl_status read_link(const struct kl_view *view, struct kl_arena *arena,
+                                const Kluis__Item__Federated *link, struct kl_metadata_entry *out)
 {
     char item[KL_OBJECT_NAME_MAX + 1];
     const enum kl_status st = kl_federated_name(link->issuer, link->claim, link->value, item);
 
     *out = (struct kl_metadata_entry){NULL, NULL};
-    return st == KL_OK ? read_index(view, item, out) : st;
+    return st == KL_OK ? kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL_NAME, item, out) : st;
 }
 
-enum kl_status kl_link_subject(const struct kl_view *view, const Kluis__Item__Federated *link,
-                               char out[KL_SUBJECT_MAX + 1])
+enum kl_status kl_link_subject(const struct kl_view *view, struct kl_arena *arena,
+                               const Kluis__Item__Federated *link, char out[KL_SUBJECT_MAX + 1])
 {
+    const struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_metadata_entry e;
-    const enum kl_status st = read_link(view, link, &e);
+    const enum kl_status st = read_link(view, arena, link, &e);
 
     if (st == KL_OK) {
         (void)snprintf(out, KL_SUBJECT_MAX + 1, "%s",
                        e.value == NULL ? "" : index_in(&e)->linked_subject);
     }
-    kl_metadata_end(&e);
+    kl_arena_rewind(arena, mark);
     return st;
 }
 
@@ -439,27 +426,32 @@ static bool uses_issuer(const Kluis__Item__Principal *principal, const char *iss
     return false;
 }
 
-enum kl_status kl_link_duplicate(const struct kl_view *view, const Kluis__Item__Federated *link,
-                                 struct kl_metadata_entry *out)
+enum kl_status kl_link_duplicate(const struct kl_view *view, struct kl_arena *arena,
+                                 const Kluis__Item__Federated *link,
+                                 char out[KL_OBJECT_NAME_MAX + 1])
 {
+    const struct kl_arena_mark mark = kl_arena_mark(arena);
     char name[KL_OBJECT_NAME_MAX + 1];
+    struct kl_metadata_entry other = {NULL, NULL};
     struct kl_metadata_entry e;
-    enum kl_status st = read_link(view, link, &e);
-    const Kluis__Item__PrincipalName *index = index_in(&e);
+    enum kl_status st = read_link(view, arena, link, &e);
+    const Kluis__Item__PrincipalName *index = e.value;
 
-    *out = (struct kl_metadata_entry){NULL, NULL};
-    if (st == KL_OK && index != NULL && index->duplicate_id[0] != '\0') {
-        st = read_principal(view, index->duplicate_id, out);
+    out[0] = '\0';
+    if (index == NULL) {
+        return st;
     }
-    if (st == KL_OK && index != NULL && out->value == NULL &&
+    if (index->duplicate_id[0] != '\0') {
+        st = kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL, index->duplicate_id, &other);
+    }
+    if (st == KL_OK && other.value == NULL &&
         snprintf(name, sizeof name, "%s@%s", link->value, link->issuer) < (int)sizeof name) {
-        st = kl_principal_find(view, name, out);
+        st = kl_principal_lookup(view, arena, name, &other);
     }
-    if (st == KL_OK && index != NULL &&
-        (!uses_issuer(principal_in(out), link->issuer) ||
-         strcmp(principal_in(out)->id, index->principal_id) == 0)) {
-        kl_metadata_end(out);
+    if (uses_issuer(other.value, link->issuer) &&
+        strcmp(principal_in(&other)->id, index->principal_id) != 0) {
+        (void)snprintf(out, KL_OBJECT_NAME_MAX + 1, "%s", principal_in(&other)->name);
     }
-    kl_metadata_end(&e);
+    kl_arena_rewind(arena, mark);
     return st;
 }

@@ -43,13 +43,13 @@ KL_MUST_USE enum kl_status kl_account_find(const struct kl_login *login,
 /* Returns true if the federated credential is a link, and false if it names a "sub". */
 bool kl_federated_is_link(const Kluis__Item__Federated *federated);
 /* Writes the "sub" of the account that the link has recorded, or "". */
-KL_MUST_USE enum kl_status kl_link_subject(const struct kl_view *view,
+KL_MUST_USE enum kl_status kl_link_subject(const struct kl_view *view, struct kl_arena *arena,
                                            const Kluis__Item__Federated *link,
                                            char out[KL_SUBJECT_MAX + 1]);
-/* Reads the duplicate of the principal that has this link, like kl_metadata_read(). That is the user
- * whom a login has recorded, or else the user whom single sign-on has named after the link's value. */
-KL_MUST_USE enum kl_status kl_link_duplicate(const struct kl_view *view,
+/* Writes the name of the duplicate of the principal that has this link, or "". That is the user
+ * whom a login has recorded, or else the one whom single sign-on named after the link's value. */
+KL_MUST_USE enum kl_status kl_link_duplicate(const struct kl_view *view, struct kl_arena *arena,
                                              const Kluis__Item__Federated *link,
-                                             struct kl_metadata_entry *out);
+                                             char out[KL_OBJECT_NAME_MAX + 1]);
 
 #endif

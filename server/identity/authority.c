@@ -132,11 +132,13 @@ struct gather {
 static enum kl_status own_grant(const struct kl_view *view, const char *id, struct kl_grant *grant)
 {
     struct kl_metadata_entry e;
-    enum kl_status st =
-        kl_metadata_read(view, KL_ITEM_ROLE, id, &kluis__item__role_definition__descriptor, &e);
+    struct kl_arena scratch;
+    enum kl_status st;
 
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(view, &scratch, KL_ITEM_ROLE, id, &e);
     if (st == KL_OK && e.record != NULL) {
-        const Kluis__Item__RoleDefinition *r = (const Kluis__Item__RoleDefinition *)e.value;
+        const Kluis__Item__RoleDefinition *r = e.value;
         const struct kl_role role = {
             .actions = (const char *const *)r->actions,
             .actions_n = r->n_actions,
@@ -153,13 +155,13 @@ static enum kl_status own_grant(const struct kl_view *view, const char *id, stru
 
         kl_role_grant(&role, grant);
     }
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 
-static bool add_grant(void *arg, const Kluis__Item__RoleAssignment *a,
-                      const Kluis__Store__ItemRecord *record)
+static bool add_grant(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
+    const Kluis__Item__RoleAssignment *a = value;
     const struct kl_role *role = kl_role_built_in(a->role_id);
     struct gather *g = arg;
     struct kl_grant grant = {.permission_mask = 0};
@@ -241,14 +243,15 @@ static bool join(void *arg, const char *id)
     if (*slot == NULL || strcmp((*slot)->id, id) != 0) {
         struct kl_who *loaded = NULL;
         struct kl_metadata_entry e;
+        struct kl_arena scratch;
 
-        j->st = kl_metadata_read(j->view, KL_ITEM_PRINCIPAL_GROUP, id,
-                                 &kluis__item__principal_group__descriptor, &e);
+        kl_arena_init(&scratch);
+        j->st = kl_metadata_get(j->view, &scratch, KL_ITEM_PRINCIPAL_GROUP, id, &e);
         if (j->st == KL_OK && e.record != NULL) {
             j->st = make_who(j->view, id, ((const Kluis__Item__PrincipalGroup *)e.value)->name,
                              KL_PRINCIPAL_GROUP, &loaded);
         }
-        kl_metadata_end(&e);
+        kl_arena_done(&scratch);
         if (loaded == NULL) {
             return j->st == KL_OK;
         }
@@ -296,10 +299,12 @@ static enum kl_status load_who(struct kl_authority *a, const struct kl_view *vie
     const Kluis__Item__Principal *p;
     struct kl_who *who = NULL;
     struct kl_metadata_entry e;
-    enum kl_status st =
-        kl_metadata_read(view, KL_ITEM_PRINCIPAL, id, &kluis__item__principal__descriptor, &e);
+    struct kl_arena scratch;
+    enum kl_status st;
 
-    p = (const Kluis__Item__Principal *)e.value;
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(view, &scratch, KL_ITEM_PRINCIPAL, id, &e);
+    p = e.value;
     if (st == KL_OK && (e.record == NULL || p->disabled)) {
         st = KL_UNAUTHENTICATED;
     }
@@ -311,7 +316,7 @@ static enum kl_status load_who(struct kl_authority *a, const struct kl_view *vie
     } else {
         kl_who_release(who);
     }
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 
@@ -671,23 +676,24 @@ enum kl_status kl_authority_not_deletable(struct kl_authority *a, const char *su
 {
     struct kl_group *metadata = a->o.metadata(a->o.ctx);
     struct kl_metadata_entry e = {NULL, NULL};
+    struct kl_arena scratch;
     struct kl_read read;
     enum kl_status st;
 
+    kl_arena_init(&scratch);
     (void)pthread_mutex_lock(&a->lock);
     st = refresh(a, KL_VIEW_LEASE_US);
     (void)pthread_mutex_unlock(&a->lock);
     st = st == KL_OK && metadata == NULL ? KL_UNAVAILABLE : st;
     st = st == KL_OK ? kl_group_read_local(metadata, &read) : st;
     if (st == KL_OK) {
-        st = kl_metadata_read(&read.view, KL_ITEM_SUBSCRIPTION, subscription,
-                              &kluis__item__subscription__descriptor, &e);
+        st = kl_metadata_get(&read.view, &scratch, KL_ITEM_SUBSCRIPTION, subscription, &e);
         kl_group_read_local_end(metadata, &read);
     }
     if (st == KL_OK) {
         *yes = e.value != NULL && ((const Kluis__Item__Subscription *)e.value)->not_deletable;
     }
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 

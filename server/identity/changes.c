@@ -36,19 +36,26 @@ enum kl_status kl_changes_new(const struct kl_entropy *entropy, struct kl_change
     return KL_OK;
 }
 
-void kl_changes_free(struct kl_changes *c)
+void kl_changes_clear(struct kl_changes *c)
 {
-    for (size_t i = 0; c != NULL && i < c->n; i++) {
+    for (size_t i = 0; i < c->n; i++) {
         kl_wipe(c->all[i]->bytes, c->all[i]->size);
         kl_free(c->all[i]);
+    }
+    c->n = 0;
+}
+
+void kl_changes_free(struct kl_changes *c)
+{
+    if (c != NULL) {
+        kl_changes_clear(c);
     }
     kl_free(c);
 }
 
 void kl_changes_of_vault(struct kl_changes *c, const char *vault, ProtobufCBinaryData vault_id)
 {
-    /* The cast is safe, because packing only reads the string. */
-    c->op.vault = (char *)(uintptr_t)vault;
+    c->op.vault = kl_pb_text(vault);
     c->op.vault_id = vault_id;
 }
 

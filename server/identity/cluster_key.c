@@ -22,12 +22,6 @@ static struct kl_identity identity_of(const uint8_t *id)
     };
 }
 
-static ProtobufCBinaryData data_of(struct kl_bytes bytes)
-{
-    /* The cast is safe, because packing only reads the data. */
-    return (ProtobufCBinaryData){bytes.len, (uint8_t *)(uintptr_t)bytes.ptr};
-}
-
 /* Encrypts a key and adds it to `changes`, replacing `old`, which is NULL for a new key. */
 static enum kl_status put_key(struct kl_changes *changes, struct kl_keyring *ring,
                               const struct kl_entropy *entropy, const char *name,
@@ -48,11 +42,11 @@ static enum kl_status put_key(struct kl_changes *changes, struct kl_keyring *rin
                                        plain, &sealed)
                      : st;
     if (st == KL_OK) {
-        key.id = data_of(kl_bytes_of(id, sizeof id));
-        key.outer_key = data_of(kl_buf_bytes(&outer));
-        key.inner_key = data_of(kl_buf_bytes(&inner));
-        key.sealed = data_of(kl_buf_bytes(&sealed));
-        key.public_key = data_of(public_key);
+        key.id = kl_pb_data(kl_bytes_of(id, sizeof id));
+        key.outer_key = kl_pb_data(kl_buf_bytes(&outer));
+        key.inner_key = kl_pb_data(kl_buf_bytes(&inner));
+        key.sealed = kl_pb_data(kl_buf_bytes(&sealed));
+        key.public_key = kl_pb_data(public_key);
         key.created_ms = now_ms;
         kl_changes_put(changes, KL_ITEM_KEY, name, old, &key.base);
     }
@@ -77,10 +71,8 @@ enum kl_status kl_cluster_key_open(struct kl_keyring *ring, const Kluis__Item__C
 
     return key->id.len != KL_ID_LEN
                ? KL_CORRUPT
-               : kl_payload_open(ring, &identity,
-                                 kl_bytes_of(key->outer_key.data, key->outer_key.len),
-                                 kl_bytes_of(key->inner_key.data, key->inner_key.len),
-                                 kl_bytes_of(key->sealed.data, key->sealed.len), plain);
+               : kl_payload_open(ring, &identity, kl_pb_view(key->outer_key),
+                                 kl_pb_view(key->inner_key), kl_pb_view(key->sealed), plain);
 }
 
 /* ---- symmetric keys ---- */
@@ -90,18 +82,19 @@ enum kl_status kl_symmetric_key(const struct kl_view *view, struct kl_keyring *r
 {
     struct kl_buf plain = KL_BUF(64);
     struct kl_metadata_entry e;
-    enum kl_status st =
-        kl_metadata_read(view, KL_ITEM_KEY, name, &kluis__item__cluster_key__descriptor, &e);
+    struct kl_arena scratch;
+    enum kl_status st;
 
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(view, &scratch, KL_ITEM_KEY, name, &e);
     st = st == KL_OK && e.record == NULL ? KL_NOT_FOUND : st;
-    st = st == KL_OK ? kl_cluster_key_open(ring, (const Kluis__Item__ClusterKey *)e.value, &plain)
-                     : st;
+    st = st == KL_OK ? kl_cluster_key_open(ring, e.value, &plain) : st;
     st = st == KL_OK && plain.len != 32 ? KL_CORRUPT : st;
     if (st == KL_OK) {
         memcpy(out, plain.ptr, 32);
     }
     kl_buf_wipe(&plain);
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 
@@ -154,12 +147,14 @@ enum kl_status kl_ticket_key_replace(const struct kl_view *view, struct kl_chang
 {
     struct kl_metadata_entry e;
     uint8_t key[32];
-    enum kl_status st =
-        kl_metadata_read(view, KL_ITEM_KEY, "tickets", &kluis__item__cluster_key__descriptor, &e);
+    struct kl_arena scratch;
+    enum kl_status st;
 
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(view, &scratch, KL_ITEM_KEY, "tickets", &e);
     st = st == KL_OK ? draw_key(changes, ring, entropy, "tickets", e.record, now_ms, key) : st;
     kl_wipe(key, sizeof key);
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 

@@ -54,18 +54,20 @@ static enum kl_status is_federated(const struct kl_view *view, const Kluis__Item
 {
     char id[KL_UUID_LEN + 1];
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(view, KL_ITEM_TRUST, f->issuer,
-                                         &kluis__item__trusted_issuer__descriptor, &e);
+    struct kl_arena scratch;
+    enum kl_status st;
 
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(view, &scratch, KL_ITEM_TRUST, f->issuer, &e);
     if (st == KL_OK && e.value != NULL) {
-        const Kluis__Item__TrustedIssuer *issuer = (const Kluis__Item__TrustedIssuer *)e.value;
+        const Kluis__Item__TrustedIssuer *issuer = e.value;
 
         st = federated_id(f, issuer, id);
         *yes = st == KL_OK && strncmp(claim, id, KL_UUID_LEN) == 0 &&
                (claim[KL_UUID_LEN] == '\0' ||
                 kl_jwks_has(kl_bytes_str(issuer->jwks), claim + KL_UUID_LEN + 1));
     }
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 
@@ -73,17 +75,20 @@ enum kl_status kl_credential_confirm(const struct kl_view *view, const char *pri
                                      const char *claim)
 {
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(view, KL_ITEM_PRINCIPAL, principal_id,
-                                         &kluis__item__principal__descriptor, &e);
-    const Kluis__Item__Principal *p = st == KL_OK ? (const Kluis__Item__Principal *)e.value : NULL;
+    const Kluis__Item__Principal *p;
+    struct kl_arena scratch;
     bool found = false;
+    enum kl_status st;
 
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(view, &scratch, KL_ITEM_PRINCIPAL, principal_id, &e);
+    p = e.value;
     for (size_t i = 0; p != NULL && !found && i < p->n_credentials; i++) {
         found = strcmp(p->credentials[i]->id, claim) == 0;
     }
     for (size_t i = 0; p != NULL && !found && st == KL_OK && i < p->n_federated; i++) {
         st = is_federated(view, p->federated[i], claim, &found);
     }
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st == KL_OK && !found ? KL_UNAUTHENTICATED : st;
 }

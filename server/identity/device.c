@@ -55,10 +55,9 @@ static enum kl_status read_waiting(const struct kl_login *l, const char *name,
                                    struct kl_metadata_entry *out)
 {
     const Kluis__Item__Assertion *a;
-    enum kl_status st = kl_metadata_read(l->view, KL_ITEM_ASSERTION, name,
-                                         &kluis__item__assertion__descriptor, out);
+    enum kl_status st = kl_metadata_get(l->view, l->arena, KL_ITEM_ASSERTION, name, out);
 
-    a = (const Kluis__Item__Assertion *)out->value;
+    a = out->value;
     return st == KL_OK && (a == NULL || a->device == NULL || a->expires_ms <= l->now_ms)
                ? KL_NOT_FOUND
                : st;
@@ -66,7 +65,7 @@ static enum kl_status read_waiting(const struct kl_login *l, const char *name,
 
 /* ---- starting a device login ---- */
 
-struct waiting {
+struct pending_count {
     uint64_t now_ms;
     struct kl_changes *changes;
     size_t n, swept;
@@ -74,22 +73,17 @@ struct waiting {
 
 /* Counts the pending device logins and deletes some expired ones, so that they do not pile up under
  * heavy use. */
-static bool visit_pending(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_pending(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct waiting *w = arg;
-    Kluis__Item__Assertion *a;
+    const Kluis__Item__Assertion *a = value;
+    struct pending_count *w = arg;
 
-    if (strncmp(record->name, prefix, strlen(prefix)) != 0) {
-        return false;
-    }
-    a = kluis__item__assertion__unpack(&kl_pb_allocator, record->value.len, record->value.data);
-    if (a != NULL && a->expires_ms <= w->now_ms && w->swept < SWEEP_MAX) {
+    if (a->expires_ms <= w->now_ms && w->swept < SWEEP_MAX) {
         kl_changes_delete(w->changes, record);
         w->swept++;
     } else {
         w->n++;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
     return true;
 }
 
@@ -116,12 +110,12 @@ enum kl_status kl_device_begin(const struct kl_login *l, const char *app, const 
     Kluis__Item__Assertion waits = KLUIS__ITEM__ASSERTION__INIT;
     Kluis__Item__Device device = KLUIS__ITEM__DEVICE__INIT;
     Kluis__Item__Ticket ticket = KLUIS__ITEM__TICKET__INIT;
-    struct waiting w = {.now_ms = l->now_ms, .changes = changes};
+    struct pending_count w = {.now_ms = l->now_ms, .changes = changes};
     char code[KL_USER_CODE_LEN + 1];
     char name[KL_OBJECT_NAME_MAX + 1];
     uint8_t key[32];
     enum kl_status st =
-        kl_core_items(l->view, kl_metadata_id(), KL_ITEM_ASSERTION, prefix, visit_pending, &w);
+        kl_item_scan(l->view, kl_metadata_id(), KL_ITEM_ASSERTION, prefix, visit_pending, &w);
 
     if (st == KL_OK && w.n >= KL_DEVICES_MAX) {
         st = KL_EXHAUSTED;
@@ -131,10 +125,9 @@ enum kl_status kl_device_begin(const struct kl_login *l, const char *app, const 
     st = st == KL_OK ? name_of(key, code, name) : st;
     if (st == KL_OK) {
         *expires_ms = l->now_ms + KL_DEVICE_LIFE_MS;
-        /* The cast is safe, because packing only reads the string. */
-        device.app = ticket.app = (char *)(uintptr_t)app;
-        device.address = (char *)(uintptr_t)address;
-        ticket.audience = (char *)(uintptr_t)audience;
+        device.app = ticket.app = kl_pb_text(app);
+        device.address = kl_pb_text(address);
+        ticket.audience = kl_pb_text(audience);
         waits.device = &device;
         waits.expires_ms = ticket.ends_ms = *expires_ms;
         ticket.id = name;
@@ -183,9 +176,8 @@ void kl_device_allow(const struct kl_metadata_entry *pending, const struct kl_se
     Kluis__Item__Device device = *now.device;
 
     device.principal_id = ((const Kluis__Item__Principal *)session->who.value)->id;
-    /* The casts are safe, because packing only reads the strings. */
-    device.credential_id = (char *)(uintptr_t)session->credential_id;
-    device.groups = (char *)(uintptr_t)session->groups;
+    device.credential_id = kl_pb_text(session->credential_id);
+    device.groups = kl_pb_text(session->groups);
     now.device = &device;
     kl_changes_put(changes, KL_ITEM_ASSERTION, pending->record->name, pending->record, &now.base);
 }
@@ -212,6 +204,5 @@ enum kl_status kl_device_take(const struct kl_login *l, const Kluis__Item__Ticke
             kl_changes_delete(changes, e.record);
         }
     }
-    kl_metadata_end(&e);
     return st;
 }

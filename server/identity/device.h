@@ -19,8 +19,8 @@ KL_MUST_USE enum kl_status kl_device_begin(const struct kl_login *login, const c
                                            char user_code[KL_USER_CODE_LEN + 2],
                                            uint64_t *expires_ms);
 /* Finds a pending login by its user code, ignoring case and the dash. out->value is a
- * Kluis__Item__Assertion with a device; release `out` even after an error. Returns KL_NOT_FOUND if
- * the code is unknown, expired or already approved. */
+ * Kluis__Item__Assertion with a device. Returns KL_NOT_FOUND if the code is unknown, expired or
+ * already approved. */
 KL_MUST_USE enum kl_status kl_device_find(const struct kl_login *login, const char *user_code,
                                           struct kl_metadata_entry *out);
 /* Finds a pending login like kl_device_find(), by the name of the item that it returned. */

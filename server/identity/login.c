@@ -48,8 +48,8 @@ static bool is_valid(const Kluis__Item__Credential *c, enum kl_credential_kind k
 static enum kl_status find(const struct kl_login *l, const char *client_id,
                            struct kl_metadata_entry *out, const Kluis__Item__Principal **principal)
 {
-    enum kl_status st = kl_principal_find(l->view, client_id, out);
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)out->value;
+    enum kl_status st = kl_principal_lookup(l->view, l->arena, client_id, out);
+    const Kluis__Item__Principal *p = out->value;
 
     *principal = st == KL_OK && p != NULL && !p->disabled ? p : NULL;
     return st;
@@ -150,19 +150,17 @@ enum kl_status kl_login_note_use(const struct kl_login *l, const char *owner, co
     char name[KL_OBJECT_NAME_MAX + 1];
     enum kl_status st = kl_federated_name(owner, "jti", id, name);
 
-    st = st == KL_OK ? kl_metadata_read(l->view, KL_ITEM_ASSERTION, name,
-                                        &kluis__item__assertion__descriptor, &e)
-                     : st;
+    st = st == KL_OK ? kl_metadata_get(l->view, l->arena, KL_ITEM_ASSERTION, name, &e) : st;
     if (st != KL_OK) {
         return st;
     }
     if (e.record != NULL) {
-        st = refuse(why, why_len, again);
-    } else if (changes != NULL) {
+        return refuse(why, why_len, again);
+    }
+    if (changes != NULL) {
         used.expires_ms = expires_ms;
         kl_changes_put(changes, KL_ITEM_ASSERTION, name, NULL, &used.base);
     }
-    kl_metadata_end(&e);
     return st;
 }
 
@@ -195,7 +193,7 @@ bool kl_is_login_address(const struct kl_host_names *hosts, const char *address)
 static enum kl_status name_certificate(const struct kl_login *l, const struct kl_proof *proof,
                                        struct kl_jwt_want want, struct kl_session *out)
 {
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)out->who.value;
+    const Kluis__Item__Principal *p = out->who.value;
     enum kl_status st = KL_UNAUTHENTICATED;
 
     for (size_t i = 0; st == KL_UNAUTHENTICATED && i < p->n_credentials; i++) {
@@ -313,8 +311,8 @@ static enum kl_status check_foreign(const struct kl_login *l, const struct kl_pr
     struct kl_jwt *jwt = NULL;
     enum kl_status st = kl_jwt_peek(token, "iss", issuer, sizeof issuer);
 
-    st = st == KL_OK ? kl_trust_find(l->view, issuer, &entry) : st;
-    trusted = (const Kluis__Item__TrustedIssuer *)entry.value;
+    st = st == KL_OK ? kl_trust_find(l->view, l->arena, issuer, &entry) : st;
+    trusted = entry.value;
     if (token.len > KL_FOREIGN_TOKEN_MAX) {
         (void)snprintf(why, why_len,
                        "the token has %zu bytes, but the limit is %d; let its issuer list fewer "
@@ -338,20 +336,19 @@ static enum kl_status check_foreign(const struct kl_login *l, const struct kl_pr
     st = st == KL_OK
              ? map(l, &(struct kl_account){trusted, jwt, false}, changes, session, why, why_len)
              : st;
-    p = (const Kluis__Item__Principal *)session->who.value;
+    p = session->who.value;
     if (st == KL_OK && !is_named(proof->client_id, p)) {
         st = refuse(why, why_len,
                     "the token maps to another principal than the one that the client id names");
     }
-    st = st == KL_OK ? kl_claimed_groups(l->view, trusted->name, trusted->groups_claim, jwt,
-                                         session->groups, why, why_len)
+    st = st == KL_OK ? kl_claimed_groups(l->view, l->arena, trusted->name, trusted->groups_claim,
+                                         jwt, session->groups, why, why_len)
                      : st;
     if (st == KL_OK && l->emergency && p->kind == KL_PRINCIPAL_SERVICE) {
         st = kl_credential_name_federated(p, trusted, jwt, session->credential);
     }
     kl_jwt_free(jwt);
     kl_jwt_keys_free(keys);
-    kl_metadata_end(&entry);
     return st;
 }
 
@@ -364,10 +361,10 @@ static enum kl_status enter(const struct kl_login *l, const char *principal_id,
 {
     const Kluis__Item__Principal *p;
     const Kluis__Item__Credential *c;
-    enum kl_status st = kl_metadata_read(l->view, KL_ITEM_PRINCIPAL, principal_id,
-                                         &kluis__item__principal__descriptor, &out->who);
+    enum kl_status st =
+        kl_metadata_get(l->view, l->arena, KL_ITEM_PRINCIPAL, principal_id, &out->who);
 
-    p = (const Kluis__Item__Principal *)out->who.value;
+    p = out->who.value;
     if (st == KL_OK && (p == NULL || p->disabled)) {
         out->reason = KL_REASON_PRINCIPAL_DISABLED;
         return refuse(why, why_len, "the user is disabled or was deleted");
@@ -376,7 +373,7 @@ static enum kl_status enter(const struct kl_login *l, const char *principal_id,
     if (st != KL_OK || (c != NULL && strcmp(c->id, out->credential_id) == 0)) {
         return st;
     }
-    st = kl_sign_on_holds(l->view, p, out->credential_id, &out->signed_on);
+    st = kl_sign_on_holds(l->view, l->arena, p, out->credential_id, &out->signed_on);
     if (st == KL_OK && !out->signed_on) {
         return refuse(why, why_len,
                       c == NULL ? "the user's credential or identity provider has changed since "
@@ -432,7 +429,7 @@ static enum kl_status check_ticket(const struct kl_login *l, const struct kl_pro
     uint8_t key[32];
     enum kl_status st = kl_ticket_key(l->view, l->ring, l->entropy, l->now_ms, NULL, key);
 
-    st = st == KL_OK          ? kl_ticket_read(key, use, text, l->now_ms, &t)
+    st = st == KL_OK          ? kl_ticket_read(l->arena, key, use, text, l->now_ms, &t)
          : st == KL_NOT_FOUND ? KL_UNAUTHENTICATED
                               : st;
     kl_wipe(key, sizeof key);
@@ -459,7 +456,6 @@ static enum kl_status check_ticket(const struct kl_login *l, const struct kl_pro
         (void)snprintf(out->audience, sizeof out->audience, "%s", t->audience);
         st = kl_device_take(l, t, changes, out, principal_id);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)t, &kl_pb_allocator);
     return st == KL_OK && out->device == KL_DEVICE_NONE ? enter(l, principal_id, out, why, why_len)
                                                         : st;
 }
@@ -528,7 +524,7 @@ enum kl_status kl_login_new_id(const struct kl_login *l, char id[KL_UUID_LEN + 1
 enum kl_status kl_login_token(const struct kl_login *l, const struct kl_session *s,
                               const char *audience, struct kl_buf *out, uint64_t *expires_ms)
 {
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)s->who.value;
+    const Kluis__Item__Principal *p = s->who.value;
     const uint64_t usual_ms = l->now_ms + KL_TOKEN_LIFE_MS;
     const uint64_t ends_ms = s->signed_on && s->ends_ms < usual_ms ? s->ends_ms : usual_ms;
     const char *app = p->app_id[0] == '\0' ? "kluis" : p->app_id;
@@ -561,7 +557,7 @@ enum kl_status kl_login_token(const struct kl_login *l, const struct kl_session 
 enum kl_status kl_login_id_token(const struct kl_login *l, const struct kl_session *s,
                                  const char *app, const char *issuer, struct kl_buf *out)
 {
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)s->who.value;
+    const Kluis__Item__Principal *p = s->who.value;
     const struct kl_jwt_claim claims[] = {
         {"iss", issuer[0] == '\0' ? l->ids.issuer : issuer, 0},
         {"aud", app, 0},
@@ -590,9 +586,8 @@ static enum kl_status write_ticket(const struct kl_login *l, enum kl_ticket_use 
     enum kl_status st = kl_ticket_key(l->view, l->ring, l->entropy, l->now_ms, changes, key);
 
     t->principal_id = ((const Kluis__Item__Principal *)s->who.value)->id;
-    /* The casts are safe, because packing only reads the strings. */
-    t->credential_id = (char *)(uintptr_t)s->credential_id;
-    t->groups = (char *)(uintptr_t)s->groups;
+    t->credential_id = kl_pb_text(s->credential_id);
+    t->groups = kl_pb_text(s->groups);
     st = st == KL_OK ? kl_ticket_write(key, use, t, out) : st;
     kl_wipe(key, sizeof key);
     return st;
@@ -604,7 +599,7 @@ enum kl_status kl_login_refresh_token(const struct kl_login *l, const struct kl_
 {
     Kluis__Item__Ticket t = KLUIS__ITEM__TICKET__INIT;
 
-    t.app = (char *)(uintptr_t)app; /* The cast is safe, because packing only reads the string. */
+    t.app = kl_pb_text(app);
     t.ends_ms = s->ends_ms;
     return write_ticket(l, KL_TICKET_REFRESH, s, &t, changes, out);
 }
@@ -617,12 +612,11 @@ enum kl_status kl_login_code(const struct kl_login *l, const struct kl_session *
     char id[KL_UUID_LEN + 1];
     enum kl_status st = kl_login_new_id(l, id);
 
-    /* These casts are safe, because packing only reads the strings. */
-    t.app = (char *)(uintptr_t)what->app;
+    t.app = kl_pb_text(what->app);
     t.ends_ms = l->now_ms + KL_CODE_LIFE_MS;
     t.id = id;
-    t.redirect = (char *)(uintptr_t)what->redirect;
-    t.challenge = (char *)(uintptr_t)what->challenge;
-    t.nonce = (char *)(uintptr_t)what->nonce;
+    t.redirect = kl_pb_text(what->redirect);
+    t.challenge = kl_pb_text(what->challenge);
+    t.nonce = kl_pb_text(what->nonce);
     return st == KL_OK ? write_ticket(l, KL_TICKET_CODE, s, &t, changes, out) : st;
 }

@@ -11,6 +11,7 @@
 /* The context of a login, which runs inside a read of the metadata group. */
 struct kl_login {
     const struct kl_view *view;
+    struct kl_arena *arena; /* Holds the records that the login reads and returns. */
     struct kl_keyring *ring;
     const struct kl_entropy *entropy;
     uint64_t now_ms;
@@ -47,8 +48,7 @@ enum kl_device_state { KL_DEVICE_NONE, KL_DEVICE_PENDING, KL_DEVICE_EXPIRED };
 
 /* The result of a login. */
 struct kl_session {
-    /* Its value is the Kluis__Item__Principal. Release it with kl_metadata_end(). */
-    struct kl_metadata_entry who;
+    struct kl_metadata_entry who; /* Its value is the Kluis__Item__Principal. */
     /* Id of the user's password credential, or the id that a single sign-on derives. If it is "",
      * no refresh token is issued. */
     char credential_id[KL_UUID_LEN + 1];

@@ -36,21 +36,21 @@ enum kl_status kl_group_value_item(const char *issuer, const char *value,
 }
 
 /* Writes the id of the group that an index item names, or "" if the item does not exist. */
-static enum kl_status indexed_id(const struct kl_view *view, const char *item,
-                                 char id[KL_UUID_LEN + 1])
+static enum kl_status indexed_id(const struct kl_view *view, struct kl_arena *arena,
+                                 const char *item, char id[KL_UUID_LEN + 1])
 {
+    const struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(view, KL_ITEM_PRINCIPAL_NAME, item,
-                                         &kluis__item__principal_name__descriptor, &e);
-    const Kluis__Item__PrincipalName *name = (const void *)e.value;
+    enum kl_status st = kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL_NAME, item, &e);
+    const Kluis__Item__PrincipalName *name = e.value;
 
     (void)snprintf(id, KL_UUID_LEN + 1, "%s", name == NULL ? "" : name->principal_id);
-    kl_metadata_end(&e);
+    kl_arena_rewind(arena, mark);
     return st;
 }
 
-enum kl_status kl_principal_group_find(const struct kl_view *view, const char *group,
-                                       struct kl_metadata_entry *out)
+enum kl_status kl_principal_group_find(const struct kl_view *view, struct kl_arena *arena,
+                                       const char *group, struct kl_metadata_entry *out)
 {
     char item[KL_OBJECT_NAME_MAX + 1];
     char id[KL_UUID_LEN + 1] = "";
@@ -61,11 +61,10 @@ enum kl_status kl_principal_group_find(const struct kl_view *view, const char *g
         kl_name_fold(group, id, sizeof id);
     } else {
         st = kl_group_name_item(group, item);
-        st = st == KL_OK ? indexed_id(view, item, id) : st;
+        st = st == KL_OK ? indexed_id(view, arena, item, id) : st;
     }
     return st == KL_OK && id[0] != '\0'
-               ? kl_metadata_read(view, KL_ITEM_PRINCIPAL_GROUP, id,
-                                  &kluis__item__principal_group__descriptor, out)
+               ? kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL_GROUP, id, out)
                : st;
 }
 
@@ -100,9 +99,9 @@ enum kl_status kl_memberships(const struct kl_view *view, const char *id, const 
 
 /* ---- external groups ---- */
 
-enum kl_status kl_claimed_groups(const struct kl_view *view, const char *issuer, const char *claim,
-                                 const struct kl_jwt *jwt, char out[KL_CLAIMED_SIZE], char *why,
-                                 size_t why_len)
+enum kl_status kl_claimed_groups(const struct kl_view *view, struct kl_arena *arena,
+                                 const char *issuer, const char *claim, const struct kl_jwt *jwt,
+                                 char out[KL_CLAIMED_SIZE], char *why, size_t why_len)
 {
     char item[KL_OBJECT_NAME_MAX + 1];
     char id[KL_UUID_LEN + 1];
@@ -114,7 +113,7 @@ enum kl_status kl_claimed_groups(const struct kl_view *view, const char *issuer,
         const size_t len = strlen(out);
         enum kl_status st = kl_group_value_item(issuer, kl_jwt_item(jwt, claim, i), item);
 
-        st = st == KL_OK ? indexed_id(view, item, id) : st;
+        st = st == KL_OK ? indexed_id(view, arena, item, id) : st;
         if (st != KL_OK) {
             return st;
         }

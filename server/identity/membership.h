@@ -32,9 +32,10 @@ KL_MUST_USE enum kl_status kl_group_name_item(const char *name, char out[KL_OBJE
 KL_MUST_USE enum kl_status kl_group_value_item(const char *issuer, const char *value,
                                                char out[KL_OBJECT_NAME_MAX + 1]);
 
-/* Finds a group by its id or name, like kl_metadata_read(). The entry's value is a
+/* Finds a group by its id or name, like kl_metadata_get(). The entry's value is a
  * Kluis__Item__PrincipalGroup. */
-KL_MUST_USE enum kl_status kl_principal_group_find(const struct kl_view *view, const char *group,
+KL_MUST_USE enum kl_status kl_principal_group_find(const struct kl_view *view,
+                                                   struct kl_arena *arena, const char *group,
                                                    struct kl_metadata_entry *out);
 
 /* kl_memberships() calls this with the id of each member of a group, or of each local group of a
@@ -47,8 +48,9 @@ KL_MUST_USE enum kl_status kl_memberships(const struct kl_view *view, const char
  * `claim` names its groups claim and may be "". Values that have no group are ignored. Returns
  * KL_UNAUTHENTICATED, with a message in `why`, if more than KL_CLAIMED_MAX groups match. */
 struct kl_jwt;
-KL_MUST_USE enum kl_status kl_claimed_groups(const struct kl_view *view, const char *issuer,
-                                             const char *claim, const struct kl_jwt *jwt,
-                                             char out[KL_CLAIMED_SIZE], char *why, size_t why_len);
+KL_MUST_USE enum kl_status kl_claimed_groups(const struct kl_view *view, struct kl_arena *arena,
+                                             const char *issuer, const char *claim,
+                                             const struct kl_jwt *jwt, char out[KL_CLAIMED_SIZE],
+                                             char *why, size_t why_len);
 
 #endif

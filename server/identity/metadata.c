@@ -12,6 +12,28 @@
 
 /* ---- reading ---- */
 
+enum kl_status kl_item_unpack(struct kl_arena *arena, const Kluis__Store__ItemRecord *record,
+                              void *out)
+{
+    const ProtobufCMessageDescriptor *type = kl_item_rules(record->kind)->message;
+
+    return type == NULL ? KL_CORRUPT : kl_arena_unpack(arena, type, kl_pb_view(record->value), out);
+}
+
+enum kl_status kl_metadata_get(const struct kl_view *view, struct kl_arena *arena,
+                               enum kl_item_kind kind, const char *name,
+                               struct kl_metadata_entry *out)
+{
+    enum kl_status st;
+
+    *out = (struct kl_metadata_entry){NULL, NULL};
+    st = kl_core_item(view, arena, kl_metadata_id(), kind, name, &out->record);
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    return kl_item_unpack(arena, out->record, &out->value);
+}
+
 enum kl_status kl_metadata_read(const struct kl_view *view, enum kl_item_kind kind,
                                 const char *name, const ProtobufCMessageDescriptor *type,
                                 struct kl_metadata_entry *out)
@@ -91,83 +113,99 @@ enum kl_status kl_federated_name(const char *issuer, const char *claim, const ch
     return KL_OK;
 }
 
-static enum kl_status find_by_name(const struct kl_view *view, const char *name,
-                                   struct kl_metadata_entry *out)
+static enum kl_status find_by_name(const struct kl_view *view, struct kl_arena *arena,
+                                   const char *name, struct kl_metadata_entry *out)
 {
-    struct kl_metadata_entry leads;
-    enum kl_status st = kl_metadata_read(view, KL_ITEM_PRINCIPAL_NAME, name,
-                                         &kluis__item__principal_name__descriptor, &leads);
+    struct kl_metadata_entry e;
+    const enum kl_status st = kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL_NAME, name, &e);
+    const Kluis__Item__PrincipalName *index = e.value;
 
-    if (st == KL_OK && leads.record != NULL) {
-        st = kl_metadata_read(view, KL_ITEM_PRINCIPAL,
-                              ((const Kluis__Item__PrincipalName *)leads.value)->principal_id,
-                              &kluis__item__principal__descriptor, out);
+    return index == NULL
+               ? st
+               : kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL, index->principal_id, out);
+}
+
+enum kl_status kl_principal_lookup(const struct kl_view *view, struct kl_arena *arena,
+                                   const char *who, struct kl_metadata_entry *out)
+{
+    char name[KL_OBJECT_NAME_MAX + 1];
+    enum kl_status st = kl_metadata_get(view, arena, KL_ITEM_PRINCIPAL, who, out);
+
+    if (st == KL_OK && out->record == NULL) {
+        kl_principal_app_name(who, name);
+        st = find_by_name(view, arena, name, out);
     }
-    kl_metadata_end(&leads);
+    if (st == KL_OK && out->record == NULL) {
+        kl_principal_user_name(who, name);
+        st = find_by_name(view, arena, name, out);
+    }
     return st;
 }
 
 enum kl_status kl_principal_find(const struct kl_view *view, const char *who,
                                  struct kl_metadata_entry *out)
 {
-    char name[KL_OBJECT_NAME_MAX + 1];
-    enum kl_status st =
-        kl_metadata_read(view, KL_ITEM_PRINCIPAL, who, &kluis__item__principal__descriptor, out);
+    struct kl_metadata_entry e;
+    struct kl_arena scratch;
+    enum kl_status st;
 
-    if (st == KL_OK && out->record == NULL) {
-        kl_principal_app_name(who, name);
-        st = find_by_name(view, name, out);
+    *out = (struct kl_metadata_entry){NULL, NULL};
+    kl_arena_init(&scratch);
+    st = kl_principal_lookup(view, &scratch, who, &e);
+    if (e.value != NULL) {
+        st = kl_metadata_read(view, KL_ITEM_PRINCIPAL, e.record->name,
+                              &kluis__item__principal__descriptor, out);
     }
-    if (st == KL_OK && out->record == NULL) {
-        kl_principal_user_name(who, name);
-        st = find_by_name(view, name, out);
-    }
+    kl_arena_done(&scratch);
     return st;
 }
 
-/* ---- assignments ---- */
+/* ---- scans ---- */
 
-struct walk {
-    const char *principal_id;
-    size_t len;
-    kl_assignment_fn fn;
-    void *arg;
-    enum kl_status st;
-};
-
-static bool visit_assignment(void *arg, const Kluis__Store__ItemRecord *record)
+void kl_unpack_init(struct kl_unpack_scan *scan, const char *prefix, kl_value_fn fn, void *arg)
 {
-    struct walk *w = arg;
-    Kluis__Item__RoleAssignment *a;
-    bool more;
-
-    if (strncmp(record->name, w->principal_id, w->len) != 0 || record->name[w->len] != '/') {
-        return false; /* The scan has reached the assignments of the next principal. */
-    }
-    a = kluis__item__role_assignment__unpack(&kl_pb_allocator, record->value.len,
-                                             record->value.data);
-    if (a == NULL) {
-        w->st = KL_CORRUPT;
-        return false;
-    }
-    more = w->fn(w->arg, a, record);
-    kl_pb_wipe_free(&a->base, &kl_pb_allocator);
-    return more;
+    *scan = (struct kl_unpack_scan){.prefix = prefix, .fn = fn, .arg = arg, .st = KL_OK};
+    kl_arena_init(&scan->scratch);
 }
 
-enum kl_status kl_assignments(const struct kl_view *view, const char *principal_id,
-                              kl_assignment_fn fn, void *arg)
+bool kl_unpack_visit(void *arg, const Kluis__Store__ItemRecord *record)
 {
-    struct walk w = {principal_id, strlen(principal_id), fn, arg, KL_OK};
-    char from[KL_UUID_LEN + 2];
-    enum kl_status st;
+    struct kl_unpack_scan *scan = arg;
+    void *value = NULL;
 
-    if (w.len != KL_UUID_LEN) {
+    if (strncmp(record->name, scan->prefix, strlen(scan->prefix)) != 0) {
+        return false;
+    }
+    kl_arena_reset(&scan->scratch);
+    scan->st = kl_item_unpack(&scan->scratch, record, &value);
+    return scan->st == KL_OK && scan->fn(scan->arg, value, record);
+}
+
+enum kl_status kl_unpack_done(struct kl_unpack_scan *scan, enum kl_status st)
+{
+    kl_arena_done(&scan->scratch);
+    return st == KL_OK ? scan->st : st;
+}
+
+enum kl_status kl_item_scan(const struct kl_view *view, struct kl_bytes owner,
+                            enum kl_item_kind kind, const char *prefix, kl_value_fn fn, void *arg)
+{
+    struct kl_unpack_scan scan;
+
+    kl_unpack_init(&scan, prefix, fn, arg);
+    return kl_unpack_done(&scan, kl_core_items(view, owner, kind, prefix, kl_unpack_visit, &scan));
+}
+
+enum kl_status kl_assignments(const struct kl_view *view, const char *principal_id, kl_value_fn fn,
+                              void *arg)
+{
+    char prefix[KL_UUID_LEN + 2];
+
+    if (strlen(principal_id) != KL_UUID_LEN) {
         return KL_OK;
     }
-    (void)snprintf(from, sizeof from, "%s/", principal_id);
-    st = kl_core_items(view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, from, visit_assignment, &w);
-    return st == KL_OK ? w.st : st;
+    (void)snprintf(prefix, sizeof prefix, "%s/", principal_id);
+    return kl_item_scan(view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, prefix, fn, arg);
 }
 
 /* ---- ids ---- */

@@ -13,24 +13,30 @@
 
 #define KL_UUID_LEN 36
 
-/* A stored item and its unpacked value. Always release it with kl_metadata_end(), even after an
- * error. */
+/* A stored item and its unpacked value. Both are NULL if the item does not exist. */
 struct kl_metadata_entry {
-    Kluis__Store__ItemRecord *record; /* NULL if the item does not exist. */
-    ProtobufCMessage *value;
+    Kluis__Store__ItemRecord *record;
+    void *value; /* A message of the type that item_kind.def gives for the record's kind. */
 };
-/* Reads an item and unpacks its value as `type`. A missing item gives KL_OK with out->record set to
- * NULL. */
+/* Reads an item into the arena. Returns KL_OK even if the item does not exist. */
+KL_MUST_USE enum kl_status kl_metadata_get(const struct kl_view *view, struct kl_arena *arena,
+                                           enum kl_item_kind kind, const char *name,
+                                           struct kl_metadata_entry *out);
+/* Reads a principal like kl_metadata_get(), by its id, client id or user name. */
+KL_MUST_USE enum kl_status kl_principal_lookup(const struct kl_view *view, struct kl_arena *arena,
+                                               const char *who, struct kl_metadata_entry *out);
+/* Unpacks the value of any item, like kl_arena_unpack(). */
+KL_MUST_USE enum kl_status kl_item_unpack(struct kl_arena *arena,
+                                          const Kluis__Store__ItemRecord *record, void *out);
+
+/* These read onto the heap. Release the entry with kl_metadata_end(), even after an error. */
 KL_MUST_USE enum kl_status kl_metadata_read(const struct kl_view *view, enum kl_item_kind kind,
                                             const char *name,
                                             const ProtobufCMessageDescriptor *type,
                                             struct kl_metadata_entry *out);
-void kl_metadata_end(struct kl_metadata_entry *entry);
-
-/* Finds a principal by its id, client id or user name. The entry's value is a
- * Kluis__Item__Principal. */
 KL_MUST_USE enum kl_status kl_principal_find(const struct kl_view *view, const char *who,
                                              struct kl_metadata_entry *out);
+void kl_metadata_end(struct kl_metadata_entry *entry);
 
 /* These build the names of the index items that map a client id or a user name to a principal.
  * `out` must hold KL_OBJECT_NAME_MAX + 1 bytes. */
@@ -43,11 +49,30 @@ KL_MUST_USE enum kl_status kl_federated_name(const char *issuer, const char *cla
                                              const char *value, char *out);
 void kl_federated_claims(const char *issuer, char *out);
 
-/* kl_assignments() calls this for each role assignment of a principal, until it returns false. */
-typedef bool (*kl_assignment_fn)(void *arg, const Kluis__Item__RoleAssignment *assignment,
-                                 const Kluis__Store__ItemRecord *record);
+/* Receives an item and its unpacked value, which are valid only during the callback. Returns false
+ * to end the scan. */
+typedef bool (*kl_value_fn)(void *arg, const void *value, const Kluis__Store__ItemRecord *record);
+/* Calls fn for the items whose names continue `prefix`. The owner is a vault's id or
+ * kl_metadata_id(). */
+KL_MUST_USE enum kl_status kl_item_scan(const struct kl_view *view, struct kl_bytes owner,
+                                        enum kl_item_kind kind, const char *prefix, kl_value_fn fn,
+                                        void *arg);
+/* Calls fn for each role assignment of a principal or group. */
 KL_MUST_USE enum kl_status kl_assignments(const struct kl_view *view, const char *principal_id,
-                                          kl_assignment_fn fn, void *arg);
+                                          kl_value_fn fn, void *arg);
+
+/* Adapts a kl_value_fn to any scan of records. Pass kl_unpack_visit() and this struct to the scan,
+ * and then the scan's status to kl_unpack_done(), which returns the first error. */
+struct kl_unpack_scan {
+    const char *prefix; /* The scan ends at the first name without this prefix. */
+    kl_value_fn fn;
+    void *arg;
+    struct kl_arena scratch;
+    enum kl_status st;
+};
+void kl_unpack_init(struct kl_unpack_scan *scan, const char *prefix, kl_value_fn fn, void *arg);
+bool kl_unpack_visit(void *arg, const Kluis__Store__ItemRecord *record);
+KL_MUST_USE enum kl_status kl_unpack_done(struct kl_unpack_scan *scan, enum kl_status st);
 
 /* Derives a UUID (version 8, RFC 9562) from a label and non-secret input, so that a retried request
  * creates the same id. */
@@ -60,6 +85,8 @@ void kl_uuid_format(const uint8_t id[KL_ID_LEN], char out[KL_UUID_LEN + 1]);
 struct kl_changes; /* The item changes of one command. */
 KL_MUST_USE enum kl_status kl_changes_new(const struct kl_entropy *entropy,
                                           struct kl_changes **out);
+/* Wipes and removes the changes that were added. */
+void kl_changes_clear(struct kl_changes *changes);
 /* Wipes and frees the changes. NULL is allowed. */
 void kl_changes_free(struct kl_changes *changes);
 /* Applies the changes to a vault's items instead of the metadata group's. The arguments are

@@ -25,8 +25,8 @@ static enum kl_status refuse(char *why, size_t why_len, const char *text)
 
 /* ---- providers ---- */
 
-enum kl_status kl_provider_read(const struct kl_view *view, const char *name,
-                                struct kl_metadata_entry *out)
+enum kl_status kl_provider_read(const struct kl_view *view, struct kl_arena *arena,
+                                const char *name, struct kl_metadata_entry *out)
 {
     const Kluis__Item__TrustedIssuer *p;
     enum kl_status st;
@@ -35,8 +35,8 @@ enum kl_status kl_provider_read(const struct kl_view *view, const char *name,
     if (kl_object_name_check(name, NULL) != KL_OK) {
         return KL_NOT_FOUND;
     }
-    st = kl_metadata_read(view, KL_ITEM_TRUST, name, &kluis__item__trusted_issuer__descriptor, out);
-    p = (const Kluis__Item__TrustedIssuer *)out->value;
+    st = kl_metadata_get(view, arena, KL_ITEM_TRUST, name, out);
+    p = out->value;
     return st == KL_OK && (p == NULL || p->client_id[0] == '\0') ? KL_NOT_FOUND : st;
 }
 
@@ -52,9 +52,11 @@ static enum kl_status derive_id(const Kluis__Item__TrustedIssuer *p, const char 
     return st;
 }
 
-enum kl_status kl_sign_on_holds(const struct kl_view *view, const Kluis__Item__Principal *user,
-                                const char *credential_id, bool *yes)
+enum kl_status kl_sign_on_holds(const struct kl_view *view, struct kl_arena *arena,
+                                const Kluis__Item__Principal *user, const char *credential_id,
+                                bool *yes)
 {
+    const struct kl_arena_mark mark = kl_arena_mark(arena);
     enum kl_status st = KL_OK;
 
     *yes = false;
@@ -65,24 +67,17 @@ enum kl_status kl_sign_on_holds(const struct kl_view *view, const Kluis__Item__P
         const char *subject = kl_federated_is_link(f) ? linked : f->value;
         char id[KL_UUID_LEN + 1];
 
-        st = kl_provider_read(view, f->issuer, &e);
-        st = st == KL_OK && kl_federated_is_link(f) ? kl_link_subject(view, f, linked) : st;
+        st = kl_provider_read(view, arena, f->issuer, &e);
+        st = st == KL_OK && kl_federated_is_link(f) ? kl_link_subject(view, arena, f, linked) : st;
         st = st == KL_OK ? derive_id((const Kluis__Item__TrustedIssuer *)e.value, subject, id) : st;
         *yes = st == KL_OK && strcmp(id, credential_id) == 0;
         st = st == KL_NOT_FOUND ? KL_OK : st;
-        kl_metadata_end(&e);
+        kl_arena_rewind(arena, mark);
     }
     return st;
 }
 
 /* ---- the state ---- */
-
-void kl_sign_on_done(struct kl_sign_on *s)
-{
-    kl_pb_wipe_free((ProtobufCMessage *)s->state, &kl_pb_allocator);
-    kl_metadata_end(&s->entry);
-    kl_wipe(s, sizeof *s);
-}
 
 /* Reads the provider, and derives the nonce, the verifier and the binding to the browser. */
 static enum kl_status derive(const struct kl_login *l, const Kluis__Item__SignOnState *state,
@@ -90,9 +85,10 @@ static enum kl_status derive(const struct kl_login *l, const Kluis__Item__SignOn
                              char binding[KL_DIGEST_HEX_LEN + 1])
 {
     char settings[KL_UUID_LEN + 1];
-    enum kl_status st = kl_provider_read(l->view, state->provider, &s->entry);
+    struct kl_metadata_entry entry;
+    enum kl_status st = kl_provider_read(l->view, l->arena, state->provider, &entry);
 
-    s->provider = (const Kluis__Item__TrustedIssuer *)s->entry.value;
+    s->provider = entry.value;
     st = st == KL_OK ? derive_id(s->provider, browser, settings) : st;
     st = st == KL_OK ? kl_short_digest(s->key, 'B', settings, binding) : st;
     st = st == KL_OK ? kl_short_digest(s->key, 'N', state->id, s->nonce) : st;
@@ -139,7 +135,7 @@ enum kl_status kl_sign_on_resume(const struct kl_login *l, const char *text, con
 
     *out = (struct kl_sign_on){.state = NULL};
     st = kl_ticket_key(l->view, l->ring, l->entropy, l->now_ms, NULL, out->key);
-    st = st == KL_OK ? kl_ticket_unpack(out->key, KL_TICKET_SIGN_ON, text,
+    st = st == KL_OK ? kl_ticket_unpack(l->arena, out->key, KL_TICKET_SIGN_ON, text,
                                         &kluis__item__sign_on_state__descriptor, &state)
                      : st;
     if (st != KL_OK) {
@@ -275,11 +271,10 @@ static enum kl_status choose_name(const struct person *p, const char *id,
         struct kl_metadata_entry group = {NULL, NULL};
 
         format_name(p, suffixes[i], out);
-        st = kl_principal_find(p->login->view, out, &user);
-        st = st == KL_OK ? kl_principal_group_find(p->login->view, out, &group) : st;
+        st = kl_principal_lookup(p->login->view, p->login->arena, out, &user);
+        st = st == KL_OK ? kl_principal_group_find(p->login->view, p->login->arena, out, &group)
+                         : st;
         taken = user.record != NULL || group.record != NULL;
-        kl_metadata_end(&user);
-        kl_metadata_end(&group);
     }
     return st == KL_OK && taken
                ? refuse(p->why, p->why_len, "the name for the new user is taken; log in again")
@@ -321,8 +316,6 @@ static enum kl_status create_user(const struct person *p, struct kl_metadata_ent
     Kluis__Item__Federated federated = KLUIS__ITEM__FEDERATED__INIT;
     Kluis__Item__Federated *list[] = {&federated};
     Kluis__Item__PrincipalName index = KLUIS__ITEM__PRINCIPAL_NAME__INIT;
-    struct kl_buf packed = KL_BUF(KL_TOKEN_MAX);
-    uint8_t *at = NULL;
     char item[KL_OBJECT_NAME_MAX + 1];
     char name[USER_NAME_MAX + 1];
     char id[KL_UUID_LEN + 1];
@@ -339,8 +332,7 @@ static enum kl_status create_user(const struct person *p, struct kl_metadata_ent
     user.federated = list;
     user.n_federated = 1;
     federated.issuer = p->provider->name;
-    /* The cast is safe, because packing only reads the string. */
-    federated.value = (char *)(uintptr_t)p->subject;
+    federated.value = kl_pb_text(p->subject);
     kl_changes_put(p->changes, KL_ITEM_PRINCIPAL, id, NULL, &user.base);
     kl_principal_user_name(name, item);
     kl_changes_put(p->changes, KL_ITEM_PRINCIPAL_NAME, item, NULL, &index.base);
@@ -348,15 +340,8 @@ static enum kl_status create_user(const struct person *p, struct kl_metadata_ent
     index.pinned_issuer = p->provider->issuer;
     kl_changes_put(p->changes, KL_ITEM_PRINCIPAL_NAME, p->item, NULL, &index.base);
 
-    st = kl_buf_grow(&packed, protobuf_c_message_get_packed_size(&user.base), &at);
-    if (st == KL_OK) {
-        (void)protobuf_c_message_pack(&user.base, at);
-        out->value = protobuf_c_message_unpack(&kluis__item__principal__descriptor,
-                                               &kl_pb_allocator, packed.len, packed.ptr);
-        st = out->value == NULL ? KL_NO_MEMORY : KL_OK;
-    }
-    kl_buf_wipe(&packed);
-    return st;
+    out->value = kl_arena_clone(p->login->arena, &user.base);
+    return out->value == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
 /* Finds the account's user and checks that the user may log in, or else creates one. */
@@ -370,7 +355,7 @@ static enum kl_status find_user(struct person *p, struct kl_signed_on *out)
     if (st != KL_OK) {
         return st;
     }
-    user = (const Kluis__Item__Principal *)out->session.who.value;
+    user = out->session.who.value;
     if (user == NULL) {
         out->created = true;
         st = kl_federated_name(p->provider->name, "sub", p->subject, p->item);
@@ -403,9 +388,10 @@ enum kl_status kl_sign_on_end(const struct kl_login *l, const struct kl_sign_on 
         st = find_user(&p, out);
     }
     st = st == KL_OK ? derive_id(s->provider, p.subject, out->session.credential_id) : st;
-    st = st == KL_OK ? kl_claimed_groups(l->view, s->provider->name, s->provider->groups_claim, jwt,
-                                         out->session.groups, why, why_len)
-                     : st;
+    st = st == KL_OK
+             ? kl_claimed_groups(l->view, l->arena, s->provider->name, s->provider->groups_claim,
+                                 jwt, out->session.groups, why, why_len)
+             : st;
     kl_jwt_free(jwt);
     return st == KL_OK ? note_use(l, s->state, changes, why, why_len) : st;
 }

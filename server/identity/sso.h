@@ -21,21 +21,18 @@
 #define KL_SIGN_ON_LIFE_MS 28800000ull /* All tokens from one sign-on expire after 8 hours. */
 
 /* Reads the trusted issuer with this name. Returns KL_NOT_FOUND if there is none or it offers no
- * single sign-on. Always release *out with kl_metadata_end(). */
-KL_MUST_USE enum kl_status kl_provider_read(const struct kl_view *view, const char *name,
-                                            struct kl_metadata_entry *out);
+ * single sign-on. */
+KL_MUST_USE enum kl_status kl_provider_read(const struct kl_view *view, struct kl_arena *arena,
+                                            const char *name, struct kl_metadata_entry *out);
 
-/* A sign-on in progress. Release it with kl_sign_on_done(), even after an error. */
+/* A sign-on in progress. It holds secrets, so wipe it after use, even after an error. */
 struct kl_sign_on {
     Kluis__Item__SignOnState *state;
     const Kluis__Item__TrustedIssuer *provider;
     char nonce[KL_DIGEST_HEX_LEN + 1];
     char verifier[2 * KL_DIGEST_HEX_LEN + 1];
-    /* Only sso.c uses the remaining members. */
-    struct kl_metadata_entry entry;
-    uint8_t key[32];
+    uint8_t key[32]; /* The ticket key, which only sso.c uses. */
 };
-void kl_sign_on_done(struct kl_sign_on *sign_on);
 
 /* Starts a sign-on and appends its state as text, without a NUL. The caller sets all fields of
  * `request` except id, ends_ms and binding. out->state stays NULL. Returns KL_NOT_FOUND like
@@ -56,7 +53,7 @@ KL_MUST_USE enum kl_status kl_sign_on_receipt(const struct kl_sign_on *sign_on,
                                               const char *id_token,
                                               char out[KL_DIGEST_HEX_LEN + 1]);
 
-/* The user whom a sign-on has authenticated. Release session.who even after an error. */
+/* The user whom a sign-on has authenticated. */
 struct kl_signed_on {
     struct kl_session session;
     bool created; /* This is the user's first login, and `changes` creates the user. */
@@ -71,7 +68,7 @@ KL_MUST_USE enum kl_status kl_sign_on_end(const struct kl_login *login,
 /* Sets *yes if a ticket with this credential id came from a sign-on that would still lead to the
  * user: the user has the federated credential, and the provider has the same "iss" and client
  * id. */
-KL_MUST_USE enum kl_status kl_sign_on_holds(const struct kl_view *view,
+KL_MUST_USE enum kl_status kl_sign_on_holds(const struct kl_view *view, struct kl_arena *arena,
                                             const Kluis__Item__Principal *user,
                                             const char *credential_id, bool *yes);
 

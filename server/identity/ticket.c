@@ -55,9 +55,9 @@ enum kl_status kl_ticket_write(const uint8_t key[32], enum kl_ticket_use use,
 }
 
 /* Verifies a ticket's HMAC and unpacks its content. */
-static enum kl_status open_ticket(const uint8_t key[32], enum kl_ticket_use use,
-                                  struct kl_bytes whole, const ProtobufCMessageDescriptor *type,
-                                  ProtobufCMessage **out)
+static enum kl_status open_ticket(struct kl_arena *arena, const uint8_t key[32],
+                                  enum kl_ticket_use use, struct kl_bytes whole,
+                                  const ProtobufCMessageDescriptor *type, ProtobufCMessage **out)
 {
     const struct kl_bytes ticket = {whole.ptr + DIGEST_LEN, whole.len - DIGEST_LEN};
     uint8_t right[DIGEST_LEN];
@@ -67,14 +67,11 @@ static enum kl_status open_ticket(const uint8_t key[32], enum kl_ticket_use use,
         st = KL_UNAUTHENTICATED;
     }
     kl_wipe(right, sizeof right);
-    if (st != KL_OK) {
-        return st;
-    }
-    *out = protobuf_c_message_unpack(type, &kl_pb_allocator, ticket.len, ticket.ptr);
-    return *out == NULL ? KL_NO_MEMORY : KL_OK;
+    return st == KL_OK ? kl_arena_unpack(arena, type, ticket, out) : st;
 }
 
-enum kl_status kl_ticket_unpack(const uint8_t key[32], enum kl_ticket_use use, const char *text,
+enum kl_status kl_ticket_unpack(struct kl_arena *arena, const uint8_t key[32],
+                                enum kl_ticket_use use, const char *text,
                                 const ProtobufCMessageDescriptor *type, ProtobufCMessage **out)
 {
     struct kl_buf whole = KL_BUF(KL_TOKEN_MAX);
@@ -90,24 +87,22 @@ enum kl_status kl_ticket_unpack(const uint8_t key[32], enum kl_ticket_use use, c
     st = kl_buf_grow(&whole, len / 4 * 3 + 3, &to);
     if (st == KL_OK) {
         st = kl_base64url_decode(kl_bytes_of(text, len), to, &n) && n > DIGEST_LEN
-                 ? open_ticket(key, use, kl_bytes_of(to, n), type, out)
+                 ? open_ticket(arena, key, use, kl_bytes_of(to, n), type, out)
                  : KL_UNAUTHENTICATED;
     }
     kl_buf_wipe(&whole);
     return st;
 }
 
-enum kl_status kl_ticket_read(const uint8_t key[32], enum kl_ticket_use use, const char *text,
-                              uint64_t now_ms, Kluis__Item__Ticket **out)
+enum kl_status kl_ticket_read(struct kl_arena *arena, const uint8_t key[32], enum kl_ticket_use use,
+                              const char *text, uint64_t now_ms, Kluis__Item__Ticket **out)
 {
     ProtobufCMessage *content = NULL;
     enum kl_status st =
-        kl_ticket_unpack(key, use, text, &kluis__item__ticket__descriptor, &content);
+        kl_ticket_unpack(arena, key, use, text, &kluis__item__ticket__descriptor, &content);
 
     if (st == KL_OK && ((const Kluis__Item__Ticket *)content)->ends_ms <= now_ms) {
-        kl_pb_wipe_free(content, &kl_pb_allocator);
-        content = NULL;
-        st = KL_UNAUTHENTICATED;
+        return KL_UNAUTHENTICATED;
     }
     *out = (Kluis__Item__Ticket *)content;
     return st;

@@ -7,6 +7,7 @@
 #ifndef KL_TICKET_H
 #define KL_TICKET_H
 
+#include "common/arena.h"
 #include "common/buf.h"
 #include "common/limits.h"
 
@@ -29,18 +30,18 @@ enum kl_ticket_use {
  * KL_CRYPTO or KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_ticket_write(const uint8_t key[32], enum kl_ticket_use use,
                                            const Kluis__Item__Ticket *ticket, struct kl_buf *out);
-/* Verifies and unpacks a ticket; free *out with kl_pb_wipe_free(). Returns KL_UNAUTHENTICATED if it
- * was not issued with this key for this use, or has expired by now_ms. */
-KL_MUST_USE enum kl_status kl_ticket_read(const uint8_t key[32], enum kl_ticket_use use,
-                                          const char *text, uint64_t now_ms,
+/* Verifies and unpacks a ticket into the arena. Returns KL_UNAUTHENTICATED if it was not issued
+ * with this key for this use, or has expired by now_ms. */
+KL_MUST_USE enum kl_status kl_ticket_read(struct kl_arena *arena, const uint8_t key[32],
+                                          enum kl_ticket_use use, const char *text, uint64_t now_ms,
                                           Kluis__Item__Ticket **out);
 
 /* These work like the two functions above for a message of any type, but the caller checks the
  * expiry. */
 KL_MUST_USE enum kl_status kl_ticket_pack(const uint8_t key[32], enum kl_ticket_use use,
                                           const ProtobufCMessage *content, struct kl_buf *out);
-KL_MUST_USE enum kl_status kl_ticket_unpack(const uint8_t key[32], enum kl_ticket_use use,
-                                            const char *text,
+KL_MUST_USE enum kl_status kl_ticket_unpack(struct kl_arena *arena, const uint8_t key[32],
+                                            enum kl_ticket_use use, const char *text,
                                             const ProtobufCMessageDescriptor *type,
                                             ProtobufCMessage **out);
 

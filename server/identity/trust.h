@@ -10,14 +10,14 @@
 #define KL_CLIENT_SECRET_MAX 1024
 
 /* Finds the issuer of tokens with this "iss" claim; the entry's value is the
- * Kluis__Item__TrustedIssuer. Returns KL_NOT_FOUND if there is none. Always release *out with
- * kl_metadata_end(). */
-KL_MUST_USE enum kl_status kl_trust_find(const struct kl_view *view, const char *iss,
-                                         struct kl_metadata_entry *out);
+ * Kluis__Item__TrustedIssuer. Returns KL_NOT_FOUND if there is none. */
+KL_MUST_USE enum kl_status kl_trust_find(const struct kl_view *view, struct kl_arena *arena,
+                                         const char *iss, struct kl_metadata_entry *out);
 
 /* Appends the issuer's client secret, without a NUL, to *out, which the caller must wipe. It
  * appends nothing for a public client. */
-KL_MUST_USE enum kl_status kl_trust_secret(const struct kl_view *view, struct kl_keyring *ring,
+KL_MUST_USE enum kl_status kl_trust_secret(const struct kl_view *view, struct kl_arena *arena,
+                                           struct kl_keyring *ring,
                                            const Kluis__Item__TrustedIssuer *issuer,
                                            struct kl_buf *out);
 

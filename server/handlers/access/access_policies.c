@@ -71,73 +71,51 @@ static size_t join_words(size_t a_n, char *const *a, size_t b_n, char *const *b,
 
 /* ---- conversion to API messages ---- */
 
-static enum kl_status copy_words(size_t n, char *const *from, size_t *n_out, char ***out)
+static Kluis__V1__AccessPolicy *policy_message(struct kl_arena *arena, const char *principal_id,
+                                               const Kluis__Item__AccessPolicy *from)
 {
-    enum kl_status st = KL_OK;
+    Kluis__V1__AccessPolicy *to = kl_arena_message(arena, &kluis__v1__access_policy__descriptor);
 
-    *out = kl_calloc(n + 1, sizeof **out);
-    if (*out == NULL) {
-        return KL_NO_MEMORY;
+    if (to == NULL) {
+        return NULL;
     }
-    for (size_t i = 0; st == KL_OK && i < n; i++) {
-        (*out)[i] = kl_strdup(from[i]);
-        st = (*out)[i] == NULL ? KL_NO_MEMORY : KL_OK;
-        *n_out += st == KL_OK;
-    }
-    return st;
-}
-
-static enum kl_status policy_message(const char *principal_id,
-                                     const Kluis__Item__AccessPolicy *from,
-                                     Kluis__V1__AccessPolicy **out)
-{
-    Kluis__V1__AccessPolicy *to = kl_pb_new(&kluis__v1__access_policy__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->principal_id, principal_id);
-
-    st = st == KL_OK ? copy_words(from->n_keys, from->keys, &to->n_keys, &to->keys) : st;
-    st =
-        st == KL_OK ? copy_words(from->n_secrets, from->secrets, &to->n_secrets, &to->secrets) : st;
-    st = st == KL_OK ? copy_words(from->n_certificates, from->certificates, &to->n_certificates,
-                                  &to->certificates)
-                     : st;
-    st =
-        st == KL_OK ? copy_words(from->n_storage, from->storage, &to->n_storage, &to->storage) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
-    }
+    to->principal_id = kl_arena_text(arena, principal_id);
+    to->keys = kl_arena_texts(arena, from->n_keys, from->keys, &to->n_keys);
+    to->secrets = kl_arena_texts(arena, from->n_secrets, from->secrets, &to->n_secrets);
+    to->certificates =
+        kl_arena_texts(arena, from->n_certificates, from->certificates, &to->n_certificates);
+    to->storage = kl_arena_texts(arena, from->n_storage, from->storage, &to->n_storage);
     to->has_storage = from->has_storage;
     to->position = from->position;
-    *out = to;
-    return KL_OK;
+    return to;
 }
 
 /* ---- listing policies ---- */
 
 static enum kl_status add_policy(void *arg, const struct kl_item *item)
 {
-    Kluis__V1__AccessPolicyListResponse *r = arg;
-    enum kl_status st =
-        policy_message(item->record->name, (const Kluis__Item__AccessPolicy *)item->value,
-                       &r->policies[r->n_policies]);
+    const struct kl_call *call = arg;
+    Kluis__V1__AccessPolicyListResponse *r = (void *)call->response;
 
-    r->n_policies += st == KL_OK;
-    return st;
+    r->policies[r->n_policies++] =
+        policy_message(call->arena, item->record->name, (const void *)item->value);
+    return KL_OK;
 }
 
-/* Writes the revision of the vault's policy list, or "" if the vault has never had a policy. */
-static enum kl_status revision_of(struct kl_call *call, struct kl_bytes vault_id,
-                                  char out[KL_ID_HEX_LEN + 1])
+/* Reads the revision of the vault's policy list, and the record that holds it. They are "" and NULL
+ * if the vault has never had a policy. */
+static enum kl_status read_revision(struct kl_call *call, struct kl_bytes vault_id,
+                                    Kluis__Store__ItemRecord **record,
+                                    char revision[KL_ID_HEX_LEN + 1])
 {
-    Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st =
-        kl_core_item(&call->read->view, NULL, vault_id, KL_ITEM_POLICIES, "", &record);
+    enum kl_status st;
 
-    out[0] = '\0';
+    *record = NULL;
+    revision[0] = '\0';
+    st = kl_core_item(&call->read->view, call->arena, vault_id, KL_ITEM_POLICIES, "", record);
     if (st == KL_OK) {
-        kl_hex_encode(record->item_id.data, KL_ID_LEN, out);
+        kl_hex_encode((*record)->item_id.data, KL_ID_LEN, revision);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -146,38 +124,38 @@ enum kl_status kl_plan_access_policy_list(struct kl_call *call, struct kl_plan *
     const Kluis__V1__AccessPolicyListRequest *req = (const void *)call->request;
     Kluis__V1__AccessPolicyListResponse *r = kl_response(call);
     Kluis__Store__VaultRecord *vault = NULL;
+    Kluis__Store__ItemRecord *record = NULL;
     char revision[KL_ID_HEX_LEN + 1];
     enum kl_status st =
         r == NULL ? KL_NO_MEMORY : kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? revision_of(call, kl_pb_view(vault->vault_id), revision) : st;
-    st = st == KL_OK ? kl_pb_string(&r->revision, revision) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
+    st = st == KL_OK ? read_revision(call, kl_pb_view(vault->vault_id), &record, revision) : st;
     if (st != KL_OK) {
         return st;
     }
-    r->policies = kl_calloc(KL_PAGE_MAX, sizeof *r->policies);
+    r->revision = kl_arena_text(call->arena, revision);
+    r->policies = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->policies);
     return r->policies == NULL
                ? KL_NO_MEMORY
                : kl_item_list(call, req->vault, KL_ITEM_POLICY,
                               &kluis__item__access_policy__descriptor, req->page_size,
-                              req->page_token, add_policy, r, &r->next_page_token);
+                              req->page_token, add_policy, call, &r->next_page_token);
 }
 
 /* ---- changes ---- */
 
-struct setting {
+struct policy_update {
     struct kl_call *call;
     struct kl_changes *changes;
     struct kl_bytes vault_id;
     const Kluis__V1__AccessPolicySetRequest *req;
-    size_t there; /* number of policies that the vault will have after the change */
+    size_t policies_n; /* number of policies that the vault will have after the change */
     /* true from feature level 12 on, which stores the order, storage permissions and empty
      * policies */
     bool keeps_written;
-    uint32_t last;     /* the highest list position assigned so far */
-    enum kl_status st; /* error status of the scan by visit_old() */
+    uint32_t last;           /* the highest list position assigned so far */
+    struct kl_arena scratch; /* holds the stored policy that is being replaced */
 };
 
 static bool is_in(const Kluis__V1__AccessPolicySetRequest *req, const char *principal_id)
@@ -192,23 +170,16 @@ static bool is_in(const Kluis__V1__AccessPolicySetRequest *req, const char *prin
 
 /* Visits an existing policy. A policy that the request does not mention is counted, or is deleted
  * if the request replaces the whole list. */
-static bool visit_old(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_old(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct setting *s = arg;
+    const Kluis__Item__AccessPolicy *old = value;
+    struct policy_update *s = arg;
 
     if (s->keeps_written && !s->req->replace) {
-        Kluis__Item__AccessPolicy *old = kluis__item__access_policy__unpack(
-            &kl_pb_allocator, record->value.len, record->value.data);
-
-        if (old == NULL) {
-            s->st = KL_NO_MEMORY;
-            return false;
-        }
         s->last = old->position > s->last ? old->position : s->last;
-        kl_pb_wipe_free(&old->base, &kl_pb_allocator);
     }
     if (!is_in(s->req, record->name)) {
-        s->there += !s->req->replace;
+        s->policies_n += !s->req->replace;
         if (s->req->replace) {
             kl_changes_delete(s->changes, record);
         }
@@ -225,7 +196,7 @@ struct draft {
 };
 
 /* Sets the draft's permissions to those of `base` plus those of `wanted`. */
-static enum kl_status draft_permissions(const struct setting *s,
+static enum kl_status draft_permissions(const struct policy_update *s,
                                         const Kluis__Item__AccessPolicy *base,
                                         const Kluis__V1__AccessPolicy *wanted, struct draft *d)
 {
@@ -271,7 +242,7 @@ static enum kl_status draft_permissions(const struct setting *s,
 
 /* Sets the draft's list position, and copies the fields that it keeps from the principal's current
  * policy `old`, which may be NULL. */
-static void draft_rest(struct setting *s, const Kluis__Item__AccessPolicy *old,
+static void draft_rest(struct policy_update *s, const Kluis__Item__AccessPolicy *old,
                        Kluis__Item__AccessPolicy *now)
 {
     if (old == NULL || s->req->replace) {
@@ -288,7 +259,7 @@ static void draft_rest(struct setting *s, const Kluis__Item__AccessPolicy *old,
     }
 }
 
-static enum kl_status set_one(struct setting *s, const Kluis__V1__AccessPolicy *wanted)
+static enum kl_status set_one(struct policy_update *s, const Kluis__V1__AccessPolicy *wanted)
 {
     static const Kluis__Item__AccessPolicy none = KLUIS__ITEM__ACCESS_POLICY__INIT;
     Kluis__V1__AccessPolicySetResponse *r = kl_response(s->call);
@@ -303,65 +274,58 @@ static enum kl_status set_one(struct setting *s, const Kluis__V1__AccessPolicy *
                              "the principal id must be a UUID");
     }
     kl_name_fold(wanted->principal_id, id, sizeof id);
-    st = kl_core_item(&s->call->read->view, NULL, s->vault_id, KL_ITEM_POLICY, id, &record);
+    kl_arena_reset(&s->scratch);
+    st = kl_core_item(&s->call->read->view, &s->scratch, s->vault_id, KL_ITEM_POLICY, id, &record);
+    st = st == KL_OK ? kl_item_unpack(&s->scratch, record, &old) : st;
     st = st == KL_NOT_FOUND ? KL_OK : st;
-    if (st == KL_OK && record != NULL) {
-        old = kluis__item__access_policy__unpack(&kl_pb_allocator, record->value.len,
-                                                 record->value.data);
-        st = old == NULL ? KL_NO_MEMORY : KL_OK;
-    }
     st = st == KL_OK ? draft_permissions(s, old != NULL && s->req->add ? old : &none, wanted, &d)
                      : st;
-    if (st == KL_OK && s->keeps_written) {
+    if (st != KL_OK) {
+        return st;
+    }
+    if (s->keeps_written) {
         draft_rest(s, old, &d.policy);
     }
-    if (st == KL_OK) {
-        st = policy_message(id, &d.policy, &r->policies[r->n_policies]);
-        r->n_policies += st == KL_OK;
-    }
-    if (st == KL_OK && (d.policy.permission_mask != 0 || d.policy.n_storage != 0 ||
-                        (s->keeps_written && s->req->as_written))) {
+    r->policies[r->n_policies++] = policy_message(s->call->arena, id, &d.policy);
+    if (d.policy.permission_mask != 0 || d.policy.n_storage != 0 ||
+        (s->keeps_written && s->req->as_written)) {
         kl_changes_put(s->changes, KL_ITEM_POLICY, id, record, &d.policy.base);
-        s->there++;
-    } else if (st == KL_OK && record != NULL) {
+        s->policies_n++;
+    } else if (record != NULL) {
         kl_changes_delete(s->changes, record);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)old, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st;
+    return KL_OK;
 }
 
 /* Adds a new revision of the policy list to the changes. If the request names a revision, that must
  * be the current one. */
-static enum kl_status set_revision(struct setting *s, char revision[KL_ID_HEX_LEN + 1])
+static enum kl_status set_revision(struct policy_update *s, char **revision)
 {
     Kluis__Item__AccessPolicy nothing = KLUIS__ITEM__ACCESS_POLICY__INIT;
     Kluis__Store__ItemRecord *record = NULL;
-    char now[KL_ID_HEX_LEN + 1] = "";
-    enum kl_status st =
-        kl_core_item(&s->call->read->view, NULL, s->vault_id, KL_ITEM_POLICIES, "", &record);
+    char now[KL_ID_HEX_LEN + 1];
+    const enum kl_status st = read_revision(s->call, s->vault_id, &record, now);
 
-    if (st == KL_OK) {
-        kl_hex_encode(record->item_id.data, KL_ID_LEN, now);
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_NOT_FOUND ? KL_OK : st;
     /* A retry of a completed request is exempt: it changed the revision itself. */
-    if (st == KL_OK && s->req->revision[0] != '\0' && strcasecmp(s->req->revision, now) != 0 &&
+    if (s->req->revision[0] != '\0' && strcasecmp(s->req->revision, now) != 0 &&
         !kl_call_is_retry(s->call)) {
-        st = kl_call_reason(
+        return kl_call_reason(
             s->call, KL_REASON_REVISION_CHANGED,
             kl_call_field(s->call, KL_NOT_ALLOWED, "revision",
                           "the access policies have changed since this revision was read; read "
                           "them again and repeat the change"));
     }
-    if (st == KL_OK && s->req->revision[0] != '\0') {
+    if (s->req->revision[0] != '\0') {
         kl_changes_put(s->changes, KL_ITEM_POLICIES, "", record, &nothing.base);
-    } else if (st == KL_OK) {
+    } else {
         kl_changes_set(s->changes, KL_ITEM_POLICIES, "", &nothing.base);
     }
-    kl_hex_encode(kl_changes_last_id(s->changes), KL_ID_LEN, revision);
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st;
+    kl_hex_encode(kl_changes_last_id(s->changes), KL_ID_LEN, now);
+    *revision = kl_arena_text(s->call->arena, now);
+    return KL_OK;
 }
 
 /* Plans the change of the policies. No propagation barrier is needed, because the vault's leader
@@ -369,40 +333,35 @@ static enum kl_status set_revision(struct setting *s, char revision[KL_ID_HEX_LE
 static enum kl_status plan_set(struct kl_call *call, const Kluis__V1__AccessPolicySetRequest *req,
                                struct kl_plan *plan)
 {
-    struct setting s = {.call = call, .req = req};
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    struct policy_update s = {.call = call, .req = req};
     Kluis__V1__AccessPolicySetResponse *r = kl_response(call);
     Kluis__Store__VaultRecord *vault = NULL;
-    char revision[KL_ID_HEX_LEN + 1];
     uint32_t level = KL_LEVEL_1;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_changes_new(call->entropy, &s.changes);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_changes(call, &s.changes);
 
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
     st = st == KL_OK ? kl_call_level(call, &level) : st;
-    if (st == KL_OK) {
-        s.keeps_written = level >= KL_LEVEL_12;
-        s.vault_id = kl_pb_view(vault->vault_id);
-        kl_changes_of_vault(s.changes, vault->name, vault->vault_id);
-        r->policies = kl_calloc(req->n_policies + 1, sizeof *r->policies);
-        st = r->policies == NULL
-                 ? KL_NO_MEMORY
-                 : kl_core_items(&call->read->view, s.vault_id, KL_ITEM_POLICY, "", visit_old, &s);
-        st = st == KL_OK ? s.st : st;
+    if (st != KL_OK) {
+        return st;
     }
+    s.keeps_written = level >= KL_LEVEL_12;
+    s.vault_id = kl_pb_view(vault->vault_id);
+    kl_changes_of_vault(s.changes, vault->name, vault->vault_id);
+    r->policies = kl_arena_array(call->arena, req->n_policies, sizeof *r->policies);
+    st = r->policies == NULL
+             ? KL_NO_MEMORY
+             : kl_item_scan(&call->read->view, s.vault_id, KL_ITEM_POLICY, "", visit_old, &s);
+    kl_arena_init(&s.scratch);
     for (size_t i = 0; st == KL_OK && i < req->n_policies; i++) {
         st = set_one(&s, req->policies[i]);
     }
-    if (st == KL_OK && s.there > KL_ACCESS_POLICIES_MAX) {
+    kl_arena_done(&s.scratch);
+    if (st == KL_OK && s.policies_n > KL_ACCESS_POLICIES_MAX) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "policies",
                            "a vault can have at most 1024 access policies");
     }
-    st = st == KL_OK ? set_revision(&s, revision) : st;
-    st = st == KL_OK ? kl_pb_string(&r->revision, revision) : st;
-    st = st == KL_OK ? kl_changes_command(s.changes, &command) : st;
-    st = st == KL_OK ? kl_plan_propose(call, &command, false, kl_item_done, plan) : st;
-    kl_changes_free(s.changes);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    st = st == KL_OK ? set_revision(&s, &r->revision) : st;
+    return st == KL_OK ? kl_propose_changes(call, s.changes, false, kl_item_done, plan) : st;
 }
 
 enum kl_status kl_plan_access_policy_set(struct kl_call *call, struct kl_plan *plan)
@@ -433,33 +392,27 @@ enum kl_status kl_plan_access_policy_delete(struct kl_call *call, struct kl_plan
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ItemRecord *record = NULL;
     Kluis__Item__AccessPolicy nothing = KLUIS__ITEM__ACCESS_POLICY__INIT;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     struct kl_changes *changes = NULL;
-    enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
+    enum kl_status st = kl_response(call) == NULL
+                            ? KL_NO_MEMORY
+                            : kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
-    st = st == KL_OK ? kl_core_item(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+    st = st == KL_OK ? kl_core_item(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
                                     KL_ITEM_POLICY, req->principal_id, &record)
                      : st;
     if (st == KL_NOT_FOUND) {
         plan->step = KL_STEP_REPLY;
-        st = kl_call_is_retry(call)
-                 ? (kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK)
-                 : kl_call_field(call, KL_NOT_FOUND, "principal_id",
-                                 "this principal has no access policy in the vault");
-        kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
+        return kl_call_is_retry(call)
+                   ? KL_OK
+                   : kl_call_field(call, KL_NOT_FOUND, "principal_id",
+                                   "this principal has no access policy in the vault");
+    }
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
+    if (st != KL_OK) {
         return st;
     }
-    st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_of_vault(changes, vault->name, vault->vault_id);
-        kl_changes_delete(changes, record);
-        kl_changes_set(changes, KL_ITEM_POLICIES, "", &nothing.base);
-        st = kl_changes_command(changes, &command);
-    }
-    st = st == KL_OK ? kl_plan_propose(call, &command, false, kl_item_done, plan) : st;
-    kl_changes_free(changes);
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    kl_changes_of_vault(changes, vault->name, vault->vault_id);
+    kl_changes_delete(changes, record);
+    kl_changes_set(changes, KL_ITEM_POLICIES, "", &nothing.base);
+    return kl_propose_changes(call, changes, false, kl_item_done, plan);
 }

@@ -28,21 +28,14 @@ static const char no_group[] = "no group has this id or name";
 
 static const Kluis__Item__PrincipalGroup *group_in(const struct kl_metadata_entry *e)
 {
-    return (const Kluis__Item__PrincipalGroup *)e->value;
+    return e->value;
 }
 
-static enum kl_status read_group(struct kl_call *call, const char *id,
-                                 struct kl_metadata_entry *out)
-{
-    return kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL_GROUP, id,
-                            &kluis__item__principal_group__descriptor, out);
-}
-
-/* Reads the group that a request names. Call kl_metadata_end() on *out even after a failure. */
+/* Reads the group that a request names. */
 static enum kl_status group_of(struct kl_call *call, const char *group,
                                struct kl_metadata_entry *out)
 {
-    enum kl_status st = kl_principal_group_find(&call->read->view, group, out);
+    enum kl_status st = kl_principal_group_find(&call->read->view, call->arena, group, out);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", group);
     return st == KL_OK && out->record == NULL ? kl_call_field(call, KL_NOT_FOUND, "group", no_group)
@@ -62,18 +55,17 @@ static enum kl_status local_group_of(struct kl_call *call, const char *group,
                : st;
 }
 
-/* Reads the principal that a request names as a member. Call kl_metadata_end() on *out even after a
- * failure. */
+/* Reads the principal that a request names as a member. */
 static enum kl_status member_of(struct kl_call *call, const char *member,
                                 struct kl_metadata_entry *out)
 {
     struct kl_metadata_entry group = {NULL, NULL};
-    enum kl_status st = kl_principal_find(&call->read->view, member, out);
+    enum kl_status st = kl_principal_lookup(&call->read->view, call->arena, member, out);
 
     if (st != KL_OK || out->record != NULL) {
         return st;
     }
-    st = kl_principal_group_find(&call->read->view, member, &group);
+    st = kl_principal_group_find(&call->read->view, call->arena, member, &group);
     if (st == KL_OK && group.record != NULL) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "member",
                            "nested groups are not supported; name a user or a service principal");
@@ -81,132 +73,71 @@ static enum kl_status member_of(struct kl_call *call, const char *member,
         st = kl_call_field(call, KL_NOT_FOUND, "member",
                            "no principal has this id, client id or user name");
     }
-    kl_metadata_end(&group);
     return st;
 }
 
-/* Converts a stored group to its API message. The caller frees *out, even after a failure. */
-static enum kl_status group_message(const Kluis__Item__PrincipalGroup *from, uint64_t created_ms,
-                                    Kluis__V1__PrincipalGroup **out)
+static Kluis__V1__PrincipalGroup *
+group_message(struct kl_arena *arena, const Kluis__Item__PrincipalGroup *from, uint64_t created_ms)
 {
-    Kluis__V1__PrincipalGroup *to = kl_pb_new(&kluis__v1__principal_group__descriptor);
-    enum kl_status st;
+    Kluis__V1__PrincipalGroup *to =
+        kl_arena_message(arena, &kluis__v1__principal_group__descriptor);
 
-    *out = to;
     if (to == NULL) {
-        return KL_NO_MEMORY;
+        return NULL;
     }
+    to->id = kl_arena_text(arena, from->id);
+    to->name = kl_arena_text(arena, from->name);
+    to->description = kl_arena_text(arena, from->description);
+    to->issuer = kl_arena_text(arena, from->issuer);
+    to->claim_value = kl_arena_text(arena, from->claim_value);
     to->members = from->members;
     to->created_ms = created_ms;
-    st = kl_pb_string(&to->id, from->id);
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->description, from->description) : st;
-    st = st == KL_OK ? kl_pb_string(&to->issuer, from->issuer) : st;
-    return st == KL_OK ? kl_pb_string(&to->claim_value, from->claim_value) : st;
+    return to;
 }
 
-/* Converts a stored principal to a member. The caller frees *out, even after a failure. */
-static enum kl_status member_message(const Kluis__Item__Principal *from,
-                                     Kluis__V1__PrincipalGroupMember **out)
+static Kluis__V1__PrincipalGroupMember *member_message(struct kl_arena *arena,
+                                                       const Kluis__Item__Principal *from)
 {
-    Kluis__V1__PrincipalGroupMember *to = kl_pb_new(&kluis__v1__principal_group_member__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->id, from->id);
+    Kluis__V1__PrincipalGroupMember *to =
+        kl_arena_message(arena, &kluis__v1__principal_group_member__descriptor);
 
-    *out = to;
-    st = st == KL_OK ? kl_pb_string(&to->kind, from->kind == KL_PRINCIPAL_USER ? "user" : "service")
-                     : st;
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    return st == KL_OK ? kl_pb_string(&to->app_id, from->app_id) : st;
-}
-
-/* Stores `message` in the response if `st` is KL_OK, and otherwise frees it. */
-static enum kl_status respond(struct kl_call *call, enum kl_status st, const char *field,
-                              void *message)
-{
-    if (st != KL_OK) {
-        kl_pb_wipe_free(message, &kl_pb_allocator);
-        return st;
+    if (to == NULL) {
+        return NULL;
     }
-    return kl_respond(call, field, message);
+    to->id = kl_arena_text(arena, from->id);
+    to->name = kl_arena_text(arena, from->name);
+    to->app_id = kl_arena_text(arena, from->app_id);
+    to->kind = kl_arena_text(arena, from->kind == KL_PRINCIPAL_USER ? "user" : "service");
+    return to;
 }
 
 static enum kl_status respond_group(struct kl_call *call, const Kluis__Item__PrincipalGroup *group,
                                     uint64_t created_ms)
 {
-    Kluis__V1__PrincipalGroup *shown = NULL;
-    enum kl_status st = group_message(group, created_ms, &shown);
+    Kluis__V1__PrincipalGroup *shown = group_message(call->arena, group, created_ms);
 
-    return respond(call, st, "group", shown);
+    return shown == NULL ? KL_NO_MEMORY : kl_respond(call, "group", shown);
 }
 
-/* Appends a group to a list of API messages that has room for it. */
-static enum kl_status append_group(const Kluis__Item__PrincipalGroup *group, uint64_t created_ms,
-                                   Kluis__V1__PrincipalGroup **list, size_t *n)
-{
-    enum kl_status st = group_message(group, created_ms, &list[*n]);
-
-    *n += list[*n] != NULL;
-    return st;
-}
-
-/* Appends the group with this id like append_group(), unless it has been deleted. */
+/* Appends the group with this id to a list that has room for it, unless it has been deleted. */
 static enum kl_status append_group_id(struct kl_call *call, const char *id,
                                       Kluis__V1__PrincipalGroup **list, size_t *n)
 {
     struct kl_metadata_entry e;
-    enum kl_status st = read_group(call, id, &e);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_PRINCIPAL_GROUP, id, &e);
 
     if (st == KL_OK && e.record != NULL) {
-        st = append_group(group_in(&e), e.record->created_ms, list, n);
+        list[(*n)++] = group_message(call->arena, e.value, e.record->created_ms);
     }
-    kl_metadata_end(&e);
     return st;
 }
 
 /* ---- changes ---- */
 
-/* Plans the changes if `st` is KL_OK, and frees them in any case. */
-static enum kl_status finish(struct kl_call *call, enum kl_status st, struct kl_changes *changes,
-                             struct kl_plan *plan)
-{
-    if (st != KL_OK) {
-        kl_changes_free(changes);
-        return st;
-    }
-    return kl_plan_changes(call, changes, plan);
-}
-
 /* Answers the retry of an applied request once its change is in effect on every node. */
 static enum kl_status answer_retry(struct kl_call *call, struct kl_plan *plan)
 {
     return kl_plan_gone(call, "group", no_group, plan);
-}
-
-/* Adds the deletion of an item, if it exists. */
-static enum kl_status drop_item(struct kl_call *call, struct kl_changes *changes,
-                                enum kl_item_kind kind, const char *name)
-{
-    Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st =
-        kl_core_item(&call->read->view, NULL, kl_metadata_id(), kind, name, &record);
-
-    if (st == KL_OK) {
-        kl_changes_delete(changes, record);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st == KL_NOT_FOUND ? KL_OK : st;
-}
-
-static enum kl_status has_item(struct kl_call *call, enum kl_item_kind kind, const char *name,
-                               bool *yes)
-{
-    Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st =
-        kl_core_item(&call->read->view, NULL, kl_metadata_id(), kind, name, &record);
-
-    *yes = st == KL_OK;
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 static const char *membership_name(const char *first, const char *second,
@@ -221,18 +152,19 @@ static enum kl_status is_member(struct kl_call *call, const char *group_id,
 {
     char name[MEMBERSHIP_NAME_SIZE];
 
-    return has_item(call, KL_ITEM_MEMBERSHIP, membership_name(group_id, principal_id, name), yes);
+    return kl_metadata_exists(call, KL_ITEM_MEMBERSHIP,
+                              membership_name(group_id, principal_id, name), yes);
 }
 
 static enum kl_status drop_membership(struct kl_call *call, struct kl_changes *changes,
                                       const char *group_id, const char *principal_id)
 {
     char name[MEMBERSHIP_NAME_SIZE];
-    enum kl_status st =
-        drop_item(call, changes, KL_ITEM_MEMBERSHIP, membership_name(group_id, principal_id, name));
+    enum kl_status st = kl_metadata_drop(call, changes, KL_ITEM_MEMBERSHIP,
+                                         membership_name(group_id, principal_id, name));
 
-    return st == KL_OK ? drop_item(call, changes, KL_ITEM_MEMBERSHIP,
-                                   membership_name(principal_id, group_id, name))
+    return st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_MEMBERSHIP,
+                                          membership_name(principal_id, group_id, name))
                        : st;
 }
 
@@ -275,7 +207,7 @@ static enum kl_status check_create(struct kl_call *call,
                              "bytes; a local group has neither");
     }
     if (req->issuer[0] != '\0') {
-        st = has_item(call, KL_ITEM_TRUST, req->issuer, &known);
+        st = kl_metadata_exists(call, KL_ITEM_TRUST, req->issuer, &known);
     }
     return st == KL_OK && !known
                ? kl_call_field(call, KL_NOT_FOUND, "issuer", "no trusted issuer has this name")
@@ -288,7 +220,7 @@ static enum kl_status put_new(struct kl_call *call, struct kl_changes *changes,
                               const ProtobufCMessage *value, const char *field, const char *taken)
 {
     bool exists = false;
-    enum kl_status st = has_item(call, kind, name, &exists);
+    enum kl_status st = kl_metadata_exists(call, kind, name, &exists);
 
     kl_changes_put(changes, kind, name, NULL, value);
     return st == KL_OK && exists ? kl_call_field(call, KL_ALREADY_EXISTS, field, taken) : st;
@@ -339,9 +271,9 @@ enum kl_status kl_plan_principal_group_create(struct kl_call *call, struct kl_pl
     if (st == KL_OK && kl_call_is_retry(call)) {
         return answer_retry(call, plan);
     }
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? fill_create(call, changes, &group) : st;
-    return finish(call, st, changes, plan);
+    return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
 }
 
 /* ---- get and list ---- */
@@ -353,9 +285,7 @@ enum kl_status kl_plan_principal_group_get(struct kl_call *call, struct kl_plan 
     enum kl_status st = group_of(call, req->group, &e);
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? respond_group(call, group_in(&e), e.record->created_ms) : st;
-    kl_metadata_end(&e);
-    return st;
+    return st == KL_OK ? respond_group(call, group_in(&e), e.record->created_ms) : st;
 }
 
 /* One page of the members of a group, or of the groups of a principal. */
@@ -401,10 +331,12 @@ static enum kl_status list_memberships(struct page *p, const char *id, uint32_t 
 
 static enum kl_status add_group(void *arg, const struct kl_item *item)
 {
-    Kluis__V1__PrincipalGroupListResponse *r = arg;
+    const struct kl_call *call = arg;
+    Kluis__V1__PrincipalGroupListResponse *r = (void *)call->response;
 
-    return append_group((const void *)item->value, item->record->created_ms, r->groups,
-                        &r->n_groups);
+    r->groups[r->n_groups++] =
+        group_message(call->arena, (const void *)item->value, item->record->created_ms);
+    return KL_OK;
 }
 
 static enum kl_status add_group_id(struct kl_call *call, const char *id)
@@ -424,36 +356,34 @@ enum kl_status kl_plan_principal_group_list(struct kl_call *call, struct kl_plan
 
     plan->step = KL_STEP_REPLY;
     if (r != NULL) {
-        r->groups = kl_calloc(KL_PAGE_MAX, sizeof *r->groups);
+        r->groups = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->groups);
     }
     if (r == NULL || r->groups == NULL) {
         return KL_NO_MEMORY;
     }
     if (req->member[0] == '\0') {
-        return kl_metadata_list(call, KL_ITEM_PRINCIPAL_GROUP,
-                                &kluis__item__principal_group__descriptor, req->page_size,
-                                req->page_token, add_group, r, &r->next_page_token);
+        return kl_metadata_page(call, KL_ITEM_PRINCIPAL_GROUP, NULL, req->page_size,
+                                req->page_token, add_group, call, &r->next_page_token);
     }
     st = member_of(call, req->member, &member);
-    st = st == KL_OK ? list_memberships(&p, ((const Kluis__Item__Principal *)member.value)->id,
-                                        req->page_size, req->page_token, &r->next_page_token)
-                     : st;
-    kl_metadata_end(&member);
-    return st;
+    return st == KL_OK ? list_memberships(&p, ((const Kluis__Item__Principal *)member.value)->id,
+                                          req->page_size, req->page_token, &r->next_page_token)
+                       : st;
 }
 
 static enum kl_status add_member_id(struct kl_call *call, const char *id)
 {
     Kluis__V1__PrincipalGroupListMembersResponse *r = (void *)call->response;
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL, id,
-                                         &kluis__item__principal__descriptor, &e);
+    struct kl_arena scratch; /* A principal with certificates is much larger than its message. */
+    enum kl_status st;
 
-    if (st == KL_OK && e.record != NULL) {
-        st = member_message((const void *)e.value, &r->members[r->n_members]);
-        r->n_members += r->members[r->n_members] != NULL;
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(&call->read->view, &scratch, KL_ITEM_PRINCIPAL, id, &e);
+    if (e.value != NULL) {
+        r->members[r->n_members++] = member_message(call->arena, e.value);
     }
-    kl_metadata_end(&e);
+    kl_arena_done(&scratch);
     return st;
 }
 
@@ -463,12 +393,10 @@ static enum kl_status add_if_member(struct kl_call *call, const char *group_id, 
     struct kl_metadata_entry e;
     bool yes = false;
     enum kl_status st = member_of(call, who, &e);
-    const Kluis__Item__Principal *p = (const void *)e.value;
+    const Kluis__Item__Principal *p = e.value;
 
     st = st == KL_OK ? is_member(call, group_id, p->id, &yes) : st;
-    st = st == KL_OK && yes ? add_member_id(call, p->id) : st;
-    kl_metadata_end(&e);
-    return st;
+    return st == KL_OK && yes ? add_member_id(call, p->id) : st;
 }
 
 enum kl_status kl_plan_principal_group_list_members(struct kl_call *call, struct kl_plan *plan)
@@ -481,7 +409,7 @@ enum kl_status kl_plan_principal_group_list_members(struct kl_call *call, struct
 
     plan->step = KL_STEP_REPLY;
     if (r != NULL) {
-        r->members = kl_calloc(KL_PAGE_MAX, sizeof *r->members);
+        r->members = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->members);
     }
     if (r == NULL || r->members == NULL) {
         return KL_NO_MEMORY;
@@ -492,7 +420,6 @@ enum kl_status kl_plan_principal_group_list_members(struct kl_call *call, struct
                                     : list_memberships(&p, group_in(&group)->id, req->page_size,
                                                        req->page_token, &r->next_page_token);
     }
-    kl_metadata_end(&group);
     return st;
 }
 
@@ -510,7 +437,7 @@ static enum kl_status fill_add(struct kl_call *call, struct kl_changes *changes,
                                const struct kl_metadata_entry *member)
 {
     static const char taken[] = "the principal is already a member of this group";
-    const Kluis__Item__Principal *p = (const void *)member->value;
+    const Kluis__Item__Principal *p = member->value;
     Kluis__Item__Membership value = KLUIS__ITEM__MEMBERSHIP__INIT;
     char name[MEMBERSHIP_NAME_SIZE];
     size_t groups_n = 0;
@@ -540,7 +467,7 @@ static enum kl_status fill_remove(struct kl_call *call, struct kl_changes *chang
                                   const Kluis__Item__PrincipalGroup *group,
                                   const struct kl_metadata_entry *member)
 {
-    const Kluis__Item__Principal *p = (const void *)member->value;
+    const Kluis__Item__Principal *p = member->value;
     enum kl_status st = drop_membership(call, changes, group->id, p->id);
 
     return st == KL_OK && kl_changes_count(changes) == 0
@@ -553,11 +480,10 @@ static enum kl_status respond_membership(struct kl_call *call,
                                          const Kluis__Item__PrincipalGroup *group,
                                          uint64_t created_ms, const Kluis__Item__Principal *member)
 {
-    Kluis__V1__PrincipalGroupMember *shown = NULL;
-    enum kl_status st = respond_group(call, group, created_ms);
+    Kluis__V1__PrincipalGroupMember *shown = member_message(call->arena, member);
+    const enum kl_status st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "member", shown);
 
-    st = st == KL_OK ? member_message(member, &shown) : st;
-    return respond(call, st, "member", shown);
+    return st == KL_OK ? respond_group(call, group, created_ms) : st;
 }
 
 static enum kl_status plan_membership(struct kl_call *call, bool add, struct kl_plan *plan)
@@ -571,7 +497,7 @@ static enum kl_status plan_membership(struct kl_call *call, bool add, struct kl_
 
     st = st == KL_OK ? member_of(call, req->member, &member) : st;
     if (st == KL_OK && !retry) {
-        st = kl_changes_new(call->entropy, &changes);
+        st = kl_call_changes(call, &changes);
         st = st == KL_OK ? (add ? fill_add : fill_remove)(call, changes, group_in(&group), &member)
                          : st;
     }
@@ -580,11 +506,12 @@ static enum kl_status plan_membership(struct kl_call *call, bool add, struct kl_
         const Kluis__Item__PrincipalGroup now =
             retry ? *group_in(&group) : put_count(changes, &group, add ? had + 1 : had - 1);
 
-        st = respond_membership(call, &now, group.record->created_ms, (const void *)member.value);
+        st = respond_membership(call, &now, group.record->created_ms, member.value);
     }
-    kl_metadata_end(&member);
-    kl_metadata_end(&group);
-    return retry ? answer_retry(call, plan) : finish(call, st, changes, plan);
+    if (retry) {
+        return answer_retry(call, plan);
+    }
+    return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
 }
 
 enum kl_status kl_plan_principal_group_add_member(struct kl_call *call, struct kl_plan *plan)
@@ -611,14 +538,15 @@ struct sweep {
 static bool leave_group(void *arg, const char *group_id)
 {
     struct sweep *s = arg;
+    const struct kl_arena_mark mark = kl_arena_mark(s->call->arena);
     struct kl_metadata_entry group;
 
-    s->st = read_group(s->call, group_id, &group);
+    s->st = kl_read_metadata(s->call, KL_ITEM_PRINCIPAL_GROUP, group_id, &group);
     if (s->st == KL_OK && group.record != NULL) {
         (void)put_count(s->changes, &group, group_in(&group)->members - 1);
     }
     s->st = s->st == KL_OK ? drop_membership(s->call, s->changes, group_id, s->id) : s->st;
-    kl_metadata_end(&group);
+    kl_arena_rewind(s->call->arena, mark);
     return s->st == KL_OK;
 }
 
@@ -639,15 +567,6 @@ static bool drop_member(void *arg, const char *principal_id)
     return ++s->n < MEMBERS_AT_ONCE && s->st == KL_OK;
 }
 
-static enum kl_status members_dropped(struct kl_call *call, enum kl_status status,
-                                      struct kl_bytes packed, struct kl_plan *plan)
-{
-    enum kl_status st = kl_result_status(call, status, packed);
-
-    plan->step = KL_STEP_AGAIN;
-    return st == KL_CHANGED ? KL_OK : st;
-}
-
 /* Adds the deletion of a group that has no members left. */
 static enum kl_status fill_delete(struct kl_call *call, struct kl_changes *changes,
                                   const struct kl_metadata_entry *e)
@@ -656,10 +575,10 @@ static enum kl_status fill_delete(struct kl_call *call, struct kl_changes *chang
     char item[KL_OBJECT_NAME_MAX + 1];
     enum kl_status st = kl_group_name_item(group->name, item);
 
-    st = st == KL_OK ? drop_item(call, changes, KL_ITEM_PRINCIPAL_NAME, item) : st;
+    st = st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_PRINCIPAL_NAME, item) : st;
     if (st == KL_OK && group->issuer[0] != '\0') {
         st = kl_group_value_item(group->issuer, group->claim_value, item);
-        st = st == KL_OK ? drop_item(call, changes, KL_ITEM_PRINCIPAL_NAME, item) : st;
+        st = st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_PRINCIPAL_NAME, item) : st;
     }
     kl_changes_delete(changes, e->record);
     st = st == KL_OK ? kl_drop_assignments(call, changes, group->id) : st;
@@ -671,17 +590,15 @@ static enum kl_status fill_delete(struct kl_call *call, struct kl_changes *chang
 enum kl_status kl_plan_principal_group_delete(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__PrincipalGroupDeleteRequest *req = (const void *)call->request;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     struct sweep s = {.call = call, .st = KL_OK};
     struct kl_metadata_entry e;
     enum kl_status st = group_of(call, req->group, &e);
 
     /* A retry must not touch a newer group with the same name. */
     if (kl_call_is_retry(call)) {
-        kl_metadata_end(&e);
         return answer_retry(call, plan);
     }
-    st = st == KL_OK ? kl_changes_new(call->entropy, &s.changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &s.changes) : st;
     if (st == KL_OK) {
         s.id = group_in(&e)->id;
         st = kl_memberships(&call->read->view, s.id, "", drop_member, &s);
@@ -689,15 +606,10 @@ enum kl_status kl_plan_principal_group_delete(struct kl_call *call, struct kl_pl
     }
     if (st == KL_OK && s.n != 0) {
         (void)put_count(s.changes, &e, group_in(&e)->members - s.n);
-        st = kl_changes_command(s.changes, &command);
-        st = st == KL_OK ? kl_plan_propose(call, &command, true, members_dropped, plan) : st;
-        kl_changes_free(s.changes);
-    } else {
-        st = st == KL_OK ? fill_delete(call, s.changes, &e) : st;
-        st = finish(call, st, s.changes, plan);
+        return kl_propose_changes(call, s.changes, true, kl_item_step_done, plan);
     }
-    kl_metadata_end(&e);
-    return st;
+    st = st == KL_OK ? fill_delete(call, s.changes, &e) : st;
+    return st == KL_OK ? kl_plan_metadata_changes(call, s.changes, plan) : st;
 }
 
 /* ---- groups in other services ---- */
@@ -707,12 +619,12 @@ enum kl_status kl_assignee_of(struct kl_call *call, const char *field, const cha
 {
     struct kl_metadata_entry principal = {NULL, NULL};
     struct kl_metadata_entry group;
-    enum kl_status st = kl_principal_group_find(&call->read->view, who, &group);
+    enum kl_status st = kl_principal_group_find(&call->read->view, call->arena, who, &group);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", who);
     /* A group's id always means the group, even if a user has that id as its name. */
     if (st == KL_OK && (group.record == NULL || kl_subscription_check(who, NULL) != KL_OK)) {
-        st = kl_principal_find(&call->read->view, who, &principal);
+        st = kl_principal_lookup(&call->read->view, call->arena, who, &principal);
     }
     if (st == KL_OK && principal.record != NULL && group.record != NULL) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, field,
@@ -726,8 +638,6 @@ enum kl_status kl_assignee_of(struct kl_call *call, const char *field, const cha
                        group.record != NULL ? group_in(&group)->id
                                             : ((Kluis__Item__Principal *)principal.value)->id);
     }
-    kl_metadata_end(&principal);
-    kl_metadata_end(&group);
     return st;
 }
 
@@ -736,7 +646,7 @@ enum kl_status kl_whoami_access(struct kl_call *call, Kluis__V1__WhoamiResponse 
     const struct kl_who *who = call->who;
     enum kl_status st = kl_assignments_message(call, who->id, &r->n_assignments, &r->assignments);
 
-    r->groups = kl_calloc(who->groups_n + 1, sizeof *r->groups);
+    r->groups = kl_arena_array(call->arena, who->groups_n, sizeof *r->groups);
     st = st == KL_OK && r->groups == NULL ? KL_NO_MEMORY : st;
     for (size_t i = 0; st == KL_OK && i < who->groups_n; i++) {
         const char *id = who->groups[i]->id;

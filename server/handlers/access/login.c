@@ -13,15 +13,6 @@
 
 #include <stdio.h>
 
-/* Returns a new, empty response. A call that is planned again must not keep what its earlier
- * attempt wrote. */
-static void *new_response(struct kl_call *call)
-{
-    kl_pb_wipe_free(call->response, &kl_pb_allocator);
-    call->response = NULL;
-    return kl_response(call);
-}
-
 /* ---- login throttling ---- */
 
 /* Returns the bytes that identify the client secret or certificate of a login, or no bytes. Every
@@ -44,13 +35,14 @@ enum kl_status kl_login_may_try(struct kl_login_throttle *throttle, struct kl_ca
     const uint64_t now_ms = call->clock->mono_us(call->clock->ctx) / 1000;
     const struct kl_login_attempt attempt = {name, call->remote, credential_of(call)};
     const uint32_t wait_ms = throttle == NULL ? 0 : kl_login_wait_ms(throttle, &attempt, now_ms);
-    char limit[80];
+    char explanation[80];
 
     if (wait_ms == 0) {
         return KL_OK;
     }
-    (void)snprintf(limit, sizeof limit, KL_LOGIN_WAIT "%u s", (unsigned)((wait_ms + 999) / 1000));
-    return kl_call_field(call, KL_EXHAUSTED, field, limit);
+    (void)snprintf(explanation, sizeof explanation, KL_LOGIN_WAIT "%u s",
+                   (unsigned)((wait_ms + 999) / 1000));
+    return kl_call_field(call, KL_EXHAUSTED, field, explanation);
 }
 
 void kl_login_tried(struct kl_login_throttle *throttle, const struct kl_call *call,
@@ -181,28 +173,28 @@ static enum kl_status check_proof(struct kl_call *call, const Kluis__V1__TokenRe
     return check_people(call, req, which > 3);
 }
 
-static enum kl_status put_text(struct kl_buf *token, char **slot)
+enum kl_status kl_take_text(struct kl_arena *arena, struct kl_buf *text, char **slot)
 {
-    enum kl_status st = kl_buf_put(token, "", 1);
+    const enum kl_status st = kl_buf_put_u8(text, 0);
 
-    st = st == KL_OK ? kl_pb_string(slot, (const char *)token->ptr) : st;
-    kl_buf_wipe(token);
+    *slot = kl_arena_text(arena, st == KL_OK ? (const char *)text->ptr : "");
+    kl_buf_wipe(text);
     return st;
 }
 
 /* Adds the ID token and the refresh token that an application receives when a user logs in through
  * it. */
-static enum kl_status add_later(const Kluis__V1__TokenRequest *req, const struct kl_login *l,
-                                const struct kl_session *s, struct kl_changes *changes,
-                                Kluis__V1__TokenResponse *r)
+static enum kl_status add_user_tokens(const Kluis__V1__TokenRequest *req, const struct kl_login *l,
+                                      const struct kl_session *s, struct kl_changes *changes,
+                                      Kluis__V1__TokenResponse *r)
 {
     struct kl_buf id = KL_BUF(KL_TOKEN_MAX);
     struct kl_buf later = KL_BUF(KL_TOKEN_MAX);
     enum kl_status st = kl_login_id_token(l, s, req->app, req->issuer, &id);
 
-    st = st == KL_OK ? put_text(&id, &r->id_token) : st;
+    st = st == KL_OK ? kl_take_text(l->arena, &id, &r->id_token) : st;
     st = st == KL_OK ? kl_login_refresh_token(l, s, req->app, changes, &later) : st;
-    st = st == KL_OK ? put_text(&later, &r->refresh_token) : st;
+    st = st == KL_OK ? kl_take_text(l->arena, &later, &r->refresh_token) : st;
     kl_buf_wipe(&id);
     kl_buf_wipe(&later);
     return st;
@@ -212,48 +204,49 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
                               const struct kl_session *s, struct kl_changes *changes)
 {
     const Kluis__V1__TokenRequest *req = (const void *)call->request;
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)s->who.value;
+    const Kluis__Item__Principal *p = s->who.value;
     const char *asked =
         req->audience_is_default && s->audience[0] != '\0' ? s->audience : req->audience;
     char audience[KL_AUDIENCE_MAX];
-    Kluis__V1__TokenResponse *r = new_response(call);
+    Kluis__V1__TokenResponse *r = kl_response(call);
     struct kl_buf token = KL_BUF(KL_TOKEN_MAX);
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : KL_OK;
+    enum kl_status st;
 
-    if (st == KL_OK && s->device != KL_DEVICE_NONE) {
-        return kl_pb_string(&r->device, s->device == KL_DEVICE_PENDING ? "pending" : "expired");
+    if (r == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (s->device != KL_DEVICE_NONE) {
+        r->device =
+            kl_arena_text(call->arena, s->device == KL_DEVICE_PENDING ? "pending" : "expired");
+        /* The throttle would take an empty field for a completed login. */
+        return call->arena->no_memory ? KL_NO_MEMORY : KL_OK;
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s",
                    p->app_id[0] == '\0' ? p->name : p->app_id);
-    st = st == KL_OK ? read_audience(call, asked, audience) : st;
+    st = read_audience(call, asked, audience);
     st = st == KL_OK ? kl_login_token(l, s, audience, &token, &r->expires_ms) : st;
-    st = st == KL_OK ? put_text(&token, &r->access_token) : st;
+    st = st == KL_OK ? kl_take_text(l->arena, &token, &r->access_token) : st;
     st = st == KL_OK && s->credential_id[0] != '\0' && req->app[0] != '\0'
-             ? add_later(req, l, s, changes, r)
+             ? add_user_tokens(req, l, s, changes, r)
              : st;
     if (st == KL_UNAVAILABLE) {
         st = kl_call_field(call, st, "client_id",
                            "the token signing key is still being created; try again shortly");
     }
-    st = st == KL_OK ? kl_pb_string(&r->principal_id, p->id) : st;
-    st = st == KL_OK ? kl_pb_string(&r->name, p->name) : st;
-    st = st == KL_OK ? kl_pb_string(&r->tenant, l->ids.tenant) : st;
+    r->principal_id = kl_arena_text(call->arena, p->id);
+    r->name = kl_arena_text(call->arena, p->name);
+    r->tenant = kl_arena_text(call->arena, l->ids.tenant);
     kl_buf_wipe(&token);
     return st;
 }
 
-enum kl_status kl_login_finish(struct kl_call *call, struct kl_changes *changes, enum kl_status st,
+enum kl_status kl_login_finish(struct kl_call *call, struct kl_changes *changes,
                                struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK && kl_changes_count(changes) != 0) {
-        st = kl_changes_command(changes, &command);
-        st = st == KL_OK ? kl_plan_propose(call, &command, true, kl_item_done, plan) : st;
-    }
-    kl_changes_free(changes);
-    return st;
+    return kl_changes_count(changes) == 0
+               ? KL_OK
+               : kl_propose_changes(call, changes, true, kl_item_done, plan);
 }
 
 enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *l, struct kl_changes **changes)
@@ -261,6 +254,7 @@ enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *l, struct k
     enum kl_status st;
 
     *l = (struct kl_login){.view = &call->read->view,
+                           .arena = call->arena,
                            .ring = call->keyring,
                            .entropy = call->entropy,
                            .now_ms = call->time_ms,
@@ -269,7 +263,7 @@ enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *l, struct k
                            .emergency = call->stale};
     /* Every expiry depends on the cluster time, which is unknown just after a start. */
     st = l->now_ms == 0 ? KL_UNAVAILABLE : kl_cluster_ids(&call->read->view, &l->ids);
-    return st == KL_OK ? kl_changes_new(call->entropy, changes) : st;
+    return st == KL_OK ? kl_call_changes(call, changes) : st;
 }
 
 void kl_login_note_duplicate(struct kl_call *call, const struct kl_session *session)
@@ -333,8 +327,7 @@ static enum kl_status log_in(struct kl_call *call, const struct kl_proof *proof,
         st = needs_leader(call, field_of(proof));
     }
     st = st == KL_OK ? respond(call, &l, &session, changes) : st;
-    kl_metadata_end(&session.who);
-    return kl_login_finish(call, changes, st, plan);
+    return st == KL_OK ? kl_login_finish(call, changes, plan) : st;
 }
 
 /* The throttling name under which requests for a device code are counted against their address. */
@@ -342,7 +335,7 @@ static const char device_code_name[] = "a device code";
 
 /* Counts a completed device login as a successful attempt for its address. A user has approved it,
  * so it was no abuse, and many users may share one address. */
-static void device_came_back(struct kl_call *call, enum kl_status status)
+static void count_device_login(struct kl_call *call, enum kl_status status)
 {
     const Kluis__V1__TokenRequest *req = (const void *)call->request;
     const Kluis__V1__TokenResponse *r = (const void *)call->response;
@@ -375,7 +368,7 @@ enum kl_status kl_plan_identity_token(struct kl_call *call, struct kl_plan *plan
     }
     st = log_in(call, &proof, plan);
     if (later) {
-        device_came_back(call, st);
+        count_device_login(call, st);
     } else if (guessable) {
         tried(call, name, st);
     } else if (st == KL_UNAUTHENTICATED) {
@@ -436,7 +429,7 @@ enum kl_status kl_login_give_code(const struct kl_login *l, const struct kl_sess
     struct kl_buf code = KL_BUF(KL_TOKEN_MAX);
     enum kl_status st = kl_login_code(l, s, what, changes, &code);
 
-    st = st == KL_OK ? put_text(&code, slot) : st;
+    st = st == KL_OK ? kl_take_text(l->arena, &code, slot) : st;
     kl_buf_wipe(&code);
     return st;
 }
@@ -454,7 +447,7 @@ static enum kl_status authorize(struct kl_call *call, const Kluis__V1__Authorize
 {
     const struct kl_proof proof = {
         .secret = "", .password = req->password, .assertion = "", .client_id = req->name};
-    Kluis__V1__AuthorizeResponse *r = new_response(call);
+    Kluis__V1__AuthorizeResponse *r = kl_response(call);
     struct kl_session session = {.device = KL_DEVICE_NONE};
     struct kl_changes *changes = NULL;
     struct kl_login l;
@@ -476,10 +469,8 @@ static enum kl_status authorize(struct kl_call *call, const Kluis__V1__Authorize
         if (st == KL_OK) {
             kl_device_allow(&pending, &session, changes);
         }
-        kl_metadata_end(&pending);
     }
-    kl_metadata_end(&session.who);
-    return kl_login_finish(call, changes, st, plan);
+    return st == KL_OK ? kl_login_finish(call, changes, plan) : st;
 }
 
 enum kl_status kl_plan_identity_authorize(struct kl_call *call, struct kl_plan *plan)
@@ -505,7 +496,7 @@ enum kl_status kl_plan_identity_authorize(struct kl_call *call, struct kl_plan *
 enum kl_status kl_plan_identity_device_code(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__DeviceCodeRequest *req = (const void *)call->request;
-    Kluis__V1__DeviceCodeResponse *r = new_response(call);
+    Kluis__V1__DeviceCodeResponse *r = kl_response(call);
     char user_code[KL_USER_CODE_LEN + 2] = "";
     struct kl_buf device_code = KL_BUF(KL_TOKEN_MAX);
     struct kl_changes *changes = NULL;
@@ -532,10 +523,10 @@ enum kl_status kl_plan_identity_device_code(struct kl_call *call, struct kl_plan
         st = kl_call_field(call, st, "app",
                            "the limit of 1000 pending device logins is reached; try again later");
     }
-    st = st == KL_OK ? put_text(&device_code, &r->device_code) : st;
-    st = st == KL_OK ? kl_pb_string(&r->user_code, user_code) : st;
+    st = st == KL_OK ? kl_take_text(call->arena, &device_code, &r->device_code) : st;
+    r->user_code = kl_arena_text(call->arena, user_code);
     kl_buf_wipe(&device_code);
-    return kl_login_finish(call, changes, st, plan);
+    return st == KL_OK ? kl_login_finish(call, changes, plan) : st;
 }
 
 enum kl_status kl_login_find_device(struct kl_call *call, const struct kl_login *l,
@@ -566,63 +557,45 @@ enum kl_status kl_plan_identity_find_device_code(struct kl_call *call, struct kl
     if (st == KL_OK) {
         const Kluis__Item__Device *d = ((const Kluis__Item__Assertion *)e.value)->device;
 
-        st = kl_pb_string(&r->app, d->app);
-        st = st == KL_OK ? kl_pb_string(&r->address, d->address) : st;
+        r->app = kl_arena_text(call->arena, d->app);
+        r->address = kl_arena_text(call->arena, d->address);
     }
-    kl_metadata_end(&e);
-    kl_changes_free(changes);
     return st;
 }
 
 /* ---- public keys that verify tokens ---- */
 
-struct shown_keys {
-    Kluis__V1__KeysResponse *r;
-    enum kl_status st;
-};
-
-static bool show_key(void *arg, const Kluis__Store__ItemRecord *record)
+static bool show_key(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct shown_keys *k = arg;
-    Kluis__Item__ClusterKey *key;
-    Kluis__V1__SigningKey *one;
+    const Kluis__Item__ClusterKey *key = value;
+    const struct kl_call *call = arg;
+    Kluis__V1__KeysResponse *r = (void *)call->response;
+    Kluis__V1__SigningKey *to = r->keys[r->n_keys++];
 
-    if (strncmp(record->name, "sign/", 5) != 0) {
-        return true;
-    }
-    key = kluis__item__cluster_key__unpack(&kl_pb_allocator, record->value.len, record->value.data);
-    one = kl_pb_new(&kluis__v1__signing_key__descriptor);
-    k->st = key == NULL || one == NULL ? KL_NO_MEMORY : kl_pb_string(&one->kid, record->name + 5);
-    k->st = k->st == KL_OK ? kl_pb_copy(&one->public_key,
-                                        kl_bytes_of(key->public_key.data, key->public_key.len))
-                           : k->st;
-    if (one != NULL) {
-        k->r->keys[k->r->n_keys++] = one;
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)key, &kl_pb_allocator);
-    return k->st == KL_OK && k->r->n_keys < KL_JWKS_KEYS_MAX;
+    to->kid = kl_arena_text(call->arena, record->name + strlen("sign/"));
+    to->public_key = kl_arena_bytes(call->arena, kl_pb_view(key->public_key));
+    return r->n_keys < KL_JWKS_KEYS_MAX;
 }
 
 enum kl_status kl_plan_identity_keys(struct kl_call *call, struct kl_plan *plan)
 {
-    struct shown_keys k = {kl_response(call), KL_OK};
-    enum kl_status st = KL_NO_MEMORY;
+    Kluis__V1__KeysResponse *r = kl_response(call);
 
     plan->step = KL_STEP_REPLY;
-    if (k.r != NULL) {
-        k.r->keys = kl_calloc(KL_JWKS_KEYS_MAX, sizeof *k.r->keys);
-        st = k.r->keys == NULL ? KL_NO_MEMORY : KL_OK;
+    if (r != NULL) {
+        r->keys =
+            kl_arena_messages(call->arena, &kluis__v1__signing_key__descriptor, KL_JWKS_KEYS_MAX);
     }
-    st = st == KL_OK ? kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_KEY, "sign/",
-                                     show_key, &k)
-                     : st;
-    return st == KL_OK ? k.st : st;
+    if (r == NULL || r->keys == NULL) {
+        return KL_NO_MEMORY;
+    }
+    return kl_item_scan(&call->read->view, kl_metadata_id(), KL_ITEM_KEY, "sign/", show_key, call);
 }
 
 /* ---- Whoami ---- */
 
 /* Writes the permissions as a comma-separated list of names, as in the configuration file. */
-static enum kl_status put_permissions(uint64_t permission_mask, char **slot)
+static enum kl_status put_permissions(struct kl_arena *arena, uint64_t permission_mask, char **slot)
 {
     struct kl_buf text = KL_BUF(4096);
     enum kl_status st = KL_OK;
@@ -633,8 +606,7 @@ static enum kl_status put_permissions(uint64_t permission_mask, char **slot)
                                kl_permission_name((enum kl_permission)i));
         }
     }
-    st = st == KL_OK ? kl_buf_put(&text, "", 1) : st;
-    st = st == KL_OK ? kl_pb_string(slot, (const char *)text.ptr) : st;
+    st = st == KL_OK ? kl_take_text(arena, &text, slot) : st;
     kl_buf_wipe(&text);
     return st;
 }
@@ -646,15 +618,17 @@ enum kl_status kl_plan_identity_whoami(struct kl_call *call, struct kl_plan *pla
     enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_add_tenant(call, &r->tenant);
 
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK && who == NULL) {
-        st = kl_pb_string(&r->kind, "token");
-        st = st == KL_OK ? kl_pb_string(&r->name, call->principal->name) : st;
-        return st == KL_OK ? put_permissions(call->principal->permission_mask, &r->rights) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_OK ? kl_pb_string(&r->kind, who->kind == KL_PRINCIPAL_USER ? "user" : "service")
-                     : st;
-    st = st == KL_OK ? kl_pb_string(&r->principal_id, who->id) : st;
-    st = st == KL_OK ? kl_pb_string(&r->name, who->name) : st;
+    if (who == NULL) {
+        r->kind = kl_arena_text(call->arena, "token");
+        r->name = kl_arena_text(call->arena, call->principal->name);
+        return put_permissions(call->arena, call->principal->permission_mask, &r->rights);
+    }
+    r->kind = kl_arena_text(call->arena, who->kind == KL_PRINCIPAL_USER ? "user" : "service");
+    r->principal_id = kl_arena_text(call->arena, who->id);
+    r->name = kl_arena_text(call->arena, who->name);
     r->expires_ms = call->token_expires_ms;
-    return st == KL_OK ? kl_whoami_access(call, r) : st;
+    return kl_whoami_access(call, r);
 }

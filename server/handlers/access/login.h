@@ -20,10 +20,13 @@ void kl_login_note_duplicate(struct kl_call *call, const struct kl_session *sess
 /* Initialises the login context from the call. Pass *changes to kl_login_finish() afterwards. */
 KL_MUST_USE enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *login,
                                           struct kl_changes **changes);
-/* Proposes the login's changes, if there are any, and frees them. A single-use credential is spent
- * when that entry is applied, so only the first of two concurrent logins with it succeeds. */
+/* Proposes the login's changes, if there are any. A single-use credential is spent when that entry
+ * is applied, so only the first of two concurrent logins with it succeeds. */
 KL_MUST_USE enum kl_status kl_login_finish(struct kl_call *call, struct kl_changes *changes,
-                                           enum kl_status st, struct kl_plan *plan);
+                                           struct kl_plan *plan);
+
+/* Moves a buffer's text, which has no NUL yet, into a string field, and wipes the buffer. */
+KL_MUST_USE enum kl_status kl_take_text(struct kl_arena *arena, struct kl_buf *text, char **slot);
 
 /* Checks the parameters of an authorization request, and records the invalid field. */
 KL_MUST_USE enum kl_status kl_login_check_code_for(struct kl_call *call,
@@ -34,8 +37,7 @@ KL_MUST_USE enum kl_status kl_login_give_code(const struct kl_login *login,
                                               const struct kl_code_for *what,
                                               struct kl_changes *changes, char **slot);
 
-/* Works like kl_device_find(), but throttles wrong codes and explains a failure. *out must be
- * empty. */
+/* Works like kl_device_find(), but throttles wrong codes and explains a failure. */
 KL_MUST_USE enum kl_status kl_login_find_device(struct kl_call *call, const struct kl_login *login,
                                                 const char *user_code,
                                                 struct kl_metadata_entry *out);

@@ -6,7 +6,7 @@
 #include "server/handlers/access/orphans.h"
 
 #include "server/handlers/access/principals.h"
-#include "server/raft/group/assignment_index.h"
+#include "server/handlers/access/roles.h"
 
 #include <stdio.h>
 
@@ -17,7 +17,6 @@ enum { AT_ONCE = 1000 }; /* the number of deletions that fit into one command */
 struct orphans {
     struct kl_realm at; /* A resource group, or a vault of which only the name is set. */
     struct kl_changes *changes;
-    enum kl_status st;
 };
 
 static bool is_orphan(const struct orphans *o, const struct kl_realm *place)
@@ -27,22 +26,16 @@ static bool is_orphan(const struct orphans *o, const struct kl_realm *place)
                : kl_realm_within(place, &o->at);
 }
 
-static bool visit_orphan(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_orphan(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    Kluis__Item__RoleAssignment *a = kluis__item__role_assignment__unpack(
-        &kl_pb_allocator, record->value.len, record->value.data);
+    const Kluis__Item__RoleAssignment *a = value;
     struct orphans *o = arg;
     struct kl_realm place;
-    const char *limit;
+    const char *explanation;
 
-    if (a == NULL) {
-        o->st = KL_NO_MEMORY;
-        return false;
-    }
-    if (kl_realm_parse(a->scope, &place, &limit) == KL_OK && is_orphan(o, &place)) {
+    if (kl_realm_parse(a->scope, &place, &explanation) == KL_OK && is_orphan(o, &place)) {
         kl_changes_delete(o->changes, record);
     }
-    kl_pb_wipe_free(&a->base, &kl_pb_allocator);
     return kl_changes_count(o->changes) < AT_ONCE;
 }
 
@@ -70,41 +63,35 @@ static enum kl_status unassigned(struct kl_call *call, enum kl_status status,
 }
 
 /* Adds the deletion of up to AT_ONCE assignments to o->changes. */
-static enum kl_status gather(struct kl_call *call, struct orphans *o)
+static enum kl_status drop_orphans(struct kl_call *call, struct orphans *o)
 {
     const bool vault = o->at.depth == KL_AT_VAULT;
-    const enum kl_status st = kl_assignment_candidates(
-        call->read, vault ? KL_ASSIGNMENT_VAULT : KL_ASSIGNMENT_RESOURCE_GROUP,
-        vault ? o->at.vault : o->at.group, visit_orphan, o);
 
-    return st == KL_OK ? o->st : st;
+    return kl_assignment_scan(call->read,
+                              vault ? KL_ASSIGNMENT_VAULT : KL_ASSIGNMENT_RESOURCE_GROUP,
+                              vault ? o->at.vault : o->at.group, visit_orphan, o);
 }
 
 /* Proposes the changes, waits until every node has applied them, and plans the call again. */
 static enum kl_status plan_unassign(struct kl_call *call, struct kl_changes *changes,
                                     struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    enum kl_status st = kl_changes_command(changes, &command);
-
-    return st == KL_OK ? kl_plan_propose(call, &command, true, unassigned, plan) : st;
+    return kl_propose_changes(call, changes, true, unassigned, plan);
 }
 
 enum kl_status kl_plan_vault_unassign(struct kl_call *call, const char *vault, bool *none,
                                       struct kl_plan *plan)
 {
-    struct orphans o = {.at = {.depth = KL_AT_VAULT}, .st = KL_OK};
-    enum kl_status st = kl_changes_new(call->entropy, &o.changes);
+    struct orphans o = {.at = {.depth = KL_AT_VAULT}};
+    enum kl_status st = kl_call_changes(call, &o.changes);
 
     if (st != KL_OK) {
         return st;
     }
     kl_name_fold(vault, o.at.vault, sizeof o.at.vault);
-    st = gather(call, &o);
+    st = drop_orphans(call, &o);
     *none = kl_changes_count(o.changes) == 0;
-    st = st == KL_OK && !*none ? plan_unassign(call, o.changes, plan) : st;
-    kl_changes_free(o.changes);
-    return st;
+    return st == KL_OK && !*none ? plan_unassign(call, o.changes, plan) : st;
 }
 
 /* ---- resource groups ---- */
@@ -120,28 +107,12 @@ struct removal {
     uint64_t since_ms; /* The cluster time before the first group was asked. */
 };
 
-static void removal_free(void *arg)
-{
-    struct removal *r = arg;
-
-    kl_changes_free(r->changes);
-    kl_changes_free(r->record_only);
-    kl_free(r);
-}
-
 static enum kl_status plan_round(struct kl_call *call, struct kl_plan *plan)
 {
-    struct removal *r = call->state;
-    struct kl_changes *changes = r->changes;
+    const struct removal *r = call->state;
 
-    if (!r->last) {
-        return plan_unassign(call, changes, plan);
-    }
-    if (kl_response(call) == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->changes = NULL;
-    return kl_plan_changes(call, changes, plan);
+    return r->last ? kl_plan_metadata_changes(call, r->changes, plan)
+                   : plan_unassign(call, r->changes, plan);
 }
 
 static const char not_kept[] = "no resource group with this name is stored";
@@ -150,14 +121,11 @@ static const char not_kept[] = "no resource group with this name is stored";
  * still uses the group's name. */
 static enum kl_status plan_record_only(struct kl_call *call, struct kl_plan *plan)
 {
-    struct removal *r = call->state;
+    const struct removal *r = call->state;
 
-    kl_changes_free(r->changes);
-    r->changes = r->record_only;
-    r->record_only = NULL;
-    r->last = true;
-    return kl_changes_count(r->changes) == 0 ? kl_call_field(call, KL_NOT_FOUND, "name", not_kept)
-                                             : plan_round(call, plan);
+    return kl_changes_count(r->record_only) == 0
+               ? kl_call_field(call, KL_NOT_FOUND, "name", not_kept)
+               : kl_plan_metadata_changes(call, r->record_only, plan);
 }
 
 /*
@@ -197,14 +165,13 @@ static enum kl_status fill_round(struct kl_call *call, const char *item, struct 
 {
     const Kluis__V1__SubscriptionDeleteGroupRequest *req = (const void *)call->request;
     Kluis__Item__ResourceGroup group = KLUIS__ITEM__RESOURCE_GROUP__INIT;
-    struct orphans o = {.at = {.depth = KL_AT_GROUP}, .changes = r->changes, .st = KL_OK};
+    struct orphans o = {.at = {.depth = KL_AT_GROUP}, .changes = r->changes};
     struct kl_metadata_entry old;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_RESOURCE_GROUP, item,
-                                         &kluis__item__resource_group__descriptor, &old);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_RESOURCE_GROUP, item, &old);
 
     kl_name_fold(req->subscription, o.at.subscription, sizeof o.at.subscription);
     kl_name_fold(req->name, o.at.group, sizeof o.at.group);
-    st = st == KL_OK ? gather(call, &o) : st;
+    st = st == KL_OK ? drop_orphans(call, &o) : st;
     r->last = kl_changes_count(r->changes) == 0;
     if (st == KL_OK && old.record != NULL) {
         kl_changes_delete(r->record_only, old.record);
@@ -218,23 +185,21 @@ static enum kl_status fill_round(struct kl_call *call, const char *item, struct 
         group.name = req->name;
         kl_changes_put(r->changes, KL_ITEM_RESOURCE_GROUP, item, NULL, &group.base);
     }
-    kl_metadata_end(&old);
     return st;
 }
 
 enum kl_status kl_plan_group_removal(struct kl_call *call, const char *item, struct kl_plan *plan)
 {
-    struct removal *r = kl_calloc(1, sizeof *r);
+    struct removal *r = kl_arena_alloc(call->arena, sizeof *r);
     enum kl_status st;
 
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
     call->state = r;
-    call->state_free = removal_free;
     r->since_ms = call->time_ms;
-    st = kl_changes_new(call->entropy, &r->changes);
-    st = st == KL_OK ? kl_changes_new(call->entropy, &r->record_only) : st;
+    st = kl_call_changes(call, &r->changes);
+    st = st == KL_OK ? kl_call_changes(call, &r->record_only) : st;
     /* A retry of a completed deletion changes nothing, because a new resource group may have the
      * name by now. */
     st = st == KL_OK && !kl_call_is_retry(call) ? fill_round(call, item, r) : st;

@@ -14,27 +14,28 @@
 #include <openssl/pem.h>
 #include <stdio.h>
 
-enum kl_status kl_credential_message(const Kluis__Item__Credential *from,
+enum kl_status kl_credential_message(struct kl_arena *arena, const Kluis__Item__Credential *from,
                                      Kluis__V1__Credential **out)
 {
     static const char *const kinds[] = {"", "secret", "certificate", "password"};
-    Kluis__V1__Credential *to = kl_pb_new(&kluis__v1__credential__descriptor);
     uint8_t digest[EVP_MAX_MD_SIZE];
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->id, from->id);
+    Kluis__V1__Credential *to = kl_arena_message(arena, &kluis__v1__credential__descriptor);
 
-    st = st == KL_OK ? kl_pb_string(&to->kind, kinds[from->kind <= 3 ? from->kind : 0]) : st;
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->hint, from->hint) : st;
-    if (st == KL_OK && from->kind == KL_CREDENTIAL_CERTIFICATE) {
-        st = EVP_Digest(from->verifier.data, from->verifier.len, digest, NULL, EVP_sha256(),
-                        NULL) == 1
-                 ? kl_pb_copy(&to->thumbprint, kl_bytes_of(digest, 32))
-                 : KL_CRYPTO;
+    if (to == NULL) {
+        return KL_NO_MEMORY;
     }
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
+    if (from->kind == KL_CREDENTIAL_CERTIFICATE) {
+        const struct kl_bytes der = kl_pb_view(from->verifier);
+
+        if (EVP_Digest(der.ptr, der.len, digest, NULL, EVP_sha256(), NULL) != 1) {
+            return KL_CRYPTO;
+        }
+        to->thumbprint = kl_arena_bytes(arena, kl_bytes_of(digest, 32));
     }
+    to->id = kl_arena_text(arena, from->id);
+    to->name = kl_arena_text(arena, from->name);
+    to->hint = kl_arena_text(arena, from->hint);
+    to->kind = kl_arena_text(arena, kinds[from->kind <= 3 ? from->kind : 0]);
     to->created_ms = from->created_ms;
     to->expires_ms = from->expires_ms;
     *out = to;
@@ -104,17 +105,15 @@ static enum kl_status check_repetition(struct kl_call *call, const char *princip
     bool same = false;
     uint32_t level = KL_LEVEL_1;
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL, principal_id,
-                                         &kluis__item__principal__descriptor, &e);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_PRINCIPAL, principal_id, &e);
 
-    p = (const Kluis__Item__Principal *)e.value;
+    p = e.value;
     for (size_t i = 0; st == KL_OK && p != NULL && i < p->n_credentials; i++) {
         if (strcmp(p->credentials[i]->id, made->id) == 0) {
             exists = true;
             same = kl_secret_digest_eq(kl_pb_view(p->credentials[i]->verifier), made->digest);
         }
     }
-    kl_metadata_end(&e);
     st = st == KL_OK ? kl_call_level(call, &level) : st;
     made->needs_seed = level >= KL_LEVEL_12 && !seeded && !done;
     if (st == KL_OK && (exists ? !(same && done) : done && !seeded && level >= KL_LEVEL_12)) {
@@ -170,8 +169,7 @@ enum kl_status kl_make_secret(struct kl_call *call, struct kl_changes *changes,
     kluis__item__credential__init(&made->credential);
     made->credential.id = made->id;
     made->credential.kind = KL_CREDENTIAL_SECRET;
-    /* The cast is safe: the name is only read for packing. */
-    made->credential.name = (char *)(uintptr_t)name;
+    made->credential.name = kl_pb_text(name);
     made->credential.created_ms = call->time_ms;
     made->credential.expires_ms = expires_ms;
     made->credential.hint = made->hint;
@@ -179,37 +177,23 @@ enum kl_status kl_make_secret(struct kl_call *call, struct kl_changes *changes,
     return st;
 }
 
-/* Plans the call again once the seed is stored. KL_CHANGED means that another attempt of the
- * request stored a seed first, or that the root key has changed. */
-static enum kl_status seed_stored(struct kl_call *call, enum kl_status status,
-                                  struct kl_bytes packed, struct kl_plan *plan)
-{
-    const enum kl_status st = kl_result_status(call, status, packed);
-
-    plan->step = st == KL_OK || st == KL_CHANGED ? KL_STEP_AGAIN : KL_STEP_REPLY;
-    return st == KL_CHANGED ? KL_OK : st;
-}
-
 enum kl_status kl_plan_with_secret(struct kl_call *call, struct kl_changes *changes,
                                    const struct kl_made_secret *made, struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     struct kl_changes *seed = NULL;
     char name[KL_OBJECT_NAME_MAX + 1];
     enum kl_status st;
 
     if (!made->needs_seed) {
-        return kl_plan_changes(call, changes, plan);
+        return kl_plan_metadata_changes(call, changes, plan);
     }
-    kl_changes_free(changes);
     st = seed_name(call, name);
-    st = st == KL_OK ? kl_changes_new(call->entropy, &seed) : st;
+    st = st == KL_OK ? kl_call_changes(call, &seed) : st;
     st = st == KL_OK ? kl_symmetric_key_add(seed, call->keyring, call->entropy, name, call->time_ms)
                      : st;
-    st = st == KL_OK ? kl_changes_command(seed, &command) : st;
-    st = st == KL_OK ? kl_plan_propose(call, &command, true, seed_stored, plan) : st;
-    kl_changes_free(seed);
-    return st;
+    /* The call is also planned again if another attempt of the request stored a seed first, or if
+     * the root key has changed. */
+    return st == KL_OK ? kl_propose_changes(call, seed, true, kl_item_step_done, plan) : st;
 }
 
 /* ---- adding and removing ---- */
@@ -247,16 +231,14 @@ static enum kl_status read_certificate(struct kl_call *call, ProtobufCBinaryData
 
 /* Adds the principal, with the new credential appended, to the changes, and fills in the
  * response. */
-static enum kl_status plan_with(struct kl_call *call, struct kl_changes *changes,
-                                const struct kl_metadata_entry *e,
-                                Kluis__Item__Credential *credential)
+static enum kl_status store_credential(struct kl_call *call, struct kl_changes *changes,
+                                       const struct kl_metadata_entry *e,
+                                       Kluis__Item__Credential *credential)
 {
-    const Kluis__Item__Principal *old = (const Kluis__Item__Principal *)e->value;
+    const Kluis__Item__Principal *old = e->value;
     Kluis__V1__PrincipalAddCredentialResponse *r = kl_response(call);
     Kluis__Item__Credential *all[KL_CREDENTIALS_MAX + 1];
     Kluis__Item__Principal now = *old;
-    Kluis__V1__Credential *shown = NULL;
-    Kluis__V1__Principal *principal = NULL;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : KL_OK;
 
     now.n_credentials = 0;
@@ -275,11 +257,8 @@ static enum kl_status plan_with(struct kl_call *call, struct kl_changes *changes
     all[now.n_credentials++] = credential;
     now.credentials = all;
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, old->id, e->record, &now.base);
-    st = st == KL_OK ? kl_credential_message(credential, &shown) : st;
-    st = st == KL_OK ? kl_respond(call, "credential", shown) : st;
-    st = st == KL_OK ? kl_principal_message(&now, e->record->created_ms, call->time_ms, &principal)
-                     : st;
-    return st == KL_OK ? kl_respond(call, "principal", principal) : st;
+    st = st == KL_OK ? kl_credential_message(call->arena, credential, &r->credential) : st;
+    return st == KL_OK ? kl_respond_principal(call, &now, e->record->created_ms) : st;
 }
 
 static enum kl_status add_certificate(struct kl_call *call, struct kl_changes *changes,
@@ -302,7 +281,7 @@ static enum kl_status add_certificate(struct kl_call *call, struct kl_changes *c
     credential.created_ms = call->time_ms;
     credential.expires_ms = expires_ms;
     credential.verifier = (ProtobufCBinaryData){n, der};
-    st = st == KL_OK ? plan_with(call, changes, e, &credential) : st;
+    st = st == KL_OK ? store_credential(call, changes, e, &credential) : st;
     OPENSSL_free(der);
     return st;
 }
@@ -311,15 +290,17 @@ static enum kl_status add_secret(struct kl_call *call, struct kl_changes *change
                                  const struct kl_metadata_entry *e, struct kl_made_secret *made)
 {
     const Kluis__V1__PrincipalAddCredentialRequest *req = (const void *)call->request;
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)e->value;
+    const Kluis__Item__Principal *p = e->value;
     Kluis__V1__PrincipalAddCredentialResponse *r = kl_response(call);
     enum kl_status st =
         r == NULL ? KL_NO_MEMORY
                   : kl_make_secret(call, changes, p->id, req->name, req->expires_ms, made);
 
-    st = st == KL_OK ? plan_with(call, changes, e, &made->credential) : st;
-    st = st == KL_OK ? kl_pb_string(&r->secret, made->text) : st;
-    return st;
+    if (st != KL_OK) {
+        return st;
+    }
+    r->secret = kl_arena_text(call->arena, made->text);
+    return store_credential(call, changes, e, &made->credential);
 }
 
 enum kl_status kl_plan_principal_add_credential(struct kl_call *call, struct kl_plan *plan)
@@ -339,18 +320,13 @@ enum kl_status kl_plan_principal_add_credential(struct kl_call *call, struct kl_
                            "only a service principal can have client secrets or certificates; a "
                            "user has a password");
     }
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     if (st == KL_OK) {
         st = req->certificate.len != 0 ? add_certificate(call, changes, &e)
                                        : add_secret(call, changes, &e, &made);
     }
-    if (st == KL_OK) {
-        st = kl_plan_with_secret(call, changes, &made, plan);
-    } else {
-        kl_changes_free(changes);
-    }
+    st = st == KL_OK ? kl_plan_with_secret(call, changes, &made, plan) : st;
     kl_wipe(&made, sizeof made);
-    kl_metadata_end(&e);
     return st;
 }
 
@@ -358,35 +334,29 @@ enum kl_status kl_plan_principal_remove_credential(struct kl_call *call, struct 
 {
     const Kluis__V1__PrincipalRemoveCredentialRequest *req = (const void *)call->request;
     Kluis__Item__Credential *left[KL_CREDENTIALS_MAX];
-    Kluis__V1__Principal *shown = NULL;
-    struct kl_changes *changes = NULL;
     Kluis__Item__Principal now;
     struct kl_metadata_entry e;
     size_t had = 0;
     enum kl_status st = kl_principal_of(call, "id", req->id, &e);
 
-    if (st == KL_OK) {
-        now = *(const Kluis__Item__Principal *)e.value;
-        had = now.n_credentials;
-        now.n_credentials = 0;
-        for (size_t i = 0; i < had && now.n_credentials < KL_CREDENTIALS_MAX; i++) {
-            if (strcasecmp(now.credentials[i]->id, req->credential_id) != 0) {
-                left[now.n_credentials++] = now.credentials[i];
-            }
-        }
-        now.credentials = left;
-        if (now.n_credentials == had && !kl_call_is_retry(call)) {
-            st = kl_call_field(call, KL_NOT_FOUND, "credential_id",
-                               "the principal has no credential with this id");
+    if (st != KL_OK) {
+        return st;
+    }
+    now = *(const Kluis__Item__Principal *)e.value;
+    had = now.n_credentials;
+    now.n_credentials = 0;
+    for (size_t i = 0; i < had && now.n_credentials < KL_CREDENTIALS_MAX; i++) {
+        if (strcasecmp(now.credentials[i]->id, req->credential_id) != 0) {
+            left[now.n_credentials++] = now.credentials[i];
         }
     }
-    st = st == KL_OK ? kl_principal_message(&now, e.record->created_ms, call->time_ms, &shown) : st;
-    st = st == KL_OK ? kl_respond(call, "principal", shown) : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_put(changes, KL_ITEM_PRINCIPAL, now.id, e.record, &now.base);
-        st = kl_plan_changes(call, changes, plan);
+    now.credentials = left;
+    if (now.n_credentials == had && !kl_call_is_retry(call)) {
+        return kl_call_field(call, KL_NOT_FOUND, "credential_id",
+                             "the principal has no credential with this id");
     }
-    kl_metadata_end(&e);
-    return st;
+    st = kl_respond_principal(call, &now, e.record->created_ms);
+    return st == KL_OK
+               ? kl_plan_metadata_put(call, KL_ITEM_PRINCIPAL, now.id, e.record, &now.base, plan)
+               : st;
 }

@@ -14,55 +14,46 @@
 
 /* ---- conversion to API messages ---- */
 
-static enum kl_status add_federated(const Kluis__Item__Federated *from, Kluis__V1__Federated **out)
+static enum kl_status principal_message(struct kl_arena *arena, const Kluis__Item__Principal *from,
+                                        uint64_t created_ms, uint64_t updated_ms,
+                                        Kluis__V1__Principal **out)
 {
-    Kluis__V1__Federated *to = kl_pb_new(&kluis__v1__federated__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->issuer, from->issuer);
+    enum kl_status st = KL_OK;
+    Kluis__V1__Principal *to = kl_arena_message(arena, &kluis__v1__principal__descriptor);
 
-    st = st == KL_OK ? kl_pb_string(&to->claim, from->claim) : st;
-    st = st == KL_OK ? kl_pb_string(&to->value, from->value) : st;
-    *out = to; /* The caller frees the message, even after a failure. */
-    return st;
-}
-
-enum kl_status kl_principal_message(const Kluis__Item__Principal *from, uint64_t created_ms,
-                                    uint64_t updated_ms, Kluis__V1__Principal **out)
-{
-    Kluis__V1__Principal *to = kl_pb_new(&kluis__v1__principal__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->id, from->id);
-
-    st = st == KL_OK ? kl_pb_string(&to->kind, from->kind == KL_PRINCIPAL_USER ? "user" : "service")
-                     : st;
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->app_id, from->app_id) : st;
-    if (st == KL_OK) {
-        to->disabled = from->disabled;
-        to->created_ms = created_ms;
-        to->updated_ms = updated_ms;
-        to->credentials = kl_calloc(from->n_credentials + 1, sizeof *to->credentials);
-        to->federated = kl_calloc(from->n_federated + 1, sizeof *to->federated);
-        st = to->credentials == NULL || to->federated == NULL ? KL_NO_MEMORY : KL_OK;
+    if (to == NULL) {
+        return KL_NO_MEMORY;
     }
+    to->id = kl_arena_text(arena, from->id);
+    to->name = kl_arena_text(arena, from->name);
+    to->app_id = kl_arena_text(arena, from->app_id);
+    to->kind = kl_arena_text(arena, from->kind == KL_PRINCIPAL_USER ? "user" : "service");
+    to->disabled = from->disabled;
+    to->created_ms = created_ms;
+    to->updated_ms = updated_ms;
+    to->credentials = kl_arena_array(arena, from->n_credentials, sizeof *to->credentials);
+    to->federated = kl_arena_messages(arena, &kluis__v1__federated__descriptor, from->n_federated);
+    if (to->credentials == NULL || to->federated == NULL) {
+        return KL_NO_MEMORY;
+    }
+    to->n_credentials = from->n_credentials;
     for (size_t i = 0; st == KL_OK && i < from->n_credentials; i++) {
-        st = kl_credential_message(from->credentials[i], &to->credentials[i]);
-        to->n_credentials += st == KL_OK;
+        st = kl_credential_message(arena, from->credentials[i], &to->credentials[i]);
     }
-    for (size_t i = 0; st == KL_OK && i < from->n_federated; i++) {
-        st = add_federated(from->federated[i], &to->federated[i]);
-        to->n_federated += to->federated[i] != NULL;
-    }
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
+    to->n_federated = from->n_federated;
+    for (size_t i = 0; i < from->n_federated; i++) {
+        to->federated[i]->issuer = kl_arena_text(arena, from->federated[i]->issuer);
+        to->federated[i]->claim = kl_arena_text(arena, from->federated[i]->claim);
+        to->federated[i]->value = kl_arena_text(arena, from->federated[i]->value);
     }
     *out = to;
-    return KL_OK;
+    return st;
 }
 
 enum kl_status kl_principal_of(struct kl_call *call, const char *field, const char *who,
                                struct kl_metadata_entry *out)
 {
-    enum kl_status st = kl_principal_find(&call->read->view, who, out);
+    enum kl_status st = kl_principal_lookup(&call->read->view, call->arena, who, out);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", who);
     return st == KL_OK && out->record == NULL
@@ -71,11 +62,11 @@ enum kl_status kl_principal_of(struct kl_call *call, const char *field, const ch
                : st;
 }
 
-static enum kl_status respond(struct kl_call *call, const Kluis__Item__Principal *p,
-                              uint64_t created_ms, uint64_t updated_ms)
+enum kl_status kl_respond_principal(struct kl_call *call, const Kluis__Item__Principal *p,
+                                    uint64_t created_ms)
 {
     Kluis__V1__Principal *shown = NULL;
-    enum kl_status st = kl_principal_message(p, created_ms, updated_ms, &shown);
+    enum kl_status st = principal_message(call->arena, p, created_ms, call->time_ms, &shown);
 
     return st == KL_OK ? kl_respond(call, "principal", shown) : st;
 }
@@ -90,38 +81,22 @@ static enum kl_status claim_name(struct kl_call *call, struct kl_changes *change
 {
     Kluis__Item__PrincipalName now = *value;
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL_NAME, name,
-                                         &kluis__item__principal_name__descriptor, &e);
-    const Kluis__Item__PrincipalName *old = (const Kluis__Item__PrincipalName *)e.value;
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_PRINCIPAL_NAME, name, &e);
+    const Kluis__Item__PrincipalName *old = e.value;
 
-    if (st == KL_OK && old != NULL && strcmp(old->principal_id, value->principal_id) != 0) {
-        st = kl_call_field(call, KL_ALREADY_EXISTS, field, taken);
+    if (st != KL_OK) {
+        return st;
     }
-    if (st == KL_OK && old != NULL && old->pinned_issuer[0] != '\0') {
-        now.pinned_issuer = old->pinned_issuer;
-    }
-    if (st == KL_OK && old != NULL) {
+    if (old != NULL) {
+        if (strcmp(old->principal_id, value->principal_id) != 0) {
+            return kl_call_field(call, KL_ALREADY_EXISTS, field, taken);
+        }
+        now.pinned_issuer = old->pinned_issuer[0] == '\0' ? now.pinned_issuer : old->pinned_issuer;
         now.linked_subject = old->linked_subject;
         now.duplicate_id = old->duplicate_id;
     }
-    if (st == KL_OK) {
-        kl_changes_put(changes, KL_ITEM_PRINCIPAL_NAME, name, e.record, &now.base);
-    }
-    kl_metadata_end(&e);
-    return st;
-}
-
-static enum kl_status drop_name(struct kl_call *call, struct kl_changes *changes, const char *name)
-{
-    struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL_NAME, name,
-                                         &kluis__item__principal_name__descriptor, &e);
-
-    if (st == KL_OK && e.record != NULL) {
-        kl_changes_delete(changes, e.record);
-    }
-    kl_metadata_end(&e);
-    return st;
+    kl_changes_put(changes, KL_ITEM_PRINCIPAL_NAME, name, e.record, &now.base);
+    return KL_OK;
 }
 
 /* ---- federated credentials ---- */
@@ -143,12 +118,9 @@ static enum kl_status check_federated(struct kl_call *call, size_t n,
                              "a principal can have at most 20 federated credentials");
     }
     for (size_t i = 0; i < n; i++) {
-        struct kl_metadata_entry e;
-        enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_TRUST, from[i]->issuer,
-                                             &kluis__item__trusted_issuer__descriptor, &e);
-        const bool known = e.record != NULL;
+        bool known = false;
+        const enum kl_status st = kl_metadata_exists(call, KL_ITEM_TRUST, from[i]->issuer, &known);
 
-        kl_metadata_end(&e);
         if (st != KL_OK) {
             return st;
         }
@@ -186,27 +158,27 @@ static enum kl_status claim_credential(struct kl_call *call, struct kl_changes *
     value.claim = f->claim;
     value.value = f->value;
     if (p->kind == KL_PRINCIPAL_USER && !kl_federated_is_link(f)) {
-        st = kl_provider_read(&call->read->view, f->issuer, &provider);
+        st = kl_provider_read(&call->read->view, call->arena, f->issuer, &provider);
         if (st == KL_OK) {
             value.pinned_issuer = ((Kluis__Item__TrustedIssuer *)provider.value)->issuer;
         }
         st = st == KL_NOT_FOUND ? KL_OK : st;
     }
     st = st == KL_OK ? kl_federated_name(f->issuer, f->claim, f->value, name) : st;
-    st = st == KL_OK ? claim_name(call, changes, name, &value, "federated",
-                                  "another principal has this issuer, claim and value")
-                     : st;
-    kl_metadata_end(&provider);
-    return st;
+    return st == KL_OK ? claim_name(call, changes, name, &value, "federated",
+                                    "another principal has this issuer, claim and value")
+                       : st;
 }
 
 static enum kl_status claim_federated(struct kl_call *call, struct kl_changes *changes,
                                       const Kluis__Item__Principal *p, const struct federation *f)
 {
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     enum kl_status st = KL_OK;
 
     for (size_t i = 0; st == KL_OK && i < f->n; i++) {
         st = claim_credential(call, changes, p, &f->all[i]);
+        kl_arena_rewind(call->arena, mark);
     }
     return st;
 }
@@ -220,7 +192,7 @@ static enum kl_status drop_federated(struct kl_call *call, struct kl_changes *ch
     for (size_t i = 0; st == KL_OK && i < p->n_federated; i++) {
         st = kl_federated_name(p->federated[i]->issuer, p->federated[i]->claim,
                                p->federated[i]->value, name);
-        st = st == KL_OK ? drop_name(call, changes, name) : st;
+        st = st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_PRINCIPAL_NAME, name) : st;
     }
     return st;
 }
@@ -278,8 +250,8 @@ struct new_principal {
     struct kl_made_secret secret;
 };
 
-static enum kl_status begin(struct kl_call *call, const char *name, bool user,
-                            struct new_principal *b)
+static enum kl_status init_principal(struct kl_call *call, const char *name, bool user,
+                                     struct new_principal *b)
 {
     const struct kl_bytes request = kl_bytes_of(call->request_id, KL_ID_LEN);
     enum kl_status st = kl_uuid_derive("kluis principal", request, b->id);
@@ -288,8 +260,7 @@ static enum kl_status begin(struct kl_call *call, const char *name, bool user,
     kluis__item__principal__init(&b->principal);
     b->principal.id = b->id;
     b->principal.kind = user ? KL_PRINCIPAL_USER : KL_PRINCIPAL_SERVICE;
-    /* The cast is safe: the name is only read for packing. */
-    b->principal.name = (char *)(uintptr_t)name;
+    b->principal.name = kl_pb_text(name);
     b->principal.app_id = b->app_id;
     b->principal.credentials = b->credentials;
     return st;
@@ -304,8 +275,7 @@ static enum kl_status store_principal(struct kl_call *call, struct kl_changes *c
     const bool user = b->principal.kind == KL_PRINCIPAL_USER;
     char name[KL_OBJECT_NAME_MAX + 1];
     struct kl_metadata_entry there;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL, b->id,
-                                         &kluis__item__principal__descriptor, &there);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_PRINCIPAL, b->id, &there);
 
     /* The principal's id is derived from the request id. Refuse a request that is repeated after
      * its stored result has expired, because it would overwrite the principal. */
@@ -324,9 +294,7 @@ static enum kl_status store_principal(struct kl_call *call, struct kl_changes *c
                      : st;
     st = st == KL_OK ? claim_federated(call, changes, &b->principal, &b->federation) : st;
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, b->id, there.record, &b->principal.base);
-    st = st == KL_OK ? respond(call, &b->principal, call->time_ms, call->time_ms) : st;
-    kl_metadata_end(&there);
-    return st;
+    return st == KL_OK ? kl_respond_principal(call, &b->principal, call->time_ms) : st;
 }
 
 static enum kl_status fill_create(struct kl_call *call, struct kl_changes *changes,
@@ -335,7 +303,7 @@ static enum kl_status fill_create(struct kl_call *call, struct kl_changes *chang
     const Kluis__V1__PrincipalCreateRequest *req = (const void *)call->request;
     Kluis__V1__PrincipalCreateResponse *r = kl_response(call);
     const bool user = strcmp(req->kind, "user") == 0;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : begin(call, req->name, user, b);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : init_principal(call, req->name, user, b);
 
     st = st == KL_OK ? check_federated(call, req->n_federated, req->federated, &b->federation) : st;
     b->principal.federated = b->federation.list;
@@ -347,7 +315,7 @@ static enum kl_status fill_create(struct kl_call *call, struct kl_changes *chang
     if (st == KL_OK && !user && req->with_secret) {
         st = kl_make_secret(call, changes, b->id, "", req->secret_expires_ms, &b->secret);
         b->credentials[b->principal.n_credentials++] = &b->secret.credential;
-        st = st == KL_OK ? kl_pb_string(&r->secret, b->secret.text) : st;
+        r->secret = kl_arena_text(call->arena, st == KL_OK ? b->secret.text : "");
     }
     st = st == KL_OK ? store_principal(call, changes, b) : st;
     return st == KL_OK ? kl_add_tenant(call, &r->tenant) : st;
@@ -373,13 +341,9 @@ enum kl_status kl_plan_principal_create(struct kl_call *call, struct kl_plan *pl
         st =
             kl_call_field(call, KL_INVALID_ARGUMENT, "password", "only a user can have a password");
     }
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? fill_create(call, changes, &b) : st;
-    if (st == KL_OK) {
-        st = kl_plan_with_secret(call, changes, &b.secret, plan);
-    } else {
-        kl_changes_free(changes);
-    }
+    st = st == KL_OK ? kl_plan_with_secret(call, changes, &b.secret, plan) : st;
     kl_buf_wipe(&b.verifier);
     kl_wipe(&b.secret, sizeof b.secret);
     return st;
@@ -387,15 +351,13 @@ enum kl_status kl_plan_principal_create(struct kl_call *call, struct kl_plan *pl
 
 /* ---- the first administrator ---- */
 
-static bool is_owner(void *arg, const Kluis__Store__ItemRecord *record)
+static bool is_owner(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
+    const Kluis__Item__RoleAssignment *a = value;
     bool *found = arg;
-    Kluis__Item__RoleAssignment *a = kluis__item__role_assignment__unpack(
-        &kl_pb_allocator, record->value.len, record->value.data);
 
-    *found = a == NULL ||
-             (strcmp(a->scope, "/") == 0 && strcmp(a->role_id, kl_role_built_in("Owner")->id) == 0);
-    kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
+    (void)record;
+    *found = strcmp(a->scope, "/") == 0 && strcmp(a->role_id, kl_role_built_in("Owner")->id) == 0;
     return !*found;
 }
 
@@ -412,15 +374,11 @@ static enum kl_status add_owner(struct kl_call *call, struct kl_changes *changes
     (void)snprintf(name, sizeof name, "%s/%s", b->id, id);
     a.id = id;
     a.principal_id = b->id;
-    /* The cast is safe: the id is only read for packing. */
-    a.role_id = (char *)(uintptr_t)kl_role_built_in("Owner")->id;
-    a.scope = (char *)(uintptr_t) "/";
-    st = st == KL_OK ? kl_metadata_read(&call->read->view, KL_ITEM_ASSIGNMENT, name,
-                                        &kluis__item__role_assignment__descriptor, &there)
-                     : st;
+    a.role_id = kl_pb_text(kl_role_built_in("Owner")->id);
+    a.scope = kl_pb_text("/");
+    st = st == KL_OK ? kl_read_metadata(call, KL_ITEM_ASSIGNMENT, name, &there) : st;
     if (st == KL_OK) {
         kl_changes_put(changes, KL_ITEM_ASSIGNMENT, name, there.record, &a.base);
-        kl_metadata_end(&there);
     }
     return st;
 }
@@ -436,8 +394,8 @@ enum kl_status kl_plan_identity_first_administrator(struct kl_call *call, struct
     enum kl_status st = r == NULL ? KL_NO_MEMORY : check_name(call, name);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", name);
-    st = st == KL_OK ? kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "",
-                                     is_owner, &found)
+    st = st == KL_OK ? kl_item_scan(&call->read->view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "",
+                                    is_owner, &found)
                      : st;
     /* Refuse if an Owner exists, with two exceptions: a caller who proves possession of the seal
      * may replace a lost administrator, and a retry gets its original result. */
@@ -446,38 +404,33 @@ enum kl_status kl_plan_identity_first_administrator(struct kl_call *call, struct
             call, KL_ALREADY_EXISTS, "name",
             "a principal already has the Owner role at scope \"/\"; ask it to assign the role");
     }
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    st = st == KL_OK ? begin(call, name, false, &b) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
+    st = st == KL_OK ? init_principal(call, name, false, &b) : st;
     st = st == KL_OK ? kl_make_secret(call, changes, b.id, "", 0, &b.secret) : st;
     b.credentials[b.principal.n_credentials++] = &b.secret.credential;
-    st = st == KL_OK ? kl_pb_string(&r->secret, b.secret.text) : st;
+    if (st == KL_OK) {
+        r->secret = kl_arena_text(call->arena, b.secret.text);
+    }
     st = st == KL_OK ? store_principal(call, changes, &b) : st;
     st = st == KL_OK ? add_owner(call, changes, &b) : st;
     st = st == KL_OK ? kl_add_tenant(call, &r->tenant) : st;
-    if (st == KL_OK) {
-        st = kl_plan_with_secret(call, changes, &b.secret, plan);
-    } else {
-        kl_changes_free(changes);
-    }
+    st = st == KL_OK ? kl_plan_with_secret(call, changes, &b.secret, plan) : st;
     kl_wipe(&b.secret, sizeof b.secret);
     return st;
 }
 
 /* ---- get, list, update, delete ---- */
 
-static enum kl_status show_link(const struct kl_view *view, const Kluis__Item__Federated *from,
+static enum kl_status show_link(const struct kl_call *call, const Kluis__Item__Federated *from,
                                 Kluis__V1__Federated *to)
 {
-    char subject[KL_SUBJECT_MAX + 1];
-    struct kl_metadata_entry duplicate = {NULL, NULL};
-    enum kl_status st = kl_link_subject(view, from, subject);
+    char subject[KL_SUBJECT_MAX + 1] = "";
+    char duplicate[KL_OBJECT_NAME_MAX + 1] = "";
+    enum kl_status st = kl_link_subject(&call->read->view, call->arena, from, subject);
 
-    st = st == KL_OK ? kl_pb_string(&to->linked_subject, subject) : st;
-    st = st == KL_OK ? kl_link_duplicate(view, from, &duplicate) : st;
-    if (st == KL_OK && duplicate.value != NULL) {
-        st = kl_pb_string(&to->duplicate, ((const Kluis__Item__Principal *)duplicate.value)->name);
-    }
-    kl_metadata_end(&duplicate);
+    st = st == KL_OK ? kl_link_duplicate(&call->read->view, call->arena, from, duplicate) : st;
+    to->linked_subject = kl_arena_text(call->arena, subject);
+    to->duplicate = kl_arena_text(call->arena, duplicate);
     return st;
 }
 
@@ -487,20 +440,15 @@ static enum kl_status show_stored(const struct kl_call *call,
                                   const ProtobufCMessage *value, Kluis__V1__Principal **out)
 {
     const Kluis__Item__Principal *from = (const Kluis__Item__Principal *)value;
-    Kluis__V1__Principal *to = NULL;
-    enum kl_status st = kl_principal_message(from, record->created_ms, record->updated_ms, &to);
+    enum kl_status st =
+        principal_message(call->arena, from, record->created_ms, record->updated_ms, out);
 
     for (size_t i = 0; st == KL_OK && i < from->n_federated; i++) {
         if (kl_federated_is_link(from->federated[i])) {
-            st = show_link(&call->read->view, from->federated[i], to->federated[i]);
+            st = show_link(call, from->federated[i], (*out)->federated[i]);
         }
     }
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
-    }
-    *out = to;
-    return KL_OK;
+    return st;
 }
 
 enum kl_status kl_plan_principal_get(struct kl_call *call, struct kl_plan *plan)
@@ -512,7 +460,6 @@ enum kl_status kl_plan_principal_get(struct kl_call *call, struct kl_plan *plan)
 
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK ? show_stored(call, e.record, e.value, &shown) : st;
-    kl_metadata_end(&e);
     return st == KL_OK ? kl_respond(call, "principal", shown) : st;
 }
 
@@ -520,11 +467,8 @@ static enum kl_status add_to_list(void *arg, const struct kl_item *item)
 {
     const struct kl_call *call = arg;
     Kluis__V1__PrincipalListResponse *r = (void *)call->response;
-    enum kl_status st =
-        show_stored(call, item->record, item->value, &r->principals[r->n_principals]);
 
-    r->n_principals += st == KL_OK;
-    return st;
+    return show_stored(call, item->record, item->value, &r->principals[r->n_principals++]);
 }
 
 enum kl_status kl_plan_principal_list(struct kl_call *call, struct kl_plan *plan)
@@ -536,12 +480,11 @@ enum kl_status kl_plan_principal_list(struct kl_call *call, struct kl_plan *plan
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
-    r->principals = kl_calloc(KL_PAGE_MAX, sizeof *r->principals);
+    r->principals = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->principals);
     return r->principals == NULL
                ? KL_NO_MEMORY
-               : kl_metadata_list(call, KL_ITEM_PRINCIPAL, &kluis__item__principal__descriptor,
-                                  req->page_size, req->page_token, add_to_list, call,
-                                  &r->next_page_token);
+               : kl_metadata_page(call, KL_ITEM_PRINCIPAL, NULL, req->page_size, req->page_token,
+                                  add_to_list, call, &r->next_page_token);
 }
 
 /* Replaces the principal's password credential, or adds one. `all` provides the storage for the new
@@ -565,7 +508,7 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
                                   const struct kl_metadata_entry *e)
 {
     const Kluis__V1__PrincipalUpdateRequest *req = (const void *)call->request;
-    const Kluis__Item__Principal *old = (const Kluis__Item__Principal *)e->value;
+    const Kluis__Item__Principal *old = e->value;
     Kluis__Item__Credential *all[KL_CREDENTIALS_MAX + 1];
     Kluis__Item__Principal now = *old;
     Kluis__Item__Credential password;
@@ -594,7 +537,7 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
         now.n_federated = f.n;
     }
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, now.id, e->record, &now.base);
-    st = st == KL_OK ? respond(call, &now, e->record->created_ms, call->time_ms) : st;
+    st = st == KL_OK ? kl_respond_principal(call, &now, e->record->created_ms) : st;
     kl_buf_wipe(&verifier);
     return st;
 }
@@ -606,21 +549,14 @@ enum kl_status kl_plan_principal_update(struct kl_call *call, struct kl_plan *pl
     struct kl_metadata_entry e;
     enum kl_status st = kl_principal_of(call, "id", req->id, &e);
 
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? fill_update(call, changes, &e) : st;
-    if (st == KL_OK) {
-        st = kl_plan_changes(call, changes, plan);
-    } else {
-        kl_changes_free(changes);
-    }
-    kl_metadata_end(&e);
-    return st;
+    return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
 }
 
-static bool drop_assignment(void *arg, const Kluis__Item__RoleAssignment *a,
-                            const Kluis__Store__ItemRecord *record)
+static bool drop_assignment(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    (void)a;
+    (void)value;
     kl_changes_delete(arg, record);
     return true;
 }
@@ -633,7 +569,7 @@ enum kl_status kl_drop_assignments(struct kl_call *call, struct kl_changes *chan
 static enum kl_status fill_delete(struct kl_call *call, struct kl_changes *changes,
                                   const struct kl_metadata_entry *e)
 {
-    const Kluis__Item__Principal *p = (const Kluis__Item__Principal *)e->value;
+    const Kluis__Item__Principal *p = e->value;
     char name[KL_OBJECT_NAME_MAX + 1];
     enum kl_status st = drop_federated(call, changes, p);
 
@@ -642,7 +578,7 @@ static enum kl_status fill_delete(struct kl_call *call, struct kl_changes *chang
     } else {
         kl_principal_app_name(p->app_id, name);
     }
-    st = st == KL_OK ? drop_name(call, changes, name) : st;
+    st = st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_PRINCIPAL_NAME, name) : st;
     st = st == KL_OK ? kl_drop_assignments(call, changes, p->id) : st;
     st = st == KL_OK ? kl_leave_groups(call, changes, p->id) : st;
     kl_changes_delete(changes, e->record);
@@ -658,17 +594,9 @@ enum kl_status kl_plan_principal_delete(struct kl_call *call, struct kl_plan *pl
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_NOT_FOUND) {
-        kl_metadata_end(&e);
         return kl_plan_gone(call, "id", "no principal has this id, client id or user name", plan);
     }
-    st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? fill_delete(call, changes, &e) : st;
-    if (st == KL_OK) {
-        st = kl_plan_changes(call, changes, plan);
-    } else {
-        kl_changes_free(changes);
-    }
-    kl_metadata_end(&e);
-    return st;
+    return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
 }

@@ -11,16 +11,16 @@
 #define KL_PASSWORD_MIN       12
 #define KL_PASSWORD_MAX       1024
 
-/* Converts a stored principal to its API message, which the caller frees. */
-KL_MUST_USE enum kl_status kl_principal_message(const Kluis__Item__Principal *from,
-                                                uint64_t created_ms, uint64_t updated_ms,
-                                                Kluis__V1__Principal **out);
-/* Converts a stored credential to its API message, which the caller frees. */
-KL_MUST_USE enum kl_status kl_credential_message(const Kluis__Item__Credential *from,
+/* Puts a principal that the call creates or changes into the response's field "principal". */
+KL_MUST_USE enum kl_status kl_respond_principal(struct kl_call *call,
+                                                const Kluis__Item__Principal *principal,
+                                                uint64_t created_ms);
+/* Converts a stored credential to its API message. */
+KL_MUST_USE enum kl_status kl_credential_message(struct kl_arena *arena,
+                                                 const Kluis__Item__Credential *from,
                                                  Kluis__V1__Credential **out);
 /* Reads the principal that `who` names by id, client id or user name. Returns KL_NOT_FOUND, with
- * `field` as the offending field, if there is none. Call kl_metadata_end() on *out even after a
- * failure. */
+ * `field` as the offending field, if there is none. */
 KL_MUST_USE enum kl_status kl_principal_of(struct kl_call *call, const char *field, const char *who,
                                            struct kl_metadata_entry *out);
 
@@ -29,7 +29,7 @@ KL_MUST_USE enum kl_status kl_drop_assignments(struct kl_call *call, struct kl_c
                                                const char *id);
 
 /* Appends the role assignments of a principal or group as API messages to *out, which starts as
- * NULL and holds at most 1,000. The caller frees *out and its *n elements, even after a failure. */
+ * NULL and holds at most 1,000. */
 KL_MUST_USE enum kl_status kl_assignments_message(struct kl_call *call, const char *principal_id,
                                                   size_t *n, Kluis__V1__RoleAssignment ***out);
 
@@ -50,9 +50,9 @@ struct kl_made_secret {
 KL_MUST_USE enum kl_status kl_make_secret(struct kl_call *call, struct kl_changes *changes,
                                           const char *principal_id, const char *name,
                                           uint64_t expires_ms, struct kl_made_secret *made);
-/* Like kl_plan_changes(), for changes that may contain a secret from kl_make_secret(); if they
- * contain none, *made must be zeroed. If the secret has no seed yet, it drops the changes, stores a
- * seed, and plans the call again. */
+/* Works like kl_plan_metadata_changes(), for changes that may contain a secret from
+ * kl_make_secret(); if they contain none, *made must be zeroed. If the secret has no seed yet, it
+ * drops the changes, stores a seed, and plans the call again. */
 KL_MUST_USE enum kl_status kl_plan_with_secret(struct kl_call *call, struct kl_changes *changes,
                                                const struct kl_made_secret *made,
                                                struct kl_plan *plan);
@@ -63,7 +63,8 @@ static inline enum kl_status kl_add_tenant(struct kl_call *call, char **slot)
     struct kl_cluster_ids ids;
     enum kl_status st = kl_cluster_ids(&call->read->view, &ids);
 
-    return st == KL_OK ? kl_pb_string(slot, ids.tenant) : st;
+    *slot = kl_arena_text(call->arena, st == KL_OK ? ids.tenant : "");
+    return st;
 }
 
 #endif

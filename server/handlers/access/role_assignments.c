@@ -3,7 +3,6 @@
 #include "server/handlers/access/principals.h"
 #include "server/handlers/access/roles.h"
 #include "server/handlers/vaults/written.h"
-#include "server/raft/group/assignment_index.h"
 
 #include <stdio.h>
 #include <strings.h>
@@ -14,14 +13,14 @@ enum { ASSIGNMENTS_MAX = 1000 }; /* the most assignments that one principal can 
 
 static enum kl_status place_of(struct kl_call *call, const char *scope, struct kl_realm *out)
 {
-    const char *limit = "";
+    const char *explanation = "";
 
     if (scope[0] == '\0') {
         return KL_OK; /* An empty scope means the root scope "/". */
     }
-    return kl_realm_parse(scope, out, &limit) == KL_OK
+    return kl_realm_parse(scope, out, &explanation) == KL_OK
                ? KL_OK
-               : kl_call_field(call, KL_INVALID_ARGUMENT, "scope", limit);
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "scope", explanation);
 }
 
 enum kl_status kl_realm_of_role_assign(struct kl_call *call, struct kl_realm *out)
@@ -42,81 +41,86 @@ enum kl_status kl_realm_of_role_list_assignments(struct kl_call *call, struct kl
 
 /* ---- finding and listing assignments ---- */
 
+enum kl_status kl_assignment_scan(const struct kl_read *read, enum kl_assignment_term by,
+                                  const char *text, kl_value_fn fn, void *arg)
+{
+    struct kl_unpack_scan scan;
+
+    kl_unpack_init(&scan, "", fn, arg);
+    return kl_unpack_done(&scan, kl_assignment_candidates(read, by, text, kl_unpack_visit, &scan));
+}
+
 /* The state of a search for a role assignment. A criterion that is NULL matches any assignment. */
-struct assigned {
+struct assignment_search {
     const char *role_id;
     const char *id;
     const char *scope;
-    Kluis__Item__RoleAssignment *found; /* the first match, which the caller frees */
-    char name[KL_OBJECT_NAME_MAX + 1];
-    uint8_t item_id[KL_ID_LEN];
-    uint64_t created_ms, updated_ms;
-    enum kl_status st;
+    char name[KL_OBJECT_NAME_MAX + 1]; /* The item name of the first match, or "". */
 };
 
-static bool visit_assignment(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_assignment(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct assigned *s = arg;
+    const Kluis__Item__RoleAssignment *a = value;
+    struct assignment_search *s = arg;
     const char *id = strchr(record->name, '/');
 
-    if (s->id != NULL && (id == NULL || strcasecmp(id + 1, s->id) != 0)) {
-        return true;
-    }
-    s->found = kluis__item__role_assignment__unpack(&kl_pb_allocator, record->value.len,
-                                                    record->value.data);
-    if (s->found == NULL) {
-        s->st = KL_NO_MEMORY;
-        return false;
-    }
-    if ((s->role_id == NULL || strcasecmp(s->found->role_id, s->role_id) == 0) &&
-        (s->scope == NULL || strcasecmp(s->found->scope, s->scope) == 0)) {
+    if ((s->id == NULL || (id != NULL && strcasecmp(id + 1, s->id) == 0)) &&
+        (s->role_id == NULL || strcasecmp(a->role_id, s->role_id) == 0) &&
+        (s->scope == NULL || strcasecmp(a->scope, s->scope) == 0)) {
         (void)snprintf(s->name, sizeof s->name, "%s", record->name);
-        memcpy(s->item_id, record->item_id.data, KL_ID_LEN);
-        s->created_ms = record->created_ms;
-        s->updated_ms = record->updated_ms;
-        return false;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)s->found, &kl_pb_allocator);
-    s->found = NULL;
-    return true;
+    return s->name[0] == '\0';
+}
+
+/* Reads the first match like kl_metadata_get(). The search must have an id or a role. */
+static enum kl_status find_assignment(const struct kl_read *read, struct kl_arena *arena,
+                                      struct assignment_search *s, struct kl_metadata_entry *out)
+{
+    const enum kl_status st =
+        s->id != NULL
+            ? kl_assignment_scan(read, KL_ASSIGNMENT_ID, s->id, visit_assignment, s)
+            : kl_assignment_scan(read, KL_ASSIGNMENT_ROLE, s->role_id, visit_assignment, s);
+
+    *out = (struct kl_metadata_entry){NULL, NULL};
+    return st == KL_OK && s->name[0] != '\0'
+               ? kl_metadata_get(&read->view, arena, KL_ITEM_ASSIGNMENT, s->name, out)
+               : st;
 }
 
 enum kl_status kl_role_find_assignment(const struct kl_call *call, const char *role_id,
                                        char id[KL_UUID_LEN + 1])
 {
-    struct assigned used = {.role_id = role_id};
-    const enum kl_status st =
-        kl_assignment_candidates(call->read, KL_ASSIGNMENT_ROLE, role_id, visit_assignment, &used);
+    struct assignment_search s = {.role_id = role_id};
+    struct kl_metadata_entry e;
+    const enum kl_status st = find_assignment(call->read, call->arena, &s, &e);
+    const Kluis__Item__RoleAssignment *found = e.value;
 
-    (void)snprintf(id, KL_UUID_LEN + 1, "%s", used.found == NULL ? "" : used.found->id);
-    kl_pb_wipe_free((ProtobufCMessage *)used.found, &kl_pb_allocator);
-    return st == KL_OK ? used.st : st;
+    (void)snprintf(id, KL_UUID_LEN + 1, "%s", found == NULL ? "" : found->id);
+    return st;
 }
 
 /* Sets the name and the type of the assignment's principal or group, unless that is gone. */
-static enum kl_status describe_assignee(struct kl_call *call, Kluis__V1__RoleAssignment *to)
+static enum kl_status describe_assignee(struct kl_call *call, struct kl_arena *scratch,
+                                        const char *id, Kluis__V1__RoleAssignment *to)
 {
-    const char *name = "";
-    const char *type = "";
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_PRINCIPAL, to->principal_id,
-                                         &kluis__item__principal__descriptor, &e);
+    enum kl_status st = kl_metadata_get(&call->read->view, scratch, KL_ITEM_PRINCIPAL, id, &e);
 
-    if (st == KL_OK && e.value != NULL) {
-        const Kluis__Item__Principal *principal = (const void *)e.value;
+    if (e.value != NULL) {
+        const Kluis__Item__Principal *principal = e.value;
+        const bool user = principal->kind == KL_PRINCIPAL_USER;
 
-        name = principal->name;
-        type = principal->kind == KL_PRINCIPAL_USER ? "User" : "ServicePrincipal";
-    } else if (st == KL_OK) {
-        st = kl_principal_group_find(&call->read->view, to->principal_id, &e);
-        if (st == KL_OK && e.value != NULL) {
-            name = ((const Kluis__Item__PrincipalGroup *)e.value)->name;
-            type = "Group";
-        }
+        to->principal_name = kl_arena_text(call->arena, principal->name);
+        to->principal_type = kl_arena_text(call->arena, user ? "User" : "ServicePrincipal");
+        return KL_OK;
     }
-    st = st == KL_OK ? kl_pb_string(&to->principal_name, name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->principal_type, type) : st;
-    kl_metadata_end(&e);
+    st = st == KL_OK ? kl_principal_group_find(&call->read->view, scratch, id, &e) : st;
+    if (e.value != NULL) {
+        const Kluis__Item__PrincipalGroup *group = e.value;
+
+        to->principal_name = kl_arena_text(call->arena, group->name);
+        to->principal_type = kl_arena_text(call->arena, "Group");
+    }
     return st;
 }
 
@@ -124,48 +128,51 @@ static enum kl_status assignment_message(struct kl_call *call, const Kluis__Item
                                          uint64_t created_ms, uint64_t updated_ms,
                                          Kluis__V1__RoleAssignment **out)
 {
-    Kluis__V1__RoleAssignment *to = kl_pb_new(&kluis__v1__role_assignment__descriptor);
     const struct kl_role *built_in = kl_role_built_in(a->role_id);
-    struct kl_metadata_entry role = {NULL, NULL};
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->id, a->id);
+    struct kl_arena *arena = call->arena;
+    struct kl_arena scratch; /* Principals and roles can be large, and a list reads many. */
+    enum kl_status st = KL_OK;
+    Kluis__V1__RoleAssignment *to =
+        kl_arena_message(arena, &kluis__v1__role_assignment__descriptor);
 
-    if (st == KL_OK && built_in == NULL) {
-        st = kl_metadata_read(&call->read->view, KL_ITEM_ROLE, a->role_id,
-                              &kluis__item__role_definition__descriptor, &role);
+    if (to == NULL) {
+        return KL_NO_MEMORY;
     }
-    st = st == KL_OK ? kl_pb_string(&to->principal_id, a->principal_id) : st;
-    st = st == KL_OK ? describe_assignee(call, to) : st;
-    st = st == KL_OK ? kl_pb_string(&to->role_id, a->role_id) : st;
-    if (st == KL_OK && (built_in != NULL || role.value != NULL)) {
-        st = kl_pb_string(&to->role_name, built_in != NULL
-                                              ? built_in->name
-                                              : ((Kluis__Item__RoleDefinition *)role.value)->name);
-    }
-    st = st == KL_OK ? kl_pb_string(&to->scope, a->scope) : st;
-    st = st == KL_OK ? kl_pb_tags(a->n_written, a->written, &to->n_written, &to->written) : st;
-    kl_metadata_end(&role);
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
-    }
+    to->id = kl_arena_text(arena, a->id);
+    to->principal_id = kl_arena_text(arena, a->principal_id);
+    to->role_id = kl_arena_text(arena, a->role_id);
+    to->scope = kl_arena_text(arena, a->scope);
+    to->written = kl_tag_messages(arena, a->n_written, a->written, &to->n_written);
     to->created_ms = created_ms;
     to->updated_ms = updated_ms;
+    kl_arena_init(&scratch);
+    if (built_in != NULL) {
+        to->role_name = kl_arena_text(arena, built_in->name);
+    } else {
+        struct kl_metadata_entry role;
+
+        st = kl_metadata_get(&call->read->view, &scratch, KL_ITEM_ROLE, a->role_id, &role);
+        if (role.value != NULL) {
+            to->role_name = kl_arena_text(arena, ((Kluis__Item__RoleDefinition *)role.value)->name);
+        }
+    }
+    st = st == KL_OK ? describe_assignee(call, &scratch, a->principal_id, to) : st;
+    kl_arena_done(&scratch);
     *out = to;
-    return KL_OK;
+    return st;
 }
 
-struct all {
+struct assignment_list {
     struct kl_call *call;
     size_t *n;
     Kluis__V1__RoleAssignment **to;
     enum kl_status st;
 };
 
-static bool add_all(void *arg, const Kluis__Item__RoleAssignment *a,
-                    const Kluis__Store__ItemRecord *record)
+static bool append_assignment(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    Kluis__Item__RoleAssignment brief = *a;
-    struct all *l = arg;
+    Kluis__Item__RoleAssignment brief = *(const Kluis__Item__RoleAssignment *)value;
+    struct assignment_list *l = arg;
 
     /* Leave out the descriptions: this list has no pages, and 1,000 of them would not fit into a
      * reply. */
@@ -179,15 +186,18 @@ static bool add_all(void *arg, const Kluis__Item__RoleAssignment *a,
 enum kl_status kl_assignments_message(struct kl_call *call, const char *principal_id, size_t *n,
                                       Kluis__V1__RoleAssignment ***out)
 {
-    struct all l = {call, n, *out != NULL ? *out : kl_calloc(ASSIGNMENTS_MAX, sizeof **out), KL_OK};
+    struct assignment_list l = {call, n, *out, KL_OK};
     enum kl_status st;
 
-    *out = l.to;
+    if (l.to == NULL) {
+        l.to = *out = kl_arena_array(call->arena, ASSIGNMENTS_MAX, sizeof **out);
+    }
     if (l.to == NULL) {
         return KL_NO_MEMORY;
     }
-    st =
-        *n < ASSIGNMENTS_MAX ? kl_assignments(&call->read->view, principal_id, add_all, &l) : KL_OK;
+    st = *n < ASSIGNMENTS_MAX
+             ? kl_assignments(&call->read->view, principal_id, append_assignment, &l)
+             : KL_OK;
     return st == KL_OK ? l.st : st;
 }
 
@@ -204,11 +214,12 @@ static enum kl_status add_assignment(void *arg, const struct kl_item *item)
     const Kluis__Item__RoleAssignment *a = (const void *)item->value;
     struct listing *l = arg;
     struct kl_realm place;
-    const char *limit;
+    const char *explanation;
     enum kl_status st = KL_OK;
 
     if ((l->id[0] != '\0' && strcasecmp(l->id, a->id) != 0) ||
-        kl_realm_parse(a->scope, &place, &limit) != KL_OK || !kl_realm_within(&place, &l->at)) {
+        kl_realm_parse(a->scope, &place, &explanation) != KL_OK ||
+        !kl_realm_within(&place, &l->at)) {
         /* KL_FORBIDDEN also keeps this assignment's name out of the page token. */
         return KL_FORBIDDEN;
     }
@@ -232,7 +243,6 @@ enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_pla
     const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)call->request;
     Kluis__V1__RoleListAssignmentsResponse *r = kl_response(call);
     struct listing l = {.call = call, .r = r, .at = {.depth = KL_AT_ROOT}, .id = req->id};
-    const ProtobufCMessageDescriptor *type = &kluis__item__role_assignment__descriptor;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : place_of(call, req->scope, &l.at);
 
     plan->step = KL_STEP_REPLY;
@@ -242,30 +252,28 @@ enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_pla
     if (st != KL_OK) {
         return st;
     }
-    r->assignments = kl_calloc(KL_PAGE_MAX, sizeof *r->assignments);
+    r->assignments = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->assignments);
     if (r->assignments == NULL) {
         return KL_NO_MEMORY;
     }
-    return req->id[0] != '\0'
-               ? kl_metadata_search(call, search_id, type, req->page_size, req->page_token,
-                                    add_assignment, &l, &r->next_page_token)
-               : kl_metadata_list(call, KL_ITEM_ASSIGNMENT, type, req->page_size, req->page_token,
-                                  add_assignment, &l, &r->next_page_token);
+    return kl_metadata_page(call, KL_ITEM_ASSIGNMENT, req->id[0] == '\0' ? NULL : search_id,
+                            req->page_size, req->page_token, add_assignment, &l,
+                            &r->next_page_token);
 }
 
 /* ---- assigning ---- */
 
 /* The state of a search for another assignment with the same principal, role and scope. */
-struct twin {
+struct duplicate_search {
     const Kluis__Item__RoleAssignment *wanted;
     size_t n;
     bool found;
 };
 
-static bool visit_twin(void *arg, const Kluis__Item__RoleAssignment *a,
-                       const Kluis__Store__ItemRecord *record)
+static bool visit_duplicate(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct twin *t = arg;
+    const Kluis__Item__RoleAssignment *a = value;
+    struct duplicate_search *t = arg;
 
     (void)record;
     t->n++;
@@ -275,10 +283,10 @@ static bool visit_twin(void *arg, const Kluis__Item__RoleAssignment *a,
     return true;
 }
 
-static enum kl_status check_twin(struct kl_call *call, const Kluis__Item__RoleAssignment *a)
+static enum kl_status check_duplicate(struct kl_call *call, const Kluis__Item__RoleAssignment *a)
 {
-    struct twin t = {a, 0, false};
-    enum kl_status st = kl_assignments(&call->read->view, a->principal_id, visit_twin, &t);
+    struct duplicate_search t = {a, 0, false};
+    enum kl_status st = kl_assignments(&call->read->view, a->principal_id, visit_duplicate, &t);
 
     if (st == KL_OK && t.found) {
         st = kl_call_field(call, KL_ALREADY_EXISTS, "role",
@@ -312,21 +320,21 @@ static enum kl_status check_id(struct kl_call *call, const Kluis__Item__RoleAssi
                                const struct kl_metadata_entry *old)
 {
     const Kluis__V1__RoleAssignRequest *req = (const void *)call->request;
-    const Kluis__Item__RoleAssignment *there = (const void *)old->value;
-    struct assigned s = {.id = a->id};
+    const Kluis__Item__RoleAssignment *there = old->value;
+    struct assignment_search s = {.id = a->id};
     enum kl_status st = KL_OK;
 
     if (there == NULL && req->id[0] != '\0') {
-        st = kl_assignment_candidates(call->read, KL_ASSIGNMENT_ID, a->id, visit_assignment, &s);
-        st = st == KL_OK ? s.st : st;
-        there = s.found;
+        struct kl_metadata_entry other;
+
+        st = find_assignment(call->read, call->arena, &s, &other);
+        there = other.value;
     }
     if (st == KL_OK && there != NULL &&
         (strcmp(there->principal_id, a->principal_id) != 0 ||
          strcmp(there->role_id, a->role_id) != 0 || strcasecmp(there->scope, a->scope) != 0)) {
         st = kl_call_field(call, KL_ALREADY_EXISTS, "id", "another role assignment has this id");
     }
-    kl_pb_wipe_free((ProtobufCMessage *)s.found, &kl_pb_allocator);
     return st;
 }
 
@@ -336,18 +344,17 @@ enum kl_status kl_plan_role_assign(struct kl_call *call, struct kl_plan *plan)
     Kluis__Item__RoleAssignment a = KLUIS__ITEM__ROLE_ASSIGNMENT__INIT;
     struct kl_metadata_entry old = {NULL, NULL};
     Kluis__V1__RoleAssignment *shown = NULL;
-    struct kl_changes *changes = NULL;
     char name[KL_OBJECT_NAME_MAX + 1];
     char assignee[KL_UUID_LEN + 1];
     char role_id[KL_UUID_LEN + 1];
     char id[KL_UUID_LEN + 1];
     struct kl_tag_list written;
     struct kl_realm place;
-    const char *limit = "";
+    const char *explanation = "";
     enum kl_status st = kl_assignee_of(call, "principal_id", req->principal_id, assignee);
 
-    if (st == KL_OK && kl_realm_parse(req->scope, &place, &limit) != KL_OK) {
-        st = kl_call_field(call, KL_INVALID_ARGUMENT, "scope", limit);
+    if (st == KL_OK && kl_realm_parse(req->scope, &place, &explanation) != KL_OK) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "scope", explanation);
     }
     st = st == KL_OK ? kl_role_find_assignable(call, req->role, &place, role_id) : st;
     st = st == KL_OK ? assignment_id(call, req->id, id) : st;
@@ -357,11 +364,10 @@ enum kl_status kl_plan_role_assign(struct kl_call *call, struct kl_plan *plan)
         a.role_id = role_id;
         a.scope = req->scope;
         (void)snprintf(name, sizeof name, "%s/%s", a.principal_id, id);
-        st = kl_metadata_read(&call->read->view, KL_ITEM_ASSIGNMENT, name,
-                              &kluis__item__role_assignment__descriptor, &old);
+        st = kl_read_metadata(call, KL_ITEM_ASSIGNMENT, name, &old);
     }
     st = st == KL_OK ? check_id(call, &a, &old) : st;
-    st = st == KL_OK ? check_twin(call, &a) : st;
+    st = st == KL_OK ? check_duplicate(call, &a) : st;
     st = st == KL_OK ? kl_written_take(call, KL_WRITTEN_OF_ASSIGNMENT, req->n_written, req->written,
                                        &written, &a.n_written, &a.written)
                      : st;
@@ -371,44 +377,37 @@ enum kl_status kl_plan_role_assign(struct kl_call *call, struct kl_plan *plan)
                                   call->time_ms, &shown)
              : st;
     st = st == KL_OK ? kl_respond(call, "assignment", shown) : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_put(changes, KL_ITEM_ASSIGNMENT, name, old.record, &a.base);
-        st = kl_plan_changes(call, changes, plan);
-    }
-    kl_metadata_end(&old);
-    return st;
+    return st == KL_OK
+               ? kl_plan_metadata_put(call, KL_ITEM_ASSIGNMENT, name, old.record, &a.base, plan)
+               : st;
 }
 
-/* Looks for the assignment that the call removes. The caller frees out->found. */
-static enum kl_status find_unassigned(const struct kl_call *call, const struct kl_read *read,
-                                      struct assigned *out)
+/* Looks for the assignment that the call removes. */
+static enum kl_status find_to_remove(const struct kl_call *call, const struct kl_read *read,
+                                     struct kl_metadata_entry *out)
 {
     const Kluis__V1__RoleUnassignRequest *req = (const void *)call->request;
-    enum kl_status st;
+    struct assignment_search s = {.id = req->id, .scope = req->scope[0] == '\0' ? "/" : req->scope};
 
-    *out = (struct assigned){.id = req->id, .scope = req->scope[0] == '\0' ? "/" : req->scope};
-    st = kl_assignment_candidates(read, KL_ASSIGNMENT_ID, req->id, visit_assignment, out);
-    return st == KL_OK ? out->st : st;
+    return find_assignment(read, call->arena, &s, out);
 }
 
 enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_read *read,
                                const char **role_id)
 {
     const struct kl_role *role = NULL;
-    struct assigned s = {.found = NULL};
+    struct kl_metadata_entry e;
     enum kl_status st = KL_OK;
 
     if (call->route->request == &kluis__v1__role_assign_request__descriptor) {
         role = kl_role_built_in(((const Kluis__V1__RoleAssignRequest *)call->request)->role);
     } else if (call->route->request == &kluis__v1__role_unassign_request__descriptor) {
-        st = find_unassigned(call, read, &s);
-        if (s.found == NULL) {
+        st = find_to_remove(call, read, &e);
+        if (e.value == NULL) {
             *role_id = "";
             return st;
         }
-        role = kl_role_built_in(s.found->role_id);
-        kl_pb_wipe_free(&s.found->base, &kl_pb_allocator);
+        role = kl_role_built_in(((const Kluis__Item__RoleAssignment *)e.value)->role_id);
     }
     *role_id = role == NULL ? NULL : role->id;
     return st;
@@ -417,28 +416,19 @@ enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_read 
 enum kl_status kl_plan_role_unassign(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__RoleUnassignRequest *req = (const void *)call->request;
-    struct assigned s;
-    Kluis__Store__ItemRecord record = KLUIS__STORE__ITEM_RECORD__INIT;
+    struct kl_metadata_entry e;
     Kluis__V1__RoleAssignment *shown = NULL;
-    struct kl_changes *changes = NULL;
-    enum kl_status st = find_unassigned(call, call->read, &s);
+    enum kl_status st = find_to_remove(call, call->read, &e);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->id);
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK && s.found == NULL) {
+    if (st == KL_OK && e.value == NULL) {
         return kl_plan_gone(call, "id", "no role assignment at exactly this scope has this id",
                             plan);
     }
-    record.kind = KL_ITEM_ASSIGNMENT;
-    record.name = s.name;
-    record.item_id = (ProtobufCBinaryData){KL_ID_LEN, s.item_id};
-    st = st == KL_OK ? assignment_message(call, s.found, s.created_ms, s.updated_ms, &shown) : st;
+    st = st == KL_OK
+             ? assignment_message(call, e.value, e.record->created_ms, e.record->updated_ms, &shown)
+             : st;
     st = st == KL_OK ? kl_respond(call, "assignment", shown) : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_delete(changes, &record);
-        st = kl_plan_changes(call, changes, plan);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)s.found, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? kl_plan_metadata_delete(call, e.record, plan) : st;
 }

@@ -2,7 +2,6 @@
 #include "server/core/level.h"
 #include "server/handlers/access/principals.h"
 #include "server/handlers/access/roles.h"
-#include "server/raft/group/assignment_index.h"
 
 #include <stdio.h>
 #include <strings.h>
@@ -10,53 +9,40 @@
 enum { ACTIONS_MAX = 100, ACTION_LEN_MAX = 200, ROLES_MAX = 500 };
 enum { SCOPES_MAX = 20 }; /* the most assignable scopes that one role can have */
 
-static enum kl_status copy_texts(size_t n, const char *const *from, size_t *n_out, char ***out)
+static char **copy_texts(struct kl_arena *arena, size_t n, const char *const *from, size_t *n_out)
 {
-    char **to = kl_calloc(n + 1, sizeof *to);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : KL_OK;
-
-    *out = to;
-    for (size_t i = 0; st == KL_OK && i < n; i++) {
-        to[i] = kl_strdup(from[i]);
-        st = to[i] == NULL ? KL_NO_MEMORY : KL_OK;
-        *n_out += st == KL_OK;
-    }
-    return st;
+    /* The strings are only read, so the cast is safe. */
+    return kl_arena_texts(arena, n, (char *const *)(uintptr_t)from, n_out);
 }
 
-static enum kl_status role_message(const struct kl_role *from, bool built_in,
-                                   Kluis__V1__RoleDefinition **out)
+static Kluis__V1__RoleDefinition *role_message(struct kl_arena *arena, const struct kl_role *from,
+                                               bool built_in, uint64_t created_ms,
+                                               uint64_t updated_ms)
 {
     static const char *const everywhere[] = {"/"};
-    Kluis__V1__RoleDefinition *to = kl_pb_new(&kluis__v1__role_definition__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->id, from->id);
+    Kluis__V1__RoleDefinition *to =
+        kl_arena_message(arena, &kluis__v1__role_definition__descriptor);
 
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->description, from->description) : st;
-    st =
-        st == KL_OK ? copy_texts(from->actions_n, from->actions, &to->n_actions, &to->actions) : st;
-    st = st == KL_OK ? copy_texts(from->not_actions_n, from->not_actions, &to->n_not_actions,
-                                  &to->not_actions)
-                     : st;
-    st = st == KL_OK ? copy_texts(from->data_actions_n, from->data_actions, &to->n_data_actions,
-                                  &to->data_actions)
-                     : st;
-    st = st == KL_OK ? copy_texts(from->not_data_actions_n, from->not_data_actions,
-                                  &to->n_not_data_actions, &to->not_data_actions)
-                     : st;
-    st = st == KL_OK ? copy_texts(from->scopes_n == 0 ? 1 : from->scopes_n,
-                                  from->scopes_n == 0 ? everywhere : from->scopes,
-                                  &to->n_assignable_scopes, &to->assignable_scopes)
-                     : st;
-    st =
-        st == KL_OK && from->condition != NULL ? kl_pb_string(&to->condition, from->condition) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
+    if (to == NULL) {
+        return NULL;
     }
+    to->id = kl_arena_text(arena, from->id);
+    to->name = kl_arena_text(arena, from->name);
+    to->description = kl_arena_text(arena, from->description);
+    to->condition = kl_arena_text(arena, from->condition);
+    to->actions = copy_texts(arena, from->actions_n, from->actions, &to->n_actions);
+    to->not_actions = copy_texts(arena, from->not_actions_n, from->not_actions, &to->n_not_actions);
+    to->data_actions =
+        copy_texts(arena, from->data_actions_n, from->data_actions, &to->n_data_actions);
+    to->not_data_actions = copy_texts(arena, from->not_data_actions_n, from->not_data_actions,
+                                      &to->n_not_data_actions);
+    to->assignable_scopes =
+        copy_texts(arena, from->scopes_n == 0 ? 1 : from->scopes_n,
+                   from->scopes_n == 0 ? everywhere : from->scopes, &to->n_assignable_scopes);
     to->built_in = built_in;
-    *out = to;
-    return KL_OK;
+    to->created_ms = created_ms;
+    to->updated_ms = updated_ms;
+    return to;
 }
 
 static struct kl_role role_of(const Kluis__Item__RoleDefinition *r)
@@ -82,14 +68,12 @@ static struct kl_role role_of(const Kluis__Item__RoleDefinition *r)
 static enum kl_status add_role(void *arg, const struct kl_item *item)
 {
     const struct kl_role role = role_of((const Kluis__Item__RoleDefinition *)item->value);
-    Kluis__V1__RoleListDefinitionsResponse *r = arg;
-    enum kl_status st = role_message(&role, false, &r->roles[r->n_roles]);
+    const struct kl_call *call = arg;
+    Kluis__V1__RoleListDefinitionsResponse *r = (void *)call->response;
 
-    if (st == KL_OK) {
-        r->roles[r->n_roles]->created_ms = item->record->created_ms;
-        r->roles[r->n_roles++]->updated_ms = item->record->updated_ms;
-    }
-    return st;
+    r->roles[r->n_roles++] =
+        role_message(call->arena, &role, false, item->record->created_ms, item->record->updated_ms);
+    return KL_OK;
 }
 
 /* Lists role definitions. The first page starts with Azure's built-in roles, which do not count
@@ -100,48 +84,38 @@ enum kl_status kl_plan_role_list_definitions(struct kl_call *call, struct kl_pla
     Kluis__V1__RoleListDefinitionsResponse *r = kl_response(call);
     size_t n = 0;
     const struct kl_role *built_in = kl_roles_built_in(&n);
-    enum kl_status st = KL_OK;
 
     plan->step = KL_STEP_REPLY;
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
-    r->roles = kl_calloc(n + KL_PAGE_MAX, sizeof *r->roles);
+    r->roles = kl_arena_array(call->arena, n + KL_PAGE_MAX, sizeof *r->roles);
     if (r->roles == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; st == KL_OK && i < n && req->page_token[0] == '\0'; i++) {
-        st = role_message(&built_in[i], true, &r->roles[r->n_roles]);
-        r->n_roles += st == KL_OK;
+    for (size_t i = 0; i < n && req->page_token[0] == '\0'; i++) {
+        r->roles[r->n_roles++] = role_message(call->arena, &built_in[i], true, 0, 0);
     }
-    return st == KL_OK
-               ? kl_metadata_list(call, KL_ITEM_ROLE, &kluis__item__role_definition__descriptor,
-                                  req->page_size, req->page_token, add_role, r, &r->next_page_token)
-               : st;
+    return kl_metadata_page(call, KL_ITEM_ROLE, NULL, req->page_size, req->page_token, add_role,
+                            call, &r->next_page_token);
 }
 
-struct search {
+struct name_search {
     const char *name;
     char id[KL_UUID_LEN + 1]; /* id of the role with that name, or "" */
     size_t n;
-    enum kl_status st;
 };
 
-static bool visit_name(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_name(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct search *s = arg;
-    Kluis__Item__RoleDefinition *r = kluis__item__role_definition__unpack(
-        &kl_pb_allocator, record->value.len, record->value.data);
+    const Kluis__Item__RoleDefinition *r = value;
+    struct name_search *s = arg;
 
-    if (r == NULL) {
-        s->st = KL_NO_MEMORY;
-        return false;
-    }
+    (void)record;
     s->n++;
     if (strcasecmp(r->name, s->name) == 0) {
         (void)snprintf(s->id, sizeof s->id, "%s", r->id);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
     return true;
 }
 
@@ -163,15 +137,14 @@ enum kl_status kl_role_find_assignable(struct kl_call *call, const char *who,
                                        const struct kl_realm *place, char id[KL_UUID_LEN + 1])
 {
     const struct kl_role *built_in = kl_role_built_in(who);
-    struct search s = {.name = who};
+    struct name_search s = {.name = who};
     struct kl_metadata_entry e = {NULL, NULL};
     enum kl_status st = KL_OK;
 
     /* Earlier releases lack the built-in role that has a condition and allowed custom roles with
      * its name, so look for those too. */
     if (built_in == NULL || built_in->condition != NULL) {
-        st = kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s);
-        st = st == KL_OK ? s.st : st;
+        st = kl_item_scan(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s);
     }
     if (st == KL_OK && built_in != NULL) {
         (void)snprintf(id, KL_UUID_LEN + 1, "%s", built_in->id);
@@ -182,17 +155,13 @@ enum kl_status kl_role_find_assignable(struct kl_call *call, const char *who,
         }
         return built_in->condition == NULL ? KL_OK : kl_call_needs_level(call, KL_LEVEL_12);
     }
-    st = st == KL_OK
-             ? kl_metadata_read(&call->read->view, KL_ITEM_ROLE, s.id[0] == '\0' ? who : s.id,
-                                &kluis__item__role_definition__descriptor, &e)
-             : st;
+    st = st == KL_OK ? kl_read_metadata(call, KL_ITEM_ROLE, s.id[0] == '\0' ? who : s.id, &e) : st;
     if (st == KL_OK && e.value == NULL) {
         st = kl_call_field(call, KL_NOT_FOUND, "role", "no role has this id or name");
     } else if (st == KL_OK) {
         (void)snprintf(id, KL_UUID_LEN + 1, "%s", ((Kluis__Item__RoleDefinition *)e.value)->id);
-        st = check_assignable(call, (const Kluis__Item__RoleDefinition *)e.value, place);
+        st = check_assignable(call, e.value, place);
     }
-    kl_metadata_end(&e);
     return st;
 }
 
@@ -216,17 +185,17 @@ static enum kl_status check_actions(struct kl_call *call, const char *field, siz
 static enum kl_status check_exclusions(struct kl_call *call, bool data, size_t n,
                                        char *const *texts)
 {
-    char limit[sizeof call->explanation];
+    char explanation[sizeof call->explanation];
 
     for (size_t i = 0; i < n; i++) {
         if (kl_exclusion_is_void(texts[i], data)) {
-            (void)snprintf(limit, sizeof limit,
+            (void)snprintf(explanation, sizeof explanation,
                            "entry %zu matches no %s, so it would exclude nothing; check its "
                            "spelling, or move it to %s",
                            i + 1, data ? "data action" : "management action",
                            data ? "notActions" : "notDataActions");
             return kl_call_field(call, KL_INVALID_ARGUMENT,
-                                 data ? "role.not_data_actions" : "role.not_actions", limit);
+                                 data ? "role.not_data_actions" : "role.not_actions", explanation);
         }
     }
     return KL_OK;
@@ -253,10 +222,10 @@ static enum kl_status check_limits(struct kl_call *call, const Kluis__V1__RoleDe
     }
     for (size_t i = 0; st == KL_OK && i < role->n_assignable_scopes; i++) {
         struct kl_realm place;
-        const char *limit = "";
+        const char *explanation = "";
 
-        if (kl_role_scope_parse(role->assignable_scopes[i], &place, &limit) != KL_OK) {
-            st = kl_call_field(call, KL_INVALID_ARGUMENT, "role.assignable_scopes", limit);
+        if (kl_role_scope_parse(role->assignable_scopes[i], &place, &explanation) != KL_OK) {
+            st = kl_call_field(call, KL_INVALID_ARGUMENT, "role.assignable_scopes", explanation);
         }
     }
     return st;
@@ -264,7 +233,7 @@ static enum kl_status check_limits(struct kl_call *call, const Kluis__V1__RoleDe
 
 static enum kl_status check_role(struct kl_call *call, const Kluis__V1__RoleDefinition *role)
 {
-    struct search s = {.name = role->name};
+    struct name_search s = {.name = role->name};
     enum kl_status st = check_actions(call, "role.actions", role->n_actions, role->actions);
 
     st = st == KL_OK
@@ -285,9 +254,8 @@ static enum kl_status check_role(struct kl_call *call, const Kluis__V1__RoleDefi
             "the role name must be text of 1 to 120 bytes, and the description at most 1024 bytes");
     }
     st = st == KL_OK
-             ? kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s)
+             ? kl_item_scan(&call->read->view, kl_metadata_id(), KL_ITEM_ROLE, "", visit_name, &s)
              : st;
-    st = st == KL_OK ? s.st : st;
     if (st == KL_OK && s.n >= ROLES_MAX && role->id[0] == '\0') {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "role",
                            "the cluster has reached the limit of 500 custom roles");
@@ -303,15 +271,14 @@ static enum kl_status check_role(struct kl_call *call, const Kluis__V1__RoleDefi
 
 /* Reads the custom role that the request updates, and writes its id in the stored, lower-case
  * form. */
-static enum kl_status read_own(struct kl_call *call, const char *wanted, char id[KL_UUID_LEN + 1],
-                               struct kl_metadata_entry *out)
+static enum kl_status read_custom_role(struct kl_call *call, const char *wanted,
+                                       char id[KL_UUID_LEN + 1], struct kl_metadata_entry *out)
 {
     enum kl_status st = KL_OK;
 
     if (strlen(wanted) == KL_UUID_LEN) {
         kl_name_fold(wanted, id, KL_UUID_LEN + 1);
-        st = kl_metadata_read(&call->read->view, KL_ITEM_ROLE, id,
-                              &kluis__item__role_definition__descriptor, out);
+        st = kl_read_metadata(call, KL_ITEM_ROLE, id, out);
     }
     return st == KL_OK && out->record == NULL
                ? kl_call_field(call, KL_NOT_FOUND, "role.id", "no custom role has this id")
@@ -319,28 +286,22 @@ static enum kl_status read_own(struct kl_call *call, const char *wanted, char id
 }
 
 /* The state of a search for an assignment of the role outside its assignable scopes. */
-struct outside {
+struct scope_search {
     const struct kl_role *role;
     bool found;
-    enum kl_status st;
 };
 
-static bool visit_outside(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_outside(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    Kluis__Item__RoleAssignment *a = kluis__item__role_assignment__unpack(
-        &kl_pb_allocator, record->value.len, record->value.data);
-    struct outside *o = arg;
+    const Kluis__Item__RoleAssignment *a = value;
+    struct scope_search *o = arg;
     struct kl_realm place;
-    const char *limit;
+    const char *explanation;
 
-    if (a == NULL) {
-        o->st = KL_NO_MEMORY;
-        return false;
-    }
+    (void)record;
     o->found = strcasecmp(a->role_id, o->role->id) == 0 &&
-               kl_realm_parse(a->scope, &place, &limit) == KL_OK &&
+               kl_realm_parse(a->scope, &place, &explanation) == KL_OK &&
                !kl_role_assignable_at(o->role, &place);
-    kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
     return !o->found;
 }
 
@@ -348,7 +309,7 @@ static bool visit_outside(void *arg, const Kluis__Store__ItemRecord *record)
  * assignments. */
 static enum kl_status check_stored(struct kl_call *call, const struct kl_role *role)
 {
-    struct outside o = {role, false, KL_OK};
+    struct scope_search o = {role, false};
     struct kl_role exact = *role;
     enum kl_status st = KL_OK;
 
@@ -365,8 +326,7 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
         st = kl_call_needs_level(call, KL_LEVEL_12);
     }
     if (st == KL_OK && role->scopes_n != 0) {
-        st = kl_assignment_candidates(call->read, KL_ASSIGNMENT_ROLE, role->id, visit_outside, &o);
-        st = st == KL_OK ? o.st : st;
+        st = kl_assignment_scan(call->read, KL_ASSIGNMENT_ROLE, role->id, visit_outside, &o);
     }
     return st == KL_OK && o.found
                ? kl_call_field(call, KL_INVALID_ARGUMENT, "role.assignable_scopes",
@@ -397,18 +357,18 @@ static void take_scopes(const Kluis__V1__RoleDefinition *role,
  * assignment. That happens when an assignment overlaps the deletion. */
 static enum kl_status check_unassigned(struct kl_call *call, const char *role_id)
 {
-    char limit[sizeof call->explanation];
+    char explanation[sizeof call->explanation];
     char assignment[KL_UUID_LEN + 1];
     const enum kl_status st = kl_role_find_assignment(call, role_id, assignment);
 
     if (st != KL_OK || assignment[0] == '\0') {
         return st;
     }
-    (void)snprintf(limit, sizeof limit,
+    (void)snprintf(explanation, sizeof explanation,
                    "assignment %s still refers to a deleted role with this UUID; delete that "
                    "assignment first",
                    assignment);
-    return kl_call_field(call, KL_INVALID_ARGUMENT, "new_id", limit);
+    return kl_call_field(call, KL_INVALID_ARGUMENT, "new_id", explanation);
 }
 
 /* Sets `id` to the UUID that the caller chose for a new role. If a role with that id exists, sets
@@ -426,14 +386,12 @@ static enum kl_status take_new_id(struct kl_call *call, char *wanted,
                              "combined with role.id");
     }
     kl_name_fold(wanted, id, KL_UUID_LEN + 1);
-    st = kl_metadata_read(&call->read->view, KL_ITEM_ROLE, id,
-                          &kluis__item__role_definition__descriptor, &e);
+    st = kl_read_metadata(call, KL_ITEM_ROLE, id, &e);
     if (st == KL_OK && e.record != NULL) {
         role->id = wanted;
     } else if (st == KL_OK) {
         st = check_unassigned(call, id);
     }
-    kl_metadata_end(&e);
     return st;
 }
 
@@ -446,7 +404,6 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     Kluis__Item__RoleDefinition value = KLUIS__ITEM__ROLE_DEFINITION__INIT;
     struct kl_metadata_entry old = {NULL, NULL};
     Kluis__V1__RoleDefinition *shown = NULL;
-    struct kl_changes *changes = NULL;
     char id[KL_UUID_LEN + 1];
     uint32_t level = KL_LEVEL_1;
     struct kl_role kept;
@@ -458,7 +415,7 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     (void)snprintf(call->subject, sizeof call->subject, "%s", role->name);
     st = st == KL_OK ? check_role(call, role) : st;
     if (st == KL_OK && role->id[0] != '\0') {
-        st = read_own(call, role->id, id, &old);
+        st = read_custom_role(call, role->id, id, &old);
     }
     st = st == KL_OK ? kl_call_level(call, &level) : st;
     value.exact_actions = level >= KL_LEVEL_12;
@@ -473,32 +430,26 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     value.n_data_actions = role->n_data_actions;
     value.not_data_actions = role->not_data_actions;
     value.n_not_data_actions = role->n_not_data_actions;
-    take_scopes(role, (const Kluis__Item__RoleDefinition *)old.value, level, &value);
+    take_scopes(role, old.value, level, &value);
     kept = role_of(&value);
     st = st == KL_OK ? check_stored(call, &kept) : st;
-    st = st == KL_OK ? role_message(&kept, false, &shown) : st;
-    if (st == KL_OK) {
-        shown->created_ms = old.record == NULL ? call->time_ms : old.record->created_ms;
-        shown->updated_ms = call->time_ms;
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_OK ? kl_respond(call, "role", shown) : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_put(changes, KL_ITEM_ROLE, id, old.record, &value.base);
-        st = kl_plan_changes(call, changes, plan);
-    }
-    kl_metadata_end(&old);
-    return st;
+    shown =
+        role_message(call->arena, &kept, false,
+                     old.record == NULL ? call->time_ms : old.record->created_ms, call->time_ms);
+    st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "role", shown);
+    return st == KL_OK ? kl_plan_metadata_put(call, KL_ITEM_ROLE, id, old.record, &value.base, plan)
+                       : st;
 }
 
 enum kl_status kl_plan_role_delete_definition(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__RoleDeleteDefinitionRequest *req = (const void *)call->request;
     char assignment[KL_UUID_LEN + 1];
-    struct kl_changes *changes = NULL;
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_ROLE, req->id,
-                                         &kluis__item__role_definition__descriptor, &e);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_ROLE, req->id, &e);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->id);
     plan->step = KL_STEP_REPLY;
@@ -510,12 +461,5 @@ enum kl_status kl_plan_role_delete_definition(struct kl_call *call, struct kl_pl
         st = kl_call_field(call, KL_NOT_ALLOWED, "id",
                            "the role is still assigned; delete its assignments first");
     }
-    st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_delete(changes, e.record);
-        st = kl_plan_changes(call, changes, plan);
-    }
-    kl_metadata_end(&e);
-    return st;
+    return st == KL_OK ? kl_plan_metadata_delete(call, e.record, plan) : st;
 }

@@ -7,6 +7,7 @@
 
 #include "server/handlers/plan.h"
 #include "server/identity/metadata.h"
+#include "server/raft/group/assignment_index.h"
 
 /* Sets *role_id, for kl_resource.role_id, to the static id of the built-in role that the call
  * assigns or removes. It is "" if the assignment to remove does not exist, and NULL for a custom
@@ -24,5 +25,10 @@ KL_MUST_USE enum kl_status kl_role_find_assignable(struct kl_call *call, const c
  * inside a read. */
 KL_MUST_USE enum kl_status kl_role_find_assignment(const struct kl_call *call, const char *role_id,
                                                    char id[KL_UUID_LEN + 1]);
+
+/* Works like kl_assignment_candidates(), and also passes each unpacked assignment to fn. */
+KL_MUST_USE enum kl_status kl_assignment_scan(const struct kl_read *read,
+                                              enum kl_assignment_term by, const char *text,
+                                              kl_value_fn fn, void *arg);
 
 #endif

@@ -10,8 +10,8 @@
 
 #include <stdio.h>
 
-static enum kl_status done(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
-                           struct kl_plan *plan)
+static enum kl_status maintenance_done(struct kl_call *call, enum kl_status status,
+                                       struct kl_bytes packed, struct kl_plan *plan)
 {
     enum kl_status st = kl_result_status(call, status, packed);
 
@@ -23,10 +23,7 @@ static enum kl_status done(struct kl_call *call, enum kl_status status, struct k
 static enum kl_status propose(struct kl_call *call, struct kl_changes *changes,
                               struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    enum kl_status st = kl_changes_command(changes, &command);
-
-    return st == KL_OK ? kl_plan_propose(call, &command, true, done, plan) : st;
+    return kl_propose_changes(call, changes, true, maintenance_done, plan);
 }
 
 /* Generates a signing key and adds it to the changes. It is not used for signing until every node
@@ -50,61 +47,32 @@ static enum kl_status add_key(struct kl_call *call, struct kl_changes *changes)
     return st;
 }
 
-static enum kl_status make(struct kl_call *call, struct kl_changes *changes, struct kl_plan *plan)
-{
-    enum kl_status st = add_key(call, changes);
-
-    return st == KL_OK ? propose(call, changes, plan) : st;
-}
-
-static void free_changes(void *state)
-{
-    kl_changes_free(state);
-}
-
 /* Proposes to start signing with the key. It runs after the propagation barrier, when every node
  * either has the key or authorises no request until it does. */
-static enum kl_status everywhere(struct kl_call *call, enum kl_status status,
-                                 struct kl_bytes result, struct kl_plan *plan)
+static enum kl_status key_propagated(struct kl_call *call, enum kl_status status,
+                                     struct kl_bytes result, struct kl_plan *plan)
 {
     (void)result;
     plan->step = KL_STEP_REPLY;
     return status == KL_OK ? propose(call, call->state, plan) : status;
 }
 
-static enum kl_status use(struct kl_call *call, const char *name, struct kl_plan *plan)
+static enum kl_status activate_key(struct kl_call *call, const char *name,
+                                   struct kl_changes *changes, struct kl_plan *plan)
 {
-    struct kl_changes *changes = NULL;
     struct kl_metadata_entry e;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_KEY, name,
-                                         &kluis__item__cluster_key__descriptor, &e);
+    const enum kl_status st = kl_read_metadata(call, KL_ITEM_KEY, name, &e);
+    Kluis__Item__ClusterKey *key = e.value;
 
-    st = st == KL_OK && e.value != NULL ? kl_changes_new(call->entropy, &changes) : st;
-    if (changes != NULL) {
-        ((Kluis__Item__ClusterKey *)e.value)->signs_from_ms = call->time_ms;
-        kl_changes_put(changes, KL_ITEM_KEY, name, e.record, e.value);
-        call->state = changes; /* Keep the changes until every node has the key. */
-        call->state_free = free_changes;
-        *plan = (struct kl_plan){
-            .step = KL_STEP_WAIT, .start = kl_start_propagation, .then = everywhere};
+    if (key == NULL) {
+        return st;
     }
-    kl_metadata_end(&e);
-    return st;
-}
-
-static enum kl_status retire(struct kl_call *call, const char *name, struct kl_changes *changes,
-                             struct kl_plan *plan)
-{
-    Kluis__Store__ItemRecord *record = NULL;
-    enum kl_status st =
-        kl_core_item(&call->read->view, NULL, kl_metadata_id(), KL_ITEM_KEY, name, &record);
-
-    if (st == KL_OK) {
-        kl_changes_delete(changes, record);
-        st = propose(call, changes, plan);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st == KL_NOT_FOUND ? KL_OK : st;
+    key->signs_from_ms = call->time_ms;
+    kl_changes_put(changes, KL_ITEM_KEY, name, e.record, &key->base);
+    call->state = changes; /* Keep the changes until every node has the key. */
+    *plan = (struct kl_plan){
+        .step = KL_STEP_WAIT, .start = kl_start_propagation, .then = key_propagated};
+    return KL_OK;
 }
 
 /* ---- deleting expired assertions and seeds ---- */
@@ -116,16 +84,14 @@ struct sweep {
     struct kl_changes *changes;
 };
 
-static bool visit_expired(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_expired(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
+    const Kluis__Item__Assertion *a = value;
     struct sweep *s = arg;
-    Kluis__Item__Assertion *a =
-        kluis__item__assertion__unpack(&kl_pb_allocator, record->value.len, record->value.data);
 
-    if (a != NULL && a->expires_ms < s->now_ms) {
+    if (a->expires_ms < s->now_ms) {
         kl_changes_delete(s->changes, record);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)a, &kl_pb_allocator);
     return kl_changes_count(s->changes) < AT_ONCE;
 }
 
@@ -135,15 +101,15 @@ static bool drop_seed(void *arg, const Kluis__Store__ItemRecord *record)
     return kl_changes_count(arg) < AT_ONCE;
 }
 
-static enum kl_status sweep(struct kl_call *call, struct kl_changes *changes, struct kl_plan *plan)
+static enum kl_status drop_expired(struct kl_call *call, struct kl_changes *changes)
 {
+    const struct kl_view *view = &call->read->view;
     struct sweep s = {call->time_ms, changes};
-    enum kl_status st = kl_expired_seeds(&call->read->view, call->time_ms, drop_seed, changes);
+    const enum kl_status st = kl_expired_seeds(view, call->time_ms, drop_seed, changes);
 
-    st = st == KL_OK ? kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_ASSERTION, "",
-                                     visit_expired, &s)
-                     : st;
-    return st == KL_OK && kl_changes_count(changes) != 0 ? propose(call, changes, plan) : st;
+    return st == KL_OK
+               ? kl_item_scan(view, kl_metadata_id(), KL_ITEM_ASSERTION, "", visit_expired, &s)
+               : st;
 }
 
 /* ---- manual rotation ---- */
@@ -188,7 +154,7 @@ enum kl_status kl_plan_identity_rotate_key(struct kl_call *call, struct kl_plan 
     const Kluis__V1__RotateKeyRequest *req = (const void *)call->request;
     struct kl_changes *changes = NULL;
     struct older older = {NULL, 0};
-    enum kl_status st = kl_changes_new(call->entropy, &changes);
+    enum kl_status st = kl_call_changes(call, &changes);
 
     plan->step = KL_STEP_REPLY;
     older.changes = req->revoke ? changes : NULL;
@@ -203,13 +169,8 @@ enum kl_status kl_plan_identity_rotate_key(struct kl_call *call, struct kl_plan 
     st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
     st = st == KL_OK && req->revoke ? revoke_tickets(call, changes) : st;
     st = st == KL_OK ? add_key(call, changes) : st;
-    if (st == KL_OK) {
-        /* This waits for the propagation barrier, so no node accepts a revoked key after the
-         * reply. */
-        return kl_plan_changes(call, changes, plan);
-    }
-    kl_changes_free(changes);
-    return st;
+    /* This waits for propagation, so no node accepts a revoked key after the reply. */
+    return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
 }
 
 /* ---- periodic maintenance ---- */
@@ -223,25 +184,24 @@ enum kl_status kl_plan_internal_tend_keys(struct kl_call *call, struct kl_plan *
 
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        switch (step) {
-        case KL_KEYS_FINE:
-            break;
-        case KL_KEYS_MAKE:
-            st = make(call, changes, plan);
-            break;
-        case KL_KEYS_USE:
-            st = use(call, name, plan);
-            break;
-        case KL_KEYS_RETIRE:
-            st = retire(call, name, changes, plan);
-            break;
-        case KL_KEYS_SWEEP:
-            st = sweep(call, changes, plan);
-            break;
-        }
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    kl_changes_free(changes);
-    return st;
+    switch (step) {
+    case KL_KEYS_FINE:
+        break;
+    case KL_KEYS_MAKE:
+        st = add_key(call, changes);
+        return st == KL_OK ? propose(call, changes, plan) : st;
+    case KL_KEYS_USE:
+        return activate_key(call, name, changes, plan);
+    case KL_KEYS_RETIRE:
+        st = kl_metadata_drop(call, changes, KL_ITEM_KEY, name);
+        break;
+    case KL_KEYS_SWEEP:
+        st = drop_expired(call, changes);
+        break;
+    }
+    return st == KL_OK && kl_changes_count(changes) != 0 ? propose(call, changes, plan) : st;
 }

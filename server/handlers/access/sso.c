@@ -23,43 +23,34 @@ enum {
 
 /* ---- providers ---- */
 
-struct listing {
-    Kluis__V1__ProvidersResponse *r;
-    enum kl_status st;
-};
-
-static bool add_provider(void *arg, const Kluis__Store__ItemRecord *record)
+static bool add_provider(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
-    struct listing *l = arg;
-    Kluis__Item__TrustedIssuer *issuer = kluis__item__trusted_issuer__unpack(
-        &kl_pb_allocator, record->value.len, record->value.data);
+    const Kluis__Item__TrustedIssuer *issuer = value;
+    const struct kl_call *call = arg;
+    Kluis__V1__ProvidersResponse *r = (void *)call->response;
 
-    if (issuer == NULL) {
-        l->st = KL_NO_MEMORY;
-    } else if (issuer->client_id[0] != '\0') {
-        l->st = kl_pb_string(&l->r->names[l->r->n_names], issuer->name);
-        l->r->n_names += l->st == KL_OK;
+    (void)record;
+    if (issuer->client_id[0] != '\0') {
+        r->names[r->n_names++] = kl_arena_text(call->arena, issuer->name);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)issuer, &kl_pb_allocator);
-    return l->st == KL_OK && l->r->n_names < KL_ISSUERS_MAX;
+    return r->n_names < KL_ISSUERS_MAX;
 }
 
 enum kl_status kl_plan_identity_providers(struct kl_call *call, struct kl_plan *plan)
 {
     const unsigned port = call->node->https_port;
-    struct listing l = {kl_response(call), KL_OK};
+    Kluis__V1__ProvidersResponse *r = kl_response(call);
     char url[KL_DOMAIN_MAX + 32];
     enum kl_status st;
 
     plan->step = KL_STEP_REPLY;
-    if (l.r != NULL) {
-        l.r->names = kl_calloc(KL_ISSUERS_MAX, sizeof *l.r->names);
+    if (r != NULL) {
+        r->names = kl_arena_array(call->arena, KL_ISSUERS_MAX, sizeof *r->names);
     }
-    if (l.r == NULL || l.r->names == NULL) {
+    if (r == NULL || r->names == NULL) {
         return KL_NO_MEMORY;
     }
-    st = kl_core_items(&call->read->view, kl_metadata_id(), KL_ITEM_TRUST, "", add_provider, &l);
-    st = st == KL_OK ? l.st : st;
+    st = kl_item_scan(&call->read->view, kl_metadata_id(), KL_ITEM_TRUST, "", add_provider, call);
     if (st != KL_OK || port == 0) {
         return st;
     }
@@ -68,7 +59,8 @@ enum kl_status kl_plan_identity_providers(struct kl_call *call, struct kl_plan *
     } else {
         (void)snprintf(url, sizeof url, "https://login.%s:%u", call->node->hosts.domain, port);
     }
-    return kl_pb_string(&l.r->login_url, url);
+    r->login_url = kl_arena_text(call->arena, url);
+    return KL_OK;
 }
 
 /* ---- sending the browser to the provider ---- */
@@ -114,8 +106,8 @@ static enum kl_status check_begin(struct kl_call *call, const Kluis__V1__SignOnB
 }
 
 /* Stores the URL of the authorization request in a string field. `state` ends with a NUL. */
-static enum kl_status put_url(const struct kl_sign_on *s, const char *callback, const char *state,
-                              char **slot)
+static enum kl_status put_url(struct kl_arena *arena, const struct kl_sign_on *s,
+                              const char *callback, const char *state, char **slot)
 {
     const char *endpoint = s->provider->authorization_endpoint;
     char challenge[KL_CHALLENGE_LEN + 1] = "";
@@ -135,8 +127,7 @@ static enum kl_status put_url(const struct kl_sign_on *s, const char *callback, 
                                      strchr(endpoint, '?') == NULL ? '?' : '&')
                      : st;
     st = st == KL_OK ? add_fields(&url, fields, sizeof fields / sizeof fields[0]) : st;
-    st = st == KL_OK ? kl_buf_put_u8(&url, 0) : st;
-    st = st == KL_OK ? kl_pb_string(slot, (const char *)url.ptr) : st;
+    st = st == KL_OK ? kl_take_text(arena, &url, slot) : st;
     kl_buf_wipe(&url);
     return st;
 }
@@ -156,8 +147,9 @@ static enum kl_status begin(struct kl_call *call, const struct kl_login *l,
     }
     st = st == KL_OK && r == NULL ? KL_NO_MEMORY : st;
     st = st == KL_OK ? kl_buf_put_u8(&state, 0) : st;
-    st = st == KL_OK ? put_url(&s, req->callback, (const char *)state.ptr, &r->url) : st;
-    kl_sign_on_done(&s);
+    st = st == KL_OK ? put_url(call->arena, &s, req->callback, (const char *)state.ptr, &r->url)
+                     : st;
+    kl_wipe(&s, sizeof s);
     kl_buf_wipe(&state);
     return st;
 }
@@ -187,8 +179,7 @@ enum kl_status kl_plan_identity_sign_on_begin(struct kl_call *call, struct kl_pl
         request.device = st == KL_OK ? device.record->name : request.device;
     }
     st = st == KL_OK ? begin(call, &l, &request, changes) : st;
-    kl_metadata_end(&device);
-    return kl_login_finish(call, changes, st, plan);
+    return st == KL_OK ? kl_login_finish(call, changes, plan) : st;
 }
 
 /* ---- failures ---- */
@@ -251,23 +242,21 @@ static enum kl_status resume(struct kl_call *call, const struct kl_login *l, con
 /* ---- redeeming the provider's code ---- */
 
 /* The state of SignOnRedeem while the node waits for the provider. */
-struct redeeming {
+struct redeem_state {
     struct kl_sign_on sign_on;
     struct kl_redemption redemption;
     struct kl_buf user, password, secret;
 };
 
-static void redeeming_free(void *state)
+static void wipe_buffers(void *state)
 {
-    struct redeeming *r = state;
+    struct redeem_state *r = state;
 
-    kl_sign_on_done(&r->sign_on);
     kl_buf_wipe(&r->redemption.form);
     kl_buf_wipe(&r->redemption.id_token);
     kl_buf_wipe(&r->user);
     kl_buf_wipe(&r->password);
     kl_buf_wipe(&r->secret);
-    kl_free(r);
 }
 
 /* Checks the authorization response. Each provider has its own redirect URI and may name itself in
@@ -297,11 +286,11 @@ static enum kl_status check_response(struct kl_call *call, const struct kl_sign_
 }
 
 /* Adds the client's credentials to the token request (RFC 6749, 2.3.1). */
-static enum kl_status add_client(const struct kl_login *l, struct redeeming *r)
+static enum kl_status add_client(const struct kl_login *l, struct redeem_state *r)
 {
     const Kluis__Item__TrustedIssuer *p = r->sign_on.provider;
     struct kl_buf *form = &r->redemption.form;
-    enum kl_status st = kl_trust_secret(l->view, l->ring, p, &r->secret);
+    enum kl_status st = kl_trust_secret(l->view, l->arena, l->ring, p, &r->secret);
     const bool has_secret = r->secret.len != 0;
     const char *secret;
 
@@ -321,7 +310,8 @@ static enum kl_status add_client(const struct kl_login *l, struct redeeming *r)
     return st;
 }
 
-static enum kl_status prepare(struct kl_call *call, const struct kl_login *l, struct redeeming *r)
+static enum kl_status prepare(struct kl_call *call, const struct kl_login *l,
+                              struct redeem_state *r)
 {
     const Kluis__V1__SignOnRedeemRequest *req = (const void *)call->request;
     const char *const fields[][2] = {
@@ -340,7 +330,7 @@ static enum kl_status prepare(struct kl_call *call, const struct kl_login *l, st
 
 static void start_redeeming(struct kl_call *call, kl_group_done_fn done, void *arg)
 {
-    struct redeeming *r = call->state;
+    struct redeem_state *r = call->state;
 
     call->node->redeem(call->node->ctx, &r->redemption, done, arg);
 }
@@ -348,7 +338,7 @@ static void start_redeeming(struct kl_call *call, kl_group_done_fn done, void *a
 static enum kl_status redeemed(struct kl_call *call, enum kl_status st, struct kl_bytes unused,
                                struct kl_plan *plan)
 {
-    const struct redeeming *r = call->state;
+    const struct redeem_state *r = call->state;
     const char *id_token = (const char *)r->redemption.id_token.ptr;
     Kluis__V1__SignOnRedeemResponse *response = kl_response(call);
     char receipt[KL_DIGEST_HEX_LEN + 1];
@@ -368,14 +358,17 @@ static enum kl_status redeemed(struct kl_call *call, enum kl_status st, struct k
     tried(call, r->sign_on.state, st);
     st = st == KL_OK && response == NULL ? KL_NO_MEMORY : st;
     st = st == KL_OK ? kl_sign_on_receipt(&r->sign_on, id_token, receipt) : st;
-    st = st == KL_OK ? kl_pb_string(&response->id_token, id_token) : st;
-    return st == KL_OK ? kl_pb_string(&response->receipt, receipt) : st;
+    if (st == KL_OK) {
+        response->id_token = kl_arena_text(call->arena, id_token);
+        response->receipt = kl_arena_text(call->arena, receipt);
+    }
+    return st;
 }
 
 enum kl_status kl_plan_identity_sign_on_redeem(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SignOnRedeemRequest *req = (const void *)call->request;
-    struct redeeming *r = kl_calloc(1, sizeof *r);
+    struct redeem_state *r = kl_arena_alloc(call->arena, sizeof *r);
     struct kl_changes *changes = NULL;
     struct kl_login l;
     enum kl_status st;
@@ -387,13 +380,12 @@ enum kl_status kl_plan_identity_sign_on_redeem(struct kl_call *call, struct kl_p
     r->secret = KL_BUF(KL_CLIENT_SECRET_MAX + 1);
     r->redemption.id_token = KL_BUF(KL_FOREIGN_TOKEN_MAX + 1);
     call->state = r;
-    call->state_free = redeeming_free;
-    st = kl_login_begin(call, &l, &changes);
+    st = kl_arena_defer(call->arena, wipe_buffers, r);
+    st = st == KL_OK ? kl_login_begin(call, &l, &changes) : st;
     st = st == KL_OK ? resume(call, &l, req->state, req->browser, &r->sign_on) : st;
     st = st == KL_OK ? check_response(call, &r->sign_on) : st;
     st = st == KL_OK && call->node->redeem == NULL ? KL_UNAVAILABLE : st;
     st = st == KL_OK ? prepare(call, &l, r) : st;
-    kl_changes_free(changes);
     if (st == KL_OK) {
         *plan = (struct kl_plan){.step = KL_STEP_WAIT, .start = start_redeeming, .then = redeemed};
     }
@@ -407,27 +399,27 @@ static enum kl_status grant(struct kl_call *call, const struct kl_login *l,
                             const Kluis__Item__SignOnState *state, const struct kl_session *session,
                             struct kl_changes *changes)
 {
-    const Kluis__Item__Principal *user = (const Kluis__Item__Principal *)session->who.value;
+    const Kluis__Item__Principal *user = session->who.value;
     const struct kl_code_for what = {state->app, state->redirect, state->challenge, state->nonce};
     Kluis__V1__SignOnEndResponse *r = kl_response(call);
     struct kl_metadata_entry pending;
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_pb_string(&r->name, user->name);
+    enum kl_status st;
 
-    st = st == KL_OK ? kl_pb_string(&r->principal_id, user->id) : st;
-    if (st != KL_OK) {
-        return st;
+    if (r == NULL) {
+        return KL_NO_MEMORY;
     }
+    r->name = kl_arena_text(call->arena, user->name);
+    r->principal_id = kl_arena_text(call->arena, user->id);
     if (state->device[0] == '\0') {
         r->form_post = state->form_post;
-        st = kl_pb_string(&r->redirect, state->redirect);
-        st = st == KL_OK ? kl_pb_string(&r->state, state->state) : st;
-        return st == KL_OK ? kl_login_give_code(l, session, &what, changes, &r->code) : st;
+        r->redirect = kl_arena_text(call->arena, state->redirect);
+        r->state = kl_arena_text(call->arena, state->state);
+        return kl_login_give_code(l, session, &what, changes, &r->code);
     }
     st = kl_login_not_waiting(call, kl_device_read(l, state->device, &pending));
     if (st == KL_OK) {
         kl_device_allow(&pending, session, changes);
     }
-    kl_metadata_end(&pending);
     return st;
 }
 
@@ -480,15 +472,13 @@ enum kl_status kl_plan_identity_sign_on_end(struct kl_call *call, struct kl_plan
         st = grant(call, &l, s.state, &user.session, changes);
     }
     if (refused) {
-        kl_changes_free(changes);
         st = refuse_token(call, &s, why, user.session.reason, plan);
     } else if (st == KL_OK && user.created) { /* Every node must know the user before its token. */
         ((Kluis__V1__SignOnEndResponse *)call->response)->created = true;
-        st = kl_plan_changes(call, changes, plan);
-    } else {
-        st = kl_login_finish(call, changes, st, plan);
+        st = kl_plan_metadata_changes(call, changes, plan);
+    } else if (st == KL_OK) {
+        st = kl_login_finish(call, changes, plan);
     }
-    kl_metadata_end(&user.session.who);
-    kl_sign_on_done(&s);
+    kl_wipe(&s, sizeof s);
     return st;
 }

@@ -56,32 +56,30 @@ enum kl_status kl_realm_of_vault_create(struct kl_call *call, struct kl_realm *o
 
 /* ---- subscriptions ---- */
 
-static enum kl_status subscription_message(const Kluis__Item__Subscription *from,
-                                           uint64_t created_ms, Kluis__V1__Subscription **out)
+static Kluis__V1__Subscription *subscription_message(struct kl_arena *arena,
+                                                     const Kluis__Item__Subscription *from,
+                                                     uint64_t created_ms)
 {
-    Kluis__V1__Subscription *to = kl_pb_new(&kluis__v1__subscription__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->id, from->id);
+    Kluis__V1__Subscription *to = kl_arena_message(arena, &kluis__v1__subscription__descriptor);
 
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
+    if (to == NULL) {
+        return NULL;
     }
+    to->id = kl_arena_text(arena, from->id);
+    to->name = kl_arena_text(arena, from->name);
     to->not_deletable = from->not_deletable;
     to->created_ms = created_ms;
-    *out = to;
-    return KL_OK;
+    return to;
 }
 
 static enum kl_status add_subscription(void *arg, const struct kl_item *item)
 {
-    Kluis__V1__SubscriptionListResponse *r = arg;
-    enum kl_status st =
-        subscription_message((const Kluis__Item__Subscription *)item->value,
-                             item->record->created_ms, &r->subscriptions[r->n_subscriptions]);
+    const struct kl_call *call = arg;
+    Kluis__V1__SubscriptionListResponse *r = (void *)call->response;
 
-    r->n_subscriptions += st == KL_OK;
-    return st;
+    r->subscriptions[r->n_subscriptions++] =
+        subscription_message(call->arena, (const void *)item->value, item->record->created_ms);
+    return KL_OK;
 }
 
 enum kl_status kl_plan_subscription_list(struct kl_call *call, struct kl_plan *plan)
@@ -91,13 +89,12 @@ enum kl_status kl_plan_subscription_list(struct kl_call *call, struct kl_plan *p
 
     plan->step = KL_STEP_REPLY;
     if (r != NULL) {
-        r->subscriptions = kl_calloc(KL_PAGE_MAX, sizeof *r->subscriptions);
+        r->subscriptions = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->subscriptions);
     }
     return r == NULL || r->subscriptions == NULL
                ? KL_NO_MEMORY
-               : kl_metadata_list(call, KL_ITEM_SUBSCRIPTION,
-                                  &kluis__item__subscription__descriptor, req->page_size,
-                                  req->page_token, add_subscription, r, &r->next_page_token);
+               : kl_metadata_page(call, KL_ITEM_SUBSCRIPTION, NULL, req->page_size, req->page_token,
+                                  add_subscription, call, &r->next_page_token);
 }
 
 enum kl_status kl_plan_subscription_set(struct kl_call *call, struct kl_plan *plan)
@@ -106,107 +103,93 @@ enum kl_status kl_plan_subscription_set(struct kl_call *call, struct kl_plan *pl
     Kluis__Item__Subscription now = KLUIS__ITEM__SUBSCRIPTION__INIT;
     struct kl_metadata_entry old = {NULL, NULL};
     Kluis__V1__Subscription *shown = NULL;
-    struct kl_changes *changes = NULL;
     char id[KL_UUID_LEN + 1];
-    const char *limit = "";
-    enum kl_status st = kl_subscription_check(req->id, &limit);
+    const char *explanation = "";
+    enum kl_status st = kl_subscription_check(req->id, &explanation);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->id);
     if (st != KL_OK) {
-        return kl_call_field(call, KL_INVALID_ARGUMENT, "id", limit);
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "id", explanation);
     }
     kl_name_fold(req->id, id, sizeof id);
     st = kl_text_check(req->name, KL_PRINCIPAL_NAME_MAX) == KL_OK
-             ? kl_metadata_read(&call->read->view, KL_ITEM_SUBSCRIPTION, id,
-                                &kluis__item__subscription__descriptor, &old)
+             ? kl_read_metadata(call, KL_ITEM_SUBSCRIPTION, id, &old)
              : kl_call_field(call, KL_INVALID_ARGUMENT, "name",
                              "the subscription's name must be text of at most 120 bytes");
-    if (st == KL_OK && old.value != NULL) {
+    if (st != KL_OK) {
+        return st;
+    }
+    if (old.value != NULL) {
         now = *(const Kluis__Item__Subscription *)old.value;
     }
     /* The change applies only if the record is unchanged since this read, so a concurrent update
      * cannot bypass this check. */
-    if (st == KL_OK && now.not_deletable && req->set_not_deletable && !req->not_deletable &&
-        !call->by_seal) {
-        st = kl_call_field(call, KL_NOT_ALLOWED, "not_deletable",
-                           "turning this setting off needs proof of the seal; repeat the call with "
-                           "a token from kluisd --operator-token");
+    if (now.not_deletable && req->set_not_deletable && !req->not_deletable && !call->by_seal) {
+        return kl_call_field(
+            call, KL_NOT_ALLOWED, "not_deletable",
+            "turning this setting off needs proof of the seal; repeat the call with "
+            "a token from kluisd --operator-token");
     }
     now.id = id;
     now.name = req->name[0] == '\0' ? now.name : req->name;
     now.not_deletable = req->set_not_deletable ? req->not_deletable : now.not_deletable;
-    st = st == KL_OK
-             ? subscription_message(
-                   &now, old.record == NULL ? call->time_ms : old.record->created_ms, &shown)
-             : st;
-    st = st == KL_OK ? kl_respond(call, "subscription", shown) : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_put(changes, KL_ITEM_SUBSCRIPTION, id, old.record, &now.base);
-        st = kl_plan_changes(call, changes, plan);
-    }
-    kl_metadata_end(&old);
-    return st;
+    shown = subscription_message(call->arena, &now,
+                                 old.record == NULL ? call->time_ms : old.record->created_ms);
+    st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "subscription", shown);
+    return st == KL_OK
+               ? kl_plan_metadata_put(call, KL_ITEM_SUBSCRIPTION, id, old.record, &now.base, plan)
+               : st;
 }
 
 /* ---- resource groups ---- */
 
-static enum kl_status group_message(const Kluis__Item__ResourceGroup *from, uint64_t created_ms,
-                                    Kluis__V1__ResourceGroup **out)
+static Kluis__V1__ResourceGroup *
+group_message(struct kl_arena *arena, const Kluis__Item__ResourceGroup *from, uint64_t created_ms)
 {
-    Kluis__V1__ResourceGroup *to = kl_pb_new(&kluis__v1__resource_group__descriptor);
-    enum kl_status st =
-        to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->subscription, from->subscription);
+    Kluis__V1__ResourceGroup *to = kl_arena_message(arena, &kluis__v1__resource_group__descriptor);
 
-    st = st == KL_OK ? kl_pb_string(&to->name, from->name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->location, from->location) : st;
-    st = st == KL_OK ? kl_pb_tags(from->n_tags, from->tags, &to->n_tags, &to->tags) : st;
-    st =
-        st == KL_OK ? kl_pb_tags(from->n_written, from->written, &to->n_written, &to->written) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
+    if (to == NULL) {
+        return NULL;
     }
+    to->subscription = kl_arena_text(arena, from->subscription);
+    to->name = kl_arena_text(arena, from->name);
+    to->location = kl_arena_text(arena, from->location);
+    to->tags = kl_tag_messages(arena, from->n_tags, from->tags, &to->n_tags);
+    to->written = kl_tag_messages(arena, from->n_written, from->written, &to->n_written);
     to->created_ms = created_ms;
-    *out = to;
-    return KL_OK;
+    return to;
 }
-
-struct groups {
-    Kluis__V1__SubscriptionListGroupsResponse *r;
-    const char *subscription;
-};
 
 static enum kl_status add_group(void *arg, const struct kl_item *item)
 {
     const Kluis__Item__ResourceGroup *group = (const void *)item->value;
-    struct groups *g = arg;
-    enum kl_status st;
+    const struct kl_call *call = arg;
+    const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
+    Kluis__V1__SubscriptionListGroupsResponse *r = (void *)call->response;
 
-    if (strcasecmp(group->subscription, g->subscription) != 0) {
+    if (strcasecmp(group->subscription, req->subscription) != 0) {
         /* KL_FORBIDDEN also keeps this resource group's name out of the page token. */
         return KL_FORBIDDEN;
     }
-    st = group_message(group, item->record->created_ms, &g->r->groups[g->r->n_groups]);
-    g->r->n_groups += st == KL_OK;
-    return st;
+    r->groups[r->n_groups++] = group_message(call->arena, group, item->record->created_ms);
+    return KL_OK;
 }
 
 /* Validates both names and writes the record name "subscription/name" in lower case. */
 static enum kl_status group_name(struct kl_call *call, const char *subscription, const char *name,
                                  char out[KL_OBJECT_NAME_MAX + 1])
 {
-    const char *limit = "";
+    const char *explanation = "";
     const char *field = "subscription";
     char text[KL_OBJECT_NAME_MAX + 1];
-    enum kl_status st = kl_subscription_check(subscription, &limit);
+    enum kl_status st = kl_subscription_check(subscription, &explanation);
 
     if (st == KL_OK) {
         field = "name";
-        st = kl_resource_group_check(name, &limit);
+        st = kl_resource_group_check(name, &explanation);
     }
     if (st != KL_OK) {
-        return kl_call_field(call, KL_INVALID_ARGUMENT, field, limit);
+        return kl_call_field(call, KL_INVALID_ARGUMENT, field, explanation);
     }
     (void)snprintf(text, sizeof text, "%s/%s", subscription, name);
     kl_name_fold(text, out, KL_OBJECT_NAME_MAX + 1);
@@ -225,34 +208,30 @@ static enum kl_status search_group(struct kl_call *call, kl_item_fn fn, void *ar
         return KL_OK; /* No stored group has an invalid name. */
     }
     st = group_name(call, req->subscription, req->resource_group, name);
-    st = st == KL_OK ? kl_core_item(&call->read->view, NULL, kl_metadata_id(),
+    st = st == KL_OK ? kl_core_item(&call->read->view, call->arena, kl_metadata_id(),
                                     KL_ITEM_RESOURCE_GROUP, name, &record)
                      : st;
     if (st == KL_OK) {
         (void)fn(arg, record);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 enum kl_status kl_plan_subscription_list_groups(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
-    const ProtobufCMessageDescriptor *type = &kluis__item__resource_group__descriptor;
-    struct groups g = {kl_response(call), req->subscription};
+    kl_item_search_fn search = req->resource_group[0] == '\0' ? NULL : search_group;
+    Kluis__V1__SubscriptionListGroupsResponse *r = kl_response(call);
 
     plan->step = KL_STEP_REPLY;
-    if (g.r != NULL) {
-        g.r->groups = kl_calloc(KL_PAGE_MAX, sizeof *g.r->groups);
+    if (r != NULL) {
+        r->groups = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->groups);
     }
-    if (g.r == NULL || g.r->groups == NULL) {
+    if (r == NULL || r->groups == NULL) {
         return KL_NO_MEMORY;
     }
-    return req->resource_group[0] != '\0'
-               ? kl_metadata_search(call, search_group, type, req->page_size, req->page_token,
-                                    add_group, &g, &g.r->next_page_token)
-               : kl_metadata_list(call, KL_ITEM_RESOURCE_GROUP, type, req->page_size,
-                                  req->page_token, add_group, &g, &g.r->next_page_token);
+    return kl_metadata_page(call, KL_ITEM_RESOURCE_GROUP, search, req->page_size, req->page_token,
+                            add_group, call, &r->next_page_token);
 }
 
 enum kl_status kl_plan_subscription_set_group(struct kl_call *call, struct kl_plan *plan)
@@ -263,7 +242,6 @@ enum kl_status kl_plan_subscription_set_group(struct kl_call *call, struct kl_pl
     Kluis__Item__ResourceGroup now = KLUIS__ITEM__RESOURCE_GROUP__INIT;
     struct kl_metadata_entry old = {NULL, NULL};
     Kluis__V1__ResourceGroup *shown = NULL;
-    struct kl_changes *changes = NULL;
     char name[KL_OBJECT_NAME_MAX + 1];
     struct kl_tag_list tags, written;
     enum kl_status st = group_name(call, group->subscription, group->name, name);
@@ -286,20 +264,16 @@ enum kl_status kl_plan_subscription_set_group(struct kl_call *call, struct kl_pl
     now.location = group->location;
     now.tags = tags.ptrs;
     now.n_tags = group->n_tags;
-    st = kl_metadata_read(&call->read->view, KL_ITEM_RESOURCE_GROUP, name,
-                          &kluis__item__resource_group__descriptor, &old);
-    st = st == KL_OK
-             ? group_message(&now, old.record == NULL ? call->time_ms : old.record->created_ms,
-                             &shown)
-             : st;
-    st = st == KL_OK ? kl_respond(call, "group", shown) : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        kl_changes_put(changes, KL_ITEM_RESOURCE_GROUP, name, old.record, &now.base);
-        st = kl_plan_changes(call, changes, plan);
+    st = kl_read_metadata(call, KL_ITEM_RESOURCE_GROUP, name, &old);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_metadata_end(&old);
-    return st;
+    shown = group_message(call->arena, &now,
+                          old.record == NULL ? call->time_ms : old.record->created_ms);
+    st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "group", shown);
+    return st == KL_OK ? kl_plan_metadata_put(call, KL_ITEM_RESOURCE_GROUP, name, old.record,
+                                              &now.base, plan)
+                       : st;
 }
 
 enum kl_status kl_plan_subscription_delete_group(struct kl_call *call, struct kl_plan *plan)

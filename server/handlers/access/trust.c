@@ -15,75 +15,36 @@ enum { TEXT_MAX = 500, CLAIM_MAX = 200, CA_MAX = 16384, HOSTS_MAX = 8 };
 
 /* ---- listing ---- */
 
-struct copy {
-    char **to;
-    const char *from;
-};
-
-static enum kl_status copy_strings(const struct copy *copies, size_t n)
+static Kluis__V1__TrustedIssuer *issuer_message(struct kl_arena *arena,
+                                                const Kluis__Item__TrustedIssuer *from,
+                                                uint64_t updated_ms,
+                                                const struct kl_refresh_state *state)
 {
-    enum kl_status st = KL_OK;
+    Kluis__V1__TrustedIssuer *to = kl_arena_message(arena, &kluis__v1__trusted_issuer__descriptor);
 
-    for (size_t i = 0; st == KL_OK && i < n; i++) {
-        st = kl_pb_string(copies[i].to, copies[i].from);
+    if (to == NULL) {
+        return NULL;
     }
-    return st;
-}
-
-/* Appends a copy of a host to a message's list, which it creates with room for HOSTS_MAX. */
-static enum kl_status add_host(char ***hosts, size_t *n, const char *host)
-{
-    *hosts = *hosts == NULL ? kl_calloc(HOSTS_MAX, sizeof **hosts) : *hosts;
-    if (*hosts == NULL || *n == HOSTS_MAX) {
-        return *hosts == NULL ? KL_NO_MEMORY : KL_CORRUPT;
-    }
-    (*hosts)[*n] = kl_strdup(host);
-    return (*hosts)[(*n)++] == NULL ? KL_NO_MEMORY : KL_OK;
-}
-
-static enum kl_status show_settings(const Kluis__Item__TrustedIssuer *from,
-                                    Kluis__V1__TrustedIssuer *to)
-{
-    const struct copy copies[] = {
-        {&to->name, from->name},
-        {&to->issuer, from->issuer},
-        {&to->audience, from->audience},
-        {&to->jwks, from->jwks},
-        {&to->jwks_url, from->jwks_url},
-        {&to->ca, from->ca},
-        {&to->groups_claim, from->groups_claim},
-        {&to->client_id, from->client_id},
-        {&to->scopes, from->scopes},
-        {&to->user_claim, from->user_claim},
-        {&to->jwks_uri, from->jwks_uri},
-        {&to->authorization_endpoint, from->authorization_endpoint},
-        {&to->token_endpoint, from->token_endpoint},
-    };
-    enum kl_status st = copy_strings(copies, sizeof copies / sizeof copies[0]);
-
-    for (size_t i = 0; st == KL_OK && i < from->n_allowed_hosts; i++) {
-        st = add_host(&to->allowed_hosts, &to->n_allowed_hosts, from->allowed_hosts[i]);
-    }
+    to->name = kl_arena_text(arena, from->name);
+    to->issuer = kl_arena_text(arena, from->issuer);
+    to->audience = kl_arena_text(arena, from->audience);
+    to->jwks = kl_arena_text(arena, from->jwks);
+    to->jwks_url = kl_arena_text(arena, from->jwks_url);
+    to->ca = kl_arena_text(arena, from->ca);
+    to->groups_claim = kl_arena_text(arena, from->groups_claim);
+    to->client_id = kl_arena_text(arena, from->client_id);
+    to->scopes = kl_arena_text(arena, from->scopes);
+    to->user_claim = kl_arena_text(arena, from->user_claim);
+    to->jwks_uri = kl_arena_text(arena, from->jwks_uri);
+    to->authorization_endpoint = kl_arena_text(arena, from->authorization_endpoint);
+    to->token_endpoint = kl_arena_text(arena, from->token_endpoint);
+    to->allowed_hosts =
+        kl_arena_texts(arena, from->n_allowed_hosts, from->allowed_hosts, &to->n_allowed_hosts);
     to->has_client_secret = from->secret_key[0] != '\0';
-    return st;
-}
-
-static enum kl_status issuer_message(const Kluis__Item__TrustedIssuer *from, uint64_t updated_ms,
-                                     const struct kl_refresh_state *state,
-                                     Kluis__V1__TrustedIssuer **out)
-{
-    Kluis__V1__TrustedIssuer *to = kl_pb_new(&kluis__v1__trusted_issuer__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : show_settings(from, to);
-
-    st = st == KL_OK ? kl_pb_string(&to->refresh_error, state->error) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
-    }
+    to->refresh_error = kl_arena_text(arena, state->error);
     to->updated_ms = updated_ms;
     to->refreshed_ms = state->refreshed_ms;
-    *out = to;
-    return KL_OK;
+    return to;
 }
 
 static enum kl_status add_issuer(void *arg, const struct kl_item *item)
@@ -92,15 +53,13 @@ static enum kl_status add_issuer(void *arg, const struct kl_item *item)
     const struct kl_issuer_view *issuers = call->node->issuers;
     Kluis__V1__TrustListResponse *r = (void *)call->response;
     struct kl_refresh_state state = {.refreshed_ms = 0};
-    enum kl_status st;
 
     if (issuers != NULL) {
         issuers->state(issuers->ctx, item->record, &state);
     }
-    st = issuer_message((const Kluis__Item__TrustedIssuer *)item->value, item->record->updated_ms,
-                        &state, &r->issuers[r->n_issuers]);
-    r->n_issuers += st == KL_OK;
-    return st;
+    r->issuers[r->n_issuers++] =
+        issuer_message(call->arena, (const void *)item->value, item->record->updated_ms, &state);
+    return KL_OK;
 }
 
 enum kl_status kl_plan_trust_list(struct kl_call *call, struct kl_plan *plan)
@@ -110,20 +69,19 @@ enum kl_status kl_plan_trust_list(struct kl_call *call, struct kl_plan *plan)
 
     plan->step = KL_STEP_REPLY;
     if (r != NULL) {
-        r->issuers = kl_calloc(KL_PAGE_MAX, sizeof *r->issuers);
+        r->issuers = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->issuers);
     }
     return r == NULL || r->issuers == NULL
                ? KL_NO_MEMORY
-               : kl_metadata_list(call, KL_ITEM_TRUST, &kluis__item__trusted_issuer__descriptor,
-                                  req->page_size, req->page_token, add_issuer, call,
-                                  &r->next_page_token);
+               : kl_metadata_page(call, KL_ITEM_TRUST, NULL, req->page_size, req->page_token,
+                                  add_issuer, call, &r->next_page_token);
 }
 
 /* ---- checking the settings ---- */
 
-static enum kl_status invalid(struct kl_call *call, const char *field, const char *limit)
+static enum kl_status invalid(struct kl_call *call, const char *field, const char *explanation)
 {
-    return kl_call_field(call, KL_INVALID_ARGUMENT, field, limit);
+    return kl_call_field(call, KL_INVALID_ARGUMENT, field, explanation);
 }
 
 static bool is_fetched(const Kluis__V1__TrustedIssuer *i)
@@ -269,24 +227,18 @@ struct clash {
     const Kluis__V1__TrustedIssuer *wanted;
     size_t others;
     bool found;
-    enum kl_status st;
 };
 
-static bool visit_issuer(void *arg, const Kluis__Store__ItemRecord *record)
+static bool visit_issuer(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
+    const Kluis__Item__TrustedIssuer *i = value;
     struct clash *c = arg;
-    Kluis__Item__TrustedIssuer *i = kluis__item__trusted_issuer__unpack(
-        &kl_pb_allocator, record->value.len, record->value.data);
 
-    if (i == NULL) {
-        c->st = KL_NO_MEMORY;
-        return false;
-    }
+    (void)record;
     if (strcasecmp(i->name, c->wanted->name) != 0) {
         c->found = c->found || strcmp(i->issuer, c->wanted->issuer) == 0;
         c->others++;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)i, &kl_pb_allocator);
     return true;
 }
 
@@ -295,9 +247,8 @@ static enum kl_status check_others(struct kl_call *call, const struct kl_view *v
 {
     struct clash clash = {.wanted = i};
     enum kl_status st =
-        kl_core_items(view, kl_metadata_id(), KL_ITEM_TRUST, "", visit_issuer, &clash);
+        kl_item_scan(view, kl_metadata_id(), KL_ITEM_TRUST, "", visit_issuer, &clash);
 
-    st = st == KL_OK ? clash.st : st;
     if (st == KL_OK && clash.found) {
         return kl_call_field(call, KL_ALREADY_EXISTS, "issuer.issuer",
                              "another trusted issuer has this \"iss\" value; give each Kubernetes "
@@ -357,12 +308,12 @@ static enum kl_status find_any_use(const struct kl_call *call, const char *name,
 /* Refuses the call if the issuer name is in use, because a later issuer with the same name could
  * log in as that principal or claim that group. */
 static enum kl_status check_unused(struct kl_call *call, const char *name, const char *field,
-                                   const char *limit)
+                                   const char *explanation)
 {
     bool found = false;
     const enum kl_status st = find_any_use(call, name, &found);
 
-    return st == KL_OK && found ? kl_call_field(call, KL_NOT_ALLOWED, field, limit) : st;
+    return st == KL_OK && found ? kl_call_field(call, KL_NOT_ALLOWED, field, explanation) : st;
 }
 
 /* Refuses a new "iss" for an issuer that has external groups, because another provider's tokens
@@ -384,22 +335,12 @@ static enum kl_status check_move(struct kl_call *call, const Kluis__Item__Truste
 /* ---- setting and deleting ---- */
 
 /* The state of a Trust/Set call. */
-struct setting {
-    struct kl_issuer_lookup lookup; /* It owns the new issuer. */
+struct issuer_update {
+    struct kl_issuer_lookup lookup; /* It holds the new issuer. */
     struct kl_metadata_entry old;
     bool in_use; /* Principals or groups refer to the old issuer. */
     struct kl_changes *changes;
 };
-
-static void free_setting(void *state)
-{
-    struct setting *s = state;
-
-    kl_pb_wipe_free((ProtobufCMessage *)s->lookup.issuer, &kl_pb_allocator);
-    kl_metadata_end(&s->old);
-    kl_changes_free(s->changes);
-    kl_free(s);
-}
 
 static const Kluis__V1__TrustedIssuer *requested(const struct kl_call *call)
 {
@@ -409,65 +350,68 @@ static const Kluis__V1__TrustedIssuer *requested(const struct kl_call *call)
     return req->issuer == NULL ? &none : req->issuer;
 }
 
-static enum kl_status take_settings(const Kluis__V1__TrustedIssuer *from,
-                                    Kluis__Item__TrustedIssuer *to)
+/* Builds the new issuer. It lies on the heap, because a lookup replaces some of its fields on
+ * another thread, and the arena frees it. */
+static enum kl_status build_issuer(struct kl_arena *arena, const Kluis__V1__TrustedIssuer *from,
+                                   Kluis__Item__TrustedIssuer **out)
 {
-    const bool sign_on = from->client_id[0] != '\0';
-    const struct copy copies[] = {
-        {&to->name, from->name},
-        {&to->issuer, from->issuer},
-        {&to->audience, from->audience},
-        {&to->jwks, from->jwks},
-        {&to->jwks_url, from->jwks_url},
-        {&to->ca, from->ca},
-        {&to->groups_claim, from->groups_claim},
-        {&to->client_id, from->client_id},
-        {&to->scopes, sign_on && from->scopes[0] == '\0' ? "openid profile email" : from->scopes},
-        {&to->user_claim,
-         sign_on && from->user_claim[0] == '\0' ? "preferred_username" : from->user_claim},
-    };
-    enum kl_status st = copy_strings(copies, sizeof copies / sizeof copies[0]);
+    Kluis__Item__TrustedIssuer to = KLUIS__ITEM__TRUSTED_ISSUER__INIT;
+    char origins[HOSTS_MAX][KL_ORIGIN_LEN];
+    char *hosts[HOSTS_MAX];
+    struct kl_bytes packed;
+    enum kl_status st = KL_OK;
 
-    for (size_t i = 0; st == KL_OK && i < from->n_allowed_hosts; i++) {
-        char origin[KL_ORIGIN_LEN];
-
-        st = host_origin(from->allowed_hosts[i], origin);
-        st = st == KL_OK ? add_host(&to->allowed_hosts, &to->n_allowed_hosts, origin) : st;
+    to.name = from->name;
+    to.issuer = from->issuer;
+    to.audience = from->audience;
+    to.jwks = from->jwks;
+    to.jwks_url = from->jwks_url;
+    to.ca = from->ca;
+    to.groups_claim = from->groups_claim;
+    to.client_id = from->client_id;
+    if (from->client_id[0] != '\0') {
+        to.scopes = kl_pb_text(from->scopes[0] == '\0' ? "openid profile email" : from->scopes);
+        to.user_claim =
+            kl_pb_text(from->user_claim[0] == '\0' ? "preferred_username" : from->user_claim);
     }
-    return st;
+    to.allowed_hosts = hosts;
+    for (size_t i = 0; st == KL_OK && i < from->n_allowed_hosts && i < HOSTS_MAX; i++) {
+        st = host_origin(from->allowed_hosts[i], origins[i]);
+        hosts[to.n_allowed_hosts++] = origins[i];
+    }
+    st = st == KL_OK ? kl_arena_pack(arena, &to.base, &packed) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    *out = kluis__item__trusted_issuer__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    kl_arena_discard(arena, packed.ptr);
+    return *out == NULL ? KL_NO_MEMORY : kl_arena_adopt(arena, *out);
 }
 
 /* Adds the deletion of the stored issuer's client secret, if it has one, to `changes`. */
 static enum kl_status delete_secret(const struct kl_call *call, const struct kl_metadata_entry *old,
                                     struct kl_changes *changes)
 {
-    const Kluis__Item__TrustedIssuer *i = (const Kluis__Item__TrustedIssuer *)old->value;
-    struct kl_metadata_entry key;
-    enum kl_status st;
+    const Kluis__Item__TrustedIssuer *i = old->value;
 
-    if (i == NULL || i->secret_key[0] == '\0') {
-        return KL_OK;
-    }
-    st = kl_metadata_read(&call->read->view, KL_ITEM_KEY, i->secret_key,
-                          &kluis__item__cluster_key__descriptor, &key);
-    if (st == KL_OK && key.record != NULL) {
-        kl_changes_delete(changes, key.record);
-    }
-    kl_metadata_end(&key);
-    return st;
+    return i == NULL || i->secret_key[0] == '\0'
+               ? KL_OK
+               : kl_metadata_drop(call, changes, KL_ITEM_KEY, i->secret_key);
 }
 
 /* Stores the client secret as a cluster key, which key rotations and backups already cover. */
-static enum kl_status put_secret(const struct kl_call *call, struct setting *s, const char *secret)
+static enum kl_status put_secret(const struct kl_call *call, struct kl_changes *changes,
+                                 const char *secret, char **key_name)
 {
     char name[sizeof "issuer/" + KL_UUID_LEN] = "issuer/";
     uint8_t id[KL_ID_LEN] = {0};
     enum kl_status st = call->entropy->fill(call->entropy->ctx, id, sizeof id);
 
     kl_uuid_format(id, name + strlen(name));
-    st = st == KL_OK ? kl_pb_string(&s->lookup.issuer->secret_key, name) : st;
+    *key_name = kl_arena_text(call->arena, name);
+    st = call->arena->no_memory ? KL_NO_MEMORY : st;
     return st == KL_OK
-               ? kl_cluster_key_put(s->changes, call->keyring, call->entropy, name,
+               ? kl_cluster_key_put(changes, call->keyring, call->entropy, name,
                                     kl_bytes_str(secret), kl_bytes_of(NULL, 0), call->time_ms)
                : st;
 }
@@ -476,37 +420,34 @@ static enum kl_status respond_with(struct kl_call *call, const Kluis__Item__Trus
 {
     const struct kl_refresh_state state = {.refreshed_ms =
                                                issuer->jwks_uri[0] == '\0' ? 0 : call->time_ms};
-    Kluis__V1__TrustedIssuer *shown = NULL;
-    const enum kl_status st = issuer_message(issuer, call->time_ms, &state, &shown);
+    Kluis__V1__TrustedIssuer *shown = issuer_message(call->arena, issuer, call->time_ms, &state);
 
-    return st == KL_OK ? kl_respond(call, "issuer", shown) : st;
+    return shown == NULL ? KL_NO_MEMORY : kl_respond(call, "issuer", shown);
 }
 
 static enum kl_status store_issuer(struct kl_call *call, struct kl_plan *plan)
 {
-    struct setting *s = call->state;
-    const Kluis__Item__TrustedIssuer *issuer = s->lookup.issuer;
+    struct issuer_update *s = call->state;
+    const Kluis__Item__TrustedIssuer *old = s->old.value;
+    Kluis__Item__TrustedIssuer issuer = *s->lookup.issuer;
     const char *secret = requested(call)->client_secret;
-    struct kl_changes *changes = s->changes;
-    enum kl_status st = secret[0] == '\0' ? KL_OK : put_secret(call, s, secret);
+    enum kl_status st =
+        secret[0] == '\0' ? KL_OK : put_secret(call, s->changes, secret, &issuer.secret_key);
 
-    st = st == KL_OK ? respond_with(call, issuer) : st;
+    st = st == KL_OK ? respond_with(call, &issuer) : st;
     if (st != KL_OK) {
         return st;
     }
     ((Kluis__V1__TrustSetResponse *)call->response)->replaced_keys =
-        s->in_use &&
-        kl_jwks_are_disjoint(kl_bytes_str(((const Kluis__Item__TrustedIssuer *)s->old.value)->jwks),
-                             kl_bytes_str(issuer->jwks));
-    s->changes = NULL;
-    kl_changes_put(changes, KL_ITEM_TRUST, issuer->name, s->old.record, &issuer->base);
-    return kl_plan_changes(call, changes, plan);
+        s->in_use && kl_jwks_are_disjoint(kl_bytes_str(old->jwks), kl_bytes_str(issuer.jwks));
+    kl_changes_put(s->changes, KL_ITEM_TRUST, issuer.name, s->old.record, &issuer.base);
+    return kl_plan_metadata_changes(call, s->changes, plan);
 }
 
 static void start_lookup(struct kl_call *call, kl_group_done_fn done, void *arg)
 {
     const struct kl_issuer_view *issuers = call->node->issuers;
-    struct setting *s = call->state;
+    struct issuer_update *s = call->state;
 
     issuers->look_up(issuers->ctx, &s->lookup, done, arg);
 }
@@ -514,7 +455,7 @@ static void start_lookup(struct kl_call *call, kl_group_done_fn done, void *arg)
 static enum kl_status looked_up(struct kl_call *call, enum kl_status status, struct kl_bytes result,
                                 struct kl_plan *plan)
 {
-    const struct setting *s = call->state;
+    const struct issuer_update *s = call->state;
     struct kl_read read;
     enum kl_status st = status == KL_OK ? kl_group_read_local(call->group, &read) : status;
 
@@ -529,11 +470,10 @@ static enum kl_status looked_up(struct kl_call *call, enum kl_status status, str
 }
 
 /* Reads what the call replaces, and builds the new issuer without fetched keys and the secret. */
-static enum kl_status begin_setting(struct kl_call *call, struct setting *s)
+static enum kl_status begin_update(struct kl_call *call, struct issuer_update *s)
 {
     const Kluis__V1__TrustedIssuer *i = requested(call);
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_TRUST, i->name,
-                                         &kluis__item__trusted_issuer__descriptor, &s->old);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_TRUST, i->name, &s->old);
 
     if (st == KL_OK && s->old.record == NULL && !kl_call_is_retry(call)) {
         /* A principal can still refer to a deleted issuer with this name, if its credential was
@@ -543,40 +483,34 @@ static enum kl_status begin_setting(struct kl_call *call, struct setting *s)
             "a principal still refers to a deleted issuer with this name, or a group does: remove "
             "its federated credential, delete the group, or choose another name");
     } else if (st == KL_OK && !kl_call_is_retry(call)) {
-        st = check_move(call, (const Kluis__Item__TrustedIssuer *)s->old.value, i->issuer);
+        st = check_move(call, s->old.value, i->issuer);
         st = st == KL_OK ? find_any_use(call, i->name, &s->in_use) : st;
     }
-    st = st == KL_OK ? kl_changes_new(call->entropy, &s->changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &s->changes) : st;
     st = st == KL_OK ? delete_secret(call, &s->old, s->changes) : st;
-    s->lookup.issuer = kl_pb_new(&kluis__item__trusted_issuer__descriptor);
-    return st != KL_OK                ? st
-           : s->lookup.issuer == NULL ? KL_NO_MEMORY
-                                      : take_settings(i, s->lookup.issuer);
+    return st == KL_OK ? build_issuer(call->arena, i, &s->lookup.issuer) : st;
 }
 
 enum kl_status kl_plan_trust_set(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__TrustedIssuer *i = requested(call);
-    struct setting *s;
+    struct issuer_update *s;
     enum kl_status st = check_issuer(call, i);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", i->name);
     st = st == KL_OK ? check_others(call, &call->read->view, i) : st;
-    s = st == KL_OK ? kl_calloc(1, sizeof *s) : NULL;
+    s = st == KL_OK ? kl_arena_alloc(call->arena, sizeof *s) : NULL;
     if (s == NULL) {
         return st == KL_OK ? KL_NO_MEMORY : st;
     }
     call->state = s;
-    call->state_free = free_setting;
-    st = begin_setting(call, s);
+    st = begin_update(call, s);
     if (st != KL_OK || !is_fetched(i)) {
         return st == KL_OK ? store_issuer(call, plan) : st;
     }
     if (kl_call_is_retry(call)) {
         /* The first attempt was applied, so the retry must succeed even if the issuer is down now. */
-        st = respond_with(call, s->old.value == NULL
-                                    ? s->lookup.issuer
-                                    : (const Kluis__Item__TrustedIssuer *)s->old.value);
+        st = respond_with(call, s->old.value == NULL ? s->lookup.issuer : s->old.value);
         return st == KL_OK ? kl_plan_gone(call, "", "", plan) : st;
     }
     if (call->node->issuers == NULL) {
@@ -591,12 +525,10 @@ enum kl_status kl_plan_trust_delete(struct kl_call *call, struct kl_plan *plan)
     const Kluis__V1__TrustDeleteRequest *req = (const void *)call->request;
     struct kl_changes *changes = NULL;
     struct kl_metadata_entry old;
-    enum kl_status st = kl_metadata_read(&call->read->view, KL_ITEM_TRUST, req->name,
-                                         &kluis__item__trusted_issuer__descriptor, &old);
+    enum kl_status st = kl_read_metadata(call, KL_ITEM_TRUST, req->name, &old);
 
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->name);
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
     if (st == KL_OK && old.record == NULL) {
         return kl_plan_gone(call, "name", "no trusted issuer has this name", plan);
     }
@@ -604,30 +536,28 @@ enum kl_status kl_plan_trust_delete(struct kl_call *call, struct kl_plan *plan)
                                     "a principal or a group still uses this issuer; remove its "
                                     "federated credential first, or delete the group")
                      : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? delete_secret(call, &old, changes) : st;
-    if (st == KL_OK) {
-        kl_changes_delete(changes, old.record);
-        st = kl_plan_changes(call, changes, plan);
-    } else {
-        kl_changes_free(changes);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_metadata_end(&old);
-    return st;
+    kl_changes_delete(changes, old.record);
+    return kl_plan_metadata_changes(call, changes, plan);
 }
 
 /* ---- waiting for new keys ---- */
 
 bool kl_trust_lacks_key(const struct kl_call *call, const char *token, struct kl_key_wait *out)
 {
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     struct kl_metadata_entry e = {NULL, NULL};
     char iss[TEXT_MAX + 1];
     bool lacks = call->node->issuers != NULL &&
                  kl_jwt_peek(kl_bytes_str(token), "iss", iss, sizeof iss) == KL_OK &&
-                 kl_trust_find(&call->read->view, iss, &e) == KL_OK;
+                 kl_trust_find(&call->read->view, call->arena, iss, &e) == KL_OK;
 
     if (lacks) {
-        const Kluis__Item__TrustedIssuer *i = (const Kluis__Item__TrustedIssuer *)e.value;
+        const Kluis__Item__TrustedIssuer *i = e.value;
 
         lacks = i->jwks_uri[0] != '\0' && e.record->item_id.len == KL_ID_LEN &&
                 kl_jwt_lacks_key(kl_bytes_str(token), kl_bytes_str(i->jwks));
@@ -636,7 +566,7 @@ bool kl_trust_lacks_key(const struct kl_call *call, const char *token, struct kl
         (void)snprintf(out->name, sizeof out->name, "%s", e.record->name);
         memcpy(out->item_id, e.record->item_id.data, KL_ID_LEN);
     }
-    kl_metadata_end(&e);
+    kl_arena_rewind(call->arena, mark);
     return lacks;
 }
 
@@ -677,12 +607,11 @@ enum kl_status kl_trust_await_key(struct kl_call *call, const char *token, struc
     if (!kl_trust_lacks_key(call, token, &wait)) {
         return KL_UNAUTHENTICATED;
     }
-    call->state = kl_malloc(sizeof wait);
+    call->state = kl_arena_alloc(call->arena, sizeof wait);
     if (call->state == NULL) {
         return KL_NO_MEMORY;
     }
     memcpy(call->state, &wait, sizeof wait);
-    call->state_free = kl_free;
     *plan = (struct kl_plan){.step = KL_STEP_WAIT, .start = start_waiting, .then = waited};
     return KL_OK;
 }
