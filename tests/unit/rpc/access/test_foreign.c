@@ -600,3 +600,33 @@ TEST(no_memory, role_conflicts_are_refused)
     fail_each_allocation(f, "/kluis.v1.Roles/SetDefinition", &set.base, KL_INVALID_ARGUMENT);
     fix_free(f);
 }
+
+TEST(no_memory, logins_and_principals_report_it)
+{
+    struct fix *f = people_new();
+    struct person p = people_first(f);
+    Kluis__V1__TokenRequest login = KLUIS__V1__TOKEN_REQUEST__INIT;
+    Kluis__V1__PrincipalAddCredentialRequest add =
+        KLUIS__V1__PRINCIPAL_ADD_CREDENTIAL_REQUEST__INIT;
+    Kluis__V1__PrincipalDeleteRequest del = KLUIS__V1__PRINCIPAL_DELETE_REQUEST__INIT;
+    static const char *const reads[] = {
+        "/kluis.v1.Principals/List",       "/kluis.v1.Roles/ListAssignments",
+        "/kluis.v1.Roles/ListDefinitions", "/kluis.v1.Trust/List",
+        "/kluis.v1.Identity/Keys",         "/kluis.v1.Identity/Whoami",
+    };
+    struct kl_arena arena;
+
+    trust(f, &p);
+    login.client_id = add.id = del.id = p.app_id;
+    login.secret = p.secret;
+    fail_each_allocation(f, "/kluis.v1.Identity/Token", &login.base, KL_OK);
+    fail_each_allocation(f, "/kluis.v1.Principals/AddCredential", &add.base, KL_OK);
+    fail_each_allocation(f, "/kluis.v1.Principals/Delete", &del.base, KL_OK);
+    kl_arena_init(&arena);
+    for (size_t i = 0; i < sizeof reads / sizeof reads[0]; i++) {
+        fail_each_allocation(f, reads[i],
+                             kl_arena_message(&arena, kl_route_find(reads[i])->request), KL_OK);
+    }
+    kl_arena_done(&arena);
+    fix_free(f);
+}

@@ -96,7 +96,8 @@ static bool holds(const struct answer *a, const char *text)
 static bool shows(struct fix *f, const char *token, const struct kl_route *route, const char *scope,
                   const char *text)
 {
-    ProtobufCMessage *request = kl_pb_new(route->request);
+    ProtobufCMessage *request =
+        protobuf_c_message_unpack(route->request, &kl_pb_allocator, 0, (const uint8_t *)"");
     const struct ask ask = {.method = route->method, .request = request, .token = token};
     uint32_t *page_size = field(request, "page_size", PROTOBUF_C_TYPE_UINT32);
     char page[KL_PAGE_TOKEN_MAX + 1] = "";
