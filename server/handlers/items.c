@@ -28,6 +28,9 @@ enum kl_status kl_item_read(struct kl_call *call, const char *vault, enum kl_ite
 
 void kl_item_end(struct kl_item *item)
 {
+    kl_pb_wipe_free(item->value, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)item->record, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)item->vault, &kl_pb_allocator);
     *item = (struct kl_item){NULL, NULL, NULL};
 }
 
