@@ -12,8 +12,8 @@ enum kl_status kl_ca_read(struct kl_call *call, const Kluis__Store__VaultRecord 
     enum kl_status st;
 
     *out = (struct kl_ca){.object = NULL};
-    st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id), KL_KIND_CERTIFICATE,
-                        name, KL_WANT_LIVE, &out->object);
+    st = kl_core_object(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
+                        KL_KIND_CERTIFICATE, name, KL_WANT_LIVE, &out->object);
     if (st == KL_NOT_FOUND) {
         return kl_object_refuse(call, KL_INVALID_ARGUMENT, field,
                                 "the CA %s is missing, deleted or not merged yet; create, recover "
@@ -62,9 +62,6 @@ enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord 
     size_t n = 0;
     enum kl_status st = meta->key == NULL ? KL_CORRUPT : KL_OK;
 
-    kl_pkey_free(ca->key);
-    ca->key = NULL;
-    kl_chain_wipe(&ca->chain);
     st =
         st == KL_OK ? kl_object_open_private(call, vault, ca->object, ca->version, &plain, &n) : st;
     st = st == KL_OK ? kl_certificate_key(kl_bytes_of(plain, n), meta->key->type, &ca->key) : st;
@@ -73,13 +70,11 @@ enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord 
     return st;
 }
 
-void kl_ca_end(struct kl_ca *ca)
+void kl_ca_close(struct kl_ca *ca)
 {
     kl_pkey_free(ca->key);
     kl_chain_wipe(&ca->chain);
-    kl_pb_wipe_free((ProtobufCMessage *)ca->version, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)ca->object, &kl_pb_allocator);
-    *ca = (struct kl_ca){.object = NULL};
+    ca->key = NULL;
 }
 
 struct each_version {
@@ -132,7 +127,7 @@ enum kl_status kl_ca_permitted(struct kl_call *call, const Kluis__Store__VaultRe
 /* ---- issuers ---- */
 
 /* Reads the policy's issuer in the vault of the request. Sets *out to its value if it has a CA, and
- * otherwise to NULL. Always release *item. */
+ * otherwise to NULL. */
 static enum kl_status read_issuer(struct kl_call *call,
                                   const Kluis__Store__CertificatePolicy *policy,
                                   struct kl_item *item, const Kluis__Item__Issuer **out)
@@ -155,7 +150,6 @@ enum kl_status kl_issuer_admit(struct kl_call *call, Kluis__Store__CertificatePo
 
     st = st == KL_OK && issuer != NULL ? kl_ca_permitted(call, item.vault, issuer->ca) : st;
     policy->internal_issuer = st == KL_OK && issuer != NULL;
-    kl_item_end(&item);
     return st;
 }
 
@@ -186,11 +180,9 @@ static enum kl_status check_policy(struct kl_call *call,
 enum kl_status kl_issuer_check_policy(struct kl_call *call,
                                       const Kluis__Store__CertificatePolicy *policy)
 {
-    struct kl_item item = {NULL, NULL, NULL};
-    const enum kl_status st = policy->internal_issuer ? check_policy(call, policy, &item) : KL_OK;
+    struct kl_item item;
 
-    kl_item_end(&item);
-    return st;
+    return policy->internal_issuer ? check_policy(call, policy, &item) : KL_OK;
 }
 
 /* ---- issuing ---- */
@@ -255,6 +247,7 @@ enum kl_status kl_issuing_begin(struct kl_call *call, const Kluis__Store__Certif
 enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_issuing *issuing,
                                     struct kl_version_new *out)
 {
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     Kluis__Store__ItemRecord *item = NULL;
     uint32_t level = KL_LEVEL_1;
     enum kl_status st = kl_call_level(call, &level);
@@ -266,46 +259,45 @@ enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_issuing *iss
     issuing->crls.kind = KL_ITEM_CRL;
     issuing->crls.name = issuing->signer.ca;
     out->signer_crls = &issuing->crls;
-    st = kl_core_item(&call->read->view, NULL, kl_pb_view(issuing->issuer.vault->vault_id),
+    st = kl_core_item(&call->read->view, call->arena, kl_pb_view(issuing->issuer.vault->vault_id),
                       KL_ITEM_CRL, issuing->signer.ca, &item);
     if (st == KL_OK && item->item_id.len == KL_ID_LEN) {
         memcpy(issuing->crls_id, item->item_id.data, KL_ID_LEN);
         issuing->crls.item_id = kl_pb_data(kl_bytes_of(issuing->crls_id, KL_ID_LEN));
     }
-    kl_pb_wipe_free((ProtobufCMessage *)item, &kl_pb_allocator);
+    kl_arena_rewind(call->arena, mark); /* The lists are large, and only their id is needed. */
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 /* Describes a signed certificate in call->issued, for the audit record. `ca` may be "". */
 static enum kl_status describe_issued(struct kl_call *call, const char *ca, struct kl_bytes der)
 {
-    Kluis__V1__AuditedCertificate *c = kl_pb_new(&kluis__v1__audited_certificate__descriptor);
-    Kluis__Store__CertificatePolicy *names =
-        kl_pb_new(&kluis__store__certificate_policy__descriptor);
+    struct kl_arena *arena = call->arena;
+    Kluis__V1__AuditedCertificate *c =
+        kl_arena_message(arena, &kluis__v1__audited_certificate__descriptor);
+    Kluis__Store__CertificatePolicy names = KLUIS__STORE__CERTIFICATE_POLICY__INIT;
     struct kl_certificate_facts facts;
     uint8_t serial[KL_SERIAL_LEN];
     char text[KL_SERIAL_TEXT_SIZE];
     uint64_t fingerprint;
-    enum kl_status st =
-        c == NULL || names == NULL ? KL_NO_MEMORY : kl_crl_identify(der, serial, &fingerprint);
+    enum kl_status st = c == NULL ? KL_NO_MEMORY : kl_crl_identify(der, serial, &fingerprint);
 
     st = st == KL_OK ? kl_certificate_facts(der, &facts) : st;
-    st = st == KL_OK ? kl_certificate_add_names(der, names) : st;
-    if (st == KL_OK) {
-        kl_serial_text(serial, text);
-        c->expires_s = facts.not_after_s;
-        st = kl_pb_string(&c->serial, text);
+    st = st == KL_OK ? kl_certificate_policy_add_names(arena, der, &names) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_OK ? kl_pb_string(&c->ca, ca) : st;
-    st = st == KL_OK ? kl_pb_string(&c->certificate_subject, facts.subject) : st;
-    if (st == KL_OK) {
-        st = kl_certificate_copy_list(names->n_dns_names, names->dns_names, &c->n_dns_names,
-                                      &c->dns_names);
+    kl_serial_text(serial, text);
+    c->serial = kl_arena_text(arena, text);
+    c->expires_s = facts.not_after_s;
+    c->ca = kl_arena_text(arena, ca);
+    c->certificate_subject = kl_arena_text(arena, facts.subject);
+    c->dns_names = kl_arena_texts(arena, names.n_dns_names, names.dns_names, &c->n_dns_names);
+    if (arena->no_memory) {
+        return KL_NO_MEMORY; /* The audit log must not get an incomplete description. */
     }
-    kl_pb_wipe_free((ProtobufCMessage *)names, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)(st == KL_OK ? call->issued : c), &kl_pb_allocator);
-    call->issued = st == KL_OK ? c : call->issued;
-    return st;
+    call->issued = c;
+    return KL_OK;
 }
 
 enum kl_status kl_issuing_done(struct kl_call *call, const Kluis__Log__CommandResult *result)
@@ -321,7 +313,9 @@ enum kl_status kl_issuing_done(struct kl_call *call, const Kluis__Log__CommandRe
     }
     st = describe_issued(call, call->issued == NULL ? "" : call->issued->ca,
                          kl_pb_view(result->version->certificate));
-    return st == KL_OK ? kl_pb_hex(&call->issued->version, &result->version->version_id) : st;
+    return st == KL_OK
+               ? kl_id_text(call->arena, result->version->version_id, &call->issued->version)
+               : st;
 }
 
 /* Lowers *until_s to the end of the issuer's maximum lifetime and to the chain's expiry. */
@@ -349,9 +343,8 @@ static enum kl_status limit_validity(struct kl_call *call, const struct kl_issui
 static enum kl_status limit_usages(struct kl_call *call, const struct kl_issuing *issuing,
                                    char *kept[2], Kluis__Store__CertificatePolicy *policy)
 {
-    /* The casts are safe, because signing only reads the strings. */
-    char *const server = (char *)(uintptr_t)KL_EKU_SERVER;
-    char *const client = (char *)(uintptr_t)KL_EKU_CLIENT;
+    char *const server = kl_pb_text(KL_EKU_SERVER);
+    char *const client = kl_pb_text(KL_EKU_CLIENT);
     const bool both = policy->n_ekus == 0;
     size_t n = 0;
 
@@ -409,10 +402,4 @@ enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issuing *issuing,
     /* The record must name the certificate even if the call ends before its outcome is known. */
     return st == KL_OK ? describe_issued(call, issuing->signer.ca, kl_buf_bytes(&chain->der[0]))
                        : st;
-}
-
-void kl_issuing_end(struct kl_issuing *issuing)
-{
-    kl_ca_end(&issuing->ca);
-    kl_item_end(&issuing->issuer);
 }

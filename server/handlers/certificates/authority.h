@@ -31,13 +31,13 @@ struct kl_ca {
     struct kl_chain chain;
 };
 /* Reads a live CA and its current version. If the name is not that of a CA, records `field` and
- * returns KL_INVALID_ARGUMENT. Always release *out with kl_ca_end(). */
+ * returns KL_INVALID_ARGUMENT. */
 KL_MUST_USE enum kl_status kl_ca_read(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                       const char *name, const char *field, struct kl_ca *out);
-/* Decrypts the key and the chain of ca->version, replacing any that were opened before. */
+/* Decrypts the key and the chain of ca->version. Always release them with kl_ca_close(). */
 KL_MUST_USE enum kl_status kl_ca_open(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                       struct kl_ca *ca);
-void kl_ca_end(struct kl_ca *ca);
+void kl_ca_close(struct kl_ca *ca);
 /* Passes the versions of a certificate, also the deleted ones, to `fn` until it returns false. */
 KL_MUST_USE enum kl_status kl_ca_each_version(struct kl_call *call,
                                               const Kluis__Store__ObjectRecord *object,
@@ -56,8 +56,7 @@ KL_MUST_USE enum kl_status kl_issuer_admit(struct kl_call *call,
 KL_MUST_USE enum kl_status kl_issuer_check_policy(struct kl_call *call,
                                                   const Kluis__Store__CertificatePolicy *policy);
 
-/* The records with which one certificate is signed. Zero it, and release it with
- * kl_issuing_end(). */
+/* The records with which one certificate is signed. Zero it, and close its `ca` afterwards. */
 struct kl_issuing {
     struct kl_item issuer;
     struct kl_ca ca;
@@ -82,7 +81,6 @@ KL_MUST_USE enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issui
                                            const Kluis__Store__CertificatePolicy *policy,
                                            uint64_t from_s, uint64_t until_s,
                                            struct kl_chain *chain);
-void kl_issuing_end(struct kl_issuing *issuing);
 /* Puts the stored version into the call's audit record if an internal CA has signed it. For a retry,
  * that is the version of the first attempt, whose node may have died before it wrote a record. */
 KL_MUST_USE enum kl_status kl_issuing_done(struct kl_call *call,

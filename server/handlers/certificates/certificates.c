@@ -16,41 +16,46 @@ enum { BACKDATE_S = 600 };
 
 /* ---- struct kl_kind for certificates ---- */
 
-static enum kl_status fill_leaf(const Kluis__Store__VersionMeta *meta, Kluis__V1__Certificate *c)
+static enum kl_status fill_leaf(struct kl_arena *arena, struct kl_bytes der,
+                                Kluis__V1__Certificate *c)
 {
     struct kl_certificate_facts facts;
-    enum kl_status st = kl_certificate_facts(kl_pb_view(meta->certificate), &facts);
+    const enum kl_status st = kl_certificate_facts(der, &facts);
 
-    st = st == KL_OK ? kl_pb_copy(&c->der, kl_pb_view(meta->certificate)) : st;
-    st = st == KL_OK
-             ? kl_pb_copy(&c->thumbprint, kl_bytes_of(facts.thumbprint, sizeof facts.thumbprint))
-             : st;
-    return st == KL_OK ? kl_pb_string(&c->subject, facts.subject) : st;
+    if (st == KL_OK) {
+        c->der = kl_arena_bytes(arena, der);
+        c->thumbprint =
+            kl_arena_bytes(arena, kl_bytes_of(facts.thumbprint, sizeof facts.thumbprint));
+        c->subject = kl_arena_text(arena, facts.subject);
+    }
+    return st;
 }
 
-static enum kl_status fill(const struct kl_vault_facts *facts, const char *name,
-                           const Kluis__Store__VersionMeta *meta,
+static enum kl_status fill(struct kl_arena *arena, const Kluis__Store__VaultRecord *vault,
+                           const char *name, const Kluis__Store__VersionMeta *meta,
                            const Kluis__Store__ObjectRecord *object, ProtobufCMessage *message)
 {
     Kluis__V1__Certificate *c = (void *)message;
-    enum kl_status st = kl_pb_string(&c->vault, facts->name);
+    enum kl_status st;
 
-    st = st == KL_OK ? kl_pb_string(&c->name, name) : st;
-    if (st == KL_OK && meta != NULL) {
-        st = kl_pb_hex(&c->version, &meta->version_id);
-        st = st == KL_OK ? kl_pb_string(&c->content_type, meta->content_type) : st;
-        st = st == KL_OK ? kl_pb_tags(meta->n_tags, meta->tags, &c->n_tags, &c->tags) : st;
-        st = st == KL_OK && meta->certificate.len != 0 ? fill_leaf(meta, c) : st;
-    }
+    c->vault = kl_arena_text(arena, vault->name);
+    c->name = kl_arena_text(arena, name);
+    c->attributes = kl_attributes_message(arena, vault, meta);
     if (object != NULL) {
         c->deleted_ms = object->deleted_ms;
         c->scheduled_purge_ms = object->purge_ms;
     }
-    if (st == KL_OK && object != NULL && object->certificate != NULL) {
+    if (object != NULL && object->certificate != NULL) {
         c->preserve_order = object->certificate->preserve_order;
-        st = kl_certificate_policy_message(object, &c->policy);
+        c->policy = kl_certificate_policy_message(arena, object);
     }
-    return st == KL_OK ? kl_attributes_message(facts, meta, &c->attributes) : st;
+    if (meta == NULL) {
+        return KL_OK;
+    }
+    c->content_type = kl_arena_text(arena, meta->content_type);
+    c->tags = kl_tag_messages(arena, meta->n_tags, meta->tags, &c->n_tags);
+    st = meta->certificate.len == 0 ? KL_OK : fill_leaf(arena, kl_pb_view(meta->certificate), c);
+    return st == KL_OK ? kl_id_text(arena, meta->version_id, &c->version) : st;
 }
 
 static enum kl_status check_update(struct kl_call *call, const Kluis__V1__SecretUpdateRequest *req,
@@ -81,9 +86,10 @@ const struct kl_kind kl_kind_certificate = {
 
 /* ---- the encrypted payload of a version ---- */
 
-enum kl_status kl_certificate_pack(struct kl_key_call *k, const struct kl_chain *chain,
-                                   bool exportable)
+enum kl_status kl_certificate_pack(struct kl_call *call, const struct kl_chain *chain,
+                                   bool exportable, const char *field)
 {
+    struct kl_key_call *k = kl_key_call(call);
     Kluis__Item__CertificatePayload payload = KLUIS__ITEM__CERTIFICATE_PAYLOAD__INIT;
     ProtobufCBinaryData others[KL_CHAIN_MAX];
     uint8_t *key = NULL;
@@ -115,7 +121,10 @@ enum kl_status kl_certificate_pack(struct kl_key_call *k, const struct kl_chain 
         (void)kluis__item__certificate_payload__pack(&payload, k->packed);
     }
     kl_private_free(key, key_n);
-    return st;
+    return k->packed_n > KL_PAYLOAD_MAX
+               ? kl_call_field(call, KL_TOO_LARGE, field,
+                               "the key and the chain together must be at most 25600 bytes")
+               : st;
 }
 
 enum kl_status kl_certificate_key(struct kl_bytes payload, uint32_t type, struct kl_pkey **out)
@@ -131,8 +140,24 @@ enum kl_status kl_certificate_key(struct kl_bytes payload, uint32_t type, struct
     return kl_private_status(st);
 }
 
-enum kl_status kl_certificate_value(const Kluis__Store__VersionMeta *meta, struct kl_bytes payload,
-                                    ProtobufCBinaryData *out)
+enum kl_status kl_certificate_open_key(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                       const Kluis__Store__ObjectRecord *object,
+                                       const Kluis__Store__VersionRecord *version,
+                                       struct kl_pkey **out)
+{
+    uint8_t *plain = NULL;
+    size_t n = 0;
+    enum kl_status st = kl_object_open_private(call, vault, object, version, &plain, &n);
+
+    if (st == KL_OK) {
+        st = kl_certificate_key(kl_bytes_of(plain, n), version->meta->key->type, out);
+        kl_private_free(plain, n);
+    }
+    return st;
+}
+
+enum kl_status kl_certificate_value(struct kl_arena *arena, const Kluis__Store__VersionMeta *meta,
+                                    struct kl_bytes payload, ProtobufCBinaryData *out)
 {
     Kluis__Item__CertificatePayload *p =
         kluis__item__certificate_payload__unpack(&kl_private_allocator, payload.len, payload.ptr);
@@ -150,7 +175,7 @@ enum kl_status kl_certificate_value(const Kluis__Store__VersionMeta *meta, struc
         kl_buf_wipe(&value);
         return st;
     }
-    *out = (ProtobufCBinaryData){value.len, value.ptr}; /* *out takes ownership of the buffer. */
+    *out = kl_arena_take(arena, &value);
     return KL_OK;
 }
 
@@ -246,18 +271,17 @@ enum kl_status kl_certificate_request_key(struct kl_call *call,
                                           const Kluis__Store__CertificatePolicy *policy)
 {
     struct kl_key_call *k = kl_key_call(call);
-    struct kl_certificate_now now;
+    struct kl_object_records now;
     bool exportable = true;
     enum kl_status st;
 
     if (k == NULL) {
         return KL_NO_MEMORY;
     }
-    st = kl_certificate_now_read(call, &now);
+    st = kl_certificate_read_current(call, &now);
     if (st == KL_OK) {
-        st = open_reused_key(call, now.vault, now.object, now.current, policy, &exportable);
+        st = open_reused_key(call, now.vault, now.object, now.version, policy, &exportable);
     }
-    kl_certificate_now_end(&now);
     /* Discard the non-exportable key, because the merge would expose it in the certificate's
      * secret. */
     if (policy->exportable && !exportable) {
@@ -289,8 +313,7 @@ enum kl_status kl_certificate_fill(struct kl_certificate_version *v, const struc
     out->meta.attributes = &v->attributes;
     out->meta.key = &v->key;
     out->meta.certificate = kl_pb_data(leaf);
-    /* The cast is safe because packing only reads the string. */
-    out->meta.content_type = (char *)(uintptr_t)content_type;
+    out->meta.content_type = kl_pb_text(content_type);
     out->payload = kl_bytes_of(k->packed, k->packed_n);
     return KL_OK;
 }
@@ -323,34 +346,24 @@ enum kl_status kl_certificate_limit_key(struct kl_call *call,
         }
     }
     v->key.operations &= ~data | kept;
-    kl_pb_wipe_free((ProtobufCMessage *)current, &kl_pb_allocator);
     return st;
 }
 
-/* The input of make_self(), and storage for the version that kluis signs. */
-struct self {
+/* The input of make_signed(), and storage for the version that kluis signs. */
+struct signed_version {
     /* The policy to use; NULL selects the certificate's stored policy. */
-    struct kl_requested_policy *wish;
+    struct kl_requested_policy *requested;
     bool given; /* The policy came from the request. */
     size_t n_tags;
     Kluis__V1__Tag **tags;
     bool disabled;
     bool exportable; /* The key of the new version is exportable. */
-    /* The update time of the stored policy if `wish` is a copy of it; otherwise 0. */
+    /* The update time of the stored policy if `requested` is a copy of it; otherwise 0. */
     uint64_t own_ms;
-    struct kl_tag_list list;
     Kluis__Store__VersionRecord *current;
     struct kl_certificate_version version;
     struct kl_issuing issuing; /* Used if the policy has an internal issuer. */
-    uint8_t request_id[KL_ID_LEN];
 };
-
-static void self_end(struct self *s)
-{
-    kl_issuing_end(&s->issuing);
-    kl_chain_wipe(&s->version.chain);
-    kl_pb_wipe_free((ProtobufCMessage *)s->current, &kl_pb_allocator);
-}
 
 /*
  * Chooses the key of the new version: the current one if the policy reuses it, otherwise a new one.
@@ -359,7 +372,7 @@ static void self_end(struct self *s)
 static enum kl_status choose_key(struct kl_call *call,
                                  const Kluis__Store__CertificatePolicy *policy,
                                  const Kluis__Store__VaultRecord *vault,
-                                 const Kluis__Store__ObjectRecord *object, struct self *s,
+                                 const Kluis__Store__ObjectRecord *object, struct signed_version *s,
                                  struct kl_version_new *out)
 {
     bool exportable = true;
@@ -386,8 +399,10 @@ static uint64_t valid_from_s(const struct kl_call *call, uint64_t day_ms)
     return now_ms / 1000 - BACKDATE_S * day_ms / KL_DAY_MS;
 }
 
-static enum kl_status sign_self(struct kl_call *call, const Kluis__Store__CertificatePolicy *policy,
-                                const Kluis__Store__ObjectRecord *object, struct self *s)
+static enum kl_status sign_version(struct kl_call *call,
+                                   const Kluis__Store__CertificatePolicy *policy,
+                                   const Kluis__Store__ObjectRecord *object,
+                                   struct signed_version *s)
 {
     const struct kl_renewal renewal = kl_certificate_renewal(object, s->current, policy);
     Kluis__Store__Span validity = KLUIS__STORE__SPAN__INIT;
@@ -412,14 +427,14 @@ static enum kl_status sign_self(struct kl_call *call, const Kluis__Store__Certif
 
 /* Checks that the policy's internal issuer can sign, before a key is generated. */
 static enum kl_status begin_issuing(struct kl_call *call,
-                                    const Kluis__Store__CertificatePolicy *policy, struct self *s,
-                                    struct kl_version_new *out)
+                                    const Kluis__Store__CertificatePolicy *policy,
+                                    struct signed_version *s, struct kl_version_new *out)
 {
     const enum kl_status st = kl_issuing_begin(call, policy, &s->issuing);
 
     out->signer = &s->issuing.signer;
     /* Automatic renewals that all end with the CA would follow each other ever faster. */
-    if (st == KL_OK && s->wish == NULL && s->current != NULL &&
+    if (st == KL_OK && s->requested == NULL && s->current != NULL &&
         s->current->meta->attributes->expires_s >= s->issuing.limits.not_after_s) {
         const bool own =
             s->issuing.limits.not_after_s == s->issuing.ca.version->meta->attributes->expires_s;
@@ -431,18 +446,6 @@ static enum kl_status begin_issuing(struct kl_call *call,
     return st;
 }
 
-/* Packs the payload of a version, and refuses one that is too large in the name of `field`. */
-static enum kl_status pack_checked(struct kl_call *call, const struct kl_chain *chain,
-                                   bool exportable, const char *field)
-{
-    const enum kl_status st = kl_certificate_pack(kl_key_call(call), chain, exportable);
-
-    return st == KL_OK && kl_key_call(call)->packed_n > KL_PAYLOAD_MAX
-               ? kl_call_field(call, KL_TOO_LARGE, field,
-                               "the key and the chain together must be at most 25600 bytes")
-               : st;
-}
-
 /* Returns the certificate name. Every request that creates a version starts with the vault and the
  * name. */
 static const char *name_of(const struct kl_call *call)
@@ -450,22 +453,27 @@ static const char *name_of(const struct kl_call *call)
     return ((const Kluis__V1__CertificateGetRequest *)call->request)->name;
 }
 
-static enum kl_status make_self(struct kl_call *call, void *arg,
-                                const Kluis__Store__VaultRecord *vault,
-                                const Kluis__Store__ObjectRecord *object,
-                                struct kl_version_new *out)
+static enum kl_status refuse_missing_policy(struct kl_call *call)
 {
-    struct self *s = arg;
-    Kluis__Store__CertificatePolicy *policy = s->wish != NULL  ? &s->wish->policy
-                                              : object == NULL ? NULL
-                                                               : object->certificate;
+    return kl_call_reason(
+        call, KL_REASON_CERTIFICATE_POLICY_REQUIRED,
+        kl_call_field(call, KL_INVALID_ARGUMENT, "policy",
+                      "a policy is required for the first version of a certificate"));
+}
+
+static enum kl_status make_signed(struct kl_call *call, void *arg,
+                                  const Kluis__Store__VaultRecord *vault,
+                                  const Kluis__Store__ObjectRecord *object,
+                                  struct kl_version_new *out)
+{
+    struct signed_version *s = arg;
+    Kluis__Store__CertificatePolicy *policy = s->requested != NULL ? &s->requested->policy
+                                              : object == NULL     ? NULL
+                                                                   : object->certificate;
     enum kl_status st;
 
     if (policy == NULL || policy->key == NULL) {
-        return kl_call_reason(
-            call, KL_REASON_CERTIFICATE_POLICY_REQUIRED,
-            kl_object_refuse(call, KL_INVALID_ARGUMENT, "policy",
-                             "a policy is required for the first version of a certificate"));
+        return refuse_missing_policy(call);
     }
     st = object == NULL ? kl_certificate_names(call, vault, name_of(call)) : KL_OK;
     st = st == KL_OK && object != NULL ? kl_object_version(call, object, NULL, &s->current) : st;
@@ -474,13 +482,13 @@ static enum kl_status make_self(struct kl_call *call, void *arg,
     }
     st = st == KL_OK && policy->internal_issuer ? begin_issuing(call, policy, s, out) : st;
     if (st == KL_OK) {
-        const bool alone = s->wish != NULL && (policy->internal_issuer || policy->authority);
+        const bool alone = s->requested != NULL && (policy->internal_issuer || policy->authority);
 
-        st = kl_certificate_supersede(call, alone, s->request_id, out);
+        st = kl_certificate_supersede(call, alone, out);
     }
     st = st == KL_OK ? choose_key(call, policy, vault, object, s, out) : st;
-    st = st == KL_OK ? sign_self(call, policy, object, s) : st;
-    st = st == KL_OK ? pack_checked(call, &s->version.chain, s->exportable, "policy") : st;
+    st = st == KL_OK ? sign_version(call, policy, object, s) : st;
+    st = st == KL_OK ? kl_certificate_pack(call, &s->version.chain, s->exportable, "policy") : st;
     st = st == KL_OK ? kl_certificate_fill(&s->version, kl_key_call(call), s->disabled,
                                            policy->content_type, out)
                      : st;
@@ -489,65 +497,65 @@ static enum kl_status make_self(struct kl_call *call, void *arg,
         return st;
     }
     /* A renewal keeps the tags of the current version. */
-    if (s->wish == NULL && s->tags == NULL && s->current != NULL) {
+    if (s->requested == NULL && s->tags == NULL && s->current != NULL) {
         out->meta.tags = s->current->meta->tags;
         out->meta.n_tags = s->current->meta->n_tags;
         out->expected_version = kl_pb_view(object->current_version);
     } else {
-        kl_tag_list_fill(&s->list, s->n_tags, s->tags);
-        out->meta.tags = s->list.ptrs;
-        out->meta.n_tags = s->n_tags;
+        kl_version_set_tags(out, s->n_tags, s->tags);
     }
     if (object != NULL && s->exportable && reuses_key(policy, s->current)) {
         /* Another version may make the key non-exportable before this one is applied. */
         out->expected_version = kl_pb_view(object->current_version);
     }
     out->certificate = policy;
-    out->lifetime = s->wish == NULL ? NULL : &s->wish->lifetime.policy;
+    out->lifetime = s->requested == NULL ? NULL : &s->requested->lifetime.policy;
     out->policy_ms =
-        s->wish == NULL && object != NULL ? object->certificate->updated_ms : s->own_ms;
+        s->requested == NULL && object != NULL ? object->certificate->updated_ms : s->own_ms;
     return KL_OK;
+}
+
+/* Plans a version that kluis signs, and wipes the key of the CA before the proposal. */
+static enum kl_status plan_signed(struct kl_call *call, struct signed_version *s,
+                                  struct kl_plan *plan)
+{
+    const enum kl_status st = kl_object_make(call, make_signed, s, plan);
+
+    kl_ca_close(&s->issuing.ca);
+    kl_chain_wipe(&s->version.chain);
+    return st;
 }
 
 enum kl_status kl_certificate_renew(struct kl_call *call, struct kl_plan *plan)
 {
-    struct self s = {.wish = NULL};
-    enum kl_status st =
-        kl_key_call(call) == NULL ? KL_NO_MEMORY : kl_object_make(call, make_self, &s, plan);
+    struct signed_version s = {.requested = NULL};
 
-    self_end(&s);
-    return st;
+    return kl_key_call(call) == NULL ? KL_NO_MEMORY : plan_signed(call, &s, plan);
 }
 
 /* Reads the certificate's stored policy, for a create request that gives none. */
-static enum kl_status own_policy(struct kl_call *call, const char *vault_name, const char *name,
-                                 Kluis__V1__CertificatePolicy **out)
+static enum kl_status read_stored_policy(struct kl_call *call, const char *vault_name,
+                                         const char *name, Kluis__V1__CertificatePolicy **out)
 {
     Kluis__Store__VaultRecord *vault = NULL;
     Kluis__Store__ObjectRecord *object = NULL;
     enum kl_status st = kl_read_vault(call, vault_name, KL_WANT_LIVE, &vault);
 
-    if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
-                            KL_KIND_CERTIFICATE, name, KL_WANT_LIVE, &object);
-        if (st == KL_NOT_FOUND) {
-            /* Report a name conflict, such as a deleted certificate, before the missing policy. */
-            st = kl_certificate_names(call, vault, name);
-            st = st == KL_OK
-                     ? kl_call_reason(
-                           call, KL_REASON_CERTIFICATE_POLICY_REQUIRED,
-                           kl_call_field(
-                               call, KL_INVALID_ARGUMENT, "policy",
-                               "a policy is required for the first version of a certificate"))
-                     : st;
-        }
+    if (st != KL_OK) {
+        return st;
     }
-    if (st == KL_OK) {
-        st = object->certificate == NULL ? KL_CORRUPT : kl_certificate_policy_message(object, out);
+    st = kl_core_object(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
+                        KL_KIND_CERTIFICATE, name, KL_WANT_LIVE, &object);
+    if (st == KL_NOT_FOUND) {
+        /* Report a name conflict, such as a deleted certificate, before the missing policy. */
+        st = kl_certificate_names(call, vault, name);
+        return st == KL_OK ? refuse_missing_policy(call) : st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    if (st != KL_OK || object->certificate == NULL) {
+        return st == KL_OK ? KL_CORRUPT : st;
+    }
+    *out = kl_certificate_policy_message(call->arena, object);
+    return *out == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
 static enum kl_status check_create(struct kl_call *call,
@@ -568,47 +576,42 @@ enum kl_status kl_plan_certificate_create(struct kl_call *call, struct kl_plan *
 {
     const Kluis__V1__CertificateCreateRequest *req = (const void *)call->request;
     Kluis__V1__CertificatePolicy *own = NULL;
-    struct kl_certificate_now now = {NULL, NULL, NULL};
-    struct kl_requested_policy wish;
-    struct self s = {.wish = &wish,
-                     .given = req->policy != NULL,
-                     .n_tags = req->n_tags,
-                     .tags = req->tags,
-                     .disabled = req->disabled};
+    struct kl_object_records now = {NULL, NULL, NULL};
+    struct kl_requested_policy requested;
+    struct signed_version s = {.requested = &requested,
+                               .given = req->policy != NULL,
+                               .n_tags = req->n_tags,
+                               .tags = req->tags,
+                               .disabled = req->disabled};
     enum kl_status st = check_create(call, req);
 
     if (st == KL_OK && req->policy == NULL) {
-        st = own_policy(call, req->vault, req->name, &own);
+        st = read_stored_policy(call, req->vault, req->name, &own);
         s.own_ms = st == KL_OK ? own->updated_ms : 0;
     }
     if (st == KL_OK) {
-        st = kl_field_certificate(call, req->policy != NULL ? req->policy : own, true, &wish);
+        st = kl_field_certificate(call, req->policy != NULL ? req->policy : own, true, &requested);
     }
     if (st == KL_OK && req->policy != NULL) {
-        st = kl_certificate_check_values(call, &wish.policy);
+        st = kl_certificate_check_values(call, &requested.policy);
     }
-    st = st == KL_OK ? kl_certificate_now_read(call, &now) : st;
-    if (st == KL_OK) {
-        kl_certificate_inherit_names(&now, &wish.policy);
-        wish.policy.ca = wish.policy.authority;
-        wish.policy.preserve_order = req->preserve_order;
-        st = kl_certificate_is_signed_here(&wish.policy)
-                 ? kl_object_make(call, make_self, &s, plan)
-                 : kl_certificate_ask(call, req->n_tags, req->tags, req->disabled, &wish, plan);
+    st = st == KL_OK ? kl_certificate_read_current(call, &now) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    self_end(&s);
-    kl_certificate_now_end(&now);
-    kl_pb_wipe_free((ProtobufCMessage *)own, &kl_pb_allocator);
-    return st;
+    kl_certificate_inherit_names(now.object, &requested.policy);
+    requested.policy.ca = requested.policy.authority;
+    requested.policy.preserve_order = req->preserve_order;
+    return kl_certificate_is_signed_here(&requested.policy)
+               ? plan_signed(call, &s, plan)
+               : kl_certificate_ask(call, &requested, plan);
 }
 
 /* ---- import ---- */
 
 struct import {
-    struct kl_requested_policy *wish;
-    struct kl_tag_list list;
+    struct kl_requested_policy *requested;
     struct kl_certificate_version version;
-    uint8_t request_id[KL_ID_LEN];
 };
 
 /* Keeps the current key non-exportable when the file holds that same key again. */
@@ -626,7 +629,6 @@ static enum kl_status keep_unexportable(struct kl_call *call,
         kl_key_part_eq(current->meta->key, kl_pkey_public(kl_key_call(call)->key))) {
         st = open_version(call, vault, object, current, NULL, &exportable);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)current, &kl_pb_allocator);
     policy->exportable = exportable;
     return st == KL_OK && !exportable && req->policy != NULL
                ? kl_call_field(call, KL_INVALID_ARGUMENT, "policy",
@@ -644,53 +646,23 @@ static enum kl_status make_imported(struct kl_call *call, void *arg,
     struct import *i = arg;
     enum kl_status st = object == NULL ? kl_certificate_names(call, vault, req->name) : KL_OK;
 
-    if (object != NULL && i->wish->policy.exportable) {
-        st = keep_unexportable(call, vault, object, &i->wish->policy);
+    if (object != NULL && i->requested->policy.exportable) {
+        st = keep_unexportable(call, vault, object, &i->requested->policy);
         out->expected_version = kl_pb_view(object->current_version);
     }
-    st = st == KL_OK ? kl_certificate_supersede(call, false, i->request_id, out) : st;
-    st = st == KL_OK ? pack_checked(call, &i->version.chain, i->wish->policy.exportable, "file")
-                     : st;
+    st = st == KL_OK ? kl_certificate_supersede(call, false, out) : st;
+    st = st == KL_OK
+             ? kl_certificate_pack(call, &i->version.chain, i->requested->policy.exportable, "file")
+             : st;
     st = st == KL_OK ? kl_certificate_fill(&i->version, kl_key_call(call), req->disabled,
-                                           i->wish->policy.content_type, out)
+                                           i->requested->policy.content_type, out)
                      : st;
-    st = st == KL_OK ? kl_certificate_limit_key(call, &i->wish->policy, object, &i->version) : st;
-    kl_tag_list_fill(&i->list, req->n_tags, req->tags);
-    out->meta.tags = i->list.ptrs;
-    out->meta.n_tags = req->n_tags;
-    out->certificate = &i->wish->policy;
-    out->lifetime = &i->wish->lifetime.policy;
+    st = st == KL_OK ? kl_certificate_limit_key(call, &i->requested->policy, object, &i->version)
+                     : st;
+    kl_version_set_tags(out, req->n_tags, req->tags);
+    out->certificate = &i->requested->policy;
+    out->lifetime = &i->requested->lifetime.policy;
     return st;
-}
-
-/* Frees the strings that kl_certificate_describe() added to the policy. Those already in `before`
- * belong to the request. */
-static void drop_described(Kluis__Store__CertificatePolicy *now,
-                           const Kluis__Store__CertificatePolicy *before)
-{
-    char *subject = now->subject == before->subject ? NULL : now->subject;
-
-    for (size_t i = 0; now->dns_names != before->dns_names && i < now->n_dns_names; i++) {
-        kl_free(now->dns_names[i]);
-    }
-    for (size_t i = 0; now->emails != before->emails && i < now->n_emails; i++) {
-        kl_free(now->emails[i]);
-    }
-    for (size_t i = 0; now->upns != before->upns && i < now->n_upns; i++) {
-        kl_free(now->upns[i]);
-    }
-    for (size_t i = 0; now->ekus != before->ekus && i < now->n_ekus; i++) {
-        kl_free(now->ekus[i]);
-    }
-    for (size_t i = 0; now->uris != before->uris && i < now->n_uris; i++) {
-        kl_free(now->uris[i]);
-    }
-    kl_free(now->uris == before->uris ? NULL : now->uris);
-    kl_free(now->dns_names == before->dns_names ? NULL : now->dns_names);
-    kl_free(now->emails == before->emails ? NULL : now->emails);
-    kl_free(now->upns == before->upns ? NULL : now->upns);
-    kl_free(now->ekus == before->ekus ? NULL : now->ekus);
-    kl_free(subject);
 }
 
 /* Returns the policy for an import, with defaults filled in. The issuer defaults to "Unknown", so
@@ -700,15 +672,13 @@ import_policy(const Kluis__V1__CertificateImportRequest *req, bool pkcs12,
               Kluis__V1__CertificatePolicy *out)
 {
     static const Kluis__V1__CertificatePolicy none = KLUIS__V1__CERTIFICATE_POLICY__INIT;
-    static const char unknown[] = "Unknown";
-    static const char pem[] = KL_PEM_TYPE;
 
     *out = req->policy == NULL ? none : *req->policy;
     if (out->issuer[0] == 0) {
-        out->issuer = (char *)(uintptr_t)unknown;
+        out->issuer = kl_pb_text("Unknown");
     }
     if (out->content_type[0] == 0 && !pkcs12) {
-        out->content_type = (char *)(uintptr_t)pem;
+        out->content_type = kl_pb_text(KL_PEM_TYPE);
     }
     return out;
 }
@@ -717,55 +687,46 @@ enum kl_status kl_plan_certificate_import(struct kl_call *call, struct kl_plan *
 {
     const Kluis__V1__CertificateImportRequest *req = (const void *)call->request;
     const bool given = req->has_password || req->password[0] != 0;
-    struct kl_requested_policy wish = {.policy = KLUIS__STORE__CERTIFICATE_POLICY__INIT};
+    struct kl_requested_policy requested = {.policy = KLUIS__STORE__CERTIFICATE_POLICY__INIT};
     Kluis__V1__CertificatePolicy asked;
-    Kluis__Store__CertificatePolicy before;
-    struct import i = {.wish = &wish};
+    struct import i = {.requested = &requested};
     struct kl_flaw flaw = {.field = ""};
-    struct kl_pkey *key = NULL;
+    struct kl_key_call *k = kl_key_call(call);
     bool pkcs12 = false;
     uint32_t level = 0;
-    enum kl_status st = kl_field_object(call, req->vault, req->name);
+    enum kl_status st = k == NULL ? KL_NO_MEMORY : kl_field_object(call, req->vault, req->name);
 
     st = st == KL_OK ? kl_field_tags(call, KL_TAGS_OF_SECRET, req->n_tags, req->tags) : st;
     st = st == KL_OK ? kl_call_needs_level(call, req->preserve_order ? KL_LEVEL_12 : KL_LEVEL_5)
                      : st;
     st = st == KL_OK ? kl_call_level(call, &level) : st;
     if (st == KL_OK) {
-        st = kl_certificate_read(kl_pb_view(req->file), given ? req->password : NULL, &key,
+        st = kl_certificate_read(kl_pb_view(req->file), given ? req->password : NULL, &k->key,
                                  &i.version.chain, &pkcs12, &flaw);
         st = kl_call_flaw(call, st, &flaw);
     }
     if (st != KL_OK) {
         return st;
     }
-    if (kl_key_call(call) == NULL) {
-        kl_pkey_free(key);
-        kl_chain_wipe(&i.version.chain);
-        return KL_NO_MEMORY;
-    }
-    kl_pkey_free(kl_key_call(call)->key);
-    kl_key_call(call)->key = key;
-    st = kl_field_certificate(call, import_policy(req, pkcs12, &asked), false, &wish);
-    if (st == KL_OK && wish.policy.authority) {
+    st = kl_field_certificate(call, import_policy(req, pkcs12, &asked), false, &requested);
+    if (st == KL_OK && requested.policy.authority) {
         st = kl_call_field(call, KL_NOT_ALLOWED, "name",
                            "the certificate is a CA, whose keys are created only inside kluis; "
                            "import under another name");
     }
-    st = st == KL_OK ? kl_certificate_check_values(call, &wish.policy) : st;
-    wish.policy.preserve_order = i.version.chain.preserve = req->preserve_order;
-    before = wish.policy;
+    st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
+    requested.policy.preserve_order = i.version.chain.preserve = req->preserve_order;
     if (st == KL_OK) {
-        st = kl_certificate_describe(kl_buf_bytes(&i.version.chain.der[0]), kl_pkey_public(key),
-                                     level >= KL_LEVEL_12, &wish.policy);
+        st = kl_certificate_policy_complete(call->arena, kl_buf_bytes(&i.version.chain.der[0]),
+                                            kl_pkey_public(k->key), level >= KL_LEVEL_12,
+                                            &requested.policy);
     }
     /* Validate the completed policy, because later versions are created from it. */
     if (st == KL_OK && req->policy != NULL) {
-        st = kl_call_flaw(call, kl_certificate_check(&wish.policy, &flaw), &flaw);
+        st = kl_call_flaw(call, kl_certificate_check(&requested.policy, &flaw), &flaw);
     }
-    st = st == KL_OK ? kl_issuer_check_policy(call, &wish.policy) : st;
+    st = st == KL_OK ? kl_issuer_check_policy(call, &requested.policy) : st;
     st = st == KL_OK ? kl_object_make(call, make_imported, &i, plan) : st;
-    drop_described(&wish.policy, &before);
     kl_chain_wipe(&i.version.chain);
     return st;
 }

@@ -10,13 +10,20 @@
 
 /* ---- the secret and key of a version; `payload` is its decrypted payload ---- */
 
-/* Encodes the value of a certificate's secret as PEM or PKCS#12, according to its content type.
- * *out is allocated with kl_malloc(). */
-KL_MUST_USE enum kl_status kl_certificate_value(const Kluis__Store__VersionMeta *meta,
+/* Encodes the value of a certificate's secret as PEM or PKCS#12, according to its content type. */
+KL_MUST_USE enum kl_status kl_certificate_value(struct kl_arena *arena,
+                                                const Kluis__Store__VersionMeta *meta,
                                                 struct kl_bytes payload, ProtobufCBinaryData *out);
 /* Loads the private key of a certificate version. `payload` must be on the private heap. */
 KL_MUST_USE enum kl_status kl_certificate_key(struct kl_bytes payload, uint32_t type,
                                               struct kl_pkey **out);
+
+/* Decrypts a version and loads its private key. */
+KL_MUST_USE enum kl_status kl_certificate_open_key(struct kl_call *call,
+                                                   const Kluis__Store__VaultRecord *vault,
+                                                   const Kluis__Store__ObjectRecord *object,
+                                                   const Kluis__Store__VersionRecord *version,
+                                                   struct kl_pkey **out);
 
 /* ---- policies ---- */
 
@@ -36,11 +43,22 @@ struct kl_requested_policy {
 KL_MUST_USE enum kl_status kl_field_certificate(struct kl_call *call,
                                                 const Kluis__V1__CertificatePolicy *asked,
                                                 bool needs_name, struct kl_requested_policy *out);
-KL_MUST_USE enum kl_status kl_certificate_policy_message(const Kluis__Store__ObjectRecord *object,
-                                                         Kluis__V1__CertificatePolicy **out);
-/* Copies strings into an empty list of a message, which owns them even after a failure. */
-KL_MUST_USE enum kl_status kl_certificate_copy_list(size_t n, char *const *from, size_t *n_out,
-                                                    char ***out);
+/* Converts a certificate's policies. Returns a complete message, or NULL if memory runs out. */
+Kluis__V1__CertificatePolicy *
+kl_certificate_policy_message(struct kl_arena *arena, const Kluis__Store__ObjectRecord *object);
+/* Puts that message into the response. Returns KL_CORRUPT if `object` is NULL or has no policy. */
+KL_MUST_USE enum kl_status kl_certificate_policy_respond(struct kl_call *call,
+                                                         const Kluis__Store__ObjectRecord *object);
+/* These work like kl_certificate_add_names() and kl_certificate_describe(), but for a policy that
+ * borrows its strings. The arena owns the new ones. */
+KL_MUST_USE enum kl_status kl_certificate_policy_add_names(struct kl_arena *arena,
+                                                           struct kl_bytes der,
+                                                           Kluis__Store__CertificatePolicy *policy);
+KL_MUST_USE enum kl_status kl_certificate_policy_complete(struct kl_arena *arena,
+                                                          struct kl_bytes der,
+                                                          const Kluis__Store__KeyPart *key,
+                                                          bool level_12,
+                                                          Kluis__Store__CertificatePolicy *policy);
 /* Returns true if the policy produces self-signed certificates. */
 bool kl_certificate_is_self(const Kluis__Store__CertificatePolicy *policy);
 
@@ -60,22 +78,15 @@ struct kl_renewal kl_certificate_renewal(const Kluis__Store__ObjectRecord *objec
                                          const Kluis__Store__VersionRecord *current,
                                          const Kluis__Store__CertificatePolicy *policy);
 
-/* The stored records of the certificate named in a request. A member is NULL if its record does not
- * exist. */
-struct kl_certificate_now {
-    Kluis__Store__VaultRecord *vault;
-    Kluis__Store__ObjectRecord *object;
-    Kluis__Store__VersionRecord *current;
-};
-/* Reads the certificate named in the request. A missing or deleted certificate is not an error.
- * Always release *out with kl_certificate_now_end(). */
-KL_MUST_USE enum kl_status kl_certificate_now_read(struct kl_call *call,
-                                                   struct kl_certificate_now *out);
-void kl_certificate_now_end(struct kl_certificate_now *now);
+/* Reads the certificate named in the request, and its current version. A missing or deleted
+ * certificate is not an error. */
+KL_MUST_USE enum kl_status kl_certificate_read_current(struct kl_call *call,
+                                                       struct kl_object_records *out);
 
 /* Gives a policy that does not mention IP addresses or URIs those of the stored one, if its other
- * names are unchanged: older clients cannot send them back. The lists are borrowed from now. */
-void kl_certificate_inherit_names(const struct kl_certificate_now *now,
+ * names are unchanged: older clients cannot send them back. The lists are borrowed from `object`,
+ * which may be NULL. */
+void kl_certificate_inherit_names(const Kluis__Store__ObjectRecord *object,
                                   Kluis__Store__CertificatePolicy *policy);
 
 /* Chooses the key for a certificate signing request: the current key if the policy reuses it,
@@ -93,9 +104,10 @@ kl_certificate_check_reuse(struct kl_call *call, const Kluis__Store__VaultRecord
 
 /* ---- a new version ---- */
 
-/* Packs the payload of a version into k->packed: the private key and the chain without its leaf. */
-KL_MUST_USE enum kl_status kl_certificate_pack(struct kl_key_call *k, const struct kl_chain *chain,
-                                               bool exportable);
+/* Packs the payload of a version into the call's key state: the private key and the chain without
+ * its leaf. Records `field` if the payload is too large. */
+KL_MUST_USE enum kl_status kl_certificate_pack(struct kl_call *call, const struct kl_chain *chain,
+                                               bool exportable, const char *field);
 /* Storage for the parts of a new version that the command points to. Do not move it. */
 struct kl_certificate_version {
     Kluis__Store__Attributes attributes;
@@ -131,21 +143,19 @@ KL_MUST_USE enum kl_status kl_certificate_names(struct kl_call *call,
 KL_MUST_USE enum kl_status kl_certificate_waits(struct kl_call *call,
                                                 const Kluis__Store__VaultRecord *vault,
                                                 const char *name);
-/* Plans to store a certificate signing request for the policy in `wish`. No version exists until
- * the signed certificate is merged. */
-KL_MUST_USE enum kl_status kl_certificate_ask(struct kl_call *call, size_t n_tags,
-                                              Kluis__V1__Tag *const *tags, bool disabled,
-                                              const struct kl_requested_policy *wish,
+/* Plans to store a certificate signing request for a CertificateCreateRequest. No version exists
+ * until the signed certificate is merged. */
+KL_MUST_USE enum kl_status kl_certificate_ask(struct kl_call *call,
+                                              struct kl_requested_policy *requested,
                                               struct kl_plan *plan);
 /* Carries out AutoRenew for a certificate that is signed outside kluis: plans to store a signing
  * request by the stored policy, and then to run the handler again. Leaves *planned false if a
  * request exists. */
 KL_MUST_USE enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *plan,
                                                       bool *planned);
-/* Lets a new version that is not merged remove the request that AutoRenew created. `id` is storage
- * that *out points to. With `alone`, returns KL_ALREADY_EXISTS if any other request exists. */
+/* Lets a new version that is not merged remove the request that AutoRenew created. With `alone`,
+ * returns KL_ALREADY_EXISTS if any other request exists. */
 KL_MUST_USE enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone,
-                                                    uint8_t id[KL_ID_LEN],
                                                     struct kl_version_new *out);
 
 #endif

@@ -21,9 +21,7 @@ static enum kl_status current_key(const struct kl_crls *a, uint8_t id[KL_CRL_KEY
     enum kl_status st =
         a->object->pending ? KL_NOT_FOUND : kl_object_version(a->call, a->object, NULL, &version);
 
-    st = st == KL_OK ? kl_crl_key_id(kl_pb_view(version->meta->certificate), id) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? kl_crl_key_id(kl_pb_view(version->meta->certificate), id) : st;
 }
 
 /* Appends the list of a key, unless it may lack a revocation. Returns KL_UNAVAILABLE if the
@@ -66,13 +64,12 @@ enum kl_status kl_plan_certificate_get_crl(struct kl_call *call, struct kl_plan 
     st = st == KL_OK && req->key_id[0] == '\0' ? current_key(&a, id) : st;
     st = st == KL_OK ? read_list(&a, id, &der) : st;
     if (st == KL_OK) {
-        st = kl_pb_copy(&r->der, kl_buf_bytes(&der));
+        r->der = kl_arena_take(call->arena, &der);
     } else if (st == KL_NOT_FOUND) {
         /* One answer for all cases hides the names of other certificates from the caller. */
         st = kl_call_field(call, st, "name", "no revocation list has this name");
     }
     kl_buf_wipe(&der);
-    kl_crls_end(&a);
     return st;
 }
 
@@ -145,7 +142,6 @@ static enum kl_status policy_due_ms(const struct kl_crls *a, uint64_t *out)
             kl_lifetime_due(a->object, version->meta->attributes, a->day_ms, &action);
 
         *out = due_ms == 0 ? UINT64_MAX : due_ms;
-        kl_pb_wipe_free(&version->base, &kl_pb_allocator);
     }
     return st;
 }
@@ -215,11 +211,10 @@ static enum kl_status await_recovery(struct kl_call *call, struct kl_plan *plan,
 
     call->field[0] = call->explanation[0] = '\0';
     if (st == KL_OK && req->vault_id.len == KL_ID_LEN) {
-        st = kl_core_object(&call->read->view, NULL, kl_pb_view(req->vault_id), req->kind,
+        st = kl_core_object(&call->read->view, call->arena, kl_pb_view(req->vault_id), req->kind,
                             req->name, KL_WANT_LIVE, &object);
     }
     *planned = kl_is_ca(object);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return *planned ? kl_plan_acted(call, call->time_ms + day_ms / RETRIES_A_DAY + RETRY_MIN_MS,
                                     NULL, plan)
                     : st;
@@ -230,6 +225,7 @@ enum kl_status kl_crl_act(struct kl_call *call, struct kl_action_failure *failur
 {
     const Kluis__V1__ActRequest *req = (const void *)call->request;
     struct kl_crls a = {.call = call, .name = req->name};
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     enum kl_status st = req->kind == KL_KIND_CERTIFICATE
                             ? kl_crls_read(&a, req->vault, KL_WANT_LIVE)
                             : KL_NOT_FOUND;
@@ -240,7 +236,7 @@ enum kl_status kl_crl_act(struct kl_call *call, struct kl_action_failure *failur
     } else if (st == KL_OK && a.object->due_ms == req->due_ms && req->due_ms <= call->time_ms) {
         st = act(&a, failure, plan, planned);
     }
-    kl_crls_end(&a);
+    kl_arena_rewind(call->arena, mark);
     /* The caller deals with an outdated request. */
     return st == KL_NOT_FOUND ? KL_OK : st;
 }

@@ -5,7 +5,6 @@
  */
 #include "server/handlers/certificates/crl_item.h"
 
-#include "server/crypto/private.h"
 #include "server/handlers/certificates/authority.h"
 
 #include <assert.h>
@@ -18,17 +17,6 @@ enum {
 };
 
 static_assert(KL_CRL_KEYS_MAX <= 32, "kl_revoked.lists has one bit for each key");
-
-void kl_crls_end(struct kl_crls *a)
-{
-    for (size_t i = 0; i < a->keys_n; i++) {
-        kl_pb_wipe_free((ProtobufCMessage *)a->keys[i].version, &kl_pb_allocator);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)a->object, &kl_pb_allocator);
-    kl_item_end(&a->item);
-    kl_free(a->revoked);
-    kl_free(a->compromised);
-}
 
 /* ---- the stored lists ---- */
 
@@ -95,9 +83,10 @@ enum kl_status kl_crls_der(const Kluis__Item__Crls__List *list, const uint8_t *k
     return st == KL_OK ? kl_buf_put(der, variant->tail.data, variant->tail.len) : st;
 }
 
-enum kl_status kl_crls_entries(const Kluis__Item__Crls__List *list, struct kl_crl_entry **out)
+enum kl_status kl_crls_entries(struct kl_arena *arena, const Kluis__Item__Crls__List *list,
+                               struct kl_crl_entry **out)
 {
-    *out = kl_calloc(list->n_expires_s + 1, sizeof **out);
+    *out = kl_arena_array(arena, list->n_expires_s, sizeof **out);
     if (*out == NULL) {
         return KL_NO_MEMORY;
     }
@@ -106,80 +95,60 @@ enum kl_status kl_crls_entries(const Kluis__Item__Crls__List *list, struct kl_cr
 
 /* ---- reading an authority ---- */
 
-static struct kl_crl_key *key_of(struct kl_crls *a, struct kl_bytes id)
+/* A scan for the newest version of each of crls->keys. Any number of versions may replace each
+ * other, so they enter the arena only after the scan. */
+struct key_scan {
+    struct kl_crls *crls;
+    struct kl_buf packed[KL_CRL_KEYS_MAX];
+    uint64_t created_ms[KL_CRL_KEYS_MAX];
+    enum kl_status st;
+};
+
+/* Returns the index of a key, or of a free place for it. In a full table, it returns the index of
+ * the oldest key. */
+static size_t key_index(const struct key_scan *scan, const uint8_t id[KL_CRL_KEY_ID_LEN])
 {
+    struct kl_crls *a = scan->crls;
+    size_t oldest = 0;
+
     for (size_t i = 0; i < a->keys_n; i++) {
-        if (kl_bytes_eq(id, kl_bytes_of(a->keys[i].id, KL_CRL_KEY_ID_LEN))) {
-            return &a->keys[i];
+        if (memcmp(a->keys[i].id, id, KL_CRL_KEY_ID_LEN) == 0) {
+            return i;
         }
+        oldest = scan->created_ms[i] < scan->created_ms[oldest] ? i : oldest;
     }
-    return NULL;
-}
-
-static uint64_t created_ms(const Kluis__Store__VersionRecord *version)
-{
-    return version == NULL ? 0 : version->meta->attributes->created_ms;
-}
-
-/* Returns the place for a key that is not in the table yet. A full table gives up its oldest key,
- * or returns NULL if the version is older still. */
-static struct kl_crl_key *new_key(struct kl_crls *a, const Kluis__Store__VersionRecord *version)
-{
-    struct kl_crl_key *oldest = &a->keys[0];
-
     if (a->keys_n < KL_CRL_KEYS_MAX) {
-        return &a->keys[a->keys_n++];
+        return a->keys_n++;
     }
     a->too_many = true;
-    for (size_t i = 1; i < a->keys_n; i++) {
-        if (created_ms(a->keys[i].version) < created_ms(oldest->version)) {
-            oldest = &a->keys[i];
-        }
-    }
-    if (created_ms(version) < created_ms(oldest->version)) {
-        return NULL;
-    }
     return oldest;
-}
-
-static enum kl_status copy_version(const Kluis__Store__VersionRecord *version,
-                                   struct kl_crl_key *to)
-{
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
-    enum kl_status st = kl_pb_pack(&version->base, &packed);
-
-    if (st == KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to->version, &kl_pb_allocator);
-        to->version =
-            kluis__store__version_record__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-        st = to->version == NULL ? KL_NO_MEMORY : KL_OK;
-    }
-    kl_buf_wipe(&packed);
-    return st;
 }
 
 static bool visit_version(void *arg, const Kluis__Store__VersionRecord *version)
 {
-    struct kl_crls *a = arg;
-    const uint64_t expires_s = version->meta->attributes->expires_s;
+    struct key_scan *scan = arg;
+    struct kl_crls *a = scan->crls;
+    const Kluis__Store__Attributes *dates = version->meta->attributes;
     uint8_t id[KL_CRL_KEY_ID_LEN];
-    struct kl_crl_key *key;
+    size_t i;
 
-    if (expires_s < a->call->time_ms / 1000) {
+    if (dates->expires_s < a->call->time_ms / 1000) {
         return true;
     }
-    a->st = kl_crl_key_id(kl_pb_view(version->meta->certificate), id);
-    if (a->st != KL_OK) {
+    scan->st = kl_crl_key_id(kl_pb_view(version->meta->certificate), id);
+    if (scan->st != KL_OK) {
         return false;
     }
-    a->expires_s = expires_s > a->expires_s ? expires_s : a->expires_s;
-    key = key_of(a, kl_bytes_of(id, sizeof id));
-    key = key == NULL ? new_key(a, version) : key;
-    if (key != NULL) {
-        memcpy(key->id, id, sizeof id);
-        a->st = created_ms(version) < created_ms(key->version) ? KL_OK : copy_version(version, key);
+    a->expires_s = dates->expires_s > a->expires_s ? dates->expires_s : a->expires_s;
+    i = key_index(scan, id);
+    if (dates->created_ms >= scan->created_ms[i]) {
+        memcpy(a->keys[i].id, id, sizeof id);
+        scan->created_ms[i] = dates->created_ms;
+        kl_buf_wipe(&scan->packed[i]);
+        scan->packed[i] = KL_BUF(KL_RECORD_MAX);
+        scan->st = kl_pb_pack(&version->base, &scan->packed[i]);
     }
-    return a->st == KL_OK;
+    return scan->st == KL_OK;
 }
 
 /* Returns how far the cluster time is behind the clocks, as it is after a long outage or the
@@ -196,12 +165,21 @@ static uint64_t lag_ms(const struct kl_node_view *node)
 
 enum kl_status kl_crls_read_keys(struct kl_crls *a)
 {
+    struct key_scan scan = {.crls = a};
     enum kl_status st = kl_call_day(a->call, &a->day_ms);
 
     a->lag_ms = lag_ms(a->call->node);
     a->period_ms = a->day_ms < PERIOD_MIN_MS ? PERIOD_MIN_MS : a->day_ms;
-    st = st == KL_OK ? kl_ca_each_version(a->call, a->object, visit_version, a) : st;
-    return st == KL_OK ? a->st : st;
+    st = st == KL_OK ? kl_ca_each_version(a->call, a->object, visit_version, &scan) : st;
+    st = st == KL_OK ? scan.st : st;
+    for (size_t i = 0; i < a->keys_n; i++) {
+        if (st == KL_OK) {
+            st = kl_arena_unpack(a->call->arena, &kluis__store__version_record__descriptor,
+                                 kl_buf_bytes(&scan.packed[i]), &a->keys[i].version);
+        }
+        kl_buf_wipe(&scan.packed[i]);
+    }
+    return st;
 }
 
 enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want want)
@@ -210,8 +188,9 @@ enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want w
                                      &kluis__item__crls__descriptor, &a->item);
 
     if (st == KL_OK) {
-        st = kl_core_object(&a->call->read->view, NULL, kl_pb_view(a->item.vault->vault_id),
-                            KL_KIND_CERTIFICATE, a->name, want, &a->object);
+        st = kl_core_object(&a->call->read->view, a->call->arena,
+                            kl_pb_view(a->item.vault->vault_id), KL_KIND_CERTIFICATE, a->name, want,
+                            &a->object);
     }
     return st == KL_OK && !kl_is_ca(a->object) ? KL_NOT_FOUND : st;
 }
@@ -255,7 +234,7 @@ static enum kl_status merge_list(struct kl_crls *a, const Kluis__Item__Crls__Lis
 {
     const size_t known = a->revoked_n;
     struct kl_crl_entry *entries = NULL;
-    const enum kl_status st = kl_crls_entries(list, &entries);
+    const enum kl_status st = kl_crls_entries(a->call->arena, list, &entries);
     uint32_t lists = 0;
 
     for (size_t i = 0; i < a->keys_n; i++) {
@@ -274,7 +253,6 @@ static enum kl_status merge_list(struct kl_crls *a, const Kluis__Item__Crls__Lis
         }
     }
     a->expires_s = list->ca_expires_s > a->expires_s ? list->ca_expires_s : a->expires_s;
-    kl_free(entries);
     return st;
 }
 
@@ -287,8 +265,9 @@ enum kl_status kl_crls_merge(struct kl_crls *a)
     for (size_t i = 0; i < crls->n_lists; i++) {
         n += crls->lists[i]->n_expires_s;
     }
-    a->revoked = kl_calloc(n + 1, sizeof *a->revoked);
-    a->compromised = kl_calloc(crls->n_compromised + 1, sizeof *a->compromised);
+    a->revoked = kl_arena_array(a->call->arena, n + 1, sizeof *a->revoked);
+    a->compromised =
+        kl_arena_array(a->call->arena, crls->n_compromised + 1, sizeof *a->compromised);
     st = a->revoked == NULL || a->compromised == NULL ? KL_NO_MEMORY : KL_OK;
     for (size_t i = 0; st == KL_OK && i < crls->n_compromised; i++) {
         (void)kl_crls_add_compromised(a, crls->compromised[i]);
@@ -317,16 +296,9 @@ static enum kl_status sign(const struct kl_crls *a, const struct kl_crl_key *key
 {
     const Kluis__Store__VersionMeta *meta = key->version->meta;
     struct kl_pkey *pkey = NULL;
-    uint8_t *plain = NULL;
-    size_t n = 0;
     enum kl_status st =
-        kl_object_open_private(a->call, a->item.vault, a->object, key->version, &plain, &n);
+        kl_certificate_open_key(a->call, a->item.vault, a->object, key->version, &pkey);
 
-    if (st != KL_OK) {
-        return st;
-    }
-    st = kl_certificate_key(kl_bytes_of(plain, n), meta->key->type, &pkey);
-    kl_private_free(plain, n);
     st = st == KL_OK ? kl_crl_sign(crl, kl_pb_view(meta->certificate), pkey, der) : st;
     kl_pkey_free(pkey);
     return st;
@@ -421,8 +393,7 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
     const size_t forgotten =
         a->compromised_n > KL_CRL_COMPROMISED_MAX ? a->compromised_n - KL_CRL_COMPROMISED_MAX : 0;
     Kluis__Item__Crls keys = KLUIS__ITEM__CRLS__INIT;
-    struct signature s = {.list = KLUIS__ITEM__CRLS__LIST__INIT,
-                          .entries = kl_calloc(a->revoked_n + 1, sizeof *s.entries)};
+    struct signature s = {.list = KLUIS__ITEM__CRLS__LIST__INIT};
     enum kl_status st;
 
     /* A number that follows the time also increases after the restore of an older backup. */
@@ -434,7 +405,8 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
     s.list.signed_ms = a->call->time_ms;
     s.list.ca_expires_s = a->expires_s;
     s.list.variants = s.variant_ptrs;
-    s.list.expires_s = kl_calloc(a->revoked_n + 1, sizeof *s.list.expires_s);
+    s.list.expires_s = kl_arena_array(a->call->arena, a->revoked_n, sizeof *s.list.expires_s);
+    s.entries = kl_arena_array(a->call->arena, a->revoked_n, sizeof *s.entries);
     s.crl = (struct kl_crl){.entries = s.entries,
                             .number = s.list.number,
                             .this_update_s = kl_crls_date_s(a),
@@ -446,8 +418,6 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
     for (size_t i = 0; i < a->keys_n; i++) {
         kl_buf_wipe(&s.der[i]);
     }
-    kl_free(s.list.expires_s);
-    kl_free(s.entries);
     return st;
 }
 
@@ -464,7 +434,7 @@ static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value,
     enum kl_status st = a->call->entropy->fill(a->call->entropy->ctx, id, sizeof id);
 
     record.kind = KL_ITEM_CRL;
-    record.name = (char *)(uintptr_t)a->name; /* The cast is safe: packing only reads the name. */
+    record.name = kl_pb_text(a->name);
     record.item_id = kl_pb_data(kl_bytes_of(id, sizeof id));
     record.value = kl_pb_data(value);
     change.item = &record;

@@ -24,7 +24,8 @@ struct kl_revoked {
     uint32_t lists;     /* Bit i is set if the list of keys[i] has the entry. */
 };
 
-/* Set the first two members, zero the others, and release it with kl_crls_end(). */
+/* Set the first two members and zero the others. The records and arrays are in the call's arena.
+ * They can be large, so a handler rewinds the arena before it waits for a proposal. */
 struct kl_crls {
     struct kl_call *call;
     const char *name;
@@ -41,7 +42,6 @@ struct kl_crls {
     uint64_t day_ms;
     uint64_t period_ms; /* The time between two scheduled signatures. */
     uint64_t lag_ms;    /* How far the cluster time is behind the nodes' clocks. */
-    enum kl_status st;  /* The result of a scan of the versions. */
 
     /* kl_crls_merge() sets these. Each array has room for one more element. */
     struct kl_revoked *revoked;
@@ -61,7 +61,6 @@ KL_MUST_USE enum kl_status kl_crls_merge(struct kl_crls *a);
  * item has changed. The list of a key that is gone is dropped. `event` may be NULL. */
 KL_MUST_USE enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event,
                                         kl_then_fn then, struct kl_plan *plan);
-void kl_crls_end(struct kl_crls *a);
 
 /* Returns the stored lists, which may be none. */
 const Kluis__Item__Crls *kl_crls_stored(const struct kl_crls *a);
@@ -72,8 +71,9 @@ const Kluis__Item__Crls__List *kl_crls_list_of(const struct kl_crls *a, const ui
 /* Appends the DER of the key's list, which kl_crls_list_of() has found. */
 KL_MUST_USE enum kl_status kl_crls_der(const Kluis__Item__Crls__List *list, const uint8_t *key_id,
                                        struct kl_buf *der);
-/* Returns the list->n_expires_s entries of a list. Free *out with kl_free(), also after an error. */
-KL_MUST_USE enum kl_status kl_crls_entries(const Kluis__Item__Crls__List *list,
+/* Returns the list->n_expires_s entries of a list. */
+KL_MUST_USE enum kl_status kl_crls_entries(struct kl_arena *arena,
+                                           const Kluis__Item__Crls__List *list,
                                            struct kl_crl_entry **out);
 
 /* Returns the merged entry with that serial number, or NULL. */

@@ -41,37 +41,24 @@ static void note_subject(struct kl_call *call, const char *vault, const char *wh
 
 /* ---- contacts ---- */
 
-static enum kl_status add_contact(const char *email, const char *name, const char *phone, size_t *n,
-                                  Kluis__V1__Contact **list)
-{
-    Kluis__V1__Contact *c = kl_pb_new(&kluis__v1__contact__descriptor);
-    enum kl_status st = c == NULL ? KL_NO_MEMORY : kl_pb_string(&c->email, email);
-
-    if (c != NULL) {
-        list[(*n)++] = c;
-    }
-    st = st == KL_OK ? kl_pb_string(&c->name, name) : st;
-    return st == KL_OK ? kl_pb_string(&c->phone, phone) : st;
-}
-
 /* Copies the contacts into the response. All Contacts responses have the same layout. */
 static enum kl_status answer_contacts(struct kl_call *call, const Kluis__Item__Contacts *value)
 {
     Kluis__V1__ContactsGetResponse *r = kl_response(call);
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : KL_OK;
+    Kluis__V1__Contact **to =
+        kl_arena_messages(call->arena, &kluis__v1__contact__descriptor, value->n_contacts);
 
-    if (st != KL_OK || r->n_contacts != 0 || value->n_contacts == 0) {
-        /* The list is empty, or an earlier attempt of this call has already filled it in. */
-        return st;
+    if (r == NULL || to == NULL) {
+        return KL_NO_MEMORY;
     }
-    r->contacts = kl_calloc(value->n_contacts, sizeof(Kluis__V1__Contact *));
-    st = r->contacts == NULL ? KL_NO_MEMORY : KL_OK;
-    for (size_t i = 0; st == KL_OK && i < value->n_contacts; i++) {
-        const Kluis__Item__Contact *c = value->contacts[i];
-
-        st = add_contact(c->email, c->name, c->phone, &r->n_contacts, r->contacts);
+    for (size_t i = 0; i < value->n_contacts; i++) {
+        to[i]->email = kl_arena_text(call->arena, value->contacts[i]->email);
+        to[i]->name = kl_arena_text(call->arena, value->contacts[i]->name);
+        to[i]->phone = kl_arena_text(call->arena, value->contacts[i]->phone);
     }
-    return st;
+    r->contacts = to;
+    r->n_contacts = value->n_contacts;
+    return KL_OK;
 }
 
 enum kl_status kl_plan_contacts_get(struct kl_call *call, struct kl_plan *plan)
@@ -82,13 +69,10 @@ enum kl_status kl_plan_contacts_get(struct kl_call *call, struct kl_plan *plan)
 
     plan->step = KL_STEP_REPLY;
     note_subject(call, req->vault, "contacts");
-    if (st == KL_OK) {
-        st = item.record == NULL ? kl_call_field(call, KL_NOT_FOUND, "vault",
-                                                 "the vault has no certificate contacts")
-                                 : answer_contacts(call, (const void *)item.value);
+    if (st == KL_OK && item.record == NULL) {
+        return kl_call_field(call, KL_NOT_FOUND, "vault", "the vault has no certificate contacts");
     }
-    kl_item_end(&item);
-    return st;
+    return st == KL_OK ? answer_contacts(call, (const void *)item.value) : st;
 }
 
 static enum kl_status check_contacts(struct kl_call *call, const Kluis__V1__ContactsSetRequest *req)
@@ -109,7 +93,7 @@ static enum kl_status check_contacts(struct kl_call *call, const Kluis__V1__Cont
     return st;
 }
 
-static const char *or_old(const char *text, const char *old)
+static char *or_old(char *text, char *old)
 {
     return text[0] != 0 ? text : old;
 }
@@ -147,8 +131,8 @@ static enum kl_status put_contact(const Kluis__V1__Contact *c, bool merge,
         all[(*n)++] = none;
     }
     all[i].email = c->email;
-    all[i].name = (char *)(uintptr_t)or_old(c->name, all[i].name);
-    all[i].phone = (char *)(uintptr_t)or_old(c->phone, all[i].phone);
+    all[i].name = or_old(c->name, all[i].name);
+    all[i].phone = or_old(c->phone, all[i].phone);
     return KL_OK;
 }
 
@@ -193,9 +177,7 @@ enum kl_status kl_plan_contacts_set(struct kl_call *call, struct kl_plan *plan)
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "contacts",
                            "a vault can have at most 50 contacts");
     }
-    st = st == KL_OK ? put_contacts(call, &item, all, n, plan) : st;
-    kl_item_end(&item);
-    return st;
+    return st == KL_OK ? put_contacts(call, &item, all, n, plan) : st;
 }
 
 /* Handles the deletion of contacts that do not exist. A retry of an applied deletion succeeds; any
@@ -223,93 +205,65 @@ enum kl_status kl_plan_contacts_delete(struct kl_call *call, struct kl_plan *pla
 
     note_subject(call, req->vault, "contacts");
     if (st != KL_OK) {
-        kl_item_end(&item);
         return st;
     }
     had = item.value == NULL ? 0 : ((const Kluis__Item__Contacts *)item.value)->n_contacts;
     n = keep_contacts((const void *)item.value, req->email, all);
     if (had == 0 || (one && n == had)) {
-        st = no_contact(call, one, plan);
-    } else if (one && n != 0) {
-        st = put_contacts(call, &item, all, n, plan);
-    } else {
-        st = one ? KL_OK : answer_contacts(call, (const void *)item.value);
-        st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-        st = st == KL_OK ? kl_item_delete(call, &item, kl_item_done, plan) : st;
+        return no_contact(call, one, plan);
     }
-    kl_item_end(&item);
-    return st;
+    if (one && n != 0) {
+        return put_contacts(call, &item, all, n, plan);
+    }
+    st = one ? KL_OK : answer_contacts(call, (const void *)item.value);
+    st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
+    return st == KL_OK ? kl_item_delete(call, &item, kl_item_done, plan) : st;
 }
 
 /* ---- issuers ---- */
 
-static enum kl_status fill_administrators(const Kluis__Item__Issuer *from, Kluis__V1__Issuer *to)
+/* Converts an issuer without its password. Returns NULL if memory runs out. */
+static Kluis__V1__Issuer *issuer_message(struct kl_arena *arena, const char *vault,
+                                         const Kluis__Store__ItemRecord *record,
+                                         const Kluis__Item__Issuer *from)
 {
-    enum kl_status st = KL_OK;
+    Kluis__V1__Issuer *to = kl_arena_message(arena, &kluis__v1__issuer__descriptor);
+    Kluis__V1__Administrator **people =
+        kl_arena_messages(arena, &kluis__v1__administrator__descriptor, from->n_administrators);
 
-    to->administrators = from->n_administrators == 0
-                             ? NULL
-                             : kl_calloc(from->n_administrators, sizeof *to->administrators);
-    for (size_t i = 0; st == KL_OK && i < from->n_administrators; i++) {
-        const Kluis__Item__Administrator *a = from->administrators[i];
-        Kluis__V1__Administrator *b =
-            to->administrators == NULL ? NULL : kl_pb_new(&kluis__v1__administrator__descriptor);
-
-        if (b == NULL) {
-            return KL_NO_MEMORY;
-        }
-        to->administrators[to->n_administrators++] = b;
-        st = kl_pb_string(&b->first_name, a->first_name);
-        st = st == KL_OK ? kl_pb_string(&b->last_name, a->last_name) : st;
-        st = st == KL_OK ? kl_pb_string(&b->email, a->email) : st;
-        st = st == KL_OK ? kl_pb_string(&b->phone, a->phone) : st;
+    if (to == NULL || people == NULL) {
+        return NULL;
     }
-    return st;
-}
-
-static enum kl_status fill_authority(const Kluis__Item__Issuer *from, Kluis__V1__Issuer *to)
-{
-    enum kl_status st = kl_pb_string(&to->ca, from->ca);
-
-    st = st == KL_OK ? kl_pb_string(&to->max_lifetime, from->max_lifetime) : st;
-    return st == KL_OK ? kl_certificate_copy_list(from->n_dns_names, from->dns_names,
-                                                  &to->n_dns_names, &to->dns_names)
-                       : st;
-}
-
-static enum kl_status issuer_message(const char *vault, const char *name,
-                                     const Kluis__Item__Issuer *from, uint64_t created_ms,
-                                     uint64_t updated_ms, Kluis__V1__Issuer **out)
-{
-    Kluis__V1__Issuer *to = kl_pb_new(&kluis__v1__issuer__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_pb_string(&to->vault, vault);
-
-    st = st == KL_OK ? kl_pb_string(&to->name, name) : st;
-    st = st == KL_OK ? kl_pb_string(&to->provider, from->provider) : st;
-    st = st == KL_OK ? kl_pb_string(&to->account_id, from->account_id) : st;
-    st = st == KL_OK ? kl_pb_string(&to->organization, from->organization) : st;
-    st = st == KL_OK ? fill_administrators(from, to) : st;
-    st = st == KL_OK ? fill_authority(from, to) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)to, &kl_pb_allocator);
-        return st;
+    for (size_t i = 0; i < from->n_administrators; i++) {
+        people[i]->first_name = kl_arena_text(arena, from->administrators[i]->first_name);
+        people[i]->last_name = kl_arena_text(arena, from->administrators[i]->last_name);
+        people[i]->email = kl_arena_text(arena, from->administrators[i]->email);
+        people[i]->phone = kl_arena_text(arena, from->administrators[i]->phone);
     }
+    to->administrators = people;
+    to->n_administrators = from->n_administrators;
+    to->vault = kl_arena_text(arena, vault);
+    to->name = kl_arena_text(arena, record->name);
+    to->provider = kl_arena_text(arena, from->provider);
+    to->account_id = kl_arena_text(arena, from->account_id);
+    to->organization = kl_arena_text(arena, from->organization);
+    to->ca = kl_arena_text(arena, from->ca);
+    to->max_lifetime = kl_arena_text(arena, from->max_lifetime);
+    to->dns_names = kl_arena_texts(arena, from->n_dns_names, from->dns_names, &to->n_dns_names);
     to->disabled = from->disabled;
     to->has_password = from->sealed_password.len != 0;
-    to->created_ms = created_ms;
-    to->updated_ms = updated_ms;
-    *out = to;
-    return KL_OK;
+    to->created_ms = record->created_ms;
+    to->updated_ms = record->updated_ms;
+    return to;
 }
 
-static enum kl_status answer_issuer(struct kl_call *call, const char *vault, const char *name,
-                                    const Kluis__Item__Issuer *from, uint64_t created_ms,
-                                    uint64_t updated_ms)
+static enum kl_status answer_issuer(struct kl_call *call, const char *vault,
+                                    const Kluis__Store__ItemRecord *record,
+                                    const ProtobufCMessage *value)
 {
-    Kluis__V1__Issuer *message = NULL;
-    enum kl_status st = issuer_message(vault, name, from, created_ms, updated_ms, &message);
+    Kluis__V1__Issuer *message = issuer_message(call->arena, vault, record, (const void *)value);
 
-    return st == KL_OK ? kl_respond(call, "issuer", message) : st;
+    return message == NULL ? KL_NO_MEMORY : kl_respond(call, "issuer", message);
 }
 
 static enum kl_status no_issuer(struct kl_call *call)
@@ -334,12 +288,7 @@ enum kl_status kl_plan_issuer_get(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = read_issuer(call, true, &item);
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK
-             ? answer_issuer(call, item.vault->name, item.record->name, (const void *)item.value,
-                             item.record->created_ms, item.record->updated_ms)
-             : st;
-    kl_item_end(&item);
-    return st;
+    return st == KL_OK ? answer_issuer(call, item.vault->name, item.record, item.value) : st;
 }
 
 enum kl_status kl_plan_issuer_delete(struct kl_call *call, struct kl_plan *plan)
@@ -350,18 +299,14 @@ enum kl_status kl_plan_issuer_delete(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = read_issuer(call, false, &item);
 
     if (st == KL_OK && item.record == NULL) {
-        kl_item_end(&item);
+        const Kluis__Store__ItemRecord record = {.name = req->name};
+
         plan->step = KL_STEP_REPLY;
-        return kl_call_is_retry(call) ? answer_issuer(call, req->vault, req->name, &gone, 0, 0)
+        return kl_call_is_retry(call) ? answer_issuer(call, req->vault, &record, &gone.base)
                                       : no_issuer(call);
     }
-    st = st == KL_OK
-             ? answer_issuer(call, item.vault->name, item.record->name, (const void *)item.value,
-                             item.record->created_ms, item.record->updated_ms)
-             : st;
-    st = st == KL_OK ? kl_item_delete(call, &item, kl_item_done, plan) : st;
-    kl_item_end(&item);
-    return st;
+    st = st == KL_OK ? answer_issuer(call, item.vault->name, item.record, item.value) : st;
+    return st == KL_OK ? kl_item_delete(call, &item, kl_item_done, plan) : st;
 }
 
 static enum kl_status check_issuer(struct kl_call *call, const Kluis__V1__IssuerSetRequest *req)
@@ -467,9 +412,9 @@ static enum kl_status merge_authority(struct kl_call *call, const Kluis__V1__Iss
                                      "the provider Kluis")
                      : KL_OK;
     }
-    to->provider = (char *)(uintptr_t)KL_PROVIDER_KLUIS;
-    to->ca = (char *)(uintptr_t)or_old(req->ca, to->ca);
-    to->max_lifetime = (char *)(uintptr_t)or_old(req->max_lifetime, to->max_lifetime);
+    to->provider = kl_pb_text(KL_PROVIDER_KLUIS);
+    to->ca = or_old(req->ca, to->ca);
+    to->max_lifetime = or_old(req->max_lifetime, to->max_lifetime);
     if (req->n_dns_names != 0) {
         to->dns_names = req->dns_names;
         to->n_dns_names = req->n_dns_names;
@@ -477,9 +422,7 @@ static enum kl_status merge_authority(struct kl_call *call, const Kluis__V1__Iss
     st = kl_call_needs_level(call, KL_LEVEL_15);
     st = st == KL_OK ? check_authority(call, to) : st;
     st = st == KL_OK ? kl_ca_permitted(call, vault, to->ca) : st;
-    st = st == KL_OK && req->ca[0] != 0 ? kl_ca_read(call, vault, to->ca, "ca", &ca) : st;
-    kl_ca_end(&ca);
-    return st;
+    return st == KL_OK && req->ca[0] != 0 ? kl_ca_read(call, vault, to->ca, "ca", &ca) : st;
 }
 
 /* Builds the issuer's new list of administrators in `all`, which has room for ADMINISTRATORS_MAX
@@ -520,9 +463,9 @@ static enum kl_status merge_administrators(struct kl_call *call,
             all[(*n)++] = none;
         }
         all[k].email = a->email;
-        all[k].first_name = (char *)(uintptr_t)or_old(a->first_name, all[k].first_name);
-        all[k].last_name = (char *)(uintptr_t)or_old(a->last_name, all[k].last_name);
-        all[k].phone = (char *)(uintptr_t)or_old(a->phone, all[k].phone);
+        all[k].first_name = or_old(a->first_name, all[k].first_name);
+        all[k].last_name = or_old(a->last_name, all[k].last_name);
+        all[k].phone = or_old(a->phone, all[k].phone);
     }
     return KL_OK;
 }
@@ -531,6 +474,7 @@ enum kl_status kl_plan_issuer_set(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__IssuerSetRequest *req = (const void *)call->request;
     Kluis__Item__Issuer value = KLUIS__ITEM__ISSUER__INIT;
+    Kluis__Store__ItemRecord shown = {.name = req->name, .updated_ms = call->time_ms};
     Kluis__Item__Administrator all[ADMINISTRATORS_MAX];
     Kluis__Item__Administrator *list[ADMINISTRATORS_MAX];
     struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
@@ -558,16 +502,13 @@ enum kl_status kl_plan_issuer_set(struct kl_call *call, struct kl_plan *plan)
         value.sealed_password = kl_pb_data(kl_buf_bytes(&sealed));
         value.password_id = kl_pb_data(kl_bytes_of(id, sizeof id));
     }
-    st = st == KL_OK ? answer_issuer(call, item.vault->name, req->name, &value,
-                                     item.record == NULL ? call->time_ms : item.record->created_ms,
-                                     call->time_ms)
-                     : st;
+    shown.created_ms = item.record == NULL ? call->time_ms : item.record->created_ms;
+    st = st == KL_OK ? answer_issuer(call, item.vault->name, &shown, &value.base) : st;
     st = st == KL_OK ? kl_item_put(call, &item, KL_ITEM_ISSUER, req->name, id, &value.base,
                                    kl_item_done, plan)
                      : st;
     kl_buf_wipe(&wrapped);
     kl_buf_wipe(&sealed);
-    kl_item_end(&item);
     return st;
 }
 
@@ -575,13 +516,16 @@ enum kl_status kl_plan_issuer_set(struct kl_call *call, struct kl_plan *plan)
 
 static enum kl_status add_issuer(void *arg, const struct kl_item *item)
 {
-    Kluis__V1__IssuerListResponse *r = arg;
-    enum kl_status st = issuer_message(item->vault->name, item->record->name,
-                                       (const void *)item->value, item->record->created_ms,
-                                       item->record->updated_ms, &r->issuers[r->n_issuers]);
+    struct kl_call *call = arg;
+    Kluis__V1__IssuerListResponse *r = kl_response(call);
+    Kluis__V1__Issuer *message =
+        issuer_message(call->arena, item->vault->name, item->record, (const void *)item->value);
 
-    r->n_issuers += st == KL_OK;
-    return st;
+    if (message == NULL) {
+        return KL_NO_MEMORY;
+    }
+    r->issuers[r->n_issuers++] = message;
+    return KL_OK;
 }
 
 enum kl_status kl_plan_issuer_list(struct kl_call *call, struct kl_plan *plan)
@@ -592,10 +536,10 @@ enum kl_status kl_plan_issuer_list(struct kl_call *call, struct kl_plan *plan)
     plan->step = KL_STEP_REPLY;
     note_subject(call, req->vault, "issuers");
     if (r != NULL) {
-        r->issuers = kl_calloc(KL_PAGE_MAX, sizeof *r->issuers);
+        r->issuers = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->issuers);
     }
     return r == NULL || r->issuers == NULL
                ? KL_NO_MEMORY
                : kl_item_list(call, req->vault, KL_ITEM_ISSUER, issuer_type, req->page_size,
-                              req->page_token, add_issuer, r, &r->next_page_token);
+                              req->page_token, add_issuer, call, &r->next_page_token);
 }

@@ -60,49 +60,36 @@ static enum kl_status view_of(struct kl_call *call, const struct kl_item *item, 
     return KL_OK;
 }
 
-static enum kl_status message_of(struct kl_call *call, const struct kl_item *item, bool with_policy,
+/* Converts a pending certificate for a list, which omits its policy. */
+static enum kl_status list_entry(struct kl_call *call, const struct kl_item *item,
                                  Kluis__V1__Certificate **out)
 {
-    const struct kl_vault_facts facts = kl_facts_of(item->vault);
     ProtobufCMessage *message = NULL;
     struct view v;
     enum kl_status st = view_of(call, item, &v);
 
-    st = st == KL_OK ? kl_object_message(call, &facts, item->record->name, &v.meta,
-                                         with_policy ? &v.object : NULL, &message)
-                     : st;
+    if (st == KL_OK) {
+        st = kl_object_message(call, item->vault, item->record->name, &v.meta, NULL, &message);
+    }
     *out = (void *)message;
     return st;
 }
 
 static enum kl_status answer_certificate(struct kl_call *call, const struct kl_item *item)
 {
-    Kluis__V1__Certificate *message = NULL;
-    enum kl_status st = message_of(call, item, true, &message);
+    struct view v;
+    const enum kl_status st = view_of(call, item, &v);
 
-    return st == KL_OK ? kl_respond(call, "certificate", message) : st;
+    return st == KL_OK ? kl_object_respond(call, item->vault, v.object.name, &v.meta, &v.object)
+                       : st;
 }
 
 static enum kl_status answer_policy(struct kl_call *call, const struct kl_item *item)
 {
-    Kluis__V1__CertificatePolicy *message = NULL;
     struct view v;
-    enum kl_status st = view_of(call, item, &v);
+    const enum kl_status st = view_of(call, item, &v);
 
-    st = st == KL_OK ? kl_certificate_policy_message(&v.object, &message) : st;
-    return st == KL_OK ? kl_respond(call, "policy", message) : st;
-}
-
-/* Returns KL_NOT_FOUND unless a live or deleted certificate object has the name. */
-static enum kl_status find_object(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
-                                  const char *name)
-{
-    Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
-                                       KL_KIND_CERTIFICATE, name, KL_WANT_ANY, &object);
-
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? kl_certificate_policy_respond(call, &v.object) : st;
 }
 
 /* Reads the request of the pending certificate that the call names. Returns KL_NOT_FOUND if there
@@ -114,16 +101,15 @@ static enum kl_status read_pending(struct kl_call *call, struct kl_item *item)
 
     /* The ordinary plan reports a missing vault, or answers a retry from the stored result. */
     st = st == KL_OK
-             ? kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &item->vault)
+             ? kl_core_vault(&call->read->view, call->arena, req->vault, KL_WANT_LIVE, &item->vault)
              : st;
     if (st != KL_OK) {
         return st == KL_VAULT_NOT_FOUND ? KL_NOT_FOUND : st;
     }
-    st = find_object(call, item->vault, req->name);
+    st = kl_object_exists(call, item->vault, req->name, KL_WANT_ANY);
     if (st != KL_NOT_FOUND) {
         return st == KL_OK ? KL_NOT_FOUND : st;
     }
-    kl_item_end(item);
     st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, item);
     return st == KL_OK && item->record == NULL ? KL_NOT_FOUND : st;
 }
@@ -142,12 +128,9 @@ static enum kl_status choose(struct kl_call *call, pending_fn pending, ordinary_
 
     if (st == KL_OK) {
         plan->step = KL_STEP_REPLY;
-        st = pending(call, &item, plan);
-    } else if (st == KL_NOT_FOUND) {
-        st = ordinary(call, plan);
+        return pending(call, &item, plan);
     }
-    kl_item_end(&item);
-    return st;
+    return st == KL_NOT_FOUND ? ordinary(call, plan) : st;
 }
 
 static enum kl_status check_version(struct kl_call *call, const struct kl_item *item,
@@ -206,8 +189,8 @@ static enum kl_status list_versions(struct kl_call *call, struct kl_item *item,
     (void)plan;
     if (r != NULL) {
         r->newest_first = req->newest_first;
-        r->certificates = kl_calloc(1, sizeof *r->certificates);
-        st = r->certificates == NULL ? st : message_of(call, item, false, r->certificates);
+        r->certificates = kl_arena_alloc(call->arena, sizeof *r->certificates);
+        st = r->certificates == NULL ? st : list_entry(call, item, r->certificates);
         r->n_certificates = st == KL_OK ? 1 : 0;
     }
     return st;
@@ -243,6 +226,7 @@ static enum kl_status insert(struct page *p, const Kluis__Store__ItemRecord *rec
     struct kl_item item = {p->vault, (Kluis__Store__ItemRecord *)(uintptr_t)record, NULL};
     Kluis__V1__Certificate *message = NULL;
     size_t at = r->n_certificates;
+    struct kl_arena scratch;
     enum kl_status st;
 
     while (at > 0 && strcasecmp(r->certificates[at - 1]->name, record->name) > 0) {
@@ -253,15 +237,16 @@ static enum kl_status insert(struct page *p, const Kluis__Store__ItemRecord *rec
     if (!*fitted) {
         return KL_OK;
     }
-    item.value =
-        protobuf_c_message_unpack(type, &kl_pb_allocator, record->value.len, record->value.data);
-    st = item.value == NULL ? KL_CORRUPT : message_of(p->call, &item, false, &message);
-    kl_pb_wipe_free(item.value, &kl_pb_allocator);
+    kl_arena_init(&scratch);
+    st = kl_arena_unpack(&scratch, type, kl_pb_view(record->value), &item.value);
+    st = st == KL_OK ? list_entry(p->call, &item, &message) : st;
+    kl_arena_done(&scratch);
     if (st != KL_OK) {
         return st;
     }
+    /* The requests arrive sorted, so at most one page of dropped messages stays in the arena. */
     if (r->n_certificates == p->size) {
-        kl_pb_wipe_free(&r->certificates[--r->n_certificates]->base, &kl_pb_allocator);
+        r->n_certificates--;
     }
     for (size_t i = r->n_certificates++; i > at; i--) {
         r->certificates[i] = r->certificates[i - 1];
@@ -278,24 +263,9 @@ static bool add_request(void *arg, const Kluis__Store__ItemRecord *record)
     if (p->end.after_len != 0 && strcasecmp(record->name, (const char *)p->end.after) > 0) {
         return false;
     }
-    p->st = find_object(p->call, p->vault, record->name);
+    p->st = kl_object_exists(p->call, p->vault, record->name, KL_WANT_ANY);
     p->st = p->st == KL_NOT_FOUND ? insert(p, record, &fitted) : p->st;
     return p->st == KL_OK && fitted;
-}
-
-/* Makes the next page begin behind the last certificate of this one. */
-static enum kl_status end_at_last(const struct page *p)
-{
-    Kluis__V1__CertificateListResponse *r = p->response;
-    char *token = NULL;
-    enum kl_status st = kl_next_page(p->call, kl_pb_view(p->vault->vault_id),
-                                     kl_bytes_str(r->certificates[p->size - 1]->name), &token);
-
-    if (st == KL_OK) {
-        kl_free(r->next_page_token[0] == '\0' ? NULL : r->next_page_token);
-        r->next_page_token = token;
-    }
-    return st;
 }
 
 static enum kl_status add_requests(struct page *p, const char *page_token)
@@ -310,7 +280,13 @@ static enum kl_status add_requests(struct page *p, const char *page_token)
                                      (const char *)from.after, add_request, p)
                      : st;
     st = st == KL_OK ? p->st : st;
-    return st == KL_OK && p->overflowed ? end_at_last(p) : st;
+    if (st != KL_OK || !p->overflowed) {
+        return st;
+    }
+    /* The next page begins after the last certificate of this one. */
+    return kl_next_page(p->call, vault_id,
+                        kl_bytes_str(p->response->certificates[p->size - 1]->name),
+                        &p->response->next_page_token);
 }
 
 enum kl_status kl_plan_pending_list(struct kl_call *call, struct kl_plan *plan)
@@ -325,9 +301,7 @@ enum kl_status kl_plan_pending_list(struct kl_call *call, struct kl_plan *plan)
     p.response = kl_response(call);
     st = kl_field_page_size(call, req->page_size, &p.size);
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &p.vault) : st;
-    st = st == KL_OK ? add_requests(&p, req->page_token) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)p.vault, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? add_requests(&p, req->page_token) : st;
 }
 
 /* ---- changes ---- */
@@ -339,15 +313,15 @@ enum kl_status kl_plan_pending_list(struct kl_call *call, struct kl_plan *plan)
 static bool has_changed_request(struct kl_call *call)
 {
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
-    Kluis__Log__CommandResult *result =
-        kl_result_stored(call, &stored) == KL_OK
-            ? kluis__log__command_result__unpack(&kl_pb_allocator, stored.len, stored.ptr)
-            : NULL;
-    const bool changed = result != NULL && result->status == KL_OK && result->object == NULL;
+    Kluis__Log__CommandResult *result = NULL;
+    enum kl_status st = kl_result_stored(call, &stored);
 
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
+    if (st == KL_OK) {
+        st = kl_arena_unpack(call->arena, &kluis__log__command_result__descriptor,
+                             kl_buf_bytes(&stored), &result);
+    }
     kl_buf_wipe(&stored);
-    return changed;
+    return st == KL_OK && result->status == KL_OK && result->object == NULL;
 }
 
 /* Plans to replace the request with `value`, and answers as if that had been done. */
@@ -415,7 +389,7 @@ static enum kl_status set_policy(struct kl_call *call, struct kl_item *item, str
     const Kluis__V1__CertificateSetPolicyRequest *req = (const void *)call->request;
     Kluis__Item__CertificateRequest value = *(Kluis__Item__CertificateRequest *)item->value;
     Kluis__Store__ObjectRecord stored = KLUIS__STORE__OBJECT_RECORD__INIT;
-    struct kl_requested_policy wish;
+    struct kl_requested_policy requested;
     enum kl_status st;
 
     if (req->policy == NULL) {
@@ -423,21 +397,21 @@ static enum kl_status set_policy(struct kl_call *call, struct kl_item *item, str
                              "the request must contain the complete policy");
     }
     st = value.certificate == NULL ? KL_CORRUPT
-                                   : kl_field_certificate(call, req->policy, true, &wish);
-    st = st == KL_OK ? kl_certificate_check_values(call, &wish.policy) : st;
+                                   : kl_field_certificate(call, req->policy, true, &requested);
+    st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
     if (st != KL_OK) {
         return st;
     }
-    if (wish.policy.exportable && !value.certificate->exportable) {
+    if (requested.policy.exportable && !value.certificate->exportable) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "policy",
                              "the key of the pending request is not exportable; turn off "
                              "exportable, or delete the request and create another");
     }
     stored.certificate = value.certificate;
-    kl_certificate_inherit_names(&(struct kl_certificate_now){.object = &stored}, &wish.policy);
-    value.certificate = &wish.policy;
-    value.lifetime = &wish.lifetime.policy;
-    st = kl_issuer_check_policy(call, &wish.policy);
+    kl_certificate_inherit_names(&stored, &requested.policy);
+    value.certificate = &requested.policy;
+    value.lifetime = &requested.lifetime.policy;
+    st = kl_issuer_check_policy(call, &requested.policy);
     return st == KL_OK ? replace(call, item, &value, answer_policy, plan) : st;
 }
 
@@ -478,7 +452,7 @@ static enum kl_status propose_delete(struct kl_call *call, struct kl_item *item,
     struct view v;
     enum kl_status st = kl_call_needs_level(call, KL_LEVEL_12);
 
-    st = st == KL_OK ? kl_note_facts(call, item->vault->name) : st;
+    st = st == KL_OK ? kl_object_keep_vault(call) : st;
     st = st == KL_OK ? view_of(call, item, &v) : st;
     st = st == KL_OK && v.meta.version_id.len != KL_ID_LEN ? KL_CORRUPT : st;
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, object_id, sizeof object_id) : st;

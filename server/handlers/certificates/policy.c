@@ -22,12 +22,6 @@ enum { ACTION_PERCENT = 80 };
 /* A longer list of key usages is not stored as written, so it is read back without duplicates. */
 enum { USAGES_WRITTEN_MAX = 32 };
 
-/* Casts away const for protobuf-c, which takes non-const strings but does not modify them. */
-static char *unwritten(const char *text)
-{
-    return (char *)(uintptr_t)text;
-}
-
 bool kl_certificate_is_self(const Kluis__Store__CertificatePolicy *policy)
 {
     return strcmp(policy->issuer, self_name) == 0;
@@ -43,9 +37,9 @@ bool kl_certificate_is_signed_here(const Kluis__Store__CertificatePolicy *policy
 static enum kl_status set_issuer(struct kl_call *call, const char *asked,
                                  Kluis__Store__CertificatePolicy *to)
 {
-    to->issuer = unwritten(asked[0] == 0 || strcasecmp(asked, self_name) == 0 ? self_name
-                           : strcasecmp(asked, unknown_name) == 0             ? unknown_name
-                                                                              : asked);
+    to->issuer = kl_pb_text(asked[0] == 0 || strcasecmp(asked, self_name) == 0 ? self_name
+                            : strcasecmp(asked, unknown_name) == 0             ? unknown_name
+                                                                               : asked);
     return to->issuer != asked || kl_object_name_check(asked, NULL) == KL_OK
                ? KL_OK
                : kl_call_field(
@@ -56,9 +50,9 @@ static enum kl_status set_issuer(struct kl_call *call, const char *asked,
 static enum kl_status set_type(struct kl_call *call, const char *asked,
                                Kluis__Store__CertificatePolicy *to)
 {
-    to->content_type = unwritten(asked[0] == 0 || strcasecmp(asked, pkcs12_type) == 0 ? pkcs12_type
-                                 : strcasecmp(asked, pem_type) == 0                   ? pem_type
-                                                                                      : NULL);
+    to->content_type = kl_pb_text(asked[0] == 0 || strcasecmp(asked, pkcs12_type) == 0 ? pkcs12_type
+                                  : strcasecmp(asked, pem_type) == 0                   ? pem_type
+                                                                                       : NULL);
     return to->content_type != NULL
                ? KL_OK
                : kl_call_field(call, KL_INVALID_ARGUMENT, "policy.content_type",
@@ -90,7 +84,7 @@ static enum kl_status set_lifetime(struct kl_call *call, const Kluis__V1__Certif
     const bool renews = kl_certificate_is_signed_here(&out->policy) && !out->policy.authority;
 
     out->action = (Kluis__V1__LifetimeAction)KLUIS__V1__LIFETIME_ACTION__INIT;
-    out->action.action = unwritten(renews ? auto_renew : email_contacts);
+    out->action.action = kl_pb_text(renews ? auto_renew : email_contacts);
     out->action.percent = ACTION_PERCENT;
     out->actions[0] = &out->action;
     return asked->n_actions == 0
@@ -171,9 +165,9 @@ static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
     const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
     const Kluis__Store__CertificatePolicy *stored = NULL;
     struct kl_item item = {NULL, NULL, NULL};
-    struct kl_certificate_now now;
+    struct kl_object_records now;
     bool same = false;
-    enum kl_status st = kl_certificate_now_read(call, &now);
+    enum kl_status st = kl_certificate_read_current(call, &now);
 
     if (st == KL_OK && now.object != NULL) {
         stored = now.object->certificate;
@@ -196,8 +190,6 @@ static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
     }
     to->authority = stored != NULL ? stored->authority : wants_ca;
     to->ca = to->ca || to->authority;
-    kl_item_end(&item);
-    kl_certificate_now_end(&now);
     return st;
 }
 
@@ -270,8 +262,8 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
     out->policy = (Kluis__Store__CertificatePolicy)KLUIS__STORE__CERTIFICATE_POLICY__INIT;
     out->policy.key = &out->key;
     copy_rest(asked, &out->policy);
-    st = kl_field_key_type(call, asked->key_type[0] == 0 ? unwritten("RSA") : asked->key_type,
-                           asked->key_size, asked->curve, &out->key);
+    st = kl_field_key_type(call, asked->key_type[0] == 0 ? "RSA" : asked->key_type, asked->key_size,
+                           asked->curve, &out->key);
     if (st == KL_OK && out->key.hsm) {
         st = kl_call_field(
             call, KL_INVALID_ARGUMENT, "key_type",
@@ -288,8 +280,8 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
     }
     if (needs_name && !out->policy.authority && asked->n_ekus == 0 &&
         (asked->written_empty & KL_EMPTY_EKUS) == 0) {
-        out->ekus[0] = unwritten(server_eku);
-        out->ekus[1] = unwritten(client_eku);
+        out->ekus[0] = kl_pb_text(server_eku);
+        out->ekus[1] = kl_pb_text(client_eku);
         out->policy.ekus = out->ekus;
         out->policy.n_ekus = 2;
     }
@@ -301,26 +293,12 @@ enum kl_status kl_field_certificate(struct kl_call *call, const Kluis__V1__Certi
 
 /* ---- comparison with the stored certificate ---- */
 
-enum kl_status kl_certificate_now_read(struct kl_call *call, struct kl_certificate_now *out)
+enum kl_status kl_certificate_read_current(struct kl_call *call, struct kl_object_records *out)
 {
-    const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
-    const struct kl_view *view = &call->read->view;
-    enum kl_status st;
+    enum kl_status st = kl_requested_object_in(call, &call->read->view, KL_WANT_LIVE, out);
 
-    *out = (struct kl_certificate_now){NULL, NULL, NULL};
-    st = kl_core_vault(view, NULL, req->vault, KL_WANT_LIVE, &out->vault);
-    st = st == KL_OK ? kl_core_object(view, NULL, kl_pb_view(out->vault->vault_id),
-                                      KL_KIND_CERTIFICATE, req->name, KL_WANT_LIVE, &out->object)
-                     : st;
-    st = st == KL_OK ? kl_object_version(call, out->object, NULL, &out->current) : st;
+    st = st == KL_OK ? kl_object_version(call, out->object, NULL, &out->version) : st;
     return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? KL_OK : st;
-}
-
-void kl_certificate_now_end(struct kl_certificate_now *now)
-{
-    kl_pb_wipe_free((ProtobufCMessage *)now->current, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)now->object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)now->vault, &kl_pb_allocator);
 }
 
 /* Compares two lists without regard to order, which some clients do not keep. */
@@ -345,11 +323,10 @@ static bool same_names(const Kluis__Store__CertificatePolicy *a,
            same_list(a->n_upns, a->upns, b->n_upns, b->upns);
 }
 
-void kl_certificate_inherit_names(const struct kl_certificate_now *now,
+void kl_certificate_inherit_names(const Kluis__Store__ObjectRecord *object,
                                   Kluis__Store__CertificatePolicy *policy)
 {
-    const Kluis__Store__CertificatePolicy *stored =
-        now->object == NULL ? NULL : now->object->certificate;
+    const Kluis__Store__CertificatePolicy *stored = object == NULL ? NULL : object->certificate;
 
     if (stored == NULL || !same_names(stored, policy)) {
         return;
@@ -472,8 +449,8 @@ enum kl_status kl_certificate_check_values(struct kl_call *call,
                                            const Kluis__Store__CertificatePolicy *policy)
 {
     static const Kluis__Store__CertificatePolicy none = KLUIS__STORE__CERTIFICATE_POLICY__INIT;
-    struct kl_certificate_now now;
-    enum kl_status st = kl_certificate_now_read(call, &now);
+    struct kl_object_records now;
+    enum kl_status st = kl_certificate_read_current(call, &now);
 
     if (st == KL_OK) {
         st = check_values(call, policy,
@@ -481,75 +458,87 @@ enum kl_status kl_certificate_check_values(struct kl_call *call,
                               ? &none
                               : now.object->certificate);
     }
-    kl_certificate_now_end(&now);
+    return st;
+}
+
+/* ---- from a certificate to a policy ---- */
+
+/* Copies a policy to the heap, where server/crypto/x509 can grow its lists. The arena owns the
+ * copy. Returns NULL if memory runs out. */
+static Kluis__Store__CertificatePolicy *growable_copy(struct kl_arena *arena,
+                                                      const Kluis__Store__CertificatePolicy *policy)
+{
+    Kluis__Store__CertificatePolicy *copy;
+    struct kl_bytes packed;
+
+    if (kl_arena_pack(arena, &policy->base, &packed) != KL_OK) {
+        return NULL;
+    }
+    copy = kluis__store__certificate_policy__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    return kl_arena_adopt(arena, copy) == KL_OK ? copy : NULL;
+}
+
+enum kl_status kl_certificate_policy_add_names(struct kl_arena *arena, struct kl_bytes der,
+                                               Kluis__Store__CertificatePolicy *policy)
+{
+    Kluis__Store__CertificatePolicy *copy = growable_copy(arena, policy);
+    const enum kl_status st = copy == NULL ? KL_NO_MEMORY : kl_certificate_add_names(der, copy);
+
+    if (st == KL_OK) {
+        *policy = *copy;
+    }
+    return st;
+}
+
+enum kl_status kl_certificate_policy_complete(struct kl_arena *arena, struct kl_bytes der,
+                                              const Kluis__Store__KeyPart *key, bool level_12,
+                                              Kluis__Store__CertificatePolicy *policy)
+{
+    Kluis__Store__CertificatePolicy *copy = growable_copy(arena, policy);
+    char *curve_written;
+    enum kl_status st;
+
+    if (copy == NULL) {
+        return KL_NO_MEMORY;
+    }
+    /* kl_certificate_describe() may drop this string, which must still be freed with the copy. */
+    curve_written = copy->curve_written;
+    st = kl_certificate_describe(der, key, level_12, copy);
+    *policy = *copy;
+    copy->curve_written = curve_written;
     return st;
 }
 
 /* ---- from a stored policy to an API message ---- */
 
-enum kl_status kl_certificate_copy_list(size_t n, char *const *from, size_t *n_out, char ***out)
-{
-    enum kl_status st = KL_OK;
-
-    *out = n == 0 ? NULL : kl_calloc(n, sizeof **out);
-    if (n != 0 && *out == NULL) {
-        return KL_NO_MEMORY;
-    }
-    while (st == KL_OK && *n_out < n) {
-        (*out)[*n_out] = (char *)(uintptr_t)protobuf_c_empty_string;
-        st = kl_pb_string(&(*out)[*n_out], from[*n_out]);
-        *n_out += st == KL_OK;
-    }
-    return st;
-}
-
-static enum kl_status fill_names(const Kluis__Store__CertificatePolicy *from,
-                                 Kluis__V1__CertificatePolicy *to)
-{
-    enum kl_status st = kl_pb_string(&to->subject, from->subject);
-
-    st = st == KL_OK ? kl_certificate_copy_list(from->n_dns_names, from->dns_names,
-                                                &to->n_dns_names, &to->dns_names)
-                     : st;
-    st = st == KL_OK
-             ? kl_certificate_copy_list(from->n_emails, from->emails, &to->n_emails, &to->emails)
-             : st;
-    st = st == KL_OK ? kl_certificate_copy_list(from->n_upns, from->upns, &to->n_upns, &to->upns)
-                     : st;
-    st = st == KL_OK ? kl_certificate_copy_list(from->n_ip_addresses, from->ip_addresses,
-                                                &to->n_ip_addresses, &to->ip_addresses)
-                     : st;
-    st = st == KL_OK ? kl_certificate_copy_list(from->n_uris, from->uris, &to->n_uris, &to->uris)
-                     : st;
-    return st == KL_OK ? kl_certificate_copy_list(from->n_ekus, from->ekus, &to->n_ekus, &to->ekus)
-                       : st;
-}
-
-static enum kl_status fill_usage(const Kluis__Store__CertificatePolicy *from,
-                                 Kluis__V1__CertificatePolicy *to)
+static char **usage_names(struct kl_arena *arena, const Kluis__Store__CertificatePolicy *from,
+                          size_t *n_out)
 {
     const uint32_t set = (from->written_empty & KL_EMPTY_KEY_USAGE) != 0 ? 0 : from->key_usage;
-    char *names[16];
+    char *names[16] = {NULL};
     size_t n = 0;
 
     if (from->n_key_usage_written != 0) {
-        return kl_certificate_copy_list(from->n_key_usage_written, from->key_usage_written,
-                                        &to->n_key_usage, &to->key_usage);
+        return kl_arena_texts(arena, from->n_key_usage_written, from->key_usage_written, n_out);
     }
-    while (kl_key_usage_name(set, n) != NULL) {
-        names[n] = unwritten(kl_key_usage_name(set, n));
-        n++;
+    for (; kl_key_usage_name(set, n) != NULL; n++) {
+        names[n] = kl_pb_text(kl_key_usage_name(set, n));
     }
-    return kl_certificate_copy_list(n, names, &to->n_key_usage, &to->key_usage);
+    return kl_arena_texts(arena, n, names, n_out);
 }
 
-static enum kl_status fill_policy(const Kluis__Store__ObjectRecord *object,
-                                  Kluis__V1__CertificatePolicy *to)
+Kluis__V1__CertificatePolicy *
+kl_certificate_policy_message(struct kl_arena *arena, const Kluis__Store__ObjectRecord *object)
 {
     const Kluis__Store__CertificatePolicy *from = object->certificate;
-    enum kl_status st = kl_pb_string(
-        &to->issuer, from->issuer_written[0] != 0 ? from->issuer_written : from->issuer);
+    Kluis__V1__CertificatePolicy *to =
+        kl_arena_message(arena, &kluis__v1__certificate_policy__descriptor);
 
+    if (to == NULL) {
+        return NULL;
+    }
+    to->issuer =
+        kl_arena_text(arena, from->issuer_written[0] != 0 ? from->issuer_written : from->issuer);
     to->written_empty = from->written_empty | (from->n_ekus == 0 ? KL_EMPTY_EKUS : 0u) |
                         (from->key_usage == 0 ? KL_EMPTY_KEY_USAGE : 0u);
     to->ca = from->ca;
@@ -560,63 +549,53 @@ static enum kl_status fill_policy(const Kluis__Store__ObjectRecord *object,
     to->transparency = from->transparency;
     to->created_ms = from->created_ms;
     to->updated_ms = from->updated_ms;
-    if (st == KL_OK && from->key != NULL) {
-        st = kl_pb_string(&to->key_type, kl_key_type_name(from->key->type));
-        st = st == KL_OK ? kl_pb_string(&to->curve, from->curve_written[0] != 0
-                                                        ? from->curve_written
-                                                        : kl_key_curve_name(from->key->curve))
-                         : st;
+    if (from->key != NULL) {
+        const char *curve =
+            from->curve_written[0] != 0 ? from->curve_written : kl_key_curve_name(from->key->curve);
+
+        to->key_type = kl_arena_text(arena, kl_key_type_name(from->key->type));
+        to->curve = kl_arena_text(arena, curve);
         to->key_size = from->key->curve == KL_CURVE_NONE ? from->key->bits : 0;
     }
-    st = st == KL_OK ? kl_pb_string(&to->content_type, from->content_type) : st;
-    st = st == KL_OK ? kl_pb_string(&to->certificate_type, from->certificate_type) : st;
-    st = st == KL_OK ? fill_names(from, to) : st;
-    st = st == KL_OK ? fill_usage(from, to) : st;
-    return st == KL_OK
-               ? kl_lifetime_message(object->lifetime, true, &to->n_actions, &to->actions, NULL)
-               : st;
-}
-
-enum kl_status kl_certificate_policy_message(const Kluis__Store__ObjectRecord *object,
-                                             Kluis__V1__CertificatePolicy **out)
-{
-    Kluis__V1__CertificatePolicy *message = kl_pb_new(&kluis__v1__certificate_policy__descriptor);
-    enum kl_status st = message == NULL ? KL_NO_MEMORY : fill_policy(object, message);
-
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)message, &kl_pb_allocator);
-        return st;
-    }
-    *out = message;
-    return KL_OK;
+    to->content_type = kl_arena_text(arena, from->content_type);
+    to->certificate_type = kl_arena_text(arena, from->certificate_type);
+    to->subject = kl_arena_text(arena, from->subject);
+    to->dns_names = kl_arena_texts(arena, from->n_dns_names, from->dns_names, &to->n_dns_names);
+    to->emails = kl_arena_texts(arena, from->n_emails, from->emails, &to->n_emails);
+    to->upns = kl_arena_texts(arena, from->n_upns, from->upns, &to->n_upns);
+    to->ip_addresses =
+        kl_arena_texts(arena, from->n_ip_addresses, from->ip_addresses, &to->n_ip_addresses);
+    to->uris = kl_arena_texts(arena, from->n_uris, from->uris, &to->n_uris);
+    to->ekus = kl_arena_texts(arena, from->n_ekus, from->ekus, &to->n_ekus);
+    to->key_usage = usage_names(arena, from, &to->n_key_usage);
+    to->actions = kl_lifetime_action_messages(arena, object->lifetime, true, &to->n_actions);
+    /* A new version may be signed according to this message, so no part may be missing. */
+    return arena->no_memory ? NULL : to;
 }
 
 /* ---- handlers ---- */
 
-static enum kl_status answer(struct kl_call *call, const Kluis__Store__ObjectRecord *object)
+enum kl_status kl_certificate_policy_respond(struct kl_call *call,
+                                             const Kluis__Store__ObjectRecord *object)
 {
-    Kluis__V1__CertificatePolicy *message = NULL;
-    enum kl_status st = object == NULL || object->certificate == NULL
-                            ? KL_CORRUPT
-                            : kl_certificate_policy_message(object, &message);
+    Kluis__V1__CertificatePolicy *message;
 
-    return st == KL_OK ? kl_respond(call, "policy", message) : st;
+    if (object == NULL || object->certificate == NULL) {
+        return KL_CORRUPT;
+    }
+    message = kl_certificate_policy_message(call->arena, object);
+    return message == NULL ? KL_NO_MEMORY : kl_respond(call, "policy", message);
 }
 
 enum kl_status kl_plan_certificate_get_policy(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateGetPolicyRequest *req = (const void *)call->request;
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
+    struct kl_object_records found;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
-    st = st == KL_OK ? kl_object_read(call, vault, req->name, KL_WANT_LIVE, &object) : st;
-    st = st == KL_OK ? answer(call, object) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    st = st == KL_OK ? kl_requested_object(call, KL_WANT_LIVE, &found) : st;
+    return st == KL_OK ? kl_certificate_policy_respond(call, found.object) : st;
 }
 
 static enum kl_status policy_set(struct kl_call *call, enum kl_status status,
@@ -626,55 +605,25 @@ static enum kl_status policy_set(struct kl_call *call, enum kl_status status,
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
     plan->step = st == KL_CHANGED ? KL_STEP_AGAIN : KL_STEP_REPLY;
-    st = st == KL_OK ? answer(call, result->object) : st == KL_CHANGED ? KL_OK : st;
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    return st;
+    if (st != KL_OK) {
+        return st == KL_CHANGED ? KL_OK : st;
+    }
+    return kl_certificate_policy_respond(call, result->object);
 }
 
 /*
  * Copies names that only the certificate has, such as those added by its issuer, into a new policy
  * whose names are unchanged. Otherwise the next renewal would follow the newer policy and drop
- * them. The copied lists belong to *lists, which the caller frees.
+ * them.
  */
-static enum kl_status adopt_names(const struct kl_certificate_now *now,
-                                  Kluis__Store__CertificatePolicy *policy,
-                                  Kluis__Store__CertificatePolicy **lists)
+static enum kl_status adopt_names(struct kl_arena *arena, const struct kl_object_records *now,
+                                  Kluis__Store__CertificatePolicy *policy)
 {
-    const struct kl_renewal renewal = kl_certificate_renewal(now->object, now->current, policy);
-    Kluis__Store__CertificatePolicy *to;
-    enum kl_status st;
+    const struct kl_renewal renewal = kl_certificate_renewal(now->object, now->version, policy);
 
-    if (!renewal.all || policy->internal_issuer) {
-        return KL_OK;
-    }
-    *lists = to = kl_pb_new(&kluis__store__certificate_policy__descriptor);
-    if (to == NULL) {
-        return KL_NO_MEMORY;
-    }
-    st = kl_certificate_copy_list(policy->n_dns_names, policy->dns_names, &to->n_dns_names,
-                                  &to->dns_names);
-    st = st == KL_OK ? kl_certificate_copy_list(policy->n_emails, policy->emails, &to->n_emails,
-                                                &to->emails)
-                     : st;
-    st = st == KL_OK
-             ? kl_certificate_copy_list(policy->n_upns, policy->upns, &to->n_upns, &to->upns)
-             : st;
-    st = st == KL_OK
-             ? kl_certificate_copy_list(policy->n_uris, policy->uris, &to->n_uris, &to->uris)
-             : st;
-    st = st == KL_OK ? kl_certificate_copy_list(policy->n_ip_addresses, policy->ip_addresses,
-                                                &to->n_ip_addresses, &to->ip_addresses)
-                     : st;
-    st = st == KL_OK ? kl_certificate_add_names(renewal.der, to) : st;
-    policy->uris = to->uris;
-    policy->n_uris = to->n_uris;
-    policy->dns_names = to->dns_names;
-    policy->n_dns_names = to->n_dns_names;
-    policy->emails = to->emails;
-    policy->n_emails = to->n_emails;
-    policy->upns = to->upns;
-    policy->n_upns = to->n_upns;
-    return st;
+    return renewal.all && !policy->internal_issuer
+               ? kl_certificate_policy_add_names(arena, renewal.der, policy)
+               : KL_OK;
 }
 
 enum kl_status kl_plan_certificate_set_policy(struct kl_call *call, struct kl_plan *plan)
@@ -682,37 +631,31 @@ enum kl_status kl_plan_certificate_set_policy(struct kl_call *call, struct kl_pl
     const Kluis__V1__CertificateSetPolicyRequest *req = (const void *)call->request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ObjectPolicy op = KLUIS__LOG__OBJECT_POLICY__INIT;
-    struct kl_requested_policy wish;
-    struct kl_certificate_now now;
-    Kluis__Store__CertificatePolicy *lists = NULL;
+    struct kl_requested_policy requested;
+    struct kl_object_records now;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     if (st == KL_OK && req->policy == NULL) {
         st = kl_call_field(call, KL_INVALID_ARGUMENT, "policy",
                            "the request must contain the complete policy");
     }
-    st = st == KL_OK ? kl_field_certificate(call, req->policy, true, &wish) : st;
-    st = st == KL_OK ? kl_certificate_check_values(call, &wish.policy) : st;
+    st = st == KL_OK ? kl_field_certificate(call, req->policy, true, &requested) : st;
+    st = st == KL_OK ? kl_certificate_check_values(call, &requested.policy) : st;
+    /* A missing certificate is not an error here; the state machine reports it. */
+    st = st == KL_OK ? kl_certificate_read_current(call, &now) : st;
     if (st != KL_OK) {
         return st;
     }
-    /* A missing certificate is not an error here; the state machine reports it. */
-    st = kl_certificate_now_read(call, &now);
-    kl_certificate_inherit_names(&now, &wish.policy);
-    st = st == KL_OK
-             ? kl_certificate_check_reuse(call, now.vault, now.object, now.current, &wish.policy)
-             : st;
-    st = st == KL_OK ? adopt_names(&now, &wish.policy, &lists) : st;
-    st = st == KL_OK ? kl_issuer_check_policy(call, &wish.policy) : st;
+    kl_certificate_inherit_names(now.object, &requested.policy);
+    st = kl_certificate_check_reuse(call, now.vault, now.object, now.version, &requested.policy);
+    st = st == KL_OK ? adopt_names(call->arena, &now, &requested.policy) : st;
+    st = st == KL_OK ? kl_issuer_check_policy(call, &requested.policy) : st;
     op.kind = KL_KIND_CERTIFICATE;
     op.vault = req->vault;
     op.name = req->name;
-    op.lifetime = &wish.lifetime.policy;
-    op.certificate = &wish.policy;
+    op.lifetime = &requested.lifetime.policy;
+    op.certificate = &requested.policy;
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_POLICY;
     command.object_policy = &op;
-    st = st == KL_OK ? kl_plan_propose(call, &command, false, policy_set, plan) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)lists, &kl_pb_allocator);
-    kl_certificate_now_end(&now);
-    return st;
+    return st == KL_OK ? kl_plan_propose(call, &command, false, policy_set, plan) : st;
 }

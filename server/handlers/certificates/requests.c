@@ -15,49 +15,47 @@ static const ProtobufCMessageDescriptor *const type = &kluis__item__certificate_
 
 /* ---- conversion to API messages ---- */
 
-static enum kl_status request_message(const char *vault, const char *name, const struct kl_bytes id,
-                                      const char *issuer, struct kl_bytes csr, const char *status,
-                                      const char *details, Kluis__V1__CertificateRequest **out)
+/* Returns a message that has only the names and the status, or NULL if memory runs out. */
+static Kluis__V1__CertificateRequest *request_message(struct kl_arena *arena, const char *vault,
+                                                      const char *name, const char *status)
 {
-    Kluis__V1__CertificateRequest *r = kl_pb_new(&kluis__v1__certificate_request__descriptor);
-    const ProtobufCBinaryData request_id = kl_pb_data(id);
-    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_pb_string(&r->vault, vault);
+    Kluis__V1__CertificateRequest *r =
+        kl_arena_message(arena, &kluis__v1__certificate_request__descriptor);
 
-    st = st == KL_OK ? kl_pb_string(&r->name, name) : st;
-    st = st == KL_OK ? kl_pb_hex(&r->request_id, &request_id) : st;
-    st = st == KL_OK ? kl_pb_string(&r->issuer, issuer) : st;
-    st = st == KL_OK ? kl_pb_copy(&r->csr, csr) : st;
-    st = st == KL_OK ? kl_pb_string(&r->status, status) : st;
-    st = st == KL_OK ? kl_pb_string(&r->status_details, details) : st;
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
-        return st;
+    if (r != NULL) {
+        r->vault = kl_arena_text(arena, vault);
+        r->name = kl_arena_text(arena, name);
+        r->status = kl_arena_text(arena, status);
+        r->cancelled = strcmp(status, "cancelled") == 0;
     }
-    r->cancelled = strcmp(status, "cancelled") == 0;
-    *out = r;
-    return KL_OK;
+    return r;
 }
 
-static enum kl_status waiting_message(const char *vault, const char *name, uint64_t created_ms,
+static enum kl_status waiting_message(struct kl_arena *arena, const char *vault, const char *name,
+                                      uint64_t created_ms,
                                       const Kluis__Item__CertificateRequest *value,
                                       Kluis__V1__CertificateRequest **out)
 {
-    enum kl_status st = request_message(
-        vault, name, kl_pb_view(value->request_id), value->certificate->issuer,
-        kl_pb_view(value->csr), value->cancelled ? "cancelled" : "inProgress",
+    Kluis__V1__CertificateRequest *r =
+        request_message(arena, vault, name, value->cancelled ? "cancelled" : "inProgress");
+    const char *details =
         value->cancelled
             ? "The request was cancelled and cannot be merged. Delete it, then create another one."
         : value->automatic
             ? "AutoRenew created the request. Have it signed, and merge the certificate with its "
               "chain."
-            : "Have the request signed, and merge the certificate with its chain.",
-        out);
+            : "Have the request signed, and merge the certificate with its chain.";
 
-    if (st == KL_OK) {
-        (*out)->created_ms = created_ms;
-        (*out)->preserve_order = value->certificate->preserve_order;
+    if (r == NULL) {
+        return KL_NO_MEMORY;
     }
-    return st;
+    r->status_details = kl_arena_text(arena, details);
+    r->issuer = kl_arena_text(arena, value->certificate->issuer);
+    r->csr = kl_arena_bytes(arena, kl_pb_view(value->csr));
+    r->created_ms = created_ms;
+    r->preserve_order = value->certificate->preserve_order;
+    *out = r;
+    return kl_id_text(arena, value->request_id, &r->request_id);
 }
 
 static enum kl_status answer_waiting(struct kl_call *call, const char *vault, const char *name,
@@ -65,8 +63,8 @@ static enum kl_status answer_waiting(struct kl_call *call, const char *vault, co
                                      const Kluis__Item__CertificateRequest *value)
 {
     Kluis__V1__CertificateRequest *message = NULL;
-    enum kl_status st =
-        waiting_message(vault, name, created_ms != 0 ? created_ms : call->time_ms, value, &message);
+    enum kl_status st = waiting_message(
+        call->arena, vault, name, created_ms != 0 ? created_ms : call->time_ms, value, &message);
 
     return st == KL_OK ? kl_respond(call, "request", message) : st;
 }
@@ -141,22 +139,20 @@ static enum kl_status request_done(struct kl_call *call, enum kl_status status,
         plan->step = KL_STEP_AGAIN;
         st = KL_OK;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st;
 }
 
 static enum kl_status make_csr(struct kl_call *call, const Kluis__Store__CertificatePolicy *policy,
                                struct kl_buf *csr)
 {
-    struct kl_certificate_now now;
-    enum kl_status st = kl_certificate_now_read(call, &now);
+    struct kl_object_records now;
+    enum kl_status st = kl_certificate_read_current(call, &now);
 
     if (st == KL_OK) {
-        const struct kl_renewal renewal = kl_certificate_renewal(now.object, now.current, policy);
+        const struct kl_renewal renewal = kl_certificate_renewal(now.object, now.version, policy);
 
         st = kl_certificate_csr(policy, &renewal, kl_key_call(call)->key, csr);
     }
-    kl_certificate_now_end(&now);
     return st;
 }
 
@@ -216,11 +212,11 @@ enum kl_status kl_certificate_names(struct kl_call *call, const Kluis__Store__Va
 
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         Kluis__Store__ObjectRecord *object = NULL;
-        enum kl_status st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
-                                           kinds[i].kind, name, KL_WANT_ANY, &object);
+        enum kl_status st =
+            kl_core_object(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
+                           kinds[i].kind, name, KL_WANT_ANY, &object);
         bool deleted = st == KL_OK && object->deleted_ms != 0;
 
-        kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
         if (deleted) {
             return kl_call_reason(call, kl_deleted_reason(kinds[i].kind),
                                   kl_object_refuse(call, KL_DELETED, "name",
@@ -251,10 +247,9 @@ enum kl_status kl_certificate_waits(struct kl_call *call, const Kluis__Store__Va
                                     const char *name)
 {
     Kluis__Store__ItemRecord *item = NULL;
-    enum kl_status st = kl_core_item(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+    enum kl_status st = kl_core_item(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
                                      KL_ITEM_REQUEST, name, &item);
 
-    kl_pb_wipe_free((ProtobufCMessage *)item, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK
            : st == KL_OK
                ? kl_call_reason(
@@ -286,7 +281,6 @@ static enum kl_status check_issuer(struct kl_call *call, const char *vault,
         st = kl_call_field(call, KL_NOT_ALLOWED, "policy.issuer",
                            "the issuer is disabled; enable it or choose another issuer");
     }
-    kl_item_end(&issuer);
     return st;
 }
 
@@ -303,7 +297,6 @@ static enum kl_status answer_again(struct kl_call *call, const struct kl_item *i
             call, KL_NOT_FOUND, "name",
             "the signing request that this call created has already been merged or deleted");
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st == KL_OK ? answer_waiting(call, item->vault->name, item->record->name,
                                         item->record->created_ms, value)
                        : st;
@@ -340,36 +333,36 @@ static enum kl_status choose_key(struct kl_call *call, const struct kl_item *ite
     return open_key(call, item);
 }
 
-enum kl_status kl_certificate_ask(struct kl_call *call, size_t n_tags, Kluis__V1__Tag *const *tags,
-                                  bool disabled, const struct kl_requested_policy *wish,
+enum kl_status kl_certificate_ask(struct kl_call *call, struct kl_requested_policy *requested,
                                   struct kl_plan *plan)
 {
     const Kluis__V1__CertificateCreateRequest *req = (const void *)call->request;
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     Kluis__Item__CertificateRequest value = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
-    struct kl_item item = {NULL, NULL, NULL};
+    struct kl_item item;
     struct kl_tag_list list;
-    enum kl_status st = check_issuer(call, req->vault, &wish->policy);
+    enum kl_status st = check_issuer(call, req->vault, &requested->policy);
 
-    kl_tag_list_fill(&list, n_tags, tags);
-    value.certificate = (Kluis__Store__CertificatePolicy *)(uintptr_t)&wish->policy;
-    value.lifetime = (Kluis__Store__LifetimePolicy *)(uintptr_t)&wish->lifetime.policy;
-    value.tags = list.ptrs;
-    value.n_tags = n_tags;
-    value.disabled = disabled;
     st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item) : st;
-    if (st == KL_OK && kl_result_stored(call, &stored) == KL_OK) {
+    if (st != KL_OK) {
+        return st;
+    }
+    if (kl_result_stored(call, &stored) == KL_OK) {
         plan->step = KL_STEP_REPLY;
         st = answer_again(call, &item, kl_buf_bytes(&stored));
-    } else {
-        st = st == KL_OK ? kl_certificate_names(call, item.vault, req->name) : st;
-        st = st == KL_OK ? check_replaceable(call, &item) : st;
-        st = st == KL_OK ? choose_key(call, &item, &wish->policy) : st;
-        st = st == KL_OK ? propose_request(call, req->name, &item, value, plan) : st;
+        kl_buf_wipe(&stored);
+        return st;
     }
-    kl_buf_wipe(&stored);
-    kl_item_end(&item);
-    return st;
+    kl_tag_list_fill(&list, req->n_tags, req->tags);
+    value.certificate = &requested->policy;
+    value.lifetime = &requested->lifetime.policy;
+    value.tags = list.ptrs;
+    value.n_tags = req->n_tags;
+    value.disabled = req->disabled;
+    st = kl_certificate_names(call, item.vault, req->name);
+    st = st == KL_OK ? check_replaceable(call, &item) : st;
+    st = st == KL_OK ? choose_key(call, &item, &requested->policy) : st;
+    return st == KL_OK ? propose_request(call, req->name, &item, value, plan) : st;
 }
 
 enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *plan, bool *planned)
@@ -377,10 +370,10 @@ enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *
     const Kluis__V1__ActRequest *req = (const void *)call->request;
     Kluis__Item__CertificateRequest value = KLUIS__ITEM__CERTIFICATE_REQUEST__INIT;
     struct kl_item item = {NULL, NULL, NULL};
-    struct kl_certificate_now now;
-    enum kl_status st = kl_certificate_now_read(call, &now);
+    struct kl_object_records now;
+    enum kl_status st = kl_certificate_read_current(call, &now);
 
-    st = st == KL_OK && (now.current == NULL || now.object->certificate->key == NULL) ? KL_CORRUPT
+    st = st == KL_OK && (now.version == NULL || now.object->certificate->key == NULL) ? KL_CORRUPT
                                                                                       : st;
     st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item) : st;
     *planned = st == KL_OK && item.record == NULL;
@@ -388,20 +381,18 @@ enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *
         value.certificate = now.object->certificate;
         value.certificate->ca = value.certificate->authority;
         value.lifetime = now.object->lifetime;
-        value.tags = now.current->meta->tags;
-        value.n_tags = now.current->meta->n_tags;
+        value.tags = now.version->meta->tags;
+        value.n_tags = now.version->meta->n_tags;
         value.automatic = true;
         st = kl_certificate_request_key(call, value.certificate);
         st = st == KL_OK
                  ? propose_request(call, kl_object_name(now.object, req->name), &item, value, plan)
                  : st;
     }
-    kl_item_end(&item);
-    kl_certificate_now_end(&now);
     return st;
 }
 
-enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone, uint8_t id[KL_ID_LEN],
+enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone,
                                         struct kl_version_new *out)
 {
     const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
@@ -411,11 +402,9 @@ enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone, uint8_
 
     st = st == KL_OK && alone ? check_replaceable(call, &item) : st;
     if (st == KL_OK && value != NULL && value->automatic && item.record->item_id.len == KL_ID_LEN) {
-        memcpy(id, item.record->item_id.data, KL_ID_LEN);
-        out->ends_item = kl_bytes_of(id, KL_ID_LEN);
+        out->ends_item = kl_pb_view(item.record->item_id);
         out->supersedes_item = true;
     }
-    kl_item_end(&item);
     return st;
 }
 
@@ -424,73 +413,58 @@ enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone, uint8_
 /* Regenerates the CSR of the current version from its key and the policy, because completed
  * requests are not stored. The CSR stays empty if the policy is not valid for a new certificate, as
  * can happen after an import. */
-static enum kl_status completed_csr(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
-                                    const Kluis__Store__ObjectRecord *object, struct kl_buf *csr)
+static enum kl_status completed_csr(struct kl_call *call, const struct kl_object_records *found,
+                                    ProtobufCBinaryData *out)
 {
-    Kluis__Store__VersionRecord *version = NULL;
+    const Kluis__Store__CertificatePolicy *policy = found->object->certificate;
+    const struct kl_renewal renewal = kl_certificate_renewal(found->object, found->version, policy);
+    struct kl_buf csr = KL_BUF(KL_KEY_FILE_MAX);
     struct kl_pkey *key = NULL;
-    uint8_t *plain = NULL;
-    size_t n = 0;
-    enum kl_status st = kl_object_version(call, object, NULL, &version);
+    const enum kl_status st =
+        kl_certificate_open_key(call, found->vault, found->object, found->version, &key);
 
-    st = st == KL_OK ? kl_object_open_private(call, vault, object, version, &plain, &n) : st;
-    st = st == KL_OK ? kl_certificate_key(kl_bytes_of(plain, n), version->meta->key->type, &key)
-                     : st;
-    kl_private_free(plain, n);
-    if (st == KL_OK && object->certificate != NULL) {
-        const struct kl_renewal renewal =
-            kl_certificate_renewal(object, version, object->certificate);
-
-        if (kl_certificate_csr(object->certificate, &renewal, key, csr) != KL_OK) {
-            kl_buf_clear(csr);
-        }
+    if (st == KL_OK && policy != NULL && kl_certificate_csr(policy, &renewal, key, &csr) == KL_OK) {
+        *out = kl_arena_take(call->arena, &csr);
     }
+    kl_buf_wipe(&csr);
     kl_pkey_free(key);
-    kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
     return st;
 }
 
-/* Answers with the completed request of the current version. version_id may be NULL. */
-static enum kl_status answer_completed(struct kl_call *call, const char *vault_name,
-                                       const char *name, struct kl_buf *version_id)
+/* Answers with the completed request of the current version, and returns that version's id. */
+static enum kl_status answer_completed(struct kl_call *call, const char *name,
+                                       ProtobufCBinaryData *version_id)
 {
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
-    Kluis__V1__CertificateRequest *message = NULL;
-    struct kl_buf csr = KL_BUF(KL_KEY_FILE_MAX);
-    enum kl_status st = kl_read_vault(call, vault_name, KL_WANT_LIVE, &vault);
+    struct kl_object_records found;
+    enum kl_status st = kl_requested_object(call, KL_WANT_LIVE, &found);
+    const Kluis__Store__ObjectRecord *object = found.object;
+    Kluis__V1__CertificateRequest *r;
 
-    st = st == KL_OK ? kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
-                                      KL_KIND_CERTIFICATE, name, KL_WANT_LIVE, &object)
-                     : st;
     if (st == KL_NOT_FOUND || (st == KL_OK && kl_bytes_eq(kl_pb_view(object->request_deleted),
                                                           kl_pb_view(object->current_version)))) {
-        st = kl_call_field(call, KL_NOT_FOUND, "name",
-                           "no certificate of this name has a signing request");
+        return kl_call_field(call, KL_NOT_FOUND, "name",
+                             "no certificate of this name has a signing request");
     }
-    if (st == KL_OK && version_id != NULL) {
-        st = kl_buf_put(version_id, object->current_version.data, object->current_version.len);
+    st = st == KL_OK ? kl_object_version(call, object, NULL, &found.version) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_OK ? completed_csr(call, vault, object, &csr) : st;
-    st = st == KL_OK
-             ? request_message(vault->name, kl_object_name(object, name),
-                               kl_pb_view(object->current_version),
-                               object->certificate == NULL ? "" : object->certificate->issuer,
-                               kl_buf_bytes(&csr), "completed", "", &message)
-             : st;
-    if (st == KL_OK) {
-        message->preserve_order =
-            object->certificate != NULL && object->certificate->preserve_order;
-        st = kl_respond(call, "request", message);
+    r = request_message(call->arena, found.vault->name, kl_object_name(object, name), "completed");
+    if (r == NULL) {
+        return KL_NO_MEMORY;
     }
-    kl_buf_wipe(&csr);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    if (object->certificate != NULL) {
+        r->issuer = kl_arena_text(call->arena, object->certificate->issuer);
+        r->preserve_order = object->certificate->preserve_order;
+    }
+    *version_id = object->current_version;
+    st = completed_csr(call, &found, &r->csr);
+    st = st == KL_OK ? kl_id_text(call->arena, *version_id, &r->request_id) : st;
+    return st == KL_OK ? kl_respond(call, "request", r) : st;
 }
 
 /* Validates the certificate name and reads its signing request into *item. */
-static enum kl_status begin(struct kl_call *call, struct kl_item *item)
+static enum kl_status read_request(struct kl_call *call, struct kl_item *item)
 {
     const Kluis__V1__CertificateGetRequestRequest *req = (const void *)call->request;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
@@ -503,23 +477,20 @@ static enum kl_status begin(struct kl_call *call, struct kl_item *item)
 /* Returns KL_DELETED if the request belongs to a deleted certificate. */
 static enum kl_status check_live(struct kl_call *call, const struct kl_item *item)
 {
-    Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st =
-        kl_core_object(&call->read->view, NULL, kl_pb_view(item->vault->vault_id),
-                       KL_KIND_CERTIFICATE, item->record->name, KL_WANT_DELETED, &object);
+    const enum kl_status st =
+        kl_object_exists(call, item->vault, item->record->name, KL_WANT_DELETED);
 
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return st == KL_OK ? KL_DELETED : st == KL_NOT_FOUND ? KL_OK : st;
 }
 
-/* Does the same as begin(), but finds no request while its certificate is deleted. */
-static enum kl_status begin_live(struct kl_call *call, struct kl_item *item)
+/* Does the same as read_request(), but finds no request while its certificate is deleted. */
+static enum kl_status read_live_request(struct kl_call *call, struct kl_item *item)
 {
-    enum kl_status st = begin(call, item);
+    enum kl_status st = read_request(call, item);
 
     st = st == KL_OK && item->record != NULL ? check_live(call, item) : st;
     if (st == KL_DELETED) {
-        kl_item_end(item);
+        *item = (struct kl_item){NULL, NULL, NULL};
         st = KL_OK;
     }
     return st;
@@ -540,16 +511,16 @@ static enum kl_status none_waits(struct kl_call *call)
 enum kl_status kl_plan_certificate_get_request(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateGetRequestRequest *req = (const void *)call->request;
+    ProtobufCBinaryData version_id;
     struct kl_item item;
-    enum kl_status st = begin_live(call, &item);
+    const enum kl_status st = read_live_request(call, &item);
 
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK) {
-        st = item.record != NULL ? answer_item(call, &item)
-                                 : answer_completed(call, req->vault, req->name, NULL);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_item_end(&item);
-    return st;
+    return item.record != NULL ? answer_item(call, &item)
+                               : answer_completed(call, req->name, &version_id);
 }
 
 static enum kl_status add_request(void *arg, const struct kl_item *item)
@@ -562,8 +533,9 @@ static enum kl_status add_request(void *arg, const struct kl_item *item)
         /* KL_FORBIDDEN makes the list skip the request of a deleted certificate. */
         return st == KL_DELETED ? KL_FORBIDDEN : st;
     }
-    st = waiting_message(item->vault->name, item->record->name, item->record->created_ms,
-                         (const void *)item->value, &r->requests[r->n_requests]);
+    st = waiting_message(call->arena, item->vault->name, item->record->name,
+                         item->record->created_ms, (const void *)item->value,
+                         &r->requests[r->n_requests]);
     r->n_requests += st == KL_OK;
     return st;
 }
@@ -575,7 +547,7 @@ enum kl_status kl_plan_certificate_list_requests(struct kl_call *call, struct kl
 
     plan->step = KL_STEP_REPLY;
     if (r != NULL) {
-        r->requests = kl_calloc(KL_PAGE_MAX, sizeof *r->requests);
+        r->requests = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->requests);
     }
     return r == NULL || r->requests == NULL
                ? KL_NO_MEMORY
@@ -587,7 +559,7 @@ enum kl_status kl_plan_certificate_cancel_request(struct kl_call *call, struct k
 {
     uint8_t id[KL_ID_LEN];
     struct kl_item item;
-    enum kl_status st = begin_live(call, &item);
+    enum kl_status st = read_live_request(call, &item);
 
     st = st == KL_OK ? call->entropy->fill(call->entropy->ctx, id, sizeof id) : st;
     if (st == KL_OK && item.record == NULL) {
@@ -602,7 +574,6 @@ enum kl_status kl_plan_certificate_cancel_request(struct kl_call *call, struct k
                                        item.value, kl_item_done, plan)
                          : st;
     }
-    kl_item_end(&item);
     return st;
 }
 
@@ -611,11 +582,10 @@ enum kl_status kl_plan_certificate_cancel_request(struct kl_call *call, struct k
 static enum kl_status answer_deleted(struct kl_call *call)
 {
     const Kluis__V1__CertificateDeleteRequestRequest *req = (const void *)call->request;
-    Kluis__V1__CertificateRequest *message = NULL;
-    enum kl_status st = request_message(req->vault, req->name, kl_bytes_of(NULL, 0), "",
-                                        kl_bytes_of(NULL, 0), "cancelled", "", &message);
+    Kluis__V1__CertificateRequest *r =
+        request_message(call->arena, req->vault, req->name, "cancelled");
 
-    return st == KL_OK ? kl_respond(call, "request", message) : st;
+    return r == NULL ? KL_NO_MEMORY : kl_respond(call, "request", r);
 }
 
 /* A completed request is not stored, so the certificate records that it was deleted. */
@@ -624,25 +594,21 @@ static enum kl_status delete_completed(struct kl_call *call, struct kl_plan *pla
     const Kluis__V1__CertificateDeleteRequestRequest *req = (const void *)call->request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ObjectPolicy op = KLUIS__LOG__OBJECT_POLICY__INIT;
-    struct kl_buf version_id = KL_BUF(KL_ID_LEN);
-    enum kl_status st = answer_completed(call, req->vault, req->name, &version_id);
+    const enum kl_status st = answer_completed(call, req->name, &op.request_deleted);
 
     op.kind = KL_KIND_CERTIFICATE;
     op.vault = req->vault;
     op.name = req->name;
-    op.request_deleted = kl_pb_data(kl_buf_bytes(&version_id));
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_POLICY;
     command.object_policy = &op;
-    st = st == KL_OK ? kl_plan_propose(call, &command, false, kl_item_done, plan) : st;
-    kl_buf_wipe(&version_id);
-    return st;
+    return st == KL_OK ? kl_plan_propose(call, &command, false, kl_item_done, plan) : st;
 }
 
 enum kl_status kl_plan_certificate_delete_request(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateDeleteRequestRequest *req = (const void *)call->request;
     struct kl_item item;
-    enum kl_status st = begin_live(call, &item);
+    enum kl_status st = read_live_request(call, &item);
 
     if (st == KL_OK && item.record == NULL) {
         plan->step = KL_STEP_REPLY;
@@ -653,7 +619,6 @@ enum kl_status kl_plan_certificate_delete_request(struct kl_call *call, struct k
         st = answer_item(call, &item);
         st = st == KL_OK ? kl_item_delete(call, &item, kl_item_done, plan) : st;
     }
-    kl_item_end(&item);
     return st;
 }
 
@@ -661,7 +626,6 @@ enum kl_status kl_plan_certificate_delete_request(struct kl_call *call, struct k
 
 struct merge {
     const struct kl_item *item;
-    struct kl_tag_list list;
     struct kl_certificate_version version;
 };
 
@@ -718,18 +682,15 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
     /* No caller chose the policy of an automatic request, so a stricter one since then applies. */
     const bool forbidden = value->automatic && object != NULL && object->certificate != NULL &&
                            !object->certificate->exportable;
-    enum kl_status st = kl_certificate_pack(kl_key_call(call), &m->version.chain,
-                                            value->certificate->exportable && !forbidden);
+    enum kl_status st;
 
     if (object != NULL && kl_is_ca(object) != (value->certificate->authority != 0)) {
         return kl_call_field(call, KL_NOT_ALLOWED, "name",
                              "only one of the certificate and its request is for a CA; delete the "
                              "request and create another");
     }
-    if (st == KL_OK && kl_key_call(call)->packed_n > KL_PAYLOAD_MAX) {
-        return kl_call_field(call, KL_TOO_LARGE, "files",
-                             "the key and the chain together must be at most 25600 bytes");
-    }
+    st = kl_certificate_pack(call, &m->version.chain, value->certificate->exportable && !forbidden,
+                             "files");
     st = st == KL_OK
              ? kl_certificate_fill(&m->version, kl_key_call(call), value->disabled || req->disabled,
                                    value->certificate->content_type, out)
@@ -737,9 +698,7 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
     st = st == KL_OK ? kl_certificate_limit_key(call, value->certificate, object, &m->version) : st;
     st = st == KL_OK ? check_not_compromised(call, vault, object, &out->meta) : st;
     if (req->n_tags != 0) {
-        kl_tag_list_fill(&m->list, req->n_tags, req->tags);
-        out->meta.tags = m->list.ptrs;
-        out->meta.n_tags = req->n_tags;
+        kl_version_set_tags(out, req->n_tags, req->tags);
     } else {
         out->meta.tags = value->tags;
         out->meta.n_tags = value->n_tags;
@@ -756,16 +715,15 @@ static enum kl_status make_merged(struct kl_call *call, void *arg,
 enum kl_status kl_plan_certificate_merge(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateMergeRequest *req = (const void *)call->request;
-    struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     struct kl_item item;
     struct merge m = {.item = &item};
-    enum kl_status st = begin(call, &item);
+    enum kl_status st = read_request(call, &item);
 
     st = st == KL_OK ? kl_field_tags(call, KL_TAGS_OF_SECRET, req->n_tags, req->tags) : st;
     if (st == KL_OK && kl_key_call(call) == NULL) {
         st = KL_NO_MEMORY;
     }
-    if (st == KL_OK && item.record == NULL && kl_result_stored(call, &stored) != KL_OK) {
+    if (st == KL_OK && item.record == NULL && !kl_call_is_retry(call)) {
         /* No request is pending, and this call is not a retry of the merge that completed it. */
         st = none_waits(call);
     }
@@ -782,7 +740,5 @@ enum kl_status kl_plan_certificate_merge(struct kl_call *call, struct kl_plan *p
     }
     st = st == KL_OK ? kl_object_make(call, make_merged, &m, plan) : st;
     kl_chain_wipe(&m.version.chain);
-    kl_buf_wipe(&stored);
-    kl_item_end(&item);
     return st;
 }

@@ -84,7 +84,7 @@ static bool is_listed(const void *arg, const Kluis__Store__VersionRecord *versio
 static enum kl_status search_list(struct search *s, const Kluis__Item__Crls__List *list)
 {
     struct sharing sharing = {.key = s->key, .counts = is_listed, .arg = s};
-    enum kl_status st = kl_crls_entries(list, &s->entries);
+    enum kl_status st = kl_crls_entries(s->call->arena, list, &s->entries);
 
     s->entries_n = 0;
     for (size_t i = 0; st == KL_OK && i < list->n_expires_s; i++) {
@@ -96,27 +96,24 @@ static enum kl_status search_list(struct search *s, const Kluis__Item__Crls__Lis
              ? count_sharing(s->call, s->object, &sharing)
              : st;
     s->found = sharing.n != 0;
-    kl_free(s->entries);
     return st;
 }
 
 static bool search_item(void *arg, const Kluis__Store__ItemRecord *item)
 {
     struct search *s = arg;
-    Kluis__Item__Crls *crls =
-        kluis__item__crls__unpack(&kl_pb_allocator, item->value.len, item->value.data);
+    struct kl_arena *arena = s->call->arena;
+    const struct kl_arena_mark mark = kl_arena_mark(arena);
+    Kluis__Item__Crls *crls = NULL;
 
-    if (crls == NULL) {
-        s->st = KL_CORRUPT;
-        return false;
-    }
-    for (size_t i = 0; !s->found && i < crls->n_compromised; i++) {
+    s->st = kl_arena_unpack(arena, &kluis__item__crls__descriptor, kl_pb_view(item->value), &crls);
+    for (size_t i = 0; s->st == KL_OK && !s->found && i < crls->n_compromised; i++) {
         s->found = crls->compromised[i] == s->fingerprint;
     }
     for (size_t i = 0; s->st == KL_OK && !s->found && i < crls->n_lists; i++) {
         s->st = crls->lists[i]->n_expires_s == 0 ? KL_OK : search_list(s, crls->lists[i]);
     }
-    kl_pb_wipe_free(&crls->base, &kl_pb_allocator);
+    kl_arena_rewind(arena, mark);
     return s->st == KL_OK && !s->found;
 }
 
@@ -146,6 +143,8 @@ struct revocation {
     /* The certificate and its version; NULL if the request gives a serial number. */
     Kluis__Store__ObjectRecord *object;
     Kluis__Store__VersionRecord *version;
+    Kluis__V1__CertificateRevokeResponse *response;
+    char serial[KL_SERIAL_TEXT_SIZE];
 };
 
 static enum kl_status parse_serial(struct kl_call *call, const char *text,
@@ -172,7 +171,7 @@ static enum kl_status parse_serial(struct kl_call *call, const char *text,
 static enum kl_status check_revoke(struct kl_call *call, struct kl_crl_entry *entry)
 {
     const Kluis__V1__CertificateRevokeRequest *req = (const void *)call->request;
-    const char *limit = NULL;
+    const char *explanation = NULL;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     if (st != KL_OK) {
@@ -185,8 +184,8 @@ static enum kl_status check_revoke(struct kl_call *call, struct kl_crl_entry *en
                              "superseded, cessationOfOperation or privilegeWithdrawn");
     }
     if (req->serial[0] == '\0') {
-        st = kl_object_name_check(req->certificate, &limit);
-        return st == KL_OK ? st : kl_call_field(call, st, "certificate", limit);
+        st = kl_object_name_check(req->certificate, &explanation);
+        return st == KL_OK ? st : kl_call_field(call, st, "certificate", explanation);
     }
     return req->certificate[0] == '\0' && req->version[0] == '\0'
                ? parse_serial(call, req->serial, entry->serial)
@@ -203,8 +202,9 @@ static enum kl_status read_revoked(struct kl_call *call, struct revocation *r)
     enum kl_status st = kl_field_version(call, req->version, id, &given);
 
     if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, NULL, kl_pb_view(r->crls.item.vault->vault_id),
-                            KL_KIND_CERTIFICATE, req->certificate, KL_WANT_ANY, &r->object);
+        st =
+            kl_core_object(&call->read->view, call->arena, kl_pb_view(r->crls.item.vault->vault_id),
+                           KL_KIND_CERTIFICATE, req->certificate, KL_WANT_ANY, &r->object);
     }
     if (st == KL_NOT_FOUND) {
         return kl_call_field(call, st, "certificate",
@@ -305,31 +305,26 @@ static bool knows_signer(const struct kl_crls *a, const uint8_t serial[KL_SERIAL
     return false;
 }
 
-static enum kl_status answer(struct kl_call *call, const struct revocation *r)
+/* Fills in the log message and the numbers of the response. */
+static enum kl_status describe_revocation(struct kl_call *call, struct revocation *r)
 {
     const struct kl_crl_entry *entry = &r->revoked.entry;
-    Kluis__V1__CertificateRevokeResponse *response = kl_response(call);
     struct sharing sharing = {.counts = is_still_valid, .arg = &r->crls};
-    char serial[KL_SERIAL_TEXT_SIZE];
     enum kl_status st = KL_OK;
 
-    if (response == NULL) {
-        return KL_NO_MEMORY;
-    }
     if (r->version != NULL && entry->reason == KL_CRL_KEY_COMPROMISE) {
         sharing.key = r->version->meta->key;
         st = count_sharing(call, r->object, &sharing);
     }
-    kl_serial_text(entry->serial, serial);
+    kl_serial_text(entry->serial, r->serial);
     (void)snprintf(call->note, sizeof call->note,
                    "a certificate is being revoked vault=%s authority=%s serial=%s reason=%s",
-                   r->crls.item.vault->name, r->crls.name, serial,
+                   r->crls.item.vault->name, r->crls.name, r->serial,
                    kl_crl_reason_name(entry->reason));
-    response->revoked_s = entry->revoked_s;
-    response->same_key_versions = sharing.n;
-    response->unknown_signer = r->version == NULL && !knows_signer(&r->crls, entry->serial);
-    st = st == KL_OK ? kl_pb_string(&response->serial, serial) : st;
-    return st == KL_OK ? kl_pb_string(&response->reason, kl_crl_reason_name(entry->reason)) : st;
+    r->response->revoked_s = entry->revoked_s;
+    r->response->same_key_versions = sharing.n;
+    r->response->unknown_signer = r->version == NULL && !knows_signer(&r->crls, entry->serial);
+    return st;
 }
 
 static Kluis__Store__EventRecord event_of(const struct kl_call *call, const struct revocation *r)
@@ -341,7 +336,7 @@ static Kluis__Store__EventRecord event_of(const struct kl_call *call, const stru
 
     event.type = r->version == NULL ? KL_EVENT_SERIAL_REVOKED : KL_EVENT_REVOKED;
     event.kind = KL_KIND_CERTIFICATE;
-    event.name = (char *)(uintptr_t)name; /* The cast is safe: packing only reads the name. */
+    event.name = kl_pb_text(name);
     if (r->version != NULL) {
         event.version_id = r->version->meta->version_id;
         event.not_before_s = r->version->meta->attributes->not_before_s;
@@ -358,7 +353,7 @@ static enum kl_status plan_entry(struct kl_call *call, struct revocation *r, str
     enum kl_status st = kl_call_level(call, &level);
 
     st = st == KL_OK ? add_entry(call, r, &news) : st;
-    st = st == KL_OK ? answer(call, r) : st;
+    st = st == KL_OK ? describe_revocation(call, r) : st;
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK) {
         const bool new_key = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE &&
@@ -375,8 +370,10 @@ static enum kl_status plan_entry(struct kl_call *call, struct revocation *r, str
 enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__CertificateRevokeRequest *req = (const void *)call->request;
-    struct revocation r = {.crls = {.call = call, .name = req->name}};
-    enum kl_status st = check_revoke(call, &r.revoked.entry);
+    struct revocation r = {.crls = {.call = call, .name = req->name},
+                           .response = kl_response(call)};
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
+    enum kl_status st = r.response == NULL ? KL_NO_MEMORY : check_revoke(call, &r.revoked.entry);
 
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_15) : st;
     st = st == KL_OK ? kl_crls_read(&r.crls, req->vault, KL_WANT_LIVE) : st;
@@ -390,8 +387,11 @@ enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *
         st = req->serial[0] == '\0' ? choose_by_name(call, &r) : choose_by_serial(call, &r);
     }
     st = st == KL_OK ? plan_entry(call, &r, plan) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)r.version, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)r.object, &kl_pb_allocator);
-    kl_crls_end(&r.crls);
+    kl_arena_rewind(call->arena, mark);
+    /* The audit record takes the serial number from the response, even if the call fails. */
+    if (r.serial[0] != '\0') {
+        r.response->serial = kl_arena_text(call->arena, r.serial);
+        r.response->reason = kl_arena_text(call->arena, kl_crl_reason_name(r.revoked.entry.reason));
+    }
     return st;
 }

@@ -96,20 +96,15 @@ static enum kl_status open_exchange_key(struct kl_call *call,
     st = st == KL_OK ? kl_object_read(call, vault, blob->name, KL_WANT_LIVE, &object) : st;
     st = st == KL_OK ? kl_object_version(call, object, given ? id : NULL, &version) : st;
     if (st == KL_NOT_FOUND) {
-        st = kl_object_refuse(
+        return kl_object_refuse(
             call, KL_INVALID_ARGUMENT, "key_hsm",
             "the transfer blob names the key exchange key %s%s%s, which is not in this vault",
             blob->name, given ? "/" : "", blob->version);
-    } else if (st == KL_OK) {
-        st = check_exchange_key(call, version->meta);
-        st = st == KL_OK ? kl_call_open_hsm_key(call, vault, object, version, out) : st;
     }
-    if (st == KL_OK) { /* Pass no plan, because the import needs the plan for its own proposal. */
-        st = kl_call_note_use(call, vault, version, NULL);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    return st;
+    st = st == KL_OK ? check_exchange_key(call, version->meta) : st;
+    st = st == KL_OK ? kl_call_open_hsm_key(call, vault, object, version, out) : st;
+    /* Pass no plan, because the import needs the plan for its own proposal. */
+    return st == KL_OK ? kl_call_note_use(call, vault, version, NULL) : st;
 }
 
 enum kl_status kl_call_transfer(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
@@ -222,6 +217,5 @@ enum kl_status kl_plan_vault_hsm_usage(struct kl_call *call, struct kl_plan *pla
         st = kl_core_versions_used(&call->read->view, kl_vault_claim_id(vault), call->time_ms,
                                    day_ms, &r->versions);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }

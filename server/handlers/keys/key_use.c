@@ -37,32 +37,7 @@ static enum kl_status use_end(struct kl_call *call, struct use *u, enum kl_statu
     }
     kl_pkey_free(u->key);
     kl_hsm_key_end(&u->held);
-    kl_pb_wipe_free((ProtobufCMessage *)u->version, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)u->object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)u->vault, &kl_pb_allocator);
     return st;
-}
-
-static enum kl_status read_version(struct kl_call *call, struct use *u)
-{
-    const Kluis__V1__SecretGetRequest *req = asked(call);
-    uint8_t id[KL_ID_LEN];
-    bool given = false;
-    enum kl_status st = kl_field_object(call, req->vault, req->name);
-
-    if (st == KL_OK) {
-        st = kl_field_version(call, req->version, id, &given);
-    }
-    if (st == KL_OK) {
-        st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &u->vault);
-    }
-    if (st == KL_OK) {
-        st = kl_object_read(call, u->vault, req->name, KL_WANT_LIVE, &u->object);
-    }
-    if (st == KL_OK) {
-        st = kl_object_version(call, u->object, given ? id : NULL, &u->version);
-    }
-    return st == KL_OK && u->version->meta->key == NULL ? KL_CORRUPT : st;
 }
 
 /*
@@ -161,13 +136,17 @@ static enum kl_status use_begin(struct kl_call *call, enum kl_key_operation oper
     const uint64_t now_ms = call->clock->mono_us(call->clock->ctx) / 1000;
     struct kl_flaw flaw = {.field = ""};
     struct kl_pkey_place place;
-    enum kl_status st;
+    struct kl_object_records found;
+    enum kl_status st = kl_requested_version(call, asked(call)->version, &found);
 
     *u = (struct use){.operation = operation};
-    st = read_version(call, u);
-    if (st == KL_OK) {
-        st = check_use(call, u);
+    if (st != KL_OK) {
+        return st;
     }
+    u->vault = found.vault;
+    u->object = found.object;
+    u->version = found.version;
+    st = u->version->meta->key == NULL ? KL_CORRUPT : check_use(call, u);
     if (st != KL_OK) {
         return st;
     }
@@ -216,13 +195,11 @@ static enum kl_status crypt(struct kl_call *call, enum kl_key_operation operatio
                          &u.held, &flaw);
     }
     if (st == KL_OK) {
-        /* The response takes ownership of the output buffer. */
-        r->value = (ProtobufCBinaryData){out.value.len, out.value.ptr};
-        out.value = KL_BUF(0);
-        st = kl_pb_hex(&r->version, &u.version->meta->version_id);
+        r->value = kl_arena_take(call->arena, &out.value);
+        r->iv = kl_arena_bytes(call->arena, kl_bytes_of(out.iv, out.iv_len));
+        r->tag = kl_arena_bytes(call->arena, kl_bytes_of(out.tag, out.tag_len));
+        st = kl_id_text(call->arena, u.version->meta->version_id, &r->version);
     }
-    st = st == KL_OK ? kl_pb_copy(&r->iv, kl_bytes_of(out.iv, out.iv_len)) : st;
-    st = st == KL_OK ? kl_pb_copy(&r->tag, kl_bytes_of(out.tag, out.tag_len)) : st;
     kl_buf_wipe(&out.value);
     return use_end(call, &u, st, plan);
 }
@@ -261,10 +238,9 @@ enum kl_status kl_plan_key_sign(struct kl_call *call, struct kl_plan *plan)
         st = kl_call_hsm(
             call, kl_pkey_sign(u.key, u.algorithm, kl_pb_view(req->digest), &signature, &flaw),
             &u.held, &flaw);
+        r->signature = kl_arena_take(call->arena, &signature);
     }
-    st = st == KL_OK ? kl_pb_copy(&r->signature, kl_buf_bytes(&signature)) : st;
-    st = st == KL_OK ? kl_pb_hex(&r->version, &u.version->meta->version_id) : st;
-    kl_buf_wipe(&signature);
+    st = st == KL_OK ? kl_id_text(call->arena, u.version->meta->version_id, &r->version) : st;
     return use_end(call, &u, st, plan);
 }
 
@@ -287,7 +263,7 @@ enum kl_status kl_plan_key_verify(struct kl_call *call, struct kl_plan *plan)
     }
     if (st == KL_OK) {
         r->valid = valid;
-        st = kl_pb_hex(&r->version, &u.version->meta->version_id);
+        st = kl_id_text(call->arena, u.version->meta->version_id, &r->version);
     }
     return use_end(call, &u, st, plan);
 }

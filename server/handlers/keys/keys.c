@@ -7,6 +7,7 @@
 #include "common/key_types.h"
 #include "server/crypto/private.h"
 
+#include <limits.h>
 #include <stdio.h>
 #include <strings.h>
 
@@ -14,63 +15,48 @@ enum { EXCHANGE_KEY_VALIDITY_S = 2 * 86400, RSA_BITS_MIN = 1024 };
 
 /* ---- struct kl_kind for keys ---- */
 
-static enum kl_status fill_operations(const Kluis__Store__KeyPart *part, size_t *n, char ***out)
+static void fill_part(struct kl_arena *arena, const Kluis__Store__KeyPart *part, Kluis__V1__Key *k)
 {
-    const uint32_t set = part->operations;
-    size_t count = 0;
-    enum kl_status st = KL_OK;
+    char *names[sizeof part->operations * CHAR_BIT] = {NULL};
+    size_t n = 0;
 
-    while (kl_key_operation_name(set, count) != NULL) {
-        count++;
+    for (; kl_key_operation_name(part->operations, n) != NULL; n++) {
+        names[n] = kl_pb_text(kl_key_order_name(part->operations, part->operation_order, n));
     }
-    if (count == 0) {
-        return KL_OK;
-    }
-    *out = kl_calloc(count, sizeof **out);
-    if (*out == NULL) {
-        return KL_NO_MEMORY;
-    }
-    while (st == KL_OK && *n < count) {
-        st = kl_pb_string(&(*out)[*n], kl_key_order_name(set, part->operation_order, *n));
-        *n += st == KL_OK;
-    }
-    return st;
-}
-
-static enum kl_status fill_part(const Kluis__Store__KeyPart *part, Kluis__V1__Key *k)
-{
-    enum kl_status st = kl_pb_string(&k->key_type, part->hsm ? kl_key_hsm_type_name(part->type)
-                                                             : kl_key_type_name(part->type));
-
+    k->operations = kl_arena_texts(arena, n, names, &k->n_operations);
+    k->key_type = kl_arena_text(arena, part->hsm ? kl_key_hsm_type_name(part->type)
+                                                 : kl_key_type_name(part->type));
     k->key_size = part->bits;
+    k->curve = kl_arena_text(arena, kl_key_curve_name(part->curve));
     k->curve_alias = part->curve_alias;
-    st = st == KL_OK ? kl_pb_string(&k->curve, kl_key_curve_name(part->curve)) : st;
-    st = st == KL_OK ? fill_operations(part, &k->n_operations, &k->operations) : st;
-    st = st == KL_OK ? kl_pb_copy(&k->n, kl_pb_view(part->n)) : st;
-    st = st == KL_OK ? kl_pb_copy(&k->e, kl_pb_view(part->e)) : st;
-    st = st == KL_OK ? kl_pb_copy(&k->x, kl_pb_view(part->x)) : st;
-    return st == KL_OK ? kl_pb_copy(&k->y, kl_pb_view(part->y)) : st;
+    k->n = kl_arena_bytes(arena, kl_pb_view(part->n));
+    k->e = kl_arena_bytes(arena, kl_pb_view(part->e));
+    k->x = kl_arena_bytes(arena, kl_pb_view(part->x));
+    k->y = kl_arena_bytes(arena, kl_pb_view(part->y));
 }
 
-static enum kl_status fill(const struct kl_vault_facts *facts, const char *name,
-                           const Kluis__Store__VersionMeta *meta,
+static enum kl_status fill(struct kl_arena *arena, const Kluis__Store__VaultRecord *vault,
+                           const char *name, const Kluis__Store__VersionMeta *meta,
                            const Kluis__Store__ObjectRecord *object, ProtobufCMessage *message)
 {
     Kluis__V1__Key *k = (void *)message;
-    enum kl_status st = kl_pb_string(&k->vault, facts->name);
 
-    st = st == KL_OK ? kl_pb_string(&k->name, name) : st;
-    if (st == KL_OK && meta != NULL) {
-        st = kl_pb_hex(&k->version, &meta->version_id);
-        st = st == KL_OK ? kl_pb_tags(meta->n_tags, meta->tags, &k->n_tags, &k->tags) : st;
-        st = st == KL_OK && meta->key != NULL ? fill_part(meta->key, k) : st;
-    }
+    k->vault = kl_arena_text(arena, vault->name);
+    k->name = kl_arena_text(arena, name);
+    k->attributes = kl_attributes_message(arena, vault, meta);
     if (object != NULL) {
         k->deleted_ms = object->deleted_ms;
         k->scheduled_purge_ms = object->purge_ms;
         k->managed = object->managed;
     }
-    return st == KL_OK ? kl_attributes_message(facts, meta, &k->attributes) : st;
+    if (meta == NULL) {
+        return KL_OK;
+    }
+    if (meta->key != NULL) {
+        fill_part(arena, meta->key, k);
+    }
+    k->tags = kl_tag_messages(arena, meta->n_tags, meta->tags, &k->n_tags);
+    return kl_id_text(arena, meta->version_id, &k->version);
 }
 
 static bool is_import_alone(size_t n, char *const *operations)
@@ -95,12 +81,9 @@ static enum kl_status check_update(struct kl_call *call, const Kluis__V1__Secret
                                    Kluis__Log__ObjectUpdate *op)
 {
     const Kluis__V1__KeyUpdateRequest *req = (const void *)same;
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
-    Kluis__Store__VersionRecord *version = NULL;
-    uint8_t id[KL_ID_LEN];
-    bool given = false;
-    enum kl_status st = KL_OK;
+    struct kl_object_records found;
+    const Kluis__Store__KeyPart *key;
+    enum kl_status st;
 
     if (req->set_content_type) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "content_type",
@@ -109,27 +92,25 @@ static enum kl_status check_update(struct kl_call *call, const Kluis__V1__Secret
     if (req->n_operations == 0) {
         return KL_OK;
     }
-    st = kl_field_version(call, req->version, id, &given);
-    st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
-    st = st == KL_OK ? kl_object_read(call, vault, req->name, KL_WANT_LIVE, &object) : st;
-    st = st == KL_OK ? kl_object_version(call, object, given ? id : NULL, &version) : st;
-    st = st == KL_OK && version->meta->key == NULL ? KL_CORRUPT : st;
-    if (st == KL_OK && version->meta->key->operations == KL_KEY_IMPORT) {
-        st = is_import_alone(req->n_operations, req->operations)
-                 ? KL_OK
-                 : kl_call_field(call, KL_INVALID_ARGUMENT, "operations",
-                                 "the operations of a key exchange key cannot be changed; it "
-                                 "permits only import");
-    } else if (st == KL_OK) {
-        st = kl_field_operations(call, version->meta->key->type, req->n_operations, req->operations,
-                                 0, &op->operations);
-        op->operation_order =
-            kl_call_keeps_spelling(call) ? order_of(req->n_operations, req->operations) : 0;
+    st = kl_requested_version(call, req->version, &found);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    key = found.version->meta->key;
+    if (key == NULL) {
+        return KL_CORRUPT;
+    }
+    if (key->operations == KL_KEY_IMPORT) {
+        return is_import_alone(req->n_operations, req->operations)
+                   ? KL_OK
+                   : kl_call_field(call, KL_INVALID_ARGUMENT, "operations",
+                                   "the operations of a key exchange key cannot be changed; it "
+                                   "permits only import");
+    }
+    op->operation_order =
+        kl_call_keeps_spelling(call) ? order_of(req->n_operations, req->operations) : 0;
+    return kl_field_operations(call, key->type, req->n_operations, req->operations, 0,
+                               &op->operations);
 }
 
 const struct kl_kind kl_kind_key = {
@@ -174,7 +155,7 @@ enum kl_status kl_field_operations(struct kl_call *call, uint32_t type, size_t n
                                    char *const *names, uint32_t otherwise, uint32_t *out)
 {
     const uint32_t possible = kl_key_operations_of(type);
-    char limit[160] = "";
+    char supported[160] = "";
     size_t at = 0;
 
     *out = n == 0 ? otherwise : 0;
@@ -194,35 +175,32 @@ enum kl_status kl_field_operations(struct kl_call *call, uint32_t type, size_t n
                              "with no other operation");
     }
     for (size_t i = 0; kl_key_operation_name(possible, i) != NULL; i++) {
-        at += (size_t)snprintf(limit + at, sizeof limit - at, "%s%s", i == 0 ? "" : ", ",
+        at += (size_t)snprintf(supported + at, sizeof supported - at, "%s%s", i == 0 ? "" : ", ",
                                kl_key_operation_name(possible, i));
     }
     return kl_object_refuse(call, KL_INVALID_ARGUMENT, "operations",
-                            "this type of key supports only %s", limit);
+                            "this type of key supports only %s", supported);
 }
 
 /* ---- a new key ---- */
 
-static void key_call_free(void *state)
+static void key_call_release(void *state)
 {
     struct kl_key_call *k = state;
 
     kl_pkey_free(k->key);
     kl_hsm_key_end(&k->held);
     kl_private_free(k->packed, k->packed_n);
-    kl_free(k);
 }
 
 struct kl_key_call *kl_key_call(struct kl_call *call)
 {
     if (call->state == NULL) {
-        struct kl_key_call *k = kl_calloc(1, sizeof *k);
+        struct kl_key_call *k = kl_arena_alloc(call->arena, sizeof *k);
 
-        if (k == NULL) {
-            return NULL;
+        if (k != NULL && kl_arena_defer(call->arena, key_call_release, k) == KL_OK) {
+            call->state = k;
         }
-        call->state = k;
-        call->state_free = key_call_free;
     }
     return call->state;
 }
@@ -245,7 +223,7 @@ enum kl_status kl_call_new_key(struct kl_call *call, const Kluis__Store__KeyPart
 }
 
 /* The requested properties of a new key version, whether it is generated, imported or rotated. */
-struct wish {
+struct key_spec {
     size_t n_tags;
     Kluis__V1__Tag **tags;
     bool disabled;
@@ -257,26 +235,25 @@ struct wish {
     Kluis__Store__KeyPart wanted;
     bool to_hsm; /* The key is imported into the HSM. */
     /* The remaining members hold the data that make_key() returns pointers to. */
-    struct kl_tag_list list;
     Kluis__Store__Attributes attributes;
     Kluis__Store__KeyPart part;
     Kluis__Store__VersionRecord *current; /* The current version of the key, during a rotation. */
 };
 
 /* Sets the expiry from the key's rotation policy if the new version has no expiry of its own. */
-static enum kl_status set_expiry(struct kl_call *call, struct wish *w,
+static enum kl_status set_expiry(struct kl_call *call, struct key_spec *spec,
                                  const Kluis__Store__ObjectRecord *object)
 {
     uint64_t day_ms = 0;
     enum kl_status st;
 
-    if (w->attributes.expires_s != 0 || object == NULL || object->lifetime == NULL ||
+    if (spec->attributes.expires_s != 0 || object == NULL || object->lifetime == NULL ||
         object->lifetime->expires_after == NULL) {
         return KL_OK;
     }
     st = kl_call_day(call, &day_ms);
     if (st == KL_OK) {
-        w->attributes.expires_s =
+        spec->attributes.expires_s =
             kl_span_after(call->time_ms, object->lifetime->expires_after, day_ms) / 1000;
     }
     return st;
@@ -284,37 +261,37 @@ static enum kl_status set_expiry(struct kl_call *call, struct wish *w,
 
 /* Makes a key exchange key without an expiry expire after two days, as Azure does. Rotating a
  * version that never expires gives another version that never expires. */
-static void limit_exchange_key(const struct kl_call *call, struct wish *w)
+static void limit_exchange_key(const struct kl_call *call, struct key_spec *spec)
 {
-    if (w->attributes.expires_s == 0 &&
-        (w->current == NULL || w->current->meta->attributes->expires_s != 0)) {
+    if (spec->attributes.expires_s == 0 &&
+        (spec->current == NULL || spec->current->meta->attributes->expires_s != 0)) {
         const uint64_t now_s = call->time_ms / 1000;
 
-        w->attributes.expires_s =
-            (w->not_before_s > now_s ? w->not_before_s : now_s) + EXCHANGE_KEY_VALIDITY_S;
+        spec->attributes.expires_s =
+            (spec->not_before_s > now_s ? spec->not_before_s : now_s) + EXCHANGE_KEY_VALIDITY_S;
     }
 }
 
-/* Sets the order of the operations and the name of the curve in w->part. They come from the
+/* Sets the order of the operations and the name of the curve in spec->part. They come from the
  * request, or else from the imported file or the version that is rotated. */
-static void set_spelling(struct kl_call *call, struct wish *w, const struct kl_key_call *k)
+static void set_spelling(struct kl_call *call, struct key_spec *spec, const struct kl_key_call *k)
 {
     static const Kluis__Store__KeyPart usual = KLUIS__STORE__KEY_PART__INIT;
     const bool keeps = kl_call_keeps_spelling(call);
-    const Kluis__Store__KeyPart *source = w->current != NULL ? w->current->meta->key
-                                          : k->key != NULL   ? kl_pkey_public(k->key)
-                                                             : &usual;
-    const uint32_t order = w->n_operations != 0 ? order_of(w->n_operations, w->operations)
-                                                : kl_key_order_reduce(source->operation_order);
-    const bool alias =
-        source->curve_alias || (w->curve != NULL && strcasecmp(w->curve, KL_CURVE_ALIAS) == 0);
+    const Kluis__Store__KeyPart *source = spec->current != NULL ? spec->current->meta->key
+                                          : k->key != NULL      ? kl_pkey_public(k->key)
+                                                                : &usual;
+    const uint32_t order = spec->n_operations != 0 ? order_of(spec->n_operations, spec->operations)
+                                                   : kl_key_order_reduce(source->operation_order);
+    const bool alias = source->curve_alias ||
+                       (spec->curve != NULL && strcasecmp(spec->curve, KL_CURVE_ALIAS) == 0);
 
-    w->part.operation_order = keeps ? order : 0;
-    w->part.curve_alias = keeps && alias && w->part.curve == KL_CURVE_P256K;
+    spec->part.operation_order = keeps ? order : 0;
+    spec->part.curve_alias = keeps && alias && spec->part.curve == KL_CURVE_P256K;
 }
 
 /* Copies the key type, tags and operations from the current version, for a rotation. */
-static enum kl_status copy_current(struct kl_call *call, struct wish *w,
+static enum kl_status copy_current(struct kl_call *call, struct key_spec *spec,
                                    const Kluis__Store__ObjectRecord *object,
                                    Kluis__Store__VersionMeta *meta)
 {
@@ -324,29 +301,29 @@ static enum kl_status copy_current(struct kl_call *call, struct wish *w,
     if (object == NULL) {
         return kl_object_refuse(call, KL_NOT_FOUND, "name", "no key has this name");
     }
-    st = kl_object_version(call, object, NULL, &w->current);
-    if (st != KL_OK || w->current->meta->key == NULL) {
+    st = kl_object_version(call, object, NULL, &spec->current);
+    if (st != KL_OK || spec->current->meta->key == NULL) {
         return st == KL_OK ? KL_CORRUPT : st;
     }
-    key = w->current->meta->key;
-    w->wanted = (Kluis__Store__KeyPart)KLUIS__STORE__KEY_PART__INIT;
-    w->wanted.type = key->type;
-    w->wanted.bits = key->bits;
-    w->wanted.curve = key->curve;
-    w->wanted.hsm = key->hsm;
+    key = spec->current->meta->key;
+    spec->wanted = (Kluis__Store__KeyPart)KLUIS__STORE__KEY_PART__INIT;
+    spec->wanted.type = key->type;
+    spec->wanted.bits = key->bits;
+    spec->wanted.curve = key->curve;
+    spec->wanted.hsm = key->hsm;
     kl_key_call(call)->operations = key->operations;
-    meta->tags = w->current->meta->tags;
-    meta->n_tags = w->current->meta->n_tags;
+    meta->tags = spec->current->meta->tags;
+    meta->n_tags = spec->current->meta->n_tags;
     return KL_OK;
 }
 
 /* Returns true if the new version is a key exchange key. `before` holds the operations that apply
  * if the request lists none. */
-static bool wishes_exchange(const struct wish *w, uint32_t before)
+static bool is_exchange_key(const struct key_spec *spec, uint32_t before)
 {
-    return w->wanted.hsm && w->wanted.type == KL_KEY_RSA &&
-           (w->n_operations == 0 ? before == KL_KEY_IMPORT
-                                 : is_import_alone(w->n_operations, w->operations));
+    return spec->wanted.hsm && spec->wanted.type == KL_KEY_RSA &&
+           (spec->n_operations == 0 ? before == KL_KEY_IMPORT
+                                    : is_import_alone(spec->n_operations, spec->operations));
 }
 
 /* Checks that the imported key has the type and curve that the request states. */
@@ -370,15 +347,15 @@ static enum kl_status check_imported(struct kl_call *call, const Kluis__Store__K
 }
 
 /* Generates the key in the HSM or imports it there, and stores it in k->held. */
-static enum kl_status make_in_hsm(struct kl_call *call, const struct wish *w,
+static enum kl_status make_in_hsm(struct kl_call *call, const struct key_spec *spec,
                                   const Kluis__Store__VaultRecord *vault, struct kl_key_call *k)
 {
     struct kl_hsm *hsm = call->node->hsm;
     struct kl_flaw flaw = {.field = ""};
     enum kl_status st;
 
-    if (!w->to_hsm) {
-        return kl_call_hsm(call, kl_hsm_key_make(hsm, &w->wanted, &k->held, &flaw), &k->held,
+    if (!spec->to_hsm) {
+        return kl_call_hsm(call, kl_hsm_key_make(hsm, &spec->wanted, &k->held, &flaw), &k->held,
                            &flaw);
     }
     st = k->key == NULL
@@ -388,24 +365,24 @@ static enum kl_status make_in_hsm(struct kl_call *call, const struct wish *w,
 }
 
 /* Generates the key if necessary and returns the payload to encrypt. Stores the public part in
- * w->part. */
-static enum kl_status make_payload(struct kl_call *call, struct wish *w,
+ * spec->part. */
+static enum kl_status make_payload(struct kl_call *call, struct key_spec *spec,
                                    const Kluis__Store__VaultRecord *vault, struct kl_key_call *k,
                                    struct kl_bytes *payload)
 {
-    const bool held = w->wanted.hsm || w->to_hsm;
+    const bool held = spec->wanted.hsm || spec->to_hsm;
     enum kl_status st = KL_OK;
 
     if (held && k->held.key == NULL) {
-        st = make_in_hsm(call, w, vault, k);
-    } else if (!held && w->wanted.type != 0) {
-        st = kl_call_new_key(call, &w->wanted);
+        st = make_in_hsm(call, spec, vault, k);
+    } else if (!held && spec->wanted.type != 0) {
+        st = kl_call_new_key(call, &spec->wanted);
     }
     if (st == KL_OK && !held && k->packed == NULL) {
         st = kl_pkey_pack(k->key, &k->packed, &k->packed_n);
     }
     if (st == KL_OK) {
-        w->part = *kl_pkey_public(held ? k->held.key : k->key);
+        spec->part = *kl_pkey_public(held ? k->held.key : k->key);
         *payload = held ? kl_buf_bytes(&k->held.wrapped) : kl_bytes_of(k->packed, k->packed_n);
     }
     return st;
@@ -415,59 +392,59 @@ static enum kl_status make_key(struct kl_call *call, void *arg,
                                const Kluis__Store__VaultRecord *vault,
                                const Kluis__Store__ObjectRecord *object, struct kl_version_new *out)
 {
-    struct wish *w = arg;
+    struct key_spec *spec = arg;
     struct kl_key_call *k = kl_key_call(call);
-    enum kl_status st = k == NULL ? KL_NO_MEMORY : make_payload(call, w, vault, k, &out->payload);
+    enum kl_status st =
+        k == NULL ? KL_NO_MEMORY : make_payload(call, spec, vault, k, &out->payload);
     uint32_t operations = KL_KEY_IMPORT;
 
-    if (st == KL_OK && !wishes_exchange(w, k->operations)) {
-        st = kl_field_operations(
-            call, w->part.type, w->n_operations, w->operations,
-            k->operations != 0 ? k->operations : kl_key_operations_of(w->part.type), &operations);
+    if (st == KL_OK && !is_exchange_key(spec, k->operations)) {
+        st = kl_field_operations(call, spec->part.type, spec->n_operations, spec->operations,
+                                 k->operations != 0 ? k->operations
+                                                    : kl_key_operations_of(spec->part.type),
+                                 &operations);
     }
     if (st == KL_OK) {
-        w->attributes = (Kluis__Store__Attributes)KLUIS__STORE__ATTRIBUTES__INIT;
-        w->attributes.enabled = !w->disabled;
-        w->attributes.not_before_s = w->not_before_s;
-        w->attributes.expires_s = w->expires_s;
-        st = set_expiry(call, w, object);
+        spec->attributes = (Kluis__Store__Attributes)KLUIS__STORE__ATTRIBUTES__INIT;
+        spec->attributes.enabled = !spec->disabled;
+        spec->attributes.not_before_s = spec->not_before_s;
+        spec->attributes.expires_s = spec->expires_s;
+        st = set_expiry(call, spec, object);
     }
     if (st != KL_OK) {
         return st;
     }
     if (operations == KL_KEY_IMPORT) {
-        limit_exchange_key(call, w);
+        limit_exchange_key(call, spec);
     }
-    w->part.operations = operations;
-    set_spelling(call, w, k);
-    out->meta.attributes = &w->attributes;
-    out->meta.key = &w->part;
+    spec->part.operations = operations;
+    set_spelling(call, spec, k);
+    out->meta.attributes = &spec->attributes;
+    out->meta.key = &spec->part;
     return KL_OK;
 }
 
-static enum kl_status make_wished(struct kl_call *call, void *arg,
-                                  const Kluis__Store__VaultRecord *vault,
-                                  const Kluis__Store__ObjectRecord *object,
-                                  struct kl_version_new *out)
+static enum kl_status make_requested(struct kl_call *call, void *arg,
+                                     const Kluis__Store__VaultRecord *vault,
+                                     const Kluis__Store__ObjectRecord *object,
+                                     struct kl_version_new *out)
 {
-    struct wish *w = arg;
+    struct key_spec *spec = arg;
 
-    kl_tag_list_fill(&w->list, w->n_tags, w->tags);
-    out->meta.tags = w->list.ptrs;
-    out->meta.n_tags = w->n_tags;
-    return make_key(call, w, vault, object, out);
+    kl_version_set_tags(out, spec->n_tags, spec->tags);
+    return make_key(call, spec, vault, object, out);
 }
 
-static enum kl_status check_wish(struct kl_call *call, const char *vault, const char *name,
-                                 const struct wish *w)
+static enum kl_status check_spec(struct kl_call *call, const char *vault, const char *name,
+                                 const struct key_spec *spec)
 {
     enum kl_status st = kl_field_object(call, vault, name);
 
     if (st == KL_OK) {
-        st = kl_field_tags(call, KL_TAGS_OF_SECRET, w->n_tags, w->tags);
+        st = kl_field_tags(call, KL_TAGS_OF_SECRET, spec->n_tags, spec->tags);
     }
     if (st == KL_OK) {
-        st = kl_field_times(call, w->not_before_s, w->expires_s);
+        st = kl_field_times(call, spec->not_before_s, spec->expires_s);
     }
     if (st == KL_OK) {
         st = kl_call_needs_level(call, KL_LEVEL_5);
@@ -478,44 +455,44 @@ static enum kl_status check_wish(struct kl_call *call, const char *vault, const 
 enum kl_status kl_plan_key_create(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__KeyCreateRequest *req = (const void *)call->request;
-    struct wish w = {.n_tags = req->n_tags,
-                     .tags = req->tags,
-                     .disabled = req->disabled,
-                     .not_before_s = req->not_before_s,
-                     .expires_s = req->expires_s,
-                     .n_operations = req->n_operations,
-                     .operations = req->operations,
-                     .curve = req->curve};
+    struct key_spec spec = {.n_tags = req->n_tags,
+                            .tags = req->tags,
+                            .disabled = req->disabled,
+                            .not_before_s = req->not_before_s,
+                            .expires_s = req->expires_s,
+                            .n_operations = req->n_operations,
+                            .operations = req->operations,
+                            .curve = req->curve};
     uint32_t operations;
-    enum kl_status st = check_wish(call, req->vault, req->name, &w);
+    enum kl_status st = check_spec(call, req->vault, req->name, &spec);
 
     if (st == KL_OK) {
-        st = kl_field_key_type(call, req->key_type, req->key_size, req->curve, &w.wanted);
+        st = kl_field_key_type(call, req->key_type, req->key_size, req->curve, &spec.wanted);
     }
-    st = st == KL_OK && w.wanted.hsm ? kl_call_needs_hsm(call) : st;
+    st = st == KL_OK && spec.wanted.hsm ? kl_call_needs_hsm(call) : st;
     /* Validate the operations now, before the slow key generation. */
-    if (st == KL_OK && !wishes_exchange(&w, 0)) {
-        st = kl_field_operations(call, w.wanted.type, req->n_operations, req->operations, 0,
+    if (st == KL_OK && !is_exchange_key(&spec, 0)) {
+        st = kl_field_operations(call, spec.wanted.type, req->n_operations, req->operations, 0,
                                  &operations);
     }
-    return st == KL_OK ? kl_object_make(call, make_wished, &w, plan) : st;
+    return st == KL_OK ? kl_object_make(call, make_requested, &spec, plan) : st;
 }
 
 static enum kl_status plan_import(struct kl_call *call, bool to_hsm, struct kl_plan *plan)
 {
     const Kluis__V1__KeyImportRequest *req = (const void *)call->request;
-    struct wish w = {.n_tags = req->n_tags,
-                     .tags = req->tags,
-                     .disabled = req->disabled,
-                     .not_before_s = req->not_before_s,
-                     .expires_s = req->expires_s,
-                     .n_operations = req->n_operations,
-                     .operations = req->operations,
-                     .curve = req->curve,
-                     .to_hsm = to_hsm};
+    struct key_spec spec = {.n_tags = req->n_tags,
+                            .tags = req->tags,
+                            .disabled = req->disabled,
+                            .not_before_s = req->not_before_s,
+                            .expires_s = req->expires_s,
+                            .n_operations = req->n_operations,
+                            .operations = req->operations,
+                            .curve = req->curve,
+                            .to_hsm = to_hsm};
     const bool given = req->has_password || req->password[0] != 0;
     struct kl_flaw flaw = {.field = ""};
-    enum kl_status st = check_wish(call, req->vault, req->name, &w);
+    enum kl_status st = check_spec(call, req->vault, req->name, &spec);
     struct kl_key_call *k = st == KL_OK ? kl_key_call(call) : NULL;
 
     st = st == KL_OK && to_hsm ? kl_call_needs_hsm(call) : st;
@@ -533,7 +510,7 @@ static enum kl_status plan_import(struct kl_call *call, bool to_hsm, struct kl_p
     }
     st = kl_call_flaw(call, st, &flaw);
     st = st == KL_OK && !to_hsm ? check_imported(call, kl_pkey_public(k->key)) : st;
-    return st == KL_OK ? kl_object_make(call, make_wished, &w, plan) : st;
+    return st == KL_OK ? kl_object_make(call, make_requested, &spec, plan) : st;
 }
 
 enum kl_status kl_plan_key_import(struct kl_call *call, struct kl_plan *plan)
@@ -566,14 +543,10 @@ static enum kl_status make_rotated(struct kl_call *call, void *arg,
 
 enum kl_status kl_key_rotate(struct kl_call *call, struct kl_plan *plan)
 {
-    struct wish w = {.current = NULL};
-    enum kl_status st = kl_key_call(call) == NULL ? KL_NO_MEMORY : KL_OK;
+    struct key_spec spec = {.current = NULL};
 
-    if (st == KL_OK) {
-        st = kl_object_make(call, make_rotated, &w, plan);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)w.current, &kl_pb_allocator);
-    return st;
+    return kl_key_call(call) == NULL ? KL_NO_MEMORY
+                                     : kl_object_make(call, make_rotated, &spec, plan);
 }
 
 enum kl_status kl_plan_key_rotate(struct kl_call *call, struct kl_plan *plan)
@@ -586,54 +559,33 @@ enum kl_status kl_plan_key_rotate(struct kl_call *call, struct kl_plan *plan)
 
 /* ---- policy ---- */
 
-static enum kl_status policy_message(const Kluis__Store__LifetimePolicy *policy,
-                                     Kluis__V1__RotationPolicy **out)
-{
-    Kluis__V1__RotationPolicy *p = kl_pb_new(&kluis__v1__rotation_policy__descriptor);
-    enum kl_status st = KL_NO_MEMORY;
-
-    if (p != NULL) {
-        p->created_ms = policy == NULL ? 0 : policy->created_ms;
-        p->updated_ms = policy == NULL ? 0 : policy->updated_ms;
-        st = kl_lifetime_message(policy, false, &p->n_actions, &p->actions, &p->expires_after);
-    }
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)p, &kl_pb_allocator);
-        return st;
-    }
-    *out = p;
-    return KL_OK;
-}
-
 static enum kl_status answer_policy(struct kl_call *call,
                                     const Kluis__Store__LifetimePolicy *policy)
 {
-    Kluis__V1__RotationPolicy *message = NULL;
-    enum kl_status st = policy_message(policy, &message);
+    Kluis__V1__RotationPolicy *p =
+        kl_arena_message(call->arena, &kluis__v1__rotation_policy__descriptor);
 
-    return st == KL_OK ? kl_respond(call, "policy", message) : st;
+    if (p == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (policy != NULL) {
+        p->created_ms = policy->created_ms;
+        p->updated_ms = policy->updated_ms;
+        p->actions = kl_lifetime_action_messages(call->arena, policy, false, &p->n_actions);
+        p->expires_after = kl_lifetime_span_text(call->arena, policy->expires_after);
+    }
+    return kl_respond(call, "policy", p);
 }
 
 enum kl_status kl_plan_key_get_policy(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__KeyGetPolicyRequest *req = (const void *)call->request;
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
+    struct kl_object_records found;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK) {
-        st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
-    }
-    if (st == KL_OK) {
-        st = kl_object_read(call, vault, req->name, KL_WANT_LIVE, &object);
-    }
-    if (st == KL_OK) {
-        st = answer_policy(call, object->lifetime);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    st = st == KL_OK ? kl_requested_object(call, KL_WANT_LIVE, &found) : st;
+    return st == KL_OK ? answer_policy(call, found.object->lifetime) : st;
 }
 
 static enum kl_status policy_set(struct kl_call *call, enum kl_status status,
@@ -646,7 +598,6 @@ static enum kl_status policy_set(struct kl_call *call, enum kl_status status,
     if (st == KL_OK) {
         st = result->object == NULL ? KL_CORRUPT : answer_policy(call, result->object->lifetime);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return kl_object_own_status(call, st);
 }
 

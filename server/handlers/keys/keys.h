@@ -7,11 +7,10 @@
 #include "server/handlers/objects/objects.h"
 #include "server/hsm/keys.h"
 
-/* The key that a call generates or imports. It is kept in call->state, so that a call that is
- * planned again can reuse it. */
+/* The key that a call generates or imports. It is kept in call->state. */
 struct kl_key_call {
-    /* Must be the first member, because kl_note_facts() writes it through call->state. */
-    struct kl_vault_facts facts;
+    /* Must be the first member, because kl_object_keep_vault() writes it through call->state. */
+    struct kl_object_call object;
     struct kl_pkey *key;
     uint8_t *packed; /* The plaintext payload of the new version, on the private heap. */
     size_t packed_n;

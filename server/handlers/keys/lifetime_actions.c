@@ -76,35 +76,33 @@ static bool request_is_due(struct kl_call *call, const Kluis__Store__ObjectRecor
 static enum kl_status find_action(struct kl_call *call, uint64_t day_ms, struct due *due)
 {
     const Kluis__V1__ActRequest *req = (const void *)call->request;
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
-    Kluis__Store__VersionRecord *version = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
+    struct kl_object_records found;
+    enum kl_status st = kl_requested_object_in(call, &call->read->view, KL_WANT_LIVE, &found);
+    const Kluis__Store__ObjectRecord *object = found.object;
+    const Kluis__Store__Attributes *current;
 
-    st = st == KL_OK ? kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
-                                      req->kind, req->name, KL_WANT_LIVE, &object)
-                     : st;
-    if (st == KL_OK && object->due_ms != req->due_ms) {
-        st = KL_NOT_FOUND;
-    } else if (st == KL_OK && object->due_ms > call->time_ms) {
+    if (st != KL_OK) {
+        return st;
+    }
+    if (object->due_ms != req->due_ms) {
+        return KL_NOT_FOUND;
+    }
+    if (object->due_ms > call->time_ms) {
         /* The previous leader's clock was ahead; the action is requested again when it is due. */
-        st = KL_UNAVAILABLE;
+        return KL_UNAVAILABLE;
     }
-    st = st == KL_OK ? kl_core_version(&call->read->view, NULL, kl_pb_view(object->object_id),
-                                       kl_pb_view(object->current_version), &version)
-                     : st;
-    if (st == KL_OK) {
-        (void)kl_lifetime_due(object, version->meta->attributes, day_ms, &due->action);
-        due->request = request_is_due(call, object, version->meta->attributes, day_ms);
-        due->internal = object->certificate != NULL && object->certificate->internal_issuer;
-        if (due->action == KL_LIFETIME_RENEW && !version->meta->attributes->enabled) {
-            st = kl_call_field(call, KL_DISABLED, "name", "the current version is disabled");
-        }
+    st = kl_core_version(&call->read->view, call->arena, kl_pb_view(object->object_id),
+                         kl_pb_view(object->current_version), &found.version);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    current = found.version->meta->attributes;
+    (void)kl_lifetime_due(object, current, day_ms, &due->action);
+    due->request = request_is_due(call, object, current, day_ms);
+    due->internal = object->certificate != NULL && object->certificate->internal_issuer;
+    return due->action == KL_LIFETIME_RENEW && !current->enabled
+               ? kl_call_field(call, KL_DISABLED, "name", "the current version is disabled")
+               : KL_OK;
 }
 
 static void note(struct kl_call *call, bool alarming, const char *what, const char *why)

@@ -34,7 +34,7 @@ static void keep_text(Kluis__Store__Span *span, const char *text)
 
     kl_span_format(span, usual);
     if (span != NULL && strcmp(text, usual) != 0 && strpbrk(text, "pymwdths") == NULL) {
-        span->text = (char *)(uintptr_t)text;
+        span->text = kl_pb_text(text);
     }
 }
 
@@ -44,7 +44,7 @@ static enum kl_status read_span(struct kl_call *call, const char *field, const c
                                 unsigned days_min, Kluis__Store__Span *room,
                                 Kluis__Store__Span **slot)
 {
-    char limit[128];
+    char explanation[128];
 
     *slot = NULL;
     if (text[0] == 0) {
@@ -52,10 +52,10 @@ static enum kl_status read_span(struct kl_call *call, const char *field, const c
     }
     if (kl_span_parse(text, room) != KL_OK || days_of(room) < days_min) {
         (void)snprintf(
-            limit, sizeof limit,
+            explanation, sizeof explanation,
             "the value must be an ISO 8601 duration of %u days or more, such as P90D, P3M or P1Y",
             days_min);
-        return kl_call_field(call, KL_INVALID_ARGUMENT, field, limit);
+        return kl_call_field(call, KL_INVALID_ARGUMENT, field, explanation);
     }
     *slot = room;
     return KL_OK;
@@ -195,54 +195,45 @@ enum kl_status kl_field_lifetime(struct kl_call *call, bool certificate, size_t 
 
 /* ---- conversion to API messages ---- */
 
-static enum kl_status span_text(const Kluis__Store__Span *span, char **out)
+char *kl_lifetime_span_text(struct kl_arena *arena, const Kluis__Store__Span *span)
 {
     char text[KL_SPAN_TEXT_MAX];
 
     kl_span_format(span, text);
-    return kl_pb_string(out, span != NULL && span->text[0] != 0 ? span->text : text);
+    return kl_arena_text(arena, span != NULL && span->text[0] != 0 ? span->text : text);
 }
 
-enum kl_status kl_lifetime_message(const Kluis__Store__LifetimePolicy *policy, bool certificate,
-                                   size_t *n, Kluis__V1__LifetimeAction ***actions,
-                                   char **expires_after)
+Kluis__V1__LifetimeAction **kl_lifetime_action_messages(struct kl_arena *arena,
+                                                        const Kluis__Store__LifetimePolicy *policy,
+                                                        bool certificate, size_t *n)
 {
-    enum kl_status st = KL_OK;
+    const size_t count = policy == NULL ? 0 : policy->n_actions;
+    Kluis__V1__LifetimeAction **to =
+        kl_arena_messages(arena, &kluis__v1__lifetime_action__descriptor, count);
 
-    if (policy == NULL) {
-        return KL_OK;
-    }
-    *actions = policy->n_actions == 0 ? NULL : kl_calloc(policy->n_actions, sizeof **actions);
-    if (policy->n_actions != 0 && *actions == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; st == KL_OK && i < policy->n_actions; i++) {
+    *n = to == NULL ? 0 : count;
+    for (size_t i = 0; i < *n; i++) {
         const Kluis__Store__LifetimeAction *from = policy->actions[i];
-        Kluis__V1__LifetimeAction *to = kl_pb_new(&kluis__v1__lifetime_action__descriptor);
 
-        if (to == NULL) {
-            return KL_NO_MEMORY;
+        if (from->action <= KL_LIFETIME_NOTIFY) {
+            to[i]->action = kl_arena_text(arena, names[certificate][from->action]);
         }
-        (*actions)[(*n)++] = to;
-        to->percent = from->percent;
-        st = kl_pb_string(&to->action, from->action <= KL_LIFETIME_NOTIFY
-                                           ? names[certificate][from->action]
-                                           : "");
-        st = st == KL_OK ? span_text(from->after_create, &to->after_create) : st;
-        st = st == KL_OK ? span_text(from->before_expiry, &to->before_expiry) : st;
+        to[i]->percent = from->percent;
+        to[i]->after_create = kl_lifetime_span_text(arena, from->after_create);
+        to[i]->before_expiry = kl_lifetime_span_text(arena, from->before_expiry);
     }
-    return st == KL_OK && expires_after != NULL ? span_text(policy->expires_after, expires_after)
-                                                : st;
+    return to;
 }
 
 enum kl_status kl_call_day(struct kl_call *call, uint64_t *day_ms)
 {
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, NULL, &group);
+    enum kl_status st = kl_core_group(&call->read->view, call->arena, &group);
 
     if (st == KL_OK) {
         *day_ms = group->day_ms;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
+    kl_arena_rewind(call->arena, mark); /* Lists call this function for each entry. */
     return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
 }

@@ -22,12 +22,12 @@ struct kl_lifetime {
 KL_MUST_USE enum kl_status kl_field_lifetime(struct kl_call *call, bool certificate, size_t n,
                                              Kluis__V1__LifetimeAction *const *actions,
                                              const char *expires_after, struct kl_lifetime *out);
-/* Converts a stored lifetime policy, which may be NULL, to API fields. The caller frees the
- * outputs, even after a failure. */
-KL_MUST_USE enum kl_status kl_lifetime_message(const Kluis__Store__LifetimePolicy *policy,
-                                               bool certificate, size_t *n,
-                                               Kluis__V1__LifetimeAction ***actions,
-                                               char **expires_after);
+/* Converts the actions of a stored policy, which may be NULL, and sets *n to their number. */
+Kluis__V1__LifetimeAction **kl_lifetime_action_messages(struct kl_arena *arena,
+                                                        const Kluis__Store__LifetimePolicy *policy,
+                                                        bool certificate, size_t *n);
+/* Returns a span as an ISO 8601 duration, or "" for NULL. */
+char *kl_lifetime_span_text(struct kl_arena *arena, const Kluis__Store__Span *span);
 /* Returns true when the call's group can store how a key or its policy was written (level 12).
  * Below that level such a request is accepted and stored in the usual form. */
 bool kl_call_keeps_spelling(struct kl_call *call);

@@ -113,7 +113,7 @@ static enum kl_status fill_head(struct kl_call *call, const char *name, const st
 static enum kl_status write_policies(struct backup *b)
 {
     Kluis__Store__ObjectRecord policies = KLUIS__STORE__OBJECT_RECORD__INIT;
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes packed;
     enum kl_status st;
 
     if (kl_kind_of(b->call)->number == KL_KIND_SECRET) {
@@ -121,10 +121,9 @@ static enum kl_status write_policies(struct backup *b)
     }
     policies.lifetime = b->object->lifetime;
     policies.certificate = b->object->certificate;
-    st = kl_pb_pack(&policies.base, &packed);
-    st = st == KL_OK ? kl_blob_writer_policies(b->writer, kl_buf_bytes(&packed)) : st;
+    st = kl_arena_pack(b->call->arena, &policies.base, &packed);
+    st = st == KL_OK ? kl_blob_writer_policies(b->writer, packed) : st;
     note_level(b, NULL, &policies);
-    kl_buf_wipe(&packed);
     return st;
 }
 
@@ -155,9 +154,7 @@ static enum kl_status write_blob(struct kl_call *call, const char *name, struct 
     }
     if (st == KL_OK) {
         r->version_count = b->n;
-        /* The response takes ownership of the blob. */
-        r->blob = (ProtobufCBinaryData){blob.len, blob.ptr};
-        blob = KL_BUF(0);
+        r->blob = kl_arena_take(call->arena, &blob);
     } else if (st == KL_TOO_LARGE) {
         st = kl_object_refuse(
             call, st, "name",
@@ -171,38 +168,31 @@ static enum kl_status write_blob(struct kl_call *call, const char *name, struct 
 enum kl_status kl_plan_object_backup(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretBackupRequest *req = (const void *)call->request;
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
+    struct kl_object_records found;
     struct backup b = {.call = call, .plain = KL_BUF(KL_PAYLOAD_MAX), .st = KL_OK};
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK) {
-        st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
-    }
-    if (st == KL_OK) {
-        st = kl_object_read(call, vault, req->name, KL_WANT_LIVE, &object);
-    }
-    st = st == KL_OK ? kl_object_own(call, object) : st;
+    st = st == KL_OK ? kl_requested_object(call, KL_WANT_LIVE, &found) : st;
+    st = st == KL_OK ? kl_object_own(call, found.object) : st;
     /* The caller could restore a CA into another vault, and sign any name with it there. */
-    st = st == KL_OK && kl_is_ca(object) ? kl_ca_permitted(call, vault, req->name) : st;
-    if (st == KL_OK) {
-        b.vault = vault;
-        b.object = object;
-        st = write_blob(call, kl_object_name(object, req->name), &b);
+    st = st == KL_OK && kl_is_ca(found.object) ? kl_ca_permitted(call, found.vault, req->name) : st;
+    if (st != KL_OK) {
+        return st;
     }
+    b.vault = found.vault;
+    b.object = found.object;
+    st = write_blob(call, kl_object_name(b.object, req->name), &b);
     kl_blob_writer_free(b.writer);
     kl_buf_wipe(&b.plain);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }
 
 /* ---- restore ---- */
 
 struct restore {
-    struct kl_vault_facts facts;
     struct kl_blob_reader *reader;
+    const struct kl_blob_head *head;
     Kluis__Store__VaultRecord *vault;
     uint8_t object_id[KL_ID_LEN];
     struct kl_buf wrapped_key;
@@ -217,16 +207,12 @@ struct restore {
     bool ended;   /* The blob reader has returned its last version. */
 };
 
-static void restore_free(void *arg)
+static void restore_release(void *arg)
 {
-    struct restore *r = arg;
+    struct restore *state = arg;
 
-    kl_blob_reader_free(r->reader);
-    kl_pb_wipe_free((ProtobufCMessage *)r->vault, &kl_pb_allocator);
-    kl_buf_wipe(&r->wrapped_key);
-    kl_free(r->order);
-    kl_pb_wipe_free((ProtobufCMessage *)r->policies, &kl_pb_allocator);
-    kl_free(r);
+    kl_blob_reader_free(state->reader);
+    kl_buf_wipe(&state->wrapped_key);
 }
 
 static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
@@ -235,28 +221,17 @@ static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
     const struct restore *state = call->state;
     Kluis__V1__SecretRestoreResponse *r = kl_response(call);
     Kluis__Log__CommandResult *result = NULL;
-    ProtobufCMessage *message = NULL;
-    const struct kl_blob_head *head = kl_blob_reader_head(state->reader);
-    enum kl_status st = kl_result_open(call, status, packed, &result);
+    const enum kl_status st =
+        r == NULL ? KL_NO_MEMORY : kl_result_open(call, status, packed, &result);
 
     /* KL_CHANGED occurs, for example, if the vault key was rotated during the restore. */
     plan->step = st == KL_CHANGED ? KL_STEP_AGAIN : KL_STEP_REPLY;
-    if (st == KL_CHANGED) {
-        return KL_OK;
+    if (st != KL_OK) {
+        return st == KL_CHANGED ? KL_OK : st;
     }
-    if (st == KL_OK && r == NULL) {
-        st = KL_NO_MEMORY;
-    }
-    if (st == KL_OK) {
-        r->version_count = result->count;
-        st = kl_object_message(call, &state->facts, head->name, result->version, result->object,
-                               &message);
-    }
-    if (st == KL_OK) {
-        st = kl_respond(call, kl_kind_of(call)->name, message);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    return st;
+    r->version_count = result->count;
+    return kl_object_respond(call, state->vault, state->head->name, result->version,
+                             result->object);
 }
 
 static enum kl_status check_not_revoked(struct kl_call *call, const struct restore *state);
@@ -265,11 +240,10 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretRestoreRequest *req = (const void *)call->request;
     const struct restore *state = call->state;
-    const struct kl_blob_head *head = kl_blob_reader_head(state->reader);
+    const struct kl_blob_head *head = state->head;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__RestoreCommit op = KLUIS__LOG__RESTORE_COMMIT__INIT;
     Kluis__Store__ObjectRecord object = KLUIS__STORE__OBJECT_RECORD__INIT;
-    char name[KL_OBJECT_NAME_MAX + 1];
     /* Check for a revocation again, because the commit has no fence below feature level 11. */
     enum kl_status st = check_not_revoked(call, state);
 
@@ -284,7 +258,6 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
         return kl_call_field(call, KL_BLOB_MALFORMED, "blob",
                              "the backup does not contain its current version");
     }
-    (void)snprintf(name, sizeof name, "%s", head->name);
     object.object_id = kl_pb_data(kl_bytes_of(state->object_id, KL_ID_LEN));
     object.current_version = kl_pb_data(kl_bytes_of(head->current_version, KL_ID_LEN));
     object.wrapped_key = kl_pb_data(kl_buf_bytes(&state->wrapped_key));
@@ -296,7 +269,7 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     }
     op.kind = kl_kind_of(call)->number;
     op.vault = req->vault;
-    op.name = name;
+    op.name = kl_pb_text(head->name);
     op.vault_id = state->vault->vault_id;
     op.object = &object;
     op.fence = state->fence;
@@ -305,50 +278,20 @@ static enum kl_status propose_commit(struct kl_call *call, struct kl_plan *plan)
     return kl_plan_propose(call, &command, false, restore_done, plan);
 }
 
-/* The versions of one RestoreStage command and the buffers that they own. */
-struct stage {
-    Kluis__Store__VersionRecord records[STAGE_VERSIONS_MAX];
-    Kluis__Store__VersionRecord *ptrs[STAGE_VERSIONS_MAX];
-    struct kl_buf sealed[STAGE_VERSIONS_MAX];
-    size_t n;
-    size_t bytes;
-};
-
-static void stage_free(struct stage *s)
-{
-    for (size_t i = 0; s != NULL && i < s->n; i++) {
-        kl_pb_wipe_free((ProtobufCMessage *)s->records[i].meta, &kl_pb_allocator);
-        kl_buf_wipe(&s->sealed[i]);
-    }
-    kl_free(s);
-}
-
-/* Reads the next version from the blob, encrypts it under the new object key and adds it to the
- * stage. Returns KL_NOT_FOUND after the last version. */
-static enum kl_status stage_next(struct kl_call *call, struct stage *s, struct kl_buf *plain)
+/* Reads the next version from the blob, and encrypts it under the new object key. Returns
+ * KL_NOT_FOUND after the last version. */
+static enum kl_status encrypt_next_version(struct kl_call *call, struct kl_buf *plain,
+                                           Kluis__Store__VersionRecord *record)
 {
     struct restore *state = call->state;
-    struct kl_buf *sealed = &s->sealed[s->n];
-    Kluis__Store__VersionRecord *record = &s->records[s->n];
+    struct kl_buf sealed = KL_BUF(KL_SEALED_MAX);
     Kluis__Store__VersionMeta *meta = NULL;
     struct kl_identity id;
     enum kl_status st = kl_blob_reader_next(state->reader, &meta, plain);
 
+    st = st == KL_OK ? kl_arena_adopt(call->arena, meta) : st;
     if (st != KL_OK) {
         return st;
-    }
-    *record = (Kluis__Store__VersionRecord)KLUIS__STORE__VERSION_RECORD__INIT;
-    *sealed = KL_BUF(KL_SEALED_MAX);
-    record->meta = meta;
-    s->ptrs[s->n] = record;
-    s->n++; /* From here on, stage_free() frees this record. */
-    state->current =
-        state->current ||
-        kl_bytes_eq(kl_pb_view(meta->version_id),
-                    kl_bytes_of(kl_blob_reader_head(state->reader)->current_version, KL_ID_LEN));
-    if (state->order != NULL) {
-        record->previous = kl_pb_data(
-            kl_version_order_previous(state->order, kl_blob_reader_head(state->reader), meta));
     }
     if (!kl_tags_fit(kl_tag_limits(KL_TAGS_OF_SECRET, state->level), meta->tags, meta->n_tags)) {
         return kl_call_field(
@@ -361,31 +304,41 @@ static enum kl_status stage_next(struct kl_call *call, struct stage *s, struct k
         .version_id = kl_pb_view(meta->version_id),
         .kind = kl_kind_of(call)->number,
     };
-    st = kl_payload_seal(call->keyring, &id, kl_pb_view(state->vault->wrapped_key),
-                         kl_buf_bytes(&state->wrapped_key), kl_buf_bytes(plain), sealed);
-    if (st == KL_OK) {
-        record->sealed = kl_pb_data(kl_buf_bytes(sealed));
-        s->bytes += kluis__store__version_record__get_packed_size(record);
+    if (kl_bytes_eq(id.version_id, kl_bytes_of(state->head->current_version, KL_ID_LEN))) {
+        state->current = true;
     }
-    return st;
+    if (state->order != NULL) {
+        record->previous = kl_pb_data(kl_version_order_previous(state->order, state->head, meta));
+    }
+    st = kl_payload_seal(call->keyring, &id, kl_pb_view(state->vault->wrapped_key),
+                         kl_buf_bytes(&state->wrapped_key), kl_buf_bytes(plain), &sealed);
+    record->meta = meta;
+    record->sealed = kl_arena_take(call->arena, &sealed);
+    return call->arena->no_memory ? KL_NO_MEMORY : st;
 }
 
-static enum kl_status fill_stage(struct kl_call *call, struct stage *s)
+/* Adds the blob's next versions to op->versions, which has room for STAGE_VERSIONS_MAX. */
+static enum kl_status fill_stage(struct kl_call *call, Kluis__Log__RestoreStage *op)
 {
     struct restore *state = call->state;
     struct kl_buf plain = KL_BUF(KL_PAYLOAD_MAX);
+    size_t bytes = 0;
     enum kl_status st = KL_OK;
 
-    while (st == KL_OK && s->n < STAGE_VERSIONS_MAX &&
-           s->bytes + KL_SEALED_MAX + VERSION_META_MAX <= KL_RESTORE_STAGE_BYTES) {
-        st = stage_next(call, s, &plain);
+    while (st == KL_OK && op->n_versions < STAGE_VERSIONS_MAX &&
+           bytes + KL_SEALED_MAX + VERSION_META_MAX <= KL_RESTORE_STAGE_BYTES) {
+        Kluis__Store__VersionRecord *record =
+            kl_arena_message(call->arena, &kluis__store__version_record__descriptor);
+
+        st = record == NULL ? KL_NO_MEMORY : encrypt_next_version(call, &plain, record);
+        if (st == KL_OK) {
+            op->versions[op->n_versions++] = record;
+            bytes += kluis__store__version_record__get_packed_size(record);
+        }
     }
     kl_buf_wipe(&plain);
-    if (st == KL_NOT_FOUND) {
-        state->ended = true;
-        st = KL_OK;
-    }
-    return st;
+    state->ended = st == KL_NOT_FOUND;
+    return state->ended ? KL_OK : st;
 }
 
 static enum kl_status staged(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -397,48 +350,44 @@ static enum kl_status propose_next(struct kl_call *call, struct kl_plan *plan)
     struct restore *state = call->state;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__RestoreStage op = KLUIS__LOG__RESTORE_STAGE__INIT;
-    struct stage *s;
+    Kluis__Store__VersionRecord *versions[STAGE_VERSIONS_MAX];
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
     enum kl_status st;
 
-    if (state->ended) {
+    op.versions = versions;
+    st = state->ended ? KL_OK : fill_stage(call, &op);
+    if (st != KL_OK) {
+        return st;
+    }
+    if (op.n_versions == 0) {
         return propose_commit(call, plan);
     }
-    s = kl_calloc(1, sizeof *s);
-    st = s == NULL ? KL_NO_MEMORY : fill_stage(call, s);
-    if (st != KL_OK) {
-        goto out;
-    }
-    if (s->n == 0) {
-        st = propose_commit(call, plan);
-        goto out;
-    }
-    state->staged += (uint32_t)s->n;
+    state->staged += (uint32_t)op.n_versions;
     op.vault_id = state->vault->vault_id;
     op.object_id = kl_pb_data(kl_bytes_of(state->object_id, KL_ID_LEN));
-    op.n_versions = s->n;
-    op.versions = s->ptrs;
     op.keep_ms = KL_RESTORE_KEEP_MS;
     command.op_case = KLUIS__LOG__COMMAND__OP_RESTORE_STAGE;
     command.restore_stage = &op;
     command.expires_ms = call->expires_ms;
     st = kl_plan_propose(call, &command, true, staged, plan);
-out:
-    stage_free(s);
+    kl_arena_rewind(call->arena, mark); /* The plan holds a packed copy of the stage. */
     return st;
 }
 
 static enum kl_status staged(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                              struct kl_plan *plan)
 {
-    enum kl_status st = kl_result_status(call, status, packed);
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
+    const enum kl_status st = kl_result_status(call, status, packed);
 
+    kl_arena_rewind(call->arena, mark);
     return st == KL_OK ? propose_next(call, plan) : st;
 }
 
 static enum kl_status open_blob(struct kl_call *call, struct restore *state,
                                 const Kluis__V1__SecretRestoreRequest *req)
 {
-    const char *limit = NULL;
+    struct kl_bytes policies;
     const struct kl_blob_head *head;
     enum kl_status st;
 
@@ -454,12 +403,11 @@ static enum kl_status open_blob(struct kl_call *call, struct restore *state,
     if (st != KL_OK) {
         return kl_call_field(call, st, "blob", kl_backup_refusal(st));
     }
-    head = kl_blob_reader_head(state->reader);
-    if (kl_blob_reader_policies(state->reader).len != 0) {
-        const struct kl_bytes packed = kl_blob_reader_policies(state->reader);
-
-        state->policies =
-            kluis__store__object_record__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+    head = state->head = kl_blob_reader_head(state->reader);
+    policies = kl_blob_reader_policies(state->reader);
+    if (policies.len != 0 && kl_arena_unpack(call->arena, &kluis__store__object_record__descriptor,
+                                             policies, &state->policies) == KL_NO_MEMORY) {
+        return KL_NO_MEMORY;
     }
     if ((kl_kind_of(call)->number == KL_KIND_CERTIFICATE) !=
         (state->policies != NULL && state->policies->certificate != NULL)) {
@@ -467,7 +415,7 @@ static enum kl_status open_blob(struct kl_call *call, struct restore *state,
             call, KL_BLOB_MALFORMED, "blob",
             "the certificate policy in the backup is missing or belongs to another kind of object");
     }
-    st = kl_object_name_check(head->name, &limit);
+    st = kl_object_name_check(head->name, NULL);
     if (st != KL_OK || head->version_count == 0 || head->version_count > KL_VERSIONS_MAX) {
         return kl_call_field(call, KL_BLOB_MALFORMED, "blob",
                              "the backup has an invalid object name or number of versions");
@@ -478,7 +426,7 @@ static enum kl_status open_blob(struct kl_call *call, struct restore *state,
 static enum kl_status check_not_revoked(struct kl_call *call, const struct restore *state)
 {
     char id[KL_UUID_LEN + 1];
-    enum kl_status st = kl_blob_revocation(call, kl_blob_reader_head(state->reader), id);
+    enum kl_status st = kl_blob_revocation(call, state->head, id);
 
     return st == KL_OK && id[0] != '\0'
                ? kl_call_reason(
@@ -490,33 +438,30 @@ static enum kl_status check_not_revoked(struct kl_call *call, const struct resto
 }
 
 /* Checks that no object uses the restored name. The commit command checks this again. */
-static enum kl_status check_free(struct kl_call *call, const struct restore *state)
+static enum kl_status check_name_unused(struct kl_call *call, const struct restore *state)
 {
+    const struct kl_kind *kind = kl_kind_of(call);
+    const char *name = state->head->name;
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_object(
-        &call->read->view, NULL, kl_pb_view(state->vault->vault_id), kl_kind_of(call)->number,
-        kl_blob_reader_head(state->reader)->name, KL_WANT_ANY, &object);
+    const enum kl_status st =
+        kl_core_object(&call->read->view, call->arena, kl_pb_view(state->vault->vault_id),
+                       kind->number, name, KL_WANT_ANY, &object);
 
     if (st == KL_NOT_FOUND) {
-        const char *name = kl_blob_reader_head(state->reader)->name;
-
-        return kl_kind_of(call)->number == KL_KIND_CERTIFICATE
-                   ? kl_certificate_names(call, state->vault, name)
-                   : kl_certificate_waits(call, state->vault, name);
+        return kind->number == KL_KIND_CERTIFICATE ? kl_certificate_names(call, state->vault, name)
+                                                   : kl_certificate_waits(call, state->vault, name);
     }
-    if (st == KL_OK) {
-        st = object->deleted_ms != 0
-                 ? kl_call_reason(
-                       call, kl_deleted_reason(kl_kind_of(call)->number),
-                       kl_object_refuse(call, KL_DELETED, "blob",
-                                        "recover or purge the deleted %s of this name first",
-                                        kl_kind_of(call)->name))
-                 : kl_object_refuse(call, KL_ALREADY_EXISTS, "blob",
-                                    "the vault already holds a %s of this name",
-                                    kl_kind_of(call)->name);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    return st;
+    if (object->deleted_ms == 0) {
+        return kl_object_refuse(call, KL_ALREADY_EXISTS, "blob",
+                                "the vault already holds a %s of this name", kind->name);
+    }
+    return kl_call_reason(call, kl_deleted_reason(kind->number),
+                          kl_object_refuse(call, KL_DELETED, "blob",
+                                           "recover or purge the deleted %s of this name first",
+                                           kind->name));
 }
 
 /* Lets a restored certificate be renewed by a CA only if the caller may use that CA. The backup may
@@ -535,7 +480,8 @@ static enum kl_status admit_issuer(struct kl_call *call, struct restore *state)
     return st;
 }
 
-static enum kl_status begin(struct kl_call *call, struct restore *state, struct kl_plan *plan)
+static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
+                                    struct kl_plan *plan)
 {
     const Kluis__V1__SecretRestoreRequest *req = (const void *)call->request;
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
@@ -543,7 +489,6 @@ static enum kl_status begin(struct kl_call *call, struct restore *state, struct 
     enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &state->vault);
 
     if (st == KL_OK) {
-        state->facts = kl_facts_of(state->vault);
         st = open_blob(call, state, req);
     }
     if (st != KL_OK) {
@@ -560,7 +505,7 @@ static enum kl_status begin(struct kl_call *call, struct restore *state, struct 
     }
     st = kl_restore_fence(call, &state->fence);
     st = st == KL_OK ? check_not_revoked(call, state) : st;
-    st = st == KL_OK ? check_free(call, state) : st;
+    st = st == KL_OK ? check_name_unused(call, state) : st;
     st = st == KL_OK ? admit_issuer(call, state) : st;
     if (st == KL_OK) {
         st = kl_call_level(call, &state->level);
@@ -586,14 +531,13 @@ static enum kl_status begin(struct kl_call *call, struct restore *state, struct 
 
 enum kl_status kl_plan_object_restore(struct kl_call *call, struct kl_plan *plan)
 {
-    struct restore *state = kl_calloc(1, sizeof *state);
+    struct restore *state = kl_arena_alloc(call->arena, sizeof *state);
 
     assert(call->state == NULL);
-    if (state == NULL) {
+    if (state == NULL || kl_arena_defer(call->arena, restore_release, state) != KL_OK) {
         return KL_NO_MEMORY;
     }
     state->wrapped_key = KL_BUF(KL_RECORD_MAX);
     call->state = state;
-    call->state_free = restore_free;
-    return begin(call, state, plan);
+    return begin_restore(call, state, plan);
 }

@@ -65,20 +65,20 @@ enum kl_reason kl_deleted_reason(uint32_t kind)
 enum kl_status kl_object_refuse(struct kl_call *call, enum kl_status status, const char *field,
                                 const char *format, ...)
 {
-    char limit[sizeof call->explanation];
+    char explanation[sizeof call->explanation];
     va_list args;
 
     va_start(args, format);
-    (void)vsnprintf(limit, sizeof limit, format, args);
+    (void)vsnprintf(explanation, sizeof explanation, format, args);
     va_end(args);
-    return kl_call_field(call, status, field, limit);
+    return kl_call_field(call, status, field, explanation);
 }
 
 enum kl_status kl_object_read(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                               const char *name, enum kl_want want, Kluis__Store__ObjectRecord **out)
 {
     const struct kl_kind *kind = kl_kind_of(call);
-    enum kl_status st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+    enum kl_status st = kl_core_object(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
                                        kind->number, name, want, out);
 
     return st == KL_NOT_FOUND
@@ -91,7 +91,7 @@ enum kl_status kl_object_version(struct kl_call *call, const Kluis__Store__Objec
                                  const uint8_t *id, Kluis__Store__VersionRecord **out)
 {
     enum kl_status st = kl_core_version(
-        &call->read->view, NULL, kl_pb_view(object->object_id),
+        &call->read->view, call->arena, kl_pb_view(object->object_id),
         id != NULL ? kl_bytes_of(id, KL_ID_LEN) : kl_pb_view(object->current_version), out);
 
     return st != KL_NOT_FOUND ? st
@@ -100,6 +100,61 @@ enum kl_status kl_object_version(struct kl_call *call, const Kluis__Store__Objec
                : kl_call_reason(call, KL_REASON_VERSION_NOT_FOUND,
                                 kl_object_refuse(call, st, "version", "no such version of this %s",
                                                  kl_kind_of(call)->name));
+}
+
+enum kl_status kl_object_exists(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                const char *name, enum kl_want want)
+{
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
+    Kluis__Store__ObjectRecord *object = NULL;
+    const enum kl_status st =
+        kl_core_object(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
+                       kl_kind_of(call)->number, name, want, &object);
+
+    kl_arena_rewind(call->arena, mark);
+    return st;
+}
+
+enum kl_status kl_requested_object(struct kl_call *call, enum kl_want want,
+                                   struct kl_object_records *out)
+{
+    const Kluis__V1__SecretDeleteRequest *req = (const void *)call->request;
+    enum kl_status st;
+
+    *out = (struct kl_object_records){NULL, NULL, NULL};
+    st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &out->vault);
+    return st == KL_OK ? kl_object_read(call, out->vault, req->name, want, &out->object) : st;
+}
+
+enum kl_status kl_requested_object_in(struct kl_call *call, const struct kl_view *view,
+                                      enum kl_want want, struct kl_object_records *out)
+{
+    const Kluis__V1__SecretDeleteRequest *req = (const void *)call->request;
+    enum kl_status st;
+
+    *out = (struct kl_object_records){NULL, NULL, NULL};
+    st = kl_core_vault(view, call->arena, req->vault, KL_WANT_LIVE, &out->vault);
+    if (st != KL_OK) {
+        return st;
+    }
+    return kl_core_object(view, call->arena, kl_pb_view(out->vault->vault_id),
+                          kl_kind_of(call)->number, req->name, want, &out->object);
+}
+
+enum kl_status kl_requested_version(struct kl_call *call, const char *version,
+                                    struct kl_object_records *out)
+{
+    const Kluis__V1__SecretDeleteRequest *req = (const void *)call->request;
+    uint8_t id[KL_ID_LEN];
+    bool given = false;
+    enum kl_status st = kl_field_object(call, req->vault, req->name);
+
+    st = st == KL_OK ? kl_field_version(call, version, id, &given) : st;
+    st = st == KL_OK ? kl_requested_object(call, KL_WANT_LIVE, out) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    return kl_object_version(call, out->object, given ? id : NULL, &out->version);
 }
 
 static struct kl_identity identity_of(const struct kl_call *call,
@@ -157,25 +212,24 @@ enum kl_status kl_object_open_private(struct kl_call *call, const Kluis__Store__
  * "Customized". Azure's "+ProtectedSubscription" suffix is never added, because subscriptions
  * cannot be cancelled here.
  */
-static const char *recovery_level(const struct kl_vault_facts *facts)
+static const char *recovery_level(const Kluis__Store__VaultRecord *vault)
 {
-    if (facts->retention_days < KL_RETENTION_DAYS_MAX) {
-        return facts->purge_protection ? "CustomizedRecoverable"
+    if (vault->retention_days < KL_RETENTION_DAYS_MAX) {
+        return vault->purge_protection ? "CustomizedRecoverable"
                                        : "CustomizedRecoverable+Purgeable";
     }
-    return facts->purge_protection ? "Recoverable" : "Recoverable+Purgeable";
+    return vault->purge_protection ? "Recoverable" : "Recoverable+Purgeable";
 }
 
-enum kl_status kl_attributes_message(const struct kl_vault_facts *facts,
-                                     const Kluis__Store__VersionMeta *meta,
-                                     Kluis__V1__Attributes **out)
+Kluis__V1__Attributes *kl_attributes_message(struct kl_arena *arena,
+                                             const Kluis__Store__VaultRecord *vault,
+                                             const Kluis__Store__VersionMeta *meta)
 {
-    Kluis__V1__Attributes *a = kl_pb_new(&kluis__v1__attributes__descriptor);
+    Kluis__V1__Attributes *a = kl_arena_message(arena, &kluis__v1__attributes__descriptor);
 
     if (a == NULL) {
-        return KL_NO_MEMORY;
+        return NULL;
     }
-    *out = a;
     if (meta != NULL && meta->attributes != NULL) {
         a->enabled = meta->attributes->enabled;
         a->not_before_s = meta->attributes->not_before_s;
@@ -183,11 +237,11 @@ enum kl_status kl_attributes_message(const struct kl_vault_facts *facts,
         a->created_ms = meta->attributes->created_ms;
         a->updated_ms = meta->attributes->updated_ms;
     }
-    if (facts->retention_days == 0) {
-        return KL_OK;
+    if (vault->retention_days != 0) {
+        a->recoverable_days = vault->retention_days;
+        a->recovery_level = kl_arena_text(arena, recovery_level(vault));
     }
-    a->recoverable_days = facts->retention_days;
-    return kl_pb_string(&a->recovery_level, recovery_level(facts));
+    return a;
 }
 
 const char *kl_object_name(const Kluis__Store__ObjectRecord *object, const char *asked)
@@ -195,59 +249,56 @@ const char *kl_object_name(const Kluis__Store__ObjectRecord *object, const char 
     return object != NULL && object->name[0] != 0 ? object->name : asked;
 }
 
-enum kl_status kl_object_message(const struct kl_call *call, const struct kl_vault_facts *facts,
+enum kl_status kl_object_message(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                  const char *name, const Kluis__Store__VersionMeta *meta,
                                  const Kluis__Store__ObjectRecord *object, ProtobufCMessage **out)
 {
     const struct kl_kind *kind = kl_kind_of(call);
-    ProtobufCMessage *message = kl_pb_new(kind->message);
-    enum kl_status st = KL_NO_MEMORY;
+    enum kl_status st;
 
-    if (message != NULL) {
-        st = kind->fill(facts, kl_object_name(object, name), meta, object, message);
-    }
-    if (st != KL_OK) {
-        kl_pb_wipe_free(message, &kl_pb_allocator);
-        return st;
-    }
-    *out = message;
-    return KL_OK;
-}
-
-/* ---- vault settings that appear in responses ---- */
-
-struct kl_vault_facts kl_facts_of(const Kluis__Store__VaultRecord *vault)
-{
-    struct kl_vault_facts facts = {.retention_days = vault->retention_days,
-                                   .purge_protection = vault->purge_protection};
-
-    (void)snprintf(facts.name, sizeof facts.name, "%s", vault->name);
-    return facts;
-}
-
-enum kl_status kl_note_facts(struct kl_call *call, const char *name)
-{
-    Kluis__Store__VaultRecord *vault = NULL;
-    struct kl_vault_facts facts = {.retention_days = 0};
-    enum kl_status st = kl_core_vault(&call->read->view, NULL, name, KL_WANT_ANY, &vault);
-
-    if (st == KL_OK) {
-        facts = kl_facts_of(vault);
-    } else if (st == KL_VAULT_NOT_FOUND) {
-        /* The call continues: the state machine will refuse it, or will answer a retry from its
-         * stored result. */
-        (void)snprintf(facts.name, sizeof facts.name, "%s", name);
-    } else {
-        return st;
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    if (call->state == NULL) {
-        call->state = kl_malloc(sizeof facts);
-        call->state_free = kl_free;
-    }
-    if (call->state == NULL) {
+    *out = kl_arena_message(call->arena, kind->message);
+    if (*out == NULL) {
         return KL_NO_MEMORY;
     }
-    memcpy(call->state, &facts, sizeof facts);
-    return KL_OK;
+    st = kind->fill(call->arena, vault, kl_object_name(object, name), meta, object, *out);
+    return call->arena->no_memory ? KL_NO_MEMORY : st;
+}
+
+enum kl_status kl_object_respond(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                 const char *name, const Kluis__Store__VersionMeta *meta,
+                                 const Kluis__Store__ObjectRecord *object)
+{
+    ProtobufCMessage *message = NULL;
+    const enum kl_status st = kl_object_message(call, vault, name, meta, object, &message);
+
+    return st == KL_OK ? kl_respond(call, kl_kind_of(call)->name, message) : st;
+}
+
+enum kl_status kl_object_keep_vault(struct kl_call *call)
+{
+    const Kluis__V1__SecretDeleteRequest *req = (const void *)call->request;
+    struct kl_object_call *state =
+        call->state != NULL ? call->state : kl_arena_alloc(call->arena, sizeof *state);
+    Kluis__Store__VaultRecord *vault = call->vault;
+    enum kl_status st = KL_OK;
+
+    if (state == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (vault == NULL) {
+        st = kl_core_vault(&call->read->view, call->arena, req->vault, KL_WANT_ANY, &vault);
+    }
+    if (st == KL_VAULT_NOT_FOUND) {
+        /* The call continues: the state machine will refuse it, or will answer a retry from its
+         * stored result. */
+        vault = kl_arena_message(call->arena, &kluis__store__vault_record__descriptor);
+        if (vault == NULL) {
+            return KL_NO_MEMORY;
+        }
+        vault->name = req->vault;
+        st = KL_OK;
+    }
+    state->vault = vault;
+    call->state = state;
+    return st;
 }

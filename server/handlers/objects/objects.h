@@ -20,13 +20,6 @@
     (KL_SEALED_MAX -                                                                               \
      KL_CIPHERTEXT_OVERHEAD) /* The maximum size of a version's plaintext, in bytes. */
 
-/* The vault settings that appear in a response about one of its objects. */
-struct kl_vault_facts {
-    char name[KL_VAULT_NAME_MAX + 1]; /* The vault name, spelled as it was at creation. */
-    uint32_t retention_days;          /* 0 if the retention is unknown. */
-    bool purge_protection;
-};
-
 struct kl_kind {
     uint32_t number;     /* The KL_KIND_* value used in store keys, commands, records and blobs. */
     const char *service; /* The prefix of the kind's method paths, such as "/kluis.v1.Secrets/". */
@@ -34,14 +27,14 @@ struct kl_kind {
     const char *name;
     const ProtobufCMessageDescriptor *message;
     /* Fills a new API message with everything except the decrypted payload. meta and object may be
-     * NULL. After a failure, the caller frees the partly filled message. */
-    enum kl_status (*fill)(const struct kl_vault_facts *facts, const char *name,
-                           const Kluis__Store__VersionMeta *meta,
+     * NULL. */
+    enum kl_status (*fill)(struct kl_arena *arena, const Kluis__Store__VaultRecord *vault,
+                           const char *name, const Kluis__Store__VersionMeta *meta,
                            const Kluis__Store__ObjectRecord *object, ProtobufCMessage *message);
     /* Adds the decrypted payload to a Get response, and may take ownership of the buffer. NULL if
      * the kind returns no payload; Get then also returns disabled versions. */
-    enum kl_status (*fill_payload)(const Kluis__Store__VersionMeta *meta, struct kl_buf *payload,
-                                   ProtobufCMessage *message);
+    enum kl_status (*fill_payload)(struct kl_arena *arena, const Kluis__Store__VersionMeta *meta,
+                                   struct kl_buf *payload, ProtobufCMessage *message);
     /* Validates the kind-specific parts of an update and may set kind-specific fields of *op. May
      * be NULL. */
     enum kl_status (*check_update)(struct kl_call *call, const Kluis__V1__SecretUpdateRequest *req,
@@ -73,7 +66,7 @@ enum kl_status kl_object_disabled(struct kl_call *call, const Kluis__Store__Obje
 /* Returns the reason code for KL_DELETED when a deleted object of this kind holds a name. */
 enum kl_reason kl_deleted_reason(uint32_t kind);
 
-/* ---- helpers for handlers ---- */
+/* ---- helpers for handlers; the records and messages are in the call's arena ---- */
 
 /* Records an error like kl_call_field(), with a printf-style explanation. */
 KL_MUST_USE enum kl_status kl_object_refuse(struct kl_call *call, enum kl_status status,
@@ -89,6 +82,28 @@ KL_MUST_USE enum kl_status kl_object_read(struct kl_call *call,
 KL_MUST_USE enum kl_status kl_object_version(struct kl_call *call,
                                              const Kluis__Store__ObjectRecord *object,
                                              const uint8_t *id, Kluis__Store__VersionRecord **out);
+/* Returns KL_OK or KL_NOT_FOUND for an object of the call's kind. The arena does not grow. */
+KL_MUST_USE enum kl_status kl_object_exists(struct kl_call *call,
+                                            const Kluis__Store__VaultRecord *vault,
+                                            const char *name, enum kl_want want);
+
+/* The records that a request names. A member is NULL if its record was not read. */
+struct kl_object_records {
+    Kluis__Store__VaultRecord *vault;
+    Kluis__Store__ObjectRecord *object;
+    Kluis__Store__VersionRecord *version;
+};
+/* Reads the live vault and the object that the request names, and explains a missing one. */
+KL_MUST_USE enum kl_status kl_requested_object(struct kl_call *call, enum kl_want want,
+                                               struct kl_object_records *out);
+/* Reads the same records from `view`, but leaves the call's error unchanged. */
+KL_MUST_USE enum kl_status kl_requested_object_in(struct kl_call *call, const struct kl_view *view,
+                                                  enum kl_want want, struct kl_object_records *out);
+/* Validates the request's name and `version`, and reads all three records. "" selects the current
+ * version. */
+KL_MUST_USE enum kl_status kl_requested_version(struct kl_call *call, const char *version,
+                                                struct kl_object_records *out);
+
 /* Decrypts the payload of a version and appends it to *plain. version->meta must not be NULL. */
 KL_MUST_USE enum kl_status kl_object_open(struct kl_call *call,
                                           const Kluis__Store__VaultRecord *vault,
@@ -104,30 +119,36 @@ KL_MUST_USE enum kl_status kl_object_open_private(struct kl_call *call,
                                                   uint8_t **plain, size_t *n);
 /* Converts an object to its kind's API message, without the payload. `name` is used if the object
  * has no stored name. meta and object may be NULL. */
-KL_MUST_USE enum kl_status kl_object_message(const struct kl_call *call,
-                                             const struct kl_vault_facts *facts, const char *name,
-                                             const Kluis__Store__VersionMeta *meta,
-                                             const Kluis__Store__ObjectRecord *object,
-                                             ProtobufCMessage **out);
+KL_MUST_USE enum kl_status
+kl_object_message(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                  const char *name, const Kluis__Store__VersionMeta *meta,
+                  const Kluis__Store__ObjectRecord *object, ProtobufCMessage **out);
+/* Puts the result of kl_object_message() into the response. */
+KL_MUST_USE enum kl_status
+kl_object_respond(struct kl_call *call, const Kluis__Store__VaultRecord *vault, const char *name,
+                  const Kluis__Store__VersionMeta *meta, const Kluis__Store__ObjectRecord *object);
 
 /* Returns the object's name as spelled at creation, or `asked` if that spelling is unknown. The
  * result is borrowed. */
 const char *kl_object_name(const Kluis__Store__ObjectRecord *object, const char *asked);
 
 /* Builds the Attributes message from a version's dates and state and the vault's retention
- * settings. meta may be NULL. The caller frees *out, even after a failure. */
-KL_MUST_USE enum kl_status kl_attributes_message(const struct kl_vault_facts *facts,
-                                                 const Kluis__Store__VersionMeta *meta,
-                                                 Kluis__V1__Attributes **out);
+ * settings. meta may be NULL. Returns NULL if memory runs out. */
+Kluis__V1__Attributes *kl_attributes_message(struct kl_arena *arena,
+                                             const Kluis__Store__VaultRecord *vault,
+                                             const Kluis__Store__VersionMeta *meta);
 
-struct kl_vault_facts kl_facts_of(const Kluis__Store__VaultRecord *vault);
-/* Reads the vault's settings and saves them in call->state as a struct kl_vault_facts, for building
- * the reply later. */
-KL_MUST_USE enum kl_status kl_note_facts(struct kl_call *call, const char *vault);
+/* The start of call->state in a call that changes an object. */
+struct kl_object_call {
+    const Kluis__Store__VaultRecord *vault; /* Has only a name if the vault does not exist. */
+};
+/* Reads the request's vault into call->state, for a response that is built after the read. */
+KL_MUST_USE enum kl_status kl_object_keep_vault(struct kl_call *call);
 
 /* A new version, as prepared by a kind's kl_make_fn. */
 struct kl_version_new {
     Kluis__Store__VersionMeta meta; /* A random version id is generated if meta has none. */
+    struct kl_tag_list tags;        /* The storage for kl_version_set_tags(). */
     /* The plaintext, up to KL_PAYLOAD_MAX bytes; kl_object_make() encrypts it. */
     struct kl_bytes payload;
     /* The remaining members are copied into the ObjectSet command; leave unused ones empty or
@@ -140,6 +161,8 @@ struct kl_version_new {
     Kluis__Log__Guard__Item *signer_crls;
     bool supersedes_item;
 };
+/* Gives a new version the tags of a request, which must have passed kl_field_tags(). */
+void kl_version_set_tags(struct kl_version_new *version, size_t n, Kluis__V1__Tag *const *tags);
 /* Prepares a new version after the common checks have passed. `object` is the existing object, or
  * NULL. The data that *out points to must stay valid until kl_object_make() returns. The function
  * is called again if the object changes before the command is applied. */
@@ -150,12 +173,12 @@ typedef enum kl_status (*kl_make_fn)(struct kl_call *call, void *arg,
 /*
  * Plans a new version of the object named in the request, and creates the object if it does not
  * exist. The caller must have validated the request. If the caller uses call->state, that state
- * must begin with a struct kl_vault_facts.
+ * must begin with a struct kl_object_call.
  */
 KL_MUST_USE enum kl_status kl_object_make(struct kl_call *call, kl_make_fn make, void *arg,
                                           struct kl_plan *plan);
-/* The `then` callback for a proposal whose response is the object. kl_note_facts() must have been
- * called first. */
+/* The `then` callback for a proposal whose response is the object. kl_object_keep_vault() must have
+ * been called first. */
 enum kl_status kl_object_answer(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                 struct kl_plan *plan);
 
@@ -169,12 +192,10 @@ KL_MUST_USE enum kl_status kl_field_page_token(struct kl_call *call, struct kl_b
 /* Fills the response with a page of the object's versions, newest first. Returns KL_UNIMPLEMENTED
  * if their order was not recorded. */
 KL_MUST_USE enum kl_status kl_list_newest(struct kl_call *call,
-                                          const Kluis__V1__SecretListVersionsRequest *req,
-                                          const struct kl_vault_facts *facts,
-                                          const Kluis__Store__ObjectRecord *object, size_t size);
+                                          const struct kl_object_records *records, size_t size);
 
 /* The creation order of the versions in a backup blob. kl_version_order_new() reads all versions
- * and rewinds the reader. Free the result with kl_free(). */
+ * and rewinds the reader. */
 struct kl_version_order;
 KL_MUST_USE enum kl_status kl_version_order_new(struct kl_call *call, struct kl_blob_reader *reader,
                                                 struct kl_version_order **out);

@@ -112,23 +112,22 @@ static enum kl_status pass_deleted(struct kl_call *call, const Kluis__Store__Obj
 
 /* Converts the version at *p into *out and advances *p. If that version is deleted, *out is left
  * unchanged. */
-static enum kl_status list_one(struct kl_call *call, const struct kl_vault_facts *facts,
-                               const char *name, const Kluis__Store__ObjectRecord *object,
-                               struct place *p, ProtobufCMessage **out)
+static enum kl_status list_one(struct kl_call *call, const struct kl_object_records *records,
+                               const char *name, struct place *p, ProtobufCMessage **out)
 {
     Kluis__Store__VersionRecord *version = NULL;
-    enum kl_status st = kl_core_version(&call->read->view, NULL, kl_pb_view(object->object_id),
-                                        kl_bytes_of(p->next, KL_ID_LEN), &version);
+    struct kl_arena scratch; /* A page must not keep the ciphertexts of all its versions. */
+    enum kl_status st;
 
-    if (st != KL_OK) {
-        return st == KL_NOT_FOUND ? pass_deleted(call, object, p) : st;
-    }
-    st = place_move(p, version->previous);
+    kl_arena_init(&scratch);
+    st = kl_core_version(&call->read->view, &scratch, kl_pb_view(records->object->object_id),
+                         kl_bytes_of(p->next, KL_ID_LEN), &version);
+    st = st == KL_OK ? place_move(p, version->previous) : st;
     if (st == KL_OK) {
-        st = kl_object_message(call, facts, name, version->meta, object, out);
+        st = kl_object_message(call, records->vault, name, version->meta, records->object, out);
     }
-    kl_pb_wipe_free(&version->base, &kl_pb_allocator);
-    return st;
+    kl_arena_done(&scratch);
+    return st == KL_NOT_FOUND ? pass_deleted(call, records->object, p) : st;
 }
 
 static enum kl_status not_known(struct kl_call *call)
@@ -138,20 +137,19 @@ static enum kl_status not_known(struct kl_call *call)
                          "all versions and sort them by created_ms");
 }
 
-enum kl_status kl_list_newest(struct kl_call *call, const Kluis__V1__SecretListVersionsRequest *req,
-                              const struct kl_vault_facts *facts,
-                              const Kluis__Store__ObjectRecord *object, size_t size)
+enum kl_status kl_list_newest(struct kl_call *call, const struct kl_object_records *records,
+                              size_t size)
 {
+    const Kluis__V1__SecretListVersionsRequest *req = (const void *)call->request;
     Kluis__V1__SecretListVersionsResponse *r = kl_response(call);
-    ProtobufCMessage **objects;
+    ProtobufCMessage **objects = kl_arena_array(call->arena, size, sizeof *objects);
     struct place p;
-    enum kl_status st = place_begin(call, object, req->page_token, &p);
+    enum kl_status st = place_begin(call, records->object, req->page_token, &p);
 
     if (st != KL_OK) {
         return st;
     }
-    objects = r == NULL ? NULL : kl_calloc(size, sizeof *objects);
-    if (objects == NULL) {
+    if (r == NULL || objects == NULL) {
         return KL_NO_MEMORY;
     }
     r->newest_first = true;
@@ -159,10 +157,10 @@ enum kl_status kl_list_newest(struct kl_call *call, const Kluis__V1__SecretListV
     while (st == KL_OK && r->n_secrets < size && p.left != 0 && p.skips_left != 0) {
         st = memcmp(p.next, none, KL_ID_LEN) == 0
                  ? not_known(call)
-                 : list_one(call, facts, req->name, object, &p, &objects[r->n_secrets]);
+                 : list_one(call, records, req->name, &p, &objects[r->n_secrets]);
         r->n_secrets += objects[r->n_secrets] != NULL;
     }
-    return st == KL_OK ? place_token(call, object, &p, &r->next_page_token) : st;
+    return st == KL_OK ? place_token(call, records->object, &p, &r->next_page_token) : st;
 }
 
 /* ---- rebuilding the order for a restore ---- */
@@ -211,23 +209,27 @@ enum kl_status kl_version_order_new(struct kl_call *call, struct kl_blob_reader 
     struct kl_version_order *order = NULL;
     enum kl_status st = call->charge(call, size);
 
-    if (st == KL_OK) {
-        order = kl_calloc(1, size);
-        st = order == NULL ? KL_NO_MEMORY : KL_OK;
+    if (st != KL_OK) {
+        return st;
+    }
+    order = kl_arena_alloc(call->arena, size);
+    if (order == NULL) {
+        return KL_NO_MEMORY;
     }
     while (st == KL_OK && order->n < head->version_count) {
+        const struct kl_arena_mark mark = kl_arena_mark(call->arena);
         Kluis__Store__VersionMeta *meta = NULL;
 
         st = kl_blob_reader_next(reader, &meta, &plain);
+        st = st == KL_OK ? kl_arena_adopt(call->arena, meta) : st;
         if (st == KL_OK) {
             order->at[order->n++] = dated_of(head, meta);
-            kl_pb_wipe_free(&meta->base, &kl_pb_allocator);
         }
+        kl_arena_rewind(call->arena, mark);
     }
     kl_buf_wipe(&plain);
     kl_blob_reader_rewind(reader);
     if (st != KL_OK) {
-        kl_free(order);
         return st;
     }
     qsort(order->at, order->n, sizeof(struct dated), older_first);

@@ -8,47 +8,38 @@
 
 /* ---- struct kl_kind for secrets ---- */
 
-static enum kl_status fill(const struct kl_vault_facts *facts, const char *name,
-                           const Kluis__Store__VersionMeta *meta,
+static enum kl_status fill(struct kl_arena *arena, const Kluis__Store__VaultRecord *vault,
+                           const char *name, const Kluis__Store__VersionMeta *meta,
                            const Kluis__Store__ObjectRecord *object, ProtobufCMessage *message)
 {
     Kluis__V1__Secret *s = (void *)message;
-    enum kl_status st = kl_pb_string(&s->vault, facts->name);
 
-    if (st == KL_OK) {
-        st = kl_pb_string(&s->name, name);
-    }
-    if (st == KL_OK && meta != NULL) {
-        st = kl_pb_hex(&s->version, &meta->version_id);
-    }
-    if (st == KL_OK && meta != NULL) {
-        st = kl_pb_string(&s->content_type, meta->content_type);
-    }
-    if (st == KL_OK && meta != NULL) {
-        st = kl_pb_tags(meta->n_tags, meta->tags, &s->n_tags, &s->tags);
-    }
+    s->vault = kl_arena_text(arena, vault->name);
+    s->name = kl_arena_text(arena, name);
+    s->attributes = kl_attributes_message(arena, vault, meta);
     if (object != NULL) {
         s->deleted_ms = object->deleted_ms;
         s->scheduled_purge_ms = object->purge_ms;
         s->managed = object->managed;
     }
-    return st == KL_OK ? kl_attributes_message(facts, meta, &s->attributes) : st;
+    if (meta == NULL) {
+        return KL_OK;
+    }
+    s->content_type = kl_arena_text(arena, meta->content_type);
+    s->tags = kl_tag_messages(arena, meta->n_tags, meta->tags, &s->n_tags);
+    return kl_id_text(arena, meta->version_id, &s->version);
 }
 
 /* Puts the plaintext value into the response, where it stays until the reply has been sent. */
-static enum kl_status fill_value(const Kluis__Store__VersionMeta *meta, struct kl_buf *payload,
-                                 ProtobufCMessage *message)
+static enum kl_status fill_value(struct kl_arena *arena, const Kluis__Store__VersionMeta *meta,
+                                 struct kl_buf *payload, ProtobufCMessage *message)
 {
     Kluis__V1__Secret *s = (void *)message;
 
     if (meta->certificate.len != 0) {
-        return kl_certificate_value(meta, kl_buf_bytes(payload), &s->value);
+        return kl_certificate_value(arena, meta, kl_buf_bytes(payload), &s->value);
     }
-    if (payload->len != 0) {
-        /* The message takes ownership of the payload. */
-        s->value = (ProtobufCBinaryData){payload->len, payload->ptr};
-        *payload = KL_BUF(0);
-    }
+    s->value = kl_arena_take(arena, payload);
     return KL_OK;
 }
 
@@ -156,7 +147,7 @@ static enum kl_status hold_condition(struct kl_call *call, const Kluis__V1__Secr
     return KL_OK;
 }
 
-/* The kl_make_fn for secrets. `arg` is the VersionMeta built from the request. */
+/* The kl_make_fn for secrets. `arg` is the Attributes message built from the request. */
 static enum kl_status make_version(struct kl_call *call, void *arg,
                                    const Kluis__Store__VaultRecord *vault,
                                    const Kluis__Store__ObjectRecord *object,
@@ -165,7 +156,9 @@ static enum kl_status make_version(struct kl_call *call, void *arg,
     const Kluis__V1__SecretSetRequest *req = (const void *)call->request;
 
     (void)vault;
-    out->meta = *(const Kluis__Store__VersionMeta *)arg;
+    out->meta.attributes = arg;
+    out->meta.content_type = req->content_type;
+    kl_version_set_tags(out, req->n_tags, req->tags);
     out->payload = kl_pb_view(req->value);
     return hold_condition(call, req, object, &out->expected_version);
 }
@@ -173,22 +166,15 @@ static enum kl_status make_version(struct kl_call *call, void *arg,
 enum kl_status kl_plan_secret_set(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretSetRequest *req = (const void *)call->request;
-    Kluis__Store__VersionMeta meta = KLUIS__STORE__VERSION_META__INIT;
     Kluis__Store__Attributes attributes = KLUIS__STORE__ATTRIBUTES__INIT;
-    struct kl_tag_list tags;
     enum kl_status st = check_set(call, req);
 
     st = st == KL_OK ? check_condition(call, req) : st;
     if (st != KL_OK) {
         return st;
     }
-    kl_tag_list_fill(&tags, req->n_tags, req->tags);
     attributes.enabled = !req->disabled;
     attributes.not_before_s = req->not_before_s;
     attributes.expires_s = req->expires_s;
-    meta.attributes = &attributes;
-    meta.content_type = req->content_type;
-    meta.n_tags = req->n_tags;
-    meta.tags = tags.ptrs;
-    return kl_object_make(call, make_version, &meta, plan);
+    return kl_object_make(call, make_version, &attributes, plan);
 }

@@ -44,21 +44,16 @@ static bool deploys_key(const struct kl_call *call)
 
 /* Builds the response for a deployed key. It omits the public key, because the caller may lack the
  * permission to get the key. */
-static enum kl_status answer_deployed_key(struct kl_call *call, Kluis__Store__VersionMeta meta,
+static enum kl_status answer_deployed_key(struct kl_call *call, Kluis__Store__VersionMeta *meta,
                                           const Kluis__Store__ObjectRecord *object)
 {
-    ProtobufCMessage *message = NULL;
-    Kluis__Store__KeyPart part;
-    enum kl_status st;
+    const struct kl_object_call *state = call->state;
 
-    if (meta.key == NULL) {
+    if (meta == NULL || meta->key == NULL) {
         return KL_CORRUPT;
     }
-    part = *meta.key;
-    part.n = part.e = part.x = part.y = (ProtobufCBinaryData){0, NULL};
-    meta.key = &part;
-    st = kl_object_message(call, call->state, named(call)->name, &meta, object, &message);
-    return st == KL_OK ? kl_respond(call, "key", message) : st;
+    meta->key->n = meta->key->e = meta->key->x = meta->key->y = (ProtobufCBinaryData){0, NULL};
+    return kl_object_respond(call, state->vault, named(call)->name, meta, object);
 }
 
 /* Answers a deployment of an existing key without changing the key. The tags are omitted, because
@@ -71,14 +66,11 @@ static enum kl_status keep_deployed_key(struct kl_call *call,
     enum kl_status st = kl_object_version(call, object, NULL, &current);
 
     plan->step = KL_STEP_REPLY;
-    if (st == KL_OK) {
-        Kluis__Store__VersionMeta meta = *current->meta;
-
-        meta.n_tags = 0;
-        st = answer_deployed_key(call, meta, object);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)current, &kl_pb_allocator);
-    return st;
+    current->meta->n_tags = 0;
+    return answer_deployed_key(call, current->meta, object);
 }
 
 /* Gives the new version the rotation policy of the request, if it has one. */
@@ -105,27 +97,26 @@ static enum kl_status read_deployed_policy(struct kl_call *call, struct kl_lifet
 enum kl_status kl_object_answer(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                 struct kl_plan *plan)
 {
+    const struct kl_object_call *state = call->state;
     Kluis__Log__CommandResult *result = NULL;
-    ProtobufCMessage *message = NULL;
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK && kl_kind_of(call)->made != NULL) {
         st = kl_kind_of(call)->made(call, result);
     }
-    /* The lifetime-action runner ignores the contents of the response. */
-    if (st == KL_OK && call->route->plan == kl_plan_internal_act) {
-        st = kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
-    } else if (st == KL_OK && deploys_key(call)) {
-        st = result->version == NULL ? KL_CORRUPT
-                                     : answer_deployed_key(call, *result->version, result->object);
-    } else if (st == KL_OK) {
-        st = kl_object_message(call, call->state, named(call)->name, result->version,
-                               result->object, &message);
-        st = st == KL_OK ? kl_respond(call, kl_kind_of(call)->name, message) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    return st;
+    /* The lifetime-action runner ignores the contents of the response. */
+    if (call->route->plan == kl_plan_internal_act) {
+        return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
+    }
+    if (deploys_key(call)) {
+        return answer_deployed_key(call, result->version, result->object);
+    }
+    return kl_object_respond(call, state->vault, named(call)->name, result->version,
+                             result->object);
 }
 
 /* Works like kl_object_answer(), and explains a refusal to change a certificate's key or secret. */
@@ -145,6 +136,13 @@ static enum kl_status purge_done(struct kl_call *call, enum kl_status status,
 
 /* ---- a new version ---- */
 
+void kl_version_set_tags(struct kl_version_new *version, size_t n, Kluis__V1__Tag *const *tags)
+{
+    kl_tag_list_fill(&version->tags, n, tags);
+    version->meta.tags = version->tags.ptrs;
+    version->meta.n_tags = n;
+}
+
 /* Returns KL_TOO_LARGE, which clients do not retry, if the object has reached the version limit. */
 static enum kl_status check_versions(struct kl_call *call, const Kluis__Store__ObjectRecord *object)
 {
@@ -162,26 +160,18 @@ static enum kl_status check_versions(struct kl_call *call, const Kluis__Store__O
  * the version limit and for temporary limits. Reads the leader's state and returns KL_TOO_LARGE if
  * the version limit was the cause.
  */
-static enum kl_status explain(struct kl_call *call)
+static enum kl_status explain_exhausted(struct kl_call *call)
 {
-    const Kluis__V1__SecretDeleteRequest *req = named(call);
     struct kl_read read;
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
+    struct kl_object_records found;
     enum kl_status st = kl_group_read_local(call->group, &read);
 
     if (st != KL_OK) {
         return KL_EXHAUSTED;
     }
-    st = kl_core_vault(&read.view, NULL, req->vault, KL_WANT_LIVE, &vault);
-    if (st == KL_OK) {
-        st = kl_core_object(&read.view, NULL, kl_pb_view(vault->vault_id), kl_kind_of(call)->number,
-                            req->name, KL_WANT_LIVE, &object);
-    }
+    st = kl_requested_object_in(call, &read.view, KL_WANT_LIVE, &found);
     kl_group_read_local_end(call->group, &read);
-    st = st == KL_OK ? check_versions(call, object) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
+    st = st == KL_OK ? check_versions(call, found.object) : st;
     return st == KL_TOO_LARGE ? st : KL_EXHAUSTED;
 }
 
@@ -210,7 +200,7 @@ static enum kl_status set_done(struct kl_call *call, enum kl_status status, stru
                     : "a key or secret that does not belong to a certificate has this name; choose "
                       "another name"));
     }
-    return status == KL_OK && st == KL_EXHAUSTED ? explain(call) : st;
+    return status == KL_OK && st == KL_EXHAUSTED ? explain_exhausted(call) : st;
 }
 
 /* The ids, object key and ciphertext of a new version. */
@@ -322,7 +312,7 @@ static enum kl_status plan_set(struct kl_call *call, kl_make_fn make, void *arg,
     if (st != KL_OK) {
         return st;
     }
-    st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id),
+    st = kl_core_object(&call->read->view, call->arena, kl_pb_view(vault->vault_id),
                         kl_kind_of(call)->number, req->name, KL_WANT_ANY, &object);
     if (st == KL_OK || st == KL_NOT_FOUND) {
         st = check_object(call, object);
@@ -337,8 +327,6 @@ static enum kl_status plan_set(struct kl_call *call, kl_make_fn make, void *arg,
     }
     kl_buf_wipe(&keys.wrapped);
     kl_buf_wipe(&keys.sealed);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     return st;
 }
 
@@ -346,7 +334,7 @@ enum kl_status kl_object_make(struct kl_call *call, kl_make_fn make, void *arg,
                               struct kl_plan *plan)
 {
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
-    enum kl_status st = kl_note_facts(call, named(call)->vault);
+    enum kl_status st = kl_object_keep_vault(call);
 
     if (st == KL_OK) {
         st = kl_result_stored(call, &stored);
@@ -394,7 +382,7 @@ enum kl_status kl_plan_object_update(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = check_update(call, req, version, &given);
 
     if (st == KL_OK) {
-        st = kl_note_facts(call, req->vault);
+        st = kl_object_keep_vault(call);
     }
     if (st == KL_OK && kl_kind_of(call)->check_update != NULL) {
         st = kl_kind_of(call)->check_update(call, req, &op);
@@ -433,7 +421,7 @@ enum kl_status kl_plan_object_delete(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     if (st == KL_OK) {
-        st = kl_note_facts(call, req->vault);
+        st = kl_object_keep_vault(call);
     }
     if (st != KL_OK) {
         return st;
@@ -454,7 +442,7 @@ enum kl_status kl_plan_object_recover(struct kl_call *call, struct kl_plan *plan
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     if (st == KL_OK) {
-        st = kl_note_facts(call, req->vault);
+        st = kl_object_keep_vault(call);
     }
     if (st != KL_OK) {
         return st;
@@ -465,35 +453,6 @@ enum kl_status kl_plan_object_recover(struct kl_call *call, struct kl_plan *plan
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_RECOVER;
     command.object_recover = &op;
     return kl_plan_propose(call, &command, false, object_done, plan);
-}
-
-/* Finds the deleted object and counts its approvals. Apply reports an object that is missing. */
-static enum kl_status purge_approved(struct kl_call *call, uint32_t kind,
-                                     const Kluis__V1__SecretDeleteRequest *req,
-                                     uint64_t *deleted_ms, bool *may, struct kl_plan *plan)
-{
-    Kluis__Store__VaultRecord *vault = NULL;
-    Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
-
-    if (st == KL_OK) {
-        st = kl_core_object(&call->read->view, NULL, kl_pb_view(vault->vault_id), kind, req->name,
-                            KL_WANT_DELETED, &object);
-    }
-    if (st == KL_OK) {
-        const struct kl_purge_of of = {.vault = vault,
-                                       .kind = kind,
-                                       .name = req->name,
-                                       .id = kl_pb_view(object->object_id),
-                                       .deleted_ms = object->deleted_ms};
-
-        st = kl_purge_prepare(call, &of, deleted_ms, may, plan);
-    } else if (st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND) {
-        st = kl_purge_prepare(call, NULL, deleted_ms, may, plan);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
 }
 
 enum kl_status kl_object_propose_purge(struct kl_call *call, uint64_t deleted_ms, kl_then_fn then,
@@ -514,11 +473,26 @@ enum kl_status kl_object_propose_purge(struct kl_call *call, uint64_t deleted_ms
 enum kl_status kl_plan_object_purge(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SecretDeleteRequest *req = named(call);
+    struct kl_object_records found;
     uint64_t deleted_ms = 0;
     bool may = true;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
-    st = st == KL_OK ? purge_approved(call, kl_kind_of(call)->number, req, &deleted_ms, &may, plan)
-                     : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_requested_object_in(call, &call->read->view, KL_WANT_DELETED, &found);
+    if (st == KL_OK) {
+        const struct kl_purge_of of = {.vault = found.vault,
+                                       .kind = kl_kind_of(call)->number,
+                                       .name = req->name,
+                                       .id = kl_pb_view(found.object->object_id),
+                                       .deleted_ms = found.object->deleted_ms};
+
+        st = kl_purge_prepare(call, &of, &deleted_ms, &may, plan);
+    } else if (st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND) {
+        /* The state machine reports that the object is missing. */
+        st = kl_purge_prepare(call, NULL, &deleted_ms, &may, plan);
+    }
     return st == KL_OK && may ? kl_object_propose_purge(call, deleted_ms, purge_done, plan) : st;
 }
