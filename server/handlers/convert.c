@@ -114,6 +114,21 @@ enum kl_status kl_respond(struct kl_call *call, const char *field, void *message
     return KL_OK;
 }
 
+enum kl_status kl_answer_ok(struct kl_call *call, struct kl_plan *plan)
+{
+    plan->step = KL_STEP_REPLY;
+    return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
+}
+
+enum kl_status kl_answer_relayed(struct kl_call *call, enum kl_status status,
+                                 struct kl_bytes packed, struct kl_plan *plan)
+{
+    plan->step = KL_STEP_REPLY;
+    return status == KL_OK
+               ? kl_arena_unpack(call->arena, call->route->response, packed, &call->response)
+               : status;
+}
+
 enum kl_status kl_pb_tags(size_t n, Kluis__Store__Tag *const *from, size_t *n_out,
                           Kluis__V1__Tag ***out)
 {
@@ -141,9 +156,10 @@ enum kl_status kl_pb_tags(size_t n, Kluis__Store__Tag *const *from, size_t *n_ou
     return KL_OK;
 }
 
-static enum kl_status fill_schedule(const Kluis__Store__VaultRecord *r, Kluis__V1__Vault *v)
+static enum kl_status fill_schedule(struct kl_arena *arena, const Kluis__Store__VaultRecord *r,
+                                    Kluis__V1__Vault *v)
 {
-    v->backup = kl_pb_new(&kluis__v1__backup_schedule__descriptor);
+    v->backup = kl_arena_message(arena, &kluis__v1__backup_schedule__descriptor);
     if (v->backup == NULL) {
         return KL_NO_MEMORY;
     }
@@ -152,43 +168,38 @@ static enum kl_status fill_schedule(const Kluis__Store__VaultRecord *r, Kluis__V
     v->backup->keep = r->backup->keep;
     v->backup->next_ms = r->backup_due_ms;
     v->backup->failed_ms = r->backup_failed_ms;
-    return kl_pb_string(&v->backup->failure, r->backup_failure);
+    v->backup->failure = kl_arena_text(arena, r->backup_failure);
+    return KL_OK;
 }
 
-static enum kl_status fill_author(const Kluis__Store__Author *author, char **name, char **type)
+static void fill_author(struct kl_arena *arena, const Kluis__Store__Author *author, char **name,
+                        char **type)
 {
-    enum kl_status st;
-
-    if (author == NULL) {
-        return KL_OK;
+    if (author != NULL) {
+        *name = kl_arena_text(arena, author->name);
+        *type = kl_arena_text(arena, author->user ? "User" : "Application");
     }
-    st = kl_pb_string(name, author->name);
-    return st == KL_OK ? kl_pb_string(type, author->user ? "User" : "Application") : st;
 }
 
-static enum kl_status fill_vault(const Kluis__Store__VaultRecord *r, Kluis__V1__Vault *v)
+enum kl_status kl_vault_message(struct kl_arena *arena, const Kluis__Store__VaultRecord *r,
+                                Kluis__V1__Vault **out)
 {
-    enum kl_status st = kl_pb_string(&v->name, r->name);
+    Kluis__V1__Vault *v = kl_arena_message(arena, &kluis__v1__vault__descriptor);
+    enum kl_status st = v == NULL ? KL_NO_MEMORY : kl_id_text(arena, r->vault_id, &v->id);
 
-    if (st == KL_OK) {
-        st = kl_pb_hex(&v->id, &r->vault_id);
+    st = st == KL_OK ? kl_firewall_show(arena, r, v) : st;
+    st = st == KL_OK && r->backup != NULL ? fill_schedule(arena, r, v) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    if (st == KL_OK) {
-        st = kl_pb_string(&v->subscription, r->subscription);
-    }
-    if (st == KL_OK) {
-        st = kl_pb_string(&v->resource_group, r->resource_group);
-    }
-    if (st == KL_OK) {
-        st = kl_pb_string(&v->location, r->location);
-    }
-    if (st == KL_OK) {
-        st = kl_pb_tags(r->n_tags, r->tags, &v->n_tags, &v->tags);
-    }
-    st = st == KL_OK ? kl_pb_tags(r->n_written, r->written, &v->n_written, &v->written) : st;
-    st = st == KL_OK ? fill_author(r->created_by, &v->created_by, &v->created_by_type) : st;
-    st = st == KL_OK ? fill_author(r->updated_by, &v->updated_by, &v->updated_by_type) : st;
-    st = st == KL_OK ? kl_firewall_show(r, v) : st;
+    v->name = kl_arena_text(arena, r->name);
+    v->subscription = kl_arena_text(arena, r->subscription);
+    v->resource_group = kl_arena_text(arena, r->resource_group);
+    v->location = kl_arena_text(arena, r->location);
+    v->tags = kl_tag_messages(arena, r->n_tags, r->tags, &v->n_tags);
+    v->written = kl_tag_messages(arena, r->n_written, r->written, &v->n_written);
+    fill_author(arena, r->created_by, &v->created_by, &v->created_by_type);
+    fill_author(arena, r->updated_by, &v->updated_by, &v->updated_by_type);
     v->retention_days = r->retention_days;
     v->purge_protection = r->purge_protection;
     v->role_based = r->role_based;
@@ -200,18 +211,6 @@ static enum kl_status fill_vault(const Kluis__Store__VaultRecord *r, Kluis__V1__
     v->last_backup_ms = r->backup_ms;
     v->restore_left_out = r->restore_left_out;
     v->version_deletion = r->version_deletion;
-    return st == KL_OK && r->backup != NULL ? fill_schedule(r, v) : st;
-}
-
-enum kl_status kl_vault_message(const Kluis__Store__VaultRecord *record, Kluis__V1__Vault **out)
-{
-    Kluis__V1__Vault *v = kl_pb_new(&kluis__v1__vault__descriptor);
-    enum kl_status st = v == NULL ? KL_NO_MEMORY : fill_vault(record, v);
-
-    if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)v, &kl_pb_allocator);
-        return st;
-    }
     *out = v;
     return KL_OK;
 }

@@ -43,15 +43,19 @@ static enum kl_status place_done(struct kl_call *call, enum kl_status status,
     if (status != KL_OK) {
         return status;
     }
-    /* The result is passed on undecoded, even if it is a refusal; the calling node interprets
-     * it. */
-    return r == NULL ? KL_NO_MEMORY : kl_pb_copy(&r->result, packed);
+    if (r == NULL) {
+        return KL_NO_MEMORY;
+    }
+    /* The calling node interprets the result, even if it is a refusal. */
+    r->result = kl_arena_bytes(call->arena, packed);
+    return KL_OK;
 }
 
 /* Reads the vault after a withdrawal, without its key. The withdrawal has used up the creation's
  * request id, so a vault that is missing now can never appear. */
 static enum kl_status read_after_withdrawal(struct kl_call *call, Kluis__Store__VaultRecord **out)
 {
+    const Kluis__Store__VaultRecord *withdrawn = call->state;
     struct kl_read read;
     Kluis__Store__VaultRecord *vault = NULL;
     enum kl_status st = kl_group_read_local(call->group, &read);
@@ -59,11 +63,9 @@ static enum kl_status read_after_withdrawal(struct kl_call *call, Kluis__Store__
     if (st != KL_OK) {
         return st;
     }
-    st = kl_core_vault(&read.view, NULL, call->subject, KL_WANT_ANY, &vault);
+    st = kl_core_vault(&read.view, call->arena, call->subject, KL_WANT_ANY, &vault);
     kl_group_read_local_end(call->group, &read);
-    if (st == KL_OK &&
-        !kl_bytes_eq(kl_vault_claim_id(vault), kl_bytes_of(call->state, KL_ID_LEN))) {
-        kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
+    if (st == KL_OK && !kl_bytes_eq(kl_vault_claim_id(vault), kl_pb_view(withdrawn->vault_id))) {
         return KL_VAULT_NOT_FOUND;
     }
     if (st == KL_OK) {
@@ -77,10 +79,8 @@ static enum kl_status read_after_withdrawal(struct kl_call *call, Kluis__Store__
 static enum kl_status withdraw_done(struct kl_call *call, enum kl_status status,
                                     struct kl_bytes packed, struct kl_plan *plan)
 {
-    Kluis__V1__PlaceVaultResponse *r = kl_response(call);
     Kluis__Log__CommandResult answer = KLUIS__LOG__COMMAND_RESULT__INIT;
-    Kluis__Store__VaultRecord *vault = NULL;
-    struct kl_buf out = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes result;
     enum kl_status st = kl_result_status(call, status, packed);
 
     plan->step = KL_STEP_REPLY;
@@ -91,40 +91,13 @@ static enum kl_status withdraw_done(struct kl_call *call, enum kl_status status,
         /* This group's time is behind, so it refused the command without storing the request id. */
         return KL_UNAVAILABLE;
     }
-    st = read_after_withdrawal(call, &vault);
+    st = read_after_withdrawal(call, &answer.vault);
     if (st != KL_OK && st != KL_VAULT_NOT_FOUND) {
         return st;
     }
     answer.status = st;
-    answer.vault = vault;
-    st = r == NULL ? KL_NO_MEMORY : kl_pb_pack(&answer.base, &out);
-    if (st == KL_OK) {
-        st = kl_pb_copy(&r->result, kl_buf_bytes(&out));
-    }
-    kl_buf_wipe(&out);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
-}
-
-static enum kl_status unpack_vault(struct kl_call *call, ProtobufCBinaryData packed,
-                                   Kluis__Store__VaultRecord **out)
-{
-    struct kl_pb_budget memory;
-    Kluis__Store__VaultRecord *vault;
-
-    kl_pb_budget_init(&memory, SIZE_MAX);
-    vault = kluis__store__vault_record__unpack(&memory.allocator, packed.len, packed.data);
-    if (vault == NULL && memory.no_memory) {
-        return KL_NO_MEMORY;
-    }
-    if (vault == NULL || vault->vault_id.len != KL_ID_LEN ||
-        kl_vault_name_check(vault->name, NULL) != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-        return kl_call_field(call, KL_INVALID_ARGUMENT, "vault",
-                             "the field must hold a packed VaultRecord with a valid name and id");
-    }
-    *out = vault;
-    return KL_OK;
+    st = kl_arena_pack(call->arena, &answer.base, &result);
+    return st == KL_OK ? place_done(call, KL_OK, result, plan) : st;
 }
 
 /* Plans the creation of the vault. With `withdraw`, the command omits the vault key, so it is
@@ -133,7 +106,6 @@ static enum kl_status plan_creation(struct kl_call *call, Kluis__Store__VaultRec
                                     bool withdraw, struct kl_plan *plan)
 {
     const Kluis__V1__PlaceVaultRequest *req = (const void *)call->request;
-    const ProtobufCBinaryData key = vault->wrapped_key;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__VaultCreate op = KLUIS__LOG__VAULT_CREATE__INIT;
     uint8_t id[KL_ID_LEN];
@@ -150,9 +122,7 @@ static enum kl_status plan_creation(struct kl_call *call, Kluis__Store__VaultRec
     command.vault_create = &op;
     command.request_id = kl_pb_data(kl_bytes_of(id, KL_ID_LEN));
     command.expires_ms = req->expires_ms;
-    st = kl_plan_propose(call, &command, true, withdraw ? withdraw_done : place_done, plan);
-    vault->wrapped_key = key;
-    return st;
+    return kl_plan_propose(call, &command, true, withdraw ? withdraw_done : place_done, plan);
 }
 
 /* Returns KL_UNAVAILABLE if the vault's tags need feature level 3 and this group has not reached it
@@ -170,37 +140,25 @@ static enum kl_status check_level(struct kl_call *call, const Kluis__Store__Vaul
     return st == KL_OK && level >= KL_LEVEL_3 ? KL_OK : KL_UNAVAILABLE;
 }
 
-/* Saves the vault id in call->state for the next step. */
-static enum kl_status note_id(struct kl_call *call, ProtobufCBinaryData vault_id)
-{
-    call->state = kl_malloc(KL_ID_LEN);
-    call->state_free = kl_free;
-    if (call->state == NULL) {
-        return KL_NO_MEMORY;
-    }
-    memcpy(call->state, vault_id.data, KL_ID_LEN);
-    return KL_OK;
-}
-
 enum kl_status kl_plan_internal_place_vault(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__PlaceVaultRequest *req = (const void *)call->request;
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = unpack_vault(call, req->vault, &vault);
+    enum kl_status st = kl_arena_unpack(call->arena, &kluis__store__vault_record__descriptor,
+                                        kl_pb_view(req->vault), &vault);
 
-    if (st != KL_OK) {
+    if (st == KL_NO_MEMORY) {
         return st;
     }
+    if (st != KL_OK || vault->vault_id.len != KL_ID_LEN ||
+        kl_vault_name_check(vault->name, NULL) != KL_OK) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "vault",
+                             "the field must hold a packed VaultRecord with a valid name and id");
+    }
     (void)snprintf(call->subject, sizeof call->subject, "%s", vault->name);
+    call->state = vault;
     st = req->withdraw ? KL_OK : check_level(call, vault);
-    if (st == KL_OK) {
-        st = note_id(call, vault->vault_id);
-    }
-    if (st == KL_OK) {
-        st = plan_creation(call, vault, req->withdraw, plan);
-    }
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-    return st;
+    return st == KL_OK ? plan_creation(call, vault, req->withdraw, plan) : st;
 }
 
 /* ---- ReleaseVault ---- */
@@ -210,10 +168,9 @@ static enum kl_status has_name(struct kl_call *call, const Kluis__V1__ReleaseVau
                                bool *yes)
 {
     Kluis__Store__ClaimRecord *claim = NULL;
-    enum kl_status st = kl_core_claim(&call->read->view, NULL, req->name, &claim);
+    enum kl_status st = kl_core_claim(&call->read->view, call->arena, req->name, &claim);
 
     *yes = st == KL_OK && kl_bytes_eq(kl_pb_view(claim->vault_id), kl_pb_view(req->vault_id));
-    kl_pb_wipe_free((ProtobufCMessage *)claim, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -224,13 +181,13 @@ enum kl_status kl_plan_internal_release_vault(struct kl_call *call, struct kl_pl
     const Kluis__V1__ReleaseVaultRequest *req = (const void *)call->request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__VaultRelease op = KLUIS__LOG__VAULT_RELEASE__INIT;
-    const char *limit = NULL;
+    const char *why = NULL;
     bool named = false;
     bool none = true;
-    enum kl_status st = kl_vault_name_check(req->name, &limit);
+    enum kl_status st = kl_vault_name_check(req->name, &why);
 
     if (st != KL_OK) {
-        return kl_call_field(call, st, "name", limit);
+        return kl_call_field(call, st, "name", why);
     }
     if (req->vault_id.len != KL_ID_LEN) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "vault_id",
@@ -271,21 +228,20 @@ static bool match_member(void *arg, const Kluis__Store__VaultRecord *vault)
 /* Returns the status for a claimed name whose vault this group does not have. KL_VAULT_NOT_FOUND
  * makes the caller release the claim, so a vault that has only moved gets KL_CHANGED, and one that
  * is fenced gets KL_ALREADY_EXISTS. */
-static enum kl_status why_missing(const struct kl_view *view,
+static enum kl_status why_missing(struct kl_call *call, const struct kl_view *view,
                                   const Kluis__V1__ShowVaultRequest *req)
 {
     Kluis__Log__MoveState *move = NULL;
     enum kl_status st = kl_move_state(view, req->name, &move);
 
+    st = st == KL_OK ? kl_arena_adopt(call->arena, move) : st;
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_VAULT_NOT_FOUND : st;
     }
-    st = kl_move_is_elsewhere(move) &&
-                 kl_bytes_eq(kl_pb_view(move->claim_id), kl_pb_view(req->claim_id))
-             ? (move->fenced ? KL_ALREADY_EXISTS : KL_CHANGED)
-             : KL_VAULT_NOT_FOUND;
-    kl_pb_wipe_free(&move->base, &kl_pb_allocator);
-    return st;
+    return kl_move_is_elsewhere(move) &&
+                   kl_bytes_eq(kl_pb_view(move->claim_id), kl_pb_view(req->claim_id))
+               ? (move->fenced ? KL_ALREADY_EXISTS : KL_CHANGED)
+               : KL_VAULT_NOT_FOUND;
 }
 
 /* Reads the vault that the request names, or the first live one of its resource group. */
@@ -295,28 +251,28 @@ static enum kl_status find_shown(struct kl_call *call, Kluis__Store__VaultRecord
     struct kl_departed departed = {call->read->view, kl_group_id(call->group), req->since_ms};
     const struct kl_view view = kl_departed_view(&departed);
     struct member m = {.req = req};
-    const char *limit = NULL;
+    const char *why = NULL;
     enum kl_status st;
 
     if (req->resource_group[0] != '\0') {
         st = kl_core_vaults(&view, KL_WANT_LIVE, "", match_member, &m);
         st = st == KL_OK && m.name[0] == '\0' ? KL_VAULT_NOT_FOUND : st;
-        return st == KL_OK ? kl_core_vault(&view, NULL, m.name, KL_WANT_LIVE, out) : st;
+        return st == KL_OK ? kl_core_vault(&view, call->arena, m.name, KL_WANT_LIVE, out) : st;
     }
-    st = kl_vault_name_check(req->name, &limit);
+    st = kl_vault_name_check(req->name, &why);
     if (st != KL_OK) {
-        return kl_call_field(call, st, "name", limit);
+        return kl_call_field(call, st, "name", why);
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->name);
-    st = kl_core_vault(&view, NULL, req->name, KL_WANT_ANY, out);
-    return st == KL_VAULT_NOT_FOUND ? why_missing(&view, req) : st;
+    st = kl_core_vault(&view, call->arena, req->name, KL_WANT_ANY, out);
+    return st == KL_VAULT_NOT_FOUND ? why_missing(call, &view, req) : st;
 }
 
 enum kl_status kl_plan_internal_show_vault(struct kl_call *call, struct kl_plan *plan)
 {
     Kluis__V1__ShowVaultResponse *r = kl_response(call);
     Kluis__Store__VaultRecord *vault = NULL;
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes packed = {NULL, 0};
     enum kl_status st = r == NULL ? KL_NO_MEMORY : find_shown(call, &vault);
 
     plan->step = KL_STEP_REPLY;
@@ -325,11 +281,7 @@ enum kl_status kl_plan_internal_show_vault(struct kl_call *call, struct kl_plan 
     }
     kl_wipe(vault->wrapped_key.data, vault->wrapped_key.len);
     vault->wrapped_key.len = 0;
-    st = kl_pb_pack(&vault->base, &packed);
-    if (st == KL_OK) {
-        st = kl_pb_copy(&r->vault, kl_buf_bytes(&packed));
-    }
-    kl_buf_wipe(&packed);
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
+    st = kl_arena_pack(call->arena, &vault->base, &packed);
+    r->vault = kl_pb_data(packed);
     return st;
 }

@@ -254,8 +254,8 @@ enum kl_status kl_answer_done(struct kl_call *call, enum kl_status status, struc
 KL_MUST_USE enum kl_status kl_result_stored(struct kl_call *call, struct kl_buf *out);
 
 /* Makes this call the only one that drains or removes nodes, until it ends. Two such calls could
- * otherwise each count on the nodes of the other. Uses call->state. While another call is in
- * progress, returns KL_UNAVAILABLE for `field`, which clients retry. */
+ * otherwise each count on the nodes of the other. While another call is in progress, returns
+ * KL_UNAVAILABLE for `field`, which clients retry. */
 KL_MUST_USE enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field);
 
 /* ---- building messages that protobuf_c_message_free_unpacked() can free ---- */
@@ -283,12 +283,18 @@ void *kl_response(struct kl_call *call);
 /* Stores `message` in the named field of the response. Takes ownership of `message`, even on
  * failure. */
 KL_MUST_USE enum kl_status kl_respond(struct kl_call *call, const char *field, void *message);
+/* Ends the call successfully with its response, which is empty unless the handler has filled it. */
+KL_MUST_USE enum kl_status kl_answer_ok(struct kl_call *call, struct kl_plan *plan);
+/* The `then` callback for a remote call whose reply is also the response of this call. */
+enum kl_status kl_answer_relayed(struct kl_call *call, enum kl_status status,
+                                 struct kl_bytes packed, struct kl_plan *plan);
 
 /* ---- clocks ---- */
 
 /* kl_clock_message() converts this node's view of the cluster time to an API message.
  * kl_clock_of_node() adds one node's clock to that node's status. */
-KL_MUST_USE enum kl_status kl_clock_message(const struct kl_clock_view *view,
+KL_MUST_USE enum kl_status kl_clock_message(struct kl_arena *arena,
+                                            const struct kl_clock_view *view,
                                             Kluis__V1__ClockStatus **out);
 void kl_clock_of_node(const struct kl_clock_view *view, Kluis__V1__NodeStatus *node);
 
@@ -298,7 +304,8 @@ void kl_clock_of_node(const struct kl_clock_view *view, Kluis__V1__NodeStatus *n
  * for any other value. */
 const char *kl_kind_name(uint32_t kind);
 
-KL_MUST_USE enum kl_status kl_vault_message(const Kluis__Store__VaultRecord *record,
+KL_MUST_USE enum kl_status kl_vault_message(struct kl_arena *arena,
+                                            const Kluis__Store__VaultRecord *record,
                                             Kluis__V1__Vault **out);
 /* Reads the named vault in the state given by `want`. On KL_VAULT_NOT_FOUND, records the request's
  * vault field for the reply. */

@@ -17,6 +17,17 @@ KL_MUST_USE enum kl_status kl_backup_open(struct kl_call *call, ProtobufCBinaryD
                                           const char *geography, const char *subscription,
                                           struct kl_archive **out);
 
+/* Plans the command that pins the group's state under `id`, or that releases this pin. `own` and
+ * `then` are passed to kl_plan_propose(). */
+enum kl_pin_action { KL_PIN_CREATE, KL_PIN_RELEASE };
+KL_MUST_USE enum kl_status kl_backup_plan_pin(struct kl_call *call, enum kl_pin_action action,
+                                              const uint8_t id[KL_ID_LEN], bool own,
+                                              kl_then_fn then, struct kl_plan *plan);
+/* Creates the header of a new backup and the cursor of its first page, in the call's arena. */
+KL_MUST_USE enum kl_status kl_backup_start(struct kl_call *call, const struct kl_archive_head *head,
+                                           ProtobufCBinaryData *head_out,
+                                           ProtobufCBinaryData *cursor_out);
+
 /*
  * Plans to release an idle pin (a state that is kept for a backup) and then to plan the call again.
  * Returns KL_EXHAUSTED, with `field` as the offending field, if all pins are in use.
@@ -38,11 +49,11 @@ static inline bool kl_staged_is_live(const struct kl_call *call,
 
 /* Adds `place` to the cursor `c` and writes the encrypted cursor to *slot. The cursor says where
  * the next page of the backup starts. */
-KL_MUST_USE enum kl_status kl_cursor_write(const struct kl_archive *archive,
+KL_MUST_USE enum kl_status kl_cursor_write(struct kl_arena *arena, const struct kl_archive *archive,
                                            const struct kl_archive_place *place,
                                            Kluis__Archive__Cursor *c, ProtobufCBinaryData *slot);
-/* Decrypts a cursor and checks its field lengths and that its step is at most `last_step`. The
- * caller frees *out. On failure, records "cursor" as the offending field. */
+/* Decrypts a cursor and checks its field lengths and that its step is at most `last_step`. *out
+ * is in the call's arena. On failure, records "cursor" as the offending field. */
 KL_MUST_USE enum kl_status kl_cursor_read(struct kl_call *call, const struct kl_archive *archive,
                                           ProtobufCBinaryData from, uint32_t last_step,
                                           struct kl_archive_place *place,
@@ -52,6 +63,8 @@ KL_MUST_USE enum kl_status kl_cursor_read(struct kl_call *call, const struct kl_
 struct kl_pieces {
     Kluis__Archive__Piece **list;
     size_t n;
+    /* Holds the pieces apart from the call's arena, so that their plaintext can be wiped early. */
+    struct kl_arena arena;
 };
 /* Decodes the plaintext of a part into pieces. Fails with KL_BLOB_MALFORMED or KL_NO_MEMORY. Call
  * kl_pieces_free() even after a failure. */

@@ -29,25 +29,28 @@ enum kl_status kl_realm_of_backup_check(struct kl_call *call, struct kl_realm *o
     return KL_OK;
 }
 
-static enum kl_status add_object(Kluis__V1__BackupCheckResponse *r, uint32_t kind, const char *name,
+static enum kl_status add_object(struct kl_call *call, uint32_t kind, const char *name,
                                  uint64_t versions, uint64_t deleted_ms, uint64_t purge_ms,
                                  const char *revocation)
 {
-    Kluis__V1__BackupObject *o = kl_pb_new(&kluis__v1__backup_object__descriptor);
-    enum kl_status st = o == NULL ? KL_NO_MEMORY : kl_pb_string(&o->kind, kl_kind_name(kind));
+    Kluis__V1__BackupCheckResponse *r = (void *)call->response;
+    Kluis__V1__BackupObject *o =
+        kl_arena_message(call->arena, &kluis__v1__backup_object__descriptor);
 
-    if (o != NULL) {
-        r->objects[r->n_objects++] = o;
-        o->version_count = versions;
-        o->deleted_ms = deleted_ms;
-        o->scheduled_purge_ms = purge_ms;
+    if (o == NULL) {
+        return KL_NO_MEMORY;
     }
-    st = st == KL_OK ? kl_pb_string(&o->revocation, revocation) : st;
-    return st == KL_OK ? kl_pb_string(&o->name, name) : st;
+    r->objects[r->n_objects++] = o;
+    o->kind = kl_arena_text(call->arena, kl_kind_name(kind));
+    o->name = kl_arena_text(call->arena, name);
+    o->version_count = versions;
+    o->deleted_ms = deleted_ms;
+    o->scheduled_purge_ms = purge_ms;
+    o->revocation = kl_arena_text(call->arena, revocation);
+    return KL_OK;
 }
 
-static enum kl_status add_archived(struct kl_call *call, Kluis__V1__BackupCheckResponse *r,
-                                   const struct kl_archive *archive,
+static enum kl_status add_archived(struct kl_call *call, const struct kl_archive *archive,
                                    const Kluis__Archive__Object *o)
 {
     char revocation[KL_UUID_LEN + 1];
@@ -58,7 +61,7 @@ static enum kl_status add_archived(struct kl_call *call, Kluis__V1__BackupCheckR
                              "an object in the backup has no record");
     }
     st = kl_archive_revocation(call, archive, o, revocation);
-    return st == KL_OK ? add_object(r, o->kind, o->name, o->record->version_count,
+    return st == KL_OK ? add_object(call, o->kind, o->name, o->record->version_count,
                                     o->record->deleted_ms, o->record->purge_ms, revocation)
                        : st;
 }
@@ -67,9 +70,6 @@ static enum kl_status add_piece(struct kl_call *call, Kluis__V1__BackupCheckResp
                                 const struct kl_archive *archive,
                                 const Kluis__Archive__Piece *piece)
 {
-    Kluis__V1__Vault *vault = NULL;
-    enum kl_status st;
-
     switch (piece->what_case) {
     case KLUIS__ARCHIVE__PIECE__WHAT_VAULT:
         if (piece->vault->settings == NULL) {
@@ -78,10 +78,9 @@ static enum kl_status add_piece(struct kl_call *call, Kluis__V1__BackupCheckResp
         }
         r->index = piece->vault->index;
         r->time_ms = piece->vault->time_ms;
-        st = kl_vault_message(piece->vault->settings, &vault);
-        return st == KL_OK ? kl_respond(call, "vault", vault) : st;
+        return kl_vault_message(call->arena, piece->vault->settings, &r->vault);
     case KLUIS__ARCHIVE__PIECE__WHAT_OBJECT:
-        return add_archived(call, r, archive, piece->object);
+        return add_archived(call, archive, piece->object);
     case KLUIS__ARCHIVE__PIECE__WHAT_VERSION:
         r->versions++;
         return KL_OK;
@@ -95,7 +94,7 @@ static enum kl_status check_part(struct kl_call *call, const Kluis__V1__BackupCh
 {
     struct kl_archive_place place = {.number = req->number};
     struct kl_buf plain = KL_BUF(KL_ARCHIVE_PLAIN_MAX);
-    struct kl_pieces pieces = {NULL, 0};
+    struct kl_pieces pieces = {.n = 0};
     struct kl_archive *archive = NULL;
     bool last = false;
     enum kl_status st = kl_backup_open(call, req->head, NULL, NULL, &archive);
@@ -113,7 +112,7 @@ static enum kl_status check_part(struct kl_call *call, const Kluis__V1__BackupCh
     }
     st = st == KL_OK ? kl_pieces_read(kl_buf_bytes(&plain), &pieces) : st;
     if (st == KL_OK) {
-        r->objects = kl_calloc(pieces.n + 1, sizeof *r->objects);
+        r->objects = kl_arena_array(call->arena, pieces.n, sizeof *r->objects);
         st = r->objects == NULL ? KL_NO_MEMORY : KL_OK;
     }
     for (size_t i = 0; st == KL_OK && i < pieces.n; i++) {
@@ -145,14 +144,15 @@ static enum kl_status check_blob(struct kl_call *call, const Kluis__V1__BackupCh
                    ? st
                    : kl_call_field(call, st, "blob", kl_backup_refusal(st));
     }
-    r->objects = kl_calloc(1, sizeof *r->objects);
+    r->objects = kl_arena_alloc(call->arena, sizeof *r->objects);
     r->last = true;
     r->versions = head.version_count;
     r->index = head.applied_index;
     r->time_ms = head.created_ms;
     st = r->objects == NULL ? KL_NO_MEMORY : kl_blob_revocation(call, &head, revocation);
-    return st == KL_OK ? add_object(r, head.kind, head.name, head.version_count, 0, 0, revocation)
-                       : st;
+    return st == KL_OK
+               ? add_object(call, head.kind, head.name, head.version_count, 0, 0, revocation)
+               : st;
 }
 
 enum kl_status kl_plan_backup_check(struct kl_call *call, struct kl_plan *plan)

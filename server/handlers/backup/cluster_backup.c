@@ -100,7 +100,7 @@ static enum kl_status write_cursor(const struct page *p, ProtobufCBinaryData *sl
 
     c.key = kl_pb_data(kl_key_bytes(&p->after));
     c.objects = p->records;
-    return kl_cursor_write(p->archive, &p->place, &c, slot);
+    return kl_cursor_write(p->call->arena, p->archive, &p->place, &c, slot);
 }
 
 static enum kl_status read_cursor(struct page *p, ProtobufCBinaryData from)
@@ -116,7 +116,6 @@ static enum kl_status read_cursor(struct page *p, ProtobufCBinaryData from)
         memcpy(p->after.bytes, c->key.data, c->key.len);
     }
     p->records = c->objects;
-    kl_pb_wipe_free(&c->base, &kl_pb_allocator);
     return KL_OK;
 }
 
@@ -145,14 +144,12 @@ static enum kl_status add_keyring(struct kl_call *call, const struct kl_view *vi
                                   ProtobufCBinaryData *slot)
 {
     Kluis__Store__KeyringRecord *ring = NULL;
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
-    enum kl_status st = kl_core_keyring(view, NULL, &ring);
+    struct kl_bytes packed = {NULL, 0};
+    enum kl_status st = kl_core_keyring(view, call->arena, &ring);
 
     st = st == KL_OK ? check_handover(call, ring) : st;
-    st = st == KL_OK ? kl_pb_pack(&ring->base, &packed) : st;
-    st = st == KL_OK ? kl_pb_copy(slot, kl_buf_bytes(&packed)) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)ring, &kl_pb_allocator);
-    kl_buf_wipe(&packed);
+    st = st == KL_OK ? kl_arena_pack(call->arena, &ring->base, &packed) : st;
+    *slot = kl_pb_data(packed);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -160,7 +157,7 @@ static enum kl_status add_groups(struct kl_call *call, Kluis__V1__ClusterBackupB
 {
     const struct kl_node_layout *layout = kl_node_layout(call->node);
 
-    r->groups = kl_calloc(layout->groups_n, sizeof *r->groups);
+    r->groups = kl_arena_array(call->arena, layout->groups_n, sizeof *r->groups);
     if (r->groups == NULL) {
         return KL_NO_MEMORY;
     }
@@ -177,7 +174,7 @@ static enum kl_status describe_cluster(struct kl_call *call, const struct kl_vie
     enum kl_status st = add_keyring(call, pinned, &r->keyring);
 
     st = st == KL_OK ? add_groups(call, r) : st;
-    return st == KL_OK ? kl_backup_add_fence(pinned, r) : st;
+    return st == KL_OK ? kl_backup_add_fence(call->arena, pinned, r) : st;
 }
 
 static enum kl_status begun(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -186,9 +183,8 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
     const Kluis__V1__ClusterBackupBeginRequest *req = (const void *)call->request;
     Kluis__V1__ClusterBackupBeginResponse *r = kl_response(call);
     struct kl_archive_head head = {.of_group = true};
-    uint8_t bytes[KL_ARCHIVE_HEAD_LEN];
     Kluis__Log__CommandResult *result = NULL;
-    struct page p = {.call = call};
+    struct kl_read read;
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
     plan->step = KL_STEP_REPLY;
@@ -196,15 +192,14 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
         return st;
     }
     head.time_ms = result->time_ms;
-    kl_pb_wipe_free(&result->base, &kl_pb_allocator);
-    st = r == NULL ? KL_NO_MEMORY : kl_group_read_pinned(call->group, req->id.data, &p.read);
+    st = r == NULL ? KL_NO_MEMORY : kl_group_read_pinned(call->group, req->id.data, &read);
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
     }
-    head.index = p.read.applied;
-    st = kl_group_id(call->group) == 0 ? describe_cluster(call, &p.read.view, r)
-                                       : kl_backup_check_moves(call, &p.read.view, head.time_ms);
-    kl_group_read_pinned_end(call->group, &p.read);
+    head.index = read.applied;
+    st = kl_group_id(call->group) == 0 ? describe_cluster(call, &read.view, r)
+                                       : kl_backup_check_moves(call, &read.view, head.time_ms);
+    kl_group_read_pinned_end(call->group, &read);
     if (st == KL_CHANGED) {
         return kl_backup_release_and_retry(call, req->id, plan);
     }
@@ -213,44 +208,29 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
     (void)snprintf(head.geography, sizeof head.geography, "%s", call->node->geography);
     (void)snprintf(head.subscription, sizeof head.subscription, "%s",
                    call->node->default_subscription);
-    st = st == KL_OK ? kl_archive_new(call->keyring, &head, bytes) : st;
-    st = st == KL_OK
-             ? kl_archive_open(call->keyring, kl_bytes_of(bytes, sizeof bytes), NULL, &p.archive)
-             : st;
-    if (st == KL_OK) {
-        memcpy(p.place.before, bytes + sizeof bytes - sizeof p.place.before, sizeof p.place.before);
-        st = write_cursor(&p, &r->cursor);
-    }
-    st = st == KL_OK ? kl_pb_copy(&r->head, kl_bytes_of(bytes, sizeof bytes)) : st;
     r->index = head.index;
     r->time_ms = head.time_ms;
-    kl_archive_free(p.archive);
-    return st;
+    return st == KL_OK ? kl_backup_start(call, &head, &r->head, &r->cursor) : st;
 }
 
 enum kl_status kl_plan_cluster_backup_begin(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterBackupBeginRequest *req = (const void *)call->request;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
     Kluis__Store__KeyringRecord *ring = NULL;
     enum kl_status st = check_id(call, req->id);
 
-    if (st == KL_OK && kl_core_keyring(&call->read->view, NULL, &ring) == KL_OK) {
+    if (st == KL_OK && kl_core_keyring(&call->read->view, call->arena, &ring) == KL_OK) {
         st = check_handover(call, ring);
-        kl_pb_wipe_free(&ring->base, &kl_pb_allocator);
     }
-    if (st == KL_OK && kl_group_pins(call->group) >= KL_PINS_MAX) {
+    if (st != KL_OK) {
+        return st;
+    }
+    if (kl_group_pins(call->group) >= KL_PINS_MAX) {
         return kl_backup_make_room(call, "group", plan);
     }
-    if (st == KL_OK) {
-        op.pin_id = req->id;
-        command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
-        command.state_pin = &op;
-        /* A pin that is released again must not be remembered under the request id. */
-        st = kl_plan_propose(call, &command, kl_backup_may_meet_move(call), begun, plan);
-    }
-    return st;
+    /* A pin that is released again must not be remembered under the request id. */
+    return kl_backup_plan_pin(call, KL_PIN_CREATE, req->id.data, kl_backup_may_meet_move(call),
+                              begun, plan);
 }
 
 enum kl_status kl_plan_cluster_backup_read(struct kl_call *call, struct kl_plan *plan)
@@ -277,9 +257,7 @@ enum kl_status kl_plan_cluster_backup_read(struct kl_call *call, struct kl_plan 
     st = st == KL_OK ? fill(&p, &parts, &last) : st;
     st = st == KL_OK && !last ? write_cursor(&p, &r->cursor) : st;
     if (st == KL_OK) {
-        /* The response takes ownership of the buffer. */
-        r->parts = (ProtobufCBinaryData){parts.len, parts.ptr};
-        parts = KL_BUF(0);
+        r->parts = kl_arena_take(call->arena, &parts);
         r->records = p.records;
     }
     if (p.read.store.kv != NULL) {
@@ -294,16 +272,9 @@ enum kl_status kl_plan_cluster_backup_read(struct kl_call *call, struct kl_plan 
 enum kl_status kl_plan_cluster_backup_end(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterBackupEndRequest *req = (const void *)call->request;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
     enum kl_status st = check_id(call, req->id);
 
-    if (st == KL_OK) {
-        op.pin_id = req->id;
-        op.release = true;
-        command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
-        command.state_pin = &op;
-        st = kl_plan_propose(call, &command, false, kl_answer_done, plan);
-    }
-    return st;
+    return st == KL_OK
+               ? kl_backup_plan_pin(call, KL_PIN_RELEASE, req->id.data, false, kl_answer_done, plan)
+               : st;
 }

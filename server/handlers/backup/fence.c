@@ -19,7 +19,8 @@ enum { RECENT_MOVE_MS = 600000 };
 
 /* Appends the fence as a further field of the packed keyring. Released clients compare those bytes
  * before and after the backup, and store them, so they handle the fence without knowing it. */
-static enum kl_status append_fence(struct kl_bytes fence, ProtobufCBinaryData *keyring)
+static enum kl_status append_fence(struct kl_arena *arena, struct kl_bytes fence,
+                                   ProtobufCBinaryData *keyring)
 {
     Kluis__Archive__ClusterHead head = KLUIS__ARCHIVE__CLUSTER_HEAD__INIT;
     struct kl_buf both = KL_BUF(KL_RECORD_MAX);
@@ -27,20 +28,16 @@ static enum kl_status append_fence(struct kl_bytes fence, ProtobufCBinaryData *k
 
     head.fence = kl_pb_data(fence);
     st = st == KL_OK ? kl_pb_pack(&head.base, &both) : st;
-    if (st != KL_OK) {
-        kl_buf_wipe(&both);
-        return st;
-    }
-    kl_free(keyring->data);
-    *keyring = (ProtobufCBinaryData){both.len, both.ptr};
-    return KL_OK;
+    *keyring = kl_arena_take(arena, &both);
+    return st;
 }
 
-static enum kl_status list_groups(struct kl_bytes fence, Kluis__V1__ClusterBackupBeginResponse *r)
+static enum kl_status list_groups(struct kl_arena *arena, struct kl_bytes fence,
+                                  Kluis__V1__ClusterBackupBeginResponse *r)
 {
     uint16_t ids[KL_GROUPS_MAX];
     const size_t n = kl_backup_fence_groups(fence, ids);
-    uint32_t *groups = n == 0 ? NULL : kl_calloc(n, sizeof *groups);
+    uint32_t *groups = n == 0 ? NULL : kl_arena_array(arena, n, sizeof *groups);
 
     if (groups == NULL) {
         return n == 0 ? KL_CORRUPT : KL_NO_MEMORY;
@@ -48,20 +45,20 @@ static enum kl_status list_groups(struct kl_bytes fence, Kluis__V1__ClusterBacku
     for (size_t i = 0; i < n; i++) {
         groups[i] = ids[i];
     }
-    kl_free(r->groups);
     r->groups = groups;
     r->n_groups = n;
     return KL_OK;
 }
 
-static bool is_moving(const struct kl_view *pinned, const Kluis__Store__TopologyRecord *topology,
+static bool is_moving(struct kl_arena *arena, const struct kl_view *pinned,
+                      const Kluis__Store__TopologyRecord *topology,
                       const Kluis__Store__MovesRecord *moves)
 {
     Kluis__Store__AppliedRecord *applied = NULL;
-    const uint64_t now_ms = kl_core_applied(pinned, NULL, &applied) == KL_OK ? applied->time_ms : 0;
+    const uint64_t now_ms =
+        kl_core_applied(pinned, arena, &applied) == KL_OK ? applied->time_ms : 0;
     bool moving = false;
 
-    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
     for (size_t i = 0; i < moves->n_moves; i++) {
         const Kluis__Store__MoveRecord *m = moves->moves[i];
 
@@ -73,7 +70,7 @@ static bool is_moving(const struct kl_view *pinned, const Kluis__Store__Topology
     return moving;
 }
 
-enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
+enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view *pinned,
                                    Kluis__V1__ClusterBackupBeginResponse *r)
 {
     Kluis__Store__TopologyRecord *topology = NULL;
@@ -88,22 +85,23 @@ enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
         r->moving = kl_core_level(pinned, &level) == KL_OK && level >= KL_LEVEL_14;
         return KL_OK;
     }
+    st = st == KL_OK ? kl_arena_adopt(arena, topology) : st;
     st = st == KL_OK ? kl_core_moves(pinned, &moves) : st;
+    st = st == KL_OK ? kl_arena_adopt(arena, moves) : st;
     if (st == KL_OK) {
         const struct kl_bytes fence = kl_bytes_of(bytes, kl_backup_fence(topology, moves, bytes));
 
-        r->moving = is_moving(pinned, topology, moves);
-        st = append_fence(fence, &r->keyring);
-        st = st == KL_OK ? list_groups(fence, r) : st;
+        r->moving = is_moving(arena, pinned, topology, moves);
+        st = append_fence(arena, fence, &r->keyring);
+        st = st == KL_OK ? list_groups(arena, fence, r) : st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)topology, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
     return st;
 }
 
 /* ---- vault groups ---- */
 
 struct check {
+    struct kl_arena *arena;
     Kluis__Store__MovesRecord *recorded; /* From the local metadata replica, which may lag. */
     uint64_t time_ms;
     enum kl_status st;
@@ -130,12 +128,13 @@ static bool is_settled(const struct check *c, const Kluis__Log__MoveState *state
 static bool check_finished(void *arg, struct kl_bytes key, struct kl_bytes value)
 {
     struct check *c = arg;
-    Kluis__Log__MoveState *state =
-        kluis__log__move_state__unpack(&kl_pb_allocator, value.len, value.ptr);
+    const struct kl_arena_mark mark = kl_arena_mark(c->arena);
+    Kluis__Log__MoveState *state = NULL;
 
     (void)key;
-    c->st = state == NULL ? KL_NO_MEMORY : is_settled(c, state) ? KL_OK : KL_CHANGED;
-    kl_pb_wipe_free((ProtobufCMessage *)state, &kl_pb_allocator);
+    c->st = kl_arena_unpack(c->arena, &kluis__log__move_state__descriptor, value, &state);
+    c->st = c->st == KL_OK && !is_settled(c, state) ? KL_CHANGED : c->st;
+    kl_arena_rewind(c->arena, mark);
     return c->st == KL_OK;
 }
 
@@ -156,7 +155,7 @@ enum kl_status kl_backup_check_moves(const struct kl_call *call, const struct kl
                                      uint64_t time_ms)
 {
     struct kl_group *metadata = metadata_of(call);
-    struct check c = {.time_ms = time_ms};
+    struct check c = {.arena = call->arena, .time_ms = time_ms};
     Kluis__Log__MoveTable *table = NULL;
     struct kl_read read;
     enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
@@ -165,7 +164,9 @@ enum kl_status kl_backup_check_moves(const struct kl_call *call, const struct kl
         st = kl_core_moves(&read.view, &c.recorded);
         kl_group_read_local_end(metadata, &read);
     }
+    st = st == KL_OK ? kl_arena_adopt(call->arena, c.recorded) : st;
     st = st == KL_OK ? kl_move_table(pinned, &table) : st;
+    st = st == KL_OK ? kl_arena_adopt(call->arena, table) : st;
     for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
         st = is_settled(&c, table->moves[i]) ? KL_OK : KL_CHANGED;
     }
@@ -173,8 +174,6 @@ enum kl_status kl_backup_check_moves(const struct kl_call *call, const struct kl
     st = st == KL_OK ? pinned->scan(pinned->ctx, kl_bytes_of("V", 1), kl_bytes_of("W", 1),
                                     check_finished, &c)
                      : st;
-    kl_pb_wipe_free((ProtobufCMessage *)table, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)c.recorded, &kl_pb_allocator);
     return st == KL_OK ? c.st : st;
 }
 
@@ -193,12 +192,5 @@ static enum kl_status released(struct kl_call *call, enum kl_status status, stru
 enum kl_status kl_backup_release_and_retry(struct kl_call *call, ProtobufCBinaryData id,
                                            struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
-
-    op.pin_id = id;
-    op.release = true;
-    command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
-    command.state_pin = &op;
-    return kl_plan_propose(call, &command, true, released, plan);
+    return kl_backup_plan_pin(call, KL_PIN_RELEASE, id.data, true, released, plan);
 }

@@ -7,7 +7,7 @@
 
 /* Completes the response for the metadata group from its pinned state. Once the topology is stored,
  * it appends the fence to the keyring, replaces the list of groups, and sets `moving`. */
-KL_MUST_USE enum kl_status kl_backup_add_fence(const struct kl_view *pinned,
+KL_MUST_USE enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view *pinned,
                                                Kluis__V1__ClusterBackupBeginResponse *response);
 
 /* Returns true if the call's group is a vault group whose feature level allows it to take part in

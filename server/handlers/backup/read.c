@@ -15,7 +15,8 @@
 #include <stdio.h>
 #include <strings.h>
 
-/* The sections of a backup, in the order in which they follow the vault's settings. */
+/* The sections of a backup, in the order in which they follow the vault's settings. Each kind of
+ * item needs one, unless item_kind.def omits it from backups. */
 static const struct step {
     uint32_t item; /* enum kl_item_kind, or 0 for a section of objects */
     uint32_t kind;
@@ -109,31 +110,29 @@ struct kl_identity kl_issuer_identity(const Kluis__Store__VaultRecord *vault,
     };
 }
 
-/* Decrypts an issuer's password into w->payload, and packs the issuer without its password into
- * `value`. */
-static enum kl_status open_password(struct writer *w, const Kluis__Store__ItemRecord *record,
-                                    struct kl_buf *value)
+/* Decrypts an issuer's password into w->payload, and replaces the packed issuer in *value with one
+ * that has no password. */
+static enum kl_status open_password(struct writer *w, ProtobufCBinaryData *value)
 {
-    static const ProtobufCBinaryData none = {0, NULL};
-    Kluis__Item__Issuer *issuer =
-        kluis__item__issuer__unpack(&kl_pb_allocator, record->value.len, record->value.data);
-    Kluis__Item__Issuer rest;
-    struct kl_identity id;
-    enum kl_status st = issuer == NULL ? KL_NO_MEMORY : KL_OK;
+    struct kl_call *call = w->call;
+    Kluis__Item__Issuer *issuer = NULL;
+    struct kl_bytes packed = {NULL, 0};
+    enum kl_status st =
+        kl_arena_unpack(call->arena, &kluis__item__issuer__descriptor, kl_pb_view(*value), &issuer);
 
-    if (st != KL_OK) {
-        return st;
-    }
-    if (issuer->sealed_password.len != 0) {
-        id = kl_issuer_identity(w->vault, issuer);
-        st = kl_payload_open(w->call->keyring, &id, kl_pb_view(w->vault->wrapped_key),
+    if (st == KL_OK && issuer->sealed_password.len != 0) {
+        const struct kl_identity id = kl_issuer_identity(w->vault, issuer);
+
+        st = kl_payload_open(call->keyring, &id, kl_pb_view(w->vault->wrapped_key),
                              kl_pb_view(issuer->wrapped_key), kl_pb_view(issuer->sealed_password),
                              &w->payload);
     }
-    rest = *issuer;
-    rest.sealed_password = rest.wrapped_key = none;
-    st = st == KL_OK ? kl_pb_pack(&rest.base, value) : st;
-    kl_pb_wipe_free(&issuer->base, &kl_pb_allocator);
+    if (st != KL_OK) {
+        return st;
+    }
+    issuer->sealed_password.len = issuer->wrapped_key.len = 0;
+    st = kl_arena_pack(call->arena, &issuer->base, &packed);
+    *value = kl_pb_data(packed);
     return st;
 }
 
@@ -143,12 +142,11 @@ static bool add_item(void *arg, const Kluis__Store__ItemRecord *record)
     Kluis__Archive__Piece piece = KLUIS__ARCHIVE__PIECE__INIT;
     Kluis__Archive__Item item = KLUIS__ARCHIVE__ITEM__INIT;
     Kluis__Store__ItemRecord content = *record;
-    struct kl_buf value = KL_BUF(KL_RECORD_MAX);
+    const struct kl_arena_mark mark = kl_arena_mark(w->call->arena);
 
     kl_buf_clear(&w->payload);
     if (record->kind == KL_ITEM_ISSUER) {
-        w->st = open_password(w, record, &value);
-        content.value = kl_pb_data(kl_buf_bytes(&value));
+        w->st = open_password(w, &content.value);
     }
     item.record = &content;
     item.secret = kl_pb_data(kl_buf_bytes(&w->payload));
@@ -156,7 +154,7 @@ static bool add_item(void *arg, const Kluis__Store__ItemRecord *record)
     piece.item = &item;
     (void)snprintf(w->name, sizeof w->name, "%s", record->name);
     w->st = w->st == KL_OK ? put(w, &piece) : w->st;
-    kl_buf_wipe(&value);
+    kl_arena_rewind(w->call->arena, mark);
     /* A kind of item without a name has only one record, so its scan is complete. */
     w->cut = w->full && record->name[0] != '\0';
     return w->st == KL_OK && !w->cut;
@@ -274,8 +272,10 @@ static enum kl_status put_object(struct writer *w, const char *name,
     Kluis__Archive__Object object = KLUIS__ARCHIVE__OBJECT__INIT;
     Kluis__Store__ObjectRecord content = *record;
     Kluis__Store__VersionRecord *current = NULL;
-    enum kl_status st = kl_core_version(&w->read.view, NULL, kl_pb_view(record->object_id),
-                                        kl_pb_view(record->current_version), &current);
+    const struct kl_arena_mark mark = kl_arena_mark(w->call->arena);
+    enum kl_status st =
+        kl_core_version(&w->read.view, w->call->arena, kl_pb_view(record->object_id),
+                        kl_pb_view(record->current_version), &current);
 
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_CORRUPT : st;
@@ -285,14 +285,13 @@ static enum kl_status put_object(struct writer *w, const char *name,
     /* Each Raft log tracks expiry events itself, so these fields are not copied. */
     content.expiry_ms = content.expiry_s = 0;
     object.kind = steps[w->step - STEP_FIRST].kind;
-    /* The cast is safe: the name is only read for packing. */
-    object.name = (char *)(uintptr_t)(record->name[0] != 0 ? record->name : name);
+    object.name = kl_pb_text(record->name[0] != 0 ? record->name : name);
     object.record = &content;
     object.current = current->meta->attributes;
     piece.what_case = KLUIS__ARCHIVE__PIECE__WHAT_OBJECT;
     piece.object = &object;
     st = put(w, &piece);
-    kl_pb_wipe_free(&current->base, &kl_pb_allocator);
+    kl_arena_rewind(w->call->arena, mark);
     return st;
 }
 
@@ -326,11 +325,11 @@ static enum kl_status resume_object(struct writer *w)
 {
     const struct step *s = &steps[w->step - STEP_FIRST];
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st = kl_core_object(&w->read.view, NULL, kl_pb_view(w->vault->vault_id), s->kind,
-                                       w->name, s->want, &object);
+    enum kl_status st =
+        kl_core_object(&w->read.view, w->call->arena, kl_pb_view(w->vault->vault_id), s->kind,
+                       w->name, s->want, &object);
 
     st = st == KL_OK ? put_versions(w, object) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_CORRUPT : st;
 }
 
@@ -391,21 +390,19 @@ static enum kl_status fill_page(struct writer *w, struct kl_buf *parts, bool *la
     return st;
 }
 
-enum kl_status kl_cursor_write(const struct kl_archive *archive,
+enum kl_status kl_cursor_write(struct kl_arena *arena, const struct kl_archive *archive,
                                const struct kl_archive_place *place, Kluis__Archive__Cursor *c,
                                ProtobufCBinaryData *slot)
 {
-    struct kl_buf plain = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes plain;
     struct kl_buf sealed = KL_BUF(KL_RECORD_MAX);
     enum kl_status st;
 
     c->part = place->number;
     c->before = kl_pb_data(kl_bytes_of(place->before, sizeof place->before));
-    st = kl_pb_pack(&c->base, &plain);
-    st = st == KL_OK ? kl_archive_seal_cursor(archive, kl_buf_bytes(&plain), &sealed) : st;
-    st = st == KL_OK ? kl_pb_copy(slot, kl_buf_bytes(&sealed)) : st;
-    kl_buf_wipe(&plain);
-    kl_buf_wipe(&sealed);
+    st = kl_arena_pack(arena, &c->base, &plain);
+    st = st == KL_OK ? kl_archive_seal_cursor(archive, plain, &sealed) : st;
+    *slot = kl_arena_take(arena, &sealed);
     return st;
 }
 
@@ -417,10 +414,9 @@ enum kl_status kl_cursor_read(struct kl_call *call, const struct kl_archive *arc
     Kluis__Archive__Cursor *c = NULL;
     enum kl_status st = kl_archive_open_cursor(archive, kl_pb_view(from), &plain);
 
-    if (st == KL_OK) {
-        c = kluis__archive__cursor__unpack(&kl_pb_allocator, plain.len, plain.ptr);
-        st = c == NULL ? KL_NO_MEMORY : KL_OK;
-    }
+    st = st == KL_OK ? kl_arena_unpack(call->arena, &kluis__archive__cursor__descriptor,
+                                       kl_buf_bytes(&plain), &c)
+                     : st;
     if (st == KL_OK && (c->before.len != sizeof place->before || c->step > last_step ||
                         strlen(c->name) > KL_OBJECT_NAME_MAX || c->version_id.len > KL_ID_LEN ||
                         c->key.len > KL_KEY_MAX)) {
@@ -428,7 +424,6 @@ enum kl_status kl_cursor_read(struct kl_call *call, const struct kl_archive *arc
     }
     kl_buf_wipe(&plain);
     if (st != KL_OK) {
-        kl_pb_wipe_free((ProtobufCMessage *)c, &kl_pb_allocator);
         return st == KL_NO_MEMORY
                    ? st
                    : kl_call_field(
@@ -446,14 +441,14 @@ static enum kl_status write_cursor(const struct writer *w, ProtobufCBinaryData *
     Kluis__Archive__Cursor c = KLUIS__ARCHIVE__CURSOR__INIT;
 
     c.step = w->step;
-    c.name = (char *)(uintptr_t)w->name; /* The cast is safe: the name is only read for packing. */
+    c.name = kl_pb_text(w->name);
     c.objects = w->objects;
     c.versions = w->versions;
     c.apart = w->apart;
     /* A version id of one byte, which no real version has, means that the object was started but
      * none of its versions was written yet. */
     c.version_id = kl_pb_data(kl_bytes_of(w->version_id, !w->within ? 0 : w->any ? KL_ID_LEN : 1));
-    return kl_cursor_write(w->archive, &w->place, &c, slot);
+    return kl_cursor_write(w->call->arena, w->archive, &w->place, &c, slot);
 }
 
 static enum kl_status read_cursor(struct writer *w, ProtobufCBinaryData from)
@@ -474,7 +469,6 @@ static enum kl_status read_cursor(struct writer *w, ProtobufCBinaryData from)
     }
     w->objects = c->objects;
     w->versions = c->versions;
-    kl_pb_wipe_free(&c->base, &kl_pb_allocator);
     return KL_OK;
 }
 
@@ -497,46 +491,66 @@ enum kl_status kl_backup_open(struct kl_call *call, ProtobufCBinaryData head, co
                : kl_call_field(call, st, "head", kl_backup_refusal(st));
 }
 
-struct begin_state {
-    struct kl_archive_head head;
-};
+enum kl_status kl_backup_plan_pin(struct kl_call *call, enum kl_pin_action action,
+                                  const uint8_t id[KL_ID_LEN], bool own, kl_then_fn then,
+                                  struct kl_plan *plan)
+{
+    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
+
+    op.pin_id = kl_pb_data(kl_bytes_of(id, KL_ID_LEN));
+    op.release = action == KL_PIN_RELEASE;
+    command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
+    command.state_pin = &op;
+    return kl_plan_propose(call, &command, own, then, plan);
+}
+
+enum kl_status kl_backup_start(struct kl_call *call, const struct kl_archive_head *head,
+                               ProtobufCBinaryData *head_out, ProtobufCBinaryData *cursor_out)
+{
+    Kluis__Archive__Cursor cursor = KLUIS__ARCHIVE__CURSOR__INIT;
+    struct kl_archive_place place = {.number = 0};
+    struct kl_archive *archive = NULL;
+    uint8_t bytes[KL_ARCHIVE_HEAD_LEN];
+    enum kl_status st = kl_archive_new(call->keyring, head, bytes);
+
+    st = st == KL_OK
+             ? kl_archive_open(call->keyring, kl_bytes_of(bytes, sizeof bytes), NULL, &archive)
+             : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    memcpy(place.before, bytes + sizeof bytes - sizeof place.before, sizeof place.before);
+    *head_out = kl_arena_bytes(call->arena, kl_bytes_of(bytes, sizeof bytes));
+    st = kl_cursor_write(call->arena, archive, &place, &cursor, cursor_out);
+    kl_archive_free(archive);
+    return st;
+}
 
 /* Runs once the state is pinned, and returns the backup's header and first cursor. The backup shows
  * the vault as it is in the pinned state. */
 static enum kl_status begun(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                             struct kl_plan *plan)
 {
-    struct begin_state *state = call->state;
+    struct kl_archive_head *head = call->state;
     Kluis__V1__BackupBeginResponse *r = kl_response(call);
-    struct writer w = {.call = call};
-    uint8_t head[KL_ARCHIVE_HEAD_LEN];
     Kluis__Log__CommandResult *result = NULL;
+    struct kl_read read;
     enum kl_status st = kl_result_open(call, status, packed, &result);
 
     plan->step = KL_STEP_REPLY;
     if (st != KL_OK) {
         return st;
     }
-    state->head.time_ms = result->time_ms;
-    kl_pb_wipe_free(&result->base, &kl_pb_allocator);
-    st = r == NULL ? KL_NO_MEMORY : kl_group_read_pinned(call->group, state->head.id, &w.read);
+    st = r == NULL ? KL_NO_MEMORY : kl_group_read_pinned(call->group, head->id, &read);
     if (st != KL_OK) {
         /* KL_NOT_FOUND means that the state was pinned before this node started. */
         return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
     }
-    state->head.index = w.read.applied;
-    kl_group_read_pinned_end(call->group, &w.read);
-    st = kl_archive_new(call->keyring, &state->head, head);
-    st = st == KL_OK
-             ? kl_archive_open(call->keyring, kl_bytes_of(head, sizeof head), NULL, &w.archive)
-             : st;
-    memcpy(w.place.before, head + sizeof head - sizeof w.place.before, sizeof w.place.before);
-    st = st == KL_OK ? write_cursor(&w, &r->cursor) : st;
-    st = st == KL_OK ? kl_pb_copy(&r->head, kl_bytes_of(head, sizeof head)) : st;
-    r->index = state->head.index;
-    r->time_ms = state->head.time_ms;
-    kl_archive_free(w.archive);
-    return st;
+    r->time_ms = head->time_ms = result->time_ms;
+    r->index = head->index = read.applied;
+    kl_group_read_pinned_end(call->group, &read);
+    return kl_backup_start(call, head, &r->head, &r->cursor);
 }
 
 static enum kl_status released(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -548,55 +562,37 @@ static enum kl_status released(struct kl_call *call, enum kl_status status, stru
 
 enum kl_status kl_backup_make_room(struct kl_call *call, const char *field, struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
     uint8_t id[KL_ID_LEN];
 
     if (!kl_group_pin_idle(call->group, id)) {
         return kl_call_field(call, KL_EXHAUSTED, field,
                              "a region allows 8 backups at a time; wait for one to end");
     }
-    op.pin_id = kl_pb_data(kl_bytes_of(id, sizeof id));
-    op.release = true;
-    command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
-    command.state_pin = &op;
-    return kl_plan_propose(call, &command, true, released, plan);
+    return kl_backup_plan_pin(call, KL_PIN_RELEASE, id, true, released, plan);
 }
 
 enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupBeginRequest *req = (const void *)call->request;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
-    Kluis__Log__StatePin op = KLUIS__LOG__STATE_PIN__INIT;
+    struct kl_archive_head *head = kl_arena_alloc(call->arena, sizeof *head);
     Kluis__Store__VaultRecord *vault = NULL;
-    struct begin_state *state = call->state;
-    enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
+    const enum kl_status st =
+        head == NULL ? KL_NO_MEMORY : kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
-    if (st == KL_OK && kl_group_pins(call->group) >= KL_PINS_MAX) {
-        kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
+    if (st != KL_OK) {
+        return st;
+    }
+    if (kl_group_pins(call->group) >= KL_PINS_MAX) {
         return kl_backup_make_room(call, "vault", plan);
     }
-    if (st == KL_OK && state == NULL) {
-        state = kl_calloc(1, sizeof *state);
-        st = state == NULL ? KL_NO_MEMORY : KL_OK;
-        call->state = state;
-        call->state_free = kl_free;
-    }
-    if (st == KL_OK) {
-        (void)snprintf(call->subject, sizeof call->subject, "%s", vault->name);
-        (void)snprintf(state->head.vault, sizeof state->head.vault, "%s", vault->name);
-        (void)snprintf(state->head.subscription, sizeof state->head.subscription, "%s",
-                       vault->subscription);
-        (void)snprintf(state->head.geography, sizeof state->head.geography, "%s",
-                       kl_call_placement(call).geography);
-        memcpy(state->head.id, call->request_id, KL_ID_LEN);
-        op.pin_id = kl_pb_data(kl_bytes_of(call->request_id, KL_ID_LEN));
-        command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;
-        command.state_pin = &op;
-        st = kl_plan_propose(call, &command, false, begun, plan);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    (void)snprintf(call->subject, sizeof call->subject, "%s", vault->name);
+    (void)snprintf(head->vault, sizeof head->vault, "%s", vault->name);
+    (void)snprintf(head->subscription, sizeof head->subscription, "%s", vault->subscription);
+    (void)snprintf(head->geography, sizeof head->geography, "%s",
+                   kl_call_placement(call).geography);
+    memcpy(head->id, call->request_id, KL_ID_LEN);
+    call->state = head;
+    return kl_backup_plan_pin(call, KL_PIN_CREATE, head->id, false, begun, plan);
 }
 
 enum kl_status kl_backup_read_pinned(struct kl_call *call, const struct kl_archive *archive,
@@ -640,7 +636,7 @@ static enum kl_status open_state(struct writer *w, const char *name)
     }
     st = st == KL_OK ? kl_backup_read_pinned(w->call, w->archive, &w->read) : st;
     if (st == KL_OK) {
-        st = kl_core_vault(&w->read.view, NULL, name, KL_WANT_LIVE, &w->vault);
+        st = kl_core_vault(&w->read.view, w->call->arena, name, KL_WANT_LIVE, &w->vault);
         if (st == KL_OK &&
             !kl_bytes_eq(kl_pb_view(w->vault->vault_id), kl_pb_view(now->vault_id))) {
             st = kl_call_field(
@@ -648,7 +644,6 @@ static enum kl_status open_state(struct writer *w, const char *name)
                 "the header is from a backup of an earlier vault with this name; begin again");
         }
     }
-    kl_pb_wipe_free((ProtobufCMessage *)now, &kl_pb_allocator);
     return st;
 }
 
@@ -672,9 +667,7 @@ enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? check_root_exists(&w, fill_page(&w, &parts, &last)) : st;
     st = st == KL_OK && !last ? write_cursor(&w, &r->cursor) : st;
     if (st == KL_OK) {
-        /* The response takes ownership of the buffer. */
-        r->parts = (ProtobufCBinaryData){parts.len, parts.ptr};
-        parts = KL_BUF(0);
+        r->parts = kl_arena_take(call->arena, &parts);
         r->objects = w.objects;
         r->versions = w.versions;
         r->vault_created_ms = w.vault->created_ms;
@@ -682,7 +675,6 @@ enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
     if (w.read.store.kv != NULL) {
         kl_group_read_pinned_end(call->group, &w.read);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)w.vault, &kl_pb_allocator);
     kl_archive_free(w.archive);
     kl_buf_wipe(&w.plain);
     kl_buf_wipe(&w.payload);
@@ -709,7 +701,7 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_OK) {
         op.pin_id = kl_pb_data(kl_bytes_of(kl_archive_head(archive)->id, KL_ID_LEN));
         op.release = true;
-        st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_LIVE, &vault);
+        st = kl_core_vault(&call->read->view, call->arena, req->vault, KL_WANT_LIVE, &vault);
         st = st == KL_VAULT_NOT_FOUND || st == KL_VAULT_DELETED ? KL_OK : st;
     }
     if (!cancelled && vault != NULL && vault->created_ms <= kl_archive_head(archive)->time_ms &&
@@ -725,7 +717,6 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
         command.state_pin = &op;
         st = kl_plan_propose(call, &command, false, kl_answer_done, plan);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     kl_archive_free(archive);
     return st;
 }

@@ -27,20 +27,18 @@ const char *kl_backup_refusal(enum kl_status status)
  * the original but may have other keys, so it must not replace the original's file. The log index
  * at which it was restored is mixed in to tell them apart; that index is 0 in any other cluster.
  */
-static enum kl_status identity_of(const struct kl_view *view, uint8_t out[KL_ID_LEN])
+static enum kl_status identity_of(struct kl_call *call, uint8_t out[KL_ID_LEN])
 {
     Kluis__Store__GroupRecord *group = NULL;
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_group(view, NULL, &group);
+    enum kl_status st = kl_core_group(&call->read->view, call->arena, &group);
 
     st = st == KL_OK && group->cluster_id.len != KL_ID_LEN ? KL_CORRUPT : st;
-    st = st == KL_OK ? kl_core_applied(view, NULL, &applied) : st;
+    st = st == KL_OK ? kl_core_applied(&call->read->view, call->arena, &applied) : st;
     if (st == KL_OK) {
         memcpy(out, group->cluster_id.data, KL_ID_LEN);
         kl_put_be64(out + 8, kl_get_be64(out + 8) ^ applied->events_gone);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
     return st;
 }
 
@@ -49,11 +47,10 @@ static enum kl_status add_file(struct kl_call *call, const Kluis__Store__Keyring
 {
     struct kl_buf file = KL_BUF(KL_RECOVERY_FILE_MAX);
     uint8_t identity[KL_ID_LEN];
-    enum kl_status st = identity_of(&call->read->view, identity);
+    enum kl_status st = identity_of(call, identity);
 
     st = st == KL_OK ? kl_recovery_write(record, seal, identity, call->node->geography, &file) : st;
-    st = st == KL_OK ? kl_pb_copy(&r->file, kl_buf_bytes(&file)) : st;
-    kl_buf_wipe(&file);
+    r->file = kl_arena_take(call->arena, &file);
     return st;
 }
 
@@ -89,7 +86,8 @@ static enum kl_status fill_state(struct kl_call *call, const Kluis__Store__Keyri
                 kl_bytes_eq(kl_pb_view(saved->state), kl_bytes_of(state, sizeof state))) ||
                is_in_key_file(call->node->seal, record);
     kl_metadata_end(&entry);
-    return st == KL_OK ? kl_pb_copy(&r->state, kl_bytes_of(state, sizeof state)) : st;
+    r->state = kl_arena_bytes(call->arena, kl_bytes_of(state, sizeof state));
+    return r->state.len == 0 ? KL_NO_MEMORY : st; /* The caller compares the copy. */
 }
 
 static enum kl_status recorded(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -140,7 +138,7 @@ enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *pla
     (void)snprintf(call->subject, sizeof call->subject, "%s",
                    req->with_file ? "recovery file" : "backup key");
     st = st == KL_OK ? view->held(view->ctx, &seal) : st;
-    st = st == KL_OK ? kl_core_keyring(&call->read->view, NULL, &record) : st;
+    st = st == KL_OK ? kl_core_keyring(&call->read->view, call->arena, &record) : st;
     if (st == KL_OK && !kl_keyring_is_under(record, seal)) {
         st = KL_SEALED; /* This node has not switched to the new seal yet. */
     }
@@ -150,7 +148,6 @@ enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *pla
         kl_bytes_eq(kl_pb_view(req->saved_state), kl_pb_view(r->state))) {
         st = record_saved(call, r->state, plan);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     kl_seal_free(seal);
     return st;
 }
@@ -158,14 +155,7 @@ enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *pla
 static enum kl_status relay(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                             struct kl_plan *plan)
 {
-    plan->step = KL_STEP_REPLY;
-    if (status != KL_OK) {
-        return status == KL_NOT_LEADER ? KL_UNAVAILABLE : status;
-    }
-    kl_pb_wipe_free(call->response, &kl_pb_allocator);
-    call->response =
-        protobuf_c_message_unpack(call->route->response, &kl_pb_allocator, packed.len, packed.ptr);
-    return call->response == NULL ? KL_NO_MEMORY : KL_OK;
+    return kl_answer_relayed(call, status == KL_NOT_LEADER ? KL_UNAVAILABLE : status, packed, plan);
 }
 
 /* Exports the recovery file for a caller who may back up a vault. The vault's group checks the
@@ -176,7 +166,6 @@ enum kl_status kl_plan_recovery_export_for_vault(struct kl_call *call, struct kl
     Kluis__Store__VaultRecord *vault = NULL;
     const enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_ANY, &vault);
 
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st == KL_OK
                ? kl_plan_remote("/kluis.v1.Internal/ExportRecovery", 0, call->request, relay, plan)
                : st;

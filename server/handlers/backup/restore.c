@@ -16,71 +16,27 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-/* The staged record that is built from one piece of the backup, and the buffers that it owns. */
-struct made {
-    uint8_t object_id[KL_ID_LEN];
-    struct kl_buf wrapped, sealed, value;
-    Kluis__Log__VaultStage__Object object;
-    Kluis__Store__ObjectRecord content; /* the piece's object record, with a new id and a new key */
-    Kluis__Log__VaultStage__Version version;
-    Kluis__Store__VersionRecord record;
-};
-
 struct restore {
     Kluis__Store__VaultRecord *vault; /* the vault that is restored into */
     struct kl_archive *archive;
     struct kl_archive_place place;
     bool last;
     uint8_t staged_id[KL_ID_LEN];
-    struct kl_buf wrapped_key; /* wrapped key of the staged vault */
     uint64_t objects, versions;
     Kluis__Store__LeftOut left_out;
     uint64_t fence; /* from kl_restore_fence() */
     bool cancels;   /* true if the caller cancels the restore */
     bool whole;     /* true if all parts are staged already */
-    bool
-        /* true if the staged data contains an object that has since been revoked, so the restore
-         * starts over */
-        again;
+    bool again;     /* true if the restore starts over, because a staged object was since revoked */
 
-    /* The next three members describe the part that is being processed. */
+    /* The part that is being processed, and its command. The records of the command lie in
+     * pieces.arena, which is released as soon as the command is packed. */
     struct kl_pieces pieces;
-    struct made *made; /* array with one element for each piece */
     Kluis__Log__VaultStage op;
     /* The remaining members describe the object to which the next versions belong. */
-    Kluis__Store__ObjectRecord *before; /* the object's record, if an earlier part staged it */
     uint32_t kind;
     struct kl_bytes object_id, object_key;
 };
-
-static void part_free(struct restore *r)
-{
-    for (size_t i = 0; r->made != NULL && i < r->pieces.n; i++) {
-        kl_buf_wipe(&r->made[i].wrapped);
-        kl_buf_wipe(&r->made[i].sealed);
-        kl_buf_wipe(&r->made[i].value);
-    }
-    kl_free(r->made);
-    r->made = NULL;
-    kl_free(r->op.objects);
-    kl_free(r->op.versions);
-    kl_free(r->op.items);
-    r->op = (Kluis__Log__VaultStage)KLUIS__LOG__VAULT_STAGE__INIT;
-    kl_pieces_free(&r->pieces);
-    kl_pb_wipe_free((ProtobufCMessage *)r->before, &kl_pb_allocator);
-    r->before = NULL;
-}
-
-static void restore_free(void *arg)
-{
-    struct restore *r = arg;
-
-    part_free(r);
-    kl_archive_free(r->archive);
-    kl_buf_wipe(&r->wrapped_key);
-    kl_pb_wipe_free((ProtobufCMessage *)r->vault, &kl_pb_allocator);
-    kl_free(r);
-}
 
 /* ---- pieces ---- */
 
@@ -89,9 +45,10 @@ enum kl_status kl_pieces_read(struct kl_bytes plain, struct kl_pieces *out)
     /* MIN is the size of the shortest piece, including its length prefix. */
     enum { LENGTH = 4, MIN = 8 };
     const size_t max = plain.len / MIN + 1;
-    struct kl_pb_budget memory;
 
-    *out = (struct kl_pieces){kl_calloc(max, sizeof(Kluis__Archive__Piece *)), 0};
+    kl_arena_init(&out->arena);
+    out->n = 0;
+    out->list = kl_arena_array(&out->arena, max, sizeof *out->list);
     if (out->list == NULL) {
         return KL_NO_MEMORY;
     }
@@ -101,10 +58,10 @@ enum kl_status kl_pieces_read(struct kl_bytes plain, struct kl_pieces *out)
         if (plain.len < LENGTH || n > plain.len - LENGTH || out->n == max) {
             return KL_BLOB_MALFORMED;
         }
-        kl_pb_budget_init(&memory, SIZE_MAX);
-        out->list[out->n] = kluis__archive__piece__unpack(&memory.allocator, n, plain.ptr + LENGTH);
+        out->list[out->n] =
+            kluis__archive__piece__unpack(&out->arena.allocator, n, plain.ptr + LENGTH);
         if (out->list[out->n] == NULL) {
-            return memory.no_memory ? KL_NO_MEMORY : KL_BLOB_MALFORMED;
+            return out->arena.no_memory ? KL_NO_MEMORY : KL_BLOB_MALFORMED;
         }
         out->n++;
         plain = kl_bytes_of(plain.ptr + LENGTH + n, plain.len - LENGTH - n);
@@ -114,11 +71,8 @@ enum kl_status kl_pieces_read(struct kl_bytes plain, struct kl_pieces *out)
 
 void kl_pieces_free(struct kl_pieces *pieces)
 {
-    for (size_t i = 0; i < pieces->n; i++) {
-        kl_pb_wipe_free(&pieces->list[i]->base, &kl_pb_allocator);
-    }
-    kl_free(pieces->list);
-    *pieces = (struct kl_pieces){NULL, 0};
+    kl_arena_done(&pieces->arena);
+    pieces->n = 0;
 }
 
 static enum kl_status malformed(struct kl_call *call, const char *what)
@@ -126,12 +80,17 @@ static enum kl_status malformed(struct kl_call *call, const char *what)
     return kl_call_field(call, KL_BLOB_MALFORMED, "part", what);
 }
 
-static enum kl_status take_object(struct kl_call *call, const Kluis__Archive__Object *o,
-                                  struct made *m)
+static enum kl_status take_object(struct kl_call *call, const Kluis__Archive__Object *o)
 {
     struct restore *r = call->state;
-    struct kl_identity id = {.vault_id = kl_bytes_of(r->staged_id, KL_ID_LEN),
-                             .object_id = kl_bytes_of(m->object_id, KL_ID_LEN)};
+    struct kl_arena *arena = &r->pieces.arena;
+    Kluis__Log__VaultStage__Object *to =
+        kl_arena_message(arena, &kluis__log__vault_stage__object__descriptor);
+    uint8_t *object_id = kl_arena_alloc(arena, KL_ID_LEN);
+    const struct kl_identity id = {.vault_id = kl_bytes_of(r->staged_id, KL_ID_LEN),
+                                   .object_id = kl_bytes_of(object_id, KL_ID_LEN),
+                                   .kind = o->kind};
+    struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
     char revocation[KL_UUID_LEN + 1] = "";
     enum kl_status st;
 
@@ -147,36 +106,38 @@ static enum kl_status take_object(struct kl_call *call, const Kluis__Archive__Ob
         r->left_out.objects++;
         return KL_OK;
     }
-    id.kind = o->kind;
-    st = call->entropy->fill(call->entropy->ctx, m->object_id, KL_ID_LEN);
-    st = st == KL_OK
-             ? kl_object_key_new(call->keyring, &id, kl_pb_view(r->op.wrapped_key), &m->wrapped)
-             : st;
-    if (st != KL_OK) {
-        return st;
+    if (to == NULL || object_id == NULL) {
+        return KL_NO_MEMORY;
     }
+    st = call->entropy->fill(call->entropy->ctx, object_id, KL_ID_LEN);
+    st = st == KL_OK
+             ? kl_object_key_new(call->keyring, &id, kl_pb_view(r->op.wrapped_key), &wrapped)
+             : st;
+    to->kind = o->kind;
+    to->name = o->name;
+    to->current = o->current;
+    to->object = o->record;
+    to->object->object_id = kl_pb_data(id.object_id);
+    to->object->wrapped_key = kl_arena_take(arena, &wrapped);
+    r->op.objects[r->op.n_objects++] = to;
     r->kind = o->kind;
     r->object_id = id.object_id;
-    r->object_key = kl_buf_bytes(&m->wrapped);
-    m->content = *o->record;
-    m->content.object_id = kl_pb_data(r->object_id);
-    m->content.wrapped_key = kl_pb_data(r->object_key);
-    m->object = (Kluis__Log__VaultStage__Object)KLUIS__LOG__VAULT_STAGE__OBJECT__INIT;
-    m->object.kind = o->kind;
-    m->object.name = o->name;
-    m->object.object = &m->content;
-    m->object.current = o->current;
-    r->op.objects[r->op.n_objects++] = &m->object;
-    return KL_OK;
+    r->object_key = kl_pb_view(to->object->wrapped_key);
+    return st;
 }
 
-static enum kl_status take_version(struct kl_call *call, const Kluis__Archive__Version *v,
-                                   struct made *m)
+static enum kl_status take_version(struct kl_call *call, const Kluis__Archive__Version *v)
 {
     struct restore *r = call->state;
     struct kl_identity id = {.vault_id = kl_bytes_of(r->staged_id, KL_ID_LEN),
                              .object_id = r->object_id,
                              .kind = r->kind};
+    struct kl_arena *arena = &r->pieces.arena;
+    Kluis__Log__VaultStage__Version *to =
+        kl_arena_message(arena, &kluis__log__vault_stage__version__descriptor);
+    Kluis__Store__VersionRecord *record =
+        kl_arena_message(arena, &kluis__store__version_record__descriptor);
+    struct kl_buf sealed = KL_BUF(KL_RECORD_MAX);
     enum kl_status st;
 
     if (r->left_out.last) {
@@ -187,70 +148,61 @@ static enum kl_status take_version(struct kl_call *call, const Kluis__Archive__V
         return malformed(call,
                          "a version in the backup has no valid id or does not follow its object");
     }
+    if (to == NULL || record == NULL) {
+        return KL_NO_MEMORY;
+    }
     id.version_id = kl_pb_view(v->meta->version_id);
     st = kl_payload_seal(call->keyring, &id, kl_pb_view(r->op.wrapped_key), r->object_key,
-                         kl_pb_view(v->payload), &m->sealed);
-    m->record = (Kluis__Store__VersionRecord)KLUIS__STORE__VERSION_RECORD__INIT;
-    m->record.meta = v->meta;
-    m->record.sealed = kl_pb_data(kl_buf_bytes(&m->sealed));
-    m->record.previous = v->previous;
-    m->version = (Kluis__Log__VaultStage__Version)KLUIS__LOG__VAULT_STAGE__VERSION__INIT;
-    m->version.object_id = kl_pb_data(r->object_id);
-    m->version.version = &m->record;
-    m->version.deleted_ms = v->deleted_ms;
-    m->version.purge_ms = v->purge_ms;
-    r->op.versions[r->op.n_versions++] = &m->version;
+                         kl_pb_view(v->payload), &sealed);
+    record->meta = v->meta;
+    record->sealed = kl_arena_take(arena, &sealed);
+    record->previous = v->previous;
+    to->object_id = kl_pb_data(r->object_id);
+    to->version = record;
+    to->deleted_ms = v->deleted_ms;
+    to->purge_ms = v->purge_ms;
+    r->op.versions[r->op.n_versions++] = to;
     return st;
 }
 
 /* Encrypts an issuer's password again, under a new key of the staged vault. */
-static enum kl_status seal_password(struct kl_call *call, Kluis__Archive__Item *item,
-                                    struct made *m)
+static enum kl_status seal_password(struct kl_call *call, Kluis__Archive__Item *item)
 {
-    const struct restore *r = call->state;
-    Kluis__Store__VaultRecord as = *r->vault;
-    Kluis__Item__Issuer *issuer = kluis__item__issuer__unpack(
-        &kl_pb_allocator, item->record->value.len, item->record->value.data);
-    Kluis__Item__Issuer fresh;
+    struct restore *r = call->state;
+    struct kl_arena *arena = &r->pieces.arena;
+    Kluis__Item__Issuer *issuer = NULL;
+    struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
+    struct kl_buf sealed = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes packed = {NULL, 0};
     struct kl_identity id;
-    enum kl_status st = issuer == NULL ? KL_NO_MEMORY : KL_OK;
+    enum kl_status st = kl_arena_unpack(arena, &kluis__item__issuer__descriptor,
+                                        kl_pb_view(item->record->value), &issuer);
 
     if (st != KL_OK) {
         return st;
     }
-    as.vault_id = kl_pb_data(kl_bytes_of(r->staged_id, KL_ID_LEN));
-    fresh = *issuer;
-    id = kl_issuer_identity(&as, issuer);
-    st = kl_object_key_new(call->keyring, &id, kl_pb_view(r->op.wrapped_key), &m->wrapped);
-    st = st == KL_OK
-             ? kl_payload_seal(call->keyring, &id, kl_pb_view(r->op.wrapped_key),
-                               kl_buf_bytes(&m->wrapped), kl_pb_view(item->secret), &m->sealed)
-             : st;
-    fresh.wrapped_key = kl_pb_data(kl_buf_bytes(&m->wrapped));
-    fresh.sealed_password = kl_pb_data(kl_buf_bytes(&m->sealed));
-    st = st == KL_OK ? kl_pb_pack(&fresh.base, &m->value) : st;
-    kl_pb_wipe_free(&issuer->base, &kl_pb_allocator);
+    id = kl_issuer_identity(r->vault, issuer);
+    id.vault_id = kl_bytes_of(r->staged_id, KL_ID_LEN);
+    st = kl_object_key_new(call->keyring, &id, kl_pb_view(r->op.wrapped_key), &wrapped);
+    st = st == KL_OK ? kl_payload_seal(call->keyring, &id, kl_pb_view(r->op.wrapped_key),
+                                       kl_buf_bytes(&wrapped), kl_pb_view(item->secret), &sealed)
+                     : st;
+    issuer->wrapped_key = kl_arena_take(arena, &wrapped);
+    issuer->sealed_password = kl_arena_take(arena, &sealed);
+    st = st == KL_OK ? kl_arena_pack(arena, &issuer->base, &packed) : st;
+    item->record->value = kl_pb_data(packed);
     return st;
 }
 
-static enum kl_status take_item(struct kl_call *call, Kluis__Archive__Item *item, struct made *m)
+static enum kl_status take_item(struct kl_call *call, Kluis__Archive__Item *item)
 {
     struct restore *r = call->state;
-    enum kl_status st = KL_OK;
 
     if (item->record == NULL) {
         return malformed(call, "an item in the backup has no record");
     }
-    if (item->secret.len != 0) {
-        st = seal_password(call, item, m);
-        kl_wipe(item->record->value.data, item->record->value.len);
-        kl_free(item->record->value.data);
-        /* The record takes ownership of the buffer. */
-        item->record->value = (ProtobufCBinaryData){m->value.len, m->value.ptr};
-        m->value = KL_BUF(0);
-    }
     r->op.items[r->op.n_items++] = item->record;
-    return st;
+    return item->secret.len != 0 ? seal_password(call, item) : KL_OK;
 }
 
 static enum kl_status take_end(struct kl_call *call, const Kluis__Archive__End *end)
@@ -327,20 +279,17 @@ static enum kl_status check_protection(struct kl_call *call,
     return st;
 }
 
-static enum kl_status take_piece(struct kl_call *call, size_t i)
+static enum kl_status take_piece(struct kl_call *call, const Kluis__Archive__Piece *piece)
 {
-    const struct restore *r = call->state;
-    Kluis__Archive__Piece *piece = r->pieces.list[i];
-
     switch (piece->what_case) {
     case KLUIS__ARCHIVE__PIECE__WHAT_VAULT:
         return check_protection(call, piece->vault->settings);
     case KLUIS__ARCHIVE__PIECE__WHAT_OBJECT:
-        return take_object(call, piece->object, &r->made[i]);
+        return take_object(call, piece->object);
     case KLUIS__ARCHIVE__PIECE__WHAT_VERSION:
-        return take_version(call, piece->version, &r->made[i]);
+        return take_version(call, piece->version);
     case KLUIS__ARCHIVE__PIECE__WHAT_ITEM:
-        return take_item(call, piece->item, &r->made[i]);
+        return take_item(call, piece->item);
     case KLUIS__ARCHIVE__PIECE__WHAT_END:
         return take_end(call, piece->end);
     default:
@@ -353,20 +302,17 @@ static enum kl_status take_part(struct kl_call *call, struct kl_bytes plain)
 {
     struct restore *r = call->state;
     enum kl_status st = kl_pieces_read(plain, &r->pieces);
+    struct kl_arena *arena = &r->pieces.arena;
     const size_t n = r->pieces.n;
 
-    r->made = kl_calloc(n + 1, sizeof *r->made);
-    r->op.objects = kl_calloc(n + 1, sizeof *r->op.objects);
-    r->op.versions = kl_calloc(n + 1, sizeof *r->op.versions);
-    r->op.items = kl_calloc(n + 1, sizeof *r->op.items);
-    if (st == KL_OK && (r->made == NULL || r->op.objects == NULL || r->op.versions == NULL ||
-                        r->op.items == NULL)) {
-        st = KL_NO_MEMORY;
+    r->op.objects = kl_arena_array(arena, n, sizeof *r->op.objects);
+    r->op.versions = kl_arena_array(arena, n, sizeof *r->op.versions);
+    r->op.items = kl_arena_array(arena, n, sizeof *r->op.items);
+    for (size_t i = 0; st == KL_OK && !arena->no_memory && i < n; i++) {
+        st = take_piece(call, r->pieces.list[i]);
     }
-    for (size_t i = 0; st == KL_OK && i < n; i++) {
-        r->made[i].wrapped = r->made[i].value = KL_BUF(KL_RECORD_MAX);
-        r->made[i].sealed = KL_BUF(KL_RECORD_MAX);
-        st = take_piece(call, i);
+    if (arena->no_memory) {
+        return KL_NO_MEMORY;
     }
     return st == KL_BLOB_MALFORMED && call->field[0] == 0
                ? malformed(call, "the part contains an incomplete or malformed record")
@@ -392,15 +338,14 @@ static enum kl_status answer(struct kl_call *call, uint64_t next)
 static enum kl_status answer_done(struct kl_call *call, const Kluis__Store__VaultRecord *record)
 {
     const struct restore *r = call->state;
-    Kluis__V1__Vault *vault = NULL;
-    enum kl_status st = answer(call, r->place.number);
+    Kluis__V1__BackupRestoreResponse *out = kl_response(call);
+    const enum kl_status st = out == NULL ? KL_NO_MEMORY : answer(call, r->place.number);
 
-    st = st == KL_OK ? kl_vault_message(record, &vault) : st;
-    st = st == KL_OK ? kl_respond(call, "vault", vault) : st;
-    if (st == KL_OK) {
-        ((Kluis__V1__BackupRestoreResponse *)call->response)->done = true;
+    if (st != KL_OK) {
+        return st;
     }
-    return st;
+    out->done = true;
+    return kl_vault_message(call->arena, record, &out->vault);
 }
 
 static enum kl_status swapped(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -437,7 +382,6 @@ static enum kl_status swapped(struct kl_call *call, enum kl_status status, struc
     if (st == KL_OK) {
         st = result->vault == NULL ? KL_INTERNAL : answer_done(call, result->vault);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st;
 }
 
@@ -479,14 +423,11 @@ static enum kl_status plan_stage(struct kl_call *call, uint64_t number, struct k
     struct restore *r = call->state;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__VaultStage *op = &r->op;
-    uint8_t source[KL_ID_LEN];
-    enum kl_status st;
 
-    memcpy(source, kl_archive_head(r->archive)->id, KL_ID_LEN);
     op->vault = r->vault->name;
     op->vault_id = r->vault->vault_id;
     op->staged_id = kl_pb_data(kl_bytes_of(r->staged_id, KL_ID_LEN));
-    op->source = kl_pb_data(kl_bytes_of(source, sizeof source));
+    op->source = kl_pb_data(kl_bytes_of(kl_archive_head(r->archive)->id, KL_ID_LEN));
     op->part = number;
     op->tag = kl_pb_data(kl_bytes_of(r->place.before, sizeof r->place.before));
     op->last = r->last;
@@ -498,11 +439,9 @@ static enum kl_status plan_stage(struct kl_call *call, uint64_t number, struct k
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_STAGE;
     command.vault_stage = op;
     command.expires_ms = call->expires_ms;
-    st = kl_plan_propose(call, &command, true, staged, plan);
     r->objects += op->n_objects;
     r->versions += op->n_versions;
-    part_free(r);
-    return st;
+    return kl_plan_propose(call, &command, true, staged, plan);
 }
 
 /* ---- planning the call ---- */
@@ -533,46 +472,49 @@ static enum kl_status read_staged(struct kl_call *call, uint64_t *next)
 {
     struct restore *r = call->state;
     Kluis__Store__StagedVaultRecord *s = NULL;
+    Kluis__Store__ObjectRecord *object = NULL;
     enum kl_status st =
-        kl_core_staged_vault(&call->read->view, NULL, kl_pb_view(r->vault->vault_id), &s);
+        kl_core_staged_vault(&call->read->view, call->arena, kl_pb_view(r->vault->vault_id), &s);
 
     if (st == KL_NOT_FOUND) {
         return KL_OK;
     }
     st = st == KL_OK ? look_for_revoked(call, s) : st;
-    if (st == KL_OK && kl_staged_is_live(call, s) && !is_source(r, s->source) &&
-        call->time_ms < s->updated_ms + KL_VAULT_IDLE_MS) {
-        st = kl_call_field(
+    if (st != KL_OK || !kl_staged_is_live(call, s)) {
+        return st;
+    }
+    if (!is_source(r, s->source) && call->time_ms < s->updated_ms + KL_VAULT_IDLE_MS) {
+        return kl_call_field(
             call, KL_NOT_ALLOWED, "vault",
             "another backup is being restored into this vault; wait, or give a new name");
-    } else if (st == KL_OK && kl_staged_is_live(call, s) && is_source(r, s->source) && !r->again) {
-        *next = s->parts;
-        memcpy(r->staged_id, s->staged_id.data, KL_ID_LEN);
-        memcpy(r->place.before, s->tag.data, sizeof r->place.before);
-        r->place.number = s->parts;
-        r->objects = s->objects;
-        r->versions = s->versions;
-        r->whole = s->whole;
-        if (s->left_out != NULL) {
-            r->left_out.objects = s->left_out->objects;
-            r->left_out.versions = s->left_out->versions;
-            r->left_out.last = s->left_out->last;
-        }
-        st = kl_buf_put(&r->wrapped_key, s->wrapped_key.data, s->wrapped_key.len);
-        if (st == KL_OK && s->name[0] != 0) {
-            st = kl_core_object(&call->read->view, NULL, kl_pb_view(s->staged_id), s->kind, s->name,
-                                KL_WANT_ANY, &r->before);
-        }
-        if (st == KL_OK && r->before != NULL) {
-            r->kind = s->kind;
-            r->object_id = kl_pb_view(r->before->object_id);
-            r->object_key = kl_pb_view(r->before->wrapped_key);
-        }
-        /* KL_NOT_FOUND means that the staged object reached its purge date and was purged. */
-        st = st == KL_NOT_FOUND ? KL_OK : st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)s, &kl_pb_allocator);
-    return st;
+    if (!is_source(r, s->source) || r->again) {
+        return KL_OK;
+    }
+    *next = s->parts;
+    memcpy(r->staged_id, s->staged_id.data, KL_ID_LEN);
+    memcpy(r->place.before, s->tag.data, sizeof r->place.before);
+    r->place.number = s->parts;
+    r->objects = s->objects;
+    r->versions = s->versions;
+    r->whole = s->whole;
+    if (s->left_out != NULL) {
+        r->left_out.objects = s->left_out->objects;
+        r->left_out.versions = s->left_out->versions;
+        r->left_out.last = s->left_out->last;
+    }
+    r->op.wrapped_key = s->wrapped_key;
+    if (s->name[0] != 0) {
+        st = kl_core_object(&call->read->view, call->arena, kl_pb_view(s->staged_id), s->kind,
+                            s->name, KL_WANT_ANY, &object);
+    }
+    if (st == KL_OK && object != NULL) {
+        r->kind = s->kind;
+        r->object_id = kl_pb_view(object->object_id);
+        r->object_key = kl_pb_view(object->wrapped_key);
+    }
+    /* KL_NOT_FOUND means that the staged object reached its purge date and was purged. */
+    return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 static bool any_record(void *arg, struct kl_bytes key, struct kl_bytes value)
@@ -588,8 +530,8 @@ static bool any_item(void *arg, struct kl_bytes key, struct kl_bytes value)
     enum { KIND_AT = 1 + KL_ID_LEN };
 
     (void)value;
-    *(bool *)arg = key.len > KIND_AT && key.ptr[KIND_AT] != KL_ITEM_POLICY &&
-                   key.ptr[KIND_AT] != KL_ITEM_POLICIES && key.ptr[KIND_AT] != KL_ITEM_CRL;
+    *(bool *)arg =
+        key.len > KIND_AT && kl_item_rules(key.ptr[KIND_AT])->backup != KL_ITEM_BACKUP_MERGE;
     return !*(bool *)arg;
 }
 
@@ -638,24 +580,28 @@ static enum kl_status check_empty(struct kl_call *call)
                : st;
 }
 
-static enum kl_status begin(struct kl_call *call)
+/* Draws the id and the key of the staged vault. */
+static enum kl_status new_staged_vault(struct kl_call *call)
 {
     struct restore *r = call->state;
+    struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
     enum kl_status st = call->entropy->fill(call->entropy->ctx, r->staged_id, KL_ID_LEN);
 
-    return st == KL_OK ? kl_vault_key_new(call->keyring, kl_bytes_of(r->staged_id, KL_ID_LEN),
-                                          &r->wrapped_key)
-                       : st;
+    st = st == KL_OK
+             ? kl_vault_key_new(call->keyring, kl_bytes_of(r->staged_id, KL_ID_LEN), &wrapped)
+             : st;
+    r->op.wrapped_key = kl_arena_take(call->arena, &wrapped);
+    return call->arena->no_memory ? KL_NO_MEMORY : st;
 }
 
-static enum kl_status take(struct kl_call *call, const Kluis__V1__BackupRestoreRequest *req,
-                           struct kl_plan *plan)
+static enum kl_status stage_part(struct kl_call *call, const Kluis__V1__BackupRestoreRequest *req,
+                                 struct kl_plan *plan)
 {
     struct restore *r = call->state;
     struct kl_buf plain = KL_BUF(KL_ARCHIVE_PLAIN_MAX);
     enum kl_status st = call->charge(call, 4 * req->part.len);
 
-    st = st == KL_OK && req->number == 0 ? begin(call) : st;
+    st = st == KL_OK && req->number == 0 ? new_staged_vault(call) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -663,9 +609,9 @@ static enum kl_status take(struct kl_call *call, const Kluis__V1__BackupRestoreR
     if (st != KL_OK && st != KL_NO_MEMORY) {
         st = kl_call_field(call, st, "part", kl_status_info(st)->text);
     }
-    r->op.wrapped_key = kl_pb_data(kl_buf_bytes(&r->wrapped_key));
     st = st == KL_OK ? take_part(call, kl_buf_bytes(&plain)) : st;
     st = st == KL_OK ? plan_stage(call, req->number, plan) : st;
+    kl_pieces_free(&r->pieces);
     kl_buf_wipe(&plain);
     return st;
 }
@@ -677,24 +623,27 @@ static enum kl_status cancel(struct kl_call *call, struct kl_plan *plan)
     struct restore *r = call->state;
     Kluis__Store__StagedVaultRecord *s = NULL;
     enum kl_status st =
-        kl_core_staged_vault(&call->read->view, NULL, kl_pb_view(r->vault->vault_id), &s);
+        kl_core_staged_vault(&call->read->view, call->arena, kl_pb_view(r->vault->vault_id), &s);
 
     r->cancels = st == KL_OK && kl_staged_is_live(call, s) && is_source(r, s->source);
-    kl_pb_wipe_free((ProtobufCMessage *)s, &kl_pb_allocator);
     if (!r->cancels) {
         plan->step = KL_STEP_REPLY;
         return st == KL_OK || st == KL_NOT_FOUND ? answer(call, 0) : st;
     }
-    st = begin(call);
-    r->op.wrapped_key = kl_pb_data(kl_buf_bytes(&r->wrapped_key));
+    st = new_staged_vault(call);
     return st == KL_OK ? plan_stage(call, 0, plan) : st;
+}
+
+static void close_archive(void *state)
+{
+    kl_archive_free(((struct restore *)state)->archive);
 }
 
 static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
     struct restore *r = call->state;
-    char limit[sizeof call->explanation];
+    char why[sizeof call->explanation];
     uint64_t next = 0;
     bool done = false;
     enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &r->vault);
@@ -730,26 +679,24 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
         return st == KL_OK ? answer(call, next) : st;
     }
     if (req->number > next) {
-        (void)snprintf(limit, sizeof limit,
-                       "parts must be sent in order; part %" PRIu64 " comes next", next);
-        return kl_call_field(call, KL_INVALID_ARGUMENT, "number", limit);
+        (void)snprintf(why, sizeof why, "parts must be sent in order; part %" PRIu64 " comes next",
+                       next);
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "number", why);
     }
-    return take(call, req, plan);
+    return stage_part(call, req, plan);
 }
 
 enum kl_status kl_plan_backup_restore(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
-    struct restore *r = kl_calloc(1, sizeof *r);
+    struct restore *r = kl_arena_alloc(call->arena, sizeof *r);
 
-    if (r == NULL) {
+    if (r == NULL || kl_arena_defer(call->arena, close_archive, r) != KL_OK) {
         return KL_NO_MEMORY;
     }
-    r->wrapped_key = KL_BUF(KL_RECORD_MAX);
     r->op = (Kluis__Log__VaultStage)KLUIS__LOG__VAULT_STAGE__INIT;
     r->left_out = (Kluis__Store__LeftOut)KLUIS__STORE__LEFT_OUT__INIT;
     call->state = r;
-    call->state_free = restore_free;
     (void)snprintf(call->subject, sizeof call->subject, "%.*s", KL_VAULT_NAME_MAX, req->vault);
     return restore(call, plan);
 }

@@ -97,6 +97,7 @@ static bool holds(const Kluis__Item__Revocation *r, const struct saved *s)
 }
 
 struct search {
+    struct kl_arena *arena;     /* is rewound after each revocation */
     char stem[KL_UUID_LEN + 1]; /* id prefix to search; "" searches all revocations */
     enum kl_status (*test)(const void *arg, const Kluis__Item__Revocation *r, bool *yes);
     const void *arg;
@@ -107,15 +108,17 @@ struct search {
 static bool visit(void *arg, const Kluis__Store__ItemRecord *record)
 {
     struct search *s = arg;
-    Kluis__Item__Revocation *r;
+    const struct kl_arena_mark mark = kl_arena_mark(s->arena);
+    Kluis__Item__Revocation *r = NULL;
     bool yes = false;
 
     if (strncmp(record->name, s->stem, strlen(s->stem)) != 0) {
         return false;
     }
-    r = kluis__item__revocation__unpack(&kl_pb_allocator, record->value.len, record->value.data);
-    s->st = r == NULL ? KL_NO_MEMORY : s->test(s->arg, r, &yes);
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+    s->st = kl_arena_unpack(s->arena, &kluis__item__revocation__descriptor,
+                            kl_pb_view(record->value), &r);
+    s->st = s->st == KL_OK ? s->test(s->arg, r, &yes) : s->st;
+    kl_arena_rewind(s->arena, mark);
     if (yes) {
         (void)snprintf(s->found, sizeof s->found, "%s", record->name);
     }
@@ -150,7 +153,7 @@ static enum kl_status test_saved(const void *arg, const Kluis__Item__Revocation 
 static enum kl_status find(const struct kl_call *call, const struct saved *saved,
                            char id[KL_UUID_LEN + 1])
 {
-    struct search s = {.test = test_saved, .arg = saved, .st = KL_OK};
+    struct search s = {.arena = call->arena, .test = test_saved, .arg = saved, .st = KL_OK};
     enum kl_status st = stem_of(saved, s.stem);
 
     st = st == KL_OK ? search(call, &s) : st;
@@ -195,6 +198,7 @@ enum kl_status kl_archive_revocation(struct kl_call *call, const struct kl_archi
 }
 
 struct staged {
+    struct kl_arena *arena;
     const struct kl_view *view;
     const struct kl_archive_head *head;
     struct kl_bytes id;
@@ -204,25 +208,25 @@ static enum kl_status test_staged(const void *arg, const Kluis__Item__Revocation
 {
     const struct staged *staged = arg;
     Kluis__Store__ObjectRecord *object = NULL;
-    enum kl_status st =
-        strcasecmp(r->subscription, staged->head->subscription) == 0
-            ? kl_core_object(staged->view, NULL, staged->id, r->kind, r->name, KL_WANT_ANY, &object)
-            : KL_NOT_FOUND;
+    enum kl_status st = strcasecmp(r->subscription, staged->head->subscription) == 0
+                            ? kl_core_object(staged->view, staged->arena, staged->id, r->kind,
+                                             r->name, KL_WANT_ANY, &object)
+                            : KL_NOT_FOUND;
 
     if (st == KL_OK && !object->managed) {
         const struct saved saved = archived(staged->head, r->kind, r->name, object);
 
         *yes = holds(r, &saved);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *archive,
                                  struct kl_bytes staged_id, bool *yes)
 {
-    const struct staged staged = {&call->read->view, kl_archive_head(archive), staged_id};
-    struct search s = {.test = test_staged, .arg = &staged, .st = KL_OK};
+    const struct staged staged = {call->arena, &call->read->view, kl_archive_head(archive),
+                                  staged_id};
+    struct search s = {.arena = call->arena, .test = test_staged, .arg = &staged, .st = KL_OK};
     enum kl_status st = search(call, &s);
 
     *yes = s.found[0] != '\0';
@@ -234,11 +238,10 @@ enum kl_status kl_staged_revoked(struct kl_call *call, const struct kl_archive *
 enum kl_status kl_restore_fence(const struct kl_call *call, uint64_t *fence)
 {
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, NULL, &group);
+    enum kl_status st = kl_core_group(&call->read->view, call->arena, &group);
 
     if (st == KL_OK) {
         *fence = group->restore_fence;
-        kl_pb_wipe_free(&group->base, &kl_pb_allocator);
     }
     return st;
 }
@@ -344,8 +347,8 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
                                 .created_ms = object->created_ms};
     Kluis__V1__RevokeBackupsRequest ask = KLUIS__V1__REVOKE_BACKUPS_REQUEST__INIT;
     Kluis__Item__Revocation r = KLUIS__ITEM__REVOCATION__INIT;
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
-    struct purge *p = kl_calloc(1, sizeof *p);
+    struct kl_bytes packed = {NULL, 0};
+    struct purge *p = kl_arena_alloc(call->arena, sizeof *p);
     uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
@@ -353,7 +356,6 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
         return KL_NO_MEMORY;
     }
     call->state = p;
-    call->state_free = kl_free;
     p->deleted_ms = object->deleted_ms;
     st = kl_call_level(call, &level);
     p->fences = level >= KL_LEVEL_11;
@@ -364,20 +366,17 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     r.subscription = of->vault->subscription;
     r.vault = of->vault->name;
     r.kind = of->kind;
-    /* The cast is safe: the name is only read for packing. */
-    r.name = (char *)(uintptr_t)kl_object_name(object, of->name);
+    r.name = kl_pb_text(kl_object_name(object, of->name));
     r.created_ms = object->created_ms;
     r.revoked_ms = call->time_ms > object->deleted_ms ? call->time_ms : object->deleted_ms;
     r.versions =
         kl_pb_data(kl_bytes_of(p->marks, p->marks_n > MARKS_MAX ? 0 : p->marks_n * MARK_LEN));
-    st = st == KL_OK ? kl_pb_pack(&r.base, &packed) : st;
+    st = st == KL_OK ? kl_arena_pack(call->arena, &r.base, &packed) : st;
     ask.id = p->id;
-    ask.revocation = kl_pb_data(kl_buf_bytes(&packed));
-    st = st == KL_OK
-             ? kl_plan_remote("/kluis.v1.Internal/RevokeBackups", 0, &ask.base, revoked, plan)
-             : st;
-    kl_buf_wipe(&packed);
-    return st;
+    ask.revocation = kl_pb_data(packed);
+    return st == KL_OK
+               ? kl_plan_remote("/kluis.v1.Internal/RevokeBackups", 0, &ask.base, revoked, plan)
+               : st;
 }
 
 /* Starts a purge with backups. Every check that could refuse the purge runs before any backup is
@@ -406,8 +405,6 @@ static enum kl_status begin_purge(struct kl_call *call, struct kl_plan *plan)
         st = kl_purge_approved(call, &of, &may, plan);
         st = st == KL_OK && may ? plan_revoke(call, &of, object, plan) : st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }
 
@@ -436,20 +433,20 @@ enum kl_status kl_plan_object_purge_with_backups(struct kl_call *call, struct kl
 
 static enum kl_status read_one(struct kl_call *call, const char *id, struct kl_metadata_entry *out)
 {
-    const char *limit = "";
+    const char *why = "";
 
     /* A revocation id is a UUID, like a subscription id. */
-    return kl_subscription_check(id, &limit) == KL_OK
+    return kl_subscription_check(id, &why) == KL_OK
                ? kl_metadata_read(&call->read->view, KL_ITEM_REVOCATION, id,
                                   &kluis__item__revocation__descriptor, out)
-               : kl_call_field(call, KL_INVALID_ARGUMENT, "id", limit);
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "id", why);
 }
 
 enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__RevokeBackupsRequest *req = (const void *)call->request;
     Kluis__Item__Revocation *now = kluis__item__revocation__unpack(
-        &kl_pb_allocator, req->revocation.len, req->revocation.data);
+        &call->arena->allocator, req->revocation.len, req->revocation.data);
     struct kl_metadata_entry old = {NULL, NULL};
     struct kl_changes *changes = NULL;
     enum kl_status st;
@@ -471,7 +468,6 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
         st = kl_plan_changes(call, changes, plan);
     }
     kl_metadata_end(&old);
-    kl_pb_wipe_free(&now->base, &kl_pb_allocator);
     return st;
 }
 
@@ -486,11 +482,11 @@ static const char *subscription_of(const struct kl_call *call)
 
 static enum kl_status check_subscription(struct kl_call *call)
 {
-    const char *limit = "";
+    const char *why = "";
 
-    return kl_subscription_check(subscription_of(call), &limit) == KL_OK
+    return kl_subscription_check(subscription_of(call), &why) == KL_OK
                ? KL_OK
-               : kl_call_field(call, KL_INVALID_ARGUMENT, "subscription", limit);
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "subscription", why);
 }
 
 enum kl_status kl_realm_of_revocations(struct kl_call *call, struct kl_realm *out)
@@ -516,31 +512,25 @@ static const char *if_listable(const struct kl_call *call, const Kluis__Item__Re
     return call->may_list(call, &any, kind, name) == KL_OK ? name : "";
 }
 
-static enum kl_status add(void *arg, const struct kl_item *item)
+static enum kl_status add_revocation(void *arg, const struct kl_item *item)
 {
     const struct kl_call *call = arg;
     const Kluis__Item__Revocation *from = (const void *)item->value;
     Kluis__V1__RevocationListResponse *r = (void *)call->response;
     Kluis__V1__Revocation *to;
-    enum kl_status st;
 
     if (strcasecmp(from->subscription, subscription_of(call)) != 0) {
         /* KL_FORBIDDEN also keeps this revocation's id out of the page token. */
         return KL_FORBIDDEN;
     }
-    to = kl_pb_new(&kluis__v1__revocation__descriptor);
-    if (to == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->revocations[r->n_revocations++] = to;
+    to = r->revocations[r->n_revocations++];
     to->created_ms = from->created_ms;
     to->revoked_ms = from->revoked_ms;
-    st = kl_pb_string(&to->id, item->record->name);
-    st = st == KL_OK ? kl_pb_string(&to->vault, if_listable(call, from, KL_KIND_VAULT, from->vault))
-                     : st;
-    st = st == KL_OK ? kl_pb_string(&to->kind, kl_kind_name(from->kind)) : st;
-    return st == KL_OK ? kl_pb_string(&to->name, if_listable(call, from, from->kind, from->name))
-                       : st;
+    to->id = kl_arena_text(call->arena, item->record->name);
+    to->vault = kl_arena_text(call->arena, if_listable(call, from, KL_KIND_VAULT, from->vault));
+    to->kind = kl_arena_text(call->arena, kl_kind_name(from->kind));
+    to->name = kl_arena_text(call->arena, if_listable(call, from, from->kind, from->name));
+    return KL_OK;
 }
 
 enum kl_status kl_plan_revocation_list(struct kl_call *call, struct kl_plan *plan)
@@ -553,11 +543,13 @@ enum kl_status kl_plan_revocation_list(struct kl_call *call, struct kl_plan *pla
     if (st != KL_OK) {
         return st;
     }
-    r->revocations = kl_calloc(KL_PAGE_MAX, sizeof *r->revocations);
+    r->revocations =
+        kl_arena_messages(call->arena, &kluis__v1__revocation__descriptor, KL_PAGE_MAX);
     return r->revocations == NULL
                ? KL_NO_MEMORY
                : kl_metadata_list(call, KL_ITEM_REVOCATION, &kluis__item__revocation__descriptor,
-                                  req->page_size, req->page_token, add, call, &r->next_page_token);
+                                  req->page_size, req->page_token, add_revocation, call,
+                                  &r->next_page_token);
 }
 
 static enum kl_status plan_lift(struct kl_call *call, const struct kl_metadata_entry *entry,

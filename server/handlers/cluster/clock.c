@@ -7,9 +7,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-enum kl_status kl_clock_message(const struct kl_clock_view *view, Kluis__V1__ClockStatus **out)
+enum kl_status kl_clock_message(struct kl_arena *arena, const struct kl_clock_view *view,
+                                Kluis__V1__ClockStatus **out)
 {
-    Kluis__V1__ClockStatus *s = kl_pb_new(&kluis__v1__clock_status__descriptor);
+    Kluis__V1__ClockStatus *s = kl_arena_message(arena, &kluis__v1__clock_status__descriptor);
 
     if (s == NULL) {
         return KL_NO_MEMORY;
@@ -21,8 +22,9 @@ enum kl_status kl_clock_message(const struct kl_clock_view *view, Kluis__V1__Clo
     s->held = view->held;
     s->heard = (uint32_t)view->heard;
     s->majority = (uint32_t)view->majority;
+    s->reason = kl_arena_text(arena, view->why);
     *out = s;
-    return kl_pb_string(&s->reason, view->why);
+    return KL_OK;
 }
 
 void kl_clock_of_node(const struct kl_clock_view *view, Kluis__V1__NodeStatus *node)
@@ -62,5 +64,5 @@ enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan
     node->clock(node->ctx, &view);
     (void)snprintf(call->subject, sizeof call->subject, "%s lead_ms %" PRId64,
                    req->step ? "step" : "kept", view.lead_ms);
-    return kl_clock_message(&view, &r->clock);
+    return kl_clock_message(call->arena, &view, &r->clock);
 }

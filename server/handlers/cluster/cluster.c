@@ -54,53 +54,40 @@ static const char *led_how(uint64_t led)
     }
 }
 
-/* Allocates a zeroed array of `n` message pointers, with at least one element. */
-static void *pointers(size_t n)
-{
-    return kl_calloc(n == 0 ? 1 : n, sizeof(void *));
-}
-
 /* ---- status ---- */
 
 /* Adds the Raft groups in which the cluster layout makes this node a voter. */
-static enum kl_status add_held(const struct kl_node_view *node, Kluis__V1__NodeStatus *s)
+static void add_voter_groups(struct kl_call *call, Kluis__V1__NodeStatus *s)
 {
+    const struct kl_node_view *node = call->node;
     const struct kl_node_layout *layout = kl_node_layout(node);
 
-    s->groups = kl_calloc(layout->all_n, sizeof *s->groups);
-    if (s->groups == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; i < layout->all_n; i++) {
+    s->groups = kl_arena_array(call->arena, layout->all_n, sizeof *s->groups);
+    for (size_t i = 0; s->groups != NULL && i < layout->all_n; i++) {
         if (node->votes(node->ctx, layout->all[i], s->node_id)) {
             s->groups[s->n_groups++] = layout->all[i];
         }
     }
-    return KL_OK;
 }
 
-static enum kl_status add_nodes(const struct kl_node_view *node,
-                                Kluis__V1__ClusterStatusResponse *r)
+static enum kl_status add_nodes(struct kl_call *call, Kluis__V1__ClusterStatusResponse *r)
 {
+    const struct kl_node_view *node = call->node;
     /* Read the count once, because nodes may be added concurrently. */
     const size_t n = node->nodes_n;
     struct kl_clock_view clock;
 
     node->clock(node->ctx, &clock);
-    r->nodes = pointers(n);
+    r->nodes = kl_arena_messages(call->arena, &kluis__v1__node_status__descriptor, n);
     if (r->nodes == NULL) {
         return KL_NO_MEMORY;
     }
     for (size_t i = 0; i < n; i++) {
         const struct kl_node_info *info = &node->nodes[i];
         const unsigned marks = info->marks;
-        Kluis__V1__NodeStatus *s = kl_pb_new(&kluis__v1__node_status__descriptor);
+        Kluis__V1__NodeStatus *s = r->nodes[r->n_nodes++];
         char address[KL_MEMBER_ADDRESS_LEN];
 
-        if (s == NULL) {
-            return KL_NO_MEMORY;
-        }
-        r->nodes[r->n_nodes++] = s;
         s->node_id = info->node_id;
         s->self = info->node_id == node->node_id;
         s->witness = info->witness;
@@ -114,67 +101,45 @@ static enum kl_status add_nodes(const struct kl_node_view *node,
                                      ? 0
                                      : node->certificate_ends_ms(node->ctx, info->node_id);
         s->level = node->level == NULL ? 0 : node->level(node->ctx, info->node_id);
-        if (kl_pb_string(&s->name, info->name) != KL_OK ||
-            kl_pb_string(&s->region, info->region) != KL_OK ||
-            kl_pb_string(&s->client_address, info->client_address) != KL_OK ||
-            kl_pb_string(&s->member_address, address) != KL_OK || add_held(node, s) != KL_OK) {
-            return KL_NO_MEMORY;
-        }
+        s->name = kl_arena_text(call->arena, info->name);
+        s->region = kl_arena_text(call->arena, info->region);
+        s->client_address = kl_arena_text(call->arena, info->client_address);
+        s->member_address = kl_arena_text(call->arena, address);
+        add_voter_groups(call, s);
     }
-    return kl_clock_message(&clock, &r->clock);
+    return kl_clock_message(call->arena, &clock, &r->clock);
 }
 
-static enum kl_status add_members(const struct kl_group_status *from, Kluis__V1__GroupStatus *g)
+static void add_members(struct kl_call *call, const struct kl_group_status *from,
+                        Kluis__V1__GroupStatus *g)
 {
-    g->members = pointers(from->members_n);
-    if (g->members == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; i < from->members_n; i++) {
-        Kluis__V1__GroupStatus__Member *m = kl_pb_new(&kluis__v1__group_status__member__descriptor);
+    g->members = kl_arena_messages(call->arena, &kluis__v1__group_status__member__descriptor,
+                                   from->members_n);
+    for (size_t i = 0; g->members != NULL && i < from->members_n; i++) {
+        Kluis__V1__GroupStatus__Member *m = g->members[g->n_members++];
 
-        if (m == NULL) {
-            return KL_NO_MEMORY;
-        }
-        g->members[g->n_members++] = m;
         m->node_id = from->members[i].node_id;
         m->match_index = from->members[i].match_index;
         m->lag_ms = from->members[i].lag_ms;
-        if (kl_pb_string(&m->role, member_role(from->members[i].role)) != KL_OK ||
-            kl_pb_string(&m->address, from->members[i].address) != KL_OK) {
-            return KL_NO_MEMORY;
-        }
+        m->role = kl_arena_text(call->arena, member_role(from->members[i].role));
+        m->address = kl_arena_text(call->arena, from->members[i].address);
     }
-    return KL_OK;
 }
 
-static enum kl_status add_placement(const struct kl_node_view *node, Kluis__V1__GroupStatus *g)
+static Kluis__V1__GroupStatus__Failover *failover_message(struct kl_call *call,
+                                                          const struct kl_failover *from)
 {
-    const struct kl_placement place = node->placement(node->ctx, (uint16_t)g->group);
-    enum kl_status st = kl_pb_string(&g->home, place.home);
+    Kluis__V1__GroupStatus__Failover *f =
+        kl_arena_message(call->arena, &kluis__v1__group_status__failover__descriptor);
 
-    return st == KL_OK && place.mirror != NULL ? kl_pb_string(&g->mirror, place.mirror) : st;
-}
-
-static enum kl_status add_failover(const struct kl_node_view *node, const struct kl_failover *from,
-                                   Kluis__V1__GroupStatus *g)
-{
-    Kluis__V1__GroupStatus__Failover *f;
-
-    if (from->term == 0) {
-        return KL_OK;
+    if (f != NULL) {
+        f->term = from->term;
+        f->at_ms = from->at_ms;
+        f->gap_ms = from->gap_ms;
+        f->from = from->from;
+        f->to = call->node->node_id;
     }
-    f = kl_pb_new(&kluis__v1__group_status__failover__descriptor);
-    if (f == NULL) {
-        return KL_NO_MEMORY;
-    }
-    f->term = from->term;
-    f->at_ms = from->at_ms;
-    f->gap_ms = from->gap_ms;
-    f->from = from->from;
-    f->to = node->node_id;
-    g->last_failover = f;
-    return KL_OK;
+    return f;
 }
 
 /* Returns the feature level of a group's log, or 0 if the group has not applied its first entry
@@ -193,16 +158,13 @@ static uint32_t level_of(struct kl_group *group)
     return level;
 }
 
-static enum kl_status add_group(const struct kl_node_view *node, struct kl_group *group,
-                                Kluis__V1__ClusterStatusResponse *r)
+static void add_group(struct kl_call *call, struct kl_group *group,
+                      Kluis__V1__ClusterStatusResponse *r)
 {
+    const struct kl_placement place = call->node->placement(call->node->ctx, kl_group_id(group));
+    Kluis__V1__GroupStatus *g = r->groups[r->n_groups++];
     struct kl_group_status from;
-    Kluis__V1__GroupStatus *g = kl_pb_new(&kluis__v1__group_status__descriptor);
 
-    if (g == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->groups[r->n_groups++] = g;
     kl_group_status(group, &from);
     g->group = from.id;
     g->term = from.term;
@@ -220,121 +182,64 @@ static enum kl_status add_group(const struct kl_node_view *node, struct kl_group
     if (g->level != 0 && (r->level == 0 || g->level < r->level)) {
         r->level = g->level;
     }
-    if (kl_pb_string(&g->role, role_of(from.state)) != KL_OK ||
-        kl_pb_string(&g->led_how, led_how(from.led)) != KL_OK || add_placement(node, g) != KL_OK ||
-        add_failover(node, &from.failover, g) != KL_OK) {
-        return KL_NO_MEMORY;
-    }
-    return add_members(&from, g);
+    g->role = kl_arena_text(call->arena, role_of(from.state));
+    g->led_how = kl_arena_text(call->arena, led_how(from.led));
+    g->home = kl_arena_text(call->arena, place.home);
+    g->mirror = kl_arena_text(call->arena, place.mirror);
+    g->last_failover = from.failover.term == 0 ? NULL : failover_message(call, &from.failover);
+    add_members(call, &from, g);
 }
 
-static enum kl_status add_groups(const struct kl_node_view *node,
-                                 Kluis__V1__ClusterStatusResponse *r)
+static void add_groups(struct kl_call *call, Kluis__V1__ClusterStatusResponse *r)
 {
-    const struct kl_node_layout *layout = kl_node_layout(node);
+    const struct kl_node_layout *layout = kl_node_layout(call->node);
 
-    r->groups = pointers(layout->all_n);
-    if (r->groups == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; i < layout->all_n; i++) {
-        struct kl_group *group = node->group(node->ctx, layout->all[i]);
-        enum kl_status st = group == NULL ? KL_OK : add_group(node, group, r);
+    r->groups = kl_arena_messages(call->arena, &kluis__v1__group_status__descriptor, layout->all_n);
+    for (size_t i = 0; r->groups != NULL && i < layout->all_n; i++) {
+        struct kl_group *group = call->node->group(call->node->ctx, layout->all[i]);
 
-        if (st != KL_OK) {
-            return st;
+        if (group != NULL) {
+            add_group(call, group, r);
         }
     }
-    return KL_OK;
 }
-
-struct counter_list {
-    Kluis__V1__ClusterStatusResponse *r;
-    size_t max;
-    enum kl_status st;
-};
 
 static void add_counter(void *arg, const char *name, uint64_t value)
 {
-    struct counter_list *list = arg;
-    Kluis__V1__ClusterStatusResponse__Counter *c;
+    struct kl_call *call = arg;
+    Kluis__V1__ClusterStatusResponse *r = (void *)call->response;
 
-    if (list->st != KL_OK || list->r->n_counters == list->max) {
-        return;
-    }
-    c = kl_pb_new(&kluis__v1__cluster_status_response__counter__descriptor);
-    if (c == NULL) {
-        list->st = KL_NO_MEMORY;
-        return;
-    }
-    list->r->counters[list->r->n_counters++] = c;
-    c->value = value;
-    list->st = kl_pb_string(&c->name, name);
-}
+    if (r->n_counters < KL_COUNTERS_MAX) {
+        Kluis__V1__ClusterStatusResponse__Counter *c = r->counters[r->n_counters++];
 
-static enum kl_status add_counters(const struct kl_node_view *node,
-                                   Kluis__V1__ClusterStatusResponse *r)
-{
-    struct counter_list list = {.r = r, .max = KL_COUNTERS_MAX, .st = KL_OK};
-
-    r->counters = pointers(list.max);
-    if (r->counters == NULL) {
-        return KL_NO_MEMORY;
+        c->name = kl_arena_text(call->arena, name);
+        c->value = value;
     }
-    node->counters(node->ctx, add_counter, &list);
-    return list.st;
 }
 
 enum { PROBLEMS_MAX = 64 }; /* more than the number of kinds of health problem */
 
-struct problem_list {
-    Kluis__V1__ClusterStatusResponse *r;
-    enum kl_status st;
-};
-
 static void add_problem(void *arg, const struct kl_problem *from)
 {
-    struct problem_list *list = arg;
+    struct kl_call *call = arg;
+    Kluis__V1__ClusterStatusResponse *r = (void *)call->response;
     Kluis__V1__ClusterStatusResponse__Problem *p;
     char text[2 * KL_PROBLEM_TEXT_LEN + 2];
 
-    if (!from->present || list->st != KL_OK || list->r->n_problems == PROBLEMS_MAX) {
+    if (!from->present || r->n_problems == PROBLEMS_MAX) {
         return;
     }
-    p = kl_pb_new(&kluis__v1__cluster_status_response__problem__descriptor);
-    if (p == NULL) {
-        list->st = KL_NO_MEMORY;
-        return;
-    }
-    list->r->problems[list->r->n_problems++] = p;
+    p = r->problems[r->n_problems++];
     (void)snprintf(text, sizeof text, "%s%s%s", from->message, from->detail[0] == 0 ? "" : ": ",
                    from->detail);
-    p->groups = kl_calloc(from->groups_n + 1, sizeof *p->groups);
-    if (p->groups == NULL || kl_pb_string(&p->kind, from->kind) != KL_OK ||
-        kl_pb_string(&p->severity, kl_severity_name(from->severity)) != KL_OK ||
-        kl_pb_string(&p->message, text) != KL_OK ||
-        kl_pb_string(&p->advice, from->advice) != KL_OK) {
-        list->st = KL_NO_MEMORY;
-        return;
-    }
-    for (size_t i = 0; i < from->groups_n; i++) {
+    p->kind = kl_arena_text(call->arena, from->kind);
+    p->severity = kl_arena_text(call->arena, kl_severity_name(from->severity));
+    p->message = kl_arena_text(call->arena, text);
+    p->advice = kl_arena_text(call->arena, from->advice);
+    p->groups = kl_arena_array(call->arena, from->groups_n, sizeof *p->groups);
+    for (size_t i = 0; p->groups != NULL && i < from->groups_n; i++) {
         p->groups[p->n_groups++] = from->groups[i];
     }
-}
-
-static enum kl_status add_problems(const struct kl_node_view *node,
-                                   Kluis__V1__ClusterStatusResponse *r)
-{
-    struct problem_list list = {.r = r, .st = KL_OK};
-
-    r->problems = pointers(PROBLEMS_MAX);
-    if (r->problems == NULL) {
-        return KL_NO_MEMORY;
-    }
-    if (node->problems != NULL) {
-        node->problems(node->ctx, add_problem, &list);
-    }
-    return list.st;
 }
 
 enum kl_status kl_plan_cluster_status(struct kl_call *call, struct kl_plan *plan)
@@ -350,23 +255,23 @@ enum kl_status kl_plan_cluster_status(struct kl_call *call, struct kl_plan *plan
     r->node_id = node->node_id;
     r->sealed = node->sealed(node->ctx);
     r->uptime_ms = (call->clock->mono_us(call->clock->ctx) - node->started_us) / 1000;
-    st = kl_pb_string(&r->cluster, node->cluster);
-    if (st == KL_OK) {
-        st = kl_pb_string(&r->geography, node->geography);
+    r->cluster = kl_arena_text(call->arena, node->cluster);
+    r->geography = kl_arena_text(call->arena, node->geography);
+    r->version = kl_arena_text(call->arena, KLUIS_VERSION);
+    r->problems = kl_arena_messages(
+        call->arena, &kluis__v1__cluster_status_response__problem__descriptor, PROBLEMS_MAX);
+    r->counters = kl_arena_messages(
+        call->arena, &kluis__v1__cluster_status_response__counter__descriptor, KL_COUNTERS_MAX);
+    if (r->problems == NULL || r->counters == NULL) {
+        return KL_NO_MEMORY;
     }
-    if (st == KL_OK) {
-        st = kl_pb_string(&r->version, KLUIS_VERSION);
+    st = add_nodes(call, r);
+    add_groups(call, r);
+    if (node->problems != NULL) {
+        node->problems(node->ctx, add_problem, call);
     }
-    if (st == KL_OK) {
-        st = add_nodes(node, r);
-    }
-    if (st == KL_OK) {
-        st = add_groups(node, r);
-    }
-    if (st == KL_OK) {
-        st = add_problems(node, r);
-    }
-    return st == KL_OK ? add_counters(node, r) : st;
+    node->counters(node->ctx, add_counter, call);
+    return st;
 }
 
 /* Reports the group's members and progress to another node. The read barrier ensures that the
@@ -382,8 +287,8 @@ enum kl_status kl_plan_internal_group_state(struct kl_call *call, struct kl_plan
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
-    r->voters = kl_calloc(KL_NODES_MAX, sizeof *r->voters);
-    r->others = kl_calloc(KL_NODES_MAX, sizeof *r->others);
+    r->voters = kl_arena_array(call->arena, KL_NODES_MAX, sizeof *r->voters);
+    r->others = kl_arena_array(call->arena, KL_NODES_MAX, sizeof *r->others);
     if (r->voters == NULL || r->others == NULL) {
         return KL_NO_MEMORY;
     }
@@ -401,26 +306,21 @@ enum kl_status kl_plan_internal_group_state(struct kl_call *call, struct kl_plan
     r->committed = status.members_committed;
     r->term = status.term;
     r->commit_index = status.commit_index;
-    st = kl_core_group(&call->read->view, NULL, &record);
+    st = kl_core_group(&call->read->view, call->arena, &record);
     if (st == KL_OK) {
         r->level = kl_level_said(record->level);
         r->root_floor = record->root_floor;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
 /* ---- leadership transfer and node replacement ---- */
 
-static enum kl_status steered(struct kl_call *call, enum kl_status status, struct kl_bytes result,
-                              struct kl_plan *plan)
+static enum kl_status answer_after_wait(struct kl_call *call, enum kl_status status,
+                                        struct kl_bytes result, struct kl_plan *plan)
 {
     (void)result;
-    plan->step = KL_STEP_REPLY;
-    if (status != KL_OK) {
-        return status;
-    }
-    return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
+    return status == KL_OK ? kl_answer_ok(call, plan) : status;
 }
 
 static enum kl_status check_node(struct kl_call *call, const char *field, uint64_t node_id)
@@ -455,7 +355,8 @@ enum kl_status kl_plan_cluster_transfer(struct kl_call *call, struct kl_plan *pl
                              "the leader is not connected to this node");
     }
     if (st == KL_OK) {
-        *plan = (struct kl_plan){.step = KL_STEP_WAIT, .start = start_transfer, .then = steered};
+        *plan = (struct kl_plan){
+            .step = KL_STEP_WAIT, .start = start_transfer, .then = answer_after_wait};
     }
     return st;
 }
@@ -475,7 +376,7 @@ static enum kl_status replaced(struct kl_call *call, enum kl_status status, stru
                              "the node is not waiting with a new data directory; run kluisd --join "
                              "on it, then start it");
     }
-    return steered(call, status, result, plan);
+    return answer_after_wait(call, status, result, plan);
 }
 
 enum kl_status kl_plan_cluster_replace_node(struct kl_call *call, struct kl_plan *plan)

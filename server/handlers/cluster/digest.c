@@ -8,13 +8,12 @@
 
 /* Reads the applied index from the store snapshot itself. read->applied may be one entry behind it,
  * which would make two equal replicas seem to differ at that index. */
-static enum kl_status digest_index(const struct kl_read *read, uint64_t *out)
+static enum kl_status digest_index(struct kl_call *call, const struct kl_read *read, uint64_t *out)
 {
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_applied(&read->view, NULL, &applied);
+    enum kl_status st = kl_core_applied(&read->view, call->arena, &applied);
 
     *out = st == KL_OK ? applied->index : 0;
-    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
     /* KL_NOT_FOUND means that no entry has been applied yet. */
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
@@ -63,7 +62,7 @@ enum kl_status kl_plan_cluster_digest(struct kl_call *call, struct kl_plan *plan
     static const struct kl_kv_ops ops = {.scan = watched_scan};
     struct watched watched = {.kv = {.ops = &ops}, .call = call, .st = KL_OK};
     struct kl_read read;
-    uint8_t sum[32];
+    uint8_t sum[32] = {0};
     uint64_t records = 0;
     enum kl_status st;
 
@@ -75,14 +74,15 @@ enum kl_status kl_plan_cluster_digest(struct kl_call *call, struct kl_plan *plan
     if (st != KL_OK) {
         return st;
     }
-    st = digest_index(&read, &r->applied_index);
+    st = digest_index(call, &read, &r->applied_index);
     if (st == KL_OK) {
         watched.under = read.store.kv;
         st = kl_kv_digest(&watched.kv, read.store.snap, sum, &records);
     }
     kl_group_read_local_end(call->group, &read);
     r->records = records;
-    return st == KL_OK ? kl_pb_copy(&r->sha256, kl_bytes_of(sum, sizeof sum)) : st;
+    r->sha256 = kl_arena_bytes(call->arena, kl_bytes_of(sum, sizeof sum));
+    return st;
 }
 
 /* ---- Internal.CompareState and Internal.CompareResult ---- */
@@ -143,7 +143,7 @@ enum kl_status kl_plan_internal_compare_state(struct kl_call *call, struct kl_pl
     static const struct kl_kv_ops ops = {.scan = slice_scan};
     struct slice slice = {.kv = {.ops = &ops}, .from = kl_pb_view(req->from)};
     struct kl_read read;
-    uint8_t sum[32];
+    uint8_t sum[32] = {0};
     uint64_t records = 0;
     enum kl_status st;
 
@@ -169,8 +169,9 @@ enum kl_status kl_plan_internal_compare_state(struct kl_call *call, struct kl_pl
     comparing = false;
     kl_group_read_pinned_end(call->group, &read);
     r->quarantined = kl_group_quarantined(call->group);
-    st = st == KL_OK ? kl_pb_copy(&r->next, kl_key_bytes(&slice.next)) : st;
-    return st == KL_OK ? kl_pb_copy(&r->sha256, kl_bytes_of(sum, sizeof sum)) : st;
+    r->next = kl_arena_bytes(call->arena, kl_key_bytes(&slice.next));
+    r->sha256 = kl_arena_bytes(call->arena, kl_bytes_of(sum, sizeof sum));
+    return st;
 }
 
 enum kl_status kl_plan_internal_compare_result(struct kl_call *call, struct kl_plan *plan)

@@ -3,35 +3,29 @@
 
 #include "server/identity/authority.h"
 
-static enum kl_status add(const struct kl_node_info *from, Kluis__V1__DiscoveryNodesResponse *r)
+static void describe_node(struct kl_arena *arena, const struct kl_node_info *from,
+                          Kluis__V1__DiscoveryNode *to)
 {
-    Kluis__V1__DiscoveryNode *n = kl_pb_new(&kluis__v1__discovery_node__descriptor);
-    enum kl_status st;
-
-    if (n == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->nodes[r->n_nodes++] = n;
-    n->node_id = from->node_id;
-    n->witness = from->witness;
-    st = kl_pb_string(&n->region, from->region);
-    return st == KL_OK ? kl_pb_string(&n->client_address, from->client_address) : st;
+    to->node_id = from->node_id;
+    to->witness = from->witness;
+    to->region = kl_arena_text(arena, from->region);
+    to->client_address = kl_arena_text(arena, from->client_address);
 }
 
 /* Adds the tenant id if this node knows it. The id never changes, so a local read is enough. */
-static enum kl_status add_tenant(const struct kl_node_view *node, Kluis__V1__DiscoveryHttps *https)
+static void add_tenant(const struct kl_call *call, Kluis__V1__DiscoveryHttps *https)
 {
-    struct kl_group *metadata = node->group(node->ctx, 0);
+    struct kl_group *metadata = call->node->group(call->node->ctx, 0);
     struct kl_cluster_ids ids;
     struct kl_read read;
-    bool known;
 
     if (metadata == NULL || kl_group_read_local(metadata, &read) != KL_OK) {
-        return KL_OK;
+        return;
     }
-    known = kl_cluster_ids(&read.view, &ids) == KL_OK;
+    if (kl_cluster_ids(&read.view, &ids) == KL_OK) {
+        https->tenant = kl_arena_text(call->arena, ids.tenant);
+    }
     kl_group_read_local_end(metadata, &read);
-    return known ? kl_pb_string(&https->tenant, ids.tenant) : KL_OK;
 }
 
 /* Describes this node's HTTPS service, if it has one. */
@@ -40,46 +34,43 @@ static enum kl_status add_https(const struct kl_call *call, Kluis__V1__Discovery
     const struct kl_node_view *node = call->node;
     const uint16_t port = atomic_load(&node->https_port);
     const struct kl_node_layout *layout = kl_node_layout(node);
-    enum kl_status st;
 
     if (port == 0) {
         return KL_OK;
     }
-    r->https = kl_pb_new(&kluis__v1__discovery_https__descriptor);
+    r->https = kl_arena_message(call->arena, &kluis__v1__discovery_https__descriptor);
     if (r->https == NULL) {
         return KL_NO_MEMORY;
     }
     r->https->port = port;
-    st = kl_pb_string(&r->https->domain, node->hosts.domain);
-    st = st == KL_OK ? kl_pb_string(&r->https->subscription, node->default_subscription) : st;
-    if (st == KL_OK && layout->locations_n != 0) {
-        st = kl_pb_string(&r->https->location, layout->locations[0]);
+    r->https->domain = kl_arena_text(call->arena, node->hosts.domain);
+    r->https->subscription = kl_arena_text(call->arena, node->default_subscription);
+    if (layout->locations_n != 0) {
+        r->https->location = kl_arena_text(call->arena, layout->locations[0]);
     }
-    return st == KL_OK ? add_tenant(node, r->https) : st;
+    add_tenant(call, r->https);
+    return KL_OK;
 }
 
 enum kl_status kl_plan_discovery_nodes(struct kl_call *call, struct kl_plan *plan)
 {
     const struct kl_node_view *node = call->node;
-    Kluis__V1__DiscoveryNodesResponse *r =
-        kl_pb_new(&kluis__v1__discovery_nodes_response__descriptor);
+    Kluis__V1__DiscoveryNodesResponse *r = kl_response(call);
     /* Read the count once, because nodes may be added concurrently. */
     const size_t n = atomic_load(&node->nodes_n);
-    enum kl_status st = KL_OK;
 
     (void)plan;
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
-    call->response = &r->base;
-    r->nodes = kl_calloc(n, sizeof(Kluis__V1__DiscoveryNode *));
+    r->nodes = kl_arena_messages(call->arena, &kluis__v1__discovery_node__descriptor, n);
     if (r->nodes == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; i < n && st == KL_OK; i++) {
+    for (size_t i = 0; i < n; i++) {
         if ((atomic_load(&node->nodes[i].marks) & KL_NODE_REMOVED) == 0) {
-            st = add(&node->nodes[i], r);
+            describe_node(call->arena, &node->nodes[i], r->nodes[r->n_nodes++]);
         }
     }
-    return st == KL_OK ? add_https(call, r) : st;
+    return add_https(call, r);
 }

@@ -42,5 +42,6 @@ enum kl_status kl_plan_health_check(struct kl_call *call, struct kl_plan *plan)
     }
     r->status = probe.unready ? KLUIS__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__NOT_SERVING
                               : KLUIS__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__SERVING;
-    return kl_pb_string(&r->reason, probe.reason);
+    r->reason = kl_arena_text(call->arena, probe.reason);
+    return KL_OK;
 }

@@ -17,16 +17,8 @@ struct loss {
     const struct kl_region *region;
     Kluis__Store__MovesRecord *moves;
     Kluis__V1__RegionChangeResponse *r;
-    enum kl_status st;
+    struct kl_arena *arena;
 };
-
-static enum kl_status append(size_t *n, char **list, const char *text)
-{
-    const enum kl_status st = kl_pb_string(&list[*n], text);
-
-    *n += st == KL_OK;
-    return st;
-}
 
 static bool is_lost(const struct loss *l, uint32_t group)
 {
@@ -60,19 +52,19 @@ static bool visit_claim(void *arg, const Kluis__Store__ClaimRecord *claim)
                        "has it; writes, deletions and purges that region %s accepted after the "
                        "switch are lost",
                        claim->name, move->to_location, move->from_location, move->to_location);
-        l->st = append(&r->n_returned_vaults, r->returned_vaults, claim->name);
-        l->st = l->st == KL_OK ? append(&r->n_warnings, r->warnings, line) : l->st;
+        r->returned_vaults[r->n_returned_vaults++] = kl_arena_text(l->arena, claim->name);
+        r->warnings[r->n_warnings++] = kl_arena_text(l->arena, line);
     } else if (is_lost(l, claim->group) && r->vaults++ < NAMES_MAX) {
-        l->st = append(&r->n_lost_vaults, r->lost_vaults, claim->name);
+        r->lost_vaults[r->n_lost_vaults++] = kl_arena_text(l->arena, claim->name);
     }
-    if (l->st == KL_OK && leads_out(l, move) && is_lost(l, claim->group)) {
+    if (leads_out(l, move) && is_lost(l, claim->group)) {
         (void)snprintf(line, sizeof line,
                        "vault %s was moving to region %s, which may have a complete copy; run "
                        "kluis vault list-copies afterwards, before you restore the vault",
                        claim->name, move->to_location);
-        l->st = append(&r->n_warnings, r->warnings, line);
+        r->warnings[r->n_warnings++] = kl_arena_text(l->arena, line);
     }
-    return l->st == KL_OK;
+    return true;
 }
 
 /* Refuses if this node's own replica shows that a group of the region is alive. */
@@ -96,25 +88,23 @@ static enum kl_status check_leaderless(struct kl_call *call, const struct loss *
 }
 
 /* Warns of the replicas outside the region, from which the vaults could still be recovered. */
-static enum kl_status warn_of_replicas(const struct loss *l, const struct kl_census *census)
+static void warn_of_replicas(const struct loss *l, const struct kl_census *census)
 {
     Kluis__V1__RegionChangeResponse *r = l->r;
     char line[2 * KL_TOPOLOGY_WHY_LEN];
-    enum kl_status st = KL_OK;
 
     if (r->vaults != 0 && l->region->pair[0] != 0) {
         (void)snprintf(line, sizeof line,
                        "the nodes of the paired region %s may hold these vaults, and will shred "
                        "them; if one of them can be started, use kluisd recover there instead",
                        l->region->pair);
-        st = append(&r->n_warnings, r->warnings, line);
+        r->warnings[r->n_warnings++] = kl_arena_text(l->arena, line);
     }
-    if (st == KL_OK && r->vaults != 0 && kl_census_witnesses(census) != 0) {
-        st = append(&r->n_warnings, r->warnings,
-                    "the witnesses hold encrypted replicas of these vaults, and will shred them; "
-                    "to save the vaults, use kluisd recover on a witness instead");
+    if (r->vaults != 0 && kl_census_witnesses(census) != 0) {
+        r->warnings[r->n_warnings++] = kl_arena_text(
+            l->arena, "the witnesses hold encrypted replicas of these vaults, and will shred them; "
+                      "to save the vaults, use kluisd recover on a witness instead");
     }
-    return st;
 }
 
 enum kl_status kl_region_describe_loss(struct kl_call *call, const struct kl_topology *t,
@@ -122,23 +112,24 @@ enum kl_status kl_region_describe_loss(struct kl_call *call, const struct kl_top
                                        const struct kl_region *region,
                                        Kluis__V1__RegionChangeResponse *r)
 {
-    struct loss l = {.t = t, .region = region, .r = r};
+    struct loss l = {.t = t, .region = region, .r = r, .arena = call->arena};
     enum kl_status st = check_leaderless(call, &l);
 
-    r->lost_vaults = kl_calloc(NAMES_MAX, sizeof(char *));
-    r->returned_vaults = kl_calloc(KL_MOVES_RUNNING_MAX, sizeof(char *));
-    r->fenced_nodes = kl_calloc(KL_NODES_MAX, sizeof(char *));
+    r->lost_vaults = kl_arena_array(call->arena, NAMES_MAX, sizeof(char *));
+    r->returned_vaults = kl_arena_array(call->arena, KL_MOVES_RUNNING_MAX, sizeof(char *));
+    r->fenced_nodes = kl_arena_array(call->arena, KL_NODES_MAX, sizeof(char *));
     if (r->lost_vaults == NULL || r->returned_vaults == NULL || r->fenced_nodes == NULL) {
         return KL_NO_MEMORY;
     }
     for (size_t i = 0; st == KL_OK && i < census->nodes_n; i++) {
         if (strcmp(census->nodes[i].region, region->name) == 0) {
-            st = append(&r->n_fenced_nodes, r->fenced_nodes, census->nodes[i].name);
+            r->fenced_nodes[r->n_fenced_nodes++] =
+                kl_arena_text(call->arena, census->nodes[i].name);
         }
     }
     st = st == KL_OK ? kl_core_moves(&call->read->view, &l.moves) : st;
+    st = st == KL_OK ? kl_arena_adopt(call->arena, l.moves) : st;
     st = st == KL_OK ? kl_core_all_claims(&call->read->view, visit_claim, &l) : st;
-    st = st == KL_OK ? l.st : st;
-    kl_pb_wipe_free((ProtobufCMessage *)l.moves, &kl_pb_allocator);
-    return st == KL_OK ? warn_of_replicas(&l, census) : st;
+    warn_of_replicas(&l, census);
+    return st;
 }

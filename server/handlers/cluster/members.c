@@ -52,7 +52,7 @@ static bool address_valid(const char *text)
 static enum kl_status check_new(struct kl_call *call, const Kluis__V1__ClusterAddNodeRequest *req)
 {
     const size_t n = call->node->nodes_n;
-    const char *limit = NULL;
+    const char *why = NULL;
     char most[64];
     size_t members = 0;
 
@@ -60,8 +60,8 @@ static enum kl_status check_new(struct kl_call *call, const Kluis__V1__ClusterAd
         return kl_call_field(call, KL_INVALID_ARGUMENT, "node_id",
                              "the node id must be 1 to 65535");
     }
-    if (kl_location_check(req->name, &limit) != KL_OK) {
-        return kl_call_field(call, KL_INVALID_ARGUMENT, "name", limit);
+    if (kl_location_check(req->name, &why) != KL_OK) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "name", why);
     }
     if (!address_valid(req->client_address)) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "client_address",
@@ -144,8 +144,7 @@ static enum kl_status check_registered(struct kl_call *call, const uint64_t *ids
     for (size_t i = 0; st == KL_OK && i < n; i++) {
         Kluis__Store__NodeRecord *record = NULL;
 
-        st = kl_core_node(&read.view, NULL, ids[i], &record);
-        kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+        st = kl_core_node(&read.view, call->arena, ids[i], &record);
         if (st == KL_NOT_FOUND) {
             (void)snprintf(why, sizeof why,
                            "node %llu has not joined yet; it must be started at least once",
@@ -197,9 +196,7 @@ enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field)
         return kl_call_field(call, KL_UNAVAILABLE, field,
                              "another drain or removal is being recorded");
     }
-    call->state = call->node->leaving;
-    call->state_free = clear_leaving;
-    return KL_OK;
+    return kl_arena_defer(call->arena, clear_leaving, call->node->leaving);
 }
 
 /* Checks that the nodes can be drained, or removed if permanently is set. */

@@ -12,6 +12,7 @@
 
 /* The values of one call, which are too large for the stack. */
 struct regions {
+    struct kl_arena *arena;
     struct kl_topology now;
     struct kl_topology next;
     struct kl_census census;
@@ -41,19 +42,20 @@ static void add_configured_nodes(const struct kl_node_view *node, struct kl_cens
     }
 }
 
-/* Reads the topology, the nodes and the numbers of vaults. The caller frees *out with kl_free(). */
+/* Reads the topology, the nodes and the numbers of vaults. */
 static enum kl_status load(struct kl_call *call, struct regions **out)
 {
     const struct kl_node_view *node = call->node;
     const struct kl_view *view = &call->read->view;
-    struct regions *s = kl_calloc(1, sizeof *s);
+    struct regions *s = kl_arena_alloc(call->arena, sizeof *s);
     enum kl_status st = s == NULL ? KL_NO_MEMORY : kl_census_read_nodes(view, &s->census);
 
-    *out = s;
     st = st != KL_OK ? st : kl_census_count_vaults(view, &s->census);
     if (st != KL_OK) {
         return st;
     }
+    *out = s;
+    s->arena = call->arena;
     st = kl_topology_read(view, &s->now);
     if (st == KL_NOT_FOUND && kl_node_layout(node)->topology != NULL) {
         s->now = *kl_node_layout(node)->topology;
@@ -68,22 +70,17 @@ static enum kl_status load(struct kl_call *call, struct regions **out)
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
-/* Writes the names of a set of nodes to a repeated field. */
-static enum kl_status node_names(const struct kl_census *c, uint32_t set, size_t *n, char ***out)
+/* Returns the names of a set of nodes for a repeated field, and counts them in *n. */
+static char **node_names(const struct regions *s, uint32_t set, size_t *n)
 {
-    enum kl_status st = KL_OK;
+    char **names = kl_arena_array(s->arena, s->census.nodes_n, sizeof *names);
 
-    *out = kl_calloc(KL_NODES_MAX, sizeof(char *));
-    if (*out == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; st == KL_OK && i < c->nodes_n; i++) {
+    for (size_t i = 0; names != NULL && i < s->census.nodes_n; i++) {
         if ((set >> i & 1u) != 0) {
-            st = kl_pb_string(&(*out)[*n], c->nodes[i].name);
-            *n += st == KL_OK;
+            names[(*n)++] = kl_arena_text(s->arena, s->census.nodes[i].name);
         }
     }
-    return st;
+    return names;
 }
 
 /* ---- Regions/List ---- */
@@ -124,53 +121,45 @@ static enum kl_status add_groups(const struct regions *s, const struct kl_region
     static const char *const states[] = {[KL_SHARD_ACTIVE] = "active",
                                          [KL_SHARD_CREATING] = "creating",
                                          [KL_SHARD_RETIRING] = "retiring"};
-    enum kl_status st = KL_OK;
 
-    to->groups = kl_calloc(s->now.groups_n + 1, sizeof(Kluis__V1__RegionGroup *));
+    to->groups = kl_arena_array(s->arena, s->now.groups_n, sizeof *to->groups);
     if (to->groups == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; st == KL_OK && i < s->now.groups_n; i++) {
+    for (size_t i = 0; i < s->now.groups_n; i++) {
         const struct kl_shard *from = &s->now.groups[i];
         Kluis__V1__RegionGroup *g;
 
         if (&s->now.regions[from->region] != r) {
             continue;
         }
-        g = kl_pb_new(&kluis__v1__region_group__descriptor);
+        g = kl_arena_message(s->arena, &kluis__v1__region_group__descriptor);
         if (g == NULL) {
             return KL_NO_MEMORY;
         }
         to->groups[to->n_groups++] = g;
         g->group = from->id;
         g->vaults = s->census.vaults[from->id];
-        st = kl_pb_string(&g->state, states[from->state]);
-        st = st != KL_OK ? st
-                         : node_names(&s->census, kl_topology_voters(&s->now, &s->census, from->id),
-                                      &g->n_voters, &g->voters);
+        g->state = kl_arena_text(s->arena, states[from->state]);
+        g->voters = node_names(s, kl_topology_voters(&s->now, &s->census, from->id), &g->n_voters);
     }
-    return st;
+    return KL_OK;
 }
 
 static enum kl_status add_region(const struct regions *s, const struct kl_region *r,
                                  Kluis__V1__RegionListResponse *response)
 {
-    Kluis__V1__Region *to = kl_pb_new(&kluis__v1__region__descriptor);
+    Kluis__V1__Region *to = response->regions[response->n_regions++];
     const uint32_t nodes = kl_census_nodes_in(&s->census, r->name);
-    enum kl_status st;
 
-    if (to == NULL) {
-        return KL_NO_MEMORY;
-    }
-    response->regions[response->n_regions++] = to;
     to->shards = (nodes & kl_census_witnesses(&s->census)) != 0 ? 0 : r->shards;
     to->vaults = kl_census_vaults_in(&s->census, &s->now, r);
-    st = kl_pb_string(&to->name, r->name);
-    st = st != KL_OK ? st : kl_pb_string(&to->geography, r->geography);
-    st = st != KL_OK ? st : kl_pb_string(&to->pair, r->pair);
-    st = st != KL_OK ? st : kl_pb_string(&to->state, state_of(s, r));
-    st = st != KL_OK ? st : node_names(&s->census, nodes, &to->n_nodes, &to->nodes);
-    return st != KL_OK ? st : add_groups(s, r, to);
+    to->name = kl_arena_text(s->arena, r->name);
+    to->geography = kl_arena_text(s->arena, r->geography);
+    to->pair = kl_arena_text(s->arena, r->pair);
+    to->state = kl_arena_text(s->arena, state_of(s, r));
+    to->nodes = node_names(s, nodes, &to->n_nodes);
+    return add_groups(s, r, to);
 }
 
 /* Finds the change to show: the removal of a lost region, the stored change, or else an evacuation
@@ -209,7 +198,8 @@ static void describe_evacuation(const struct kl_call *call, const struct kl_regi
     Kluis__Store__KeyringRecord *keyring = NULL;
     struct kl_rotation_view rotation = {.root = 0};
 
-    if (kl_core_keyring(&call->read->view, NULL, &keyring) == KL_OK && keyring->n_roots > 1) {
+    if (kl_core_keyring(&call->read->view, call->arena, &keyring) == KL_OK &&
+        keyring->n_roots > 1) {
         if (seal != NULL) {
             seal->rotation(seal->ctx, &rotation);
         }
@@ -218,7 +208,6 @@ static void describe_evacuation(const struct kl_call *call, const struct kl_regi
     } else {
         (void)snprintf(step, len, "moving the vaults to region %s", r->evacuate_to);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
 }
 
 /* Says what the removal of a lost region is doing. */
@@ -226,8 +215,9 @@ static void describe_loss(const struct kl_call *call, const struct kl_topology *
                           size_t len)
 {
     Kluis__Store__MovesRecord *moves = NULL;
-    const enum kl_status st = kl_core_moves(&call->read->view, &moves);
+    enum kl_status st = kl_core_moves(&call->read->view, &moves);
 
+    st = st == KL_OK ? kl_arena_adopt(call->arena, moves) : st;
     (void)snprintf(step, len, "freeing the names of the lost vaults");
     for (size_t i = 0; st == KL_OK && i < moves->n_moves; i++) {
         const Kluis__Store__MoveRecord *m = moves->moves[i];
@@ -238,7 +228,6 @@ static void describe_loss(const struct kl_call *call, const struct kl_topology *
                            m->detail[0] == 0 ? "" : ": ", m->detail);
         }
     }
-    kl_pb_wipe_free((ProtobufCMessage *)moves, &kl_pb_allocator);
 }
 
 static enum kl_status add_change(const struct kl_call *call, const struct regions *s,
@@ -249,7 +238,6 @@ static enum kl_status add_change(const struct kl_call *call, const struct region
     char step[KL_TOPOLOGY_WHY_LEN] = "";
     Kluis__V1__RegionChange *change;
     unsigned left = 0;
-    enum kl_status st;
 
     if (r == NULL) {
         return KL_OK;
@@ -263,42 +251,35 @@ static enum kl_status add_change(const struct kl_call *call, const struct region
     } else if (call->node->topology_step != NULL) {
         call->node->topology_step(call->node->ctx, step, sizeof step, &left);
     }
-    change = kl_pb_new(&kluis__v1__region_change__descriptor);
+    change = kl_arena_message(call->arena, &kluis__v1__region_change__descriptor);
     if (change == NULL) {
         return KL_NO_MEMORY;
     }
     response->change = change;
     change->started_ms = r->lost ? 0 : s->now.change.started_ms;
     change->steps_left = left;
-    st = kl_pb_string(&change->action, kl_region_action_name(action));
-    st = st != KL_OK ? st : kl_pb_string(&change->region, r->name);
-    return st != KL_OK ? st : kl_pb_string(&change->step, step[0] == 0 ? "starting" : step);
-}
-
-/* Returns an empty response, also if the call was planned before. Returns NULL without memory. */
-static void *fresh_response(struct kl_call *call)
-{
-    kl_pb_wipe_free(call->response, &kl_pb_allocator);
-    call->response = NULL;
-    return kl_response(call);
+    change->action = kl_arena_text(call->arena, kl_region_action_name(action));
+    change->region = kl_arena_text(call->arena, r->name);
+    change->step = kl_arena_text(call->arena, step[0] == 0 ? "starting" : step);
+    return KL_OK;
 }
 
 enum kl_status kl_plan_region_list(struct kl_call *call, struct kl_plan *plan)
 {
-    Kluis__V1__RegionListResponse *response = fresh_response(call);
+    Kluis__V1__RegionListResponse *response = kl_response(call);
     struct regions *s = NULL;
     enum kl_status st = response == NULL ? KL_NO_MEMORY : load(call, &s);
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK) {
         response->revision = s->now.revision;
-        response->regions = kl_calloc(KL_REGIONS_MAX, sizeof(Kluis__V1__Region *));
+        response->regions =
+            kl_arena_messages(call->arena, &kluis__v1__region__descriptor, s->now.regions_n);
         st = response->regions == NULL ? KL_NO_MEMORY : add_change(call, s, response);
     }
     for (size_t i = 0; st == KL_OK && i < s->now.regions_n; i++) {
         st = add_region(s, &s->now.regions[i], response);
     }
-    kl_free(s);
     return st;
 }
 
@@ -306,17 +287,13 @@ enum kl_status kl_plan_region_list(struct kl_call *call, struct kl_plan *plan)
 
 /* Lists the metadata group and each group whose voters change. A group that is created has no voters
  * before, and a group that is retired has none after. */
-static enum kl_status add_voters(const struct regions *s, Kluis__V1__RegionChangeResponse *response)
+static void add_voters(const struct regions *s, Kluis__V1__RegionChangeResponse *response)
 {
-    enum kl_status st = KL_OK;
     uint16_t ids[KL_GROUPS_MAX];
     const size_t n = kl_topology_all_groups(&s->next, ids);
 
-    response->groups = kl_calloc(n, sizeof(Kluis__V1__RegionGroupChange *));
-    if (response->groups == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; st == KL_OK && i < n; i++) {
+    response->groups = kl_arena_messages(s->arena, &kluis__v1__region_group_change__descriptor, n);
+    for (size_t i = 0; response->groups != NULL && i < n; i++) {
         const struct kl_region *home = kl_topology_home_of(&s->next, ids[i]);
         const uint32_t before = kl_topology_voters(&s->now, &s->census, ids[i]);
         const uint32_t after = kl_topology_voters(&s->next, &s->census, ids[i]);
@@ -325,43 +302,28 @@ static enum kl_status add_voters(const struct regions *s, Kluis__V1__RegionChang
         if (ids[i] != 0 && before == after) {
             continue;
         }
-        g = kl_pb_new(&kluis__v1__region_group_change__descriptor);
-        if (g == NULL) {
-            return KL_NO_MEMORY;
-        }
-        response->groups[response->n_groups++] = g;
+        g = response->groups[response->n_groups++];
         g->group = ids[i];
-        st = kl_pb_string(&g->region, home->name);
-        st = st != KL_OK ? st
-                         : node_names(&s->census, before, &g->n_voters_before, &g->voters_before);
-        st = st != KL_OK ? st : node_names(&s->census, after, &g->n_voters_after, &g->voters_after);
+        g->region = kl_arena_text(s->arena, home->name);
+        g->voters_before = node_names(s, before, &g->n_voters_before);
+        g->voters_after = node_names(s, after, &g->n_voters_after);
     }
-    return st;
 }
 
-static enum kl_status add_losses(const struct regions *s, Kluis__V1__RegionChangeResponse *response)
+static void add_losses(const struct regions *s, Kluis__V1__RegionChangeResponse *response)
 {
-    enum kl_status st = KL_OK;
-
-    response->losses = kl_calloc(KL_REGIONS_MAX, sizeof(Kluis__V1__RegionSiteLoss *));
-    if (response->losses == NULL) {
-        return KL_NO_MEMORY;
-    }
-    for (size_t i = 0; st == KL_OK && i < s->next.regions_n; i++) {
+    response->losses =
+        kl_arena_messages(s->arena, &kluis__v1__region_site_loss__descriptor, s->next.regions_n);
+    for (size_t i = 0; response->losses != NULL && i < s->next.regions_n; i++) {
         const char *name = s->next.regions[i].name;
-        Kluis__V1__RegionSiteLoss *loss = kl_pb_new(&kluis__v1__region_site_loss__descriptor);
+        Kluis__V1__RegionSiteLoss *loss = response->losses[response->n_losses++];
         char detail[KL_TOPOLOGY_WHY_LEN];
 
-        if (loss == NULL) {
-            return KL_NO_MEMORY;
-        }
-        response->losses[response->n_losses++] = loss;
         loss->survives_before = kl_topology_survives(&s->now, &s->census, name, detail);
         loss->survives_after = kl_topology_survives(&s->next, &s->census, name, detail);
-        st = kl_pb_string(&loss->region, name);
-        st = st != KL_OK ? st : kl_pb_string(&loss->detail, detail);
+        loss->region = kl_arena_text(s->arena, name);
+        loss->detail = kl_arena_text(s->arena, detail);
     }
-    return st;
 }
 
 /* Writes a warning if the change takes away the region's pair, or pairs it without automatic
@@ -397,21 +359,19 @@ static bool warn_about(const struct regions *s, const struct kl_region *r, char 
 static enum kl_status add_warnings(const struct regions *s,
                                    Kluis__V1__RegionChangeResponse *response)
 {
-    enum kl_status st = KL_OK;
-
-    response->warnings = kl_calloc(KL_REGIONS_MAX + KL_LOSS_WARNINGS_MAX, sizeof(char *));
+    response->warnings =
+        kl_arena_array(s->arena, KL_REGIONS_MAX + KL_LOSS_WARNINGS_MAX, sizeof(char *));
     if (response->warnings == NULL) {
         return KL_NO_MEMORY;
     }
-    for (size_t i = 0; st == KL_OK && i < s->next.regions_n; i++) {
+    for (size_t i = 0; i < s->next.regions_n; i++) {
         char line[2 * KL_TOPOLOGY_WHY_LEN];
 
         if (warn_about(s, &s->next.regions[i], line, sizeof line)) {
-            st = kl_pb_string(&response->warnings[response->n_warnings], line);
-            response->n_warnings += st == KL_OK;
+            response->warnings[response->n_warnings++] = kl_arena_text(s->arena, line);
         }
     }
-    return st;
+    return KL_OK;
 }
 
 /* ---- Regions/Change ---- */
@@ -448,7 +408,6 @@ static enum kl_status recorded(struct kl_call *call, enum kl_status status, stru
             "not finished; `kluis vault list-moves` shows the moves, and --lost gives up a "
             "permanently lost region");
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st;
 }
 
@@ -518,9 +477,9 @@ static enum kl_status prepare(struct kl_call *call, struct regions *s,
             kl_census_vaults_in(&s->census, &s->now, kl_topology_region(&s->now, req->name));
     }
     kl_topology_anticipate(&s->next, &s->census);
-    st = add_voters(s, response);
-    st = st != KL_OK ? st : add_losses(s, response);
-    st = st != KL_OK ? st : add_warnings(s, response);
+    add_voters(s, response);
+    add_losses(s, response);
+    st = add_warnings(s, response);
     return st != KL_OK || !request.lost
                ? st
                : kl_region_describe_loss(call, &s->now, &s->census,
@@ -530,7 +489,7 @@ static enum kl_status prepare(struct kl_call *call, struct regions *s,
 enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__RegionChangeRequest *req = (const void *)call->request;
-    Kluis__V1__RegionChangeResponse *response = fresh_response(call);
+    Kluis__V1__RegionChangeResponse *response = kl_response(call);
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     struct regions *s = NULL;
     enum kl_status st = response == NULL ? KL_NO_MEMORY : kl_result_stored(call, &stored);
@@ -540,7 +499,8 @@ enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
                    kl_location_check(req->name, NULL) == KL_OK ? req->name : "");
     if (st != KL_NOT_FOUND) {
         st = st != KL_OK ? st : recorded(call, KL_OK, kl_buf_bytes(&stored), plan);
-        goto out;
+        kl_buf_wipe(&stored);
+        return st;
     }
     st = check_fields(call, req, action_of(req));
     st = st != KL_OK ? st
@@ -556,8 +516,5 @@ enum kl_status kl_plan_region_change(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_OK && !req->dry_run) {
         st = kl_plan_propose(call, &s->put.command, false, recorded, plan);
     }
-out:
-    kl_buf_wipe(&stored);
-    kl_free(s);
     return st;
 }

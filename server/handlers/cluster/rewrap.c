@@ -129,6 +129,14 @@ static bool scan_record(void *arg, const struct kl_wrapped *w)
 
 /* ---- one step of a rotation ---- */
 
+static enum kl_status read_rekey(struct kl_call *call, struct kl_bytes vault_id,
+                                 Kluis__Store__RekeyRecord **out)
+{
+    const enum kl_status st = kl_core_rekey(&call->read->view, vault_id, out);
+
+    return st == KL_OK ? kl_arena_adopt(call->arena, *out) : st;
+}
+
 static enum kl_status propose(struct batch *b, kl_then_fn then, struct kl_plan *plan)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
@@ -180,6 +188,7 @@ static enum kl_status find_hidden(struct batch *b)
     Kluis__Log__MoveTable *table = NULL;
     enum kl_status st = kl_move_table(view, &table);
 
+    st = st == KL_OK ? kl_arena_adopt(b->call->arena, table) : st;
     for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
         Kluis__Store__VaultRecord *vault = NULL;
 
@@ -195,7 +204,6 @@ static enum kl_status find_hidden(struct batch *b)
         kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
         st = st == KL_NOT_FOUND ? KL_OK : st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)table, &kl_pb_allocator);
     return st;
 }
 
@@ -207,11 +215,10 @@ static enum kl_status step_of_root(struct batch *b, const Kluis__V1__RewrapReque
     struct kl_call *call = b->call;
     Kluis__V1__RewrapResponse *r = kl_response(call);
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, NULL, &group);
+    enum kl_status st = kl_core_group(&call->read->view, call->arena, &group);
     const bool fenced = st == KL_OK && group->root_floor >= req->root;
     const uint64_t last_step = fenced ? group->rewrapped_index : 0;
 
-    kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
     if (st != KL_OK || kl_keyring_root(call->keyring) < req->root) {
         return st != KL_OK ? st : KL_SEALED;
     }
@@ -228,10 +235,9 @@ static enum kl_status step_of_root(struct batch *b, const Kluis__V1__RewrapReque
     if (!b->more && b->op.n_ciphertexts == 0) {
         find_hindrance(b, last_step);
     }
-    st = st == KL_OK ? kl_pb_string(&r->waits, b->waits) : st;
-    st = st == KL_OK ? kl_pb_copy(&r->after, b->until.len == 0 ? kl_pb_view(req->after)
-                                                               : kl_key_bytes(&b->until))
-                     : st;
+    r->waits = kl_arena_text(call->arena, b->waits);
+    r->after = kl_arena_bytes(call->arena,
+                              b->until.len == 0 ? kl_pb_view(req->after) : kl_key_bytes(&b->until));
     r->count = req->group == 0 ? 0 : (uint32_t)b->op.n_ciphertexts;
     r->done = !b->more && b->waits[0] == 0 && b->op.n_ciphertexts == 0;
     return st == KL_OK && b->op.n_ciphertexts != 0 ? propose(b, kl_answer_done, plan) : st;
@@ -242,14 +248,13 @@ static enum kl_status step_of_vault(struct batch *b, struct kl_bytes vault_id, s
     struct kl_call *call = b->call;
     Kluis__Store__RekeyRecord *rekey = NULL;
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = vault_id.len == KL_ID_LEN
-                            ? kl_core_rekey(&call->read->view, vault_id, &rekey)
-                            : KL_INVALID_ARGUMENT;
+    enum kl_status st =
+        vault_id.len == KL_ID_LEN ? read_rekey(call, vault_id, &rekey) : KL_INVALID_ARGUMENT;
 
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    st = kl_core_vault(&call->read->view, NULL, rekey->vault, KL_WANT_ANY, &vault);
+    st = kl_core_vault(&call->read->view, call->arena, rekey->vault, KL_WANT_ANY, &vault);
     if (st == KL_OK && kl_bytes_eq(kl_pb_view(vault->vault_id), kl_pb_view(rekey->vault_id))) {
         b->vault = vault;
         st = kl_core_under_vault(&call->read->view, kl_pb_view(vault->vault_id),
@@ -267,8 +272,6 @@ static enum kl_status step_of_vault(struct batch *b, struct kl_bytes vault_id, s
         (void)snprintf(call->note, sizeof call->note, "destroyed the old key of a vault vault=%s",
                        rekey->vault);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    kl_pb_wipe_free(&rekey->base, &kl_pb_allocator);
     return st;
 }
 
@@ -276,7 +279,7 @@ enum kl_status kl_plan_internal_rewrap(struct kl_call *call, struct kl_plan *pla
 {
     const Kluis__V1__RewrapRequest *req = (const void *)call->request;
     Kluis__V1__RewrapResponse *r = kl_response(call);
-    struct batch *b = r == NULL ? NULL : kl_calloc(1, sizeof *b);
+    struct batch *b = r == NULL ? NULL : kl_arena_alloc(call->arena, sizeof *b);
     enum kl_status st;
 
     if (b == NULL) {
@@ -290,7 +293,7 @@ enum kl_status kl_plan_internal_rewrap(struct kl_call *call, struct kl_plan *pla
     plan->step = KL_STEP_REPLY;
     st = req->root != 0 ? step_of_root(b, req, plan)
                         : step_of_vault(b, kl_pb_view(req->vault_id), plan);
-    kl_free(b);
+    kl_arena_discard(call->arena, b);
     return st;
 }
 
@@ -305,22 +308,22 @@ enum kl_status kl_plan_seal_rotate_vault(struct kl_call *call, struct kl_plan *p
     struct kl_buf wrapped = KL_BUF(KL_WRAPPED_KEY_CIPHERTEXT_LEN);
     enum kl_status st = kl_read_vault(call, req->name, KL_WANT_LIVE, &vault);
 
-    plan->step = KL_STEP_REPLY;
-    /* Two wrapped keys mean that a rotation is already in progress. */
-    if (st == KL_OK && vault->wrapped_key.len != KL_WRAPPED_KEY_CIPHERTEXT_LEN) {
-        st = kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
-    } else if (st == KL_OK) {
-        st = kl_vault_key_next(call->keyring, kl_pb_view(vault->vault_id),
-                               kl_pb_view(vault->wrapped_key), &wrapped);
-        op.vault = vault->name;
-        op.vault_id = vault->vault_id;
-        op.wrapped_key = kl_pb_data(kl_buf_bytes(&wrapped));
-        command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_REKEY;
-        command.vault_rekey = &op;
-        st = st == KL_OK ? kl_plan_propose(call, &command, false, kl_answer_done, plan) : st;
+    if (st != KL_OK) {
+        return st;
     }
+    /* Two wrapped keys mean that a rotation is already in progress. */
+    if (vault->wrapped_key.len != KL_WRAPPED_KEY_CIPHERTEXT_LEN) {
+        return kl_answer_ok(call, plan);
+    }
+    st = kl_vault_key_next(call->keyring, kl_pb_view(vault->vault_id),
+                           kl_pb_view(vault->wrapped_key), &wrapped);
+    op.vault = vault->name;
+    op.vault_id = vault->vault_id;
+    op.wrapped_key = kl_pb_data(kl_buf_bytes(&wrapped));
+    command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_REKEY;
+    command.vault_rekey = &op;
+    st = st == KL_OK ? kl_plan_propose(call, &command, false, kl_answer_done, plan) : st;
     kl_buf_wipe(&wrapped);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }
 
@@ -337,12 +340,10 @@ enum kl_status kl_plan_seal_vault_key(struct kl_call *call, struct kl_plan *plan
     if (st == KL_OK) {
         r->rotations = kl_wrapped_key_generation(kl_pb_view(vault->wrapped_key));
         r->root = kl_wrapped_key_root(kl_pb_view(vault->wrapped_key));
-        st = kl_core_rekey(&call->read->view, kl_pb_view(vault->vault_id), &rekey);
+        st = read_rekey(call, kl_pb_view(vault->vault_id), &rekey);
         r->rotating = st == KL_OK;
         r->rewrapped = st == KL_OK ? rekey->rewrapped : 0;
         st = st == KL_NOT_FOUND ? KL_OK : st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)rekey, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }

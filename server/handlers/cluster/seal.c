@@ -23,7 +23,7 @@ static enum kl_status read_here(struct kl_call *call, Kluis__Store__KeyringRecor
     enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
 
     if (st == KL_OK) {
-        st = kl_core_keyring(&read.view, NULL, out);
+        st = kl_core_keyring(&read.view, call->arena, out);
         kl_group_read_local_end(metadata, &read);
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
@@ -35,10 +35,8 @@ static enum kl_status state_of(struct kl_call *call, const Kluis__Store__Keyring
                                Kluis__V1__SealState **out)
 {
     const struct kl_node_view *node = call->node;
-    Kluis__V1__SealState *s = kl_pb_new(&kluis__v1__seal_state__descriptor);
+    Kluis__V1__SealState *s = kl_arena_message(call->arena, &kluis__v1__seal_state__descriptor);
     char space[KL_PROBLEM_SUMMARY_LEN];
-    const char *waits;
-    enum kl_status st = KL_OK;
 
     *out = s;
     if (s == NULL) {
@@ -48,36 +46,37 @@ static enum kl_status state_of(struct kl_call *call, const Kluis__Store__Keyring
     s->sealed = node->sealed(node->ctx);
     s->shares = node->seal == NULL ? 0 : node->seal->shares(node->seal->ctx);
     s->threshold = record == NULL || record->seal == NULL ? 0 : record->seal->threshold;
-    waits = s->sealed && node->problem != NULL ? node->problem(node->ctx, space) : NULL;
-    for (size_t i = 0; st == KL_OK && i < node->nodes_n; i++) {
+    if (s->sealed && node->problem != NULL) {
+        s->waits = kl_arena_text(call->arena, node->problem(node->ctx, space));
+    }
+    for (size_t i = 0; i < node->nodes_n; i++) {
         if (node->nodes[i].node_id == node->node_id) {
-            st = kl_pb_string(&s->node, node->nodes[i].name);
+            s->node = kl_arena_text(call->arena, node->nodes[i].name);
         }
     }
-    st = st == KL_OK && waits != NULL ? kl_pb_string(&s->waits, waits) : st;
-    return st == KL_OK && record != NULL
-               ? kl_pb_string(&s->provider, kl_seal_provider_name(kl_keyring_provider(record)))
-               : st;
+    if (record != NULL) {
+        s->provider =
+            kl_arena_text(call->arena, kl_seal_provider_name(kl_keyring_provider(record)));
+    }
+    return KL_OK;
 }
 
 /* Lists the client addresses of the nodes that need the seal (no witnesses or removed nodes). With
  * `away`, lists only those that are not connected. */
-static enum kl_status addresses_of(const struct kl_node_view *node, bool away, size_t *n,
-                                   char ***out)
+static char **addresses_of(struct kl_call *call, bool away, size_t *n)
 {
+    const struct kl_node_view *node = call->node;
     const size_t all = node->nodes_n;
-    enum kl_status st = KL_OK;
+    char **addresses = kl_arena_array(call->arena, all, sizeof *addresses);
 
-    *out = kl_calloc(all + 1, sizeof **out);
-    for (size_t i = 0; *out != NULL && st == KL_OK && i < all; i++) {
+    for (size_t i = 0; addresses != NULL && i < all; i++) {
         if (!node->nodes[i].witness && (node->nodes[i].marks & KL_NODE_REMOVED) == 0 &&
             (!away || (node->nodes[i].node_id != node->node_id &&
                        !node->connected(node->ctx, node->nodes[i].node_id)))) {
-            st = kl_pb_string(&(*out)[*n], node->nodes[i].client_address);
-            *n += st == KL_OK;
+            addresses[(*n)++] = kl_arena_text(call->arena, node->nodes[i].client_address);
         }
     }
-    return *out == NULL ? KL_NO_MEMORY : st;
+    return addresses;
 }
 
 /* ---- unsealing ---- */
@@ -133,12 +132,13 @@ enum kl_status kl_plan_seal_unseal(struct kl_call *call, struct kl_plan *plan)
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK && req->share[0] != 0) {
         st = check_share(call, record, req->share, &share);
-        r->repeated = st == KL_OK && !seal->give(seal->ctx, &share);
-        st = st == KL_OK ? addresses_of(call->node, false, &r->n_addresses, &r->addresses) : st;
+        if (st == KL_OK) {
+            r->repeated = !seal->give(seal->ctx, &share);
+            r->addresses = addresses_of(call, false, &r->n_addresses);
+        }
     }
     st = st == KL_OK ? state_of(call, record, &r->state) : st;
     kl_wipe(&share, sizeof share);
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st;
 }
 
@@ -165,23 +165,21 @@ static void check_restart(const struct kl_seal_view *view,
     kl_seal_free(seal);
 }
 
-static enum kl_status backup_keys_of(const Kluis__Store__KeyringRecord *record,
+static enum kl_status backup_keys_of(struct kl_call *call,
+                                     const Kluis__Store__KeyringRecord *record,
                                      Kluis__V1__SealStatusResponse *r)
 {
     const size_t older = record->n_older_geography_roots;
     enum kl_status st = KL_OK;
 
-    r->backup_keys = kl_calloc(older + 1, sizeof(Kluis__V1__BackupKey *));
+    r->backup_keys = kl_arena_messages(call->arena, &kluis__v1__backup_key__descriptor, older + 1);
     for (size_t i = 0; r->backup_keys != NULL && st == KL_OK && i <= older; i++) {
-        Kluis__V1__BackupKey *key = kl_pb_new(&kluis__v1__backup_key__descriptor);
+        Kluis__V1__BackupKey *key = r->backup_keys[r->n_backup_keys++];
 
-        if (key == NULL) {
-            return KL_NO_MEMORY;
-        }
-        r->backup_keys[r->n_backup_keys++] = key;
         key->replaced_ms = i < older ? record->older_geography_roots[i]->replaced_ms : 0;
-        st = kl_pb_hex(&key->id, i < older ? &record->older_geography_roots[i]->id
-                                           : &record->geography_root_id);
+        st = kl_id_text(
+            call->arena,
+            i < older ? record->older_geography_roots[i]->id : record->geography_root_id, &key->id);
     }
     return r->backup_keys == NULL ? KL_NO_MEMORY : st;
 }
@@ -192,7 +190,6 @@ static enum kl_status keyring_of(struct kl_call *call, const Kluis__Store__Keyri
     const struct kl_node_view *node = call->node;
     struct kl_rotation_view rotation = {.root = 0};
     char why[KL_SEAL_WHY_LEN] = "";
-    enum kl_status st = backup_keys_of(record, r);
 
     r->revision = record->revision;
     r->root = record->roots[record->n_roots - 1]->version;
@@ -201,7 +198,7 @@ static enum kl_status keyring_of(struct kl_call *call, const Kluis__Store__Keyri
     r->handing_over = record->n_handovers != 0;
     if (record->seal != NULL) {
         r->share_count = (uint32_t)record->seal->n_share_digests;
-        st = st == KL_OK ? kl_pb_string(&r->label, record->seal->label) : st;
+        r->label = kl_arena_text(call->arena, record->seal->label);
     }
     if (node->seal != NULL) {
         check_restart(node->seal, record, why);
@@ -212,9 +209,10 @@ static enum kl_status keyring_of(struct kl_call *call, const Kluis__Store__Keyri
         r->groups = (uint32_t)kl_node_layout(node)->groups_n;
         r->groups_done = (uint32_t)rotation.groups_done;
         r->rewrapped = rotation.rewrapped;
-        st = st == KL_OK ? kl_pb_string(&r->rotation_waits, rotation.waits) : st;
+        r->rotation_waits = kl_arena_text(call->arena, rotation.waits);
     }
-    return st == KL_OK ? kl_pb_string(&r->at_restart, why) : st;
+    r->at_restart = kl_arena_text(call->arena, why);
+    return backup_keys_of(call, record, r);
 }
 
 enum kl_status kl_plan_seal_status(struct kl_call *call, struct kl_plan *plan)
@@ -231,11 +229,12 @@ enum kl_status kl_plan_seal_status(struct kl_call *call, struct kl_plan *plan)
         seal->follow(seal->ctx);
     }
     st = st == KL_OK ? state_of(call, record, &r->state) : st;
-    st = st == KL_OK ? addresses_of(call->node, false, &r->n_addresses, &r->addresses) : st;
-    st = st == KL_OK ? addresses_of(call->node, true, &r->n_away, &r->away) : st;
-    st = st == KL_OK && record != NULL ? keyring_of(call, record, r) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st;
+    if (st != KL_OK) {
+        return st;
+    }
+    r->addresses = addresses_of(call, false, &r->n_addresses);
+    r->away = addresses_of(call, true, &r->n_away);
+    return record != NULL ? keyring_of(call, record, r) : KL_OK;
 }
 
 /* ---- changes of the keyring ---- */
@@ -253,7 +252,6 @@ static enum kl_status respond_changed(struct kl_call *call)
         ((Kluis__V1__ResealResponse *)r)->earlier_seal =
             record != NULL && kl_keyring_went_back(record);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st;
 }
 
@@ -305,6 +303,7 @@ static enum kl_status change(struct kl_call *call, edit_fn edit, struct kl_plan 
         return st;
     }
     st = view->held(view->ctx, &seal);
+    /* The record is read onto the heap, because the edits free and replace its parts. */
     st = st == KL_OK ? kl_core_keyring(&call->read->view, NULL, &op.keyring) : st;
     if (st == KL_OK && !kl_keyring_is_under(op.keyring, seal)) {
         /* Just after a reseal, this node may not have switched to the new seal yet. */

@@ -95,7 +95,7 @@ static bool is_about_to_reach(const struct kl_call *call, uint32_t needs)
 enum kl_status kl_call_needs_level(struct kl_call *call, uint32_t needs)
 {
     char why[sizeof call->explanation - LEVEL_LEN] = "run kluis cluster upgrade";
-    char limit[sizeof call->explanation];
+    char explanation[sizeof call->explanation];
     uint32_t level = KL_LEVEL_1;
     enum kl_status st = needs <= KL_LEVEL_1 ? KL_OK : kl_call_level(call, &level);
 
@@ -112,8 +112,9 @@ enum kl_status kl_call_needs_level(struct kl_call *call, uint32_t needs)
         return KL_UNAVAILABLE;
     }
     (void)in_the_way(call->node, needs, why, sizeof why);
-    (void)snprintf(limit, sizeof limit, "this operation needs level %u: %s", (unsigned)needs, why);
-    return kl_call_field(call, KL_QUORUM, "level", limit);
+    (void)snprintf(explanation, sizeof explanation, "this operation needs level %u: %s",
+                   (unsigned)needs, why);
+    return kl_call_field(call, KL_QUORUM, "level", explanation);
 }
 
 enum kl_status kl_call_may_propose(struct kl_call *call, const Kluis__Log__Command *command)
@@ -125,33 +126,6 @@ enum kl_status kl_call_may_propose(struct kl_call *call, const Kluis__Log__Comma
 
 /* ---- raising the level ---- */
 
-static enum kl_status answer(struct kl_call *call, uint32_t before, uint32_t level)
-{
-    Kluis__V1__ClusterUpgradeResponse *r = kl_response(call);
-
-    if (r == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->before = before;
-    r->level = level;
-    return KL_OK;
-}
-
-/* The state of a Cluster.Upgrade call: the previous level and the requested level. */
-struct step {
-    uint32_t before, level;
-};
-
-static enum kl_status raised(struct kl_call *call, enum kl_status status, struct kl_bytes result,
-                             struct kl_plan *plan)
-{
-    const struct step *step = call->state;
-    enum kl_status st = kl_result_status(call, status, result);
-
-    plan->step = KL_STEP_REPLY;
-    return st == KL_OK ? answer(call, step->before, step->level) : st;
-}
-
 enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterUpgradeRequest *req = (const void *)call->request;
@@ -160,8 +134,8 @@ enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *pla
     Kluis__Log__LevelRaise op = KLUIS__LOG__LEVEL_RAISE__INIT;
     char why[sizeof call->explanation] = "";
     uint32_t before = KL_LEVEL_1;
-    struct step *step;
-    enum kl_status st = kl_call_level(call, &before);
+    Kluis__V1__ClusterUpgradeResponse *r = kl_response(call);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_level(call, &before);
 
     (void)snprintf(call->subject, sizeof call->subject, "level %u", (unsigned)level);
     if (st != KL_OK) {
@@ -174,9 +148,9 @@ enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *pla
             KL_LEVEL_NEWEST);
         return kl_call_field(call, KL_INVALID_ARGUMENT, "level", why);
     }
+    r->before = r->level = before;
     if (level <= before) {
-        plan->step = KL_STEP_REPLY;
-        return answer(call, before, before);
+        return kl_answer_ok(call, plan);
     }
     if (in_the_way(call->node, level, why, sizeof why)) {
         return kl_call_field(call, KL_QUORUM, "level", why);
@@ -186,17 +160,8 @@ enum kl_status kl_plan_cluster_upgrade(struct kl_call *call, struct kl_plan *pla
         !call->node->files_agree(call->node->ctx, why, sizeof why)) {
         return kl_call_field(call, KL_QUORUM, "level", why);
     }
-    if (call->state == NULL) {
-        call->state = kl_calloc(1, sizeof *step);
-        call->state_free = kl_free;
-    }
-    step = call->state;
-    if (step == NULL) {
-        return KL_NO_MEMORY;
-    }
-    *step = (struct step){before, level};
-    op.level = level;
+    r->level = op.level = level;
     command.op_case = KLUIS__LOG__COMMAND__OP_LEVEL_RAISE;
     command.level_raise = &op;
-    return kl_plan_propose(call, &command, false, raised, plan);
+    return kl_plan_propose(call, &command, false, kl_answer_done, plan);
 }

@@ -24,14 +24,14 @@ enum {
 
 static enum kl_status add_fact(void *arg, const struct kl_copy *fact)
 {
-    Kluis__V1__CopyFactsResponse *r = arg;
+    struct kl_call *call = arg;
+    Kluis__V1__CopyFactsResponse *r = (void *)call->response;
     Kluis__V1__CopyFact *to;
-    enum kl_status st;
 
     if (r->n_facts == PAGE_FACTS_MAX) {
         return KL_CORRUPT;
     }
-    to = kl_pb_new(&kluis__v1__copy_fact__descriptor);
+    to = kl_arena_message(call->arena, &kluis__v1__copy_fact__descriptor);
     if (to == NULL) {
         return KL_NO_MEMORY;
     }
@@ -44,8 +44,9 @@ static enum kl_status add_fact(void *arg, const struct kl_copy *fact)
     to->journal = fact->journal;
     to->created_ms = fact->created_ms;
     to->sweeping = fact->sweeping;
-    st = kl_pb_string(&to->vault, fact->vault);
-    return st == KL_OK ? kl_pb_copy(&to->claim_id, kl_bytes_of(fact->claim_id, KL_ID_LEN)) : st;
+    to->vault = kl_arena_text(call->arena, fact->vault);
+    to->claim_id = kl_arena_bytes(call->arena, kl_bytes_of(fact->claim_id, KL_ID_LEN));
+    return KL_OK;
 }
 
 /* A recovered metadata group may have forgotten that a new group became active and took vaults. */
@@ -55,7 +56,7 @@ static enum kl_status add_groups(const struct kl_call *call, Kluis__V1__CopyFact
     const uint16_t *ids = r->unchecked ? layout->all : layout->groups;
     const size_t n = r->unchecked ? layout->all_n : layout->groups_n;
 
-    r->groups = kl_calloc(n, sizeof *r->groups);
+    r->groups = kl_arena_array(call->arena, n, sizeof *r->groups);
     for (size_t i = 1; r->groups != NULL && i < n; i++) {
         r->groups[r->n_groups++] = ids[i];
     }
@@ -71,7 +72,8 @@ enum kl_status kl_plan_internal_copy_facts(struct kl_call *call, struct kl_plan 
     enum kl_status st;
 
     plan->step = KL_STEP_REPLY;
-    if (r == NULL || (r->facts = kl_calloc(PAGE_FACTS_MAX, sizeof(void *))) == NULL) {
+    if (r == NULL ||
+        (r->facts = kl_arena_array(call->arena, PAGE_FACTS_MAX, sizeof(void *))) == NULL) {
         return KL_NO_MEMORY;
     }
     r->unchecked = atomic_load(&call->node->unchecked[group]);
@@ -79,10 +81,9 @@ enum kl_status kl_plan_internal_copy_facts(struct kl_call *call, struct kl_plan 
     st = st == KL_NOT_FOUND ? KL_OK : st;
     st = st == KL_OK && group == 0 ? add_groups(call, r) : st;
     st = st == KL_OK ? kl_copies_list(&call->read->view, group, kl_pb_view(req->after),
-                                      PAGE_RECORDS, add_fact, r, &next)
+                                      PAGE_RECORDS, add_fact, call, &next)
                      : st;
-    st = st == KL_OK ? kl_pb_copy(&r->next, kl_buf_bytes(&next)) : st;
-    kl_buf_wipe(&next);
+    r->next = kl_arena_take(call->arena, &next);
     return st;
 }
 
@@ -94,7 +95,11 @@ static enum kl_status stepped(struct kl_call *call, enum kl_status status, struc
     Kluis__V1__CopyStepResponse *r = status == KL_OK ? kl_response(call) : NULL;
 
     plan->step = KL_STEP_REPLY;
-    return status != KL_OK ? status : r == NULL ? KL_NO_MEMORY : kl_pb_copy(&r->result, packed);
+    if (r == NULL) {
+        return status == KL_OK ? KL_NO_MEMORY : status;
+    }
+    r->result = kl_arena_bytes(call->arena, packed);
+    return KL_OK;
 }
 
 static bool is_repair(const Kluis__Log__Command *c, uint16_t group)
@@ -111,37 +116,28 @@ enum kl_status kl_plan_internal_copy_step(struct kl_call *call, struct kl_plan *
 {
     const Kluis__V1__CopyStepRequest *req = (const void *)call->request;
     Kluis__Log__Command *command =
-        kluis__log__command__unpack(&kl_pb_allocator, req->command.len, req->command.data);
-    const enum kl_status st =
-        command != NULL && is_repair(command, kl_group_id(call->group))
-            ? kl_plan_propose(call, command, true, stepped, plan)
-            : kl_call_field(call, KL_INVALID_ARGUMENT, "command",
-                            "the field must hold a packed command that repairs this group");
+        kluis__log__command__unpack(&call->arena->allocator, req->command.len, req->command.data);
 
-    kl_pb_wipe_free((ProtobufCMessage *)command, &kl_pb_allocator);
-    return st;
+    return command != NULL && is_repair(command, kl_group_id(call->group))
+               ? kl_plan_propose(call, command, true, stepped, plan)
+               : kl_call_field(call, KL_INVALID_ARGUMENT, "command",
+                               "the field must hold a packed command that repairs this group");
 }
 
 /* ---- Moves/ListCopies ---- */
 
-static enum kl_status add_copy(const struct kl_call *call, const Kluis__Log__MoveState *state,
-                               Kluis__V1__MoveListCopiesResponse *r)
+static void describe_copy(const struct kl_call *call, const Kluis__Log__MoveState *state,
+                          Kluis__V1__FencedCopy *copy)
 {
-    Kluis__V1__FencedCopy *copy = kl_pb_new(&kluis__v1__fenced_copy__descriptor);
-    enum kl_status st;
+    const bool complete = kl_move_is_complete(state);
 
-    if (copy == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->copies[r->n_copies++] = copy;
     copy->group = kl_group_id(call->group);
-    copy->copied_ms = kl_move_is_complete(state) ? state->time_ms : 0;
-    st = kl_pb_string(&copy->vault, state->vault);
-    st = st == KL_OK ? kl_pb_string(&copy->location, kl_call_placement(call).home) : st;
-    return st == KL_OK ? kl_pb_string(&copy->content, state->missing               ? "missing"
-                                                      : kl_move_is_complete(state) ? "complete"
-                                                                                   : "partial")
-                       : st;
+    copy->copied_ms = complete ? state->time_ms : 0;
+    copy->vault = kl_arena_text(call->arena, state->vault);
+    copy->location = kl_arena_text(call->arena, kl_call_placement(call).home);
+    copy->content = kl_arena_text(call->arena, state->missing ? "missing"
+                                               : complete     ? "complete"
+                                                              : "partial");
 }
 
 enum kl_status kl_plan_move_list_copies(struct kl_call *call, struct kl_plan *plan)
@@ -151,16 +147,17 @@ enum kl_status kl_plan_move_list_copies(struct kl_call *call, struct kl_plan *pl
     enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_move_table(&call->read->view, &table);
 
     plan->step = KL_STEP_REPLY;
+    st = st == KL_OK ? kl_arena_adopt(call->arena, table) : st;
     if (st != KL_OK) {
         return st;
     }
-    r->copies = kl_calloc(table->n_moves + 1, sizeof(void *));
-    st = r->copies == NULL ? KL_NO_MEMORY : KL_OK;
-    for (size_t i = 0; st == KL_OK && i < table->n_moves; i++) {
-        st = table->moves[i]->fenced ? add_copy(call, table->moves[i], r) : KL_OK;
+    r->copies = kl_arena_messages(call->arena, &kluis__v1__fenced_copy__descriptor, table->n_moves);
+    for (size_t i = 0; r->copies != NULL && i < table->n_moves; i++) {
+        if (table->moves[i]->fenced) {
+            describe_copy(call, table->moves[i], r->copies[r->n_copies++]);
+        }
     }
-    kl_pb_wipe_free(&table->base, &kl_pb_allocator);
-    return st;
+    return KL_OK;
 }
 
 /*
@@ -216,29 +213,25 @@ static enum kl_status send_step(struct kl_call *call, uint16_t group,
     return st;
 }
 
-/* Returns the status of a step. On KL_OK, the caller frees *out. */
+/* Returns the status of a step, and on KL_OK its result. */
 static enum kl_status open_step(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                 Kluis__Log__CommandResult **out)
 {
-    Kluis__V1__CopyStepResponse *r;
+    Kluis__V1__CopyStepResponse *r = NULL;
+    const enum kl_status st =
+        status == KL_OK
+            ? kl_arena_unpack(call->arena, &kluis__v1__copy_step_response__descriptor, packed, &r)
+            : status;
 
-    if (status != KL_OK) {
-        return status;
-    }
-    r = kluis__v1__copy_step_response__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-    status = r == NULL ? KL_NO_MEMORY : kl_result_open(call, KL_OK, kl_pb_view(r->result), out);
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
-    return status;
+    return st == KL_OK ? kl_result_open(call, KL_OK, kl_pb_view(r->result), out) : st;
 }
 
 static enum kl_status step_status(struct kl_call *call, enum kl_status status,
                                   struct kl_bytes packed)
 {
     Kluis__Log__CommandResult *result = NULL;
-    const enum kl_status st = open_step(call, status, packed, &result);
 
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
-    return st;
+    return open_step(call, status, packed, &result);
 }
 
 static enum kl_status no_such_copy(struct kl_call *call)
@@ -261,7 +254,7 @@ static enum kl_status resolved(struct kl_call *call, enum kl_status status, stru
     (void)snprintf(call->note, sizeof call->note,
                    "resolved a fenced copy of a vault vault=%s group=%u action=%s", req->vault,
                    req->group, req->action);
-    return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
+    return kl_answer_ok(call, plan);
 }
 
 static enum kl_status claim_pointed(struct kl_call *call, enum kl_status status,
@@ -345,12 +338,9 @@ static enum kl_status copy_outranked(struct kl_call *call, enum kl_status status
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_ALREADY_EXISTS) { /* The group serves the vault, perhaps after an earlier call. */
-        return s->claimed != req->group    ? no_such_copy(call)
-               : kl_response(call) == NULL ? KL_NO_MEMORY
-                                           : KL_OK;
+        return s->claimed != req->group ? no_such_copy(call) : kl_answer_ok(call, plan);
     }
     st = st == KL_OK ? take_copy(call, result->move) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     if (st != KL_OK) {
         return st;
     }
@@ -398,7 +388,6 @@ static enum kl_status read_holding(struct kl_call *call, enum kl_status status,
         kl_bytes_eq(kl_pb_view(copy->claim_id), kl_bytes_of(s->claim_id, KL_ID_LEN))) {
         *out = kl_move_is_complete(copy) ? HOLDS_WHOLE : HOLDS_PART;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     if (st == KL_OK || st == KL_ALREADY_EXISTS) {
         return KL_OK;
     }
@@ -474,24 +463,22 @@ static enum kl_status read_claim(struct kl_call *call, const char *vault, bool k
 {
     Kluis__Store__MovesRecord *moves = NULL;
     Kluis__Store__ClaimRecord *claim = NULL;
-    struct resolution *s = call->state = kl_calloc(1, sizeof *s);
+    struct resolution *s = call->state = kl_arena_alloc(call->arena, sizeof *s);
     enum kl_status st = s == NULL ? KL_NO_MEMORY : kl_core_moves(&call->read->view, &moves);
 
-    call->state_free = kl_free;
+    st = st == KL_OK ? kl_arena_adopt(call->arena, moves) : st;
     if (st != KL_OK) {
         return st;
     }
     if (keep) {
         s->epoch = call->time_ms > moves->last_epoch ? call->time_ms : moves->last_epoch + 1;
     }
-    st = kl_core_claim(&call->read->view, NULL, vault, &claim);
+    st = kl_core_claim(&call->read->view, call->arena, vault, &claim);
     if (st == KL_OK && claim->vault_id.len == KL_ID_LEN) {
         memcpy(s->claim_id, claim->vault_id.data, KL_ID_LEN);
         s->claimed = (uint16_t)claim->group;
         s->claimed_epoch = claim->move_epoch;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)claim, &kl_pb_allocator);
-    kl_pb_wipe_free(&moves->base, &kl_pb_allocator);
     return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }
 
@@ -499,11 +486,11 @@ enum kl_status kl_plan_move_resolve(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__MoveResolveRequest *req = (const void *)call->request;
     const bool keep = strcmp(req->action, "keep") == 0;
-    const char *limit = NULL;
-    enum kl_status st = kl_vault_name_check(req->vault, &limit);
+    const char *why = NULL;
+    enum kl_status st = kl_vault_name_check(req->vault, &why);
 
     if (st != KL_OK) {
-        return kl_call_field(call, st, "vault", limit);
+        return kl_call_field(call, st, "vault", why);
     }
     (void)snprintf(call->subject, sizeof call->subject, "%s", req->vault);
     if (!keep && strcmp(req->action, "discard") != 0) {

@@ -65,12 +65,7 @@ static enum kl_status carry_out(struct kl_call *call, enum kl_status status,
                                  .then = calls ? fetched : proposed};
         return KL_OK;
     }
-    plan->step = KL_STEP_REPLY;
-    if (status == KL_OK) {
-        call->response = protobuf_c_message_unpack(call->route->response, &kl_pb_allocator,
-                                                   next->bytes.len, next->bytes.ptr);
-        status = call->response == NULL ? KL_NO_MEMORY : KL_OK;
-    }
+    status = kl_answer_relayed(call, status, kl_buf_bytes(&next->bytes), plan);
     kl_buf_wipe(&next->bytes);
     return status;
 }
@@ -142,25 +137,13 @@ static bool visit_key(void *arg, const char *name, const Kluis__Store__ObjectRec
     return s->st == KL_OK && s->key[0] == '\0';
 }
 
-static enum kl_status pass_on(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
-                              struct kl_plan *plan)
-{
-    plan->step = KL_STEP_REPLY;
-    if (status != KL_OK) {
-        return status;
-    }
-    call->response =
-        protobuf_c_message_unpack(call->route->response, &kl_pb_allocator, packed.len, packed.ptr);
-    return call->response == NULL ? KL_NO_MEMORY : KL_OK;
-}
-
 static enum kl_status ask_target(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                  struct kl_plan *plan)
 {
     const Kluis__V1__MoveCheckRequest *req = (const void *)call->request;
     Kluis__V1__MoveCheckRequest ask = KLUIS__V1__MOVE_CHECK_REQUEST__INIT;
     Kluis__Store__VaultRecord keyed = KLUIS__STORE__VAULT_RECORD__INIT;
-    struct kl_buf vault_record = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes vault_record = {NULL, 0};
     struct sample s = {.call = call,
                        .object_record = KL_BUF(KL_RECORD_MAX),
                        .version_record = KL_BUF(KL_RECORD_MAX)};
@@ -174,18 +157,18 @@ static enum kl_status ask_target(struct kl_call *call, const Kluis__Store__Vault
     if (st == KL_OK && s.key[0] != '\0') {
         keyed.vault_id = vault->vault_id;
         keyed.wrapped_key = vault->wrapped_key;
-        st = kl_pb_pack(&keyed.base, &vault_record);
+        st = kl_arena_pack(call->arena, &keyed.base, &vault_record);
     }
     ask.group = req->target;
     ask.vault = req->vault;
     ask.key = s.key;
-    ask.vault_record = kl_pb_data(kl_buf_bytes(&vault_record));
+    ask.vault_record = kl_pb_data(vault_record);
     ask.object_record = kl_pb_data(kl_buf_bytes(&s.object_record));
     ask.version_record = kl_pb_data(kl_buf_bytes(&s.version_record));
     if (st == KL_OK) {
-        st = kl_plan_remote(KL_MOVE_CHECK_METHOD, (uint16_t)req->target, &ask.base, pass_on, plan);
+        st = kl_plan_remote(KL_MOVE_CHECK_METHOD, (uint16_t)req->target, &ask.base,
+                            kl_answer_relayed, plan);
     }
-    kl_buf_wipe(&vault_record);
     kl_buf_wipe(&s.object_record);
     kl_buf_wipe(&s.version_record);
     return st;
@@ -199,16 +182,16 @@ static enum kl_status find_obstacle(struct kl_call *call, const Kluis__Store__Va
     const struct kl_view *view = &call->read->view;
     Kluis__Store__StagedVaultRecord *staged = NULL;
     Kluis__Store__RekeyRecord *rekey = NULL;
-    enum kl_status st = kl_core_staged_vault(view, NULL, kl_pb_view(vault->vault_id), &staged);
+    enum kl_status st =
+        kl_core_staged_vault(view, call->arena, kl_pb_view(vault->vault_id), &staged);
 
     if (st == KL_OK && staged->not_before_ms > call->time_ms) {
         *failure = KL_MOVE_FAILED_RESTORE;
     } else if (st == KL_OK || st == KL_NOT_FOUND) {
         st = kl_core_rekey(view, kl_pb_view(vault->vault_id), &rekey);
+        st = st == KL_OK ? kl_arena_adopt(call->arena, rekey) : st;
         *failure = st == KL_OK ? KL_MOVE_FAILED_ROTATION : NULL;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)staged, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)rekey, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -217,7 +200,8 @@ static enum kl_status check_source(struct kl_call *call, struct kl_plan *plan)
     const Kluis__V1__MoveCheckRequest *req = (const void *)call->request;
     Kluis__Store__VaultRecord *vault = NULL;
     const char *failure = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->vault, KL_WANT_ANY, &vault);
+    enum kl_status st =
+        kl_core_vault(&call->read->view, call->arena, req->vault, KL_WANT_ANY, &vault);
 
     if (st == KL_VAULT_NOT_FOUND) {
         return kl_move_refuse(call, KL_CHANGED, "vault", "the vault was purged or has just moved");
@@ -228,7 +212,6 @@ static enum kl_status check_source(struct kl_call *call, struct kl_plan *plan)
                                               kl_move_failure_text(failure))
                              : ask_target(call, vault, plan);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     return st;
 }
 
@@ -263,11 +246,11 @@ static enum kl_status check_hsm(struct kl_call *call, const char *region)
 {
     const Kluis__V1__MoveCheckRequest *req = (const void *)call->request;
     Kluis__Store__VaultRecord *vault = kluis__store__vault_record__unpack(
-        &kl_pb_allocator, req->vault_record.len, req->vault_record.data);
+        &call->arena->allocator, req->vault_record.len, req->vault_record.data);
     Kluis__Store__ObjectRecord *object = kluis__store__object_record__unpack(
-        &kl_pb_allocator, req->object_record.len, req->object_record.data);
+        &call->arena->allocator, req->object_record.len, req->object_record.data);
     Kluis__Store__VersionRecord *version = kluis__store__version_record__unpack(
-        &kl_pb_allocator, req->version_record.len, req->version_record.data);
+        &call->arena->allocator, req->version_record.len, req->version_record.data);
     struct kl_hsm_key key = {.key = NULL};
     enum kl_status st = KL_INVALID_ARGUMENT;
 
@@ -282,9 +265,6 @@ static enum kl_status check_hsm(struct kl_call *call, const char *region)
                             req->key, key.why);
     }
     kl_hsm_key_end(&key);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)version, &kl_pb_allocator);
     return st;
 }
 
@@ -317,12 +297,12 @@ enum kl_status kl_plan_internal_move_check(struct kl_call *call, struct kl_plan 
     const enum kl_slot slot = req->target != 0      ? KL_SLOT_DIGEST
                               : req->key[0] != '\0' ? KL_SLOT_HSM
                                                     : KL_SLOT_NONE;
-    const char *limit = NULL;
-    enum kl_status st = kl_vault_name_check(req->vault, &limit);
+    const char *why = NULL;
+    enum kl_status st = kl_vault_name_check(req->vault, &why);
 
     plan->step = KL_STEP_REPLY;
     if (st != KL_OK) {
-        return kl_call_field(call, st, "vault", limit);
+        return kl_call_field(call, st, "vault", why);
     }
     if (req->target >= KL_GROUPS_MAX) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "target", "no group has this id");

@@ -18,20 +18,21 @@
 enum kl_status kl_move_refuse(struct kl_call *call, enum kl_status status, const char *field,
                               const char *format, ...)
 {
-    Kluis__V1__MoveRefusal *refusal = kl_pb_new(&kluis__v1__move_refusal__descriptor);
+    Kluis__V1__MoveRefusal *refusal =
+        kl_arena_message(call->arena, &kluis__v1__move_refusal__descriptor);
     char why[KL_MOVE_DETAIL_MAX + 1];
     va_list args;
-    enum kl_status st = refusal == NULL ? KL_NO_MEMORY : kl_respond(call, "refusal", refusal);
 
-    if (st != KL_OK) {
-        return st;
+    if (refusal == NULL) {
+        return KL_NO_MEMORY;
     }
     va_start(args, format);
     (void)vsnprintf(why, sizeof why, format, args);
     va_end(args);
     refusal->status = status;
-    st = kl_pb_string(&refusal->field, field);
-    return st == KL_OK ? kl_pb_string(&refusal->why, why) : st;
+    refusal->field = kl_arena_text(call->arena, field);
+    refusal->why = kl_arena_text(call->arena, why);
+    return kl_respond(call, "refusal", refusal);
 }
 
 static enum kl_status refused(struct kl_call *call, const Kluis__V1__MoveRefusal *refusal)
@@ -45,21 +46,20 @@ static enum kl_status refused(struct kl_call *call, const Kluis__V1__MoveRefusal
 /* ---- in the vault's group ---- */
 
 /* The state of a client's call. */
-struct asking {
-    char vault[KL_VAULT_NAME_MAX + 1];
-    uint8_t claim_id[KL_ID_LEN];
+struct move_call {
+    Kluis__Store__VaultRecord *vault;
     uint32_t target;
 };
 
 static enum kl_status ask(struct kl_call *call, Kluis__V1__MoveControlRequest__Action action,
                           kl_then_fn then, struct kl_plan *plan)
 {
-    struct asking *a = call->state;
+    struct move_call *state = call->state;
     Kluis__V1__MoveControlRequest request = KLUIS__V1__MOVE_CONTROL_REQUEST__INIT;
 
     request.action = action;
-    request.vault = a->vault;
-    request.claim_id = (ProtobufCBinaryData){KL_ID_LEN, a->claim_id};
+    request.vault = state->vault->name;
+    request.claim_id = kl_pb_data(kl_vault_claim_id(state->vault));
     if (call->route->write) {
         request.request_id = (ProtobufCBinaryData){KL_ID_LEN, call->request_id};
         request.expires_ms = call->expires_ms;
@@ -68,7 +68,7 @@ static enum kl_status ask(struct kl_call *call, Kluis__V1__MoveControlRequest__A
         const Kluis__V1__MoveStartRequest *req = (const void *)call->request;
 
         request.location = req->location;
-        request.group = action == ACTION(PLAN) ? req->group : a->target;
+        request.group = action == ACTION(PLAN) ? req->group : state->target;
     }
     return kl_plan_remote(CONTROL_METHOD, 0, &request.base, then, plan);
 }
@@ -77,22 +77,13 @@ static enum kl_status ask_first(struct kl_call *call, const char *name,
                                 Kluis__V1__MoveControlRequest__Action action, kl_then_fn then,
                                 struct kl_plan *plan)
 {
-    Kluis__Store__VaultRecord *vault = NULL;
-    struct asking *a;
-    enum kl_status st = kl_read_vault(call, name, KL_WANT_ANY, &vault);
+    struct move_call *state = kl_arena_alloc(call->arena, sizeof *state);
+    enum kl_status st =
+        state == NULL ? KL_NO_MEMORY : kl_read_vault(call, name, KL_WANT_ANY, &state->vault);
 
-    if (st != KL_OK) {
-        return st;
-    }
-    call->state = a = kl_calloc(1, sizeof *a);
-    call->state_free = kl_free;
-    st = a == NULL ? KL_NO_MEMORY : kl_vault_claim_id(vault).len == KL_ID_LEN ? KL_OK : KL_CORRUPT;
-    if (st == KL_OK) {
-        (void)snprintf(a->vault, sizeof a->vault, "%s", vault->name);
-        memcpy(a->claim_id, kl_vault_claim_id(vault).ptr, KL_ID_LEN);
-        st = kl_call_needs_level(call, KL_LEVEL_14);
-    }
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
+    call->state = state;
+    st = st == KL_OK && kl_vault_claim_id(state->vault).len != KL_ID_LEN ? KL_CORRUPT : st;
+    st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_14) : st;
     return st == KL_OK ? ask(call, action, then, plan) : st;
 }
 
@@ -100,20 +91,18 @@ static enum kl_status ask_first(struct kl_call *call, const char *name,
 static enum kl_status take_move(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                 Kluis__V1__VaultMove **out)
 {
-    Kluis__V1__MoveControlResponse *r;
+    Kluis__V1__MoveControlResponse *r = NULL;
+    enum kl_status st =
+        status == KL_OK ? kl_arena_unpack(call->arena,
+                                          &kluis__v1__move_control_response__descriptor, packed, &r)
+                        : status;
 
-    if (status != KL_OK) {
-        return status;
+    st = st == KL_OK ? refused(call, r->refusal) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    r = kluis__v1__move_control_response__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-    status = r == NULL ? KL_NO_MEMORY : refused(call, r->refusal);
-    status = status == KL_OK && r->move == NULL ? KL_PROTOCOL : status;
-    if (status == KL_OK) {
-        *out = r->move;
-        r->move = NULL;
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
-    return status;
+    *out = r->move;
+    return r->move == NULL ? KL_PROTOCOL : KL_OK;
 }
 
 static enum kl_status answer(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -129,30 +118,29 @@ static enum kl_status answer(struct kl_call *call, enum kl_status status, struct
 static enum kl_status after_check(struct kl_call *call, enum kl_status status,
                                   struct kl_bytes packed, struct kl_plan *plan)
 {
-    const struct asking *a = call->state;
-    Kluis__V1__MoveCheckResponse *r;
+    const struct move_call *state = call->state;
+    Kluis__V1__MoveCheckResponse *r = NULL;
     char why[sizeof call->explanation];
 
     if (status == KL_UNAVAILABLE || status == KL_SEALED) {
         (void)snprintf(why, sizeof why,
                        "the target group %u has no leader that can serve vaults; run kluis "
                        "cluster status",
-                       a->target);
+                       state->target);
         return kl_call_field(call, KL_UNAVAILABLE, "location", why);
     }
     if (status != KL_OK) {
         return status;
     }
-    r = kluis__v1__move_check_response__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-    status = r == NULL ? KL_NO_MEMORY : refused(call, r->refusal);
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
+    status = kl_arena_unpack(call->arena, &kluis__v1__move_check_response__descriptor, packed, &r);
+    status = status == KL_OK ? refused(call, r->refusal) : status;
     return status == KL_OK ? ask(call, ACTION(START), answer, plan) : status;
 }
 
 static enum kl_status after_plan(struct kl_call *call, enum kl_status status,
                                  struct kl_bytes packed, struct kl_plan *plan)
 {
-    struct asking *a = call->state;
+    struct move_call *state = call->state;
     Kluis__V1__MoveCheckRequest check = KLUIS__V1__MOVE_CHECK_REQUEST__INIT;
     Kluis__V1__VaultMove *move = NULL;
     enum kl_status st = take_move(call, status, packed, &move);
@@ -165,9 +153,8 @@ static enum kl_status after_plan(struct kl_call *call, enum kl_status status,
         return kl_respond(call, "move", move);
     }
     check.group = move->from_group;
-    check.vault = a->vault;
-    check.target = a->target = move->to_group;
-    kl_pb_wipe_free(&move->base, &kl_pb_allocator);
+    check.vault = state->vault->name;
+    check.target = state->target = move->to_group;
     return kl_plan_remote(KL_MOVE_CHECK_METHOD, (uint16_t)check.group, &check.base, after_check,
                           plan);
 }
@@ -213,15 +200,15 @@ static const char *phase_name(const Kluis__Store__MoveRecord *move)
     }
 }
 
-/* Converts a record to its API message. The caller frees *out, even after a failure. */
-static enum kl_status move_message(const Kluis__Store__MoveRecord *move, Kluis__V1__VaultMove **out)
+static enum kl_status move_message(struct kl_call *call, const Kluis__Store__MoveRecord *move,
+                                   Kluis__V1__VaultMove **out)
 {
-    Kluis__V1__VaultMove *m = *out = kl_pb_new(&kluis__v1__vault_move__descriptor);
-    enum kl_status st = m == NULL ? KL_NO_MEMORY : kl_pb_string(&m->vault, move->vault);
+    Kluis__V1__VaultMove *m = kl_arena_message(call->arena, &kluis__v1__vault_move__descriptor);
 
-    if (st != KL_OK) {
-        return st;
+    if (m == NULL) {
+        return KL_NO_MEMORY;
     }
+    m->vault = kl_arena_text(call->arena, move->vault);
     m->epoch = move->epoch;
     m->from_group = move->from_group;
     m->to_group = move->to_group;
@@ -229,10 +216,12 @@ static enum kl_status move_message(const Kluis__Store__MoveRecord *move, Kluis__
     m->ended_ms = move->ended_ms;
     m->records = move->records;
     m->paused_ms = move->paused_ms;
-    st = kl_pb_string(&m->from_location, move->from_location);
-    st = st == KL_OK ? kl_pb_string(&m->to_location, move->to_location) : st;
-    st = st == KL_OK ? kl_pb_string(&m->phase, phase_name(move)) : st;
-    return st == KL_OK ? kl_pb_string(&m->detail, move->detail) : st;
+    m->from_location = kl_arena_text(call->arena, move->from_location);
+    m->to_location = kl_arena_text(call->arena, move->to_location);
+    m->phase = kl_arena_text(call->arena, phase_name(move));
+    m->detail = kl_arena_text(call->arena, move->detail);
+    *out = m;
+    return KL_OK;
 }
 
 enum kl_status kl_plan_move_list(struct kl_call *call, struct kl_plan *plan)
@@ -243,16 +232,16 @@ enum kl_status kl_plan_move_list(struct kl_call *call, struct kl_plan *plan)
 
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK ? kl_core_moves(&call->read->view, &moves) : st;
+    st = st == KL_OK ? kl_arena_adopt(call->arena, moves) : st;
     if (st != KL_OK) {
         return st;
     }
-    r->moves = kl_calloc(moves->n_moves + 1, sizeof(Kluis__V1__VaultMove *));
+    r->moves = kl_arena_array(call->arena, moves->n_moves, sizeof(Kluis__V1__VaultMove *));
     st = r->moves == NULL ? KL_NO_MEMORY : KL_OK;
     for (size_t i = 0; st == KL_OK && i < moves->n_moves; i++) {
-        st = move_message(moves->moves[i], &r->moves[i]);
+        st = move_message(call, moves->moves[i], &r->moves[i]);
         r->n_moves += r->moves[i] != NULL;
     }
-    kl_pb_wipe_free(&moves->base, &kl_pb_allocator);
     return st;
 }
 
@@ -260,7 +249,7 @@ static enum kl_status show(struct kl_call *call, const Kluis__Store__MoveRecord 
 {
     Kluis__V1__MoveControlResponse *r = kl_response(call);
 
-    return r == NULL ? KL_NO_MEMORY : move_message(move, &r->move);
+    return r == NULL ? KL_NO_MEMORY : move_message(call, move, &r->move);
 }
 
 /* Runs the handler again, which then sees the command's effect or the reason for its refusal. */
@@ -347,10 +336,9 @@ static enum kl_status was_applied(struct kl_call *call, ProtobufCBinaryData requ
     enum kl_status st =
         request_id.len != KL_ID_LEN
             ? KL_NOT_FOUND
-            : kl_core_request(&call->read->view, NULL, kl_pb_view(request_id), &record);
+            : kl_core_request(&call->read->view, call->arena, kl_pb_view(request_id), &record);
 
     *yes = st == KL_OK && kl_result_status(call, KL_OK, kl_pb_view(record->result)) == KL_OK;
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -359,29 +347,27 @@ enum kl_status kl_plan_internal_move_control(struct kl_call *call, struct kl_pla
     const Kluis__V1__MoveControlRequest *req = (const void *)call->request;
     const Kluis__Store__MoveRecord *move;
     Kluis__Store__MovesRecord *moves = NULL;
-    const char *limit = NULL;
+    const char *why = NULL;
     bool repeated = false;
-    enum kl_status st = kl_vault_name_check(req->vault, &limit);
+    enum kl_status st = kl_vault_name_check(req->vault, &why);
 
     plan->step = KL_STEP_REPLY;
     if (st != KL_OK) {
-        return kl_call_field(call, st, "vault", limit);
+        return kl_call_field(call, st, "vault", why);
     }
     st = was_applied(call, req->request_id, &repeated);
     st = st == KL_OK ? kl_core_moves(&call->read->view, &moves) : st;
+    st = st == KL_OK ? kl_arena_adopt(call->arena, moves) : st;
     if (st != KL_OK) {
         return st;
     }
     move = kl_moves_find(moves, kl_pb_view(req->claim_id));
     if (req->action == ACTION(SHOW) || repeated) {
-        st = move != NULL ? show(call, move)
-                          : kl_move_refuse(call, KL_NOT_FOUND, "vault",
-                                           "the vault is not being moved, and is not among the "
-                                           "last %d that were",
-                                           KL_MOVES_ENDED_MAX);
-    } else {
-        st = req->action == ACTION(CANCEL) ? cancel(call, move, plan) : start(call, plan);
+        return move != NULL ? show(call, move)
+                            : kl_move_refuse(call, KL_NOT_FOUND, "vault",
+                                             "the vault is not being moved, and is not among the "
+                                             "last %d that were",
+                                             KL_MOVES_ENDED_MAX);
     }
-    kl_pb_wipe_free(&moves->base, &kl_pb_allocator);
-    return st;
+    return req->action == ACTION(CANCEL) ? cancel(call, move, plan) : start(call, plan);
 }

@@ -14,12 +14,12 @@
 enum { PLACE_LEN = 16, READ_MAX = 4 << 20 };
 
 struct page {
+    struct kl_arena *arena;
     Kluis__V1__AuditListResponse *r;
     size_t max;
-    enum kl_status st;
 };
 
-static enum kl_status put_token(struct kl_audit_place place, char **out)
+static char *page_token(struct kl_arena *arena, struct kl_audit_place place)
 {
     uint8_t bytes[PLACE_LEN];
     char text[2 * PLACE_LEN + 1];
@@ -27,7 +27,7 @@ static enum kl_status put_token(struct kl_audit_place place, char **out)
     kl_put_be64(bytes, place.file);
     kl_put_be64(bytes + 8, place.end);
     kl_hex_encode(bytes, sizeof bytes, text);
-    return kl_pb_string(out, text);
+    return kl_arena_text(arena, text);
 }
 
 static enum kl_status read_token(struct kl_call *call, const char *text, struct kl_audit_place *out)
@@ -54,7 +54,7 @@ static bool counts(const struct kl_audit_found *found)
            kl_status_from_name(found->status) != KL_NOT_LEADER;
 }
 
-static bool add(void *arg, const struct kl_audit_found *found)
+static bool add_record(void *arg, const struct kl_audit_found *found)
 {
     struct page *p = arg;
     Kluis__V1__AuditRecord *to;
@@ -65,29 +65,23 @@ static bool add(void *arg, const struct kl_audit_found *found)
     if (p->r->n_records == p->max) {
         return false;
     }
-    to = kl_pb_new(&kluis__v1__audit_record__descriptor);
-    if (to == NULL) {
-        p->st = KL_NO_MEMORY;
-        return false;
-    }
-    p->r->records[p->r->n_records++] = to;
-    if (put_token(found->place, &to->page_token) != KL_OK ||
-        kl_pb_string(&to->time, found->time) != KL_OK ||
-        kl_pb_string(&to->principal, found->principal) != KL_OK ||
-        kl_pb_string(&to->remote, found->remote) != KL_OK ||
-        kl_pb_string(&to->operation, found->operation) != KL_OK ||
-        kl_pb_string(&to->object, found->object) != KL_OK ||
-        kl_pb_string(&to->status, found->status) != KL_OK ||
-        kl_pb_string(&to->principal_id, found->principal_id) != KL_OK ||
-        kl_pb_string(&to->app_id, found->app_id) != KL_OK ||
-        kl_pb_string(&to->vault_id, found->vault_id) != KL_OK ||
-        kl_pb_string(&to->details, found->details) != KL_OK) {
-        p->st = KL_NO_MEMORY;
-    }
-    return p->st == KL_OK;
+    to = p->r->records[p->r->n_records++];
+    to->page_token = page_token(p->arena, found->place);
+    to->time = kl_arena_text(p->arena, found->time);
+    to->principal = kl_arena_text(p->arena, found->principal);
+    to->remote = kl_arena_text(p->arena, found->remote);
+    to->operation = kl_arena_text(p->arena, found->operation);
+    to->object = kl_arena_text(p->arena, found->object);
+    to->status = kl_arena_text(p->arena, found->status);
+    to->principal_id = kl_arena_text(p->arena, found->principal_id);
+    to->app_id = kl_arena_text(p->arena, found->app_id);
+    to->vault_id = kl_arena_text(p->arena, found->vault_id);
+    to->details = kl_arena_text(p->arena, found->details);
+    return true;
 }
 
-static enum kl_status fill(struct kl_call *call, struct kl_audit_search *search, struct page *p)
+static enum kl_status fill_page(struct kl_call *call, struct kl_audit_search *search,
+                                struct page *p)
 {
     enum kl_status st;
 
@@ -96,7 +90,7 @@ static enum kl_status fill(struct kl_call *call, struct kl_audit_search *search,
         return KL_NO_MEMORY;
     }
     p->r->group = kl_group_id(call->group);
-    p->r->records = kl_calloc(p->max, sizeof(Kluis__V1__AuditRecord *));
+    p->r->records = kl_arena_messages(call->arena, &kluis__v1__audit_record__descriptor, p->max);
     if (p->r->records == NULL) {
         return KL_NO_MEMORY;
     }
@@ -105,15 +99,18 @@ static enum kl_status fill(struct kl_call *call, struct kl_audit_search *search,
         p->r->no_file = true;
         return KL_OK;
     }
-    st = st == KL_OK ? p->st : st;
-    st = st == KL_OK ? kl_pb_string(&p->r->reached, search->reached) : st;
-    return st == KL_OK && search->more ? put_token(search->place, &p->r->next_page_token) : st;
+    p->r->reached = kl_arena_text(call->arena, search->reached);
+    if (search->more) {
+        p->r->next_page_token = page_token(call->arena, search->place);
+    }
+    return st;
 }
 
-static enum kl_status add_earlier_groups(const struct kl_view *view,
+static enum kl_status add_earlier_groups(struct kl_call *call,
                                          const Kluis__Store__VaultRecord *vault,
                                          Kluis__V1__AuditListResponse *r)
 {
+    const struct kl_view *view = &call->read->view;
     Kluis__Log__MoveState *move = NULL;
     struct kl_feed feed;
     enum kl_status st = kl_core_feed(view, kl_pb_view(vault->vault_id), &feed);
@@ -121,16 +118,16 @@ static enum kl_status add_earlier_groups(const struct kl_view *view,
     if (st != KL_OK || feed.origin == 0) {
         return st;
     }
-    r->earlier_groups = kl_calloc(2, sizeof *r->earlier_groups);
+    r->earlier_groups = kl_arena_array(call->arena, 2, sizeof *r->earlier_groups);
     if (r->earlier_groups == NULL) {
         return KL_NO_MEMORY;
     }
     r->earlier_groups[r->n_earlier_groups++] = feed.origin;
     st = kl_move_state(view, vault->name, &move);
+    st = st == KL_OK ? kl_arena_adopt(call->arena, move) : st;
     if (st == KL_OK && move->phase == KL_MOVE_PHASE(ACTIVE) && move->peer != feed.origin) {
         r->earlier_groups[r->n_earlier_groups++] = move->peer;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)move, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -149,9 +146,9 @@ static uint64_t by_own_clock(const struct kl_node_view *node, uint64_t time_ms)
 enum kl_status kl_plan_audit_list(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__AuditListRequest *req = (const void *)call->request;
-    struct page page = {.st = KL_OK};
+    struct page page = {.arena = call->arena};
     struct kl_audit_search search = {
-        .vault = req->vault, .bytes_max = READ_MAX, .see = add, .arg = &page};
+        .vault = req->vault, .bytes_max = READ_MAX, .see = add_record, .arg = &page};
     Kluis__Store__VaultRecord *vault = NULL;
     enum kl_status st = kl_field_page_size(call, req->page_size, &page.max);
 
@@ -164,8 +161,6 @@ enum kl_status kl_plan_audit_list(struct kl_call *call, struct kl_plan *plan)
     /* Skip records from before the vault was created: they belong to an earlier vault with this
      * name. */
     search.since_ms = by_own_clock(call->node, vault->created_ms);
-    st = fill(call, &search, &page);
-    st = st == KL_OK ? add_earlier_groups(&call->read->view, vault, page.r) : st;
-    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-    return st;
+    st = fill_page(call, &search, &page);
+    return st == KL_OK ? add_earlier_groups(call, vault, page.r) : st;
 }

@@ -34,18 +34,9 @@ struct create_state {
     uint16_t group; /* id of the vault's home group */
     bool pending;   /* true while the claim is unconfirmed; its vault may not be stored yet */
     uint64_t claimed_ms;
-    struct kl_buf vault;      /* the packed VaultRecord to place, or to withdraw */
-    Kluis__V1__Vault *placed; /* the stored vault, kept for the reply */
+    struct kl_bytes vault;                   /* the packed VaultRecord to place, or to withdraw */
+    const Kluis__Store__VaultRecord *placed; /* the stored vault, kept for the reply */
 };
-
-static void state_free(void *arg)
-{
-    struct create_state *s = arg;
-
-    kl_buf_wipe(&s->vault);
-    kl_pb_wipe_free((ProtobufCMessage *)s->placed, &kl_pb_allocator);
-    kl_free(s);
-}
 
 static enum kl_status derive_id(const uint8_t request_id[KL_ID_LEN], const char *name,
                                 uint8_t vault_id[KL_ID_LEN])
@@ -110,7 +101,7 @@ static enum kl_status plan_end(struct kl_call *call, bool there, kl_then_fn then
 static enum kl_status open_placed(struct kl_call *call, enum kl_status status,
                                   struct kl_bytes packed, Kluis__Log__CommandResult **out)
 {
-    Kluis__V1__PlaceVaultResponse *r;
+    Kluis__V1__PlaceVaultResponse *r = NULL;
     enum kl_status st;
 
     if (status == KL_NOT_LEADER) {
@@ -121,13 +112,8 @@ static enum kl_status open_placed(struct kl_call *call, enum kl_status status,
     if (status != KL_OK) {
         return status;
     }
-    r = kluis__v1__place_vault_response__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-    if (r == NULL) {
-        return KL_NO_MEMORY;
-    }
-    st = kl_result_open(call, KL_OK, kl_pb_view(r->result), out);
-    kl_pb_wipe_free(&r->base, &kl_pb_allocator);
-    return st;
+    st = kl_arena_unpack(call->arena, &kluis__v1__place_vault_response__descriptor, packed, &r);
+    return st == KL_OK ? kl_result_open(call, KL_OK, kl_pb_view(r->result), out) : st;
 }
 
 static enum kl_status withdrawn(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -137,7 +123,6 @@ static enum kl_status withdrawn(struct kl_call *call, enum kl_status status, str
     enum kl_status st = open_placed(call, status, packed, &result);
 
     plan->step = KL_STEP_REPLY;
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     if (st == KL_OK) {
         /* The claim's vault was stored just before the withdrawal arrived. */
         return name_in_use(call);
@@ -152,7 +137,7 @@ static enum kl_status plan_place(const struct create_state *s, bool withdraw, kl
 {
     Kluis__V1__PlaceVaultRequest place = KLUIS__V1__PLACE_VAULT_REQUEST__INIT;
 
-    place.vault = kl_pb_data(kl_buf_bytes(&s->vault));
+    place.vault = kl_pb_data(s->vault);
     place.group = s->group;
     place.expires_ms = s->claimed_ms + KL_DEADLINE_MAX_MS;
     place.withdraw = withdraw;
@@ -199,6 +184,13 @@ static enum kl_status vacant(struct kl_call *call, struct kl_plan *plan)
 
 /* ---- finding the vault that has claimed the name ---- */
 
+static enum kl_status respond_vault(struct kl_call *call, const Kluis__Store__VaultRecord *record)
+{
+    Kluis__V1__VaultCreateResponse *r = kl_response(call);
+
+    return r == NULL ? KL_NO_MEMORY : kl_vault_message(call->arena, record, &r->vault);
+}
+
 static enum kl_status shown(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                             struct kl_plan *plan)
 {
@@ -220,37 +212,29 @@ static enum kl_status shown(struct kl_call *call, enum kl_status status, struct 
                              "the vault with this name is fenced after a recovery; an operator "
                              "must run kluis vault list-copies and resolve it");
     }
+    st = st == KL_OK
+             ? kl_arena_unpack(call->arena, &kluis__v1__show_vault_response__descriptor, packed, &r)
+             : st;
+    st = st == KL_OK ? kl_arena_unpack(call->arena, &kluis__store__vault_record__descriptor,
+                                       kl_pb_view(r->vault), &v)
+                     : st;
     if (st != KL_OK) {
         return st;
     }
-    r = kluis__v1__show_vault_response__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-    if (r != NULL) {
-        v = kluis__store__vault_record__unpack(&kl_pb_allocator, r->vault.len, r->vault.data);
-    }
-    if (v == NULL) {
-        st = KL_NO_MEMORY;
-    } else if (kl_bytes_eq(kl_vault_claim_id(v), kl_bytes_of(s->vault_id, KL_ID_LEN))) {
+    if (kl_bytes_eq(kl_vault_claim_id(v), kl_bytes_of(s->vault_id, KL_ID_LEN))) {
         /* This request created the vault earlier, so the call is a retry. */
-        Kluis__V1__Vault *vault = NULL;
-
-        st = kl_vault_message(v, &vault);
-        st = st == KL_OK ? kl_respond(call, "vault", vault) : st;
-    } else {
-        st = v->deleted_ms != 0 ? kl_call_field(call, KL_VAULT_DELETED, "name",
-                                                "recover or purge the deleted vault first")
-                                : name_in_use(call);
+        return respond_vault(call, v);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)v, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
-    return st;
+    return v->deleted_ms != 0 ? kl_call_field(call, KL_VAULT_DELETED, "name",
+                                              "recover or purge the deleted vault first")
+                              : name_in_use(call);
 }
 
 static enum kl_status ask_home(const char *name, const struct create_state *s, struct kl_plan *plan)
 {
     Kluis__V1__ShowVaultRequest show = KLUIS__V1__SHOW_VAULT_REQUEST__INIT;
 
-    /* protobuf-c fields are not const; the name is not modified. */
-    show.name = (char *)(uintptr_t)name;
+    show.name = kl_pb_text(name);
     show.group = s->group;
     show.claim_id = kl_pb_data(kl_bytes_of(s->claim_id, KL_ID_LEN));
     return kl_plan_remote(SHOW_METHOD, s->group, &show.base, shown, plan);
@@ -264,24 +248,16 @@ static enum kl_status gone_since(struct kl_call *call)
                          "the vault that this request created no longer exists");
 }
 
-static enum kl_status respond_placed(struct kl_call *call, struct kl_plan *plan)
-{
-    struct create_state *s = call->state;
-    Kluis__V1__Vault *vault = s->placed;
-
-    plan->step = KL_STEP_REPLY;
-    s->placed = NULL;
-    return kl_respond(call, "vault", vault);
-}
-
 /* Runs after the confirmation of the claim was proposed. The vault exists even if that failed; the
  * vault reconciler then confirms the claim. */
 static enum kl_status confirmed(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                                 struct kl_plan *plan)
 {
+    const struct create_state *s = call->state;
+
     plan->step = KL_STEP_REPLY;
     return kl_result_status(call, status, packed) == KL_NOT_FOUND ? gone_since(call)
-                                                                  : respond_placed(call, plan);
+                                                                  : respond_vault(call, s->placed);
 }
 
 /* Runs after the claim was released, because the home group has a fenced copy of that name. */
@@ -305,12 +281,13 @@ static enum kl_status placed(struct kl_call *call, enum kl_status status, struct
     enum kl_status st = open_placed(call, status, packed, &result);
 
     if (st == KL_OK) {
-        st = result->vault == NULL ? KL_INTERNAL : kl_vault_message(result->vault, &s->placed);
-        kl_pb_wipe_free(&result->base, &kl_pb_allocator);
-        if (st == KL_OK && plan_end(call, true, confirmed, plan) != KL_OK) {
-            return respond_placed(call, plan);
+        if (result->vault == NULL) {
+            return KL_INTERNAL;
         }
-        return st;
+        s->placed = result->vault;
+        plan->step = KL_STEP_REPLY;
+        return plan_end(call, true, confirmed, plan) == KL_OK ? KL_OK
+                                                              : respond_vault(call, s->placed);
     }
     if (st == KL_ALREADY_EXISTS && strcmp(call->field, KL_MOVE_FIELD_FENCED) == 0) {
         return plan_end(call, false, name_is_fenced, plan);
@@ -341,7 +318,6 @@ static enum kl_status claimed(struct kl_call *call, enum kl_status status, struc
         memcpy(s->claim_id, s->vault_id, KL_ID_LEN);
         s->pending = true;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     if (st == KL_ALREADY_EXISTS) {
         /* Another request claimed the name after this call was planned. */
         plan->step = KL_STEP_AGAIN;
@@ -392,31 +368,30 @@ static enum kl_status fill_record(struct kl_call *call, Kluis__Store__VaultRecor
     static char default_group[] = "default";
     const Kluis__V1__VaultCreateRequest *req = (const void *)call->request;
     const char *location = NULL;
-    const char *limit = NULL;
+    const char *why = NULL;
     enum kl_status st;
 
     v->name = req->name;
-    v->subscription = req->subscription[0] != 0
-                          ? req->subscription
-                          : (char *)(uintptr_t)call->node->default_subscription;
-    st = kl_subscription_check(v->subscription, &limit);
+    v->subscription = req->subscription[0] != 0 ? req->subscription
+                                                : kl_pb_text(call->node->default_subscription);
+    st = kl_subscription_check(v->subscription, &why);
     if (st != KL_OK) {
-        return kl_call_field(call, st, "subscription", limit);
+        return kl_call_field(call, st, "subscription", why);
     }
     v->resource_group = req->resource_group[0] != 0 ? req->resource_group : default_group;
-    st = kl_resource_group_check(v->resource_group, &limit);
+    st = kl_resource_group_check(v->resource_group, &why);
     if (st != KL_OK) {
-        return kl_call_field(call, st, "resource_group", limit);
+        return kl_call_field(call, st, "resource_group", why);
     }
     st = check_location(call, req->location, &location);
     if (st != KL_OK) {
         return st;
     }
-    v->location = (char *)(uintptr_t)location;
+    v->location = kl_pb_text(location);
     v->retention_days = req->retention_days == 0 ? KL_RETENTION_DAYS_DEFAULT : req->retention_days;
-    st = kl_retention_check(v->retention_days, &limit);
+    st = kl_retention_check(v->retention_days, &why);
     if (st != KL_OK) {
-        return kl_call_field(call, st, "retention_days", limit);
+        return kl_call_field(call, st, "retention_days", why);
     }
     st = kl_field_tags(call, KL_TAGS_OF_VAULT, req->n_tags, req->tags);
     if (st != KL_OK) {
@@ -445,21 +420,13 @@ static enum kl_status plan_claim(struct kl_call *call, Kluis__Store__VaultRecord
     enum kl_status st =
         kl_vault_key_new(call->keyring, kl_bytes_of(s->vault_id, KL_ID_LEN), &wrapped);
 
-    if (st != KL_OK) {
-        goto out;
-    }
     v->wrapped_key = kl_pb_data(kl_buf_bytes(&wrapped));
-    kl_buf_wipe(&s->vault);
-    st = kl_pb_pack(&v->base, &s->vault);
-    if (st != KL_OK) {
-        goto out;
-    }
+    st = st == KL_OK ? kl_arena_pack(call->arena, &v->base, &s->vault) : st;
     claim.vault = v;
     claim.group = s->group;
     command.op_case = KLUIS__LOG__COMMAND__OP_VAULT_CLAIM;
     command.vault_claim = &claim;
-    st = kl_plan_propose(call, &command, false, claimed, plan);
-out:
+    st = st == KL_OK ? kl_plan_propose(call, &command, false, claimed, plan) : st;
     kl_buf_wipe(&wrapped);
     return st;
 }
@@ -482,9 +449,8 @@ static enum kl_status plan_known(struct kl_call *call, const Kluis__Store__Claim
     memcpy(s->claim_id, claim->vault_id.data, KL_ID_LEN);
     s->claimed_ms = claim->claimed_ms;
     s->pending = claim->state == KLUIS__STORE__CLAIM_STATE__CLAIM_PENDING && claim->vault != NULL;
-    kl_buf_wipe(&s->vault);
     if (s->pending) {
-        st = kl_pb_pack(&claim->vault->base, &s->vault);
+        st = kl_arena_pack(call->arena, &claim->vault->base, &s->vault);
     }
     if (st != KL_OK) {
         return st;
@@ -512,24 +478,23 @@ static enum kl_status plan_new(struct kl_call *call, Kluis__Store__VaultRecord *
     return st;
 }
 
-static enum kl_status plan_create(struct kl_call *call, struct kl_firewall_input *firewall,
-                                  struct kl_plan *plan)
+enum kl_status kl_plan_vault_create(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__VaultCreateRequest *req = (const void *)call->request;
     Kluis__Store__VaultRecord v = KLUIS__STORE__VAULT_RECORD__INIT;
     Kluis__Store__ClaimRecord *claim = NULL;
-    struct create_state *s = call->state;
+    struct create_state *s = kl_arena_alloc(call->arena, sizeof *s);
     struct kl_tag_list tags, written;
     Kluis__Store__Author author;
-    const char *limit = NULL;
-    enum kl_status st = kl_vault_name_check(req->name, &limit);
+    const char *why = NULL;
+    enum kl_status st = kl_vault_name_check(req->name, &why);
 
     if (st != KL_OK) {
-        return kl_call_field(call, st, "name", limit);
+        return kl_call_field(call, st, "name", why);
     }
     memcpy(call->subject, req->name, strlen(req->name) + 1);
     st = fill_record(call, &v, &tags);
-    st = st == KL_OK ? kl_firewall_of_create(call, firewall, &v) : st;
+    st = st == KL_OK ? kl_firewall_of_create(call, &v) : st;
     st = st == KL_OK ? kl_written_take(call, KL_WRITTEN_OF_VAULT, req->n_written, req->written,
                                        &written, &v.n_written, &v.written)
                      : st;
@@ -538,36 +503,16 @@ static enum kl_status plan_create(struct kl_call *call, struct kl_firewall_input
     if (st != KL_OK) {
         return st;
     }
-    if (s == NULL) {
-        s = kl_calloc(1, sizeof *s);
-        if (s == NULL) {
-            return KL_NO_MEMORY;
-        }
-        s->vault = KL_BUF(KL_RECORD_MAX);
-        call->state = s;
-        call->state_free = state_free;
-    }
-    st = derive_id(call->request_id, req->name, s->vault_id);
+    call->state = s;
+    st = s == NULL ? KL_NO_MEMORY : derive_id(call->request_id, req->name, s->vault_id);
     if (st != KL_OK) {
         return st;
     }
     v.vault_id = kl_pb_data(kl_bytes_of(s->vault_id, KL_ID_LEN));
     s->group = call->node->place(call->node->ctx, v.location, s->vault_id);
-    st = kl_core_claim(&call->read->view, NULL, req->name, &claim);
+    st = kl_core_claim(&call->read->view, call->arena, req->name, &claim);
     if (st == KL_OK) {
-        st = plan_known(call, claim, plan);
-    } else if (st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND) {
-        st = plan_new(call, &v, plan);
+        return plan_known(call, claim, plan);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)claim, &kl_pb_allocator);
-    return st;
-}
-
-enum kl_status kl_plan_vault_create(struct kl_call *call, struct kl_plan *plan)
-{
-    struct kl_firewall_input firewall = {.removed = {0, NULL}};
-    const enum kl_status st = plan_create(call, &firewall, plan);
-
-    kl_firewall_input_done(&firewall);
-    return st;
+    return st == KL_NOT_FOUND || st == KL_VAULT_NOT_FOUND ? plan_new(call, &v, plan) : st;
 }

@@ -37,25 +37,14 @@ struct feed {
     enum kl_status st;
 };
 
-static enum kl_status put_names(Kluis__V1__Event *event, const char *type,
-                                const Kluis__Store__EventRecord *from)
-{
-    enum kl_status st = kl_pb_string(&event->type, type);
-
-    st = st == KL_OK ? kl_pb_string(&event->kind, kl_kind_name(from->kind)) : st;
-    st = st == KL_OK ? kl_pb_string(&event->name, from->name) : st;
-    return st == KL_OK && from->version_id.len != 0 ? kl_pb_hex(&event->version, &from->version_id)
-                                                    : st;
-}
-
 /* ---- positions ---- */
 
-static enum kl_status put_position(const struct feed *f, struct kl_event_place place, char **slot)
+static char *position_text(const struct feed *f, struct kl_event_place place)
 {
     char text[POSITION_MAX];
 
     (void)snprintf(text, sizeof text, "%s-%" PRIu64 "-%" PRIu32, f->log, place.index, place.n);
-    return kl_pb_string(slot, text);
+    return kl_arena_text(f->call->arena, text);
 }
 
 static bool take_number(const char **text, char end, uint64_t max, uint64_t *out)
@@ -114,7 +103,7 @@ uint32_t kl_event_filter_kind(const Kluis__V1__EventFilter *filter)
 enum kl_status kl_events_check(struct kl_call *call)
 {
     const Kluis__V1__EventListRequest *req = kl_events_request(call);
-    const char *limit = NULL;
+    const char *why = NULL;
 
     if (req->wait_ms > KL_EVENT_WAIT_MAX_MS) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "wait_ms",
@@ -125,10 +114,10 @@ enum kl_status kl_events_check(struct kl_call *call)
     }
     for (size_t i = 0; i < req->n_filters; i++) {
         const char *name = req->filters[i]->name;
-        const enum kl_status st = name[0] == '\0' ? KL_OK : kl_object_name_check(name, &limit);
+        const enum kl_status st = name[0] == '\0' ? KL_OK : kl_object_name_check(name, &why);
 
         if (st != KL_OK) {
-            return kl_call_field(call, st, "filters.name", limit);
+            return kl_call_field(call, st, "filters.name", why);
         }
         if (kl_event_filter_kind(req->filters[i]) == KL_KIND_VAULT) {
             return kl_call_field(call, KL_INVALID_ARGUMENT, "filters.kind",
@@ -275,10 +264,11 @@ static void skip_examined(const struct kl_call *call, const Kluis__Store__VaultR
 
 /* ---- listing events ---- */
 
-static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
-                const Kluis__Store__EventRecord *from)
+static bool add_event(void *arg, struct kl_event_place place, uint64_t time_ms,
+                      const Kluis__Store__EventRecord *from)
 {
     struct feed *f = arg;
+    struct kl_arena *arena = f->call->arena;
     char type[KL_EVENT_TYPE_LEN];
     Kluis__V1__Event *event;
 
@@ -289,7 +279,7 @@ static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
     if (f->r->n_events == f->max) {
         return false;
     }
-    event = kl_pb_new(&kluis__v1__event__descriptor);
+    event = kl_arena_message(arena, &kluis__v1__event__descriptor);
     if (event == NULL) {
         f->st = KL_NO_MEMORY;
         return false;
@@ -298,38 +288,38 @@ static bool add(void *arg, struct kl_event_place place, uint64_t time_ms,
     event->time_ms = time_ms;
     event->not_before_s = from->not_before_s;
     event->expires_s = from->expires_s;
-    f->st = put_position(f, place, &event->position);
-    f->st = f->st == KL_OK ? put_names(event, type, from) : f->st;
+    event->position = position_text(f, place);
+    event->type = kl_arena_text(arena, type);
+    event->kind = kl_arena_text(arena, kl_kind_name(from->kind));
+    event->name = kl_arena_text(arena, from->name);
+    f->st = kl_id_text(arena, from->version_id, &event->version);
     return f->st == KL_OK;
 }
 
-static enum kl_status begin(struct feed *f, const Kluis__Store__VaultRecord *vault)
+/* Reads how the vault's events are numbered, and creates the response. */
+static enum kl_status open_feed(struct feed *f, const Kluis__Store__VaultRecord *vault)
 {
+    struct kl_call *call = f->call;
     Kluis__Store__GroupRecord *group = NULL;
-    enum kl_status st = kl_core_group(&f->call->read->view, NULL, &group);
+    bool moved;
+    enum kl_status st = kl_core_group(&call->read->view, call->arena, &group);
 
-    if (st == KL_OK && group->cluster_id.len < CLUSTER_LEN) {
-        st = KL_CORRUPT;
+    st = st == KL_OK && group->cluster_id.len < CLUSTER_LEN ? KL_CORRUPT : st;
+    st = st == KL_OK ? kl_core_feed(&call->read->view, kl_pb_view(vault->vault_id), &f->numbering)
+                     : st;
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_OK
-             ? kl_core_feed(&f->call->read->view, kl_pb_view(vault->vault_id), &f->numbering)
-             : st;
-    if (st == KL_OK) {
-        const bool moved = f->numbering.origin != 0;
-        const uint16_t origin = moved ? (uint16_t)f->numbering.origin : kl_group_id(f->call->group);
-
-        (void)snprintf(f->log, sizeof f->log, "%08" PRIx32 "%04x",
-                       moved ? f->numbering.log_id : kl_get_be32(group->cluster_id.data),
-                       (unsigned)origin);
-        f->r = kl_response(f->call);
-        st = f->r == NULL ? KL_NO_MEMORY : KL_OK;
+    moved = f->numbering.origin != 0;
+    (void)snprintf(f->log, sizeof f->log, "%08" PRIx32 "%04x",
+                   moved ? f->numbering.log_id : kl_get_be32(group->cluster_id.data),
+                   (unsigned)(uint16_t)(moved ? f->numbering.origin : kl_group_id(call->group)));
+    f->r = kl_response(call);
+    if (f->r == NULL) {
+        return KL_NO_MEMORY;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
-    if (st == KL_OK) {
-        f->r->events = kl_calloc(f->max, sizeof(Kluis__V1__Event *));
-        st = f->r->events == NULL ? KL_NO_MEMORY : KL_OK;
-    }
-    return st;
+    f->r->events = kl_arena_array(call->arena, f->max, sizeof *f->r->events);
+    return f->r->events == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
 static enum kl_status list(struct feed *f, const Kluis__Store__VaultRecord *vault,
@@ -337,7 +327,7 @@ static enum kl_status list(struct feed *f, const Kluis__Store__VaultRecord *vaul
 {
     bool more = false;
     enum kl_status st = kl_core_events(&f->call->read->view, kl_pb_view(vault->vault_id), place,
-                                       KL_LIST_SCAN_MAX, &more, add, f);
+                                       KL_LIST_SCAN_MAX, &more, add_event, f);
 
     if (st == KL_TOO_OLD) {
         return kl_call_field(f->call, KL_NOT_FOUND, "after",
@@ -354,7 +344,7 @@ static enum kl_status to_the_end(const struct feed *f, struct kl_event_place *pl
 {
     struct kl_call *call = f->call;
     Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_applied(&call->read->view, NULL, &applied);
+    enum kl_status st = kl_core_applied(&call->read->view, call->arena, &applied);
     const uint64_t end = st == KL_OK ? kl_feed_index(&f->numbering, applied->index) : 0;
 
     if (st == KL_OK && end >= place->index) {
@@ -364,7 +354,6 @@ static enum kl_status to_the_end(const struct feed *f, struct kl_event_place *pl
                            "the log entry at this position has been lost; list the events again "
                            "without a position");
     }
-    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
     return st;
 }
 
@@ -379,7 +368,7 @@ enum kl_status kl_plan_event_list(struct kl_call *call, struct kl_plan *plan)
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_8) : st;
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
-    st = st == KL_OK ? begin(&f, vault) : st;
+    st = st == KL_OK ? open_feed(&f, vault) : st;
     st = st == KL_OK ? parse_position(&f, req->after, &place) : st;
     if (st == KL_OK && !req->now) {
         skip_examined(call, vault, &place);
@@ -388,12 +377,11 @@ enum kl_status kl_plan_event_list(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_OK && !f.r->more) {
         st = to_the_end(&f, &place);
     }
-    st = st == KL_OK ? put_position(&f, place, &f.r->position) : st;
-    if (st == KL_OK) {
-        /* A replica that has lost its leader would wait without seeing any event. */
-        f.r->waited = !call->stale;
-        st = could_wait(call) ? note_interest(call, vault, place) : st;
+    if (st != KL_OK) {
+        return st;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
-    return st;
+    f.r->position = position_text(&f, place);
+    /* A replica that has lost its leader would wait without seeing any event. */
+    f.r->waited = !call->stale;
+    return could_wait(call) ? note_interest(call, vault, place) : KL_OK;
 }

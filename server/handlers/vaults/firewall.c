@@ -9,26 +9,26 @@
 static enum kl_status take_word(struct kl_call *call, const char *field, char *given,
                                 const char *one, const char *other, char **out)
 {
-    char limit[64];
+    char why[64];
 
     if (given[0] == '\0' || strcasecmp(given, one) == 0 || strcasecmp(given, other) == 0) {
         *out = given;
         return KL_OK;
     }
-    (void)snprintf(limit, sizeof limit, "the value must be %s or %s", one, other);
-    return kl_call_field(call, KL_INVALID_ARGUMENT, field, limit);
+    (void)snprintf(why, sizeof why, "the value must be %s or %s", one, other);
+    return kl_call_field(call, KL_INVALID_ARGUMENT, field, why);
 }
 
 /* Names the rule by its position, because its text may be anything. */
 static enum kl_status refuse_rule(struct kl_call *call, const char *field, size_t i)
 {
-    char limit[sizeof call->explanation];
+    char why[sizeof call->explanation];
 
-    (void)snprintf(limit, sizeof limit,
+    (void)snprintf(why, sizeof why,
                    "rule %zu is not an IPv4 or IPv6 address or a CIDR range, such as 192.0.2.7, "
                    "10.0.0.0/8 or 2001:db8::/32",
                    i + 1);
-    return kl_call_field(call, KL_INVALID_ARGUMENT, field, limit);
+    return kl_call_field(call, KL_INVALID_ARGUMENT, field, why);
 }
 
 static enum kl_status take_rules(struct kl_call *call, const char *field, size_t n,
@@ -37,7 +37,7 @@ static enum kl_status take_rules(struct kl_call *call, const char *field, size_t
     if (n > KL_IP_RULES_MAX) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, field, KL_IP_RULES_LIMIT);
     }
-    out->data = kl_calloc(n + 1, KL_IP_RULE_HEAD + KL_IP_RULE_MAX);
+    out->data = kl_arena_array(call->arena, n, KL_IP_RULE_HEAD + KL_IP_RULE_MAX);
     if (out->data == NULL) {
         return KL_NO_MEMORY;
     }
@@ -52,12 +52,16 @@ static enum kl_status take_rules(struct kl_call *call, const char *field, size_t
     return KL_OK;
 }
 
-static enum kl_status take(struct kl_call *call, const Kluis__V1__Firewall *from,
-                           Kluis__Store__Firewall *to)
+static enum kl_status take_firewall(struct kl_call *call, const Kluis__V1__Firewall *from,
+                                    Kluis__Store__Firewall **out)
 {
+    Kluis__Store__Firewall *to = kl_arena_message(call->arena, &kluis__store__firewall__descriptor);
     enum kl_status st;
 
-    *to = (Kluis__Store__Firewall)KLUIS__STORE__FIREWALL__INIT;
+    if (to == NULL) {
+        return KL_NO_MEMORY;
+    }
+    *out = to;
     if (strstr(call->route->method, "WithFirewall") == NULL) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "firewall",
                              "this field requires CreateWithFirewall or UpdateWithFirewall");
@@ -79,20 +83,14 @@ static enum kl_status take(struct kl_call *call, const Kluis__V1__Firewall *from
                : st;
 }
 
-enum kl_status kl_firewall_of_create(struct kl_call *call, struct kl_firewall_input *in,
-                                     Kluis__Store__VaultRecord *vault)
+enum kl_status kl_firewall_of_create(struct kl_call *call, Kluis__Store__VaultRecord *vault)
 {
     const Kluis__V1__VaultCreateRequest *req = (const void *)call->request;
 
-    if (req->firewall == NULL) {
-        return KL_OK;
-    }
-    vault->firewall = &in->stored;
-    return take(call, req->firewall, &in->stored);
+    return req->firewall == NULL ? KL_OK : take_firewall(call, req->firewall, &vault->firewall);
 }
 
-enum kl_status kl_firewall_of_update(struct kl_call *call, struct kl_firewall_input *in,
-                                     Kluis__Log__VaultUpdate *update)
+enum kl_status kl_firewall_of_update(struct kl_call *call, Kluis__Log__VaultUpdate *update)
 {
     const Kluis__V1__FirewallChange *change =
         ((const Kluis__V1__VaultUpdateRequest *)(const void *)call->request)->firewall;
@@ -101,21 +99,11 @@ enum kl_status kl_firewall_of_update(struct kl_call *call, struct kl_firewall_in
     if (change == NULL) {
         return KL_OK;
     }
-    st = take(call, change->settings, &in->stored);
-    if (st == KL_OK) {
-        st = take_rules(call, "remove_ip_rules", change->n_remove_ip_rules, change->remove_ip_rules,
-                        &in->removed);
-    }
-    update->firewall = &in->stored;
     update->replace_ip_rules = change->replace_ip_rules;
-    update->remove_ip_rules = in->removed;
-    return st;
-}
-
-void kl_firewall_input_done(struct kl_firewall_input *in)
-{
-    kl_free(in->stored.ip_rules.data);
-    kl_free(in->removed.data);
+    st = take_firewall(call, change->settings, &update->firewall);
+    return st == KL_OK ? take_rules(call, "remove_ip_rules", change->n_remove_ip_rules,
+                                    change->remove_ip_rules, &update->remove_ip_rules)
+                       : st;
 }
 
 /* ---- responses ---- */
@@ -136,7 +124,8 @@ static const char *bypass_of(const Kluis__Store__VaultRecord *vault)
                : "AzureServices";
 }
 
-static enum kl_status show_rules(ProtobufCBinaryData rules, Kluis__V1__Firewall *to)
+static enum kl_status show_rules(struct kl_arena *arena, ProtobufCBinaryData rules,
+                                 Kluis__V1__Firewall *to)
 {
     const size_t n = kl_ip_rules_count(rules);
     struct kl_bytes rest = kl_pb_view(rules);
@@ -145,9 +134,9 @@ static enum kl_status show_rules(ProtobufCBinaryData rules, Kluis__V1__Firewall 
     if (n == 0 || n > KL_IP_RULES_MAX) {
         return n == 0 ? KL_OK : KL_CORRUPT;
     }
-    to->ip_rules = kl_calloc(n, sizeof *to->ip_rules);
+    to->ip_rules = kl_arena_array(arena, n, sizeof *to->ip_rules);
     while (to->ip_rules != NULL && kl_ip_rule_next(&rest, &rule)) {
-        char *text = kl_calloc(1, rule.text.len + 1);
+        char *text = kl_arena_alloc(arena, rule.text.len + 1);
 
         if (text == NULL) {
             return KL_NO_MEMORY;
@@ -158,28 +147,26 @@ static enum kl_status show_rules(ProtobufCBinaryData rules, Kluis__V1__Firewall 
     return to->ip_rules == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
-static enum kl_status show_word(char **slot, const char *stored, const char *otherwise)
+static char *show_word(struct kl_arena *arena, const char *stored, const char *otherwise)
 {
-    return kl_pb_string(slot, stored[0] == '\0' ? otherwise : stored);
+    return kl_arena_text(arena, stored[0] == '\0' ? otherwise : stored);
 }
 
-enum kl_status kl_firewall_show(const Kluis__Store__VaultRecord *vault, Kluis__V1__Vault *to)
+enum kl_status kl_firewall_show(struct kl_arena *arena, const Kluis__Store__VaultRecord *vault,
+                                Kluis__V1__Vault *to)
 {
     const Kluis__Store__Firewall *from = vault->firewall;
     Kluis__V1__Firewall *shown;
-    enum kl_status st;
 
     if (from == NULL) {
         return KL_OK;
     }
-    shown = to->firewall = kl_pb_new(&kluis__v1__firewall__descriptor);
+    shown = to->firewall = kl_arena_message(arena, &kluis__v1__firewall__descriptor);
     if (shown == NULL) {
         return KL_NO_MEMORY;
     }
-    st = show_word(&shown->default_action, from->default_action, "Allow");
-    st = st == KL_OK ? kl_pb_string(&shown->bypass, bypass_of(vault)) : st;
-    if (st == KL_OK) {
-        st = show_word(&shown->public_network_access, from->public_network_access, "Enabled");
-    }
-    return st == KL_OK ? show_rules(from->ip_rules, shown) : st;
+    shown->default_action = show_word(arena, from->default_action, "Allow");
+    shown->bypass = kl_arena_text(arena, bypass_of(vault));
+    shown->public_network_access = show_word(arena, from->public_network_access, "Enabled");
+    return show_rules(arena, from->ip_rules, shown);
 }

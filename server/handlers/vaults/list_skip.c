@@ -29,16 +29,17 @@ enum kl_status kl_plan_vault_list_skip(struct kl_call *call, struct kl_plan *pla
         return KL_NO_MEMORY;
     }
     r->group = group;
-    st = kl_pb_string(&r->location, node->placement(node->ctx, group).home);
+    r->location = kl_arena_text(call->arena, node->placement(node->ctx, group).home);
     next.after_len = 0;
     next.after[0] = 0;
     next.group = kl_node_group_after(node, group);
-    if (st != KL_OK || next.group == 0) {
-        return st;
+    if (next.group == 0) {
+        return KL_OK;
     }
     st = kl_page_write(list->method, kl_bytes_of(NULL, 0), &next, token);
-    st = st != KL_OK ? st : kl_pb_string(&r->next_page_token, token);
-    return st != KL_OK
-               ? st
-               : kl_pb_string(&r->next_location, node->placement(node->ctx, next.group).home);
+    if (st == KL_OK) {
+        r->next_page_token = kl_arena_text(call->arena, token);
+        r->next_location = kl_arena_text(call->arena, node->placement(node->ctx, next.group).home);
+    }
+    return st;
 }

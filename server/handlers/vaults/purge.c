@@ -9,65 +9,38 @@
  */
 #include "server/handlers/vaults/purge_approvals.h"
 
-struct purge_state {
-    uint8_t vault_id[KL_ID_LEN];
-};
-
-static enum kl_status finish(struct kl_call *call, struct kl_plan *plan)
-{
-    plan->step = KL_STEP_REPLY;
-    return kl_response(call) == NULL ? KL_NO_MEMORY : KL_OK;
-}
-
 static enum kl_status outbox_cleared(struct kl_call *call, enum kl_status status,
                                      struct kl_bytes result, struct kl_plan *plan)
 {
     (void)status; /* If OutboxDone failed, the leader processes the outbox entry again later. */
     (void)result;
-    return finish(call, plan);
+    return kl_answer_ok(call, plan);
 }
 
 static enum kl_status released(struct kl_call *call, enum kl_status status, struct kl_bytes result,
                                struct kl_plan *plan)
 {
-    const struct purge_state *state = call->state;
+    const Kluis__Store__VaultRecord *vault = call->state;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__OutboxDone done = KLUIS__LOG__OUTBOX_DONE__INIT;
 
     (void)result;
     if (status != KL_OK) {
-        return finish(call, plan);
+        return kl_answer_ok(call, plan);
     }
-    done.vault_id = kl_pb_data(kl_bytes_of(state->vault_id, KL_ID_LEN));
+    done.vault_id = kl_pb_data(kl_vault_claim_id(vault));
     command.op_case = KLUIS__LOG__COMMAND__OP_OUTBOX_DONE;
     command.outbox_done = &done;
     if (kl_plan_propose(call, &command, true, outbox_cleared, plan) != KL_OK) {
-        return finish(call, plan);
+        return kl_answer_ok(call, plan);
     }
     return KL_OK;
-}
-
-/* Saves the id under which the metadata group knows the vault, for the following steps. Returns
- * NULL if the id is missing or memory is exhausted. */
-static struct purge_state *note_id(struct kl_call *call, const Kluis__Store__VaultRecord *vault)
-{
-    struct purge_state *state = vault != NULL && kl_vault_claim_id(vault).len == KL_ID_LEN
-                                    ? kl_malloc(sizeof *state)
-                                    : NULL;
-
-    if (state != NULL) {
-        memcpy(state->vault_id, kl_vault_claim_id(vault).ptr, KL_ID_LEN);
-        call->state = state;
-        call->state_free = kl_free;
-    }
-    return state;
 }
 
 static enum kl_status purged(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                              struct kl_plan *plan)
 {
     const Kluis__V1__VaultPurgeRequest *req = (const void *)call->request;
-    struct purge_state *state;
     Kluis__V1__ReleaseVaultRequest release = KLUIS__V1__RELEASE_VAULT_REQUEST__INIT;
     Kluis__Log__CommandResult *result = NULL;
     enum kl_status st = kl_result_open(call, status, packed, &result);
@@ -75,16 +48,15 @@ static enum kl_status purged(struct kl_call *call, enum kl_status status, struct
     if (st != KL_OK) {
         return kl_purge_again_if_changed(st, plan);
     }
-    state = note_id(call, result->vault);
-    kl_pb_wipe_free(&result->base, &kl_pb_allocator);
-    if (state == NULL) {
-        return finish(call, plan); /* The leader releases the name later, from its outbox. */
+    if (result->vault == NULL || kl_vault_claim_id(result->vault).len != KL_ID_LEN) {
+        return kl_answer_ok(call, plan); /* The leader releases the name later, from its outbox. */
     }
+    call->state = result->vault;
     release.name = req->name;
-    release.vault_id = kl_pb_data(kl_bytes_of(state->vault_id, KL_ID_LEN));
+    release.vault_id = kl_pb_data(kl_vault_claim_id(result->vault));
     if (kl_plan_remote("/kluis.v1.Internal/ReleaseVault", 0, &release.base, released, plan) !=
         KL_OK) {
-        return finish(call, plan);
+        return kl_answer_ok(call, plan);
     }
     return KL_OK;
 }
@@ -96,7 +68,8 @@ enum kl_status kl_plan_vault_purge(struct kl_call *call, struct kl_plan *plan)
     Kluis__Log__VaultPurge op = KLUIS__LOG__VAULT_PURGE__INIT;
     Kluis__Store__VaultRecord *vault = NULL;
     bool may = true;
-    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->name, KL_WANT_DELETED, &vault);
+    enum kl_status st =
+        kl_core_vault(&call->read->view, call->arena, req->name, KL_WANT_DELETED, &vault);
 
     if (st == KL_OK) {
         const struct kl_purge_of of = {.vault = vault,
@@ -109,7 +82,6 @@ enum kl_status kl_plan_vault_purge(struct kl_call *call, struct kl_plan *plan)
     } else if (st == KL_VAULT_NOT_FOUND) {
         st = kl_purge_prepare(call, NULL, &op.deleted_ms, &may, plan);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     if (st != KL_OK || !may) {
         return st;
     }

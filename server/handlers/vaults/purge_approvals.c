@@ -67,7 +67,7 @@ static bool is_current(const Kluis__Item__PurgeRequest *r, const struct kl_purge
 
 /* The principals whose purge request or approval is still valid, earliest first. The names are
  * borrowed. */
-struct backers {
+struct approvers {
     char *names[KL_PURGE_APPROVALS_MAX + 1];
     size_t n;
     bool has_caller;
@@ -88,8 +88,9 @@ static char *claimed_by(const Kluis__Item__PurgeRequest *r, const char *name)
     return NULL;
 }
 
-static enum kl_status count_backers(const struct kl_call *call, const Kluis__Item__PurgeRequest *r,
-                                    const char *who, struct backers *out)
+static enum kl_status count_approvers(const struct kl_call *call,
+                                      const Kluis__Item__PurgeRequest *r, const char *who,
+                                      struct approvers *out)
 {
     enum kl_status st = KL_OK;
 
@@ -112,20 +113,20 @@ static enum kl_status count_backers(const struct kl_call *call, const Kluis__Ite
 
 static enum kl_status waits(struct kl_call *call, const struct kl_purge_of *of, uint32_t lacks)
 {
-    char limit[sizeof call->explanation];
+    char why[sizeof call->explanation];
 
-    (void)snprintf(limit, sizeof limit,
+    (void)snprintf(why, sizeof why,
                    "the purge is requested and needs %u more %s: other principals must purge it%s "
                    "as well, within a day",
                    (unsigned)lacks, lacks == 1 ? "approval" : "approvals",
                    of->with_backups ? " with its backups" : "");
     /* Released clients print this text up to its first ";". */
     return kl_call_reason(call, KL_REASON_PURGE_NEEDS_APPROVAL,
-                          kl_call_field(call, KL_NOT_ALLOWED, "purge_approvals", limit));
+                          kl_call_field(call, KL_NOT_ALLOWED, "purge_approvals", why));
 }
 
-static enum kl_status noted(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
-                            struct kl_plan *plan)
+static enum kl_status request_stored(struct kl_call *call, enum kl_status status,
+                                     struct kl_bytes packed, struct kl_plan *plan)
 {
     enum kl_status st = kl_result_status(call, status, packed);
 
@@ -136,10 +137,10 @@ static enum kl_status noted(struct kl_call *call, enum kl_status status, struct 
 
 /* Stores the purge request with its approvers, of which the caller is the last. `old` is the stored
  * request that they continue, or NULL. */
-static enum kl_status note(struct kl_call *call, const struct kl_purge_of *of, const char *name,
-                           const Kluis__Store__ItemRecord *record,
-                           const Kluis__Item__PurgeRequest *old, struct backers *backers,
-                           struct kl_plan *plan)
+static enum kl_status store_request(struct kl_call *call, const struct kl_purge_of *of,
+                                    const char *name, const Kluis__Store__ItemRecord *record,
+                                    const Kluis__Item__PurgeRequest *old,
+                                    struct approvers *approvers, struct kl_plan *plan)
 {
     Kluis__Item__PurgeRequest now = KLUIS__ITEM__PURGE_REQUEST__INIT;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
@@ -151,16 +152,15 @@ static enum kl_status note(struct kl_call *call, const struct kl_purge_of *of, c
         now.expires_ms = call->time_ms + LIFE_MS;
         now.object_id = kl_pb_data(of->id);
         now.deleted_ms = of->deleted_ms;
-        /* The cast is safe: the name is only read for packing. */
-        now.name = form_of(name) == BY_NAME ? now.name : (char *)(uintptr_t)of->name;
+        now.name = form_of(name) == BY_NAME ? now.name : kl_pb_text(of->name);
     } else {
         now = *old;
     }
-    now.requested_by = backers->names[0];
-    now.approved_by = backers->names + 1;
-    now.n_approved_by = backers->n - 1;
-    now.claimed = backers->claimed;
-    now.n_claimed = backers->claimed_n;
+    now.requested_by = approvers->names[0];
+    now.approved_by = approvers->names + 1;
+    now.n_approved_by = approvers->n - 1;
+    now.claimed = approvers->claimed;
+    now.n_claimed = approvers->claimed_n;
     if (st == KL_OK) {
         kl_changes_of_vault(changes, of->vault->name, of->vault->vault_id);
         kl_changes_put(changes, KL_ITEM_PURGE, name, record, &now.base);
@@ -168,7 +168,7 @@ static enum kl_status note(struct kl_call *call, const struct kl_purge_of *of, c
     }
     /* Propose this without the caller's request id, because the purge itself may still follow under
      * that id. */
-    st = st == KL_OK ? kl_plan_propose(call, &command, true, noted, plan) : st;
+    st = st == KL_OK ? kl_plan_propose(call, &command, true, request_stored, plan) : st;
     kl_changes_free(changes);
     return st;
 }
@@ -177,9 +177,9 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
                                  struct kl_plan *plan)
 {
     Kluis__Store__ItemRecord *record = NULL;
-    Kluis__Item__PurgeRequest *there = NULL;
+    Kluis__Item__PurgeRequest *request = NULL;
     char name[KL_OBJECT_NAME_MAX + 1];
-    struct backers backers = {.n = 0};
+    struct approvers approvers = {.n = 0};
     char who[WHO_LEN];
     char claimed[WHO_LEN + KL_CLAIMED_SIZE];
     enum kl_status st;
@@ -193,37 +193,34 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
     }
     name_item(of, name);
     caller(call, who);
-    st = kl_core_item(&call->read->view, NULL, kl_pb_view(of->vault->vault_id), KL_ITEM_PURGE, name,
-                      &record);
+    st = kl_core_item(&call->read->view, call->arena, kl_pb_view(of->vault->vault_id),
+                      KL_ITEM_PURGE, name, &record);
+    st = st == KL_OK ? kl_arena_unpack(call->arena, &kluis__item__purge_request__descriptor,
+                                       kl_pb_view(record->value), &request)
+                     : st;
     st = st == KL_NOT_FOUND ? KL_OK : st;
-    if (st == KL_OK && record != NULL) {
-        there = kluis__item__purge_request__unpack(&kl_pb_allocator, record->value.len,
-                                                   record->value.data);
-        st = there == NULL ? KL_CORRUPT : KL_OK;
-    }
-    if (st == KL_OK && is_current(there, of, call->time_ms)) {
-        st = count_backers(call, there, who, &backers);
+    if (st == KL_OK && is_current(request, of, call->time_ms)) {
+        st = count_approvers(call, request, who, &approvers);
     }
     if (st != KL_OK) {
-        /* The error is returned below. */
-    } else if (backers.n > of->vault->purge_approvals) {
+        return st;
+    }
+    if (approvers.n > of->vault->purge_approvals) {
         *may = true;
         /* The approvers' permissions may come from access policies, so those must not change before
          * apply. */
-        st = kl_guard_policies(call);
-    } else if (backers.has_caller) {
-        st = waits(call, of, of->vault->purge_approvals + 1 - (uint32_t)backers.n);
-    } else {
-        backers.names[backers.n++] = who;
-        if (call->who != NULL && call->who->claimed[0] != '\0') {
-            (void)snprintf(claimed, sizeof claimed, "%s/%s", who, call->who->claimed);
-            backers.claimed[backers.claimed_n++] = claimed;
-        }
-        st = note(call, of, name, record, backers.n == 1 ? NULL : there, &backers, plan);
+        return kl_guard_policies(call);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)there, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return st;
+    if (approvers.has_caller) {
+        return waits(call, of, of->vault->purge_approvals + 1 - (uint32_t)approvers.n);
+    }
+    approvers.names[approvers.n++] = who;
+    if (call->who != NULL && call->who->claimed[0] != '\0') {
+        (void)snprintf(claimed, sizeof claimed, "%s/%s", who, call->who->claimed);
+        approvers.claimed[approvers.claimed_n++] = claimed;
+    }
+    return store_request(call, of, name, record, approvers.n == 1 ? NULL : request, &approvers,
+                         plan);
 }
 
 enum kl_status kl_purge_prepare(struct kl_call *call, const struct kl_purge_of *of,
@@ -261,11 +258,6 @@ enum kl_status kl_purge_again_if_changed(enum kl_status status, struct kl_plan *
 
 /* ---- listing pending purges ---- */
 
-struct listing {
-    struct kl_call *call;
-    Kluis__V1__PurgeListResponse *r;
-};
-
 /* Returns the route of the purge that the item is for, or NULL if its kind is unknown. */
 static const struct kl_route *route_of(const char *item)
 {
@@ -288,8 +280,8 @@ static const struct kl_route *route_of(const char *item)
 
 /* Counts the valid approvers of a listed request in the same way as the purge does. For that, the
  * call temporarily takes the route and request of the purge. */
-static enum kl_status listed_backers(struct kl_call *call, const struct kl_item *item,
-                                     struct backers *out)
+static enum kl_status listed_approvers(struct kl_call *call, const struct kl_item *item,
+                                       struct approvers *out)
 {
     const Kluis__Item__PurgeRequest *from = (const Kluis__Item__PurgeRequest *)item->value;
     const struct kl_route *own_route = call->route;
@@ -304,41 +296,33 @@ static enum kl_status listed_backers(struct kl_call *call, const struct kl_item 
         return KL_CORRUPT;
     }
     vault.name = object.vault = item->vault->name;
-    /* The cast is safe: the name is only read. */
-    object.name = (char *)(uintptr_t)object_of(item->record->name, from);
+    object.name = kl_pb_text(object_of(item->record->name, from));
     call->route = route;
     call->request = route->permission == KL_PERMISSION_VAULT_PURGE ? &vault.base : &object.base;
-    st = count_backers(call, from, "", out);
+    st = count_approvers(call, from, "", out);
     call->route = own_route;
     call->request = own_request;
     return st;
 }
 
-static enum kl_status fill(const struct kl_item *item, const Kluis__Item__PurgeRequest *from,
-                           const struct backers *backers, Kluis__V1__PurgeRequest *to)
+static void describe_request(struct kl_arena *arena, const struct kl_item *item,
+                             const Kluis__Item__PurgeRequest *from,
+                             const struct approvers *approvers, Kluis__V1__PurgeRequest *to)
 {
     const char *name = item->record->name;
     char version[2 * KL_OBJECT_NAME_MAX + 2];
-    enum kl_status st = kl_pb_string(&to->vault, item->vault->name);
 
     (void)snprintf(version, sizeof version, "%s/%s", from->name, name + 2);
-    st = st == KL_OK ? kl_pb_string(&to->kind, kl_kind_name((uint32_t)(name[0] - '0'))) : st;
-    st = st == KL_OK
-             ? kl_pb_string(&to->name, form_of(name) == VERSION ? version : object_of(name, from))
-             : st;
-    st = st == KL_OK ? kl_pb_string(&to->requested_by, backers->names[0]) : st;
-    to->approved_by = kl_calloc(backers->n, sizeof *to->approved_by);
-    st = st == KL_OK && to->approved_by == NULL ? KL_NO_MEMORY : st;
-    for (size_t i = 0; st == KL_OK && i + 1 < backers->n; i++) {
-        to->approved_by[i] = kl_strdup(backers->names[i + 1]);
-        st = to->approved_by[i] == NULL ? KL_NO_MEMORY : KL_OK;
-        to->n_approved_by += st == KL_OK;
-    }
+    to->vault = kl_arena_text(arena, item->vault->name);
+    to->kind = kl_arena_text(arena, kl_kind_name((uint32_t)(name[0] - '0')));
+    to->name = kl_arena_text(arena, form_of(name) == VERSION ? version : object_of(name, from));
+    to->requested_by = kl_arena_text(arena, approvers->names[0]);
+    to->approved_by =
+        kl_arena_texts(arena, approvers->n - 1, approvers->names + 1, &to->n_approved_by);
     to->with_backups = form_of(name) == WITH_BACKUPS;
     to->approvals = item->vault->purge_approvals;
     to->requested_ms = from->requested_ms;
     to->expires_ms = from->expires_ms;
-    return st;
 }
 
 static enum kl_status version_waits(const struct kl_call *call,
@@ -349,12 +333,11 @@ static enum kl_status version_waits(const struct kl_call *call,
     uint8_t id[KL_ID_LEN];
     enum kl_status st =
         kl_hex_decode(version, id, sizeof id) == KL_OK
-            ? kl_core_version_deleted(&call->read->view, NULL, kl_pb_view(from->object_id),
+            ? kl_core_version_deleted(&call->read->view, call->arena, kl_pb_view(from->object_id),
                                       kl_bytes_of(id, sizeof id), &record)
             : KL_NOT_FOUND;
 
     *yes = st == KL_OK && record->position.len != 0 && record->deleted_ms == from->deleted_ms;
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
@@ -374,55 +357,52 @@ static enum kl_status still_waits(const struct kl_call *call, const struct kl_it
     if (form_of(name) == VERSION) {
         return version_waits(call, from, name + 2, yes);
     }
-    st = kl_core_object(&call->read->view, NULL, kl_pb_view(item->vault->vault_id),
+    st = kl_core_object(&call->read->view, call->arena, kl_pb_view(item->vault->vault_id),
                         (uint32_t)(name[0] - '0'), object_of(name, from), KL_WANT_DELETED, &object);
     *yes = st == KL_OK && object->deleted_ms == from->deleted_ms &&
            kl_bytes_eq(kl_pb_view(object->object_id), kl_pb_view(from->object_id));
-    kl_pb_wipe_free((ProtobufCMessage *)object, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
-static enum kl_status add(void *arg, const struct kl_item *item)
+static enum kl_status add_request(void *arg, const struct kl_item *item)
 {
     const Kluis__Item__PurgeRequest *from = (const Kluis__Item__PurgeRequest *)item->value;
     const uint32_t kind = (uint32_t)(item->record->name[0] - '0');
-    struct listing *l = arg;
-    struct backers backers = {.n = 0};
-    Kluis__V1__PurgeRequest *to;
+    struct kl_call *call = arg;
+    Kluis__V1__PurgeListResponse *r = (void *)call->response;
+    const struct kl_arena_mark mark = kl_arena_mark(call->arena);
+    struct approvers approvers = {.n = 0};
     bool waits = false;
     enum kl_status st;
 
     st = kind == KL_KIND_VAULT
              ? KL_OK
-             : l->call->may_list(l->call, item->vault, kind, object_of(item->record->name, from));
-    if (st != KL_OK || from->expires_ms <= l->call->time_ms) {
+             : call->may_list(call, item->vault, kind, object_of(item->record->name, from));
+    if (st != KL_OK || from->expires_ms <= call->time_ms) {
         return st;
     }
-    st = still_waits(l->call, item, from, &waits);
-    st = st == KL_OK && waits ? listed_backers(l->call, item, &backers) : st;
-    if (st != KL_OK || backers.n == 0) {
-        return st;
+    st = still_waits(call, item, from, &waits);
+    st = st == KL_OK && waits ? listed_approvers(call, item, &approvers) : st;
+    kl_arena_rewind(call->arena, mark);
+    if (st == KL_OK && approvers.n != 0) {
+        describe_request(call->arena, item, from, &approvers, r->purges[r->n_purges++]);
     }
-    to = kl_pb_new(&kluis__v1__purge_request__descriptor);
-    if (to == NULL) {
-        return KL_NO_MEMORY;
-    }
-    l->r->purges[l->r->n_purges++] = to;
-    return fill(item, from, &backers, to);
+    return st;
 }
 
 enum kl_status kl_plan_purge_list(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__PurgeListRequest *req = (const void *)call->request;
-    struct listing l = {call, kl_response(call)};
+    Kluis__V1__PurgeListResponse *r = kl_response(call);
 
     plan->step = KL_STEP_REPLY;
-    if (l.r != NULL) {
-        l.r->purges = kl_calloc(KL_PAGE_MAX, sizeof *l.r->purges);
+    if (r != NULL) {
+        r->purges =
+            kl_arena_messages(call->arena, &kluis__v1__purge_request__descriptor, KL_PAGE_MAX);
     }
-    return l.r == NULL || l.r->purges == NULL
+    return r == NULL || r->purges == NULL
                ? KL_NO_MEMORY
                : kl_item_list(call, req->vault, KL_ITEM_PURGE,
                               &kluis__item__purge_request__descriptor, req->page_size,
-                              req->page_token, add, &l, &l.r->next_page_token);
+                              req->page_token, add_request, call, &r->next_page_token);
 }

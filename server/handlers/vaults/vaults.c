@@ -30,11 +30,10 @@ static const char *region_of(const struct kl_node_view *node, uint64_t node_id)
 
 /* Adds the leader's node and region to the vault, and how many log entries the mirror region lags
  * behind according to this leader. */
-static enum kl_status add_placement(struct kl_call *call, Kluis__V1__Vault *vault)
+static void add_placement(struct kl_call *call, Kluis__V1__Vault *vault)
 {
     const struct kl_placement place = kl_call_placement(call);
     struct kl_group_status status;
-    enum kl_status st = KL_OK;
     uint64_t best = 0;
 
     kl_group_status(call->group, &status);
@@ -46,33 +45,28 @@ static enum kl_status add_placement(struct kl_call *call, Kluis__V1__Vault *vaul
         }
     }
     if (place.mirror != NULL) {
-        st = kl_pb_string(&vault->mirror, place.mirror);
+        vault->mirror = kl_arena_text(call->arena, place.mirror);
         vault->mirror_current = best >= status.last_index;
         vault->mirror_lag = best < status.last_index ? status.last_index - best : 0;
     }
-    for (size_t i = 0; i < call->node->nodes_n && st == KL_OK; i++) {
+    for (size_t i = 0; i < call->node->nodes_n; i++) {
         if (call->node->nodes[i].node_id == status.leader_id) {
-            st = kl_pb_string(&vault->leader_node, call->node->nodes[i].name);
+            vault->leader_node = kl_arena_text(call->arena, call->node->nodes[i].name);
         }
     }
-    return st == KL_OK
-               ? kl_pb_string(&vault->leader_region, region_of(call->node, status.leader_id))
-               : st;
+    vault->leader_region = kl_arena_text(call->arena, region_of(call->node, status.leader_id));
 }
 
 static enum kl_status respond_vault(struct kl_call *call, const Kluis__Store__VaultRecord *record)
 {
     Kluis__V1__Vault *vault = NULL;
-    enum kl_status st = kl_vault_message(record, &vault);
+    enum kl_status st = kl_vault_message(call->arena, record, &vault);
 
-    if (st == KL_OK) {
-        st = add_placement(call, vault);
-        if (st != KL_OK) {
-            kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
-            return st;
-        }
+    if (st != KL_OK) {
+        return st;
     }
-    return st == KL_OK ? kl_respond(call, "vault", vault) : st;
+    add_placement(call, vault);
+    return kl_respond(call, "vault", vault);
 }
 
 /* Adds the progress of an unfinished restore, if there is one, to the response of Vaults.Get. */
@@ -81,19 +75,19 @@ static enum kl_status add_restore(struct kl_call *call, const Kluis__Store__Vaul
     Kluis__V1__Vault *vault = ((Kluis__V1__VaultGetResponse *)call->response)->vault;
     Kluis__Store__StagedVaultRecord *staged = NULL;
     enum kl_status st =
-        kl_core_staged_vault(&call->read->view, NULL, kl_pb_view(record->vault_id), &staged);
+        kl_core_staged_vault(&call->read->view, call->arena, kl_pb_view(record->vault_id), &staged);
 
-    if (st == KL_OK && kl_staged_is_live(call, staged)) {
-        vault->restore = kl_pb_new(&kluis__v1__restore_progress__descriptor);
-        st = vault->restore == NULL ? KL_NO_MEMORY : KL_OK;
+    if (st != KL_OK || !kl_staged_is_live(call, staged)) {
+        return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    if (st == KL_OK && vault->restore != NULL) {
-        vault->restore->objects = staged->objects;
-        vault->restore->updated_ms = staged->updated_ms;
-        vault->restore->expires_ms = staged->not_before_ms;
+    vault->restore = kl_arena_message(call->arena, &kluis__v1__restore_progress__descriptor);
+    if (vault->restore == NULL) {
+        return KL_NO_MEMORY;
     }
-    kl_pb_wipe_free((ProtobufCMessage *)staged, &kl_pb_allocator);
-    return st == KL_NOT_FOUND ? KL_OK : st;
+    vault->restore->objects = staged->objects;
+    vault->restore->updated_ms = staged->updated_ms;
+    vault->restore->expires_ms = staged->not_before_ms;
+    return KL_OK;
 }
 
 static enum kl_status show(struct kl_call *call, const char *name, enum kl_want want,
@@ -102,15 +96,9 @@ static enum kl_status show(struct kl_call *call, const char *name, enum kl_want 
     Kluis__Store__VaultRecord *record = NULL;
     enum kl_status st = kl_read_vault(call, name, want, &record);
 
-    if (st == KL_OK) {
-        st = respond_vault(call, record);
-    }
-    if (st == KL_OK && want == KL_WANT_LIVE) {
-        st = add_restore(call, record);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     plan->step = KL_STEP_REPLY;
-    return st;
+    st = st == KL_OK ? respond_vault(call, record) : st;
+    return st == KL_OK && want == KL_WANT_LIVE ? add_restore(call, record) : st;
 }
 
 enum kl_status kl_plan_vault_get(struct kl_call *call, struct kl_plan *plan)
@@ -142,11 +130,10 @@ enum kl_status kl_plan_vault_random(struct kl_call *call, struct kl_plan *plan)
                            "the number of random bytes must be 1 to 128");
     }
     st = st == KL_OK ? kl_read_vault(call, req->name, KL_WANT_LIVE, &vault) : st;
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     if (st != KL_OK) {
         return st;
     }
-    r->value.data = kl_malloc(req->count);
+    r->value.data = kl_arena_alloc(call->arena, req->count);
     if (r->value.data == NULL) {
         return KL_NO_MEMORY;
     }
@@ -177,7 +164,7 @@ static bool add_vault(void *arg, const Kluis__Store__VaultRecord *record)
         p->more = true;
         return false;
     }
-    p->st = kl_vault_message(record, &p->vaults[p->n]);
+    p->st = kl_vault_message(p->call->arena, record, &p->vaults[p->n]);
     p->n += p->st == KL_OK;
     return p->st == KL_OK;
 }
@@ -204,7 +191,10 @@ static enum kl_status next_vault_page(struct kl_call *call, const struct vault_p
         }
     }
     st = kl_page_write(call->route->method, kl_bytes_of(NULL, 0), &next, text);
-    return st == KL_OK ? kl_pb_string(out, text) : st;
+    if (st == KL_OK) {
+        *out = kl_arena_text(call->arena, text);
+    }
+    return st;
 }
 
 /*
@@ -245,7 +235,7 @@ static enum kl_status list(struct kl_call *call, uint32_t page_size, const char 
         departed.since_ms = from.since_ms;
         look.under = kl_departed_view(&departed);
     }
-    p.vaults = kl_calloc(p.size, sizeof(Kluis__V1__Vault *));
+    p.vaults = kl_arena_array(call->arena, p.size, sizeof(Kluis__V1__Vault *));
     if (p.vaults == NULL) {
         return KL_NO_MEMORY;
     }
@@ -253,7 +243,7 @@ static enum kl_status list(struct kl_call *call, uint32_t page_size, const char 
         look.left = SIZE_MAX;
     }
     st = kl_core_vaults(&view, want, (const char *)from.after, add_vault, &p);
-    *out = p.vaults; /* The response owns the vaults, even if the call fails. */
+    *out = p.vaults;
     *n_out = p.n;
     if (st == KL_OK) {
         st = p.st;
@@ -324,7 +314,6 @@ static enum kl_status changed(struct kl_call *call, enum kl_status status, struc
     if (st == KL_INVALID_ARGUMENT && strcmp(call->field, "ip_rules") == 0) {
         st = kl_call_field(call, st, "ip_rules", KL_IP_RULES_LIMIT);
     }
-    kl_pb_wipe_free((ProtobufCMessage *)result, &kl_pb_allocator);
     return st;
 }
 
@@ -348,7 +337,6 @@ static enum kl_status check_fixed(struct kl_call *call, const Kluis__V1__VaultUp
         st = kl_call_field(call, KL_FIXED, "purge_approvals",
                            "the number of purge approvals cannot be lowered");
     }
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
     return st;
 }
 
@@ -371,11 +359,11 @@ static enum kl_status changes_model(struct kl_call *call, const Kluis__V1__Vault
                                     protobuf_c_boolean *yes)
 {
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_core_vault(&call->read->view, NULL, req->name, KL_WANT_ANY, &vault);
+    enum kl_status st =
+        kl_core_vault(&call->read->view, call->arena, req->name, KL_WANT_ANY, &vault);
 
     *yes = req->set_role_based &&
            (vault == NULL || kl_also_of_vault_update(call, vault) != KL_PERMISSION_NONE);
-    kl_pb_wipe_free((ProtobufCMessage *)vault, &kl_pb_allocator);
     /* A missing vault is no error here, because the call may be a retry. */
     return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }
@@ -433,8 +421,7 @@ static enum kl_status add_written(struct kl_call *call, Kluis__Log__VaultUpdate 
                        : st;
 }
 
-static enum kl_status plan_update(struct kl_call *call, struct kl_firewall_input *firewall,
-                                  struct kl_plan *plan)
+enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__VaultUpdateRequest *req = (const void *)call->request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
@@ -468,7 +455,7 @@ static enum kl_status plan_update(struct kl_call *call, struct kl_firewall_input
         st = changes_model(call, req, &update.set_role_based);
     }
     st = st == KL_OK ? add_written(call, &update, &author, &written) : st;
-    st = st == KL_OK ? kl_firewall_of_update(call, firewall, &update) : st;
+    st = st == KL_OK ? kl_firewall_of_update(call, &update) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -491,15 +478,6 @@ static enum kl_status plan_update(struct kl_call *call, struct kl_firewall_input
     if (st == KL_OK && req->backup != NULL && req->backup->first_s == 0) {
         plan->outdated_ms = schedule.first_s * 1000 - STAMP_MARGIN_MS;
     }
-    return st;
-}
-
-enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)
-{
-    struct kl_firewall_input firewall = {.removed = {0, NULL}};
-    const enum kl_status st = plan_update(call, &firewall, plan);
-
-    kl_firewall_input_done(&firewall);
     return st;
 }
 

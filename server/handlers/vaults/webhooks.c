@@ -94,10 +94,11 @@ static enum kl_status no_webhook(struct kl_call *call)
     return kl_call_field(call, KL_NOT_FOUND, "name", "the vault has no webhook with this name");
 }
 
-/* Fills in the message of a webhook. The message's owner frees it, even after a failure. */
-static enum kl_status describe(struct kl_call *call, const struct kl_item *item,
-                               Kluis__V1__Webhook *to)
+static enum kl_status add_webhook(void *arg, const struct kl_item *item)
 {
+    struct kl_call *call = arg;
+    Kluis__V1__WebhookListResponse *r = (void *)call->response;
+    Kluis__V1__Webhook *to = r->webhooks[r->n_webhooks++];
     const Kluis__Item__Webhook *value = (const void *)item->value;
     const struct kl_webhook_view *task = call->node->webhooks;
     struct kl_webhook_progress progress = kl_webhook_stored_progress(value);
@@ -121,46 +122,31 @@ static enum kl_status describe(struct kl_call *call, const struct kl_item *item,
     to->failures = progress.failures;
     to->retry_ms = progress.retry_ms;
     to->gaps = progress.gaps + (backlog.gap ? 1 : 0);
-    st = kl_pb_string(&to->name, item->record->name);
-    st = st == KL_OK ? kl_pb_string(&to->url, value->url) : st;
-    st = st == KL_OK ? kl_pb_string(&to->state, backlog.suspended        ? "suspended"
-                                                : progress.failures != 0 ? "failing"
-                                                                         : "active")
-                     : st;
-    return st == KL_OK ? kl_pb_string(&to->error, backlog.suspended ? suspended : progress.error)
-                       : st;
-}
-
-static enum kl_status add_webhook(void *arg, const struct kl_item *item)
-{
-    struct kl_call *call = arg;
-    Kluis__V1__WebhookListResponse *r = (void *)call->response;
-    Kluis__V1__Webhook *to = kl_pb_new(&kluis__v1__webhook__descriptor);
-
-    if (to == NULL) {
-        return KL_NO_MEMORY;
-    }
-    r->webhooks[r->n_webhooks++] = to;
-    return describe(call, item, to);
+    to->name = kl_arena_text(call->arena, item->record->name);
+    to->url = kl_arena_text(call->arena, value->url);
+    to->state = kl_arena_text(call->arena, backlog.suspended        ? "suspended"
+                                           : progress.failures != 0 ? "failing"
+                                                                    : "active");
+    to->error = kl_arena_text(call->arena, backlog.suspended ? suspended : progress.error);
+    return KL_OK;
 }
 
 enum kl_status kl_plan_webhook_list(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__WebhookListRequest *req = (const void *)call->request;
     Kluis__V1__WebhookListResponse *r = kl_response(call);
-    char *next = NULL;
+    char *next = NULL; /* Apply enforces the limit, so all webhooks fit on one page. */
     enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_call_needs_level(call, KL_LEVEL_15);
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK) {
-        r->webhooks = kl_calloc(KL_WEBHOOKS_MAX, sizeof(Kluis__V1__Webhook *));
+        r->webhooks =
+            kl_arena_messages(call->arena, &kluis__v1__webhook__descriptor, KL_WEBHOOKS_MAX);
         st = r->webhooks == NULL ? KL_NO_MEMORY : KL_OK;
     }
-    st = st == KL_OK ? kl_item_list(call, req->vault, KL_ITEM_WEBHOOK, webhook_type,
-                                    KL_WEBHOOKS_MAX, "", add_webhook, call, &next)
-                     : st;
-    kl_free(next); /* Apply enforces the limit, so all webhooks fit on one page. */
-    return st;
+    return st == KL_OK ? kl_item_list(call, req->vault, KL_ITEM_WEBHOOK, webhook_type,
+                                      KL_WEBHOOKS_MAX, "", add_webhook, call, &next)
+                       : st;
 }
 
 /* ---- creating ---- */
@@ -265,16 +251,16 @@ static enum kl_status check_room(struct kl_call *call, const struct kl_item *ite
 
 static enum kl_status answer_created(struct kl_call *call, const char *name, const char *url)
 {
-    Kluis__V1__Webhook *to = kl_pb_new(&kluis__v1__webhook__descriptor);
-    enum kl_status st = to == NULL ? KL_NO_MEMORY : kl_respond(call, "webhook", to);
+    Kluis__V1__Webhook *to = kl_arena_message(call->arena, &kluis__v1__webhook__descriptor);
 
-    if (st != KL_OK) {
-        return st;
+    if (to == NULL) {
+        return KL_NO_MEMORY;
     }
     to->created_ms = call->time_ms;
-    st = kl_pb_string(&to->name, name);
-    st = st == KL_OK ? kl_pb_string(&to->url, url) : st;
-    return st == KL_OK ? kl_pb_string(&to->state, "active") : st;
+    to->name = kl_arena_text(call->arena, name);
+    to->url = kl_arena_text(call->arena, url);
+    to->state = kl_arena_text(call->arena, "active");
+    return kl_respond(call, "webhook", to);
 }
 
 /* Plans the command that stores the webhook. `url` is the request's URL without its query. */
@@ -287,7 +273,7 @@ static enum kl_status plan_store(struct kl_call *call, const Kluis__Store__Vault
     struct kl_buf plain = KL_BUF(PLAIN_MAX);
     struct kl_buf wrapped = KL_BUF(KL_RECORD_MAX);
     struct kl_buf sealed = KL_BUF(KL_RECORD_MAX);
-    struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
+    struct kl_bytes packed = {NULL, 0};
     struct kl_event_place end = {0, 0};
     struct kl_webhook_change change;
     uint8_t id[KL_ID_LEN];
@@ -305,17 +291,16 @@ static enum kl_status plan_store(struct kl_call *call, const Kluis__Store__Vault
     value.wrapped_key = (ProtobufCBinaryData){wrapped.len, wrapped.ptr};
     value.after_index = end.index;
     value.after_n = end.n;
-    st = st == KL_OK ? kl_pb_pack(&value.base, &packed) : st;
+    st = st == KL_OK ? kl_arena_pack(call->arena, &value.base, &packed) : st;
     record.kind = KL_ITEM_WEBHOOK;
     record.name = req->name;
     record.item_id = (ProtobufCBinaryData){sizeof id, id};
-    record.value = (ProtobufCBinaryData){packed.len, packed.ptr};
+    record.value = kl_pb_data(packed);
     kl_webhook_change(&change, vault, &record, (ProtobufCBinaryData){0, NULL});
     st = st == KL_OK ? kl_plan_propose(call, &change.command, false, kl_item_done, plan) : st;
     kl_buf_wipe(&plain);
     kl_buf_wipe(&wrapped);
     kl_buf_wipe(&sealed);
-    kl_buf_wipe(&packed);
     return st;
 }
 
@@ -333,7 +318,6 @@ enum kl_status kl_plan_webhook_create(struct kl_call *call, struct kl_plan *plan
         st = st == KL_OK ? check_room(call, &item) : st;
         st = st == KL_OK ? plan_store(call, item.vault, url, plan) : st;
     }
-    kl_item_end(&item);
     return st == KL_OK ? answer_created(call, req->name, url) : st;
 }
 
@@ -357,19 +341,10 @@ enum kl_status kl_plan_webhook_delete(struct kl_call *call, struct kl_plan *plan
     } else if (st == KL_OK && !kl_call_is_retry(call)) {
         st = no_webhook(call);
     }
-    kl_item_end(&item);
     return st;
 }
 
 /* ---- testing ---- */
-
-static void free_test(void *state)
-{
-    struct kl_webhook_test *test = state;
-
-    kl_destination_done(&test->to);
-    kl_free(test);
-}
 
 static void start_test(struct kl_call *call, kl_group_done_fn done, void *arg)
 {
@@ -388,7 +363,8 @@ static enum kl_status answer_test(struct kl_call *call, enum kl_status status,
         return status == KL_OK ? KL_NO_MEMORY : status;
     }
     r->http_status = test->answer.http_status;
-    return kl_pb_string(&r->error, test->answer.error);
+    r->error = kl_arena_text(call->arena, test->answer.error);
+    return KL_OK;
 }
 
 /* Refuses to test a suspended webhook, because a success would suggest that it gets events. */
@@ -413,16 +389,11 @@ enum kl_status kl_plan_webhook_test(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK && item.record == NULL ? no_webhook(call) : st;
     st = st == KL_OK ? check_not_suspended(call, &item) : st;
     st = st == KL_OK && call->node->webhooks == NULL ? KL_UNAVAILABLE : st;
-    test = st == KL_OK ? kl_calloc(1, sizeof *test) : NULL;
+    test = st == KL_OK ? kl_arena_alloc(call->arena, sizeof *test) : NULL;
     if (test == NULL) {
-        kl_item_end(&item);
         return st == KL_OK ? KL_NO_MEMORY : st;
     }
-    if (call->state != NULL) {
-        call->state_free(call->state);
-    }
     call->state = test;
-    call->state_free = free_test;
     test->to.webhook = (struct kl_webhook){item.vault, item.record, (void *)item.value};
     test->group = kl_group_id(call->group);
     test->deadline_us = call->deadline_us;

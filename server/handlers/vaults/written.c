@@ -99,8 +99,7 @@ enum kl_status kl_written_author(struct kl_call *call, Kluis__Store__Author *aut
         author->user = who->kind == KL_PRINCIPAL_USER;
         name = author->user ? who->name : who->app_id;
     }
-    /* The cast is safe: the name is only read for packing. */
-    author->name = (char *)(uintptr_t)name;
+    author->name = kl_pb_text(name);
     *out = st == KL_OK && level >= KL_LEVEL_12 ? author : NULL;
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
