@@ -79,13 +79,11 @@ static enum kl_status fill_state(struct kl_call *call, const Kluis__Store__Keyri
     }
     memcpy(state, record->geography_root_id.data, KL_ID_LEN);
     memcpy(state + KL_ID_LEN, kl_seal_id(seal), KL_SEAL_ID_LEN);
-    st = kl_metadata_read(&call->read->view, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME,
-                          &kluis__item__saved_key__descriptor, &entry);
-    saved = (const void *)entry.value;
+    st = kl_read_metadata(call, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &entry);
+    saved = entry.value;
     r->saved = (saved != NULL &&
                 kl_bytes_eq(kl_pb_view(saved->state), kl_bytes_of(state, sizeof state))) ||
                is_in_key_file(call->node->seal, record);
-    kl_metadata_end(&entry);
     r->state = kl_arena_bytes(call->arena, kl_bytes_of(state, sizeof state));
     return r->state.len == 0 ? KL_NO_MEMORY : st; /* The caller compares the copy. */
 }
@@ -105,7 +103,6 @@ static enum kl_status recorded(struct kl_call *call, enum kl_status status, stru
 static enum kl_status record_saved(struct kl_call *call, ProtobufCBinaryData state,
                                    struct kl_plan *plan)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Item__SavedKey saved = KLUIS__ITEM__SAVED_KEY__INIT;
     struct kl_changes *changes = NULL;
     uint32_t level = 0;
@@ -115,14 +112,12 @@ static enum kl_status record_saved(struct kl_call *call, ProtobufCBinaryData sta
         return st;
     }
     saved.state = state;
-    st = kl_changes_new(call->entropy, &changes);
-    if (st == KL_OK) {
-        kl_changes_set(changes, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &saved.base);
-        st = kl_changes_command(changes, &command);
+    st = kl_call_changes(call, &changes);
+    if (st != KL_OK) {
+        return st;
     }
-    st = st == KL_OK ? kl_plan_propose(call, &command, true, recorded, plan) : st;
-    kl_changes_free(changes);
-    return st;
+    kl_changes_set(changes, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &saved.base);
+    return kl_propose_changes(call, changes, true, recorded, plan);
 }
 
 enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *plan)

@@ -65,7 +65,7 @@ static enum kl_status stem_of(const struct saved *of, char stem[KL_UUID_LEN + 1]
 
 static const Kluis__Item__Revocation *value_of(const struct kl_metadata_entry *entry)
 {
-    return (const Kluis__Item__Revocation *)entry->value;
+    return entry->value;
 }
 
 /* ---- looking up revocations ---- */
@@ -115,8 +115,7 @@ static bool visit(void *arg, const Kluis__Store__ItemRecord *record)
     if (strncmp(record->name, s->stem, strlen(s->stem)) != 0) {
         return false;
     }
-    s->st = kl_arena_unpack(s->arena, &kluis__item__revocation__descriptor,
-                            kl_pb_view(record->value), &r);
+    s->st = kl_item_unpack(s->arena, record, &r);
     s->st = s->st == KL_OK ? s->test(s->arg, r, &yes) : s->st;
     kl_arena_rewind(s->arena, mark);
     if (yes) {
@@ -437,8 +436,7 @@ static enum kl_status read_one(struct kl_call *call, const char *id, struct kl_m
 
     /* A revocation id is a UUID, like a subscription id. */
     return kl_subscription_check(id, &why) == KL_OK
-               ? kl_metadata_read(&call->read->view, KL_ITEM_REVOCATION, id,
-                                  &kluis__item__revocation__descriptor, out)
+               ? kl_read_metadata(call, KL_ITEM_REVOCATION, id, out)
                : kl_call_field(call, KL_INVALID_ARGUMENT, "id", why);
 }
 
@@ -448,7 +446,6 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
     Kluis__Item__Revocation *now = kluis__item__revocation__unpack(
         &call->arena->allocator, req->revocation.len, req->revocation.data);
     struct kl_metadata_entry old = {NULL, NULL};
-    struct kl_changes *changes = NULL;
     enum kl_status st;
 
     if (now == NULL) {
@@ -458,17 +455,13 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
     st = kl_field_object(call, now->vault, now->name);
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_9) : st;
     st = st == KL_OK ? read_one(call, req->id, &old) : st;
-    st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-    st = st == KL_OK ? kl_changes_new(call->entropy, &changes) : st;
-    if (st == KL_OK) {
-        const bool overtaken = old.value != NULL && value_of(&old)->revoked_ms > now->revoked_ms;
-
-        kl_changes_put(changes, KL_ITEM_REVOCATION, req->id, old.record,
-                       overtaken ? old.value : &now->base);
-        st = kl_plan_changes(call, changes, plan);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_metadata_end(&old);
-    return st;
+    if (old.value != NULL && value_of(&old)->revoked_ms > now->revoked_ms) {
+        now = old.value; /* A delayed request must not replace a later revocation. */
+    }
+    return kl_plan_metadata_put(call, KL_ITEM_REVOCATION, req->id, old.record, &now->base, plan);
 }
 
 /* Returns the subscription of a List or Delete request, or the default one. Both messages have it
@@ -547,25 +540,8 @@ enum kl_status kl_plan_revocation_list(struct kl_call *call, struct kl_plan *pla
         kl_arena_messages(call->arena, &kluis__v1__revocation__descriptor, KL_PAGE_MAX);
     return r->revocations == NULL
                ? KL_NO_MEMORY
-               : kl_metadata_list(call, KL_ITEM_REVOCATION, &kluis__item__revocation__descriptor,
-                                  req->page_size, req->page_token, add_revocation, call,
-                                  &r->next_page_token);
-}
-
-static enum kl_status plan_lift(struct kl_call *call, const struct kl_metadata_entry *entry,
-                                struct kl_plan *plan)
-{
-    struct kl_changes *changes = NULL;
-    enum kl_status st =
-        kl_response(call) == NULL ? KL_NO_MEMORY : kl_changes_new(call->entropy, &changes);
-
-    if (st != KL_OK) {
-        return st;
-    }
-    (void)snprintf(call->subject, sizeof call->subject, "%s/%s", value_of(entry)->vault,
-                   value_of(entry)->name);
-    kl_changes_delete(changes, entry->record);
-    return kl_plan_changes(call, changes, plan);
+               : kl_metadata_page(call, KL_ITEM_REVOCATION, NULL, req->page_size, req->page_token,
+                                  add_revocation, call, &r->next_page_token);
 }
 
 enum kl_status kl_plan_revocation_delete(struct kl_call *call, struct kl_plan *plan)
@@ -575,12 +551,14 @@ enum kl_status kl_plan_revocation_delete(struct kl_call *call, struct kl_plan *p
     enum kl_status st = check_subscription(call);
 
     st = st == KL_OK ? read_one(call, req->id, &entry) : st;
-    if (st == KL_OK) {
-        st = entry.value != NULL &&
-                     strcasecmp(value_of(&entry)->subscription, subscription_of(call)) == 0
-                 ? plan_lift(call, &entry, plan)
-                 : kl_plan_gone(call, "id", "no revocation in this subscription has this id", plan);
+    if (st != KL_OK) {
+        return st;
     }
-    kl_metadata_end(&entry);
-    return st;
+    if (entry.value == NULL ||
+        strcasecmp(value_of(&entry)->subscription, subscription_of(call)) != 0) {
+        return kl_plan_gone(call, "id", "no revocation in this subscription has this id", plan);
+    }
+    (void)snprintf(call->subject, sizeof call->subject, "%s/%s", value_of(&entry)->vault,
+                   value_of(&entry)->name);
+    return kl_plan_metadata_delete(call, entry.record, plan);
 }

@@ -125,16 +125,6 @@ static enum kl_status waits(struct kl_call *call, const struct kl_purge_of *of, 
                           kl_call_field(call, KL_NOT_ALLOWED, "purge_approvals", why));
 }
 
-static enum kl_status request_stored(struct kl_call *call, enum kl_status status,
-                                     struct kl_bytes packed, struct kl_plan *plan)
-{
-    enum kl_status st = kl_result_status(call, status, packed);
-
-    /* When the call is planned again, the caller is one of the recorded approvers. */
-    plan->step = KL_STEP_AGAIN;
-    return st == KL_CHANGED ? KL_OK : st;
-}
-
 /* Stores the purge request with its approvers, of which the caller is the last. `old` is the stored
  * request that they continue, or NULL. */
 static enum kl_status store_request(struct kl_call *call, const struct kl_purge_of *of,
@@ -143,10 +133,12 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
                                     struct approvers *approvers, struct kl_plan *plan)
 {
     Kluis__Item__PurgeRequest now = KLUIS__ITEM__PURGE_REQUEST__INIT;
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     struct kl_changes *changes = NULL;
-    enum kl_status st = kl_changes_new(call->entropy, &changes);
+    const enum kl_status st = kl_call_changes(call, &changes);
 
+    if (st != KL_OK) {
+        return st;
+    }
     if (old == NULL) {
         now.requested_ms = call->time_ms;
         now.expires_ms = call->time_ms + LIFE_MS;
@@ -161,16 +153,11 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
     now.n_approved_by = approvers->n - 1;
     now.claimed = approvers->claimed;
     now.n_claimed = approvers->claimed_n;
-    if (st == KL_OK) {
-        kl_changes_of_vault(changes, of->vault->name, of->vault->vault_id);
-        kl_changes_put(changes, KL_ITEM_PURGE, name, record, &now.base);
-        st = kl_changes_command(changes, &command);
-    }
+    kl_changes_of_vault(changes, of->vault->name, of->vault->vault_id);
+    kl_changes_put(changes, KL_ITEM_PURGE, name, record, &now.base);
     /* Propose this without the caller's request id, because the purge itself may still follow under
-     * that id. */
-    st = st == KL_OK ? kl_plan_propose(call, &command, true, request_stored, plan) : st;
-    kl_changes_free(changes);
-    return st;
+     * that id. When the call is planned again, the caller is one of the recorded approvers. */
+    return kl_propose_changes(call, changes, true, kl_item_step_done, plan);
 }
 
 enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of *of, bool *may,
@@ -195,9 +182,7 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
     caller(call, who);
     st = kl_core_item(&call->read->view, call->arena, kl_pb_view(of->vault->vault_id),
                       KL_ITEM_PURGE, name, &record);
-    st = st == KL_OK ? kl_arena_unpack(call->arena, &kluis__item__purge_request__descriptor,
-                                       kl_pb_view(record->value), &request)
-                     : st;
+    st = st == KL_OK ? kl_item_unpack(call->arena, record, &request) : st;
     st = st == KL_NOT_FOUND ? KL_OK : st;
     if (st == KL_OK && is_current(request, of, call->time_ms)) {
         st = count_approvers(call, request, who, &approvers);
