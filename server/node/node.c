@@ -266,6 +266,7 @@ static enum kl_status open_listeners(struct kl_node *node, enum kl_exit *exit_co
             .dispatch = node->dispatch,
             .rpc = node->rpc,
             .gate = node->gate,
+            .last_stall = &node->last_stall,
         };
 
         *exit_code = KL_EXIT_INTERNAL;

@@ -188,6 +188,8 @@ struct kl_node {
     /* Consecutive reconciler rounds in which the observed disk state differed from disk_full. */
     unsigned disk_rounds;
     enum kl_disk_state logged_disk; /* The state that the reconciler logged last. */
+    /* The stall that the watchdog has seen since the reconciler's last round, if any. */
+    _Atomic(enum kl_disk_state) last_stall;
     /* True if this process created the cluster and has seen no node of an older release. The
      * feature level then rises automatically (server/node/level.h). */
     atomic_bool newborn;

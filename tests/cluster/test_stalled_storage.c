@@ -120,7 +120,7 @@ static void await_writes(struct writer *w)
  * its thread may outlive a test that fails. */
 static struct writer *start(struct shell *sh, const struct storage *s, unsigned timeout_ms)
 {
-    static struct writer writers[2];
+    static struct writer writers[3];
     static size_t used;
     struct writer *w = &writers[used++];
 
@@ -174,6 +174,28 @@ TEST(stalled_storage, of_the_leader)
          cluster_endpoint(sh.c, 1));
     DOES(&sh, "! kluis health --endpoint %s", cluster_endpoint(sh.c, 0));
     storage_thaw(&s);
+    CHECK(cluster_log_wait(sh.c, 0, "the disk makes progress again", CALL_MS));
+    finish(&sh, &s, w);
+}
+
+/* The reconciler writes the log lines about a stall, but may itself wait for the disk until the
+ * stall has ended. Here it keeps writing the file `cluster`, whose place a directory has taken. */
+TEST(stalled_storage, is_logged_after_it_has_blocked_the_reconciler)
+{
+    struct storage s;
+    struct shell sh;
+    struct writer *w;
+
+    if (!storage_make(&s, 1)) {
+        skip();
+    }
+    w = start(&sh, &s, CALL_MS);
+    SOON(&sh, 0, "", "rm '%s/cluster' && mkdir '%s/cluster'", s.data[0], s.data[0]);
+    DOES(&sh, "kluis region update --name west --shards 2");
+    storage_freeze(&s);
+    SOON(&sh, 0, "n1: the disk makes no progress", HEALTH);
+    storage_thaw(&s);
+    CHECK(cluster_log_wait(sh.c, 0, "the disk makes no progress; check the storage", CALL_MS));
     CHECK(cluster_log_wait(sh.c, 0, "the disk makes progress again", CALL_MS));
     finish(&sh, &s, w);
 }

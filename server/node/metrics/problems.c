@@ -28,11 +28,8 @@ static bool lacks_space(struct kl_node *node)
     return false;
 }
 
-/* The watchdog does not write these lines itself, because the log may be on the disk that hangs. */
-static void log_stall(struct kl_node *node)
+static void log_disk(struct kl_node *node, enum kl_disk_state disk)
 {
-    const enum kl_disk_state disk = kl_fitness_disk(node->fitness, node->view.node_id);
-
     if (disk == node->logged_disk) {
         return;
     }
@@ -44,6 +41,20 @@ static void log_stall(struct kl_node *node)
         kl_log(KL_LOG_ERROR, "node",
                "the disk makes no progress; check the storage data_dir=%s calls=%s",
                node->config.data_dir, disk == KL_DISK_HUNG ? "refused" : "accepted");
+    }
+}
+
+/* The watchdog does not write these lines itself, because the log may be on the disk that hangs.
+ * A stall that has blocked this thread too is logged after its end. */
+static void log_stall(struct kl_node *node)
+{
+    const enum kl_disk_state disk = kl_fitness_disk(node->fitness, node->view.node_id);
+    const enum kl_disk_state missed = atomic_exchange(&node->last_stall, KL_DISK_WORKS);
+
+    if (node->logged_disk == KL_DISK_WORKS && missed != KL_DISK_WORKS) {
+        log_disk(node, missed);
+    } else {
+        log_disk(node, disk);
     }
 }
 

@@ -5,7 +5,6 @@
 #include "server/core/level.h"
 #include "server/gateway/gate.h"
 #include "server/peers/peers.h"
-#include "server/raft/group/fitness.h"
 #include "server/rpc/dispatch.h"
 #include "server/rpc/transport/rpc_server.h"
 
@@ -69,9 +68,14 @@ static void release_callers(struct kl_watchdog *w, bool hung)
 static struct kl_round run_round(void *ctx)
 {
     struct kl_watchdog *w = ctx;
+    enum kl_disk_state disk;
 
     report(w);
-    release_callers(w, kl_fitness_disk(w->o.fitness, w->o.env->view->node_id) == KL_DISK_HUNG);
+    disk = kl_fitness_disk(w->o.fitness, w->o.env->view->node_id);
+    if (disk != KL_DISK_WORKS) {
+        atomic_store(w->o.last_stall, disk);
+    }
+    release_callers(w, disk == KL_DISK_HUNG);
     return (struct kl_round){KL_OK, KL_FITNESS_PERIOD_MS * UINT64_C(1000)};
 }
 

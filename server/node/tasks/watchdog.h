@@ -8,6 +8,7 @@
 #define KL_NODE_TASKS_WATCHDOG_H
 
 #include "server/node/tasks/env.h"
+#include "server/raft/group/fitness.h"
 
 /* The reserved group id that marks peer frames with a kluis.peer.Fitness. */
 #define KL_NODE_FITNESS_FRAMES 65531
@@ -20,7 +21,8 @@ struct kl_watchdog_options {
     struct kl_peers *peers;
     struct kl_dispatch *dispatch;
     struct kl_rpc_server *rpc;
-    struct kl_gate *gate; /* NULL if HTTPS is not served. */
+    struct kl_gate *gate;                    /* NULL if HTTPS is not served. */
+    _Atomic(enum kl_disk_state) *last_stall; /* Receives each state other than KL_DISK_WORKS. */
 };
 
 /* Adds the task KL_TASK_WATCHDOG. Once that has stopped, free the watchdog with kl_free(). */
