@@ -1,7 +1,6 @@
 /*
- * Gives the real task of server/node/tasks/replicas.c a simulated data directory, in which it opens,
- * closes and shreds replicas. A simulated node cannot block, so a replica finishes closing in later
- * events, and is erased after that.
+ * Gives the real task of server/node/tasks/replicas.c a simulated data directory. A simulated node
+ * cannot block, so a replica finishes closing in later events, and is erased after that.
  */
 #include "tests/sim/work.h"
 

@@ -103,7 +103,6 @@ void sim_vaults_step(struct sim_replica *r, const struct kl_view *view,
 uint16_t sim_vault_route(struct sim_replica *r, unsigned vault);
 
 /* serve.c */
-/* This method takes no request, and answers with a GroupStateResponse. */
 #define SIM_STATE_METHOD "/kluis.v1.Internal/GroupState"
 /* Handles a call from another leader. */
 void sim_serve(struct sim_replica *r, struct sim_caller caller, const char *method,

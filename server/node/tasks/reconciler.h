@@ -31,7 +31,7 @@ struct kl_reconciler_options {
     unsigned purge_period_ms; /* The interval between searches for due purges. */
     /* Returns true while scheduled purges must wait, because the cluster time is in doubt. */
     bool (*purges_held)(void *ctx);
-    /* True while the feature level may rise automatically. An older node makes the task clear it. */
+    /* True while the feature level may rise automatically. Seeing an older node clears it. */
     atomic_bool *new_cluster;
     /* Copies the id of the data directory that nodes[i] uses. Returns false if it is unknown. */
     bool (*accepted_uuid)(void *ctx, size_t i, uint8_t out[KL_ID_LEN]);

@@ -23,7 +23,7 @@ static bool raise_to(struct level_command *out, uint32_t level)
 }
 
 /* Returns true if this process created the cluster and every node is connected, supports the newest
- * level and has the same regions. Seeing an older node disables the automatic upgrade permanently. */
+ * level and has the same regions. An older node disables the automatic upgrade permanently. */
 static bool all_new(const struct kl_task_env *env, atomic_bool *new_cluster)
 {
     const size_t n = env->view->nodes_n;
