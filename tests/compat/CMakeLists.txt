@@ -42,3 +42,6 @@ foreach(script conditions revocations)
                                          $<TARGET_FILE:kluis>)
   set_tests_properties(compat_${script} PROPERTIES TIMEOUT 600 LABELS compat SKIP_RETURN_CODE 77)
 endforeach()
+
+add_test(NAME compat_answers COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/answers/run ${PROJECT_BINARY_DIR})
+set_tests_properties(compat_answers PROPERTIES TIMEOUT 900 LABELS compat SKIP_RETURN_CODE 77)
