@@ -182,7 +182,7 @@
 /* Maximum size of a message that is reassembled from frames. */
 #define KL_MESSAGE_MAX (72u << 20)
 /* Maximum size of a client request that carries no backup. Most methods have a lower limit
- * (server/handlers/routes.c). */
+ * (proto/methods.def). */
 #define KL_CLIENT_REQUEST_MAX (1u << 20)
 /* Maximum size of an object's backup blob. */
 #define KL_BLOB_MAX (64u << 20)

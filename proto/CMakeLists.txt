@@ -5,3 +5,6 @@ kluis_proto(kl_proto
   rpc/events.proto rpc/audit.proto rpc/keys.proto rpc/certificates.proto rpc/access.proto rpc/cluster.proto
   rpc/regions.proto rpc/moves.proto rpc/seal.proto rpc/health.proto rpc/internal.proto
   rpc/webhooks.proto)
+
+kluis_library(kl_methods methods.c)
+target_link_libraries(kl_methods PUBLIC kl_proto)

@@ -16,7 +16,7 @@ enum kluis_status kl_cli_pages(struct kl_cli *cli, const struct kl_cli_pages *pa
         void *answer = NULL;
         const char *next = NULL;
 
-        st = kl_cli_rpc(cli, pages->method, pages->request, false, NULL, 0, pages->type, &answer);
+        st = kl_cli_rpc(cli, pages->method, pages->request, NULL, 0, &answer);
         if (st == KLUIS_OK) {
             pages->add(cli, list, answer);
             memcpy(&next, (const uint8_t *)answer + pages->next_at, sizeof next);

@@ -12,7 +12,7 @@ kluis_library(kl_client
   inherited.c transport/emergency.c transport/regions.c transport/route.c transport/timer.c transport/work.c
   vaults/events.c vaults/follow.c vaults/vaults.c vaults/webhooks.c)
 target_compile_options(kl_client PRIVATE -fvisibility=hidden)
-target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_conn kl_proto kl_common Threads::Threads)
+target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_conn kl_methods kl_common Threads::Threads)
 
 set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_cache.h kluis_certificates.h kluis_crl.h kluis_events.h
   kluis_extras.h kluis_hsm.h kluis_issuers.h kluis_keys.h kluis_loop.h kluis_options.h kluis_secrets.h
@@ -26,12 +26,12 @@ set_target_properties(kluis_shared PROPERTIES
   PUBLIC_HEADER "${public_headers}")
 target_include_directories(kluis_shared INTERFACE $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>
                                            $<BUILD_INTERFACE:${PROJECT_SOURCE_DIR}/client/include>)
-target_link_libraries(kluis_shared PRIVATE kl_fs kl_os kl_conn kl_proto kl_common Threads::Threads)
+target_link_libraries(kluis_shared PRIVATE kl_fs kl_os kl_conn kl_methods kl_common Threads::Threads)
 target_link_options(kluis_shared PRIVATE -Wl,--exclude-libs,ALL)
 
 # The static library needs only system libraries at link time.
 add_library(kluis_static STATIC $<TARGET_OBJECTS:kl_client> $<TARGET_OBJECTS:kl_fs> $<TARGET_OBJECTS:kl_os> $<TARGET_OBJECTS:kl_conn>
-                                $<TARGET_OBJECTS:kl_proto> $<TARGET_OBJECTS:kl_common>)
+                                $<TARGET_OBJECTS:kl_methods> $<TARGET_OBJECTS:kl_proto> $<TARGET_OBJECTS:kl_common>)
 set_target_properties(kluis_static PROPERTIES LINKER_LANGUAGE C OUTPUT_NAME kluis)
 target_include_directories(kluis_static INTERFACE
   $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>

@@ -27,8 +27,12 @@ enum kluis_status kluis_call(struct kluis_client *client, const char *method, co
                              size_t request_len, bool write, const char *node, uint32_t timeout_ms,
                              uint8_t **response, size_t *response_len)
 {
-    struct kl_request r = {
-        .method = method, .write = write, .node = node, .timeout_ms = timeout_ms};
+    const struct kl_method *known = method == NULL ? NULL : kl_method_find(method);
+    /* The method may be one of a later release, so the caller says whether it writes. */
+    const struct kl_method described = {.path = method,
+                                        .effect = write ? KL_EFFECT_WRITES : KL_EFFECT_READS,
+                                        .flags = known == NULL ? 0 : known->flags};
+    struct kl_request r = {.method = &described, .node = node, .timeout_ms = timeout_ms};
     enum kl_status st;
 
     kl_begin();

@@ -45,6 +45,7 @@ struct kl_call {
     /* These members are set when the call starts and are read without the lock. */
     atomic_uint refs;
     char method[KL_METHOD_MAX + 1];
+    unsigned method_flags;
     bool write;
     bool internal;
     bool calls_back;
@@ -509,8 +510,6 @@ void kl_token_retain(struct kl_token *token); /* Retain and release accept NULL.
 void kl_token_release(struct kl_token *token);
 /* Returns true if the text can be sent as a bearer token. */
 bool kl_token_ok(const char *token);
-/* Returns true if the method can be called without a token. */
-bool kl_login_anybody(const char *method);
 /*
  * Returns KL_OK if the call can be sent. Otherwise it must wait for a token until *at_us, or, if
  * that is 0, end with the returned status and call->failure. The caller holds the lock.

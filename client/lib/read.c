@@ -56,7 +56,7 @@ struct kluis_read kl_read_of(const struct kluis_client *client, const struct kl_
     if (request->read.consistency != KLUIS_READ_DEFAULT) {
         return request->read;
     }
-    if (request->write || request->internal || request->login) {
+    if (request->method->effect != KL_EFFECT_READS || request->internal || request->login) {
         return (struct kluis_read){KLUIS_READ_LINEARIZABLE, 0};
     }
     return current.consistency == KLUIS_READ_DEFAULT ? client->read : current;

@@ -11,6 +11,7 @@
 #include "common/buf.h"
 #include "common/limits.h"
 #include "common/status.h"
+#include "proto/methods.h"
 
 #include "rpc.pb-c.h"
 
@@ -18,18 +19,17 @@
 
 /* Describes one RPC for kl_call_start(). */
 struct kl_request {
-    const char *method;         /* the RPC method; the call copies it */
-    bool write;                 /* A write gets a request id and an expiry time. */
-    char key[KL_ROUTE_KEY_MAX]; /* the key in the leader cache; "" = none */
-    const char *node;           /* one or more "host:port" to use; NULL = the leader */
-    uint32_t timeout_ms;        /* 0 = client default */
-    bool internal;              /* The library's own request; it ignores kluis_read_next(). */
-    bool login;                 /* It asks for a token, and is linearizable in every client. */
-    bool waits;                 /* The node may hold the reply back until an event occurs. */
-    bool calls_back;            /* `done` calls the application, so an event loop must run it. */
-    bool for_cache;             /* The cache decides whether an emergency answer was seen. */
-    struct kluis_read read;     /* KLUIS_READ_DEFAULT = that of the thread or the client */
-    struct kl_buf payload;      /* the packed request; the call takes it over and wipes it */
+    const struct kl_method *method; /* the RPC method; the call copies it */
+    char key[KL_ROUTE_KEY_MAX];     /* the key in the leader cache; "" = none */
+    const char *node;               /* one or more "host:port" to use; NULL = the leader */
+    uint32_t timeout_ms;            /* 0 = the method's or else the client's default */
+    bool internal;                  /* The library's own request; it ignores kluis_read_next(). */
+    bool login;                     /* It asks for a token, and is linearizable in every client. */
+    bool waits;                     /* The node may hold the reply back until an event occurs. */
+    bool calls_back;        /* `done` calls the application, so an event loop must run it. */
+    bool for_cache;         /* The cache decides whether an emergency answer was seen. */
+    struct kluis_read read; /* KLUIS_READ_DEFAULT = that of the thread or the client */
+    struct kl_buf payload;  /* the packed request; the call takes it over and wipes it */
 };
 
 /*

@@ -183,29 +183,35 @@ enum kl_status kl_file_check(const void *file, size_t len)
     return st;
 }
 
-enum kl_status kl_ask(struct kluis_client *client, const struct kl_ask *ask, const void *message,
-                      ProtobufCMessage **response)
+enum kl_status kl_ask_as(struct kluis_client *client, const struct kl_ask *ask,
+                         const ProtobufCMessageDescriptor *type, const void *message,
+                         ProtobufCMessage **response)
 {
-    struct kl_request request = {
-        .method = ask->method, .write = ask->write, .timeout_ms = ask->timeout_ms};
+    struct kl_request request = {.method = ask->method, .timeout_ms = ask->timeout_ms};
     enum kl_status st;
 
     kl_route_key('s', ask->vault, request.key);
     st = kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX);
     if (st == KL_OK) {
-        st = kl_request_run(client, &request, ask->type, response);
+        st = kl_request_run(client, &request, type, response);
     }
     kl_buf_wipe(&request.payload);
     return st;
 }
 
+enum kl_status kl_ask(struct kluis_client *client, const struct kl_ask *ask, const void *message,
+                      ProtobufCMessage **response)
+{
+    return kl_ask_as(client, ask, ask->method->response, message, response);
+}
+
 enum kl_status kl_ask_object(struct kluis_client *client, const struct kl_kind *kind,
-                             const char *method, const char *vault, uint32_t timeout_ms,
+                             const struct kl_method *method, const char *vault, uint32_t timeout_ms,
                              const void *message, void *out)
 {
-    const struct kl_ask ask = {method, true, vault, timeout_ms, kind->one};
+    const struct kl_ask ask = {method, vault, timeout_ms};
     ProtobufCMessage *response = NULL;
-    enum kl_status st = kl_ask(client, &ask, message, &response);
+    enum kl_status st = kl_ask_as(client, &ask, kind->one, message, &response);
 
     if (st == KL_OK && out != NULL) {
         st = kind->object_out(response, true, out);
@@ -214,19 +220,15 @@ enum kl_status kl_ask_object(struct kluis_client *client, const struct kl_kind *
     return st;
 }
 
-enum kl_status kl_ask_kind(struct kluis_client *client, const char *kind, const struct kl_ask *ask,
-                           const void *message, ProtobufCMessage **response)
+enum kl_status kl_method_of_kind(const char *kind, const struct kl_method *const *methods,
+                                 const struct kl_method **out)
 {
-    static const char *const services[][2] = {
-        {"secret", "Secrets"}, {"key", "Keys"}, {"certificate", "Certificates"}};
-    struct kl_ask whole = *ask;
-    char method[KL_METHOD_MAX];
+    static const char *const kinds[] = {"secret", "key", "certificate"};
 
-    for (size_t i = 0; i < sizeof services / sizeof services[0]; i++) {
-        if (strcmp(services[i][0], kind) == 0) {
-            (void)snprintf(method, sizeof method, "/kluis.v1.%s/%s", services[i][1], ask->method);
-            whole.method = method;
-            return kl_ask(client, &whole, message, response);
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+        if (strcmp(kinds[i], kind) == 0) {
+            *out = methods[i];
+            return KL_OK;
         }
     }
     kl_client_refuse("kind", "the kind must be \"secret\", \"key\" or \"certificate\"");

@@ -49,26 +49,27 @@ static inline char *kl_pb_text_or_empty(const char *text)
 /* Checks that the contents of a key or certificate file are not NULL and not too large. */
 KL_MUST_USE enum kl_status kl_file_check(const void *file, size_t len);
 
-/* Describes an RPC on a vault and the type of its response. */
+/* Describes an RPC on a vault. */
 struct kl_ask {
-    const char *method;
-    bool write;
+    const struct kl_method *method;
     const char *vault;
     uint32_t timeout_ms;
-    const ProtobufCMessageDescriptor *type;
 };
 /* Sends a message and blocks for the response. Free *response with kl_pb_wipe_free(). */
 KL_MUST_USE enum kl_status kl_ask(struct kluis_client *client, const struct kl_ask *ask,
                                   const void *message, ProtobufCMessage **response);
+/* Works like kl_ask(), but decodes the response as another type that has the same fields. */
+KL_MUST_USE enum kl_status kl_ask_as(struct kluis_client *client, const struct kl_ask *ask,
+                                     const ProtobufCMessageDescriptor *type, const void *message,
+                                     ProtobufCMessage **response);
 /* Sends a write that returns one object of this kind, and stores the object through `out` unless
  * that is NULL. */
 KL_MUST_USE enum kl_status kl_ask_object(struct kluis_client *client, const struct kl_kind *kind,
-                                         const char *method, const char *vault, uint32_t timeout_ms,
-                                         const void *message, void *out);
-/* Works like kl_ask() on the service for `kind` ("secret", "key" or "certificate"). ask->method is
- * only the method's short name, such as "Purge". */
-KL_MUST_USE enum kl_status kl_ask_kind(struct kluis_client *client, const char *kind,
-                                       const struct kl_ask *ask, const void *message,
-                                       ProtobufCMessage **response);
+                                         const struct kl_method *method, const char *vault,
+                                         uint32_t timeout_ms, const void *message, void *out);
+/* Chooses the method for "secret", "key" or "certificate" from the list of KL_OBJECT_RPCS(). */
+KL_MUST_USE enum kl_status kl_method_of_kind(const char *kind,
+                                             const struct kl_method *const *methods,
+                                             const struct kl_method **out);
 
 #endif

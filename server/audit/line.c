@@ -4,6 +4,7 @@
 #include "common/names.h"
 #include "common/proxies.h"
 #include "common/span.h"
+#include "proto/methods.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -244,93 +245,22 @@ static void put_kluis(struct text *t, const struct kl_audit_record *r)
 
 /* ---- the Azure format ---- */
 
-/* For each RPC service: the prefix of its operation names and the collection in its resource ids.
- * Names that Azure also has follow its documentation. */
-static const struct service {
-    const char *name, *object, *collection;
-} services[] = {
-    {"Secrets", "Secret", "secrets"},
-    {"Keys", "Key", "keys"},
-    {"Certificates", "Certificate", "certificates"},
-    {"Vaults", "Vault", ""},
-    {"Contacts", "CertificateContacts", "certificates"},
-    {"Issuers", "CertificateIssuer", "certificates/issuers"},
-    {"Principals", "Principal", NULL},
-    {"Roles", "Role", NULL},
-    {"AccessPolicies", "VaultAccessPolicy", ""},
-    {"Purges", "PurgeRequest", ""},
-    {"Audit", "Audit", ""},
-    {"Webhooks", "Webhook", ""},
-    {"Subscriptions", "Subscription", NULL},
-    {"Trust", "TrustedIssuer", NULL},
-};
-
-/* Methods with a special operation name. Every other name is the service's prefix plus the method,
- * such as SecretGet. */
-static const struct {
-    const char *method, *operation;
-} renamed[] = {
-    {"Vaults/Create", "VaultPut"},
-    {"Vaults/Update", "VaultPatch"},
-    {"Vaults/CreateWithFirewall", "VaultPut"},
-    {"Vaults/UpdateWithFirewall", "VaultPatch"},
-    {"Secrets/SetIf", "SecretSet"},
-    {"Keys/ImportHsm", "KeyImport"},
-    {"Keys/WrapKey", "KeyWrap"},
-    {"Keys/UnwrapKey", "KeyUnwrap"},
-    {"Keys/GetPolicy", "KeyRotationPolicyGet"},
-    {"Keys/SetPolicy", "KeyRotationPolicySet"},
-    {"Certificates/GetPolicy", "CertificatePolicyGet"},
-    {"Certificates/SetPolicy", "CertificatePolicySet"},
-    {"Certificates/GetRequest", "CertificatePendingGet"},
-    {"Certificates/ListRequests", "CertificatePendingList"},
-    {"Certificates/CancelRequest", "CertificatePendingUpdate"},
-    {"Certificates/DeleteRequest", "CertificatePendingDelete"},
-    {"Certificates/Merge", "CertificatePendingMerge"},
-    {"Issuers/List", "CertificateIssuersList"},
-    {"Roles/ListDefinitions", "RoleDefinitionList"},
-    {"Roles/SetDefinition", "RoleDefinitionSet"},
-    {"Roles/SetLimitedDefinition", "RoleDefinitionSet"},
-    {"Roles/DeleteDefinition", "RoleDefinitionDelete"},
-    {"Roles/ListAssignments", "RoleAssignmentList"},
-    {"Roles/Assign", "RoleAssignmentSet"},
-    {"Roles/Unassign", "RoleAssignmentDelete"},
-    {"Subscriptions/ListGroups", "ResourceGroupList"},
-    {"Subscriptions/SetGroup", "ResourceGroupSet"},
-    {"Subscriptions/DeleteGroup", "ResourceGroupDelete"},
-};
-
-static const struct service *service_of(const char *method, size_t n)
-{
-    for (size_t i = 0; i < sizeof services / sizeof services[0]; i++) {
-        if (strlen(services[i].name) == n && memcmp(services[i].name, method, n) == 0) {
-            return &services[i];
-        }
-    }
-    return NULL;
-}
-
 const char *kl_audit_operation(const char *method, char name[KL_OPERATION_MAX])
 {
+    const struct kl_method *row = kl_method_find(method);
     const char *dot = strrchr(method, '.');
-    const char *slash;
-    const struct service *service;
     size_t n;
 
-    /* Skip the package in a name such as "/kluis.v1.Secrets/Get". */
+    if (row != NULL) {
+        (void)snprintf(name, KL_OPERATION_MAX, "%s", row->audit_name);
+        return kl_services[row->service].collection;
+    }
+    /* Offline commands such as "kluisd/Recover", and methods of later releases, have no row. */
     method = dot == NULL ? method : dot + 1;
     n = strcspn(method, "/");
-    slash = method + n + (method[n] == '/');
-    service = service_of(method, n);
-    (void)snprintf(name, KL_OPERATION_MAX, "%.*s%s",
-                   service == NULL ? (int)n : (int)strlen(service->object),
-                   service == NULL ? method : service->object, slash);
-    for (size_t i = 0; service != NULL && i < sizeof renamed / sizeof renamed[0]; i++) {
-        if (strcmp(renamed[i].method, method) == 0) {
-            (void)snprintf(name, KL_OPERATION_MAX, "%s", renamed[i].operation);
-        }
-    }
-    return service == NULL ? NULL : service->collection;
+    (void)snprintf(name, KL_OPERATION_MAX, "%.*s%s", (int)n, method,
+                   method + n + (method[n] == '/'));
+    return NULL;
 }
 
 /* Returns the reason phrase of an HTTP status code. */

@@ -16,7 +16,6 @@
 #define VAULT KV "vaults/"
 #define AUTH  "Microsoft.Authorization/"
 #define SUBS  "Microsoft.Resources/subscriptions/"
-#define V1    "/kluis.v1."
 
 #define SECRET_UPDATE VAULT "secrets/update/action"
 
@@ -224,34 +223,35 @@ bool kl_exclusion_is_void(const char *pattern, bool data)
 /* ---- methods with an action of their own ---- */
 
 static const struct kl_method_action methods[] = {
-    {V1 "Secrets/Update", KL_PERMISSION_SECRET_SET, KL_ACTION_NEEDED, SECRET_UPDATE},
-    {V1 "Roles/Assign", KL_PERMISSION_ROLE_ASSIGN, KL_ACTION_NEEDED, AUTH "roleAssignments/write"},
-    {V1 "Roles/Unassign", KL_PERMISSION_ROLE_ASSIGN, KL_ACTION_NEEDED,
+    {KL_RPC(Secrets, Update), KL_PERMISSION_SECRET_SET, KL_ACTION_NEEDED, SECRET_UPDATE},
+    {KL_RPC(Roles, Assign), KL_PERMISSION_ROLE_ASSIGN, KL_ACTION_NEEDED,
+     AUTH "roleAssignments/write"},
+    {KL_RPC(Roles, Unassign), KL_PERMISSION_ROLE_ASSIGN, KL_ACTION_NEEDED,
      AUTH "roleAssignments/delete"},
-    {V1 "Subscriptions/DeleteGroup", KL_PERMISSION_GROUP_WRITE, KL_ACTION_NEEDED,
+    {KL_RPC(Subscriptions, DeleteGroup), KL_PERMISSION_GROUP_WRITE, KL_ACTION_NEEDED,
      SUBS "resourceGroups/delete"},
     /* Azure has this action, but documents that roleDefinitions/write is enough to delete a role. */
-    {V1 "Roles/DeleteDefinition", KL_PERMISSION_ROLE_DEFINE, KL_ACTION_OR_PERMISSION,
+    {KL_RPC(Roles, DeleteDefinition), KL_PERMISSION_ROLE_DEFINE, KL_ACTION_OR_PERMISSION,
      AUTH "roleDefinitions/delete"},
     /* Existing roles that have only the permission's general action can still use these list
      * methods. */
-    {V1 "Roles/ListDefinitions", KL_PERMISSION_ROLE_READ, KL_ACTION_OR_PERMISSION,
+    {KL_RPC(Roles, ListDefinitions), KL_PERMISSION_ROLE_READ, KL_ACTION_OR_PERMISSION,
      AUTH "roleDefinitions/read"},
-    {V1 "Subscriptions/List", KL_PERMISSION_SUBSCRIPTION_READ, KL_ACTION_OR_PERMISSION,
+    {KL_RPC(Subscriptions, List), KL_PERMISSION_SUBSCRIPTION_READ, KL_ACTION_OR_PERMISSION,
      SUBS "read"},
-    {V1 "Vaults/ListDeleted", KL_PERMISSION_VAULT_LIST_DELETED, KL_ACTION_OR_PERMISSION,
+    {KL_RPC(Vaults, ListDeleted), KL_PERMISSION_VAULT_LIST_DELETED, KL_ACTION_OR_PERMISSION,
      KV "deletedVaults/read"},
     /* Azure has no such actions, so a role written for Azure must not gain them. A role that excludes every delete
      * loses them. */
-    {V1 "Principals/Delete", KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
+    {KL_RPC(Principals, Delete), KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
      AUTH "principals/delete"},
-    {V1 "PrincipalGroups/Delete", KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
+    {KL_RPC(PrincipalGroups, Delete), KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
      AUTH "principals/delete"},
-    {V1 "PrincipalGroups/RemoveMember", KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
+    {KL_RPC(PrincipalGroups, RemoveMember), KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
      AUTH "principals/delete"},
-    {V1 "Trust/Delete", KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
+    {KL_RPC(Trust, Delete), KL_PERMISSION_PRINCIPAL_WRITE, KL_ACTION_EXCLUDES,
      AUTH "principals/delete"},
-    {V1 "Cluster/RemoveNode", KL_PERMISSION_CLUSTER_ADMIN, KL_ACTION_EXCLUDES,
+    {KL_RPC(Cluster, RemoveNode), KL_PERMISSION_CLUSTER_ADMIN, KL_ACTION_EXCLUDES,
      "Kluis.Cluster/nodes/delete"},
 };
 
@@ -265,17 +265,17 @@ const struct kl_method_action *kl_method_actions(size_t *n)
 }
 
 /* Returns the method's index in methods[], or METHODS if the permission alone decides. */
-static size_t method_row(const char *method, enum kl_permission permission)
+static size_t method_row(const struct kl_method *method, enum kl_permission permission)
 {
     for (size_t i = 0; method != NULL && i < METHODS; i++) {
-        if (methods[i].permission == permission && is(methods[i].method, method)) {
+        if (methods[i].permission == permission && methods[i].method == method) {
             return i;
         }
     }
     return METHODS;
 }
 
-const char *kl_action_of(const char *method, enum kl_permission permission)
+const char *kl_action_of(const struct kl_method *method, enum kl_permission permission)
 {
     const size_t row = method_row(method, permission);
     bool data;
@@ -727,12 +727,12 @@ bool kl_could_grant(const struct kl_grant *grants, size_t n, enum kl_permission 
 
     if (!object->role_based) {
         call.at.depth = KL_AT_VAULT;
-        call.method = V1 "AccessPolicies/Set";
+        call.method = KL_RPC(AccessPolicies, Set);
         return kl_decide(grants, n, KL_PERMISSION_VAULT_SET_POLICY, &call) == KL_OK;
     }
     /* Checking an assignment on the object itself is enough, because the permission to assign at
      * any wider scope includes it. */
-    call.method = V1 "Roles/Assign";
+    call.method = KL_RPC(Roles, Assign);
     for (size_t i = 0; i < sizeof roles / sizeof roles[0]; i++) {
         call.role_id = roles[i].id;
         if (kl_decide(grants, n, KL_PERMISSION_ROLE_ASSIGN, &call) == KL_OK &&

@@ -14,6 +14,7 @@
 #define KL_ROLES_H
 
 #include "common/limits.h"
+#include "proto/methods.h"
 #include "server/auth/auth.h"
 
 /* ---- scopes ---- */
@@ -106,7 +107,7 @@ enum kl_action_rule {
     KL_ACTION_EXCLUDES,
 };
 struct kl_method_action {
-    const char *method;
+    const struct kl_method *method;
     enum kl_permission permission; /* The permission that the method's route needs. */
     enum kl_action_rule rule;
     const char *action;
@@ -114,7 +115,7 @@ struct kl_method_action {
 const struct kl_method_action *kl_method_actions(size_t *n);
 /* Returns the Azure action to name in the error when a call of the method is refused for that
  * permission. */
-const char *kl_action_of(const char *method, enum kl_permission permission);
+const char *kl_action_of(const struct kl_method *method, enum kl_permission permission);
 
 /* ---- access policies ---- */
 
@@ -144,7 +145,8 @@ struct kl_resource {
     bool role_based;    /* The vault uses RBAC instead of access policies. */
     bool not_deletable; /* The subscription is marked as not deletable. */
     uint64_t policy; /* The permissions that the vault's access policy grants to the principal. */
-    const char *method; /* The method being called. If NULL, the permission alone decides. */
+    const struct kl_method
+        *method; /* The method being called. If NULL, the permission alone decides. */
     /* The id of the role that the call assigns or removes. It is "" if the assignment does not
      * exist, so nothing would change, and NULL for a custom or unknown role. */
     const char *role_id;

@@ -111,9 +111,9 @@ static struct kl_decoded_reply *decode_reply(struct kl_exchange *x, struct kl_by
     }
     *status = kl_status_from_name(decoded->reply->status);
     if (*status == KL_OK) {
-        *status =
-            kl_wire_unpack_response(x->rpc->route->response, kl_pb_view(decoded->reply->payload),
-                                    &x->arena, &decoded->response);
+        *status = kl_wire_unpack_response(x->rpc->route->method->response,
+                                          kl_pb_view(decoded->reply->payload), &x->arena,
+                                          &decoded->response);
     }
     return decoded;
 }
@@ -270,15 +270,8 @@ static uint64_t next_node(const struct kl_exchange *x)
  * they read, and would then undo newer changes. */
 static bool may_be_old(const struct kl_exchange *x)
 {
-    static const char *const posted[] = {"/kluis.v1.Identity/Token", "/kluis.v1.Keys/Encrypt",
-                                         "/kluis.v1.Keys/Decrypt",   "/kluis.v1.Keys/WrapKey",
-                                         "/kluis.v1.Keys/UnwrapKey", "/kluis.v1.Keys/Sign",
-                                         "/kluis.v1.Keys/Verify",    "/kluis.v1.Vaults/Random"};
-
-    for (size_t i = 0; i < sizeof posted / sizeof posted[0]; i++) {
-        if (strcmp(x->rpc->route->method, posted[i]) == 0) {
-            return true;
-        }
+    if (kl_method_has(x->rpc->route->method, KL_METHOD_COMPUTES)) {
+        return true;
     }
     return x->result == NULL &&
            (strcmp(x->head->method, "GET") == 0 || strcmp(x->head->method, "HEAD") == 0);
@@ -337,7 +330,7 @@ static void handle_reply(struct kl_exchange *x, struct kl_bytes packed)
         ask_later(x);
         return;
     }
-    if (rpc->route->write && (status == KL_UNAVAILABLE || status == KL_CLOSED)) {
+    if (kl_method_writes(rpc->route->method) && (status == KL_UNAVAILABLE || status == KL_CLOSED)) {
         rpc->unknown = true;
     }
     if (decoded != NULL && decoded->reply->emergency_offered && rpc->offered_by == 0 &&
@@ -420,7 +413,7 @@ static void peer_reply(void *arg, enum kl_status status, struct kl_bytes reply)
         }
         return;
     }
-    x->rpc->unknown = x->rpc->route->write;
+    x->rpc->unknown = kl_method_writes(x->rpc->route->method);
     if (!search_leader(x)) {
         x->rpc->to = next_node(x);
     }
@@ -501,9 +494,10 @@ static void send_call(struct kl_exchange *x)
     const uint64_t now_us = kl_clock_mono_us(x->o->clock);
     const uint64_t self = x->o->node->node_id;
     const struct kl_call_head head = {
-        .method = rpc->route->method,
+        .method = rpc->route->method->path,
         .deadline_ms = now_us < x->deadline_us ? (unsigned)((x->deadline_us - now_us) / 1000) : 0,
-        .request_id = kl_bytes_of(rpc->request_id, rpc->route->write ? KL_ID_LEN : 0),
+        .request_id =
+            kl_bytes_of(rpc->request_id, kl_method_writes(rpc->route->method) ? KL_ID_LEN : 0),
         .authorization = kl_http_header(x->head, "Authorization"),
         .remote = rpc->remote,
         .audience = rpc->audience,
@@ -537,12 +531,12 @@ static void next_id(struct kl_gate_rpc *rpc, const EVP_MD *sha256)
     }
 }
 
-void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessage *request,
-                 kl_gate_then then)
+void kl_gate_ask(struct kl_exchange *x, const struct kl_method *method,
+                 const ProtobufCMessage *request, kl_gate_then then)
 {
     struct kl_gate_rpc *rpc = x->rpc;
 
-    rpc->route = kl_route_find(method);
+    rpc->route = kl_route_of(method);
     rpc->then = then;
     rpc->to = first_node(x);
     rpc->redirected = false;
@@ -552,7 +546,7 @@ void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessa
     rpc->offered_by = rpc->searched = 0;
     rpc->accepts_emergency = false;
     rpc->request = x->arena.no_memory ? NULL : kl_arena_clone(&x->arena, request);
-    if (rpc->route->write) {
+    if (kl_method_writes(rpc->route->method)) {
         next_id(rpc, x->gate->sha256);
     }
     if (rpc->request == NULL) {
@@ -573,7 +567,7 @@ static void wake(struct kl_exchange *x, enum kl_status status, const Kluis__V1__
     (void)sem_post(&x->rpc->replied);
 }
 
-enum kl_status kl_gate_call(struct kl_exchange *x, const char *method,
+enum kl_status kl_gate_call(struct kl_exchange *x, const struct kl_method *method,
                             const ProtobufCMessage *request, const Kluis__V1__Reply **reply,
                             const ProtobufCMessage **response)
 {
@@ -592,8 +586,9 @@ enum kl_status kl_gate_call(struct kl_exchange *x, const char *method,
     return x->rpc->status;
 }
 
-enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id, const char *method,
-                                 const ProtobufCMessage *request, const ProtobufCMessage **response)
+enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id,
+                                 const struct kl_method *method, const ProtobufCMessage *request,
+                                 const ProtobufCMessage **response)
 {
     const uint64_t deadline_us = x->deadline_us;
     const uint64_t soon_us = kl_clock_mono_us(x->o->clock) + ONE_NODE_MS * UINT64_C(1000);

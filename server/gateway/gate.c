@@ -639,7 +639,7 @@ static void admit(void *arg, struct kl_http_exchange *http, const struct kl_http
     struct kl_exchange *x = begin(arg, http, head, NULL);
 
     if (x != NULL && read_target(x)) {
-        kl_gate_ask(x, "/kluis.v1.Identity/Whoami", &r.base, token_checked);
+        kl_gate_ask(x, KL_RPC(Identity, Whoami), &r.base, token_checked);
     }
 }
 

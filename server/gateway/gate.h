@@ -133,16 +133,16 @@ typedef void (*kl_gate_then)(struct kl_exchange *x, enum kl_status status,
 /* Calls an RPC method with the caller's token and passes the result to `then`. Follows redirects to
  * the leader, and retries until the exchange's deadline while no leader is available. `request` is
  * copied before this function returns. */
-void kl_gate_ask(struct kl_exchange *x, const char *method, const ProtobufCMessage *request,
-                 kl_gate_then then);
+void kl_gate_ask(struct kl_exchange *x, const struct kl_method *method,
+                 const ProtobufCMessage *request, kl_gate_then then);
 /* Works like kl_gate_ask(), but waits for the result. Only routes with `blocks` may use it. */
-enum kl_status kl_gate_call(struct kl_exchange *x, const char *method,
+enum kl_status kl_gate_call(struct kl_exchange *x, const struct kl_method *method,
                             const ProtobufCMessage *request, const Kluis__V1__Reply **reply,
                             const ProtobufCMessage **response);
 /* Sends a stale read to one given node and waits for the reply, for at most 5 seconds. Does not
  * retry or follow redirects. */
-enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id, const char *method,
-                                 const ProtobufCMessage *request,
+enum kl_status kl_gate_call_node(struct kl_exchange *x, uint64_t node_id,
+                                 const struct kl_method *method, const ProtobufCMessage *request,
                                  const ProtobufCMessage **response);
 
 /* ---- responses (response.c): sending a response ends the exchange and frees x ---- */

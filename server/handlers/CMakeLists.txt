@@ -1,5 +1,5 @@
 kluis_library(kl_handlers
-  check.c command.c convert.c guards.c internal.c items.c page.c route_check.c route_lookup.c routes.c
+  check.c command.c convert.c guards.c internal.c items.c page.c route_check.c routes.c
   scan_budget.c
   access/access_policies.c access/groups.c
   access/login.c access/orphans.c access/principal_credentials.c access/principals.c

@@ -43,7 +43,7 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
         return st;
     }
     /* Internal calls between nodes are not marked as writes and have no request id. */
-    if (!own && call->route->write) {
+    if (!own && kl_method_writes(call->route->method)) {
         command->request_id = kl_pb_data(kl_bytes_of(call->request_id, KL_ID_LEN));
         command->expires_ms = call->expires_ms;
     }
@@ -63,8 +63,9 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
     return KL_OK;
 }
 
-enum kl_status kl_plan_remote(const char *method, uint16_t group, const ProtobufCMessage *request,
-                              kl_then_fn then, struct kl_plan *plan)
+enum kl_status kl_plan_remote(const struct kl_method *method, uint16_t group,
+                              const ProtobufCMessage *request, kl_then_fn then,
+                              struct kl_plan *plan)
 {
     struct kl_buf packed = KL_BUF(KL_CLIENT_REQUEST_MAX);
     enum kl_status st = kl_pb_pack(request, &packed);
@@ -137,7 +138,7 @@ enum kl_status kl_answer_done(struct kl_call *call, enum kl_status status, struc
 enum kl_status kl_result_stored(struct kl_call *call, struct kl_buf *out)
 {
     Kluis__Store__RequestRecord *record = NULL;
-    enum kl_status st = !call->route->write
+    enum kl_status st = !kl_method_writes(call->route->method)
                             ? KL_NOT_FOUND
                             : kl_core_request(&call->read->view, call->arena,
                                               kl_bytes_of(call->request_id, KL_ID_LEN), &record);

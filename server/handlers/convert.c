@@ -88,7 +88,7 @@ Kluis__V1__Tag **kl_tag_messages(struct kl_arena *arena, size_t n, Kluis__Store_
 void *kl_response(struct kl_call *call)
 {
     if (call->response == NULL) {
-        call->response = kl_arena_message(call->arena, call->route->response);
+        call->response = kl_arena_message(call->arena, call->route->method->response);
     }
     return call->response;
 }
@@ -99,7 +99,7 @@ enum kl_status kl_respond(struct kl_call *call, const char *field, void *message
     /* The field's previous value, if the call was planned before. */
     ProtobufCMessage *before = NULL;
     const ProtobufCFieldDescriptor *f =
-        protobuf_c_message_descriptor_get_field_by_name(call->route->response, field);
+        protobuf_c_message_descriptor_get_field_by_name(call->route->method->response, field);
 
     assert(f != NULL && f->type == PROTOBUF_C_TYPE_MESSAGE &&
            f->label != PROTOBUF_C_LABEL_REPEATED &&
@@ -124,9 +124,9 @@ enum kl_status kl_answer_relayed(struct kl_call *call, enum kl_status status,
                                  struct kl_bytes packed, struct kl_plan *plan)
 {
     plan->step = KL_STEP_REPLY;
-    return status == KL_OK
-               ? kl_arena_unpack(call->arena, call->route->response, packed, &call->response)
-               : status;
+    return status == KL_OK ? kl_arena_unpack(call->arena, call->route->method->response, packed,
+                                             &call->response)
+                           : status;
 }
 
 enum kl_status kl_pb_tags(size_t n, Kluis__Store__Tag *const *from, size_t *n_out,

@@ -45,7 +45,7 @@ enum kl_status kl_guard_note(struct kl_call *call, const struct kl_view *view, c
 {
     struct kl_write_guard *guard = &call->guard;
 
-    if (!call->route->write || (vault == NULL && guard->vault != NULL)) {
+    if (!kl_method_writes(call->route->method) || (vault == NULL && guard->vault != NULL)) {
         return KL_OK;
     }
     /* A call that is planned again keeps its original roles. They applied to the earlier vault, so

@@ -12,156 +12,15 @@
 #include "server/handlers/node_view.h"
 #include "server/handlers/plan.h"
 
-/* ---- handlers, named after their methods in routes.c; object_* serve all object kinds ---- */
+/* ---- handlers; kl_plan_object_*() serve all kinds of object ---- */
 
-#define KL_PLANS(X)                                                                                \
-    X(vault_create)                                                                                \
-    X(vault_get)                                                                                   \
-    X(vault_list)                                                                                  \
-    X(vault_update)                                                                                \
-    X(vault_delete)                                                                                \
-    X(vault_get_deleted)                                                                           \
-    X(vault_list_deleted)                                                                          \
-    X(vault_list_skip)                                                                             \
-    X(vault_recover)                                                                               \
-    X(vault_purge)                                                                                 \
-    X(vault_random)                                                                                \
-    X(object_get)                                                                                  \
-    X(object_list)                                                                                 \
-    X(object_list_versions)                                                                        \
-    X(object_delete)                                                                               \
-    X(object_get_deleted)                                                                          \
-    X(object_list_deleted)                                                                         \
-    X(object_recover)                                                                              \
-    X(object_purge)                                                                                \
-    X(object_purge_with_backups)                                                                   \
-    X(version_delete)                                                                              \
-    X(version_list_deleted)                                                                        \
-    X(version_recover)                                                                             \
-    X(version_purge)                                                                               \
-    X(object_backup)                                                                               \
-    X(object_restore)                                                                              \
-    X(secret_set)                                                                                  \
-    X(object_update)                                                                               \
-    X(backup_begin)                                                                                \
-    X(backup_read)                                                                                 \
-    X(backup_end)                                                                                  \
-    X(backup_restore)                                                                              \
-    X(backup_check)                                                                                \
-    X(revocation_list)                                                                             \
-    X(revocation_delete)                                                                           \
-    X(audit_list)                                                                                  \
-    X(event_list)                                                                                  \
-    X(key_create)                                                                                  \
-    X(key_import)                                                                                  \
-    X(key_import_hsm)                                                                              \
-    X(vault_hsm_usage)                                                                             \
-    X(key_rotate)                                                                                  \
-    X(key_get_policy)                                                                              \
-    X(key_set_policy)                                                                              \
-    X(key_encrypt)                                                                                 \
-    X(key_decrypt)                                                                                 \
-    X(key_wrap)                                                                                    \
-    X(key_unwrap)                                                                                  \
-    X(key_sign)                                                                                    \
-    X(key_verify)                                                                                  \
-    X(certificate_create)                                                                          \
-    X(certificate_import)                                                                          \
-    X(certificate_get_policy)                                                                      \
-    X(certificate_set_policy)                                                                      \
-    X(certificate_get_request)                                                                     \
-    X(certificate_list_requests)                                                                   \
-    X(certificate_cancel_request)                                                                  \
-    X(certificate_delete_request)                                                                  \
-    X(certificate_merge)                                                                           \
-    X(contacts_get)                                                                                \
-    X(contacts_set)                                                                                \
-    X(contacts_delete)                                                                             \
-    X(issuer_get)                                                                                  \
-    X(issuer_list)                                                                                 \
-    X(issuer_set)                                                                                  \
-    X(issuer_delete)                                                                               \
-    X(principal_create)                                                                            \
-    X(principal_get)                                                                               \
-    X(principal_list)                                                                              \
-    X(principal_update)                                                                            \
-    X(principal_delete)                                                                            \
-    X(principal_add_credential)                                                                    \
-    X(principal_remove_credential)                                                                 \
-    X(role_list_definitions)                                                                       \
-    X(role_set_definition)                                                                         \
-    X(role_delete_definition)                                                                      \
-    X(role_list_assignments)                                                                       \
-    X(role_assign)                                                                                 \
-    X(role_unassign)                                                                               \
-    X(access_policy_list)                                                                          \
-    X(access_policy_set)                                                                           \
-    X(access_policy_delete)                                                                        \
-    X(purge_list)                                                                                  \
-    X(subscription_list)                                                                           \
-    X(subscription_set)                                                                            \
-    X(subscription_list_groups)                                                                    \
-    X(subscription_set_group)                                                                      \
-    X(subscription_delete_group)                                                                   \
-    X(trust_list)                                                                                  \
-    X(trust_set)                                                                                   \
-    X(trust_delete)                                                                                \
-    X(identity_token)                                                                              \
-    X(identity_authorize)                                                                          \
-    X(identity_device_code)                                                                        \
-    X(identity_find_device_code)                                                                   \
-    X(identity_keys)                                                                               \
-    X(identity_providers)                                                                          \
-    X(identity_sign_on_begin)                                                                      \
-    X(identity_sign_on_redeem)                                                                     \
-    X(identity_sign_on_end)                                                                        \
-    X(identity_whoami)                                                                             \
-    X(identity_first_administrator)                                                                \
-    X(cluster_status)                                                                              \
-    X(cluster_digest)                                                                              \
-    X(cluster_transfer)                                                                            \
-    X(cluster_replace_node)                                                                        \
-    X(cluster_confirm_time)                                                                        \
-    X(cluster_add_node)                                                                            \
-    X(cluster_promote_node)                                                                        \
-    X(cluster_remove_node)                                                                         \
-    X(cluster_drain)                                                                               \
-    X(cluster_upgrade)                                                                             \
-    X(region_list)                                                                                 \
-    X(region_change)                                                                               \
-    X(cluster_backup_begin)                                                                        \
-    X(cluster_backup_read)                                                                         \
-    X(cluster_backup_end)                                                                          \
-    X(seal_unseal)                                                                                 \
-    X(seal_status)                                                                                 \
-    X(seal_reseal)                                                                                 \
-    X(seal_rotate)                                                                                 \
-    X(seal_retire)                                                                                 \
-    X(seal_rotate_vault)                                                                           \
-    X(seal_vault_key)                                                                              \
-    X(internal_rewrap)                                                                             \
-    X(internal_tend_keyring)                                                                       \
-    X(health_check)                                                                                \
-    X(discovery_nodes)                                                                             \
-    X(internal_place_vault)                                                                        \
-    X(internal_release_vault)                                                                      \
-    X(internal_show_vault)                                                                         \
-    X(internal_act)                                                                                \
-    X(internal_key_used)                                                                           \
-    X(internal_tend_keys)                                                                          \
-    X(internal_compare_state)                                                                      \
-    X(internal_group_state)                                                                        \
-    X(internal_compare_result)                                                                     \
-    X(internal_revoke_backups)                                                                     \
-    X(recovery_export)                                                                             \
-    X(recovery_export_for_vault)                                                                   \
-    X(recovery_import)                                                                             \
-    X(identity_rotate_key)
+#define METHOD(service, name, messages, effect, rate, timeout_ms, audit_name, flags, handler, ...) \
+    enum kl_status kl_plan_##handler(struct kl_call *call, struct kl_plan *plan);
+#include "proto/methods.def"
 
-#define KL_PLAN_DECLARE(name)                                                                      \
-    enum kl_status kl_plan_##name(struct kl_call *call, struct kl_plan *plan);
-KL_PLANS(KL_PLAN_DECLARE)
-#undef KL_PLAN_DECLARE
+/* The handlers of certificates/pending.c call these for an issued certificate. */
+enum kl_status kl_plan_certificate_get_policy(struct kl_call *call, struct kl_plan *plan);
+enum kl_status kl_plan_certificate_set_policy(struct kl_call *call, struct kl_plan *plan);
 
 /* The kl_realm_of_* functions find the access-control scope of a request to the metadata group (see
  * kl_route.realm). */
@@ -230,7 +89,7 @@ KL_MUST_USE enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Com
                                            bool own, kl_then_fn then, struct kl_plan *plan);
 /* Plans a call to the Internal service on the leader of `group`. The remote method must be safe to
  * repeat. */
-KL_MUST_USE enum kl_status kl_plan_remote(const char *method, uint16_t group,
+KL_MUST_USE enum kl_status kl_plan_remote(const struct kl_method *method, uint16_t group,
                                           const ProtobufCMessage *request, kl_then_fn then,
                                           struct kl_plan *plan);
 

@@ -1,6 +1,6 @@
 /*
  * Defines the interface between the RPC dispatcher (server/rpc) and the request handlers. Each RPC
- * method has a route (struct kl_route; the table is in routes.c) that names its handler.
+ * method has a route (struct kl_route, a row of proto/methods.def) that names its handler.
  * A handler reads the request and the store, and then fills in a plan (struct kl_plan) that says
  * what must happen next: reply, propose a command to the Raft group, call another node, or wait.
  * The dispatcher carries out that step and passes the outcome to the plan's `then` callback, which
@@ -14,6 +14,7 @@
 
 #include "common/buf.h"
 #include "common/reason.h"
+#include "proto/methods.h"
 #include "server/auth/auth.h"
 #include "server/core/core.h"
 #include "server/crypto/keyring/keyring.h"
@@ -37,9 +38,8 @@ enum kl_scope {
     KL_SCOPE_GROUP, /* This node's replica of the group named in the request serves the call. */
 };
 
-/* Classifies a method for the audit log. The values start at 1, so that kl_routes_check() detects a
- * route that omits its class. */
-enum kl_audit_class { KL_AUDIT_NONE = 1, KL_AUDIT_READ, KL_AUDIT_WRITE, KL_AUDIT_PRIVILEGED };
+/* Classifies a method for the audit log. */
+enum kl_audit_class { KL_AUDIT_NONE, KL_AUDIT_READ, KL_AUDIT_WRITE, KL_AUDIT_PRIVILEGED };
 
 /* Concurrency slots for slow calls. Only one call of each slot runs at a time, so that the other
  * worker threads stay free for short calls. */
@@ -78,8 +78,8 @@ struct kl_plan {
     /* For KL_STEP_PROPOSE: the cluster time at which the command becomes outdated, or 0. If it has
      * not entered the log by then, the route's handler runs again with a new call->time_ms. */
     uint64_t outdated_ms;
-    const char *method; /* For KL_STEP_REMOTE: the path of the RPC method to call. */
-    uint16_t group;     /* For KL_STEP_REMOTE: the group whose leader receives the call. */
+    const struct kl_method *method; /* For KL_STEP_REMOTE: the method to call. */
+    uint16_t group; /* For KL_STEP_REMOTE: the group whose leader receives the call. */
     /* For KL_STEP_WAIT: starts the operation, which must call `done` when it ends. */
     void (*start)(struct kl_call *call, kl_group_done_fn done, void *arg);
     /* Continues the call after the step, and stores the next step in *plan. `status` is the outcome
@@ -100,11 +100,8 @@ typedef enum kl_permission (*kl_also_fn)(const struct kl_call *call,
                                          const Kluis__Store__VaultRecord *vault);
 
 struct kl_route {
-    /* The method path, such as "/kluis.v1.Secrets/Set". It is checked against the service
-     * descriptors at startup. */
-    const char *method;
+    const struct kl_method *method;
     enum kl_scope scope;
-    bool write;   /* The method changes state, so its requests need a request id. */
     bool barrier; /* The dispatcher starts a linearizable read before it runs the handler. */
     bool known;   /* The caller needs a valid bearer token but no permission. */
     /* The method verifies credentials, so a replica that may be stale never serves it. */
@@ -113,14 +110,15 @@ struct kl_route {
     /* The handler uses call->keyring. Only routes with the permission cluster/read or cluster/admin
      * must say so, because witnesses and sealed nodes serve their other routes without a keyring. */
     bool needs_keys;
+    bool manages_vault; /* A caller that may change the vault's firewall also passes it. */
     enum kl_slot slot;
     enum kl_permission permission;
     enum kl_audit_class audit;
+    const char *audited_request, *audited_response; /* Lists of fields; see methods.def. */
     size_t request_max; /* The maximum size of the packed request, in bytes. */
-    /* The name and struct offset of the request field that selects the group: the vault name
-     * (KL_SCOPE_VAULT), the group id (KL_SCOPE_GROUP) or the page token (KL_SCOPE_VAULTS). */
+    /* The request field that selects the group: the vault name (KL_SCOPE_VAULT), the group id
+     * (KL_SCOPE_GROUP) or the page token (KL_SCOPE_VAULTS). */
     const char *key_field;
-    size_t key_at;
     /* For KL_SCOPE_METADATA: finds the scope in which the permission is checked. NULL means the
      * root scope "/". */
     kl_realm_fn realm;
@@ -129,18 +127,10 @@ struct kl_route {
     /* For KL_SCOPE_VAULT: further permissions that the caller needs on the whole vault. The list
      * ends with KL_PERMISSION_NONE. May be NULL. */
     const enum kl_permission *besides;
-    const ProtobufCMessageDescriptor *request;
-    const ProtobufCMessageDescriptor *response;
     /* The handler, which plans the first step of a call. On error, it returns the status and
      * records the invalid field with kl_call_field(). */
     enum kl_status (*plan)(struct kl_call *call, struct kl_plan *plan);
 };
-
-/* Returns true if the route specifies both a permission and an audit class. */
-static inline bool kl_route_is_guarded(const struct kl_route *route)
-{
-    return route->permission != 0 && route->audit != 0;
-}
 
 /* The approver of a purge is identified by a principal id, or by this prefix followed by the name
  * of a static token from the configuration file. */
@@ -245,7 +235,10 @@ const struct kl_route *kl_routes(size_t *n);
 KL_MUST_USE enum kl_status kl_routes_check(char *err, size_t err_len);
 
 /* Returns the route for a method path, or NULL if the method is unknown. */
-const struct kl_route *kl_route_find(const char *method);
+const struct kl_route *kl_route_find(const char *path);
+const struct kl_route *kl_route_of(const struct kl_method *method);
+/* Returns the offset of key_field in the request struct. The route must have a key field. */
+size_t kl_route_key_offset(const struct kl_route *route);
 
 /* Finds the group in which a list of vaults starts or, given a page token, continues. Returns
  * KL_INVALID_ARGUMENT for an invalid page token. */

@@ -14,7 +14,7 @@
 
 #include "rpc.pb-c.h"
 
-#define KL_COPY_STEP_METHOD "/kluis.v1.Internal/CopyStep"
+#define KL_COPY_STEP_METHOD KL_RPC(Internal, CopyStep)
 
 /* The values travel in CopyFact.kind. */
 enum kl_copy_kind {

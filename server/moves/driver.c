@@ -151,9 +151,9 @@ static void call(struct job *j, enum errand errand, uint32_t group, const Protob
                  enum kl_status st)
 {
     const struct kl_move_driver_options *o = &j->driver->o;
-    const char *method = errand == CHECK   ? KL_MOVE_CHECK_METHOD
-                         : errand == FENCE ? KL_COPY_STEP_METHOD
-                                           : KL_MOVE_STEP_METHOD;
+    const struct kl_method *method = errand == CHECK   ? KL_MOVE_CHECK_METHOD
+                                     : errand == FENCE ? KL_COPY_STEP_METHOD
+                                                       : KL_MOVE_STEP_METHOD;
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
 
     begin(j, errand, group);

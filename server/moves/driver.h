@@ -9,10 +9,11 @@
 #ifndef KL_MOVES_DRIVER_H
 #define KL_MOVES_DRIVER_H
 
+#include "proto/methods.h"
 #include "server/core/moves.h"
 #include "server/raft/group/group.h"
 
-#define KL_MOVE_CHECK_METHOD "/kluis.v1.Internal/MoveCheck"
+#define KL_MOVE_CHECK_METHOD KL_RPC(Internal, MoveCheck)
 
 struct kl_move_driver;
 
@@ -33,8 +34,8 @@ struct kl_move_driver_options {
     void *ctx;
     /* Calls a method on the leader of a group, and must not block. If it returns KL_OK, `done` is
      * called exactly once, on any thread. */
-    enum kl_status (*call)(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
-                           kl_move_reply_fn done, void *arg);
+    enum kl_status (*call)(void *ctx, uint16_t group, const struct kl_method *method,
+                           struct kl_bytes request, kl_move_reply_fn done, void *arg);
     /* Asks for a tick, because a call or proposal has ended. It runs on any thread, also after
      * kl_move_driver_free(). May be NULL. */
     void (*wake)(void *ctx);

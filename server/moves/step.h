@@ -7,11 +7,12 @@
 #ifndef KL_MOVES_STEP_H
 #define KL_MOVES_STEP_H
 
+#include "proto/methods.h"
 #include "server/core/core.h"
 
 #include "rpc.pb-c.h"
 
-#define KL_MOVE_STEP_METHOD "/kluis.v1.Internal/MoveStep"
+#define KL_MOVE_STEP_METHOD KL_RPC(Internal, MoveStep)
 
 enum kl_move_step_next {
     KL_MOVE_STEP_REPLY,   /* `bytes` is the packed MoveStepResponse. */

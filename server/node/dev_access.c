@@ -67,13 +67,14 @@ static void take_reply(void *arg, uint32_t stream, struct kl_bytes reply)
 
 /* Makes a call and waits for its answer. If `type` is not NULL, *response receives a message to
  * free with kl_pb_wipe_free(). Failures that pass by themselves become KL_UNAVAILABLE. */
-static enum kl_status call(struct setup *s, const char *method, const ProtobufCMessage *request,
-                           const ProtobufCMessageDescriptor *type, ProtobufCMessage **response)
+static enum kl_status call(struct setup *s, const struct kl_method *method,
+                           const ProtobufCMessage *request, const ProtobufCMessageDescriptor *type,
+                           ProtobufCMessage **response)
 {
     uint8_t id[KL_ID_LEN] = {0};
     struct pending p = {.type = type};
     const struct kl_origin origin = {.remote = "self", .reply = take_reply, .arg = &p};
-    const struct kl_call_head head = {.method = method,
+    const struct kl_call_head head = {.method = method->path,
                                       .deadline_ms = CALL_MS,
                                       .request_id = kl_bytes_of(id, sizeof id),
                                       .authorization = s->authorization};
@@ -89,7 +90,7 @@ static enum kl_status call(struct setup *s, const char *method, const ProtobufCM
     }
     (void)sem_destroy(&p.answered);
     if (st != KL_OK) {
-        (void)snprintf(s->err, s->err_len, "%s failed: %s", method, kl_status_info(st)->text);
+        (void)snprintf(s->err, s->err_len, "%s failed: %s", method->path, kl_status_info(st)->text);
     } else if (type != NULL) {
         *response = p.response;
     }
@@ -158,7 +159,7 @@ static enum kl_status create_service(struct setup *s, struct kl_dev_login *out)
     r.with_secret = true;
     r.secret_expires_ms =
         kl_real_clock.wall_ms(kl_real_clock.ctx) + (uint64_t)SECRET_DAYS * KL_DAY_MS;
-    st = call(s, "/kluis.v1.Principals/Create", &r.base,
+    st = call(s, KL_RPC(Principals, Create), &r.base,
               &kluis__v1__principal_create_response__descriptor, &response);
     if (st == KL_OK) {
         const Kluis__V1__PrincipalCreateResponse *made = (void *)response;
@@ -187,10 +188,10 @@ static enum kl_status create_user(struct setup *s, struct kl_dev_login *out)
     r.name = out->name;
     r.password = out->secret;
     (void)snprintf(out->name, sizeof out->name, "kluis-dev");
-    st = call(s, "/kluis.v1.Principals/Create", &r.base, NULL, NULL);
+    st = call(s, KL_RPC(Principals, Create), &r.base, NULL, NULL);
     for (unsigned n = 2; st == KL_ALREADY_EXISTS && n <= NAMES_MAX; n++) {
         (void)snprintf(out->name, sizeof out->name, "kluis-dev%u", n);
-        st = call(s, "/kluis.v1.Principals/Create", &r.base, NULL, NULL);
+        st = call(s, KL_RPC(Principals, Create), &r.base, NULL, NULL);
     }
     return st;
 }
@@ -212,7 +213,7 @@ static enum kl_status assign_roles(struct setup *s, const char *principal)
         r.principal_id = kl_pb_text(principal);
         r.role = kl_pb_text(roles[i][0]);
         r.scope = kl_pb_text(roles[i][1]);
-        st = call(s, "/kluis.v1.Roles/Assign", &r.base, NULL, NULL);
+        st = call(s, KL_RPC(Roles, Assign), &r.base, NULL, NULL);
     }
     return st;
 }
@@ -226,7 +227,7 @@ static void discard(const struct setup *s, const char *principal)
 
     quiet.err_len = 0;
     r.id = kl_pb_text(principal);
-    (void)call(&quiet, "/kluis.v1.Principals/Delete", &r.base, NULL, NULL);
+    (void)call(&quiet, KL_RPC(Principals, Delete), &r.base, NULL, NULL);
     kl_wipe(&quiet, sizeof quiet);
 }
 
@@ -244,7 +245,7 @@ static enum kl_status ensure(struct setup *s, const char *file,
     if (st == KL_OK) {
         get.id = out->name;
         st = out->secret[0] == '\0' ? KL_CORRUPT
-                                    : call(s, "/kluis.v1.Principals/Get", &get.base, NULL, NULL);
+                                    : call(s, KL_RPC(Principals, Get), &get.base, NULL, NULL);
     }
     if (st == KL_CORRUPT || st == KL_INVALID_ARGUMENT) {
         (void)snprintf(s->err, s->err_len,
@@ -271,7 +272,7 @@ static enum kl_status read_tenant(struct setup *s, char tenant[KL_UUID_LEN + 1])
 {
     const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
-    const enum kl_status st = call(s, "/kluis.v1.Identity/Whoami", &r.base,
+    const enum kl_status st = call(s, KL_RPC(Identity, Whoami), &r.base,
                                    &kluis__v1__whoami_response__descriptor, &response);
 
     if (st == KL_OK) {

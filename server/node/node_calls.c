@@ -9,10 +9,6 @@
 
 #include <string.h>
 
-/* Call timeouts. Calls that may generate an RSA key or read all keys of a vault get the longer
- * one. */
-enum { CALL_MS = 5000, ACT_MS = KL_DEADLINE_MAX_MS };
-
 struct waiting {
     struct kl_node *node;
     uint16_t group;
@@ -39,18 +35,13 @@ static void finish(void *arg, enum kl_status status, struct kl_bytes response, u
     kl_free(w);
 }
 
-enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method,
+enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const struct kl_method *method,
                                    struct kl_bytes request, kl_vault_reconciler_reply_fn done,
                                    void *arg)
 {
     struct kl_node *node = ctx;
     uint64_t told = group < KL_GROUPS_MAX ? atomic_load(&node->told_leader[group]) : 0;
     uint64_t leader = kl_leader_find(&node->view, group, told);
-    const unsigned ms = strcmp(method, "/kluis.v1.Internal/Act") == 0 ||
-                                strcmp(method, "/kluis.v1.Internal/MoveCheck") == 0 ||
-                                strcmp(method, "/kluis.v1.Internal/TendKeys") == 0
-                            ? ACT_MS
-                            : CALL_MS;
     struct waiting *w;
     enum kl_status st;
 
@@ -62,9 +53,9 @@ enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method
         return KL_NO_MEMORY;
     }
     *w = (struct waiting){node, group, {.done = finish, .arg = w}, done, arg};
-    st = kl_leader_ask_pack(&w->ask, method, request, ms);
+    st = kl_leader_ask_pack(&w->ask, method, request, method->timeout_ms);
     if (st == KL_OK) {
-        st = kl_leader_ask_follow(&w->ask, node->dispatch, leader, ms);
+        st = kl_leader_ask_follow(&w->ask, node->dispatch, leader, method->timeout_ms);
     }
     /* After a successful send, finish() frees the call when the reply arrives. */
     if (st != KL_OK) {
@@ -95,7 +86,7 @@ void kl_node_key_used(void *ctx, const Kluis__V1__KeyUsedRequest *request)
 
     if (atomic_fetch_add(&node->uses_told, 1) >= USE_REPORTS_MAX ||
         kluis__v1__key_used_request__get_packed_size(request) > sizeof packed ||
-        kl_node_call_leader(node, (uint16_t)request->group, "/kluis.v1.Internal/KeyUsed",
+        kl_node_call_leader(node, (uint16_t)request->group, KL_RPC(Internal, KeyUsed),
                             kl_bytes_of(packed, kluis__v1__key_used_request__pack(request, packed)),
                             use_reported, node) != KL_OK) {
         atomic_fetch_sub(&node->uses_told, 1);
@@ -132,7 +123,7 @@ void kl_node_maintain_signing_keys(struct kl_node *node, const struct kl_view *m
         atomic_exchange(&node->tending, true)) {
         return;
     }
-    if (kl_node_call_leader(node, 0, "/kluis.v1.Internal/TendKeys", kl_bytes_of(NULL, 0),
+    if (kl_node_call_leader(node, 0, KL_RPC(Internal, TendKeys), kl_bytes_of(NULL, 0),
                             signing_keys_maintained, node) != KL_OK) {
         atomic_store(&node->tending, false);
     }

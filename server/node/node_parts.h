@@ -222,7 +222,8 @@ void kl_node_registered_address(struct kl_node *node, uint64_t node_id,
                                 char out[KL_MEMBER_ADDRESS_LEN]);
 /* Calls a method of the Internal service on the leader of a group. ctx is the node. If this returns
  * KL_OK, `done` is called exactly once; otherwise it is not called. */
-KL_MUST_USE enum kl_status kl_node_call_leader(void *ctx, uint16_t group, const char *method,
+KL_MUST_USE enum kl_status kl_node_call_leader(void *ctx, uint16_t group,
+                                               const struct kl_method *method,
                                                struct kl_bytes request,
                                                kl_vault_reconciler_reply_fn done, void *arg);
 /* Starts maintenance of the keys that sign access tokens when it is due. Runs on the reconciler

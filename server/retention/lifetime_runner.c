@@ -224,7 +224,7 @@ void kl_lifetime_runner_tick(struct kl_lifetime_runner *a)
         memcpy(a->calling_for, s.object, sizeof a->calling_for);
         a->refs++;
         (void)pthread_mutex_unlock(&a->lock);
-        if (a->options.call(a->options.ctx, kl_group_id(group), "/kluis.v1.Internal/Act",
+        if (a->options.call(a->options.ctx, kl_group_id(group), KL_RPC(Internal, Act),
                             kl_buf_bytes(&s.packed), answered, a) != KL_OK) {
             answered(a, KL_UNAVAILABLE, kl_bytes_of(NULL, 0));
         }

@@ -14,7 +14,7 @@
 struct kl_lifetime_runner;
 
 /* Creates a runner with the same options as a vault reconciler; claim_age_ms is ignored.
- * options->call is invoked with the method "/kluis.v1.Internal/Act". */
+ * options->call is invoked with the method Internal/Act. */
 KL_MUST_USE enum kl_status kl_lifetime_runner_new(const struct kl_vault_reconciler_options *options,
                                                   struct kl_lifetime_runner **out);
 /* Starts the next due action, if there is one. Call it often, from one thread at a time; it is

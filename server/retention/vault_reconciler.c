@@ -252,8 +252,8 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
 static void look(struct kl_vault_reconciler *f)
 {
     const struct kl_clock *clock = f->options.clock;
-    const char *method =
-        is_metadata_group(f) ? "/kluis.v1.Internal/PlaceVault" : "/kluis.v1.Internal/ReleaseVault";
+    const struct kl_method *method =
+        is_metadata_group(f) ? KL_RPC(Internal, PlaceVault) : KL_RPC(Internal, ReleaseVault);
     struct search s = {.f = f, .found = {.packed = KL_BUF(KL_COMMAND_MAX)}, .st = KL_OK};
     struct kl_group_status status;
     uint64_t wall_ms = clock->wall_ms(clock->ctx);

@@ -13,6 +13,7 @@
 #ifndef KL_RETENTION_VAULT_RECONCILER_H
 #define KL_RETENTION_VAULT_RECONCILER_H
 
+#include "proto/methods.h"
 #include "server/raft/group/group.h"
 
 struct kl_vault_reconciler;
@@ -30,12 +31,12 @@ struct kl_vault_reconciler_options {
     unsigned claim_age_ms;
     void *ctx;
     /*
-     * Calls a "/kluis.v1.Internal/..." method on the leader of a group, which may be this node. It
+     * Calls a method of Internal on the leader of a group, which may be this node. It
      * runs inside kl_vault_reconciler_tick() and must not block. If it returns KL_OK, `done` is
      * called exactly once, on any thread; otherwise `done` is not called.
      */
-    enum kl_status (*call)(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
-                           kl_vault_reconciler_reply_fn done, void *arg);
+    enum kl_status (*call)(void *ctx, uint16_t group, const struct kl_method *method,
+                           struct kl_bytes request, kl_vault_reconciler_reply_fn done, void *arg);
     /* Asks for a tick at the monotonic time at_us, because a step has succeeded and another may
      * follow. It runs on any thread, and must neither block nor tick. May be NULL. */
     void (*again)(void *ctx, uint64_t at_us);

@@ -237,11 +237,11 @@ static void place_of_object(const struct kl_call *call, struct kl_realm *out)
     const char *name = kl_permission_name(call->route->permission);
     const size_t n = strcspn(name, "/");
     const ProtobufCFieldDescriptor *f =
-        protobuf_c_message_descriptor_get_field_by_name(call->route->request, "name");
+        protobuf_c_message_descriptor_get_field_by_name(call->route->method->request, "name");
     const char *object = NULL;
 
     if (!kl_permission_is_data(call->route->permission) || f == NULL ||
-        f->offset == call->route->key_at || n >= sizeof out->kind ||
+        f->offset == kl_route_key_offset(call->route) || n >= sizeof out->kind ||
         strstr(name, "issuers") != NULL) {
         /* The scope stays at the vault. An issuer's name must not be taken for a certificate's
          * name. */
@@ -362,10 +362,10 @@ enum kl_status kl_authorise_request(struct kl_work *w)
 /* Only these two writes can be part of a deployment. Neither returns a value or key material. */
 static bool is_deployed(const struct kl_call *call)
 {
-    if (call->route->request == &kluis__v1__secret_set_request__descriptor) {
+    if (call->route->method->request == &kluis__v1__secret_set_request__descriptor) {
         return ((const Kluis__V1__SecretSetRequest *)call->request)->deploy;
     }
-    return call->route->request == &kluis__v1__key_create_request__descriptor &&
+    return call->route->method->request == &kluis__v1__key_create_request__descriptor &&
            ((const Kluis__V1__KeyCreateRequest *)call->request)->deploy;
 }
 
@@ -414,8 +414,9 @@ static enum kl_status no_vault(struct kl_work *w, const struct kl_view *view)
 {
     Kluis__Store__RequestRecord *done = NULL;
     enum kl_status st =
-        w->write ? kl_core_request(view, NULL, kl_bytes_of(w->call.request_id, KL_ID_LEN), &done)
-                 : KL_NOT_FOUND;
+        kl_method_writes(w->call.route->method)
+            ? kl_core_request(view, NULL, kl_bytes_of(w->call.request_id, KL_ID_LEN), &done)
+            : KL_NOT_FOUND;
 
     kl_pb_wipe_free((ProtobufCMessage *)done, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? kl_call_field(&w->call, KL_VAULT_NOT_FOUND,
@@ -538,7 +539,7 @@ static enum kl_status may_list(const struct kl_call *call, const Kluis__Store__V
 static enum kl_status may_sign(const struct kl_call *call, const Kluis__Store__VaultRecord *vault,
                                const char *name)
 {
-    struct kl_resource where = {.method = "/kluis.v1.Keys/Sign", .role_based = vault->role_based};
+    struct kl_resource where = {.method = KL_RPC(Keys, Sign), .role_based = vault->role_based};
     enum kl_status st = KL_OK;
 
     place_of_vault(vault, KL_PERMISSION_KEY_SIGN, &where.at);

@@ -106,7 +106,6 @@ struct kl_work {
     size_t size;        /* Bytes charged to the call: its body plus the handler's allocations. */
     struct kl_call_head head;
     uint64_t arrived_us, deadline_us;
-    bool write; /* True if the call's route is a write. */
     enum kl_phase phase;
     uint64_t entered_us; /* Monotonic time at which the current phase began. */
     uint64_t spent_us[KL_PHASES];

@@ -1,6 +1,7 @@
 /* Derives the details of audit records from the fields of requests and responses. */
 #include "server/rpc/details.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -9,77 +10,8 @@
 
 enum { SPARE = 48 }; /* Bytes of a line's details that are reserved for "part" and "truncated". */
 
-/* The strings and nested messages of requests that records show. None of them may hold a secret. */
-static const char *const shown[] = {
-    /* Fields of secrets, keys and certificates. */
-    "version", "algorithm", "name", "vault", "id", "kind", "key_type", "curve", "operations",
-    "policy", "expires_after", "provider", "label", "key_id", "serial",
-    /* Fields of vaults and nodes. */
-    "subscription", "resource_group", "location", "backup", "group", "region", "client_address",
-    "peer_address", "firewall", "default_action", "bypass", "public_network_access", "ip_rules",
-    "remove_ip_rules",
-    /* Fields of regions. */
-    "action", "geography", "pair", "to",
-    /* Fields of roles and access policies. */
-    "principal_id", "role", "scope", "actions", "not_actions", "data_actions", "not_data_actions",
-    "assignable_scopes", "policies", "keys", "secrets", "certificates",
-    /* Fields of principals, groups and logins. */
-    "member", "claim_value", "credential_id", "federated", "issuer", "claim", "audience", "app",
-    /* Fields of trusted issuers. */
-    "jwks_url", "allowed_hosts", "groups_claim", "scopes", "user_claim"};
-
-/* Fields whose presence is recorded but whose value is not. */
-static const char *const hidden[] = {"password",    "secret",        "assertion",     "foreign",
-                                     "code",        "refresh_token", "jwks",          "certificate",
-                                     "device_code", "user_code",     "client_secret", "ca"};
-
-/* Strings that are shown only in one message, because their names mean something else in others. */
-static const struct {
-    const char *message, *field;
-} shown_in[] = {
-    {"CertificateRevokeRequest", "certificate"},
-    {"CertificateRevokeRequest", "reason"},
-    {"AuditedCertificate", "ca"},
-    {"AuditedCertificate", "certificate_subject"},
-    {"AuditedCertificate", "dns_names"},
-    {"IssuerSetRequest", "ca"},
-    {"IssuerSetRequest", "dns_names"},
-    {"IssuerSetRequest", "max_lifetime"},
-};
-
 /* Numeric fields that are omitted because they do not describe the operation. */
 static const char *const left_out[] = {"page_size", "created_ms", "updated_ms"};
-
-/* The response fields that are recorded: the nested message ("" is the response itself), its field,
- * and the key in the record. */
-static const struct {
-    const char *member, *field, *key;
-} resolved[] = {
-    {"", "version", "version"},
-    {"", "serial", "serial"},
-    {"secret", "version", "version"},
-    {"key", "version", "version"},
-    {"certificate", "version", "version"},
-    {"assignment", "id", "id"},
-    {"assignment", "role_name", "role"},
-    {"assignment", "role_id", "role_id"},
-    {"assignment", "scope", "scope"},
-    {"assignment", "principal_name", "assignee"},
-    {"assignment", "principal_id", "assignee_id"},
-    {"role", "id", "id"},
-    {"principal", "name", "target"},
-    {"principal", "id", "target_id"},
-    {"principal", "app_id", "target_app_id"},
-    {"group", "name", "group"},
-    {"group", "id", "group_id"},
-    {"member", "name", "member"},
-    {"member", "id", "member_id"},
-    {"credential", "id", "credential_id"},
-    {"credential", "kind", "credential_kind"},
-    {"move", "from_location", "from"},
-    {"move", "to_location", "to"},
-    {"webhook", "url", "url"}, /* Unlike the request's URL, this one has no query. */
-};
 
 static bool is_in(const char *const *names, size_t n, const char *name)
 {
@@ -91,15 +23,58 @@ static bool is_in(const char *const *names, size_t n, const char *name)
     return false;
 }
 
-static bool is_shown(const ProtobufCMessage *message, const char *name)
+/* ---- the lists of audited fields in proto/methods.def ---- */
+
+static void take_name(const char **list, char out[KL_AUDITED_NAME_SIZE])
 {
-    for (size_t i = 0; i < COUNT(shown_in); i++) {
-        if (strcmp(shown_in[i].field, name) == 0 &&
-            strcmp(shown_in[i].message, message->descriptor->short_name) == 0) {
+    const size_t n = strcspn(*list, ".=? ");
+
+    assert(n < KL_AUDITED_NAME_SIZE);
+    memcpy(out, *list, n);
+    out[n] = '\0';
+    *list += n;
+}
+
+static bool take_char(const char **list, char c)
+{
+    const bool found = **list == c;
+
+    *list += found;
+    return found;
+}
+
+bool kl_audited_field_next(const char **list, struct kl_audited_field *out)
+{
+    out->parent[0] = '\0';
+    take_name(list, out->name);
+    if (take_char(list, '.')) {
+        memcpy(out->parent, out->name, sizeof out->parent);
+        take_name(list, out->name);
+    }
+    memcpy(out->key, out->name, sizeof out->key);
+    if (take_char(list, '=')) {
+        take_name(list, out->key);
+    }
+    out->hidden = take_char(list, '?');
+    (void)take_char(list, ' ');
+    return out->name[0] != '\0';
+}
+
+static bool find_in(const char *list, const char *name, struct kl_audited_field *out)
+{
+    while (kl_audited_field_next(&list, out)) {
+        if (strcmp(out->name, name) == 0) {
             return true;
         }
     }
-    return is_in(shown, COUNT(shown), name);
+    return false;
+}
+
+static bool is_shown(const struct kl_record_writer *out, const char *name)
+{
+    struct kl_audited_field field;
+
+    return find_in(out->fields, name, &field) && !field.hidden;
 }
 
 /* ---- fields of messages ---- */
@@ -254,20 +229,15 @@ static void add_number(struct kl_record_writer *out, const ProtobufCFieldDescrip
 static void add_text(struct kl_record_writer *out, const ProtobufCMessage *message,
                      const char *name, const char *text)
 {
-    if (text[0] == '\0') {
+    struct kl_audited_field field;
+
+    /* The value of a federated credential means nothing without its claim. */
+    if (text[0] == '\0' ||
+        (strcmp(name, "value") == 0 && kl_message_text(message, "claim")[0] == '\0')) {
         return;
     }
-    /* The record of a login already names its client id, so only an issuer's is added. */
-    if (is_shown(message, name) ||
-        (strcmp(name, "client_id") == 0 &&
-         strcmp(message->descriptor->short_name, "TrustedIssuer") == 0)) {
-        /* The key principal_id already names the caller in each line, so this field is renamed. */
-        kl_details_add(out, strcmp(name, "principal_id") == 0 ? "assignee_id" : name, text);
-    } else if (strcmp(name, "value") == 0 && kl_message_text(message, "claim")[0] != '\0') {
-        /* This value decides which tokens can log in as the principal. */
-        kl_details_add(out, "claim_value", text);
-    } else if (is_in(hidden, COUNT(hidden), name)) {
-        kl_details_add(out, name, "(hidden)");
+    if (find_in(out->fields, name, &field) || find_in("vault name", name, &field)) {
+        kl_details_add(out, field.key, field.hidden ? "(hidden)" : text);
     }
 }
 
@@ -289,7 +259,7 @@ static void add_field(struct kl_record_writer *out, const ProtobufCMessage *mess
         kl_details_add(out, f->name, "(changed)");
     } else if (!repeated && f->type == PROTOBUF_C_TYPE_STRING) {
         add_text(out, message, f->name, *(const char *const *)value);
-    } else if (f->type == PROTOBUF_C_TYPE_STRING && is_shown(message, f->name)) {
+    } else if (f->type == PROTOBUF_C_TYPE_STRING && is_shown(out, f->name)) {
         add_words(out, f->name, *(char *const *const *)value, count_of(message, f));
     }
 }
@@ -311,7 +281,7 @@ static void add_nested(struct kl_record_writer *out, const ProtobufCMessage *req
     const protobuf_c_boolean *set = switch_of(request, f->name);
     const ProtobufCMessage *const *list;
 
-    if (!is_in(shown, COUNT(shown), f->name) || (set != NULL && !*set)) {
+    if (!is_shown(out, f->name) || (set != NULL && !*set)) {
         return;
     }
     if (f->label != PROTOBUF_C_LABEL_REPEATED) {
@@ -331,8 +301,9 @@ static void add_nested(struct kl_record_writer *out, const ProtobufCMessage *req
 }
 
 void kl_details_of_request(struct kl_record_writer *out, const ProtobufCMessage *request,
-                           bool in_vault)
+                           const char *fields, bool in_vault)
 {
+    out->fields = fields;
     add_fields(out, request, in_vault);
     for (unsigned i = 0; request != NULL && i < request->descriptor->n_fields; i++) {
         if (request->descriptor->fields[i].type == PROTOBUF_C_TYPE_MESSAGE) {
@@ -343,13 +314,15 @@ void kl_details_of_request(struct kl_record_writer *out, const ProtobufCMessage 
 
 /* ---- responses ---- */
 
-void kl_details_of_response(struct kl_record_writer *out, const ProtobufCMessage *response)
+void kl_details_of_response(struct kl_record_writer *out, const ProtobufCMessage *response,
+                            const char *fields)
 {
-    for (size_t i = 0; response != NULL && i < COUNT(resolved); i++) {
-        const ProtobufCMessage *from = resolved[i].member[0] == '\0'
-                                           ? response
-                                           : kl_message_child(response, resolved[i].member);
+    struct kl_audited_field field;
 
-        kl_details_add(out, resolved[i].key, kl_message_text(from, resolved[i].field));
+    while (kl_audited_field_next(&fields, &field)) {
+        const ProtobufCMessage *from =
+            field.parent[0] == '\0' ? response : kl_message_child(response, field.parent);
+
+        kl_details_add(out, field.key, kl_message_text(from, field.name));
     }
 }

@@ -1,11 +1,11 @@
 /*
- * The details of an audit record, derived from a call's messages through their descriptors, so that no handler has to
- * remember them. Numbers and flags are shown unless they are zero. A string or a nested message is shown only if its
- * name is listed in details.c, and bytes never are: a new field cannot leak a value by default.
+ * Derives the details of an audit record from a call's messages, so that no handler has to remember
+ * them. The method's row in proto/methods.def names the strings and nested messages to show, so a
+ * new field cannot leak a value by default. Numbers and flags are shown unless they are zero.
  *
- * A change whose details do not fit into one line continues in further lines, numbered by "part", so that a long
- * request cannot hide one of its entries. Each element of a list of messages begins a line of its own. A call that
- * changed nothing gets one line, with "truncated" if there was more.
+ * A change whose details do not fit into one line continues in further lines, numbered by "part",
+ * so that a long request cannot hide one of its entries. Each element of a list of messages begins
+ * a line of its own. A call that changed nothing gets one line, with "truncated" if there was more.
  */
 #ifndef KL_RPC_DETAILS_H
 #define KL_RPC_DETAILS_H
@@ -14,6 +14,17 @@
 
 #include <protobuf-c/protobuf-c.h>
 
+/* One entry in a list of audited fields. */
+enum { KL_AUDITED_NAME_SIZE = 32 };
+struct kl_audited_field {
+    char parent[KL_AUDITED_NAME_SIZE]; /* The nested message that has the field, or "". */
+    char name[KL_AUDITED_NAME_SIZE];
+    char key[KL_AUDITED_NAME_SIZE];
+    bool hidden;
+};
+/* Parses the next entry and advances *list. Returns false at the end of the list. */
+bool kl_audited_field_next(const char **list, struct kl_audited_field *out);
+
 /* Writes the lines of one call. The caller sets the first four members and zeroes the rest. */
 struct kl_record_writer {
     struct kl_audit *audit;
@@ -21,18 +32,20 @@ struct kl_record_writer {
     struct kl_audit_record record; /* The fields that all lines of the call share. */
     bool may_continue;
     bool truncated;
-    unsigned parts; /* lines written so far */
+    const char *fields; /* The audited fields of the request that is being added. */
+    unsigned parts;     /* lines written so far */
     struct kl_audit_details details;
 };
 
 /* Adds one detail. Empty values are left out, and the first value of a key in a line stays. */
 void kl_details_add(struct kl_record_writer *out, const char *key, const char *value);
-/* Adds the ids, names and version from a response, which may be NULL. */
-void kl_details_of_response(struct kl_record_writer *out, const ProtobufCMessage *response);
+/* Adds the listed fields of a response, which may be NULL. */
+void kl_details_of_response(struct kl_record_writer *out, const ProtobufCMessage *response,
+                            const char *fields);
 /* Adds the fields of a request. With `in_vault` it omits the vault and the name, because the
  * record's subject shows them. */
 void kl_details_of_request(struct kl_record_writer *out, const ProtobufCMessage *request,
-                           bool in_vault);
+                           const char *fields, bool in_vault);
 /* Writes the last line. */
 void kl_details_end(struct kl_record_writer *out);
 

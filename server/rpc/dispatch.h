@@ -163,7 +163,7 @@ struct kl_front_end {
     /* Checks that the call is well-formed and not too large for call->route, which is known by now.
      * It may add to `head`. This member may be NULL. */
     enum kl_status (*check)(void *state, struct kl_call *call, struct kl_call_head *head);
-    /* Decodes the request into call->request, a message of type call->route->request, once the
+    /* Decodes the request into call->request, a message of type call->route->method->request, once the
      * caller is authorized. The memory used must be bounded by the size of the input. Strings are
      * never NULL, and a string with a zero byte is refused. This also runs for the audit record of
      * a small denied call; then only call->route and call->arena are set. */

@@ -7,42 +7,6 @@
 
 #include <inttypes.h>
 
-/*
- * A new method is refused until it is listed here. Backups and revocation lists are left out,
- * because they would outlive the outage without showing their age.
- */
-/* clang-format off */
-static const char *const methods[] = {
-    "Vaults/Get", "Vaults/List", "Vaults/GetDeleted", "Vaults/ListDeleted", "Vaults/ListSkip",
-    "Vaults/Random",
-    "Secrets/Get", "Secrets/List", "Secrets/ListVersions", "Secrets/GetDeleted",
-    "Secrets/ListDeleted", "Secrets/ListDeletedVersions",
-    "Keys/Get", "Keys/List", "Keys/ListVersions", "Keys/GetDeleted", "Keys/ListDeleted",
-    "Keys/ListDeletedVersions", "Keys/GetPolicy",
-    "Keys/Encrypt", "Keys/Decrypt", "Keys/WrapKey", "Keys/UnwrapKey", "Keys/Sign", "Keys/Verify",
-    "Certificates/Get", "Certificates/List", "Certificates/ListVersions", "Certificates/GetDeleted",
-    "Certificates/ListDeleted", "Certificates/ListDeletedVersions", "Certificates/GetPolicy",
-    "Certificates/GetRequest", "Certificates/ListRequests",
-    "Contacts/Get", "Issuers/Get", "Issuers/List", "Events/List", "AccessPolicies/List",
-    "Principals/Get", "Principals/List", "PrincipalGroups/Get", "PrincipalGroups/List",
-    "PrincipalGroups/ListMembers", "Roles/ListDefinitions", "Roles/ListAssignments",
-    "Subscriptions/List", "Subscriptions/ListGroups",
-    "Identity/Token", "Identity/Keys", "Identity/Whoami", "Discovery/Nodes", "Cluster/Status",
-};
-/* clang-format on */
-
-bool kl_emergency_covers(const struct kl_route *route)
-{
-    const char *name = route->method + strlen("/kluis.v1.");
-
-    for (size_t i = 0; i < sizeof methods / sizeof methods[0]; i++) {
-        if (strcmp(methods[i], name) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* ---- the state of the node ---- */
 
 enum state {
@@ -217,7 +181,7 @@ bool kl_emergency_enter(struct kl_work *w, uint16_t group, enum kl_status *statu
     const enum state state = state_of(w->d, group, &age_us);
 
     if (state == NORMAL || w->head.consistency == KLUIS__V1__CONSISTENCY__QUORUM ||
-        w->call.by_schedule || !kl_emergency_covers(w->call.route)) {
+        w->call.by_schedule || !kl_method_has(w->call.route->method, KL_METHOD_EMERGENCY)) {
         return false;
     }
     if (state != SERVING) {

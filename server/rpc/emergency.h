@@ -35,7 +35,4 @@ struct kl_emergency_status {
 };
 struct kl_emergency_status kl_emergency_status(struct kl_dispatch *d); /* [any; never blocks] */
 
-/* Returns true if emergency reads may serve the method. */
-bool kl_emergency_covers(const struct kl_route *route);
-
 #endif

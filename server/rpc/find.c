@@ -195,14 +195,15 @@ const char *kl_work_vault_name(const struct kl_work *w)
 {
     const char *name = NULL;
 
-    memcpy(&name, (const uint8_t *)w->call.request + w->call.route->key_at, sizeof name);
+    memcpy(&name, (const uint8_t *)w->call.request + kl_route_key_offset(w->call.route),
+           sizeof name);
     return name;
 }
 
 enum kl_status kl_find_group(struct kl_work *w, bool fresh)
 {
     const struct kl_route *route = w->call.route;
-    const uint8_t *key = (const uint8_t *)w->call.request + route->key_at;
+    const uint8_t *request = (const uint8_t *)w->call.request;
     const char *name = NULL;
     uint32_t number = 0;
     uint16_t id = 0;
@@ -214,12 +215,12 @@ enum kl_status kl_find_group(struct kl_work *w, bool fresh)
     case KL_SCOPE_METADATA:
         return take_group(w, 0);
     case KL_SCOPE_GROUP:
-        memcpy(&number, key, sizeof number);
+        memcpy(&number, request + kl_route_key_offset(route), sizeof number);
         return find_numbered(w, number);
     case KL_SCOPE_VAULT:
         return find_vault(w, kl_work_vault_name(w), fresh);
     case KL_SCOPE_VAULTS:
-        memcpy(&name, key, sizeof name);
+        memcpy(&name, request + kl_route_key_offset(route), sizeof name);
         st = kl_vaults_page_group(route, name, w->d->o.node, &id);
         return st == KL_OK
                    ? take_group(w, id)

@@ -57,7 +57,7 @@ static bool is_management(const struct kl_work *w, const Kluis__Store__VaultReco
         return false;
     }
     return ((audience != NULL && strncmp(audience, host, sizeof host - 1) == 0) ||
-            route->request == &kluis__v1__backup_restore_request__descriptor) &&
+            route->manages_vault) &&
            may_update(&w->call, vault);
 }
 

@@ -73,13 +73,13 @@ void kl_leader_ask_wipe(struct kl_leader_ask *ask)
     kl_buf_wipe(&ask->packed);
 }
 
-enum kl_status kl_leader_ask_pack(struct kl_leader_ask *ask, const char *method,
+enum kl_status kl_leader_ask_pack(struct kl_leader_ask *ask, const struct kl_method *method,
                                   struct kl_bytes request, unsigned deadline_ms)
 {
     const struct kl_call_head head = {
-        .method = method, .deadline_ms = deadline_ms, .payload = request};
+        .method = method->path, .deadline_ms = deadline_ms, .payload = request};
 
-    ask->route = kl_route_find(method);
+    ask->route = kl_route_of(method);
     ask->hops = (struct kl_hops){0};
     kl_leader_ask_wipe(ask);
     ask->packed = KL_BUF(KL_CLIENT_REQUEST_MAX + KL_REPLY_ERROR_MAX);

@@ -57,7 +57,8 @@ struct kl_leader_ask {
 /* Packs a call into `ask`, replacing any earlier one. The call has no token and no request id, so
  * the method must belong to the Internal service or be open to all. `request` is the packed request
  * message and is borrowed. Fails with KL_TOO_LARGE or KL_NO_MEMORY. [any] */
-KL_MUST_USE enum kl_status kl_leader_ask_pack(struct kl_leader_ask *ask, const char *method,
+KL_MUST_USE enum kl_status kl_leader_ask_pack(struct kl_leader_ask *ask,
+                                              const struct kl_method *method,
                                               struct kl_bytes request, unsigned deadline_ms);
 /*
  * Sends the packed call to node `to`, which may be this node. After a reply it can be sent again to

@@ -76,7 +76,7 @@ enum kl_status kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin
     struct kl_work *w;
     void *copy;
 
-    assert(route != NULL && route->request == request->descriptor);
+    assert(route != NULL && route->method->request == request->descriptor);
     /* The limits apply to the packed form. A request that may exceed one is therefore packed, and
      * gets the same answer here as it would from another node. */
     if (size > route->request_max || count_repeated_values(request) > FEW_VALUES) {
@@ -88,7 +88,7 @@ enum kl_status kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin
     }
     w->size = size + (head->authorization == NULL ? 0 : strlen(head->authorization));
     w->head = *head;
-    w->head.method = route->method;
+    w->head.method = route->method->path;
     w->head.authorization = copy_optional(w, head->authorization);
     w->head.remote = copy_optional(w, head->remote);
     w->head.audience = copy_optional(w, head->audience);

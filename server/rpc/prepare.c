@@ -16,10 +16,9 @@ static enum kl_status check_head(struct kl_work *w)
     }
     w->call.route = route;
     w->call.slot = route->slot;
-    w->write = route->write;
     /* An internal call is a step of a client's call, which is already counted. */
     if (route->permission != KL_PERMISSION_NODE) {
-        atomic_fetch_add(route->write ? &w->d->writes : &w->d->reads, 1);
+        atomic_fetch_add(kl_method_writes(route->method) ? &w->d->writes : &w->d->reads, 1);
     }
     st = w->front->check == NULL ? KL_OK : w->front->check(w->front_state, &w->call, &w->head);
     if (st != KL_OK) {
@@ -46,7 +45,7 @@ static enum kl_status check_write(struct kl_work *w)
     uint64_t now_ms = kl_time_ms(w->d);
     unsigned deadline_ms = head->deadline_ms == 0 ? KL_DEADLINE_DEFAULT_MS : head->deadline_ms;
 
-    if (!w->write) {
+    if (!kl_method_writes(w->call.route->method)) {
         return KL_OK;
     }
     if (head->request_id.len != KL_ID_LEN) {
@@ -98,8 +97,8 @@ static enum kl_status check_share(struct kl_work *w)
     if (route->scope == KL_SCOPE_VAULT) {
         vault = kl_work_vault_name(w);
     }
-    return kl_throttle_take(w->d->throttle, vault, who, kl_throttle_class_of(route),
-                            kl_now_us(w->d)) == KL_OK
+    return kl_throttle_take(w->d->throttle, vault, who, route->method->rate, kl_now_us(w->d)) ==
+                   KL_OK
                ? KL_OK
                : kl_call_field(&w->call, KL_EXHAUSTED, "vault",
                                "the rate limit per 10 s for this kind of call was exceeded for "

@@ -18,7 +18,7 @@ enum kl_status kl_read_check(struct kl_work *w)
         break;
     case KLUIS__V1__CONSISTENCY__QUORUM:
     case KLUIS__V1__CONSISTENCY__STALE:
-        if (w->call.route->write) {
+        if (kl_method_writes(w->call.route->method)) {
             return kl_call_field(
                 &w->call, KL_INVALID_ARGUMENT, "consistency",
                 "writes are always linearizable; quorum and stale apply only to reads");

@@ -66,9 +66,9 @@ void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_st
     if (!is_recorded(w)) {
         return;
     }
-    if (planned == KL_OK && route->request == &kluis__v1__authorize_request__descriptor) {
+    if (planned == KL_OK && route->method->request == &kluis__v1__authorize_request__descriptor) {
         resolve_principal(w, view, "name");
-    } else if (route->request == &kluis__v1__principal_delete_request__descriptor) {
+    } else if (route->method->request == &kluis__v1__principal_delete_request__descriptor) {
         resolve_principal(w, view, "id");
     } else if (route->scope != KL_SCOPE_METADATA && w->resolved.vault_id[0] == '\0' &&
                kl_core_vault(view, NULL, vault_of(&w->call), KL_WANT_ANY, &vault) == KL_OK) {
@@ -94,7 +94,7 @@ void kl_record_denied(struct kl_work *w)
 static bool identify(const struct kl_work *w, enum kl_status status, struct kl_audit_record *record)
 {
     const struct kl_call *call = &w->call;
-    const ProtobufCMessageDescriptor *asked = call->route->request;
+    const ProtobufCMessageDescriptor *asked = call->route->method->request;
 
     if (call->who != NULL) {
         record->principal = call->who->name;
@@ -192,7 +192,7 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
     if (vault[0] == '\0') {
         kl_details_add(out, "vault", kl_message_text(answered, "name"));
     }
-    if (call->route->request == &kluis__v1__principal_delete_request__descriptor) {
+    if (call->route->method->request == &kluis__v1__principal_delete_request__descriptor) {
         kl_details_add(out, "target", w->resolved.principal);
         kl_details_add(out, "target_id", w->resolved.principal_id);
     }
@@ -206,17 +206,18 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
             kl_details_add(out, "unchanged", "true");
         }
     }
-    if (call->route->request == &kluis__v1__sign_on_end_request__descriptor &&
+    if (call->route->method->request == &kluis__v1__sign_on_end_request__descriptor &&
         call->response != NULL && ((const Kluis__V1__SignOnEndResponse *)call->response)->created) {
         kl_details_add(out, "created", "true");
     }
-    kl_details_of_response(out, call->response);
+    kl_details_of_response(out, call->response, call->route->audited_response);
     if (call->issued != NULL && (call->response != NULL || w->proposal.done != NULL)) {
         /* No name may be cut off, even in the record of a renewal or of a retry. */
         out->may_continue = true;
-        kl_details_of_request(out, &call->issued->base, false);
+        kl_details_of_request(out, &call->issued->base,
+                              "serial version ca certificate_subject dns_names", false);
     }
-    kl_details_of_request(out, call->request, vault[0] != '\0');
+    kl_details_of_request(out, call->request, call->route->audited_request, vault[0] != '\0');
 }
 
 static void mark_emergency(const struct kl_work *w, struct kl_record_writer *out)
@@ -243,7 +244,7 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         .batch = &r->audit,
         .record = {.time_ms = wall_ms,
                    .remote = w->origin.remote,
-                   .method = w->call.route->method,
+                   .method = w->call.route->method->path,
                    .status = kl_status_name(status),
                    .duration_us = w->entered_us - w->arrived_us,
                    .caller_gone = kl_caller_gone(w)},
@@ -256,7 +257,8 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
     }
     if (w->index != 0) {
         record->index = w->index;
-    } else if (status == KL_OK && !w->write && w->call.route->barrier) {
+    } else if (status == KL_OK && !kl_method_writes(w->call.route->method) &&
+               w->call.route->barrier) {
         record->index = w->read.applied;
     }
     if (kl_emergency_answered(w, status)) {
@@ -264,7 +266,7 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
     }
     if (identify(w, status, record)) {
         /* A write that was proposed may have been applied, whatever its status is. */
-        out.may_continue = w->write && w->proposal.done != NULL;
+        out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL;
         describe(w, &out);
     } else {
         describe_unproved(w, status, &out);

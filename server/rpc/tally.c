@@ -14,7 +14,7 @@ enum kl_status kl_tallies_init(struct kl_dispatch *d)
         return KL_NO_MEMORY;
     }
     for (size_t i = 0; i < d->routes_n; i++) {
-        d->tallies[i].operation = d->routes[i].method + strlen("/kluis.v1.");
+        d->tallies[i].operation = d->routes[i].method->path + strlen("/kluis.v1.");
     }
     d->tallies[d->routes_n].operation = "unknown";
     return KL_OK;

@@ -29,34 +29,18 @@ struct kl_throttle {
  * for new keys, and one for a vault's other calls. Azure counts imports with new secrets; here they
  * count with new keys. Azure's higher cost for long RSA keys is not modelled, because the key size
  * is not yet known at this point. */
-static const uint32_t limits[][KL_THROTTLE_CLASSES] = {
-    [KL_THROTTLE_GENEROUS] = {[KL_THROTTLE_USE] = 2000000,
-                              [KL_THROTTLE_MAKE] = 1000000,
-                              [KL_THROTTLE_KEY] = 2000,
-                              [KL_THROTTLE_BACKUP] = 5000,
-                              [KL_THROTTLE_ADMIN] = 100000},
-    [KL_THROTTLE_AZURE] = {[KL_THROTTLE_USE] = 4000,
-                           [KL_THROTTLE_MAKE] = 300,
-                           [KL_THROTTLE_KEY] = 20,
-                           [KL_THROTTLE_BACKUP] = 4000,
-                           [KL_THROTTLE_ADMIN] = 4000},
+static const uint32_t limits[][KL_RATE_CLASSES] = {
+    [KL_THROTTLE_GENEROUS] = {[KL_RATE_OTHER] = 2000000,
+                              [KL_RATE_SET] = 1000000,
+                              [KL_RATE_KEY] = 2000,
+                              [KL_RATE_BACKUP] = 5000,
+                              [KL_RATE_ADMIN] = 100000},
+    [KL_THROTTLE_AZURE] = {[KL_RATE_OTHER] = 4000,
+                           [KL_RATE_SET] = 300,
+                           [KL_RATE_KEY] = 20,
+                           [KL_RATE_BACKUP] = 4000,
+                           [KL_RATE_ADMIN] = 4000},
 };
-
-enum kl_throttle_class kl_throttle_class_of(const struct kl_route *route)
-{
-    const char *method = strrchr(route->method, '/');
-
-    if (route->slot == KL_SLOT_BLOB) {
-        return KL_THROTTLE_BACKUP;
-    }
-    if (route->slot == KL_SLOT_KEY) {
-        return KL_THROTTLE_KEY;
-    }
-    if (route->scope != KL_SCOPE_VAULT || strncmp(route->method, "/kluis.v1.Vaults/", 17) == 0) {
-        return KL_THROTTLE_ADMIN;
-    }
-    return method != NULL && strcmp(method, "/Set") == 0 ? KL_THROTTLE_MAKE : KL_THROTTLE_USE;
-}
 
 enum kl_status kl_throttle_new(enum kl_throttle_profile profile, struct kl_throttle **out)
 {
@@ -113,7 +97,7 @@ static struct share *find(struct kl_throttle *t, const struct share *wanted)
 }
 
 enum kl_status kl_throttle_take(struct kl_throttle *t, const char *vault, const char *who,
-                                enum kl_throttle_class class_, uint64_t now_us)
+                                enum kl_rate_class class_, uint64_t now_us)
 {
     struct share wanted = {.class_ = (unsigned char)class_};
     enum kl_status st = KL_OK;

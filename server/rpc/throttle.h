@@ -18,16 +18,6 @@ enum kl_throttle_profile {
     KL_THROTTLE_AZURE, /* Azure Key Vault's limits, shared by all callers of a vault. */
 };
 
-enum kl_throttle_class {
-    KL_THROTTLE_USE,    /* Every call that is in no other class. */
-    KL_THROTTLE_MAKE,   /* Calls that create secrets or secret versions. */
-    KL_THROTTLE_KEY,    /* Calls that generate private keys. */
-    KL_THROTTLE_BACKUP, /* Backup and restore calls. */
-    KL_THROTTLE_ADMIN,  /* Calls that manage vaults, principals or the cluster. */
-    KL_THROTTLE_CLASSES
-};
-enum kl_throttle_class kl_throttle_class_of(const struct kl_route *route);
-
 struct kl_throttle;
 /* Creates a throttle. For KL_THROTTLE_OFF, *out is NULL, which admits every call. Fails with
  * KL_NO_MEMORY. */
@@ -38,7 +28,7 @@ void kl_throttle_free(struct kl_throttle *t); /* NULL is allowed */
  * for a vault is not counted. `who` is the principal's id. Returns KL_EXHAUSTED if the bucket is
  * empty; it allows another call within a second. [any thread; never blocks for long] */
 KL_MUST_USE enum kl_status kl_throttle_take(struct kl_throttle *t, const char *vault,
-                                            const char *who, enum kl_throttle_class class_,
+                                            const char *who, enum kl_rate_class class_,
                                             uint64_t now_us);
 
 #endif

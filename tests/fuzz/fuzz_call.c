@@ -277,7 +277,7 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
         const char *token;
         uint16_t group;
 
-        memcpy(&token, (const uint8_t *)request + route->key_at, sizeof token);
+        memcpy(&token, (const uint8_t *)request + kl_route_key_offset(route), sizeof token);
         st = kl_vaults_page_group(route, token, &node, &group);
         must(st != KL_OK || group == 1);
         return;
@@ -285,7 +285,7 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
     if (route->scope == KL_SCOPE_VAULT) { /* the dispatcher has checked the name */
         const char *name;
 
-        memcpy(&name, (const uint8_t *)request + route->key_at, sizeof name);
+        memcpy(&name, (const uint8_t *)request + kl_route_key_offset(route), sizeof name);
         if (kl_vault_name_check(name, NULL) != KL_OK) {
             return;
         }
@@ -308,7 +308,7 @@ static void try_request(const struct kl_route *route, struct kl_bytes packed)
     const char *field = NULL;
 
     if (packed.len > route->request_max ||
-        kl_wire_unpack(route->request, packed, &arena, &request, &field) != KL_OK) {
+        kl_wire_unpack(route->method->request, packed, &arena, &request, &field) != KL_OK) {
         return;
     }
     if (can_plan(route) || route->scope == KL_SCOPE_VAULTS) {

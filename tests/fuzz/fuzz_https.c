@@ -204,7 +204,7 @@ static void reply(const struct kl_route *route, const struct kl_origin *origin)
         return;
     }
     /* Who asks for page after page comes to an end, since the last ones are empty. */
-    answer.response = make(route->response, exchange.calls <= FULL_CALLS_MAX, 0);
+    answer.response = make(route->method->response, exchange.calls <= FULL_CALLS_MAX, 0);
     must(kl_reply_pack_ok(&answer, &packed) == KL_OK);
     kl_pb_wipe_free(answer.response, &kl_pb_allocator);
     origin->reply(origin->arg, origin->stream, kl_buf_bytes(&packed));
@@ -227,16 +227,16 @@ enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl
 
     (void)d;
     must(route != NULL && route->permission != KL_PERMISSION_NODE);
-    must(route->request == request->descriptor);
+    must(route->method->request == request->descriptor);
     /* The call must also survive the way to another node. */
     kl_arena_init(&arena);
     must(kl_call_pack_message(head, request, &packed) == KL_OK);
     must(kl_wire_unpack(&kluis__v1__call__descriptor, kl_buf_bytes(&packed), &arena, &message,
                         &field) == KL_OK);
     call = (const void *)message;
-    must(call->request_id.len == (route->write ? KL_ID_LEN : 0));
-    must(kl_wire_unpack(route->request, kl_pb_view(call->payload), &arena, &message, &field) ==
-         KL_OK);
+    must(call->request_id.len == (kl_method_writes(route->method) ? KL_ID_LEN : 0));
+    must(kl_wire_unpack(route->method->request, kl_pb_view(call->payload), &arena, &message,
+                        &field) == KL_OK);
     kl_arena_done(&arena);
     kl_buf_wipe(&packed);
     reply(route, origin);

@@ -40,8 +40,8 @@ static struct sim_replica *choose_leader(struct sim_world *w, unsigned g)
     return NULL;
 }
 
-static void send_call(struct sim_replica *to, struct sim_caller caller, const char *method,
-                      struct kl_bytes request, uint64_t delay_us)
+static void send_call(struct sim_replica *to, struct sim_caller caller,
+                      const struct kl_method *method, struct kl_bytes request, uint64_t delay_us)
 {
     struct sim_world *w = to->node->w;
     struct sim_event *e = sim_schedule(w, SIM_EV_CALL, to->node, delay_us);
@@ -51,7 +51,7 @@ static void send_call(struct sim_replica *to, struct sim_caller caller, const ch
     e->b = caller.call_id;
     e->data_len = sizeof(struct head) + request.len;
     e->data = sim_zalloc(&w->heap, e->data_len);
-    (void)snprintf((char *)e->data, METHOD_MAX, "%s", method);
+    (void)snprintf((char *)e->data, METHOD_MAX, "%s", method->path);
     if (request.len != 0) {
         memcpy(e->data + sizeof(struct head), request.ptr, request.len);
     }
@@ -67,8 +67,8 @@ static struct sim_event *answer_later(struct sim_node *n, uint64_t call_id, enum
     return e;
 }
 
-enum kl_status sim_call(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
-                        sim_reply_fn done, void *arg)
+enum kl_status sim_call(void *ctx, uint16_t group, const struct kl_method *method,
+                        struct kl_bytes request, sim_reply_fn done, void *arg)
 {
     struct sim_node *n = ctx;
     struct sim_world *w = n->w;
@@ -134,7 +134,7 @@ void sim_calls_event(struct sim_node *n, struct sim_event *e)
 
         if (sim_replica_serves(e->replica)) {
             sim_serve(
-                e->replica, caller, (const char *)e->data,
+                e->replica, caller, kl_method_find((const char *)e->data),
                 kl_bytes_of(e->data + sizeof(struct head), e->data_len - sizeof(struct head)));
         }
         return;

@@ -129,7 +129,7 @@ static enum kl_status read_left(void *ctx, uint16_t group, struct kl_datadir_lef
 }
 
 /* Confirms the node's removal without asking the leader, for SIM_SABOTAGE_SHRED. */
-static enum kl_status confirm_removal(void *ctx, uint16_t group, const char *method,
+static enum kl_status confirm_removal(void *ctx, uint16_t group, const struct kl_method *method,
                                       struct kl_bytes request, sim_reply_fn done, void *arg)
 {
     Kluis__V1__GroupStateResponse state = KLUIS__V1__GROUP_STATE_RESPONSE__INIT;

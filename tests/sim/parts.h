@@ -2,6 +2,7 @@
 #ifndef SIM_PARTS_H
 #define SIM_PARTS_H
 
+#include "proto/methods.h"
 #include "tests/sim/world.h"
 
 /* log.c: sends the server's log lines to this world's output. */
@@ -168,8 +169,8 @@ struct sim_caller {
     uint64_t node_id, call_id;
 };
 /* Starts a call, like `call` in vault_reconciler.h. ctx is the calling struct sim_node. */
-enum kl_status sim_call(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
-                        sim_reply_fn done, void *arg);
+enum kl_status sim_call(void *ctx, uint16_t group, const struct kl_method *method,
+                        struct kl_bytes request, sim_reply_fn done, void *arg);
 void sim_answer(struct sim_node *n, struct sim_caller caller, enum kl_status status,
                 struct kl_bytes reply);
 /* Ends every waiting call of a node that stops. */

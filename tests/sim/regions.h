@@ -103,9 +103,9 @@ void sim_vaults_step(struct sim_replica *r, const struct kl_view *view,
 uint16_t sim_vault_route(struct sim_replica *r, unsigned vault);
 
 /* serve.c */
-#define SIM_STATE_METHOD "/kluis.v1.Internal/GroupState"
+#define SIM_STATE_METHOD KL_RPC(Internal, GroupState)
 /* Handles a call from another leader. */
-void sim_serve(struct sim_replica *r, struct sim_caller caller, const char *method,
+void sim_serve(struct sim_replica *r, struct sim_caller caller, const struct kl_method *method,
                struct kl_bytes request);
 
 /* tasks.c */

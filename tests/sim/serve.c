@@ -233,26 +233,25 @@ static void serve_state(struct served *s)
     kl_buf_wipe(&packed);
 }
 
-void sim_serve(struct sim_replica *r, struct sim_caller caller, const char *method,
+void sim_serve(struct sim_replica *r, struct sim_caller caller, const struct kl_method *method,
                struct kl_bytes request)
 {
     struct served *s = kl_calloc(1, sizeof *s);
 
     s->replica = r;
     s->caller = caller;
-    if (strcmp(method, KL_MOVE_STEP_METHOD) == 0) {
+    if (method == KL_MOVE_STEP_METHOD) {
         serve_step(s, request);
-    } else if (strcmp(method, SIM_STATE_METHOD) == 0) {
+    } else if (method == SIM_STATE_METHOD) {
         serve_state(s);
-    } else if (strcmp(method, "/kluis.v1.Internal/ReleaseVault") == 0) {
+    } else if (method == KL_RPC(Internal, ReleaseVault)) {
         serve_release(s, request);
-    } else if (strcmp(method, "/kluis.v1.Internal/PlaceVault") == 0 ||
-               strcmp(method, "/kluis.v1.Internal/Act") == 0) {
+    } else if (method == KL_RPC(Internal, PlaceVault) || method == KL_RPC(Internal, Act)) {
         /* vaults.c completes every claim, and the clients' model has no lifetime actions. */
         end(s, KL_UNAVAILABLE, nothing);
     } else {
         /* The simulation has no HSM keys and no measure of disk space, so every check passes. */
-        assert(strcmp(method, KL_MOVE_CHECK_METHOD) == 0);
+        assert(method == KL_MOVE_CHECK_METHOD);
         end(s, KL_OK, nothing);
     }
 }

@@ -11,6 +11,7 @@ add_test(NAME tidy_tiers COMMAND /usr/bin/python3 -B ${PROJECT_SOURCE_DIR}/tests
 add_test(NAME tidy_build_types COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/build_types)
 add_test(NAME tidy_libraft_version COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/libraft_version)
 add_test(NAME tidy_messages COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/messages ${PROJECT_SOURCE_DIR})
+add_test(NAME tidy_method_rows COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/method_rows ${CMAKE_C_COMPILER} ${PROJECT_BINARY_DIR}/proto)
 add_test(NAME tidy_canaries COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/canaries)
 
 # Undefined symbols of the core, and state at file scope, are read from the compiled libraries.

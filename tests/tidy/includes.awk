@@ -16,31 +16,32 @@ BEGIN {
     row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
     row("common/os", "common/bytes.h", no_net)
     row("common/net", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|raft)/|^protobuf-c/")
+    row("proto", "common/hash.h rpc.pb-c.h", pure)
     row("server/core", "common/* record.pb-c.h command.pb-c.h item.pb-c.h move.pb-c.h move_progress.pb-c.h", pure)
     row("server/topology", "common/* server/core/* *.pb-c.h", "+^(assert|stdarg|stdbool|stddef|stdint|stdio|string)\\.h$")
     row("server/store", "common/* common/os/*", no_net)
     row("server/runtime", "common/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # journald
     row("server/crypto", "common/* common/os/* common/fs/* server/runtime/clock.h record.pb-c.h", "-^(netdb|poll|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|nng|raft)/")
     row("server/hsm", "common/* common/os/* common/fs/* server/crypto/* server/runtime/clock.h *.pb-c.h", "-^(netdb|uv|raft)\\.h$|^(netinet|arpa|nng|raft|leveldb)/")
-    row("server/auth", "common/*", no_io)
+    row("server/auth", "proto/* common/*", no_io)
     row("server/identity", "common/* server/core/* server/crypto/* server/auth/* server/raft/group/group.h " \
         "server/runtime/clock.h *.pb-c.h", no_net)
-    row("server/audit", "common/* common/os/* server/runtime/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # syslog
+    row("server/audit", "proto/* common/* common/os/* server/runtime/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # syslog
     row("server/config", "common/* common/fetch/allow_list.h server/topology/* server/auth/auth.h server/runtime/log.h", no_net)
     row("server/peers", "common/* common/os/* common/net/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/raft", "common/* common/os/* server/core/* server/peers/* server/store/* server/runtime/* *.pb-c.h", "")
-    row("server/moves", "common/* server/core/* server/topology/* server/raft/* server/runtime/* *.pb-c.h", no_net)
-    row("server/handlers", "server/moves/* common/* server/topology/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
+    row("server/moves", "proto/* common/* server/core/* server/topology/* server/raft/* server/runtime/* *.pb-c.h", no_net)
+    row("server/handlers", "proto/* server/moves/* common/* server/topology/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
         "server/hsm/keys.h server/raft/group/group.h server/raft/group/assignment_index.h server/runtime/clock.h *.pb-c.h", no_io)
-    row("server/rpc", "common/* server/topology/* common/net/* server/handlers/* server/audit/* server/auth/* server/identity/* server/crypto/* " \
+    row("server/rpc", "proto/* common/* server/topology/* common/net/* server/handlers/* server/audit/* server/auth/* server/identity/* server/crypto/* " \
         "server/core/* server/peers/* server/raft/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/http", "common/* common/net/* server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
     row("server/template", "common/* common/os/* server/auth/roles.h server/identity/metadata.h", no_net)
-    row("server/gateway", "common/* server/topology/* common/os/* server/http/* server/template/template.h common/net/* server/auth/* server/crypto/* server/handlers/* server/identity/* server/rpc/* " \
+    row("server/gateway", "proto/* common/* server/topology/* common/os/* server/http/* server/template/template.h common/net/* server/auth/* server/crypto/* server/handlers/* server/identity/* server/rpc/* " \
         "server/peers/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/metrics", "common/* common/http/* server/http/http.h server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
-    row("server/retention", "common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
-    row("server/node", "common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
+    row("server/retention", "proto/* common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
+    row("server/node", "proto/* common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
         "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/moves/* server/raft/* server/retention/* " \
         "server/hsm/hsm.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
@@ -48,9 +49,9 @@ BEGIN {
         "server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/*", no_net)
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/*", no_net)
-    row("client/lib", "common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
+    row("client/lib", "proto/* common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("client/include", "kluis_*.h", "+^std(bool|def|int)\\.h$")
-    row("client/cli", "client/cli/agent/* common/* common/fetch/* common/http/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
+    row("client/cli", "proto/* client/cli/agent/* common/* common/fetch/* common/http/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
     # The agent converts certificates from PKCS#12 to PEM with OpenSSL.
     row("client/cli/agent", "common/* common/os/* common/fs/* client/cli/*", "-^(raft|uv)\\.h$|^(leveldb|raft|nng)/")
     row("client/examples", "kluis.h", "-^raft\\.h$|^(leveldb|raft|nng|protobuf-c)/")

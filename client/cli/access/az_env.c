@@ -135,8 +135,7 @@ static const char *ask_node(struct places *p)
     if (why != NULL) {
         return why;
     }
-    if (kl_cli_rpc(cli, "/kluis.v1.Discovery/Nodes", &request, false, NULL, 0,
-                   &kluis__v1__discovery_nodes_response__descriptor, &response) != KLUIS_OK) {
+    if (kl_cli_rpc(cli, KL_RPC(Discovery, Nodes), &request, NULL, 0, &response) != KLUIS_OK) {
         return kl_cli_format(cli, "%s", kluis_last_error());
     }
     https = ((const Kluis__V1__DiscoveryNodesResponse *)response)->https;

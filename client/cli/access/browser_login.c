@@ -59,8 +59,7 @@ static int find_login_url(struct kl_cli *cli, const char **out)
                                "--login-url must be https://login.DOMAIN, with an optional port");
     }
     if (url == NULL) {
-        st = kl_cli_rpc(cli, "/kluis.v1.Identity/Providers", &request, false, NULL, 0,
-                        &kluis__v1__providers_response__descriptor, &response);
+        st = kl_cli_rpc(cli, KL_RPC(Identity, Providers), &request, NULL, 0, &response);
         if (st != KLUIS_OK) {
             return kl_cli_failed(cli, st);
         }
@@ -84,8 +83,7 @@ static enum kluis_status ask_token(struct kl_cli *cli, Kluis__V1__TokenRequest *
     enum kluis_status st;
 
     request->app = kl_cli_pb(app);
-    st = kl_cli_rpc(cli, "/kluis.v1.Identity/Token", request, false, NULL, 0,
-                    &kluis__v1__token_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Identity, Token), request, NULL, 0, &response);
     *out = response;
     return st;
 }
@@ -107,8 +105,7 @@ static int with_device_code(struct kl_cli *cli, const char *url, Kluis__V1__Toke
     enum kluis_status st;
 
     begin.app = kl_cli_pb(app);
-    st = kl_cli_rpc(cli, "/kluis.v1.Identity/DeviceCode", &begin, false, NULL, 0,
-                    &kluis__v1__device_code_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Identity, DeviceCode), &begin, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }

@@ -9,8 +9,6 @@
 #include <stddef.h>
 #include <string.h>
 
-#define SERVICE "/kluis.v1.PrincipalGroups/"
-
 /* ---------------------------------------------------------------- groups */
 
 static json_t *group_json(const Kluis__V1__PrincipalGroup *g)
@@ -41,11 +39,10 @@ static int show(struct kl_cli *cli, void *response, const Kluis__V1__PrincipalGr
 }
 
 /* Sends a change whose response is not printed. */
-static int change(struct kl_cli *cli, const char *method, const void *request,
-                  const ProtobufCMessageDescriptor *type)
+static int change(struct kl_cli *cli, const struct kl_method *method, const void *request)
 {
     void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, method, request, true, NULL, 0, type, &response);
+    enum kluis_status st = kl_cli_rpc(cli, method, request, NULL, 0, &response);
 
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
@@ -63,8 +60,7 @@ int kl_cli_group_create(struct kl_cli *cli)
     message.description = kl_cli_pb(cli->args.text[KL_OPT_DESCRIPTION]);
     message.issuer = kl_cli_pb(cli->args.text[KL_OPT_ISSUER]);
     message.claim_value = kl_cli_pb(cli->args.text[KL_OPT_CLAIM_VALUE]);
-    st = kl_cli_rpc(cli, SERVICE "Create", &message, true, NULL, 0,
-                    &kluis__v1__principal_group_create_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(PrincipalGroups, Create), &message, NULL, 0, &response);
     r = response;
     return st == KLUIS_OK ? show(cli, response, r->group) : kl_cli_failed(cli, st);
 }
@@ -76,8 +72,7 @@ static enum kluis_status get(struct kl_cli *cli, Kluis__V1__PrincipalGroupGetRes
     enum kluis_status st;
 
     message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
-    st = kl_cli_rpc(cli, SERVICE "Get", &message, false, NULL, 0,
-                    &kluis__v1__principal_group_get_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(PrincipalGroups, Get), &message, NULL, 0, &response);
     *out = response;
     return st;
 }
@@ -121,10 +116,9 @@ int kl_cli_group_list(struct kl_cli *cli)
     };
     Kluis__V1__PrincipalGroupListRequest message = KLUIS__V1__PRINCIPAL_GROUP_LIST_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        SERVICE "List",
+        KL_RPC(PrincipalGroups, List),
         &message,
         &message.page_token,
-        &kluis__v1__principal_group_list_response__descriptor,
         offsetof(Kluis__V1__PrincipalGroupListResponse, next_page_token),
         add_groups,
     };
@@ -139,30 +133,29 @@ int kl_cli_group_delete(struct kl_cli *cli)
         KLUIS__V1__PRINCIPAL_GROUP_DELETE_REQUEST__INIT;
 
     message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
-    return change(cli, SERVICE "Delete", &message,
-                  &kluis__v1__principal_group_delete_response__descriptor);
+    return change(cli, KL_RPC(PrincipalGroups, Delete), &message);
 }
 
 /* ---------------------------------------------------------------- members */
 
-static int change_member(struct kl_cli *cli, const char *method)
+static int change_member(struct kl_cli *cli, const struct kl_method *method)
 {
     Kluis__V1__PrincipalGroupMemberRequest message =
         KLUIS__V1__PRINCIPAL_GROUP_MEMBER_REQUEST__INIT;
 
     message.group = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL_GROUP]);
     message.member = kl_cli_pb(cli->args.text[KL_OPT_MEMBER]);
-    return change(cli, method, &message, &kluis__v1__principal_group_member_response__descriptor);
+    return change(cli, method, &message);
 }
 
 int kl_cli_group_member_add(struct kl_cli *cli)
 {
-    return change_member(cli, SERVICE "AddMember");
+    return change_member(cli, KL_RPC(PrincipalGroups, AddMember));
 }
 
 int kl_cli_group_member_remove(struct kl_cli *cli)
 {
-    return change_member(cli, SERVICE "RemoveMember");
+    return change_member(cli, KL_RPC(PrincipalGroups, RemoveMember));
 }
 
 static void add_members(struct kl_cli *cli, json_t *list, const void *answer)
@@ -185,10 +178,9 @@ static enum kluis_status find_members(struct kl_cli *cli, json_t **out)
     Kluis__V1__PrincipalGroupListMembersRequest message =
         KLUIS__V1__PRINCIPAL_GROUP_LIST_MEMBERS_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        SERVICE "ListMembers",
+        KL_RPC(PrincipalGroups, ListMembers),
         &message,
         &message.page_token,
-        &kluis__v1__principal_group_list_members_response__descriptor,
         offsetof(Kluis__V1__PrincipalGroupListMembersResponse, next_page_token),
         add_members,
     };

@@ -120,8 +120,7 @@ int kl_cli_operator_init(struct kl_cli *cli)
     enum kluis_status st;
 
     message.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
-    st = kl_cli_rpc(cli, "/kluis.v1.Identity/FirstAdministrator", &message, true, NULL, 0,
-                    &kluis__v1__first_administrator_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Identity, FirstAdministrator), &message, NULL, 0, &response);
     r = response;
     return st == KLUIS_OK ? show_secret(cli, response, r->principal, r->secret, r->tenant)
                           : kl_cli_failed(cli, st);
@@ -134,8 +133,7 @@ int kl_cli_operator_rotate(struct kl_cli *cli)
     enum kluis_status st;
 
     message.revoke = cli->args.given[KL_OPT_REVOKE];
-    st = kl_cli_rpc(cli, "/kluis.v1.Identity/RotateKey", &message, true, NULL, 0,
-                    &kluis__v1__rotate_key_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Identity, RotateKey), &message, NULL, 0, &response);
     if (st == KLUIS_OK && message.revoke &&
         !((const Kluis__V1__RotateKeyResponse *)response)->refresh_tokens_ended) {
         (void)kl_cli_complain(
@@ -167,8 +165,7 @@ int kl_cli_principal_create(struct kl_cli *cli)
     message.password = kl_cli_pb(password);
     message.with_secret = !user && !cli->args.given[KL_OPT_NO_SECRET];
     message.secret_expires_ms = cli->args.number[KL_OPT_EXPIRES] * 1000;
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/Create", &message, true, NULL, 0,
-                    &kluis__v1__principal_create_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, Create), &message, NULL, 0, &response);
     r = response;
     return st == KLUIS_OK ? show_secret(cli, response, r->principal, r->secret, r->tenant)
                           : kl_cli_failed(cli, st);
@@ -184,8 +181,7 @@ enum kluis_status kl_cli_principal_get(struct kl_cli *cli, const char *who,
     enum kluis_status st;
 
     message.id = kl_cli_pb(who);
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/Get", &message, false, NULL, 0,
-                    &kluis__v1__principal_get_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, Get), &message, NULL, 0, &response);
     *out = response;
     return st;
 }
@@ -218,11 +214,8 @@ int kl_cli_principal_list(struct kl_cli *cli)
     };
     Kluis__V1__PrincipalListRequest message = KLUIS__V1__PRINCIPAL_LIST_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        "/kluis.v1.Principals/List",
-        &message,
-        &message.page_token,
-        &kluis__v1__principal_list_response__descriptor,
-        offsetof(Kluis__V1__PrincipalListResponse, next_page_token),
+        KL_RPC(Principals, List), &message,
+        &message.page_token,      offsetof(Kluis__V1__PrincipalListResponse, next_page_token),
         add_principals,
     };
 
@@ -250,8 +243,7 @@ int kl_cli_principal_update(struct kl_cli *cli)
     message.password = kl_cli_pb(password);
     message.set_disabled = cli->args.given[KL_OPT_ENABLED];
     message.disabled = cli->args.number[KL_OPT_ENABLED] == 0;
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/Update", &message, true, NULL, 0,
-                    &kluis__v1__principal_update_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, Update), &message, NULL, 0, &response);
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
 }
@@ -263,8 +255,7 @@ int kl_cli_principal_delete(struct kl_cli *cli)
     enum kluis_status st;
 
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/Delete", &message, true, NULL, 0,
-                    &kluis__v1__principal_delete_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, Delete), &message, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
@@ -321,8 +312,7 @@ static int change_federated(struct kl_cli *cli, bool add)
     message.id = there->principal->id;
     message.set_federated = true;
     message.federated = list;
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/Update", &message, true, NULL, 0,
-                    &kluis__v1__principal_update_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, Update), &message, NULL, 0, &response);
     kl_pb_wipe_free((ProtobufCMessage *)there, &kl_pb_allocator);
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
@@ -395,8 +385,7 @@ int kl_cli_credential_add(struct kl_cli *cli)
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.name = kl_cli_pb(cli->args.text[KL_OPT_DISPLAY_NAME]);
     message.expires_ms = cli->args.number[KL_OPT_EXPIRES] * 1000;
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/AddCredential", &message, true, NULL, 0,
-                    &kluis__v1__principal_add_credential_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, AddCredential), &message, NULL, 0, &response);
     r = response;
     return st == KLUIS_OK ? show_secret(cli, response, r->principal, r->secret, NULL)
                           : kl_cli_failed(cli, st);
@@ -422,8 +411,7 @@ int kl_cli_credential_remove(struct kl_cli *cli)
     }
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
-    st = kl_cli_rpc(cli, "/kluis.v1.Principals/RemoveCredential", &message, true, NULL, 0,
-                    &kluis__v1__principal_remove_credential_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, RemoveCredential), &message, NULL, 0, &response);
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
 }

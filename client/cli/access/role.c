@@ -60,10 +60,9 @@ static enum kluis_status list_roles(struct kl_cli *cli, json_t **out)
 {
     Kluis__V1__RoleListDefinitionsRequest message = KLUIS__V1__ROLE_LIST_DEFINITIONS_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        "/kluis.v1.Roles/ListDefinitions",
+        KL_RPC(Roles, ListDefinitions),
         &message,
         &message.page_token,
-        &kluis__v1__role_list_definitions_response__descriptor,
         offsetof(Kluis__V1__RoleListDefinitionsResponse, next_page_token),
         add_roles,
     };
@@ -286,21 +285,21 @@ static bool is_scoped(const Kluis__V1__RoleDefinition *role)
     return role->n_assignable_scopes != 0;
 }
 
-static enum kluis_status send_role(struct kl_cli *cli, const char *method, const char *new_id,
-                                   Kluis__V1__RoleDefinition *role, void **response)
+static enum kluis_status send_role(struct kl_cli *cli, const struct kl_method *method,
+                                   const char *new_id, Kluis__V1__RoleDefinition *role,
+                                   void **response)
 {
     Kluis__V1__RoleSetDefinitionRequest message = KLUIS__V1__ROLE_SET_DEFINITION_REQUEST__INIT;
 
     message.role = role;
     message.new_id = kl_cli_pb(new_id);
-    return kl_cli_rpc(cli, method, &message, true, NULL, 0,
-                      &kluis__v1__role_set_definition_response__descriptor, response);
+    return kl_cli_rpc(cli, method, &message, NULL, 0, response);
 }
 
 /* Creates or updates a role and prints it. `new_id` is the id to give a new role, or NULL. */
 static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefinition *role)
 {
-    static const char plain[] = "/kluis.v1.Roles/SetDefinition";
+    static const struct kl_method *const plain = KL_RPC(Roles, SetDefinition);
     static const struct kl_cli_column one[] = {
         {"Name", "roleName"},
         {"Id", "id"},
@@ -316,7 +315,7 @@ static int set_role(struct kl_cli *cli, const char *new_id, Kluis__V1__RoleDefin
     json_t *out;
     /* A node of an earlier release could silently drop scopes or exclusions. Such a node lacks
      * SetLimitedDefinition, so it answers UNIMPLEMENTED instead. */
-    enum kluis_status st = send_role(cli, limited ? "/kluis.v1.Roles/SetLimitedDefinition" : plain,
+    enum kluis_status st = send_role(cli, limited ? KL_RPC(Roles, SetLimitedDefinition) : plain,
                                      new_id, role, &response);
 
     if (st == KLUIS_UNIMPLEMENTED && is_scoped(role)) {
@@ -395,8 +394,7 @@ int kl_cli_role_delete(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
-    st = kl_cli_rpc(cli, "/kluis.v1.Roles/DeleteDefinition", &message, true, NULL, 0,
-                    &kluis__v1__role_delete_definition_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Roles, DeleteDefinition), &message, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }

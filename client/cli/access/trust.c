@@ -66,11 +66,8 @@ int kl_cli_trust_list(struct kl_cli *cli)
                                                 {"KEYS", "keys"}};
     Kluis__V1__TrustListRequest message = KLUIS__V1__TRUST_LIST_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        "/kluis.v1.Trust/List",
-        &message,
-        &message.page_token,
-        &kluis__v1__trust_list_response__descriptor,
-        offsetof(Kluis__V1__TrustListResponse, next_page_token),
+        KL_RPC(Trust, List), &message,
+        &message.page_token, offsetof(Kluis__V1__TrustListResponse, next_page_token),
         add_issuers,
     };
 
@@ -194,8 +191,7 @@ int kl_cli_trust_set(struct kl_cli *cli)
         return code;
     }
     message.issuer = &issuer;
-    st = kl_cli_rpc(cli, "/kluis.v1.Trust/Set", &message, true, NULL, 0,
-                    &kluis__v1__trust_set_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Trust, Set), &message, NULL, 0, &response);
     if (st == KLUIS_INVALID_ARGUMENT && older_release_refused(&issuer)) {
         return kl_cli_complain(cli, kl_cli_exit_of(st),
                                "the cluster runs an older release, which needs --audience and "
@@ -231,8 +227,7 @@ int kl_cli_trust_delete(struct kl_cli *cli)
     enum kluis_status st;
 
     message.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
-    st = kl_cli_rpc(cli, "/kluis.v1.Trust/Delete", &message, true, NULL, 0,
-                    &kluis__v1__trust_delete_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Trust, Delete), &message, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
@@ -262,11 +257,8 @@ int kl_cli_subscription_list(struct kl_cli *cli)
         {"ID", "id"}, {"NAME", "name"}, {"NOTDELETABLE", "notDeletable"}, {"CREATED", "created"}};
     Kluis__V1__SubscriptionListRequest message = KLUIS__V1__SUBSCRIPTION_LIST_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        "/kluis.v1.Subscriptions/List",
-        &message,
-        &message.page_token,
-        &kluis__v1__subscription_list_response__descriptor,
-        offsetof(Kluis__V1__SubscriptionListResponse, next_page_token),
+        KL_RPC(Subscriptions, List), &message,
+        &message.page_token,         offsetof(Kluis__V1__SubscriptionListResponse, next_page_token),
         add_subscriptions,
     };
 
@@ -286,8 +278,7 @@ int kl_cli_subscription_set(struct kl_cli *cli)
     message.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
     message.set_not_deletable = cli->args.given[KL_OPT_NOT_DELETABLE];
     message.not_deletable = cli->args.number[KL_OPT_NOT_DELETABLE] != 0;
-    st = kl_cli_rpc(cli, "/kluis.v1.Subscriptions/Set", &message, true, NULL, 0,
-                    &kluis__v1__subscription_set_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Subscriptions, Set), &message, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }

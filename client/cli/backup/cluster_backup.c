@@ -133,8 +133,7 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
     /* The same id makes the second attempt use a snapshot that the first has left. */
     for (unsigned ms = QUIET_MS;; ms = PATIENCE_S * 1000 - QUIET_MS) {
-        st = kl_cli_rpc(s->cli, "/kluis.v1.Cluster/BackupBegin", &request, true, NULL, ms,
-                        &kluis__v1__cluster_backup_begin_response__descriptor, &response);
+        st = kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupBegin), &request, NULL, ms, &response);
         if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             break;
         }
@@ -169,9 +168,8 @@ static enum kluis_status read_on(struct saver *s,
                 kl_cli_job_cancelled(&s->job) ? KLUIS_CANCELLED
                 : !s->indirect && (node->removed || node->witness)
                     ? KLUIS_UNAVAILABLE
-                    : kl_cli_rpc(s->cli, "/kluis.v1.Cluster/BackupRead", request, false,
-                                 s->indirect ? NULL : node->client_address, 0,
-                                 &kluis__v1__cluster_backup_read_response__descriptor, &response);
+                    : kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupRead), request,
+                                 s->indirect ? NULL : node->client_address, 0, &response);
 
             if (st == KLUIS_OK) {
                 *out = response;
@@ -227,8 +225,7 @@ static void end(struct saver *s, uint32_t group)
 
     request.group = group;
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
-    (void)kl_cli_rpc(s->cli, "/kluis.v1.Cluster/BackupEnd", &request, true, NULL, 0,
-                     &kluis__v1__cluster_backup_end_response__descriptor, &response);
+    (void)kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupEnd), &request, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
 }
 

@@ -141,10 +141,9 @@ static enum kluis_status ask(struct kl_cli *cli, const char *vault,
     enum kluis_status st;
 
     request->vault = kl_cli_pb(vault);
-    st = kl_cli_rpc(
-        cli, vault == NULL ? "/kluis.v1.Recovery/Export" : "/kluis.v1.Recovery/ExportForVault",
-        request, false, NULL, timeout_ms, &kluis__v1__recovery_export_response__descriptor,
-        &response);
+    st =
+        kl_cli_rpc(cli, vault == NULL ? KL_RPC(Recovery, Export) : KL_RPC(Recovery, ExportForVault),
+                   request, NULL, timeout_ms, &response);
     *out = response;
     return st;
 }

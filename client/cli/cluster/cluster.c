@@ -63,8 +63,7 @@ static bool digest_one(struct kl_cli *cli, json_t *rows, uint32_t group,
 
     request.group = group;
     if (st == KLUIS_OK) {
-        st = kl_cli_rpc(cli, "/kluis.v1.Cluster/Digest", &request, false, node->address, 0,
-                        &kluis__v1__cluster_digest_response__descriptor, &response);
+        st = kl_cli_rpc(cli, KL_RPC(Cluster, Digest), &request, node->address, 0, &response);
     }
     r = response;
     kl_cli_put(row, "group", kl_cli_integer(group));
@@ -194,8 +193,7 @@ int kl_cli_cluster_transfer(struct kl_cli *cli)
         }
     }
     if (st == KLUIS_OK) {
-        st = kl_cli_rpc(cli, "/kluis.v1.Cluster/Transfer", &request, true, NULL, 0,
-                        &kluis__v1__cluster_transfer_response__descriptor, &response);
+        st = kl_cli_rpc(cli, KL_RPC(Cluster, Transfer), &request, NULL, 0, &response);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
@@ -219,9 +217,8 @@ static enum kluis_status confirm(struct kl_cli *cli, uint64_t clocks_ms, json_t 
 
     request.clocks_ms = clocks_ms;
     request.step = cli->args.given[KL_OPT_STEP];
-    st = kl_cli_rpc(cli, "/kluis.v1.Cluster/ConfirmTime", &request, true,
-                    cli->args.text[KL_OPT_NODE], 0,
-                    &kluis__v1__cluster_confirm_time_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Cluster, ConfirmTime), &request, cli->args.text[KL_OPT_NODE], 0,
+                    &response);
     r = response;
     if (st == KLUIS_OK && r->clock != NULL) {
         kl_cli_put(result, "confirmed", kl_cli_date(clocks_ms / 1000));
@@ -279,8 +276,8 @@ static bool health_one(struct kl_cli *cli, const char *endpoint, json_t *rows)
     bool serving = false;
     enum kluis_status st;
 
-    st = kl_cli_rpc(cli, "/kluis.v1.Health/Check", &request, false, endpoint, kl_cli_probe_ms(cli),
-                    &kluis__v1__health_check_response__descriptor, &response);
+    st =
+        kl_cli_rpc(cli, KL_RPC(Health, Check), &request, endpoint, kl_cli_probe_ms(cli), &response);
     r = response;
     kl_cli_put(row, "endpoint", kl_cli_text(endpoint));
     if (st == KLUIS_OK) {

@@ -7,6 +7,7 @@
 
 #include "client/cli/output/output.h"
 #include "common/alloc.h"
+#include "proto/methods.h"
 
 #include "rpc.pb-c.h"
 
@@ -15,11 +16,11 @@ enum { KL_CLI_PROBE_MS = 3000 }; /* the timeout for a single node that may be do
 /* ---- requests.c ---- */
 /* Returns the timeout for probing one node: --timeout, but at most KL_CLI_PROBE_MS. */
 uint32_t kl_cli_probe_ms(const struct kl_cli *cli);
-/* Sends a protobuf request and unpacks the response as `type`. `node` restricts the call to that
+/* Sends a protobuf request and unpacks the response. `node` restricts the call to that
  * address; NULL means any node. The caller frees *out with kl_pb_wipe_free(). */
-enum kluis_status kl_cli_rpc(struct kl_cli *cli, const char *method, const void *request,
-                             bool write, const char *node, uint32_t timeout_ms,
-                             const ProtobufCMessageDescriptor *type, void **out);
+enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
+                             const void *request, const char *node, uint32_t timeout_ms,
+                             void **out);
 /* Warns once on standard error if kl_cli_rpc() has reached no node at its own address. */
 void kl_cli_say_out_of_reach(struct kl_cli *cli);
 /* Casts away const for a protobuf-c string field, which packing only reads. NULL becomes "". */
@@ -42,8 +43,8 @@ struct kl_cli_wait {
 void kl_cli_wait_learn(struct kl_cli_wait *w);
 /* Sends a read request like kl_cli_rpc(), and repeats it for up to 10 minutes while the cluster is
  * unavailable. */
-enum kluis_status kl_cli_wait_ask(struct kl_cli_wait *w, const char *method, const void *request,
-                                  const ProtobufCMessageDescriptor *type, void **out);
+enum kluis_status kl_cli_wait_ask(struct kl_cli_wait *w, const struct kl_method *method,
+                                  const void *request, void **out);
 /* Shows a progress line if it differs from the last one. A terminal keeps only the newest line. */
 void kl_cli_wait_say(struct kl_cli_wait *w, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
@@ -80,10 +81,9 @@ int kl_cli_read_proof(struct kl_cli *cli, const char **out);
 /* Describes a paged list RPC. `token` points to the request's page token field, `next_at` is the
  * offset of the next token in a response, and `add` appends a response's entries to the list. */
 struct kl_cli_pages {
-    const char *method;
+    const struct kl_method *method;
     const void *request;
     char **token;
-    const ProtobufCMessageDescriptor *type;
     size_t next_at;
     void (*add)(struct kl_cli *cli, json_t *list, const void *answer);
 };

@@ -15,8 +15,7 @@ static enum kluis_status add_copies(struct kl_cli *cli, uint32_t group, json_t *
     enum kluis_status st;
 
     request.group = group;
-    st = kl_cli_rpc(cli, "/kluis.v1.Moves/ListCopies", &request, false, NULL, 0,
-                    &kluis__v1__move_list_copies_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Moves, ListCopies), &request, NULL, 0, &response);
     r = response;
     for (size_t i = 0; st == KLUIS_OK && i < r->n_copies; i++) {
         json_t *row = kl_cli_must(json_object());
@@ -87,8 +86,7 @@ int kl_cli_vault_resolve(struct kl_cli *cli)
     request.group = (uint32_t)args->number[KL_OPT_TO_GROUP];
     request.action = kl_cli_pb(keep ? "keep" : "discard");
     request.proof = kl_cli_pb(proof);
-    st = kl_cli_rpc(cli, "/kluis.v1.Moves/Resolve", &request, true, NULL, 0,
-                    &kluis__v1__move_resolve_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Moves, Resolve), &request, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);

@@ -336,12 +336,11 @@ static const struct kl_cli_column leaders_of[] = {
     {"GROUP", "group"}, {"LEADER", "role"}, {"DONE", "done"}};
 
 /* Sends a write request and discards the response. A timeout of 0 means the default. */
-static enum kluis_status ask(struct watch *w, const char *method, const void *request,
-                             uint32_t timeout_ms, const ProtobufCMessageDescriptor *type)
+static enum kluis_status ask(struct watch *w, const struct kl_method *method, const void *request,
+                             uint32_t timeout_ms)
 {
     void *response = NULL;
-    enum kluis_status st =
-        kl_cli_rpc(w->cli, method, request, true, NULL, timeout_ms, type, &response);
+    enum kluis_status st = kl_cli_rpc(w->cli, method, request, NULL, timeout_ms, &response);
 
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
@@ -354,8 +353,7 @@ static enum kluis_status ask_replace(struct watch *w, uint32_t timeout_ms)
     Kluis__V1__ClusterReplaceNodeRequest request = KLUIS__V1__CLUSTER_REPLACE_NODE_REQUEST__INIT;
 
     request.node_id = w->node_id;
-    return ask(w, "/kluis.v1.Cluster/ReplaceNode", &request, timeout_ms,
-               &kluis__v1__cluster_replace_node_response__descriptor);
+    return ask(w, KL_RPC(Cluster, ReplaceNode), &request, timeout_ms);
 }
 
 /* Polls until the goal is reached, or once with --no-wait. The rows of the last poll are in
@@ -412,10 +410,9 @@ static int wait_for(struct watch *w)
 }
 
 /* Sends the change to the metadata group, then waits for it to complete. */
-static int submit(struct watch *w, const char *method, const void *request,
-                  const ProtobufCMessageDescriptor *type)
+static int submit(struct watch *w, const struct kl_method *method, const void *request)
 {
-    enum kluis_status st = ask(w, method, request, 0, type);
+    enum kluis_status st = ask(w, method, request, 0);
 
     return st == KLUIS_OK ? wait_for(w) : kl_cli_failed(w->cli, st);
 }
@@ -432,8 +429,7 @@ int kl_cli_cluster_add_node(struct kl_cli *cli)
     request.peer_address = kl_cli_pb(cli->args.text[KL_OPT_PEER_ADDRESS]);
     request.witness = cli->args.given[KL_OPT_WITNESS];
     request.standby = w.standby = cli->args.given[KL_OPT_STANDBY];
-    return submit(&w, "/kluis.v1.Cluster/AddNode", &request,
-                  &kluis__v1__cluster_add_node_response__descriptor);
+    return submit(&w, KL_RPC(Cluster, AddNode), &request);
 }
 
 int kl_cli_cluster_promote(struct kl_cli *cli)
@@ -442,8 +438,7 @@ int kl_cli_cluster_promote(struct kl_cli *cli)
     struct watch w = {.cli = cli, .goal = GOAL_IN, .node_id = cli->args.number[KL_OPT_NODE_ID]};
 
     request.node_id = w.node_id;
-    return submit(&w, "/kluis.v1.Cluster/PromoteNode", &request,
-                  &kluis__v1__cluster_promote_node_response__descriptor);
+    return submit(&w, KL_RPC(Cluster, PromoteNode), &request);
 }
 
 /* Returns advice on why a node cannot be replaced yet, and what to do on its host. */
@@ -524,8 +519,7 @@ int kl_cli_cluster_remove_node(struct kl_cli *cli)
     struct watch w = {.cli = cli, .goal = GOAL_OUT, .node_id = cli->args.number[KL_OPT_NODE_ID]};
 
     request.node_id = w.node_id;
-    return submit(&w, "/kluis.v1.Cluster/RemoveNode", &request,
-                  &kluis__v1__cluster_remove_node_response__descriptor);
+    return submit(&w, KL_RPC(Cluster, RemoveNode), &request);
 }
 
 static int drain(struct kl_cli *cli, bool undrain)
@@ -542,11 +536,9 @@ static int drain(struct kl_cli *cli, bool undrain)
     request.region = kl_cli_pb(cli->args.text[KL_OPT_REGION]);
     request.undrain = undrain;
     if (!undrain) {
-        return submit(&w, "/kluis.v1.Cluster/Drain", &request,
-                      &kluis__v1__cluster_drain_response__descriptor);
+        return submit(&w, KL_RPC(Cluster, Drain), &request);
     }
-    st = kl_cli_rpc(cli, "/kluis.v1.Cluster/Drain", &request, true, NULL, 0,
-                    &kluis__v1__cluster_drain_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Cluster, Drain), &request, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
@@ -595,8 +587,7 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     const Kluis__V1__ClusterUpgradeResponse *r;
     struct watch w = {.cli = cli, .goal = GOAL_LEVEL};
     void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, "/kluis.v1.Cluster/Upgrade", &request, true, NULL, 0,
-                                      &kluis__v1__cluster_upgrade_response__descriptor, &response);
+    enum kluis_status st = kl_cli_rpc(cli, KL_RPC(Cluster, Upgrade), &request, NULL, 0, &response);
     json_t *result;
     char text[64];
 

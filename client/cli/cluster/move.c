@@ -64,8 +64,7 @@ enum kluis_status kl_cli_moves_get(struct kl_cli *cli, uint32_t timeout_ms,
     const Kluis__V1__MoveListRequest request = KLUIS__V1__MOVE_LIST_REQUEST__INIT;
     void *response = NULL;
     const enum kluis_status st =
-        kl_cli_rpc(cli, "/kluis.v1.Moves/List", &request, false, NULL, timeout_ms,
-                   &kluis__v1__move_list_response__descriptor, &response);
+        kl_cli_rpc(cli, KL_RPC(Moves, List), &request, NULL, timeout_ms, &response);
 
     *out = response;
     return st;
@@ -129,8 +128,7 @@ static enum kluis_status follow(struct kl_cli_wait *w, json_t *move)
                         (unsigned long long)number_of(move, "records"),
                         detail[0] == '\0' ? "" : "; ", detail);
         kl_cli_wait_pause(w);
-        st = kl_cli_wait_ask(w, "/kluis.v1.Moves/Show", &request,
-                             &kluis__v1__move_show_response__descriptor, &response);
+        st = kl_cli_wait_ask(w, KL_RPC(Moves, Show), &request, &response);
         r = response;
         if (st == KLUIS_OK && r->move == NULL) {
             st = KLUIS_PROTOCOL;
@@ -207,8 +205,7 @@ static int start(struct kl_cli_wait *w)
     request.vault = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
     request.location = kl_cli_pb(cli->args.text[KL_OPT_LOCATION]);
     request.group = (uint32_t)cli->args.number[KL_OPT_TO_GROUP];
-    st = kl_cli_rpc(cli, "/kluis.v1.Moves/Start", &request, true, NULL, 0,
-                    &kluis__v1__move_start_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Moves, Start), &request, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
@@ -227,8 +224,7 @@ static int cancel(struct kl_cli_wait *w)
     int code;
 
     request.vault = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
-    st = kl_cli_rpc(cli, "/kluis.v1.Moves/Cancel", &request, true, NULL, 0,
-                    &kluis__v1__move_cancel_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Moves, Cancel), &request, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
@@ -265,8 +261,7 @@ int kl_cli_vault_move_status(struct kl_cli *cli)
         kl_cli_wait_learn(&w);
     }
     request.vault = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
-    st = kl_cli_rpc(cli, "/kluis.v1.Moves/Show", &request, false, NULL, 0,
-                    &kluis__v1__move_show_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Moves, Show), &request, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }

@@ -12,7 +12,7 @@
 
 typedef Kluis__V1__RegionListResponse Regions;
 
-static const char list_method[] = "/kluis.v1.Regions/List";
+static const struct kl_method *const list_method = KL_RPC(Regions, List);
 static const Kluis__V1__RegionListRequest list_request = KLUIS__V1__REGION_LIST_REQUEST__INIT;
 
 static const struct kl_cli_column region_rows[] = {
@@ -173,8 +173,7 @@ static bool in_state(const Kluis__V1__Region *region, const char *state)
 static enum kluis_status poll_list(struct kl_cli_wait *w, Regions **list)
 {
     void *response = NULL;
-    const enum kluis_status st = kl_cli_wait_ask(
-        w, list_method, &list_request, &kluis__v1__region_list_response__descriptor, &response);
+    const enum kluis_status st = kl_cli_wait_ask(w, list_method, &list_request, &response);
 
     kl_pb_wipe_free((ProtobufCMessage *)*list, &kl_pb_allocator);
     *list = response;
@@ -359,8 +358,7 @@ enum kluis_status kl_cli_regions_get(struct kl_cli *cli, uint32_t timeout_ms, Re
 {
     void *response = NULL;
     const enum kluis_status st =
-        kl_cli_rpc(cli, list_method, &list_request, false, NULL, timeout_ms,
-                   &kluis__v1__region_list_response__descriptor, &response);
+        kl_cli_rpc(cli, list_method, &list_request, NULL, timeout_ms, &response);
 
     *out = response;
     return st;
@@ -584,8 +582,7 @@ static int change_region(struct kl_cli *cli, const char *action)
     if (waits) {
         begin_watch(&w);
     }
-    st = kl_cli_rpc(cli, "/kluis.v1.Regions/Change", &request, true, NULL, 0,
-                    &kluis__v1__region_change_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Regions, Change), &request, NULL, 0, &response);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }

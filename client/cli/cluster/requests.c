@@ -46,9 +46,8 @@ void kl_cli_say_out_of_reach(struct kl_cli *cli)
     }
 }
 
-enum kluis_status kl_cli_rpc(struct kl_cli *cli, const char *method, const void *request,
-                             bool write, const char *node, uint32_t timeout_ms,
-                             const ProtobufCMessageDescriptor *type, void **out)
+enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
+                             const void *request, const char *node, uint32_t timeout_ms, void **out)
 {
     size_t n = protobuf_c_message_get_packed_size(request);
     uint8_t *packed = kl_cli_alloc(cli, n + 1);
@@ -57,11 +56,13 @@ enum kluis_status kl_cli_rpc(struct kl_cli *cli, const char *method, const void 
     enum kluis_status st;
 
     (void)protobuf_c_message_pack(request, packed);
-    st = kluis_call(cli->client, method, packed, n, write, reachable(node), timeout_ms, &response,
+    st = kluis_call(cli->client, method->path, packed, n, method->effect != KL_EFFECT_READS,
+                    reachable(node), timeout_ms == 0 ? method->timeout_ms : timeout_ms, &response,
                     &response_len);
     count_visit(cli, reachable(node), st);
     if (st == KLUIS_OK) {
-        *out = protobuf_c_message_unpack(type, &kl_pb_allocator, response_len, response);
+        *out =
+            protobuf_c_message_unpack(method->response, &kl_pb_allocator, response_len, response);
         st = *out == NULL ? KLUIS_PROTOCOL : KLUIS_OK;
     }
     kluis_bytes_free(response, response_len);
@@ -85,8 +86,7 @@ enum kluis_status kl_cli_status_get(struct kl_cli *cli, const char *node, uint32
     if (node != NULL && timeout_ms == 0) {
         timeout_ms = kl_cli_probe_ms(cli);
     }
-    st = kl_cli_rpc(cli, "/kluis.v1.Cluster/Status", &request, false, node, timeout_ms,
-                    &kluis__v1__cluster_status_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Cluster, Status), &request, node, timeout_ms, &response);
     *out = response;
     return st;
 }

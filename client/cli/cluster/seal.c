@@ -119,8 +119,7 @@ static enum kluis_status ask_unseal(struct kl_cli *cli, const char *address, con
     enum kluis_status st;
 
     request.share = kl_cli_pb(share);
-    st = kl_cli_rpc(cli, "/kluis.v1.Seal/Unseal", &request, false, address, kl_cli_probe_ms(cli),
-                    &kluis__v1__unseal_response__descriptor, &response);
+    st = kl_cli_rpc(cli, KL_RPC(Seal, Unseal), &request, address, kl_cli_probe_ms(cli), &response);
     kl_pb_wipe_free((ProtobufCMessage *)*out, &kl_pb_allocator);
     *out = response;
     return st == KLUIS_OK && (*out)->state == NULL ? KLUIS_PROTOCOL : st;
@@ -221,8 +220,7 @@ static enum kluis_status ask_status(struct kl_cli *cli, const char *address, uin
     Kluis__V1__SealStatusRequest request = KLUIS__V1__SEAL_STATUS_REQUEST__INIT;
     void *response = NULL;
     enum kluis_status st =
-        kl_cli_rpc(cli, "/kluis.v1.Seal/Status", &request, false, address, timeout_ms,
-                   &kluis__v1__seal_status_response__descriptor, &response);
+        kl_cli_rpc(cli, KL_RPC(Seal, Status), &request, address, timeout_ms, &response);
 
     *out = response;
     return st;
@@ -411,13 +409,13 @@ int kl_cli_operator_key_status(struct kl_cli *cli)
 
 /* ---- changes ---- */
 
-static int change_at(struct kl_cli *cli, const char *nodes, const char *method, const void *request,
-                     const ProtobufCMessageDescriptor *type)
+static int change_at(struct kl_cli *cli, const char *nodes, const struct kl_method *method,
+                     const void *request)
 {
     void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, method, request, true, nodes, 0, type, &response);
+    enum kluis_status st = kl_cli_rpc(cli, method, request, nodes, 0, &response);
 
-    if (st == KLUIS_OK && type == &kluis__v1__reseal_response__descriptor &&
+    if (st == KLUIS_OK && method->response == &kluis__v1__reseal_response__descriptor &&
         ((const Kluis__V1__ResealResponse *)response)->earlier_seal) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "warning: the cluster has used this seal before, so every old copy "
@@ -429,16 +427,15 @@ static int change_at(struct kl_cli *cli, const char *nodes, const char *method, 
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(cli, st);
 }
 
-static int change(struct kl_cli *cli, const char *method, const void *request,
-                  const ProtobufCMessageDescriptor *type)
+static int change(struct kl_cli *cli, const struct kl_method *method, const void *request)
 {
-    return change_at(cli, NULL, method, request, type);
+    return change_at(cli, NULL, method, request);
 }
 
 /* Sends a change whose request contains a seal. A witness stores all data and must never see a
  * seal, so the call goes only to the other nodes. It is a single call with a single request id. */
-static int change_without_witnesses(struct kl_cli *cli, const char *method, const void *request,
-                                    const ProtobufCMessageDescriptor *type)
+static int change_without_witnesses(struct kl_cli *cli, const struct kl_method *method,
+                                    const void *request)
 {
     Kluis__V1__SealStatusResponse *status = NULL;
     const enum kluis_status st = ask_status(cli, NULL, 0, &status);
@@ -463,7 +460,7 @@ static int change_without_witnesses(struct kl_cli *cli, const char *method, cons
     /* A single address is listed twice, because the library waits for a leader only if given a
      * list. */
     nodes = strchr(nodes, ',') != NULL ? nodes : kl_cli_format(cli, "%s,%s", nodes, nodes);
-    return change_at(cli, nodes, method, request, type);
+    return change_at(cli, nodes, method, request);
 }
 
 /* Prints the key status after a completed change. The command succeeds even if the status is
@@ -531,9 +528,7 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
                               "may still take effect, so keep both seals");
         (void)fflush(cli->world->err);
     }
-    code = code == KL_CLI_OK ? change_without_witnesses(cli, "/kluis.v1.Seal/Reseal", &request,
-                                                        &kluis__v1__reseal_response__descriptor)
-                             : code;
+    code = code == KL_CLI_OK ? change_without_witnesses(cli, KL_RPC(Seal, Reseal), &request) : code;
     if (code == KL_CLI_OK) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "the seal is changed. Earlier cluster backups open only with the old "
@@ -554,7 +549,7 @@ int kl_cli_operator_rotate_root(struct kl_cli *cli)
     int code;
 
     request.backup_key = cli->args.given[KL_OPT_BACKUP_KEY];
-    code = change(cli, "/kluis.v1.Seal/Rotate", &request, &kluis__v1__rotate_response__descriptor);
+    code = change(cli, KL_RPC(Seal, Rotate), &request);
     if (code != KL_CLI_OK) {
         return code;
     }
@@ -625,9 +620,7 @@ int kl_cli_operator_retire(struct kl_cli *cli)
     code = kl_cli_read_proof(cli, &proof);
     request.id = kl_cli_pb(a->text[KL_OPT_KEY_ID]);
     request.proof = kl_cli_pb(proof);
-    code = code == KL_CLI_OK ? change(cli, "/kluis.v1.Seal/Retire", &request,
-                                      &kluis__v1__retire_response__descriptor)
-                             : code;
+    code = code == KL_CLI_OK ? change(cli, KL_RPC(Seal, Retire), &request) : code;
     if (code != KL_CLI_OK) {
         return code;
     }
@@ -746,10 +739,8 @@ int kl_cli_operator_import_recovery(struct kl_cli *cli)
                                "give only one of --seal-file, --directory and --label");
     }
     code = read_import(cli, &request, &file);
-    code = code == KL_CLI_OK
-               ? change_without_witnesses(cli, "/kluis.v1.Recovery/Import", &request,
-                                          &kluis__v1__recovery_import_response__descriptor)
-               : code;
+    code = code == KL_CLI_OK ? change_without_witnesses(cli, KL_RPC(Recovery, Import), &request)
+                             : code;
     /* The user needs the key ids if --key-id is malformed, or if not all keys fit. */
     if (code == KL_CLI_BAD_INPUT && (strcmp(kluis_last_field(), "key_id") == 0 ||
                                      strcmp(kluis_last_reason(), "TOO_LARGE") == 0)) {
@@ -780,8 +771,7 @@ static int show_vault_key(struct kl_cli *cli, bool wait)
     for (;;) {
         void *response = NULL;
 
-        st = kl_cli_rpc(cli, "/kluis.v1.Seal/VaultKey", &request, false, NULL, 0,
-                        &kluis__v1__vault_key_response__descriptor, &response);
+        st = kl_cli_rpc(cli, KL_RPC(Seal, VaultKey), &request, NULL, 0, &response);
         r = response;
         if (st != KLUIS_OK || !wait || !r->rotating) {
             break;
@@ -816,7 +806,6 @@ int kl_cli_vault_rotate_key(struct kl_cli *cli)
     int code;
 
     request.name = kl_cli_pb(cli->args.text[KL_OPT_NAME]);
-    code = change(cli, "/kluis.v1.Seal/RotateVault", &request,
-                  &kluis__v1__rotate_vault_response__descriptor);
+    code = change(cli, KL_RPC(Seal, RotateVault), &request);
     return code == KL_CLI_OK ? show_vault_key(cli, !cli->args.given[KL_OPT_NO_WAIT]) : code;
 }

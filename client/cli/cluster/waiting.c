@@ -24,8 +24,7 @@ void kl_cli_wait_learn(struct kl_cli_wait *w)
     void *response = NULL;
 
     if (w->cli->args.given[KL_OPT_NO_WAIT] ||
-        kl_cli_rpc(w->cli, "/kluis.v1.Discovery/Nodes", &request, false, NULL,
-                   kl_cli_probe_ms(w->cli), &kluis__v1__discovery_nodes_response__descriptor,
+        kl_cli_rpc(w->cli, KL_RPC(Discovery, Nodes), &request, NULL, kl_cli_probe_ms(w->cli),
                    &response) != KLUIS_OK) {
         return;
     }
@@ -75,17 +74,16 @@ void kl_cli_wait_pause(struct kl_cli_wait *w)
     (void)nanosleep(&pause, NULL);
 }
 
-enum kluis_status kl_cli_wait_ask(struct kl_cli_wait *w, const char *method, const void *request,
-                                  const ProtobufCMessageDescriptor *type, void **out)
+enum kluis_status kl_cli_wait_ask(struct kl_cli_wait *w, const struct kl_method *method,
+                                  const void *request, void **out)
 {
     struct kl_cli *cli = w->cli;
     const uint64_t until_us = kl_os_monotonic_us() + PATIENCE_MS * 1000ull;
     const unsigned silent = cli->nodes_silent;
 
     for (;;) {
-        const enum kluis_status st =
-            kl_cli_rpc(cli, method, request, false, w->directly ? w->nodes : NULL,
-                       cli->args.given[KL_OPT_TIMEOUT] ? 0 : ASK_MS, type, out);
+        const enum kluis_status st = kl_cli_rpc(cli, method, request, w->directly ? w->nodes : NULL,
+                                                cli->args.given[KL_OPT_TIMEOUT] ? 0 : ASK_MS, out);
 
         /* The nodes' own addresses are only a fallback, so their silence needs no warning. */
         cli->nodes_silent = silent;

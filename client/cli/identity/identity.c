@@ -261,8 +261,7 @@ int kl_cli_identity_check(struct kl_cli *cli, struct kl_cli_identity *identity)
     struct kluis_login *login = NULL;
     const char *audience;
     void *response = NULL;
-    enum kluis_status st = kl_cli_rpc(cli, "/kluis.v1.Discovery/Nodes", &request, false, NULL, 0,
-                                      &kluis__v1__discovery_nodes_response__descriptor, &response);
+    enum kluis_status st = kl_cli_rpc(cli, KL_RPC(Discovery, Nodes), &request, NULL, 0, &response);
 
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);

@@ -39,11 +39,8 @@ static enum kluis_status list_purges(struct kl_cli *cli, const char *vault, json
 {
     Kluis__V1__PurgeListRequest message = KLUIS__V1__PURGE_LIST_REQUEST__INIT;
     const struct kl_cli_pages pages = {
-        "/kluis.v1.Purges/List",
-        &message,
-        &message.page_token,
-        &kluis__v1__purge_list_response__descriptor,
-        offsetof(Kluis__V1__PurgeListResponse, next_page_token),
+        KL_RPC(Purges, List), &message,
+        &message.page_token,  offsetof(Kluis__V1__PurgeListResponse, next_page_token),
         add_purges,
     };
 

@@ -106,8 +106,8 @@ static void add_addresses(struct kl_cli *cli, json_t *result)
     const Kluis__V1__DiscoveryHttps *https;
     void *response = NULL;
 
-    if (kl_cli_rpc(cli, "/kluis.v1.Discovery/Nodes", &request, false, NULL, kl_cli_probe_ms(cli),
-                   &kluis__v1__discovery_nodes_response__descriptor, &response) != KLUIS_OK) {
+    if (kl_cli_rpc(cli, KL_RPC(Discovery, Nodes), &request, NULL, kl_cli_probe_ms(cli),
+                   &response) != KLUIS_OK) {
         return;
     }
     https = ((const Kluis__V1__DiscoveryNodesResponse *)response)->https;
@@ -159,8 +159,8 @@ static void add_details(struct kl_cli *cli, const char *name, json_t *out)
 
     add_addresses(cli, out);
     request.name = kl_cli_pb(name);
-    if (kl_cli_rpc(cli, "/kluis.v1.Vaults/Get", &request, false, NULL, kl_cli_probe_ms(cli),
-                   &kluis__v1__vault_get_response__descriptor, &response) != KLUIS_OK) {
+    if (kl_cli_rpc(cli, KL_RPC(Vaults, Get), &request, NULL, kl_cli_probe_ms(cli), &response) !=
+        KLUIS_OK) {
         return;
     }
     r = response;

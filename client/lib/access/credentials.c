@@ -533,8 +533,7 @@ enum kl_status kl_credentials_request(const struct kl_credentials *c, const char
     struct kl_buf made = KL_BUF(ASSERTION_MAX);
     enum kl_status st = KL_OK;
 
-    request->method =
-        c->kind == PASSWORD ? "/kluis.v1.Identity/UserToken" : "/kluis.v1.Identity/Token";
+    request->method = c->kind == PASSWORD ? KL_RPC(Identity, UserToken) : KL_RPC(Identity, Token);
     request->login = true;
     message.audience = kl_pb_text(audience);
     message.client_id = kl_pb_text(c->client_id == NULL ? "" : c->client_id);

@@ -46,8 +46,7 @@ enum kluis_status kluis_role_assignment_list(struct kluis_client *client, const 
                                              const char *token, uint32_t timeout_ms,
                                              struct kluis_role_assignment_list **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Roles/ListAssignments", false, "", timeout_ms,
-                               &kluis__v1__role_list_assignments_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Roles, ListAssignments), "", timeout_ms};
     Kluis__V1__RoleListAssignmentsRequest message = KLUIS__V1__ROLE_LIST_ASSIGNMENTS_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -73,8 +72,7 @@ enum kluis_status kluis_role_assign(struct kluis_client *client, const char *pri
                                     const char *role, const char *scope, uint32_t timeout_ms,
                                     struct kluis_role_assignment_list **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Roles/Assign", true, "", timeout_ms,
-                               &kluis__v1__role_assign_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Roles, Assign), "", timeout_ms};
     Kluis__V1__RoleAssignRequest message = KLUIS__V1__ROLE_ASSIGN_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -101,8 +99,7 @@ enum kluis_status kluis_role_assign(struct kluis_client *client, const char *pri
 enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *id,
                                       const char *scope, uint32_t timeout_ms)
 {
-    const struct kl_ask ask = {"/kluis.v1.Roles/Unassign", true, "", timeout_ms,
-                               &kluis__v1__role_unassign_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Roles, Unassign), "", timeout_ms};
     Kluis__V1__RoleUnassignRequest message = KLUIS__V1__ROLE_UNASSIGN_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -165,8 +162,7 @@ static enum kl_status whoami_take(ProtobufCMessage **response, struct kluis_whoa
 enum kluis_status kluis_whoami(struct kluis_client *client, uint32_t timeout_ms,
                                struct kluis_whoami **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Identity/Whoami", false, "", timeout_ms,
-                               &kluis__v1__whoami_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Identity, Whoami), "", timeout_ms};
     Kluis__V1__WhoamiRequest message = KLUIS__V1__WHOAMI_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -229,8 +225,7 @@ static enum kl_status ask_policies(struct kluis_client *client, const char *vaul
                                    uint32_t page_size, const char *token, uint32_t timeout_ms,
                                    ProtobufCMessage **response)
 {
-    const struct kl_ask ask = {"/kluis.v1.AccessPolicies/List", false, vault, timeout_ms,
-                               &kluis__v1__access_policy_list_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(AccessPolicies, List), vault, timeout_ms};
     Kluis__V1__AccessPolicyListRequest message = KLUIS__V1__ACCESS_POLICY_LIST_REQUEST__INIT;
 
     message.vault = kl_pb_text(vault);
@@ -321,8 +316,7 @@ static enum kl_status try_policy(struct kluis_client *client, const char *vault,
                                  const struct kluis_access_policy *policy, uint64_t until_us,
                                  ProtobufCMessage **response)
 {
-    struct kl_ask ask = {"/kluis.v1.AccessPolicies/Set", true, vault, 0,
-                         &kluis__v1__access_policy_set_response__descriptor};
+    struct kl_ask ask = {KL_RPC(AccessPolicies, Set), vault, 0};
     const bool whole =
         policy->keys != NULL && policy->secrets != NULL && policy->certificates != NULL;
     Kluis__V1__AccessPolicySetRequest message = KLUIS__V1__ACCESS_POLICY_SET_REQUEST__INIT;
@@ -381,8 +375,7 @@ enum kluis_status kluis_access_policy_set(struct kluis_client *client, const cha
 enum kluis_status kluis_access_policy_delete(struct kluis_client *client, const char *vault,
                                              const char *principal_id, uint32_t timeout_ms)
 {
-    const struct kl_ask ask = {"/kluis.v1.AccessPolicies/Delete", true, vault, timeout_ms,
-                               &kluis__v1__access_policy_delete_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(AccessPolicies, Delete), vault, timeout_ms};
     Kluis__V1__AccessPolicyDeleteRequest message = KLUIS__V1__ACCESS_POLICY_DELETE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;

@@ -508,20 +508,6 @@ bool kl_login_due(struct kluis_client *client, uint64_t now_us, uint64_t *next_u
 
 /* ---------------------------------------------------------------- calls that wait for a token */
 
-bool kl_login_anybody(const char *method)
-{
-    static const char *const open[] = {"/kluis.v1.Identity/Token", "/kluis.v1.Identity/UserToken",
-                                       "/kluis.v1.Identity/DeviceCode",
-                                       "/kluis.v1.Identity/Providers", "/kluis.v1.Health/Check"};
-
-    for (size_t i = 0; i < sizeof open / sizeof open[0]; i++) {
-        if (strcmp(method, open[i]) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Describes in the call why it has no token. A node's refusal stays if the login cannot say more. */
 static void explain(const struct kl_login *l, struct kl_call *call, bool final)
 {

@@ -21,8 +21,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#define METHOD(name) "/kluis.v1.Backups/" name
-
 enum {
     PATIENCE_MS = 600000,
     CURSOR_MAX = 4096,
@@ -260,8 +258,7 @@ static bool find_rest(struct making *m)
 static enum kl_status begin(struct making *m)
 {
     Kluis__V1__BackupBeginRequest message = KLUIS__V1__BACKUP_BEGIN_REQUEST__INIT;
-    const struct kl_ask ask = {METHOD("Begin"), true, m->vault, 0,
-                               &kluis__v1__backup_begin_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Backups, Begin), m->vault, 0};
     ProtobufCMessage *answer = NULL;
     const Kluis__V1__BackupBeginResponse *r;
     enum kl_status st;
@@ -293,8 +290,7 @@ static enum kl_status begin(struct making *m)
 static enum kl_status read_page(struct making *m, ProtobufCMessage **answer)
 {
     Kluis__V1__BackupReadRequest message = KLUIS__V1__BACKUP_READ_REQUEST__INIT;
-    const struct kl_ask ask = {METHOD("Read"), false, m->vault, 0,
-                               &kluis__v1__backup_read_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Backups, Read), m->vault, 0};
     enum kl_status st;
 
     message.vault = kl_pb_text(m->vault);
@@ -363,8 +359,7 @@ static enum kl_status take_page(struct making *m, bool *last)
 static enum kl_status end(struct making *m, bool cancelled)
 {
     Kluis__V1__BackupEndRequest message = KLUIS__V1__BACKUP_END_REQUEST__INIT;
-    const struct kl_ask ask = {METHOD("End"), true, m->vault, KL_BACKUP_END_MS,
-                               &kluis__v1__backup_end_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Backups, End), m->vault, 0};
     ProtobufCMessage *answer = NULL;
     enum kl_status st;
 

@@ -10,7 +10,6 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#define METHOD(name) "/kluis.v1.Backups/" name
 /* The first bytes of a single object's backup; see server/crypto/backup/blob.c. */
 #define OBJECT_MAGIC "KLUISBAK"
 
@@ -177,7 +176,7 @@ static enum kl_status check(struct kluis_client *client, Kluis__V1__BackupCheckR
     enum kl_status st;
 
     do {
-        struct kl_request request = {.method = METHOD("Check")};
+        struct kl_request request = {.method = KL_RPC(Backups, Check)};
 
         st = kl_request_pack(&request, message, KL_BLOB_MAX + 4096);
         st = st == KL_OK ? kl_request_run(client, &request,
@@ -329,8 +328,7 @@ static enum kl_status send_part(const struct reading *r, const char *vault, bool
                                 struct kl_patience *patience, ProtobufCMessage **answer)
 {
     Kluis__V1__BackupRestoreRequest message = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
-    struct kl_ask ask = {METHOD("Restore"), true, vault, first_try_ms(r, patience),
-                         &kluis__v1__backup_restore_response__descriptor};
+    struct kl_ask ask = {KL_RPC(Backups, Restore), vault, first_try_ms(r, patience)};
     enum kl_status st;
 
     message.vault = kl_pb_text(vault);
@@ -356,7 +354,7 @@ static enum kl_status restore_written(struct kluis_client *client, const char *n
                                       const Kluis__V1__Vault *old)
 {
     Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
-    struct kl_request request = {.method = "/kluis.v1.Vaults/Update", .write = true};
+    struct kl_request request = {.method = KL_RPC(Vaults, Update)};
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
@@ -528,8 +526,7 @@ enum kluis_status kluis_vault_restore(struct kluis_client *client, const char *p
 static enum kl_status cancel(const struct reading *r, const char *vault)
 {
     Kluis__V1__BackupRestoreRequest message = KLUIS__V1__BACKUP_RESTORE_REQUEST__INIT;
-    const struct kl_ask ask = {METHOD("Restore"), true, vault, KL_BACKUP_END_MS,
-                               &kluis__v1__backup_restore_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Backups, Restore), vault, KL_BACKUP_END_MS};
     ProtobufCMessage *answer = NULL;
     enum kl_status st;
 

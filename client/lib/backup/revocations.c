@@ -8,16 +8,17 @@ static enum kl_status purge(struct kluis_client *client, const char *kind, const
                             const char *name, uint32_t timeout_ms)
 {
     Kluis__V1__SecretPurgeRequest message = KLUIS__V1__SECRET_PURGE_REQUEST__INIT;
-    const struct kl_ask ask = {"PurgeWithBackups", true, vault, timeout_ms,
-                               &kluis__v1__secret_purge_response__descriptor};
+    static const struct kl_method *const methods[] = {KL_OBJECT_RPCS(PurgeWithBackups)};
+    struct kl_ask ask = {NULL, vault, timeout_ms};
     ProtobufCMessage *response = NULL;
     enum kl_status st = kl_object_require(client, vault, name);
 
     st = st == KL_OK ? kl_require(kind, "kind") : st;
+    st = st == KL_OK ? kl_method_of_kind(kind, methods, &ask.method) : st;
     if (st == KL_OK) {
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
-        st = kl_ask_kind(client, kind, &ask, &message, &response);
+        st = kl_ask(client, &ask, &message, &response);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
@@ -34,8 +35,7 @@ static enum kl_status list(struct kluis_client *client, const char *subscription
                            uint32_t timeout_ms, kluis_revocation_fn each, void *arg)
 {
     Kluis__V1__RevocationListRequest message = KLUIS__V1__REVOCATION_LIST_REQUEST__INIT;
-    const struct kl_ask ask = {"/kluis.v1.Backups/ListRevocations", false, "", timeout_ms,
-                               &kluis__v1__revocation_list_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Backups, ListRevocations), "", timeout_ms};
     ProtobufCMessage *page = NULL;
     enum kl_status st = kl_require(client, "client");
 
@@ -76,8 +76,7 @@ enum kluis_status kluis_revocation_delete(struct kluis_client *client, const cha
                                           const char *id, uint32_t timeout_ms)
 {
     Kluis__V1__RevocationDeleteRequest message = KLUIS__V1__REVOCATION_DELETE_REQUEST__INIT;
-    const struct kl_ask ask = {"/kluis.v1.Backups/DeleteRevocation", true, "", timeout_ms,
-                               &kluis__v1__revocation_delete_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Backups, DeleteRevocation), "", timeout_ms};
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 

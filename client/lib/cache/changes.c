@@ -339,40 +339,24 @@ static bool text_field(struct kl_bytes in, uint64_t field, char *out, size_t siz
 
 enum scope { NOTHING, SECRET, VAULT, ANYTHING };
 
-/* Returns what a write can change, and sets *key for SECRET and VAULT. A method that is not listed
+/* Returns what a write can change, and sets *key for SECRET and VAULT. A method without a flag
  * may change permissions, or be one of a later release. */
 static enum scope scope_of(const struct kl_call *call, struct kl_cache_key *key)
 {
-    static const struct {
-        const char *prefix;
-        enum scope scope;
-    } methods[] = {
-        {"/kluis.v1.Secrets/Restore", ANYTHING}, /* The name is inside the encrypted backup. */
-        {"/kluis.v1.Certificates/Restore", ANYTHING},
-        {"/kluis.v1.Secrets/", SECRET},
-        {"/kluis.v1.Certificates/", SECRET},
-        {"/kluis.v1.Vaults/Delete", VAULT},
-        {"/kluis.v1.Vaults/Purge", VAULT},
-        {"/kluis.v1.Keys/", NOTHING},
-        {"/kluis.v1.Contacts/", NOTHING},
-        {"/kluis.v1.Issuers/", NOTHING},
-        {"/kluis.v1.Webhooks/", NOTHING},
-        {"", ANYTHING},
-    };
+    const enum scope scope = (call->method_flags & KL_METHOD_CHANGES_SECRET) != 0  ? SECRET
+                             : (call->method_flags & KL_METHOD_REMOVES_VAULT) != 0 ? VAULT
+                             : (call->method_flags & KL_METHOD_KEEPS_SECRETS) != 0 ? NOTHING
+                                                                                   : ANYTHING;
     const struct kl_bytes payload = kl_buf_bytes(&call->payload);
     char vault[sizeof key->vault], name[sizeof key->name] = "";
-    size_t i = 0;
 
-    while (strncmp(call->method, methods[i].prefix, strlen(methods[i].prefix)) != 0) {
-        i++;
-    }
-    if (methods[i].scope == NOTHING || methods[i].scope == ANYTHING) {
-        return methods[i].scope;
+    if (scope == NOTHING || scope == ANYTHING) {
+        return scope;
     }
     return text_field(payload, 1, vault, sizeof vault) &&
-                   (methods[i].scope == VAULT || text_field(payload, 2, name, sizeof name)) &&
+                   (scope == VAULT || text_field(payload, 2, name, sizeof name)) &&
                    kl_cache_key(vault, name, NULL, key)
-               ? methods[i].scope
+               ? scope
                : ANYTHING;
 }
 

@@ -1,8 +1,6 @@
 /* Implements the public functions for certificates, their policies and their signing requests. */
 #include "client/lib/results.h"
 
-#define METHOD(name) "/kluis.v1.Certificates/" name
-
 /* ---------------------------------------------------------------- results */
 
 /* Converts a policy. `actions` must have room for all of the policy's lifetime actions. */
@@ -144,7 +142,7 @@ static enum kl_status page_out(ProtobufCMessage *page, void *out)
 }
 
 static const struct kl_kind certificates = {
-    .methods = KL_OBJECT_METHODS("/kluis.v1.Certificates/"),
+    .methods = KL_OBJECT_METHODS(Certificates),
     .has_pending = true,
     .one = &kluis__v1__certificate_get_response__descriptor,
     .page = &kluis__v1__certificate_list_response__descriptor,
@@ -323,8 +321,7 @@ static enum kluis_status create_certificate(
     uint32_t timeout_ms, struct kluis_certificate **certificate,
     struct kluis_certificate_request **request)
 {
-    const struct kl_ask ask = {METHOD("Create"), true, vault, timeout_ms,
-                               &kluis__v1__certificate_create_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Certificates, Create), vault, timeout_ms};
     Kluis__V1__CertificateCreateRequest message = KLUIS__V1__CERTIFICATE_CREATE_REQUEST__INIT;
     Kluis__V1__CertificateCreateResponse *r;
     ProtobufCMessage *response = NULL;
@@ -419,8 +416,8 @@ static enum kluis_status import_certificate(
         message.tags = extras.tags.list;
         message.n_tags = extras.options->tags_n;
         message.disabled = extras.options->disabled;
-        st = kl_ask_object(client, &certificates, METHOD("Import"), vault, timeout_ms, &message,
-                           out);
+        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Import), vault, timeout_ms,
+                           &message, out);
     }
     extras_done(&extras);
     return kl_finish(st);
@@ -484,8 +481,8 @@ enum kluis_status kluis_certificate_merge(struct kluis_client *client, const cha
         message.tags = extras.tags.list;
         message.n_tags = extras.options->tags_n;
         message.disabled = extras.options->disabled;
-        st =
-            kl_ask_object(client, &certificates, METHOD("Merge"), vault, timeout_ms, &message, out);
+        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Merge), vault, timeout_ms,
+                           &message, out);
     }
     extras_done(&extras);
     return kl_finish(st);
@@ -513,8 +510,8 @@ enum kluis_status kluis_certificate_update(struct kluis_client *client, const ch
         message.set_tags = update->set_tags;
         message.tags = tags.list;
         message.n_tags = update->tags_n;
-        st = kl_ask_object(client, &certificates, METHOD("Update"), vault, timeout_ms, &message,
-                           out);
+        st = kl_ask_object(client, &certificates, KL_RPC(Certificates, Update), vault, timeout_ms,
+                           &message, out);
     }
     kl_tags_done(&tags);
     return kl_finish(st);
@@ -532,8 +529,7 @@ enum kluis_status kluis_certificate_list_requests(struct kluis_client *client, c
                                                   uint32_t timeout_ms,
                                                   struct kluis_certificate_request_list **out)
 {
-    const struct kl_ask ask = {METHOD("ListRequests"), false, vault, timeout_ms,
-                               &kluis__v1__certificate_list_requests_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Certificates, ListRequests), vault, timeout_ms};
     Kluis__V1__CertificateListRequestsRequest message =
         KLUIS__V1__CERTIFICATE_LIST_REQUESTS_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -559,12 +555,11 @@ enum kluis_status kluis_certificate_list_requests(struct kluis_client *client, c
 }
 
 /* Gets, cancels or deletes a signing request. The three methods have compatible messages. */
-static enum kluis_status on_request(struct kluis_client *client, const char *method, bool write,
+static enum kluis_status on_request(struct kluis_client *client, const struct kl_method *method,
                                     const char *vault, const char *name, uint64_t flags,
                                     uint32_t timeout_ms, struct kluis_certificate_request **out)
 {
-    const struct kl_ask ask = {method, write, vault, timeout_ms,
-                               &kluis__v1__certificate_get_request_response__descriptor};
+    const struct kl_ask ask = {method, vault, timeout_ms};
     Kluis__V1__CertificateDeleteRequestRequest message =
         KLUIS__V1__CERTIFICATE_DELETE_REQUEST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -575,7 +570,8 @@ static enum kluis_status on_request(struct kluis_client *client, const char *met
         message.vault = kl_pb_text(vault);
         message.name = kl_pb_text(name);
         message.also_completed = (flags & KLUIS_CALL_DELETE_COMPLETED) != 0;
-        st = kl_ask(client, &ask, &message, &response);
+        st = kl_ask_as(client, &ask, &kluis__v1__certificate_get_request_response__descriptor,
+                       &message, &response);
     }
     if (st == KL_OK && out != NULL) {
         st = request_take(&((Kluis__V1__CertificateGetRequestResponse *)response)->request, out);
@@ -589,7 +585,7 @@ enum kluis_status kluis_certificate_get_request(struct kluis_client *client, con
                                                 struct kluis_certificate_request **out)
 {
     kl_begin();
-    return on_request(client, METHOD("GetRequest"), false, vault, name, 0, timeout_ms, out);
+    return on_request(client, KL_RPC(Certificates, GetRequest), vault, name, 0, timeout_ms, out);
 }
 
 enum kluis_status kluis_certificate_cancel_request(struct kluis_client *client, const char *vault,
@@ -597,7 +593,7 @@ enum kluis_status kluis_certificate_cancel_request(struct kluis_client *client, 
                                                    struct kluis_certificate_request **out)
 {
     kl_begin();
-    return on_request(client, METHOD("CancelRequest"), true, vault, name, 0, timeout_ms, out);
+    return on_request(client, KL_RPC(Certificates, CancelRequest), vault, name, 0, timeout_ms, out);
 }
 
 enum kluis_status kluis_certificate_delete_request(struct kluis_client *client, const char *vault,
@@ -605,8 +601,8 @@ enum kluis_status kluis_certificate_delete_request(struct kluis_client *client, 
                                                    struct kluis_certificate_request **out)
 {
     kl_begin();
-    return on_request(client, METHOD("DeleteRequest"), true, vault, name, kl_call_options()->flags,
-                      timeout_ms, out);
+    return on_request(client, KL_RPC(Certificates, DeleteRequest), vault, name,
+                      kl_call_options()->flags, timeout_ms, out);
 }
 
 enum kluis_status kluis_certificate_delete_request_ex(struct kluis_client *client,
@@ -619,8 +615,8 @@ enum kluis_status kluis_certificate_delete_request_ex(struct kluis_client *clien
     const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_DELETE_COMPLETED, &own);
 
     return st != KL_OK ? kl_finish(st)
-                       : on_request(client, METHOD("DeleteRequest"), true, vault, name, own.flags,
-                                    timeout_ms, out);
+                       : on_request(client, KL_RPC(Certificates, DeleteRequest), vault, name,
+                                    own.flags, timeout_ms, out);
 }
 
 /* ---------------------------------------------------------------- policy */
@@ -655,8 +651,7 @@ enum kluis_status kluis_certificate_get_policy(struct kluis_client *client, cons
                                                const char *name, uint32_t timeout_ms,
                                                struct kluis_certificate_policy **out)
 {
-    const struct kl_ask ask = {METHOD("GetPolicy"), false, vault, timeout_ms,
-                               &kluis__v1__certificate_get_policy_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Certificates, GetPolicy), vault, timeout_ms};
     Kluis__V1__CertificateGetPolicyRequest message =
         KLUIS__V1__CERTIFICATE_GET_POLICY_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -690,8 +685,7 @@ static enum kluis_status set_policy(struct kluis_client *client, const char *vau
                                     const struct kluis_call_options *call, uint32_t timeout_ms,
                                     struct kluis_certificate_policy **out)
 {
-    const struct kl_ask ask = {METHOD("SetPolicy"), true, vault, timeout_ms,
-                               &kluis__v1__certificate_set_policy_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Certificates, SetPolicy), vault, timeout_ms};
     Kluis__V1__CertificateSetPolicyRequest message =
         KLUIS__V1__CERTIFICATE_SET_POLICY_REQUEST__INIT;
     ProtobufCMessage *response = NULL;

@@ -25,8 +25,7 @@ static enum kluis_status send_request(struct kluis_client *client, enum kl_statu
                                       Kluis__V1__CertificateRevokeRequest *message,
                                       uint32_t timeout_ms, struct kluis_crl_entry **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Certificates/Revoke", true, message->vault, timeout_ms,
-                               &kluis__v1__certificate_revoke_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Certificates, Revoke), message->vault, timeout_ms};
     ProtobufCMessage *response = NULL;
 
     st = st == KL_OK ? kl_object_require(client, message->vault, "") : st;

@@ -51,8 +51,7 @@ static enum kluis_status contacts_call(struct kluis_client *client, const struct
 enum kluis_status kluis_contacts_get(struct kluis_client *client, const char *vault,
                                      uint32_t timeout_ms, struct kluis_contacts **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Contacts/Get", false, vault, timeout_ms,
-                               &kluis__v1__contacts_get_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Contacts, Get), vault, timeout_ms};
     Kluis__V1__ContactsGetRequest message = KLUIS__V1__CONTACTS_GET_REQUEST__INIT;
     enum kl_status st;
 
@@ -67,8 +66,7 @@ static enum kluis_status put_contacts(struct kluis_client *client, const char *v
                                       const struct kluis_contact *contacts, size_t n, bool add,
                                       uint32_t timeout_ms, struct kluis_contacts **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Contacts/Set", true, vault, timeout_ms,
-                               &kluis__v1__contacts_set_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Contacts, Set), vault, timeout_ms};
     Kluis__V1__ContactsSetRequest message = KLUIS__V1__CONTACTS_SET_REQUEST__INIT;
     Kluis__V1__Contact all[CONTACTS_MAX], *list[CONTACTS_MAX];
     enum kl_status st;
@@ -115,8 +113,7 @@ enum kluis_status kluis_contacts_delete(struct kluis_client *client, const char 
                                         const char *email, uint32_t timeout_ms,
                                         struct kluis_contacts **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Contacts/Delete", true, vault, timeout_ms,
-                               &kluis__v1__contacts_delete_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Contacts, Delete), vault, timeout_ms};
     Kluis__V1__ContactsDeleteRequest message = KLUIS__V1__CONTACTS_DELETE_REQUEST__INIT;
     enum kl_status st;
 
@@ -249,8 +246,7 @@ static enum kluis_status put_issuer(struct kluis_client *client, enum kl_status 
                                     const struct kluis_issuer_authority *authority,
                                     uint32_t timeout_ms, struct kluis_issuer **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Issuers/Set", true, message->vault, timeout_ms,
-                               &kluis__v1__issuer_set_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Issuers, Set), message->vault, timeout_ms};
     Kluis__V1__Administrator all[CONTACTS_MAX], *list[CONTACTS_MAX];
 
     if (st == KL_OK && n != 0) {
@@ -373,7 +369,7 @@ static enum kluis_status on_issuer(struct kluis_client *client, const struct kl_
 
     kl_begin();
     st = kl_object_require(client, ask->vault, name);
-    st = st == KL_OK && !ask->write ? kl_require(out, "out") : st;
+    st = st == KL_OK && !kl_method_writes(ask->method) ? kl_require(out, "out") : st;
     message.vault = kl_pb_text(ask->vault);
     message.name = kl_pb_text(name);
     return issuer_call(client, ask, st, &message, out);
@@ -382,8 +378,7 @@ static enum kluis_status on_issuer(struct kluis_client *client, const struct kl_
 enum kluis_status kluis_issuer_get(struct kluis_client *client, const char *vault, const char *name,
                                    uint32_t timeout_ms, struct kluis_issuer **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Issuers/Get", false, vault, timeout_ms,
-                               &kluis__v1__issuer_get_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Issuers, Get), vault, timeout_ms};
 
     return on_issuer(client, &ask, name, out);
 }
@@ -392,8 +387,7 @@ enum kluis_status kluis_issuer_delete(struct kluis_client *client, const char *v
                                       const char *name, uint32_t timeout_ms,
                                       struct kluis_issuer **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Issuers/Delete", true, vault, timeout_ms,
-                               &kluis__v1__issuer_delete_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Issuers, Delete), vault, timeout_ms};
 
     return on_issuer(client, &ask, name, out);
 }
@@ -402,8 +396,7 @@ enum kluis_status kluis_issuer_list(struct kluis_client *client, const char *vau
                                     uint32_t page_size, const char *token, uint32_t timeout_ms,
                                     struct kluis_issuer_list **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Issuers/List", false, vault, timeout_ms,
-                               &kluis__v1__issuer_list_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Issuers, List), vault, timeout_ms};
     Kluis__V1__IssuerListRequest message = KLUIS__V1__ISSUER_LIST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;

@@ -1,8 +1,6 @@
 /* Implements encryption, key wrapping, signing and random bytes. The nodes do the cryptography. */
 #include "client/lib/results.h"
 
-#define METHOD(name) "/kluis.v1.Keys/" name
-
 /* ---------------------------------------------------------------- results */
 
 /* Copies bytes to *at and advances it. Returns the copy, or NULL if there are no bytes. */
@@ -133,8 +131,8 @@ static enum kl_status begin(struct use *use, const char *out_name)
 }
 
 /* Sends the request, and waits for its result unless the call is asynchronous. */
-static enum kluis_status run(const struct use *use, const struct kl_kind *kind, const char *method,
-                             const void *message)
+static enum kluis_status run(const struct use *use, const struct kl_kind *kind,
+                             const struct kl_method *method, const void *message)
 {
     struct kl_request request = {.method = method, .timeout_ms = use->key.timeout_ms};
     enum kl_status st = kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX);
@@ -150,7 +148,7 @@ static enum kluis_status run(const struct use *use, const struct kl_kind *kind, 
     return kl_finish(st);
 }
 
-static enum kluis_status crypt_with(struct use *use, const char *method,
+static enum kluis_status crypt_with(struct use *use, const struct kl_method *method,
                                     const struct kluis_crypt *in)
 {
     Kluis__V1__KeyCryptRequest message = KLUIS__V1__KEY_CRYPT_REQUEST__INIT;
@@ -190,7 +188,7 @@ static enum kluis_status sign(struct use *use, const char *algorithm, const void
     message.version = kl_pb_text_or_empty(use->key.version);
     message.algorithm = kl_pb_text_or_empty(algorithm);
     message.digest = kl_pb_bytes(digest, digest_len);
-    return run(use, &signatures, METHOD("Sign"), &message);
+    return run(use, &signatures, KL_RPC(Keys, Sign), &message);
 }
 
 static enum kluis_status verify(struct use *use, const char *algorithm, const void *digest,
@@ -210,7 +208,7 @@ static enum kluis_status verify(struct use *use, const char *algorithm, const vo
     message.algorithm = kl_pb_text_or_empty(algorithm);
     message.digest = kl_pb_bytes(digest, digest_len);
     message.signature = kl_pb_bytes(signature, signature_len);
-    return run(use, &verdicts, METHOD("Verify"), &message);
+    return run(use, &verdicts, KL_RPC(Keys, Verify), &message);
 }
 
 /* ---------------------------------------------------------------- public functions */
@@ -222,7 +220,7 @@ enum kluis_status kluis_key_encrypt(struct kluis_client *client, const char *vau
 {
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
-    return crypt_with(&use, METHOD("Encrypt"), in);
+    return crypt_with(&use, KL_RPC(Keys, Encrypt), in);
 }
 
 enum kluis_status kluis_key_encrypt_async(struct kluis_client *client, const char *vault,
@@ -234,7 +232,7 @@ enum kluis_status kluis_key_encrypt_async(struct kluis_client *client, const cha
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
-    return crypt_with(&use, METHOD("Encrypt"), in);
+    return crypt_with(&use, KL_RPC(Keys, Encrypt), in);
 }
 
 enum kluis_status kluis_key_decrypt(struct kluis_client *client, const char *vault,
@@ -244,7 +242,7 @@ enum kluis_status kluis_key_decrypt(struct kluis_client *client, const char *vau
 {
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
-    return crypt_with(&use, METHOD("Decrypt"), in);
+    return crypt_with(&use, KL_RPC(Keys, Decrypt), in);
 }
 
 enum kluis_status kluis_key_decrypt_async(struct kluis_client *client, const char *vault,
@@ -256,7 +254,7 @@ enum kluis_status kluis_key_decrypt_async(struct kluis_client *client, const cha
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
-    return crypt_with(&use, METHOD("Decrypt"), in);
+    return crypt_with(&use, KL_RPC(Keys, Decrypt), in);
 }
 
 enum kluis_status kluis_key_wrap(struct kluis_client *client, const char *vault, const char *name,
@@ -265,7 +263,7 @@ enum kluis_status kluis_key_wrap(struct kluis_client *client, const char *vault,
 {
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
-    return crypt_with(&use, METHOD("WrapKey"), in);
+    return crypt_with(&use, KL_RPC(Keys, WrapKey), in);
 }
 
 enum kluis_status kluis_key_wrap_async(struct kluis_client *client, const char *vault,
@@ -277,7 +275,7 @@ enum kluis_status kluis_key_wrap_async(struct kluis_client *client, const char *
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
-    return crypt_with(&use, METHOD("WrapKey"), in);
+    return crypt_with(&use, KL_RPC(Keys, WrapKey), in);
 }
 
 enum kluis_status kluis_key_unwrap(struct kluis_client *client, const char *vault, const char *name,
@@ -286,7 +284,7 @@ enum kluis_status kluis_key_unwrap(struct kluis_client *client, const char *vaul
 {
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
-    return crypt_with(&use, METHOD("UnwrapKey"), in);
+    return crypt_with(&use, KL_RPC(Keys, UnwrapKey), in);
 }
 
 enum kluis_status kluis_key_unwrap_async(struct kluis_client *client, const char *vault,
@@ -298,7 +296,7 @@ enum kluis_status kluis_key_unwrap_async(struct kluis_client *client, const char
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
-    return crypt_with(&use, METHOD("UnwrapKey"), in);
+    return crypt_with(&use, KL_RPC(Keys, UnwrapKey), in);
 }
 
 enum kluis_status kluis_key_sign(struct kluis_client *client, const char *vault, const char *name,
@@ -349,8 +347,7 @@ enum kluis_status kluis_key_verify_async(struct kluis_client *client, const char
 enum kluis_status kluis_random(struct kluis_client *client, const char *vault, size_t n,
                                uint32_t timeout_ms, uint8_t **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Vaults/Random", false, vault, timeout_ms,
-                               &kluis__v1__vault_random_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Vaults, Random), vault, timeout_ms};
     Kluis__V1__VaultRandomRequest message = KLUIS__V1__VAULT_RANDOM_REQUEST__INIT;
     Kluis__V1__VaultRandomResponse *from;
     ProtobufCMessage *response = NULL;

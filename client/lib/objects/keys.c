@@ -1,8 +1,6 @@
 /* Implements the public functions that manage keys. Cryptographic operations are in key_use.c. */
 #include "client/lib/results.h"
 
-#define METHOD(name) "/kluis.v1.Keys/" name
-
 static enum kl_status key_take(void *message, void *result)
 {
     Kluis__V1__Key **slot = message;
@@ -78,7 +76,7 @@ static void tell(void (*done)(void), void *arg, enum kl_status status, ProtobufC
 }
 
 static const struct kl_kind keys = {
-    .methods = KL_OBJECT_METHODS("/kluis.v1.Keys/"),
+    .methods = KL_OBJECT_METHODS(Keys),
     .one = &kluis__v1__key_get_response__descriptor,
     .page = &kluis__v1__key_list_response__descriptor,
     .object_out = key_out,
@@ -127,8 +125,8 @@ enum kluis_status kluis_key_create(struct kluis_client *client, const char *vaul
     message.disabled = options->disabled;
     message.not_before_s = options->not_before_s;
     message.expires_s = options->expires_s;
-    end =
-        kl_finish(kl_ask_object(client, &keys, METHOD("Create"), vault, timeout_ms, &message, out));
+    end = kl_finish(
+        kl_ask_object(client, &keys, KL_RPC(Keys, Create), vault, timeout_ms, &message, out));
     kl_tags_done(&tags);
     return end;
 }
@@ -173,8 +171,9 @@ static enum kluis_status import_key(struct kluis_client *client, enum import_way
     message.disabled = o->disabled;
     message.not_before_s = o->not_before_s;
     message.expires_s = o->expires_s;
-    end = kl_finish(kl_ask_object(client, &keys, software ? METHOD("Import") : METHOD("ImportHsm"),
-                                  vault, timeout_ms, &message, out));
+    end = kl_finish(kl_ask_object(client, &keys,
+                                  software ? KL_RPC(Keys, Import) : KL_RPC(Keys, ImportHsm), vault,
+                                  timeout_ms, &message, out));
     kl_tags_done(&tags);
     return end;
 }
@@ -220,8 +219,7 @@ enum kluis_status kluis_key_import_byok(struct kluis_client *client, const char 
 enum kluis_status kluis_key_hsm_usage(struct kluis_client *client, const char *vault,
                                       uint32_t timeout_ms, uint64_t *versions)
 {
-    const struct kl_ask ask = {"/kluis.v1.Vaults/HsmUsage", false, vault, timeout_ms,
-                               &kluis__v1__vault_hsm_usage_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Vaults, HsmUsage), vault, timeout_ms};
     Kluis__V1__VaultHsmUsageRequest message = KLUIS__V1__VAULT_HSM_USAGE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -255,7 +253,7 @@ enum kluis_status kluis_key_rotate(struct kluis_client *client, const char *vaul
     message.vault = kl_pb_text(vault);
     message.name = kl_pb_text(name);
     return kl_finish(
-        kl_ask_object(client, &keys, METHOD("Rotate"), vault, timeout_ms, &message, out));
+        kl_ask_object(client, &keys, KL_RPC(Keys, Rotate), vault, timeout_ms, &message, out));
 }
 
 enum kluis_status kluis_key_update(struct kluis_client *client, const char *vault, const char *name,
@@ -289,8 +287,8 @@ enum kluis_status kluis_key_update(struct kluis_client *client, const char *vaul
     message.set_tags = update->set_tags;
     message.tags = tags.list;
     message.n_tags = update->tags_n;
-    end =
-        kl_finish(kl_ask_object(client, &keys, METHOD("Update"), vault, timeout_ms, &message, out));
+    end = kl_finish(
+        kl_ask_object(client, &keys, KL_RPC(Keys, Update), vault, timeout_ms, &message, out));
     kl_tags_done(&tags);
     return end;
 }
@@ -343,8 +341,7 @@ enum kluis_status kluis_key_get_rotation_policy(struct kluis_client *client, con
                                                 const char *name, uint32_t timeout_ms,
                                                 struct kluis_rotation_policy **out)
 {
-    const struct kl_ask ask = {METHOD("GetPolicy"), false, vault, timeout_ms,
-                               &kluis__v1__key_get_policy_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Keys, GetPolicy), vault, timeout_ms};
     Kluis__V1__KeyGetPolicyRequest message = KLUIS__V1__KEY_GET_POLICY_REQUEST__INIT;
     enum kl_status st;
 
@@ -365,8 +362,7 @@ enum kluis_status kluis_key_set_rotation_policy(struct kluis_client *client, con
                                                 uint32_t timeout_ms,
                                                 struct kluis_rotation_policy **out)
 {
-    const struct kl_ask ask = {METHOD("SetPolicy"), true, vault, timeout_ms,
-                               &kluis__v1__key_set_policy_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Keys, SetPolicy), vault, timeout_ms};
     Kluis__V1__KeySetPolicyRequest message = KLUIS__V1__KEY_SET_POLICY_REQUEST__INIT;
     Kluis__V1__RotationPolicy wanted = KLUIS__V1__ROTATION_POLICY__INIT;
     struct kl_action_array actions = {NULL, NULL};

@@ -21,8 +21,6 @@ static struct kl_request request_of(enum kl_object_call call, const struct kl_ob
 {
     struct kl_request request = {.method = object->kind->methods[call], .timeout_ms = timeout_ms};
 
-    request.write = call == KL_OBJECT_DELETE || call == KL_OBJECT_RECOVER ||
-                    call == KL_OBJECT_PURGE || call == KL_OBJECT_RESTORE;
     kl_route_key('s', object->vault, request.key);
     return request;
 }

@@ -1,6 +1,6 @@
 /*
  * Declares the operations that secrets, keys and certificates share: get, list, delete, recover,
- * purge, backup and restore. A struct kl_kind supplies each kind's RPC method names and converts
+ * purge, backup and restore. A struct kl_kind supplies each kind's RPC methods and converts
  * its responses to public structs.
  *
  * This works because the three services number their protobuf fields alike. Requests have vault =
@@ -25,19 +25,20 @@ enum kl_object_call {
     KL_OBJECT_LIST_VERSIONS,
     KL_OBJECT_CALLS,
 };
-/* Initializes kl_kind.methods for a service prefix such as "/kluis.v1.Keys/". */
+/* Initializes kl_kind.methods for a service such as Keys. */
 #define KL_OBJECT_METHODS(service)                                                                 \
     {                                                                                              \
-        [KL_OBJECT_GET] = service "Get", [KL_OBJECT_DELETE] = service "Delete",                    \
-        [KL_OBJECT_GET_DELETED] = service "GetDeleted", [KL_OBJECT_RECOVER] = service "Recover",   \
-        [KL_OBJECT_PURGE] = service "Purge", [KL_OBJECT_BACKUP] = service "Backup",                \
-        [KL_OBJECT_RESTORE] = service "Restore", [KL_OBJECT_LIST] = service "List",                \
-        [KL_OBJECT_LIST_DELETED] = service "ListDeleted",                                          \
-        [KL_OBJECT_LIST_VERSIONS] = service "ListVersions",                                        \
+        [KL_OBJECT_GET] = KL_RPC(service, Get), [KL_OBJECT_DELETE] = KL_RPC(service, Delete),      \
+        [KL_OBJECT_GET_DELETED] = KL_RPC(service, GetDeleted),                                     \
+        [KL_OBJECT_RECOVER] = KL_RPC(service, Recover),                                            \
+        [KL_OBJECT_PURGE] = KL_RPC(service, Purge), [KL_OBJECT_BACKUP] = KL_RPC(service, Backup),  \
+        [KL_OBJECT_RESTORE] = KL_RPC(service, Restore), [KL_OBJECT_LIST] = KL_RPC(service, List),  \
+        [KL_OBJECT_LIST_DELETED] = KL_RPC(service, ListDeleted),                                   \
+        [KL_OBJECT_LIST_VERSIONS] = KL_RPC(service, ListVersions),                                 \
     }
 
 struct kl_kind {
-    const char *methods[KL_OBJECT_CALLS];
+    const struct kl_method *methods[KL_OBJECT_CALLS];
     bool has_pending; /* List accepts KLUIS_CALL_INCLUDE_PENDING. */
     const ProtobufCMessageDescriptor *one,
         *page; /* the response types for one object and for a list */

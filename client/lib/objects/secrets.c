@@ -2,8 +2,6 @@
 #include "client/lib/cache/cache.h"
 #include "client/lib/objects/objects.h"
 
-#define METHOD(name) "/kluis.v1.Secrets/" name
-
 static enum kl_status secret_out(ProtobufCMessage *one, bool whole, void *out)
 {
     const Kluis__V1__SecretGetResponse *r = (const Kluis__V1__SecretGetResponse *)one;
@@ -28,7 +26,7 @@ static void tell(void (*done)(void), void *arg, enum kl_status status, ProtobufC
 }
 
 const struct kl_kind kl_secrets = {
-    .methods = KL_OBJECT_METHODS("/kluis.v1.Secrets/"),
+    .methods = KL_OBJECT_METHODS(Secrets),
     .one = &kluis__v1__secret_get_response__descriptor,
     .page = &kluis__v1__secret_list_response__descriptor,
     .object_out = secret_out,
@@ -49,7 +47,8 @@ static enum kl_status set_condition(struct kl_request *request,
 
     message->if_missing = (call->flags & KLUIS_CALL_IF_MISSING) != 0;
     message->if_version = kl_pb_text(version == NULL ? "" : version);
-    request->method = version != NULL || message->if_missing ? METHOD("SetIf") : METHOD("Set");
+    request->method =
+        version != NULL || message->if_missing ? KL_RPC(Secrets, SetIf) : KL_RPC(Secrets, Set);
     if (version != NULL && message->if_missing) {
         kl_client_refuse("if_version", "cannot be combined with KLUIS_CALL_IF_MISSING");
         return KL_INVALID_ARGUMENT;
@@ -97,7 +96,6 @@ static enum kl_status set_request(struct kl_request *request, const char *vault,
     message.disabled = o->disabled;
     message.not_before_s = o->not_before_s;
     message.expires_s = o->expires_s;
-    request->write = true;
     kl_route_key('s', vault, request->key);
     st = kl_request_pack(request, &message, KL_CLIENT_REQUEST_MAX);
     kl_tags_done(&tags);
@@ -233,8 +231,7 @@ enum kluis_status kluis_secret_update(struct kluis_client *client, const char *v
                                       const struct kluis_secret_update *update, uint32_t timeout_ms,
                                       struct kluis_secret **out)
 {
-    struct kl_request request = {
-        .method = METHOD("Update"), .write = true, .timeout_ms = timeout_ms};
+    struct kl_request request = {.method = KL_RPC(Secrets, Update), .timeout_ms = timeout_ms};
     enum kl_status st;
 
     kl_begin();

@@ -7,13 +7,20 @@ struct of {
     uint32_t timeout_ms;
 };
 
-static enum kl_status ask(struct kluis_client *client, const struct of *of, const char *call,
-                          bool write, const ProtobufCMessageDescriptor *type, const void *message,
+static const struct kl_method *const delete_version[] = {KL_OBJECT_RPCS(DeleteVersion)};
+static const struct kl_method *const recover_version[] = {KL_OBJECT_RPCS(RecoverVersion)};
+static const struct kl_method *const purge_version[] = {KL_OBJECT_RPCS(PurgeVersion)};
+static const struct kl_method *const list_deleted_versions[] = {
+    KL_OBJECT_RPCS(ListDeletedVersions)};
+
+static enum kl_status ask(struct kluis_client *client, const struct of *of,
+                          const struct kl_method *const *methods, const void *message,
                           ProtobufCMessage **response)
 {
-    const struct kl_ask question = {call, write, of->vault, of->timeout_ms, type};
+    struct kl_ask question = {NULL, of->vault, of->timeout_ms};
+    const enum kl_status st = kl_method_of_kind(of->kind, methods, &question.method);
 
-    return kl_ask_kind(client, of->kind, &question, message, response);
+    return st == KL_OK ? kl_ask(client, &question, message, response) : st;
 }
 
 static enum kl_status require(const struct kluis_client *client, const struct of *of)
@@ -37,8 +44,7 @@ static enum kl_status delete_one(struct kluis_client *client, const struct of *o
         message.vault = kl_pb_text(of->vault);
         message.name = kl_pb_text(of->name);
         message.version = kl_pb_text(of->version);
-        st = ask(client, of, "DeleteVersion", true, &kluis__v1__version_delete_response__descriptor,
-                 &message, &response);
+        st = ask(client, of, delete_version, &message, &response);
     }
     if (st == KL_OK && purge_ms != NULL) {
         *purge_ms = ((const Kluis__V1__VersionDeleteResponse *)response)->scheduled_purge_ms;
@@ -79,8 +85,7 @@ static enum kl_status keep_newest(struct kluis_client *client, const struct of *
         const Kluis__V1__VersionDeleteResponse *r;
         ProtobufCMessage *response = NULL;
 
-        st = ask(client, of, "DeleteVersion", true, &kluis__v1__version_delete_response__descriptor,
-                 &message, &response);
+        st = ask(client, of, delete_version, &message, &response);
         r = (const void *)response;
         if (st == KL_OK && strlen(r->next_page_token) >= sizeof token) {
             st = KL_PROTOCOL;
@@ -122,8 +127,7 @@ static enum kl_status recover(struct kluis_client *client, const struct of *of)
         message.vault = kl_pb_text(of->vault);
         message.name = kl_pb_text(of->name);
         message.version = kl_pb_text(of->version);
-        st = ask(client, of, "RecoverVersion", true,
-                 &kluis__v1__version_recover_response__descriptor, &message, &response);
+        st = ask(client, of, recover_version, &message, &response);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
@@ -149,8 +153,7 @@ static enum kl_status purge(struct kluis_client *client, const struct of *of)
         message.vault = kl_pb_text(of->vault);
         message.name = kl_pb_text(of->name);
         message.version = kl_pb_text(of->version);
-        st = ask(client, of, "PurgeVersion", true, &kluis__v1__version_purge_response__descriptor,
-                 &message, &response);
+        st = ask(client, of, purge_version, &message, &response);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
@@ -237,8 +240,7 @@ static enum kl_status list(struct kluis_client *client, const struct of *of, uin
         message.name = kl_pb_text(of->name);
         message.page_size = page_size;
         message.page_token = kl_pb_text_or_empty(token);
-        st = ask(client, of, "ListDeletedVersions", false,
-                 &kluis__v1__version_list_deleted_response__descriptor, &message, &response);
+        st = ask(client, of, list_deleted_versions, &message, &response);
     }
     st = st == KL_OK ? take(&response, out) : st;
     kl_pb_wipe_free(response, &kl_pb_allocator);

@@ -51,7 +51,10 @@ uint64_t kl_call_expiry(struct kluis_client *client, uint64_t now_us, uint32_t t
 static enum kl_status call_new(struct kluis_client *client, struct kl_request *request,
                                kl_call_fn done, void *arg, struct kl_call **out)
 {
-    uint32_t timeout_ms = request->timeout_ms == 0 ? client->timeout_ms : request->timeout_ms;
+    const struct kl_method *method = request->method;
+    const bool write = method->effect != KL_EFFECT_READS;
+    const uint32_t default_ms = method->timeout_ms == 0 ? client->timeout_ms : method->timeout_ms;
+    uint32_t timeout_ms = request->timeout_ms == 0 ? default_ms : request->timeout_ms;
     uint64_t now_us = kl_client_now_us();
     struct kl_call *call;
 
@@ -60,7 +63,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
                          KL_DEADLINE_MAX_MS);
         return KL_INVALID_ARGUMENT;
     }
-    if (strlen(request->method) > KL_METHOD_MAX) {
+    if (strlen(method->path) > KL_METHOD_MAX) {
         kl_client_refuse("method", "the method name may have at most %d bytes", KL_METHOD_MAX);
         return KL_INVALID_ARGUMENT;
     }
@@ -68,25 +71,26 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     if (call == NULL) {
         return KL_NO_MEMORY;
     }
-    if (request->write && !kl_os_random(call->request_id, KL_ID_LEN)) {
+    if (write && !kl_os_random(call->request_id, KL_ID_LEN)) {
         kl_free(call);
         return KL_CRYPTO;
     }
     atomic_init(&call->refs, 1);
-    (void)snprintf(call->method, sizeof call->method, "%s", request->method);
+    (void)snprintf(call->method, sizeof call->method, "%s", method->path);
     (void)snprintf(call->key, sizeof call->key, "%s", request->key);
-    call->write = request->write;
+    call->write = write;
     call->read = kl_read_of(client, request);
     call->internal = request->internal;
     call->calls_back = request->calls_back;
     call->login = request->login;
     call->waits = request->waits;
     call->for_cache = request->for_cache;
-    call->anybody = kl_login_anybody(request->method);
+    call->anybody = kl_method_has(method, KL_METHOD_NO_TOKEN);
+    call->method_flags = method->flags;
     call->began_us = now_us;
     call->deadline_us = now_us + timeout_ms * 1000ull;
     call->wake_us = call->deadline_us;
-    call->expires_ms = request->write ? kl_call_expiry(client, now_us, timeout_ms) : 0;
+    call->expires_ms = write ? kl_call_expiry(client, now_us, timeout_ms) : 0;
     call->done = done;
     call->arg = arg;
     call->state = KL_CALL_PAUSED;

@@ -108,9 +108,7 @@ bool kl_emergency_search(struct kluis_client *client, struct kl_call *call, uint
  * node that is cut off for its status must not keep an operator from removing it. */
 static bool reads_data(const struct kl_call *call)
 {
-    return !call->anybody && strcmp(call->method, "/kluis.v1.Events/List") != 0 &&
-           strcmp(call->method, "/kluis.v1.Cluster/Status") != 0 &&
-           strcmp(call->method, "/kluis.v1.Discovery/Nodes") != 0;
+    return !call->anybody && (call->method_flags & KL_METHOD_INFORMS) == 0;
 }
 
 void kl_emergency_note(struct kluis_client *client, uint64_t at_us, uint64_t age_ms)

@@ -70,7 +70,7 @@ bool kl_regions_ask_due(struct kluis_client *client, uint64_t now_us)
 void kl_regions_ask(struct kluis_client *client)
 {
     struct kl_request request = {
-        .method = "/kluis.v1.Discovery/Nodes", .internal = true, .timeout_ms = KL_CLIENT_ASK_MS};
+        .method = KL_RPC(Discovery, Nodes), .internal = true, .timeout_ms = KL_CLIENT_ASK_MS};
 
     /* A failure to start is harmless, because discovery is repeated periodically. */
     if (kl_call_start(client, &request, learned, client) != KL_OK) {
@@ -111,7 +111,7 @@ bool kl_regions_introduce_due(struct kluis_client *client, char address[KL_CLIEN
 
 void kl_regions_introduce(struct kluis_client *client, const char *address)
 {
-    struct kl_request request = {.method = "/kluis.v1.Discovery/Nodes",
+    struct kl_request request = {.method = KL_RPC(Discovery, Nodes),
                                  .node = address,
                                  .internal = true,
                                  .timeout_ms = KL_CLIENT_ASK_MS};

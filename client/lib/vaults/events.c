@@ -72,8 +72,7 @@ static enum kl_status take(const Kluis__V1__EventListRequest *request, ProtobufC
 static enum kl_status ask(struct kluis_client *client, Kluis__V1__EventListRequest *message,
                           const char *vault, uint32_t timeout_ms, struct kluis_events **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Events/List", false, vault, timeout_ms,
-                               &kluis__v1__event_list_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Events, List), vault, timeout_ms};
     ProtobufCMessage *response = NULL;
     enum kl_status st = kl_object_require(client, vault, "");
 
@@ -156,7 +155,7 @@ enum kl_status kl_events_request(const struct kluis_client *client, const char *
     message.filters = list;
     message.n_filters = wait->filters_n;
     total_ms += message.wait_ms;
-    request->method = "/kluis.v1.Events/List";
+    request->method = KL_RPC(Events, List);
     request->timeout_ms = total_ms < KL_DEADLINE_MAX_MS ? (uint32_t)total_ms : KL_DEADLINE_MAX_MS;
     request->waits = message.wait_ms != 0;
     kl_route_key('s', vault, request->key);

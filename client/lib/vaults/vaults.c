@@ -1,8 +1,6 @@
 /* Implements the blocking functions that manage vaults, through the Vaults RPC service. */
 #include "client/lib/request.h"
 
-#define METHOD(name) "/kluis.v1.Vaults/" name
-
 /* Runs a request that returns a vault. Every such response has the vault in field 1, so
  * VaultGetResponse can decode all of them. */
 static enum kl_status run_vault(struct kluis_client *client, struct kl_request *request,
@@ -12,7 +10,7 @@ static enum kl_status run_vault(struct kluis_client *client, struct kl_request *
     enum kl_status st =
         kl_request_run(client, request, &kluis__v1__vault_get_response__descriptor, &response);
 
-    if (st == KL_UNIMPLEMENTED && strstr(request->method, "WithFirewall") != NULL) {
+    if (st == KL_UNIMPLEMENTED && kl_method_has(request->method, KL_METHOD_SETS_FIREWALL)) {
         kl_client_explain("a firewall needs feature level 13; upgrade all nodes first");
     }
     if (st == KL_OK && out != NULL) {
@@ -26,11 +24,11 @@ static enum kl_status run_vault(struct kluis_client *client, struct kl_request *
 
 /* Calls a method whose request holds only a vault name. Every such request has the name in field
  * 1. */
-static enum kl_status named(struct kluis_client *client, const char *method, bool write,
+static enum kl_status named(struct kluis_client *client, const struct kl_method *method,
                             const char *name, uint32_t timeout_ms, struct kluis_vault **out)
 {
     Kluis__V1__VaultGetRequest message = KLUIS__V1__VAULT_GET_REQUEST__INIT;
-    struct kl_request request = {.method = method, .write = write, .timeout_ms = timeout_ms};
+    struct kl_request request = {.method = method, .timeout_ms = timeout_ms};
     enum kl_status st;
 
     st = kl_require(client, "client");
@@ -102,8 +100,7 @@ static enum kl_status create(struct kluis_client *client, const char *name,
     static const struct kluis_vault_options defaults;
     Kluis__V1__VaultCreateRequest message = KLUIS__V1__VAULT_CREATE_REQUEST__INIT;
     Kluis__V1__Firewall firewall = KLUIS__V1__FIREWALL__INIT;
-    struct kl_request request = {
-        .method = METHOD("Create"), .write = true, .timeout_ms = timeout_ms};
+    struct kl_request request = {.method = KL_RPC(Vaults, Create), .timeout_ms = timeout_ms};
     const struct kluis_vault_options *o = options == NULL ? &defaults : options;
     struct kl_tag_array tags = {NULL, NULL};
     enum kl_status st = kl_require(client, "client");
@@ -112,7 +109,7 @@ static enum kl_status create(struct kluis_client *client, const char *name,
         st = kl_require(name, "name");
     }
     if (st == KL_OK && call->firewall != NULL) {
-        request.method = METHOD("CreateWithFirewall");
+        request.method = KL_RPC(Vaults, CreateWithFirewall);
         message.firewall = &firewall;
         st = firewall_in(call->firewall, &firewall);
     }
@@ -179,39 +176,40 @@ enum kluis_status kluis_vault_get(struct kluis_client *client, const char *name,
                                   uint32_t timeout_ms, struct kluis_vault **out)
 {
     kl_begin();
-    return kl_finish(named(client, METHOD("Get"), false, name, timeout_ms, out));
+    return kl_finish(named(client, KL_RPC(Vaults, Get), name, timeout_ms, out));
 }
 
 enum kluis_status kluis_vault_delete(struct kluis_client *client, const char *name,
                                      uint32_t timeout_ms, struct kluis_vault **out)
 {
     kl_begin();
-    return kl_finish(named(client, METHOD("Delete"), true, name, timeout_ms, out));
+    return kl_finish(named(client, KL_RPC(Vaults, Delete), name, timeout_ms, out));
 }
 
 enum kluis_status kluis_vault_get_deleted(struct kluis_client *client, const char *name,
                                           uint32_t timeout_ms, struct kluis_vault **out)
 {
     kl_begin();
-    return kl_finish(named(client, METHOD("GetDeleted"), false, name, timeout_ms, out));
+    return kl_finish(named(client, KL_RPC(Vaults, GetDeleted), name, timeout_ms, out));
 }
 
 enum kluis_status kluis_vault_recover(struct kluis_client *client, const char *name,
                                       uint32_t timeout_ms, struct kluis_vault **out)
 {
     kl_begin();
-    return kl_finish(named(client, METHOD("Recover"), true, name, timeout_ms, out));
+    return kl_finish(named(client, KL_RPC(Vaults, Recover), name, timeout_ms, out));
 }
 
 enum kluis_status kluis_vault_purge(struct kluis_client *client, const char *name,
                                     uint32_t timeout_ms)
 {
     kl_begin();
-    return kl_finish(named(client, METHOD("Purge"), true, name, timeout_ms, NULL));
+    return kl_finish(named(client, KL_RPC(Vaults, Purge), name, timeout_ms, NULL));
 }
 
-static enum kl_status list(struct kluis_client *client, const char *method, uint32_t page_size,
-                           const char *token, uint32_t timeout_ms, struct kluis_vault_list **out)
+static enum kl_status list(struct kluis_client *client, const struct kl_method *method,
+                           uint32_t page_size, const char *token, uint32_t timeout_ms,
+                           struct kluis_vault_list **out)
 {
     Kluis__V1__VaultListRequest message = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
     struct kl_request request = {.method = method, .timeout_ms = timeout_ms};
@@ -246,7 +244,7 @@ enum kluis_status kluis_vault_list(struct kluis_client *client, uint32_t page_si
                                    struct kluis_vault_list **out)
 {
     kl_begin();
-    return kl_finish(list(client, METHOD("List"), page_size, token, timeout_ms, out));
+    return kl_finish(list(client, KL_RPC(Vaults, List), page_size, token, timeout_ms, out));
 }
 
 enum kluis_status kluis_vault_list_deleted(struct kluis_client *client, uint32_t page_size,
@@ -254,7 +252,7 @@ enum kluis_status kluis_vault_list_deleted(struct kluis_client *client, uint32_t
                                            struct kluis_vault_list **out)
 {
     kl_begin();
-    return kl_finish(list(client, METHOD("ListDeleted"), page_size, token, timeout_ms, out));
+    return kl_finish(list(client, KL_RPC(Vaults, ListDeleted), page_size, token, timeout_ms, out));
 }
 
 void kluis_vault_gap_free(struct kluis_vault_gap *gap)
@@ -293,7 +291,7 @@ enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool delete
                                         struct kluis_vault_gap **out)
 {
     Kluis__V1__VaultListSkipRequest message = KLUIS__V1__VAULT_LIST_SKIP_REQUEST__INIT;
-    struct kl_request request = {.method = METHOD("ListSkip"), .timeout_ms = timeout_ms};
+    struct kl_request request = {.method = KL_RPC(Vaults, ListSkip), .timeout_ms = timeout_ms};
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
@@ -322,8 +320,7 @@ static enum kl_status update_vault(struct kluis_client *client, const char *name
                                    struct kluis_vault **out)
 {
     Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
-    struct kl_request request = {
-        .method = METHOD("Update"), .write = true, .timeout_ms = timeout_ms};
+    struct kl_request request = {.method = KL_RPC(Vaults, Update), .timeout_ms = timeout_ms};
     Kluis__V1__FirewallChange change = KLUIS__V1__FIREWALL_CHANGE__INIT;
     Kluis__V1__Firewall firewall = KLUIS__V1__FIREWALL__INIT;
     struct kl_tag_array tags = {NULL, NULL};
@@ -336,7 +333,7 @@ static enum kl_status update_vault(struct kluis_client *client, const char *name
         st = kl_require(update, "update");
     }
     if (st == KL_OK && call->firewall != NULL) {
-        request.method = METHOD("UpdateWithFirewall");
+        request.method = KL_RPC(Vaults, UpdateWithFirewall);
         message.firewall = &change;
         change.settings = &firewall;
         st = change_in(call, &change);
@@ -371,8 +368,7 @@ static enum kl_status change_vault(struct kluis_client *client, const char *name
                                    Kluis__V1__VaultUpdateRequest *message, uint32_t timeout_ms,
                                    struct kluis_vault **out)
 {
-    struct kl_request request = {
-        .method = METHOD("Update"), .write = true, .timeout_ms = timeout_ms};
+    struct kl_request request = {.method = KL_RPC(Vaults, Update), .timeout_ms = timeout_ms};
     enum kl_status st = kl_require(client, "client");
 
     st = st == KL_OK ? kl_require(name, "vault") : st;

@@ -53,8 +53,7 @@ enum kluis_status kluis_webhook_create(struct kluis_client *client, const char *
                                        const char *name, const char *url, const char *secret,
                                        const char *ca, uint32_t timeout_ms)
 {
-    const struct kl_ask ask = {"/kluis.v1.Webhooks/Create", true, vault, timeout_ms,
-                               &kluis__v1__webhook_create_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Webhooks, Create), vault, timeout_ms};
     Kluis__V1__WebhookCreateRequest message = KLUIS__V1__WEBHOOK_CREATE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -76,8 +75,7 @@ enum kluis_status kluis_webhook_create(struct kluis_client *client, const char *
 enum kluis_status kluis_webhook_list(struct kluis_client *client, const char *vault,
                                      uint32_t timeout_ms, struct kluis_webhooks **out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Webhooks/List", false, vault, timeout_ms,
-                               &kluis__v1__webhook_list_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Webhooks, List), vault, timeout_ms};
     Kluis__V1__WebhookListRequest message = KLUIS__V1__WEBHOOK_LIST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -95,8 +93,7 @@ enum kluis_status kluis_webhook_list(struct kluis_client *client, const char *va
 enum kluis_status kluis_webhook_delete(struct kluis_client *client, const char *vault,
                                        const char *name, uint32_t timeout_ms)
 {
-    const struct kl_ask ask = {"/kluis.v1.Webhooks/Delete", true, vault, timeout_ms,
-                               &kluis__v1__webhook_delete_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Webhooks, Delete), vault, timeout_ms};
     Kluis__V1__WebhookDeleteRequest message = KLUIS__V1__WEBHOOK_DELETE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -114,8 +111,7 @@ enum kluis_status kluis_webhook_test(struct kluis_client *client, const char *va
                                      const char *name, uint32_t timeout_ms,
                                      struct kluis_webhook_answer *out)
 {
-    const struct kl_ask ask = {"/kluis.v1.Webhooks/Test", false, vault, timeout_ms,
-                               &kluis__v1__webhook_test_response__descriptor};
+    const struct kl_ask ask = {KL_RPC(Webhooks, Test), vault, timeout_ms};
     Kluis__V1__WebhookTestRequest message = KLUIS__V1__WEBHOOK_TEST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
     enum kl_status st;

@@ -18,7 +18,7 @@
 
 /* Counts an exchange's calls of one write method. x->state points to the list of these counters. */
 struct writer {
-    const char *method;
+    const struct kl_method *method;
     uint32_t times;
     struct writer *next;
 };
@@ -28,14 +28,14 @@ struct writer {
  * from this number. A repeated HTTP request may make different calls, because the first attempt
  * changed the state. Counting per method keeps the ids stable in that case.
  */
-static void number_write(struct kl_exchange *x, const char *method)
+static void number_write(struct kl_exchange *x, const struct kl_method *method)
 {
     struct writer *w = x->state;
 
-    if (!kl_route_find(method)->write) {
+    if (!kl_method_writes(method)) {
         return;
     }
-    while (w != NULL && strcmp(w->method, method) != 0) {
+    while (w != NULL && w->method != method) {
         w = w->next;
     }
     if (w == NULL) {
@@ -46,10 +46,10 @@ static void number_write(struct kl_exchange *x, const char *method)
         *w = (struct writer){.method = method, .next = x->state};
         x->state = w;
     }
-    x->rpc->writes = kl_hash(KL_HASH_START, method, strlen(method)) + w->times++;
+    x->rpc->writes = kl_hash(KL_HASH_START, method->path, strlen(method->path)) + w->times++;
 }
 
-struct kl_arm_heard kl_arm_call(struct kl_exchange *x, const char *method,
+struct kl_arm_heard kl_arm_call(struct kl_exchange *x, const struct kl_method *method,
                                 const ProtobufCMessage *request)
 {
     struct kl_arm_heard heard = {.method = method};
@@ -64,7 +64,7 @@ struct kl_arm_heard kl_arm_call(struct kl_exchange *x, const char *method,
 const Kluis__V1__WhoamiResponse *kl_arm_who(struct kl_exchange *x)
 {
     const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
-    const struct kl_arm_heard heard = kl_arm_call(x, "/kluis.v1.Identity/Whoami", &r.base);
+    const struct kl_arm_heard heard = kl_arm_call(x, KL_RPC(Identity, Whoami), &r.base);
 
     if (heard.status != KL_OK) {
         kl_gate_failed(x, heard.status, heard.reply);
@@ -78,7 +78,7 @@ const Kluis__V1__WhoamiResponse *kl_arm_who(struct kl_exchange *x)
  * for the refusal. */
 static void forbidden(struct kl_exchange *x, const struct kl_arm_heard *heard)
 {
-    const enum kl_permission permission = kl_route_find(heard->method)->permission;
+    const enum kl_permission permission = kl_route_of(heard->method)->permission;
     const char *limit = kl_gate_explanation(heard->reply);
     const Kluis__V1__WhoamiResponse *who;
 

@@ -15,12 +15,12 @@
  * response type, and is NULL unless the status is KL_OK. Both stay valid until the exchange
  * ends. */
 struct kl_arm_heard {
-    const char *method;
+    const struct kl_method *method;
     enum kl_status status;
     const Kluis__V1__Reply *reply;
     const void *response;
 };
-struct kl_arm_heard kl_arm_call(struct kl_exchange *x, const char *method,
+struct kl_arm_heard kl_arm_call(struct kl_exchange *x, const struct kl_method *method,
                                 const ProtobufCMessage *request);
 /* Sends the Resource Manager error that corresponds to a failed RPC call. */
 void kl_arm_failed(struct kl_exchange *x, const struct kl_arm_heard *heard);

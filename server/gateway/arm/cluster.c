@@ -4,7 +4,7 @@
  */
 #include "server/gateway/arm/arm.h"
 
-static const char status_method[] = "/kluis.v1.Cluster/Status";
+static const struct kl_method *const status_method = KL_RPC(Cluster, Status);
 
 /* Returns NULL for an empty string, which json_pack's "s?" format turns into null. */
 static const char *or_null(const char *text)
@@ -80,8 +80,8 @@ static json_t *ask_node(struct kl_exchange *x, const Kluis__V1__NodeStatus *node
     const Kluis__V1__ClusterStatusResponse *answer = NULL;
     const Kluis__V1__NodeStatus *own;
     uint64_t ends_ms;
-    const bool answers = kl_gate_call_node(x, node->node_id, "/kluis.v1.Health/Check", &check.base,
-                                           &response) == KL_OK;
+    const bool answers =
+        kl_gate_call_node(x, node->node_id, KL_RPC(Health, Check), &check.base, &response) == KL_OK;
 
     if (answers) {
         problem = or_null(((const Kluis__V1__HealthCheckResponse *)response)->reason);
@@ -204,8 +204,8 @@ static json_t *group_json(const struct kl_node_view *node, const struct scan *s,
 /* Sends a request to the metadata group's leader. Returns NULL if there is no leader or the call
  * fails, as it does with an older release. The call is not retried, so that the status stays
  * available during an outage. */
-static const void *ask_metadata(struct kl_exchange *x, const struct scan *s, const char *method,
-                                const ProtobufCMessage *request)
+static const void *ask_metadata(struct kl_exchange *x, const struct scan *s,
+                                const struct kl_method *method, const ProtobufCMessage *request)
 {
     const Kluis__V1__GroupStatus *g = as_led(s, 0);
     const ProtobufCMessage *response = NULL;
@@ -302,8 +302,8 @@ void kl_arm_cluster_status(struct kl_exchange *x)
     for (size_t i = 0; i < layout->all_n; i++) {
         (void)json_array_append_new(groups, group_json(node, &s, layout->all[i]));
     }
-    regions = ask_metadata(x, &s, "/kluis.v1.Regions/List", &list_regions.base);
-    moves = ask_metadata(x, &s, "/kluis.v1.Moves/List", &list_moves.base);
+    regions = ask_metadata(x, &s, KL_RPC(Regions, List), &list_regions.base);
+    moves = ask_metadata(x, &s, KL_RPC(Moves, List), &list_moves.base);
     kl_gate_answer(
         x, 200, "",
         json_pack("{s:s, s:s, s:s?, s:o, s:o, s:o, s:o, s:o}", "name", s.first->cluster,

@@ -75,7 +75,7 @@ static struct kl_arm_heard get_deleted(struct kl_exchange *x, const char *name,
     struct kl_arm_heard heard;
 
     r.name = kl_arm_packed(name);
-    heard = kl_arm_call(x, "/kluis.v1.Vaults/GetDeleted", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Vaults, GetDeleted), &r.base);
     *out = heard.response == NULL
                ? NULL
                : ((const Kluis__V1__VaultGetDeletedResponse *)heard.response)->vault;
@@ -133,7 +133,7 @@ void kl_arm_deleted_purge(struct kl_exchange *x)
         return;
     }
     r.name = kl_data_arg(x, 2);
-    heard = kl_arm_call(x, "/kluis.v1.Vaults/Purge", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Vaults, Purge), &r.base);
     if (heard.status != KL_OK) {
         purge_failed(x, &heard);
         return;
@@ -183,7 +183,7 @@ static enum kl_status ask_for(struct kl_exchange *x, bool deleted, const char *n
         return get_deleted(x, name, &vault).status;
     }
     r.name = kl_arm_packed(name);
-    return kl_arm_call(x, "/kluis.v1.Vaults/Get", &r.base).status;
+    return kl_arm_call(x, KL_RPC(Vaults, Get), &r.base).status;
 }
 
 /* Returns KL_OK if the name is taken and KL_VAULT_NOT_FOUND if it is free. A caller that may see
@@ -244,7 +244,7 @@ void kl_arm_name_check(struct kl_exchange *x)
     } else if (live == KL_VAULT_NOT_FOUND) {
         answer_taken(x, NULL, NULL);
     } else {
-        const struct kl_arm_heard heard = {.method = "/kluis.v1.Vaults/Get", .status = live};
+        const struct kl_arm_heard heard = {.method = KL_RPC(Vaults, Get), .status = live};
 
         kl_arm_failed(x, &heard);
     }

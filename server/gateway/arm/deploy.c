@@ -119,7 +119,7 @@ static json_t *secret_of(struct kl_exchange *x, const char *name, const json_t *
     r.vault = kl_arm_packed(strrchr(vault, '/') + 1);
     r.name = kl_arm_packed(secret);
     r.version = kl_arm_packed(version == NULL ? "" : version);
-    heard = kl_arm_call(x, "/kluis.v1.Secrets/Get", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Secrets, Get), &r.base);
     got = heard.response;
     if (got == NULL) {
         kl_gate_refuse(x, 400, "KeyVaultParameterReferenceSecretRetrieveFailed", NULL,

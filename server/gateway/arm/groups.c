@@ -52,7 +52,7 @@ static struct kl_arm_heard add_kept(struct kl_exchange *x, json_t *to,
     do {
         const Kluis__V1__SubscriptionListGroupsResponse *page;
 
-        heard = kl_arm_call(x, "/kluis.v1.Subscriptions/ListGroups", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Subscriptions, ListGroups), &r.base);
         page = heard.response;
         if (page == NULL) {
             return heard;
@@ -104,7 +104,7 @@ static struct kl_arm_heard add_implied(struct kl_exchange *x, json_t *to, const 
 static void add_granted(struct kl_exchange *x, json_t *to)
 {
     const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
-    const struct kl_arm_heard heard = kl_arm_call(x, "/kluis.v1.Identity/Whoami", &r.base);
+    const struct kl_arm_heard heard = kl_arm_call(x, KL_RPC(Identity, Whoami), &r.base);
     const Kluis__V1__WhoamiResponse *who = heard.response;
 
     for (size_t i = 0; who != NULL && i < who->n_assignments; i++) {
@@ -210,7 +210,7 @@ static void store(struct kl_exchange *x, Kluis__V1__ResourceGroup *group, unsign
     struct kl_arm_heard heard;
 
     r.group = group;
-    heard = kl_arm_call(x, "/kluis.v1.Subscriptions/SetGroup", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Subscriptions, SetGroup), &r.base);
     if (heard.status == KL_OK) {
         kl_gate_answer(
             x, status, "",
@@ -351,8 +351,8 @@ void kl_arm_group_delete(struct kl_exchange *x)
     }
     r.subscription = kl_data_arg(x, 0);
     r.name = kl_data_arg(x, 1);
-    heard = heard.status == KL_OK ? kl_arm_call(x, "/kluis.v1.Subscriptions/DeleteGroup", &r.base)
-                                  : heard;
+    heard =
+        heard.status == KL_OK ? kl_arm_call(x, KL_RPC(Subscriptions, DeleteGroup), &r.base) : heard;
     if (heard.status == KL_OK) {
         kl_gate_answer(x, 200, "", NULL);
     } else if (heard.status == KL_NOT_FOUND) {

@@ -127,7 +127,7 @@ void kl_arm_secret_list(struct kl_exchange *x)
         return;
     }
     r.vault = vault->name;
-    heard = kl_arm_call(x, "/kluis.v1.Secrets/List", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Secrets, List), &r.base);
     page = heard.response;
     if (page == NULL) {
         kl_arm_failed(x, &heard);
@@ -166,7 +166,7 @@ void kl_arm_key_list(struct kl_exchange *x)
 
     if (read_page(x, &r.page_size, &r.page_token) && (vault = kl_arm_vault(x)) != NULL) {
         r.vault = vault->name;
-        heard = kl_arm_call(x, "/kluis.v1.Keys/List", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Keys, List), &r.base);
         answer_keys(x, vault, &heard);
     }
 }
@@ -180,7 +180,7 @@ void kl_arm_key_versions(struct kl_exchange *x)
     if (read_page(x, &r.page_size, &r.page_token) && (vault = kl_arm_vault(x)) != NULL) {
         r.vault = vault->name;
         r.name = kl_data_arg(x, 3);
-        heard = kl_arm_call(x, "/kluis.v1.Keys/ListVersions", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Keys, ListVersions), &r.base);
         answer_keys(x, vault, &heard);
     }
 }
@@ -200,12 +200,12 @@ static const Kluis__V1__Secret *newest_secret(struct kl_exchange *x, const Kluis
     r.name = kl_data_arg(x, 3);
     r.page_size = 1;
     r.newest_first = true;
-    *heard = kl_arm_call(x, "/kluis.v1.Secrets/ListVersions", &r.base);
+    *heard = kl_arm_call(x, KL_RPC(Secrets, ListVersions), &r.base);
     /* An older leader cannot sort versions, so list them all and compare their dates. */
     if (heard->status == KL_UNIMPLEMENTED) {
         r.newest_first = false;
         r.page_size = KL_PAGE_MAX;
-        *heard = kl_arm_call(x, "/kluis.v1.Secrets/ListVersions", &r.base);
+        *heard = kl_arm_call(x, KL_RPC(Secrets, ListVersions), &r.base);
     }
     while ((page = heard->response) != NULL) {
         for (size_t i = 0; i < page->n_secrets; i++) {
@@ -218,7 +218,7 @@ static const Kluis__V1__Secret *newest_secret(struct kl_exchange *x, const Kluis
             break;
         }
         r.page_token = page->next_page_token;
-        *heard = kl_arm_call(x, "/kluis.v1.Secrets/ListVersions", &r.base);
+        *heard = kl_arm_call(x, KL_RPC(Secrets, ListVersions), &r.base);
     }
     if (heard->status == KL_OK && newest == NULL) {
         heard->status = KL_NOT_FOUND;
@@ -329,12 +329,12 @@ static void set_secret(struct kl_exchange *x, const Kluis__V1__Vault *vault,
     get.name = r->name = kl_data_arg(x, 3);
     r->value = (ProtobufCBinaryData){strlen(value), (uint8_t *)value};
     r->deploy = in_deployment(x);
-    heard = kl_arm_call(x, "/kluis.v1.Secrets/Get", &get.base);
+    heard = kl_arm_call(x, KL_RPC(Secrets, Get), &get.base);
     secret = heard.response == NULL
                  ? NULL
                  : ((const Kluis__V1__SecretGetResponse *)heard.response)->secret;
     if (secret == NULL || !is_same(secret, r)) {
-        heard = kl_arm_call(x, "/kluis.v1.Secrets/Set", &r->base);
+        heard = kl_arm_call(x, KL_RPC(Secrets, Set), &r->base);
         secret = heard.response == NULL
                      ? NULL
                      : ((const Kluis__V1__SecretSetResponse *)heard.response)->secret;
@@ -380,7 +380,7 @@ static void update_secret(struct kl_exchange *x, const Kluis__V1__Vault *vault,
     r.content_type = to->content_type;
     r.n_tags = to->n_tags;
     r.tags = to->tags;
-    heard = kl_arm_call(x, "/kluis.v1.Secrets/Update", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Secrets, Update), &r.base);
     if (heard.status != KL_OK) {
         object_failed(x, "secret", &heard);
         return;
@@ -427,7 +427,7 @@ static const Kluis__V1__Key *get_key(struct kl_exchange *x, const Kluis__V1__Vau
     r.vault = vault->name;
     r.name = kl_data_arg(x, 3);
     r.version = kl_arm_packed(version);
-    *heard = kl_arm_call(x, "/kluis.v1.Keys/Get", &r.base);
+    *heard = kl_arm_call(x, KL_RPC(Keys, Get), &r.base);
     return heard->response == NULL ? NULL
                                    : ((const Kluis__V1__KeyGetResponse *)heard->response)->key;
 }
@@ -537,18 +537,18 @@ static struct kl_arm_heard make_key(struct kl_exchange *x, const Kluis__V1__Vaul
     set.name = r->name;
     set.policy = policy;
     if (policy != NULL) {
-        heard = kl_arm_call(x, "/kluis.v1.Keys/SetPolicy", &set.base);
+        heard = kl_arm_call(x, KL_RPC(Keys, SetPolicy), &set.base);
     }
     if (heard.status == KL_OK) { /* Another request has created the key since the lookup. */
         *key = get_key(x, vault, "", &heard);
         return heard;
     }
     if (heard.status == KL_NOT_FOUND) {
-        heard = kl_arm_call(x, "/kluis.v1.Keys/Create", &r->base);
+        heard = kl_arm_call(x, KL_RPC(Keys, Create), &r->base);
         *key = heard.response == NULL ? NULL
                                       : ((const Kluis__V1__KeyCreateResponse *)heard.response)->key;
     }
-    return *key != NULL && policy != NULL ? kl_arm_call(x, "/kluis.v1.Keys/SetPolicy", &set.base)
+    return *key != NULL && policy != NULL ? kl_arm_call(x, KL_RPC(Keys, SetPolicy), &set.base)
                                           : heard;
 }
 
@@ -561,7 +561,7 @@ static struct kl_arm_heard deploy_key(struct kl_exchange *x, Kluis__V1__KeyCreat
 
     r->deploy = true;
     r->policy = policy;
-    heard = kl_arm_call(x, "/kluis.v1.Keys/Create", &r->base);
+    heard = kl_arm_call(x, KL_RPC(Keys, Create), &r->base);
     *key =
         heard.response == NULL ? NULL : ((const Kluis__V1__KeyCreateResponse *)heard.response)->key;
     return heard;

@@ -71,7 +71,7 @@ static struct kl_arm_heard list(struct kl_exchange *x, const char *vault, struct
     do {
         const Kluis__V1__AccessPolicyListResponse *page;
 
-        heard = kl_arm_call(x, "/kluis.v1.AccessPolicies/List", &r.base);
+        heard = kl_arm_call(x, KL_RPC(AccessPolicies, List), &r.base);
         page = heard.response;
         if (page == NULL) {
             return heard;
@@ -325,7 +325,7 @@ static struct kl_arm_heard remove_some(struct kl_exchange *x, Kluis__V1__AccessP
             return heard; /* None of the principals has a policy, so nothing changes. */
         }
         r->revision = kl_arm_packed(now.revision);
-        heard = kl_arm_call(x, "/kluis.v1.AccessPolicies/Set", &r->base);
+        heard = kl_arm_call(x, KL_RPC(AccessPolicies, Set), &r->base);
         if (heard.status != KL_NOT_ALLOWED || strcmp(kl_gate_field(heard.reply), "revision") != 0) {
             return heard;
         }
@@ -396,7 +396,7 @@ void kl_arm_policies_put(struct kl_exchange *x)
     }
     r.vault = vault->name;
     r.as_written = !removes;
-    heard = removes ? remove_some(x, &r) : kl_arm_call(x, "/kluis.v1.AccessPolicies/Set", &r.base);
+    heard = removes ? remove_some(x, &r) : kl_arm_call(x, KL_RPC(AccessPolicies, Set), &r.base);
     if (heard.status != KL_OK) {
         kl_arm_failed(x, &heard);
         return;

@@ -193,7 +193,7 @@ static struct kl_arm_heard find_roles(struct kl_exchange *x, const struct role_q
     do {
         const Kluis__V1__RoleListDefinitionsResponse *page;
 
-        heard = kl_arm_call(x, "/kluis.v1.Roles/ListDefinitions", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Roles, ListDefinitions), &r.base);
         page = heard.response;
         if (heard.status == KL_FORBIDDEN) {
             add_built_in(x, q, to);
@@ -277,14 +277,14 @@ static void read_role(struct kl_exchange *x, Kluis__V1__RoleDefinition *role)
 
 /* Returns the RPC method for storing a role. A role with restrictions that an earlier release would
  * ignore uses a newer method, which an older leader refuses. */
-static const char *set_method(const Kluis__V1__RoleDefinition *definition)
+static const struct kl_method *set_method(const Kluis__V1__RoleDefinition *definition)
 {
     const struct kl_role role = role_of(definition);
 
     return role.condition != NULL || kl_role_is_scoped(&role) ||
                    kl_role_newer_exclusion(&role) != NULL
-               ? "/kluis.v1.Roles/SetLimitedDefinition"
-               : "/kluis.v1.Roles/SetDefinition";
+               ? KL_RPC(Roles, SetLimitedDefinition)
+               : KL_RPC(Roles, SetDefinition);
 }
 
 /* Creates or replaces a custom role. A new role gets the id from the URL if that is a UUID;
@@ -351,7 +351,7 @@ void kl_arm_role_delete(struct kl_exchange *x)
         find_roles(x, &(struct role_query){.at = &at, .id = at.id, .type = "CustomRole"}, found);
     if (heard.status == KL_OK && json_array_size(found) != 0) {
         r.id = kl_arm_packed(at.id);
-        heard = kl_arm_call(x, "/kluis.v1.Roles/DeleteDefinition", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Roles, DeleteDefinition), &r.base);
     }
     if (heard.status == KL_NOT_ALLOWED) {
         kl_gate_refuse(x, 400, "RoleDefinitionHasAssignments", NULL,
@@ -430,7 +430,7 @@ static struct kl_arm_heard find_assignments(struct kl_exchange *x, const struct 
     do {
         const Kluis__V1__RoleListAssignmentsResponse *page;
 
-        heard = kl_arm_call(x, "/kluis.v1.Roles/ListAssignments", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Roles, ListAssignments), &r.base);
         if (heard.status == KL_FORBIDDEN && strcmp(r.scope, q->at->scope) != 0) {
             r.scope = kl_arm_packed(q->at->scope);
             continue;
@@ -460,7 +460,7 @@ static struct kl_arm_heard find_in_groups(struct kl_exchange *x, const struct as
 
     r.member = kl_arm_packed(q->principal);
     r.page_size = KL_PAGE_MAX; /* One page holds all local groups of a principal. */
-    heard = kl_arm_call(x, "/kluis.v1.PrincipalGroups/List", &r.base);
+    heard = kl_arm_call(x, KL_RPC(PrincipalGroups, List), &r.base);
     page = heard.response;
     /* The direct assignments are the whole answer if the assignee is itself a group, if the leader
      * runs a release without groups, or if the caller may not read groups. */
@@ -593,7 +593,7 @@ void kl_arm_assignment_put(struct kl_exchange *x)
     r.id = kl_arm_packed(at.id);
     r.scope = kl_arm_packed(at.scope);
     r.role = kl_arm_packed(last_part(r.role));
-    heard = kl_arm_call(x, "/kluis.v1.Roles/Assign", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Roles, Assign), &r.base);
     if (heard.status == KL_OK) {
         kl_gate_answer(
             x, 201, "",
@@ -615,7 +615,7 @@ void kl_arm_assignment_delete(struct kl_exchange *x)
     }
     r.id = kl_arm_packed(at.id);
     r.scope = kl_arm_packed(at.scope);
-    heard = kl_arm_call(x, "/kluis.v1.Roles/Unassign", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Roles, Unassign), &r.base);
     if (heard.status == KL_OK) {
         kl_gate_answer(
             x, 200, "",

@@ -34,7 +34,7 @@ static struct kl_arm_heard add_kept(struct kl_exchange *x, json_t *to)
     do {
         const Kluis__V1__SubscriptionListResponse *page;
 
-        heard = kl_arm_call(x, "/kluis.v1.Subscriptions/List", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Subscriptions, List), &r.base);
         page = heard.response;
         if (page == NULL) {
             return heard;

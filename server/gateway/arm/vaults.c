@@ -37,8 +37,8 @@ static struct kl_arm_heard list(struct kl_exchange *x, bool deleted, const char 
 
     gone.page_token = live.page_token = kl_arm_packed(token);
     gone.page_size = live.page_size = KL_PAGE_MAX;
-    return deleted ? kl_arm_call(x, "/kluis.v1.Vaults/ListDeleted", &gone.base)
-                   : kl_arm_call(x, "/kluis.v1.Vaults/List", &live.base);
+    return deleted ? kl_arm_call(x, KL_RPC(Vaults, ListDeleted), &gone.base)
+                   : kl_arm_call(x, KL_RPC(Vaults, List), &live.base);
 }
 
 /*
@@ -96,7 +96,7 @@ static struct kl_arm_heard get_vault(struct kl_exchange *x, const Kluis__V1__Vau
     struct kl_arm_heard heard;
 
     r.name = kl_data_arg(x, 2);
-    heard = kl_arm_call(x, "/kluis.v1.Vaults/Get", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Vaults, Get), &r.base);
     *out = heard.response == NULL ? NULL
                                   : ((const Kluis__V1__VaultGetResponse *)heard.response)->vault;
     return heard;
@@ -565,7 +565,7 @@ static struct kl_arm_heard create(struct kl_exchange *x, const struct wanted *w,
     r.written = w->written;
     r.firewall = kl_arm_firewall_needed(w->firewall, NULL) ? w->firewall->settings : NULL;
     heard = kl_arm_call(
-        x, r.firewall == NULL ? "/kluis.v1.Vaults/Create" : "/kluis.v1.Vaults/CreateWithFirewall",
+        x, r.firewall == NULL ? KL_RPC(Vaults, Create) : KL_RPC(Vaults, CreateWithFirewall),
         &r.base);
     *out = heard.response == NULL ? NULL
                                   : ((const Kluis__V1__VaultCreateResponse *)heard.response)->vault;
@@ -590,7 +590,7 @@ static struct kl_arm_heard update(struct kl_exchange *x, const struct wanted *w,
     r.role_based = w->has_role_based && w->role_based;
     r.firewall = kl_arm_firewall_needed(w->firewall, w->now) ? w->firewall : NULL;
     heard = kl_arm_call(
-        x, r.firewall == NULL ? "/kluis.v1.Vaults/Update" : "/kluis.v1.Vaults/UpdateWithFirewall",
+        x, r.firewall == NULL ? KL_RPC(Vaults, Update) : KL_RPC(Vaults, UpdateWithFirewall),
         &r.base);
     *out = heard.response == NULL ? NULL
                                   : ((const Kluis__V1__VaultUpdateResponse *)heard.response)->vault;
@@ -607,7 +607,7 @@ static struct kl_arm_heard set_policies(struct kl_exchange *x, const struct want
     r.as_written = true;
     r.n_policies = w->n_policies;
     r.policies = w->policies;
-    return kl_arm_call(x, "/kluis.v1.AccessPolicies/Set", &r.base);
+    return kl_arm_call(x, KL_RPC(AccessPolicies, Set), &r.base);
 }
 
 /* Returns true if the request's access policies equal the stored ones. Clients send them back when
@@ -670,12 +670,12 @@ static void recover(struct kl_exchange *x, const struct wanted *w)
     struct kl_arm_heard heard;
 
     get.name = r.name = kl_data_arg(x, 2);
-    heard = kl_arm_call(x, "/kluis.v1.Vaults/GetDeleted", &get.base);
+    heard = kl_arm_call(x, KL_RPC(Vaults, GetDeleted), &get.base);
     there = heard.response;
     /* Try the recovery even if the lookup failed: the caller may lack read permission, or a
      * repeated request may find the vault already recovered. */
     if (there == NULL || is_in(there->vault, x->args[0], x->args[1])) {
-        heard = kl_arm_call(x, "/kluis.v1.Vaults/Recover", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Vaults, Recover), &r.base);
     } else {
         heard.status = KL_VAULT_NOT_FOUND;
     }
@@ -751,7 +751,7 @@ void kl_arm_vault_delete(struct kl_exchange *x)
      * vault. */
     if (heard.status == KL_FORBIDDEN || (vault != NULL && is_in(vault, x->args[0], x->args[1]))) {
         r.name = kl_data_arg(x, 2);
-        heard = kl_arm_call(x, "/kluis.v1.Vaults/Delete", &r.base);
+        heard = kl_arm_call(x, KL_RPC(Vaults, Delete), &r.base);
     } else if (vault != NULL) {
         heard.status = KL_VAULT_NOT_FOUND;
     }

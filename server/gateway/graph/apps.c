@@ -111,7 +111,7 @@ static struct kl_arm_heard set_certificates(struct kl_exchange *x, const Kluis__
         kl_data_text(x, json_array_get(keys, i), "displayName", &r.name);
         r.expires_ms = read_expiry(x, json_array_get(keys, i));
         if (read_certificate(x, json_array_get(keys, i), &r.certificate)) {
-            heard = kl_arm_call(x, "/kluis.v1.Principals/AddCredential", &r.base);
+            heard = kl_arm_call(x, KL_RPC(Principals, AddCredential), &r.base);
         }
     }
     for (size_t i = 0; i < p->n_credentials && heard.status == KL_OK; i++) {
@@ -122,7 +122,7 @@ static struct kl_arm_heard set_certificates(struct kl_exchange *x, const Kluis__
         r.credential_id = p->credentials[i]->id;
         if (strcmp(p->credentials[i]->kind, "certificate") == 0 &&
             listed(x, keys, p->credentials[i]->id) == NULL) {
-            heard = kl_arm_call(x, "/kluis.v1.Principals/RemoveCredential", &r.base);
+            heard = kl_arm_call(x, KL_RPC(Principals, RemoveCredential), &r.base);
         }
     }
     return heard;
@@ -237,7 +237,7 @@ static bool set_state(struct kl_exchange *x, Kluis__V1__PrincipalUpdateRequest *
     struct kl_arm_heard heard;
 
     state->id = (*p)->id;
-    heard = kl_arm_call(x, "/kluis.v1.Principals/Update", &state->base);
+    heard = kl_arm_call(x, KL_RPC(Principals, Update), &state->base);
     if (heard.status != KL_OK) {
         kl_graph_failed(x, &heard);
         return false;
@@ -268,7 +268,7 @@ void kl_graph_application_post(struct kl_exchange *x)
     if (kl_arm_is_wrong(x)) {
         return;
     }
-    heard = kl_arm_call(x, "/kluis.v1.Principals/Create", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Principals, Create), &r.base);
     if (heard.status != KL_OK) {
         kl_graph_failed(x, &heard);
         return;
@@ -394,7 +394,7 @@ void kl_graph_password_add(struct kl_exchange *x)
         return;
     }
     r.id = kl_data_arg(x, 0);
-    heard = kl_arm_call(x, "/kluis.v1.Principals/AddCredential", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Principals, AddCredential), &r.base);
     if (heard.status == KL_OK) {
         answer_password(x, heard.response);
     } else {
@@ -417,7 +417,7 @@ void kl_graph_password_remove(struct kl_exchange *x)
         return;
     }
     r.id = kl_data_arg(x, 0);
-    heard = kl_arm_call(x, "/kluis.v1.Principals/RemoveCredential", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Principals, RemoveCredential), &r.base);
     if (heard.status == KL_OK) {
         kl_gate_answer(x, 204, "", NULL);
     } else {
@@ -431,7 +431,7 @@ void kl_graph_delete(struct kl_exchange *x)
     struct kl_arm_heard heard;
 
     r.id = kl_data_arg(x, 0);
-    heard = kl_arm_call(x, "/kluis.v1.Principals/Delete", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Principals, Delete), &r.base);
     if (heard.status == KL_OK) {
         kl_gate_answer(x, 204, "", NULL);
     } else {

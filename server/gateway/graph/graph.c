@@ -157,7 +157,7 @@ const Kluis__V1__Principal *kl_graph_find(struct kl_exchange *x, const char *who
 
     *failed = false;
     r.id = kl_arm_packed(who);
-    heard = kl_arm_call(x, "/kluis.v1.Principals/Get", &r.base);
+    heard = kl_arm_call(x, KL_RPC(Principals, Get), &r.base);
     if (heard.status == KL_OK) {
         return ((const Kluis__V1__PrincipalGetResponse *)heard.response)->principal;
     }
@@ -250,7 +250,7 @@ static void search(struct kl_exchange *x, const struct search *s)
     r.page_size = KL_PAGE_MAX;
     r.page_token = kl_arm_packed(kl_gate_query(x, "$skiptoken"));
     do {
-        const struct kl_arm_heard heard = kl_arm_call(x, "/kluis.v1.Principals/List", &r.base);
+        const struct kl_arm_heard heard = kl_arm_call(x, KL_RPC(Principals, List), &r.base);
         const Kluis__V1__PrincipalListResponse *page = heard.response;
 
         if (page == NULL) {

@@ -9,8 +9,6 @@
 #include <string.h>
 #include <strings.h>
 
-#define SERVICE "/kluis.v1.PrincipalGroups/"
-
 enum { CHECKED_MAX = 20 }; /* The most groups in one checkMemberGroups request, as in Graph. */
 
 /* ---- groups ---- */
@@ -36,7 +34,7 @@ const Kluis__V1__PrincipalGroup *kl_graph_group_find(struct kl_exchange *x, cons
     struct kl_arm_heard heard;
 
     r.group = kl_arm_packed(group);
-    heard = kl_arm_call(x, SERVICE "Get", &r.base);
+    heard = kl_arm_call(x, KL_RPC(PrincipalGroups, Get), &r.base);
     /* A leader of an earlier release lacks the method, and its cluster has no groups. */
     *failed =
         heard.status != KL_OK && heard.status != KL_NOT_FOUND && heard.status != KL_UNIMPLEMENTED;
@@ -101,7 +99,7 @@ static void search(struct kl_exchange *x, const char *prefix)
     r.page_size = KL_PAGE_MAX;
     r.page_token = kl_arm_packed(kl_gate_query(x, "$skiptoken"));
     do {
-        const struct kl_arm_heard heard = kl_arm_call(x, SERVICE "List", &r.base);
+        const struct kl_arm_heard heard = kl_arm_call(x, KL_RPC(PrincipalGroups, List), &r.base);
         const Kluis__V1__PrincipalGroupListResponse *page = heard.response;
 
         if (page == NULL) {
@@ -178,7 +176,7 @@ void kl_graph_group_post(struct kl_exchange *x)
     if (kl_arm_is_wrong(x)) {
         return;
     }
-    heard = kl_arm_call(x, SERVICE "Create", &r.base);
+    heard = kl_arm_call(x, KL_RPC(PrincipalGroups, Create), &r.base);
     made = heard.response;
     if (made == NULL) {
         group_failed(x, &heard, "");
@@ -192,7 +190,7 @@ void kl_graph_group_delete(struct kl_exchange *x)
     Kluis__V1__PrincipalGroupDeleteRequest r = KLUIS__V1__PRINCIPAL_GROUP_DELETE_REQUEST__INIT;
 
     r.group = kl_arm_packed(x->args[0]);
-    answer_change(x, kl_arm_call(x, SERVICE "Delete", &r.base), "");
+    answer_change(x, kl_arm_call(x, KL_RPC(PrincipalGroups, Delete), &r.base), "");
 }
 
 /* ---- members ---- */
@@ -223,7 +221,7 @@ void kl_graph_member_list(struct kl_exchange *x)
     r.group = kl_arm_packed(x->args[0]);
     r.page_size = KL_PAGE_MAX;
     r.page_token = kl_arm_packed(kl_gate_query(x, "$skiptoken"));
-    heard = kl_arm_call(x, SERVICE "ListMembers", &r.base);
+    heard = kl_arm_call(x, KL_RPC(PrincipalGroups, ListMembers), &r.base);
     page = heard.response;
     if (page == NULL) {
         group_failed(x, &heard, "");
@@ -257,7 +255,7 @@ void kl_graph_member_add(struct kl_exchange *x)
         return;
     }
     r.group = kl_arm_packed(x->args[0]);
-    answer_change(x, kl_arm_call(x, SERVICE "AddMember", &r.base), r.member);
+    answer_change(x, kl_arm_call(x, KL_RPC(PrincipalGroups, AddMember), &r.base), r.member);
 }
 
 void kl_graph_member_remove(struct kl_exchange *x)
@@ -266,7 +264,7 @@ void kl_graph_member_remove(struct kl_exchange *x)
 
     r.group = kl_arm_packed(x->args[0]);
     r.member = kl_arm_packed(x->args[1]);
-    answer_change(x, kl_arm_call(x, SERVICE "RemoveMember", &r.base), r.member);
+    answer_change(x, kl_arm_call(x, KL_RPC(PrincipalGroups, RemoveMember), &r.base), r.member);
 }
 
 /* Sends those of the ids in {"groupIds": […]} that are local groups of the principal. */
@@ -291,7 +289,7 @@ void kl_graph_member_check(struct kl_exchange *x)
     }
     r.member = kl_arm_packed(x->args[0]);
     r.page_size = KL_PAGE_MAX; /* One page holds all local groups of a principal. */
-    heard = kl_arm_call(x, SERVICE "List", &r.base);
+    heard = kl_arm_call(x, KL_RPC(PrincipalGroups, List), &r.base);
     groups = heard.response;
     if (groups == NULL) {
         group_failed(x, &heard, x->args[0]);

@@ -8,7 +8,7 @@
 
 #include <inttypes.h>
 
-static const char method[] = "/kluis.v1.Audit/List";
+static const struct kl_method *const method = KL_RPC(Audit, List);
 
 struct source {
     const struct kl_node_info *node;

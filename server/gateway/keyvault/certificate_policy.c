@@ -254,7 +254,7 @@ void kl_policy_get(struct kl_exchange *x)
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    kl_gate_ask(x, "/kluis.v1.Certificates/GetPolicy", &r.base, got);
+    kl_gate_ask(x, KL_RPC(Certificates, GetPolicy), &r.base, got);
 }
 
 /* Removes the old key size and curve from the policy if the patch changes the key type. Also
@@ -302,7 +302,7 @@ static const Kluis__V1__CertificatePolicy *set_policy(struct kl_exchange *x, con
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.policy = &policy;
-    st = kl_gate_call(x, "/kluis.v1.Certificates/SetPolicy", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Certificates, SetPolicy), &r.base, &reply, &response);
     if (st != KL_OK) {
         kl_certificate_failed(x, "update", st, reply);
         return NULL;
@@ -321,7 +321,7 @@ const Kluis__V1__CertificatePolicy *kl_policy_change(struct kl_exchange *x, cons
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    st = kl_gate_call(x, "/kluis.v1.Certificates/GetPolicy", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Certificates, GetPolicy), &r.base, &reply, &response);
     if (st != KL_OK) {
         kl_certificate_failed(x, "get", st, reply);
         return NULL;

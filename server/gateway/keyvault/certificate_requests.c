@@ -102,7 +102,7 @@ static void ask_request(struct kl_exchange *x, kl_gate_then then)
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    kl_gate_ask(x, "/kluis.v1.Certificates/GetRequest", &r.base, then);
+    kl_gate_ask(x, KL_RPC(Certificates, GetRequest), &r.base, then);
 }
 
 static void created(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
@@ -145,7 +145,7 @@ void kl_request_create(struct kl_exchange *x)
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.disabled = disabled;
-    kl_gate_ask(x, "/kluis.v1.Certificates/Create", &r.base, created);
+    kl_gate_ask(x, KL_RPC(Certificates, Create), &r.base, created);
 }
 
 /* ---- getting, deleting and cancelling a request ---- */
@@ -226,7 +226,7 @@ void kl_request_delete(struct kl_exchange *x)
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.also_completed = true;
-    kl_gate_ask(x, "/kluis.v1.Certificates/DeleteRequest", &r.base, deleted);
+    kl_gate_ask(x, KL_RPC(Certificates, DeleteRequest), &r.base, deleted);
 }
 
 /* Returns true if the certificate request is still in progress and can be cancelled. Otherwise
@@ -240,7 +240,7 @@ static bool is_in_progress(struct kl_exchange *x, const Kluis__V1__CertificateRe
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    st = kl_gate_call(x, "/kluis.v1.Certificates/GetRequest", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Certificates, GetRequest), &r.base, &reply, &response);
     if (st != KL_OK) {
         request_failed(x, "get", st, reply);
         return false;
@@ -273,7 +273,7 @@ void kl_request_update(struct kl_exchange *x)
     if (json_is_true(cancel)) {
         r.vault = x->vault;
         r.name = kl_data_arg(x, 0);
-        st = kl_gate_call(x, "/kluis.v1.Certificates/CancelRequest", &r.base, &reply, &response);
+        st = kl_gate_call(x, KL_RPC(Certificates, CancelRequest), &r.base, &reply, &response);
         request = st == KL_OK ? request_of(response) : NULL;
     }
     if (st != KL_OK) {
@@ -354,5 +354,5 @@ void kl_request_merge(struct kl_exchange *x)
     r->name = kl_data_arg(x, 0);
     r->disabled = disabled;
     x->state = r;
-    kl_gate_ask(x, "/kluis.v1.Certificates/Merge", &r->base, merged);
+    kl_gate_ask(x, KL_RPC(Certificates, Merge), &r->base, merged);
 }

@@ -300,7 +300,7 @@ static void import_certificate(struct kl_exchange *x)
     r.name = kl_data_arg(x, 0);
     r.has_password = json_is_string(kl_data_get(x, x->json, "pwd"));
     r.disabled = !enabled;
-    kl_gate_ask(x, "/kluis.v1.Certificates/Import", &r.base, imported);
+    kl_gate_ask(x, KL_RPC(Certificates, Import), &r.base, imported);
 }
 
 /* ---- updates ---- */
@@ -318,7 +318,7 @@ static bool check_version(struct kl_exchange *x)
     r.name = kl_data_arg(x, 0);
     r.version = kl_data_arg(x, 1);
     r.include_pending = true;
-    st = kl_gate_call(x, "/kluis.v1.Certificates/Get", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Certificates, Get), &r.base, &reply, &response);
     if (st != KL_OK) {
         kl_certificate_failed(x, "get", st, reply);
     }
@@ -350,7 +350,7 @@ static void update_certificate(struct kl_exchange *x)
     r.set_tags = kl_data_given(x->json, "tags");
     r.set_enabled = json_is_boolean(kl_data_get(x, attributes, "enabled"));
     r.enabled = enabled;
-    st = kl_gate_call(x, "/kluis.v1.Certificates/Update", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Certificates, Update), &r.base, &reply, &response);
     if (st == KL_OK) {
         kl_certificate_answer(x, 200, response);
     } else {

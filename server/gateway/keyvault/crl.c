@@ -39,7 +39,7 @@ static void get_list(struct kl_exchange *x)
         return;
     }
     *suffix = '\0';
-    kl_gate_ask(x, "/kluis.v1.Certificates/GetCrl", &r.base, send_list);
+    kl_gate_ask(x, KL_RPC(Certificates, GetCrl), &r.base, send_list);
 }
 
 const struct kl_gate_route kl_crl_routes[] = {

@@ -56,7 +56,7 @@ void kl_contacts_get(struct kl_exchange *x)
     Kluis__V1__ContactsGetRequest r = KLUIS__V1__CONTACTS_GET_REQUEST__INIT;
 
     r.vault = x->vault;
-    kl_gate_ask(x, "/kluis.v1.Contacts/Get", &r.base, answer_contacts);
+    kl_gate_ask(x, KL_RPC(Contacts, Get), &r.base, answer_contacts);
 }
 
 void kl_contacts_delete(struct kl_exchange *x)
@@ -64,7 +64,7 @@ void kl_contacts_delete(struct kl_exchange *x)
     Kluis__V1__ContactsDeleteRequest r = KLUIS__V1__CONTACTS_DELETE_REQUEST__INIT;
 
     r.vault = x->vault;
-    kl_gate_ask(x, "/kluis.v1.Contacts/Delete", &r.base, answer_contacts);
+    kl_gate_ask(x, KL_RPC(Contacts, Delete), &r.base, answer_contacts);
 }
 
 /* Allocates *n messages of `size` bytes for the JSON array in[name], and stores an array for
@@ -114,11 +114,11 @@ void kl_contacts_set(struct kl_exchange *x)
         Kluis__V1__ContactsDeleteRequest all = KLUIS__V1__CONTACTS_DELETE_REQUEST__INIT;
 
         all.vault = x->vault;
-        kl_gate_ask(x, "/kluis.v1.Contacts/Delete", &all.base, answer_no_contacts);
+        kl_gate_ask(x, KL_RPC(Contacts, Delete), &all.base, answer_no_contacts);
         return;
     }
     r.vault = x->vault;
-    kl_gate_ask(x, "/kluis.v1.Contacts/Set", &r.base, answer_contacts);
+    kl_gate_ask(x, KL_RPC(Contacts, Set), &r.base, answer_contacts);
 }
 
 /* ---- issuers: showing, listing and deleting ---- */
@@ -208,7 +208,7 @@ void kl_issuer_get(struct kl_exchange *x)
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    kl_gate_ask(x, "/kluis.v1.Issuers/Get", &r.base, got);
+    kl_gate_ask(x, KL_RPC(Issuers, Get), &r.base, got);
 }
 
 static void deleted(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
@@ -227,7 +227,7 @@ void kl_issuer_delete(struct kl_exchange *x)
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    kl_gate_ask(x, "/kluis.v1.Issuers/Delete", &r.base, deleted);
+    kl_gate_ask(x, KL_RPC(Issuers, Delete), &r.base, deleted);
 }
 
 static void listed(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
@@ -256,7 +256,7 @@ void kl_issuers_list(struct kl_exchange *x)
 
     r.vault = x->vault;
     if (kl_data_page(x, &r.page_size, &r.page_token)) {
-        kl_gate_ask(x, "/kluis.v1.Issuers/List", &r.base, listed);
+        kl_gate_ask(x, KL_RPC(Issuers, List), &r.base, listed);
     }
 }
 
@@ -361,7 +361,7 @@ static void set_issuer(struct kl_exchange *x, const json_t *in, const Kluis__V1_
     if (r.ca[0] != '\0' && strcasecmp(r.provider, "Kluis") == 0) {
         r.provider = (char *)(uintptr_t)protobuf_c_empty_string;
     }
-    st = kl_gate_call(x, "/kluis.v1.Issuers/Set", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Issuers, Set), &r.base, &reply, &response);
     if (r.provider[0] == '\0' && (st == KL_OK ? issuer_of(response)->ca[0] == '\0'
                                               : strcmp(kl_gate_field(reply), "provider") == 0)) {
         kl_data_wrong(x, "authority", "omitted until every node has been upgraded");
@@ -384,7 +384,7 @@ static bool look_up(struct kl_exchange *x, bool may_be_none, const Kluis__V1__Is
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    st = kl_gate_call(x, "/kluis.v1.Issuers/Get", &r.base, &reply, &response);
+    st = kl_gate_call(x, KL_RPC(Issuers, Get), &r.base, &reply, &response);
     *out = st == KL_OK ? issuer_of(response) : NULL;
     if (st == KL_OK || (st == KL_NOT_FOUND && may_be_none)) {
         return true;

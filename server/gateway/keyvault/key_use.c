@@ -51,13 +51,14 @@ static void use_failed(struct kl_exchange *x, const char *doing, enum kl_status 
 /* ---- encrypt, decrypt, wrap, unwrap ---- */
 
 static const struct {
-    const char *method, *doing;
+    const struct kl_method *method;
+    const char *doing;
     bool seals;
 } crypts[] = {
-    [KL_CRYPT_ENCRYPT] = {"/kluis.v1.Keys/Encrypt", "encrypt", true},
-    [KL_CRYPT_DECRYPT] = {"/kluis.v1.Keys/Decrypt", "decrypt", false},
-    [KL_CRYPT_WRAP] = {"/kluis.v1.Keys/WrapKey", "wrapKey", true},
-    [KL_CRYPT_UNWRAP] = {"/kluis.v1.Keys/UnwrapKey", "unwrapKey", false},
+    [KL_CRYPT_ENCRYPT] = {KL_RPC(Keys, Encrypt), "encrypt", true},
+    [KL_CRYPT_DECRYPT] = {KL_RPC(Keys, Decrypt), "decrypt", false},
+    [KL_CRYPT_WRAP] = {KL_RPC(Keys, WrapKey), "wrapKey", true},
+    [KL_CRYPT_UNWRAP] = {KL_RPC(Keys, UnwrapKey), "unwrapKey", false},
 };
 
 /* Request parameters that are echoed in the response, so that it has everything needed to
@@ -179,7 +180,7 @@ void kl_key_serve_sign(struct kl_exchange *x)
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.version = version_of(x);
-    kl_gate_ask(x, "/kluis.v1.Keys/Sign", &r.base, answer_sign);
+    kl_gate_ask(x, KL_RPC(Keys, Sign), &r.base, answer_sign);
 }
 
 static void answer_verify(struct kl_exchange *x, enum kl_status status,
@@ -207,7 +208,7 @@ void kl_key_serve_verify(struct kl_exchange *x)
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.version = version_of(x);
-    kl_gate_ask(x, "/kluis.v1.Keys/Verify", &r.base, answer_verify);
+    kl_gate_ask(x, KL_RPC(Keys, Verify), &r.base, answer_verify);
 }
 
 /* ---- key release and random bytes ---- */
@@ -240,5 +241,5 @@ void kl_key_serve_random(struct kl_exchange *x)
     }
     r.name = x->vault;
     r.count = (uint32_t)count;
-    kl_gate_ask(x, "/kluis.v1.Vaults/Random", &r.base, answer_random);
+    kl_gate_ask(x, KL_RPC(Vaults, Random), &r.base, answer_random);
 }

@@ -225,7 +225,7 @@ static void create_key(struct kl_exchange *x)
     r.disabled = !w.enabled;
     r.not_before_s = w.not_before_s;
     r.expires_s = w.expires_s;
-    kl_gate_ask(x, "/kluis.v1.Keys/Create", &r.base, answer_key);
+    kl_gate_ask(x, KL_RPC(Keys, Create), &r.base, answer_key);
 }
 
 /* ---- import ---- */
@@ -299,7 +299,7 @@ static void import_key(struct kl_exchange *x)
     r.disabled = !w.enabled;
     r.not_before_s = w.not_before_s;
     r.expires_s = w.expires_s;
-    kl_gate_ask(x, hsm ? "/kluis.v1.Keys/ImportHsm" : "/kluis.v1.Keys/Import", &r.base, answer_key);
+    kl_gate_ask(x, hsm ? KL_RPC(Keys, ImportHsm) : KL_RPC(Keys, Import), &r.base, answer_key);
 }
 
 /* ---- updates ---- */
@@ -332,7 +332,7 @@ static void update_key(struct kl_exchange *x)
     r.not_before_s = w.not_before_s;
     r.set_expires = kl_data_given(attributes, "exp");
     r.expires_s = w.expires_s;
-    kl_gate_ask(x, "/kluis.v1.Keys/Update", &r.base, answer_key);
+    kl_gate_ask(x, KL_RPC(Keys, Update), &r.base, answer_key);
 }
 
 static void rotate_key(struct kl_exchange *x)
@@ -341,7 +341,7 @@ static void rotate_key(struct kl_exchange *x)
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    kl_gate_ask(x, "/kluis.v1.Keys/Rotate", &r.base, answer_key);
+    kl_gate_ask(x, KL_RPC(Keys, Rotate), &r.base, answer_key);
 }
 
 /* ---- rotation policies ---- */
@@ -417,7 +417,7 @@ static void get_policy(struct kl_exchange *x)
 
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
-    kl_gate_ask(x, "/kluis.v1.Keys/GetPolicy", &r.base, answer_policy);
+    kl_gate_ask(x, KL_RPC(Keys, GetPolicy), &r.base, answer_policy);
 }
 
 static void read_actions(struct kl_exchange *x, Kluis__V1__RotationPolicy *p)
@@ -467,7 +467,7 @@ static void set_policy(struct kl_exchange *x)
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.policy = &p;
-    kl_gate_ask(x, "/kluis.v1.Keys/SetPolicy", &r.base, answer_policy);
+    kl_gate_ask(x, KL_RPC(Keys, SetPolicy), &r.base, answer_policy);
 }
 
 /* ---- routes ---- */

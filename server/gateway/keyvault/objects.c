@@ -14,18 +14,17 @@
 #include <strings.h>
 
 struct object_kind {
-    const char *service;
     json_t *(*show)(struct kl_exchange *x, const ProtobufCMessage *object, enum kl_shape shape);
 };
 static const struct object_kind kinds[] = {
-    [KL_DATA_SECRET] = {"Secrets", kl_secret_json},
-    [KL_DATA_KEY] = {"Keys", kl_key_json},
-    [KL_DATA_CERTIFICATE] = {"Certificates", kl_certificate_json},
+    [KL_DATA_SECRET] = {kl_secret_json},
+    [KL_DATA_KEY] = {kl_key_json},
+    [KL_DATA_CERTIFICATE] = {kl_certificate_json},
 };
 
 /* Describes one shared RPC method and the form in which its result is shown. */
 struct method {
-    const char *name;
+    const struct kl_method *of_kind[KL_DATA_CERTIFICATE + 1];
     const char *doing; /* Name of the required permission, for error messages. */
     bool deleted;      /* The method works on deleted objects. */
     enum kl_shape shape;
@@ -43,16 +42,16 @@ enum {
     RESTORE
 };
 static const struct method methods[] = {
-    [GET] = {"Get", "get", false, KL_SHAPE_VALUE},
-    [LIST] = {"List", "list", false, KL_SHAPE_ITEM},
-    [LIST_VERSIONS] = {"ListVersions", "list", false, KL_SHAPE_VERSION},
-    [LIST_DELETED] = {"ListDeleted", "list", true, KL_SHAPE_ITEM},
-    [GET_DELETED] = {"GetDeleted", "get", true, KL_SHAPE_BUNDLE},
-    [DELETE] = {"Delete", "delete", false, KL_SHAPE_BUNDLE},
-    [RECOVER] = {"Recover", "recover", true, KL_SHAPE_BUNDLE},
-    [PURGE] = {"Purge", "purge", true, KL_SHAPE_BUNDLE},
-    [BACKUP] = {"Backup", "backup", false, KL_SHAPE_BUNDLE},
-    [RESTORE] = {"Restore", "restore", false, KL_SHAPE_BUNDLE},
+    [GET] = {{KL_OBJECT_RPCS(Get)}, "get", false, KL_SHAPE_VALUE},
+    [LIST] = {{KL_OBJECT_RPCS(List)}, "list", false, KL_SHAPE_ITEM},
+    [LIST_VERSIONS] = {{KL_OBJECT_RPCS(ListVersions)}, "list", false, KL_SHAPE_VERSION},
+    [LIST_DELETED] = {{KL_OBJECT_RPCS(ListDeleted)}, "list", true, KL_SHAPE_ITEM},
+    [GET_DELETED] = {{KL_OBJECT_RPCS(GetDeleted)}, "get", true, KL_SHAPE_BUNDLE},
+    [DELETE] = {{KL_OBJECT_RPCS(Delete)}, "delete", false, KL_SHAPE_BUNDLE},
+    [RECOVER] = {{KL_OBJECT_RPCS(Recover)}, "recover", true, KL_SHAPE_BUNDLE},
+    [PURGE] = {{KL_OBJECT_RPCS(Purge)}, "purge", true, KL_SHAPE_BUNDLE},
+    [BACKUP] = {{KL_OBJECT_RPCS(Backup)}, "backup", false, KL_SHAPE_BUNDLE},
+    [RESTORE] = {{KL_OBJECT_RPCS(Restore)}, "restore", false, KL_SHAPE_BUNDLE},
 };
 
 /* Packs an object kind and a method into a route's `what` member. */
@@ -118,16 +117,11 @@ static void answer_list(struct kl_exchange *x, const ProtobufCMessage *response)
 
 /* Returns a new RPC request with the vault, name and version from the URL, or NULL if memory runs
  * out. */
-static ProtobufCMessage *request_of(struct kl_exchange *x, const char *method,
-                                    const struct kl_route **route)
+static ProtobufCMessage *request_of(struct kl_exchange *x, const struct kl_method *method)
 {
-    const char *path = kl_gate_text(x, "/kluis.v1.%s/%s", kinds[kind_of(x)].service, method);
-    ProtobufCMessage *request;
+    ProtobufCMessage *request = kl_arena_message(&x->arena, method->request);
 
-    *route = kl_route_find(path);
-    request = *route == NULL ? NULL : kl_arena_alloc(&x->arena, (*route)->request->sizeof_message);
     if (request != NULL) {
-        protobuf_c_message_init((*route)->request, request);
         set_text(request, "vault", x->vault);
         set_text(request, "name", x->args[0]);
         set_text(request, "version", x->args[1]);
@@ -151,15 +145,15 @@ static void checked_active(struct kl_exchange *x, enum kl_status status,
  * different errors for an active object and a nonexistent one. */
 static void check_active(struct kl_exchange *x, const Kluis__V1__Reply *not_found)
 {
-    const struct kl_route *route;
-    ProtobufCMessage *request = request_of(x, methods[LIST_VERSIONS].name, &route);
+    const struct kl_method *method = methods[LIST_VERSIONS].of_kind[kind_of(x)];
+    ProtobufCMessage *request = request_of(x, method);
 
     if (request == NULL) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
         return;
     }
     x->state = (void *)(uintptr_t)not_found; /* The reply stays valid until the exchange ends. */
-    kl_gate_ask(x, route->method, request, checked_active);
+    kl_gate_ask(x, method, request, checked_active);
 }
 
 /* Answers 400 and returns true if a certificate's secret was not converted to the requested
@@ -234,8 +228,8 @@ static bool add_blob(struct kl_exchange *x, ProtobufCMessage *request)
 static void serve(struct kl_exchange *x)
 {
     const struct method *m = method_of(x);
-    const struct kl_route *route;
-    ProtobufCMessage *request = request_of(x, m->name, &route);
+    const struct kl_method *method = m->of_kind[kind_of(x)];
+    ProtobufCMessage *request = request_of(x, method);
     uint32_t *page_size;
     char **page_token;
 
@@ -243,7 +237,7 @@ static void serve(struct kl_exchange *x)
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
         return;
     }
-    if (kind_of(x) == KL_DATA_SECRET && route->write && kl_secret_refuse_condition(x)) {
+    if (kind_of(x) == KL_DATA_SECRET && kl_method_writes(method) && kl_secret_refuse_condition(x)) {
         return;
     }
     set_flag(request, "newest_first", kl_data_newest_first(x));
@@ -254,7 +248,7 @@ static void serve(struct kl_exchange *x)
         (m == &methods[RESTORE] && !add_blob(x, request))) {
         return;
     }
-    kl_gate_ask(x, route->method, request, answered);
+    kl_gate_ask(x, method, request, answered);
 }
 
 #define LIFECYCLE(kind, plural)                                                                    \

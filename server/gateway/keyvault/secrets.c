@@ -102,7 +102,7 @@ static char *version_of_tag(struct kl_exchange *x, const char *tag)
 
 /* Copies If-Match or If-None-Match into the request, and returns the RPC method to call. Answers
  * 400 and returns NULL for a condition that it cannot express, so that none is dropped. */
-static const char *read_condition(struct kl_exchange *x, Kluis__V1__SecretSetRequest *r)
+static const struct kl_method *read_condition(struct kl_exchange *x, Kluis__V1__SecretSetRequest *r)
 {
     const char *match[KL_HTTP_HEADERS_MAX];
     const char *none[KL_HTTP_HEADERS_MAX];
@@ -111,7 +111,7 @@ static const char *read_condition(struct kl_exchange *x, Kluis__V1__SecretSetReq
     const char *problem = NULL;
 
     if (matches + nones == 0) {
-        return "/kluis.v1.Secrets/Set";
+        return KL_RPC(Secrets, Set);
     }
     if (matches + nones > 1) {
         problem = "A request may have only one If-Match or If-None-Match header.";
@@ -128,7 +128,7 @@ static const char *read_condition(struct kl_exchange *x, Kluis__V1__SecretSetReq
         kl_gate_refuse(x, 400, "BadParameter", NULL, "%s", problem);
         return NULL;
     }
-    return "/kluis.v1.Secrets/SetIf";
+    return KL_RPC(Secrets, SetIf);
 }
 
 /* ---- setting a secret ---- */
@@ -166,7 +166,7 @@ static void set_secret(struct kl_exchange *x)
     const json_t *attributes;
     bool enabled = true;
     char *value = NULL;
-    const char *method;
+    const struct kl_method *method;
 
     attributes = kl_data_object(x, x->json, "attributes");
     kl_data_text(x, x->json, "value", &value);
@@ -230,7 +230,7 @@ static void update_secret(struct kl_exchange *x)
     r.enabled = enabled;
     r.set_not_before = kl_data_given(attributes, "nbf");
     r.set_expires = kl_data_given(attributes, "exp");
-    kl_gate_ask(x, "/kluis.v1.Secrets/Update", &r.base, updated);
+    kl_gate_ask(x, KL_RPC(Secrets, Update), &r.base, updated);
 }
 
 const struct kl_gate_route kl_secret_routes[] = {

@@ -180,7 +180,7 @@ static void keys(struct kl_exchange *x)
     struct kl_cluster_ids ids;
 
     if (kl_login_tenant(x, &ids)) {
-        kl_gate_ask(x, "/kluis.v1.Identity/Keys", &r.base, answer_keys);
+        kl_gate_ask(x, KL_RPC(Identity, Keys), &r.base, answer_keys);
     }
 }
 
@@ -505,9 +505,9 @@ static void token(struct kl_exchange *x)
     if (r.audience != NULL) {
         asked->no_audience = r.audience[0] == '\0';
         r.audience_is_default = r.device_code[0] != '\0' && audience_of(x, asked->scope) == NULL;
-        kl_gate_ask(
-            x, r.password[0] == '\0' ? "/kluis.v1.Identity/Token" : "/kluis.v1.Identity/UserToken",
-            &r.base, issued);
+        kl_gate_ask(x,
+                    r.password[0] == '\0' ? KL_RPC(Identity, Token) : KL_RPC(Identity, UserToken),
+                    &r.base, issued);
     }
 }
 
@@ -551,7 +551,7 @@ static void begin_device(struct kl_exchange *x)
     /* A client that follows RFC 8628 names its scope only here, and not when it polls. */
     audience = audience_of(x, scope_of(&form));
     r.audience = text(audience == NULL ? "" : audience);
-    kl_gate_ask(x, "/kluis.v1.Identity/DeviceCode", &r.base, device_begun);
+    kl_gate_ask(x, KL_RPC(Identity, DeviceCode), &r.base, device_begun);
 }
 
 #define OPEN(Method, Path, Serve)                                                                  \

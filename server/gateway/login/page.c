@@ -301,7 +301,7 @@ static void with_providers(struct kl_exchange *x, void (*next)(struct kl_exchang
     t->next = next;
     x->state = t;
     x->rpc->only = x->o->node->node_id;
-    kl_gate_ask(x, "/kluis.v1.Identity/Providers", &r.base, got_providers);
+    kl_gate_ask(x, KL_RPC(Identity, Providers), &r.base, got_providers);
 }
 
 static void list_providers(struct kl_exchange *x)
@@ -377,7 +377,7 @@ static void go_to_provider(struct kl_exchange *x, const char *provider, const ch
     r.nonce = text(kl_gate_query(x, "nonce"));
     r.state = text(kl_gate_query(x, "state"));
     r.form_post = wants_form(x);
-    kl_gate_ask(x, "/kluis.v1.Identity/SignOnBegin", &r.base, begun);
+    kl_gate_ask(x, KL_RPC(Identity, SignOnBegin), &r.base, begun);
 }
 
 /* ---- the authorization code flow ---- */
@@ -603,7 +603,7 @@ static void authorize(struct kl_exchange *x)
     r.redirect = text(kl_gate_query(x, "redirect_uri"));
     r.challenge = text(kl_gate_query(x, "code_challenge"));
     r.nonce = text(kl_gate_query(x, "nonce"));
-    kl_gate_ask(x, "/kluis.v1.Identity/Authorize", &r.base, authorized);
+    kl_gate_ask(x, KL_RPC(Identity, Authorize), &r.base, authorized);
 }
 
 void kl_login_authorized(struct kl_exchange *x)
@@ -720,7 +720,7 @@ static void found(struct kl_exchange *x, enum kl_status status, const Kluis__V1_
     ask.name = text(t->name);
     ask.password = text(t->password);
     ask.user_code = text(t->user_code);
-    kl_gate_ask(x, "/kluis.v1.Identity/Authorize", &ask.base, allowed);
+    kl_gate_ask(x, KL_RPC(Identity, Authorize), &ask.base, allowed);
 }
 
 /* Serves both steps of the device login: the first form has only the user code, and the second adds
@@ -742,7 +742,7 @@ static void allow_device(struct kl_exchange *x)
         return;
     }
     r.user_code = text(t->user_code);
-    kl_gate_ask(x, "/kluis.v1.Identity/FindDeviceCode", &r.base, found);
+    kl_gate_ask(x, KL_RPC(Identity, FindDeviceCode), &r.base, found);
 }
 
 void kl_login_device_allowed(struct kl_exchange *x)
@@ -789,7 +789,7 @@ static void redeemed(struct kl_exchange *x, enum kl_status status, const Kluis__
     r.state = text(kl_gate_query(x, "state"));
     r.id_token = token->id_token;
     r.receipt = token->receipt;
-    kl_gate_ask(x, "/kluis.v1.Identity/SignOnEnd", &r.base, ended);
+    kl_gate_ask(x, KL_RPC(Identity, SignOnEnd), &r.base, ended);
 }
 
 /* Serves a provider's redirect URI. */
@@ -804,5 +804,5 @@ void kl_login_signed_on(struct kl_exchange *x)
     r.iss = text(kl_gate_query(x, "iss"));
     r.error = text(kl_gate_query(x, "error"));
     r.error_description = text(kl_gate_query(x, "error_description"));
-    kl_gate_ask(x, "/kluis.v1.Identity/SignOnRedeem", &r.base, redeemed);
+    kl_gate_ask(x, KL_RPC(Identity, SignOnRedeem), &r.base, redeemed);
 }

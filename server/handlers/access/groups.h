@@ -5,14 +5,6 @@
 #include "server/handlers/plan.h"
 #include "server/identity/membership.h"
 
-enum kl_status kl_plan_principal_group_create(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_principal_group_get(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_principal_group_list(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_principal_group_delete(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_principal_group_add_member(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_principal_group_remove_member(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_principal_group_list_members(struct kl_call *call, struct kl_plan *plan);
-
 /* Writes the id of the principal or group that `who` names, and records `who` as the call's
  * subject. Refuses a name that both a user and a group have. On failure, records `field`. */
 KL_MUST_USE enum kl_status kl_assignee_of(struct kl_call *call, const char *field, const char *who,

@@ -155,8 +155,8 @@ static enum kl_status ask_next(struct kl_call *call, enum kl_status status, stru
     show.since_ms = r->since_ms;
     show.subscription = req->subscription;
     show.resource_group = req->name;
-    return kl_plan_remote("/kluis.v1.Internal/ShowVault", (uint16_t)show.group, &show.base,
-                          ask_next, plan);
+    return kl_plan_remote(KL_RPC(Internal, ShowVault), (uint16_t)show.group, &show.base, ask_next,
+                          plan);
 }
 
 /* Fills r->changes with the deletions of this round. They stay empty if the resource group does not

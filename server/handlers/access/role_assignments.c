@@ -399,9 +399,9 @@ enum kl_status kl_role_of_call(const struct kl_call *call, const struct kl_read 
     struct kl_metadata_entry e;
     enum kl_status st = KL_OK;
 
-    if (call->route->request == &kluis__v1__role_assign_request__descriptor) {
+    if (call->route->method->request == &kluis__v1__role_assign_request__descriptor) {
         role = kl_role_built_in(((const Kluis__V1__RoleAssignRequest *)call->request)->role);
-    } else if (call->route->request == &kluis__v1__role_unassign_request__descriptor) {
+    } else if (call->route->method->request == &kluis__v1__role_unassign_request__descriptor) {
         st = find_to_remove(call, read, &e);
         if (e.value == NULL) {
             *role_id = "";

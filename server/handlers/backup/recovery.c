@@ -162,6 +162,6 @@ enum kl_status kl_plan_recovery_export_for_vault(struct kl_call *call, struct kl
     const enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_ANY, &vault);
 
     return st == KL_OK
-               ? kl_plan_remote("/kluis.v1.Internal/ExportRecovery", 0, call->request, relay, plan)
+               ? kl_plan_remote(KL_RPC(Internal, ExportRecovery), 0, call->request, relay, plan)
                : st;
 }

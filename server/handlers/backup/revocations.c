@@ -311,8 +311,7 @@ static enum kl_status revoked(struct kl_call *call, enum kl_status status, struc
         if (strcmp(node->placement(node->ctx, group).geography,
                    kl_call_placement(call).geography) == 0) {
             ask.group = p->fenced = group;
-            return kl_plan_remote("/kluis.v1.Internal/FenceRestores", group, &ask.base, revoked,
-                                  plan);
+            return kl_plan_remote(KL_RPC(Internal, FenceRestores), group, &ask.base, revoked, plan);
         }
     }
     return kl_object_propose_purge(call, p->deleted_ms, purged, plan);
@@ -374,7 +373,7 @@ static enum kl_status plan_revoke(struct kl_call *call, const struct kl_purge_of
     ask.id = p->id;
     ask.revocation = kl_pb_data(packed);
     return st == KL_OK
-               ? kl_plan_remote("/kluis.v1.Internal/RevokeBackups", 0, &ask.base, revoked, plan)
+               ? kl_plan_remote(KL_RPC(Internal, RevokeBackups), 0, &ask.base, revoked, plan)
                : st;
 }
 

@@ -39,8 +39,6 @@ KL_MUST_USE enum kl_status kl_staged_revoked(struct kl_call *call, const struct 
  * revocations are looked up: apply refuses the command if backups were revoked in between.
  */
 KL_MUST_USE enum kl_status kl_restore_fence(const struct kl_call *call, uint64_t *fence);
-/* Plans Internal/FenceRestores. */
-enum kl_status kl_plan_internal_fence_restores(struct kl_call *call, struct kl_plan *plan);
 
 /* Returns the hash of a vault name for kl_blob_head.vault_tag. Backups store the result, so the
  * function must never change. */

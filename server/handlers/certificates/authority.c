@@ -303,8 +303,9 @@ static enum kl_status describe_issued(struct kl_call *call, const char *ca, stru
 enum kl_status kl_issuing_done(struct kl_call *call, const Kluis__Log__CommandResult *result)
 {
     const Kluis__Store__ObjectRecord *object = result->object;
-    const bool signs = call->route->request == &kluis__v1__certificate_create_request__descriptor ||
-                       call->route->request == &kluis__v1__act_request__descriptor;
+    const bool signs =
+        call->route->method->request == &kluis__v1__certificate_create_request__descriptor ||
+        call->route->method->request == &kluis__v1__act_request__descriptor;
     enum kl_status st;
 
     if (!signs || result->version == NULL || object == NULL || object->certificate == NULL ||

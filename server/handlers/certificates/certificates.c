@@ -76,7 +76,7 @@ static enum kl_status check_update(struct kl_call *call, const Kluis__V1__Secret
 
 const struct kl_kind kl_kind_certificate = {
     .number = KL_KIND_CERTIFICATE,
-    .service = "/kluis.v1.Certificates/",
+    .service = KL_SERVICE_Certificates,
     .name = "certificate",
     .message = &kluis__v1__certificate__descriptor,
     .fill = fill,

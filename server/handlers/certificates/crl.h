@@ -36,7 +36,4 @@ KL_MUST_USE enum kl_status kl_crl_url(const struct kl_call *call, const char *va
 KL_MUST_USE enum kl_status kl_crl_act(struct kl_call *call, struct kl_action_failure *failure,
                                       struct kl_plan *plan, bool *planned);
 
-enum kl_status kl_plan_certificate_revoke(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_certificate_get_crl(struct kl_call *call, struct kl_plan *plan);
-
 #endif

@@ -1,6 +1,11 @@
-/* Serves certificates that have a signing request but no version yet; see pending.h. */
-#include "server/handlers/certificates/pending.h"
-
+/*
+ * Pending certificates: those that have a request but no version yet.
+ *
+ * Each plan here serves such a certificate from its request, and leaves every other certificate to
+ * the ordinary plan. Get and the lists do so only if the caller sets include_pending, because
+ * released programs rely on every certificate that they read having its DER.
+ * server/core/apply/pending.h describes how a deleted one is stored.
+ */
 #include "server/core/level.h"
 #include "server/core/lifetime.h"
 #include "server/handlers/certificates/authority.h"

@@ -6,20 +6,12 @@
 
 static bool known_service(const char *service)
 {
-    size_t n = 0;
-    const struct kl_route *routes = kl_routes(&n);
-    size_t len = strlen(service);
-
-    if (len == 0) {
-        return true;
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (routes[i].permission != KL_PERMISSION_NODE &&
-            strncmp(routes[i].method + 1, service, len) == 0 && routes[i].method[1 + len] == '/') {
+    for (size_t i = 0; i < KL_SERVICES; i++) {
+        if (i != KL_SERVICE_Internal && strcmp(kl_services[i].descriptor->name, service) == 0) {
             return true;
         }
     }
-    return false;
+    return service[0] == '\0';
 }
 
 enum kl_status kl_plan_health_check(struct kl_call *call, struct kl_plan *plan)

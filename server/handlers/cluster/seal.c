@@ -289,7 +289,7 @@ typedef enum kl_status (*edit_fn)(struct kl_call *call, Kluis__Store__KeyringRec
 static enum kl_status change(struct kl_call *call, edit_fn edit, struct kl_plan *plan)
 {
     const struct kl_seal_view *view = call->node->seal;
-    const bool own = !call->route->write;
+    const bool own = !kl_method_writes(call->route->method);
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__KeyringChange op = KLUIS__LOG__KEYRING_CHANGE__INIT;
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);

@@ -115,7 +115,7 @@ static enum kl_status check_update(struct kl_call *call, const Kluis__V1__Secret
 
 const struct kl_kind kl_kind_key = {
     .number = KL_KIND_KEY,
-    .service = "/kluis.v1.Keys/",
+    .service = KL_SERVICE_Keys,
     .name = "key",
     .message = &kluis__v1__key__descriptor,
     .fill = fill,

@@ -12,7 +12,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define CONTROL_METHOD "/kluis.v1.Internal/MoveControl"
+#define CONTROL_METHOD KL_RPC(Internal, MoveControl)
 #define ACTION(name)   KLUIS__V1__MOVE_CONTROL_REQUEST__ACTION__##name
 
 enum kl_status kl_move_refuse(struct kl_call *call, enum kl_status status, const char *field,
@@ -60,7 +60,7 @@ static enum kl_status ask(struct kl_call *call, Kluis__V1__MoveControlRequest__A
     request.action = action;
     request.vault = state->vault->name;
     request.claim_id = kl_pb_data(kl_vault_claim_id(state->vault));
-    if (call->route->write) {
+    if (kl_method_writes(call->route->method)) {
         request.request_id = (ProtobufCBinaryData){KL_ID_LEN, call->request_id};
         request.expires_ms = call->expires_ms;
     }

@@ -17,7 +17,7 @@ const struct kl_kind *kl_kind_of(const struct kl_call *call)
         return req->kind == KL_KIND_KEY ? &kl_kind_key : &kl_kind_certificate;
     }
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
-        if (strncmp(call->route->method, kinds[i]->service, strlen(kinds[i]->service)) == 0) {
+        if (call->route->method->service == kinds[i]->service) {
             return kinds[i];
         }
     }

@@ -1,6 +1,6 @@
 /*
  * Declares the lifecycle that secrets, keys and certificates ("objects") share: versions, lists,
- * delete, recover, purge, backup and restore. Each kind has an RPC service, rows in routes.c that
+ * delete, recover, purge, backup and restore. Each kind has an RPC service, rows in methods.def that
  * use the shared handlers, a struct kl_kind listed in objects.c, and a file with its own handlers.
  * The three services use the same message layout, so the shared handlers cast every message to its
  * Secrets equivalent. In requests, field 1 is the vault and field 2 the object name. In responses,
@@ -21,8 +21,8 @@
      KL_CIPHERTEXT_OVERHEAD) /* The maximum size of a version's plaintext, in bytes. */
 
 struct kl_kind {
-    uint32_t number;     /* The KL_KIND_* value used in store keys, commands, records and blobs. */
-    const char *service; /* The prefix of the kind's method paths, such as "/kluis.v1.Secrets/". */
+    uint32_t number; /* The KL_KIND_* value used in store keys, commands, records and blobs. */
+    enum kl_service_id service;
     /* Such as "secret". Used in error messages and as the name of the response field. */
     const char *name;
     const ProtobufCMessageDescriptor *message;

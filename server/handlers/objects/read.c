@@ -80,7 +80,7 @@ enum kl_status kl_next_page(struct kl_call *call, struct kl_bytes owner, struct 
     enum kl_status st;
 
     memcpy(next.after, after.ptr, after.len);
-    st = kl_page_write(call->route->method, owner, &next, text);
+    st = kl_page_write(call->route->method->path, owner, &next, text);
     if (st != KL_OK) {
         return st;
     }
@@ -97,7 +97,7 @@ static enum kl_status refuse_page_token(struct kl_call *call)
 enum kl_status kl_field_page_token(struct kl_call *call, struct kl_bytes owner, const char *token,
                                    struct kl_page *out)
 {
-    enum kl_status st = kl_page_read(call->route->method, owner, token, out);
+    enum kl_status st = kl_page_read(call->route->method->path, owner, token, out);
 
     return st == KL_INVALID_ARGUMENT ? refuse_page_token(call) : st;
 }

@@ -45,7 +45,7 @@ static enum kl_status fill_value(struct kl_arena *arena, const Kluis__Store__Ver
 
 const struct kl_kind kl_kind_secret = {
     .number = KL_KIND_SECRET,
-    .service = "/kluis.v1.Secrets/",
+    .service = KL_SERVICE_Secrets,
     .name = "secret",
     .message = &kluis__v1__secret__descriptor,
     .fill = fill,
@@ -89,7 +89,7 @@ static enum kl_status check_condition(struct kl_call *call, const Kluis__V1__Sec
     uint8_t id[KL_ID_LEN];
     bool has_version;
 
-    if (strcmp(call->route->method, "/kluis.v1.Secrets/SetIf") != 0) {
+    if (!kl_method_has(call->route->method, KL_METHOD_CONDITIONAL)) {
         return given == 0 ? KL_OK
                           : kl_call_field(call, KL_INVALID_ARGUMENT, "condition",
                                           "a conditional write requires the method SetIf");

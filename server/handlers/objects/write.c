@@ -32,7 +32,7 @@ bool kl_nodes_deploy_keys(const struct kl_node_view *node)
 /* Returns the request if the call creates a key, else NULL. */
 static const Kluis__V1__KeyCreateRequest *key_creation(const struct kl_call *call)
 {
-    return call->route->request == &kluis__v1__key_create_request__descriptor
+    return call->route->method->request == &kluis__v1__key_create_request__descriptor
                ? (const void *)call->request
                : NULL;
 }

@@ -22,8 +22,8 @@
 
 #include <openssl/evp.h>
 
-#define PLACE_METHOD "/kluis.v1.Internal/PlaceVault"
-#define SHOW_METHOD  "/kluis.v1.Internal/ShowVault"
+#define PLACE_METHOD KL_RPC(Internal, PlaceVault)
+#define SHOW_METHOD  KL_RPC(Internal, ShowVault)
 
 enum { TAKE_OVER_MS = 5000 };
 
@@ -164,8 +164,7 @@ static enum kl_status finish_purge(struct kl_call *call, struct kl_plan *plan)
 
     release.name = req->name;
     release.vault_id = kl_pb_data(kl_bytes_of(s->claim_id, KL_ID_LEN));
-    return kl_plan_remote("/kluis.v1.Internal/ReleaseVault", 0, &release.base, purge_finished,
-                          plan);
+    return kl_plan_remote(KL_RPC(Internal, ReleaseVault), 0, &release.base, purge_finished, plan);
 }
 
 /* Handles a claimed name whose vault does not exist. If the claim is confirmed, the vault was

@@ -25,7 +25,7 @@ struct kl_event_interest {
 
 static inline bool kl_route_is_events(const struct kl_route *route)
 {
-    return route != NULL && route->request == &kluis__v1__event_list_request__descriptor;
+    return route != NULL && route->method->request == &kluis__v1__event_list_request__descriptor;
 }
 
 /* Returns the unpacked request of a call to Events.List, or NULL for any other call. */

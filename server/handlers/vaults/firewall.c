@@ -62,7 +62,7 @@ static enum kl_status take_firewall(struct kl_call *call, const Kluis__V1__Firew
         return KL_NO_MEMORY;
     }
     *out = to;
-    if (strstr(call->route->method, "WithFirewall") == NULL) {
+    if (!kl_method_has(call->route->method, KL_METHOD_SETS_FIREWALL)) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "firewall",
                              "this field requires CreateWithFirewall or UpdateWithFirewall");
     }

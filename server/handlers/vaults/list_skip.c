@@ -10,7 +10,7 @@ enum kl_status kl_plan_vault_list_skip(struct kl_call *call, struct kl_plan *pla
 {
     const Kluis__V1__VaultListSkipRequest *req = (const void *)call->request;
     const struct kl_route *list =
-        kl_route_find(req->deleted ? "/kluis.v1.Vaults/ListDeleted" : "/kluis.v1.Vaults/List");
+        kl_route_of(req->deleted ? KL_RPC(Vaults, ListDeleted) : KL_RPC(Vaults, List));
     const struct kl_node_view *node = call->node;
     Kluis__V1__VaultListSkipResponse *r = kl_response(call);
     char token[KL_PAGE_TOKEN_MAX + 1];
@@ -19,8 +19,9 @@ enum kl_status kl_plan_vault_list_skip(struct kl_call *call, struct kl_plan *pla
     enum kl_status st = kl_vaults_page_group(list, req->page_token, node, &group);
 
     plan->step = KL_STEP_REPLY;
-    st =
-        st != KL_OK ? st : kl_page_read(list->method, kl_bytes_of(NULL, 0), req->page_token, &next);
+    st = st != KL_OK
+             ? st
+             : kl_page_read(list->method->path, kl_bytes_of(NULL, 0), req->page_token, &next);
     if (st != KL_OK) {
         return kl_call_field(call, st, "page_token",
                              "the page token must come from the previous page of the same list");
@@ -36,7 +37,7 @@ enum kl_status kl_plan_vault_list_skip(struct kl_call *call, struct kl_plan *pla
     if (next.group == 0) {
         return KL_OK;
     }
-    st = kl_page_write(list->method, kl_bytes_of(NULL, 0), &next, token);
+    st = kl_page_write(list->method->path, kl_bytes_of(NULL, 0), &next, token);
     if (st == KL_OK) {
         r->next_page_token = kl_arena_text(call->arena, token);
         r->next_location = kl_arena_text(call->arena, node->placement(node->ctx, next.group).home);

@@ -54,8 +54,7 @@ static enum kl_status purged(struct kl_call *call, enum kl_status status, struct
     call->state = result->vault;
     release.name = req->name;
     release.vault_id = kl_pb_data(kl_vault_claim_id(result->vault));
-    if (kl_plan_remote("/kluis.v1.Internal/ReleaseVault", 0, &release.base, released, plan) !=
-        KL_OK) {
+    if (kl_plan_remote(KL_RPC(Internal, ReleaseVault), 0, &release.base, released, plan) != KL_OK) {
         return kl_answer_ok(call, plan);
     }
     return KL_OK;

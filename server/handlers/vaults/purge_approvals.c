@@ -246,21 +246,16 @@ enum kl_status kl_purge_again_if_changed(enum kl_status status, struct kl_plan *
 /* Returns the route of the purge that the item is for, or NULL if its kind is unknown. */
 static const struct kl_route *route_of(const char *item)
 {
-    static const char *const services[] = {[KL_KIND_VAULT] = "Vaults",
-                                           [KL_KIND_SECRET] = "Secrets",
-                                           [KL_KIND_KEY] = "Keys",
-                                           [KL_KIND_CERTIFICATE] = "Certificates"};
+    static const struct kl_method *const whole[] = {KL_RPC(Vaults, Purge), KL_OBJECT_RPCS(Purge)};
+    static const struct kl_method *const version[] = {NULL, KL_OBJECT_RPCS(PurgeVersion)};
+    static const struct kl_method *const with_backups[] = {NULL, KL_OBJECT_RPCS(PurgeWithBackups)};
     const size_t kind = (size_t)(item[0] - '0');
-    char method[64];
+    const struct kl_method *method = kind > KL_KIND_CERTIFICATE      ? NULL
+                                     : form_of(item) == VERSION      ? version[kind]
+                                     : form_of(item) == WITH_BACKUPS ? with_backups[kind]
+                                                                     : whole[kind];
 
-    if (kind >= sizeof services / sizeof services[0]) {
-        return NULL;
-    }
-    (void)snprintf(method, sizeof method, "/kluis.v1.%s/Purge%s", services[kind],
-                   form_of(item) == VERSION        ? "Version"
-                   : form_of(item) == WITH_BACKUPS ? "WithBackups"
-                                                   : "");
-    return kl_route_find(method);
+    return method == NULL ? NULL : kl_route_of(method);
 }
 
 /* Counts the valid approvers of a listed request in the same way as the purge does. For that, the

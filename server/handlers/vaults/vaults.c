@@ -190,7 +190,7 @@ static enum kl_status next_vault_page(struct kl_call *call, const struct vault_p
             return KL_OK; /* This was the last group, so there is no next page. */
         }
     }
-    st = kl_page_write(call->route->method, kl_bytes_of(NULL, 0), &next, text);
+    st = kl_page_write(call->route->method->path, kl_bytes_of(NULL, 0), &next, text);
     if (st == KL_OK) {
         *out = kl_arena_text(call->arena, text);
     }
@@ -225,7 +225,7 @@ static enum kl_status list(struct kl_call *call, uint32_t page_size, const char 
     enum kl_status st = kl_field_page_size(call, page_size, &p.size);
 
     if (st == KL_OK) {
-        st = kl_page_read(call->route->method, kl_bytes_of(NULL, 0), token, &from);
+        st = kl_page_read(call->route->method->path, kl_bytes_of(NULL, 0), token, &from);
     }
     if (st != KL_OK) {
         return st; /* The dispatcher has already validated the page token. */
@@ -280,7 +280,7 @@ enum kl_status kl_vaults_page_group(const struct kl_route *route, const char *to
 {
     const struct kl_node_layout *layout = kl_node_layout(node);
     struct kl_page page;
-    enum kl_status st = kl_page_read(route->method, kl_bytes_of(NULL, 0), token, &page);
+    enum kl_status st = kl_page_read(route->method->path, kl_bytes_of(NULL, 0), token, &page);
 
     if (st != KL_OK) {
         return st;

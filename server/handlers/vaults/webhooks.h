@@ -66,11 +66,6 @@ struct kl_webhook_view {
     void (*test)(void *ctx, struct kl_webhook_test *test, kl_group_done_fn done, void *arg);
 };
 
-enum kl_status kl_plan_webhook_create(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_webhook_list(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_webhook_delete(struct kl_call *call, struct kl_plan *plan);
-enum kl_status kl_plan_webhook_test(struct kl_call *call, struct kl_plan *plan);
-
 /* Fills in a command that changes one webhook. The command borrows from `change` and its arguments.
  * `record` is stored, or is deleted if it has no item id. expected_id is empty for a new one. */
 struct kl_webhook_change {

@@ -139,7 +139,7 @@ static void on_expose(void *arg, struct kl_exposition *e)
 
 /* ---- revocation lists ---- */
 
-enum { DOWNLOAD_MS = 2000 };
+static const struct kl_method *const get_crl = KL_RPC(Certificates, GetCrl);
 
 /* A call for a list. It starts on this node and follows the redirects to the vault's leader. */
 struct list_call {
@@ -154,7 +154,7 @@ static void list_heard(void *arg, enum kl_status status, struct kl_bytes respons
     Kluis__V1__CertificateGetCrlResponse *r = NULL;
 
     if (status == KL_NOT_LEADER && !atomic_load(&c->node->stopping) &&
-        kl_leader_ask_follow(&c->ask, c->node->dispatch, leader, DOWNLOAD_MS) == KL_OK) {
+        kl_leader_ask_follow(&c->ask, c->node->dispatch, leader, get_crl->timeout_ms) == KL_OK) {
         return;
     }
     if (status == KL_OK) {
@@ -192,8 +192,8 @@ static enum kl_status pack_list_call(const char *path, struct kl_leader_ask *ask
     r.name = strsep(&rest, "/");
     r.key_id = rest == NULL ? text + n : rest;
     return kl_leader_ask_pack(
-        ask, "/kluis.v1.Certificates/GetCrl",
-        kl_bytes_of(packed, kluis__v1__certificate_get_crl_request__pack(&r, packed)), DOWNLOAD_MS);
+        ask, get_crl, kl_bytes_of(packed, kluis__v1__certificate_get_crl_request__pack(&r, packed)),
+        get_crl->timeout_ms);
 }
 
 static void on_download(void *arg, const char *path, struct kl_download *download)
@@ -212,7 +212,7 @@ static void on_download(void *arg, const char *path, struct kl_download *downloa
     if (st == KL_OK) {
         st = m->disk_scan == NULL ? KL_UNAVAILABLE
                                   : kl_leader_ask_send(&c->ask, m->node->dispatch,
-                                                       m->node->view.node_id, DOWNLOAD_MS);
+                                                       m->node->view.node_id, get_crl->timeout_ms);
     }
     (void)pthread_mutex_unlock(&m->lock);
     if (st != KL_OK) {

@@ -101,8 +101,8 @@ static void answered(void *arg, enum kl_status status, struct kl_bytes reply)
     (void)pthread_mutex_unlock(&c->lock);
 }
 
-static enum kl_status call_once(struct kl_node_copies *c, uint16_t group, const char *method,
-                                struct kl_bytes request)
+static enum kl_status call_once(struct kl_node_copies *c, uint16_t group,
+                                const struct kl_method *method, struct kl_bytes request)
 {
     enum kl_status st = c->env->call_leader(c->env->ctx, group, method, request, answered, c);
 
@@ -119,7 +119,7 @@ static enum kl_status call_once(struct kl_node_copies *c, uint16_t group, const 
 }
 
 /* Calls a method on a group's leader, and waits until c->reply has the packed response. */
-static enum kl_status call(struct kl_node_copies *c, uint16_t group, const char *method,
+static enum kl_status call(struct kl_node_copies *c, uint16_t group, const struct kl_method *method,
                            const ProtobufCMessage *request)
 {
     struct kl_buf packed = KL_BUF(KL_RECORD_MAX);
@@ -181,7 +181,7 @@ static enum kl_status collect(struct kl_node_copies *c, struct pass *p, uint16_t
 
     request.group = p->group = group;
     do {
-        st = call(c, group, "/kluis.v1.Internal/CopyFacts", &request.base);
+        st = call(c, group, KL_RPC(Internal, CopyFacts), &request.base);
         kl_pb_wipe_free((ProtobufCMessage *)page, &kl_pb_allocator);
         if (st != KL_OK) {
             return st;
@@ -279,7 +279,7 @@ static enum kl_status free_name(struct kl_node_copies *c, struct pass *p,
     p->group = 0;
     request.name = repair->subject.vault;
     request.vault_id = (ProtobufCBinaryData){KL_ID_LEN, repair->subject.claim_id};
-    st = call(c, 0, "/kluis.v1.Internal/ReleaseVault", &request.base);
+    st = call(c, 0, KL_RPC(Internal, ReleaseVault), &request.base);
     if (st == KL_OK) {
         kl_log(KL_LOG_WARN, "recover", "%s vault=%s", repair->what, repair->subject.vault);
     }

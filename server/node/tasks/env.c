@@ -36,6 +36,6 @@ enum kl_status kl_env_ask_group(const struct kl_task_env *env, uint16_t group,
 
     request.group = group;
     return env->call_leader(
-        env->ctx, group, "/kluis.v1.Internal/GroupState",
+        env->ctx, group, KL_RPC(Internal, GroupState),
         kl_bytes_of(packed, kluis__v1__group_state_request__pack(&request, packed)), done, arg);
 }

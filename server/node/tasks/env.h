@@ -26,7 +26,7 @@ struct kl_task_env {
     /* Returns the feature level in the last handshake of view->nodes[i], or 0 if there was none. */
     uint32_t (*handshake_level)(void *ctx, size_t i);
     /* Calls an Internal method on a group's leader. Calls `done` once if it returns KL_OK. */
-    enum kl_status (*call_leader)(void *ctx, uint16_t group, const char *method,
+    enum kl_status (*call_leader)(void *ctx, uint16_t group, const struct kl_method *method,
                                   struct kl_bytes request, kl_vault_reconciler_reply_fn done,
                                   void *arg);
 };

@@ -12,7 +12,7 @@ struct kl_node_moves {
     struct kl_move_driver *driver;
 };
 
-static enum kl_status call_leader(void *ctx, uint16_t group, const char *method,
+static enum kl_status call_leader(void *ctx, uint16_t group, const struct kl_method *method,
                                   struct kl_bytes request, kl_move_reply_fn done, void *arg)
 {
     const struct kl_node_moves *m = ctx;

@@ -23,7 +23,7 @@ enum {
  * has finished or moved to another leader. */
 enum { RECENT_US = 10000000 };
 
-static const char rewrap[] = "/kluis.v1.Internal/Rewrap";
+static const struct kl_method *const rewrap = KL_RPC(Internal, Rewrap);
 
 /* Tracks one sequence of rotation calls, of which at most one is in progress. */
 struct lane {
@@ -59,8 +59,9 @@ static bool is_recent(const struct kl_rotation *r, uint64_t us)
     return us != 0 && kl_clock_mono_us(r->env->clock) - us < RECENT_US;
 }
 
-static void call(struct kl_rotation *r, struct lane *lane, uint16_t group, const char *method,
-                 const ProtobufCMessage *request, kl_vault_reconciler_reply_fn done, void *arg)
+static void call(struct kl_rotation *r, struct lane *lane, uint16_t group,
+                 const struct kl_method *method, const ProtobufCMessage *request,
+                 kl_vault_reconciler_reply_fn done, void *arg)
 {
     uint8_t packed[REQUEST_MAX];
     const size_t n = protobuf_c_message_pack(request, packed);
@@ -182,7 +183,7 @@ static void prune_keyring(struct kl_rotation *r, struct lane *lane,
     request.revision = keyring->revision;
     request.roots = lane == &r->root;
     request.handovers = lane == &r->handover;
-    call(r, lane, 0, "/kluis.v1.Internal/TendKeyring", &request.base, keyring_pruned, lane);
+    call(r, lane, 0, KL_RPC(Internal, TendKeyring), &request.base, keyring_pruned, lane);
 }
 
 static void end_handover(struct kl_rotation *r, const Kluis__Store__KeyringRecord *keyring)

@@ -180,7 +180,7 @@ static bool release_if_lost(void *arg, const Kluis__Store__ClaimRecord *claim)
     }
     len = kluis__v1__release_vault_request__pack(&request, packed);
     atomic_fetch_add(&r->driver->releasing, 1);
-    if (r->driver->env->call_leader(r->driver->env->ctx, 0, "/kluis.v1.Internal/ReleaseVault",
+    if (r->driver->env->call_leader(r->driver->env->ctx, 0, KL_RPC(Internal, ReleaseVault),
                                     kl_bytes_of(packed, len), released, r->driver) != KL_OK) {
         atomic_fetch_sub(&r->driver->releasing, 1);
     }

@@ -159,7 +159,7 @@ static void on_result(void *arg, enum kl_status status, struct kl_bytes response
     add_pending(v->c, -1);
 }
 
-static void ask(struct voter *v, const char *method, const ProtobufCMessage *request,
+static void ask(struct voter *v, const struct kl_method *method, const ProtobufCMessage *request,
                 void (*done)(void *, enum kl_status, struct kl_bytes, uint64_t))
 {
     const struct kl_node_view *view = v->c->env->view;
@@ -172,8 +172,11 @@ static void ask(struct voter *v, const char *method, const ProtobufCMessage *req
     v->ask.done = done;
     v->ask.arg = v;
     add_pending(v->c, 1);
-    st = st == KL_OK ? kl_leader_ask_pack(&v->ask, method, kl_buf_bytes(&packed), CALL_MS) : st;
-    st = st == KL_OK ? kl_leader_ask_send(&v->ask, v->c->dispatch, v->node_id, CALL_MS) : st;
+    st = st == KL_OK
+             ? kl_leader_ask_pack(&v->ask, method, kl_buf_bytes(&packed), method->timeout_ms)
+             : st;
+    st = st == KL_OK ? kl_leader_ask_send(&v->ask, v->c->dispatch, v->node_id, method->timeout_ms)
+                     : st;
     if (st != KL_OK) {
         done(v, st, kl_bytes_of(NULL, 0), 0);
     }
@@ -198,7 +201,7 @@ static bool collect(struct kl_comparison *c, const struct kl_key *from)
             struct voter *v = &c->voters[i];
 
             if (!v->absent && (tries == 0 || v->status == KL_NOT_FOUND)) {
-                ask(v, "/kluis.v1.Internal/CompareState", &request.base, on_digest);
+                ask(v, KL_RPC(Internal, CompareState), &request.base, on_digest);
             }
         }
         if (!await(c)) {
@@ -244,7 +247,7 @@ static bool announce(struct kl_comparison *c, bool finished)
         }
     }
     for (size_t i = 0; i < c->voters_n; i++) {
-        ask(&c->voters[i], "/kluis.v1.Internal/CompareResult", &r.base, on_result);
+        ask(&c->voters[i], KL_RPC(Internal, CompareResult), &r.base, on_result);
     }
     return await(c);
 }

@@ -89,8 +89,9 @@ static enum kl_status unpack_request(void *state, struct kl_call *call)
     const ProtobufCBinaryData payload = e->call->payload;
     ProtobufCMessage *request = NULL;
     const char *field = NULL;
-    enum kl_status st = kl_wire_unpack(call->route->request, kl_bytes_of(payload.data, payload.len),
-                                       call->arena, &request, &field);
+    enum kl_status st =
+        kl_wire_unpack(call->route->method->request, kl_bytes_of(payload.data, payload.len),
+                       call->arena, &request, &field);
 
     if (!e->keep_payload) {
         kl_wipe(payload.data, payload.len);

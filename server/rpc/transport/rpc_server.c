@@ -393,7 +393,7 @@ static enum kl_status check_token(struct session *s, struct long_call *call)
 {
     const struct kl_bytes shown = kl_wire_authorization(kl_buf_bytes(&call->start));
     char token[KL_TOKEN_MAX + 1] = "";
-    const struct kl_call_head whoami = {.method = "/kluis.v1.Identity/Whoami",
+    const struct kl_call_head whoami = {.method = KL_RPC(Identity, Whoami)->path,
                                         .authorization = token};
     struct kl_origin origin = {.reply = token_checked, .arg = call, .known = token_valid};
     struct kl_buf packed = KL_BUF(CALL_START_MAX);

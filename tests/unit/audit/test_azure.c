@@ -274,13 +274,13 @@ TEST(azure, every_route_has_its_operation)
     const struct kl_route *routes = kl_routes(&n);
 
     for (size_t i = 0; i < n; i++) {
-        const char *method = strrchr(routes[i].method, '.') + 1;
+        const char *method = strrchr(routes[i].method->path, '.') + 1;
         bool azure = false;
 
         if (routes[i].audit == KL_AUDIT_NONE) {
             continue;
         }
-        (void)kl_audit_operation(routes[i].method, name);
+        (void)kl_audit_operation(routes[i].method->path, name);
         for (size_t k = 0; k < sizeof services / sizeof services[0]; k++) {
             azure = azure || strncmp(method, services[k], strlen(services[k])) == 0;
         }
@@ -295,7 +295,7 @@ TEST(azure, every_route_has_its_operation)
         }
         if (azure && !is_among(name, documented, DOCUMENTED) &&
             !is_among(name, own, sizeof own / sizeof own[0])) {
-            fail_msg("%s is %s, which Azure does not know", routes[i].method, name);
+            fail_msg("%s is %s, which Azure does not know", routes[i].method->path, name);
         }
         CHECK(isupper((unsigned char)name[0]) && strpbrk(name, "/. ") == NULL);
     }

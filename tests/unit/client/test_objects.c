@@ -69,7 +69,7 @@ static void tell(void (*done)(void), void *arg, enum kl_status status, ProtobufC
 }
 
 static const struct kl_kind kind = {
-    .methods = KL_OBJECT_METHODS("/test.Things/"),
+    .methods = KL_OBJECT_METHODS(Keys),
     .one = &kluis__v1__secret_get_response__descriptor,
     .page = &kluis__v1__secret_list_response__descriptor,
     .object_out = thing_out,
@@ -124,11 +124,11 @@ TEST(objects, one)
         const char *method;
         bool write;
     } calls[] = {
-        {KL_OBJECT_GET, "/test.Things/Get", false},
-        {KL_OBJECT_DELETE, "/test.Things/Delete", true},
-        {KL_OBJECT_GET_DELETED, "/test.Things/GetDeleted", false},
-        {KL_OBJECT_RECOVER, "/test.Things/Recover", true},
-        {KL_OBJECT_PURGE, "/test.Things/Purge", true},
+        {KL_OBJECT_GET, "/kluis.v1.Keys/Get", false},
+        {KL_OBJECT_DELETE, "/kluis.v1.Keys/Delete", true},
+        {KL_OBJECT_GET_DELETED, "/kluis.v1.Keys/GetDeleted", false},
+        {KL_OBJECT_RECOVER, "/kluis.v1.Keys/Recover", true},
+        {KL_OBJECT_PURGE, "/kluis.v1.Keys/Purge", true},
     };
     struct fake node;
     struct fake *nodes[1] = {&node};
@@ -161,13 +161,13 @@ TEST(objects, lists)
     fake_start(&node, CERT_SERVER, answer, NULL);
     client = fake_client(nodes, 1, false);
     CHECK_EQ(kl_object_list(client, KL_OBJECT_LIST_VERSIONS, &object, 0, NULL, 0, &at), KLUIS_OK);
-    check_sent(&node, "/test.Things/ListVersions", false);
+    check_sent(&node, "/kluis.v1.Keys/ListVersions", false);
     CHECK_STR(things.first, "one");
     CHECK_EQ(things.n, 1);
     CHECK_EQ(kl_object_list(client, KL_OBJECT_LIST, &all, 0, NULL, 0, &at), KLUIS_OK);
-    check_sent(&node, "/test.Things/List", false);
+    check_sent(&node, "/kluis.v1.Keys/List", false);
     CHECK_EQ(kl_object_list(client, KL_OBJECT_LIST_DELETED, &all, 0, NULL, 0, &at), KLUIS_OK);
-    check_sent(&node, "/test.Things/ListDeleted", false);
+    check_sent(&node, "/kluis.v1.Keys/ListDeleted", false);
     CHECK_EQ(kl_object_list(client, KL_OBJECT_LIST_VERSIONS, &all, 0, NULL, 0, &at),
              KLUIS_INVALID_ARGUMENT);
     CHECK_STR(kluis_last_error(), "name: must not be NULL");
@@ -187,11 +187,11 @@ TEST(objects, backup)
     fake_start(&node, CERT_SERVER, answer, NULL);
     client = fake_client(nodes, 1, false);
     CHECK_EQ(kl_object_backup(client, &object, 0, &blob), KLUIS_OK);
-    check_sent(&node, "/test.Things/Backup", false);
+    check_sent(&node, "/kluis.v1.Keys/Backup", false);
     CHECK_EQ(blob->len, 4);
     CHECK_EQ(blob->version_count, 3);
     CHECK_EQ(kl_object_restore(client, &object, blob->data, blob->len, 0, &at), KLUIS_OK);
-    check_sent(&node, "/test.Things/Restore", true);
+    check_sent(&node, "/kluis.v1.Keys/Restore", true);
     CHECK_STR(thing.name, "blob"); /* The blob is field 2 of a restore request. */
     kluis_blob_free(blob);
     kluis_close(client);
@@ -219,7 +219,7 @@ TEST(objects, started)
     CHECK_EQ(told.status, KL_OK);
     CHECK_STR(told.thing.name, "one");
     CHECK(!told.thing.whole);
-    check_sent(&node, "/test.Things/Delete", true);
+    check_sent(&node, "/kluis.v1.Keys/Delete", true);
     CHECK_EQ(kl_object_start(client, KL_OBJECT_GET, &object, 0, NULL, NULL),
              KLUIS_INVALID_ARGUMENT);
     kluis_close(client);

@@ -29,11 +29,11 @@ kluis_fixture(core_fake_group fake_group.c LINK core_world)
 kluis_unit(test_retention
   test_retention.c ${PROJECT_SOURCE_DIR}/server/retention/scheduler.c
   ${PROJECT_SOURCE_DIR}/server/retention/vault_reconciler.c
-  LINK core_fake_group core_world Threads::Threads)
+  LINK kl_methods core_fake_group core_world Threads::Threads)
 kluis_unit(test_due_queue
   test_due_queue.c ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c
   ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
-  LINK core_fake_group core_world Threads::Threads)
+  LINK kl_methods core_fake_group core_world Threads::Threads)
 
 # protobuf-c has no descriptor for a whole file, so list the top-level messages of the stored
 # formats here. The test then also finds a new record to which no other message refers.

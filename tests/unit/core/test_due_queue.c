@@ -177,8 +177,8 @@ TEST(due_queue, backlog_of_the_other_kind)
 
 /* ---- the lifetime-action runner ---- */
 
-static enum kl_status call(void *ctx, uint16_t group, const char *method, struct kl_bytes request,
-                           kl_vault_reconciler_reply_fn done, void *arg)
+static enum kl_status call(void *ctx, uint16_t group, const struct kl_method *method,
+                           struct kl_bytes request, kl_vault_reconciler_reply_fn done, void *arg)
 {
     (void)ctx;
     (void)group;

@@ -334,7 +334,7 @@ struct desk {
     struct kl_vault_reconciler *f;
 };
 
-static enum kl_status far_call(void *ctx, uint16_t group, const char *method,
+static enum kl_status far_call(void *ctx, uint16_t group, const struct kl_method *method,
                                struct kl_bytes request, kl_vault_reconciler_reply_fn done,
                                void *arg)
 {
@@ -346,7 +346,7 @@ static enum kl_status far_call(void *ctx, uint16_t group, const char *method,
     }
     assert_null(far->done);
     far->group = group;
-    (void)snprintf(far->method, sizeof far->method, "%s", method);
+    (void)snprintf(far->method, sizeof far->method, "%s", method->path);
     kl_buf_clear(&far->request);
     CHECK_OK(kl_buf_put(&far->request, request.ptr, request.len));
     far->done = done;

@@ -157,7 +157,7 @@ enum kl_status __wrap_kl_dispatch_message(struct kl_dispatch *d, const struct kl
                                           const ProtobufCMessage *request)
 {
     (void)d;
-    CHECK(kl_route_find(head->method)->request == request->descriptor);
+    CHECK(kl_route_find(head->method)->method->request == request->descriptor);
     (void)atomic_fetch_add(&sent, asks_again());
     (void)atomic_fetch_add(&local_calls, 1);
     if (!later) {

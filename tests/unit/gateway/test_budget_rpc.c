@@ -53,7 +53,7 @@ static void put_message(struct kl_buf *out, const ProtobufCMessageDescriptor *d,
 static enum kl_status send_payload(struct fix *f, const struct kl_route *route,
                                    struct kl_bytes payload, struct budget budget)
 {
-    const struct ask ask = {.method = route->method,
+    const struct ask ask = {.method = route->method->path,
                             .payload = payload,
                             .from_node = route->permission == KL_PERMISSION_NODE ? 2 : 0};
     struct answer a;
@@ -61,7 +61,7 @@ static enum kl_status send_payload(struct fix *f, const struct kl_route *route,
 
     meter_start(budget);
     a = fix_ask(f, &ask);
-    meter_check(route->method);
+    meter_check(route->method->path);
     st = a.st;
     answer_free(&a);
     return st;
@@ -77,7 +77,7 @@ TEST(rpc, every_route_at_ten_times_its_usual_input)
     for (size_t i = 0; i < n; i++) {
         struct kl_buf payload = KL_BUF(1 << 20);
 
-        put_message(&payload, routes[i].request, 0);
+        put_message(&payload, routes[i].method->request, 0);
         CHECK_NE(
             send_payload(f, &routes[i], kl_buf_bytes(&payload), (struct budget){2 << 20, 5000}),
             KL_INTERNAL);

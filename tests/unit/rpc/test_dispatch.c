@@ -90,7 +90,7 @@ TEST(auth, each_permission)
 
     for (size_t i = 0; i < n; i++) {
         char token[64];
-        struct ask ask = {.method = routes[i].method, .token = token};
+        struct ask ask = {.method = routes[i].method->path, .token = token};
 
         if (routes[i].permission == KL_PERMISSION_NONE ||
             routes[i].permission == KL_PERMISSION_NODE) {

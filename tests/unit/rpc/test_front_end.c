@@ -59,7 +59,7 @@ static enum kl_status visit_check(void *state, struct kl_call *call, struct kl_c
 {
     const struct visit *v = state;
 
-    CHECK_STR(call->route->method, v->guest->head.method);
+    CHECK_STR(call->route->method->path, v->guest->head.method);
     return head->request_id.len > KL_ID_LEN
                ? kl_call_field(call, KL_TOO_LARGE, "x-ms-client-request-id", "16 bytes")
                : KL_OK;

@@ -38,8 +38,9 @@ static enum kl_status ask_node(struct fix *f, struct told *t, const char *method
                        .lock = PTHREAD_MUTEX_INITIALIZER,
                        .changed = PTHREAD_COND_INITIALIZER};
     CHECK(protobuf_c_message_get_packed_size(request) <= sizeof packed);
-    CHECK_OK(kl_leader_ask_pack(
-        &t->ask, method, kl_bytes_of(packed, protobuf_c_message_pack(request, packed)), 5000));
+    CHECK_OK(kl_leader_ask_pack(&t->ask, kl_method_find(method),
+                                kl_bytes_of(packed, protobuf_c_message_pack(request, packed)),
+                                5000));
     CHECK_OK(kl_leader_ask_send(&t->ask, f->nodes[0].dispatch, to, 5000));
     (void)pthread_mutex_lock(&t->lock);
     while (t->n == 0) {

@@ -3,6 +3,7 @@
  */
 #include "server/handlers/page.h"
 #include "server/rpc/call.h"
+#include "server/rpc/details.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/streams.h"
 #include "server/rpc/transport/wire.h"
@@ -20,21 +21,48 @@ TEST(routes, fit)
     CHECK_OK(kl_routes_check(err, sizeof err));
     CHECK(n >= 35);
     for (size_t i = 0; i < n; i++) {
-        CHECK(kl_route_find(routes[i].method) == &routes[i]);
+        CHECK(kl_route_find(routes[i].method->path) == &routes[i]);
     }
 }
 
-/* A route without a permission or an audit class is rejected, because neither defaults to
- * "none". */
-TEST(routes, guards_are_written)
+/* Returns true if the message, or one nested in it, has a string or a message of this name. */
+static bool has_field(const ProtobufCMessageDescriptor *type, const char *name, unsigned depth)
 {
-    const struct kl_route open = {.permission = KL_PERMISSION_NONE, .audit = KL_AUDIT_NONE};
-    const struct kl_route no_permission = {.audit = KL_AUDIT_NONE};
-    const struct kl_route no_audit = {.permission = KL_PERMISSION_NONE};
+    for (const ProtobufCFieldDescriptor *f = type->fields;
+         f != NULL && f < type->fields + type->n_fields; f++) {
+        const bool nested = f->type == PROTOBUF_C_TYPE_MESSAGE;
 
-    CHECK(kl_route_is_guarded(&open));
-    CHECK(!kl_route_is_guarded(&no_permission));
-    CHECK(!kl_route_is_guarded(&no_audit));
+        if (((nested || f->type == PROTOBUF_C_TYPE_STRING) && strcmp(f->name, name) == 0) ||
+            (nested && depth > 0 && has_field(f->descriptor, name, depth - 1))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void check_audited(const ProtobufCMessageDescriptor *type, const char *list, unsigned depth)
+{
+    struct kl_audited_field field;
+
+    while (kl_audited_field_next(&list, &field)) {
+        const ProtobufCFieldDescriptor *parent =
+            protobuf_c_message_descriptor_get_field_by_name(type, field.parent);
+
+        if ((parent == NULL) != (field.parent[0] == '\0') ||
+            !has_field(parent == NULL ? type : parent->descriptor, field.name, depth)) {
+            fail_msg("methods.def audits %s, which %s does not have", field.name, type->name);
+        }
+    }
+    CHECK_STR(list, "");
+}
+
+/* A misspelled field in a row would silently be missing from the audit log. */
+TEST(routes, audited_fields_exist)
+{
+    for (const struct kl_method *method = kl_methods; method < kl_methods + KL_METHODS; method++) {
+        check_audited(method->request, kl_route_of(method)->audited_request, 2);
+        check_audited(method->response, kl_route_of(method)->audited_response, 0);
+    }
 }
 
 /* Only the exact path finds a route. */
@@ -65,9 +93,9 @@ TEST(routes, writes_are_guarded)
         bool is_open = false;
 
         for (size_t j = 0; j < sizeof open / sizeof open[0]; j++) {
-            is_open = is_open || strcmp(routes[i].method, open[j]) == 0;
+            is_open = is_open || strcmp(routes[i].method->path, open[j]) == 0;
         }
-        if (routes[i].write) {
+        if (kl_method_writes(routes[i].method)) {
             CHECK(routes[i].audit != KL_AUDIT_NONE);
             CHECK(routes[i].permission != KL_PERMISSION_NONE);
         }

@@ -174,9 +174,9 @@ TEST(records, no_route_lets_an_unauthenticated_caller_fill_the_audit_log)
     CHECK_OK(call_status(f, "/kluis.v1.Identity/FindDeviceCode", &find.base));
     answer_free(&a);
     for (size_t i = 0; i < n; i++) {
-        ProtobufCMessage *empty = kl_pb_new(routes[i].request);
+        ProtobufCMessage *empty = kl_pb_new(routes[i].method->request);
 
-        (void)call_status(f, routes[i].method, empty);
+        (void)call_status(f, routes[i].method->path, empty);
         kl_pb_wipe_free(empty, &kl_pb_allocator);
     }
     CHECK_EQ(count_records(f, ""), 1);
@@ -415,14 +415,14 @@ static void check_route(struct fix *f, const struct person *caller, const struct
                                           "principal_id", "role", "scope", "credential_id"};
     static const char *const secrets[] = {"x-bytes",  "x-password", "x-proof",
                                           "x-secret", "x-share",    "x-value"};
-    ProtobufCMessage *request = filled(route->request);
+    ProtobufCMessage *request = filled(route->method->request);
     char line[KL_AUDIT_LINE_MAX] = "";
     json_t *all;
 
     forget_records(f);
-    (void)people_status(f, caller, route->method, request);
-    CHECK_RECORD(f, route->method, "principal_id", caller->id);
-    all = records_of(f, route->method);
+    (void)people_status(f, caller, route->method->path, request);
+    CHECK_RECORD(f, route->method->path, "principal_id", caller->id);
+    all = records_of(f, route->method->path);
     (void)json_dumpb(all, line, sizeof line - 1, 0);
     json_decref(all);
     for (size_t i = 0; i < sizeof targets / sizeof targets[0]; i++) {

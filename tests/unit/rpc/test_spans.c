@@ -32,12 +32,12 @@ static void pass(struct fix *f, uint64_t ms)
 }
 
 /* Performs synchronously the calls that a node makes for its vault reconcilers. */
-static enum kl_status call_leader(void *ctx, uint16_t group, const char *method,
+static enum kl_status call_leader(void *ctx, uint16_t group, const struct kl_method *method,
                                   struct kl_bytes request, kl_vault_reconciler_reply_fn done,
                                   void *arg)
 {
     struct fix *f = ctx;
-    const struct ask ask = {.method = method,
+    const struct ask ask = {.method = method->path,
                             .payload = request,
                             .from_node = 1,
                             .token = "",

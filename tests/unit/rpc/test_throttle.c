@@ -11,7 +11,7 @@ enum { KEYS = 20, NEW_SECRETS = 300 }; /* in 10 s, as Azure has them */
 
 /* Returns how many calls are accepted before one is refused. */
 static unsigned takes(struct kl_throttle *t, const char *vault, const char *who,
-                      enum kl_throttle_class class_, uint64_t now_us)
+                      enum kl_rate_class class_, uint64_t now_us)
 {
     unsigned n = 0;
 
@@ -27,15 +27,15 @@ TEST(throttle, shares)
     struct kl_throttle *t = NULL;
 
     CHECK_OK(kl_throttle_new(KL_THROTTLE_GENEROUS, &t));
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_KEY, now), 2000);
-    CHECK_EQ(takes(t, "PROD", "ann", KL_THROTTLE_KEY, now), 0); /* the same vault */
-    CHECK_EQ(takes(t, "prod", "bob", KL_THROTTLE_KEY, now), 2000);
-    CHECK_EQ(takes(t, "test", "ann", KL_THROTTLE_KEY, now), 2000);
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_BACKUP, now), 5000);
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_KEY, now), 2000);
+    CHECK_EQ(takes(t, "PROD", "ann", KL_RATE_KEY, now), 0); /* the same vault */
+    CHECK_EQ(takes(t, "prod", "bob", KL_RATE_KEY, now), 2000);
+    CHECK_EQ(takes(t, "test", "ann", KL_RATE_KEY, now), 2000);
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_BACKUP, now), 5000);
     now += KL_THROTTLE_WINDOW_US / 2;
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_KEY, now), 1000);
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_KEY, now), 1000);
     now += KL_THROTTLE_WINDOW_US * 3;
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_KEY, now), 2000); /* no more than that */
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_KEY, now), 2000); /* no more than that */
     kl_throttle_free(t);
 }
 
@@ -44,15 +44,15 @@ TEST(throttle, as_azure)
     struct kl_throttle *t = NULL;
 
     CHECK_OK(kl_throttle_new(KL_THROTTLE_AZURE, &t));
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_KEY, 1), KEYS);
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_KEY, 1), KEYS);
     /* the limit for all callers together */
-    CHECK_EQ(takes(t, "prod", "bob", KL_THROTTLE_KEY, 1), 0);
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_MAKE, 1), NEW_SECRETS);
-    CHECK_EQ(takes(t, "prod", "ann", KL_THROTTLE_USE, 1), 4000);
+    CHECK_EQ(takes(t, "prod", "bob", KL_RATE_KEY, 1), 0);
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_SET, 1), NEW_SECRETS);
+    CHECK_EQ(takes(t, "prod", "ann", KL_RATE_OTHER, 1), 4000);
     kl_throttle_free(t);
     CHECK_OK(kl_throttle_new(KL_THROTTLE_OFF, &t));
     CHECK(t == NULL);
-    CHECK_OK(kl_throttle_take(t, "prod", "ann", KL_THROTTLE_KEY, 1));
+    CHECK_OK(kl_throttle_take(t, "prod", "ann", KL_RATE_KEY, 1));
 }
 
 /* A flood of distinct caller names never reduces another caller's allowance. */
@@ -64,9 +64,9 @@ TEST(throttle, many_names)
     CHECK_OK(kl_throttle_new(KL_THROTTLE_GENEROUS, &t));
     for (int i = 0; i < 20000; i++) {
         (void)snprintf(who, sizeof who, "caller-%d", i);
-        CHECK_OK(kl_throttle_take(t, "prod", who, KL_THROTTLE_KEY, 1));
+        CHECK_OK(kl_throttle_take(t, "prod", who, KL_RATE_KEY, 1));
     }
-    CHECK(takes(t, "prod", "ann", KL_THROTTLE_KEY, 1) == 2000);
+    CHECK(takes(t, "prod", "ann", KL_RATE_KEY, 1) == 2000);
     kl_throttle_free(t);
 }
 
@@ -74,23 +74,19 @@ TEST(throttle, classes)
 {
     static const struct {
         const char *method;
-        enum kl_throttle_class class_;
+        enum kl_rate_class class_;
     } cases[] = {
-        {"/kluis.v1.Secrets/Get", KL_THROTTLE_USE},
-        {"/kluis.v1.Secrets/Set", KL_THROTTLE_MAKE},
-        {"/kluis.v1.Secrets/Backup", KL_THROTTLE_BACKUP},
-        {"/kluis.v1.Keys/Sign", KL_THROTTLE_USE},
-        {"/kluis.v1.Keys/Create", KL_THROTTLE_KEY},
-        {"/kluis.v1.Vaults/Create", KL_THROTTLE_ADMIN},
-        {"/kluis.v1.Vaults/Get", KL_THROTTLE_ADMIN},
-        {"/kluis.v1.Cluster/Status", KL_THROTTLE_ADMIN},
+        {"/kluis.v1.Secrets/Get", KL_RATE_OTHER},     {"/kluis.v1.Secrets/Set", KL_RATE_SET},
+        {"/kluis.v1.Secrets/Backup", KL_RATE_BACKUP}, {"/kluis.v1.Keys/Sign", KL_RATE_OTHER},
+        {"/kluis.v1.Keys/Create", KL_RATE_KEY},       {"/kluis.v1.Vaults/Create", KL_RATE_ADMIN},
+        {"/kluis.v1.Vaults/Get", KL_RATE_ADMIN},      {"/kluis.v1.Cluster/Status", KL_RATE_ADMIN},
     };
 
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         const struct kl_route *route = kl_route_find(cases[i].method);
 
         CHECK(route != NULL);
-        CHECK_EQ(kl_throttle_class_of(route), cases[i].class_);
+        CHECK_EQ(route->method->rate, cases[i].class_);
     }
 }
 

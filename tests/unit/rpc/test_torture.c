@@ -14,37 +14,18 @@ static struct {
     bool struck;
 } torture;
 
-static bool must_fail(void)
-{
-    if (!torture.on || torture.countdown == 0 || --torture.countdown != 0) {
-        return false;
-    }
-    torture.struck = true;
-    return true;
-}
-
-static void *heap_alloc(void *ctx, size_t n)
-{
-    (void)ctx;
-    return must_fail() ? NULL : malloc(n == 0 ? 1 : n);
-}
-
-static void *heap_realloc(void *ctx, void *p, size_t n)
-{
-    (void)ctx;
-    return must_fail() ? NULL : realloc(p, n);
-}
-
-static void heap_free(void *ctx, void *p)
-{
-    (void)ctx;
-    free(p);
-}
-
-static const struct kl_heap heap = {NULL, heap_alloc, heap_realloc, heap_free};
-
+/* Resumes or pauses the countdown, which includes the allocations from an arena. */
 static void arm(bool on)
 {
+    if (on && !torture.on) {
+        kl_alloc_fail_at(torture.countdown);
+    } else if (!on && torture.on && torture.countdown != 0) {
+        torture.struck = kl_alloc_failed();
+        /* Running the hook down shows how many allocations were left. */
+        for (torture.countdown = 0; !kl_alloc_failed(); torture.countdown++) {
+            (void)kl_alloc_must_fail();
+        }
+    }
     torture.on = on;
 }
 
@@ -58,13 +39,11 @@ static struct fix *begin(void)
     f->arm = arm;
     make_vault(f, "vault", false);
     torture.countdown = 0;
-    kl_alloc_use(&heap);
     return f;
 }
 
 static void end(struct fix *f)
 {
-    kl_alloc_use(NULL);
     f->arm = NULL;
     fix_free(f);
 }

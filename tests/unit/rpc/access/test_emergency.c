@@ -243,11 +243,13 @@ TEST(emergency, cover_no_write_backup_or_call_of_a_node)
     size_t n;
     const struct kl_route *routes = kl_routes(&n);
 
-    CHECK(kl_emergency_covers(kl_route_find(GET)));
+    CHECK(kl_method_has(kl_route_find(GET)->method, KL_METHOD_EMERGENCY));
     for (const struct kl_route *r = routes; r < routes + n; r++) {
-        if (kl_emergency_covers(r)) {
-            CHECK(!r->write && r->slot == KL_SLOT_NONE && r->permission != KL_PERMISSION_NODE);
-            CHECK(strstr(r->method, "Backup") == NULL && strstr(r->method, "Export") == NULL);
+        if (kl_method_has(r->method, KL_METHOD_EMERGENCY)) {
+            CHECK(!kl_method_writes(r->method) && r->slot == KL_SLOT_NONE &&
+                  r->permission != KL_PERMISSION_NODE);
+            CHECK(strstr(r->method->path, "Backup") == NULL &&
+                  strstr(r->method->path, "Export") == NULL);
         }
     }
 }

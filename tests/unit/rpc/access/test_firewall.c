@@ -38,15 +38,15 @@ static struct fix *closed_vault(void)
 /* Calls the route with a request that has only the vault's name. */
 static bool is_refused(struct fix *f, const struct kl_route *route, const char *token)
 {
-    ProtobufCMessage *req = calloc(1, route->request->sizeof_message);
+    ProtobufCMessage *req = calloc(1, route->method->request->sizeof_message);
     const char *name = "team";
     struct answer a;
     bool refused;
 
     CHECK(req != NULL);
-    protobuf_c_message_init(route->request, req);
-    memcpy((uint8_t *)req + route->key_at, &name, sizeof name);
-    a = fix_ask(f, &(struct ask){.method = route->method, .request = req, .token = token});
+    protobuf_c_message_init(route->method->request, req);
+    memcpy((uint8_t *)req + kl_route_key_offset(route), &name, sizeof name);
+    a = fix_ask(f, &(struct ask){.method = route->method->path, .request = req, .token = token});
     refused = strcmp(a.reply->reason, "FIREWALL_DENIED") == 0;
     if (refused) {
         CHECK_STATUS(a.st, KL_FORBIDDEN);
@@ -76,7 +76,7 @@ TEST(firewall, an_unknown_address_reaches_only_management)
         char word[80];
         bool covered;
 
-        (void)snprintf(word, sizeof word, "%s ", routes[i].method + strlen(V1));
+        (void)snprintf(word, sizeof word, "%s ", routes[i].method->path + strlen(V1));
         if (routes[i].scope != KL_SCOPE_VAULT || strcmp(word, "Vaults/Delete ") == 0) {
             continue;
         }

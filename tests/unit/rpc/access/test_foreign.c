@@ -624,8 +624,8 @@ TEST(no_memory, logins_and_principals_report_it)
     fail_each_allocation(f, "/kluis.v1.Principals/Delete", &del.base, KL_OK);
     kl_arena_init(&arena);
     for (size_t i = 0; i < sizeof reads / sizeof reads[0]; i++) {
-        fail_each_allocation(f, reads[i],
-                             kl_arena_message(&arena, kl_route_find(reads[i])->request), KL_OK);
+        fail_each_allocation(
+            f, reads[i], kl_arena_message(&arena, kl_route_find(reads[i])->method->request), KL_OK);
     }
     kl_arena_done(&arena);
     fix_free(f);

@@ -97,8 +97,8 @@ static bool shows(struct fix *f, const char *token, const struct kl_route *route
                   const char *text)
 {
     ProtobufCMessage *request =
-        protobuf_c_message_unpack(route->request, &kl_pb_allocator, 0, (const uint8_t *)"");
-    const struct ask ask = {.method = route->method, .request = request, .token = token};
+        protobuf_c_message_unpack(route->method->request, &kl_pb_allocator, 0, (const uint8_t *)"");
+    const struct ask ask = {.method = route->method->path, .request = request, .token = token};
     uint32_t *page_size = field(request, "page_size", PROTOBUF_C_TYPE_UINT32);
     char page[KL_PAGE_TOKEN_MAX + 1] = "";
     bool shown = false;
@@ -133,7 +133,7 @@ static bool list_shows(struct fix *f, const char *token, const char *method, con
 
 static bool only_reads(const struct kl_route *route)
 {
-    return !route->write && route->permission != KL_PERMISSION_NODE &&
+    return !kl_method_writes(route->method) && route->permission != KL_PERMISSION_NODE &&
            (route->audit == KL_AUDIT_READ || route->audit == KL_AUDIT_NONE);
 }
 
@@ -147,7 +147,7 @@ static size_t count_routes(const struct world *w, const char *token, const char 
     for (size_t i = 0; i < n; i++) {
         if (only_reads(&routes[i]) && shows(w->f, token, &routes[i], scope, text)) {
             if (token != NULL) {
-                (void)fprintf(stderr, "%s shows %s at %s\n", routes[i].method, text, scope);
+                (void)fprintf(stderr, "%s shows %s at %s\n", routes[i].method->path, text, scope);
             }
             found++;
         }

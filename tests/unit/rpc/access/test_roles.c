@@ -200,7 +200,7 @@ TEST(roles, exclusions_hold_for_every_route)
     role.not_actions = role.not_data_actions = excluded;
     role.not_actions_n = role.not_data_actions_n = 2;
     for (size_t i = 0; i < n; i++) {
-        const char *name = strrchr(routes[i].method, '/') + 1;
+        const char *name = strrchr(routes[i].method->path, '/') + 1;
         char word[80];
 
         if (routes[i].permission == KL_PERMISSION_NONE ||
@@ -208,12 +208,12 @@ TEST(roles, exclusions_hold_for_every_route)
             continue;
         }
         CHECK(role_allows(&everything, &routes[i]));
-        (void)snprintf(word, sizeof word, "%s ", routes[i].method);
+        (void)snprintf(word, sizeof word, "%s ", routes[i].method->path);
         if ((strncmp(name, "Delete", 6) == 0 || strncmp(name, "Remove", 6) == 0 ||
              strncmp(name, "Update", 6) == 0 || strcmp(name, "Unassign") == 0) &&
             strstr(others, word) == NULL) {
             if (role_allows(&role, &routes[i])) {
-                fail_msg("%s is allowed", routes[i].method);
+                fail_msg("%s is allowed", routes[i].method->path);
             }
             refused++;
         }
@@ -229,7 +229,7 @@ TEST(roles, method_actions_match_routes)
     const struct kl_method_action *rows = kl_method_actions(&n);
 
     for (size_t i = 0; i < n; i++) {
-        const struct kl_route *route = kl_route_find(rows[i].method);
+        const struct kl_route *route = kl_route_of(rows[i].method);
         const struct kl_role role = {.actions = &rows[i].action,
                                      .actions_n = 1,
                                      .data_actions = &rows[i].action,
@@ -250,7 +250,7 @@ TEST(roles, coarse_roles_gain_nothing)
     const struct kl_method_action *rows = kl_method_actions(&n);
 
     for (size_t i = 0; i < n; i++) {
-        const struct kl_route *route = kl_route_find(rows[i].method);
+        const struct kl_route *route = kl_route_of(rows[i].method);
         bool data;
         const char *const write = kl_permission_action(rows[i].permission, &data);
         struct kl_role role = {.actions_n = 1, .data_actions_n = 1, .coarse = true};

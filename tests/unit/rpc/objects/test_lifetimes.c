@@ -17,12 +17,12 @@
 
 enum { TICKS = 20 };
 
-static enum kl_status call_leader(void *ctx, uint16_t group, const char *method,
+static enum kl_status call_leader(void *ctx, uint16_t group, const struct kl_method *method,
                                   struct kl_bytes request, kl_vault_reconciler_reply_fn done,
                                   void *arg)
 {
     struct fix *f = ctx;
-    const struct ask ask = {.method = method,
+    const struct ask ask = {.method = method->path,
                             .payload = request,
                             .from_node = 1,
                             .token = "",

@@ -36,8 +36,7 @@ static const struct kl_route *model_of(const struct kl_route *route)
     const struct kl_route *routes = kl_routes(&n);
 
     for (size_t i = 0; i < n; i++) {
-        if (routes[i].plan == route->plan && strncmp(routes[i].method, kl_kind_secret.service,
-                                                     strlen(kl_kind_secret.service)) == 0) {
+        if (routes[i].plan == route->plan && routes[i].method->service == kl_kind_secret.service) {
             return &routes[i];
         }
     }
@@ -47,7 +46,7 @@ static const struct kl_route *model_of(const struct kl_route *route)
 /* Returns the length of the route's service prefix, such as "/kluis.v1.Secrets/". */
 static size_t service_len(const struct kl_route *route)
 {
-    return (size_t)(strrchr(route->method, '/') + 1 - route->method);
+    return (size_t)(strrchr(route->method->path, '/') + 1 - route->method->path);
 }
 
 /* Returns true if the route belongs to a service that uses the shared object handlers. */
@@ -58,7 +57,7 @@ static bool is_of_objects(const struct kl_route *route)
 
     for (size_t i = 0; i < n; i++) {
         if (service_len(&routes[i]) == service_len(route) && model_of(&routes[i]) != NULL &&
-            strncmp(routes[i].method, route->method, service_len(route)) == 0) {
+            strncmp(routes[i].method->path, route->method->path, service_len(route)) == 0) {
             return true;
         }
     }
@@ -76,8 +75,8 @@ TEST(objects, one_layout)
         const struct kl_route *model = model_of(&routes[i]);
 
         if (model != NULL) {
-            CHECK(stands_for(model->request, routes[i].request));
-            CHECK(stands_for(model->response, routes[i].response));
+            CHECK(stands_for(model->method->request, routes[i].method->request));
+            CHECK(stands_for(model->method->response, routes[i].method->response));
             shared++;
         }
     }
@@ -94,17 +93,20 @@ TEST(objects, one_layout_behind_pending)
         const struct kl_route *model;
         char path[64];
 
-        (void)snprintf(path, sizeof path, "%s%s", kl_kind_secret.service, methods[i]);
+        (void)snprintf(path, sizeof path, "/%s/%s",
+                       kl_services[kl_kind_secret.service].descriptor->name, methods[i]);
         model = kl_route_find(path);
-        (void)snprintf(path, sizeof path, "%s%s", kl_kind_certificate.service, methods[i]);
-        CHECK(stands_for(model->request, kl_route_find(path)->request));
-        CHECK(stands_for(model->response, kl_route_find(path)->response));
+        (void)snprintf(path, sizeof path, "/%s/%s",
+                       kl_services[kl_kind_certificate.service].descriptor->name, methods[i]);
+        CHECK(stands_for(model->method->request, kl_route_find(path)->method->request));
+        CHECK(stands_for(model->method->response, kl_route_find(path)->method->response));
     }
 }
 
 static bool is_list(const struct kl_route *route)
 {
-    return protobuf_c_message_descriptor_get_field_by_name(route->request, "page_token") != NULL;
+    return protobuf_c_message_descriptor_get_field_by_name(route->method->request, "page_token") !=
+           NULL;
 }
 
 /* Every object method has the vault and name at the same offsets, and returns its kind's
@@ -123,13 +125,13 @@ TEST(objects, described)
             continue;
         }
         for (unsigned k = 0; k < named->n_fields; k++) {
-            f = protobuf_c_message_descriptor_get_field_by_name(routes[i].request,
+            f = protobuf_c_message_descriptor_get_field_by_name(routes[i].method->request,
                                                                 named->fields[k].name);
             /* A method that only one kind has must either name one object or be a list. */
             CHECK((f == NULL && (model_of(&routes[i]) != NULL || is_list(&routes[i]))) ||
                   same_place(f, &named->fields[k]));
         }
-        f = protobuf_c_message_descriptor_get_field(routes[i].response, 1);
+        f = protobuf_c_message_descriptor_get_field(routes[i].method->response, 1);
         if (f != NULL && f->type == PROTOBUF_C_TYPE_MESSAGE &&
             (model_of(&routes[i]) != NULL || strcmp(f->name, kl_kind_of(&call)->name) == 0)) {
             CHECK(f->descriptor == kl_kind_of(&call)->message ||

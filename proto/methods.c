@@ -1,0 +1,70 @@
+/* Expands the shared columns of methods.def, and finds a method by its path. */
+#include "proto/methods.h"
+
+#include "common/hash.h"
+
+#include "rpc.pb-c.h"
+
+#include <string.h>
+
+enum {
+    NO_FLAGS = 0,
+    EMERGENCY = KL_METHOD_EMERGENCY,
+    COMPUTES = KL_METHOD_COMPUTES,
+    NO_TOKEN = KL_METHOD_NO_TOKEN,
+    INFORMS = KL_METHOD_INFORMS,
+    CHANGES_SECRET = KL_METHOD_CHANGES_SECRET,
+    REMOVES_VAULT = KL_METHOD_REMOVES_VAULT,
+    KEEPS_SECRETS = KL_METHOD_KEEPS_SECRETS,
+    CONDITIONAL = KL_METHOD_CONDITIONAL,
+    SETS_FIREWALL = KL_METHOD_SETS_FIREWALL,
+};
+
+const struct kl_service kl_services[KL_SERVICES] = {
+#define SERVICE(name, c_name, collection) {&kluis__v1__##c_name##__descriptor, collection},
+#include "proto/methods.def"
+};
+
+const struct kl_method kl_methods[KL_METHODS] = {
+#define METHOD(service, name, messages, effect, rate, timeout_ms, audit_name, flags, ...)          \
+    {"/kluis.v1." #service "/" #name,                                                              \
+     &kluis__v1__##messages##_request__descriptor,                                                 \
+     &kluis__v1__##messages##_response__descriptor,                                                \
+     "" audit_name,                                                                                \
+     KL_SERVICE_##service,                                                                         \
+     KL_EFFECT_##effect,                                                                           \
+     KL_##rate,                                                                                    \
+     timeout_ms,                                                                                   \
+     flags},
+#include "proto/methods.def"
+};
+
+/* Each thread builds its own hash table on first use. That is cheap, and threads then share no
+ * mutable state. A slot holds the method's index plus one. */
+enum { SLOTS = 512 };
+_Static_assert(KL_METHODS <= UINT8_MAX && SLOTS >= 2 * UINT8_MAX,
+               "a slot has one byte, and the table must stay at most half full");
+
+/* Returns the slot of the path, or the empty slot that it would get. */
+static uint8_t *slot_of(uint8_t slots[SLOTS], const char *path)
+{
+    size_t at = kl_hash(KL_HASH_START, path, strlen(path)) % SLOTS;
+
+    while (slots[at] != 0 && strcmp(kl_methods[slots[at] - 1].path, path) != 0) {
+        at = (at + 1) % SLOTS;
+    }
+    return &slots[at];
+}
+
+const struct kl_method *kl_method_find(const char *path)
+{
+    static _Thread_local uint8_t slots[SLOTS];
+    static _Thread_local uint8_t filled;
+    uint8_t found;
+
+    for (; filled < KL_METHODS; filled++) {
+        *slot_of(slots, kl_methods[filled].path) = (uint8_t)(filled + 1);
+    }
+    found = *slot_of(slots, path);
+    return found == 0 ? NULL : &kl_methods[found - 1];
+}
