@@ -76,10 +76,19 @@ TEST(throttle, classes)
         const char *method;
         enum kl_rate_class class_;
     } cases[] = {
-        {"/kluis.v1.Secrets/Get", KL_RATE_OTHER},     {"/kluis.v1.Secrets/Set", KL_RATE_SET},
-        {"/kluis.v1.Secrets/Backup", KL_RATE_BACKUP}, {"/kluis.v1.Keys/Sign", KL_RATE_OTHER},
-        {"/kluis.v1.Keys/Create", KL_RATE_KEY},       {"/kluis.v1.Vaults/Create", KL_RATE_ADMIN},
-        {"/kluis.v1.Vaults/Get", KL_RATE_ADMIN},      {"/kluis.v1.Cluster/Status", KL_RATE_ADMIN},
+        {"/kluis.v1.Secrets/Get", KL_RATE_OTHER},
+        {"/kluis.v1.Secrets/Set", KL_RATE_SET},
+        {"/kluis.v1.Secrets/SetIf", KL_RATE_SET},
+        {"/kluis.v1.Secrets/Backup", KL_RATE_BACKUP},
+        {"/kluis.v1.Backups/Begin", KL_RATE_BACKUP},
+        {"/kluis.v1.Cluster/BackupBegin", KL_RATE_BACKUP},
+        {"/kluis.v1.Webhooks/Create", KL_RATE_ADMIN},
+        {"/kluis.v1.Moves/Start", KL_RATE_ADMIN},
+        {"/kluis.v1.Keys/Sign", KL_RATE_OTHER},
+        {"/kluis.v1.Keys/Create", KL_RATE_KEY},
+        {"/kluis.v1.Vaults/Create", KL_RATE_ADMIN},
+        {"/kluis.v1.Vaults/Get", KL_RATE_ADMIN},
+        {"/kluis.v1.Cluster/Status", KL_RATE_ADMIN},
     };
 
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
@@ -87,6 +96,18 @@ TEST(throttle, classes)
 
         CHECK(route != NULL);
         CHECK_EQ(route->method->rate, cases[i].class_);
+    }
+}
+
+/* A variant of a method must not get around the method's limit. */
+TEST(throttle, variants_share_a_class)
+{
+    for (const struct kl_method *a = kl_methods; a < kl_methods + KL_METHODS; a++) {
+        for (const struct kl_method *b = kl_methods; b < a; b++) {
+            if (strcmp(a->audit_name, b->audit_name) == 0 && a->rate != b->rate) {
+                fail_msg("%s and %s have different rate classes", a->path, b->path);
+            }
+        }
     }
 }
 
