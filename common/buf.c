@@ -41,7 +41,8 @@ static enum kl_status reserve(struct kl_buf *b, size_t n, size_t slack)
         memcpy(p, b->ptr, b->len);
         kl_wipe(b->ptr, b->len);
     }
-    kl_free(b->ptr);
+    kl_free(b->in_array ? NULL : b->ptr);
+    b->in_array = false;
     b->ptr = p;
     b->cap = cap;
     return KL_OK;
@@ -116,6 +117,6 @@ void kl_buf_clear(struct kl_buf *b)
 void kl_buf_wipe(struct kl_buf *b)
 {
     kl_wipe(b->ptr, b->len);
-    kl_free(b->ptr);
+    kl_free(b->in_array ? NULL : b->ptr);
     *b = KL_BUF(b->max);
 }

@@ -12,13 +12,17 @@
 #include <stdarg.h>
 
 struct kl_buf {
-    uint8_t *ptr; /* The content, owned by the buffer. */
-    size_t len;   /* bytes in use */
-    size_t cap;   /* bytes allocated */
-    size_t max;   /* len never exceeds this */
+    uint8_t *ptr;  /* The content, owned by the buffer. */
+    size_t len;    /* bytes in use */
+    size_t cap;    /* bytes allocated */
+    size_t max;    /* len never exceeds this */
+    bool in_array; /* The content is still in the array of KL_BUF_IN(). */
 };
 
 #define KL_BUF(max_len) ((struct kl_buf){.ptr = NULL, .len = 0, .cap = 0, .max = (max_len)})
+/* A buffer that uses a byte array until it needs more room. It must not outlive the array. */
+#define KL_BUF_IN(array, max_len)                                                                  \
+    ((struct kl_buf){.ptr = (array), .cap = sizeof(array), .max = (max_len), .in_array = true})
 
 /* Appends n bytes. Returns KL_TOO_LARGE beyond the maximum, or KL_NO_MEMORY; the buffer is then
  * unchanged. */

@@ -23,11 +23,13 @@ enum {
 
 struct json_block {
     size_t size;
+    bool in_arena;
     alignas(max_align_t) char data[];
 };
 
 static _Thread_local unsigned entered;
 static _Thread_local bool ran_out;
+static _Thread_local struct kl_arena *json_arena;
 static bool ready;
 
 /* ---- OpenSSL's memory ---- */
@@ -92,26 +94,34 @@ static void *retake(void *p, size_t n, const char *file, int line)
     return to;
 }
 
+void kl_json_use_arena(struct kl_arena *arena)
+{
+    json_arena = arena;
+}
+
 /* Allocates for jansson. JSON can contain keys and secrets, so each block is prefixed with its size
  * and wiped when it is freed. */
 static void *take_json(size_t n)
 {
-    struct json_block *block =
-        n > SIZE_MAX / 2 ? NULL : take(sizeof *block + n, __FILE__, __LINE__);
+    const bool in_arena = json_arena != NULL && entered == 0;
+    struct json_block *block = n > SIZE_MAX / 2 ? NULL
+                               : in_arena       ? kl_arena_alloc(json_arena, sizeof *block + n)
+                                                : take(sizeof *block + n, __FILE__, __LINE__);
 
     if (block == NULL) {
         return NULL;
     }
     block->size = n;
+    block->in_arena = in_arena;
     return block->data;
 }
 
 static void give_json(void *p)
 {
-    struct json_block *block;
+    struct json_block *block =
+        p == NULL ? NULL : (struct json_block *)((char *)p - offsetof(struct json_block, data));
 
-    if (p != NULL) {
-        block = (struct json_block *)((char *)p - offsetof(struct json_block, data));
+    if (block != NULL && !block->in_arena) {
         kl_wipe(block->data, block->size);
         give(block, __FILE__, __LINE__);
     }

@@ -8,7 +8,7 @@
 #ifndef KL_CRYPTO_PRIVATE_H
 #define KL_CRYPTO_PRIVATE_H
 
-#include "common/status.h"
+#include "common/arena.h"
 
 #include <protobuf-c/protobuf-c.h>
 #include <stddef.h>
@@ -21,6 +21,10 @@ const char *kl_private_init(void);
  * nothing unless kl_private_init() was called, as in tools and tests. */
 void kl_private_enter(void);
 void kl_private_leave(void);
+
+/* Makes jansson allocate from an arena on this thread, until this is called with NULL. The values
+ * must still be released, and before the arena is. Private memory takes precedence. */
+void kl_json_use_arena(struct kl_arena *arena);
 
 /* Allocates n > 0 zeroed bytes of private memory, or returns NULL. */
 void *kl_private_alloc(size_t n);

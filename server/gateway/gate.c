@@ -5,6 +5,7 @@
 #include "server/gateway/gate_impl.h"
 
 #include "common/names.h"
+#include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
 #include "server/gateway/portal.h"
 #include "server/runtime/log.h"
@@ -390,7 +391,9 @@ static bool read_json(struct kl_exchange *x)
         return true;
     }
     if (x->body->len == 0) {
+        kl_json_use_arena(&x->arena);
         x->json = json_object();
+        kl_json_use_arena(NULL);
         return true;
     }
     if (type == NULL || strcasestr(type, "json") == NULL) {

@@ -11,8 +11,8 @@
 #include <time.h>
 
 enum { MESSAGE_MAX = 2048 };
-/* The first sizes of a response's buffers. Growing from nothing would copy and wipe them often. */
-enum { USUAL_HEADERS_LEN = 512, USUAL_BODY_LEN = 512 };
+/* Headers and bodies of up to these lengths are built on the stack. */
+enum { USUAL_HEADERS_LEN = 512, USUAL_BODY_LEN = 4096 };
 
 static const char as_json[] = "application/json; charset=utf-8";
 
@@ -35,16 +35,6 @@ void kl_gate_release(struct kl_exchange *x)
     if (atomic_fetch_sub(&x->rpc->refs, 1) == 1) {
         kl_free(x); /* This also frees x->rpc, which is in the same allocation. */
     }
-}
-
-/* Makes room for n more bytes in a buffer without changing its length. */
-static enum kl_status reserve(struct kl_buf *b, size_t n)
-{
-    uint8_t *room;
-    const enum kl_status st = kl_buf_grow(b, n, &room);
-
-    b->len -= st == KL_OK ? n : 0;
-    return st;
 }
 
 /* ---- headers ---- */
@@ -93,7 +83,7 @@ static void put_headers(const struct kl_exchange *x, const char *more, struct kl
     const char *const parts[] = {
         date_line(x), fixed,  id,  client[0] == '\0' ? "" : "\r\nx-ms-client-request-id: ",
         client,       "\r\n", more};
-    enum kl_status st = reserve(out, USUAL_HEADERS_LEN);
+    enum kl_status st = KL_OK;
 
     if (x->o->entropy->fill(x->o->entropy->ctx, random, sizeof random) != KL_OK) {
         memset(random, 0, sizeof random); /* The request id is only for logs, so zeros will do. */
@@ -110,7 +100,8 @@ static void put_headers(const struct kl_exchange *x, const char *more, struct kl
 static void send_answer(struct kl_exchange *x, unsigned status, const char *headers,
                         const char *type, struct kl_bytes body)
 {
-    struct kl_buf text = KL_BUF(16384);
+    uint8_t room[USUAL_HEADERS_LEN];
+    struct kl_buf text = KL_BUF_IN(room, 16384);
     struct kl_http_exchange *http = x->http;
 
     if (kl_portal_is_origin(x) &&
@@ -136,7 +127,8 @@ static void send_answer(struct kl_exchange *x, unsigned status, const char *head
 
 void kl_gate_answer(struct kl_exchange *x, unsigned status, const char *headers, json_t *body)
 {
-    struct kl_buf text = KL_BUF(KL_HTTP_BLOB_MAX);
+    uint8_t room[USUAL_BODY_LEN];
+    struct kl_buf text = KL_BUF_IN(room, KL_HTTP_BLOB_MAX);
     bool whole;
 
     if (x->result != NULL) {
@@ -144,8 +136,7 @@ void kl_gate_answer(struct kl_exchange *x, unsigned status, const char *headers,
         kl_gate_end(x);
         return;
     }
-    whole = !x->arena.no_memory && reserve(&text, USUAL_BODY_LEN) == KL_OK &&
-            (body == NULL || kl_gate_json_write(body, &text));
+    whole = !x->arena.no_memory && (body == NULL || kl_gate_json_write(body, &text));
 
     json_decref(body);
     if (whole) {

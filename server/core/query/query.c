@@ -8,6 +8,8 @@
 #include "server/core/core.h"
 #include "server/core/records/store_keys.h"
 
+enum { USUAL_RECORD_LEN = 4096 };
+
 enum kl_status kl_query_unpack(const ProtobufCMessageDescriptor *descriptor, struct kl_bytes packed,
                                void *out)
 {
@@ -26,7 +28,8 @@ enum kl_status kl_query_unpack(const ProtobufCMessageDescriptor *descriptor, str
 static enum kl_status load(const struct kl_view *view, struct kl_arena *arena, struct kl_key key,
                            const ProtobufCMessageDescriptor *descriptor, void *out)
 {
-    struct kl_buf value = KL_BUF(KL_ENTRY_MAX);
+    uint8_t room[USUAL_RECORD_LEN];
+    struct kl_buf value = KL_BUF_IN(room, KL_ENTRY_MAX);
     enum kl_status st =
         kl_key_is_malformed(&key) ? KL_CORRUPT : view->get(view->ctx, kl_key_bytes(&key), &value);
 
@@ -164,7 +167,8 @@ struct kl_bytes kl_vault_claim_id(const Kluis__Store__VaultRecord *vault)
 enum kl_status kl_core_authority(const struct kl_view *view, uint64_t *index)
 {
     const struct kl_key key = kl_key_authority();
-    struct kl_buf value = KL_BUF(KL_KEY_MAX);
+    uint8_t room[KL_KEY_MAX];
+    struct kl_buf value = KL_BUF_IN(room, KL_KEY_MAX);
     enum kl_status st = view->get(view->ctx, kl_key_bytes(&key), &value);
 
     if (st == KL_OK && value.len != sizeof *index) {
@@ -204,7 +208,8 @@ enum kl_status kl_core_version(const struct kl_view *view, struct kl_arena *aren
                                struct kl_bytes object_id, struct kl_bytes version_id,
                                Kluis__Store__VersionRecord **out)
 {
-    struct kl_buf position = KL_BUF(KL_KEY_MAX);
+    uint8_t room[KL_KEY_MAX];
+    struct kl_buf position = KL_BUF_IN(room, KL_KEY_MAX);
     struct kl_key key;
     enum kl_status st;
 

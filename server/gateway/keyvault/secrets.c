@@ -2,9 +2,11 @@
 #include "server/gateway/keyvault/data.h"
 
 #include "common/span.h"
+#include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
 #include "server/handlers/objects/conditions.h"
 
+#include <assert.h>
 #include <string.h>
 
 static bool is_ascii(uint8_t c)
@@ -27,9 +29,9 @@ json_t *kl_secret_text(const Kluis__V1__Secret *s)
     return value;
 }
 
-json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *object, enum kl_shape shape)
+static json_t *properties_json(struct kl_exchange *x, const Kluis__V1__Secret *s,
+                               enum kl_shape shape)
 {
-    const Kluis__V1__Secret *s = (const void *)object;
     const char *id = kl_data_id(x, "secrets", s->name, shape == KL_SHAPE_ITEM ? "" : s->version);
     json_t *out =
         json_pack("{s:s, s:o, s:o}", "id", id, "attributes", kl_data_attributes(s->attributes),
@@ -50,7 +52,22 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *object, en
     if (s->deleted_ms != 0) {
         kl_data_add_deleted(x, out, "secrets", s->name, s->deleted_ms, s->scheduled_purge_ms);
     }
-    if (shape == KL_SHAPE_VALUE && json_object_set_new(out, "value", kl_secret_text(s)) != 0) {
+    return out;
+}
+
+/* This is the most frequent answer, so its many small values lie in the exchange's arena. */
+json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *object, enum kl_shape shape)
+{
+    const Kluis__V1__Secret *s = (const void *)object;
+    json_t *out;
+    bool complete;
+
+    assert(x->result == NULL); /* Such a result would outlive the exchange. */
+    kl_json_use_arena(&x->arena);
+    out = properties_json(x, s, shape);
+    complete = shape != KL_SHAPE_VALUE || json_object_set_new(out, "value", kl_secret_text(s)) == 0;
+    kl_json_use_arena(NULL);
+    if (!complete) {
         json_decref(out);
         kl_gate_refuse(
             x, 400, "BadParameter", NULL,

@@ -26,6 +26,24 @@ TEST(buf, put_up_to_the_maximum)
     kl_buf_wipe(&b); /* wiping an empty buffer is harmless */
 }
 
+/* A buffer in an array allocates only when it outgrows the array, which it then wipes. */
+TEST(buf, starts_in_an_array)
+{
+    uint8_t room[4];
+    struct kl_buf b = KL_BUF_IN(room, 8);
+
+    CHECK_OK(kl_buf_put(&b, "1234", 4));
+    CHECK(b.ptr == room);
+    CHECK_OK(kl_buf_put(&b, "5", 1));
+    CHECK_MEM(b.ptr, "12345", 5);
+    CHECK_MEM(room, "\0\0\0", 4);
+    kl_buf_wipe(&b);
+    b = KL_BUF_IN(room, 8);
+    CHECK_OK(kl_buf_put(&b, "1234", 4));
+    kl_buf_wipe(&b);
+    CHECK_MEM(room, "\0\0\0", 4);
+}
+
 /* A refused put leaves the buffer as it was; sizes that would overflow are refused. */
 TEST(buf, refused_put_changes_nothing)
 {
