@@ -86,17 +86,8 @@ char *kl_strdup(const char *s)
     return copy;
 }
 
-/* Some handlers still free by hand, and their messages mix memory of the heap and of an arena. */
-static bool is_in_arena(const void *p)
-{
-    return (uintptr_t)p % 16 == 8 || p == protobuf_c_empty_string;
-}
-
 void kl_free(void *p)
 {
-    if (is_in_arena(p)) {
-        return;
-    }
     if (heap == NULL) {
         free(p);
     } else if (p != NULL) {
@@ -158,11 +149,12 @@ static void wipe_value(const ProtobufCFieldDescriptor *field, void *member)
     if (field->type == PROTOBUF_C_TYPE_BYTES) {
         ProtobufCBinaryData *data = member;
 
-        kl_wipe(data->data, data->data == NULL || is_in_arena(data->data) ? 0 : data->len);
+        kl_wipe(data->data, data->data == NULL ? 0 : data->len);
     } else if (field->type == PROTOBUF_C_TYPE_STRING) {
         char *text = *(char **)member;
 
-        if (text != NULL && !is_in_arena(text) && text != (const char *)field->default_value) {
+        if (text != NULL && text != protobuf_c_empty_string &&
+            text != (const char *)field->default_value) {
             kl_wipe(text, strlen(text));
         }
     } else if (field->type == PROTOBUF_C_TYPE_MESSAGE) {

@@ -92,7 +92,7 @@ static bool add_cleanup(struct kl_arena *a, void (*release)(void *p), void *p, s
 }
 
 /* Returns uninitialised memory. */
-static void *allocate_aligned(void *arena, size_t size)
+static void *allocate(void *arena, size_t size)
 {
     void *p;
 
@@ -101,14 +101,6 @@ static void *allocate_aligned(void *arena, size_t size)
     }
     p = size > SIZE_MAX / 2 ? NULL : kl_malloc(size);
     return p != NULL && add_cleanup(arena, kl_free, p, size) ? p : fail(arena);
-}
-
-/* Offsets each allocation, so that kl_free() can tell it from memory of the heap. */
-static void *allocate(void *arena, size_t size)
-{
-    uint8_t *p = allocate_aligned(arena, size > SIZE_MAX / 2 ? size : size + 8);
-
-    return p == NULL ? NULL : p + 8;
 }
 
 static void *duplicate(struct kl_arena *a, const void *from, size_t size)
@@ -199,7 +191,7 @@ void kl_arena_done(struct kl_arena *a)
 void kl_arena_discard(struct kl_arena *a, const void *p)
 {
     for (struct kl_arena_cleanup *c = a->top.cleanups; c != NULL; c = c->older) {
-        if (c->wipe_len != 0 && (uint8_t *)c->p + 8 == p) {
+        if (c->wipe_len != 0 && c->p == p) {
             run_cleanup(c);
             *c = (struct kl_arena_cleanup){.older = c->older, .release = kl_free};
             return;
@@ -236,10 +228,11 @@ ProtobufCBinaryData kl_arena_bytes(struct kl_arena *a, struct kl_bytes bytes)
 
 ProtobufCBinaryData kl_arena_take(struct kl_arena *a, struct kl_buf *buf)
 {
-    const ProtobufCBinaryData data = kl_arena_bytes(a, kl_buf_bytes(buf));
+    const ProtobufCBinaryData data = {buf->len, buf->ptr};
 
-    kl_buf_wipe(buf);
-    return data;
+    assert(!buf->in_array);
+    *buf = KL_BUF(buf->max);
+    return add_cleanup(a, kl_free, data.data, data.len) ? data : (ProtobufCBinaryData){0, NULL};
 }
 
 /* ---- messages ---- */

@@ -5,61 +5,6 @@
 
 #include <assert.h>
 
-void *kl_pb_new(const ProtobufCMessageDescriptor *descriptor)
-{
-    ProtobufCMessage *message = kl_calloc(1, descriptor->sizeof_message);
-
-    if (message != NULL) {
-        protobuf_c_message_init(descriptor, message);
-    }
-    return message;
-}
-
-enum kl_status kl_pb_string(char **slot, const char *text)
-{
-    char *copy;
-
-    if (text == NULL || text[0] == 0) {
-        return KL_OK; /* The field keeps protobuf-c's static empty string. */
-    }
-    copy = kl_strdup(text);
-    if (copy == NULL) {
-        return KL_NO_MEMORY;
-    }
-    *slot = copy;
-    return KL_OK;
-}
-
-enum kl_status kl_pb_copy(ProtobufCBinaryData *slot, struct kl_bytes bytes)
-{
-    uint8_t *copy;
-
-    if (bytes.len == 0) {
-        return KL_OK;
-    }
-    copy = kl_malloc(bytes.len);
-    if (copy == NULL) {
-        return KL_NO_MEMORY;
-    }
-    memcpy(copy, bytes.ptr, bytes.len);
-    *slot = (ProtobufCBinaryData){bytes.len, copy};
-    return KL_OK;
-}
-
-enum kl_status kl_pb_hex(char **slot, const ProtobufCBinaryData *id)
-{
-    char text[KL_ID_HEX_LEN + 1];
-
-    if (id->len == 0) {
-        return KL_OK;
-    }
-    if (id->len != KL_ID_LEN) {
-        return KL_CORRUPT;
-    }
-    kl_hex_encode(id->data, id->len, text);
-    return kl_pb_string(slot, text);
-}
-
 enum kl_status kl_id_text(struct kl_arena *arena, ProtobufCBinaryData id, char **out)
 {
     char text[KL_ID_HEX_LEN + 1];
@@ -96,20 +41,15 @@ void *kl_response(struct kl_call *call)
 enum kl_status kl_respond(struct kl_call *call, const char *field, void *message)
 {
     ProtobufCMessage *response = kl_response(call);
-    /* The field's previous value, if the call was planned before. */
-    ProtobufCMessage *before = NULL;
     const ProtobufCFieldDescriptor *f =
         protobuf_c_message_descriptor_get_field_by_name(call->route->method->response, field);
 
+    if (response == NULL || message == NULL) {
+        return KL_NO_MEMORY;
+    }
     assert(f != NULL && f->type == PROTOBUF_C_TYPE_MESSAGE &&
            f->label != PROTOBUF_C_LABEL_REPEATED &&
            ((ProtobufCMessage *)message)->descriptor == f->descriptor);
-    if (response == NULL) {
-        kl_pb_wipe_free(message, &kl_pb_allocator);
-        return KL_NO_MEMORY;
-    }
-    memcpy(&before, (uint8_t *)response + f->offset, sizeof before);
-    kl_pb_wipe_free(before, &kl_pb_allocator);
     memcpy((uint8_t *)response + f->offset, &message, sizeof message);
     return KL_OK;
 }
@@ -127,33 +67,6 @@ enum kl_status kl_answer_relayed(struct kl_call *call, enum kl_status status,
     return status == KL_OK ? kl_arena_unpack(call->arena, call->route->method->response, packed,
                                              &call->response)
                            : status;
-}
-
-enum kl_status kl_pb_tags(size_t n, Kluis__Store__Tag *const *from, size_t *n_out,
-                          Kluis__V1__Tag ***out)
-{
-    Kluis__V1__Tag **tags;
-
-    if (n == 0) {
-        return KL_OK;
-    }
-    tags = kl_calloc(n, sizeof(Kluis__V1__Tag *));
-    if (tags == NULL) {
-        return KL_NO_MEMORY;
-    }
-    *out = tags; /* The message owns the array from here on, so it is freed even after a failure. */
-    for (size_t i = 0; i < n; i++) {
-        tags[i] = kl_pb_new(&kluis__v1__tag__descriptor);
-        if (tags[i] == NULL) {
-            return KL_NO_MEMORY;
-        }
-        *n_out = i + 1;
-        if (kl_pb_string(&tags[i]->key, from[i]->key) != KL_OK ||
-            kl_pb_string(&tags[i]->value, from[i]->value) != KL_OK) {
-            return KL_NO_MEMORY;
-        }
-    }
-    return KL_OK;
 }
 
 static enum kl_status fill_schedule(struct kl_arena *arena, const Kluis__Store__VaultRecord *r,
@@ -223,7 +136,6 @@ enum kl_status kl_read_vault(struct kl_call *call, const char *name, enum kl_wan
     if (call->vault != NULL && call->vault->deleted_ms == 0 && want != KL_WANT_DELETED &&
         strcmp(call->vault->name, name) == 0) {
         *out = call->vault;
-        call->vault = NULL;
         return KL_OK;
     }
     st = kl_core_vault(&call->read->view, call->arena, name, want, out);

@@ -8,8 +8,7 @@
 #include <strings.h>
 
 enum kl_status kl_item_read(struct kl_call *call, const char *vault, enum kl_item_kind kind,
-                            const char *name, const ProtobufCMessageDescriptor *type,
-                            struct kl_item *out)
+                            const char *name, struct kl_item *out)
 {
     enum kl_status st;
 
@@ -23,15 +22,7 @@ enum kl_status kl_item_read(struct kl_call *call, const char *vault, enum kl_ite
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    return kl_arena_unpack(call->arena, type, kl_pb_view(out->record->value), &out->value);
-}
-
-void kl_item_end(struct kl_item *item)
-{
-    kl_pb_wipe_free(item->value, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)item->record, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)item->vault, &kl_pb_allocator);
-    *item = (struct kl_item){NULL, NULL, NULL};
+    return kl_item_unpack(call->arena, out->record, &out->value);
 }
 
 enum kl_status kl_read_metadata(const struct kl_call *call, enum kl_item_kind kind,
@@ -112,27 +103,18 @@ static enum kl_status list(struct kl_call *call, struct page *p, struct kl_bytes
 }
 
 enum kl_status kl_item_list(struct kl_call *call, const char *vault, enum kl_item_kind kind,
-                            const ProtobufCMessageDescriptor *type, uint32_t page_size,
-                            const char *page_token, kl_item_add_fn add, void *arg, char **next)
+                            uint32_t page_size, const char *page_token, kl_item_add_fn add,
+                            void *arg, char **next)
 {
     const bool any_vault = kl_item_rules(kind)->owner == KL_ITEM_OWNER_ANY_VAULT;
     struct page p = {.add = add, .arg = arg, .st = KL_OK};
     const enum kl_status st =
         kl_read_vault(call, vault, any_vault ? KL_WANT_ANY : KL_WANT_LIVE, &p.item.vault);
 
-    (void)type;
     if (st != KL_OK) {
         return st;
     }
     return list(call, &p, kl_pb_view(p.item.vault->vault_id), kind, page_size, page_token, next);
-}
-
-enum kl_status kl_metadata_list(struct kl_call *call, enum kl_item_kind kind,
-                                const ProtobufCMessageDescriptor *type, uint32_t page_size,
-                                const char *page_token, kl_item_add_fn add, void *arg, char **next)
-{
-    (void)type;
-    return kl_metadata_page(call, kind, NULL, page_size, page_token, add, arg, next);
 }
 
 enum kl_status kl_metadata_page(struct kl_call *call, enum kl_item_kind kind,
@@ -365,15 +347,6 @@ enum kl_status kl_plan_metadata_delete(struct kl_call *call, const Kluis__Store_
     }
     kl_changes_delete(changes, old);
     return kl_plan_metadata_changes(call, changes, plan);
-}
-
-enum kl_status kl_plan_changes(struct kl_call *call, struct kl_changes *changes,
-                               struct kl_plan *plan)
-{
-    const enum kl_status st = kl_plan_metadata_changes(call, changes, plan);
-
-    kl_changes_free(changes);
-    return st;
 }
 
 enum kl_status kl_plan_gone(struct kl_call *call, const char *field, const char *explanation,

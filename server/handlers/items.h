@@ -21,9 +21,7 @@ struct kl_item {
  * exist. The name is "" for contacts. */
 KL_MUST_USE enum kl_status kl_item_read(struct kl_call *call, const char *vault,
                                         enum kl_item_kind kind, const char *name,
-                                        const ProtobufCMessageDescriptor *type,
                                         struct kl_item *out);
-void kl_item_end(struct kl_item *item);
 
 /* Reads an item like kl_metadata_get(). The call's group must be the metadata group. */
 KL_MUST_USE enum kl_status kl_read_metadata(const struct kl_call *call, enum kl_item_kind kind,
@@ -38,16 +36,9 @@ KL_MUST_USE enum kl_status kl_metadata_exists(const struct kl_call *call, enum k
  * item never appears in a page token. */
 typedef enum kl_status (*kl_item_add_fn)(void *arg, const struct kl_item *item);
 KL_MUST_USE enum kl_status kl_item_list(struct kl_call *call, const char *vault,
-                                        enum kl_item_kind kind,
-                                        const ProtobufCMessageDescriptor *type, uint32_t page_size,
+                                        enum kl_item_kind kind, uint32_t page_size,
                                         const char *page_token, kl_item_add_fn add, void *arg,
                                         char **next);
-
-/* Lists items like kl_metadata_page() without a search. */
-KL_MUST_USE enum kl_status kl_metadata_list(struct kl_call *call, enum kl_item_kind kind,
-                                            const ProtobufCMessageDescriptor *type,
-                                            uint32_t page_size, const char *page_token,
-                                            kl_item_add_fn add, void *arg, char **next);
 
 /* Calls fn, in key order and until it returns false, for the items that the request asks for. */
 typedef enum kl_status (*kl_item_search_fn)(struct kl_call *call, kl_item_fn fn, void *arg);
@@ -102,9 +93,6 @@ KL_MUST_USE enum kl_status kl_plan_metadata_put(struct kl_call *call, enum kl_it
 KL_MUST_USE enum kl_status kl_plan_metadata_delete(struct kl_call *call,
                                                    const Kluis__Store__ItemRecord *old,
                                                    struct kl_plan *plan);
-/* Calls kl_plan_metadata_changes() with changes from kl_changes_new(), and frees them. */
-KL_MUST_USE enum kl_status kl_plan_changes(struct kl_call *call, struct kl_changes *changes,
-                                           struct kl_plan *plan);
 
 /* Handles a request to delete a metadata item that does not exist. Returns KL_NOT_FOUND and records
  * the field, unless the call is a retry of the deletion. A retry succeeds once the deletion is in

@@ -117,17 +117,8 @@ KL_MUST_USE enum kl_status kl_result_stored(struct kl_call *call, struct kl_buf 
  * KL_UNAVAILABLE for `field`, which clients retry. */
 KL_MUST_USE enum kl_status kl_call_begin_leaving(struct kl_call *call, const char *field);
 
-/* ---- building messages that protobuf_c_message_free_unpacked() can free ---- */
+/* ---- building responses in the call's arena ---- */
 
-/* Allocates an empty message of the given type. Returns NULL if memory runs out. */
-void *kl_pb_new(const ProtobufCMessageDescriptor *descriptor);
-KL_MUST_USE enum kl_status kl_pb_string(char **slot, const char *text);
-KL_MUST_USE enum kl_status kl_pb_copy(ProtobufCBinaryData *slot, struct kl_bytes bytes);
-KL_MUST_USE enum kl_status kl_pb_hex(char **slot, const ProtobufCBinaryData *id);
-/* Copies a stored record's tags into an API message. The message's owner frees the output, even
- * after a failure. */
-KL_MUST_USE enum kl_status kl_pb_tags(size_t n, Kluis__Store__Tag *const *from, size_t *n_out,
-                                      Kluis__V1__Tag ***out);
 /* Copies a stored id, which may be empty, as hex digits. Returns KL_CORRUPT for a wrong length. */
 KL_MUST_USE enum kl_status kl_id_text(struct kl_arena *arena, ProtobufCBinaryData id, char **out);
 /* Copies a stored record's tags for an API message, and sets *n_out to the length of the result. */
@@ -139,8 +130,7 @@ KL_MUST_USE enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl
 /* Returns the call's response message, allocating it on first use. Returns NULL if memory runs
  * out. */
 void *kl_response(struct kl_call *call);
-/* Stores `message` in the named field of the response. Takes ownership of `message`, even on
- * failure. */
+/* Stores `message` in the named field of the response. NULL gives KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_respond(struct kl_call *call, const char *field, void *message);
 /* Ends the call successfully with its response, which is empty unless the handler has filled it. */
 KL_MUST_USE enum kl_status kl_answer_ok(struct kl_call *call, struct kl_plan *plan);

@@ -147,10 +147,8 @@ struct kl_call {
      * call will be slow sets a slot here and returns KL_CHANGED. The dispatcher then runs the
      * handler again when that slot is free. */
     enum kl_slot slot;
-    const ProtobufCMessage *request; /* The unpacked request. The dispatcher wipes it. */
-    /* The response, which the handler allocates with kl_pb_allocator. The dispatcher wipes and
-     * frees it. */
-    ProtobufCMessage *response;
+    const ProtobufCMessage *request;
+    ProtobufCMessage *response; /* The handler creates it with kl_response(). */
     /* The caller, if the configuration file defines it; otherwise NULL. */
     const struct kl_principal *principal;
     /* The caller, if it is a principal stored in the metadata group; otherwise NULL. */
@@ -190,7 +188,7 @@ struct kl_call {
     /* The open read of the call's group if the route sets `barrier`; otherwise NULL. */
     struct kl_read *read;
     /* The record of the request's vault, which the dispatcher loaded from the open read for its own
-     * checks, or NULL. kl_read_vault() may take it; otherwise the dispatcher frees it. */
+     * checks, or NULL. kl_read_vault() shares it, so a handler must not change it. */
     Kluis__Store__VaultRecord *vault;
     bool stale; /* The read may return outdated data, because it is not linearizable. */
     /* NULL while the node is sealed; the dispatcher then refuses calls that need keys. */
@@ -204,12 +202,11 @@ struct kl_call {
     /* The target of the call as "vault/name", for the audit log. */
     char subject[KL_VAULT_NAME_MAX + KL_OBJECT_NAME_MAX + 2];
     /* A certificate that an internal CA has signed for this call, or NULL. The dispatcher adds it to
-     * the audit record if the call has succeeded or proposed a command, and frees it. */
+     * the audit record if the call has succeeded or proposed a command. */
     Kluis__V1__AuditedCertificate *issued;
     char note[512]; /* A message that the dispatcher logs when the call ends. */
     bool alarming;  /* If true, `note` is logged as a warning. */
-    void *state;    /* Data that the handler keeps between steps; state_free releases it. */
-    void (*state_free)(void *state);
+    void *state;    /* Data that the handler keeps between steps, in the arena. */
 };
 
 /* Records the invalid request field and an explanation for the error reply, and returns

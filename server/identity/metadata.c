@@ -34,29 +34,6 @@ enum kl_status kl_metadata_get(const struct kl_view *view, struct kl_arena *aren
     return kl_item_unpack(arena, out->record, &out->value);
 }
 
-enum kl_status kl_metadata_read(const struct kl_view *view, enum kl_item_kind kind,
-                                const char *name, const ProtobufCMessageDescriptor *type,
-                                struct kl_metadata_entry *out)
-{
-    enum kl_status st;
-
-    *out = (struct kl_metadata_entry){NULL, NULL};
-    st = kl_core_item(view, NULL, kl_metadata_id(), kind, name, &out->record);
-    if (st != KL_OK) {
-        return st == KL_NOT_FOUND ? KL_OK : st;
-    }
-    out->value = protobuf_c_message_unpack(type, &kl_pb_allocator, out->record->value.len,
-                                           out->record->value.data);
-    return out->value == NULL ? KL_CORRUPT : KL_OK;
-}
-
-void kl_metadata_end(struct kl_metadata_entry *entry)
-{
-    kl_pb_wipe_free(entry->value, &kl_pb_allocator);
-    kl_pb_wipe_free((ProtobufCMessage *)entry->record, &kl_pb_allocator);
-    *entry = (struct kl_metadata_entry){NULL, NULL};
-}
-
 static void named(const char *kind, const char *name, char *out)
 {
     char folded[KL_OBJECT_NAME_MAX + 1];
@@ -139,24 +116,6 @@ enum kl_status kl_principal_lookup(const struct kl_view *view, struct kl_arena *
         kl_principal_user_name(who, name);
         st = find_by_name(view, arena, name, out);
     }
-    return st;
-}
-
-enum kl_status kl_principal_find(const struct kl_view *view, const char *who,
-                                 struct kl_metadata_entry *out)
-{
-    struct kl_metadata_entry e;
-    struct kl_arena scratch;
-    enum kl_status st;
-
-    *out = (struct kl_metadata_entry){NULL, NULL};
-    kl_arena_init(&scratch);
-    st = kl_principal_lookup(view, &scratch, who, &e);
-    if (e.value != NULL) {
-        st = kl_metadata_read(view, KL_ITEM_PRINCIPAL, e.record->name,
-                              &kluis__item__principal__descriptor, out);
-    }
-    kl_arena_done(&scratch);
     return st;
 }
 

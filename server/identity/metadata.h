@@ -29,15 +29,6 @@ KL_MUST_USE enum kl_status kl_principal_lookup(const struct kl_view *view, struc
 KL_MUST_USE enum kl_status kl_item_unpack(struct kl_arena *arena,
                                           const Kluis__Store__ItemRecord *record, void *out);
 
-/* These read onto the heap. Release the entry with kl_metadata_end(), even after an error. */
-KL_MUST_USE enum kl_status kl_metadata_read(const struct kl_view *view, enum kl_item_kind kind,
-                                            const char *name,
-                                            const ProtobufCMessageDescriptor *type,
-                                            struct kl_metadata_entry *out);
-KL_MUST_USE enum kl_status kl_principal_find(const struct kl_view *view, const char *who,
-                                             struct kl_metadata_entry *out);
-void kl_metadata_end(struct kl_metadata_entry *entry);
-
 /* These build the names of the index items that map a client id or a user name to a principal.
  * `out` must hold KL_OBJECT_NAME_MAX + 1 bytes. */
 void kl_principal_app_name(const char *app_id, char *out);

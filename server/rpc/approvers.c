@@ -43,7 +43,6 @@ enum kl_status kl_approver_may(const struct kl_call *call, const char *approver,
     st = st == KL_OK ? kl_authorise(&as) : st;
     st = st == KL_OK ? kl_work_load_vault(&as, call->read) : st;
     st = st == KL_OK ? kl_authorise_here(&as, call->read) : st;
-    kl_work_free_vault(&as);
     kl_arena_done(&as.arena);
     kl_who_release((struct kl_who *)(uintptr_t)as.call.who);
     *yes = st == KL_OK;

@@ -415,10 +415,9 @@ static enum kl_status no_vault(struct kl_work *w, const struct kl_view *view)
     Kluis__Store__RequestRecord *done = NULL;
     enum kl_status st =
         kl_method_writes(w->call.route->method)
-            ? kl_core_request(view, NULL, kl_bytes_of(w->call.request_id, KL_ID_LEN), &done)
+            ? kl_core_request(view, &w->arena, kl_bytes_of(w->call.request_id, KL_ID_LEN), &done)
             : KL_NOT_FOUND;
 
-    kl_pb_wipe_free((ProtobufCMessage *)done, &kl_pb_allocator);
     return st == KL_NOT_FOUND ? kl_call_field(&w->call, KL_VAULT_NOT_FOUND,
                                               w->call.route->key_field, "no vault has this name")
                               : st;

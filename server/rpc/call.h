@@ -386,10 +386,8 @@ bool kl_permissions_need_view(const struct kl_work *w);
 /* ---- serve.c ---- */
 
 /* Loads the request's vault into w->call.vault if the firewall or the permission check needs it. A
- * missing vault leaves it NULL and is not an error. Call kl_work_free_vault() before the read is
- * closed. */
+ * missing vault leaves it NULL and is not an error. */
 KL_MUST_USE enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read);
-void kl_work_free_vault(struct kl_work *w);
 
 /* Moves a call out of KL_CALL_RUNNING or back into it, and starts the phase of the new state. */
 void kl_work_set_state(struct kl_work *w, enum kl_call_state state);

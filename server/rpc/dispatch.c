@@ -386,7 +386,7 @@ void kl_dispatch_answer(struct kl_dispatch *d, const struct kl_front_end *front,
             return;
         }
         answer->status = st;
-        answer->response = NULL; /* The call still owns the response and frees it. */
+        answer->response = NULL;
         if (answer->scratch != NULL) {
             kl_buf_clear(answer->scratch);
         }

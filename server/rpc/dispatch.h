@@ -118,9 +118,11 @@ struct kl_call_head {
 struct kl_answer {
     enum kl_status status;
     uint64_t server_time_ms;
-    /* The response, for KL_OK only. After packing a large one, the front end may wipe and free it
-     * (kl_pb_allocator) and set this to NULL, so that it is not in memory twice. */
-    ProtobufCMessage *response;
+    const ProtobufCMessage *response; /* For KL_OK only. */
+    /* After packing a large response, the front end may rewind the call's arena to this mark, so
+     * that the response is not in memory twice. */
+    struct kl_arena *arena;
+    struct kl_arena_mark before_response;
     /* An empty buffer for packing the response; the worker clears it afterwards. It holds at most
      * KL_MESSAGE_MAX bytes, which is too small for a backup in base64. */
     struct kl_buf *scratch;

@@ -47,17 +47,17 @@ static void resolve_principal(struct kl_work *w, const struct kl_view *view, con
 {
     struct kl_metadata_entry found = {NULL, NULL};
 
-    if (kl_principal_find(view, kl_message_text(w->call.request, field), &found) == KL_OK &&
+    if (kl_principal_lookup(view, &w->arena, kl_message_text(w->call.request, field), &found) ==
+            KL_OK &&
         found.value != NULL) {
         (void)snprintf(w->resolved.principal_id, sizeof w->resolved.principal_id, "%s",
                        kl_message_text(found.value, "id"));
         (void)snprintf(w->resolved.principal, sizeof w->resolved.principal, "%s",
                        kl_message_text(found.value, "name"));
     }
-    kl_metadata_end(&found);
 }
 
-/* A failed lookup leaves the id out; it does not fail the call. */
+/* A failed lookup leaves the id out. It fails the call only if memory has run out. */
 void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_status planned)
 {
     const struct kl_route *route = w->call.route;
@@ -71,9 +71,8 @@ void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_st
     } else if (route->method->request == &kluis__v1__principal_delete_request__descriptor) {
         resolve_principal(w, view, "id");
     } else if (route->scope != KL_SCOPE_METADATA && w->resolved.vault_id[0] == '\0' &&
-               kl_core_vault(view, NULL, vault_of(&w->call), KL_WANT_ANY, &vault) == KL_OK) {
+               kl_core_vault(view, &w->arena, vault_of(&w->call), KL_WANT_ANY, &vault) == KL_OK) {
         kl_record_vault(w, vault);
-        kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     }
 }
 

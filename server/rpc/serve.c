@@ -128,6 +128,8 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
         .server_time_ms = time_ms,
         /* A response from a failed read may be out of date and is not sent. */
         .response = status == KL_OK ? w->call.response : NULL,
+        .arena = &w->arena,
+        .before_response = w->prepared,
         .scratch = &r->scratch,
         .node_id = w->d->o.node->node_id,
         .region = w->d->region,
@@ -156,9 +158,6 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
     }
     kl_dispatch_answer(w->d, w->front, &w->origin, &answer);
     kl_work_tally(w, answer.status);
-    if (status == KL_OK && answer.status == KL_OK) {
-        w->call.response = answer.response; /* The front end may already have freed the response. */
-    }
     if (r->scratch.cap > KL_SCRATCH_KEEP_MAX) {
         kl_buf_wipe(&r->scratch);
     } else {
@@ -169,16 +168,10 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
 /* Releases all that the handler has read and built. */
 static void free_plan(struct kl_work *w)
 {
-    kl_pb_wipe_free(w->call.response, &kl_pb_allocator);
-    w->call.response = NULL;
-    kl_pb_wipe_free((ProtobufCMessage *)w->call.issued, &kl_pb_allocator);
-    w->call.issued = NULL;
-    if (w->call.state_free != NULL) {
-        w->call.state_free(w->call.state);
-    }
     kl_arena_rewind(&w->arena, w->prepared);
+    w->call.response = NULL;
+    w->call.issued = NULL;
     w->call.state = NULL;
-    w->call.state_free = NULL;
 }
 
 /* Also clears the error of the last plan, so that the call can be planned again. */
@@ -193,7 +186,7 @@ static void discard_plan(struct kl_work *w)
 
 static void release(struct kl_work *w)
 {
-    discard_plan(w);
+    free_plan(w); /* The handler's cleanups may still use the keyring and the caller. */
     kl_buf_wipe(&w->result);
     kl_leader_ask_wipe(&w->remote);
     kl_buf_wipe(&w->forward.reply);
@@ -258,12 +251,6 @@ enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read)
     return st == KL_VAULT_NOT_FOUND ? KL_OK : st;
 }
 
-void kl_work_free_vault(struct kl_work *w)
-{
-    kl_pb_wipe_free((ProtobufCMessage *)w->call.vault, &kl_pb_allocator);
-    w->call.vault = NULL;
-}
-
 /* Checks the vault's firewall, authorizes the call on its resource and runs the route's handler. A
  * read is opened if one of them needs the group's state. */
 static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
@@ -290,7 +277,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
         st = w->call.route->plan(&w->call, plan);
         w->call.read = NULL;
     }
-    kl_work_free_vault(w);
+    w->call.vault = NULL;
     kl_record_resolve(w, &w->read.view, st);
     ended = kl_read_close(w, w->call.group, &w->read);
     ended = ended == KL_OK && closed ? kl_firewall_check_age(w) : ended;

@@ -296,10 +296,6 @@ static void plan(const struct kl_route *route, const ProtobufCMessage *request)
     must(strlen(call.field) < sizeof call.field &&
          strlen(call.explanation) < sizeof call.explanation);
     kl_buf_wipe(&next.command);
-    if (call.state_free != NULL) {
-        call.state_free(call.state);
-    }
-    kl_pb_wipe_free(call.response, &kl_pb_allocator);
 }
 
 static void try_request(const struct kl_route *route, struct kl_bytes packed)

@@ -206,7 +206,7 @@ static void reply(const struct kl_route *route, const struct kl_origin *origin)
     /* Who asks for page after page comes to an end, since the last ones are empty. */
     answer.response = make(route->method->response, exchange.calls <= FULL_CALLS_MAX, 0);
     must(kl_reply_pack_ok(&answer, &packed) == KL_OK);
-    kl_pb_wipe_free(answer.response, &kl_pb_allocator);
+    kl_pb_wipe_free((void *)(uintptr_t)answer.response, &kl_pb_allocator);
     origin->reply(origin->arg, origin->stream, kl_buf_bytes(&packed));
     kl_buf_wipe(&packed);
 }

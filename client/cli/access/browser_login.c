@@ -72,7 +72,7 @@ static int find_login_url(struct kl_cli *cli, const char **out)
             "the node serves no HTTPS, so it has no login page; give -u NAME, or "
             "--login-url if other nodes serve HTTPS");
     }
-    *out = kl_cli_keep_text(cli, url, strlen(url) - (url[strlen(url) - 1] == '/'));
+    *out = kl_cli_copy_text(cli, url, strlen(url) - (url[strlen(url) - 1] == '/'));
     return KL_CLI_OK;
 }
 
@@ -138,8 +138,8 @@ struct redirect {
 /* Returns 32 random bytes in base64url, or NULL. */
 static char *draw(struct kl_cli *cli)
 {
-    uint8_t *bytes = kl_cli_keep(cli, 32);
-    char *text = kl_cli_keep(cli, kl_base64url_len(32) + 1);
+    uint8_t *bytes = kl_cli_alloc(cli, 32);
+    char *text = kl_cli_alloc(cli, kl_base64url_len(32) + 1);
 
     if (getentropy(bytes, 32) != 0) {
         return NULL;
@@ -183,7 +183,7 @@ static char *code_in(struct kl_cli *cli, const char *request, const char *state)
     request += n;
     return n != 0 && kl_cli_skip(&request, "&state=") && kl_cli_skip(&request, state) &&
                    request[0] == ' '
-               ? kl_cli_keep_text(cli, code, n)
+               ? kl_cli_copy_text(cli, code, n)
                : NULL;
 }
 

@@ -283,7 +283,7 @@ void kl_cli_identity_stop(struct kl_cli_identity *identity)
         return;
     }
     kl_http_listener_free(identity->listener);
-    kl_cli_forget(&identity->cli);
+    kl_cli_free_all(&identity->cli);
     kl_wipe(identity, sizeof *identity);
     kl_free(identity);
 }
@@ -317,7 +317,7 @@ char **kl_cli_identity_environment(struct kl_cli *cli, const struct kl_cli_ident
     while (environment[inherited] != NULL) {
         inherited++;
     }
-    all = kl_cli_keep(cli, (inherited + 3) * sizeof *all);
+    all = kl_cli_alloc(cli, (inherited + 3) * sizeof *all);
     all[n++] = kl_cli_format(cli, ENDPOINT_IS "%u" KL_IDENTITY_PATH, (unsigned)identity->port);
     all[n++] = kl_cli_format(cli, HEADER_IS "%s", identity->secret);
     for (size_t i = 0; i < inherited; i++) {

@@ -20,9 +20,6 @@ char *kl_cli_vformat(struct kl_cli *cli, const char *format, va_list args)
     __attribute__((format(printf, 2, 0)));
 /* Wipes and frees everything that the functions above have allocated. */
 void kl_cli_free_all(struct kl_cli *cli);
-#define kl_cli_keep      kl_cli_alloc
-#define kl_cli_keep_text kl_cli_copy_text
-#define kl_cli_forget    kl_cli_free_all
 /* Appends n bytes to a buffer that has no size limit. Exits if memory runs out. */
 void kl_cli_add(struct kl_buf *to, const void *p, size_t n);
 /* Makes Jansson wipe its memory when freeing it. Call this once, before any other use of

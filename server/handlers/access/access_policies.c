@@ -138,9 +138,8 @@ enum kl_status kl_plan_access_policy_list(struct kl_call *call, struct kl_plan *
     r->policies = kl_arena_array(call->arena, KL_PAGE_MAX, sizeof *r->policies);
     return r->policies == NULL
                ? KL_NO_MEMORY
-               : kl_item_list(call, req->vault, KL_ITEM_POLICY,
-                              &kluis__item__access_policy__descriptor, req->page_size,
-                              req->page_token, add_policy, call, &r->next_page_token);
+               : kl_item_list(call, req->vault, KL_ITEM_POLICY, req->page_size, req->page_token,
+                              add_policy, call, &r->next_page_token);
 }
 
 /* ---- changes ---- */

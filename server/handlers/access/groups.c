@@ -116,7 +116,7 @@ static enum kl_status respond_group(struct kl_call *call, const Kluis__Item__Pri
 {
     Kluis__V1__PrincipalGroup *shown = group_message(call->arena, group, created_ms);
 
-    return shown == NULL ? KL_NO_MEMORY : kl_respond(call, "group", shown);
+    return kl_respond(call, "group", shown);
 }
 
 /* Appends the group with this id to a list that has room for it, unless it has been deleted. */
@@ -481,7 +481,7 @@ static enum kl_status respond_membership(struct kl_call *call,
                                          uint64_t created_ms, const Kluis__Item__Principal *member)
 {
     Kluis__V1__PrincipalGroupMember *shown = member_message(call->arena, member);
-    const enum kl_status st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "member", shown);
+    const enum kl_status st = kl_respond(call, "member", shown);
 
     return st == KL_OK ? respond_group(call, group, created_ms) : st;
 }

@@ -439,7 +439,7 @@ enum kl_status kl_plan_role_set_definition(struct kl_call *call, struct kl_plan 
     shown =
         role_message(call->arena, &kept, false,
                      old.record == NULL ? call->time_ms : old.record->created_ms, call->time_ms);
-    st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "role", shown);
+    st = kl_respond(call, "role", shown);
     return st == KL_OK ? kl_plan_metadata_put(call, KL_ITEM_ROLE, id, old.record, &value.base, plan)
                        : st;
 }

@@ -135,7 +135,7 @@ enum kl_status kl_plan_subscription_set(struct kl_call *call, struct kl_plan *pl
     now.not_deletable = req->set_not_deletable ? req->not_deletable : now.not_deletable;
     shown = subscription_message(call->arena, &now,
                                  old.record == NULL ? call->time_ms : old.record->created_ms);
-    st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "subscription", shown);
+    st = kl_respond(call, "subscription", shown);
     return st == KL_OK
                ? kl_plan_metadata_put(call, KL_ITEM_SUBSCRIPTION, id, old.record, &now.base, plan)
                : st;
@@ -270,7 +270,7 @@ enum kl_status kl_plan_subscription_set_group(struct kl_call *call, struct kl_pl
     }
     shown = group_message(call->arena, &now,
                           old.record == NULL ? call->time_ms : old.record->created_ms);
-    st = shown == NULL ? KL_NO_MEMORY : kl_respond(call, "group", shown);
+    st = kl_respond(call, "group", shown);
     return st == KL_OK ? kl_plan_metadata_put(call, KL_ITEM_RESOURCE_GROUP, name, old.record,
                                               &now.base, plan)
                        : st;

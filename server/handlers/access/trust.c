@@ -422,7 +422,7 @@ static enum kl_status respond_with(struct kl_call *call, const Kluis__Item__Trus
                                                issuer->jwks_uri[0] == '\0' ? 0 : call->time_ms};
     Kluis__V1__TrustedIssuer *shown = issuer_message(call->arena, issuer, call->time_ms, &state);
 
-    return shown == NULL ? KL_NO_MEMORY : kl_respond(call, "issuer", shown);
+    return kl_respond(call, "issuer", shown);
 }
 
 static enum kl_status store_issuer(struct kl_call *call, struct kl_plan *plan)

@@ -133,8 +133,7 @@ static enum kl_status read_issuer(struct kl_call *call,
                                   struct kl_item *item, const Kluis__Item__Issuer **out)
 {
     const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
-    const enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_ISSUER, policy->issuer,
-                                           &kluis__item__issuer__descriptor, item);
+    const enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_ISSUER, policy->issuer, item);
     const Kluis__Item__Issuer *issuer = (const void *)item->value;
 
     *out = st == KL_OK && issuer != NULL && issuer->ca[0] != '\0' ? issuer : NULL;

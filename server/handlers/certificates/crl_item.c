@@ -184,8 +184,7 @@ enum kl_status kl_crls_read_keys(struct kl_crls *a)
 
 enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want want)
 {
-    enum kl_status st = kl_item_read(a->call, vault, KL_ITEM_CRL, a->name,
-                                     &kluis__item__crls__descriptor, &a->item);
+    enum kl_status st = kl_item_read(a->call, vault, KL_ITEM_CRL, a->name, &a->item);
 
     if (st == KL_OK) {
         st = kl_core_object(&a->call->read->view, a->call->arena,

@@ -11,9 +11,6 @@
 enum { CONTACTS_MAX = 50, TEXT_MAX = 255, ADMINISTRATORS_MAX = 50 };
 enum { DNS_NAMES_MAX = 100, DNS_NAME_MAX = 253, DAY_S = 86400 };
 
-static const ProtobufCMessageDescriptor *const issuer_type = &kluis__item__issuer__descriptor;
-static const ProtobufCMessageDescriptor *const contacts_type = &kluis__item__contacts__descriptor;
-
 static enum kl_status check_text(struct kl_call *call, const char *field, const char *text)
 {
     return kl_text_check(text, TEXT_MAX) == KL_OK
@@ -65,7 +62,7 @@ enum kl_status kl_plan_contacts_get(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ContactsGetRequest *req = (const void *)call->request;
     struct kl_item item;
-    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_CONTACTS, "", contacts_type, &item);
+    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_CONTACTS, "", &item);
 
     plan->step = KL_STEP_REPLY;
     note_subject(call, req->vault, "contacts");
@@ -165,8 +162,7 @@ enum kl_status kl_plan_contacts_set(struct kl_call *call, struct kl_plan *plan)
     enum kl_status st = check_contacts(call, req);
 
     note_subject(call, req->vault, "contacts");
-    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_CONTACTS, "", contacts_type, &item)
-                     : st;
+    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_CONTACTS, "", &item) : st;
     if (st == KL_OK && req->add) {
         n = keep_contacts((const void *)item.value, "", all);
     }
@@ -201,7 +197,7 @@ enum kl_status kl_plan_contacts_delete(struct kl_call *call, struct kl_plan *pla
     Kluis__Item__Contact all[CONTACTS_MAX];
     struct kl_item item;
     size_t had, n;
-    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_CONTACTS, "", contacts_type, &item);
+    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_CONTACTS, "", &item);
 
     note_subject(call, req->vault, "contacts");
     if (st != KL_OK) {
@@ -263,7 +259,7 @@ static enum kl_status answer_issuer(struct kl_call *call, const char *vault,
 {
     Kluis__V1__Issuer *message = issuer_message(call->arena, vault, record, (const void *)value);
 
-    return message == NULL ? KL_NO_MEMORY : kl_respond(call, "issuer", message);
+    return kl_respond(call, "issuer", message);
 }
 
 static enum kl_status no_issuer(struct kl_call *call)
@@ -277,8 +273,7 @@ static enum kl_status read_issuer(struct kl_call *call, bool needed, struct kl_i
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     *item = (struct kl_item){NULL, NULL, NULL};
-    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_ISSUER, req->name, issuer_type, item)
-                     : st;
+    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_ISSUER, req->name, item) : st;
     return st == KL_OK && needed && item->record == NULL ? no_issuer(call) : st;
 }
 
@@ -540,6 +535,6 @@ enum kl_status kl_plan_issuer_list(struct kl_call *call, struct kl_plan *plan)
     }
     return r == NULL || r->issuers == NULL
                ? KL_NO_MEMORY
-               : kl_item_list(call, req->vault, KL_ITEM_ISSUER, issuer_type, req->page_size,
-                              req->page_token, add_issuer, call, &r->next_page_token);
+               : kl_item_list(call, req->vault, KL_ITEM_ISSUER, req->page_size, req->page_token,
+                              add_issuer, call, &r->next_page_token);
 }

@@ -115,7 +115,7 @@ static enum kl_status read_pending(struct kl_call *call, struct kl_item *item)
     if (st != KL_NOT_FOUND) {
         return st == KL_OK ? KL_NOT_FOUND : st;
     }
-    st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, item);
+    st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, item);
     return st == KL_OK && item->record == NULL ? KL_NOT_FOUND : st;
 }
 

@@ -172,8 +172,7 @@ static enum kl_status follow_stored(struct kl_call *call, bool wants_ca,
     if (st == KL_OK && now.object != NULL) {
         stored = now.object->certificate;
     } else if (st == KL_OK && now.vault != NULL) {
-        st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name,
-                          &kluis__item__certificate_request__descriptor, &item);
+        st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item);
         if (st == KL_OK && item.value != NULL) {
             stored = ((const Kluis__Item__CertificateRequest *)item.value)->certificate;
         }
@@ -584,7 +583,7 @@ enum kl_status kl_certificate_policy_respond(struct kl_call *call,
         return KL_CORRUPT;
     }
     message = kl_certificate_policy_message(call->arena, object);
-    return message == NULL ? KL_NO_MEMORY : kl_respond(call, "policy", message);
+    return kl_respond(call, "policy", message);
 }
 
 enum kl_status kl_plan_certificate_get_policy(struct kl_call *call, struct kl_plan *plan)

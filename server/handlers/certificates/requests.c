@@ -11,8 +11,6 @@
 
 #include <stdio.h>
 
-static const ProtobufCMessageDescriptor *const type = &kluis__item__certificate_request__descriptor;
-
 /* ---- conversion to API messages ---- */
 
 /* Returns a message that has only the names and the status, or NULL if memory runs out. */
@@ -270,8 +268,7 @@ static enum kl_status check_issuer(struct kl_call *call, const char *vault,
     if (strcmp(policy->issuer, "Unknown") == 0) {
         return KL_OK;
     }
-    st = kl_item_read(call, vault, KL_ITEM_ISSUER, policy->issuer, &kluis__item__issuer__descriptor,
-                      &issuer);
+    st = kl_item_read(call, vault, KL_ITEM_ISSUER, policy->issuer, &issuer);
     if (st == KL_OK && issuer.record == NULL) {
         st = kl_call_field(
             call, KL_INVALID_ARGUMENT, "policy.issuer",
@@ -343,7 +340,7 @@ enum kl_status kl_certificate_ask(struct kl_call *call, struct kl_requested_poli
     struct kl_tag_list list;
     enum kl_status st = check_issuer(call, req->vault, &requested->policy);
 
-    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item) : st;
+    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -375,7 +372,7 @@ enum kl_status kl_certificate_ask_renewal(struct kl_call *call, struct kl_plan *
 
     st = st == KL_OK && (now.version == NULL || now.object->certificate->key == NULL) ? KL_CORRUPT
                                                                                       : st;
-    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item) : st;
+    st = st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item) : st;
     *planned = st == KL_OK && item.record == NULL;
     if (*planned) {
         value.certificate = now.object->certificate;
@@ -397,7 +394,7 @@ enum kl_status kl_certificate_supersede(struct kl_call *call, bool alone,
 {
     const Kluis__V1__CertificateGetRequest *req = (const void *)call->request;
     struct kl_item item;
-    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, &item);
+    enum kl_status st = kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, &item);
     const Kluis__Item__CertificateRequest *value = (const void *)item.value;
 
     st = st == KL_OK && alone ? check_replaceable(call, &item) : st;
@@ -470,8 +467,7 @@ static enum kl_status read_request(struct kl_call *call, struct kl_item *item)
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
     *item = (struct kl_item){NULL, NULL, NULL};
-    return st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, type, item)
-                       : st;
+    return st == KL_OK ? kl_item_read(call, req->vault, KL_ITEM_REQUEST, req->name, item) : st;
 }
 
 /* Returns KL_DELETED if the request belongs to a deleted certificate. */
@@ -551,8 +547,8 @@ enum kl_status kl_plan_certificate_list_requests(struct kl_call *call, struct kl
     }
     return r == NULL || r->requests == NULL
                ? KL_NO_MEMORY
-               : kl_item_list(call, req->vault, KL_ITEM_REQUEST, type, req->page_size,
-                              req->page_token, add_request, call, &r->next_page_token);
+               : kl_item_list(call, req->vault, KL_ITEM_REQUEST, req->page_size, req->page_token,
+                              add_request, call, &r->next_page_token);
 }
 
 enum kl_status kl_plan_certificate_cancel_request(struct kl_call *call, struct kl_plan *plan)
@@ -585,7 +581,7 @@ static enum kl_status answer_deleted(struct kl_call *call)
     Kluis__V1__CertificateRequest *r =
         request_message(call->arena, req->vault, req->name, "cancelled");
 
-    return r == NULL ? KL_NO_MEMORY : kl_respond(call, "request", r);
+    return kl_respond(call, "request", r);
 }
 
 /* A completed request is not stored, so the certificate records that it was deleted. */

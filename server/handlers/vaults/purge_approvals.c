@@ -382,7 +382,6 @@ enum kl_status kl_plan_purge_list(struct kl_call *call, struct kl_plan *plan)
     }
     return r == NULL || r->purges == NULL
                ? KL_NO_MEMORY
-               : kl_item_list(call, req->vault, KL_ITEM_PURGE,
-                              &kluis__item__purge_request__descriptor, req->page_size,
-                              req->page_token, add_request, call, &r->next_page_token);
+               : kl_item_list(call, req->vault, KL_ITEM_PURGE, req->page_size, req->page_token,
+                              add_request, call, &r->next_page_token);
 }

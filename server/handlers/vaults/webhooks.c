@@ -17,7 +17,6 @@ enum {
     PLAIN_MAX = KL_WEBHOOK_SECRET_MAX + 1 + KL_URL_MAX + 1,
 };
 
-static const ProtobufCMessageDescriptor *const webhook_type = &kluis__item__webhook__descriptor;
 static const char suspended[] =
     "the cluster was restored from a backup; delete the webhook and create it again";
 
@@ -86,7 +85,7 @@ static enum kl_status read_webhook(struct kl_call *call, const char *vault, cons
 
     *item = (struct kl_item){NULL, NULL, NULL};
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_15) : st;
-    return st == KL_OK ? kl_item_read(call, vault, KL_ITEM_WEBHOOK, name, webhook_type, item) : st;
+    return st == KL_OK ? kl_item_read(call, vault, KL_ITEM_WEBHOOK, name, item) : st;
 }
 
 static enum kl_status no_webhook(struct kl_call *call)
@@ -144,8 +143,8 @@ enum kl_status kl_plan_webhook_list(struct kl_call *call, struct kl_plan *plan)
             kl_arena_messages(call->arena, &kluis__v1__webhook__descriptor, KL_WEBHOOKS_MAX);
         st = r->webhooks == NULL ? KL_NO_MEMORY : KL_OK;
     }
-    return st == KL_OK ? kl_item_list(call, req->vault, KL_ITEM_WEBHOOK, webhook_type,
-                                      KL_WEBHOOKS_MAX, "", add_webhook, call, &next)
+    return st == KL_OK ? kl_item_list(call, req->vault, KL_ITEM_WEBHOOK, KL_WEBHOOKS_MAX, "",
+                                      add_webhook, call, &next)
                        : st;
 }
 

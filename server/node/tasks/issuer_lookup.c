@@ -81,16 +81,21 @@ static enum kl_status check_endpoint(const struct lookup *l, const char *member,
     return KL_OK;
 }
 
-/* Replaces a string of an unpacked message with a copy of `text`, which must not be empty. */
+/* Replaces a string of an unpacked message with a copy of `text`, unless that is empty. */
 static enum kl_status replace(char **slot, const char *text)
 {
-    char *old = *slot;
-    const enum kl_status st = kl_pb_string(slot, text);
+    char *copy;
 
-    if (*slot != old && old != protobuf_c_empty_string) {
-        kl_free(old);
+    if (text == NULL || text[0] == '\0') {
+        return KL_OK;
     }
-    return st;
+    copy = kl_strdup(text);
+    if (copy == NULL) {
+        return KL_NO_MEMORY;
+    }
+    kl_free(*slot == protobuf_c_empty_string ? NULL : *slot);
+    *slot = copy;
+    return KL_OK;
 }
 
 static enum kl_status take_endpoints(const struct lookup *l, const struct kl_discovery *d)

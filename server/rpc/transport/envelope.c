@@ -132,7 +132,7 @@ enum kl_status kl_reply_send(const struct kl_origin *origin, struct kl_answer *a
         packed = kl_buf_bytes(answer->scratch);
         /* Free a large response now that it is packed, so that it is not in memory twice. */
         if (packed.len > KL_SCRATCH_KEEP_MAX) {
-            kl_pb_wipe_free(answer->response, &kl_pb_allocator);
+            kl_arena_rewind(answer->arena, answer->before_response);
             answer->response = NULL;
         }
     }

@@ -64,7 +64,9 @@ static void close_disk(struct disk *disk)
 /* Makes Ann's tokens from the copy alone, as a node would. */
 static void compute_tokens(struct leak *leak)
 {
+    struct kl_arena arena;
     struct kl_login login = {.view = &leak->disk.views[0],
+                             .arena = &arena,
                              .ring = leak->ring,
                              .entropy = &kl_real_entropy,
                              .now_ms = kl_real_clock.wall_ms(kl_real_clock.ctx)};
@@ -77,7 +79,8 @@ static void compute_tokens(struct leak *leak)
     kl_uuid_format(group->cluster_id.data, login.ids.tenant);
     (void)snprintf(login.ids.issuer, sizeof login.ids.issuer, "urn:kluis:%s", login.ids.tenant);
     kl_pb_wipe_free(&group->base, &kl_pb_allocator);
-    CHECK_OK(kl_principal_find(login.view, "ann", &session.who));
+    kl_arena_init(&arena);
+    CHECK_OK(kl_principal_lookup(login.view, &arena, "ann", &session.who));
     ann = (const Kluis__Item__Principal *)session.who.value;
     (void)snprintf(session.credential_id, sizeof session.credential_id, "%s",
                    ann->credentials[0]->id);
@@ -87,7 +90,7 @@ static void compute_tokens(struct leak *leak)
     CHECK_OK(kl_login_refresh_token(&login, &session, app, NULL, &leak->refresh_token));
     CHECK_OK(kl_buf_put(&leak->access_token, "", 1));
     CHECK_OK(kl_buf_put(&leak->refresh_token, "", 1));
-    kl_metadata_end(&session.who);
+    kl_arena_done(&arena);
 }
 
 static void take_copy(struct shell *s, struct leak *leak)

@@ -174,10 +174,12 @@ TEST(records, no_route_lets_an_unauthenticated_caller_fill_the_audit_log)
     CHECK_OK(call_status(f, "/kluis.v1.Identity/FindDeviceCode", &find.base));
     answer_free(&a);
     for (size_t i = 0; i < n; i++) {
-        ProtobufCMessage *empty = kl_pb_new(routes[i].method->request);
+        struct kl_arena arena;
 
-        (void)call_status(f, routes[i].method->path, empty);
-        kl_pb_wipe_free(empty, &kl_pb_allocator);
+        kl_arena_init(&arena);
+        (void)call_status(f, routes[i].method->path,
+                          kl_arena_message(&arena, routes[i].method->request));
+        kl_arena_done(&arena);
     }
     CHECK_EQ(count_records(f, ""), 1);
     CHECK_RECORD(f, "Identity/DeviceCode", "status", "UNAUTHENTICATED", "subject", "");
@@ -388,9 +390,10 @@ TEST(records, a_long_role_definition_continues_in_further_lines)
 /* ---- every route ---- */
 
 /* Sets each string of a request to its own name behind "x-", and bytes to "x-bytes". */
-static ProtobufCMessage *filled(const ProtobufCMessageDescriptor *descriptor)
+static ProtobufCMessage *filled(struct kl_arena *arena,
+                                const ProtobufCMessageDescriptor *descriptor)
 {
-    ProtobufCMessage *message = kl_pb_new(descriptor);
+    ProtobufCMessage *message = kl_arena_message(arena, descriptor);
 
     CHECK(message != NULL);
     for (unsigned i = 0; i < descriptor->n_fields; i++) {
@@ -400,10 +403,10 @@ static ProtobufCMessage *filled(const ProtobufCMessageDescriptor *descriptor)
 
         (void)snprintf(text, sizeof text, "x-%s", field->name);
         if (field->label != PROTOBUF_C_LABEL_REPEATED && field->type == PROTOBUF_C_TYPE_STRING) {
-            CHECK_OK(kl_pb_string(slot, text));
+            *(char **)slot = kl_arena_text(arena, text);
         } else if (field->label != PROTOBUF_C_LABEL_REPEATED &&
                    field->type == PROTOBUF_C_TYPE_BYTES) {
-            CHECK_OK(kl_pb_copy(slot, kl_bytes_str("x-bytes")));
+            *(ProtobufCBinaryData *)slot = kl_pb_data(kl_bytes_str("x-bytes"));
         }
     }
     return message;
@@ -415,10 +418,13 @@ static void check_route(struct fix *f, const struct person *caller, const struct
                                           "principal_id", "role", "scope", "credential_id"};
     static const char *const secrets[] = {"x-bytes",  "x-password", "x-proof",
                                           "x-secret", "x-share",    "x-value"};
-    ProtobufCMessage *request = filled(route->method->request);
+    ProtobufCMessage *request;
+    struct kl_arena arena;
     char line[KL_AUDIT_LINE_MAX] = "";
     json_t *all;
 
+    kl_arena_init(&arena);
+    request = filled(&arena, route->method->request);
     forget_records(f);
     (void)people_status(f, caller, route->method->path, request);
     CHECK_RECORD(f, route->method->path, "principal_id", caller->id);
@@ -435,7 +441,7 @@ static void check_route(struct fix *f, const struct person *caller, const struct
             fail_msg("%s is in %s", secrets[i], line);
         }
     }
-    kl_pb_wipe_free(request, &kl_pb_allocator);
+    kl_arena_done(&arena);
 }
 
 /* With and without permissions, each audited route records its caller and all that its request names, and no secret. */
