@@ -2,4 +2,3 @@
 pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl>=7.87)
 kluis_library(kl_fetch allow_list.c fetch.c)
 target_link_libraries(kl_fetch PUBLIC kl_common PRIVATE PkgConfig::CURL OpenSSL::SSL Threads::Threads)
-target_link_libraries(kl_fetch INTERFACE kl_http_listener) # The command uses both sides of HTTP.
