@@ -422,7 +422,8 @@ static bool carry_out(struct kl_work *w, struct kl_plan *plan, enum kl_status *s
 
         *status = retry_without_cache(w, *status, plan);
         if (w->arena.no_memory) {
-            *status = KL_NO_MEMORY;
+            /* With KL_UNAVAILABLE, a handler reports that its change may have been applied. */
+            *status = w->index != 0 && *status == KL_UNAVAILABLE ? *status : KL_NO_MEMORY;
         } else if (w->to_confirm != NULL) {
             *status = kl_read_confirm(w);
             if (*status == KL_OK) {
