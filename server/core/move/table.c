@@ -147,7 +147,8 @@ enum kl_status kl_move_load(struct kl_txn *txn, const char *vault, Kluis__Log__M
         return KL_OK;
     }
     st = kl_txn_load(txn, kl_key_move(vault), &kluis__log__move_state__descriptor, out);
-    if (st == KL_OK && (!state_valid(*out) || kl_move_is_open(*out))) {
+    /* Open moves and fenced copies belong in the table, where their steps change them. */
+    if (st == KL_OK && (!state_valid(*out) || kl_move_is_open(*out) || (*out)->fenced)) {
         return KL_CORRUPT;
     }
     return st == KL_NOT_FOUND ? KL_OK : st;

@@ -119,6 +119,25 @@ TEST(malformed, cursor_of_a_move)
     check_corrupt(kl_key_moves(), &table.base, &cmd);
 }
 
+TEST(malformed, finished_move_that_is_fenced)
+{
+    Kluis__Log__MoveState move = KLUIS__LOG__MOVE_STATE__INIT;
+    Kluis__Log__CopyStep op = KLUIS__LOG__COPY_STEP__INIT;
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+
+    move.vault = op.vault = (char *)(uintptr_t) "departed";
+    move.epoch = op.epoch = 1;
+    move.vault_id = move.claim_id = op.claim_id = pb_id(V + 1);
+    move.phase = KLUIS__LOG__MOVE_STATE__PHASE__MOVED;
+    move.fenced = true;
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_COPY_STEP;
+    cmd.copy_step = &op;
+    op.action = KLUIS__LOG__COPY_STEP__ACTION__OUTRANK;
+    check_corrupt(kl_key_move(move.vault), &move.base, &cmd);
+    op.action = KLUIS__LOG__COPY_STEP__ACTION__DISCARD;
+    check_corrupt(kl_key_move(move.vault), &move.base, &cmd);
+}
+
 TEST(malformed, id_in_a_query)
 {
     struct world w;
