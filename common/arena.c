@@ -22,7 +22,7 @@ enum { RED_ZONE = 32 }; /* These poisoned bytes precede each allocation and end 
 enum { RED_ZONE = 0 };
 #endif
 
-enum { BLOCK_SIZE = 16 << 10, SMALL_MAX = BLOCK_SIZE / 4, ALIGN = alignof(max_align_t) };
+enum { BLOCK_SIZE = 8 << 10, SMALL_MAX = BLOCK_SIZE / 4, ALIGN = alignof(max_align_t) };
 
 struct kl_arena_block {
     struct kl_arena_block *older;

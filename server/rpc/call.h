@@ -389,6 +389,8 @@ bool kl_permissions_need_view(const struct kl_work *w);
  * missing vault leaves it NULL and is not an error. */
 KL_MUST_USE enum kl_status kl_work_load_vault(struct kl_work *w, const struct kl_read *read);
 
+/* Releases all that the handler has read and built, and keeps the request. */
+void kl_work_free_plan(struct kl_work *w);
 /* Moves a call out of KL_CALL_RUNNING or back into it, and starts the phase of the new state. */
 void kl_work_set_state(struct kl_work *w, enum kl_call_state state);
 /* Runs a call on a worker until it ends or has to wait. */

@@ -28,7 +28,6 @@
  */
 #include "server/rpc/call.h"
 
-#include "server/handlers/vaults/events.h"
 #include "server/rpc/firewall.h"
 #include "server/runtime/log.h"
 
@@ -165,8 +164,7 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
     }
 }
 
-/* Releases all that the handler has read and built. */
-static void free_plan(struct kl_work *w)
+void kl_work_free_plan(struct kl_work *w)
 {
     kl_arena_rewind(&w->arena, w->prepared);
     w->call.response = NULL;
@@ -174,10 +172,10 @@ static void free_plan(struct kl_work *w)
     w->call.state = NULL;
 }
 
-/* Also clears the error of the last plan, so that the call can be planned again. */
+/* Releases the last plan and clears its error, so that the call can be planned again. */
 static void discard_plan(struct kl_work *w)
 {
-    free_plan(w);
+    kl_work_free_plan(w);
     w->call.reason = KL_REASON_NONE;
     w->call.field[0] = 0;
     w->call.explanation[0] = 0;
@@ -186,7 +184,7 @@ static void discard_plan(struct kl_work *w)
 
 static void release(struct kl_work *w)
 {
-    free_plan(w); /* The handler's cleanups may still use the keyring and the caller. */
+    kl_work_free_plan(w); /* The handler's cleanups may still use the keyring and the caller. */
     kl_buf_wipe(&w->result);
     kl_leader_ask_wipe(&w->remote);
     kl_buf_wipe(&w->forward.reply);
@@ -566,10 +564,6 @@ static bool continue_after_hold(struct run *run, struct kl_work *w)
  * of the feed it can skip. */
 static bool continue_after_events(struct run *run, struct kl_work *w)
 {
-    const struct kl_event_interest interest = *kl_events_interest(&w->call);
-
-    free_plan(w);
-    w->call.state = kl_arena_bytes(&w->arena, kl_bytes_of(&interest, sizeof interest)).data;
     w->hold = (struct kl_hold){.status = KL_OK};
     w->replans = w->confirmed_n = 0;
     run->status = w->outcome == KL_OK ? kl_prepare_again(w) : w->outcome;

@@ -158,11 +158,22 @@ static void resume(struct kl_waits *waits, struct kl_work *w)
     kl_work_resume(w);
 }
 
+/* Releases the response and the records of a call's last plan, because thousands of calls may wait
+ * and a vault's record can be large. Returns false if memory runs out. */
+static bool keep_only_interest(struct kl_work *w)
+{
+    const struct kl_event_interest interest = *kl_events_interest(&w->call);
+
+    kl_work_free_plan(w);
+    w->call.state = kl_arena_bytes(&w->arena, kl_bytes_of(&interest, sizeof interest)).data;
+    return w->call.state != NULL;
+}
+
 /* Adds a call to the watch of its vault. The watch goes back to where the call's plan ended, so
  * that it finds the events that were applied since. */
-static void add(struct kl_waits *waits, struct kl_work *w)
+static enum kl_status add(struct kl_waits *waits, struct kl_work *w)
 {
-    const struct kl_event_interest *interest = kl_events_interest(&w->call);
+    const struct kl_event_interest *interest = w->call.state;
     struct watch **bucket =
         &waits->buckets[kl_hash(KL_HASH_START, interest->vault_id, KL_ID_LEN) % BUCKETS];
     struct watch *watch = *bucket;
@@ -174,9 +185,7 @@ static void add(struct kl_waits *waits, struct kl_work *w)
     if (watch == NULL) {
         watch = kl_malloc(sizeof *watch);
         if (watch == NULL) {
-            w->outcome = KL_NO_MEMORY;
-            resume(waits, w);
-            return;
+            return KL_NO_MEMORY;
         }
         *watch = (struct watch){.next = *bucket,
                                 .group = w->call.group,
@@ -189,9 +198,9 @@ static void add(struct kl_waits *waits, struct kl_work *w)
     watch->applied = w->read.applied < watch->applied ? w->read.applied : watch->applied;
     watch->index = interest->index < watch->index ? interest->index : watch->index;
     watch->until_us = w->wait_until_us < watch->until_us ? w->wait_until_us : watch->until_us;
-    w->outcome = KL_OK;
     w->next = watch->calls;
     watch->calls = w;
+    return KL_OK;
 }
 
 /* Reads the vault's new events into `changed`. An error means that no call may wait on. */
@@ -241,11 +250,10 @@ static void examine(struct kl_waits *waits, struct watch *watch, const struct pa
     watch->until_us = UINT64_MAX;
     while (*at != NULL) {
         struct kl_work *w = *at;
+        struct kl_event_interest *interest = w->call.state;
 
         if (all || pass->now_us >= w->wait_until_us || (pass->check && kl_caller_gone(w)) ||
-            (some && kl_event_sets_meet(&changed, &kl_events_interest(&w->call)->objects))) {
-            struct kl_event_interest *interest = kl_events_interest(&w->call);
-
+            (some && kl_event_sets_meet(&changed, &interest->objects))) {
             interest->index = before > interest->index ? before : interest->index;
             *at = w->next;
             resume(waits, w);
@@ -295,7 +303,10 @@ static bool take_arrivals(struct kl_waits *waits)
     while (w != NULL) {
         struct kl_work *next = w->next;
 
-        add(waits, w);
+        w->outcome = keep_only_interest(w) ? add(waits, w) : KL_NO_MEMORY;
+        if (w->outcome != KL_OK) {
+            resume(waits, w);
+        }
         w = next;
     }
     return stopping;

@@ -343,3 +343,47 @@ TEST(waiting, static_tokens_need_the_same_permissions)
     CHECK_STATUS(status_at_once(f, token, NULL, NULL), KL_FORBIDDEN);
     fix_free(f);
 }
+
+#ifdef __SANITIZE_ADDRESS__
+size_t __sanitizer_get_current_allocated_bytes(void);
+
+/* Thousands of calls may wait, so none of them may keep the record of a large vault. */
+TEST(waiting, keeps_no_records)
+{
+    enum { RULES = 1000, CALLS = 8, EACH_MAX = 32 << 10 };
+    static struct follower w;
+    static char texts[RULES][48], *rules[RULES];
+    struct fix *f = people_new();
+    Kluis__V1__VaultUpdateRequest req = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
+    Kluis__V1__FirewallChange change = KLUIS__V1__FIREWALL_CHANGE__INIT;
+    Kluis__V1__Firewall firewall = KLUIS__V1__FIREWALL__INIT;
+    struct pending *calls[CALLS];
+    size_t limit;
+
+    group_vault(f, false, 0);
+    for (unsigned i = 0; i < RULES; i++) {
+        rules[i] = texts[i];
+        (void)snprintf(texts[i], sizeof texts[i], "2001:db8:1111:2222:3333:4444:5555:%x", i);
+    }
+    firewall.ip_rules = rules;
+    firewall.n_ip_rules = RULES;
+    change.settings = &firewall;
+    req.name = TEXT("vault");
+    req.firewall = &change;
+    CHECK_OK(call_status(f, "/kluis.v1.Vaults/UpdateWithFirewall", &req.base));
+    follow(f, &w, NULL, NULL, NULL);
+    limit = __sanitizer_get_current_allocated_bytes() + (size_t)CALLS * EACH_MAX;
+    for (unsigned i = 0; i < CALLS; i++) {
+        calls[i] = start(f, &w);
+    }
+    for (unsigned ms = 0; __sanitizer_get_current_allocated_bytes() > limit; ms++) {
+        CHECK(ms < 5000);
+        (void)poll(NULL, 0, 1);
+    }
+    set_secret(f, "vault", "db", "v", NULL);
+    for (unsigned i = 0; i < CALLS; i++) {
+        ends_with(f, calls[i], KL_OK);
+    }
+    fix_free(f);
+}
+#endif
