@@ -77,7 +77,7 @@ void kl_data_add_deleted(struct kl_exchange *x, json_t *to, const char *plural, 
 /* The forms in which an object is shown: as a list item, as an item in a list of versions, in full,
  * or in full with the secret's value. */
 enum kl_shape { KL_SHAPE_ITEM, KL_SHAPE_VERSION, KL_SHAPE_BUNDLE, KL_SHAPE_VALUE };
-/* Returns a secret as JSON. With KL_SHAPE_VALUE, answers the request and returns NULL if the value
+/* Returns a secret as JSON. Returns NULL if memory runs out, and with KL_SHAPE_VALUE if the value
  * is not text. */
 json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *secret, enum kl_shape shape);
 /* Returns a secret's value as a JSON string, or NULL if it is not UTF-8 text. Azure's clients

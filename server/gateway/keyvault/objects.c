@@ -206,8 +206,15 @@ static void answered(struct kl_exchange *x, enum kl_status status, const Kluis__
             return;
         }
         out = kinds[kind_of(x)].show(x, object, m->shape);
-        if (out != NULL) { /* If `out` is NULL, show() has already sent an error. */
+        if (out != NULL) {
             kl_gate_answer(x, 200, gets_secret ? kl_secret_etag(x, (const void *)object) : "", out);
+        } else if (gets_secret && !x->arena.no_memory) {
+            kl_gate_refuse(
+                x, 400, "BadParameter", NULL,
+                "The value of secret %s is not text in UTF-8: read it with the kluis command.",
+                ((const Kluis__V1__Secret *)object)->name);
+        } else {
+            kl_gate_failed(x, KL_NO_MEMORY, NULL);
         }
     }
 }

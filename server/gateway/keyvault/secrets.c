@@ -69,10 +69,6 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *object, en
     kl_json_use_arena(NULL);
     if (!complete) {
         json_decref(out);
-        kl_gate_refuse(
-            x, 400, "BadParameter", NULL,
-            "The value of secret %s is not text in UTF-8: read it with the kluis command.",
-            s->name);
         return NULL;
     }
     return out;

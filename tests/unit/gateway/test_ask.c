@@ -129,7 +129,8 @@ static void reply(const struct kl_origin *origin)
                                      .response = (void *)(uintptr_t)response,
                                      .hint = outcome == KL_NOT_LEADER,
                                      .leader_id = 2};
-    struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
+    uint8_t room[256]; /* The stub must not use up an allocation that a test lets fail. */
+    struct kl_buf packed = KL_BUF_IN(room, KL_MESSAGE_MAX);
     uint8_t error[KL_REPLY_ERROR_MAX];
 
     if (script != NULL && outcome != KL_OK) {
@@ -280,6 +281,32 @@ static bool is_known(unsigned status, const char *request, const char *form,
 
 #define POST(path) "POST " path " HTTP/1.1\r\nHost: login.kluis.test"
 #define APP        "client_id=04b07795-8ddb-461a-bbee-02f9e1bf7b46"
+
+/* A request gets an answer, whichever allocation of its JSON fails. */
+TEST(ask, answers_without_memory_for_json)
+{
+    Kluis__V1__Attributes attributes = KLUIS__V1__ATTRIBUTES__INIT;
+    Kluis__V1__Secret secret = KLUIS__V1__SECRET__INIT;
+    Kluis__V1__SecretRecoverResponse recovered = KLUIS__V1__SECRET_RECOVER_RESPONSE__INIT;
+    unsigned refused = 0;
+    bool failed = true;
+
+    secret.attributes = &attributes;
+    recovered.secret = &secret;
+    open_gate(KL_OK);
+    json_set_alloc_funcs(kl_malloc, kl_free);
+    for (unsigned long n = 1; failed; n++) {
+        kl_alloc_fail_at(n);
+        refused += ask("POST /deletedsecrets/db/recover?api-version=7.4 HTTP/1.1\r\n"
+                       "Host: team.vault.kluis.test\r\nAuthorization: Bearer x",
+                       "", &recovered.base)
+                       .status == 503;
+        failed = kl_alloc_failed();
+    }
+    kl_alloc_fail_at(0);
+    CHECK(refused > 0);
+    kl_gate_free(gate);
+}
 
 /* A connection becomes authenticated only with valid credentials, not through a public route. */
 TEST(ask, known_by_what_was_proven)
