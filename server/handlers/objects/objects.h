@@ -93,7 +93,8 @@ struct kl_object_records {
     Kluis__Store__ObjectRecord *object;
     Kluis__Store__VersionRecord *version;
 };
-/* Reads the live vault and the object that the request names, and explains a missing one. */
+/* Reads the live vault and the object that the request names, and explains a missing one. The
+ * request must begin with the fields `vault` and `name`. */
 KL_MUST_USE enum kl_status kl_requested_object(struct kl_call *call, enum kl_want want,
                                                struct kl_object_records *out);
 /* Reads the same records from `view`, but leaves the call's error unchanged. */

@@ -446,8 +446,8 @@ static const struct kind {
      "the audit log cannot be written, so audit records are lost",
      "Free space for audit_file, or repair the other destinations in audit_to."},
     {"task_stuck", KL_SEVERITY_WARNING, NODE, task_is_stuck, "a background task is stuck",
-     "Check the storage of data_dir, seal_file and the log. If it works, save the node's log and "
-     "restart the node."},
+     "Check the storage of data_dir, seal_file and the log, and any HSM. If they work, save the "
+     "node's log and restart the node."},
     {"task_failing", KL_SEVERITY_WARNING, NODE, task_fails, "a background task keeps failing",
      "Check the node's log, its memory, and the storage and permissions of data_dir. The task "
      "retries automatically."},
