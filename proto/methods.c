@@ -59,7 +59,7 @@ static uint8_t *slot_of(uint8_t slots[SLOTS], const char *path)
 const struct kl_method *kl_method_find(const char *path)
 {
     static _Thread_local uint8_t slots[SLOTS];
-    static _Thread_local uint8_t filled;
+    static _Thread_local unsigned filled;
     uint8_t found;
 
     for (; filled < KL_METHODS; filled++) {

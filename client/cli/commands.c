@@ -26,7 +26,7 @@
 #define PRINTS_OBJECT         {.type = KL_RESULT_OBJECT}
 #define PRINTS_WHOLE_OBJECT   {.type = KL_RESULT_OBJECT, .whole = true}
 #define PRINTS_DELETED_OBJECT {.type = KL_RESULT_OBJECT, .deleted = true}
-#define PRINTS_OBJECT_LIST    {.type = KL_RESULT_OBJECT, .deleted = true, .list = true}
+#define PRINTS_OBJECT_LIST()  {.type = KL_RESULT_OBJECT, .deleted = true, .list = true}
 #define PRINTS_ANY_FIELDS     {.type = KL_RESULT_UNCHECKED}
 #define PRINTS_NOTHING        {.type = KL_RESULT_UNCHECKED}
 

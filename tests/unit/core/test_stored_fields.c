@@ -216,7 +216,7 @@ static void set_field(ProtobufCMessage *m, const ProtobufCFieldDescriptor *f, un
 
     if (f->label == PROTOBUF_C_LABEL_REPEATED) {
         memcpy(base + f->quantifier_offset, &one, sizeof one);
-        memcpy(base + f->offset, &value, sizeof(void *));
+        *(void **)(void *)(base + f->offset) = value;
         return;
     }
     if ((f->flags & PROTOBUF_C_FIELD_FLAG_ONEOF) != 0) {
