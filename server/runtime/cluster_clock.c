@@ -129,7 +129,8 @@ void kl_cluster_clock_hear(struct kl_cluster_clock *c, const struct kl_clock_rea
 
 static bool fresh(const struct kl_clock_node *node, uint64_t mono_us)
 {
-    return node->heard && mono_us - node->mono_us <= KL_CLOCK_FRESH_MS * 1000ULL;
+    /* The reading may be newer than mono_us, which is the time of the last look. */
+    return node->heard && mono_us <= node->mono_us + KL_CLOCK_FRESH_MS * 1000ULL;
 }
 
 /* Computes the majority clock from the fresh readings (rule 2). */

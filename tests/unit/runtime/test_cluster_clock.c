@@ -671,3 +671,16 @@ TEST(cluster_clock, members_change)
     run_s(&w, 5);
     CHECK_EQ(doubt_of(&w, 0), KL_CLOCK_SURE);
 }
+
+/* A reading that arrives between two looks does not make the node's offset unknown. */
+TEST(cluster_clock, offset_between_looks)
+{
+    struct world w;
+    int64_t ms = 0;
+
+    make(&w, 3);
+    run_s(&w, 5);
+    w.m[0].mono_us += 50000;
+    exchange(&w);
+    CHECK(kl_cluster_clock_offset(&w.m[0].clock, 1, &ms));
+}
