@@ -139,9 +139,10 @@ struct kl_route {
 /* The state of one RPC call, as its handler sees it. The dispatcher owns all members. */
 struct kl_call {
     const struct kl_route *route;
-    /* Holds the request, the records that the handler reads, its state and the response. All but the
-     * request are released before the handler starts again, and everything when the call ends. If an
-     * allocation has failed, the dispatcher discards the plan and replies with KL_NO_MEMORY. */
+    /* Holds the request, the records that the handler reads, its state and the response. All but
+     * the request are released before the handler starts again, and everything when the call ends.
+     * If an allocation has failed, the dispatcher discards the plan and replies with
+     * KL_NO_MEMORY. */
     struct kl_arena *arena;
     /* The call's concurrency slot, initially that of the route. A handler that finds that its short
      * call will be slow sets a slot here and returns KL_CHANGED. The dispatcher then runs the

@@ -312,8 +312,8 @@ void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
  * through this function. If the response cannot be packed, it sends an error instead. */
 void kl_dispatch_answer(struct kl_dispatch *d, const struct kl_front_end *front,
                         const struct kl_origin *origin, struct kl_answer *answer);
-/* Puts the call into a waiting state and its deadline into the timer wheel. Call this before starting
- * the operation that the call will wait for. */
+/* Puts the call into a waiting state and its deadline into the timer wheel. Call this before
+ * starting the operation that the call will wait for. */
 void kl_work_park(struct kl_work *w, enum kl_call_state state);
 /* Undoes kl_work_park() when the operation could not be started. The worker owns the call again. */
 void kl_work_unpark(struct kl_work *w);
@@ -428,8 +428,8 @@ KL_MUST_USE enum kl_status kl_read_close(struct kl_work *w, struct kl_group *gro
  * unless it may be an emergency read. `rules` names them for the message. */
 KL_MUST_USE enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
                                                const char *rules);
-/* Asks a majority of the group w->to_confirm to confirm this node as its leader. On KL_OK the call is
- * waiting and must not be touched any more. */
+/* Asks a majority of the group w->to_confirm to confirm this node as its leader. On KL_OK the call
+ * is waiting and must not be touched any more. */
 KL_MUST_USE enum kl_status kl_read_confirm(struct kl_work *w);
 /* Returns the result of kl_read_confirm() after the call has resumed, and remembers a confirmed
  * group. */

@@ -165,10 +165,10 @@ struct kl_front_end {
     /* Checks that the call is well-formed and not too large for call->route, which is known by now.
      * It may add to `head`. This member may be NULL. */
     enum kl_status (*check)(void *state, struct kl_call *call, struct kl_call_head *head);
-    /* Decodes the request into call->request, a message of type call->route->method->request, once the
-     * caller is authorized. The memory used must be bounded by the size of the input. Strings are
-     * never NULL, and a string with a zero byte is refused. This also runs for the audit record of
-     * a small denied call; then only call->route and call->arena are set. */
+    /* Decodes the request into call->request, a message of the method's type, once the caller is
+     * authorized. The memory used must be bounded by the size of the input. Strings are never NULL,
+     * and a string with a zero byte is refused. This also runs for the audit record of a small
+     * denied call; then only call->route and call->arena are set. */
     enum kl_status (*request)(void *state, struct kl_call *call);
 
     /*
@@ -188,8 +188,8 @@ void kl_dispatch_calls(struct kl_dispatch *d, const struct kl_front_end *front,
                        struct kl_buf *bodies, const struct kl_origin *origins, size_t n);
 
 /* Submits a call that was made in this process, without packing it. The head and the request are
- * copied before this function returns. On KL_OK, origin->reply receives one packed Reply, as it does
- * from another node. Fails with KL_TOO_LARGE or KL_NO_MEMORY. [any thread; never blocks] */
+ * copied before this function returns. On KL_OK, origin->reply receives one packed Reply, as it
+ * does from another node. Fails with KL_TOO_LARGE or KL_NO_MEMORY. [any thread; never blocks] */
 KL_MUST_USE enum kl_status kl_dispatch_message(struct kl_dispatch *d,
                                                const struct kl_origin *origin,
                                                const struct kl_call_head *head,

@@ -1,6 +1,6 @@
 /*
  * Declares the lifecycle that secrets, keys and certificates ("objects") share: versions, lists,
- * delete, recover, purge, backup and restore. Each kind has an RPC service, rows in methods.def that
+ * delete, recover, purge, backup and restore. Each kind has a service, rows in methods.def that
  * use the shared handlers, a struct kl_kind listed in objects.c, and a file with its own handlers.
  * The three services use the same message layout, so the shared handlers cast every message to its
  * Secrets equivalent. In requests, field 1 is the vault and field 2 the object name. In responses,
