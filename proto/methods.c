@@ -6,6 +6,7 @@
 #include "rpc.pb-c.h"
 
 #include <string.h>
+#include <strings.h>
 
 enum {
     NO_FLAGS = 0,
@@ -67,4 +68,30 @@ const struct kl_method *kl_method_find(const char *path)
     }
     found = *slot_of(slots, path);
     return found == 0 ? NULL : &kl_methods[found - 1];
+}
+
+static bool is_rsa(const char *algorithm)
+{
+    return algorithm != NULL &&
+           (strncasecmp(algorithm, "RS", 2) == 0 || strncasecmp(algorithm, "PS", 2) == 0);
+}
+
+static bool is_slow_ecdsa(const char *algorithm)
+{
+    return algorithm != NULL && strncasecmp(algorithm, "ES", 2) == 0 &&
+           strcasecmp(algorithm, "ES256") != 0;
+}
+
+bool kl_method_is_expensive(const struct kl_method *method, const ProtobufCMessage *request)
+{
+    if (method == KL_RPC(Keys, Sign)) {
+        const char *algorithm = ((const Kluis__V1__KeySignRequest *)request)->algorithm;
+
+        return is_rsa(algorithm) || is_slow_ecdsa(algorithm);
+    }
+    if (method == KL_RPC(Keys, Verify)) {
+        return is_slow_ecdsa(((const Kluis__V1__KeyVerifyRequest *)request)->algorithm);
+    }
+    return (method == KL_RPC(Keys, Decrypt) || method == KL_RPC(Keys, UnwrapKey)) &&
+           is_rsa(((const Kluis__V1__KeyCryptRequest *)request)->algorithm);
 }

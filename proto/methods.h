@@ -83,6 +83,11 @@ extern const struct kl_method kl_methods[KL_METHODS];
 /* Returns the method with this path, or NULL. */
 const struct kl_method *kl_method_find(const char *path);
 
+/* Returns true if the request is a key operation that costs much more than a round trip between
+ * nodes, so that followers serve it too. These are the private-key operations of RSA, and ECDSA on
+ * every curve but P-256. */
+bool kl_method_is_expensive(const struct kl_method *method, const ProtobufCMessage *request);
+
 static inline bool kl_method_has(const struct kl_method *method, enum kl_method_flag flag)
 {
     return (method->flags & flag) != 0;

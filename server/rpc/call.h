@@ -86,6 +86,13 @@ struct kl_hold {
     bool looked_again;
 };
 
+/* The state of a call that a follower may serve; see follower.c. */
+struct kl_follower_call {
+    struct kl_group *group; /* The group whose leader was asked for a read index, or NULL. */
+    bool current;           /* This node's replica has applied that index. */
+    bool reads;             /* The call's last read relied on that. */
+};
+
 struct kl_work {
     struct kl_call call; /* The part that handlers see. It must be the first member. */
     struct kl_dispatch *d;
@@ -127,6 +134,7 @@ struct kl_work {
     bool leased;             /* The open read relies on the leader's lease. */
     bool emergency;          /* The call has used old permissions or data; see emergency.h. */
     bool emergency_offered;  /* The call has declined an emergency read. */
+    struct kl_follower_call follower;
 
     struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
     bool elsewhere; /* This node has no replica of the group elsewhere_id; used instead of hint. */
@@ -253,6 +261,7 @@ struct kl_dispatch {
     atomic_size_t forwarding, forwarding_anonymous, forwarding_large, forwarding_waits;
     atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
+    _Atomic uint64_t follower_served, follower_declined; /* See follower.h. */
     atomic_bool disk_hung;
     const struct kl_route *routes;
     size_t routes_n;

@@ -111,6 +111,7 @@ struct kl_call_head {
     bool forward;
     struct kl_bytes payload;
     bool decline_emergency; /* The caller wants an offer instead of an emergency read. */
+    bool allow_follower;    /* A follower may serve the call; see follower.c. */
 };
 
 /* The answer to a call. All pointers are borrowed while the answer is being sent. Errors from
@@ -130,6 +131,7 @@ struct kl_answer {
     const char *region;
     uint64_t age_ms; /* Age of the state that a stale read or an emergency read saw. */
     bool emergency;  /* The answer is an emergency read; see emergency.h. */
+    bool by_follower, followers_serve; /* As in the Reply message. */
     /* The remaining members describe an error. */
     enum kl_reason reason;
     const char *field; /* The offending request field; NULL or "" if there is none. */
