@@ -446,10 +446,11 @@ static bool gone(void *arg, uint32_t stream)
     return kl_http_gone(x->http);
 }
 
-static void known(void *arg)
+static void known(void *arg, const struct kl_caller *caller)
 {
     struct kl_exchange *x = arg;
 
+    (void)caller;
     kl_http_known(x->http);
 }
 

@@ -52,6 +52,9 @@ enum kl_slot {
      * trigger it. */
     KL_SLOT_PASSWORD,
     KL_SLOT_HSM, /* A call that uses a key in an HSM, which may be slow to reach or may hang. */
+    /* A key operation that computes for about a millisecond or more. Unlike the other slots, this
+     * one admits a call for each CPU. */
+    KL_SLOT_COMPUTE,
     KL_SLOTS
 };
 

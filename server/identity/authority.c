@@ -606,7 +606,7 @@ static enum kl_status confirm_credential(const struct kl_authority *a, const str
 }
 
 enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token *token,
-                                  uint64_t now_ms, uint64_t lease_us, struct kl_caller *out,
+                                  uint64_t now_ms, uint64_t lease_us, struct kl_token_holder *out,
                                   char *why, size_t why_len)
 {
     uint8_t digest[EVP_MAX_MD_SIZE];

@@ -65,7 +65,7 @@ KL_MUST_USE enum kl_status kl_authority_new(const struct kl_authority_options *o
 void kl_authority_free(struct kl_authority *authority); /* NULL is allowed */
 
 /* The result of checking an access token. */
-struct kl_caller {
+struct kl_token_holder {
     struct kl_who *who;    /* The principal; release it with kl_who_release(). */
     uint64_t expires_ms;   /* Expiry time of the token. */
     enum kl_reason reason; /* Set only for a disabled or deleted principal. */
@@ -82,8 +82,8 @@ struct kl_token {
  */
 KL_MUST_USE enum kl_status kl_authority_check(struct kl_authority *authority,
                                               const struct kl_token *token, uint64_t now_ms,
-                                              uint64_t lease_us, struct kl_caller *out, char *why,
-                                              size_t why_len);
+                                              uint64_t lease_us, struct kl_token_holder *out,
+                                              char *why, size_t why_len);
 
 /* Finds the current state of the principal with that id and those claimed groups; release *out.
  * Returns KL_UNAUTHENTICATED if it is disabled or deleted, and KL_UNAVAILABLE if the local replica

@@ -30,7 +30,7 @@ static enum kl_status check_token(struct kl_work *w, struct kl_bytes token)
         .text = token,
         .audience = w->head.audience == NULL ? KL_AUDIENCE : w->head.audience,
     };
-    struct kl_caller caller = {.reason = KL_REASON_NONE};
+    struct kl_token_holder caller = {.reason = KL_REASON_NONE};
     char why[sizeof w->call.explanation] = "";
     const uint64_t now_ms = kl_time_ms(w->d);
     enum kl_status st;

@@ -112,6 +112,7 @@ struct kl_work {
     struct kl_buf body; /* The raw request, kept until the front end has opened it. */
     size_t size;        /* Bytes charged to the call: its body plus the handler's allocations. */
     struct kl_call_head head;
+    struct kl_caller caller; /* Set when the call has been authenticated. */
     uint64_t arrived_us, deadline_us;
     enum kl_phase phase;
     uint64_t entered_us; /* Monotonic time at which the current phase began. */
@@ -219,6 +220,18 @@ struct kl_emergency {
     uint8_t logged[KL_GROUPS_MAX]; /* Each replica's state when kl_emergency_watch() last ran. */
 };
 
+/* The callers that have recently reached a limit; see limited.c. */
+enum { KL_LIMITED_CALLERS_MAX = 8 };
+struct kl_limited {
+    _Atomic uint64_t counts[KL_SHARED_LIMITS];
+    pthread_mutex_t lock;
+    struct kl_limited_caller {
+        struct kl_caller caller;
+        enum kl_shared_limit limit;
+        uint64_t until_us;
+    } callers[KL_LIMITED_CALLERS_MAX];
+};
+
 struct kl_dispatch {
     struct kl_dispatch_options o;
     pthread_mutex_t lock;
@@ -248,6 +261,7 @@ struct kl_dispatch {
 
     struct kl_vault_cache cache;
     struct kl_emergency emergency;
+    struct kl_limited limited;
     struct kl_waits *waits;
     struct kl_throttle *throttle; /* NULL if throttling is off. */
     const char *region;           /* This node's region, or "" if none is configured. */

@@ -632,6 +632,7 @@ static void destroy(struct kl_dispatch *d)
     kl_free(d->tallies);
     (void)pthread_cond_destroy(&d->changed);
     (void)pthread_mutex_destroy(&d->lock);
+    (void)pthread_mutex_destroy(&d->limited.lock);
     kl_free(d);
 }
 
@@ -667,6 +668,7 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
     }
     d->region = region_of(options->node);
     (void)pthread_mutex_init(&d->lock, NULL);
+    (void)pthread_mutex_init(&d->limited.lock, NULL);
     (void)pthread_cond_init(&d->changed, NULL);
     kl_vault_cache_init(&d->cache);
     kl_wheel_init(&d->wheel, kl_now_us(d));
@@ -744,6 +746,9 @@ void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *ou
     out->slow = atomic_load(&d->slow);
     out->held_frozen = atomic_load(&d->held_frozen);
     out->held_switched = atomic_load(&d->held_switched);
+    for (size_t i = 0; i < KL_SHARED_LIMITS; i++) {
+        out->limited[i] = atomic_load(&d->limited.counts[i]);
+    }
     kl_waits_count(d->waits, out);
 }
 

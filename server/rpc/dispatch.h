@@ -8,6 +8,7 @@
 #ifndef KL_DISPATCH_H
 #define KL_DISPATCH_H
 
+#include "common/caller.h"
 #include "server/audit/audit.h"
 #include "server/handlers/node_view.h"
 #include "server/handlers/plan.h"
@@ -35,7 +36,8 @@ struct kl_dispatch_options {
     size_t calls_max; /* Maximum number of calls in progress; further calls get KL_EXHAUSTED. */
     size_t bytes_max; /* Maximum total size of the calls in progress; 0 means KL_CALL_BYTES_MAX. */
     enum kl_throttle_profile throttle;
-    unsigned processors; /* Number of CPUs that the process may use, or 0 if unknown. */
+    unsigned processors;    /* Number of CPUs that the process may use, or 0 if unknown. */
+    unsigned computing_max; /* Number of calls that may hold KL_SLOT_COMPUTE; 0 means 1. */
 };
 
 KL_MUST_USE enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options,
@@ -89,7 +91,7 @@ struct kl_origin {
     bool (*gone)(void *arg, uint32_t stream);
     /* Reports that the call carried a valid token. The worker calls this before the handler runs.
      * It may be NULL and must not block. */
-    void (*known)(void *arg);
+    void (*known)(void *arg, const struct kl_caller *caller);
 };
 
 /* The header fields of a call, which is everything except its request message. They stay valid
@@ -158,6 +160,9 @@ struct kl_front_end {
     /* Returns the deadline_ms in a raw call, or 0 if it has none. It runs before the call is queued
      * and must be cheap. [any; never blocks] */
     uint32_t (*deadline_ms)(const struct kl_origin *origin, struct kl_bytes body);
+    /* Returns the value of the metadata entry `key` in a raw call, borrowed and possibly empty. The
+     * same rules apply. This member may be NULL. */
+    struct kl_bytes (*metadata)(struct kl_bytes body, const char *key);
 
     /* Fills in `head` and may wipe `body`. The call's worker runs open, check and request in this
      * order. None of them may borrow from origin->arg, which can be freed as soon as the call is
@@ -202,7 +207,32 @@ KL_MUST_USE enum kl_status kl_dispatch_message(struct kl_dispatch *d,
  * node may not be the leader but knows the leader. Returns 0 if there is none. [any] */
 uint64_t kl_find_member(const struct kl_node_view *node, uint16_t id);
 
+/* ---- load ---- */
+
+/* The limits that the callers of a node share. */
+enum kl_shared_limit {
+    KL_SHARED_CALLS,       /* Calls in progress. */
+    KL_SHARED_MEMORY,      /* Bytes of requests and replies. */
+    KL_SHARED_EVENT_WAITS, /* Calls that wait for events. */
+    KL_SHARED_FORWARDING,  /* Calls that are being forwarded to a leader. */
+    KL_SHARED_SLOW_CALLS,  /* Places in the queue for a concurrency slot. */
+    KL_SHARED_RATE,        /* Calls in 10 s; see throttle.h. */
+    KL_SHARED_CONNECTIONS,
+    KL_SHARED_AUDIT, /* Audit records of refused calls. */
+    KL_SHARED_DISK,  /* The space that remains for urgent changes on a full disk. */
+    KL_SHARED_LIMITS
+};
+/* Returns the static name of a limit in the status, the log and the metrics. */
+const char *kl_shared_limit_name(enum kl_shared_limit limit);
+/* Notes that a limit was applied to a caller. [any; never blocks for long] */
+void kl_dispatch_note_limited(struct kl_dispatch *d, const struct kl_caller *caller,
+                              enum kl_shared_limit limit);
+/* Writes the principals that were limited in the last minute as "NAME (LIMIT), ...". Returns false
+ * if there are none. [any] */
+bool kl_dispatch_list_limited(struct kl_dispatch *d, char *text, size_t size);
+
 struct kl_dispatch_counters {
+    uint64_t limited[KL_SHARED_LIMITS]; /* How often each limit was applied to a caller. */
     uint64_t calls, errors, refused, active, reads, writes, slow;
     /* Calls that were held because their vault was frozen, or was between two groups. */
     uint64_t held_frozen, held_switched;

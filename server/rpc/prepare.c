@@ -4,6 +4,8 @@
  */
 #include "server/rpc/call.h"
 
+#include "common/hash.h"
+
 #include <stdio.h>
 
 static enum kl_status check_head(struct kl_work *w)
@@ -35,6 +37,20 @@ static enum kl_status check_head(struct kl_work *w)
                              "this node's disk makes no progress; use another node");
     }
     return kl_read_check(w);
+}
+
+/* Notes the principal of an authenticated call, and reports it to the call's origin. */
+static void identify(struct kl_work *w)
+{
+    const struct kl_who *who = w->call.who;
+    const char *id = who == NULL ? w->call.principal->name : who->id;
+    const char *name = who != NULL && strlen(who->name) < sizeof w->caller.name ? who->name : id;
+
+    w->caller.key = (uint64_t)kl_hash(KL_HASH_START, id, strlen(id)) + 1;
+    memcpy(w->caller.name, name, strlen(name) + 1);
+    if (w->origin.known != NULL) {
+        w->origin.known(w->origin.arg, &w->caller);
+    }
 }
 
 /* Checks that a write has a request id, which prevents it from being applied twice, and sets the
@@ -163,9 +179,8 @@ enum kl_status kl_prepare(struct kl_work *w)
     if (st == KL_OK) {
         st = kl_authenticate(w);
     }
-    if (st == KL_OK && (w->call.principal != NULL || w->call.who != NULL) &&
-        w->origin.known != NULL) {
-        w->origin.known(w->origin.arg);
+    if (st == KL_OK && (w->call.principal != NULL || w->call.who != NULL)) {
+        identify(w);
     }
     if (st == KL_OK) {
         st = kl_authorise(w);

@@ -228,6 +228,12 @@ static bool task_fails(struct check *c)
     return list_tasks(c, false);
 }
 
+static bool limits_caller(struct check *c)
+{
+    return c->node->dispatch != NULL &&
+           kl_dispatch_list_limited(c->node->dispatch, c->detail, sizeof c->detail);
+}
+
 /* ---- checks of each group ---- */
 
 static bool is_closed(struct check *c)
@@ -497,6 +503,9 @@ static const struct kind {
     {"purges_held", KL_SEVERITY_NOTICE, NODE, purges_are_held,
      "scheduled purges wait because the cluster time is in doubt",
      "Correct the clocks, or confirm them with kluis cluster confirm-time."},
+    {"caller_limited", KL_SEVERITY_NOTICE, NODE, limits_caller,
+     "a caller has reached a limit in the last minute",
+     "Check the application that uses the named principal, and reduce its calls or connections."},
 };
 
 /* ---- running the checks ---- */

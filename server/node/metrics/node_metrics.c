@@ -61,8 +61,9 @@ static void expose_requests(struct kl_exposition *e, const struct kl_node *node)
 static void expose_load(struct kl_exposition *e, const struct kl_node *node)
 {
     static const char *const queues[] = {
-        [KL_SLOT_NONE] = "worker", [KL_SLOT_BLOB] = "backup",       [KL_SLOT_DIGEST] = "digest",
-        [KL_SLOT_KEY] = "key",     [KL_SLOT_PASSWORD] = "password", [KL_SLOT_HSM] = "token",
+        [KL_SLOT_NONE] = "worker",     [KL_SLOT_BLOB] = "backup",       [KL_SLOT_DIGEST] = "digest",
+        [KL_SLOT_KEY] = "key",         [KL_SLOT_PASSWORD] = "password", [KL_SLOT_HSM] = "token",
+        [KL_SLOT_COMPUTE] = "compute",
     };
     struct kl_dispatch_counters calls;
     struct kl_net_counters net;
@@ -88,6 +89,12 @@ static void expose_load(struct kl_exposition *e, const struct kl_node *node)
         "Calls waiting for a worker thread, or for a concurrency slot for slow operations.");
     for (size_t i = 0; i < KL_SLOTS; i++) {
         kl_expose_sample(e, KL_LABELS("queue", queues[i]), (double)waiting[i]);
+    }
+    kl_expose_family(e, "kluis_callers_limited_total",
+                     "Times that a limit which callers share was applied to one of them.");
+    for (enum kl_shared_limit limit = 0; limit < KL_SHARED_LIMITS; limit++) {
+        kl_expose_sample(e, KL_LABELS("limit", kl_shared_limit_name(limit)),
+                         (double)calls.limited[limit]);
     }
     kl_expose(e, "kluis_connection_memory_bytes", "Memory used by open connections.",
               (double)net.bytes);

@@ -326,10 +326,11 @@ static bool session_gone(void *arg, uint32_t stream)
     return gone;
 }
 
-static void session_known(void *arg)
+static void session_known(void *arg, const struct kl_caller *caller)
 {
     struct session *s = arg;
 
+    (void)caller;
     atomic_store(&s->known, true);
     kl_conn_known(s->conn);
 }
@@ -359,11 +360,11 @@ static void resume_once(struct long_call *call)
     }
 }
 
-static void token_valid(void *arg)
+static void token_valid(void *arg, const struct kl_caller *caller)
 {
     struct long_call *call = arg;
 
-    session_known(call->session);
+    session_known(call->session, caller);
     resume_once(call);
 }
 
