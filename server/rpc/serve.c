@@ -372,6 +372,7 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
     w->proposal = (struct kl_proposal){
         .command = plan->command, /* The proposal takes ownership of the buffer. */
         .give_up_us = proposal_deadline_us(w, plan),
+        .caller = w->caller.key,
         .upkeep = plan->upkeep,
         .done = proposal_done,
         .arg = w,

@@ -154,6 +154,7 @@ struct kl_proposal {
     struct kl_mail mail;   /* must be the first member */
     struct kl_buf command; /* packed kluis.log.Command; the group wipes it */
     uint64_t give_up_us;   /* monotonic deadline for proposing it; 0 = none */
+    uint64_t caller;       /* key of the principal (common/caller.h); 0 = the cluster itself */
     /* Marks background maintenance that no client waits for. While clients use the group, the
      * proposal joins the next client's entry, which saves a log write and a round trip. If none
      * comes within KL_RIDE_US, it gets its own entry. */
@@ -220,9 +221,10 @@ uint64_t kl_group_read_age_us(struct kl_group *group, const struct kl_read *read
  * was called.
  */
 struct kl_confirm {
-    struct kl_mail mail; /* must be the first member */
-    uint64_t give_up_us; /* monotonic deadline; 0 = none */
-    uint64_t at_us;      /* internal */
+    struct kl_mail mail;     /* must be the first member */
+    uint64_t give_up_us;     /* monotonic deadline; 0 = none */
+    uint64_t at_us;          /* internal */
+    uint64_t request, index; /* internal, for read_index.h */
     /* Called once, on the group's thread, with KL_OK, KL_NOT_LEADER, KL_UNAVAILABLE or
      * KL_TIMEOUT. */
     void (*done)(struct kl_confirm *c, enum kl_status status);

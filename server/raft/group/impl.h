@@ -201,6 +201,29 @@ struct kl_overdue {
     uint64_t since_us;     /* start of the time limit on withholding service */
 };
 
+/* A follower's requests for a read index (read_index.c). */
+struct kl_read_index {
+    struct kl_mailbox arrivals;
+    struct kl_confirm *head, *last; /* the waiting reads, in order of arrival */
+    uint64_t sent, answered;        /* numbers of the newest request and the newest answered one */
+    uint64_t sent_us;
+    uint64_t leader;           /* the node that the waiting reads depend on */
+    uint64_t committed;        /* highest commit index that a leader has sent */
+    uint64_t visible;          /* highest index that a leader is known to have applied */
+    bool offered;              /* the leader's release answers these requests */
+    uint64_t retry_us;         /* no reads are accepted before this time, after a timeout */
+    _Atomic uint64_t until_us; /* reads are accepted until this time */
+    _Atomic bool ahead;        /* the store may have entries beyond `visible` */
+};
+
+enum { KL_RESERVE_USERS_MAX = 64, KL_QUEUE_SHARES = 1021 };
+
+/* The part of a full disk's reserve that one caller's commands have used. */
+struct kl_reserve_use {
+    uint64_t caller;
+    size_t bytes;
+};
+
 /* The timing and state of full-disk handling (space.c). */
 enum {
     KL_SHRED_FULL_MS = 2000
@@ -215,6 +238,8 @@ struct kl_space {
     uint64_t full_since_us;      /* since when this leader's disk has been full; 0 = not full */
     uint64_t backlog_us;         /* when the current backlog began */
     uint64_t backlog_last;       /* index of the backlog's last entry */
+    size_t reserve_used;         /* bytes that all callers have used since the disk filled */
+    struct kl_reserve_use reserve_users[KL_RESERVE_USERS_MAX];
 };
 
 struct kl_group {
@@ -259,7 +284,8 @@ struct kl_group {
     /* Writing. */
     struct kl_mailbox proposals;
     _Atomic size_t queued; /* number of proposals in the mailbox or the queue */
-    _Atomic bool shut;     /* the group is closing and accepts no proposals */
+    _Atomic uint32_t queued_by[KL_QUEUE_SHARES]; /* the same, by a hash of the caller */
+    _Atomic bool shut;                           /* the group is closing and accepts no proposals */
     struct kl_proposal *queue, **queue_tail;
     size_t queue_bytes;
     size_t queue_awaited, flights_awaited; /* counts that exclude background maintenance */
@@ -305,6 +331,7 @@ struct kl_group {
         uint64_t term, node, sent_us, at_us, everywhere;
     } heard;
     struct kl_stall stall;
+    struct kl_read_index read_index;
 
     /* Stale reads, quorum reads and propagation barriers. */
     /* random offset, so that echoes of an earlier process's timestamps are ignored */
