@@ -1,0 +1,1 @@
+# Clients of three real nodes, and the nodes as clients of other servers.
