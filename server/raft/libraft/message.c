@@ -344,6 +344,7 @@ enum kl_status kl_message_decode(uint64_t from_node, const Kluis__Peer__Message 
         x.echo = in->append_entries->echo;
         x.held_us = in->append_entries->held_us;
         x.everywhere = in->append_entries->everywhere;
+        x.applied = in->append_entries->applied;
         st = decode_append(in->append_entries, &m);
         break;
     case KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES_RESULT:
@@ -421,6 +422,7 @@ static enum kl_status encode_append(const struct raft_append_entries *a,
     body.echo = extra->echo;
     body.held_us = extra->held_us;
     body.everywhere = extra->everywhere;
+    body.applied = extra->applied;
     if (n != 0) {
         entries = kl_calloc(n, sizeof *entries);
         list = kl_calloc(n, sizeof(Kluis__Peer__Entry *));

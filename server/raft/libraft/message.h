@@ -32,7 +32,7 @@ struct kl_message_extra {
     uint64_t fresh_us, echo, held_us, everywhere;
     uint64_t stamp;    /* in a result: the follower's timestamp, to be echoed */
     uint64_t log_end;  /* in a rejection: the follower's last log index plus one */
-    uint64_t applied;  /* in a result: the follower's applied index */
+    uint64_t applied;  /* the sender's applied index */
     bool wants_entry;  /* in a result: the follower needs a new entry to continue shredding */
     bool withholds;    /* in a result: the follower serves no clients */
     bool reaches_fit;  /* in a result: the follower reaches a voter that is fit to lead */
