@@ -206,6 +206,11 @@ struct kl_conn {
     atomic_size_t counted; /* This connection's contribution to net->bytes. */
     /* True while the connection counts against the limits for unauthenticated ones (guard.c). */
     atomic_bool unauthenticated;
+    struct kl_caller caller;
+    _Atomic uint64_t caller_key; /* A copy of caller.key that can be read without the lock. */
+    /* When a call last arrived, or a long message last made progress. */
+    _Atomic uint64_t used_us;
+    enum kl_net_limit limited;
     _Atomic uint64_t burden_ms; /* Since when the connection has had buffered input or output. */
     atomic_bool deaf;           /* True once input is no longer delivered to the handler. */
     /* True once the TLS 1.2 keys, which cannot be updated, have reached their usage limit. */
@@ -225,7 +230,7 @@ struct kl_listener {
     struct kl_acceptor *acceptor; /* The listening socket (listener.c). */
     uint16_t port;
     bool closing; /* True once the listener is being freed. Guarded by net->lock. */
-    /* True if the last accept failed and is retried at the next tick. Guarded by net->lock. */
+    /* True if accepting has paused until the next tick. Guarded by net->lock. */
     bool retry;
 };
 
@@ -263,6 +268,7 @@ struct kl_net {
     atomic_size_t bytes, unauthenticated_bytes;
     /* Asks the service thread to check whether the memory limit is exceeded. */
     atomic_bool shortage;
+    atomic_bool crowded; /* Asks it to check whether a listener has too many connections. */
     _Atomic uint64_t shed, refused;
     struct kl_poller *poller;
     atomic_uint proxies_version;  /* Increases whenever the trusted proxies are replaced. */
@@ -384,11 +390,18 @@ static inline size_t kl_conn_soft(const struct kl_conn *conn)
                ? KL_UNAUTHENTICATED_OUT_SOFT
                : KL_CONN_OUT_SOFT;
 }
+static inline void kl_conn_mark_used(struct kl_conn *conn)
+{
+    atomic_store_explicit(&conn->used_us, kl_os_monotonic_us(), memory_order_relaxed);
+}
 void kl_conn_known_locked(struct kl_conn *conn);
 void kl_listener_release(struct kl_listener *listener);
 /* Assigns a listener slot to a new connection and counts it as unauthenticated. kl_conn_finish()
  * releases the slot. */
 void kl_conn_is_unauthenticated(struct kl_conn *conn, struct kl_listener *listener, unsigned host);
+/* Returns true if new connections should wait in the kernel's queue, because the listener shares
+ * its slots and none is free or can be freed yet. The caller holds net->lock. */
+bool kl_listener_must_wait_locked(struct kl_listener *listener);
 /* Returns true if a new connection from this host can be admitted, evicting another connection if
  * necessary. */
 bool kl_listener_admit(struct kl_listener *listener, unsigned host);
@@ -399,6 +412,8 @@ bool kl_conn_count_as(struct kl_conn *conn, const struct kl_ip *client);
 /* Closes one connection if the memory limit is exceeded. The caller holds net->lock, which is
  * released temporarily. */
 void kl_net_relieve_locked(struct kl_net *net, uint64_t now_ms);
+/* Does the same if a listener has more authenticated connections than slots. */
+void kl_net_share_slots_locked(struct kl_net *net);
 
 /* The next functions are in service.c. A connection that closed before kl_net_add() is queued for
  * freeing when it is added. */

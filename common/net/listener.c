@@ -1,7 +1,7 @@
 /*
  * Accepts connections. kluis runs its own accept loop because nng's stops permanently after some
  * errors. This loop always accepts again: at once after a success, or at the next tick after a
- * failure.
+ * failure or while the listener is full.
  */
 #include "common/net/nng_transport.h"
 
@@ -22,8 +22,8 @@ static void accept_locked(struct kl_listener *listener)
     struct kl_acceptor *a = listener->acceptor;
     struct kl_socket_done done;
 
-    listener->retry = false;
-    if (listener->closing) {
+    listener->retry = kl_listener_must_wait_locked(listener);
+    if (listener->closing || listener->retry) {
         return;
     }
     if (a->socket == NULL) {

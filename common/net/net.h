@@ -14,6 +14,7 @@
 #ifndef KL_NET_H
 #define KL_NET_H
 
+#include "common/caller.h"
 #include "common/formats/frame.h"
 #include "common/proxies.h"
 
@@ -85,8 +86,8 @@ void kl_net_trust(struct kl_net *net, const struct kl_proxies *proxies, kl_proxy
 
 /*
  * Counters of a connection set. Its total memory is limited to KL_NET_BYTES_MAX. Above that,
- * accepted connections are closed with KL_EXHAUSTED: unauthenticated ones first, then clients,
- * ranked by how many bytes they have buffered and for how long.
+ * accepted connections are closed with KL_EXHAUSTED: unauthenticated ones first, then those of the
+ * caller that holds the most, ranked by how many bytes they have buffered and for how long.
  */
 struct kl_net_counters {
     uint64_t bytes;   /* Memory that the connections currently hold. */
@@ -148,15 +149,17 @@ KL_MUST_USE enum kl_status kl_conn_dial(struct kl_net *net, struct kl_tls *tls, 
                                         const struct kl_conn_options *options,
                                         struct kl_conn **out);
 
+enum kl_net_limit { KL_NET_NO_LIMIT, KL_NET_LIMIT_SLOTS, KL_NET_LIMIT_MEMORY };
+
 struct kl_listener_options {
     struct kl_conn_options conn;
     /* Called first for every accepted connection. Returns the `user` pointer for that connection,
      * or NULL to refuse it. Without this callback, conn.user is used. */
     void *(*on_accept)(void *user, struct kl_conn *conn);
-    /* Called without locks when all slots are taken and no unauthenticated connection can be
-     * evicted. It should close a dispensable connection with kl_conn_shed() and return true, or
-     * else return false. May be NULL. */
-    bool (*make_room)(void *user);
+    /* Shares the slots by caller. conns_max then limits the authenticated connections, and a few
+     * more may connect. When one of those authenticates, the caller that has the most connections
+     * loses its least recently used one. */
+    bool shares_slots;
     /* Called before a new connection is closed because no slot is free. May be NULL. */
     void (*on_refused)(void *user, const char *remote);
     /* The number of connection slots; further connections are closed at once. 0 selects
@@ -217,16 +220,20 @@ uint64_t kl_conn_silent_ms(const struct kl_conn *conn);
 /* Starts closing the connection. on_close follows on another thread, at the latest during
  * kl_net_free(). Repeated calls are harmless. */
 void kl_conn_close(struct kl_conn *conn);
-/* Closes an accepted connection to free resources for others. on_close receives KL_EXHAUSTED and
- * `why`, which must be static text. */
-void kl_conn_shed(struct kl_conn *conn, const char *why);
 /* Closes the connection once its queued output is written, or after KL_WRITE_STALL_TIMEOUT_MS.
  * After this call no input is delivered and nothing more can be sent. */
 void kl_conn_drain(struct kl_conn *conn);
 
-/* Marks the connection as authenticated. It then keeps its slot, and unauthenticated connections
- * are closed before it when memory is low. Repeated calls are cheap. */
+/* Marks the connection as authenticated and as just used. Unauthenticated connections can then no
+ * longer evict it, and are closed before it when memory is low. Repeated calls are cheap. */
 void kl_conn_known(struct kl_conn *conn);
+/* Works like kl_conn_known(), and counts the connection for this caller until another one uses it.
+ * The authenticated connections that have no caller count together, like those of one caller. */
+void kl_conn_used_by(struct kl_conn *conn, const struct kl_caller *caller);
+/* Returns the caller that used the connection last. Its key is 0 if there is none. */
+struct kl_caller kl_conn_caller(struct kl_conn *conn);
+/* Returns the limit for which the connection was taken from its caller. Call it from on_close. */
+enum kl_net_limit kl_conn_limited(const struct kl_conn *conn);
 /* Reports how many bytes the handler holds for this connection in incomplete messages, so that they
  * count towards the connection's memory. */
 void kl_conn_keep(struct kl_conn *conn, size_t bytes);

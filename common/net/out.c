@@ -232,6 +232,9 @@ void kl_conn_on_write(struct kl_conn *conn, const char *error, size_t count)
         kl_conn_fail_locked(conn, KL_CLOSED, error);
         goto out;
     }
+    if (count >= KL_NET_RECORD_LEN) {
+        kl_conn_mark_used(conn);
+    }
     conn->wire.pos += count;
     conn->active_ms = conn->progress_ms = kl_net_now_ms();
     if (conn->wire.pos < conn->wire.len) {

@@ -150,6 +150,8 @@ static int work(struct kl_net *net)
         kl_net_relieve_locked(net, now);
     } else if (now / KL_NET_TICK_MS > net->swept) {
         sweep(net, now);
+    } else if (atomic_load(&net->crowded)) {
+        kl_net_share_slots_locked(net);
     } else if (kl_link_empty(&net->completed)) {
         return net->conns == 0 && kl_link_empty(&net->listeners)
                    ? -1

@@ -1,2 +1,2 @@
-kluis_library(kl_http parse.c reason.c server.c)
+kluis_library(kl_http fair_queue.c parse.c reason.c server.c)
 target_link_libraries(kl_http PUBLIC kl_net kl_runtime)

@@ -105,6 +105,8 @@ struct kl_http_options {
     /* Appends the JSON body for an error that the server itself sends. It is called with a lock
      * held, so it must not call the server's functions. */
     void (*refuse)(void *arg, unsigned status, const char *why, struct kl_buf *body);
+    /* Reports that a caller has lost a connection at a limit. May be NULL, and must not block. */
+    void (*limited)(void *arg, const struct kl_caller *caller, enum kl_net_limit limit);
     void *arg;
     /* Connection limit, as in kl_listener_options; 0 derives it from the process's limits. */
     unsigned conns_max;
@@ -132,6 +134,10 @@ bool kl_http_gone(const struct kl_http_exchange *x);
 /* Marks the connection as authenticated, after the client has shown a valid token or valid login
  * credentials. */
 void kl_http_known(struct kl_http_exchange *x);
+/* Works like kl_http_known(), and counts the connection and its memory for this caller. */
+void kl_http_used_by(struct kl_http_exchange *x, const struct kl_caller *caller);
+/* Returns the caller that used the connection last. Its key is 0 if there is none. */
+struct kl_caller kl_http_caller(const struct kl_http_exchange *x);
 /* kl_http_hold() holds back the connection's output until kl_http_let_go(), so that the responses
  * of several connections can wait for one event. Calls nest, and each hold needs one let_go, which
  * may come after x was answered. Both work on any thread and never block. */

@@ -52,7 +52,6 @@ struct session {
     struct kl_http_server *server;
     struct kl_conn *conn; /* The session holds a reference to this connection. */
     struct session *prev, *next;
-    bool leaving; /* The session was chosen for eviction. Protected by server->lock. */
     /* One reference each for the connection, a request being served, and every hold. */
     atomic_size_t refs;
     atomic_bool closed;
@@ -176,65 +175,13 @@ static void on_close(void *user, struct kl_conn *conn, enum kl_status status, co
         kl_log(KL_LOG_WARN, "https", "closed a client's connection from=%s why=\"%s\"",
                kl_conn_remote(conn), reason);
     }
+    if (kl_conn_limited(conn) != KL_NET_NO_LIMIT && s->server->o.limited != NULL) {
+        const struct kl_caller caller = kl_conn_caller(conn);
+
+        s->server->o.limited(s->server->o.arg, &caller, kl_conn_limited(conn));
+    }
     atomic_store(&s->closed, true);
     release(s);
-}
-
-/* ---- the connection limit ---- */
-
-/* Returns true if no request is being received or served. The caller holds the session's lock. */
-static bool is_idle(const struct session *s)
-{
-    return s->state == READING_HEAD && !s->working && s->text.len == 0 && s->ahead.len == 0;
-}
-
-/* Returns the time since which the session has been idle, or UINT64_MAX if it is in use or is
- * already being evicted. */
-static uint64_t unused_since_us(struct session *s)
-{
-    uint64_t since_us = UINT64_MAX;
-
-    /* If the lock is taken, another thread is using the session. */
-    if (s->leaving || pthread_mutex_trylock(&s->lock) != 0) {
-        return since_us;
-    }
-    if (is_idle(s) && kl_conn_queued(s->conn) == 0 && !atomic_load(&s->closed)) {
-        since_us = s->used_us;
-    }
-    (void)pthread_mutex_unlock(&s->lock);
-    return since_us;
-}
-
-/* Closes the least recently used idle connection when the connection limit is reached. Its client
- * reconnects for the next request. Returns false if no connection has been idle long enough. */
-static bool make_room(void *user)
-{
-    struct kl_http_server *server = user;
-    const uint64_t now = kl_clock_mono_us(server->o.clock);
-    uint64_t oldest_us = UINT64_MAX;
-    struct session *oldest = NULL;
-    struct kl_conn *conn = NULL;
-
-    (void)pthread_mutex_lock(&server->lock);
-    for (struct session *s = server->first; s != NULL; s = s->next) {
-        const uint64_t since_us = unused_since_us(s);
-
-        if (since_us < oldest_us) {
-            oldest_us = since_us;
-            oldest = s;
-        }
-    }
-    if (oldest != NULL && oldest_us + KL_UNUSED_MS * UINT64_C(1000) <= now) {
-        oldest->leaving = true;
-        conn = oldest->conn;
-        kl_conn_retain(conn);
-    }
-    (void)pthread_mutex_unlock(&server->lock);
-    if (conn != NULL) {
-        kl_conn_shed(conn, "the connection limit was reached and this connection was idle");
-        kl_conn_release(conn);
-    }
-    return conn != NULL;
 }
 
 static void on_refused(void *user, const char *remote)
@@ -734,6 +681,16 @@ void kl_http_known(struct kl_http_exchange *x)
     kl_conn_known(x->session->conn);
 }
 
+void kl_http_used_by(struct kl_http_exchange *x, const struct kl_caller *caller)
+{
+    kl_conn_used_by(x->session->conn, caller);
+}
+
+struct kl_caller kl_http_caller(const struct kl_http_exchange *x)
+{
+    return kl_conn_caller(x->session->conn);
+}
+
 void kl_http_hold(struct kl_http_exchange *x)
 {
     /* Keep the session alive, because x is embedded in it. */
@@ -772,7 +729,7 @@ enum kl_status kl_http_server_new(struct kl_net *net, struct kl_tls *tls,
                  .idle_timeout_ms = KL_HTTP_IDLE_MS,
                  .out_max = OUT_MAX},
         .on_accept = on_accept,
-        .make_room = make_room,
+        .shares_slots = true,
         .on_refused = on_refused,
         .conns_max = options->conns_max,
         .known_within_ms = KL_UNAUTHENTICATED_MS,
@@ -798,6 +755,12 @@ enum kl_status kl_http_server_new(struct kl_net *net, struct kl_tls *tls,
 uint16_t kl_http_server_port(const struct kl_http_server *server)
 {
     return kl_listener_port(server->listener);
+}
+
+/* Returns true if no request is being received or served. The caller holds the session's lock. */
+static bool is_idle(const struct session *s)
+{
+    return s->state == READING_HEAD && !s->working && s->text.len == 0 && s->ahead.len == 0;
 }
 
 /* Closes idle sessions, or with `all` every session that awaits no response, after their queued

@@ -31,7 +31,6 @@ struct kl_rpc_server {
     size_t open; /* Number of connections for which on_close has not run yet. */
     size_t refs; /* One reference for each session, plus one for the owner. */
     bool closing;
-    atomic_size_t partial; /* Total bytes of partly received messages. */
     uint16_t port;
 };
 
@@ -59,9 +58,8 @@ struct session {
     struct kl_rpc_server *server;
     struct kl_conn *conn; /* The session holds a reference. */
     struct session *prev, *next;
-    bool leaving;                   /* The session is being evicted. Protected by server->lock. */
     struct kl_assembler *assembler; /* Only the connection's callbacks use it. */
-    size_t partial; /* This connection's part of server->partial. Only its callbacks use it. */
+    size_t partial; /* Bytes in the assembler. Only the connection's callbacks use it. */
     /* NULL marks an unused entry. Only the connection's callbacks use the array. */
     struct long_call *long_calls[KL_PARTIAL_PER_CONN];
     atomic_bool known; /* A call on this connection has carried a valid token. */
@@ -117,7 +115,6 @@ static void session_release(struct session *s)
         for (size_t i = 0; i < KL_PARTIAL_PER_CONN; i++) {
             long_call_release(s->long_calls[i]);
         }
-        kl_assembler_free(s->assembler);
         kl_streams_done(&s->streams);
         kl_conn_release(s->conn);
         (void)pthread_mutex_destroy(&s->lock);
@@ -198,8 +195,14 @@ static void on_close(void *user, struct kl_conn *conn, enum kl_status status, co
         kl_log(KL_LOG_WARN, "rpc", "closed a client's connection from=%s why=\"%s\"",
                kl_conn_remote(conn), reason);
     }
-    atomic_fetch_sub(&server->partial, s->partial);
-    s->partial = 0;
+    if (kl_conn_limited(conn) != KL_NET_NO_LIMIT) {
+        const struct kl_caller caller = kl_conn_caller(conn);
+
+        kl_dispatch_note_limited(server->dispatch, &caller,
+                                 kl_conn_limited(conn) == KL_NET_LIMIT_SLOTS ? KL_SHARED_CONNECTIONS
+                                                                             : KL_SHARED_MEMORY);
+    }
+    kl_assembler_free(s->assembler); /* Its memory must not wait for the calls in progress. */
     (void)pthread_mutex_lock(&server->lock);
     unlink_session(server, s);
     if (server->open == 0) {
@@ -210,57 +213,6 @@ static void on_close(void *user, struct kl_conn *conn, enum kl_status status, co
     s->closed = true;
     (void)pthread_mutex_unlock(&s->lock);
     session_release(s);
-}
-
-/* ---- the connection limit ---- */
-
-/* Returns the time since which the session has been idle, or UINT64_MAX if it has a call in
- * progress or is already being evicted. */
-static uint64_t unused_since_us(struct session *s, uint64_t now_us)
-{
-    uint64_t since_us;
-
-    (void)pthread_mutex_lock(&s->lock);
-    if (kl_conn_queued(s->conn) != 0 && s->used_us < now_us) {
-        /* Part of a reply is still unsent, so the connection counts as in use. */
-        s->used_us = now_us;
-    }
-    since_us = s->refs == 1 && !s->leaving ? s->used_us : UINT64_MAX;
-    (void)pthread_mutex_unlock(&s->lock);
-    return since_us;
-}
-
-/* Evicts the connection that has been idle longest, if it has been idle for KL_UNUSED_MS. Otherwise
- * idle connections could fill the limit and lock out new clients permanently. The evicted client
- * reconnects for its next call. */
-static bool make_room(void *user)
-{
-    struct kl_rpc_server *server = user;
-    uint64_t now_us = kl_now_us(server->dispatch);
-    uint64_t oldest_us = UINT64_MAX;
-    struct session *oldest = NULL;
-    struct kl_conn *conn = NULL;
-
-    (void)pthread_mutex_lock(&server->lock);
-    for (struct session *s = server->first; s != NULL; s = s->next) {
-        uint64_t since_us = unused_since_us(s, now_us);
-
-        if (since_us < oldest_us) {
-            oldest_us = since_us;
-            oldest = s;
-        }
-    }
-    if (oldest != NULL && oldest_us + KL_UNUSED_MS * UINT64_C(1000) <= now_us) {
-        oldest->leaving = true;
-        conn = oldest->conn;
-        kl_conn_retain(conn);
-    }
-    (void)pthread_mutex_unlock(&server->lock);
-    if (conn != NULL) {
-        kl_conn_shed(conn, "the connection limit was reached and this connection was idle");
-        kl_conn_release(conn);
-    }
-    return conn != NULL;
 }
 
 static void on_refused(void *user, const char *remote)
@@ -330,9 +282,8 @@ static void session_known(void *arg, const struct kl_caller *caller)
 {
     struct session *s = arg;
 
-    (void)caller;
     atomic_store(&s->known, true);
-    kl_conn_known(s->conn);
+    kl_conn_used_by(s->conn, caller);
 }
 
 static void session_hold(void *arg)
@@ -480,25 +431,13 @@ static void flush(struct session *s, struct burst *b)
 }
 
 /* Updates the count of partly received bytes; `whole` is the size of a message that the frame
- * completes, or 0. Returns KL_EXHAUSTED if all connections together exceed KL_PARTIAL_MAX. */
-static enum kl_status count_partial(struct session *s, const struct kl_frame *frame, size_t whole)
+ * completes, or 0. */
+static void count_partial(struct session *s, const struct kl_frame *frame, size_t whole)
 {
-    struct kl_rpc_server *server = s->server;
-
-    if (whole == 0) {
-        s->partial += frame->body.len;
-        kl_conn_keep(s->conn, s->partial);
-        return atomic_fetch_add(&server->partial, frame->body.len) + frame->body.len >
-                       KL_PARTIAL_MAX
-                   ? KL_EXHAUSTED
-                   : KL_OK;
-    }
-    whole -= frame->body.len; /* Only the earlier frames of the message were counted. */
+    s->partial += frame->body.len;
     assert(whole <= s->partial);
     s->partial -= whole;
     kl_conn_keep(s->conn, s->partial);
-    atomic_fetch_sub(&server->partial, whole);
-    return KL_OK;
 }
 
 /* Adds a request frame to its message. On KL_OK, *whole says whether *packed now holds a complete
@@ -510,13 +449,15 @@ static enum kl_status assemble(struct session *s, const struct kl_frame *frame,
 
     *whole = st == KL_OK;
     if (st == KL_NOT_FOUND) {
-        return count_partial(s, frame, 0);
+        count_partial(s, frame, 0);
+        return KL_OK;
     }
     if (st != KL_OK) {
         return st;
     }
     if (packed->ptr != NULL) {
-        return count_partial(s, frame, packed->len);
+        count_partial(s, frame, packed->len);
+        return KL_OK;
     }
     *packed = KL_BUF(KL_MESSAGE_MAX);
     return kl_buf_put(packed, frame->body.ptr, frame->body.len);
@@ -662,7 +603,7 @@ enum kl_status kl_rpc_server_new(struct kl_net *net, struct kl_tls *tls, const c
                 .out_max = KL_CONN_OUT_MAX,
             },
         .on_accept = on_accept,
-        .make_room = make_room,
+        .shares_slots = true,
         .on_refused = on_refused,
         .known_within_ms = KL_UNAUTHENTICATED_MS,
     };

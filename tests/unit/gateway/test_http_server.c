@@ -5,6 +5,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/net/conn.h"
+#include "server/http/fair_queue.h"
 #include "server/http/http.h"
 #include "tests/unit/net/net_fixture.h"
 
@@ -28,7 +29,6 @@ struct site {
     struct kl_tls *tls;
     struct kl_http_server *server;
     struct kl_clock clock;
-    _Atomic uint64_t later_us; /* how far the server's clock is ahead of the real one */
     pthread_t thread;
     pthread_mutex_t lock;
     pthread_cond_t changed;
@@ -124,9 +124,8 @@ static void refuse(void *arg, unsigned status, const char *why, struct kl_buf *b
 
 static uint64_t site_clock(void *ctx)
 {
-    struct site *s = ctx;
-
-    return test_now_ms() * 1000 + atomic_load(&s->later_us);
+    (void)ctx;
+    return test_now_ms() * 1000;
 }
 
 static void site_open(struct site *s, unsigned conns_max)
@@ -789,9 +788,8 @@ TEST(http_server, makes_room)
         say(&clients[i], GET("/known"));
         hear(&clients[i], 200, "GET /known 0");
     }
-    (void)atomic_fetch_add(&s.later_us, (KL_UNUSED_MS + 1) * UINT64_C(1000));
-    say(&clients[0], GET("/now"));
-    hear(&clients[0], 200, "GET /now 0");
+    say(&clients[0], GET("/known"));
+    hear(&clients[0], 200, "GET /known 0");
     client_open(&late, &s);
     say(&late, GET("/known"));
     hear(&late, 200, "GET /known 0");
@@ -890,4 +888,51 @@ TEST(http_server, crowd)
     CHECK(answers <= s.served && answers != 0);
     (void)pthread_mutex_unlock(&s.lock);
     site_close(&s);
+}
+
+/* ---- the fair queue ---- */
+
+struct named_job {
+    struct kl_fair_job job;
+    char name;
+};
+static pthread_mutex_t may_run = PTHREAD_MUTEX_INITIALIZER;
+static char jobs_run[16], jobs_refused[16];
+
+static void run_job(struct kl_fair_job *job)
+{
+    (void)pthread_mutex_lock(&may_run);
+    jobs_run[strlen(jobs_run)] = ((struct named_job *)job)->name;
+    (void)pthread_mutex_unlock(&may_run);
+}
+
+static void refuse_job(struct kl_fair_job *job)
+{
+    jobs_refused[strlen(jobs_refused)] = ((struct named_job *)job)->name;
+}
+
+/* One caller, with digits, may fill the queue. Another, with letters, still gets half of it and
+ * every second turn. */
+TEST(fair_queue, serves_callers_in_turn)
+{
+    static const char names[] = "012345abc";
+    struct named_job jobs[sizeof names - 1];
+    struct kl_fair_queue *queue;
+    struct kl_pool *pool = NULL;
+
+    CHECK_OK(kl_pool_new_slow("test", 1, 1, &pool));
+    queue = kl_fair_queue_new(pool, 1, 4);
+    CHECK(queue != NULL && !kl_fair_queue_is_busy(queue));
+    (void)pthread_mutex_lock(&may_run);
+    for (size_t i = 0; i < sizeof names - 1; i++) {
+        jobs[i] = (struct named_job){
+            {.run = run_job, .refuse = refuse_job, .caller.key = names[i] < 'a' ? 1 : 2}, names[i]};
+        kl_fair_queue_add(queue, &jobs[i].job);
+    }
+    CHECK(kl_fair_queue_is_busy(queue));
+    (void)pthread_mutex_unlock(&may_run);
+    kl_pool_free(pool);
+    kl_fair_queue_free(queue);
+    CHECK_STR(jobs_run, "01a2b");
+    CHECK_STR(jobs_refused, "543c");
 }

@@ -271,6 +271,40 @@ TEST(guard, slow_readers)
     inn_free(inn);
 }
 
+static const struct kl_caller quiet = {1, "quiet"}, busy = {2, "busy"};
+
+/* Opens the listener's connection number i, and authenticates it unless `caller` is NULL. */
+static void open_as(struct inn *inn, struct raw_tls *t, unsigned i, const struct kl_caller *caller)
+{
+    raw_tls_open(&t[i], inn->port);
+    CHECK(watch_opens(&inn->guests[i], 1));
+    if (caller != NULL) {
+        kl_conn_used_by(inn->guests[i].conn, caller);
+    }
+}
+
+/* The caller that holds the most memory loses a connection, although another caller has the oldest
+ * and largest one. */
+TEST(guard, memory_is_shared_by_caller)
+{
+    static const size_t mib[] = {10, 9, 1, 1, 1};
+    enum { N = sizeof mib / sizeof mib[0] };
+    struct inn *inn = inn_new((struct kl_listener_options){0});
+    struct raw_tls t[N];
+
+    inn->f.net->limits.bytes_max = 22 << 20;
+    for (unsigned i = 0; i < N; i++) {
+        open_as(inn, t, i, i == 0 ? &quiet : &busy);
+        kl_conn_keep(inn->guests[i].conn, mib[i] << 20);
+    }
+    CHECK(watch_closes(&inn->guests[1], 1));
+    CHECK(!is_closed(&inn->guests[0]));
+    for (unsigned i = 0; i < N; i++) {
+        raw_tls_close(&t[i]);
+    }
+    inn_free(inn);
+}
+
 /* The memory counters return to zero after all connections have closed. */
 TEST(guard, all_is_given_back)
 {
@@ -373,6 +407,34 @@ TEST(guard, places)
     (void)close(refused);
     (void)close(other);
     kl_conn_release(known);
+    inn_free(inn);
+}
+
+/* At a full port, a new connection waits for a spare slot and is not refused. It evicts an
+ * authenticated one only by authenticating, and then one of the caller that has the most. */
+TEST(guard, slots_are_shared_by_caller)
+{
+    enum { QUIET, USED_AGAIN, UNUSED, SLOTS, SILENT = SLOTS, NEW, N };
+    struct inn *inn =
+        inn_new((struct kl_listener_options){.conns_max = SLOTS, .shares_slots = true});
+    struct kl_net_counters c;
+    struct raw_tls t[N];
+
+    for (unsigned i = 0; i < N; i++) {
+        open_as(inn, t, i, i == QUIET ? &quiet : i < SLOTS ? &busy : NULL);
+    }
+    CHECK(watch_closes(&inn->guests[SILENT], 1));
+    kl_net_counters(inn->f.net, &c);
+    CHECK_EQ(c.shed, 1);
+    kl_conn_used_by(inn->guests[USED_AGAIN].conn, &busy);
+    kl_conn_used_by(inn->guests[NEW].conn, &busy);
+    CHECK(watch_closes(&inn->guests[UNUSED], 1));
+    kl_net_counters(inn->f.net, &c);
+    CHECK_EQ(c.shed, 2);
+    CHECK_EQ(c.refused, 0);
+    for (unsigned i = 0; i < N; i++) {
+        raw_tls_close(&t[i]);
+    }
     inn_free(inn);
 }
 

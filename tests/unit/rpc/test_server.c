@@ -276,8 +276,7 @@ static void wait_for_calls(const struct site *s, uint64_t n)
 }
 
 /* Idle authenticated clients that fill all connection slots do not lock others out. The connection
- * that has been idle longest is evicted, but never one that awaits or reads a reply or was just
- * used. */
+ * that was used least recently is evicted. */
 TEST(server, unused_connections_are_evicted)
 {
     enum {
@@ -316,7 +315,6 @@ TEST(server, unused_connections_are_evicted)
         c[i] = come(&s, &read);
         CHECK(c[i] != NULL);
     }
-    CHECK(come(&s, &read) == NULL); /* all have been used just now */
 
     (void)pthread_mutex_lock(
         &c[READS]->lock); /* This client reads only the first part of its reply for now. */
@@ -325,7 +323,9 @@ TEST(server, unused_connections_are_evicted)
     wait_for_calls(&s, calls.calls + 1);
     fake_store_hold(s.f->stores[1], true);
     send_ask(&s, c[WAITS], 2, &write);
-    (void)atomic_fetch_add(&s.f->mono_ahead_us, KL_UNUSED_MS * UINT64_C(1000));
+    while (fake_store_waiting(s.f->stores[1]) == 0) {
+        (void)sched_yield();
+    }
     send_ask(&s, c[BUSY], 2, &read);
     AWAIT(c[BUSY], c[BUSY]->replies == 2);
     c[PLACES] = come(&s, &read);
