@@ -84,7 +84,7 @@ static void finish(struct kl_exchange *x, enum kl_status status, struct kl_decod
     }
     if (is_proof(rpc, status)) {
         kl_http_known(x->http);
-        if (rpc->redirected) {
+        if (rpc->redirected && (decoded == NULL || !decoded->reply->by_follower)) {
             note_shortcut(x);
         }
     }
@@ -505,6 +505,7 @@ static void send_call(struct kl_exchange *x)
         .consistency =
             rpc->only != 0 ? KLUIS__V1__CONSISTENCY__STALE : KLUIS__V1__CONSISTENCY__LINEARIZABLE,
         .decline_emergency = !rpc->accepts_emergency,
+        .allow_follower = true,
     };
     enum kl_status st = KL_TIMEOUT;
 
@@ -539,7 +540,6 @@ void kl_gate_ask(struct kl_exchange *x, const struct kl_method *method,
 
     rpc->route = kl_route_of(method);
     rpc->then = then;
-    rpc->to = first_node(x);
     rpc->redirected = false;
     rpc->hops.count = rpc->pause_ms = 0;
     rpc->unknown = false;
@@ -554,6 +554,8 @@ void kl_gate_ask(struct kl_exchange *x, const struct kl_method *method,
         finish(x, KL_NO_MEMORY, NULL);
         return;
     }
+    /* This node serves an expensive key operation itself, even as a follower. */
+    rpc->to = kl_method_is_expensive(method, rpc->request) ? rpc->only : first_node(x);
     send_call(x);
 }
 

@@ -69,6 +69,7 @@ struct kl_gate {
     struct kl_shortcut shortcuts[KL_SHORTCUTS];
     struct kl_pool *pool;     /* Threads for routes that block and for large bodies. */
     struct kl_pool *restores; /* Threads for bodies larger than KL_HTTP_VAULT_MAX. */
+    struct kl_fair_queue *queue, *restore_queue; /* The requests that wait for these pools. */
     pthread_mutex_t lock;
     pthread_cond_t changed;
     pthread_t thread; /* The thread that retries failed RPC calls. */
@@ -76,6 +77,7 @@ struct kl_gate {
     atomic_uint deploying; /* Number of template deployments in progress. */
     /* `lock` protects the following members. */
     struct kl_exchange *waiting;
+    struct kl_deployer *deployers; /* The callers of the deployments in progress. */
     bool ending;
 };
 

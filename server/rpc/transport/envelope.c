@@ -56,6 +56,7 @@ static enum kl_status open_call(void *state, const struct kl_origin *origin, str
         .max_age_ms = e->call->max_age_ms,
         .forward = e->call->forward,
         .decline_emergency = e->call->decline_emergency,
+        .allow_follower = e->call->allow_follower,
     };
     if (origin->from_node != 0) { /* Only a node may call on behalf of a client. */
         head->remote = metadata(e->call, "remote");
@@ -167,6 +168,7 @@ enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out)
     call.expires_ms = head->expires_ms;
     call.forward = head->forward;
     call.decline_emergency = head->decline_emergency;
+    call.allow_follower = head->allow_follower;
     call.request_id = kl_pb_data(head->request_id);
     call.payload = kl_pb_data(head->payload);
     call.metadata = metadata;

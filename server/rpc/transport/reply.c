@@ -63,6 +63,7 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
         reply.leader = &hint;
     }
     reply.can_forward = answer->can_forward;
+    reply.by_follower = answer->by_follower;
     reply.emergency_offered = answer->emergency_offered;
     reply.emergency = answer->emergency;
     reply.age_ms = answer->emergency ? answer->age_ms : 0;
@@ -113,6 +114,8 @@ enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *o
     reply.age_ms = answer->age_ms;
     reply.emergency = answer->emergency;
     reply.node_id = answer->node_id;
+    reply.by_follower = answer->by_follower;
+    reply.followers_serve = answer->followers_serve;
     reply.region = kl_pb_text(answer->region);
     st = kl_pb_pack(&reply.base, out);
     return st == KL_OK ? kl_payload_pack(PAYLOAD_FIELD, answer->response, out) : st;

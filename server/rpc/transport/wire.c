@@ -242,3 +242,19 @@ struct kl_bytes kl_wire_authorization(struct kl_bytes start)
     }
     return (struct kl_bytes){NULL, 0};
 }
+
+struct kl_bytes kl_wire_field_start(struct kl_bytes start, uint32_t id)
+{
+    struct field f;
+    uint64_t tag, len;
+
+    while (take_field(&start, &f)) {
+        if (f.id == id && f.type == WIRE_BYTES) {
+            return f.bytes;
+        }
+    }
+    if (take_varint(&start, &tag) && tag == (id << 3 | WIRE_BYTES) && take_varint(&start, &len)) {
+        return start;
+    }
+    return (struct kl_bytes){NULL, 0};
+}

@@ -42,5 +42,8 @@ uint32_t kl_wire_deadline_ms(struct kl_bytes packed_call);
  * `start`. The result is empty if these bytes do not hold the whole entry.
  */
 struct kl_bytes kl_wire_authorization(struct kl_bytes start);
+/* Returns the first string, bytes or message field with this number in the start of a packed
+ * message. The field may be incomplete. The result is borrowed, and empty if there is none. */
+struct kl_bytes kl_wire_field_start(struct kl_bytes start, uint32_t id);
 
 #endif
