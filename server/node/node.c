@@ -59,6 +59,15 @@ static unsigned processors(void)
     return sched_getaffinity(0, sizeof set, &set) == 0 ? (unsigned)CPU_COUNT(&set) : 0;
 }
 
+/* Returns the number of expensive key operations that may run at once. */
+static unsigned computing_threads(void)
+{
+    enum { MOST = KL_POOL_THREADS_MAX / 4 * 3 };
+    const unsigned n = processors();
+
+    return n == 0 || n > MOST ? MOST : n;
+}
+
 static void view_redeem(void *ctx, struct kl_redemption *redemption, kl_group_done_fn done,
                         void *arg)
 {
@@ -73,6 +82,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     struct kl_dispatch_options o = {
         .pool = node->pool,
         .processors = processors(),
+        .computing_max = computing_threads(),
         .clock = &kl_real_clock,
         .agreed = kl_node_clock_agreed(node->clock),
         .entropy = &kl_real_entropy,
@@ -185,9 +195,9 @@ static void ask_for_descriptors(void)
 static enum kl_status open_network(struct kl_node *node, enum kl_exit *exit_code, char *err,
                                    size_t err_len)
 {
-    /* Add one thread for each kind of slow call, so that all configured workers stay available for
-     * ordinary calls. */
-    const unsigned own = KL_SLOTS - 1;
+    /* Add a thread for each call that may hold a concurrency slot, so that all configured workers
+     * stay available for ordinary calls. */
+    const unsigned own = KL_SLOTS - 2 + computing_threads();
     const unsigned workers = node->config.workers < KL_POOL_THREADS_MAX - own
                                  ? node->config.workers + own
                                  : KL_POOL_THREADS_MAX;

@@ -171,6 +171,7 @@ static void end_round(void *ctx)
     kl_node_watch_space(node);
     kl_node_watch_shredding(node);
     kl_emergency_watch(node->dispatch);
+    kl_dispatch_log_limited(node->dispatch);
     kl_node_sweep_keys(node);
     kl_node_note_own(node);
     kl_join_tick(node);

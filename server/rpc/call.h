@@ -14,6 +14,7 @@
 #define KL_RPC_CALL_H
 
 #include "common/alloc.h"
+#include "server/rpc/fair.h"
 #include "server/rpc/leader.h"
 #include "server/rpc/wheel.h"
 
@@ -104,6 +105,12 @@ struct kl_work {
     bool stopped;  /* The dispatcher has stopped, so the call must not use any group or peer. */
     bool has_slot; /* A concurrency slot has been passed to the waiting call. */
 
+    /* The share for which the call is counted, and its share without a valid token; see fair.h. */
+    struct kl_fair_share *share, *unverified_share;
+    uint64_t token_hash;
+    uint64_t expected_key; /* The key of the principal that the token is thought to belong to. */
+    bool rate_counted;     /* The call has been counted against its rate limit. */
+
     struct kl_arena arena;
     struct kl_arena_mark prepared; /* The end of the request in the arena. */
 
@@ -174,19 +181,18 @@ struct kl_vault_cache {
     pthread_mutex_t lock;
 };
 
-/* The concurrency slot for one kind of slow call. One call holds it, and the others queue for
- * it. */
+/* The concurrency slot for one kind of slow call. A limited number of calls hold it, and the others
+ * queue for it. */
 struct kl_slots {
-    bool taken;
+    unsigned holders, holders_max;
     /* If not 0, the slot stays closed until this monotonic time, which leaves capacity for other
      * calls. */
-    uint64_t began_us, paused_until_us;
+    uint64_t paused_until_us;
     /* Start of the current counting window, and kl_dispatch.calls at that time. */
     uint64_t window_us, window_calls;
     unsigned window_own;          /* Number of calls in this window that asked for this slot. */
     bool beside_others;           /* The node also served other calls in the previous window. */
-    struct kl_work *head, **tail; /* The calls that wait for the slot; they occupy no worker. */
-    size_t waiting;
+    struct kl_fair_queue waiting; /* The calls that wait for the slot; they occupy no worker. */
 };
 
 /* A thread-pool job that serves queued calls. It has a scratch buffer, and holds back replies so
@@ -198,6 +204,10 @@ struct kl_runner {
     /* The value of kl_dispatch.taken for the current call, or 0 if there is none. Protected by the
      * dispatcher's lock. */
     uint64_t serving;
+    /* The share for which the runner holds a concurrency slot, and since when. */
+    struct kl_fair_share *slot_share;
+    uint64_t slot_began_us;
+    uint64_t slot_us; /* The part of the current call's time that it has paid for in a slot. */
     struct kl_buf scratch;
     struct {
         void *arg;
@@ -229,6 +239,7 @@ struct kl_limited {
         struct kl_caller caller;
         enum kl_shared_limit limit;
         uint64_t until_us;
+        bool to_log;
     } callers[KL_LIMITED_CALLERS_MAX];
 };
 
@@ -237,9 +248,10 @@ struct kl_dispatch {
     pthread_mutex_t lock;
     pthread_cond_t changed; /* Signalled when `active` or `running` decreases. */
     /* The lock protects the members from here to `runners`. */
-    struct kl_work *head;
-    struct kl_work **tail;
-    size_t queued;
+    struct kl_fair_queue queue;
+    const struct kl_fair_share *last_share; /* The share of the call that was last taken from it. */
+    uint64_t large_forward_key, large_wanted_us; /* See take_large() in forward.c. */
+    bool forwarding_large;
     struct kl_work *paused; /* The calls that the sweeper's next tick queues again. */
     size_t active;          /* Number of admitted calls that have not ended. */
     size_t untimed;         /* Number of those that wait for events outside the timer wheel. */
@@ -267,12 +279,6 @@ struct kl_dispatch {
     const char *region;           /* This node's region, or "" if none is configured. */
     pthread_t sweeper;
     int wake[2]; /* A pipe that wakes the sweeper thread. */
-    /* Number of calls that count against calls_max: admitted and not yet finished by a worker. */
-    atomic_size_t taking;
-    atomic_size_t bytes; /* Total bytes charged to those calls, limited by bytes_max. */
-    /* Number of calls that are being forwarded: all, those without a token, large ones, and those
-     * that may wait for events. */
-    atomic_size_t forwarding, forwarding_anonymous, forwarding_large, forwarding_waits;
     atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
     _Atomic uint64_t follower_served, follower_declined; /* See follower.h. */
@@ -281,6 +287,7 @@ struct kl_dispatch {
     size_t routes_n;
     /* One for each entry of routes[], plus one for calls without a route. */
     struct kl_tally *tallies;
+    struct kl_fair_shares shares;
 };
 
 static inline uint64_t kl_now_us(const struct kl_dispatch *d)
@@ -327,7 +334,8 @@ void kl_dispatch_admit(struct kl_dispatch *d, const struct kl_front_end *front,
 /* Returns a call without contents that has arrived at now_us, or NULL if memory runs out. */
 struct kl_work *kl_work_new(struct kl_dispatch *d, const struct kl_front_end *front,
                             const struct kl_origin *origin, uint64_t now_us, uint32_t deadline_ms);
-/* Queues up to KL_BURST_MAX new calls, or refuses and frees them. NULL gets KL_NO_MEMORY. */
+/* Queues up to KL_BURST_MAX new calls after kl_fair_init(), or refuses and frees them. NULL gets
+ * KL_NO_MEMORY. */
 void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
                    struct kl_work *const *works, const struct kl_origin *origins, size_t n,
                    bool internal);
@@ -353,10 +361,10 @@ void kl_work_end(struct kl_work *w);
 /*
  * Acquires the concurrency slot of a slow call (kl_route.slot). On KL_OK the call holds the slot
  * until kl_slot_end(), unless *waits is set: then the call is queued for the slot and must not be
- * touched any more. Returns KL_EXHAUSTED if too many calls are waiting.
+ * touched any more. Returns KL_EXHAUSTED if the caller has too many calls waiting.
  */
-KL_MUST_USE enum kl_status kl_slot_begin(struct kl_work *w, bool *waits);
-void kl_slot_end(struct kl_dispatch *d, enum kl_slot slot);
+KL_MUST_USE enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits);
+void kl_slot_end(struct kl_runner *r, enum kl_slot slot);
 
 /* ---- tally.c ---- */
 
@@ -376,6 +384,9 @@ KL_MUST_USE enum kl_status kl_prepare(struct kl_work *w);
 /* Repeats those checks for a call that has waited, because its token, the configuration or the seal
  * may have changed. It does not count the call against the rate limit again. */
 KL_MUST_USE enum kl_status kl_prepare_again(struct kl_work *w);
+
+/* Counts an authorized call against its rate limit, unless it has been counted already. */
+KL_MUST_USE enum kl_status kl_count_rate(struct kl_work *w);
 
 /* ---- record.c ---- */
 
@@ -499,7 +510,6 @@ KL_MUST_USE enum kl_status kl_waits_new(struct kl_dispatch *d, struct kl_waits *
 /* Queues all calls that wait for events, and lets no further call wait. */
 void kl_waits_stop(struct kl_waits *waits);
 void kl_waits_free(struct kl_waits *waits); /* Accepts NULL. */
-void kl_waits_count(const struct kl_waits *waits, struct kl_dispatch_counters *out);
 /* Returns true if the decoded request asks to wait for events. */
 bool kl_work_may_wait(const struct kl_work *w);
 /* Lets a call that would end with `status` wait, if it has found no events and asks for that.

@@ -1,11 +1,12 @@
 /*
  * Implements the dispatcher's call queue, its workers, its concurrency slots and the sweeper thread
  * that enforces deadlines. The steps of a single call are in serve.c.
- * New and resumed calls share one queue. A runner is a thread-pool job that serves calls until the
- * queue is empty. Another runner is woken only when more than KL_RUNNER_SHARE calls wait for each
- * busy runner, so a burst costs few wake-ups. The sweeper also wakes one when all busy runners seem
- * to be blocked on the disk. While calls are quick, no more runners than CPUs are woken, because
- * they would only compete with each other.
+ * New and resumed calls share one queue, in which the callers take turns (fair.h). A runner is a
+ * thread-pool job that serves calls until the queue is empty. Another runner is woken only when
+ * more than KL_RUNNER_SHARE calls wait for each busy runner, so a burst costs few wake-ups. One is
+ * also woken for a call that would wait for another caller's slow calls, and by the sweeper when
+ * all busy runners seem to be blocked on the disk. While calls are quick, no more runners than CPUs
+ * are woken, because they would only compete with each other.
  */
 #include "server/rpc/call.h"
 
@@ -55,12 +56,16 @@ static void wait_tick(struct kl_dispatch *d, bool sweeping)
 
 enum { SERVED_SLOTS = 64 }; /* Approximate number of calls over which served_us averages. */
 
+static bool calls_are_quick(const struct kl_dispatch *d)
+{
+    return d->served_us / SERVED_SLOTS < KL_QUICK_CALL_US;
+}
+
 /* Returns true if every CPU has a busy runner and calls are quick, so that another runner would not
  * help. The caller holds the lock. */
 static bool processors_taken(const struct kl_dispatch *d)
 {
-    return d->o.processors != 0 && d->busy >= d->o.processors && !d->hanging &&
-           d->served_us / SERVED_SLOTS < KL_QUICK_CALL_US;
+    return d->o.processors != 0 && d->busy >= d->o.processors && !d->hanging && calls_are_quick(d);
 }
 
 /* Reserves an idle runner if more than `share` calls are queued for each busy one; otherwise
@@ -69,7 +74,7 @@ static struct kl_runner *want_runner(struct kl_dispatch *d, size_t share)
 {
     struct kl_runner *r = d->idle;
 
-    if (r == NULL || d->queued == 0 || d->queued <= share * d->busy ||
+    if (r == NULL || d->queue.size == 0 || d->queue.size <= share * d->busy ||
         (share != 0 && processors_taken(d))) {
         return NULL;
     }
@@ -90,29 +95,36 @@ static void submit(struct kl_dispatch *d, struct kl_runner *r)
     (void)pthread_mutex_unlock(&d->lock);
 }
 
-/* Appends a call to the queue. The caller holds the lock. */
+/* Adds a call to the queue. One that holds a slot goes before the other calls of its caller, because
+ * other callers may be waiting for the slot. The caller holds the lock. */
 static void enqueue(struct kl_dispatch *d, struct kl_work *w)
 {
-    w->next = NULL;
-    *d->tail = w;
-    d->tail = &w->next;
-    d->queued++;
+    kl_fair_push(&d->queue, &w->share->lanes[KL_SLOT_NONE], w, w->has_slot);
+}
+
+/* Works like want_runner() after a call was queued. The caller holds the lock. */
+static struct kl_runner *want_runner_for(struct kl_dispatch *d, const struct kl_work *w)
+{
+    const bool behind_others = w != NULL && w->share != d->last_share && !calls_are_quick(d) &&
+                               w->share->lanes[KL_SLOT_NONE].first == w;
+
+    return want_runner(d, behind_others ? 0 : KL_RUNNER_SHARE);
 }
 
 /* Takes the next call from the queue and marks it as running, or returns NULL. The caller holds the
  * lock. */
 static struct kl_work *dequeue(struct kl_dispatch *d)
 {
-    struct kl_work *w = d->head;
+    struct kl_work *w = kl_fair_pop(&d->queue);
 
+    while (w != NULL && kl_fair_recognize(w)) {
+        enqueue(d, w);
+        w = kl_fair_pop(&d->queue);
+    }
     if (w == NULL) {
         return NULL;
     }
-    d->head = w->next;
-    if (d->head == NULL) {
-        d->tail = &d->head;
-    }
-    d->queued--;
+    d->last_share = w->share;
     d->taken++;
     d->running++;
     w->stopped = d->stopped;
@@ -154,7 +166,7 @@ void kl_work_resume(struct kl_work *w)
     kl_work_enter(w, KL_PHASE_QUEUE);
     (void)pthread_mutex_lock(&d->lock);
     enqueue(d, w);
-    r = want_runner(d, KL_RUNNER_SHARE);
+    r = want_runner_for(d, w);
     (void)pthread_mutex_unlock(&d->lock);
     submit(d, r);
 }
@@ -240,66 +252,81 @@ static bool beside_others(struct kl_dispatch *d, struct kl_slots *t, uint64_t no
  * lock. */
 static void pass_slot(struct kl_dispatch *d, struct kl_slots *t)
 {
-    struct kl_work *w = t->head;
+    struct kl_work *w = kl_fair_pop(&t->waiting);
 
     t->paused_until_us = 0;
-    t->taken = w != NULL;
-    if (w != NULL) {
-        t->head = w->next;
-        t->tail = t->head == NULL ? &t->head : t->tail;
-        t->waiting--;
+    if (w == NULL) {
+        t->holders--;
+    } else {
         w->has_slot = true;
         enqueue(d, w);
     }
 }
 
+/* Queues a call for its slot, unless its caller has too many calls there. Each caller has at least
+ * one place. Key operations are short enough to wait in any number. The caller holds the lock. */
+static enum kl_status wait_for_slot(struct kl_dispatch *d, struct kl_slots *t, struct kl_work *w)
+{
+    struct kl_fair_lane *lane = &w->share->lanes[w->call.slot];
+    const size_t max = (size_t)KL_SLOT_WAITING_MAX * t->holders_max;
+
+    if (lane->size != 0 && !kl_caller_fits(lane->size, t->waiting.size, 1, max, max)) {
+        kl_dispatch_note_limited(d, &w->caller, KL_SHARED_SLOW_CALLS);
+        if (w->call.slot != KL_SLOT_COMPUTE) {
+            return KL_EXHAUSTED;
+        }
+    }
+    kl_work_set_state(w, KL_CALL_NEEDS_SLOT);
+    kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
+    kl_fair_push(&t->waiting, lane, w, false);
+    return KL_OK;
+}
+
 /* A runner does not count as busy while it holds a slot, so that other runners are woken for the
  * queue. */
-enum kl_status kl_slot_begin(struct kl_work *w, bool *waits)
+enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits)
 {
     struct kl_dispatch *d = w->d;
     struct kl_slots *t = &d->slots[w->call.slot];
-    struct kl_runner *r = NULL;
+    struct kl_runner *more = NULL;
     const uint64_t now_us = kl_now_us(d);
     enum kl_status st = KL_OK;
-    bool pause_over; /* The slot's pause is over, but the sweeper has not reopened it yet. */
 
+    kl_runner_flush(r); /* The slow call must not delay the held replies. */
     (void)pthread_mutex_lock(&d->lock);
     t->window_own += !w->has_slot; /* Count each call once, not again when it resumes. */
-    pause_over = t->paused_until_us != 0 && t->paused_until_us <= now_us && t->head == NULL;
-    *waits = t->taken && !w->has_slot && !pause_over;
-    if (!*waits) {
-        t->taken = true;
-        t->paused_until_us = 0;
-        t->began_us = now_us;
+    if (t->paused_until_us != 0 && t->paused_until_us <= now_us) {
+        pass_slot(d, t); /* The pause is over, but the sweeper has not reopened the slot yet. */
+    }
+    if (w->has_slot || t->holders < t->holders_max) {
+        t->holders += !w->has_slot;
         w->has_slot = false; /* The call has now used the slot that was passed to it. */
+        r->slot_share = w->share;
+        r->slot_began_us = now_us;
         d->busy--;
-        r = want_runner(d, KL_RUNNER_SHARE);
-    } else if (t->waiting == KL_SLOT_WAITING_MAX) {
+        more = want_runner(d, KL_RUNNER_SHARE);
         *waits = false;
-        st = KL_EXHAUSTED;
     } else {
-        kl_work_set_state(w, KL_CALL_NEEDS_SLOT);
-        kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
-        w->next = NULL;
-        *t->tail = w;
-        t->tail = &w->next;
-        t->waiting++;
+        st = wait_for_slot(d, t, w);
+        *waits = st == KL_OK;
     }
     (void)pthread_mutex_unlock(&d->lock);
-    submit(d, r);
+    submit(d, more);
     return st;
 }
 
-void kl_slot_end(struct kl_dispatch *d, enum kl_slot slot)
+void kl_slot_end(struct kl_runner *r, enum kl_slot slot)
 {
+    struct kl_dispatch *d = r->d;
     struct kl_slots *t = &d->slots[slot];
     const uint64_t now_us = kl_now_us(d);
 
+    r->slot_us = now_us - r->slot_began_us;
     (void)pthread_mutex_lock(&d->lock);
     d->busy++;
+    kl_fair_note_cost(&t->waiting, &r->slot_share->lanes[slot], r->slot_us);
     if (slot == KL_SLOT_BLOB && beside_others(d, t, now_us)) {
-        const uint64_t pause_us = (now_us - t->began_us) * KL_REST_TIMES;
+        const uint64_t pause_us = r->slot_us * KL_REST_TIMES;
 
         t->paused_until_us =
             now_us + (pause_us < KL_REST_MAX_MS * 1000 ? pause_us : KL_REST_MAX_MS * 1000);
@@ -326,7 +353,7 @@ static bool slots_taken(const struct kl_dispatch *d)
     bool taken = false;
 
     for (size_t i = 0; i < KL_SLOTS; i++) {
-        taken = taken || d->slots[i].taken;
+        taken = taken || d->slots[i].holders != 0;
     }
     return taken;
 }
@@ -338,13 +365,16 @@ static void run(struct kl_job *job)
     struct kl_dispatch *d = r->d;
     struct kl_runner *more;
     struct kl_work *w = NULL;
+    struct kl_fair_share *share = NULL; /* The share whose turn the last call has used. */
     uint64_t took_us = 0;
+    bool flush;
 
     for (;;) {
         (void)pthread_mutex_lock(&d->lock);
         if (w != NULL) {
             d->running--;
             d->served_us += took_us - d->served_us / SERVED_SLOTS;
+            kl_fair_note_cost(&d->queue, &share->lanes[KL_SLOT_NONE], took_us);
         }
         if (d->running == 0 && d->draining) {
             (void)pthread_cond_broadcast(&d->changed);
@@ -359,16 +389,22 @@ static void run(struct kl_job *job)
             (void)pthread_mutex_unlock(&d->lock);
             return; /* Do not touch `r` again: it may already be reused or freed. */
         }
+        /* Held replies must not wait for a slow call of another caller. */
+        flush =
+            w == NULL || (w->share != share && w->share->lanes[KL_SLOT_NONE].cost_us > KL_HOLD_US);
         more = want_runner(d, KL_RUNNER_SHARE);
         (void)pthread_mutex_unlock(&d->lock);
         submit(d, more);
-        if (w == NULL) {
+        if (flush) {
             kl_runner_flush(r);
-        } else {
+        }
+        if (w != NULL) {
             const uint64_t began_us = kl_now_us(d);
 
+            share = w->share;
+            r->slot_us = 0;
             kl_serve(r, w);
-            took_us = kl_now_us(d) - began_us;
+            took_us = kl_now_us(d) - began_us - r->slot_us;
         }
     }
 }
@@ -440,13 +476,9 @@ static enum kl_status admit_one(struct kl_dispatch *d, struct kl_work *w, bool i
     if (d->draining && !internal) {
         return KL_UNAVAILABLE;
     }
-    if ((atomic_load(&d->taking) >= d->o.calls_max ||
-         atomic_load(&d->bytes) + w->size > d->o.bytes_max) &&
-        !internal) {
+    if (!kl_fair_admit(w, internal)) {
         return KL_EXHAUSTED;
     }
-    atomic_fetch_add(&d->taking, 1);
-    atomic_fetch_add(&d->bytes, w->size);
     d->active++;
     kl_wheel_add(&d->wheel, &w->due, w->deadline_us);
     enqueue(d, w);
@@ -460,14 +492,14 @@ void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
     enum kl_status outcome[KL_BURST_MAX];
     struct kl_runner *r;
 
-    assert(n <= KL_BURST_MAX);
+    assert(n >= 1 && n <= KL_BURST_MAX);
     atomic_fetch_add(&d->calls, n);
     (void)pthread_mutex_lock(&d->lock);
     for (size_t i = 0; i < n; i++) {
         outcome[i] = admit_one(d, works[i], internal);
     }
     start_sweep(d);
-    r = want_runner(d, KL_RUNNER_SHARE);
+    r = want_runner_for(d, works[0]);
     (void)pthread_mutex_unlock(&d->lock);
     submit(d, r);
     for (size_t i = 0; i < n; i++) {
@@ -476,6 +508,12 @@ void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
             refuse(d, front, &origins[i], outcome[i]);
         }
     }
+}
+
+static struct kl_bytes metadata_of(const struct kl_work *w, const char *key)
+{
+    return w->front->metadata == NULL ? kl_bytes_of(NULL, 0)
+                                      : w->front->metadata(kl_buf_bytes(&w->body), key);
 }
 
 void kl_dispatch_admit(struct kl_dispatch *d, const struct kl_front_end *front,
@@ -497,6 +535,9 @@ void kl_dispatch_admit(struct kl_dispatch *d, const struct kl_front_end *front,
             works[i]->size = bodies[i].len;
             works[i]->body = bodies[i]; /* The call takes ownership of the buffer. */
             bodies[i] = KL_BUF(0);
+            kl_fair_init(works[i], metadata_of(works[i], "authorization"),
+                         origins[i].from_node == 0 ? kl_bytes_of(NULL, 0)
+                                                   : metadata_of(works[i], "remote"));
         }
         kl_work_admit(d, front, works, origins, some, internal);
         bodies += some;
@@ -662,9 +703,12 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
     if (d->o.bytes_max == 0) {
         d->o.bytes_max = KL_CALL_BYTES_MAX;
     }
-    d->tail = &d->head;
+    d->queue = (struct kl_fair_queue){.quantum_us = KL_QUICK_CALL_US, .cost_max_us = 50 * 1000};
     for (size_t i = 0; i < KL_SLOTS; i++) {
-        d->slots[i].tail = &d->slots[i].head;
+        d->slots[i].waiting =
+            (struct kl_fair_queue){.quantum_us = 1000, .cost_max_us = 2000 * 1000};
+        d->slots[i].holders_max =
+            i == KL_SLOT_COMPUTE && d->o.computing_max != 0 ? d->o.computing_max : 1;
     }
     d->region = region_of(options->node);
     (void)pthread_mutex_init(&d->lock, NULL);
@@ -680,7 +724,9 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
         d->idle = &d->runners[i];
     }
     d->wake[0] = d->wake[1] = -1;
-    if (kl_throttle_new(options->throttle, &d->throttle) != KL_OK || kl_tallies_init(d) != KL_OK ||
+    if (options->entropy->fill(options->entropy->ctx, (uint8_t *)&d->shares.seed,
+                               sizeof d->shares.seed) != KL_OK ||
+        kl_throttle_new(options->throttle, &d->throttle) != KL_OK || kl_tallies_init(d) != KL_OK ||
         pipe2(d->wake, O_CLOEXEC | O_NONBLOCK) != 0 || kl_waits_new(d, &d->waits) != KL_OK ||
         pthread_create(&d->sweeper, NULL, sweeper, d) != 0) {
         destroy(d);
@@ -696,7 +742,8 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
  * connections. The caller holds the lock. */
 static void wait_until_ended(struct kl_dispatch *d, uint64_t until_us)
 {
-    while (d->active > atomic_load(&d->forwarding_waits) && kl_now_us(d) < until_us) {
+    while (d->active > atomic_load(&d->shares.held[KL_HELD_FORWARDED_WAITS]) &&
+           kl_now_us(d) < until_us) {
         start_sweep(d);
         (void)pthread_cond_wait(&d->changed, &d->lock);
     }
@@ -737,7 +784,7 @@ void kl_dispatch_free(struct kl_dispatch *d)
 
 void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *out)
 {
-    out->active = atomic_load(&d->taking);
+    out->active = atomic_load(&d->shares.held[KL_HELD_CALLS]);
     out->calls = atomic_load(&d->calls);
     out->errors = atomic_load(&d->errors);
     out->refused = atomic_load(&d->refused);
@@ -749,14 +796,15 @@ void kl_dispatch_counters(struct kl_dispatch *d, struct kl_dispatch_counters *ou
     for (size_t i = 0; i < KL_SHARED_LIMITS; i++) {
         out->limited[i] = atomic_load(&d->limited.counts[i]);
     }
-    kl_waits_count(d->waits, out);
+    out->event_waits = atomic_load(&d->shares.held[KL_HELD_WAITS]);
+    out->event_waits_refused = out->limited[KL_SHARED_EVENT_WAITS];
 }
 
 void kl_dispatch_waiting(struct kl_dispatch *d, size_t out[KL_SLOTS])
 {
     (void)pthread_mutex_lock(&d->lock);
     for (size_t i = 0; i < KL_SLOTS; i++) {
-        out[i] = i == KL_SLOT_NONE ? d->queued : d->slots[i].waiting;
+        out[i] = i == KL_SLOT_NONE ? d->queue.size : d->slots[i].waiting.size;
     }
     (void)pthread_mutex_unlock(&d->lock);
 }

@@ -33,8 +33,9 @@ struct kl_dispatch_options {
     struct kl_audit *audit;
     /* Peer connections for KL_STEP_REMOTE. It may point to NULL on a single node. */
     struct kl_peers *const *peers;
-    size_t calls_max; /* Maximum number of calls in progress; further calls get KL_EXHAUSTED. */
-    size_t bytes_max; /* Maximum total size of the calls in progress; 0 means KL_CALL_BYTES_MAX. */
+    /* The number and total size of the calls in progress beyond which the callers that hold the
+     * most get KL_EXHAUSTED. The others share half as much again. Size 0 means KL_CALL_BYTES_MAX. */
+    size_t calls_max, bytes_max;
     enum kl_throttle_profile throttle;
     unsigned processors;    /* Number of CPUs that the process may use, or 0 if unknown. */
     unsigned computing_max; /* Number of calls that may hold KL_SLOT_COMPUTE; 0 means 1. */
@@ -227,6 +228,8 @@ const char *kl_shared_limit_name(enum kl_shared_limit limit);
 /* Notes that a limit was applied to a caller. [any; never blocks for long] */
 void kl_dispatch_note_limited(struct kl_dispatch *d, const struct kl_caller *caller,
                               enum kl_shared_limit limit);
+/* Logs the principals that have newly been limited. Call it periodically. [any; may block] */
+void kl_dispatch_log_limited(struct kl_dispatch *d);
 /* Writes the principals that were limited in the last minute as "NAME (LIMIT), ...". Returns false
  * if there are none. [any] */
 bool kl_dispatch_list_limited(struct kl_dispatch *d, char *text, size_t size);

@@ -15,14 +15,15 @@
 #include "server/rpc/transport/envelope.h"
 
 enum {
-    /* Leaves a quarter of the calls between nodes to the cluster's own work. */
+    /* With its reserve, this leaves an eighth of the calls between nodes to the cluster itself. */
     FORWARDED_MAX = KL_CALLS_PER_CONN_MAX / 4 * 3,
     /* Logins need no token, so they get only a small part of that. */
     ANONYMOUS_MAX = 256,
-    /* Raft messages share the connection, so requests of several frames go one at a time. */
-    LARGE_MAX = 1,
     /* Calls that wait for events last long, and must leave room for the others. */
     WAITS_MAX = FORWARDED_MAX / 3 * 2,
+    RESERVE_PART = 6, /* Each limit has this part in addition, for callers that hold little. */
+    LARGE_RETRY_US =
+        2000 * 1000, /* How long a refused caller may take to send its request again. */
 };
 
 /* Returns the node that the call's redirect would name, or 0. */
@@ -57,45 +58,64 @@ bool kl_forward_possible(const struct kl_work *w, enum kl_status status)
 
 /* ---- limits ---- */
 
-/* Returns the counter of the limit that applies to the call besides FORWARDED_MAX, or NULL. */
-static atomic_size_t *class_of(const struct kl_work *w, size_t *max)
+/* Raft messages share the connection, so requests of several frames go one at a time. The last
+ * caller yields to another one that has been refused. */
+static bool take_large(const struct kl_work *w)
 {
-    if (w->call.principal == NULL && w->call.who == NULL) {
-        *max = ANONYMOUS_MAX;
-        return &w->d->forwarding_anonymous;
+    struct kl_dispatch *d = w->d;
+    bool again, fits;
+
+    (void)pthread_mutex_lock(&d->lock);
+    again = d->large_forward_key == w->caller.key;
+    fits = !d->forwarding_large && (!again || d->large_wanted_us <= w->entered_us);
+    if (fits) {
+        d->forwarding_large = true;
+        d->large_forward_key = w->caller.key;
+        d->large_wanted_us = 0;
+    } else if (!again) {
+        d->large_wanted_us = w->entered_us + LARGE_RETRY_US;
     }
-    if (kl_work_may_wait(w)) {
-        *max = WAITS_MAX;
-        return &w->d->forwarding_waits;
-    }
-    *max = LARGE_MAX;
-    return w->head.payload.len > KL_FRAME_BODY_MAX ? &w->d->forwarding_large : NULL;
+    (void)pthread_mutex_unlock(&d->lock);
+    return fits;
 }
 
-static void release_capacity(struct kl_work *w)
+static bool take(struct kl_work *w, enum kl_held kind, size_t max)
 {
-    size_t max = 0;
-    atomic_size_t *counter = class_of(w, &max);
-
-    atomic_fetch_sub(&w->d->forwarding, 1);
-    if (counter != NULL) {
-        atomic_fetch_sub(counter, 1);
-    }
+    return kl_fair_take(w, kind, 1, max, max / RESERVE_PART);
 }
 
 static bool reserve_capacity(struct kl_work *w)
 {
-    size_t max = 0;
-    atomic_size_t *counter = class_of(w, &max);
-    bool fits = atomic_fetch_add(&w->d->forwarding, 1) < FORWARDED_MAX;
+    bool fits = true;
 
-    if (counter != NULL && atomic_fetch_add(counter, 1) >= max) {
-        fits = false;
+    if (!take(w, KL_HELD_FORWARDS, FORWARDED_MAX)) {
+        return false;
+    }
+    if (w->caller.key == 0) {
+        fits = take(w, KL_HELD_FORWARDED_LOGINS, ANONYMOUS_MAX);
+    } else if (kl_work_may_wait(w)) {
+        fits = take(w, KL_HELD_FORWARDED_WAITS, WAITS_MAX);
+    } else if (w->head.payload.len > KL_FRAME_BODY_MAX) {
+        fits = take_large(w);
     }
     if (!fits) {
-        release_capacity(w);
+        kl_fair_release(w, KL_HELD_FORWARDS, 1);
     }
     return fits;
+}
+
+static void release_capacity(struct kl_work *w)
+{
+    kl_fair_release(w, KL_HELD_FORWARDS, 1);
+    if (w->caller.key == 0) {
+        kl_fair_release(w, KL_HELD_FORWARDED_LOGINS, 1);
+    } else if (kl_work_may_wait(w)) {
+        kl_fair_release(w, KL_HELD_FORWARDED_WAITS, 1);
+    } else if (w->head.payload.len > KL_FRAME_BODY_MAX) {
+        (void)pthread_mutex_lock(&w->d->lock);
+        w->d->forwarding_large = false;
+        (void)pthread_mutex_unlock(&w->d->lock);
+    }
 }
 
 /* ---- one hop ---- */
@@ -144,6 +164,7 @@ bool kl_forward_start(struct kl_work *w, enum kl_status *status)
         return false;
     }
     if (!reserve_capacity(w)) {
+        kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_FORWARDING);
         *status = kl_call_field(&w->call, KL_EXHAUSTED, "forward",
                                 "this node is forwarding too many calls to the leader; nothing was "
                                 "done");

@@ -47,7 +47,6 @@ void kl_dispatch_note_limited(struct kl_dispatch *d, const struct kl_caller *cal
 {
     const uint64_t now_us = kl_now_us(d);
     struct kl_limited_caller *entry;
-    bool began;
 
     atomic_fetch_add(&d->limited.counts[limit], 1);
     if (caller->key == 0) {
@@ -55,12 +54,24 @@ void kl_dispatch_note_limited(struct kl_dispatch *d, const struct kl_caller *cal
     }
     (void)pthread_mutex_lock(&d->limited.lock);
     entry = find(&d->limited, caller, limit);
-    began = entry->until_us <= now_us;
+    entry->to_log = entry->to_log || entry->until_us <= now_us;
     entry->until_us = now_us + REMEMBER_US;
     (void)pthread_mutex_unlock(&d->limited.lock);
-    if (began) {
-        kl_log(KL_LOG_INFO, "rpc", "a caller has reached a limit principal=%s limit=%s",
-               caller->name, kl_shared_limit_name(limit));
+}
+
+void kl_dispatch_log_limited(struct kl_dispatch *d)
+{
+    for (size_t i = 0; i < KL_LIMITED_CALLERS_MAX; i++) {
+        struct kl_limited_caller entry;
+
+        (void)pthread_mutex_lock(&d->limited.lock);
+        entry = d->limited.callers[i];
+        d->limited.callers[i].to_log = false;
+        (void)pthread_mutex_unlock(&d->limited.lock);
+        if (entry.to_log) {
+            kl_log(KL_LOG_INFO, "rpc", "a caller has reached a limit principal=%s limit=%s",
+                   entry.caller.name, kl_shared_limit_name(entry.limit));
+        }
     }
 }
 

@@ -95,6 +95,8 @@ enum kl_status kl_dispatch_message(struct kl_dispatch *d, const struct kl_origin
     w->head.request_id = kl_pb_view(kl_arena_bytes(&w->arena, head->request_id));
     copy = kl_arena_clone(&w->arena, request);
     memcpy(w->front_state, &copy, sizeof copy);
+    kl_fair_init(w, kl_bytes_str(head->authorization == NULL ? "" : head->authorization),
+                 kl_bytes_str(head->remote == NULL ? "" : head->remote));
     kl_work_admit(d, &front_end, &w, origin, 1, false);
     return KL_OK;
 }

@@ -97,9 +97,9 @@ static enum kl_status check_audit(struct kl_work *w)
         "this node cannot write audit records and has audit_on_loss = refuse, so nothing was done");
 }
 
-/* Refuses the call if its principal has exceeded the rate limit. Calls of nodes are exempt, because
- * they serve client calls that are already counted. Operator tokens are exempt too. */
-static enum kl_status check_share(struct kl_work *w)
+/* Calls of nodes are exempt, because they serve client calls that are already counted. Operator
+ * tokens are exempt too. */
+enum kl_status kl_count_rate(struct kl_work *w)
 {
     const struct kl_route *route = w->call.route;
     const char *who = w->call.principal != NULL ? w->call.principal->name
@@ -107,18 +107,20 @@ static enum kl_status check_share(struct kl_work *w)
                                                 : NULL;
     const char *vault = "";
 
-    if (who == NULL || w->call.by_seal) {
+    if (who == NULL || w->call.by_seal || w->rate_counted) {
         return KL_OK;
     }
     if (route->scope == KL_SCOPE_VAULT) {
         vault = kl_work_vault_name(w);
     }
-    return kl_throttle_take(w->d->throttle, vault, who, route->method->rate, kl_now_us(w->d)) ==
-                   KL_OK
-               ? KL_OK
-               : kl_call_field(&w->call, KL_EXHAUSTED, "vault",
-                               "the rate limit per 10 s for this kind of call was exceeded for "
-                               "this vault or caller; nothing was done");
+    w->rate_counted = true;
+    if (kl_throttle_take(w->d->throttle, vault, who, route->method->rate, w->entered_us) == KL_OK) {
+        return KL_OK;
+    }
+    kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_RATE);
+    return kl_call_field(&w->call, KL_EXHAUSTED, "vault",
+                         "the rate limit per 10 s for this kind of call was exceeded for this "
+                         "vault or caller; nothing was done");
 }
 
 /* Returns false for the routes that an operator or a peer must be able to call without a seal. */
@@ -144,14 +146,14 @@ static bool gone(const struct kl_call *call)
     return kl_caller_gone((const struct kl_work *)call);
 }
 
-/* Charges extra memory to a call until it ends. Returns KL_EXHAUSTED if all calls together would
- * exceed bytes_max. */
+/* Charges extra memory to a call until it ends. Returns KL_EXHAUSTED if its caller would exceed
+ * its share of bytes_max. */
 static enum kl_status charge(struct kl_call *call, size_t bytes)
 {
     struct kl_work *w = (struct kl_work *)call; /* `call` is the first member of kl_work. */
 
-    if (atomic_fetch_add(&w->d->bytes, bytes) + bytes > w->d->o.bytes_max) {
-        atomic_fetch_sub(&w->d->bytes, bytes);
+    if (!kl_fair_take(w, KL_HELD_BYTES, bytes, w->d->o.bytes_max, w->d->o.bytes_max / 2)) {
+        kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_MEMORY);
         return KL_EXHAUSTED;
     }
     w->size += bytes;
@@ -182,6 +184,7 @@ enum kl_status kl_prepare(struct kl_work *w)
     if (st == KL_OK && (w->call.principal != NULL || w->call.who != NULL)) {
         identify(w);
     }
+    kl_fair_confirm(w);
     if (st == KL_OK) {
         st = kl_authorise(w);
         if (st == KL_FORBIDDEN) {
@@ -201,8 +204,9 @@ enum kl_status kl_prepare(struct kl_work *w)
     if (st == KL_OK) {
         st = kl_authorise_request(w);
     }
-    if (st == KL_OK) {
-        st = check_share(w);
+    /* A limit that a vault's callers share is only used up by those that have access to it. */
+    if (st == KL_OK && !kl_throttle_is_per_vault(d->throttle)) {
+        st = kl_count_rate(w);
     }
     if (st != KL_OK) {
         return st;

@@ -204,8 +204,8 @@ static void finish(struct kl_runner *r, struct kl_work *w, enum kl_status status
     kl_work_enter(w, KL_PHASE_REPLY);
     /* Release the call's share of the limits before replying, because the client may send its next
      * call at once. */
-    atomic_fetch_sub(&d->taking, 1);
-    atomic_fetch_sub(&d->bytes, w->size);
+    kl_fair_release(w, KL_HELD_CALLS, 1);
+    kl_fair_release(w, KL_HELD_BYTES, w->size);
     if (status == KL_OK && w->call.response == NULL && w->forward.hops.target == 0) {
         status = KL_INTERNAL; /* The handler reported success without setting a response. */
     }
@@ -260,6 +260,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
 
     if (!barrier && !checks_need_vault(w)) {
         st = kl_authorise_here(w, NULL);
+        st = st == KL_OK ? kl_count_rate(w) : st;
         return st == KL_OK ? w->call.route->plan(&w->call, plan) : st;
     }
     st = kl_read_open(w, w->call.group, &w->read);
@@ -269,6 +270,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     st = kl_work_load_vault(w, &w->read);
     st = st == KL_OK ? kl_firewall_check(w, &closed) : st;
     st = st == KL_OK ? kl_authorise_here(w, &w->read) : st;
+    st = st == KL_OK ? kl_count_rate(w) : st;
     if (st == KL_OK && barrier) {
         w->call.read = &w->read;
         w->call.stale = w->emergency || w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
@@ -490,8 +492,7 @@ static bool take_slot(struct run *run, struct kl_work *w)
     bool waits = false;
 
     if (slot != run->slot) {
-        kl_runner_flush(run->runner); /* The slow call must not delay the held replies. */
-        run->status = kl_slot_begin(w, &waits);
+        run->status = kl_slot_begin(run->runner, w, &waits);
         run->slot = run->status == KL_OK && !waits ? slot : KL_SLOT_NONE;
     }
     return waits;
@@ -508,7 +509,7 @@ static bool run_handler(struct run *run, struct kl_work *w)
     }
     while (!take_slot(run, w)) {
         if (run->status == KL_OK) {
-            run->status = plan_first(w, &first);
+            run->status = retry_without_cache(w, plan_first(w, &first), &first);
         }
         if (run->status != KL_CHANGED || w->call.slot == run->slot) {
             return carry_out(w, &first, &run->status);
@@ -615,7 +616,7 @@ void kl_serve(struct kl_runner *r, struct kl_work *w)
 
     kl_work_set_state(w, KL_CALL_RUNNING);
     /* A slot that was passed to this call must be taken and released even after a timeout. */
-    if (state == KL_CALL_NEEDS_SLOT && kl_slot_begin(w, &waits) == KL_OK) {
+    if (state == KL_CALL_NEEDS_SLOT && kl_slot_begin(r, w, &waits) == KL_OK) {
         run.slot = w->call.slot;
     }
     if (state == KL_CALL_FORWARDED) {
@@ -627,6 +628,6 @@ void kl_serve(struct kl_runner *r, struct kl_work *w)
         finish(r, w, run.status);
     }
     if (run.slot != KL_SLOT_NONE) {
-        kl_slot_end(r->d, run.slot);
+        kl_slot_end(r, run.slot);
     }
 }

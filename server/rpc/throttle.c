@@ -68,6 +68,11 @@ void kl_throttle_free(struct kl_throttle *t)
     }
 }
 
+bool kl_throttle_is_per_vault(const struct kl_throttle *t)
+{
+    return t != NULL && t->profile == KL_THROTTLE_AZURE;
+}
+
 static bool is_same(const struct share *a, const struct share *b)
 {
     return a->class_ == b->class_ && strcmp(a->vault, b->vault) == 0 && strcmp(a->who, b->who) == 0;
@@ -108,7 +113,7 @@ enum kl_status kl_throttle_take(struct kl_throttle *t, const char *vault, const 
         return KL_OK;
     }
     kl_name_fold(vault, wanted.vault, sizeof wanted.vault);
-    if (t->profile != KL_THROTTLE_AZURE) {
+    if (!kl_throttle_is_per_vault(t) || vault[0] == '\0') {
         memcpy(wanted.who, who, strlen(who));
     }
     (void)pthread_mutex_lock(&t->lock);

@@ -1,8 +1,7 @@
 /*
  * Limits the rate of calls with a token bucket for each combination of vault, principal and
- * operation class, so that one busy caller cannot starve the others. A full bucket allows a burst
- * of all the calls permitted in KL_THROTTLE_WINDOW_US, and an empty one refills in that time. Each
- * node counts independently.
+ * operation class. A full bucket allows a burst of all the calls permitted in
+ * KL_THROTTLE_WINDOW_US, and an empty one refills in that time. Each node counts independently.
  */
 #ifndef KL_THROTTLE_H
 #define KL_THROTTLE_H
@@ -24,6 +23,8 @@ struct kl_throttle;
 KL_MUST_USE enum kl_status kl_throttle_new(enum kl_throttle_profile profile,
                                            struct kl_throttle **out);
 void kl_throttle_free(struct kl_throttle *t); /* NULL is allowed */
+/* Returns true if all callers of a vault share its buckets. Calls without a vault never do. */
+bool kl_throttle_is_per_vault(const struct kl_throttle *t);
 /* Charges one call to its bucket. `vault` is "" for a call without a vault; a name that is too long
  * for a vault is not counted. `who` is the principal's id. Returns KL_EXHAUSTED if the bucket is
  * empty; it allows another call within a second. [any thread; never blocks for long] */

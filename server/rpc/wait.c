@@ -48,11 +48,8 @@ struct kl_waits {
     pthread_t thread;
     int wake; /* An eventfd that wakes the thread. */
     atomic_bool woken;
-    atomic_size_t calls;
-    atomic_uint_fast64_t refused;
-    /* The dispatcher's lock protects the next three members. */
+    /* The dispatcher's lock protects the next two members. */
     struct kl_work *arrivals;
-    size_t bytes;
     bool stopping;
     struct watch *buckets[BUCKETS]; /* Only the thread uses the watches. */
 };
@@ -66,15 +63,9 @@ static void nudge(struct kl_waits *waits)
 
 void kl_dispatch_group_changed(struct kl_dispatch *d)
 {
-    if (atomic_load(&d->waits->calls) != 0) {
+    if (atomic_load(&d->shares.held[KL_HELD_WAITS]) != 0) {
         nudge(d->waits);
     }
-}
-
-void kl_waits_count(const struct kl_waits *waits, struct kl_dispatch_counters *out)
-{
-    out->event_waits = atomic_load(&waits->calls);
-    out->event_waits_refused = atomic_load(&waits->refused);
 }
 
 /* ---- the worker's side ---- */
@@ -95,6 +86,22 @@ static uint64_t end_of_wait_us(const struct kl_work *w)
     return wanted_us < latest_us ? wanted_us : latest_us;
 }
 
+/* Takes a place for a waiting call from its caller's share, or returns false. */
+static bool take_place(struct kl_work *w)
+{
+    const size_t calls = w->d->o.calls_max / CALLS_SHARE;
+    const size_t bytes = w->d->o.bytes_max / BYTES_SHARE;
+
+    if (kl_fair_take(w, KL_HELD_WAITS, 1, calls, calls / 2)) {
+        if (kl_fair_take(w, KL_HELD_WAIT_BYTES, w->size, bytes, bytes / 2)) {
+            return true;
+        }
+        kl_fair_release(w, KL_HELD_WAITS, 1);
+    }
+    kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_EVENT_WAITS);
+    return false;
+}
+
 /* Hands the call to the thread. Returns false if the node is stopping or too many calls wait. */
 static bool hand_over(struct kl_work *w)
 {
@@ -103,15 +110,8 @@ static bool hand_over(struct kl_work *w)
     bool fits;
 
     (void)pthread_mutex_lock(&d->lock);
-    fits = atomic_load(&waits->calls) < d->o.calls_max / CALLS_SHARE &&
-           waits->bytes + w->size <= d->o.bytes_max / BYTES_SHARE;
-    if (!fits) {
-        atomic_fetch_add(&waits->refused, 1);
-    }
-    fits = fits && !waits->stopping;
+    fits = !waits->stopping && take_place(w);
     if (fits) {
-        atomic_fetch_add(&waits->calls, 1);
-        waits->bytes += w->size;
         d->untimed++;
         kl_work_set_state(w, KL_CALL_WATCHING);
         w->next = waits->arrivals;
@@ -151,8 +151,8 @@ bool kl_wait_start(struct kl_work *w, enum kl_status status)
 static void resume(struct kl_waits *waits, struct kl_work *w)
 {
     (void)pthread_mutex_lock(&waits->d->lock);
-    atomic_fetch_sub(&waits->calls, 1);
-    waits->bytes -= w->size;
+    kl_fair_release(w, KL_HELD_WAITS, 1);
+    kl_fair_release(w, KL_HELD_WAIT_BYTES, w->size);
     kl_work_time_again(w);
     (void)pthread_mutex_unlock(&waits->d->lock);
     kl_work_resume(w);

@@ -159,6 +159,10 @@ static enum kl_status use_begin(struct kl_call *call, enum kl_key_operation oper
         call->slot = KL_SLOT_HSM;
         return KL_CHANGED;
     }
+    if (call->slot == KL_SLOT_NONE && kl_method_is_expensive(call->route->method, call->request)) {
+        call->slot = KL_SLOT_COMPUTE;
+        return KL_CHANGED;
+    }
     if (u->version->meta->key->hsm) {
         st = kl_call_open_hsm_key(call, u->vault, u->object, u->version, &u->held);
         u->key = st == KL_OK ? kl_pkey_ref(u->held.key) : NULL;

@@ -144,6 +144,7 @@ enum kl_status kl_reply_send(const struct kl_origin *origin, struct kl_answer *a
 const struct kl_front_end kl_rpc_front_end = {
     .state_size = sizeof(struct envelope),
     .deadline_ms = deadline_ms,
+    .metadata = kl_wire_metadata,
     .open = open_call,
     .check = check_call,
     .request = unpack_request,

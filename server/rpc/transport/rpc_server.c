@@ -343,7 +343,7 @@ static void token_checked(void *arg, uint32_t stream, struct kl_bytes reply)
  * dispatcher. */
 static enum kl_status check_token(struct session *s, struct long_call *call)
 {
-    const struct kl_bytes shown = kl_wire_authorization(kl_buf_bytes(&call->start));
+    const struct kl_bytes shown = kl_wire_metadata(kl_buf_bytes(&call->start), "authorization");
     char token[KL_TOKEN_MAX + 1] = "";
     const struct kl_call_head whoami = {.method = KL_RPC(Identity, Whoami)->path,
                                         .authorization = token};

@@ -230,13 +230,13 @@ static struct kl_bytes string_field(struct kl_bytes message, uint32_t id)
     return found;
 }
 
-struct kl_bytes kl_wire_authorization(struct kl_bytes start)
+struct kl_bytes kl_wire_metadata(struct kl_bytes start, const char *key)
 {
     struct field f;
 
     while (take_field(&start, &f)) {
         if (f.id == METADATA_FIELD && f.type == WIRE_BYTES &&
-            kl_bytes_eq(string_field(f.bytes, KEY_FIELD), kl_bytes_str("authorization"))) {
+            kl_bytes_eq(string_field(f.bytes, KEY_FIELD), kl_bytes_str(key))) {
             return string_field(f.bytes, VALUE_FIELD);
         }
     }

@@ -38,10 +38,10 @@ KL_MUST_USE enum kl_status kl_wire_unpack_response(const ProtobufCMessageDescrip
 uint32_t kl_wire_deadline_ms(struct kl_bytes packed_call);
 
 /*
- * Returns the "authorization" metadata in the first bytes of a packed kluis.v1.Call, borrowed from
+ * Returns the metadata with this key in the first bytes of a packed kluis.v1.Call, borrowed from
  * `start`. The result is empty if these bytes do not hold the whole entry.
  */
-struct kl_bytes kl_wire_authorization(struct kl_bytes start);
+struct kl_bytes kl_wire_metadata(struct kl_bytes start, const char *key);
 /* Returns the first string, bytes or message field with this number in the start of a packed
  * message. The field may be incomplete. The result is borrowed, and empty if there is none. */
 struct kl_bytes kl_wire_field_start(struct kl_bytes start, uint32_t id);

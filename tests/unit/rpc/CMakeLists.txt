@@ -10,7 +10,7 @@ kluis_unit(test_rpc test_parts.c test_reasons.c test_vaults.c objects/test_objec
 # Work that spans two groups, with the part that finishes it.
 kluis_unit(test_rpc_spans test_spans.c ${PROJECT_SOURCE_DIR}/server/retention/vault_reconciler.c
            LINK rpc_fixture rpc_fake_group ${libraries})
-kluis_unit(test_rpc_throttle test_throttle.c LINK rpc_fixture rpc_fake_group ${libraries})
+kluis_unit(test_rpc_throttle test_fair.c test_throttle.c LINK rpc_fixture rpc_fake_group rpc_people ${libraries})
 kluis_unit(test_rpc_torture test_torture.c fixtures/fake_pool.c LINK rpc_fixture rpc_fake_group ${libraries})
 # Over a real group of one node.
 kluis_unit(test_rpc_group test_group.c LINK ${libraries} kl_raft)

@@ -130,8 +130,8 @@ TEST(leader, hops_are_limited)
     CHECK(!kl_hops_follow(&hops, &view, route, 3 - hops.target));
 }
 
-/* At its call limits a node still runs internal methods, but none that clients may call. */
-TEST(leader, only_its_own_work_passes_the_caps)
+/* When a client has reached the limit on calls, the node's own calls still run. */
+TEST(leader, its_own_work_passes_the_caps)
 {
     struct fix *f = fix_new(1);
     Kluis__V1__ShowVaultRequest show = show_request();
@@ -150,7 +150,8 @@ TEST(leader, only_its_own_work_passes_the_caps)
         p[i] = fix_start(f, &ask);
     }
     CHECK_OK(ask_node(f, &t, "/kluis.v1.Internal/ShowVault", &show.base, 1));
-    CHECK_STATUS(ask_node(f, &t, "/kluis.v1.Health/Check", &health.base, 1), KL_EXHAUSTED);
+    CHECK_OK(ask_node(f, &t, "/kluis.v1.Health/Check", &health.base, 1));
+    CHECK_STATUS(call_status(f, ask.method, &set.base), KL_EXHAUSTED);
     fake_store_hold(f->stores[1], false);
     for (size_t i = 0; i < FIX_CALLS_MAX; i++) {
         struct answer a = fix_wait(p[i]);

@@ -233,7 +233,7 @@ TEST(waiting, calls_above_the_limit_return_at_once)
 {
     enum { LIMIT = FIX_CALLS_MAX / 4 };
     struct fix *f = people_new();
-    struct pending *p[LIMIT];
+    struct pending *p[LIMIT + 1];
     struct follower w;
 
     group_vault(f, false, 0);
@@ -243,8 +243,10 @@ TEST(waiting, calls_above_the_limit_return_at_once)
     }
     is_empty(fix_ask(f, &w.ask), false);
     CHECK_EQ(counters(f).event_waits_refused, 1);
+    w.ask.token = "Bearer without-1"; /* Another principal can still wait. */
+    p[LIMIT] = start(f, &w);
     set_secret(f, "vault", "db", "value", NULL);
-    for (size_t i = 0; i < LIMIT; i++) {
+    for (size_t i = 0; i <= LIMIT; i++) {
         delivers(f, p[i], "db");
     }
     fix_free(f);
