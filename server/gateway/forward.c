@@ -303,6 +303,32 @@ static bool search_leader(struct kl_exchange *x)
     return true;
 }
 
+/* ---- each caller's share of the calls to other nodes ---- */
+
+enum { FORWARDED_MAX = 3072, FORWARDED_RESERVE = 1024 };
+
+static void end_forwarding(const struct kl_exchange *x)
+{
+    (void)atomic_fetch_sub(x->rpc->share, 1);
+    (void)atomic_fetch_sub(&x->gate->forwarding, 1);
+}
+
+/* Counts a call to another node until end_forwarding(). Returns false if it must wait. */
+static bool begin_forwarding(const struct kl_exchange *x)
+{
+    const struct kl_caller caller = kl_http_caller(x->http);
+    const size_t used = atomic_fetch_add(&x->gate->forwarding, 1);
+    size_t own;
+
+    x->rpc->share = &x->gate->forwarding_by[caller.key % KL_FORWARDING_SHARES];
+    own = atomic_fetch_add(x->rpc->share, 1);
+    if (kl_caller_fits(own, used, 1, FORWARDED_MAX, FORWARDED_RESERVE)) {
+        return true;
+    }
+    kl_dispatch_note_limited(x->o->dispatch, &caller, KL_SHARED_FORWARDING);
+    return false;
+}
+
 /* ---- replies ---- */
 
 static void handle_reply(struct kl_exchange *x, struct kl_bytes packed)
@@ -407,6 +433,7 @@ static void peer_reply(void *arg, enum kl_status status, struct kl_bytes reply)
 {
     struct kl_exchange *x = arg;
 
+    end_forwarding(x);
     if (status == KL_OK) {
         if (!pass_to_pool(x, reply)) {
             handle_reply(x, reply);
@@ -450,8 +477,7 @@ static void known(void *arg, const struct kl_caller *caller)
 {
     struct kl_exchange *x = arg;
 
-    (void)caller;
-    kl_http_known(x->http);
+    kl_http_used_by(x->http, caller);
 }
 
 /* ---- sending ---- */
@@ -477,9 +503,10 @@ static enum kl_status send_to_peer(struct kl_exchange *x, const struct kl_call_h
     struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
     const enum kl_status st = kl_call_pack_message(head, x->rpc->request, &packed);
 
-    if (st == KL_OK &&
-        (peers == NULL || kl_peers_call(peers, x->rpc->hops.target, kl_buf_bytes(&packed),
-                                        head->deadline_ms, peer_reply, x) != KL_OK)) {
+    if (st == KL_OK && (!begin_forwarding(x) || peers == NULL ||
+                        kl_peers_call(peers, x->rpc->hops.target, kl_buf_bytes(&packed),
+                                      head->deadline_ms, peer_reply, x) != KL_OK)) {
+        end_forwarding(x);
         (void)search_leader(x);
         ask_later(x);
     }

@@ -49,6 +49,7 @@ struct kl_gate_rpc {
     uint64_t age_ms;        /* The greatest age of those answers. */
     struct kl_exchange *next; /* Link in the list of exchanges that wait for a retry. */
     uint64_t again_us;
+    atomic_size_t *share; /* The entry of forwarding_by that counts the call to another node. */
 
     sem_t replied; /* Posted when the reply arrives; kl_gate_call() waits on it. */
     enum kl_status status;
@@ -60,7 +61,7 @@ struct kl_gate_rpc {
 struct kl_shortcut {
     _Atomic uint64_t key, node_id, until_us;
 };
-enum { KL_SHORTCUTS = 1024 };
+enum { KL_SHORTCUTS = 1024, KL_FORWARDING_SHARES = 1021 };
 
 struct kl_gate {
     struct kl_gate_options o;
@@ -75,6 +76,8 @@ struct kl_gate {
     pthread_t thread; /* The thread that retries failed RPC calls. */
     bool has_thread;
     atomic_uint deploying; /* Number of template deployments in progress. */
+    /* Calls that wait for another node's reply: in all, and by a hash of their caller. */
+    atomic_size_t forwarding, forwarding_by[KL_FORWARDING_SHARES];
     /* `lock` protects the following members. */
     struct kl_exchange *waiting;
     struct kl_deployer *deployers; /* The callers of the deployments in progress. */
@@ -95,6 +98,11 @@ json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len);
 /* Appends the same bytes as jansson's compact format, several times faster: jansson decodes every
  * character of a string and formats numbers with printf. Returns false if they do not fit. */
 KL_MUST_USE bool kl_gate_json_write(json_t *json, struct kl_buf *out);
+
+/* ---- json_plain.c ---- */
+
+/* Returns the same object as jansson's parser, or NULL if the text needs that parser. */
+json_t *kl_gate_json_plain(struct kl_bytes text);
 
 /* ---- forward.c ---- */
 

@@ -100,6 +100,18 @@ void kl_http_known(struct kl_http_exchange *x)
     x->known = true;
 }
 
+void kl_http_used_by(struct kl_http_exchange *x, const struct kl_caller *caller)
+{
+    (void)caller;
+    kl_http_known(x);
+}
+
+struct kl_caller kl_http_caller(const struct kl_http_exchange *x)
+{
+    (void)x;
+    return (struct kl_caller){.key = 1};
+}
+
 void kl_http_hold(struct kl_http_exchange *x)
 {
     (void)x;
