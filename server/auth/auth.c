@@ -175,20 +175,18 @@ void kl_auth_free(struct kl_auth *auth)
     }
 }
 
-static void hash(const EVP_MD *sha256, struct kl_bytes token, uint8_t out[32])
+enum kl_status kl_auth_digest(const struct kl_auth *auth, struct kl_bytes token, uint8_t out[32])
 {
-    uint8_t digest[DIGEST_LEN];
+    const EVP_MD *sha256 = auth == NULL ? EVP_sha256() : auth->sha256;
 
-    if (EVP_Digest(token.ptr, token.len, digest, NULL, sha256, NULL) != 1) {
-        memcpy(out, zeros, DIGEST_LEN);
-        return;
-    }
-    memcpy(out, digest, DIGEST_LEN);
+    return EVP_Digest(token.ptr, token.len, out, NULL, sha256, NULL) == 1 ? KL_OK : KL_CRYPTO;
 }
 
 void kl_auth_token_hash(struct kl_bytes token, uint8_t out[32])
 {
-    hash(EVP_sha256(), token, out);
+    if (kl_auth_digest(NULL, token, out) != KL_OK) {
+        memcpy(out, zeros, DIGEST_LEN);
+    }
 }
 
 static bool is_visible(uint8_t c)
@@ -219,17 +217,11 @@ bool kl_auth_bearer(const char *authorization, struct kl_bytes *token)
     return true;
 }
 
-enum kl_status kl_auth_check(const struct kl_auth *auth, const char *authorization,
-                             const struct kl_principal **out)
+enum kl_status kl_auth_find(const struct kl_auth *auth, const uint8_t digest[32],
+                            const struct kl_principal **out)
 {
     const struct kl_principal *found = NULL;
-    uint8_t digest[DIGEST_LEN];
-    struct kl_bytes token;
 
-    if (!kl_auth_bearer(authorization, &token)) {
-        return KL_UNAUTHENTICATED;
-    }
-    hash(auth->sha256, token, digest);
     /* Compare with every principal, so that the timing does not reveal which one matched. */
     for (size_t i = 0; i < auth->n; i++) {
         const struct kl_principal *p = &auth->principals[i];
@@ -239,7 +231,6 @@ enum kl_status kl_auth_check(const struct kl_auth *auth, const char *authorizati
 
         found = (const struct kl_principal *)((uintptr_t)found | ((uintptr_t)p & mask));
     }
-    kl_wipe(digest, sizeof digest);
     if (found == NULL) {
         return KL_UNAUTHENTICATED;
     }

@@ -121,10 +121,13 @@ void kl_auth_free(struct kl_auth *auth);
 /* Extracts the token from an "authorization" value ("Bearer TOKEN"); *token is borrowed from it.
  * Returns false if there is no well-formed token. */
 bool kl_auth_bearer(const char *authorization, struct kl_bytes *token);
-/* Finds the principal for an "authorization" value ("Bearer TOKEN"), or returns KL_UNAUTHENTICATED.
- * *out is borrowed from the table. The time taken does not depend on which principal matches. */
-KL_MUST_USE enum kl_status kl_auth_check(const struct kl_auth *auth, const char *authorization,
-                                         const struct kl_principal **out);
+/* Computes the SHA-256 of a token, or returns KL_CRYPTO. `auth` may be NULL, which is slower. */
+KL_MUST_USE enum kl_status kl_auth_digest(const struct kl_auth *auth, struct kl_bytes token,
+                                          uint8_t out[32]);
+/* Finds the principal whose token has this digest, or returns KL_UNAUTHENTICATED. *out is borrowed
+ * from the table. The time taken does not depend on which principal matches. */
+KL_MUST_USE enum kl_status kl_auth_find(const struct kl_auth *auth, const uint8_t digest[32],
+                                        const struct kl_principal **out);
 /* Returns the principal of that name, borrowed from the table, or NULL. */
 const struct kl_principal *kl_auth_named(const struct kl_auth *auth, const char *name);
 /* Returns KL_OK if the principal has the permission, and otherwise KL_FORBIDDEN. A NULL principal

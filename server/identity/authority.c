@@ -11,7 +11,6 @@
 #include "server/identity/membership.h"
 
 #include <openssl/crypto.h>
-#include <openssl/evp.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -24,14 +23,19 @@ enum {
     DIGEST_LEN = 32,
 };
 
-/* A cache entry with the claims of a token whose signature has been verified. */
+/* The claims of a token whose signature has been verified. */
 struct proven {
-    /* Digest of the audience and the token; all zeros marks a free entry. */
-    uint8_t digest[DIGEST_LEN];
     char principal_id[KL_UUID_LEN + 1];
     bool names_credential;          /* The token comes from an emergency login; see credential.h. */
     uint64_t begins_ms, expires_ms; /* The "nbf" and "exp" claims; begins_ms is 0 without "nbf". */
     char *claimed; /* An owned copy of the token's claimed groups, or NULL if it has none. */
+};
+
+/* An entry in the cache of verified tokens. */
+struct cached_token {
+    uint8_t digest[DIGEST_LEN];
+    char *audience; /* An owned copy of the audience that was verified; NULL marks a free entry. */
+    struct proven proven;
 };
 
 /* The public keys that verify tokens. They are reference-counted, because verification runs without
@@ -43,13 +47,12 @@ struct keyring {
 
 struct kl_authority {
     struct kl_authority_options o;
-    EVP_MD *sha256; /* Fetched once, because every call needs it. */
     pthread_mutex_t lock;
     uint64_t seen;     /* Log index of the metadata group up to which the caches are current. */
     uint64_t revision; /* Log index of the last change to access control that the caches reflect. */
     struct kl_cluster_ids ids; /* The strings are empty until the ids have been read. */
     struct keyring *keys;      /* NULL until the keys have been read. */
-    struct proven tokens[TOKENS];
+    struct cached_token tokens[TOKENS];
     struct kl_who *whos[WHOS];
     struct kl_who *groups[WHOS];
 };
@@ -359,6 +362,13 @@ static bool add_key(void *arg, const Kluis__Store__ItemRecord *record)
     return k->st == KL_OK;
 }
 
+static void forget_token(struct cached_token *entry)
+{
+    kl_free(entry->audience);
+    kl_free(entry->proven.claimed);
+    *entry = (struct cached_token){.audience = NULL};
+}
+
 static void forget(struct kl_authority *a)
 {
     for (size_t i = 0; i < WHOS; i++) {
@@ -367,11 +377,10 @@ static void forget(struct kl_authority *a)
         a->whos[i] = NULL;
         a->groups[i] = NULL;
     }
-    for (size_t i = 0; i < TOKENS; i++) {
-        kl_free(a->tokens[i].claimed);
-    }
     /* The keys that signed the cached tokens may have been removed. */
-    memset(a->tokens, 0, sizeof a->tokens);
+    for (size_t i = 0; i < TOKENS; i++) {
+        forget_token(&a->tokens[i]);
+    }
 }
 
 static enum kl_status read_keys(const struct kl_view *view, struct keyring **out)
@@ -539,17 +548,20 @@ static enum kl_status check_times(const struct proven *p, uint64_t now_ms, char 
 /* Gets a token's claims from the cache, or by verifying its signature. The caller holds the lock,
  * which is released during the verification, and frees out->claimed even after a failure. */
 static enum kl_status proof_of(struct kl_authority *a, const struct kl_token *token,
-                               const uint8_t digest[DIGEST_LEN], uint64_t now_ms,
-                               struct proven *out, char *why, size_t why_len)
+                               uint64_t now_ms, struct proven *out, char *why, size_t why_len)
 {
-    struct proven *slot = &a->tokens[kl_get_be32(digest) % TOKENS];
+    /* One token can be valid for several audiences, and then has an entry for each. */
+    const uint64_t hash =
+        kl_hash(kl_get_be32(token->digest), token->audience, strlen(token->audience));
+    struct cached_token *slot = &a->tokens[hash % TOKENS];
     const struct kl_cluster_ids ids = a->ids;
     struct keyring *keys;
     enum kl_status st;
 
-    if (CRYPTO_memcmp(slot->digest, digest, DIGEST_LEN) == 0) {
-        *out = *slot;
-        return copy_claimed(out, slot->claimed);
+    if (slot->audience != NULL && CRYPTO_memcmp(slot->digest, token->digest, DIGEST_LEN) == 0 &&
+        strcmp(slot->audience, token->audience) == 0) {
+        *out = slot->proven;
+        return copy_claimed(out, slot->proven.claimed);
     }
     keys = keys_retain(a->keys);
     (void)pthread_mutex_unlock(&a->lock);
@@ -557,29 +569,15 @@ static enum kl_status proof_of(struct kl_authority *a, const struct kl_token *to
     (void)pthread_mutex_lock(&a->lock);
     /* Cache the token only if the keys were not replaced meanwhile. */
     if (st == KL_OK && keys == a->keys) {
-        memcpy(out->digest, digest, DIGEST_LEN);
-        kl_free(slot->claimed);
-        *slot = *out;
-        if (copy_claimed(slot, out->claimed) != KL_OK) {
-            memset(slot, 0, sizeof *slot);
+        forget_token(slot);
+        memcpy(slot->digest, token->digest, DIGEST_LEN);
+        slot->proven = *out;
+        if (copy_claimed(&slot->proven, out->claimed) == KL_OK) {
+            slot->audience = kl_strdup(token->audience);
         }
     }
     keys_release(keys);
     return st;
-}
-
-/* Computes the cache key of a token: SHA-256 over the required audience and the token. */
-static enum kl_status digest_of(const struct kl_authority *a, const struct kl_token *token,
-                                uint8_t digest[EVP_MAX_MD_SIZE])
-{
-    EVP_MD_CTX *md = EVP_MD_CTX_new();
-    const bool ok = md != NULL && EVP_DigestInit_ex(md, a->sha256, NULL) == 1 &&
-                    EVP_DigestUpdate(md, token->audience, strlen(token->audience) + 1) == 1 &&
-                    EVP_DigestUpdate(md, token->text.ptr, token->text.len) == 1 &&
-                    EVP_DigestFinal_ex(md, digest, NULL) == 1;
-
-    EVP_MD_CTX_free(md);
-    return ok ? KL_OK : KL_CRYPTO;
 }
 
 /* Checks that the local replica still has the credential that a verified token names. */
@@ -609,13 +607,9 @@ enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token 
                                   uint64_t now_ms, uint64_t lease_us, struct kl_token_holder *out,
                                   char *why, size_t why_len)
 {
-    uint8_t digest[EVP_MAX_MD_SIZE];
     struct proven proven = {.expires_ms = 0};
-    enum kl_status st = digest_of(a, token, digest);
+    enum kl_status st;
 
-    if (st != KL_OK) {
-        return st;
-    }
     (void)pthread_mutex_lock(&a->lock);
     st = refresh(a, lease_us);
     if (st != KL_OK) {
@@ -623,7 +617,7 @@ enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token 
                        "this node cannot check the token, because it has not heard from the "
                        "metadata group's leader for too long");
     }
-    st = st == KL_OK ? proof_of(a, token, digest, now_ms, &proven, why, why_len) : st;
+    st = st == KL_OK ? proof_of(a, token, now_ms, &proven, why, why_len) : st;
     st = st == KL_OK ? check_times(&proven, now_ms, why, why_len) : st;
     if (st == KL_OK) {
         out->expires_ms = proven.expires_ms;
@@ -707,11 +701,6 @@ enum kl_status kl_authority_new(const struct kl_authority_options *options,
     if (a == NULL) {
         return KL_NO_MEMORY;
     }
-    a->sha256 = EVP_MD_fetch(NULL, "SHA256", NULL);
-    if (a->sha256 == NULL) {
-        kl_free(a);
-        return KL_NO_MEMORY;
-    }
     a->o = *options;
     (void)pthread_mutex_init(&a->lock, NULL);
     *out = a;
@@ -723,7 +712,6 @@ void kl_authority_free(struct kl_authority *a)
     if (a != NULL) {
         forget(a);
         keys_release(a->keys);
-        EVP_MD_free(a->sha256);
         (void)pthread_mutex_destroy(&a->lock);
         kl_free(a);
     }

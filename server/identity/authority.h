@@ -72,7 +72,8 @@ struct kl_token_holder {
 };
 struct kl_token {
     struct kl_bytes text;
-    const char *audience; /* The audience that the token must have. */
+    const uint8_t *digest; /* The result of kl_auth_digest() for `text`. */
+    const char *audience;  /* The audience that the token must have. */
 };
 /*
  * Verifies an access token and returns its principal. now_ms is the cluster time, and lease_us is

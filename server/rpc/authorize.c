@@ -23,11 +23,12 @@
 
 /* ---- authentication ---- */
 
-static enum kl_status check_token(struct kl_work *w, struct kl_bytes token)
+static enum kl_status check_token(struct kl_work *w, struct kl_bytes token, const uint8_t *digest)
 {
     const bool stale = w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
     const struct kl_token shown = {
         .text = token,
+        .digest = digest,
         .audience = w->head.audience == NULL ? KL_AUDIENCE : w->head.audience,
     };
     struct kl_token_holder caller = {.reason = KL_REASON_NONE};
@@ -113,12 +114,28 @@ static bool is_backup(struct kl_work *w, struct kl_bytes token)
     return true;
 }
 
+/* Accepts a static token or an access token. One digest serves both lookups. */
+static enum kl_status find_principal(struct kl_work *w, struct kl_bytes token)
+{
+    const struct kl_auth *auth = w->auth == NULL ? NULL : w->auth->auth;
+    uint8_t digest[32];
+    enum kl_status st = kl_auth_digest(auth, token, digest);
+
+    if (st == KL_OK) {
+        st = auth == NULL ? KL_UNAUTHENTICATED : kl_auth_find(auth, digest, &w->call.principal);
+    }
+    if (st == KL_UNAUTHENTICATED && w->d->o.authority != NULL && kl_jwt_is(token)) {
+        st = check_token(w, token, digest);
+    }
+    kl_wipe(digest, sizeof digest);
+    return st;
+}
+
 enum kl_status kl_authenticate(struct kl_work *w)
 {
     const char *authorization = w->head.authorization;
     const struct kl_route *route = w->call.route;
     struct kl_bytes token;
-    enum kl_status st = KL_UNAUTHENTICATED;
 
     if ((route->permission == KL_PERMISSION_NONE && !route->known) ||
         route->permission == KL_PERMISSION_NODE) {
@@ -129,15 +146,7 @@ enum kl_status kl_authenticate(struct kl_work *w)
         !kl_auth_bearer(authorization, &token)) {
         return KL_UNAUTHENTICATED;
     }
-    if (is_operator(w, token) || is_backup(w, token)) {
-        return KL_OK;
-    }
-    if (w->auth != NULL && w->auth->auth != NULL) {
-        st = kl_auth_check(w->auth->auth, authorization, &w->call.principal);
-    }
-    return st == KL_UNAUTHENTICATED && w->d->o.authority != NULL && kl_jwt_is(token)
-               ? check_token(w, token)
-               : st;
+    return is_operator(w, token) || is_backup(w, token) ? KL_OK : find_principal(w, token);
 }
 
 /* ---- first check: the permission at any scope ---- */

@@ -151,6 +151,19 @@ TEST(auth, token_hash_known_answer)
     CHECK_MEM(got, want, sizeof want);
 }
 
+static enum kl_status authenticate(const struct kl_auth *auth, const char *authorization,
+                                   const struct kl_principal **out)
+{
+    struct kl_bytes token;
+    uint8_t digest[32];
+
+    if (!kl_auth_bearer(authorization, &token)) {
+        return KL_UNAUTHENTICATED;
+    }
+    CHECK_OK(kl_auth_digest(auth, token, digest));
+    return kl_auth_find(auth, digest, out);
+}
+
 /* Each token finds its own principal, first and last included. */
 TEST(auth, finds_the_principal)
 {
@@ -163,11 +176,11 @@ TEST(auth, finds_the_principal)
     struct kl_auth *auth = NULL;
 
     CHECK_OK(kl_auth_new(table, 3, &auth));
-    CHECK_OK(kl_auth_check(auth, "Bearer token-a", &found));
+    CHECK_OK(authenticate(auth, "Bearer token-a", &found));
     CHECK_STR(found->name, "ann");
-    CHECK_OK(kl_auth_check(auth, "bearer token-b", &found));
+    CHECK_OK(authenticate(auth, "bearer token-b", &found));
     CHECK_STR(found->name, "bob");
-    CHECK_OK(kl_auth_check(auth, "BEARER  token-c", &found));
+    CHECK_OK(authenticate(auth, "BEARER  token-c", &found));
     CHECK_STR(found->name, "eve");
     kl_auth_free(auth);
 }
@@ -198,19 +211,19 @@ TEST(auth, refuses)
 
     CHECK_OK(kl_auth_new(table, 1, &auth));
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
-        CHECK_STATUS(kl_auth_check(auth, bad[i], &found), KL_UNAUTHENTICATED);
+        CHECK_STATUS(authenticate(auth, bad[i], &found), KL_UNAUTHENTICATED);
     }
-    CHECK_STATUS(kl_auth_check(auth, NULL, &found), KL_UNAUTHENTICATED);
+    CHECK_STATUS(authenticate(auth, NULL, &found), KL_UNAUTHENTICATED);
     for (size_t i = 0; i < sizeof longest; i++) {
         longest[i] = 'x';
     }
     memcpy(longest, "Bearer ", 7);
     longest[sizeof longest - 1] = '\0';
-    CHECK_STATUS(kl_auth_check(auth, longest, &found), KL_UNAUTHENTICATED);
+    CHECK_STATUS(authenticate(auth, longest, &found), KL_UNAUTHENTICATED);
     CHECK(found == table);
     kl_auth_free(auth);
     CHECK_OK(kl_auth_new(NULL, 0, &auth)); /* An empty table refuses every token. */
-    CHECK_STATUS(kl_auth_check(auth, "Bearer token-a", &found), KL_UNAUTHENTICATED);
+    CHECK_STATUS(authenticate(auth, "Bearer token-a", &found), KL_UNAUTHENTICATED);
     kl_auth_free(auth);
 }
 
@@ -267,7 +280,7 @@ TEST(auth, copies)
     kl_alloc_fail_at(0);
     CHECK_OK(kl_auth_new(table, 1, &auth));
     table[0].permission_mask = all_permissions;
-    CHECK_OK(kl_auth_check(auth, "Bearer token-a", &found));
+    CHECK_OK(authenticate(auth, "Bearer token-a", &found));
     CHECK_STATUS(kl_auth_allow(found, KL_PERMISSION_SECRET_SET), KL_FORBIDDEN);
     kl_auth_free(auth);
     kl_auth_free(NULL);
