@@ -206,8 +206,13 @@ void kl_pb_wipe(ProtobufCMessage *message)
     }
     for (unsigned i = 0; i < message->descriptor->n_fields; i++) {
         const ProtobufCFieldDescriptor *field = &message->descriptor->fields[i];
-        const struct kl_pb_values values = kl_pb_values(message, field);
+        struct kl_pb_values values;
 
+        if (field->type != PROTOBUF_C_TYPE_STRING && field->type != PROTOBUF_C_TYPE_BYTES &&
+            field->type != PROTOBUF_C_TYPE_MESSAGE) {
+            continue;
+        }
+        values = kl_pb_values(message, field);
         for (size_t k = 0; k < values.n; k++) {
             wipe_value(field, (uint8_t *)values.first + k * values.size);
         }

@@ -295,7 +295,12 @@ void *kl_arena_clone(struct kl_arena *a, const ProtobufCMessage *message)
     copy->n_unknown_fields = 0;
     copy->unknown_fields = NULL;
     for (unsigned i = 0; i < message->descriptor->n_fields; i++) {
-        clone_field(a, copy, &message->descriptor->fields[i]);
+        const ProtobufCFieldDescriptor *field = &message->descriptor->fields[i];
+
+        if (field->label == PROTOBUF_C_LABEL_REPEATED || field->type == PROTOBUF_C_TYPE_STRING ||
+            field->type == PROTOBUF_C_TYPE_BYTES || field->type == PROTOBUF_C_TYPE_MESSAGE) {
+            clone_field(a, copy, field);
+        }
     }
     return a->no_memory ? NULL : copy;
 }

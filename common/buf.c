@@ -48,9 +48,14 @@ static enum kl_status reserve(struct kl_buf *b, size_t n, size_t slack)
     return KL_OK;
 }
 
+static bool has_room(const struct kl_buf *b, size_t n)
+{
+    return n <= b->cap && b->len + n <= b->cap && b->len + n <= b->max;
+}
+
 enum kl_status kl_buf_grow(struct kl_buf *b, size_t n, uint8_t **out)
 {
-    enum kl_status st = reserve(b, n, 0);
+    enum kl_status st = has_room(b, n) ? KL_OK : reserve(b, n, 0);
 
     if (st != KL_OK) {
         return st;
@@ -62,18 +67,23 @@ enum kl_status kl_buf_grow(struct kl_buf *b, size_t n, uint8_t **out)
 
 enum kl_status kl_buf_put(struct kl_buf *b, const void *p, size_t n)
 {
-    uint8_t *to;
-    enum kl_status st = kl_buf_grow(b, n, &to);
+    const enum kl_status st = has_room(b, n) ? KL_OK : reserve(b, n, 0);
 
     if (st == KL_OK && n != 0) {
-        memcpy(to, p, n);
+        memcpy(b->ptr + b->len, p, n);
+        b->len += n;
     }
     return st;
 }
 
 enum kl_status kl_buf_put_u8(struct kl_buf *b, uint8_t v)
 {
-    return kl_buf_put(b, &v, 1);
+    const enum kl_status st = has_room(b, 1) ? KL_OK : reserve(b, 1, 0);
+
+    if (st == KL_OK) {
+        b->ptr[b->len++] = v;
+    }
+    return st;
 }
 
 enum kl_status kl_buf_put_be32(struct kl_buf *b, uint32_t v)

@@ -1,6 +1,8 @@
 /* Looks up and lists the host names of the HTTPS gateway; see host_names.h. */
 #include "common/host_names.h"
 
+#include "common/concat.h"
+
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -69,7 +71,8 @@ struct kl_host kl_host_of(const struct kl_host_names *names, enum kl_front front
 void kl_host_audience(const struct kl_host_names *names, enum kl_front front,
                       char out[KL_AUDIENCE_MAX])
 {
-    (void)snprintf(out, KL_AUDIENCE_MAX, "https://%s.%s", kl_front_label(front), names->domain);
+    (void)kl_concat(out, KL_AUDIENCE_MAX,
+                    KL_PARTS("https://", kl_front_label(front), ".", names->domain));
 }
 
 /* A position in the sequence of all names. Each API's aliases precede its name under the domain. */

@@ -16,12 +16,16 @@ static inline __attribute__((always_inline)) size_t kl_span(struct kl_bytes text
     size_t n = 0;
 
     for (; text.len - n >= KL_SPAN_BLOCK; n += KL_SPAN_BLOCK) {
-        uint8_t misfits = 0;
+        /* Testing two words is cheaper than combining the bytes of a vector. */
+        union {
+            uint8_t bytes[KL_SPAN_BLOCK];
+            uint64_t words[2];
+        } fit;
 
         for (size_t i = 0; i < KL_SPAN_BLOCK; i++) {
-            misfits |= fits(text.ptr[n + i]) ? 0 : 1;
+            fit.bytes[i] = fits(text.ptr[n + i]) ? UINT8_MAX : 0;
         }
-        if (misfits != 0) {
+        if ((fit.words[0] & fit.words[1]) != UINT64_MAX) {
             break;
         }
     }

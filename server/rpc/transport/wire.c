@@ -27,7 +27,7 @@ struct field {
     struct kl_bytes bytes;
 };
 
-static bool take_varint(struct kl_bytes *in, uint64_t *out)
+static inline bool take_varint(struct kl_bytes *in, uint64_t *out)
 {
     uint64_t v = 0;
 
