@@ -90,8 +90,12 @@ json_t *kl_gate_json(struct kl_bytes body, char *why, size_t why_len)
         (void)snprintf(why, why_len, "%s", over);
         return NULL;
     }
-    json = json_loadb((const char *)text.ptr, text.len, JSON_REJECT_DUPLICATES, &error);
     why[0] = '\0';
+    json = kl_gate_json_plain(text);
+    if (json != NULL) {
+        return json;
+    }
+    json = json_loadb((const char *)text.ptr, text.len, JSON_REJECT_DUPLICATES, &error);
     if (json == NULL && (json_error_code(&error) == json_error_null_character ||
                          json_error_code(&error) == json_error_null_byte_in_key)) {
         (void)snprintf(why, why_len,
@@ -120,6 +124,11 @@ static bool put(struct kl_buf *out, const char *text)
     return kl_buf_put(out, text, strlen(text)) == KL_OK;
 }
 
+static bool put_char(struct kl_buf *out, char c)
+{
+    return kl_buf_put_u8(out, (uint8_t)c) == KL_OK;
+}
+
 static int put_dumped(const char *text, size_t n, void *out)
 {
     return kl_buf_put(out, text, n) == KL_OK ? 0 : -1;
@@ -127,7 +136,7 @@ static int put_dumped(const char *text, size_t n, void *out)
 
 static bool needs_no_escape(uint8_t c)
 {
-    return c >= ' ' && c != '"' && c != '\\';
+    return (uint8_t)((c < ' ') + (c == '"') + (c == '\\')) == 0;
 }
 
 static bool put_escape(struct kl_buf *out, uint8_t c)
@@ -145,7 +154,7 @@ static bool put_escape(struct kl_buf *out, uint8_t c)
 /* Writes a string without checking that it is UTF-8; the code that created the value did that. */
 static bool put_string(struct kl_buf *out, const char *text, size_t len)
 {
-    bool ok = put(out, "\"");
+    bool ok = put_char(out, '"');
 
     for (size_t at = 0; ok && at < len; at++) {
         const size_t n = kl_span(kl_bytes_of(text + at, len - at), needs_no_escape);
@@ -154,7 +163,7 @@ static bool put_string(struct kl_buf *out, const char *text, size_t len)
         at += n;
         ok = ok && (at == len || put_escape(out, (uint8_t)text[at]));
     }
-    return ok && put(out, "\"");
+    return ok && put_char(out, '"');
 }
 
 static bool put_integer(struct kl_buf *out, json_int_t value)
@@ -167,33 +176,33 @@ static bool put_integer(struct kl_buf *out, json_int_t value)
         digits[--at] = (char)('0' + n % 10);
         n /= 10;
     } while (n != 0);
-    return (value >= 0 || put(out, "-")) &&
+    return (value >= 0 || put_char(out, '-')) &&
            kl_buf_put(out, digits + at, sizeof digits - at) == KL_OK;
 }
 
 static bool put_object(struct kl_buf *out, json_t *object)
 {
-    const char *before = "";
-    bool ok = put(out, "{");
+    bool first = true;
+    bool ok = put_char(out, '{');
 
     for (void *at = json_object_iter(object); ok && at != NULL;
          at = json_object_iter_next(object, at)) {
-        ok = put(out, before) &&
+        ok = (first || put_char(out, ',')) &&
              put_string(out, json_object_iter_key(at), json_object_iter_key_len(at)) &&
-             put(out, ":") && kl_gate_json_write(json_object_iter_value(at), out);
-        before = ",";
+             put_char(out, ':') && kl_gate_json_write(json_object_iter_value(at), out);
+        first = false;
     }
-    return ok && put(out, "}");
+    return ok && put_char(out, '}');
 }
 
 static bool put_array(struct kl_buf *out, json_t *array)
 {
-    bool ok = put(out, "[");
+    bool ok = put_char(out, '[');
 
     for (size_t i = 0; ok && i < json_array_size(array); i++) {
-        ok = (i == 0 || put(out, ",")) && kl_gate_json_write(json_array_get(array, i), out);
+        ok = (i == 0 || put_char(out, ',')) && kl_gate_json_write(json_array_get(array, i), out);
     }
-    return ok && put(out, "]");
+    return ok && put_char(out, ']');
 }
 
 bool kl_gate_json_write(json_t *json, struct kl_buf *out)

@@ -310,10 +310,16 @@ static unsigned read_header(char *line, struct kl_http_head *out, const char **w
     return 0;
 }
 
+static bool is_named(const struct kl_http_header *header, const char *name)
+{
+    /* The first letter, in either case, rules out most headers without a call. */
+    return (header->name[0] | 0x20) == (name[0] | 0x20) && strcasecmp(header->name, name) == 0;
+}
+
 const char *kl_http_header(const struct kl_http_head *head, const char *name)
 {
     for (size_t i = 0; i < head->headers_n; i++) {
-        if (strcasecmp(head->headers[i].name, name) == 0) {
+        if (is_named(&head->headers[i], name)) {
             return head->headers[i].value;
         }
     }
@@ -325,7 +331,7 @@ size_t kl_http_headers(const struct kl_http_head *head, const char *name, const 
     size_t n = 0;
 
     for (size_t i = 0; i < head->headers_n; i++) {
-        if (strcasecmp(head->headers[i].name, name) == 0) {
+        if (is_named(&head->headers[i], name)) {
             values[n++] = head->headers[i].value;
         }
     }
@@ -371,7 +377,7 @@ static unsigned read_length(struct kl_http_head *out, const char **why)
 static bool wants_close(const struct kl_http_head *head)
 {
     for (size_t i = 0; i < head->headers_n; i++) {
-        if (strcasecmp(head->headers[i].name, "Connection") == 0 &&
+        if (is_named(&head->headers[i], "Connection") &&
             strcasestr(head->headers[i].value, "close") != NULL) {
             return true;
         }

@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/base64.h"
 #include "common/names.h"
+#include "common/span.h"
 #include "server/crypto/backup/blob.h"
 
 #include <stdio.h>
@@ -228,17 +229,51 @@ bool kl_data_is_among(const char *word, const char *list)
 
 /* ---- writing ---- */
 
+const char *kl_data_concat(struct kl_exchange *x, const char *const *parts)
+{
+    enum { USUAL_SIZE = 128 };
+    char *text = kl_arena_alloc(&x->arena, USUAL_SIZE);
+    const size_t len = text == NULL ? 0 : kl_concat(text, USUAL_SIZE, parts);
+
+    if (len >= USUAL_SIZE) {
+        text = kl_arena_alloc(&x->arena, len + 1);
+        if (text != NULL) {
+            (void)kl_concat(text, len + 1, parts);
+        }
+    }
+    return text == NULL ? "" : text;
+}
+
+bool kl_data_set(json_t *to, const char *name, json_t *value)
+{
+    return json_object_setn_new_nocheck(to, name, strlen(name), value) == 0;
+}
+
+static bool is_ascii(uint8_t c)
+{
+    return c < 0x80;
+}
+
+json_t *kl_data_string(struct kl_bytes text)
+{
+    const char *start = text.len == 0 ? "" : (const char *)text.ptr;
+
+    /* jansson's check for UTF-8 is slow, and ASCII does not need it. */
+    return kl_span(text, is_ascii) == text.len ? json_stringn_nocheck(start, text.len)
+                                               : json_stringn(start, text.len);
+}
+
 const char *kl_data_id(struct kl_exchange *x, const char *plural, const char *name,
                        const char *version)
 {
-    return kl_gate_text(x, "https://%s.%s%s/%s/%s%s%s", x->vault, x->host.name, x->port, plural,
-                        name, version[0] == '\0' ? "" : "/", version);
+    return kl_data_concat(x, KL_PARTS("https://", x->vault, ".", x->host.name, x->port, "/", plural,
+                                      "/", name, version[0] == '\0' ? "" : "/", version));
 }
 
 static void add_time(json_t *to, const char *name, uint64_t seconds)
 {
     if (seconds != 0) {
-        (void)json_object_set_new(to, name, json_integer((json_int_t)seconds));
+        (void)kl_data_set(to, name, json_integer((json_int_t)seconds));
     }
 }
 
@@ -250,8 +285,12 @@ char *kl_data_arg(const struct kl_exchange *x, size_t i)
 
 json_t *kl_data_attributes(const Kluis__V1__Attributes *a)
 {
-    json_t *out = json_pack("{s:b}", "enabled", a != NULL && a->enabled);
+    json_t *out = json_object();
 
+    if (!kl_data_set(out, "enabled", json_boolean(a != NULL && a->enabled))) {
+        json_decref(out);
+        return NULL;
+    }
     if (a == NULL) {
         return out;
     }
@@ -259,8 +298,8 @@ json_t *kl_data_attributes(const Kluis__V1__Attributes *a)
     add_time(out, "exp", a->expires_s);
     add_time(out, "created", a->created_ms / 1000);
     add_time(out, "updated", a->updated_ms / 1000);
-    (void)json_object_set_new(out, "recoveryLevel", json_string(a->recovery_level));
-    (void)json_object_set_new(out, "recoverableDays", json_integer(a->recoverable_days));
+    (void)kl_data_set(out, "recoveryLevel", kl_data_string(kl_bytes_str(a->recovery_level)));
+    (void)kl_data_set(out, "recoverableDays", json_integer(a->recoverable_days));
     return out;
 }
 
@@ -295,7 +334,7 @@ void kl_data_add_deleted(struct kl_exchange *x, json_t *to, const char *plural, 
 {
     const char *among = kl_gate_text(x, "deleted%s", plural);
 
-    (void)json_object_set_new(to, "recoveryId", json_string(kl_data_id(x, among, name, "")));
+    (void)kl_data_set(to, "recoveryId", json_string(kl_data_id(x, among, name, "")));
     add_time(to, "deletedDate", deleted_ms / 1000);
     add_time(to, "scheduledPurgeDate", purge_ms / 1000);
 }

@@ -6,6 +6,7 @@
 #ifndef KL_GATEWAY_KEYVAULT_DATA_H
 #define KL_GATEWAY_KEYVAULT_DATA_H
 
+#include "common/concat.h"
 #include "server/gateway/gate.h"
 
 /* ---- reading ---- */
@@ -62,6 +63,13 @@ char *kl_data_arg(const struct kl_exchange *x, size_t i);
 
 /* ---- writing ---- */
 
+/* Concatenates KL_PARTS() in the exchange's arena. Returns "" if memory runs out. */
+const char *kl_data_concat(struct kl_exchange *x, const char *const *parts);
+/* Sets a member whose name is ASCII, and takes ownership of `value`. Returns false if `to` or
+ * `value` is NULL, or if memory runs out. */
+bool kl_data_set(json_t *to, const char *name, json_t *value);
+/* Returns a JSON string, or NULL if the text is not UTF-8 or memory runs out. */
+json_t *kl_data_string(struct kl_bytes text);
 /* Returns an object's id, such as "https://NAME.vault.DOMAIN/secrets/n/VERSION". `plural` is the
  * collection, such as "secrets". An empty `version` is omitted. */
 const char *kl_data_id(struct kl_exchange *x, const char *plural, const char *name,

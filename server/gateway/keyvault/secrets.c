@@ -1,7 +1,6 @@
 /* Converts secrets to JSON, and serves the routes that set and update them. */
 #include "server/gateway/keyvault/data.h"
 
-#include "common/span.h"
 #include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
 #include "server/handlers/objects/conditions.h"
@@ -9,18 +8,9 @@
 #include <assert.h>
 #include <string.h>
 
-static bool is_ascii(uint8_t c)
-{
-    return c < 0x80;
-}
-
 json_t *kl_secret_text(const Kluis__V1__Secret *s)
 {
-    const char *text = s->value.len == 0 ? "" : (const char *)s->value.data;
-    /* jansson's check for UTF-8 is slow, and ASCII does not need it. */
-    json_t *value = kl_span(kl_bytes_of(text, s->value.len), is_ascii) == s->value.len
-                        ? json_stringn_nocheck(text, s->value.len)
-                        : json_stringn(text, s->value.len);
+    json_t *value = kl_data_string(kl_bytes_of(s->value.data, s->value.len));
 
     if (value != NULL && strlen(json_string_value(value)) != s->value.len) {
         json_decref(value);
@@ -33,21 +23,24 @@ static json_t *properties_json(struct kl_exchange *x, const Kluis__V1__Secret *s
                                enum kl_shape shape)
 {
     const char *id = kl_data_id(x, "secrets", s->name, shape == KL_SHAPE_ITEM ? "" : s->version);
-    json_t *out =
-        json_pack("{s:s, s:o, s:o}", "id", id, "attributes", kl_data_attributes(s->attributes),
-                  "tags", kl_data_tags_json(s->n_tags, s->tags));
+    json_t *out = json_object();
 
+    if (!kl_data_set(out, "id", kl_data_string(kl_bytes_str(id))) ||
+        !kl_data_set(out, "attributes", kl_data_attributes(s->attributes)) ||
+        !kl_data_set(out, "tags", kl_data_tags_json(s->n_tags, s->tags))) {
+        json_decref(out);
+        return NULL;
+    }
     if (s->content_type[0] != '\0') {
-        (void)json_object_set_new(out, "contentType", json_string(s->content_type));
+        (void)kl_data_set(out, "contentType", json_string(s->content_type));
     }
     if (s->managed) {
-        (void)json_object_set_new(out, "managed", json_true());
-        (void)json_object_set_new(out, "kid",
-                                  json_string(kl_data_id(x, "keys", s->name, s->version)));
+        (void)kl_data_set(out, "managed", json_true());
+        (void)kl_data_set(out, "kid", json_string(kl_data_id(x, "keys", s->name, s->version)));
     }
     /* The first API version after 7.6 is 2025-07-01. */
     if (s->previous_version[0] != '\0' && kl_api_version_since(x->api, 7)) {
-        (void)json_object_set_new(out, "previousVersion", json_string(s->previous_version));
+        (void)kl_data_set(out, "previousVersion", json_string(s->previous_version));
     }
     if (s->deleted_ms != 0) {
         kl_data_add_deleted(x, out, "secrets", s->name, s->deleted_ms, s->scheduled_purge_ms);
@@ -65,7 +58,7 @@ json_t *kl_secret_json(struct kl_exchange *x, const ProtobufCMessage *object, en
     assert(x->result == NULL); /* Such a result would outlive the exchange. */
     kl_json_use_arena(&x->arena);
     out = properties_json(x, s, shape);
-    complete = shape != KL_SHAPE_VALUE || json_object_set_new(out, "value", kl_secret_text(s)) == 0;
+    complete = shape != KL_SHAPE_VALUE || kl_data_set(out, "value", kl_secret_text(s));
     kl_json_use_arena(NULL);
     if (!complete) {
         json_decref(out);
@@ -85,7 +78,7 @@ const char *kl_secret_etag(struct kl_exchange *x, const Kluis__V1__Secret *secre
     if (strlen(secret->version) != VERSION_DIGITS || !kl_nodes_know_conditions(x->o->node)) {
         return "";
     }
-    return kl_gate_text(x, "ETag: \"%s\"\r\n", secret->version);
+    return kl_data_concat(x, KL_PARTS("ETag: \"", secret->version, "\"\r\n"));
 }
 
 bool kl_secret_refuse_condition(struct kl_exchange *x)
