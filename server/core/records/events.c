@@ -266,6 +266,13 @@ static void remove_old(struct kl_txn *txn, const struct sweep *s)
     }
 }
 
+static bool sweep_is_due(const struct kl_txn *txn)
+{
+    const Kluis__Store__AppliedRecord *a = &txn->applied;
+
+    return a->events != 0 && (txn->time_ms >= a->events_due_ms || a->events > KL_EVENTS_MAX);
+}
+
 static enum kl_status sweep(struct kl_txn *txn)
 {
     Kluis__Store__AppliedRecord *a = &txn->applied;
@@ -278,9 +285,6 @@ static enum kl_status sweep(struct kl_txn *txn)
                       .st = KL_OK};
     enum kl_status st;
 
-    if (a->events == 0 || (txn->time_ms < a->events_due_ms && s.surplus == 0)) {
-        return KL_OK;
-    }
     /* Start at the last swept entry, because the range before it holds only tombstones. */
     st = kl_txn_scan(txn, kl_key_events_left(a->events_swept, 0), end, take_old, &s);
     st = st == KL_OK ? s.st : st;
@@ -316,7 +320,7 @@ enum kl_status kl_events_finish(struct kl_txn *txn)
         txn->applied.events_due_ms = kl_time_add(txn->time_ms, KL_EVENTS_KEEP_DAYS * day_ms);
     }
     st = txn->fault != KL_OK ? txn->fault : kl_feed_sweep(txn);
-    return st == KL_OK ? sweep(txn) : st;
+    return st == KL_OK && sweep_is_due(txn) ? sweep(txn) : st;
 }
 
 /* ---- finding the vaults that have new events ---- */
