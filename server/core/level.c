@@ -166,8 +166,8 @@ static bool is_set(const ProtobufCFieldDescriptor *f, const uint8_t *value)
 }
 
 /* Returns the number of values that a message has in field f, and points *value at the first. */
-static size_t items_of(const ProtobufCMessage *m, const ProtobufCFieldDescriptor *f,
-                       const uint8_t **value)
+static inline size_t items_of(const ProtobufCMessage *m, const ProtobufCFieldDescriptor *f,
+                              const uint8_t **value)
 {
     const uint8_t *base = (const uint8_t *)m;
 
@@ -185,11 +185,13 @@ static size_t items_of(const ProtobufCMessage *m, const ProtobufCFieldDescriptor
     return is_set(f, *value) ? 1 : 0;
 }
 
-/* Returns the highest level of the fields that a message sets, without looking into their values. */
-static uint32_t level_of_fields(const ProtobufCMessage *m)
+/* Raises `level` to the highest level of the fields that a message sets, without looking into their
+ * values. */
+static uint32_t level_of_fields(const ProtobufCMessage *m, uint32_t level)
 {
-    uint32_t level = KL_LEVEL_1;
-
+    if (level >= KL_LEVEL_NEWEST) {
+        return level;
+    }
     for (size_t i = 0; i < sizeof newer / sizeof newer[0]; i++) {
         const ProtobufCFieldDescriptor *f;
         const uint8_t *value;
@@ -205,51 +207,42 @@ static uint32_t level_of_fields(const ProtobufCMessage *m)
     return level;
 }
 
-static uint32_t level_of_message(const ProtobufCMessage *m);
-
-static uint32_t level_of_items(const ProtobufCFieldDescriptor *f, const uint8_t *value, size_t n)
+/* Raises `level` to the feature level that a message needs. The recursion is bounded, because no
+ * message type contains itself. */
+static uint32_t level_of_message(const ProtobufCMessage *m, uint32_t level)
 {
-    uint32_t level = KL_LEVEL_1;
+    const ProtobufCMessageDescriptor *type = m->descriptor;
 
-    for (size_t i = 0; i < n; i++) {
-        uint32_t of = KL_LEVEL_1;
-
-        if (f->type == PROTOBUF_C_TYPE_MESSAGE) {
-            of = level_of_message(((ProtobufCMessage *const *)(const void *)value)[i]);
-        } else if (f->type == PROTOBUF_C_TYPE_ENUM &&
-                   !enum_has(f->descriptor, ((const int *)(const void *)value)[i])) {
-            of = KL_LEVEL_UNKNOWN;
-        }
-        level = of > level ? of : level;
-    }
-    return level;
-}
-
-/* Returns the feature level that a message needs. The recursion is bounded, because no message type
- * contains itself. */
-static uint32_t level_of_message(const ProtobufCMessage *m)
-{
-    uint32_t level = m->n_unknown_fields != 0 ? KL_LEVEL_UNKNOWN : level_of_fields(m);
-
-    for (unsigned i = 0; i < m->descriptor->n_fields; i++) {
-        const ProtobufCFieldDescriptor *f = &m->descriptor->fields[i];
+    level = m->n_unknown_fields != 0 ? KL_LEVEL_UNKNOWN : level_of_fields(m, level);
+    for (unsigned field = 0; field < type->n_fields; field++) {
+        const ProtobufCFieldDescriptor *f = &type->fields[field];
         const uint8_t *value;
         size_t n;
-        uint32_t of;
 
         if (f->type != PROTOBUF_C_TYPE_MESSAGE && f->type != PROTOBUF_C_TYPE_ENUM) {
             continue;
         }
         n = items_of(m, f, &value);
-        of = level_of_items(f, value, n);
-        level = of > level ? of : level;
+        for (size_t i = 0; i < n; i++) {
+            if (f->type == PROTOBUF_C_TYPE_MESSAGE) {
+                level =
+                    level_of_message(((ProtobufCMessage *const *)(const void *)value)[i], level);
+            } else if (!enum_has(f->descriptor, ((const int *)(const void *)value)[i])) {
+                level = KL_LEVEL_UNKNOWN;
+            }
+        }
     }
     return level;
 }
 
 uint32_t kl_level_of(const Kluis__Log__Command *command)
 {
-    return level_of_message(&command->base);
+    return level_of_message(&command->base, KL_LEVEL_1);
+}
+
+uint32_t kl_level_with(const Kluis__Log__Command *command, uint32_t level)
+{
+    return level_of_message(&command->base, level);
 }
 
 enum kl_status kl_core_level(const struct kl_view *view, uint32_t *level)

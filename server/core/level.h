@@ -104,6 +104,8 @@ static inline uint32_t kl_level_said(uint32_t level)
 /* Returns the lowest feature level at which the command may be proposed. Returns KL_LEVEL_UNKNOWN
  * if the command, or any field or enum value in it, comes from a newer release. */
 uint32_t kl_level_of(const Kluis__Log__Command *command);
+/* Returns the higher of `level` and kl_level_of(). This is much cheaper at the newest level. */
+uint32_t kl_level_with(const Kluis__Log__Command *command, uint32_t level);
 
 /* Reads the group's feature level. Returns KL_OK, KL_NOT_FOUND before GroupInit, or a fault. */
 KL_MUST_USE enum kl_status kl_core_level(const struct kl_view *view, uint32_t *level);

@@ -32,12 +32,32 @@ enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl_buf *out)
     return st;
 }
 
+/* Checks that the group's feature level allows the command. A guarded command depends on that level
+ * in any case, so *level is set for it. */
+static enum kl_status check_level(struct kl_call *call, const Kluis__Log__Command *command,
+                                  bool guarded, uint32_t *level)
+{
+    enum kl_status st;
+
+    if (guarded && kl_call_level(call, level) == KL_OK &&
+        kl_level_with(command, *level) == *level) {
+        return KL_OK;
+    }
+    st = kl_call_may_propose(call, command);
+    st = st == KL_OK && guarded ? kl_call_level(call, level) : st; /* It may just have risen. */
+    /* KL_NOT_FOUND means that the group has not applied its first entry yet. */
+    return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
+}
+
 enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *command, bool own,
                                kl_then_fn then, struct kl_plan *plan)
 {
     struct kl_plan next = {
         .step = KL_STEP_PROPOSE, .command = KL_BUF(KL_COMMAND_MAX), .then = then};
-    enum kl_status st = kl_call_may_propose(call, command);
+    /* Only the main command needs the guard; other steps prepare it or clean up after it. */
+    const bool guarded = !own && call->guard.vault != NULL;
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st = check_level(call, command, guarded, &level);
 
     if (st != KL_OK) {
         return st;
@@ -51,8 +71,7 @@ enum kl_status kl_plan_propose(struct kl_call *call, Kluis__Log__Command *comman
     if (st == KL_OK && next.command.len > KL_COMMAND_LEVEL_10_MAX) {
         st = kl_call_needs_level(call, KL_LEVEL_11);
     }
-    /* Only the main command needs the guard; other steps prepare it or clean up after it. */
-    if (st == KL_OK && !own) {
+    if (st == KL_OK && guarded && level >= KL_LEVEL_12) {
         st = kl_guard_attach(call, &next);
     }
     if (st != KL_OK) {

@@ -130,13 +130,6 @@ static enum kl_status append_guard(const struct kl_write_guard *from, struct kl_
 
 enum kl_status kl_guard_attach(struct kl_call *call, struct kl_plan *plan)
 {
-    uint32_t level = KL_LEVEL_1;
-    enum kl_status st = call->guard.vault == NULL ? KL_OK : kl_call_level(call, &level);
-
-    if (st != KL_OK || level < KL_LEVEL_12) {
-        /* KL_NOT_FOUND means that the group has not applied its first entry yet. */
-        return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
-    }
     call->guard.then = plan->then;
     plan->then = guard_checked;
     return append_guard(&call->guard, &plan->command);

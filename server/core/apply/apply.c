@@ -83,7 +83,7 @@ static const struct row rows[] = {
 enum { ROWS = sizeof rows / sizeof rows[0] };
 
 /* Runs the checks that all commands share, then the command's own function. `needs` is the feature
- * level that the command requires. */
+ * level that the command requires, or the log's level if that is higher. */
 static enum kl_status dispatch(struct kl_txn *txn, const Kluis__Log__Command *cmd, size_t len,
                                uint32_t needs, struct kl_outcome *out)
 {
@@ -175,7 +175,7 @@ static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
     Kluis__Log__Command *cmd = NULL;
     uint32_t level = KL_LEVEL_1;
     uint32_t needs;
-    enum kl_status st = bytes.len > KL_COMMAND_LEVEL_10_MAX ? kl_txn_level(txn, &level) : KL_OK;
+    enum kl_status st = kl_txn_level(txn, &level);
 
     if (st != KL_OK) {
         return st;
@@ -188,7 +188,7 @@ static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
     if (cmd == NULL) {
         return txn->arena.no_memory ? KL_NO_MEMORY : refused(txn, KL_INVALID_ARGUMENT, result);
     }
-    needs = kl_level_of(cmd);
+    needs = kl_level_with(cmd, level);
     if (needs > KL_LEVEL_NEWEST) {
         /* The command is from a newer release. Fail instead of diverging from other replicas. */
         return KL_UNIMPLEMENTED;

@@ -69,6 +69,7 @@ static void check_command_stops(struct world *w, const Kluis__Log__Command *cmd)
     uint8_t *p = packed_of(&cmd->base, &len);
 
     CHECK_EQ(kl_level_of(cmd), KL_LEVEL_UNKNOWN);
+    CHECK_EQ(kl_level_with(cmd, KL_LEVEL_NEWEST), KL_LEVEL_UNKNOWN);
     check_stops(w, kl_bytes_of(p, len));
     kl_free(p);
 }

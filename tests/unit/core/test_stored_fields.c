@@ -241,6 +241,9 @@ static unsigned count_mismatches(const Kluis__Log__Command *cmd, ProtobufCMessag
         union value value;
 
         set_field(m, f, &value);
+        for (uint32_t needs = kl_level_of(cmd), has = KL_LEVEL_1; has <= KL_LEVEL_NEWEST; has++) {
+            CHECK_EQ(kl_level_with(cmd, has), needs > has ? needs : has);
+        }
         if (listed != 0 && kl_level_of(cmd) != (listed > outer ? listed : outer)) {
             n++;
             (void)fprintf(stderr,
