@@ -2,7 +2,6 @@
 #include "server/store/recent.h"
 
 #include "common/alloc.h"
-#include "common/hash.h"
 #include "common/limits.h"
 
 #include <pthread.h>
@@ -18,7 +17,7 @@ struct slot {
     uint16_t tag;   /* part of the key's hash, to skip most key comparisons */
     uint16_t key_len;
     uint16_t value_len;
-    bool valid; /* false once the record has been overwritten or deleted */
+    uint8_t state; /* enum kl_recent_state; unknown once the record is overwritten or deleted */
 };
 
 struct set {
@@ -41,6 +40,15 @@ struct place {
     uint16_t tag;
 };
 
+/* Wipes the value, which may be a wrapped key or a ciphertext that is about to be purged. */
+static void forget(struct slot *s)
+{
+    if (s->state == KL_RECENT_PRESENT) {
+        kl_wipe(s->bytes + s->key_len, s->value_len);
+    }
+    s->state = KL_RECENT_UNKNOWN;
+}
+
 struct kl_recent *kl_recent_new(void)
 {
     struct kl_recent *r = kl_calloc(1, sizeof *r);
@@ -57,7 +65,12 @@ void kl_recent_free(struct kl_recent *r)
         return;
     }
     for (size_t i = 0; i < KL_RECENT_SLOTS; i++) {
-        kl_free(r->sets[i / WAYS].slots[i % WAYS].bytes);
+        struct slot *s = &r->sets[i / WAYS].slots[i % WAYS];
+
+        if (s->bytes != NULL) {
+            forget(s);
+            kl_free(s->bytes);
+        }
     }
     for (size_t i = 0; i < LOCKS; i++) {
         (void)pthread_mutex_destroy(&r->locks[i]);
@@ -70,11 +83,30 @@ uint64_t kl_recent_now(const struct kl_recent *r)
     return atomic_load(&r->done);
 }
 
+/* Hashes eight bytes at a time, because each key of each write passes here twice. */
+static uint32_t hash_of(struct kl_bytes key)
+{
+    const uint64_t golden_ratio = 0x9e3779b97f4a7c15u;
+    uint64_t h = key.len;
+    size_t at = 0;
+
+    for (; at + 8 <= key.len; at += 8) {
+        uint64_t word;
+
+        memcpy(&word, key.ptr + at, 8);
+        h = (h ^ h >> 32 ^ word) * golden_ratio;
+    }
+    for (; at < key.len; at++) {
+        h = (h ^ key.ptr[at]) * golden_ratio;
+    }
+    return (uint32_t)((h ^ h >> 32) * golden_ratio >> 32);
+}
+
 /* Finds the key's set and slot, and locks the set. */
 static struct place take(struct kl_recent *r, struct kl_bytes key)
 {
-    const uint32_t h = kl_hash(KL_HASH_START, key.ptr, key.len);
-    const uint32_t set = (h ^ h >> 15) % SETS;
+    const uint32_t h = hash_of(key);
+    const uint32_t set = h % SETS;
     struct place p = {&r->sets[set], NULL, &r->locks[set % LOCKS], (uint16_t)(h >> 16)};
 
     (void)pthread_mutex_lock(p.lock);
@@ -94,16 +126,21 @@ static void give(const struct place *p)
     (void)pthread_mutex_unlock(p->lock);
 }
 
-static void fill(const struct place *p, struct kl_bytes key, struct kl_bytes value, uint64_t since)
+static bool fits(struct kl_bytes key, struct kl_bytes value)
+{
+    const bool large = key.len != 0 && key.ptr[0] == KL_STORE_LARGE;
+
+    return key.len + value.len <= (large ? KL_RECENT_LARGE_MAX : KL_RECENT_RECORD_MAX);
+}
+
+static void fill(const struct place *p, struct kl_bytes key, struct kl_bytes value,
+                 enum kl_recent_state state, uint64_t since)
 {
     struct slot *s = p->slot;
     size_t len = key.len + value.len;
     uint8_t *bytes = NULL;
 
-    s->valid = false;
-    if (len > KL_RECENT_RECORD_MAX) {
-        return;
-    }
+    forget(s);
     bytes = kl_realloc(s->bytes, len == 0 ? 1 : len);
     if (bytes == NULL) {
         return; /* out of memory: leave the record uncached */
@@ -117,34 +154,51 @@ static void fill(const struct place *p, struct kl_bytes key, struct kl_bytes val
     s->key_len = (uint16_t)key.len;
     s->value_len = (uint16_t)value.len;
     s->since = since;
-    s->valid = true;
+    s->state = (uint8_t)state;
 }
 
-bool kl_recent_get(struct kl_recent *r, struct kl_bytes key, uint64_t now, struct kl_buf *out)
+enum kl_recent_state kl_recent_get(struct kl_recent *r, struct kl_bytes key, uint64_t now,
+                                   struct kl_buf *out)
 {
     const struct place p = take(r, key);
     const struct slot *s = p.slot;
-    bool hit = s != NULL && s->valid && s->since <= now;
+    enum kl_recent_state state = KL_RECENT_UNKNOWN;
 
-    if (hit) {
+    if (s != NULL && s->since <= now) {
+        state = (enum kl_recent_state)s->state;
+    }
+    if (state == KL_RECENT_PRESENT) {
         kl_buf_clear(out);
-        hit = kl_buf_put(out, s->bytes + s->key_len, s->value_len) == KL_OK;
+        if (kl_buf_put(out, s->bytes + s->key_len, s->value_len) != KL_OK) {
+            state = KL_RECENT_UNKNOWN;
+        }
     }
     give(&p);
-    return hit;
+    return state;
+}
+
+static void keep(struct kl_recent *r, struct kl_bytes key, struct kl_bytes value,
+                 enum kl_recent_state state, uint64_t now)
+{
+    struct place p = take(r, key);
+
+    if (p.set->changed <= now && fits(key, value)) {
+        if (p.slot == NULL) {
+            p.slot = &p.set->slots[p.set->taken++ % WAYS];
+        }
+        fill(&p, key, value, state, p.set->changed);
+    }
+    give(&p);
 }
 
 void kl_recent_keep(struct kl_recent *r, struct kl_bytes key, struct kl_bytes value, uint64_t now)
 {
-    struct place p = take(r, key);
+    keep(r, key, value, KL_RECENT_PRESENT, now);
+}
 
-    if (p.set->changed <= now && key.len + value.len <= KL_RECENT_RECORD_MAX) {
-        if (p.slot == NULL) {
-            p.slot = &p.set->slots[p.set->taken++ % WAYS];
-        }
-        fill(&p, key, value, p.set->changed);
-    }
-    give(&p);
+void kl_recent_keep_absent(struct kl_recent *r, struct kl_bytes key, uint64_t now)
+{
+    keep(r, key, kl_bytes_of(NULL, 0), KL_RECENT_ABSENT, now);
 }
 
 void kl_recent_write_begin(struct kl_recent *r, const struct kl_batch *batch)
@@ -160,7 +214,7 @@ void kl_recent_write_begin(struct kl_recent *r, const struct kl_batch *batch)
 
         p.set->changed = number;
         if (p.slot != NULL) {
-            p.slot->valid = false;
+            forget(p.slot);
         }
         give(&p);
     }
@@ -178,10 +232,11 @@ void kl_recent_write_end(struct kl_recent *r, const struct kl_batch *batch, bool
         const struct place p = take(r, key);
 
         if (p.slot != NULL) { /* Update a cached record, since it is likely to be read again. */
-            if (op == KL_BATCH_PUT) {
-                fill(&p, key, value, number);
+            if (op == KL_BATCH_PUT && fits(key, value)) {
+                fill(&p, key, value, KL_RECENT_PRESENT, number);
             } else {
-                p.slot->valid = false;
+                /* A deletion proves no absence: shredding deletes from one instance at a time. */
+                forget(p.slot);
             }
         }
         give(&p);

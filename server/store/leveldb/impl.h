@@ -42,7 +42,7 @@ struct level {
     leveldb_readoptions_t *range; /* the same for scans, which bypass the block cache */
     leveldb_writeoptions_t *lazy;
     leveldb_writeoptions_t *sync;
-    struct kl_recent *recent; /* cache of small records, or NULL */
+    struct kl_recent *recent; /* cache of the whole store's records, or NULL */
     struct kl_gaps *gaps;     /* cache of empty key ranges; NULL if `recent` is */
     /* The store that this instance belongs to, or NULL. Scans use `gaps` if it has a clock. */
     const struct kl_kv *owner;

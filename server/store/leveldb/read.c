@@ -62,18 +62,7 @@ static uint64_t now_of(const struct level *l, const struct kl_kv_snap *snap)
 enum kl_status kl_level_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes key,
                             struct kl_buf *out)
 {
-    struct level *l = level_of(kv);
-    uint64_t now = now_of(l, snap);
-    enum kl_status st;
-
-    if (l->recent != NULL && kl_recent_get(l->recent, key, now, out)) {
-        return KL_OK;
-    }
-    st = kl_level_get_uncached(l, snap, key, out);
-    if (st == KL_OK && l->recent != NULL) {
-        kl_recent_keep(l->recent, key, kl_buf_bytes(out), now);
-    }
-    return st;
+    return kl_level_get_uncached(level_of(kv), snap, key, out);
 }
 
 enum kl_status kl_level_key_before(struct level *l, struct kl_bytes end, struct kl_buf *out)

@@ -19,17 +19,16 @@ static enum kl_status check_refused(struct store *s, struct kl_bytes key)
     return st;
 }
 
-enum kl_status kl_store_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes key,
-                            struct kl_buf *out)
+static enum kl_status get_uncached(struct store *s, struct kl_kv_snap *snap, struct kl_bytes key,
+                                   struct kl_buf *out)
 {
-    struct store *s = store_of(kv);
     struct level *beside = atomic_load(&s->versions);
     bool separate = beside != NULL && is_large(key) && key.len <= KEY_MAX;
     uint8_t buf[NOTE_MAX + KEY_MAX];
     enum kl_status st = KL_NOT_FOUND;
 
     if (!separate || (snap == NULL ? atomic_load(&s->hiding) : snap->hiding)) {
-        st = kl_level_get(&s->main->kv, snap, key, out);
+        st = kl_level_get_uncached(s->main, snap, key, out);
     }
     if (!separate || st != KL_NOT_FOUND) {
         return st;
@@ -47,7 +46,30 @@ enum kl_status kl_store_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl
         }
     }
     /* no snapshot is needed: records in "versions" are immutable */
-    return kl_level_get(&beside->kv, NULL, key, out);
+    return kl_level_get_uncached(beside, NULL, key, out);
+}
+
+/* The cache of main serves both instances. A batch takes effect only when it is written to main,
+ * whose cache then sees all of its keys. */
+enum kl_status kl_store_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes key,
+                            struct kl_buf *out)
+{
+    struct store *s = store_of(kv);
+    struct kl_recent *recent = s->main->recent;
+    const uint64_t now = snap == NULL ? kl_recent_now(recent) : snap->now;
+    const enum kl_recent_state state = kl_recent_get(recent, key, now, out);
+    enum kl_status st;
+
+    if (state != KL_RECENT_UNKNOWN) {
+        return state == KL_RECENT_PRESENT ? KL_OK : KL_NOT_FOUND;
+    }
+    st = get_uncached(s, snap, key, out);
+    if (st == KL_OK) {
+        kl_recent_keep(recent, key, kl_buf_bytes(out), now);
+    } else if (st == KL_NOT_FOUND) {
+        kl_recent_keep_absent(recent, key, now);
+    }
+    return st;
 }
 
 /* ---- snapshots ---- */

@@ -1,6 +1,7 @@
 /* Tests the cache of recently read records. */
 #include "server/store/recent.h"
 
+#include "common/alloc.h"
 #include "common/limits.h"
 #include "tests/lib/test.h"
 
@@ -12,7 +13,7 @@ static struct kl_bytes text(const char *s)
 static bool has(struct kl_recent *r, const char *key, uint64_t now, const char *want)
 {
     struct kl_buf out = KL_BUF(KL_RECORD_MAX);
-    bool hit = kl_recent_get(r, text(key), now, &out);
+    bool hit = kl_recent_get(r, text(key), now, &out) == KL_RECENT_PRESENT;
 
     if (hit) {
         CHECK(kl_bytes_eq(kl_buf_bytes(&out), text(want)));
@@ -101,6 +102,77 @@ TEST(recent, snapshot)
     kl_recent_keep(r, text("a"), text("1"), snap); /* as read from the snapshot */
     CHECK(has(r, "a", kl_recent_now(r), "2"));
     kl_recent_free(r);
+}
+
+/* A missing record is remembered until a write begins, and is never claimed for an earlier state. */
+TEST(recent, absent)
+{
+    struct kl_recent *r = kl_recent_new();
+    struct kl_buf out = KL_BUF(KL_RECORD_MAX);
+    const uint64_t before = kl_recent_now(r);
+    uint64_t present;
+
+    kl_recent_keep_absent(r, text("a"), before);
+    CHECK_EQ(kl_recent_get(r, text("a"), before, &out), KL_RECENT_ABSENT);
+    write_one(r, "a", "1", true);
+    present = kl_recent_now(r);
+    kl_recent_keep_absent(r, text("a"), before);
+    CHECK(has(r, "a", present, "1"));
+    write_one(r, "a", NULL, true);
+    kl_recent_keep_absent(r, text("a"), kl_recent_now(r));
+    CHECK_EQ(kl_recent_get(r, text("a"), kl_recent_now(r), &out), KL_RECENT_ABSENT);
+    CHECK_EQ(kl_recent_get(r, text("a"), present, &out), KL_RECENT_UNKNOWN);
+    write_one(r, "a", "2", false);
+    CHECK_EQ(kl_recent_get(r, text("a"), kl_recent_now(r), &out), KL_RECENT_UNKNOWN);
+    kl_recent_free(r);
+}
+
+/* A heap that never reuses or clears a block, so that a test can search all that it ever held. */
+struct lasting_heap {
+    size_t used;
+    uint8_t bytes[4 * KL_RECENT_LARGE_MAX];
+};
+
+static void *lasting_realloc(void *ctx, void *p, size_t n)
+{
+    struct lasting_heap *h = ctx;
+
+    (void)p; /* The cache overwrites the whole block. */
+    h->used += n;
+    return h->bytes + h->used - n;
+}
+
+static void lasting_free(void *ctx, void *p)
+{
+    const struct lasting_heap *h = ctx;
+
+    if ((uintptr_t)p - (uintptr_t)h->bytes >= sizeof h->bytes) {
+        kl_alloc_use(NULL); /* This is the cache itself, which is freed last. */
+        kl_free(p);
+    }
+}
+
+/* The ciphertext of a version leaves the cache's memory when the record is deleted, and when the
+ * store is closed. */
+TEST(recent, wiped)
+{
+    static const char key[] = {KL_STORE_LARGE, 0};
+    struct lasting_heap h = {0};
+    const struct kl_heap heap = {.ctx = &h, .realloc = lasting_realloc, .free = lasting_free};
+    struct kl_recent *r = kl_recent_new();
+    char value[KL_RECENT_LARGE_MAX] = {0};
+
+    memset(value, 'x', sizeof value - 1);
+    kl_alloc_use(&heap);
+    kl_recent_keep(r, text(key), text(value), kl_recent_now(r));
+    kl_alloc_use(NULL);
+    CHECK(memchr(h.bytes, 'x', h.used) != NULL);
+    write_one(r, key, NULL, true);
+    CHECK(memchr(h.bytes, 'x', h.used) == NULL);
+    kl_alloc_use(&heap);
+    kl_recent_keep(r, text(key), text(value), kl_recent_now(r));
+    kl_recent_free(r);
+    CHECK(memchr(h.bytes, 'x', h.used) == NULL);
 }
 
 /* A failed write invalidates the cached record, since the stored value is then unknown. */
