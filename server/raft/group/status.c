@@ -2,11 +2,20 @@
 #include "server/raft/group/impl.h"
 
 #include <assert.h>
-#include <stdio.h>
+#include <stddef.h>
 #include <string.h>
 
 _Static_assert(sizeof(struct kl_group_status) % sizeof(uint64_t) == 0,
                "the status is copied in 64-bit words");
+
+/* Returns the number of words up to the last member. The rest of the status is never published,
+ * because it is most of the struct and the group publishes after every event. */
+static size_t words_used(size_t members_n)
+{
+    return (offsetof(struct kl_group_status, members) +
+            members_n * sizeof(struct kl_group_member)) /
+           sizeof(uint64_t);
+}
 
 static void members_fill(struct kl_group *g, struct kl_group_status *s)
 {
@@ -16,13 +25,15 @@ static void members_fill(struct kl_group *g, struct kl_group_status *s)
         struct kl_group_member *m = &s->members[i];
         raft_index match = 0;
 
+        memset(m, 0, sizeof *m);
         m->node_id = conf->servers[i].id;
         m->role = conf->servers[i].role;
         if (g->raft.state == RAFT_LEADER && raft_match_index(&g->raft, m->node_id, &match) == 0) {
             m->match_index = match;
             m->lag_ms = match < s->last_index ? kl_group_lag_ms(g, match) : 0;
         }
-        (void)snprintf(m->address, sizeof m->address, "%s", conf->servers[i].address);
+        memcpy(m->address, conf->servers[i].address,
+               strnlen(conf->servers[i].address, sizeof m->address - 1));
         s->members_n++;
     }
 }
@@ -37,10 +48,11 @@ void kl_group_publish(struct kl_group *g)
     struct kl_group_status s;
     const uint64_t *from = (const uint64_t *)(const void *)&s;
     uint64_t version = atomic_load_explicit(&g->version, memory_order_relaxed);
+    size_t words;
 
     assert(version % 2 == 0);
     kl_group_lag_note(g);
-    memset(&s, 0, sizeof s);
+    memset(&s, 0, offsetof(struct kl_group_status, members));
     s.id = g->options.id;
     s.state = r->state;
     s.term = r->current_term;
@@ -67,12 +79,13 @@ void kl_group_publish(struct kl_group *g)
     s.failover = g->placement.failover;
     s.members_committed = r->configuration_uncommitted_index == 0;
     members_fill(g, &s);
-    if (memcmp(&s, &g->published, sizeof s) == 0) {
+    words = words_used(s.members_n);
+    if (memcmp(&s, &g->published, words * sizeof *from) == 0) {
         return;
     }
-    g->published = s;
+    memcpy(&g->published, &s, words * sizeof *from);
     atomic_store_explicit(&g->version, version + 1, memory_order_relaxed);
-    for (size_t i = 0; i < KL_STATUS_WORDS; i++) {
+    for (size_t i = 0; i < words; i++) {
         atomic_store_explicit(&g->words[i], from[i], memory_order_release);
     }
     atomic_store_explicit(&g->version, version + 2, memory_order_release);
@@ -94,19 +107,28 @@ static void shredded_now(struct kl_group *g, struct kl_group_status *out)
     }
 }
 
+static void words_load(struct kl_group *g, size_t from, size_t to, struct kl_group_status *out)
+{
+    for (size_t i = from; i < to; i++) {
+        const uint64_t word = atomic_load_explicit(&g->words[i], memory_order_acquire);
+
+        memcpy((char *)out + i * sizeof word, &word, sizeof word);
+    }
+}
+
 void kl_group_status(struct kl_group *g, struct kl_group_status *out)
 {
-    uint64_t *to = (uint64_t *)(void *)out;
     uint64_t before;
     uint64_t after;
 
     do {
         before = atomic_load_explicit(&g->version, memory_order_acquire);
-        for (size_t i = 0; i < KL_STATUS_WORDS; i++) {
-            to[i] = atomic_load_explicit(&g->words[i], memory_order_acquire);
-        }
+        words_load(g, 0, words_used(0), out);
+        words_load(g, words_used(0), words_used(out->members_n), out);
         after = atomic_load_explicit(&g->version, memory_order_acquire);
     } while (before != after || before % 2 != 0);
+    memset(out->members + out->members_n, 0,
+           (KL_NODES_MAX - out->members_n) * sizeof out->members[0]);
     out->lease = out->lease && atomic_load(&g->lease_until_us) > kl_group_now_us(g);
     shredded_now(g, out);
 }
