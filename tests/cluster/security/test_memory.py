@@ -2,7 +2,7 @@
 
 A service principal logs in, stores and reads secrets, and signs with an imported EC key, through the leader and
 through a follower. Afterwards no buffer or cache that a core dump would contain may hold the values, the private key,
-the client secret or the access token.
+the client secret or the access token. A purged key must also leave the locked memory of every node that used it.
 """
 import os
 import re
@@ -14,17 +14,20 @@ from three_nodes import NODES, Cluster, base64url, run, until  # noqa: E402
 
 CHUNK = 1 << 20
 OVERLAP = 128
+LOCKED_MAX = 32 << 20  # Larger mappings that core dumps exclude belong to a sanitizer.
 ZEROS = bytes(CHUNK + OVERLAP)
 
 
-def found_in(pid, needles):
-    """Returns the names of the needles that are in the readable memory that is not excluded from core dumps."""
+def found_in(pid, needles, locked=False):
+    """Returns the names of the needles that a core dump would contain or, with `locked`, that key memory contains."""
     found = set()
     mappings = re.findall(r"^([0-9a-f]+)-([0-9a-f]+) (?:.*\n)*?VmFlags: (.*)", Path(f"/proc/{pid}/smaps").read_text(),
                           re.MULTILINE)
     with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
         for start, end, flags in mappings:
-            if not {"rd", "wr"} <= set(flags.split()) or "dd" in flags.split():
+            if not {"rd", "wr"} <= set(flags.split()) or ("dd" in flags.split()) != locked:
+                continue
+            if locked and int(end, 16) - int(start, 16) > LOCKED_MAX:
                 continue
             for at in range(int(start, 16), int(end, 16), CHUNK):
                 try:
@@ -36,12 +39,36 @@ def found_in(pid, needles):
     return found
 
 
-def new_ec_key():
-    """Returns a P-256 key as a JWK, and its private number."""
-    run("openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-outform", "DER", "-out", "key.der")
-    der = Path("key.der").read_bytes()  # The ECPrivateKey of RFC 5915 has a fixed layout for this curve.
-    d, x, y = der[7:39], der[-64:-32], der[-32:]
-    return {"kty": "EC", "crv": "P-256", "d": base64url(d), "x": base64url(x), "y": base64url(y)}, d
+def new_ec_key(bits=256):
+    """Returns a P-256 or P-384 key as a JWK, and its private number."""
+    run("openssl", "ecparam", "-name", f"P-{bits}", "-genkey", "-noout", "-outform", "DER", "-out", "key.der")
+    der = Path("key.der").read_bytes()  # The ECPrivateKey of RFC 5915 has a fixed layout for each curve.
+    size, start = bits // 8, {256: 7, 384: 8}[bits]
+    d, x, y = der[start:start + size], der[-2 * size:-size], der[-size:]
+    return {"kty": "EC", "crv": f"P-{bits}", "d": base64url(d), "x": base64url(x), "y": base64url(y)}, d
+
+
+def check_purged_key(cluster, token):
+    """Signs on each node with a P-384 key, which followers use themselves, and then purges the key."""
+    def holders(locked):
+        return {n for n in NODES if found_in(cluster.processes[n].pid, {"bytes": d[8:24], "number": d[8:24][::-1]}, locked)}
+
+    def sign():
+        for vault in vaults:
+            vault.ask("POST", "/keys/purged/sign", {"alg": "ES384", "value": base64url(bytes(48))})
+        return holders(locked=True)
+
+    jwk, d = new_ec_key(384)
+    vaults = [cluster.vault("scanned", n) for n in NODES]
+    for vault in vaults:
+        vault.headers["Authorization"] = f"Bearer {token}"
+    vaults[0].ask("PUT", "/keys/purged", {"key": jwk})
+    until("the key in locked memory", sign)
+    until("the key in no other memory", lambda: not holders(locked=False))
+    cluster.kluis("key delete --vault-name scanned --name purged")
+    cluster.kluis("key purge --vault-name scanned --name purged")
+    until("the purged key to be wiped", lambda: not holders(locked=True))
+    print("ok a purged key leaves the locked memory")
 
 
 def main():
@@ -77,6 +104,7 @@ def main():
             except AssertionError:
                 sys.exit(f"FAIL node {n} has {sorted(found_in(cluster.processes[n].pid, needles))}")
         print("ok no secret is left in memory")
+        check_purged_key(cluster, token)
 
 
 main()

@@ -412,8 +412,8 @@ TEST(pkey, algorithms_that_do_not_fit)
     kl_pkey_free(oct);
 }
 
-/* A key uses one context for many signatures. Each must have a new nonce, which determines the
- * first half of the signature; a repeated nonce would reveal the key. */
+/* Each signature must have a new nonce, which determines the first half of the signature; a
+ * repeated nonce would reveal the key. */
 TEST(pkey, ecdsa_nonces_differ)
 {
     enum { SIGNATURES = 8, HALF = 32 };
