@@ -12,11 +12,13 @@
 #include "server/identity/metadata.h"
 
 #include <assert.h>
+#include <stdio.h>
 #include <strings.h>
 
 /* Cost of reading one resource, in steps of the work budget; a read needs RPC calls. */
 enum { FETCH_WORK = 8192 };
-enum { ALL_MS = 120000 }; /* After this time, a deployment starts no further resources. */
+enum { RESERVED_SLOTS = 2 }; /* Deployments that may run beyond KL_DEPLOY_AT_ONCE. */
+enum { ALL_MS = 120000 };    /* After this time, a deployment starts no further resources. */
 static_assert(ALL_MS + 2 * KL_DEADLINE_MAX_MS < KL_HTTP_IDLE_MS,
               "a deployment must end before its connection times out");
 
@@ -468,6 +470,46 @@ static void validate(struct deployment *p)
     kl_gate_answer(p->x, 200, "", deployment_json(p, "Succeeded"));
 }
 
+/* The caller of a deployment in progress. */
+struct kl_deployer {
+    char id[KL_OBJECT_NAME_MAX + 1]; /* A principal's id, or the name of a static token. */
+    struct kl_deployer *next;
+};
+
+/* Takes a concurrency slot, or returns false. A deployment cannot be interrupted, so further slots
+ * are reserved for callers that have none. */
+static bool take_slot(struct kl_gate *gate, struct kl_deployer *me)
+{
+    size_t limit = KL_DEPLOY_AT_ONCE + RESERVED_SLOTS;
+    size_t n = 0;
+
+    (void)pthread_mutex_lock(&gate->lock);
+    for (const struct kl_deployer *d = gate->deployers; d != NULL; d = d->next) {
+        n++;
+        if (strcmp(d->id, me->id) == 0) {
+            limit = KL_DEPLOY_AT_ONCE;
+        }
+    }
+    if (n < limit) {
+        me->next = gate->deployers;
+        gate->deployers = me;
+    }
+    (void)pthread_mutex_unlock(&gate->lock);
+    return n < limit;
+}
+
+static void release_slot(struct kl_gate *gate, const struct kl_deployer *me)
+{
+    struct kl_deployer **at = &gate->deployers;
+
+    (void)pthread_mutex_lock(&gate->lock);
+    while (*at != me) {
+        at = &(*at)->next;
+    }
+    *at = me->next;
+    (void)pthread_mutex_unlock(&gate->lock);
+}
+
 /* Serves a deployment or its validation. The number running at once is limited, because each can
  * take much time and memory. */
 static void serve(struct kl_exchange *x)
@@ -475,20 +517,29 @@ static void serve(struct kl_exchange *x)
     struct kl_gate *gate = x->gate;
     struct deployment p = {.x = x, .began_us = kl_clock_mono_us(x->o->clock)};
     const bool creates = strcmp(x->head->method, "PUT") == 0;
-
     /* Authenticate before parsing the body or taking a concurrency slot. */
-    if (kl_arm_who(x) == NULL) {
+    const Kluis__V1__WhoamiResponse *who = kl_arm_who(x);
+    struct kl_deployer me = {.next = NULL};
+
+    if (who == NULL) {
         return;
     }
-    if (atomic_fetch_add(&gate->deploying, 1) >= KL_DEPLOY_AT_ONCE) {
+    (void)snprintf(me.id, sizeof me.id, "%s",
+                   who->principal_id[0] != '\0' ? who->principal_id : who->name);
+    if (!take_slot(gate, &me)) {
+        const struct kl_caller caller = kl_http_caller(x->http);
+
+        kl_dispatch_note_limited(x->o->dispatch, &caller, KL_SHARED_SLOW_CALLS);
         kl_gate_refuse(x, 429, "TooManyRequests", NULL,
                        "This node is already running its limit of %d deployments. Retry later.",
                        KL_DEPLOY_AT_ONCE);
-    } else if (begin(&p)) {
+        return;
+    }
+    if (begin(&p)) {
         (creates ? create : validate)(&p);
     }
     end(&p);
-    (void)atomic_fetch_sub(&gate->deploying, 1);
+    release_slot(gate, &me);
 }
 
 /* ---- requests for past deployments ---- */
