@@ -46,9 +46,9 @@ enum kl_status kl_metadata_exists(const struct kl_call *call, enum kl_item_kind 
 /* ---- lists ---- */
 
 struct page {
-    kl_item_search_fn search; /* NULL lists all items of the kind. */
-    struct kl_item item;      /* The vault and the item that is currently passed to add(). */
-    struct kl_arena scratch;  /* Holds the value of that item. */
+    const struct kl_view *search; /* NULL lists all items of the kind. */
+    struct kl_item item;          /* The vault and the item that is currently passed to add(). */
+    struct kl_arena scratch;      /* Holds the value of that item. */
     kl_item_add_fn add;
     void *arg;
     struct kl_page from;
@@ -62,9 +62,6 @@ static bool visit_item(void *arg, const Kluis__Store__ItemRecord *record)
 {
     struct page *p = arg;
 
-    if (p->search != NULL && strcasecmp(record->name, (const char *)p->from.after) <= 0) {
-        return true;
-    }
     p->more = p->left == 0;
     if (p->more) {
         return false;
@@ -94,9 +91,8 @@ static enum kl_status list(struct kl_call *call, struct page *p, struct kl_bytes
         return st;
     }
     kl_arena_init(&p->scratch);
-    st = p->search != NULL ? p->search(call, visit_item, p)
-                           : kl_core_items(&call->read->view, owner, kind,
-                                           (const char *)p->from.after, visit_item, p);
+    st = kl_core_items(p->search != NULL ? p->search : &call->read->view, owner, kind,
+                       (const char *)p->from.after, visit_item, p);
     kl_arena_done(&p->scratch);
     st = st == KL_OK ? p->st : st;
     return st == KL_OK && p->more ? kl_next_page(call, owner, kl_bytes_str(p->last), next) : st;
@@ -118,7 +114,7 @@ enum kl_status kl_item_list(struct kl_call *call, const char *vault, enum kl_ite
 }
 
 enum kl_status kl_metadata_page(struct kl_call *call, enum kl_item_kind kind,
-                                kl_item_search_fn search, uint32_t page_size,
+                                const struct kl_view *search, uint32_t page_size,
                                 const char *page_token, kl_item_add_fn add, void *arg, char **next)
 {
     struct page p = {.search = search, .add = add, .arg = arg, .st = KL_OK};

@@ -40,12 +40,10 @@ KL_MUST_USE enum kl_status kl_item_list(struct kl_call *call, const char *vault,
                                         const char *page_token, kl_item_add_fn add, void *arg,
                                         char **next);
 
-/* Calls fn, in key order and until it returns false, for the items that the request asks for. */
-typedef enum kl_status (*kl_item_search_fn)(struct kl_call *call, kl_item_fn fn, void *arg);
 /* Lists items like kl_item_list(), but from the metadata group, which must be the call's group.
- * item->vault is NULL. Unless `search` is NULL, only the items that it finds are read. */
+ * item->vault is NULL. Unless `search` is NULL, the items are read through that view. */
 KL_MUST_USE enum kl_status kl_metadata_page(struct kl_call *call, enum kl_item_kind kind,
-                                            kl_item_search_fn search, uint32_t page_size,
+                                            const struct kl_view *search, uint32_t page_size,
                                             const char *page_token, kl_item_add_fn add, void *arg,
                                             char **next);
 

@@ -95,6 +95,7 @@ json_t *kl_arm_written_show(struct kl_exchange *x, json_t *document, size_t n,
 /* Parameters of kl_arm_walk(), which iterates over the vaults that the caller may see. */
 struct kl_arm_walk {
     bool deleted;             /* Iterate over deleted vaults instead of active ones. */
+    bool paged;               /* A client gets `token`, and may continue at another node. */
     const char *subscription; /* Visit only vaults in this subscription; "" means all. */
     const char *group;        /* Visit only vaults in this resource group; "" means all. */
     const char *

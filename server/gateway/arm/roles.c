@@ -425,7 +425,9 @@ static struct kl_arm_heard find_assignments(struct kl_exchange *x, const struct 
     r.page_size = KL_PAGE_MAX;
     r.principal_id = kl_arm_packed(q->principal);
     r.scope = kl_arm_packed("/");
-    /* A leader of an earlier release ignores the id, so counts() checks it again. */
+    /* A leader of an earlier release ignores these filters, so counts() checks them again. */
+    r.related_scope = kl_arm_packed(q->at->scope);
+    r.above_only = q->above_only;
     r.id = kl_arm_packed(kl_subscription_check(q->at->id, NULL) == KL_OK ? q->at->id : "");
     do {
         const Kluis__V1__RoleListAssignmentsResponse *page;

@@ -30,22 +30,45 @@ static bool is_in(const Kluis__V1__Vault *vault, const char *subscription, const
            (group[0] == '\0' || strcasecmp(vault->resource_group, group) == 0);
 }
 
-static struct kl_arm_heard list(struct kl_exchange *x, bool deleted, const char *token)
+static struct kl_arm_heard list(struct kl_exchange *x, const struct kl_arm_walk *walk,
+                                const char *token, size_t page_size)
 {
     Kluis__V1__VaultListDeletedRequest gone = KLUIS__V1__VAULT_LIST_DELETED_REQUEST__INIT;
     Kluis__V1__VaultListRequest live = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
 
     gone.page_token = live.page_token = kl_arm_packed(token);
-    gone.page_size = live.page_size = KL_PAGE_MAX;
-    return deleted ? kl_arm_call(x, KL_RPC(Vaults, ListDeleted), &gone.base)
-                   : kl_arm_call(x, KL_RPC(Vaults, List), &live.base);
+    gone.page_size = live.page_size = (uint32_t)page_size;
+    /* A leader of an earlier release ignores these filters, so the walk checks them again. */
+    if (kl_subscription_check(walk->subscription, NULL) == KL_OK) {
+        live.subscription = kl_arm_packed(walk->subscription);
+    }
+    if (kl_resource_group_check(walk->group, NULL) == KL_OK) {
+        live.resource_group = kl_arm_packed(walk->group);
+    }
+    return walk->deleted ? kl_arm_call(x, KL_RPC(Vaults, ListDeleted), &gone.base)
+                         : kl_arm_call(x, KL_RPC(Vaults, List), &live.base);
 }
 
 /*
- * RPC pages hold the vaults of all subscriptions, sorted by name, so a walk can stop in the middle
- * of one. The walk's token is therefore "NAME.TOKEN": continue after the vault NAME in the RPC page
- * TOKEN.
+ * Returns the token of a walk that stopped after the first n vaults of the RPC page `token`. It has
+ * the form "NAME.TOKEN": continue after the vault NAME in the RPC page TOKEN.
+ *
+ * Without the filters, as at a node of an earlier release, that page could end before NAME, and the
+ * next one would repeat vaults. A client therefore gets the RPC page that starts right after NAME.
  */
+static const char *walk_token(struct kl_exchange *x, const struct kl_arm_walk *walk,
+                              const char *token, size_t n, const char *last)
+{
+    const Kluis__V1__VaultListResponse *seen =
+        walk->paged && n != 0 ? list(x, walk, token, n).response : NULL;
+
+    if (seen != NULL && seen->n_vaults == n && seen->next_page_token[0] != '\0' &&
+        strcmp(seen->vaults[n - 1]->name, last) == 0) {
+        return kl_gate_text(x, ".%s", seen->next_page_token);
+    }
+    return kl_gate_text(x, "%s.%s", last, token);
+}
+
 struct kl_arm_heard kl_arm_walk(struct kl_exchange *x, struct kl_arm_walk *walk)
 {
     const char *dot = strchr(walk->token, '.');
@@ -57,7 +80,7 @@ struct kl_arm_heard kl_arm_walk(struct kl_exchange *x, struct kl_arm_walk *walk)
     do {
         const Kluis__V1__VaultListResponse *page;
 
-        heard = list(x, walk->deleted, token);
+        heard = list(x, walk, token, KL_PAGE_MAX);
         page = heard.response; /* The response of ListDeleted has the same layout. */
         if (page == NULL) {
             return heard;
@@ -69,7 +92,7 @@ struct kl_arm_heard kl_arm_walk(struct kl_exchange *x, struct kl_arm_walk *walk)
                 continue;
             }
             if (is_in(vault, walk->subscription, walk->group) && !walk->see(x, vault, walk->arg)) {
-                walk->token = kl_gate_text(x, "%s.%s", last, token);
+                walk->token = walk_token(x, walk, token, i, last);
                 return heard;
             }
             last = vault->name;
@@ -291,7 +314,8 @@ static const char *group_of(const struct kl_exchange *x)
 static void answer_list(struct kl_exchange *x, const char *name, bool whole)
 {
     struct shown s = {.name = name, .whole = whole, .failed = {.status = KL_OK}};
-    struct kl_arm_walk walk = {.subscription = x->args[0],
+    struct kl_arm_walk walk = {.paged = true,
+                               .subscription = x->args[0],
                                .group = group_of(x),
                                .token = kl_gate_query(x, "$skiptoken"),
                                .see = show,

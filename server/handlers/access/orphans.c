@@ -66,10 +66,12 @@ static enum kl_status unassigned(struct kl_call *call, enum kl_status status,
 static enum kl_status drop_orphans(struct kl_call *call, struct orphans *o)
 {
     const bool vault = o->at.depth == KL_AT_VAULT;
+    char group[sizeof o->at.subscription + sizeof o->at.group];
 
+    (void)snprintf(group, sizeof group, "%s/%s", o->at.subscription, o->at.group);
     return kl_assignment_scan(call->read,
                               vault ? KL_ASSIGNMENT_VAULT : KL_ASSIGNMENT_RESOURCE_GROUP,
-                              vault ? o->at.vault : o->at.group, visit_orphan, o);
+                              vault ? o->at.vault : group, visit_orphan, o);
 }
 
 /* Proposes the changes, waits until every node has applied them, and plans the call again. */

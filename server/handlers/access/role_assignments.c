@@ -205,49 +205,51 @@ struct listing {
     struct kl_call *call;
     Kluis__V1__RoleListAssignmentsResponse *r;
     struct kl_realm at;
-    const char *id;                     /* "" lists the assignments with any id */
-    char principal_id[KL_UUID_LEN + 1]; /* "" lists the assignments of all principals */
+    struct kl_realm related; /* the request's related_scope */
 };
 
 static enum kl_status add_assignment(void *arg, const struct kl_item *item)
 {
     const Kluis__Item__RoleAssignment *a = (const void *)item->value;
     struct listing *l = arg;
+    const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)l->call->request;
     struct kl_realm place;
     const char *explanation;
-    enum kl_status st = KL_OK;
+    enum kl_status st;
 
-    if ((l->id[0] != '\0' && strcasecmp(l->id, a->id) != 0) ||
+    if ((req->id[0] != '\0' && strcasecmp(req->id, a->id) != 0) ||
         kl_realm_parse(a->scope, &place, &explanation) != KL_OK ||
-        !kl_realm_within(&place, &l->at)) {
+        !kl_realm_within(&place, &l->at) ||
+        (!kl_realm_within(&l->related, &place) &&
+         (req->above_only || !kl_realm_within(&place, &l->related)))) {
         /* KL_FORBIDDEN also keeps this assignment's name out of the page token. */
         return KL_FORBIDDEN;
     }
-    if (l->principal_id[0] == '\0' || strcmp(l->principal_id, a->principal_id) == 0) {
-        st = assignment_message(l->call, a, item->record->created_ms, item->record->updated_ms,
-                                &l->r->assignments[l->r->n_assignments]);
-        l->r->n_assignments += st == KL_OK;
-    }
+    st = assignment_message(l->call, a, item->record->created_ms, item->record->updated_ms,
+                            &l->r->assignments[l->r->n_assignments]);
+    l->r->n_assignments += st == KL_OK;
     return st;
-}
-
-static enum kl_status search_id(struct kl_call *call, kl_item_fn fn, void *arg)
-{
-    const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)call->request;
-
-    return kl_assignment_candidates(call->read, KL_ASSIGNMENT_ID, req->id, fn, arg);
 }
 
 enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__RoleListAssignmentsRequest *req = (const void *)call->request;
     Kluis__V1__RoleListAssignmentsResponse *r = kl_response(call);
-    struct listing l = {.call = call, .r = r, .at = {.depth = KL_AT_ROOT}, .id = req->id};
+    struct listing l = {
+        .call = call, .r = r, .at = {.depth = KL_AT_ROOT}, .related = {.depth = KL_AT_ROOT}};
+    char principal_id[KL_UUID_LEN + 1] = "";
+    const char *explanation = "";
+    struct kl_search search;
+    struct kl_view view;
     enum kl_status st = r == NULL ? KL_NO_MEMORY : place_of(call, req->scope, &l.at);
 
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK && req->principal_id[0] != '\0') {
-        st = kl_assignee_of(call, "principal_id", req->principal_id, l.principal_id);
+        st = kl_assignee_of(call, "principal_id", req->principal_id, principal_id);
+    }
+    if (st == KL_OK && (req->related_scope[0] != '\0' || req->above_only) &&
+        kl_realm_parse(req->related_scope, &l.related, &explanation) != KL_OK) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "related_scope", explanation);
     }
     if (st != KL_OK) {
         return st;
@@ -256,9 +258,17 @@ enum kl_status kl_plan_role_list_assignments(struct kl_call *call, struct kl_pla
     if (r->assignments == NULL) {
         return KL_NO_MEMORY;
     }
-    return kl_metadata_page(call, KL_ITEM_ASSIGNMENT, req->id[0] == '\0' ? NULL : search_id,
-                            req->page_size, req->page_token, add_assignment, &l,
-                            &r->next_page_token);
+    view = kl_search_items(&search, call->read, KL_ITEM_ASSIGNMENT, principal_id);
+    if (req->id[0] != '\0') {
+        kl_search_for(&search, KL_ASSIGNMENT_ID, req->id);
+    } else if (req->related_scope[0] != '\0' && l.related.depth >= l.at.depth) {
+        kl_search_scope(&search, req->related_scope, l.related.depth > l.at.depth,
+                        !req->above_only);
+    } else if (req->scope[0] != '\0') {
+        kl_search_scope(&search, req->scope, false, true);
+    }
+    return kl_metadata_page(call, KL_ITEM_ASSIGNMENT, &view, req->page_size, req->page_token,
+                            add_assignment, &l, &r->next_page_token);
 }
 
 /* ---- assigning ---- */

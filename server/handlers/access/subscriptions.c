@@ -5,6 +5,7 @@
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/principals.h"
 #include "server/handlers/vaults/written.h"
+#include "server/raft/group/assignment_index.h"
 
 #include <stdio.h>
 
@@ -164,13 +165,8 @@ static enum kl_status add_group(void *arg, const struct kl_item *item)
 {
     const Kluis__Item__ResourceGroup *group = (const void *)item->value;
     const struct kl_call *call = arg;
-    const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
     Kluis__V1__SubscriptionListGroupsResponse *r = (void *)call->response;
 
-    if (strcasecmp(group->subscription, req->subscription) != 0) {
-        /* KL_FORBIDDEN also keeps this resource group's name out of the page token. */
-        return KL_FORBIDDEN;
-    }
     r->groups[r->n_groups++] = group_message(call->arena, group, item->record->created_ms);
     return KL_OK;
 }
@@ -196,31 +192,28 @@ static enum kl_status group_name(struct kl_call *call, const char *subscription,
     return KL_OK;
 }
 
-static enum kl_status search_group(struct kl_call *call, kl_item_fn fn, void *arg)
+/* Returns a view with only the resource groups that the request asks for. */
+static struct kl_view search_groups(struct kl_call *call, struct kl_search *search)
 {
     const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
-    Kluis__Store__ItemRecord *record = NULL;
-    char name[KL_OBJECT_NAME_MAX + 1];
-    enum kl_status st;
+    const bool valid = kl_subscription_check(req->subscription, NULL) == KL_OK;
+    char name[KL_OBJECT_NAME_MAX + 1] = "/"; /* No group has this name, or an invalid one. */
 
-    if (kl_subscription_check(req->subscription, NULL) != KL_OK ||
-        kl_resource_group_check(req->resource_group, NULL) != KL_OK) {
-        return KL_OK; /* No stored group has an invalid name. */
+    if (valid && req->resource_group[0] == '\0') {
+        return kl_search_items(search, call->read, KL_ITEM_RESOURCE_GROUP, req->subscription);
     }
-    st = group_name(call, req->subscription, req->resource_group, name);
-    st = st == KL_OK ? kl_core_item(&call->read->view, call->arena, kl_metadata_id(),
-                                    KL_ITEM_RESOURCE_GROUP, name, &record)
-                     : st;
-    if (st == KL_OK) {
-        (void)fn(arg, record);
+    if (valid && kl_resource_group_check(req->resource_group, NULL) == KL_OK) {
+        (void)snprintf(name, sizeof name, "%s/%s", req->subscription, req->resource_group);
     }
-    return st == KL_NOT_FOUND ? KL_OK : st;
+    return kl_search_prefix(search, call->read,
+                            kl_key_item(kl_metadata_id(), KL_ITEM_RESOURCE_GROUP, name));
 }
 
 enum kl_status kl_plan_subscription_list_groups(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__SubscriptionListGroupsRequest *req = (const void *)call->request;
-    kl_item_search_fn search = req->resource_group[0] == '\0' ? NULL : search_group;
+    struct kl_search search;
+    const struct kl_view view = search_groups(call, &search);
     Kluis__V1__SubscriptionListGroupsResponse *r = kl_response(call);
 
     plan->step = KL_STEP_REPLY;
@@ -230,7 +223,7 @@ enum kl_status kl_plan_subscription_list_groups(struct kl_call *call, struct kl_
     if (r == NULL || r->groups == NULL) {
         return KL_NO_MEMORY;
     }
-    return kl_metadata_page(call, KL_ITEM_RESOURCE_GROUP, search, req->page_size, req->page_token,
+    return kl_metadata_page(call, KL_ITEM_RESOURCE_GROUP, &view, req->page_size, req->page_token,
                             add_group, call, &r->next_page_token);
 }
 

@@ -9,6 +9,9 @@
 #include "server/handlers/scan_budget.h"
 #include "server/handlers/vaults/firewall.h"
 #include "server/handlers/vaults/written.h"
+#include "server/raft/group/assignment_index.h"
+
+#include <strings.h>
 
 /* How far the stamp of a log entry may be ahead of the cluster time, as after a change of leader. */
 enum { STAMP_MARGIN_MS = 500 };
@@ -145,6 +148,7 @@ enum kl_status kl_plan_vault_random(struct kl_call *call, struct kl_plan *plan)
 
 struct vault_page {
     const struct kl_call *call;
+    const Kluis__V1__VaultListRequest *req;
     Kluis__V1__Vault **vaults; /* array with room for `size` vaults */
     size_t n;
     size_t size;
@@ -153,11 +157,18 @@ struct vault_page {
     enum kl_status st;
 };
 
+static bool matches(const char *filter, const char *name)
+{
+    return filter[0] == '\0' || strcasecmp(filter, name) == 0;
+}
+
 static bool add_vault(void *arg, const Kluis__Store__VaultRecord *record)
 {
     struct vault_page *p = arg;
 
-    if (p->call->sees != NULL && !p->call->sees(p->call, record)) {
+    if (!matches(p->req->subscription, record->subscription) ||
+        !matches(p->req->resource_group, record->resource_group) ||
+        (p->call->sees != NULL && !p->call->sees(p->call, record))) {
         return true;
     }
     if (p->n == p->size) {
@@ -212,24 +223,28 @@ static bool may_list_all(const struct kl_call *call)
            call->may_list(call, &deleted, KL_KIND_VAULT, "") == KL_OK;
 }
 
-static enum kl_status list(struct kl_call *call, uint32_t page_size, const char *token,
+static enum kl_status list(struct kl_call *call, const Kluis__V1__VaultListRequest *req,
                            enum kl_want want, size_t *n_out, Kluis__V1__Vault ***out,
                            char **next_out)
 {
-    struct vault_page p = {.call = call, .st = KL_OK};
+    struct vault_page p = {.call = call, .req = req, .st = KL_OK};
+    struct kl_search search;
     struct kl_scan_budget look;
     struct kl_view view = kl_scan_budget_view(&look, call);
-    struct kl_departed departed = {.under = look.under, .group = kl_group_id(call->group)};
+    struct kl_departed departed = {
+        .under = kl_search_vaults(&search, call->read, req->subscription, req->resource_group),
+        .group = kl_group_id(call->group)};
     struct kl_page from;
     uint32_t level = KL_LEVEL_1;
-    enum kl_status st = kl_field_page_size(call, page_size, &p.size);
+    enum kl_status st = kl_field_page_size(call, req->page_size, &p.size);
 
     if (st == KL_OK) {
-        st = kl_page_read(call->route->method->path, kl_bytes_of(NULL, 0), token, &from);
+        st = kl_page_read(call->route->method->path, kl_bytes_of(NULL, 0), req->page_token, &from);
     }
     if (st != KL_OK) {
         return st; /* The dispatcher has already validated the page token. */
     }
+    look.under = departed.under;
     if (kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_14) {
         p.since_ms = from.since_ms != 0 ? from.since_ms : call->time_ms;
         departed.since_ms = from.since_ms;
@@ -260,19 +275,21 @@ enum kl_status kl_plan_vault_list(struct kl_call *call, struct kl_plan *plan)
 
     plan->step = KL_STEP_REPLY;
     return r == NULL ? KL_NO_MEMORY
-                     : list(call, req->page_size, req->page_token, KL_WANT_LIVE, &r->n_vaults,
-                            &r->vaults, &r->next_page_token);
+                     : list(call, req, KL_WANT_LIVE, &r->n_vaults, &r->vaults, &r->next_page_token);
 }
 
 enum kl_status kl_plan_vault_list_deleted(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__VaultListDeletedRequest *req = (const void *)call->request;
     Kluis__V1__VaultListDeletedResponse *r = kl_response(call);
+    Kluis__V1__VaultListRequest all = KLUIS__V1__VAULT_LIST_REQUEST__INIT;
 
+    all.page_size = req->page_size;
+    all.page_token = req->page_token;
     plan->step = KL_STEP_REPLY;
-    return r == NULL ? KL_NO_MEMORY
-                     : list(call, req->page_size, req->page_token, KL_WANT_DELETED, &r->n_vaults,
-                            &r->vaults, &r->next_page_token);
+    return r == NULL
+               ? KL_NO_MEMORY
+               : list(call, &all, KL_WANT_DELETED, &r->n_vaults, &r->vaults, &r->next_page_token);
 }
 
 enum kl_status kl_vaults_page_group(const struct kl_route *route, const char *token,

@@ -96,6 +96,37 @@ static unsigned candidates(const struct kl_read *read, enum kl_assignment_term t
     return n;
 }
 
+/* Counts the candidates at and above a scope, and optionally below it. */
+static unsigned related(const struct kl_read *read, const char *scope, bool below)
+{
+    struct kl_search search;
+    const struct kl_view view = kl_search_items(&search, read, KL_ITEM_ASSIGNMENT, "");
+    unsigned n = 0;
+
+    kl_search_scope(&search, scope, true, below);
+    CHECK_OK(kl_core_items(&view, kl_metadata_id(), KL_ITEM_ASSIGNMENT, "", count, &n));
+    return n;
+}
+
+static bool count_vault(void *arg, const Kluis__Store__VaultRecord *record)
+{
+    (void)record;
+    ++*(unsigned *)arg;
+    return true;
+}
+
+/* Counts the candidates in a resource group, or all stored vaults if it is empty. */
+static unsigned vaults_in(const struct kl_read *read, const char *group)
+{
+    const char *subscription = group[0] == '\0' ? "" : "00000000-0000-0000-0000-000000000001";
+    struct kl_search search;
+    const struct kl_view view = kl_search_vaults(&search, read, subscription, group);
+    unsigned n = 0;
+
+    CHECK_OK(kl_core_vaults(&view, KL_WANT_LIVE, "", count_vault, &n));
+    return n;
+}
+
 /* Checks a node whose store has MANY assignments in the vault "other" and two in "mine". */
 static void check_node(struct lab *lab, unsigned node)
 {
@@ -106,9 +137,15 @@ static void check_node(struct lab *lab, unsigned node)
     CHECK_EQ(candidates(&read, KL_ASSIGNMENT_ID, "id-1000"), 0);
     CHECK_EQ(candidates(&read, KL_ASSIGNMENT_VAULT, "mine"), 2);
     CHECK_EQ(candidates(&read, KL_ASSIGNMENT_VAULT, "other"), MANY);
-    CHECK_EQ(candidates(&read, KL_ASSIGNMENT_RESOURCE_GROUP, "group-mine"), 2);
+    CHECK_EQ(candidates(&read, KL_ASSIGNMENT_RESOURCE_GROUP, "s/group-mine"), 2);
     CHECK_EQ(candidates(&read, KL_ASSIGNMENT_ROLE, "reader"), MANY + 2);
     CHECK_EQ(candidates(&read, KL_ASSIGNMENT_ROLE, "owner"), 0);
+    CHECK_EQ(related(&read, "/subscriptions/S", true), MANY + 2);
+    CHECK_EQ(related(&read, "/subscriptions/s", false), 0);
+    CHECK_EQ(related(&read, "/subscriptions/s/resourcegroups/group-mine", true), 2);
+    CHECK_EQ(related(&read, "/subscriptions/t/resourcegroups/group-mine", true), 0);
+    CHECK_EQ(vaults_in(&read, "RG"), vaults_in(&read, ""));
+    CHECK_EQ(vaults_in(&read, "other"), 0);
     kl_group_read_local_end(lab->nodes[node].group, &read);
 }
 
@@ -126,6 +163,7 @@ TEST(assignment_index, follows_entries_streams_and_restarts)
     change(lab, 0, MANY, "other");
     change(lab, 1000, 1, NULL);
     change(lab, 1001, 2, "Mine");
+    lab_fill(lab, vaults++, 1, 10);
     lab_leave_behind(lab, 3, &vaults);
     lab_isolate(lab, 3, false);
     lab_converge(lab);
@@ -173,7 +211,8 @@ TEST(assignment_index, old_snapshot_finds_removed_assignments)
     CHECK_EQ(candidates(&old, KL_ASSIGNMENT_ID, "id-1000"), 1);
     CHECK_EQ(candidates(&old, KL_ASSIGNMENT_VAULT, "mine"), 1);
     /* After more removals than the index keeps, only the old snapshot needs a scan. */
-    for (unsigned n = 0; n <= KL_ASSIGNMENTS_REMOVED_MAX; n += MANY) {
+    for (unsigned n = 0; n <= KL_ASSIGNMENTS_REMOVED_MAX; n += 2 * MANY) {
+        change(lab, 0, MANY, "third");
         change(lab, 0, MANY, "other");
     }
     CHECK_EQ(candidates(&old, KL_ASSIGNMENT_ID, "id-1000"), MANY + 1);
@@ -182,5 +221,63 @@ TEST(assignment_index, old_snapshot_finds_removed_assignments)
     kl_group_read_local_end(group, &read);
     kl_group_read_local_end(group, &old);
     check_node(lab, 1);
+    lab_free(lab);
+}
+
+/* Overlapping ranges are replaced and deleted until many removed entries have been forgotten. */
+TEST(assignment_index, matches_a_model)
+{
+    static const char *const names[] = {NULL, "one", "two", "three"};
+    struct lab *lab = start(1);
+    unsigned model[2 * MANY] = {0};
+
+    for (unsigned round = 0; round < 40; round++) {
+        const unsigned first = round * 137 % MANY;
+        unsigned expected[4] = {0};
+        struct kl_read read;
+
+        change(lab, first, MANY / 2, names[round % 4]);
+        for (unsigned i = 0; i < 2 * MANY; i++) {
+            model[i] = i >= first && i < first + MANY / 2 ? round % 4 : model[i];
+            expected[model[i]]++;
+        }
+        CHECK_OK(kl_group_read_local(lab->nodes[1].group, &read));
+        for (size_t i = 1; i < 4; i++) {
+            CHECK_EQ(candidates(&read, KL_ASSIGNMENT_VAULT, names[i]), expected[i]);
+        }
+        kl_group_read_local_end(lab->nodes[1].group, &read);
+    }
+    lab_free(lab);
+}
+
+/* Counts the buckets that have changed after a log entry, and advances it to the newest one. */
+static unsigned changed_buckets(struct lab *lab, uint64_t *entry)
+{
+    struct kl_read read;
+    unsigned n = 0;
+
+    CHECK_OK(kl_group_read_local(lab->nodes[1].group, &read));
+    for (unsigned i = 0; i < KL_VAULT_BUCKETS; i++) {
+        n += kl_vault_bucket_changed(&read, i, *entry);
+    }
+    *entry = read.applied;
+    kl_group_read_local_end(lab->nodes[1].group, &read);
+    return n;
+}
+
+TEST(assignment_index, a_rebuilt_index_hides_no_changed_vault)
+{
+    struct lab *lab = start(1);
+    uint64_t entry = 0;
+
+    lab_fill(lab, 0, 1, 10);
+    CHECK_EQ(changed_buckets(lab, &entry), 1);
+    CHECK_EQ(changed_buckets(lab, &entry), 0);
+    lab_fill(lab, 1, 1, 10);
+    lab_node_stop(lab, 1);
+    CHECK_OK(lab_node_start(lab, 1, 1));
+    lab_converge(lab);
+    CHECK(changed_buckets(lab, &entry) != 0);
+    CHECK_EQ(changed_buckets(lab, &entry), 0);
     lab_free(lab);
 }

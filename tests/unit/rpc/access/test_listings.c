@@ -107,7 +107,9 @@ static bool shows(struct fix *f, const char *token, const struct kl_route *route
     if (route->scope == KL_SCOPE_VAULT) {
         set_text(request, route->key_field, "mine");
     }
-    set_text(request, "subscription", HOME);
+    if (route->method != KL_RPC(Vaults, List)) { /* Its filter would leave out the hidden vaults. */
+        set_text(request, "subscription", HOME);
+    }
     set_text(request, "scope", scope);
     set_text(request, "page_token", page);
     if (page_size != NULL) {

@@ -645,6 +645,7 @@ TEST(roles, resource_groups_are_listed_by_name_without_a_scan)
     CHECK_EQ(count_groups(f, SUBSCRIPTION, "tea"), 0);
     CHECK_EQ(count_groups(f, SUBSCRIPTION, "not/a name"), 0);
     CHECK_EQ(count_groups(f, "bbbbbbbb-bbbb-cccc-dddd-eeeeeeeeeeee", "team"), 0);
-    CHECK_EQ(fake_store_seen(), 0);
+    CHECK_EQ(count_groups(f, "00000000-0000-0000-0000-000000000000", ""), 0);
+    CHECK_EQ(fake_store_seen(), 2); /* Only the two matches were read. */
     fix_free(f);
 }
