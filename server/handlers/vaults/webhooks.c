@@ -105,8 +105,8 @@ static enum kl_status add_webhook(void *arg, const struct kl_item *item)
     enum kl_status st;
 
     if (task != NULL) {
-        task->progress(task->ctx, kl_group_id(call->group), kl_pb_view(item->record->item_id),
-                       &progress);
+        task->progress(task->ctx, kl_group_id(call->group), item->vault->vault_id.data,
+                       kl_pb_view(item->record->item_id), &progress);
     }
     st = kl_core_backlog(&call->read->view, kl_pb_view(item->vault->vault_id), progress.cursor,
                          BACKLOG_COUNT_MAX, &backlog);

@@ -59,7 +59,7 @@ struct kl_webhook_view {
     /* Returns true if this node's allow-list contains the URL's origin. */
     bool (*allows)(void *ctx, const char *url);
     /* Replaces *progress with the task's own if it delivers to the webhook with this item id. */
-    void (*progress)(void *ctx, uint16_t group, struct kl_bytes item_id,
+    void (*progress)(void *ctx, uint16_t group, const uint8_t *vault_id, struct kl_bytes item_id,
                      struct kl_webhook_progress *progress);
     /* Posts a test event on another thread, and calls `done` exactly once. KL_OK means that
      * test->answer is set. */

@@ -3,17 +3,17 @@
  *
  * The task's thread looks at a group's webhooks in rounds: after the group has applied an entry, or
  * when a retry is due. It queues the webhooks that have a backlog, and proposes their cursors. It
- * does not load a webhook that had nothing to do, unless its vault has a new event.
- * Sender threads, which start when they are first needed, take webhooks from the queues. A webhook
- * has one sender at a time, which keeps its events in order. Failing webhooks share half of the
- * senders, so that they cannot delay the others.
+ * looks only at the buckets of vaults (assignment_index.h) that have changed or are due.
+ * Sender threads, which start when they are first needed, take webhooks from the queue. A webhook
+ * has one sender at a time, which keeps its events in order.
  */
 #include "server/node/tasks/webhooks.h"
 
 #include "common/fetch/allow_list.h"
 #include "server/config/config.h"
-#include "server/core/records/changed.h"
 #include "server/node/tasks/webhook_post.h"
+#include "server/node/tasks/webhook_queue.h"
+#include "server/raft/group/assignment_index.h"
 #include "server/rpc/dispatch.h"
 #include "server/runtime/log.h"
 
@@ -32,15 +32,12 @@ enum {
     BATCH_MAX = 100,       /* A sender takes the next webhook after this many events, */
     BATCH_US = 1000000,    /* or after this time. */
     RETRY_MAX_S = 300,
-    SENDERS_MAX = 64,
-    TESTS_MAX = 8,
     TEST_REPLY_MS = 500, /* A test ends this long before its call, to leave time for the reply. */
 };
 
-enum queue_kind { HEALTHY, FAILING, QUEUES };
-
 /* The leader's state of one webhook. */
 struct entry {
+    struct kl_send_job job; /* Must be first. The owner's lock guards it. */
     struct kl_webhooks *owner;
     uint16_t group;
     uint8_t vault_id[KL_ID_LEN], item_id[KL_ID_LEN];
@@ -50,30 +47,34 @@ struct entry {
     struct kl_proposal proposal;
 
     /* The owner's lock guards the remaining members. */
-    struct entry *next;        /* In the group's list, or in the list of retired entries. */
-    struct entry *next_queued; /* In a queue. */
-    bool sending;              /* The entry is in a queue, or a sender has it. */
-    bool storing;              /* `proposal` is in progress. */
-    bool quiet;                /* Nothing is left to do until the vault has a new event. */
+    struct entry *next; /* In its bucket's list, or in the list of retired entries. */
+    bool sending;       /* The entry is in a queue, or a sender has it. */
+    bool storing;       /* `proposal` is in progress. */
     struct kl_webhook_progress progress;
     struct kl_backlog backlog;
     uint64_t retry_us, store_us, recount_us; /* When each of these may happen next. */
 };
 
 struct test {
-    struct test *next;
+    struct kl_send_job job; /* Must be first. */
+    uint8_t vault_id[KL_ID_LEN];
     struct kl_webhook_test *request;
     kl_group_done_fn done;
     void *arg;
 };
 
-struct group_state {
+struct bucket {
     struct entry *entries; /* In the order of the index. */
-    uint64_t applied;      /* The log index that the last round saw. */
-    uint64_t read;         /* The state that it read includes at least this log index. */
-    uint64_t due_us;       /* When a round is needed even if no entry was applied. */
-    uint64_t pause_us;     /* No round starts before this time. */
-    enum kl_status status; /* The result of the last round. */
+    uint64_t due_us;       /* When a round must visit the bucket even if it has not changed. */
+};
+
+struct group_state {
+    struct bucket *buckets; /* KL_VAULT_BUCKETS of them; NULL unless this node leads the group. */
+    uint64_t applied;       /* The log index that the last round saw. */
+    uint64_t read;          /* The state that it read includes at least this log index. */
+    uint64_t due_us;        /* When a round is needed even if no entry was applied. */
+    uint64_t pause_us;      /* No round starts before this time. */
+    enum kl_status status;  /* The result of the last round. */
 };
 
 struct kl_webhooks {
@@ -82,20 +83,14 @@ struct kl_webhooks {
     struct kl_dispatch *dispatch;
     struct kl_webhook_view view;
     atomic_bool stop;
-    struct kl_changed changed; /* The vaults with events since the previous round. */
 
     pthread_mutex_t lock; /* Guards the remaining members. */
     pthread_cond_t work;
     char destinations[KL_PATH_MAX];
     struct group_state groups[KL_GROUPS_MAX];
     struct entry *retired; /* Entries that are freed once no sender or proposal uses them. */
-    struct queue {
-        struct entry *first, *last;
-        size_t waiting, running;
-    } queues[QUEUES];
-    struct test *tests;
-    size_t tests_n; /* The tests that wait or run. */
-    pthread_t senders[SENDERS_MAX];
+    struct kl_webhook_queue queue;
+    pthread_t senders[KL_SENDERS_MAX];
     size_t senders_n;
     uint64_t delivered, failed, gaps;
 };
@@ -121,17 +116,34 @@ static struct kl_group *led_group(const struct kl_webhooks *s, uint16_t id, uint
     return status.ready ? group : NULL;
 }
 
-/* Asks for a round of the group. The caller holds the lock. */
-static void wake(struct kl_webhooks *s, uint16_t group)
+/* Asks for a round that looks at the webhook. The caller holds the lock. */
+static void wake(struct kl_webhooks *s, const struct entry *e)
 {
-    s->groups[group].due_us = 0;
-    kl_task_wake(s->task);
+    struct group_state *g = &s->groups[e->group];
+
+    if (g->buckets != NULL) {
+        g->buckets[kl_vault_bucket(e->vault_id)].due_us = g->due_us = 0;
+        kl_task_wake(s->task);
+    }
+}
+
+/* Returns the group's entry after `e`, or its first if `e` is NULL. The caller holds the lock. */
+static struct entry *next_entry(const struct group_state *g, const struct entry *e)
+{
+    struct entry *next = e == NULL ? NULL : e->next;
+
+    for (unsigned i = e == NULL ? 0 : kl_vault_bucket(e->vault_id) + 1;
+         next == NULL && g->buckets != NULL && i < KL_VAULT_BUCKETS; i++) {
+        next = g->buckets[i].entries;
+    }
+    return next;
 }
 
 /* Finds the entry of a webhook, or returns NULL. The caller holds the lock. */
-static struct entry *find(const struct kl_webhooks *s, uint16_t group, struct kl_bytes item_id)
+static struct entry *find(const struct group_state *g, const uint8_t *vault_id,
+                          struct kl_bytes item_id)
 {
-    struct entry *e = s->groups[group].entries;
+    struct entry *e = g->buckets == NULL ? NULL : g->buckets[kl_vault_bucket(vault_id)].entries;
 
     while (e != NULL && !kl_bytes_eq(kl_bytes_of(e->item_id, KL_ID_LEN), item_id)) {
         e = e->next;
@@ -321,8 +333,9 @@ static void deliver(struct entry *e, const struct kl_webhook_progress *from)
     }
 }
 
-/* Posts a test event and ends the call. A success also ends the pause of a failing webhook. */
-static void run_test(struct kl_webhooks *s, const struct test *t)
+/* Posts a test event and ends the call. A success also ends the pause of a failing webhook. The
+ * caller holds the lock, which is released meanwhile. */
+static void run_test(struct kl_webhooks *s, struct test *t)
 {
     struct kl_webhook_test *r = t->request;
     const uint64_t start_us = kl_clock_mono_us(s->env->clock);
@@ -337,36 +350,35 @@ static void run_test(struct kl_webhooks *s, const struct test *t)
         .timeout_ms = (unsigned)least(left_ms - least(left_ms / 2, TEST_REPLY_MS) + 1,
                                       KL_WEBHOOK_TIMEOUT_MS)};
 
+    (void)pthread_mutex_unlock(&s->lock);
     if (post_if_allowed(s, &post, &event, &r->answer)) {
         struct entry *e;
 
         (void)pthread_mutex_lock(&s->lock);
-        e = find(s, r->group, kl_pb_view(r->to.webhook.record->item_id));
+        e = find(&s->groups[r->group], t->job.vault_id, kl_pb_view(r->to.webhook.record->item_id));
         if (e != NULL) {
             e->retry_us = 0;
-            wake(s, r->group);
+            wake(s, e);
         }
         (void)pthread_mutex_unlock(&s->lock);
     }
     t->done(t->arg, atomic_load(&s->stop) ? KL_UNAVAILABLE : KL_OK);
+    (void)pthread_mutex_lock(&s->lock);
+    kl_webhook_queue_finish(&s->queue, &t->job);
+    kl_free(t);
 }
 
-/* Delivers to the first webhook of the queue. The caller holds the lock, which is released
- * meanwhile. */
-static void serve_queue(struct kl_webhooks *s, struct queue *q)
+/* Delivers to a webhook. The caller holds the lock, which is released meanwhile. */
+static void serve_entry(struct kl_webhooks *s, struct entry *e)
 {
-    struct entry *e = q->first;
     const struct kl_webhook_progress from = e->progress;
 
-    q->first = e->next_queued;
-    q->waiting--;
-    q->running++;
     (void)pthread_mutex_unlock(&s->lock);
     deliver(e, &from);
     (void)pthread_mutex_lock(&s->lock);
-    q->running--;
+    kl_webhook_queue_finish(&s->queue, &e->job);
     e->sending = false;
-    wake(s, e->group);
+    wake(s, e);
 }
 
 static void *run_sender(void *arg)
@@ -375,59 +387,38 @@ static void *run_sender(void *arg)
 
     (void)pthread_mutex_lock(&s->lock);
     while (!atomic_load(&s->stop)) {
-        struct test *t = s->tests;
+        struct kl_send_job *job = kl_webhook_queue_take(&s->queue);
 
-        if (t != NULL) {
-            s->tests = t->next;
-            (void)pthread_mutex_unlock(&s->lock);
-            run_test(s, t);
-            kl_free(t);
-            (void)pthread_mutex_lock(&s->lock);
-            s->tests_n--;
-        } else if (s->queues[FAILING].first != NULL &&
-                   s->queues[FAILING].running < SENDERS_MAX / 2) {
-            serve_queue(s, &s->queues[FAILING]);
-        } else if (s->queues[HEALTHY].first != NULL) {
-            serve_queue(s, &s->queues[HEALTHY]);
-        } else {
+        if (job == NULL) {
             (void)pthread_cond_wait(&s->work, &s->lock);
+            continue;
+        }
+        (void)pthread_cond_signal(&s->work); /* The end of one job can admit two others. */
+        if (job->kind == KL_SEND_TEST) {
+            run_test(s, (struct test *)job);
+        } else {
+            serve_entry(s, (struct entry *)job);
         }
     }
     (void)pthread_mutex_unlock(&s->lock);
     return NULL;
 }
 
-/* Finds a sender for work that was just counted. Returns false if there is no sender at all. The
- * caller holds the lock. */
-static bool call_sender(struct kl_webhooks *s)
+/* Queues a job, and starts a sender if one is needed. The caller holds the lock. */
+static enum kl_status enqueue(struct kl_webhooks *s, struct kl_send_job *job)
 {
-    size_t needed = s->tests_n;
-
-    for (size_t i = 0; i < QUEUES; i++) {
-        needed += s->queues[i].waiting + s->queues[i].running;
+    if (atomic_load(&s->stop)) {
+        return KL_UNAVAILABLE;
     }
-    if (s->senders_n < least(needed, SENDERS_MAX) && !atomic_load(&s->stop) &&
+    if (s->senders_n < least(s->queue.jobs_n + 1, KL_SENDERS_MAX) &&
         pthread_create(&s->senders[s->senders_n], NULL, run_sender, s) == 0) {
         s->senders_n++;
     }
-    (void)pthread_cond_signal(&s->work);
-    return s->senders_n != 0;
-}
-
-/* Queues a webhook for a sender. The caller holds the lock. */
-static void enqueue(struct kl_webhooks *s, struct entry *e)
-{
-    struct queue *q = &s->queues[e->progress.failures == 0 ? HEALTHY : FAILING];
-
-    q->waiting++;
-    if (!call_sender(s)) {
-        q->waiting--; /* A later round tries again. */
-        return;
+    if (s->senders_n == 0) {
+        return KL_NO_MEMORY;
     }
-    e->sending = true;
-    e->next_queued = NULL;
-    *(q->first == NULL ? &q->first : &q->last->next_queued) = e;
-    q->last = e;
+    (void)pthread_cond_signal(&s->work);
+    return kl_webhook_queue_add(&s->queue, job) ? KL_OK : KL_EXHAUSTED;
 }
 
 /* ---- cursors ---- */
@@ -487,8 +478,10 @@ struct round {
     uint16_t id;
     struct kl_group *group;
     struct kl_read read;
-    struct entry **at; /* The first entry that the round has not passed yet. */
-    uint64_t due_us;   /* When the next round is needed. */
+    unsigned bucket;   /* The bucket that is being visited. */
+    unsigned occupied; /* The buckets between that one and this one have no webhooks. */
+    struct entry **at; /* The first entry of the bucket that the round has not passed yet. */
+    uint64_t due_us;   /* When the next visit of the bucket is needed. */
 };
 
 /* Unlinks the entry at *at and cancels its delivery. The caller holds the lock. */
@@ -500,6 +493,19 @@ static void retire(struct kl_webhooks *s, struct entry **at)
     atomic_store(&e->cancel, true);
     e->next = s->retired;
     s->retired = e;
+}
+
+/* Forgets the webhooks of a group. The caller holds the lock. */
+static void retire_group(struct kl_webhooks *s, struct group_state *g)
+{
+    for (size_t i = 0; g->buckets != NULL && i < KL_VAULT_BUCKETS; i++) {
+        while (g->buckets[i].entries != NULL) {
+            retire(s, &g->buckets[i].entries);
+        }
+    }
+    kl_free(g->buckets);
+    g->buckets = NULL;
+    g->due_us = 0;
 }
 
 /* Returns the entry of a webhook, or NULL if memory runs out. Retires the entries before it, whose
@@ -570,11 +576,12 @@ static void examine(struct round *r, struct entry *e, const struct kl_webhook *w
     }
     (void)pthread_mutex_lock(&r->s->lock);
     e->backlog = backlog;
-    e->quiet = st == KL_OK && !has_backlog(e) && !backlog.suspended && !unsaved && !e->sending;
     /* After a fault, the sender meets the same fault and reports it. */
     if ((has_backlog(e) || st != KL_OK) && !e->sending) {
         if (now >= e->retry_us) {
-            enqueue(r->s, e);
+            e->job.kind = e->progress.failures == 0 ? KL_SEND_HEALTHY : KL_SEND_FAILING;
+            e->job.vault_id = e->vault_id;
+            e->sending = enqueue(r->s, &e->job) == KL_OK;
         }
         r->due_us = e->sending ? r->due_us : least(r->due_us, e->retry_us);
     }
@@ -585,17 +592,17 @@ static void examine(struct round *r, struct entry *e, const struct kl_webhook *w
 static bool visit_webhook(void *arg, struct kl_bytes vault_id, const char *name)
 {
     struct round *r = arg;
-    struct entry *e = *r->at; /* Only this thread changes the list and `quiet`. */
     struct kl_webhook webhook;
     enum kl_status st;
 
-    if (e != NULL && e->quiet && memcmp(e->vault_id, vault_id.ptr, KL_ID_LEN) == 0 &&
-        strcmp(e->name, name) == 0 && !kl_changed_has(&r->s->changed, e->vault_id)) {
-        r->at = &e->next;
-        return true;
+    if (kl_vault_bucket(vault_id.ptr) != r->bucket) {
+        r->occupied = kl_vault_bucket(vault_id.ptr);
+        return false;
     }
     st = kl_core_webhook(&r->read.view, vault_id, name, &webhook);
     if (st == KL_OK) {
+        struct entry *e;
+
         (void)pthread_mutex_lock(&r->s->lock);
         e = advance_to(r, name, &webhook);
         if (e != NULL) {
@@ -611,15 +618,65 @@ static bool visit_webhook(void *arg, struct kl_bytes vault_id, const char *name)
     return kl_task_continue(r->s->task);
 }
 
+/* Examines the webhooks of r->bucket. The caller holds the lock, which is released meanwhile. */
+static enum kl_status visit_bucket(struct round *r, struct bucket *b)
+{
+    enum kl_status st = KL_OK;
+
+    r->at = &b->entries;
+    r->due_us = b->due_us = UINT64_MAX;
+    if (r->bucket >= r->occupied) {
+        struct kl_search search;
+        const struct kl_view view = kl_search_webhooks(&search, &r->read, r->bucket);
+
+        r->occupied = KL_VAULT_BUCKETS;
+        (void)pthread_mutex_unlock(&r->s->lock);
+        st = kl_core_webhooks(&view, visit_webhook, r);
+        (void)pthread_mutex_lock(&r->s->lock);
+    }
+    if (st != KL_OK) {
+        r->occupied = 0;
+        r->due_us = kl_clock_mono_us(r->s->env->clock) + POLL_US;
+    }
+    b->due_us = least(b->due_us, r->due_us);
+    while (*r->at != NULL) {
+        retire(r->s, r->at);
+    }
+    return st;
+}
+
+/* Visits the buckets that have changed or are due. For a new leader, all of them are due. */
+static enum kl_status visit_buckets(struct round *r, struct group_state *g, uint64_t now_us)
+{
+    enum kl_status st;
+
+    (void)pthread_mutex_lock(&r->s->lock);
+    g->buckets = g->buckets != NULL ? g->buckets : kl_calloc(KL_VAULT_BUCKETS, sizeof *g->buckets);
+    st = g->buckets == NULL ? KL_NO_MEMORY : KL_OK;
+    g->due_us = st == KL_OK ? UINT64_MAX : 0;
+    for (r->bucket = 0; g->buckets != NULL && r->bucket < KL_VAULT_BUCKETS; r->bucket++) {
+        struct bucket *b = &g->buckets[r->bucket];
+
+        if (b->due_us <= now_us || kl_vault_bucket_changed(&r->read, r->bucket, g->read)) {
+            st = kl_first_fault(st, visit_bucket(r, b));
+        }
+        g->due_us = least(g->due_us, b->due_us);
+    }
+    g->read = r->read.applied;
+    (void)pthread_mutex_unlock(&r->s->lock);
+    return st;
+}
+
 /* Runs a round of the group if one is needed. The caller holds the lock, which is released
  * meanwhile. */
 static void visit_group(struct kl_webhooks *s, uint16_t id)
 {
     struct group_state *g = &s->groups[id];
-    struct round r = {.s = s, .id = id, .at = &g->entries, .due_us = UINT64_MAX};
+    struct round r = {.s = s, .id = id};
     const uint64_t start_us = kl_clock_mono_us(s->env->clock);
     uint64_t applied = 0;
     enum kl_status st = KL_NOT_LEADER;
+    bool readable = false;
 
     (void)pthread_mutex_unlock(&s->lock);
     r.group = led_group(s, id, &applied);
@@ -631,15 +688,11 @@ static void visit_group(struct kl_webhooks *s, uint16_t id)
             return;
         }
         g->applied = applied;
-        g->due_us = UINT64_MAX;
         (void)pthread_mutex_unlock(&s->lock);
         st = kl_group_read_local(r.group, &r.read);
-        if (st == KL_OK) {
-            if (g->entries != NULL) {
-                kl_core_changed(&r.read.view, g->read, &s->changed);
-            }
-            g->read = r.read.applied; /* Only this thread uses it. */
-            st = kl_core_webhooks(&r.read.view, visit_webhook, &r);
+        readable = st == KL_OK;
+        if (readable) {
+            st = visit_buckets(&r, g, start_us);
             kl_group_read_local_end(r.group, &r.read);
         }
         (void)pthread_mutex_lock(&s->lock);
@@ -647,9 +700,8 @@ static void visit_group(struct kl_webhooks *s, uint16_t id)
         g->pause_us = end_us + least(PAUSE_FACTOR * (end_us - start_us), PAUSE_US);
     }
     g->status = st;
-    g->due_us = st == KL_OK ? least(g->due_us, r.due_us) : 0;
-    while (*r.at != NULL) {
-        retire(s, r.at);
+    if (!readable) {
+        retire_group(s, g);
     }
 }
 
@@ -678,12 +730,12 @@ static struct kl_round run_round(void *ctx)
     for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
         const struct group_state *g = &s->groups[id];
 
-        if (g->entries != NULL || kl_env_replica(s->env, id) != NULL) {
+        if (g->buckets != NULL || kl_env_replica(s->env, id) != NULL) {
             visit_group(s, id);
             st = kl_first_fault(st, g->status);
         }
         /* A sender that finished during the pause continues right after it. */
-        if (g->entries != NULL && g->due_us == 0) {
+        if (g->buckets != NULL && g->due_us == 0) {
             next_us = least(next_us, g->pause_us);
         }
     }
@@ -694,14 +746,14 @@ static struct kl_round run_round(void *ctx)
 
 /* ---- the interface of the handlers and the node ---- */
 
-static void progress_of(void *ctx, uint16_t group, struct kl_bytes item_id,
+static void progress_of(void *ctx, uint16_t group, const uint8_t *vault_id, struct kl_bytes item_id,
                         struct kl_webhook_progress *progress)
 {
     struct kl_webhooks *s = ctx;
     const struct entry *e;
 
     (void)pthread_mutex_lock(&s->lock);
-    e = find(s, group, item_id);
+    e = find(&s->groups[group], vault_id, item_id);
     if (e != NULL && !kl_place_is_before(e->progress.cursor, progress->cursor)) {
         *progress = e->progress;
     }
@@ -712,21 +764,15 @@ static void start_test(void *ctx, struct kl_webhook_test *request, kl_group_done
 {
     struct kl_webhooks *s = ctx;
     struct test *t = kl_malloc(sizeof *t);
-    enum kl_status st;
+    enum kl_status st = KL_NO_MEMORY;
 
-    (void)pthread_mutex_lock(&s->lock);
-    s->tests_n++;
-    st = atomic_load(&s->stop)          ? KL_UNAVAILABLE
-         : s->tests_n > TESTS_MAX       ? KL_EXHAUSTED
-         : t == NULL || !call_sender(s) ? KL_NO_MEMORY
-                                        : KL_OK;
-    if (st == KL_OK) {
-        *t = (struct test){s->tests, request, done, arg};
-        s->tests = t;
-    } else {
-        s->tests_n--;
+    if (t != NULL) {
+        *t = (struct test){{KL_SEND_TEST, t->vault_id, NULL}, {0}, request, done, arg};
+        memcpy(t->vault_id, request->to.webhook.vault->vault_id.data, KL_ID_LEN);
+        (void)pthread_mutex_lock(&s->lock);
+        st = enqueue(s, &t->job);
+        (void)pthread_mutex_unlock(&s->lock);
     }
-    (void)pthread_mutex_unlock(&s->lock);
     if (st != KL_OK) {
         kl_free(t);
         done(arg, st);
@@ -742,9 +788,9 @@ void kl_webhooks_configure(struct kl_webhooks *s, const struct kl_config *config
     if (strcmp(s->destinations, config->webhook_destinations) != 0) {
         memcpy(s->destinations, config->webhook_destinations, sizeof s->destinations);
         for (unsigned id = 1; id < KL_GROUPS_MAX; id++) {
-            for (struct entry *e = s->groups[id].entries; e != NULL; e = e->next) {
+            for (struct entry *e = NULL; (e = next_entry(&s->groups[id], e)) != NULL;) {
                 e->retry_us = 0;
-                wake(s, e->group);
+                wake(s, e);
             }
         }
     }
@@ -762,7 +808,7 @@ void kl_webhooks_count(struct kl_webhooks *s, struct kl_webhook_counts *out)
     oldest_ms = time_ms = kl_clock_wall_ms(s->env->clock);
     (void)pthread_mutex_lock(&s->lock);
     for (size_t id = 1; id < KL_GROUPS_MAX; id++) {
-        for (const struct entry *w = s->groups[id].entries; w != NULL; w = w->next) {
+        for (const struct entry *w = NULL; (w = next_entry(&s->groups[id], w)) != NULL;) {
             const bool works = !w->backlog.suspended && w->progress.failures == 0;
 
             *(works ? &out->active : w->backlog.suspended ? &out->suspended : &out->failing) += 1;
@@ -817,19 +863,17 @@ void kl_webhooks_stop(struct kl_webhooks *s)
     kl_runner_stop(s->env->runner, KL_TASK_WEBHOOKS);
     (void)pthread_mutex_lock(&s->lock);
     for (size_t id = 1; id < KL_GROUPS_MAX; id++) {
-        while (s->groups[id].entries != NULL) {
-            retire(s, &s->groups[id].entries);
-        }
+        retire_group(s, &s->groups[id]);
     }
     (void)pthread_mutex_unlock(&s->lock);
     /* After `stop`, no thread starts a sender or adds a test. */
     for (size_t i = 0; i < s->senders_n; i++) {
         (void)pthread_join(s->senders[i], NULL);
     }
-    while (s->tests != NULL) {
-        struct test *t = s->tests;
+    while (s->queue.first[KL_SEND_TEST] != NULL) {
+        struct test *t = (struct test *)kl_webhook_queue_take(&s->queue);
 
-        s->tests = t->next;
+        kl_webhook_queue_finish(&s->queue, &t->job);
         t->done(t->arg, KL_UNAVAILABLE);
         kl_free(t);
     }
