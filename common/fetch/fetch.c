@@ -2,90 +2,18 @@
 #include "common/fetch/fetch.h"
 
 #include "common/alloc.h"
+#include "common/fetch/libcurl.h"
+#include "common/fetch/system_cas.h"
 
 #include <arpa/inet.h>
 #include <assert.h>
 #include <ctype.h>
-#include <curl/curl.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
-#include <pthread.h>
-#include <stdalign.h>
 #include <stdio.h>
 #include <string.h>
 
-enum { POLL_MS = 100, BLOCK_HEAD = alignof(max_align_t) };
-
-/* ---- libcurl's memory ---- */
-
-/* libcurl copies passwords and bodies, and does not wipe the copies. Each of its blocks therefore
- * starts with its size, so that block_free() can wipe it. */
-static void *block_calloc(size_t count, size_t size)
-{
-    const size_t n = count * size;
-    uint8_t *block =
-        size != 0 && count > (SIZE_MAX - BLOCK_HEAD) / size ? NULL : kl_calloc(1, BLOCK_HEAD + n);
-
-    if (block == NULL) {
-        return NULL;
-    }
-    memcpy(block, &n, sizeof n);
-    return block + BLOCK_HEAD;
-}
-
-static void *block_malloc(size_t n)
-{
-    return block_calloc(1, n);
-}
-
-static size_t block_size(const void *p)
-{
-    size_t n;
-
-    memcpy(&n, (const uint8_t *)p - BLOCK_HEAD, sizeof n);
-    return n;
-}
-
-static void block_free(void *p)
-{
-    if (p != NULL) {
-        kl_wipe(p, block_size(p));
-        kl_free((uint8_t *)p - BLOCK_HEAD);
-    }
-}
-
-static void *block_realloc(void *p, size_t n)
-{
-    void *to = block_malloc(n);
-
-    if (to != NULL && p != NULL) {
-        memcpy(to, p, n < block_size(p) ? n : block_size(p));
-        block_free(p);
-    }
-    return to;
-}
-
-static char *block_strdup(const char *text)
-{
-    const size_t n = strlen(text) + 1;
-    char *to = block_malloc(n);
-
-    return to == NULL ? NULL : memcpy(to, text, n);
-}
-
-/* A failure is ignored here, because curl_easy_init() then fails too. */
-static void init_library(void)
-{
-    (void)curl_global_init_mem(CURL_GLOBAL_DEFAULT, block_malloc, block_free, block_realloc,
-                               block_strdup, block_calloc);
-}
-
-static void need_library(void)
-{
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-
-    (void)pthread_once(&once, init_library);
-}
+enum { POLL_MS = 100 };
 
 /* ---- URLs and forms ---- */
 
@@ -118,21 +46,23 @@ static enum kl_status origin_of(const char *url, const char *scheme, char out[KL
     if (!is_plain_url(url, scheme)) {
         return KL_INVALID_ARGUMENT;
     }
-    need_library();
-    parsed = curl_url();
-    code = parsed == NULL ? CURLUE_OUT_OF_MEMORY : curl_url_set(parsed, CURLUPART_URL, url, 0);
-    code = code == CURLUE_OK ? curl_url_get(parsed, CURLUPART_HOST, &host, 0) : code;
-    code =
-        code == CURLUE_OK ? curl_url_get(parsed, CURLUPART_PORT, &port, CURLU_DEFAULT_PORT) : code;
+    if (!kl_fetch_load(NULL, 0)) {
+        return KL_UNAVAILABLE;
+    }
+    parsed = kl_curl->url();
+    code = parsed == NULL ? CURLUE_OUT_OF_MEMORY : kl_curl->url_set(parsed, CURLUPART_URL, url, 0);
+    code = code == CURLUE_OK ? kl_curl->url_get(parsed, CURLUPART_HOST, &host, 0) : code;
+    code = code == CURLUE_OK ? kl_curl->url_get(parsed, CURLUPART_PORT, &port, CURLU_DEFAULT_PORT)
+                             : code;
     valid = code == CURLUE_OK && snprintf(out, KL_ORIGIN_LEN, "%s:%s", host, port) < KL_ORIGIN_LEN;
     if (valid) {
         for (char *c = out; *c != '\0'; c++) {
             *c = (char)tolower((unsigned char)*c);
         }
     }
-    curl_free(host);
-    curl_free(port);
-    curl_url_cleanup(parsed);
+    kl_curl->free(host);
+    kl_curl->free(port);
+    kl_curl->url_cleanup(parsed);
     return valid ? KL_OK : code == CURLUE_OUT_OF_MEMORY ? KL_NO_MEMORY : KL_INVALID_ARGUMENT;
 }
 
@@ -193,13 +123,13 @@ struct kl_fetch_session {
 
 struct kl_fetch_session *kl_fetch_session_new(void)
 {
-    struct kl_fetch_session *session = kl_calloc(1, sizeof *session);
+    struct kl_fetch_session *session =
+        kl_fetch_load(NULL, 0) ? kl_calloc(1, sizeof *session) : NULL;
 
-    need_library();
     if (session == NULL) {
         return NULL;
     }
-    session->multi = curl_multi_init();
+    session->multi = kl_curl->multi_init();
     if (session->multi == NULL) {
         kl_free(session);
         return NULL;
@@ -210,7 +140,7 @@ struct kl_fetch_session *kl_fetch_session_new(void)
 void kl_fetch_session_free(struct kl_fetch_session *session)
 {
     if (session != NULL) {
-        (void)curl_multi_cleanup(session->multi);
+        (void)kl_curl->multi_cleanup(session->multi);
         kl_free(session);
     }
 }
@@ -243,28 +173,54 @@ static CURLcode on_tls_context(CURL *easy, void *context, void *arg)
     return CURLE_OK;
 }
 
+static CURLcode on_system_tls_context(CURL *easy, void *context, void *arg)
+{
+    return kl_system_cas_add(SSL_CTX_get_cert_store(context)) ? on_tls_context(easy, context, arg)
+                                                              : CURLE_OUT_OF_MEMORY;
+}
+
+/* Replaces libcurl's CA file by the parsed copy. libcurl still searches its CA folder, and reports
+ * a file that is unusable. */
+static CURLcode set_system_cas(CURL *easy)
+{
+    char *path = NULL;
+    CURLcode code = kl_curl->easy_getinfo(easy, CURLINFO_CAINFO, &path);
+
+    if (code != CURLE_OK || path == NULL || !kl_system_cas_refresh(path)) {
+        return code;
+    }
+    code = kl_curl->easy_setopt(easy, CURLOPT_CAINFO, (char *)NULL);
+    /* A store that libcurl keeps for the session would still hold a CA that has been removed. */
+    code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT, 0L) : code;
+    return code == CURLE_OK
+               ? kl_curl->easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_system_tls_context)
+               : code;
+}
+
 static CURLcode set_pem(CURL *easy, CURLoption option, const char *pem)
 {
     /* The cast is safe, because libcurl copies the text. */
     struct curl_blob blob = {(void *)(uintptr_t)pem, strlen(pem), CURL_BLOB_COPY};
 
-    return (curl_easy_setopt)(easy, option, &blob);
+    return kl_curl->easy_setopt(easy, option, &blob);
 }
 
 static CURLcode set_tls(CURL *easy, const char *ca)
 {
-    CURLcode code = curl_easy_setopt(easy, CURLOPT_SSL_VERIFYPEER, 1L);
+    CURLcode code = kl_curl->easy_setopt(easy, CURLOPT_SSL_VERIFYPEER, 1L);
 
-    code = code == CURLE_OK ? curl_easy_setopt(easy, CURLOPT_SSL_VERIFYHOST, 2L) : code;
+    code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_SSL_VERIFYHOST, 2L) : code;
     code = code == CURLE_OK
-               ? curl_easy_setopt(easy, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2)
+               ? kl_curl->easy_setopt(easy, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2)
                : code;
-    code =
-        code == CURLE_OK ? curl_easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_tls_context) : code;
+    code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_SSL_CTX_FUNCTION, on_tls_context)
+                            : code;
     if (code == CURLE_OK && ca != NULL && ca[0] != '\0') {
         /* The blob replaces only the system's CA file, so its CA folder must be turned off. */
         code = set_pem(easy, CURLOPT_CAINFO_BLOB, ca);
-        code = code == CURLE_OK ? curl_easy_setopt(easy, CURLOPT_CAPATH, (char *)NULL) : code;
+        code = code == CURLE_OK ? kl_curl->easy_setopt(easy, CURLOPT_CAPATH, (char *)NULL) : code;
+    } else if (code == CURLE_OK) {
+        code = set_system_cas(easy);
     }
     return code;
 }
@@ -284,7 +240,7 @@ static bool has_valid_headers(const struct kl_fetch *r)
 
 static bool add_header(struct transfer *t, const char *line)
 {
-    struct curl_slist *list = curl_slist_append(t->headers, line);
+    struct curl_slist *list = kl_curl->slist_append(t->headers, line);
 
     t->headers = list == NULL ? t->headers : list;
     return list != NULL;
@@ -340,17 +296,17 @@ static CURLcode set_options(struct transfer *t, bool direct)
         {CURLOPT_WRITEDATA, t},
         {CURLOPT_POSTFIELDS, post ? data : NULL},
     };
-    CURLcode code = curl_easy_setopt(t->easy, CURLOPT_WRITEFUNCTION, on_data);
+    CURLcode code = kl_curl->easy_setopt(t->easy, CURLOPT_WRITEFUNCTION, on_data);
 
     for (size_t i = 0; code == CURLE_OK && i < sizeof numbers / sizeof numbers[0]; i++) {
-        code = (curl_easy_setopt)(t->easy, numbers[i].option, numbers[i].value);
+        code = kl_curl->easy_setopt(t->easy, numbers[i].option, numbers[i].value);
     }
     for (size_t i = 0; code == CURLE_OK && i < sizeof pointers / sizeof pointers[0]; i++) {
         if (pointers[i].value != NULL) {
-            code = (curl_easy_setopt)(t->easy, pointers[i].option, pointers[i].value);
+            code = kl_curl->easy_setopt(t->easy, pointers[i].option, pointers[i].value);
         }
     }
-    return code == CURLE_OK ? set_tls(t->easy, r->ca) : code;
+    return code;
 }
 
 /* libcurl verifies the host of the URL. The URL therefore gets the server's name, while the
@@ -365,15 +321,16 @@ static CURLcode set_server_name(struct transfer *t, const char *origin)
     CURLcode code;
 
     (void)snprintf(text, sizeof text, "::%s", origin);
-    t->connect_to = curl_slist_append(NULL, text);
+    t->connect_to = kl_curl->slist_append(NULL, text);
     (void)snprintf(text, sizeof text, "Host: %.*s", host_n, rest);
     if (t->connect_to == NULL || !add_header(t, text)) {
         return CURLE_OUT_OF_MEMORY;
     }
     (void)snprintf(text, sizeof text, "https://%s%.255s%s%s", v6 ? "[" : "", name, v6 ? "]" : "",
                    rest + host_n);
-    code = curl_easy_setopt(t->easy, CURLOPT_URL, text);
-    return code == CURLE_OK ? curl_easy_setopt(t->easy, CURLOPT_CONNECT_TO, t->connect_to) : code;
+    code = kl_curl->easy_setopt(t->easy, CURLOPT_URL, text);
+    return code == CURLE_OK ? kl_curl->easy_setopt(t->easy, CURLOPT_CONNECT_TO, t->connect_to)
+                            : code;
 }
 
 static CURLcode set_route(struct transfer *t, const struct kl_url *url)
@@ -382,18 +339,19 @@ static CURLcode set_route(struct transfer *t, const struct kl_url *url)
     CURLcode code = CURLE_OK;
 
     if (route->unix_socket != NULL) {
-        code = curl_easy_setopt(t->easy, CURLOPT_UNIX_SOCKET_PATH, route->unix_socket);
+        code = kl_curl->easy_setopt(t->easy, CURLOPT_UNIX_SOCKET_PATH, route->unix_socket);
     }
     if (url->plain) {
         return code;
     }
+    code = code == CURLE_OK ? set_tls(t->easy, t->request->ca) : code;
     if (code == CURLE_OK && route->proxy != NULL) {
-        code = curl_easy_setopt(t->easy, CURLOPT_PROXY, route->proxy);
-        code = code == CURLE_OK ? curl_easy_setopt(t->easy, CURLOPT_NOPROXY, "") : code;
+        code = kl_curl->easy_setopt(t->easy, CURLOPT_PROXY, route->proxy);
+        code = code == CURLE_OK ? kl_curl->easy_setopt(t->easy, CURLOPT_NOPROXY, "") : code;
     }
     if (code == CURLE_OK && route->certificate != NULL && route->key != NULL) {
         /* Without a password, OpenSSL would ask for that of an encrypted key on the terminal. */
-        code = curl_easy_setopt(t->easy, CURLOPT_KEYPASSWD, "");
+        code = kl_curl->easy_setopt(t->easy, CURLOPT_KEYPASSWD, "");
         code = code == CURLE_OK ? set_pem(t->easy, CURLOPT_SSLCERT_BLOB, route->certificate) : code;
         code = code == CURLE_OK ? set_pem(t->easy, CURLOPT_SSLKEY_BLOB, route->key) : code;
     }
@@ -405,7 +363,7 @@ static void note_location(const struct transfer *t, bool may_follow)
     char *to = NULL;
 
     if (t->request->location != NULL) {
-        (void)curl_easy_getinfo(t->easy, CURLINFO_REDIRECT_URL, &to);
+        (void)kl_curl->easy_getinfo(t->easy, CURLINFO_REDIRECT_URL, &to);
         (void)snprintf(t->request->location, KL_URL_MAX + 1, "%s",
                        !may_follow || to == NULL || strlen(to) > KL_URL_MAX ? "" : to);
     }
@@ -415,18 +373,18 @@ static void note_location(const struct transfer *t, bool may_follow)
 static CURLcode perform(const struct transfer *t)
 {
     const atomic_bool *stop = t->request->stop;
-    CURLM *own = t->request->session == NULL ? curl_multi_init() : NULL;
+    CURLM *own = t->request->session == NULL ? kl_curl->multi_init() : NULL;
     CURLM *multi = t->request->session == NULL ? own : t->request->session->multi;
     CURLcode code = CURLE_OUT_OF_MEMORY;
     int running = 1;
 
-    if (multi == NULL || curl_multi_add_handle(multi, t->easy) != CURLM_OK) {
-        (void)curl_multi_cleanup(own);
+    if (multi == NULL || kl_curl->multi_add_handle(multi, t->easy) != CURLM_OK) {
+        (void)kl_curl->multi_cleanup(own);
         return code;
     }
-    while (curl_multi_perform(multi, &running) == CURLM_OK) {
+    while (kl_curl->multi_perform(multi, &running) == CURLM_OK) {
         if (running == 0) {
-            const CURLMsg *message = curl_multi_info_read(multi, &running);
+            const CURLMsg *message = kl_curl->multi_info_read(multi, &running);
 
             code = message == NULL ? code : message->data.result;
             break;
@@ -435,18 +393,18 @@ static CURLcode perform(const struct transfer *t)
             code = CURLE_ABORTED_BY_CALLBACK;
             break;
         }
-        if (curl_multi_poll(multi, NULL, 0, POLL_MS, NULL) != CURLM_OK) {
+        if (kl_curl->multi_poll(multi, NULL, 0, POLL_MS, NULL) != CURLM_OK) {
             break;
         }
     }
-    (void)curl_multi_remove_handle(multi, t->easy);
-    (void)curl_multi_cleanup(own);
+    (void)kl_curl->multi_remove_handle(multi, t->easy);
+    (void)kl_curl->multi_cleanup(own);
     return code;
 }
 
 static enum kl_status explain(struct transfer *t, CURLcode code, char *why, size_t why_len)
 {
-    const char *detail = t->error[0] != '\0' ? t->error : curl_easy_strerror(code);
+    const char *detail = t->error[0] != '\0' ? t->error : kl_curl->easy_strerror(code);
 
     /* The detail can quote the server's certificate, and ends up in logs and on terminals. */
     for (char *c = t->error; *c != '\0'; c++) {
@@ -491,10 +449,14 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
     CURLcode code = CURLE_OUT_OF_MEMORY;
     long status = 0;
     curl_off_t retry_after = 0;
-    enum kl_status st = kl_url_parse(request->url, &url);
+    enum kl_status st;
 
     assert(request->timeout_ms != 0 && body->len == 0);
     assert(request->content_type == NULL || request->form.len == 0);
+    if (!kl_fetch_load(why, why_len)) {
+        return KL_UNAVAILABLE;
+    }
+    st = kl_url_parse(request->url, &url);
     if (st == KL_INVALID_ARGUMENT || (url.plain && !request->allow_http)) {
         (void)snprintf(why, why_len, "the address is not an %s URL of at most %d bytes",
                        request->allow_http ? "http:// or https://" : "https://", KL_URL_MAX);
@@ -504,13 +466,13 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
         (void)snprintf(why, why_len, "a request header is not printable ASCII");
         return KL_INVALID_ARGUMENT;
     }
-    t.easy = st == KL_OK ? curl_easy_init() : NULL;
+    t.easy = st == KL_OK ? kl_curl->easy_init() : NULL;
     if (t.easy != NULL && add_headers(&t)) {
         code = set_options(&t, url.loopback || url.plain);
         code = code == CURLE_OK ? set_route(&t, &url) : code;
         code = code == CURLE_OK ? perform(&t) : code;
-        (void)curl_easy_getinfo(t.easy, CURLINFO_RESPONSE_CODE, &status);
-        (void)curl_easy_getinfo(t.easy, CURLINFO_RETRY_AFTER, &retry_after);
+        (void)kl_curl->easy_getinfo(t.easy, CURLINFO_RESPONSE_CODE, &status);
+        (void)kl_curl->easy_getinfo(t.easy, CURLINFO_RETRY_AFTER, &retry_after);
     }
     st = code == CURLE_OK ? KL_OK : explain(&t, code, why, why_len);
     if (status / 100 == 3) {
@@ -520,9 +482,9 @@ enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *http_status, s
         note_location(&t, status == 307 || status == 308);
         st = KL_PROTOCOL;
     }
-    curl_easy_cleanup(t.easy);
-    curl_slist_free_all(t.headers);
-    curl_slist_free_all(t.connect_to);
+    kl_curl->easy_cleanup(t.easy);
+    kl_curl->slist_free_all(t.headers);
+    kl_curl->slist_free_all(t.connect_to);
     ERR_clear_error();
     if (st != KL_OK) {
         kl_buf_wipe(body);

@@ -51,7 +51,12 @@ struct kl_fetch {
     char *location;
 };
 
-/* Returns a new session, or NULL if memory runs out. */
+/* Loads libcurl unless it is loaded. On failure, returns false with a message in `why`, which may
+ * be NULL; the next call tries again. Requests, sessions and the parsing of URLs load it too, so
+ * this is needed only to tell a missing library from an invalid URL. */
+KL_MUST_USE bool kl_fetch_load(char *why, size_t why_len);
+
+/* Returns a new session, or NULL if memory runs out or libcurl cannot be loaded. */
 struct kl_fetch_session *kl_fetch_session_new(void);
 /* Closes the connections of a session and frees it. Accepts NULL. */
 void kl_fetch_session_free(struct kl_fetch_session *session);
@@ -64,7 +69,7 @@ void kl_fetch_session_free(struct kl_fetch_session *session);
  *                        cannot be read.
  *   KL_UNAUTHENTICATED   The server's certificate was not accepted.
  *   KL_PROTOCOL          The server answered with a redirect.
- *   KL_UNAVAILABLE       The connection failed.
+ *   KL_UNAVAILABLE       The connection failed, or libcurl cannot be loaded.
  *   KL_TOO_LARGE, KL_TIMEOUT, KL_CANCELLED, KL_NO_MEMORY
  * The copies that libcurl and OpenSSL make of the request and the response are wiped.
  */
@@ -73,7 +78,7 @@ KL_MUST_USE enum kl_status kl_fetch(const struct kl_fetch *request, unsigned *ht
 
 /* Writes the URL's "host:port" in lower case; the port defaults to 443. Returns KL_INVALID_ARGUMENT
  * unless the URL starts with https://, is printable ASCII of at most KL_URL_MAX bytes, and has
- * neither a user name nor a fragment. */
+ * neither a user name nor a fragment. Returns KL_UNAVAILABLE if libcurl cannot be loaded. */
 KL_MUST_USE enum kl_status kl_url_origin(const char *url, char out[KL_ORIGIN_LEN]);
 
 struct kl_url {

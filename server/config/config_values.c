@@ -2,6 +2,7 @@
 #include "server/config/config_parse.h"
 
 #include "common/fetch/allow_list.h"
+#include "common/fetch/fetch.h"
 #include "common/names.h"
 #include "common/proxies.h"
 
@@ -256,7 +257,11 @@ static enum kl_status set_origins(const struct kl_config_parser *p, const struct
 {
     size_t len = 0;
     const char *entry = kl_allow_list_invalid(value, &len);
+    char why[200];
 
+    if (entry != NULL && !kl_fetch_load(why, sizeof why)) {
+        return kl_config_bad(p, key->name, "%s", why);
+    }
     if (entry != NULL) {
         return kl_config_bad(p, key->name,
                              "\"%.*s\" is not allowed: an entry must be https://HOST[:PORT] or "

@@ -27,7 +27,7 @@ BEGIN {
     row("server/identity", "common/* server/core/* server/crypto/* server/auth/* server/raft/group/group.h " \
         "server/runtime/clock.h *.pb-c.h", no_net)
     row("server/audit", "proto/* common/* common/os/* server/runtime/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # syslog
-    row("server/config", "common/* common/fetch/allow_list.h server/topology/* server/auth/auth.h server/runtime/log.h", no_net)
+    row("server/config", "common/* common/fetch/* server/topology/* server/auth/auth.h server/runtime/log.h", no_net)
     row("server/peers", "common/* common/os/* common/net/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/raft", "common/* common/os/* server/core/* server/peers/* server/store/* server/runtime/* *.pb-c.h", "")
     row("server/moves", "proto/* common/* server/core/* server/topology/* server/raft/* server/runtime/* *.pb-c.h", no_net)

@@ -24,7 +24,11 @@ int kl_migrate_address(struct kl_cli *cli, const char *given_as, const char *tex
 {
     const char *path = kl_url_parse(text, url) == KL_OK ? strstr(text, "//") + 2 : NULL;
     size_t n = strlen(text);
+    char why[200];
 
+    if (path == NULL && !kl_fetch_load(why, sizeof why)) {
+        return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "%s", why);
+    }
     path = path == NULL || strchr(text, '?') != NULL ? NULL : path + strcspn(path, "/");
     if (path == NULL || (!with_path && strlen(path) > 1)) {
         return kl_cli_complain(
