@@ -23,7 +23,10 @@ int main(int argc, char **argv)
     struct kl_cli_world world = {
         .in = stdin, .out = stdout, .err = stderr, .env = environment, .ctx = NULL};
 
-    (void)setlocale(LC_ALL, "");
+    /* Each category is a file to load, and no command depends on the others. */
+    (void)setlocale(LC_CTYPE, "");
+    (void)setlocale(LC_MESSAGES, "");
+    (void)setlocale(LC_NUMERIC, "");
     /* Exits silently when a reader such as `head` closes the pipe. */
     (void)signal(SIGPIPE, SIG_DFL);
     (void)signal(SIGXFSZ, file_too_large);
