@@ -9,7 +9,8 @@ kluis_library(kl_client
   objects/crl.c
   objects/secrets.c objects/versions.c
   transport/attempt.c transport/call.c transport/connection.c transport/message.c transport/reach.c transport/receive.c
-  inherited.c transport/emergency.c transport/regions.c transport/route.c transport/timer.c transport/work.c
+  inherited.c transport/emergency.c transport/regions.c transport/route.c transport/spread.c
+  transport/timer.c transport/work.c
   vaults/events.c vaults/follow.c vaults/vaults.c vaults/webhooks.c)
 target_compile_options(kl_client PRIVATE -fvisibility=hidden)
 target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_conn kl_methods kl_common Threads::Threads)

@@ -52,6 +52,7 @@ struct kl_call {
     bool login;
     bool waits;
     bool for_cache;
+    bool expensive;         /* It is a key operation that may go to a follower; see spread.c. */
     bool anybody;           /* The method needs no token. */
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
     uint8_t request_id[KL_ID_LEN];
@@ -61,6 +62,7 @@ struct kl_call {
     uint64_t expires_ms;  /* sent as Call.expires_ms; 0 = unknown; changes only between attempts */
     atomic_bool forward;  /* sent as Call.forward; changes only between attempts */
     atomic_bool declines_emergency; /* sent as Call.decline_emergency; changes likewise */
+    atomic_bool allows_follower;    /* sent as Call.allow_follower; changes likewise */
     char key[KL_ROUTE_KEY_MAX];
     /* The only endpoint that the call may use, or -1. With `nodes`, it changes under the lock. */
     int pinned;
@@ -89,6 +91,7 @@ struct kl_call {
     size_t nodes_at;          /* offset in `nodes` of the address to ask next */
     unsigned changed_n;
     unsigned no_space_n;
+    bool at_follower;       /* The last attempt went to a follower in place of the leader. */
     bool renewed;           /* expires_ms was recomputed after the cluster's time jumped. */
     bool unknown;           /* An attempt may have applied the write without a reply reaching us. */
     struct kl_token *token; /* the token of the last attempt (retained), or NULL */
@@ -132,7 +135,8 @@ struct kl_connection {
     uint64_t unfit_us;    /* since when its node has been unable to serve calls; 0 = it serves */
     uint32_t last_stream;
     unsigned sent_n;
-    unsigned waiting_n; /* the number of sent calls that wait for events */
+    unsigned waiting_n;   /* the number of sent calls that wait for events */
+    unsigned expensive_n; /* the number of sent calls that are expensive */
     struct kl_call_list buckets[KL_CLIENT_BUCKETS]; /* SENT calls, hashed by stream number */
     struct kl_call_list queue;                      /* QUEUED calls, oldest first */
     uint64_t heard_us;  /* when data last arrived, or the wait for a reply began */
@@ -164,15 +168,29 @@ struct kl_endpoint {
     uint64_t patient_us;   /* Until this time, a PONG may take the whole KL_CLIENT_PONG_MS. */
     uint64_t opening_us;   /* how long its last connection took to open; 0 = none has opened */
     uint64_t reconnect_us; /* kl_reach_unfit() keeps the connection until this time. */
+    uint64_t node_id;      /* from node discovery; valid while `region` is known */
+    uint64_t served_us;    /* when it last served an expensive call */
+    uint64_t serving_us;   /* the moving average of the duration of those calls; 0 = unknown */
 };
 
 /* ---------------------------------------------------------------- client */
+
+/* Describes the followers of one vault for spread.c. The masks have a bit for each endpoint. */
+struct kl_spread {
+    const struct kl_endpoint *leader; /* NULL unless it has said that its followers serve */
+    uint64_t proven;                  /* These have served a call since they were last excluded. */
+    uint64_t on_trial;                /* These are not proven, and have a call in progress. */
+    uint64_t excluded;                /* These get no calls before excluded_until_us. */
+    uint64_t excluded_until_us;
+    uint64_t backoff_us; /* the length of the last exclusion */
+};
 
 struct kl_route_entry {
     char key[KL_ROUTE_KEY_MAX];
     int endpoint;                /* the cached leader, used while the group is unknown */
     uint32_t group;              /* the vault's Raft group; KL_NO_GROUP = unknown */
     uint64_t emergency_until_us; /* Calls accept emergency reads at once until this time. */
+    struct kl_spread spread;
 };
 
 struct kluis_client {
@@ -220,6 +238,10 @@ struct kluis_client {
     struct kl_route_entry routes[KL_CLIENT_ROUTES_MAX];
     int leaders[KL_GROUPS_MAX]; /* each Raft group's cached leader endpoint, or -1 */
     uint64_t random;
+
+    unsigned overlaps;          /* the overlapping key operations in this period; see spread.c */
+    uint64_t overlaps_until_us; /* the end of that period */
+    uint64_t busy_until_us;     /* Key operations are spread until this time. */
 
     bool emergency_seen;        /* see kluis_emergency_seen() */
     int64_t emergency_as_of_ms; /* the monotonic time up to which those answers were current */
@@ -337,6 +359,8 @@ void kl_route_silent(struct kluis_client *client, int endpoint);
 void kl_route_alive(struct kluis_client *client, int endpoint);
 /* Returns the key's entry in the leader cache, or NULL. */
 struct kl_route_entry *kl_route_find_entry(struct kluis_client *client, const char *key);
+/* Returns the endpoint of the key's cached leader, or -1. */
+int kl_route_leader(struct kluis_client *client, const char *key);
 void kl_route_good(struct kluis_client *client, const char *key, int endpoint);
 void kl_route_hint(struct kluis_client *client, const char *key, uint32_t group, int endpoint);
 void kl_route_bad(struct kluis_client *client, const char *key, int endpoint);
@@ -371,6 +395,19 @@ void kl_reach_forwarded(struct kluis_client *client, const char *key, int relay,
  * one may lead to a better node. `lasting` says that waiting for an election will not help. */
 void kl_reach_unfit(struct kluis_client *client, const struct kl_call *call, int endpoint,
                     bool lasting, struct kl_work *work);
+
+/* ---- spread.c: key operations on followers; the caller holds the lock for all of these ---- */
+
+/* Returns the endpoint for an attempt: the one that kl_route_choose() gave, or a follower. */
+int kl_spread_choose(struct kluis_client *client, struct kl_call *call, int endpoint,
+                     struct kl_work *work);
+/* Returns the time at which a call that waits for this follower goes to the leader instead. */
+uint64_t kl_spread_recall_us(const struct kl_call *call, const struct kl_endpoint *follower);
+/* Excludes the endpoint for the call's vault for some time, if it had the call as a follower. */
+void kl_spread_exclude(struct kluis_client *client, const struct kl_call *call, int endpoint);
+/* Learns from a reply. Returns false if a follower has failed a call that the leader may serve. */
+bool kl_spread_replied(struct kluis_client *client, const struct kl_call *call, int endpoint,
+                       const Kluis__V1__Reply *reply, enum kl_status status);
 
 /* ---- transport/emergency.c: emergency reads; the caller holds the lock for all of these ---- */
 

@@ -27,6 +27,7 @@ struct kl_request {
     bool login;                     /* It asks for a token, and is linearizable in every client. */
     bool waits;                     /* The node may hold the reply back until an event occurs. */
     bool calls_back;        /* `done` calls the application, so an event loop must run it. */
+    bool expensive;         /* It is a key operation that followers serve too. */
     bool for_cache;         /* The cache decides whether an emergency answer was seen. */
     struct kluis_read read; /* KLUIS_READ_DEFAULT = that of the thread or the client */
     struct kl_buf payload;  /* the packed request; the call takes it over and wipes it */

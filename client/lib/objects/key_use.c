@@ -137,6 +137,7 @@ static enum kluis_status run(const struct use *use, const struct kl_kind *kind,
     struct kl_request request = {.method = method, .timeout_ms = use->key.timeout_ms};
     enum kl_status st = kl_request_pack(&request, message, KL_CLIENT_REQUEST_MAX);
 
+    request.expensive = kl_method_is_expensive(method, message);
     kl_route_key('s', use->key.vault, request.key);
     if (st == KL_OK && use->async.chosen) {
         request.read = kl_read_explicit(use->key.client, &use->options);

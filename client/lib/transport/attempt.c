@@ -193,6 +193,7 @@ void kl_attempt(struct kluis_client *client, struct kl_call *call, struct kl_wor
         pause_until(client, call, at_us + kl_client_random(client) % 1000u, work);
         return;
     }
+    endpoint = kl_spread_choose(client, call, endpoint, work);
     call->hops++;
     call->sought = call->sought == endpoint ? endpoint : -1;
     st = kl_connection_put(client, endpoint, call, work);
@@ -214,6 +215,7 @@ void kl_attempt_lost(struct kluis_client *client, struct kl_call *call, int endp
 {
     call->state = KL_CALL_PAUSED;
     kl_trace_try(call->trace, &client->endpoints[endpoint], status, NULL, why);
+    kl_spread_exclude(client, call, endpoint);
     call->unknown |= sent && call->write;
     if (status != KL_UNAVAILABLE || !has_node_error(call)) {
         call->status = status;
@@ -457,6 +459,9 @@ static void learn_route(struct kluis_client *client, const struct kl_call *call,
     if (call->internal && call->pinned >= 0) {
         return; /* A discovery request to a specific address says nothing about its node. */
     }
+    if (reply->by_follower) {
+        return;
+    }
     kl_route_good(client, key, endpoint);
     if (reply->leader != NULL) {
         kl_reach_forwarded(client, key, endpoint, reply->leader->address, work);
@@ -488,6 +493,7 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
                         Kluis__V1__Reply *reply, struct kl_work *work)
 {
     enum kl_status st = kl_reply_status(reply);
+    const bool needs_leader = !kl_spread_replied(client, call, endpoint, reply, st);
 
     call->state = KL_CALL_PAUSED;
     kl_trace_try(call->trace, &client->endpoints[endpoint], st, reply, "");
@@ -508,7 +514,14 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
     call->refused = true;
     call->unknown |= call->write && (st == KL_UNAVAILABLE || st == KL_TIMEOUT || st == KL_CLOSED);
     keep_text(client, call, endpoint, reply);
-    if (st == KL_UNAUTHENTICATED) {
+    if (needs_leader) {
+        /* The follower's own error, such as SEALED, must not become the result of the call. */
+        call->status = KL_UNAVAILABLE;
+        call->refused = false;
+        kl_failure_format(&call->failure, KL_UNAVAILABLE, KL_REASON_NONE,
+                          "no node can serve the call now");
+        kl_attempt(client, call, work);
+    } else if (st == KL_UNAUTHENTICATED) {
         if (!retry_unauthenticated(client, call, endpoint, reply, work)) {
             end_refused(client, call, work);
         }
@@ -543,6 +556,30 @@ static bool is_late_retry(const struct kl_call *call)
            call->attempt_us + (before_us < silent_us ? before_us : silent_us) > call->deadline_us;
 }
 
+static void cancel_stream(const struct kl_call *call, struct kl_work *work)
+{
+    kl_connection_retain(call->connection);
+    work->cancels[work->cancels_n++] =
+        (struct kl_send){.connection = call->connection, .stream = call->stream};
+}
+
+/* Takes a call back from a follower that does not answer, while the leader can still serve it. */
+static void watch_follower(struct kluis_client *client, struct kl_call *call, uint64_t now_us,
+                           struct kl_work *work)
+{
+    const int endpoint = call->connection->endpoint;
+    const uint64_t at_us = kl_spread_recall_us(call, &client->endpoints[endpoint]);
+
+    if (now_us < at_us) {
+        kl_timer_move(client, call, at_us);
+        return;
+    }
+    cancel_stream(call, work);
+    kl_connection_take(call, work);
+    kl_attempt_lost(client, call, endpoint, KL_UNAVAILABLE, KL_REASON_NONE, true,
+                    "no answer in time", work);
+}
+
 static void deadline_passed(struct kluis_client *client, struct kl_call *call, struct kl_work *work)
 {
     const struct kl_connection *connection = call->connection;
@@ -550,9 +587,8 @@ static void deadline_passed(struct kluis_client *client, struct kl_call *call, s
     if (call->state == KL_CALL_SENT) {
         kl_trace_try(call->trace, &client->endpoints[connection->endpoint], KL_TIMEOUT, NULL,
                      "no answer in time");
-        kl_connection_retain(call->connection);
-        work->cancels[work->cancels_n++] =
-            (struct kl_send){.connection = call->connection, .stream = call->stream};
+        kl_spread_exclude(client, call, connection->endpoint);
+        cancel_stream(call, work);
     }
     if (call->state == KL_CALL_SENT && is_late_retry(call)) {
         call->unknown |= call->write;
@@ -586,6 +622,8 @@ void kl_attempt_timer(struct kluis_client *client, struct kl_call *call, uint64_
     kl_timer_move(client, call, call->deadline_us);
     if (call->state == KL_CALL_PAUSED) {
         kl_attempt(client, call, work);
+    } else if (call->state == KL_CALL_SENT && call->at_follower) {
+        watch_follower(client, call, now_us, work);
     } else if (call->state == KL_CALL_QUEUED && call->sought >= 0 && !call->connection->open) {
         const int endpoint = call->sought;
 

@@ -85,6 +85,8 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->login = request->login;
     call->waits = request->waits;
     call->for_cache = request->for_cache;
+    call->expensive =
+        request->expensive && !client->brief && call->read.consistency == KLUIS_READ_LINEARIZABLE;
     call->anybody = kl_method_has(method, KL_METHOD_NO_TOKEN);
     call->method_flags = method->flags;
     call->began_us = now_us;
@@ -99,6 +101,7 @@ static enum kl_status call_new(struct kluis_client *client, struct kl_request *r
     call->avoid = -1;
     call->sought = -1;
     atomic_init(&call->forward, false);
+    atomic_init(&call->allows_follower, false);
     call->payload = request->payload; /* The call takes over the payload. */
     request->payload = KL_BUF(0);
     *out = call;

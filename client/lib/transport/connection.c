@@ -123,6 +123,7 @@ static void send_call(struct kl_connection *connection, struct kl_call *call, st
         connection->pinged_us = 0;
     }
     connection->waiting_n += call->waits;
+    connection->expensive_n += call->expensive;
     connection->awaited = true;
     kl_work_send(work, connection, call);
 }
@@ -207,6 +208,7 @@ void kl_connection_take(struct kl_call *call, struct kl_work *work)
         list_remove(bucket(connection, call->stream), call);
         connection->sent_n--;
         connection->waiting_n -= call->waits;
+        connection->expensive_n -= call->expensive;
     }
     call->connection = NULL;
     kl_connection_reconcile(connection, 1, work);

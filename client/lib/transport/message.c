@@ -89,6 +89,7 @@ enum kl_status kl_message_pack(const struct kl_call *call, const struct kl_token
         envelope.max_age_ms = call->read.max_age_ms;
     }
     envelope.forward = atomic_load_explicit(&call->forward, memory_order_relaxed);
+    envelope.allow_follower = atomic_load_explicit(&call->allows_follower, memory_order_relaxed);
     envelope.decline_emergency =
         atomic_load_explicit(&call->declines_emergency, memory_order_relaxed);
     envelope.deadline_ms = (uint32_t)((left_us + 999u) / 1000u);

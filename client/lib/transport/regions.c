@@ -23,6 +23,7 @@ static void learn(struct kluis_client *client, const Kluis__V1__DiscoveryNode *n
     e = &client->endpoints[at];
     e->shared = e->region[0] != '\0';
     (void)snprintf(e->region, sizeof e->region, "%.*s", (int)sizeof e->region - 1, node->region);
+    e->node_id = node->node_id;
     e->witness = node->witness && !e->shared;
 }
 

@@ -127,11 +127,12 @@ static struct kl_route_entry *claim(struct kluis_client *client, const char *key
         entry->endpoint = -1;
         entry->group = KL_NO_GROUP;
         entry->emergency_until_us = 0;
+        entry->spread = (struct kl_spread){0};
     }
     return entry;
 }
 
-static int known_leader(struct kluis_client *client, const char *key)
+int kl_route_leader(struct kluis_client *client, const char *key)
 {
     const struct kl_route_entry *entry = kl_route_find_entry(client, key);
 
@@ -378,7 +379,7 @@ static bool fits(const struct kluis_client *client, int endpoint, uint64_t now_u
  * last, then round robin. */
 static int candidate(struct kluis_client *client, struct kl_call *call, uint64_t now_us, int *ask)
 {
-    int leader = known_leader(client, call->key);
+    int leader = kl_route_leader(client, call->key);
     bool any = call->read.consistency == KLUIS_READ_STALE; /* Any replica can serve a stale read. */
 
     if (fits(client, call->hint, now_us, ask)) {
