@@ -33,14 +33,17 @@ struct text {
 
 /* ---- pieces ---- */
 
-static void put_bytes(struct text *t, const char *p, size_t n)
+/* Inlining lets the compiler measure and copy string literals without a call. */
+#define INLINE inline __attribute__((always_inline))
+
+static INLINE void put_bytes(struct text *t, const char *p, size_t n)
 {
     assert(n <= (size_t)(t->end - t->at));
     memcpy(t->at, p, n);
     t->at += n;
 }
 
-static void put(struct text *t, const char *words)
+static INLINE void put(struct text *t, const char *words)
 {
     put_bytes(t, words, strlen(words));
 }
@@ -57,40 +60,27 @@ static void put_number(struct text *t, uint64_t n)
     put_bytes(t, digits + at, sizeof digits - at);
 }
 
-/* Writes n with leading zeros to a width of at most four digits. A negative n is written as
- * zeros. */
-static void put_padded(struct text *t, int n, unsigned digits)
-{
-    char out[4] = "";
-
-    for (unsigned i = digits; i-- > 0; n /= 10) {
-        out[i] = (char)('0' + (n < 0 ? 0 : n % 10));
-    }
-    put_bytes(t, out, digits);
-}
-
 /* Writes a time as "2026-01-02T03:04:05.678Z", or nothing if it is after the year 9999. */
 static void put_time(struct text *t, uint64_t time_ms)
 {
-    static const char behind[] = "--T::.";
+    /* Each thread keeps the text of the second that it formatted last. */
+    static _Thread_local char text[sizeof "2026-01-02T03:04:05."];
+    static _Thread_local time_t formatted = -1;
     const time_t seconds = (time_t)(time_ms / 1000u);
+    const unsigned ms = (unsigned)(time_ms % 1000u);
+    const char rest[] = {(char)('0' + ms / 100), (char)('0' + ms / 10 % 10), (char)('0' + ms % 10),
+                         'Z'};
     struct tm utc;
-    int parts[7];
 
-    if (gmtime_r(&seconds, &utc) == NULL || utc.tm_year > 9999 - 1900) {
-        return;
+    if (seconds != formatted) {
+        if (gmtime_r(&seconds, &utc) == NULL || utc.tm_year > 9999 - 1900) {
+            return;
+        }
+        (void)strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S.", &utc);
+        formatted = seconds;
     }
-    parts[0] = utc.tm_year + 1900;
-    parts[1] = utc.tm_mon + 1;
-    parts[2] = utc.tm_mday;
-    parts[3] = utc.tm_hour;
-    parts[4] = utc.tm_min;
-    parts[5] = utc.tm_sec;
-    parts[6] = (int)(time_ms % 1000u);
-    for (size_t i = 0; i < 7; i++) {
-        put_padded(t, parts[i], i == 0 ? 4 : i == 6 ? 3 : 2);
-        put_bytes(t, i == 6 ? "Z" : &behind[i], 1);
-    }
+    put_bytes(t, text, sizeof text - 1);
+    put_bytes(t, rest, sizeof rest);
 }
 
 void kl_line_time(uint64_t time_ms, char out[KL_AUDIT_TIME_LEN + 1])
@@ -126,6 +116,24 @@ static bool needs_no_escape(uint8_t c)
     return c >= ' ' && c <= '~' && c != '"' && c != '\\';
 }
 
+/* Writes n bytes and returns true if none needs an escape. The copy is padded, so that vector
+ * instructions can check all of it. */
+static bool put_plain(struct text *t, const char *text, size_t n)
+{
+    const size_t padded = (n + KL_SPAN_BLOCK - 1) / KL_SPAN_BLOCK * KL_SPAN_BLOCK;
+
+    if (n + KL_SPAN_BLOCK > (size_t)(t->end - t->at)) {
+        return false;
+    }
+    memcpy(t->at, text, n);
+    memset(t->at + n, ' ', KL_SPAN_BLOCK);
+    if (kl_span(kl_bytes_of(t->at, padded), needs_no_escape) != padded) {
+        return false;
+    }
+    t->at += n;
+    return true;
+}
+
 /* Writes the escaped contents of a JSON string, truncated between characters to at most `max`
  * bytes. `text` may be NULL. */
 static void put_escaped(struct text *t, const char *text, size_t max)
@@ -136,8 +144,7 @@ static void put_escaped(struct text *t, const char *text, size_t max)
     size_t len = 0;
     bool utf8;
 
-    if (n <= max - 8 && kl_span(kl_bytes_of(whole, n), needs_no_escape) == n) {
-        put_bytes(t, whole, n);
+    if (n <= max - 8 && put_plain(t, whole, n)) {
         return;
     }
     utf8 = kl_text_check(whole, max) == KL_OK;
@@ -155,7 +162,7 @@ static void put_escaped(struct text *t, const char *text, size_t max)
 }
 
 /* Writes a string member. `before` holds the comma, the key and the opening quote. */
-static void put_string(struct text *t, const char *before, const char *text, size_t max)
+static INLINE void put_string(struct text *t, const char *before, const char *text, size_t max)
 {
     put(t, before);
     put_escaped(t, text, max);
@@ -176,7 +183,8 @@ bool kl_audit_detail(struct kl_audit_details *details, const char *key, const ch
     put(&t, key);
     put(&t, "\":\"");
     /* No value can look like a key, because its quotes are escaped. */
-    if (memmem(details->json, details->len, member, (size_t)(t.at - member)) != NULL) {
+    if (comma != 0 &&
+        memmem(details->json, details->len, member, (size_t)(t.at - member)) != NULL) {
         return true;
     }
     put_string(&t, "", value, KLUIS_FIELD_MAX);
@@ -191,7 +199,7 @@ bool kl_audit_detail(struct kl_audit_details *details, const char *key, const ch
 }
 
 /* Writes a member only if the id is known. */
-static void put_known(struct text *t, const char *before, const char *id)
+static INLINE void put_known(struct text *t, const char *before, const char *id)
 {
     if (id != NULL && id[0] != '\0') {
         put_string(t, before, id, ID_FIELD_MAX);

@@ -31,10 +31,8 @@ static void close_file(struct kl_trail *t)
 /* Returns true if the path still names the open file, and stores that file's status in *own. */
 static bool in_place(const struct kl_trail *t, struct stat *own)
 {
-    struct stat there;
-
-    return t->fd >= 0 && fstat(t->fd, own) == 0 && stat(t->path, &there) == 0 &&
-           own->st_ino == there.st_ino && own->st_dev == there.st_dev;
+    return t->fd >= 0 && stat(t->path, own) == 0 && own->st_ino == t->inode &&
+           own->st_dev == t->device;
 }
 
 /* Removes or terminates a partial line that a crash left at the end, so that the next record starts
@@ -77,6 +75,8 @@ static bool open_file(struct kl_trail *t)
     }
     close_file(t);
     t->fd = fd;
+    t->device = s.st_dev;
+    t->inode = s.st_ino;
     t->size = (size_t)s.st_size;
     repair_end(t);
     return true;
@@ -111,7 +111,8 @@ static void failed(struct kl_trail *t, const char *what, int number, const char 
  * instead, because lines written to it would vanish. */
 bool kl_trail_look_after(struct kl_trail *t)
 {
-    struct stat own = {.st_nlink = 0};
+    struct stat own;
+    int number;
 
     if (in_place(t, &own)) {
         t->size = (size_t)own.st_size; /* Another program may have truncated the file. */
@@ -121,11 +122,12 @@ bool kl_trail_look_after(struct kl_trail *t)
         kl_log(KL_LOG_INFO, "audit", "reopened the audit log file=%s", t->path);
         return true;
     }
-    if (own.st_nlink != 0) {
-        failed(t, "cannot reopen the audit log", errno,
+    number = errno;
+    if (t->fd >= 0 && fstat(t->fd, &own) == 0 && own.st_nlink != 0) {
+        failed(t, "cannot reopen the audit log", number,
                "records are still written to the renamed file");
     } else {
-        failed(t, "cannot open the audit log", errno, "records are lost, and counted");
+        failed(t, "cannot open the audit log", number, "records are lost, and counted");
         close_file(t);
     }
     return false;

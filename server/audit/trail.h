@@ -11,12 +11,15 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <sys/types.h>
 
 struct kl_trail {
     char *path; /* An owned copy of the path. */
     size_t file_max;
     unsigned files_max;
-    int fd;           /* -1 if the last attempt to open the file failed. */
+    int fd;       /* -1 if the last attempt to open the file failed. */
+    dev_t device; /* The device and the inode identify the open file. */
+    ino_t inode;
     size_t size;      /* Size of the file, counting whole lines only. */
     int logged_errno; /* The errno of the failure that was logged, or 0. */
     /* Remove a partial last line instead of terminating it. No reply was sent for such a line. */

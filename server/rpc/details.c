@@ -79,22 +79,28 @@ static bool is_shown(const struct kl_record_writer *out, const char *name)
 
 /* ---- fields of messages ---- */
 
+static bool is_named(const ProtobufCFieldDescriptor *f, const char *name)
+{
+    return f->name[0] == name[0] && strcmp(f->name, name) == 0;
+}
+
 static const void *at(const ProtobufCMessage *message, unsigned offset)
 {
     return (const uint8_t *)message + offset;
 }
 
-/* Returns the address of a field that is not repeated, or NULL. */
+/* Returns the address of a field that is not repeated, or NULL. Messages have few fields, so this
+ * scan costs less than protobuf-c's binary search. */
 static const void *single(const ProtobufCMessage *message, const char *name, ProtobufCType type)
 {
-    const ProtobufCFieldDescriptor *f =
-        message == NULL
-            ? NULL
-            : protobuf_c_message_descriptor_get_field_by_name(message->descriptor, name);
+    for (unsigned i = 0; message != NULL && i < message->descriptor->n_fields; i++) {
+        const ProtobufCFieldDescriptor *f = &message->descriptor->fields[i];
 
-    return f != NULL && f->type == type && f->label != PROTOBUF_C_LABEL_REPEATED
-               ? at(message, f->offset)
-               : NULL;
+        if (f->type == type && is_named(f, name)) {
+            return f->label == PROTOBUF_C_LABEL_REPEATED ? NULL : at(message, f->offset);
+        }
+    }
+    return NULL;
 }
 
 const char *kl_message_text(const ProtobufCMessage *message, const char *field)
@@ -129,6 +135,40 @@ static const protobuf_c_boolean *switch_of(const ProtobufCMessage *message, cons
     }
     memcpy(flag + 4, name, n);
     return single(message, flag, PROTOBUF_C_TYPE_BOOL);
+}
+
+/* Returns true if the field has nothing to show, unless an update says that it changes it. */
+static bool is_blank(const ProtobufCMessage *message, const ProtobufCFieldDescriptor *f)
+{
+    const void *value = at(message, f->offset);
+
+    if (f->label == PROTOBUF_C_LABEL_REPEATED) {
+        return count_of(message, f) == 0;
+    }
+    switch (f->type) {
+    case PROTOBUF_C_TYPE_STRING:
+        return **(const char *const *)value == '\0';
+    case PROTOBUF_C_TYPE_BOOL:
+        return !*(const protobuf_c_boolean *)value;
+    case PROTOBUF_C_TYPE_UINT32:
+        return *(const uint32_t *)value == 0 && !is_named(f, "group");
+    case PROTOBUF_C_TYPE_UINT64:
+        return *(const uint64_t *)value == 0;
+    default:
+        return true;
+    }
+}
+
+static bool has_true_flag(const ProtobufCMessage *message)
+{
+    for (unsigned i = 0; message != NULL && i < message->descriptor->n_fields; i++) {
+        const ProtobufCFieldDescriptor *f = &message->descriptor->fields[i];
+
+        if (f->type == PROTOBUF_C_TYPE_BOOL && !is_blank(message, f)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- lines ---- */
@@ -266,10 +306,14 @@ static void add_field(struct kl_record_writer *out, const ProtobufCMessage *mess
 
 static void add_fields(struct kl_record_writer *out, const ProtobufCMessage *message, bool in_vault)
 {
+    /* Without a flag such as set_expires, the costly lookups for blank fields can be skipped. */
+    const bool may_clear = has_true_flag(message);
+
     for (unsigned i = 0; message != NULL && i < message->descriptor->n_fields; i++) {
         const ProtobufCFieldDescriptor *f = &message->descriptor->fields[i];
 
-        if (!in_vault || (strcmp(f->name, "vault") != 0 && strcmp(f->name, "name") != 0)) {
+        if ((may_clear || !is_blank(message, f)) &&
+            !(in_vault && (is_named(f, "vault") || is_named(f, "name")))) {
             add_field(out, message, f);
         }
     }
@@ -305,7 +349,8 @@ void kl_details_of_request(struct kl_record_writer *out, const ProtobufCMessage 
 {
     out->fields = fields;
     add_fields(out, request, in_vault);
-    for (unsigned i = 0; request != NULL && i < request->descriptor->n_fields; i++) {
+    for (unsigned i = 0; fields[0] != '\0' && request != NULL && i < request->descriptor->n_fields;
+         i++) {
         if (request->descriptor->fields[i].type == PROTOBUF_C_TYPE_MESSAGE) {
             add_nested(out, request, &request->descriptor->fields[i]);
         }
@@ -319,7 +364,7 @@ void kl_details_of_response(struct kl_record_writer *out, const ProtobufCMessage
 {
     struct kl_audited_field field;
 
-    while (kl_audited_field_next(&fields, &field)) {
+    while (fields[0] != '\0' && kl_audited_field_next(&fields, &field)) {
         const ProtobufCMessage *from =
             field.parent[0] == '\0' ? response : kl_message_child(response, field.parent);
 

@@ -25,7 +25,8 @@ struct kl_audited_field {
 /* Parses the next entry and advances *list. Returns false at the end of the list. */
 bool kl_audited_field_next(const char **list, struct kl_audited_field *out);
 
-/* Writes the lines of one call. The caller sets the first four members and zeroes the rest. */
+/* Writes the lines of one call. The caller sets the first four members and zeroes the rest,
+ * except for the text of the details. */
 struct kl_record_writer {
     struct kl_audit *audit;
     struct kl_audit_batch *batch;

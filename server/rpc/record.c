@@ -238,16 +238,15 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         kl_emergency_was_offered(w, status)) {
         return;
     }
-    out = (struct kl_record_writer){
-        .audit = w->d->o.audit,
-        .batch = &r->audit,
-        .record = {.time_ms = wall_ms,
-                   .remote = w->origin.remote,
-                   .method = w->call.route->method->path,
-                   .status = kl_status_name(status),
-                   .duration_us = w->entered_us - w->arrived_us,
-                   .caller_gone = kl_caller_gone(w)},
-    };
+    memset(&out, 0, offsetof(struct kl_record_writer, details.json));
+    out.audit = w->d->o.audit;
+    out.batch = &r->audit;
+    record->time_ms = wall_ms;
+    record->remote = w->origin.remote;
+    record->method = w->call.route->method->path;
+    record->status = kl_status_name(status);
+    record->duration_us = w->entered_us - w->arrived_us;
+    record->caller_gone = kl_caller_gone(w);
     if (w->head.request_id.len == KL_ID_LEN) {
         kl_hex_encode(w->head.request_id.ptr, KL_ID_LEN, record->request_id);
     }
