@@ -9,6 +9,7 @@
 #include "server/audit/file.h"
 #include "server/audit/line.h"
 #include "server/audit/refused.h"
+#include "server/audit/repeats.h"
 #include "server/audit/search.h"
 #include "server/audit/streams.h"
 #include "server/runtime/clock.h"
@@ -29,6 +30,8 @@ struct kl_audit {
     bool refuse;
     bool to[SINKS]; /* The enabled sinks. With none, auditing is off and no thread runs. */
     struct kl_refusals refusals;
+    struct kl_repeats repeats;
+    atomic_uint interval_ms; /* The time after which repeated calls are summarized. */
     /* Wakes the audit thread when refusals are counted, the file may have been moved, records are
      * lost, or the log is closed. */
     sem_t wake;
@@ -171,14 +174,28 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
 
 /* ---- the thread ---- */
 
+static uint64_t now_ms(void)
+{
+    return kl_clock_mono_us(&kl_real_clock) / 1000;
+}
+
+static int repeats_due_ms(struct kl_audit *a)
+{
+    return kl_repeats_due_ms(&a->repeats, now_ms(), atomic_load(&a->interval_ms));
+}
+
 /* Sleeps until a summary of refused calls is due, a failed sink should be retried, or another
  * thread wakes this one. */
 static void wait_for_work(struct kl_audit *a)
 {
+    const int repeats_ms = repeats_due_ms(a);
     int due_ms = kl_refusals_due_ms(&a->refusals);
     struct timespec until;
     int rc;
 
+    if (repeats_ms >= 0 && (due_ms < 0 || due_ms > repeats_ms)) {
+        due_ms = repeats_ms;
+    }
     if (atomic_load(&a->owing) && (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
         due_ms = KL_AUDIT_AGAIN_MS;
     }
@@ -206,6 +223,21 @@ static void write_refused(struct kl_audit *a, bool all)
     }
 }
 
+/* Writes a principal's summary. It gets the current time, because searches rely on the order of
+ * the lines. Workers can write between two summaries. */
+static void write_repeated(void *arg, struct kl_audit_record *record)
+{
+    struct kl_audit *a = arg;
+    kl_audit_line line;
+    size_t n;
+
+    record->time_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
+    n = kl_line_record(a->format, record, line);
+    (void)enter(a, false);
+    write_all(a, line, n, 1);
+    leave(a);
+}
+
 static void *run(void *arg)
 {
     struct kl_audit *a = arg;
@@ -214,6 +246,9 @@ static void *run(void *arg)
     do {
         wait_for_work(a);
         stop = atomic_load(&a->stop);
+        if (stop || repeats_due_ms(a) == 0) {
+            kl_repeats_take(&a->repeats, write_repeated, a);
+        }
         (void)enter(a, false);
         write_refused(a, stop);
         write_all(a, NULL, 0, 0);
@@ -253,6 +288,7 @@ static void release(struct kl_audit *a)
     (void)pthread_mutex_destroy(&a->lock);
     (void)sem_destroy(&a->wake);
     kl_refusals_done(&a->refusals);
+    (void)pthread_mutex_destroy(&a->repeats.lock);
     kl_free(a);
 }
 
@@ -283,6 +319,8 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     (void)pthread_cond_init(&a->free, &monotonic);
     (void)pthread_condattr_destroy(&monotonic);
     kl_refusals_init(&a->refusals);
+    (void)pthread_mutex_init(&a->repeats.lock, NULL);
+    atomic_store(&a->interval_ms, KL_AUDIT_REFUSED_MS);
     rc = sem_init(&a->wake, 0, 0);
     assert(rc == 0);
     (void)rc;
@@ -344,25 +382,32 @@ void kl_audit_flush(struct kl_audit *audit, struct kl_audit_batch *batch)
     batch->records = 0;
 }
 
-void kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
+bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
                   const struct kl_audit_record *record)
 {
     bool wake = false;
+    bool own_line = true;
 
     if (!is_on(audit)) {
-        return;
+        return false;
     }
-    if (kl_refusals_match(record) && !kl_refusals_add(&audit->refusals, record, &wake)) {
-        if (wake) {
-            (void)sem_post(&audit->wake);
-        }
-        return;
+    if (record->repeatable) {
+        own_line = kl_repeats_add(&audit->repeats, record, now_ms(), &wake);
+    } else if (kl_refusals_match(record)) {
+        own_line = kl_refusals_add(&audit->refusals, record, &wake);
+    }
+    if (wake) {
+        (void)sem_post(&audit->wake);
+    }
+    if (!own_line) {
+        return true;
     }
     if (sizeof batch->lines - batch->len < KL_AUDIT_LINE_MAX) {
         kl_audit_flush(audit, batch);
     }
     batch->len += kl_line_record(audit->format, record, batch->lines + batch->len);
     batch->records++;
+    return false;
 }
 
 void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record)
@@ -371,7 +416,7 @@ void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record
 
     batch.len = 0;
     batch.records = 0;
-    kl_audit_add(audit, &batch, record);
+    (void)kl_audit_add(audit, &batch, record);
     kl_audit_flush(audit, &batch);
 }
 
@@ -394,6 +439,7 @@ bool kl_audit_fails(const struct kl_audit *audit)
 
 void kl_audit_sum_up_every(struct kl_audit *audit, unsigned interval_ms)
 {
+    atomic_store(&audit->interval_ms, interval_ms);
     (void)pthread_mutex_lock(&audit->refusals.lock);
     audit->refusals.interval_ms = interval_ms;
     (void)pthread_mutex_unlock(&audit->refusals.lock);

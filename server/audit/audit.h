@@ -5,7 +5,7 @@
  * Workers write their own records in batches, one thread at a time, so a call wakes no other
  * thread. If the writer blocks on the disk, other threads wait for KL_AUDIT_WAIT_MS once and then
  * stop waiting until it recovers; their records are lost and counted. A background thread writes
- * summaries of refused unauthenticated calls and retries failed sinks.
+ * summaries of repeated calls (refused.h, repeats.h) and retries failed sinks.
  * With KL_AUDIT_AZURE the file is tamper-evident (common/formats/chain.h). Each line has a number
  * and a keyed hash, and `kluis audit verify` detects changed, removed, reordered and truncated
  * records. KL_AUDIT_KLUIS has no hashes: programs depend on the members of its lines and their
@@ -77,6 +77,10 @@ struct kl_audit_record {
     char request_id[33];
     /* The caller had received TIMEOUT or had left before the outcome was known. */
     bool caller_gone;
+    /* The call of an authenticated principal changed and disclosed nothing, so a summary may
+     * replace its record (repeats.h). `reason` is then its reason code, or NULL. */
+    bool repeatable;
+    const char *reason;
     /* The next four are NULL or empty if unknown. */
     const char *principal_id; /* The principal's object id. */
     const char *app_id;
@@ -98,8 +102,8 @@ KL_MUST_USE enum kl_status kl_audit_open(const struct kl_audit_options *options,
  * off. */
 KL_MUST_USE enum kl_status kl_audit_new(const char *path, size_t file_max, unsigned files_max,
                                         struct kl_audit **out, char *err, size_t err_len);
-/* Sets the interval for the summaries of refused unauthenticated calls, replacing
- * KL_AUDIT_REFUSED_MS. Only tests use it. */
+/* Sets the interval for the summaries of repeated calls, replacing KL_AUDIT_REFUSED_MS.
+ * Only tests use it. */
 void kl_audit_sum_up_every(struct kl_audit *audit, unsigned interval_ms);
 
 /* Lines that are collected to be written together. A zeroed batch is empty, and a batch needs no
@@ -110,8 +114,8 @@ struct kl_audit_batch {
     char lines[KL_AUDIT_BATCH_MAX];
 };
 /* Adds a record to the batch, flushing the batch first if it is full. Strings are copied and cut at
- * 512 bytes, and NULL counts as "". */
-void kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
+ * 512 bytes, and NULL counts as "". Returns true if the record is only counted in a summary. */
+bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
                   const struct kl_audit_record *record);
 /* Writes the batch to the sinks. Records that cannot be written are counted as lost, and a later
  * line reports them. It blocks for as long as the disk does, or for at most KL_AUDIT_WAIT_MS behind

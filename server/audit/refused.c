@@ -30,9 +30,7 @@ bool kl_refusals_match(const struct kl_audit_record *record)
            strcmp(record->status, "OK") != 0 && record->remote != NULL && !is_node(record->remote);
 }
 
-/* Returns the length of the host in "address:port", or of the whole string if it has no port,
- * limited to the size of kl_refused.host. */
-static size_t host_len(const char *remote)
+size_t kl_refused_host_len(const char *remote)
 {
     const char *colon = strrchr(remote, ':');
     const size_t n = colon == NULL ? strlen(remote) : (size_t)(colon - remote);
@@ -43,7 +41,7 @@ static size_t host_len(const char *remote)
 
 static struct kl_refused *find(struct kl_refusals *r, const char *remote, bool *first)
 {
-    size_t len = host_len(remote);
+    size_t len = kl_refused_host_len(remote);
     struct kl_refused *host;
 
     *first = false;

@@ -32,6 +32,10 @@ struct kl_refusals {
     struct kl_refused hosts[KL_AUDIT_HOSTS_MAX + 1];
 };
 
+/* Returns the length of the host in "address:port", or of the whole string if it has no port,
+ * limited to the size of kl_refused.host. */
+size_t kl_refused_host_len(const char *remote);
+
 void kl_refusals_init(struct kl_refusals *r);
 void kl_refusals_done(struct kl_refusals *r);
 

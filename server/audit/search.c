@@ -150,7 +150,8 @@ static void walk(struct kl_audit_search *s, char *text, size_t n)
         }
         text[end] = '\0';
         if (read_time(line, s->reached)) {
-            if (strcmp(s->reached, long_before) < 0) {
+            /* The total for an address has the time of its last call, which may be minutes old. */
+            if (strcmp(s->reached, long_before) < 0 && strstr(line, ",\"refused\":") == NULL) {
                 s->more = false;
                 return;
             }

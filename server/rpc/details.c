@@ -186,7 +186,7 @@ static void write_line(struct kl_record_writer *out, bool last)
         (void)kl_audit_detail(&out->details, "truncated", "true", 0);
     }
     out->record.details = &out->details;
-    kl_audit_add(out->audit, out->batch, &out->record);
+    out->summarized = kl_audit_add(out->audit, out->batch, &out->record);
     out->details.len = 0;
 }
 

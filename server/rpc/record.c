@@ -197,7 +197,8 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
     }
     if (call->reason == KL_REASON_FIREWALL_DENIED ||
         call->reason == KL_REASON_PUBLIC_ACCESS_DISABLED) {
-        kl_details_add(out, "reason", kl_reason_name(KL_FORBIDDEN, call->reason));
+        out->record.reason = kl_reason_name(KL_FORBIDDEN, call->reason);
+        kl_details_add(out, "reason", out->record.reason);
     }
     if (w->resolved.authorized_by != NULL) {
         kl_details_add(out, "authorized_by", w->resolved.authorized_by);
@@ -226,6 +227,26 @@ static void mark_emergency(const struct kl_work *w, struct kl_record_writer *out
     (void)snprintf(age_ms, sizeof age_ms, "%llu", (unsigned long long)((w->age_us + 999) / 1000));
     kl_details_add(out, "emergency", "true");
     kl_details_add(out, "age_ms", age_ms);
+}
+
+/* Returns true if a summary may replace the record of a principal's call. */
+static bool is_repeatable(const struct kl_work *w, enum kl_status status)
+{
+    const struct kl_route *route = w->call.route;
+
+    if (status == KL_OK) {
+        /* Logins and Whoami need no permission. A single sign-on can change its user. */
+        return route->permission == KL_PERMISSION_NONE &&
+               (w->index == 0 || route->method->request == &kluis__v1__token_request__descriptor);
+    }
+    if (w->then == NULL) {
+        /* No step was started. Only a permitted caller learns that an object is missing. */
+        return status != KL_NOT_FOUND || route->scope != KL_SCOPE_VAULT;
+    }
+    /* The group rejected the command. A privileged call may have changed another group before. */
+    return (status == KL_NO_SPACE || status == KL_EXHAUSTED) && w->index == 0 &&
+           w->proposal.done != NULL && w->call.issued == NULL &&
+           route->audit != KL_AUDIT_PRIVILEGED;
 }
 
 void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t wall_ms)
@@ -263,8 +284,10 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         mark_emergency(w, &out);
     }
     if (identify(w, status, record)) {
+        record->repeatable = is_repeatable(w, status) && record->principal != NULL &&
+                             record->principal[0] != '\0';
         /* A write that was proposed may have been applied, whatever its status is. */
-        out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL;
+        out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL && !record->repeatable;
         describe(w, &out);
     } else {
         describe_unproved(w, status, &out);

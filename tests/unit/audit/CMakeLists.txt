@@ -2,6 +2,6 @@ kluis_fixture(audit_trail_files trail_files.c LINK kl_audit kl_cli_run)
 
 kluis_unit(test_audit test_audit.c LINK kl_audit)
 kluis_unit(test_audit_azure test_azure.c LINK kl_audit kl_handlers kl_cli)
-kluis_unit(test_audit_search test_search.c test_details.c LINK audit_trail_files kl_audit kl_cli_run)
+kluis_unit(test_audit_search test_search.c test_details.c test_repeats.c LINK audit_trail_files kl_audit kl_cli_run)
 kluis_unit(test_audit_sinks test_sinks.c LINK audit_trail_files kl_audit kl_cli_run)
 kluis_unit(test_audit_verify test_verify.c LINK audit_trail_files kl_audit kl_cli_run)

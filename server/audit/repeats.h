@@ -1,0 +1,54 @@
+/*
+ * Aggregates the repeated calls of authenticated callers, so that a principal without permissions
+ * cannot push other records out of the audit log. Only records marked `repeatable` come here.
+ *
+ * Each principal has an allowance of records. Beyond it, the first call of each kind in an interval
+ * still gets its record, and the later ones become one summary. A kind is a combination of method,
+ * status, reason and existing vault, so varying names create no new kinds. Successful calls, such
+ * as logins, have a separate allowance for each address.
+ *
+ * Principals never share an allowance or a summary. A call that does not fit into the table gets
+ * its own record. All functions are thread-safe.
+ */
+#ifndef KL_AUDIT_REPEATS_H
+#define KL_AUDIT_REPEATS_H
+
+#include "server/audit/line.h"
+
+enum {
+    KL_REPEATS_BURST = 1000,     /* Records in a full allowance. */
+    KL_REPEATS_REFILL_MS = 3000, /* The allowance regains one record in this time. */
+    KL_REPEATS_KINDS_MAX = 32,   /* Further kinds of one principal share one summary. */
+    KL_REPEATS_SETS = 256,
+    KL_REPEATS_WAYS = 8,
+};
+
+struct kl_repeat_sum;
+
+struct kl_repeater {
+    /* The principal's id, or else its name, and for successful calls also the address. */
+    char key[KL_OBJECT_NAME_MAX + 65];
+    uint64_t refilled_ms; /* Monotonic time at which the allowance will be full again. */
+    struct kl_repeat_sum *sums;
+};
+
+/* To initialize it, zero it and initialize the lock. Take all summaries before discarding it. */
+struct kl_repeats {
+    pthread_mutex_t lock;
+    bool pending;      /* Some principal has a summary. */
+    uint64_t began_ms; /* Monotonic time at which `pending` was set. */
+    struct kl_repeater callers[KL_REPEATS_SETS][KL_REPEATS_WAYS];
+};
+
+/* Counts a call at the monotonic time now_ms. Returns true if it needs its own record. Sets *wake
+ * if the audit thread must now schedule the summaries. */
+bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, uint64_t now_ms,
+                    bool *wake);
+/* Returns the milliseconds until the summaries are due, or -1 if there are none. */
+int kl_repeats_due_ms(struct kl_repeats *r, uint64_t now_ms, unsigned interval_ms);
+/* Ends the interval, and passes each summary to `emit` without holding the lock. The callback must
+ * set the record's time. */
+void kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_audit_record *record),
+                     void *arg);
+
+#endif
