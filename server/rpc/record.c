@@ -284,13 +284,18 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         mark_emergency(w, &out);
     }
     if (identify(w, status, record)) {
-        record->repeatable = is_repeatable(w, status) && record->principal != NULL &&
-                             record->principal[0] != '\0';
+        record->repeatable =
+            is_repeatable(w, status) && record->principal != NULL && record->principal[0] != '\0';
         /* A write that was proposed may have been applied, whatever its status is. */
-        out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL && !record->repeatable;
+        out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL &&
+                           !record->repeatable;
         describe(w, &out);
     } else {
         describe_unproved(w, status, &out);
     }
     kl_details_end(&out);
+    /* An outage makes the calls of every principal fail, and is not the fault of any of them. */
+    if (out.summarized && record->repeatable && kl_status_info(status)->http_code < 500) {
+        kl_dispatch_note_limited(w->d, &w->caller, KL_SHARED_AUDIT);
+    }
 }

@@ -5,7 +5,7 @@ Every call must be recorded or counted, and only repeated calls without effect m
 import sys
 
 from test_firewall import records
-from three_nodes import STEADY_LEADER, Cluster
+from three_nodes import STEADY_LEADER, Cluster, until
 
 BURST, CALLS = 1000, 100
 
@@ -52,6 +52,8 @@ def main():
         repeat(own, 5, 404, "DELETE")
         repeat(own, 5, 200, "PUT", {"value": "x"})
         repeat(own, 5, 200)
+        limited = until("status to name the caller", lambda: cluster.problem("caller_limited"))
+        assert "noisy" in limited and "quiet" not in limited, limited
 
         cluster.processes[1].terminate()  # A node writes its summaries when it stops.
         cluster.processes[1].wait()
