@@ -210,6 +210,10 @@ static void finish(struct kl_runner *r, struct kl_work *w, enum kl_status status
         status = KL_INTERNAL; /* The handler reported success without setting a response. */
     }
     kl_record_call(r, w, status, wall_ms);
+    if (w->proposal.over_share) {
+        kl_dispatch_note_limited(d, &w->caller,
+                                 status == KL_NO_SPACE ? KL_SHARED_DISK : KL_SHARED_CALLS);
+    }
     if (w->call.note[0] != 0 && w->call.route->login) {
         /* The log limits lines by format. Anyone can cause these, so they need their own. */
         kl_log(KL_LOG_WARN, "rpc", "%s status=%s from=%s", w->call.note, kl_status_name(status),

@@ -91,11 +91,12 @@ add_test(NAME test_load COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_load $<TARGET_F
 set_tests_properties(test_load PROPERTIES TIMEOUT 120 LABELS cluster)
 
 # Three nodes, asked through the command line and over HTTPS.
-foreach(script ca_change certificate_chains disasters drained emergency firewall forwarding issuers joining limits
-               move_carry neighbours removed_credential revocation revocation_model routing topology webhooks)
+foreach(script audit_repeats ca_change certificate_chains containment disasters drained emergency
+               firewall forwarding issuers joining limits move_carry neighbours
+               removed_credential revocation revocation_model routing topology webhooks)
   add_test(NAME ${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_${script}.py
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
-  set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster)
+  set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster SKIP_RETURN_CODE 77)
 endforeach()
 
 # libkluis in a process that forks, exits or unloads it. The allocator of gcc 12's AddressSanitizer is not safe across

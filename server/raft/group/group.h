@@ -155,6 +155,7 @@ struct kl_proposal {
     struct kl_buf command; /* packed kluis.log.Command; the group wipes it */
     uint64_t give_up_us;   /* monotonic deadline for proposing it; 0 = none */
     uint64_t caller;       /* key of the principal (common/caller.h); 0 = the cluster itself */
+    bool over_share;       /* set by the group if it refuses because of this caller's own use */
     /* Marks background maintenance that no client waits for. While clients use the group, the
      * proposal joins the next client's entry, which saves a log write and a round trip. If none
      * comes within KL_RIDE_US, it gets its own entry. */

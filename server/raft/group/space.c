@@ -7,7 +7,7 @@
  * used up too do committed entries wait in the backlog (apply.c).
  *
  * - While its own store or the stores of a majority are full, a leader proposes only commands that
- *   free space. The others are refused with KL_NO_SPACE.
+ *   free space or take access away (reserve.c). The others are refused with KL_NO_SPACE.
  * - A node on its reserve shreds purged data at once, because that frees the space.
  * - A leader whose disk is full transfers leadership only if writes can continue at the successor,
  *   or if it cannot serve reads and the successor can.
@@ -15,6 +15,7 @@
 #include "server/raft/group/impl.h"
 
 #include "common/alloc.h"
+#include "server/raft/group/reserve.h"
 #include "server/runtime/log.h"
 
 enum {
@@ -287,6 +288,10 @@ void kl_group_space_step(struct kl_group *g)
     majority_full = g->lead_term != 0 && majority_lacks(g, g->no_space_store, store_is_full);
     g->changed = g->changed || majority_full != g->space.majority_full;
     g->space.majority_full = majority_full;
+    if (g->space.reserve_used != 0 && !kl_group_lacks_space(g)) {
+        g->space.reserve_used = 0;
+        memset(g->space.reserve_users, 0, sizeof g->space.reserve_users);
+    }
     hand_over_check(g, now);
 }
 
@@ -314,6 +319,8 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     case KLUIS__LOG__COMMAND__OP_COPY_STEP:
     case KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR:
         return true;
+    case KLUIS__LOG__COMMAND__OP_NODE_MARK: /* a removed node loses its access to the cluster */
+        return c->node_mark != NULL && c->node_mark->mark == KLUIS__LOG__NODE_MARK__MARK__REMOVE;
     case KLUIS__LOG__COMMAND__OP_STATE_PIN: /* a pinned state keeps purged records on the disk */
         return c->state_pin != NULL && c->state_pin->release;
     case KLUIS__LOG__COMMAND__OP_VAULT_STAGE: /* keep_ms 0 cancels a restore */
@@ -332,14 +339,14 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     }
 }
 
-static bool frees_space(struct kl_bytes command)
+static bool may_use_reserve(struct kl_bytes command)
 {
     Kluis__Log__Command *c =
         kluis__log__command__unpack(&kl_pb_allocator, command.len, command.ptr);
-    const bool frees = c != NULL && leads_to_space(c);
+    const bool may = c != NULL && (leads_to_space(c) || kl_reserve_may_restrict(c));
 
     kl_pb_wipe_free((ProtobufCMessage *)c, &kl_pb_allocator);
-    return frees;
+    return may;
 }
 
 bool kl_group_lacks_space(const struct kl_group *g)
@@ -360,5 +367,5 @@ bool kl_group_refuses(const struct kl_group *g, struct kl_bytes command, uint64_
     return g->no_space_log ||
            (g->backlog != NULL &&
             now - g->space.backlog_us > PATIENCE_ELECTIONS * kl_group_timeout_us(g)) ||
-           !frees_space(command);
+           !may_use_reserve(command);
 }

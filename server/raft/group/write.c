@@ -5,7 +5,9 @@
 #include "server/raft/group/impl.h"
 
 #include "common/alloc.h"
+#include "common/caller.h"
 #include "server/core/entry.h"
+#include "server/raft/group/reserve.h"
 
 #include <assert.h>
 #include <string.h>
@@ -100,6 +102,48 @@ void kl_group_write_lost(struct kl_group *g)
 
 /* ---- the queue ---- */
 
+/* Returns the index of a proposal's caller in queued_by. The cluster has index 0 to itself. */
+static size_t share_of(const struct kl_proposal *p)
+{
+    return p->caller == 0 ? 0 : 1 + p->caller % (KL_QUEUE_SHARES - 1);
+}
+
+static void uncount(struct kl_group *g, const struct kl_proposal *p)
+{
+    atomic_fetch_sub(&g->queued_by[share_of(p)], 1);
+    atomic_fetch_sub(&g->queued, 1);
+}
+
+/* Moves the oldest proposal of each caller to the front, so that none waits behind all the
+ * proposals of a busy caller. Each caller's proposals keep their order. */
+static void queue_take_turns(struct kl_group *g)
+{
+    bool seen[KL_QUEUE_SHARES] = {false};
+    size_t covered = atomic_load(&g->queued_by[share_of(g->queue)]);
+    struct kl_proposal *front = g->queue; /* the last of the proposals that go first */
+    struct kl_proposal *before = front;
+
+    seen[share_of(front)] = true;
+    while (next_of(before) != NULL && covered < atomic_load(&g->queued)) {
+        struct kl_proposal *p = next_of(before);
+
+        if (seen[share_of(p)]) {
+            before = p;
+            continue;
+        }
+        seen[share_of(p)] = true;
+        covered += atomic_load(&g->queued_by[share_of(p)]);
+        before->mail.next = p->mail.next;
+        p->mail.next = front->mail.next;
+        front->mail.next = &p->mail;
+        before = before == front ? p : before;
+        front = p;
+    }
+    if (next_of(before) == NULL) {
+        g->queue_tail = (struct kl_proposal **)(void *)&before->mail.next;
+    }
+}
+
 static struct kl_proposal *queue_pop(struct kl_group *g)
 {
     struct kl_proposal *p = g->queue;
@@ -110,7 +154,7 @@ static struct kl_proposal *queue_pop(struct kl_group *g)
     }
     g->queue_bytes -= p->command.len;
     g->queue_awaited -= !p->upkeep;
-    atomic_fetch_sub(&g->queued, 1);
+    uncount(g, p);
     p->mail.next = NULL;
     return p;
 }
@@ -189,7 +233,7 @@ static void queue_remove(struct kl_group *g,
         if (goes(g, p, now)) {
             g->queue_bytes -= p->command.len;
             g->queue_awaited -= !p->upkeep;
-            atomic_fetch_sub(&g->queued, 1);
+            uncount(g, p);
             *gone_tail = p;
             gone_tail = (struct kl_proposal **)(void *)&p->mail.next;
         } else {
@@ -229,6 +273,9 @@ static enum kl_status entry_fill(struct kl_group *g, struct kl_flight *f)
     uint32_t count = 0;
     enum kl_status st;
 
+    if (g->queue_bytes > KL_ENTRY_TARGET || g->queue_awaited > KL_ENTRY_PACKED_MAX) {
+        queue_take_turns(g);
+    }
     kl_buf_clear(&g->entry);
     st = kl_entry_begin(&g->entry, stamp(g));
     now = kl_group_now_us(g); /* Read after the stamp, so that no stamp is past a deadline. */
@@ -242,6 +289,10 @@ static enum kl_status entry_fill(struct kl_group *g, struct kl_flight *f)
         if (count != 0 && g->entry.len + p->command.len > KL_ENTRY_TARGET) {
             break;
         }
+        if (kl_group_lacks_space(g) && !kl_reserve_admits(g, p)) {
+            finish(queue_pop(g), KL_NO_SPACE, 0, (struct kl_bytes){NULL, 0});
+            continue;
+        }
         st = kl_entry_add(&g->entry, kl_buf_bytes(&p->command));
         if (st != KL_OK) {
             break;
@@ -254,7 +305,7 @@ static enum kl_status entry_fill(struct kl_group *g, struct kl_flight *f)
         count++;
     }
     if (st == KL_OK && count == 0) {
-        return KL_NOT_FOUND; /* every queued proposal had expired */
+        return KL_NOT_FOUND; /* every queued proposal had expired or was refused */
     }
     return st == KL_OK ? kl_entry_end(&g->entry) : st;
 }
@@ -380,17 +431,23 @@ void kl_group_write_step(struct kl_group *g)
 
 enum kl_status kl_group_propose(struct kl_group *g, struct kl_proposal *p)
 {
+    enum { SPARE = KL_PROPOSALS_QUEUED_MAX / 4 }; /* places for callers that hold few */
+    size_t own, used;
     bool was_empty;
 
     if (p->command.len > KL_COMMAND_MAX) {
         return KL_TOO_LARGE;
     }
-    if (atomic_fetch_add(&g->queued, 1) >= KL_PROPOSALS_QUEUED_MAX) {
-        atomic_fetch_sub(&g->queued, 1);
+    own = atomic_fetch_add(&g->queued_by[share_of(p)], 1);
+    used = atomic_fetch_add(&g->queued, 1);
+    p->over_share =
+        p->caller != 0 && !kl_caller_fits(own, used, 1, KL_PROPOSALS_QUEUED_MAX - SPARE, SPARE);
+    if (p->over_share || used >= KL_PROPOSALS_QUEUED_MAX) {
+        uncount(g, p);
         return KL_EXHAUSTED;
     }
     if (!kl_mailbox_put(&g->proposals, &p->mail, &was_empty)) {
-        atomic_fetch_sub(&g->queued, 1);
+        uncount(g, p);
         return atomic_load(&g->shut) ? KL_CLOSED : KL_EXHAUSTED;
     }
     if (was_empty) {

@@ -1,0 +1,300 @@
+/*
+ * Shares the reserve of a full disk among callers, so that each can still take access away.
+ *
+ * Clients often send a whole resource back with one member changed, so a command alone does not
+ * show what it does. The leader therefore applies it to a scratch batch, and examines the result.
+ * Entries in flight can make that result wrong, which costs space but never affects safety.
+ *
+ * Deletions and purges that lead to free space are unlimited. Every other command is charged to its
+ * caller, even if it fails or changes nothing, because its entry and its result take space. A
+ * caller may use only a fraction of what is left, so some always remains for the next caller.
+ */
+#include "server/raft/group/reserve.h"
+
+#include "server/core/entry.h"
+#include "server/core/records/firewall.h"
+#include "server/raft/group/impl.h"
+
+#include <string.h>
+
+enum {
+    SHARED_BYTES = KL_STORE_BALLAST / 3, /* The rest is for purging and shredding. */
+    GROWTH_MAX = 32, /* Bytes by which a few flags and a timestamp can enlarge a record. */
+};
+
+enum verdict {
+    REFUSED,
+    ORDINARY, /* The command may be a repetition without effect. */
+    URGENT,   /* The command gets twice the share, so it passes after too many ordinary ones. */
+    UNLIMITED,
+};
+
+/* A command, the state before it, and what it would do to that state. */
+struct trial {
+    struct kl_arena arena;
+    struct kl_read read;
+    Kluis__Log__Command *command;
+    Kluis__Log__CommandResult *result;
+    uint64_t time_ms;
+    size_t bytes; /* The space that it takes in the log and in the store. */
+};
+
+static enum kl_status trial_run(struct kl_group *g, struct kl_bytes command, struct trial *t)
+{
+    struct kl_buf entry = KL_BUF(KL_ENTRY_MAX);
+    struct kl_results results;
+    struct kl_batch batch;
+    struct kl_bytes key, value;
+    enum kl_batch_op op;
+    size_t pos = 0;
+    enum kl_status st = kl_entry_begin(&entry, t->time_ms);
+
+    kl_results_init(&results);
+    kl_batch_init(&batch, KL_BATCH_MAX);
+    st = st == KL_OK ? kl_entry_add(&entry, command) : st;
+    st = st == KL_OK ? kl_entry_end(&entry) : st;
+    if (st == KL_OK) {
+        st = kl_core_apply(atomic_load(&g->applied) + 1, kl_buf_bytes(&entry), &t->read.view,
+                           &batch, &results);
+    }
+    if (st == KL_OK) {
+        st = kl_results_next(&results, &pos, &value)
+                 ? kl_arena_unpack(&t->arena, &kluis__log__command_result__descriptor, value,
+                                   &t->result)
+                 : KL_INTERNAL;
+    }
+    t->bytes = entry.len;
+    for (pos = 0; kl_batch_next(&batch, &pos, &op, &key, &value);) {
+        t->bytes += op == KL_BATCH_PUT ? key.len + value.len : 0;
+    }
+    kl_batch_done(&batch);
+    kl_results_done(&results);
+    kl_buf_wipe(&entry);
+    return st;
+}
+
+/* ---- what a command does ---- */
+
+/* Returns the vault as it was before the command, or NULL. */
+static const Kluis__Store__VaultRecord *vault_before(struct trial *t, const char *name)
+{
+    Kluis__Store__VaultRecord *vault = NULL;
+
+    return kl_core_vault(&t->read.view, &t->arena, name, KL_WANT_ANY, &vault) == KL_OK ? vault
+                                                                                       : NULL;
+}
+
+static bool adds_tags(size_t n_old, Kluis__Store__Tag *const *old, size_t n,
+                      Kluis__Store__Tag *const *tags)
+{
+    size_t kept = 0;
+
+    for (size_t i = 0; i < n; i++) {
+        for (size_t k = 0; k < n_old; k++) {
+            kept += strcmp(old[k]->key, tags[i]->key) == 0 &&
+                    strcmp(old[k]->value, tags[i]->value) == 0;
+        }
+    }
+    return kept < n;
+}
+
+static enum verdict judge_version(struct trial *t)
+{
+    const Kluis__Store__VersionMeta *old, *now = t->result->version;
+    const ProtobufCBinaryData object_id = t->result->object->object_id;
+    const Kluis__Store__Attributes *was, *is = now->attributes;
+    Kluis__Store__VersionRecord *version = NULL;
+
+    if (kl_core_version(&t->read.view, &t->arena, kl_bytes_of(object_id.data, object_id.len),
+                        kl_bytes_of(now->version_id.data, now->version_id.len),
+                        &version) != KL_OK) {
+        return REFUSED;
+    }
+    old = version->meta;
+    was = old->attributes;
+    if (adds_tags(old->n_tags, old->tags, now->n_tags, now->tags) ||
+        strlen(now->content_type) > strlen(old->content_type)) {
+        return REFUSED;
+    }
+    if (!is->enabled) {
+        return was->enabled ? URGENT : ORDINARY;
+    }
+    if (!was->enabled || is->not_before_s < was->not_before_s ||
+        (was->expires_s != 0 && (is->expires_s == 0 || is->expires_s > was->expires_s)) ||
+        (old->key != NULL && (now->key->operations & ~old->key->operations) != 0)) {
+        return REFUSED;
+    }
+    return ORDINARY;
+}
+
+static bool is_covered(const struct kl_ip_range *range, ProtobufCBinaryData rules)
+{
+    struct kl_bytes rest = kl_bytes_of(rules.data, rules.len);
+    struct kl_ip_rule rule;
+
+    while (kl_ip_rule_next(&rest, &rule)) {
+        if (rule.range.prefix <= range->prefix &&
+            kl_ip_range_contains(&rule.range, &range->first)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if firewall `a` may admit a client that `b` refuses. Both may be NULL. */
+static bool admits_more(const Kluis__Store__Firewall *a, const Kluis__Store__Firewall *b)
+{
+    struct kl_bytes rest;
+    struct kl_ip_rule rule;
+
+    if (b == NULL || !kl_firewall_is_closed(b) || kl_firewall_is_disabled(a)) {
+        return false;
+    }
+    if (a == NULL || !kl_firewall_denies(a) || kl_firewall_is_disabled(b)) {
+        return true;
+    }
+    for (rest = kl_bytes_of(a->ip_rules.data, a->ip_rules.len); kl_ip_rule_next(&rest, &rule);) {
+        if (!is_covered(&rule.range, b->ip_rules)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* An update without effect must pass, because Resource Manager's PUT updates the vault before it
+ * removes an access policy. */
+static enum verdict judge_vault(struct trial *t, const Kluis__Log__VaultUpdate *op)
+{
+    const Kluis__Store__VaultRecord *old = vault_before(t, op->name);
+    const Kluis__Store__VaultRecord *now = t->result->vault;
+
+    if (old == NULL || op->backup != NULL ||
+        adds_tags(old->n_tags, old->tags, now->n_tags, now->tags) ||
+        admits_more(now->firewall, old->firewall)) {
+        return REFUSED;
+    }
+    return admits_more(old->firewall, now->firewall) ? URGENT : ORDINARY;
+}
+
+/* Some clients send a certificate's policy back when they disable the certificate. */
+static enum verdict judge_policy(struct trial *t, const Kluis__Log__ObjectPolicy *op)
+{
+    const Kluis__Store__VaultRecord *vault = vault_before(t, op->vault);
+    Kluis__Store__ObjectRecord *old = NULL;
+
+    if (vault == NULL || kl_core_object(&t->read.view, &t->arena,
+                                        kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
+                                        op->kind, op->name, KL_WANT_LIVE, &old) != KL_OK) {
+        return REFUSED;
+    }
+    return protobuf_c_message_get_packed_size(&t->result->object->base) + old->wrapped_key.len <=
+                   protobuf_c_message_get_packed_size(&old->base) + GROWTH_MAX
+               ? ORDINARY
+               : REFUSED;
+}
+
+/* Disabling an issuer and cancelling a certificate request replace an item. */
+static enum verdict judge_item(struct trial *t, const Kluis__Log__ItemPut *op)
+{
+    Kluis__Store__ItemRecord *old = NULL;
+    const enum kl_status st =
+        kl_core_item(&t->read.view, &t->arena, kl_bytes_of(op->vault_id.data, op->vault_id.len),
+                     op->item->kind, op->item->name, &old);
+
+    return st == KL_OK && op->item->value.len <= old->value.len + GROWTH_MAX ? ORDINARY : REFUSED;
+}
+
+/* Under purge protection, a deletion takes access away but cannot free space. */
+static enum verdict judge_deletion(struct trial *t, const char *name)
+{
+    const Kluis__Store__VaultRecord *vault = vault_before(t, name);
+
+    return vault != NULL && vault->purge_protection ? URGENT : UNLIMITED;
+}
+
+static enum verdict judge(struct trial *t)
+{
+    const Kluis__Log__Command *c = t->command;
+
+    /* A command that fails, or a retry that gets a stored result, still deserves its answer. */
+    if (t->result->status != KL_OK || t->result->time_ms != t->time_ms) {
+        return ORDINARY;
+    }
+    switch (c->op_case) {
+    case KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE:
+        return judge_version(t);
+    case KLUIS__LOG__COMMAND__OP_VAULT_UPDATE:
+        return judge_vault(t, c->vault_update);
+    case KLUIS__LOG__COMMAND__OP_OBJECT_POLICY:
+        return judge_policy(t, c->object_policy);
+    case KLUIS__LOG__COMMAND__OP_ITEM_PUT:
+        return judge_item(t, c->item_put);
+    case KLUIS__LOG__COMMAND__OP_OBJECT_DELETE:
+        return judge_deletion(t, c->object_delete->vault);
+    case KLUIS__LOG__COMMAND__OP_VERSIONS_DELETE:
+        return t->result->count == 0 ? ORDINARY : judge_deletion(t, c->versions_delete->vault);
+    case KLUIS__LOG__COMMAND__OP_VAULT_DELETE:
+    case KLUIS__LOG__COMMAND__OP_OBJECT_PURGE:
+    case KLUIS__LOG__COMMAND__OP_VERSION_PURGE:
+    case KLUIS__LOG__COMMAND__OP_VAULT_PURGE:
+        return UNLIMITED;
+    default:
+        return URGENT;
+    }
+}
+
+bool kl_reserve_may_restrict(const Kluis__Log__Command *c)
+{
+    return c->op_case == KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE ||
+           c->op_case == KLUIS__LOG__COMMAND__OP_VAULT_UPDATE ||
+           c->op_case == KLUIS__LOG__COMMAND__OP_OBJECT_POLICY ||
+           c->op_case == KLUIS__LOG__COMMAND__OP_ITEM_PUT;
+}
+
+/* ---- shares ---- */
+
+/* Charges the bytes if they fit into the caller's share. A new caller replaces the one that has
+ * used the least. */
+static bool charge(struct kl_space *s, uint64_t caller, size_t bytes, bool urgent)
+{
+    struct kl_reserve_use *use = &s->reserve_users[0];
+    size_t own;
+
+    for (size_t i = 1; i < KL_RESERVE_USERS_MAX && use->caller != caller; i++) {
+        if (s->reserve_users[i].caller == caller || s->reserve_users[i].bytes < use->bytes) {
+            use = &s->reserve_users[i];
+        }
+    }
+    own = bytes + (use->caller == caller ? use->bytes : 0);
+    if (own > (SHARED_BYTES - s->reserve_used) / (urgent ? 2 : 4)) {
+        return false;
+    }
+    *use = (struct kl_reserve_use){.caller = caller, .bytes = own};
+    s->reserve_used += bytes;
+    return true;
+}
+
+bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p)
+{
+    /* No stored result has this time, which distinguishes a retry from a new command. */
+    struct trial t = {.read = {.store = {.kv = g->kv}},
+                      .time_ms = g->stamp_ms > g->applied_ms ? g->stamp_ms : g->applied_ms + 1};
+    const struct kl_bytes command = kl_buf_bytes(&p->command);
+    enum verdict verdict = REFUSED;
+
+    kl_arena_init(&t.arena);
+    kl_group_view(g, &t.read);
+    if (kl_arena_unpack(&t.arena, &kluis__log__command__descriptor, command, &t.command) == KL_OK) {
+        if (p->caller == 0) {
+            verdict = kl_reserve_may_restrict(t.command) ? REFUSED : UNLIMITED;
+        } else if (trial_run(g, command, &t) == KL_OK) {
+            verdict = judge(&t);
+        }
+    }
+    kl_arena_done(&t.arena);
+    if (verdict == UNLIMITED || verdict == REFUSED) {
+        return verdict == UNLIMITED;
+    }
+    p->over_share = !charge(&g->space, p->caller, t.bytes, verdict == URGENT);
+    return !p->over_share;
+}

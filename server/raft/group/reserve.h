@@ -1,0 +1,14 @@
+/* Decides which commands may use the reserve of a full disk. Only the group's thread uses it. */
+#ifndef KL_RAFT_GROUP_RESERVE_H
+#define KL_RAFT_GROUP_RESERVE_H
+
+#include "server/raft/group/group.h"
+
+/* Returns true for the kinds of update that can take access away. */
+bool kl_reserve_may_restrict(const Kluis__Log__Command *c);
+
+/* Returns true if the proposal may enter the log of a group that lacks space, and charges it to its
+ * caller. The leader must be ready and have no backlog, and kl_group_refuses() must be false. */
+bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p);
+
+#endif
