@@ -33,7 +33,7 @@ struct kl_webhook_queue {
     size_t jobs_n; /* The jobs that wait or run. */
 };
 
-/* Adds a job, which stays borrowed until it is finished. Returns false for a test over the limit. */
+/* Adds a job, which stays borrowed until it is finished. Returns false at the limit of tests. */
 bool kl_webhook_queue_add(struct kl_webhook_queue *q, struct kl_send_job *job);
 /* Returns the next job that may run, or NULL. Pass it to kl_webhook_queue_finish() afterwards. */
 struct kl_send_job *kl_webhook_queue_take(struct kl_webhook_queue *q);
