@@ -70,7 +70,7 @@ enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node, struct kl
     link = peer == NULL ? NULL : peer->lanes[KL_LANE_CONTROL].live;
     if (link == NULL || link->silent) {
         st = KL_CLOSED;
-    } else if (peers->calls_n >= KL_CALLS_PER_CONN_MAX) {
+    } else if (peers->calls_n >= KL_PEER_CALLS_MAX) {
         st = KL_EXHAUSTED;
     }
     if (st != KL_OK) {

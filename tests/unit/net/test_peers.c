@@ -492,7 +492,7 @@ TEST(peers, calls_that_fail)
     stop_all(n, 2);
 }
 
-/* Calls beyond KL_CALLS_PER_CONN_MAX are refused, not queued. */
+/* Calls beyond KL_PEER_CALLS_MAX are refused, not queued. */
 TEST(peers, call_limit)
 {
     struct node n[2];
@@ -503,12 +503,12 @@ TEST(peers, call_limit)
     (void)pthread_mutex_lock(&n[1].lock);
     n[1].mute = true;
     (void)pthread_mutex_unlock(&n[1].lock);
-    while (st == KL_OK && calls <= KL_CALLS_PER_CONN_MAX) {
+    while (st == KL_OK && calls <= KL_PEER_CALLS_MAX) {
         st = kl_peers_call(n[0].peers, 2, kl_bytes_str("x"), 60000, node_on_reply, &n[0]);
         calls += st == KL_OK;
     }
     CHECK_EQ(st, KL_EXHAUSTED);
-    CHECK_EQ(calls, KL_CALLS_PER_CONN_MAX);
+    CHECK_EQ(calls, KL_PEER_CALLS_MAX);
     kl_peers_free(n[0].peers);
     n[0].peers = NULL;
     CHECK_SEEN(&n[0], replies, calls);
