@@ -1,8 +1,6 @@
 /* Expands the shared columns of methods.def, and finds a method by its path. */
 #include "proto/methods.h"
 
-#include "common/hash.h"
-
 #include "rpc.pb-c.h"
 
 #include <string.h>
@@ -46,10 +44,23 @@ enum { SLOTS = 512 };
 _Static_assert(KL_METHODS <= UINT8_MAX && SLOTS >= 2 * UINT8_MAX,
                "a slot has one byte, and the table must stay at most half full");
 
+/* Hashes the last 16 bytes, which tell nearly all paths apart, with two multiplications. */
+static size_t hash_of(const char *path)
+{
+    const uint64_t golden_ratio = UINT64_C(0x9e3779b97f4a7c15);
+    const size_t len = strlen(path);
+    uint64_t tail[2] = {0, 0};
+
+    if (len >= sizeof tail) {
+        memcpy(tail, path + len - sizeof tail, sizeof tail);
+    }
+    return (size_t)(((tail[0] * golden_ratio + tail[1]) * golden_ratio) >> 55);
+}
+
 /* Returns the slot of the path, or the empty slot that it would get. */
 static uint8_t *slot_of(uint8_t slots[SLOTS], const char *path)
 {
-    size_t at = kl_hash(KL_HASH_START, path, strlen(path)) % SLOTS;
+    size_t at = hash_of(path) % SLOTS;
 
     while (slots[at] != 0 && strcmp(kl_methods[slots[at] - 1].path, path) != 0) {
         at = (at + 1) % SLOTS;

@@ -89,13 +89,20 @@ const struct kl_route *kl_route_find(const char *path)
     return method == NULL ? NULL : kl_route_of(method);
 }
 
+/* Each call needs the offset several times, so each thread remembers those that it has looked up. */
 size_t kl_route_key_offset(const struct kl_route *route)
 {
-    const ProtobufCFieldDescriptor *field = route->method->request->fields;
+    static _Thread_local uint16_t offsets[KL_METHODS];
+    uint16_t *offset = &offsets[route->method - kl_methods];
 
-    assert(route->key_field != NULL);
-    while (strcmp(field->name, route->key_field) != 0) {
-        field++; /* It is nearly always the first, and kl_routes_check() has found it. */
+    if (*offset == 0) {
+        const ProtobufCFieldDescriptor *field = route->method->request->fields;
+
+        assert(route->key_field != NULL);
+        while (strcmp(field->name, route->key_field) != 0) {
+            field++; /* kl_routes_check() has found it. */
+        }
+        *offset = (uint16_t)field->offset;
     }
-    return field->offset;
+    return *offset;
 }

@@ -73,6 +73,8 @@ void kl_dispatch_group_changed(struct kl_dispatch *d);
 
 /* ---- calls ---- */
 
+struct kl_answer;
+
 /* Describes where a call came from and how to deliver its reply. */
 struct kl_origin {
     /* Id of the calling node, verified by its certificate, or 0 for a client. */
@@ -93,6 +95,9 @@ struct kl_origin {
     /* Reports that the call carried a valid token. The worker calls this before the handler runs.
      * It may be NULL and must not block. */
     void (*known)(void *arg, const struct kl_caller *caller);
+    /* If set, kl_dispatch_message() may deliver a successful answer here, without packing it, in
+     * place of `reply`. The answer is borrowed. */
+    void (*succeeded)(void *arg, const struct kl_answer *answer);
 };
 
 /* The header fields of a call, which is everything except its request message. They stay valid

@@ -167,7 +167,7 @@ static enum kl_status find_vault(struct kl_work *w, const char *name, bool fresh
     if (st != KL_OK) {
         return kl_call_field(&w->call, st, w->call.route->key_field, limit);
     }
-    (void)snprintf(w->call.subject, sizeof w->call.subject, "%s", name);
+    memcpy(w->call.subject, name, strlen(name) + 1); /* The check has limited its length. */
     kl_name_fold(name, folded, sizeof folded);
     w->home = 0;
     w->cached = !fresh && cache_get(&w->d->cache, folded, &group);

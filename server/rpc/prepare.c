@@ -4,9 +4,11 @@
  */
 #include "server/rpc/call.h"
 
+#include "server/rpc/permission_check.h"
+
 #include "common/hash.h"
 
-#include <stdio.h>
+#include <string.h>
 
 static enum kl_status check_head(struct kl_work *w)
 {
@@ -173,7 +175,10 @@ enum kl_status kl_prepare(struct kl_work *w)
     enum kl_status st = w->front->open(w->front_state, &w->origin, &w->body, &w->call, &w->head);
 
     if (st == KL_OK && w->head.remote != NULL) {
-        (void)snprintf(w->origin.remote, sizeof w->origin.remote, "%s", w->head.remote);
+        const size_t len = strnlen(w->head.remote, sizeof w->origin.remote - 1);
+
+        memcpy(w->origin.remote, w->head.remote, len);
+        w->origin.remote[len] = 0;
     }
     if (st == KL_OK) {
         st = check_head(w);
@@ -223,6 +228,9 @@ enum kl_status kl_prepare(struct kl_work *w)
     w->call.remote = w->origin.remote;
     w->call.gone = gone;
     w->call.charge = charge;
+    if (kl_is_permission_check(&w->call)) {
+        w->call.slot = KL_SLOT_NONE; /* The check is quick, and a paused connection waits for it. */
+    }
     w->checked = true;
     return find_group(w);
 }
