@@ -226,7 +226,7 @@ static struct sim_node *choose_node(struct sim_world *w, const struct sim_op *op
     uint64_t leader = w->clients->leader[op->replica];
     unsigned n = w->plan.nodes;
 
-    if (leader != 0 && sim_chance(&w->rng, 850)) {
+    if (leader != 0 && sim_chance(&w->rng, sim_is_key_operation(w, op) ? 100 : 850)) {
         return sim_node(w, leader);
     }
     for (unsigned i = 0; i < SIM_NODES_MAX; i++) {

@@ -71,6 +71,13 @@ static inline bool sim_is_read(enum kl_history_kind kind)
            kind == KL_HISTORY_GET_DELETED;
 }
 
+/* Returns true if a read stands for an expensive key operation. Like one, it needs the current
+ * records of the vault and the object, and any replica may serve it. */
+static inline bool sim_is_key_operation(const struct sim_world *w, const struct sim_op *op)
+{
+    return w->plan.followers && sim_is_read(op->kind) && op->request_id[8] % 2 == 0;
+}
+
 /* Produces the value that operation number `op` writes: as text, or as a 16-byte data directory
  * id. */
 void sim_op_value(size_t op, char out[SIM_VALUE_MAX]);

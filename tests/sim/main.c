@@ -62,6 +62,7 @@ static int usage(void)
                   "  --together   in every seed, the same fault on all nodes at once\n"
                   "  --cuts       cut links among five nodes; 1,024 seeds try every set\n"
                   "  --topology   in every seed, regions change and vaults move\n"
+                  "  --followers  in every seed, followers serve key operations\n"
                   "  --without N  without the workaround for libraft's fault number N\n"
                   "  --sabotage N with a fault of the simulation's own (world.h)\n");
     return 2;
@@ -93,6 +94,8 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.reorder = true;
         } else if (strcmp(argv[i], "--flaps") == 0) {
             o->sim.flaps = true;
+        } else if (strcmp(argv[i], "--followers") == 0) {
+            o->sim.followers = true;
         } else if (strcmp(argv[i], "--together") == 0) {
             o->sim.together = true;
         } else if (strcmp(argv[i], "--cuts") == 0) {
@@ -139,6 +142,7 @@ static void print_stats(const struct sim_stats *s, uint64_t ops)
            " fatal ends\n",
            ops, s->elections, s->crashes, s->stops, s->cuts, s->pauses, s->transfers, s->snapshots,
            s->adopted, s->joins, s->removals, s->purges, s->restores, s->fatals);
+    printf("  %" PRIu64 " key operations on followers\n", s->follower_reads);
     if (s->majorities != 0) {
         printf("  %" PRIu64 " cuts left a connected majority, with a mean outage of %" PRIu64
                " ms\n",

@@ -112,6 +112,8 @@ void sim_watch_fatal(struct sim_world *w, struct sim_replica *r, const char *why
 uint64_t sim_watch_applied(const struct sim_replica *r);
 /* Records that a proposal was acknowledged at this index. */
 void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index);
+/* Records that a client may know the entries up to this index, so later reads must see them. */
+void sim_watch_shown(struct sim_world *w, uint16_t group, uint64_t index);
 /* Returns true if the committed topology no longer has the group, which then holds no vaults. */
 bool sim_group_is_retired(const struct sim_world *w, uint16_t group);
 uint64_t sim_watch_acked_index(struct sim_world *w, uint16_t group);

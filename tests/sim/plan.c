@@ -141,6 +141,10 @@ void sim_plan_draw(struct sim_world *w)
     plan_topology(w);
     plan_together(w);
     plan_cuts(w);
+    /* The tests that look for an injected bug start from known seeds, which must not change. */
+    p->followers =
+        w->options.followers || (w->seed % 2 == 0 && !p->cuts && w->options.workarounds_off == 0 &&
+                                 w->options.sabotage == SIM_SABOTAGE_NONE);
     p->nodes = p->voters + (p->members ? 3 : 0);
 }
 

@@ -8,6 +8,7 @@
 #include "common/key_types.h"
 #include "server/core/level.h"
 #include "server/core/records/store_keys.h"
+#include "server/raft/group/read_index.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -212,11 +213,11 @@ static enum kl_status query_object(struct sim_world *w, const struct kl_view *vi
 
 /* ---- reads ---- */
 
-enum read_step { READ_LOOK, READ_END };
+enum read_step { READ_LOOK, READ_END, READ_BEGIN };
 
 struct read_job {
-    struct kl_confirm confirm; /* first; `done` is set for a quorum read */
-    uint64_t acked;            /* the index that was acknowledged when a quorum read arrived */
+    struct kl_confirm confirm; /* first; `done` is set unless the read uses the lease */
+    uint64_t acked;            /* the index that was acknowledged when such a read arrived */
     struct kl_read read;
     struct sim_replica *replica;
     size_t op;
@@ -330,6 +331,56 @@ static void confirmed(struct kl_confirm *confirm, enum kl_status st)
     read_begun(job, st);
 }
 
+/* Begins a read on a follower. It must see every acknowledged entry, whether that disables a key,
+ * revokes a permission or moves the vault. What it sees then counts as acknowledged too, so no later
+ * read on any node may see less. */
+static void begin_on_follower(struct read_job *job)
+{
+    struct sim_replica *r = job->replica;
+    struct sim_world *w = r->node->w;
+    const enum kl_status st = kl_group_read_caught_up(r->group, &job->read);
+
+    r->node->reads--;
+    r->reads--;
+    job->step = READ_LOOK;
+    if (st == KL_OK && job->read.applied < job->acked) {
+        sim_fail(w,
+                 "n%" PRIu64 " g%u begins a key operation at %" PRIu64 ", but %" PRIu64
+                 " was acknowledged before",
+                 r->node->id, r->group_id, job->read.applied, job->acked);
+    } else if (st == KL_OK && job->read.applied > job->acked) {
+        sim_watch_shown(w, r->group_id, job->read.applied);
+    }
+    read_begun(job, st);
+}
+
+/* Lets time pass between the wait and the read, as a call does in the dispatcher's queue. */
+static void caught_up(struct kl_confirm *confirm, enum kl_status st)
+{
+    struct read_job *job = (struct read_job *)confirm;
+
+    job->step = READ_BEGIN;
+    read_begun(job, st);
+}
+
+static void start_key_operation(struct read_job *job)
+{
+    struct sim_replica *r = job->replica;
+    enum kl_status st = begin_read(r, &job->read);
+
+    if (st != KL_NOT_LEADER) {
+        read_begun(job, st);
+        return;
+    }
+    job->acked = sim_watch_acked_index(r->node->w, r->group_id);
+    job->confirm.done = caught_up;
+    if (r->node->w->options.sabotage == SIM_SABOTAGE_NO_WAIT) {
+        caught_up(&job->confirm, KL_OK);
+    } else if (kl_group_catch_up(r->group, &job->confirm) != KL_OK) {
+        read_begun(job, st);
+    }
+}
+
 /* Begins a read. One in four asks a majority instead of relying on the leader's lease. */
 static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
 {
@@ -340,6 +391,10 @@ static void start_read(struct sim_replica *r, size_t op, uint64_t attempt)
     job->replica = r;
     job->op = op;
     job->attempt = attempt;
+    if (sim_is_key_operation(w, &w->clients->ops[op])) {
+        start_key_operation(job);
+        return;
+    }
     if (sim_mix(w->seed + op) % 4 != 0) {
         read_begun(job, begin_read(r, &job->read));
         return;
@@ -356,9 +411,14 @@ static void read_on(struct sim_world *w, struct read_job *job)
 {
     struct sim_replica *r = job->replica;
     struct sim_op *op = &w->clients->ops[job->op];
-    const bool quorum = job->confirm.done != NULL;
+    const bool quorum = job->confirm.done == confirmed;
+    const bool follower = job->confirm.done == caught_up;
     enum kl_status st;
 
+    if (job->step == READ_BEGIN) {
+        begin_on_follower(job);
+        return;
+    }
     if (job->step == READ_LOOK) {
         st = r->group_id == 0 ? query_node(&job->read.view, op, &job->reply)
                               : query_object(w, &job->read.view, op, &job->reply);
@@ -367,15 +427,18 @@ static void read_on(struct sim_world *w, struct read_job *job)
         read_later(w, job);
         return;
     }
-    st = quorum ? KL_OK : end_read(r, &job->read);
-    if (quorum) {
+    st = quorum || follower ? KL_OK : end_read(r, &job->read);
+    if (quorum || follower) {
         kl_group_read_local_end(r->group, &job->read);
-        w->stats.quorum_reads++;
+        w->stats.quorum_reads += quorum;
     }
     r->node->reads--;
     r->reads--;
     if (st != KL_OK) {
         answer_failure(r, job->op, job->attempt, st, true);
+    } else if (follower) {
+        w->stats.follower_reads++;
+        answer(r, job->op, job->attempt, &job->reply);
     } else {
         note_served(r, quorum ? SIM_SERVED_QUORUM_READ : SIM_SERVED_READ);
         job->reply.leader = r->node->id;

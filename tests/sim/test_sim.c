@@ -80,18 +80,26 @@ TEST(sim, faults_happen)
         sum.pins += out.stats.pins;
         sum.restores += out.stats.restores;
         sum.quorum_reads += out.stats.quorum_reads;
+        sum.follower_reads += out.stats.follower_reads;
         sum.hung_disks += out.stats.hung_disks;
     }
     CHECK(sum.crashes > 100 && sum.cuts > 100 && sum.snapshots > 100 && sum.elections > 200);
     CHECK(sum.adopted > 10 && sum.joins > 10 && sum.purges > 10 && sum.fatals > 0);
     CHECK(sum.region_losses > 10 && sum.settled > 100 && sum.pins > 100 && sum.restores > 10);
-    CHECK(sum.quorum_reads > 100 && sum.hung_disks > 5);
+    CHECK(sum.quorum_reads > 100 && sum.follower_reads > 100 && sum.hung_disks > 5);
 }
 
 /* Reads without a lease are stale sooner or later. */
 TEST(sim, finds_stale_reads)
 {
     CHECK(finds(SIM_SABOTAGE_STALE_READ, "not linearizable"));
+}
+
+/* A follower that does not wait for the read index misses an acknowledged change. */
+TEST(sim, finds_stale_key_operations)
+{
+    CHECK(found(&(struct sim_options){.sabotage = SIM_SABOTAGE_NO_WAIT, .followers = true},
+                "begins a key operation"));
 }
 
 /* A replica that says it is younger than it is. */
@@ -243,8 +251,9 @@ TEST(sim, regions_change_and_vaults_move)
         sum.moved_troubled += out.stats.moved_troubled;
         sum.cancelled += out.stats.cancelled;
         sum.rerouted += out.stats.rerouted;
+        sum.follower_reads += out.stats.follower_reads;
     }
-    CHECK(sum.orders > 2 && sum.bootstraps > 0 && sum.shreds > 0);
+    CHECK(sum.orders > 2 && sum.bootstraps > 0 && sum.shreds > 0 && sum.follower_reads > 0);
     CHECK(sum.moved_troubled > 2 && sum.cancelled > 0 && sum.rerouted > 0);
     sim_run_seed(TOPOLOGY_SEEDS, &topology, &again);
     CHECK(out.trace == again.trace);

@@ -343,6 +343,13 @@ void sim_watch_acked(struct sim_world *w, struct sim_replica *r, uint64_t index)
         sim_fail(w, "n%" PRIu64 " g%u acknowledges %" PRIu64 ", which is on %u of %u disks",
                  r->node->id, r->group_id, index, have, voters);
     }
+    sim_watch_shown(w, r->group_id, index);
+}
+
+void sim_watch_shown(struct sim_world *w, uint16_t group, uint64_t index)
+{
+    struct watched_group *g = watched(w, group);
+
     /* A stalled node acts in what is the future of others. */
     if (g->future_n < FUTURE_ACKS) {
         g->future[g->future_n++] = (struct ack){sim_now(w), index};

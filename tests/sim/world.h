@@ -179,6 +179,7 @@ struct sim_plan {
     uint64_t view_lease_us;
     /* The objects are certificates, each read as a certificate, a key or a secret. */
     bool certificates;
+    bool followers; /* Half of the reads stand for key operations, which any replica serves. */
     /* Regions change and vaults move. `groups` then grows with each group that is created. */
     bool topology;
     unsigned vaults; /* The number of vaults that hold the clients' objects. */
@@ -203,6 +204,7 @@ enum sim_sabotage {
     SIM_SABOTAGE_HASTY,      /* the propagation barrier assumes too short a lease */
     SIM_SABOTAGE_RESTLESS,   /* leaders step down during a fault on all nodes */
     SIM_SABOTAGE_NO_FITNESS, /* leaders are placed without fitness reports */
+    SIM_SABOTAGE_NO_WAIT, /* a follower reads before it has waited for the read index */
     /* The others apply to runs with plan.topology. */
     SIM_SABOTAGE_TWO_HOMES, /* a target activates its copy before the source has switched */
     SIM_SABOTAGE_NO_IDS,    /* a move leaves the request ids behind */
@@ -220,6 +222,7 @@ struct sim_options {
     bool members, reorder, flaps, together;
     bool cuts;        /* Cuts one set of links among five nodes in every seed. */
     bool topology;    /* Changes regions and moves vaults in every seed. */
+    bool followers;   /* Sends key operations to followers in every seed. */
     const char *dump; /* file for the history; NULL = none */
 };
 
@@ -242,7 +245,7 @@ struct sim_stats {
     uint64_t orders, bootstraps, shreds, moved, moved_troubled, cancelled, vault_purges, rerouted;
     /* These count in runs with plan.cuts that leave a connected majority, and their total outage. */
     uint64_t majorities, outage_ms;
-    uint64_t quorum_reads, hung_disks;
+    uint64_t quorum_reads, follower_reads, hung_disks;
 };
 
 /* together.c */

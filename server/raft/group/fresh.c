@@ -125,7 +125,7 @@ void kl_group_fresh_heard(struct kl_group *g, uint64_t commit, const struct kl_m
  * only libraft counts them, and after a restart they may be the only entries beyond the store's
  * index. libraft's count is ignored during a backlog, because it includes the entries that wait for
  * space. */
-static uint64_t applied_by_now(const struct kl_group *g)
+uint64_t kl_group_applied(const struct kl_group *g)
 {
     const uint64_t stored = atomic_load(&g->applied);
 
@@ -134,7 +134,7 @@ static uint64_t applied_by_now(const struct kl_group *g)
 
 void kl_group_fresh_update(struct kl_group *g)
 {
-    const uint64_t applied = applied_by_now(g);
+    const uint64_t applied = kl_group_applied(g);
     uint64_t confirmed;
     size_t left = 0;
 

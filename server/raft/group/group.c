@@ -219,6 +219,7 @@ static void transmit(void *ctx, const struct raft_message *m)
         extra.sent_us = kl_group_now_us(g);
         g->requested_us = extra.sent_us;
         extra.everywhere = kl_group_everywhere(g);
+        extra.applied = kl_group_applied(g);
         kl_group_fresh_send(g, m->server_id, extra.sent_us, &extra);
         transmit_append(g, m, &extra);
         return;
@@ -261,6 +262,27 @@ static void transmit(void *ctx, const struct raft_message *m)
         g->host->send(g->host->ctx, g, m->server_id, KL_LANE_CONTROL, kl_buf_bytes(&b));
     }
     kl_buf_wipe(&b);
+}
+
+/* The message is an ordinary heartbeat. It is sent only if the committed entry has this leader's
+ * term and is already on its way to the follower, which would otherwise reject it. */
+void kl_group_send_commit(struct kl_group *g, uint64_t to)
+{
+    const uint64_t commit = g->raft.commit_index;
+    const struct raft_message m = {.type = RAFT_APPEND_ENTRIES,
+                                   .server_id = to,
+                                   .append_entries = {.term = g->lead_term,
+                                                      .prev_log_index = commit,
+                                                      .prev_log_term = g->lead_term,
+                                                      .leader_commit = commit}};
+
+    for (size_t i = 0; commit > g->lead_floor && i < g->io_wrapper.sent_n; i++) {
+        const struct kl_io_wrapper_sent *sent = &g->io_wrapper.sent[i];
+
+        if (sent->to == to && sent->term == g->lead_term && sent->until >= commit) {
+            transmit(g, &m);
+        }
+    }
 }
 
 static void install_wanted(void *ctx, const struct raft_message *m)
@@ -405,6 +427,7 @@ static void receive_raft(struct kl_group *g, uint64_t from, struct raft_message 
             g->heard.everywhere = extra->everywhere;
             g->heard.at_us = kl_group_now_us(g);
             kl_group_fresh_heard(g, m->append_entries.leader_commit, extra);
+            kl_group_read_index_heard(g, m->append_entries.leader_commit, extra->applied);
         }
         break;
     case RAFT_APPEND_ENTRIES_RESULT:
@@ -460,6 +483,12 @@ void kl_group_receive(struct kl_group *g, uint64_t from_node, struct kl_bytes me
         break;
     case KLUIS__PEER__MESSAGE__BODY_CONFIRMED:
         kl_group_on_confirmed(g, from_node, in->confirmed);
+        break;
+    case KLUIS__PEER__MESSAGE__BODY_READ_INDEX:
+        kl_group_on_read_index(g, from_node, in->read_index);
+        break;
+    case KLUIS__PEER__MESSAGE__BODY_READ_INDEX_RESULT:
+        kl_group_on_read_index_result(g, in->read_index_result);
         break;
     default:
         st = kl_message_decode(from_node, in, &m, &extra);
@@ -521,6 +550,7 @@ void kl_group_step(struct kl_group *g)
     kl_group_fresh_update(g);
     g->due_us = 0;
     kl_group_confirm_step(g);
+    kl_group_read_index_step(g);
     kl_group_propagation_step(g);
     kl_group_space_step(g);
     kl_group_demand_step(g);
@@ -567,6 +597,7 @@ void kl_group_free(struct kl_group *g)
 {
     kl_mailbox_done(&g->proposals);
     kl_mailbox_done(&g->confirms);
+    kl_mailbox_done(&g->read_index.arrivals);
     kl_mailbox_done(&g->propagations);
     kl_free(g);
 }
@@ -655,6 +686,7 @@ enum kl_status kl_group_open(const struct kl_group_host *host,
     kl_mailbox_init(&g->proposals, KL_PROPOSALS_QUEUED_MAX);
     kl_group_fresh_init(g);
     kl_mailbox_init(&g->propagations, KL_PROPOSALS_QUEUED_MAX);
+    kl_mailbox_init(&g->read_index.arrivals, KL_PROPOSALS_QUEUED_MAX);
     kl_group_fsm_init(g);
     st = kl_group_store_open(g, err, err_len);
     if (st != KL_OK) {
@@ -791,6 +823,7 @@ void kl_group_close(struct kl_group *g, void (*closed)(void *arg), void *arg)
     kl_mailbox_close(&g->proposals);
     kl_mailbox_close(&g->confirms);
     kl_group_confirm_fail(g);
+    kl_group_read_index_close(g);
     kl_mailbox_close(&g->propagations);
     kl_group_propagation_fail(g);
     kl_group_write_lost(g);

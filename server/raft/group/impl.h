@@ -12,6 +12,7 @@
  *   demand.c        whether clients are using the group
  *   read.c          the lease, reads, the gate
  *   fresh.c         the age of a replica's state, confirmation by a majority
+ *   read_index.c    linearizable reads on a follower
  *   propagation.c   propagation barriers
  *   shred.c         erasing purged data from the disk
  *   overdue.c       shredding before a returning replica serves clients
@@ -418,6 +419,8 @@ static inline bool kl_group_may_pass(enum kl_status status)
 }
 void kl_group_send(struct kl_group *g, uint64_t to, enum kl_lane lane,
                    const Kluis__Peer__Message *m);
+/* Tells a follower the leader's commit index now, instead of with the next entry or heartbeat. */
+void kl_group_send_commit(struct kl_group *g, uint64_t to);
 
 /* apply.c */
 void kl_group_fsm_init(struct kl_group *g);
@@ -490,6 +493,8 @@ void kl_group_gate_leave(struct kl_group *g);
 bool kl_group_gate_empty(struct kl_group *g);
 void kl_group_lease_drop(struct kl_group *g);
 void kl_group_lease_renew(struct kl_group *g);
+/* Returns true if this node holds the lease and does not withhold service. [any] */
+bool kl_group_serves_reads(struct kl_group *g);
 struct kl_ack *kl_group_ack(struct kl_group *g, uint64_t node);
 /* Returns the send time of the latest request that a majority of voters has answered in this term,
  * or 0. With `asked`, Confirm requests count too; they do not stop a node from voting, so they must
@@ -506,6 +511,7 @@ void kl_group_pins_drop(struct kl_group *g);
 
 /* fresh.c */
 void kl_group_fresh_init(struct kl_group *g);
+uint64_t kl_group_applied(const struct kl_group *g);
 /* Fills in the fields of an AppendEntries from which the follower computes the age of its state. */
 void kl_group_fresh_send(struct kl_group *g, uint64_t to, uint64_t now,
                          struct kl_message_extra *extra);
@@ -519,6 +525,14 @@ void kl_group_confirm_step(struct kl_group *g);
 void kl_group_confirm_fail(struct kl_group *g);
 void kl_group_on_confirm(struct kl_group *g, uint64_t from, const Kluis__Peer__Confirm *m);
 void kl_group_on_confirmed(struct kl_group *g, uint64_t from, const Kluis__Peer__Confirmed *m);
+
+/* read_index.c */
+void kl_group_read_index_step(struct kl_group *g);
+void kl_group_read_index_close(struct kl_group *g);
+/* Notes the leader's indexes in an AppendEntries. Call it before libraft receives the message. */
+void kl_group_read_index_heard(struct kl_group *g, uint64_t commit, uint64_t applied);
+void kl_group_on_read_index(struct kl_group *g, uint64_t from, const Kluis__Peer__ReadIndex *in);
+void kl_group_on_read_index_result(struct kl_group *g, const Kluis__Peer__ReadIndexResult *in);
 
 /* propagation.c */
 void kl_group_propagation_step(struct kl_group *g);

@@ -181,6 +181,11 @@ static bool lease_holds(struct kl_group *g)
     return atomic_load(&g->lease_until_us) > kl_group_now_us(g);
 }
 
+bool kl_group_serves_reads(struct kl_group *g)
+{
+    return lease_holds(g) && !kl_group_withholds(g);
+}
+
 static enum kl_status snapshot_take(struct kl_group *g, struct kl_read *read)
 {
     read->store.kv = g->kv;
@@ -201,7 +206,7 @@ enum kl_status kl_group_read_begin(struct kl_group *g, struct kl_read *read)
     }
     read->epoch = atomic_load(&g->epoch);
     read->applied = atomic_load(&g->applied);
-    if (!lease_holds(g) || kl_group_withholds(g)) {
+    if (!kl_group_serves_reads(g)) {
         kl_group_gate_leave(g);
         return leaderless(g);
     }

@@ -1,5 +1,8 @@
-/* Tests reads that do not rely on the lease: the age that a replica reports, and quorum reads. */
+/* Tests reads that do not rely on a local lease: the age that a replica reports, quorum reads, and the
+ * read index of followers. */
 #include "tests/unit/raft/lab.h"
+
+#include "server/raft/group/read_index.h"
 
 enum { STEPS = 60 };
 
@@ -568,5 +571,156 @@ TEST(fresh, quorum_alone)
     CHECK_OK(quorum(lab, 1, 5000));
     lab_run_ms(lab, 2 * LAB_ELECTION_MS);
     CHECK_EQ(age_of(lab, 1), 0);
+    lab_free(lab);
+}
+
+/* ---- the read index ---- */
+
+enum { WAIT_MS = 20000, LEADER = 1, FOLLOWER = 2 };
+
+struct waiter {
+    struct kl_confirm confirm; /* first */
+    bool done;
+    enum kl_status status;
+};
+
+static void note_result(struct kl_confirm *c, enum kl_status status)
+{
+    ((struct waiter *)c)->done = true;
+    ((struct waiter *)c)->status = status;
+}
+
+static bool is_done(struct lab *lab, void *waiter)
+{
+    (void)lab;
+    return ((struct waiter *)waiter)->done;
+}
+
+static bool is_accepted(struct lab *lab, void *waiter)
+{
+    struct waiter *w = waiter;
+
+    *w = (struct waiter){.confirm.done = note_result};
+    return kl_group_catch_up(lab->nodes[FOLLOWER].group, &w->confirm) == KL_OK;
+}
+
+static enum kl_status catch_up(struct lab *lab)
+{
+    struct waiter w;
+
+    CHECK(lab_run_until(lab, is_accepted, &w, WAIT_MS));
+    CHECK(lab_run_until(lab, is_done, &w, WAIT_MS));
+    return w.status;
+}
+
+static bool may_read(struct lab *lab, void *arg)
+{
+    struct kl_group *g = lab->nodes[FOLLOWER].group;
+    struct kl_read read;
+
+    (void)arg;
+    if (kl_group_read_caught_up(g, &read) != KL_OK) {
+        return false;
+    }
+    kl_group_read_local_end(g, &read);
+    return true;
+}
+
+static struct lab *started(void)
+{
+    struct lab *lab = lab_new();
+
+    lab_start(lab, 3, 3);
+    lab_init_group(lab);
+    CHECK_OK(lab_transfer(lab, lab_leader(lab), LEADER));
+    lab_fill(lab, 0, 1, 10);
+    lab_converge_stored(lab);
+    return lab;
+}
+
+TEST(read_index, sees_each_acknowledged_write)
+{
+    struct lab *lab = started();
+
+    for (unsigned n = 1; n <= 10; n++) {
+        lab_fill(lab, n, 1, 10);
+        CHECK_OK(catch_up(lab));
+        CHECK(lab_has_vault(lab, FOLLOWER, n));
+    }
+    lab_free(lab);
+}
+
+static void answer(struct kl_group *g, uint64_t id)
+{
+    Kluis__Peer__ReadIndexResult result = KLUIS__PEER__READ_INDEX_RESULT__INIT;
+
+    result.id = id;
+    result.index = kl_group_applied(g);
+    kl_group_on_read_index_result(g, &result);
+    kl_group_read_index_step(g);
+}
+
+TEST(read_index, an_answer_covers_only_earlier_reads)
+{
+    struct lab *lab = started();
+    struct kl_group *g = lab->nodes[FOLLOWER].group;
+    struct waiter first, second, late;
+
+    CHECK(lab_run_until(lab, is_accepted, &first, WAIT_MS) && is_accepted(lab, &second));
+    lab_isolate(lab, FOLLOWER, true);
+    kl_group_read_index_step(g);
+    CHECK(is_accepted(lab, &late));
+    kl_group_read_index_step(g);
+    answer(g, g->stamp_base + 1000); /* This request was never sent. */
+    CHECK(!first.done);
+    answer(g, g->stamp_base + 1);
+    CHECK(first.done && first.status == KL_OK && second.done && !late.done);
+    CHECK(lab_run_until(lab, is_done, &late, WAIT_MS));
+    CHECK_EQ(late.status, KL_UNAVAILABLE);
+    CHECK(!is_accepted(lab, &late));
+    lab_isolate(lab, FOLLOWER, false);
+    CHECK_OK(catch_up(lab));
+    lab_free(lab);
+}
+
+static bool follower_has_write(struct lab *lab, void *arg)
+{
+    (void)arg;
+    return lab_has_vault(lab, FOLLOWER, 1);
+}
+
+/* The leader's disk fills between the follower's wait and its read. */
+TEST(read_index, hides_what_a_full_leader_has_not_applied)
+{
+    struct lab *lab = started();
+    struct lab_call *write;
+
+    lab->nodes[LEADER].group->next_yield_us = UINT64_MAX; /* It must not hand over. */
+    CHECK_OK(catch_up(lab));
+    CHECK(may_read(lab, NULL));
+    lab->nodes[LEADER].full = true;
+    write = lab_vault(lab, LEADER, 1, 10);
+    CHECK(lab_run_until(lab, follower_has_write, NULL, WAIT_MS));
+    CHECK(!lab_has_vault(lab, LEADER, 1) && !may_read(lab, NULL));
+    CHECK_EQ(catch_up(lab), KL_UNAVAILABLE);
+    lab->nodes[LEADER].full = false;
+    CHECK(lab_run_until(lab, may_read, NULL, WAIT_MS));
+    CHECK(lab_has_vault(lab, LEADER, 1) && lab_run_until(lab, lab_is_done, write, WAIT_MS));
+    lab_call_free(write);
+    lab_free(lab);
+}
+
+TEST(read_index, ends_with_a_quarantine_or_a_stop)
+{
+    struct lab *lab = started();
+    struct waiter w;
+
+    CHECK_OK(catch_up(lab));
+    kl_group_quarantine(lab->nodes[FOLLOWER].group, true);
+    CHECK(!may_read(lab, NULL) && !is_accepted(lab, &w));
+    kl_group_quarantine(lab->nodes[FOLLOWER].group, false);
+    CHECK(is_accepted(lab, &w));
+    lab_node_stop(lab, FOLLOWER);
+    CHECK(w.done && w.status == KL_UNAVAILABLE);
     lab_free(lab);
 }
