@@ -21,8 +21,8 @@ struct kl_peer_address {
 };
 
 enum { KL_PEER_SETTINGS_MAX = 16 };
-/* Calls in progress to all peers. The gateway forwards at most 4,096 and the dispatcher 3,072, so
- * the rest is kept for the cluster's own work. */
+/* Calls in progress to all peers. The gateway and the dispatcher together forward fewer, so that
+ * some remain for the cluster's own work. */
 enum { KL_PEER_CALLS_MAX = 8192 };
 
 /* The facts that a node reports about itself in the handshake. A member is 0 if the node did not

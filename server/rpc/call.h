@@ -47,6 +47,7 @@ enum kl_call_state {
     KL_CALL_OPERATION,  /* It waits for an operation that its handler has started. */
     KL_CALL_HELD,       /* It waits for a move of its vault; see moved.c. */
     KL_CALL_WATCHING,   /* It waits for events; see wait.c. */
+    KL_CALL_CATCHING_UP, /* It waits until this follower is current; see follower.c. */
     KL_CALL_FORWARDED,  /* It waits for the leader's reply; see forward.c. */
 };
 
@@ -282,6 +283,7 @@ struct kl_dispatch {
     atomic_uint_fast64_t calls, errors, refused, reads, writes, slow, held_frozen, held_switched;
     _Atomic uint64_t slow_us;
     _Atomic uint64_t follower_served, follower_declined; /* See follower.h. */
+    _Atomic uint64_t follower_hsm_retry_us; /* Until then, HSM keys are left to the leader. */
     atomic_bool disk_hung;
     const struct kl_route *routes;
     size_t routes_n;
@@ -481,6 +483,21 @@ KL_MUST_USE enum kl_status kl_emergency_check_age(struct kl_work *w);
  * was answered by one. */
 bool kl_emergency_was_offered(const struct kl_work *w, enum kl_status status);
 bool kl_emergency_answered(const struct kl_work *w, enum kl_status status);
+
+/* ---- follower.c ---- */
+
+/* Returns true if the call is one that followers serve. */
+bool kl_follower_may_serve(const struct kl_work *w);
+/* Lets a call that would be redirected wait for this replica instead, once for each group. Returns
+ * true if the call is waiting and must not be touched any more. */
+bool kl_follower_wait(struct kl_work *w, enum kl_status status);
+/* Opens a read of the group and returns true, if that wait has made this possible. */
+bool kl_follower_open(struct kl_work *w, struct kl_group *group, struct kl_read *read);
+/* Returns the handler's status, or KL_NOT_LEADER if it failed on a follower and the leader may do
+ * better. */
+KL_MUST_USE enum kl_status kl_follower_result(struct kl_work *w, enum kl_status status);
+/* Sets the answer's flags about followers, and counts a call that this follower has served. */
+void kl_follower_mark(const struct kl_work *w, struct kl_answer *answer);
 
 /* ---- forward.c ---- */
 

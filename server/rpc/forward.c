@@ -15,7 +15,7 @@
 #include "server/rpc/transport/envelope.h"
 
 enum {
-    /* With its reserve, this leaves an eighth of the calls between nodes to the cluster itself. */
+    /* With its reserve and the gateway's calls, this stays below KL_PEER_CALLS_MAX. */
     FORWARDED_MAX = KL_CALLS_PER_CONN_MAX / 4 * 3,
     /* Logins need no token, so they get only a small part of that. */
     ANONYMOUS_MAX = 256,
@@ -141,6 +141,7 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
 
     head.deadline_ms = now_us < w->deadline_us ? (unsigned)((w->deadline_us - now_us) / 1000) : 0;
     head.remote = w->origin.remote;
+    head.allow_follower = false; /* The client takes the node that serves it for the leader. */
     if (peers == NULL || head.deadline_ms == 0 || to == w->d->o.node->node_id ||
         !kl_hops_follow(&w->forward.hops, w->d->o.node, w->call.route, to)) {
         return KL_UNAVAILABLE;
@@ -239,6 +240,7 @@ bool kl_forward_continue(struct kl_work *w, enum kl_status *status)
 
 bool kl_forward_is_recorded_elsewhere(const struct kl_work *w, enum kl_status status)
 {
-    return w->forward.hops.target != 0 || (w->head.forward && w->origin.from_node != 0 &&
-                                           status == KL_NOT_LEADER && w->index == 0);
+    return w->forward.hops.target != 0 ||
+           (status == KL_NOT_LEADER && w->index == 0 &&
+            ((w->head.forward && w->origin.from_node != 0) || kl_follower_may_serve(w)));
 }

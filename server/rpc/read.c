@@ -2,7 +2,7 @@
  * Implements the three read consistencies. A linearizable read runs on the leader under its lease,
  * a quorum read runs after a majority has confirmed the leader, and a stale read runs on any
  * replica and reports the age of its state. A linearizable read that finds no leader may become an
- * emergency read (emergency.h).
+ * emergency read (emergency.h), and an expensive one may run on a follower (follower.c).
  */
 #include "server/rpc/call.h"
 
@@ -56,6 +56,10 @@ static enum kl_status open_linearizable(struct kl_work *w, struct kl_group *grou
     enum kl_status st = kl_group_read_begin(group, read);
 
     w->leased = st == KL_OK;
+    w->follower.reads = st == KL_NOT_LEADER && kl_follower_open(w, group, read);
+    if (w->follower.reads) {
+        return KL_OK;
+    }
     return st == KL_UNAVAILABLE && kl_emergency_enter(w, kl_group_id(group), &st)
                ? kl_group_read_stale(group, read)
                : st;
@@ -114,7 +118,7 @@ static enum kl_status end_read(struct kl_work *w, struct kl_group *group, struct
     if (w->leased) {
         return kl_group_read_end(group, read);
     }
-    if (w->head.consistency != KLUIS__V1__CONSISTENCY__QUORUM) {
+    if (w->head.consistency != KLUIS__V1__CONSISTENCY__QUORUM && !w->follower.reads) {
         w->replica_age_us = kl_group_read_age_us(group, read);
         w->age_us = w->emergency && w->age_us > w->replica_age_us ? w->age_us : w->replica_age_us;
     }

@@ -16,6 +16,7 @@
  *   +<--then-------+--> OPERATION    KL_STEP_WAIT                                    |
  *   |              | instead of the reply                                            |
  *   +<--plan-------+--> HELD         the vault is moving                             |
+ *   +<--prepare----+--> CATCHING_UP  this follower can serve it                      |
  *   +<--prepare----+--> WATCHING     there are no events yet                         |
  *                  +--> FORWARDED    another node leads, again after each redirect --+
  *
@@ -143,6 +144,7 @@ static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status,
     };
     const bool is_short = w->call.slot == KL_SLOT_NONE;
 
+    kl_follower_mark(w, &answer);
     if (answer.emergency) {
         atomic_fetch_add(&w->d->emergency.answers, 1);
     }
@@ -278,7 +280,7 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     if (st == KL_OK && barrier) {
         w->call.read = &w->read;
         w->call.stale = w->emergency || w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
-        st = w->call.route->plan(&w->call, plan);
+        st = kl_follower_result(w, w->call.route->plan(&w->call, plan));
         w->call.read = NULL;
     }
     w->call.vault = NULL;
@@ -474,7 +476,7 @@ void kl_work_set_state(struct kl_work *w, enum kl_call_state state)
         [KL_CALL_CONFIRMING] = KL_PHASE_NODES, [KL_CALL_PROPOSING] = KL_PHASE_COMMIT,
         [KL_CALL_REMOTE] = KL_PHASE_NODES,     [KL_CALL_OPERATION] = KL_PHASE_NODES,
         [KL_CALL_HELD] = KL_PHASE_NODES,       [KL_CALL_WATCHING] = KL_PHASE_EVENTS,
-        [KL_CALL_FORWARDED] = KL_PHASE_NODES,
+        [KL_CALL_FORWARDED] = KL_PHASE_NODES, [KL_CALL_CATCHING_UP] = KL_PHASE_NODES,
     };
     const bool watches_at_leader = state == KL_CALL_FORWARDED && kl_work_may_wait(w);
 
@@ -560,6 +562,7 @@ static bool continue_after_hold(struct run *run, struct kl_work *w)
     }
     discard_plan(w);
     w->proposal.done = NULL;
+    w->follower = (struct kl_follower_call){.group = NULL};
     w->index = 0;
     w->replans = w->confirmed_n = 0;
     w->fresh = true;
@@ -573,6 +576,16 @@ static bool continue_after_events(struct run *run, struct kl_work *w)
     w->hold = (struct kl_hold){.status = KL_OK};
     w->replans = w->confirmed_n = 0;
     run->status = w->outcome == KL_OK ? kl_prepare_again(w) : w->outcome;
+    return continue_after_checks(run, w);
+}
+
+/* Starts a call again that has waited for this follower. If the wait has failed, the call is
+ * redirected this time. */
+static bool continue_after_catch_up(struct run *run, struct kl_work *w)
+{
+    discard_plan(w);
+    run->status = check_deadline(w);
+    run->status = run->status == KL_OK ? kl_prepare_again(w) : run->status;
     return continue_after_checks(run, w);
 }
 
@@ -596,6 +609,8 @@ static bool continue_from(enum kl_call_state state, struct run *run, struct kl_w
         return continue_after_hold(run, w);
     case KL_CALL_WATCHING:
         return continue_after_events(run, w);
+    case KL_CALL_CATCHING_UP:
+        return continue_after_catch_up(run, w);
     case KL_CALL_FORWARDED:
         return kl_forward_continue(w, &run->status);
     case KL_CALL_RUNNING:
@@ -608,7 +623,7 @@ static bool continue_from(enum kl_call_state state, struct run *run, struct kl_w
 /* Lets a call wait that has a result, if a later attempt or another node can give a better one. */
 static bool postpone_reply(struct run *run, struct kl_work *w)
 {
-    return kl_moved_hold(w, &run->status) || kl_forward_start(w, &run->status) ||
+    return kl_moved_hold(w, &run->status) || kl_follower_wait(w, run->status) || kl_forward_start(w, &run->status) ||
            kl_wait_start(w, run->status);
 }
 

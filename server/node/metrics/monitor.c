@@ -5,6 +5,7 @@
 #include "server/metrics/endpoint.h"
 #include "server/node/node_parts.h"
 #include "server/rpc/emergency.h"
+#include "server/rpc/follower.h"
 #include "server/rpc/leader.h"
 #include "server/runtime/log.h"
 
@@ -110,6 +111,17 @@ static void expose_emergency(const struct kl_monitor *m, struct kl_exposition *e
               (double)status.answers);
 }
 
+static void expose_follower(const struct kl_monitor *m, struct kl_exposition *e)
+{
+    const struct kl_follower_counters counters = kl_follower_counters(m->node->dispatch);
+
+    kl_expose(e, "kluis_follower_operations_total",
+              "Key operations that this node has served as a follower.", (double)counters.served);
+    kl_expose(e, "kluis_follower_fallbacks_total",
+              "Expensive key operations that this follower had to leave to the leader.",
+              (double)counters.declined);
+}
+
 static void on_expose(void *arg, struct kl_exposition *e)
 {
     struct kl_monitor *m = arg;
@@ -132,6 +144,7 @@ static void on_expose(void *arg, struct kl_exposition *e)
         kl_expose_node(e, m->node, &found);
         kl_expose_groups(e, m->node, &found);
         expose_emergency(m, e);
+        expose_follower(m, e);
     }
     (void)pthread_mutex_unlock(&m->lock);
     kl_expose_process(e, m->started_ms);
