@@ -205,6 +205,13 @@ unsigned drill_probe(const struct drill *d, const char *path);
 struct drill_watch *drill_watch_start(const struct drill *d);
 /* Stops those threads and frees the watch. */
 void drill_watch_stop(struct drill_watch *w);
+/* Returns true if this metric, which has no labels, is above 0 on some serving node. */
+bool drill_counts(const struct drill *d, const char *metric);
+
+/* Starts a thread that checks key operations on every node (signer.c). */
+struct drill_signer *drill_signer_start(struct drill *d);
+/* Stops and frees it. The drill fails if an answer was stale, or if no follower gave one. */
+void drill_signer_stop(struct drill_signer *s);
 
 /* The drills in which a part of the cluster fails while its nodes keep running. */
 void drill_link_cut(struct drill *d);

@@ -311,3 +311,27 @@ enum kluis_status rest_call(struct rest *r, const char *vault, unsigned timeout_
     build_request(r, vault, op, &q);
     return read_answer(r, send_request(r, &q, until_us), op, out);
 }
+
+/* ---- keys ---- */
+
+enum kluis_status rest_sign(struct rest *r, const char *vault, const char *key, unsigned timeout_ms)
+{
+    const uint64_t until_us = harness_now_us() + timeout_ms * 1000ULL;
+    const struct workload_op post = {.kind = KL_HISTORY_RECOVER}; /* It supplies the headers. */
+    struct workload_answer answer = {.emergency = false};
+    struct request q;
+    enum kluis_status st;
+
+    if (r->token[0] == 0 && log_in(r, until_us) != KLUIS_OK) {
+        return KLUIS_UNAVAILABLE;
+    }
+    build_request(r, vault, &post, &q);
+    (void)snprintf(q.url, sizeof q.url,
+                   "https://%s.vault." DRILL_DOMAIN "/keys/%s/sign?api-version=7.4", vault, key);
+    (void)snprintf(q.body, sizeof q.body, "{\"alg\": \"RS256\", \"value\": \"%043d\"}", 0);
+    st = read_answer(r, send_request(r, &q, until_us), &post, &answer);
+    if (st == KLUIS_UNAUTHENTICATED) {
+        r->token[0] = 0;
+    }
+    return answer.emergency ? KLUIS_UNAVAILABLE : st;
+}

@@ -311,6 +311,7 @@ static void end_clients(struct drill *d)
 static void run_on_cluster(struct drill *d)
 {
     struct drill_watch *watch;
+    struct drill_signer *signer;
 
     d->apart = d->kind->apart;
     make_vaults(d);
@@ -321,6 +322,7 @@ static void run_on_cluster(struct drill *d)
         return;
     }
     d->started = true;
+    signer = drill_signer_start(d);
     drill_event(d, "steady: clients in west and east, %u ms between sites", d->delay_ms);
     if (d->maintenance != NULL) {
         maintenance_start(d->maintenance, d->vaults[SITE_WEST]);
@@ -332,6 +334,7 @@ static void run_on_cluster(struct drill *d)
     if (cluster_size(d->cluster) < SITE_NODES) { /* The drill broke before the cluster had grown. */
         drill_watch_stop(watch);
         end_clients(d);
+        drill_signer_stop(signer);
         return;
     }
     (void)drill_settled(d, HEAL_MS);
@@ -340,6 +343,7 @@ static void run_on_cluster(struct drill *d)
     harness_sleep_ms(AFTER_MS);
     drill_watch_stop(watch);
     end_clients(d);
+    drill_signer_stop(signer);
     if (d->maintenance != NULL) {
         maintenance_stop(d->maintenance, &d->cost.maintenance);
     }

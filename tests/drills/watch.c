@@ -26,7 +26,8 @@ enum {
     STATUS_PAUSE_MS = 1000,
     WATCHERS = SITE_CLIENTS + 1, /* One thread for the status at each site, and one for /readyz. */
     PATH_LEN = 512,
-    OUTPUT_LEN = 1024
+    OUTPUT_LEN = 1024,
+    METRICS_LEN = 65536
 };
 
 struct watcher {
@@ -42,13 +43,13 @@ struct drill_watch {
     struct watcher watchers[WATCHERS];
 };
 
-static bool answers_ok(const char *host, const char *path)
+/* Stores the start of the response in a zeroed buffer, and returns true if its status is 200. */
+static bool answers_ok(const char *host, const char *path, char *response, size_t size)
 {
     const struct timeval wait = {.tv_usec = PROBE_MS * 1000};
     struct sockaddr_in to = {.sin_family = AF_INET, .sin_port = htons(DRILL_METRICS_PORT)};
     const int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     char request[PATH_LEN];
-    char response[sizeof "HTTP/1.1 200"] = "";
     const int len = snprintf(request, sizeof request, "GET %s HTTP/1.0\r\n\r\n", path);
     bool ok;
 
@@ -60,8 +61,7 @@ static bool answers_ok(const char *host, const char *path)
     (void)setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &wait, sizeof wait);
     ok = connect(fd, (struct sockaddr *)&to, sizeof to) == 0 &&
          send(fd, request, (size_t)len, MSG_NOSIGNAL) == len &&
-         recv(fd, response, sizeof response - 1, MSG_WAITALL) > 0 &&
-         strstr(response, " 200") != NULL;
+         recv(fd, response, size - 1, MSG_WAITALL) > 0 && strstr(response, " 200") != NULL;
     (void)close(fd);
     return ok;
 }
@@ -71,9 +71,28 @@ unsigned drill_probe(const struct drill *d, const char *path)
     unsigned nodes = 0;
 
     for (unsigned n = 0; n < DRILL_SERVING_NODES; n++) {
-        nodes |= answers_ok(d->site->place.hosts[n], path) ? 1u << n : 0;
+        char response[sizeof "HTTP/1.1 200"] = "";
+
+        nodes |= answers_ok(d->site->place.hosts[n], path, response, sizeof response) ? 1u << n : 0;
     }
     return nodes;
+}
+
+bool drill_counts(const struct drill *d, const char *metric)
+{
+    char start[PATH_LEN];
+    const int len = snprintf(start, sizeof start, "\n%s ", metric);
+
+    for (unsigned n = 0; n < DRILL_SERVING_NODES; n++) {
+        char text[METRICS_LEN] = "";
+        const bool ok = answers_ok(d->site->place.hosts[n], "/metrics", text, sizeof text);
+        const char *line = ok ? strstr(text, start) : NULL;
+
+        if (line != NULL && line[len] > '0') {
+            return true;
+        }
+    }
+    return false;
 }
 
 static void ask_ready(const struct drill *d, char masks[OUTPUT_LEN])
