@@ -70,6 +70,19 @@ static void plan_cuts(struct sim_world *w)
     };
 }
 
+static void plan_variants(struct sim_world *w)
+{
+    struct sim_plan *p = &w->plan;
+
+    plan_topology(w);
+    plan_together(w);
+    plan_cuts(w);
+    /* The tests that look for an injected bug start from known seeds, which must not change. */
+    p->followers =
+        w->options.followers || (w->seed % 2 == 0 && !p->cuts && w->options.workarounds_off == 0 &&
+                                 w->options.sabotage == SIM_SABOTAGE_NONE);
+}
+
 /* Each seed selects a different cluster and different faults. Small clusters run for longer, so
  * that all seeds take about the same CPU time. */
 void sim_plan_draw(struct sim_world *w)
@@ -138,13 +151,7 @@ void sim_plan_draw(struct sim_world *w)
     }
     p->shred_ms =
         (sim_mix(w->seed) >> 40) % 2 == 0 ? (unsigned)(sim_mix(w->seed) >> 44) % 8000 + 400 : 0;
-    plan_topology(w);
-    plan_together(w);
-    plan_cuts(w);
-    /* The tests that look for an injected bug start from known seeds, which must not change. */
-    p->followers =
-        w->options.followers || (w->seed % 2 == 0 && !p->cuts && w->options.workarounds_off == 0 &&
-                                 w->options.sabotage == SIM_SABOTAGE_NONE);
+    plan_variants(w);
     p->nodes = p->voters + (p->members ? 3 : 0);
 }
 
