@@ -9,8 +9,8 @@
  * never evicted, because clients that reconnect at once would otherwise keep evicting each other.
  *
  * A listener that shares its slots has spare ones, in which new connections can authenticate. Only
- * then does another authenticated connection lose its slot. While the spare slots are taken too, new
- * connections wait in the kernel's queue. Refusing them would favour the clients that retry fastest.
+ * then does another authenticated connection lose its slot. While the spare slots are taken, new
+ * connections wait in the kernel's queue. Refusing them would favour clients that retry fastest.
  *
  * Each connection counts the memory that it has allocated and that its handler holds for it. Above
  * the set's limit, the service thread closes connections until the total fits: first

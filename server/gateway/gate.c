@@ -7,7 +7,10 @@
 #include "common/names.h"
 #include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
+#include "server/gateway/keyvault/data.h"
 #include "server/gateway/portal.h"
+#include "server/http/fair_queue.h"
+#include "server/rpc/permission_check.h"
 #include "server/runtime/log.h"
 
 #include <openssl/evp.h>
@@ -468,42 +471,70 @@ static void seed_ids(struct kl_exchange *x)
 /* ---- serving ---- */
 
 struct blocking {
-    struct kl_job job; /* Must be first, because run() casts the job to this struct. */
+    struct kl_fair_job job; /* Must be first, because run() casts the job to this struct. */
     struct kl_exchange *x;
     void (*serve)(struct kl_exchange *x);
 };
 
-static void run(struct kl_job *job)
+static void run(struct kl_fair_job *job)
 {
     const struct blocking *b = (struct blocking *)job;
 
     b->serve(b->x);
 }
 
-/*
- * Runs `serve` on a pool thread, or directly if the exchange is already on one. Parsing a restore
- * takes three times its size in memory and up to seconds, and any valid token may request it. Large
- * restores therefore use a small separate pool, where they cannot delay logins and management
- * requests.
- */
-static void serve_on_thread(struct kl_exchange *x, void (*serve)(struct kl_exchange *x))
+static void refuse_job(struct kl_fair_job *job)
 {
-    struct kl_pool *pool = x->body->len > KL_HTTP_VAULT_MAX ? x->gate->restores : x->gate->pool;
-    struct blocking *b;
+    const struct blocking *b = (struct blocking *)job;
 
-    if (x->rpc->on_thread) {
-        serve(x);
+    kl_dispatch_note_limited(b->x->o->dispatch, &job->caller, KL_SHARED_SLOW_CALLS);
+    kl_gate_failed(b->x, KL_EXHAUSTED, NULL);
+}
+
+/*
+ * Queues `serve` for a pool thread, as this caller's request. Parsing a restore takes three times
+ * its size in memory and up to seconds. Large restores therefore use a small separate pool, where
+ * they cannot delay logins and management requests.
+ */
+static void serve_on_thread(struct kl_exchange *x, void (*serve)(struct kl_exchange *x),
+                            struct kl_caller caller)
+{
+    struct kl_gate *gate = x->gate;
+    struct blocking *b = kl_arena_alloc(&x->arena, sizeof *b);
+
+    if (b == NULL) {
+        kl_gate_failed(x, KL_EXHAUSTED, NULL);
         return;
     }
-    b = kl_arena_alloc(&x->arena, sizeof *b);
-    if (b != NULL) {
-        *b = (struct blocking){.job = {.run = run}, .x = x, .serve = serve};
-        x->rpc->on_thread = true;
-        if (kl_pool_submit(pool, &b->job) == KL_OK) {
-            return;
-        }
+    *b = (struct blocking){
+        .job = {.run = run, .refuse = refuse_job, .caller = caller}, .x = x, .serve = serve};
+    x->rpc->on_thread = true;
+    kl_fair_queue_add(x->body->len > KL_HTTP_VAULT_MAX ? gate->restore_queue : gate->queue,
+                      &b->job);
+}
+
+static void identified(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
+                       const ProtobufCMessage *response)
+{
+    (void)reply; /* The route meets the same error, and reports it in its own way. */
+    (void)response;
+    serve_on_thread(x, x->route->serve,
+                    status == KL_OK ? kl_http_caller(x->http) : (struct kl_caller){0});
+}
+
+/* Runs a route that blocks. If it waits for a thread, its caller must be known. The connection
+ * does not show the caller if it is new, or if a proxy uses it for several clients. */
+static void serve_blocking(struct kl_exchange *x)
+{
+    const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
+    const struct kl_caller caller = kl_http_caller(x->http);
+
+    if ((caller.key == 0 || kl_http_header(x->head, "X-Forwarded-For") != NULL) &&
+        !x->route->open && kl_fair_queue_is_busy(x->gate->queue)) {
+        kl_gate_ask(x, KL_RPC(Identity, Whoami), &r.base, identified);
+    } else {
+        serve_on_thread(x, x->route->serve, caller);
     }
-    kl_gate_failed(x, KL_EXHAUSTED, NULL);
 }
 
 /* Finds the route and reads the query. Returns false if the request was refused. */
@@ -549,8 +580,8 @@ static void serve_route(struct kl_exchange *x)
     }
     if (x->arena.no_memory) {
         kl_gate_failed(x, KL_NO_MEMORY, NULL);
-    } else if (x->route->blocks) {
-        serve_on_thread(x, x->route->serve);
+    } else if (x->route->blocks && !x->rpc->on_thread) {
+        serve_blocking(x);
     } else {
         x->route->serve(x);
     }
@@ -616,7 +647,7 @@ static void serve(void *arg, struct kl_http_exchange *http, const struct kl_http
     if (strcmp(head->method, "OPTIONS") == 0 && kl_portal_is_origin(x)) {
         kl_portal_preflight(x);
     } else if (body->len > AT_ONCE_MAX) {
-        serve_on_thread(x, serve_route);
+        serve_on_thread(x, serve_route, kl_http_caller(http));
     } else {
         serve_route(x);
     }
@@ -635,13 +666,49 @@ static void token_checked(struct kl_exchange *x, enum kl_status status,
     }
 }
 
-/* Lets the HTTP server read a large body only if the request has a route and a valid token. */
+static bool is_restore(const struct kl_gate_route *route)
+{
+    return strcmp(strrchr(route->path, '/'), "/restore") == 0;
+}
+
+static enum kl_data_kind restored_kind(const struct kl_gate_route *route)
+{
+    return strcmp(route->path, "/secrets/restore") == 0 ? KL_DATA_SECRET
+           : strcmp(route->path, "/keys/restore") == 0  ? KL_DATA_KEY
+                                                        : KL_DATA_CERTIFICATE;
+}
+
+static void permission_checked(struct kl_exchange *x, enum kl_status status,
+                               const Kluis__V1__Reply *reply, const ProtobufCMessage *response)
+{
+    (void)response;
+    if (status == KL_PERMISSION_CHECK_PASSED) {
+        kl_gate_answer(x, 100, "", NULL);
+    } else {
+        kl_data_failed(x, restored_kind(x->route), "restore", false, status, reply);
+    }
+}
+
+/* Lets the HTTP server read a large body only if the request has a route and a valid token. A
+ * restore also needs its permission. */
 static void admit(void *arg, struct kl_http_exchange *http, const struct kl_http_head *head)
 {
+    static const struct kl_method *const restores[] = {KL_OBJECT_RPCS(Restore)};
     const Kluis__V1__WhoamiRequest r = KLUIS__V1__WHOAMI_REQUEST__INIT;
     struct kl_exchange *x = begin(arg, http, head, NULL);
 
-    if (x != NULL && read_target(x)) {
+    if (x == NULL || !read_target(x)) {
+        return;
+    }
+    if (is_restore(x->route)) {
+        const struct kl_method *method = restores[restored_kind(x->route)];
+        union kl_permission_check request;
+
+        /* The request id matters only for the audit record of a refusal. */
+        (void)!x->o->entropy->fill(x->o->entropy->ctx, x->rpc->seed, KL_ID_LEN);
+        kl_permission_check_init(&request, method, x->vault);
+        kl_gate_ask(x, method, &request.base, permission_checked);
+    } else {
         kl_gate_ask(x, KL_RPC(Identity, Whoami), &r.base, token_checked);
     }
 }
@@ -653,7 +720,7 @@ static size_t body_max_of(const struct kl_gate_route *route)
     if (route->open) {
         return KL_HTTP_SHORT_MAX;
     }
-    if (strcmp(strrchr(route->path, '/'), "/restore") == 0) {
+    if (is_restore(route)) {
         return KL_HTTP_BLOB_MAX;
     }
     return strstr(route->path, "/Microsoft.KeyVault/vaults/") != NULL ? KL_HTTP_VAULT_MAX
@@ -677,6 +744,15 @@ static size_t body_max(void *arg, const struct kl_http_head *head)
     return max;
 }
 
+static void limited(void *arg, const struct kl_caller *caller, enum kl_net_limit limit)
+{
+    const struct kl_gate *gate = arg;
+
+    kl_dispatch_note_limited(gate->o.dispatch, caller,
+                             limit == KL_NET_LIMIT_SLOTS ? KL_SHARED_CONNECTIONS
+                                                         : KL_SHARED_MEMORY);
+}
+
 /* ---- startup and shutdown ---- */
 
 enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate **out, char *err,
@@ -689,6 +765,7 @@ enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate
                                        .admit = admit,
                                        .body_max = body_max,
                                        .refuse = kl_gate_refuse_raw,
+                                       .limited = limited,
                                        .arg = gate};
     enum kl_status st;
 
@@ -704,6 +781,11 @@ enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate
     st = st == KL_OK ? kl_pool_new_slow("https", POOL_THREADS, POOL_QUEUE, &gate->pool) : st;
     if (st == KL_OK) {
         st = kl_pool_new_slow("https-restore", RESTORE_THREADS, RESTORE_QUEUE, &gate->restores);
+    }
+    if (st == KL_OK) {
+        gate->queue = kl_fair_queue_new(gate->pool, POOL_THREADS, POOL_QUEUE);
+        gate->restore_queue = kl_fair_queue_new(gate->restores, RESTORE_THREADS, RESTORE_QUEUE);
+        st = gate->queue == NULL || gate->restore_queue == NULL ? KL_NO_MEMORY : KL_OK;
     }
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "%s", kl_status_info(st)->text);
@@ -746,6 +828,8 @@ void kl_gate_free(struct kl_gate *gate)
     kl_http_server_free(gate->http);
     kl_pool_free(gate->restores);
     kl_pool_free(gate->pool);
+    kl_fair_queue_free(gate->restore_queue);
+    kl_fair_queue_free(gate->queue);
     EVP_MD_free(gate->sha256);
     (void)pthread_mutex_destroy(&gate->lock);
     kl_free(gate);

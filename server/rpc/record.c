@@ -10,6 +10,7 @@
 #include "common/names.h"
 #include "server/identity/metadata.h"
 #include "server/rpc/details.h"
+#include "server/rpc/permission_check.h"
 
 #include <stdio.h>
 
@@ -258,6 +259,9 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
     if (!is_recorded(w) || kl_forward_is_recorded_elsewhere(w, status) ||
         kl_emergency_was_offered(w, status)) {
         return;
+    }
+    if (status == KL_PERMISSION_CHECK_PASSED && kl_is_permission_check(&w->call)) {
+        return; /* The restore itself follows and is recorded. */
     }
     memset(&out, 0, offsetof(struct kl_record_writer, details.json));
     out.audit = w->d->o.audit;

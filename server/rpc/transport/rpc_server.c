@@ -7,12 +7,14 @@
  * KL_WRITE_STALL_TIMEOUT_MS without progress.
  * A connection is unauthenticated, with the limits that common/net sets for that state, until one
  * of its calls has carried a valid token. Until then, the token of a call that spans several frames
- * is verified before the rest of the call is read.
+ * is verified before the rest of the call is read. Only a call with a backup may be much longer
+ * than one frame, and its caller's permission is checked first on every connection.
  */
 #include "server/rpc/transport/rpc_server.h"
 
 #include "common/net/pause.h"
 #include "server/rpc/call.h"
+#include "server/rpc/permission_check.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/streams.h"
 #include "server/rpc/transport/wire.h"
@@ -34,22 +36,30 @@ struct kl_rpc_server {
     uint16_t port;
 };
 
-/* The token of a long call must be within this many bytes of its start, and is checked once they
- * have arrived. */
-enum { CALL_START_MAX = 64 << 10 };
+enum {
+    /* The method, token and vault of a long call must be within this many bytes of its start, and
+     * are checked once these have arrived. */
+    CALL_START_MAX = 64 << 10,
+    CALL_WITHOUT_BACKUP_MAX = KL_CLIENT_REQUEST_MAX + CALL_START_MAX,
+    METHOD_FIELD = 1,     /* Call.method */
+    REQUEST_ID_FIELD = 2, /* Call.request_id */
+    PAYLOAD_FIELD = 5,    /* Call.payload */
+    VAULT_FIELD = 1,      /* The vault in the request of a restore. */
+};
 
-/* A call of several frames that began on an unauthenticated connection. */
+/* A call of several frames. */
 struct long_call {
     struct session *session;
-    /* One reference for the session's list, and one while the token is being checked. */
+    /* One reference for the session's list, and one while the caller is being checked. */
     atomic_uint refs;
     uint32_t stream;
     size_t came; /* Bytes received so far. Only the connection's callbacks use it. */
-    /* The call's first bytes, kept until the token check begins. Only the connection's callbacks
+    /* The call's first bytes, kept until the check begins. Only the connection's callbacks
      * use it. */
     struct kl_buf start;
-    atomic_bool resumed; /* The token check has resumed the paused connection. */
-    atomic_bool refused; /* The token check has failed, and `refusal` is the reply to the call. */
+    bool has_backup;     /* The method takes a backup. It is set before the check begins. */
+    atomic_bool resumed; /* The check has resumed the paused connection. */
+    atomic_bool refused; /* The check has failed, and `refusal` is the reply to the call. */
     size_t refusal_len;
     uint8_t refusal[KL_REPLY_ERROR_MAX];
 };
@@ -302,7 +312,7 @@ static void session_unhold(void *arg)
     session_release(s);
 }
 
-/* ---- tokens of long calls ---- */
+/* ---- callers of long calls ---- */
 
 static void resume_once(struct long_call *call)
 {
@@ -316,17 +326,29 @@ static void token_valid(void *arg, const struct kl_caller *caller)
     struct long_call *call = arg;
 
     session_known(call->session, caller);
-    resume_once(call);
+    if (!call->has_backup) {
+        resume_once(call);
+    }
 }
 
-/* Ends the token check of a long call. If the token was not accepted, it keeps the error reply for
- * the client. */
-static void token_checked(void *arg, uint32_t stream, struct kl_bytes reply)
+static void resume_if_permitted(void *arg, enum kl_status status, struct kl_bytes response,
+                                uint64_t leader)
+{
+    (void)response;
+    (void)leader;
+    if (status == KL_PERMISSION_CHECK_PASSED) {
+        resume_once(arg);
+    }
+}
+
+/* Ends the check of a long call. If it has failed, its reply is kept for the client. */
+static void caller_checked(void *arg, uint32_t stream, struct kl_bytes reply)
 {
     struct long_call *call = arg;
     struct session *s = call->session;
 
     (void)stream;
+    kl_reply_open(reply, resume_if_permitted, call);
     if (!atomic_load(&call->resumed)) {
         /* The reply is an error, and errors always fit. */
         assert(reply.len <= sizeof call->refusal);
@@ -339,25 +361,60 @@ static void token_checked(void *arg, uint32_t stream, struct kl_bytes reply)
     session_release(s);
 }
 
-/* Pauses the connection and verifies the call's token by submitting a Whoami call to the
- * dispatcher. */
-static enum kl_status check_token(struct session *s, struct long_call *call)
+/* Copies a string field into zeroed `text`, cut to fit. */
+static void copy_text(char *text, size_t size, struct kl_bytes field)
 {
-    const struct kl_bytes shown = kl_wire_metadata(kl_buf_bytes(&call->start), "authorization");
-    char token[KL_TOKEN_MAX + 1] = "";
-    const struct kl_call_head whoami = {.method = KL_RPC(Identity, Whoami)->path,
-                                        .authorization = token};
-    struct kl_origin origin = {.reply = token_checked, .arg = call, .known = token_valid};
-    struct kl_buf packed = KL_BUF(CALL_START_MAX);
+    if (field.len != 0) {
+        memcpy(text, field.ptr, field.len < size ? field.len : size - 1);
+    }
+}
+
+/* Packs the check of permission_check.h for a call with a backup, and otherwise a Whoami call. */
+static enum kl_status pack_check(const struct kl_route *route, struct kl_bytes start,
+                                 struct kl_buf *packed)
+{
+    /* A text that was cut to these sizes is still too long to be valid. */
+    char token[KL_TOKEN_MAX + 2] = "";
+    char vault[KL_VAULT_NAME_MAX + 2] = "";
+    struct kl_call_head head = {.method = KL_RPC(Identity, Whoami)->path, .authorization = token};
+    union kl_permission_check request;
     enum kl_status st;
 
-    if (shown.len != 0 && shown.len <= KL_TOKEN_MAX) {
-        memcpy(token, shown.ptr, shown.len);
+    copy_text(token, sizeof token, kl_wire_metadata(start, "authorization"));
+    if (kl_route_takes_backup(route)) {
+        head.method = route->method->path;
+        head.request_id = kl_wire_field_start(start, REQUEST_ID_FIELD);
+        head.deadline_ms = kl_wire_deadline_ms(start);
+        head.forward = true; /* The client's own choice follows the backup. */
+        copy_text(vault, sizeof vault,
+                  kl_wire_field_start(kl_wire_field_start(start, PAYLOAD_FIELD), VAULT_FIELD));
+        kl_permission_check_init(&request, route->method, vault);
+        st = kl_call_pack_message(&head, &request.base, packed);
+    } else {
+        st = kl_call_pack(&head, packed);
     }
-    st = kl_call_pack(&whoami, &packed);
     kl_wipe(token, sizeof token);
+    return st;
+}
+
+/* Pauses the connection and submits the check of the call's caller, if one is needed. */
+static enum kl_status check_caller(struct session *s, struct long_call *call)
+{
+    struct kl_origin origin = {.reply = caller_checked, .arg = call, .known = token_valid};
+    struct kl_buf packed = KL_BUF(2 * CALL_START_MAX);
+    const struct kl_route *route;
+    char method[128] = "";
+    enum kl_status st = KL_OK;
+
+    copy_text(method, sizeof method, kl_wire_field_start(kl_buf_bytes(&call->start), METHOD_FIELD));
+    route = kl_route_find(method);
+    call->has_backup = kl_route_takes_backup(route);
+    if (call->has_backup || !atomic_load(&s->known)) {
+        st = pack_check(route, kl_buf_bytes(&call->start), &packed);
+    }
     kl_buf_wipe(&call->start);
-    if (st != KL_OK) {
+    if (st != KL_OK || packed.len == 0) {
+        kl_buf_wipe(&packed);
         return st;
     }
     (void)snprintf(origin.remote, sizeof origin.remote, "%s", kl_conn_remote(s->conn));
@@ -383,7 +440,7 @@ static struct long_call **find_long_call(struct session *s, uint32_t stream)
     return unused;
 }
 
-/* Records a frame that is not the last of its call, and starts the token check once CALL_START_MAX
+/* Records a frame that is not the last of its call, and starts the check once CALL_START_MAX
  * bytes have arrived. */
 static enum kl_status watch_long_call(struct session *s, const struct kl_frame *frame,
                                       struct long_call **entry)
@@ -410,7 +467,7 @@ static enum kl_status watch_long_call(struct session *s, const struct kl_frame *
     }
     st = kl_buf_put(&call->start, frame->body.ptr,
                     call->came < CALL_START_MAX ? frame->body.len : CALL_START_MAX - had);
-    return st != KL_OK || call->came < CALL_START_MAX ? st : check_token(s, call);
+    return st != KL_OK || call->came < CALL_START_MAX ? st : check_caller(s, call);
 }
 
 /* ---- frames ---- */
@@ -517,20 +574,36 @@ static void drop_message(struct session *s, const struct kl_frame *frame)
     kl_buf_wipe(&packed);
 }
 
+static void send_refusal(struct session *s, const struct long_call *call)
+{
+    const struct kl_answer too_large = {
+        .status = KL_TOO_LARGE,
+        .field = "payload",
+        .explanation = "the request is larger than the maximum for this method"};
+    uint8_t packed[KL_REPLY_ERROR_MAX];
+
+    deliver(s->conn, call->stream,
+            atomic_load(&call->refused)
+                ? kl_bytes_of(call->refusal, call->refusal_len)
+                : kl_bytes_of(packed, kl_reply_pack_error(&too_large, packed)));
+}
+
 /*
- * Passes a frame of a request on, unless its call was refused for its token. Such a call is read
- * to its end without being kept, and is answered then.
+ * Passes a frame of a request on, unless its call was refused for its caller or its size. Such a
+ * call is read to its end without being kept, and is answered then.
  */
 static enum kl_status screen_request(struct session *s, struct kl_frame frame, struct burst *b)
 {
     const bool more = (frame.flags & KL_FRAME_MORE) != 0;
     struct long_call **entry = find_long_call(s, frame.stream);
     struct long_call *call = entry == NULL ? NULL : *entry;
-    const bool refused = call != NULL && atomic_load(&call->refused);
+    const bool refused =
+        call != NULL && (atomic_load(&call->refused) ||
+                         (!call->has_backup && call->came > CALL_WITHOUT_BACKUP_MAX));
     enum kl_status st = KL_OK;
 
     frame.group = 0; /* the stream alone identifies a call, also in the assembler */
-    if (more && (call != NULL || !atomic_load(&s->known))) {
+    if (more) {
         st = entry == NULL ? KL_EXHAUSTED : watch_long_call(s, &frame, entry);
     }
     if (refused) {
@@ -539,7 +612,7 @@ static enum kl_status screen_request(struct session *s, struct kl_frame frame, s
         st = on_request(s, &frame, b);
     }
     if (!more && refused) {
-        deliver(s->conn, frame.stream, kl_bytes_of(call->refusal, call->refusal_len));
+        send_refusal(s, call);
     }
     if (!more && call != NULL) {
         long_call_release(call);

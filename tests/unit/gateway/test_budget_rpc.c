@@ -1,6 +1,5 @@
 /*
- * Tests the resource budgets of every RPC route, and of large calls on an unauthenticated
- * connection.
+ * Tests the resource budgets of every RPC route, and of large calls that are refused.
  */
 #include "server/rpc/transport/rpc_server.h"
 #include "tests/unit/gateway/meter.h"
@@ -149,12 +148,12 @@ static enum kl_status read_status(SSL *ssl)
 }
 
 /* Sends a restore in frames of this size, and returns its status. token: as in struct ask. */
-static enum kl_status restore(struct fix *f, SSL *ssl, const char *token, size_t frame_len,
-                              size_t peak_bytes)
+static enum kl_status restore_as(const char *method, struct fix *f, SSL *ssl, const char *token,
+                                 size_t frame_len, size_t peak_bytes)
 {
     static uint8_t blob[6 << 20];
     Kluis__V1__SecretRestoreRequest r = KLUIS__V1__SECRET_RESTORE_REQUEST__INIT;
-    const struct ask ask = {"/kluis.v1.Secrets/Restore", &r.base, .token = token};
+    const struct ask ask = {method, &r.base, .token = token};
     struct kl_buf packed;
     enum kl_status st;
 
@@ -181,11 +180,20 @@ static enum kl_status restore(struct fix *f, SSL *ssl, const char *token, size_t
     return st;
 }
 
-TEST(rpc, long_call_is_not_kept_without_a_valid_token)
+static enum kl_status restore(struct fix *f, SSL *ssl, const char *token, size_t frame_len,
+                              size_t peak_bytes)
+{
+    return restore_as("/kluis.v1.Secrets/Restore", f, ssl, token, frame_len, peak_bytes);
+}
+
+TEST(rpc, long_call_is_not_kept_without_its_permission)
 {
     const struct timeval wait = {WAIT_MS / 1000, 0};
     struct kl_tls *tls = fixture_tls(KL_TLS_SERVER, CERT_SERVER);
     struct fix *f = people_new();
+    const struct person app = people_service(f, "app");
+    size_t n;
+    const struct kl_route *routes = kl_routes(&n);
     struct kl_rpc_server *server = NULL;
     struct kl_net *net = NULL;
     struct raw_tls t;
@@ -203,6 +211,17 @@ TEST(rpc, long_call_is_not_kept_without_a_valid_token)
     CHECK_STATUS(restore(f, t.ssl, "Bearer wrong", 5000, 1 << 20), KL_UNAUTHENTICATED);
     /* The first call with a valid token may be a long one. It gets as far as its handler. */
     CHECK_STATUS(restore(f, t.ssl, NULL, KL_FRAME_BODY_MAX, 32 << 20), KL_BLOB_MALFORMED);
+    /* The connection is authenticated now, and each call is still checked. */
+    CHECK_STATUS(restore(f, t.ssl, "Bearer wrong", 5000, 1 << 20), KL_UNAUTHENTICATED);
+    people_policy(f, &app, "team", "get");
+    for (size_t i = 0; i < n; i++) {
+        if (routes[i].request_max > KL_CLIENT_REQUEST_MAX) {
+            CHECK_STATUS(restore_as(routes[i].method->path, f, t.ssl, app.token, 5000, 1 << 20),
+                         KL_FORBIDDEN);
+        }
+    }
+    CHECK_STATUS(restore_as("/kluis.v1.Secrets/Set", f, t.ssl, app.token, 5000, 5 << 20),
+                 KL_TOO_LARGE);
     raw_tls_close(&t);
     kl_rpc_server_free(server);
     kl_net_free(net);
