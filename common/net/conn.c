@@ -284,6 +284,7 @@ static void trim(struct kl_conn *conn)
         conn->in = NULL;
         conn->in_pos = conn->in_len = conn->in_cap = conn->in_seen = 0;
     }
+    kl_tls_trim_locked(conn);
     kl_conn_trim_out_locked(conn);
 }
 

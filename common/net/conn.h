@@ -271,7 +271,8 @@ struct kl_net {
     atomic_bool crowded; /* Asks it to check whether a listener has too many connections. */
     _Atomic uint64_t shed, refused;
     struct kl_poller *poller;
-    atomic_uint proxies_version;  /* Increases whenever the trusted proxies are replaced. */
+    struct kl_web_poller *_Atomic web; /* NULL until an HTTPS listener needs it. */
+    atomic_uint proxies_version;       /* Increases whenever the trusted proxies are replaced. */
     pthread_mutex_t proxies_lock; /* Guards the members below. No other lock is taken under it. */
     struct kl_proxies proxies;
     kl_proxy_warning_fn warn;
@@ -324,6 +325,8 @@ enum kl_status kl_tls_failure(const struct kl_conn *conn, const char **text);
 /* Counts a TLS record, and updates the keys of both directions well before the limit of RFC 8446,
  * section 5.5. */
 void kl_tls_count_locked(struct kl_conn *conn, size_t bytes);
+/* Frees OpenSSL's record buffers, unless they hold part of a record. */
+void kl_tls_trim_locked(struct kl_conn *conn);
 /* Creates the BIO method through which TLS reads conn->raw and writes conn->enc. */
 BIO_METHOD *kl_tls_bio_method(void);
 

@@ -159,7 +159,11 @@ static void decrypt(struct kl_conn *conn)
     if (ERR_peek_error() != 0) { /* Clearing costs much more than looking. */
         ERR_clear_error();
     }
-    /* Stop when no input is left, because SSL_read() would still allocate and wipe 16 KiB. */
+    if (!atomic_load_explicit(&conn->unauthenticated, memory_order_relaxed)) {
+        /* OpenSSL would allocate and wipe 16 KiB for each record. It keeps its buffers until the
+         * connection is idle, and still wipes the plaintext that it hands over. */
+        (void)SSL_clear_mode(conn->ssl, SSL_MODE_RELEASE_BUFFERS);
+    }
     while (conn->raw_pos != conn->raw_len || SSL_has_pending(conn->ssl) == 1) {
         int rc;
 

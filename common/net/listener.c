@@ -12,7 +12,7 @@
 
 struct kl_acceptor {
     nng_stream_listener *nng;
-    struct kl_socket *socket; /* Replaces `nng` for an address that nng refuses. */
+    struct kl_socket *socket; /* Replaces `nng` for HTTPS, or an address that nng refuses. */
     struct kl_operation accept;
 };
 
@@ -147,6 +147,16 @@ static int listen_with_nng(struct kl_listener *listener)
     return rv;
 }
 
+static int listen_with_socket(struct kl_listener *listener, struct kl_poller *poller,
+                              const struct kl_ip *ip, uint16_t port)
+{
+    if (poller == NULL) {
+        return NNG_ENOMEM;
+    }
+    listener->port = port;
+    return kl_nng_error(kl_socket_listen(poller, ip, &listener->port, &listener->acceptor->socket));
+}
+
 static enum kl_status start(struct kl_listener *listener, const char *address, char *err,
                             size_t err_len)
 {
@@ -164,14 +174,13 @@ static enum kl_status start(struct kl_listener *listener, const char *address, c
     }
     (void)kl_address_literal(host, &v6);
     (void)snprintf(url, sizeof url, v6 ? "tcp://[%s]:%u" : "tcp://%s:%u", host, (unsigned)port);
-    rv = nng_stream_listener_alloc(&a->nng, url);
-    if (rv == 0) {
+    if (kl_tls_role(listener->tls) == KL_TLS_WEB && kl_ip_parse(kl_bytes_str(host), &ip) == KL_OK) {
+        rv = listen_with_socket(listener, kl_web_poller_start(listener->net), &ip, port);
+    } else if ((rv = nng_stream_listener_alloc(&a->nng, url)) == 0) {
         rv = listen_with_nng(listener);
     } else if (kl_nng_unresolved(rv) &&
                (kl_address_local(host, false, &ip) || kl_address_local(host, true, &ip))) {
-        listener->port = port;
-        rv =
-            kl_nng_error(kl_socket_listen(listener->net->poller, &ip, &listener->port, &a->socket));
+        rv = listen_with_socket(listener, listener->net->poller, &ip, port);
     }
     if (rv != 0) {
         (void)snprintf(err, err_len, "cannot listen on %s: %s", address, nng_strerror(rv));

@@ -2,8 +2,9 @@
  * The connection layer of both client and server: TCP byte streams, TLS 1.3 from OpenSSL on top,
  * and the frames of common/formats/frame.h on top of that. Nodes get the streams from nng. libkluis
  * uses plain sockets, because nng's global threads can neither survive fork() nor be stopped.
+ * HTTPS listeners use plain sockets too, which need fewer system calls for each request.
  *
- * All functions are thread-safe. Callbacks run on nng's threads or on the set's service thread, must
+ * All functions are thread-safe. Callbacks run on nng's threads or on the set's own threads, must
  * be short and must not block. They may call kl_conn_send, kl_conn_close, kl_conn_retain and
  * kl_conn_release.
  *

@@ -1,6 +1,6 @@
 /*
  * The transport of the nodes. TCP connections are nng streams, and callbacks run on nng's threads.
- * For an address that nng refuses, a socket (socket.h) stands in for the stream.
+ * For HTTPS, and for an address that nng refuses, a socket (socket.h) stands in for the stream.
  */
 #include "common/net/nng_transport.h"
 
@@ -256,16 +256,25 @@ static void on_write(void *arg)
     kl_conn_on_write(conn, error_of(&s->write), count_of(s, &s->write));
 }
 
+static void on_socket_read(void *arg, int error, size_t count)
+{
+    struct kl_conn *conn = arg;
+    struct state *s = conn->stream;
+
+    if ((error != 0 || !kl_web_poller_take_read(conn, count)) && nng_aio_begin(s->read.aio)) {
+        finish_operation(&s->read, error, count);
+    }
+}
+
 static void receive(struct kl_conn *conn, void *to, size_t room)
 {
     struct state *s = conn->stream;
-    struct kl_socket_done done;
 
     if (s->stream.socket == NULL) {
         (void)nng_aio_set_iov(s->read.aio, 1, &(nng_iov){to, room});
         nng_stream_recv(s->stream.nng, s->read.aio);
-    } else if (kl_operation_begin(&s->read, &done)) {
-        kl_socket_recv(s->stream.socket, to, room, done);
+    } else {
+        kl_socket_recv(s->stream.socket, to, room, (struct kl_socket_done){on_socket_read, conn});
     }
 }
 
@@ -338,6 +347,7 @@ static void stop(struct kl_conn *conn)
     for (size_t i = 0; i < s->dialers_n; i++) {
         nng_stream_dialer_close(s->dialers[i]);
     }
+    kl_web_poller_wait_for(conn);
     nng_aio_stop(s->dial.aio);
     nng_aio_stop(s->read.aio);
     nng_aio_stop(s->write.aio);
@@ -371,6 +381,7 @@ enum kl_status kl_net_new(struct kl_net **out)
         .stop = stop,
         .detach = detach,
         .tend_listeners = kl_listeners_tend_locked,
+        .end = kl_web_poller_end,
     };
 
     return kl_net_start(&transport, out);

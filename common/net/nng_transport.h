@@ -8,7 +8,7 @@
 
 struct kl_stream { /* A TCP connection. At most one member is set. */
     nng_stream *nng;
-    struct kl_socket *socket; /* for an address that nng refuses */
+    struct kl_socket *socket; /* for HTTPS, or an address that nng refuses */
 };
 
 /* An asynchronous operation of an nng stream or of a socket. Its callback runs on nng's threads in
@@ -32,6 +32,16 @@ void kl_stream_free(struct kl_stream stream);
 void kl_stream_start_locked(struct kl_conn *conn, struct kl_stream stream);
 /* Returns the stream of a connection. */
 struct kl_stream kl_stream_of(const struct kl_conn *conn);
+
+/* ---- web_poller.c ---- */
+/* Returns the set's poller for HTTPS sockets, and starts its thread if necessary. Returns NULL if
+ * resources have run out. */
+struct kl_poller *kl_web_poller_start(struct kl_net *net);
+void kl_web_poller_end(struct kl_net *net); /* Free all of its sockets first. */
+/* Offers a successful read. Returns true if that thread will call kl_conn_on_read() for it. */
+bool kl_web_poller_take_read(struct kl_conn *conn, size_t count);
+/* Waits until that call has returned. Close the connection's socket first. */
+void kl_web_poller_wait_for(const struct kl_conn *conn);
 
 /* ---- listener.c ---- */
 /* Retries failed accepts, or frees all listeners if the set is stopping. The caller holds net->lock,

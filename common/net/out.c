@@ -200,7 +200,7 @@ void kl_conn_flush_locked(struct kl_conn *conn)
         return;
     }
     if (conn->state == KL_CONN_OPEN && conn->corks == 0) {
-        if (!encrypt(conn)) {
+        if (conn->out_len != 0 && !encrypt(conn)) {
             return;
         }
         if (conn->draining && conn->out_len == 0 && conn->enc.len == 0) {

@@ -5,7 +5,7 @@
  * every address, even a numeric one, to getaddrinfo() with AI_ADDRCONFIG, and has no way to adopt a
  * socket. That flag rejects a whole address family unless the machine has an address of the family
  * besides loopback. ::1 therefore fails on a machine with only IPv4, and 127.0.0.1 on a machine with
- * only IPv6.
+ * only IPv6. Nodes also use these sockets for HTTPS; see web_poller.c.
  *
  * Errors are errno values. A socket has at most one receive or accept, and one send or connect, in
  * progress. Closing the socket is the only way to cancel them.

@@ -496,6 +496,15 @@ void kl_tls_count_locked(struct kl_conn *conn, size_t bytes)
     }
 }
 
+void kl_tls_trim_locked(struct kl_conn *conn)
+{
+    /* Before version 3.0.14, OpenSSL would free the buffer between a record's header and its body
+     * (CVE-2024-4741). "RH" means that it waits for a header. */
+    if (SSL_has_pending(conn->ssl) == 0 && strcmp(SSL_rstate_string(conn->ssl), "RH") == 0) {
+        (void)SSL_free_buffers(conn->ssl);
+    }
+}
+
 /* ---- the BIO, through which TLS reads conn->raw and appends to conn->enc ---- */
 
 static int bio_read(BIO *bio, char *out, int n)

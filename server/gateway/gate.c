@@ -4,6 +4,7 @@
  */
 #include "server/gateway/gate_impl.h"
 
+#include "common/concat.h"
 #include "common/names.h"
 #include "server/crypto/private.h"
 #include "server/gateway/api_version.h"
@@ -98,8 +99,14 @@ const char *kl_gate_url(struct kl_exchange *x, enum kl_front front)
 const char *kl_gate_vault_url(struct kl_exchange *x, const char *vault)
 {
     const struct kl_host host = host_for(x, KL_FRONT_VAULT);
+    const size_t size = sizeof "https://." + strlen(vault) + strlen(host.name) + sizeof x->port;
+    char *url = kl_arena_alloc(&x->arena, size);
 
-    return kl_gate_text(x, "https://%s.%s%s", vault, host.name, x->port);
+    if (url == NULL) {
+        return "";
+    }
+    (void)kl_concat(url, size, KL_PARTS("https://", vault, ".", host.name, x->port));
+    return url;
 }
 
 /* Reads a host name of the form VAULT.SUFFIX into x->vault and x->host, if it has that form. */
@@ -126,9 +133,9 @@ static bool read_host(struct kl_exchange *x)
     const char *name = x->head->host;
     const char *port = x->head->port;
 
-    (void)snprintf(x->port, sizeof x->port, "%s%s",
-                   port[0] == '\0' || strcmp(port, "443") == 0 ? "" : ":",
-                   strcmp(port, "443") == 0 ? "" : port);
+    if (port[0] != '\0' && strcmp(port, "443") != 0) {
+        (void)kl_concat(x->port, sizeof x->port, KL_PARTS(":", port));
+    }
     if (!read_vault_host(x, name) &&
         (!kl_host_find(names, kl_bytes_str(name), &x->host) || x->host.front == KL_FRONT_VAULT)) {
         return false;
@@ -217,6 +224,13 @@ static bool fits(const char *pattern, const char *const *segments, size_t n, con
     return i == n;
 }
 
+/* Rules most patterns out by their first character. Bit 0x20 is the case of a letter. */
+static bool may_fit(const char *pattern, const struct path *path)
+{
+    return path->n == 0 || pattern[1] == '{' || pattern[1] == '/' ||
+           ((pattern[1] ^ path->segments[0][0]) & ~0x20) == 0;
+}
+
 const struct kl_gate_route *const *kl_gate_tables(enum kl_front front)
 {
     static const struct kl_gate_route *const tables[][7] = {
@@ -236,7 +250,7 @@ static const struct kl_gate_route *find_exact(struct kl_exchange *x, const char 
 {
     for (const struct kl_gate_route *const *t = kl_gate_tables(x->host.front); *t != NULL; t++) {
         for (const struct kl_gate_route *route = *t; route->path != NULL; route++) {
-            if (strcmp(route->method, method) == 0 &&
+            if (may_fit(route->path, path) && strcmp(route->method, method) == 0 &&
                 fits(route->path, path->segments, path->n, x->args)) {
                 return route;
             }
@@ -626,7 +640,7 @@ static struct kl_exchange *begin(struct kl_gate *gate, struct kl_http_exchange *
         kl_http_answer(http, 503, "Retry-After: 1\r\n", "", kl_bytes_of(NULL, 0));
         return NULL;
     }
-    (void)snprintf(x->rpc->remote, sizeof x->rpc->remote, "%s", kl_http_remote(http));
+    (void)kl_concat(x->rpc->remote, sizeof x->rpc->remote, KL_PARTS(kl_http_remote(http)));
     if (!read_host(x)) {
         kl_gate_refuse(x, 404, "NotFound", NULL,
                        "Unknown host name. Use NAME.vault.%s, management.%s, login.%s or graph.%s.",

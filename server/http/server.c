@@ -194,36 +194,52 @@ static void on_refused(void *user, const char *remote)
 
 /* ---- responses ---- */
 
+enum { DIGITS_MAX = 20 };
+
+/* Writes a number at the end of `room`. This takes a fraction of the time of snprintf(). */
+static struct kl_bytes decimal(uint8_t room[DIGITS_MAX], uint64_t n)
+{
+    size_t at = DIGITS_MAX;
+
+    do {
+        room[--at] = (uint8_t)('0' + n % 10);
+        n /= 10;
+    } while (n != 0);
+    return kl_bytes_of(room + at, DIGITS_MAX - at);
+}
+
 /* Queues a response in a single write, so that a short one fits in one TLS record. */
 static enum kl_status write_answer(struct session *s, unsigned status, const char *headers,
                                    const char *type, struct kl_bytes body, bool closes)
 {
     /* These statuses have neither a body nor a Content-Length. */
     const bool bare = status == 100 || status == 204;
-    const bool typed = !bare && body.len != 0;
-    char first[64];
-    char last[256];
-    int first_n =
-        snprintf(first, sizeof first, "HTTP/1.1 %u %s\r\n", status, kl_http_reason(status));
-    int last_n;
+    uint8_t code[DIGITS_MAX];
+    uint8_t length[DIGITS_MAX];
+    struct kl_bytes pieces[14];
+    size_t n = 0;
 
-    if (bare) {
-        last_n = snprintf(last, sizeof last, "%s\r\n", closes ? "Connection: close\r\n" : "");
-    } else {
-        last_n = snprintf(last, sizeof last, "%s%s%sContent-Length: %zu\r\n%s\r\n",
-                          typed ? "Content-Type: " : "", typed ? type : "", typed ? "\r\n" : "",
-                          body.len, closes ? "Connection: close\r\n" : "");
+    pieces[n++] = kl_bytes_str("HTTP/1.1 ");
+    pieces[n++] = decimal(code, status);
+    pieces[n++] = kl_bytes_str(" ");
+    pieces[n++] = kl_bytes_str(kl_http_reason(status));
+    pieces[n++] = kl_bytes_str("\r\n");
+    pieces[n++] = kl_bytes_str(headers);
+    if (!bare && body.len != 0) {
+        pieces[n++] = kl_bytes_str("Content-Type: ");
+        pieces[n++] = kl_bytes_str(type);
+        pieces[n++] = kl_bytes_str("\r\n");
     }
-    if (first_n < 0 || last_n < 0 || (size_t)first_n >= sizeof first ||
-        (size_t)last_n >= sizeof last) {
-        return KL_INTERNAL; /* A truncated header line would corrupt the response's framing. */
+    if (!bare) {
+        pieces[n++] = kl_bytes_str("Content-Length: ");
+        pieces[n++] = decimal(length, body.len);
+        pieces[n++] = kl_bytes_str("\r\n");
     }
-    return kl_conn_write(s->conn,
-                         (const struct kl_bytes[]){{(const uint8_t *)first, (size_t)first_n},
-                                                   kl_bytes_str(headers),
-                                                   {(const uint8_t *)last, (size_t)last_n},
-                                                   body},
-                         bare || s->bodiless ? 3 : 4);
+    pieces[n++] = kl_bytes_str(closes ? "Connection: close\r\n\r\n" : "\r\n");
+    if (!bare && !s->bodiless) {
+        pieces[n++] = body;
+    }
+    return kl_conn_write(s->conn, pieces, n);
 }
 
 /* Sends a response, or a 503 if there is no memory to queue it. The caller holds the session's

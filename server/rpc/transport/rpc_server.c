@@ -361,7 +361,7 @@ static void caller_checked(void *arg, uint32_t stream, struct kl_bytes reply)
     session_release(s);
 }
 
-/* Copies a string field into zeroed `text`, cut to fit. */
+/* Copies a string into zeroed `text`, cut to fit. */
 static void copy_text(char *text, size_t size, struct kl_bytes field)
 {
     if (field.len != 0) {
@@ -556,8 +556,8 @@ static enum kl_status on_request(struct session *s, const struct kl_frame *frame
         .gone = session_gone,
         .known = session_known,
     };
-    (void)snprintf(b->origins[b->n].remote, sizeof b->origins[b->n].remote, "%s",
-                   kl_conn_remote(s->conn));
+    copy_text(b->origins[b->n].remote, sizeof b->origins[b->n].remote,
+              kl_bytes_str(kl_conn_remote(s->conn)));
     b->n++;
     return KL_OK;
 }

@@ -486,6 +486,33 @@ TEST(guard, places_by_descriptors)
     inn_free(inn);
 }
 
+/* TLS frees the buffers of an idle connection, which may be at any byte of a record. */
+TEST(guard, idle_within_a_record)
+{
+    const struct kl_frame frame = {.type = KL_FRAME_REQUEST, .stream = 1};
+    struct inn *inn = inn_new((struct kl_listener_options){0});
+    BIO *records = BIO_new(BIO_s_mem());
+    uint8_t head[KL_FRAME_HEAD];
+    struct raw_tls t;
+    uint8_t byte;
+
+    open_as(inn, &t, 0, &quiet);
+    SSL_set0_wbio(t.ssl, records);
+    kl_frame_head(&frame, head);
+    for (int i = 0; i < 2; i++) {
+        CHECK_EQ(SSL_write(t.ssl, head, sizeof head), (int)sizeof head);
+    }
+    while (BIO_read(records, &byte, 1) == 1) {
+        CHECK_EQ(write(t.fd, &byte, 1), 1);
+        (void)usleep(2000);
+        (void)kl_conn_check(inn->guests[0].conn, kl_net_now_ms() + 2 * KL_NET_CHECK_MS);
+    }
+    CHECK(watch_frames(&inn->guests[0], 2));
+    CHECK(SSL_read(t.ssl, head, sizeof head) > 0);
+    raw_tls_close(&t);
+    inn_free(inn);
+}
+
 /* ---- keys ---- */
 
 static void count_updates(int write_p, int version, int type, const void *buf, size_t len, SSL *ssl,
