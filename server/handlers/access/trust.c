@@ -106,7 +106,11 @@ static enum kl_status check_urls(struct kl_call *call, const Kluis__V1__TrustedI
 {
     const bool discovers = i->jwks_url[0] == '\0' || i->client_id[0] != '\0';
     char origin[KL_ORIGIN_LEN];
+    char why[sizeof call->explanation];
 
+    if (!kl_fetch_load(why, sizeof why)) {
+        return invalid(call, "issuer", why);
+    }
     if (discovers &&
         (kl_url_origin(i->issuer, origin) != KL_OK || strchr(i->issuer, '?') != NULL)) {
         return invalid(call, "issuer.issuer",

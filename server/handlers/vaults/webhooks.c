@@ -195,6 +195,9 @@ static enum kl_status check_request(struct kl_call *call,
     char text[sizeof call->explanation];
     struct kl_url url;
 
+    if (!kl_fetch_load(text, sizeof text)) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "url", text);
+    }
     if (kl_url_parse(req->url, &url) != KL_OK) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "url",
                              "the URL must start with https:// or http://, have at most 1,024 "
