@@ -187,6 +187,11 @@ good password
 [ "$(get .client_info | unb64 | jq -r '"\(.uid) \(.utid)"')" = "$ann $tenant" ] || fail "$(get .client_info | unb64)"
 refresh=$(get .refresh_token)
 get .id_token >id_token
+# A token that the node has verified and cached for one audience is still refused for another.
+curl -fsS -o /dev/null --noproxy '*' --resolve "management.kluis.localhost:$https:127.0.0.1" --cacert "$KLUIS_CA_FILE" \
+    -H "Authorization: Bearer $(get .access_token)" \
+    "https://management.kluis.localhost:$https/subscriptions?api-version=2022-12-01" || fail "the management host refuses its token"
+[ "$(known "$(get .access_token)")" = 401 ] || fail "a vault takes a token for the management host"
 token client_id=$app grant_type=refresh_token refresh_token="$refresh" scope="$vault_scope"
 good refresh_token
 [ "$(known "$(get .access_token)")" = 403 ] || fail "a user without permissions did not get 403: $(known "$(get .access_token)")"
