@@ -389,6 +389,24 @@ static void local_reply(void *arg, uint32_t stream, struct kl_bytes reply)
     handle_reply(arg, reply);
 }
 
+/* Copies a successful answer of this node, because routes use it until the exchange ends. */
+static void local_success(void *arg, const struct kl_answer *answer)
+{
+    struct kl_exchange *x = arg;
+    const Kluis__V1__Reply reply = kl_reply_ok(answer);
+    struct kl_decoded_reply *decoded = kl_arena_alloc(&x->arena, sizeof *decoded);
+
+    if (decoded != NULL) {
+        decoded->reply = kl_arena_clone(&x->arena, &reply.base);
+        decoded->response = kl_arena_clone(&x->arena, answer->response);
+    }
+    if (x->arena.no_memory) {
+        finish(x, KL_NO_MEMORY, NULL);
+    } else {
+        finish(x, KL_OK, decoded);
+    }
+}
+
 static void wake(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                  const ProtobufCMessage *response);
 
@@ -486,6 +504,7 @@ static enum kl_status send_to_dispatcher(struct kl_exchange *x, const struct kl_
 {
     struct kl_origin origin = {.from_node = x->o->node->node_id,
                                .reply = local_reply,
+                               .succeeded = local_success,
                                .arg = x,
                                .hold = hold,
                                .release = let_go,

@@ -75,7 +75,6 @@ struct kl_gate {
     pthread_cond_t changed;
     pthread_t thread; /* The thread that retries failed RPC calls. */
     bool has_thread;
-    atomic_uint deploying; /* Number of template deployments in progress. */
     /* Calls that wait for another node's reply: in all, and by a hash of their caller. */
     atomic_size_t forwarding, forwarding_by[KL_FORWARDING_SHARES];
     /* `lock` protects the following members. */

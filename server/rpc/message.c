@@ -28,10 +28,22 @@ static enum kl_status hand_over_request(void *state, struct kl_call *call)
     return KL_OK;
 }
 
+/* Delivers an answer. A large response is packed, which applies the limit on its size and frees the
+ * call's copy early. */
+static enum kl_status send_answer(const struct kl_origin *origin, struct kl_answer *answer)
+{
+    if (origin->succeeded == NULL || answer->status != KL_OK || answer->relayed.len != 0 ||
+        protobuf_c_message_get_packed_size(answer->response) > KL_SCRATCH_KEEP_MAX) {
+        return kl_reply_send(origin, answer);
+    }
+    origin->succeeded(origin->arg, answer);
+    return KL_OK;
+}
+
 static const struct kl_front_end front_end = {.state_size = sizeof(void *),
                                               .open = open_call,
                                               .request = hand_over_request,
-                                              .answer = kl_reply_send};
+                                              .answer = send_answer};
 
 static size_t count_repeated_values(const ProtobufCMessage *message)
 {

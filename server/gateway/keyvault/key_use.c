@@ -79,8 +79,15 @@ static bool is_aes(const char *algorithm, const char *mode)
 
 static json_t *result_json(struct kl_exchange *x, const char *version, ProtobufCBinaryData value)
 {
-    return json_pack("{s:s, s:o}", "kid", kl_data_id(x, "keys", x->args[0], version), "value",
-                     kl_data_bytes_json(value));
+    const char *id = kl_data_id(x, "keys", x->args[0], version);
+    json_t *out = json_object();
+
+    if (!kl_data_set(out, "kid", kl_data_string(kl_bytes_str(id))) ||
+        !kl_data_set(out, "value", kl_data_bytes_json(value))) {
+        json_decref(out);
+        return NULL;
+    }
+    return out;
 }
 
 static void answer_crypt(struct kl_exchange *x, enum kl_status status,

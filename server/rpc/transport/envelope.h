@@ -44,6 +44,8 @@ KL_MUST_USE enum kl_status kl_payload_pack(unsigned field, const ProtobufCMessag
                                            struct kl_buf *out);
 /* Packs an error Reply into `out` without allocating memory, and returns its length. */
 size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_ERROR_MAX]);
+/* Returns the Reply for a successful answer, without a payload. It borrows from the answer. */
+Kluis__V1__Reply kl_reply_ok(const struct kl_answer *answer);
 /* Appends a packed Reply with the response as its payload. Fails with KL_TOO_LARGE or
  * KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *out);

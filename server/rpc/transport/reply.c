@@ -104,10 +104,9 @@ enum kl_status kl_payload_pack(unsigned field, const ProtobufCMessage *message, 
     return st;
 }
 
-enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *out)
+Kluis__V1__Reply kl_reply_ok(const struct kl_answer *answer)
 {
     Kluis__V1__Reply reply = KLUIS__V1__REPLY__INIT;
-    enum kl_status st;
 
     reply.status = kl_pb_text(kl_status_name(KL_OK));
     reply.server_time_ms = answer->server_time_ms;
@@ -117,7 +116,14 @@ enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *o
     reply.by_follower = answer->by_follower;
     reply.followers_serve = answer->followers_serve;
     reply.region = kl_pb_text(answer->region);
-    st = kl_pb_pack(&reply.base, out);
+    return reply;
+}
+
+enum kl_status kl_reply_pack_ok(const struct kl_answer *answer, struct kl_buf *out)
+{
+    const Kluis__V1__Reply reply = kl_reply_ok(answer);
+    const enum kl_status st = kl_pb_pack(&reply.base, out);
+
     return st == KL_OK ? kl_payload_pack(PAYLOAD_FIELD, answer->response, out) : st;
 }
 
