@@ -13,11 +13,9 @@
 #include "server/core/records/events.h"
 
 #include "common/alloc.h"
-#include "common/hash.h"
 #include "server/core/apply/apply.h"
 #include "server/core/move/departed.h"
 #include "server/core/query/query.h"
-#include "server/core/records/changed.h"
 #include "server/core/records/feed.h"
 
 enum {
@@ -321,47 +319,6 @@ enum kl_status kl_events_finish(struct kl_txn *txn)
     }
     st = txn->fault != KL_OK ? txn->fault : kl_feed_sweep(txn);
     return st == KL_OK && sweep_is_due(txn) ? sweep(txn) : st;
-}
-
-/* ---- finding the vaults that have new events ---- */
-
-static uint32_t bit_of(const uint8_t *vault_id)
-{
-    return kl_hash(KL_HASH_START, vault_id, KL_ID_LEN) % KL_CHANGED_BITS;
-}
-
-bool kl_changed_has(const struct kl_changed *changed, const uint8_t *vault_id)
-{
-    const uint32_t bit = bit_of(vault_id);
-
-    return (changed->bits[bit / 8] & 1u << bit % 8) != 0;
-}
-
-static bool note_changed(void *arg, struct kl_bytes key, struct kl_bytes value)
-{
-    struct kl_changed *changed = arg;
-
-    (void)key;
-    for (size_t at = HEAD; at + ITEM <= value.len; at += ITEM) {
-        const uint32_t bit = bit_of(value.ptr + at);
-
-        changed->bits[bit / 8] |= (uint8_t)(1u << bit % 8);
-    }
-    return true;
-}
-
-void kl_core_changed(const struct kl_view *view, uint64_t index, struct kl_changed *out)
-{
-    const struct kl_key from = kl_key_events_left(index + 1, 0);
-    const struct kl_key to = kl_key_events_left(UINT64_MAX, UINT32_MAX);
-    Kluis__Store__AppliedRecord *applied = NULL;
-
-    memset(out->bits, 0, sizeof out->bits);
-    if (kl_core_applied(view, NULL, &applied) != KL_OK || applied->events_swept > index ||
-        view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), note_changed, out) != KL_OK) {
-        memset(out->bits, UINT8_MAX, sizeof out->bits);
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
 }
 
 /* ---- reading ---- */

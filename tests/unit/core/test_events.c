@@ -6,7 +6,6 @@
 
 #include "server/core/level.h"
 #include "server/core/lifetime.h"
-#include "server/core/records/changed.h"
 #include "server/core/records/events.h"
 
 enum { V = 2, W = 3, O = 20, MAX = 400, ALL = 1000 };
@@ -105,39 +104,6 @@ TEST(events, of_a_life)
     }
     read_all(&w, W, &s);
     CHECK_EQ(s.n, 1);
-    world_done(&w);
-}
-
-static bool has_changed(struct world *w, unsigned vault_id, uint64_t index)
-{
-    struct kl_changed changed;
-
-    kl_core_changed(&w->view, index, &changed);
-    return kl_changed_has(&changed, id_of(vault_id).ptr);
-}
-
-/* The delivery to webhooks skips the vaults that are not reported as changed. */
-TEST(events, changed_vaults)
-{
-    struct world w;
-    uint64_t index;
-
-    fixture(&w, KL_LEVEL_NEWEST);
-    CHECK_EQ(world_apply(&w, vault_create("other", W)), KL_OK);
-    index = w.index;
-    CHECK(has_changed(&w, W, index - 1));
-    CHECK(!has_changed(&w, V, index) && !has_changed(&w, W, index));
-    CHECK_EQ(world_apply(&w, object_set("vault", V, "db", O, 30)), KL_OK);
-    CHECK(has_changed(&w, V, index) && !has_changed(&w, W, index));
-    index = w.index;
-    world_add(&w, object_set("vault", V, "db", O, 31));
-    world_add(&w, object_set("other", W, "db", O + 1, 32));
-    world_commit(&w);
-    CHECK(has_changed(&w, V, index) && has_changed(&w, W, index));
-    /* A vault counts as changed even if its event has expired since. */
-    w.now += (KL_EVENTS_KEEP_DAYS + 1) * DAY_MS;
-    CHECK_EQ(world_apply(&w, object_set("vault", V, "db", O, 33)), KL_OK);
-    CHECK(has_changed(&w, W, index) && !has_changed(&w, W, w.index - 1));
     world_done(&w);
 }
 
