@@ -51,19 +51,20 @@ def new_ec_key(bits=256):
 def check_purged_key(cluster, token):
     """Signs on each node with a P-384 key, which followers use themselves, and then purges the key."""
     def holders(locked):
-        return {n for n in NODES if found_in(cluster.processes[n].pid, {"bytes": d[8:24], "number": d[8:24][::-1]}, locked)}
+        needles = {"bytes": d[8:24], "number": d[8:24][::-1]}
+        return {n for n in NODES if found_in(cluster.processes[n].pid, needles, locked)}
 
     def sign():
         for vault in vaults:
             vault.ask("POST", "/keys/purged/sign", {"alg": "ES384", "value": base64url(bytes(48))})
-        return holders(locked=True)
+        return holders(locked=True) == set(NODES)
 
     jwk, d = new_ec_key(384)
     vaults = [cluster.vault("scanned", n) for n in NODES]
     for vault in vaults:
         vault.headers["Authorization"] = f"Bearer {token}"
     vaults[0].ask("PUT", "/keys/purged", {"key": jwk})
-    until("the key in locked memory", sign)
+    until("the key in the locked memory of each node", sign)
     until("the key in no other memory", lambda: not holders(locked=False))
     cluster.kluis("key delete --vault-name scanned --name purged")
     cluster.kluis("key purge --vault-name scanned --name purged")

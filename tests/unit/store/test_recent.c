@@ -104,7 +104,7 @@ TEST(recent, snapshot)
     kl_recent_free(r);
 }
 
-/* A missing record is remembered until a write begins, and is never claimed for an earlier state. */
+/* A missing record is remembered until it is written, but not for an earlier state. */
 TEST(recent, absent)
 {
     struct kl_recent *r = kl_recent_new();
