@@ -146,3 +146,5 @@ add_test(NAME pages_canary COMMAND bash -c "diff -u expect <(../pages . 2>&1 | g
          WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}/pages_canary)
 set_tests_properties(pages_canary PROPERTIES TIMEOUT 60 LABELS manual)
 set_tests_properties(pages PROPERTIES TIMEOUT 900 LABELS manual)
+
+add_subdirectory(client)
