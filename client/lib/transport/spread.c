@@ -185,7 +185,10 @@ static void measure(struct kl_endpoint *e, const struct kl_call *call)
     const uint64_t us = now_us - call->attempt_us;
 
     e->served_us = now_us;
-    e->serving_us = e->serving_us == 0 ? us : (e->serving_us * (AVERAGE_OF - 1) + us) / AVERAGE_OF;
+    /* The average of a follower starts at 0, so that one delayed reply does not exclude it. */
+    e->serving_us = e->serving_us == 0 && !call->at_follower
+                        ? us
+                        : (e->serving_us * (AVERAGE_OF - 1) + us) / AVERAGE_OF;
 }
 
 static bool is_slow(struct kluis_client *client, const struct kl_call *call, int endpoint)
