@@ -328,7 +328,7 @@ enum kluis_status rest_sign(struct rest *r, const char *vault, const char *key, 
     build_request(r, vault, &post, &q);
     (void)snprintf(q.url, sizeof q.url,
                    "https://%s.vault." DRILL_DOMAIN "/keys/%s/sign?api-version=7.4", vault, key);
-    (void)snprintf(q.body, sizeof q.body, "{\"alg\": \"RS256\", \"value\": \"%043d\"}", 0);
+    (void)snprintf(q.body, sizeof q.body, "{\"alg\": \"ES384\", \"value\": \"%064d\"}", 0);
     st = read_answer(r, send_request(r, &q, until_us), &post, &answer);
     if (st == KLUIS_UNAUTHENTICATED) {
         r->token[0] = 0;

@@ -29,7 +29,7 @@ void rest_free(struct rest *r);
  * up to timeout_ms. */
 enum kluis_status rest_call(struct rest *r, const char *vault, unsigned timeout_ms,
                             const struct workload_op *op, struct workload_answer *out);
-/* Asks for an RS256 signature, and returns like rest_call(). A disabled key is KLUIS_FORBIDDEN, and
+/* Asks for an ES384 signature, and returns like rest_call(). A disabled key is KLUIS_FORBIDDEN, and
  * a failed login or an emergency read is KLUIS_UNAVAILABLE. */
 enum kluis_status rest_sign(struct rest *r, const char *vault, const char *key,
                             unsigned timeout_ms);

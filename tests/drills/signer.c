@@ -134,7 +134,7 @@ static bool prepare(struct drill_signer *s)
                    vault->subscription, vault->resource_group, vault->name);
     kluis_vault_free(vault);
     return kluis_key_create(s->client, d->vaults[SITE_WEST], KEY,
-                            &(struct kluis_key_options){.type = "RSA"}, CREATE_MS,
+                            &(struct kluis_key_options){.type = "EC", .curve = "P-384"}, CREATE_MS,
                             NULL) == KLUIS_OK;
 }
 
