@@ -11,7 +11,10 @@
 struct kl_pkey {
     atomic_uint refs;
     Kluis__Store__KeyPart *part;
-    EVP_PKEY *evp;  /* Set for RSA and EC keys. */
+    EVP_PKEY *evp; /* Set for RSA and EC keys. */
+    /* The context of an earlier ECDSA signature, or NULL. Creating one costs a third as much as a
+     * signature. A thread takes the context out of this member while it uses it. */
+    _Atomic(EVP_PKEY_CTX *) signer;
     uint8_t *bytes; /* A symmetric key: part->bits / 8 bytes of private memory. */
     /* Set for an HSM key; evp then holds only the public key, and bytes is NULL. */
     const struct kl_pkey_holder *holder;

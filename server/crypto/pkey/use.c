@@ -5,8 +5,6 @@
  * padding itself, in constant time. Invalid padding yields a pseudo-random message derived from the
  * key and the ciphertext (implicit rejection), so the result reveals nothing.
  */
-#define OPENSSL_SUPPRESS_DEPRECATED /* See sign_ecdsa(). */
-
 #include "server/crypto/pkey/impl.h"
 
 #include "common/alloc.h"
@@ -551,6 +549,17 @@ static enum kl_status check_digest(const struct kl_algorithm *a, struct kl_bytes
                      a->size, a->name, a->size * 8);
 }
 
+/* Converts a DER ECDSA signature to r and s, each padded to `half` bytes. */
+static bool fix_length(const uint8_t *der, size_t len, uint8_t *out, size_t half)
+{
+    ECDSA_SIG *sig = d2i_ECDSA_SIG(NULL, &der, (long)len);
+    bool ok = sig != NULL && BN_bn2binpad(ECDSA_SIG_get0_r(sig), out, (int)half) == (int)half &&
+              BN_bn2binpad(ECDSA_SIG_get0_s(sig), out + half, (int)half) == (int)half;
+
+    ECDSA_SIG_free(sig);
+    return ok;
+}
+
 static bool to_der(struct kl_bytes signature, uint8_t **out, size_t *len)
 {
     const int half = (int)signature.len / 2;
@@ -591,37 +600,29 @@ static enum kl_status hold_sign(struct kl_pkey *key, const struct kl_algorithm *
     return st;
 }
 
-/* Writes r and s, each padded to half of the signature. EVP_PKEY_sign() calls the same function of
- * OpenSSL, but encodes the result as DER, and needs a context that costs a third of a signature and
- * that threads cannot share. The EC_KEY is made on first use, and is wiped with key->evp. */
-static bool sign_ecdsa(struct kl_pkey *key, struct kl_bytes digest, uint8_t *out)
+/* Returns a context that is ready to sign, or NULL. An EC key has only one algorithm, and OpenSSL
+ * draws a new nonce for each signature, so its context can be used again. */
+static EVP_PKEY_CTX *take_signer(struct kl_pkey *key, const struct kl_algorithm *algorithm)
 {
-    const int half = (int)signature_len(key) / 2;
-    EC_KEY *ec = EVP_PKEY_get1_EC_KEY(key->evp);
-    ECDSA_SIG *sig = ec == NULL ? NULL : ECDSA_do_sign(digest.ptr, (int)digest.len, ec);
-    const bool ok = sig != NULL && BN_bn2binpad(ECDSA_SIG_get0_r(sig), out, half) == half &&
-                    BN_bn2binpad(ECDSA_SIG_get0_s(sig), out + half, half) == half;
+    EVP_PKEY_CTX *ctx = atomic_exchange(&key->signer, NULL);
 
-    ECDSA_SIG_free(sig);
-    EC_KEY_free(ec);
-    return ok;
-}
-
-static bool sign_rsa(struct kl_pkey *key, const struct kl_algorithm *a, struct kl_bytes digest,
-                     uint8_t *out)
-{
-    size_t len = signature_len(key);
-    EVP_PKEY_CTX *ctx = EVP_PKEY_CTX_new_from_pkey(NULL, key->evp, NULL);
-    const bool ok = ctx != NULL && EVP_PKEY_sign_init(ctx) == 1 && set_padding(ctx, a) &&
-                    EVP_PKEY_sign(ctx, out, &len, digest.ptr, digest.len) == 1;
-
-    EVP_PKEY_CTX_free(ctx);
-    return ok;
+    if (ctx != NULL) {
+        return ctx;
+    }
+    ctx = EVP_PKEY_CTX_new_from_pkey(NULL, key->evp, NULL);
+    if (ctx != NULL && (EVP_PKEY_sign_init(ctx) != 1 || !set_padding(ctx, algorithm))) {
+        EVP_PKEY_CTX_free(ctx);
+        return NULL;
+    }
+    return ctx;
 }
 
 enum kl_status kl_pkey_sign(struct kl_pkey *key, const struct kl_algorithm *algorithm,
                             struct kl_bytes digest, struct kl_buf *out, struct kl_flaw *flaw)
 {
+    uint8_t raw[RSA_BYTES_MAX];
+    size_t raw_len = sizeof raw;
+    EVP_PKEY_CTX *ctx = NULL;
     uint8_t *to = NULL;
     enum kl_status st = check_digest(algorithm, digest, flaw);
 
@@ -635,15 +636,23 @@ enum kl_status kl_pkey_sign(struct kl_pkey *key, const struct kl_algorithm *algo
         return st;
     }
     kl_private_enter();
-    if (!(algorithm->scheme == KL_SCHEME_ECDSA ? sign_ecdsa(key, digest, to)
-                                               : sign_rsa(key, algorithm, digest, to))) {
+    ctx = take_signer(key, algorithm);
+    if (ctx == NULL || EVP_PKEY_sign(ctx, raw, &raw_len, digest.ptr, digest.len) != 1) {
         st = KL_CRYPTO;
+    } else if (algorithm->scheme == KL_SCHEME_ECDSA) {
+        st = fix_length(raw, raw_len, to, signature_len(key) / 2) ? KL_OK : KL_CRYPTO;
+    } else {
+        memcpy(to, raw, raw_len);
+    }
+    if (st == KL_OK && algorithm->scheme == KL_SCHEME_ECDSA) {
+        ctx = atomic_exchange(&key->signer, ctx);
+    }
+    EVP_PKEY_CTX_free(ctx);
+    ERR_clear_error();
+    kl_private_leave();
+    if (st != KL_OK) {
         out->len -= signature_len(key);
     }
-    if (ERR_peek_error() != 0) { /* Clearing an empty queue costs ten times as much. */
-        ERR_clear_error();
-    }
-    kl_private_leave();
     return kl_private_status(st);
 }
 
