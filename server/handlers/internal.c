@@ -6,6 +6,7 @@
 #include "server/core/move/move.h"
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/principals.h"
+#include "server/raft/group/assignment_index.h"
 
 #include <openssl/evp.h>
 #include <stdio.h>
@@ -248,7 +249,10 @@ static enum kl_status why_missing(struct kl_call *call, const struct kl_view *vi
 static enum kl_status find_shown(struct kl_call *call, Kluis__Store__VaultRecord **out)
 {
     const Kluis__V1__ShowVaultRequest *req = (const void *)call->request;
-    struct kl_departed departed = {call->read->view, kl_group_id(call->group), req->since_ms};
+    struct kl_search search;
+    struct kl_departed departed = {
+        kl_search_vaults(&search, call->read, req->subscription, req->resource_group),
+        kl_group_id(call->group), req->since_ms};
     const struct kl_view view = kl_departed_view(&departed);
     struct member m = {.req = req};
     const char *why = NULL;
