@@ -166,8 +166,6 @@
 #define KL_RETRY_AFTER_MS 100
 /* Retry delay that an UNAVAILABLE reply suggests. */
 #define KL_RETRY_SOON_MS 50
-/* Maximum total bytes of incomplete messages on all client connections. */
-#define KL_PARTIAL_MAX (1u << 30)
 /* Maximum number of incomplete messages on one client connection. */
 #define KL_PARTIAL_PER_CONN 4
 /* Maximum total bytes of the packed calls in progress on one node. */
@@ -199,8 +197,6 @@
 #define KL_HANDSHAKE_TIMEOUT_MS 5000
 /* A client connection is closed after being idle for this long. */
 #define KL_IDLE_TIMEOUT_MS 600000
-/* A connection without calls for this long may be evicted when all slots are taken. */
-#define KL_UNUSED_MS 10000
 /* A connection is closed if the peer accepts no queued output for this long. */
 #define KL_WRITE_STALL_TIMEOUT_MS 20000
 /* Time allowed for the rest of a frame to arrive after its first bytes. */
