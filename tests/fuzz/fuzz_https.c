@@ -310,6 +310,20 @@ static bool is_asked_again(enum kl_status status)
            status == KL_SEALED || status == KL_TOO_OLD;
 }
 
+/* If the gateway's own parser accepts a body, jansson must read the same from it. */
+static void compare_parsers(struct kl_bytes body)
+{
+    json_t *plain = kl_gate_json_plain(body);
+
+    if (plain != NULL) {
+        json_t *full = json_loadb((const char *)body.ptr, body.len, JSON_REJECT_DUPLICATES, NULL);
+
+        must(json_equal(plain, full) != 0);
+        json_decref(full);
+        json_decref(plain);
+    }
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct kl_buf text = KL_BUF(KL_HTTP_HEAD_MAX);
@@ -325,6 +339,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (end == 0 || kl_buf_put(&text, data + 1, end) != KL_OK) {
         return 0;
     }
+    compare_parsers(kl_bytes_of(data + 1 + end, size - 1 - end));
     outcome = (enum kl_status)(data[0] % OUTCOMES);
     outcome = is_asked_again(outcome) ? KL_INTERNAL : outcome;
     exchange = (struct kl_http_exchange){0, 0};
