@@ -13,6 +13,7 @@
 #include "server/audit/search.h"
 #include "server/audit/streams.h"
 #include "server/runtime/clock.h"
+#include "server/runtime/log.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -21,14 +22,19 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <time.h>
 
 enum sink { TO_FILE, TO_SYSLOG, TO_STDOUT, SINKS };
+enum { SPACE_CHECK_BYTES = 64 << 10 }; /* Bytes written between two checks of the free space. */
 
 struct kl_audit {
     enum kl_audit_format format;
     bool refuse;
-    bool to[SINKS]; /* The enabled sinks. With none, auditing is off and no thread runs. */
+    bool to[SINKS];        /* The enabled sinks. With none, auditing is off and no thread runs. */
+    bool protects_reserve; /* Reads may be summarized to leave disk space for the stores. */
+    atomic_bool summarizes_reads;
     struct kl_refusals refusals;
     struct kl_repeats repeats;
     atomic_uint interval_ms; /* The time after which repeated calls are summarized. */
@@ -50,6 +56,7 @@ struct kl_audit {
     size_t waiting;
     /* Only the thread between enter() and leave() uses the remaining members. */
     struct kl_audit_file file;
+    size_t unchecked; /* Bytes written since the last check of the free space. */
     struct kl_audit_streams streams;
     uint64_t
         unreported[SINKS]; /* For each sink, the lost records that no line in it reports yet. */
@@ -108,6 +115,44 @@ static void leave(struct kl_audit *a)
     (void)pthread_mutex_unlock(&a->lock);
 }
 
+/* ---- the stores' reserve ---- */
+
+/* Returns true if the open file shares the stores' disk, and filling that disk would lose the
+ * records of reads anyway. Other sinks and `refuse` must keep a record of every read. */
+static bool may_protect_reserve(const struct kl_audit *a, const char *data_dir)
+{
+    struct stat data;
+
+    return !a->to[TO_SYSLOG] && !a->to[TO_STDOUT] && !a->refuse && data_dir != NULL &&
+           stat(data_dir, &data) == 0 && data.st_dev == a->file.trail.device;
+}
+
+/* Decides whether reads are summarized, after a write of n bytes. A store on a full disk releases
+ * its reserve for revocations and purges, and a busy reader's records would fill it in seconds. */
+static void check_space(struct kl_audit *a, size_t n)
+{
+    const bool was_low = atomic_load(&a->summarizes_reads);
+    struct statvfs fs;
+    bool low;
+
+    a->unchecked += n;
+    if (!a->protects_reserve || (!was_low && a->unchecked < SPACE_CHECK_BYTES) ||
+        fstatvfs(a->file.trail.fd, &fs) != 0) {
+        return;
+    }
+    a->unchecked = 0;
+    /* A file system without a size limit reports no blocks. */
+    low = fs.f_blocks != 0 && (uint64_t)fs.f_bavail * fs.f_frsize < KL_STORE_BALLAST;
+    atomic_store(&a->summarizes_reads, low);
+    if (low && !was_low) {
+        kl_log(KL_LOG_WARN, "audit",
+               "repeated reads are summarized, because the disk is nearly full; free space or move "
+               "audit_file to another file system");
+    } else if (was_low && !low) {
+        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
+    }
+}
+
 /* ---- sinks ---- */
 
 static size_t give(struct kl_audit *a, enum sink sink, const char *lines, size_t n, size_t records)
@@ -164,6 +209,7 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
         fails = fails && a->unreported[sink] != 0;
         owing = owing || a->unreported[sink] != 0;
     }
+    check_space(a, n);
     (void)atomic_fetch_add(&a->lost, fewest);
     atomic_store(&a->records, a->file.chained ? a->file.chain.next - 1 : 0);
     atomic_store(&a->fails, fails);
@@ -326,6 +372,8 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     (void)rc;
     if (a->to[TO_FILE]) {
         st = kl_audit_file_open(&a->file, o, err, err_len);
+        a->protects_reserve = may_protect_reserve(a, o->data_dir);
+        a->unchecked = SPACE_CHECK_BYTES;
     }
     if (st == KL_OK && is_on(a) && start(a) != KL_OK) {
         (void)snprintf(err, err_len, "cannot start the thread that writes the audit log");
@@ -391,7 +439,7 @@ bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
     if (!is_on(audit)) {
         return false;
     }
-    if (record->repeatable) {
+    if (record->repeatable || (record->read_only && atomic_load(&audit->summarizes_reads))) {
         own_line = kl_repeats_add(&audit->repeats, record, now_ms(), &wake);
     } else if (kl_refusals_match(record)) {
         own_line = kl_refusals_add(&audit->refusals, record, &wake);

@@ -44,6 +44,8 @@ struct kl_audit_options {
     const char *syslog_path; /* The syslog socket; NULL means /dev/log. */
     bool to_stdout;
     bool refuse; /* Makes kl_audit_takes() return false while no sink accepts records. */
+    /* The stores' directory, or NULL. A file on the same file system leaves space for them. */
+    const char *data_dir;
 };
 
 enum {
@@ -80,6 +82,9 @@ struct kl_audit_record {
     /* The call of an authenticated principal changed and disclosed nothing, so a summary may
      * replace its record (repeats.h). `reason` is then its reason code, or NULL. */
     bool repeatable;
+    /* The call is an ordinary read or key operation of an authenticated principal. It is treated as
+     * repeatable while the file would otherwise use up the stores' reserve. */
+    bool read_only;
     const char *reason;
     /* The next four are NULL or empty if unknown. */
     const char *principal_id; /* The principal's object id. */

@@ -53,11 +53,12 @@ static struct kl_repeater *caller_of(struct kl_repeats *r, const struct kl_audit
                                      const char *host)
 {
     const char *id = text_of(record->principal_id);
+    const char *success = record->repeatable ? host : "reads";
     struct kl_repeater fresh = {.sums = NULL};
     struct kl_repeater *set, *idlest = NULL;
 
     (void)snprintf(fresh.key, sizeof fresh.key, "%s %s", id[0] != '\0' ? id : record->principal,
-                   strcmp(record->status, "OK") == 0 ? host : "");
+                   strcmp(record->status, "OK") == 0 ? success : "");
     set = r->callers[kl_hash(KL_HASH_START, fresh.key, strlen(fresh.key)) % KL_REPEATS_SETS];
     for (size_t i = 0; i < KL_REPEATS_WAYS; i++) {
         if (strcmp(set[i].key, fresh.key) == 0) {
@@ -191,9 +192,12 @@ static struct kl_audit_record record_of(const struct kl_repeat_sum *sum,
 {
     char count[24], since[KL_AUDIT_TIME_LEN + 1], until[KL_AUDIT_TIME_LEN + 1];
     const char *const members[][2] = {
-        {"repeated", count},           {"since", since},
-        {"until", until},              {"reason", sum->reason},
-        {"addresses", sum->addresses}, {"operations", sum->methods},
+        {"repeated", count},
+        {"since", since},
+        {"until", until},
+        {"reason", sum->reason},
+        {"addresses", sum->addresses},
+        {"operations", sum->methods},
         {"subjects", sum->subjects},
     };
 

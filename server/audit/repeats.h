@@ -1,11 +1,12 @@
 /*
  * Aggregates the repeated calls of authenticated callers, so that a principal without permissions
- * cannot push other records out of the audit log. Only records marked `repeatable` come here.
+ * cannot push other records out of the audit log. Only records marked `repeatable` come here, and
+ * on a nearly full disk those marked `read_only`.
  *
  * Each principal has an allowance of records. Beyond it, the first call of each kind in an interval
  * still gets its record, and the later ones become one summary. A kind is a combination of method,
- * status, reason and existing vault, so varying names create no new kinds. Successful calls, such
- * as logins, have a separate allowance for each address.
+ * status, reason and existing vault, so varying names create no new kinds. Successful logins have
+ * a separate allowance for each address, and successful reads have one for all addresses.
  *
  * Principals never share an allowance or a summary. A call that does not fit into the table gets
  * its own record. All functions are thread-safe.
@@ -26,7 +27,7 @@ enum {
 struct kl_repeat_sum;
 
 struct kl_repeater {
-    /* The principal's id, or else its name, and for successful calls also the address. */
+    /* The principal's id, or else its name, and for successful calls the address or "reads". */
     char key[KL_OBJECT_NAME_MAX + 65];
     uint64_t refilled_ms; /* Monotonic time at which the allowance will be full again. */
     struct kl_repeat_sum *sums;

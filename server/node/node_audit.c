@@ -19,6 +19,7 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
         .to_syslog = (c->audit_to & KL_CONFIG_AUDIT_SYSLOG) != 0,
         .to_stdout = (c->audit_to & KL_CONFIG_AUDIT_STDOUT) != 0,
         .refuse = c->audit_on_loss == KL_CONFIG_AUDIT_REFUSE,
+        .data_dir = c->data_dir,
     };
 
     if (c->audit_file[0] == 0) {

@@ -250,6 +250,15 @@ static bool is_repeatable(const struct kl_work *w, enum kl_status status)
            route->audit != KL_AUDIT_PRIVILEGED;
 }
 
+/* Returns true for a read, list or key operation on a vault's contents. */
+static bool is_ordinary_read(const struct kl_work *w)
+{
+    const struct kl_route *route = w->call.route;
+
+    return route->audit == KL_AUDIT_READ && kl_permission_is_data(route->permission) &&
+           route->permission != KL_PERMISSION_SECRET_BACKUP && !w->emergency;
+}
+
 void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t wall_ms)
 {
     struct kl_record_writer out;
@@ -288,8 +297,10 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         mark_emergency(w, &out);
     }
     if (identify(w, status, record)) {
-        record->repeatable =
-            is_repeatable(w, status) && record->principal != NULL && record->principal[0] != '\0';
+        const bool named = record->principal != NULL && record->principal[0] != '\0';
+
+        record->repeatable = named && is_repeatable(w, status);
+        record->read_only = named && is_ordinary_read(w);
         /* A write that was proposed may have been applied, whatever its status is. */
         out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL &&
                            !record->repeatable;

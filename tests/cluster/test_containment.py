@@ -8,7 +8,7 @@ import os
 import shutil
 import sys
 
-from test_firewall import VAULTS, acls, attempt
+from test_firewall import VAULTS, acls, attempt, records
 from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, run, until
 
 CLONE_NEWNS = 0x20000
@@ -57,9 +57,7 @@ def writer_gets_only_its_share(cluster, service):
     writer = cluster.vault("large", 1)
     writer.headers["Authorization"] = f"Bearer {cluster.access_token(service, 1)}"
     writer.ask("PUT", "/secrets/leaked", {"value": "x"})
-    for n in NODES:  # Shrinking the disks saves the time that filling them would take.
-        size = shutil.disk_usage(f"data-{n}").used + (2 << 20)
-        run("mount", "-o", f"remount,size={size}", f"data-{n}")
+    set_free_space(2 << 20)  # Shrinking the disks saves the time that filling them would take.
     value = {"value": base64url(os.urandom(18000))}
     repeat_until_refused(writer, 10000, "PUT", "/secrets/s", value)
     until("the reserve to be released", lambda: writer.send("PATCH", "/secrets/s/", OFF)[0] == 200)
@@ -69,6 +67,28 @@ def writer_gets_only_its_share(cluster, service):
     writer.ask("PATCH", "/secrets/leaked/", OFF)
     until("status to name the writer", lambda: "writer (" in cluster.problem("caller_limited"))
     return writer
+
+
+def set_free_space(size):
+    for n in NODES:
+        run("mount", "-o", f"remount,size={shutil.disk_usage(f'data-{n}').used + size}",
+            f"data-{n}")
+
+
+def reader_leaves_the_reserve(cluster):
+    """Checks that reads get their own audit records only while the disk has space for them."""
+    shop = cluster.vault("shop", 1)
+
+    def recorded(reads):
+        before = sum(r.get("status") == "OK" for r in records())
+        for _ in range(reads):
+            shop.ask("GET", "/secrets/rest")
+        return sum(r.get("status") == "OK" for r in records()) - before
+
+    set_free_space(20 << 20)
+    assert any(recorded(300) < 150 for _ in range(10))
+    set_free_space(30 << 20)
+    until("every read to be recorded", lambda: recorded(10) >= 10)
 
 
 def objects_can_be_restricted(cluster):
@@ -126,6 +146,7 @@ def main():
                       "--secret-permissions set delete")
         prepare_shop(cluster, service["id"])
         writer = writer_gets_only_its_share(cluster, service)
+        reader_leaves_the_reserve(cluster)
         objects_can_be_restricted(cluster)
         vaults_can_be_closed(cluster)
         cluster.kluis(f"vault delete-policy --name large --object-id {service['id']}")
