@@ -20,6 +20,7 @@ from three_nodes import NODES, PATIENCE_S, STEADY_LEADER, Cluster, until
 
 CLIENT_HOST = "127.0.0.77"
 FORWARD, CAN_FORWARD = 210, 210
+FRAME_LEN = 1 << 16
 
 
 class Hidden(Cluster):
@@ -79,7 +80,9 @@ def call(cluster, n, method, request, *more, token=None):
     body = pack((1, f"/kluis.v1.{method}"), (4, pack((1, "authorization"), (2, f"Bearer {token}"))), (5, request), *more)
     plain = socket.create_connection(("127.0.0.1", cluster.ports[n]["client"]), PATIENCE_S, (CLIENT_HOST, 0))
     with ssl.create_default_context(cafile="ca/ca.crt").wrap_socket(plain, server_hostname="127.0.0.1") as tls:
-        tls.sendall(struct.pack(">IBBHI", len(body), 1, 0, 0, 1) + body)
+        while body:
+            frame, body = body[:FRAME_LEN], body[FRAME_LEN:]
+            tls.sendall(struct.pack(">IBBHI", len(frame), 1, bool(body), 0, 1) + frame)
         with tls.makefile("rb") as stream:
             reply = unpack(stream.read(struct.unpack(">I8x", stream.read(12))[0]))
     return reply[2].decode(), reply
@@ -155,6 +158,13 @@ def logins_and_backups_are_forwarded(cluster):
     cluster.kluis("vault create --name copy", env=env)
     cluster.kluis("secret restore --vault-name copy --file large.blob", env=env)
     assert cluster.kluis("secret show --vault-name copy --name large", env=env)["value"] == value
+
+    # The request id follows the backup here. The second call is a retry of the first.
+    cluster.kluis("vault create --name raw", env=env)
+    restore = pack((1, "raw"), (2, Path("large.blob").read_bytes())), (2, os.urandom(16)), (FORWARD, 1)
+    for n in (1, 3):
+        status, reply = served(cluster, n, "Secrets/Restore", *restore)
+        assert status == "OK", reply
 
     cluster.kluis("vault backup --name app --file app.backup", env=env)
     cluster.kluis("vault restore --name second --file app.backup", env=env)

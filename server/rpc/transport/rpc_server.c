@@ -373,6 +373,7 @@ static void copy_text(char *text, size_t size, struct kl_bytes field)
 static enum kl_status pack_check(const struct kl_route *route, struct kl_bytes start,
                                  struct kl_buf *packed)
 {
+    static const uint8_t no_id[KL_ID_LEN];
     /* A text that was cut to these sizes is still too long to be valid. */
     char token[KL_TOKEN_MAX + 2] = "";
     char vault[KL_VAULT_NAME_MAX + 2] = "";
@@ -384,6 +385,9 @@ static enum kl_status pack_check(const struct kl_route *route, struct kl_bytes s
     if (kl_route_takes_backup(route)) {
         head.method = route->method->path;
         head.request_id = kl_wire_field_start(start, REQUEST_ID_FIELD);
+        if (head.request_id.len == 0) { /* The id may follow the backup. */
+            head.request_id = kl_bytes_of(no_id, sizeof no_id);
+        }
         head.deadline_ms = kl_wire_deadline_ms(start);
         head.forward = true; /* The client's own choice follows the backup. */
         copy_text(vault, sizeof vault,
