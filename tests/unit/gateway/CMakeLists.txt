@@ -1,7 +1,8 @@
 kluis_unit(test_http_parse test_http_parse.c LINK kl_gateway)
 kluis_unit(test_http_server test_fair_queue.c test_http_server.c LINK kl_gateway kl_net_fixture)
 kluis_unit(test_gate_ask test_ask.c test_json.c LINK kl_gateway)
-target_link_options(test_gate_ask PRIVATE -Wl,--wrap=kl_dispatch_message,--wrap=kl_authority_ids,--wrap=kl_peers_call)
+target_link_options(test_gate_ask PRIVATE -Wl,--wrap=kl_dispatch_message,--wrap=kl_authority_ids,--wrap=kl_peers_call
+                    -Wl,--wrap=kl_dispatch_note_limited)
 kluis_unit(test_gateway_deploy test_deploy.c LINK kl_gateway)
 # Budgets of memory and steps, with every allocation counted.
 kluis_unit(test_gateway_budget test_budget_https.c test_budget_rpc.c test_budget_template.c meter.c

@@ -11,13 +11,14 @@
 #include <poll.h>
 #include <stdio.h>
 
-enum { MANY = 2000 };
+enum { MANY = 2000, FORWARDED_MAX = 3072, BUSY_CALLER = 2 };
 
 struct kl_http_exchange {
     atomic_uint answers;
     unsigned status;
     size_t length; /* of the answer's body */
     bool known;
+    bool busy; /* The request is from the caller BUSY_CALLER. */
 };
 struct kl_http_server {
     struct kl_http_options o;
@@ -108,8 +109,7 @@ void kl_http_used_by(struct kl_http_exchange *x, const struct kl_caller *caller)
 
 struct kl_caller kl_http_caller(const struct kl_http_exchange *x)
 {
-    (void)x;
-    return (struct kl_caller){.key = 1};
+    return (struct kl_caller){.key = x->busy ? BUSY_CALLER : 1};
 }
 
 void kl_http_hold(struct kl_http_exchange *x)
@@ -191,9 +191,27 @@ enum kl_status __wrap_kl_authority_ids(struct kl_authority *authority, struct kl
     return KL_OK;
 }
 
+static _Atomic uint64_t limited_caller;
+
+void __wrap_kl_dispatch_note_limited(struct kl_dispatch *d, const struct kl_caller *caller,
+                                     enum kl_shared_limit limit);
+void __wrap_kl_dispatch_note_limited(struct kl_dispatch *d, const struct kl_caller *caller,
+                                     enum kl_shared_limit limit)
+{
+    (void)d;
+    CHECK_EQ(limit, KL_SHARED_FORWARDING);
+    limited_caller = caller->key;
+}
+
 /* The stub of the leader, which is node 2. It answers with `leader_outcome`. */
 static enum kl_status leader_outcome;
 static unsigned leader_calls;
+/* The leader leaves the next `to_hold` calls unanswered, and keeps them in `held`. */
+static size_t to_hold;
+static struct held_call {
+    kl_peer_reply_fn fn;
+    void *arg;
+} held[FORWARDED_MAX];
 
 enum kl_status __wrap_kl_peers_call(struct kl_peers *all, uint64_t to_node, struct kl_bytes call,
                                     unsigned timeout_ms, kl_peer_reply_fn fn, void *arg);
@@ -210,6 +228,10 @@ enum kl_status __wrap_kl_peers_call(struct kl_peers *all, uint64_t to_node, stru
     (void)timeout_ms;
     CHECK_EQ(to_node, 2);
     leader_calls++;
+    if (to_hold != 0) {
+        held[--to_hold] = (struct held_call){fn, arg};
+        return KL_OK;
+    }
     if (answer.status != KL_OK) {
         fn(arg, KL_OK, kl_bytes_of(error, kl_reply_pack_error(&answer, error)));
         return KL_OK;
@@ -439,6 +461,48 @@ TEST(ask, shortcut_to_the_leader)
 }
 
 /* ---- many waiting requests ---- */
+
+/* A caller that has filled the limit on forwarded calls waits, while another caller is served. */
+TEST(ask, callers_share_the_forwarded_calls)
+{
+    static struct kl_http_exchange busy[FORWARDED_MAX + 1];
+    char text[] = "GET /secrets/a?api-version=7.4 HTTP/1.1\r\n"
+                  "Host: busy.vault.kluis.test\r\nAuthorization: Bearer a.b.c\r\n\r\n";
+    uint8_t error[KL_REPLY_ERROR_MAX];
+    const size_t len = kl_reply_pack_error(&(struct kl_answer){.status = KL_NOT_FOUND}, error);
+    struct kl_buf body = KL_BUF(1);
+    struct kl_http_head head;
+    const char *why = "";
+
+    CHECK_EQ(kl_http_head_read(text, strlen(text), &head, &why), 0);
+    peers = (struct kl_peers *)&peers;
+    stopped_us = 1000000;
+    later = false;
+    leader_outcome = KL_NOT_FOUND;
+    to_hold = FORWARDED_MAX;
+    open_gate(KL_NOT_LEADER);
+    for (size_t i = 0; i <= FORWARDED_MAX; i++) {
+        CHECK_EQ(limited_caller, 0);
+        busy[i].busy = true;
+        server.o.serve(server.o.arg, &busy[i], &head, &body);
+    }
+    CHECK_EQ(limited_caller, BUSY_CALLER);
+    check_purge("prod", 404, 1, 1);
+    for (size_t i = 0; i < FORWARDED_MAX; i++) {
+        held[i].fn(held[i].arg, KL_OK, kl_bytes_of(error, len));
+    }
+    CHECK_EQ(busy[FORWARDED_MAX].answers, 0);
+    stopped_us += 1000000;
+    while (atomic_load(&busy[FORWARDED_MAX].answers) == 0) {
+        (void)poll(NULL, 0, 1);
+    }
+    CHECK_EQ(busy[FORWARDED_MAX].status, 404);
+    CHECK_EQ(gate->forwarding, 0);
+    CHECK_EQ(gate->forwarding_by[BUSY_CALLER], 0);
+    kl_gate_free(gate);
+    stopped_us = 0;
+    peers = NULL;
+}
 
 static atomic_bool ending;
 

@@ -1,5 +1,6 @@
 /* Tests that one busy caller cannot take the dispatcher's queues and limits from the others. */
 #include "server/rpc/call.h"
+#include "server/rpc/transport/envelope.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
 #include <poll.h>
@@ -195,6 +196,103 @@ TEST(fair, callers_take_turns_at_the_workers)
     finish_all(&other, 1);
     atomic_store(&scans.allowed, INT32_MAX);
     finish_all(calls, BUSY);
+    fix_free(f);
+}
+
+static void keep_status(void *arg, enum kl_status status, struct kl_bytes response, uint64_t leader)
+{
+    (void)response;
+    (void)leader;
+    atomic_store((atomic_int *)arg, (int)status);
+}
+
+static void open_reply(void *arg, uint32_t stream, struct kl_bytes reply)
+{
+    (void)stream;
+    kl_reply_open(reply, keep_status, arg);
+}
+
+/* Asks node 2 to forward a large restore, which the leader rejects with KL_BLOB_MALFORMED. *status
+ * is KL_OK until the reply arrives. */
+static void start_large(struct fix *f, const char *token, atomic_int *status)
+{
+    static const uint8_t blob[KL_FRAME_BODY_MAX], id[KL_ID_LEN] = {1};
+    const struct kl_origin origin = {.remote = "test", .reply = open_reply, .arg = status};
+    const struct kl_call_head head = {.method = "/kluis.v1.Secrets/Restore",
+                                      .request_id = {id, sizeof id},
+                                      .authorization = token,
+                                      .forward = true};
+    Kluis__V1__SecretRestoreRequest req = KLUIS__V1__SECRET_RESTORE_REQUEST__INIT;
+    struct kl_buf packed = KL_BUF(KL_MESSAGE_MAX);
+
+    req.vault = TEXT("vault");
+    req.blob = kl_pb_data(kl_bytes_of(blob, sizeof blob));
+    atomic_store(status, KL_OK);
+    CHECK_OK(kl_call_pack_message(&head, &req.base, &packed));
+    kl_dispatch_calls(f->nodes[1].dispatch, &kl_rpc_front_end, &packed, &origin, 1);
+}
+
+static enum kl_status await_large(const atomic_int *status)
+{
+    while (atomic_load(status) == KL_OK) {
+        (void)poll(NULL, 0, 1);
+    }
+    return (enum kl_status)atomic_load(status);
+}
+
+static enum kl_status forward_large(struct fix *f, const char *token)
+{
+    atomic_int status;
+
+    start_large(f, token, &status);
+    return await_large(&status);
+}
+
+/* Checks that OTHER is refused while the leader holds a large request of the administrator. */
+static void refuse_other_large(struct fix *f)
+{
+    Kluis__V1__SecretBackupRequest req = KLUIS__V1__SECRET_BACKUP_REQUEST__INIT;
+    struct kl_dispatch *follower = f->nodes[1].dispatch;
+    struct scans scans = {.f = f};
+    struct pending *backup;
+    atomic_int first;
+
+    req.vault = TEXT("vault");
+    req.name = TEXT("s");
+    fake_store_watch(f->stores[1], scan_slowly, &scans);
+    backup =
+        fix_start(f, &(struct ask){.method = "/kluis.v1.Secrets/Backup", .request = &req.base});
+    while (atomic_load(&scans.begun) == 0) {
+        (void)poll(NULL, 0, 1);
+    }
+    start_large(f, f->token, &first);
+    await_waiting(f, KL_SLOT_BLOB, 1);
+    CHECK_STATUS(forward_large(f, OTHER), KL_EXHAUSTED);
+    atomic_store(&scans.allowed, INT32_MAX);
+    finish_all(&backup, 1);
+    CHECK_STATUS(await_large(&first), KL_BLOB_MALFORMED);
+    fake_store_watch(f->stores[1], NULL, NULL);
+    (void)pthread_mutex_lock(&follower->lock);
+    CHECK(follower->large_wanted_us != 0);
+    follower->large_wanted_us += 60000000; /* The reservation must not expire on a slow machine. */
+    (void)pthread_mutex_unlock(&follower->lock);
+}
+
+/* The last caller yields to a refused one, until that has retried or its time to retry is over. */
+TEST(fair, callers_take_turns_at_large_forwards)
+{
+    struct fix *f = fix_new(1);
+
+    make_vault(f, "vault", false);
+    set_secret(f, "vault", "s", "value", NULL);
+    refuse_other_large(f);
+    CHECK_STATUS(forward_large(f, f->token), KL_EXHAUSTED);
+    CHECK_STATUS(forward_large(f, OTHER), KL_BLOB_MALFORMED);
+    CHECK_STATUS(forward_large(f, OTHER), KL_BLOB_MALFORMED);
+    refuse_other_large(f);
+    atomic_fetch_add(&f->mono_ahead_us, 63000000);
+    CHECK_STATUS(forward_large(f, f->token), KL_BLOB_MALFORMED);
+    CHECK_EQ(atomic_load(&f->nodes[1].dispatch->shares.held[KL_HELD_FORWARDS]), 0);
     fix_free(f);
 }
 
