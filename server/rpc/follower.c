@@ -66,7 +66,9 @@ static bool is_local_failure(const struct kl_work *w, enum kl_status status)
         return w->d->o.node->hsm == NULL ||
                kl_now_us(w->d) < atomic_load(&w->d->follower_hsm_retry_us);
     }
-    return kl_status_info(status)->http_code >= 500;
+    /* A missing vault may be in another group. The read index does not cover the metadata group,
+     * and unlike a leader, this node keeps its role while it is cut off from that group. */
+    return status == KL_VAULT_NOT_FOUND || kl_status_info(status)->http_code >= 500;
 }
 
 enum kl_status kl_follower_result(struct kl_work *w, enum kl_status status)

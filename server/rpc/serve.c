@@ -280,9 +280,10 @@ static enum kl_status plan_read(struct kl_work *w, struct kl_plan *plan)
     if (st == KL_OK && barrier) {
         w->call.read = &w->read;
         w->call.stale = w->emergency || w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
-        st = kl_follower_result(w, w->call.route->plan(&w->call, plan));
+        st = w->call.route->plan(&w->call, plan);
         w->call.read = NULL;
     }
+    st = kl_follower_result(w, st);
     w->call.vault = NULL;
     kl_record_resolve(w, &w->read.view, st);
     ended = kl_read_close(w, w->call.group, &w->read);
@@ -476,7 +477,7 @@ void kl_work_set_state(struct kl_work *w, enum kl_call_state state)
         [KL_CALL_CONFIRMING] = KL_PHASE_NODES, [KL_CALL_PROPOSING] = KL_PHASE_COMMIT,
         [KL_CALL_REMOTE] = KL_PHASE_NODES,     [KL_CALL_OPERATION] = KL_PHASE_NODES,
         [KL_CALL_HELD] = KL_PHASE_NODES,       [KL_CALL_WATCHING] = KL_PHASE_EVENTS,
-        [KL_CALL_FORWARDED] = KL_PHASE_NODES, [KL_CALL_CATCHING_UP] = KL_PHASE_NODES,
+        [KL_CALL_FORWARDED] = KL_PHASE_NODES,  [KL_CALL_CATCHING_UP] = KL_PHASE_NODES,
     };
     const bool watches_at_leader = state == KL_CALL_FORWARDED && kl_work_may_wait(w);
 
@@ -623,8 +624,8 @@ static bool continue_from(enum kl_call_state state, struct run *run, struct kl_w
 /* Lets a call wait that has a result, if a later attempt or another node can give a better one. */
 static bool postpone_reply(struct run *run, struct kl_work *w)
 {
-    return kl_moved_hold(w, &run->status) || kl_follower_wait(w, run->status) || kl_forward_start(w, &run->status) ||
-           kl_wait_start(w, run->status);
+    return kl_moved_hold(w, &run->status) || kl_follower_wait(w, run->status) ||
+           kl_forward_start(w, &run->status) || kl_wait_start(w, run->status);
 }
 
 void kl_serve(struct kl_runner *r, struct kl_work *w)

@@ -169,6 +169,17 @@ def check_shortcut_is_not_taken(c):
     until("node 2 to sign", lambda: https.ask("GET", "/keys/rsa") and c.signs_itself(2, https))
 
 
+def check_missing_vault(c):
+    """The vault could be in another group without the follower's knowledge."""
+    c.kluis("vault create --name gone")
+    c.kluis("vault delete --name gone")
+    request = {"vault": "gone", "algorithm": "RS256", "digest": DIGEST}
+    assert c.rpc(2, "Sign", request)["status"] == "NOT_LEADER"
+    before = len(sign_records())
+    assert sign(c.vault("gone", 2))[0] == 404
+    assert len(sign_records()) == before + 1
+
+
 def check_pauses(c):
     c.vault("app", 1).ask("POST", "/keys/rsa/create", {"kty": "RSA"})
     https = c.as_service(3)
@@ -222,6 +233,7 @@ def main():
         check_changes_hold_at_once(c)
         check_which_calls(c)
         check_shortcut_is_not_taken(c)
+        check_missing_vault(c)
         check_hsm_keys(c)
         check_pauses(c)
         check_azure_throttle(c)
