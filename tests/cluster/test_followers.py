@@ -225,6 +225,16 @@ def check_azure_throttle(c):
     assert reply["leader"]["node_id"] == 1 and "followers_serve" not in reply, reply
 
 
+def check_sealed_follower(c):
+    c.kluisd("--make-seal", "wrong")
+    c.restart(3, "seal_file = seal", "seal_file = wrong")
+    until("node 3 to be sealed", lambda: c.problem("sealed"))
+    until("node 3 to forward", lambda: "payload" in c.rpc(3, forward=True))
+    reply = c.rpc(3)
+    assert reply["status"] == "SEALED" and "by_follower" not in reply, reply
+    assert not c.signs_itself(3)
+
+
 def main():
     with HsmSigners(*sys.argv[1:3]) as c:
         c.prepare()
@@ -237,6 +247,7 @@ def main():
         check_hsm_keys(c)
         check_pauses(c)
         check_azure_throttle(c)
+        check_sealed_follower(c)
 
 
 if __name__ == "__main__":
