@@ -498,10 +498,17 @@ void kl_tls_count_locked(struct kl_conn *conn, size_t bytes)
 
 void kl_tls_trim_locked(struct kl_conn *conn)
 {
+    if ((SSL_get_mode(conn->ssl) & SSL_MODE_RELEASE_BUFFERS) != 0) {
+        return; /* OpenSSL frees the buffers itself. */
+    }
     /* Before version 3.0.14, OpenSSL would free the buffer between a record's header and its body
      * (CVE-2024-4741). "RH" means that it waits for a header. */
-    if (SSL_has_pending(conn->ssl) == 0 && strcmp(SSL_rstate_string(conn->ssl), "RH") == 0) {
-        (void)SSL_free_buffers(conn->ssl);
+    if (SSL_has_pending(conn->ssl) != 0 || strcmp(SSL_rstate_string(conn->ssl), "RH") != 0) {
+        return;
+    }
+    /* Since version 3.2, SSL_free_buffers() crashes while wiping a buffer that is already freed. */
+    if (SSL_alloc_buffers(conn->ssl) == 1 && SSL_free_buffers(conn->ssl) == 1) {
+        (void)SSL_set_mode(conn->ssl, SSL_MODE_RELEASE_BUFFERS);
     }
 }
 
