@@ -38,17 +38,17 @@ void kl_shared_release(struct kl_shared *s);
 /* The states of a call. The diagram in serve.c shows the transitions. A call that has resumed keeps
  * its state in the queue, so that the worker knows what has completed. */
 enum kl_call_state {
-    KL_CALL_NEW,        /* It has been admitted, but not decoded yet. */
-    KL_CALL_RUNNING,    /* A worker serves it. */
-    KL_CALL_NEEDS_SLOT, /* It waits for a concurrency slot. */
-    KL_CALL_CONFIRMING, /* It waits until a majority has confirmed the leader; see read.c. */
-    KL_CALL_PROPOSING,  /* It waits until its command has been applied. */
-    KL_CALL_REMOTE,     /* It waits for a step on the leader of another group; see remote.c. */
-    KL_CALL_OPERATION,  /* It waits for an operation that its handler has started. */
-    KL_CALL_HELD,       /* It waits for a move of its vault; see moved.c. */
-    KL_CALL_WATCHING,   /* It waits for events; see wait.c. */
+    KL_CALL_NEW,         /* It has been admitted, but not decoded yet. */
+    KL_CALL_RUNNING,     /* A worker serves it. */
+    KL_CALL_NEEDS_SLOT,  /* It waits for a concurrency slot. */
+    KL_CALL_CONFIRMING,  /* It waits until a majority has confirmed the leader; see read.c. */
+    KL_CALL_PROPOSING,   /* It waits until its command has been applied. */
+    KL_CALL_REMOTE,      /* It waits for a step on the leader of another group; see remote.c. */
+    KL_CALL_OPERATION,   /* It waits for an operation that its handler has started. */
+    KL_CALL_HELD,        /* It waits for a move of its vault; see moved.c. */
+    KL_CALL_WATCHING,    /* It waits for events; see wait.c. */
     KL_CALL_CATCHING_UP, /* It waits until this follower is current; see follower.c. */
-    KL_CALL_FORWARDED,  /* It waits for the leader's reply; see forward.c. */
+    KL_CALL_FORWARDED,   /* It waits for the leader's reply; see forward.c. */
 };
 
 /* The phases into which the duration of a call is divided for the slow-call log. */
@@ -193,7 +193,7 @@ struct kl_slots {
     uint64_t window_us, window_calls;
     unsigned window_own;          /* Number of calls in this window that asked for this slot. */
     bool beside_others;           /* The node also served other calls in the previous window. */
-    struct kl_fair_queue waiting; /* The calls that wait for the slot; they occupy no worker. */
+    struct kl_call_queue waiting; /* The calls that wait for the slot; they occupy no worker. */
 };
 
 /* A thread-pool job that serves queued calls. It has a scratch buffer, and holds back replies so
@@ -249,7 +249,7 @@ struct kl_dispatch {
     pthread_mutex_t lock;
     pthread_cond_t changed; /* Signalled when `active` or `running` decreases. */
     /* The lock protects the members from here to `runners`. */
-    struct kl_fair_queue queue;
+    struct kl_call_queue queue;
     const struct kl_fair_share *last_share; /* The share of the call that was last taken from it. */
     uint64_t large_forward_key, large_wanted_us; /* See take_large() in forward.c. */
     bool forwarding_large;

@@ -703,10 +703,10 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
     if (d->o.bytes_max == 0) {
         d->o.bytes_max = KL_CALL_BYTES_MAX;
     }
-    d->queue = (struct kl_fair_queue){.quantum_us = KL_QUICK_CALL_US, .cost_max_us = 50 * 1000};
+    d->queue = (struct kl_call_queue){.quantum_us = KL_QUICK_CALL_US, .cost_max_us = 50 * 1000};
     for (size_t i = 0; i < KL_SLOTS; i++) {
         d->slots[i].waiting =
-            (struct kl_fair_queue){.quantum_us = 1000, .cost_max_us = 2000 * 1000};
+            (struct kl_call_queue){.quantum_us = 1000, .cost_max_us = 2000 * 1000};
         d->slots[i].holders_max =
             i == KL_SLOT_COMPUTE && d->o.computing_max != 0 ? d->o.computing_max : 1;
     }

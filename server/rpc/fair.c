@@ -9,14 +9,14 @@
 /* Ends the turn of a lane whose calls have not been measured yet, or take no measurable time. */
 enum { CALLS_PER_TURN_MAX = 16 };
 
-static void append_lane(struct kl_fair_queue *q, struct kl_fair_lane *lane)
+static void append_lane(struct kl_call_queue *q, struct kl_fair_lane *lane)
 {
     lane->next = NULL;
     *(q->first == NULL ? &q->first : &q->last->next) = lane;
     q->last = lane;
 }
 
-void kl_fair_push(struct kl_fair_queue *q, struct kl_fair_lane *lane, struct kl_work *w,
+void kl_fair_push(struct kl_call_queue *q, struct kl_fair_lane *lane, struct kl_work *w,
                   bool urgent)
 {
     w->next = NULL;
@@ -34,7 +34,7 @@ void kl_fair_push(struct kl_fair_queue *q, struct kl_fair_lane *lane, struct kl_
     q->size++;
 }
 
-struct kl_work *kl_fair_pop(struct kl_fair_queue *q)
+struct kl_work *kl_fair_pop(struct kl_call_queue *q)
 {
     const uint32_t least_us = q->quantum_us / CALLS_PER_TURN_MAX;
     struct kl_fair_lane *lane = q->first;
@@ -64,7 +64,7 @@ struct kl_work *kl_fair_pop(struct kl_fair_queue *q)
     return w;
 }
 
-void kl_fair_note_cost(const struct kl_fair_queue *q, struct kl_fair_lane *lane, uint64_t took_us)
+void kl_fair_note_cost(const struct kl_call_queue *q, struct kl_fair_lane *lane, uint64_t took_us)
 {
     const uint32_t cost_us = took_us < q->cost_max_us ? (uint32_t)took_us : q->cost_max_us;
 

@@ -31,7 +31,7 @@ struct kl_fair_lane {
 
 /* Serves its lanes by deficit round robin, so that each gets the same time whatever its calls cost.
  * Each operation takes constant time on average. */
-struct kl_fair_queue {
+struct kl_call_queue {
     struct kl_fair_lane *first, *last; /* The lanes that are not empty. */
     size_t size;
     uint32_t quantum_us;  /* The time that a lane gets in each round. */
@@ -39,12 +39,12 @@ struct kl_fair_queue {
 };
 
 /* Adds a call to the end of a lane, or to its front if it is `urgent`. */
-void kl_fair_push(struct kl_fair_queue *q, struct kl_fair_lane *lane, struct kl_work *w,
+void kl_fair_push(struct kl_call_queue *q, struct kl_fair_lane *lane, struct kl_work *w,
                   bool urgent);
 /* Removes and returns the next call, or returns NULL. */
-struct kl_work *kl_fair_pop(struct kl_fair_queue *q);
+struct kl_work *kl_fair_pop(struct kl_call_queue *q);
 /* Reports how long a call of the lane has taken. */
-void kl_fair_note_cost(const struct kl_fair_queue *q, struct kl_fair_lane *lane, uint64_t took_us);
+void kl_fair_note_cost(const struct kl_call_queue *q, struct kl_fair_lane *lane, uint64_t took_us);
 
 /* ---- shares ---- */
 

@@ -50,7 +50,7 @@ TEST(fair, lanes_get_equal_time)
 {
     enum { LANES = 3, CALLS = 60, TOTAL_US = 3000000 };
     static const uint32_t costs_us[LANES] = {10, 700, 5000};
-    struct kl_fair_queue q = {.quantum_us = 100, .cost_max_us = 50000};
+    struct kl_call_queue q = {.quantum_us = 100, .cost_max_us = 50000};
     struct kl_fair_lane lanes[LANES] = {{0}};
     uint32_t got_us[LANES] = {0};
 
