@@ -33,7 +33,7 @@ struct kl_record_writer {
     struct kl_audit_record record; /* The fields that all lines of the call share. */
     bool may_continue;
     bool truncated;
-    bool summarized; /* The audit log has only counted the call. */
+    bool summarized;    /* The audit log has only counted the call. */
     const char *fields; /* The audited fields of the request that is being added. */
     unsigned parts;     /* lines written so far */
     struct kl_audit_details details;

@@ -204,7 +204,7 @@ enum sim_sabotage {
     SIM_SABOTAGE_HASTY,      /* the propagation barrier assumes too short a lease */
     SIM_SABOTAGE_RESTLESS,   /* leaders step down during a fault on all nodes */
     SIM_SABOTAGE_NO_FITNESS, /* leaders are placed without fitness reports */
-    SIM_SABOTAGE_NO_WAIT, /* a follower reads before it has waited for the read index */
+    SIM_SABOTAGE_NO_WAIT,    /* a follower reads before it has waited for the read index */
     /* The others apply to runs with plan.topology. */
     SIM_SABOTAGE_TWO_HOMES, /* a target activates its copy before the source has switched */
     SIM_SABOTAGE_NO_IDS,    /* a move leaves the request ids behind */
