@@ -166,6 +166,14 @@ def logins_and_backups_are_forwarded(cluster):
         status, reply = served(cluster, n, "Secrets/Restore", *restore)
         assert status == "OK", reply
 
+    # The vault may also follow the backup, although the node then cannot check the permission early.
+    blob = Path("large.blob").read_bytes()
+    cluster.kluis("vault create --name late", env=env)
+    for backup, expected in (bytes(3 << 20), "BLOB_MALFORMED"), (bytes(3 << 20), "BLOB_MALFORMED"), (blob, "OK"):
+        restore = pack((2, backup), (1, "late")), (2, os.urandom(16)), (FORWARD, 1)
+        status, reply = served(cluster, 1, "Secrets/Restore", *restore)
+        assert status == expected, reply
+
     cluster.kluis("vault backup --name app --file app.backup", env=env)
     cluster.kluis("vault restore --name second --file app.backup", env=env)
     assert cluster.kluis("secret show --vault-name second --name large", env=env)["value"] == value

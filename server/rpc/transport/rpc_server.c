@@ -34,11 +34,11 @@ struct kl_rpc_server {
     size_t refs; /* One reference for each session, plus one for the owner. */
     bool closing;
     uint16_t port;
+    atomic_bool reads_unchecked; /* See admit_unchecked(). */
 };
 
 enum {
-    /* The method, token and vault of a long call must be within this many bytes of its start, and
-     * are checked once these have arrived. */
+    /* The method, token and vault of a long call are checked once this many bytes have arrived. */
     CALL_START_MAX = 64 << 10,
     CALL_WITHOUT_BACKUP_MAX = KL_CLIENT_REQUEST_MAX + CALL_START_MAX,
     METHOD_FIELD = 1,     /* Call.method */
@@ -58,6 +58,8 @@ struct long_call {
      * use it. */
     struct kl_buf start;
     bool has_backup;     /* The method takes a backup. It is set before the check begins. */
+    bool out_of_order;   /* Its start lacks a field for the check. */
+    bool unchecked;      /* The call has passed admit_unchecked(). */
     atomic_bool resumed; /* The check has resumed the paused connection. */
     atomic_bool refused; /* The check has failed, and `refusal` is the reply to the call. */
     size_t refusal_len;
@@ -101,6 +103,9 @@ static void server_release(struct kl_rpc_server *server)
 static void long_call_release(struct long_call *call)
 {
     if (call != NULL && atomic_fetch_sub(&call->refs, 1) == 1) {
+        if (call->unchecked) {
+            atomic_store(&call->session->server->reads_unchecked, false);
+        }
         kl_buf_wipe(&call->start);
         kl_free(call);
     }
@@ -369,6 +374,39 @@ static void copy_text(char *text, size_t size, struct kl_bytes field)
     }
 }
 
+static struct kl_bytes vault_in(struct kl_bytes start)
+{
+    return kl_wire_field_start(kl_wire_field_start(start, PAYLOAD_FIELD), VAULT_FIELD);
+}
+
+/* Returns true if the start of a call has all the fields that its check needs. */
+static bool can_be_checked(const struct kl_route *route, struct kl_bytes start)
+{
+    if (!kl_route_takes_backup(route)) {
+        return kl_wire_field_start(start, METHOD_FIELD).len != 0;
+    }
+    return kl_wire_metadata(start, "authorization").len != 0 &&
+           (route->scope != KL_SCOPE_VAULT || vault_in(start).len != 0);
+}
+
+/* Protobuf allows any order of fields, so those for the check may follow the backup. The node reads
+ * one such call at a time. Its connection is authenticated by now, or the call was refused. */
+static bool admit_unchecked(struct session *s, struct long_call *call)
+{
+    const struct kl_answer busy = {
+        .status = KL_EXHAUSTED,
+        .field = "payload",
+        .explanation = "another large call is being read; retry, or send the method, token and "
+                       "vault before the backup"};
+
+    call->unchecked = !atomic_exchange(&s->server->reads_unchecked, true);
+    if (!call->unchecked) {
+        call->refusal_len = kl_reply_pack_error(&busy, call->refusal);
+        atomic_store(&call->refused, true);
+    }
+    return call->unchecked;
+}
+
 /* Packs the check of permission_check.h for a call with a backup, and otherwise a Whoami call. */
 static enum kl_status pack_check(const struct kl_route *route, struct kl_bytes start,
                                  struct kl_buf *packed)
@@ -390,8 +428,7 @@ static enum kl_status pack_check(const struct kl_route *route, struct kl_bytes s
         }
         head.deadline_ms = kl_wire_deadline_ms(start);
         head.forward = true; /* The client's own choice follows the backup. */
-        copy_text(vault, sizeof vault,
-                  kl_wire_field_start(kl_wire_field_start(start, PAYLOAD_FIELD), VAULT_FIELD));
+        copy_text(vault, sizeof vault, vault_in(start));
         kl_permission_check_init(&request, route->method, vault);
         st = kl_call_pack_message(&head, &request.base, packed);
     } else {
@@ -412,6 +449,10 @@ static enum kl_status check_caller(struct session *s, struct long_call *call)
 
     copy_text(method, sizeof method, kl_wire_field_start(kl_buf_bytes(&call->start), METHOD_FIELD));
     route = kl_route_find(method);
+    if (!can_be_checked(route, kl_buf_bytes(&call->start))) {
+        route = NULL;
+        call->out_of_order = true;
+    }
     call->has_backup = kl_route_takes_backup(route);
     if (call->has_backup || !atomic_load(&s->known)) {
         st = pack_check(route, kl_buf_bytes(&call->start), &packed);
@@ -578,6 +619,16 @@ static void drop_message(struct session *s, const struct kl_frame *frame)
     kl_buf_wipe(&packed);
 }
 
+/* Returns false if the rest of a long call must be discarded. */
+static bool may_continue(struct session *s, struct long_call *call)
+{
+    if (atomic_load(&call->refused)) {
+        return false;
+    }
+    return call->has_backup || call->unchecked || call->came <= CALL_WITHOUT_BACKUP_MAX ||
+           (call->out_of_order && admit_unchecked(s, call));
+}
+
 static void send_refusal(struct session *s, const struct long_call *call)
 {
     const struct kl_answer too_large = {
@@ -601,9 +652,7 @@ static enum kl_status screen_request(struct session *s, struct kl_frame frame, s
     const bool more = (frame.flags & KL_FRAME_MORE) != 0;
     struct long_call **entry = find_long_call(s, frame.stream);
     struct long_call *call = entry == NULL ? NULL : *entry;
-    const bool refused =
-        call != NULL && (atomic_load(&call->refused) ||
-                         (!call->has_backup && call->came > CALL_WITHOUT_BACKUP_MAX));
+    const bool refused = call != NULL && !may_continue(s, call);
     enum kl_status st = KL_OK;
 
     frame.group = 0; /* the stream alone identifies a call, also in the assembler */
