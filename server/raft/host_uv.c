@@ -703,7 +703,9 @@ static void *thread_main(void *arg)
     kl_log_files_pool(NULL);
     kl_pool_free(h->pool);
     h->pool = NULL;
-    if (st != KL_OK) {
+    if (st == KL_OK) {
+        kl_log_files_close_abandoned(h->dir);
+    } else {
         started(h, st);
     }
     return NULL;

@@ -4,10 +4,14 @@
 #include "common/alloc.h"
 #include "server/runtime/clock.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <linux/aio_abi.h>
 #include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -129,4 +133,28 @@ int log_io_destroy(aio_context_t context)
 void kl_log_files_pool(struct kl_pool *pool)
 {
     contexts_pool = pool;
+}
+
+/* ---- temporary files ---- */
+
+void kl_log_files_close_abandoned(const char *group_dir)
+{
+    static const char unnamed[] = "/log/#"; /* The kernel shows such a file as "#INODE". */
+    char dir[PATH_MAX];
+    DIR *descriptors = realpath(group_dir, dir) == NULL ? NULL : opendir("/proc/self/fd");
+    const struct dirent *entry;
+
+    if (descriptors == NULL) {
+        return;
+    }
+    while ((entry = readdir(descriptors)) != NULL) {
+        char path[PATH_MAX] = "";
+
+        if (readlinkat(dirfd(descriptors), entry->d_name, path, sizeof path - 1) > 0 &&
+            strncmp(path, dir, strlen(dir)) == 0 &&
+            strncmp(path + strlen(dir), unnamed, strlen(unnamed)) == 0) {
+            (void)close((int)strtol(entry->d_name, NULL, 10));
+        }
+    }
+    (void)closedir(descriptors);
 }

@@ -24,4 +24,8 @@
  * itself. A pool runs all queued jobs before it ends, so no context leaks. */
 void kl_log_files_pool(struct kl_pool *pool);
 
+/* Closes the unnamed temporary files in a group's log directory. libraft leaks two of them if it is
+ * closed while it writes a snapshot. Call this after it has been closed. */
+void kl_log_files_close_abandoned(const char *group_dir);
+
 #endif

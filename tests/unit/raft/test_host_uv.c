@@ -595,6 +595,22 @@ TEST(host_uv, contexts_end_elsewhere)
     CHECK_EQ(descriptors(), descriptors_before);
 }
 
+/* Stopping a group closes the temporary files that libraft abandons, but no other group's. */
+TEST(host_uv, abandoned_files_are_closed)
+{
+    const char *dir = test_dir();
+    struct kl_host_uv *hosts[] = {start_in(dir, "g1"), start_in(dir, "g10")};
+    char log[300];
+    int fd;
+
+    (void)snprintf(log, sizeof log, "%s/g10/log", dir);
+    fd = open(log, O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600);
+    kl_host_uv_stop(hosts[0]);
+    CHECK(fcntl(fd, F_GETFD) >= 0);
+    kl_host_uv_stop(hosts[1]);
+    CHECK(fcntl(fd, F_GETFD) < 0);
+}
+
 /* Returns true if the file starts with allocated but unwritten space. Clears *known if the file
  * system cannot report that. */
 static bool only_reserved(const char *path, bool *known)
