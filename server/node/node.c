@@ -68,6 +68,15 @@ static unsigned computing_threads(void)
     return n == 0 || n > MOST ? MOST : n;
 }
 
+/* Adds a thread for each call that may hold a concurrency slot, so that all configured workers stay
+ * available for ordinary calls. */
+static unsigned pool_threads(const struct kl_config *config)
+{
+    const unsigned n = config->workers + KL_SLOTS - 2 + computing_threads();
+
+    return n < KL_POOL_THREADS_MAX ? n : KL_POOL_THREADS_MAX;
+}
+
 static void view_redeem(void *ctx, struct kl_redemption *redemption, kl_group_done_fn done,
                         void *arg)
 {
@@ -82,6 +91,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
     struct kl_dispatch_options o = {
         .pool = node->pool,
         .processors = processors(),
+        .threads = pool_threads(c),
         .computing_max = computing_threads(),
         .clock = &kl_real_clock,
         .agreed = kl_node_clock_agreed(node->clock),
@@ -195,17 +205,11 @@ static void ask_for_descriptors(void)
 static enum kl_status open_network(struct kl_node *node, enum kl_exit *exit_code, char *err,
                                    size_t err_len)
 {
-    /* Add a thread for each call that may hold a concurrency slot, so that all configured workers
-     * stay available for ordinary calls. */
-    const unsigned own = KL_SLOTS - 2 + computing_threads();
-    const unsigned workers = node->config.workers < KL_POOL_THREADS_MAX - own
-                                 ? node->config.workers + own
-                                 : KL_POOL_THREADS_MAX;
     enum kl_status st;
 
     *exit_code = KL_EXIT_INTERNAL;
     ask_for_descriptors();
-    st = kl_pool_new(workers, POOL_QUEUE_MAX, &node->pool);
+    st = kl_pool_new(pool_threads(&node->config), POOL_QUEUE_MAX, &node->pool);
     if (st == KL_OK) {
         st = open_clock(node);
     }

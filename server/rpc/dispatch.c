@@ -294,11 +294,13 @@ enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits
 
     kl_runner_flush(r); /* The slow call must not delay the held replies. */
     (void)pthread_mutex_lock(&d->lock);
-    t->window_own += !w->has_slot; /* Count each call once, not again when it resumes. */
+    t->window_own += !w->has_slot && w->replans == 0; /* Count each call only once. */
     if (t->paused_until_us != 0 && t->paused_until_us <= now_us) {
         pass_slot(d, t); /* The pause is over, but the sweeper has not reopened the slot yet. */
     }
-    if (w->has_slot || t->holders < t->holders_max) {
+    /* A call that is planned again does not wait, or it would lose to the same conflict again. It is
+     * an extra holder, which delays the next call. */
+    if (w->has_slot || w->replans != 0 || t->holders < t->holders_max) {
         t->holders += !w->has_slot;
         w->has_slot = false; /* The call has now used the slot that was passed to it. */
         r->slot_share = w->share;
@@ -325,7 +327,9 @@ void kl_slot_end(struct kl_runner *r, enum kl_slot slot)
     (void)pthread_mutex_lock(&d->lock);
     d->busy++;
     kl_fair_note_cost(&t->waiting, &r->slot_share->lanes[slot], r->slot_us);
-    if (slot == KL_SLOT_BLOB && beside_others(d, t, now_us)) {
+    if (t->holders > t->holders_max) {
+        t->holders--;
+    } else if (slot == KL_SLOT_BLOB && beside_others(d, t, now_us)) {
         const uint64_t pause_us = r->slot_us * KL_REST_TIMES;
 
         t->paused_until_us =
@@ -716,7 +720,9 @@ enum kl_status kl_dispatch_new(const struct kl_dispatch_options *options, struct
     (void)pthread_cond_init(&d->changed, NULL);
     kl_vault_cache_init(&d->cache);
     kl_wheel_init(&d->wheel, kl_now_us(d));
-    for (size_t i = KL_RUNNERS_MAX; i-- > 0;) {
+    /* A runner without a thread would count as busy, and so keep others from being woken. */
+    assert(options->threads <= KL_RUNNERS_MAX);
+    for (size_t i = options->threads == 0 ? KL_RUNNERS_MAX : options->threads; i-- > 0;) {
         d->runners[i].job.run = run;
         d->runners[i].d = d;
         d->runners[i].scratch = KL_BUF(KL_MESSAGE_MAX);

@@ -38,6 +38,7 @@ struct kl_dispatch_options {
     size_t calls_max, bytes_max;
     enum kl_throttle_profile throttle;
     unsigned processors;    /* Number of CPUs that the process may use, or 0 if unknown. */
+    unsigned threads;       /* Number of threads in the pool, or 0 if unknown. */
     unsigned computing_max; /* Number of calls that may hold KL_SLOT_COMPUTE; 0 means 1. */
 };
 

@@ -421,45 +421,6 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
     }
 }
 
-/* Carries out plans until the call has to wait or ends. Returns true if it waits; otherwise *status
- * is its result. */
-static bool carry_out(struct kl_work *w, struct kl_plan *plan, enum kl_status *status)
-{
-    for (;;) {
-        struct kl_plan next;
-
-        *status = retry_without_cache(w, *status, plan);
-        if (w->arena.no_memory) {
-            /* With KL_UNAVAILABLE, a handler reports that its change may have been applied. */
-            *status = w->index != 0 && *status == KL_UNAVAILABLE ? *status : KL_NO_MEMORY;
-        } else if (w->to_confirm != NULL) {
-            *status = kl_read_confirm(w);
-            if (*status == KL_OK) {
-                return true;
-            }
-        }
-        if (*status != KL_OK || plan->step == KL_STEP_REPLY) {
-            kl_buf_wipe(&plan->command);
-            return false;
-        }
-        next = *plan;
-        *plan = (struct kl_plan){.step = KL_STEP_REPLY};
-        if (next.step != KL_STEP_AGAIN) {
-            *status = begin_step(w, &next);
-            if (*status == KL_OK) {
-                return true;
-            }
-            kl_buf_wipe(&next.command);
-            *status = next.then(&w->call, *status, (struct kl_bytes){NULL, 0}, plan);
-        } else if (++w->replans <= KL_REPLANS_MAX) {
-            discard_plan(w);
-            *status = plan_read(w, plan);
-        } else {
-            *status = KL_CHANGED;
-        }
-    }
-}
-
 /* ---- states ---- */
 
 /* The stay of a call on a worker. The functions that take it return true if the call is waiting and
@@ -505,6 +466,46 @@ static bool take_slot(struct run *run, struct kl_work *w)
     return waits;
 }
 
+/* Carries out plans until the call has to wait or ends. */
+static bool carry_out(struct run *run, struct kl_work *w, struct kl_plan *plan)
+{
+    for (;;) {
+        struct kl_plan next;
+
+        run->status = retry_without_cache(w, run->status, plan);
+        if (w->arena.no_memory) {
+            /* With KL_UNAVAILABLE, a handler reports that its change may have been applied. */
+            run->status =
+                w->index != 0 && run->status == KL_UNAVAILABLE ? run->status : KL_NO_MEMORY;
+        } else if (w->to_confirm != NULL) {
+            run->status = kl_read_confirm(w);
+            if (run->status == KL_OK) {
+                return true;
+            }
+        }
+        if (run->status != KL_OK || plan->step == KL_STEP_REPLY) {
+            kl_buf_wipe(&plan->command);
+            return false;
+        }
+        next = *plan;
+        *plan = (struct kl_plan){.step = KL_STEP_REPLY};
+        if (next.step != KL_STEP_AGAIN) {
+            run->status = begin_step(w, &next);
+            if (run->status == KL_OK) {
+                return true;
+            }
+            kl_buf_wipe(&next.command);
+            run->status = next.then(&w->call, run->status, (struct kl_bytes){NULL, 0}, plan);
+        } else if (++w->replans <= KL_REPLANS_MAX) {
+            discard_plan(w);
+            (void)take_slot(run, w); /* A second plan never waits for its slot. */
+            run->status = plan_read(w, plan);
+        } else {
+            run->status = KL_CHANGED;
+        }
+    }
+}
+
 /* Runs the handler from its start, and carries out its plans. */
 static bool run_handler(struct run *run, struct kl_work *w)
 {
@@ -519,7 +520,7 @@ static bool run_handler(struct run *run, struct kl_work *w)
             run->status = retry_without_cache(w, plan_first(w, &first), &first);
         }
         if (run->status != KL_CHANGED || w->call.slot == run->slot) {
-            return carry_out(w, &first, &run->status);
+            return carry_out(run, w, &first);
         }
         discard_plan(w); /* The handler asked for a slot, and runs again while holding it. */
     }
@@ -532,7 +533,7 @@ static bool continue_after_checks(struct run *run, struct kl_work *w)
 {
     struct kl_plan none = {.step = KL_STEP_REPLY};
 
-    return run->status == KL_OK ? run_handler(run, w) : carry_out(w, &none, &run->status);
+    return run->status == KL_OK ? run_handler(run, w) : carry_out(run, w, &none);
 }
 
 /* Passes the result of the completed step to the handler's continuation, which makes the next
@@ -548,7 +549,7 @@ static bool continue_after_step(struct run *run, struct kl_work *w)
     } else {
         run->status = w->then(&w->call, w->outcome, kl_buf_bytes(&w->result), &next);
     }
-    return carry_out(w, &next, &run->status);
+    return carry_out(run, w, &next);
 }
 
 /* Starts a call again that was held for a vault move, unless it must wait longer. */

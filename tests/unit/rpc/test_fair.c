@@ -296,6 +296,52 @@ TEST(fair, callers_take_turns_at_large_forwards)
     fix_free(f);
 }
 
+struct draws {
+    struct kl_dispatch *d;
+    atomic_uint outside_slot;
+};
+
+/* Counts the ids that are drawn while no call holds the slot for new keys. */
+static enum kl_status watch_draw(void *ctx, void *out, size_t n)
+{
+    struct draws *draws = ctx;
+
+    (void)pthread_mutex_lock(&draws->d->lock);
+    atomic_fetch_add(&draws->outside_slot, draws->d->slots[KL_SLOT_KEY].holders == 0);
+    (void)pthread_mutex_unlock(&draws->d->lock);
+    return kl_real_entropy.fill(kl_real_entropy.ctx, out, n);
+}
+
+/* Two calls create the same key. The one that loses must make its second key in the slot too. */
+TEST(fair, a_second_plan_holds_the_slot)
+{
+    struct fix *f = people_new();
+    struct draws draws = {.d = f->nodes[0].dispatch};
+    const struct kl_entropy entropy = {.fill = watch_draw, .ctx = &draws};
+    Kluis__V1__KeyCreateRequest req = KLUIS__V1__KEY_CREATE_REQUEST__INIT;
+    const struct ask ask = {.method = "/kluis.v1.Keys/Create", .request = &req.base};
+    struct pending *calls[2];
+    uint64_t entries;
+
+    make_vault(f, "vault", false);
+    req.vault = TEXT("vault");
+    req.name = TEXT("k");
+    req.key_type = TEXT("EC");
+    draws.d->o.entropy = &entropy;
+    entries = fake_store_entries(f->stores[1]);
+    fake_store_hold(f->stores[1], true);
+    calls[0] = fix_start(f, &ask);
+    calls[1] = fix_start(f, &ask);
+    while (fake_store_waiting(f->stores[1]) < 2) {
+        (void)poll(NULL, 0, 1);
+    }
+    fake_store_hold(f->stores[1], false);
+    finish_all(calls, 2);
+    CHECK_EQ(fake_store_entries(f->stores[1]), entries + 3);
+    CHECK_EQ(atomic_load(&draws.outside_slot), 0);
+    fix_free(f);
+}
+
 /* With Azure's limits, which all callers of a vault share, a refused call uses up nothing. */
 TEST(fair, refused_calls_leave_the_rate_of_a_vault)
 {
