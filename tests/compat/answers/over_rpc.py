@@ -3,12 +3,13 @@
 The first call of each method is preceded by the same call from callers who may not make it. At the end, it is
 repeated with a bad value in each field.
 """
+import itertools
 import json
 import os
 from pathlib import Path
 
 from members_cases import SOMEONE, b64, openssl
-from recorder import FOLLOWER, WEAK_TOKEN
+from recorder import FOLLOWER, SPARE_TOKENS, WEAK_TOKEN
 from three_nodes import SUBSCRIPTION
 
 TEAM = {"vault": "team"}
@@ -282,14 +283,14 @@ def bad_values(schema, kind, request):
 
 def bad_input(call):
     recorder = call.recorder
-    for method, request in call.first_requests.items():
+    for (method, request), token in zip(call.first_requests.items(), itertools.cycle(SPARE_TOKENS)):
         kind = recorder.schema.methods[method][0]
         for note, bad in bad_values(recorder.schema, kind, request):
-            recorder.call(method, bad, f"with {note}")
+            recorder.call(method, bad, f"with {note}", token=token)
         recorder.call(method, request, "without a request id", request_id=b"")
         recorder.call(method, request, "with a quorum", consistency=1)
         for size in 5000, 70000, 300000:
-            recorder.call(method, {}, f"with {size} zero bytes", payload=bytes(size))
+            recorder.call(method, {}, f"with {size} zero bytes", payload=bytes(size), token=token)
     recorder.wait_for_replicas()
     for method, request in call.first_requests.items():
         for consistency in 0, 2:

@@ -14,6 +14,8 @@ from wire import Channel, Schema
 
 LEADER, FOLLOWER = 1, 2
 WEAK_TOKEN = "weak" * 12  # A static token that may only list secrets.
+# Bad input is spread over these administrators, because a node summarizes one principal's records beyond 1,000.
+SPARE_TOKENS = [f"spare{i}" * 8 for i in range(8)]
 BACKGROUND = re.compile(r'"self".*Internal/(?!PlaceVault|ShowVault|RevokeBackups|FenceRestores|Export|MoveControl)')
 ROTATION = re.compile("Internal/(Rewrap|TendKeyring)")  # A rotation may still run when its scenario ends.
 # The answers of these steps are ordered by random ids.
@@ -46,7 +48,10 @@ class Recorder(Cluster):
     def configuration(self, n, token_sha256):
         this = f"[this]\naudit_format = {self.audit_format}\nwebhook_destinations = https://{self.closed_address}\n"
         weak = hashlib.sha256(WEAK_TOKEN.encode()).hexdigest()
-        return (super().configuration(n, token_sha256).replace("[this]\n", this)
+        spares = "".join(f"[principal spare{i}]\ntoken_sha256 = {hashlib.sha256(token.encode()).hexdigest()}\n"
+                         "rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge\n"
+                         for i, token in enumerate(SPARE_TOKENS))
+        return (super().configuration(n, token_sha256).replace("[this]\n", this) + spares
                 + f"[principal weak]\ntoken_sha256 = {weak}\nrights = secrets/list\n")
 
     def create(self):
