@@ -89,7 +89,8 @@ const struct kl_route *kl_route_find(const char *path)
     return method == NULL ? NULL : kl_route_of(method);
 }
 
-/* Each call needs the offset several times, so each thread remembers those that it has looked up. */
+/* Each call needs the offset several times, so each thread remembers those that it has looked
+ * up. */
 size_t kl_route_key_offset(const struct kl_route *route)
 {
     static _Thread_local uint16_t offsets[KL_METHODS];

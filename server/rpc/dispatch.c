@@ -95,8 +95,8 @@ static void submit(struct kl_dispatch *d, struct kl_runner *r)
     (void)pthread_mutex_unlock(&d->lock);
 }
 
-/* Adds a call to the queue. One that holds a slot goes before the other calls of its caller, because
- * other callers may be waiting for the slot. The caller holds the lock. */
+/* Adds a call to the queue. One that holds a slot goes before the other calls of its caller,
+ * because other callers may be waiting for the slot. The caller holds the lock. */
 static void enqueue(struct kl_dispatch *d, struct kl_work *w)
 {
     kl_fair_push(&d->queue, &w->share->lanes[KL_SLOT_NONE], w, w->has_slot);
@@ -298,8 +298,8 @@ enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits
     if (t->paused_until_us != 0 && t->paused_until_us <= now_us) {
         pass_slot(d, t); /* The pause is over, but the sweeper has not reopened the slot yet. */
     }
-    /* A call that is planned again does not wait, or it would lose to the same conflict again. It is
-     * an extra holder, which delays the next call. */
+    /* A call that is planned again does not wait, or it would lose to the same conflict again. It
+     * is an extra holder, which delays the next call. */
     if (w->has_slot || w->replans != 0 || t->holders < t->holders_max) {
         t->holders += !w->has_slot;
         w->has_slot = false; /* The call has now used the slot that was passed to it. */

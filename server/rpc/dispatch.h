@@ -34,7 +34,8 @@ struct kl_dispatch_options {
     /* Peer connections for KL_STEP_REMOTE. It may point to NULL on a single node. */
     struct kl_peers *const *peers;
     /* The number and total size of the calls in progress beyond which the callers that hold the
-     * most get KL_EXHAUSTED. The others share half as much again. Size 0 means KL_CALL_BYTES_MAX. */
+     * most get KL_EXHAUSTED. The others share half as much again. Size 0 means
+     * KL_CALL_BYTES_MAX. */
     size_t calls_max, bytes_max;
     enum kl_throttle_profile throttle;
     unsigned processors;    /* Number of CPUs that the process may use, or 0 if unknown. */

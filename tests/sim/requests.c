@@ -332,8 +332,8 @@ static void confirmed(struct kl_confirm *confirm, enum kl_status st)
 }
 
 /* Begins a read on a follower. It must see every acknowledged entry, whether that disables a key,
- * revokes a permission or moves the vault. What it sees then counts as acknowledged too, so no later
- * read on any node may see less. */
+ * revokes a permission or moves the vault. What it sees then counts as acknowledged too, so no
+ * later read on any node may see less. */
 static void begin_on_follower(struct read_job *job)
 {
     struct sim_replica *r = job->replica;

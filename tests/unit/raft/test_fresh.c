@@ -1,5 +1,5 @@
-/* Tests reads that do not rely on a local lease: the age that a replica reports, quorum reads, and the
- * read index of followers. */
+/* Tests reads that do not rely on a local lease: the age that a replica reports, quorum reads, and
+ * the read index of followers. */
 #include "tests/unit/raft/lab.h"
 
 #include "server/raft/group/read_index.h"
