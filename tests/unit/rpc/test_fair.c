@@ -302,7 +302,7 @@ struct draws {
 };
 
 /* Counts the ids that are drawn while no call holds the slot for new keys. */
-static enum kl_status watch_draw(void *ctx, void *out, size_t n)
+static enum kl_status watch_draw(void *ctx, uint8_t *out, size_t n)
 {
     struct draws *draws = ctx;
 
