@@ -13,7 +13,6 @@
 #include "server/audit/search.h"
 #include "server/audit/streams.h"
 #include "server/runtime/clock.h"
-#include "server/runtime/log.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -23,7 +22,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <time.h>
 
 enum sink { TO_FILE, TO_SYSLOG, TO_STDOUT, SINKS };
@@ -132,24 +130,11 @@ static bool may_protect_reserve(const struct kl_audit *a, const char *data_dir)
 static void check_space(struct kl_audit *a, size_t n)
 {
     const bool was_low = atomic_load(&a->summarizes_reads);
-    struct statvfs fs;
-    bool low;
 
     a->unchecked += n;
-    if (!a->protects_reserve || (!was_low && a->unchecked < SPACE_CHECK_BYTES) ||
-        fstatvfs(a->file.trail.fd, &fs) != 0) {
-        return;
-    }
-    a->unchecked = 0;
-    /* A file system without a size limit reports no blocks. */
-    low = fs.f_blocks != 0 && (uint64_t)fs.f_bavail * fs.f_frsize < KL_STORE_BALLAST;
-    atomic_store(&a->summarizes_reads, low);
-    if (low && !was_low) {
-        kl_log(KL_LOG_WARN, "audit",
-               "repeated reads are summarized, because the disk is nearly full; free space or move "
-               "audit_file to another file system");
-    } else if (was_low && !low) {
-        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
+    if (a->protects_reserve && (was_low || a->unchecked >= SPACE_CHECK_BYTES)) {
+        a->unchecked = 0;
+        atomic_store(&a->summarizes_reads, kl_trail_space_is_low(&a->file.trail, was_low));
     }
 }
 

@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum { NUMBER_LEN = 8 }; /* Room for the suffix of a rotated file, such as ".12". */
@@ -197,6 +198,26 @@ bool kl_trail_has_room(struct kl_trail *t, size_t n)
     return kl_trail_look_after(t) &&
            (fallocate(t->fd, FALLOC_FL_KEEP_SIZE, (off_t)t->size, (off_t)n) == 0 ||
             (errno != ENOSPC && errno != EDQUOT && errno != EIO && errno != EROFS));
+}
+
+bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low)
+{
+    struct statvfs fs;
+    bool low;
+
+    if (fstatvfs(t->fd, &fs) != 0) {
+        return was_low;
+    }
+    /* A file system without a size limit reports no blocks. */
+    low = fs.f_blocks != 0 && (uint64_t)fs.f_bavail * fs.f_frsize < KL_STORE_BALLAST;
+    if (low && !was_low) {
+        kl_log(KL_LOG_WARN, "audit",
+               "repeated reads are summarized, because the disk is nearly full; free space or move "
+               "audit_file to another file system");
+    } else if (was_low && !low) {
+        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
+    }
+    return low;
 }
 
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room)
