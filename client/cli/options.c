@@ -1,11 +1,14 @@
 /* Builds the table of options from the rows of options.def. */
 #include "client/cli/cli.h"
+#include "client/cli/util/times.h"
 
 /* These macros describe an option's value. `word` stands for the value in the help. */
 #define FLAG                    KL_KIND_FLAG
 #define BOOLEAN                 KL_KIND_BOOL, .metavar = "true|false", .choices = "true false"
 #define TIME                    KL_KIND_TIME, .metavar = "TIME"
-#define SPAN                    KL_KIND_SPAN, .metavar = "SPAN"
+#define SPAN                    KL_KIND_SPAN, .metavar = "SPAN", .max = KL_CLI_SPAN_MAX_MS
+#define LONG_SPAN               KL_KIND_SPAN, .metavar = "SPAN", .max = KL_CLI_LONG_SPAN_MAX_MS
+#define PAST_TIME               KL_KIND_PAST, .metavar = "TIME"
 #define TAGS                    KL_KIND_TAGS, .metavar = "KEY=VALUE..."
 #define TEXT(word)              KL_KIND_TEXT, .metavar = word
 #define PATH(word)              KL_KIND_FILE, .metavar = word

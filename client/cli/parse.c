@@ -3,6 +3,7 @@
  * with a suggestion if a valid word is similar.
  */
 #include "client/cli/objects/objects.h"
+#include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
 #include "common/names.h"
@@ -161,8 +162,14 @@ static int bad_value(const struct parser *p, const struct kl_cli_option *o, cons
     case KL_KIND_SPAN:
         (void)snprintf(
             what, sizeof what,
-            "%s must be a duration from 1ms to 49d, such as 5s, 500ms, 2m, 24h or 7d, not",
-            o->name);
+            "%s must be a duration from 1ms to %llud, such as 5s, 500ms, 2m, 24h or 7d, not",
+            o->name, (unsigned long long)(o->max / KL_CLI_DAY_MS));
+        break;
+    case KL_KIND_PAST:
+        (void)snprintf(what, sizeof what,
+                       "%s must be a time such as 2026-01-02T14:05:00Z, a local time that occurs "
+                       "exactly once, such as 14:05 or 2026-01-02T14:05, or an age such as 2h, not",
+                       o->name);
         break;
     case KL_KIND_TAGS:
         (void)snprintf(what, sizeof what, "%s takes KEY=VALUE or KEY, not", o->name);
@@ -263,7 +270,10 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
         ok = text[0] == '\0' || kl_datetime_parse(text, KL_DATETIME_STRICT, &args->number[o->id]);
         break;
     case KL_KIND_SPAN:
-        ok = kl_cli_span_parse(text, &args->number[o->id]);
+        ok = kl_cli_span_parse(text, o->max, &args->number[o->id]);
+        break;
+    case KL_KIND_PAST:
+        ok = kl_cli_past_time_parse(text, kl_cli_wall_ms(), &args->number[o->id]);
         break;
     case KL_KIND_BOOL:
         ok = kl_cli_is_choice(o->choices, text);

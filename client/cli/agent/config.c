@@ -6,6 +6,7 @@
  */
 #include "client/cli/agent/agent.h"
 #include "client/cli/bulk/bulk.h"
+#include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 #include "common/names.h"
 
@@ -437,12 +438,13 @@ static void read_top(struct reader *r, const char *path, json_t *top)
     } else if (vault != NULL && !r->cli->args.given[KL_OPT_VAULT_NAME]) {
         r->cli->args.text[KL_OPT_VAULT_NAME] = vault;
     }
-    if (refresh != NULL &&
-        (!kl_cli_span_parse(refresh, ms) || *ms < REFRESH_MIN_MS || *ms > REFRESH_MAX_MS)) {
+    if (refresh != NULL && (!kl_cli_span_parse(refresh, KL_CLI_SPAN_MAX_MS, ms) ||
+                            *ms < REFRESH_MIN_MS || *ms > REFRESH_MAX_MS)) {
         refuse(r, "\"refresh\" must be a duration from 1s to 24h, such as \"5m\"");
     }
-    if (delay != NULL && (!kl_cli_span_parse(delay, &r->config->reload_delay_ms) ||
-                          r->config->reload_delay_ms > KL_CLI_DELAY_MAX_MS)) {
+    if (delay != NULL &&
+        (!kl_cli_span_parse(delay, KL_CLI_SPAN_MAX_MS, &r->config->reload_delay_ms) ||
+         r->config->reload_delay_ms > KL_CLI_DELAY_MAX_MS)) {
         refuse(r, "\"reload_delay\" must be " KL_CLI_DELAYS);
     }
     if ((files != NULL && !json_is_array(files)) || json_array_size(files) > ENTRIES_MAX) {

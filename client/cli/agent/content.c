@@ -4,6 +4,7 @@
  */
 #include "client/cli/agent/agent.h"
 #include "client/cli/bulk/bulk.h"
+#include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>
@@ -60,12 +61,9 @@ static int render_file(struct kl_cli *cli, struct kl_agent_file *file, bool mana
 /* Notes how current the secrets are that have just been read for the group. */
 static void note_age(struct kl_cli *cli, struct kl_agent_group *group)
 {
-    struct timespec now;
-    uint64_t now_ms;
+    const uint64_t now_ms = kl_cli_wall_ms();
     uint64_t age_ms = 0;
 
-    (void)clock_gettime(CLOCK_REALTIME, &now);
-    now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
     if (kluis_emergency_seen(cli->client, &age_ms)) {
         group->emergency_ms = age_ms < now_ms ? now_ms - age_ms : 1;
     } else {

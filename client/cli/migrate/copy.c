@@ -3,10 +3,10 @@
  * steps, but also compares the values, and reports the first change that it would have to make.
  */
 #include "client/cli/migrate/migrate.h"
+#include "client/cli/util/times.h"
 #include "common/names.h"
 
 #include <string.h>
-#include <time.h>
 
 struct copy {
     struct kl_migrate_worker *w;
@@ -437,10 +437,8 @@ static bool update_versions(struct copy *c)
 static bool has_expired(const struct kl_migrate_version *v)
 {
     const uint64_t until_s = v->copy != NULL ? v->copy->valid_until_s : v->valid_until_s;
-    struct timespec now;
 
-    (void)clock_gettime(CLOCK_REALTIME, &now);
-    return until_s != 0 && until_s <= (uint64_t)now.tv_sec;
+    return until_s != 0 && until_s <= kl_cli_wall_ms() / 1000;
 }
 
 static bool update_policy(struct copy *c)

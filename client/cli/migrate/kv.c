@@ -4,11 +4,11 @@
  */
 #include "client/cli/commands.h"
 #include "client/cli/migrate/migrate.h"
+#include "client/cli/util/times.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
 
 #include <string.h>
-#include <time.h>
 
 /* Vault stores integers of any size. Values are copied as text, so no precision is lost. */
 #define JSON_FLAGS (JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL)
@@ -361,7 +361,6 @@ static bool add_version(struct kl_migrate_worker *w, const char *key, const json
 {
     const char *created = kl_migrate_text(facts, "created_time");
     const char *deletion = kl_migrate_text(facts, "deletion_time");
-    struct timespec now;
     uint64_t deletion_s = 0;
 
     if (kl_number_parse(key, 1, UINT64_MAX, &v->order) != KL_OK || !kl_migrate_is_token(created) ||
@@ -372,10 +371,9 @@ static bool add_version(struct kl_migrate_worker *w, const char *key, const json
     /* The numbers start at 1 again after vault kv metadata delete, so the id needs the time. */
     v->id = kl_cli_format(&w->cli, "%s@%s", key, created);
     v->content_type = "application/json";
-    (void)clock_gettime(CLOCK_REALTIME, &now);
     if (json_is_true(json_object_get(facts, "destroyed"))) {
         v->unreadable = "is destroyed";
-    } else if (deletion_s > (uint64_t)now.tv_sec + 1) {
+    } else if (deletion_s > kl_cli_wall_ms() / 1000 + 1) {
         v->expires_s = deletion_s; /* It comes from delete_version_after. */
     } else if (deletion_s != 0) {
         v->unreadable = "is deleted";

@@ -1,4 +1,4 @@
-/* Utilities that all commands use: memory, files, prompts, dates and text encodings. */
+/* Utilities that all commands use: memory, files, prompts and text encodings. */
 #ifndef KL_CLI_UTIL_H
 #define KL_CLI_UTIL_H
 
@@ -35,10 +35,6 @@ int kl_cli_ask(struct kl_cli *cli, const char *prompt, const char *otherwise, co
 int kl_cli_ask_value(struct kl_cli *cli, const char *otherwise, const char **out);
 /* Fills *out with the signals that users send to terminate or suspend a program. */
 void kl_cli_ending_signals(sigset_t *out);
-
-/* ---- times.c: dates and durations ---- */
-/* Parses a duration such as "500ms", "5s", "2m", "24h" or "7d" into milliseconds. Rejects zero. */
-bool kl_cli_span_parse(const char *text, uint64_t *ms);
 
 /* ---- values.c: encodings; the results stay valid until the command ends ---- */
 char *kl_cli_base64(struct kl_cli *cli, const uint8_t *p, size_t n);
