@@ -154,6 +154,11 @@
 #define KL_SLOT_WAITING_MAX 16
 /* Maximum number of records that are scanned to fill one page of a list. */
 #define KL_LIST_SCAN_MAX 2000
+/* Maximum length of the text that a list of objects is searched for, in bytes. */
+#define KL_SEARCH_TEXT_MAX 1024
+/* One page of such a search ends after this many objects, or this many bytes of their records. */
+#define KL_SEARCH_SCAN_MAX  5000
+#define KL_SEARCH_BYTES_MAX (16u << 20)
 /* Entries in the cache that maps vault names to their home groups. */
 #define KL_VAULT_CACHE_SLOTS 1024
 /* Maximum size of a packed Reply without a payload, in bytes. */

@@ -33,7 +33,7 @@ enum kl_cli_exit {
     KL_CLI_BAD_INPUT = 7,
     KL_CLI_LOCAL_IO = 8,
     KL_CLI_WAITS = 9, /* The purge request was recorded and needs approval by other principals. */
-    KL_CLI_PARTIAL = 10, /* The command left out the vaults of a group that did not answer. */
+    KL_CLI_PARTIAL = 10, /* The command did only a part of its work, and has named the rest. */
     /* kluis exec returns 126 and 127 with the same meaning as in a shell. */
     KL_CLI_CANNOT_RUN = 126,
     KL_CLI_NO_PROGRAM = 127,
