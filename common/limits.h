@@ -283,6 +283,10 @@
 #define KL_EVENTS_SWEEP_MAX 64
 /* How long before an object expires the event feed announces the expiry [A]. */
 #define KL_EXPIRY_NOTICE_DAYS 30
+/* The days for which a revocation list is valid. It is signed again every day. */
+#define KL_CRL_VALID_DAYS 7
+/* A revocation list with no more than this many days left is reported as expiring. */
+#define KL_CRL_WARN_DAYS 5
 /* Maximum number of items in one PurgeDue command. */
 #define KL_PURGE_BATCH_MAX 64
 /* Maximum number of records that one Collect command removes. */
