@@ -6,16 +6,18 @@ enum { ASK_EVERY = 256 };
 
 static enum kl_status get(void *ctx, struct kl_bytes key, struct kl_buf *out)
 {
-    const struct kl_scan_budget *look = ctx;
+    struct kl_scan_budget *look = ctx;
+    const enum kl_status st = look->under.get(look->under.ctx, key, out);
 
-    return look->under.get(look->under.ctx, key, out);
+    look->bytes += st == KL_OK ? out->len : 0;
+    return st;
 }
 
 static bool visit(void *arg, struct kl_bytes key, struct kl_bytes value)
 {
     struct kl_scan_budget *look = arg;
 
-    if (look->left == 0) {
+    if (look->left == 0 || look->bytes >= look->bytes_max) {
         look->more = true;
         return false;
     }
@@ -26,6 +28,7 @@ static bool visit(void *arg, struct kl_bytes key, struct kl_bytes value)
         return false;
     }
     look->left--;
+    look->bytes += value.len;
     memcpy(look->last.bytes, key.ptr, key.len);
     look->last.len = key.len;
     return look->fn(look->arg, key, value);
@@ -45,8 +48,11 @@ static enum kl_status scan(void *ctx, struct kl_bytes from, struct kl_bytes to, 
 
 struct kl_view kl_scan_budget_view(struct kl_scan_budget *look, const struct kl_call *call)
 {
-    *look = (struct kl_scan_budget){
-        .call = call, .under = call->read->view, .left = KL_LIST_SCAN_MAX, .st = KL_OK};
+    *look = (struct kl_scan_budget){.call = call,
+                                    .under = call->read->view,
+                                    .left = KL_LIST_SCAN_MAX,
+                                    .bytes_max = SIZE_MAX,
+                                    .st = KL_OK};
     return (struct kl_view){.ctx = look, .get = get, .scan = scan};
 }
 

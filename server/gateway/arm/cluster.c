@@ -4,6 +4,9 @@
  */
 #include "server/gateway/arm/arm.h"
 
+#include "common/ip.h"
+#include "server/gateway/gate_impl.h"
+
 static const struct kl_method *const status_method = KL_RPC(Cluster, Status);
 
 /* Returns NULL for an empty string, which json_pack's "s?" format turns into null. */
@@ -15,13 +18,19 @@ static const char *or_null(const char *text)
 void kl_arm_vault_placement(struct kl_exchange *x)
 {
     const Kluis__V1__Vault *v = kl_arm_vault(x);
+    char address[KL_IP_TEXT_SIZE] = "";
+    struct kl_ip ip;
 
     if (v != NULL) {
+        /* A browser cannot find out in another way which address the vault's firewall sees. */
+        if (kl_ip_parse_remote(kl_bytes_str(x->rpc->remote), &ip, NULL) == KL_OK) {
+            kl_ip_format(&ip, address);
+        }
         kl_gate_answer(x, 200, "",
-                       json_pack("{s:s, s:s?, s:I, s:s, s:s?}", "home", v->location, "mirror",
+                       json_pack("{s:s, s:s?, s:I, s:s, s:s?, s:s?}", "home", v->location, "mirror",
                                  or_null(v->mirror), "mirrorLagEntries", (json_int_t)v->mirror_lag,
                                  "leaderRegion", v->leader_region, "leader",
-                                 or_null(v->leader_node)));
+                                 or_null(v->leader_node), "clientAddress", or_null(address)));
     }
 }
 

@@ -355,8 +355,7 @@ bool kl_data_page(struct kl_exchange *x, uint32_t *page_size, char **page_token)
     return true;
 }
 
-/* Percent-encodes text for a URL. Page tokens contain only letters and digits, but are encoded as a
- * precaution. */
+/* Percent-encodes text for a URL. */
 static const char *encode(struct kl_exchange *x, const char *text)
 {
     static const char plain[] =
@@ -387,12 +386,14 @@ void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next
     json_t *next = json_null();
     const char *host = kl_gate_vault_url(x, x->vault);
     const char *size = kl_gate_query(x, "maxresults");
+    const char *search = kl_gate_query(x, "$search");
     const bool pending = strcasecmp(kl_gate_query(x, "includePending"), "true") == 0;
 
     if (next_page_token[0] != '\0') {
-        next = json_string(kl_gate_text(x, "%s%s?api-version=%s&$skiptoken=%s%s%s%s%s", host,
+        next = json_string(kl_gate_text(x, "%s%s?api-version=%s&$skiptoken=%s%s%s%s%s%s%s", host,
                                         x->head->path, x->api, encode(x, next_page_token),
                                         size[0] == '\0' ? "" : "&maxresults=", size,
+                                        search[0] == '\0' ? "" : "&$search=", encode(x, search),
                                         pending ? "&includePending=true" : "",
                                         kl_data_newest_first(x) ? "&$orderby=created%20desc" : ""));
     }

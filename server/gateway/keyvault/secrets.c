@@ -1,4 +1,4 @@
-/* Converts secrets to JSON, and serves the routes that set and update them. */
+/* Converts secrets to JSON, and serves the routes that set, update and roll them back. */
 #include "server/gateway/keyvault/data.h"
 
 #include "server/crypto/private.h"
@@ -139,7 +139,9 @@ static const struct kl_method *read_condition(struct kl_exchange *x, Kluis__V1__
 
 /* ---- setting a secret ---- */
 
-/* Sends the new secret version. Like Azure, the response echoes the value from the request. */
+enum { SET, ROLL_BACK };
+
+/* Sends the new secret version. Like Azure, the response to a PUT echoes the request's value. */
 static void was_set(struct kl_exchange *x, enum kl_status status, const Kluis__V1__Reply *reply,
                     const ProtobufCMessage *response)
 {
@@ -162,7 +164,9 @@ static void was_set(struct kl_exchange *x, enum kl_status status, const Kluis__V
     }
     secret = ((const Kluis__V1__SecretSetResponse *)response)->secret;
     out = kl_secret_json(x, &secret->base, KL_SHAPE_BUNDLE);
-    (void)json_object_set(out, "value", kl_data_get(x, x->json, "value"));
+    if (x->route->what == SET) {
+        (void)json_object_set(out, "value", kl_data_get(x, x->json, "value"));
+    }
     kl_gate_answer(x, 200, kl_secret_etag(x, secret), out);
 }
 
@@ -195,6 +199,54 @@ static void set_secret(struct kl_exchange *x)
     if (method != NULL) {
         kl_gate_ask(x, method, &r.base, was_set);
     }
+}
+
+/* ---- rollback ---- */
+
+/* Writes the version that was read as a new one. x->state is the expected current version. */
+static void copy_version(struct kl_exchange *x, enum kl_status status,
+                         const Kluis__V1__Reply *reply, const ProtobufCMessage *response)
+{
+    Kluis__V1__SecretSetRequest r = KLUIS__V1__SECRET_SET_REQUEST__INIT;
+    const Kluis__V1__Secret *old;
+
+    if (status != KL_OK) {
+        kl_data_failed(x, KL_DATA_SECRET, "get", false, status, reply);
+        return;
+    }
+    old = ((const Kluis__V1__SecretGetResponse *)response)->secret;
+    r.vault = x->vault;
+    r.name = kl_data_arg(x, 0);
+    r.value = old->value;
+    r.content_type = old->content_type;
+    r.n_tags = old->n_tags;
+    r.tags = old->tags;
+    r.not_before_s = old->attributes->not_before_s;
+    r.expires_s = old->attributes->expires_s;
+    r.if_version = x->state;
+    kl_gate_ask(x, KL_RPC(Secrets, SetIf), &r.base, was_set);
+}
+
+/* Copies a version with two ordinary calls, so that the value may be binary and never reaches the
+ * client. The condition is in the query: an older node does not allow a browser to send If-Match,
+ * and the portal could not tell that refusal from a node that is down. */
+static void roll_back(struct kl_exchange *x)
+{
+    Kluis__V1__SecretGetRequest r = KLUIS__V1__SECRET_GET_REQUEST__INIT;
+
+    if (kl_secret_refuse_condition(x)) {
+        return;
+    }
+    x->state = version_of_tag(x, kl_gate_query(x, "ifVersion"));
+    if (x->state == NULL) {
+        kl_gate_refuse(x, 400, "BadParameter", NULL,
+                       "ifVersion must be the secret's current version, in 32 hex digits.");
+        return;
+    }
+    r.vault = x->vault;
+    r.name = kl_data_arg(x, 0);
+    r.version = kl_data_arg(x, 1);
+    kl_gate_ask(x, KL_RPC(Secrets, Get), &r.base, copy_version);
 }
 
 /* ---- updates ---- */
@@ -240,7 +292,11 @@ static void update_secret(struct kl_exchange *x)
 }
 
 const struct kl_gate_route kl_secret_routes[] = {
-    {.method = "PUT", .path = "/secrets/{name}", .serve = set_secret},
+    {.method = "PUT", .path = "/secrets/{name}", .serve = set_secret, .what = SET},
+    {.method = "POST",
+     .path = "/secrets/{name}/{version}/rollback",
+     .serve = roll_back,
+     .what = ROLL_BACK},
     {.method = "PATCH", .path = "/secrets/{name}/{version?}", .serve = update_secret},
     {.path = NULL},
 };

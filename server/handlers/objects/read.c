@@ -2,6 +2,7 @@
 #include "server/handlers/objects/objects.h"
 
 #include "server/crypto/x509/certificate.h"
+#include "server/handlers/objects/search.h"
 #include "server/handlers/scan_budget.h"
 
 /* ---- one object ---- */
@@ -107,6 +108,7 @@ struct page {
     struct kl_call *call;
     struct kl_object_records records;
     size_t size;
+    struct kl_object_search search;
     /* page_begin() sets these. */
     struct kl_bytes owner; /* The id of the vault or object, to which page tokens are bound. */
     struct kl_page from;
@@ -134,6 +136,10 @@ static enum kl_status page_begin(struct page *p, const char *token)
         return refuse_page_token(p->call);
     }
     p->view = kl_scan_budget_view(&p->budget, p->call);
+    if (p->search.n != 0) {
+        p->budget.left = KL_SEARCH_SCAN_MAX;
+        p->budget.bytes_max = KL_SEARCH_BYTES_MAX;
+    }
     p->messages = kl_arena_array(p->call->arena, p->size, sizeof *p->messages);
     return p->messages == NULL ? KL_NO_MEMORY : KL_OK;
 }
@@ -171,29 +177,43 @@ static enum kl_status page_end(const struct page *p, struct kl_key prefix, char 
 
 /* ---- lists of objects ---- */
 
-/* Adds an object with the attributes of its current version. */
+/* Returns the attributes of a secret, key or certificate, which are at different offsets. */
+static Kluis__V1__Attributes *attributes_of(const ProtobufCMessage *message)
+{
+    const ProtobufCFieldDescriptor *field =
+        protobuf_c_message_descriptor_get_field_by_name(message->descriptor, "attributes");
+    void *attributes;
+
+    memcpy(&attributes, (const char *)message + field->offset, sizeof attributes);
+    return attributes;
+}
+
+/* Adds an object with the attributes of its current version, if it matches the search. */
 static bool add_object(void *arg, const char *name, const Kluis__Store__ObjectRecord *object)
 {
     struct page *p = arg;
-    ProtobufCMessage **message = page_add(p, kl_bytes_str(name));
+    ProtobufCMessage **message = NULL;
     Kluis__Store__ObjectRecord listed = *object;
     Kluis__Store__VersionRecord *version = NULL;
     struct kl_arena scratch; /* A page must not keep the ciphertexts of all its objects. */
 
-    if (message == NULL) {
-        return false;
-    }
     listed.certificate = NULL; /* A list omits the policies of certificates. */
     kl_arena_init(&scratch);
     p->st = kl_core_version(&p->view, &scratch, kl_pb_view(object->object_id),
                             kl_pb_view(object->current_version), &version);
     if (p->st == KL_NOT_FOUND || strlen(object->name) > KL_OBJECT_NAME_MAX) {
         p->st = KL_CORRUPT;
-    } else if (p->st == KL_OK) {
+    } else if (p->st == KL_OK && kl_object_matches(&p->search, name, version->meta)) {
+        message = page_add(p, kl_bytes_str(name));
+    }
+    if (message != NULL) {
         p->st = kl_object_message(p->call, p->records.vault, name, version->meta, &listed, message);
+        if (p->st == KL_OK) {
+            attributes_of(*message)->first_created_ms = object->created_ms;
+        }
     }
     kl_arena_done(&scratch);
-    return p->st == KL_OK;
+    return p->st == KL_OK && !p->more;
 }
 
 static enum kl_status list(struct kl_call *call, enum kl_want want, struct kl_plan *plan)
@@ -207,6 +227,7 @@ static enum kl_status list(struct kl_call *call, enum kl_want want, struct kl_pl
         r == NULL ? KL_NO_MEMORY : kl_field_page_size(call, req->page_size, &p.size);
 
     plan->step = KL_STEP_REPLY;
+    st = st == KL_OK ? kl_field_search(call, req->search, &p.search) : st;
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &p.records.vault) : st;
     st = st == KL_OK ? page_begin(&p, req->page_token) : st;
     if (st != KL_OK) {

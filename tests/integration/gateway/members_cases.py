@@ -38,6 +38,7 @@ KINDS = ("secrets", "keys", "certificates")
 NO_DOCUMENT = [
     *(f"POST /{kind}/{{name}}/backup" for kind in KINDS),
     *(f"POST /deleted{kind}/{{name}}/recover" for kind in KINDS),
+    "POST /secrets/{name}/{version}/rollback",
     "POST /keys/{name}/rotate",
     "POST /keys/{name}/release",  # always refused
     f"POST {SUB}/providers/{{namespace}}/register",

@@ -55,6 +55,55 @@ is 0 get '[.value[] | select(.operation | startswith("Principal"))] + .missing |
 refuses '400 BadParameter' skiptoken GET '/auditrecords?%24skiptoken=.1-00'
 gives 0 '.value | length' GET '/auditrecords?%24skiptoken=.1-ffffffffffffffffffffffffffffffff'
 
+# ---- search: all words, in names and tags, in any case, also on later pages
+names='[.value[] | .id // .kid | split("/")[4]] | join(" ")'
+search() { gives "$1" "$names" GET "/$2?%24search=$(jq -rn --arg text "$3" '$text | @uri')${4-}"; }
+tags='"tags": {"Büro": "ΟΔΟΣ İZMİR R&D"}'
+policy='"policy": {"issuer": {"name": "Self"}, "key_props": {"kty": "EC"},
+                   "x509_props": {"subject": "CN=a"}}'
+for name in a z; do
+    ask PUT /secrets/$name-Secrets "{\"value\": \"hidden\", $tags}"
+    ask POST /keys/$name-Keys/create "{\"kty\": \"EC\", $tags}"
+done
+search a-Secrets secrets 'r&d  BÜRO οδος i̇zmi̇r' '&maxresults=1'
+is 200 fetch "$(get .nextLink)" -H "$auth"
+is 'z-Secrets null' get "($names) + \" \(.nextLink)\""
+search '' secrets hidden
+search '' secrets 'büro db'
+for name in a z; do ask POST /certificates/$name-Certificates/create "{$policy, $tags}"; done
+for kind in secrets keys certificates; do
+    search "z-${kind^}" $kind "Z-$kind büro"
+    for name in a z; do ask DELETE /$kind/$name-$kind; done
+    search "z-${kind^}" deleted$kind "Z-$kind büro"
+done
+search '' secrets "$(printf 'Ⱥ%.0s' {1..512})" # This letter is longer in lower case.
+for text in 1+2+3+4+5+6+7+8+9 "$(printf 'x%.0s' {0..1024})"; do
+    refuses '400 BadParameter' '8 words and 1024 bytes' GET "/secrets?%24search=$text"
+done
+
+# ---- a page of a search ends after 16 MiB of records
+jq -n '[range(700) | {key: "big-\(. + 1000)", value: ("x" * 25600)}] | from_entries' >big.json
+kluis secret import --vault-name team --file big.json --force -o none
+search '' secrets big-1699
+is 200 fetch "$(get .nextLink)" -H "$auth"
+is big-1699 get "$names"
+
+# ---- rollback: conditional, applied once, and without the value in its answer
+ask GET '/secrets/db/versions?%24orderby=created+desc'
+current=$(get '.value[0].id[-32:]') old=$(get '.value[2].id[-32:]')
+rollback="/secrets/db/$old/rollback?ifVersion=$current"
+refuses '400 BadParameter' ifVersion POST "/secrets/db/$old/rollback"
+refuses '404 SecretNotFound' db POST "${rollback/$old/${old//?/1}}"
+for _ in 1 2; do
+    is 200 fetch "$(url team)$rollback&api-version=7.4" -X POST -H "$auth" \
+        -H 'x-ms-client-request-id: repeated'
+    is '4 null' get '"\(.contentType) \(.value)"'
+done
+refuses '412 PreconditionFailed' 'another current version' POST "$rollback"
+ask PATCH "/secrets/db/$old" '{"attributes": {"enabled": false}}'
+refuses '403 Forbidden SecretDisabled' disabled POST "$rollback"
+gives 7 '.value | length' GET /secrets/db/versions
+
 # ---- permissions
 id=$(jq -r .appId service)
 service_gets() { # AUDIENCE URL
