@@ -3,11 +3,13 @@ import { accessPage } from './access.js';
 import { VAULT_NAME, checkName, signOut, whoami } from './api.js';
 import { auditPage } from './audit.js';
 import { clusterPage } from './cluster.js';
+import { deletedObjectsPage } from './deleted.js';
 import { announce, button, failure, fill, h, heading, quiet, refreshButton, tabs, withProgress } from './dom.js';
+import { firewallPage } from './firewall.js';
 import { groupPage, groupsPage } from './groups.js';
 import { KINDS } from './kinds.js';
 import { finishSignOn, loginPage } from './login.js';
-import { deletedObjectsPage, objectPage, objectsPage } from './objects.js';
+import { objectPage, objectsPage } from './objects.js';
 import { deletedVaultsPage, overviewPage, vaultsPage } from './vaults.js';
 
 const VAULT_PAGES = [
@@ -15,6 +17,7 @@ const VAULT_PAGES = [
   ...KINDS.map((kind) => ({ ...kind, page: (vault, name) => (name ? objectPage(vault, kind, name) : objectsPage(vault, kind)) })),
   { path: 'deleted', title: 'Deleted', page: deletedObjectsPage },
   { path: 'access', title: 'Access', page: accessPage },
+  { path: 'firewall', title: 'Firewall', page: firewallPage },
   { path: 'audit', title: 'Audit', page: auditPage },
 ];
 

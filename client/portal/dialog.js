@@ -13,7 +13,8 @@ const PRIVATE = { autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false
 export const input = (label, name, { hint, ...attributes } = {}) =>
   labelled(label, h('input', { name, ...PRIVATE, title: attributes.pattern && hint, ...attributes }), hint);
 
-export const textarea = (label, name, hint) => labelled(label, h('textarea', { name, rows: 3, required: true, ...PRIVATE }), hint);
+export const textarea = (label, name, hint, { value, ...attributes } = {}) => labelled(label,
+  h('textarea', { name, rows: 3, required: true, ...PRIVATE, ...attributes }, value), hint);
 
 // Returns a drop-down field. Each option is a text or a [value, text] pair. `chosen` is the value to preselect.
 export function select(label, name, options, chosen) {
@@ -25,6 +26,49 @@ export const checkbox = (label, name, attributes = {}) =>
   h('label', { class: 'check' }, h('input', { type: 'checkbox', name, ...attributes }), label);
 
 export const group = (legend, ...fields) => h('fieldset', {}, h('legend', {}, legend), fields);
+
+// ---- times, which users enter in the browser's time zone
+
+const LAST_SECOND = 253_402_300_799; // the end of the year 9999 in UTC
+const zone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
+const withSeconds = (text) => text.replace(/T\d\d:\d\d$/, '$&:00');
+
+function localText(seconds) {
+  if (!seconds) return '';
+  const offset = new Date(seconds * 1000).getTimezoneOffset() * 60;
+  return new Date((seconds - offset) * 1000).toISOString().replace(/^\+0|\.000Z$/g, '');
+}
+
+// Returns an optional field for a time, which starts with the Unix time `seconds`.
+export function timeField(label, name, seconds) {
+  const value = localText(seconds);
+  // The maximum limits the year to four digits. East of UTC, a stored time can have five.
+  const max = !/^\d{5}/.test(value) && '9999-12-31T23:59:59';
+  const hint = `Optional. Time zone: ${zone()}.`;
+  const field = input(label, name, { type: 'datetime-local', step: 1, value, max, hint });
+  const control = field.querySelector('input');
+  control.after(button('Clear', () => (control.value = ''), { about: label }));
+  field.classList.add('time');
+  return field;
+}
+
+// Returns the Unix time in a timeField(), or null if it is empty. An unchanged field returns
+// `before`, because its text is ambiguous in the hour in which summer time ends.
+export function timeOf(data, label, name, before) {
+  const text = withSeconds(data.get(name));
+  if (text === localText(before)) return before;
+  if (!text) return null;
+  const seconds = Date.parse(text) / 1000;
+  if (!(seconds > 0 && seconds <= LAST_SECOND)) {
+    throw new Error(`${label}: the time must be after the start of 1970 and before 10000, in UTC.`);
+  }
+  if (localText(seconds) !== text) {
+    throw new Error(`${label}: this time does not exist in ${zone()}, because the clocks skip it.`);
+  }
+  return seconds;
+}
+
+// ---- tags
 
 export function tagFields(tags = {}) {
   function row([name, value]) {
@@ -53,6 +97,8 @@ export function tagsOf(data) {
   });
   return Object.fromEntries(tags);
 }
+
+// ---- forms and dialogs
 
 // Returns a form that calls work(FormData) on submit, one call at a time. An error is shown and the input is kept.
 export function form({ fields, submit: text, tone = 'primary', work, cancel }) {

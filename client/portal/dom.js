@@ -3,6 +3,7 @@
 const ROWS = 100; // rows that a list shows at first and adds with each "Show more"
 const PAGES_AT_ONCE = 40;
 const FILTER_FROM = 10; // a list with at least this many items gets a filter box
+const TYPING_MS = 250; // a search on the server waits for this pause between two keys
 const NEWS_MS = 6000;
 
 export function fill(element, ...children) {
@@ -115,44 +116,82 @@ export function table(label, columns, items) {
 
 export const nothing = (text) => h('p', { class: 'nothing' }, text);
 
-// Returns a table that fetches `pages` on demand. If `words` (item => searchable text) is given, it has a filter.
-export async function listing({ label, pages, columns, words, empty }) {
-  const items = [];
-  const rows = h('div', {});
+const filters = new Map();
+addEventListener('signedout', () => filters.clear());
+
+// Returns an object in which a list of the current page keeps its filter until the session ends.
+export function keptFilter(label) {
+  const key = `${location.hash} ${label}`;
+  if (!filters.has(key)) filters.set(key, {});
+  return filters.get(key);
+}
+
+// Returns a table that fetches `pages` on demand.
+//
+//   words    item => searchable text. The list then has a filter, whose words must all occur.
+//   search   words => pages from the server. An older node returns all items, so the filter is
+//            applied to these pages too.
+//   tools    shown items => content above the table
+export async function listing({ label, pages, columns, words, search, tools, empty }) {
+  const kept = keptFilter(label);
+  const rows = h('div', { class: 'listing' });
   const state = h('span', { class: 'quiet', role: 'status', tabindex: -1 });
   const filter = h('input', {
-    type: 'search', placeholder: 'Filter', 'aria-label': `Filter ${label.toLowerCase()}`, input: () => show(ROWS),
+    type: 'search', placeholder: 'Filter', 'aria-label': `Filter ${label.toLowerCase()}`,
+    value: kept.text, spellcheck: 'false', input: () => withProgress(() => apply(TYPING_MS)),
   });
   const more = button('Show more', () => show(wanted + ROWS).then(() => more.hidden && state.focus()));
-  const matching = () => items.filter((item) => !words || words(item).toLowerCase().includes(filter.value.trim().toLowerCase()));
-  let wanted, error;
-  let ended = false;
-  let reading = false;
+  const all = { pages, items: [] };
+  let source, wanted, terms;
 
-  async function read() {
-    for (let n = 0; n < PAGES_AT_ONCE && !ended && matching().length <= wanted; n++) {
-      fill(state, `Loading… ${items.length} read`);
-      const next = await pages.next();
-      ended = next.done;
-      items.push(...(next.value?.value ?? []));
+  const matching = () => source.items.filter((item) =>
+    terms.every((term) => words(item).toLowerCase().includes(term.toLowerCase())));
+
+  async function read(from) {
+    const needed = () => from === source && !from.ended && matching().length <= wanted;
+    for (let n = 0; n < PAGES_AT_ONCE && needed(); n++) {
+      fill(state, from === all ? `Loading… ${from.items.length} read` : 'Searching…');
+      const next = await from.pages.next();
+      from.ended = next.done;
+      from.items.push(...(next.value?.value ?? []));
     }
   }
 
-  async function show(howMany) {
-    wanted = howMany;
-    if (reading) return;
-    reading = true;
-    await withProgress(read).catch((thrown) => ([error, ended] = [thrown, true]));
-    reading = false;
+  function draw() {
+    const { items, ended, error } = source;
     const found = matching();
     const shown = found.slice(0, wanted);
-    const none = !ended ? 'Nothing found so far.' : items.length > 0 ? 'Nothing matches the filter.' : empty;
-    fill(rows, shown.length > 0 ? table(label, columns, shown) : !error && nothing(none), error && failure(error));
-    fill(state, items.length > 0 && `${shown.length} of ${items.length}${ended ? '' : ' or more'}`);
+    const total = source === all ? items.length : found.length;
+    const none = !ended ? 'Nothing found so far.'
+      : source === all && total === 0 ? empty : 'Nothing matches the filter.';
+    fill(rows, tools?.(shown),
+      shown.length > 0 ? table(label, columns, shown) : !error && nothing(none),
+      error && failure(error));
+    fill(state, total > 0 && `${shown.length} of ${total}${ended && !error ? '' : ' or more'}`);
     more.hidden = ended && found.length <= wanted;
-    filter.hidden = !words || (ended && items.length < FILTER_FROM && !filter.value);
+    filter.hidden = !words ||
+      (ended && total < FILTER_FROM && !filter.value && filter !== document.activeElement);
   }
 
-  await show(ROWS);
+  async function show(howMany) {
+    const from = source;
+    wanted = howMany;
+    if (from.reading) return;
+    from.reading = true;
+    await read(from).catch((error) => Object.assign(from, { error, ended: true }));
+    from.reading = false;
+    if (from === source) draw();
+  }
+
+  async function apply(delayMs) {
+    kept.text = filter.value;
+    terms = filter.value.match(/[^\s\p{Cc}]+/gu) ?? [];
+    const local = !search || terms.length === 0 || (all.ended && !all.error);
+    const from = (source = local ? all : { pages: search(terms), items: [] });
+    if (!local) await new Promise((resolve) => setTimeout(resolve, delayMs));
+    if (from === source) await show(ROWS);
+  }
+
+  await apply(0);
   return h('div', { class: 'listing' }, filter, rows, actions(state, more));
 }

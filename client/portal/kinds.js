@@ -4,7 +4,8 @@
 //   ways      the ways to create a version: form fields, and the request as [method, path suffix, body]
 //             A way with `usesPolicy` gets the policy of an existing certificate, if the user may read it.
 //   reveal    how to show a version's content, which is fetched only when the user asks for it
-import { checkbox, input, select, textarea } from './dialog.js';
+//   can       whether a version's dates can be edited, and whether it can be rolled back to
+import { checkbox, input, select, textarea, timeField, timeOf } from './dialog.js';
 import { code, notice } from './dom.js';
 import { fromBase64, readBytes, readKey, readText, toBase64url } from './files.js';
 
@@ -19,8 +20,8 @@ const keyType = (key) => select('Key type', 'type', Object.keys(KEY_TYPES), key 
 const file = (hint) => input('File', 'file', { type: 'file', required: true, hint });
 const contentType = (current) =>
   input('Content type', 'contentType', { value: current?.contentType, hint: 'Optional, for example text/plain.' });
-const expires = () => input('Expires', 'expires', { type: 'datetime-local', max: '9999-12-30T00:00', hint: 'Optional, in your time zone.' });
-const attributesOf = (data) => (data.get('expires') ? { exp: Date.parse(data.get('expires')) / 1000 } : {});
+const expires = () => timeField('Expires', 'expires');
+const attributesOf = (data) => ({ exp: timeOf(data, 'Expires', 'expires') });
 const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('').toUpperCase();
 
 function setSecret(data, value) {
@@ -32,6 +33,7 @@ const secrets = {
   path: 'secrets',
   one: 'secret',
   title: 'Secrets',
+  can: { editDates: true, rollBack: true },
   columns: { 'Content type': (secret) => secret.contentType },
   ways: {
     Set: {
@@ -50,6 +52,7 @@ const keys = {
   path: 'keys',
   one: 'key',
   title: 'Keys',
+  can: { editDates: true },
   columns: {},
   ways: {
     Generate: {
@@ -68,6 +71,7 @@ const certificates = {
   path: 'certificates',
   one: 'certificate',
   title: 'Certificates',
+  can: {},
   columns: { Subject: ({ subject }) => subject },
   facts: ({ x5t }) => ({ Thumbprint: x5t && code(hex(fromBase64(x5t))) }),
   ways: {

@@ -1,16 +1,20 @@
-// Pages of secrets, keys and certificates: lists, versions, backups, and deleted objects.
+// Pages of secrets, keys and certificates: lists, versions and backups.
 import { OBJECT_NAME, checkName, lastPart, vaultHost } from './api.js';
-import { ask, askToPurge, dialog, input, tagFields, tagsOf } from './dialog.js';
-import { actions, badge, button, code, done, facts, fill, h, heading, link, listing, notice, quiet, tagList, time, watchPage } from './dom.js';
+import { ask, dialog, input, tagFields, tagsOf, timeField, timeOf } from './dialog.js';
+import {
+  actions, badge, button, code, done, facts, fill, h, heading, link, listing, notice, refreshButton,
+  tagList, time, watchPage,
+} from './dom.js';
 import { fromBase64, readBytes, save, toBase64url } from './files.js';
-import { KINDS } from './kinds.js';
 
 const BLOB_MAX = 64 << 20;
 const SHOWN_S = 30;
+const SEARCH_WORDS_MAX = 8;
+const SEARCH_CHARACTERS_MAX = 256;
 
 const idOf = (item) => item.id ?? item.kid ?? item.key.kid;
 const pathOf = (item) => new URL(idOf(item)).pathname;
-const nameOf = (item) => pathOf(item).split('/')[2];
+export const nameOf = (item) => pathOf(item).split('/')[2];
 const shortVersion = (item) => lastPart(idOf(item)).slice(0, 8);
 const pageOf = (vault, kind, ...name) => ['#/vaults', vault, kind.path, ...name].join('/');
 
@@ -20,6 +24,20 @@ function state({ attributes: { enabled, nbf, exp } }) {
   if (exp <= now) return badge('Expired', 'warn');
   return nbf > now ? badge('Not yet valid', 'warn') : badge('Enabled', 'good');
 }
+
+const datesOf = ({ attributes: { nbf, exp } }) =>
+  ({ 'Valid from': time(nbf, 'long'), Expires: time(exp, 'long') ?? 'Never' });
+
+// Returns the options of listing() that read and search the objects at `path`.
+export const searchable = (vault, path) => ({
+  pages: vaultHost(vault).pages(path),
+  words: (item) => [nameOf(item), ...Object.entries(item.tags ?? {}).flat()].join(' '),
+  search(terms) {
+    // The server gets as much of a long filter as it accepts, and the list applies the rest.
+    const text = [...terms.slice(0, SEARCH_WORDS_MAX).join(' ')].slice(0, SEARCH_CHARACTERS_MAX);
+    return vaultHost(vault).pages(`${path}?${new URLSearchParams({ $search: text.join('') })}`);
+  },
+});
 
 // ---- creating objects and versions
 
@@ -119,8 +137,57 @@ async function reveal(vault, { reveal: what }, version) {
   }
 }
 
-function versionButtons(vault, kind, version) {
-  const { enabled } = version.attributes;
+function explainRollback(error) {
+  if (error.status === 412) {
+    error.message = 'The secret has changed since this page was loaded, so nothing was written. ' +
+      'Choose Cancel and Refresh, and check its versions.';
+  } else if (error.code === 'NotFound') {
+    error.message = 'The node runs a release that cannot roll back from the portal. ' +
+      'Finish the upgrade, or use kluis secret rollback.';
+  }
+  throw error;
+}
+
+function rollBack(vault, version, current) {
+  const { enabled, nbf, exp, created } = version.attributes;
+  const target = `${nameOf(version)} to version ${shortVersion(version)}`;
+  const now = Date.now() / 1000;
+  if (!enabled) throw new Error('A disabled version cannot be read. Enable it, then roll back.');
+  ask({
+    title: `Roll back ${target}`,
+    text: 'A new current version gets the value, content type, tags and dates of this version. ' +
+      'All existing versions are kept.',
+    fields: [
+      facts({
+        Created: time(created, 'long'),
+        'Content type': version.contentType,
+        ...datesOf(version),
+        Tags: tagList(version.tags),
+      }),
+      exp <= now && notice('This version has expired, so the new one will be expired too.', 'warn'),
+      nbf > now && notice('This version is not yet valid, and neither is the new one.', 'warn'),
+      !current.attributes.enabled &&
+        notice('The current version is disabled. The new one will be enabled.', 'warn'),
+    ],
+    submit: 'Roll back',
+    async work() {
+      const path = `${pathOf(version)}/rollback?ifVersion=${lastPart(idOf(current))}`;
+      await vaultHost(vault).call('POST', path).catch(explainRollback);
+      done(`Rolled back ${target}.`);
+    },
+  });
+}
+
+// Returns only the dates that the user changed, so that another client's change of the other stays.
+function changedDates(data, before) {
+  const nbf = timeOf(data, 'Valid from', 'nbf', before.nbf);
+  const exp = timeOf(data, 'Expires', 'exp', before.exp);
+  if (nbf && exp && exp <= nbf) throw new Error('Expires: the time must be after “Valid from”.');
+  return { ...(nbf !== before.nbf && { nbf }), ...(exp !== before.exp && { exp }) };
+}
+
+function versionButtons(vault, kind, version, current) {
+  const { enabled, nbf, exp } = version.attributes;
   const about = `version ${shortVersion(version)}`;
   async function change(body, news) {
     await vaultHost(vault).call('PATCH', pathOf(version), body);
@@ -132,10 +199,23 @@ function versionButtons(vault, kind, version) {
     submit: 'Save',
     work: (data) => change({ tags: tagsOf(data) }, 'Saved the tags of'),
   });
+  const editDates = () => ask({
+    title: `Dates of ${about}`,
+    text: 'To remove a date, clear its field.',
+    fields: [timeField('Valid from', 'nbf', nbf), timeField('Expires', 'exp', exp)],
+    submit: 'Save',
+    work: (data) => change({ attributes: changedDates(data, { nbf, exp }) }, 'Saved the dates of'),
+  });
   const toggle = () => change({ attributes: { enabled: !enabled } }, enabled ? 'Disabled' : 'Enabled');
   return actions(
+    kind.can.rollBack && !version.managed && version !== current &&
+      button('Roll back', () => rollBack(vault, version, current), { about: `to ${about}` }),
     enabled && button(`Show ${kind.reveal.name}`, () => reveal(vault, kind, version), { about }),
-    !version.managed && [button('Edit tags', editTags, { about }), button(enabled ? 'Disable' : 'Enable', toggle, { about })]);
+    !version.managed && [
+      button('Edit tags', editTags, { about }),
+      kind.can.editDates && button('Edit dates', editDates, { about }),
+      button(enabled ? 'Disable' : 'Enable', toggle, { about }),
+    ]);
 }
 
 function remove(vault, kind, name, current) {
@@ -158,8 +238,7 @@ export async function objectsPage(vault, kind) {
     heading('h2', kind.title, makeButtons(vault, kind), button('Restore Backup', () => restoreBackup(vault, kind))),
     await listing({
       label: kind.title,
-      pages: vaultHost(vault).pages(`/${kind.path}`),
-      words: (item) => [nameOf(item), ...Object.entries(item.tags).flat()].join(' '),
+      ...searchable(vault, `/${kind.path}`),
       empty: `This vault has no ${kind.path}.`,
       columns: {
         Name: (item) => [link(nameOf(item), pageOf(vault, kind, nameOf(item))), item.managed && [' ', badge('Certificate')]],
@@ -190,7 +269,7 @@ export async function objectPage(vault, kind, name) {
       Version: (version) => [code(lastPart(idOf(version))), version === current && [' ', badge('Current')]],
       State: state,
       Created: (version) => time(version.attributes.created),
-      Actions: (version) => versionButtons(vault, kind, version),
+      Actions: (version) => versionButtons(vault, kind, version, current),
     },
   });
   if (!current) return [heading('h2', name), versions];
@@ -206,40 +285,10 @@ export async function objectPage(vault, kind, name) {
       Identifier: code(vaultHost(vault).origin + path),
       ...Object.fromEntries(Object.entries(kind.columns).map(([title, of]) => [title, of(current)])),
       ...kind.facts?.(current),
-      'Valid from': time(current.attributes.nbf),
-      Expires: time(current.attributes.exp) ?? 'Never',
+      ...datesOf(current),
       Tags: tagList(current.tags),
     }),
-    heading('h3', 'Versions'),
+    heading('h3', 'Versions', refreshButton()),
     versions,
   ];
-}
-
-function deletedButtons(vault, kind, item) {
-  const about = nameOf(item);
-  const path = `/deleted${kind.path}/${about}`;
-  const recover = () => vaultHost(vault).call('POST', `${path}/recover`).then(() => done(`Recovered ${about}.`));
-  const purge = () => vaultHost(vault).call('DELETE', path).then(() => done(`Purged ${about}.`));
-  if (item.managed) return actions(quiet('Recovered or purged with its certificate'));
-  return actions(button('Recover', recover, { about }), item.attributes.recoveryLevel.includes('Purgeable')
-    ? button('Purge', () => askToPurge(kind.one, about, purge), { about, tone: 'danger' })
-    : badge('Purge protection'));
-}
-
-export function deletedObjectsPage(vault) {
-  return Promise.all(KINDS.map(async (kind) => [
-    heading('h2', `Deleted ${kind.path}`),
-    await listing({
-      label: `Deleted ${kind.path}`,
-      pages: vaultHost(vault).pages(`/deleted${kind.path}`),
-      words: nameOf,
-      empty: `No deleted ${kind.path}.`,
-      columns: {
-        Name: nameOf,
-        Deleted: (item) => time(item.deletedDate),
-        'Purge date': (item) => time(item.scheduledPurgeDate),
-        Actions: (item) => deletedButtons(vault, kind, item),
-      },
-    }),
-  ]));
 }

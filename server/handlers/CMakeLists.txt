@@ -15,7 +15,7 @@ kluis_library(kl_handlers
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c
   moves/copies.c moves/groups.c moves/moves.c
   objects/backup.c objects/objects.c objects/order.c objects/read.c objects/secrets.c objects/versions.c
-  objects/write.c
+  objects/search.c objects/write.c
   vaults/audit.c vaults/create.c vaults/event_names.c vaults/events.c vaults/purge.c vaults/purge_approvals.c vaults/vaults.c
   vaults/firewall.c vaults/list_skip.c vaults/webhooks.c vaults/written.c)
 target_link_libraries(kl_handlers PUBLIC kl_fetch kl_core kl_crypto kl_hsm kl_audit kl_auth kl_identity kl_moves kl_raft kl_proto kl_topology)
