@@ -134,6 +134,8 @@ struct kl_node {
     atomic_bool https_untrusted;
     /* The metrics and health endpoint; NULL if listen_metrics is not set. */
     struct kl_monitor *monitor;
+    struct kl_expiry_scan *expiry_scan;
+    _Atomic uint64_t expiring; /* The number of things about which the expiry scan warns. */
     struct kl_reconciler *reconciler;
     struct kl_node_upkeep upkeep;
     struct kl_backups *backups; /* NULL on a witness, which makes no backups. */

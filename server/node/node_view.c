@@ -165,6 +165,7 @@ static void view_counters(void *ctx, void (*fn)(void *arg, const char *name, uin
     fn(arg, "feature_level", kl_env_level(&node->env, 0));
     fn(arg, "clock_jumps_total", kl_node_clock_jumps(node->clock));
     fn(arg, "certificate_days_left", kl_node_certificate_days(node));
+    fn(arg, "expiring", atomic_load(&node->expiring));
     fn(arg, "disk_full", atomic_load(&node->disk_full));
     fn(arg, "private_keys_open",
        node->view.pkeys == NULL ? 0 : kl_pkey_cache_count(node->view.pkeys));
