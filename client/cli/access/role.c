@@ -455,48 +455,170 @@ int kl_cli_assignment_create(struct kl_cli *cli)
     return kl_cli_print(cli, out, KL_CLI_COLUMNS(one));
 }
 
-static bool is_wanted(const struct kl_cli *cli, bool exact_scope,
+/* Selects role assignments, in addition to the options --role and --ids. */
+struct selection {
+    const char *scope; /* NULL selects every scope. */
+    bool above, below; /* The assignments above or below `scope` match too. */
+    /* The scope that the cluster is asked for, and at which the caller needs roles/read. */
+    const char *asked;
+    json_t *found;
+};
+
+static bool is_within(const char *scope, const char *upper)
+{
+    const size_t n = strlen(upper);
+
+    return n <= 1 || (strncasecmp(scope, upper, n) == 0 && (scope[n] == '\0' || scope[n] == '/'));
+}
+
+static bool is_wanted(const struct kl_cli *cli, const struct selection *s,
                       const struct kluis_role_assignment *a)
 {
     const char *role = cli->args.text[KL_OPT_ROLE];
     const char *id = cli->args.text[KL_OPT_ASSIGNMENT];
-    const char *scope = exact_scope ? cli->args.text[KL_OPT_SCOPE] : NULL;
 
-    return (scope == NULL || strcasecmp(scope, a->scope) == 0) &&
+    return (s->scope == NULL || strcasecmp(s->scope, a->scope) == 0 ||
+            (s->above && is_within(s->scope, a->scope)) ||
+            (s->below && is_within(a->scope, s->scope))) &&
            (role == NULL || strcasecmp(role, a->role_name) == 0 ||
             strcasecmp(role, a->role_id) == 0) &&
            (id == NULL || strcasecmp(id, a->id) == 0);
 }
 
-/* Lists the role assignments that match the options. Without `exact_scope`, assignments below
- * --scope match too. */
-static enum kluis_status find_assignments(struct kl_cli *cli, bool exact_scope, json_t **out)
+static void add_assignments(struct kl_cli *cli, const struct selection *s,
+                            const Kluis__V1__RoleListAssignmentsResponse *page)
 {
-    json_t *list = kl_cli_must(json_array());
-    const char *token = NULL;
-    enum kluis_status st = KLUIS_OK;
-    bool more = true;
+    for (size_t i = 0; i < page->n_assignments; i++) {
+        const Kluis__V1__RoleAssignment *from = page->assignments[i];
+        const struct kluis_role_assignment a = {
+            from->id,        from->principal_id, from->principal_name, from->role_id,
+            from->role_name, from->scope,        from->created_ms};
 
-    while (more) {
-        struct kluis_role_assignment_list *page = NULL;
-
-        st = kluis_role_assignment_list(cli->client, cli->args.text[KL_OPT_ASSIGNEE],
-                                        cli->args.text[KL_OPT_SCOPE], KL_PAGE_MAX, token, 0, &page);
-        for (size_t i = 0; st == KLUIS_OK && i < page->n; i++) {
-            if (is_wanted(cli, exact_scope, &page->items[i])) {
-                kl_cli_append(list, assignment_json(&page->items[i]));
-            }
+        if (is_wanted(cli, s, &a)) {
+            kl_cli_append(s->found, assignment_json(&a));
         }
-        more = st == KLUIS_OK && page->next != NULL;
-        token = more ? kl_cli_strdup(cli, page->next) : NULL;
-        kluis_role_assignment_list_free(page);
     }
+}
+
+/* Appends the selected assignments of `assignee`, or of all assignees if that is NULL. */
+static enum kluis_status find_assignments(struct kl_cli *cli, const struct selection *s,
+                                          const char *assignee)
+{
+    Kluis__V1__RoleListAssignmentsRequest message = KLUIS__V1__ROLE_LIST_ASSIGNMENTS_REQUEST__INIT;
+    enum kluis_status st;
+
+    message.page_size = KL_PAGE_MAX;
+    message.principal_id = kl_cli_pb(assignee);
+    message.scope = kl_cli_pb(s->asked);
+    /* Earlier releases ignore this filter, so is_wanted() repeats it. */
+    message.related_scope = kl_cli_pb(s->above ? s->scope : NULL);
+    do {
+        void *answer = NULL;
+
+        st = kl_cli_rpc(cli, KL_RPC(Roles, ListAssignments), &message, NULL, 0, &answer);
+        if (st == KLUIS_OK) {
+            const Kluis__V1__RoleListAssignmentsResponse *page = answer;
+
+            add_assignments(cli, s, page);
+            message.page_token = kl_cli_strdup(cli, page->next_page_token);
+        }
+        kl_pb_wipe_free(answer, &kl_pb_allocator);
+    } while (st == KLUIS_OK && message.page_token[0] != '\0');
+    return st;
+}
+
+/* Finds the assignments of --assignee from the widest scope at which the caller may list them. */
+static enum kluis_status find_inherited(struct kl_cli *cli, struct selection *s)
+{
+    /* The number of slashes in a subscription's scope, a resource group's and a vault's. */
+    static const size_t slashes[] = {2, 4, 8, SIZE_MAX};
+    const char *assignee = cli->args.text[KL_OPT_ASSIGNEE];
+    size_t len = 0;
+    size_t seen = 0;
+    enum kluis_status st;
+
+    s->asked = NULL;
+    st = find_assignments(cli, s, assignee);
+    for (size_t i = 0;
+         st == KLUIS_FORBIDDEN && s->scope[len] != '\0' && i < sizeof slashes / sizeof slashes[0];
+         i++) {
+        for (; seen < slashes[i] && s->scope[len] != '\0'; seen++) {
+            len += 1 + strcspn(s->scope + len + 1, "/");
+        }
+        s->asked = kl_cli_copy_text(cli, s->scope, len);
+        (void)json_array_clear(s->found);
+        st = find_assignments(cli, s, assignee);
+    }
+    return st;
+}
+
+static enum kluis_status find_in_groups(struct kl_cli *cli, const struct selection *s)
+{
+    Kluis__V1__PrincipalGroupListRequest message = KLUIS__V1__PRINCIPAL_GROUP_LIST_REQUEST__INIT;
+    const Kluis__V1__PrincipalGroupListResponse *page;
+    void *answer = NULL;
+    enum kluis_status st;
+
+    message.member = kl_cli_pb(cli->args.text[KL_OPT_ASSIGNEE]);
+    message.page_size = KL_PAGE_MAX; /* One page holds all local groups of a principal. */
+    st = kl_cli_rpc(cli, KL_RPC(PrincipalGroups, List), &message, NULL, 0, &answer);
+    if (st == KLUIS_INVALID_ARGUMENT) {
+        return KLUIS_OK; /* The assignee is itself a group, and groups cannot be nested. */
+    }
+    page = answer;
+    for (size_t i = 0; st == KLUIS_OK && i < page->n_groups; i++) {
+        st = find_assignments(cli, s, page->groups[i]->id);
+    }
+    kl_pb_wipe_free(answer, &kl_pb_allocator);
+    return st;
+}
+
+static int default_subscription(struct kl_cli *cli, const char **out)
+{
+    Kluis__V1__DiscoveryNodesRequest message = KLUIS__V1__DISCOVERY_NODES_REQUEST__INIT;
+    void *answer = NULL;
+    enum kluis_status st = kl_cli_rpc(cli, KL_RPC(Discovery, Nodes), &message, NULL, 0, &answer);
+    const Kluis__V1__DiscoveryNodesResponse *r = answer;
+
     if (st != KLUIS_OK) {
-        json_decref(list);
-        return st;
+        return kl_cli_failed(cli, st);
     }
-    *out = list;
-    return KLUIS_OK;
+    *out = kl_cli_strdup(cli, r->https != NULL ? r->https->subscription : r->subscription);
+    kl_pb_wipe_free(answer, &kl_pb_allocator);
+    return (*out)[0] != '\0' ? KL_CLI_OK
+                             : kl_cli_complain(cli, KL_CLI_USAGE,
+                                               "the node runs an earlier release, which does not "
+                                               "name its subscription; give --subscription");
+}
+
+/* Sets *scope from --scope, --resource-group and --subscription. Returns the exit code. */
+static int read_scope(struct kl_cli *cli, const char **scope)
+{
+    const bool *given = cli->args.given;
+    const char *group = cli->args.text[KL_OPT_RESOURCE_GROUP];
+    const char *subscription = cli->args.text[KL_OPT_SUBSCRIPTION];
+    const char *limit = "";
+    int code = KL_CLI_OK;
+
+    if (given[KL_OPT_ALL] + given[KL_OPT_SCOPE] + given[KL_OPT_RESOURCE_GROUP] > 1) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "give only one of --all, --scope and --resource-group");
+    }
+    if (group != NULL && kl_resource_group_check(group, &limit) != KL_OK) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "--resource-group: %s", limit);
+    }
+    if (subscription != NULL && kl_subscription_check(subscription, &limit) != KL_OK) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT, "--subscription: %s", limit);
+    }
+    if (group != NULL && subscription == NULL) {
+        code = default_subscription(cli, &subscription);
+    }
+    *scope = cli->args.text[KL_OPT_SCOPE];
+    if (*scope == NULL && subscription != NULL) {
+        *scope = kl_cli_format(cli, "/subscriptions/%s%s%s", subscription,
+                               group == NULL ? "" : "/resourceGroups/", kl_cli_pb(group));
+    }
+    return code;
 }
 
 int kl_cli_assignment_list(struct kl_cli *cli)
@@ -505,14 +627,39 @@ int kl_cli_assignment_list(struct kl_cli *cli)
                                                 {"ROLE", "roleDefinitionName"},
                                                 {"SCOPE", "scope"},
                                                 {"ID", "id"}};
-    json_t *list = NULL;
-    enum kluis_status st = find_assignments(cli, false, &list);
+    const char *assignee = kl_cli_pb(cli->args.text[KL_OPT_ASSIGNEE]);
+    struct selection s = {.below = true};
+    enum kluis_status st;
+    int code = read_scope(cli, &s.scope);
 
-    return st == KLUIS_OK ? kl_cli_print(cli, list, KL_CLI_COLUMNS(rows)) : kl_cli_failed(cli, st);
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    s.asked = s.scope;
+    s.above = s.scope != NULL && cli->args.given[KL_OPT_INCLUDE_INHERITED];
+    s.found = kl_cli_must(json_array());
+    st = s.above ? find_inherited(cli, &s) : find_assignments(cli, &s, assignee);
+    /* Without an assignee, the list already has the assignments of all groups. */
+    if (st == KLUIS_OK && assignee[0] != '\0' && cli->args.given[KL_OPT_INCLUDE_GROUPS]) {
+        st = find_in_groups(cli, &s);
+    }
+    if (st != KLUIS_OK) {
+        json_decref(s.found);
+        return kl_cli_failed(cli, st);
+    }
+    code = kl_cli_print(cli, s.found, KL_CLI_COLUMNS(rows));
+    if (code == KL_CLI_OK && s.above && s.asked != NULL) {
+        code = kl_cli_complain(cli, KL_CLI_PARTIAL,
+                               "the list omits the assignments above %s, because you lack the "
+                               "permission roles/read there",
+                               s.asked);
+    }
+    return code;
 }
 
 int kl_cli_assignment_delete(struct kl_cli *cli)
 {
+    const char *scope = cli->args.text[KL_OPT_SCOPE];
     json_t *list = NULL;
     enum kluis_status st;
 
@@ -523,7 +670,9 @@ int kl_cli_assignment_delete(struct kl_cli *cli)
                                "no assignment is named; give --assignee, --role and --scope, or "
                                "--ids (see kluis role assignment list)");
     }
-    st = find_assignments(cli, true, &list);
+    list = kl_cli_must(json_array());
+    st = find_assignments(cli, &(struct selection){.scope = scope, .asked = scope, .found = list},
+                          cli->args.text[KL_OPT_ASSIGNEE]);
     if (st == KLUIS_OK && json_array_size(list) == 0) {
         json_decref(list);
         return kl_cli_complain(cli, KL_CLI_NOT_FOUND,

@@ -72,5 +72,6 @@ enum kl_status kl_plan_discovery_nodes(struct kl_call *call, struct kl_plan *pla
             describe_node(call->arena, &node->nodes[i], r->nodes[r->n_nodes++]);
         }
     }
+    r->subscription = kl_arena_text(call->arena, node->default_subscription);
     return add_https(call, r);
 }
