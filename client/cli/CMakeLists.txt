@@ -19,7 +19,8 @@ target_link_libraries(kl_cli_support PUBLIC kl_os kl_jmespath kl_client kl_commo
 kluis_library(kl_cli
   commands.c complete.c configure.c errors.c help.c hints.c options.c pages.c parse.c query_fields.c run.c
   session.c settings.c shells.c verbose.c version.c
-  access/az_env.c access/browser_login.c access/group.c access/login.c access/principal.c access/role.c access/trust.c
+  access/az_env.c access/browser_login.c access/group.c access/login.c access/principal.c
+  access/report.c access/role.c access/trust.c
   agent/agent.c agent/config.c agent/content.c agent/install.c agent/process.c agent/supervise.c agent/watch.c
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c backup/run.c
   agent/certificate.c agent/family.c agent/pid_file.c bulk/member.c bulk/spellings.c

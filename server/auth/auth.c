@@ -248,6 +248,12 @@ const struct kl_principal *kl_auth_named(const struct kl_auth *auth, const char 
     return NULL;
 }
 
+const struct kl_principal *kl_auth_principals(const struct kl_auth *auth, size_t *n)
+{
+    *n = auth == NULL ? 0 : auth->n;
+    return auth == NULL ? NULL : auth->principals;
+}
+
 enum kl_status kl_auth_allow(const struct kl_principal *principal, enum kl_permission permission)
 {
     if (permission == KL_PERMISSION_NONE) {

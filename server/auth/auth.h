@@ -130,6 +130,8 @@ KL_MUST_USE enum kl_status kl_auth_find(const struct kl_auth *auth, const uint8_
                                         const struct kl_principal **out);
 /* Returns the principal of that name, borrowed from the table, or NULL. */
 const struct kl_principal *kl_auth_named(const struct kl_auth *auth, const char *name);
+/* Returns all *n principals, borrowed from the table, which may be NULL. */
+const struct kl_principal *kl_auth_principals(const struct kl_auth *auth, size_t *n);
 /* Returns KL_OK if the principal has the permission, and otherwise KL_FORBIDDEN. A NULL principal
  * is an anonymous caller and has only KL_PERMISSION_NONE. */
 KL_MUST_USE enum kl_status kl_auth_allow(const struct kl_principal *principal,

@@ -8,6 +8,7 @@
 
 #include "common/names.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -631,6 +632,18 @@ bool kl_realm_within(const struct kl_realm *place, const struct kl_realm *upper)
             (is(place->kind, upper->kind) && is(place->object, upper->object)));
 }
 
+void kl_realm_narrow(struct kl_realm *place, enum kl_permission permission, const char *object)
+{
+    const char *name = kl_permission_name(permission);
+    const size_t n = strcspn(name, "/");
+
+    assert(n < sizeof place->kind);
+    place->depth = KL_AT_OBJECT;
+    memcpy(place->kind, name, n);
+    place->kind[n] = '\0';
+    kl_name_fold(object, place->object, sizeof place->object);
+}
+
 enum kl_status kl_role_scope_parse(const char *text, struct kl_realm *out, const char **limit)
 {
     char trimmed[512]; /* This is longer than any valid scope. */
@@ -701,7 +714,7 @@ enum kl_status kl_decide(const struct kl_grant *grants, size_t n, enum kl_permis
 {
     const size_t row = method_row(resource->method, permission);
 
-    if (resource->not_deletable && kl_permission_is_purge(permission)) {
+    if (kl_purge_is_barred(permission, resource)) {
         return KL_FORBIDDEN;
     }
     if (resource->at.depth >= KL_AT_VAULT && !resource->role_based &&

@@ -46,6 +46,8 @@ KL_MUST_USE enum kl_status kl_realm_parse(const char *text, struct kl_realm *out
                                           const char **limit);
 /* Returns true if the scope `place` equals `upper` or lies within it. */
 bool kl_realm_within(const struct kl_realm *place, const struct kl_realm *upper);
+/* Narrows a vault's scope to an object of the kind to which the data permission applies. */
+void kl_realm_narrow(struct kl_realm *place, enum kl_permission permission, const char *object);
 
 /* ---- roles ---- */
 
@@ -155,6 +157,12 @@ struct kl_resource {
  * grant. */
 bool kl_permission_is_data(enum kl_permission permission);
 bool kl_permission_is_purge(enum kl_permission permission);
+/* Returns true for a purge in a subscription that forbids it, also to static tokens. */
+static inline bool kl_purge_is_barred(enum kl_permission permission,
+                                      const struct kl_resource *resource)
+{
+    return resource->not_deletable && kl_permission_is_purge(permission);
+}
 /* Returns KL_OK if the grants or the access policy give the permission on the resource, and
  * otherwise KL_FORBIDDEN. */
 KL_MUST_USE enum kl_status kl_decide(const struct kl_grant *grants, size_t n,

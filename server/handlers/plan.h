@@ -155,6 +155,7 @@ struct kl_call {
     ProtobufCMessage *response; /* The handler creates it with kl_response(). */
     /* The caller, if the configuration file defines it; otherwise NULL. */
     const struct kl_principal *principal;
+    const struct kl_auth *static_tokens; /* All principals of that file. May be NULL. */
     /* The caller, if it is a principal stored in the metadata group; otherwise NULL. */
     const struct kl_who *who;
     /* The caller authenticated with an operator token derived from the seal

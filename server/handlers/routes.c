@@ -53,6 +53,9 @@ static const enum kl_permission audit_besides[] = {
  * assign any role at the root scope. */
 static const enum kl_permission group_besides[] = {KL_PERMISSION_ROLE_ASSIGN, KL_PERMISSION_NONE};
 
+/* The access report shows access policies as well as role assignments. */
+static const enum kl_permission report_besides[] = {KL_PERMISSION_VAULT_GET, KL_PERMISSION_NONE};
+
 /* A caller that starts or cancels a move must also be able to follow it. */
 static const enum kl_permission move_besides[] = {KL_PERMISSION_VAULT_GET, KL_PERMISSION_NONE};
 

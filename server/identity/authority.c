@@ -162,10 +162,21 @@ static enum kl_status own_grant(const struct kl_view *view, const char *id, stru
     return st;
 }
 
+enum kl_status kl_assigned_grant(const struct kl_view *view, const char *role_id,
+                                 struct kl_grant *grant)
+{
+    const struct kl_role *role = kl_role_built_in(role_id);
+
+    if (role == NULL) {
+        return own_grant(view, role_id, grant);
+    }
+    kl_role_grant(role, grant);
+    return KL_OK;
+}
+
 static bool add_grant(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
 {
     const Kluis__Item__RoleAssignment *a = value;
-    const struct kl_role *role = kl_role_built_in(a->role_id);
     struct gather *g = arg;
     struct kl_grant grant = {.permission_mask = 0};
     struct kl_grant *more;
@@ -175,11 +186,7 @@ static bool add_grant(void *arg, const void *value, const Kluis__Store__ItemReco
     if (kl_realm_parse(a->scope, &grant.at, &limit) != KL_OK) {
         return true;
     }
-    if (role != NULL) {
-        kl_role_grant(role, &grant);
-    } else {
-        g->st = own_grant(g->view, a->role_id, &grant);
-    }
+    g->st = kl_assigned_grant(g->view, a->role_id, &grant);
     if (g->st != KL_OK) {
         return false;
     }

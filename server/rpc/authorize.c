@@ -11,6 +11,7 @@
 #include "server/auth/jwt.h"
 #include "server/auth/operator.h"
 #include "server/core/level.h"
+#include "server/handlers/access/effective.h"
 #include "server/handlers/access/orphans.h"
 #include "server/handlers/access/roles.h"
 #include "server/handlers/vaults/events.h"
@@ -225,43 +226,19 @@ enum kl_status kl_authorise(struct kl_work *w)
 
 /* ---- second check: the permission on the resource ---- */
 
-static void place_of_vault(const Kluis__Store__VaultRecord *vault, enum kl_permission permission,
-                           struct kl_realm *out)
-{
-    /* As in Azure, listing and purging a deleted vault are authorized at the scope of its
-     * subscription. */
-    out->depth =
-        permission == KL_PERMISSION_VAULT_LIST_DELETED || permission == KL_PERMISSION_VAULT_PURGE
-            ? KL_AT_SUBSCRIPTION
-            : KL_AT_VAULT;
-    kl_name_fold(vault->subscription, out->subscription, sizeof out->subscription);
-    kl_name_fold(vault->resource_group, out->group, sizeof out->group);
-    kl_name_fold(vault->name, out->vault, sizeof out->vault);
-}
-
 /* Narrows the scope to the secret, key or certificate that the request names, if the route needs a
  * data permission. */
 static void place_of_object(const struct kl_call *call, struct kl_realm *out)
 {
-    const char *name = kl_permission_name(call->route->permission);
-    const size_t n = strcspn(name, "/");
-    const ProtobufCFieldDescriptor *f =
-        protobuf_c_message_descriptor_get_field_by_name(call->route->method->request, "name");
+    const ProtobufCFieldDescriptor *f = kl_route_object_field(call->route);
     const char *object = NULL;
 
-    if (!kl_permission_is_data(call->route->permission) || f == NULL ||
-        f->offset == kl_route_key_offset(call->route) || n >= sizeof out->kind ||
-        strstr(name, "issuers") != NULL) {
-        /* The scope stays at the vault. An issuer's name must not be taken for a certificate's
-         * name. */
+    if (f == NULL) {
         return;
     }
     memcpy(&object, (const uint8_t *)call->request + f->offset, sizeof object);
     if (object[0] != '\0' && kl_object_name_check(object, NULL) == KL_OK) {
-        out->depth = KL_AT_OBJECT;
-        memcpy(out->kind, name, n);
-        out->kind[n] = '\0';
-        kl_name_fold(object, out->object, sizeof out->object);
+        kl_realm_narrow(out, call->route->permission, object);
     }
 }
 
@@ -304,7 +281,7 @@ static enum kl_status allowed(struct kl_work *w, enum kl_permission permission,
 {
     const struct kl_who *who = w->call.who;
 
-    if (resource->not_deletable && kl_permission_is_purge(permission)) {
+    if (kl_purge_is_barred(permission, resource)) {
         return kl_call_reason(
             &w->call, KL_REASON_SUBSCRIPTION_NOT_DELETABLE,
             kl_call_field(&w->call, KL_FORBIDDEN, "authorization",
@@ -312,15 +289,6 @@ static enum kl_status allowed(struct kl_work *w, enum kl_permission permission,
                           "purged only when its retention period ends"));
     }
     return who == NULL || kl_who_may(who, permission, resource) ? KL_OK : refuse(w, permission);
-}
-
-static bool holds(const struct kl_call *call, enum kl_permission permission,
-                  const struct kl_resource *where)
-{
-    const struct kl_who *who = call->who;
-
-    return who == NULL ? kl_auth_allow(call->principal, permission) == KL_OK
-                       : kl_who_may(who, permission, where);
 }
 
 static bool has_filters(const struct kl_call *call)
@@ -344,8 +312,8 @@ static enum kl_status may_filter(struct kl_work *w, const struct kl_resource *va
             (void)snprintf(where.at.kind, sizeof where.at.kind, "%s", filtered[kind].plural);
             kl_name_fold(name, where.at.object, sizeof where.at.object);
         }
-        if (!holds(&w->call, filtered[kind].list, &where) &&
-            (name[0] == '\0' || !holds(&w->call, filtered[kind].get, &where))) {
+        if (!kl_call_holds(&w->call, filtered[kind].list, &where) &&
+            (name[0] == '\0' || !kl_call_holds(&w->call, filtered[kind].get, &where))) {
             return refuse(w, name[0] == '\0' ? filtered[kind].list : filtered[kind].get);
         }
     }
@@ -404,7 +372,7 @@ static enum kl_status may_deploy(struct kl_work *w, const struct kl_view *view,
     const char *basis = "permission";
 
     for (size_t i = 0; i < n; i++) {
-        if (holds(&w->call, permission_mask[i], object)) {
+        if (kl_call_holds(&w->call, permission_mask[i], object)) {
             continue;
         }
         if (!could_grant(&w->call, view, permission_mask[i], object)) {
@@ -472,7 +440,7 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
         return st == KL_OK ? no_vault(w, view) : st;
     }
     kl_record_vault(w, vault);
-    place_of_vault(vault, permission, &resource.at);
+    kl_realm_of_vault(vault, permission, &resource.at);
     place_of_object(&w->call, &resource.at);
     resource.role_based = vault->role_based;
     if (w->call.who != NULL && !vault->role_based && needs_data_permission(route)) {
@@ -495,7 +463,7 @@ static enum kl_status in_vault(struct kl_work *w, const struct kl_view *view, co
     }
     st = st == KL_OK && also != KL_PERMISSION_NONE ? allowed(w, also, &resource) : st;
     while (st == KL_OK && besides != NULL && *besides != KL_PERMISSION_NONE) {
-        place_of_vault(vault, *besides, &resource.at);
+        kl_realm_of_vault(vault, *besides, &resource.at);
         st = allowed(w, *besides++, &resource);
     }
     return st == KL_OK ? kl_guard_note(&w->call, view, name, vault) : st;
@@ -505,7 +473,7 @@ static bool sees(const struct kl_call *call, const Kluis__Store__VaultRecord *va
 {
     struct kl_resource resource = {.method = call->route->method};
 
-    place_of_vault(vault, call->route->permission, &resource.at);
+    kl_realm_of_vault(vault, call->route->permission, &resource.at);
     return kl_who_may(call->who, call->route->permission, &resource);
 }
 
@@ -528,9 +496,10 @@ static enum kl_status may_list(const struct kl_call *call, const Kluis__Store__V
     struct kl_resource where = {.role_based = vault->role_based};
     enum kl_status st = KL_OK;
 
-    place_of_vault(vault, of_vault, &where.at);
+    kl_realm_of_vault(vault, of_vault, &where.at);
     if (kind == KL_KIND_VAULT || kind > KL_KIND_CERTIFICATE) {
-        return kind == KL_KIND_VAULT && holds(call, of_vault, &where) ? KL_OK : KL_FORBIDDEN;
+        return kind == KL_KIND_VAULT && kl_call_holds(call, of_vault, &where) ? KL_OK
+                                                                              : KL_FORBIDDEN;
     }
     where.at.depth = KL_AT_OBJECT;
     (void)snprintf(where.at.kind, sizeof where.at.kind, "%s", kinds[kind].plural);
@@ -538,8 +507,8 @@ static enum kl_status may_list(const struct kl_call *call, const Kluis__Store__V
     if (call->who != NULL && !vault->role_based) {
         st = read_policy(&call->read->view, vault, call->who, &where.policy);
     }
-    return st != KL_OK || holds(call, kinds[kind].list, &where) ||
-                   holds(call, kinds[kind].purge, &where)
+    return st != KL_OK || kl_call_holds(call, kinds[kind].list, &where) ||
+                   kl_call_holds(call, kinds[kind].purge, &where)
                ? st
                : KL_FORBIDDEN;
 }
@@ -550,14 +519,14 @@ static enum kl_status may_sign(const struct kl_call *call, const Kluis__Store__V
     struct kl_resource where = {.method = KL_RPC(Keys, Sign), .role_based = vault->role_based};
     enum kl_status st = KL_OK;
 
-    place_of_vault(vault, KL_PERMISSION_KEY_SIGN, &where.at);
+    kl_realm_of_vault(vault, KL_PERMISSION_KEY_SIGN, &where.at);
     where.at.depth = KL_AT_OBJECT;
     (void)snprintf(where.at.kind, sizeof where.at.kind, "keys");
     kl_name_fold(name, where.at.object, sizeof where.at.object);
     if (call->who != NULL && !vault->role_based) {
         st = read_policy(&call->read->view, vault, call->who, &where.policy);
     }
-    return st != KL_OK || holds(call, KL_PERMISSION_KEY_SIGN, &where) ? st : KL_FORBIDDEN;
+    return st != KL_OK || kl_call_holds(call, KL_PERMISSION_KEY_SIGN, &where) ? st : KL_FORBIDDEN;
 }
 
 bool kl_permissions_need_view(const struct kl_work *w)
@@ -575,6 +544,7 @@ enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)
     struct kl_resource resource = {.method = route->method};
     enum kl_status st = KL_OK;
 
+    w->call.static_tokens = w->auth == NULL ? NULL : w->auth->auth;
     w->call.may_list = may_list;
     w->call.may_sign = may_sign;
     w->call.approver_may = kl_approver_may;
