@@ -41,8 +41,8 @@ install(DIRECTORY helm kubernetes prometheus proxy DESTINATION ${CMAKE_INSTALL_D
         REGEX "/(configure|prepare)$"
         PERMISSIONS OWNER_READ OWNER_WRITE OWNER_EXECUTE GROUP_READ GROUP_EXECUTE WORLD_READ WORLD_EXECUTE)
 
-# The unit names kluisd where it is installed, which `cmake --install --prefix` decides.
-install(CODE "set(unit_source \"${CMAKE_CURRENT_SOURCE_DIR}/systemd/kluisd.service\")
-              set(unit_made \"${CMAKE_CURRENT_BINARY_DIR}/kluisd.service\")
+# The units name the programs where they are installed, which `cmake --install --prefix` decides.
+install(CODE "set(units_made \"${CMAKE_CURRENT_BINARY_DIR}\")
+              set(bindir \"${CMAKE_INSTALL_BINDIR}\")
               set(sbindir \"${CMAKE_INSTALL_SBINDIR}\")")
 install(SCRIPT systemd/install.cmake)

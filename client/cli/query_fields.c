@@ -51,11 +51,21 @@ static json_t *fields_sample(struct kl_cli *cli, const char *names)
     return out;
 }
 
+static const struct kl_cli_result *result_of(const struct kl_cli *cli)
+{
+    static const struct kl_cli_result restored_objects = {
+        .type = KL_RESULT_FIELDS,
+        .fields = "vault kind name versions deletedVersionsLeftOut wasDeleted keyReuseDisabled",
+        .list = true};
+
+    return cli->args.given[KL_OPT_RESTORE_OBJECTS] ? &restored_objects : &cli->command->result;
+}
+
 /* Returns a sample with every field that the command may print, or NULL if the fields are unknown.
  * For a list, the sample is one element. */
 static json_t *sample(struct kl_cli *cli)
 {
-    const struct kl_cli_result *result = &cli->command->result;
+    const struct kl_cli_result *result = result_of(cli);
     const char *consistency = cli->args.text[KL_OPT_CONSISTENCY];
     json_t *out = NULL;
 
@@ -121,7 +131,7 @@ static int refuse(struct kl_cli *cli, const char *wrong, json_t *where)
 int kl_cli_query_fits(struct kl_cli *cli)
 {
     const char *path = cli->args.text[KL_OPT_QUERY];
-    const bool list = cli->command->result.list;
+    const bool list = result_of(cli)->list;
     json_t *record = path == NULL || cli->query != NULL ? NULL : sample(cli);
     json_t *where = NULL;
     const char *wrong;

@@ -123,6 +123,7 @@ struct kluis_backup_object {
     uint64_t versions;
     uint64_t deleted_ms, scheduled_purge_ms; /* Unix milliseconds; 0 = not deleted */
     const char *revocation; /* the id of a revocation that blocks restoring it, or "" */
+    uint64_t part; /* the part of a vault backup in which the object begins, counted from 0 */
 };
 typedef void (*kluis_backup_object_fn)(void *arg, const struct kluis_backup_object *object);
 

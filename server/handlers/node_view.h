@@ -180,6 +180,8 @@ struct kl_node_view {
     /* Returns the free bytes on the disk of the data directory, or UINT64_MAX if that is unknown.
      * May be NULL. */
     uint64_t (*free_bytes)(void *ctx);
+    /* Records when a complete cluster backup began, by this node's clock. Blocks. May be NULL. */
+    enum kl_status (*backed_up)(void *ctx, uint64_t time_ms);
     void (*clock)(void *ctx, struct kl_clock_view *out);
     /* Returns when a node's TLS certificate or its CA expires, as of the last handshake, or 0 if
      * that is unknown. May be NULL. */

@@ -138,7 +138,8 @@ struct kl_node {
     _Atomic uint64_t expiring; /* The number of things about which the expiry scan warns. */
     struct kl_reconciler *reconciler;
     struct kl_node_upkeep upkeep;
-    struct kl_backups *backups; /* NULL on a witness, which makes no backups. */
+    _Atomic uint64_t cluster_backup_ms; /* See tasks/backup_age.h; 0 if no backup is known. */
+    struct kl_backups *backups;         /* NULL on a witness, which makes no backups. */
     struct kl_node_moves *moves;
     struct kl_node_copies *copies;
     struct kl_verifier *verifier;

@@ -4,6 +4,7 @@
 
 #include "server/crypto/pkey/cache.h"
 #include "server/node/level.h"
+#include "server/node/tasks/backup_age.h"
 #include "server/node/tasks/copies.h"
 
 #include <sys/statvfs.h>
@@ -279,6 +280,8 @@ void kl_node_init_view(struct kl_node *node)
         .compared = view_compared,
         .damaged = view_damaged,
         .free_bytes = view_free_bytes,
+        .backed_up = kl_backup_age_record,
     };
+    kl_backup_age_load(node);
     kl_copies_hold(c->data_dir, node->view.unchecked);
 }

@@ -122,6 +122,10 @@ add_test(NAME moves COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_moves.py
                             $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
 set_tests_properties(moves PROPERTIES TIMEOUT 600 LABELS cluster)
 
+add_test(NAME backups COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_backups.py
+                              $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
+set_tests_properties(backups PROPERTIES TIMEOUT 600 LABELS cluster)
+
 # A service, an agent and an HTTPS client keep running through the maintenance procedures: tests/drills.md.
 kluis_program(lasting_service lasting_service.c)
 target_link_libraries(lasting_service PRIVATE kl_client)

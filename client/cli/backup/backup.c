@@ -94,8 +94,12 @@ static int print(struct kl_cli *cli, json_t *result)
         {"File", "file"},   {"Vault", "vault"}, {"Objects", "objects"}, {"Versions", "versions"},
         {"Bytes", "bytes"}, {"Time", "time"},   {"Index", "index"},
     };
+    static const struct kl_cli_column of_cluster[] = {
+        {"File", "file"}, {"Bytes", "bytes"}, {"Time", "time"}};
 
-    return kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
+    return cli->args.given[KL_OPT_WHOLE_CLUSTER]
+               ? kl_cli_print(cli, result, KL_CLI_COLUMNS(of_cluster))
+               : kl_cli_print(cli, result, KL_CLI_COLUMNS(columns));
 }
 
 int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code)
@@ -149,6 +153,9 @@ int kl_cli_vault_restore(struct kl_cli *cli)
 
     if (code != KL_CLI_OK) {
         return code;
+    }
+    if (cli->args.given[KL_OPT_RESTORE_OBJECTS]) {
+        return kl_cli_restore_objects(cli);
     }
     activity.progress = kl_cli_progress_start(cli, "restoring");
     st = kl_cli_job_restore(cli, cli->args.text[KL_OPT_FILE], cli->args.text[KL_OPT_NAME], &options,

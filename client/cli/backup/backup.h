@@ -36,5 +36,17 @@ int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code);
 
 /* ---- cluster_backup.c ---- */
 int kl_cli_cluster_backup(struct kl_cli *cli);
+/* Writes a cluster backup to STEM.part and renames it to STEM-TIMESTAMP.cluster. *path is valid
+ * until the command ends. Appends a description of the file to the list `done`. */
+int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
+                                const char **path);
+#define KL_CLI_CLUSTER_ENDING ".cluster"
+
+/* ---- run.c ---- */
+/* Returns a time as file names show it, such as 20261222T164612Z, valid until the command ends. */
+const char *kl_cli_backup_stamp(struct kl_cli *cli, uint64_t time_ms);
+
+/* ---- restore_objects.c ---- */
+int kl_cli_restore_objects(struct kl_cli *cli);
 
 #endif

@@ -38,6 +38,8 @@ struct saver {
     struct kl_cli_job job;
     Kluis__V1__ClusterStatusResponse *status;
     const char *path;
+    bool dated;       /* The time and an ending are appended to `path` when the file is complete. */
+    uint64_t time_ms; /* the time of the group that was read first */
     char part[4096 + 8];
     FILE *f;
     uint8_t id[KL_ID_LEN];
@@ -239,6 +241,7 @@ static int save_group(struct saver *s, uint32_t group, Kluis__V1__ClusterBackupB
     if (code != KL_CLI_OK) {
         return code;
     }
+    s->time_ms = s->time_ms == 0 ? begun->time_ms : s->time_ms;
     row = kl_cli_must(json_object());
     kl_cli_put(row, "group", kl_cli_integer(group));
     kl_cli_put(row, "index", kl_cli_integer(begun->index));
@@ -387,12 +390,83 @@ static int save(struct saver *s)
     if (code == KL_CLI_OK && (fflush(s->f) != 0 || fsync(fileno(s->f)) != 0)) {
         code = local_failure(s);
     }
+    if (s->dated) {
+        s->path = kl_cli_format(s->cli, "%s-%s" KL_CLI_CLUSTER_ENDING, s->path,
+                                kl_cli_backup_stamp(s->cli, s->time_ms));
+    }
     code = code == KL_CLI_OK ? kl_cli_rename(s->cli, s->part, s->path) : code;
     if (code != KL_CLI_OK) {
         (void)unlink(s->part);
     }
     /* The data is already synced. Closing releases the lock, so it comes last. */
     (void)fclose(s->f);
+    return code;
+}
+
+/* Reports the finished file to the node at `address`, or to any node if that is NULL. */
+static enum kluis_status report_to(const struct saver *s, const char *address, uint64_t began_us)
+{
+    Kluis__V1__ClusterBackupSavedRequest request = KLUIS__V1__CLUSTER_BACKUP_SAVED_REQUEST__INIT;
+    void *response = NULL;
+    enum kluis_status st;
+
+    request.age_ms = (kl_os_monotonic_us() - began_us) / 1000;
+    st = kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupSaved), &request, address,
+                    kl_cli_probe_ms(s->cli), &response);
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return st;
+}
+
+/* Reports the finished file to all connected nodes, for their metric of its age. One node is enough
+ * for the alert, and a client behind a load balancer reaches no more. */
+static void report(const struct saver *s, uint64_t began_us)
+{
+    bool recorded = false;
+    enum kluis_status st;
+
+    for (size_t i = 0; !s->indirect && i < s->status->n_nodes; i++) {
+        const Kluis__V1__NodeStatus *node = s->status->nodes[i];
+
+        if (!node->removed && !node->witness && (node->self || node->connected)) {
+            recorded = report_to(s, node->client_address, began_us) == KLUIS_OK || recorded;
+        }
+    }
+    st = recorded ? KLUIS_OK : report_to(s, NULL, began_us);
+    /* Earlier releases lack the metric, which matters only to scheduled backups. */
+    if (st != KLUIS_OK && (st != KLUIS_UNIMPLEMENTED || s->dated)) {
+        (void)kl_cli_complain(s->cli, KL_CLI_OK,
+                              "warning: the backup is complete, but no node has recorded it for "
+                              "kluis_cluster_backup_age_seconds: %s",
+                              st == KLUIS_UNIMPLEMENTED ? "the nodes run an earlier release"
+                                                        : kluis_last_error());
+    }
+}
+
+/* Writes the file and reports it to the nodes. The caller releases s->groups. */
+static int back_up(struct saver *s)
+{
+    const uint64_t began_us = kl_os_monotonic_us();
+    enum kluis_status st;
+    int code;
+
+    if (snprintf(s->part, sizeof s->part, "%s.part", s->path) >= (int)sizeof s->part ||
+        getrandom(s->id, sizeof s->id, 0) != sizeof s->id) {
+        return kl_cli_complain(s->cli, KL_CLI_LOCAL_IO, "%s: %s", s->path, strerror(errno));
+    }
+    st = kl_cli_status_best(s->cli, NULL, &s->status);
+    if (st != KLUIS_OK) {
+        return kl_cli_failed(s->cli, st);
+    }
+    s->groups = kl_cli_must(json_array());
+    s->progress = kl_cli_progress_start(s->cli, "backing up");
+    kl_cli_job_begin(&s->job, s->cli);
+    code = save(s);
+    kl_cli_progress_end(s->progress);
+    kl_cli_job_end(&s->job);
+    if (code == KL_CLI_OK) {
+        report(s, began_us);
+    }
+    kl_cli_status_free(s->status);
     return code;
 }
 
@@ -414,7 +488,6 @@ static int print(struct saver *s)
 int kl_cli_cluster_backup(struct kl_cli *cli)
 {
     struct saver s = {.cli = cli, .path = cli->args.text[KL_OPT_FILE]};
-    enum kluis_status st;
     int code =
         strcmp(s.path, "-") == 0
             ? kl_cli_complain(cli, KL_CLI_USAGE,
@@ -425,25 +498,24 @@ int kl_cli_cluster_backup(struct kl_cli *cli)
     if (code == KL_CLI_OK && cli->args.given[KL_OPT_FORCE]) {
         code = kl_cli_follow(cli, s.path, &s.path);
     }
-    if (code != KL_CLI_OK) {
-        return code;
-    }
-    if (snprintf(s.part, sizeof s.part, "%s.part", s.path) >= (int)sizeof s.part ||
-        getrandom(s.id, sizeof s.id, 0) != sizeof s.id) {
-        return kl_cli_complain(cli, KL_CLI_LOCAL_IO, "%s: %s", s.path, strerror(errno));
-    }
-    st = kl_cli_status_best(cli, NULL, &s.status);
-    if (st != KLUIS_OK) {
-        return kl_cli_failed(cli, st);
-    }
-    s.groups = kl_cli_must(json_array());
-    s.progress = kl_cli_progress_start(cli, "backing up");
-    kl_cli_job_begin(&s.job, cli);
-    code = save(&s);
-    kl_cli_progress_end(s.progress);
-    kl_cli_job_end(&s.job);
+    code = code == KL_CLI_OK ? back_up(&s) : code;
     code = code == KL_CLI_OK ? print(&s) : code;
     json_decref(s.groups);
-    kl_cli_status_free(s.status);
+    return code;
+}
+
+int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
+                                const char **path)
+{
+    struct saver s = {.cli = cli, .path = stem, .dated = true};
+    const int code = back_up(&s);
+
+    if (code == KL_CLI_OK) {
+        *path = s.path;
+        kl_cli_append(done, kl_cli_must(json_pack("{s:o,s:o,s:o}", "file", kl_cli_text(s.path),
+                                                  "bytes", kl_cli_integer(s.bytes), "time",
+                                                  kl_cli_date(s.time_ms / 1000))));
+    }
+    json_decref(s.groups);
     return code;
 }

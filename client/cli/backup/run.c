@@ -13,6 +13,9 @@
  * The directory holds the files of all vaults, so a run for all vaults lists it only once. A
  * scheduled backup does not list it at all, because the node passes the names of the vault's files in
  * KLUIS_BACKUP_FILES, as /NAME/NAME/ (see server/node/tasks/backup_files.h).
+ *
+ * With --cluster, the run locks the directory exclusively and writes cluster-ID-TIMESTAMP.cluster.
+ * ID is that of the recovery file, so a new or restored cluster keeps the files of the old one.
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
@@ -127,13 +130,13 @@ static bool is_regular(const struct run *r, const char *name)
     return fstatat(r->fd, name, &st, AT_SYMLINK_NOFOLLOW) == 0 && S_ISREG(st.st_mode);
 }
 
-/* Returns true if a file name has the form VAULT-TIMESTAMP.vault for this vault. */
-static bool is_backup(const char *name, const char *vault)
+/* Returns true if a file name has the form STEM-TIMESTAMP, followed by the ending. */
+static bool is_dated(const char *name, const char *stem, const char *ending)
 {
     static const char shape[STAMP_LEN + 1] = "00000000T000000Z";
-    const size_t n = strlen(vault);
+    const size_t n = strlen(stem);
 
-    if (strncasecmp(name, vault, n) != 0 || name[n] != '-') {
+    if (strncasecmp(name, stem, n) != 0 || name[n] != '-') {
         return false;
     }
     name += n + 1;
@@ -142,7 +145,28 @@ static bool is_backup(const char *name, const char *vault)
             return false;
         }
     }
-    return strcmp(name + STAMP_LEN, ENDING) == 0;
+    return strcmp(name + STAMP_LEN, ending) == 0;
+}
+
+static bool is_backup(const char *name, const char *vault)
+{
+    return is_dated(name, vault, ENDING);
+}
+
+static bool is_cluster_backup(const char *name, const char *stem)
+{
+    return is_dated(name, stem, KL_CLI_CLUSTER_ENDING);
+}
+
+const char *kl_cli_backup_stamp(struct kl_cli *cli, uint64_t time_ms)
+{
+    const time_t at = (time_t)(time_ms / 1000);
+    char *stamp = kl_cli_alloc(cli, STAMP_LEN + 1);
+    struct tm tm;
+
+    return gmtime_r(&at, &tm) != NULL && strftime(stamp, STAMP_LEN + 1, "%Y%m%dT%H%M%SZ", &tm) != 0
+               ? stamp
+               : "99991231T235959Z";
 }
 
 static bool is_begun(const char *name, const char *vault)
@@ -153,7 +177,7 @@ static bool is_begun(const char *name, const char *vault)
 
 static const char *stamp_of(const char *name)
 {
-    return name + strlen(name) - STAMP_LEN - strlen(ENDING);
+    return strrchr(name, '.') - STAMP_LEN;
 }
 
 static int newest_first(const void *a, const void *b)
@@ -215,7 +239,9 @@ static struct names backups_of(const struct run *r, const char *vault, const cha
     const char *given = r->listing->given;
     struct names found = {NULL, 0, 0};
 
-    if (r->listed) {
+    if (r->cli->args.given[KL_OPT_WHOLE_CLUSTER]) {
+        found = files(r, is_cluster_backup, vault);
+    } else if (r->listed) {
         found = listed_backups(r, vault);
     } else if (given == NULL) {
         found = files(r, is_backup, vault);
@@ -300,6 +326,7 @@ static uint64_t creation_of(const struct run *r, const struct kluis_backup *back
 /*
  * Removes all but the newest `keep` backups of a vault, counting the new backup `made`. A file
  * dated later than `made` came from a wrong clock or a user, and is neither counted nor removed.
+ * For cluster backups, `vault` is the stem of their names and `owner` is NULL.
  */
 static int remove_old(const struct run *r, const char *vault, const char *made, uint64_t keep,
                       const struct owner *owner)
@@ -311,7 +338,7 @@ static int remove_old(const struct run *r, const char *vault, const char *made, 
     for (size_t i = 0; i < found.n; i++) {
         /* Names that differ only in case are one file on some file systems, so count them once. */
         if ((i != 0 && is_same_file(r, names[i - 1], names[i])) || !is_regular(r, names[i]) ||
-            is_foreign(path_in(r, "", names[i], ""), owner)) {
+            (owner != NULL && is_foreign(path_in(r, "", names[i], ""), owner))) {
             continue;
         }
         if (strcmp(stamp_of(names[i]), stamp_of(made)) > 0) {
@@ -344,19 +371,10 @@ static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
 static const char *choose_path(const struct run *r, const struct kluis_backup *backup,
                                const struct owner *owner)
 {
-    for (time_t i = 0; i < SECONDS_TRIED; i++) {
-        const time_t at = (time_t)(backup->time_ms / 1000) + i;
-        char name[KL_VAULT_NAME_MAX + STAMP_LEN + 2];
-        char stamp[STAMP_LEN + 1] = "";
-        const char *path;
-        struct tm tm;
+    for (uint64_t i = 0; i < SECONDS_TRIED; i++) {
+        const char *path = kl_cli_format(r->cli, "%s/%s-%s" ENDING, r->dir, backup->vault,
+                                         kl_cli_backup_stamp(r->cli, backup->time_ms + 1000 * i));
 
-        if (gmtime_r(&at, &tm) == NULL ||
-            strftime(stamp, sizeof stamp, "%Y%m%dT%H%M%SZ", &tm) == 0) {
-            break;
-        }
-        (void)snprintf(name, sizeof name, "%s-%s", backup->vault, stamp);
-        path = path_in(r, "", name, ENDING);
         if (!is_foreign(path, owner)) {
             return path;
         }
@@ -594,6 +612,41 @@ static int keep_recovery_only(const struct run *r, json_t *names)
     return code == KL_CLI_OK && path == NULL ? KL_CLI_CONFLICT : code;
 }
 
+/* Handles --cluster. A recovery file that cannot be replaced fails the run and keeps the old
+ * backups, but does not prevent the new one. */
+static int back_up_cluster(const struct run *r)
+{
+    struct kl_cli *cli = r->cli;
+    const char *recovery = NULL;
+    const char *made = NULL;
+    const int exported = kl_cli_recovery_keep(cli, NULL, r->dir, &recovery);
+    const char *stem;
+    int code;
+
+    if (recovery == NULL) {
+        return exported;
+    }
+    stem = kl_cli_copy_text(cli, recovery, (size_t)(strrchr(recovery, '.') - recovery));
+    code = kl_cli_cluster_backup_dated(cli, stem, r->done, &made);
+    code = code == KL_CLI_OK ? exported : code;
+    return code == KL_CLI_OK && cli->args.given[KL_OPT_KEEP]
+               ? remove_old(r, strrchr(stem, '/') + 1, made, cli->args.number[KL_OPT_KEEP], NULL)
+               : code;
+}
+
+static int back_up_vaults(struct run *r)
+{
+    json_t *names = kl_cli_must(json_array());
+    int code = choose(r, names);
+
+    if (code == KL_CLI_OK) {
+        code = r->cli->args.given[KL_OPT_RECOVERY_ONLY] ? keep_recovery_only(r, names)
+                                                        : back_up_all(r, names);
+    }
+    json_decref(names);
+    return code;
+}
+
 int kl_cli_backup_run(struct kl_cli *cli)
 {
     struct listing listing = {
@@ -603,18 +656,20 @@ int kl_cli_backup_run(struct kl_cli *cli)
                     .dir = cli->args.text[KL_OPT_DIRECTORY],
                     .fd = -1,
                     .listed = cli->args.files_n == 0};
-    json_t *names = kl_cli_must(json_array());
-    int code = open_dir(&r);
+    const bool cluster = cli->args.given[KL_OPT_WHOLE_CLUSTER];
+    int code;
 
+    if (cluster && (!r.listed || cli->args.given[KL_OPT_RECOVERY_ONLY])) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "--cluster cannot be combined with vault names or --recovery-only");
+    }
+    code = open_dir(&r);
     r.done = kl_cli_must(json_array());
-    code = code == KL_CLI_OK ? choose(&r, names) : code;
     if (code == KL_CLI_OK) {
-        code = cli->args.given[KL_OPT_RECOVERY_ONLY] ? keep_recovery_only(&r, names)
-                                                     : back_up_all(&r, names);
+        code = cluster ? back_up_cluster(&r) : back_up_vaults(&r);
     }
     if (r.fd >= 0) {
         (void)close(r.fd);
     }
-    json_decref(names);
     return kl_cli_backup_print_all(cli, r.done, code);
 }

@@ -1,6 +1,7 @@
 /* Sends raw RPC requests for the commands, and fetches the cluster status of one node. */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/util/util.h"
+#include "common/alloc.h"
 
 #include <string.h>
 
@@ -50,15 +51,20 @@ enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
                              const void *request, const char *node, uint32_t timeout_ms, void **out)
 {
     size_t n = protobuf_c_message_get_packed_size(request);
-    uint8_t *packed = kl_cli_alloc(cli, n + 1);
+    uint8_t *packed = kl_malloc(n + 1);
     uint8_t *response = NULL;
     size_t response_len = 0;
     enum kluis_status st;
 
+    if (packed == NULL) {
+        return KLUIS_NO_MEMORY;
+    }
     (void)protobuf_c_message_pack(request, packed);
     st = kluis_call(cli->client, method->path, packed, n, method->effect != KL_EFFECT_READS,
                     reachable(node), timeout_ms == 0 ? method->timeout_ms : timeout_ms, &response,
                     &response_len);
+    kl_wipe(packed, n);
+    kl_free(packed);
     count_visit(cli, reachable(node), st);
     if (st == KLUIS_OK) {
         *out =

@@ -214,13 +214,14 @@ static enum kl_status check_part(struct reading *r, struct kl_patience *patience
     return name_part(r, check(r->client, &message, patience, answer));
 }
 
-static void tell(const Kluis__V1__BackupCheckResponse *r, kluis_backup_object_fn each, void *arg)
+static void tell(const Kluis__V1__BackupCheckResponse *r, uint64_t part,
+                 kluis_backup_object_fn each, void *arg)
 {
     for (size_t i = 0; each != NULL && i < r->n_objects; i++) {
         const Kluis__V1__BackupObject *o = r->objects[i];
         const struct kluis_backup_object object = {
-            o->kind,      o->name, o->version_count, o->deleted_ms, o->scheduled_purge_ms,
-            o->revocation};
+            o->kind,       o->name, o->version_count, o->deleted_ms, o->scheduled_purge_ms,
+            o->revocation, part};
 
         each(arg, &object);
     }
@@ -240,7 +241,7 @@ static enum kl_status verify_vault(struct reading *r, kluis_backup_object_fn eac
         if (st == KL_OK) {
             const Kluis__V1__BackupCheckResponse *c = (const void *)answer;
 
-            tell(c, each, arg);
+            tell(c, r->number - 1, each, arg);
             r->sum.objects += c->n_objects;
             r->sum.versions += c->versions;
         }
@@ -270,7 +271,7 @@ static enum kl_status verify_object(struct reading *r, kluis_backup_object_fn ea
     if (st == KL_OK) {
         const Kluis__V1__BackupCheckResponse *c = (const void *)answer;
 
-        tell(c, each, arg);
+        tell(c, 0, each, arg);
         r->sum = (struct kl_backup_sum){.index = c->index,
                                         .time_ms = c->time_ms,
                                         .objects = c->n_objects,

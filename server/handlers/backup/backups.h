@@ -71,6 +71,23 @@ struct kl_pieces {
 KL_MUST_USE enum kl_status kl_pieces_read(struct kl_bytes plain, struct kl_pieces *out);
 void kl_pieces_free(struct kl_pieces *pieces);
 
+/* Returns KL_NOT_ALLOWED, with an explanation, if `target` is less protected than the backed-up
+ * vault. A scratch vault needs neither purge protection nor purge approvals. */
+KL_MUST_USE enum kl_status kl_restore_check_protection(struct kl_call *call,
+                                                       const Kluis__Store__VaultRecord *source,
+                                                       const Kluis__Store__VaultRecord *target,
+                                                       bool scratch);
+
+/* Plans the restore of one object of the call's kind, or only makes its checks (objects/backup.c).
+ * `req` is borrowed until this returns. Unless it is the call's own request, the caller fills in
+ * the response. The call's own request must start with the same vault. */
+KL_MUST_USE enum kl_status kl_object_restore(struct kl_call *call,
+                                             const Kluis__V1__SecretRestoreRequest *req,
+                                             bool check_only, struct kl_plan *plan);
+/* Returns the feature level that a version and an object's policies need. Either may be NULL. */
+uint32_t kl_object_restore_level(Kluis__Store__VersionMeta *meta,
+                                 const Kluis__Store__ObjectRecord *policies);
+
 /* Returns the ids to which the ciphertext of a certificate issuer's password is bound. */
 struct kl_identity kl_issuer_identity(const Kluis__Store__VaultRecord *vault,
                                       const Kluis__Item__Issuer *issuer);

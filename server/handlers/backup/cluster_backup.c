@@ -278,3 +278,21 @@ enum kl_status kl_plan_cluster_backup_end(struct kl_call *call, struct kl_plan *
                ? kl_backup_plan_pin(call, KL_PIN_RELEASE, req->id.data, false, kl_answer_done, plan)
                : st;
 }
+
+/* The request has an age instead of a time, so that a wrong clock on the client does not matter. */
+enum kl_status kl_plan_cluster_backup_saved(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__ClusterBackupSavedRequest *req = (const void *)call->request;
+    const struct kl_node_view *node = call->node;
+    const uint64_t now_ms = kl_clock_wall_ms(call->clock);
+
+    if (req->age_ms > now_ms) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "age_ms",
+                             "the backup must not have begun before 1970");
+    }
+    if (node->backed_up != NULL && node->backed_up(node->ctx, now_ms - req->age_ms) != KL_OK) {
+        return kl_call_field(call, KL_IO, "data_dir",
+                             "the node cannot write the file backed-up; check its disk");
+    }
+    return kl_answer_ok(call, plan);
+}

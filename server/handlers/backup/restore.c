@@ -226,6 +226,34 @@ static enum kl_status refuse_without_roles(struct kl_call *call)
                          "policies: enable RBAC on it, or give a new name");
 }
 
+enum kl_status kl_restore_check_protection(struct kl_call *call,
+                                           const Kluis__Store__VaultRecord *source,
+                                           const Kluis__Store__VaultRecord *target, bool scratch)
+{
+    if (source->role_based && !target->role_based) {
+        return refuse_without_roles(call);
+    }
+    /* The rules are not compared, because the clients of a restored vault may be elsewhere. */
+    if (kl_firewall_is_closed(source->firewall) && !kl_firewall_is_closed(target->firewall)) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
+                             "the backup is of a vault with a firewall, and this one admits every "
+                             "address: set its default action to Deny, or give a new name to a "
+                             "current kluis command");
+    }
+    if (!scratch && source->purge_protection && !target->purge_protection) {
+        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
+                             "the backup is of a vault with purge protection, and this one has "
+                             "none: enable it, or give a new name");
+    }
+    if (!scratch && source->purge_approvals > target->purge_approvals) {
+        return kl_object_refuse(call, KL_NOT_ALLOWED, "vault",
+                                "the backup is of a vault that needs %" PRIu32 " purge approvals, "
+                                "and this one needs fewer: raise the number, or give a new name",
+                                source->purge_approvals);
+    }
+    return KL_OK;
+}
+
 /*
  * Refuses a target vault that is less protected than the vault in the backup. The target keeps its
  * own settings. Purge protection and approvals are never lowered, so checking them once is enough.
@@ -253,28 +281,8 @@ static enum kl_status check_protection(struct kl_call *call,
                              "the backup is of a vault that uses RBAC, and earlier releases "
                              "rehearse in a vault that does not: upgrade the kluis command");
     }
-    if (source->role_based && !target->role_based) {
-        return refuse_without_roles(call);
-    }
-    /* The rules are not compared, because the clients of a restored vault may be elsewhere. */
-    if (kl_firewall_is_closed(source->firewall) && !kl_firewall_is_closed(target->firewall)) {
-        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
-                             "the backup is of a vault with a firewall, and this one admits every "
-                             "address: set its default action to Deny, or give a new name to a "
-                             "current kluis command");
-    }
-    if (!scratch && source->purge_protection && !target->purge_protection) {
-        return kl_call_field(call, KL_NOT_ALLOWED, "vault",
-                             "the backup is of a vault with purge protection, and this one has "
-                             "none: enable it, or give a new name");
-    }
-    if (!scratch && source->purge_approvals > target->purge_approvals) {
-        return kl_object_refuse(call, KL_NOT_ALLOWED, "vault",
-                                "the backup is of a vault that needs %" PRIu32 " purge approvals, "
-                                "and this one needs fewer: raise the number, or give a new name",
-                                source->purge_approvals);
-    }
-    st = kl_call_level(call, &level);
+    st = kl_restore_check_protection(call, source, target, scratch);
+    st = st == KL_OK ? kl_call_level(call, &level) : st;
     r->op.needs_roles = source->role_based && level >= KL_LEVEL_12;
     return st;
 }

@@ -36,9 +36,8 @@ struct backup {
     enum kl_status st;
 };
 
-/* Chooses the blob's format by the feature level that a restore of this part needs. */
-static void note_level(struct backup *b, Kluis__Store__VersionMeta *meta,
-                       const Kluis__Store__ObjectRecord *policies)
+uint32_t kl_object_restore_level(Kluis__Store__VersionMeta *meta,
+                                 const Kluis__Store__ObjectRecord *policies)
 {
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__ObjectSet op = KLUIS__LOG__OBJECT_SET__INIT;
@@ -50,7 +49,15 @@ static void note_level(struct backup *b, Kluis__Store__VersionMeta *meta,
     op.certificate = policies == NULL ? NULL : policies->certificate;
     command.op_case = KLUIS__LOG__COMMAND__OP_OBJECT_SET;
     command.object_set = &op;
-    if (kl_kind_of(b->call)->number != KL_KIND_SECRET && kl_level_of(&command) >= KL_LEVEL_12) {
+    return kl_level_of(&command);
+}
+
+/* Chooses the blob's format by the feature level that a restore of this part needs. */
+static void note_level(struct backup *b, Kluis__Store__VersionMeta *meta,
+                       const Kluis__Store__ObjectRecord *policies)
+{
+    if (kl_kind_of(b->call)->number != KL_KIND_SECRET &&
+        kl_object_restore_level(meta, policies) >= KL_LEVEL_12) {
         kl_blob_writer_needs_level_12(b->writer);
     }
 }
@@ -203,8 +210,9 @@ struct restore {
     /* From kl_restore_fence(); lets the commit detect a revocation made during the restore. */
     uint64_t fence;
     uint32_t staged;
-    bool current; /* The blob's current version has been staged. */
-    bool ended;   /* The blob reader has returned its last version. */
+    bool responds; /* The response is that of the kind's own Restore method. */
+    bool current;  /* The blob's current version has been staged. */
+    bool ended;    /* The blob reader has returned its last version. */
 };
 
 static void restore_release(void *arg)
@@ -226,7 +234,7 @@ static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
 
     /* KL_CHANGED occurs, for example, if the vault key was rotated during the restore. */
     plan->step = st == KL_CHANGED ? KL_STEP_AGAIN : KL_STEP_REPLY;
-    if (st != KL_OK) {
+    if (st != KL_OK || !state->responds) {
         return st == KL_CHANGED ? KL_OK : st;
     }
     r->version_count = result->count;
@@ -481,9 +489,9 @@ static enum kl_status admit_issuer(struct kl_call *call, struct restore *state)
 }
 
 static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
+                                    const Kluis__V1__SecretRestoreRequest *req, bool check_only,
                                     struct kl_plan *plan)
 {
-    const Kluis__V1__SecretRestoreRequest *req = (const void *)call->request;
     struct kl_buf stored = KL_BUF(KL_RECORD_MAX);
     struct kl_identity id;
     enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &state->vault);
@@ -507,6 +515,9 @@ static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
     st = st == KL_OK ? check_not_revoked(call, state) : st;
     st = st == KL_OK ? check_name_unused(call, state) : st;
     st = st == KL_OK ? admit_issuer(call, state) : st;
+    if (st == KL_OK && check_only) {
+        return kl_answer_ok(call, plan);
+    }
     if (st == KL_OK) {
         st = kl_call_level(call, &state->level);
     }
@@ -529,7 +540,8 @@ static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
     return st == KL_OK ? propose_next(call, plan) : st;
 }
 
-enum kl_status kl_plan_object_restore(struct kl_call *call, struct kl_plan *plan)
+enum kl_status kl_object_restore(struct kl_call *call, const Kluis__V1__SecretRestoreRequest *req,
+                                 bool check_only, struct kl_plan *plan)
 {
     struct restore *state = kl_arena_alloc(call->arena, sizeof *state);
 
@@ -538,6 +550,12 @@ enum kl_status kl_plan_object_restore(struct kl_call *call, struct kl_plan *plan
         return KL_NO_MEMORY;
     }
     state->wrapped_key = KL_BUF(KL_RECORD_MAX);
+    state->responds = &req->base == call->request;
     call->state = state;
-    return begin_restore(call, state, plan);
+    return begin_restore(call, state, req, check_only, plan);
+}
+
+enum kl_status kl_plan_object_restore(struct kl_call *call, struct kl_plan *plan)
+{
+    return kl_object_restore(call, (const void *)call->request, false, plan);
 }

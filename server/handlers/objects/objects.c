@@ -16,6 +16,13 @@ const struct kl_kind *kl_kind_of(const struct kl_call *call)
 
         return req->kind == KL_KIND_KEY ? &kl_kind_key : &kl_kind_certificate;
     }
+    if (call->route->method->request == &kluis__v1__backup_restore_object_request__descriptor) {
+        const Kluis__V1__BackupRestoreObjectRequest *req = (const void *)call->request;
+
+        return strcmp(req->kind, kl_kind_key.name) == 0           ? &kl_kind_key
+               : strcmp(req->kind, kl_kind_certificate.name) == 0 ? &kl_kind_certificate
+                                                                  : &kl_kind_secret;
+    }
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         if (call->route->method->service == kinds[i]->service) {
             return kinds[i];
