@@ -199,6 +199,23 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 3 days"
           description: Renew the certificate, then send SIGHUP to kluisd to reload it.
 
+      # The nodes decide when a warning starts, because that depends on each lifetime and renewal policy.
+      - alert: KluisExpiring
+        expr: sum by (job, kind) (max by (job, group, kind) (kluis_expiring)) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Items of the kind {{ $labels.kind }} that expire soon or have expired: {{ $value }}"
+          description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+
+      - alert: KluisExpired
+        expr: sum by (job, kind) (max by (job, group, kind) (kluis_expired)) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Items of the kind {{ $labels.kind }} that have expired: {{ $value }}"
+          description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+
       - alert: KluisTokenKeyOverdue
         expr: time() - max by (job) (kluis_token_key_expiry_timestamp_seconds) > 86400
         for: 10m

@@ -515,3 +515,43 @@ tests:
               summary: A scheduled backup in group 1 is more than an hour late
               description: Look for a backup that hangs on the leader, or spread the schedules.
       - {alertname: KluisBackupMissed, eval_time: 70m, exp_alerts: []}
+
+  # Two replicas count once, and the warning outlasts both the expiry at minute 30 and the loss of a node.
+  - interval: 1m
+    input_series:
+      - series: kluis_expiring{job="kluis", instance="n1", group="1", kind="secret"}
+        values: 0+0x9 2x39 0+0x40
+      - series: kluis_expiring{job="kluis", instance="n2", group="1", kind="secret"}
+        values: 0+0x9 2x29 stale
+      - series: kluis_expiring{job="kluis", instance="n1", group="2", kind="secret"}
+        values: 0+0x9 1x39 0+0x40
+      - series: kluis_expiring{job="kluis", instance="n1", group="1", kind="certificate"}
+        values: 0+0x39 1x6 0+0x40
+      - series: kluis_expired{job="kluis", instance="n1", group="1", kind="secret"}
+        values: 0+0x29 2x19 0+0x40
+    alert_rule_test:
+      - {alertname: KluisExpiring, eval_time: 10m, exp_alerts: []}
+      - alertname: KluisExpiring
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, kind: secret}
+            exp_annotations:
+              summary: "Items of the kind secret that expire soon or have expired: 3"
+              description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+      - {alertname: KluisExpired, eval_time: 25m, exp_alerts: []}
+      - alertname: KluisExpiring
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, kind: secret}
+            exp_annotations:
+              summary: "Items of the kind secret that expire soon or have expired: 3"
+              description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+      - alertname: KluisExpired
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis, kind: secret}
+            exp_annotations:
+              summary: "Items of the kind secret that have expired: 2"
+              description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
+      - {alertname: KluisExpiring, eval_time: 70m, exp_alerts: []}
+      - {alertname: KluisExpired, eval_time: 70m, exp_alerts: []}

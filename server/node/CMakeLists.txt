@@ -4,7 +4,7 @@ kluis_library(kl_node
   node_tasks.c redeemer.c regions.c
   cluster_file.c join.c join_member.c
   metrics/disk_scan.c metrics/group_metrics.c metrics/health.c metrics/monitor.c metrics/node_metrics.c
-  metrics/problems.c
+  metrics/expiry_count.c metrics/expiry_scan.c metrics/problems.c
   tasks/backup_age.c
   tasks/backup_files.c tasks/backups.c tasks/copies.c tasks/issuer_lookup.c tasks/issuers.c tasks/moves.c
   tasks/program.c tasks/reconciler.c tasks/replicas.c tasks/rotation.c tasks/seal_manager.c tasks/topology_driver.c

@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "server/auth/login_throttle.h"
 #include "server/crypto/pkey/cache.h"
+#include "server/node/metrics/expiry_scan.h"
 #include "server/node/metrics/monitor.h"
 #include "server/node/proxies.h"
 #include "server/node/redeemer.h"
@@ -451,6 +452,7 @@ static void free_node(struct kl_node *node)
     kl_issuers_free(node->issuers);
     kl_webhooks_free(node->webhooks);
     kl_verifier_free(node->verifier);
+    kl_expiry_scan_free(node->expiry_scan);
     kl_free(node->watchdog);
     kl_runner_free(node->env.runner);
     kl_node_clock_free(node->clock);
@@ -471,6 +473,7 @@ void kl_node_stop(struct kl_node *node)
     kl_verifier_stop(node->verifier);
     kl_runner_stop(node->env.runner, KL_TASK_MOVES);
     kl_runner_stop(node->env.runner, KL_TASK_COPIES);
+    kl_runner_stop(node->env.runner, KL_TASK_EXPIRY_SCAN);
     if (node->rpc != NULL && node->view.nodes_n > 1) {
         hand_over(node);
     }

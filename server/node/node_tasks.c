@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "server/node/level.h"
+#include "server/node/metrics/expiry_scan.h"
 #include "server/node/tasks/copies.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/webhooks.h"
@@ -298,6 +299,8 @@ enum kl_status kl_node_start_tasks(struct kl_node *node)
     st = st == KL_OK ? kl_reconciler_new(&reconciler, &node->reconciler) : st;
     st = st == KL_OK ? kl_node_moves_new(env, defaults, &node->moves) : st;
     st = st == KL_OK ? kl_node_copies_new(env, c->data_dir, node->view.unchecked, &node->copies)
+                     : st;
+    st = st == KL_OK ? kl_expiry_scan_new(env, c->test_cluster, &node->expiring, &node->expiry_scan)
                      : st;
     return st == KL_OK ? kl_runner_start(env->runner) : st;
 }

@@ -376,9 +376,10 @@ static json_t *disk_full(const Kluis__V1__ClusterStatusResponse *s)
     return full == NULL ? json_null() : json_boolean(*full != 0);
 }
 
-static json_t *backups_failing(const Kluis__V1__ClusterStatusResponse *s)
+/* Returns JSON null if `s` is NULL or lacks the counter. */
+static json_t *counter_json(const Kluis__V1__ClusterStatusResponse *s, const char *name)
 {
-    const uint64_t *n = counter(s, "scheduled_backups_failing");
+    const uint64_t *n = s == NULL ? NULL : counter(s, name);
 
     return n == NULL ? json_null() : kl_cli_integer(*n);
 }
@@ -415,7 +416,8 @@ static void note_answer(json_t *row, const char *state, const Kluis__V1__Cluster
     kl_cli_put(row, "version", s == NULL ? json_null() : kl_cli_text(s->version));
     kl_cli_put(row, "uptimeSeconds", s == NULL ? json_null() : kl_cli_integer(s->uptime_ms / 1000));
     kl_cli_put(row, "diskFull", s == NULL ? json_null() : disk_full(s));
-    kl_cli_put(row, "backupsFailing", s == NULL ? json_null() : backups_failing(s));
+    kl_cli_put(row, "backupsFailing", counter_json(s, "scheduled_backups_failing"));
+    kl_cli_put(row, "expiring", counter_json(s, "expiring"));
     kl_cli_put(row, "outside",
                s == NULL ? json_null() : json_boolean(kl_cli_stand_of(s) == KL_CLI_OUTSIDE));
     kl_cli_put(row, "problems", s == NULL ? json_null() : problems_json(s));
@@ -734,6 +736,25 @@ static void print_moves(FILE *out, const json_t *moves)
     json_decref(running);
 }
 
+/* Prints a note if objects or credentials expire. It is not a part of the health summary, because
+ * scripts wait for "all is well". Each node counts only the groups that it holds. */
+static void print_expiring(FILE *out, const json_t *nodes)
+{
+    json_int_t most = 0;
+
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        const json_int_t n = number_of(json_array_get(nodes, i), "expiring");
+
+        most = n > most ? n : most;
+    }
+    if (most != 0) {
+        (void)fprintf(out,
+                      "\nObjects and credentials that expire soon or have expired: at least %lld. "
+                      "Run kluis expiring.\n",
+                      (long long)most);
+    }
+}
+
 static int print_tables(struct kl_cli *cli, json_t *result)
 {
     FILE *out = cli->world->out;
@@ -761,6 +782,7 @@ static int print_tables(struct kl_cli *cli, json_t *result)
         (void)fputc('\n', out);
         kl_cli_table(out, problems, KL_CLI_COLUMNS(problem_rows));
     }
+    print_expiring(out, json_object_get(result, "nodes"));
     json_decref(problems);
     json_decref(lost);
     json_decref(members);

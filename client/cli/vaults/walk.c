@@ -1,5 +1,4 @@
-/* Goes through all vaults for `vault list` and `backup run`, and continues after a group that does
- * not answer. */
+/* Goes through all vaults of a cluster, and continues after a group that does not answer. */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"

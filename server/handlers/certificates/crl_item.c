@@ -10,7 +10,6 @@
 #include <assert.h>
 
 enum {
-    VALID_DAYS = 7,
     BACKDATE_S = 600,      /* A verifier's clock may be behind. */
     PERIOD_MIN_MS = 1000,  /* A test cluster's day can be shorter than the dates in a list. */
     RECORD_OVERHEAD = 512, /* The room that an ItemRecord needs beside its value. */
@@ -200,7 +199,7 @@ enum kl_status kl_crls_read(struct kl_crls *a, const char *vault, enum kl_want w
  * after its certificate has expired; the further days allow for wrong clocks. */
 static bool is_over(const struct kl_crls *a, uint64_t expires_s, uint64_t time_ms)
 {
-    return expires_s + VALID_DAYS * a->period_ms / 1000 < time_ms / 1000;
+    return expires_s + KL_CRL_VALID_DAYS * a->period_ms / 1000 < time_ms / 1000;
 }
 
 static struct kl_revoked *find_among(const struct kl_crls *a, size_t n, const uint8_t *serial)
@@ -285,7 +284,7 @@ uint64_t kl_crls_date_s(const struct kl_crls *a)
 {
     const uint64_t time_ms = a->call->time_ms;
     const uint64_t wall_ms = a->call->clock->wall_ms(a->call->clock->ctx);
-    const bool behind = wall_ms < time_ms && time_ms - wall_ms < VALID_DAYS * KL_DAY_MS;
+    const bool behind = wall_ms < time_ms && time_ms - wall_ms < KL_CRL_VALID_DAYS * KL_DAY_MS;
 
     return (behind ? wall_ms : time_ms) / 1000 - BACKDATE_S * a->day_ms / KL_DAY_MS;
 }
@@ -409,7 +408,7 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
     s.crl = (struct kl_crl){.entries = s.entries,
                             .number = s.list.number,
                             .this_update_s = kl_crls_date_s(a),
-                            .next_update_s = (now_ms + VALID_DAYS * a->period_ms) / 1000};
+                            .next_update_s = (now_ms + KL_CRL_VALID_DAYS * a->period_ms) / 1000};
     keys.compromised = a->compromised + forgotten;
     keys.n_compromised = a->compromised_n - forgotten;
     st = s.entries == NULL || s.list.expires_s == NULL ? KL_NO_MEMORY : put_lists(a, &s, value);

@@ -4,6 +4,7 @@
  */
 #include "server/node/metrics/monitor.h"
 
+#include "server/node/metrics/expiry_scan.h"
 #include "server/node/node_parts.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/webhooks.h"
@@ -254,5 +255,6 @@ void kl_expose_node(struct kl_exposition *e, struct kl_node *node, const struct 
     expose_maintenance(e, node);
     expose_tasks(e, node->env.runner);
     expose_keys(e, node, found);
+    kl_expose_expiry(e, node->expiry_scan);
     expose_disk(e, node, found);
 }

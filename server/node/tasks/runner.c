@@ -22,6 +22,7 @@ static const struct {
     [KL_TASK_VERIFIER] = {"verifier", "kluis-verify"},
     [KL_TASK_WATCHDOG] = {"watchdog", "kluis-watchdog"},
     [KL_TASK_DISK_SCAN] = {"disk_scan", "kluis-survey"},
+    [KL_TASK_EXPIRY_SCAN] = {"expiry_scan", "kluis-expiry"},
 };
 
 struct kl_task {

@@ -23,6 +23,7 @@ enum kl_task_id {
     KL_TASK_VERIFIER,
     KL_TASK_WATCHDOG,
     KL_TASK_DISK_SCAN,
+    KL_TASK_EXPIRY_SCAN,
     KL_TASKS,
 };
 
