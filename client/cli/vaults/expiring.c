@@ -402,7 +402,7 @@ static int print_report(struct report *r, json_t *rows, const struct kl_cli_vaul
 int kl_cli_expiring(struct kl_cli *cli)
 {
     const char *vault = cli->args.text[KL_OPT_VAULT_NAME];
-    struct report r = {.cli = cli, .now_s = kl_cli_wall_ms() / 1000};
+    struct report r = {.cli = cli, .now_s = kl_cli_wall_ms() / 1000, .found = {.max = SIZE_MAX}};
     struct kl_cli_vault_walk walk = {.deleted = false};
     json_t *rows;
     int code;
