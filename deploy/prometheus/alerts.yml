@@ -279,3 +279,11 @@ groups:
         annotations:
           summary: "A scheduled backup in group {{ $labels.group }} is more than an hour late"
           description: Look for a backup that hangs on the leader, or spread the schedules.
+
+      - alert: KluisClusterBackupOld
+        expr: count by (job) (kluis_sealed) unless min by (job) (kluis_cluster_backup_age_seconds) < 26 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no cluster backup from the last 26 hours"
+          description: Check kluis-cluster-backup.service, or enable its timer. Vault backups do not contain principals and roles.

@@ -555,3 +555,33 @@ tests:
               description: Run kluis expiring to see the names. Renew each one, and disable or remove those that are no longer used.
       - {alertname: KluisExpiring, eval_time: 70m, exp_alerts: []}
       - {alertname: KluisExpired, eval_time: 70m, exp_alerts: []}
+
+  # This alert waits an hour, so the faults last from minute 0 to 65. One node with a recent backup is enough.
+  - interval: 1m
+    input_series:
+      - series: kluis_sealed{job="kluis-old", instance="n1"}
+        values: 0+0x80
+      - series: kluis_cluster_backup_age_seconds{job="kluis-old", instance="n1"}
+        values: 100000x65 60x14
+      - series: kluis_cluster_backup_age_seconds{job="kluis-old", instance="n2"}
+        values: 200000x80
+      - series: kluis_sealed{job="kluis-none", instance="n1"}
+        values: 0+0x80
+      - series: kluis_sealed{job="kluis-none", instance="n2"}
+        values: 0+0x80
+      - series: kluis_cluster_backup_age_seconds{job="kluis-none", instance="n1"}
+        values: _x66 60x14
+    alert_rule_test:
+      - {alertname: KluisClusterBackupOld, eval_time: 10m, exp_alerts: []}
+      - alertname: KluisClusterBackupOld
+        eval_time: 63m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis-old}
+            exp_annotations:
+              summary: kluis-old has no cluster backup from the last 26 hours
+              description: Check kluis-cluster-backup.service, or enable its timer. Vault backups do not contain principals and roles.
+          - exp_labels: {severity: warning, job: kluis-none}
+            exp_annotations:
+              summary: kluis-none has no cluster backup from the last 26 hours
+              description: Check kluis-cluster-backup.service, or enable its timer. Vault backups do not contain principals and roles.
+      - {alertname: KluisClusterBackupOld, eval_time: 70m, exp_alerts: []}

@@ -6,6 +6,7 @@
 
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/node_parts.h"
+#include "server/node/tasks/backup_age.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/webhooks.h"
 
@@ -140,6 +141,9 @@ static void expose_maintenance(struct kl_exposition *e, const struct kl_node *no
 
     kl_backups_counts(node->backups, &made, &failing);
     kl_expose(e, "kluis_backups_total", "Scheduled backups that this node has made.", (double)made);
+    kl_expose(e, "kluis_cluster_backup_age_seconds",
+              "Age of the newest complete cluster backup that was reported to this node.",
+              kl_backup_age_s(node));
     kl_expose(e, "kluis_purges_total", "Scheduled purges that this node has carried out.",
               (double)kl_reconciler_purged(node->reconciler));
     kl_expose(e, "kluis_audit_lost_records_total",
