@@ -7,6 +7,7 @@
 #include "server/config/topology.h"
 #include "server/core/core.h"
 #include "server/core/level.h"
+#include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
 #include "server/node/cluster_file.h"
 #include "server/node/datadir.h"
@@ -38,11 +39,10 @@ enum {
 };
 /*
  * The restored log must not reuse an index that the old cluster wrote after the backup, or that
- * another cluster restored from the same backup wrote. So it starts at ENTRIES_A_SECOND entries for
- * each second since 1970, a rate that no cluster reaches. In case the clock is wrong, it also
- * starts at least `gap` entries after the backup.
+ * another cluster restored from the same backup wrote. So it starts at KL_RESTORED_INDEX_RATE
+ * entries for each second since 1970, a rate that no cluster reaches. In case the clock is wrong,
+ * it also starts at least `gap` entries after the backup.
  */
-enum { ENTRIES_A_SECOND = 1 << 16 };
 static const uint64_t gap = UINT64_C(1) << 32;
 
 static const char usage[] =
@@ -163,8 +163,8 @@ static enum kl_status put_applied(struct target *t)
         return KL_CORRUPT;
     }
     a->index += gap;
-    if (a->index < t->r->now_s * ENTRIES_A_SECOND) {
-        a->index = t->r->now_s * ENTRIES_A_SECOND;
+    if (a->index < t->r->now_s * KL_RESTORED_INDEX_RATE) {
+        a->index = t->r->now_s * KL_RESTORED_INDEX_RATE;
     }
     a->requests = a->events = a->events_due_ms = a->keep_ms = 0;
     a->events_gone = t->level >= KL_LEVEL_8 ? a->index : 0;

@@ -38,6 +38,10 @@ static inline uint64_t kl_feed_lost(const struct kl_feed *feed, uint64_t events_
     return events_gone < feed->start ? feed->lost : kl_feed_index(feed, events_gone);
 }
 
+/* A restored log starts at no less than this many entries for each second since 1970, so the last
+ * invalidated index gives an upper bound for the time of the restore. */
+enum { KL_RESTORED_INDEX_RATE = 1 << 16 };
+
 /* These two read the description of a vault's feed. They return KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_core_feed(const struct kl_view *view, struct kl_bytes vault_id,
                                         struct kl_feed *out);

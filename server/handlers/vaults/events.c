@@ -33,6 +33,7 @@ struct feed {
     Kluis__V1__EventListResponse *r;
     struct kl_feed numbering;
     char log[LOG_LEN + 1];
+    uint64_t day_ms;
     size_t max;
     enum kl_status st;
 };
@@ -310,6 +311,7 @@ static enum kl_status open_feed(struct feed *f, const Kluis__Store__VaultRecord 
     if (st != KL_OK) {
         return st;
     }
+    f->day_ms = group->day_ms;
     moved = f->numbering.origin != 0;
     (void)snprintf(f->log, sizeof f->log, "%08" PRIx32 "%04x",
                    moved ? f->numbering.log_id : kl_get_be32(group->cluster_id.data),
@@ -320,6 +322,27 @@ static enum kl_status open_feed(struct feed *f, const Kluis__Store__VaultRecord 
     }
     f->r->events = kl_arena_array(call->arena, f->max, sizeof *f->r->events);
     return f->r->events == NULL ? KL_NO_MEMORY : KL_OK;
+}
+
+/* Reports the time and how far back the feed is complete. A cluster restore removes all events. */
+static enum kl_status report_span(const struct feed *f)
+{
+    const uint64_t now_ms = f->call->time_ms;
+    const uint64_t keep_ms = KL_EVENTS_KEEP_DAYS * f->day_ms;
+    Kluis__Store__AppliedRecord *applied = NULL;
+    const enum kl_status st = kl_core_applied(&f->call->read->view, f->call->arena, &applied);
+    uint64_t lost, restored_ms;
+
+    if (st != KL_OK) {
+        return st;
+    }
+    lost = applied->events_gone > f->numbering.lost ? applied->events_gone : f->numbering.lost;
+    restored_ms = (lost / KL_RESTORED_INDEX_RATE + 1) * 1000;
+    f->r->time_ms = now_ms;
+    if (now_ms > restored_ms) {
+        f->r->keep_ms = now_ms - restored_ms < keep_ms ? now_ms - restored_ms : keep_ms;
+    }
+    return KL_OK;
 }
 
 static enum kl_status list(struct feed *f, const Kluis__Store__VaultRecord *vault,
@@ -369,6 +392,7 @@ enum kl_status kl_plan_event_list(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_8) : st;
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
     st = st == KL_OK ? open_feed(&f, vault) : st;
+    st = st == KL_OK && req->after[0] == '\0' ? report_span(&f) : st;
     st = st == KL_OK ? parse_position(&f, req->after, &place) : st;
     if (st == KL_OK && !req->now) {
         skip_examined(call, vault, &place);
