@@ -1,0 +1,359 @@
+"""Tests `kluis vault rollback` and `kluis secret rollback` with one example of each kind of change."""
+import concurrent.futures
+import contextlib
+import datetime
+import json
+import os
+import pty
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from three_nodes import STEADY_LEADER, Cluster, until
+
+GOOD = {"value": "good-value", "contentType": "text/plain", "tags": {"a": "1", "b": "2"},
+        "attributes": {"nbf": 1000000000, "exp": 4000000000}}
+DISABLE, RETAG = {"attributes": {"enabled": False}}, {"tags": {"a": "changed"}}
+POLICY = {"policy": {"issuer": {"name": "Self"}, "key_props": {"kty": "EC", "crv": "P-256"},
+                     "x509_props": {"subject": "CN=example"}}}
+REVERTED, RECOVERED = ("revert", "done", None), ("recover", "done", None)
+CREATED = ("none", "left alone", "created")
+
+
+def cannot(reason):
+    return "none", "cannot undo", reason
+
+
+class Nodes(Cluster):
+    cluster_settings = STEADY_LEADER
+
+    def add_service(self):
+        self.service = self.kluis("principal create --name repair")
+        self.service_env = dict(self.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=self.service["appId"],
+                                KLUIS_CLIENT_SECRET=self.service["password"])
+
+    def start_command(self, command, stdin=subprocess.DEVNULL, **env):
+        return subprocess.Popen([self.kluis_path, *command.split()], stdin=stdin, stdout=subprocess.PIPE,
+                                stderr=subprocess.PIPE, text=True, env=self.service_env | env)
+
+    def expect(self, code, command, **env):
+        return finish(self.start_command(command, **env), code)
+
+
+def finish(process, code):
+    """Checks the exit code, and returns standard output and standard error."""
+    out, err = process.communicate()
+    assert process.returncode == code, (process.args, process.returncode, out, err)
+    assert "-value" not in out + err, out + err
+    return out, err
+
+
+def check(result, expected):
+    found = {o["name"]: (o["action"], o["result"], o["reason"]) for o in result["objects"]}
+    assert found == expected, sorted(found.items() ^ expected.items(), key=str)
+    assert len(found) == len(result["objects"])
+
+
+class Vault:
+    """A vault that the operator changes over HTTPS, and that a service with few permissions rolls back."""
+
+    def __init__(self, cluster, name, backup=None):
+        self.cluster, self.name = cluster, name
+        cluster.kluis(f"vault restore --file {backup}" if backup else "vault create --enable-rbac-authorization false",
+                      "--name", name)
+        cluster.kluis(f"vault update --name {name} --enable-version-deletion")
+        self.permit("--secret-permissions list get set recover --key-permissions list get recover "
+                    "--certificate-permissions list get recover")
+        self.ask = cluster.vault(name, 1).ask
+
+    def permit(self, permissions):
+        self.cluster.kluis(f"vault set-policy --name {self.name} --spn {self.cluster.service['appId']} {permissions}")
+
+    def set(self, name, body=None):
+        return self.ask("PUT", f"/secrets/{name}", body or {"value": "bad-value"})["id"].rsplit("/", 1)[1]
+
+    def value(self, name):
+        return self.ask("GET", f"/secrets/{name}")["value"]
+
+    def delete(self, name, purge=False):
+        self.ask("DELETE", f"/secrets/{name}")
+        if purge:
+            self.ask("DELETE", f"/deletedsecrets/{name}")
+
+    def version(self, verbs, name, version):
+        for verb in verbs.split():
+            self.cluster.kluis(f"secret version {verb} --vault-name {self.name} --name {name} --version {version}")
+
+    def import_many(self, n, value):
+        Path("many.env").write_text("".join(f"s{i}={value}\n" for i in range(n)))
+        self.cluster.kluis(f"secret import --vault-name {self.name} --file many.env")
+
+    def events(self):
+        return self.cluster.kluis(f"events --vault-name {self.name}")
+
+    def now(self):
+        """Returns a time on the cluster's clock that is between the earlier changes and the later ones."""
+        time.sleep(0.01)
+        error = self.cluster.expect(7, f"vault rollback --name {self.name} --to 2999-01-01")[1]
+        time.sleep(0.01)
+        return error.split("the time is now ")[1].strip()
+
+    def command(self, to, options):
+        return f"vault rollback --name {self.name} --to {to} {options}"
+
+    def roll_back(self, code, to, options="--yes"):
+        return json.loads(self.cluster.expect(code, self.command(to, f"{options} -o json"))[0])
+
+    @contextlib.contextmanager
+    def question(self, to, answer, options=""):
+        """Runs the block while the command waits at its question."""
+        keyboard, terminal = pty.openpty()
+        process = self.cluster.start_command(self.command(to, f"-o json {options}"), terminal)
+        shown = b""
+        while not shown.endswith(b"Continue? [y/N] "):
+            shown += (more := os.read(process.stderr.fileno(), 65536))
+            assert more, shown
+        yield process
+        os.write(keyboard, answer)
+        os.close(terminal)
+
+
+EXAMPLES = {
+    "Overwritten": REVERTED, "many-times": REVERTED, "other-tags": REVERTED, "new-disabled": REVERTED,
+    "purged-restored": REVERTED, "deleted": RECOVERED, "deleted-key": RECOVERED, "deleted-certificate": RECOVERED,
+    "overwritten-deleted": ("recover and revert", "done", None),
+    "new": CREATED, "new-deleted": CREATED, "new-key": CREATED, "restored": CREATED,
+    "recovered": ("none", "left alone", "already-deleted"),
+    "purged": cannot("purged"), "purged-created": cannot("purged"),
+    "disabled": cannot("disabled"), "old-disabled": cannot("disabled"),
+    "retagged": cannot("attributes-changed"), "old-retagged": ("revert", "partly done", "attributes-changed"),
+    "version-deleted": cannot("version-deleted"), "version-purged": cannot("version-deleted"),
+    "older-deleted": cannot("other-version-deleted"),
+    "rotated-key": cannot("newer-version"), "renewed-certificate": cannot("newer-version"),
+}
+
+
+def fill(v):
+    """Returns the ids of the two versions of each secret."""
+    names = [n for n in EXAMPLES if not n.endswith(("-key", "-certificate")) and n not in ("new", "new-deleted")]
+    versions = {}
+    for name in *names, "untouched", "same-again", "long-deleted":
+        older = v.set(name, {"value": "older-value"})
+        time.sleep(0.002)  # A backup does not keep the order within one millisecond.
+        versions[name] = older, v.set(name, GOOD)
+    for name in "deleted-key", "rotated-key":
+        v.ask("POST", f"/keys/{name}/create", {"kty": "EC"})
+    for name in "deleted-certificate", "renewed-certificate":
+        v.ask("POST", f"/certificates/{name}/create", POLICY)
+    return versions
+
+
+def damage(v, versions):
+    """Returns the time before the damage."""
+    backups = [v.ask("POST", f"/secrets/{name}/backup") for name in ("restored", "purged-restored")]
+    for name in "recovered", "long-deleted", "restored":
+        v.delete(name, purge=name == "restored")
+    before = v.now()
+    for name in "purged", "purged-created", "purged-restored":
+        v.delete(name, purge=True)
+    for backup in backups:
+        v.ask("POST", "/secrets/restore", backup)
+    v.ask("POST", "/deletedsecrets/recovered/recover")
+    for name in ("overwritten overwritten-deleted new new-deleted purged-created purged-restored recovered "
+                 "old-disabled old-retagged version-deleted version-purged").split() + ["many-times"] * 105:
+        v.set(name)
+    v.set("same-again", GOOD)
+    v.set("other-tags", GOOD | {"tags": {"a": "1", "b": "3"}})
+    v.set("new-disabled", GOOD | DISABLE)
+    for name in "deleted", "overwritten-deleted", "new-deleted":
+        v.delete(name)
+    for name in "disabled", "old-disabled", "retagged", "old-retagged":
+        v.ask("PATCH", f"/secrets/{name}/{versions[name][1]}", DISABLE if "disabled" in name else RETAG)
+    v.version("delete", "version-deleted", versions["version-deleted"][1])
+    v.version("delete purge", "version-purged", versions["version-purged"][1])
+    v.version("delete", "older-deleted", versions["older-deleted"][0])
+    v.ask("DELETE", "/keys/deleted-key")
+    v.ask("DELETE", "/certificates/deleted-certificate")
+    for name in "rotated-key", "new-key":
+        v.ask("POST", f"/keys/{name}/create", {"kty": "EC"})
+    v.ask("POST", "/certificates/renewed-certificate/create", POLICY)
+    return before
+
+
+def check_examples(v, versions, expected):
+    before = damage(v, versions)
+    events = v.events()
+    check(v.roll_back(10, before, "--dry-run --yes"),
+          {n: (a, result if a == "none" else "planned", why) for n, (a, result, why) in expected.items()})
+    assert v.events() == events
+    result = v.roll_back(10, before)
+    check(result, expected)
+    assert result["complete"] and result["to"] == before
+    for name in "overwritten overwritten-deleted many-times other-tags new-disabled purged-restored deleted".split():
+        secret = v.ask("GET", f"/secrets/{name}")
+        secret["attributes"] = {key: secret["attributes"][key] for key in GOOD["attributes"]}
+        assert {key: secret[key] for key in GOOD} == GOOD, secret
+    for name in "new", "recovered", "purged-created", "old-disabled", "version-deleted", "version-purged":
+        assert v.value(name) == "bad-value"
+    v.ask("GET", "/keys/deleted-key")
+    v.ask("GET", "/secrets/deleted-certificate")
+    v.ask("GET", "/deletedsecrets/new-deleted")
+
+    events = v.events()
+    for options in "--yes", "":
+        assert {o["action"] for o in v.roll_back(10, before, options)["objects"]} == {"none"}
+    assert v.events() == events
+
+    check(v.roll_back(0, result["undoTo"], "--yes --prefix OVERW"),
+          {"Overwritten": REVERTED, "overwritten-deleted": REVERTED})
+    assert v.value("overwritten") == v.value("overwritten-deleted") == "bad-value"
+    v.version("recover", "version-deleted", versions["version-deleted"][1])
+    check(v.roll_back(0, before, "--yes --prefix version-deleted"), {"version-deleted": REVERTED})
+
+
+def test_examples(cluster):
+    """The feed of the restored vault lacks the objects' earlier events, like that of an old vault."""
+    v = Vault(cluster, "examples")
+    versions = fill(v)
+    early = v.now()
+    v.set("untouched")
+    cluster.kluis("vault backup --name examples --file examples.vault")
+    check_examples(v, versions, EXAMPLES)
+    error = cluster.expect(5, "secret rollback --vault-name examples --name renewed-certificate --yes")[1]
+    assert "belongs to a certificate" in error
+
+    v = Vault(cluster, "restored", "examples.vault")
+    result = v.roll_back(10, early)
+    check(result, {"untouched": REVERTED})
+    assert not result["complete"] and "reaches back only to" in result["warnings"][0]
+    check_examples(v, versions, EXAMPLES | {"version-purged": cannot("version-unknown")})
+
+
+def test_changes_after_the_plan(cluster):
+    v = Vault(cluster, "racing")
+    names = "quiet written deleted old-disabled old-retagged new-disabled new-retagged deleted-again".split()
+    old = {name: v.set(name, GOOD) for name in names}
+    before = v.now()
+    new = {name: v.set(name) for name in names}
+    v.delete("deleted-again")
+    with v.question(before, b"\n") as process:
+        pass
+    assert "nothing was changed" in finish(process, 2)[1]
+    error = cluster.expect(2, v.command(before, ""))[1]
+    assert "7 planned: revert" in error and "add --yes" in error and v.value("quiet") == "bad-value"
+    with v.question(before, b"y\n") as process:
+        v.set("written", {"value": "later-value"})
+        v.delete("deleted")
+        for name in "old-disabled", "old-retagged", "new-disabled", "new-retagged":
+            v.ask("PATCH", f"/secrets/{name}/{(old if 'old' in name else new)[name]}",
+                  DISABLE if "disabled" in name else RETAG)
+        v.ask("POST", "/deletedsecrets/deleted-again/recover")
+        v.delete("deleted-again")
+        events = v.events()
+    check(json.loads(finish(process, 10)[0]), dict.fromkeys(names, ("revert", "skipped", "changed")) |
+          {"quiet": REVERTED, "deleted-again": ("recover and revert", "skipped", "changed")})
+    assert [e["name"] for e in v.events()[len(events):]] == ["quiet"]
+
+
+def test_versions_of_one_millisecond(cluster):
+    """Concurrent writes share a log entry, and therefore a time."""
+    v = Vault(cluster, "burst")
+    connections = [cluster.vault("burst", 1) for _ in range(8)]
+    for https in connections:
+        https.ask("GET", "/secrets")
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda i: connections[i].ask("PUT", "/secrets/db", {"value": str(i)}), range(8)))
+    newest = [e["version"] for e in v.events()[-2:]]
+    plan = json.loads(cluster.expect(0, "secret rollback --vault-name burst --name db --dry-run -o json")[0])
+    assert plan["to"] == newest[0]
+    before = v.now()
+    v.set("db")
+    assert v.roll_back(0, before)["objects"][0]["toVersion"] == newest[1]
+
+
+def test_one_secret(cluster):
+    v = Vault(cluster, "single")
+    command = "secret rollback --vault-name single --yes --name"
+    first = v.set("db", {"value": "first-value"})
+    assert "no previous version" in cluster.expect(3, f"{command} db")[1]
+    v.set("db", GOOD)
+    bad = v.set("db")
+    assert f"--version {bad}" in cluster.expect(0, f"{command} db")[0] and v.value("db") == "good-value"
+    for verb in "delete", "purge":
+        v.version(verb, "db", bad)
+        assert "deleted or purged" in cluster.expect(10, f"{command} db")[0]
+    cluster.expect(0, f"{command} db --version {first.upper()}")
+    assert "nothing to undo" in cluster.expect(0, f"{command} db --version {first}")[0]
+    assert "has no version" in cluster.expect(3, f"{command} db --version {bad}")[1]
+    assert "32 hex digits" in cluster.expect(7, f"{command} db --version 12")[1]
+    cluster.expect(3, f"{command} missing")
+    cluster.expect(7, f"{command} {'x' * 128}")
+    v.delete("db")
+    assert "recover it first" in cluster.expect(4, f"{command} db --version {first}")[1]
+    cluster.expect(0, f"{command} db")
+    assert v.value("db") == "first-value"
+
+
+def test_bad_input_and_permissions(cluster):
+    v = Vault(cluster, "limited")
+    for name in "db", "gone":
+        v.set(name, GOOD)
+    before = v.now()
+    v.set("db")
+    v.delete("gone")
+    for code, to, options, text in ((7, "2999-01-01", "", "is in the future"), (7, "2h", "", "before the vault"),
+                                    (2, "noon", "", "--to"), (2, before, "--prefix a/b", "--prefix must"),
+                                    (3, before, "--prefix other", "begins with other")):
+        assert text in cluster.expect(code, v.command(to, f"--yes {options}"))[1]
+    local = datetime.datetime.fromisoformat(before[:-1]) + datetime.timedelta(hours=9)
+    plan = cluster.expect(0, v.command(local.isoformat(timespec="milliseconds"), "--dry-run"), TZ="JST-9")[0]
+    assert before in plan and "JST" in plan and v.value("db") == "bad-value"
+
+    cluster.kluis("vault delete-policy --name limited --spn", cluster.service["appId"])
+    cluster.expect(5, v.command(before, "--yes"))
+    v.permit("--secret-permissions list get set")
+    result = v.roll_back(5, before)
+    check(result, {"db": REVERTED, "gone": ("recover", "failed", "FORBIDDEN")})
+    assert not result["complete"] and len(result["warnings"]) == 2
+    v.permit("--secret-permissions list get set recover")
+    check(v.roll_back(10, before), {"gone": RECOVERED})
+    cluster.kluis("vault delete --name limited")
+    assert "vault recover" in finish(subprocess.Popen(
+        [cluster.kluis_path, *v.command(before, "").split()], stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+        text=True, env=cluster.env), 3)[1]
+
+
+def test_interruption(cluster):
+    """The trace of --debug fills the unread pipe, so the command cannot finish before the signal."""
+    v, n = Vault(cluster, "large"), 1000
+    v.import_many(n, "good-value")
+    before = v.now()
+    v.import_many(n, "bad-value")
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits an ignored SIGINT.
+    with v.question(before, b"y\n", "--debug") as process:
+        pass
+    while "SetIf" not in (line := process.stderr.readline()):
+        assert line
+    process.send_signal(signal.SIGINT)
+    out, err = finish(process, -signal.SIGINT)
+    results = [o["result"] for o in json.loads(out)["objects"]]
+    assert set(results) == {"done", "not tried"} and f"to continue, run kluis {v.command(before, '')}".strip() in err
+    out = cluster.expect(0, v.command(before, "--yes"))[0]
+    assert f"{results.count('not tried')} done: revert" in out and out.count("\n") < 20, out
+    assert sum(e["type"].endswith("NewVersionCreated") for e in v.events()) == 3 * n
+
+
+def main():
+    with Nodes(*sys.argv[1:]) as cluster:
+        cluster.create()
+        cluster.add_service()
+        until("a login", lambda: cluster.access_token(cluster.service, 1))
+        for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
+                     test_bad_input_and_permissions, test_interruption):
+            test(cluster)
+
+
+if __name__ == "__main__":
+    main()
