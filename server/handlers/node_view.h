@@ -154,7 +154,7 @@ struct kl_node_view {
     atomic_bool *leaving;
     /* Starts to replace a node whose data directory is new. Calls `done` exactly once. */
     void (*replace_node)(void *ctx, uint64_t node_id, kl_group_done_fn done, void *arg);
-    const struct kl_audit *audit; /* The audit log, for reading; NULL if the node has none. */
+    struct kl_audit *audit; /* The audit log, for searches; NULL if the node has none. */
     /* Tracks failed logins in order to slow them down; NULL disables throttling. */
     struct kl_login_throttle *login_throttle;
     /* Counts failed single sign-ons separately, so that they never delay a password. May be NULL. */
