@@ -58,7 +58,7 @@ class Site(Cluster):
         role = {"Name": name, "Actions": actions, "DataActions": data_actions}
         self.kluis("role definition create --role-definition", json.dumps(role))
         made = self.kluis(f"principal create --name {name}")
-        self.kluis(f"role assignment create --assignee {name} --role {name} --scope /")
+        self.kluis(f"role assignment create --role {name} --scope / --assignee", made["appId"])
         Path(f"{name}.secret").write_text(made["password"])
         return dict(self.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=made["appId"],
                     KLUIS_CLIENT_SECRET_FILE=f"{name}.secret")
@@ -142,7 +142,7 @@ def objects_return_unchanged(c, env):
     assert other.ask("GET", "/secrets/gone")["value"] == "gone"
 
 
-def bad_input_changes_nothing(c, env):
+def bad_input_changes_nothing(c, env, officer):
     # A purge of the restored copy revokes the backup of the original.
     c.purge("secret", "leaked")
     assert c.kluis(f"{RESTORE} --objects secret/leaked --query [0].name") == "leaked"
@@ -167,8 +167,6 @@ def bad_input_changes_nothing(c, env):
                 Path("long.blob").read_bytes()):
         Path("bad.vault").write_bytes(bad)
         c.refuses("vault restore --file bad.vault --objects secret/db", INVALID, "bad.vault")
-    officer = c.principal("officer", ["Microsoft.KeyVault/vaults/read"],
-                          ["Microsoft.KeyVault/vaults/secrets/*"])
     c.refuses(f"{RESTORE} --objects secret/db", DENIED, "FORBIDDEN", env=officer)
     assert "secret/db" not in c.names("team") | c.names("other")
 
@@ -238,11 +236,11 @@ def service_command(c):
     return string.Template(re.search(r"^ExecStart=\S+ (.*)", unit, re.M)[1]).substitute(env), env
 
 
-def cluster_returns_from_a_kept_file(c, restorer):
+def cluster_returns_from_a_kept_file(c, officer):
     command, env = service_command(c)
     small_disk = ["sh", "-c", 'trap "" XFSZ; ulimit -f 64; exec "$@"', "-"]
     c.refuses(f"{command} team", USAGE, "vault names")
-    c.refuses(command, DENIED, "FORBIDDEN", env=restorer)
+    c.refuses(command, DENIED, "FORBIDDEN", env=officer)
     c.refuses(command, LOCAL_IO, "too large", env=env, wrapper=small_disk)
     (recovery,) = Path("kept").iterdir()
     old = [f"{recovery.stem}-200{i}0101T000000Z.cluster" for i in range(3)]
@@ -275,8 +273,6 @@ def cluster_returns_from_a_kept_file(c, restorer):
     c.await_node(1)
     assert [c.kluis(words) for words in lists] == before and c.age(1) is None
     show = "secret show --vault-name team --name many-0"
-    officer = dict(restorer, KLUIS_CLIENT_SECRET_FILE="officer.secret", KLUIS_CLIENT_ID=c.kluis(
-        "principal show --name officer")["appId"])
     assert c.kluis(show, env=officer)["value"] == "many-0"
     c.refuses(show, DENIED, "FORBIDDEN", env=env)
     c.kluis(command.replace("--keep 2", "--keep 1"), env=env)
@@ -290,11 +286,12 @@ def main():
         vaults = "Microsoft.KeyVault/vaults"
         env = c.principal("restorer", [f"{vaults}/read", f"{vaults}/accessPolicies/write"], [
             f"{vaults}/{kind}/restore/action" for kind in ("secrets", "keys", "certificates")])
+        officer = c.principal("officer", [f"{vaults}/read"], [f"{vaults}/secrets/*"])
         objects_return_unchanged(c, env)
-        bad_input_changes_nothing(c, env)
+        bad_input_changes_nothing(c, env, officer)
         protection_is_not_weakened(c)
         restore_survives_interruptions(c, env)
-        cluster_returns_from_a_kept_file(c, env)
+        cluster_returns_from_a_kept_file(c, officer)
 
 
 if __name__ == "__main__":
