@@ -355,8 +355,7 @@ bool kl_data_page(struct kl_exchange *x, uint32_t *page_size, char **page_token)
     return true;
 }
 
-/* Percent-encodes text for a URL. */
-static const char *encode(struct kl_exchange *x, const char *text)
+const char *kl_data_encode(struct kl_exchange *x, const char *text)
 {
     static const char plain[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~";
@@ -390,12 +389,12 @@ void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next
     const bool pending = strcasecmp(kl_gate_query(x, "includePending"), "true") == 0;
 
     if (next_page_token[0] != '\0') {
-        next = json_string(kl_gate_text(x, "%s%s?api-version=%s&$skiptoken=%s%s%s%s%s%s%s", host,
-                                        x->head->path, x->api, encode(x, next_page_token),
-                                        size[0] == '\0' ? "" : "&maxresults=", size,
-                                        search[0] == '\0' ? "" : "&$search=", encode(x, search),
-                                        pending ? "&includePending=true" : "",
-                                        kl_data_newest_first(x) ? "&$orderby=created%20desc" : ""));
+        next = json_string(kl_gate_text(
+            x, "%s%s?api-version=%s&$skiptoken=%s%s%s%s%s%s%s", host, x->head->path, x->api,
+            kl_data_encode(x, next_page_token), size[0] == '\0' ? "" : "&maxresults=", size,
+            search[0] == '\0' ? "" : "&$search=", kl_data_encode(x, search),
+            pending ? "&includePending=true" : "",
+            kl_data_newest_first(x) ? "&$orderby=created%20desc" : ""));
     }
     kl_gate_answer(x, 200, "", json_pack("{s:o, s:o}", "value", values, "nextLink", next));
 }

@@ -109,6 +109,8 @@ bool kl_data_page(struct kl_exchange *x, uint32_t *page_size, char **page_token)
 /* Returns true if the query has "$orderby=created desc". This is a kluis extension for version
  * lists; Azure defines no order. */
 bool kl_data_newest_first(const struct kl_exchange *x);
+/* Percent-encodes text for a URL, in the exchange's arena. Returns "" if memory runs out. */
+const char *kl_data_encode(struct kl_exchange *x, const char *text);
 /* Sends one page of a list as {"value": [...], "nextLink": …}. Takes ownership of `values`. */
 void kl_data_answer_list(struct kl_exchange *x, json_t *values, const char *next_page_token);
 
