@@ -25,7 +25,7 @@ struct kl_expiry_counts {
     uint64_t expired[KL_EXPIRY_KINDS];
 };
 
-/* The state of one pass. It starts zeroed. Times are cluster times in Unix milliseconds. */
+/* The state of one pass. It starts zeroed. Times are Unix milliseconds. */
 struct kl_expiry_pass {
     bool done;
     struct kl_expiry_counts counts;
