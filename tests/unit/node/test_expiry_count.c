@@ -86,8 +86,8 @@ static void put_version(struct store *s, const char *name, uint64_t life_s, bool
         &object.base);
 }
 
-/* Checks that exactly one entry is counted from warn_s on, also after it expires at life_s, and that
- * each pass predicts the next change. */
+/* Checks that exactly one entry is counted from warn_s on, also after it expires at life_s, and
+ * that each pass predicts the next change. */
 static void check_warning(struct store *s, enum kl_expiry_kind kind, uint64_t warn_s,
                           uint64_t life_s)
 {
