@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from test_issuers import Key
-from three_nodes import DOMAIN, STEADY_LEADER, SUBSCRIPTION, Cluster, Https, base64url, until
+from three_nodes import DOMAIN, SUBSCRIPTION, Cluster, Https, base64url, until
 
 USAGE, NOT_FOUND, DENIED, BAD_INPUT, PARTIAL = 2, 3, 5, 7, 10
 ISSUER = "urn:corp"
@@ -64,7 +64,9 @@ CALLS = {f"{kind}/{word}": call for kind in KINDS for word, call in {
     "certificates/managecontacts": ("GET", "/certificates/contacts"),
     "certificates/getissuers": ("GET", "/certificates/issuers/web"),
     "certificates/listissuers": ("GET", "/certificates/issuers"),
-    "certificates/setissuers": ("PUT", "/certificates/issuers/web", {"provider": "Test"}),
+    # Without a password, the call would need getissuers too.
+    "certificates/setissuers": ("PUT", "/certificates/issuers/web",
+                                {"provider": "Test", "credentials": {"pwd": "hunter2"}}),
     "certificates/deleteissuers": ("DELETE", "/certificates/issuers/web"),
 }
 
@@ -76,16 +78,22 @@ def scope_of(name):
     return f"{VAULT}/{name.replace('/', 's/')}"
 
 
+def together(function, items):
+    """Overlaps changes, because each one waits until every node has seen it."""
+    with ThreadPoolExecutor(8) as pool:
+        return list(pool.map(function, items))
+
+
 class Site(Cluster):
-    cluster_settings = STEADY_LEADER
     rights = script_sha256 = None
 
     def configuration(self, n, token_sha256):
-        """Adds a static token that has other permissions on node 3."""
+        """Adds a static token with random permissions, and one that differs on node 3."""
         self.script_sha256 = self.script_sha256 or self.kluisd("--make-token", "script").strip()
         return super().configuration(n, token_sha256) + (
-            f"[principal script]\ntoken_sha256 = {self.script_sha256}\n"
-            f"rights = {'secrets/get' if n == 3 else self.rights}\n")
+            f"[principal script]\ntoken_sha256 = {self.script_sha256}\nrights = {self.rights}\n"
+            f"[principal uneven]\ntoken_sha256 = {'1' * 64}\n"
+            f"rights = {'secrets/get' if n == 3 else 'keys/get'}\n")
 
     def attempt(self, command, *words, env=None):
         return subprocess.run([self.kluis_path, *command.split(), *words], text=True,
@@ -130,7 +138,7 @@ class Model:
         Path("jwks.json").write_text(json.dumps({"keys": [key.jwk]}))
         c.kluis(f"trust set --name corp --issuer {ISSUER} --audience vault --jwks jwks.json "
                 "--groups-claim groups")
-        services = [c.kluis(f"principal create --name app{i}") for i in range(6)]
+        services = together(c.kluis, [f"principal create --name app{i}" for i in range(6)])
         groups = [c.kluis(f"group create --name local{i}") for i in range(2)] + [
             c.kluis(f"group create --name corp{i} --issuer corp --claim-value corp{i}")
             for i in range(2)]
@@ -139,8 +147,7 @@ class Model:
         self.callers = [c.log_in(service) for service in services] + [
             c.log_in(services[0], key, claimed) for claimed in (["corp0"], ["corp0", "corp1"])]
         self.callers.append(Caller(["script"], Path("script").read_text().strip(),
-                                   {**c.env, "KLUIS_TOKEN_FILE": "script",
-                                    "KLUIS_ENDPOINT": c.endpoint(1)}))
+                                   {**c.env, "KLUIS_TOKEN_FILE": "script"}))
         self.roles = [role["roleName"] for role in c.kluis("role definition list")]
         for i in range(3):
             self.define("create", f"custom{i}")
@@ -155,18 +162,22 @@ class Model:
             "DataActions": self.some(ACTIONS, 2, 4),
             "NotDataActions": self.some(ACTIONS[1:], 1, 3)}))
 
+    def unassign(self, assignment):
+        self.c.kluis(f"role assignment delete --ids {assignment}")
+        del self.assignments[assignment]
+
     def change(self):
         c, rng = self.c, self.rng
         scopes = ["/", SUB, GROUP.upper(), VAULT] * 2 + [*map(scope_of, OBJECTS + PARTS)] + [
             f"/subscriptions/{UNKNOWN}", GROUP + "2", VAULT.replace("shop", "shop2")]
         services = [name for name in self.ids if name.startswith("app")]
-        for old in rng.sample(list(self.assignments), len(self.assignments) // 2):
-            c.kluis(f"role assignment delete --ids {old}")
-            del self.assignments[old]
-        for _ in range(12):
-            new = rng.choice(list(self.ids)), rng.choice(self.roles), rng.choice(scopes)
-            if new not in self.assignments.values():
-                self.assignments[c.assign(self.ids[new[0]], *new[1:])] = new
+        old = rng.sample(list(self.assignments), len(self.assignments) // 2)
+        together(self.unassign, old)
+        drawn = dict.fromkeys(
+            (rng.choice(list(self.ids)), rng.choice(self.roles), rng.choice(scopes))
+            for _ in range(12))
+        new = [a for a in drawn if a not in self.assignments.values()]
+        self.assignments.update(zip(together(lambda a: c.assign(self.ids[a[0]], *a[1:]), new), new))
         self.define("update", f"custom{rng.randrange(3)}")
         for name in rng.sample(services, 3):
             pair = f"local{rng.randrange(2)}", name
@@ -236,8 +247,7 @@ class Model:
         https = c.vault("team", 1)
         for caller in self.callers:
             mine = {o: [row for row in rows if row["principalName"] in caller.names and
-                        row["enabled"] and 1 in (row["nodes"] or [1])]
-                    for o, rows in reports.items()}
+                        row["enabled"]] for o, rows in reports.items()}
             real = {o: {p for p, call in CALLS.items() if "{}" in call[1] and p[0] == o[0] and
                         self.is_allowed(https, caller.token, p, o.split("/")[1])}
                     for o in OBJECTS + PARTS}
@@ -269,8 +279,7 @@ class Model:
                 self.check(rbac, disabled)
             self.c.kluis(f"principal update --id {self.ids[disabled]} --enabled true")
         print(f"ok: {self.outcomes[True]} allowed and {self.outcomes[False]} refused calls")
-        for assignment in self.c.kluis("role assignment list"):
-            self.c.kluis(f"role assignment delete --ids {assignment['id']}")
+        together(self.unassign, [a["id"] for a in self.c.kluis("role assignment list")])
 
 
 def test_bad_input(c):
@@ -335,16 +344,15 @@ def test_pages(c):
     staff = c.kluis("group create --name staff")["id"]
     names = [f"user{i:02}" for i in range(10)]
     scopes = [scope_of(f"secret/s{i:02}") for i in range(30)]
-    with ThreadPoolExecutor(4) as pool:
-        list(pool.map(join, names))
-        list(pool.map(lambda scope: c.assign(staff, "Key Vault Secrets User", scope), scopes))
+    together(join, names)
+    together(lambda scope: c.assign(staff, "Key Vault Secrets User", scope), scopes)
 
     def rows():
         return [(row["principalName"], row["scope"]) for row in c.kluis("vault access --name team")
                 if staff in (row["principalId"], row["groupId"])]
     assert rows() == [(name, scope) for name in ["staff", *names] for scope in scopes]
     c.kluis("vault update --name team --enable-rbac-authorization false")
-    tenant = c.kluis("whoami")["tenant"]
+    tenant = c.management(1).ask("GET", VAULT)["properties"]["tenantId"]
     c.management(1).ask("PUT", f"{VAULT}/accessPolicies/add", {"properties": {"accessPolicies": [
         {"tenantId": tenant, "objectId": holder, "permissions": {"secrets": ["get"]}}
         for holder in [staff] + [str(uuid.UUID(int=i + 1)) for i in range(450)]]}})
@@ -353,7 +361,7 @@ def test_pages(c):
 
 def test_notes(c):
     def nodes(rows):
-        return sorted(row["nodes"] for row in rows if row["principalName"] == "script")
+        return sorted(row["nodes"] for row in rows if row["principalName"] == "uneven")
     assert nodes(c.expect(0, "differ between nodes", "vault access --name team")) == [[1, 2], [3]]
     assert "firewall" not in c.attempt("vault access --name team").stderr
     c.kluis("vault update --name team --default-action Deny")
