@@ -12,7 +12,7 @@ import time
 import urllib.request
 from pathlib import Path
 
-from three_nodes import NODES, Cluster, free_ports, run, until
+from three_nodes import NODES, PATIENCE_S, Cluster, free_ports, run, until
 
 USAGE, NOT_FOUND, CONFLICT, DENIED, INVALID, LOCAL_IO = 2, 3, 4, 5, 7, 8
 SERVICE = Path(__file__).resolve().parents[2] / "deploy/systemd/kluis-cluster-backup.service"
@@ -97,7 +97,7 @@ def fill(c):
     team = c.vault("team", 1)
     for name in ["db", "db", "db", "gone", "leaked"] + [word.split("/")[1] for word in MANY]:
         team.ask("PUT", f"/secrets/{name}", {"value": name, "tags": {"owner": "ops"}})
-    for i in range(40):  # These versions fill several parts and several commands.
+    for i in range(60):  # These versions fill several parts, commands and RPC frames.
         team.ask("PUT", "/secrets/long", {"value": f"{i:20000}"})
     team.ask("POST", "/keys/hard/create", {"kty": "RSA-HSM"})
     c.kluis("secret version delete --vault-name team --name db --keep-newest 2")
@@ -126,7 +126,7 @@ def objects_return_unchanged(c, env):
         c.purge(*word.split("/"))
     rows = c.kluis(f"{RESTORE} --objects", *objects, "secret/DB", env=env)
     assert [(r["versions"], r["deletedVersionsLeftOut"]) for r in rows] == [
-        (2, 1), (40, 0), (1, 0), (1, 0)] and not rows[3]["keyReuseDisabled"], rows
+        (2, 1), (60, 0), (1, 0), (1, 0)] and not rows[3]["keyReuseDisabled"], rows
     assert contents() == before
     assert team.ask("POST", "/keys/hard/decrypt",
                     {"alg": "RSA-OAEP", "value": sealed})["value"] == "dGV4dA"
@@ -167,7 +167,8 @@ def bad_input_changes_nothing(c, env, officer):
                 Path("long.blob").read_bytes()):
         Path("bad.vault").write_bytes(bad)
         c.refuses("vault restore --file bad.vault --objects secret/db", INVALID, "bad.vault")
-    c.refuses(f"{RESTORE} --objects secret/db", DENIED, "FORBIDDEN", env=officer)
+    for name in "db", "long":  # The permission for a large call is checked before it is read.
+        c.refuses(f"{RESTORE} --objects secret/{name}", DENIED, "FORBIDDEN", env=officer)
     assert "secret/db" not in c.names("team") | c.names("other")
 
 
@@ -248,9 +249,18 @@ def cluster_returns_from_a_kept_file(c, officer):
               f"{recovery.stem}-29990101T000000Z.cluster", recovery.name]
     for name in old + others:
         Path("kept", name).touch()
-    c.refuses(command, -signal.SIGXFSZ, "", env=env,
-              wrapper=["sh", "-c", 'ulimit -c 0; ulimit -f 64; exec "$@"', "-"])
-    assert set(os.listdir("kept")) == {*old, *others, f"{recovery.stem}.part"}
+    # Directories take the file's name, so this run fails only after it has read everything.
+    now = time.time()
+    stamps = (time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now + i))
+              for i in range(-PATIENCE_S, PATIENCE_S))
+    obstacles = [Path(f"kept/{recovery.stem}-{stamp}.cluster") for stamp in stamps]
+    for path in obstacles:
+        path.mkdir()
+    c.refuses(command, LOCAL_IO, "cannot rename", env=env)
+    for path in obstacles:
+        path.rmdir()
+    assert set(os.listdir("kept")) == {*old, *others}
+    recovery.with_suffix(".part").write_text("A killed run has left this file.")
     assert [c.age(n) for n in NODES] == [None] * 3
 
     began = time.time()

@@ -233,8 +233,9 @@ static int send_object(struct selection *s, const struct object *o, bool check_o
     *st = kl_cli_rpc(s->cli, KL_RPC(Backups, RestoreObject), &request, NULL, 0, &response);
     if (check_only && kl_cli_exit_of(*st) == KL_CLI_UNAVAILABLE) {
         /* A check changes nothing, so its outcome must not be reported as unknown. */
-        code = kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE, "%s could not be checked: %s", o->word,
-                               kluis_last_error());
+        code = kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE,
+                               "%s could not be checked: %s; run kluis health", o->word,
+                               kluis_status_text(*st));
     } else {
         code = *st == KLUIS_OK ? KL_CLI_OK : failed(s, o, *st);
     }

@@ -185,8 +185,13 @@ static enum kl_status extract(struct extraction *x, struct kl_buf *blob)
 static enum kl_status check_request(struct kl_call *call,
                                     const Kluis__V1__BackupRestoreObjectRequest *req)
 {
-    const enum kl_status st = kl_field_object(call, req->vault, req->name);
+    enum kl_status st;
 
+    /* This comes first, because it also answers the call of server/rpc/permission_check.h. */
+    if (req->head.len != KL_ARCHIVE_HEAD_LEN) {
+        return kl_call_field(call, KL_BLOB_MALFORMED, "head", "the header must be 240 bytes");
+    }
+    st = kl_field_object(call, req->vault, req->name);
     if (st == KL_OK && strcmp(req->kind, kl_kind_of(call)->name) != 0) {
         return kl_call_field(call, KL_INVALID_ARGUMENT, "kind",
                              "the kind must be secret, key or certificate");
