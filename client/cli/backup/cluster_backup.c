@@ -204,10 +204,11 @@ static int read_group(struct saver *s, uint32_t group,
         enum kluis_status st = read_on(s, &request, &next);
 
         if (st != KLUIS_OK) {
-            code = kl_cli_job_cancelled(&s->job)
-                       ? kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE,
-                                         "cancelled: %s was not written", s->path)
-                       : kl_cli_failed(s->cli, st);
+            code =
+                kl_cli_job_cancelled(&s->job)
+                    ? kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE, "cancelled: %s was not written",
+                                      s->dated ? "the cluster backup" : s->path)
+                    : kl_cli_failed(s->cli, st);
             break;
         }
         s->records = before + next->records;
