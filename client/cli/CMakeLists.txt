@@ -28,7 +28,8 @@ kluis_library(kl_cli
   bulk/dotenv.c bulk/exec.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c
   bulk/foreign.c bulk/records.c bulk/yaml.c
-  cluster/audit.c cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c cluster/requests.c
+  cluster/audit.c cluster/audit_search.c
+  cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c cluster/requests.c
   cluster/copies.c cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
   identity/identity.c identity/request.c
   migrate/azure.c migrate/copy.c migrate/kv.c migrate/run.c migrate/source.c migrate/target.c
@@ -40,7 +41,7 @@ kluis_library(kl_cli
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/expiring.c vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_http_listener kl_json kl_proto)
-target_link_libraries(kl_cli PRIVATE PkgConfig::YAML)
+target_link_libraries(kl_cli PRIVATE kl_audit_search PkgConfig::YAML)
 
 kluis_program(kluis main.c)
 target_link_libraries(kluis PRIVATE kl_cli)

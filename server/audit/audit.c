@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "common/os/os.h"
+#include "server/audit/coverage.h"
 #include "server/audit/file.h"
 #include "server/audit/line.h"
 #include "server/audit/refused.h"
@@ -35,7 +36,10 @@ struct kl_audit {
     atomic_bool summarizes_reads;
     struct kl_refusals refusals;
     struct kl_repeats repeats;
-    atomic_uint interval_ms; /* The time after which repeated calls are summarized. */
+    struct kl_coverage coverage;
+    atomic_bool coverage_due; /* The audit thread must update the coverage. */
+    atomic_bool file_owing;   /* The file has lost records, and no line reports this yet. */
+    atomic_uint interval_ms;  /* The time after which repeated calls are summarized. */
     /* Wakes the audit thread when refusals are counted, the file may have been moved, records are
      * lost, or the log is closed. */
     sem_t wake;
@@ -140,6 +144,13 @@ static void check_space(struct kl_audit *a, size_t n)
 
 /* ---- sinks ---- */
 
+static void schedule_coverage(struct kl_audit *a)
+{
+    if (!atomic_exchange(&a->coverage_due, true)) {
+        (void)sem_post(&a->wake);
+    }
+}
+
 static size_t give(struct kl_audit *a, enum sink sink, const char *lines, size_t n, size_t records)
 {
     return sink == TO_FILE     ? kl_audit_file_write(&a->file, lines, n, records)
@@ -195,6 +206,11 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
         owing = owing || a->unreported[sink] != 0;
     }
     check_space(a, n);
+    if (a->file.trail.began_file && a->coverage.path != NULL) {
+        a->file.trail.began_file = false;
+        schedule_coverage(a);
+    }
+    atomic_store(&a->file_owing, a->unreported[TO_FILE] != 0);
     (void)atomic_fetch_add(&a->lost, fewest);
     atomic_store(&a->records, a->file.chained ? a->file.chain.next - 1 : 0);
     atomic_store(&a->fails, fails);
@@ -284,6 +300,9 @@ static void *run(void *arg)
         write_refused(a, stop);
         write_all(a, NULL, 0, 0);
         leave(a);
+        if (atomic_exchange(&a->coverage_due, false)) {
+            (void)kl_coverage_update(&a->coverage, false, NULL);
+        }
     } while (!stop);
     return NULL;
 }
@@ -320,6 +339,8 @@ static void release(struct kl_audit *a)
     (void)sem_destroy(&a->wake);
     kl_refusals_done(&a->refusals);
     (void)pthread_mutex_destroy(&a->repeats.lock);
+    (void)pthread_mutex_destroy(&a->coverage.lock);
+    kl_free(a->coverage.path);
     kl_free(a);
 }
 
@@ -351,6 +372,7 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     (void)pthread_condattr_destroy(&monotonic);
     kl_refusals_init(&a->refusals);
     (void)pthread_mutex_init(&a->repeats.lock, NULL);
+    (void)pthread_mutex_init(&a->coverage.lock, NULL);
     atomic_store(&a->interval_ms, KL_AUDIT_REFUSED_MS);
     rc = sem_init(&a->wake, 0, 0);
     assert(rc == 0);
@@ -359,6 +381,11 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
         st = kl_audit_file_open(&a->file, o, err, err_len);
         a->protects_reserve = may_protect_reserve(a, o->data_dir);
         a->unchecked = SPACE_CHECK_BYTES;
+    }
+    if (st == KL_OK &&
+        kl_coverage_init(&a->coverage, a->to[TO_FILE] ? &a->file.trail : NULL, o) != KL_OK) {
+        (void)snprintf(err, err_len, "cannot open the audit log: out of memory");
+        st = KL_NO_MEMORY;
     }
     if (st == KL_OK && is_on(a) && start(a) != KL_OK) {
         (void)snprintf(err, err_len, "cannot start the thread that writes the audit log");
@@ -495,11 +522,51 @@ uint64_t kl_audit_records(const struct kl_audit *audit)
     return atomic_load(&audit->records);
 }
 
-enum kl_status kl_audit_search(const struct kl_audit *audit, struct kl_audit_search *search)
-{
-    /* No lock is needed, because path and files_max never change. */
-    const struct kl_trail *trail = &audit->file.trail;
+/* ---- searches ---- */
 
-    return audit->to[TO_FILE] ? kl_trail_search(trail->path, trail->files_max, search)
-                              : KL_NOT_FOUND;
+/* Writes the pending summaries, so that a search finds their calls. Only a search without a vault
+ * can match unauthenticated calls. Returns false if the writer is blocked. */
+static bool write_summaries(struct kl_audit *a, const struct kl_audit_query *query)
+{
+    if (!enter(a, true)) {
+        return false;
+    }
+    write_refused(a, query->vault[0] == '\0');
+    leave(a);
+    kl_repeats_take(&a->repeats, write_repeated, a);
+    return true;
+}
+
+enum kl_status kl_audit_search(struct kl_audit *audit, struct kl_audit_search *search)
+{
+    enum kl_status st = audit->to[TO_FILE] ? KL_OK : KL_NOT_FOUND;
+    const bool first = st == KL_OK && search->place.file == 0;
+    const bool losing =
+        first && (!write_summaries(audit, search->query) || atomic_load(&audit->file_owing) ||
+                  atomic_load(&audit->skipped) != 0);
+
+    st = st == KL_OK ? kl_trail_search(&audit->file.trail, search) : st;
+    /* The last step checks again, because a rotation may have deleted a file during the search. */
+    return st == KL_OK && (first || !search->more)
+               ? kl_coverage_update(&audit->coverage, losing, search)
+               : st;
+}
+
+uint64_t kl_audit_note_removed(struct kl_audit *audit, uint64_t node_id)
+{
+    const uint64_t time_ms = kl_coverage_removed(&audit->coverage, node_id);
+
+    if (atomic_load(&audit->coverage.unsaved)) {
+        schedule_coverage(audit);
+    }
+    return time_ms;
+}
+
+uint64_t kl_audit_span_ms(struct kl_audit *audit)
+{
+    const uint64_t oldest_ms = atomic_load(&audit->coverage.oldest_ms);
+    const uint64_t wall_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
+
+    schedule_coverage(audit);
+    return oldest_ms == 0 || oldest_ms > wall_ms ? 0 : wall_ms - oldest_ms;
 }

@@ -25,6 +25,7 @@
 
 #include "common/limits.h"
 #include "common/status.h"
+#include "proto/audit_search.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -46,6 +47,9 @@ struct kl_audit_options {
     bool refuse; /* Makes kl_audit_takes() return false while no sink accepts records. */
     /* The stores' directory, or NULL. A file on the same file system leaves space for them. */
     const char *data_dir;
+    const char *coverage_path; /* The file that coverage.h describes, or NULL. */
+    uint64_t directory_id;     /* Differs for each data directory. */
+    bool file_was_missing;     /* The node has run before, but `path` does not exist. */
 };
 
 enum {
@@ -156,8 +160,8 @@ void kl_audit_free(struct kl_audit *audit);
 /* Length of a time such as "2026-01-02T03:04:05.678Z". Such times sort correctly as strings. */
 enum { KL_AUDIT_TIME_LEN = 24 };
 
-/* The position of the end of a line: the file's inode, which survives rotation, and an offset. All
- * zeros means the end of the audit log. */
+/* The position of the end of a line: a file id that survives rotation, and an offset. All zeros
+ * means the end of the audit log. */
 struct kl_audit_place {
     uint64_t file, end;
 };
@@ -165,15 +169,16 @@ struct kl_audit_place {
 /* A search result. Its strings are never NULL and are valid only during the callback. */
 struct kl_audit_found {
     struct kl_audit_place place;
-    const char *time, *principal, *remote, *method, *operation, *object, *status;
-    const char *principal_id, *app_id, *vault_id;
-    const char *details; /* a JSON object, or "" */
+    const char *method, *subject;
+    /* Its vault and object are the parts of the subject, even for a call outside any vault. */
+    Kluis__V1__AuditRecord record;
+    enum kl_audit_match match;
 };
 
 struct kl_audit_search {
-    const char *vault; /* Matches records about this vault or its objects, ignoring case. */
-    uint64_t since_ms; /* Records older than this time do not match. */
-    /* Maximum bytes to read into memory in one step. It must exceed the length of a line. */
+    const struct kl_audit_query *query;
+    uint64_t replacements; /* How often the node has received a new data directory. */
+    /* Maximum bytes to read in one step. It must exceed the length of a line. */
     size_t bytes_max;
     /* Receives each match. If it returns false, the step ends, and the next step starts with the
      * same record. */
@@ -184,11 +189,22 @@ struct kl_audit_search {
     bool more; /* Set if another step may find more records. */
     /* Time of the last line that was read, or "" if there was none. */
     char reached[KL_AUDIT_TIME_LEN + 1];
+    /* For each kind, one period that includes the gaps found so far. Unused ones have no code. */
+    Kluis__V1__AuditGap gaps[KL_GAP_KINDS];
 };
 /* Searches one step backwards through the audit files, newest record first. A step may find nothing
- * and still set `more`. Any thread may call it; it blocks on the disk but never delays a writer.
- * Returns KL_NOT_FOUND if there is no audit file, KL_IO or KL_NO_MEMORY. */
-KL_MUST_USE enum kl_status kl_audit_search(const struct kl_audit *audit,
-                                           struct kl_audit_search *search);
+ * and still set `more`. The first step writes the pending summaries. Any thread may call it; it
+ * blocks on the disk. Returns KL_NOT_FOUND if there is no audit file, KL_IO or KL_NO_MEMORY. */
+KL_MUST_USE enum kl_status kl_audit_search(struct kl_audit *audit, struct kl_audit_search *search);
+/* Adds a gap to the search, unless it lies outside the query's period. */
+void kl_audit_add_gap(struct kl_audit_search *s, enum kl_audit_gap kind, uint64_t from_ms,
+                      uint64_t until_ms);
+
+/* Notes that a node was removed. Returns when that was first noted, which ends the period of the
+ * node's records, or 0 if that is unknown. Any thread may call it; it never blocks. */
+uint64_t kl_audit_note_removed(struct kl_audit *audit, uint64_t node_id);
+/* Returns the age of the oldest record in the audit files, or 0 if there is none. It never blocks,
+ * so only the next call notices that another program has deleted a file. */
+uint64_t kl_audit_span_ms(struct kl_audit *audit);
 
 #endif

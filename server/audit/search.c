@@ -1,10 +1,15 @@
-/* Searches the audit files backwards for the records of one vault. */
+/*
+ * Searches the audit files backwards. Most lines do not match, so the search compares their raw
+ * bytes first and parses only the candidates. A value cannot imitate a key, because its quotes are
+ * escaped.
+ */
 #include "server/audit/search.h"
 
 #include "common/alloc.h"
-#include "common/bytes.h"
+#include "common/hash.h"
 #include "server/audit/line.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <jansson.h>
 #include <limits.h>
@@ -14,40 +19,126 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* Workers write in batches, so the search allows lines to be this far out of time order. */
-enum { DISORDER_MS = 60000 };
+#define LINE_START "{\"time\":\""
 
-static const char line_start[] = "{\"time\":\"";
+enum {
+    HEAD_LEN = sizeof LINE_START - 1 + KL_AUDIT_TIME_LEN, /* A line up to the end of its time. */
+    PIECE_MAX = 128 << 10, /* Bytes in one read, which stay in the processor's cache. */
+    VALUE_SIZE = 520,
+    /* A step ends after parsing this many lines, because it occupies a worker. */
+    PARSED_MAX = 4000,
+    ATTEMPTS_MAX = 500, /* How often to look at the files while rotations interfere. */
+};
+
 static const char scheme[] = "kluis://";
 
-/* ---- a line ---- */
+/* The bytes that precede a value in one format. */
+struct keys {
+    const char *subject, *method, *status, *callers[3];
+};
+static const struct keys kluis_keys = {"subject\":\"",
+                                       "method\":\"",
+                                       "status\":\"",
+                                       {"principal\":\"", "principal_id\":\"", "app_id\":\""}};
+static const struct keys azure_keys = {
+    "{\"id\":\"", "Uri\":\"", "status\":\"", {"upn\":\"", "objectidentifier\":\"", "appid\":\""}};
+
+struct step {
+    struct kl_audit_search *s;
+    char since[KL_AUDIT_TIME_LEN + 1], until[KL_AUDIT_TIME_LEN + 1];
+    char long_before[KL_AUDIT_TIME_LEN + 1];
+    uint64_t lost_ms; /* The time of the previous line, if it reported lost records. */
+    unsigned parsed;
+};
+
+/* ---- the raw bytes of a line ---- */
 
 static const char *behind(const char *text, const char *start)
 {
     return strncmp(text, start, strlen(start)) == 0 ? text + strlen(start) : text;
 }
 
-/* Returns true if the line is about the vault. It avoids parsing the JSON, because most lines
- * concern other vaults. A value cannot imitate the keys, because its quotes are escaped. */
-static bool is_about(const char *line, const char *vault)
+/* Copies the time of a line of n bytes to `out`. Returns false if it has none, or if the year is
+ * 1970, which means that the clock was not set. */
+static bool read_time(const char *line, size_t n, char out[KL_AUDIT_TIME_LEN + 1])
 {
-    const char *key = strstr(line, "\"subject\":\"");
-    const size_t n = strlen(vault);
-    const char *name;
+    const char *at = behind(line, LINE_START);
 
-    key = key == NULL ? strstr(line, "\"id\":\"") : key;
-    if (key == NULL) {
+    if (n < HEAD_LEN || at == line || strspn(at, "0123456789-T:.Z") != KL_AUDIT_TIME_LEN ||
+        strncmp(at, "1970", 4) == 0) {
         return false;
     }
-    name = behind(strchr(key, ':') + 2, scheme);
-    return strncasecmp(name, vault, n) == 0 && (name[n] == '/' || name[n] == '"');
+    memcpy(out, at, KL_AUDIT_TIME_LEN);
+    out[KL_AUDIT_TIME_LEN] = '\0';
+    return true;
 }
 
-static const char *text_of(const json_t *object, const char *key)
+/* Copies the value after `key`, up to its first quote. Returns false, with "", if there is none. */
+static bool raw_value(const char *line, const char *key, char out[VALUE_SIZE])
+{
+    const char *found = strstr(line, key);
+    const char *at = found == NULL ? "" : found + strlen(key);
+    const size_t len = (size_t)(strchrnul(at, '"') - at);
+    const size_t n = len < VALUE_SIZE ? len : VALUE_SIZE - 1;
+
+    memcpy(out, at, n);
+    out[n] = '\0';
+    return found != NULL;
+}
+
+static bool is_in_vault(const char *subject, const char *vault)
+{
+    const char *name = behind(subject, scheme);
+    const size_t n = strlen(vault);
+
+    return n == 0 || (strncasecmp(name, vault, n) == 0 && (name[n] == '/' || name[n] == '\0'));
+}
+
+static bool may_be_caller(const char *line, const struct keys *keys, const char *wanted)
+{
+    enum { UUID_LEN = 36 };
+    const size_t n = strlen(wanted) == UUID_LEN ? 3 : 1;
+    char value[VALUE_SIZE];
+
+    for (size_t i = 0; i < n; i++) {
+        if (raw_value(line, keys->callers[i], value) &&
+            (strcasecmp(value, wanted) == 0 || strchr(value, '\\') != NULL)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns false if the line of a single call cannot match. */
+static bool is_candidate(const struct step *step, const char *line, const struct keys *keys,
+                         const char *subject)
+{
+    const struct kl_audit_query *q = step->s->query;
+    const char *slash = strrchr(subject, '/');
+    const struct kl_method *method = NULL;
+    char value[VALUE_SIZE];
+
+    if ((q->name[0] != '\0' && (slash == NULL || strcasecmp(slash + 1, q->name) != 0)) ||
+        !is_in_vault(subject, q->vault) || strcmp(step->s->reached, step->since) < 0 ||
+        (q->filter.until_ms != 0 && strcmp(step->s->reached, step->until) > 0) ||
+        (q->filter.principal[0] != '\0' && !may_be_caller(line, keys, q->filter.principal))) {
+        return false;
+    }
+    if (q->filter.n_operations != 0 && raw_value(line, keys->method, value)) {
+        method = kl_method_find(value);
+    }
+    return (method == NULL || kl_audit_selects_operation(q, method->audit_name)) &&
+           raw_value(line, keys->status, value) && kl_audit_selects_status(q, value);
+}
+
+/* ---- a parsed line ---- */
+
+/* The result is not const, because it becomes a member of a protobuf message. */
+static char *text_of(const json_t *object, const char *key)
 {
     const char *text = json_string_value(json_object_get(object, key));
 
-    return text == NULL ? "" : text;
+    return (char *)(uintptr_t)(text == NULL ? "" : text);
 }
 
 /* Returns the object name of a subject, such as "db" for "team/db" or "kluis://team/secrets/db". */
@@ -59,182 +150,306 @@ static const char *object_of(const char *subject, const char *collection)
     return vault == subject || collection == NULL ? rest : behind(behind(rest, collection), "/");
 }
 
-/* Returns the details as JSON text, or "" if the record has none. */
-static const char *details_of(const json_t *object, kl_audit_line out)
+/* Writes the details as JSON text, or "" if the record has none. The total of an address's
+ * unauthenticated calls gets the details of a summary with unknown operations. */
+static void write_details(const json_t *object, const char *time, kl_audit_line out)
 {
-    const json_t *details = json_object_get(object, "details");
+    const json_int_t refused = json_integer_value(json_object_get(object, "refused"));
+    json_t *details =
+        refused == 0
+            ? json_incref(json_object_get(object, "details"))
+            : json_pack("{s:o, s:s, s:s, s:s}", "repeated", json_sprintf("%lld", refused), "since",
+                        text_of(object, "since"), "until", time, "operations", "...");
     const size_t n =
         json_is_object(details) ? json_dumpb(details, out, KL_AUDIT_LINE_MAX, JSON_COMPACT) : 0;
 
     out[n < KL_AUDIT_LINE_MAX ? n : 0] = '\0';
-    return out;
+    json_decref(details);
 }
 
-/* Parses a line and passes it to the search's callback; returns false if the callback ends the
- * step. Invalid JSON is skipped, because a crash can leave a partial line. */
-static bool show(const struct kl_audit_search *s, const char *line)
+static void read_members(const json_t *json, struct kl_audit_found *found)
 {
-    json_t *json = json_loads(line, 0, NULL);
     const json_t *azure = json_object_get(json, "properties");
     const json_t *claim = json_object_get(json_object_get(json, "identity"), "claim");
-    char operation[KL_OPERATION_MAX];
+    Kluis__V1__AuditRecord *r = &found->record;
+
+    if (azure == NULL) {
+        r->principal = text_of(json, "principal");
+        r->remote = text_of(json, "remote");
+        r->status = text_of(json, "status");
+        r->principal_id = text_of(json, "principal_id");
+        r->app_id = text_of(json, "app_id");
+        r->vault_id = text_of(json, "vault_id");
+        found->method = text_of(json, "method");
+        found->subject = text_of(json, "subject");
+    } else {
+        r->principal = text_of(claim, "http://schemas.xmlsoap.org/ws/2005/05/identity/claims/upn");
+        r->remote = text_of(json, "callerIpAddress");
+        r->status = text_of(azure, "status");
+        r->principal_id =
+            text_of(claim, "http://schemas.microsoft.com/identity/claims/objectidentifier");
+        r->app_id = text_of(claim, "appid");
+        r->vault_id = text_of(azure, "vaultId");
+        found->method = text_of(azure, "requestUri");
+        found->subject = text_of(azure, "id");
+    }
+    write_details(azure == NULL ? json : azure, r->time, r->details);
+}
+
+/* Parses a line and passes a match to the search's callback; returns false if the callback ends the
+ * step. A crash can leave a partial line, which counts as a lost record. */
+static bool show(struct kl_audit_search *s, const char *line)
+{
+    json_t *json = json_loads(line, 0, NULL);
+    struct kl_audit_found found = {.place = s->place, .record = KLUIS__V1__AUDIT_RECORD__INIT};
+    char operation[KL_OPERATION_MAX], vault[VALUE_SIZE];
+    const char *name;
     kl_audit_line details;
-    struct kl_audit_found found = {.place = s->place, .time = s->reached, .operation = operation};
-    const char *subject;
     bool more;
 
     if (json == NULL) {
+        kl_audit_add_gap(s, KL_GAP_DROPPED, kl_audit_time_ms(s->reached),
+                         kl_audit_time_ms(s->reached));
         return true;
     }
-    if (azure == NULL) {
-        found.principal = text_of(json, "principal");
-        found.remote = text_of(json, "remote");
-        found.method = text_of(json, "method");
-        found.status = text_of(json, "status");
-        found.principal_id = text_of(json, "principal_id");
-        found.app_id = text_of(json, "app_id");
-        found.vault_id = text_of(json, "vault_id");
-        subject = text_of(json, "subject");
-    } else {
-        found.principal =
-            text_of(claim, "http://schemas.xmlsoap.org/ws/2005/05/identity/claims/upn");
-        found.remote = text_of(json, "callerIpAddress");
-        found.method = text_of(azure, "requestUri");
-        found.status = text_of(azure, "status");
-        found.principal_id =
-            text_of(claim, "http://schemas.microsoft.com/identity/claims/objectidentifier");
-        found.app_id = text_of(claim, "appid");
-        found.vault_id = text_of(azure, "vaultId");
-        subject = text_of(azure, "id");
-    }
-    found.details = details_of(azure == NULL ? json : azure, details);
-    found.object = object_of(subject, kl_audit_operation(found.method, operation));
-    more = s->see(s->arg, &found);
+    found.record.time = s->reached;
+    found.record.details = details;
+    found.record.operation = operation;
+    found.record.vault = vault;
+    read_members(json, &found);
+    name = object_of(found.subject, kl_audit_operation(found.method, operation));
+    found.record.object = (char *)(uintptr_t)name;
+    found.subject = behind(found.subject, scheme);
+    (void)snprintf(vault, sizeof vault, "%.*s", (int)strcspn(found.subject, "/"), found.subject);
+    found.match = kl_audit_match(s->query, &found.record);
+    more = found.match == KL_AUDIT_NO_MATCH || s->see(s->arg, &found);
     json_decref(json);
     return more;
 }
 
-/* Copies a line's time to `out`. Returns false if it has none, or if the year is 1970, which means
- * that the clock was not set. */
-static bool read_time(const char *line, char out[KL_AUDIT_TIME_LEN + 1])
-{
-    const char *at = behind(line, line_start);
+/* ---- a piece of a file ---- */
 
-    if (at == line || strspn(at, "0123456789-T:.Z") != KL_AUDIT_TIME_LEN ||
-        strncmp(at, "1970", 4) == 0) {
+void kl_audit_add_gap(struct kl_audit_search *s, enum kl_audit_gap kind, uint64_t from_ms,
+                      uint64_t until_ms)
+{
+    Kluis__V1__AuditGap gap;
+
+    if (!kl_audit_gap(s->query, kind, from_ms, until_ms, &gap)) {
+        return;
+    }
+    if (s->gaps[kind].code == NULL) {
+        s->gaps[kind] = gap;
+    }
+    kl_audit_gap_extend(&s->gaps[kind], &gap);
+}
+
+/* Examines a line whose time is s->reached. Returns false if the step ends before this line. */
+static bool examine(struct step *step, const char *line)
+{
+    struct kl_audit_search *s = step->s;
+    const char *rest = line + HEAD_LEN;
+    const struct keys *keys = behind(rest, "\",\"r") == rest ? &kluis_keys : &azure_keys;
+    char subject[VALUE_SIZE];
+    bool summary;
+
+    if (step->lost_ms != 0) {
+        const uint64_t time_ms = kl_audit_time_ms(s->reached);
+
+        kl_audit_add_gap(s, KL_GAP_DROPPED, time_ms < step->lost_ms ? time_ms : step->lost_ms,
+                         step->lost_ms);
+        step->lost_ms = 0;
+    }
+    /* The total for an address has the time of its last call, which may be minutes old. */
+    if (strcmp(s->reached, step->long_before) < 0 && strstr(rest, ",\"refused\":") == NULL) {
+        s->more = false;
         return false;
     }
-    memcpy(out, at, KL_AUDIT_TIME_LEN);
-    out[KL_AUDIT_TIME_LEN] = '\0';
+    if (!raw_value(rest, keys->subject, subject)) {
+        step->lost_ms = strstr(rest, "\"lost\":") == NULL ? 0 : kl_audit_time_ms(s->reached);
+        return true;
+    }
+    summary = (subject[0] == '\0' || is_in_vault(subject, s->query->vault)) &&
+              (strstr(rest, "{\"repeated\":\"") != NULL ||
+               (subject[0] == '\0' && strstr(rest, ",\"refused\":") != NULL));
+    if (!summary && !is_candidate(step, rest, keys, subject)) {
+        return true;
+    }
+    return step->parsed++ < PARSED_MAX && show(s, line);
+}
+
+/* Scans backwards through the n bytes that end at s->place, and updates s->place as it goes. `text`
+ * must have room for n + 1 bytes. Returns false if the step has ended. */
+static bool walk(struct step *step, char *text, size_t n)
+{
+    struct kl_audit_search *s = step->s;
+    const uint64_t first = s->place.end - n;
+
+    for (size_t end = n; end != 0;) {
+        const char *before = memrchr(text, '\n', end - 1);
+        const size_t start = before == NULL ? 0 : (size_t)(before + 1 - text);
+
+        if (before == NULL && first != 0 && end != n) {
+            break; /* This line starts before the piece, so the next piece has it in full. */
+        }
+        text[end] = '\0';
+        /* A line without an end is still being written. */
+        if (text[end - 1] == '\n' && read_time(text + start, end - start, s->reached) &&
+            !examine(step, text + start)) {
+            return false;
+        }
+        end = start;
+        s->place.end = first + end;
+    }
     return true;
 }
 
-/* ---- a piece of a file ---- */
-
-/* Scans backwards through the n bytes that end at s->place, and updates s->place as it goes. `text`
- * must have room for n + 1 bytes. */
-static void walk(struct kl_audit_search *s, char *text, size_t n)
+/* Reads one step's part of a file. `before_ms` is the time of the last write to the previous file,
+ * or 0. */
+static enum kl_status read_pieces(int fd, uint64_t before_ms, struct kl_audit_search *s)
 {
-    const uint64_t first = s->place.end - n;
-    char since[KL_AUDIT_TIME_LEN + 1];
-    char long_before[KL_AUDIT_TIME_LEN + 1];
+    const Kluis__V1__AuditFilter *f = &s->query->filter;
+    const size_t piece = s->bytes_max < PIECE_MAX ? s->bytes_max : PIECE_MAX;
+    struct step step = {.s = s};
+    char *text = kl_malloc(piece + 1);
+    enum kl_status st = text == NULL ? KL_NO_MEMORY : KL_OK;
 
-    kl_line_time(s->since_ms, since);
-    kl_line_time(s->since_ms > DISORDER_MS ? s->since_ms - DISORDER_MS : 0, long_before);
-    for (size_t end = n; end != 0;) {
-        const char *before = memrchr(text, '\n', end - 1);
-        const char *line = before == NULL ? text : before + 1;
+    kl_line_time(f->since_ms, step.since);
+    kl_line_time(f->until_ms, step.until);
+    kl_line_time(f->since_ms > KL_AUDIT_DISORDER_MS ? f->since_ms - KL_AUDIT_DISORDER_MS : 0,
+                 step.long_before);
+    /* A loss began at the line before its report, which may need one more piece. */
+    for (size_t done = 0;
+         st == KL_OK && s->place.end != 0 && done < s->bytes_max + (step.lost_ms == 0 ? 0 : piece);
+         done += piece) {
+        const size_t n = s->place.end < piece ? (size_t)s->place.end : piece;
 
-        if (before == NULL && first != 0 && end != n) {
-            return; /* This line starts before the piece, so the next step reads it in full. */
+        st = pread(fd, text, n, (off_t)(s->place.end - n)) == (ssize_t)n ? KL_OK : KL_IO;
+        if (st == KL_OK && !walk(&step, text, n)) {
+            break;
         }
-        text[end] = '\0';
-        if (read_time(line, s->reached)) {
-            /* The total for an address has the time of its last call, which may be minutes old. */
-            if (strcmp(s->reached, long_before) < 0 && strstr(line, ",\"refused\":") == NULL) {
-                s->more = false;
-                return;
-            }
-            if (strcmp(s->reached, since) >= 0 && is_about(line, s->vault) && !show(s, line)) {
-                return;
-            }
-        }
-        end = (size_t)(line - text);
-        s->place.end = first + end;
     }
-}
-
-static enum kl_status read_piece(int fd, struct kl_audit_search *s)
-{
-    const size_t n = s->place.end < s->bytes_max ? (size_t)s->place.end : s->bytes_max;
-    char *text = kl_malloc(n + 1);
-    bool whole;
-
-    if (text == NULL) {
-        return KL_NO_MEMORY;
-    }
-    whole = pread(fd, text, n, (off_t)(s->place.end - n)) == (ssize_t)n;
-    if (whole) {
-        walk(s, text, n);
+    if (step.lost_ms != 0) {
+        kl_audit_add_gap(s, KL_GAP_DROPPED, before_ms < step.lost_ms ? before_ms : 0, step.lost_ms);
     }
     kl_free(text);
-    return whole ? KL_OK : KL_IO;
+    return st;
 }
 
 /* ---- the files ---- */
 
-/* Opens PATH, or PATH.age for a rotated file, and stores its end position. Returns -1 if it is
- * missing or not a regular file; pipes and devices are never opened. */
-static int open_file(const char *path, unsigned age, struct kl_audit_place *end)
+/* Opens and describes PATH, or PATH.age for a rotated file. Returns KL_NOT_FOUND if it is missing,
+ * protected or not a regular file; pipes and devices are never opened. */
+static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_file *out, int *fd)
 {
-    char name[PATH_MAX + 16];
+    char name[PATH_MAX + 16], head[HEAD_LEN + 1] = "", time[KL_AUDIT_TIME_LEN + 1];
     struct stat s;
-    int fd;
 
     (void)snprintf(name, sizeof name, age == 0 ? "%s" : "%s.%u", path, age);
     if (stat(name, &s) != 0 || !S_ISREG(s.st_mode)) {
-        return -1;
+        return KL_NOT_FOUND;
     }
-    fd = open(name, O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK);
-    if (fd >= 0 && fstat(fd, &s) != 0) {
-        (void)close(fd);
-        return -1;
+    *fd = open(name, O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK);
+    if (*fd < 0) {
+        return errno == ENOENT || errno == EACCES ? KL_NOT_FOUND : KL_IO;
     }
-    *end = (struct kl_audit_place){.file = s.st_ino, .end = (uint64_t)s.st_size};
-    return fd;
+    if (fstat(*fd, &s) != 0 || pread(*fd, head, HEAD_LEN, 0) < 0) {
+        (void)close(*fd);
+        return KL_IO;
+    }
+    out->age = age;
+    /* The inode alone is not enough, because a new file often gets that of a deleted one. */
+    out->end.file = s.st_ino ^ (uint64_t)kl_hash(KL_HASH_START, head, HEAD_LEN) << 32;
+    out->end.end = (uint64_t)s.st_size;
+    out->changed_ms = (uint64_t)s.st_mtim.tv_sec * 1000 + (uint64_t)s.st_mtim.tv_nsec / 1000000;
+    out->first_ms = read_time(head, HEAD_LEN, time) ? kl_audit_time_ms(time) : out->changed_ms;
+    return KL_OK;
 }
 
-enum kl_status kl_trail_search(const char *path, unsigned files_max, struct kl_audit_search *s)
+enum kl_status kl_trail_list(struct kl_trail *t, struct kl_trail_files *out)
 {
-    enum kl_status st = KL_NOT_FOUND;
-    bool finished = false; /* The file that s->place refers to has been read. */
+    for (unsigned attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+        const unsigned rotations = atomic_load(&t->rotations);
+        bool hole = false;
+
+        /* Wait for a rotation in progress, without delaying the next one. */
+        (void)pthread_mutex_lock(&t->renaming);
+        (void)pthread_mutex_unlock(&t->renaming);
+        out->n = 0;
+        for (unsigned age = 0; age <= t->files_max; age++) {
+            struct kl_trail_file *file = &out->list[out->n];
+            int fd = -1;
+            const enum kl_status st = open_file(t->path, age, file, &fd);
+
+            if (st == KL_NOT_FOUND) {
+                hole = age != 0;
+                continue;
+            }
+            if (st != KL_OK) {
+                return st;
+            }
+            (void)close(fd);
+            /* A file appears twice if another program has just rotated it. */
+            if (file->end.end >= HEAD_LEN && (out->n == 0 || file[-1].end.file != file->end.file)) {
+                file->after_hole = hole;
+                hole = false;
+                out->n++;
+            }
+        }
+        if (rotations == atomic_load(&t->rotations)) {
+            return KL_OK;
+        }
+    }
+    return KL_IO;
+}
+
+/* Searches the file at s->place. Returns KL_CHANGED if it was renamed after it was listed. */
+static enum kl_status search_file(const char *path, const struct kl_trail_files *files,
+                                  struct kl_audit_search *s)
+{
+    const struct kl_trail_file *older;
+    struct kl_trail_file file;
+    enum kl_status st;
+    size_t i = 0;
+    int fd = -1;
+
+    while (i < files->n && s->place.file != 0 && s->place.file != files->list[i].end.file) {
+        i++;
+    }
+    if (i == files->n) {
+        if (s->place.file != 0) {
+            kl_audit_add_gap(s, KL_GAP_ROTATED, 0, 0); /* The file vanished between two steps. */
+        }
+        s->more = false;
+        return KL_OK;
+    }
+    older = i + 1 < files->n ? &files->list[i + 1] : NULL;
+    st = open_file(path, files->list[i].age, &file, &fd);
+    if (st != KL_OK) {
+        return st == KL_NOT_FOUND ? KL_CHANGED : st;
+    }
+    st = KL_CHANGED;
+    if (file.end.file == files->list[i].end.file) {
+        s->place = s->place.file == 0 || s->place.end > file.end.end ? file.end : s->place;
+        st = read_pieces(fd, older == NULL ? 0 : older->changed_ms, s);
+    }
+    (void)close(fd);
+    if (st == KL_OK && s->place.end == 0) {
+        s->more = older != NULL;
+        s->place = older == NULL ? s->place : older->end;
+    }
+    return st;
+}
+
+enum kl_status kl_trail_search(struct kl_trail *t, struct kl_audit_search *s)
+{
+    enum kl_status st = KL_CHANGED;
+    struct kl_trail_files files;
 
     s->reached[0] = '\0';
     s->more = true;
-    for (unsigned age = 0; age <= files_max; age++) {
-        struct kl_audit_place end = {0, 0};
-        const int fd = open_file(path, age, &end);
-        bool done = false;
-
-        if (fd < 0) {
-            continue;
-        }
-        /* The same inode can appear again if a rotation happened meanwhile; skip it. */
-        if (finished && end.file != s->place.file) {
-            s->place = end;
-            done = true;
-        } else if (!finished && (s->place.file == 0 || s->place.file == end.file)) {
-            s->place = s->place.file == 0 || s->place.end > end.end ? end : s->place;
-            st = read_piece(fd, s);
-            finished = true;
-            done = st != KL_OK || !s->more || s->place.end != 0;
-        }
-        (void)close(fd);
-        if (done) {
-            return st;
-        }
+    for (unsigned attempt = 0; st == KL_CHANGED && attempt < ATTEMPTS_MAX; attempt++) {
+        st = kl_trail_list(t, &files);
+        st = st == KL_OK ? search_file(t->path, &files, s) : st;
     }
-    s->more = false;
-    /* If the file at s->place is gone, it was the oldest, and the search is complete. */
-    return s->place.file == 0 ? st : KL_OK;
+    return st == KL_CHANGED ? KL_IO : st;
 }

@@ -86,7 +86,11 @@ static bool open_file(struct kl_trail *t)
 enum kl_status kl_trail_open(struct kl_trail *t, const char *path, size_t file_max,
                              unsigned files_max, bool cut)
 {
-    *t = (struct kl_trail){.fd = -1, .file_max = file_max, .files_max = files_max, .cut = cut};
+    *t = (struct kl_trail){.fd = -1,
+                           .file_max = file_max,
+                           .files_max = files_max,
+                           .cut = cut,
+                           .renaming = PTHREAD_MUTEX_INITIALIZER};
     if (strlen(path) + NUMBER_LEN > PATH_MAX) {
         return KL_TOO_LARGE;
     }
@@ -164,6 +168,7 @@ static bool append(struct kl_trail *t, const char *p, size_t n)
         done += (size_t)put;
     }
     if (done == n) {
+        t->began_file = t->began_file || t->size == 0;
         t->size += n;
         return true;
     }
@@ -248,6 +253,8 @@ bool kl_trail_rotate(struct kl_trail *t)
         return false;
     }
     close_file(t);
+    (void)pthread_mutex_lock(&t->renaming);
+    t->rotations++;
     for (unsigned i = t->files_max; i >= 1; i--) {
         (void)snprintf(to, sizeof to, "%s.%u", t->path, i);
         (void)snprintf(from, sizeof from, i == 1 ? "%s" : "%s.%u", t->path, i - 1);
@@ -256,6 +263,7 @@ bool kl_trail_rotate(struct kl_trail *t)
     if (t->files_max == 0) {
         (void)unlink(t->path);
     }
+    (void)pthread_mutex_unlock(&t->renaming);
     (void)open_file(t); /* If this fails, the next write retries and logs the error. */
     return true;
 }

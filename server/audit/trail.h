@@ -9,6 +9,8 @@
 
 #include "common/status.h"
 
+#include <pthread.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
@@ -24,6 +26,10 @@ struct kl_trail {
     int logged_errno; /* The errno of the failure that was logged, or 0. */
     /* Remove a partial last line instead of terminating it. No reply was sent for such a line. */
     bool cut;
+    bool began_file; /* Set by a write to an empty file. The owner clears it. */
+    /* Other threads may use the path, files_max and the next two members. */
+    pthread_mutex_t renaming; /* Is held while a rotation renames the files. */
+    atomic_uint rotations;    /* The number of rotations that have started. */
 };
 
 /* Opens the file, or creates it with mode 0600. The path is copied; the limits are those of

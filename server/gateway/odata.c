@@ -43,8 +43,8 @@ static const char *take_value(struct kl_exchange *x, const char *at, const char 
     return NULL;
 }
 
-/* Reads one term, `name eq value` or `name(… 'value')`. Returns the position after it, or NULL on a
- * syntax error. */
+/* Reads one term, `name eq value` (or ge, or le) or `name(… 'value')`. Returns the position after
+ * it, or NULL on a syntax error. */
 static const char *take_term(struct kl_exchange *x, const char *at, const char **name,
                              const char **value)
 {
@@ -52,9 +52,16 @@ static const char *take_term(struct kl_exchange *x, const char *at, const char *
 
     *value = "";
     if (n == 0 || at[n] != '(') {
-        *name = kl_gate_text(x, "%.*s", (int)n, at);
-        at = n == 0 ? NULL : take_word(at + n, "eq");
-        return at == NULL ? NULL : take_value(x, at, value);
+        const char *equal = take_word(at + n, "eq");
+        const char *from = take_word(at + n, "ge");
+        const char *until = take_word(at + n, "le");
+
+        *name = kl_gate_text(x, "%.*s%s", (int)n, at,
+                             from != NULL    ? " ge"
+                             : until != NULL ? " le"
+                                             : "");
+        at = from != NULL ? from : until != NULL ? until : equal;
+        return n == 0 || at == NULL ? NULL : take_value(x, at, value);
     }
     *name = kl_gate_text(x, "%.*s()", (int)n, at);
     at += n + 1;
@@ -71,7 +78,7 @@ static bool is_known(const char *const *known, const char *name)
     return *known != NULL;
 }
 
-bool kl_odata_read(struct kl_exchange *x, const char *const *known, struct kl_odata *out)
+bool kl_odata_parse(struct kl_exchange *x, const char *const *known, struct kl_odata *out)
 {
     const char *at = skip_blanks(kl_gate_query(x, "$filter"));
 
@@ -86,7 +93,12 @@ bool kl_odata_read(struct kl_exchange *x, const char *const *known, struct kl_od
         at = at == NULL || *at == '\0' ? at : take_word(at, "and");
         at = at == NULL ? NULL : skip_blanks(at);
     }
-    if (at == NULL || *at != '\0') {
+    return at != NULL && *at == '\0';
+}
+
+bool kl_odata_read(struct kl_exchange *x, const char *const *known, struct kl_odata *out)
+{
+    if (!kl_odata_parse(x, known, out)) {
         kl_gate_refuse(
             x, 400, "InvalidFilterInQueryString", NULL,
             "Invalid $filter '%.200s' specified in the query string: use only equality "

@@ -125,6 +125,9 @@ static bool learn_one(void *arg, const Kluis__Store__NodeRecord *record)
     struct kl_node *node = arg;
     int i = kl_node_position(node, record->node_id);
 
+    if (record->removed) {
+        (void)kl_audit_note_removed(node->audit, record->node_id);
+    }
     if (i < 0 && !record->removed) {
         learn_new(node, record);
         i = kl_node_position(node, record->node_id);

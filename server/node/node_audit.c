@@ -11,7 +11,8 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
                                   size_t err_len)
 {
     const bool off = strcmp(c->audit_file, "off") == 0;
-    char path[PATH_LEN];
+    char path[PATH_LEN], coverage_path[PATH_LEN];
+    struct kl_datadir data;
     struct kl_audit_options o = {
         .file_max = c->audit_file_bytes,
         .files_max = c->audit_files,
@@ -28,6 +29,13 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
         (void)snprintf(path, sizeof path, "%s", c->audit_file);
     }
     o.path = off || (c->audit_to & KL_CONFIG_AUDIT_FILE) == 0 ? NULL : path;
+    if (kl_datadir_peek(c->data_dir, c->cluster, kl_config_self(c)->id, &data, err, err_len) ==
+        KL_OK) {
+        (void)snprintf(coverage_path, sizeof coverage_path, "%s/audit-coverage", c->data_dir);
+        o.coverage_path = coverage_path;
+        o.directory_id = kl_get_be64(data.uuid);
+        o.file_was_missing = data.opened[0] && access(path, F_OK) != 0;
+    }
     return kl_audit_open(&o, out, err, err_len);
 }
 

@@ -92,7 +92,8 @@ set_tests_properties(test_load PROPERTIES TIMEOUT 120 LABELS cluster)
 
 # Three nodes, asked through the command line and over HTTPS.
 foreach(script access_report
-               audit_repeats ca_change certificate_chains containment disasters drained emergency
+               audit_repeats audit_search
+               ca_change certificate_chains containment disasters drained emergency
                expiring firewall followers forwarding issuers joining limits move_carry neighbours
                removed_credential revocation revocation_model rollback_model rollback routing shared_ports topology webhooks)
   add_test(NAME ${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_${script}.py

@@ -40,6 +40,7 @@ kluis_fuzz(recovery LINK kl_crypto)
 # These look for primes and derive keys: fewer of each.
 kluis_fuzz(key MUTATIONS 200 LINK kl_crypto)
 kluis_fuzz(certificate MUTATIONS 200 LINK kl_crypto)
+kluis_fuzz(audit LINK kl_audit)
 kluis_fuzz(config LINK kl_config)
 kluis_fuzz(migrate LINK kl_cli)
 kluis_fuzz(jmespath LINK kl_cli)

@@ -16,7 +16,7 @@ BEGIN {
     row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
     row("common/os", "common/bytes.h", no_net)
     row("common/net", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|raft)/|^protobuf-c/")
-    row("proto", "common/hash.h rpc.pb-c.h", pure)
+    row("proto", "common/* common/os/datetime.h rpc.pb-c.h", pure)
     row("server/core", "common/* record.pb-c.h command.pb-c.h item.pb-c.h move.pb-c.h move_progress.pb-c.h", pure)
     row("server/topology", "common/* server/core/* *.pb-c.h", "+^(assert|stdarg|stdbool|stddef|stdint|stdio|string)\\.h$")
     row("server/store", "common/* common/os/*", no_net)

@@ -6,21 +6,82 @@
  */
 #include "server/gateway/arm/arm.h"
 
+#include "common/os/datetime.h"
+#include "server/gateway/keyvault/data.h"
+#include "server/gateway/odata.h"
+#include "server/handlers/vaults/audit.h"
+
 #include <inttypes.h>
 
 static const struct kl_method *const method = KL_RPC(Audit, List);
 
-struct source {
-    const struct kl_node_info *node;
-    const Kluis__V1__AuditListResponse *page;
-    size_t taken;
+enum { NEW_VAULT_MS = 3000 }; /* The time that followers get to apply a vault's creation. */
+
+struct search {
+    struct kl_audit_query query;
+    Kluis__V1__AuditListRequest request;
+    char *operations[KL_AUDIT_OPERATIONS_MAX + 1];
+    const Kluis__V1__AuditNode *nodes[KL_NODES_MAX];
+    struct kl_audit_cursor cursors[KL_NODES_MAX];
+    size_t n;
+    bool new_vault;
+    json_t *missing; /* The gaps, each with its node, reason and period. */
 };
 
-struct sources {
-    struct source list[KL_NODES_MAX];
-    size_t n;
-    json_t *missing; /* The nodes whose records could not be read, each with the reason. */
-};
+/* ---- the filter ---- */
+
+static char *term(struct kl_exchange *x, const struct kl_odata *odata, const char *name)
+{
+    const char *value = kl_odata_get(odata, name);
+
+    return kl_gate_text(x, "%s", value == NULL ? "" : value);
+}
+
+static bool read_time(const char *text, uint64_t *ms)
+{
+    *ms = kl_audit_time_ms(text);
+    return text[0] == '\0' || *ms != 0;
+}
+
+/* Reads $filter into s->query. Returns NULL, or the rule that the filter breaks. */
+static const char *read_filter(struct kl_exchange *x, struct search *s)
+{
+    static const char *const known[] = {"object",  "principal", "operation", "status",
+                                        "time ge", "time le",   NULL};
+    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
+    struct kl_odata odata;
+    char *operations;
+
+    if (!kl_odata_parse(x, known, &odata)) {
+        return "compare object, principal, operation or status with eq, or time with ge or le, and "
+               "join the comparisons with \"and\"";
+    }
+    for (size_t i = 0; i < odata.n; i++) {
+        if (odata.terms[i].value[0] == '\0' ||
+            kl_odata_get(&odata, odata.terms[i].name) != odata.terms[i].value) {
+            return "give each comparison only once, with a value that is not empty";
+        }
+    }
+    if (!read_time(term(x, &odata, "time ge"), &f.since_ms) ||
+        !read_time(term(x, &odata, "time le"), &f.until_ms)) {
+        return "a time must be after the start of 1970, in the form 2026-01-02T03:04:05Z";
+    }
+    f.object = term(x, &odata, "object");
+    f.principal = term(x, &odata, "principal");
+    f.result = term(x, &odata, "status");
+    f.operations = s->operations;
+    operations = kl_odata_get(&odata, "operation") == NULL ? NULL : term(x, &odata, "operation");
+    while (operations != NULL && f.n_operations <= KL_AUDIT_OPERATIONS_MAX) {
+        operations += strspn(operations, " ");
+        f.operations[f.n_operations++] = strsep(&operations, ",");
+    }
+    if (!kl_audit_query_read("", &f, &s->query)) {
+        return kl_gate_text(x, "the %s%s%s is not valid; %s", s->query.field,
+                            s->query.value[0] == '\0' ? "" : " ", s->query.value, s->query.rule);
+    }
+    s->query.vault = x->vault; /* The leader answers for an invalid name, as in other routes. */
+    return NULL;
+}
 
 /* ---- querying the nodes ---- */
 
@@ -52,101 +113,70 @@ static const char *token_of(struct kl_exchange *x, const char *skiptoken, uint64
     return kl_gate_text(x, "%.*s", (int)strcspn(at, "."), at);
 }
 
-static void ask_node(struct kl_exchange *x, const struct kl_node_info *node, const char *token,
-                     struct sources *to)
+static json_t *time_json(uint64_t ms)
 {
-    Kluis__V1__AuditListRequest r = KLUIS__V1__AUDIT_LIST_REQUEST__INIT;
+    char text[KL_DATETIME_LEN];
+
+    return ms == 0 || !kl_datetime_format(ms / 1000, text)
+               ? json_null()
+               : json_sprintf("%.19s.%03uZ", text, (unsigned)(ms % 1000));
+}
+
+static void add_gap(struct search *s, const Kluis__V1__AuditNode *node,
+                    const Kluis__V1__AuditGap *gap)
+{
+    (void)json_array_append_new(s->missing, json_pack("{s:s, s:s, s:s, s:o, s:o}", "node",
+                                                      node->name, "reason", gap->reason, "code",
+                                                      gap->code, "from", time_json(gap->from_ms),
+                                                      "until", time_json(gap->until_ms)));
+}
+
+static void ask_node(struct kl_exchange *x, const Kluis__V1__AuditNode *node, const char *token,
+                     struct search *s)
+{
     const Kluis__V1__AuditListResponse *page;
     const ProtobufCMessage *response = NULL;
+    Kluis__V1__AuditGap gap;
     enum kl_status st;
 
-    r.vault = x->vault;
-    r.page_size = KL_PAGE_MAX;
-    r.page_token = kl_arm_packed(token);
-    st = kl_gate_call_node(x, node->node_id, method, &r.base, &response);
+    s->request.page_token = kl_arm_packed(token);
+    st = kl_gate_call_node(x, node->node_id, method, &s->request.base, &response);
+    if (st == KL_VAULT_NOT_FOUND && s->new_vault) {
+        return; /* The node does not have the vault yet, so it has served none of its calls. */
+    }
     page = (const void *)response;
-    if (st == KL_OK && !page->no_file) {
-        to->list[to->n++] = (struct source){.node = node, .page = page};
+    if (kl_audit_gap_of_reply(&s->query, st, page, &gap)) {
+        add_gap(s, node, &gap);
+    }
+    if (st != KL_OK) {
         return;
     }
-    (void)json_array_append_new(to->missing,
-                                json_pack("{s:s, s:s}", "node", node->name, "reason",
-                                          st == KL_OK            ? "the node keeps no audit file"
-                                          : st == KL_UNAVAILABLE ? "the node does not answer"
-                                                                 : kl_status_info(st)->text));
-}
-
-static bool held_earlier(const struct kl_node_view *view, const Kluis__V1__AuditListResponse *first,
-                         uint64_t node_id)
-{
-    for (size_t i = 0; i < first->n_earlier_groups; i++) {
-        if (view->votes(view->ctx, (uint16_t)first->earlier_groups[i], node_id)) {
-            return true;
-        }
+    for (size_t i = 0; i < page->n_gaps; i++) {
+        add_gap(s, node, page->gaps[i]);
     }
-    return false;
+    s->nodes[s->n] = node;
+    s->cursors[s->n++].page = page;
 }
 
-/* Queries the nodes that hold the vault. A node that held it only before a move cannot check the
- * caller's permissions any more, so it is reported as missing. */
 static void ask_nodes(struct kl_exchange *x, const Kluis__V1__AuditListResponse *first,
-                      const char *skiptoken, struct sources *to)
+                      const char *skiptoken, struct search *s)
 {
-    const struct kl_node_view *view = x->o->node;
-    const size_t n = atomic_load(&view->nodes_n);
-
-    for (size_t i = 0; i < n && to->n < KL_NODES_MAX; i++) {
-        const struct kl_node_info *node = &view->nodes[i];
+    s->request.list_nodes = false;
+    s->request.page_size = KL_PAGE_MAX;
+    s->request.vault_created_ms = first->vault_created_ms;
+    for (size_t i = 0; i < first->n_nodes; i++) {
+        const Kluis__V1__AuditNode *node = first->nodes[i];
         const char *token = token_of(x, skiptoken, node->node_id);
 
-        if (token == NULL || node->witness || (atomic_load(&node->marks) & KL_NODE_REMOVED) != 0) {
-            continue;
-        }
-        if (view->votes(view->ctx, (uint16_t)first->group, node->node_id)) {
-            ask_node(x, node, token, to);
-        } else if (held_earlier(view, first, node->node_id)) {
-            (void)json_array_append_new(
-                to->missing,
-                json_pack("{s:s, s:s}", "node", node->name, "reason",
-                          "the vault has moved away from the node; read the node's audit file"));
+        if (token != NULL && node->gap != NULL) {
+            add_gap(s, node, node->gap);
+        } else if (token != NULL && s->n < KL_NODES_MAX) {
+            ask_node(x, node, token, s);
         }
     }
 }
 
 /* ---- merging ---- */
-
-/* Returns the page token for a node's remaining records, or "" if it has none. */
-static const char *next_token(const struct source *s)
-{
-    return s->taken < s->page->n_records ? s->page->records[s->taken]->page_token
-                                         : s->page->next_page_token;
-}
-
-/* Returns an upper bound for the time of a node's next record. */
-static const char *next_time(const struct source *s)
-{
-    if (s->taken < s->page->n_records) {
-        return s->page->records[s->taken]->time;
-    }
-    return s->page->reached[0] == '\0' ? "9999" : s->page->reached;
-}
-
-/* Returns the source with the newest remaining record. Returns NULL if no records remain, or if a
- * node's next page is needed to decide the order. */
-static struct source *newest(struct sources *all)
-{
-    struct source *best = NULL;
-
-    for (size_t i = 0; i < all->n; i++) {
-        struct source *s = &all->list[i];
-
-        if (next_token(s)[0] != '\0' &&
-            (best == NULL || strcmp(next_time(s), next_time(best)) > 0)) {
-            best = s;
-        }
-    }
-    return best != NULL && best->taken < best->page->n_records ? best : NULL;
-}
 
 /* Returns an audit record as JSON. Records from earlier releases have no ids or details. */
 static json_t *record_json(const Kluis__V1__AuditRecord *r, const char *node)
@@ -160,46 +190,53 @@ static json_t *record_json(const Kluis__V1__AuditRecord *r, const char *node)
                      details == NULL ? json_object() : details);
 }
 
-static json_t *merge(struct sources *all)
+static json_t *merge(struct search *s)
 {
     json_t *values = json_array();
-    struct source *s;
 
-    for (size_t n = 0; n < KL_PAGE_MAX && (s = newest(all)) != NULL; n++) {
-        const Kluis__V1__AuditRecord *r = s->page->records[s->taken++];
+    for (size_t n = 0; n < KL_PAGE_MAX; n++) {
+        const size_t i = kl_audit_newest(&s->query, s->cursors, s->n);
+        struct kl_audit_cursor *c = &s->cursors[i];
 
-        (void)json_array_append_new(values, record_json(r, s->node->name));
+        if (i == s->n || c->taken == c->page->n_records) {
+            break;
+        }
+        (void)json_array_append_new(values,
+                                    record_json(c->page->records[c->taken++], s->nodes[i]->name));
     }
     return values;
 }
 
-static json_t *next_link(struct kl_exchange *x, const struct sources *all)
+static json_t *next_link(struct kl_exchange *x, const struct search *s)
 {
+    const char *filter = kl_gate_query(x, "$filter");
     const char *token = "";
 
-    for (size_t i = 0; i < all->n; i++) {
-        const struct source *s = &all->list[i];
+    for (size_t i = 0; i < s->n; i++) {
+        const char *next = kl_audit_next_token(&s->query, &s->cursors[i]);
 
-        if (next_token(s)[0] != '\0') {
-            token = kl_gate_text(x, "%s.%" PRIu64 "-%s", token, s->node->node_id, next_token(s));
+        if (next[0] != '\0') {
+            token = kl_gate_text(x, "%s.%" PRIu64 "-%s", token, s->nodes[i]->node_id, next);
         }
     }
     if (token[0] == '\0') {
         return json_null();
     }
-    return json_string(kl_gate_text(x, "%s/auditrecords?api-version=%s&$skiptoken=%s",
-                                    kl_gate_vault_url(x, x->vault), x->api, token));
+    return json_string(kl_gate_text(
+        x, "%s/auditrecords?api-version=%s%s%s&$skiptoken=%s", kl_gate_vault_url(x, x->vault),
+        x->api, filter[0] == '\0' ? "" : "&$filter=", kl_data_encode(x, filter), token));
 }
 
 /* Lists a vault's audit records. The leader is called first, because it checks the caller's current
  * permissions, while other nodes may check stale ones. */
 static void list(struct kl_exchange *x)
 {
-    Kluis__V1__AuditListRequest r = KLUIS__V1__AUDIT_LIST_REQUEST__INIT;
+    struct search s = {.request = KLUIS__V1__AUDIT_LIST_REQUEST__INIT};
+    const char *broken_rule = read_filter(x, &s);
     const char *skiptoken = kl_gate_query(x, "$skiptoken");
     const ProtobufCMessage *response = NULL;
     const Kluis__V1__Reply *reply = NULL;
-    struct sources all = {.n = 0};
+    Kluis__V1__AuditListResponse first;
     json_t *values;
     enum kl_status st;
 
@@ -209,19 +246,33 @@ static void list(struct kl_exchange *x)
             "$skiptoken is malformed. Use the value from the nextLink of the previous page.");
         return;
     }
-    r.vault = x->vault;
-    r.page_size = 1;
-    st = kl_gate_call(x, method, &r.base, &reply, &response);
+    if (broken_rule != NULL) {
+        kl_gate_refuse(x, 400, "InvalidFilterInQueryString", NULL, "Invalid $filter: %s.",
+                       broken_rule);
+        return;
+    }
+    s.request.vault = x->vault;
+    s.request.filter = &s.query.filter;
+    s.request.list_nodes = true;
+    s.request.page_size = 1;
+    st = kl_gate_call(x, method, &s.request.base, &reply, &response);
+    if (st == KL_OK) {
+        first = *(const Kluis__V1__AuditListResponse *)response;
+        s.new_vault = reply->server_time_ms < first.vault_created_ms + NEW_VAULT_MS;
+        /* A leader of an earlier release does not list the nodes. */
+        st = first.filtered ? KL_OK
+                            : kl_audit_list_nodes(x->o->node, &x->arena, &s.query, 0, &first);
+    }
     if (st != KL_OK) {
         kl_gate_failed(x, st, reply);
         return;
     }
-    all.missing = json_array();
-    ask_nodes(x, (const Kluis__V1__AuditListResponse *)response, skiptoken, &all);
-    values = merge(&all);
+    s.missing = json_array();
+    ask_nodes(x, &first, skiptoken, &s);
+    values = merge(&s);
     kl_gate_answer(x, 200, "",
-                   json_pack("{s:o, s:o, s:o}", "value", values, "missing", all.missing, "nextLink",
-                             next_link(x, &all)));
+                   json_pack("{s:o, s:b, s:o, s:o}", "value", values, "filtered", true, "missing",
+                             s.missing, "nextLink", next_link(x, &s)));
 }
 
 const struct kl_gate_route kl_audit_routes[] = {

@@ -1,22 +1,36 @@
 /*
- * Implements Audit.List, which returns the records about one vault from this node's audit log. A
- * page token is a position in the log files: the file number and the offset of a line end, 8 bytes
- * each, big-endian, in hex. Even with a forged token, the caller receives only complete records of
- * this vault.
+ * Implements Audit.List and Audit.Search, which return records from this node's audit log. List
+ * returns only the records of one live vault, and Search those of any vault name or all records.
+ * A page token is a position in the log files: the file id and the offset of a line end, 8 bytes
+ * each, big-endian, in hex. Even with a forged token, the caller receives only complete records
+ * that it may see.
  */
+#include "server/handlers/vaults/audit.h"
+
 #include "server/audit/audit.h"
 #include "server/core/move/move.h"
 #include "server/core/records/feed.h"
 #include "server/handlers/parts.h"
+#include "server/identity/authority.h"
 
 #include "common/names.h"
 
-enum { PLACE_LEN = 16, READ_MAX = 4 << 20 };
+enum {
+    PLACE_LEN = 16,
+    READ_MAX = 32 << 20,
+    LARGE_PAGE = 1000,
+    NODES_MAX = 1024, /* Present and removed nodes in one response. */
+};
 
 struct page {
     struct kl_arena *arena;
     Kluis__V1__AuditListResponse *r;
     size_t max;
+    const char *caller;
+    struct kl_audit_query query;
+    struct kl_audit_search search;
+    const Kluis__Store__VaultRecord *vault; /* The vault of a List call; NULL for Search. */
+    uint64_t created_ms;                    /* When the vault was created, by this node's clock. */
 };
 
 static char *page_token(struct kl_arena *arena, struct kl_audit_place place)
@@ -42,24 +56,78 @@ static enum kl_status read_token(struct kl_call *call, const char *text, struct 
     return KL_OK;
 }
 
-/* Returns true if the record belongs in a vault's audit list. Records of other scopes are skipped,
- * because a principal or role can have the same name as a vault. NOT_LEADER records are skipped,
- * because the node that served the redirected call has its own record. */
-static bool counts(const struct kl_audit_found *found)
+/* Converts a cluster time, such as a vault's creation time, to this node's wall clock, which is the
+ * clock that audit records use. */
+static uint64_t by_own_clock(const struct kl_node_view *node, uint64_t time_ms)
+{
+    struct kl_clock_view now;
+
+    node->clock(node->ctx, &now);
+    return time_ms == 0 || now.time_ms == 0 || time_ms + now.wall_ms < now.time_ms
+               ? time_ms
+               : time_ms + now.wall_ms - now.time_ms;
+}
+
+/* ---- records ---- */
+
+/* Returns true if the record's subject starts with a vault's name, rather than with the name of a
+ * principal or role. */
+static bool is_about_vault(const struct kl_audit_found *found)
 {
     const struct kl_route *route = kl_route_find(found->method);
 
-    return route != NULL &&
-           (route->scope == KL_SCOPE_VAULT || route->permission == KL_PERMISSION_VAULT_CREATE) &&
-           kl_status_from_name(found->status) != KL_NOT_LEADER;
+    return kl_audit_is_mixed(&found->record) ||
+           (route != NULL &&
+            (route->scope == KL_SCOPE_VAULT || route->permission == KL_PERMISSION_VAULT_CREATE));
+}
+
+/* Returns true for the call that starts a search and reads no records. It would otherwise be the
+ * first result of its own search. The refused attempts of other callers remain visible. */
+static bool only_lists_nodes(const struct page *p, const Kluis__V1__AuditRecord *r)
+{
+    return strstr(r->details, "\"list_nodes\":\"true\"") != NULL &&
+           (kl_status_from_name(r->status) != KL_FORBIDDEN || strcmp(r->principal, p->caller) == 0);
+}
+
+/* Decides whether the caller of List may see a record. A summary can include calls to other
+ * vaults, or to an earlier vault of this name; it becomes a gap if it cannot be shown. */
+static bool is_visible(struct page *p, const struct kl_audit_found *found)
+{
+    const Kluis__V1__AuditRecord *r = &found->record;
+    uint64_t from_ms, until_ms;
+    uint8_t id[KL_ID_LEN];
+
+    if (kl_hex_decode(r->vault_id, id, sizeof id) == KL_OK && p->vault->restored_ms == 0) {
+        /* Only a restore changes a vault's id. */
+        return kl_bytes_eq(kl_pb_view(p->vault->vault_id), kl_bytes_of(id, sizeof id));
+    }
+    if (kl_audit_period(r, &from_ms, &until_ms) &&
+        (from_ms < p->created_ms || (r->vault[0] == '\0' && found->match != KL_AUDIT_MATCH))) {
+        kl_audit_add_gap(&p->search, KL_GAP_SUMMARIZED, from_ms, until_ms);
+        return false;
+    }
+    return true;
+}
+
+/* Removes the last detail of a summary, its list of subjects, which names other vaults. */
+static void hide_subjects(char *details)
+{
+    char *at = strstr(details, ",\"subjects\":\"");
+
+    if (at != NULL) {
+        memcpy(at, "}", sizeof "}");
+    }
 }
 
 static bool add_record(void *arg, const struct kl_audit_found *found)
 {
+    const Kluis__V1__AuditRecord *from = &found->record;
+    const bool in_vault = is_about_vault(found);
     struct page *p = arg;
     Kluis__V1__AuditRecord *to;
 
-    if (!counts(found)) {
+    if ((!in_vault && p->query.vault[0] != '\0') || only_lists_nodes(p, from) ||
+        (p->vault != NULL && !is_visible(p, found))) {
         return true;
     }
     if (p->r->n_records == p->max) {
@@ -67,48 +135,111 @@ static bool add_record(void *arg, const struct kl_audit_found *found)
     }
     to = p->r->records[p->r->n_records++];
     to->page_token = page_token(p->arena, found->place);
-    to->time = kl_arena_text(p->arena, found->time);
-    to->principal = kl_arena_text(p->arena, found->principal);
-    to->remote = kl_arena_text(p->arena, found->remote);
-    to->operation = kl_arena_text(p->arena, found->operation);
-    to->object = kl_arena_text(p->arena, found->object);
-    to->status = kl_arena_text(p->arena, found->status);
-    to->principal_id = kl_arena_text(p->arena, found->principal_id);
-    to->app_id = kl_arena_text(p->arena, found->app_id);
-    to->vault_id = kl_arena_text(p->arena, found->vault_id);
-    to->details = kl_arena_text(p->arena, found->details);
+    to->time = kl_arena_text(p->arena, from->time);
+    to->principal = kl_arena_text(p->arena, from->principal);
+    to->remote = kl_arena_text(p->arena, from->remote);
+    to->operation = kl_arena_text(p->arena, from->operation);
+    to->object = kl_arena_text(p->arena, in_vault ? from->object : found->subject);
+    to->status = kl_arena_text(p->arena, from->status);
+    to->principal_id = kl_arena_text(p->arena, from->principal_id);
+    to->app_id = kl_arena_text(p->arena, from->app_id);
+    to->vault_id = kl_arena_text(p->arena, from->vault_id);
+    to->details = kl_arena_text(p->arena, from->details);
+    if (p->vault == NULL) {
+        to->vault = kl_arena_text(p->arena, in_vault ? from->vault : "");
+    } else if (from->vault[0] == '\0') {
+        hide_subjects(to->details);
+    }
     return true;
 }
 
-static enum kl_status fill_page(struct kl_call *call, struct kl_audit_search *search,
-                                struct page *p)
-{
-    enum kl_status st;
+/* ---- nodes ---- */
 
-    p->r = kl_response(call);
-    if (p->r == NULL) {
-        return KL_NO_MEMORY;
-    }
-    p->r->group = kl_group_id(call->group);
-    p->r->records = kl_arena_messages(call->arena, &kluis__v1__audit_record__descriptor, p->max);
-    if (p->r->records == NULL) {
-        return KL_NO_MEMORY;
-    }
-    st = call->node->audit == NULL ? KL_NOT_FOUND : kl_audit_search(call->node->audit, search);
-    if (st == KL_NOT_FOUND) {
-        p->r->no_file = true;
-        return KL_OK;
-    }
-    p->r->reached = kl_arena_text(call->arena, search->reached);
-    if (search->more) {
-        p->r->next_page_token = page_token(call->arena, search->place);
+/* Passes each node record in this node's replica of the metadata group to `fn`. */
+static enum kl_status visit_nodes(const struct kl_node_view *node, kl_node_fn fn, void *arg)
+{
+    struct kl_group *metadata = node->group(node->ctx, 0);
+    struct kl_read read;
+    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
+
+    if (st == KL_OK) {
+        st = kl_core_nodes(&read.view, fn, arg);
+        kl_group_read_local_end(metadata, &read);
     }
     return st;
 }
 
+struct node_list {
+    const struct kl_node_view *node;
+    struct kl_arena *arena;
+    const struct kl_audit_query *query;
+    Kluis__V1__AuditListResponse *r;
+};
+
+static void add_node(struct node_list *l, uint64_t id, const char *name, const char *address,
+                     const Kluis__V1__AuditGap *gap)
+{
+    Kluis__V1__AuditNode *to = kl_arena_message(l->arena, &kluis__v1__audit_node__descriptor);
+
+    if (to != NULL && l->r->n_nodes < NODES_MAX) {
+        to->node_id = id;
+        to->name = kl_arena_text(l->arena, name);
+        to->client_address = kl_arena_text(l->arena, address);
+        to->gap = gap == NULL ? NULL : kl_arena_clone(l->arena, &gap->base);
+        l->r->nodes[l->r->n_nodes++] = to;
+    }
+}
+
+/* A node that never registered a data directory has served no call. */
+static bool add_removed(void *arg, const Kluis__Store__NodeRecord *record)
+{
+    struct node_list *l = arg;
+    struct kl_audit *audit = l->node->audit;
+    Kluis__V1__AuditGap gap;
+
+    if (record->removed && (record->registered_ms != 0 || record->generation != 0) &&
+        (!record->witness || l->query->vault[0] == '\0') &&
+        kl_audit_gap(l->query, KL_GAP_REMOVED, 0,
+                     audit == NULL ? 0 : kl_audit_note_removed(audit, record->node_id), &gap)) {
+        add_node(l, record->node_id, record->name, "", &gap);
+    }
+    return true;
+}
+
+/* A node that no longer holds a vault cannot check the permissions for List. The cluster does not
+ * remember every group of a vault, so after a move any other node may have records. */
+enum kl_status kl_audit_list_nodes(const struct kl_node_view *node, struct kl_arena *arena,
+                                   const struct kl_audit_query *query, uint64_t moved_ms,
+                                   Kluis__V1__AuditListResponse *r)
+{
+    struct node_list list = {node, arena, query, r};
+    const size_t n = atomic_load(&node->nodes_n);
+    Kluis__V1__AuditGap gap;
+
+    r->nodes = kl_arena_array(arena, NODES_MAX, sizeof(Kluis__V1__AuditNode *));
+    if (r->nodes == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_node_info *info = &node->nodes[i];
+
+        if ((atomic_load(&info->marks) & KL_NODE_REMOVED) != 0 ||
+            (info->witness && query->vault[0] != '\0')) {
+            continue;
+        }
+        if (r->group == 0 || node->votes(node->ctx, (uint16_t)r->group, info->node_id)) {
+            add_node(&list, info->node_id, info->name, info->client_address, NULL);
+        } else if (r->n_earlier_groups != 0 &&
+                   kl_audit_gap(query, KL_GAP_MOVED, 0, moved_ms, &gap)) {
+            add_node(&list, info->node_id, info->name, "", &gap);
+        }
+    }
+    return visit_nodes(node, add_removed, &list);
+}
+
 static enum kl_status add_earlier_groups(struct kl_call *call,
                                          const Kluis__Store__VaultRecord *vault,
-                                         Kluis__V1__AuditListResponse *r)
+                                         Kluis__V1__AuditListResponse *r, uint64_t *moved_ms)
 {
     const struct kl_view *view = &call->read->view;
     Kluis__Log__MoveState *move = NULL;
@@ -128,39 +259,147 @@ static enum kl_status add_earlier_groups(struct kl_call *call,
     if (st == KL_OK && move->phase == KL_MOVE_PHASE(ACTIVE) && move->peer != feed.origin) {
         r->earlier_groups[r->n_earlier_groups++] = move->peer;
     }
+    if (st == KL_OK && move->phase == KL_MOVE_PHASE(ACTIVE)) {
+        *moved_ms = by_own_clock(call->node, move->switch_ms);
+    }
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
-/* Converts a cluster time, such as a vault's creation time, to this node's wall clock, which is the
- * clock that audit records use. */
-static uint64_t by_own_clock(const struct kl_node_view *node, uint64_t time_ms)
-{
-    struct kl_clock_view now;
+/* ---- the calls ---- */
 
-    node->clock(node->ctx, &now);
-    return now.time_ms == 0 || time_ms + now.wall_ms < now.time_ms
-               ? time_ms
-               : time_ms + now.wall_ms - now.time_ms;
+struct own_record {
+    uint64_t node_id, generation;
+    bool joined;
+};
+
+static bool note_generation(void *arg, const Kluis__Store__NodeRecord *record)
+{
+    struct own_record *own = arg;
+
+    own->joined = true;
+    own->generation = record->node_id == own->node_id ? record->generation : own->generation;
+    return true;
+}
+
+/* A node with an empty replica counts as replaced, because it may be waiting to be admitted. */
+static enum kl_status count_replacements(const struct kl_node_view *node, uint64_t *out)
+{
+    struct own_record own = {.node_id = node->node_id};
+    const enum kl_status st = visit_nodes(node, note_generation, &own);
+
+    *out = own.joined ? own.generation : 1;
+    return st;
+}
+
+static enum kl_status fill_page(struct kl_call *call, struct page *p)
+{
+    Kluis__V1__AuditListResponse *r = p->r;
+    struct kl_audit_search *search = &p->search;
+    enum kl_status st = call->node->audit == NULL ? KL_NOT_FOUND : KL_OK;
+
+    r->records = kl_arena_messages(call->arena, &kluis__v1__audit_record__descriptor, p->max);
+    r->gaps = kl_arena_messages(call->arena, &kluis__v1__audit_gap__descriptor, KL_GAP_KINDS);
+    if (r->records == NULL || r->gaps == NULL) {
+        return KL_NO_MEMORY;
+    }
+    st = st == KL_OK && r->filtered ? count_replacements(call->node, &search->replacements) : st;
+    st = st == KL_OK ? kl_audit_search(call->node->audit, search) : st;
+    if (st == KL_NOT_FOUND) {
+        r->no_file = true;
+        return KL_OK;
+    }
+    r->reached = kl_arena_text(call->arena, search->reached);
+    if (search->more) {
+        r->next_page_token = page_token(call->arena, search->place);
+    }
+    for (size_t i = 0; r->filtered && i < KL_GAP_KINDS; i++) {
+        if (search->gaps[i].code != NULL) {
+            *r->gaps[r->n_gaps++] = search->gaps[i];
+        }
+    }
+    return st;
+}
+
+/* Checks the request and creates the response. `vault` is NULL for Search. */
+static enum kl_status begin_page(struct kl_call *call, const Kluis__Store__VaultRecord *vault,
+                                 struct page *p)
+{
+    const Kluis__V1__AuditListRequest *req = (const void *)call->request;
+    const uint64_t created_ms = vault == NULL ? 0 : vault->created_ms;
+    enum kl_status st;
+
+    *p = (struct page){
+        .arena = call->arena,
+        .r = kl_response(call),
+        .caller = call->who == NULL ? call->principal->name : call->who->name,
+        .vault = vault,
+        .search = {.query = &p->query, .bytes_max = READ_MAX, .see = add_record, .arg = p},
+    };
+    if (p->r == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (!kl_audit_query_read(req->vault, req->filter, &p->query)) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, p->query.field, p->query.rule);
+    }
+    if (req->vault_created_ms > INT64_MAX) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "vault_created_ms",
+                             "the time must come from an earlier response");
+    }
+    p->r->filtered = req->filter != NULL;
+    /* Earlier records belong to an earlier vault with this name, which a stale replica may even
+     * still hold. */
+    p->created_ms = by_own_clock(
+        call->node, req->vault_created_ms > created_ms ? req->vault_created_ms : created_ms);
+    if (p->created_ms > p->query.filter.since_ms) {
+        p->query.filter.since_ms = p->created_ms;
+    }
+    st = kl_field_page_size(call, req->page_size, &p->max);
+    p->max = req->large_page ? LARGE_PAGE : p->max;
+    return st == KL_OK ? read_token(call, req->page_token, &p->search.place) : st;
+}
+
+static bool may_search(const struct kl_call *call)
+{
+    const struct kl_resource root = {.method = KL_RPC(Audit, Search)};
+    const enum kl_permission permission = kl_route_of(root.method)->permission;
+
+    return call->who == NULL ? kl_auth_allow(call->principal, permission) == KL_OK
+                             : kl_who_may(call->who, permission, &root);
 }
 
 enum kl_status kl_plan_audit_list(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__AuditListRequest *req = (const void *)call->request;
-    struct page page = {.arena = call->arena};
-    struct kl_audit_search search = {
-        .vault = req->vault, .bytes_max = READ_MAX, .see = add_record, .arg = &page};
     Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_field_page_size(call, req->page_size, &page.max);
+    enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
+    uint64_t moved_ms = 0;
+    struct page page;
 
     plan->step = KL_STEP_REPLY;
-    st = st == KL_OK ? read_token(call, req->page_token, &search.place) : st;
-    st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault) : st;
+    st = st == KL_OK ? begin_page(call, vault, &page) : st;
+    st = st == KL_OK ? add_earlier_groups(call, vault, page.r, &moved_ms) : st;
     if (st != KL_OK) {
         return st;
     }
-    /* Skip records from before the vault was created: they belong to an earlier vault with this
-     * name. */
-    search.since_ms = by_own_clock(call->node, vault->created_ms);
-    st = fill_page(call, &search, &page);
-    return st == KL_OK ? add_earlier_groups(call, vault, page.r) : st;
+    page.r->group = kl_group_id(call->group);
+    if (!req->list_nodes) {
+        return fill_page(call, &page);
+    }
+    page.r->vault_created_ms = vault->created_ms;
+    page.r->may_search = may_search(call);
+    return kl_audit_list_nodes(call->node, call->arena, &page.query, moved_ms, page.r);
+}
+
+enum kl_status kl_plan_audit_search(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__AuditListRequest *req = (const void *)call->request;
+    struct page page;
+    const enum kl_status st = begin_page(call, NULL, &page);
+
+    plan->step = KL_STEP_REPLY;
+    if (st != KL_OK) {
+        return st;
+    }
+    return req->list_nodes ? kl_audit_list_nodes(call->node, call->arena, &page.query, 0, page.r)
+                           : fill_page(call, &page);
 }

@@ -22,11 +22,12 @@ static const struct kl_audit_record example = {.time_ms = 1767323045678,
 static bool see(void *arg, const struct kl_audit_found *found)
 {
     ++*(unsigned *)arg;
-    CHECK_STR(found->object, "db");
-    CHECK_STR(found->principal_id, example.principal_id);
-    CHECK_STR(found->app_id, example.app_id);
-    CHECK_STR(found->vault_id, example.vault_id);
-    CHECK_STR(found->details, "{\"id\":\"other\",\"role\":\"\\\",\\\"subject\\\":\\\"other\"}");
+    CHECK_STR(found->record.object, "db");
+    CHECK_STR(found->record.principal_id, example.principal_id);
+    CHECK_STR(found->record.app_id, example.app_id);
+    CHECK_STR(found->record.vault_id, example.vault_id);
+    CHECK_STR(found->record.details,
+              "{\"id\":\"other\",\"role\":\"\\\",\\\"subject\\\":\\\"other\"}");
     return true;
 }
 
@@ -45,7 +46,9 @@ TEST(details, are_found_and_verified)
     record.details = &details;
     for (size_t i = 0; i < 2; i++) {
         unsigned seen = 0;
-        const struct kl_audit_search first = {.bytes_max = 5000, .see = see, .arg = &seen};
+        struct kl_audit_query query;
+        const struct kl_audit_search first = {
+            .query = &query, .bytes_max = 5000, .see = see, .arg = &seen};
         struct kl_audit_search search = first;
         struct kl_audit_options o;
         struct kl_audit *audit;
@@ -55,11 +58,11 @@ TEST(details, are_found_and_verified)
         o.format = formats[i];
         audit = trail_open(&o);
         kl_audit_write(audit, &record);
-        search.vault = "other";
+        CHECK(kl_audit_query_read("other", NULL, &query));
         CHECK_OK(kl_audit_search(audit, &search));
         CHECK_EQ(seen, 0);
         search = first;
-        search.vault = "team";
+        CHECK(kl_audit_query_read("team", NULL, &query));
         CHECK_OK(kl_audit_search(audit, &search));
         CHECK_EQ(seen, 1);
         kl_audit_free(audit);

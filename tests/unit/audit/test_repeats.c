@@ -1,5 +1,6 @@
 /* Tests the allowances and summaries for the repeated calls of principals. */
 #include "server/audit/repeats.h"
+#include "server/audit/search.h"
 #include "tests/unit/audit/trail_files.h"
 
 #include <stdio.h>
@@ -94,7 +95,7 @@ TEST(repeats, a_login_from_a_new_address_has_its_record)
 
 static bool see(void *arg, const struct kl_audit_found *found)
 {
-    *(bool *)arg |= strstr(found->details, "\"repeated\"") != NULL;
+    *(bool *)arg |= strstr(found->record.details, "\"repeated\"") != NULL;
     return true;
 }
 
@@ -102,25 +103,29 @@ static bool see(void *arg, const struct kl_audit_found *found)
  * has an old time. */
 TEST(repeats, a_search_finds_the_summary)
 {
-    struct kl_audit_record anonymous = refused;
+    struct kl_audit_record named = refused, anonymous = refused;
     char path[TRAIL_PATH_LEN];
     struct kl_audit_options o;
     struct kl_audit *audit;
     bool seen = false;
-    struct kl_audit_search search = {
-        .vault = "team", .since_ms = 1100000000000, .bytes_max = 8192, .see = see, .arg = &seen};
+    struct kl_audit_query query;
+    struct kl_audit_search search = {.query = &query, .bytes_max = 8192, .see = see, .arg = &seen};
 
+    CHECK(kl_audit_query_read("team", NULL, &query));
+    query.filter.since_ms = named.time_ms = 1100000000000;
     trail_path(path);
     o = trail_options(path);
     o.file_max = 16u << 20;
     audit = trail_open(&o);
     kl_audit_sum_up_every(audit, 50);
     for (unsigned i = 0; i < KL_REPEATS_BURST + 100; i++) {
-        kl_audit_write(audit, &refused);
+        kl_audit_write(audit, &named);
     }
     for (unsigned waited = 0; waited < 30000 && !seen; waited++) {
         (void)usleep(1000);
-        CHECK_OK(kl_audit_search(audit, &search));
+        /* Unlike kl_audit_search(), this does not write the summary itself. */
+        CHECK_OK(kl_trail_search(
+            &(struct kl_trail){.path = path, .renaming = PTHREAD_MUTEX_INITIALIZER}, &search));
         search.place = (struct kl_audit_place){0, 0};
     }
     CHECK(seen);

@@ -1,11 +1,15 @@
-/* Tests searching the audit log for the records of one vault. */
+/* Tests the search of the audit log, with its filter and its gaps. */
 #include "tests/unit/audit/trail_files.h"
 
+#include "server/audit/line.h"
+
+#include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
-#define START_MS UINT64_C(1767323045678)
+#define START_MS   UINT64_C(1767323045678)
+#define TEXT(text) ((char *)(uintptr_t)(text))
 
 static const char principal[] = "\",\"subject\":\"team\",\"id\":\"team\" \\";
 
@@ -47,10 +51,10 @@ static bool see(void *arg, const struct kl_audit_found *found)
     }
     r->room--;
     (void)snprintf(name, sizeof name, "s%u", r->next--);
-    CHECK_STR(found->object, name);
-    CHECK_STR(found->operation, "SecretGet");
-    CHECK_STR(found->principal, principal);
-    CHECK_STR(found->status, "OK");
+    CHECK_STR(found->record.object, name);
+    CHECK_STR(found->record.operation, "SecretGet");
+    CHECK_STR(found->record.principal, principal);
+    CHECK_STR(found->record.status, "OK");
     return true;
 }
 
@@ -59,9 +63,13 @@ static bool see(void *arg, const struct kl_audit_found *found)
 static unsigned read_back(struct kl_audit *audit, unsigned last, uint64_t since_ms)
 {
     struct reader r = {.next = last};
-    struct kl_audit_search s = {
-        .vault = "team", .since_ms = since_ms, .bytes_max = 5000, .see = see, .arg = &r};
+    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
+    struct kl_audit_query query;
+    struct kl_audit_search s = {.query = &query, .bytes_max = 5000, .see = see, .arg = &r};
 
+    f.since_ms = since_ms;
+    f.principal = TEXT(principal);
+    CHECK(kl_audit_query_read("team", &f, &query));
     do {
         r.room = 3;
         CHECK_OK(kl_audit_search(audit, &s));
@@ -137,6 +145,220 @@ TEST(search, no_file)
 {
     struct kl_audit *audit = trail_open(&(struct kl_audit_options){.path = NULL});
 
-    CHECK_STATUS(kl_audit_search(audit, &(struct kl_audit_search){.vault = "team"}), KL_NOT_FOUND);
+    CHECK_STATUS(kl_audit_search(audit, &(struct kl_audit_search){.query = NULL}), KL_NOT_FOUND);
     kl_audit_free(audit);
+}
+
+struct result {
+    struct kl_audit_query query;
+    struct kl_audit_search search;
+    unsigned found;
+};
+
+static bool count(void *arg, const struct kl_audit_found *found)
+{
+    (void)found;
+    ((struct result *)arg)->found++;
+    return true;
+}
+
+static void begin(struct result *r, const Kluis__V1__AuditFilter *filter)
+{
+    *r = (struct result){.search = {.query = &r->query, .bytes_max = 5000, .see = count, .arg = r}};
+    CHECK(kl_audit_query_read("team", filter, &r->query));
+}
+
+/* Completes a search, and returns a bit for each kind of gap. */
+static unsigned finish(struct kl_audit *audit, struct result *r)
+{
+    unsigned kinds = 0;
+
+    do {
+        CHECK_OK(kl_audit_search(audit, &r->search));
+    } while (r->search.more);
+    for (unsigned i = 0; i < KL_GAP_KINDS; i++) {
+        kinds |= r->search.gaps[i].code == NULL ? 0 : 1u << i;
+    }
+    return kinds;
+}
+
+static unsigned gaps_between(struct kl_audit *audit, unsigned first, unsigned last)
+{
+    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
+    struct result r;
+
+    f.since_ms = START_MS + first * UINT64_C(1000);
+    f.until_ms = START_MS + last * UINT64_C(1000);
+    begin(&r, &f);
+    return finish(audit, &r);
+}
+
+/* A deleted file is a gap only for its period, whether it was the oldest, the newest or neither. */
+TEST(search, deleted_files)
+{
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct trail_files files;
+    struct kl_audit *audit;
+
+    trail_path(path);
+    o = trail_options(path);
+    audit = trail_open(&o);
+    CHECK_EQ(gaps_between(audit, 0, 99), 0);
+    put_some(audit, 1, 60);
+    CHECK_EQ(gaps_between(audit, 0, 99), 0);
+    trail_read(path, &files);
+    CHECK_EQ(unlink(files.list[0].path), 0);
+    CHECK_EQ(gaps_between(audit, 0, 99), 1u << KL_GAP_ROTATED);
+    CHECK_EQ(gaps_between(audit, 15, 99), 0);
+    CHECK_EQ(unlink(files.list[2].path), 0);
+    CHECK_EQ(gaps_between(audit, 15, 99), 1u << KL_GAP_FILE_MISSING);
+    CHECK_EQ(gaps_between(audit, 40, 99), 0);
+    CHECK_EQ(unlink(path), 0);
+    put_some(audit, 61, 62);
+    CHECK_EQ(gaps_between(audit, 40, 99), 1u << KL_GAP_FILE_MISSING);
+    trail_free(&files);
+    kl_audit_free(audit);
+}
+
+/* A search whose file is rotated out reports that, even if a new file has the same inode. */
+TEST(search, overtaken_by_rotation)
+{
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    struct result r;
+
+    trail_path(path);
+    o = trail_options(path);
+    o.files_max = 0;
+    audit = trail_open(&o);
+    put_some(audit, 1, 5);
+    begin(&r, NULL);
+    CHECK_OK(kl_audit_search(audit, &r.search));
+    CHECK(r.search.more && r.search.gaps[KL_GAP_ROTATED].code == NULL);
+    r.found = 0;
+    put_some(audit, 6, 30);
+    CHECK_EQ(finish(audit, &r), 1u << KL_GAP_ROTATED);
+    CHECK_EQ(r.found, 0);
+    kl_audit_free(audit);
+}
+
+struct writer {
+    struct kl_audit *audit;
+    atomic_bool done;
+};
+
+static void *write_others(void *arg)
+{
+    struct writer *w = arg;
+
+    for (unsigned i = 0; i < 150; i++) {
+        put(w->audit, "other", 100 + i);
+    }
+    w->done = true;
+    return NULL;
+}
+
+/* Concurrent rotations neither hide nor repeat a record, and are no gap. */
+TEST(search, concurrent_rotation)
+{
+    char path[TRAIL_PATH_LEN];
+    struct writer w = {.done = false};
+    struct kl_audit_options o;
+    pthread_t thread;
+    struct result r;
+
+    trail_path(path);
+    o = trail_options(path);
+    o.file_max = 4000;
+    o.files_max = KL_AUDIT_FILES_MAX;
+    w.audit = trail_open(&o);
+    put_some(w.audit, 1, 10);
+    CHECK_EQ(pthread_create(&thread, NULL, write_others, &w), 0);
+    do {
+        begin(&r, NULL);
+        /* A slow sync can make the writer look blocked. */
+        CHECK_EQ(finish(w.audit, &r) & ~(1u << KL_GAP_DROPPED), 0);
+        CHECK_EQ(r.found, 10);
+    } while (!w.done);
+    CHECK_EQ(pthread_join(thread, NULL), 0);
+    kl_audit_free(w.audit);
+}
+
+/* Records were lost between the line that reports the loss and the line before it. */
+TEST(search, lost_records)
+{
+    for (enum kl_audit_format format = KL_AUDIT_KLUIS; format <= KL_AUDIT_AZURE; format++) {
+        struct kl_audit_batch batch = {.records = 1};
+        char path[TRAIL_PATH_LEN];
+        struct kl_audit_options o;
+        struct kl_audit *audit;
+
+        trail_path(path);
+        o = trail_options(path);
+        o.format = format;
+        audit = trail_open(&o);
+        put_some(audit, 1, 3);
+        batch.len = kl_line_lost(format, START_MS + 500000, 17, batch.lines);
+        kl_audit_flush(audit, &batch);
+        put_some(audit, 501, 502);
+        CHECK_EQ(gaps_between(audit, 100, 200), 1u << KL_GAP_DROPPED);
+        CHECK_EQ(gaps_between(audit, 0, 2), 0);
+        CHECK_EQ(gaps_between(audit, 501, 600), 0);
+        kl_audit_free(audit);
+    }
+}
+
+/* A summary matches by its period and its lists, not by its own time, operation or status. */
+TEST(search, mixed_summary)
+{
+    Kluis__V1__AuditRecord r = KLUIS__V1__AUDIT_RECORD__INIT;
+    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
+    char *operation = TEXT("keysign");
+    struct kl_audit_query q;
+
+    r.time = TEXT("2026-01-02T03:09:00.000Z");
+    r.operation = TEXT("SecretGet");
+    r.status = TEXT("FORBIDDEN");
+    r.details = TEXT("{\"repeated\":\"9\",\"since\":\"2026-01-02T03:04:05.678Z\","
+                     "\"until\":\"2026-01-02T03:05:00.000Z\",\"operations\":\"KeyGet,KeySign\","
+                     "\"subjects\":\"a\\\"b,team/K,...\"}");
+    f.object = TEXT("key/k");
+    f.result = TEXT("EXHAUSTED");
+    f.operations = &operation;
+    f.n_operations = 1;
+    f.until_ms = START_MS;
+    CHECK(kl_audit_query_read("other", &f, &q) && kl_audit_match(&q, &r) == KL_AUDIT_MAY_MATCH);
+    CHECK(kl_audit_query_read("team", &f, &q) && kl_audit_match(&q, &r) == KL_AUDIT_MATCH);
+    q.filter.until_ms--;
+    CHECK(kl_audit_match(&q, &r) == KL_AUDIT_NO_MATCH);
+    f.result = TEXT("OK");
+    CHECK(kl_audit_query_read("team", &f, &q) && kl_audit_match(&q, &r) == KL_AUDIT_NO_MATCH);
+}
+
+/* The merge filters the page of an earlier release, whose coverage is unknown. */
+TEST(search, earlier_release)
+{
+    Kluis__V1__AuditRecord key = KLUIS__V1__AUDIT_RECORD__INIT, secret;
+    Kluis__V1__AuditRecord *records[] = {&key, &secret, &key};
+    Kluis__V1__AuditListResponse page = KLUIS__V1__AUDIT_LIST_RESPONSE__INIT;
+    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
+    struct kl_audit_cursor cursor = {.page = &page};
+    Kluis__V1__AuditGap gap;
+    struct kl_audit_query q;
+
+    key.object = key.page_token = TEXT("db");
+    secret = key;
+    key.operation = TEXT("KeyGet");
+    secret.operation = TEXT("SecretGet");
+    page.records = records;
+    page.n_records = 3;
+    f.object = TEXT("secret/db");
+    CHECK(kl_audit_query_read("team", &f, &q));
+    CHECK(kl_audit_newest(&q, &cursor, 1) == 0 && cursor.taken == 1);
+    cursor.taken++;
+    CHECK_EQ(kl_audit_newest(&q, &cursor, 1), 1);
+    CHECK(kl_audit_gap_of_reply(&q, KL_OK, &page, &gap));
+    CHECK_STR(gap.code, "older_release");
 }
