@@ -152,6 +152,9 @@ static void expose_maintenance(struct kl_exposition *e, const struct kl_node *no
     kl_expose(e, "kluis_audit_failing",
               "1 while audit records cannot be written to any destination.",
               (double)kl_audit_fails(node->audit));
+    kl_expose(e, "kluis_audit_log_span_seconds",
+              "Age of the oldest record in this node's audit files; 0 without a file or a record.",
+              (double)kl_audit_span_ms(node->audit) / 1000);
 }
 
 static void expose_tasks(struct kl_exposition *e, struct kl_runner *runner)
