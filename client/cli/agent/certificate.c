@@ -2,6 +2,8 @@
  * Produces the agent's files from the secret of a certificate, and keeps a certificate that is
  * expired or not yet valid from replacing one that works.
  */
+#include "client/cli/agent/certificate.h"
+
 #include "client/cli/agent/agent.h"
 #include "client/cli/util/util.h"
 #include "common/os/datetime.h"
@@ -307,4 +309,50 @@ const char *kl_agent_certificate_render(struct kl_cli *cli, struct kl_agent_file
     }
     parts_done(&parts);
     return wrong;
+}
+
+/* ---- for other commands; see certificate.h ---- */
+
+static uint64_t seconds_of(const ASN1_TIME *at)
+{
+    struct tm t;
+
+    return at != NULL && ASN1_TIME_to_tm(at, &t) == 1 ? (uint64_t)timegm(&t) : 0;
+}
+
+bool kl_cli_is_ca(struct kl_bytes der)
+{
+    X509 *x = der.len == 0 ? NULL : d2i_X509(NULL, &der.ptr, (long)der.len);
+    const bool ca = x != NULL && (X509_get_extension_flags(x) & EXFLAG_CA) != 0;
+
+    X509_free(x);
+    ERR_clear_error();
+    return ca;
+}
+
+uint64_t kl_cli_crl_expiry_s(struct kl_bytes der)
+{
+    X509_CRL *crl = der.len == 0 ? NULL : d2i_X509_CRL(NULL, &der.ptr, (long)der.len);
+    const uint64_t expires_s = crl == NULL ? 0 : seconds_of(X509_CRL_get0_nextUpdate(crl));
+
+    X509_CRL_free(crl);
+    ERR_clear_error();
+    return expires_s;
+}
+
+uint64_t kl_cli_pem_file_expiry_s(const char *path)
+{
+    BIO *file = BIO_new_file(path, "r");
+    uint64_t latest_s = 0;
+    X509 *x;
+
+    while (file != NULL && (x = PEM_read_bio_X509_AUX(file, NULL, NULL, NULL)) != NULL) {
+        const uint64_t expires_s = seconds_of(X509_get0_notAfter(x));
+
+        latest_s = expires_s > latest_s ? expires_s : latest_s;
+        X509_free(x);
+    }
+    BIO_free(file);
+    ERR_clear_error();
+    return latest_s;
 }

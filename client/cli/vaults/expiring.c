@@ -2,6 +2,7 @@
  * Implements `kluis expiring`. It uses only the ordinary list calls, so it shows what the caller
  * may list, never reads a value, and works with nodes of earlier releases.
  */
+#include "client/cli/agent/certificate.h"
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
@@ -10,11 +11,7 @@
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
 
-#include <openssl/err.h>
-#include <openssl/pem.h>
-#include <openssl/x509v3.h>
 #include <string.h>
-#include <time.h>
 
 enum { DAY_S = 86400 };
 
@@ -120,23 +117,10 @@ static enum kluis_status read_pages(struct report *r, const struct kl_method *me
 
 /* ---- certificates and certificate authorities ---- */
 
-static uint64_t seconds_of(const ASN1_TIME *at)
-{
-    struct tm t;
-
-    return at != NULL && ASN1_TIME_to_tm(at, &t) == 1 ? (uint64_t)timegm(&t) : 0;
-}
-
 /* Decides from the certificate itself, because a list has no policies. */
 static bool is_ca(const Kluis__V1__Certificate *c)
 {
-    const uint8_t *der = c->der.data;
-    X509 *x = der == NULL ? NULL : d2i_X509(NULL, &der, (long)c->der.len);
-    const bool ca = x != NULL && (X509_get_extension_flags(x) & EXFLAG_CA) != 0;
-
-    X509_free(x);
-    ERR_clear_error();
-    return ca;
+    return kl_cli_is_ca(kl_pb_view(c->der));
 }
 
 /* Adds the revocation list of a CA if its daily signature is overdue. An imported CA has none. */
@@ -156,13 +140,9 @@ static void read_crl(struct report *r, const Kluis__V1__Certificate *ca)
     st = ask(r, KL_RPC(Certificates, GetCrl), &request, &response);
     if (st == KLUIS_OK) {
         const Kluis__V1__CertificateGetCrlResponse *list = response;
-        const uint8_t *der = list->der.data;
-        X509_CRL *crl = der == NULL ? NULL : d2i_X509_CRL(NULL, &der, (long)list->der.len);
 
-        e.expires_s = crl == NULL ? 0 : seconds_of(X509_CRL_get0_nextUpdate(crl));
+        e.expires_s = kl_cli_crl_expiry_s(kl_pb_view(list->der));
         st = e.expires_s == 0 ? KLUIS_PROTOCOL : KLUIS_OK;
-        X509_CRL_free(crl);
-        ERR_clear_error();
     }
     if (st != KLUIS_OK && st != KLUIS_NOT_FOUND && st != KLUIS_UNIMPLEMENTED) {
         note_gap(r, st, kl_cli_format(r->cli, "revocation list %s", ca->name), r->vault);
@@ -244,17 +224,8 @@ static void read_ca_file(struct report *r)
                       .name = r->cli->settings.ca_file,
                       .note = "on this machine",
                       .enabled = true};
-    BIO *file = e.name == NULL ? NULL : BIO_new_file(e.name, "r");
-    X509 *x;
 
-    while (file != NULL && (x = PEM_read_bio_X509_AUX(file, NULL, NULL, NULL)) != NULL) {
-        const uint64_t expires_s = seconds_of(X509_get0_notAfter(x));
-
-        e.expires_s = expires_s > e.expires_s ? expires_s : e.expires_s;
-        X509_free(x);
-    }
-    BIO_free(file);
-    ERR_clear_error();
+    e.expires_s = e.name == NULL ? 0 : kl_cli_pem_file_expiry_s(e.name);
     add(r, e);
 }
 
