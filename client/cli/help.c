@@ -109,8 +109,7 @@ static void print_exits(FILE *out)
         "  7  bad input: a value is invalid or too large, or a backup was rejected\n"
         "  8  a local file cannot be read or written\n"
         "  9  the purge request was recorded and needs approval by other principals\n"
-        " 10  the result is partial: a region or node did not answer, or a rollback is "
-        "incomplete\n",
+        " 10  the result is partial: the command says what it left out or could not undo\n",
         out);
 }
 

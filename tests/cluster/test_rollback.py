@@ -36,7 +36,7 @@ class Nodes(Cluster):
 
     def start_command(self, command, stdin=subprocess.DEVNULL, **env):
         return subprocess.Popen([self.kluis_path, *command.split()], stdin=stdin, stdout=subprocess.PIPE,
-                                stderr=subprocess.PIPE, text=True, env=self.service_env | env)
+                                stderr=subprocess.PIPE, pipesize=4096, text=True, env=self.service_env | env)
 
     def expect(self, code, command, **env):
         return finish(self.start_command(command, **env), code)
@@ -48,6 +48,14 @@ def finish(process, code):
     assert process.returncode == code, (process.args, process.returncode, out, err)
     assert "-value" not in out + err, out + err
     return out, err
+
+
+def read_until(process, text):
+    """Reads standard error through a pipe of the smallest size, so that the command cannot run far ahead."""
+    shown = b""
+    while text.encode() not in shown:
+        shown = shown[-1000:] + (more := os.read(process.stderr.fileno(), 4096))
+        assert more, shown
 
 
 def check(result, expected):
@@ -111,10 +119,7 @@ class Vault:
         """Runs the block while the command waits at its question."""
         keyboard, terminal = pty.openpty()
         process = self.cluster.start_command(self.command(to, f"-o json {options}"), terminal)
-        shown = b""
-        while not shown.endswith(b"Continue? [y/N] "):
-            shown += (more := os.read(process.stderr.fileno(), 65536))
-            assert more, shown
+        read_until(process, "Continue? [y/N] ")
         yield process
         os.write(keyboard, answer)
         os.close(terminal)
@@ -225,6 +230,7 @@ def test_examples(cluster):
     assert "belongs to a certificate" in error
 
     v = Vault(cluster, "restored", "examples.vault")
+    assert "before the vault" in cluster.expect(7, v.command("2h", "--yes"))[1]
     result = v.roll_back(10, early)
     check(result, {"untouched": REVERTED})
     assert not result["complete"] and "reaches back only to" in result["warnings"][0]
@@ -320,22 +326,37 @@ def test_bad_input_and_permissions(cluster):
     v.permit("--secret-permissions list get set recover")
     check(v.roll_back(10, before), {"gone": RECOVERED})
     cluster.kluis("vault delete --name limited")
-    assert "vault recover" in finish(subprocess.Popen(
-        [cluster.kluis_path, *v.command(before, "").split()], stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        text=True, env=cluster.env), 3)[1]
+    assert "vault recover" in cluster.expect(3, v.command(before, "--yes"))[1]
+
+
+def test_version_deleted_during_the_plan(cluster):
+    """The command stalls on its trace, as in test_interruption, before it reaches the last secret."""
+    v = Vault(cluster, "source")
+    v.import_many(400, "good-value")
+    v.set("z", {"value": "older-value"})
+    good = v.set("z", GOOD)
+    cluster.kluis("vault backup --name source --file source.vault")
+    v = Vault(cluster, "pruned", "source.vault")
+    before = v.now()
+    v.import_many(400, "bad-value")
+    v.set("z")
+    process = cluster.start_command(v.command(before, "--dry-run --debug -o json"))
+    read_until(process, "ListVersions")
+    v.version("delete", "z", good)
+    last = json.loads(finish(process, 10)[0])["objects"][-1]
+    assert (last["name"], last["result"]) == ("z", "skipped"), last
 
 
 def test_interruption(cluster):
     """The trace of --debug fills the unread pipe, so the command cannot finish before the signal."""
-    v, n = Vault(cluster, "large"), 1000
+    v, n = Vault(cluster, "large"), 500
     v.import_many(n, "good-value")
     before = v.now()
     v.import_many(n, "bad-value")
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits an ignored SIGINT.
     with v.question(before, b"y\n", "--debug") as process:
         pass
-    while "SetIf" not in (line := process.stderr.readline()):
-        assert line
+    read_until(process, "SetIf")
     process.send_signal(signal.SIGINT)
     out, err = finish(process, -signal.SIGINT)
     results = [o["result"] for o in json.loads(out)["objects"]]
@@ -351,7 +372,7 @@ def main():
         cluster.add_service()
         until("a login", lambda: cluster.access_token(cluster.service, 1))
         for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
-                     test_bad_input_and_permissions, test_interruption):
+                     test_bad_input_and_permissions, test_version_deleted_during_the_plan, test_interruption):
             test(cluster)
 
 

@@ -139,7 +139,7 @@ enum kluis_status kl_rollback_recover(const struct kl_rollback *r, struct kl_rol
 {
     enum kluis_status st;
 
-    if (!o->recover) {
+    if (!o->recover || o->reason == KL_ROLLBACK_CHANGED) {
         return KLUIS_OK;
     }
     if (o->kind == KL_ROLLBACK_SECRET) {

@@ -20,7 +20,7 @@ struct history {
     struct kl_rollback *r;
     json_t *index; /* Maps the kind and the lower-case name to a position in r->objects. */
     bool readable[KL_ROLLBACK_KINDS];
-    bool too_many;
+    bool too_many, any_purged;
     bool has_clock;                   /* The node has reported the cluster time. */
     bool from_creation, from_restore; /* The feed starts with this event of the vault. */
     bool found_current;               /* The feed has the creation of r->secret's version. */
@@ -126,9 +126,10 @@ static void note_later(const struct history *h, struct kl_rollback_object *o,
     o->since.purged |= is(e, "Purged");
     o->since.restored |= is(e, "Restored");
     o->since.revoked |= is(e, "Revoked") || is(e, "SerialRevoked");
+    o->since.version_deleted |= is(e, "VersionDeleted");
     o->since.version_purged |= is(e, "VersionPurged");
-    o->since.versions_deleted += is(e, "VersionDeleted");
-    o->since.versions_deleted -= is(e, "VersionRecovered") && o->since.versions_deleted != 0;
+    o->since.versions_missing += is(e, "VersionDeleted");
+    o->since.versions_missing -= is(e, "VersionRecovered") && o->since.versions_missing != 0;
 }
 
 static void note_event(struct history *h, const Kluis__V1__Event *e)
@@ -151,6 +152,7 @@ static void note_event(struct history *h, const Kluis__V1__Event *e)
     if (o == NULL) {
         return;
     }
+    h->any_purged |= is(e, "Purged");
     h->found_current |= is(e, "NewVersionCreated") && strcmp(e->version, o->current.id) == 0;
     if (e->time_ms <= r->to_ms && !h->found_current) {
         note_earlier(o, e);
@@ -183,8 +185,10 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     }
 }
 
-/* Reads the whole feed. If the cluster refuses that, sets r->feed_ms to UINT64_MAX. */
-static enum kluis_status read_feed(struct history *h)
+/* Passes the events after r->position to `note`. If the cluster refuses to list events at all, sets
+ * r->feed_ms to UINT64_MAX. */
+static enum kluis_status read_feed(struct history *h,
+                                   void (*note)(struct history *h, const Kluis__V1__Event *e))
 {
     struct kl_rollback *r = h->r;
     Kluis__V1__EventListRequest request = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
@@ -194,6 +198,7 @@ static enum kluis_status read_feed(struct history *h)
     request.vault = kl_cli_pb(r->vault);
     request.page_size = KL_PAGE_MAX;
     request.filters = chosen;
+    request.after = kl_cli_pb(r->position == NULL ? "" : r->position);
     for (size_t kind = 0; kind < KL_ROLLBACK_KINDS; kind++) {
         kluis__v1__event_filter__init(&filters[kind]);
         filters[kind].kind = kl_cli_pb(kl_rollback_kinds[kind]);
@@ -214,9 +219,9 @@ static enum kluis_status read_feed(struct history *h)
             set_clock(h, page);
         }
         for (size_t i = 0; i < page->n_events; i++) {
-            note_event(h, page->events[i]);
+            note(h, page->events[i]);
         }
-        request.after = kl_cli_strdup(r->cli, page->position);
+        r->position = request.after = kl_cli_strdup(r->cli, page->position);
         more = page->more;
         kl_pb_wipe_free(answer, &kl_pb_allocator);
     }
@@ -226,6 +231,41 @@ static enum kluis_status read_feed(struct history *h)
         return KLUIS_OK;
     }
     return st;
+}
+
+static void note_version_deletion(struct history *h, const Kluis__V1__Event *e)
+{
+    if (strcmp(e->type, "Kluis.SecretVersionDeleted") == 0) {
+        kl_cli_put(h->index, kl_cli_folded(h->r->cli, e->name), json_true());
+    }
+}
+
+int kl_rollback_check_versions(struct kl_rollback *r)
+{
+    struct history h = {
+        .r = r, .index = kl_cli_must(json_object()), .readable[KL_ROLLBACK_SECRET] = true};
+    enum kluis_status st = KLUIS_OK;
+    bool reverts = false;
+
+    for (size_t i = 0; i < r->n; i++) {
+        reverts |= r->objects[i].revert;
+    }
+    if (reverts && r->position != NULL) {
+        st = read_feed(&h, note_version_deletion);
+    }
+    for (size_t i = 0; i < r->n && json_object_size(h.index) != 0; i++) {
+        struct kl_rollback_object *o = &r->objects[i];
+
+        if (o->revert && json_object_get(h.index, kl_cli_folded(r->cli, o->name)) != NULL) {
+            o->reason = KL_ROLLBACK_CHANGED;
+        }
+    }
+    json_decref(h.index);
+    if (st == KLUIS_OK) {
+        return KL_CLI_OK;
+    }
+    r->cli->failure = NULL; /* This replaces the message about a single object. */
+    return kl_cli_failed(r->cli, st);
 }
 
 /* ---------------------------------------------------------------- the lists */
@@ -368,6 +408,13 @@ static int check_request(const struct history *h)
                                "--to: %s is before the vault %s was created, at %s", to, r->vault,
                                kl_cli_exact_time(cli, created_ms));
     }
+    /* This catches the same mistake if the caller may not read the vault's properties. */
+    if (h->has_clock && r->feed_ms > r->to_ms && h->oldest_ms > r->to_ms &&
+        h->oldest_ms != UINT64_MAX && !h->any_purged) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "--to: %s is before the vault's oldest object was created, at %s",
+                               to, kl_cli_exact_time(cli, h->oldest_ms));
+    }
     if (h->too_many) {
         return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
                                "one rollback can examine at most %d objects; use --prefix",
@@ -398,7 +445,7 @@ int kl_rollback_read_vault(struct kl_rollback *r)
 
     r->now_ms = kl_cli_wall_ms();
     r->to_ms = r->cli->args.number[KL_OPT_TO_TIME];
-    st = st == KLUIS_OK ? read_feed(&h) : st;
+    st = st == KLUIS_OK ? read_feed(&h, note_event) : st;
     for (enum kl_rollback_kind kind = 0; kind < KL_ROLLBACK_KINDS; kind++) {
         st = st == KLUIS_OK && h.readable[kind] ? read_list(&h, kind, LIVE) : st;
         st = st == KLUIS_OK && h.readable[kind] ? read_list(&h, kind, DELETED) : st;
@@ -419,7 +466,7 @@ static enum kluis_status read_previous(struct history *h, struct kl_rollback_obj
 {
     struct kl_rollback *r = h->r;
     struct kluis_vault *vault = NULL;
-    const enum kluis_status st = read_feed(h);
+    const enum kluis_status st = read_feed(h, note_event);
 
     if (st != KLUIS_OK || h->found_current) {
         return st;

@@ -69,7 +69,7 @@ static void decide(const struct kl_rollback *r, struct kl_rollback_object *o)
         o->reason = KL_ROLLBACK_NEWER_VERSION;
     } else if (!superseded && o->current.updated_ms > r->to_ms) {
         o->reason = o->current.enabled ? KL_ROLLBACK_ATTRIBUTES_CHANGED : KL_ROLLBACK_DISABLED;
-    } else if (o->since.versions_deleted != 0) {
+    } else if (o->since.versions_missing != 0) {
         o->reason = KL_ROLLBACK_OTHER_VERSION_DELETED;
     }
 }
@@ -199,8 +199,9 @@ enum kluis_status kl_rollback_find_target(const struct kl_rollback *r, struct kl
 
     st = more ? search_newest(&s, KL_PAGE_MAX, &more) : st;
     st = more ? search_all(&s) : st;
-    /* This does not rely on the feed, because a version may have been deleted since it was read. */
-    if (st == KLUIS_OK && o->target.id[0] == '\0') {
+    /* The plan of a vault saves this call if a complete feed shows no deleted version. */
+    if (st == KLUIS_OK && o->target.id[0] == '\0' &&
+        (o->since.version_deleted || r->feed_ms > r->to_ms || r->applying || r->secret != NULL)) {
         st = search_deleted(&s);
     }
     if (st != KLUIS_OK) {

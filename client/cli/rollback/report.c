@@ -167,6 +167,11 @@ static const char *repeat_to(const struct kl_rollback *r)
 
 /* ---------------------------------------------------------------- text */
 
+static int label_len(const struct kl_rollback_object *o)
+{
+    return (int)(strlen(kl_rollback_kinds[o->kind]) + strlen(o->name));
+}
+
 static void show_group(const struct kl_rollback *r, FILE *out, const struct kl_rollback_object *o,
                        size_t n, bool every_object)
 {
@@ -181,14 +186,14 @@ static void show_group(const struct kl_rollback *r, FILE *out, const struct kl_r
     }
     (void)fprintf(out, "%s%s\n", why[0] == '\0' ? "" : ": ", why);
     for (size_t i = 0; i < shown; i++) {
-        width = (int)strlen(o[i].name) > width ? (int)strlen(o[i].name) : width;
+        width = label_len(&o[i]) > width ? label_len(&o[i]) : width;
     }
     for (size_t i = 0; i < shown; i++) {
-        const bool with_version = o[i].target.id[0] != '\0' && (o->revert || is_partial(o));
-
-        (void)fprintf(out, "  %s/%-*s%s%s\n", kl_rollback_kinds[o[i].kind],
-                      with_version ? width : 0, o[i].name, with_version ? "  to version " : "",
-                      with_version ? o[i].target.id : "");
+        (void)fprintf(out, "  %s/%s", kl_rollback_kinds[o[i].kind], o[i].name);
+        if (o[i].target.id[0] != '\0' && strcmp(o[i].target.id, o[i].current.id) != 0) {
+            (void)fprintf(out, "%*s  to version %s", width - label_len(&o[i]), "", o[i].target.id);
+        }
+        (void)fputc('\n', out);
     }
     if (shown < n) {
         (void)fprintf(out, "  and %zu more%s\n", n - shown,
@@ -295,7 +300,8 @@ int kl_rollback_report(struct kl_rollback *r)
     for (size_t i = 0; i < r->n; i++) {
         partial += is_partial(&r->objects[i]);
     }
-    if (code != KL_CLI_OK || (partial == 0 && r->complete)) {
+    /* One secret's rollback does not fail for a warning, because a retry would undo it. */
+    if (code != KL_CLI_OK || (partial == 0 && (r->complete || r->secret != NULL))) {
         return code;
     }
     return partial == 0 ? kl_cli_complain(cli, KL_CLI_PARTIAL,

@@ -110,6 +110,7 @@ static int roll_back(struct kl_cli *cli, const char *vault, const char *secret)
     int code = plan(&r);
     bool work = false;
 
+    code = code == KL_CLI_OK ? kl_rollback_check_versions(&r) : code;
     for (size_t i = 0; i < r.n && !cli->args.given[KL_OPT_DRY_RUN]; i++) {
         const struct kl_rollback_object *o = &r.objects[i];
 

@@ -55,8 +55,8 @@ struct kl_rollback_object {
     /* The event feed gives the state at the requested time, and the changes since. */
     enum { KL_WAS_UNKNOWN, KL_WAS_ABSENT, KL_WAS_DELETED, KL_WAS_LIVE } was;
     struct {
-        bool changed, purged, restored, revoked, version_purged;
-        unsigned versions_deleted;
+        bool changed, purged, restored, revoked, version_deleted, version_purged;
+        unsigned versions_missing; /* The deletions of versions, less the recoveries. */
     } since;
 
     /* The lists give the present state. */
@@ -78,11 +78,12 @@ struct kl_rollback_object {
 struct kl_rollback {
     struct kl_cli *cli;
     const char *vault;
-    const char *secret; /* The name for `secret rollback`; NULL for a whole vault. */
-    uint64_t to_ms;     /* A change in this very millisecond is kept. */
-    uint64_t now_ms;    /* The cluster time, or an estimate if the node does not report it. */
-    uint64_t feed_ms;   /* The event feed has every change after this time. */
-    bool complete;      /* The feed reaches back to to_ms, and all kinds could be listed. */
+    const char *secret;   /* The name for `secret rollback`; NULL for a whole vault. */
+    uint64_t to_ms;       /* A change in this very millisecond is kept. */
+    uint64_t now_ms;      /* The cluster time, or an estimate if the node does not report it. */
+    uint64_t feed_ms;     /* The event feed has every change after this time. */
+    bool complete;        /* The feed reaches back to to_ms, and all kinds could be listed. */
+    const char *position; /* How far the feed has been read, or NULL. */
     json_t *warnings;
     struct kl_rollback_object *objects;
     size_t n, cap;
@@ -99,6 +100,9 @@ struct kl_rollback {
 int kl_rollback_read_vault(struct kl_rollback *r);
 /* Collects the one object of `secret rollback`. */
 int kl_rollback_read_secret(struct kl_rollback *r);
+/* Skips each secret that has lost a version since the feed was read, because the search for its
+ * target may have found an older one. */
+int kl_rollback_check_versions(struct kl_rollback *r);
 struct kl_rollback_version kl_rollback_version_of(const struct kluis_secret *secret);
 
 /* ---- workers.c ---- */

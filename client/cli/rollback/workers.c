@@ -6,14 +6,14 @@
 #include "client/cli/util/util.h"
 #include "common/os/os.h"
 
-enum { WORKERS_MAX = 128 };
+enum { WORKERS_MIN = 16, WORKERS_MAX = 128 };
 
 struct pool {
     struct kl_rollback *r;
     kl_rollback_step step;
     struct kl_cli_progress *progress;
     pthread_mutex_t lock; /* Protects the counters, r->stopped, r->status and r->cli's memory. */
-    size_t started, succeeded;
+    size_t workers, started, succeeded;
 };
 
 static bool is_interrupted(const struct kl_rollback *r)
@@ -38,22 +38,36 @@ static void note_failure(struct kl_rollback *r, struct kl_rollback_object *o, en
     const bool stops = st != KLUIS_FORBIDDEN;
 
     o->status = st;
-    o->outcome_unknown = kluis_last_outcome_unknown();
     if (r->status == KLUIS_OK || (stops && !r->stopped) ||
         (o->outcome_unknown && !r->cli->failure_cause.outcome_unknown)) {
         r->status = st;
         r->cli->failure_cause = kl_cli_last_cause();
+        r->cli->failure_cause.outcome_unknown = o->outcome_unknown;
         r->cli->failure = kl_cli_format(r->cli, "%s/%s: %s", kl_rollback_kinds[o->kind], o->name,
                                         kluis_last_error());
     }
     r->stopped |= stops;
 }
 
+/* Records that the change which a repeated step has found may be its own earlier write. */
+static void note_doubt(struct kl_rollback *r, struct kl_rollback_object *o)
+{
+    o->status = KLUIS_TIMEOUT;
+    if (r->status == KLUIS_OK) {
+        r->status = KLUIS_TIMEOUT;
+        r->cli->failure_cause = (struct kl_cli_cause){.reason = "TIMEOUT", .outcome_unknown = true};
+        r->cli->failure = kl_cli_format(r->cli, "%s/%s: the write was not confirmed in time",
+                                        kl_rollback_kinds[o->kind], o->name);
+    }
+}
+
 /* Runs the step for one object, without holding the lock meanwhile. The workers compete for the
- * caller's rate limit, so a throttled step is repeated for as long as others succeed. */
-static void run_step(struct pool *p, struct kl_rollback_object *o)
+ * caller's rate limit, so a step that runs out of time is repeated for as long as others succeed.
+ * Returns the number of attempts. */
+static unsigned run_step(struct pool *p, struct kl_rollback_object *o)
 {
     enum kluis_status st;
+    unsigned attempts = 0;
     size_t before;
 
     do {
@@ -62,31 +76,40 @@ static void run_step(struct pool *p, struct kl_rollback_object *o)
         before = p->succeeded;
         (void)pthread_mutex_unlock(&p->lock);
         st = p->step(p->r, o);
+        o->outcome_unknown |= st != KLUIS_OK && kluis_last_outcome_unknown();
         interrupted = is_interrupted(p->r);
         (void)pthread_mutex_lock(&p->lock);
         p->r->stopped |= interrupted;
-    } while (st == KLUIS_EXHAUSTED && !kluis_last_outcome_unknown() && p->succeeded != before &&
-             !p->r->stopped);
-    if (st == KLUIS_OK) {
+        attempts++;
+    } while ((st == KLUIS_EXHAUSTED || st == KLUIS_TIMEOUT || st == KLUIS_EXPIRED) &&
+             p->succeeded != before && !p->r->stopped);
+    if (st != KLUIS_OK) {
+        note_failure(p->r, o, st);
+    } else if (o->outcome_unknown && o->reason == KL_ROLLBACK_CHANGED) {
+        note_doubt(p->r, o);
+    } else {
+        o->outcome_unknown = false;
         p->succeeded++;
         kl_cli_progress_at(p->progress, "%zu of %zu", p->succeeded, p->r->n);
-    } else {
-        note_failure(p->r, o, st);
     }
+    return attempts;
 }
 
+/* Works through the objects. A worker that had to repeat a step ends, to reduce the competition. */
 static void *work(void *arg)
 {
     struct pool *p = arg;
 
     (void)pthread_mutex_lock(&p->lock);
+    p->workers++;
     while (p->started < p->r->n && !p->r->stopped) {
         struct kl_rollback_object *o = &p->r->objects[p->started++];
 
-        if (o->status == KLUIS_OK) {
-            run_step(p, o);
+        if (o->status == KLUIS_OK && run_step(p, o) > 1 && p->workers > WORKERS_MIN) {
+            break;
         }
     }
+    p->workers--;
     (void)pthread_mutex_unlock(&p->lock);
     return NULL;
 }
