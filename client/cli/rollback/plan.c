@@ -1,4 +1,4 @@
-/* Decides what a rollback does with each object. In doubt, it changes nothing and gives a reason. */
+/* Decides what a rollback does with each object. In doubt, it only gives a reason. */
 #include "client/cli/rollback/rollback.h"
 
 #include <string.h>
