@@ -24,6 +24,7 @@
 enum {
     HEAD_LEN = sizeof LINE_START - 1 + KL_AUDIT_TIME_LEN, /* A line up to the end of its time. */
     PIECE_MAX = 128 << 10, /* Bytes in one read, which stay in the processor's cache. */
+    BLOCK_LEN = 8 << 10,   /* Bytes that are skipped together if they lack a word of the filter. */
     VALUE_SIZE = 520,
     /* A step ends after parsing this many lines, because it occupies a worker. */
     PARSED_MAX = 4000,
@@ -49,7 +50,94 @@ struct step {
     char long_before[KL_AUDIT_TIME_LEN + 1];
     uint64_t lost_ms; /* The time of the previous line, if it reported lost records. */
     unsigned parsed;
+    /* A matching line of a single call has all of the words, and one of the methods if any. */
+    const char *words[4], *methods[KL_METHODS];
+    size_t words_n, methods_n;
 };
+
+/* ---- the raw bytes of many lines ---- */
+
+/* Returns true if the n bytes contain the word, ignoring case. It compares three of the word's
+ * bytes at 16 positions at once, because strcasestr() is many times slower. */
+static bool contains(const char *text, size_t n, const char *word)
+{
+    enum { LANES = 16, CASE_BIT = 0x20 };
+    const size_t len = strlen(word);
+    const char first = (char)(word[0] | CASE_BIT), middle = (char)(word[len / 2] | CASE_BIT);
+    const char last = (char)(word[len - 1] | CASE_BIT);
+
+    for (size_t at = 0; at + len <= n; at += LANES) {
+        for (; at + len + LANES <= n; at += LANES) {
+            char __attribute__((vector_size(LANES))) a, b, c;
+            uint64_t hits[2];
+
+            memcpy(&a, text + at, LANES);
+            memcpy(&b, text + at + len / 2, LANES);
+            memcpy(&c, text + at + len - 1, LANES);
+            a = (__typeof__(a))(((a | CASE_BIT) == first) & ((b | CASE_BIT) == middle) &
+                                ((c | CASE_BIT) == last));
+            memcpy(hits, &a, LANES);
+            if ((hits[0] | hits[1]) != 0) {
+                break;
+            }
+        }
+        for (size_t i = at; i < at + LANES && i + len <= n; i++) {
+            if ((char)(text[i] | CASE_BIT) == first && strncasecmp(text + i, word, len) == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static void choose_words(struct step *step)
+{
+    const struct kl_audit_query *q = step->s->query;
+    const char *const words[] = {q->name, q->filter.principal, q->vault, q->filter.result};
+
+    for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {
+        /* A word with escapes and the result "Failed" do not appear literally. */
+        if (words[i][0] != '\0' && strpbrk(words[i], "\"\\") == NULL &&
+            strcasecmp(words[i], "Failed") != 0) {
+            step->words[step->words_n++] = words[i];
+        }
+    }
+    for (size_t i = 0; i < q->filter.n_operations; i++) {
+        if (strncasecmp(q->filter.operations[i], "kluisd", strlen("kluisd")) == 0) {
+            return; /* An offline command has no method. */
+        }
+    }
+    for (size_t i = 0; q->filter.n_operations != 0 && i < KL_METHODS; i++) {
+        if (kl_audit_selects_operation(q, kl_methods[i].audit_name)) {
+            step->methods[step->methods_n++] = strrchr(kl_methods[i].path, '.') + 1;
+        }
+    }
+}
+
+/* Returns true if the lines have no match, no summary and no report of lost records. */
+static bool is_irrelevant(const struct step *step, const char *lines, size_t n)
+{
+    bool has_words = true, has_method = step->methods_n == 0;
+
+    for (size_t i = 0; has_words && i < step->words_n; i++) {
+        has_words = contains(lines, n, step->words[i]);
+    }
+    for (size_t i = 0; has_words && !has_method && i < step->methods_n; i++) {
+        has_method = contains(lines, n, step->methods[i]);
+    }
+    return !(has_words && has_method) && !contains(lines, n, "since\"") &&
+           !contains(lines, n, "lost\"");
+}
+
+/* Checks the block of whole lines that ends at `end`, and stores its start. Returns that start if
+ * the block can be skipped, or else `end`. */
+static size_t skip_block(const struct step *step, const char *text, size_t end, size_t *start)
+{
+    const char *before = end <= BLOCK_LEN ? NULL : memchr(text + end - BLOCK_LEN, '\n', BLOCK_LEN);
+
+    *start = before == NULL ? 0 : (size_t)(before + 1 - text);
+    return before != NULL && is_irrelevant(step, before + 1, end - *start) ? *start : end;
+}
 
 /* ---- the raw bytes of a line ---- */
 
@@ -284,7 +372,7 @@ static bool walk(struct step *step, char *text, size_t n)
     struct kl_audit_search *s = step->s;
     const uint64_t first = s->place.end - n;
 
-    for (size_t end = n; end != 0;) {
+    for (size_t end = n, checked = n; end != 0;) {
         const char *before = memrchr(text, '\n', end - 1);
         const size_t start = before == NULL ? 0 : (size_t)(before + 1 - text);
 
@@ -298,6 +386,10 @@ static bool walk(struct step *step, char *text, size_t n)
             return false;
         }
         end = start;
+        /* The line before a report of lost records is needed for its time. */
+        if (end <= checked && step->lost_ms == 0) {
+            end = skip_block(step, text, end, &checked);
+        }
         s->place.end = first + end;
     }
     return true;
@@ -313,6 +405,7 @@ static enum kl_status read_pieces(int fd, uint64_t before_ms, struct kl_audit_se
     char *text = kl_malloc(piece + 1);
     enum kl_status st = text == NULL ? KL_NO_MEMORY : KL_OK;
 
+    choose_words(&step);
     kl_line_time(f->since_ms, step.since);
     kl_line_time(f->until_ms, step.until);
     kl_line_time(f->since_ms > KL_AUDIT_DISORDER_MS ? f->since_ms - KL_AUDIT_DISORDER_MS : 0,

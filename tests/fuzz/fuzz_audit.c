@@ -1,7 +1,7 @@
 /*
  * Fuzzes the search of the audit log. The input's first four lines are the vault, the object, the
  * principal and the result to search for, and the rest is the audit file. A search must end, and
- * must find the same number of records whatever the size of its pages.
+ * must find the same number of records in small steps as in large ones, which skip blocks of lines.
  */
 #include "server/audit/search.h"
 
@@ -13,7 +13,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum { INPUT_MAX = 16384 };
+enum { INPUT_MAX = 4096, PADDING = 9000 };
 
 struct reader {
     size_t found, room;
@@ -42,7 +42,8 @@ static bool see(void *arg, const struct kl_audit_found *found)
 static size_t count(struct kl_trail *trail, const struct kl_audit_query *query, size_t page)
 {
     struct reader r = {0, 0};
-    struct kl_audit_search s = {.query = query, .bytes_max = 5000, .see = see, .arg = &r};
+    struct kl_audit_search s = {
+        .query = query, .bytes_max = page == 1 ? 5000 : INT32_MAX, .see = see, .arg = &r};
 
     do {
         r.room = page;
@@ -72,7 +73,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         return 0;
     }
     fd = memfd_create("audit", MFD_CLOEXEC);
-    must(fd >= 0 && write(fd, rest, size - (size_t)(rest - text)) >= 0);
+    must(fd >= 0 && dprintf(fd, "%*s\n", PADDING, "") > 0);
+    must(write(fd, rest, size - (size_t)(rest - text)) >= 0);
+    must(dprintf(fd, "\n%*s\n\n", (int)(size * 31 % PADDING), "") > 0);
     (void)snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
     must(count(&trail, &query, 1) == count(&trail, &query, SIZE_MAX));
     (void)close(fd);

@@ -362,3 +362,42 @@ TEST(search, earlier_release)
     CHECK(kl_audit_gap_of_reply(&q, KL_OK, &page, &gap));
     CHECK_STR(gap.code, "older_release");
 }
+
+static void put_plain(struct kl_audit *audit, const char *subject, unsigned times)
+{
+    const struct kl_audit_record record = {
+        .time_ms = START_MS, .method = "/kluis.v1.Secrets/Get", .subject = subject, .status = "OK"};
+
+    for (unsigned i = 0; i < times; i++) {
+        kl_audit_write(audit, &record);
+    }
+}
+
+/* Skipping blocks of lines misses no match and no loss, wherever they lie in a block. */
+TEST(search, sparse_matches)
+{
+    struct kl_audit_batch batch = {.records = 1};
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    struct result r;
+
+    trail_path(path);
+    o = trail_options(path);
+    o.file_max = 16u << 20;
+    audit = trail_open(&o);
+    for (unsigned i = 1; i <= 60; i++) {
+        put_plain(audit, "TeAm/db", 1);
+        put_plain(audit, "other/db", i);
+        if (i == 50) {
+            batch.len = kl_line_lost(o.format, START_MS + 5, 17, batch.lines);
+            kl_audit_flush(audit, &batch);
+            put_plain(audit, "other/db", i);
+        }
+    }
+    begin(&r, NULL);
+    r.search.bytes_max = 1u << 20;
+    CHECK_EQ(finish(audit, &r), 1u << KL_GAP_DROPPED);
+    CHECK_EQ(r.found, 60);
+    kl_audit_free(audit);
+}
