@@ -23,7 +23,7 @@ foreach(page README.md client/README.md client/access-control.md client/admin-co
              client/firewall.md client/forwarding.md client/groups.md client/json-input.md client/keys.md
              client/library.md client/limits.md client/moving-vaults.md client/portal/README.md client/resources.md
              client/cache.md client/microsoft-names.md client/migrating.md deploy/emergency-reads.md deploy/fair-shares.md
-             client/nginx.md client/revocation.md
+             client/nginx.md client/revocation.md deploy/accidents.md deploy/expiry.md
              client/rest-api.md client/roles.md client/secrets.md client/single-sign-on.md client/trusted-issuers.md
              client/managed-identity.md client/rotating-passwords.md
              client/vaults.md client/webhooks.md deploy/README.md deploy/audit.md deploy/backup-restore.md deploy/changing-regions.md
