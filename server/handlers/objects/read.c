@@ -230,15 +230,19 @@ static enum kl_status list(struct kl_call *call, enum kl_want want, struct kl_pl
     st = st == KL_OK ? kl_field_search(call, req->search, &p.search) : st;
     st = st == KL_OK ? kl_read_vault(call, req->vault, KL_WANT_LIVE, &p.records.vault) : st;
     st = st == KL_OK ? page_begin(&p, req->page_token) : st;
+    if (st == KL_OK) {
+        st = kl_core_objects(&p.view, p.owner, kind, want, (const char *)p.from.after, add_object,
+                             &p);
+    }
+    kl_object_search_done(&p.search);
     if (st != KL_OK) {
         return st;
     }
-    st = kl_core_objects(&p.view, p.owner, kind, want, (const char *)p.from.after, add_object, &p);
     r->secrets = (void *)p.messages;
     r->n_secrets = p.n;
     prefix = want == KL_WANT_DELETED ? kl_key_objects_deleted_of(p.owner, kind)
                                      : kl_key_objects_of(p.owner, kind);
-    return st == KL_OK ? page_end(&p, prefix, &r->next_page_token) : st;
+    return page_end(&p, prefix, &r->next_page_token);
 }
 
 enum kl_status kl_plan_object_list(struct kl_call *call, struct kl_plan *plan)

@@ -4,27 +4,17 @@
 #include "server/handlers/objects/objects.h"
 
 #include <assert.h>
-#include <locale.h>
 #include <openssl/asn1.h>
-#include <pthread.h>
 #include <wctype.h>
 
 enum { UTF8_MAX = 4, FOLDED_SIZE = UTF8_MAX * KL_SEARCH_TEXT_MAX + 1, DOT_ABOVE = 0x307 };
 static_assert(KL_TAG_KEY_MAX <= KL_SEARCH_TEXT_MAX && KL_SECRET_TAG_VALUE_MAX <= KL_SEARCH_TEXT_MAX,
               "fold() must have room for a tag");
 
-static pthread_once_t unicode_once = PTHREAD_ONCE_INIT;
-static locale_t unicode;
-
-static void load_unicode(void)
-{
-    unicode = newlocale(LC_CTYPE_MASK, "C.UTF-8", NULL);
-}
-
 /* Removes differences of case from UTF-8 text. Texts that JavaScript's toLowerCase() makes equal
  * must be equal here too. That function has two forms of sigma, which the step through upper case
  * unites, and it turns U+0130 into "i" with a combining dot, which is therefore dropped. */
-static void fold(const char *text, char out[FOLDED_SIZE])
+static void fold(locale_t unicode, const char *text, char out[FOLDED_SIZE])
 {
     const unsigned char *from = (const unsigned char *)text;
     int left = (int)strlen(text);
@@ -69,21 +59,32 @@ enum kl_status kl_field_search(struct kl_call *call, const char *text, struct kl
         return refuse(call);
     }
     folded[0] = '\0';
-    if (text[0] != '\0' && pthread_once(&unicode_once, load_unicode) == 0 && unicode != NULL) {
-        fold(text, folded);
+    search.unicode = text[0] == '\0' ? NULL : newlocale(LC_CTYPE_MASK, "C.UTF-8", NULL);
+    if (search.unicode != NULL) {
+        fold(search.unicode, text, folded);
     }
     for (const char *word = strtok_r(folded, " ", &rest); word != NULL;
          word = strtok_r(NULL, " ", &rest)) {
         if (search.n == KL_SEARCH_WORDS_MAX) {
+            kl_object_search_done(&search);
             return refuse(call);
         }
         search.words[search.n++] = kl_arena_text(call->arena, word);
     }
     if (call->arena->no_memory) {
+        kl_object_search_done(&search);
         return KL_NO_MEMORY;
     }
     *out = search;
     return KL_OK;
+}
+
+void kl_object_search_done(struct kl_object_search *search)
+{
+    if (search->unicode != NULL) {
+        freelocale(search->unicode);
+    }
+    *search = (struct kl_object_search){0};
 }
 
 /* Removes the words that occur in `text` from *missing. */
@@ -94,7 +95,7 @@ static void remove_found(struct kl_object_search *missing, const char *text)
     if (missing->n == 0) {
         return;
     }
-    fold(text, folded);
+    fold(missing->unicode, text, folded);
     for (size_t i = missing->n; i-- > 0;) {
         if (strstr(folded, missing->words[i]) != NULL) {
             missing->words[i] = missing->words[--missing->n];
