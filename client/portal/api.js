@@ -26,6 +26,7 @@ function errorOf(status, body) {
   // Remove the error numbers and links that are meant for Azure's clients, and repeated text.
   const plain = text
     .replace(/^AADSTS\d+: ((Error validating|Invalid client)[^:]*: )?/, '')
+    .replace(/^Invalid \$filter: /, '')
     .replace(/\s(For help|For more details|Follow this link) .*$/s, '')
     .replace(/^([^:]+): \w+: \1\.$/i, '$1.');
   return new ApiError(status, plain.replace(/^./, (first) => first.toUpperCase()), body?.error?.innererror?.code ?? body?.error?.code);

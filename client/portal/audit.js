@@ -15,7 +15,8 @@ const PROPERTIES = {
 
 // Returns the fields of a record that have no column, as lines of "name: value".
 function details({ principalId, appId, vaultId, details: rest }) {
-  return Object.entries({ ...rest, 'caller ID': principalId, 'client ID': appId, 'vault ID': vaultId })
+  const ids = { 'caller ID': principalId, 'client ID': appId, 'vault ID': vaultId };
+  return Object.entries({ ...rest, ...ids })
     .filter(([, value]) => value)
     .map(([name, value]) => `${name}: ${value}`);
 }
@@ -103,7 +104,8 @@ export async function auditPage(vault) {
     await listing({
       label: 'Audit records',
       pages: pages(),
-      words: (record) => [...Object.values({ ...record, details: '' }), ...details(record)].join(' '),
+      words: (record) =>
+        [...Object.values({ ...record, details: '' }), ...details(record)].join(' '),
       empty: query ? 'No audit record matches.' : 'There are no audit records for this vault.',
       columns: {
         Time: (record) => time(record.time, 'medium'),

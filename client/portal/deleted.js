@@ -16,10 +16,12 @@ const RESULTS = { Failed: 'bad', Unknown: 'warn', 'Not tried': 'warn', Recovered
 function deletedButtons(vault, kind, item) {
   const about = nameOf(item);
   const path = `/deleted${kind.path}/${about}`;
-  const recover = () => vaultHost(vault).call('POST', `${path}/recover`).then(() => done(`Recovered ${about}.`));
+  const recover = () =>
+    vaultHost(vault).call('POST', `${path}/recover`).then(() => done(`Recovered ${about}.`));
   const purge = () => vaultHost(vault).call('DELETE', path).then(() => done(`Purged ${about}.`));
   if (item.managed) return actions(quiet('Recovered or purged with its certificate'));
-  return actions(button('Recover', recover, { about }), item.attributes.recoveryLevel.includes('Purgeable')
+  const purgeable = item.attributes.recoveryLevel.includes('Purgeable');
+  return actions(button('Recover', recover, { about }), purgeable
     ? button('Purge', () => askToPurge(kind.one, about, purge), { about, tone: 'danger' })
     : badge('Purge protection'));
 }
@@ -67,7 +69,6 @@ function askToRecover(vault, kind, names) {
   const stillHere = watchPage();
   const progress = quiet();
   const total = count(names.length, kind.one);
-  announce();
   ask({
     title: `Recover ${total}`,
     fields: [scrolling('Names', names.map((name) => h('div', {}, name))), progress],
@@ -89,6 +90,7 @@ async function deletedList(vault, kind) {
   const selected = new Set();
   const status = h('span', { class: 'quiet', role: 'status' });
   function select(names, on) {
+    announce(); // clears the error about an empty selection
     for (const name of names) selected[on ? 'add' : 'delete'](name);
     for (const box of list.querySelectorAll('td input')) box.checked = selected.has(box.name);
     fill(status, selected.size > 0 && `${selected.size} selected`);

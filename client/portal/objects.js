@@ -268,7 +268,7 @@ export async function objectPage(vault, kind, name) {
     columns: {
       Version: (version) => [code(lastPart(idOf(version))), version === current && [' ', badge('Current')]],
       State: state,
-      Created: (version) => time(version.attributes.created),
+      Created: (version) => time(version.attributes.created, 'medium'),
       Actions: (version) => versionButtons(vault, kind, version, current),
     },
   });
