@@ -12,7 +12,7 @@ from nodes import PATIENCE_S, run, until
 FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking --disable-component-update
     --disable-sync --disable-dev-shm-usage --no-proxy-server --hide-scrollbars --enable-automation --password-store=basic
     --disable-features=AsyncDns --remote-debugging-pipe --user-data-dir=profile""".split()
-KEYS = {"Tab": 9, "Enter": 13, "Escape": 27}
+KEYS = {"Tab": 9, "Enter": 13, "Escape": 27, " ": 32}
 NEED_NAMES = {"button", "link", "textbox", "searchbox", "combobox", "checkbox", "spinbutton", "dialog", "table", "navigation"}
 
 
@@ -37,6 +37,7 @@ class Browser:
         for domain in "Page", "Runtime", "Log", "Network":
             self.send(f"{domain}.enable")
         self.send("Emulation.setFocusEmulationEnabled", enabled=True)
+        self.send("Emulation.setTimezoneOverride", timezoneId="Europe/Amsterdam")
         self.send("Page.addScriptToEvaluateOnNewDocument", source=Path(__file__).with_name("probe.js").read_text())
 
     # ---- the protocol
@@ -94,7 +95,8 @@ class Browser:
 
     def press(self, key):
         event = {"key": key, "windowsVirtualKeyCode": KEYS[key]}
-        self.send("Input.dispatchKeyEvent", type="keyDown", text="\r" if key == "Enter" else "", **event)
+        text = {"Enter": "\r", " ": " "}.get(key, "")
+        self.send("Input.dispatchKeyEvent", type="keyDown", text=text, **event)
         self.send("Input.dispatchKeyEvent", type="keyUp", **event)
 
     def tab_to(self, name):

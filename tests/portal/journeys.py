@@ -16,6 +16,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 VALUE = f"pässword 🔑\n{MARKUP}"
 SETTINGS = "\ufeffuser=shop\r\nport=5432\r\n"
 MANY = 110
+LARGE = 5000
 VAULTS = {1280: ("shop", "shop-spare"), 360: ("payments-of-the-web-shop", "payments-spare")}
 
 
@@ -27,6 +28,10 @@ def prepare():
         kluis(f"role assignment create --assignee {USER} --scope / --role", role)
     for i in range(MANY):
         kluis(f"secret set --vault-name archive --name old-{i:03} --value x")
+    kluis("vault create --name large --enable-rbac-authorization true")
+    Path("large.json").write_text(json.dumps({f"item-{i:04}": "x" for i in range(LARGE)}))
+    kluis("secret import --vault-name large --file large.json --force")
+    Path("binary").write_bytes(bytes(range(256)) * 100)
     Path("settings.txt").write_bytes(SETTINGS.encode())
     Path("utf16.txt").write_bytes(SETTINGS.encode("utf-16-le"))
     Path("unmarked.txt").write_bytes("user=shop".encode("utf-16-le"))
@@ -59,6 +64,10 @@ def search_audit(b, words):
 
     b.click("Audit")
     until("the records of all nodes", is_whole, 0.2)
+
+
+def first_column(b):
+    return [row[0] for row in b.rows()]
 
 
 def sign_in(b):
@@ -269,6 +278,181 @@ class Journeys:
         names = [row[2] for row in b.rows() if row[4] == "OK"]
         assert list(dict.fromkeys(reversed(names))) == [f"old-{i:03}" for i in range(MANY)]
 
+    def search_on_the_server(self, b):
+        kluis("secret set-attributes --vault-name large -n item-4998 --tags", "Büro=İZMİR R&D+")
+        b.click("Vaults", "large")
+        for text, found in ("nowhere", []), ("M-4999", ["item-4999"]), ("BÜRO r&d+", ["item-4998"]):
+            b.text()
+            before = len(b.requests)
+            b.fill({"Filter secrets": text})
+            assert first_column(b) == found
+            assert [method for method, _ in b.requests[before:]].count("GET") == 1
+        b.look("search")
+        b.fill({"Filter secrets": "item-49 " * 8 + "97"})  # more words than the server accepts
+        assert first_column(b) == [f"item-{i}" for i in (*range(4970, 4980), 4997)]
+        b.click("item-4997", "Delete", "Delete")
+        assert first_column(b) == [f"item-{i}" for i in range(4970, 4980)]
+        kluis("secret recover --vault-name large --name item-4997")
+
+    def search_on_a_node_that_ignores_the_text(self, b):
+        b.click("Vaults", "archive")
+        b.evaluate("probe.rename = ['search=', 'unknown=']")
+        b.fill({"Filter secrets": "old-109"})
+        assert first_column(b) == ["old-109"] and "unknown=" in str(b.requests)
+        b.evaluate("probe.rename = null")
+        b.fill({"Filter secrets": ""})
+
+    def recover_several_objects(self, b):
+        names = [f"item-{i:04}" for i in range(10, 21)]
+        for name in names:
+            kluis(f"secret delete --vault-name large --name {name}")
+        b.click("Vaults", "large", "Deleted", "Recover selected secrets")
+        b.sees("Select the secrets to recover first")
+        b.fill({"Filter deleted secrets": "item-001"})
+        b.click("Select all shown secrets")
+        b.tab_to("item-0010")
+        b.press(" ")
+        b.sees("9 selected")
+        b.look("select-deleted")
+        kluis("secret recover --vault-name large --name item-0015")  # Another user is faster.
+        b.click("Recover selected secrets")
+        b.look("recover")
+        b.click("Recover")
+        b.sees("Recovered 8 of 9 secrets", "Failed Secret exists already: item-0015")
+        b.look("recovered")
+        assert b.probe("focused") == "Results"
+        b.press("Escape")
+        until("the list with its filter", lambda: first_column(b) == ["item-0010"])
+        left = [each["name"] for each in kluis("secret list-deleted --vault-name large")]
+        assert left == ["item-0010", "item-0020"]
+        assert kluis("secret show --vault-name large --name item-0019")["value"] == "x"
+        b.fill({"Filter deleted secrets": ""})
+        b.click("Select all shown secrets", "Recover selected secrets", "Recover", "Close")
+        b.sees("No deleted secrets")
+        kluis(f"certificate delete --vault-name {self.vault} --name web")
+        b.click("Vaults", self.vault, "Deleted", "web", "Recover selected certificates", "Recover")
+        b.click("Close")
+        assert self._show("certificate", "web")
+
+    def roll_back_a_secret(self, b):
+        name = f"item-{b.width:04}"
+        secret = f"--vault-name large --name {name}"
+        good = kluis(f"secret set {secret} --file binary --not-before 2020-01-01 --expires "
+                     "2021-01-01 --tags team=shop --content-type", MARKUP)
+        button = f"Roll back to version {good['id'][-32:][:8]}"
+        kluis(f"secret set {secret} --value damaged --tags by=script")
+        b.click("Vaults", "large")
+        b.fill({"Filter secrets": name})
+        b.click(name)
+        b.look("versions")
+        b.tab_to(button)
+        b.press("Enter")
+        b.sees("This version has expired")
+        b.look("roll-back")
+        b.evaluate("probe.rename = ['/rollback', '/unknown']")
+        b.click("Roll back")
+        b.sees("Finish the upgrade")
+        b.evaluate("probe.rename = null")
+        kluis(f"secret set {secret} --value meanwhile")
+        b.click("Roll back")
+        b.sees("has changed since this page was loaded")
+        assert kluis(f"secret show {secret}")["value"] == "meanwhile"
+        b.click("Cancel", "Refresh", button, "Roll back")
+        b.sees("5 of 5")
+        kluis(f"secret download {secret} --file {name}")
+        assert Path(name).read_bytes() == Path("binary").read_bytes()
+        new = kluis(f"secret set-attributes {secret} --enabled true")
+        assert new["id"] != good["id"]
+        assert (new["tags"], new["contentType"]) == (good["tags"], MARKUP)
+        for date in "notBefore", "expires":
+            assert new["attributes"][date] == good["attributes"][date]
+
+    def edit_and_remove_dates(self, b):
+        def dates():
+            attributes = self._show(kind, name)["attributes"]
+            return [(attributes.get(date) or "")[:19] for date in ("notBefore", "expires")]
+
+        twice = "2040-10-28T01:30:07"  # The clocks in Amsterdam show 02:30 for the second time.
+        for kind, name in ("secret", "db"), ("key", "signing"):
+            kluis(f"{kind} set-attributes --vault-name {self.vault} -n {name} --expires {twice}Z")
+            b.click("Vaults", self.vault, f"{kind.title()}s", name, "Edit dates…")
+            b.sees("Time zone: Europe/Amsterdam")
+            if kind == "secret":
+                for start, error in (("1970-01-01T01:00", "after the start of 1970"),
+                                     ("2020-03-29T02:30", "does not exist in Europe/Amsterdam"),
+                                     ("2041-01-01T00:00", "must be after “Valid from”")):
+                    b.fill({"Valid from": start})
+                    b.click("Save")
+                    b.sees(error)
+                b.look("dates")
+            b.fill({"Valid from": "2020-07-01T12:00"})
+            b.click("Save")
+            b.sees("GMT+2")
+            assert dates() == ["2020-07-01T10:00:00", twice]
+            b.click("Edit dates…", "Clear Valid from", "Clear Expires", "Save")
+            b.sees("Expires\nNever")
+            assert dates() == ["", ""]
+
+    def edit_the_firewall(self, b):
+        def stored():
+            acls = kluis(f"vault network-rule list --name {self.vault}")
+            return acls["defaultAction"], [rule["value"] for rule in acls["ipRules"]]
+
+        b.click("Vaults", self.vault, "Firewall")
+        b.sees("All addresses", "127.0.0.1 Admitted", "no rules")
+        fields = {"Admit": "Only addresses with a rule", "Rules": "10.0.0.0/33"}
+        submit(b, "Edit", fields, "Save", "“10.0.0.0/33” must be an IP address")
+        b.fill({"Rules": "127.0.0.2/31\n::/0"})
+        b.click("Save", "Save")
+        b.sees("refuse your address, 127.0.0.1")
+        b.look("firewall-warning")
+        assert stored() == ("Allow", [])
+        b.press(" ")
+        b.click("Save")
+        b.sees("127.0.0.1 Refused")
+        assert stored() == ("Deny", ["127.0.0.2/31", "::/0"])
+        b.click("Secrets")
+        b.sees("Client address is not authorized")
+        b.click("Firewall", "Edit")
+        kluis(f"vault network-rule add --name {self.vault} --ip-address 10.1.0.0/16")
+        b.fill({"Rules": "127.0.0.0/8"})
+        b.click("Save")
+        b.sees("has changed since this page was loaded")
+        b.click("Cancel", "Refresh")
+        submit(b, "Edit", {"Rules": "10.1.0.0/16, 127.0.0.0/8"}, "Save", "Matches your address")
+        b.look("firewall")
+        assert self._show("secret", "db")
+        submit(b, "Edit", {"Admit": "No address"}, "Save", "refuse your address")
+        b.click("Save even…", "Also admit trusted…", "Save")
+        b.sees("These rules have no effect", "Treated like other clients")
+        vault = kluis(f"vault show --name {self.vault}")
+        assert vault["properties"]["publicNetworkAccess"] == "Disabled" and vault["tags"]
+        submit(b, "Edit", {"Admit": "All addresses", "Rules": ""}, "Save", "no rules")
+        assert stored() == ("Allow", [])
+
+    def a_reader_cannot_repair(self, b):
+        role = f"--assignee {self.robot['appId']} --scope / --role"
+        kluis(f"role assignment create {role}", "Key Vault Reader")
+        kluis("secret delete --vault-name large --name item-0000")
+        b.click("Vaults", "Sign out")
+        fields = {"Client id": self.robot["appId"], "Client secret": self.robot["password"]}
+        submit(b, "Use a client secret", fields, "Sign in", "Sign out")
+        b.click("large")
+        b.sees("item-0001")  # The filter of the previous user is gone.
+        b.click("Deleted", "item-0000", "Recover selected secrets", "Recover")
+        b.sees("Recovered 0 of 1", "recover permission", "Key Vault Secrets Officer")
+        b.look("recover-forbidden")
+        b.click("Close", "Firewall", "Edit", "Save")
+        b.sees("Key Vault Contributor")
+        b.click("Cancel", "Vaults", self.vault, "db", "Roll back…", "Roll back")
+        b.sees("get permission")
+        b.click("Cancel", "Edit dates…", "Save")
+        b.sees("set permission")
+        b.click("Cancel", "Sign out")
+        kluis(f"role assignment delete {role}", "Key Vault Reader")
+        kluis("secret recover --vault-name large --name item-0000")
+        sign_in(b)
+
     def utf16_without_a_mark_is_refused(self, b):
         b.click("Vaults", "archive")
         submit(b, "Import secret", {"Name": "old-000", "File": "unmarked.txt"}, "Import", "must be text in UTF-8")
@@ -339,7 +523,10 @@ class Journeys:
         refresh_until(b, "n2 in east Failed over")
         b.click("Audit")
         b.sees("Records of n1 are missing")
-        b.click("Cluster")
+        period = {"Since": "2020-01-02T03:04", "Until": "2099-01-02T03:04"}
+        submit(b, "Search", period, "Search", "missing from Jan 2, 2020", "until Jan 2, 2099")
+        b.look("audit-gap")
+        b.click("Clear search", "Cluster")
         refresh_until(b, "n1 in west does not answer")
         refresh_until(b, "n1: not connected")
         refresh_until(b, "Failed over")
@@ -356,6 +543,27 @@ class Journeys:
         b.evaluate("document.querySelectorAll('summary').forEach((summary) => summary.click())")
         b.sees("version: ", "caller ID: ", "vault ID: ")
         assert {(row[2], row[3]) for row in b.rows() if row[4] == "OK"} == {(name, USER) for name in ("db", "settings", "afterwards")}
+
+    def search_the_audit_records(self, b):
+        b.fill({"Filter audit records": ""})
+        submit(b, "Search", {"Operation": "SecretSit"}, "Search", "SecretSit")
+        b.fill({"Object": "secret/db", "Principal": USER, "Operation": "SecretSet, SecretGet",
+                "Result": "OK", "Since": "2020-01-01T00:00"})
+        b.look("audit-search")
+        b.click("Search", "Refresh")
+        b.look("audit-found")
+        records = kluis(f"audit search --vault-name {self.vault} --object secret/db --result OK "
+                        f"--principal {USER} --operation SecretSet SecretGet")
+        assert records
+        assert [row[1:3] for row in b.rows()] == [[r["operation"], "db"] for r in records]
+        submit(b, "Search", {"Principal": "O'Neil and co"}, "Search", "No audit record matches")
+        # A list of keys lacks the member "filtered", like the records from an older node.
+        b.evaluate("probe.rename = ['/auditrecords', '/keys']")
+        b.click("Refresh")
+        b.sees("cannot search audit records")
+        b.evaluate("probe.rename = null")
+        b.click("Clear search")
+        b.sees("afterwards")
 
     def the_cluster_page_shows_regions_and_moves(self, b):
         kluis("region add --name north")
@@ -410,7 +618,8 @@ def travel(b, journeys):
 def main():
     results = []
     try:
-        nodes = Nodes(["archive", *(f"moved-{width}" for width in VAULTS), *sum(VAULTS.values(), ())])
+        nodes = Nodes(["archive", "large", *(f"moved-{width}" for width in VAULTS),
+                       *sum(VAULTS.values(), ())])
         b = Browser("ca/ca.crt", sys.argv[1])
         nodes.wait_until_well()
         robot = prepare()

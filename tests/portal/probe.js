@@ -29,15 +29,19 @@
   }
 
   // While `held` is an array, responses are queued in it until the test releases them.
+  // `rename` holds a text and its replacement in URLs. The node then meets an unknown parameter or
+  // route, as a node of an older release does.
   const fetchNow = fetch;
-  window.fetch = async (...request) => {
-    const response = await fetchNow(...request);
+  window.fetch = async (url, options) => {
+    const target = probe.rename ? String(url).replace(...probe.rename) : url;
+    const response = await fetchNow(target, options);
     if (probe.held) await new Promise((resolve) => probe.held.push(resolve));
     return response;
   };
 
   window.probe = {
     held: null,
+    rename: null,
 
     // Waiting inside the page is cheaper than polling from Python.
     async pause() {
