@@ -100,6 +100,7 @@ static const struct {
     {"/device", FORM},
     {"/backup", ""},
     {"/recover", ""},
+    {"/rollback", ""},
     {"/rotate", ""},
     {"/purge", ""},
     {"/register", ""},
