@@ -60,13 +60,16 @@ class Schema:
         return b"".join(parts)
 
     def unpack(self, kind, data):
-        """Returns the fields in the order of the wire. An unknown field has its number as its name."""
+        """Returns the fields in the order of the wire. Like an older client, it ignores added fields."""
         fields = {field.number: field for field in self.messages[kind].values()}
         message, stream = {}, io.BytesIO(data)
         while stream.tell() < len(data):
             number, wire_type = divmod(read_varint(stream), 8)
-            field = fields.get(number) or Field(True, "unknown", str(number), number)
+            field = fields.get(number)
             value = read_varint(stream)
+            if field is None:
+                stream.read(value if wire_type == 2 else 0)
+                continue
             if wire_type == 2:
                 value = stream.read(value)
                 if field.type in self.messages:
