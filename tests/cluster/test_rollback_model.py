@@ -253,11 +253,12 @@ def test_failover_and_another_writer(vault):
     wait_for_question(command)
 
     # These changes come between the plan and its confirmation.
-    changed = vault.rng.sample(sorted(set(sources) - recover), 4)
+    changed = vault.rng.sample(sorted(set(sources) - recover), 5)
     vault.write(changed[0])
     vault.update(changed[1], sources[changed[1]], disable=True)
     vault.update(changed[2], sources[changed[2]], disable=False)
     vault.update(changed[3], vault.model[changed[3]].versions[-1], disable=True)
+    vault.update(changed[4], vault.model[changed[4]].versions[-1], disable=False)
     raced = vault.rng.sample(sorted(set(sources) - set(changed)), len(sources) // 3)
     for path in changed + raced:
         del sources[path]
