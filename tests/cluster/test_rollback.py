@@ -329,6 +329,17 @@ def test_bad_input_and_permissions(cluster):
     assert "vault recover" in cluster.expect(3, v.command(before, "--yes"))[1]
 
 
+def test_plan_without_a_question(cluster):
+    v = Vault(cluster, "unasked")
+    v.set("db", GOOD)
+    before = v.now()
+    v.set("db")
+    assert "JST" in cluster.expect(0, v.command(before, "--dry-run -o json"), TZ="JST-9")[1]
+    trace = cluster.expect(0, v.command(before, "--yes --debug -o json"), TZ="JST-9")[1]
+    assert trace.index("JST") < trace.index("0 to recover, up to 1 to revert") < trace.index("SetIf")
+    assert cluster.expect(0, v.command(before, "--yes --only-show-errors -o json"))[1] == ""
+
+
 def test_version_deleted_during_the_plan(cluster):
     """The command stalls on its trace, as in test_interruption, before it reaches the last secret."""
     v = Vault(cluster, "source")
@@ -372,7 +383,8 @@ def main():
         cluster.add_service()
         until("a login", lambda: cluster.access_token(cluster.service, 1))
         for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
-                     test_bad_input_and_permissions, test_version_deleted_during_the_plan, test_interruption):
+                     test_bad_input_and_permissions, test_plan_without_a_question,
+                     test_version_deleted_during_the_plan, test_interruption):
             test(cluster)
 
 

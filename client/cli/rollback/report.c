@@ -201,6 +201,29 @@ static void show_group(const struct kl_rollback *r, FILE *out, const struct kl_r
     }
 }
 
+static const char *title_of(const struct kl_rollback *r)
+{
+    return r->secret != NULL ? kl_cli_format(r->cli, "Rollback of the secret %s in the vault %s",
+                                             r->secret, r->vault)
+                             : kl_cli_format(r->cli, "Rollback of the vault %s to %s", r->vault,
+                                             kl_cli_describe_time(r->cli, r->to_ms, r->now_ms));
+}
+
+void kl_rollback_announce(const struct kl_rollback *r)
+{
+    size_t recoveries = 0, reverts = 0;
+
+    for (size_t i = 0; i < r->n; i++) {
+        if (result_of(&r->objects[i], false) == PLANNED) {
+            recoveries += r->objects[i].recover;
+            reverts += r->objects[i].revert;
+        }
+    }
+    /* The values have not been compared yet, so some secrets may need no write. */
+    kl_cli_warn(r->cli, "%s: %zu to recover, %s%zu to revert\n", title_of(r), recoveries,
+                reverts == 0 ? "" : "up to ", reverts);
+}
+
 void kl_rollback_show(struct kl_rollback *r, FILE *out, bool every_object)
 {
     const size_t n = sort(r);
@@ -208,12 +231,7 @@ void kl_rollback_show(struct kl_rollback *r, FILE *out, bool every_object)
     const char *separator = "\nTotal: ";
     const char *undo = undo_to(r);
 
-    if (r->secret != NULL) {
-        (void)fprintf(out, "Rollback of the secret %s in the vault %s\n", r->secret, r->vault);
-    } else {
-        (void)fprintf(out, "Rollback of the vault %s to %s\n", r->vault,
-                      kl_cli_describe_time(r->cli, r->to_ms, r->now_ms));
-    }
+    (void)fprintf(out, "%s\n", title_of(r));
     for (size_t first = 0, end = 0; first < n; first = end) {
         while (end < n && by_group(&r->objects[first], &r->objects[end], r->applying) == 0) {
             end++;
@@ -260,6 +278,9 @@ static int print_for_scripts(struct kl_rollback *r)
     const size_t n = sort(r);
     json_t *result = kl_cli_must(json_array());
 
+    if (!r->applying) {
+        kl_cli_warn(cli, "%s\n", title_of(r));
+    }
     for (size_t i = 0; i < json_array_size(r->warnings); i++) {
         (void)kl_cli_complain(cli, KL_CLI_OK, "%s",
                               json_string_value(json_array_get(r->warnings, i)));

@@ -119,6 +119,8 @@ static int roll_back(struct kl_cli *cli, const char *vault, const char *secret)
     }
     if (code == KL_CLI_OK && work && !cli->args.given[KL_OPT_YES]) {
         code = confirm(&r);
+    } else if (code == KL_CLI_OK && work) {
+        kl_rollback_announce(&r);
     }
     if (code == KL_CLI_OK) {
         code = work ? apply(&r) : kl_rollback_report(&r);

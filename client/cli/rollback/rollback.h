@@ -125,6 +125,8 @@ enum kluis_status kl_rollback_recover(const struct kl_rollback *r, struct kl_rol
 enum kluis_status kl_rollback_revert(const struct kl_rollback *r, struct kl_rollback_object *o);
 
 /* ---- report.c ---- */
+/* Prints a summary of the plan on standard error, for a rollback that does not ask. */
+void kl_rollback_announce(const struct kl_rollback *r);
 /* Prints the plan for a person, or the results once they exist. */
 void kl_rollback_show(struct kl_rollback *r, FILE *out, bool every_object);
 /* Prints the command's result and its errors, and returns its exit code. */
