@@ -340,6 +340,17 @@ def test_plan_without_a_question(cluster):
     assert cluster.expect(0, v.command(before, "--yes --only-show-errors -o json"))[1] == ""
 
 
+def test_cluster_time_behind(cluster):
+    """The command's clock is a minute ahead, so the damage seems to be older than it is."""
+    v = Vault(cluster, "lagging")
+    v.set("db")
+    ahead = {"LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))), "FAKETIME": "+60",
+             "FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+             "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+    for code, to in (10, v.now()), (7, "2999-01-01"), (0, "1ms"):
+        assert "ahead of the cluster's" in cluster.expect(code, v.command(to, "--yes -o json"), **ahead)[1]
+
+
 def test_version_deleted_during_the_plan(cluster):
     """The command stalls on its trace, as in test_interruption, before it reaches the last secret."""
     v = Vault(cluster, "source")
@@ -383,7 +394,7 @@ def main():
         cluster.add_service()
         until("a login", lambda: cluster.access_token(cluster.service, 1))
         for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
-                     test_bad_input_and_permissions, test_plan_without_a_question,
+                     test_bad_input_and_permissions, test_plan_without_a_question, test_cluster_time_behind,
                      test_version_deleted_during_the_plan, test_interruption):
             test(cluster)
 

@@ -25,6 +25,9 @@ struct history {
     bool from_creation, from_restore; /* The feed starts with this event of the vault. */
     bool found_current;               /* The feed has the creation of r->secret's version. */
     uint64_t first_event_ms;
+    /* The cluster time at which this machine's clock showed --to; 0 if the clocks agree. */
+    uint64_t local_to_ms;
+    const char *clock_warning;
     uint64_t oldest_ms; /* The earliest creation time of any listed object. */
 };
 
@@ -152,6 +155,10 @@ static void note_event(struct history *h, const Kluis__V1__Event *e)
     if (o == NULL) {
         return;
     }
+    /* The user may have meant to undo this change, which is after --to on the local clock. */
+    if (h->local_to_ms != 0 && e->time_ms > h->local_to_ms && e->time_ms <= r->to_ms) {
+        r->complete = false;
+    }
     h->any_purged |= is(e, "Purged");
     h->found_current |= is(e, "NewVersionCreated") && strcmp(e->version, o->current.id) == 0;
     if (e->time_ms <= r->to_ms && !h->found_current) {
@@ -165,6 +172,7 @@ static void note_event(struct history *h, const Kluis__V1__Event *e)
 static void set_clock(struct history *h, const Kluis__V1__EventListResponse *page)
 {
     struct kl_rollback *r = h->r;
+    const char *to = r->cli->args.text[KL_OPT_TO_TIME];
     const uint64_t local_ms = kl_cli_wall_ms();
     uint64_t difference_ms;
 
@@ -175,13 +183,21 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     if (r->secret != NULL) {
         return;
     }
-    (void)kl_cli_past_time_parse(r->cli->args.text[KL_OPT_TO_TIME], r->now_ms, &r->to_ms);
+    (void)kl_cli_past_time_parse(to, r->now_ms, &r->to_ms);
     if (difference_ms > CLOCK_DIFFERENCE_MAX_MS) {
-        warn(r, kl_cli_format(r->cli,
-                              "this machine's clock is %llu s %s the cluster's; --to is a time on "
-                              "the cluster's clock",
-                              (unsigned long long)(difference_ms + 500) / 1000,
-                              local_ms > r->now_ms ? "ahead of" : "behind"));
+        const uint64_t sum_ms = r->cli->args.number[KL_OPT_TO_TIME] + r->now_ms;
+        uint64_t age_ms;
+
+        if (!kl_cli_span_parse(to, UINT64_MAX, &age_ms) && sum_ms > local_ms) {
+            h->local_to_ms = sum_ms - local_ms;
+        }
+        h->clock_warning =
+            kl_cli_format(r->cli,
+                          "this machine's clock is %llu s %s the cluster's; --to is a time on "
+                          "the cluster's clock, which kluis events shows, or an age such as 2h",
+                          (unsigned long long)(difference_ms + 500) / 1000,
+                          local_ms > r->now_ms ? "ahead of" : "behind");
+        warn(r, h->clock_warning);
     }
 }
 
@@ -442,6 +458,7 @@ int kl_rollback_read_vault(struct kl_rollback *r)
     struct history h = {.r = r, .index = kl_cli_must(json_object()), .oldest_ms = UINT64_MAX};
     struct kl_cli_progress *progress = kl_cli_progress_start(r->cli, "listing");
     enum kluis_status st = choose_kinds(&h);
+    int code;
 
     r->now_ms = kl_cli_wall_ms();
     r->to_ms = r->cli->args.number[KL_OPT_TO_TIME];
@@ -456,7 +473,10 @@ int kl_rollback_read_vault(struct kl_rollback *r)
         warn_of_gap(r, "purges, recoveries and restores may be missed, and if the version of that "
                        "time was purged, an older one is used");
     }
-    return st == KLUIS_OK ? check_request(&h) : kl_cli_failed(r->cli, st);
+    code = st == KLUIS_OK ? check_request(&h) : kl_cli_failed(r->cli, st);
+    return code == KL_CLI_BAD_INPUT && h.clock_warning != NULL
+               ? kl_cli_complain(r->cli, code, "%s", h.clock_warning)
+               : code;
 }
 
 /* ---------------------------------------------------------------- one secret */

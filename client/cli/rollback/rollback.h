@@ -82,7 +82,7 @@ struct kl_rollback {
     uint64_t to_ms;       /* A change in this very millisecond is kept. */
     uint64_t now_ms;      /* The cluster time, or an estimate if the node does not report it. */
     uint64_t feed_ms;     /* The event feed has every change after this time. */
-    bool complete;        /* The feed reaches back to to_ms, and all kinds could be listed. */
+    bool complete;        /* No gap in the feed, unlisted kind or clock can hide a change. */
     const char *position; /* How far the feed has been read, or NULL. */
     json_t *warnings;
     struct kl_rollback_object *objects;
