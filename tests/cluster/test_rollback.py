@@ -2,6 +2,7 @@
 import concurrent.futures
 import contextlib
 import datetime
+import fcntl
 import json
 import os
 import pty
@@ -113,6 +114,18 @@ class Vault:
 
     def roll_back(self, code, to, options="--yes"):
         return json.loads(self.cluster.expect(code, self.command(to, f"{options} -o json"))[0])
+
+    def step_through_plan(self, to, after_line):
+        """Returns the exit code of a dry run. Its trace goes through a pipe that holds only one write."""
+        reader, writer = os.pipe2(os.O_DIRECT | os.O_CLOEXEC)
+        fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)
+        process = subprocess.Popen([self.cluster.kluis_path, *self.command(to, "--dry-run --debug").split()],
+                                   stdout=subprocess.DEVNULL, stderr=writer, env=self.cluster.service_env)
+        os.close(writer)
+        with open(reader) as trace:
+            for line in trace:
+                after_line(line)
+        return process.wait()
 
     @contextlib.contextmanager
     def question(self, to, answer, options=""):
@@ -369,6 +382,21 @@ def test_version_deleted_during_the_plan(cluster):
     assert (last["name"], last["result"]) == ("z", "skipped"), last
 
 
+def test_fast_writer(cluster):
+    """The feed grows by a page for each page that the command reads."""
+    v, pages = Vault(cluster, "growing"), []
+
+    def extend(line):
+        if "Events/List" in line:
+            pages.append(line)
+            assert len(pages) < 12, "the command keeps following the feed"
+            v.import_many(100, len(pages))
+
+    before = v.now()
+    v.import_many(300, "bad-value")
+    assert v.step_through_plan(before, extend) == 0
+
+
 def test_interruption(cluster):
     """The trace of --debug fills the unread pipe, so the command cannot finish before the signal."""
     v, n = Vault(cluster, "large"), 500
@@ -395,7 +423,7 @@ def main():
         until("a login", lambda: cluster.access_token(cluster.service, 1))
         for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
                      test_bad_input_and_permissions, test_plan_without_a_question, test_cluster_time_behind,
-                     test_version_deleted_during_the_plan, test_interruption):
+                     test_version_deleted_during_the_plan, test_fast_writer, test_interruption):
             test(cluster)
 
 

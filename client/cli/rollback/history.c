@@ -21,6 +21,7 @@ struct history {
     json_t *index; /* Maps the kind and the lower-case name to a position in r->objects. */
     bool readable[KL_ROLLBACK_KINDS];
     bool too_many, any_purged;
+    bool overtaken;                   /* Events were removed before they could be read. */
     bool has_clock;                   /* The node has reported the cluster time. */
     bool from_creation, from_restore; /* The feed starts with this event of the vault. */
     bool found_current;               /* The feed has the creation of r->secret's version. */
@@ -201,8 +202,33 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
     }
 }
 
-/* Passes the events after r->position to `note`. If the cluster refuses to list events at all, sets
- * r->feed_ms to UINT64_MAX. */
+/* Returns the cluster time, or UINT64_MAX if the node does not report it. */
+static uint64_t cluster_time_ms(struct kl_cli *cli, Kluis__V1__EventListRequest request)
+{
+    void *answer = NULL;
+    uint64_t ms = 0;
+
+    request.after = kl_cli_pb("");
+    request.now = true;
+    if (kl_cli_rpc(cli, KL_RPC(Events, List), &request, NULL, 0, &answer) == KLUIS_OK) {
+        ms = ((const Kluis__V1__EventListResponse *)answer)->time_ms;
+        kl_pb_wipe_free(answer, &kl_pb_allocator);
+    }
+    return ms == 0 ? UINT64_MAX : ms;
+}
+
+/* Reports a failed call and returns its exit code. */
+static int failed(const struct history *h, enum kluis_status st)
+{
+    return h->overtaken ? kl_cli_complain(h->r->cli, KL_CLI_UNAVAILABLE,
+                                          "nothing was changed, because old events were removed "
+                                          "while the feed was being read; run the command again")
+                        : kl_cli_failed(h->r->cli, st);
+}
+
+/* Passes the events after r->position to `note`. Ends at the time at which it began, because a fast
+ * writer can extend the feed forever. If the cluster refuses to list events at all, sets r->feed_ms
+ * to UINT64_MAX. */
 static enum kluis_status read_feed(struct history *h,
                                    void (*note)(struct history *h, const Kluis__V1__Event *e))
 {
@@ -210,6 +236,7 @@ static enum kluis_status read_feed(struct history *h,
     Kluis__V1__EventListRequest request = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
     Kluis__V1__EventFilter filters[KL_ROLLBACK_KINDS], *chosen[KL_ROLLBACK_KINDS];
     enum kluis_status st = KLUIS_OK;
+    uint64_t end_ms = 0;
 
     request.vault = kl_cli_pb(r->vault);
     request.page_size = KL_PAGE_MAX;
@@ -238,7 +265,8 @@ static enum kluis_status read_feed(struct history *h,
             note(h, page->events[i]);
         }
         r->position = request.after = kl_cli_strdup(r->cli, page->position);
-        more = page->more;
+        end_ms = page->more && end_ms == 0 ? cluster_time_ms(r->cli, request) : end_ms;
+        more = page->more && (page->n_events == 0 || page->events[0]->time_ms <= end_ms);
         kl_pb_wipe_free(answer, &kl_pb_allocator);
     }
     if (request.after[0] == '\0' &&
@@ -246,6 +274,7 @@ static enum kluis_status read_feed(struct history *h,
         r->feed_ms = UINT64_MAX;
         return KLUIS_OK;
     }
+    h->overtaken = st == KLUIS_NOT_FOUND;
     return st;
 }
 
@@ -281,7 +310,7 @@ int kl_rollback_check_versions(struct kl_rollback *r)
         return KL_CLI_OK;
     }
     r->cli->failure = NULL; /* This replaces the message about a single object. */
-    return kl_cli_failed(r->cli, st);
+    return failed(&h, st);
 }
 
 /* ---------------------------------------------------------------- the lists */
@@ -361,7 +390,7 @@ static enum kluis_status read_list(struct history *h, enum kl_rollback_kind kind
         }
         request.page_token = kl_cli_strdup(h->r->cli, page->next_page_token);
         kl_pb_wipe_free(answer, &kl_pb_allocator);
-    } while (list != PERMISSION_ONLY && request.page_token[0] != '\0');
+    } while (list != PERMISSION_ONLY && request.page_token[0] != '\0' && !h->too_many);
     return KLUIS_OK;
 }
 
@@ -473,7 +502,7 @@ int kl_rollback_read_vault(struct kl_rollback *r)
         warn_of_gap(r, "purges, recoveries and restores may be missed, and if the version of that "
                        "time was purged, an older one is used");
     }
-    code = st == KLUIS_OK ? check_request(&h) : kl_cli_failed(r->cli, st);
+    code = st == KLUIS_OK ? check_request(&h) : failed(&h, st);
     return code == KL_CLI_BAD_INPUT && h.clock_warning != NULL
                ? kl_cli_complain(r->cli, code, "%s", h.clock_warning)
                : code;
@@ -528,7 +557,7 @@ static int note_secret(struct history *h, const struct kluis_secret *secret)
     } else if (o->revert) {
         st = read_previous(h, o);
     }
-    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_failed(r->cli, st);
+    return st == KLUIS_OK ? KL_CLI_OK : failed(h, st);
 }
 
 int kl_rollback_read_secret(struct kl_rollback *r)
