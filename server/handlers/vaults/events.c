@@ -331,16 +331,21 @@ static enum kl_status report_span(const struct feed *f)
     const uint64_t keep_ms = KL_EVENTS_KEEP_DAYS * f->day_ms;
     Kluis__Store__AppliedRecord *applied = NULL;
     const enum kl_status st = kl_core_applied(&f->call->read->view, f->call->arena, &applied);
-    uint64_t lost, restored_ms;
+    uint64_t lost, since_ms;
 
     if (st != KL_OK) {
         return st;
     }
     lost = applied->events_gone > f->numbering.lost ? applied->events_gone : f->numbering.lost;
-    restored_ms = (lost / KL_RESTORED_INDEX_RATE + 1) * 1000;
+    since_ms = (lost / KL_RESTORED_INDEX_RATE + 1) * 1000;
+    /* A full feed loses events early, in batches that leave it somewhat below the limit. Its oldest
+     * event is the one that expires at events_due_ms. */
+    if (applied->events > KL_EVENTS_MAX / 2 && applied->events_due_ms > since_ms + keep_ms) {
+        since_ms = applied->events_due_ms - keep_ms;
+    }
     f->r->time_ms = now_ms;
-    if (now_ms > restored_ms) {
-        f->r->keep_ms = now_ms - restored_ms < keep_ms ? now_ms - restored_ms : keep_ms;
+    if (now_ms > since_ms) {
+        f->r->keep_ms = now_ms - since_ms < keep_ms ? now_ms - since_ms : keep_ms;
     }
     return KL_OK;
 }
