@@ -6,13 +6,14 @@ import fcntl
 import json
 import os
 import pty
+import shutil
 import signal
 import subprocess
 import sys
 import time
 from pathlib import Path
 
-from three_nodes import STEADY_LEADER, Cluster, until
+from three_nodes import NODES, STEADY_LEADER, Cluster, until
 
 GOOD = {"value": "good-value", "contentType": "text/plain", "tags": {"a": "1", "b": "2"},
         "attributes": {"nbf": 1000000000, "exp": 4000000000}}
@@ -416,6 +417,24 @@ def test_interruption(cluster):
     assert sum(e["type"].endswith("NewVersionCreated") for e in v.events()) == 3 * n
 
 
+def test_restored_cluster(cluster):
+    """The rollback makes the first write after the restore. This leaves a cluster of one node."""
+    v = Vault(cluster, "survivor")
+    v.set("db", GOOD)
+    before = v.now()
+    v.set("db")
+    cluster.kluis("cluster backup --file all.cluster")
+    for n in NODES:
+        cluster.kill(n)
+    shutil.rmtree("data-1")
+    cluster.kluisd("restore", "--config", "n1.conf", "--from", "all.cluster")
+    cluster.start(1)
+    until("the restored cluster", lambda: cluster.succeeds("secret show --vault-name survivor --name db"))
+    result = v.roll_back(10, before)
+    check(result, {"db": REVERTED})
+    assert "reaches back only to" in result["warnings"][-1]
+
+
 def main():
     with Nodes(*sys.argv[1:]) as cluster:
         cluster.create()
@@ -423,7 +442,7 @@ def main():
         until("a login", lambda: cluster.access_token(cluster.service, 1))
         for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
                      test_bad_input_and_permissions, test_plan_without_a_question, test_cluster_time_behind,
-                     test_version_deleted_during_the_plan, test_fast_writer, test_interruption):
+                     test_version_deleted_during_the_plan, test_fast_writer, test_interruption, test_restored_cluster):
             test(cluster)
 
 

@@ -258,18 +258,22 @@ static enum kluis_status read_feed(struct history *h,
             break;
         }
         page = answer;
-        if (request.after[0] == '\0') {
+        if (r->position == NULL) {
             set_clock(h, page);
         }
         for (size_t i = 0; i < page->n_events; i++) {
             note(h, page->events[i]);
         }
-        r->position = request.after = kl_cli_strdup(r->cli, page->position);
+        /* A restored cluster rejects the position of its empty feed from before its first write. */
+        if (page->n_events != 0 || page->more || request.after[0] != '\0') {
+            request.after = kl_cli_strdup(r->cli, page->position);
+        }
+        r->position = request.after;
         end_ms = page->more && end_ms == 0 ? cluster_time_ms(r->cli, request) : end_ms;
         more = page->more && (page->n_events == 0 || page->events[0]->time_ms <= end_ms);
         kl_pb_wipe_free(answer, &kl_pb_allocator);
     }
-    if (request.after[0] == '\0' &&
+    if (r->position == NULL &&
         (st == KLUIS_FORBIDDEN || st == KLUIS_UNIMPLEMENTED || st == KLUIS_QUORUM)) {
         r->feed_ms = UINT64_MAX;
         return KLUIS_OK;
