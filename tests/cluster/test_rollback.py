@@ -423,6 +423,7 @@ def test_restored_cluster(cluster):
     v.set("db", GOOD)
     before = v.now()
     v.set("db")
+    after = v.now()
     cluster.kluis("cluster backup --file all.cluster")
     for n in NODES:
         cluster.kill(n)
@@ -430,6 +431,7 @@ def test_restored_cluster(cluster):
     cluster.kluisd("restore", "--config", "n1.conf", "--from", "all.cluster")
     cluster.start(1)
     until("the restored cluster", lambda: cluster.succeeds("secret show --vault-name survivor --name db"))
+    assert not cluster.succeeds(v.command(after, "--dry-run")), "the history seems complete"
     result = v.roll_back(10, before)
     check(result, {"db": REVERTED})
     assert "reaches back only to" in result["warnings"][-1]

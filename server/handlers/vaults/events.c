@@ -327,7 +327,9 @@ static enum kl_status open_feed(struct feed *f, const Kluis__Store__VaultRecord 
 /* Reports the time and how far back the feed is complete. A cluster restore removes all events. */
 static enum kl_status report_span(const struct feed *f)
 {
-    const uint64_t now_ms = f->call->time_ms;
+    /* A node that has just started does not know the cluster time yet. */
+    const uint64_t now_ms =
+        f->call->time_ms != 0 ? f->call->time_ms : kl_clock_wall_ms(f->call->clock);
     const uint64_t keep_ms = KL_EVENTS_KEEP_DAYS * f->day_ms;
     Kluis__Store__AppliedRecord *applied = NULL;
     const enum kl_status st = kl_core_applied(&f->call->read->view, f->call->arena, &applied);
