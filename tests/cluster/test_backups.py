@@ -12,6 +12,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+from test_forwarding import FORWARD, pack, served
 from three_nodes import NODES, PATIENCE_S, Cluster, free_ports, run, until
 
 USAGE, NOT_FOUND, CONFLICT, DENIED, INVALID, LOCAL_IO = 2, 3, 4, 5, 7, 8
@@ -172,6 +173,30 @@ def bad_input_changes_nothing(c, env, officer):
     assert "secret/db" not in c.names("team") | c.names("other")
 
 
+def split(path):
+    """Returns the header and the parts of a vault backup."""
+    data = Path(path).read_bytes()
+    ends = [240]
+    while (at := ends[-1]) < len(data):
+        ends.append(at + 36 + int.from_bytes(data[at:at + 4], "big"))
+    return data[:240], [data[start:end] for start, end in zip(ends, ends[1:])]
+
+
+def the_node_checks_the_parts(c):
+    c.kluis("vault backup --name team --file later.vault")
+    (head, parts), (_, foreign) = split("team.vault"), split("later.vault")
+    for first, sent, status in [(parts[0], parts[:2], "INVALID_ARGUMENT"),
+                                (parts[0], [parts[0], parts[1][:-1]], "BLOB_TRUNCATED"),
+                                (parts[0], [parts[0], parts[2], parts[1]], "BLOB_TAMPERED"),
+                                (parts[0], [parts[0], foreign[1]], "BLOB_TAMPERED"),
+                                (foreign[0], parts, "BLOB_TAMPERED"),
+                                (b"", parts, "BLOB_MALFORMED"), (parts[0], parts, "OK")]:
+        request = pack((1, "other"), (2, "long"), (3, "secret"), (4, head), (5, first),
+                       (6, b"".join(sent)), (8, head[-16:]))
+        reply = served(c, 1, "Backups/RestoreObject", request, (2, os.urandom(16)), (FORWARD, 1))
+        assert reply[0] == status, (status, reply)
+
+
 def protection_is_not_weakened(c):
     c.kluis("vault create --name weak --retention-days 7 --enable-rbac-authorization false")
     c.kluis("vault create --name strong --enable-rbac-authorization true "
@@ -259,6 +284,10 @@ def cluster_returns_from_a_kept_file(c, officer):
     c.refuses(command, LOCAL_IO, "cannot rename", env=env)
     for path in obstacles:
         path.rmdir()
+    good = recovery.read_bytes()
+    recovery.write_bytes(good[:11] + b"\x63" + good[12:])  # This is the format of a later release.
+    c.refuses(command, CONFLICT, "was not replaced", env=env)
+    recovery.write_bytes(good)
     assert set(os.listdir("kept")) == {*old, *others}
     recovery.with_suffix(".part").write_text("A killed run has left this file.")
     assert [c.age(n) for n in NODES] == [None] * 3
@@ -299,6 +328,7 @@ def main():
         officer = c.principal("officer", [f"{vaults}/read"], [f"{vaults}/secrets/*"])
         objects_return_unchanged(c, env)
         bad_input_changes_nothing(c, env, officer)
+        the_node_checks_the_parts(c)
         protection_is_not_weakened(c)
         restore_survives_interruptions(c, env)
         cluster_returns_from_a_kept_file(c, officer)

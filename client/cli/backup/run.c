@@ -612,23 +612,21 @@ static int keep_recovery_only(const struct run *r, json_t *names)
     return code == KL_CLI_OK && path == NULL ? KL_CLI_CONFLICT : code;
 }
 
-/* Handles --cluster. A recovery file that cannot be replaced fails the run and keeps the old
- * backups, but does not prevent the new one. */
+/* Handles --cluster. A recovery file that cannot be replaced stops the run before the backup.
+ * Otherwise, each retry of the service would add a file, remove none, and keep the alert silent. */
 static int back_up_cluster(const struct run *r)
 {
     struct kl_cli *cli = r->cli;
     const char *recovery = NULL;
     const char *made = NULL;
-    const int exported = kl_cli_recovery_keep(cli, NULL, r->dir, &recovery);
     const char *stem;
-    int code;
+    int code = kl_cli_recovery_keep(cli, NULL, r->dir, &recovery);
 
-    if (recovery == NULL) {
-        return exported;
+    if (code != KL_CLI_OK) {
+        return code;
     }
     stem = kl_cli_copy_text(cli, recovery, (size_t)(strrchr(recovery, '.') - recovery));
     code = kl_cli_cluster_backup_dated(cli, stem, r->done, &made);
-    code = code == KL_CLI_OK ? exported : code;
     return code == KL_CLI_OK && cli->args.given[KL_OPT_KEEP]
                ? remove_old(r, strrchr(stem, '/') + 1, made, cli->args.number[KL_OPT_KEEP], NULL)
                : code;
