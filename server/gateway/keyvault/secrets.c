@@ -246,6 +246,11 @@ static void roll_back(struct kl_exchange *x)
     r.vault = x->vault;
     r.name = kl_data_arg(x, 0);
     r.version = kl_data_arg(x, 1);
+    if (r.version[0] == '\0') { /* A get would read the current version. */
+        kl_gate_refuse(x, 400, "BadParameter", NULL,
+                       "The path must name the version to roll back to, in 32 hex digits.");
+        return;
+    }
     kl_gate_ask(x, KL_RPC(Secrets, Get), &r.base, copy_version);
 }
 

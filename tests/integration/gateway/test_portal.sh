@@ -93,6 +93,7 @@ ask GET '/secrets/db/versions?%24orderby=created+desc'
 current=$(get '.value[0].id[-32:]') old=$(get '.value[2].id[-32:]')
 rollback="/secrets/db/$old/rollback?ifVersion=$current"
 refuses '400 BadParameter' ifVersion POST "/secrets/db/$old/rollback"
+refuses '400 BadParameter' 'must name the version' POST "${rollback/$old/}"
 refuses '404 SecretNotFound' db POST "${rollback/$old/${old//?/1}}"
 for _ in 1 2; do
     is 200 fetch "$(url team)$rollback&api-version=7.4" -X POST -H "$auth" \
