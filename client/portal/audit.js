@@ -49,6 +49,7 @@ function askToSearch(vault, kept) {
     async work(data) {
       const from = timeOf(data, 'Since', 'from', before.from);
       const until = timeOf(data, 'Until', 'until', before.until);
+      if (from > Date.now() / 1000) throw new Error('Since: the time must not be in the future.');
       if (until && until < from) throw new Error('Until: the time must not be before “Since”.');
       data.set('operation', data.get('operation').match(/[^\s,]+/g)?.join(',') ?? '');
       const given = Object.keys(PROPERTIES).map((name) => [name, data.get(name).trim()])

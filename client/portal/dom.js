@@ -116,6 +116,9 @@ export function table(label, columns, items) {
 
 export const nothing = (text) => h('p', { class: 'nothing' }, text);
 
+// Removes differences of case. Like the server, it unites both forms of sigma, and İ with i.
+const fold = (text) => text.toLowerCase().replaceAll('ς', 'σ').replaceAll('\u0307', '');
+
 const filters = new Map();
 addEventListener('signedout', () => filters.clear());
 
@@ -145,7 +148,7 @@ export async function listing({ label, pages, columns, words, search, tools, emp
   let source, wanted, terms;
 
   const matching = () => source.items.filter((item) =>
-    terms.every((term) => words(item).toLowerCase().includes(term.toLowerCase())));
+    terms.every((term) => fold(words(item)).includes(fold(term))));
 
   async function read(from) {
     const needed = () => from === source && !from.ended && matching().length <= wanted;

@@ -279,9 +279,10 @@ class Journeys:
         assert list(dict.fromkeys(reversed(names))) == [f"old-{i:03}" for i in range(MANY)]
 
     def search_on_the_server(self, b):
-        kluis("secret set-attributes --vault-name large -n item-4998 --tags", "Büro=İZMİR R&D+")
+        kluis("secret set-attributes --vault-name large -n item-4998 --tags", "Büro=İZMİR R&D+ ΝΗΣΙ")
         b.click("Vaults", "large")
-        for text, found in ("nowhere", []), ("M-4999", ["item-4999"]), ("BÜRO r&d+", ["item-4998"]):
+        for text, found in (("nowhere", []), ("M-4999", ["item-4999"]),
+                            ("BÜRO r&d+ izmir ΝΗΣ", ["item-4998"])):
             b.text()
             before = len(b.requests)
             b.fill({"Filter secrets": text})
@@ -547,6 +548,9 @@ class Journeys:
     def search_the_audit_records(self, b):
         b.fill({"Filter audit records": ""})
         submit(b, "Search", {"Operation": "SecretSit"}, "Search", "SecretSit")
+        b.fill({"Since": "2099-01-01T00:00"})
+        b.click("Search")
+        b.sees("must not be in the future")
         b.fill({"Object": "secret/db", "Principal": USER, "Operation": "SecretSet, SecretGet",
                 "Result": "OK", "Since": "2020-01-01T00:00"})
         b.look("audit-search")
