@@ -279,7 +279,8 @@ class Journeys:
         assert list(dict.fromkeys(reversed(names))) == [f"old-{i:03}" for i in range(MANY)]
 
     def search_on_the_server(self, b):
-        kluis("secret set-attributes --vault-name large -n item-4998 --tags", "Büro=İZMİR R&D+ ΝΗΣΙ")
+        kluis("secret set-attributes --vault-name large -n item-4998 --tags",
+              "Büro=İZMİR R&D+ ΝΗΣΙ")
         b.click("Vaults", "large")
         for text, found in (("nowhere", []), ("M-4999", ["item-4999"]),
                             ("BÜRO r&d+ izmir ΝΗΣ", ["item-4998"])):
