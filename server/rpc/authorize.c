@@ -279,8 +279,6 @@ static enum kl_status read_policy(const struct kl_view *view,
 static enum kl_status allowed(struct kl_work *w, enum kl_permission permission,
                               const struct kl_resource *resource)
 {
-    const struct kl_who *who = w->call.who;
-
     if (kl_purge_is_barred(permission, resource)) {
         return kl_call_reason(
             &w->call, KL_REASON_SUBSCRIPTION_NOT_DELETABLE,
@@ -288,7 +286,7 @@ static enum kl_status allowed(struct kl_work *w, enum kl_permission permission,
                           "the vault's subscription is marked as not deletable, so data is "
                           "purged only when its retention period ends"));
     }
-    return who == NULL || kl_who_may(who, permission, resource) ? KL_OK : refuse(w, permission);
+    return kl_call_holds(&w->call, permission, resource) ? KL_OK : refuse(w, permission);
 }
 
 static bool has_filters(const struct kl_call *call)
@@ -533,8 +531,9 @@ bool kl_permissions_need_view(const struct kl_work *w)
 {
     const struct kl_route *route = w->call.route;
 
-    return route->scope == KL_SCOPE_VAULT &&
-           (w->call.who != NULL || kl_permission_is_purge(route->permission));
+    /* For a static token, only an extra permission or a ban on purges depends on the vault. */
+    return route->scope == KL_SCOPE_VAULT && (w->call.who != NULL || route->also != NULL ||
+                                              kl_permission_is_purge(route->permission));
 }
 
 enum kl_status kl_authorise_here(struct kl_work *w, const struct kl_read *read)

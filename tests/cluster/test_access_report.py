@@ -85,12 +85,14 @@ def together(function, items):
 
 
 class Site(Cluster):
-    rights = script_sha256 = None
+    rights = script_sha256 = manager_sha256 = None
 
     def configuration(self, n, token_sha256):
-        """Adds a static token with random permissions, and one that differs on node 3."""
+        """Adds static tokens: a random one, one for vaults, and one that differs on node 3."""
         self.script_sha256 = self.script_sha256 or self.kluisd("--make-token", "script").strip()
+        self.manager_sha256 = self.manager_sha256 or self.kluisd("--make-token", "manager").strip()
         return super().configuration(n, token_sha256) + (
+            f"[principal manager]\ntoken_sha256 = {self.manager_sha256}\nrights = vaults/\n"
             f"[principal script]\ntoken_sha256 = {self.script_sha256}\nrights = {self.rights}\n"
             f"[principal uneven]\ntoken_sha256 = {'1' * 64}\n"
             f"rights = {'secrets/get' if n == 3 else 'keys/get'}\n")
@@ -282,6 +284,26 @@ class Model:
         together(self.unassign, [a["id"] for a in self.c.kluis("role assignment list")])
 
 
+def test_switch(c):
+    """A static token needs roles/assign to change the permission model, but not to repeat it."""
+    env = {**c.env, "KLUIS_TOKEN_FILE": "manager"}
+    https = c.management(2)
+    https.headers["Authorization"] = f"Bearer {Path('manager').read_text().strip()}"
+    update = "vault update --name team --enable-rbac-authorization"
+    for rbac in False, True:
+        c.kluis(update, json.dumps(rbac))
+        for firewall in (), ("--default-action", "Allow"):
+            c.expect(DENIED, "roles/assign", update, json.dumps(not rbac), *firewall, env=env)
+            c.kluis(update, json.dumps(rbac), *firewall, env=env)
+        for wanted, status in (rbac, 200), (not rbac, 403):
+            body = {"properties": {"enableRbacAuthorization": wanted}}
+            assert https.send("PATCH", VAULT, body)[0] == status
+        assert https.ask("GET", VAULT)["properties"]["enableRbacAuthorization"] == rbac
+        ways = [way for row in c.kluis("vault access --name team") for way in row["canGrant"]
+                if row["principalName"] == "manager"]
+        assert ways == ([] if rbac else ["vaults/setpolicy"]), ways
+
+
 def test_bad_input(c):
     for text in "db", "secret", "secrets/db", "vault/team", "":
         c.expect(BAD_INPUT, "secret/NAME", "vault access --name team --object", text)
@@ -386,7 +408,7 @@ def main():
             method, path, body = CALLS.get(f"{kind}s/create", CALLS["secrets/set"])
             https.ask(method, path.format(name), body)
         Model(c, rng).run(int(sys.argv[3]) if sys.argv[3:] else 2)
-        for test in test_bad_input, test_readers, test_pages, test_notes:
+        for test in test_switch, test_bad_input, test_readers, test_pages, test_notes:
             test(c)
             print("ok:", test.__name__, flush=True)
 

@@ -163,10 +163,7 @@ static void list_can_grant(const struct kl_access_target *target,
     static const enum kl_permission at_root[] = {KL_PERMISSION_ROLE_DEFINE,
                                                  KL_PERMISSION_PRINCIPAL_WRITE};
     const struct kl_resource root = {.at.depth = KL_AT_ROOT};
-    /* Unlike a principal, a static token can turn RBAC off without roles/assign. */
-    const bool policies =
-        !target->vault.role_based ||
-        (source->token != NULL && allows(source, KL_PERMISSION_VAULT_UPDATE, &target->vault));
+    const bool policies = !target->vault.role_based;
 
     add_name(out, policies && allows(source, KL_PERMISSION_VAULT_SET_POLICY, &target->vault),
              kl_permission_name(KL_PERMISSION_VAULT_SET_POLICY));
