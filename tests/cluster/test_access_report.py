@@ -388,6 +388,10 @@ def test_notes(c):
     assert "firewall" not in c.attempt("vault access --name team").stderr
     c.kluis("vault update --name team --default-action Deny")
     c.expect(0, "firewall also applies", "vault access --name team")
+    # Not even a caller that could open the firewall learns whether an object exists.
+    there, missing = (c.attempt(f"vault access --name team --object key/{n}") for n in ("db", "no"))
+    assert (missing.returncode, missing.stdout, missing.stderr) == (0, there.stdout, there.stderr)
+    assert "firewall hides whether the object exists" in missing.stderr, missing
     c.kill(3)
     assert nodes(c.expect(PARTIAL, "node 3", "vault access --name team")) == [[1, 2]]
 

@@ -312,7 +312,10 @@ static int print_notes(struct report *r)
     note(r, r->last->firewall,
          "the vault's firewall also applies, and can refuse any of these callers; see kluis vault "
          "network-rule list");
-    note(r, r->last->object_unchecked,
+    note(r, r->last->object_unchecked && r->last->firewall,
+         "the firewall hides whether the object exists; the report holds for any object of this "
+         "name");
+    note(r, r->last->object_unchecked && !r->last->firewall,
          "your permissions do not allow checking that the object exists; the report holds for any "
          "object of this name");
     if (r->last->hides_inherited) {

@@ -278,7 +278,8 @@ static enum kl_status write_position(struct report *r)
 
 /* ---- handlers ---- */
 
-/* Refuses an unknown object, provided that the caller could find that out with other calls. */
+/* Refuses an unknown object, provided that the caller could find that out with other calls. The
+ * report passes the firewall as a management call, so it reads no object behind a closed one. */
 static enum kl_status check_object(struct report *r)
 {
     struct kl_call *call = r->call;
@@ -290,8 +291,7 @@ static enum kl_status check_object(struct report *r)
         kl_who_could_grant(call->who, KL_PERMISSION_SECRET_LIST, &t->vault)) {
         st = KL_OK;
     }
-    if (st == KL_FORBIDDEN ||
-        (r->response->firewall && !caller_may(r, KL_PERMISSION_VAULT_UPDATE, &t->vault.at))) {
+    if (st == KL_FORBIDDEN || r->response->firewall) {
         r->response->object_unchecked = true;
         return KL_OK;
     }
