@@ -1,11 +1,13 @@
 """test_expiring.py KLUISD KLUIS: the report, the metrics, the status and the log show what expires."""
 import json
+import os
 import re
 import subprocess
 import sys
 import time
 import urllib.request
 from pathlib import Path
+from unittest import mock
 
 from three_nodes import NODES, Cluster, free_ports, run, until
 
@@ -138,6 +140,24 @@ def check_clearing(c):
     c.await_counts("kluis_expired", secret=1)
 
 
+def check_long_shutdown(c):
+    """Ten days later, the cluster time is behind. The counts follow the clocks, and a revocation
+    list that was just signed causes no warning."""
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+    assert library, "libfaketime is not installed: apt-get install faketime"
+    with mock.patch.dict(os.environ, LD_PRELOAD=str(library), FAKETIME="+10d",
+                         FAKETIME_DONT_FAKE_MONOTONIC="1", FAKETIME_FORCE_MONOTONIC_FIX="0",
+                         ASAN_OPTIONS=os.getenv("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"):
+        for n in NODES:
+            c.start(n)
+    until("a write", lambda: c.succeeds("secret set --vault-name team --name now --value hush"))
+    until("node 1", lambda: c.succeeds(f"vault list --endpoint {c.endpoint(1)}"))
+    created_s = c.vault("team", 1).ask("GET", "/secrets/now")["attributes"]["created"]
+    assert created_s < time.time() + DAY_S, "the cluster time has followed the clocks"
+    for metric in "kluis_expired", "kluis_expiring":
+        c.await_counts(metric, secret=2, credential=1, certificate=1, ca=2)
+
+
 def main():
     with Nodes(*sys.argv[1:]) as c:
         c.create()
@@ -147,6 +167,7 @@ def main():
         for n in NODES:
             c.kill(n)
         assert c.expiring("--timeout 1", 6)[0] is None
+        check_long_shutdown(c)
 
 
 if __name__ == "__main__":

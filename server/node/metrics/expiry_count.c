@@ -131,7 +131,8 @@ static enum kl_status count_crl(struct step *s)
     }
     st = kl_arena_unpack(&s->arena, &kluis__item__crls__descriptor, kl_pb_view(item->value), &crls);
     for (size_t i = 0; st == KL_OK && i < crls->n_lists; i++) {
-        signed_ms = later(signed_ms, crls->lists[i]->signed_ms);
+        /* Like a list's validity, its number follows the clocks if the cluster time is behind. */
+        signed_ms = later(signed_ms, crls->lists[i]->number);
     }
     if (signed_ms != 0) {
         const uint64_t expires_ms = signed_ms + KL_CRL_VALID_DAYS * s->day_ms;
