@@ -535,8 +535,15 @@ static enum kluis_status find_inherited(struct kl_cli *cli, struct selection *s)
     const char *assignee = cli->args.text[KL_OPT_ASSIGNEE];
     size_t len = 0;
     size_t seen = 0;
-    enum kluis_status st;
+    struct kluis_role_assignment_list *page = NULL;
+    /* Earlier releases validate only the scope that they are asked for. */
+    enum kluis_status st =
+        kluis_role_assignment_list(cli->client, assignee, s->scope, 1, NULL, 0, &page);
 
+    kluis_role_assignment_list_free(page);
+    if (st != KLUIS_OK) {
+        return st;
+    }
     s->asked = NULL;
     st = find_assignments(cli, s, assignee);
     for (size_t i = 0;
