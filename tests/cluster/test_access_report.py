@@ -246,6 +246,8 @@ class Model:
         reports[None] = c.kluis("vault access --name team")
         for rows in reports.values():
             self.check_sources(rows)
+        for o in OBJECTS:
+            assert all("{}" in CALLS[p][1] for row in reports[o] for p in row["permissions"]), o
         https = c.vault("team", 1)
         for caller in self.callers:
             mine = {o: [row for row in rows if row["principalName"] in caller.names and
@@ -348,7 +350,7 @@ def test_readers(c):
     scopes(f"--scope {SUB} --include-inherited", DENIED, "roles/read", env)
     scopes("--all -g shop", USAGE, "only one of")
     scopes("-g a/b", BAD_INPUT, "--resource-group")
-    scopes("--scope shop --include-inherited", BAD_INPUT, "scope")
+    scopes("--scope shop --include-inherited", BAD_INPUT, ": scope: ")
 
     c.assign(ann["id"], "Owner", "/")
     c.expect(NOT_FOUND, "no live or deleted object", missing, env=env)

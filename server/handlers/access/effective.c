@@ -24,9 +24,11 @@ const ProtobufCFieldDescriptor *kl_route_object_field(const struct kl_route *rou
     const ProtobufCFieldDescriptor *f =
         protobuf_c_message_descriptor_get_field_by_name(route->method->request, "name");
 
-    /* The name of a vault or of an issuer must not be taken for an object's name. */
+    /* The name of a vault or of an issuer must not be taken for an object's name. A restore is
+     * authorized for the whole vault, even if it names one object, which may be of any kind. */
     return route->scope != KL_SCOPE_VAULT || !kl_permission_is_data(route->permission) ||
                    f == NULL || f->offset == kl_route_key_offset(route) ||
+                   route->permission == KL_PERMISSION_SECRET_RESTORE ||
                    strstr(kl_permission_name(route->permission), "issuers") != NULL
                ? NULL
                : f;
