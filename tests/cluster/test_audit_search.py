@@ -4,12 +4,14 @@ Each search must return exactly the matching records, and report exactly the gap
 """
 import datetime
 import json
+import os
 import re
 import shutil
 import subprocess
 import sys
 import urllib.parse
 from pathlib import Path
+from unittest import mock
 
 from three_nodes import NODES, STEADY_LEADER, Cluster, until
 
@@ -162,14 +164,20 @@ def summaries_and_earlier_vaults(c):
     found = c.search("--vault-name app --operation VaultDelete", c.owner)
     assert "repeated" in str(found) and "team" not in str(found), found
 
+    # The list of this summary is cut off, so it may include calls to any vault.
+    for vault in "none", "neither":
+        refused(vault, [100 * "x" + str(i) for i in range(30)], 404)
+    assert not c.search("--vault-name app --operation SecretGet", c.owner, ["n1 summarized"])
+
 
 def gaps(c):
-    sets = "--vault-name team --object secret/db"
+    sets = "--vault-name team --object secret/db --result OK"
     c.replace(2, keep_log=True)
-    assert len(c.search("--object secret/db")) == 3
+    assert len(c.search("--object secret/db --result OK")) == 3
     c.replace(3, keep_log=False)
     assert len(c.search(sets, c.owner, ["n3 replaced"])) == 2
-    assert column(c.vault("team", 1).ask("GET", "/auditrecords")["missing"], "code") == ["replaced"]
+    page = c.vault("team", 1).ask("GET", path_of("status eq 'OK'"))
+    assert column(page["missing"], "code") == ["replaced"]
     recent = f"--since {now()}"
     c.search(recent)
     c.restart(3, "[this]\n", "[this]\naudit_file = off\n")
@@ -196,9 +204,36 @@ def moves(c):
     assert column(c.search(f"{sets} --since {moved}", c.owner), "object") == ["r3"]
 
 
+def long_outage(c):
+    """After five days without a node, the cluster time stays behind the clocks."""
+    def refused_at_n3():
+        c.succeeds("cluster move-leader --group 0 --to n3")  # The command stays where it logged in.
+        subprocess.run([c.kluis_path, "vault", "delete", "--name", "team"], env=refused["env"],
+                       capture_output=True)
+        return re.search("Vaults/Delete.*FORBIDDEN", Path("data-3/audit.log").read_text())
+
+    refused = c.principal("refused")
+    until("a refusal", refused_at_n3)
+    for n in NODES:
+        c.kill(n)
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
+    asan = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+    with mock.patch.dict(os.environ, LD_PRELOAD=str(library), FAKETIME="+5d", ASAN_OPTIONS=asan,
+                         FAKETIME_DONT_FAKE_MONOTONIC="1", FAKETIME_FORCE_MONOTONIC_FIX="0"):
+        for n in NODES:
+            c.start(n)
+    until("a write", lambda: c.succeeds("secret set --vault-name team --name late --value v"))
+    search, moved = "--vault-name team --operation", ["n1 moved", "n2 moved"]
+    sets = f"{search} SecretSet --result OK"
+    assert column(c.search(sets), "object")[-4:] == ["late", "r3", "r1", "r2"]
+    assert column(c.search(sets, c.owner, moved), "object")[-2:] == ["late", "r3"]
+    # The refused call has no vault id, so it could belong to an earlier vault.
+    assert not c.search(f"{search} VaultDelete", c.owner, moved + ["n3 clock"])
+
+
 def main():
     clusters = Audited(*sys.argv[1:3]), Regions(*sys.argv[1:3])
-    parts = (filters, bad_input, summaries_and_earlier_vaults, gaps), (moves,)
+    parts = (filters, bad_input, summaries_and_earlier_vaults, gaps), (moves, long_outage)
     for cluster, tests in zip(clusters, parts):
         with cluster:
             cluster.prepare()

@@ -31,6 +31,8 @@ struct page {
     struct kl_audit_search search;
     const Kluis__Store__VaultRecord *vault; /* The vault of a List call; NULL for Search. */
     uint64_t created_ms;                    /* When the vault was created, by this node's clock. */
+    bool time_lags; /* The cluster time is behind that clock, so created_ms may be too late. */
+    bool undecided; /* A matching record was left out only because of such a created_ms. */
 };
 
 static char *page_token(struct kl_arena *arena, struct kl_audit_place place)
@@ -95,13 +97,22 @@ static bool is_visible(struct page *p, const struct kl_audit_found *found)
 {
     const Kluis__V1__AuditRecord *r = &found->record;
     uint64_t from_ms, until_ms;
+    const bool summary = kl_audit_period(r, &from_ms, &until_ms);
     uint8_t id[KL_ID_LEN];
 
-    if (kl_hex_decode(r->vault_id, id, sizeof id) == KL_OK && p->vault->restored_ms == 0) {
+    if (kl_hex_decode(r->vault_id, id, sizeof id) == KL_OK) {
+        const bool same = kl_bytes_eq(kl_pb_view(p->vault->vault_id), kl_bytes_of(id, sizeof id));
+
         /* Only a restore changes a vault's id. */
-        return kl_bytes_eq(kl_pb_view(p->vault->vault_id), kl_bytes_of(id, sizeof id));
+        if (same || p->vault->restored_ms == 0) {
+            return same;
+        }
     }
-    if (kl_audit_period(r, &from_ms, &until_ms) &&
+    if (until_ms < p->created_ms) {
+        p->undecided = p->time_lags;
+        return false;
+    }
+    if (summary &&
         (from_ms < p->created_ms || (r->vault[0] == '\0' && found->match != KL_AUDIT_MATCH))) {
         kl_audit_add_gap(&p->search, KL_GAP_SUMMARIZED, from_ms, until_ms);
         return false;
@@ -291,6 +302,17 @@ static enum kl_status count_replacements(const struct kl_node_view *node, uint64
     return st;
 }
 
+static void add_clock_gap(struct page *p)
+{
+    Kluis__V1__AuditGap *gap = p->r->gaps[p->r->n_gaps];
+
+    p->r->n_gaps += kl_audit_gap(&p->query, KL_GAP_FAILED, 0, p->created_ms, gap);
+    gap->code = kl_arena_text(p->arena, "clock");
+    gap->reason = kl_arena_text(
+        p->arena, "the cluster time is behind the node's clock, so some records could belong to an "
+                  "earlier vault; a cluster administrator can see them with kluis audit search");
+}
+
 static enum kl_status fill_page(struct kl_call *call, struct page *p)
 {
     Kluis__V1__AuditListResponse *r = p->r;
@@ -298,7 +320,7 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
     enum kl_status st = call->node->audit == NULL ? KL_NOT_FOUND : KL_OK;
 
     r->records = kl_arena_messages(call->arena, &kluis__v1__audit_record__descriptor, p->max);
-    r->gaps = kl_arena_messages(call->arena, &kluis__v1__audit_gap__descriptor, KL_GAP_KINDS);
+    r->gaps = kl_arena_messages(call->arena, &kluis__v1__audit_gap__descriptor, KL_GAP_KINDS + 1);
     if (r->records == NULL || r->gaps == NULL) {
         return KL_NO_MEMORY;
     }
@@ -317,7 +339,28 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
             *r->gaps[r->n_gaps++] = search->gaps[i];
         }
     }
+    if (r->filtered && p->undecided) {
+        add_clock_gap(p);
+    }
     return st;
+}
+
+/* Starts the period at the vault's creation, because earlier records belong to an earlier vault
+ * with this name. The cluster time may have fallen behind the clock before or after the creation,
+ * so the period covers both cases, unless a stale replica still holds that earlier vault. */
+static void start_at_creation(const struct kl_node_view *node, uint64_t requested_ms,
+                              struct page *p)
+{
+    const bool stale = p->vault != NULL && p->vault->created_ms < requested_ms;
+    const uint64_t cluster_ms = p->vault == NULL || stale ? requested_ms : p->vault->created_ms;
+    uint64_t since_ms;
+
+    p->created_ms = by_own_clock(node, cluster_ms);
+    p->time_lags = p->created_ms > cluster_ms + KL_CLOCK_AGREE_MS;
+    since_ms = stale || p->created_ms < cluster_ms ? p->created_ms : cluster_ms;
+    if (since_ms > p->query.filter.since_ms) {
+        p->query.filter.since_ms = since_ms;
+    }
 }
 
 /* Checks the request and creates the response. `vault` is NULL for Search. */
@@ -325,7 +368,6 @@ static enum kl_status begin_page(struct kl_call *call, const Kluis__Store__Vault
                                  struct page *p)
 {
     const Kluis__V1__AuditListRequest *req = (const void *)call->request;
-    const uint64_t created_ms = vault == NULL ? 0 : vault->created_ms;
     enum kl_status st;
 
     *p = (struct page){
@@ -346,13 +388,7 @@ static enum kl_status begin_page(struct kl_call *call, const Kluis__Store__Vault
                              "the time must come from an earlier response");
     }
     p->r->filtered = req->filter != NULL;
-    /* Earlier records belong to an earlier vault with this name, which a stale replica may even
-     * still hold. */
-    p->created_ms = by_own_clock(
-        call->node, req->vault_created_ms > created_ms ? req->vault_created_ms : created_ms);
-    if (p->created_ms > p->query.filter.since_ms) {
-        p->query.filter.since_ms = p->created_ms;
-    }
+    start_at_creation(call->node, req->vault_created_ms, p);
     st = kl_field_page_size(call, req->page_size, &p->max);
     p->max = req->large_page ? LARGE_PAGE : p->max;
     return st == KL_OK ? read_token(call, req->page_token, &p->search.place) : st;
