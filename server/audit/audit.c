@@ -38,7 +38,6 @@ struct kl_audit {
     struct kl_repeats repeats;
     struct kl_coverage coverage;
     atomic_bool coverage_due; /* The audit thread must update the coverage. */
-    atomic_bool file_owing;   /* The file has lost records, and no line reports this yet. */
     atomic_uint interval_ms;  /* The time after which repeated calls are summarized. */
     /* Wakes the audit thread when refusals are counted, the file may have been moved, records are
      * lost, or the log is closed. */
@@ -210,7 +209,7 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
         a->file.trail.began_file = false;
         schedule_coverage(a);
     }
-    atomic_store(&a->file_owing, a->unreported[TO_FILE] != 0);
+    kl_coverage_set(&a->coverage, KL_COVERAGE_UNREPORTED, a->unreported[TO_FILE]);
     (void)atomic_fetch_add(&a->lost, fewest);
     atomic_store(&a->records, a->file.chained ? a->file.chain.next - 1 : 0);
     atomic_store(&a->fails, fails);
@@ -300,7 +299,7 @@ static void *run(void *arg)
         write_refused(a, stop);
         write_all(a, NULL, 0, 0);
         leave(a);
-        if (atomic_exchange(&a->coverage_due, false)) {
+        if (atomic_exchange(&a->coverage_due, false) || atomic_load(&a->coverage.unsaved)) {
             (void)kl_coverage_update(&a->coverage, false, NULL);
         }
     } while (!stop);
@@ -387,6 +386,9 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
         (void)snprintf(err, err_len, "cannot open the audit log: out of memory");
         st = KL_NO_MEMORY;
     }
+    /* The previous run may have stopped before it could report a loss. */
+    a->unreported[TO_FILE] = a->coverage.values[KL_COVERAGE_UNREPORTED];
+    atomic_store(&a->owing, a->to[TO_FILE] && a->unreported[TO_FILE] != 0);
     if (st == KL_OK && is_on(a) && start(a) != KL_OK) {
         (void)snprintf(err, err_len, "cannot start the thread that writes the audit log");
         st = KL_NO_MEMORY;
@@ -525,15 +527,28 @@ uint64_t kl_audit_records(const struct kl_audit *audit)
 /* ---- searches ---- */
 
 /* Writes the pending summaries, so that a search finds their calls. Only a search without a vault
- * can match unauthenticated calls. Returns false if the writer is blocked. */
-static bool write_summaries(struct kl_audit *a, const struct kl_audit_query *query)
+ * can match unauthenticated calls. On a nearly full disk, the principals' summaries become a gap
+ * instead, because repeated searches would fill the reserve. Returns false if the writer is
+ * blocked. */
+static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
 {
+    static char pending[] = "the node's disk is nearly full, so it writes the summaries of "
+                            "repeated calls only every five minutes";
+
     if (!enter(a, true)) {
         return false;
     }
-    write_refused(a, query->vault[0] == '\0');
+    write_refused(a, s->query->vault[0] == '\0');
+    check_space(a, 0);
     leave(a);
-    kl_repeats_take(&a->repeats, write_repeated, a);
+    if (!atomic_load(&a->summarizes_reads)) {
+        kl_repeats_take(&a->repeats, write_repeated, a);
+    } else if (repeats_due_ms(a) >= 0) {
+        const uint64_t wall_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
+
+        kl_audit_add_gap(s, KL_GAP_SUMMARIZED, wall_ms - atomic_load(&a->interval_ms), 0);
+        s->gaps[KL_GAP_SUMMARIZED].reason = pending;
+    }
     return true;
 }
 
@@ -541,9 +556,9 @@ enum kl_status kl_audit_search(struct kl_audit *audit, struct kl_audit_search *s
 {
     enum kl_status st = audit->to[TO_FILE] ? KL_OK : KL_NOT_FOUND;
     const bool first = st == KL_OK && search->place.file == 0;
-    const bool losing =
-        first && (!write_summaries(audit, search->query) || atomic_load(&audit->file_owing) ||
-                  atomic_load(&audit->skipped) != 0);
+    const bool losing = first && (!write_summaries(audit, search) ||
+                                  audit->coverage.values[KL_COVERAGE_UNREPORTED] != 0 ||
+                                  atomic_load(&audit->skipped) != 0);
 
     st = st == KL_OK ? kl_trail_search(&audit->file.trail, search) : st;
     /* The last step checks again, because a rotation may have deleted a file during the search. */

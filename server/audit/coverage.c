@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/bytes.h"
+#include "common/hash.h"
 #include "server/runtime/clock.h"
 
 #include <fcntl.h>
@@ -10,14 +11,14 @@
 
 #define MAGIC UINT64_C(0x6b6c756973616331)
 
-enum { FILE_LEN = 8 * (1 + KL_COVERAGE_VALUES), UNKNOWN_MS = 1 };
+enum { HASH_AT = 8 * (1 + KL_COVERAGE_VALUES), FILE_LEN = HASH_AT + 8, UNKNOWN_MS = 1 };
 
 static uint64_t wall_ms(void)
 {
     return kl_real_clock.wall_ms(kl_real_clock.ctx);
 }
 
-static void set(struct kl_coverage *c, enum kl_coverage_value which, uint64_t value)
+void kl_coverage_set(struct kl_coverage *c, enum kl_coverage_value which, uint64_t value)
 {
     if (atomic_exchange(&c->values[which], value) != value) {
         c->unsaved = true;
@@ -35,7 +36,8 @@ static bool load(struct kl_coverage *c)
     if (fd < 0) {
         return false;
     }
-    valid = read(fd, bytes, FILE_LEN) == FILE_LEN && kl_get_be64(bytes) == MAGIC;
+    valid = read(fd, bytes, FILE_LEN) == FILE_LEN && kl_get_be64(bytes) == MAGIC &&
+            kl_get_be64(bytes + HASH_AT) == kl_hash(KL_HASH_START, bytes, HASH_AT);
     (void)close(fd);
     for (size_t i = 0; valid && i < KL_COVERAGE_VALUES; i++) {
         c->values[i] = kl_get_be64(bytes + 8 * (1 + i));
@@ -58,6 +60,7 @@ static bool save(struct kl_coverage *c)
     for (size_t i = 0; i < KL_COVERAGE_VALUES; i++) {
         kl_put_be64(bytes + 8 * (1 + i), c->values[i]);
     }
+    kl_put_be64(bytes + HASH_AT, kl_hash(KL_HASH_START, bytes, HASH_AT));
     written = write(fd, bytes, FILE_LEN) == FILE_LEN;
     return close(fd) == 0 && written;
 }
@@ -68,9 +71,9 @@ static void note_missing(struct kl_coverage *c, uint64_t from_ms, uint64_t until
 {
     const uint64_t earlier_ms = c->values[KL_COVERAGE_MISSING_FROM];
 
-    set(c, KL_COVERAGE_MISSING_FROM,
-        earlier_ms != 0 && earlier_ms < from_ms ? earlier_ms : from_ms);
-    set(c, KL_COVERAGE_MISSING_UNTIL, until_ms);
+    kl_coverage_set(c, KL_COVERAGE_MISSING_FROM,
+                    earlier_ms != 0 && earlier_ms < from_ms ? earlier_ms : from_ms);
+    kl_coverage_set(c, KL_COVERAGE_MISSING_UNTIL, until_ms);
 }
 
 static void note_files(struct kl_coverage *c, const struct kl_trail_files *files)
@@ -88,10 +91,11 @@ static void note_files(struct kl_coverage *c, const struct kl_trail_files *files
         const bool full = files->list[files->n - 1].age == c->trail->files_max;
         const bool inherited = !c->started && c->oldest_ms < c->values[KL_COVERAGE_BEGAN];
 
-        set(c, KL_COVERAGE_FIRST,
-            full && (inherited || c->trail->rotations != 0) ? UNKNOWN_MS : c->oldest_ms);
+        kl_coverage_set(c, KL_COVERAGE_FIRST,
+                        full && (inherited || c->trail->rotations != 0) ? UNKNOWN_MS
+                                                                        : c->oldest_ms);
         if (inherited) {
-            set(c, KL_COVERAGE_BEGAN, c->oldest_ms);
+            kl_coverage_set(c, KL_COVERAGE_BEGAN, c->oldest_ms);
         }
     }
     for (size_t i = 0; i < files->n; i++) {
@@ -102,7 +106,7 @@ static void note_files(struct kl_coverage *c, const struct kl_trail_files *files
     if (!kept && newer < files->n) {
         note_missing(c, newest_ms, newer == 0 ? wall_ms() : files->list[newer - 1].first_ms);
     }
-    set(c, KL_COVERAGE_NEWEST, files->list[0].first_ms);
+    kl_coverage_set(c, KL_COVERAGE_NEWEST, files->list[0].first_ms);
 }
 
 static void report(struct kl_coverage *c, const struct kl_trail_files *files, bool losing,
@@ -169,17 +173,17 @@ enum kl_status kl_coverage_init(struct kl_coverage *c, struct kl_trail *trail,
     }
     known = load(c);
     if (!known) {
-        set(c, KL_COVERAGE_BEGAN, wall_ms());
+        kl_coverage_set(c, KL_COVERAGE_BEGAN, wall_ms());
     } else if (c->values[KL_COVERAGE_DIRECTORY] != o->directory_id) {
-        set(c, KL_COVERAGE_CARRIED, c->values[KL_COVERAGE_CARRIED] + 1);
+        kl_coverage_set(c, KL_COVERAGE_CARRIED, c->values[KL_COVERAGE_CARRIED] + 1);
     }
-    set(c, KL_COVERAGE_DIRECTORY, o->directory_id);
+    kl_coverage_set(c, KL_COVERAGE_DIRECTORY, o->directory_id);
     if (trail == NULL) {
         note_missing(c, known ? wall_ms() : UNKNOWN_MS, 0);
     } else if (!known && o->file_was_missing) {
         note_missing(c, UNKNOWN_MS, wall_ms());
     } else if (c->values[KL_COVERAGE_MISSING_UNTIL] == 0) {
-        set(c, KL_COVERAGE_MISSING_UNTIL, wall_ms());
+        kl_coverage_set(c, KL_COVERAGE_MISSING_UNTIL, wall_ms());
     }
     (void)kl_coverage_update(c, false, NULL);
     c->started = true;

@@ -2,9 +2,9 @@
  * Remembers which periods the audit files should cover. The files alone cannot show whether a node
  * was idle before its oldest record, or whether earlier records are gone.
  *
- * DATA_DIR/audit-coverage consists of big-endian 8-byte numbers: the magic "kluisac1", and then the
- * values of enum kl_coverage_value in their order. Times are Unix milliseconds. A node without a
- * valid file derives a new one from its audit files.
+ * DATA_DIR/audit-coverage holds big-endian 8-byte numbers: the magic "kluisac1", each value of
+ * enum kl_coverage_value in its order, and kl_hash() of those bytes. Times are Unix milliseconds.
+ * A node without a valid file derives a new one from its audit files.
  */
 #ifndef KL_AUDIT_COVERAGE_H
 #define KL_AUDIT_COVERAGE_H
@@ -23,6 +23,7 @@ enum kl_coverage_value {
     KL_COVERAGE_NEWEST,        /* The time of the first record in the newest file. */
     KL_COVERAGE_MISSING_FROM,  /* A period that includes all those without a file; 0 = none. */
     KL_COVERAGE_MISSING_UNTIL, /* 0 while the file is turned off. */
+    KL_COVERAGE_UNREPORTED,    /* The lost records that no line in the files reports yet. */
     /* Pairs of a removed node's id and the time at which this node learned of the removal. */
     KL_COVERAGE_REMOVED,
     KL_COVERAGE_VALUES = KL_COVERAGE_REMOVED + 2 * KL_COVERAGE_REMOVED_MAX
@@ -47,6 +48,8 @@ KL_MUST_USE enum kl_status kl_coverage_init(struct kl_coverage *c, struct kl_tra
  * not NULL, it receives the gaps; with `losing`, they include the period of the newest file. Fails
  * like kl_trail_list(). */
 enum kl_status kl_coverage_update(struct kl_coverage *c, bool losing, struct kl_audit_search *s);
+/* Changes a value, which the next update saves. It never blocks. */
+void kl_coverage_set(struct kl_coverage *c, enum kl_coverage_value which, uint64_t value);
 /* Implements kl_audit_note_removed(). */
 uint64_t kl_coverage_removed(struct kl_coverage *c, uint64_t node_id);
 

@@ -450,6 +450,7 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
         return KL_IO;
     }
     out->age = age;
+    out->inode = s.st_ino;
     /* The inode alone is not enough, because a new file often gets that of a deleted one. */
     out->end.file = s.st_ino ^ (uint64_t)kl_hash(KL_HASH_START, head, HEAD_LEN) << 32;
     out->end.end = (uint64_t)s.st_size;
@@ -505,7 +506,8 @@ static enum kl_status search_file(const char *path, const struct kl_trail_files 
     size_t i = 0;
     int fd = -1;
 
-    while (i < files->n && s->place.file != 0 && s->place.file != files->list[i].end.file) {
+    while (i < files->n && s->place.file != 0 && s->place.file != files->list[i].end.file &&
+           s->place.file != files->list[i].inode) {
         i++;
     }
     if (i == files->n) {

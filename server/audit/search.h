@@ -9,6 +9,7 @@
 struct kl_trail_files {
     struct kl_trail_file {
         struct kl_audit_place end;
+        uint64_t inode;      /* Identifies the file in page tokens of earlier releases. */
         uint64_t first_ms;   /* The time of the first record, or changed_ms if that is damaged. */
         uint64_t changed_ms; /* The time of the last write. */
         unsigned age;        /* The N of PATH.N, or 0 for PATH. */

@@ -2,10 +2,13 @@
 #include "tests/unit/audit/trail_files.h"
 
 #include "server/audit/line.h"
+#include "server/audit/repeats.h"
 
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #define START_MS   UINT64_C(1767323045678)
@@ -399,5 +402,121 @@ TEST(search, sparse_matches)
     r.search.bytes_max = 1u << 20;
     CHECK_EQ(finish(audit, &r), 1u << KL_GAP_DROPPED);
     CHECK_EQ(r.found, 60);
+    kl_audit_free(audit);
+}
+
+/* A loss stays a gap if the node stops before the file can report it. */
+TEST(search, loss_before_a_restart)
+{
+    char path[TRAIL_PATH_LEN], coverage[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct trail_files files;
+    struct kl_audit *audit;
+    struct result r;
+
+    trail_path(path);
+    trail_path(coverage);
+    o = trail_options(path);
+    o.coverage_path = coverage;
+    audit = trail_open(&o);
+    CHECK(unlink(path) == 0 && mkdir(path, 0700) == 0);
+    put_plain(audit, "team/db", 7);
+    kl_audit_free(audit);
+    CHECK_EQ(rmdir(path), 0);
+    for (unsigned run = 0; run < 2; run++) {
+        audit = trail_open(&o);
+        begin(&r, NULL);
+        CHECK_EQ(finish(audit, &r), 1u << KL_GAP_DROPPED);
+        kl_audit_free(audit);
+    }
+    trail_read(path, &files);
+    CHECK(strstr(files.list[0].text, "\"lost\":7") != NULL);
+    CHECK_STR(strchr(files.list[0].text, '\n'), "\n");
+    trail_free(&files);
+}
+
+/* Damaged values are not believed, because they could hide a replacement. */
+TEST(search, damaged_coverage)
+{
+    char path[TRAIL_PATH_LEN], coverage[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    struct result r;
+    FILE *f;
+
+    trail_path(path);
+    trail_path(coverage);
+    o = trail_options(path);
+    o.coverage_path = coverage;
+    trail_run(&o, 1);
+    f = fopen(coverage, "r+e");
+    CHECK(f != NULL && fseek(f, 20, SEEK_SET) == 0 && fputc(1, f) == 1 && fclose(f) == 0);
+    audit = trail_open(&o);
+    begin(&r, NULL);
+    r.search.replacements = 1;
+    CHECK_EQ(finish(audit, &r), 1u << KL_GAP_REPLACED);
+    kl_audit_free(audit);
+}
+
+/* A page token of an earlier release names the file by its inode. */
+TEST(search, token_from_before_an_upgrade)
+{
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    struct result r;
+    struct stat s;
+
+    trail_path(path);
+    o = trail_options(path);
+    audit = trail_open(&o);
+    put_some(audit, 1, 3);
+    CHECK_EQ(stat(path, &s), 0);
+    put_some(audit, 4, 20);
+    begin(&r, NULL);
+    r.search.place = (struct kl_audit_place){s.st_ino, (uint64_t)s.st_size};
+    CHECK_EQ(finish(audit, &r), 0);
+    CHECK_EQ(r.found, 3);
+    kl_audit_free(audit);
+}
+
+/* Replaces the C library's function, so that every log with a data_dir finds its disk full. */
+int fstatvfs(int fildes, struct statvfs *buf)
+{
+    (void)fildes;
+    *buf = (struct statvfs){.f_blocks = 1};
+    return 0;
+}
+
+/* Searches do not undo the summaries that protect the reserve of a nearly full disk. */
+TEST(search, nearly_full_disk)
+{
+    const struct kl_audit_record record = {.time_ms = START_MS,
+                                           .principal = "reader",
+                                           .remote = "192.0.2.7:1000",
+                                           .method = "/kluis.v1.Secrets/Get",
+                                           .subject = "team/db",
+                                           .status = "OK",
+                                           .read_only = true};
+    char path[TRAIL_PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    struct result r;
+
+    trail_path(path);
+    o = trail_options(path);
+    o.file_max = 16u << 20;
+    o.data_dir = path;
+    audit = trail_open(&o);
+    kl_audit_write(audit, &record);
+    begin(&r, NULL);
+    CHECK_EQ(finish(audit, &r), 0);
+    for (unsigned i = 0; i < 2 * KL_REPEATS_BURST; i++) {
+        kl_audit_write(audit, &record);
+    }
+    for (unsigned i = 0; i < 2; i++) {
+        begin(&r, NULL);
+        CHECK_EQ(finish(audit, &r), 1u << KL_GAP_SUMMARIZED);
+    }
     kl_audit_free(audit);
 }
