@@ -431,10 +431,16 @@ def test_restored_cluster(cluster):
     cluster.kluisd("restore", "--config", "n1.conf", "--from", "all.cluster")
     cluster.start(1)
     until("the restored cluster", lambda: cluster.succeeds("secret show --vault-name survivor --name db"))
+    # The end of the empty feed is a valid position. A follower with that position gets the rollback's write.
+    follower = subprocess.Popen([cluster.kluis_path, *"events --vault-name survivor --follow --after now".split(),
+                                 "--maxresults", "1"],
+                                env=cluster.env, stdout=subprocess.PIPE, text=True)
+    until("the follower's first call", lambda: "Events/List" in Path("data-1/audit.log").read_text())
     assert not cluster.succeeds(v.command(after, "--dry-run")), "the history seems complete"
     result = v.roll_back(10, before)
     check(result, {"db": REVERTED})
     assert "reaches back only to" in result["warnings"][-1]
+    assert "SecretNewVersionCreated" in follower.communicate(timeout=60)[0]
 
 
 def main():

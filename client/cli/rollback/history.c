@@ -264,7 +264,7 @@ static enum kluis_status read_feed(struct history *h,
         for (size_t i = 0; i < page->n_events; i++) {
             note(h, page->events[i]);
         }
-        /* A restored cluster rejects the position of its empty feed from before its first write. */
+        /* After a cluster restore, earlier releases reject the position of the empty feed. */
         if (page->n_events != 0 || page->more || request.after[0] != '\0') {
             request.after = kl_cli_strdup(r->cli, page->position);
         }

@@ -389,6 +389,7 @@ static enum kl_status check_place(const struct kl_view *view, struct kl_bytes va
                                   struct kl_event_place place)
 {
     Kluis__Store__AppliedRecord *applied = NULL;
+    struct kl_event_place start = {.n = UINT32_MAX};
     struct kl_feed feed;
     enum kl_status st = kl_core_feed(view, vault_id, &feed);
 
@@ -396,7 +397,9 @@ static enum kl_status check_place(const struct kl_view *view, struct kl_bytes va
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_OK : st;
     }
-    st = place.index <= kl_feed_lost(&feed, applied->events_gone) ? KL_TOO_OLD : KL_OK;
+    /* The end of the last invalidated entry is the position of the empty feed after the restore. */
+    start.index = kl_feed_lost(&feed, applied->events_gone);
+    st = is_before(place, start) ? KL_TOO_OLD : KL_OK;
     kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     return st;
 }
