@@ -318,6 +318,9 @@ bool kl_audit_gap(const struct kl_audit_query *q, enum kl_audit_gap kind, uint64
         [KL_GAP_SUMMARIZED] = {"summarized",
                                "repeated calls share a summary with other vaults; a cluster "
                                "administrator can see it with kluis audit search"},
+        [KL_GAP_CLOCK] = {"clock", "the cluster time is behind the node's clock, so some records "
+                                   "could belong to an earlier vault; a cluster administrator can "
+                                   "see them with kluis audit search"},
     };
     const Kluis__V1__AuditFilter *f = &q->filter;
 

@@ -68,6 +68,7 @@ enum kl_audit_gap {
     KL_GAP_FILE_MISSING,
     KL_GAP_DROPPED,
     KL_GAP_SUMMARIZED,
+    KL_GAP_CLOCK,
     KL_GAP_KINDS
 };
 /* Describes the part of a gap that lies in the query's period, or returns false if none does. A

@@ -302,17 +302,6 @@ static enum kl_status count_replacements(const struct kl_node_view *node, uint64
     return st;
 }
 
-static void add_clock_gap(struct page *p)
-{
-    Kluis__V1__AuditGap *gap = p->r->gaps[p->r->n_gaps];
-
-    p->r->n_gaps += kl_audit_gap(&p->query, KL_GAP_FAILED, 0, p->created_ms, gap);
-    gap->code = kl_arena_text(p->arena, "clock");
-    gap->reason = kl_arena_text(
-        p->arena, "the cluster time is behind the node's clock, so some records could belong to an "
-                  "earlier vault; a cluster administrator can see them with kluis audit search");
-}
-
 static enum kl_status fill_page(struct kl_call *call, struct page *p)
 {
     Kluis__V1__AuditListResponse *r = p->r;
@@ -320,7 +309,7 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
     enum kl_status st = call->node->audit == NULL ? KL_NOT_FOUND : KL_OK;
 
     r->records = kl_arena_messages(call->arena, &kluis__v1__audit_record__descriptor, p->max);
-    r->gaps = kl_arena_messages(call->arena, &kluis__v1__audit_gap__descriptor, KL_GAP_KINDS + 1);
+    r->gaps = kl_arena_messages(call->arena, &kluis__v1__audit_gap__descriptor, KL_GAP_KINDS);
     if (r->records == NULL || r->gaps == NULL) {
         return KL_NO_MEMORY;
     }
@@ -340,7 +329,7 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
         }
     }
     if (r->filtered && p->undecided) {
-        add_clock_gap(p);
+        r->n_gaps += kl_audit_gap(&p->query, KL_GAP_CLOCK, 0, p->created_ms, r->gaps[r->n_gaps]);
     }
     return st;
 }
