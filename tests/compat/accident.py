@@ -10,9 +10,9 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from conditions import attempt
-from test_neighbours import Application, Steady
-from three_nodes import until
+from conditions import attempt  # noqa: E402
+from test_neighbours import Application, Steady  # noqa: E402
+from three_nodes import until  # noqa: E402
 
 PARTIAL = 10
 RESTORE = "vault restore --name app --file app.backup --objects secret/purged"
