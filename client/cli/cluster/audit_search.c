@@ -37,8 +37,7 @@ struct search {
     size_t n;
     json_t *rows; /* The records that are not printed yet. */
     uint64_t found, summaries;
-    uint64_t
-        last_ms; /* With --maxresults, the time of the last record once the limit is reached. */
+    uint64_t last_ms; /* The time of the record that reached --maxresults, or 0. */
 };
 
 static void release(const void *response)
