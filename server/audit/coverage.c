@@ -1,4 +1,4 @@
-/* Keeps the file audit-coverage, and derives the gaps of the audit log from it. */
+/* Keeps the file search-coverage, and derives the gaps of the audit log from it. */
 #include "server/audit/coverage.h"
 
 #include "common/alloc.h"

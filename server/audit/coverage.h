@@ -2,7 +2,7 @@
  * Remembers which periods the audit files should cover. The files alone cannot show whether a node
  * was idle before its oldest record, or whether earlier records are gone.
  *
- * DATA_DIR/audit-coverage holds big-endian 8-byte numbers: the magic "kluisac1", each value of
+ * DATA_DIR/search-coverage holds big-endian 8-byte numbers: the magic "kluisac1", each value of
  * enum kl_coverage_value in its order, and kl_hash() of those bytes. Times are Unix milliseconds.
  * A node without a valid file derives a new one from its audit files.
  */

@@ -82,7 +82,7 @@ static bool is_data(const char *dir, const char *path)
 {
     static const char *const own[] = {
         "/lock",      "/identity", "/identity.new", "/identity.restoring", "/lives",
-        "/lives.new", "/cluster",  "/cluster.new",  "/backed-up",          "/audit-coverage"};
+        "/lives.new", "/cluster",  "/cluster.new",  "/backed-up",          "/search-coverage"};
     const char *rest = behind(path, dir);
     const char *group = rest == NULL ? NULL : behind(rest, "/g");
     const size_t n = group == NULL ? 0 : strspn(group, digits);

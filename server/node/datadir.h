@@ -14,7 +14,7 @@
  *                   replaces DIR/identity while kluisd restore runs, so that no node starts
  *   DIR/cluster     the cluster's nodes, regions and settings (server/node/cluster_file.h)
  *   DIR/lives       the incarnation counters (server/peers/peers_incarnation.h)
- *   DIR/audit-coverage
+ *   DIR/search-coverage
  *                   the periods that the audit files should cover (server/audit/coverage.h)
  *   DIR/regions     the regions that the cluster was created with (server/node/regions.c)
  *   DIR/seal-id     the id of the keyring's seal, for --check (server/node/tasks/seal_manager.c)

@@ -31,7 +31,7 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
     o.path = off || (c->audit_to & KL_CONFIG_AUDIT_FILE) == 0 ? NULL : path;
     if (kl_datadir_peek(c->data_dir, c->cluster, kl_config_self(c)->id, &data, err, err_len) ==
         KL_OK) {
-        (void)snprintf(coverage_path, sizeof coverage_path, "%s/audit-coverage", c->data_dir);
+        (void)snprintf(coverage_path, sizeof coverage_path, "%s/search-coverage", c->data_dir);
         o.coverage_path = coverage_path;
         o.directory_id = kl_get_be64(data.uuid);
         o.file_was_missing = data.opened[0] && access(path, F_OK) != 0;

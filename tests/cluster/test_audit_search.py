@@ -73,7 +73,7 @@ class Audited(Cluster):
         self.kill(n)
         old = Path(f"data-{n}").rename("old")
         self.kluisd("--join", "--config", f"n{n}.conf")
-        for path in old.glob("audit*") if keep_log else ():
+        for path in [*old.glob("audit.log*"), old / "search-coverage"] if keep_log else ():
             shutil.copy2(path, f"data-{n}")
         shutil.rmtree(old)
         self.start(n)
