@@ -532,8 +532,8 @@ uint64_t kl_audit_records(const struct kl_audit *audit)
  * blocked. */
 static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
 {
-    static char pending[] = "the node's disk is nearly full, so it writes the summaries of "
-                            "repeated calls only every five minutes";
+    static const char pending[] = "the node's disk is nearly full, so it writes the summaries of "
+                                  "repeated calls only every five minutes";
 
     if (!enter(a, true)) {
         return false;
@@ -547,7 +547,7 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
         const uint64_t wall_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
 
         kl_audit_add_gap(s, KL_GAP_SUMMARIZED, wall_ms - atomic_load(&a->interval_ms), 0);
-        s->gaps[KL_GAP_SUMMARIZED].reason = pending;
+        s->gaps[KL_GAP_SUMMARIZED].reason = (char *)(uintptr_t)pending;
     }
     return true;
 }
