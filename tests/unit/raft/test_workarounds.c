@@ -747,10 +747,11 @@ static void entries_again(bool on)
  * them after its last entry, or reads invalid memory. */
 TEST(workaround, n12_entries_again)
 {
+    const int tsan_report = 66; /* ThreadSanitizer can notice the invalid read before a crash. */
     int without = in_child("entries_again", false);
 
     CHECK_EQ(in_child("entries_again", true), 0);
-    CHECK(without == 1 || crashed(without));
+    CHECK(without == 1 || without == tsan_report || crashed(without));
 }
 
 /* ---- N18 ---- */
