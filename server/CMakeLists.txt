@@ -1,4 +1,4 @@
-# A folder is one static library; its link list is the law (README.md beside it, "Layers").
+# A folder is one static library; its link list is the law (docs/architecture.md, "Layers").
 add_subdirectory(core)
 add_subdirectory(topology)
 add_subdirectory(store)

@@ -21,7 +21,8 @@
 #define KL_CLI_NBSP         "\xc2\xa0"
 #define KL_CLI_SHELLS       "bash zsh fish"
 
-/* The exit codes of the program. They are documented in --help, kluis(1) and client/errors.md. */
+/* The exit codes of the program. They are documented in --help, kluis(1) and
+ * client/docs/errors.md. */
 enum kl_cli_exit {
     KL_CLI_OK = 0,
     KL_CLI_INTERNAL = 1,

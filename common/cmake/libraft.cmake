@@ -14,5 +14,5 @@ if(NOT raft_version IN_LIST raft_tested)
   message(FATAL_ERROR
     "libraft ${raft_version} (${RAFT_HEADER}) has not been tested with kluis, which depends on private "
     "parts of that library. Install libraft ${raft_tested}, or test the other version as described in "
-    "server/libraries.md.")
+    "server/docs/libraries.md.")
 endif()

@@ -9,8 +9,8 @@
  * kl_conn_release.
  *
  * nng's sockets are not used because hostile peers can make them lose messages, hang and crash (see
- * server/libraries.md). nng's TLS is not used because it hides errors and has no working handshake
- * deadline.
+ * server/docs/libraries.md). nng's TLS is not used because it hides errors and has no working
+ * handshake deadline.
  */
 #ifndef KL_NET_H
 #define KL_NET_H

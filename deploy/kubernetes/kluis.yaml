@@ -1,4 +1,4 @@
-# A cluster with two nodes in each of two zones and a witness in a third. ../kubernetes.md has the steps.
+# A cluster with two nodes in each of two zones and a witness in a third. ../docs/kubernetes.md has the steps.
 # Set the image and the three zones. The file is one List, so that the sites can share YAML anchors.
 apiVersion: v1
 kind: List

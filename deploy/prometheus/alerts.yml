@@ -1,4 +1,4 @@
-# Alerts for kluis (deploy/monitoring.md). Each cluster is one job whose name begins with "kluis".
+# Alerts for kluis (deploy/docs/monitoring.md). Each cluster is one job whose name begins with "kluis".
 # Purge and backup metrics are taken from the leader, because a disconnected replica reports stale values.
 groups:
   - name: kluis-nodes

@@ -1,4 +1,4 @@
-# A Prometheus for one cluster (deploy/monitoring.md). List every node, witnesses too.
+# A Prometheus for one cluster (deploy/docs/monitoring.md). List every node, witnesses too.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -7,7 +7,7 @@
  * with the data action. The objects of any other vault need an access policy for the principal in
  * that vault.
  * An access policy includes purging only if it names it. A role includes purging if its actions
- * match, wildcards included, as in Azure; client/roles.md lists the built-in roles. In a
+ * match, wildcards included, as in Azure; client/docs/roles.md lists the built-in roles. In a
  * subscription that is marked as not deletable, no principal can purge.
  */
 #ifndef KL_ROLES_H

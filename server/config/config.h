@@ -1,6 +1,7 @@
 /*
  * The configuration of a node, read from a text file of `key = value` lines under `[section]`
- * headers. deploy/configuration.md and kluisd(8) list every key with its unit, default and limits.
+ * headers. deploy/docs/configuration.md and kluisd(8) list every key with its unit, default and
+ * limits.
  */
 #ifndef KL_CONFIG_H
 #define KL_CONFIG_H

@@ -26,7 +26,7 @@
  *      11  corrections to existing commands, each described where the code checks for this level;
  *          command RestoreFence, field fence of VaultSwap and RestoreCommit; commands of up to
  *          640 KiB
- *      12  the state machine rechecks authorization state (server/guards.md): field guard of
+ *      12  the state machine rechecks authorization state (server/docs/guards.md): field guard of
  *          Command, field needs_roles of VaultStage; fields value_keys and earlier_seal_ids of the
  *          keyring; seeds of client secrets; roles with assignable scopes and exact actions;
  *          stored Resource Manager properties (server/handlers/vaults/written.h); authors of

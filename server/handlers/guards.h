@@ -1,8 +1,8 @@
 /*
  * Records the state of a vault against which a write was authorized, and adds it to the write's
  * command. The state machine refuses the command if that state has changed
- * (server/core/apply/guard.h), and the call is then authorized and planned again. server/guards.md
- * lists what is checked where.
+ * (server/core/apply/guard.h), and the call is then authorized and planned again.
+ * server/docs/guards.md lists what is checked where.
  */
 #ifndef KL_HANDLERS_GUARDS_H
 #define KL_HANDLERS_GUARDS_H

@@ -1,6 +1,6 @@
 /*
  * Emergency reads let a node answer from its own replicas while it has no leader. They are off
- * unless the operator sets emergency_reads; deploy/emergency-reads.md states their price.
+ * unless the operator sets emergency_reads; deploy/docs/emergency-reads.md states their price.
  *
  * A replica serves them when it has had no leader for KL_EMERGENCY_AFTER_PCT percent of the
  * election timeout, and until its age or that of the metadata replica exceeds the configured

@@ -1,4 +1,4 @@
-/* Enforces the firewalls of vaults. client/firewall.md states the rules. */
+/* Enforces the firewalls of vaults. client/docs/firewall.md states the rules. */
 #ifndef KL_RPC_FIREWALL_H
 #define KL_RPC_FIREWALL_H
 

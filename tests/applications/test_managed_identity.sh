@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# test_managed_identity.sh PREFIX: runs client/managed-identity.md with Debian's Azure SDK for Python, and with the newest
+# test_managed_identity.sh PREFIX: runs client/docs/managed-identity.md with Debian's Azure SDK for Python, and with the newest
 # one for JavaScript, which requests its tokens through MSAL.
 # shellcheck disable=SC2317 # manual.sh calls prepare
 prepare() {
@@ -8,7 +8,7 @@ prepare() {
 }
 # shellcheck source=tests/applications/manual.sh
 source "$(dirname "$0")/manual.sh"
-page=client/managed-identity.md
+page=client/docs/managed-identity.md
 
 echo '127.0.0.1 localhost shop.vault.kluis.localhost' >hosts
 mount --bind hosts /etc/hosts

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# test_nginx.sh PREFIX: runs client/nginx.md against three nodes and Debian's nginx while clients send requests without
+# test_nginx.sh PREFIX: runs client/docs/nginx.md against three nodes and Debian's nginx while clients send requests without
 # pause. The certificate is renewed by hand, and automatically after each of two leader kills. No request may fail.
 # A day of the cluster lasts three seconds, so a certificate is valid for 90 s and is renewed after 45 s.
 # shellcheck disable=SC2317 # manual.sh and `eventually` call the functions
 prepare() { install_packages nginx curl jq openssl python3; }
 # shellcheck source=tests/applications/manual.sh
 source "$(dirname "$0")/manual.sh"
-page=client/nginx.md
+page=client/docs/nginx.md
 cluster=$HOME/cluster
 declare -A nodes
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# test_postgresql.sh PREFIX: runs client/rotating-passwords.md against Debian's PostgreSQL while clients open connections
+# test_postgresql.sh PREFIX: runs client/docs/rotating-passwords.md against Debian's PostgreSQL while clients open connections
 # without pause. No connection may fail, also when rotators compete or are killed, or when kluis is down.
 # shellcheck disable=SC2317 # manual.sh and `eventually` call the functions
 prepare() { install_packages postgresql jq openssl systemd; }
 # shellcheck source=tests/applications/manual.sh
 source "$(dirname "$0")/manual.sh"
-page=client/rotating-passwords.md
+page=client/docs/rotating-passwords.md
 workers="1 2 3"
 week=604800
 

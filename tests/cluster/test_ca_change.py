@@ -1,4 +1,4 @@
-"""test_ca_change.py KLUISD KLUIS: replaces the cluster's CA as deploy/tls.md says, but overlooks node 3,
+"""test_ca_change.py KLUISD KLUIS: replaces the cluster's CA as deploy/docs/tls.md says, but overlooks node 3,
 and then the HTTPS certificate.
 """
 import os

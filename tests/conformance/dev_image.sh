@@ -6,6 +6,6 @@ KV_WORK=$(mktemp -d) KV_SUFFIX=.vault.kluis.localhost KV_LOCATION=local
 trap 'docker rm --force kluis-dev &>/dev/null; rm -rf "$KV_WORK"' EXIT
 # shellcheck source=tests/conformance/checks.sh
 source "$(dirname "$0")/checks.sh"
-page=$here/../../client/development-node.md
+page=$here/../../client/docs/development-node.md
 TMPDIR=$KV_WORK check "a development node in a container" recipe "In a container"
 finish

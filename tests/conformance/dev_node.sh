@@ -5,7 +5,7 @@
 # shellcheck source=tests/conformance/checks.sh
 source "$(dirname "$0")/checks.sh"
 resolvers=$KV_CLIENTS/resolvers
-page=$here/../../client/azure-clients.md
+page=$here/../../client/docs/azure-clients.md
 
 # The following mounts and processes end with the namespaces of tests/conformance/run.
 replace() { # FILE: gives it the text on standard input
@@ -73,7 +73,7 @@ dotnet)
     check "with a managed identity" prints s3cret with_managed_identity dotnet/Conformance managed "${reads[@]}"
     ;;
 microsoft-names)
-    page=$here/../../client/microsoft-names.md
+    page=$here/../../client/docs/microsoft-names.md
     check "the development node" recipe "On the development node" && check "az" recipe az && check "chezmoi" recipe chezmoi
     ;;
 az) check "az" recipe az ;;

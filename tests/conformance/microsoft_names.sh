@@ -4,7 +4,7 @@
 # shellcheck disable=SC2317 # check calls the functions
 # shellcheck source=tests/conformance/checks.sh
 source "$(dirname "$0")/checks.sh"
-page=$here/../../client/microsoft-names.md
+page=$here/../../client/docs/microsoft-names.md
 url=https://tools.vault.azure.net
 ln -s /usr/bin/python3 ~/bin/
 

@@ -1,5 +1,5 @@
 /* Defines the drills that change a running cluster's regions or move its vaults. They use the kluis
- * command as deploy/changing-regions.md describes. */
+ * command as deploy/docs/changing-regions.md describes. */
 #include "tests/drills/drill.h"
 
 #include <stdlib.h>

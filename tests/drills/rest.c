@@ -123,8 +123,9 @@ static long attempt(struct rest *r, const struct request *q, long timeout_ms)
     return status;
 }
 
-/* Returns true for the results that client/rest-api.md says to retry. A full disk is among them, as
- * in libkluis. Otherwise it would leave more writes of unknown outcome than the checker can order. */
+/* Returns true for the results that client/docs/rest-api.md says to retry. A full disk is among
+ * them, as in libkluis. Otherwise it would leave more writes of unknown outcome than the checker
+ * can order. */
 static bool is_temporary(long status)
 {
     return status == 0 || status == 429 || status == 503 || status == 504 || status == 507;

@@ -1,4 +1,4 @@
-# Checks the include graph (server/architecture.md, "Layers"). Each row describes one module:
+# Checks the include graph (server/docs/architecture.md, "Layers"). Each row describes one module:
 #   folder   allowed quoted includes (* stands for any file name)   rule for system includes
 # For system includes, "-RE" forbids what matches, "+RE" allows only what matches, and "" allows all.
 # A subfolder without a row belongs to the module above it, so "module/*" covers its headers too.

@@ -1,4 +1,4 @@
-# Checks the tables under "Promises" (server/guarantees.md) and "Threat model" (server/security.md);
+# Checks the tables under "Promises" (server/docs/guarantees.md) and "Threat model" (server/docs/security.md);
 # pass both pages in one run. Every row must end with links to the tests that try to break it. A link
 # leads to a file under tests/ that a CMakeLists.txt or tests/runner/suites.py names. If the file
 # has TEST(suite, name) cases, the link's text is one of them, written as `suite.name`.
@@ -22,7 +22,7 @@ function is_run(file,    dir, base, stem) {
 }
 
 function check_link(name, file,    has_cases, parts) {
-    if (!sub(/^\.\.\/tests\//, "tests/", file)) return report(file " is not under tests/")
+    if (!sub(/^\.\.\/\.\.\/tests\//, "tests/", file)) return report(file " is not under tests/")
     has_cases = holds(file, "TEST(")
     if (has_cases < 0) return report(file " does not exist")
     if (!is_run(file)) return report(file " is not run by any suite")

@@ -1,8 +1,8 @@
 /*
- * Reads the configuration of `kluis agent`, a JSON file that client/agent.md describes. Entries
- * with the same command or signal become one group. A mistake in that file stops the agent before it
- * writes anything. Templates, owners and paths depend on the machine, so they are checked later, and
- * stop only their own group.
+ * Reads the configuration of `kluis agent`, a JSON file that client/docs/agent.md describes.
+ * Entries with the same command or signal become one group. A mistake in that file stops the agent
+ * before it writes anything. Templates, owners and paths depend on the machine, so they are checked
+ * later, and stop only their own group.
  */
 #include "client/cli/agent/agent.h"
 #include "client/cli/bulk/bulk.h"

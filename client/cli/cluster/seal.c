@@ -420,7 +420,7 @@ static int change_at(struct kl_cli *cli, const char *nodes, const struct kl_meth
         (void)kl_cli_complain(cli, KL_CLI_OK,
                               "warning: the cluster has used this seal before, so every old copy "
                               "of it opens the cluster again; if it may have leaked, follow the "
-                              "steps for a leaked seal in the manual (deploy/seal.md)");
+                              "steps for a leaked seal in the manual (deploy/docs/seal.md)");
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     cli->committed = st == KLUIS_OK;

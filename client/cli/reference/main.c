@@ -1,5 +1,6 @@
 /*
- * Generates client/commands.md and the marked part of deploy/man/kluis.1 from the command table.
+ * Generates client/docs/command-reference.md and the marked part of deploy/man/kluis.1 from the
+ * command table.
  *
  *   kluis-reference --write SOURCE-DIRECTORY   updates both files
  *   kluis-reference --check SOURCE-DIRECTORY   exits with 1 if either file is out of date
@@ -86,8 +87,8 @@ int main(int argc, char **argv)
         return KL_CLI_USAGE;
     }
     write = strcmp(argv[1], "--write") == 0;
-    markdown =
-        update(&cli, kl_cli_format(&cli, "%s/client/commands.md", argv[2]), write_markdown, write);
+    markdown = update(&cli, kl_cli_format(&cli, "%s/client/docs/command-reference.md", argv[2]),
+                      write_markdown, write);
     manual =
         update(&cli, kl_cli_format(&cli, "%s/deploy/man/kluis.1", argv[2]), write_manual, write);
     kl_cli_free_all(&cli);

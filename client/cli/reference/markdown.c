@@ -139,8 +139,8 @@ void kl_reference_markdown(FILE *out)
                 "<!-- Generated from the command table in client/cli; do not edit.\n"
                 "     To update: " KL_REFERENCE_UPDATE " -->\n\n"
                 "This page lists every command and option, with the same text as `--help`. See "
-                "[cli.md](cli.md) for an\n"
-                "introduction, and [errors.md](errors.md) for exit codes and error reasons.\n\n",
+                "[The command line](command-line.md) for an\n"
+                "introduction, and [Errors](errors.md) for exit codes and error reasons.\n\n",
                 out);
     contents(out);
     (void)fputs("\n## Options of every command\n\n| Option | Description |\n| --- | --- |\n", out);

@@ -8,7 +8,7 @@
 
 #define KL_REFERENCE_UPDATE "cmake --build BUILD-DIRECTORY --target update-reference"
 
-/* Writes the whole of client/commands.md. */
+/* Writes the whole of client/docs/command-reference.md. */
 void kl_reference_markdown(FILE *out);
 
 /* Writes the command and option sections of kluis(1) in the mdoc language. */

@@ -1,6 +1,6 @@
 /*
  * Prints warnings and errors to standard error. Errors are also recorded, so that a command with
- * JSON output can end with one machine-readable line. client/errors.md describes that line.
+ * JSON output can end with one machine-readable line. client/docs/errors.md describes that line.
  */
 #include "client/cli/util/util.h"
 

@@ -1,4 +1,4 @@
-# The chart's values and their defaults. ../../kubernetes.md explains how to install and operate the chart.
+# The chart's values and their defaults. ../../docs/kubernetes.md explains how to install and operate the chart.
 # The chart contains no Secret: ../prepare creates them, so that Helm can neither replace nor delete them.
 
 # The image that deploy/image builds. Push it to your registry, and give each release its own tag.

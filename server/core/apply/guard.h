@@ -1,4 +1,5 @@
-/* Checks that the state against which a command was authorized still holds (server/guards.md). */
+/* Checks that the state against which a command was authorized still holds
+ * (server/docs/guards.md). */
 #ifndef KL_CORE_APPLY_GUARD_H
 #define KL_CORE_APPLY_GUARD_H
 

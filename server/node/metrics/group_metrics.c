@@ -1,4 +1,5 @@
-/* Metrics of the replicas that this node holds, labelled with their group; deploy/monitoring.md lists them. */
+/* Metrics of the replicas that this node holds, labelled with their group;
+ * deploy/docs/monitoring.md lists them. */
 #include "server/node/metrics/monitor.h"
 
 #include "common/alloc.h"

@@ -1,6 +1,6 @@
 /*
- * Writes the metrics of the node as a whole; deploy/monitoring.md lists them. Label values come
- * only from constants and node names, never from a client's request.
+ * Writes the metrics of the node as a whole; deploy/docs/monitoring.md lists them. Label values
+ * come only from constants and node names, never from a client's request.
  */
 #include "server/node/metrics/monitor.h"
 

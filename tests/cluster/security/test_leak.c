@@ -1,6 +1,6 @@
 /*
- * The seal and a node's disk leak. The operator runs the commands that deploy/seal.md gives for
- * that, taken from the page itself. Afterwards nothing in the copy logs in or opens later data.
+ * The seal and a node's disk leak. The operator runs the commands that deploy/docs/seal.md gives
+ * for that, taken from the page itself. Afterwards nothing in the copy logs in or opens later data.
  */
 #include "common/alloc.h"
 #include "server/crypto/backup/archive.h"

@@ -45,7 +45,10 @@ def play_examples(recorder):
         Path(name).write_text(text)
     for vault in "other", "stage":
         recorder.shell(f"kluis vault create --name {vault}")
-    blocks = re.findall(r"```text\n(.*?)```", (recorder.source / "client/commands.md").read_text(), re.S)
+    reference = recorder.source / "client/docs/command-reference.md"
+    if not reference.exists():  # The releases that are named 0.1.0 have the page in another place.
+        reference = recorder.source / "client/commands.md"
+    blocks = re.findall(r"```text\n(.*?)```", reference.read_text(), re.S)
     lines = [line.replace(S, f"/subscriptions/{SUBSCRIPTION}").replace("3072", "2048").split(" | ")[0].split(" > ")[0]
              for line in EXAMPLE.findall("".join(blocks)) if not LEFT_OUT.search(line)]
 

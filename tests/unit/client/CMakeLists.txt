@@ -39,7 +39,7 @@ kluis_unit(test_client_cli_errors test_cli_errors.c test_cli_regions.c LINK kl_c
 target_compile_definitions(test_client_cli PRIVATE KLUIS_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
 target_compile_definitions(test_client_cli_errors PRIVATE KLUIS_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
 
-# Fails if client/commands.md or deploy/man/kluis.1 no longer matches the command table.
+# Fails if client/docs/command-reference.md or deploy/man/kluis.1 no longer matches the command table.
 add_test(NAME client_reference COMMAND kluis-reference --check ${PROJECT_SOURCE_DIR})
 set_tests_properties(client_reference PROPERTIES TIMEOUT 60 LABELS unit)
 

@@ -1,6 +1,6 @@
 /*
  * Tests how the command reports errors: hints chosen by reason code, the JSON error line, and the
- * completeness of client/errors.md.
+ * completeness of client/docs/errors.md.
  */
 #include "tests/unit/client/cli_run.h"
 
@@ -170,14 +170,14 @@ static void check_row(const char *page, const char *name)
 
     (void)snprintf(row, sizeof row, "\n| `%s` |", name);
     if (strstr(page, row) == NULL) {
-        fail_msg("client/errors.md has no table row for %s; add its meaning and action", name);
+        fail_msg("client/docs/errors.md has no table row for %s; add its meaning and action", name);
     }
 }
 
 TEST(cli_errors, the_manual_lists_every_status_and_reason)
 {
     static char page[65536];
-    FILE *file = fopen(KLUIS_SOURCE_DIR "/client/errors.md", "r");
+    FILE *file = fopen(KLUIS_SOURCE_DIR "/client/docs/errors.md", "r");
 
     CHECK(file != NULL);
     CHECK(fread(page, 1, sizeof page - 1, file) < sizeof page - 1);

@@ -445,7 +445,7 @@ TEST(https, every_route_at_ten_times_its_usual_input)
     check_every_route(check_usual, NULL);
 }
 
-/* The limits are those of client/limits.md. */
+/* The limits are those of client/docs/limits.md. */
 static size_t limit_of(const struct kl_gate_route *route)
 {
     return route->open                               ? 64 << 10

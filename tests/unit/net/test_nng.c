@@ -1,6 +1,6 @@
 /*
- * Behaviour of nng that differs between its versions (server/libraries.md). The program is linked
- * with --wrap=nng_aio_cancel and --wrap=nng_stream_dialer_dial, and has its own setsockopt.
+ * Behaviour of nng that differs between its versions (server/docs/libraries.md). The program is
+ * linked with --wrap=nng_aio_cancel and --wrap=nng_stream_dialer_dial, and has its own setsockopt.
  */
 #include "tests/unit/net/net_fixture.h"
 

@@ -1,4 +1,5 @@
-/* Reads the table of purge permissions from client/roles.md and checks each row against a node. */
+/* Reads the table of purge permissions from client/docs/roles.md and checks each row against a
+ * node. */
 #include "tests/unit/rpc/fixtures/people.h"
 
 #include <stdio.h>
@@ -42,7 +43,7 @@ static void unassign(struct fix *f, const char *id, const char *scope)
 
 static bool page_has(const char *row)
 {
-    FILE *page = fopen(KLUIS_SOURCE_DIR "/client/roles.md", "r");
+    FILE *page = fopen(KLUIS_SOURCE_DIR "/client/docs/roles.md", "r");
     char line[1024];
     bool found = false;
 
@@ -76,7 +77,7 @@ TEST(purge_table, every_built_in_role)
                        may_purge(f, &p, "roles", 0), may_purge(f, &p, "roles", 1),
                        may_purge(f, &p, "roles", 2), may_purge(f, &p, "roles", 3));
         if (!page_has(row)) {
-            fail_msg("client/roles.md lacks the row %s", row);
+            fail_msg("client/docs/roles.md lacks the row %s", row);
         }
         for (size_t kind = 1; kind < KINDS; kind++) {
             CHECK_STR(may_purge(f, &p, "plain", kind), "no");
