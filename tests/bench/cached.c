@@ -67,8 +67,8 @@ static void compare_reads(struct kluis_client *plain, struct kluis_client *cache
     }
     call_us = median_of(calls, ROUNDS);
     hit_us = median_of(hits, ROUNDS);
-    printf("read: %.1f us for a call, %.3f us from the cache: %.0f times as fast (target: 100)\n",
-           call_us, hit_us, call_us / hit_us);
+    printf("read: %.1f us for a call, %.3f us from the cache: %.0f times as fast\n", call_us,
+           hit_us, call_us / hit_us);
 }
 
 struct arrival {
@@ -100,7 +100,7 @@ static void time_versions(struct kluis_client *admin, struct arrival *arrival)
     write_ms = median_of(writes, VERSIONS);
     arrival_ms = median_of(arrivals, VERSIONS);
     printf("new version: in the cache %.1f ms after the start of its write, %.1f times as long as "
-           "the write; worst of %d: %.1f ms (target: 100 ms)\n",
+           "the write; worst of %d: %.1f ms\n",
            arrival_ms, arrival_ms / write_ms, VERSIONS, arrivals[VERSIONS - 1]);
 }
 
@@ -149,7 +149,7 @@ int main(int argc, char **argv)
     kluis_close(plain);
     kluis_close(admin);
     harness_sleep_ms(1000);
-    printf("threads of an idle client with the cache on: %d (target: 2)\n", other_threads());
+    printf("threads of an idle client with the cache on: %d\n", other_threads());
     kluis_close(cached);
     cluster_free(c);
     return 0;

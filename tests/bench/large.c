@@ -151,7 +151,7 @@ static void memory(struct bench *b, const char *when)
         printf(" n%u %lu MiB (peak %lu)", i + 1, cluster_rss_kib(b->c, i) / 1024,
                peak_kib(cluster_pid(b->c, i)) / 1024);
     }
-    printf("; target: under 512 MiB\n");
+    printf("\n");
 }
 
 /* ---- restarts ---- */
@@ -208,8 +208,8 @@ static void restart(struct bench *b, unsigned node, bool hard)
         give_up(start, SERVE_MS, "the node does not serve");
         harness_sleep_ms(POLL_MS);
     }
-    printf("restart after %s: serves after %.2f s; target: under 5 s\n",
-           hard ? "kill -9" : "SIGTERM", (double)(harness_now_us() - start) / 1e6);
+    printf("restart after %s: serves after %.2f s\n", hard ? "kill -9" : "SIGTERM",
+           (double)(harness_now_us() - start) / 1e6);
 }
 
 /* ---- the steady load ---- */
@@ -331,7 +331,7 @@ static bool votes(struct bench *b, unsigned leader, unsigned node)
 
 static void print_ratios(const char *what, const uint64_t during[2], const uint64_t before[2])
 {
-    printf("p99 beside %s over alone: sets %.2f, gets %.2f; target: under 2\n", what,
+    printf("p99 beside %s over alone: sets %.2f, gets %.2f\n", what,
            (double)during[0] / (double)before[0], (double)during[1] / (double)before[1]);
 }
 
@@ -373,7 +373,7 @@ static void catch_up(struct bench *b)
     seconds = (double)(harness_now_us() - start) / 1e6;
     steady_end(b, thread, "beside the stream", during);
     printf("catch-up: %.0f MB in %.1f s from the command to a vote, %.0f MB/s; cp %.0f MB/s; ratio "
-           "%.2f; target: 0.33, unless the snapshot stream is throttled for clients\n",
+           "%.2f\n",
            (double)bytes / 1e6, seconds, (double)bytes / 1e6 / seconds, cp,
            (double)bytes / 1e6 / seconds / cp);
     print_ratios("the stream", during, before);

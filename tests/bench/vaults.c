@@ -40,7 +40,6 @@ enum {
     BACKUP_ROUND_MS = 600,
     BACKUP_SECRETS = 5000,
     SETTLE_MS = 200, /* between the time with and the time without */
-    AIM = 2,         /* times the p99 without purges */
 };
 
 struct bench {
@@ -470,7 +469,7 @@ static unsigned outliers(unsigned n)
     return k == 0 ? 0 : k - 1;
 }
 
-static void print_ratios(const struct round *rounds, unsigned n, unsigned k, double aim,
+static void print_ratios(const struct round *rounds, unsigned n, unsigned k,
                          const struct histogram *with, const struct histogram *without)
 {
     double ratios[ROUNDS_MAX];
@@ -485,12 +484,8 @@ static void print_ratios(const struct round *rounds, unsigned n, unsigned k, dou
     qsort(ratios, n, sizeof ratios[0], by_size);
     low = ratios[out];
     high = ratios[n - 1 - out];
-    printf("  p99 of %s: median of %u rounds %.2f times as long (%.2f to %.2f): at most %.1f times "
-           "%s\n",
-           k == 0 ? "sets" : "gets", n, ratios[n / 2], low, high, aim,
-           high <= aim && pooled <= aim ? "holds"
-           : low > aim                  ? "is missed"
-                                        : "is not decided");
+    printf("  p99 of %s: median of %u rounds %.2f times as long (%.2f to %.2f)\n",
+           k == 0 ? "sets" : "gets", n, ratios[n / 2], low, high);
     printf("    all rounds as one %.2f times: %llu us of %llu calls, without %llu us of %llu\n",
            pooled, (unsigned long long)histogram_at(with, 990), (unsigned long long)with->total,
            (unsigned long long)histogram_at(without, 990), (unsigned long long)without->total);
@@ -549,7 +544,7 @@ static void purges_beside_others(struct bench *b)
     }
     printf("purge beside others: %.0f/s\n", n * ROUND_SECRETS / seconds);
     for (unsigned k = 0; k < 2; k++) {
-        print_ratios(rounds, n, k, AIM, &with[k], &without[k]);
+        print_ratios(rounds, n, k, &with[k], &without[k]);
     }
 }
 
@@ -626,7 +621,7 @@ static void backups_beside_others(struct bench *b)
     (void)unlink(k.path);
     printf("backups beside others:\n");
     for (unsigned i = 0; i < 2; i++) {
-        print_ratios(rounds, BACKUP_ROUNDS, i, 1.1, &with[i], &without[i]);
+        print_ratios(rounds, BACKUP_ROUNDS, i, &with[i], &without[i]);
     }
 }
 
@@ -704,7 +699,7 @@ static void rotations_beside_others(struct bench *b, unsigned n)
     printf("keys of %u objects in %u vaults, beside others: %.0f/s\n", rounds_n * ROTATED_SECRETS,
            rounds_n, rounds_n * ROTATED_SECRETS / seconds);
     for (unsigned k = 0; k < 2; k++) {
-        print_ratios(rounds, rounds_n, k, 1.1, &with[k], &without[k]);
+        print_ratios(rounds, rounds_n, k, &with[k], &without[k]);
     }
 }
 

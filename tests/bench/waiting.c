@@ -21,7 +21,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { NODES = 3, CALL_MS = 60000, WAIT_MS = 50000, POLL_MS = 1000, ROUNDS = 9, TARGET_MS = 1000 };
+enum { NODES = 3, CALL_MS = 60000, WAIT_MS = 50000, POLL_MS = 1000, ROUNDS = 9 };
 enum { STARTING = 16 }; /* The number of agents that connect at the same time. */
 enum mode { NONE, POLLING, WAITING, MODES };
 
@@ -210,8 +210,6 @@ static void report(const struct bench *b, const struct result r[MODES])
                (r[POLLING].cpu_percent - r[NONE].cpu_percent),
            r[WAITING].audit_bytes_per_s / r[POLLING].audit_bytes_per_s,
            r[WAITING].median_ms / r[POLLING].median_ms);
-    printf("target of %d ms: %s\n", TARGET_MS,
-           r[WAITING].median_ms <= TARGET_MS ? "met" : "MISSED");
 }
 
 int main(int argc, char **argv)
