@@ -12,19 +12,21 @@
  * - timeout_ms covers the whole call, including retries. 0 means the client's default, and the
  *   maximum is 60,000.
  * - Reads are linearizable unless kluis_options.read or kluis_call_options.read says otherwise,
- *   or the cache answers them (kluis_cache.h).
+ *   or the cache (kluis_cache.h) or an emergency read (kluis_emergency_seen()) answers them.
  * - A write carries a request id, so it is applied at most once however often it is retried. After
  *   KLUIS_TIMEOUT, it may or may not have been applied; see kluis_last_outcome_unknown().
  * - Paging: page_size is 1 to 100, or 0 for 25. Pass NULL as the token for the first page, then
  *   each page's `next` until that is NULL. A page may be short or empty and still have a successor.
  * - Besides the errors that it names, any call may return KLUIS_UNAVAILABLE, KLUIS_TIMEOUT,
- *   KLUIS_UNAUTHENTICATED, KLUIS_FORBIDDEN, KLUIS_INVALID_ARGUMENT or KLUIS_NO_MEMORY. A call that
- *   names a vault may return KLUIS_VAULT_NOT_FOUND.
+ *   KLUIS_UNAUTHENTICATED, KLUIS_FORBIDDEN, KLUIS_INVALID_ARGUMENT, KLUIS_TOO_LARGE,
+ *   KLUIS_EXHAUSTED, KLUIS_SEALED or KLUIS_NO_MEMORY. A write may return KLUIS_NO_SPACE, and a call
+ *   that names a vault KLUIS_VAULT_NOT_FOUND. Treat every status but KLUIS_OK as a failure.
  * - The key and the secret of a certificate can be read and used. Changing, deleting, recovering,
  *   purging or backing up one of them alone returns KLUIS_NOT_ALLOWED.
  * - A purge that lacks approvals returns KLUIS_NOT_ALLOWED with the reason "PURGE_NEEDS_APPROVAL".
  *   The request is recorded, and the purge happens once enough other principals have made it too.
- * - A feature level is the set of features that all nodes of a cluster have agreed to support.
+ * - A cluster that is older than the library may answer KLUIS_QUORUM or KLUIS_UNIMPLEMENTED, or
+ *   ignore a setting. deploy/docs/upgrading.md in the manual lists these cases.
  */
 #ifndef KLUIS_H
 #define KLUIS_H
@@ -140,8 +142,8 @@ struct kluis_options {
     const char *ca_file; /* PEM file of the cluster's CA; may be replaced later */
     const char *token;   /* bearer token; copied, wiped on close */
     uint32_t timeout_ms; /* default timeout of a call; 0 = 30,000 */
-    /* Disables retries. A call still logs in again if its token is refused, and a login still goes
-     * to the leader, but the call fails if that login fails. */
+    /* Disables retries, and implies `brief`. A call still logs in again if its token is refused,
+     * and a login still goes to the leader, but the call fails if that login fails. */
     bool no_wait;
     struct kluis_read read; /* the default consistency of reads */
     /* Set this in programs that make only a few calls. By default, the client periodically
@@ -290,7 +292,7 @@ KLUIS_API enum kluis_status kluis_call(struct kluis_client *client, const char *
 /* Wipes and frees the len bytes returned by kluis_call() or kluis_random(). Accepts NULL. */
 KLUIS_API void kluis_bytes_free(uint8_t *bytes, size_t len);
 
-/* Returns the version of the library, such as "0.1.0", as a static string. */
+/* Returns the version of the library, such as "0.17.0", as a static string. */
 KLUIS_API const char *kluis_version(void);
 
 #ifdef __cplusplus

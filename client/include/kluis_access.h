@@ -1,9 +1,5 @@
 /*
  * Declares logging in, role assignments and access policies. Include kluis.h instead of this file.
- *
- * These require feature level 6. Below that level calls return KLUIS_QUORUM, and nodes of earlier
- * releases return KLUIS_UNIMPLEMENTED. Only the static tokens in the nodes' configuration work
- * then.
  */
 #ifndef KLUIS_ACCESS_H
 #define KLUIS_ACCESS_H
@@ -82,7 +78,7 @@ struct kluis_role_assignment {
     const char *scope;
     uint64_t created_ms;
 };
-/* A group of principals. Groups need feature level 13. */
+/* A group of principals. */
 struct kluis_group {
     const char *id, *name;
     const char *issuer; /* the trusted issuer of an external group; "" for a local group */

@@ -6,9 +6,6 @@
  * their dates, access policies, contacts and issuers. It can be restored only by a cluster in the
  * same geography, into a vault of the same subscription. The library's memory use does not depend
  * on the size of the backup.
- *
- * Backups require feature level 7. Below that level calls return KLUIS_QUORUM, and nodes of earlier
- * releases return KLUIS_UNIMPLEMENTED.
  */
 #ifndef KLUIS_BACKUP_H
 #define KLUIS_BACKUP_H
@@ -30,7 +27,7 @@ struct kluis_backup {
     bool resumed;               /* An earlier call started the backup, so time_ms may be old. */
     /*
      * When the vault was created; an older backup belongs to another vault of the same name. Only
-     * kluis_vault_backup() sets this, and it is 0 from releases before feature level 12.
+     * kluis_vault_backup() sets this; 0 = unknown.
      */
     uint64_t vault_created_ms;
 };
@@ -56,8 +53,9 @@ struct kluis_backup_options { /* NULL or all zero selects the defaults. */
      */
     void (*made)(void *arg, const char *vault);
     void *arg; /* passed to `progress` and `made` */
-    /* Makes a restore create a temporary vault: it has no purge protection, no purge approvals and
-     * the shortest retention. It uses RBAC if the original did. */
+    /* Makes a restore create a temporary vault: it has no purge protection, no purge approvals, no
+     * backup schedule and the shortest retention. It keeps the original's firewall and permission
+     * model. */
     bool scratch;
 };
 
@@ -90,10 +88,9 @@ KLUIS_API enum kluis_status kluis_vault_restore(struct kluis_client *client, con
 KLUIS_API enum kluis_status kluis_vault_backup_cancel(struct kluis_client *client,
                                                       const char *vault, const char *path);
 
-/* Abandons an unfinished kluis_vault_restore(): the cluster discards what it has received, and
- * the vault stays empty. Blocks for up to 10 s. Also returns KLUIS_OK if there is no such
- * restore. Returns KLUIS_UNIMPLEMENTED if the leader runs an earlier release, which discards the
- * data after a day. */
+/* Abandons an unfinished kluis_vault_restore(): the cluster discards what it has received, and the
+ * vault stays empty. Blocks for up to 10 s. Also returns KLUIS_OK if there is no such restore.
+ * After a failure, the cluster discards the data within a day. */
 KLUIS_API enum kluis_status kluis_vault_restore_cancel(struct kluis_client *client,
                                                        const char *path, const char *vault);
 
@@ -109,9 +106,8 @@ struct kluis_backup_schedule {
     const char *failure; /* the cause of that failure */
 };
 
-/* Sets a vault's backup schedule, or removes it if schedule is NULL. Returns KLUIS_QUORUM below
- * feature level 8. Blocks for up to timeout_ms. Free *out with kluis_vault_free(); out may be
- * NULL. */
+/* Sets a vault's backup schedule, or removes it if schedule is NULL. Blocks for up to timeout_ms.
+ * Free *out with kluis_vault_free(); out may be NULL. */
 KLUIS_API enum kluis_status
 kluis_vault_schedule_backup(struct kluis_client *client, const char *vault,
                             const struct kluis_backup_schedule *schedule, uint32_t timeout_ms,
@@ -138,9 +134,9 @@ KLUIS_API enum kluis_status kluis_backup_verify(struct kluis_client *client, con
 /* Purges a deleted object and revokes the existing backups of it and of its copies. In this
  * cluster, restoring such a backup then returns KLUIS_NOT_ALLOWED, and restoring a whole vault
  * omits the object (kluis_vault.restore_left_out). kind is "secret", "key" or "certificate".
- * Requires permission to purge the object, vaults/purge in its subscription, and feature level
- * 9. Can take up to 10 s longer just after a node was lost. Fails as kluis_secret_purge() does;
- * after a failure, the backups may be revoked while the object still exists. Blocks for up to
+ * Requires permission to purge the object, and vaults/purge in its subscription. Just after a node
+ * was lost, the call can take up to 10 s longer. Fails as kluis_secret_purge() does; after a
+ * failure, the backups may be revoked while the object still exists. Blocks for up to
  * timeout_ms. */
 KLUIS_API enum kluis_status kluis_purge_with_backups(struct kluis_client *client, const char *kind,
                                                      const char *vault, const char *name,

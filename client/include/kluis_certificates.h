@@ -108,8 +108,8 @@ struct kluis_certificate_options {
     bool disabled;
 };
 
-/* Creates a certificate, or a new version of one. A NULL policy means the existing policy;
- * options may be NULL. A certificate that kluis signs is returned in *certificate. Otherwise *request
+/* Creates a certificate, or a new version of one. A NULL policy means the existing policy; options
+ * may be NULL. A certificate that kluis signs is returned in *certificate. Otherwise *request
  * receives a signing request to be completed with kluis_certificate_merge(). Both pointers are
  * required, and the unused result is set to NULL. Free the results with kluis_certificate_free()
  * and kluis_certificate_request_free(). Returns KLUIS_ALREADY_EXISTS if a separate key or secret

@@ -22,7 +22,8 @@ struct kluis_crl_entry {
      * the same key and are still valid. Revoke those too. */
     uint32_t same_key_versions;
     /* After a revocation by serial number: the number names no key of the authority. The revocation
-     * then has no effect, unless a release before feature level 17 has signed the certificate. */
+     * then has no effect, except for the old certificates that deploy/docs/upgrading.md
+     * describes. */
     bool unknown_signer;
 };
 
@@ -35,7 +36,8 @@ KLUIS_API void kluis_crl_entry_free(struct kluis_crl_entry *entry);
  * "unspecified", "keyCompromise", "affiliationChanged", "superseded", "cessationOfOperation" or
  * "privilegeWithdrawn". When the call returns, the authority's revocation list has the entry. A
  * repeated call returns the first entry, in which only "keyCompromise" replaces the reason.
- * Requires the permission to update `ca`, and feature level 15. Blocks for up to timeout_ms. Free *out with kluis_crl_entry_free(); out may be NULL.
+ * Requires the permission to update `ca`. Blocks for up to timeout_ms. Free *out with
+ * kluis_crl_entry_free(); out may be NULL.
  */
 KLUIS_API enum kluis_status kluis_certificate_revoke(struct kluis_client *client, const char *vault,
                                                      const char *ca, const char *name,

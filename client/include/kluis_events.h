@@ -2,12 +2,9 @@
  * Declares the event feed, which reports changes to a vault and its objects. Include kluis.h
  * instead of this file.
  *
- * There is one event per change, in the order of the cluster's log, and events are kept for 7 days.
- * A reader that stores the position of its last event sees each event exactly once, whichever node
- * answers.
- *
- * The feed requires feature level 8. Below that level calls return KLUIS_QUORUM, and nodes of
- * earlier releases return KLUIS_UNIMPLEMENTED.
+ * Events are in the order of the vault's changes, and are kept for 7 days. Changing the attributes
+ * of a version, or disabling it, causes no event. A reader that stores the position of its last
+ * event sees each event exactly once, whichever node answers.
  */
 #ifndef KLUIS_EVENTS_H
 #define KLUIS_EVENTS_H
@@ -28,7 +25,7 @@ struct kluis_event {
     const char *type;
     const char *kind;                 /* "vault", "secret", "key", "certificate" */
     const char *name;                 /* the object's name; "" for an event of the vault itself */
-    const char *version;              /* the object's current version; "" after a purge */
+    const char *version;              /* the version concerned; "" after a purge */
     uint64_t not_before_s, expires_s; /* that version's validity in Unix seconds; 0 = not set */
 };
 struct kluis_events {
@@ -44,8 +41,9 @@ KLUIS_API void kluis_events_free(struct kluis_events *events);
 /* Returns up to `max` (1 to 100; 0 = 25) events that follow the position `after`, or the oldest
  * retained events if that is NULL. Does not wait for new events. Requires permission to list
  * secrets, keys and certificates. Returns KLUIS_NOT_FOUND if events after that position have
- * expired, or if the position is from another cluster or region; in that case, start again and
- * rescan the vault. Blocks for up to timeout_ms. Free *out with kluis_events_free(). */
+ * expired, or if the position is from another cluster or from a vault of another group; in that
+ * case, start again and rescan the vault. A position stays valid when its vault moves. Blocks for
+ * up to timeout_ms. Free *out with kluis_events_free(). */
 KLUIS_API enum kluis_status kluis_events_list(struct kluis_client *client, const char *vault,
                                               const char *after, uint32_t max, uint32_t timeout_ms,
                                               struct kluis_events **out);
@@ -84,9 +82,8 @@ struct kluis_event_wait {
 /* Returns the events after a position like kluis_events_list(), and waits for the first one if
  * there is none. The result may be empty, also before wait_ms has passed; call again at once with
  * its position. The wait continues through failovers and vault moves. Blocks for up to wait_ms plus
- * timeout_ms, but at most 60 s. Free *out with kluis_events_free().
- * A node of a release before feature level 15 does not wait, so this function then pauses for up to
- * a second. Such a node also needs the permissions of kluis_events_list() despite the filters. */
+ * timeout_ms, but at most 60 s. Free *out with kluis_events_free(). If the node does not wait, as
+ * in a stale read, this function pauses for up to a second instead. */
 KLUIS_API enum kluis_status kluis_events_wait(struct kluis_client *client, const char *vault,
                                               const struct kluis_event_wait *wait,
                                               uint32_t timeout_ms, struct kluis_events **out);

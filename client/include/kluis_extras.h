@@ -1,6 +1,6 @@
 /*
- * Declares certificate and key import settings that were added after the caller-allocated structs
- * were released and frozen. Include kluis.h instead of this file.
+ * Declares the settings of certificates and key imports that the structs of kluis_certificates.h
+ * and kluis_keys.h lack, because those cannot grow. Include kluis.h instead of this file.
  */
 #ifndef KLUIS_EXTRAS_H
 #define KLUIS_EXTRAS_H
@@ -14,8 +14,7 @@ extern "C" {
 #endif
 
 /*
- * Additional settings of a certificate policy. They require feature level 12, and nodes of earlier
- * releases ignore them.
+ * Additional settings of a certificate policy.
  *
  * A NULL list keeps the stored list, provided that the policy's other names are unchanged. The
  * functions without "_with" behave that way. To clear a list, pass a non-NULL pointer and a count
@@ -65,8 +64,8 @@ kluis_certificate_set_policy_with(struct kluis_client *client, const char *vault
                                   struct kluis_certificate_policy **out);
 
 /* Imports like kluis_key_import(), but returns KLUIS_INVALID_ARGUMENT if options->type or
- * options->curve is set and differs from the key's. Nodes of earlier releases skip this check.
- * Blocks for up to timeout_ms. Free *out with kluis_key_free(); out may be NULL. */
+ * options->curve is set and differs from the key's. Blocks for up to timeout_ms. Free *out with
+ * kluis_key_free(); out may be NULL. */
 KLUIS_API enum kluis_status kluis_key_import_checked(struct kluis_client *client, const char *vault,
                                                      const char *name, const void *file,
                                                      size_t file_len, const char *password,

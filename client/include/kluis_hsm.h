@@ -3,11 +3,9 @@
  * file. Create one with kluis_key_create() and the type "RSA-HSM", "EC-HSM" or "oct-HSM", and use
  * it like any other key.
  *
- * HSM keys require feature level 10. Below that level calls return KLUIS_QUORUM, and nodes of
- * earlier releases return KLUIS_UNIMPLEMENTED. If the node has no PKCS#11 token, creating or
- * importing a key returns KLUIS_INVALID_ARGUMENT. While the HSM is failing, calls return KLUIS_IO
- * and have no effect. They return KLUIS_NOT_ALLOWED if the HSM rejects the PIN, has a different
- * wrapping key or does not support the operation.
+ * If the node has no PKCS#11 token, creating or importing a key returns KLUIS_INVALID_ARGUMENT.
+ * While the HSM is failing, calls return KLUIS_IO and have no effect. They return KLUIS_NOT_ALLOWED
+ * if the HSM rejects the PIN, has a different wrapping key or does not support the operation.
  */
 #ifndef KLUIS_HSM_H
 #define KLUIS_HSM_H

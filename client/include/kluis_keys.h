@@ -1,11 +1,9 @@
 /*
  * Declares keys and the cryptographic operations on them. Include kluis.h instead of this file.
  *
- * The nodes perform all operations, and no call returns private key material. Types, curves,
- * operations and algorithms have the names of Azure Key Vault and JSON Web Keys (RFC 7517, 7518).
- *
- * Keys require feature level 5. Below that level calls return KLUIS_QUORUM, and nodes of earlier
- * releases return KLUIS_UNIMPLEMENTED.
+ * The nodes perform all operations, and none of these calls returns private key material. Types,
+ * curves, operations and algorithms have the names of Azure Key Vault and JSON Web Keys (RFC 7517,
+ * 7518).
  */
 #ifndef KLUIS_KEYS_H
 #define KLUIS_KEYS_H
@@ -218,10 +216,10 @@ kluis_key_set_rotation_policy(struct kluis_client *client, const char *vault, co
 /*
  * The input for encrypting, decrypting, wrapping and unwrapping.
  *
- * Any node that holds the vault can perform a cryptographic operation, with the consistency of a
- * read. These calls return KLUIS_DISABLED for a disabled key, and KLUIS_NOT_ALLOWED if the key's
- * operations or validity period forbid the use. Decrypting, unwrapping and verifying also work
- * outside the validity period.
+ * A cryptographic operation has the consistency of a read. The leader performs it, or a follower if
+ * it is expensive or a stale read. These calls return KLUIS_DISABLED for a disabled key, and
+ * KLUIS_NOT_ALLOWED if the key's operations or validity period forbid the use. Decrypting,
+ * unwrapping and verifying also work outside the validity period.
  */
 struct kluis_crypt {
     const char *algorithm; /* such as "RSA-OAEP-256", "A256GCM", "A128CBC" or "A256KW" */

@@ -25,9 +25,9 @@ extern "C" {
 /*
  * Moves the client's callbacks to the program's event loop until the client is closed, and stores
  * in *fd a descriptor that is readable while callbacks are pending. Call it before the first
- * asynchronous call, because a callback that is already due may still run on a thread of the client.
- * A second call returns the same descriptor. Never blocks. Returns KLUIS_IO if the process cannot
- * open another descriptor.
+ * asynchronous call, because a callback that is already due may still run on a thread of the
+ * client. A second call returns the same descriptor. Never blocks. Returns KLUIS_IO if the process
+ * cannot open another descriptor.
  *
  * The descriptor is close-on-exec and belongs to the client. Only poll it, with level or edge
  * triggering, and remove it from the loop before kluis_close(), which closes it.

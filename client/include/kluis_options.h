@@ -2,8 +2,9 @@
  * Declares the option structs that can grow, and the functions that take them. Include kluis.h
  * instead of this file.
  *
- * All other structs that a caller allocates are frozen: they carry no size, so a new member would
- * break programs that are already linked. New options are appended to the two structs below.
+ * A struct that the caller allocates can grow only if it starts with `size`. In any other, a new
+ * member would break programs that are already linked. New options of clients and calls are
+ * appended to the two structs below.
  *
  * Set `size` to the sizeof of the struct, and leave unused members zero, which always means the
  * default. A newer library treats the members beyond `size` as zero. An older library accepts a
@@ -38,21 +39,21 @@ KLUIS_API enum kluis_status kluis_open_with(const struct kluis_open_options *opt
                                             struct kluis_client **out, char *err, size_t err_len);
 
 /* Makes kluis_certificate_list_ex() include certificates whose first version is waiting to be
- * signed. They have no `der`. Nodes of releases before feature level 12 ignore this flag. */
+ * signed. They have no `der`. */
 #define KLUIS_CALL_INCLUDE_PENDING UINT64_C(1)
 /* Makes kluis_certificate_delete_request_ex() delete the completed request of the current version
- * if no request is pending. Requires feature level 12. */
+ * if no request is pending. */
 #define KLUIS_CALL_DELETE_COMPLETED UINT64_C(2)
 /* Makes kluis_vault_update_ex() replace all IP rules with those of `firewall`. */
 #define KLUIS_CALL_REPLACE_IP_RULES UINT64_C(4)
 /* Makes kluis_vault_update_ex() remove the IP rules of `firewall`, instead of adding them. */
 #define KLUIS_CALL_REMOVE_IP_RULES UINT64_C(8)
 /* Makes kluis_secret_set_ex() and kluis_secret_set_async_ex() write only if no secret has the name.
- * They fail with KLUIS_CONDITION_FAILED otherwise. Requires feature level 15. */
+ * They fail with KLUIS_CONDITION_FAILED otherwise. */
 #define KLUIS_CALL_IF_MISSING UINT64_C(16)
 /* Makes kluis_certificate_create_ex() create a new certificate as a CA that issuers can use. Its
  * policy must have not_exportable. The certificate then stays a CA, with or without this flag. With
- * kluis_certificate_set_policy_ex(), the flag requires a CA. Requires feature level 15. */
+ * kluis_certificate_set_policy_ex(), the flag requires a CA. */
 #define KLUIS_CALL_CA UINT64_C(32)
 
 /*
@@ -69,9 +70,9 @@ struct kluis_call_options {
     /* The firewall of a new vault, or the change to the firewall of an existing one. */
     const struct kluis_firewall *firewall;
     /* Makes a secret be written only if this is its current version. The call fails with
-     * KLUIS_CONDITION_FAILED otherwise. It must not be empty. Requires feature level 15. */
+     * KLUIS_CONDITION_FAILED otherwise. It must not be empty. */
     const char *if_version;
-    /* The settings of an issuer with the provider "Kluis". Requires feature level 15. */
+    /* The settings of an issuer with the provider "Kluis". */
     const struct kluis_issuer_authority *authority;
     /* The consistency of a read; zero = the client's setting. */
     struct kluis_read read;
@@ -130,7 +131,8 @@ KLUIS_API enum kluis_status kluis_certificate_create_ex(
     uint32_t timeout_ms, struct kluis_certificate **certificate,
     struct kluis_certificate_request **request);
 
-/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_CA, together with a policy. */
+/* Works like kluis_certificate_import_with(). Accepts KLUIS_CALL_CA, together with a policy, but
+ * the flag has no effect: an imported certificate is never a CA that issuers can use. */
 KLUIS_API enum kluis_status kluis_certificate_import_ex(
     struct kluis_client *client, const char *vault, const char *name, const void *file,
     size_t file_len, const char *password, const struct kluis_certificate_policy *policy,

@@ -11,7 +11,7 @@ extern "C" {
 #endif
 
 /* A vault's firewall. The settings are case-insensitive. In a request, NULL leaves a setting as it
- * is. Requires feature level 13. */
+ * is. */
 struct kluis_firewall {
     const char *default_action;        /* "Allow" or "Deny", for addresses that match no rule */
     const char *bypass;                /* "AzureServices" admits trusted services, or "None" */
@@ -127,9 +127,8 @@ struct kluis_vault_gap {
 };
 
 /* Continues a list of vaults, or of deleted vaults, after a group that is unavailable. `token` is
- * that of the page that has failed. The caller must report that its list is incomplete. A cluster of
- * an earlier release answers KLUIS_UNIMPLEMENTED. Blocks for up to timeout_ms. Free *out with
- * kluis_vault_gap_free(). */
+ * that of the page that has failed. The caller must report that its list is incomplete. Blocks for
+ * up to timeout_ms. Free *out with kluis_vault_gap_free(). */
 KLUIS_API enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool deleted,
                                                   const char *token, uint32_t timeout_ms,
                                                   struct kluis_vault_gap **out);

@@ -5,9 +5,6 @@
  * If a vault allows it, any version but the current one can be deleted, recovered and purged, with
  * the same rules and permissions as a whole object. `kind` is "secret", "key" or "certificate". A
  * certificate's version includes the matching versions of its key and secret.
- *
- * These calls require feature level 8. Below that level calls return KLUIS_QUORUM, and nodes of
- * earlier releases return KLUIS_UNIMPLEMENTED.
  */
 #ifndef KLUIS_VERSIONS_H
 #define KLUIS_VERSIONS_H
@@ -38,8 +35,8 @@ KLUIS_API enum kluis_status kluis_version_delete(struct kluis_client *client, co
 
 /* Soft-deletes all but the newest `keep` (1 to 100,000) versions. Blocks; this takes several
  * requests, and timeout_ms applies to each. Stores the number of deleted versions in *deleted,
- * unless that is NULL, even after a failure. Returns KLUIS_UNIMPLEMENTED if the newest versions
- * cannot be determined because they predate feature level 3, which introduced version ordering. */
+ * unless that is NULL, even after a failure. Returns KLUIS_UNIMPLEMENTED if the cluster has not
+ * stored the order of the newest versions (deploy/docs/upgrading.md). */
 KLUIS_API enum kluis_status kluis_version_keep_newest(struct kluis_client *client, const char *kind,
                                                       const char *vault, const char *name,
                                                       uint32_t keep, uint32_t timeout_ms,

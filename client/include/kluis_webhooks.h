@@ -2,9 +2,8 @@
  * Declares webhooks, to which the leader of a vault posts the vault's events in order and at least
  * once. Include kluis.h instead of this file.
  *
- * Webhooks require feature level 15. Below that level calls return KLUIS_QUORUM, and nodes of
- * earlier releases return KLUIS_UNIMPLEMENTED. Every call needs the permissions to list secrets,
- * keys and certificates. kluis_webhook_list() also needs vaults/get, and the others vaults/update.
+ * Every call needs the permissions to list secrets, keys and certificates. kluis_webhook_list()
+ * also needs vaults/get, and the others vaults/update.
  */
 #ifndef KLUIS_WEBHOOKS_H
 #define KLUIS_WEBHOOKS_H
