@@ -1,5 +1,7 @@
 cmake_minimum_required(VERSION 3.25)
-project(kluis VERSION 0.1.0 LANGUAGES C CXX)
+# The version of the programs, the library, the packages and the image: 0.LEVEL.PATCH, where LEVEL is the feature level.
+# The test tidy_version names the copies to change with it, such as the Helm chart's.
+project(kluis VERSION 0.17.0 LANGUAGES C CXX)
 
 set(CMAKE_C_STANDARD 17)
 set(CMAKE_C_STANDARD_REQUIRED ON)
@@ -39,6 +41,7 @@ find_library(NNG_LIBRARY nng REQUIRED)
 include(GNUInstallDirs)
 include(common/cmake/warnings.cmake)
 include(common/cmake/proto.cmake)
+include(common/cmake/version.cmake)
 
 add_subdirectory(proto)
 add_subdirectory(common)

@@ -6,6 +6,9 @@
 #   docker build -f deploy/Dockerfile --target drills -t kluis-drills .   with the load generator and
 #                                                                       the drills' network simulator
 #
+# The build does not see the git repository, so deploy/image passes the arguments VERSION and COMMIT from
+# deploy/version. Without them the labels are empty, and programs built from a checkout do not know their commit.
+#
 # deploy/image can build BASE without a registry. The build is reproducible for the same sources, base and
 # packages: timestamps come from SOURCE_DATE_EPOCH, build paths are stripped, and machine-specific files
 # (logs, caches, generated ids) are not copied. Packages are the current ones of BASE's Debian release.
@@ -19,8 +22,10 @@ RUN deploy/install build
 COPY . .
 ARG SOURCE_DATE_EPOCH=1700000000
 ARG JOBS=2
+ARG COMMIT
 ENV SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH}
-RUN cmake --preset release -DCMAKE_C_FLAGS=-ffile-prefix-map=/src=. -DCMAKE_CXX_FLAGS=-ffile-prefix-map=/src=. \
+RUN cmake --preset release -DKLUIS_COMMIT="$COMMIT" \
+        -DCMAKE_C_FLAGS=-ffile-prefix-map=/src=. -DCMAKE_CXX_FLAGS=-ffile-prefix-map=/src=. \
     && cmake --build --preset release -j "$JOBS" --target kluisd kluis kluis-load kluis-link kluis-drill-client \
     && install -D -s -t /out/kluis/usr/sbin build/release/server/kluisd \
     && install -D -s -t /out/kluis/usr/bin build/release/client/cli/kluis \
@@ -44,6 +49,9 @@ RUN /tmp/deploy/install run \
         -newermt "@$SOURCE_DATE_EPOCH" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
 
 FROM run AS kluis
+ARG VERSION
+ARG COMMIT
+LABEL org.opencontainers.image.version="$VERSION" org.opencontainers.image.revision="$COMMIT"
 COPY --from=build /out/kluis/ /
 USER 10001:10001
 VOLUME /var/lib/kluis
@@ -60,6 +68,9 @@ RUN apt-get update -qq && apt-get install -y -qq --no-install-recommends faketim
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/cache/ldconfig/aux-cache /var/lib/dpkg/*-old /var/log/* \
     && find / -xdev '(' -path /proc -o -path /sys -o -path /dev ')' -prune -o \
         -newermt "@$SOURCE_DATE_EPOCH" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
+ARG VERSION
+ARG COMMIT
+LABEL org.opencontainers.image.version="$VERSION" org.opencontainers.image.revision="$COMMIT"
 COPY --from=build /out/kluis/ /out/drills/ /
 USER 10001:10001
 ENTRYPOINT ["/usr/sbin/kluisd"]

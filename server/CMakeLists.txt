@@ -24,5 +24,5 @@ add_subdirectory(recover)
 add_subdirectory(setup)
 
 kluis_program(kluisd main.c)
-target_link_libraries(kluisd PRIVATE kl_node kl_recover kl_setup)
+target_link_libraries(kluisd PRIVATE kl_commit kl_node kl_recover kl_setup)
 install(TARGETS kluisd DESTINATION ${CMAKE_INSTALL_SBINDIR})

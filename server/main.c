@@ -3,6 +3,7 @@
  * itself is built in node/node.c.
  */
 #include "common/alloc.h"
+#include "common/commit.h"
 #include "common/names.h"
 #include "server/auth/operator.h"
 #include "server/crypto/files.h"
@@ -96,7 +97,8 @@ static const char usage[] =
     "  kluisd --operator-token pkcs11[:LABEL] --config FILE\n"
     "                                     derive it from the seal key in the node's HSM\n"
     "\n"
-    "  kluisd --version, kluisd --help\n"
+    "  kluisd --version [--verbose]       print the version; --verbose also logs the commit\n"
+    "  kluisd --help                      print this text\n"
     "\n"
     "Signals: SIGTERM and SIGINT transfer leadership, finish running calls, sync and exit with 0.\n"
     "SIGHUP reloads certificates, principals and log settings, and reopens the audit log and the\n"
@@ -219,6 +221,18 @@ static bool take_text(struct arguments *a, int id, const char *value)
     return true;
 }
 
+/* Prints the version. Scripts read that line, so the commit is logged separately, and only if the
+ * next argument, which may be NULL, asks for it. */
+static int print_version(const char *next)
+{
+    (void)printf("kluisd %s\n", KLUIS_VERSION);
+    if (next != NULL && strcmp(next, "--verbose") == 0) {
+        (void)fflush(stdout);
+        (void)fprintf(stderr, "commit %s\n", kl_commit);
+    }
+    return KL_EXIT_OK;
+}
+
 /* Stores one command-line option in `a`. Returns -1 to continue parsing, or else the exit code. */
 static int take_option(struct arguments *a, int id)
 {
@@ -258,9 +272,6 @@ static int take_option(struct arguments *a, int id)
         return number("shares", optarg, 2, KL_SHARES_MAX, &a->shares) ? -1 : KL_EXIT_USAGE;
     case OPT_THRESHOLD:
         return number("threshold", optarg, 2, KL_SHARES_MAX, &a->threshold) ? -1 : KL_EXIT_USAGE;
-    case OPT_VERSION:
-        (void)printf("kluisd %s\n", KLUIS_VERSION);
-        return KL_EXIT_OK;
     case OPT_HELP:
         (void)fputs(usage, stdout);
         return KL_EXIT_OK;
@@ -682,8 +693,9 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
         kl_log(KL_LOG_ERROR, "main", "cannot start why=\"%s\"", err);
         return config->log_to == KL_LOG_TO_STDERR ? (int)code : fail(code, err);
     }
-    kl_log(KL_LOG_INFO, "main", "started version=%s node=%s cluster=%s clients=%s port=%u",
-           KLUIS_VERSION, config->self, config->cluster, config->listen_client,
+    kl_log(KL_LOG_INFO, "main",
+           "started version=%s commit=%s node=%s cluster=%s clients=%s port=%u", KLUIS_VERSION,
+           kl_commit, config->self, config->cluster, config->listen_client,
            (unsigned)kl_node_client_port(node));
     wait_for_signals(a, node, path, config, &set);
     kl_node_stop(node);
@@ -827,7 +839,7 @@ int main(int argc, char **argv)
     (void)sigaddset(&early, SIGHUP);
     (void)sigprocmask(SIG_BLOCK, &early, NULL);
     while ((id = getopt_long(argc, argv, "", options, NULL)) != -1) {
-        int code = take_option(&a, id);
+        int code = id == OPT_VERSION ? print_version(argv[optind]) : take_option(&a, id);
 
         if (code >= 0) {
             return code;

@@ -41,7 +41,7 @@ kluis_library(kl_cli
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/expiring.c vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_http_listener kl_json kl_proto)
-target_link_libraries(kl_cli PRIVATE kl_audit_search PkgConfig::YAML)
+target_link_libraries(kl_cli PRIVATE kl_audit_search kl_commit PkgConfig::YAML)
 
 kluis_program(kluis main.c)
 target_link_libraries(kluis PRIVATE kl_cli)

@@ -44,8 +44,7 @@ target_link_libraries(kluis_static INTERFACE OpenSSL::SSL OpenSSL::Crypto Thread
 include(CMakePackageConfigHelpers)
 configure_package_config_file(kluisConfig.cmake.in ${CMAKE_CURRENT_BINARY_DIR}/kluisConfig.cmake
                               INSTALL_DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/kluis)
-write_basic_package_version_file(${CMAKE_CURRENT_BINARY_DIR}/kluisConfigVersion.cmake
-                                 COMPATIBILITY SameMinorVersion)
+configure_file(kluisConfigVersion.cmake.in kluisConfigVersion.cmake @ONLY)
 install(TARGETS kluis_shared EXPORT kluisTargets
         LIBRARY DESTINATION ${CMAKE_INSTALL_LIBDIR} PUBLIC_HEADER DESTINATION ${CMAKE_INSTALL_INCLUDEDIR})
 install(TARGETS kluis_static EXPORT kluisStaticTargets ARCHIVE DESTINATION ${CMAKE_INSTALL_LIBDIR})

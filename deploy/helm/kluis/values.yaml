@@ -1,7 +1,8 @@
 # The chart's values and their defaults. ../../docs/kubernetes.md explains how to install and operate the chart.
 # The chart contains no Secret: ../prepare creates them, so that Helm can neither replace nor delete them.
 
-# The image that deploy/image builds. Push it to your registry, and give each release its own tag.
+# The image that deploy/image builds. Push it to your registry, and set the tag to its version: a pod is restarted
+# for a new image only if the repository or the tag changes.
 image:
   repository: kluis
   tag: latest

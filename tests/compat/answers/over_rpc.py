@@ -20,8 +20,9 @@ POLICY = {"issuer": "Self", "key_type": "EC", "subject": "CN=a.example", "dns_na
           "actions": [{"action": "AutoRenew", "percent": 80}]}
 PASSWORD = "correct horse battery staple"
 BAD_TEXTS = {"empty": "", "with a zero byte": "x\0y", "not UTF-8": "x\udcff", "long": "x" * 1100}
-# The status of a node consists of measurements. Those of a clock may be absent.
-VARIES = {"Cluster/Status": r'"groups":\[\{.*\}|(?<="uptime_ms":)\d+|(,"clock_\w+":\d+)*,(?="certificate_ends_ms")',
+# The status of a node consists of measurements and its version. The measurements of a clock may be absent.
+VARIES = {"Cluster/Status": r'"groups":\[\{.*\}|(?<="uptime_ms":)\d+|(,"clock_\w+":\d+)*,(?="certificate_ends_ms")'
+                            r'|(?<="version":")0\.\d+\.\d+',
           "Cluster/ConfirmTime": r'"clock":\{.*?\}', "Cluster/Digest": r'"applied_index":\d+|"records":\d+',
           "Cluster/BackupRead": r'"records":\d+', "Webhooks/Test": r"after \d+ ms"}
 
