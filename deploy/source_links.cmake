@@ -1,0 +1,32 @@
+# Runs after the manual has been installed. The sources and tests are not installed, so this script replaces each link
+# to one of them with its path. The caller sets source_dir and doc_dir.
+function(replace_source_links page)
+  set(installed "$ENV{DESTDIR}${doc_dir}")
+  cmake_path(GET page PARENT_PATH folder)
+  file(READ "${installed}/${page}" text)
+  set(rest "${text}")
+  while(rest MATCHES "(!?)(\\[([^][]*)\\]\\(([^)#]+)[^)]*\\))(.*)")
+    set(is_picture "${CMAKE_MATCH_1}")
+    set(link "${CMAKE_MATCH_2}")
+    set(label "${CMAKE_MATCH_3}")
+    set(rest "${CMAKE_MATCH_5}")
+    cmake_path(APPEND folder "${CMAKE_MATCH_4}" OUTPUT_VARIABLE target)
+    cmake_path(NORMAL_PATH target)
+    # A missing page or picture is a mistake, which tests/packages/links must be able to find.
+    if(NOT is_picture AND NOT target MATCHES "\\.md$"
+       AND EXISTS "${source_dir}/${target}" AND NOT EXISTS "${installed}/${target}")
+      string(REPLACE "${link}" "${label} (`${target}` in the sources)" text "${text}")
+    endif()
+  endwhile()
+  file(WRITE "${installed}/${page}" "${text}")
+endfunction()
+
+get_filename_component(absolute_prefix "${CMAKE_INSTALL_PREFIX}/" ABSOLUTE)
+cmake_path(ABSOLUTE_PATH doc_dir BASE_DIRECTORY "${absolute_prefix}" NORMALIZE)
+foreach(file IN LISTS CMAKE_INSTALL_MANIFEST_FILES)
+  cmake_path(IS_PREFIX doc_dir "${file}" NORMALIZE in_manual)
+  if(in_manual AND file MATCHES "\\.md$")
+    file(RELATIVE_PATH page "${doc_dir}" "${file}")
+    replace_source_links("${page}")
+  endif()
+endforeach()
