@@ -2,7 +2,7 @@
  * Tests a rolling upgrade from an earlier release while clients write and read. No acknowledged
  * write may be lost or applied twice, no read may be stale, and all nodes must hold the same data
  * during and after the upgrade. Halfway through, one node is downgraded again. KLUIS_PREVIOUS,
- * KLUIS_PREVIOUS_2 to _5 and _10 to _15 name builds of the last releases of those feature levels;
+ * KLUIS_PREVIOUS_2 to _5, _10 to _15 and _17 name builds of releases of those feature levels;
  * without them the tests are skipped.
  */
 #include "server/core/level.h"
@@ -333,6 +333,11 @@ TEST(upgrade, of_level_14)
 TEST(upgrade, of_level_15)
 {
     node_by_node("KLUIS_PREVIOUS_15", 15);
+}
+
+TEST(upgrade_between, of_level_17)
+{
+    node_by_node("KLUIS_PREVIOUS_17", 17);
 }
 
 /* A node of level 14 ignores the filters and answers at once. The library must then apply the
