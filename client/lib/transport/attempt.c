@@ -421,14 +421,14 @@ static void keep_text(const struct kluis_client *client, struct kl_call *call, i
 /*
  * Ends a call with the error that a node returned. A node looks up the request id before most
  * checks, so most final errors also prove that no earlier attempt applied the write.
- * Authentication, permissions and leadership are checked before that lookup; an operator proof is
- * checked after it.
+ * Authentication and permissions are checked before that lookup; an operator proof is checked after
+ * it.
  */
 static void end_refused(struct kluis_client *client, struct kl_call *call, struct kl_work *work)
 {
     const enum kl_status st = call->status;
 
-    if (st == KL_UNAUTHENTICATED || st == KL_FORBIDDEN || st == KL_NOT_LEADER) {
+    if (st == KL_UNAUTHENTICATED || st == KL_FORBIDDEN) {
         const char *proof = kl_reason_name(KL_FORBIDDEN, KL_REASON_OPERATOR_PROOF_REQUIRED);
 
         say_unknown(call);
@@ -535,6 +535,8 @@ void kl_attempt_replied(struct kluis_client *client, struct kl_call *call, int e
         follow_hint(client, call, endpoint, reply, work);
     } else if (may_try_again(client, call, st)) {
         try_again(client, call, endpoint, reply, work);
+    } else if (call->unknown && kl_status_info(st)->retry_safe) {
+        give_up(client, call, work); /* The write gets no retry, and may have been applied. */
     } else {
         end_refused(client, call, work);
     }

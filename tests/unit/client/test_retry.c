@@ -504,6 +504,45 @@ TEST(retry, no_wait_is_one_try)
     pair_stop(&p);
 }
 
+/* A leader that is deposed after it has proposed a write answers UNAVAILABLE, and its successor may
+ * still apply the write. A client that does not retry must report that as TIMEOUT too. */
+TEST(retry, no_wait_write_with_an_unknown_outcome)
+{
+    struct pair p = {.client = NULL};
+    struct fake *nodes[1] = {&p.a};
+
+    fake_start(&p.a, CERT_SERVER, answer_unavailable, NULL);
+    p.client = fake_client(nodes, 1, true);
+    CHECK_EQ(kluis_secret_set(p.client, "team", "db", "x", 1, NULL, 0, NULL), KLUIS_TIMEOUT);
+    CHECK(kluis_last_outcome_unknown());
+    CHECK(strstr(kluis_last_error(), "whether the write was done is not known") != NULL);
+    CHECK_EQ(p.a.calls, 1);
+    pair_stop(&p);
+}
+
+static void deposed_after_proposing(struct fake_call *c)
+{
+    fake_status(c, c->nth == 1 ? KL_UNAVAILABLE : KL_NOT_LEADER);
+}
+
+/* The same holds for a write to a named node, which cannot follow the redirect of its retry. */
+TEST(retry, pinned_write_with_an_unknown_outcome)
+{
+    const char *method = "/kluis.v1.Secrets/Set";
+    uint8_t *reply = NULL;
+    size_t len = 0;
+    struct pair p;
+
+    one_start(&p, deposed_after_proposing);
+    CHECK_EQ(kluis_call(p.client, method, "", 0, true, p.a.address, 0, &reply, &len),
+             KLUIS_TIMEOUT);
+    CHECK(kluis_last_outcome_unknown());
+    CHECK_EQ(kluis_call(p.client, method, "", 0, true, p.a.address, 0, &reply, &len),
+             KLUIS_NOT_LEADER);
+    CHECK(!kluis_last_outcome_unknown());
+    pair_stop(&p);
+}
+
 /* A write has no expiry before the first reply. Afterwards, its expiry is the cluster's time plus
  * the remaining timeout plus half the allowed clock skew. Reads have no expiry. */
 TEST(retry, expiry_follows_the_servers_clock)
