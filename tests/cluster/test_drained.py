@@ -2,13 +2,14 @@
 
 Usage: test_drained.py KLUISD KLUIS
 """
+import subprocess
 import sys
 import time
 
 from test_emergency import Sites
-from three_nodes import until
+from three_nodes import PATIENCE_S, until
 
-CONFLICT = 4
+CONFLICT, FORBIDDEN = 4, 5
 SEAL, WRONG_SEAL = "seal_file = seal", "seal_file = wrong"
 
 
@@ -44,6 +45,23 @@ def await_refusal(c, command):
     until(f"the refusal of {command}", names_the_sealed_node)
 
 
+def check_wait_without_permission(c):
+    """A caller that may change the cluster but not read its status gets an error instead of an endless wait."""
+    digest = c.kluisd("--make-token", "admin").strip()
+    section = f"[principal admin]\ntoken_sha256 = {digest}\nrights = cluster/admin\n"
+    for n in c.regions:
+        c.restart(n, "[region west]", section + "[region west]")
+
+    def fails_to_wait(command):
+        done = subprocess.run([c.kluis_path, *command.split(), "--token-file", "admin"], stdin=subprocess.DEVNULL,
+                              capture_output=True, text=True, env=c.env, timeout=PATIENCE_S)
+        return done.returncode == FORBIDDEN and "cluster/read" in done.stderr and "waiting failed" in done.stderr
+
+    for command in "cluster drain-node --node-id 2", "cluster upgrade":
+        until(f"{command} to name the permission", lambda: fails_to_wait(command))
+        until(f"{command} --no-wait", lambda: c.succeeds(f"{command} --no-wait --token-file admin"))
+
+
 def main():
     with Sites(sys.argv[1:3], witness=True) as c:
         c.create()
@@ -75,6 +93,7 @@ def main():
         until("n1 to start", lambda: c.probes(1))
         await_leader(c, 1)
         await_writes(c)
+        check_wait_without_permission(c)
     print("passed")
 
 

@@ -309,16 +309,17 @@ static void check_goal(struct watch *w, Status *const *all, size_t n)
     }
 }
 
-/* Gets the status of one cluster member and of every node connected to it. Returns the number of
- * answers in `all`, which the caller frees. */
-static size_t ask_all(struct kl_cli *cli, Status *all[KL_NODES_MAX + 1])
+/* Gets the status of one cluster member and of every node connected to it. The caller frees the
+ * *count answers in `all`. Fails, with a count of 0, if the first request fails. */
+static enum kluis_status ask_all(struct kl_cli *cli, Status *all[KL_NODES_MAX + 1], size_t *count)
 {
-    size_t n = 0;
+    const enum kluis_status st = kl_cli_status_best(cli, NULL, &all[0]);
+    size_t n = 1;
 
-    if (kl_cli_status_best(cli, NULL, &all[0]) != KLUIS_OK) {
-        return 0;
+    if (st != KLUIS_OK) {
+        *count = 0;
+        return st;
     }
-    n = 1;
     for (size_t i = 0; i < all[0]->n_nodes && n <= KL_NODES_MAX; i++) {
         const Kluis__V1__NodeStatus *node = all[0]->nodes[i];
 
@@ -327,7 +328,8 @@ static size_t ask_all(struct kl_cli *cli, Status *all[KL_NODES_MAX + 1])
             n++;
         }
     }
-    return n;
+    *count = n;
+    return KLUIS_OK;
 }
 
 static const struct kl_cli_column rows_of[] = {
@@ -357,8 +359,8 @@ static enum kluis_status ask_replace(struct watch *w, uint32_t timeout_ms)
 }
 
 /* Polls until the goal is reached, or once with --no-wait. The rows of the last poll are in
- * w->rows. */
-static void wait_until(struct watch *w)
+ * w->rows. Returns an exit code; after a failure, which it reports, there are no rows. */
+static int wait_until(struct watch *w)
 {
     struct kl_cli *cli = w->cli;
     const struct timespec pause = {0, POLL_MS * 1000000L};
@@ -366,8 +368,16 @@ static void wait_until(struct watch *w)
 
     for (;;) {
         Status *all[KL_NODES_MAX + 1];
-        size_t n = ask_all(cli, all);
+        size_t n;
+        const enum kluis_status st = ask_all(cli, all, &n);
 
+        /* The change needed cluster/admin, but polling needs cluster/read. */
+        if (st == KLUIS_FORBIDDEN && !cli->args.given[KL_OPT_NO_WAIT]) {
+            json_decref(w->rows);
+            w->rows = NULL;
+            w->wait.cli = cli;
+            return kl_cli_wait_failed(&w->wait, st, "cluster status");
+        }
         w->done = n != 0;
         w->absent = false;
         w->line[0] = '\0';
@@ -394,13 +404,17 @@ static void wait_until(struct watch *w)
     }
     w->line[0] = '\0';
     say(w);
+    return KL_CLI_OK;
 }
 
 static int wait_for(struct watch *w)
 {
     struct kl_cli *cli = w->cli;
+    const int code = wait_until(w);
 
-    wait_until(w);
+    if (code != KL_CLI_OK) {
+        return code;
+    }
     if (w->goal == GOAL_IN && w->home != NULL && !cli->args.given[KL_OPT_NO_WAIT]) {
         kl_cli_region_await_groups(&w->wait, w->home);
     }
@@ -562,9 +576,10 @@ static const struct kl_cli_column upgrade_fields[] = {
 static int too_old(struct kl_cli *cli)
 {
     Status *all[KL_NODES_MAX + 1];
-    size_t n = ask_all(cli, all);
+    size_t n;
     char names[LINE_LEN] = "";
 
+    (void)ask_all(cli, all, &n);
     for (size_t i = 0; i < n; i++) {
         const Kluis__V1__NodeStatus *node = kl_cli_node_by_id(all[i], all[i]->node_id);
         size_t used = strlen(names);
@@ -590,6 +605,7 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     enum kluis_status st = kl_cli_rpc(cli, KL_RPC(Cluster, Upgrade), &request, NULL, 0, &response);
     json_t *result;
     char text[64];
+    int code;
 
     if (st == KLUIS_UNIMPLEMENTED) {
         return too_old(cli);
@@ -611,7 +627,11 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     }
     kl_cli_put(result, "result", kl_cli_text(text));
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    wait_until(&w);
+    code = wait_until(&w);
+    if (code != KL_CLI_OK) {
+        json_decref(result);
+        return code;
+    }
     kl_cli_put(result, "groups", w.rows);
     return kl_cli_print(cli, result, KL_CLI_COLUMNS(upgrade_fields));
 }
