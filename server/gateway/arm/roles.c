@@ -184,7 +184,7 @@ static void add_built_in(struct kl_exchange *x, const struct role_query *q, json
 
 /* Adds the matching role definitions to `to`. It scans all of them, since there are at most 500
  * custom roles. */
-static struct kl_arm_heard find_roles(struct kl_exchange *x, const struct role_query *q, json_t *to)
+static struct kl_arm_heard list_roles(struct kl_exchange *x, const struct role_query *q, json_t *to)
 {
     Kluis__V1__RoleListDefinitionsRequest r = KLUIS__V1__ROLE_LIST_DEFINITIONS_REQUEST__INIT;
     struct kl_arm_heard heard;
@@ -195,10 +195,6 @@ static struct kl_arm_heard find_roles(struct kl_exchange *x, const struct role_q
 
         heard = kl_arm_call(x, KL_RPC(Roles, ListDefinitions), &r.base);
         page = heard.response;
-        if (heard.status == KL_FORBIDDEN) {
-            add_built_in(x, q, to);
-            heard.status = KL_OK;
-        }
         if (page == NULL) {
             return heard;
         }
@@ -211,6 +207,18 @@ static struct kl_arm_heard find_roles(struct kl_exchange *x, const struct role_q
         }
         r.page_token = page->next_page_token;
     } while (r.page_token[0] != '\0');
+    return heard;
+}
+
+/* Works like list_roles(), but gives the built-in roles to a caller that may not read roles. */
+static struct kl_arm_heard find_roles(struct kl_exchange *x, const struct role_query *q, json_t *to)
+{
+    struct kl_arm_heard heard = list_roles(x, q, to);
+
+    if (heard.status == KL_FORBIDDEN) {
+        add_built_in(x, q, to);
+        heard.status = KL_OK;
+    }
     return heard;
 }
 
@@ -348,8 +356,9 @@ void kl_arm_role_delete(struct kl_exchange *x)
     }
     found = json_array();
     heard =
-        find_roles(x, &(struct role_query){.at = &at, .id = at.id, .type = "CustomRole"}, found);
-    if (heard.status == KL_OK && json_array_size(found) != 0) {
+        list_roles(x, &(struct role_query){.at = &at, .id = at.id, .type = "CustomRole"}, found);
+    /* A role that the caller may not read can still exist, so the deletion must decide. */
+    if (heard.status == KL_FORBIDDEN || (heard.status == KL_OK && json_array_size(found) != 0)) {
         r.id = kl_arm_packed(at.id);
         heard = kl_arm_call(x, KL_RPC(Roles, DeleteDefinition), &r.base);
     }

@@ -67,3 +67,17 @@ is "$V" kluis role definition list --name a --query '[0].assignableScopes[0]'
 refused 7 assignableScopes kluis role assignment create --assignee "$who" --role a --scope "$G"
 is "$V" kluis role assignment create --assignee "$who" --role a --scope "$V" --query scope
 is '*/read' "${create[@]}" '{"Name":"b","permissions":[{'"$all"'},{"actions":["*/read"]}]}' --query 'permissions[0].actions[0]'
+
+# ---- deleting a role without the permission to read it
+id=$(kluis role definition list --name b --query '[0].id')
+kluis principal create --name blind -o json >blind.json 2>notes
+send 200 POST "https://login.kluis.localhost:$https/adfs/oauth2/v2.0/token" -d grant_type=client_credentials \
+    -d scope=https://management.kluis.localhost/.default -d "client_id=$(jq -r .appId blind.json)" \
+    --data-urlencode "client_secret=$(jq -r .password blind.json)"
+get .access_token >blind.token
+KLUIS_TOKEN_FILE=blind.token refuses '403 AuthorizationFailed' roleDefinitions DELETE "$S$A/roleDefinitions/$id"
+"${create[@]}" '{"Name":"definer","Actions":["Microsoft.Authorization/roleDefinitions/*"],"NotActions":["*/read"]}' -o none
+kluis role assignment create --assignee "$(jq -r .id blind.json)" --role definer --scope / -o none
+KLUIS_TOKEN_FILE=blind.token ask DELETE "$S$A/roleDefinitions/$id"
+is 204 echo "$status"
+refuses '404 RoleDefinitionDoesNotExist' "$id" GET "$S$A/roleDefinitions/$id"
