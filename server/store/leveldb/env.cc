@@ -13,6 +13,7 @@
 #include <cstring>
 #include <leveldb/env.h>
 #include <memory>
+#include <mutex>
 #include <new>
 #include <string>
 
@@ -113,6 +114,41 @@ class Manifest final : public leveldb::WritableFile
     int error_ = 0;
 };
 
+/* Rotates LevelDB's LOG file, and keeps one old file. */
+class RotatingLog final : public leveldb::Logger
+{
+  public:
+    RotatingLog(leveldb::Env *base, const std::string &name, leveldb::Logger *file)
+        : base_(base), name_(name), file_(file)
+    {
+    }
+
+    void Logv(const char *format, std::va_list args) override
+    {
+        const std::lock_guard<std::mutex> guard(lock_);
+
+        if (lines_ == KL_LEVELDB_LOG_LINES) {
+            leveldb::Logger *fresh = nullptr;
+
+            (void)base_->RenameFile(name_, name_ + ".old");
+            if (!base_->NewLogger(name_, &fresh).ok()) {
+                return; /* This line is dropped, and the next one tries again. */
+            }
+            file_.reset(fresh);
+            lines_ = 0;
+        }
+        file_->Logv(format, args);
+        lines_++;
+    }
+
+  private:
+    leveldb::Env *const base_;
+    const std::string name_;
+    std::mutex lock_; /* guards the members below */
+    std::unique_ptr<leveldb::Logger> file_;
+    unsigned lines_ = 0;
+};
+
 /* Removes keys from LevelDB's LOG file. LevelDB prints keys in single quotes without escaping, so
  * everything from the first quote to the last is dropped. */
 class KeylessLog final : public leveldb::Logger
@@ -210,7 +246,7 @@ class Hooked final : public leveldb::EnvWrapper
         /* an earlier release may have logged keys there */
         (void)target()->RemoveFile(name + ".old");
         if (status.ok()) {
-            *logger = new KeylessLog(*logger);
+            *logger = new KeylessLog(new RotatingLog(target(), name, *logger));
         }
         return status;
     }

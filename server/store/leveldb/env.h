@@ -14,6 +14,7 @@
  *   deleted.
  * - The manifest is reopened for each edit, so it can be replaced between edits (manifest.h).
  * - Keys are kept out of the LOG file, because they contain names.
+ * - LOG becomes LOG.old after KL_LEVELDB_LOG_LINES lines. LevelDB rotates it only when it opens.
  * - Only its own errors can end a manual compaction (leveldb.c).
  */
 #ifndef KL_STORE_LEVELDB_ENV_H
@@ -28,7 +29,7 @@
 extern "C" {
 #endif
 
-enum { KL_LEVELDB_WHY_MAX = 256 };
+enum { KL_LEVELDB_WHY_MAX = 256, KL_LEVELDB_LOG_LINES = 1000 };
 
 /* The error of a write that may_begin_log() has refused. Nothing was written. */
 #define KL_LEVELDB_LATER "IO error: no new log during a manual compaction"

@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "common/limits.h"
+#include "server/store/leveldb/env.h"
 #include "tests/lib/test.h"
 
 #include <dirent.h>
@@ -178,6 +179,47 @@ TEST(shred, the_key_too)
     }
     kl_buf_wipe(&got);
     kl_kv_close(kv);
+}
+
+static unsigned count_lines(const char *dir, const char *name)
+{
+    char path[PATH_MAX];
+    unsigned lines = 0;
+    FILE *f;
+
+    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
+    f = fopen(path, "re");
+    if (f == NULL) {
+        return 0;
+    }
+    for (int c = fgetc(f); c != EOF; c = fgetc(f)) {
+        lines += c == '\n';
+    }
+    (void)fclose(f);
+    return lines;
+}
+
+/* Each shredding adds lines to LOG, which must not grow for as long as the store is open. */
+TEST(shred, the_log_file_is_rotated)
+{
+    const char *dir = test_dir();
+    const struct kl_bytes key = kl_bytes_str("s1");
+    struct kl_kv *kv = open_store(dir);
+    unsigned before = 0;
+
+    for (unsigned rotations = 0; rotations < 2;) {
+        unsigned lines;
+
+        put(kv, key, 1);
+        del(kv, key);
+        shred(kv);
+        lines = count_lines(dir, "LOG");
+        CHECK(lines != before && lines <= KL_LEVELDB_LOG_LINES);
+        rotations += lines < before;
+        before = lines;
+    }
+    kl_kv_close(kv);
+    CHECK_EQ(count_lines(dir, "LOG.old"), KL_LEVELDB_LOG_LINES);
 }
 
 /* Opening a store erases deleted keys that an earlier release left in LOG and the manifest. */
