@@ -63,6 +63,7 @@ struct drill_cost {
 enum { DRILL_SLOTS_MAX = 2400, DRILL_SLOT_MS = 100 };
 struct drill_curve {
     uint16_t writes[DRILL_SLOTS_MAX], reads[DRILL_SLOTS_MAX];
+    uint16_t writes_by_vault[DRILL_VAULTS][DRILL_SLOTS_MAX];
 };
 
 struct drill;

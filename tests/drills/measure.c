@@ -258,6 +258,7 @@ static void measure_gaps(struct drill *d, struct served *served, unsigned site, 
     c->reads += reads->n;
     note_curve(d, d->curves[site].writes, writes);
     note_curve(d, d->curves[site].reads, reads);
+    note_curve(d, d->curves[site].writes_by_vault[drill_stream_vault(stream)], writes);
     if (!is_apart(d, site)) {
         raise_to(&c->stream_no_writes_ms[stream], longest_gap_ms(d, writes));
         raise_to(&c->stream_no_reads_ms[stream], longest_gap_ms(d, reads));

@@ -204,7 +204,12 @@ json_t *drill_json(const struct drill *d)
     put(o, "slot_ms", number(DRILL_SLOT_MS));
     for (unsigned s = 0; s < SITE_CLIENTS; s++) {
         json_t *site = json_object();
+        json_t *vaults = json_object();
 
+        for (unsigned v = 0; v < DRILL_VAULTS; v++) {
+            put(vaults, site_name(v), curve_json(d, d->curves[s].writes_by_vault[v]));
+        }
+        put(site, "writes_by_vault", vaults);
         put(site, "writes", curve_json(d, d->curves[s].writes));
         put(site, "reads", curve_json(d, d->curves[s].reads));
         put(curves, site_name(s), site);
