@@ -104,11 +104,13 @@ class Load:
     SECONDS_PER_ROUND = {"rpc_reads": 0.05, "https_reads": 0.05, "secrets": 0.4, "keys_and_certificates": 3,
                          "short_connections": 0.5, "commands": 3, "vaults_and_principals": 10, "followers": 5,
                          "backups": 60, "scrapes": 2}
+    THREADS = {"rpc_reads": 6, "https_reads": 4}  # These share their rounds, so that latency does not set the pace.
 
     def __init__(self, cluster):
-        self.cluster, self.rounds, self.failures = cluster, collections.Counter(), []
+        self.cluster, self.rounds, self.failures, self.shortfalls = cluster, collections.Counter(), [], []
         self.stopping = threading.Event()
-        self.threads = [threading.Thread(target=self.pace, args=item) for item in self.SECONDS_PER_ROUND.items()]
+        self.threads = [threading.Thread(target=self.pace, args=(name, seconds * self.THREADS.get(name, 1)))
+                        for name, seconds in self.SECONDS_PER_ROUND.items() for _ in range(self.THREADS.get(name, 1))]
         cluster.kluis("vault create --name app --enable-rbac-authorization --retention-days 7")
         self.service = cluster.kluis("principal create --name shop")
         cluster.kluis(f"role assignment create --assignee {self.service['appId']} --scope / --role",
@@ -124,7 +126,7 @@ class Load:
         for name, value in self.values:
             https.ask("PUT", f"/secrets/{name}", {"value": value})
         https.ask("POST", "/keys/rsa/create", {"kty": "RSA"})
-        cluster.kluis("vault schedule-backup --name app --every 24h --keep 3")
+        cluster.kluis("vault schedule-backup --name app --every 96h --keep 3")
 
     def __enter__(self):
         for thread in self.threads:
@@ -316,7 +318,8 @@ def watch(cluster, load, seconds):
             samples[n].append(cluster.sample(n))
         assert not load.failures, "\n".join(load.failures)
     for name, pause in load.SECONDS_PER_ROUND.items():
-        assert load.rounds[name] - before[name] >= seconds // pause // 2, f"{name} ran at less than half of its pace"
+        if (done := load.rounds[name] - before[name]) < seconds // pause // 2:
+            load.shortfalls.append(f"{name} made {done} of {seconds / pause:.0f} rounds")
     for path in Path().glob("data-*/g*/state/**/LOG*"):
         with contextlib.suppress(FileNotFoundError):
             assert path.read_bytes().count(b"\n") <= LOG_LINES, f"{path} was not rotated"
@@ -349,14 +352,14 @@ def main():
         print(f"The nodes counted {sum(map(cluster.calls, NODES)):,} calls.")
     rate = max(periods[-1][n]["manifests"] - periods[-4][n]["manifests"] for n in NODES) / (options.minutes / 2)
     print(f"The manifests grow by {rate:.1f} KiB a minute (limit {MANIFEST_KIB_PER_MINUTE}).")
-    if options.minutes < JUDGED_FROM_MINUTES:
-        print("PASSED: no call failed; the run was too short to judge growth")
-    elif grown := [f"{name} of n{n}" for n in NODES for name in growing([period[n] for period in periods])]:
-        sys.exit(f"FAILED: still growing: {', '.join(grown)}")
-    elif rate > MANIFEST_KIB_PER_MINUTE:
-        sys.exit("FAILED: the manifests grow too fast")
-    else:
-        print("PASSED: no call failed, LOG and the manifests kept their limits, and all other figures levelled off")
+    faults = [f"the load fell behind in a period: {shortfall}" for shortfall in load.shortfalls]
+    if judged := options.minutes >= JUDGED_FROM_MINUTES:
+        faults += [f"still growing on n{n}: {name}" for n in NODES for name in growing([p[n] for p in periods])]
+        faults += ["the manifests grow too fast"] if rate > MANIFEST_KIB_PER_MINUTE else []
+    if faults:
+        sys.exit("\n".join(f"FAILED: {fault}" for fault in faults))
+    print("PASSED: no call failed;", "LOG and the manifests kept their limits, and all other figures levelled off"
+          if judged else "the run was too short to judge growth")
 
 
 if __name__ == "__main__":
