@@ -9,7 +9,7 @@ from browser import Browser
 from journeys import PASSWORD, PORTAL, USER, sign_in
 from nodes import Nodes, kluis
 
-WIDTH, HEIGHT, BYTES_MAX = 900, 515, 60000
+WIDTH, HEIGHT, BYTES_MAX = 900, 475, 60000
 
 
 def prepare():
@@ -18,7 +18,6 @@ def prepare():
     kluis(f"role assignment create --assignee {USER} --scope / --role", "Key Vault Administrator")
     expires = datetime.date.today() + datetime.timedelta(days=90)
     for secret in (f"database-password --content-type text/plain --tags team=orders --expires {expires}T10:00Z",
-                   "mail-settings --content-type application/json --tags team=platform",
                    "old-api-key --content-type text/plain --tags team=billing --disabled true"):
         kluis(f"secret set --vault-name shop --value example --name {secret}")
     policy = json.dumps(kluis("certificate get-default-policy"))
@@ -33,7 +32,7 @@ def main():
     b.open(PORTAL)
     sign_in(b)
     b.click("shop", "Secrets")
-    b.sees("4 of 4")
+    b.sees("3 of 3")
     clip = {"x": 0, "y": 0, "width": WIDTH, "height": HEIGHT, "scale": 1}
     picture = base64.b64decode(b.send("Page.captureScreenshot", clip=clip)["data"])
     assert len(picture) <= BYTES_MAX, f"the screenshot has {len(picture)} bytes"
