@@ -5,9 +5,10 @@ Usage: test_drained.py KLUISD KLUIS
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 from test_emergency import Sites
-from three_nodes import PATIENCE_S, until
+from three_nodes import PATIENCE_S, free_ports, until
 
 CONFLICT, FORBIDDEN = 4, 5
 SEAL, WRONG_SEAL = "seal_file = seal", "seal_file = wrong"
@@ -62,6 +63,23 @@ def check_wait_without_permission(c):
         until(f"{command} --no-wait", lambda: c.succeeds(f"{command} --no-wait --token-file admin"))
 
 
+def check_revocation_during_wait(c):
+    """The wait for a node that never starts ends when the caller's principal is deleted."""
+    client, peer = free_ports(2)
+    command = (f"cluster add-node --node-id 4 --name n4 --region west --client-address 127.0.0.1:{client} "
+               f"--peer-address 127.0.0.1:{peer}")
+    progress = Path("progress")
+    with progress.open("w") as out, subprocess.Popen([c.kluis_path, *command.split()], stdin=subprocess.DEVNULL,
+                                                     stderr=out, env=c.as_service(1, 2)) as waiting:
+        try:
+            until("the wait to begin", lambda: "n4 is not connected" in progress.read_text(), progress.read_text)
+            c.kluis(f"principal delete --id {c.service['appId']}")
+            until("the wait to end", lambda: waiting.poll() is not None, progress.read_text)
+        finally:
+            waiting.kill()
+    assert waiting.returncode == FORBIDDEN and "waiting failed" in progress.read_text(), progress.read_text()
+
+
 def main():
     with Sites(sys.argv[1:3], witness=True) as c:
         c.create()
@@ -94,6 +112,7 @@ def main():
         await_leader(c, 1)
         await_writes(c)
         check_wait_without_permission(c)
+        check_revocation_during_wait(c)
     print("passed")
 
 

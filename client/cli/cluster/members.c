@@ -371,8 +371,9 @@ static int wait_until(struct watch *w)
         size_t n;
         const enum kluis_status st = ask_all(cli, all, &n);
 
-        /* The change needed cluster/admin, but polling needs cluster/read. */
-        if (st == KLUIS_FORBIDDEN && !cli->args.given[KL_OPT_NO_WAIT]) {
+        /* The change needed cluster/admin, but polling needs cluster/read. The token can also
+         * expire or be revoked during the wait. */
+        if (kl_cli_exit_of(st) == KL_CLI_DENIED && !cli->args.given[KL_OPT_NO_WAIT]) {
             json_decref(w->rows);
             w->rows = NULL;
             w->wait.cli = cli;
@@ -410,13 +411,15 @@ static int wait_until(struct watch *w)
 static int wait_for(struct watch *w)
 {
     struct kl_cli *cli = w->cli;
-    const int code = wait_until(w);
+    int code = wait_until(w);
 
-    if (code != KL_CLI_OK) {
-        return code;
+    if (code == KL_CLI_OK && w->goal == GOAL_IN && w->home != NULL &&
+        !cli->args.given[KL_OPT_NO_WAIT]) {
+        code = kl_cli_region_await_groups(&w->wait, w->home);
     }
-    if (w->goal == GOAL_IN && w->home != NULL && !cli->args.given[KL_OPT_NO_WAIT]) {
-        kl_cli_region_await_groups(&w->wait, w->home);
+    if (code != KL_CLI_OK) {
+        json_decref(w->rows);
+        return code;
     }
     return w->goal == GOAL_QUIET
                ? kl_cli_print(cli, w->rows, leaders_of, sizeof leaders_of / sizeof leaders_of[0])

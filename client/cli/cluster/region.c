@@ -320,11 +320,12 @@ static int await_change(struct watch *w, Regions **list)
     }
 }
 
-void kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name)
+int kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name)
 {
     Regions *list = NULL;
+    enum kluis_status st;
 
-    while (poll_list(w, &list) == KLUIS_OK &&
+    while ((st = poll_list(w, &list)) == KLUIS_OK &&
            (in_state(find(list, name), "waiting") || in_state(find(list, name), "creating"))) {
         if (change_of(list, name) == NULL) {
             kl_cli_wait_say(w, "the cluster is creating the Raft groups of %s", name);
@@ -333,6 +334,9 @@ void kl_cli_region_await_groups(struct kl_cli_wait *w, const char *name)
     }
     kl_cli_wait_end(w);
     kl_pb_wipe_free((ProtobufCMessage *)list, &kl_pb_allocator);
+    return st == KLUIS_OK || st == KLUIS_UNIMPLEMENTED
+               ? KL_CLI_OK
+               : kl_cli_wait_failed(w, st, "region list --wait");
 }
 
 /* ---------------------------------------------------------------- list and show */

@@ -360,6 +360,10 @@ TEST(cli_regions, add_node_waits_for_the_groups_of_its_region)
     script.level = 14;
     check(ADD_NODE, KL_CLI_OK, "", "creating the Raft groups of west");
     CHECK_EQ(script.polls, 3);
+    SCRIPT({.state = "creating"}, {.status = KL_UNAUTHENTICATED});
+    check(ADD_NODE, KL_CLI_DENIED, "", "only the waiting failed");
+    SCRIPT({.status = KL_UNIMPLEMENTED});
+    check(ADD_NODE, KL_CLI_OK, "", "");
 }
 
 /* A query that fits the result gets as far as the missing endpoint. */
