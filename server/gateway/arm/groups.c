@@ -192,15 +192,15 @@ void kl_arm_group_get(struct kl_exchange *x)
     struct kl_arm_heard heard;
     json_t *group = find(x, &heard);
 
-    if (strcmp(x->head->method, "HEAD") == 0) { /* A response to HEAD has no body. */
-        kl_gate_answer(x, group != NULL ? 204 : heard.status == KL_FORBIDDEN ? 403 : 404, "", NULL);
+    if (group == NULL && heard.status != KL_OK) {
+        kl_arm_failed(x, &heard);
+    } else if (strcmp(x->head->method, "HEAD") == 0) { /* A response to HEAD has no body. */
+        kl_gate_answer(x, group != NULL ? 204 : 404, "", NULL);
         json_decref(group);
     } else if (group != NULL) {
         kl_gate_answer(x, 200, "", group);
-    } else if (heard.status == KL_OK) {
-        not_found(x);
     } else {
-        kl_arm_failed(x, &heard);
+        not_found(x);
     }
 }
 

@@ -53,12 +53,14 @@ answers 200 PUT "${G/resourceGroups/resourcegroups}" '{"location":"local","tags"
 gives 'lab local c Succeeded' '[.name, .location, .tags.a, .properties.provisioningState] | join(" ")' GET "$G"
 gives 'default lab' '[.value[].name] | sort | join(" ")' GET "$S/resourceGroups"
 gives local .location GET "$S/resourceGroups/default"
-for want in lab:204 none:404; do
-    status=$(curl -sS -I --resolve "management.kluis.localhost:$https:127.0.0.1" --cacert "$KLUIS_CA_FILE" -o /dev/null \
-        -w '%{http_code}' -H "Authorization: Bearer $(cat "$token")" \
-        "https://management.kluis.localhost:$https$S/resourceGroups/${want%:*}?api-version=$api")
-    [ "$status" = "${want#*:}" ] || fail "HEAD ${want%:*}: $status"
-done
+head_status() { # GROUP TOKEN
+    curl -sS -I --resolve "management.kluis.localhost:$https:127.0.0.1" --cacert "$KLUIS_CA_FILE" -o /dev/null \
+        -w '%{http_code}' -H "Authorization: Bearer $2" \
+        "https://management.kluis.localhost:$https$S/resourceGroups/$1?api-version=$api"
+}
+is 204 head_status lab "$(cat "$token")"
+is 404 head_status none "$(cat "$token")"
+is 401 head_status lab unknown # A failed lookup does not mean that the group is missing.
 
 # ---- a vault, as az makes, reads and changes it
 V=$G$KV/vaults who=bbbbbbbb-0000-4000-8000-00000000000b other=12121212-0000-4000-8000-000000000001
