@@ -55,6 +55,7 @@ install(FILES ${CMAKE_CURRENT_BINARY_DIR}/kluisConfig.cmake
         DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/kluis)
 # `cmake --install --prefix` may choose another prefix than was configured.
 install(CODE "get_filename_component(pc_prefix \"\${CMAKE_INSTALL_PREFIX}\" ABSOLUTE)
+              string(REPLACE \" \" [[\\ ]] pc_prefix \"\${pc_prefix}\")
               set(pc_libdir \"\\\${prefix}\")
               cmake_path(APPEND pc_libdir \"${CMAKE_INSTALL_LIBDIR}\")
               set(pc_includedir \"\\\${prefix}\")
