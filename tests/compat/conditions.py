@@ -56,6 +56,14 @@ def check_mixed(cluster, version):
     assert len(cluster.kluis(f"secret list-versions {COUNTER}")) == 1
 
 
+def check_upgrade_refused(cluster):
+    """The command names the old nodes, even if the leader is old and knows no higher level."""
+    for leader in (2, 1):
+        cluster.lead(leader)
+        done = attempt(cluster, "cluster upgrade --no-wait", cluster.through(leader))
+        assert done.returncode == 4 and "n2" in done.stderr and "n3" in done.stderr, done
+
+
 def increment(cluster, n):
     """Adds 1 to the counter, INCREMENTS times. Only the nodes' listening addresses work, so calls are forwarded."""
     env = dict(cluster.env, KLUIS_ENDPOINT=",".join(cluster.endpoint((n + i) % 3 + 1) for i in NODES))
@@ -99,6 +107,7 @@ def main():
         cluster.kluisd_path = current
         upgrade(cluster, 1)
         check_mixed(cluster, first)
+        check_upgrade_refused(cluster)
         upgrade(cluster, 2)
         upgrade(cluster, 3)
         # The command could not wait for the nodes, because their addresses are hidden.

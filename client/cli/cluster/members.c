@@ -575,6 +575,14 @@ int kl_cli_cluster_undrain(struct kl_cli *cli)
 static const struct kl_cli_column upgrade_fields[] = {
     {"Before", "before"}, {"Level", "level"}, {"Result", "result"}};
 
+static int complain_of_old(struct kl_cli *cli, const char *names)
+{
+    return kl_cli_complain(cli, KL_CLI_CONFLICT,
+                           "these nodes run an older release: %s; install the new release on them "
+                           "one at a time, then run this command again",
+                           names[0] == '\0' ? "the leader of the metadata group" : names);
+}
+
 /* Reports which nodes run a release without feature levels, and so without the Upgrade method. */
 static int too_old(struct kl_cli *cli)
 {
@@ -593,10 +601,32 @@ static int too_old(struct kl_cli *cli)
         }
         kl_cli_status_free(all[i]);
     }
-    return kl_cli_complain(cli, KL_CLI_CONFLICT,
-                           "these nodes run an older release: %s; install the new release on them "
-                           "one at a time, then run this command again",
-                           names[0] == '\0' ? "the leader of the metadata group" : names);
+    return complain_of_old(cli, names);
+}
+
+/* Fails if some nodes support a level above `level`. An old leader of the metadata group knows no
+ * such level, and so reports that the upgrade is complete. */
+static int check_none_newer(struct kl_cli *cli, uint32_t level)
+{
+    Status *s = NULL;
+    char names[LINE_LEN] = "";
+    bool newer = false;
+
+    if (kl_cli_status_best(cli, NULL, &s) != KLUIS_OK) {
+        return KL_CLI_OK; /* wait_until() handles a status that cannot be read. */
+    }
+    for (size_t i = 0; i < s->n_nodes; i++) {
+        const Kluis__V1__NodeStatus *node = s->nodes[i];
+        const size_t used = strlen(names);
+
+        newer = newer || (!node->removed && node->level > level);
+        if (!node->removed && node->level == level) {
+            (void)snprintf(names + used, sizeof names - used, "%s%s", used == 0 ? "" : ", ",
+                           node->name);
+        }
+    }
+    kl_cli_status_free(s);
+    return newer ? complain_of_old(cli, names) : KL_CLI_OK;
 }
 
 int kl_cli_cluster_upgrade(struct kl_cli *cli)
@@ -629,8 +659,11 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
                        (unsigned)r->level);
     }
     kl_cli_put(result, "result", kl_cli_text(text));
+    code = r->before < r->level ? KL_CLI_OK : check_none_newer(cli, r->level);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    code = wait_until(&w);
+    if (code == KL_CLI_OK) {
+        code = wait_until(&w);
+    }
     if (code != KL_CLI_OK) {
         json_decref(result);
         return code;
