@@ -319,11 +319,10 @@ void kl_cli_say_age(struct kl_cli *cli)
 
     kluis_last_served(&served);
     if (served.stale) {
-        kl_cli_warn(
-            cli, "kluis %s %s: stale: at most %llu.%03llu s old, read from node %llu in %s\n",
-            cli->command->group, cli->command->name, (unsigned long long)(served.age_ms / 1000),
-            (unsigned long long)(served.age_ms % 1000), (unsigned long long)served.node_id,
-            served.region);
+        (void)kl_cli_complain(
+            cli, KL_CLI_OK, "stale: at most %llu.%03llu s old, read from node %llu in %s",
+            (unsigned long long)(served.age_ms / 1000), (unsigned long long)(served.age_ms % 1000),
+            (unsigned long long)served.node_id, served.region);
     }
 }
 
