@@ -192,6 +192,9 @@ def serves_reads_only(c, token):
     assert "emergency read" in c.attempt("secret show --vault-name west --name missing", alone).stderr
     done = c.attempt("exec --vault-name west --secrets DB=db -- printenv DB", alone)
     assert done.stdout == "first\n" and "without a leader" in done.stderr, done
+    done = c.attempt(f"login --service-principal -u {c.service['appId']} --password-file secret",
+                     dict(alone, HOME=os.path.abspath("home"), XDG_CONFIG_HOME=os.path.abspath("home")))
+    assert "kluis login: stale: at most" in done.stderr, done
     Path("same.env").write_text("db=first\n")
     for command in ("secret set --vault-name west --name db --value lost",
                     "login --username ann --password a-long-password",
