@@ -267,7 +267,7 @@ static void on_request(void *ctx, uint64_t from, struct kl_conn *conn, uint32_t 
 {
     struct kl_node *node = ctx;
 
-    if (is_heard(node, from)) {
+    if (atomic_load(&node->peers_open) && is_heard(node, from)) {
         kl_rpc_peer_request(node->dispatch, from, conn, stream, call);
     }
 }

@@ -209,6 +209,12 @@ static void view_replace(void *ctx, uint64_t node_id, kl_group_done_fn done, voi
 {
     struct kl_node *node = ctx;
 
+    /* The node can lead the metadata group, and receive forwarded calls, while it opens the other
+     * groups. The reconciler is created after them. */
+    if (!atomic_load(&node->started)) {
+        done(arg, KL_UNAVAILABLE);
+        return;
+    }
     kl_reconciler_replace(node->reconciler, node_id, done, arg);
 }
 

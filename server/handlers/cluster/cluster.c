@@ -376,6 +376,11 @@ static enum kl_status replaced(struct kl_call *call, enum kl_status status, stru
                              "the node is not waiting with a new data directory; run kluisd --join "
                              "on it, then start it");
     }
+    if (status == KL_UNAVAILABLE) {
+        return kl_call_field(call, status, "node_id",
+                             "the leader cannot replace a node now, for example because it is "
+                             "still starting; try again");
+    }
     return answer_after_wait(call, status, result, plan);
 }
 
