@@ -48,6 +48,7 @@ struct watch {
     char line[LINE_LEN];
     json_t *rows;
     bool done;
+    char older[LINE_LEN]; /* GOAL_LEVEL: the nodes that keep the cluster from a higher level */
 };
 
 typedef Kluis__V1__ClusterStatusResponse Status;
@@ -63,6 +64,13 @@ static void add_text(struct watch *w, const char *text)
     size_t n = strlen(w->line);
 
     (void)snprintf(w->line + n, sizeof w->line - n, "%s%s", n == 0 ? "" : "; ", text);
+}
+
+static void add_name(char names[LINE_LEN], const char *name)
+{
+    size_t n = strlen(names);
+
+    (void)snprintf(names + n, LINE_LEN - n, "%s%s", n == 0 ? "" : ", ", name);
 }
 
 static void say(struct watch *w)
@@ -208,6 +216,23 @@ static void check_level(struct watch *w, const Kluis__V1__GroupStatus *g)
     w->done = w->done && done;
 }
 
+/* Lists the nodes that support only the level to reach, if others support a higher one. An old
+ * leader of the metadata group knows no higher level, so it reports the upgrade as complete. */
+static void find_older(struct watch *w, const Status *s)
+{
+    bool newer = false;
+
+    for (size_t i = 0; i < s->n_nodes; i++) {
+        newer = newer || (!s->nodes[i]->removed && s->nodes[i]->level > w->level);
+    }
+    w->older[0] = '\0';
+    for (size_t i = 0; newer && i < s->n_nodes; i++) {
+        if (!s->nodes[i]->removed && s->nodes[i]->level == w->level) {
+            add_name(w->older, s->nodes[i]->name);
+        }
+    }
+}
+
 static bool anybody_holds(const Status *s, uint32_t group)
 {
     for (size_t i = 0; i < s->n_nodes; i++) {
@@ -270,6 +295,9 @@ static void check_goal(struct watch *w, Status *const *all, size_t n)
     const Kluis__V1__NodeStatus *node;
     char text[LINE_LEN];
 
+    if (w->goal == GOAL_LEVEL) {
+        find_older(w, s != NULL ? s : all[0]);
+    }
     if (s == NULL) {
         add_text(w, "group 0: no leader answers");
         w->done = false;
@@ -358,8 +386,8 @@ static enum kluis_status ask_replace(struct watch *w, uint32_t timeout_ms)
     return ask(w, KL_RPC(Cluster, ReplaceNode), &request, timeout_ms);
 }
 
-/* Polls until the goal is reached, or once with --no-wait. The rows of the last poll are in
- * w->rows. Returns an exit code; after a failure, which it reports, there are no rows. */
+/* Polls until the goal is reached or older nodes are found, or once with --no-wait. Reports a
+ * failure, and returns an exit code. The caller owns w->rows, the rows of the last poll. */
 static int wait_until(struct watch *w)
 {
     struct kl_cli *cli = w->cli;
@@ -374,8 +402,6 @@ static int wait_until(struct watch *w)
         /* The change needed cluster/admin, but polling needs cluster/read. The token can also
          * expire or be revoked during the wait. */
         if (kl_cli_exit_of(st) == KL_CLI_DENIED && !cli->args.given[KL_OPT_NO_WAIT]) {
-            json_decref(w->rows);
-            w->rows = NULL;
             w->wait.cli = cli;
             return kl_cli_wait_failed(&w->wait, st, "cluster status");
         }
@@ -392,7 +418,7 @@ static int wait_until(struct watch *w)
         for (size_t i = 0; i < n; i++) {
             kl_cli_status_free(all[i]);
         }
-        if (w->done || cli->args.given[KL_OPT_NO_WAIT]) {
+        if (w->done || w->older[0] != '\0' || cli->args.given[KL_OPT_NO_WAIT]) {
             break;
         }
         kl_cli_say_out_of_reach(cli);
@@ -593,40 +619,13 @@ static int too_old(struct kl_cli *cli)
     (void)ask_all(cli, all, &n);
     for (size_t i = 0; i < n; i++) {
         const Kluis__V1__NodeStatus *node = kl_cli_node_by_id(all[i], all[i]->node_id);
-        size_t used = strlen(names);
 
         if (all[i]->level == 0 && node != NULL) {
-            (void)snprintf(names + used, sizeof names - used, "%s%s", used == 0 ? "" : ", ",
-                           node->name);
+            add_name(names, node->name);
         }
         kl_cli_status_free(all[i]);
     }
     return complain_of_old(cli, names);
-}
-
-/* Fails if some nodes support a level above `level`. An old leader of the metadata group knows no
- * such level, and so reports that the upgrade is complete. */
-static int check_none_newer(struct kl_cli *cli, uint32_t level)
-{
-    Status *s = NULL;
-    char names[LINE_LEN] = "";
-    bool newer = false;
-
-    if (kl_cli_status_best(cli, NULL, &s) != KLUIS_OK) {
-        return KL_CLI_OK; /* wait_until() handles a status that cannot be read. */
-    }
-    for (size_t i = 0; i < s->n_nodes; i++) {
-        const Kluis__V1__NodeStatus *node = s->nodes[i];
-        const size_t used = strlen(names);
-
-        newer = newer || (!node->removed && node->level > level);
-        if (!node->removed && node->level == level) {
-            (void)snprintf(names + used, sizeof names - used, "%s%s", used == 0 ? "" : ", ",
-                           node->name);
-        }
-    }
-    kl_cli_status_free(s);
-    return newer ? complain_of_old(cli, names) : KL_CLI_OK;
 }
 
 int kl_cli_cluster_upgrade(struct kl_cli *cli)
@@ -659,12 +658,17 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
                        (unsigned)r->level);
     }
     kl_cli_put(result, "result", kl_cli_text(text));
-    code = r->before < r->level ? KL_CLI_OK : check_none_newer(cli, r->level);
-    kl_pb_wipe_free(response, &kl_pb_allocator);
-    if (code == KL_CLI_OK) {
-        code = wait_until(&w);
+    code = wait_until(&w);
+    if (code == KL_CLI_OK && w.older[0] != '\0') {
+        if (r->before < r->level) {
+            (void)kl_cli_complain(
+                cli, KL_CLI_OK, "the cluster was %s, but some nodes support a higher level", text);
+        }
+        code = complain_of_old(cli, w.older);
     }
+    kl_pb_wipe_free(response, &kl_pb_allocator);
     if (code != KL_CLI_OK) {
+        json_decref(w.rows);
         json_decref(result);
         return code;
     }
