@@ -601,12 +601,12 @@ int kl_cli_cluster_undrain(struct kl_cli *cli)
 static const struct kl_cli_column upgrade_fields[] = {
     {"Before", "before"}, {"Level", "level"}, {"Result", "result"}};
 
-static int complain_of_old(struct kl_cli *cli, const char *names)
+static int complain_of_old(struct kl_cli *cli, const char *prefix, const char *names)
 {
     return kl_cli_complain(cli, KL_CLI_CONFLICT,
-                           "these nodes run an older release: %s; install the new release on them "
-                           "one at a time, then run this command again",
-                           names[0] == '\0' ? "the leader of the metadata group" : names);
+                           "%sthese nodes run an older release: %s; install the new release on "
+                           "them one at a time, then run this command again",
+                           prefix, names[0] == '\0' ? "the leader of the metadata group" : names);
 }
 
 /* Reports which nodes run a release without feature levels, and so without the Upgrade method. */
@@ -625,7 +625,7 @@ static int too_old(struct kl_cli *cli)
         }
         kl_cli_status_free(all[i]);
     }
-    return complain_of_old(cli, names);
+    return complain_of_old(cli, "", names);
 }
 
 int kl_cli_cluster_upgrade(struct kl_cli *cli)
@@ -660,11 +660,9 @@ int kl_cli_cluster_upgrade(struct kl_cli *cli)
     kl_cli_put(result, "result", kl_cli_text(text));
     code = wait_until(&w);
     if (code == KL_CLI_OK && w.older[0] != '\0') {
-        if (r->before < r->level) {
-            (void)kl_cli_complain(
-                cli, KL_CLI_OK, "the cluster was %s, but some nodes support a higher level", text);
-        }
-        code = complain_of_old(cli, w.older);
+        code = complain_of_old(
+            cli, r->before < r->level ? kl_cli_format(cli, "the cluster was %s, but ", text) : "",
+            w.older);
     }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     if (code != KL_CLI_OK) {
