@@ -10,6 +10,9 @@ The live data is bounded. These settings let everything that a node keeps by des
     block cache                      cache_bytes in each group               1 MiB
     scheduled backups                --keep                                  3 files
 
+The cache of records and the removed entries of the assignment index have fixed limits, which the paced load would reach
+only after hours. So the test first creates and purges 3,000 vaults, each with a principal, a role and a secret.
+
 Two kinds of LevelDB file cannot level off within an hour, and have their own rules. Each LOG is rotated after 1,000
 lines, so the test checks that limit. The manifests grow with each compaction until the node restarts (see
 deploy/docs/sizing.md), so the test bounds their rate.
@@ -21,6 +24,7 @@ a single step is not a leak. A failed call, a node that ends, or a load that fal
 import argparse
 import collections
 import contextlib
+import functools
 import http.client
 import itertools
 import os
@@ -31,9 +35,10 @@ import sys
 import threading
 import time
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from three_nodes import NODES, PATIENCE_S, STEADY_LEADER, Cluster, base64url, free_ports, run, until
+from three_nodes import NODES, PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Cluster, base64url, free_ports, run, until
 
 TOP = Path(__file__).resolve().parents[2]
 sys.path.append(str(TOP / "tests/compat/answers"))
@@ -42,6 +47,8 @@ from wire import Channel, Schema  # noqa: E402
 PERIODS, WARM_UP, SAMPLE_S = 6, 2, 2
 JUDGED_FROM_MINUTES = 60
 SECRETS = 500
+EARLY_VAULTS, EARLY_THREADS = 3000, 6
+VAULTS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Microsoft.KeyVault/vaults"
 # The rise from one period to the next that counts as noise. Sizes are in KiB; memory is RssAnon plus swap.
 TOLERANCE = {"memory": 512, "descriptors": 1, "threads": 0, "raft log": 512, "store": 256, "audit": 256,
              "other files": 16, "backups": 256}
@@ -104,13 +111,18 @@ class Load:
     SECONDS_PER_ROUND = {"rpc_reads": 0.05, "https_reads": 0.05, "secrets": 0.4, "keys_and_certificates": 3,
                          "short_connections": 0.5, "commands": 3, "vaults_and_principals": 10, "followers": 5,
                          "backups": 60, "scrapes": 2}
-    THREADS = {"rpc_reads": 6, "https_reads": 4}  # These share their rounds, so that latency does not set the pace.
+    # These threads share their activity's rounds, so that latency does not set the pace.
+    THREADS = {"rpc_reads": 6, "https_reads": 4, "short_connections": 3}
 
     def __init__(self, cluster):
         self.cluster, self.rounds, self.failures, self.shortfalls = cluster, collections.Counter(), [], []
         self.stopping = threading.Event()
         self.threads = [threading.Thread(target=self.pace, args=(name, seconds * self.THREADS.get(name, 1)))
                         for name, seconds in self.SECONDS_PER_ROUND.items() for _ in range(self.THREADS.get(name, 1))]
+        self.schema = Schema(TOP)
+        with ThreadPoolExecutor(EARLY_THREADS) as pool:
+            list(pool.map(self.fill_caches, range(EARLY_THREADS)))
+        time.sleep(5)  # At a pause, the nodes release the memory of that burst, in which a leak could hide.
         cluster.kluis("vault create --name app --enable-rbac-authorization --retention-days 7")
         self.service = cluster.kluis("principal create --name shop")
         cluster.kluis(f"role assignment create --assignee {self.service['appId']} --scope / --role",
@@ -163,24 +175,37 @@ class Load:
     def lasting_sessions(self):
         return enumerate(itertools.cycle([self.https(n) for n in NODES]))
 
+    def rpc(self, channel, token, method, **request):
+        request_type, response_type = self.schema.methods[method]
+        call = {"method": f"/kluis.v1.{method}", "forward": True, "deadline_ms": 30000,
+                "metadata": [{"key": "authorization", "value": f"Bearer {token}"}] if token else [],
+                "request_id": os.urandom(16), "payload": self.schema.pack(request_type, request)}
+        reply = self.schema.unpack("Reply", channel.exchange(self.schema.pack("Call", call)))
+        assert "code" not in reply, (method, reply)
+        return self.schema.unpack(response_type, reply.get("payload", b""))
+
+    def fill_caches(self, thread):
+        """Makes one thread's share of the short-lived vaults, as vaults_and_principals does, but without pauses."""
+        channel = Channel(self.cluster.ports[NODES[thread % len(NODES)]]["client"])
+        ask = functools.partial(self.rpc, channel, Path("token").read_text().strip())
+        for i in range(thread, EARLY_VAULTS, EARLY_THREADS):
+            name = f"early-{i}"
+            ask("Vaults/Create", name=name, role_based=True)
+            principal = ask("Principals/Create", name=name, with_secret=True)["principal"]["id"]
+            ask("Roles/Assign", principal_id=principal, role="Reader", scope=f"{VAULTS}/{name}")
+            ask("Secrets/Set", vault=name, name="db", value=b"x")
+            ask("Vaults/Delete", name=name)
+            ask("Vaults/Purge", name=name)
+            ask("Principals/Delete", id=principal)
+
     def rpc_reads(self):
-        schema = Schema(TOP)
-
-        def ask(channel, method, metadata, **request):
-            request_type, response_type = schema.methods[method]
-            call = {"method": f"/kluis.v1.{method}", "forward": True, "deadline_ms": 30000, "metadata": metadata,
-                    "payload": schema.pack(request_type, request)}
-            reply = schema.unpack("Reply", channel.exchange(schema.pack("Call", call)))
-            assert "code" not in reply, reply
-            return schema.unpack(response_type, reply["payload"])
-
         for i, channel in enumerate(itertools.cycle([Channel(self.cluster.ports[n]["client"]) for n in NODES])):
             if i % 100 == 0:
-                login = ask(channel, "Identity/Token", [], client_id=self.service["appId"],
-                            secret=self.service["password"])
-                token = [{"key": "authorization", "value": f"Bearer {login['access_token']}"}]
+                token = self.rpc(channel, None, "Identity/Token", client_id=self.service["appId"],
+                                 secret=self.service["password"])["access_token"]
             for name, value in random.sample(self.values, 4):
-                assert ask(channel, "Secrets/Get", token, vault="app", name=name)["secret"]["value"] == value.encode()
+                answer = self.rpc(channel, token, "Secrets/Get", vault="app", name=name)
+                assert answer["secret"]["value"] == value.encode()
             yield
 
     def https_reads(self):
@@ -224,7 +249,7 @@ class Load:
 
     def short_connections(self):
         """Logs in, and is refused for a missing secret, a missing permission and an invalid token."""
-        guest = self.cluster.kluis("principal create --name guest")
+        guest = self.cluster.kluis(f"principal create --name guest-{threading.get_native_id()}")
         for i, n in enumerate(itertools.cycle(NODES)):
             self.log_in(n)
             https = self.https(n)
