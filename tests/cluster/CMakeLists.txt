@@ -128,6 +128,10 @@ add_test(NAME backups COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_backup
                               $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
 set_tests_properties(backups PROPERTIES TIMEOUT 600 LABELS cluster)
 
+# For test_endurance.py, which the suite long runs.
+add_library(heap_usage MODULE heap_usage.c)
+kluis_flags(heap_usage)
+
 # A service, an agent and an HTTPS client keep running through the maintenance procedures: tests/drills.md.
 kluis_program(lasting_service lasting_service.c)
 target_link_libraries(lasting_service PRIVATE kl_client)

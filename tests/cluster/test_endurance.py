@@ -11,7 +11,10 @@ The live data is bounded. These settings let everything that a node keeps by des
     scheduled backups                --keep                                  3 files
 
 The cache of records and the removed entries of the assignment index have fixed limits, which the paced load would reach
-only after hours. So the test first creates and purges 3,000 vaults, each with a principal, a role and a secret.
+only after hours. So the test first creates and purges 6,000 vaults, each with a principal, a role and a secret.
+
+Memory has two figures. The bytes that are allocated on the heap show a leak at once. Resident memory also shows
+fragmentation, but settles more slowly, because it rises whenever a free page of the heap is first used again.
 
 Two kinds of LevelDB file cannot level off within an hour, and have their own rules. Each LOG is rotated after 1,000
 lines, so the test checks that limit. The manifests grow with each compaction until the node restarts (see
@@ -29,7 +32,9 @@ import http.client
 import itertools
 import os
 import random
+import socket
 import statistics
+import struct
 import subprocess
 import sys
 import threading
@@ -47,11 +52,11 @@ from wire import Channel, Schema  # noqa: E402
 PERIODS, WARM_UP, SAMPLE_S = 6, 2, 2
 JUDGED_FROM_MINUTES = 60
 SECRETS = 500
-EARLY_VAULTS, EARLY_THREADS = 3000, 6
+EARLY_VAULTS, EARLY_THREADS = 6000, 18
 VAULTS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Microsoft.KeyVault/vaults"
-# The rise from one period to the next that counts as noise. Sizes are in KiB; memory is RssAnon plus swap.
-TOLERANCE = {"memory": 512, "descriptors": 1, "threads": 0, "raft log": 512, "store": 256, "audit": 256,
-             "other files": 16, "backups": 256}
+# The rise from one period to the next that counts as noise. Sizes are in KiB; "resident" is RssAnon plus swap.
+TOLERANCE = {"allocated": 256, "resident": 1024, "descriptors": 1, "threads": 0, "raft log": 512, "store": 256,
+             "audit": 256, "other files": 16, "backups": 256}
 COLUMNS = (*TOLERANCE, "LevelDB LOG", "manifests")
 LOG_LINES, MANIFEST_KIB_PER_MINUTE = 1000, 8
 
@@ -59,6 +64,21 @@ LOG_LINES, MANIFEST_KIB_PER_MINUTE = 1000, 8
 class Loaded(Cluster):
     cluster_settings = (STEADY_LEADER + "test_cluster = yes\nday_ms = 30000\n"
                         "shred_within = 240s\nverify_interval = 300s\n")
+
+    def __init__(self, build):
+        super().__init__(build / "server/kluisd", build / "client/cli/kluis")
+        self.preload, self.heap_sockets = (build / "tests/cluster/libheap_usage.so").resolve(strict=True), {}
+
+    def start(self, n):
+        self.heap_sockets[n], inherited = socket.socketpair()
+        self.heap_sockets[n].settimeout(PATIENCE_S)
+        with inherited, open(f"n{n}.log", "a") as log:
+            self.processes[n] = subprocess.Popen([self.kluisd_path, "--config", f"n{n}.conf"], stdin=inherited,
+                                                 stdout=log, stderr=log, env=dict(os.environ, LD_PRELOAD=self.preload))
+
+    def allocated_kib(self, n):
+        self.heap_sockets[n].sendall(b"?")
+        return struct.unpack("Q", self.heap_sockets[n].recv(8))[0] // 1024
 
     def configuration(self, n, token_sha256):
         self.ports[n]["metrics"] = port = free_ports(1)[0]
@@ -83,9 +103,9 @@ cache_bytes = 1MiB
         process = self.processes[n]
         assert process.poll() is None, f"node {n} ended with {process.returncode}"
         status = dict(line.split(":", 1) for line in Path(f"/proc/{process.pid}/status").read_text().splitlines())
-        figures = collections.Counter(memory=sum(int(status[key].split()[0]) for key in ("RssAnon", "VmSwap")),
+        figures = collections.Counter(resident=sum(int(status[key].split()[0]) for key in ("RssAnon", "VmSwap")),
                                       descriptors=len(os.listdir(f"/proc/{process.pid}/fd")),
-                                      threads=int(status["Threads"]))
+                                      threads=int(status["Threads"]), allocated=self.allocated_kib(n))
         for folder, _, names in (*os.walk(f"data-{n}"), *os.walk("backups")):
             for path in (Path(folder, name) for name in names):
                 with contextlib.suppress(FileNotFoundError):
@@ -122,7 +142,6 @@ class Load:
         self.schema = Schema(TOP)
         with ThreadPoolExecutor(EARLY_THREADS) as pool:
             list(pool.map(self.fill_caches, range(EARLY_THREADS)))
-        time.sleep(5)  # At a pause, the nodes release the memory of that burst, in which a leak could hide.
         cluster.kluis("vault create --name app --enable-rbac-authorization --retention-days 7")
         self.service = cluster.kluis("principal create --name shop")
         cluster.kluis(f"role assignment create --assignee {self.service['appId']} --scope / --role",
@@ -353,15 +372,14 @@ def watch(cluster, load, seconds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("kluisd")
-    parser.add_argument("kluis")
+    parser.add_argument("build", type=Path, help="a complete build without sanitizers, such as build/release")
     parser.add_argument("--minutes", type=float, default=60, help="a run of less than 60 does not judge growth")
     options = parser.parse_args()
     if options.minutes <= 0:
         parser.error("--minutes must be positive")
     check_the_rule()
     periods = []
-    with Loaded(options.kluisd, options.kluis) as cluster:
+    with Loaded(options.build) as cluster:
         assert run("stat", "-f", "-c%T", ".").strip() != "tmpfs", "this test needs a disk; set TMPDIR=/var/tmp"
         os.environ["PATH"] = f"{Path(cluster.kluis_path).parent}:{os.environ['PATH']}"  # for scheduled backups
         cluster.create()
