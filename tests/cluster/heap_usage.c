@@ -1,7 +1,7 @@
 /*
  * Lets test_endurance.py, which preloads this file, ask a node how much of its heap is allocated.
  * Standard input is a socket. For each byte from it, a thread replies with the number of bytes as a
- * uint64_t.
+ * uint64_t. glibc's mallinfo2() counts all arenas, although its man page names only the main one.
  */
 #include <malloc.h>
 #include <pthread.h>

@@ -13,7 +13,7 @@ The live data is bounded. These settings let everything that a node keeps by des
 The cache of records and the removed entries of the assignment index have fixed limits, which the paced load would reach
 only after hours. So the test first creates and purges 6,000 vaults, each with a principal, a role and a secret.
 
-Memory has two figures. The bytes that are allocated on the heap show a leak at once. Resident memory also shows
+Memory has two figures. The bytes that malloc has allocated show a leak there at once. Resident memory also shows
 fragmentation, but settles more slowly, because it rises whenever a free page of the heap is first used again.
 
 Two kinds of LevelDB file cannot level off within an hour, and have their own rules. Each LOG is rotated after 1,000
@@ -52,6 +52,7 @@ from wire import Channel, Schema  # noqa: E402
 PERIODS, WARM_UP, SAMPLE_S = 6, 2, 2
 JUDGED_FROM_MINUTES = 60
 SECRETS = 500
+HEAP_USAGE = "tests/cluster/libheap_usage.so"
 EARLY_VAULTS, EARLY_THREADS = 6000, 18
 VAULTS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Microsoft.KeyVault/vaults"
 # The rise from one period to the next that counts as noise. Sizes are in KiB; "resident" is RssAnon plus swap.
@@ -67,7 +68,7 @@ class Loaded(Cluster):
 
     def __init__(self, build):
         super().__init__(build / "server/kluisd", build / "client/cli/kluis")
-        self.preload, self.heap_sockets = (build / "tests/cluster/libheap_usage.so").resolve(strict=True), {}
+        self.preload, self.heap_sockets = (build / HEAP_USAGE).resolve(), {}
 
     def start(self, n):
         self.heap_sockets[n], inherited = socket.socketpair()
@@ -377,6 +378,8 @@ def main():
     options = parser.parse_args()
     if options.minutes <= 0:
         parser.error("--minutes must be positive")
+    if not (options.build / HEAP_USAGE).exists():
+        parser.error(f"{options.build} has no {HEAP_USAGE}; name a build directory in which all targets are built")
     check_the_rule()
     periods = []
     with Loaded(options.build) as cluster:

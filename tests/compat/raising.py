@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from three_nodes import STEADY_LEADER, Cluster, until
+from three_nodes import STEADY_LEADER, Cluster, until  # noqa: E402
 
 
 def install(cluster, kluisd, *nodes):
