@@ -16,12 +16,12 @@ only after hours. So the test first creates and purges 6,000 vaults, each with a
 Memory has two figures. The bytes that malloc has allocated show a leak there at once. Resident memory also shows
 fragmentation, but settles more slowly, because it rises whenever a free page of the heap is first used again.
 
-Two kinds of LevelDB file cannot level off within an hour, and have their own rules. Each LOG is rotated after 1,000
+Two kinds of LevelDB file cannot level off within this run, and have their own rules. Each LOG is rotated after 1,000
 lines, so the test checks that limit. The manifests grow with each compaction until the node restarts (see
 deploy/docs/sizing.md), so the test bounds their rate.
 
-The run has six periods, of which the first two are the warm-up. A figure grows if its median rises by more than its
-tolerance in at least two of the three steps between the other periods. Medians ignore the sawtooth of compactions, and
+The run has twelve periods, of which the first six are the warm-up. A figure grows if its median rises by more than its
+tolerance in at least three of the five steps between the other periods. Medians ignore the sawtooth of compactions, and
 a single step is not a leak. A failed call, a node that ends, or a load that falls far behind also fails the test.
 """
 import argparse
@@ -49,14 +49,13 @@ TOP = Path(__file__).resolve().parents[2]
 sys.path.append(str(TOP / "tests/compat/answers"))
 from wire import Channel, Schema  # noqa: E402
 
-PERIODS, WARM_UP, SAMPLE_S = 6, 2, 2
-JUDGED_FROM_MINUTES = 60
+PERIODS, WARM_UP, SAMPLE_S = 12, 6, 2
+JUDGED_FROM_MINUTES = 120
 SECRETS = 500
-HEAP_USAGE = "tests/cluster/libheap_usage.so"
 EARLY_VAULTS, EARLY_THREADS = 6000, 18
 VAULTS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Microsoft.KeyVault/vaults"
 # The rise from one period to the next that counts as noise. Sizes are in KiB; "resident" is RssAnon plus swap.
-TOLERANCE = {"allocated": 256, "resident": 1024, "descriptors": 1, "threads": 0, "raft log": 512, "store": 256,
+TOLERANCE = {"allocated": 256, "resident": 512, "descriptors": 1, "threads": 0, "raft log": 512, "store": 256,
              "audit": 256, "other files": 16, "backups": 256}
 COLUMNS = (*TOLERANCE, "LevelDB LOG", "manifests")
 LOG_LINES, MANIFEST_KIB_PER_MINUTE = 1000, 8
@@ -66,16 +65,15 @@ class Loaded(Cluster):
     cluster_settings = (STEADY_LEADER + "test_cluster = yes\nday_ms = 30000\n"
                         "shred_within = 240s\nverify_interval = 300s\n")
 
-    def __init__(self, build):
-        super().__init__(build / "server/kluisd", build / "client/cli/kluis")
-        self.preload, self.heap_sockets = (build / HEAP_USAGE).resolve(), {}
+    def __init__(self, kluisd, kluis, preload):
+        super().__init__(kluisd, kluis)
+        self.preload, self.heap_sockets = preload, {}
 
     def start(self, n):
         self.heap_sockets[n], inherited = socket.socketpair()
         self.heap_sockets[n].settimeout(PATIENCE_S)
-        with inherited, open(f"n{n}.log", "a") as log:
-            self.processes[n] = subprocess.Popen([self.kluisd_path, "--config", f"n{n}.conf"], stdin=inherited,
-                                                 stdout=log, stderr=log, env=dict(os.environ, LD_PRELOAD=self.preload))
+        with inherited:
+            super().start(n, inherited, dict(os.environ, LD_PRELOAD=self.preload))
 
     def allocated_kib(self, n):
         self.heap_sockets[n].sendall(b"?")
@@ -351,7 +349,7 @@ def check_the_rule():
 
     for name, most in TOLERANCE.items():
         assert verdict(name, lambda t: (most + 1) * t) == [name]
-        assert verdict(name, lambda t: 9999 * min(t, WARM_UP)) == verdict(name, lambda t: 9999 * (t >= 4)) == []
+        assert verdict(name, lambda t: 9999 * min(t, WARM_UP)) == verdict(name, lambda t: 9999 * (t >= 9)) == []
 
 
 def watch(cluster, load, seconds):
@@ -373,16 +371,20 @@ def watch(cluster, load, seconds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("build", type=Path, help="a complete build without sanitizers, such as build/release")
-    parser.add_argument("--minutes", type=float, default=60, help="a run of less than 60 does not judge growth")
+    parser.add_argument("kluisd", type=Path, help="the server in a complete build without sanitizers")
+    parser.add_argument("kluis", type=Path)
+    parser.add_argument("--minutes", type=float, default=JUDGED_FROM_MINUTES,
+                        help="a run of less than the default, %(default)s, does not judge growth")
     options = parser.parse_args()
     if options.minutes <= 0:
         parser.error("--minutes must be positive")
-    if not (options.build / HEAP_USAGE).exists():
-        parser.error(f"{options.build} has no {HEAP_USAGE}; name a build directory in which all targets are built")
+    preload = options.kluisd.resolve().parent.parent / "tests/cluster/libheap_usage.so"
+    for path in options.kluisd, options.kluis, preload:
+        if not path.is_file():
+            parser.error(f"{path} is not a file; name the programs of a build in which all targets are built")
     check_the_rule()
     periods = []
-    with Loaded(options.build) as cluster:
+    with Loaded(options.kluisd, options.kluis, preload) as cluster:
         assert run("stat", "-f", "-c%T", ".").strip() != "tmpfs", "this test needs a disk; set TMPDIR=/var/tmp"
         os.environ["PATH"] = f"{Path(cluster.kluis_path).parent}:{os.environ['PATH']}"  # for scheduled backups
         cluster.create()
@@ -396,7 +398,8 @@ def main():
         assert not load.failures, "\n".join(load.failures)
         print("Rounds:", ", ".join(f"{name} {n:,}" for name, n in load.rounds.items()))
         print(f"The nodes counted {sum(map(cluster.calls, NODES)):,} calls.")
-    rate = max(periods[-1][n]["manifests"] - periods[-4][n]["manifests"] for n in NODES) / (options.minutes / 2)
+    halfway = periods[PERIODS // 2 - 1]
+    rate = max(periods[-1][n]["manifests"] - halfway[n]["manifests"] for n in NODES) / (options.minutes / 2)
     print(f"The manifests grow by {rate:.1f} KiB a minute (limit {MANIFEST_KIB_PER_MINUTE}).")
     faults = [f"the load fell behind in a period: {shortfall}" for shortfall in load.shortfalls]
     if judged := options.minutes >= JUDGED_FROM_MINUTES:

@@ -194,10 +194,10 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
         # Two nodes can serve, but the level rises only after the third has connected. Listing moves needs level 14.
         until("the feature level to rise", lambda: self.succeeds("vault list-moves"))
 
-    def start(self, n):
+    def start(self, n, stdin=subprocess.DEVNULL, env=None):
         with open(f"n{n}.log", "a") as log:
             self.processes[n] = subprocess.Popen([self.kluisd_path, "--config", f"n{n}.conf"],
-                                                 stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                                                 stdin=stdin, stdout=log, stderr=log, env=env)
 
     def kill(self, n):
         process = self.processes.pop(n)
