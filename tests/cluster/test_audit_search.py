@@ -52,13 +52,13 @@ class Audited(Cluster):
         self.admin = self.principal("admin", "Owner")
         self.kluis("vault create --name team --enable-rbac-authorization true")
 
-    def attempt(self, options, who=None):
+    def try_search(self, options, who=None):
         command = [self.kluis_path, "audit", "search", "-o", "json", *options.split()]
         return subprocess.run(command, capture_output=True, text=True,
                               env=who["env"] if who else self.env)
 
     def search(self, options, who=None, gaps=()):
-        done = self.attempt(options, who)
+        done = self.try_search(options, who)
         reported = re.findall(r"^kluis.*records of (.+) may be.*\((\w+)\)$", done.stderr, re.M)
         assert sorted(map(" ".join, reported)) == sorted(gaps), (options, done.stderr)
         assert done.returncode == (PARTIAL if gaps else 0), (options, done.stderr)
@@ -121,10 +121,10 @@ def bad_input(c):
                           ("--operation HealthCheck", "audited"), ("--object pin/a", "key/NAME"),
                           ("--since 1h --until 2h", "period"), ("--since 9000-01-01", "future"),
                           ("--principal=", "principal")):
-        done = c.attempt(options)
+        done = c.try_search(options)
         assert done.returncode == USAGE and text in done.stderr, (options, done.stderr)
-    assert c.attempt("--vault-name taem").returncode == NOT_FOUND
-    assert c.attempt("", c.owner).returncode == DENIED
+    assert c.try_search("--vault-name taem").returncode == NOT_FOUND
+    assert c.try_search("", c.owner).returncode == DENIED
     https = c.vault("team", 1)
     for odata in ("node eq 'n1'", "status eq 'fine'", "operation eq 'SecretGet,'", "time ge now",
                   "object eq ''", "object eq 'a' and object eq 'b'", "object ge 'a'",
@@ -139,7 +139,7 @@ def summaries_and_earlier_vaults(c):
         assert all(https.send("GET", f"/secrets/{name}")[0] == status for name in names)
 
     noisy = c.principal("noisy")
-    assert c.attempt("--vault-name team", noisy).returncode == DENIED
+    assert c.try_search("--vault-name team", noisy).returncode == DENIED
     c.kluis("vault create --name app --enable-rbac-authorization true")
     refused("app", (BURST + 50) * ["noise"] + ["wanted"], 403)
     assert len(c.search("--vault-name app --object secret/wanted", c.owner)) == 1
@@ -151,7 +151,7 @@ def summaries_and_earlier_vaults(c):
     for step in "delete", "purge":
         c.kluis(f"vault {step} --name app")
         assert c.search("--vault-name app --principal noisy", c.admin) == found
-        assert c.attempt("--vault-name app", c.owner).returncode == NOT_FOUND
+        assert c.try_search("--vault-name app", c.owner).returncode == NOT_FOUND
     refused("app", 50 * ["early"], 404)  # Their summary is written after the new vault exists.
     until("the name", lambda: c.succeeds("vault create --name app --enable-rbac-authorization"))
     assert not c.search("--vault-name app --principal noisy --since 1h", c.owner)

@@ -8,7 +8,7 @@ import os
 import shutil
 import sys
 
-from test_firewall import VAULTS, acls, attempt, records
+from test_firewall import VAULTS, acls, records
 from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, run, until
 
 CLONE_NEWNS = 0x20000
@@ -128,7 +128,7 @@ def vaults_can_be_closed(cluster):
     assert put(networkAcls=acls("Allow")) == 507
     assert arm.send("PATCH", f"{VAULTS}/shop", {"tags": TAGS})[0] == 507
     cluster.kluis("vault network-rule remove --name shop --ip-address 127.0.0.1")
-    assert "127.0.0.1 is refused" in attempt(cluster, "secret list --vault-name shop").stderr
+    assert "127.0.0.1 is refused" in cluster.attempt("secret list --vault-name shop").stderr
     cluster.kluis("vault update --name shop --public-network-access Disabled")
 
 

@@ -45,10 +45,6 @@ class Regions(Cluster):
     def ask(self, *nodes):
         self.env["KLUIS_ENDPOINT"] = ",".join(map(self.endpoint, nodes))
 
-    def attempt(self, command):
-        return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
-                              text=True, env=self.env)
-
     def background(self, command):
         return subprocess.Popen([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL,
                                 stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=self.env)

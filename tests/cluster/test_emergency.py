@@ -122,10 +122,6 @@ pair = west
         del env["KLUIS_TOKEN_FILE"]
         return env
 
-    def attempt(self, command, env):
-        return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
-                              text=True, env=env)
-
     def refuses(self, command, env):
         done = self.attempt(f"{command} --timeout 1", env)
         assert done.returncode == UNAVAILABLE, (command, done.returncode, done.stderr)

@@ -6,7 +6,6 @@ import json
 import os
 import socket
 import ssl
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -34,13 +33,8 @@ def coming_from(address, https):
     return https
 
 
-def attempt(cluster, command):
-    return subprocess.run([cluster.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
-                          text=True, env=cluster.env)
-
-
 def fails(cluster, command, code, text):
-    done = attempt(cluster, command)
+    done = cluster.attempt(command)
     assert done.returncode == code and text in done.stderr, f"{command}: {done.returncode} {done.stderr}"
 
 
@@ -75,7 +69,7 @@ def every_node_checks_the_client(cluster):
     fails(cluster, SHOW, 5, "the client address 127.0.0.1 is refused")
     fails(cluster, "events --vault-name app", 5, "network-rule add")
     stale = f"{SHOW} --consistency stale --endpoint {cluster.endpoint(3)}"
-    until("the follower to refuse a stale read", lambda: "127.0.0.1 is refused" in attempt(cluster, stale).stderr)
+    until("the follower to refuse a stale read", lambda: "127.0.0.1 is refused" in cluster.attempt(stale).stderr)
 
     # A rule for the nodes' own address admits the command line, but no client that they forward for.
     cluster.kluis("vault network-rule add --name app --ip-address 127.0.0.1")

@@ -150,10 +150,6 @@ class Nodes(Cluster):
         until("the newest feature level", lambda: self.succeeds("cluster upgrade"))
         self.app = self.kluis("principal create --name pod --no-secret")["appId"]
 
-    def attempt(self, command, env=None):
-        return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
-                              text=True, env=env or self.env)
-
     def trust(self, name, issuer, options):
         shown = self.kluis(f"trust set --name {name} --issuer {issuer} --audience vault {options}")
         self.kluis(f"principal credential add --id {self.app} --issuer {name} --subject pod")

@@ -224,9 +224,13 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
         """Runs the command line, which must succeed, and returns its JSON output."""
         return json.loads(run(self.kluis_path, *command.split(), *words, "-o", "json", env=env or self.env) or "null")
 
-    def succeeds(self, command):
+    def attempt(self, command, env=None):
+        """Runs the command line, which may fail, and returns the completed process."""
         return subprocess.run([self.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
-                              env=self.env).returncode == 0
+                              text=True, env=env or self.env)
+
+    def succeeds(self, command):
+        return self.attempt(command).returncode == 0
 
     def problem(self, kind):
         """Returns the JSON of the problems of that kind that the nodes report, or "" if there are none."""

@@ -10,7 +10,6 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from conditions import attempt  # noqa: E402
 from test_neighbours import Application, Steady  # noqa: E402
 from three_nodes import until  # noqa: E402
 
@@ -36,11 +35,11 @@ def damage_and_roll_back(cluster, app, leader):
 
 
 def check_answers(cluster, deletions, code):
-    done = attempt(cluster, "audit search --vault-name app --object secret/db --operation SecretDelete -o json")
+    done = cluster.attempt("audit search --vault-name app --object secret/db --operation SecretDelete -o json")
     assert done.returncode == code, done.stderr
     assert [record["principal"] for record in json.loads(done.stdout)] == ["app"] * deletions, done.stdout
     assert [row["name"] for row in cluster.kluis("expiring --vault-name app")] == ["db"]
-    done = attempt(cluster, "vault access --name app -o json")
+    done = cluster.attempt("vault access --name app -o json")
     assert done.returncode == code, done.stderr
     assert {row["principalName"] for row in json.loads(done.stdout)} == {"app", "operator"}
 
@@ -62,7 +61,7 @@ def main():
         upgrade(cluster, 1)
         damage_and_roll_back(cluster, app, 2)
         for command in RESTORE, "vault access --name app":
-            done = attempt(cluster, command)
+            done = cluster.attempt(command)
             assert done.returncode != 0 and "upgrade" in done.stderr, done.stderr
         damage_and_roll_back(cluster, app, 1)
         # An old follower refuses the new methods too.

@@ -3,7 +3,6 @@
 The earlier release is the build of feature level 14 in KLUIS_PREVIOUS_14. The test exits with 77 without it.
 """
 import os
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -14,11 +13,6 @@ from three_nodes import NODES, until
 
 COUNTER = "--vault-name app --name counter"
 WRITERS, INCREMENTS = 4, 10
-
-
-def attempt(cluster, command, env=None):
-    return subprocess.run([cluster.kluis_path, *command.split()], stdin=subprocess.DEVNULL, capture_output=True,
-                          text=True, env=env or cluster.env)
 
 
 def put(cluster, n, header, tag):
@@ -37,18 +31,18 @@ def etag(cluster, n):
 def upgrade(cluster, n):
     cluster.kill(n)
     cluster.start(n)
-    until(f"node {n} to serve", lambda: attempt(cluster, "vault list", cluster.through(n)).returncode == 0)
+    until(f"node {n} to serve", lambda: cluster.attempt("vault list", cluster.through(n)).returncode == 0)
 
 
 def check_mixed(cluster, version):
     """Node 1 runs this release. Whichever node leads or forwards, no conditional write is performed."""
     for leader, error in ((2, "UNIMPLEMENTED"), (1, "level 15")):
         cluster.lead(leader)
-        done = attempt(cluster, f"secret set {COUNTER} --value lost --if-version {version}", cluster.through(leader))
+        done = cluster.attempt(f"secret set {COUNTER} --value lost --if-version {version}", cluster.through(leader))
         assert error in done.stderr, done.stderr
         for n in NODES:
             for condition in ("--if-missing", f"--if-version {version}"):
-                done = attempt(cluster, f"secret set {COUNTER} --value lost {condition}", cluster.through(n))
+                done = cluster.attempt(f"secret set {COUNTER} --value lost {condition}", cluster.through(n))
                 assert "UNIMPLEMENTED" in done.stderr or "level 15" in done.stderr, done.stderr
         assert put(cluster, 1, "If-None-Match", "*") == 409
         assert until("a read", lambda: etag(cluster, 1)) == "none"
@@ -60,7 +54,7 @@ def check_upgrade_refused(cluster):
     """The command names the old nodes, even if the leader is old and knows no higher level."""
     for leader in (2, 1):
         cluster.lead(leader)
-        done = attempt(cluster, "cluster upgrade --no-wait", cluster.through(leader))
+        done = cluster.attempt("cluster upgrade --no-wait", cluster.through(leader))
         assert done.returncode == 4 and "n2" in done.stderr and "n3" in done.stderr, done
 
 
@@ -70,8 +64,8 @@ def increment(cluster, n):
     done = 0
     while done < INCREMENTS:
         seen = cluster.kluis(f"secret show {COUNTER} --timeout 60", env=env)
-        write = attempt(cluster, f"secret set {COUNTER} --timeout 60 --value {int(seen['value']) + 1} "
-                        f"--if-version {seen['version']}", env)
+        write = cluster.attempt(f"secret set {COUNTER} --timeout 60 --value {int(seen['value']) + 1} "
+                                f"--if-version {seen['version']}", env)
         assert write.returncode == 0 or (write.returncode == 4 and "CONDITION_FAILED" in write.stderr), write.stderr
         done += write.returncode == 0
 

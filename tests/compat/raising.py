@@ -3,7 +3,6 @@
 The earlier releases are the builds in KLUIS_PREVIOUS_14 and KLUIS_PREVIOUS_15. The test exits with 77 without them.
 """
 import os
-import subprocess
 import sys
 from pathlib import Path
 
@@ -21,8 +20,7 @@ def install(cluster, kluisd, *nodes):
 def upgrade(cluster):
     """Returns the result of the command, once the leader is connected to all nodes."""
     def attempt():
-        done = subprocess.run([cluster.kluis_path, "cluster", "upgrade"], stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, env=cluster.env)
+        done = cluster.attempt("cluster upgrade")
         return "not connected" not in done.stderr and done
 
     return until("all nodes to connect", attempt)
