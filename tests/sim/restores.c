@@ -547,8 +547,11 @@ void sim_restores_step(struct sim_node *n)
     struct sim_restores *v = w->restores;
 
     /* Where clocks jump by days, what is staged may be out of date. */
-    if (!w->plan.certificates || w->plan.topology || w->plan.clock_jumps || n->closing ||
-        sim_mix(w->seed ^ w->events_run) % STEP_ONE_IN != 0) {
+    if (!w->plan.certificates || w->plan.topology || w->plan.clock_jumps || n->closing) {
+        return;
+    }
+    /* After the faults, an idle node has too few events to finish in time at the slow pace. */
+    if (w->troubled && sim_mix(w->seed ^ w->events_run) % STEP_ONE_IN != 0) {
         return;
     }
     if (v->asked_us != 0 && sim_now(w) > v->asked_us + ANSWER_US) {

@@ -89,6 +89,19 @@ TEST(sim, faults_happen)
     CHECK(sum.quorum_reads > 100 && sum.follower_reads > 100 && sum.hung_disks > 5);
 }
 
+/* In these seeds, a single node is in the middle of a restore when the faults and the load end. */
+TEST(sim, restores_finish_on_an_idle_node)
+{
+    static const uint64_t seeds[] = {6465, 7606};
+
+    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i++) {
+        struct sim_outcome out;
+
+        sim_run_seed(seeds[i], &(struct sim_options){0}, &out);
+        CHECK(!out.failed && out.stats.restores > 0);
+    }
+}
+
 /* Reads without a lease are stale sooner or later. */
 TEST(sim, finds_stale_reads)
 {
