@@ -102,6 +102,15 @@ TEST(sim, restores_finish_on_an_idle_node)
     }
 }
 
+/* In this seed, all stores fill up between two nodes' applying the same metadata entry. */
+TEST(sim, a_full_leader_without_a_view_hands_over_once)
+{
+    struct sim_outcome out;
+
+    sim_run_seed(56674, &(struct sim_options){0}, &out);
+    CHECK(!out.failed && out.stats.episodes > 0);
+}
+
 /* Reads without a lease are stale sooner or later. */
 TEST(sim, finds_stale_reads)
 {

@@ -5,6 +5,8 @@
  */
 #include "tests/sim/parts.h"
 
+#include "server/raft/group/fitness.h"
+
 #include <inttypes.h>
 
 enum {
@@ -73,6 +75,7 @@ void sim_together_begin(struct sim_world *w)
     sim_say(w, "all %s", f->name);
     w->stats.episodes++;
     t->fault = kind + 1;
+    t->leader_lost_view = 0;
     t->since_us = w->now_us;
     t->served_us = removes_leader(f) ? 0 : w->now_us;
     set_disks(w, f);
@@ -112,11 +115,31 @@ static void wait_for_calm(struct sim_world *w)
     }
 }
 
+/* A store that refuses all writes may miss a metadata entry that another store has just applied. A
+ * leader of vaults on that node loses its view, and must hand over once to a node that has one. */
+static unsigned count_required_transfers(struct sim_world *w)
+{
+    unsigned transfers = 0;
+
+    for (unsigned g = 0; g < w->plan.groups; g++) {
+        const struct sim_replica *r = sim_leader(w, g);
+        struct sim_node *n = r == NULL || r->group_id == 0 ? NULL : r->node;
+
+        if (n != NULL && n->fitness != NULL && r->live.exhausted &&
+            kl_fitness_of(n->fitness, n->id, n->clock.mono_us(n)) == KL_FIT_NO_VIEW) {
+            w->together.leader_lost_view |= 1u << g;
+        }
+        transfers += w->together.leader_lost_view >> g & 1;
+    }
+    return transfers;
+}
+
 static void watch_episode(struct sim_world *w)
 {
     struct sim_together *t = &w->together;
     const struct fault *f = &faults[t->fault - 1];
     const uint64_t elections = w->stats.elections - t->elections;
+    const unsigned transfers = count_required_transfers(w);
     const uint64_t read_us = all_read_us(w);
     struct sim_replica *leader = sim_leader(w, 0);
 
@@ -126,7 +149,7 @@ static void watch_episode(struct sim_world *w)
     if (t->served_us == 0 && read_us > t->since_us + timeouts_us(w, 4)) {
         t->served_us = w->now_us;
     }
-    if (elections > (removes_leader(f) ? ELECTIONS_MAX * w->plan.groups : 0)) {
+    if (elections > (removes_leader(f) ? ELECTIONS_MAX * w->plan.groups : transfers)) {
         sim_fail(w, "%" PRIu64 " elections while all %s", elections, f->name);
     } else if (t->served_us == 0 ? w->now_us > t->since_us + OUTAGE_US
                                  : w->now_us > read_us + timeouts_us(w, 1)) {

@@ -255,6 +255,7 @@ struct sim_together {
     uint64_t served_us; /* The time from which reads must succeed in this episode; 0 if not yet. */
     uint64_t elections; /* The number of elections before the episode. */
     uint64_t read_us[SIM_GROUPS_MAX]; /* the last linearizable read that succeeded */
+    unsigned leader_lost_view;        /* one bit for each group, in this episode */
 };
 
 /* cuts.c */
