@@ -93,23 +93,27 @@ bool kl_node_is_member(struct kl_node *node, uint64_t id)
 }
 
 /* Disconnects a peer that connected before any data directory was registered for its id, if a
- * different one has been registered since. Its next handshake is rejected. */
+ * different one has been registered since. Its next handshake decides whether it may return.
+ * A replica that replays the log passes through earlier registrations, which do not count against a
+ * peer of a later generation. */
 static void drop_unregistered(struct kl_node *node, size_t at,
                               const Kluis__Store__NodeRecord *record)
 {
     uint64_t generation = 0;
+    uint64_t claimed;
     struct kl_peer_seen seen;
 
     (void)pthread_mutex_lock(&node->peers_lock);
     seen = node->seen[at];
     (void)pthread_mutex_unlock(&node->peers_lock);
+    claimed = seen.facts.generation > seen.generation ? seen.facts.generation : seen.generation;
     if (seen.handshake_done && kl_peers_connected(node->peers, record->node_id) &&
-        kl_may_act_as_node(record, NULL, seen.uuid, seen.generation, &generation) == KL_FORBIDDEN) {
+        kl_may_act_as_node(record, NULL, seen.uuid, claimed, &generation) == KL_FORBIDDEN) {
         kl_log(KL_LOG_WARN, "node",
                "disconnecting a peer: a different data directory was registered for its node id "
                "node=%llu",
                (unsigned long long)record->node_id);
-        kl_peers_drop_node(node->peers, record->node_id);
+        kl_peers_reconnect(node->peers, record->node_id);
     }
 }
 

@@ -95,6 +95,22 @@ enum kl_status kl_peers_add_node(struct kl_peers *peers, uint64_t node, const ch
     return st;
 }
 
+static void close_links_locked(struct kl_peers *peers, const struct kl_peer *peer)
+{
+    for (struct kl_peer_link *l = peers->links; peer != NULL && l != NULL; l = l->next) {
+        if (l->peer == peer) {
+            kl_conn_close(l->conn);
+        }
+    }
+}
+
+void kl_peers_reconnect(struct kl_peers *peers, uint64_t node)
+{
+    nng_mtx_lock(peers->lock);
+    close_links_locked(peers, kl_peers_find(peers, node));
+    nng_mtx_unlock(peers->lock);
+}
+
 void kl_peers_drop_node(struct kl_peers *peers, uint64_t node)
 {
     struct kl_peer *peer;
@@ -106,11 +122,7 @@ void kl_peers_drop_node(struct kl_peers *peers, uint64_t node)
         address = peer->address;
         peer->address = NULL;
     }
-    for (struct kl_peer_link *l = peers->links; peer != NULL && l != NULL; l = l->next) {
-        if (l->peer == peer) {
-            kl_conn_close(l->conn);
-        }
-    }
+    close_links_locked(peers, peer);
     nng_mtx_unlock(peers->lock);
     kl_free(address);
 }

@@ -140,6 +140,9 @@ KL_MUST_USE enum kl_status kl_peers_add_node(struct kl_peers *peers, uint64_t no
 /* Closes the connections to a node and stops dialling it. check_uuid decides whether it may connect
  * again. Thread-safe. */
 void kl_peers_drop_node(struct kl_peers *peers, uint64_t node);
+/* Closes the connections to a node but keeps dialling it, so that check_uuid decides again.
+ * Thread-safe. */
+void kl_peers_reconnect(struct kl_peers *peers, uint64_t node);
 
 /* Sends a packed kluis.peer.Message to a node. The message is dropped if there is no connection or
  * its queue is full. Thread-safe. */

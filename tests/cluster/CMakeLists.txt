@@ -95,8 +95,8 @@ foreach(script access_report
                audit_repeats audit_search
                ca_change certificate_chains containment disasters drained emergency
                expiring firewall followers forwarding issuers joining limits move_carry neighbours
-               removed_credential revocation revocation_model rollback_model rollback routing shared_ports starting
-               topology webhooks)
+               removed_credential replacements revocation revocation_model rollback_model rollback routing
+               shared_ports starting topology webhooks)
   add_test(NAME ${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_${script}.py
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
   set_tests_properties(${script} PROPERTIES TIMEOUT 900 LABELS cluster SKIP_RETURN_CODE 77)

@@ -272,6 +272,25 @@ TEST(peers, outvoted)
     CHECK(!kl_peers_outvoted((const struct kl_peer_stance[]){gone, gone, gone, yes}, 4));
 }
 
+static bool has_reconnected(const struct node *n, size_t node)
+{
+    return n->ups[node] >= 2;
+}
+
+/* Only node 1 knows an address, so the connection returns only if node 1 keeps dialling. */
+TEST(peers, reconnect)
+{
+    struct node n[2];
+
+    start_all(n, 2);
+    kl_peers_reconnect(n[0].peers, 3); /* an unknown node is ignored */
+    kl_peers_reconnect(n[0].peers, 2);
+    CHECK(node_wait(&n[0], has_reconnected, 2));
+    deliver(&n[0], &n[1], 5, KL_LANE_CONTROL, 100);
+    deliver(&n[0], &n[1], 5, KL_LANE_BULK, 100);
+    stop_all(n, 2);
+}
+
 /* The slots of removed nodes are reused for new nodes. */
 TEST(peers, room_for_new_nodes)
 {

@@ -1,0 +1,64 @@
+"""test_replacements.py KLUISD KLUIS: replaces a node in a cluster whose other nodes have been replaced before.
+
+The new node replays the metadata log, so for a while its replica lists the former data directories of its peers.
+"""
+import contextlib
+import shutil
+import socket
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from three_nodes import STEADY_LEADER, SUBSCRIPTION, Cluster, Link, until
+
+ENTRIES = 1200  # This exceeds KL_RAFT_WINDOW_MAX, so the log arrives in several messages.
+WRITERS = 30
+SLOW_BYTES_PER_S = 100_000
+
+
+class SlowLink(Link):
+    def relay(self, source, target):
+        with source, contextlib.suppress(OSError):
+            while data := source.recv(4096):
+                time.sleep(len(data) / SLOW_BYTES_PER_S)
+                target.sendall(data)
+            target.shutdown(socket.SHUT_RDWR)
+
+
+def lengthen_metadata_log(cluster):
+    def write(first):
+        management = cluster.management(2)
+        for i in range(first, ENTRIES, WRITERS):
+            management.ask("PUT", f"/subscriptions/{SUBSCRIPTION}/resourceGroups/team-{i}", {"location": "west"})
+
+    with ThreadPoolExecutor(WRITERS) as pool:
+        list(pool.map(write, range(WRITERS)))
+
+
+def replace(cluster, n, old="", new=""):
+    cluster.kill(n)
+    shutil.rmtree(f"data-{n}")
+    cluster.kluisd("--join", "--config", f"n{n}.conf")
+    cluster.restart(n, old, new)
+    cluster.kluis(f"cluster replace-node --node-id {n}")
+    cluster.lead(n)
+
+
+def main():
+    with Cluster(*sys.argv[1:3]) as cluster:
+        cluster.cluster_settings = STEADY_LEADER
+        cluster.create()
+        cluster.lead(2)
+        lengthen_metadata_log(cluster)
+        replace(cluster, 3)
+        # Node 1 dials the leader, so its configuration decides which link the log takes.
+        port = cluster.ports[3]["peer"]
+        replace(cluster, 1, f"127.0.0.1:{port}", SlowLink(port).address)
+        assert "disconnecting a peer" not in Path("n1.log").read_text(), "node 1 disconnected a registered peer"
+        cluster.kill(2)
+        until("the two replaced nodes to accept a write", lambda: cluster.succeeds("vault create --name app"))
+
+
+if __name__ == "__main__":
+    main()
