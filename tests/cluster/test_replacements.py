@@ -12,28 +12,27 @@ from pathlib import Path
 
 from three_nodes import STEADY_LEADER, SUBSCRIPTION, Cluster, Link, until
 
-ENTRIES = 1200  # This exceeds KL_RAFT_WINDOW_MAX, so the log arrives in several messages.
-WRITERS = 30
-SLOW_BYTES_PER_S = 100_000
+SLOW_BYTES_PER_S = 1_000_000
 
 
 class SlowLink(Link):
     def relay(self, source, target):
         with source, contextlib.suppress(OSError):
-            while data := source.recv(4096):
+            while data := source.recv(65536):
                 time.sleep(len(data) / SLOW_BYTES_PER_S)
                 target.sendall(data)
             target.shutdown(socket.SHUT_RDWR)
 
 
 def lengthen_metadata_log(cluster):
-    def write(first):
-        management = cluster.management(2)
-        for i in range(first, ENTRIES, WRITERS):
-            management.ask("PUT", f"/subscriptions/{SUBSCRIPTION}/resourceGroups/team-{i}", {"location": "west"})
+    """Writes twice KL_APPEND_BYTES_MAX, so that a new node receives the log in several messages."""
+    body = {"location": "west", "tags": {f"{i:0500}": 250 * "x" for i in range(15)}}
 
-    with ThreadPoolExecutor(WRITERS) as pool:
-        list(pool.map(write, range(WRITERS)))
+    def write(i):
+        cluster.management(2).ask("PUT", f"/subscriptions/{SUBSCRIPTION}/resourceGroups/team-{i}", body)
+
+    with ThreadPoolExecutor(10) as pool:
+        list(pool.map(write, range(190)))
 
 
 def replace(cluster, n, old="", new=""):
