@@ -111,6 +111,15 @@ TEST(sim, a_full_leader_without_a_view_hands_over_once)
     CHECK(!out.failed && out.stats.episodes > 0);
 }
 
+/* Here the only node with a view cannot take over, so the others must not pass leadership around. */
+TEST(sim, no_detour_to_a_full_voter)
+{
+    struct sim_outcome out;
+
+    sim_run_seed(87594, &(struct sim_options){0}, &out);
+    CHECK(!out.failed && out.stats.episodes > 0);
+}
+
 /* Reads without a lease are stale sooner or later. */
 TEST(sim, finds_stale_reads)
 {

@@ -319,6 +319,25 @@ static bool awaits_fit_voter(struct kl_group *g, uint64_t now)
     return false;
 }
 
+/* Returns true if the fit voter that the others report is within this leader's reach too, but has a
+ * store that refuses all writes. No other leader could hand over to it either. */
+static bool detour_is_futile(struct kl_group *g)
+{
+    const struct kl_placement_state *p = &g->placement;
+    bool full = false;
+
+    for (size_t i = 0; i < p->voters_n; i++) {
+        const struct kl_ack *ack =
+            would_stay_leader(g, p->voters[i]) ? kl_group_ack(g, p->voters[i]) : NULL;
+
+        if (fitness_of(g, p->voters[i]) == KL_FIT_CUT_OFF) {
+            return false;
+        }
+        full = full || (ack != NULL && kl_group_room_of(g, ack) == KL_ROOM_NONE);
+    }
+    return full;
+}
+
 static enum choice classify(struct kl_group *g, uint64_t node, const struct search *s)
 {
     const enum kl_fit fit = fitness_of(g, node);
@@ -335,7 +354,8 @@ static enum choice classify(struct kl_group *g, uint64_t node, const struct sear
     if (!ready || !s->urgent || s->awaits || fit >= KL_FIT_CUT_OFF) {
         return CHOICE_NONE;
     }
-    if (kl_group_ack(g, node)->reaches_fit && s->now >= g->placement.detour_us) {
+    if (kl_group_ack(g, node)->reaches_fit && s->now >= g->placement.detour_us &&
+        !detour_is_futile(g)) {
         return CHOICE_DETOUR;
     }
     return s->own >= KL_DISTANCE_WITNESS && distance < s->own ? CHOICE_NO_VIEW : CHOICE_NONE;
