@@ -91,11 +91,7 @@ void kl_node_level_watch(struct kl_node *node, const struct kl_view *metadata)
 
         if (peer_level != 0 && peer_level < level && kl_peers_connected(node->peers, other->id)) {
             /* The peer will reconnect, and its handshake will be rejected as too old. */
-            kl_peers_drop_node(node->peers, other->id);
-            if (kl_peers_add_node(node->peers, other->id, other->peer_address) != KL_OK) {
-                kl_log(KL_LOG_WARN, "node", "cannot schedule a reconnection to a peer node=%llu",
-                       (unsigned long long)other->id);
-            }
+            kl_peers_reconnect(node->peers, other->id);
         }
     }
 }
