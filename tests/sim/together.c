@@ -8,6 +8,7 @@
 #include "server/raft/group/fitness.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 enum {
     STEP_US = 50 * SIM_MS,
@@ -75,7 +76,7 @@ void sim_together_begin(struct sim_world *w)
     sim_say(w, "all %s", f->name);
     w->stats.episodes++;
     t->fault = kind + 1;
-    t->leader_lost_view = 0;
+    memset(t->without_view, 0, sizeof t->without_view);
     t->since_us = w->now_us;
     t->served_us = removes_leader(f) ? 0 : w->now_us;
     set_disks(w, f);
@@ -116,22 +117,27 @@ static void wait_for_calm(struct sim_world *w)
 }
 
 /* A store that refuses all writes may miss a metadata entry that another store has just applied. A
- * leader of vaults on that node loses its view, and must hand over once to a node that has one. */
-static unsigned count_required_transfers(struct sim_world *w)
+ * leader of vaults on that node loses its view, and must hand over to a node that has one. */
+static void allow_required_transfer(struct sim_world *w, unsigned g)
 {
-    unsigned transfers = 0;
+    struct sim_together *t = &w->together;
+    const struct sim_replica *r = sim_leader(w, g);
+    enum kl_fit fit;
 
-    for (unsigned g = 0; g < w->plan.groups; g++) {
-        const struct sim_replica *r = sim_leader(w, g);
-        struct sim_node *n = r == NULL || r->group_id == 0 ? NULL : r->node;
-
-        if (n != NULL && n->fitness != NULL && r->live.exhausted &&
-            kl_fitness_of(n->fitness, n->id, n->clock.mono_us(n)) == KL_FIT_NO_VIEW) {
-            w->together.leader_lost_view |= 1u << g;
-        }
-        transfers += w->together.leader_lost_view >> g & 1;
+    if (r == NULL || r->group_id == 0 || r->node->fitness == NULL || !r->live.exhausted) {
+        return;
     }
-    return transfers;
+    fit = kl_fitness_of(r->node->fitness, r->node->id, r->node->clock.mono_us(r->node));
+    if (fit == KL_FIT_NO_VIEW) {
+        t->without_view[g] = r->node->id;
+    } else if (fit == KL_FIT && t->without_view[g] != 0 && t->without_view[g] != r->node->id) {
+        t->without_view[g] = 0;
+        t->elections++;
+        if (r->disk.full) { /* The successor serves only after the logs have taken an entry. */
+            t->since_us = w->now_us;
+            t->served_us = 0;
+        }
+    }
 }
 
 static void watch_episode(struct sim_world *w)
@@ -139,7 +145,6 @@ static void watch_episode(struct sim_world *w)
     struct sim_together *t = &w->together;
     const struct fault *f = &faults[t->fault - 1];
     const uint64_t elections = w->stats.elections - t->elections;
-    const unsigned transfers = count_required_transfers(w);
     const uint64_t read_us = all_read_us(w);
     struct sim_replica *leader = sim_leader(w, 0);
 
@@ -149,7 +154,7 @@ static void watch_episode(struct sim_world *w)
     if (t->served_us == 0 && read_us > t->since_us + timeouts_us(w, 4)) {
         t->served_us = w->now_us;
     }
-    if (elections > (removes_leader(f) ? ELECTIONS_MAX * w->plan.groups : transfers)) {
+    if (elections > (removes_leader(f) ? ELECTIONS_MAX * w->plan.groups : 0)) {
         sim_fail(w, "%" PRIu64 " elections while all %s", elections, f->name);
     } else if (t->served_us == 0 ? w->now_us > t->since_us + OUTAGE_US
                                  : w->now_us > read_us + timeouts_us(w, 1)) {
@@ -164,6 +169,9 @@ uint64_t sim_together_step(struct sim_world *w)
     if (w->together.fault == 0) {
         wait_for_calm(w);
     } else {
+        for (unsigned g = 0; g < w->plan.groups; g++) {
+            allow_required_transfer(w, g);
+        }
         watch_episode(w);
     }
     return STEP_US;

@@ -253,9 +253,9 @@ struct sim_together {
     unsigned fault;     /* The fault of the current episode, numbered from 1; 0 between episodes. */
     uint64_t since_us;  /* The start of the episode, or of the fault-free time before it. */
     uint64_t served_us; /* The time from which reads must succeed in this episode; 0 if not yet. */
-    uint64_t elections; /* The number of elections before the episode. */
-    uint64_t read_us[SIM_GROUPS_MAX]; /* the last linearizable read that succeeded */
-    unsigned leader_lost_view;        /* one bit for each group, in this episode */
+    uint64_t elections; /* The elections before the episode, plus its required transfers. */
+    uint64_t read_us[SIM_GROUPS_MAX];      /* the last linearizable read that succeeded */
+    uint64_t without_view[SIM_GROUPS_MAX]; /* the leader that lost its view, or 0 */
 };
 
 /* cuts.c */
