@@ -376,8 +376,8 @@ def main():
     parser.add_argument("--minutes", type=float, default=JUDGED_FROM_MINUTES,
                         help="a run of less than the default, %(default)s, does not judge growth")
     options = parser.parse_args()
-    if options.minutes <= 0:
-        parser.error("--minutes must be positive")
+    if not 0 < options.minutes < float("inf"):
+        parser.error("--minutes must be a positive number")
     preload = options.kluisd.resolve().parent.parent / "tests/cluster/libheap_usage.so"
     for path in options.kluisd, options.kluis, preload:
         if not path.is_file():
