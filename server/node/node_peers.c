@@ -353,7 +353,8 @@ static const char *refusal_advice(struct kl_node *node, enum kl_status status)
 
 /* Handles a peer's rejection of this node's handshake. A data directory created with --join waits
  * until an operator registers it. Any other is rejected because its node id was removed or taken
- * over, and the process exits once that is confirmed (is_removed_or_replaced, is_outvoted).
+ * over, and the process exits once that is confirmed (is_removed_or_replaced, is_outvoted) and the
+ * metadata replica is open, because the advice depends on its records.
  * A rejection of a handshake that carried an outdated generation is not final, because the next
  * handshake carries the current one. */
 static bool on_refused(void *ctx, const struct kl_peer_refusal *r)
@@ -386,7 +387,8 @@ static bool on_refused(void *ctx, const struct kl_peer_refusal *r)
                    "hint=\"kluis cluster replace-node --node-id %llu\"",
                    by, self);
         }
-    } else if (is_removed_or_replaced(node) || is_outvoted(node, r)) {
+    } else if (kl_node_host(node, 0) != NULL &&
+               (is_removed_or_replaced(node) || is_outvoted(node, r))) {
         kl_log(KL_LOG_ERROR, "node",
                "this node was refused by node=%llu why=\"%s\"; exiting hint=\"%s\"", by, r->why,
                refusal_advice(node, r->status));

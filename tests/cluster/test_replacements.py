@@ -3,14 +3,15 @@
 The new node replays the metadata log, so for a while its replica lists the former data directories of its peers.
 """
 import contextlib
-import shutil
+import os
 import socket
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from three_nodes import STEADY_LEADER, SUBSCRIPTION, Cluster, Link, until
+from test_starting import held_at_start
+from three_nodes import PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Cluster, Link, until
 
 SLOW_BYTES_PER_S = 1_000_000
 
@@ -37,11 +38,25 @@ def lengthen_metadata_log(cluster):
 
 def replace(cluster, n, old="", new=""):
     cluster.kill(n)
-    shutil.rmtree(f"data-{n}")
+    os.rename(f"data-{n}", f"former-{n}")
     cluster.kluisd("--join", "--config", f"n{n}.conf")
     cluster.restart(n, old, new)
     cluster.kluis(f"cluster replace-node --node-id {n}")
     cluster.lead(n)
+
+
+def start_former_directory(cluster):
+    """It must not advise another replacement, even if its peers refuse it before it has opened its store."""
+    log = Path("n1.log")
+    cluster.processes[1].kill()
+    cluster.processes[1].wait()
+    os.rename("data-1", "replacement-1")
+    os.rename("former-1", "data-1")
+    log.unlink()
+    with held_at_start(cluster, 1, group=0):
+        until("both peers to refuse", lambda: log.read_text().count("a peer refused this node's connection") >= 2)
+    assert cluster.processes[1].wait(PATIENCE_S) == 8
+    assert "do not start this data directory again" in log.read_text()
 
 
 def main():
@@ -57,6 +72,8 @@ def main():
         assert "disconnecting a peer" not in Path("n1.log").read_text(), "node 1 disconnected a registered peer"
         cluster.kill(2)
         until("the two replaced nodes to accept a write", lambda: cluster.succeeds("vault create --name app"))
+        cluster.start(2)
+        start_former_directory(cluster)
 
 
 if __name__ == "__main__":

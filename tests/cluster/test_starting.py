@@ -18,11 +18,11 @@ SCHEMA = Schema(TOP)
 
 
 @contextlib.contextmanager
-def held_at_start(cluster, n):
-    """Restarts the node, which waits for a lease on a file of its vault group until the block ends."""
+def held_at_start(cluster, n, group=1):
+    """Restarts the node, which waits for a lease on a file of that group until the block ends."""
     cluster.kill(n)
     signal.signal(signal.SIGIO, signal.SIG_IGN)
-    with open(f"data-{n}/g1/state/CURRENT") as file:
+    with open(f"data-{n}/g{group}/state/CURRENT") as file:
         fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
         cluster.start(n)
         yield
