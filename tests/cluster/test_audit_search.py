@@ -53,9 +53,7 @@ class Audited(Cluster):
         self.kluis("vault create --name team --enable-rbac-authorization true")
 
     def try_search(self, options, who=None):
-        command = [self.kluis_path, "audit", "search", "-o", "json", *options.split()]
-        return subprocess.run(command, capture_output=True, text=True,
-                              env=who["env"] if who else self.env)
+        return self.attempt(f"audit search -o json {options}", who["env"] if who else None)
 
     def search(self, options, who=None, gaps=()):
         done = self.try_search(options, who)

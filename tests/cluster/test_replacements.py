@@ -2,11 +2,8 @@
 
 The new node replays the metadata log, so for a while its replica lists the former data directories of its peers.
 """
-import contextlib
 import os
-import socket
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -14,15 +11,6 @@ from test_starting import held_at_start
 from three_nodes import PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Cluster, Link, until
 
 SLOW_BYTES_PER_S = 1_000_000
-
-
-class SlowLink(Link):
-    def relay(self, source, target):
-        with source, contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                time.sleep(len(data) / SLOW_BYTES_PER_S)
-                target.sendall(data)
-            target.shutdown(socket.SHUT_RDWR)
 
 
 def lengthen_metadata_log(cluster):
@@ -48,8 +36,7 @@ def replace(cluster, n, old="", new=""):
 def start_former_directory(cluster):
     """It must not advise another replacement, even if its peers refuse it before it has opened its store."""
     log = Path("n1.log")
-    cluster.processes[1].kill()
-    cluster.processes[1].wait()
+    cluster.kill(1)
     os.rename("data-1", "replacement-1")
     os.rename("former-1", "data-1")
     log.unlink()
@@ -68,7 +55,7 @@ def main():
         replace(cluster, 3)
         # Node 1 dials the leader, so its configuration decides which link the log takes.
         port = cluster.ports[3]["peer"]
-        replace(cluster, 1, f"127.0.0.1:{port}", SlowLink(port).address)
+        replace(cluster, 1, f"127.0.0.1:{port}", Link(port, SLOW_BYTES_PER_S).address)
         assert "disconnecting a peer" not in Path("n1.log").read_text(), "node 1 disconnected a registered peer"
         cluster.kill(2)
         until("the two replaced nodes to accept a write", lambda: cluster.succeeds("vault create --name app"))

@@ -20,7 +20,8 @@ SCHEMA = Schema(TOP)
 @contextlib.contextmanager
 def held_at_start(cluster, n, group=1):
     """Restarts the node, which waits for a lease on a file of that group until the block ends."""
-    cluster.kill(n)
+    if n in cluster.processes:
+        cluster.kill(n)
     signal.signal(signal.SIGIO, signal.SIG_IGN)
     with open(f"data-{n}/g{group}/state/CURRENT") as file:
         fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)

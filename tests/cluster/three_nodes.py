@@ -60,8 +60,8 @@ def free_ports(n):
 class Link:
     """Relays one node's connections to another node's peer port, unless it is cut."""
 
-    def __init__(self, port):
-        self.port, self.cut = port, False
+    def __init__(self, port, bytes_per_s=None):
+        self.port, self.bytes_per_s, self.cut = port, bytes_per_s, False
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
@@ -80,6 +80,8 @@ class Link:
     def relay(self, source, target):
         with source, contextlib.suppress(OSError):
             while (data := source.recv(65536)) and not self.cut:
+                if self.bytes_per_s:
+                    time.sleep(len(data) / self.bytes_per_s)
                 target.sendall(data)
             target.shutdown(socket.SHUT_RDWR)
 
@@ -234,8 +236,7 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
 
     def problem(self, kind):
         """Returns the JSON of the problems of that kind that the nodes report, or "" if there are none."""
-        done = subprocess.run([self.kluis_path, "cluster", "status", "-o", "json"], stdin=subprocess.DEVNULL,
-                              capture_output=True, env=self.env)
+        done = self.attempt("cluster status -o json")
         return "".join(json.dumps(problem) for node in json.loads(done.stdout or "{}").get("nodes", ())
                        for problem in node.get("problems") or () if problem["kind"] == kind)
 
