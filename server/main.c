@@ -19,6 +19,7 @@
 #include "server/node/tasks/seal_manager.h"
 #include "server/recover/recover.h"
 #include "server/recover/restore.h"
+#include "server/runtime/process.h"
 #include "server/setup/make_cluster.h"
 
 #include <getopt.h>
@@ -818,6 +819,7 @@ int main(int argc, char **argv)
 
     /* TLS libraries write session keys to the file that this variable names. */
     (void)unsetenv("SSLKEYLOGFILE");
+    kl_process_tune_heap();
     private_lack = kl_private_init(); /* This must run before the first call to OpenSSL. */
     if (argc == 2 && strcmp(argv[1], KL_HSM_HELPER) == 0) {
         return kl_hsm_helper_main();

@@ -17,8 +17,8 @@
 #include "server/node/tasks/webhooks.h"
 #include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
+#include "server/runtime/process.h"
 
-#include <sched.h>
 #include <stdio.h>
 #include <sys/resource.h>
 #include <time.h>
@@ -51,20 +51,11 @@ static struct kl_group *view_metadata(void *ctx)
     return node->view.group(ctx, 0);
 }
 
-/* Returns the number of CPUs that this process may use, or 0 if there are more than a cpu_set_t can
- * hold. */
-static unsigned processors(void)
-{
-    cpu_set_t set;
-
-    return sched_getaffinity(0, sizeof set, &set) == 0 ? (unsigned)CPU_COUNT(&set) : 0;
-}
-
 /* Returns the number of expensive key operations that may run at once. */
 static unsigned computing_threads(void)
 {
     enum { MOST = KL_POOL_THREADS_MAX / 4 * 3 };
-    const unsigned n = processors();
+    const unsigned n = kl_process_cpus();
 
     return n == 0 || n > MOST ? MOST : n;
 }
@@ -91,7 +82,7 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
         .clock = &kl_real_clock, .metadata = view_metadata, .ctx = node};
     struct kl_dispatch_options o = {
         .pool = node->pool,
-        .processors = processors(),
+        .processors = kl_process_cpus(),
         .threads = pool_threads(c),
         .computing_max = computing_threads(),
         .clock = &kl_real_clock,
