@@ -128,6 +128,17 @@ add_test(NAME backups COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_backup
                               $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
 set_tests_properties(backups PROPERTIES TIMEOUT 600 LABELS cluster)
 
+# Sanitizers replace the allocator that these tests examine.
+kluis_program(test_heap test_heap.c)
+target_link_libraries(test_heap PRIVATE kl_runtime kl_test)
+if(NOT KLUIS_SANITIZE)
+  set(program $<TARGET_FILE:test_heap>)
+  add_test(NAME heap COMMAND env -i GLIBC_TUNABLES=glibc.malloc.perturb=0 ${program} heap.defaults)
+  add_test(NAME heap_variable COMMAND env -i MALLOC_ARENA_MAX=8 ${program} heap.overridden)
+  add_test(NAME heap_tunable COMMAND env -i GLIBC_TUNABLES=glibc.malloc.arena_max=8 ${program} heap.overridden)
+  set_tests_properties(heap heap_variable heap_tunable PROPERTIES TIMEOUT 60 LABELS cluster)
+endif()
+
 # For test_endurance.py, which the suite long runs.
 add_library(heap_usage MODULE heap_usage.c)
 kluis_flags(heap_usage)
