@@ -20,8 +20,9 @@ unsigned kl_process_cpus(void)
 static void set_default(int parameter, int value, const char *variable, const char *tunable)
 {
     const char *tunables = getenv("GLIBC_TUNABLES");
+    const char *text = getenv(variable);
 
-    if (getenv(variable) == NULL && (tunables == NULL || strstr(tunables, tunable) == NULL)) {
+    if ((text == NULL || text[0] == 0) && (tunables == NULL || strstr(tunables, tunable) == NULL)) {
         (void)mallopt(parameter, value);
     }
 }

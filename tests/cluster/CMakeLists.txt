@@ -133,10 +133,11 @@ kluis_program(test_heap test_heap.c)
 target_link_libraries(test_heap PRIVATE kl_runtime kl_test)
 if(NOT KLUIS_SANITIZE)
   set(program $<TARGET_FILE:test_heap>)
-  add_test(NAME heap COMMAND env -i GLIBC_TUNABLES=glibc.malloc.perturb=0 ${program} heap.defaults)
+  add_test(NAME heap COMMAND env -i GLIBC_TUNABLES=glibc.malloc.perturb=0 MALLOC_ARENA_MAX= ${program} heap.defaults)
+  add_test(NAME heap_reuse COMMAND env -i ${program} heap.reuse)
   add_test(NAME heap_variable COMMAND env -i MALLOC_ARENA_MAX=8 ${program} heap.overridden)
   add_test(NAME heap_tunable COMMAND env -i GLIBC_TUNABLES=glibc.malloc.arena_max=8 ${program} heap.overridden)
-  set_tests_properties(heap heap_variable heap_tunable PROPERTIES TIMEOUT 60 LABELS cluster)
+  set_tests_properties(heap heap_reuse heap_variable heap_tunable PROPERTIES TIMEOUT 60 LABELS cluster)
 endif()
 
 # For test_endurance.py, which the suite long runs.

@@ -57,7 +57,7 @@ static bool has_second_arena(void)
     return strstr(report, "<heap nr=\"1\">") != NULL;
 }
 
-/* An unrelated tunable leaves all defaults in force. */
+/* An unrelated tunable and an empty variable leave all defaults in force. */
 TEST(heap, defaults)
 {
     run_burst();
@@ -71,4 +71,15 @@ TEST(heap, overridden)
     run_burst();
     CHECK(has_second_arena());
     CHECK(mallinfo2().fordblks < MIB);
+}
+
+/* A block below both thresholds comes from the heap, and stays there for the next request. */
+TEST(heap, reuse)
+{
+    void *volatile block;
+
+    kl_process_tune_heap();
+    block = malloc(MIB / 4);
+    free(block);
+    CHECK(mallinfo2().keepcost >= MIB / 4);
 }
