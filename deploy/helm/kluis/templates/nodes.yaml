@@ -89,6 +89,9 @@ spec:
             - name: NODE
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: MALLOC_ARENA_MAX # kluisd would count the host's CPUs, whatever the limit.
+              valueFrom:
+                resourceFieldRef: {resource: limits.cpu, divisor: "1"}
             - {name: KLUIS_ENDPOINT, value: "localhost:7400"}
             - {name: KLUIS_CA_FILE, value: /etc/kluis/tls/ca.crt}
           resources: {{ toJson $.Values.resources }}
