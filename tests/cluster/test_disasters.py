@@ -12,6 +12,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
+from test_starting import forward
 from three_nodes import NODES, SUBSCRIPTION, Cluster, Link, until
 
 PROGRAMS = [Path(path).resolve() for path in sys.argv[1:3]]  # Each case changes the current directory.
@@ -226,6 +227,7 @@ def move_until_switch(c, vault, location, source, target):
 
     On a busy machine the switch can be committed too late to be seen. The vault is then moved back for another try.
     """
+    (bystander,) = set(NODES) - {source, target}
     source, target = c.processes[source], c.processes[target]
     home = c.kluis(f"vault show --name {vault}")["location"]
 
@@ -243,6 +245,9 @@ def move_until_switch(c, vault, location, source, target):
             os.waitid(os.P_PID, paused.pid, os.WSTOPPED | os.WNOWAIT)
             running.send_signal(signal.SIGCONT)
             time.sleep(0.1)
+        # On a busy machine, the commands of stage() keep the target paused until the source's calls to it time out.
+        if "code" not in forward(c, "Secrets/Get", through=bystander, vault=vault, name="db"):
+            return None
         reached = until("the stage of the move", stage)
         return None if reached == "copying" else reached
 

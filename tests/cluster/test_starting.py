@@ -29,12 +29,12 @@ def held_at_start(cluster, n, group=1):
         yield
 
 
-def forward(cluster, method, **request):
-    """Sends one call through node 1, and returns the reply. Node 2 must survive it."""
+def forward(cluster, method, through=1, **request):
+    """Sends one call through a node, and returns the reply. Node 2 must survive it."""
     token = {"key": "authorization", "value": f"Bearer {Path('token').read_text().strip()}"}
     call = {"method": f"/kluis.v1.{method}", "forward": True, "deadline_ms": 2000, "metadata": [token],
             "payload": SCHEMA.pack(SCHEMA.methods[method][0], request)}
-    reply = SCHEMA.unpack("Reply", Channel(cluster.ports[1]["client"]).exchange(SCHEMA.pack("Call", call)))
+    reply = SCHEMA.unpack("Reply", Channel(cluster.ports[through]["client"]).exchange(SCHEMA.pack("Call", call)))
     assert cluster.processes[2].poll() is None, f"node 2 ended with {cluster.processes[2].poll()} at {method}"
     return reply
 
