@@ -48,7 +48,8 @@ BEGIN {
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
         "server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/*", no_net)
-    row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/*", no_net)
+    row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/* " \
+        "server/runtime/process.h", no_net)
     row("client/lib", "proto/* common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("client/include", "kluis_*.h", "+^std(bool|def|int)\\.h$")
     row("client/cli", "proto/* client/cli/agent/* common/* common/fetch/* common/http/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
