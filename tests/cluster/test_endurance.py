@@ -14,14 +14,14 @@ The cache of records and the removed entries of the assignment index have fixed 
 only after hours. So the test first creates and purges 6,000 vaults, each with a principal, a role and a secret.
 
 Memory has two figures. The bytes that malloc has allocated show a leak there at once. Resident memory also shows
-fragmentation, and memory that does not come from malloc.
+fragmentation, but settles more slowly, because it rises whenever a free page of the heap is first used again.
 
 Two kinds of LevelDB file cannot level off within this run, and have their own rules. Each LOG is rotated after 1,000
 lines, so the test checks that limit. The manifests grow with each compaction until the node restarts (see
 deploy/docs/sizing.md), so the test bounds their rate.
 
-The run has six periods, of which the first two are the warm-up. A figure grows if its median rises by more than its
-tolerance in at least two of the three steps between the other periods. Medians ignore the sawtooth of compactions, and
+The run has twelve periods, of which the first six are the warm-up. A figure grows if its median rises by more than its
+tolerance in at least three of the five steps between the other periods. Medians ignore the sawtooth of compactions, and
 a single step is not a leak. A failed call, a node that ends, or a load that falls far behind also fails the test.
 """
 import argparse
@@ -49,8 +49,8 @@ TOP = Path(__file__).resolve().parents[2]
 sys.path.append(str(TOP / "tests/compat/answers"))
 from wire import Channel, Schema  # noqa: E402
 
-PERIODS, WARM_UP, SAMPLE_S = 6, 2, 2
-JUDGED_FROM_MINUTES = 60
+PERIODS, WARM_UP, SAMPLE_S = 12, 6, 2
+JUDGED_FROM_MINUTES = 120
 SECRETS = 500
 EARLY_VAULTS, EARLY_THREADS = 6000, 18
 VAULTS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/default/providers/Microsoft.KeyVault/vaults"
@@ -349,7 +349,7 @@ def check_the_rule():
 
     for name, most in TOLERANCE.items():
         assert verdict(name, lambda t: (most + 1) * t) == [name]
-        assert verdict(name, lambda t: 9999 * min(t, WARM_UP)) == verdict(name, lambda t: 9999 * (t >= 4)) == []
+        assert verdict(name, lambda t: 9999 * min(t, WARM_UP)) == verdict(name, lambda t: 9999 * (t >= 9)) == []
 
 
 def watch(cluster, load, seconds):

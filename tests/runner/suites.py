@@ -130,7 +130,7 @@ def soak_tier_scripts() -> Iterator[Job]:
         ("long.scale", 3600, "env KLUIS_SCALE_MIB=1024 build/release/tests/scale/scale_backup"),
         ("long.limits", 3600, f"python3 -B tests/cluster/test_limits.py {PROGRAMS} --largest"),
         ("long.containers", 6300, "tests/drills/containers"),
-        ("long.endurance", 5400, f"env TMPDIR=/var/tmp python3 -B tests/cluster/test_endurance.py {PROGRAMS}"),
+        ("long.endurance", 9000, f"env TMPDIR=/var/tmp python3 -B tests/cluster/test_endurance.py {PROGRAMS}"),
         ("long.kills", 86400, f"build/release/tests/cluster/kluis-chaos --minutes {minutes}"),
     ):
         yield script(name, seconds, command, "all", alone=True)
