@@ -12,7 +12,6 @@ import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-from test_starting import forward
 from three_nodes import NODES, SUBSCRIPTION, Cluster, Link, until
 
 PROGRAMS = [Path(path).resolve() for path in sys.argv[1:3]]  # Each case changes the current directory.
@@ -246,7 +245,8 @@ def move_until_switch(c, vault, location, source, target):
             running.send_signal(signal.SIGCONT)
             time.sleep(0.1)
         # On a busy machine, the commands of stage() keep the target paused until the source's calls to it time out.
-        if "code" not in forward(c, "Secrets/Get", through=bystander, vault=vault, name="db"):
+        reply = c.call(bystander, "Secrets/Get", {"vault": vault, "name": "db"}, forward=True, deadline_ms=2000)
+        if "code" not in reply:
             return None
         reached = until("the stage of the move", stage)
         return None if reached == "copying" else reached

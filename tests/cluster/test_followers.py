@@ -13,10 +13,6 @@ from pathlib import Path
 
 from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, free_ports, run, until
 
-TOP = Path(__file__).resolve().parents[2]
-sys.path.append(str(TOP / "tests/compat/answers"))
-from wire import Channel, Schema  # noqa: E402
-
 DIGEST = bytes(range(32))
 QUORUM = 1
 
@@ -25,7 +21,6 @@ class Signers(Cluster):
     """Has a vault with an RSA key that a service may use. Node 1 leads."""
 
     cluster_settings = STEADY_LEADER
-    schema = Schema(TOP)
 
     def configuration(self, n, token_sha256):
         self.ports[n]["metrics"] = port = free_ports(1)[0]
@@ -70,11 +65,7 @@ class Signers(Cluster):
         """Makes one call with the operator's token, and returns the Reply."""
         request = {"vault": "app", "name": "rsa",
                    **(request or {"algorithm": "RS256", "digest": DIGEST})}
-        token = {"key": "authorization", "value": f"Bearer {Path('token').read_text().strip()}"}
-        call = {"method": f"/kluis.v1.Keys/{method}", "metadata": [token], "allow_follower": True,
-                "payload": self.schema.pack(self.schema.methods[f"Keys/{method}"][0], request)}
-        packed = self.schema.pack("Call", {**call, **envelope})
-        return self.schema.unpack("Reply", Channel(self.ports[n]["client"]).exchange(packed))
+        return self.call(n, f"Keys/{method}", request, **{"allow_follower": True, **envelope})
 
 
 class HsmSigners(Signers):

@@ -6,15 +6,8 @@ import contextlib
 import fcntl
 import signal
 import sys
-from pathlib import Path
 
 from three_nodes import Cluster, until
-
-TOP = Path(__file__).resolve().parents[2]
-sys.path.append(str(TOP / "tests/compat/answers"))
-from wire import Channel, Schema  # noqa: E402
-
-SCHEMA = Schema(TOP)
 
 
 @contextlib.contextmanager
@@ -29,12 +22,9 @@ def held_at_start(cluster, n, group=1):
         yield
 
 
-def forward(cluster, method, through=1, **request):
-    """Sends one call through a node, and returns the reply. Node 2 must survive it."""
-    token = {"key": "authorization", "value": f"Bearer {Path('token').read_text().strip()}"}
-    call = {"method": f"/kluis.v1.{method}", "forward": True, "deadline_ms": 2000, "metadata": [token],
-            "payload": SCHEMA.pack(SCHEMA.methods[method][0], request)}
-    reply = SCHEMA.unpack("Reply", Channel(cluster.ports[through]["client"]).exchange(SCHEMA.pack("Call", call)))
+def forward(cluster, method, **request):
+    """Sends one call through node 1, and returns the reply. Node 2 must survive it."""
+    reply = cluster.call(1, method, request, forward=True, deadline_ms=2000)
     assert cluster.processes[2].poll() is None, f"node 2 ended with {cluster.processes[2].poll()} at {method}"
     return reply
 

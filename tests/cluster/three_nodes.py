@@ -1,17 +1,23 @@
 """Runs a cluster of three nodes on loopback, for tests that use both the command line and HTTPS."""
 import base64
 import contextlib
+import functools
 import http.client
 import json
 import os
 import socket
 import ssl
 import subprocess
+import sys
 import tempfile
 import threading
 import time
 import urllib.parse
 from pathlib import Path
+
+TOP = Path(__file__).resolve().parents[2]
+sys.path.append(str(TOP / "tests/compat/answers"))
+from wire import Channel, Schema  # noqa: E402
 
 DOMAIN = "kluis.test"
 SUBSCRIPTION = "00000000-0000-4000-8000-000000000001"
@@ -58,10 +64,11 @@ def free_ports(n):
 
 
 class Link:
-    """Relays one node's connections to another node's peer port, unless it is cut."""
+    """Relays and counts the connections to a node's port. It can delay their data, limit its rate, or be cut."""
 
     def __init__(self, port, bytes_per_s=None):
         self.port, self.bytes_per_s, self.cut = port, bytes_per_s, False
+        self.connections, self.delay_s = 0, 0.0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
@@ -71,6 +78,7 @@ class Link:
             near = self.listener.accept()[0]
             with contextlib.suppress(OSError):
                 far = socket.create_connection(("127.0.0.1", self.port))
+                self.connections += 1
                 for pair in (near, far), (far, near):
                     pair[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     threading.Thread(target=self.relay, args=pair, daemon=True).start()
@@ -80,9 +88,12 @@ class Link:
     def relay(self, source, target):
         with source, contextlib.suppress(OSError):
             while (data := source.recv(65536)) and not self.cut:
+                if self.delay_s:
+                    time.sleep(self.delay_s)
                 if self.bytes_per_s:
                     time.sleep(len(data) / self.bytes_per_s)
                 target.sendall(data)
+        with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
 
 
@@ -233,6 +244,17 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
 
     def succeeds(self, command):
         return self.attempt(command).returncode == 0
+
+    @functools.cached_property
+    def schema(self):
+        return Schema(TOP)
+
+    def call(self, n, method, request, **envelope):
+        """Sends one RPC to the node with the operator's token, without retries, and returns the Reply."""
+        token = {"key": "authorization", "value": f"Bearer {Path('token').read_text().strip()}"}
+        call = {"method": f"/kluis.v1.{method}", "metadata": [token],
+                "payload": self.schema.pack(self.schema.methods[method][0], request), **envelope}
+        return self.schema.unpack("Reply", Channel(self.ports[n]["client"]).exchange(self.schema.pack("Call", call)))
 
     def problem(self, kind):
         """Returns the JSON of the problems of that kind that the nodes report, or "" if there are none."""

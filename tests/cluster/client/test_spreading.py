@@ -1,11 +1,8 @@
 """test_spreading.py KLUISD KLUIS SIGNING_SERVICE: checks which nodes get the key operations of a running client."""
-import contextlib
 import re
 import signal
-import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
@@ -14,29 +11,14 @@ from three_nodes import NODES, STEADY_LEADER, Cluster, Link, until  # noqa: E402
 ASYNC, BLOCKING, LIGHT, GET = "ablg"
 
 
-class Entrance(Link):
-    """Relays and counts the connections to a node's client port, and can delay their data."""
-    connections, delay_s = 0, 0.0
-
-    def relay(self, source, target):
-        with source, contextlib.suppress(OSError):
-            if source.getpeername()[1] == self.port:
-                self.connections += 1
-            while (data := source.recv(65536)) and not self.cut:
-                time.sleep(self.delay_s)
-                target.sendall(data)
-        with contextlib.suppress(OSError):
-            target.shutdown(socket.SHUT_RDWR)
-
-
 class OneRegion(Cluster):
-    """The nodes advertise the addresses of their entrances."""
+    """The nodes advertise the addresses of their entrances, which are relays to their client ports."""
     cluster_settings = STEADY_LEADER
 
     def __init__(self):
         super().__init__(*sys.argv[1:3])
         self.service_path = Path(sys.argv[3]).resolve()
-        self.entrances = {n: Entrance(self.ports[n]["client"]) for n in NODES}
+        self.entrances = {n: Link(self.ports[n]["client"]) for n in NODES}
 
     def configuration(self, n, token_sha256):
         text = super().configuration(n, token_sha256)
