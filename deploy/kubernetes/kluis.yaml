@@ -98,6 +98,9 @@ items:
                   - name: NEW_CLUSTER
                     valueFrom:
                       configMapKeyRef: {name: kluis-new, key: new, optional: true}
+                  - name: MALLOC_ARENA_MAX # kluisd would count the host's CPUs, whatever the limit.
+                    valueFrom:
+                      resourceFieldRef: {resource: limits.cpu, divisor: "1"}
                   - {name: KLUIS_ENDPOINT, value: "localhost:7400"}
                   - {name: KLUIS_CA_FILE, value: /etc/kluis/ca.crt}
                 ports:
