@@ -245,7 +245,7 @@ def move_until_switch(c, vault, location, source, target):
             running.send_signal(signal.SIGCONT)
             time.sleep(0.1)
         # On a busy machine, the commands of stage() keep the target paused until the source's calls to it time out.
-        reply = c.call(bystander, "Secrets/Get", {"vault": vault, "name": "db"}, forward=True, deadline_ms=2000)
+        reply = c.call_node(bystander, "Secrets/Get", {"vault": vault, "name": "db"}, forward=True, deadline_ms=2000)
         if "code" not in reply:
             return None
         reached = until("the stage of the move", stage)

@@ -65,7 +65,7 @@ class Signers(Cluster):
         """Makes one call with the operator's token, and returns the Reply."""
         request = {"vault": "app", "name": "rsa",
                    **(request or {"algorithm": "RS256", "digest": DIGEST})}
-        return self.call(n, f"Keys/{method}", request, **{"allow_follower": True, **envelope})
+        return self.call_node(n, f"Keys/{method}", request, **{"allow_follower": True, **envelope})
 
 
 class HsmSigners(Signers):

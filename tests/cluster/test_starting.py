@@ -24,7 +24,7 @@ def held_at_start(cluster, n, group=1):
 
 def forward(cluster, method, **request):
     """Sends one call through node 1, and returns the reply. Node 2 must survive it."""
-    reply = cluster.call(1, method, request, forward=True, deadline_ms=2000)
+    reply = cluster.call_node(1, method, request, forward=True, deadline_ms=2000)
     assert cluster.processes[2].poll() is None, f"node 2 ended with {cluster.processes[2].poll()} at {method}"
     return reply
 

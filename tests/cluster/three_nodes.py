@@ -249,7 +249,7 @@ rights = *, secrets/purge, keys/purge, certificates/purge, vaults/purge
     def schema(self):
         return Schema(TOP)
 
-    def call(self, n, method, request, **envelope):
+    def call_node(self, n, method, request, **envelope):
         """Sends one RPC to the node with the operator's token, without retries, and returns the Reply."""
         token = {"key": "authorization", "value": f"Bearer {Path('token').read_text().strip()}"}
         call = {"method": f"/kluis.v1.{method}", "metadata": [token],
