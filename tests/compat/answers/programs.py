@@ -51,6 +51,8 @@ def play_examples(recorder):
     blocks = re.findall(r"```text\n(.*?)```", reference.read_text(), re.S)
     lines = [line.replace(S, f"/subscriptions/{SUBSCRIPTION}").replace("3072", "2048").split(" | ")[0].split(" > ")[0]
              for line in EXAMPLE.findall("".join(blocks)) if not LEFT_OUT.search(line)]
+    # An example's date may have passed. A background task would then add an expiry event at an unpredictable step.
+    lines = [re.sub(r"--expires \d{4}-", "--expires 2096-", line) for line in lines]
 
     def phase(line):
         if re.match("kluis (principal|group) (create|delete)", line):
