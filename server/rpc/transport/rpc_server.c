@@ -47,6 +47,14 @@ enum {
     VAULT_FIELD = 1,      /* The vault in the request of a restore. */
 };
 
+/* Only the check of the caller ends CALL_CHECKING. The connection's callbacks make all other
+ * changes, so `refusal` has one writer at a time. */
+enum long_call_state {
+    CALL_READING,
+    CALL_CHECKING, /* The connection is paused until the caller has been checked. */
+    CALL_REFUSED,  /* `refusal` is the reply to the call. */
+};
+
 /* A call of several frames. */
 struct long_call {
     struct session *session;
@@ -57,11 +65,10 @@ struct long_call {
     /* The call's first bytes, kept until the check begins. Only the connection's callbacks
      * use it. */
     struct kl_buf start;
-    bool has_backup;     /* The method takes a backup. It is set before the check begins. */
-    bool out_of_order;   /* Its start lacks a field for the check. */
-    bool unchecked;      /* The call has passed admit_unchecked(). */
-    atomic_bool resumed; /* The check has resumed the paused connection. */
-    atomic_bool refused; /* The check has failed, and `refusal` is the reply to the call. */
+    bool has_backup;   /* The method takes a backup. It is set before the check begins. */
+    bool out_of_order; /* Its start lacks a field for the check. */
+    bool unchecked;    /* The call has passed admit_unchecked(). */
+    _Atomic enum long_call_state state;
     size_t refusal_len;
     uint8_t refusal[KL_REPLY_ERROR_MAX];
 };
@@ -319,9 +326,12 @@ static void session_unhold(void *arg)
 
 /* ---- callers of long calls ---- */
 
-static void resume_once(struct long_call *call)
+/* Records the outcome of the check and resumes the connection. Only the first outcome counts. */
+static void end_check(struct long_call *call, enum long_call_state outcome)
 {
-    if (!atomic_exchange(&call->resumed, true)) {
+    enum long_call_state expected = CALL_CHECKING;
+
+    if (atomic_compare_exchange_strong(&call->state, &expected, outcome)) {
         kl_conn_resume(call->session->conn);
     }
 }
@@ -332,7 +342,7 @@ static void token_valid(void *arg, const struct kl_caller *caller)
 
     session_known(call->session, caller);
     if (!call->has_backup) {
-        resume_once(call);
+        end_check(call, CALL_READING);
     }
 }
 
@@ -342,11 +352,11 @@ static void resume_if_permitted(void *arg, enum kl_status status, struct kl_byte
     (void)response;
     (void)leader;
     if (status == KL_PERMISSION_CHECK_PASSED) {
-        resume_once(arg);
+        end_check(arg, CALL_READING);
     }
 }
 
-/* Ends the check of a long call. If it has failed, its reply is kept for the client. */
+/* Receives the reply to the check. If the check has failed, the reply is kept for the client. */
 static void caller_checked(void *arg, uint32_t stream, struct kl_bytes reply)
 {
     struct long_call *call = arg;
@@ -354,14 +364,13 @@ static void caller_checked(void *arg, uint32_t stream, struct kl_bytes reply)
 
     (void)stream;
     kl_reply_open(reply, resume_if_permitted, call);
-    if (!atomic_load(&call->resumed)) {
+    if (atomic_load(&call->state) == CALL_CHECKING) {
         /* The reply is an error, and errors always fit. */
         assert(reply.len <= sizeof call->refusal);
         memcpy(call->refusal, reply.ptr, reply.len);
         call->refusal_len = reply.len;
-        atomic_store(&call->refused, true);
+        end_check(call, CALL_REFUSED);
     }
-    resume_once(call);
     long_call_release(call);
     session_release(s);
 }
@@ -402,7 +411,7 @@ static bool admit_unchecked(struct session *s, struct long_call *call)
     call->unchecked = !atomic_exchange(&s->server->reads_unchecked, true);
     if (!call->unchecked) {
         call->refusal_len = kl_reply_pack_error(&busy, call->refusal);
-        atomic_store(&call->refused, true);
+        atomic_store(&call->state, CALL_REFUSED);
     }
     return call->unchecked;
 }
@@ -465,6 +474,7 @@ static enum kl_status check_caller(struct session *s, struct long_call *call)
     (void)snprintf(origin.remote, sizeof origin.remote, "%s", kl_conn_remote(s->conn));
     (void)atomic_fetch_add(&call->refs, 1);
     session_retain(s);
+    atomic_store(&call->state, CALL_CHECKING);
     kl_conn_pause(s->conn);
     kl_dispatch_calls(s->server->dispatch, &kl_rpc_front_end, &packed, &origin, 1);
     return KL_OK;
@@ -503,6 +513,7 @@ static enum kl_status watch_long_call(struct session *s, const struct kl_frame *
         call->stream = frame->stream;
         call->start = KL_BUF(CALL_START_MAX);
         atomic_init(&call->refs, 1);
+        atomic_init(&call->state, CALL_READING);
         *entry = call;
     }
     had = call->came;
@@ -622,8 +633,12 @@ static void drop_message(struct session *s, const struct kl_frame *frame)
 /* Returns false if the rest of a long call must be discarded. */
 static bool may_continue(struct session *s, struct long_call *call)
 {
-    if (atomic_load(&call->refused)) {
-        return false;
+    const enum long_call_state state = atomic_load(&call->state);
+
+    if (state != CALL_READING) {
+        /* A paused connection still delivers the rest of one read. Those frames are kept, and the
+         * call's size is checked at the first frame after the pause. */
+        return state == CALL_CHECKING;
     }
     return call->has_backup || call->unchecked || call->came <= CALL_WITHOUT_BACKUP_MAX ||
            (call->out_of_order && admit_unchecked(s, call));
@@ -638,7 +653,7 @@ static void send_refusal(struct session *s, const struct long_call *call)
     uint8_t packed[KL_REPLY_ERROR_MAX];
 
     deliver(s->conn, call->stream,
-            atomic_load(&call->refused)
+            atomic_load(&call->state) == CALL_REFUSED
                 ? kl_bytes_of(call->refusal, call->refusal_len)
                 : kl_bytes_of(packed, kl_reply_pack_error(&too_large, packed)));
 }
