@@ -9,6 +9,9 @@ from supervise import SKIPPED
 
 SLOWEST = 15
 FINDING = re.compile(r"^KLUIS_SEED|^FAIL|FAILED|error:|undefined reference|Sanitizer|^\[  ERROR |^\w+Error")
+# A sanitizer's report begins with the stacks of the faulty accesses.
+SANITIZER_REPORT = re.compile(r"(WARNING|ERROR): \w+Sanitizer")
+SANITIZER_LINES = 30
 
 
 @dataclass
@@ -48,11 +51,14 @@ def read_result(job: Job, logs: Path) -> Result:
 
 
 def print_failure(result: Result, last_lines: int) -> None:
-    """Prints the lines of a log that report a failure, and the end of the log."""
+    """Prints the lines of a log that report a failure, the start of a sanitizer's report, and the end of the log."""
     lines = result.log.read_text(errors="replace").splitlines()
-    findings = [line for line in lines[:-last_lines] if FINDING.search(line)]
+    earlier = lines[:-last_lines]
+    findings = [i for i, line in enumerate(earlier) if FINDING.search(line)][:12]
+    start = next((i for i, line in enumerate(earlier) if SANITIZER_REPORT.search(line)), len(earlier))
+    shown = [line for i, line in enumerate(earlier) if i in findings or start <= i < start + SANITIZER_LINES]
     print(f"---- {result.job.name} failed with exit code {result.code}; see {os.path.relpath(result.log, TOP)}")
-    for line in findings[:12] + lines[-last_lines:]:
+    for line in shown + lines[-last_lines:]:
         print(line[:300])
 
 

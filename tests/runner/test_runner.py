@@ -57,6 +57,13 @@ class Runner(unittest.TestCase):
         self.assertIn("SKIPPED: suite.skips: needs root", self.output.getvalue())
         self.assertTrue(self.output.getvalue().endswith("\n16 passed, 9 failed, 2 skipped\n"))
 
+    def test_a_long_sanitizer_report_is_shown_from_its_start(self):
+        for title in "WARNING: ThreadSanitizer: data race", "==7==ERROR: AddressSanitizer: heap-use-after-free":
+            self.run_jobs(self.job("reports", f"seq 100; echo '{title}'; seq -f 'frame %g' 200; exit 66"))
+            self.assertIn(f"{title}\nframe 1\nframe 2\n", self.output.getvalue())
+            self.assertIn("frame 200\n", self.output.getvalue())
+            self.assertNotIn("frame 100\n", self.output.getvalue())
+
     def test_a_failed_build_fails_its_tests_despite_an_earlier_pass(self):
         for code, expected in (0, (2, 0, 0)), (1, (0, 2, 0)), (77, (1, 0, 1)):
             build = self.job("build", f"sleep 0.2; touch built; exit {code}", background=True)
