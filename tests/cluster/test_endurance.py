@@ -43,11 +43,8 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from three_nodes import NODES, PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Cluster, base64url, free_ports, run, until
-
-TOP = Path(__file__).resolve().parents[2]
-sys.path.append(str(TOP / "tests/compat/answers"))
-from wire import Channel, Schema  # noqa: E402
+from three_nodes import (NODES, PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Channel, Cluster, base64url, free_ports, run,
+                         until)
 
 PERIODS, WARM_UP, SAMPLE_S = 12, 6, 2
 JUDGED_FROM_MINUTES = 120
@@ -138,7 +135,7 @@ class Load:
         self.stopping = threading.Event()
         self.threads = [threading.Thread(target=self.pace, args=(name, seconds * self.THREADS.get(name, 1)))
                         for name, seconds in self.SECONDS_PER_ROUND.items() for _ in range(self.THREADS.get(name, 1))]
-        self.schema = Schema(TOP)
+        self.schema = cluster.schema
         with ThreadPoolExecutor(EARLY_THREADS) as pool:
             list(pool.map(self.fill_caches, range(EARLY_THREADS)))
         cluster.kluis("vault create --name app --enable-rbac-authorization --retention-days 7")
