@@ -47,7 +47,7 @@ enum {
     VAULT_FIELD = 1,      /* The vault in the request of a restore. */
 };
 
-/* Only the check of the caller ends CALL_CHECKING. The connection's callbacks make all other
+/* A call leaves CALL_CHECKING only in end_check(). The connection's callbacks make all other
  * changes, so `refusal` has one writer at a time. */
 enum long_call_state {
     CALL_READING,
@@ -636,8 +636,8 @@ static bool may_continue(struct session *s, struct long_call *call)
     const enum long_call_state state = atomic_load(&call->state);
 
     if (state != CALL_READING) {
-        /* A paused connection still delivers the rest of one read. Those frames are kept, and the
-         * call's size is checked at the first frame after the pause. */
+        /* A paused connection still delivers the rest of one read. Those frames are kept. The
+         * size is checked after the pause, or by the dispatcher if they complete the call. */
         return state == CALL_CHECKING;
     }
     return call->has_backup || call->unchecked || call->came <= CALL_WITHOUT_BACKUP_MAX ||

@@ -371,8 +371,8 @@ static void check_two_out_of_order(const struct site *s, const char *token,
     kl_buf_wipe(&second_call);
 }
 
-/* A node reads one out-of-order call at a time. A caller without a valid token must not count. */
-TEST(rpc, out_of_order_call_blocks_others_only_with_a_valid_token)
+/* A node reads one out-of-order call at a time. An unauthenticated connection must not count. */
+TEST(rpc, out_of_order_call_blocks_others_only_after_authentication)
 {
     const struct site s = site_open();
 
