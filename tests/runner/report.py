@@ -57,6 +57,8 @@ def print_failure(result: Result, last_lines: int) -> None:
     findings = [i for i, line in enumerate(earlier) if FINDING.search(line)][:12]
     start = next((i for i, line in enumerate(earlier) if SANITIZER_REPORT.search(line)), len(earlier))
     shown = [line for i, line in enumerate(earlier) if i in findings or start <= i < start + SANITIZER_LINES]
+    if start + SANITIZER_LINES < len(earlier):
+        shown.append("...")
     print(f"---- {result.job.name} failed with exit code {result.code}; see {os.path.relpath(result.log, TOP)}")
     for line in shown + lines[-last_lines:]:
         print(line[:300])

@@ -61,6 +61,7 @@ class Runner(unittest.TestCase):
         for title in "WARNING: ThreadSanitizer: data race", "==7==ERROR: AddressSanitizer: heap-use-after-free":
             self.run_jobs(self.job("reports", f"seq 100; echo '{title}'; seq -f 'frame %g' 200; exit 66"))
             self.assertIn(f"{title}\nframe 1\nframe 2\n", self.output.getvalue())
+            self.assertIn("frame 29\n...\nframe 161\n", self.output.getvalue())
             self.assertIn("frame 200\n", self.output.getvalue())
             self.assertNotIn("frame 100\n", self.output.getvalue())
 
