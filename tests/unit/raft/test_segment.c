@@ -57,6 +57,11 @@ static void image_init(struct image *im)
     assert_non_null(im->bytes);
 }
 
+static size_t batch_end_max(const struct image *im, unsigned n, size_t len_max)
+{
+    return im->end + 16 + n * (16 + len_max);
+}
+
 /* Appends a batch of n entries, none of whose bytes is zero. */
 static void batch(struct image *im, unsigned n, size_t len_max, uint64_t term)
 {
@@ -64,9 +69,7 @@ static void batch(struct image *im, unsigned n, size_t len_max, uint64_t term)
     uint8_t *data = p + 16 + 16 * n;
     uint8_t *d = data;
 
-    if (im->batches == BATCHES_MAX || im->end + 16 + n * (16 + len_max) > SIZE) {
-        return;
-    }
+    CHECK(im->batches < BATCHES_MAX && batch_end_max(im, n, len_max) <= SIZE);
     put(im->bytes, 1, 8);
     put(p + 8, n, 8);
     for (unsigned i = 0; i < n; i++) {
@@ -95,15 +98,23 @@ static void write_begins(struct image *im)
     im->stored = im->entries;
 }
 
+/* Appends up to ten writes, of which none is empty. A batch that might not fit is replaced by the
+ * smallest possible one, for which the end of the image is reserved. */
 static void random_writes(struct image *im, unsigned writes)
 {
+    enum { RESERVED = 2048 };
+
     for (unsigned w = 0; w < writes; w++) {
         unsigned batches = 1 + (unsigned)draw() % 4;
 
         write_begins(im);
         for (unsigned b = 0; b < batches; b++) {
-            batch(im, 1 + (unsigned)draw() % (draw() % 8 == 0 ? 100 : 3),
-                  draw() % 4 == 0 ? 3000 : 200, 1 + w);
+            const size_t len_max = draw() % 4 == 0 ? 3000 : 200;
+            const unsigned n_max = draw() % 8 == 0 ? 100 : 3;
+            const unsigned n = 1 + (unsigned)draw() % n_max;
+            const bool fits = batch_end_max(im, n, len_max) <= SIZE - RESERVED;
+
+            batch(im, fits ? n : 1, fits ? len_max : 8, 1 + w);
         }
     }
 }
