@@ -83,7 +83,8 @@ enum kl_level {
     KL_LEVEL_15 = 15,
     KL_LEVEL_16 = 16,
     KL_LEVEL_17 = 17,
-    KL_LEVEL_NEWEST = KL_LEVEL_17, /* the newest level that this release supports */
+    KL_LEVEL_18 = 18,
+    KL_LEVEL_NEWEST = KL_LEVEL_18, /* the newest level that this release supports */
 };
 #define KL_LEVEL_UNKNOWN UINT32_MAX
 
