@@ -130,6 +130,11 @@ static const struct newer {
     {&kluis__log__object_set__descriptor, 460 /* signer_crls */, KL_LEVEL_17},
     {&kluis__log__object_acted__descriptor, 460 /* failure */, KL_LEVEL_17},
     {&kluis__store__due_record__descriptor, 460 /* failure */, KL_LEVEL_17},
+    {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE, KL_LEVEL_18},
+    {&kluis__store__object_record__descriptor, 500 /* allowance */, KL_LEVEL_18},
+    {&kluis__store__object_record__descriptor, 501 /* dated_ms */, KL_LEVEL_18},
+    {&kluis__store__object_record__descriptor, 502 /* misdated */, KL_LEVEL_18},
+    {&kluis__store__vault_record__descriptor, 500 /* allowance */, KL_LEVEL_18},
 };
 
 static bool enum_has(const ProtobufCEnumDescriptor *type, int value)

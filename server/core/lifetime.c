@@ -300,14 +300,19 @@ uint64_t kl_lifetime_due(const Kluis__Store__ObjectRecord *object,
                          enum kl_lifetime_action *action)
 {
     const Kluis__Store__LifetimePolicy *policy = object->lifetime;
+    Kluis__Store__Attributes dated = *current;
     uint64_t first = UINT64_MAX;
 
+    dated.created_ms = kl_version_dated_ms(object, current);
     *action = KL_LIFETIME_NONE;
     for (size_t i = 0; policy != NULL && i < policy->n_actions; i++) {
         const enum kl_lifetime_action wanted = action_of(object, policy->actions[i]);
-        uint64_t due = due_of(policy->actions[i], current, day_ms);
+        uint64_t due = due_of(policy->actions[i], &dated, day_ms);
 
-        due = wanted == KL_LIFETIME_RENEW ? not_at_once(policy->actions[i], current, due) : due;
+        if (wanted == KL_LIFETIME_RENEW && due != UINT64_MAX) {
+            due =
+                object->misdated ? dated.created_ms : not_at_once(policy->actions[i], &dated, due);
+        }
         due += due == 0; /* turn a due time of 0 into 1, because 0 means that nothing is due */
         if (wanted == KL_LIFETIME_NOTIFY && due <= object->noted_ms) {
             continue; /* this notification was already given */

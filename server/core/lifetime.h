@@ -47,4 +47,11 @@ uint64_t kl_lifetime_due(const Kluis__Store__ObjectRecord *object,
                          const Kluis__Store__Attributes *current, uint64_t day_ms,
                          enum kl_lifetime_action *action);
 
+/* Returns the calendar time at which the object's current version was created. */
+static inline uint64_t kl_version_dated_ms(const Kluis__Store__ObjectRecord *object,
+                                           const Kluis__Store__Attributes *current)
+{
+    return object->dated_ms != 0 ? object->dated_ms : current->created_ms;
+}
+
 #endif

@@ -1,6 +1,8 @@
 /* Hands out the due lifetime actions or scheduled backups of a group; see due_queue.h. */
 #include "server/retention/due_queue.h"
 
+#include "server/core/calendar.h"
+
 /* Backups and lifetime actions share one index, so each pass walks over the backlog of the other
  * kind. The pause between passes grows with that backlog, which keeps the cost per second flat. */
 enum { REST_PER_OTHER_MS = 1, REST_MAX_MS = 30000 };
@@ -51,19 +53,20 @@ bool kl_due_queue_next(struct kl_due_queue *q, struct kl_group *group, kl_due_fn
     const uint64_t now_us = q->clock->mono_us(q->clock->ctx);
     struct visit v = {.q = q, .fn = fn, .arg = arg};
     struct kl_read read;
-    uint64_t now_ms;
+    uint64_t time_ms, now_ms;
 
     if ((!q->passing && now_us < q->rest_us) || kl_group_read_local(group, &read) != KL_OK) {
         return false;
     }
-    now_ms = q->clock->wall_ms(q->clock->ctx);
+    time_ms = kl_clock_wall_ms(q->clock);
+    now_ms = kl_core_calendar_ms(&read.view, time_ms);
     /* A pass must not hand out items early after the clock was set back. */
     if (q->passing ? now_ms < q->scan.until_ms
                    : read.applied != q->applied || now_ms >= q->quiet_ms) {
         begin_pass(q, now_us, now_ms, read.applied);
     }
     if (q->passing) {
-        const enum kl_status st = kl_core_actions_on(&read.view, now_ms, &q->scan, visit, &v);
+        const enum kl_status st = kl_core_actions_on(&read.view, time_ms, &q->scan, visit, &v);
 
         if (!v.taken) {
             end_pass(q, st == KL_OK);

@@ -2,6 +2,7 @@
 #include "server/retention/lifetime_runner.h"
 
 #include "common/alloc.h"
+#include "server/core/calendar.h"
 #include "server/retention/due_queue.h"
 
 #include "rpc.pb-c.h"
@@ -174,7 +175,7 @@ static void search_failures(struct kl_lifetime_runner *a)
         return;
     }
     if (!s->running && read.applied != s->applied) {
-        begin_search(s, &read, now_ms);
+        begin_search(s, &read, kl_core_calendar_ms(&read.view, now_ms));
     }
     s->view = &read.view;
     s->left = SEARCH_STEP;

@@ -78,6 +78,7 @@ static const struct row rows[] = {
     ROW(MOVE_STEP, true, KL_COMMAND_MAX, kl_apply_move_step),
     ROW(COPY_STEP, true, KL_RECORD_MAX, kl_apply_copy_step),
     ROW(CLAIM_REPAIR, true, KL_RECORD_MAX, kl_apply_claim_repair),
+    ROW(CLOCK_UPDATE, true, KL_RECORD_MAX, kl_apply_clock_update),
 };
 
 enum { ROWS = sizeof rows / sizeof rows[0] };
@@ -299,6 +300,8 @@ static enum kl_status load_applied(struct kl_txn *txn)
         txn->applied.events_due_ms = applied->events_due_ms;
         txn->applied.events_swept = applied->events_swept;
         txn->applied.moved_events_due_ms = applied->moved_events_due_ms;
+        txn->applied.lag_ms = applied->lag_ms;
+        txn->applied.lag_until_ms = applied->lag_until_ms;
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
 }

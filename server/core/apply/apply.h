@@ -9,6 +9,7 @@
 #define KL_CORE_APPLY_APPLY_H
 
 #include "common/names.h"
+#include "server/core/calendar.h"
 #include "server/core/level.h"
 #include "server/core/records/events.h"
 #include "server/core/records/tags.h"
@@ -120,6 +121,8 @@ enum kl_status kl_apply_backup_failed(struct kl_txn *txn, const Kluis__Log__Comm
                                       struct kl_outcome *out);
 enum kl_status kl_apply_purge_due(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                   struct kl_outcome *out);
+enum kl_status kl_apply_clock_update(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                     struct kl_outcome *out);
 enum kl_status kl_apply_collect(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                 struct kl_outcome *out);
 enum kl_status kl_apply_key_used(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -184,6 +187,10 @@ bool kl_backup_schedule_valid(const Kluis__Store__BackupSchedule *schedule);
  * DueRecord and *vault, which the caller must then store. A deleted vault, or one without a
  * schedule, gets no backup. */
 enum kl_status kl_backup_plan(struct kl_txn *txn, Kluis__Store__VaultRecord *vault, uint64_t at_ms);
+/* Brings the next backup forward after the calendar time was set back from wrong_ms, and stores the
+ * vault. */
+enum kl_status kl_backup_plan_again(struct kl_txn *txn, Kluis__Store__VaultRecord *vault,
+                                    uint64_t wrong_ms);
 
 /* The vault and the object that a command addresses. */
 struct kl_target {
@@ -309,11 +316,11 @@ struct kl_owner { /* the object that a version belongs to; all members are borro
     char *name;
     ProtobufCBinaryData object_id;
 };
-/* Soft-deletes an existing version. The caller updates the object's record. Returns KL_OK or a
- * fault. */
+/* Soft-deletes an existing version. The caller updates the object's record. grace_ms is as for
+ * kl_allowance_new(). Returns KL_OK or a fault. */
 enum kl_status kl_version_take_apart(struct kl_txn *txn, const struct kl_owner *owner,
                                      const Kluis__Store__VersionRecord *version,
-                                     uint64_t deleted_ms, uint64_t purge_ms);
+                                     uint64_t deleted_ms, uint64_t purge_ms, uint64_t grace_ms);
 /* Purges a version that the scheduler found due, if it is still deleted and still has this
  * deadline. */
 enum kl_status kl_version_purge_due(struct kl_txn *txn, const Kluis__Store__PurgeRecord *item,
@@ -360,5 +367,8 @@ void kl_requests_end(struct kl_txn *txn, const Kluis__Log__Command *cmd, enum kl
 enum kl_status kl_requests_sweep(struct kl_txn *txn, size_t max);
 /* Writes the expiry record ('e') for the entry's request ids. Call it after the last command. */
 void kl_requests_finish(struct kl_txn *txn);
+
+/* Returns true if the ids, the kind and the name of a scheduled purge are well formed. */
+bool kl_purge_record_valid(const Kluis__Store__PurgeRecord *item);
 
 #endif

@@ -47,7 +47,8 @@ enum kl_status kl_backup_plan(struct kl_txn *txn, Kluis__Store__VaultRecord *vau
         vault->backup_failed_ms = 0;
         vault->backup_failure = (char *)(uintptr_t)protobuf_c_empty_string;
     } else if (vault->deleted_ms == 0) {
-        vault->backup_due_ms = at_ms != 0 ? at_ms : next_of(vault->backup, txn->time_ms, day_ms);
+        vault->backup_due_ms =
+            at_ms != 0 ? at_ms : next_of(vault->backup, kl_txn_calendar_ms(txn), day_ms);
         due.kind = KL_KIND_VAULT;
         due.vault = due.name = vault->name;
         due.vault_id = due.object_id = vault->vault_id;
@@ -57,10 +58,33 @@ enum kl_status kl_backup_plan(struct kl_txn *txn, Kluis__Store__VaultRecord *vau
     return KL_OK;
 }
 
+enum kl_status kl_backup_plan_again(struct kl_txn *txn, Kluis__Store__VaultRecord *vault,
+                                    uint64_t wrong_ms)
+{
+    Kluis__Store__BackupSchedule *s = vault->backup;
+    const uint64_t now_ms = kl_txn_calendar_ms(txn);
+    uint64_t day_ms = 0;
+    enum kl_status st = kl_txn_day(txn, &day_ms);
+
+    if (st != KL_OK || s == NULL || s->every_s == 0) {
+        return st;
+    }
+    /* A schedule that began under the wrong clocks keeps running, at the same times of day. */
+    if (s->first_s > now_ms / 1000 && s->first_s <= (wrong_ms + KL_CLOCK_AGREE_MS) / 1000) {
+        s->first_s -= (s->first_s - now_ms / 1000) / s->every_s * s->every_s;
+    }
+    if (next_of(s, now_ms, day_ms) < vault->backup_due_ms) {
+        st = kl_backup_plan(txn, vault, 0);
+    }
+    kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);
+    return st;
+}
+
 enum kl_status kl_apply_backup_failed(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                       struct kl_outcome *out)
 {
     const Kluis__Log__BackupFailed *op = cmd->backup_failed;
+    const uint64_t now_ms = kl_txn_calendar_ms(txn);
     Kluis__Store__VaultRecord *vault = NULL;
     enum kl_status st;
 
@@ -82,7 +106,7 @@ enum kl_status kl_apply_backup_failed(struct kl_txn *txn, const Kluis__Log__Comm
     }
     vault->backup_failed_ms = txn->time_ms;
     vault->backup_failure = op->reason;
-    st = kl_backup_plan(txn, vault, op->again_ms > txn->time_ms ? op->again_ms : txn->time_ms + 1);
+    st = kl_backup_plan(txn, vault, op->again_ms > now_ms ? op->again_ms : now_ms + 1);
     if (st == KL_OK) {
         kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);
         out->count = 1;

@@ -5,11 +5,12 @@
  *
  * Objects created before feature level 8 have no such record. When the log reaches that level, a
  * backfill record without an object is stored. It is always due, and remembers the last object that
- * was scanned, until every object has been scheduled.
+ * was scanned, until every object has been scheduled. The same scan runs after the calendar time was
+ * set back, and schedules the events again that were sent too early.
  */
 #include "server/core/apply/apply.h"
 #include "server/core/lifetime.h"
-#include "server/core/move/kind.h"
+#include "server/core/move/apply.h"
 
 enum {
     BACKFILL_MS = 1, /* the due time of the backfill record, which sorts before all others */
@@ -60,14 +61,16 @@ static uint64_t notice_of(uint32_t kind, const Kluis__Store__ObjectRecord *objec
 
 /* Returns the middle of a version's lifetime, before which no near-expiry event is sent. Otherwise
  * a program that rotates on that event would never stop if its versions are short-lived. */
-static uint64_t halfway_ms(uint32_t kind, const Kluis__Store__Attributes *current)
+static uint64_t halfway_ms(uint32_t kind, const Kluis__Store__ObjectRecord *object,
+                           const Kluis__Store__Attributes *current)
 {
+    const uint64_t created_ms = kl_version_dated_ms(object, current);
     const uint64_t until_ms = current->expires_s * 1000;
     /* An imported certificate may have been in use for a long time. */
     const uint64_t from_ms = kind == KL_KIND_CERTIFICATE && current->not_before_s != 0 &&
-                                     current->not_before_s < current->created_ms / 1000
+                                     current->not_before_s < created_ms / 1000
                                  ? current->not_before_s * 1000
-                                 : current->created_ms;
+                                 : created_ms;
 
     return from_ms < until_ms ? from_ms + (until_ms - from_ms) / 2 : 0;
 }
@@ -108,12 +111,13 @@ enum kl_status kl_expiry_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
         return st;
     }
     if (expires_s != 0) {
-        due_ms = expires_s * 1000 <= txn->time_ms
+        due_ms = expires_s * 1000 <= kl_txn_calendar_ms(txn)
                      ? expires_s * 1000
                      : notice_of(kind, object, expires_s * 1000, day_ms);
     }
-    if (expires_s != 0 && kl_log_level(txn) >= KL_LEVEL_17 && due_ms < halfway_ms(kind, current)) {
-        due_ms = halfway_ms(kind, current);
+    if (expires_s != 0 && kl_log_level(txn) >= KL_LEVEL_17 &&
+        due_ms < halfway_ms(kind, object, current)) {
+        due_ms = halfway_ms(kind, object, current);
     }
     if (object->expiry_s != expires_s || object->expiry_ms != due_ms) {
         move(txn, vault, kind, name, object, due_ms);
@@ -141,10 +145,10 @@ static enum kl_status emit_expiry(struct kl_txn *txn, const Kluis__Store__DueRec
     Kluis__Store__VersionRecord *current = NULL;
     struct kl_bytes value;
     bool expired;
-    enum kl_status st =
-        txn->time_ms < due_ms || kl_move_is_still(kl_move_of(txn, vault_id), txn->time_ms)
-            ? KL_NOT_FOUND
-            : kl_txn_get(txn, key, &value);
+    enum kl_status st = kl_txn_calendar_ms(txn) < due_ms ||
+                                kl_move_is_still(kl_move_of(txn, vault_id), txn->time_ms)
+                            ? KL_NOT_FOUND
+                            : kl_txn_get(txn, key, &value);
 
     if (st != KL_OK) {
         /* KL_NOT_FOUND means that the expiry event is not due, was rescheduled or waits for a move. */
@@ -201,6 +205,18 @@ enum kl_status kl_expiry_begin(struct kl_txn *txn)
     return st;
 }
 
+/* Returns true if an event of the object has been sent, although its time has not come. */
+static bool was_sent_early(struct kl_txn *txn, uint32_t kind,
+                           const Kluis__Store__ObjectRecord *object)
+{
+    const uint64_t expires_ms = object->expiry_s * 1000;
+
+    return kl_log_level(txn) >= KL_LEVEL_18 && notice_is_done(object) &&
+           kl_txn_calendar_ms(txn) < (object->expiry_ms == 0
+                                          ? expires_ms
+                                          : notice_of(kind, object, expires_ms, txn->day_ms));
+}
+
 static enum kl_status backfill_object(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
                                       uint32_t kind, const char *name)
 {
@@ -211,12 +227,17 @@ static enum kl_status backfill_object(struct kl_txn *txn, const Kluis__Store__Va
     enum kl_status st = kl_txn_load(txn, kl_key_object(vault_id, kind, name),
                                     &kluis__store__object_record__descriptor, &object);
 
-    if (st != KL_OK || object->managed || object->deleted_ms != 0 || object->expiry_s != 0) {
+    if (st != KL_OK || object->managed || object->deleted_ms != 0 ||
+        (object->expiry_s != 0 && !was_sent_early(txn, kind, object))) {
         return st;
     }
     st = kl_load_current(txn, object, &current);
-    if (st != KL_OK || current->meta->attributes->expires_s <= txn->time_ms / 1000) {
+    if (st != KL_OK || current->meta->attributes->expires_s <= kl_txn_calendar_ms(txn) / 1000) {
         return st; /* the version never expires, or has already expired */
+    }
+    if (kl_log_level(txn) >= KL_LEVEL_18) {
+        kl_move_address(txn, kl_move_of(txn, vault_id), kind, name);
+        kl_expiry_reschedule(txn, vault, kind, name, object);
     }
     st = kl_expiry_schedule(txn, vault, kind, name, object, current->meta->attributes, &changed);
     if (st == KL_OK && changed) {

@@ -319,6 +319,8 @@ enum kl_status kl_apply_object_set(struct kl_txn *txn, const Kluis__Log__Command
     object->version_count++;
     op->version->meta->attributes->created_ms = txn->time_ms;
     op->version->meta->attributes->updated_ms = txn->time_ms;
+    object->dated_ms = kl_txn_calendar_ms(txn) == txn->time_ms ? 0 : kl_txn_calendar_ms(txn);
+    object->misdated = false;
     st = set_policies(txn, op, &t, object);
     if (st != KL_OK) {
         return st;
@@ -490,6 +492,7 @@ enum kl_status kl_apply_object_delete(struct kl_txn *txn, const Kluis__Log__Comm
     }
     t.object->deleted_ms = txn->time_ms;
     t.object->purge_ms = kl_time_add(txn->time_ms, t.vault->retention_days * day_ms);
+    t.object->allowance = kl_allowance_new(txn, 0, &t.object->purge_ms);
     vault_id = kl_pb_bytes(t.vault->vault_id);
     purge.kind = op->kind;
     purge.vault_id = t.vault->vault_id;
@@ -535,6 +538,7 @@ enum kl_status kl_apply_object_recover(struct kl_txn *txn, const Kluis__Log__Com
     kl_object_list_deleted(txn, vault_id, op->kind, op->name, t.object, false);
     t.object->deleted_ms = 0;
     t.object->purge_ms = 0;
+    t.object->allowance = NULL;
     kl_object_store(txn, vault_id, op->kind, op->name, t.object);
     kl_event_note(txn, KL_EVENT_RECOVERED, vault_id, op->kind,
                   kl_object_name_of(t.object, op->name), current->meta);

@@ -86,6 +86,7 @@ enum kl_status kl_pending_delete(struct kl_txn *txn, const Kluis__Log__ObjectDel
     t.object->created_ms = set->version->meta->attributes->created_ms;
     t.object->deleted_ms = txn->time_ms;
     t.object->purge_ms = kl_time_add(txn->time_ms, t.vault->retention_days * day_ms);
+    t.object->allowance = kl_allowance_new(txn, 0, &t.object->purge_ms);
     store_deleted(txn, op, &t);
     out->object = t.object;
     out->version = set->version->meta;

@@ -84,7 +84,7 @@ static enum kl_status purge_due_object(struct kl_txn *txn, const Kluis__Store__P
     return kl_purge_object(txn, vault_id, item->kind, item->name, object);
 }
 
-static bool item_valid(const Kluis__Store__PurgeRecord *item)
+bool kl_purge_record_valid(const Kluis__Store__PurgeRecord *item)
 {
     if (!kl_is_id(item->vault_id) ||
         (item->version_id.len != 0 && (!kl_is_id(item->version_id) || !kl_is_id(item->object_id) ||
@@ -148,7 +148,7 @@ enum kl_status kl_apply_purge_due(struct kl_txn *txn, const Kluis__Log__Command 
         return kl_refuse(out, KL_INVALID_ARGUMENT, "items");
     }
     for (size_t i = 0; i < op->n_items; i++) {
-        if (!item_valid(op->items[i])) {
+        if (!kl_purge_record_valid(op->items[i])) {
             return kl_refuse(out, KL_INVALID_ARGUMENT, "items");
         }
     }

@@ -182,6 +182,9 @@ static void begin(struct kl_txn *txn, const Kluis__Log__VaultStage *op,
     staged->source = op->source;
     staged->needs_roles = op->needs_roles;
     staged->not_before_ms = kl_time_add(txn->time_ms, op->keep_ms);
+    if (kl_txn_calendar_ms(txn) != txn->time_ms) {
+        staged->actions_ms = kl_time_add(kl_txn_calendar_ms(txn), op->keep_ms);
+    }
     garbage_at(txn, op->staged_id, staged->not_before_ms);
 }
 
@@ -259,6 +262,12 @@ static enum kl_status check_owners(struct kl_txn *txn, const Kluis__Log__VaultSt
     return st;
 }
 
+/* Returns the calendar time before which no action or expiry event of a staged object is due. */
+static uint64_t actions_ms(const Kluis__Store__StagedVaultRecord *staged)
+{
+    return staged->actions_ms != 0 ? staged->actions_ms : staged->not_before_ms;
+}
+
 /* Returns when the staged certificate authorities are due. The time differs from that of other
  * postponed actions, so that wake_authorities() finds them without reading all objects. */
 static uint64_t authorities_due_ms(uint64_t not_before_ms)
@@ -269,8 +278,10 @@ static uint64_t authorities_due_ms(uint64_t not_before_ms)
 /* Stages one object. Its deadlines are kept, but any before not_before_ms are postponed to that
  * time. */
 static enum kl_status add_object(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
-                                 const Kluis__Log__VaultStage__Object *o, uint64_t not_before_ms)
+                                 const Kluis__Log__VaultStage__Object *o,
+                                 const Kluis__Store__StagedVaultRecord *staged)
 {
+    const uint64_t not_before_ms = actions_ms(staged);
     const struct kl_bytes vault_id = kl_pb_bytes(vault->vault_id);
     Kluis__Store__PurgeRecord purge = KLUIS__STORE__PURGE_RECORD__INIT;
     const Kluis__Store__Attributes *current = o->object->deleted_ms == 0 ? o->current : NULL;
@@ -280,8 +291,11 @@ static enum kl_status add_object(struct kl_txn *txn, const Kluis__Store__VaultRe
     o->object->due_ms = 0;
     o->object->expiry_ms = 0;
     o->object->expiry_s = 0;
-    if (o->object->deleted_ms != 0 && o->object->purge_ms < not_before_ms) {
-        o->object->purge_ms = not_before_ms;
+    if (o->object->deleted_ms != 0) {
+        if (o->object->purge_ms < staged->not_before_ms) {
+            o->object->purge_ms = staged->not_before_ms;
+        }
+        o->object->allowance = kl_allowance_new(txn, staged->not_before_ms, &o->object->purge_ms);
     }
     st = kl_object_schedule(txn, vault, o->kind, o->name, o->object, current, 0);
     if (st == KL_OK && o->object->due_ms != 0 && o->object->due_ms < not_before_ms) {
@@ -324,7 +338,8 @@ static enum kl_status add_versions(struct kl_txn *txn, const Kluis__Log__VaultSt
             const uint64_t purge_ms =
                 v->purge_ms < staged->not_before_ms ? staged->not_before_ms : v->purge_ms;
 
-            st = kl_version_take_apart(txn, &owner, v->version, v->deleted_ms, purge_ms);
+            st = kl_version_take_apart(txn, &owner, v->version, v->deleted_ms, purge_ms,
+                                       staged->not_before_ms);
         }
     }
     return st;
@@ -340,7 +355,7 @@ static enum kl_status add_part(struct kl_txn *txn, const Kluis__Log__VaultStage 
 
     as.vault_id = op->staged_id;
     for (size_t i = 0; st == KL_OK && i < op->n_objects; i++) {
-        st = add_object(txn, &as, op->objects[i], staged->not_before_ms);
+        st = add_object(txn, &as, op->objects[i], staged);
     }
     st = st == KL_OK ? add_versions(txn, op, staged) : st;
     if (st != KL_OK) {
@@ -684,7 +699,7 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     st = st == KL_OK ? kl_backup_plan(txn, vault, 0) : st;
     st = st == KL_OK ? kl_feed_inherit(txn, kl_pb_bytes(op->vault_id), kl_pb_bytes(op->staged_id))
                      : st;
-    st = st == KL_OK ? wake_authorities(txn, vault, staged.not_before_ms) : st;
+    st = st == KL_OK ? wake_authorities(txn, vault, actions_ms(&staged)) : st;
     if (st != KL_OK) {
         return st;
     }

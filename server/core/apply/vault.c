@@ -190,6 +190,7 @@ enum kl_status kl_apply_vault_delete(struct kl_txn *txn, const Kluis__Log__Comma
     }
     vault->deleted_ms = txn->time_ms;
     vault->purge_ms = kl_time_add(txn->time_ms, vault->retention_days * day_ms);
+    vault->allowance = kl_allowance_new(txn, 0, &vault->purge_ms);
     st = kl_backup_plan(txn, vault, 0);
     if (st != KL_OK) {
         return st;
@@ -219,6 +220,7 @@ enum kl_status kl_apply_vault_recover(struct kl_txn *txn, const Kluis__Log__Comm
     kl_txn_del(txn, kl_key_vault_deleted(vault->name));
     vault->deleted_ms = 0;
     vault->purge_ms = 0;
+    vault->allowance = NULL;
     vault->updated_ms = txn->time_ms;
     st = kl_backup_plan(txn, vault, 0);
     if (st != KL_OK) {

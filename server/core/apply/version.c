@@ -73,15 +73,17 @@ static enum kl_status find_deleted(struct kl_txn *txn, uint32_t kind, const char
 
 enum kl_status kl_version_take_apart(struct kl_txn *txn, const struct kl_owner *owner,
                                      const Kluis__Store__VersionRecord *version,
-                                     uint64_t deleted_ms, uint64_t purge_ms)
+                                     uint64_t deleted_ms, uint64_t purge_ms, uint64_t grace_ms)
 {
     const ProtobufCBinaryData id = version->meta->version_id;
     const struct kl_key finder = kl_key_version(kl_pb_bytes(owner->object_id), kl_pb_bytes(id));
     Kluis__Store__DeletedVersionRecord record = KLUIS__STORE__DELETED_VERSION_RECORD__INIT;
     Kluis__Store__PurgeRecord purge = KLUIS__STORE__PURGE_RECORD__INIT;
     struct kl_bytes position;
-    enum kl_status st = kl_txn_get(txn, finder, &position);
+    enum kl_status st;
 
+    record.allowance = kl_allowance_new(txn, grace_ms, &purge_ms);
+    st = kl_txn_get(txn, finder, &position);
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_CORRUPT : st;
     }
@@ -175,7 +177,8 @@ enum kl_status kl_apply_versions_delete(struct kl_txn *txn, const Kluis__Log__Co
             st = KL_OK;
             continue;
         }
-        st = st == KL_OK ? kl_version_take_apart(txn, &owner, version, txn->time_ms, purge_ms) : st;
+        st = st == KL_OK ? kl_version_take_apart(txn, &owner, version, txn->time_ms, purge_ms, 0)
+                         : st;
         if (st == KL_OK) {
             kl_event_note(txn, KL_EVENT_VERSION_DELETED, kl_pb_bytes(t.vault->vault_id), op->kind,
                           kl_object_name_of(t.object, op->name), version->meta);

@@ -285,6 +285,9 @@ void kl_move_publish(struct kl_txn *txn, const Kluis__Store__VaultRecord *vault,
             kl_txn_store(txn, records[i].key, records[i].record);
         }
     }
+    if (visible) {
+        kl_recheck_deadlines(txn);
+    }
 }
 
 static enum kl_status freeze(struct kl_txn *txn, Kluis__Log__MoveState *move)
@@ -301,12 +304,16 @@ static enum kl_status freeze(struct kl_txn *txn, Kluis__Log__MoveState *move)
 
 static enum kl_status switch_over(struct kl_txn *txn, Kluis__Log__MoveState *move)
 {
+    const Kluis__Store__ClockRecord *clock = kl_txn_clock(txn);
     Kluis__Store__VaultRecord *vault = NULL;
     enum kl_status st = kl_load_vault(txn, move->vault, &vault);
 
     assert(move->phase == KL_MOVE_PHASE(COPYING) && move->freezes != 0);
     if (st != KL_OK) {
         return st == KL_NOT_FOUND ? KL_CORRUPT : st;
+    }
+    if (clock != NULL && (clock->next_purge.len != 0 || clock->next_action.len != 0)) {
+        return KL_OK; /* The driver tries again, and then the vault has its corrected deadlines. */
     }
     move->phase = KL_MOVE_PHASE(SWITCHED);
     move->switch_index = txn->index;

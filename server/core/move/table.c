@@ -226,10 +226,14 @@ static enum kl_status delay_of(enum kl_status found, struct kl_bytes value, uint
 
 bool kl_purge_is_early(struct kl_txn *txn, struct kl_bytes vault_id, uint64_t purge_ms)
 {
+    const Kluis__Store__ClockRecord *clock = kl_txn_clock(txn);
     struct kl_bytes value = {NULL, 0};
     uint64_t delay_ms = 0;
     enum kl_status st;
 
+    if (clock != NULL && (clock->restored_ms != 0 || clock->next_purge.len != 0)) {
+        return true; /* The deadline may still be postponed (server/core/calendar.h). */
+    }
     if (txn->time_ms < purge_ms || txn->time_ms - purge_ms >= KL_CLOCK_SKEW_MS ||
         kl_log_level(txn) < KL_LEVEL_14) {
         return txn->time_ms < purge_ms;

@@ -11,13 +11,15 @@
 #include "server/core/query/query.h"
 
 #include "common/alloc.h"
+#include "server/core/calendar.h"
 
 struct due {
     const struct kl_view *view;
     Kluis__Log__MoveTable *moves;
     struct kl_arena arena;
     uint64_t from_ms; /* the due time at which the scan starts */
-    uint64_t now_ms;
+    uint64_t time_ms; /* the cluster time */
+    uint64_t now_ms;  /* the same moment, in the time in which the scanned records are due */
     uint64_t next_ms; /* the first future due time that the scan found */
     size_t max;
     uint32_t budget; /* the most records that one Collect command may remove */
@@ -115,7 +117,7 @@ static uint64_t start_of(struct due *d, const ProtobufCMessage *item, uint64_t a
     }
     vault_id = purge ? ((const Kluis__Store__PurgeRecord *)item)->vault_id
                      : ((const Kluis__Store__DueRecord *)item)->vault_id;
-    if (waits_for_move(d->moves, vault_id, d->now_ms)) {
+    if (waits_for_move(d->moves, vault_id, d->time_ms)) {
         return kl_time_add(d->now_ms, MOVING_AGAIN_MS);
     }
     if (purge && d->now_ms - at < KL_CLOCK_SKEW_MS) {
@@ -284,16 +286,32 @@ static enum kl_status check_group(const struct kl_view *view, uint32_t needed)
     return st == KL_NOT_FOUND ? KL_CORRUPT : st;
 }
 
+/* Packs a command that corrects a batch of deadlines, or returns KL_NOT_FOUND. */
+static enum kl_status pack_correction(const struct kl_view *view, struct kl_buf *command)
+{
+    Kluis__Log__ClockUpdate update = KLUIS__LOG__CLOCK_UPDATE__INIT;
+    Kluis__Log__Command cmd = KLUIS__LOG__COMMAND__INIT;
+    struct kl_clock_state clock;
+    enum kl_status st = kl_core_clock(view, &clock);
+
+    if (st == KL_OK) {
+        st = clock.correcting ? check_group(view, KL_LEVEL_18) : KL_NOT_FOUND;
+    }
+    cmd.op_case = KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE;
+    cmd.clock_update = &update;
+    return st == KL_OK ? pack(&cmd, command) : st;
+}
+
 /* Packs a command for the most urgent work that is due. from_ms is the resume time described at
  * kl_core_due_on(), or NULL to scan from the start. If purges_max is 0, purges are skipped. */
 static enum kl_status find_due(const struct kl_view *view, size_t purges_max, uint64_t now_ms,
                                uint64_t *from_ms, struct kl_buf *command, uint64_t *next_ms)
 {
-    struct due d = {.view = view, .now_ms = now_ms, .next_ms = UINT64_MAX, .st = KL_OK};
+    struct due d = {.view = view, .time_ms = now_ms, .next_ms = UINT64_MAX, .st = KL_OK};
     uint64_t soonest_ms = UINT64_MAX;
     enum kl_status st = kl_move_table(view, &d.moves);
 
-    st = st == KL_OK ? KL_NOT_FOUND : st;
+    st = st == KL_OK ? pack_correction(view, command) : st;
     d.budget = purges_max == 0
                    ? KL_COLLECT_BUDGET_MAX
                    : (uint32_t)(purges_max * KL_COLLECT_BUDGET_MAX / KL_PURGE_BATCH_MAX);
@@ -305,6 +323,7 @@ static enum kl_status find_due(const struct kl_view *view, size_t purges_max, ui
         }
         d.descriptor = families[i].descriptor;
         d.fits = families[i].fits;
+        d.now_ms = families[i].pack == pack_expiry ? kl_core_calendar_ms(view, now_ms) : now_ms;
         d.next_ms = UINT64_MAX;
         d.from_ms = i == 0 && from_ms != NULL ? *from_ms : 0;
         st = scan_family(view, families[i].letter, &d);
@@ -316,6 +335,9 @@ static enum kl_status find_due(const struct kl_view *view, size_t purges_max, ui
             st = st == KL_OK ? families[i].pack(&d, command) : st;
         } else if (st == KL_OK) {
             st = KL_NOT_FOUND;
+        }
+        if (d.next_ms != UINT64_MAX) {
+            d.next_ms = kl_time_add(now_ms, d.next_ms - d.now_ms);
         }
         soonest_ms = d.next_ms < soonest_ms ? d.next_ms : soonest_ms;
     }

@@ -129,7 +129,8 @@ enum kl_status kl_object_schedule(struct kl_txn *txn, const Kluis__Store__VaultR
         }
         /* Any change may give a certificate authority a key without a revocation list, so it is due
          * at once. Its action signs the lists and chooses the next time. */
-        due_ms = authority ? txn->time_ms : kl_lifetime_due(object, current, day_ms, &action);
+        due_ms =
+            authority ? kl_txn_calendar_ms(txn) : kl_lifetime_due(object, current, day_ms, &action);
         due_ms = due_ms != 0 && at_ms != 0 ? at_ms : due_ms;
     }
     if (object->due_ms != 0 && object->due_ms != due_ms) {

@@ -99,6 +99,11 @@ struct kl_key kl_key_group(void)
     return begin('i');
 }
 
+struct kl_key kl_key_clock(void)
+{
+    return begin('C');
+}
+
 struct kl_key kl_key_request(struct kl_bytes request_id)
 {
     return id_key('q', request_id);

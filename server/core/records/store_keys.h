@@ -11,6 +11,7 @@
  *   In every group:
  *   a                                          AppliedRecord
  *   i                                          GroupRecord
+ *   C                                          ClockRecord (server/core/calendar.h)
  *   q request_id(16)                           RequestRecord
  *   e expires_ms(8) index(8)                   the request ids of one log entry, 16 bytes each
  *
@@ -107,6 +108,7 @@ static inline bool kl_key_is_malformed(const struct kl_key *k)
 
 struct kl_key kl_key_applied(void);
 struct kl_key kl_key_group(void);
+struct kl_key kl_key_clock(void);
 struct kl_key kl_key_request(struct kl_bytes request_id);
 struct kl_key kl_key_expiry(uint64_t expires_ms, uint64_t index);
 struct kl_key kl_key_claim(const char *name);

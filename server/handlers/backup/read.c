@@ -284,6 +284,10 @@ static enum kl_status put_object(struct writer *w, const char *name,
     content.request_deleted = none; /* A backup holds no state of certificate requests. */
     /* Each Raft log tracks expiry events itself, so these fields are not copied. */
     content.expiry_ms = content.expiry_s = 0;
+    /* The format of backups has no corrections for this cluster's time. */
+    content.allowance = NULL;
+    content.dated_ms = 0;
+    content.misdated = false;
     object.kind = steps[w->step - STEP_FIRST].kind;
     object.name = kl_pb_text(record->name[0] != 0 ? record->name : name);
     object.record = &content;

@@ -308,6 +308,7 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     case KLUIS__LOG__COMMAND__OP_VAULT_PURGE:
     case KLUIS__LOG__COMMAND__OP_ITEM_DELETE:
     case KLUIS__LOG__COMMAND__OP_PURGE_DUE:
+    case KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE: /* Purges wait for corrected deadlines. */
     /* The following commands complete a purge. */
     case KLUIS__LOG__COMMAND__OP_COLLECT:
     case KLUIS__LOG__COMMAND__OP_VAULT_RELEASE:

@@ -379,3 +379,22 @@ TEST(stage, pins)
     CHECK_EQ(world_result(&w, KL_PINS_MAX), KL_EXHAUSTED);
     world_done(&w);
 }
+
+/* A step that gives up all allowances leaves the grace of a restored deletion. */
+TEST(stage, grace_survives_a_step)
+{
+    enum { SKIP_MS = 50000000 };
+    struct world w;
+
+    fixture(&w);
+    CHECK_EQ(stage(&w, STAGED, 0, true), KL_OK);
+    CHECK_EQ(swap(&w, STAGED), KL_OK);
+    CHECK_EQ(world_apply(&w, time_step(w.now, SKIP_MS, true)), KL_OK);
+    w.now += SKIP_MS + KEEP_MS - 1;
+    (void)world_work(&w);
+    CHECK_EQ(find(&w, STAGED, "s21"), KL_OK);
+    w.now++;
+    (void)world_work(&w);
+    CHECK_EQ(find(&w, STAGED, "s21"), KL_NOT_FOUND);
+    world_done(&w);
+}

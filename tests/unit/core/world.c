@@ -701,6 +701,28 @@ Kluis__Log__Command *purge_due(uint32_t kind, unsigned vault_id, const char *nam
     return cmd;
 }
 
+Kluis__Log__Command *clock_update(uint64_t calendar_ms)
+{
+    Kluis__Log__Command *c;
+
+    NEW(kluis__log__command, c);
+    NEW(kluis__log__clock_update, c->clock_update);
+    c->op_case = KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE;
+    c->clock_update->calendar_ms = calendar_ms;
+    return c;
+}
+
+Kluis__Log__Command *time_step(uint64_t from_ms, uint64_t skip_ms, bool give_up)
+{
+    Kluis__Log__Command *c = clock_update(0);
+
+    NEW(kluis__store__time_step, c->clock_update->step);
+    c->clock_update->step->from_ms = from_ms;
+    c->clock_update->step->to_ms = from_ms + skip_ms;
+    c->clock_update->step->give_up = give_up;
+    return c;
+}
+
 Kluis__Log__Command *collect(uint64_t not_before_ms, unsigned vault_id, unsigned object_id,
                              uint32_t budget)
 {

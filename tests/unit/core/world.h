@@ -97,6 +97,9 @@ Kluis__Log__Command *restore_commit(const char *vault, unsigned vault_id, const 
                                     unsigned object_id, unsigned current, uint64_t versions);
 Kluis__Log__Command *purge_due(uint32_t kind, unsigned vault_id, const char *name,
                                unsigned object_id, uint64_t due_ms);
+/* Builds a ClockUpdate for a step of the cluster time by skip_ms. */
+Kluis__Log__Command *time_step(uint64_t from_ms, uint64_t skip_ms, bool give_up);
+Kluis__Log__Command *clock_update(uint64_t calendar_ms);
 Kluis__Log__Command *collect(uint64_t not_before_ms, unsigned vault_id, unsigned object_id,
                              uint32_t budget);
 
