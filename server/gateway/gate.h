@@ -42,7 +42,8 @@ struct kl_gate_options {
     struct kl_peers *const *peers;
     const struct kl_node_view *node;
     const struct kl_clock *clock;
-    const struct kl_clock *agreed; /* Clock that gives the time the cluster has agreed on. */
+    const struct kl_clock *agreed;   /* Clock that gives the time the cluster has agreed on. */
+    const struct kl_clock *calendar; /* Clock that gives the calendar time. */
     const struct kl_entropy *entropy;
 };
 KL_MUST_USE enum kl_status kl_gate_new(const struct kl_gate_options *options, struct kl_gate **out,

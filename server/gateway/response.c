@@ -58,7 +58,7 @@ static const char *date_line(const struct kl_exchange *x)
 {
     static _Thread_local char line[64];
     static _Thread_local time_t formatted_s;
-    const time_t now_s = (time_t)(x->o->agreed->wall_ms(x->o->agreed->ctx) / 1000);
+    const time_t now_s = (time_t)(kl_clock_wall_ms(x->o->calendar) / 1000);
     struct tm tm;
 
     if (now_s != formatted_s) {

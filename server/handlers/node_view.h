@@ -70,7 +70,12 @@ struct kl_clock_view {
     /* The time according to the nodes' wall clocks, which an operator can confirm. */
     uint64_t clocks_ms;
     int64_t lead_ms; /* How far the cluster time was confirmed to be ahead of the wall clocks. */
-    bool held;       /* Scheduled purges are on hold; `why` gives the reason. */
+    uint64_t calendar_ms; /* The calendar time, or 0 if the cluster time is not known. */
+    int64_t lag_ms;       /* How far the cluster time is behind that; 0 if the two agree. */
+    bool settled;         /* The cluster time is based on a majority of the nodes. */
+    bool adjustable;   /* The cluster has feature level 18, so the two times can be made to meet. */
+    bool has_differed; /* They have differed before, so the cluster time may have run slower. */
+    bool held;         /* Scheduled purges are on hold; `why` gives the reason. */
     /* A static string that says why scheduled purges are on hold; empty if they are not. */
     const char *why;
     size_t heard, majority;
@@ -194,6 +199,8 @@ struct kl_node_view {
      * time. Returns KL_UNAVAILABLE if too few clocks are known, and KL_CHANGED if the clocks
      * disagree with shown_ms. */
     enum kl_status (*confirm_time)(void *ctx, uint64_t shown_ms, bool step);
+    /* Moves the cluster time forward to to_ms. Every group must have been prepared for that step. */
+    void (*step_time)(void *ctx, uint64_t to_ms);
 };
 
 static inline const struct kl_node_layout *kl_node_layout(const struct kl_node_view *node)

@@ -140,6 +140,15 @@ enum kl_status kl_answer_relayed(struct kl_call *call, enum kl_status status,
 
 /* ---- clocks ---- */
 
+/* Returns the time of the call as the group's due times count it (server/core/calendar.h). The call
+ * must have a read of its group. */
+uint64_t kl_call_schedule_ms(const struct kl_call *call);
+/* Returns the earlier of the call's cluster time and calendar time. Data that is kept until a date
+ * may be dropped only when both have passed it. */
+static inline uint64_t kl_call_earlier_ms(const struct kl_call *call)
+{
+    return call->time_ms < call->calendar_ms ? call->time_ms : call->calendar_ms;
+}
 /* kl_clock_message() converts this node's view of the cluster time to an API message.
  * kl_clock_of_node() adds one node's clock to that node's status. */
 KL_MUST_USE enum kl_status kl_clock_message(struct kl_arena *arena,

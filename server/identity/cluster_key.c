@@ -233,7 +233,7 @@ enum kl_status kl_signing_key(const struct kl_view *view, uint64_t now_ms,
 /* ---- rotation and cleanup ---- */
 
 struct due {
-    uint64_t now_ms;
+    uint64_t now_ms; /* A used assertion is kept until both times have passed its end. */
     /* When the newest key was created, and when the current key began to sign. */
     uint64_t newest_ms, signs_ms;
     char waits[KL_OBJECT_NAME_MAX + 1]; /* Name of a key that is stored but does not sign yet. */
@@ -311,11 +311,11 @@ static bool visit_issuer(void *arg, const Kluis__Store__ItemRecord *record)
     return !d->has_principals;
 }
 
-enum kl_status kl_keys_due(const struct kl_view *view, uint64_t now_ms, enum kl_key_step *step,
-                           char *name)
+enum kl_status kl_keys_due(const struct kl_view *view, uint64_t now_ms, uint64_t calendar_ms,
+                           enum kl_key_step *step, char *name)
 {
     const uint64_t old_ms = KL_SIGNING_KEY_DAYS * KL_DAY_MS;
-    struct due d = {.now_ms = now_ms, .st = KL_OK};
+    struct due d = {.now_ms = now_ms < calendar_ms ? now_ms : calendar_ms, .st = KL_OK};
     const struct kl_bytes metadata = kl_metadata_id();
     enum kl_status st = kl_core_items(view, metadata, KL_ITEM_PRINCIPAL, "", visit_principal, &d);
 

@@ -79,7 +79,7 @@ enum kl_key_step {
  * must hold KL_OBJECT_NAME_MAX + 1 bytes. No step is due while the cluster has neither
  * principals nor single sign-on. */
 KL_MUST_USE enum kl_status kl_keys_due(const struct kl_view *view, uint64_t now_ms,
-                                       enum kl_key_step *step, char *name);
+                                       uint64_t calendar_ms, enum kl_key_step *step, char *name);
 /* Generates a 2,048-bit RSA key, which takes a few tenths of a second. It appends the private key
  * to pkcs8, which the caller must wipe, and the SubjectPublicKeyInfo to spki, both in DER. */
 KL_MUST_USE enum kl_status kl_signing_key_make(struct kl_buf *pkcs8, struct kl_buf *spki);

@@ -6,6 +6,7 @@
 #include "common/pkce.h"
 #include "server/auth/credentials.h"
 #include "server/auth/jwt.h"
+#include "server/core/calendar.h"
 #include "server/crypto/private.h"
 #include "server/identity/accounts.h"
 #include "server/identity/cluster_key.h"
@@ -167,12 +168,12 @@ enum kl_status kl_login_note_use(const struct kl_login *l, const char *owner, co
 /* Checks an assertion for replay. One that expires within REUSABLE_MS may be sent again; a
  * longer-lived one is accepted only once. */
 static enum kl_status note_assertion(const struct kl_login *l, const struct kl_jwt *jwt,
-                                     const char *id, struct kl_changes *changes, char *why,
-                                     size_t why_len)
+                                     uint64_t now_ms, const char *id, struct kl_changes *changes,
+                                     char *why, size_t why_len)
 {
     const char *jti = kl_jwt_text(jwt, "jti");
     const uint64_t expires_ms = kl_jwt_time_ms(jwt, "exp");
-    const bool reusable = expires_ms <= l->now_ms + REUSABLE_MS;
+    const bool reusable = expires_ms <= now_ms + REUSABLE_MS;
 
     return jti == NULL || jti[0] == '\0'
                ? refuse(why, why_len, "the assertion has no \"jti\" claim")
@@ -255,10 +256,18 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
     want.keys = keys;
     st =
         st == KL_OK ? kl_jwt_verify(kl_bytes_str(proof->assertion), &want, &jwt, why, why_len) : st;
+    /* libkluis, which has its own audience, dates its assertions by the cluster time. */
+    if (st == KL_UNAUTHENTICATED && n != 0 && want.audience != audience &&
+        kl_lag_between(l->time_ms, l->now_ms) != 0) {
+        char ignored[160];
+
+        want.now_ms = l->time_ms;
+        st = kl_jwt_verify(kl_bytes_str(proof->assertion), &want, &jwt, ignored, sizeof ignored);
+    }
     if (st == KL_OK && !kl_jwt_has(jwt, "sub", proof->client_id)) {
         st = refuse(why, why_len, "the \"sub\" claim of the assertion must be the client id");
     }
-    st = st == KL_OK ? note_assertion(l, jwt, p->id, changes, why, why_len) : st;
+    st = st == KL_OK ? note_assertion(l, jwt, want.now_ms, p->id, changes, why, why_len) : st;
     st = st == KL_OK && l->emergency ? name_certificate(l, proof, want, out) : st;
     kl_jwt_free(jwt);
     kl_jwt_keys_free(keys);
@@ -503,7 +512,7 @@ static enum kl_status sign_claims(const struct kl_login *l, const struct kl_jwt_
     struct kl_buf der = KL_BUF(8192);
     Kluis__Item__ClusterKey *key = NULL;
     char name[KL_OBJECT_NAME_MAX + 1];
-    enum kl_status st = kl_signing_key(l->view, l->now_ms, &key, name);
+    enum kl_status st = kl_signing_key(l->view, l->time_ms, &key, name);
 
     st = st == KL_OK ? kl_cluster_key_open(l->ring, key, &der) : st;
     st = st == KL_OK ? sign(kl_buf_bytes(&der), name + strlen("sign/"), claims, n, out) : st;

@@ -14,7 +14,8 @@ struct kl_login {
     struct kl_arena *arena; /* Holds the records that the login reads and returns. */
     struct kl_keyring *ring;
     const struct kl_entropy *entropy;
-    uint64_t now_ms;
+    uint64_t now_ms;  /* The calendar time, by which credentials and tokens are judged. */
+    uint64_t time_ms; /* The cluster time, which selects the signing key. */
     struct kl_cluster_ids ids;
     const struct kl_host_names *hosts; /* The names of the HTTPS gateway. */
     bool emergency; /* The view may be out of date, so tokens name their credential. */

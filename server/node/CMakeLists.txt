@@ -8,7 +8,7 @@ kluis_library(kl_node
   tasks/backup_age.c
   tasks/backup_files.c tasks/backups.c tasks/copies.c tasks/issuer_lookup.c tasks/issuers.c tasks/moves.c
   tasks/program.c tasks/reconciler.c tasks/replicas.c tasks/rotation.c tasks/seal_manager.c tasks/topology_driver.c
-  tasks/env.c tasks/reconciler_levels.c tasks/reconciler_members.c tasks/runner.c
+  tasks/env.c tasks/reconciler_clock.c tasks/reconciler_levels.c tasks/reconciler_members.c tasks/runner.c
   tasks/watchdog.c tasks/webhook_post.c tasks/webhook_queue.c tasks/webhooks.c
   verifier/compare.c verifier/resurrected.c verifier/verifier.c)
 target_link_libraries(kl_node PUBLIC kl_os kl_config kl_rpc kl_gateway kl_handlers kl_retention kl_peers kl_raft kl_store kl_crypto

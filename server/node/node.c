@@ -87,6 +87,8 @@ static enum kl_status open_service(struct kl_node *node, char *err, size_t err_l
         .computing_max = computing_threads(),
         .clock = &kl_real_clock,
         .agreed = kl_node_clock_agreed(node->clock),
+        .calendar = kl_node_clock_calendar(node->clock),
+        .login = kl_node_clock_login(node->clock),
         .entropy = &kl_real_entropy,
         .node = &node->view,
         .audit = node->audit,
@@ -207,6 +209,7 @@ static enum kl_status open_network(struct kl_node *node, enum kl_exit *exit_code
     }
     if (st == KL_OK) {
         node->env.clock = kl_node_clock_agreed(node->clock);
+        node->env.calendar = kl_node_clock_calendar(node->clock);
         st = kl_fitness_new(node->view.node_id, node->config.election_timeout_ms, KL_VIEW_LEASE_US,
                             &node->fitness);
     }
@@ -241,6 +244,7 @@ static enum kl_status open_gate(struct kl_node *node, char *err, size_t err_len)
         .node = &node->view,
         .clock = &kl_real_clock,
         .agreed = kl_node_clock_agreed(node->clock),
+        .calendar = kl_node_clock_calendar(node->clock),
         .entropy = &kl_real_entropy,
     };
     const enum kl_status st = kl_gate_new(&o, &node->gate, err, err_len);

@@ -119,8 +119,8 @@ void kl_node_maintain_signing_keys(struct kl_node *node, const struct kl_view *m
         return;
     }
     node->token_rounds = 0;
-    if (kl_keys_due(metadata, now_ms, &step, name) != KL_OK || step == KL_KEYS_FINE ||
-        atomic_exchange(&node->tending, true)) {
+    if (kl_keys_due(metadata, now_ms, kl_clock_wall_ms(node->env.calendar), &step, name) != KL_OK ||
+        step == KL_KEYS_FINE || atomic_exchange(&node->tending, true)) {
         return;
     }
     if (kl_node_call_leader(node, 0, KL_RPC(Internal, TendKeys), kl_bytes_of(NULL, 0),

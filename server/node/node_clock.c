@@ -2,6 +2,8 @@
 #include "server/node/node_clock.h"
 
 #include "common/alloc.h"
+#include "server/core/calendar.h"
+#include "server/core/level.h"
 #include "server/runtime/cluster_clock.h"
 #include "server/runtime/log.h"
 
@@ -16,16 +18,20 @@ enum { MESSAGE_MAX = 256 };
 
 struct kl_node_clock {
     struct kl_node_clock_options options;
-    struct kl_clock agreed;
-    /* The cluster time as an offset from the monotonic clock, readable without the lock. INT64_MIN
-     * while it is unknown. */
-    atomic_int_least64_t time_us;
+    struct kl_clock agreed, calendar, login;
+    /* The two times as offsets from the monotonic clock, readable without the lock. INT64_MIN while
+     * they are unknown. */
+    atomic_int_least64_t time_us, calendar_us;
+    atomic_bool slowed; /* The cluster time runs slower, so time_us does not describe it. */
+    atomic_bool has_older_node;
+    atomic_uint_least64_t grace_ms; /* The calendar time a day after a restore, or 0. */
     atomic_bool held;
     atomic_uint_least64_t jumps;
 
     pthread_mutex_t lock; /* Guards the members below. */
     struct kl_cluster_clock clock;
     uint64_t asked_us;
+    bool has_differed;        /* See struct kl_clock_view. */
     enum kl_clock_doubt said; /* The clock state that was last logged. */
     bool said_off[KL_NODES_MAX];
 };
@@ -44,10 +50,8 @@ static uint64_t agreed_mono_us(void *ctx)
     return kl_clock_mono_us(nc->options.clock);
 }
 
-static uint64_t agreed_ms(void *ctx)
+static uint64_t now_ms(const struct kl_node_clock *nc, int64_t offset)
 {
-    struct kl_node_clock *nc = ctx;
-    int64_t offset = atomic_load_explicit(&nc->time_us, memory_order_relaxed);
     int64_t us;
 
     if (offset == INT64_MIN) {
@@ -55,6 +59,49 @@ static uint64_t agreed_ms(void *ctx)
     }
     us = (int64_t)kl_clock_mono_us(nc->options.clock) + offset;
     return us < 0 ? 0 : (uint64_t)us / 1000;
+}
+
+static uint64_t agreed_ms(void *ctx)
+{
+    struct kl_node_clock *nc = ctx;
+    uint64_t ms;
+
+    if (!atomic_load(&nc->slowed)) {
+        return now_ms(nc, atomic_load(&nc->time_us));
+    }
+    (void)pthread_mutex_lock(&nc->lock);
+    ms = kl_cluster_clock_time_ms(&nc->clock, kl_clock_mono_us(nc->options.clock));
+    (void)pthread_mutex_unlock(&nc->lock);
+    return ms;
+}
+
+static uint64_t calendar_ms(void *ctx)
+{
+    struct kl_node_clock *nc = ctx;
+
+    return now_ms(nc, atomic_load(&nc->calendar_us));
+}
+
+static uint64_t login_ms(void *ctx)
+{
+    struct kl_node_clock *nc = ctx;
+
+    return atomic_load(&nc->has_older_node) ? agreed_ms(nc) : calendar_ms(nc);
+}
+
+const struct kl_clock *kl_node_clock_calendar(const struct kl_node_clock *nc)
+{
+    return &nc->calendar;
+}
+
+const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc)
+{
+    return &nc->login;
+}
+
+bool kl_node_clock_in_grace(struct kl_node_clock *nc)
+{
+    return calendar_ms(nc) < atomic_load(&nc->grace_ms);
 }
 
 const struct kl_clock *kl_node_clock_agreed(const struct kl_node_clock *nc)
@@ -108,6 +155,9 @@ static void answer(struct kl_node_clock *nc, uint64_t to, uint64_t sent_us)
     tell.wall_ms = wall_ms(nc);
     tell.time_ms = kl_cluster_clock_offer_ms(&nc->clock, kl_clock_mono_us(nc->options.clock));
     tell.lead_ms = nc->clock.lead_us / 1000;
+    tell.has_calendar = true;
+    tell.last_entry_ms = nc->clock.last_entry_ms;
+    tell.lagging = nc->clock.lagging;
     (void)pthread_mutex_unlock(&nc->lock);
     message.body_case = KLUIS__PEER__MESSAGE__BODY_CLOCK_TELL;
     message.clock_tell = &tell;
@@ -121,6 +171,9 @@ static void told(struct kl_node_clock *nc, uint64_t from, const Kluis__Peer__Clo
         .wall_ms = tell->wall_ms,
         .time_ms = tell->time_ms,
         .lead_ms = tell->lead_ms,
+        .last_entry_ms = tell->last_entry_ms,
+        .lagging = tell->lagging,
+        .older = !tell->has_calendar,
     };
 
     (void)pthread_mutex_lock(&nc->lock);
@@ -214,7 +267,12 @@ static void say_off_locked(struct kl_node_clock *nc)
 
 static void publish_locked(struct kl_node_clock *nc)
 {
+    /* A reader that finds the cluster time known must also find the calendar time. */
+    atomic_store(&nc->calendar_us, nc->clock.known ? nc->clock.calendar_us : INT64_MIN);
+    atomic_store(&nc->has_older_node, kl_cluster_clock_has_older_node(&nc->clock));
     atomic_store(&nc->time_us, nc->clock.known ? nc->clock.time_us : INT64_MIN);
+    atomic_store(&nc->slowed, nc->clock.excess_us != 0);
+    nc->has_differed = nc->has_differed || nc->clock.excess_us != 0;
     atomic_store(&nc->held, nc->clock.doubt != KL_CLOCK_SURE);
     say_doubt_locked(nc);
 }
@@ -234,6 +292,26 @@ void kl_node_clock_members(struct kl_node_clock *nc, const uint64_t *ids, size_t
     kl_cluster_clock_members(&nc->clock, ids, n);
     memset(nc->said_off, 0, sizeof nc->said_off);
     (void)pthread_mutex_unlock(&nc->lock);
+}
+
+void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadata)
+{
+    Kluis__Store__AppliedRecord *applied = NULL;
+    Kluis__Store__GroupRecord *group = NULL;
+    struct kl_clock_state state;
+
+    if (kl_core_applied(metadata, NULL, &applied) == KL_OK &&
+        kl_core_group(metadata, NULL, &group) == KL_OK &&
+        kl_core_clock(metadata, &state) == KL_OK) {
+        atomic_store(&nc->grace_ms, state.restored_ms == 0 ? 0 : state.restored_ms + group->day_ms);
+        (void)pthread_mutex_lock(&nc->lock);
+        nc->clock.lagging = kl_calendar_at(applied, applied->time_ms) > applied->time_ms;
+        nc->clock.adjustable = group->level >= KL_LEVEL_18;
+        nc->has_differed = nc->has_differed || state.differed_ms != 0;
+        (void)pthread_mutex_unlock(&nc->lock);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)applied, &kl_pb_allocator);
+    kl_pb_wipe_free((ProtobufCMessage *)group, &kl_pb_allocator);
 }
 
 void kl_node_clock_tick(struct kl_node_clock *nc, uint64_t last_entry_ms)
@@ -271,6 +349,11 @@ void kl_node_clock_view(struct kl_node_clock *nc, struct kl_clock_view *out)
     out->time_ms = kl_cluster_clock_time_ms(c, now_us);
     out->clocks_ms = kl_cluster_clock_clocks_ms(c, now_us);
     out->lead_ms = c->lead_us / 1000;
+    out->calendar_ms = kl_cluster_clock_calendar_ms(c, now_us);
+    out->lag_ms = kl_lag_between(out->time_ms, out->calendar_ms);
+    out->settled = c->settled;
+    out->adjustable = c->adjustable;
+    out->has_differed = nc->has_differed;
     out->held = c->doubt != KL_CLOCK_SURE;
     out->why = kl_clock_doubt_text(c->doubt);
     out->heard = c->heard_n;
@@ -304,6 +387,21 @@ enum kl_status kl_node_clock_confirm(struct kl_node_clock *nc, uint64_t shown_ms
     return st;
 }
 
+void kl_node_clock_step(struct kl_node_clock *nc, uint64_t to_ms)
+{
+    const uint64_t before_ms = agreed_ms(nc);
+
+    if (before_ms < to_ms) {
+        kl_log(KL_LOG_WARN, "clock",
+               "the cluster time steps forward to the confirmed clocks before_ms=%llu time_ms=%llu",
+               (unsigned long long)before_ms, (unsigned long long)to_ms);
+    }
+    (void)pthread_mutex_lock(&nc->lock);
+    kl_cluster_clock_step(&nc->clock, kl_clock_mono_us(nc->options.clock), to_ms);
+    publish_locked(nc);
+    (void)pthread_mutex_unlock(&nc->lock);
+}
+
 /* ---- creating and freeing ---- */
 
 enum kl_status kl_node_clock_new(const struct kl_node_clock_options *options,
@@ -317,7 +415,10 @@ enum kl_status kl_node_clock_new(const struct kl_node_clock_options *options,
     nc->options = *options;
     nc->options.ids = NULL; /* The caller's array is valid only during this call. */
     nc->agreed = (struct kl_clock){nc, agreed_mono_us, agreed_ms};
+    nc->calendar = (struct kl_clock){nc, agreed_mono_us, calendar_ms};
+    nc->login = (struct kl_clock){nc, agreed_mono_us, login_ms};
     atomic_init(&nc->time_us, INT64_MIN);
+    atomic_init(&nc->calendar_us, INT64_MIN);
     atomic_init(&nc->held, true);
     (void)pthread_mutex_init(&nc->lock, NULL);
     nc->said = KL_CLOCK_NONE;

@@ -7,6 +7,7 @@
 #define KL_NODE_CLOCK_H
 
 #include "common/buf.h"
+#include "common/view.h"
 #include "server/handlers/node_view.h"
 #include "server/runtime/clock.h"
 
@@ -33,6 +34,11 @@ void kl_node_clock_free(struct kl_node_clock *nc); /* NULL is allowed */
 /* Returns a clock whose wall_ms is the cluster time (0 while unknown) and whose mono_us is the
  * machine's monotonic time. It is cheap to read, and valid until `nc` is freed. */
 const struct kl_clock *kl_node_clock_agreed(const struct kl_node_clock *nc);
+/* Returns such a clock for the calendar time. */
+const struct kl_clock *kl_node_clock_calendar(const struct kl_node_clock *nc);
+/* Returns such a clock for logins and tokens. It gives the calendar time, except while a node of a
+ * release without calendar time is running: all nodes must accept each other's tokens. */
+const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc);
 /* Returns true while the cluster time is in doubt, in which case scheduled purges must not run.
  * Cheap to call. ctx is the struct kl_node_clock. */
 bool kl_node_clock_held(void *ctx);
@@ -44,15 +50,21 @@ void kl_node_clock_connected(struct kl_node_clock *nc, uint64_t node_id);
 /* Sets the ids of all nodes in the cluster, including this one. Does nothing if they are unchanged.
  * Call it from the thread that calls kl_node_clock_tick(). */
 void kl_node_clock_members(struct kl_node_clock *nc, const uint64_t *ids, size_t n);
+/* Takes what the metadata group has stored about the time. Call it before each tick. */
+void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadata);
+/* Returns true during the day after a cluster restore, until the metadata group has begun its own day
+ * of grace. Below feature level 18, only this keeps the restored deletions from being purged. */
+bool kl_node_clock_in_grace(struct kl_node_clock *nc);
 /* Updates the cluster time and polls the peers' clocks. Call it several times a second from one
  * thread. last_entry_ms is the timestamp of the newest log entry applied in any group. */
 void kl_node_clock_tick(struct kl_node_clock *nc, uint64_t last_entry_ms);
 
-/* Copies the clock state for `kluis cluster status`. The next function implements `kluis cluster
+/* Copies the clock state for `kluis cluster status`. The next functions implement `kluis cluster
  * confirm-time`; see node_view.h. */
 void kl_node_clock_view(struct kl_node_clock *nc, struct kl_clock_view *out);
 KL_MUST_USE enum kl_status kl_node_clock_confirm(struct kl_node_clock *nc, uint64_t shown_ms,
                                                  bool step);
+void kl_node_clock_step(struct kl_node_clock *nc, uint64_t to_ms);
 /* Returns how many clock jumps, including a time gap after a restart, this process has detected. */
 uint64_t kl_node_clock_jumps(const struct kl_node_clock *nc);
 

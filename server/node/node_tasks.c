@@ -109,6 +109,8 @@ static void follow_applied(void *ctx)
     struct kl_node_upkeep *u = &node->upkeep;
     uint64_t last_entry_ms = 0;
     uint64_t commands = 0;
+    struct kl_group *metadata = kl_env_replica(&node->env, 0);
+    struct kl_read read;
 
     for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
         struct kl_host_uv *host = kl_node_host(node, id);
@@ -119,6 +121,10 @@ static void follow_applied(void *ctx)
             last_entry_ms = status.applied_ms > last_entry_ms ? status.applied_ms : last_entry_ms;
             commands += status.commands_applied;
         }
+    }
+    if (metadata != NULL && kl_group_read_local(metadata, &read) == KL_OK) {
+        kl_node_clock_learn(node->clock, &read.view);
+        kl_group_read_local_end(metadata, &read);
     }
     kl_node_clock_tick(node->clock, last_entry_ms);
     /* Return the heap memory of a burst of writes to the system at the first pause. During the
@@ -194,7 +200,9 @@ static const struct kl_topology *topology_of(void *ctx)
 
 static bool purges_held(void *ctx)
 {
-    return kl_node_clock_held(((struct kl_node *)ctx)->clock);
+    struct kl_node_clock *clock = ((struct kl_node *)ctx)->clock;
+
+    return kl_node_clock_held(clock) || kl_node_clock_in_grace(clock);
 }
 
 static bool accepted_uuid(void *ctx, size_t i, uint8_t uuid[KL_ID_LEN])
@@ -272,6 +280,7 @@ enum kl_status kl_node_start_tasks(struct kl_node *node)
     const struct kl_task_env *env = &node->env;
     const struct kl_backups_options backups = {
         .clock = env->clock,
+        .login = kl_node_clock_login(node->clock),
         .node = c->self,
         .endpoint = kl_config_self(c)->client_address,
         .seal = node->view.seal,

@@ -198,6 +198,11 @@ static uint64_t view_certificate_ends(void *ctx, uint64_t node_id)
     return ends_ms;
 }
 
+static void view_step_time(void *ctx, uint64_t to_ms)
+{
+    kl_node_clock_step(((struct kl_node *)ctx)->clock, to_ms);
+}
+
 static enum kl_status view_confirm_time(void *ctx, uint64_t shown_ms, bool step)
 {
     struct kl_node *node = ctx;
@@ -279,6 +284,7 @@ void kl_node_init_view(struct kl_node *node)
         .level = kl_node_level,
         .files_agree = kl_node_files_agree,
         .confirm_time = view_confirm_time,
+        .step_time = view_step_time,
         .certificate_ends_ms = view_certificate_ends,
         .rsa1_5 = c->rsa1_5,
         .crl_url = c->crl_url,

@@ -5,6 +5,7 @@
 #include "common/names.h"
 #include "common/os/datetime.h"
 #include "server/config/topology.h"
+#include "server/core/calendar.h"
 #include "server/core/core.h"
 #include "server/core/level.h"
 #include "server/core/records/feed.h"
@@ -169,6 +170,23 @@ static enum kl_status put_applied(struct target *t)
     a->requests = a->events = a->events_due_ms = a->keep_ms = 0;
     a->events_gone = t->level >= KL_LEVEL_8 ? a->index : 0;
     put(t, kl_key_bytes(&key), &a->base);
+    return KL_OK;
+}
+
+/* Marks the group as restored, which gives its deletions a day of grace (server/core/calendar.h).
+ * `value` is the backup's ClockRecord, or is empty. */
+static enum kl_status put_clock(struct target *t, struct kl_bytes value)
+{
+    const struct kl_key key = kl_key_clock();
+    Kluis__Store__ClockRecord *clock =
+        kluis__store__clock_record__unpack(&kl_pb_allocator, value.len, value.ptr);
+
+    if (clock == NULL) {
+        return KL_CORRUPT;
+    }
+    clock->restored_ms = (t->r->now_s + 1) * 1000;
+    put(t, kl_key_bytes(&key), &clock->base);
+    kl_pb_wipe_free(&clock->base, &kl_pb_allocator);
     return KL_OK;
 }
 
@@ -395,6 +413,8 @@ static enum kl_status put_record(struct target *t, struct kl_bytes key, struct k
     case 'a':
         t->applied = kluis__store__applied_record__unpack(&kl_pb_allocator, value.len, value.ptr);
         return t->applied == NULL ? KL_CORRUPT : KL_OK;
+    case 'C':
+        return put_clock(t, value);
     case 'i':
         return put_group(t, key, value);
     case 'c':
@@ -493,6 +513,7 @@ static enum kl_status write_group(struct target *t)
     if (t->group == 0 && r->claims_n != 0) {
         qsort(r->claims, r->claims_n, sizeof *r->claims, by_id);
     }
+    st = st == KL_OK ? put_clock(t, kl_bytes_of(NULL, 0)) : st;
     st = st == KL_OK ? read_records(t) : st;
     if (st == KL_OK && t->group == 0) {
         st = t->self ? KL_OK : put_own_node(t);
@@ -503,7 +524,8 @@ static enum kl_status write_group(struct target *t)
         st = put_applied(t);
         st = st == KL_OK ? write_batch(t) : st;
         if (st == KL_OK && t->kv != NULL && t->level >= KL_LEVEL_15) {
-            st = kl_restore_wake_authorities(t->kv, t->applied->time_ms);
+            st =
+                kl_restore_wake_authorities(t->kv, kl_calendar_at(t->applied, t->applied->time_ms));
         }
         st = st == KL_OK && t->kv != NULL ? kl_kv_flush(t->kv) : st;
         st = st == KL_OK && t->kv != NULL && r->stored.record != NULL ? describe_cluster(t) : st;
@@ -750,7 +772,8 @@ static int restore(struct restore *r)
         "  next: start this node; for each other node, empty the data directory, run\n"
         "        kluisd --join, start it, and run kluis cluster replace-node --node-id ID\n"
         "        (not for a new id); run kluis cluster remove-node for each old id that is gone\n"
-        "  the nodes of the old cluster must never run again\n",
+        "  the nodes of the old cluster must never run again\n"
+        "  deleted vaults and objects stay recoverable for at least one more day\n",
         r->config->data_dir);
     return KL_EXIT_OK;
 }

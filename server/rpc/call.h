@@ -317,6 +317,22 @@ static inline uint64_t kl_time_ms(const struct kl_dispatch *d)
     return clock->wall_ms(clock->ctx);
 }
 
+/* Returns the time by which tokens are judged, or 0 if it is not known yet. */
+static inline uint64_t kl_login_time_ms(const struct kl_dispatch *d)
+{
+    return d->o.login == NULL ? kl_time_ms(d) : kl_clock_wall_ms(d->o.login);
+}
+
+/* Gives a call the current times. */
+static inline void kl_work_read_clocks(struct kl_work *w)
+{
+    const struct kl_dispatch_options *o = &w->d->o;
+
+    w->call.time_ms = kl_time_ms(w->d);
+    w->call.calendar_ms = o->calendar == NULL ? w->call.time_ms : kl_clock_wall_ms(o->calendar);
+    w->call.login_ms = o->login == NULL ? w->call.time_ms : kl_clock_wall_ms(o->login);
+}
+
 /* Returns true if the caller no longer waits for the reply: it has left, or the sweeper has sent
  * KL_TIMEOUT, after which the origin's pointers may be invalid. Only the call's worker may use
  * this, and only before the reply. */

@@ -26,6 +26,8 @@ struct kl_dispatch_options {
     /* The cluster time, which is the clock of log entries. It reads 0 until it is known, and writes
      * are refused meanwhile. NULL means that `clock` is used. */
     const struct kl_clock *agreed;
+    /* The clocks for calendar_ms and login_ms of struct kl_call. NULL means the cluster time. */
+    const struct kl_clock *calendar, *login;
     const struct kl_entropy *entropy;
     const struct kl_node_view *node;
     /* Verifies access tokens. If NULL, only configured principals can authenticate. */

@@ -55,6 +55,25 @@ static void identify(struct kl_work *w)
     }
 }
 
+/* Refuses an expiry after latest_ms, or lowers it if the cluster time may have run slower. A client
+ * that was idle meanwhile overestimates that time, but still stops retrying at its own deadline. */
+static enum kl_status limit_expiry(struct kl_work *w, uint64_t latest_ms)
+{
+    const struct kl_node_view *node = w->d->o.node;
+    struct kl_clock_view clock;
+
+    if (w->call.expires_ms <= latest_ms) {
+        return KL_OK;
+    }
+    node->clock(node->ctx, &clock);
+    if (!clock.has_differed) {
+        return kl_call_field(&w->call, KL_INVALID_ARGUMENT, "expires_ms",
+                             "the expiry time must be at most 70 s after the server's time");
+    }
+    w->call.expires_ms = latest_ms - KL_CLOCK_SKEW_MS / 2;
+    return KL_OK;
+}
+
 /* Checks that a write has a request id, which prevents it from being applied twice, and sets the
  * time after which it must not be applied. */
 static enum kl_status check_write(struct kl_work *w)
@@ -77,11 +96,7 @@ static enum kl_status check_write(struct kl_work *w)
     memcpy(w->call.request_id, head->request_id.ptr, KL_ID_LEN);
     w->call.expires_ms =
         head->expires_ms != 0 ? head->expires_ms : now_ms + deadline_ms + KL_CLOCK_SKEW_MS / 2;
-    if (w->call.expires_ms > now_ms + KL_DEADLINE_MAX_MS + KL_CLOCK_SKEW_MS) {
-        return kl_call_field(&w->call, KL_INVALID_ARGUMENT, "expires_ms",
-                             "the expiry time must be at most 70 s after the server's time");
-    }
-    return KL_OK;
+    return limit_expiry(w, now_ms + KL_DEADLINE_MAX_MS + KL_CLOCK_SKEW_MS);
 }
 
 /* Refuses an audited call while audit records are being lost, if audit_on_loss = refuse is
@@ -223,7 +238,7 @@ enum kl_status kl_prepare(struct kl_work *w)
     w->call.entropy = d->o.entropy;
     w->call.clock = d->o.clock;
     w->call.node = d->o.node;
-    w->call.time_ms = kl_time_ms(d);
+    kl_work_read_clocks(w);
     w->call.deadline_us = w->deadline_us;
     w->call.remote = w->origin.remote;
     w->call.gone = gone;
@@ -256,7 +271,7 @@ enum kl_status kl_prepare_again(struct kl_work *w)
         return st == KL_OK ? KL_SEALED : st;
     }
     w->call.keyring = w->ring->ring;
-    w->call.time_ms = kl_time_ms(d);
+    kl_work_read_clocks(w);
     w->checked = true;
     return find_group(w);
 }

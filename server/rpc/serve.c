@@ -543,7 +543,7 @@ static bool continue_after_step(struct run *run, struct kl_work *w)
     struct kl_plan next = {.step = KL_STEP_REPLY};
 
     if (w->outcome == KL_TIMEOUT && w->may_become_outdated && kl_now_us(w->d) < w->deadline_us) {
-        w->call.time_ms = kl_time_ms(w->d);
+        kl_work_read_clocks(w);
         next.step = KL_STEP_AGAIN;
         run->status = KL_OK;
     } else {

@@ -1,7 +1,9 @@
 /*
- * Computes the cluster time, which timestamps log entries and decides when deadlines such as
- * scheduled purges are due. This module has no thread, socket or clock of its own; the caller
- * passes in all readings.
+ * Computes two times. The cluster time stamps log entries, never goes back, and decides when purges
+ * are due. The calendar time follows the wall clocks in both directions. It decides the validity of
+ * tokens, credentials, keys and certificates, and when backups and renewals are due. Doubt about the
+ * clocks therefore delays only destruction. This module has no thread, socket or clock of its own;
+ * the caller passes in all readings.
  *
  * Every node runs one instance. Its inputs are the node's wall clock and monotonic clock, the other
  * nodes' wall clocks (polled about once a second), and the time of the last log entry. The rules
@@ -24,10 +26,10 @@
  * update. It ends in one of three ways. (a) The clocks agree with the cluster time again. (b)
  * Another node offers a cluster time that agrees with the clocks, and this node adopts it. That
  * happens if this node was paused or restarted, or if an operator confirmed the clocks on the other
- * node. (c) An operator confirms on this node that the clocks are right. The difference is then
- * kept as a permanent offset (lead_ms, negative if the cluster time is behind). The cluster time is
- * not set, because an object that was deleted an hour ago could become due at once. The operator
- * can request a step as well, but only forward.
+ * node. (c) An operator confirms on this node that the clocks are right. From feature level 18
+ * on, a cluster time that is behind then steps forward, after each group has protected its deletions
+ * (server/core/calendar.h). Otherwise the difference is kept as a confirmed offset (lead_ms,
+ * negative if the cluster time is behind).
  *
  * Rule 5. A starting node adopts the cluster time of a running node. It waits until all others have
  * answered, or for KL_CLOCK_WAIT_MS. If no node was running, the length of the outage is unknown.
@@ -35,13 +37,25 @@
  * it is further ahead, or behind, the cluster time continues from the last entry and is in doubt.
  * KL_CLOCK_GAP_DAYS is less than the shortest retention period, so a restart in the wrong year does
  * not purge objects that were deleted just before the outage. A smaller clock error cannot be
- * detected, so a purge can be early by at most that much.
+ * detected, so a purge can be early by at most that much. The last entry is the newest that any
+ * answering node has, and an idle cluster writes one every hour. If the log records that the cluster
+ * time was behind, the clocks are not trusted either, so a restart does not end a hold.
  *
  * Rule 6. A starting node that cannot reach a majority applies rule 5 to the earliest clock that it
  * can read, to have a time for timestamps. It stays in doubt, does not offer that time to other
- * nodes, and replaces it as soon as it can.
+ * nodes, and replaces it as soon as it can. The same holds for a node without data, which cannot
+ * know how long the cluster was off.
  *
  * Rule 7. The cluster time is never earlier than the last log entry.
+ *
+ * Rule 8. The calendar time is the median of the wall clocks. If missing readings leave a range of
+ * possible medians, it moves only as far as it must to stay in that range. Without a majority it
+ * advances with the monotonic clock. It is the node's own clock until a majority has been read.
+ *
+ * Rule 9. From feature level 18 on, a cluster time that is more than KL_CLOCK_AGREE_MS ahead of the
+ * calendar time runs 10 % slower until they meet. That can only delay a purge. If the clocks were
+ * wrong and are corrected, the time that was lost in this way counts as a confirmed offset. Such an
+ * offset shrinks at the rate of rule 3.
  *
  * Consequences:
  *
@@ -88,6 +102,9 @@ struct kl_clock_reading {
     uint64_t time_ms; /* That node's cluster time, or 0 if it has none to offer. */
     /* The confirmed offset by which that node's cluster time is ahead of the majority clock. */
     int64_t lead_ms;
+    uint64_t last_entry_ms; /* The time of that node's last log entry, or 0 if it reports none. */
+    bool lagging;           /* That node's log records that the cluster time is behind. */
+    bool older;             /* That node's release has no calendar time. */
     uint64_t mono_us;       /* The local monotonic time at which the answer arrived. */
     uint64_t round_trip_us; /* Time between the request and the answer. */
 };
@@ -100,6 +117,8 @@ struct kl_clock_node {
     /* Offset of the cluster time that the node offers from the local monotonic clock. */
     int64_t time_us;
     int64_t lead_us;
+    uint64_t last_entry_ms;
+    bool lagging, older;
 };
 
 struct kl_cluster_clock {
@@ -107,6 +126,9 @@ struct kl_cluster_clock {
     size_t nodes_n;
     struct kl_clock_node nodes[KL_NODES_MAX];
     uint64_t gap_max_ms;
+    /* The caller sets these two before each look, from its replica of the metadata group. */
+    bool lagging;    /* The log records that the cluster time is behind (rule 5). */
+    bool adjustable; /* The cluster has feature level 18 (rule 9). */
     bool started;
     /* Monotonic times of the first and the latest kl_cluster_clock_look(). */
     uint64_t started_us, looked_us;
@@ -119,8 +141,12 @@ struct kl_cluster_clock {
     int64_t time_us; /* Offset of the cluster time from the monotonic clock. */
     /* The confirmed offset by which the cluster time is ahead of the majority clock. */
     int64_t lead_us;
-    size_t heard_n;   /* Number of fresh clock readings at the latest update. */
-    int64_t clock_us; /* Offset of the majority clock (rule 2) from the monotonic clock. */
+    size_t heard_n;       /* Number of fresh clock readings at the latest update. */
+    int64_t clock_us;     /* Offset of the majority clock (rule 2) from the monotonic clock. */
+    bool calendar_agreed; /* The calendar time is based on a majority (rule 8). */
+    int64_t calendar_us;  /* Offset of the calendar time from the monotonic clock. */
+    /* The time that rule 9 has yet to take off the cluster time, and the time that it has taken. */
+    int64_t excess_us, slowed_us;
     enum kl_clock_doubt doubt;
 };
 
@@ -147,18 +173,25 @@ uint64_t kl_cluster_clock_time_ms(const struct kl_cluster_clock *c, uint64_t mon
 uint64_t kl_cluster_clock_offer_ms(const struct kl_cluster_clock *c, uint64_t mono_us);
 /* Returns the majority clock (rule 2) in Unix milliseconds, or 0 if no clock has been read. */
 uint64_t kl_cluster_clock_clocks_ms(const struct kl_cluster_clock *c, uint64_t mono_us);
+/* Returns the calendar time in Unix milliseconds, or 0 while the cluster time is not known. */
+uint64_t kl_cluster_clock_calendar_ms(const struct kl_cluster_clock *c, uint64_t mono_us);
+/* Returns true if a running node has a release without calendar time. */
+bool kl_cluster_clock_has_older_node(const struct kl_cluster_clock *c);
 /* Sets *ms to how many milliseconds the clock of nodes[i] is fast (negative if slow). Returns false
  * if that clock was not read recently or the cluster time is not known. */
 bool kl_cluster_clock_offset(const struct kl_cluster_clock *c, size_t i, int64_t *ms);
 /* Returns the number of clocks that form a majority. */
 size_t kl_cluster_clock_majority(const struct kl_cluster_clock *c);
+/* Returns true if the majority clock matches shown_ms, which an operator was shown, or if that is 0.
+ * The match allows KL_CLOCK_AGREE_MS, plus KL_CLOCK_SHOWN_MS for the operator to respond. */
+bool kl_clocks_match(uint64_t clocks_ms, uint64_t shown_ms);
+/* Moves the cluster time forward to to_ms, unless it is later already or is not known. */
+void kl_cluster_clock_step(struct kl_cluster_clock *c, uint64_t mono_us, uint64_t to_ms);
 /*
- * Applies an operator's confirmation that the wall clocks are right. shown_ms is the majority clock
- * that the operator was shown, or 0. If `step` is set and the clocks are ahead, the cluster time
- * jumps to them, which can make purges early. Returns KL_OK (and changes nothing if there was no
- * doubt), KL_UNAVAILABLE if too few clocks are known, or KL_CHANGED if the clocks no longer match
- * shown_ms. That match allows KL_CLOCK_AGREE_MS, plus KL_CLOCK_SHOWN_MS for the operator to
- * respond.
+ * Applies an operator's confirmation that the wall clocks are right. If `step` is set and the clocks
+ * are ahead, the cluster time jumps to them, which can make purges early. Returns KL_OK (and changes
+ * nothing if there was no doubt), KL_UNAVAILABLE if too few clocks are known, or KL_CHANGED if the
+ * clocks do not match shown_ms.
  */
 KL_MUST_USE enum kl_status kl_cluster_clock_confirm(struct kl_cluster_clock *c, uint64_t mono_us,
                                                     uint64_t shown_ms, bool step);

@@ -22,6 +22,7 @@ enum {
 struct fixture {
     struct cluster *cluster;
     struct kluis_client *client;
+    int64_t stepped_ms; /* how far the cluster time should be ahead of this machine's clock */
 };
 
 static void setup(struct fixture *f)
@@ -31,6 +32,7 @@ static void setup(struct fixture *f)
 
     f->cluster =
         cluster_new(&(struct cluster_options){.nodes = NODES, .day_ms = 1000, .fake_clocks = true});
+    f->stepped_ms = 0;
     f->client = cluster_client(f->cluster);
     CHECK_EQ(kluis_vault_create(f->client, "times", &o, CALL_MS, &vault), KLUIS_OK);
     kluis_vault_free(vault);
@@ -92,7 +94,8 @@ static void check_writes(struct fixture *f, const char *name)
 
     CHECK_EQ(kluis_secret_set(f->client, "times", name, "y", 1, NULL, CALL_MS, &s), KLUIS_OK);
     (void)clock_gettime(CLOCK_REALTIME, &t);
-    off_ms = (int64_t)s->created_ms - ((int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000);
+    off_ms =
+        (int64_t)s->created_ms - f->stepped_ms - ((int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000);
     CHECK(off_ms > -TRUST_MS && off_ms < TRUST_MS);
     kluis_secret_free(s);
 }
@@ -215,7 +218,8 @@ TEST(clocks, all)
     CHECK_EQ(confirm(&f, 1, 0), KLUIS_OK);
     wait_held(&f, false);
     check_goes(&f, "waits", at_us);
-    check_writes(&f, "written-later"); /* The confirmation did not change the cluster's time. */
+    f.stepped_ms = 100 * 86400000LL; /* The cluster time has joined the confirmed clocks. */
+    check_writes(&f, "written-later");
     at_us = deleted(&f, "later");
     check_goes(&f, "later", at_us);
     teardown(&f);

@@ -296,6 +296,7 @@ static void open_gate(void)
                                       .node = &node,
                                       .clock = &kl_real_clock,
                                       .agreed = &kl_real_clock,
+                                      .calendar = &kl_real_clock,
                                       .entropy = &kl_real_entropy};
     static struct kl_gate *gate; /* as long as the process */
     char err[200];

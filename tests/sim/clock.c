@@ -12,7 +12,7 @@
 struct letter {
     uint8_t zero[7];
     uint8_t answer; /* 0: a question */
-    uint64_t sent_us, wall_ms, time_ms;
+    uint64_t sent_us, wall_ms, time_ms, last_entry_ms;
     int64_t lead_ms;
     uint64_t error_ms; /* by how much time_ms may be wrong */
 };
@@ -60,6 +60,7 @@ void sim_clock_start(struct sim_node *n)
         ids[ids_n++] = n->id;
     }
     kl_cluster_clock_init(&n->cluster_clock, n->id, ids, ids_n, KL_CLOCK_GAP_DAYS * KL_DAY_MS);
+    n->cluster_clock.adjustable = true;
     n->agreed = (struct kl_clock){n, agreed_mono_us, agreed_ms};
     n->asked_us = 0;
     n->offers_error_ms = 0;
@@ -136,6 +137,7 @@ bool sim_clock_letter(struct sim_replica *r, uint64_t from, struct kl_bytes mess
         l.wall_ms = sim_node_wall_ms(n);
         l.time_ms = kl_cluster_clock_offer_ms(&n->cluster_clock, now_us);
         l.lead_ms = n->cluster_clock.lead_us / 1000;
+        l.last_entry_ms = n->cluster_clock.last_entry_ms;
         l.error_ms = n->time_error_ms;
         send(r, from, &l);
     } else if (l.sent_us <= now_us) {
@@ -144,6 +146,7 @@ bool sim_clock_letter(struct sim_replica *r, uint64_t from, struct kl_bytes mess
             .wall_ms = l.wall_ms,
             .time_ms = l.time_ms,
             .lead_ms = l.lead_ms,
+            .last_entry_ms = l.last_entry_ms,
             .mono_us = now_us,
             .round_trip_us = now_us - l.sent_us,
         };

@@ -138,8 +138,9 @@ static int login_in_browser(struct kl_cli *cli)
     }
     code = kl_cli_browser_login(cli, &r);
     if (code == KL_CLI_OK) {
-        const struct kluis_login login = {r->access_token, r->expires_ms, r->principal_id, r->name,
-                                          r->tenant};
+        const struct kluis_login login = {
+            r->access_token, r->calendar_expires_ms != 0 ? r->calendar_expires_ms : r->expires_ms,
+            r->principal_id, r->name, r->tenant};
 
         code = keep_login(cli, &login);
     }

@@ -564,6 +564,27 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
     put_scheduled(v, nodes);
 }
 
+/* Appends the state of the cluster time. Released restart scripts accept the word "scheduled". */
+static void put_clock(struct verdict *v, const json_t *clock)
+{
+    const json_int_t lag_s = json_integer_value(json_object_get(clock, "lagMs")) / 1000;
+    char text[256];
+
+    if (is_true(clock, "purgesHeld")) {
+        put(v, v->text.len == 0 ? "" : "; ");
+        put(v, "scheduled purges wait: ");
+        put(v, kl_cli_get_text(clock, "reason"));
+    }
+    if (lag_s != 0) {
+        (void)snprintf(text, sizeof text,
+                       "%sscheduled purges and stored dates use a cluster time that is %lld s %s "
+                       "the clocks (see kluis cluster confirm-time --help)",
+                       v->text.len == 0 ? "" : "; ", (long long)(lag_s < 0 ? -lag_s : lag_s),
+                       lag_s < 0 ? "ahead of" : "behind");
+        put(v, text);
+    }
+}
+
 json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
                        bool all)
 {
@@ -604,11 +625,7 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
         find_lost(v, result, first);
     }
     compose(v, nodes, metadata);
-    if (is_true(clock, "purgesHeld")) {
-        put(v, v->text.len == 0 ? "" : "; ");
-        put(v, "scheduled purges wait: ");
-        put(v, kl_cli_get_text(clock, "reason"));
-    }
+    put_clock(v, clock);
     if (v->text.len == 0) {
         /* A node other than the first may be the only one that holds back purges. */
         quote_all(v, nodes, WORDED);

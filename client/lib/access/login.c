@@ -38,8 +38,9 @@ static enum kl_status result(ProtobufCMessage **response, struct kluis_login **o
     if (login == NULL) {
         return KL_NO_MEMORY;
     }
-    *login =
-        (struct kluis_login){r->access_token, r->expires_ms, r->principal_id, r->name, r->tenant};
+    *login = (struct kluis_login){
+        r->access_token, r->calendar_expires_ms != 0 ? r->calendar_expires_ms : r->expires_ms,
+        r->principal_id, r->name, r->tenant};
     *out = login;
     return KL_OK;
 }

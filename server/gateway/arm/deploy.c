@@ -273,7 +273,7 @@ static bool begin(struct deployment *p)
         return false;
     }
     p->d.s.objects = objects_of(x, group.body);
-    p->d.s.now_s = (int64_t)(x->o->agreed->wall_ms(x->o->agreed->ctx) / 1000);
+    p->d.s.now_s = (int64_t)(kl_clock_wall_ms(x->o->calendar) / 1000);
     memcpy(p->d.s.seed, x->rpc->seed, sizeof p->d.s.seed);
     p->d.fetch = fetch;
     p->d.refused_member = refused_member;
@@ -408,7 +408,6 @@ static json_t *resources_json(const struct deployment *p)
 static json_t *deployment_json(struct deployment *p, const char *state)
 {
     struct kl_exchange *x = p->x;
-    const struct kl_clock *agreed = x->o->agreed;
     const uint64_t ms = (kl_clock_mono_us(x->o->clock) - p->began_us) / 1000;
     uint8_t random[KL_ID_LEN] = {0};
     char id[KL_UUID_LEN + 1];
@@ -421,7 +420,7 @@ static json_t *deployment_json(struct deployment *p, const char *state)
     kl_uuid_format(random, id);
     properties = json_pack(
         "{s:s, s:s, s:s, s:s, s:s, s:o*, s:o}", "mode", "Incremental", "provisioningState", state,
-        "timestamp", kl_arm_time(x, agreed->wall_ms(agreed->ctx)), "duration",
+        "timestamp", kl_arm_time(x, kl_clock_wall_ms(x->o->calendar)), "duration",
         kl_gate_text(x, "PT%u.%03uS", (unsigned)(ms / 1000), (unsigned)(ms % 1000)),
         "correlationId", id, "parameters", kl_deploy_shown_parameters(&p->d),
         p->d.doing ? "outputResources" : "validatedResources", resources_json(p));

@@ -46,7 +46,7 @@ static uint64_t time_in(struct kl_exchange *x, const json_t *in, const char *nam
  * refused, because credentials are valid immediately. */
 static uint64_t read_expiry(struct kl_exchange *x, const json_t *in)
 {
-    const uint64_t now_ms = x->o->agreed->wall_ms(x->o->agreed->ctx);
+    const uint64_t now_ms = kl_clock_wall_ms(x->o->calendar);
 
     if (time_in(x, in, "startDateTime") > now_ms + CLOCK_SKEW_MS) {
         kl_data_wrong(x, "startDateTime",

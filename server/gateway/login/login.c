@@ -347,9 +347,12 @@ static void add_version_1(struct kl_exchange *x, const Kluis__V1__TokenResponse 
                           json_t *body)
 {
     const struct asked *asked = x->state;
+    const uint64_t expires_ms =
+        r->calendar_expires_ms != 0 ? r->calendar_expires_ms : r->expires_ms;
 
+    now_ms += expires_ms - r->expires_ms;
     (void)json_object_set_new(body, "not_before", json_sprintf("%" PRIu64, now_ms / 1000));
-    (void)json_object_set_new(body, "expires_on", json_sprintf("%" PRIu64, r->expires_ms / 1000));
+    (void)json_object_set_new(body, "expires_on", json_sprintf("%" PRIu64, expires_ms / 1000));
     if (asked->resource[0] != '\0') {
         (void)json_object_set_new(body, "resource", json_string(asked->resource));
     }

@@ -6,6 +6,7 @@
 
 #include "server/auth/jwt.h"
 #include "server/auth/login_throttle.h"
+#include "server/core/calendar.h"
 #include "server/handlers/access/groups.h"
 #include "server/handlers/access/principals.h"
 #include "server/handlers/access/trust.h"
@@ -225,6 +226,11 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
                    p->app_id[0] == '\0' ? p->name : p->app_id);
     st = read_audience(call, asked, audience);
     st = st == KL_OK ? kl_login_token(l, s, audience, &token, &r->expires_ms) : st;
+    /* Clients compare the expiry with the cluster time in the reply. */
+    if (st == KL_OK && kl_lag_between(l->time_ms, l->now_ms) != 0) {
+        r->calendar_expires_ms = r->expires_ms;
+        r->expires_ms += l->time_ms - l->now_ms;
+    }
     st = st == KL_OK ? kl_take_text(l->arena, &token, &r->access_token) : st;
     st = st == KL_OK && s->credential_id[0] != '\0' && req->app[0] != '\0'
              ? add_user_tokens(req, l, s, changes, r)
@@ -257,12 +263,13 @@ enum kl_status kl_login_begin(struct kl_call *call, struct kl_login *l, struct k
                            .arena = call->arena,
                            .ring = call->keyring,
                            .entropy = call->entropy,
-                           .now_ms = call->time_ms,
+                           .now_ms = call->login_ms,
+                           .time_ms = call->time_ms,
                            .hosts = &call->node->hosts,
                            /* A login never asks for a stale read, so this is an emergency read. */
                            .emergency = call->stale};
     /* Every expiry depends on the cluster time, which is unknown just after a start. */
-    st = l->now_ms == 0 ? KL_UNAVAILABLE : kl_cluster_ids(&call->read->view, &l->ids);
+    st = l->time_ms == 0 ? KL_UNAVAILABLE : kl_cluster_ids(&call->read->view, &l->ids);
     return st == KL_OK ? kl_call_changes(call, changes) : st;
 }
 
@@ -519,6 +526,9 @@ enum kl_status kl_plan_identity_device_code(struct kl_call *call, struct kl_plan
     st = st == KL_OK ? kl_device_begin(&l, req->app, req->audience, call->remote, changes,
                                        &device_code, user_code, &r->expires_ms)
                      : st;
+    if (st == KL_OK) {
+        r->expires_ms += l.time_ms - l.now_ms; /* The reply is in cluster time. */
+    }
     if (st == KL_EXHAUSTED) {
         st = kl_call_field(call, st, "app",
                            "the limit of 1000 pending device logins is reached; try again later");

@@ -86,9 +86,9 @@ static enum kl_status derive(const uint8_t key[32], const struct kl_call *call, 
 static enum kl_status check_end(struct kl_call *call, const char *field, uint64_t *expires_ms)
 {
     if (*expires_ms == 0) {
-        *expires_ms = call->time_ms + KL_CREDENTIAL_LIFE_MS;
+        *expires_ms = call->calendar_ms + KL_CREDENTIAL_LIFE_MS;
     }
-    return *expires_ms > call->time_ms
+    return *expires_ms > call->login_ms
                ? KL_OK
                : kl_call_field(call, KL_INVALID_ARGUMENT, field,
                                "the expiry time (Unix milliseconds) must be in the future");
@@ -170,7 +170,7 @@ enum kl_status kl_make_secret(struct kl_call *call, struct kl_changes *changes,
     made->credential.id = made->id;
     made->credential.kind = KL_CREDENTIAL_SECRET;
     made->credential.name = kl_pb_text(name);
-    made->credential.created_ms = call->time_ms;
+    made->credential.created_ms = call->calendar_ms;
     made->credential.expires_ms = expires_ms;
     made->credential.hint = made->hint;
     made->credential.verifier = (ProtobufCBinaryData){sizeof made->digest, made->digest};
@@ -278,7 +278,7 @@ static enum kl_status add_certificate(struct kl_call *call, struct kl_changes *c
     credential.id = id;
     credential.kind = KL_CREDENTIAL_CERTIFICATE;
     credential.name = req->name;
-    credential.created_ms = call->time_ms;
+    credential.created_ms = call->calendar_ms;
     credential.expires_ms = expires_ms;
     credential.verifier = (ProtobufCBinaryData){n, der};
     st = st == KL_OK ? store_credential(call, changes, e, &credential) : st;

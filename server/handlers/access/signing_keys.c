@@ -104,7 +104,7 @@ static bool drop_seed(void *arg, const Kluis__Store__ItemRecord *record)
 static enum kl_status drop_expired(struct kl_call *call, struct kl_changes *changes)
 {
     const struct kl_view *view = &call->read->view;
-    struct sweep s = {call->time_ms, changes};
+    struct sweep s = {kl_call_earlier_ms(call), changes};
     const enum kl_status st = kl_expired_seeds(view, call->time_ms, drop_seed, changes);
 
     return st == KL_OK
@@ -180,7 +180,8 @@ enum kl_status kl_plan_internal_tend_keys(struct kl_call *call, struct kl_plan *
     struct kl_changes *changes = NULL;
     enum kl_key_step step = KL_KEYS_FINE;
     char name[KL_OBJECT_NAME_MAX + 1];
-    enum kl_status st = kl_keys_due(&call->read->view, call->time_ms, &step, name);
+    enum kl_status st =
+        kl_keys_due(&call->read->view, call->time_ms, call->calendar_ms, &step, name);
 
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;

@@ -204,7 +204,7 @@ static enum kl_status check_dates(struct kl_call *call, const char *name,
                                   const struct kl_issuing *issuing)
 {
     const Kluis__Store__Attributes *ca = issuing->ca.version->meta->attributes;
-    const uint64_t now_s = call->time_ms / 1000;
+    const uint64_t now_s = call->calendar_ms / 1000;
     const bool own = ca->not_before_s > now_s || ca->expires_s <= now_s;
     const bool expired = issuing->limits.not_after_s <= now_s;
 
@@ -231,7 +231,8 @@ enum kl_status kl_issuing_begin(struct kl_call *call, const Kluis__Store__Certif
     st = kl_ca_read(call, out->issuer.vault, issuer->ca, "policy.issuer", &out->ca);
     st = st == KL_OK ? check_enabled(call, issuer, out->ca.version->meta->attributes) : st;
     st = st == KL_OK ? kl_ca_open(call, out->issuer.vault, &out->ca) : st;
-    st = st == KL_OK ? kl_issuance_limits(&out->ca.chain, call->time_ms / 1000, &out->limits) : st;
+    st = st == KL_OK ? kl_issuance_limits(&out->ca.chain, call->calendar_ms / 1000, &out->limits)
+                     : st;
     st = st == KL_OK ? check_dates(call, issuer->ca, out) : st;
     if (st == KL_OK) {
         out->signer = (Kluis__Log__ObjectSet__Signer)KLUIS__LOG__OBJECT_SET__SIGNER__INIT;
@@ -395,10 +396,10 @@ enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issuing *issuing,
     for (size_t i = 0; st == KL_OK && i < ca->chain.n; i++) {
         st = chain_add(chain, kl_buf_bytes(&ca->chain.der[i]));
     }
-    st =
-        st == KL_OK
-            ? kl_call_flaw(call, kl_issuance_check_chain(chain, call->time_ms / 1000, &flaw), &flaw)
-            : st;
+    st = st == KL_OK
+             ? kl_call_flaw(call, kl_issuance_check_chain(chain, call->calendar_ms / 1000, &flaw),
+                            &flaw)
+             : st;
     /* The record must name the certificate even if the call ends before its outcome is known. */
     return st == KL_OK ? describe_issued(call, issuing->signer.ca, kl_buf_bytes(&chain->der[0]))
                        : st;

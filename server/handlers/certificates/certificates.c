@@ -385,18 +385,10 @@ static enum kl_status choose_key(struct kl_call *call,
     return st == KL_OK ? kl_call_new_key(call, policy->key) : st;
 }
 
-/* Returns the start of a new certificate's validity, in Unix seconds. The cluster time may be ahead
- * of verifiers' clocks, so this node's wall clock is used instead if it is behind by less than
- * seven days. */
+/* Returns the start of a new certificate's validity, in Unix seconds. */
 static uint64_t valid_from_s(const struct kl_call *call, uint64_t day_ms)
 {
-    enum { DAYS = 7 };
-    const uint64_t wall_ms = call->clock->wall_ms(call->clock->ctx);
-    const uint64_t now_ms = wall_ms < call->time_ms && call->time_ms - wall_ms < DAYS * KL_DAY_MS
-                                ? wall_ms
-                                : call->time_ms;
-
-    return now_ms / 1000 - BACKDATE_S * day_ms / KL_DAY_MS;
+    return call->calendar_ms / 1000 - BACKDATE_S * day_ms / KL_DAY_MS;
 }
 
 static enum kl_status sign_version(struct kl_call *call,
@@ -414,7 +406,7 @@ static enum kl_status sign_version(struct kl_call *call,
         return st;
     }
     validity.months = policy->validity_months;
-    until_s = kl_span_after(call->time_ms, &validity, day_ms) / 1000;
+    until_s = kl_span_after(call->calendar_ms, &validity, day_ms) / 1000;
     if (policy->internal_issuer) {
         return kl_issuing_sign(call, &s->issuing, policy, valid_from_s(call, day_ms), until_s,
                                chain);

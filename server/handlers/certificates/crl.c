@@ -36,7 +36,8 @@ static enum kl_status read_list(struct kl_crls *a, const uint8_t *id, struct kl_
         return kl_crls_der(list, id, der);
     }
     /* The call needs no token, so it scans the versions only when a signature may be missing. */
-    st = a->object->deleted_ms == 0 && a->object->due_ms <= a->call->time_ms + DUE_MARGIN_MS
+    st = a->object->deleted_ms == 0 &&
+                 a->object->due_ms <= kl_call_schedule_ms(a->call) + DUE_MARGIN_MS
              ? kl_crls_read_keys(a)
              : KL_OK;
     for (size_t i = 0; st == KL_OK && i < a->keys_n; i++) {
@@ -105,29 +106,26 @@ enum kl_status kl_crl_url(const struct kl_call *call, const char *vault, const c
 
 /* ---- the scheduled signature ---- */
 
-/* Returns when the lists must be signed again, or 0 if one is missing or outdated. */
-static uint64_t lists_due_ms(const struct kl_crls *a)
+/* Returns how long the lists need no new signature, which is 0 if one is missing or outdated. */
+static uint64_t lists_wait_ms(const struct kl_crls *a)
 {
-    const uint64_t latest_ms = a->call->time_ms + a->period_ms;
-    uint64_t due_ms = latest_ms;
+    const uint64_t now_ms = a->call->calendar_ms;
+    uint64_t wait_ms = a->period_ms;
 
     for (size_t i = 0; i < a->keys_n; i++) {
         bool outdated = false;
         const Kluis__Item__Crls__List *list = kl_crls_list_of(a, a->keys[i].id, &outdated);
 
-        /* A list from the future was signed before the cluster time was corrected. */
-        if (list == NULL || list->signed_ms > latest_ms || outdated) {
+        /* A list from the future was signed before the clocks were corrected. */
+        if (list == NULL || outdated || list->signed_ms > now_ms + DUE_MARGIN_MS ||
+            list->signed_ms + a->period_ms <= now_ms) {
             return 0;
         }
-        /* The number is at least the time of the signature according to the clocks. */
-        if (list->number + a->period_ms <= a->call->time_ms + a->lag_ms) {
-            return 0;
-        }
-        if (list->signed_ms + a->period_ms < due_ms) {
-            due_ms = list->signed_ms + a->period_ms;
+        if (list->signed_ms + a->period_ms - now_ms < wait_ms) {
+            wait_ms = list->signed_ms + a->period_ms - now_ms;
         }
     }
-    return due_ms;
+    return wait_ms;
 }
 
 /* Returns when the next action of the authority's lifetime policy is due, or UINT64_MAX. */
@@ -171,7 +169,8 @@ static enum kl_status act(struct kl_crls *a, struct kl_action_failure *failure,
     struct kl_call *call = a->call;
     uint64_t policy_ms = UINT64_MAX;
     enum kl_status st = kl_crls_read_keys(a);
-    uint64_t next_ms = lists_due_ms(a);
+    const uint64_t now_ms = kl_call_schedule_ms(call);
+    uint64_t next_ms = now_ms + lists_wait_ms(a);
 
     if (a->too_many) {
         note_failure(
@@ -180,7 +179,7 @@ static enum kl_status act(struct kl_crls *a, struct kl_action_failure *failure,
             "so purge its oldest versions",
             failure);
     }
-    if (st == KL_OK && next_ms <= call->time_ms) {
+    if (st == KL_OK && next_ms <= now_ms) {
         st = kl_crls_merge(a);
         st = st == KL_OK ? kl_crls_plan(a, NULL, act_again, plan) : st;
         *planned = st == KL_OK;
@@ -192,10 +191,10 @@ static enum kl_status act(struct kl_crls *a, struct kl_action_failure *failure,
         note_failure(a, call->explanation[0] != '\0' ? call->explanation : kl_status_name(st),
                      failure);
         call->field[0] = call->explanation[0] = '\0';
-        next_ms = call->time_ms + a->period_ms / RETRIES_A_DAY;
+        next_ms = now_ms + a->period_ms / RETRIES_A_DAY;
     }
     st = policy_due_ms(a, &policy_ms);
-    *planned = st == KL_OK && policy_ms > call->time_ms;
+    *planned = st == KL_OK && policy_ms > now_ms;
     return *planned ? kl_plan_acted(call, policy_ms < next_ms ? policy_ms : next_ms, failure, plan)
                     : st;
 }
@@ -215,9 +214,11 @@ static enum kl_status await_recovery(struct kl_call *call, struct kl_plan *plan,
                             req->name, KL_WANT_LIVE, &object);
     }
     *planned = kl_is_ca(object);
-    return *planned ? kl_plan_acted(call, call->time_ms + day_ms / RETRIES_A_DAY + RETRY_MIN_MS,
-                                    NULL, plan)
-                    : st;
+    return *planned
+               ? kl_plan_acted(call,
+                               kl_call_schedule_ms(call) + day_ms / RETRIES_A_DAY + RETRY_MIN_MS,
+                               NULL, plan)
+               : st;
 }
 
 enum kl_status kl_crl_act(struct kl_call *call, struct kl_action_failure *failure,
@@ -233,7 +234,8 @@ enum kl_status kl_crl_act(struct kl_call *call, struct kl_action_failure *failur
     *planned = false;
     if (st == KL_VAULT_NOT_FOUND) {
         st = await_recovery(call, plan, planned);
-    } else if (st == KL_OK && a.object->due_ms == req->due_ms && req->due_ms <= call->time_ms) {
+    } else if (st == KL_OK && a.object->due_ms == req->due_ms &&
+               req->due_ms <= kl_call_schedule_ms(call)) {
         st = act(&a, failure, plan, planned);
     }
     kl_arena_rewind(call->arena, mark);

@@ -131,7 +131,7 @@ static bool visit_version(void *arg, const Kluis__Store__VersionRecord *version)
     uint8_t id[KL_CRL_KEY_ID_LEN];
     size_t i;
 
-    if (dates->expires_s < a->call->time_ms / 1000) {
+    if (dates->expires_s < kl_call_earlier_ms(a->call) / 1000) {
         return true;
     }
     scan->st = kl_crl_key_id(kl_pb_view(version->meta->certificate), id);
@@ -150,24 +150,11 @@ static bool visit_version(void *arg, const Kluis__Store__VersionRecord *version)
     return scan->st == KL_OK;
 }
 
-/* Returns how far the cluster time is behind the clocks, as it is after a long outage or the
- * restore of an old cluster backup. Verifiers compare a list's expiry with their clocks. */
-static uint64_t lag_ms(const struct kl_node_view *node)
-{
-    struct kl_clock_view clock;
-
-    node->clock(node->ctx, &clock);
-    return clock.time_ms != 0 && clock.clocks_ms > clock.time_ms + KL_CLOCK_AGREE_MS
-               ? clock.clocks_ms - clock.time_ms
-               : 0;
-}
-
 enum kl_status kl_crls_read_keys(struct kl_crls *a)
 {
     struct key_scan scan = {.crls = a};
     enum kl_status st = kl_call_day(a->call, &a->day_ms);
 
-    a->lag_ms = lag_ms(a->call->node);
     a->period_ms = a->day_ms < PERIOD_MIN_MS ? PERIOD_MIN_MS : a->day_ms;
     st = st == KL_OK ? kl_ca_each_version(a->call, a->object, visit_version, &scan) : st;
     st = st == KL_OK ? scan.st : st;
@@ -246,7 +233,8 @@ static enum kl_status merge_list(struct kl_crls *a, const Kluis__Item__Crls__Lis
             same->expires_s =
                 list->expires_s[i] > same->expires_s ? list->expires_s[i] : same->expires_s;
             same->entry = entries[i].reason == KL_CRL_KEY_COMPROMISE ? entries[i] : same->entry;
-        } else if (!is_over(a, list->expires_s[i], list->signed_ms)) {
+        } else if (!is_over(a, list->expires_s[i], list->signed_ms) ||
+                   !is_over(a, list->expires_s[i], kl_call_earlier_ms(a->call))) {
             a->revoked[a->revoked_n++] = (struct kl_revoked){entries[i], list->expires_s[i], lists};
         }
     }
@@ -278,15 +266,9 @@ enum kl_status kl_crls_merge(struct kl_crls *a)
 
 /* ---- signing ---- */
 
-/* The cluster time may be ahead of verifiers' clocks, so this node's wall clock is used if it is a
- * little behind. */
 uint64_t kl_crls_date_s(const struct kl_crls *a)
 {
-    const uint64_t time_ms = a->call->time_ms;
-    const uint64_t wall_ms = a->call->clock->wall_ms(a->call->clock->ctx);
-    const bool behind = wall_ms < time_ms && time_ms - wall_ms < KL_CRL_VALID_DAYS * KL_DAY_MS;
-
-    return (behind ? wall_ms : time_ms) / 1000 - BACKDATE_S * a->day_ms / KL_DAY_MS;
+    return a->call->calendar_ms / 1000 - BACKDATE_S * a->day_ms / KL_DAY_MS;
 }
 
 static enum kl_status sign(const struct kl_crls *a, const struct kl_crl_key *key,
@@ -387,7 +369,7 @@ static enum kl_status put_lists(const struct kl_crls *a, struct signature *s, st
 static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
 {
     const Kluis__Item__Crls *old = kl_crls_stored(a);
-    const uint64_t now_ms = a->call->time_ms + a->lag_ms;
+    const uint64_t now_ms = a->call->calendar_ms;
     const size_t forgotten =
         a->compromised_n > KL_CRL_COMPROMISED_MAX ? a->compromised_n - KL_CRL_COMPROMISED_MAX : 0;
     Kluis__Item__Crls keys = KLUIS__ITEM__CRLS__INIT;
@@ -400,7 +382,7 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
         s.list.number =
             old->lists[i]->number >= s.list.number ? old->lists[i]->number + 1 : s.list.number;
     }
-    s.list.signed_ms = a->call->time_ms;
+    s.list.signed_ms = now_ms;
     s.list.ca_expires_s = a->expires_s;
     s.list.variants = s.variant_ptrs;
     s.list.expires_s = kl_arena_array(a->call->arena, a->revoked_n, sizeof *s.list.expires_s);

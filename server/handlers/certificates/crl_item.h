@@ -41,7 +41,6 @@ struct kl_crls {
     uint64_t expires_s; /* The latest expiry of any version, even of one that was purged since. */
     uint64_t day_ms;
     uint64_t period_ms; /* The time between two scheduled signatures. */
-    uint64_t lag_ms;    /* How far the cluster time is behind the nodes' clocks. */
 
     /* kl_crls_merge() sets these. Each array has room for one more element. */
     struct kl_revoked *revoked;

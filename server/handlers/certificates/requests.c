@@ -642,7 +642,7 @@ static enum kl_status read_chain(struct kl_call *call, const struct kl_item *ite
     chain->preserve = value->certificate->preserve_order;
     st = st == KL_OK ? kl_chain_order(chain, value->key, &flaw) : st;
     st = st == KL_OK && value->certificate->authority
-             ? kl_issuance_check_ca(chain, call->time_ms / 1000, &flaw)
+             ? kl_issuance_check_ca(chain, call->calendar_ms / 1000, &flaw)
              : st;
     if (strcmp(flaw.field, "file") == 0) {
         (void)snprintf(flaw.field, sizeof flaw.field, "files");

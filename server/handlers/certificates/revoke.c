@@ -291,7 +291,7 @@ static bool is_still_valid(const void *arg, const Kluis__Store__VersionRecord *v
 {
     const struct kl_crls *a = arg;
 
-    return version->meta->attributes->expires_s >= a->call->time_ms / 1000 &&
+    return version->meta->attributes->expires_s >= kl_call_earlier_ms(a->call) / 1000 &&
            kl_crls_find(a, serial) == NULL;
 }
 

@@ -331,7 +331,7 @@ static enum kl_status check_proof(struct kl_call *call, const struct kl_seal *se
     uint8_t key[KL_KEY_LEN];
     const bool proven =
         kl_operator_key(kl_seal_key(seal), key) == KL_OK &&
-        kl_operator_token_is(key, KL_OPERATOR_LIFE_MS, kl_bytes_str(proof), call->time_ms);
+        kl_operator_token_is(key, KL_OPERATOR_LIFE_MS, kl_bytes_str(proof), call->login_ms);
 
     kl_wipe(key, sizeof key);
     return proven

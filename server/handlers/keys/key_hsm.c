@@ -66,7 +66,7 @@ enum kl_status kl_call_open_hsm_key(struct kl_call *call, const Kluis__Store__Va
 static enum kl_status check_exchange_key(struct kl_call *call,
                                          const Kluis__Store__VersionMeta *meta)
 {
-    const uint64_t now_s = call->time_ms / 1000;
+    const uint64_t now_s = call->calendar_ms / 1000;
     const Kluis__Store__Attributes *a = meta->attributes;
 
     if (meta->key == NULL || !meta->key->hsm || meta->key->operations != KL_KEY_IMPORT) {

@@ -49,7 +49,7 @@ static enum kl_status check_use(struct kl_call *call, const struct use *u)
 {
     const Kluis__Store__Attributes *a = u->version->meta->attributes;
     const bool lasting = (u->operation & (KL_KEY_DECRYPT | KL_KEY_UNWRAP | KL_KEY_VERIFY)) != 0;
-    const uint64_t now_s = call->time_ms / 1000;
+    const uint64_t now_s = call->calendar_ms / 1000;
 
     if (!a->enabled) {
         return kl_object_disabled(call, u->object);

@@ -254,7 +254,7 @@ static enum kl_status set_expiry(struct kl_call *call, struct key_spec *spec,
     st = kl_call_day(call, &day_ms);
     if (st == KL_OK) {
         spec->attributes.expires_s =
-            kl_span_after(call->time_ms, object->lifetime->expires_after, day_ms) / 1000;
+            kl_span_after(call->calendar_ms, object->lifetime->expires_after, day_ms) / 1000;
     }
     return st;
 }
@@ -265,7 +265,7 @@ static void limit_exchange_key(const struct kl_call *call, struct key_spec *spec
 {
     if (spec->attributes.expires_s == 0 &&
         (spec->current == NULL || spec->current->meta->attributes->expires_s != 0)) {
-        const uint64_t now_s = call->time_ms / 1000;
+        const uint64_t now_s = call->calendar_ms / 1000;
 
         spec->attributes.expires_s =
             (spec->not_before_s > now_s ? spec->not_before_s : now_s) + EXCHANGE_KEY_VALIDITY_S;

@@ -11,6 +11,9 @@
 enum { AGAIN_DAYS = 1, HOURS = 24 };
 
 struct due {
+    /* The version is new, and is due only because the schedule is ahead of the calendar time. That
+     * lasts only below feature level 18, where it would renew the object in a loop. */
+    bool repeats;
     enum kl_lifetime_action action;
     bool request;  /* The notification stands for AutoRenew, which starts with a signing request. */
     bool internal; /* A CA of the vault signs the certificate. */
@@ -68,8 +71,8 @@ static bool request_is_due(struct kl_call *call, const Kluis__Store__ObjectRecor
     }
     renewing.lifetime = &only;
     due_ms = kl_lifetime_due(&renewing, current, day_ms, &action);
-    return action == KL_LIFETIME_NOTIFY && due_ms <= call->time_ms && current->enabled &&
-           kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_15;
+    return action == KL_LIFETIME_NOTIFY && due_ms <= kl_call_schedule_ms(call) &&
+           current->enabled && kl_call_level(call, &level) == KL_OK && level >= KL_LEVEL_15;
 }
 
 /* Determines the due action from the stored object, because the request may be outdated. */
@@ -87,7 +90,7 @@ static enum kl_status find_action(struct kl_call *call, uint64_t day_ms, struct 
     if (object->due_ms != req->due_ms) {
         return KL_NOT_FOUND;
     }
-    if (object->due_ms > call->time_ms) {
+    if (object->due_ms > kl_call_schedule_ms(call)) {
         /* The previous leader's clock was ahead; the action is requested again when it is due. */
         return KL_UNAVAILABLE;
     }
@@ -98,6 +101,10 @@ static enum kl_status find_action(struct kl_call *call, uint64_t day_ms, struct 
     }
     current = found.version->meta->attributes;
     (void)kl_lifetime_due(object, current, day_ms, &due->action);
+    due->repeats =
+        due->action == KL_LIFETIME_RENEW &&
+        kl_call_schedule_ms(call) > call->calendar_ms + day_ms / HOURS + KL_CLOCK_AGREE_MS &&
+        current->created_ms + day_ms / HOURS > call->time_ms;
     due->request = request_is_due(call, object, current, day_ms);
     due->internal = object->certificate != NULL && object->certificate->internal_issuer;
     return due->action == KL_LIFETIME_RENEW && !current->enabled
@@ -132,9 +139,9 @@ static enum kl_status plan_retry(struct kl_call *call, enum kl_status st, const 
         kl_action_failed(failure, "it cannot be renewed", why);
     }
     call->field[0] = call->explanation[0] = 0;
-    return kl_plan_acted(call,
-                         call->time_ms + (due->internal ? day_ms / HOURS : AGAIN_DAYS * day_ms),
-                         failure, plan);
+    return kl_plan_acted(
+        call, kl_call_schedule_ms(call) + (due->internal ? day_ms / HOURS : AGAIN_DAYS * day_ms),
+        failure, plan);
 }
 
 enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
@@ -156,9 +163,9 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
         return st;
     }
     st = find_action(call, day_ms, &due);
-    /* The vault is deleted but may be recovered, so try again later. */
-    if (st == KL_VAULT_NOT_FOUND) {
-        return kl_plan_acted(call, call->time_ms + AGAIN_DAYS * day_ms, NULL, plan);
+    /* A deleted vault may be recovered, so try again later. */
+    if (st == KL_VAULT_NOT_FOUND || (st == KL_OK && due.repeats)) {
+        return kl_plan_acted(call, kl_call_schedule_ms(call) + AGAIN_DAYS * day_ms, NULL, plan);
     }
     /* The schedule entry is outdated. If the object has been recovered meanwhile, the action stays
      * due. */

@@ -13,6 +13,7 @@
 #include "common/event_filter.h"
 #include "common/hash.h"
 #include "common/names.h"
+#include "server/core/calendar.h"
 #include "server/core/records/events.h"
 #include "server/core/records/feed.h"
 #include "server/core/records/store_keys.h"
@@ -332,9 +333,11 @@ static enum kl_status report_span(const struct feed *f)
         f->call->time_ms != 0 ? f->call->time_ms : kl_clock_wall_ms(f->call->clock);
     const uint64_t keep_ms = KL_EVENTS_KEEP_DAYS * f->day_ms;
     Kluis__Store__AppliedRecord *applied = NULL;
-    const enum kl_status st = kl_core_applied(&f->call->read->view, f->call->arena, &applied);
+    enum kl_status st = kl_core_applied(&f->call->read->view, f->call->arena, &applied);
+    struct kl_clock_state clock;
     uint64_t lost, since_ms;
 
+    st = st == KL_OK ? kl_core_clock(&f->call->read->view, &clock) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -346,6 +349,8 @@ static enum kl_status report_span(const struct feed *f)
         since_ms = applied->events_due_ms - keep_ms;
     }
     f->r->time_ms = now_ms;
+    f->r->differed_ms =
+        kl_lag_between(f->call->time_ms, f->call->calendar_ms) != 0 ? now_ms : clock.differed_ms;
     if (now_ms > since_ms) {
         f->r->keep_ms = now_ms - since_ms < keep_ms ? now_ms - since_ms : keep_ms;
     }

@@ -140,8 +140,8 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
         return st;
     }
     if (old == NULL) {
-        now.requested_ms = call->time_ms;
-        now.expires_ms = call->time_ms + LIFE_MS;
+        now.requested_ms = call->login_ms;
+        now.expires_ms = call->login_ms + LIFE_MS;
         now.object_id = kl_pb_data(of->id);
         now.deleted_ms = of->deleted_ms;
         now.name = form_of(name) == BY_NAME ? now.name : kl_pb_text(of->name);
@@ -184,7 +184,7 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
                       KL_ITEM_PURGE, name, &record);
     st = st == KL_OK ? kl_item_unpack(call->arena, record, &request) : st;
     st = st == KL_NOT_FOUND ? KL_OK : st;
-    if (st == KL_OK && is_current(request, of, call->time_ms)) {
+    if (st == KL_OK && is_current(request, of, call->login_ms)) {
         st = count_approvers(call, request, who, &approvers);
     }
     if (st != KL_OK) {
@@ -358,7 +358,7 @@ static enum kl_status add_request(void *arg, const struct kl_item *item)
     st = kind == KL_KIND_VAULT
              ? KL_OK
              : call->may_list(call, item->vault, kind, object_of(item->record->name, from));
-    if (st != KL_OK || from->expires_ms <= call->time_ms) {
+    if (st != KL_OK || from->expires_ms <= call->login_ms) {
         return st;
     }
     st = still_waits(call, item, from, &waits);

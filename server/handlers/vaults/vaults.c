@@ -413,7 +413,7 @@ static enum kl_status check_schedule(struct kl_call *call, const Kluis__V1__Vaul
     }
     to->every_s = from->every_s;
     /* After the stamp's margin, this leaves half a second for the command to enter the log. */
-    to->first_s = from->first_s != 0 ? from->first_s : call->time_ms / 1000 + 2;
+    to->first_s = from->first_s != 0 ? from->first_s : kl_call_schedule_ms(call) / 1000 + 2;
     to->keep = from->keep;
     return KL_OK;
 }
@@ -493,7 +493,8 @@ enum kl_status kl_plan_vault_update(struct kl_call *call, struct kl_plan *plan)
     st = kl_plan_propose(call, &command, false, changed, plan);
     /* An entry with a time after first_s would postpone the first backup by a whole interval. */
     if (st == KL_OK && req->backup != NULL && req->backup->first_s == 0) {
-        plan->outdated_ms = schedule.first_s * 1000 - STAMP_MARGIN_MS;
+        plan->outdated_ms =
+            call->time_ms + (schedule.first_s * 1000 - kl_call_schedule_ms(call)) - STAMP_MARGIN_MS;
     }
     return st;
 }

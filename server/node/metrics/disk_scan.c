@@ -2,6 +2,7 @@
 #include "server/node/metrics/disk_scan.h"
 
 #include "common/alloc.h"
+#include "server/core/calendar.h"
 #include "server/core/core.h"
 #include "server/identity/authority.h"
 #include "server/identity/cluster_key.h"
@@ -68,7 +69,7 @@ static uint64_t bytes_below(const char *data_dir, uint16_t group, const char *na
 /* ---- scanning one replica ---- */
 
 struct walk {
-    uint64_t now_ms;
+    uint64_t now_ms, calendar_ms;
     struct kl_group_findings found;
     struct vault_totals totals;
     unsigned left; /* How many more vaults the current read transaction may visit. */
@@ -95,7 +96,7 @@ static bool count_vault(void *arg, const Kluis__Store__VaultRecord *vault)
     t->vaults++;
     t->scheduled += vault->backup != NULL;
     t->failing += vault->backup_failed_ms != 0;
-    if (vault->backup_due_ms > w->now_ms) {
+    if (vault->backup_due_ms > w->calendar_ms) {
         keep_earliest(&t->until_ms, vault->backup_due_ms);
     } else if (vault->backup_due_ms != 0) {
         t->due++;
@@ -133,12 +134,12 @@ static enum kl_status find_vaults(struct kl_disk_scan *s, struct kl_group *group
     struct vault_totals *t = &s->totals[kl_group_id(group)];
     struct kl_group_findings *f = &w->found;
 
-    if (applied != t->applied || w->now_ms >= t->until_ms || w->now_ms < t->at_ms) {
+    if (applied != t->applied || w->calendar_ms >= t->until_ms || w->calendar_ms < t->at_ms) {
         enum kl_status st;
 
         w->totals = (struct vault_totals){.applied = applied,
                                           .until_ms = UINT64_MAX,
-                                          .at_ms = w->now_ms,
+                                          .at_ms = w->calendar_ms,
                                           .first_due_ms = UINT64_MAX,
                                           .scheduled_ms = UINT64_MAX,
                                           .unscheduled_ms = UINT64_MAX};
@@ -152,7 +153,7 @@ static enum kl_status find_vaults(struct kl_disk_scan *s, struct kl_group *group
     f->backups_scheduled = t->scheduled;
     f->backups_failing = t->failing;
     f->backups_due = t->due;
-    keep_longest(&f->backup_overdue_ms, t->first_due_ms, w->now_ms);
+    keep_longest(&f->backup_overdue_ms, t->first_due_ms, w->calendar_ms);
     keep_longest(&f->backup_age_ms, t->scheduled_ms, w->now_ms);
     keep_longest(&f->unscheduled_age_ms, t->unscheduled_ms, w->now_ms);
     return KL_OK;
@@ -194,6 +195,7 @@ static enum kl_status read_group(struct kl_disk_scan *s, struct kl_group *group,
         return st;
     }
     applied = read.applied;
+    w.calendar_ms = kl_core_calendar_ms(&read.view, now_ms);
     st = id == 0 ? read_token_key(&read.view, now_ms, &s->next.token_key_ends_ms)
                  : read_purges(&read.view, &w);
     kl_group_read_local_end(group, &read);

@@ -117,21 +117,18 @@ static enum kl_status scan_replica(struct kl_expiry_scan *s, uint16_t id, uint64
 static struct kl_round run_round(void *ctx)
 {
     struct kl_expiry_scan *s = ctx;
-    const uint64_t cluster_ms = kl_clock_wall_ms(s->env->clock);
-    const uint64_t own_ms = kl_clock_wall_ms(&kl_real_clock);
-    /* The cluster time stays behind after a long shutdown, but clients use their own clocks. */
-    const uint64_t now_ms = cluster_ms > own_ms ? cluster_ms : own_ms;
+    const uint64_t now_ms = kl_clock_wall_ms(s->env->calendar);
     enum kl_status fault = KL_OK;
     uint64_t total = 0;
 
-    for (uint16_t id = 0; cluster_ms != 0 && id < KL_GROUPS_MAX; id++) {
+    for (uint16_t id = 0; now_ms != 0 && id < KL_GROUPS_MAX; id++) {
         fault = kl_first_fault(fault, scan_replica(s, id, now_ms));
         for (size_t k = 0; k < KL_EXPIRY_KINDS; k++) {
             total += s->replicas[id].counts.expiring[k];
         }
     }
     atomic_store(s->total, total);
-    return (struct kl_round){fault, cluster_ms == 0 || s->test_cluster ? SOON_US : PERIOD_US};
+    return (struct kl_round){fault, now_ms == 0 || s->test_cluster ? SOON_US : PERIOD_US};
 }
 
 static void expose_counts(struct kl_exposition *e, const struct kl_expiry_scan *s, bool expired)

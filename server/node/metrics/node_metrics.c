@@ -130,6 +130,9 @@ static void expose_cluster(struct kl_exposition *e, struct kl_node *node)
             kl_expose_sample(e, NULL, (double)clock.nodes[i].ahead_ms / 1e3);
         }
     }
+    kl_expose(e, "kluis_cluster_time_lag_seconds",
+              "How far the cluster's time is behind the majority of the clocks; 0 if they agree.",
+              (double)clock.lag_ms / 1e3);
     kl_expose(e, "kluis_purges_held",
               "1 while scheduled purges wait because the clocks are in doubt.", clock.held);
 }

@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "server/auth/operator.h"
+#include "server/core/calendar.h"
 #include "server/core/core.h"
 #include "server/core/records/store_keys.h"
 #include "server/node/tasks/backup_files.h"
@@ -128,9 +129,9 @@ static enum kl_status fill_environment(const struct kl_backups *b, const struct 
     enum kl_status st = kl_real_entropy.fill(kl_real_entropy.ctx, random, sizeof random);
 
     st = st == KL_OK && !o->seal->token_key(o->seal->ctx, true, key) ? KL_SEALED : st;
-    st = st == KL_OK ? kl_operator_token(key, KL_BACKUP_TOKEN_MS, o->clock->wall_ms(o->clock->ctx),
-                                         random, token)
-                     : st;
+    st = st == KL_OK
+             ? kl_operator_token(key, KL_BACKUP_TOKEN_MS, kl_clock_wall_ms(o->login), random, token)
+             : st;
     if (st == KL_OK) {
         put(env, "PATH", path == NULL ? "/usr/local/bin:/usr/bin:/bin" : path);
         /* This keeps the kluis command from loading a user's profile. */
@@ -367,6 +368,19 @@ static void note_failure(struct slot *s, const Kluis__Store__VaultRecord *vault,
     }
 }
 
+/* Returns the group's calendar time, in which its backups are due. */
+static uint64_t calendar_ms(const struct kl_backups *b, struct kl_group *group)
+{
+    uint64_t ms = kl_clock_wall_ms(b->options.clock);
+    struct kl_read read;
+
+    if (kl_group_read_local(group, &read) == KL_OK) {
+        ms = kl_core_calendar_ms(&read.view, ms);
+        kl_group_read_local_end(group, &read);
+    }
+    return ms;
+}
+
 /*
  * Logs and records the result after the backup program has exited. If backup_command fails after
  * creating a backup, the file may not have reached its destination, so it is retried. If `kluis`
@@ -377,7 +391,7 @@ static void conclude(struct slot *s, uint64_t before_ms, bool ok, const char *re
 {
     struct kl_backups *b = s->b;
     Kluis__Store__VaultRecord *vault = scheduled(s->due.group, s->due.vault);
-    const uint64_t soon_ms = b->options.clock->wall_ms(b->options.clock->ctx) + AGAIN_MS;
+    const uint64_t soon_ms = calendar_ms(b, s->due.group) + AGAIN_MS;
     const bool made = vault != NULL && vault->backup_ms > before_ms;
 
     if (made) {

@@ -18,6 +18,7 @@ struct kl_backups;
 
 struct kl_backups_options {
     const struct kl_clock *clock; /* The cluster time. */
+    const struct kl_clock *login; /* The clock by which the nodes judge tokens. */
     const char *node;             /* The name of this node, for error messages. */
     const char *endpoint; /* This node's client address, to which the backup program connects. */
     /* Supplies the key that signs the backup program's token. Borrowed. */

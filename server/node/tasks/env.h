@@ -16,6 +16,7 @@ struct kl_task_env {
     struct kl_runner *runner;
     const struct kl_node_view *view;
     const struct kl_clock *clock; /* Its wall time is the cluster time, or 0 if that is unknown. */
+    const struct kl_clock *calendar; /* Its wall time is the calendar time; NULL in simulations. */
     const struct kl_entropy *entropy;
     void *ctx; /* The argument of the callbacks here, and of those in the options of a task. */
     /* Returns the node's open replica of a group, or NULL. Unlike view->group, it includes one that

@@ -200,6 +200,7 @@ static enum kl_status reconcile_group(struct kl_reconciler *s, struct kl_group_w
     } else if (st == KL_OK) {
         if (status.ready) {
             kl_reconcile_level(w, &read.view);
+            kl_reconcile_clock(w, &read.view, record->level);
         }
         /* A recovered group does no further work before its check (tasks/copies.h). */
         status.ready = status.ready && !kl_node_is_held(s->o.env->view, w->id);

@@ -66,6 +66,11 @@ void kl_registry_replace(struct kl_reconciler *s, struct kl_group_work *metadata
  * (server/recover/recover.h) left out. */
 void kl_reconcile_members(struct kl_group_work *w, const struct kl_group_status *status);
 
+/* ---- reconciler_clock.c ---- */
+
+/* Proposes what the group must store about the time, if anything. Runs on the group's leader. */
+void kl_reconcile_clock(struct kl_group_work *w, const struct kl_view *view, uint32_t level);
+
 /* ---- reconciler_levels.c ---- */
 
 /* Proposes the next change of a feature level, if one is due. Runs on the group's leader. */

@@ -69,6 +69,7 @@ static void compute_tokens(struct leak *leak)
                              .arena = &arena,
                              .ring = leak->ring,
                              .entropy = &kl_real_entropy,
+                             .time_ms = kl_real_clock.wall_ms(kl_real_clock.ctx),
                              .now_ms = kl_real_clock.wall_ms(kl_real_clock.ctx)};
     struct kl_session session = {.ends_ms = login.now_ms + KL_REFRESH_LIFE_MS};
     Kluis__Store__GroupRecord *group = NULL;

@@ -273,6 +273,7 @@ static void open_gate(enum kl_status status)
                                       .node = &node,
                                       .clock = &clock,
                                       .agreed = &kl_real_clock,
+                                      .calendar = &kl_real_clock,
                                       .entropy = &kl_real_entropy};
     char err[200];
 

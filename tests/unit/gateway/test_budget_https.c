@@ -341,6 +341,7 @@ static void site_open(void)
 {
     struct kl_gate_options o = {.address = "127.0.0.1:0",
                                 .agreed = &kl_real_clock,
+                                .calendar = &kl_real_clock,
                                 .clock = &kl_real_clock,
                                 .entropy = &holding_entropy};
     char err[200] = "";

@@ -25,7 +25,8 @@ struct world {
     size_t n;
     uint64_t true_ms;
     unsigned asks;
-    bool cut[NODES]; /* the node is isolated */
+    bool adjustable, lagging; /* what the metadata group has stored */
+    bool cut[NODES];          /* the node is isolated */
     struct machine m[NODES];
 };
 
@@ -49,6 +50,7 @@ static void make(struct world *w, size_t n)
     *w = (struct world){.n = n, .true_ms = START_MS};
     for (size_t i = 0; i < n; i++) {
         w->m[i].mono_us = (i + 1) * 1000000000ULL; /* booted at different times */
+        w->m[i].entry_ms = START_MS - 600000;
         begin(w, i);
     }
 }
@@ -78,6 +80,8 @@ static void exchange(struct world *w)
             r.wall_ms = wall_of(w, b) - 10;
             r.time_ms = kl_cluster_clock_offer_ms(&b->clock, b->mono_us - 10000);
             r.lead_ms = b->clock.lead_us / 1000;
+            r.last_entry_ms = b->clock.last_entry_ms;
+            r.lagging = b->clock.lagging;
             r.mono_us = a->mono_us;
             kl_cluster_clock_hear(&a->clock, &r);
         }
@@ -95,6 +99,8 @@ static void step(struct world *w)
     }
     for (size_t i = 0; i < w->n; i++) {
         if (w->m[i].up) {
+            w->m[i].clock.adjustable = w->adjustable;
+            w->m[i].clock.lagging = w->lagging;
             kl_cluster_clock_look(&w->m[i].clock, w->m[i].mono_us, wall_of(w, &w->m[i]),
                                   w->m[i].entry_ms);
         }
@@ -683,4 +689,144 @@ TEST(cluster_clock, offset_between_looks)
     w.m[0].mono_us += 50000;
     exchange(&w);
     CHECK(kl_cluster_clock_offset(&w.m[0].clock, 1, &ms));
+}
+
+static void check_calendar(const struct world *w, int64_t error_ms)
+{
+    for (size_t i = 0; i < w->n; i++) {
+        const uint64_t ms = kl_cluster_clock_calendar_ms(&w->m[i].clock, w->m[i].mono_us);
+
+        CHECK(!w->m[i].up || llabs((int64_t)(ms - w->true_ms) - error_ms) < 50);
+    }
+}
+
+/* The calendar time follows the majority in both directions, whatever the cluster time does. */
+TEST(cluster_clock, calendar_follows_the_majority)
+{
+    struct world w;
+
+    restart_all(&w, 10 * DAY_MS, 0);
+    check_doubt(&w, KL_CLOCK_GAP);
+    check_calendar(&w, 0);
+    jump(&w, 0, 2, DAY_MS);
+    run_s(&w, 2);
+    check_calendar(&w, DAY_MS);
+    jump(&w, 1, 2, -DAY_MS);
+    run_s(&w, 2);
+    check_calendar(&w, 0);
+    /* The wrong clock decides nothing when it is one of two, nor on its own isolated node. */
+    w.m[2].up = false;
+    jump(&w, 0, 1, -2 * DAY_MS);
+    run_s(&w, 20);
+    check_calendar(&w, 0);
+    w.cut[0] = true;
+    run_s(&w, 20);
+    check_calendar(&w, 0);
+}
+
+/* Two empty nodes are a majority before they meet the restored node, but supply no time. */
+TEST(cluster_clock, empty_nodes_end_no_hold)
+{
+    struct world w;
+
+    make(&w, 3);
+    w.true_ms += 10 * (uint64_t)DAY_MS;
+    w.m[1].entry_ms = w.m[2].entry_ms = 0;
+    w.cut[0] = true;
+    run_s(&w, 10);
+    w.cut[0] = false;
+    run_s(&w, 5);
+    log_entry(&w, w.m[0].entry_ms);
+    run_s(&w, 5);
+    for (size_t i = 0; i < w.n; i++) {
+        CHECK(doubt_of(&w, i) != KL_CLOCK_SURE && error_of(&w, i) < -9 * DAY_MS);
+    }
+}
+
+/* The nodes of a new cluster have a time for their first entry, and are sure of it afterwards. */
+TEST(cluster_clock, new_cluster)
+{
+    struct world w;
+
+    make(&w, 3);
+    w.m[0].entry_ms = w.m[1].entry_ms = w.m[2].entry_ms = 0;
+    run_s(&w, 1);
+    check_right(&w, 25);
+    log_entry(&w, time_of(&w, 0));
+    step(&w);
+    check_doubt(&w, KL_CLOCK_SURE);
+}
+
+TEST(cluster_clock, restart_ends_no_stored_hold)
+{
+    struct world w;
+
+    make(&w, 3);
+    log_entry(&w, w.true_ms);
+    jump(&w, 0, 3, 2 * DAY_MS);
+    w.lagging = true;
+    run_s(&w, 5);
+    check_doubt(&w, KL_CLOCK_GAP);
+    check_right(&w, 10000);
+}
+
+/* A node whose data is weeks old does not take a short restart for a long outage. */
+TEST(cluster_clock, stale_node_sees_no_gap)
+{
+    struct world w;
+
+    make(&w, 3);
+    w.m[0].entry_ms -= 20 * (uint64_t)DAY_MS;
+    for (int i = 0; i < 20; i++) {
+        step(&w);
+        CHECK(doubt_of(&w, 0) != KL_CLOCK_GAP);
+    }
+    check_doubt(&w, KL_CLOCK_SURE);
+    check_right(&w, 30);
+}
+
+/* A cluster time that is ahead meets the clocks, also under constant writes, and never goes back. */
+TEST(cluster_clock, runs_slower_while_ahead)
+{
+    struct world w;
+
+    restart_all(&w, 1000, 100000);
+    jump(&w, 0, 3, -100000);
+    run_s(&w, 100);
+    CHECK(error_of(&w, 0) > 99000); /* The rate is fixed below feature level 18. */
+    w.adjustable = true;
+    CHECK_OK(kl_cluster_clock_confirm(&w.m[0].clock, w.m[0].mono_us, 0, false));
+    for (int i = 0; i < 1010 * (1000 / STEP_MS); i++) {
+        const uint64_t before_ms = time_of(&w, 0);
+
+        log_entry(&w, kl_cluster_clock_time_ms(&w.m[0].clock, w.m[0].mono_us + STEP_MS * 999u));
+        step(&w);
+        CHECK(time_of(&w, 0) >= before_ms + STEP_MS * 9 / 10 - 2);
+        CHECK_EQ(doubt_of(&w, 0), KL_CLOCK_SURE);
+    }
+    check_doubt(&w, KL_CLOCK_SURE);
+    check_right(&w, 300);
+}
+
+/* The time that is lost under slow clocks needs no operator, and is not made up with a jump. */
+TEST(cluster_clock, slowed_by_mistake)
+{
+    struct world w;
+
+    make(&w, 3);
+    w.adjustable = true;
+    run_s(&w, 5);
+    w.cut[2] = true;
+    run_s(&w, 15);
+    jump(&w, 0, 3, -DAY_MS);
+    run_s(&w, 300);
+    w.cut[2] = false;
+    run_s(&w, 3);
+    CHECK(llabs(error_of(&w, 2) - error_of(&w, 0)) <= 1100);
+    jump(&w, 0, 3, DAY_MS);
+    run_s(&w, 3);
+    check_doubt(&w, KL_CLOCK_SURE);
+    CHECK(error_of(&w, 0) < -29000);
+    run_s(&w, 32000);
+    check_right(&w, 300);
 }
