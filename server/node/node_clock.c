@@ -303,7 +303,10 @@ void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadat
     if (kl_core_applied(metadata, NULL, &applied) == KL_OK &&
         kl_core_group(metadata, NULL, &group) == KL_OK &&
         kl_core_clock(metadata, &state) == KL_OK) {
-        atomic_store(&nc->grace_ms, state.restored_ms == 0 ? 0 : state.restored_ms + group->day_ms);
+        /* The value outlasts an upgrade, because the other groups reach the new level later. */
+        if (state.restored_ms != 0 && group->level < KL_LEVEL_18) {
+            atomic_store(&nc->grace_ms, state.restored_ms + group->day_ms);
+        }
         (void)pthread_mutex_lock(&nc->lock);
         nc->clock.lagging = kl_calendar_at(applied, applied->time_ms) > applied->time_ms;
         nc->clock.adjustable = group->level >= KL_LEVEL_18;

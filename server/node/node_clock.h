@@ -52,8 +52,8 @@ void kl_node_clock_connected(struct kl_node_clock *nc, uint64_t node_id);
 void kl_node_clock_members(struct kl_node_clock *nc, const uint64_t *ids, size_t n);
 /* Takes what the metadata group has stored about the time. Call it before each tick. */
 void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadata);
-/* Returns true during the day after a cluster restore, until the metadata group has begun its own day
- * of grace. Below feature level 18, only this keeps the restored deletions from being purged. */
+/* Returns true during the day after the restore of a cluster backup from below feature level 18, in
+ * which no purge may be scheduled. From that level on, the state machine gives the day of grace. */
 bool kl_node_clock_in_grace(struct kl_node_clock *nc);
 /* Updates the cluster time and polls the peers' clocks. Call it several times a second from one
  * thread. last_entry_ms is the timestamp of the newest log entry applied in any group. */
