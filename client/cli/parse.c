@@ -7,7 +7,6 @@
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
 #include "common/names.h"
-#include "common/os/datetime.h"
 
 #include <string.h>
 
@@ -267,7 +266,7 @@ static int take_value(const struct parser *p, const struct kl_cli_option *o, cha
         ok = kl_number_parse(text, 1, UINT32_MAX, &args->number[o->id]) == KL_OK;
         break;
     case KL_KIND_TIME:
-        ok = text[0] == '\0' || kl_datetime_parse(text, KL_DATETIME_STRICT, &args->number[o->id]);
+        ok = text[0] == '\0' || kl_cli_time_parse(text, &args->number[o->id]);
         break;
     case KL_KIND_SPAN:
         ok = kl_cli_span_parse(text, o->max, &args->number[o->id]);

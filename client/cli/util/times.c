@@ -5,9 +5,12 @@
 #include "common/names.h"
 #include "common/os/datetime.h"
 
+#include <stdlib.h>
 #include <string.h>
 
-enum { DAY_S = 86400, TIME_TEXT_MAX = 64 };
+#define DIGITS "0123456789"
+
+enum { DAY_S = 86400, TIME_TEXT_MAX = 64, ISO_SIZE = 2 * TIME_TEXT_MAX };
 
 uint64_t kl_cli_wall_ms(void)
 {
@@ -23,7 +26,7 @@ bool kl_cli_span_parse(const char *text, uint64_t max_ms, uint64_t *ms)
         const char *unit;
         uint64_t ms;
     } units[] = {{"ms", 1}, {"s", 1000}, {"m", 60000}, {"h", 3600000}, {"d", 86400000}};
-    size_t n = strspn(text, "0123456789");
+    size_t n = strspn(text, DIGITS);
     char number[11];
     uint64_t v;
 
@@ -90,9 +93,112 @@ static uint64_t fraction_ms(const char *time_of_day)
     return ms;
 }
 
-bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms)
+/* ---- the other forms in which kluis prints a time ---- */
+
+/* Rewrites Unix seconds or milliseconds since 2001. Other numbers are more likely to be mistakes. */
+static bool rewrite_number(const char *text, char out[ISO_SIZE])
 {
-    const bool has_date = text[strspn(text, "0123456789")] != ':';
+    const size_t n = strlen(text);
+    char date[KL_DATETIME_LEN];
+    uint64_t value;
+
+    if ((n != 10 && n != 13) || text[0] == '0' ||
+        kl_number_parse(text, 1, UINT64_MAX, &value) != KL_OK) {
+        return false;
+    }
+    (void)kl_datetime_format(n == 10 ? value : value / 1000, date);
+    (void)snprintf(out, ISO_SIZE, "%.19s.%.3sZ", date, n == 10 ? "0" : text + 10);
+    return true;
+}
+
+/* Rewrites the time in the name of a backup, such as "20260102T140506Z". */
+static bool rewrite_stamp(const char *t, char out[ISO_SIZE])
+{
+    if (strspn(t, DIGITS) != 8 || t[8] != 'T' || strspn(t + 9, DIGITS) != 6 ||
+        strcmp(t + 15, "Z") != 0) {
+        return false;
+    }
+    (void)snprintf(out, ISO_SIZE, "%.4s-%.2s-%.2sT%.2s:%.2s:%.2sZ", t, t + 4, t + 6, t + 9, t + 11,
+                   t + 13);
+    return true;
+}
+
+/* Finds the offset of a zone that is UTC, or that is the local zone within a day of `near`. The
+ * names of other zones are ambiguous. */
+static bool offset_of_zone(const char *name, time_t near, long *offset_s)
+{
+    *offset_s = 0;
+    if (strcmp(name, "UTC") == 0) {
+        return true;
+    }
+    tzset();
+    for (time_t at = near - DAY_S; at <= near + DAY_S; at += DAY_S) {
+        struct tm local;
+
+        if (localtime_r(&at, &local) != NULL && strcmp(local.tm_zone, name) == 0) {
+            *offset_s = local.tm_gmtoff;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Rewrites a time with a named zone, such as "2026-01-02 14:05 UTC" or "2026-01-02 14:05:06 CET". */
+static bool rewrite_named_zone(const char *text, char out[ISO_SIZE])
+{
+    const char *first = strchr(text, ' ');
+    const char *last = strrchr(text, ' ');
+    uint64_t seconds;
+    long offset_s;
+    size_t n;
+
+    if (first == last || strlen(text) > TIME_TEXT_MAX) {
+        return false;
+    }
+    n = (size_t)snprintf(out, ISO_SIZE, "%.*s", (int)(last - text), text);
+    out[first - text] = 'T';
+    if (!kl_datetime_parse(out, KL_DATETIME_LENIENT, &seconds) ||
+        !offset_of_zone(last + 1, (time_t)seconds, &offset_s)) {
+        return false;
+    }
+    (void)snprintf(out + n, ISO_SIZE - n, "%c%02ld:%02ld", offset_s < 0 ? '-' : '+',
+                   labs(offset_s) / 3600, labs(offset_s) / 60 % 60);
+    return true;
+}
+
+/* Removes the explanation that kl_cli_describe_time() adds to a time. */
+static bool rewrite_described(const char *text, char out[ISO_SIZE])
+{
+    const char *zone = strstr(text, "Z (");
+
+    if (zone == NULL || zone - text >= TIME_TEXT_MAX || text[strlen(text) - 1] != ')') {
+        return false;
+    }
+    (void)snprintf(out, ISO_SIZE, "%.*sZ", (int)(zone - text), text);
+    return true;
+}
+
+/* Returns a printed time in the notation of kl_datetime_parse(), and any other text unchanged. */
+static const char *as_iso(const char *text, char space[ISO_SIZE])
+{
+    return rewrite_number(text, space) || rewrite_stamp(text, space) ||
+                   rewrite_described(text, space) || rewrite_named_zone(text, space)
+               ? space
+               : text;
+}
+
+/* ---- reading and printing ---- */
+
+bool kl_cli_time_parse(const char *text, uint64_t *seconds)
+{
+    char space[ISO_SIZE];
+
+    return kl_datetime_parse(as_iso(text, space), KL_DATETIME_STRICT, seconds);
+}
+
+static bool parse_past(const char *text, uint64_t now_ms, uint64_t *ms)
+{
+    const bool has_date = text[strspn(text, DIGITS)] != ':';
     const size_t date_n = has_date ? strcspn(text, "Tt ") : strlen("2026-01-02");
     const char *time_of_day = text;
     const char *zone;
@@ -118,6 +224,13 @@ bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms)
     }
     *ms = value * 1000 + fraction_ms(time_of_day);
     return true;
+}
+
+bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms)
+{
+    char space[ISO_SIZE];
+
+    return parse_past(as_iso(text, space), now_ms, ms);
 }
 
 char *kl_cli_exact_time(struct kl_cli *cli, uint64_t ms)

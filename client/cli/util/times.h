@@ -15,10 +15,17 @@ uint64_t kl_cli_wall_ms(void);
 bool kl_cli_span_parse(const char *text, uint64_t max_ms, uint64_t *ms);
 
 /*
+ * Parses a date in UTC or a time with a zone, as KL_DATETIME_STRICT does, into Unix seconds. Also
+ * accepts the other forms that kluis prints: "2026-01-02 14:05 UTC", the same with the name of the
+ * local zone, "20260102T140506Z", Unix seconds or milliseconds, and kl_cli_describe_time()'s text.
+ */
+bool kl_cli_time_parse(const char *text, uint64_t *seconds);
+
+/*
  * Parses a date with an optional time of day ("2026-01-02T14:05:06.789+01:00", "2026-01-02 14:05"),
  * a time of today ("14:05", "14:05Z"), or a duration before `now_ms` ("2h"). Without a zone, the
  * time is local, and is rejected if a change to or from summer time skips or repeats it. The result
- * may be in the future.
+ * may be in the future. The other forms of kl_cli_time_parse() are accepted too.
  */
 bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms);
 

@@ -45,6 +45,37 @@ TEST(times, forms_and_zones)
     kl_cli_free_all(&cli);
 }
 
+TEST(times, every_option_accepts_the_printed_forms)
+{
+    static const char *const cases[][2] = {
+        {"2026-01-02 14:05 UTC", "2026-01-02T14:05:00.000Z"},
+        {"2026-01-03 00:30:00 CET", "2026-01-02T23:30:00.000Z"},
+        {"2025-10-26 02:30:00 CEST", "2025-10-26T00:30:00.000Z"},
+        {"2025-10-26 02:30:00 CET", "2025-10-26T01:30:00.000Z"},
+        {"20260102T140506Z", "2026-01-02T14:05:06.000Z"},
+        {"1767396600", "2026-01-02T23:30:00.000Z"},
+        {"1767396600250", "2026-01-02T23:30:00.250Z"},
+        {"2026-01-02T23:30:00.250Z (2026-01-03 00:30:00 CET, 25 minutes ago)",
+         "2026-01-02T23:30:00.250Z"},
+        {"2026-01-02 14:05 IST", "refused"},
+        {"2026-01-02 14:05+02:00 UTC", "refused"},
+        {"20260230T140506Z", "refused"},
+        {"20260102", "refused"},
+    };
+    struct kl_cli cli = {0};
+
+    CHECK_EQ(setenv("TZ", CET, 1), 0);
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        uint64_t ms = 0, seconds = 0;
+        const bool ok = kl_cli_past_time_parse(cases[i][0], NOW_MS, &ms);
+
+        CHECK_STR(ok ? kl_cli_exact_time(&cli, ms) : "refused", cases[i][1]);
+        CHECK_EQ(kl_cli_time_parse(cases[i][0], &seconds), ok);
+        CHECK_EQ(seconds, ms / 1000);
+    }
+    kl_cli_free_all(&cli);
+}
+
 TEST(times, description_names_the_zone_and_the_distance)
 {
     struct kl_cli cli = {0};
