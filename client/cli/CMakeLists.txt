@@ -37,7 +37,8 @@ kluis_library(kl_cli
   objects/certificate.c objects/contacts.c objects/encodings.c objects/ids.c objects/key.c objects/key_use.c
   objects/revoke.c
   objects/object.c objects/object_json.c objects/policy_json.c objects/secret.c objects/version.c
-  rollback/apply.c rollback/history.c rollback/plan.c rollback/report.c rollback/rollback.c rollback/workers.c
+  rollback/apply.c rollback/history.c rollback/leftovers.c rollback/plan.c rollback/report.c
+  rollback/rollback.c rollback/workers.c
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/expiring.c vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_http_listener kl_json kl_proto)

@@ -316,6 +316,55 @@ def test_one_secret(cluster):
     assert v.value("db") == "first-value"
 
 
+def test_repeated_bad_write(cluster):
+    v = Vault(cluster, "retried")
+    good = v.set("db", GOOD)
+    v.set("db")
+    v.set("db")
+    command = "secret rollback --vault-name retried --name db"
+    for option in "--yes", "--dry-run":
+        assert "--version" in cluster.expect(10, f"{command} {option}")[0]
+    cluster.expect(0, f"{command} --yes --version {good}")
+    assert v.value("db") == "good-value"
+
+
+def test_changed_older_versions(cluster):
+    v = Vault(cluster, "older")
+    secrets = "plain", "overwritten", "deleted"
+
+    def add_versions():
+        time.sleep(0.002)
+        v.ask("POST", "/certificates/www/create", POLICY)
+        ids = v.ask("POST", "/keys/signing/create", {"kty": "EC"})["key"]["kid"], v.ask("GET", "/certificates/www")["id"]
+        return ["/" + i.split("/", 3)[3] for i in ids] + [f"/secrets/{name}/{v.set(name, GOOD)}" for name in secrets]
+
+    older = add_versions()
+    add_versions()
+    before = v.now()
+    for path in older:
+        v.ask("PATCH", path, DISABLE)
+    after = v.now()
+    v.set("overwritten")
+    v.delete("deleted")
+    reason = "other-version-changed"
+    check(v.roll_back(10, before), dict.fromkeys(("plain", "signing", "www"), cannot(reason)) |
+          {"overwritten": ("revert", "partly done", reason), "deleted": ("recover", "partly done", reason)})
+    check(v.roll_back(0, after), {})
+
+
+def test_time_from_the_audit_log(cluster):
+    v = Vault(cluster, "audited")
+    v.set("db", GOOD)
+    time.sleep(0.01)
+    v.set("db")
+    v.now()
+    recorded = cluster.kluis("audit search --vault-name audited --operation SecretSet")[0]["time"]
+    done = cluster.attempt(v.command(recorded, "--yes -o json"))
+    if v.value("db") == "bad-value":  # If the cluster time is a little ahead, the write was undone.
+        assert done.returncode == 10 and "secret/db" in done.stderr, done
+        check(v.roll_back(0, json.loads(done.stdout)["warnings"][0].split()[-1]), {"db": REVERTED})
+
+
 def test_bad_input_and_permissions(cluster):
     v = Vault(cluster, "limited")
     for name in "db", "gone":
@@ -449,6 +498,7 @@ def main():
         cluster.add_service()
         until("a login", lambda: cluster.access_token(cluster.service, 1))
         for test in (test_examples, test_changes_after_the_plan, test_versions_of_one_millisecond, test_one_secret,
+                     test_repeated_bad_write, test_changed_older_versions, test_time_from_the_audit_log,
                      test_bad_input_and_permissions, test_plan_without_a_question, test_cluster_time_behind,
                      test_version_deleted_during_the_plan, test_fast_writer, test_interruption, test_restored_cluster):
             test(cluster)

@@ -142,7 +142,8 @@ class Vault:
                 continue
             if item.deleted:
                 recover.add(path)
-            if source.updates != old.versions[-1].updates or item.deleted_versions() != old.deleted_versions():
+            updated = any(item.find(v).updates != v.updates for v in old.versions)
+            if updated or item.deleted_versions() != old.deleted_versions():
                 impossible.add(path)
             if source is item.versions[-1]:
                 continue

@@ -95,6 +95,10 @@ static enum kluis_status compare_and_write(const struct kl_rollback *r,
     st = st == KLUIS_OK && !is_as_planned(target, &o->target) ? KLUIS_CHANGED : st;
     if (st == KLUIS_OK && current != NULL && have_same_content(current, target)) {
         o->revert = false;
+        /* A bad write that was repeated has left the same bad content in the previous version. */
+        if (r->secret != NULL && r->cli->args.text[KL_OPT_VERSION] == NULL) {
+            o->reason = KL_ROLLBACK_SAME_CONTENT;
+        }
     } else if (st == KLUIS_OK && r->applying) {
         st = write_copy(r, o, target);
     }
@@ -109,10 +113,11 @@ enum kluis_status kl_rollback_prepare(const struct kl_rollback *r, struct kl_rol
     enum kluis_status st;
 
     /* The versions of a deleted secret cannot be listed until it is recovered. */
-    if (!o->revert || o->recover) {
+    if (o->recover) {
         return KLUIS_OK;
     }
-    st = kl_rollback_find_target(r, o);
+    st = o->revert ? kl_rollback_find_target(r, o) : KLUIS_OK;
+    st = st == KLUIS_OK ? kl_rollback_check_older(r, o) : st;
     /* The values are compared before the write in any case, so only a shown plan needs them. */
     if (st == KLUIS_OK && o->revert && (given[KL_OPT_DRY_RUN] || !given[KL_OPT_YES])) {
         st = compare_and_write(r, o);
@@ -157,13 +162,14 @@ enum kluis_status kl_rollback_revert(const struct kl_rollback *r, struct kl_roll
 {
     enum kluis_status st = KLUIS_OK;
 
-    if (!o->revert || o->reason == KL_ROLLBACK_CHANGED) {
+    if (o->reason == KL_ROLLBACK_CHANGED) {
         return KLUIS_OK;
     }
-    if (o->recovered) {
+    if (o->recovered && o->revert) {
         st = kl_rollback_find_target(r, o);
         /* A deleted secret cannot change, so this change was made after the plan. */
         st = st == KLUIS_OK && o->target.updated_ms > o->deleted_ms ? KLUIS_CHANGED : st;
     }
+    st = st == KLUIS_OK && o->recovered ? kl_rollback_check_older(r, o) : st;
     return skip_if_changed(o, st == KLUIS_OK && o->revert ? compare_and_write(r, o) : st);
 }

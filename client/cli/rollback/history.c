@@ -160,6 +160,9 @@ static void note_event(struct history *h, const Kluis__V1__Event *e)
     if (h->local_to_ms != 0 && e->time_ms > h->local_to_ms && e->time_ms <= r->to_ms) {
         r->complete = false;
     }
+    if (!is(e, "NearExpiry") && !is(e, "Expired")) {
+        kl_rollback_note_change(r, o, e->time_ms);
+    }
     h->any_purged |= is(e, "Purged");
     h->found_current |= is(e, "NewVersionCreated") && strcmp(e->version, o->current.id) == 0;
     if (e->time_ms <= r->to_ms && !h->found_current) {

@@ -82,7 +82,10 @@ void kl_rollback_decide(struct kl_rollback *r)
         struct kl_rollback_object o = r->objects[i];
 
         decide(r, &o);
-        if (o.recover || o.revert || o.reason != KL_ROLLBACK_NO_REASON) {
+        kl_rollback_note_change(r, &o, o.current.updated_ms);
+        kl_rollback_note_change(r, &o, o.deleted_ms);
+        if (o.recover || o.revert || o.reason != KL_ROLLBACK_NO_REASON || o.kept_ms != 0 ||
+            kl_rollback_has_older_versions(r, &o)) {
             r->objects[kept++] = o;
         }
     }
@@ -93,7 +96,7 @@ void kl_rollback_decide(struct kl_rollback *r)
 
 struct search {
     const struct kl_rollback *r;
-    const struct kl_rollback_object *o;
+    struct kl_rollback_object *o;
     struct kl_rollback_version best; /* The newest live version that can be the target. */
     bool tied;    /* Another one has the same creation time, and their order is not known. */
     bool deleted; /* A deleted version is at least as good. */
@@ -120,6 +123,12 @@ static enum kluis_status search_newest(struct search *s, uint32_t n, bool *more)
         if (can_be_target(s, list->items[i]->version, list->items[i]->created_ms)) {
             s->best = kl_rollback_version_of(list->items[i]);
         }
+    }
+    /* A short list has all versions, which saves the call of kl_rollback_check_older(). */
+    s->o->versions_noted = st == KLUIS_OK && list->n < n && s->r->secret == NULL;
+    for (size_t i = 0; s->o->versions_noted && i < list->n; i++) {
+        kl_rollback_note_version(s->r, s->o, list->items[i]->version, list->items[i]->created_ms,
+                                 list->items[i]->updated_ms);
     }
     *more = st == KLUIS_OK && list->n == n && s->best.id[0] == '\0';
     kluis_secret_list_free(list);

@@ -27,6 +27,13 @@ static const struct {
                                      "kluis secret rollback --version"},
     [KL_ROLLBACK_OTHER_VERSION_DELETED] = {"other-version-deleted",
                                            "other versions were deleted; see version list-deleted"},
+    [KL_ROLLBACK_OTHER_VERSION_CHANGED] =
+        {"other-version-changed",
+         "older versions were disabled, or their tags or attributes were changed; see "
+         "list-versions, and correct them with set-attributes --version"},
+    [KL_ROLLBACK_SAME_CONTENT] =
+        {"same-content", "the previous version has the same content as the current one; choose an "
+                         "earlier one from kluis secret list-versions, and give it with --version"},
     [KL_ROLLBACK_DISABLED] = {"disabled", "the version to return to is disabled; enable it with "
                                           "set-attributes and repeat the rollback"},
     [KL_ROLLBACK_ATTRIBUTES_CHANGED] = {"attributes-changed",
@@ -192,6 +199,9 @@ static void show_group(const struct kl_rollback *r, FILE *out, const struct kl_r
         (void)fprintf(out, "  %s/%s", kl_rollback_kinds[o[i].kind], o[i].name);
         if (o[i].target.id[0] != '\0' && strcmp(o[i].target.id, o[i].current.id) != 0) {
             (void)fprintf(out, "%*s  to version %s", width - label_len(&o[i]), "", o[i].target.id);
+        }
+        if (o[i].reason == KL_ROLLBACK_OTHER_VERSION_CHANGED) {
+            (void)fprintf(out, "  (changed: %s)", o[i].changed_id);
         }
         (void)fputc('\n', out);
     }

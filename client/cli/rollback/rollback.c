@@ -97,7 +97,11 @@ static int plan(struct kl_rollback *r)
                                "UNAVAILABLE: nothing was changed, because only a node without a "
                                "leader has answered; run the command again when there is a leader");
     }
-    return r->secret != NULL ? check_version(r, &r->objects[0]) : KL_CLI_OK;
+    if (r->secret != NULL) {
+        return check_version(r, &r->objects[0]);
+    }
+    kl_rollback_check_time(r);
+    return KL_CLI_OK;
 }
 
 static int roll_back(struct kl_cli *cli, const char *vault, const char *secret)

@@ -33,6 +33,8 @@ enum kl_rollback_reason {
     KL_ROLLBACK_VERSION_DELETED,
     KL_ROLLBACK_VERSION_UNKNOWN,
     KL_ROLLBACK_OTHER_VERSION_DELETED,
+    KL_ROLLBACK_OTHER_VERSION_CHANGED,
+    KL_ROLLBACK_SAME_CONTENT,
     KL_ROLLBACK_DISABLED,
     KL_ROLLBACK_ATTRIBUTES_CHANGED,
     KL_ROLLBACK_NEWER_VERSION,
@@ -68,6 +70,11 @@ struct kl_rollback_object {
     struct kl_rollback_version target;
     bool recover, revert;
     enum kl_rollback_reason reason;
+
+    /* leftovers.c finds the changes that stay. */
+    uint64_t kept_ms;    /* The last change shortly before the requested time, or 0. */
+    bool versions_noted; /* kl_rollback_note_version() has seen every version. */
+    char changed_id[KL_ID_HEX_LEN + 1]; /* An older version that was changed since, or "". */
 
     /* The outcome. */
     bool recovered, outcome_unknown;
@@ -113,11 +120,27 @@ typedef enum kluis_status (*kl_rollback_step)(const struct kl_rollback *r,
 void kl_rollback_each(struct kl_rollback *r, const char *what, kl_rollback_step step);
 
 /* ---- plan.c ---- */
-/* Decides what each object of a vault needs, and drops those that have not changed. */
+/* Decides what each object of a vault needs, and drops those that need no further look. */
 void kl_rollback_decide(struct kl_rollback *r);
 /* Finds the target of a live secret, or clears o->revert and sets the reason. */
 enum kluis_status kl_rollback_find_target(const struct kl_rollback *r,
                                           struct kl_rollback_object *o);
+
+/* ---- leftovers.c ---- */
+/* Updates o->kept_ms with the time of a change. */
+void kl_rollback_note_change(const struct kl_rollback *r, struct kl_rollback_object *o,
+                             uint64_t ms);
+/* Returns true if an object without a reason may have older versions, and they can be listed. */
+bool kl_rollback_has_older_versions(const struct kl_rollback *r,
+                                    const struct kl_rollback_object *o);
+/* Gives the object a reason if this version existed at the requested time, and was changed since. */
+void kl_rollback_note_version(const struct kl_rollback *r, struct kl_rollback_object *o,
+                              const char *id, uint64_t created_ms, uint64_t updated_ms);
+/* Notes all versions of the object, unless that was done or is not needed. */
+enum kluis_status kl_rollback_check_older(const struct kl_rollback *r,
+                                          struct kl_rollback_object *o);
+/* Warns if the user has probably meant to undo the last change before the requested time too. */
+void kl_rollback_check_time(struct kl_rollback *r);
 
 /* ---- apply.c: the steps, in the order in which they run ---- */
 enum kluis_status kl_rollback_prepare(const struct kl_rollback *r, struct kl_rollback_object *o);
