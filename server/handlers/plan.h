@@ -83,6 +83,8 @@ struct kl_plan {
     uint64_t outdated_ms;
     const struct kl_method *method; /* For KL_STEP_REMOTE: the method to call. */
     uint16_t group; /* For KL_STEP_REMOTE: the group whose leader receives the call. */
+    /* For KL_STEP_REMOTE: the monotonic time at which the step fails, or 0 for the call's deadline. */
+    uint64_t give_up_us;
     /* For KL_STEP_WAIT: starts the operation, which must call `done` when it ends. */
     void (*start)(struct kl_call *call, kl_group_done_fn done, void *arg);
     /* Continues the call after the step, and stores the next step in *plan. `status` is the outcome

@@ -163,6 +163,7 @@ struct kl_work {
     struct kl_buf result;
     struct kl_leader_ask remote; /* The request for a step that runs on another node. */
     uint64_t remote_leader;      /* The node that the reply to that request names as the leader. */
+    uint64_t remote_deadline_us;
     struct kl_forward forward;
     struct kl_hold hold;
     uint64_t wait_until_us; /* When the call stops waiting for events. */

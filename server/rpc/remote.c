@@ -16,13 +16,15 @@ static void keep_reply(void *arg, enum kl_status status, struct kl_bytes respons
     kl_work_resume(w);
 }
 
-/* Returns the milliseconds until the call's deadline, but at least 1, because 0 would select the
+/* Returns the milliseconds until the step's deadline, but at least 1, because 0 would select the
  * default deadline. */
 static unsigned left_ms(const struct kl_work *w)
 {
     uint64_t now_us = kl_now_us(w->d);
 
-    return now_us + 1000 < w->deadline_us ? (unsigned)((w->deadline_us - now_us) / 1000) : 1;
+    return now_us + 1000 < w->remote_deadline_us
+               ? (unsigned)((w->remote_deadline_us - now_us) / 1000)
+               : 1;
 }
 
 /* On KL_OK the call is waiting and must not be touched any more. */
@@ -40,9 +42,11 @@ static enum kl_status send_to(struct kl_work *w, uint64_t leader)
 
 enum kl_status kl_remote_start(struct kl_work *w, struct kl_plan *plan)
 {
-    const enum kl_status st =
-        kl_leader_ask_pack(&w->remote, plan->method, kl_buf_bytes(&plan->command), left_ms(w));
+    const bool sooner = plan->give_up_us != 0 && plan->give_up_us < w->deadline_us;
+    enum kl_status st;
 
+    w->remote_deadline_us = sooner ? plan->give_up_us : w->deadline_us;
+    st = kl_leader_ask_pack(&w->remote, plan->method, kl_buf_bytes(&plan->command), left_ms(w));
     kl_buf_wipe(&plan->command);
     w->remote.done = keep_reply;
     w->remote.arg = w;
