@@ -76,7 +76,8 @@ KLUIS_API enum kluis_status kluis_vault_backup(struct kluis_client *client, cons
  * restore. Returns KLUIS_NOT_ALLOWED if the vault is not empty, is less protected than the
  * original or is receiving another backup, and a KLUIS_BLOB_* status if the file is truncated,
  * modified or from another subscription or geography. Free *out with kluis_vault_free(); out may
- * be NULL. */
+ * be NULL. Without `vault`, KLUIS_NOT_ALLOWED also refuses a vault that another owner has created
+ * under the original name. Check the result's cas_lacking_revocations. */
 KLUIS_API enum kluis_status kluis_vault_restore(struct kluis_client *client, const char *path,
                                                 const char *vault,
                                                 const struct kluis_backup_options *options,

@@ -67,6 +67,9 @@ struct kluis_certificate {
     uint32_t recoverable_days;
     const char *recovery_level;
     const struct kluis_certificate_policy *policy; /* NULL where the call does not return one */
+    /* Only kluis_certificate_restore() sets this. If it is false for a CA, the CA may lack
+     * revocations. */
+    bool revocations_kept;
 };
 /* A signing request that waits for its signed certificate. A completed request has only vault,
  * name, issuer, status and id, which is then the certificate's version. */

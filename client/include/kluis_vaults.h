@@ -43,6 +43,9 @@ struct kluis_vault {
      * All are 0 if there is none, and in lists. */
     uint64_t restore_objects, restore_updated_ms, restore_expires_ms;
     const struct kluis_firewall *firewall; /* NULL = the vault never had one */
+    /* Names the CAs that may lack revocations made since their backup, as text for a message. Only
+     * kluis_vault_restore() sets this; "" = none. */
+    const char *cas_lacking_revocations;
 };
 
 /* Wipes and frees a vault result. Accepts NULL. */

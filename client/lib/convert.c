@@ -183,7 +183,8 @@ enum kl_status kl_vault_out(const Kluis__V1__Vault *from, struct kluis_vault **o
     size_t size = sizeof(struct vault_block) + tags_size(from->tags, from->n_tags) +
                   strlen(from->name) + strlen(from->id) + strlen(from->subscription) +
                   strlen(from->resource_group) + strlen(from->location) + strlen(from->mirror) +
-                  strlen(from->leader_region) + 7 + firewall_size(from->firewall) +
+                  strlen(from->leader_region) + strlen(from->cas_lacking_revocations) + 8 +
+                  firewall_size(from->firewall) +
                   (from->backup == NULL ? 0 : strlen(from->backup->failure) + 1);
     struct vault_block *block = kl_calloc(1, size);
     struct kluis_vault *v;
@@ -204,6 +205,7 @@ enum kl_status kl_vault_out(const Kluis__V1__Vault *from, struct kluis_vault **o
     v->location = copy_text(&tail, from->location);
     v->mirror = copy_text(&tail, from->mirror);
     v->leader_region = copy_text(&tail, from->leader_region);
+    v->cas_lacking_revocations = copy_text(&tail, from->cas_lacking_revocations);
     v->mirror_current = from->mirror_current;
     v->mirror_lag = from->mirror_lag;
     v->tags = from->n_tags == 0 ? NULL : block->tags;

@@ -10,7 +10,7 @@ kluis_library(kl_handlers
   certificates/authority.c
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c
   certificates/requests.c
-  certificates/crl.c certificates/crl_item.c certificates/revoke.c
+  certificates/crl.c certificates/crl_inherit.c certificates/crl_item.c certificates/revoke.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
   cluster/lost_region.c cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c

@@ -230,6 +230,7 @@ static int send_object(struct selection *s, const struct object *o, bool check_o
         (ProtobufCBinaryData){parts.len - KL_ARCHIVE_TAG_LEN, parts.ptr + KL_ARCHIVE_TAG_LEN};
     request.number = o->part;
     request.check_only = check_only;
+    request.name_from_backup = s->cli->args.text[KL_OPT_NAME] == NULL;
     *st = kl_cli_rpc(s->cli, KL_RPC(Backups, RestoreObject), &request, NULL, 0, &response);
     if (check_only && kl_cli_exit_of(*st) == KL_CLI_UNAVAILABLE) {
         /* A check changes nothing, so its outcome must not be reported as unknown. */

@@ -18,6 +18,7 @@ struct reading {
     struct kluis_client *client;
     const char *path;
     const struct kluis_backup_options *options; /* the options of a restore, or NULL */
+    bool name_from_backup;                      /* The caller has not named the target. */
     int fd;
     uint8_t head[KL_ARCHIVE_HEAD_LEN];
     struct kl_backup_sum sum;
@@ -334,6 +335,7 @@ static enum kl_status send_part(const struct reading *r, const char *vault, bool
 
     message.vault = kl_pb_text(vault);
     message.head = kl_pb_bytes(r->head, sizeof r->head);
+    message.name_from_backup = r->name_from_backup;
     if (!ask_only) {
         message.number = r->number - 1;
         message.part = kl_pb_bytes(r->part.ptr, r->part.len);
@@ -503,8 +505,12 @@ static enum kl_status bring_back(struct reading *r, const char *vault,
 static enum kl_status restore(struct kluis_client *client, const char *path, const char *vault,
                               const struct kluis_backup_options *options, struct kluis_vault **out)
 {
-    struct reading r = {
-        .client = client, .path = path, .options = options, .fd = -1, .part = KL_BUF(0)};
+    struct reading r = {.client = client,
+                        .path = path,
+                        .options = options,
+                        .name_from_backup = vault == NULL,
+                        .fd = -1,
+                        .part = KL_BUF(0)};
     enum kl_status st = kl_require(client, "client");
 
     st = st == KL_OK ? kl_require(path, "path") : st;

@@ -120,6 +120,7 @@ static enum kl_status certificate_take(void *message, void *result)
         .recoverable_days = a->recoverable_days,
         .recovery_level = a->recovery_level,
         .policy = from->policy == NULL ? NULL : &w->policy.policy,
+        .revocations_kept = from->revocations_kept,
     };
     *out = &w->certificate;
     return KL_OK;

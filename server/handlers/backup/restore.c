@@ -11,10 +11,13 @@
 #include "server/core/records/firewall.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/backup/revocations.h"
+#include "server/handlers/certificates/crl_inherit.h"
 #include "server/handlers/objects/objects.h"
+#include "server/handlers/vaults/written.h"
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <strings.h>
 
 struct restore {
     Kluis__Store__VaultRecord *vault; /* the vault that is restored into */
@@ -28,6 +31,7 @@ struct restore {
     bool cancels;   /* true if the caller cancels the restore */
     bool whole;     /* true if all parts are staged already */
     bool again;     /* true if the restore starts over, because a staged object was since revoked */
+    struct kl_inheritance *inheritance; /* the restored CAs; set once all parts are staged */
 
     /* The part that is being processed, and its command. The records of the command lie in
      * pieces.arena, which is released as soon as the command is packed. */
@@ -254,6 +258,51 @@ enum kl_status kl_restore_check_protection(struct kl_call *call,
     return KL_OK;
 }
 
+bool kl_restore_is_original(const Kluis__Store__VaultRecord *source,
+                            const Kluis__Store__VaultRecord *target)
+{
+    return strcasecmp(source->name, target->name) == 0 && source->created_ms == target->created_ms;
+}
+
+enum kl_status kl_restore_refuse_namesake(struct kl_call *call,
+                                          const Kluis__Store__VaultRecord *target)
+{
+    return kl_object_refuse(call, KL_NOT_ALLOWED, "vault",
+                            "the vault %s in the resource group %.48s only has the name of the "
+                            "backed-up vault; check who can read it, and choose the target with "
+                            "--name",
+                            target->name, target->resource_group);
+}
+
+static bool is_same_author(const Kluis__Store__Author *a, const Kluis__Store__Author *b)
+{
+    return a == NULL || b == NULL ? a == b : a->user == b->user && strcmp(a->name, b->name) == 0;
+}
+
+/* Refuses a target that the user has not named, unless it is the original or its replacement. That
+ * is a vault in the same resource group, created by the caller or by the original's creator. */
+static enum kl_status check_owner(struct kl_call *call, const Kluis__Store__VaultRecord *source,
+                                  const Kluis__Store__VaultRecord *target)
+{
+    const Kluis__V1__BackupRestoreRequest *req = (const void *)call->request;
+    Kluis__Store__Author author;
+    Kluis__Store__Author *caller = NULL;
+    enum kl_status st;
+
+    if (!req->name_from_backup || kl_restore_is_original(source, target)) {
+        return KL_OK;
+    }
+    st = kl_written_author(call, &author, &caller);
+    if (st != KL_OK) {
+        return st;
+    }
+    return strcasecmp(source->resource_group, target->resource_group) == 0 &&
+                   (is_same_author(target->created_by, caller) ||
+                    is_same_author(target->created_by, source->created_by))
+               ? KL_OK
+               : kl_restore_refuse_namesake(call, target);
+}
+
 /*
  * Refuses a target vault that is less protected than the vault in the backup. The target keeps its
  * own settings. Purge protection and approvals are never lowered, so checking them once is enough.
@@ -281,7 +330,8 @@ static enum kl_status check_protection(struct kl_call *call,
                              "the backup is of a vault that uses RBAC, and earlier releases "
                              "rehearse in a vault that does not: upgrade the kluis command");
     }
-    st = kl_restore_check_protection(call, source, target, scratch);
+    st = check_owner(call, source, target);
+    st = st == KL_OK ? kl_restore_check_protection(call, source, target, scratch) : st;
     st = st == KL_OK ? kl_call_level(call, &level) : st;
     r->op.needs_roles = source->role_based && level >= KL_LEVEL_12;
     return st;
@@ -347,13 +397,27 @@ static enum kl_status answer_done(struct kl_call *call, const Kluis__Store__Vaul
 {
     const struct restore *r = call->state;
     Kluis__V1__BackupRestoreResponse *out = kl_response(call);
-    const enum kl_status st = out == NULL ? KL_NO_MEMORY : answer(call, r->place.number);
+    enum kl_status st = out == NULL ? KL_NO_MEMORY : answer(call, r->place.number);
 
     if (st != KL_OK) {
         return st;
     }
     out->done = true;
-    return kl_vault_message(call->arena, record, &out->vault);
+    st = kl_vault_message(call->arena, record, &out->vault);
+    if (st == KL_OK) {
+        out->vault->cas_lacking_revocations = kl_inheritance_report(r->inheritance);
+    }
+    return st;
+}
+
+/* Collects the restored CAs, which are stored under `id`. */
+static enum kl_status find_cas(struct kl_call *call, struct kl_bytes id)
+{
+    struct restore *r = call->state;
+    const struct kl_archive_head *head = kl_archive_head(r->archive);
+
+    r->inheritance = kl_inheritance_new(call, r->vault, kl_vault_tag(head->vault), head->time_ms);
+    return r->inheritance == NULL ? KL_NO_MEMORY : kl_inheritance_add_vault(r->inheritance, id);
 }
 
 static enum kl_status swapped(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -674,12 +738,14 @@ static enum kl_status restore(struct kl_call *call, struct kl_plan *plan)
     /* If `done` is set, the client is retrying because the response to the last part was lost. */
     if (st != KL_OK || done) {
         plan->step = KL_STEP_REPLY;
+        st = st == KL_OK ? find_cas(call, kl_pb_view(r->vault->vault_id)) : st;
         return st == KL_OK ? answer_done(call, r->vault) : st;
     }
     st = kl_restore_fence(call, &r->fence);
     st = st == KL_OK ? read_staged(call, &next) : st;
     if (st == KL_OK && r->whole) {
-        return plan_swap(call, plan);
+        st = find_cas(call, kl_bytes_of(r->staged_id, KL_ID_LEN));
+        return st == KL_OK ? kl_inheritance_plan(r->inheritance, plan_swap, plan) : st;
     }
     st = st == KL_OK && next == 0 ? check_empty(call) : st;
     if (st != KL_OK || req->part.len == 0 || req->number < next || (r->again && req->number != 0)) {

@@ -35,10 +35,14 @@ static enum kl_status take_settings(struct extraction *x, const Kluis__Archive__
     if (source == NULL) {
         return KL_OK;
     }
+    x->same_vault = kl_restore_is_original(source, x->target);
+    if (x->request->name_from_backup && !x->same_vault &&
+        !kl_bytes_eq(kl_pb_view(x->target->restored_from),
+                     kl_bytes_of(kl_archive_head(x->archive)->id, KL_ID_LEN))) {
+        return kl_restore_refuse_namesake(x->call, x->target);
+    }
     st = kl_restore_check_protection(x->call, source, x->target, false);
     x->admitted = st == KL_OK;
-    x->same_vault = strcasecmp(source->name, x->target->name) == 0 &&
-                    source->created_ms == x->target->created_ms;
     return st;
 }
 

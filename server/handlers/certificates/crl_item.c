@@ -62,7 +62,7 @@ const Kluis__Item__Crls__List *kl_crls_list_of(const struct kl_crls *a, const ui
         }
         newest_ms = crls->lists[i]->signed_ms > newest_ms ? crls->lists[i]->signed_ms : newest_ms;
     }
-    *outdated = found != NULL && (n > 1 || found->signed_ms < newest_ms);
+    *outdated = found != NULL && (n > 1 || found->signed_ms < newest_ms || crls->n_inherited != 0);
     return found;
 }
 
@@ -90,6 +90,17 @@ enum kl_status kl_crls_entries(struct kl_arena *arena, const Kluis__Item__Crls__
         return KL_NO_MEMORY;
     }
     return kl_crl_read(kl_pb_view(list->der), list->n_expires_s, *out);
+}
+
+enum kl_status kl_crls_inherited(const Kluis__Item__Crls__Entry *from, struct kl_crl_entry *out)
+{
+    if (from->serial.len != KL_SERIAL_LEN) {
+        return KL_CORRUPT;
+    }
+    memcpy(out->serial, from->serial.data, KL_SERIAL_LEN);
+    out->revoked_s = from->revoked_s;
+    out->reason = (int)from->reason;
+    return KL_OK;
 }
 
 /* ---- reading an authority ---- */
@@ -242,11 +253,29 @@ static enum kl_status merge_list(struct kl_crls *a, const Kluis__Item__Crls__Lis
     return st;
 }
 
+static enum kl_status merge_inherited(struct kl_crls *a, const Kluis__Item__Crls__Entry *from)
+{
+    struct kl_revoked revoked = {.expires_s = from->expires_s};
+    const enum kl_status st = kl_crls_inherited(from, &revoked.entry);
+    struct kl_revoked *same;
+
+    if (st != KL_OK) {
+        return st;
+    }
+    same = kl_crls_find(a, revoked.entry.serial);
+    if (same == NULL) {
+        a->revoked[a->revoked_n++] = revoked;
+    } else if (revoked.entry.reason == KL_CRL_KEY_COMPROMISE) {
+        same->entry.reason = KL_CRL_KEY_COMPROMISE;
+    }
+    return KL_OK;
+}
+
 enum kl_status kl_crls_merge(struct kl_crls *a)
 {
     const Kluis__Item__Crls *crls = kl_crls_stored(a);
     enum kl_status st;
-    size_t n = 0;
+    size_t n = crls->n_inherited;
 
     for (size_t i = 0; i < crls->n_lists; i++) {
         n += crls->lists[i]->n_expires_s;
@@ -260,6 +289,9 @@ enum kl_status kl_crls_merge(struct kl_crls *a)
     }
     for (size_t i = 0; st == KL_OK && i < crls->n_lists; i++) {
         st = merge_list(a, crls->lists[i]);
+    }
+    for (size_t i = 0; st == KL_OK && i < crls->n_inherited; i++) {
+        st = merge_inherited(a, crls->inherited[i]);
     }
     return st;
 }
@@ -401,7 +433,7 @@ static enum kl_status pack_item(const struct kl_crls *a, struct kl_buf *value)
     return st;
 }
 
-static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value,
+static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value, bool own,
                               Kluis__Store__EventRecord *event, kl_then_fn then,
                               struct kl_plan *plan)
 {
@@ -428,7 +460,13 @@ static enum kl_status propose(const struct kl_crls *a, struct kl_bytes value,
     op.event = event;
     command.op_case = KLUIS__LOG__COMMAND__OP_ITEMS_CHANGE;
     command.items_change = &op;
-    return st == KL_OK ? kl_plan_propose(a->call, &command, false, then, plan) : st;
+    return st == KL_OK ? kl_plan_propose(a->call, &command, own, then, plan) : st;
+}
+
+enum kl_status kl_crls_plan_step(const struct kl_crls *a, struct kl_bytes value, kl_then_fn then,
+                                 struct kl_plan *plan)
+{
+    return propose(a, value, true, NULL, then, plan);
 }
 
 enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event, kl_then_fn then,
@@ -442,7 +480,7 @@ enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event,
                            "the revocation lists of this certificate authority exceed 256 KiB; "
                            "create an authority with another name");
     }
-    st = st == KL_OK ? propose(a, kl_buf_bytes(&value), event, then, plan) : st;
+    st = st == KL_OK ? propose(a, kl_buf_bytes(&value), false, event, then, plan) : st;
     kl_buf_wipe(&value);
     return st;
 }

@@ -60,11 +60,14 @@ KL_MUST_USE enum kl_status kl_crls_merge(struct kl_crls *a);
  * item has changed. The list of a key that is gone is dropped. `event` may be NULL. */
 KL_MUST_USE enum kl_status kl_crls_plan(struct kl_crls *a, Kluis__Store__EventRecord *event,
                                         kl_then_fn then, struct kl_plan *plan);
+/* Plans to replace the item with a packed value, as an intermediate step without the request id. */
+KL_MUST_USE enum kl_status kl_crls_plan_step(const struct kl_crls *a, struct kl_bytes value,
+                                             kl_then_fn then, struct kl_plan *plan);
 
 /* Returns the stored lists, which may be none. */
 const Kluis__Item__Crls *kl_crls_stored(const struct kl_crls *a);
-/* Returns the key's stored list, or NULL. Sets *outdated if another list may have further entries,
- * as after the restore of a vault. */
+/* Returns the key's stored list, or NULL. Sets *outdated if the item may have further entries, as
+ * after a restore. */
 const Kluis__Item__Crls__List *kl_crls_list_of(const struct kl_crls *a, const uint8_t *key_id,
                                                bool *outdated);
 /* Appends the DER of the key's list, which kl_crls_list_of() has found. */
@@ -74,6 +77,9 @@ KL_MUST_USE enum kl_status kl_crls_der(const Kluis__Item__Crls__List *list, cons
 KL_MUST_USE enum kl_status kl_crls_entries(struct kl_arena *arena,
                                            const Kluis__Item__Crls__List *list,
                                            struct kl_crl_entry **out);
+/* Converts an element of Crls.inherited, or returns KL_CORRUPT. */
+KL_MUST_USE enum kl_status kl_crls_inherited(const Kluis__Item__Crls__Entry *from,
+                                             struct kl_crl_entry *out);
 
 /* Returns the merged entry with that serial number, or NULL. */
 struct kl_revoked *kl_crls_find(const struct kl_crls *a, const uint8_t serial[KL_SERIAL_LEN]);

@@ -11,6 +11,7 @@
 #include "server/handlers/backup/recovery.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/authority.h"
+#include "server/handlers/certificates/crl_inherit.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -209,6 +210,7 @@ struct restore {
     Kluis__Store__ObjectRecord *policies; /* The policies from the blob, or NULL if it has none. */
     /* From kl_restore_fence(); lets the commit detect a revocation made during the restore. */
     uint64_t fence;
+    struct kl_inheritance *inheritance; /* NULL unless the object is a CA. */
     uint32_t staged;
     bool responds; /* The response is that of the kind's own Restore method. */
     bool current;  /* The blob's current version has been staged. */
@@ -229,8 +231,7 @@ static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
     const struct restore *state = call->state;
     Kluis__V1__SecretRestoreResponse *r = kl_response(call);
     Kluis__Log__CommandResult *result = NULL;
-    const enum kl_status st =
-        r == NULL ? KL_NO_MEMORY : kl_result_open(call, status, packed, &result);
+    enum kl_status st = r == NULL ? KL_NO_MEMORY : kl_result_open(call, status, packed, &result);
 
     /* KL_CHANGED occurs, for example, if the vault key was rotated during the restore. */
     plan->step = st == KL_CHANGED ? KL_STEP_AGAIN : KL_STEP_REPLY;
@@ -238,8 +239,13 @@ static enum kl_status restore_done(struct kl_call *call, enum kl_status status,
         return st == KL_CHANGED ? KL_OK : st;
     }
     r->version_count = result->count;
-    return kl_object_respond(call, state->vault, state->head->name, result->version,
-                             result->object);
+    st = kl_object_respond(call, state->vault, state->head->name, result->version, result->object);
+    if (st == KL_OK && state->inheritance != NULL) {
+        const Kluis__V1__CertificateRestoreResponse *of_ca = (const void *)r;
+
+        of_ca->certificate->revocations_kept = kl_inheritance_report(state->inheritance)[0] == '\0';
+    }
+    return st;
 }
 
 static enum kl_status check_not_revoked(struct kl_call *call, const struct restore *state);
@@ -298,6 +304,9 @@ static enum kl_status encrypt_next_version(struct kl_call *call, struct kl_buf *
     enum kl_status st = kl_blob_reader_next(state->reader, &meta, plain);
 
     st = st == KL_OK ? kl_arena_adopt(call->arena, meta) : st;
+    if (st == KL_OK && state->inheritance != NULL) {
+        st = kl_inheritance_add_key(state->inheritance, meta);
+    }
     if (st != KL_OK) {
         return st;
     }
@@ -368,7 +377,9 @@ static enum kl_status propose_next(struct kl_call *call, struct kl_plan *plan)
         return st;
     }
     if (op.n_versions == 0) {
-        return propose_commit(call, plan);
+        return state->inheritance == NULL
+                   ? propose_commit(call, plan)
+                   : kl_inheritance_plan(state->inheritance, propose_commit, plan);
     }
     state->staged += (uint32_t)op.n_versions;
     op.vault_id = state->vault->vault_id;
@@ -488,6 +499,16 @@ static enum kl_status admit_issuer(struct kl_call *call, struct restore *state)
     return st;
 }
 
+static enum kl_status note_ca(struct kl_call *call, struct restore *state)
+{
+    const struct kl_blob_head *head = state->head;
+
+    state->inheritance = kl_inheritance_new(call, state->vault, head->vault_tag, head->written_ms);
+    return state->inheritance == NULL
+               ? KL_NO_MEMORY
+               : kl_inheritance_add(state->inheritance, head->name, head->created_ms);
+}
+
 static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
                                     const Kluis__V1__SecretRestoreRequest *req, bool check_only,
                                     struct kl_plan *plan)
@@ -499,6 +520,7 @@ static enum kl_status begin_restore(struct kl_call *call, struct restore *state,
     if (st == KL_OK) {
         st = open_blob(call, state, req);
     }
+    st = st == KL_OK && kl_is_ca(state->policies) ? note_ca(call, state) : st;
     if (st != KL_OK) {
         return st;
     }
