@@ -156,6 +156,13 @@ void kl_config_shared(const struct kl_config *config, bool only_omitted,
  * messages. Returns KL_INVALID_ARGUMENT if the result is not a valid configuration. */
 KL_MUST_USE enum kl_status kl_config_inherit(struct kl_config *config, const char *source,
                                              const char *shared, char *err, size_t err_len);
+/* Calls fn for each key of [cluster] whose value differs from that in `shared`, which is a text of
+ * kl_config_shared(). A key that is not set has the value "". Skips the keys that a file with `join`
+ * omits and, if `partial` is set, those that `shared` lacks. */
+void kl_config_compare_shared(const struct kl_config *config, const char *shared, bool partial,
+                              void (*fn)(void *arg, const char *key, const char *own,
+                                         const char *other),
+                              void *arg);
 /* Returns the log options. Their path is borrowed from config. */
 struct kl_log_options kl_config_log(const struct kl_config *config);
 /* Returns this node's own [node] section, borrowed from config. It is never NULL for a

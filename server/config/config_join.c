@@ -1,10 +1,12 @@
-/* Passes the settings of [cluster] from a member to a node whose file has `join`. */
+/* Passes the settings of [cluster] from a member to a node whose file has `join`, and compares
+ * them with those of a backup. */
 #include "server/config/config_parse.h"
 
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 
 static const char equals[] = " = ";
 
@@ -76,6 +78,30 @@ static bool find_value(const char *shared, const char *name, char value[KL_CONFI
         shared += len + (shared[len] == '\n' ? 1 : 0);
     }
     return false;
+}
+
+void kl_config_compare_shared(const struct kl_config *config, const char *shared, bool partial,
+                              void (*fn)(void *arg, const char *key, const char *own,
+                                         const char *other),
+                              void *arg)
+{
+    size_t keys_n;
+    const struct kl_config_key *keys = kl_config_keys(&keys_n);
+    char text[KL_CONFIG_SHARED_LEN];
+
+    kl_config_shared(config, false, text);
+    for (size_t i = 0; i < keys_n; i++) {
+        char own[KL_CONFIG_SHARED_LEN] = "";
+        char other[KL_CONFIG_SHARED_LEN] = "";
+
+        if (!kl_config_is_shared(&keys[i]) || kl_config_omits(config, i)) {
+            continue;
+        }
+        (void)find_value(text, keys[i].name, own);
+        if ((find_value(shared, keys[i].name, other) || !partial) && strcasecmp(own, other) != 0) {
+            fn(arg, keys[i].name, own, other);
+        }
+    }
 }
 
 /* Repeats the checks of the parser that depend on an inherited key. */

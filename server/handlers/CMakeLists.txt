@@ -6,7 +6,7 @@ kluis_library(kl_handlers
   access/role_assignments.c access/role_definitions.c access/signing_keys.c access/sso.c
   access/subscriptions.c access/trust.c
   backup/check.c backup/cluster_backup.c backup/fence.c backup/read.c backup/recovery.c backup/restore.c
-  backup/restore_object.c backup/revocations.c
+  backup/restore_object.c backup/revocations.c backup/settings.c
   certificates/authority.c
   certificates/certificates.c certificates/issuers.c certificates/pending.c certificates/policy.c
   certificates/requests.c

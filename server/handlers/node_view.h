@@ -114,6 +114,8 @@ struct kl_node_view {
     /* Returns false, with the reason in `why`, if the nodes' configuration files describe different
      * topologies. May be NULL. */
     bool (*files_agree)(void *ctx, char *why, size_t why_len);
+    /* Copies the keys of [cluster] into the arena, as lines "key = value". May be NULL. */
+    char *(*shared_settings)(void *ctx, struct kl_arena *arena);
     /* Returns this node's replica of a group, or NULL if the node has none or it is not open. The
      * pointer is valid until the node stops, even if the replica is closed before that. */
     struct kl_group *(*group)(void *ctx, uint16_t id);

@@ -45,6 +45,9 @@ void kl_join_free(struct kl_join *join);
 /* Takes the [region] sections of a reloaded configuration, and warns if they disagree with the
  * cluster. */
 void kl_join_configure(struct kl_join *join, const struct kl_config *config);
+/* Implements kl_node_view.shared_settings with the configuration that was last loaded. */
+struct kl_arena;
+char *kl_join_shared_settings(void *ctx, struct kl_arena *arena);
 /* Keeps the description in the data directory current, and warns when the configuration disagrees
  * with it. While the node knows no leader of the metadata group, it also asks members for nodes
  * that it has not heard of, since the leader may be one. Runs in every reconciler round. */

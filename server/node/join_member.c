@@ -23,8 +23,9 @@ struct kl_join {
     /* The settings to store. A file with `join` keeps those that it received, so that a key that is
      * deleted from the file returns to the member's value. */
     char settings[KL_CONFIG_SHARED_LEN];
-    struct kl_buf stored; /* The last description that this process stored. */
-    pthread_mutex_t lock; /* Guards the next three members, which a reload replaces. */
+    struct kl_buf stored;              /* The last description that this process stored. */
+    pthread_mutex_t lock;              /* Guards the next four members, which a reload replaces. */
+    char loaded[KL_CONFIG_SHARED_LEN]; /* The keys of [cluster], as they were last loaded. */
     struct kl_config_region regions[KL_REGIONS_MAX];
     size_t regions_n;
     uint32_t warned; /* The hash of the warnings about these regions that were last logged. */
@@ -67,20 +68,32 @@ static void compare(struct kl_join *j, const Kluis__Store__TopologyRecord *topol
     (void)pthread_mutex_unlock(&j->lock);
 }
 
-static void take_regions(struct kl_join *j, const struct kl_config *config)
+static void take_config(struct kl_join *j, const struct kl_config *config)
 {
     (void)pthread_mutex_lock(&j->lock);
+    kl_config_shared(config, false, j->loaded);
     memcpy(j->regions, config->regions, sizeof j->regions);
     j->regions_n = config->regions_n;
     j->warned = KL_HASH_START;
     (void)pthread_mutex_unlock(&j->lock);
 }
 
+char *kl_join_shared_settings(void *ctx, struct kl_arena *arena)
+{
+    struct kl_join *j = ((struct kl_node *)ctx)->join;
+    char *text;
+
+    (void)pthread_mutex_lock(&j->lock);
+    text = kl_arena_text(arena, j->loaded);
+    (void)pthread_mutex_unlock(&j->lock);
+    return text;
+}
+
 void kl_join_configure(struct kl_join *j, const struct kl_config *config)
 {
     Kluis__Peer__Introduction *m = kl_cluster_file_read(config->data_dir);
 
-    take_regions(j, config);
+    take_config(j, config);
     if (m != NULL) {
         compare(j, m->topology, true);
         kl_cluster_file_compare_nodes(config, m, log_warning, NULL);
@@ -126,7 +139,7 @@ enum kl_status kl_join_new(struct kl_config *config, struct kl_join **out)
     j->stored = KL_BUF(KL_INTRODUCTION_MAX);
     j->answer = KL_BUF(KL_INTRODUCTION_MAX);
     (void)pthread_mutex_init(&j->lock, NULL);
-    take_regions(j, config);
+    take_config(j, config);
     kl_config_shared(config, false, j->settings);
     m = kl_cluster_file_read(config->data_dir);
     if (m != NULL) {

@@ -265,6 +265,7 @@ void kl_node_init_view(struct kl_node *node)
         .started_us = kl_real_clock.mono_us(kl_real_clock.ctx),
         .group = view_group,
         .votes = view_votes,
+        .shared_settings = kl_join_shared_settings,
         .place = view_place,
         .placement = view_placement,
         .connected = view_connected,

@@ -19,6 +19,7 @@
 #include "server/recover/restore_authorities.h"
 #include "server/recover/restore_file.h"
 #include "server/recover/restore_topology.h"
+#include "server/recover/restore_warnings.h"
 #include "server/store/kv.h"
 #include "server/topology/record.h"
 
@@ -87,6 +88,7 @@ struct restore {
     uint16_t groups[KL_GROUPS_MAX];
     size_t groups_n;
     bool done[KL_GROUPS_MAX];
+    struct kl_restore_warnings warnings;
     struct kl_restored_topology stored;
     struct kl_topology topology;   /* From the backup or, if that has none, the configuration. */
     bool has_record[KL_NODES_MAX]; /* The configured node at this position is a restored member. */
@@ -456,6 +458,9 @@ static enum kl_status read_records(struct target *t)
         if (st != KL_OK) {
             break;
         }
+        if (!kl_restore_warnings_note(&r->warnings, key, value)) {
+            continue;
+        }
         t->records++;
         st = put_record(t, key, value);
         if (st == KL_OK && t->batch.ops.len > BATCH_BYTES) {
@@ -573,6 +578,7 @@ static enum kl_status next_group(struct restore *r)
     }
     (void)time_text(head->time_ms, when);
     index = head->index;
+    r->warnings.head = *head;
     kl_batch_init(&t.batch, 4 * BATCH_BYTES + KL_RECORD_MAX);
     st = write_group(&t);
     kl_batch_done(&t.batch);
@@ -761,6 +767,7 @@ static int restore(struct restore *r)
     if (st != KL_OK) {
         return fail((enum kl_exit)exit_of(r, st), r->err);
     }
+    kl_restore_warnings_print(&r->warnings, r->config, r->check);
     if (r->check) {
         (void)printf("the backup is intact; nothing has been changed\n");
         return KL_EXIT_OK;
@@ -804,6 +811,7 @@ int kl_restore_main(int argc, char **argv)
     }
     kl_restore_file_close(r->file);
     kl_restored_done(&r->stored);
+    kl_restore_warnings_done(&r->warnings);
     kl_free(r->claims);
     kl_free(r->config);
     kl_free(r);

@@ -95,7 +95,7 @@ foreach(script access_report
                audit_repeats audit_search
                ca_change certificate_chains containment disasters drained emergency
                expiring firewall followers forwarding issuers joining limits move_carry neighbours
-               removed_credential replacements revocation revocation_model rollback_model rollback routing
+               removed_credential replacements restores revocation revocation_model rollback_model rollback routing
                shared_ports starting topology webhooks)
   add_test(NAME ${script} COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_${script}.py
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)

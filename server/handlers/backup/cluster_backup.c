@@ -11,6 +11,7 @@
 #include "common/alloc.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/backup/fence.h"
+#include "server/handlers/backup/settings.h"
 
 #include <stdio.h>
 
@@ -81,7 +82,9 @@ static enum kl_status fill(struct page *p, struct kl_buf *parts, bool *last)
 
         kl_buf_clear(&p->plain);
         p->full = false;
-        st = p->read.view.scan(p->read.view.ctx, kl_key_bytes(&from), end, add, p);
+        st = p->place.number == 0 ? kl_backup_put_settings(p->call, &p->read.view, &p->plain) : st;
+        st = st == KL_OK ? p->read.view.scan(p->read.view.ctx, kl_key_bytes(&from), end, add, p)
+                         : st;
         st = st == KL_OK ? p->st : st;
         st = st == KL_OK ? kl_call_awaited(p->call) : st;
         *last = !p->full;

@@ -1,0 +1,51 @@
+/* Implements settings.h. */
+#include "server/handlers/backup/settings.h"
+
+#include "server/handlers/backup/backups.h"
+
+static enum kl_status pack_settings(struct kl_call *call, struct kl_bytes *out)
+{
+    Kluis__Archive__Settings settings = KLUIS__ARCHIVE__SETTINGS__INIT;
+    const struct kl_principal *tokens =
+        kl_auth_principals(call->static_tokens, &settings.n_static_tokens);
+
+    settings.shared = call->node->shared_settings(call->node->ctx, call->arena);
+    settings.static_tokens = kl_arena_messages(
+        call->arena, &kluis__archive__settings__static_token__descriptor, settings.n_static_tokens);
+    if (settings.static_tokens == NULL) {
+        return KL_NO_MEMORY;
+    }
+    for (size_t i = 0; i < settings.n_static_tokens; i++) {
+        Kluis__Archive__Settings__StaticToken *to = settings.static_tokens[i];
+
+        to->name = kl_pb_text(tokens[i].name);
+        to->token_sha256 =
+            kl_pb_data(kl_bytes_of(tokens[i].token_sha256, sizeof tokens[i].token_sha256));
+        to->permission_mask = tokens[i].permission_mask;
+    }
+    return kl_arena_pack(call->arena, &settings.base, out);
+}
+
+enum kl_status kl_backup_put_settings(struct kl_call *call, const struct kl_view *pinned,
+                                      struct kl_buf *plain)
+{
+    Kluis__Archive__Record record = KLUIS__ARCHIVE__RECORD__INIT;
+    struct kl_bytes value = {NULL, 0};
+    uint32_t level = KL_LEVEL_1;
+    enum kl_status st;
+
+    if (kl_group_id(call->group) != 0 || call->node->shared_settings == NULL) {
+        return KL_OK;
+    }
+    st = kl_core_level(pinned, &level);
+    if (st != KL_OK || level < KL_LEVEL_18) {
+        return st;
+    }
+    st = pack_settings(call, &value);
+    record.key = kl_pb_data(kl_bytes_str(KL_BACKUP_SETTINGS_KEY));
+    record.value = kl_pb_data(value);
+    if (st == KL_OK) {
+        st = kl_buf_put_be32(plain, (uint32_t)kluis__archive__record__get_packed_size(&record));
+    }
+    return st == KL_OK ? kl_pb_pack(&record.base, plain) : st;
+}
