@@ -3,7 +3,6 @@
 
 #include "common/alloc.h"
 #include "server/core/records/store_keys.h"
-#include "server/handlers/backup/settings.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -41,7 +40,8 @@ static void note_vault(struct kl_restore_warnings *w, struct kl_bytes value)
         kluis__store__vault_record__unpack(&kl_pb_allocator, value.len, value.ptr);
 
     for (size_t i = 0; vault != NULL && i < w->cas_n; i++) {
-        if (kl_bytes_eq(kl_pb_view(vault->vault_id), kl_bytes_of(w->cas[i].vault_id, KL_ID_LEN))) {
+        if (kl_bytes_eq(kl_bytes_of(vault->vault_id.data, vault->vault_id.len),
+                        kl_bytes_of(w->cas[i].vault_id, KL_ID_LEN))) {
             (void)snprintf(w->cas[i].vault, sizeof w->cas[i].vault, "%s", vault->name);
         }
     }
@@ -96,7 +96,7 @@ static void print_token(size_t *differences, const char *name, const char *how, 
 static void compare_token(const struct kl_principal *own,
                           const Kluis__Archive__Settings__StaticToken *saved, size_t *differences)
 {
-    if (!kl_bytes_eq(kl_pb_view(saved->token_sha256),
+    if (!kl_bytes_eq(kl_bytes_of(saved->token_sha256.data, saved->token_sha256.len),
                      kl_bytes_of(own->token_sha256, sizeof own->token_sha256))) {
         print_token(differences, own->name, "has another token; a retired one would work again",
                     "");

@@ -64,4 +64,7 @@ KL_MUST_USE enum kl_status kl_archive_seal_cursor(const struct kl_archive *a, st
 KL_MUST_USE enum kl_status kl_archive_open_cursor(const struct kl_archive *a,
                                                   struct kl_bytes cursor, struct kl_buf *plain);
 
+/* The key of the record Settings (proto/archive.proto) in a cluster backup. No store has it. */
+#define KL_BACKUP_SETTINGS_KEY "#"
+
 #endif

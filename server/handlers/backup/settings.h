@@ -4,10 +4,7 @@
 
 #include "server/handlers/parts.h"
 
-/* The key of the record in the backup (Settings in proto/archive.proto). No store has this key. */
-#define KL_BACKUP_SETTINGS_KEY "#"
-
-/* Appends the record to the plaintext of a group's first part. Does nothing for a vault group, or if
+/* Appends Settings to the plaintext of a group's first part. Does nothing for a vault group, or if
  * `pinned` is below feature level 18, because an earlier release would restore it into the store. */
 KL_MUST_USE enum kl_status
 kl_backup_put_settings(struct kl_call *call, const struct kl_view *pinned, struct kl_buf *plain);

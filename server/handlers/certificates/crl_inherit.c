@@ -46,7 +46,7 @@ static void add_entry(struct set *s, const struct kl_crl_entry *entry, uint64_t 
 {
     size_t i = 0;
 
-    if (expires_s + KL_CRL_VALID_DAYS * KL_DAY_MS / 1000 < s->call->time_ms / 1000) {
+    if (expires_s + KL_CRL_VALID_DAYS * KL_DAY_MS / 1000 < kl_call_earlier_ms(s->call) / 1000) {
         return;
     }
     while (i < s->n && memcmp(s->members[i].entry.serial, entry->serial, KL_SERIAL_LEN) != 0) {
