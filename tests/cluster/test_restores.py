@@ -31,11 +31,13 @@ def test_namesakes(cluster):
     one = f"{whole} --objects secret/db"
     shop = cluster.kluis("principal create --name shop")
     cluster.kluis("role assignment create --role Owner --scope / --assignee", shop["appId"])
-    as_shop = dict(cluster.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=shop["appId"], KLUIS_CLIENT_SECRET=shop["password"])
+    as_shop = dict(cluster.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=shop["appId"],
+                   KLUIS_CLIENT_SECRET=shop["password"])
 
     def replace_vault(group, env=None):
         purge(cluster, "vault", "--name prod")
-        until("the name", lambda: cluster.attempt(f"vault create --name prod --resource-group {group}", env).returncode == 0)
+        create = f"vault create --name prod --resource-group {group}"
+        until("the name", lambda: cluster.attempt(create, env).returncode == 0)
 
     cluster.kluis("vault create --name prod --resource-group payroll")
     cluster.kluis("secret set --vault-name prod --name db --value of-payroll")
@@ -97,8 +99,8 @@ def test_revocations(cluster):
 def test_cluster_restore(cluster):
     def restore(configuration, *options):
         Path("new.conf").write_text(configuration)
-        done = subprocess.run([cluster.kluisd_path, "restore", "--config", "new.conf", "--from", "all.cluster", *options],
-                              capture_output=True, text=True, check=True)
+        done = subprocess.run([cluster.kluisd_path, "restore", "--config", "new.conf", "--from", "all.cluster",
+                               *options], capture_output=True, text=True, check=True)
         return done.stderr
 
     def principal(name, digit, rights="secrets/get"):

@@ -335,7 +335,8 @@ def test_changed_older_versions(cluster):
     def add_versions():
         time.sleep(0.002)
         v.ask("POST", "/certificates/www/create", POLICY)
-        ids = v.ask("POST", "/keys/signing/create", {"kty": "EC"})["key"]["kid"], v.ask("GET", "/certificates/www")["id"]
+        key = v.ask("POST", "/keys/signing/create", {"kty": "EC"})["key"]
+        ids = key["kid"], v.ask("GET", "/certificates/www")["id"]
         return ["/" + i.split("/", 3)[3] for i in ids] + [f"/secrets/{name}/{v.set(name, GOOD)}" for name in secrets]
 
     older = add_versions()
