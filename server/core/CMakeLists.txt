@@ -10,5 +10,5 @@ kluis_library(kl_core
   records/events.c records/feed.c
   records/firewall.c records/object.c records/store_keys.c records/tags.c records/txn.c
   records/txn_scan.c records/usage.c records/version.c records/webhooks.c records/wrapped.c
-  records/item_kind.c)
+  records/item_kind.c apply/cleanup.c query/expired.c)
 target_link_libraries(kl_core PUBLIC kl_common kl_proto)

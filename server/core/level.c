@@ -135,6 +135,7 @@ static const struct newer {
     {&kluis__store__object_record__descriptor, 501 /* dated_ms */, KL_LEVEL_18},
     {&kluis__store__object_record__descriptor, 502 /* misdated */, KL_LEVEL_18},
     {&kluis__store__vault_record__descriptor, 500 /* allowance */, KL_LEVEL_18},
+    {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_CLEANUP, KL_LEVEL_18},
 };
 
 static bool enum_has(const ProtobufCEnumDescriptor *type, int value)

@@ -330,6 +330,7 @@ enum kl_status kl_keys_due(const struct kl_view *view, uint64_t now_ms, uint64_t
     *step = KL_KEYS_FINE;
     name[0] = '\0';
     if (st != KL_OK || !d.has_principals) {
+        *step = st == KL_OK && d.expired ? KL_KEYS_SWEEP : KL_KEYS_FINE;
         return st;
     }
     if (d.waits[0] != '\0') {

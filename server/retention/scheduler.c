@@ -2,6 +2,7 @@
 #include "server/retention/scheduler.h"
 
 #include "common/alloc.h"
+#include "server/retention/cleaner.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -34,6 +35,7 @@ struct kl_scheduler {
     size_t batch;     /* The maximum number of items in the proposal. */
     uint64_t step_us; /* How long the last proposal took; 0 when no work remains. */
     atomic_uint_least64_t purged;
+    struct kl_cleaner cleaner;
 
     /* Guards the members below, because proposals complete on the group's thread. */
     pthread_mutex_t lock;
@@ -181,6 +183,23 @@ static enum kl_status look(struct kl_scheduler *s, uint64_t wall_ms, struct kl_b
     return st;
 }
 
+/* Builds the next command that removes expired records. */
+static enum kl_status clean(struct kl_scheduler *s, uint64_t term, struct kl_buf *command)
+{
+    struct kl_read read;
+    enum kl_status st;
+
+    if (!kl_cleaner_is_due(&s->cleaner, s->options.clock, term)) {
+        return KL_NOT_FOUND;
+    }
+    st = kl_group_read_local(s->options.group, &read);
+    if (st == KL_OK) {
+        st = kl_cleaner_next(&s->cleaner, &read.view, command);
+        kl_group_read_local_end(s->options.group, &read);
+    }
+    return st;
+}
+
 void kl_scheduler_tick(struct kl_scheduler *s)
 {
     struct kl_buf command = KL_BUF(KL_COMMAND_MAX);
@@ -199,6 +218,7 @@ void kl_scheduler_tick(struct kl_scheduler *s)
     }
     wall_ms = s->options.clock->wall_ms(s->options.clock->ctx);
     st = look(s, wall_ms, &command, &next_ms);
+    st = st == KL_NOT_FOUND ? clean(s, status.term, &command) : st;
     if (st == KL_NOT_FOUND) {
         s->from_ms = s->step_us = 0;
         /* Nothing is due now, so next_ms is in the future and the subtraction cannot wrap. */

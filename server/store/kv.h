@@ -55,7 +55,9 @@ struct kl_kv {
     void (*fault)(void *ctx, enum kl_status status, const char *why);
     void *fault_ctx;
     /* Returns true if the record under this key must be shredded (kl_kv_shred) once deleted. Must
-     * be pure and thread-safe. Set it before writing to the store; if NULL, nothing is shredded. */
+     * be pure and thread-safe. Set it before writing to the store; if NULL, nothing is shredded.
+     * Deleting two adjacent secret keys of one byte also compacts all keys between them, if the
+     * disk has room for that. */
     bool (*is_secret)(struct kl_bytes key);
     /* A thread-safe monotonic clock in microseconds, used to throttle compactions and to find slow
      * steps of scans (gaps.h). Set it before the store is shared; if NULL, neither is done. */

@@ -74,6 +74,7 @@ static const struct row rows[] = {
     ROW(RESTORE_COMMIT, true, KL_RECORD_MAX, kl_apply_restore_commit),
     ROW(PURGE_DUE, false, KL_COMMAND_MAX, kl_apply_purge_due),
     ROW(COLLECT, false, KL_COMMAND_MAX, kl_apply_collect),
+    ROW(CLEANUP, true, KL_RECORD_MAX, kl_apply_cleanup),
     ROW(EXPIRY_DUE, true, KL_COMMAND_MAX, kl_apply_expiry_due),
     ROW(MOVE_STEP, true, KL_COMMAND_MAX, kl_apply_move_step),
     ROW(COPY_STEP, true, KL_RECORD_MAX, kl_apply_copy_step),
@@ -295,6 +296,8 @@ static enum kl_status load_applied(struct kl_txn *txn)
         txn->applied.requests = applied->requests;
         txn->applied.swept_ms = applied->swept_ms;
         txn->applied.keep_ms = applied->keep_ms;
+        txn->applied.erase_first_ms = applied->erase_first_ms;
+        txn->applied.erase_last_ms = applied->erase_last_ms;
         txn->applied.events = applied->events;
         txn->applied.events_gone = applied->events_gone;
         txn->applied.events_due_ms = applied->events_due_ms;

@@ -123,6 +123,8 @@ enum kl_status kl_apply_purge_due(struct kl_txn *txn, const Kluis__Log__Command 
                                   struct kl_outcome *out);
 enum kl_status kl_apply_clock_update(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                      struct kl_outcome *out);
+enum kl_status kl_apply_cleanup(struct kl_txn *txn, const Kluis__Log__Command *cmd,
+                                struct kl_outcome *out);
 enum kl_status kl_apply_collect(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                 struct kl_outcome *out);
 enum kl_status kl_apply_key_used(struct kl_txn *txn, const Kluis__Log__Command *cmd,
@@ -365,6 +367,9 @@ void kl_requests_end(struct kl_txn *txn, const Kluis__Log__Command *cmd, enum kl
                      struct kl_bytes result);
 /* Removes up to `max` expired request ids. Call it before the entry's first command. */
 enum kl_status kl_requests_sweep(struct kl_txn *txn, size_t max);
+/* Removes a batch of the request ids that expired before before_ms, even after a jump in time, and
+ * adds their number to *removed. */
+enum kl_status kl_requests_clean(struct kl_txn *txn, uint64_t before_ms, size_t *removed);
 /* Writes the expiry record ('e') for the entry's request ids. Call it after the last command. */
 void kl_requests_finish(struct kl_txn *txn);
 

@@ -12,7 +12,11 @@
  * If the entry time advances by more than that, the group may have been idle, or an operator may
  * have confirmed a jump in time (server/runtime/cluster_clock.h). After a jump, a client may still
  * retry a recent request with a new expiry. So no result is removed for the maximum lifetime of a
- * request.
+ * request. In a quiet group that is the case at every entry, so the leader proposes a Cleanup
+ * command once its monotonic clock shows that the retries have ended.
+ *
+ * Results hold names and tags. Shredding each removed result would slow every write, so their whole
+ * key family is shredded once after a purge, when the results from before that purge are gone.
  *
  * From feature level 14 on, a result names its vault, so that a move of that vault can take it
  * along (server/core/move/expiring.c).
@@ -120,6 +124,12 @@ void kl_requests_end(struct kl_txn *txn, const Kluis__Log__Command *cmd, enum kl
 
 void kl_requests_finish(struct kl_txn *txn)
 {
+    Kluis__Store__AppliedRecord *a = &txn->applied;
+
+    if (txn->purges && kl_log_level(txn) >= KL_LEVEL_18) {
+        a->erase_last_ms = kl_time_add(txn->time_ms, KL_DEADLINE_MAX_MS + KL_CLOCK_SKEW_MS);
+        a->erase_first_ms = a->erase_first_ms == 0 ? a->erase_last_ms : a->erase_first_ms;
+    }
     if (txn->ids.len != 0) {
         kl_txn_put(txn, kl_key_expiry(txn->ids_expires_ms, txn->index), kl_buf_bytes(&txn->ids));
     }
@@ -184,19 +194,13 @@ static void forget(struct kl_txn *txn, const struct item *item, size_t *max)
                kl_bytes_of(item->ids.ptr + gone * KL_ID_LEN, (n - gone) * KL_ID_LEN));
 }
 
-enum kl_status kl_requests_sweep(struct kl_txn *txn, size_t max)
+/* Removes up to `max` request ids that expired before `until`. */
+static enum kl_status sweep_until(struct kl_txn *txn, uint64_t until, size_t max)
 {
     struct sweep s = {.arena = &txn->arena, .left = max, .last = &s.first, .st = KL_OK};
-    uint64_t until = txn->time_ms < KL_CLOCK_SKEW_MS ? 0 : txn->time_ms - KL_CLOCK_SKEW_MS;
     uint64_t reached = until;
     enum kl_status st;
 
-    if (txn->applied.time_ms != 0 && until > txn->applied.time_ms) {
-        txn->applied.keep_ms = kl_time_add(txn->time_ms, KL_DEADLINE_MAX_MS + KL_CLOCK_SKEW_MS);
-    }
-    if (txn->time_ms < txn->applied.keep_ms) {
-        return KL_OK;
-    }
     /* Start the scan where the previous one ended. The earlier range holds only tombstones, which
      * the store would have to step over one by one. */
     if (until <= txn->applied.swept_ms) {
@@ -216,4 +220,41 @@ enum kl_status kl_requests_sweep(struct kl_txn *txn, size_t max)
     }
     txn->applied.swept_ms = reached;
     return KL_OK;
+}
+
+/* Returns the time before which a request must have expired for its result to be removed. */
+static uint64_t horizon_ms(const struct kl_txn *txn)
+{
+    return txn->time_ms < KL_CLOCK_SKEW_MS ? 0 : txn->time_ms - KL_CLOCK_SKEW_MS;
+}
+
+enum kl_status kl_requests_sweep(struct kl_txn *txn, size_t max)
+{
+    const uint64_t until = horizon_ms(txn);
+
+    if (txn->applied.time_ms != 0 && until > txn->applied.time_ms) {
+        txn->applied.keep_ms = kl_time_add(txn->time_ms, KL_DEADLINE_MAX_MS + KL_CLOCK_SKEW_MS);
+    }
+    if (txn->time_ms < txn->applied.keep_ms) {
+        return KL_OK;
+    }
+    return sweep_until(txn, until, max);
+}
+
+enum kl_status kl_requests_clean(struct kl_txn *txn, uint64_t before_ms, size_t *removed)
+{
+    Kluis__Store__AppliedRecord *a = &txn->applied;
+    const uint64_t stored = a->requests;
+    const uint64_t until = before_ms < horizon_ms(txn) ? before_ms : horizon_ms(txn);
+    const enum kl_status st = sweep_until(txn, until, KL_REQUEST_SWEEP_MAX);
+
+    *removed += stored - a->requests;
+    if (st == KL_OK && a->erase_first_ms != 0 && a->erase_first_ms < a->swept_ms) {
+        /* Deleting the bounds of a key family makes the store shred it (server/store/kv.h). */
+        kl_txn_del(txn, kl_key_family('q'));
+        kl_txn_del(txn, kl_key_family('q' + 1));
+        a->erase_last_ms = a->erase_last_ms < a->swept_ms ? 0 : a->erase_last_ms;
+        a->erase_first_ms = a->erase_last_ms;
+    }
+    return st;
 }

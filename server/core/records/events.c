@@ -264,6 +264,12 @@ static void remove_old(struct kl_txn *txn, const struct sweep *s)
     }
 }
 
+bool kl_events_expired(const Kluis__Store__AppliedRecord *applied, uint64_t time_ms)
+{
+    return (applied->events != 0 && applied->events_due_ms <= time_ms) ||
+           (applied->moved_events_due_ms != 0 && applied->moved_events_due_ms <= time_ms);
+}
+
 static bool sweep_is_due(const struct kl_txn *txn)
 {
     const Kluis__Store__AppliedRecord *a = &txn->applied;

@@ -53,4 +53,7 @@ KL_MUST_USE enum kl_status kl_core_events(const struct kl_view *view, struct kl_
                                           struct kl_event_place *place, size_t looks, bool *more,
                                           kl_event_fn fn, void *arg);
 
+/* Returns true if a log entry with this time would look for expired events. */
+bool kl_events_expired(const Kluis__Store__AppliedRecord *applied, uint64_t time_ms);
+
 #endif

@@ -163,6 +163,9 @@ bool kl_key_is_secret(struct kl_bytes key)
     switch (key.len == 0 ? 0 : key.ptr[0]) {
     case 'k':
         return key.len == 1; /* the one-byte key is the keyring; longer 'k' keys hold no secrets */
+    case 'q':
+    case 'q' + 1:
+        return key.len == 1; /* the bounds of the stored replies; see apply/requests.c */
     /* Staged restores, claims, objects and vaults hold wrapped keys; versions hold values. */
     case 'S':
     case 'b':

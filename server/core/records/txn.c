@@ -253,6 +253,7 @@ void kl_txn_store(struct kl_txn *txn, struct kl_key key, const ProtobufCMessage 
 
 void kl_txn_del(struct kl_txn *txn, struct kl_key key)
 {
+    txn->purges = txn->purges || key.bytes[0] == 'v' || key.bytes[0] == 's' || key.bytes[0] == 'w';
     kl_batch_del(txn->batch, kl_key_bytes(&key));
     added(txn, key, NULL);
 }

@@ -48,6 +48,7 @@ struct kl_txn {
     uint32_t records;  /* the number of version records that this entry has written */
     struct kl_buf ids; /* the request ids whose results this entry has stored */
     uint64_t ids_expires_ms;
+    bool purges; /* this entry has removed a vault, an object or a version */
 
     struct kl_buf events; /* packed events of the vault events_of that are not written yet */
     uint8_t events_of[KL_ID_LEN];

@@ -5,26 +5,25 @@
 
 enum {
     HOURS = 24,
-    SWEPT_MAX = 16, /* the most expired usage records that one KeyUsed command removes */
+    SWEPT_MAX = 16, /* the most expired usage records that one command removes */
     TIME_LEN = 8,
     IDS_AT = 2 + TIME_LEN, /* the offset of the two ids in a key of the index by time */
 };
 
-/* Returns the time before which usage records no longer count. */
-static uint64_t horizon_ms(uint64_t now_ms, uint64_t day_ms)
+uint64_t kl_uses_horizon_ms(uint64_t now_ms, uint64_t day_ms)
 {
     const uint64_t span_ms = KL_USAGE_DAYS * day_ms + day_ms / HOURS;
 
     return now_ms > span_ms ? now_ms - span_ms : 0;
 }
 
-static enum kl_status sweep(struct kl_txn *txn, uint64_t day_ms)
+enum kl_status kl_uses_sweep(struct kl_txn *txn, size_t *removed)
 {
     struct kl_bytes *keys = NULL;
     size_t n = 0;
-    enum kl_status st =
-        kl_txn_keys(txn, kl_key_uses_since(0), kl_key_uses_since(horizon_ms(txn->time_ms, day_ms)),
-                    SWEPT_MAX, &keys, &n);
+    enum kl_status st = kl_txn_keys(
+        txn, kl_key_uses_since(0), kl_key_uses_since(kl_uses_horizon_ms(txn->time_ms, txn->day_ms)),
+        SWEPT_MAX, &keys, &n);
 
     for (size_t i = 0; st == KL_OK && i < n; i++) {
         struct kl_bytes claim_id, version_id;
@@ -37,6 +36,7 @@ static enum kl_status sweep(struct kl_txn *txn, uint64_t day_ms)
         kl_txn_del(txn, kl_key_use(claim_id, version_id));
         kl_txn_del(txn, kl_key_use_at(kl_get_be64(keys[i].ptr + 2), claim_id, version_id));
     }
+    *removed += n;
     return st;
 }
 
@@ -66,14 +66,13 @@ enum kl_status kl_apply_key_used(struct kl_txn *txn, const Kluis__Log__Command *
 {
     const struct kl_bytes claim_id = kl_pb_bytes(cmd->key_used->claim_id);
     const struct kl_bytes version_id = kl_pb_bytes(cmd->key_used->version_id);
-    uint64_t day_ms = 0;
+    size_t removed = 0;
     enum kl_status st;
 
     if (claim_id.len != KL_ID_LEN || version_id.len != KL_ID_LEN) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "version");
     }
-    st = kl_txn_day(txn, &day_ms);
-    st = st == KL_OK ? sweep(txn, day_ms) : st;
+    st = kl_uses_sweep(txn, &removed);
     return st == KL_OK ? kl_use_store(txn, claim_id, version_id, txn->time_ms) : st;
 }
 
@@ -109,7 +108,7 @@ enum kl_status kl_core_versions_used(const struct kl_view *view, struct kl_bytes
 {
     const struct kl_key from = kl_key_uses_of(claim_id);
     const struct kl_key to = kl_key_prefix_end(&from);
-    struct tally t = {.since_ms = horizon_ms(now_ms, day_ms)};
+    struct tally t = {.since_ms = kl_uses_horizon_ms(now_ms, day_ms)};
     enum kl_status st =
         view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), count_use, &t);
 

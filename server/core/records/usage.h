@@ -12,7 +12,13 @@
 
 enum { KL_USAGE_DAYS = 30 };
 
+/* Returns the time before which usage records no longer count. */
+uint64_t kl_uses_horizon_ms(uint64_t now_ms, uint64_t day_ms);
+
 struct kl_txn;
+/* Removes some records that no longer count, and adds their number to *removed. txn->day_ms must be
+ * loaded. Returns KL_OK or a fault. */
+KL_MUST_USE enum kl_status kl_uses_sweep(struct kl_txn *txn, size_t *removed);
 /* Records a use of a version, unless a later one is recorded. Returns KL_OK or a fault. */
 KL_MUST_USE enum kl_status kl_use_store(struct kl_txn *txn, struct kl_bytes claim_id,
                                         struct kl_bytes version_id, uint64_t used_ms);

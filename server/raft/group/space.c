@@ -311,6 +311,7 @@ static bool leads_to_space(const Kluis__Log__Command *c)
     case KLUIS__LOG__COMMAND__OP_CLOCK_UPDATE: /* Purges wait for corrected deadlines. */
     /* The following commands complete a purge. */
     case KLUIS__LOG__COMMAND__OP_COLLECT:
+    case KLUIS__LOG__COMMAND__OP_CLEANUP:
     case KLUIS__LOG__COMMAND__OP_VAULT_RELEASE:
     case KLUIS__LOG__COMMAND__OP_OUTBOX_DONE:
     /* A purge may need a role assignment, an approval or the revocation of backups. */

@@ -168,6 +168,26 @@ static enum kl_status merge(struct level *l, const struct kl_batch *keys, bool l
     return st == KL_OK && first.ptr != NULL ? kl_kv_compact(&l->kv, first, last) : st;
 }
 
+/* Compacts the whole family of each key that has only one byte. Its rewritten bounds make the
+ * newest table overlap all older ones. A lack of space must not hold up the other keys. */
+static enum kl_status merge_families(struct level *l, const struct kl_batch *keys)
+{
+    struct kl_bytes key;
+    struct kl_bytes none;
+    enum kl_batch_op op;
+    enum kl_status st = KL_OK;
+    size_t pos = 0;
+
+    while (st == KL_OK && kl_batch_next(keys, &pos, &op, &key, &none)) {
+        const uint8_t next = key.len == 1 ? (uint8_t)(key.ptr[0] + 1) : 0;
+
+        if (next != 0 && kl_level_merge_fits(l, key, kl_bytes_of(&next, 1))) {
+            st = kl_kv_compact(&l->kv, key, kl_bytes_of(&next, 1));
+        }
+    }
+    return st;
+}
+
 /* ---- a step ---- */
 
 /* Returns true once all snapshots are gone that were open at the first call with *since == 0.
@@ -228,6 +248,9 @@ static enum kl_status destroy(struct store *s, uint32_t round, const struct kl_b
     }
     if (st == KL_OK) {
         st = kl_store_write_again(s, s->main, keys);
+    }
+    if (st == KL_OK) {
+        st = merge_families(s->main, keys);
     }
     if (st == KL_OK) {
         st = merge(s->main, keys, false);
