@@ -203,6 +203,8 @@ struct kl_node_view {
     enum kl_status (*confirm_time)(void *ctx, uint64_t shown_ms, bool step);
     /* Moves the cluster time forward to to_ms. Every group must have been prepared for that step. */
     void (*step_time)(void *ctx, uint64_t to_ms);
+    /* True if a copy of the logs could not be deleted, so that no purge counts as shredded. */
+    _Atomic bool keeps_copy;
 };
 
 static inline const struct kl_node_layout *kl_node_layout(const struct kl_node_view *node)

@@ -547,6 +547,44 @@ enum kl_status kl_datadir_shred_group(const char *dir, struct kl_datadir *d, uin
     return KL_OK;
 }
 
+/* Returns true if the name consists of the prefix and a decimal number. */
+static bool is_numbered(const char *name, const char *prefix)
+{
+    const size_t n = strlen(prefix);
+    uint64_t number;
+
+    return strncmp(name, prefix, n) == 0 &&
+           kl_number_parse(name + n, 0, UINT64_MAX, &number) == KL_OK;
+}
+
+enum kl_status kl_datadir_shred_copies(const char *dir, char *err, size_t err_len)
+{
+    enum kl_status st = KL_OK;
+    const struct dirent *e;
+    DIR *d = opendir(dir);
+
+    if (d == NULL) {
+        say(err, err_len, dir, strerror(errno));
+        return KL_IO;
+    }
+    while ((e = readdir(d)) != NULL) {
+        const bool group = is_numbered(e->d_name, "g");
+        char name[sizeof e->d_name + sizeof "/look"];
+        char path[PATH_LEN];
+
+        (void)snprintf(name, sizeof name, "%s%s", e->d_name, group ? "/look" : "");
+        if ((group || is_numbered(name, "recover-")) && exists_below(dir, name) &&
+            (!join_path(path, dir, name) ||
+             nftw(path, remove_one, 16, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) != 0 ||
+             !kl_os_sync_parent(path))) {
+            say(err, err_len, path, strerror(errno));
+            st = KL_IO;
+        }
+    }
+    (void)closedir(d);
+    return st;
+}
+
 /* ---- filling a data directory from a backup ---- */
 
 /* Returns true for directory entries that a restore neither counts as content nor deletes: the

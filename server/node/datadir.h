@@ -22,6 +22,8 @@
  *                     term TERM
  *                     index INDEX
  *                     generation GENERATION
+ *   DIR/recover-TIME
+ *                   the logs from before kluisd recover, until the node starts
  *   DIR/gN          one directory for each group, with log, state and staged
  *   DIR/gN/guest    marks a restored group in which this node would not normally vote
  */
@@ -107,6 +109,9 @@ KL_MUST_USE enum kl_status kl_datadir_read_left(const char *dir, uint16_t group,
  * error between the two steps, a repeated call deletes the rest. */
 KL_MUST_USE enum kl_status kl_datadir_shred_group(const char *dir, struct kl_datadir *d,
                                                   uint16_t group, char *err, size_t err_len);
+/* Deletes the copies that kluisd recover leaves, because shredding does not reach them. These are
+ * DIR/recover-TIME and, after an interruption, DIR/gN/look. On KL_IO, err names one that remains. */
+KL_MUST_USE enum kl_status kl_datadir_shred_copies(const char *dir, char *err, size_t err_len);
 
 /*
  * Prepares a missing or empty data directory for kluisd restore: creates it, locks it, and writes a

@@ -213,6 +213,21 @@ static enum kl_status open_at_start(struct kl_node *node, uint16_t group, char *
     return st;
 }
 
+/* Deletes the copies of a recovery, which can no longer be undone once the groups run. A failure
+ * must not keep the only survivor of a disaster from starting. */
+static void shred_copies(struct kl_node *node)
+{
+    char why[1400];
+
+    if (kl_datadir_shred_copies(node->config.data_dir, why, sizeof why) != KL_OK) {
+        atomic_store(&node->view.keeps_copy, true);
+        kl_log(KL_LOG_ERROR, "node",
+               "cannot delete a copy that kluisd recover made, so purged data may remain on this "
+               "node; delete the copy and restart the node why=\"%s\"",
+               why);
+    }
+}
+
 /* Opens the metadata group first, because its replica may hold the topology. With a stored
  * topology, only existing replicas are opened here, and tasks/replicas.c creates the others. */
 enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code, char *err,
@@ -240,6 +255,7 @@ enum kl_status kl_node_open_groups(struct kl_node *node, enum kl_exit *exit_code
         kl_node_append_recovery_advice(node, err, err_len);
     }
     if (st == KL_OK) {
+        shred_copies(node);
         atomic_store(&node->newborn, node->data.initial && !node->data.opened[0]);
         st = kl_datadir_note_groups(node->config.data_dir, &node->data, held, held_n, err, err_len);
     }

@@ -47,7 +47,7 @@ static const char usage[] =
     "and can elect a leader, a voter is not accounted for, or a replica here is quarantined.\n"
     "It first copies the logs to DATA_DIR/recover-TIME. Until the node is started again, "
     "putting\n"
-    "those logs back undoes the recovery.\n";
+    "those logs back undoes the recovery. The node deletes the copies when it starts.\n";
 
 struct recovery {
     const char *config_path, *lost_text, *reports_text, *groups_text;
@@ -533,7 +533,8 @@ static int act(struct recovery *r)
         "\n"
         "done: node %llu is the only voter of the groups above\n"
         "  the previous logs are in %s (to undo the recovery before this node is started,\n"
-        "        replace each gN/log with the copy there)\n"
+        "        replace each gN/log with the copy there; the node deletes the copies when it "
+        "starts)\n"
         "  next: start this node, then the other survivors with their data unchanged; for each\n"
         "        lost node, empty the data directory, run kluisd --join, start it, and run\n"
         "        kluis cluster replace-node --node-id ID\n"

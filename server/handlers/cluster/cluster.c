@@ -174,7 +174,7 @@ static void add_group(struct kl_call *call, struct kl_group *group,
     g->applied_index = from.applied_index;
     g->lease = from.lease;
     g->snapshot_index = from.snapshot_index;
-    g->shredded_ms = from.shredded_ms;
+    g->shredded_ms = call->node->keeps_copy ? 0 : from.shredded_ms;
     g->led_since_ms = from.led_since_ms;
     g->led_gap_ms = from.led_gap_ms;
     g->leader_changes = from.leader_changes;

@@ -370,8 +370,16 @@ TEST(recover, damaged_log)
                    cluster_data_dir(f.cluster, 0), cluster_dir(f.cluster));
     CHECK_EQ(system(command), 0);
 
+    /* The node deletes that copy and the one of an interrupted run, but not the operator's files. */
+    (void)snprintf(command, sizeof command, "cd '%s' && mkdir -p g1/look/log recover-notes",
+                   cluster_data_dir(f.cluster, 0));
+    CHECK_EQ(system(command), 0);
     cluster_start(f.cluster, 0);
     check_secrets(&f, "all");
+    (void)snprintf(command, sizeof command,
+                   "cd '%s' && test ! -e g1/look && test recover-* = recover-notes",
+                   cluster_data_dir(f.cluster, 0));
+    CHECK_EQ(system(command), 0);
     write_secrets(&f, "after");
     rejoin(&f, 1);
     rejoin(&f, 2);
