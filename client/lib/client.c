@@ -163,16 +163,12 @@ static void client_free(struct kluis_client *client)
 static enum kl_status client_new(struct kluis_client **out)
 {
     struct kluis_client *client = kl_calloc(1, sizeof *client);
-    pthread_condattr_t attr;
 
     if (client == NULL) {
         return KL_NO_MEMORY;
     }
     (void)pthread_mutex_init(&client->lock, NULL);
-    (void)pthread_condattr_init(&attr);
-    (void)pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&client->timer_wake, &attr);
-    (void)pthread_condattr_destroy(&attr);
+    (void)pthread_cond_init(&client->timer_wake, NULL);
     *out = client;
     return KL_OK;
 }

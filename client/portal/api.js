@@ -32,6 +32,13 @@ function errorOf(status, body) {
   return new ApiError(status, plain.replace(/^./, (first) => first.toUpperCase()), body?.error?.innererror?.code ?? body?.error?.code);
 }
 
+// Returns a function that gives the remaining milliseconds. It needs both clocks, because the wall clock can be
+// set back, and the browser's monotonic clock stops while the computer sleeps.
+function countdown(ms) {
+  const [wall, monotonic] = [Date.now(), performance.now()];
+  return () => ms - Math.max(Date.now() - wall, performance.now() - monotonic);
+}
+
 // Sends a request. Retries while the node is unreachable or busy, unless `ended` is aborted.
 async function send(url, options, ended) {
   for (let attempt = 0; ; attempt++) {
@@ -66,7 +73,7 @@ async function obtain(into, audience, grant) {
   }, into.life.signal);
   into.refreshToken = answer.refresh_token;
   into.name = answer.id_token && claimsOf(answer.id_token).name;
-  into.tokens[audience] = { text: answer.access_token, ends: Date.now() + answer.expires_in * 1000 };
+  into.tokens[audience] = { text: answer.access_token, left: countdown(answer.expires_in * 1000) };
 }
 
 async function signIn(name, audiences, grant) {
@@ -112,7 +119,7 @@ export function signOut(reason) {
 // Returns a valid access token. Renewals run one at a time, because each replaces the refresh token.
 function tokenFor(own, audience) {
   const token = own.renewal.then(async () => {
-    if (own.refreshToken && (own.tokens[audience]?.ends ?? 0) < Date.now() + RENEW_BEFORE_MS) {
+    if (own.refreshToken && (own.tokens[audience]?.left() ?? 0) < RENEW_BEFORE_MS) {
       await obtain(own, audience, { grant_type: 'refresh_token', refresh_token: own.refreshToken }).catch((error) => {
         throw error.status === 400 ? new ApiError(401, error.message) : error;
       });

@@ -109,8 +109,8 @@ export function form({ fields, submit: text, tone = 'primary', work, cancel }) {
     event.preventDefault();
     if (send.ariaDisabled) return;
     const seconds = h('span', { 'aria-hidden': 'true' });
-    const began = Date.now();
-    const timer = setInterval(() => fill(seconds, `${Math.round((Date.now() - began) / 1000)} s`), 1000);
+    const began = performance.now();
+    const timer = setInterval(() => fill(seconds, `${Math.round((performance.now() - began) / 1000)} s`), 1000);
     send.ariaDisabled = 'true';
     if (cancel) cancel.disabled = true;
     fill(outcome, h('p', { class: 'quiet', role: 'status' }, h('progress', { 'aria-label': text }), ' Working… ', seconds));

@@ -91,7 +91,7 @@ static bool enter(struct kl_audit *a, bool limited)
     }
     a->waiting++;
     while (a->writing && rc == 0) {
-        rc = limited ? pthread_cond_timedwait(&a->free, &a->lock, &until)
+        rc = limited ? pthread_cond_clockwait(&a->free, &a->lock, CLOCK_MONOTONIC, &until)
                      : pthread_cond_wait(&a->free, &a->lock);
     }
     a->waiting--;
@@ -347,7 +347,6 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
                              size_t err_len)
 {
     struct kl_audit *a = kl_calloc(1, sizeof *a);
-    pthread_condattr_t monotonic;
     enum kl_status st = KL_OK;
     int rc;
 
@@ -365,10 +364,7 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     a->streams = (struct kl_audit_streams){
         .syslog_path = o->syslog_path == NULL ? "/dev/log" : o->syslog_path, .syslog_fd = -1};
     (void)pthread_mutex_init(&a->lock, NULL);
-    (void)pthread_condattr_init(&monotonic);
-    (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&a->free, &monotonic);
-    (void)pthread_condattr_destroy(&monotonic);
+    (void)pthread_cond_init(&a->free, NULL);
     kl_refusals_init(&a->refusals);
     (void)pthread_mutex_init(&a->repeats.lock, NULL);
     (void)pthread_mutex_init(&a->coverage.lock, NULL);

@@ -7,6 +7,7 @@
 #include "server/gateway/gate_impl.h"
 
 #include "common/hash.h"
+#include "common/os/os.h"
 #include "server/rpc/transport/envelope.h"
 #include "server/rpc/transport/wire.h"
 #include "server/runtime/pool.h"
@@ -172,17 +173,13 @@ static struct kl_exchange *take_due(struct kl_gate *gate, uint64_t now)
  * of the lock. The caller holds gate->lock. */
 static void wait_for_some(struct kl_gate *gate)
 {
-    const struct kl_clock *clock = gate->o.clock;
-    struct timespec until;
-    uint64_t until_us;
-
     while (gate->waiting == NULL && !gate->ending) {
         (void)pthread_cond_wait(&gate->changed, &gate->lock);
     }
     if (!gate->ending) {
-        until_us = clock->mono_us(clock->ctx) + SCAN_MS * UINT64_C(1000);
-        until = (struct timespec){(time_t)(until_us / 1000000), (long)(until_us % 1000000) * 1000};
-        (void)pthread_cond_timedwait(&gate->changed, &gate->lock, &until);
+        const struct timespec until = kl_os_deadline(SCAN_MS * UINT64_C(1000));
+
+        (void)pthread_cond_clockwait(&gate->changed, &gate->lock, CLOCK_MONOTONIC, &until);
     }
 }
 
@@ -216,13 +213,7 @@ static void *ask_again(void *arg)
 
 enum kl_status kl_gate_again_start(struct kl_gate *gate)
 {
-    pthread_condattr_t attr;
-
-    (void)pthread_condattr_init(&attr);
-    /* Timeouts must use the same clock as kl_clock.mono_us. */
-    (void)pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&gate->changed, &attr);
-    (void)pthread_condattr_destroy(&attr);
+    (void)pthread_cond_init(&gate->changed, NULL);
     gate->has_thread = pthread_create(&gate->thread, NULL, ask_again, gate) == 0;
     return gate->has_thread ? KL_OK : KL_NO_MEMORY;
 }

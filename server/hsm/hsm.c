@@ -68,7 +68,6 @@ static bool copy(char *to, size_t len, const char *text)
 enum kl_status kl_hsm_new(const struct kl_hsm_options *o, struct kl_hsm **out, char *err,
                           size_t err_len)
 {
-    pthread_condattr_t monotonic;
     struct kl_hsm *h;
     void *p = NULL;
 
@@ -92,10 +91,7 @@ enum kl_status kl_hsm_new(const struct kl_hsm_options *o, struct kl_hsm **out, c
     h->answer_ms = o->answer_ms != 0 ? o->answer_ms : ANSWER_MS;
     (void)pthread_mutex_init(&h->lock, NULL);
     (void)pthread_mutex_init(&h->login, NULL);
-    (void)pthread_condattr_init(&monotonic);
-    (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&h->freed, &monotonic);
-    (void)pthread_condattr_destroy(&monotonic);
+    (void)pthread_cond_init(&h->freed, NULL);
     *out = h;
     return KL_OK;
 }
@@ -178,7 +174,7 @@ static enum kl_status take_place(struct kl_hsm *h, bool slow, struct place **out
     while ((p = find_place(h, slow, &stuck)) == NULL && !stuck && kl_hsm_now_us() < until_us) {
         const struct timespec then = in_ms(POLL_MS);
 
-        (void)pthread_cond_timedwait(&h->freed, &h->lock, &then);
+        (void)pthread_cond_clockwait(&h->freed, &h->lock, CLOCK_MONOTONIC, &then);
     }
     if (p != NULL) {
         p->taken_us = kl_hsm_now_us();

@@ -6,6 +6,7 @@
 #include "server/peers/peers_internal.h"
 
 #include "common/alloc.h"
+#include "common/os/os.h"
 #include "server/runtime/log.h"
 
 #include <stdio.h>
@@ -17,9 +18,11 @@ uint64_t kl_peers_now_ms(const struct kl_peers *peers)
     return peers->options.clock->mono_us(peers->options.clock->ctx) / 1000;
 }
 
-void kl_peers_wait(nng_cv *cv, unsigned ms)
+void kl_peers_wait(struct kl_peers *peers, pthread_cond_t *cv, unsigned ms)
 {
-    (void)nng_cv_until(cv, nng_clock() + ms);
+    const struct timespec until = kl_os_deadline(ms * UINT64_C(1000));
+
+    (void)pthread_cond_clockwait(cv, &peers->lock, CLOCK_MONOTONIC, &until);
 }
 
 struct kl_peer *kl_peers_find(struct kl_peers *peers, uint64_t node)
@@ -81,16 +84,16 @@ enum kl_status kl_peers_add_node(struct kl_peers *peers, uint64_t node, const ch
     if (copy == NULL) {
         return KL_NO_MEMORY;
     }
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peer = kl_peers_add(peers, node);
     if (peer == NULL) {
         st = KL_EXHAUSTED;
     } else if (peer->address == NULL) {
         peer->address = copy;
         copy = NULL;
-        nng_cv_wake(peers->cv);
+        (void)pthread_cond_broadcast(&peers->cv);
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     kl_free(copy);
     return st;
 }
@@ -106,9 +109,9 @@ static void close_links_locked(struct kl_peers *peers, const struct kl_peer *pee
 
 void kl_peers_reconnect(struct kl_peers *peers, uint64_t node)
 {
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     close_links_locked(peers, kl_peers_find(peers, node));
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 void kl_peers_drop_node(struct kl_peers *peers, uint64_t node)
@@ -116,14 +119,14 @@ void kl_peers_drop_node(struct kl_peers *peers, uint64_t node)
     struct kl_peer *peer;
     char *address = NULL;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peer = kl_peers_find(peers, node);
     if (peer != NULL) {
         address = peer->address;
         peer->address = NULL;
     }
     close_links_locked(peers, peer);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     kl_free(address);
 }
 
@@ -135,13 +138,13 @@ static struct kl_conn *live_conn(struct kl_peers *peers, uint64_t node, enum kl_
     struct kl_peer *peer;
     struct kl_conn *conn = NULL;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peer = kl_peers_find(peers, node);
     if (peer != NULL && peer->lanes[lane].live != NULL) {
         conn = peer->lanes[lane].live->conn;
         kl_conn_retain(conn);
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     return conn;
 }
 
@@ -327,14 +330,14 @@ static void report_locked(struct kl_peers *peers)
         if (options->on_peer == NULL) {
             continue;
         }
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_unlock(&peers->lock);
         if (down_first) {
             options->on_peer(options->ctx, node, false);
         }
         if (up) {
             options->on_peer(options->ctx, node, true);
         }
-        nng_mtx_lock(peers->lock);
+        (void)pthread_mutex_lock(&peers->lock);
     }
 }
 
@@ -343,7 +346,7 @@ static void run(void *arg)
     struct kl_peers *peers = arg;
     uint64_t last = kl_peers_now_ms(peers);
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     while (!peers->stopping) {
         uint64_t now = kl_peers_now_ms(peers);
         bool busy = dial_due_locked(peers, now);
@@ -351,22 +354,25 @@ static void run(void *arg)
         check_links_locked(peers, now, now - last >= STOPPED_MS);
         last = now;
         report_locked(peers);
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_unlock(&peers->lock);
         kl_peer_expire_calls(peers, now);
-        nng_mtx_lock(peers->lock);
+        (void)pthread_mutex_lock(&peers->lock);
         busy = busy || peers->calls_n != 0;
         if (!peers->stopping) {
-            kl_peers_wait(peers->cv, busy ? TICK_MS : IDLE_TICK_MS);
+            kl_peers_wait(peers, &peers->cv, busy ? TICK_MS : IDLE_TICK_MS);
         }
     }
     report_locked(peers);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 /* ---- creating and freeing ---- */
 
 static enum kl_status copy_options(struct kl_peers *peers, const struct kl_peers_options *options)
 {
+    (void)pthread_mutex_init(&peers->lock, NULL);
+    (void)pthread_cond_init(&peers->cv, NULL);
+    (void)pthread_cond_init(&peers->keeper_cv, NULL);
     peers->options = *options;
     /* `listen`, `peers` and `data_dir` are valid only during kl_peers_new(), so do not keep
      * them. */
@@ -433,10 +439,6 @@ enum kl_status kl_peers_new(const struct kl_peers_options *options, struct kl_pe
     }
     peers->instance = kl_get_be64(random);
     peers->random = kl_get_be64(random + 8) | 1;
-    if (nng_mtx_alloc(&peers->lock) != 0 || nng_cv_alloc(&peers->cv, peers->lock) != 0) {
-        st = KL_NO_MEMORY;
-        goto out;
-    }
     if (options->data_dir != NULL) {
         st = kl_peers_start_incarnation_writer(peers, options->data_dir, err, err_len);
     }
@@ -465,13 +467,13 @@ uint16_t kl_peers_port(const struct kl_peers *peers)
 
 void kl_peers_stop(struct kl_peers *peers)
 {
-    if (peers == NULL || peers->cv == NULL) {
+    if (peers == NULL) {
         return;
     }
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peers->stopping = true;
-    nng_cv_wake(peers->cv);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_cond_broadcast(&peers->cv);
+    (void)pthread_mutex_unlock(&peers->lock);
     if (peers->thread != NULL) {
         nng_thread_destroy(peers->thread); /* This waits for the thread to exit. */
         peers->thread = NULL;
@@ -479,14 +481,14 @@ void kl_peers_stop(struct kl_peers *peers)
     kl_peers_stop_incarnation_writer(peers);
     kl_listener_free(peers->listener);
     peers->listener = NULL;
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     for (struct kl_peer_link *link = peers->links; link != NULL; link = link->next) {
         kl_conn_close(link->conn);
     }
     while (peers->links_n != 0) {
-        nng_cv_wait(peers->cv);
+        (void)pthread_cond_wait(&peers->cv, &peers->lock);
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 void kl_peers_free(struct kl_peers *peers)
@@ -496,9 +498,9 @@ void kl_peers_free(struct kl_peers *peers)
     }
     kl_peers_stop(peers);
     kl_incarnations_close(&peers->incarnations);
-    nng_cv_free(peers->keeper_cv);
-    nng_cv_free(peers->cv);
-    nng_mtx_free(peers->lock);
+    (void)pthread_cond_destroy(&peers->keeper_cv);
+    (void)pthread_cond_destroy(&peers->cv);
+    (void)pthread_mutex_destroy(&peers->lock);
     for (size_t i = 0; i < peers->peers_n; i++) {
         kl_free(peers->peers[i].address);
     }

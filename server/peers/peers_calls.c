@@ -39,7 +39,7 @@ static struct kl_peer_call *take(struct kl_peers *peers, const struct kl_peer_li
     struct kl_peer_call **at;
     struct kl_peer_call *call;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     at = find_call(peers, stream);
     call = *at;
     if (call != NULL && call->link == link) {
@@ -48,7 +48,7 @@ static struct kl_peer_call *take(struct kl_peers *peers, const struct kl_peer_li
     } else {
         call = NULL;
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     return call;
 }
 
@@ -65,7 +65,7 @@ enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node, struct kl
     if (c == NULL) {
         return KL_NO_MEMORY;
     }
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peer = kl_peers_find(peers, to_node);
     link = peer == NULL ? NULL : peer->lanes[KL_LANE_CONTROL].live;
     if (link == NULL || link->silent) {
@@ -74,7 +74,7 @@ enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node, struct kl
         st = KL_EXHAUSTED;
     }
     if (st != KL_OK) {
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_unlock(&peers->lock);
         kl_free(c);
         return st;
     }
@@ -87,11 +87,11 @@ enum kl_status kl_peers_call(struct kl_peers *peers, uint64_t to_node, struct kl
                                .arg = arg};
     *bucket(peers, frame.stream) = c;
     if (peers->calls_n++ == 0) {
-        nng_cv_wake(peers->cv);
+        (void)pthread_cond_broadcast(&peers->cv);
     }
     conn = link->conn;
     kl_conn_retain(conn);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 
     st = kl_conn_send(conn, &frame);
     kl_conn_release(conn);
@@ -164,9 +164,9 @@ void kl_peer_fail_calls(struct kl_peers *peers, const struct kl_peer_link *link)
 {
     struct kl_peer_call *calls;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     calls = take_all_locked(peers, link, 0);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     end_all(calls, 0);
 }
 
@@ -175,12 +175,12 @@ void kl_peers_abandon_calls(struct kl_peers *peers, uint64_t node)
     const struct kl_peer *peer;
     struct kl_peer_call *calls = NULL;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peer = kl_peers_find(peers, node);
     if (peer != NULL && peer->lanes[KL_LANE_CONTROL].live != NULL) {
         calls = take_all_locked(peers, peer->lanes[KL_LANE_CONTROL].live, 0);
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     end_all(calls, 0);
 }
 
@@ -188,8 +188,8 @@ void kl_peer_expire_calls(struct kl_peers *peers, uint64_t now_ms)
 {
     struct kl_peer_call *calls;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     calls = take_all_locked(peers, NULL, now_ms);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     end_all(calls, now_ms);
 }

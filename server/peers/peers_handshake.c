@@ -200,13 +200,13 @@ void kl_peer_pong(struct kl_peer_link *link, uint32_t probe)
 {
     struct kl_peer *peer;
 
-    nng_mtx_lock(link->peers->lock);
+    (void)pthread_mutex_lock(&link->peers->lock);
     peer = link->peer;
     if (link->live && peer->probed_ms != 0 && probe == peer->probe) {
         peer->probed_ms = 0;
         peer->answered_ms = kl_peers_now_ms(link->peers);
     }
-    nng_mtx_unlock(link->peers->lock);
+    (void)pthread_mutex_unlock(&link->peers->lock);
 }
 
 /* Runs the last handshake checks and makes the link the active one of its channel, closing the
@@ -259,7 +259,7 @@ static bool admit_locked(struct kl_peer_link *link, struct verdict *v)
         kl_conn_close(old->conn);
     } else if (link->lane == KL_LANE_CONTROL) {
         peer->ups++;
-        nng_cv_wake(peers->cv);
+        (void)pthread_cond_broadcast(&peers->cv);
     }
     kl_peer_tell_incarnation_locked(link);
     return true;
@@ -279,7 +279,7 @@ void kl_peer_check_handshake(struct kl_peer_link *link, struct kl_bytes message)
     }
     if (m != NULL && m->body_case == KLUIS__PEER__MESSAGE__BODY_HELLO &&
         check_fields(link, m->hello, &v) && check_data_directory(link, m->hello, &v)) {
-        nng_mtx_lock(peers->lock);
+        (void)pthread_mutex_lock(&peers->lock);
         link->instance = m->hello->instance;
         memcpy(link->uuid, m->hello->data_uuid.data, KL_ID_LEN);
         link->generation = m->hello->generation;
@@ -287,7 +287,7 @@ void kl_peer_check_handshake(struct kl_peer_link *link, struct kl_bytes message)
         link->timeout_ms = m->hello->election_timeout_ms;
         link->lane = (enum kl_lane)m->hello->lane;
         ok = admit_locked(link, &v);
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_unlock(&peers->lock);
     }
     kluis__peer__message__free_unpacked(m, &budget.allocator);
     if (!ok) {

@@ -44,12 +44,12 @@ void kl_peer_incarnation(struct kl_peer_link *link, struct kl_bytes packed)
         m = kluis__peer__message__unpack(&budget.allocator, packed.len, packed.ptr);
     }
     if (m != NULL && m->body_case == KLUIS__PEER__MESSAGE__BODY_INCARNATION) {
-        nng_mtx_lock(peers->lock);
+        (void)pthread_mutex_lock(&peers->lock);
         if (link->live && kl_incarnations_heard(&peers->incarnations, link->node, link->instance,
                                                 m->incarnation->incarnation)) {
             peers->incarnations_news = true;
         }
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_unlock(&peers->lock);
     }
     kluis__peer__message__free_unpacked(m, &budget.allocator);
 }
@@ -69,9 +69,9 @@ static bool write_locked(struct kl_peers *peers, bool step)
 
     kl_incarnations_pack(&peers->incarnations, incarnation, slot);
     peers->incarnations_news = false;
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     st = kl_incarnations_write(peers->incarnations.fd, slot);
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     if (st != KL_OK) {
         peers->incarnations_news = true;
         return false;
@@ -94,7 +94,7 @@ static void keep(void *arg)
     bool failed = false;
     bool stopping = false;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     while (!stopping) {
         uint64_t now = kl_peers_now_ms(peers);
         uint64_t progress = last;
@@ -102,9 +102,9 @@ static void keep(void *arg)
         /* Run one more iteration when stopping, so that the last changes are written too. */
         stopping = peers->stopping;
         if (options->progress != NULL) {
-            nng_mtx_unlock(peers->lock);
+            (void)pthread_mutex_unlock(&peers->lock);
             progress = options->progress(options->ctx);
-            nng_mtx_lock(peers->lock);
+            (void)pthread_mutex_lock(&peers->lock);
         }
         if ((progress != last || peers->incarnations_news) &&
             (stopping || now - written_ms >= STEP_MS)) {
@@ -120,10 +120,10 @@ static void keep(void *arg)
             written_ms = now;
         }
         if (!stopping && !peers->stopping) {
-            kl_peers_wait(peers->keeper_cv, LOOK_MS);
+            kl_peers_wait(peers, &peers->keeper_cv, LOOK_MS);
         }
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 /* Waits until the lease promises of the previous process have expired, if it had a longer election
@@ -169,8 +169,7 @@ enum kl_status kl_peers_start_incarnation_writer(struct kl_peers *peers, const c
     if (l->fd < 0) {
         return KL_OK;
     }
-    if (nng_cv_alloc(&peers->keeper_cv, peers->lock) != 0 ||
-        nng_thread_create(&peers->keeper, keep, peers) != 0) {
+    if (nng_thread_create(&peers->keeper, keep, peers) != 0) {
         peers->keeper = NULL;
         return KL_NO_MEMORY;
     }
@@ -180,9 +179,9 @@ enum kl_status kl_peers_start_incarnation_writer(struct kl_peers *peers, const c
 void kl_peers_stop_incarnation_writer(struct kl_peers *peers)
 {
     if (peers->keeper != NULL) {
-        nng_mtx_lock(peers->lock);
-        nng_cv_wake(peers->keeper_cv);
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_lock(&peers->lock);
+        (void)pthread_cond_broadcast(&peers->keeper_cv);
+        (void)pthread_mutex_unlock(&peers->lock);
         nng_thread_destroy(peers->keeper); /* This waits for the thread to exit. */
         peers->keeper = NULL;
     }

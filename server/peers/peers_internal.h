@@ -19,6 +19,7 @@
 
 #include <nng/nng.h>
 #include <nng/supplemental/util/platform.h>
+#include <pthread.h>
 #include <stdatomic.h>
 
 enum {
@@ -111,8 +112,8 @@ struct kl_peers {
     struct kl_listener *listener;
     uint64_t instance;
 
-    nng_mtx *lock; /* Guards the members below. */
-    nng_cv *cv;
+    pthread_mutex_t lock; /* Guards the members below. */
+    pthread_cond_t cv;
     nng_thread *thread;
     bool stopping;
     struct kl_peer peers[KL_NODES_MAX];
@@ -133,14 +134,14 @@ struct kl_peers {
     /* True once this data directory was rejected as an old copy. The node then makes and accepts no
      * peer connections. */
     bool withdrawn;
-    nng_cv *keeper_cv;
+    pthread_cond_t keeper_cv;
     nng_thread *keeper;
 };
 
 /* peers.c */
 uint64_t kl_peers_now_ms(const struct kl_peers *peers);
 /* Waits on `cv` for at most `ms` milliseconds. The caller holds the lock. */
-void kl_peers_wait(nng_cv *cv, unsigned ms);
+void kl_peers_wait(struct kl_peers *peers, pthread_cond_t *cv, unsigned ms);
 struct kl_peer *kl_peers_find(struct kl_peers *peers, uint64_t node);
 /* Returns the node's entry, creating it if needed; NULL if the peer table is full. */
 struct kl_peer *kl_peers_add(struct kl_peers *peers, uint64_t node);

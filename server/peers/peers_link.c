@@ -39,9 +39,9 @@ void *kl_peer_link_accept(void *user, struct kl_conn *conn)
     if (link == NULL) {
         return NULL;
     }
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     if (peers->stopping) {
-        nng_mtx_unlock(peers->lock);
+        (void)pthread_mutex_unlock(&peers->lock);
         kl_peer_link_free(link);
         return NULL;
     }
@@ -50,7 +50,7 @@ void *kl_peer_link_accept(void *user, struct kl_conn *conn)
     link->next = peers->links;
     peers->links = link;
     peers->links_n++;
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     return link;
 }
 
@@ -60,12 +60,12 @@ static void on_open(void *user, struct kl_conn *conn, uint64_t node)
     struct kl_peers *peers = link->peers;
     bool hello = false;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     link->node = node;
     link->open = true;
     link->opened_ms = link->heard_ms = link->pinged_ms = kl_peers_now_ms(peers);
     hello = link->dialed;
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     if (node == 0) {
         link->ended = true;
         kl_log(KL_LOG_WARN, "raft",
@@ -174,11 +174,11 @@ static void on_frames(void *user, struct kl_conn *conn, const struct kl_frame *f
     struct kl_peer_link *link = user;
 
     (void)conn;
-    nng_mtx_lock(link->peers->lock);
+    (void)pthread_mutex_lock(&link->peers->lock);
     link->heard_ms = kl_peers_now_ms(link->peers);
     link->asked_ms = 0;
     link->silent = false;
-    nng_mtx_unlock(link->peers->lock);
+    (void)pthread_mutex_unlock(&link->peers->lock);
     for (size_t i = 0; i < n && !link->ended; i++) {
         if (link->handshake_done) {
             whole_frame(link, &frames[i]);
@@ -251,7 +251,7 @@ static void on_close(void *user, struct kl_conn *conn, enum kl_status status, co
     bool first = true;
 
     (void)conn;
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     if (link->live) {
         kl_peer_down_locked(link);
     }
@@ -265,17 +265,17 @@ static void on_close(void *user, struct kl_conn *conn, enum kl_status status, co
         first = lane->backoff_ms < KL_REDIAL_MAX_MS;
         schedule_dial_locked(peers, lane);
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 
     log_close(link, node, first, status, reason);
     kl_peer_fail_calls(peers, link);
     kl_peer_link_free(link);
 
     /* This must come last, because kl_peers_stop() waits for links_n to reach 0. */
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peers->links_n--;
-    nng_cv_wake(peers->cv);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_cond_broadcast(&peers->cv);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 const struct kl_conn_handler kl_peer_link_handler = {on_open, on_frames, on_close};

@@ -28,14 +28,14 @@ static enum kl_log_level refusal_level(struct kl_peer_link *link, bool ours, enu
     struct kl_peer *peer;
     enum kl_status *said;
 
-    nng_mtx_lock(link->peers->lock);
+    (void)pthread_mutex_lock(&link->peers->lock);
     peer = kl_peers_find(link->peers, link->node);
     if (peer != NULL) {
         said = ours ? &peer->said_refusal : &peer->said_refused;
         level = *said == status ? KL_LOG_DEBUG : KL_LOG_WARN;
         *said = status;
     }
-    nng_mtx_unlock(link->peers->lock);
+    (void)pthread_mutex_unlock(&link->peers->lock);
     return level;
 }
 
@@ -72,7 +72,7 @@ void kl_peers_outdated(struct kl_peers *peers, uint64_t node, uint64_t asked_us)
     struct kl_peer *peer;
     const struct kl_peer_link *live;
 
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peer = kl_peers_find(peers, node);
     live = peer == NULL ? NULL : peer->lanes[KL_LANE_CONTROL].live;
     if (live != NULL && live->opened_ms <= asked_us / 1000) {
@@ -87,7 +87,7 @@ void kl_peers_outdated(struct kl_peers *peers, uint64_t node, uint64_t asked_us)
             }
         }
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 /* ---- when peers reject this node ---- */
@@ -138,25 +138,25 @@ static void ask_back(struct kl_peer_link *link)
 {
     struct kl_peer *peer;
 
-    nng_mtx_lock(link->peers->lock);
+    (void)pthread_mutex_lock(&link->peers->lock);
     peer = kl_peers_find(link->peers, link->node);
     if (peer != NULL && peer->address != NULL) {
         peer->ask = true;
-        nng_cv_wake(link->peers->cv);
+        (void)pthread_cond_broadcast(&link->peers->cv);
     }
-    nng_mtx_unlock(link->peers->lock);
+    (void)pthread_mutex_unlock(&link->peers->lock);
 }
 
 /* Closes all peer connections and prevents new ones, because this data directory is an old copy. */
 static void withdraw(struct kl_peers *peers)
 {
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     peers->withdrawn = true;
     peers->incarnations_news = true;
     for (struct kl_peer_link *l = peers->links; l != NULL; l = l->next) {
         kl_conn_close(l->conn);
     }
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
 }
 
 static void note_refusal(struct kl_peer_link *link, enum kl_status status, const char *why)
@@ -175,7 +175,7 @@ static void note_refusal(struct kl_peer_link *link, enum kl_status status, const
     if (options->on_refused == NULL) {
         return;
     }
-    nng_mtx_lock(peers->lock);
+    (void)pthread_mutex_lock(&peers->lock);
     now = kl_peers_now_ms(peers);
     peer = link->peer;
     if (peer->refused_ms == 0 || now - peer->refused_ms > KL_PEER_WORD_MS) {
@@ -184,7 +184,7 @@ static void note_refusal(struct kl_peer_link *link, enum kl_status status, const
     peer->refused_ms = now;
     peer->ask = true;
     r.words_n = words_locked(peers, now, words);
-    nng_mtx_unlock(peers->lock);
+    (void)pthread_mutex_unlock(&peers->lock);
     if (options->on_refused(options->ctx, &r) && status == KL_TOO_OLD) {
         withdraw(peers);
     }

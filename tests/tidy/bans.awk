@@ -16,9 +16,13 @@ BEGIN {
         "draw from struct kl_entropy, or test_random with the printed seed")
     ban("system|popen|wordexp", product, "^$", "no shell: fork and exec with a list of arguments")
     ban("time|gettimeofday|ftime", code, "^$", "time comes from struct kl_clock")
-    # peers.c hands the time straight to a timed wait.
-    ban("clock_gettime|kl_os_monotonic_us|uv_hrtime|nng_clock", product,
-        "^server/runtime/clock\\.c$|^client/|^common/(net|os)/|^server/peers/peers\\.c$",
+    # These wait for a date by default. Debian's nng measures all its timeouts with the wall clock.
+    ban("(pthread_[a-z]+|sem|cnd|mtx|mq)_timed[a-z_]+|nng_(clock|cv_until|sleep_aio|aio_set_timeout)", product, "^$",
+        "no wait may depend on the wall clock: use a clockwait call with CLOCK_MONOTONIC")
+    # These files compare the wall clock with dates, and never measure an interval with it.
+    reads_dates = "^(server/runtime/clock|client/cli/(util/times|agent/pid_file)|client/lib/access/(files|renewal))\\.c$"
+    ban("clock_gettime|kl_os_monotonic_us|uv_hrtime", product,
+        "^server/runtime/clock\\.c$|^client/|^common/(net|os)/",
         "the server reads clocks through struct kl_clock only")
     # Who makes keys with OpenSSL draws all that belongs to them where it does.
     ban("RAND_bytes|RAND_priv_bytes|getrandom|getentropy|kl_os_random", product,
@@ -67,6 +71,9 @@ FNR == 1 {
     if (line ~ /^[ \t]*typedef[ \t]+(struct|union|enum)[ \t]/ && line !~ /\(/) report("typedef of a struct: name it struct")
     if (line ~ /^[ \t]*#[ \t]*pragma[ \t]+once/) report("#pragma once: use a guard")
     if (line ~ /^[ \t]*#[ \t]*define.*[^A-Za-z0-9_]return[^A-Za-z0-9_]/) report("a macro hides return")
+    if (line ~ /CLOCK_REALTIME|TIME_UTC|system_clock/ && FILENAME ~ product && FILENAME !~ reads_dates) {
+        report("the wall clock can jump: measure intervals with a monotonic clock")
+    }
     if (index(line, "(") == 0) next
     for (k = 1; k <= active; k++) {
         i = on[k]

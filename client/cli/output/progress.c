@@ -30,7 +30,8 @@ static void *tick(void *arg)
     (void)pthread_mutex_lock(&p->lock);
     while (!p->over) {
         until.tv_sec++;
-        while (!p->over && pthread_cond_timedwait(&p->cond, &p->lock, &until) == 0) {
+        while (!p->over &&
+               pthread_cond_clockwait(&p->cond, &p->lock, CLOCK_MONOTONIC, &until) == 0) {
         }
         if (!p->over) {
             (void)fprintf(p->err, "\r%s... %u s%s%s\033[K", p->what, ++seconds,
@@ -73,7 +74,6 @@ void kl_cli_progress_waiting(struct kl_cli *cli)
 struct kl_cli_progress *kl_cli_progress_start(struct kl_cli *cli, const char *what)
 {
     struct kl_cli_progress *p;
-    pthread_condattr_t attr;
     sigset_t ending, before;
     bool started;
 
@@ -84,10 +84,7 @@ struct kl_cli_progress *kl_cli_progress_start(struct kl_cli *cli, const char *wh
     p->err = cli->world->err;
     p->what = what;
     (void)pthread_mutex_init(&p->lock, NULL);
-    (void)pthread_condattr_init(&attr);
-    (void)pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&p->cond, &attr);
-    (void)pthread_condattr_destroy(&attr);
+    (void)pthread_cond_init(&p->cond, NULL);
     /* Blocks terminating signals in the new thread, so that the command controls when they take
      * effect. */
     kl_cli_ending_signals(&ending);

@@ -178,7 +178,7 @@ static void sleep_until(struct kluis_client *client, uint64_t us)
     if (us == UINT64_MAX) {
         (void)pthread_cond_wait(&client->timer_wake, &client->lock);
     } else {
-        (void)pthread_cond_timedwait(&client->timer_wake, &client->lock, &until);
+        (void)pthread_cond_clockwait(&client->timer_wake, &client->lock, CLOCK_MONOTONIC, &until);
     }
     client->timer_at_us = 0; /* While the thread is awake, no signal is needed. */
 }

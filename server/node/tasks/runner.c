@@ -116,7 +116,7 @@ static bool wait_until(struct kl_task *t, uint64_t until_us)
         return false;
     }
     deadline = kl_os_deadline(until_us - now_us);
-    (void)pthread_cond_timedwait(&t->changed, &t->lock, &deadline);
+    (void)pthread_cond_clockwait(&t->changed, &t->lock, CLOCK_MONOTONIC, &deadline);
     return true;
 }
 
@@ -138,14 +138,11 @@ static void *run_thread(void *arg)
 enum kl_status kl_runner_new(const struct kl_runner_options *options, struct kl_runner **out)
 {
     struct kl_runner *r = kl_calloc(1, sizeof *r);
-    pthread_condattr_t monotonic;
 
     if (r == NULL) {
         return KL_NO_MEMORY;
     }
     r->o = *options;
-    (void)pthread_condattr_init(&monotonic);
-    (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     for (size_t id = 0; id < KL_TASKS; id++) {
         struct kl_task *t = &r->tasks[id];
 
@@ -153,9 +150,8 @@ enum kl_status kl_runner_new(const struct kl_runner_options *options, struct kl_
         t->wake_us = t->progress_us = t->failing_us = NEVER;
         t->report.name = names[id].task;
         (void)pthread_mutex_init(&t->lock, NULL);
-        (void)pthread_cond_init(&t->changed, &monotonic);
+        (void)pthread_cond_init(&t->changed, NULL);
     }
-    (void)pthread_condattr_destroy(&monotonic);
     *out = r;
     return KL_OK;
 }
