@@ -14,7 +14,7 @@ target_link_libraries(compat_transcript PRIVATE PkgConfig::JANSSON)
 add_test(NAME compat_data COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/data $<TARGET_FILE:compat_transcript>
                                   $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
 set_tests_properties(compat_data PROPERTIES TIMEOUT 300 LABELS recorded)
-foreach(level 10 15)
+foreach(level 10 15 17)
   add_test(NAME compat_level_${level} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/level-10 $<TARGET_FILE:compat_transcript>
                                               $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${level})
   set_tests_properties(compat_level_${level} PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)

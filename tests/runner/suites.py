@@ -52,7 +52,7 @@ LATER_TIER = {
         cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
         cluster.test_recovery cluster.test_seal cluster.test_stalled_storage cluster.test_unauthenticated
         sim.sim_cuts""".split(), Tier.FULL),
-    **dict.fromkeys("""compat.compat_answers compat.compat_upgrade_between
+    **dict.fromkeys("""compat.compat_answers compat.compat_conditions compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
 # The default tier tries 200 instead of 2,000 mutations of each input with these slow fuzz targets.
@@ -61,7 +61,7 @@ FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
 SHARED_SLOWDOWN = 3
 
 # The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
-LEVELS = {Tier.FULL: [1, 10, 14, 15], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17]}
+LEVELS = {Tier.FULL: [1, 10, 15, 17], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17]}
 
 PRODUCT = ["proto/all", "common/all", "server/all", "client/all", "deploy/all"]
 PROGRAMS = "build/release/server/kluisd build/release/client/cli/kluis"
