@@ -370,9 +370,6 @@ static void run(void *arg)
 
 static enum kl_status copy_options(struct kl_peers *peers, const struct kl_peers_options *options)
 {
-    (void)pthread_mutex_init(&peers->lock, NULL);
-    (void)pthread_cond_init(&peers->cv, NULL);
-    (void)pthread_cond_init(&peers->keeper_cv, NULL);
     peers->options = *options;
     /* `listen`, `peers` and `data_dir` are valid only during kl_peers_new(), so do not keep
      * them. */
@@ -429,6 +426,9 @@ enum kl_status kl_peers_new(const struct kl_peers_options *options, struct kl_pe
     if (peers == NULL) {
         return KL_NO_MEMORY;
     }
+    (void)pthread_mutex_init(&peers->lock, NULL);
+    (void)pthread_cond_init(&peers->cv, NULL);
+    (void)pthread_cond_init(&peers->keeper_cv, NULL);
     st = copy_options(peers, options);
     if (st == KL_OK) {
         st = kl_real_entropy.fill(kl_real_entropy.ctx, random, sizeof random);

@@ -402,10 +402,10 @@ static void pass_ping_interval(struct node *node)
 
         CHECK(test_now_ms() - start < WAIT_MS);
         (void)usleep(5000);
-        nng_mtx_lock(node->peers->lock);
+        (void)pthread_mutex_lock(&node->peers->lock);
         link = kl_peers_find(node->peers, 1)->lanes[KL_LANE_CONTROL].live;
         answered = link != NULL && link->heard_ms >= due_ms;
-        nng_mtx_unlock(node->peers->lock);
+        (void)pthread_mutex_unlock(&node->peers->lock);
     }
 }
 
