@@ -132,18 +132,38 @@ struct approvals {
     size_t n;
     char names[APPROVALS_MAX][KL_OBJECT_NAME_MAX + 1];
     uint8_t ids[APPROVALS_MAX][KL_ID_LEN];
+    enum kl_status st;
 };
 
-static bool take_vault(void *arg, const Kluis__Store__VaultRecord *vault)
+static bool take_vault(void *arg, struct kl_bytes key, struct kl_bytes value)
 {
     struct approvals *a = arg;
+    Kluis__Store__VaultRecord *vault = NULL;
 
+    (void)key;
+    a->st = kl_query_unpack(&kluis__store__vault_record__descriptor, value, &vault);
+    if (a->st != KL_OK) {
+        return false;
+    }
     a->found = vault->purge_approvals != 0 && vault->vault_id.len == KL_ID_LEN;
     kl_name_fold(vault->name, a->found ? a->vault : a->cursor->after, sizeof a->vault);
     if (a->found) {
         memcpy(a->vault_id, vault->vault_id.data, KL_ID_LEN);
     }
+    kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
     return --a->cursor->budget != 0 && !a->found;
+}
+
+/* Looks for the next vault, live or deleted, that requires approvals. */
+static enum kl_status find_vault(const struct kl_view *view, struct approvals *a)
+{
+    const struct kl_key last = kl_key_vault(a->cursor->after);
+    const struct kl_key from = kl_key_prefix_end(&last);
+    const struct kl_key to = kl_key_family('v' + 1);
+    const enum kl_status st =
+        view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), take_vault, a);
+
+    return st == KL_OK ? a->st : st;
 }
 
 static bool take_approval(void *arg, const Kluis__Store__ItemRecord *item)
@@ -192,8 +212,7 @@ enum kl_status kl_core_expired_approvals(const struct kl_view *view, uint64_t be
 {
     while (cursor->budget != 0) {
         struct approvals a = {.before_ms = before_ms, .cursor = cursor};
-        const struct kl_vault_cursor from = *cursor;
-        enum kl_status st = kl_core_vaults(view, KL_WANT_ANY, from.after, take_vault, &a);
+        enum kl_status st = find_vault(view, &a);
 
         if (st == KL_OK && a.found) {
             st = kl_core_items(view, kl_bytes_of(a.vault_id, KL_ID_LEN), KL_ITEM_PURGE, "",
