@@ -144,6 +144,16 @@ endif()
 add_library(heap_usage MODULE heap_usage.c)
 kluis_flags(heap_usage)
 
+# Simulated months. The sanitizers' runtime does not allow a preloaded library before it.
+add_library(shifted_clock MODULE shifted_clock.c)
+kluis_flags(shifted_clock)
+target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
+if(NOT KLUIS_SANITIZE)
+  add_test(NAME months COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_months.py $<TARGET_FILE:kluisd>
+                               $<TARGET_FILE:kluis> $<TARGET_FILE:shifted_clock> --seed 1)
+  set_tests_properties(months PROPERTIES TIMEOUT 600 LABELS cluster)
+endif()
+
 # A service, an agent and an HTTPS client keep running through the maintenance procedures: tests/drills.md.
 kluis_program(lasting_service lasting_service.c)
 target_link_libraries(lasting_service PRIVATE kl_client)

@@ -51,7 +51,7 @@ LATER_TIER = {
         cluster.issuers cluster.limits cluster.test_copies cluster.test_disk cluster.test_diverged cluster.test_hostile
         cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
         cluster.test_recovery cluster.test_seal cluster.test_stalled_storage cluster.test_unauthenticated
-        sim.sim_cuts""".split(), Tier.FULL),
+        cluster.months sim.sim_cuts""".split(), Tier.FULL),
     **dict.fromkeys("""compat.compat_answers compat.compat_conditions compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
@@ -129,6 +129,8 @@ def soak_tier_scripts() -> Iterator[Job]:
         ("long.sim-topology", 14400, f"{simulator} --topology --seeds 10000"),
         ("long.scale", 3600, "env KLUIS_SCALE_MIB=1024 build/release/tests/scale/scale_backup"),
         ("long.limits", 3600, f"python3 -B tests/cluster/test_limits.py {PROGRAMS} --largest"),
+        ("long.months", 7200, f"python3 -B tests/cluster/test_months.py {PROGRAMS} "
+                              "build/release/tests/cluster/libshifted_clock.so --rounds 12"),
         ("long.containers", 6300, "tests/drills/containers"),
         ("long.endurance", 9000, f"env TMPDIR=/var/tmp python3 -B tests/cluster/test_endurance.py {PROGRAMS}"),
         ("long.kills", 86400, f"build/release/tests/cluster/kluis-chaos --minutes {minutes}"),
