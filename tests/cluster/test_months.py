@@ -254,7 +254,7 @@ class Months(ShiftedCluster):
         self.await_purges_resume()
 
     def clocks_set_back(self):
-        """The running nodes need their timers to connect to a node that restarts."""
+        """The nodes must continue to connect, elect and commit while all clocks are behind."""
         self.set_clock_error(-HOUR)
         self.restart(2)
         self.await_clocks(-HOUR)
