@@ -1,6 +1,8 @@
 /* Decides when a group's expired records are removed; see cleaner.h. */
 #include "server/retention/cleaner.h"
 
+#include "server/core/calendar.h"
+
 /* These limits keep the cost of a round independent of the size of the store. */
 enum { ROUND_COMMANDS_MAX = 1024, ROUND_VAULTS_MAX = 256 };
 
@@ -32,7 +34,11 @@ enum kl_status kl_cleaner_next(struct kl_cleaner *c, const struct kl_view *view,
     enum kl_status st = kl_core_expired(view, c->before_ms, command);
 
     if (st == KL_NOT_FOUND) {
-        st = kl_core_expired_approvals(view, c->before_ms, &c->vaults, command);
+        /* These requests expire in calendar time. Waiting for both times is safe if one is wrong. */
+        const uint64_t calendar_ms = kl_core_calendar_ms(view, c->before_ms);
+        const uint64_t before_ms = calendar_ms < c->before_ms ? calendar_ms : c->before_ms;
+
+        st = kl_core_expired_approvals(view, before_ms, &c->vaults, command);
     }
     c->commands = st == KL_OK ? c->commands - 1 : 0;
     return st;

@@ -1,6 +1,6 @@
 /*
  * The cleaner is the part of the retention scheduler that removes expired records, so that no
- * cleanup depends on later writes. An idle group writes nothing once they are gone.
+ * cleanup depends on later writes. It proposes nothing once they are gone.
  *
  * The state machine cannot tell a quiet week from a step of the cluster time, after which a client
  * may still retry a request that seems a week old. The leader can, with its monotonic clock. It
