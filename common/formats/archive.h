@@ -9,7 +9,7 @@
  *       12     4  zero
  *       16    16  id of the backup, random
  *       32    16  fingerprint of the geography root
- *       48    32  salt, random
+ *       48    32  salt, random; the first 4 bytes may be the tag of the cluster
  *       80    64  geography
  *      144    36  subscription, lower case
  *      180    28  name of the vault
@@ -52,6 +52,11 @@
 #define KL_ARCHIVE_HEAD_LEN  240
 #define KL_ARCHIVE_TAG_LEN   16
 #define KL_ARCHIVE_PART_HEAD 20
+/* Offsets in a head. */
+#define KL_ARCHIVE_AT_ID     16
+#define KL_ARCHIVE_AT_KEY_ID 32
+#define KL_ARCHIVE_AT_INDEX  208
+#define KL_ARCHIVE_AT_TIME   216
 /* The maximum size of a part. A part ends once it holds KL_ARCHIVE_PART_FULL bytes, but the last
  * item added to it may be of the largest size. */
 #define KL_ARCHIVE_PART_MAX (KL_ARCHIVE_PART_HEAD + KL_ARCHIVE_PLAIN_MAX + KL_ARCHIVE_TAG_LEN)

@@ -1,5 +1,5 @@
 kluis_library(kl_core
-  entry.c backup_fence.c calendar.c level.c lifetime.c
+  entry.c backup_fence.c backups.c calendar.c level.c lifetime.c
   apply/apply.c apply/backup.c apply/check.c apply/clock.c apply/metadata.c apply/moves.c
   apply/expiry.c apply/guard.c apply/item.c apply/node.c
   apply/object.c apply/pending.c apply/policy.c apply/purge.c apply/requests.c apply/restore.c apply/rewrap.c

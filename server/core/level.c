@@ -136,6 +136,14 @@ static const struct newer {
     {&kluis__store__object_record__descriptor, 502 /* misdated */, KL_LEVEL_18},
     {&kluis__store__vault_record__descriptor, 500 /* allowance */, KL_LEVEL_18},
     {&kluis__log__command__descriptor, KLUIS__LOG__COMMAND__OP_CLEANUP, KL_LEVEL_18},
+    {&kluis__log__state_pin__descriptor, 510 /* key_id */, KL_LEVEL_18},
+    {&kluis__log__state_pin__descriptor, 511 /* scheduled */, KL_LEVEL_18},
+    {&kluis__log__backup_failed__descriptor, 510 /* resolved */, KL_LEVEL_18},
+    {&kluis__log__backup_failed__descriptor, 511 /* retired_key_id */, KL_LEVEL_18},
+    {&kluis__store__vault_record__descriptor, 510 /* backup_key_id */, KL_LEVEL_18},
+    {&kluis__store__vault_record__descriptor, 511 /* scheduled_key_id */, KL_LEVEL_18},
+    {&kluis__store__group_record__descriptor, 510 /* history_id */, KL_LEVEL_18},
+    {&kluis__store__claim_repair__descriptor, 510 /* history_id */, KL_LEVEL_18},
 };
 
 static bool enum_has(const ProtobufCEnumDescriptor *type, int value)

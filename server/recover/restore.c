@@ -208,7 +208,14 @@ static enum kl_status put_group(struct target *t, struct kl_bytes key, struct kl
                        (unsigned)t->level, KL_LEVEL_NEWEST);
         st = KL_UNIMPLEMENTED;
     }
-    kl_batch_put(&t->batch, key, value);
+    if (st == KL_OK && t->level >= KL_LEVEL_18) {
+        /* Two restores of one backup can start at the same index, but need different identities. */
+        st = kl_real_entropy.fill(kl_real_entropy.ctx, (uint8_t *)&g->history_id,
+                                  sizeof g->history_id);
+        put(t, key, &g->base);
+    } else {
+        kl_batch_put(&t->batch, key, value);
+    }
     st = st == KL_OK ? write_batch(t) : st;
     if (st == KL_OK && t->kv != NULL && t->level >= KL_LEVEL_4) {
         st = kl_kv_separate(t->kv);

@@ -193,6 +193,8 @@ enum kl_status kl_backup_plan(struct kl_txn *txn, Kluis__Store__VaultRecord *vau
  * vault. */
 enum kl_status kl_backup_plan_again(struct kl_txn *txn, Kluis__Store__VaultRecord *vault,
                                     uint64_t wrong_ms);
+/* Records a completed backup in its vault, if that still exists. */
+enum kl_status kl_backup_note(struct kl_txn *txn, const Kluis__Log__StatePin *op);
 
 /* The vault and the object that a command addresses. */
 struct kl_target {

@@ -422,6 +422,19 @@ static enum kl_status repair_claim(struct kl_txn *txn, const Kluis__Store__Claim
     return KL_OK;
 }
 
+static enum kl_status set_history(struct kl_txn *txn, uint64_t history_id)
+{
+    Kluis__Store__GroupRecord *group = NULL;
+    const enum kl_status st =
+        kl_txn_load(txn, kl_key_group(), &kluis__store__group_record__descriptor, &group);
+
+    if (st == KL_OK) {
+        group->history_id = history_id;
+        kl_txn_store(txn, kl_key_group(), &group->base);
+    }
+    return st;
+}
+
 enum kl_status kl_apply_claim_repair(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                      struct kl_outcome *out)
 {
@@ -431,6 +444,9 @@ enum kl_status kl_apply_claim_repair(struct kl_txn *txn, const Kluis__Log__Comma
 
     if (st != KL_OK) {
         return st;
+    }
+    if (op->history_id != 0) {
+        return set_history(txn, op->history_id);
     }
     if (op->ends_move != 0) {
         end_move(txn, &moves, op->ends_move);

@@ -13,28 +13,6 @@
 #include "server/core/core.h"
 #include "server/core/records/feed.h"
 
-/* Records the time of a completed backup in the vault, so that operators can find vaults without a
- * recent one. */
-static enum kl_status note_backup(struct kl_txn *txn, const Kluis__Log__StatePin *op)
-{
-    Kluis__Store__VaultRecord *vault = NULL;
-    enum kl_status st = kl_vault_name_check(op->vault, NULL) == KL_OK
-                            ? kl_load_vault(txn, op->vault, &vault)
-                            : KL_NOT_FOUND;
-
-    if (st == KL_OK && kl_pb_eq(vault->vault_id, op->vault_id) &&
-        vault->backup_ms < op->backup_ms) {
-        vault->backup_ms = op->backup_ms;
-        vault->backup_failed_ms = 0;
-        vault->backup_failure = (char *)(uintptr_t)protobuf_c_empty_string;
-        st = kl_backup_plan(txn, vault, 0);
-        if (st == KL_OK) {
-            kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);
-        }
-    }
-    return st == KL_NOT_FOUND ? KL_OK : st;
-}
-
 enum kl_status kl_apply_state_pin(struct kl_txn *txn, const Kluis__Log__Command *cmd,
                                   struct kl_outcome *out)
 {
@@ -44,13 +22,16 @@ enum kl_status kl_apply_state_pin(struct kl_txn *txn, const Kluis__Log__Command 
     if (!kl_is_id(op->pin_id)) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "pin_id");
     }
+    if (op->key_id.len != 0 && !kl_is_id(op->key_id)) {
+        return kl_refuse(out, KL_INVALID_ARGUMENT, "key_id");
+    }
     if (txn->pins_n == KL_PINS_MAX) {
         return kl_refuse(out, KL_EXHAUSTED, NULL);
     }
     memcpy(ask->id, op->pin_id.data, KL_ID_LEN);
     ask->release = op->release;
     txn->pins_n++;
-    return op->release && op->backup_ms != 0 ? note_backup(txn, op) : KL_OK;
+    return op->release && op->backup_ms != 0 ? kl_backup_note(txn, op) : KL_OK;
 }
 
 /* ---- Staging the parts of a backup ---- */
@@ -707,6 +688,7 @@ enum kl_status kl_apply_vault_swap(struct kl_txn *txn, const Kluis__Log__Command
     vault->restored_ms = txn->time_ms;
     vault->restore_left_out = staged.left_out == NULL ? 0 : staged.left_out->objects;
     vault->backup_ms = 0;
+    vault->backup_key_id.len = vault->scheduled_key_id.len = 0;
     vault->wrapped_key = staged.wrapped_key;
     vault->updated_ms = txn->time_ms;
     kl_txn_store(txn, kl_key_vault(vault->name), &vault->base);

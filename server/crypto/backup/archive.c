@@ -103,6 +103,9 @@ enum kl_status kl_archive_new(struct kl_keyring *ring, const struct kl_archive_h
     kl_put_be64(out + AT_INDEX, head->index);
     kl_put_be64(out + AT_TIME, head->time_ms);
     st = ring->entropy.fill(ring->entropy.ctx, out + AT_SALT, SALT_LEN);
+    if (head->cluster_tag != 0) {
+        kl_put_be32(out + AT_SALT, head->cluster_tag);
+    }
     st = st == KL_OK ? derive(ring, out, &keys) : st;
     st = st == KL_OK ? kl_aead_seal(ring->cipher, keys.head, nonce, kl_bytes_of(out, AT_TAG),
                                     kl_bytes_of(NULL, 0), NULL, out + AT_TAG)
@@ -143,6 +146,7 @@ enum kl_status kl_archive_peek(struct kl_bytes in, struct kl_archive_head *head)
         return in.len < KL_ARCHIVE_HEAD_LEN ? KL_BLOB_TRUNCATED : KL_BLOB_MALFORMED;
     }
     *head = (struct kl_archive_head){.of_group = is_group(in.ptr),
+                                     .cluster_tag = kl_get_be32(in.ptr + AT_SALT),
                                      .index = kl_get_be64(in.ptr + AT_INDEX),
                                      .time_ms = kl_get_be64(in.ptr + AT_TIME)};
     memcpy(head->id, in.ptr + AT_ID, KL_ID_LEN);

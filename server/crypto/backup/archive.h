@@ -22,6 +22,8 @@ struct kl_archive_head {
     char subscription[37];
     char vault[KL_VAULT_NAME_MAX + 1];
     uint64_t index, time_ms;
+    /* Identifies the cluster that wrote the backup. If 0 was written, a random number is read. */
+    uint32_t cluster_tag;
 };
 
 struct kl_archive; /* Holds the derived keys of one backup. */

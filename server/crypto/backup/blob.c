@@ -14,7 +14,8 @@
  *       48    16  id of the current version
  *       64    16  fingerprint of the geography root
  *       80    32  salt: random; or "TIME", 0 (2), Unix milliseconds of the writing (6), tag of the
- *                 vault (4), random (16). Older readers treat all 32 bytes as salt
+ *                 vault (4), tag of the cluster or random (4), random (12). Older readers treat all
+ *                 32 bytes as salt
  *      112    64  geography
  *      176    36  subscription, lower case
  *      212   128  name of the object
@@ -75,6 +76,7 @@ enum {
     AT_SALT = 80,
     AT_WRITTEN = 84, /* This offset and the next lie within the salt. */
     AT_VAULT_TAG = 92,
+    AT_CLUSTER_TAG = 96,
     AT_GEOGRAPHY = 112,
     AT_SUBSCRIPTION = 176,
     AT_NAME = 212,
@@ -273,6 +275,9 @@ static enum kl_status put_head(const struct kl_blob_writer *w, uint8_t head[HEAD
         kl_put_be32(head + AT_VAULT_TAG, w->head.vault_tag);
         memcpy(head + AT_SALT, dated, sizeof dated);
     }
+    if (w->head.cluster_tag != 0) {
+        kl_put_be32(head + AT_CLUSTER_TAG, w->head.cluster_tag);
+    }
     return st;
 }
 
@@ -395,6 +400,7 @@ enum kl_status kl_blob_peek(struct kl_bytes blob, struct kl_blob_head *head)
                     kl_bytes_of(dated, sizeof dated))) {
         h.written_ms = kl_get_be64(blob.ptr + AT_WRITTEN);
         h.vault_tag = kl_get_be32(blob.ptr + AT_VAULT_TAG);
+        h.cluster_tag = kl_get_be32(blob.ptr + AT_CLUSTER_TAG);
     }
     memcpy(h.current_version, blob.ptr + AT_CURRENT, KL_ID_LEN);
     *head = h;

@@ -22,6 +22,9 @@ struct kl_blob_head {
     uint64_t written_ms; /* Cluster time of the backup; 0 in blobs from earlier releases. */
     /* Identifies the name of the source vault; valid only if written_ms is set. */
     uint32_t vault_tag;
+    /* Identifies the cluster that wrote the blob; valid only if written_ms is set. If 0 was
+     * written, a random number is read. */
+    uint32_t cluster_tag;
 };
 
 /* One version of the object: its metadata and its plaintext payload. */

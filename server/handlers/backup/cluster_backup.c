@@ -9,6 +9,7 @@
 #include "server/handlers/backup/backups.h"
 
 #include "common/alloc.h"
+#include "server/core/backups.h"
 #include "server/core/records/store_keys.h"
 #include "server/handlers/backup/fence.h"
 #include "server/handlers/backup/settings.h"
@@ -174,8 +175,11 @@ static enum kl_status add_groups(struct kl_call *call, Kluis__V1__ClusterBackupB
 static enum kl_status describe_cluster(struct kl_call *call, const struct kl_view *pinned,
                                        Kluis__V1__ClusterBackupBeginResponse *r)
 {
-    enum kl_status st = add_keyring(call, pinned, &r->keyring);
+    uint8_t identity[KL_ID_LEN] = {0};
+    enum kl_status st = kl_core_cluster_identity(pinned, identity);
 
+    r->cluster_identity = kl_arena_bytes(call->arena, kl_bytes_of(identity, sizeof identity));
+    st = st == KL_OK ? add_keyring(call, pinned, &r->keyring) : st;
     st = st == KL_OK ? add_groups(call, r) : st;
     return st == KL_OK ? kl_backup_add_fence(call->arena, pinned, r) : st;
 }

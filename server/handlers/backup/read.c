@@ -10,6 +10,7 @@
 
 #include "common/formats/wrapped_key.h"
 #include "server/core/records/store_keys.h"
+#include "server/handlers/backup/origin.h"
 #include "server/handlers/backup/recovery.h"
 
 #include <stdio.h>
@@ -78,6 +79,7 @@ static enum kl_status put_vault(struct writer *w)
 
     settings.vault_id = settings.wrapped_key = none;
     settings.claim_id = settings.restored_from = none;
+    settings.backup_key_id = settings.scheduled_key_id = none;
     settings.restored_ms = settings.backup_ms = settings.restore_left_out = 0;
     vault.settings = &settings;
     vault.index = kl_archive_head(w->archive)->index;
@@ -580,9 +582,10 @@ enum kl_status kl_plan_backup_begin(struct kl_call *call, struct kl_plan *plan)
     const Kluis__V1__BackupBeginRequest *req = (const void *)call->request;
     struct kl_archive_head *head = kl_arena_alloc(call->arena, sizeof *head);
     Kluis__Store__VaultRecord *vault = NULL;
-    const enum kl_status st =
+    enum kl_status st =
         head == NULL ? KL_NO_MEMORY : kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
 
+    st = st == KL_OK ? kl_cluster_tag(call->node, &head->cluster_tag) : st;
     if (st != KL_OK) {
         return st;
     }
@@ -651,6 +654,28 @@ static enum kl_status open_state(struct writer *w, const char *name)
     return st;
 }
 
+/* Tells the caller whose backup this is, and what its schedule promises. */
+static enum kl_status describe_origin(const struct writer *w, Kluis__V1__BackupReadResponse *r)
+{
+    struct kl_call *call = w->call;
+    Kluis__Store__GroupRecord *group = NULL;
+    uint8_t identity[KL_ID_LEN];
+    enum kl_status st = kl_cluster_identity(call->node, identity);
+
+    st = st == KL_OK ? kl_core_group(&w->read.view, call->arena, &group) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    r->cluster_identity = kl_arena_bytes(call->arena, kl_bytes_of(identity, sizeof identity));
+    r->vault_id = w->vault->vault_id;
+    r->scheduled = call->by_schedule;
+    if (call->by_schedule && w->vault->backup != NULL) {
+        r->every_ms = w->vault->backup->every_s * group->day_ms / (KL_DAY_MS / 1000);
+        r->keep = w->vault->backup->keep;
+    }
+    return KL_OK;
+}
+
 enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__BackupReadRequest *req = (const void *)call->request;
@@ -670,6 +695,7 @@ enum kl_status kl_plan_backup_read(struct kl_call *call, struct kl_plan *plan)
     st = st == KL_OK ? open_state(&w, req->vault) : st;
     st = st == KL_OK ? check_root_exists(&w, fill_page(&w, &parts, &last)) : st;
     st = st == KL_OK && !last ? write_cursor(&w, &r->cursor) : st;
+    st = st == KL_OK && last ? describe_origin(&w, r) : st;
     if (st == KL_OK) {
         r->parts = kl_arena_take(call->arena, &parts);
         r->objects = w.objects;
@@ -694,6 +720,7 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
     Kluis__Store__VaultRecord *vault = NULL;
     struct kl_archive *archive = NULL;
     const bool cancelled = req->cancelled_head.len != 0;
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st =
         kl_backup_open(call, cancelled ? req->cancelled_head : req->head, NULL, NULL, &archive);
 
@@ -715,6 +742,11 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
         op.vault = vault->name;
         op.vault_id = vault->vault_id;
         op.backup_ms = kl_archive_head(archive)->time_ms;
+        st = kl_call_level(call, &level);
+    }
+    if (level >= KL_LEVEL_18) {
+        op.key_id = kl_pb_data(kl_bytes_of(req->head.data + KL_ARCHIVE_AT_KEY_ID, KL_ID_LEN));
+        op.scheduled = call->by_schedule;
     }
     if (st == KL_OK) {
         command.op_case = KLUIS__LOG__COMMAND__OP_STATE_PIN;

@@ -4,6 +4,7 @@
  */
 #include "server/handlers/backup/recovery.h"
 
+#include "server/core/backups.h"
 #include "server/crypto/backup/recovery.h"
 #include "server/handlers/items.h"
 #include "server/identity/metadata.h"
@@ -22,32 +23,12 @@ const char *kl_backup_refusal(enum kl_status status)
                                          "the cluster that made it, with that cluster's seal";
 }
 
-/*
- * Finds the identity that names the file. A cluster restored from a cluster backup has the id of
- * the original but may have other keys, so it must not replace the original's file. The log index
- * at which it was restored is mixed in to tell them apart; that index is 0 in any other cluster.
- */
-static enum kl_status identity_of(struct kl_call *call, uint8_t out[KL_ID_LEN])
-{
-    Kluis__Store__GroupRecord *group = NULL;
-    Kluis__Store__AppliedRecord *applied = NULL;
-    enum kl_status st = kl_core_group(&call->read->view, call->arena, &group);
-
-    st = st == KL_OK && group->cluster_id.len != KL_ID_LEN ? KL_CORRUPT : st;
-    st = st == KL_OK ? kl_core_applied(&call->read->view, call->arena, &applied) : st;
-    if (st == KL_OK) {
-        memcpy(out, group->cluster_id.data, KL_ID_LEN);
-        kl_put_be64(out + 8, kl_get_be64(out + 8) ^ applied->events_gone);
-    }
-    return st;
-}
-
 static enum kl_status add_file(struct kl_call *call, const Kluis__Store__KeyringRecord *record,
                                struct kl_seal *seal, Kluis__V1__RecoveryExportResponse *r)
 {
     struct kl_buf file = KL_BUF(KL_RECOVERY_FILE_MAX);
     uint8_t identity[KL_ID_LEN];
-    enum kl_status st = identity_of(call, identity);
+    enum kl_status st = kl_core_cluster_identity(&call->read->view, identity);
 
     st = st == KL_OK ? kl_recovery_write(record, seal, identity, call->node->geography, &file) : st;
     r->file = kl_arena_take(call->arena, &file);

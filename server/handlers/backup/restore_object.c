@@ -79,6 +79,7 @@ static enum kl_status begin_blob(struct extraction *x, const Kluis__Archive__Obj
     struct kl_blob_head head = {.kind = object->kind,
                                 .format = object->kind == KL_KIND_SECRET ? 1 : 2,
                                 .applied_index = from->index,
+                                .cluster_tag = from->cluster_tag,
                                 .vault_tag = kl_vault_tag(from->vault)};
     enum kl_status st;
 

@@ -12,6 +12,7 @@
 #include "server/handlers/backup/revocations.h"
 
 #include "common/hash.h"
+#include "server/handlers/backup/origin.h"
 #include "server/handlers/objects/objects.h"
 #include "server/handlers/vaults/purge_approvals.h"
 #include "server/identity/authority.h"
@@ -37,7 +38,7 @@ struct saved {
     struct kl_bytes current_version;
     /* time of the backup; 0 if the backup records neither its time nor its vault */
     uint64_t written_ms;
-    uint32_t vault_tag;
+    uint32_t vault_tag, cluster_tag;
 };
 
 uint32_t kl_vault_tag(const char *vault)
@@ -81,25 +82,34 @@ static bool has_version(const Kluis__Item__Revocation *r, struct kl_bytes id)
     return found;
 }
 
-/* Returns true if the revocation applies to the backed-up object. The caller has already matched
- * the kind and the name. */
-static bool holds(const Kluis__Item__Revocation *r, const struct saved *s)
+/* Sets *yes if the revocation applies to the backed-up object. The caller has already matched the
+ * kind and the name. */
+static enum kl_status holds(const struct kl_node_view *node, const Kluis__Item__Revocation *r,
+                            const struct saved *s, bool *yes)
 {
-    if (r->created_ms != s->created_ms) {
-        return false;
-    }
-    if (s->written_ms != 0 && s->vault_tag != kl_vault_tag(r->vault)) {
-        return s->written_ms <= r->revoked_ms && has_version(r, s->current_version);
-    }
+    const bool copy = s->written_ms != 0 && s->vault_tag != kl_vault_tag(r->vault);
     /* A backup made between the two steps of the purge is newer than the revocation but shows the
      * object as deleted, so the deletion time is compared if there is one. */
-    return (s->deleted_ms != 0 ? s->deleted_ms : s->written_ms) <= r->revoked_ms;
+    const uint64_t time_ms = !copy && s->deleted_ms != 0 ? s->deleted_ms : s->written_ms;
+    uint32_t own_tag = 0;
+    enum kl_status st;
+
+    *yes = r->created_ms == s->created_ms && (!copy || has_version(r, s->current_version));
+    if (!*yes || time_ms <= r->revoked_ms) {
+        return KL_OK;
+    }
+    /* A revocation from before level 18 has no tag, and trusts the time of every backup. */
+    st = kl_cluster_tag(node, &own_tag);
+    *yes = r->cluster_tag != 0 && s->cluster_tag != r->cluster_tag && s->cluster_tag != own_tag;
+    return st;
 }
 
 struct search {
+    const struct kl_node_view *node;
     struct kl_arena *arena;     /* is rewound after each revocation */
     char stem[KL_UUID_LEN + 1]; /* id prefix to search; "" searches all revocations */
-    enum kl_status (*test)(const void *arg, const Kluis__Item__Revocation *r, bool *yes);
+    enum kl_status (*test)(const struct kl_node_view *node, const void *arg,
+                           const Kluis__Item__Revocation *r, bool *yes);
     const void *arg;
     char found[KL_UUID_LEN + 1]; /* id of the first revocation that passes the test, or "" */
     enum kl_status st;
@@ -116,7 +126,7 @@ static bool visit(void *arg, const Kluis__Store__ItemRecord *record)
         return false;
     }
     s->st = kl_item_unpack(s->arena, record, &r);
-    s->st = s->st == KL_OK ? s->test(s->arg, r, &yes) : s->st;
+    s->st = s->st == KL_OK ? s->test(s->node, s->arg, r, &yes) : s->st;
     kl_arena_rewind(s->arena, mark);
     if (yes) {
         (void)snprintf(s->found, sizeof s->found, "%s", record->name);
@@ -135,6 +145,7 @@ static enum kl_status search(const struct kl_call *call, struct search *s)
         age_us > KL_VIEW_LEASE_US) {
         return KL_UNAVAILABLE;
     }
+    s->node = call->node;
     st = kl_group_read_local(metadata, &read);
     if (st == KL_OK) {
         st = kl_core_items(&read.view, kl_metadata_id(), KL_ITEM_REVOCATION, s->stem, visit, s);
@@ -143,10 +154,10 @@ static enum kl_status search(const struct kl_call *call, struct search *s)
     return st == KL_OK ? s->st : st;
 }
 
-static enum kl_status test_saved(const void *arg, const Kluis__Item__Revocation *r, bool *yes)
+static enum kl_status test_saved(const struct kl_node_view *node, const void *arg,
+                                 const Kluis__Item__Revocation *r, bool *yes)
 {
-    *yes = holds(r, arg);
-    return KL_OK;
+    return holds(node, r, arg, yes);
 }
 
 static enum kl_status find(const struct kl_call *call, const struct saved *saved,
@@ -169,6 +180,7 @@ enum kl_status kl_blob_revocation(struct kl_call *call, const struct kl_blob_hea
                                 .created_ms = head->created_ms,
                                 .current_version = kl_bytes_of(head->current_version, KL_ID_LEN),
                                 .written_ms = head->written_ms,
+                                .cluster_tag = head->cluster_tag,
                                 .vault_tag = head->vault_tag};
 
     return find(call, &saved, id);
@@ -184,6 +196,7 @@ static struct saved archived(const struct kl_archive_head *head, uint32_t kind, 
                           .deleted_ms = record->deleted_ms,
                           .current_version = kl_pb_view(record->current_version),
                           .written_ms = head->time_ms,
+                          .cluster_tag = head->cluster_tag,
                           .vault_tag = kl_vault_tag(head->vault)};
 }
 
@@ -203,7 +216,8 @@ struct staged {
     struct kl_bytes id;
 };
 
-static enum kl_status test_staged(const void *arg, const Kluis__Item__Revocation *r, bool *yes)
+static enum kl_status test_staged(const struct kl_node_view *node, const void *arg,
+                                  const Kluis__Item__Revocation *r, bool *yes)
 {
     const struct staged *staged = arg;
     Kluis__Store__ObjectRecord *object = NULL;
@@ -215,7 +229,7 @@ static enum kl_status test_staged(const void *arg, const Kluis__Item__Revocation
     if (st == KL_OK && !object->managed) {
         const struct saved saved = archived(staged->head, r->kind, r->name, object);
 
-        *yes = holds(r, &saved);
+        st = holds(node, r, &saved, yes);
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
@@ -445,6 +459,7 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
     Kluis__Item__Revocation *now = kluis__item__revocation__unpack(
         &call->arena->allocator, req->revocation.len, req->revocation.data);
     struct kl_metadata_entry old = {NULL, NULL};
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     if (now == NULL) {
@@ -454,6 +469,8 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
     st = kl_field_object(call, now->vault, now->name);
     st = st == KL_OK ? kl_call_needs_level(call, KL_LEVEL_9) : st;
     st = st == KL_OK ? read_one(call, req->id, &old) : st;
+    st = st == KL_OK ? kl_call_level(call, &level) : st;
+    st = st == KL_OK && level >= KL_LEVEL_18 ? kl_cluster_tag(call->node, &now->cluster_tag) : st;
     if (st != KL_OK) {
         return st;
     }

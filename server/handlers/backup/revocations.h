@@ -7,8 +7,12 @@
  * restore preserves. Objects that were created at the same moment with the same name in several
  * vaults share these values. The backup must therefore also come from the same vault, or from a
  * copy of the object, which is recognised by a current version that is among the purged versions.
- * If that cannot be determined, the backup counts as revoked. Only backups written before the
- * revocation are affected, so a surviving copy can be backed up again.
+ * If that cannot be determined, the backup counts as revoked.
+ *
+ * A backup that was provably written after the revocation is not affected, so a surviving copy can be
+ * backed up again. A later time proves that only if the backup has the tag (origin.h) of the cluster
+ * that made the revocation, or of this one, which has inherited it. Any other cluster, such as the
+ * lost original of a restored one, has a time of its own.
  */
 #ifndef KL_HANDLERS_BACKUP_REVOCATIONS_H
 #define KL_HANDLERS_BACKUP_REVOCATIONS_H

@@ -8,6 +8,7 @@
  * them. A final command, the only one with the request id, makes the object visible with all its
  * versions at once. The stages of an unfinished restore are garbage-collected.
  */
+#include "server/handlers/backup/origin.h"
 #include "server/handlers/backup/recovery.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/authority.h"
@@ -114,7 +115,7 @@ static enum kl_status fill_head(struct kl_call *call, const char *name, const st
     (void)snprintf(head->subscription, sizeof head->subscription, "%s", b->vault->subscription);
     (void)snprintf(head->name, sizeof head->name, "%s", name);
     memcpy(head->current_version, b->object->current_version.data, KL_ID_LEN);
-    return KL_OK;
+    return kl_cluster_tag(call->node, &head->cluster_tag);
 }
 
 /* Writes the object's lifetime policy and certificate policy into the blob. */

@@ -8,6 +8,7 @@
 #include "server/core/core.h"
 #include "server/core/records/store_keys.h"
 #include "server/node/tasks/backup_files.h"
+#include "server/node/tasks/backup_review.h"
 #include "server/node/tasks/program.h"
 #include "server/retention/due_queue.h"
 #include "server/runtime/log.h"
@@ -34,6 +35,7 @@ enum {
     SEARCH_MS = 250, /* The interval between searches for due backups in a group that changes. */
 };
 enum { FAILING_MAX = 256, REASON_LEN = 1024, TEXT_LEN = 4096, ENV_MAX = 5, ARGS_MAX = 9 };
+#define FAILED_ON "on %s: " /* The start of a recorded failure, with the name of the node. */
 
 /* Identifies one scheduled backup: its vault, due time and group. */
 struct due {
@@ -60,6 +62,7 @@ struct slot {
     struct due due;           /* Set by kl_backups_tick() while the slot is free. */
     struct settings settings; /* The settings that this backup started with. */
     struct kl_proposal proposal;
+    bool failed;       /* The proposal records a failure. */
     bool busy;         /* Guarded by kl_backups.lock. */
     uint64_t begun_us; /* Monotonic start time; only kl_backups_tick() uses it. */
 };
@@ -83,6 +86,7 @@ struct kl_backups {
     struct slot slots[SLOTS];
     struct refresher refresher;
     struct kl_backup_files *files;
+    struct kl_backup_review *review;
     atomic_bool stopping;
     /* The group that started the last backup; it lets other groups go first. Only kl_backups_tick()
      * uses this and the next three members. */
@@ -291,21 +295,33 @@ static void recheck_failing(struct kl_backups *b, struct kl_group *group)
     }
 }
 
-static void count_failing(struct slot *s)
+static void count_failing(struct kl_backups *b, struct kl_group *group, const char *vault)
 {
-    struct kl_backups *b = s->b;
     size_t i = 0;
 
     (void)pthread_mutex_lock(&b->lock);
-    while (i < b->failing_n && strcmp(b->failing[i].vault, s->due.vault) != 0) {
+    while (i < b->failing_n && strcmp(b->failing[i].vault, vault) != 0) {
         i++;
     }
     if (i == b->failing_n && i < FAILING_MAX) {
-        (void)snprintf(b->failing[i].vault, sizeof b->failing[i].vault, "%s", s->due.vault);
-        b->failing[i].group = s->due.group;
+        (void)snprintf(b->failing[i].vault, sizeof b->failing[i].vault, "%s", vault);
+        b->failing[i].group = group;
         b->failing_n++;
     }
     (void)pthread_mutex_unlock(&b->lock);
+}
+
+/* Counts a recorded failure if it happened on this node, which may have restarted since. */
+static void recall_failure(void *arg, struct kl_group *group,
+                           const Kluis__Store__VaultRecord *vault)
+{
+    struct kl_backups *b = arg;
+    char start[KL_BACKUP_REASON_MAX + 1];
+
+    (void)snprintf(start, sizeof start, FAILED_ON, b->options.node);
+    if (strncmp(vault->backup_failure, start, strlen(start)) == 0) {
+        count_failing(b, group, vault->name);
+    }
 }
 
 static void release_slot(struct slot *s, bool back_off)
@@ -322,50 +338,64 @@ static void release_slot(struct slot *s, bool back_off)
 static void proposed(struct kl_proposal *p, enum kl_status status, uint64_t index,
                      struct kl_bytes result)
 {
+    struct slot *s = p->arg;
+
     (void)index;
     (void)result;
-    if (status == KL_OK) {
-        count_failing(p->arg);
+    if (status == KL_OK && s->failed) {
+        count_failing(s->b, s->due.group, s->due.vault);
     }
     /* If the failure could not be recorded, the backup is still due, so pause before retrying. */
-    release_slot(p->arg, status != KL_OK);
+    release_slot(s, status != KL_OK);
+}
+
+/* Proposes the result of the slot's backup, and releases the slot afterwards. */
+static void propose(struct slot *s, const Kluis__Store__VaultRecord *vault,
+                    Kluis__Log__BackupFailed *op)
+{
+    op->vault = vault->name;
+    op->vault_id = vault->vault_id;
+    op->due_ms = vault->backup_due_ms;
+    s->failed = !op->resolved;
+    s->proposal = (struct kl_proposal){.done = proposed, .arg = s};
+    if (kl_backup_propose(s->due.group, op, &s->proposal) != KL_OK) {
+        release_slot(s, true);
+    }
 }
 
 static void note_failure(struct slot *s, const Kluis__Store__VaultRecord *vault, uint64_t again_ms,
                          const char *reason)
 {
-    Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
     Kluis__Log__BackupFailed op = KLUIS__LOG__BACKUP_FAILED__INIT;
     char text[KL_BACKUP_REASON_MAX + 1];
-    uint8_t *out = NULL;
-    enum kl_status st;
 
     /* A long reason is truncated. */
-    if (snprintf(text, sizeof text, "on %s: %s", s->b->options.node, reason) < 0) {
+    if (snprintf(text, sizeof text, FAILED_ON "%s", s->b->options.node, reason) < 0) {
         text[0] = '\0';
     }
     /* The text comes from an external program, so replace unprintable characters. */
     for (size_t i = 0; text[i] != '\0'; i++) {
         text[i] = text[i] < ' ' || text[i] > '~' ? '?' : text[i];
     }
-    op.vault = vault->name;
-    op.vault_id = vault->vault_id;
-    op.due_ms = vault->backup_due_ms;
     op.again_ms = again_ms;
     op.reason = text;
-    command.op_case = KLUIS__LOG__COMMAND__OP_BACKUP_FAILED;
-    command.backup_failed = &op;
-    s->proposal =
-        (struct kl_proposal){.command = KL_BUF(KL_COMMAND_MAX), .done = proposed, .arg = s};
-    st = kl_buf_grow(&s->proposal.command, kluis__log__command__get_packed_size(&command), &out);
-    if (st == KL_OK) {
-        (void)kluis__log__command__pack(&command, out);
-        st = kl_group_propose(s->due.group, &s->proposal);
+    propose(s, vault, &op);
+}
+
+/* Records a success if the vault still shows a failure or is still due. A backup without a key id
+ * is from before feature level 18, and has dealt with both. */
+static void note_success(struct slot *s, const Kluis__Store__VaultRecord *vault)
+{
+    Kluis__Log__BackupFailed op = KLUIS__LOG__BACKUP_FAILED__INIT;
+    const bool due = is_due(&s->due, vault);
+
+    if (vault->backup_key_id.len == 0 || (!due && vault->backup_failed_ms == 0)) {
+        release_slot(s, false);
+        return;
     }
-    if (st != KL_OK) {
-        kl_buf_wipe(&s->proposal.command);
-        release_slot(s, true);
-    }
+    op.resolved = true;
+    op.again_ms = due ? 0 : vault->backup_due_ms;
+    propose(s, vault, &op);
 }
 
 /* Returns the group's calendar time, in which its backups are due. */
@@ -405,12 +435,13 @@ static void conclude(struct slot *s, uint64_t before_ms, bool ok, const char *re
                s->due.vault, reason);
         reason = "";
     }
-    if (atomic_load(&b->stopping) || vault == NULL || (made ? ok : !is_due(&s->due, vault))) {
-        /* Nothing to record: the backup succeeded, is no longer due, or is left to the next
-         * leader. */
+    if (made && ok) {
+        note_success(s, vault);
+    } else if (atomic_load(&b->stopping) || vault == NULL || (!made && !is_due(&s->due, vault))) {
+        /* Nothing to record: the backup is no longer due, or is left to the next leader. */
         release_slot(s, false);
     } else {
-        const bool later = made && !has_command(s);
+        const bool later = made && !has_command(s) && !is_due(&s->due, vault);
 
         reason = reason[0] == '\0' ? "the backup program did not create a backup" : reason;
         kl_log(KL_LOG_WARN, "backup", "a scheduled backup has failed vault=%s why=%s hint=\"%s\"",
@@ -627,6 +658,7 @@ void kl_backups_tick(struct kl_backups *b, struct kl_group *group, bool leads)
         return;
     }
     start_refresh(b);
+    kl_backup_review_tick(b->review, group, leads);
     s = leads ? free_slot(b, group, &search) : NULL;
     if (s == NULL || !kl_due_queue_next(&b->queues[kl_group_id(group)], group, take, &search)) {
         return;
@@ -684,8 +716,11 @@ enum kl_status kl_backups_new(const struct kl_backups_options *options, struct k
             (struct kl_due_queue){.clock = options->clock, .backups = true, .period_ms = SEARCH_MS};
     }
     b->files = kl_backup_files_new();
-    st = b->files == NULL ? KL_NO_MEMORY
-                          : kl_pool_new_slow("kluis-backup", SLOTS + 1, SLOTS + 1, &b->pool);
+    b->review = kl_backup_review_new(&(struct kl_backup_review_options){
+        .clock = options->clock, .view = options->view, .failed = recall_failure, .arg = b});
+    st = b->files == NULL || b->review == NULL
+             ? KL_NO_MEMORY
+             : kl_pool_new_slow("kluis-backup", SLOTS + 1, SLOTS + 1, &b->pool);
     if (st != KL_OK) {
         kl_backups_free(b);
         return st;
@@ -707,6 +742,7 @@ void kl_backups_free(struct kl_backups *b)
 {
     if (b != NULL) {
         kl_backup_files_free(b->files);
+        kl_backup_review_free(b->review);
         (void)pthread_mutex_destroy(&b->lock);
         kl_free(b);
     }

@@ -1,7 +1,7 @@
 /*
  * Runs scheduled vault backups on the leader of each vault group. A backup runs `kluis backup run`
  * into backup_dir, or the configured backup_command.
- * The replicated state holds each vault's due time, and only a completed backup advances it. A new
+ * The replicated state holds each vault's due time, and only a scheduled backup advances it. A new
  * leader therefore continues the schedule, and a failed run never counts as a backup.
  * Backups run one after another, but one that takes over ten seconds lets the next start, up to
  * four at a time. Each node also updates the recovery file in its backup_dir when the keyring

@@ -5,6 +5,7 @@
 #include "common/names.h"
 #include "server/core/level.h"
 #include "server/core/move/move.h"
+#include "server/handlers/backup/origin.h"
 #include "server/moves/copies.h"
 #include "server/moves/step.h"
 #include "server/node/datadir.h"
@@ -33,6 +34,8 @@ struct kl_node_copies {
     atomic_bool *unchecked;
     bool noted[KL_GROUPS_MAX]; /* The data directory has the group's note. */
     bool said_level;
+    bool identity_changed; /* The metadata group has replaced old_identity. */
+    uint8_t old_identity[KL_ID_LEN];
     uint64_t due_us;                 /* The monotonic time before which no pass starts. */
     uint64_t counted[KL_GROUPS_MAX]; /* The applied index at which `fenced` was read. */
 
@@ -144,6 +147,7 @@ struct pass {
      * after the others were read. */
     struct kl_buf facts, again;
     uint16_t group; /* The group that was called last. */
+    uint32_t level; /* The feature level of that group. */
     bool repaired;  /* The pass has changed something, or has seen a change. */
     char waits[KL_PROBLEM_TEXT_LEN];
 };
@@ -190,6 +194,7 @@ static enum kl_status collect(struct kl_node_copies *c, struct pass *p, uint16_t
         if (page == NULL) {
             return KL_NO_MEMORY;
         }
+        p->level = page->level;
         st = group == 0 && page->level < KL_LEVEL_16 ? KL_UNIMPLEMENTED : KL_OK;
         p->groups.recovered[group] = p->groups.recovered[group] || page->unchecked;
         for (size_t i = 0; to == &p->facts && i < page->n_groups; i++) {
@@ -324,6 +329,29 @@ static enum kl_status judge_all(struct kl_node_copies *c, struct pass *p)
     return st;
 }
 
+/* Gives the cluster a new identity, once. The passes continue until this node's replica shows it,
+ * because the backups of the recovered groups take it from there. */
+static enum kl_status change_identity(struct kl_node_copies *c, struct pass *p)
+{
+    struct kl_copy_repair repair = {.command = KLUIS__LOG__COMMAND__INIT,
+                                    .claim_repair = KLUIS__STORE__CLAIM_REPAIR__INIT};
+    uint8_t identity[KL_ID_LEN];
+    uint8_t random[sizeof(uint64_t)] = {0};
+    enum kl_status st = kl_cluster_identity(c->env->view, identity);
+
+    if (st == KL_OK && !c->identity_changed) {
+        memcpy(c->old_identity, identity, sizeof identity);
+        st = c->env->entropy->fill(c->env->entropy->ctx, random, sizeof random);
+        repair.claim_repair.history_id = kl_get_be64(random);
+        repair.command.op_case = KLUIS__LOG__COMMAND__OP_CLAIM_REPAIR;
+        repair.command.claim_repair = &repair.claim_repair;
+        st = st == KL_OK ? propose(c, p, &repair) : st;
+        c->identity_changed = st == KL_OK;
+    }
+    p->repaired = st == KL_OK && memcmp(identity, c->old_identity, KL_ID_LEN) == 0;
+    return st;
+}
+
 static enum kl_status run_pass(struct kl_node_copies *c, struct pass *p)
 {
     enum kl_status st;
@@ -333,6 +361,7 @@ static enum kl_status run_pass(struct kl_node_copies *c, struct pass *p)
     if (st == KL_UNIMPLEMENTED) {
         return st;
     }
+    st = st == KL_OK && p->level >= KL_LEVEL_18 ? change_identity(c, p) : st;
     for (uint16_t id = 1; st == KL_OK && id < KL_GROUPS_MAX; id++) {
         st = p->groups.active[id] ? collect(c, p, id, &p->facts) : KL_OK;
     }

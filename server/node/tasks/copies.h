@@ -9,6 +9,9 @@
  * The check collects the facts of every group, proposes the repairs that server/moves/copies.h
  * chooses, and starts again until it finds none. It needs feature level 16. Below that level the
  * groups serve without it, and it runs after the upgrade.
+ *
+ * From level 18 on, the check first changes the cluster's identity (server/core/backups.h). The
+ * recovery itself cannot, because it may take over a vault group and not the metadata group.
  */
 #ifndef KL_NODE_TASKS_COPIES_H
 #define KL_NODE_TASKS_COPIES_H

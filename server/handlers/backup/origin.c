@@ -1,0 +1,33 @@
+/* Reads the identity and the tag of the cluster; see origin.h. */
+#include "server/handlers/backup/origin.h"
+
+#include "common/hash.h"
+#include "server/core/backups.h"
+
+enum kl_status kl_cluster_identity(const struct kl_node_view *node, uint8_t out[KL_ID_LEN])
+{
+    struct kl_group *metadata = node->group(node->ctx, 0);
+    struct kl_read read;
+    enum kl_status st;
+
+    if (metadata == NULL || kl_group_read_local(metadata, &read) != KL_OK) {
+        return KL_UNAVAILABLE;
+    }
+    st = kl_core_cluster_identity(&read.view, out);
+    kl_group_read_local_end(metadata, &read);
+    return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
+}
+
+/* Backups and revocations store the result, so this function must never change. */
+enum kl_status kl_cluster_tag(const struct kl_node_view *node, uint32_t *out)
+{
+    uint8_t identity[KL_ID_LEN];
+    const enum kl_status st = kl_cluster_identity(node, identity);
+
+    if (st == KL_OK) {
+        const uint32_t hash = kl_hash(KL_HASH_START, identity, sizeof identity);
+
+        *out = hash == 0 ? 1 : hash;
+    }
+    return st;
+}
