@@ -30,6 +30,15 @@ struct kluis_backup {
      * kluis_vault_backup() sets this; 0 = unknown.
      */
     uint64_t vault_created_ms;
+    /*
+     * The vault's id and the cluster's identity, which a restore or recovery of the cluster changes,
+     * as 32 hex digits each. Only kluis_vault_backup() sets these and the following members. They
+     * are "" if the node runs an earlier release.
+     */
+    const char *vault_id, *cluster_identity;
+    bool scheduled;    /* The caller has the token that a node gives to its backup program. */
+    uint64_t every_ms; /* the interval of the vault's schedule; set only with `scheduled` */
+    uint32_t keep;     /* the number of backups that this schedule keeps; 0 = all */
 };
 
 /* Frees the summary of a backup. Accepts NULL. */

@@ -128,6 +128,10 @@ add_test(NAME backups COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_backup
                               $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> ${SOFTHSM_MODULE})
 set_tests_properties(backups PROPERTIES TIMEOUT 600 LABELS cluster)
 
+add_test(NAME last_copy COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_last_copy.py
+                                $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis>)
+set_tests_properties(last_copy PROPERTIES TIMEOUT 600 LABELS cluster)
+
 # Sanitizers replace the allocator that these tests examine.
 kluis_program(test_heap test_heap.c)
 target_link_libraries(test_heap PRIVATE kl_runtime kl_test)

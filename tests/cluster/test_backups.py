@@ -274,14 +274,14 @@ def cluster_returns_from_a_kept_file(c, officer):
               f"{recovery.stem}-29990101T000000Z.cluster", recovery.name]
     for name in old + others:
         Path("kept", name).touch()
-    # Directories take the file's name, so this run fails only after it has read everything.
+    # Directories take the names of the next hour, so this run fails only after it has read everything.
     now = time.time()
     stamps = (time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now + i))
-              for i in range(-PATIENCE_S, PATIENCE_S))
+              for i in range(-PATIENCE_S, 3600 + PATIENCE_S))
     obstacles = [Path(f"kept/{recovery.stem}-{stamp}.cluster") for stamp in stamps]
     for path in obstacles:
         path.mkdir()
-    c.refuses(command, LOCAL_IO, "cannot rename", env=env)
+    c.refuses(command, CONFLICT, "cannot be renamed", env=env)
     for path in obstacles:
         path.rmdir()
     good = recovery.read_bytes()
@@ -295,7 +295,7 @@ def cluster_returns_from_a_kept_file(c, officer):
     began = time.time()
     file = c.kluis(command, env=env)[0]["file"]
     ended = time.time()
-    assert set(os.listdir("kept")) == {old[-1], *others, Path(file).name}
+    assert set(os.listdir("kept")) == {*old, *others, Path(file).name, f".origin-{Path(file).name}.json"}
     for n in NODES:
         c.restart(n)
     for n in NODES:

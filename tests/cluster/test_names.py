@@ -60,10 +60,17 @@ def node():
             os.chdir("/")
 
 
+def backdate(file, year):
+    """Renames a backup and its origin file."""
+    name = f"team-{year}0101T000000Z.vault"
+    Path(f"backups/.origin-{file.name}.json").rename(f"backups/.origin-{name}.json")
+    return file.rename(f"backups/{name}")
+
+
 def back_up(year=None, who=ADMIN):
     """Backs up the vault "team" and returns the file. With a year, the file is renamed to look that old."""
     file = Path(kluis("backup run team --directory backups", *([] if year else ["--keep", "2"]), who=who)[-1]["file"])
-    return file.rename(f"backups/team-{year}0101T000000Z.vault") if year else file
+    return backdate(file, year) if year else file
 
 
 def replace_vault(subscription):
@@ -98,7 +105,7 @@ def backups_of_namesakes_stay():
     who = service("backup")
     kluis(f"vault set-policy --name team --spn {who['KLUIS_CLIENT_ID']} --secret-permissions backup "
           "--key-permissions backup --certificate-permissions backup")
-    newest.rename("backups/team-20120101T000000Z.vault")
+    backdate(newest, 2012)
     back_up(who=who)
     assert not older.exists() and all(file.exists() for file in foreign), sorted(os.listdir("backups"))
 

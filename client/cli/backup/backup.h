@@ -3,6 +3,7 @@
 #define KL_CLI_BACKUP_H
 
 #include "client/cli/cli.h"
+#include "common/limits.h"
 
 /* ---- recovery.c ---- */
 /* Creates and locks a file. The caller must remove or rename the file before closing it. Returns
@@ -37,14 +38,17 @@ int kl_cli_backup_print_all(struct kl_cli *cli, json_t *all, int code);
 /* ---- cluster_backup.c ---- */
 int kl_cli_cluster_backup(struct kl_cli *cli);
 /* Writes a cluster backup to STEM.part and renames it to STEM-TIMESTAMP.cluster. *path is valid
- * until the command ends. Appends a description of the file to the list `done`. */
+ * until the command ends. Appends a description of the file to the list `done`. `identity`
+ * receives the cluster's identity in hex, or "" from an earlier release. */
 int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
-                                const char **path);
+                                const char **path, char identity[KL_ID_HEX_LEN + 1]);
 #define KL_CLI_CLUSTER_ENDING ".cluster"
 
 /* ---- run.c ---- */
-/* Returns a time as file names show it, such as 20261222T164612Z, valid until the command ends. */
-const char *kl_cli_backup_stamp(struct kl_cli *cli, uint64_t time_ms);
+/* Renames the complete backup `from` to STEM-TIMESTAMP and the ending. If that name is taken, the
+ * next free second is used. *path is valid until the command ends. Returns an exit code. */
+int kl_cli_backup_name(struct kl_cli *cli, const char *from, const char *stem, uint64_t time_ms,
+                       const char *ending, const char **path);
 
 /* ---- restore_objects.c ---- */
 int kl_cli_restore_objects(struct kl_cli *cli);

@@ -14,6 +14,7 @@
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "common/formats/archive.h"
+#include "common/names.h"
 #include "common/os/os.h"
 
 #include <errno.h>
@@ -43,7 +44,8 @@ struct saver {
     char part[4096 + 8];
     FILE *f;
     uint8_t id[KL_ID_LEN];
-    size_t node; /* the index in status->nodes of the node to read from */
+    char identity[KL_ID_HEX_LEN + 1]; /* of the cluster; "" if the nodes do not report it */
+    size_t node;                      /* the index in status->nodes of the node to read from */
     /* A leader did not answer at its own address, so any node that the library reaches is asked. */
     bool indirect;
     uint64_t records, bytes;
@@ -242,6 +244,9 @@ static int save_group(struct saver *s, uint32_t group, Kluis__V1__ClusterBackupB
     if (code != KL_CLI_OK) {
         return code;
     }
+    if (begun->cluster_identity.len == KL_ID_LEN) {
+        kl_hex_encode(begun->cluster_identity.data, KL_ID_LEN, s->identity);
+    }
     s->time_ms = s->time_ms == 0 ? begun->time_ms : s->time_ms;
     row = kl_cli_must(json_object());
     kl_cli_put(row, "group", kl_cli_integer(group));
@@ -371,6 +376,11 @@ static int open_part(struct saver *s)
         code = kl_cli_complain(
             s->cli, KL_CLI_LOCAL_IO,
             "%s: another backup is writing this file; wait until it has finished", s->part);
+    } else if (mine.st_nlink > 1) {
+        (void)unlink(s->part);
+        code = kl_cli_complain(
+            s->cli, KL_CLI_LOCAL_IO,
+            "%s was a second name of another file, which is kept; run the command again", s->part);
     } else if (ftruncate(fd, 0) != 0 || fchmod(fd, 0600) != 0 || (s->f = fdopen(fd, "w")) == NULL) {
         code = local_failure(s);
     }
@@ -378,6 +388,23 @@ static int open_part(struct saver *s)
         (void)close(fd);
     }
     return code;
+}
+
+/* Gives the complete file its name. Only --force replaces a file, even one that has just appeared. */
+static int publish(struct saver *s)
+{
+    if (s->dated) {
+        return kl_cli_backup_name(s->cli, s->part, s->path, s->time_ms, KL_CLI_CLUSTER_ENDING,
+                                  &s->path);
+    }
+    if (s->cli->args.given[KL_OPT_FORCE]) {
+        return kl_cli_rename(s->cli, s->part, s->path);
+    }
+    return kl_cli_rename_new(s->part, s->path)
+               ? KL_CLI_OK
+               : kl_cli_complain(s->cli, KL_CLI_LOCAL_IO,
+                                 "cannot rename the finished file to %s: %s", s->path,
+                                 strerror(errno));
 }
 
 static int save(struct saver *s)
@@ -391,11 +418,7 @@ static int save(struct saver *s)
     if (code == KL_CLI_OK && (fflush(s->f) != 0 || fsync(fileno(s->f)) != 0)) {
         code = local_failure(s);
     }
-    if (s->dated) {
-        s->path = kl_cli_format(s->cli, "%s-%s" KL_CLI_CLUSTER_ENDING, s->path,
-                                kl_cli_backup_stamp(s->cli, s->time_ms));
-    }
-    code = code == KL_CLI_OK ? kl_cli_rename(s->cli, s->part, s->path) : code;
+    code = code == KL_CLI_OK ? publish(s) : code;
     if (code != KL_CLI_OK) {
         (void)unlink(s->part);
     }
@@ -506,13 +529,14 @@ int kl_cli_cluster_backup(struct kl_cli *cli)
 }
 
 int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
-                                const char **path)
+                                const char **path, char identity[KL_ID_HEX_LEN + 1])
 {
     struct saver s = {.cli = cli, .path = stem, .dated = true};
     const int code = back_up(&s);
 
     if (code == KL_CLI_OK) {
         *path = s.path;
+        memcpy(identity, s.identity, sizeof s.identity);
         kl_cli_append(done, kl_cli_must(json_pack("{s:o,s:o,s:o}", "file", kl_cli_text(s.path),
                                                   "bytes", kl_cli_integer(s.bytes), "time",
                                                   kl_cli_date(s.time_ms / 1000))));

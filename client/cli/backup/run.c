@@ -4,8 +4,8 @@
  *
  * A backup in progress is named .kluis-NAME.part, and the next run resumes it. When complete it
  * becomes .kluis-NAME, and is then renamed to include its time: NAME-20261222T164612Z.vault. Files
- * with other names are left alone, except for the cluster's recovery file (recovery.c). So are the
- * backups of an earlier vault with the same name, which their file headers identify.
+ * with other names are left alone, except for the cluster's recovery file (recovery.c). No backup
+ * replaces a file, and prune.h says which old ones are removed.
  *
  * A run for all vaults locks the directory exclusively. Runs for named vaults share that lock and
  * hold .lock-NAME for the current vault, so that a hung run does not delay the other vaults.
@@ -15,10 +15,11 @@
  * KLUIS_BACKUP_FILES, as /NAME/NAME/ (see server/node/tasks/backup_files.h).
  *
  * With --cluster, the run locks the directory exclusively and writes cluster-ID-TIMESTAMP.cluster.
- * ID is that of the recovery file, so a new or restored cluster keeps the files of the old one.
+ * ID is that of the recovery file, so it changes when the cluster is restored or recovered.
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
+#include "client/cli/backup/prune.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
@@ -39,7 +40,7 @@
 #include <unistd.h>
 
 enum { STAMP_LEN = 16 }; /* the length of a timestamp such as 20261222T164612Z */
-enum { SECONDS_TRIED = 60 };
+enum { SECONDS_TRIED = 3600 };
 #define ENDING ".vault"
 #define BEGUN  ".kluis-"
 
@@ -112,17 +113,6 @@ static struct names files(const struct run *r, bool (*is)(const char *name, cons
     return names;
 }
 
-static bool is_same_file(const struct run *r, const char *a, const char *b)
-{
-    struct stat x, y;
-
-    if (strcmp(a, b) == 0) {
-        return true;
-    }
-    return strcasecmp(a, b) == 0 && fstatat(r->fd, a, &x, AT_SYMLINK_NOFOLLOW) == 0 &&
-           fstatat(r->fd, b, &y, AT_SYMLINK_NOFOLLOW) == 0 && x.st_ino == y.st_ino;
-}
-
 static bool is_regular(const struct run *r, const char *name)
 {
     struct stat st;
@@ -158,7 +148,7 @@ static bool is_cluster_backup(const char *name, const char *stem)
     return is_dated(name, stem, KL_CLI_CLUSTER_ENDING);
 }
 
-const char *kl_cli_backup_stamp(struct kl_cli *cli, uint64_t time_ms)
+static const char *stamp_of(struct kl_cli *cli, uint64_t time_ms)
 {
     const time_t at = (time_t)(time_ms / 1000);
     char *stamp = kl_cli_alloc(cli, STAMP_LEN + 1);
@@ -169,23 +159,33 @@ const char *kl_cli_backup_stamp(struct kl_cli *cli, uint64_t time_ms)
                : "99991231T235959Z";
 }
 
+int kl_cli_backup_name(struct kl_cli *cli, const char *from, const char *stem, uint64_t time_ms,
+                       const char *ending, const char **path)
+{
+    for (uint64_t i = 0; i < SECONDS_TRIED; i++) {
+        const char *to =
+            kl_cli_format(cli, "%s-%s%s", stem, stamp_of(cli, time_ms + 1000 * i), ending);
+
+        if (kl_cli_rename_new(from, to)) {
+            *path = to;
+            return KL_CLI_OK;
+        }
+        if (errno != EEXIST) {
+            return kl_cli_complain(cli, KL_CLI_LOCAL_IO,
+                                   "cannot rename the finished file to %s: %s", to,
+                                   strerror(errno));
+        }
+    }
+    return kl_cli_complain(cli, KL_CLI_CONFLICT,
+                           "%s cannot be renamed, because other files already have the names "
+                           "for its timestamp; move them away and run the command again",
+                           from);
+}
+
 static bool is_begun(const char *name, const char *vault)
 {
     (void)vault;
     return strncmp(name, BEGUN, strlen(BEGUN)) == 0;
-}
-
-static const char *stamp_of(const char *name)
-{
-    return strrchr(name, '.') - STAMP_LEN;
-}
-
-static int newest_first(const void *a, const void *b)
-{
-    const char *x = *(const char *const *)a, *y = *(const char *const *)b;
-    const int order = strcmp(stamp_of(y), stamp_of(x));
-
-    return order != 0 ? order : strcmp(x, y);
 }
 
 static int by_name(const void *a, const void *b)
@@ -232,9 +232,9 @@ static struct names listed_backups(const struct run *r, const char *vault)
     return found;
 }
 
-/* Returns the names of a vault's backups, newest first, including the new one at the path `made`.
- * A name may appear twice in a row, and its file may be gone. */
-static struct names backups_of(const struct run *r, const char *vault, const char *made)
+/* Returns the names of a vault's backups. A name may appear twice, and its file may be gone. For
+ * cluster backups, `vault` is the stem of their names. */
+static struct names backups_of(const struct run *r, const char *vault)
 {
     const char *given = r->listing->given;
     struct names found = {NULL, 0, 0};
@@ -253,52 +253,41 @@ static struct names backups_of(const struct run *r, const char *vault, const cha
         found.n -= !is_backup(found.at[found.n - 1], vault);
         given += len;
     }
-    made = strrchr(made, '/') + 1;
-    append(r, &found, made, strlen(made));
-    qsort(found.at, found.n, sizeof *found.at, newest_first);
     return found;
 }
 
-/* ---- which vault a backup file belongs to ---- */
-
-/* Field positions in the file header; see common/formats/archive.h. */
-enum { AT_PLACE = 80, PLACE_LEN = 100, AT_TIME = 216 };
-
-/* Identifies one vault among all the vaults that have had the same name. */
-struct owner {
-    uint8_t head[KL_ARCHIVE_HEAD_LEN]; /* the file header of the vault's new backup */
-    uint64_t created_ms;               /* when the vault was created, or 0 if unknown */
-};
-
-/* Reads the header of a backup file. Returns the number of bytes read, or -1 with errno set. */
-static ssize_t read_head(const char *path, uint8_t head[KL_ARCHIVE_HEAD_LEN])
+/* Removes the origin files of backups that a user has removed. */
+static void tidy_origins(const struct run *r)
 {
-    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
-    const ssize_t n = fd < 0 ? -1 : pread(fd, head, KL_ARCHIVE_HEAD_LEN, 0);
-    const int error = errno;
+    const struct names all = r->listing->valid ? r->listing->names : files(r, is_any, "");
 
-    if (fd >= 0) {
-        (void)close(fd);
+    for (size_t i = 0; i < all.n; i++) {
+        kl_cli_origin_tidy(r->fd, all.at[i]);
     }
-    errno = error;
-    return n;
 }
 
-/*
- * Returns true if the file is, or may be, the backup of another vault: it is from another geography
- * or subscription, or predates this vault. A file with an incomplete header is not a backup.
- */
-static bool is_foreign(const char *path, const struct owner *owner)
-{
-    uint8_t head[KL_ARCHIVE_HEAD_LEN];
-    const ssize_t n = read_head(path, head);
+/* ---- the history of a vault or of the cluster ---- */
 
-    if (n < KL_ARCHIVE_HEAD_LEN) {
-        return n < 0 && errno != ENOENT;
+/* Returns the value of --keep, or 0 if all backups are kept. */
+static uint64_t keep_of(const struct run *r)
+{
+    return r->cli->args.given[KL_OPT_KEEP] ? r->cli->args.number[KL_OPT_KEEP] : 0;
+}
+
+/* Adds the new backup at `path` to the history of h->subject. */
+static int add_to_history(const struct run *r, const char *path, struct kl_cli_history *h)
+{
+    if (keep_of(r) != 0 || h->origin.keep_for_ms != 0) {
+        const struct names found = backups_of(r, h->subject);
+
+        h->names = found.at;
+        h->names_n = found.n;
     }
-    return !kl_bytes_eq(kl_bytes_of(head + AT_PLACE, PLACE_LEN),
-                        kl_bytes_of(owner->head + AT_PLACE, PLACE_LEN)) ||
-           kl_get_be64(head + AT_TIME) < owner->created_ms;
+    h->cli = r->cli;
+    h->dir = r->dir;
+    h->fd = r->fd;
+    h->made = strrchr(path, '/') + 1;
+    return kl_cli_history_add(h);
 }
 
 /* Returns the creation time of a new backup's vault, or 0 if it is unknown. Earlier releases do not
@@ -323,37 +312,6 @@ static uint64_t creation_of(const struct run *r, const struct kluis_backup *back
     return created_ms;
 }
 
-/*
- * Removes all but the newest `keep` backups of a vault, counting the new backup `made`. A file
- * dated later than `made` came from a wrong clock or a user, and is neither counted nor removed.
- * For cluster backups, `vault` is the stem of their names and `owner` is NULL.
- */
-static int remove_old(const struct run *r, const char *vault, const char *made, uint64_t keep,
-                      const struct owner *owner)
-{
-    const struct names found = backups_of(r, vault, made);
-    const char **names = found.at;
-    size_t kept = 0;
-
-    for (size_t i = 0; i < found.n; i++) {
-        /* Names that differ only in case are one file on some file systems, so count them once. */
-        if ((i != 0 && is_same_file(r, names[i - 1], names[i])) || !is_regular(r, names[i]) ||
-            (owner != NULL && is_foreign(path_in(r, "", names[i], ""), owner))) {
-            continue;
-        }
-        if (strcmp(stamp_of(names[i]), stamp_of(made)) > 0) {
-            kl_cli_warn(r->cli,
-                        "kluis: %s/%s is dated later than the new backup, so it is kept and not "
-                        "counted for --keep\n",
-                        r->dir, names[i]);
-        } else if (kept++ >= keep && unlinkat(r->fd, names[i], 0) != 0 && errno != ENOENT) {
-            return kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s/%s: %s", r->dir, names[i],
-                                   strerror(errno));
-        }
-    }
-    return KL_CLI_OK;
-}
-
 /* ---- one vault ---- */
 
 static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
@@ -366,70 +324,65 @@ static bool show(void *arg, uint64_t objects, uint64_t versions, uint64_t bytes)
     return true;
 }
 
-/* Returns the final path of a backup, or NULL. If another vault's file has that timestamp, the
- * following seconds are tried. */
-static const char *choose_path(const struct run *r, const struct kluis_backup *backup,
-                               const struct owner *owner)
+static int keep_recovery(const struct run *r, const char *vault, const char *named)
 {
-    for (uint64_t i = 0; i < SECONDS_TRIED; i++) {
-        const char *path = kl_cli_format(r->cli, "%s/%s-%s" ENDING, r->dir, backup->vault,
-                                         kl_cli_backup_stamp(r->cli, backup->time_ms + 1000 * i));
+    const char *recovery = NULL;
+    const int code = kl_cli_recovery_keep(r->cli, vault, r->dir, &recovery);
 
-        if (!is_foreign(path, owner)) {
-            return path;
-        }
-    }
-    return NULL;
+    return code == KL_CLI_OK
+               ? code
+               : kl_cli_complain(r->cli, code,
+                                 "%s was written, but the recovery file may lack its key", named);
 }
 
 /*
- * Renames a complete backup to its final name. Old backups are removed only after the recovery file
- * has been updated with the new backup's key, and only if the vault's creation time `created_ms` is
- * known (not 0).
+ * Renames a new backup to its final name. Old backups are removed only after the recovery file has
+ * been updated with the new backup's key, and only if the vault's creation time is known.
  */
-static int name_it(const struct run *r, const char *path, const struct kluis_backup *backup,
-                   uint64_t created_ms)
+static int finish(const struct run *r, const char *path, const struct kluis_backup *backup)
 {
-    struct owner owner = {.created_ms = created_ms};
-    const char *recovery = NULL;
-    const char *named;
-    int code;
+    struct kl_cli_history history = {.subject = backup->vault,
+                                     .origin = kl_cli_origin_of(backup, keep_of(r)),
+                                     .created_ms = creation_of(r, backup)};
+    int code = kl_cli_backup_name(r->cli, path, path_in(r, "", backup->vault, ""), backup->time_ms,
+                                  ENDING, &path);
+    int added;
 
-    if (read_head(path, owner.head) < 0) {
-        return kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s: %s", path, strerror(errno));
-    }
-    named = choose_path(r, backup, &owner);
-    if (named == NULL) {
-        return kl_cli_complain(r->cli, KL_CLI_CONFLICT,
-                               "%s cannot be renamed, because other files already have the names "
-                               "for its timestamp; move them away and run the command again",
-                               path);
-    }
-    code = kl_cli_rename(r->cli, path, named);
     if (code != KL_CLI_OK) {
         return code;
     }
-    kl_cli_append(r->done, kl_cli_backup_json(named, backup));
-    code = kl_cli_recovery_keep(r->cli, backup->vault, r->dir, &recovery);
-    if (code != KL_CLI_OK) {
-        (void)kl_cli_complain(r->cli, code,
-                              "%s was written, but the recovery file may lack its key", named);
-    }
-    return code == KL_CLI_OK && r->cli->args.given[KL_OPT_KEEP] && created_ms != 0
-               ? remove_old(r, backup->vault, named, r->cli->args.number[KL_OPT_KEEP], &owner)
+    kl_cli_append(r->done, kl_cli_backup_json(path, backup));
+    added = add_to_history(r, path, &history);
+    code = keep_recovery(r, backup->vault, path);
+    code = added == KL_CLI_OK ? code : added;
+    return code == KL_CLI_OK && keep_of(r) != 0 && history.created_ms != 0
+               ? kl_cli_history_prune(&history, keep_of(r))
                : code;
 }
 
-/* Gives its final name to a complete backup that a killed run left at `path`. It may be from an
- * earlier vault of that name, so no older backups are removed. */
-static void name_leftover(const struct run *r, const char *path)
+/* Gives its final name to a complete backup that a killed run has left. It may be from another
+ * vault or cluster, so it gets no origin file, and is kept even if this cluster cannot read it. */
+static void name_leftover(const struct run *r, const char *vault)
 {
+    const char *path = path_in(r, BEGUN, vault, "");
     struct kluis_backup *backup = NULL;
+    struct kl_cli_backup_file file;
 
-    if (access(path, F_OK) == 0 &&
-        kluis_backup_verify(r->cli->client, path, NULL, NULL, &backup) == KLUIS_OK) {
-        (void)name_it(r, path, backup, 0);
-        r->listing->given = NULL; /* The node has not seen this file. */
+    if (!kl_cli_backup_examine(r->fd, strrchr(path, '/') + 1, &file) ||
+        kl_cli_backup_name(r->cli, path, path_in(r, "", vault, ""),
+                           kl_get_be64(file.head + KL_ARCHIVE_AT_TIME), ENDING,
+                           &path) != KL_CLI_OK) {
+        return;
+    }
+    r->listing->given = NULL; /* The node has not seen this file. */
+    if (kluis_backup_verify(r->cli->client, path, NULL, NULL, &backup) == KLUIS_OK) {
+        kl_cli_append(r->done, kl_cli_backup_json(path, backup));
+        (void)keep_recovery(r, backup->vault, path);
+    } else {
+        kl_cli_warn(r->cli,
+                    "kluis backup run: warning: an interrupted run left %s, which could not be "
+                    "verified: %s\n",
+                    path, kluis_last_error());
     }
     kluis_backup_free(backup);
 }
@@ -454,17 +407,17 @@ static void clean_up_leftovers(const struct run *r, json_t *vaults)
         if (!is_regular(r, names[i])) {
             continue;
         }
-        if (vault[len] == '.' && !there) {
+        if (!there && (strcmp(vault + len, ".part") == 0 || strcmp(vault + len, ".part.at") == 0)) {
             (void)unlinkat(r->fd, names[i], 0);
         } else if (vault[len] == '\0') {
-            name_leftover(r, path_in(r, "", names[i], ""));
+            name_leftover(r, vault);
         }
     }
 }
 
 static int back_up(struct run *r, const char *vault)
 {
-    const struct kluis_backup_options options = {.replace = true, .progress = show, .arg = r};
+    const struct kluis_backup_options options = {.progress = show, .arg = r};
     const char *path = path_in(r, BEGUN, vault, "");
     struct kluis_backup *backup = NULL;
     enum kluis_status st;
@@ -479,7 +432,7 @@ static int back_up(struct run *r, const char *vault)
     }
     if (st == KLUIS_OK) {
         kl_cli_backup_resumed(r->cli, path, backup);
-        code = name_it(r, path, backup, creation_of(r, backup));
+        code = finish(r, path, backup);
     } else {
         code = kl_cli_backup_failed(r->cli, st);
         (void)fprintf(r->cli->world->err, "kluis: there is no new backup of vault %s\n", vault);
@@ -511,7 +464,7 @@ static int back_up_named(struct run *r, const char *vault)
                                      r->dir, vault)
                    : kl_cli_complain(r->cli, KL_CLI_LOCAL_IO, "%s: %s", lock, strerror(errno));
     }
-    name_leftover(r, path_in(r, BEGUN, vault, ""));
+    name_leftover(r, vault);
     code = back_up(r, vault);
     (void)unlink(lock);
     (void)close(fd);
@@ -598,6 +551,12 @@ static int back_up_all(struct run *r, json_t *names)
 
         code = code == KL_CLI_OK ? one : code;
     }
+    if (code == KL_CLI_OK && !r->partial && json_array_size(r->done) == 0) {
+        (void)kl_cli_complain(
+            r->cli, KL_CLI_OK,
+            "warning: nothing was backed up, because the caller can see no vault; if the cluster "
+            "has vaults, check the scope of the caller's role");
+    }
     return code == KL_CLI_OK && r->partial ? KL_CLI_PARTIAL : code;
 }
 
@@ -620,16 +579,17 @@ static int back_up_cluster(const struct run *r)
     const char *recovery = NULL;
     const char *made = NULL;
     const char *stem;
+    struct kl_cli_history history = {.created_ms = 0};
     int code = kl_cli_recovery_keep(cli, NULL, r->dir, &recovery);
 
     if (code != KL_CLI_OK) {
         return code;
     }
     stem = kl_cli_copy_text(cli, recovery, (size_t)(strrchr(recovery, '.') - recovery));
-    code = kl_cli_cluster_backup_dated(cli, stem, r->done, &made);
-    return code == KL_CLI_OK && cli->args.given[KL_OPT_KEEP]
-               ? remove_old(r, strrchr(stem, '/') + 1, made, cli->args.number[KL_OPT_KEEP], NULL)
-               : code;
+    history.subject = strrchr(stem, '/') + 1;
+    code = kl_cli_cluster_backup_dated(cli, stem, r->done, &made, history.origin.cluster);
+    code = code == KL_CLI_OK ? add_to_history(r, made, &history) : code;
+    return code == KL_CLI_OK && keep_of(r) != 0 ? kl_cli_history_prune(&history, keep_of(r)) : code;
 }
 
 static int back_up_vaults(struct run *r)
@@ -665,6 +625,10 @@ int kl_cli_backup_run(struct kl_cli *cli)
     r.done = kl_cli_must(json_array());
     if (code == KL_CLI_OK) {
         code = cluster ? back_up_cluster(&r) : back_up_vaults(&r);
+    }
+    /* Only these runs have the directory to themselves, and can afford to go through all of it. */
+    if (code == KL_CLI_OK && r.listed && !cli->args.given[KL_OPT_RECOVERY_ONLY]) {
+        tidy_origins(&r);
     }
     if (r.fd >= 0) {
         (void)close(r.fd);

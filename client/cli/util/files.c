@@ -143,6 +143,16 @@ static bool publish(const char *temporary, const char *path, bool force)
     return rename(temporary, path) == 0;
 }
 
+bool kl_cli_rename_new(const char *from, const char *to)
+{
+    if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0 &&
+        (errno == EEXIST || !publish(from, to, false))) {
+        return false;
+    }
+    (void)kl_os_sync_parent(to);
+    return true;
+}
+
 int kl_cli_rename(struct kl_cli *cli, const char *from, const char *to)
 {
     if (rename(from, to) != 0) {

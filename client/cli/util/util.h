@@ -101,6 +101,9 @@ int kl_cli_write_like(struct kl_cli *cli, const char *path, struct kl_bytes text
 /* Renames a file, replacing any file at `to`, and syncs the directory so that the change survives a
  * crash. */
 int kl_cli_rename(struct kl_cli *cli, const char *from, const char *to);
+/* Works like kl_cli_rename(), but never replaces a file. Returns false with errno set, to EEXIST if
+ * the name is taken. On some file systems, a crash can leave the file with both names. */
+bool kl_cli_rename_new(const char *from, const char *to);
 /* Writes DER data as PEM with the given label, or unchanged if --encoding is DER. */
 int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label,
                          struct kl_bytes der, bool force);

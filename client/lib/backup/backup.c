@@ -10,6 +10,7 @@
 
 #include "client/lib/client.h"
 #include "common/fs/files.h"
+#include "common/names.h"
 #include "common/os/os.h"
 
 #include <errno.h>
@@ -35,9 +36,9 @@ enum {
 
 /* ---- results ---- */
 
-struct block { /* a public result and its string, in one allocation */
+struct block { /* a public result and its strings, in one allocation */
     struct kluis_backup backup;
-    char vault[KL_VAULT_NAME_MAX + 1];
+    struct kl_backup_sum sum;
 };
 
 void kluis_backup_free(struct kluis_backup *backup)
@@ -56,10 +57,20 @@ enum kl_status kl_backup_out(const struct kl_backup_sum *sum, struct kluis_backu
     if (b == NULL) {
         return KL_NO_MEMORY;
     }
-    (void)snprintf(b->vault, sizeof b->vault, "%s", sum->vault);
-    b->backup =
-        (struct kluis_backup){b->vault,      sum->index, sum->time_ms, sum->objects,
-                              sum->versions, sum->bytes, sum->resumed, sum->vault_created_ms};
+    b->sum = *sum;
+    b->backup = (struct kluis_backup){.vault = b->sum.vault,
+                                      .index = sum->index,
+                                      .time_ms = sum->time_ms,
+                                      .objects = sum->objects,
+                                      .versions = sum->versions,
+                                      .bytes = sum->bytes,
+                                      .resumed = sum->resumed,
+                                      .vault_created_ms = sum->vault_created_ms,
+                                      .vault_id = b->sum.vault_id,
+                                      .cluster_identity = b->sum.cluster_identity,
+                                      .scheduled = sum->scheduled,
+                                      .every_ms = sum->every_ms,
+                                      .keep = sum->keep};
     *out = &b->backup;
     return KL_OK;
 }
@@ -348,6 +359,13 @@ static enum kl_status take_page(struct making *m, bool *last)
     m->sum.objects = r->objects;
     m->sum.versions = r->versions;
     m->sum.vault_created_ms = r->vault_created_ms;
+    if (r->vault_id.len == KL_ID_LEN && r->cluster_identity.len == KL_ID_LEN) {
+        kl_hex_encode(r->vault_id.data, KL_ID_LEN, m->sum.vault_id);
+        kl_hex_encode(r->cluster_identity.data, KL_ID_LEN, m->sum.cluster_identity);
+        m->sum.scheduled = r->scheduled;
+        m->sum.every_ms = r->every_ms;
+        m->sum.keep = r->keep;
+    }
     kl_pb_wipe_free(answer, &kl_pb_allocator);
     return st == KL_OK && !*last ? kl_backup_progress(m->options, &m->sum) : st;
 }

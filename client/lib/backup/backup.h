@@ -12,6 +12,10 @@ struct kl_backup_sum {
     uint64_t index, time_ms, objects, versions, bytes;
     bool resumed;
     uint64_t vault_created_ms;
+    char vault_id[KL_ID_HEX_LEN + 1], cluster_identity[KL_ID_HEX_LEN + 1];
+    bool scheduled;
+    uint64_t every_ms;
+    uint32_t keep;
 };
 /* Copies the vault name, log index and time from a backup file's header into *sum. */
 void kl_backup_head(const uint8_t head[KL_ARCHIVE_HEAD_LEN], struct kl_backup_sum *sum);

@@ -371,7 +371,7 @@ static bool was_listed(int watch)
     return listed;
 }
 
-/* The backups of several vaults share one listing of the directory. They still count the files that
+/* The backups of several vaults share one listing of the directory. They still see the files that
  * were added since, and not those that were removed. */
 TEST(schedule, one_listing_for_all_vaults)
 {
@@ -397,11 +397,8 @@ TEST(schedule, one_listing_for_all_vaults)
         CHECK_EQ(unlink(path), 0);
         cluster_make_vault(client, vaults[i]);
         CHECK_EQ(kluis_vault_schedule_backup(client, vaults[i], &daily, CALL_MS, NULL), KLUIS_OK);
-        old_path(path, dir, vaults[i], 1);
-        for (unsigned k = 0; access(path, F_OK) == 0; k++) {
-            CHECK(k < 600);
-            harness_sleep_ms(100);
-        }
+        (void)snprintf(line, sizeof line, "leaves 2 files named %s-", vaults[i]);
+        CHECK(cluster_log_wait(c, 0, line, CALL_MS));
         old_path(path, dir, vaults[i], 2);
         CHECK_EQ(access(path, F_OK), 0);
         CHECK_EQ(was_listed(watch), i == 0);

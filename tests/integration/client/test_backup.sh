@@ -59,10 +59,21 @@ is -team kluis backup verify --query '[0].file' -o tsv -- -team
 is 'again team' bash -c "kluis vault list --query '[].name' --output tsv | tr '\n' ' ' | sed 's/ $//'"
 is '' kluis vault list-deleted --query '[].name' --output tsv
 
+# old DIRECTORY VAULT DAY...: makes backups, and names them and their origin files after days of January 2020.
+old() {
+    local day made
+    for day in "${@:3}"; do
+        made=$(kluis backup run -d "$1" "$2" --query '[0].file' --output tsv)
+        mv "$made" "$1/$2-2020010${day}T000000Z.vault"
+        mv "$1/.origin-${made##*/}.json" "$1/.origin-$2-2020010${day}T000000Z.vault.json"
+    done
+}
+
 # backup run writes each vault to the directory, and removes old backups but no other files.
 mkdir kept
-touch kept/team-notes.vault kept/team-20200101T000000Z.vault kept/team-20200102T000000Z.vault \
-    kept/team-a-20200101T000000Z.vault kept/again-20200101T000000Z.vault
+touch kept/team-notes.vault kept/team-a-20200101T000000Z.vault
+old kept team 1 2
+old kept again 1
 kluis backup run --directory kept --keep 2 >/dev/null
 [ "$(cd kept && echo again-2020* team-*2020* team-notes*)" = \
     "again-20200101T000000Z.vault team-20200102T000000Z.vault team-a-20200101T000000Z.vault team-notes.vault" ] ||
@@ -77,20 +88,21 @@ grep -q 'no new backup of vault none' error || fail "one of two: $(cat error)"
 refused 2 'is not a valid vault name' kluis backup run -d kept ../team
 refused 8 'No such file' kluis backup run -d missing
 touch file && refused 8 'Not a directory' kluis backup run -d file
-# A file dated in the future is neither counted nor removed. A killed run's complete backup is renamed, and the
+# A file without an origin file is neither counted nor removed. A killed run's complete backup is renamed, and the
 # partial backup of a deleted vault is removed.
 touch kept/team-20990101T000000Z.vault kept/.kluis-gone.part
 cp team.vault kept/.kluis-team
 rm kept/team-202[1-9]*
 kluis backup run -d kept --keep 1 team >file 2>error
-grep -q 'dated later' error || fail "no word of it: $(cat error)"
-[ "$(find kept -name 'team-202*' -size +1k | wc -l)" = 1 ] && [ -e kept/team-20990101T000000Z.vault ] || fail "kept: $(ls kept)"
+grep -q 'leaves 2 files' error || fail "no word of it: $(cat error)"
+[ "$(find kept -name 'team-202*' -size +1k | wc -l)" = 2 ] && [ -e kept/team-20990101T000000Z.vault ] || fail "kept: $(ls kept)"
 kluis backup run -d kept --keep 1 >/dev/null 2>&1
 [ -z "$(find kept -name '.kluis-*')" ] || fail "left over: $(ls -A kept)"
 # A node names the vault's files, which saves the listing. A name that is repeated, or whose file is gone, a folder or
 # another vault's, does not count.
 mkdir told told/team-20200105T000000Z.vault
-touch told/team-2020010{1,2,3}T000000Z.vault told/again-20200101T000000Z.vault
+old told team 1 2 3
+old told again 1
 KLUIS_BACKUP_FILES=/$(printf '%s/' team-2020010{2,3,3,4,5}T000000Z.vault again-20200101T000000Z.vault) \
     kluis backup run -d told --keep 2 team >/dev/null
 [ "$(cd told && echo ./*-2020010*)" = "$(echo ./again-20200101T000000Z.vault ./team-2020010{1,3,5}T000000Z.vault)" ] ||
