@@ -8,13 +8,12 @@ enum kl_status kl_cluster_identity(const struct kl_node_view *node, uint8_t out[
 {
     struct kl_group *metadata = node->group(node->ctx, 0);
     struct kl_read read;
-    enum kl_status st;
+    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
 
-    if (metadata == NULL || kl_group_read_local(metadata, &read) != KL_OK) {
-        return KL_UNAVAILABLE;
+    if (st == KL_OK) {
+        st = kl_core_cluster_identity(&read.view, out);
+        kl_group_read_local_end(metadata, &read);
     }
-    st = kl_core_cluster_identity(&read.view, out);
-    kl_group_read_local_end(metadata, &read);
     return st == KL_NOT_FOUND ? KL_UNAVAILABLE : st;
 }
 
