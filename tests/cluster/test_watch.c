@@ -152,8 +152,8 @@ TEST(watch, region_without_pair_lost)
     cluster_free(c);
 }
 
-/* The metrics show a hanging backup as late, and a failed backup as failing until the next success,
- * even across a restart. */
+/* The metrics show a hanging backup as late, and a failed backup as failing while its schedule
+ * exists, even after a restart or a backup by hand. */
 TEST(watch, scheduled_backups)
 {
     struct cluster *c = watched((struct cluster_options){.nodes = 1, .day_ms = 1000});
@@ -181,6 +181,8 @@ TEST(watch, scheduled_backups)
     await_metric(c, 0, "kluis_backups_failing{group=\"1\"}", "== 1");
     (void)snprintf(file, sizeof file, "%s/team.vault", cluster_dir(c));
     KLUIS(c, "vault", "backup", "--name", "team", "--file", file);
+    await_metric(c, 0, "kluis_backups_failing{group=\"1\"}", "== 1");
+    KLUIS(c, "vault", "schedule-backup", "--name", "team", "--never");
     await_metric(c, 0, "kluis_backups_failing{group=\"1\"}", "== 0");
     cluster_free(c);
 }

@@ -159,7 +159,7 @@ TEST(backup_keys, restored_cluster_has_a_file_of_its_own)
     DOES(&s, "kluis operator export-recovery -d kept --query file -o tsv >name");
     SAYS(&s, 4, "was not replaced", "cp original $(cat name) && kluis backup run -d kept");
     DOES(&s, "cmp original $(cat name) && : >$(cat name) && kluis backup run -d kept && "
-             "test -s $(cat name) && test -z \"$(find kept -name '.*')\"");
+             "test -s $(cat name) && test -z \"$(find kept -name '.*' ! -name '.origin-*')\"");
 
     DOES(&s, IMPORT "--file original");
     DOES(&s, "kluis backup verify team.vault");
