@@ -99,9 +99,9 @@ def only_proven_files_count(c):
         done = c.attempt(f"backup run {subject} -d proof --keep 2")
         assert done.returncode == 0 and "leaves 4 files" in done.stderr, done
         assert [file for file in files if not file.exists()] == [oldest] and not origin(oldest).exists()
-        good.unlink()
+        orphan = origin(good).rename(origin(good.with_stem("gone-20200101T000000Z")))
         c.back_up("-d proof")
-        assert not origin(good).exists()
+        assert not orphan.exists() and origin(cut).exists()
 
 
 def a_schedule_keeps_its_promise(c):
