@@ -202,6 +202,14 @@ static void set_clock(struct history *h, const Kluis__V1__EventListResponse *pag
                           (unsigned long long)(difference_ms + 500) / 1000,
                           local_ms > r->now_ms ? "ahead of" : "behind");
         warn(r, h->clock_warning);
+    } else if (r->to_ms < page->differed_ms) {
+        r->complete = false;
+        warn(r, kl_cli_format(
+                    r->cli,
+                    "the cluster time differed from the clocks until %s, so changes until then "
+                    "may bear a wrong time and stay; take --to from kluis events or from the "
+                    "versions' dates",
+                    kl_cli_describe_time(r->cli, page->differed_ms, r->now_ms)));
     }
 }
 
