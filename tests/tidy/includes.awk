@@ -32,7 +32,8 @@ BEGIN {
     row("server/raft", "common/* common/os/* server/core/* server/peers/* server/store/* server/runtime/* *.pb-c.h", "")
     row("server/moves", "proto/* common/* server/core/* server/topology/* server/raft/* server/runtime/* *.pb-c.h", no_net)
     row("server/handlers", "proto/* server/moves/* common/* server/topology/* common/fetch/* server/core/* server/crypto/* server/auth/* server/identity/* server/audit/audit.h " \
-        "server/hsm/keys.h server/raft/group/group.h server/raft/group/assignment_index.h server/runtime/clock.h *.pb-c.h", no_io)
+        "server/hsm/keys.h server/raft/group/group.h server/raft/group/assignment_index.h server/runtime/clock.h " \
+        "server/runtime/cluster_clock.h *.pb-c.h", no_io)
     row("server/rpc", "proto/* common/* server/topology/* common/net/* server/handlers/* server/audit/* server/auth/* server/identity/* server/crypto/* " \
         "server/core/* server/peers/* server/raft/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/http", "common/* common/net/* server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
