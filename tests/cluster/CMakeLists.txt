@@ -155,7 +155,9 @@ target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
 if(NOT KLUIS_SANITIZE)
   add_test(NAME months COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_months.py $<TARGET_FILE:kluisd>
                                $<TARGET_FILE:kluis> $<TARGET_FILE:shifted_clock> --seed 1)
-  set_tests_properties(months PROPERTIES TIMEOUT 600 LABELS cluster)
+  add_test(NAME holds COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_holds.py $<TARGET_FILE:kluisd>
+                              $<TARGET_FILE:kluis> $<TARGET_FILE:shifted_clock>)
+  set_tests_properties(months holds PROPERTIES TIMEOUT 600 LABELS cluster)
 endif()
 
 # A service, an agent and an HTTPS client keep running through the maintenance procedures: tests/drills.md.

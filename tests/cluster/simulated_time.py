@@ -1,4 +1,5 @@
 """Runs three real nodes with clocks that a test can advance or make wrong. The machine's own clock is not touched."""
+import json
 import mmap
 import os
 import shlex
@@ -49,6 +50,10 @@ class ShiftedCluster(Cluster):
         wrapper.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         wrapper.chmod(0o700)
         super().start(n, env=dict(os.environ, PATH=f"{wrapper.parent}:{os.environ['PATH']}", **clock))
+
+    def clock(self, n):
+        done = self.attempt(f"cluster status --node {self.endpoint(n)} --timeout 2 -o json")
+        return json.loads(done.stdout or "{}").get("clock") or {}
 
     def skip(self, seconds):
         """Lets time pass on all clocks."""

@@ -8,7 +8,6 @@ A round takes every kind of step once, in random order. KLUIS_SEED or --seed rep
 """
 import argparse
 import copy
-import json
 import math
 import os
 import random
@@ -76,10 +75,6 @@ class Months(ShiftedCluster):
         self.working_days()
 
     # ---- Waiting
-
-    def clock(self, n):
-        done = self.attempt(f"cluster status --node {self.endpoint(n)} --timeout 2 -o json")
-        return json.loads(done.stdout or "{}").get("clock") or {}
 
     def await_clocks(self, error_s=0):
         """Waits until every node has read all clocks, and their majority has this error."""

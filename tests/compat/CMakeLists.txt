@@ -27,7 +27,9 @@ if(NOT KLUIS_SANITIZE) # Application programs are not linked with the sanitizer 
   add_test(NAME compat_installed COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/installed ${PROJECT_BINARY_DIR})
   set_tests_properties(compat_installed PROPERTIES TIMEOUT 300 LABELS compat)
   add_test(NAME compat_abi COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/abi $<TARGET_FILE:kluis_shared>)
-  set_tests_properties(compat_abi PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
+  add_test(NAME compat_stuck_time COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/stuck_time.py $<TARGET_FILE:kluisd>
+                                          $<TARGET_FILE:kluis> $<TARGET_FILE:shifted_clock>)
+  set_tests_properties(compat_abi compat_stuck_time PROPERTIES TIMEOUT 300 LABELS compat SKIP_RETURN_CODE 77)
 endif()
 
 kluis_program(compat_upgrade upgrade.c)

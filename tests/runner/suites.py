@@ -51,7 +51,7 @@ LATER_TIER = {
         cluster.issuers cluster.limits cluster.test_copies cluster.test_disk cluster.test_diverged cluster.test_hostile
         cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
         cluster.test_recovery cluster.test_seal cluster.test_stalled_storage cluster.test_unauthenticated
-        cluster.months sim.sim_cuts""".split(), Tier.FULL),
+        cluster.holds cluster.months sim.sim_cuts""".split(), Tier.FULL),
     **dict.fromkeys("""compat.compat_answers compat.compat_conditions compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
