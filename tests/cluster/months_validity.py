@@ -60,7 +60,8 @@ class Validity:
         openssl("req -x509 -newkey rsa:2048 -noenc -subj /CN=app -days 3600 -keyout app.key -out app.crt")
         Path("app.pem").write_text(Path("app.crt").read_text() + Path("app.key").read_text())
         modulus = bytes.fromhex(openssl("rsa -in app.key -noout -modulus").decode().split("=")[1])
-        Path("jwks").write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "1", "n": base64url(modulus), "e": "AQAB"}]}))
+        key = {"kty": "RSA", "kid": "1", "n": base64url(modulus), "e": "AQAB"}
+        Path("jwks").write_text(json.dumps({"keys": [key]}))
         self.thumbprint = base64url(openssl("dgst -sha1 -binary", openssl("x509 -in app.crt -outform DER")))
         kluis = self.cluster.kluis
         kluis(f"trust set --name pods --issuer {ISSUER} --audience vault --jwks jwks")
@@ -130,7 +131,8 @@ class Validity:
             ("refresh token", 14 * DAY, lambda n: self.tokens(n, "refresh_token", client_id=USER["client_id"],
                                                               refresh_token=user["refresh_token"])),
             ("federated token", HOUR, lambda n: self.allows(n, f"login --federated-token {self.federated_token(now)}")),
-            ("certificate assertion", 10 * MINUTE, lambda n: self.assertion_works(n, self.certificate_assertion(n, now))),
+            ("certificate assertion", 10 * MINUTE,
+             lambda n: self.assertion_works(n, self.certificate_assertion(n, now))),
         )]
 
     def check_logins(self, n):

@@ -61,7 +61,8 @@ class Months(ShiftedCluster):
         self.serial = 0
 
     def configuration(self, n, token_sha256):
-        return super().configuration(n, token_sha256).replace("[this]\n", f"[this]\nbackup_dir = {Path.cwd()}/backups\n")
+        text = super().configuration(n, token_sha256)
+        return text.replace("[this]\n", f"[this]\nbackup_dir = {Path.cwd()}/backups\n")
 
     def prepare(self):
         os.mkdir("backups")
@@ -70,7 +71,7 @@ class Months(ShiftedCluster):
         self.validity = Validity(self)
         self.set_schedule()
         self.write_and_delete()
-        self.check()
+        self.check_backups()
         self.back_up_cluster()
         self.working_days()
 
@@ -92,7 +93,8 @@ class Months(ShiftedCluster):
     def await_backup(self):
         """Waits until no backup is due. A backup under a wrong clock must not have postponed the next one."""
         until("the scheduled backup",
-              lambda: 0 < seconds(self.schedule()["next"]) - time.time() < self.contents.every_s + SLACK_S, self.schedule)
+              lambda: 0 < seconds(self.schedule()["next"]) - time.time() < self.contents.every_s + SLACK_S,
+              self.schedule)
 
     def pass_time(self, duration_s):
         known = set(self.files)
@@ -186,7 +188,8 @@ class Months(ShiftedCluster):
             for deletion in self.contents.deleted.values():
                 deletion.safe_until = min(deletion.safe_until, deletion.purge_date)
         self.await_purges_resume()
-        until("the cluster time to step", lambda: all(self.clock(n)["timeMs"] / 1000 > time.time() - MINUTE for n in NODES))
+        until("the cluster time to step",
+              lambda: all(self.clock(n)["timeMs"] / 1000 > time.time() - MINUTE for n in NODES))
 
     def await_purges_resume(self):
         for n in NODES:
@@ -232,9 +235,8 @@ class Months(ShiftedCluster):
         self.eve_of_purge()
 
     def one_wrong_clock(self):
+        """Leaves the clock wrong until the checks of this step have ended."""
         self.set_clock_error(self.random.choice((-DAY, 2 * HOUR, 30 * DAY)), [self.random.choice(NODES)])
-        self.check()
-        self.set_clock_error(0)
 
     def clocks_jump(self):
         """Sets a majority of the clocks ahead by more than the retention period, and corrects them."""
@@ -244,8 +246,7 @@ class Months(ShiftedCluster):
         time.sleep(SCHEDULER_S)
         self.write_and_delete()
         self.set_clock_error(0)
-        self.check()
-        self.kluis("cluster confirm-time")
+        self.await_clocks()
         self.await_purges_resume()
 
     def clocks_set_back(self):
@@ -313,7 +314,7 @@ def main():
     for name in "kluisd", "kluis", "shifted_clock":
         parser.add_argument(name)
     parser.add_argument("--seed", type=int, default=os.environ.get("KLUIS_SEED") or random.getrandbits(32))
-    parser.add_argument("--rounds", type=int, default=1, help="at most 20; each is about three months")
+    parser.add_argument("--rounds", type=int, default=1, help="at most 20; each is about two months")
     parser.add_argument("--only", nargs="+", choices=steps, default=list(steps), help="take only these steps")
     args = parser.parse_args()
     preload(args.shifted_clock)
@@ -328,6 +329,7 @@ def main():
                 months.write_and_delete()
                 steps[name](months)
                 months.check()
+                months.set_clock_error(0)
         months.finish()
         print(f"{time.monotonic() - began:4.0f} s  {date(time.time())}  passed")
 
