@@ -32,6 +32,7 @@ DOOMED_TAG = "Jq4xW9zKv7Yb"  # Only deleted secrets have this tag, which compres
 class Deletion:
     safe_until: float  # The true time before which the secret must not be purged.
     purge_date: float  # The date that the cluster named, which counts after confirm-time --step.
+    grace_until: float = 0  # The end of the day after a restore that brought the deleted secret back.
 
 
 @dataclass
@@ -57,7 +58,6 @@ class Months(ShiftedCluster):
         self.files = {}  # The contents of each backup file, and the time until which it must stay.
         self.cluster_backups = []
         self.held = False  # True while purges must wait for the operator.
-        self.grace_until = 0
         self.serial = 0
 
     def configuration(self, n, token_sha256):
@@ -125,7 +125,8 @@ class Months(ShiftedCluster):
     def check_secrets(self):
         recoverable = {secret["name"] for secret in self.kluis("secret list-deleted --vault-name team")}
         for name in self.contents.deleted.keys() - recoverable:
-            safe_until = max(self.contents.deleted.pop(name).safe_until, self.grace_until)
+            deletion = self.contents.deleted.pop(name)
+            safe_until = max(deletion.safe_until, deletion.grace_until)
             assert not self.held, f"{name} was purged although the time was not confirmed"
             assert time.time() > safe_until - SLACK_S, f"{name} was purged before {date(safe_until)}"
         assert recoverable == self.contents.deleted.keys(), "a purged secret has returned"
@@ -277,7 +278,9 @@ class Months(ShiftedCluster):
         self.files = {file: (content, math.inf) for file, (content, _) in self.files.items()}
         self.skip(max(HOUR, made + 4 * DAY - time.time()))
         self.contents, self.validity.credentials = copy.deepcopy(contents), list(credentials)
-        self.grace_until = time.time() + DAY
+        grace_until = time.time() + DAY
+        for deletion in self.contents.deleted.values():
+            deletion.grace_until = grace_until
         self.kluisd("restore", "--config", "n1.conf", "--from", str(path))
         self.start(1)
         for n in NODES[1:]:
@@ -285,7 +288,7 @@ class Months(ShiftedCluster):
             self.start(n)
             self.kluis(f"cluster replace-node --node-id {n}")
         self.confirm_time(step=True)
-        self.pass_time(self.grace_until - 2 * SLACK_S - time.time())
+        self.pass_time(grace_until - 2 * SLACK_S - time.time())
 
     STEPS = (working_days, schedule_change, eve_of_purge, quiet_weeks, short_outage, long_outage, one_wrong_clock,
              clocks_jump, clocks_set_back, wrong_clocks_at_boot, old_backup_restored)
