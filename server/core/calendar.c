@@ -104,6 +104,8 @@ static void apply_step(const Kluis__Store__TimeStep *step, uint64_t since_ms, ui
     if (step->give_up) {
         *purge_ms -= a->added_ms;
         a->added_ms = 0;
+        /* The time of a step that was prepared but never taken is no longer accounted for. */
+        a->counted_ms = a->counted_ms < step->to_ms ? a->counted_ms : step->to_ms;
     }
 }
 

@@ -83,7 +83,14 @@ def main():
         cluster.check_recoverable(held=True)
         cluster.outage(0)
         cluster.check_recoverable(held=True)
+
+        print("After wrong clocks were confirmed and then corrected, --step keeps the allowance.")
+        cluster.kluis("cluster confirm-time")
+        cluster.await_hold(False)
         cluster.set_clock_error(0)
+        cluster.await_hold(True)
+        cluster.kluis("cluster confirm-time --step")
+        cluster.check_recoverable(held=False)
 
         print("A recent backup causes no hold, and its overdue deletion gets a day.")
         cluster.restore("old.cluster", 2 * DAY)

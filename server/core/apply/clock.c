@@ -214,6 +214,17 @@ static enum kl_status correct_batch(struct kl_txn *txn, const Kluis__Store__Cloc
     return st;
 }
 
+/* Forgets a step that was prepared but not taken, once the clocks have been corrected instead. The
+ * allowances that it has given remain. */
+static void drop_untaken_step(struct kl_txn *txn, Kluis__Store__ClockRecord *clock)
+{
+    if (clock->step != NULL && clock->next_purge.len == 0 &&
+        kl_lag_between(txn->time_ms, clock->step->to_ms) > 0) {
+        clock->step = NULL;
+        txn->applied.lag_until_ms = 0;
+    }
+}
+
 static enum kl_status set_calendar(struct kl_txn *txn, Kluis__Store__ClockRecord *clock,
                                    uint64_t calendar_ms)
 {
@@ -226,6 +237,9 @@ static enum kl_status set_calendar(struct kl_txn *txn, Kluis__Store__ClockRecord
     applied->lag_until_ms = txn->time_ms < applied->lag_until_ms ? applied->lag_until_ms : 0;
     if (kl_lag_between(before_ms, calendar_ms) >= 0) {
         return KL_OK;
+    }
+    if (lag_ms == 0) {
+        drop_untaken_step(txn, clock);
     }
     if (clock->next_action.len == 0 || clock->wrong_ms < before_ms) {
         clock->wrong_ms = before_ms;

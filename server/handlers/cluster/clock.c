@@ -3,8 +3,9 @@
  * that the nodes' clocks are right.
  *
  * A step forward has two phases. First every group commits an allowance for it. Then the leader of
- * the metadata group takes the step and writes an entry, which all nodes follow. An interrupted step
- * thus only delays purges, and can be repeated.
+ * the metadata group takes the step and writes an entry, which all nodes follow. Only after that does
+ * --step ask the groups to give up their allowances. An interrupted step thus only delays purges, and
+ * can be repeated.
  */
 #include "server/handlers/parts.h"
 
@@ -86,6 +87,7 @@ static enum kl_status confirm_here(struct kl_call *call, bool step, const char *
 static enum kl_status continue_step(struct kl_call *call, enum kl_status status,
                                     struct kl_bytes packed, struct kl_plan *plan)
 {
+    const Kluis__V1__ClusterConfirmTimeRequest *req = (const void *)call->request;
     const struct kl_node_view *node = call->node;
     Kluis__V1__StepTimeRequest *ask = call->state;
     char why[sizeof call->explanation];
@@ -101,9 +103,16 @@ static enum kl_status continue_step(struct kl_call *call, enum kl_status status,
     }
     if (ask->take) {
         node->step_time(node->ctx, ask->to_ms);
-        return confirm_here(call, false, ask->give_up ? "step" : "allowance", plan);
+        if (!req->step) {
+            return confirm_here(call, false, "allowance", plan);
+        }
+        ask->take = false;
+        ask->give_up = true;
     }
     ask->group = kl_node_group_after(node, (uint16_t)ask->group);
+    if (ask->group == 0 && ask->give_up) {
+        return confirm_here(call, false, "step", plan);
+    }
     ask->take = ask->group == 0;
     return kl_plan_remote(KL_RPC(Internal, StepTime), (uint16_t)ask->group, &ask->base,
                           continue_step, plan);
@@ -125,8 +134,12 @@ enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan
                              "a step after an earlier confirmation needs level 18: upgrade all "
                              "nodes, and run kluis cluster upgrade");
     }
-    if (!view.adjustable || (!behind && !req->step)) {
+    if (!view.adjustable) {
         return confirm_here(call, req->step, req->step ? "step" : "kept", plan);
+    }
+    /* While the cluster time is ahead, the time that an earlier step skipped has not passed. */
+    if (!behind && (!req->step || kl_lag_between(view.time_ms, view.clocks_ms) < 0)) {
+        return confirm_here(call, false, "kept", plan);
     }
     if (!view.settled || view.heard < view.majority) {
         return KL_UNAVAILABLE;
@@ -140,7 +153,7 @@ enum kl_status kl_plan_cluster_confirm_time(struct kl_call *call, struct kl_plan
     }
     ask->from_ms = view.time_ms;
     ask->to_ms = behind ? view.clocks_ms : view.time_ms;
-    ask->give_up = req->step;
+    ask->give_up = !behind; /* There is no step to take first. */
     return kl_plan_remote(KL_RPC(Internal, StepTime), 0, &ask->base, continue_step, plan);
 }
 

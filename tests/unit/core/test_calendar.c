@@ -124,6 +124,23 @@ TEST(calendar, allowances_can_be_given_up_later)
     world_done(&w);
 }
 
+TEST(calendar, an_untaken_step_hastens_nothing)
+{
+    struct world w;
+
+    fixture(&w);
+    delete_secrets(&w, 0, 1);
+    CHECK_OK(world_apply(&w, clock_update(w.now + SKIP_MS)));
+    CHECK_OK(world_apply(&w, time_step(w.now, SKIP_MS, false)));
+    CHECK_OK(world_apply(&w, clock_update(w.now)));
+    delete_secrets(&w, 1, 1);
+    CHECK_EQ(w.result->object->purge_ms, w.now + RETENTION_MS);
+    step(&w, 0, true);
+    step(&w, SKIP_MS / 2, false);
+    check_purges(&w, RETENTION_MS, 2);
+    world_done(&w);
+}
+
 static void mark_restored(struct world *w)
 {
     const struct kl_key key = kl_key_clock();
