@@ -106,22 +106,16 @@ static enum kl_status correct_purge(struct kl_txn *txn, const Kluis__Store__Cloc
 
 /* ---- Due times ---- */
 
-/*
- * Corrects the date of a current version that lies in the future. The clocks may be wrong now
- * instead, so the version is renewed only if the cluster time contradicted them when it was created.
- * Without that evidence, the clocks were off by at most what a restart accepts.
- */
-static void correct_date(Kluis__Store__ObjectRecord *object,
-                         const Kluis__Store__Attributes *current, uint64_t now_ms)
+/* Corrects the date of a current version that lies in the future. The clocks may be wrong now
+ * instead, so the version is renewed only if the cluster time has not reached that date either. */
+static void correct_date(const struct kl_txn *txn, Kluis__Store__ObjectRecord *object,
+                         const Kluis__Store__Attributes *current)
 {
     const uint64_t dated_ms = kl_version_dated_ms(object, current);
 
-    if (dated_ms <= now_ms + KL_CLOCK_AGREE_MS) {
-        return;
-    }
-    object->misdated = object->misdated || dated_ms > current->created_ms;
-    if (object->misdated || dated_ms - now_ms <= KL_CLOCK_GAP_DAYS * KL_DAY_MS) {
-        object->dated_ms = now_ms;
+    if (kl_lag_between(kl_txn_calendar_ms(txn), dated_ms) > 0) {
+        object->misdated = object->misdated || kl_lag_between(txn->time_ms, dated_ms) > 0;
+        object->dated_ms = kl_txn_calendar_ms(txn);
     }
 }
 
@@ -142,7 +136,7 @@ static enum kl_status reschedule_object(struct kl_txn *txn, const Kluis__Store__
     if (st != KL_OK) {
         return st;
     }
-    correct_date(object, current->meta->attributes, now_ms);
+    correct_date(txn, object, current->meta->attributes);
     object->noted_ms = object->noted_ms < now_ms ? object->noted_ms : now_ms;
     st = kl_object_schedule(txn, vault, due->kind, due->name, object, current->meta->attributes, 0);
     if (st == KL_OK) {

@@ -264,6 +264,21 @@ TEST(calendar, rotations_follow_the_calendar)
     }
 }
 
+/* Once the cluster time has passed a version's date, clocks that go back neither postpone its
+ * rotation nor cause one. */
+TEST(calendar, clocks_go_back_after_a_step)
+{
+    struct world w;
+
+    fixture(&w);
+    CHECK_OK(world_apply(&w, clock_update(w.now + 50 * KL_DAY_MS)));
+    create_key(&w);
+    step(&w, 50 * KL_DAY_MS, false);
+    CHECK_OK(world_apply(&w, clock_update(w.now - 50 * KL_DAY_MS)));
+    CHECK_EQ(next_action_in(&w), 30 * DAY_MS);
+    world_done(&w);
+}
+
 TEST(calendar, a_schedule_from_the_future_postpones_no_backup)
 {
     Kluis__Store__BackupSchedule schedule = KLUIS__STORE__BACKUP_SCHEDULE__INIT;
