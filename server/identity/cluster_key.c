@@ -2,6 +2,7 @@
 #include "server/identity/cluster_key.h"
 
 #include "common/alloc.h"
+#include "server/core/calendar.h"
 #include "server/crypto/private.h"
 #include "server/identity/authority.h"
 
@@ -311,6 +312,20 @@ static bool visit_issuer(void *arg, const Kluis__Store__ItemRecord *record)
     return !d->has_principals;
 }
 
+/* Returns true if no token from before since_ms is still valid. A step of the cluster time makes no
+ * token expire, so the wait starts again after one. There is no step while that time is ahead. */
+static bool tokens_have_expired(const struct kl_view *view, uint64_t since_ms, uint64_t now_ms,
+                                uint64_t calendar_ms)
+{
+    const uint64_t wait_ms = 2 * KL_TOKEN_LIFE_MS;
+    struct kl_clock_state clock;
+
+    if (since_ms + wait_ms >= now_ms || kl_core_clock(view, &clock) != KL_OK) {
+        return false;
+    }
+    return kl_lag_between(now_ms, calendar_ms) < 0 || clock.differed_ms + wait_ms < now_ms;
+}
+
 enum kl_status kl_keys_due(const struct kl_view *view, uint64_t now_ms, uint64_t calendar_ms,
                            enum kl_key_step *step, char *name)
 {
@@ -338,7 +353,8 @@ enum kl_status kl_keys_due(const struct kl_view *view, uint64_t now_ms, uint64_t
         (void)snprintf(name, KL_OBJECT_NAME_MAX + 1, "%s", d.waits);
     } else if (d.newest_ms == 0 || d.newest_ms + old_ms < now_ms) {
         *step = KL_KEYS_MAKE;
-    } else if (d.oldest_ms != d.signs_ms && d.signs_ms + 2 * KL_TOKEN_LIFE_MS < now_ms) {
+    } else if (d.oldest_ms != d.signs_ms &&
+               tokens_have_expired(view, d.signs_ms, now_ms, calendar_ms)) {
         *step = KL_KEYS_RETIRE;
         (void)snprintf(name, KL_OBJECT_NAME_MAX + 1, "%s", d.oldest);
     } else if (d.expired) {

@@ -242,9 +242,21 @@ static enum kl_status set_calendar(struct kl_txn *txn, Kluis__Store__ClockRecord
     return kl_expiry_begin(txn);
 }
 
-static void prepare_step(struct kl_txn *txn, Kluis__Store__ClockRecord *clock,
-                         Kluis__Store__TimeStep *step)
+static void postpone(uint64_t *due_ms, uint64_t until_ms)
 {
+    *due_ms = *due_ms != 0 && *due_ms < until_ms ? until_ms : *due_ms;
+}
+
+static void prepare_step(struct kl_txn *txn, Kluis__Store__ClockRecord *clock,
+                         Kluis__Store__TimeStep *step, uint64_t day_ms)
+{
+    /* The step would make events expire that webhooks and followers have not received yet. */
+    if (kl_lag_between(step->from_ms, step->to_ms) > 0) {
+        const uint64_t until_ms = kl_time_add(step->to_ms, KL_EVENTS_KEEP_DAYS * day_ms);
+
+        postpone(&txn->applied.events_due_ms, until_ms);
+        postpone(&txn->applied.moved_events_due_ms, until_ms);
+    }
     /* The day of grace begins again, because it is not yet stored with every deletion. */
     if (clock->grace_ms != 0) {
         clock->restored_ms = txn->time_ms;
@@ -295,7 +307,7 @@ enum kl_status kl_apply_clock_update(struct kl_txn *txn, const Kluis__Log__Comma
         st = set_calendar(txn, clock, op->calendar_ms);
     }
     if (op->step != NULL) {
-        prepare_step(txn, clock, op->step);
+        prepare_step(txn, clock, op->step, day_ms);
     }
     if ((op->begin_grace || op->step != NULL) && clock->restored_ms != 0) {
         begin_grace(txn, clock, day_ms);

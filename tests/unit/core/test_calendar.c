@@ -317,3 +317,20 @@ TEST(calendar, early_expiry_events_are_sent_again)
     CHECK_EQ(world_count(&w, 'j'), 1);
     world_done(&w);
 }
+
+TEST(calendar, a_step_removes_no_recent_event)
+{
+    struct world w;
+    size_t records;
+
+    fixture(&w);
+    delete_secrets(&w, 0, 3);
+    records = world_count(&w, 'h');
+    step(&w, SKIP_MS, false);
+    CHECK_OK(world_apply(&w, clock_update(w.now)));
+    CHECK_EQ(world_count(&w, 'h'), records);
+    w.now += KL_EVENTS_KEEP_DAYS * DAY_MS;
+    CHECK_OK(world_apply(&w, clock_update(w.now)));
+    CHECK(world_count(&w, 'h') < records);
+    world_done(&w);
+}
