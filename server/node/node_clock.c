@@ -24,7 +24,7 @@ struct kl_node_clock {
     atomic_int_least64_t time_us, calendar_us;
     atomic_bool slowed; /* The cluster time runs slower, so time_us does not describe it. */
     atomic_bool has_older_node;
-    atomic_uint_least64_t grace_ms; /* The calendar time a day after a restore, or 0. */
+    atomic_uint_least64_t grace_us; /* The monotonic time at which the day of grace ends, or 0. */
     atomic_bool held;
     atomic_uint_least64_t jumps;
 
@@ -101,7 +101,7 @@ const struct kl_clock *kl_node_clock_login(const struct kl_node_clock *nc)
 
 bool kl_node_clock_in_grace(struct kl_node_clock *nc)
 {
-    return calendar_ms(nc) < atomic_load(&nc->grace_ms);
+    return kl_clock_mono_us(nc->options.clock) < atomic_load(&nc->grace_us);
 }
 
 const struct kl_clock *kl_node_clock_agreed(const struct kl_node_clock *nc)
@@ -303,9 +303,11 @@ void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadat
     if (kl_core_applied(metadata, NULL, &applied) == KL_OK &&
         kl_core_group(metadata, NULL, &group) == KL_OK &&
         kl_core_clock(metadata, &state) == KL_OK) {
-        /* The value outlasts an upgrade, because the other groups reach the new level later. */
-        if (state.restored_ms != 0 && group->level < KL_LEVEL_18) {
-            atomic_store(&nc->grace_ms, state.restored_ms + group->day_ms);
+        /* Below level 18 no command can record when the day began, so it begins with each start.
+         * It outlasts an upgrade, because the other groups reach the new level later. */
+        if (state.restored_ms != 0 && group->level < KL_LEVEL_18 &&
+            atomic_load(&nc->grace_us) == 0) {
+            atomic_store(&nc->grace_us, kl_clock_mono_us(nc->options.clock) + group->day_ms * 1000);
         }
         (void)pthread_mutex_lock(&nc->lock);
         nc->clock.lagging = kl_calendar_at(applied, applied->time_ms) > applied->time_ms;

@@ -51,8 +51,8 @@ class Deletions(ShiftedCluster):
         for n in NODES:
             self.kill(n)
             shutil.rmtree(f"data-{n}")
-        self.skip(age_s)
         self.kluisd("restore", "--config", "n1.conf", "--from", file)
+        self.skip(age_s)
         for n in NODES[1:]:
             self.kluisd("--join", "--config", f"n{n}.conf")
             self.start(n)
@@ -64,6 +64,7 @@ class Deletions(ShiftedCluster):
 
     def check_day_of_grace(self):
         self.check_recoverable(held=False)
+        assert "PURGE_PROTECTED" in self.attempt("secret purge --vault-name team --name db").stderr
         self.skip(23 * HOUR)
         self.check_recoverable(held=False)
         self.skip(2 * HOUR)

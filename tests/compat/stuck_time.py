@@ -91,7 +91,7 @@ def main():
         cluster.kluis_path = kluis
         check_step(cluster)
         check_idle_client(cluster, f"{previous}/client/lib/libkluis.so")
-        cluster.restore("old.cluster", 0)
+        cluster.restore("old.cluster", 2 * DAY)
         cluster.check_recoverable(held=True)
         cluster.kluis("cluster confirm-time --step")
         cluster.check_day_of_grace()

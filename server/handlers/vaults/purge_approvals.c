@@ -8,6 +8,7 @@
  */
 #include "server/handlers/vaults/purge_approvals.h"
 
+#include "server/core/calendar.h"
 #include "server/identity/authority.h"
 #include "server/identity/membership.h"
 
@@ -160,6 +161,17 @@ static enum kl_status store_request(struct kl_call *call, const struct kl_purge_
     return kl_propose_changes(call, changes, true, kl_item_step_done, plan);
 }
 
+/* Leaves the purges of a protected vault to the scheduler while a restore's day of grace is not
+ * stored with the deletions. Below feature level 18, apply knows nothing of that day. */
+static enum kl_status check_grace(struct kl_call *call, const Kluis__Store__VaultRecord *vault)
+{
+    struct kl_clock_state clock = {.restored_ms = 0};
+    const enum kl_status st =
+        vault->purge_protection ? kl_core_clock(&call->read->view, &clock) : KL_OK;
+
+    return st == KL_OK && clock.restored_ms != 0 ? KL_PURGE_PROTECTED : st;
+}
+
 enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of *of, bool *may,
                                  struct kl_plan *plan)
 {
@@ -169,8 +181,11 @@ enum kl_status kl_purge_approved(struct kl_call *call, const struct kl_purge_of 
     struct approvers approvers = {.n = 0};
     char who[WHO_LEN];
     char claimed[WHO_LEN + KL_CLAIMED_SIZE];
-    enum kl_status st;
+    enum kl_status st = check_grace(call, of->vault);
 
+    if (st != KL_OK) {
+        return st;
+    }
     if (of->kind != KL_KIND_VAULT) {
         kl_guard_object(call, of->id);
     }
