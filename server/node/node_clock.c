@@ -157,7 +157,7 @@ static void answer(struct kl_node_clock *nc, uint64_t to, uint64_t sent_us)
     tell.lead_ms = nc->clock.lead_us / 1000;
     tell.has_calendar = true;
     tell.last_entry_ms = nc->clock.last_entry_ms;
-    tell.lagging = nc->clock.lagging;
+    tell.lagging = nc->clock.lag_ms > 0;
     (void)pthread_mutex_unlock(&nc->lock);
     message.body_case = KLUIS__PEER__MESSAGE__BODY_CLOCK_TELL;
     message.clock_tell = &tell;
@@ -310,7 +310,7 @@ void kl_node_clock_learn(struct kl_node_clock *nc, const struct kl_view *metadat
             atomic_store(&nc->grace_us, kl_clock_mono_us(nc->options.clock) + group->day_ms * 1000);
         }
         (void)pthread_mutex_lock(&nc->lock);
-        nc->clock.lagging = kl_calendar_at(applied, applied->time_ms) > applied->time_ms;
+        nc->clock.lag_ms = (int64_t)(kl_calendar_at(applied, applied->time_ms) - applied->time_ms);
         nc->clock.adjustable = group->level >= KL_LEVEL_18;
         nc->has_differed = nc->has_differed || state.differed_ms != 0;
         (void)pthread_mutex_unlock(&nc->lock);

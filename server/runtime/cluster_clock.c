@@ -153,6 +153,24 @@ static bool majority(const struct kl_cluster_clock *c)
     return c->heard_n >= kl_cluster_clock_majority(c);
 }
 
+/* Chooses between two possible medians for a starting node. The cluster time of a running node shows
+ * which is right. Without one, the earlier is preferred unless the log contradicts it. */
+static int64_t first_calendar_us(const struct kl_cluster_clock *c, int64_t early_us,
+                                 int64_t late_us)
+{
+    const int64_t lag_us = clamp(c->lag_ms, -(int64_t)TIME_MAX_MS, (int64_t)TIME_MAX_MS) * 1000;
+
+    for (size_t i = 0; i < c->nodes_n; i++) {
+        if (c->nodes[i].offers && fresh(&c->nodes[i], c->looked_us)) {
+            const int64_t expected_us = c->nodes[i].time_us + lag_us;
+
+            return distance(late_us, expected_us) < distance(early_us, expected_us) ? late_us
+                                                                                    : early_us;
+        }
+    }
+    return early_us < offset_of(c->last_entry_ms, c->looked_us) + lag_us ? late_us : early_us;
+}
+
 /* Updates the calendar time from the sorted readings (rule 8). */
 static void read_calendar(struct kl_cluster_clock *c, const int64_t *sorted)
 {
@@ -164,9 +182,7 @@ static void read_calendar(struct kl_cluster_clock *c, const int64_t *sorted)
     }
     latest_us = sorted[kl_cluster_clock_majority(c) - 1];
     if (!c->calendar_agreed) {
-        /* Of the two ends of the range, prefer the earlier unless the log contradicts it. */
-        c->calendar_us =
-            c->clock_us < offset_of(c->last_entry_ms, c->looked_us) ? latest_us : c->clock_us;
+        c->calendar_us = first_calendar_us(c, c->clock_us, latest_us);
     }
     c->calendar_us = clamp(c->calendar_us, c->clock_us, latest_us);
     c->calendar_agreed = true;
@@ -374,7 +390,7 @@ void kl_cluster_clock_look(struct kl_cluster_clock *c, uint64_t mono_us, uint64_
     c->started = true;
     c->looked_us = mono_us;
     c->last_entry_ms = self->last_entry_ms = last_entry_ms;
-    self->lagging = c->lagging;
+    self->lagging = c->lag_ms > 0;
     self->heard = true;
     self->mono_us = mono_us;
     self->wall_us = offset_of(wall_ms < TIME_MAX_MS ? wall_ms : TIME_MAX_MS, mono_us);

@@ -127,7 +127,7 @@ struct kl_cluster_clock {
     struct kl_clock_node nodes[KL_NODES_MAX];
     uint64_t gap_max_ms;
     /* The caller sets these two before each look, from its replica of the metadata group. */
-    bool lagging;    /* The log records that the cluster time is behind (rule 5). */
+    int64_t lag_ms;  /* How far the log records the cluster time to be behind (rule 5). */
     bool adjustable; /* The cluster has feature level 18 (rule 9). */
     bool started;
     /* Monotonic times of the first and the latest kl_cluster_clock_look(). */

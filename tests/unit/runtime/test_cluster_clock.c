@@ -25,8 +25,9 @@ struct world {
     size_t n;
     uint64_t true_ms;
     unsigned asks;
-    bool adjustable, lagging; /* what the metadata group has stored */
-    bool cut[NODES];          /* the node is isolated */
+    bool adjustable;
+    int64_t lag_ms;  /* the lag that the metadata group has stored */
+    bool cut[NODES]; /* the node is isolated */
     struct machine m[NODES];
 };
 
@@ -81,7 +82,7 @@ static void exchange(struct world *w)
             r.time_ms = kl_cluster_clock_offer_ms(&b->clock, b->mono_us - 10000);
             r.lead_ms = b->clock.lead_us / 1000;
             r.last_entry_ms = b->clock.last_entry_ms;
-            r.lagging = b->clock.lagging;
+            r.lagging = b->clock.lag_ms > 0;
             r.mono_us = a->mono_us;
             kl_cluster_clock_hear(&a->clock, &r);
         }
@@ -100,7 +101,7 @@ static void step(struct world *w)
     for (size_t i = 0; i < w->n; i++) {
         if (w->m[i].up) {
             w->m[i].clock.adjustable = w->adjustable;
-            w->m[i].clock.lagging = w->lagging;
+            w->m[i].clock.lag_ms = w->lag_ms;
             kl_cluster_clock_look(&w->m[i].clock, w->m[i].mono_us, wall_of(w, &w->m[i]),
                                   w->m[i].entry_ms);
         }
@@ -764,7 +765,7 @@ TEST(cluster_clock, restart_ends_no_stored_hold)
     make(&w, 3);
     log_entry(&w, w.true_ms);
     jump(&w, 0, 3, 2 * DAY_MS);
-    w.lagging = true;
+    w.lag_ms = 2 * DAY_MS;
     run_s(&w, 5);
     check_doubt(&w, KL_CLOCK_GAP);
     check_right(&w, 10000);
@@ -829,4 +830,19 @@ TEST(cluster_clock, slowed_by_mistake)
     CHECK(error_of(&w, 0) < -29000);
     run_s(&w, 32000);
     check_right(&w, 300);
+}
+
+/* A node that starts with a slow clock beside one running node takes that node's calendar time. */
+TEST(cluster_clock, calendar_of_a_starting_node)
+{
+    struct world w;
+
+    restart_all(&w, 10 * DAY_MS, 0);
+    w.lag_ms = 10 * DAY_MS;
+    w.m[2].up = false;
+    run_s(&w, 3000);
+    jump(&w, 1, 2, -1800000);
+    begin(&w, 1);
+    run_s(&w, 5);
+    check_calendar(&w, 0);
 }
