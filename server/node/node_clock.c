@@ -253,7 +253,10 @@ static void say_off_locked(struct kl_node_clock *nc)
         if (!kl_cluster_clock_offset(&nc->clock, i, &ms)) {
             continue;
         }
-        off = llabs(ms) > KL_CLOCK_AGREE_MS;
+        /* During a hold, even the right clocks differ from the cluster time. */
+        off =
+            llabs(ms) > KL_CLOCK_AGREE_MS &&
+            llabs(nc->clock.nodes[i].wall_us - nc->clock.calendar_us) > KL_CLOCK_AGREE_MS * 1000LL;
         if (off != nc->said_off[i]) {
             kl_log(
                 off ? KL_LOG_WARN : KL_LOG_INFO, "clock", "%s node=%llu ahead_ms=%lld",

@@ -50,7 +50,8 @@ def check_rolling_upgrade(cluster, current):
 
 
 def check_step(cluster):
-    assert "behind the clocks" in cluster.kluis("cluster status")["health"]
+    health = cluster.kluis("cluster status")["health"]
+    assert "behind the clocks" in health and "kluis cluster upgrade" in health, health
     done = cluster.attempt("cluster confirm-time --step")
     assert done.returncode == 4 and "kluis cluster upgrade" in done.stderr, done
     until("the level to rise", lambda: cluster.succeeds("cluster upgrade"))

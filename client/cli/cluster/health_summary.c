@@ -565,9 +565,12 @@ static void compose(struct verdict *v, const json_t *nodes, const struct names *
 }
 
 /* Appends the state of the cluster time. Released restart scripts accept the word "scheduled". */
-static void put_clock(struct verdict *v, const json_t *clock)
+static void put_clock(struct verdict *v, const json_t *result)
 {
-    const json_int_t lag_s = json_integer_value(json_object_get(clock, "lagMs")) / 1000;
+    enum { MINUTE_S = 60, HOUR_S = 3600, CALENDAR_LEVEL = 18 };
+    const json_t *clock = json_object_get(result, "clock");
+    const long long lag_s = json_integer_value(json_object_get(clock, "lagMs")) / 1000;
+    const long long s = lag_s < 0 ? -lag_s : lag_s;
     char text[256];
 
     if (is_true(clock, "purgesHeld")) {
@@ -575,14 +578,19 @@ static void put_clock(struct verdict *v, const json_t *clock)
         put(v, "scheduled purges wait: ");
         put(v, kl_cli_get_text(clock, "reason"));
     }
-    if (lag_s != 0) {
-        (void)snprintf(text, sizeof text,
-                       "%sscheduled purges and stored dates use a cluster time that is %lld s %s "
-                       "the clocks (see kluis cluster confirm-time --help)",
-                       v->text.len == 0 ? "" : "; ", (long long)(lag_s < 0 ? -lag_s : lag_s),
-                       lag_s < 0 ? "ahead of" : "behind");
-        put(v, text);
+    if (s == 0) {
+        return;
     }
+    (void)snprintf(
+        text, sizeof text,
+        "%sscheduled purges and stored dates use a cluster time that is %lldd %lldh %lldm "
+        "%llds %s the clocks",
+        v->text.len == 0 ? "" : "; ", s / HOUR_S / 24, s / HOUR_S % 24, s % HOUR_S / MINUTE_S,
+        s % MINUTE_S, lag_s < 0 ? "ahead of" : "behind");
+    put(v, text);
+    put(v, json_integer_value(json_object_get(result, "level")) < CALENDAR_LEVEL
+               ? ", and so do backups, renewals and revocation lists until kluis cluster upgrade"
+               : " (see kluis cluster confirm-time --help)");
 }
 
 json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusResponse *first,
@@ -590,7 +598,6 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
 {
     const json_t *nodes = json_object_get(result, "nodes");
     const json_t *groups = json_object_get(result, "groups");
-    const json_t *clock = json_object_get(result, "clock");
     const uint64_t now_ms = first->clock == NULL ? 0 : first->clock->wall_ms;
     json_t *soon = kl_cli_date(now_ms == 0 ? 0 : now_ms / 1000 + SOON_DAYS * 86400u);
     struct verdict *v = kl_cli_must(kl_calloc(1, sizeof *v));
@@ -625,7 +632,7 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
         find_lost(v, result, first);
     }
     compose(v, nodes, metadata);
-    put_clock(v, clock);
+    put_clock(v, result);
     if (v->text.len == 0) {
         /* A node other than the first may be the only one that holds back purges. */
         quote_all(v, nodes, WORDED);
