@@ -105,7 +105,7 @@ def main():
         assert cluster.kluis("cluster confirm-time")["after"]["timeMs"] / 1000 > time.time() - HOUR
         cluster.kluis("cluster confirm-time --step")
         done = cluster.attempt("vault rollback --name team --to 1h --dry-run")
-        assert done.returncode == 10 and "differed from the clocks" in done.stderr, done
+        assert done.returncode == 10 and "differed from the clocks" in done.stdout, done
         cluster.check_day_of_grace()
 
 
