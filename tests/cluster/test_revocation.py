@@ -321,6 +321,10 @@ def the_list_is_renewed_and_forgets_expired_certificates(pki):
     until("the entry to leave", lambda: serials(pki.crl()) == [])
     assert time.monotonic() - issued > 20, "the entry must outlast its certificate"
     until("a new signature of the restored list", lambda: number(pki.crl("/crl/copy/root.crl")) > number(restored))
+    # The expired entry of the backup leaves its room to later revocations.
+    pki.revoke(f"--serial {'4' * 32}")
+    pki.kluis("vault restore --name late --file pki.vault")
+    assert serials(pki.crl("/crl/late/root.crl")) == ["4" * 32]
 
 
 def main():

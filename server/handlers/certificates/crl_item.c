@@ -229,6 +229,8 @@ bool kl_crls_add_compromised(struct kl_crls *a, uint64_t fingerprint)
 static enum kl_status merge_list(struct kl_crls *a, const Kluis__Item__Crls__List *list)
 {
     const size_t known = a->revoked_n;
+    /* Inherited entries may need the room of those that have expired since the backup. */
+    const bool inherits = kl_crls_stored(a)->n_inherited != 0;
     struct kl_crl_entry *entries = NULL;
     const enum kl_status st = kl_crls_entries(a->call->arena, list, &entries);
     uint32_t lists = 0;
@@ -244,7 +246,7 @@ static enum kl_status merge_list(struct kl_crls *a, const Kluis__Item__Crls__Lis
             same->expires_s =
                 list->expires_s[i] > same->expires_s ? list->expires_s[i] : same->expires_s;
             same->entry = entries[i].reason == KL_CRL_KEY_COMPROMISE ? entries[i] : same->entry;
-        } else if (!is_over(a, list->expires_s[i], list->signed_ms) ||
+        } else if ((!inherits && !is_over(a, list->expires_s[i], list->signed_ms)) ||
                    !is_over(a, list->expires_s[i], kl_call_earlier_ms(a->call))) {
             a->revoked[a->revoked_n++] = (struct kl_revoked){entries[i], list->expires_s[i], lists};
         }
