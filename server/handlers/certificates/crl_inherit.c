@@ -15,6 +15,7 @@ enum {
     /* These stay below the sizes that VaultSwap accepts (server/core/apply/stage.c). */
     ITEM_BYTES_MAX = 220 << 10,
     VAULT_BYTES_MAX = 3 << 20,
+    ENTRY_BYTES_MIN = 33, /* The packed size of an inherited entry without a reason. */
 };
 
 /* ---- sets of revocations ---- */
@@ -24,7 +25,7 @@ struct set {
     struct member {
         struct kl_crl_entry entry;
         uint64_t expires_s;
-        bool known; /* The restored CA has this entry already. */
+        bool known; /* The restored CA has this entry already, or has no room for it. */
     } members[KL_CRL_ENTRIES_MAX];
     size_t n;
     uint64_t compromised[COMPROMISED_MAX];
@@ -133,6 +134,20 @@ static enum kl_status pack_news(struct set *s, struct kl_bytes *out)
     crls.compromised = s->compromised + s->compromised_known;
     crls.n_compromised = s->compromised_n - s->compromised_known;
     return kl_arena_pack(s->call->arena, &crls.base, out);
+}
+
+/* Leaves up to n members out of the news. Revocations for keyCompromise are the last to go. */
+static void drop_news(struct set *s, size_t n)
+{
+    for (int pass = 0; pass < 2; pass++) {
+        for (struct member *m = s->members; n != 0 && m < s->members + s->n; m++) {
+            if (!m->known && (pass == 1 || m->entry.reason != KL_CRL_KEY_COMPROMISE)) {
+                m->known = true;
+                n--;
+            }
+        }
+    }
+    s->incomplete = true;
 }
 
 /* ---- the search in one group ---- */
@@ -501,6 +516,10 @@ static enum kl_status end_search(struct kl_inheritance *h, struct kl_plan *plan,
     uint32_t level = KL_LEVEL_1;
     enum kl_status st = pack_news(h->set, &news);
 
+    if (st == KL_OK && news.len != 0 && h->item_bytes + news.len > ITEM_BYTES_MAX) {
+        drop_news(h->set, (h->item_bytes + news.len - ITEM_BYTES_MAX) / ENTRY_BYTES_MIN + 1);
+        st = pack_news(h->set, &news);
+    }
     st = st == KL_OK ? kl_call_level(h->call, &level) : st;
     if (st == KL_OK && news.len != 0) {
         h->vault_bytes += news.len + (h->own == NULL ? h->item_bytes : 0);
