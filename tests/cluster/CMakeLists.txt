@@ -93,7 +93,7 @@ set_tests_properties(test_load PROPERTIES TIMEOUT 120 LABELS cluster)
 # Three nodes, asked through the command line and over HTTPS.
 foreach(script access_report
                audit_repeats audit_search
-               ca_change certificate_chains containment disasters drained emergency
+               backup_status ca_change certificate_chains containment disasters drained emergency
                expiring firewall followers forwarding issuers joining limits move_carry neighbours
                removed_credential replacements restores revocation revocation_model rollback_model rollback routing
                shared_ports starting topology webhooks)

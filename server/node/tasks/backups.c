@@ -91,7 +91,7 @@ struct kl_backups {
     /* The group that started the last backup; it lets other groups go first. Only kl_backups_tick()
      * uses this and the next three members. */
     struct kl_group *last;
-    size_t looked_at;                          /* The round-robin position in failing[]. */
+    size_t looked_at[KL_GROUPS_MAX];           /* Each group's round-robin position in failing[]. */
     uint64_t refresh_us;                       /* Monotonic time of the refresher's next run. */
     struct kl_due_queue queues[KL_GROUPS_MAX]; /* Indexed by group id. */
 
@@ -274,7 +274,7 @@ static void recheck_failing(struct kl_backups *b, struct kl_group *group)
     size_t i;
 
     (void)pthread_mutex_lock(&b->lock);
-    i = b->failing_n == 0 ? 0 : b->looked_at++ % b->failing_n;
+    i = b->failing_n == 0 ? 0 : b->looked_at[kl_group_id(group)]++ % b->failing_n;
     if (b->failing_n != 0) {
         one = b->failing[i];
     }
@@ -573,7 +573,9 @@ static void refresh(struct kl_job *job)
     const struct kl_node_view *view = b->options.view;
     char reason[REASON_LEN] = "";
     uint64_t revision = 0;
-    const bool ready = !view->sealed(view->ctx) && read_revision(view, &revision);
+    /* The program's token needs the time, which is unknown just after the start. */
+    const bool ready = !view->sealed(view->ctx) && kl_clock_wall_ms(b->options.login) != 0 &&
+                       read_revision(view, &revision);
 
     (void)pthread_mutex_lock(&b->lock);
     if (ready && (revision != r->revision || strcmp(r->settings.dir, b->next.dir) != 0)) {
