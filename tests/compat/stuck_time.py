@@ -77,6 +77,14 @@ def check_idle_client(cluster, library_path):
     cluster.set_clock_error(0)
 
 
+def check_revocation(cluster):
+    """The lost cluster's backup bears a later time than the restored cluster has."""
+    cluster.kluis("secret delete --vault-name open --name leaked")
+    cluster.kluis("secret purge --vault-name open --name leaked --with-backups")
+    done = cluster.attempt("secret restore --vault-name open --file later.blob")
+    assert done.returncode == 4 and "revo" in done.stderr, done
+
+
 def main():
     if "KLUIS_PREVIOUS_17" not in os.environ:
         print("SKIPPED: KLUIS_PREVIOUS_17 names no build of an earlier release")
@@ -86,14 +94,18 @@ def main():
     previous, kluisd, kluis = map(os.path.realpath, (os.environ["KLUIS_PREVIOUS_17"], *sys.argv[1:3]))
     with Deletions(f"{previous}/server/kluisd", f"{previous}/client/cli/kluis") as cluster:
         cluster.create()
+        cluster.kluis("vault create --name open")
+        cluster.kluis("secret set --vault-name open --name leaked --value x")
         cluster.skip(6 * DAY)
         cluster.kluis("cluster backup --file old.cluster")
         check_rolling_upgrade(cluster, kluisd)
         cluster.kluis_path = kluis
         check_step(cluster)
         check_idle_client(cluster, f"{previous}/client/lib/libkluis.so")
+        cluster.kluis("secret backup --vault-name open --name leaked --file later.blob")
         cluster.restore("old.cluster", 2 * DAY)
         cluster.check_recoverable(held=True)
+        check_revocation(cluster)
         cluster.kluis("cluster confirm-time --step")
         cluster.check_day_of_grace()
 

@@ -474,6 +474,11 @@ enum kl_status kl_plan_internal_revoke_backups(struct kl_call *call, struct kl_p
     if (st != KL_OK) {
         return st;
     }
+    /* Without a tag, the time must cover the later backups of a lost cluster, from whose old backup
+     * this one was restored. */
+    if (now->cluster_tag == 0 && call->calendar_ms > now->revoked_ms + KL_CLOCK_AGREE_MS) {
+        now->revoked_ms = call->calendar_ms;
+    }
     if (old.value != NULL && value_of(&old)->revoked_ms > now->revoked_ms) {
         now = old.value; /* A delayed request must not replace a later revocation. */
     }
