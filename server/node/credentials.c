@@ -541,19 +541,6 @@ uint64_t kl_node_certificate_days(const struct kl_node *node)
     return now_ms < ends_ms ? (ends_ms - now_ms) / KL_DAY_MS : 0;
 }
 
-/* Returns true if the warning about a certificate with this status is due again. *told_ms is the
- * monotonic time of the last warning, or 0, and is then updated. */
-static bool warns_again(enum kl_status st, uint64_t *told_ms)
-{
-    const uint64_t now_ms = kl_clock_mono_us(&kl_real_clock) / 1000;
-
-    if (*told_ms != 0 && now_ms - *told_ms < (st == KL_OK ? AGAIN_MS : EXPIRED_MS)) {
-        return false;
-    }
-    *told_ms = now_ms;
-    return true;
-}
-
 /* Logs an expiring or expired HTTPS certificate, if HTTPS uses a different certificate than the
  * node. */
 static void watch_https(struct kl_node *node, uint64_t now_ms)
@@ -566,7 +553,10 @@ static void watch_https(struct kl_node *node, uint64_t now_ms)
         return;
     }
     st = kl_validity_check(&node->https, c->https_cert_file, now_ms, line, sizeof line);
-    if (line[0] != '\0' && warns_again(st, &node->https_told_ms)) {
+    if (line[0] != '\0' &&
+        (now_ms < node->https_told_ms ||
+         now_ms - node->https_told_ms >= (st == KL_OK ? AGAIN_MS : EXPIRED_MS))) {
+        node->https_told_ms = now_ms;
         kl_log(st == KL_OK ? KL_LOG_WARN : KL_LOG_ERROR, "node", "HTTPS: %s", line);
     }
 }
@@ -578,15 +568,15 @@ void kl_node_watch(struct kl_node *node)
     char line[LINE_LEN] = "";
     enum kl_status st = kl_certificates_check(&node->certificates, c->cert_file, c->ca_file, now_ms,
                                               line, sizeof line);
+    const uint64_t pause_ms = st == KL_OK ? AGAIN_MS : EXPIRED_MS;
 
     watch_https(node, now_ms);
-    if (st != node->certificates_told) {
-        node->certificates_told_ms = 0;
-    }
-    if (line[0] == 0 || !warns_again(st, &node->certificates_told_ms)) {
+    if (line[0] == 0 || (st == node->certificates_told && now_ms >= node->certificates_told_ms &&
+                         now_ms - node->certificates_told_ms < pause_ms)) {
         return;
     }
     node->certificates_told = st;
+    node->certificates_told_ms = now_ms;
     if (st == KL_OK) {
         kl_log(KL_LOG_WARN, "node", "%s", line);
     } else {
