@@ -530,6 +530,7 @@ static void fail_each_allocation(struct fix *f, const char *method, const Protob
                             .principal = &caller,
                             .remote = "test",
                             .time_ms = f->clock.wall_ms(f->clock.ctx),
+                            .calendar_ms = f->clock.wall_ms(f->clock.ctx),
                             .login_ms = f->clock.wall_ms(f->clock.ctx),
                             .group = metadata,
                             .read = &read,

@@ -730,14 +730,6 @@ TEST(lifetimes, list_is_signed_after_a_vault_restore)
     }
 }
 
-static void clocks_30_days_ahead(void *ctx, struct kl_clock_view *out)
-{
-    const struct fix *f = ((const struct node *)ctx)->f;
-
-    *out = (struct kl_clock_view){.time_ms = f->clock.wall_ms(f->clock.ctx), .why = ""};
-    out->wall_ms = out->clocks_ms = out->time_ms + 30 * KL_DAY_MS;
-}
-
 /* After the restore of an old cluster backup, the cluster time stays behind the clocks. */
 TEST(lifetimes, list_is_signed_after_a_cluster_restore)
 {
@@ -746,7 +738,7 @@ TEST(lifetimes, list_is_signed_after_a_cluster_restore)
 
     CHECK_OK(revoke_in(f, "vault", SERIAL_A));
     live(f, 0);
-    f->nodes[0].view.clock = clocks_30_days_ahead;
+    atomic_store(&f->lag_ms, 30 * KL_DAY_MS);
     live(f, 0);
     CHECK(list_seen(f, "vault", 30).expired);
     CHECK_OK(
