@@ -82,7 +82,7 @@ def check_revocation(cluster):
     cluster.kluis("secret delete --vault-name open --name leaked")
     cluster.kluis("secret purge --vault-name open --name leaked --with-backups")
     done = cluster.attempt("secret restore --vault-name open --file later.blob")
-    assert done.returncode == 4 and "revo" in done.stderr, done
+    assert done.returncode == 5 and "revo" in done.stderr, done
 
 
 def main():
