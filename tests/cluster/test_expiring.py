@@ -142,7 +142,7 @@ def check_clearing(c):
 
 def check_long_shutdown(c):
     """Ten days later, the cluster time is behind. The counts follow the clocks, and a revocation
-    list that was just signed causes no warning."""
+    list that was just signed causes no warning. Neither does the certificate, which is renewed."""
     library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
     assert library, "libfaketime is not installed: apt-get install faketime"
     with mock.patch.dict(os.environ, LD_PRELOAD=str(library), FAKETIME="+10d",
@@ -155,7 +155,7 @@ def check_long_shutdown(c):
     created_s = c.vault("team", 1).ask("GET", "/secrets/now")["attributes"]["created"]
     assert created_s < time.time() + DAY_S, "the cluster time has followed the clocks"
     for metric in "kluis_expired", "kluis_expiring":
-        c.await_counts(metric, secret=2, credential=1, certificate=1, ca=2)
+        c.await_counts(metric, secret=2, credential=1, ca=2)
 
 
 def main():
