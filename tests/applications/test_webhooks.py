@@ -10,7 +10,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
 from three_nodes import NODES, until  # noqa: E402
-from webhook_parts import DENIED, INVALID, UNAVAILABLE, Posting, Receiver  # noqa: E402
+from events.webhook_parts import DENIED, INVALID, UNAVAILABLE, Posting, Receiver  # noqa: E402
 
 PROGRAMS = (f"{sys.argv[1]}/sbin/kluisd", f"{sys.argv[1]}/bin/kluis")
 SHARDS = (1, 17)  # The ids that the configuration gives to the two groups of west.

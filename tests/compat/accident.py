@@ -10,7 +10,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from test_neighbours import Application, Steady  # noqa: E402
+from resources.test_neighbours import Application, Steady  # noqa: E402
 from three_nodes import until  # noqa: E402
 
 PARTIAL = 10

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from test_forwarding import Hidden
+from client.test_forwarding import Hidden
 from three_nodes import NODES, until
 
 COUNTER = "--vault-name app --name counter"

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from test_revocation import LEAF, Pki, public_key, serials  # noqa: E402
+from certificates.test_revocation import LEAF, Pki, public_key, serials  # noqa: E402
 from three_nodes import STEADY_LEADER, until  # noqa: E402
 
 

@@ -9,8 +9,8 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from test_followers import (DIGEST, Signers, check_changes_hold_at_once, sign,  # noqa: E402
-                            sign_records)
+from replication.test_followers import (DIGEST, Signers, check_changes_hold_at_once, sign,  # noqa: E402
+                                        sign_records)
 from three_nodes import NODES, run, until  # noqa: E402
 
 

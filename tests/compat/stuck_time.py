@@ -10,8 +10,8 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
-from simulated_time import DAY, HOUR, MINUTE, preload  # noqa: E402
-from test_holds import Deletions  # noqa: E402
+from clocks.simulated_time import DAY, HOUR, MINUTE, preload  # noqa: E402
+from clocks.test_holds import Deletions  # noqa: E402
 from three_nodes import NODES, run, until  # noqa: E402
 
 LONGEST_TIMEOUT_MS = 60000

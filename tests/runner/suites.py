@@ -119,7 +119,7 @@ def soak_tier_scripts() -> Iterator[Job]:
     simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES}"
     seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
     for name, seconds, command in (
-        ("regions.moves", 1800, "unshare --map-root-user --mount python3 -B tests/cluster/test_moves.py "
+        ("regions.moves", 1800, "unshare --map-root-user --mount python3 -B tests/cluster/topology/test_moves.py "
                                 f"{PROGRAMS} /usr/lib/softhsm/libsofthsm2.so --all"),
         ("sso.run", 2400, "tests/sso/run"),
         ("applications.run", 5400, "tests/applications/run"),
@@ -128,11 +128,12 @@ def soak_tier_scripts() -> Iterator[Job]:
         ("long.sim-cuts", 14400, f"{simulator} --cuts --seeds 10240"),
         ("long.sim-topology", 14400, f"{simulator} --topology --seeds 10000"),
         ("long.scale", 3600, "env KLUIS_SCALE_MIB=1024 build/release/tests/scale/scale_backup"),
-        ("long.limits", 3600, f"python3 -B tests/cluster/test_limits.py {PROGRAMS} --largest"),
-        ("long.months", 7200, f"python3 -B tests/cluster/test_months.py {PROGRAMS} "
+        ("long.limits", 3600, f"python3 -B tests/cluster/resources/test_limits.py {PROGRAMS} --largest"),
+        ("long.months", 7200, f"python3 -B tests/cluster/clocks/test_months.py {PROGRAMS} "
                               "build/release/tests/cluster/libshifted_clock.so --rounds 12"),
         ("long.containers", 6300, "tests/drills/containers"),
-        ("long.endurance", 9000, f"env TMPDIR=/var/tmp python3 -B tests/cluster/test_endurance.py {PROGRAMS}"),
+        ("long.endurance", 9000, "env TMPDIR=/var/tmp python3 -B tests/cluster/resources/test_endurance.py "
+                                 f"{PROGRAMS}"),
         ("long.kills", 86400, f"build/release/tests/cluster/kluis-chaos --minutes {minutes}"),
     ):
         yield script(name, seconds, command, "all", alone=True)

@@ -14,7 +14,7 @@ from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "cluster"))
 from three_nodes import DOMAIN, NODES, STEADY_LEADER, SUBSCRIPTION, Https, until  # noqa: E402
-from webhook_parts import Posting, Receiver  # noqa: E402
+from events.webhook_parts import Posting, Receiver  # noqa: E402
 
 COUNTER = os.path.realpath(sys.argv[3])
 SUB = f"/subscriptions/{SUBSCRIPTION}"

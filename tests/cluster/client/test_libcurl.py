@@ -9,7 +9,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from three_nodes import STEADY_LEADER  # noqa: E402
-from webhook_parts import UNAVAILABLE, Posting, Receiver  # noqa: E402
+from events.webhook_parts import UNAVAILABLE, Posting, Receiver  # noqa: E402
 
 BUNDLE = Path("/etc/ssl/certs/ca-certificates.crt")
 # Makes the bundle so large that reading it stands out from a node's other input.

@@ -1,6 +1,6 @@
 /*
  * Tests which routes a vault's firewall covers, its feature level, and its bound on stale reads.
- * The fixture's calls have no IP address. tests/cluster/test_firewall.py uses real ones.
+ * The fixture's calls have no IP address. tests/cluster/access/test_firewall.py uses real ones.
  */
 #include "server/core/level.h"
 #include "server/core/records/firewall.h"

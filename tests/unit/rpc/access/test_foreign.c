@@ -221,7 +221,7 @@ TEST(foreign, other_purpose)
     fix_free(f);
 }
 
-/* ---- issuers whose keys are fetched; tests/cluster/test_issuers.py has real servers ---- */
+/* ---- issuers whose keys are fetched; tests/cluster/access/test_issuers.py has real servers ---- */
 
 static void look_up(void *ctx, struct kl_issuer_lookup *lookup, kl_group_done_fn done, void *arg)
 {

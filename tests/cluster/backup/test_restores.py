@@ -1,0 +1,141 @@
+"""test_restores.py KLUISD KLUIS: checks that a restore gives nothing away and revives nothing silently."""
+import json
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from certificates.test_revocation import LEAF, Pki, public_key  # noqa: E402
+from three_nodes import NODES, SUBSCRIPTION, until  # noqa: E402
+
+CONFLICT = 4
+LACKS = "may lack revocations"
+
+
+def expect(cluster, code, command):
+    """Checks the exit code, and returns standard error."""
+    done = cluster.attempt(command)
+    assert done.returncode == code, done
+    return done.stderr
+
+
+def purge(cluster, kind, options):
+    for verb in "delete", "purge":
+        cluster.kluis(f"{kind} {verb} {options}")
+
+
+def test_namesakes(cluster):
+    whole = "vault restore --file prod.vault"
+    one = f"{whole} --objects secret/db"
+    shop = cluster.kluis("principal create --name shop")
+    cluster.kluis("role assignment create --role Owner --scope / --assignee", shop["appId"])
+    as_shop = dict(cluster.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=shop["appId"],
+                   KLUIS_CLIENT_SECRET=shop["password"])
+
+    def replace_vault(group, env=None):
+        purge(cluster, "vault", "--name prod")
+        create = f"vault create --name prod --resource-group {group}"
+        until("the name", lambda: cluster.attempt(create, env).returncode == 0)
+
+    cluster.kluis("vault create --name prod --resource-group payroll")
+    cluster.kluis("secret set --vault-name prod --name db --value of-payroll")
+    cluster.kluis("vault backup --name prod --file prod.vault")
+    purge(cluster, "secret", "--vault-name prod --name db")
+    expect(cluster, 0, one)
+    for group, creator, named in ("shop", None, one), ("payroll", as_shop, whole):
+        replace_vault(group, creator)
+        for command in one, whole:
+            assert "--name" in expect(cluster, CONFLICT, command)
+        assert cluster.kluis("secret list --vault-name prod") == []
+        expect(cluster, 0, f"{named} --name prod")
+    replace_vault("payroll")
+    expect(cluster, 0, whole)
+    purge(cluster, "secret", "--vault-name prod --name db")
+    expect(cluster, 0, one)
+
+
+def test_revocations(cluster):
+    def restore(vault, alone=False):
+        """Returns whether the command warned, and the serial numbers in the first list that is served."""
+        if alone:
+            cluster.kluis(f"vault create --name {vault}")
+        said = expect(cluster, 0, f"certificate restore --vault-name {vault} --file root.blob" if alone else
+                      f"vault restore --name {vault} --file pki.vault")
+        return LACKS in said, set(re.findall(r"Serial Number: (\w+)", cluster.crl(f"/crl/{vault}/root.crl")))
+
+    Path("leaf.json").write_text(json.dumps(LEAF | {"keyProperties": {"keyType": "EC", "reuseKey": True}}))
+    early, late = cluster.issue("early"), cluster.issue("late")
+    cluster.revoke("--name early")
+    cluster.kluis("vault backup --name pki --file pki.vault")
+    cluster.kluis("certificate backup --vault-name pki --name root --file root.blob")
+    for name in "early", "late":
+        cluster.revoke(f"--name {name} --reason keyCompromise")
+    cluster.kluis("vault create --name unrelated")
+    cluster.kluis("certificate create --vault-name unrelated --name root --policy @ca.json")
+    cluster.kluis(f"certificate revoke --vault-name unrelated --ca root --serial {'4' * 32}")
+
+    assert restore("whole") == (False, {early, late})
+    assert cluster.crl("/crl/whole/root.crl").count("Key Compromise") == 2
+    cluster.kluis("certificate create --vault-name whole --name late")
+    cluster.kluis("certificate download --vault-name whole --name late --file renewed.crt")
+    assert public_key("renewed") != public_key("late")
+    purge(cluster, "vault", "--name whole")
+
+    # The revocations outlive their CA, and a deleted vault still holds them.
+    purge(cluster, "certificate", "--vault-name pki --name root")
+    cluster.kluis("vault delete --name pki")
+    assert restore("alone", alone=True) == (False, {early, late})
+    cluster.kluis("vault purge --name pki")
+    assert restore("from-copy") == (True, {early, late})
+    for vault in "alone", "from-copy":
+        purge(cluster, "vault", f"--name {vault}")
+    assert restore("empty", alone=True) == (True, set())
+    assert restore("pki") == (True, {early})
+    assert restore("again") == (True, {early})
+
+
+def test_cluster_restore(cluster):
+    def restore(configuration, *options):
+        Path("new.conf").write_text(configuration)
+        done = subprocess.run([cluster.kluisd_path, "restore", "--config", "new.conf", "--from", "all.cluster",
+                               *options], capture_output=True, text=True, check=True)
+        return done.stderr
+
+    def principal(name, digit, rights="secrets/get"):
+        return f"[principal {name}]\ntoken_sha256 = {digit * 64}\nrights = {rights}\n"
+
+    old = Path("n1.conf").read_text()
+    for n in NODES:
+        path = Path(f"n{n}.conf")
+        path.write_text(path.read_text().replace("[cluster]\n", "[cluster]\nemergency_reads = 1h\n") +
+                        principal("rotated", "1") + principal("recent", "2"))
+        cluster.processes[n].send_signal(signal.SIGHUP)
+        until("the reload", lambda: "configuration reloaded" in Path(f"n{n}.log").read_text())
+    cluster.kluis("cluster backup --file all.cluster")
+    assert restore(Path("n1.conf").read_text(), "--check") == ""
+    for n in NODES:
+        cluster.kill(n)
+    shutil.rmtree("data-1")
+    other = (old.replace(SUBSCRIPTION, SUBSCRIPTION[:-1] + "2") + principal("retired", "3") +
+             principal("rotated", "4", "secrets/get, secrets/set"))
+    for options in ["--check"], []:
+        said = restore(other, *options)
+        for text in (f"but was {SUBSCRIPTION}", "emergency_reads is 0, but was 3600000", "retired] did not exist",
+                     "rotated] has another token", "rotated] gains the permission secrets/set", "recent] is missing"):
+            assert text in said, said
+        assert said.count("\n  [") == 6, said
+    assert "pki/root" in said, said
+
+
+def main():
+    with Pki(*sys.argv[1:], settings="[region west]\nshards = 2\n") as cluster:
+        cluster.prepare()
+        for test in test_namesakes, test_revocations, test_cluster_restore:
+            test(cluster)
+
+
+if __name__ == "__main__":
+    main()
