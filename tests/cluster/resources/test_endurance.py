@@ -44,9 +44,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import ((NODES, PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Channel, Cluster,  # noqa: E402
-                         base64url, free_ports, run,)
-                         until)
+from three_nodes import (NODES, PATIENCE_S, STEADY_LEADER, SUBSCRIPTION, Channel, Cluster,  # noqa: E402
+                         base64url, free_ports, run, until)
 
 PERIODS, WARM_UP, SAMPLE_S = 12, 6, 2
 JUDGED_FROM_MINUTES = 120
