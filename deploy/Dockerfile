@@ -24,7 +24,7 @@ ARG SOURCE_DATE_EPOCH=1700000000
 ARG JOBS=2
 ARG COMMIT
 ENV SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH}
-RUN cmake --preset release -DKLUIS_COMMIT="$COMMIT" \
+RUN cmake --preset release -DKLUIS_COMMIT="$COMMIT" -DCMAKE_DISABLE_PRECOMPILE_HEADERS=ON \
         -DCMAKE_C_FLAGS=-ffile-prefix-map=/src=. -DCMAKE_CXX_FLAGS=-ffile-prefix-map=/src=. \
     && cmake --build --preset release -j "$JOBS" --target kluisd kluis kluis-load kluis-link kluis-drill-client \
     && install -D -s -t /out/kluis/usr/sbin build/release/server/kluisd \

@@ -1,5 +1,6 @@
 # Optimised test programs need only line numbers, and compile and link faster without the rest.
 add_compile_options($<$<CONFIG:Release>:-g1>)
+kluis_prefer_lld()
 
 add_subdirectory(lib)
 add_subdirectory(unit)

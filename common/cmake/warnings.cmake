@@ -26,13 +26,20 @@ check_c_source_compiles("
 int main(void) { return 0; }" KLUIS_FORTIFIED)
 unset(CMAKE_REQUIRED_FLAGS)
 
-# Builds with sanitizers link hundreds of large test programs, which lld does in half the time.
-if(KLUIS_SANITIZE)
-  include(CheckLinkerFlag)
-  check_linker_flag(C -fuse-ld=lld KLUIS_HAVE_LLD)
-  if(KLUIS_HAVE_LLD)
-    add_link_options(-fuse-ld=lld)
+# Links the programs of this folder and those below it with lld, if it is installed. That halves the time for hundreds
+# of large test programs. The search comes first, because CMake would remember a failed check after lld is installed.
+function(kluis_prefer_lld)
+  find_program(LLD_PROGRAM ld.lld)
+  if(LLD_PROGRAM)
+    include(CheckLinkerFlag)
+    check_linker_flag(C -fuse-ld=lld KLUIS_HAVE_LLD)
+    if(KLUIS_HAVE_LLD)
+      add_link_options(-fuse-ld=lld)
+    endif()
   endif()
+endfunction()
+if(KLUIS_SANITIZE)
+  kluis_prefer_lld()
 endif()
 
 function(kluis_flags target)

@@ -7,3 +7,5 @@ kluis_library(kl_crypto
   x509/crl.c
   x509/ca.c x509/certificate.c x509/issuance.c x509/names.c x509/old_ciphers.c x509/read.c x509/subject.c x509/validity.c x509/write.c)
 target_link_libraries(kl_crypto PUBLIC kl_os kl_common kl_fs kl_proto kl_runtime OpenSSL::Crypto OpenSSL::SSL PkgConfig::JANSSON)
+# This file defines a macro before it includes OpenSSL's headers.
+set_source_files_properties(pkey/held.c PROPERTIES SKIP_PRECOMPILE_HEADERS ON)

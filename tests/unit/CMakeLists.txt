@@ -13,6 +13,11 @@ function(kluis_unit name)
   set_tests_properties(${name} PROPERTIES TIMEOUT 300 LABELS "${labels}")
 endfunction()
 
+# Optimising the tests' own code would take longer than it runs. The programs that measure speed need the preset "bench".
+if(NOT KLUIS_BENCH)
+  add_compile_options($<$<CONFIG:Release>:-O0> $<$<CONFIG:Release>:-U_FORTIFY_SOURCE>)
+endif()
+
 add_subdirectory(common)
 add_subdirectory(net)
 add_subdirectory(core)
