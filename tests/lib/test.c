@@ -56,6 +56,17 @@ uint64_t test_seed(void)
     return seed;
 }
 
+unsigned test_rounds(unsigned full)
+{
+    const char *text = getenv("KLUIS_ROUNDS_PERCENT");
+    uint64_t percent = 100;
+
+    if (text != NULL && kl_number_parse(text, 1, 100, &percent) != KL_OK) {
+        fail_msg("KLUIS_ROUNDS_PERCENT is '%s', but must be a number from 1 to 100", text);
+    }
+    return (unsigned)((full * percent + 99) / 100);
+}
+
 uint64_t test_random(uint64_t *s)
 {
     *s ^= *s >> 12;

@@ -50,6 +50,8 @@ void test_check_status(enum kl_status st, enum kl_status want, const char *expr,
 /* Returns the random seed of this run: KLUIS_SEED if it is set, or else a random one that is
  * printed. */
 uint64_t test_seed(void);
+/* Returns how often to repeat a random step: `full`, or KLUIS_ROUNDS_PERCENT of it, rounded up. */
+unsigned test_rounds(unsigned full);
 /* Returns the next number of a deterministic xorshift64* generator. *s must not be 0. */
 uint64_t test_random(uint64_t *s);
 

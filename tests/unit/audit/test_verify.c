@@ -238,7 +238,7 @@ TEST(verify, each_of_a_thousand_changes)
     }
     check_says(path, WHOLE, "whole\t1\t60\t");
     trail_read(path, &files);
-    for (unsigned i = 0; i < ROUNDS; i++) {
+    for (unsigned i = 0; i < test_rounds(ROUNDS); i++) {
         const enum change change = i % CHANGES;
         const struct place p = change_files(&files, change, &seed);
         const int code = trail_verify(path, said, sizeof said);

@@ -423,7 +423,7 @@ static void check_cut(const struct power_subject *s, const struct cut *c, bool g
 void power_cuts(const struct power_subject *s)
 {
     uint64_t rng = test_seed();
-    struct run r = {.rng = rng ^ 1, .one_in = s->one_in};
+    struct run r = {.rng = ~rng | 1, .one_in = s->one_in};
     const char *dir = test_dir();
     struct kl_kv *kv;
 
@@ -445,7 +445,7 @@ void power_cuts(const struct power_subject *s)
     kl_kv_close(kv);
     power_watch(NULL, NULL, NULL);
     CHECK(r.n > CUTS / 2);
-    for (unsigned i = 0; i < r.n; i++) {
+    for (unsigned i = 0; i < test_rounds(r.n); i++) {
         check_cut(s, &r.cuts[i], i % 2 == 0);
     }
 }

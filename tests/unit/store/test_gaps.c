@@ -306,7 +306,7 @@ TEST(gaps, scans_match_the_memory_store)
     run.rng = test_seed();
     run.kv[0] = open_store(writing_clock);
     CHECK_OK(kl_kv_memory_new(&run.kv[1]));
-    for (unsigned step = 1; step <= STEPS; step++) {
+    for (unsigned step = 1; step <= test_rounds(STEPS); step++) {
         write_some();
         if (draw(10) == 0) {
             pin(draw(PINS), true);

@@ -299,7 +299,7 @@ static void run_steps(const char *dir, bool fills)
     CHECK(snprintf(r.dir, sizeof r.dir, "%s/state", dir) < (int)sizeof r.dir);
     CHECK_OK(kl_kv_memory_new(&r.model));
     open_real(&r);
-    for (; r.step < STEPS; r.step++) {
+    for (; r.step < test_rounds(STEPS); r.step++) {
         take_step(&r);
         compare(&r, (struct pin){NULL, NULL});
         for (size_t i = 0; i < PINS; i++) {

@@ -192,7 +192,7 @@ TEST(separate, against_a_plain_store)
 
     t.kv = disk_open(dir);
     CHECK_OK(kl_kv_memory_new(&t.model));
-    for (unsigned round = 0; round < 800; round++) {
+    for (unsigned round = 0; round < test_rounds(800); round++) {
         if (round == 100) {
             CHECK_OK(kl_kv_separate(t.kv));
         }

@@ -609,7 +609,7 @@ TEST(shred, everything_that_was_removed)
         if (round == 2) {
             CHECK_OK(kl_kv_separate(kv));
         }
-        for (unsigned i = 0; i < 400; i++) {
+        for (unsigned i = 0; i < test_rounds(400); i++) {
             change(kv, things, &known, ++write, &rng);
             if (test_random(&rng) % 100 == 0) {
                 CHECK_OK(kl_kv_flush(kv));

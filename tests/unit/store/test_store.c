@@ -36,7 +36,7 @@ static void against_model(struct kl_kv *kv, unsigned rounds)
     struct model then[SNAPS];
     struct kl_kv_snap *snaps[SNAPS] = {NULL};
 
-    for (unsigned r = 0; r < rounds; r++) {
+    for (unsigned r = 0; r < test_rounds(rounds); r++) {
         size_t i = (size_t)(test_random(&rng) % SNAPS);
 
         write_random(&now, kv, &rng, test_random(&rng) % 8 == 0);
@@ -255,7 +255,7 @@ TEST(crash, keeps_a_prefix)
 {
     uint64_t rng = test_seed();
 
-    for (int round = 0; round < 40; round++) {
+    for (unsigned round = 0; round < test_rounds(40); round++) {
         struct kv_disk *disk = NULL;
         struct kl_kv *kv = NULL;
         struct model states[21]; /* after each batch */
