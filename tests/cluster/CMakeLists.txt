@@ -155,7 +155,7 @@ add_library(shifted_clock MODULE clocks/shifted_clock.c)
 kluis_flags(shifted_clock)
 target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
 if(NOT KLUIS_SANITIZE)
-  kluis_cluster_script(clocks/months $<TARGET_FILE:shifted_clock> --seed 1)
+  kluis_cluster_script(clocks/months $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/holds $<TARGET_FILE:shifted_clock>)
 endif()
 

@@ -325,7 +325,7 @@ TEST(upgrade_between, of_level_13)
     node_by_node("KLUIS_PREVIOUS_13", 13);
 }
 
-TEST(upgrade_between, of_level_14)
+TEST(upgrade, of_level_14)
 {
     node_by_node("KLUIS_PREVIOUS_14", 14);
 }
@@ -342,7 +342,7 @@ TEST(upgrade, of_level_17)
 
 /* A node of level 14 ignores the filters and answers at once. The library must then apply the
  * filters itself, and pause so that a follower does not spin. */
-TEST(upgrade_between, waiting_for_events_at_level_14)
+TEST(upgrade, waiting_for_events_at_level_14)
 {
     const struct kluis_event_filter filter = {"secret", "db"};
     struct kluis_event_wait wait = {

@@ -267,7 +267,7 @@ static void stream_start(struct stream *t, const struct setting *s, unsigned num
         .setters = 1,
         .names = NAMES,
         .round_ms = ROUND_MS,
-        .seed = harness_now_us(),
+        .seed = s->first + (uint64_t)number * DRILL_STREAM_NUMBERS,
         .first_client = (uint32_t)s->first + number * DRILL_STREAM_NUMBERS,
         .pace_ms = PACE_MS,
         .keep_even = true,

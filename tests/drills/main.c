@@ -4,6 +4,7 @@
  */
 #include "common/names.h"
 #include "tests/drills/drill.h"
+#include "tests/lib/test.h"
 
 #include <errno.h>
 #include <getopt.h>
@@ -363,7 +364,7 @@ int main(int argc, char **argv)
         printf("SKIPPED: %s\n", missing);
         return EXIT_SKIPPED;
     }
-    p.seed = p.seed == 0 ? harness_now_us() : p.seed;
+    p.seed = p.seed == 0 ? test_seed() : p.seed;
     p.results = json_array();
     (void)signal(SIGINT, end);
     (void)signal(SIGTERM, end);

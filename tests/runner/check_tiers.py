@@ -59,12 +59,19 @@ def problems(top: Path, builds: dict[str, Path]) -> Iterator[str]:
                 yield f"{name} belongs to no tier; add it to a CMakeLists.txt or to tests/runner/suites.py"
 
 
+def unknown_names(build: Path) -> Iterator[str]:
+    """Yields a problem for each test that suites.py selects by a name that no test has."""
+    named = suites.DEFAULT_CLUSTERS | {job.partition(".")[2] for job in (*suites.LATER_TIER, *suites.FEWER_MUTATIONS)}
+    for name in sorted(named - {test.name for test in configured_tests(build)}):
+        yield f"tests/runner/suites.py names the test {name}, which does not exist"
+
+
 def main() -> str | None:
     with tempfile.TemporaryDirectory() as folder:
         builds = {preset: Path(folder, preset) for preset in PRESETS}
         for preset, build in builds.items():
             subprocess.run(["cmake", "--preset", preset, "-B", build], cwd=TOP, check=True, stdout=subprocess.DEVNULL)
-        return "\n".join(problems(TOP, builds)) or None
+        return "\n".join([*problems(TOP, builds), *unknown_names(builds["release"])]) or None
 
 
 if __name__ == "__main__":

@@ -83,15 +83,26 @@ def run_queue(jobs: list[Job], queue: Path, logs: Path) -> list[report.Result]:
 
 def preparation(chosen: list[str], tier: Tier) -> list[Job]:
     """Returns the jobs that must finish before the tests can be listed."""
-    packages = "test-base" if set(chosen) <= set(suites.TIERS[Tier.DEFAULT]) else "test"
+    packages = "test-base" if set(chosen) <= {*suites.TIERS[Tier.DEFAULT], "fuzz", "manual"} else "test"
     install = Job("prepare.packages", ["deploy/install", "build", "run", packages], 1800)
-    return [install, *(Job(f"prepare.{preset}", ["cmake", "--preset", preset, "-DKLUIS_WERROR=ON"], 900,
-                           after=[install]) for preset in sorted(suites.presets(chosen, tier)))]
+    # The default tier configures as deploy/demo does. Any other option would compile the product again.
+    options = [] if tier == Tier.DEFAULT else ["-DKLUIS_WERROR=ON"]
+    return [install, *(Job(f"prepare.{preset}", ["cmake", "--preset", preset, *options], 900, after=[install])
+                       for preset in sorted(suites.presets(chosen, tier)))]
+
+
+def seed_environment(tier: Tier) -> dict[str, str]:
+    """Returns the variable that fixes the tests' seeds. Without it, each test chooses a new seed and prints it."""
+    seed = os.environ.get("KLUIS_SEED") or (suites.FIXED_SEED if tier < Tier.SOAK else "")
+    if seed and not (seed.isascii() and seed.isdigit() and 0 < int(seed) < 2 ** 64):
+        raise LookupError(f"KLUIS_SEED is '{seed}', but must be a number from 1 to {2 ** 64 - 1}")
+    return {"KLUIS_SEED": seed} if seed else {}
 
 
 def main() -> int:
     start = time.monotonic() - int(os.environ.pop("KLUIS_ELAPSED_S", 0))
     chosen, tier = select(sys.argv[1:])
+    os.environ.update(seed_environment(tier))
     for name, value in SANITIZER_OPTIONS.items():
         os.environ[name] = os.environ.get(name) or value
     LOGS.mkdir(parents=True, exist_ok=True)

@@ -1,6 +1,7 @@
 """Defines the suites: the tier of each one, its jobs, and the builds that they need."""
 import enum
 import os
+import random
 import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
@@ -16,16 +17,17 @@ class Tier(enum.IntEnum):
 
 
 TIERS = {
-    Tier.DEFAULT: "tidy unit integration fuzz sim cluster manual recorded drills".split(),
-    Tier.FULL: "release clang lint threaded scale compat portal az".split(),
-    Tier.SOAK: """sanitized sdks dotnet microsoft-names terraform sops sso regions applications balancer packages
-        kubernetes long""".split(),
+    Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
+    Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
+    Tier.SOAK: """optimised sanitized threaded-cluster sdks dotnet microsoft-names terraform sops sso regions
+        applications balancer packages kubernetes long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
 ALIASES = {"azure": ["az", "sdks"], "cluster": ["cluster", "manual"], "compat": ["compat", "recorded"]}
 
-# The suites that run tests from the CMake files: the preset that builds them, and their labels.
+# The suites that run tests from the CMake files: the preset that builds them, and their labels. The default tier
+# uses the preset "release" for all of them.
 LABELLED = {
     "tidy": ("dev", {"tidy"}),
     "unit": ("dev", {"unit"}),
@@ -39,31 +41,34 @@ LABELLED = {
     "threaded": ("tsan", {"threaded"}),
     "scale": ("release", {"scale"}),
     "compat": ("release", {"compat"}),
+    "optimised": ("release", {"tidy", "unit", "integration"}),
     "sanitized": ("dev", {"sim", "cluster"}),
+    "threaded-cluster": ("tsan", {"cluster"}),
 }
-# The tests that start at a later tier than their suite, because they need the most CPU time.
+# The tests of the suite "cluster" that the default tier runs. The others start at --full.
+DEFAULT_CLUSTERS = set("""agent audit_repeats firewall followers moves restores test_cluster_backup test_failover
+    test_health test_key_material test_log test_shred test_start webhooks""".split())
+# The other tests that start at a later tier than their suite, because they need the most CPU time.
 LATER_TIER = {
-    **dict.fromkeys("""unit.test_gateway_budget unit.test_net unit.test_pkey unit.test_rpc_guards
-        unit.test_rpc_identity unit.test_rpc_keys unit.test_sim unit.test_sim_races unit.test_store_random
-        unit.test_store_shred integration.client_events integration.client_issuers integration.client_openssl
-        integration.gateway_arm integration.gateway_certificates integration.gateway_keys integration.gateway_members
-        integration.gateway_sign_on integration.network_proxies
-        cluster.issuers cluster.limits cluster.test_copies cluster.test_disk cluster.test_diverged cluster.test_hostile
-        cluster.test_members cluster.test_permissions cluster.test_permissions_timed cluster.test_recover
-        cluster.test_recovery cluster.test_seal cluster.test_stalled_storage cluster.test_unauthenticated
-        cluster.holds cluster.months sim.sim_cuts""".split(), Tier.FULL),
-    **dict.fromkeys("""compat.compat_answers compat.compat_conditions compat.compat_upgrade_between
+    "sim.sim_cuts": Tier.FULL,
+    **dict.fromkeys("""compat.compat_answers compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
-# The default tier tries 200 instead of 2,000 mutations of each input with these slow fuzz targets.
+# These slow fuzz targets try 200 mutations of each input, and their 2,000 only with --soak.
 FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
+# These suites take a fifth of their random steps in these tiers; see test_rounds() in tests/lib/test.h.
+FEWER_ROUNDS = {("unit", Tier.DEFAULT), ("threaded", Tier.FULL)}
+# Only --soak tries new seeds, so that an unrelated commit does not fail by chance.
+FIXED_SEED = "1"
 # A test that shares the processors gets this multiple of its TIMEOUT before it counts as hung.
 SHARED_SLOWDOWN = 3
 
 # The feature levels of the earlier releases that each tier builds. No release ended at 6, 7, 8 or 9.
-LEVELS = {Tier.FULL: [1, 10, 15, 17], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17]}
+LEVELS = {Tier.FULL: [1, 10, 14, 15, 17], Tier.SOAK: [1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 17]}
 
 PRODUCT = ["proto/all", "common/all", "server/all", "client/all", "deploy/all"]
+# --full runs none of these programs, but checks that they can be built.
+UNRUN_PROGRAMS = ["tests/cluster/all", "kluis-check", "client_perf", "jmespath_cases", "net_perf", "raft_perf"]
 PROGRAMS = "build/release/server/kluisd build/release/client/cli/kluis"
 INSTALLED = f"{TOP}/build/release/installed"
 
@@ -91,19 +96,22 @@ def full_tier_scripts(tier: Tier) -> Iterator[Job]:
     thorough = tier == Tier.SOAK
     first_page = Job("manual.build", "tests/cluster/pages . README.md".split(), 3000, background=True)
     tidy = replace(script("lint.clang-tidy", 6000, "tests/tidy/lint clang-tidy build/release"), background=True)
+    cppcheck = Job("lint.cppcheck", "tests/tidy/lint cppcheck".split(), 3000, background=True)
+    az = client("az", "az")
     if not thorough:
-        first_page.environment = {"CMAKE_C_COMPILER_LAUNCHER": f"{TOP}/tests/lib/unoptimised"}
-        tidy.environment = {"KLUIS_ANALYZER_NODES": "50000", "KLUIS_ANALYZE": "changed"}
+        first_page = replace(first_page, preset="release", targets=PRODUCT, background=False,
+                             environment={"CMAKE_C_COMPILER_LAUNCHER": f"{TOP}/tests/lib/reuse-object"})
+        az.command.append("--preload")
+        tidy.environment = cppcheck.environment = {"KLUIS_ANALYZER_NODES": "50000", "KLUIS_ANALYZE": "changed"}
         yield Job("clang.warnings", "tests/tidy/lint clang build/fuzz".split(), 3000, preset="fuzz", targets=PRODUCT,
                   background=True)
-    yield from (first_page, tidy)
-    yield script("release.version", 60, "build/release/client/cli/kluis version")
-    yield Job("lint.cppcheck", "tests/tidy/lint cppcheck".split(), 3000, background=True)
+    yield from (first_page, tidy, cppcheck)
+    yield script("release.version", 60, "build/release/client/cli/kluis version", *UNRUN_PROGRAMS)
     yield Job("lint.scripts", ["tests/tidy/lint-scripts"], 600)
     yield Job("lint.canaries", ["tests/tidy/test_lint"], 600)
     yield script("portal.journeys", 1200, "tests/portal/run")
     yield client("portal", "portal", "--dev")
-    yield from (client("az", "backup"), client("az", "az"), client("az", "az", "--dev"))
+    yield from (client("az", "backup"), az, client("az", "az", "--dev"))
 
 
 def soak_tier_scripts() -> Iterator[Job]:
@@ -116,7 +124,8 @@ def soak_tier_scripts() -> Iterator[Job]:
     yield drill("regions.partial", "link-cut-degraded disks-slow")
     yield drill("balancer.drills", "brief link-cut-degraded disks-slow --balancer")
     yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
-    simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES}"
+    first_seed = os.environ.get("KLUIS_SEED") or random.randrange(1, 2 ** 31)
+    simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES} --from {first_seed}"
     seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
     for name, seconds, command in (
         ("regions.moves", 1800, "unshare --map-root-user --mount python3 -B tests/cluster/topology/test_moves.py "
@@ -161,9 +170,20 @@ def use_earlier_releases(job: Job, tier: Tier) -> None:
             job.environment["KLUIS_PREVIOUS" if level == 1 else f"KLUIS_PREVIOUS_{level}"] = folder
 
 
+def preset_of(suite: str, tier: Tier) -> str:
+    return "release" if tier == Tier.DEFAULT else LABELLED[suite][0]
+
+
+def first_tier(suite: str, test: str) -> Tier:
+    """Returns the first tier in which the suite includes the test."""
+    if suite == "cluster" and test not in DEFAULT_CLUSTERS:
+        return Tier.FULL
+    return LATER_TIER.get(f"{suite}.{test}", Tier.DEFAULT)
+
+
 def labelled(suite: str, tier: Tier) -> Iterator[Job]:
     """Yields the jobs of a suite that are defined in the CMake files."""
-    preset, labels = LABELLED[suite]
+    preset, labels = preset_of(suite, tier), LABELLED[suite][1]
     tests = [test for test in configured_tests(TOP / "build" / preset) if test.labels & labels]
     if not tests:
         raise LookupError(f"the suite {suite} is empty: no test in build/{preset} has the label {min(labels)}")
@@ -179,21 +199,25 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
             job.after.append(Job("build.installed", ["cmake", "--install", "build/release", "--prefix", INSTALLED], 300,
                                  environment={"DESTDIR": ""}, preset="release", targets=PRODUCT))
             job.environment["KLUIS_PAGES_PREFIX"] = INSTALLED
-        if tier == Tier.DEFAULT and job.name in FEWER_MUTATIONS:
+        if tier < Tier.SOAK and job.name in FEWER_MUTATIONS:
             job.command[1:1] = ["-n", "200"]
-        if tier >= LATER_TIER.get(job.name, Tier.DEFAULT):
+        if suite == "clang" and tier < Tier.SOAK:
+            job.command[1:1] = [f"-seed={FIXED_SEED}"]
+        if (suite, tier) in FEWER_ROUNDS:
+            job.environment["KLUIS_ROUNDS_PERCENT"] = "20"
+        if tier >= first_tier(suite, test.name):
             yield job
 
 
 def complete_builds(suites: list[str], tier: Tier) -> list[str]:
     """Returns the presets in which every target is built, also the programs that no job runs."""
-    presets = {"unit": "dev", **({"release": "release", "clang": "fuzz"} if tier == Tier.SOAK else {})}
-    return [preset for suite, preset in presets.items() if suite in suites and tier > Tier.DEFAULT]
+    presets = {"unit": "dev", "release": "release", "clang": "fuzz"}
+    return [preset for suite, preset in presets.items() if suite in suites and tier == Tier.SOAK]
 
 
 def presets(suites: list[str], tier: Tier) -> set[str]:
     """Returns the presets that must be configured before plan() is called."""
-    return {*(LABELLED[suite][0] for suite in suites if suite in LABELLED), *complete_builds(suites, tier),
+    return {*(preset_of(suite, tier) for suite in suites if suite in LABELLED), *complete_builds(suites, tier),
             *(job.preset for job in scripts(tier) if job.suite in suites and job.preset)}
 
 

@@ -139,6 +139,23 @@ class Runner(unittest.TestCase):
         self.assertEqual(main.select(["--only", "azure", "--only", "az"]), (["az", "sdks"], Tier.SOAK))
         self.assertEqual(main.select(["--only", "lint", "--full"]), (["lint"], Tier.FULL))
 
+    def test_a_selected_test_must_exist(self):
+        found = "\n".join(check_tiers.unknown_names(self.configure("add_test(NAME sim_cuts COMMAND true)")))
+        self.assertIn("test_failover,", found)
+        self.assertNotIn("sim_cuts,", found)
+
+    def test_the_default_tier_uses_only_the_build_of_the_demo(self):
+        _, configure = main.preparation(*main.select([]))
+        self.assertIn(f"&& {' '.join(configure.command)} &&", (TOP / "deploy/demo").read_text())
+
+    def test_only_soak_takes_new_seeds(self):
+        for given, expected in ("", ["1", "1", None]), ("7", ["7", "7", "7"]):
+            with mock.patch.dict(os.environ, KLUIS_SEED=given):
+                self.assertEqual([main.seed_environment(tier).get("KLUIS_SEED") for tier in Tier], expected)
+        for wrong in "0", "-1", "seven", str(2 ** 64):
+            with mock.patch.dict(os.environ, KLUIS_SEED=wrong):
+                self.assertRaisesRegex(LookupError, "KLUIS_SEED .* from 1", main.seed_environment, Tier.FULL)
+
     def test_the_help_lists_every_suite(self):
         text = subprocess.check_output([TOP / "tests/run", "--help"], text=True)
         for suite in suites.SUITES:

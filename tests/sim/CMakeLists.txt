@@ -16,8 +16,13 @@ add_test(NAME sim COMMAND kluis-sim --seeds 500)
 add_test(NAME sim_cuts COMMAND kluis-sim --cuts --seeds 1024)
 set_tests_properties(sim sim_cuts PROPERTIES LABELS sim TIMEOUT 1200)
 
-kluis_unit(test_sim test_sim.c LINK kl_sim)
-set_tests_properties(test_sim PROPERTIES TIMEOUT 900)
+# The cases that search many seeds for a planted fault belong to the suite sim, which uses the optimised build.
+kluis_program(test_sim test_sim.c)
+target_link_libraries(test_sim PRIVATE kl_test kl_sim)
+add_test(NAME test_sim COMMAND test_sim * sim.finds_*)
+set_tests_properties(test_sim PROPERTIES LABELS unit TIMEOUT 900)
+add_test(NAME sim_planted_faults COMMAND test_sim sim.finds_*)
+set_tests_properties(sim_planted_faults PROPERTIES LABELS sim TIMEOUT 900)
 
 # Conflicting calls through the real dispatcher and handlers, over the groups in memory of tests/unit/rpc.
 kluis_unit(test_sim_races test_races.c

@@ -4,5 +4,7 @@
 set -eu
 here=$(dirname "$(realpath "$0")")
 . "$here/gate.sh"
-python3 -B "$here/certificate_policies.py" "$https" "${3-1}"
+seed=${3:-${KLUIS_SEED:-$SRANDOM}}
+echo "KLUIS_SEED=$seed"
+python3 -B "$here/certificate_policies.py" "$https" "$seed"
 python3 -B "$here/authority.py" "$https"

@@ -3,4 +3,6 @@
 set -eu
 here=$(dirname "$(realpath "$0")")
 . "$here/gate.sh"
-python3 -B "$here/written.py" "$https" "${3-1}"
+seed=${3:-${KLUIS_SEED:-$SRANDOM}}
+echo "KLUIS_SEED=$seed"
+python3 -B "$here/written.py" "$https" "$seed"
