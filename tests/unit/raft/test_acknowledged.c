@@ -4,13 +4,13 @@
  */
 #include "tests/unit/raft/lab.h"
 
-enum { TERM = 3, CONF = 1, STORED = 20, SETTLED = 15, AT_US = 1000 };
+enum { TERM = 3, CONF_INDEX = 1, STORED = 20, SETTLED = 15, AT_US = 1000 };
 
 static struct kl_acked_index acked(void)
 {
     struct kl_acked_index p = {.node = 2};
 
-    kl_acked_note(&p, TERM, CONF, STORED, SETTLED, AT_US);
+    kl_acked_note(&p, TERM, CONF_INDEX, STORED, SETTLED, AT_US);
     return p;
 }
 
@@ -33,11 +33,11 @@ TEST(acked, in_its_term)
 {
     const struct kl_acked_index p = acked();
 
-    CHECK(broken(&p, TERM, STORED, CONF, STORED)); /* the last entry is missing */
-    CHECK(broken(&p, TERM, STORED, CONF, 1));      /* all entries are missing */
-    CHECK(broken(&p, TERM, STORED, CONF + 1, STORED));
-    CHECK(!broken(&p, TERM, STORED, CONF, STORED + 1));
-    CHECK(!broken(&p, TERM, STORED, CONF, STORED + 100));
+    CHECK(broken(&p, TERM, STORED, CONF_INDEX, STORED)); /* the last entry is missing */
+    CHECK(broken(&p, TERM, STORED, CONF_INDEX, 1));      /* all entries are missing */
+    CHECK(broken(&p, TERM, STORED, CONF_INDEX + 1, STORED));
+    CHECK(!broken(&p, TERM, STORED, CONF_INDEX, STORED + 1));
+    CHECK(!broken(&p, TERM, STORED, CONF_INDEX, STORED + 100));
 }
 
 /* In a later term only committed entries must exist: another leader may have truncated the rest. */
@@ -45,8 +45,8 @@ TEST(acked, in_a_later_term)
 {
     const struct kl_acked_index p = acked();
 
-    CHECK(broken(&p, TERM + 1, 0, CONF, SETTLED));
-    CHECK(!broken(&p, TERM + 1, 0, CONF, SETTLED + 1));
+    CHECK(broken(&p, TERM + 1, 0, CONF_INDEX, SETTLED));
+    CHECK(!broken(&p, TERM + 1, 0, CONF_INDEX, SETTLED + 1));
 }
 
 /* No loss is reported if the node does not say where its log ends, may have a new data directory
@@ -56,9 +56,9 @@ TEST(acked, proves_nothing)
     const struct kl_acked_index p = acked();
     const struct kl_acked_index none = {.node = 2};
 
-    CHECK(!broken(&p, TERM, STORED, CONF, 0));
-    CHECK(!broken(&p, TERM, 0, CONF + 1, 1));
-    CHECK(!broken(&p, TERM + 1, 0, CONF + 1, 1));
+    CHECK(!broken(&p, TERM, STORED, CONF_INDEX, 0));
+    CHECK(!broken(&p, TERM, 0, CONF_INDEX + 1, 1));
+    CHECK(!broken(&p, TERM + 1, 0, CONF_INDEX + 1, 1));
     CHECK(!broken(&none, TERM, 0, 0, 1));
 }
 
@@ -67,15 +67,15 @@ TEST(acked, notes)
 {
     struct kl_acked_index p = acked();
 
-    kl_acked_note(&p, TERM, CONF, STORED - 5, STORED, AT_US + 10); /* a late answer */
+    kl_acked_note(&p, TERM, CONF_INDEX, STORED - 5, STORED, AT_US + 10); /* a late answer */
     CHECK_EQ(p.stored, STORED);
     CHECK_EQ(p.settled, STORED);
     CHECK_EQ(p.at_us, AT_US);
-    kl_acked_note(&p, TERM + 1, CONF, SETTLED, SETTLED, AT_US + 20);
+    kl_acked_note(&p, TERM + 1, CONF_INDEX, SETTLED, SETTLED, AT_US + 20);
     CHECK_EQ(p.stored, SETTLED);
     CHECK_EQ(p.settled, STORED);
     CHECK_EQ(p.at_us, AT_US + 20);
-    kl_acked_note(&p, TERM + 1, CONF + 7, 2, STORED, AT_US + 30);
+    kl_acked_note(&p, TERM + 1, CONF_INDEX + 7, 2, STORED, AT_US + 30);
     CHECK_EQ(p.stored, 2);
     CHECK_EQ(p.settled, 2);
     CHECK_EQ(p.node, 2);
