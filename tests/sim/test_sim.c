@@ -6,6 +6,8 @@
 #include "tests/sim/run.h"
 
 #include "tests/lib/test.h"
+#include "tests/sim/parts.h"
+#include "tests/sim/work.h"
 
 #include <string.h>
 
@@ -290,14 +292,56 @@ TEST(sim, regions_change_and_vaults_move)
     CHECK(out.trace == again.trace);
 }
 
-/* In this seed, a node leaves the metadata group before it learns of its removal, and then wins the
- * election of a vault group with the witness's vote. */
+static bool has_separate_leaders(struct sim_world *w)
+{
+    const struct sim_replica *metadata = sim_leader(w, 0);
+    const struct sim_replica *vaults = sim_leader(w, 1);
+
+    return metadata != NULL && vaults != NULL && metadata->node != vaults->node;
+}
+
+/* Returns a running site of three nodes without faults, whose two groups have different leaders. */
+static struct sim_world *calm_site(const struct sim_options *options)
+{
+    for (uint64_t seed = 1; seed <= SEEDS_MAX; seed++) {
+        struct sim_world *w = sim_world_new(seed, options);
+
+        if (w->plan.voters == 3 && w->regions->first.regions_n == 1 && !w->plan.flaps) {
+            /* Faults begin after the operator's first step, which never comes. */
+            w->regions->script_n = 0;
+            w->regions->calm_steps = 1;
+            sim_world_run(w, w->now_us + 10 * SIM_S, NULL);
+            if (sim_clients_ready(w) && has_separate_leaders(w)) {
+                return w;
+            }
+        }
+        sim_world_free(w);
+    }
+    return NULL;
+}
+
+/* The leader of a vault group is dropped from the metadata group before it has applied its removal,
+ * so it can learn of that only from another node. Fitness reports are off, because they would also
+ * move leadership away from a node without a metadata leader. */
 TEST(sim, a_removed_node_gives_up_leadership)
 {
-    struct sim_outcome out;
+    struct sim_world *w =
+        calm_site(&(struct sim_options){.topology = true, .sabotage = SIM_SABOTAGE_NO_FITNESS});
+    const struct sim_replica *leader;
+    uint64_t removed;
 
-    sim_run_seed(2563, &(struct sim_options){.topology = true}, &out);
-    CHECK_STR(out.failed ? out.text : "", "");
+    CHECK(w != NULL);
+    removed = sim_leader(w, 1)->node->id;
+    for (uint64_t id = 1; id <= w->plan.voters; id++) {
+        if (id != removed) {
+            sim_node(w, id)->work->removed |= 1u << removed;
+        }
+    }
+    sim_world_run(w, w->now_us + 30 * SIM_S, NULL);
+    CHECK_STR(w->failure, "");
+    leader = sim_leader(w, 1);
+    CHECK(leader != NULL && leader->node->id != removed);
+    sim_world_free(w);
 }
 
 static bool finds_with_topology(uint64_t from, enum sim_sabotage sabotage, const char *words)
