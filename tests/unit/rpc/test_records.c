@@ -9,6 +9,8 @@
 
 #include <jansson.h>
 #include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #define APP "04b07795-8ddb-461a-bbee-02f9e1bf7b46"
 
@@ -460,6 +462,68 @@ TEST(records, every_route_names_caller_and_target)
             check_route(f, &nobody, &routes[i]);
             check_route(f, &owner, &routes[i]);
         }
+    }
+    fix_free(f);
+}
+
+/* A connection that notes the size of the audit log at the moment when its reply is sent. */
+struct watched_conn {
+    const char *audit_path;
+    bool held;
+    off_t audit_size;
+    atomic_bool sent;
+};
+
+static void watched_send(void *arg)
+{
+    struct watched_conn *c = arg;
+    struct stat info;
+
+    c->audit_size = stat(c->audit_path, &info) == 0 ? info.st_size : 0;
+    atomic_store(&c->sent, true);
+}
+
+static void watched_hold(void *arg)
+{
+    ((struct watched_conn *)arg)->held = true;
+}
+
+static void watched_reply(void *arg, uint32_t stream, struct kl_bytes reply)
+{
+    (void)stream;
+    (void)reply;
+    if (!((const struct watched_conn *)arg)->held) {
+        watched_send(arg);
+    }
+}
+
+/* The record is in the file first, whether the reply is sent at once or held for a batch. */
+TEST(records, are_written_before_the_reply)
+{
+    struct fix *f = fix_new(1);
+    Kluis__V1__SecretGetRequest get = KLUIS__V1__SECRET_GET_REQUEST__INIT;
+    const struct ask ask = {.method = "/kluis.v1.Secrets/Get", .request = &get.base};
+
+    make_vault(f, "vault", false);
+    set_secret(f, "vault", "db", "value", NULL);
+    get.vault = TEXT("vault");
+    get.name = TEXT("db");
+    for (int batched = 0; batched < 2; batched++) {
+        struct watched_conn conn = {.audit_path = f->audit_path};
+        const struct kl_origin origin = {.reply = watched_reply,
+                                         .arg = &conn,
+                                         .hold = batched ? watched_hold : NULL,
+                                         .release = watched_send};
+        struct kl_buf packed = fix_pack(f, &ask);
+
+        forget_records(f);
+        kl_dispatch_calls(f->nodes[0].dispatch, &kl_rpc_front_end, &packed, &origin, 1);
+        while (!atomic_load(&conn.sent)) {
+            (void)usleep(1000);
+        }
+        CHECK(conn.audit_size != 0);
+        CHECK_EQ(conn.held, batched);
+        CHECK_RECORD(f, ask.method, "subject", "vault/db", "status", "OK");
     }
     fix_free(f);
 }
