@@ -3,6 +3,11 @@ pkg_check_modules(CMOCKA REQUIRED IMPORTED_TARGET cmocka)
 kluis_library(kl_test test.c)
 target_link_libraries(kl_test PUBLIC PkgConfig::CMOCKA kl_common)
 
+# kluis_program() links this into every program of the thread-sanitized build.
+add_library(kl_tsan OBJECT tsan.c)
+kluis_flags(kl_tsan)
+target_compile_options(kl_tsan PRIVATE -fno-sanitize=thread)
+
 kluis_library(kl_checker history.c checker.c checker_search.c)
 target_link_libraries(kl_checker PUBLIC kl_common)
 

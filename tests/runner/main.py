@@ -20,10 +20,10 @@ from supervise import STOP_SIGNALS
 LOGS = TOP / "build/logs"
 DISK_MIB = 10000
 # Sanitizers end the test at the first finding; otherwise it would pass with a note in its log.
+# ThreadSanitizer's options are in tests/lib/tsan.c.
 SANITIZER_OPTIONS = {
     "ASAN_OPTIONS": "detect_stack_use_after_return=1",
     "UBSAN_OPTIONS": "halt_on_error=1:print_stacktrace=1",
-    "TSAN_OPTIONS": f"halt_on_error=1:second_deadlock_stack=1:suppressions='{TOP}/tests/lib/tsan.supp'",
 }
 
 

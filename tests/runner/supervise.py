@@ -2,6 +2,7 @@
 
 The command's output goes to BASE.log. Its exit code, wall time and CPU time go to BASE.result. It
 gets a temporary directory of its own, which is removed if it passes. After SECONDS it is stopped.
+A report of ThreadSanitizer from any process of the job is added to the log, and fails the job.
 """
 import contextlib
 import ctypes
@@ -17,6 +18,7 @@ from pathlib import Path
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 CLEANUP_S = 10
+REPORTED = 66
 SKIPPED = 77
 STOPPED = 124
 STOP_SIGNALS = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
@@ -64,6 +66,21 @@ def run(command: list[str], seconds: float) -> int:
     return STOPPED if code is None else code
 
 
+def run_and_collect_reports(command: list[str], seconds: float) -> int:
+    # tests/lib/tsan.c finds this folder by the ids of a process's ancestors, so it needs no environment.
+    folder = Path(f"/tmp/kluis-reports-{os.getpid()}")
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir()
+    folder.chmod(0o1777)
+    code = run(command, seconds)
+    reports = sorted(folder.iterdir(), key=os.path.getmtime)
+    for report in reports:
+        print(report.read_text(errors="replace"))
+        print(f"FAIL ThreadSanitizer reported a problem in the process {report.name.partition('.')[2]}")
+    shutil.rmtree(folder)
+    return REPORTED if reports and code in (0, SKIPPED) else code
+
+
 def main() -> int:
     base, seconds, *command = sys.argv[1:]
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
@@ -79,7 +96,7 @@ def main() -> int:
     os.chmod(scratch, 0o1777)  # Some tests run programs as another user.
 
     start = time.monotonic()
-    code = run(command, float(seconds))
+    code = run_and_collect_reports(command, float(seconds))
     wall = time.monotonic() - start
     interrupted = code == STOPPED and wall < float(seconds)
     used = os.times()
