@@ -164,8 +164,22 @@ kluis_program(lasting_service client/lasting_service.c)
 target_link_libraries(lasting_service PRIVATE kl_client)
 kluis_cluster_script(client/lasting $<TARGET_FILE:lasting_service>)
 
+# The suite threaded builds only the test programs of its commands, so the service brings the product with it.
+add_dependencies(lasting_service kluisd kluis)
+if(KLUIS_SANITIZE STREQUAL "thread")
+  kluis_cluster_script(replication/threads $<TARGET_FILE:lasting_service>)
+  set_tests_properties(threads PROPERTIES LABELS threaded)
+endif()
+
 add_test(NAME make_cluster COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/startup/test_make_cluster.py $<TARGET_FILE:kluisd>)
 set_tests_properties(make_cluster PROPERTIES TIMEOUT 120 LABELS cluster)
+
+# Under ThreadSanitizer, the timers of three idle nodes take a fifth of a core. A cluster that shares the processors
+# with other jobs makes almost no progress, so the tests above run alone.
+if(KLUIS_SANITIZE STREQUAL "thread")
+  get_directory_property(cluster_tests TESTS)
+  set_tests_properties(${cluster_tests} PROPERTIES RUN_SERIAL ON TIMEOUT 1800)
+endif()
 
 # The commands of README.md and the pages below it, as they stand there. They build kluis, too,
 # unless KLUIS_PAGES_PREFIX names an installation, as it does in tests/run.

@@ -19,7 +19,7 @@ from ctest_files import TOP, configured_tests
 # Benchmarks assert nothing, and canaries are input for the tidy checks.
 NOT_TESTS = ("tests/bench/", "tests/tidy/canary/")
 # Some tests exist only with the sanitizers, or only without them.
-PRESETS = ("dev", "release")
+PRESETS = ("dev", "release", "tsan")
 
 
 def sources_of(programs: set[str], build: Path) -> Iterator[Path]:

@@ -2,17 +2,20 @@
  * The C service of test_lasting.py. It takes its settings from the environment, and never restarts.
  * Each of its activities runs on its own thread, and prints "NAME VALUE" when it sees a new value of
  * the secret team/db. A failed call prints a line that starts with "FAILED". The service ends when
- * its standard input does.
+ * its standard input does. An optional argument sets the pause between calls, in milliseconds.
  */
 #include "client/include/kluis.h"
 
 #include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-enum { TIMEOUT_MS = 60000, PAUSE_MS = 20, TEXT_MAX = 256 };
+enum { TIMEOUT_MS = 60000, TEXT_MAX = 256 };
+
+static int pause_ms = 20;
 
 struct activity {
     const char *name;
@@ -93,7 +96,7 @@ static void *repeat(void *arg)
     struct activity *a = arg;
     struct pollfd stop = {.fd = STDIN_FILENO, .events = POLLIN};
 
-    while (poll(&stop, 1, PAUSE_MS) == 0) {
+    while (poll(&stop, 1, pause_ms) == 0) {
         const enum kluis_status st = a->step(a);
 
         if (st != KLUIS_OK && poll(&stop, 1, 0) == 0) {
@@ -103,7 +106,7 @@ static void *repeat(void *arg)
     return NULL;
 }
 
-int main(void)
+int main(int argc, char **argv)
 {
     struct activity all[] = {{.name = "read", .step = read_secret},
                              {.name = "stale", .step = read_stale},
@@ -116,6 +119,9 @@ int main(void)
     const size_t n = sizeof all / sizeof all[0];
     struct kluis_client *client = NULL, *caching = NULL;
 
+    if (argc > 1) {
+        pause_ms = (int)strtol(argv[1], NULL, 10);
+    }
     (void)setvbuf(stdout, NULL, _IOLBF, 0);
     if (open_client(&client) != KLUIS_OK || open_client(&caching) != KLUIS_OK ||
         kluis_cache_enable(caching, &cache) != KLUIS_OK ||
