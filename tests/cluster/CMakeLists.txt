@@ -131,6 +131,9 @@ add_dependencies(host_process kluis_shared)
 set(host_cases fork.* close.* exiting.*)
 if(NOT KLUIS_SANITIZE)
   list(APPEND host_cases busy.* ending.*)
+elseif(KLUIS_SANITIZE STREQUAL "thread")
+  # ThreadSanitizer ends a forked child that starts a thread, and its own thread changes the counts of close.*.
+  set(host_cases exiting.*)
 endif()
 kluis_cluster_script(client/host_process $<TARGET_FILE:host_process> ${host_cases})
 
