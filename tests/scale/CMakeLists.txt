@@ -14,3 +14,6 @@ target_link_libraries(kluis-count-reads PRIVATE ${CMAKE_DL_LIBS})
 add_test(NAME growth COMMAND python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/test_growth.py
          $<TARGET_FILE:kluisd> $<TARGET_FILE:kluis> $<TARGET_FILE:kluis-count-reads>)
 set_tests_properties(growth PROPERTIES TIMEOUT 900 LABELS cluster)
+if(KLUIS_SANITIZE STREQUAL "thread") # tests/cluster/CMakeLists.txt gives the reason.
+  set_tests_properties(growth PROPERTIES RUN_SERIAL ON TIMEOUT 1800)
+endif()
