@@ -105,15 +105,32 @@ static enum owner maker(void *const *frames)
     return owner_at(frames[0]);
 }
 
-static enum owner maker_of_access(void *report, size_t index)
+/* Reads the stack of the later access with index 0, and of the earlier one with index 1. */
+static void read_access(void *report, size_t index, void **frames)
 {
-    void *frames[FRAMES_MAX + 1] = {NULL};
     void *address;
     int unused;
 
     (void)report_access(report, index, &unused, &address, &unused, &unused, &unused, frames,
                         FRAMES_MAX);
-    return maker(frames);
+}
+
+/* Returns true if this code is an intercepted function that creates or closes a descriptor. Such a
+ * function frees the runtime's own record of the last descriptor with that number. */
+static bool replaces_descriptor(void *pc)
+{
+    static const char *const parts[] = {"accept",       "close",    "connect", "dup",
+                                        "epoll_create", "eventfd",  "inotify", "open",
+                                        "pipe",         "signalfd", "socket",  "tmpfile"};
+    char function[TEXT_MAX] = "";
+
+    symbolize(pc, "%f", function, sizeof function);
+    for (size_t i = 0; i < sizeof parts / sizeof parts[0]; i++) {
+        if (strstr(function, parts[i]) != NULL) {
+            return owner_at(pc) == RUNTIME;
+        }
+    }
+    return false;
 }
 
 /* Uses the source file instead of the module, because libraft may be linked statically. */
@@ -145,6 +162,7 @@ static enum location location_of(void *report)
 static bool is_false_race(void *report)
 {
     const char *kind;
+    void *frames[2][FRAMES_MAX + 1] = {{NULL}};
     void *sleep_frame;
     int locations, unused;
     enum location location;
@@ -157,13 +175,15 @@ static bool is_false_race(void *report)
     if (strcmp(kind, "data-race") != 0 || location == OUR_LOCATION) {
         return false;
     }
+    read_access(report, 0, frames[0]);
+    read_access(report, 1, frames[1]);
     /* libuv closes descriptors with a bare system call, and the sanitizer does not see openat()
      * either. So it takes the next file with the same number for the old one. */
-    if (location == OTHER_DESCRIPTOR) {
+    if (location == OTHER_DESCRIPTOR || (locations == 0 && replaces_descriptor(frames[0][0]))) {
         return true;
     }
-    later = maker_of_access(report, 0);
-    earlier = maker_of_access(report, 1);
+    later = maker(frames[0]);
+    earlier = maker(frames[1]);
     /* OpenSSL's reference counts also order our own accesses to its objects, so one access by
      * OpenSSL is enough. */
     if (later == OPENSSL || earlier == OPENSSL) {

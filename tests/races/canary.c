@@ -12,6 +12,9 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <string.h>
+#include <sys/eventfd.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 
 void *real_malloc(size_t n) __asm__("__real_kl_malloc");
 void *racing_malloc(size_t n) __asm__("__wrap_kl_malloc");
@@ -58,6 +61,8 @@ static void *call_library(void *arg)
     } else {
         BN_free(BN_new());
     }
+    /* Both threads get the same number, and close it as libuv does. That must not be reported. */
+    (void)syscall(SYS_close, eventfd(0, EFD_CLOEXEC));
     atomic_store_explicit(&first_is_done, true, memory_order_relaxed);
     return arg;
 }
