@@ -55,7 +55,16 @@ function(kluis_flags target)
     target_compile_options(${target} PRIVATE -fsanitize=fuzzer-no-link)
     target_link_options(${target} PUBLIC -fsanitize=fuzzer-no-link)
   endif()
-  if(KLUIS_COVERAGE)
+  if(KLUIS_COVERAGE AND CMAKE_C_COMPILER_ID STREQUAL "Clang")
+    # With %c the counters live in a mapped file, so they survive SIGKILL. With %m all processes of one
+    # program share that file. The tests themselves are not measured.
+    file(RELATIVE_PATH folder ${PROJECT_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
+    if(NOT folder MATCHES "^tests(/|$)")
+      target_compile_options(${target} PRIVATE -fprofile-instr-generate=${PROJECT_BINARY_DIR}/counts/%m%c.profraw
+                             -fcoverage-mapping -fprofile-update=atomic "SHELL:-mllvm -runtime-counter-relocation")
+      target_link_options(${target} PUBLIC -fprofile-instr-generate)
+    endif()
+  elseif(KLUIS_COVERAGE)
     target_compile_options(${target} PRIVATE --coverage)
     target_link_options(${target} PUBLIC --coverage)
   endif()

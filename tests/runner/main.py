@@ -11,6 +11,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import code_coverage
 import report
 import suites
 from ctest_files import CORES, TOP, Job, write_queue
@@ -120,6 +121,8 @@ def main() -> int:
         jobs = suites.plan(chosen, tier)
         print(f"Running {len(jobs)} jobs. In a fresh clone, the first build takes several minutes.")
         results += run_queue(jobs, TOP / "build/queue", LOGS)
+        if "coverage" in chosen:
+            results.append(code_coverage.print_report(results, LOGS))
     report.print_summary(results, LOGS, time.monotonic() - start)
     return int(any(result.failed for result in results))
 

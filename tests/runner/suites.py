@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 
+import code_coverage
 from ctest_files import CORES, TOP, Job, configured_tests
 
 
@@ -20,7 +21,7 @@ TIERS = {
     Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
     Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
     Tier.SOAK: """optimised sanitized threaded-cluster sdks dotnet microsoft-names terraform sops sso regions
-        applications balancer packages kubernetes long""".split(),
+        applications balancer packages kubernetes coverage long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
@@ -44,6 +45,7 @@ LABELLED = {
     "optimised": ("release", {"tidy", "unit", "integration"}),
     "sanitized": ("dev", {"sim", "cluster"}),
     "threaded-cluster": ("tsan", {"cluster"}),
+    "coverage": ("coverage", {"unit", "integration", "sim", "cluster"}),
 }
 # The tests of the suite "cluster" that the default tier runs. The others start at --full.
 DEFAULT_CLUSTERS = set("""agent audit_repeats firewall followers moves restores test_cluster_backup test_failover
@@ -193,6 +195,8 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
             job.timeout_s *= SHARED_SLOWDOWN
         if suite not in ("sim", "threaded"):
             job.targets += PRODUCT
+        if suite == "coverage":
+            code_coverage.adapt(job)
         if suite in ("compat", "recorded"):
             use_earlier_releases(job, tier)
         if job.name in ("manual.pages", "compat.compat_installed"):  # Two installations must not run at once.
