@@ -57,9 +57,11 @@ function(kluis_flags target)
   endif()
   if(KLUIS_COVERAGE AND CMAKE_C_COMPILER_ID STREQUAL "Clang")
     # With %c the counters live in a mapped file, so they survive SIGKILL. With %m all processes of one
-    # program share that file. The tests themselves are not measured.
+    # program share that file. A test gets counters only if it compiles sources of the server itself.
     file(RELATIVE_PATH folder ${PROJECT_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
-    if(NOT folder MATCHES "^tests(/|$)")
+    get_target_property(sources ${target} SOURCES)
+    string(FIND "${sources}" "${PROJECT_SOURCE_DIR}/server/" server_source)
+    if(NOT folder MATCHES "^tests(/|$)" OR server_source GREATER_EQUAL 0)
       target_compile_options(${target} PRIVATE -fprofile-instr-generate=${PROJECT_BINARY_DIR}/counts/%m%c.profraw
                              -fcoverage-mapping -fprofile-update=atomic "SHELL:-mllvm -runtime-counter-relocation")
       target_link_options(${target} PUBLIC -fprofile-instr-generate)

@@ -1,6 +1,6 @@
 """The suite coverage: prepares its tests, and reports the lines and branches of the product that they ran.
 
-As a program, it reports the counts that build/coverage holds now, including those of tests that were started by hand.
+As a program, it reports the counts that build/coverage holds now, also while the suite is still running.
 """
 import json
 import shutil
@@ -14,7 +14,7 @@ from ctest_files import TOP, Job
 from report import Result
 
 BUILD = TOP / "build/coverage"
-# common/cmake/warnings.cmake compiles this folder's path into the programs.
+# common/cmake/warnings.cmake compiles this folder's path into the programs, for tests that clear the environment.
 COUNTS = BUILD / "counts"
 ANNOTATED = BUILD / "annotated"
 PROGRAMS = ["server/kluisd", "client/cli/kluis", "client/lib/libkluis.so"]
@@ -31,6 +31,8 @@ FEWER_REPETITIONS = {
 def adapt(job: Job) -> None:
     """Shortens a test, and makes it wait until the counts of earlier runs are removed."""
     job.command[1:] = FEWER_REPETITIONS.get(job.name, job.command[1:])
+    # Test programs that link the same objects in another order have the same %m, but cannot share a file.
+    job.environment["LLVM_PROFILE_FILE"] = f"{COUNTS}/{job.name}.%m%c.profraw"
     job.after.append(Job("coverage.reset", ["rm", "-rf", str(COUNTS), str(ANNOTATED)], 300, preset="coverage"))
 
 
@@ -76,17 +78,19 @@ def measure() -> str:
 
 
 def print_report(results: list[Result], logs: Path) -> Result:
-    """Prints the figures of a run, and returns the report's own result. It fails if any test of the suite failed."""
+    """Prints the figures of a run, and returns the report's own result. It fails if a test failed or lost counts."""
     own = [result for result in results if result.job.suite == "coverage"]
     failed = [result.job.name for result in own if result.failed]
-    code = int(bool(failed))
+    lost = [result.job.name for result in own if result.log.exists() and b"LLVM Profile " in result.log.read_bytes()]
+    skipped = [result.job.name for result in own if result.skipped]
+    code = int(bool(failed or lost))
     try:
         if "coverage.reset" in failed:
             raise LookupError("the build failed, or the counts of an earlier run could not be removed")
         text = measure()
-        for verb, names in ("were skipped", [r.job.name for r in own if r.skipped]), ("failed", failed):
+        for verb, names in ("skipped cases", skipped), ("could not write their counts", lost), ("failed", failed):
             if names:
-                text += f"\nThe figures are incomplete, because cases of these tests {verb}: {' '.join(names)}"
+                text += f"\nThe figures are incomplete, because these tests {verb}: {' '.join(names)}"
     except (LookupError, OSError) as error:
         code, text = 1, f"The coverage is unknown: {error}"
     print(f"\n{text}")

@@ -47,10 +47,12 @@ kluis_unit(test_client_jmespath test_jmespath.c LINK kl_jmespath)
 kluis_unit(test_client_health_summary test_health_summary.c LINK kl_cli)
 kluis_unit(test_client_query test_query.c LINK kl_client_fake kl_cli)
 
-add_test(NAME client_symbols COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_symbols.sh
-         $<TARGET_FILE:kluis_shared> ${PROJECT_SOURCE_DIR}/client/include
-         ${PROJECT_SOURCE_DIR}/deploy/man/libkluis.3)
-set_tests_properties(client_symbols PROPERTIES TIMEOUT 60 LABELS unit)
+if(NOT KLUIS_COVERAGE) # The counters export symbols of their own.
+  add_test(NAME client_symbols COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_symbols.sh
+           $<TARGET_FILE:kluis_shared> ${PROJECT_SOURCE_DIR}/client/include
+           ${PROJECT_SOURCE_DIR}/deploy/man/libkluis.3)
+  set_tests_properties(client_symbols PROPERTIES TIMEOUT 60 LABELS unit)
+endif()
 
 # Runs cases of JMESPath from files outside the tree; by hand.
 kluis_program(jmespath_cases jmespath_cases.c)
