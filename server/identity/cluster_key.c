@@ -318,11 +318,18 @@ static bool tokens_have_expired(const struct kl_view *view, uint64_t since_ms, u
                                 uint64_t calendar_ms)
 {
     const uint64_t wait_ms = 2 * KL_TOKEN_LIFE_MS;
+    Kluis__Store__AppliedRecord *applied = NULL;
     struct kl_clock_state clock;
 
-    if (since_ms + wait_ms >= now_ms || kl_core_clock(view, &clock) != KL_OK) {
+    if (since_ms + wait_ms >= now_ms || kl_core_clock(view, &clock) != KL_OK ||
+        kl_core_applied(view, NULL, &applied) != KL_OK) {
         return false;
     }
+    /* The leader takes a prepared step before the entry that updates differed_ms is committed. */
+    if (applied->lag_until_ms <= now_ms && applied->lag_until_ms > clock.differed_ms) {
+        clock.differed_ms = applied->lag_until_ms;
+    }
+    kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     return kl_lag_between(now_ms, calendar_ms) < 0 || clock.differed_ms + wait_ms < now_ms;
 }
 
