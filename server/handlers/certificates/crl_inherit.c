@@ -43,6 +43,17 @@ static struct set *set_new(struct kl_call *call)
     return s;
 }
 
+/* Gives a revocation for keyCompromise the place of a new one with another reason, if any. */
+static void displace(struct set *s, const struct kl_crl_entry *entry, uint64_t expires_s)
+{
+    for (struct member *m = s->members; m < s->members + s->n; m++) {
+        if (!m->known && m->entry.reason != KL_CRL_KEY_COMPROMISE) {
+            *m = (struct member){*entry, expires_s, false};
+            return;
+        }
+    }
+}
+
 static void add_entry(struct set *s, const struct kl_crl_entry *entry, uint64_t expires_s)
 {
     size_t i = 0;
@@ -55,6 +66,9 @@ static void add_entry(struct set *s, const struct kl_crl_entry *entry, uint64_t 
     }
     if (i == KL_CRL_ENTRIES_MAX) {
         s->incomplete = true;
+        if (entry->reason == KL_CRL_KEY_COMPROMISE) {
+            displace(s, entry, expires_s);
+        }
     } else if (i == s->n) {
         s->members[s->n++] = (struct member){*entry, expires_s, false};
     } else if (entry->reason == KL_CRL_KEY_COMPROMISE &&
