@@ -5,6 +5,7 @@ foreach(script audit az_forms backup copies events issuers local_files openssl r
 endforeach()
 kluis_script(az_env 60 $<TARGET_FILE:kluis>)
 kluis_script(examples 240 $<TARGET_FILE:kluisd> $<TARGET_FILE_DIR:example_set_get> $<TARGET_FILE:kluis>)
+kluis_script(backup_files 240 ${programs})
 kluis_script(identity 240 ${programs})
 kluis_script(login 480 ${programs})
 

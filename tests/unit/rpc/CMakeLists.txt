@@ -1,6 +1,6 @@
 # Most of these tests run on in-memory groups: fixtures/fake_group.c replaces server/raft.
 set(libraries kl_rpc kl_handlers kl_store kl_core kl_crypto kl_auth kl_audit kl_runtime)
-foreach(fixture certificate_steps delayed fake_group fixture people)
+foreach(fixture certificate_steps delayed fake_group fixture people vault_file)
   kluis_fixture(rpc_${fixture} fixtures/${fixture}.c LINK kl_rpc)
 endforeach()
 
@@ -24,6 +24,10 @@ kluis_unit(test_rpc_lifetimes
   objects/test_lifetimes.c objects/test_issuing.c ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c
   ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c ${PROJECT_SOURCE_DIR}/server/recover/restore_authorities.c LINK rpc_fixture rpc_fake_group rpc_delayed rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_certificate_rules objects/test_exportable.c objects/test_certificate_names.c LINK rpc_fixture rpc_fake_group rpc_certificate_steps ${libraries})
+kluis_unit(test_rpc_restores test_backup_races.c objects/test_inherited.c
+           LINK rpc_fixture rpc_fake_group rpc_people rpc_certificate_steps rpc_vault_file ${libraries})
+kluis_unit(test_rpc_access access/test_grants.c access/test_signing_keys.c
+           LINK rpc_fixture rpc_fake_group rpc_people rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_pending objects/test_pending.c LINK rpc_fixture rpc_fake_group rpc_delayed rpc_certificate_steps ${libraries})
 kluis_unit(test_rpc_roles access/test_roles.c access/test_purge_table.c access/test_written.c LINK rpc_fixture rpc_fake_group rpc_people ${libraries})
 target_compile_definitions(test_rpc_roles PRIVATE KLUIS_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
