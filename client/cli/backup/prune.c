@@ -201,8 +201,10 @@ static int prune_without_ids(const struct kl_cli_history *h, uint64_t keep)
         }
         if (last_name_first(file, h->files) < 0) {
             warn_of_later(h, file->name);
-        } else if (kept++ >= keep) {
+        } else if (kept >= keep) {
             code = remove_file(h, file->name);
+        } else if (file->has_head) {
+            kept++;
         }
     }
     return code;

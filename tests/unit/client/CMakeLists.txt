@@ -45,6 +45,7 @@ set_tests_properties(client_reference PROPERTIES TIMEOUT 60 LABELS unit)
 
 kluis_unit(test_client_jmespath test_jmespath.c LINK kl_jmespath)
 kluis_unit(test_client_health_summary test_health_summary.c LINK kl_cli)
+kluis_unit(test_client_prune test_prune.c LINK kl_cli)
 kluis_unit(test_client_query test_query.c LINK kl_client_fake kl_cli)
 
 if(NOT KLUIS_COVERAGE) # The counters export symbols of their own.
