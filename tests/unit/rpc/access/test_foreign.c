@@ -106,6 +106,29 @@ TEST(foreign, names_nobody)
     fix_free(f);
 }
 
+TEST(foreign, disabled_principal)
+{
+    struct fix *f = people_new();
+    struct person p = people_service(f, "job");
+    struct kl_buf token =
+        fixture_token("{\"alg\":\"RS256\"}", "{\"iss\":\"" ISSUER "\",\"aud\":\"" AUDIENCE
+                                             "\",\"exp\":9999999999,\"sub\":\"ann\"}");
+    Kluis__V1__PrincipalUpdateRequest update = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
+    Kluis__V1__TokenRequest login = KLUIS__V1__TOKEN_REQUEST__INIT;
+
+    CHECK_OK(kl_buf_put(&token, "", 1));
+    trust(f, &p);
+    login.foreign = (char *)token.ptr;
+    CHECK_OK(call_status(f, "/kluis.v1.Identity/Token", &login.base));
+    update.id = p.id;
+    update.set_disabled = update.disabled = true;
+    CHECK_OK(call_status(f, "/kluis.v1.Principals/Update", &update.base));
+    check_call(f, "/kluis.v1.Identity/Token", &login.base, KL_UNAUTHENTICATED, "client_id",
+               "disabled");
+    kl_buf_wipe(&token);
+    fix_free(f);
+}
+
 /* Pods share an address. One that keeps sending wrong tokens does not lock out the others. */
 TEST(foreign, wrong_neighbour)
 {
