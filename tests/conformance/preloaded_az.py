@@ -1,10 +1,9 @@
 """Runs az's commands in forks of one interpreter, because az spends most of its time on imports.
 
-preloaded_az.py serve SOCKET          imports the modules, and then serves in the background, in az's root directory
+preloaded_az.py serve SOCKET          imports the modules and serves; this runs in az's root directory
 preloaded_az.py run SOCKET WORD...    runs `az WORD...` there, with this process's files, folder and environment
 
-The server itself runs no command, so each command starts without state from the earlier ones. Commands run
-one at a time.
+The server itself runs no command, so each command starts without state from the earlier ones.
 """
 import json
 import os
@@ -33,30 +32,33 @@ def become_az(request, files):
     runpy.run_path(sys.argv[0], run_name="__main__")
 
 
-def serve(listener, path):
-    import contextlib
-    import gc
+def answer(client):
     import select
     import signal
-    listener.bind(path)
+    request, files, *_ = socket.recv_fds(client, REQUEST_MAX, 3)
+    if not (child := os.fork()):
+        return become_az(request, files)
+    if client in select.select([os.pidfd_open(child), client], [], [])[0]:  # The caller has timed out.
+        os.kill(child, signal.SIGKILL)
+    else:
+        client.send(b"%d" % os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+    os._exit(0)
+
+
+def serve(listener, path):
+    import gc
+    listener.bind(f"{path}.new")
     listener.listen()
     for module in MODULES:
         __import__(module)
     gc.freeze()  # A collection in a fork would copy every page.
-    if os.fork():
-        return
+    os.rename(f"{path}.new", path)
+    children = []
     while True:
         with listener.accept()[0] as client:
-            request, files, *_ = socket.recv_fds(client, REQUEST_MAX, 3)
             if not (child := os.fork()):
-                return become_az(request, files)
-            files.append(ended := os.pidfd_open(child))
-            if ended not in select.select([ended, client], [], [])[0]:  # The caller has timed out.
-                os.kill(child, signal.SIGKILL)
-            for file in files:
-                os.close(file)
-            with contextlib.suppress(ConnectionError):
-                client.send(b"%d" % os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+                return answer(client)
+        children = [pid for pid in (*children, child) if not os.waitpid(pid, os.WNOHANG)[0]]
 
 
 def run(server, path, *words):
