@@ -1,5 +1,7 @@
 # Optimised test programs need only line numbers, and compile and link faster without the rest.
-add_compile_options($<$<CONFIG:Release>:-g1>)
+if(CMAKE_BUILD_TYPE STREQUAL "Release")
+  add_compile_options(-g1)
+endif()
 kluis_prefer_lld()
 
 add_subdirectory(lib)

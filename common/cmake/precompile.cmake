@@ -60,6 +60,6 @@ endfunction()
 
 if(CMAKE_C_COMPILER_ID STREQUAL "GNU" AND NOT CMAKE_DISABLE_PRECOMPILE_HEADERS)
   # If gcc cannot use the precompiled header, it reads the headers themselves. That is no error.
-  set(CMAKE_PCH_WARN_INVALID ON)
+  set(CMAKE_PCH_WARN_INVALID OFF)
   cmake_language(DEFER CALL kluis_precompile ${PROJECT_SOURCE_DIR})
 endif()

@@ -14,8 +14,8 @@ function(kluis_unit name)
 endfunction()
 
 # Optimising the tests' own code would take longer than it runs. The programs that measure speed need the preset "bench".
-if(NOT KLUIS_BENCH)
-  add_compile_options($<$<CONFIG:Release>:-O0> $<$<CONFIG:Release>:-U_FORTIFY_SOURCE>)
+if(CMAKE_BUILD_TYPE STREQUAL "Release" AND NOT KLUIS_BENCH)
+  add_compile_options(-O0 -U_FORTIFY_SOURCE)
 endif()
 
 add_subdirectory(common)
