@@ -6,6 +6,7 @@
 
 #include "common/names.h"
 
+#include <fnmatch.h>
 #include <ftw.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -134,9 +135,15 @@ __attribute__((weak)) int main(int argc, char **argv)
 {
     static struct CMUnitTest tests[TESTS_MAX];
     size_t n = 0;
+    bool matched = argc < 2;
 
     for (struct test_case *c = first; c != NULL && n < TESTS_MAX; c = c->next) {
         tests[n++] = (struct CMUnitTest){c->name, c->run, NULL, empty_dirs, NULL};
+        matched = matched || fnmatch(argv[1], c->name, 0) == 0;
+    }
+    if (!matched) {
+        (void)fprintf(stderr, "FAIL no test case matches '%s'\n", argv[1]);
+        return 2;
     }
     if (argc > 1) {
         cmocka_set_test_filter(argv[1]); /* a name with * and ? */

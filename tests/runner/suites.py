@@ -58,8 +58,6 @@ LATER_TIER = {
 }
 # These slow fuzz targets try 200 mutations of each input, and their 2,000 only with --soak.
 FEWER_MUTATIONS = {"fuzz.fuzz_command", "fuzz.fuzz_record"}
-# These suites take a fifth of their random steps in these tiers; see test_rounds() in tests/lib/test.h.
-FEWER_ROUNDS = {("unit", Tier.DEFAULT), ("threaded", Tier.FULL)}
 # Only --soak tries new seeds, so that an unrelated commit does not fail by chance.
 FIXED_SEED = "1"
 # A test that shares the processors gets this multiple of its TIMEOUT before it counts as hung.
@@ -207,7 +205,7 @@ def labelled(suite: str, tier: Tier) -> Iterator[Job]:
             job.command[1:1] = ["-n", "200"]
         if suite == "clang" and tier < Tier.SOAK:
             job.command[1:1] = [f"-seed={FIXED_SEED}"]
-        if (suite, tier) in FEWER_ROUNDS:
+        if suite == "threaded" and tier < Tier.SOAK:  # The suite "unit" takes all random steps.
             job.environment["KLUIS_ROUNDS_PERCENT"] = "20"
         if tier >= first_tier(suite, test.name):
             yield job

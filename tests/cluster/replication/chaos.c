@@ -189,7 +189,7 @@ int main(int argc, char **argv)
                       CLUSTER_NODES_MAX);
         return 2;
     }
-    p.seed = p.seed == 0 ? harness_now_us() | 1u : p.seed;
+    p.seed = p.seed == 0 ? test_seed() : p.seed;
     printf("seed %llu\n", (unsigned long long)p.seed);
     c = cluster_new(&(struct cluster_options){.nodes = (unsigned)p.nodes});
     client = cluster_client(c);

@@ -273,8 +273,9 @@ TEST(keyring, cache_overflow)
 
 static void *open_many(void *arg)
 {
+    static _Atomic uint64_t threads_started;
     struct many *m = arg;
-    uint64_t seed = m->seed ^ (uint64_t)(uintptr_t)&seed;
+    uint64_t seed = m->seed + threads_started++;
 
     for (size_t i = 0; i < VAULTS; i++) {
         size_t vault = test_random(&seed) % VAULTS;
