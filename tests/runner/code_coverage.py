@@ -24,7 +24,6 @@ SOURCES = ["client", "common", "server"]
 FEWER_REPETITIONS = {
     "coverage.sim": ["--seeds", "30"],
     "coverage.sim_cuts": ["--cuts", "--seeds", "16"],
-    "coverage.test_sim": ["*", "sim.finds_*"],
 }
 
 
