@@ -24,6 +24,13 @@ uint64_t kl_calendar_at(const Kluis__Store__AppliedRecord *applied, uint64_t tim
     return time_ms == 0 || stepped ? time_ms : time_ms + (uint64_t)applied->lag_ms;
 }
 
+uint64_t kl_lag_changed_ms(const Kluis__Store__AppliedRecord *applied, uint64_t differed_ms,
+                           uint64_t time_ms)
+{
+    return applied->lag_until_ms <= time_ms ? later(applied->lag_until_ms, differed_ms)
+                                            : differed_ms;
+}
+
 uint64_t kl_core_calendar_ms(const struct kl_view *view, uint64_t time_ms)
 {
     Kluis__Store__AppliedRecord *applied = NULL;

@@ -33,6 +33,11 @@ uint64_t kl_calendar_at(const Kluis__Store__AppliedRecord *applied, uint64_t tim
 /* Works like kl_calendar_at() on a view. Returns time_ms if the state cannot be read. */
 uint64_t kl_core_calendar_ms(const struct kl_view *view, uint64_t time_ms);
 
+/* Returns the last time up to time_ms at which the lag changed, given the stored differed_ms. That
+ * value is behind while the leader has taken a prepared step, and its entry is not committed yet. */
+uint64_t kl_lag_changed_ms(const Kluis__Store__AppliedRecord *applied, uint64_t differed_ms,
+                           uint64_t time_ms);
+
 /* The parts of a group's ClockRecord that are needed outside apply. */
 struct kl_clock_state {
     uint64_t restored_ms, differed_ms;

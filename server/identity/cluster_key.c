@@ -325,10 +325,7 @@ static bool tokens_have_expired(const struct kl_view *view, uint64_t since_ms, u
         kl_core_applied(view, NULL, &applied) != KL_OK) {
         return false;
     }
-    /* The leader takes a prepared step before the entry that updates differed_ms is committed. */
-    if (applied->lag_until_ms <= now_ms && applied->lag_until_ms > clock.differed_ms) {
-        clock.differed_ms = applied->lag_until_ms;
-    }
+    clock.differed_ms = kl_lag_changed_ms(applied, clock.differed_ms, now_ms);
     kl_pb_wipe_free(&applied->base, &kl_pb_allocator);
     return kl_lag_between(now_ms, calendar_ms) < 0 || clock.differed_ms + wait_ms < now_ms;
 }

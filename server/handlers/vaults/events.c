@@ -349,8 +349,9 @@ static enum kl_status report_span(const struct feed *f)
         since_ms = applied->events_due_ms - keep_ms;
     }
     f->r->time_ms = now_ms;
-    f->r->differed_ms =
-        kl_lag_between(f->call->time_ms, f->call->calendar_ms) != 0 ? now_ms : clock.differed_ms;
+    f->r->differed_ms = kl_lag_between(f->call->time_ms, f->call->calendar_ms) != 0
+                            ? now_ms
+                            : kl_lag_changed_ms(applied, clock.differed_ms, now_ms);
     if (now_ms > since_ms) {
         f->r->keep_ms = now_ms - since_ms < keep_ms ? now_ms - since_ms : keep_ms;
     }

@@ -181,3 +181,31 @@ TEST(events, needs_its_level)
     answer_free(&a);
     fix_free(f);
 }
+
+/* The leader's time steps before the entry that records the step is committed. A rollback in between
+ * must learn that the earlier changes bear wrong times. */
+TEST(events, reports_a_step_that_is_not_recorded_yet)
+{
+    const uint64_t lag_ms = 10 * KL_DAY_MS;
+    Kluis__V1__StepTimeRequest req = KLUIS__V1__STEP_TIME_REQUEST__INIT;
+    const struct ask prepare = {
+        .method = "/kluis.v1.Internal/StepTime", .request = &req.base, .from_node = 1};
+    struct fix *f = fixture();
+    struct answer a;
+
+    atomic_store(&f->lag_ms, lag_ms);
+    req.group = 1;
+    req.from_ms = kl_clock_wall_ms(&f->clock);
+    req.to_ms = kl_clock_wall_ms(&f->calendar);
+    a = fix_ask(f, &prepare);
+    CHECK_OK(a.st);
+    answer_free(&a);
+
+    atomic_store(&f->lag_ms, 0);
+    atomic_fetch_add(&f->wall_ahead_ms, lag_ms);
+    a = list(f, "", 0);
+    CHECK_OK(a.st);
+    CHECK_EQ(((const Kluis__V1__EventListResponse *)a.response)->differed_ms, req.to_ms);
+    answer_free(&a);
+    fix_free(f);
+}
