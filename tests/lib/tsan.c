@@ -115,6 +115,17 @@ static void read_access(void *report, size_t index, void **frames)
                         FRAMES_MAX);
 }
 
+/* Returns true if this code is an intercepted function whose name contains the text. */
+static bool intercepts(void *pc, const char *text)
+{
+    char function[TEXT_MAX] = "";
+
+    if (owner_at(pc) == RUNTIME) {
+        symbolize(pc, "%f", function, sizeof function);
+    }
+    return strstr(function, text) != NULL;
+}
+
 /* Returns true if this code is an intercepted function that creates or closes a descriptor. Such a
  * function frees the runtime's own record of the last descriptor with that number. */
 static bool replaces_descriptor(void *pc)
@@ -122,12 +133,10 @@ static bool replaces_descriptor(void *pc)
     static const char *const parts[] = {"accept",       "close",    "connect", "dup",
                                         "epoll_create", "eventfd",  "inotify", "open",
                                         "pipe",         "signalfd", "socket",  "tmpfile"};
-    char function[TEXT_MAX] = "";
 
-    symbolize(pc, "%f", function, sizeof function);
     for (size_t i = 0; i < sizeof parts / sizeof parts[0]; i++) {
-        if (strstr(function, parts[i]) != NULL) {
-            return owner_at(pc) == RUNTIME;
+        if (intercepts(pc, parts[i])) {
+            return true;
         }
     }
     return false;
@@ -184,6 +193,11 @@ static bool is_false_race(void *report)
     }
     later = maker(frames[0]);
     earlier = maker(frames[1]);
+    /* A block that our code frees is ours. */
+    if (locations == 0 && later == OURS &&
+        (intercepts(frames[0][0], "free") || intercepts(frames[0][0], "realloc"))) {
+        return false;
+    }
     /* OpenSSL's reference counts also order our own accesses to its objects, so one access by
      * OpenSSL is enough. */
     if (later == OPENSSL || earlier == OPENSSL) {
@@ -241,10 +255,12 @@ bool drops_report(void *report, bool suppressed)
     return false;
 }
 
-/* TSAN_OPTIONS overrides these. By default, a process with threads would sleep a second at exit. */
+/* TSAN_OPTIONS overrides these. By default, a process with threads would sleep a second at exit,
+ * and a dropped report would hide all later ones for its address. */
 const char *default_options(void)
 {
-    return "halt_on_error=1:second_deadlock_stack=1:log_exe_name=1:atexit_sleep_ms=50";
+    return "halt_on_error=1:second_deadlock_stack=1:log_exe_name=1:atexit_sleep_ms=50:"
+           "suppress_equal_addresses=0";
 }
 
 const char *default_suppressions(void)

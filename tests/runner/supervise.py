@@ -70,10 +70,15 @@ def run_and_collect_reports(command: list[str], seconds: float) -> int:
     # tests/lib/tsan.c finds this folder by the ids of a process's ancestors, so it needs no environment.
     folder = Path(f"/tmp/kluis-reports-{os.getpid()}")
     shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir()
+    try:
+        folder.mkdir()
+    except OSError as error:
+        print(f"FAIL cannot create {folder}: {error.strerror}; remove it if an earlier run has left it behind")
+        return 1
     folder.chmod(0o1777)
     code = run(command, seconds)
-    reports = sorted(folder.iterdir(), key=os.path.getmtime)
+    reports = sorted((file for file in folder.iterdir() if file.is_file() and not file.is_symlink()),
+                     key=os.path.getmtime)
     for report in reports:
         print(report.read_text(errors="replace"))
         print(f"FAIL ThreadSanitizer reported a problem in the process {report.name.partition('.')[2]}")

@@ -157,7 +157,8 @@ def backup(cluster):
 
     cluster.kluis("vault schedule-backup --name team --every 24h")
     cluster.kluis("cluster backup --file example.cluster")
-    print("the scheduled backup:", until("the scheduled backup", has_ended))
+    outcome = until("the scheduled backup", has_ended)
+    assert list(Path("backups").glob("*.vault")), outcome
 
 
 def rotation(cluster):
