@@ -330,6 +330,19 @@ def test_shared_credentials_identify_no_person(b):
     assert duplicates() == set()
 
 
+def test_claims_of_two_principals_lead_to_neither(_):
+    link("builders", "groups", "build")
+    link("releasers", "groups", "release")
+    assert federated(account("jo", groups=["release"])) == "releasers"
+    assert "two principals" in federated(account("jo", groups=["build", "release"]))
+
+
+def test_a_service_cannot_sign_on(b):
+    robot = kluis("principal create --name robot --no-secret")["appId"]
+    kluis(f"principal credential add --id {robot} --issuer staff --subject id-robot")
+    b.is_refused(approve(b.begin("staff"), **account("robot")), "belongs to a service principal")
+
+
 def test_existing_duplicates_are_reported_and_not_merged(b):
     b.log_in("staff", **account("gus"))
     b.log_in("staff", **account("hal", preferred_username=None))

@@ -146,6 +146,8 @@ asserted "$lasting"
 bad '401 invalid_client 700027' 'used before'
 asserted "$(sign '{"alg":"RS256","typ":"JWT"}' "$(said https://login.kluis.localhost.example.org/token 3)")"
 bad '401 invalid_client 700027' '"aud"'
+asserted "$(sign '{"alg":"RS256","typ":"JWT"}' "$(said "$login/adfs/oauth2/token" other | jq -c '.sub = "other"')")"
+bad '401 invalid_client 700027' '"sub"'
 
 # .NET writes the times as strings of digits. They are enforced like numbers.
 # with_times JTI NBF EXP: sends an assertion whose times are these strings.

@@ -218,7 +218,7 @@ static void sign_ours(struct fix *f, const struct kl_jwt_claim *claims, size_t n
 }
 
 /* A token that the cluster signed for another purpose, such as a refresh token, is not accepted as
- * an access token, whatever its audience. */
+ * an access token, whatever its audience. Neither is one for another tenant. */
 TEST(foreign, other_purpose)
 {
     struct fix *f = people_new();
@@ -228,9 +228,10 @@ TEST(foreign, other_purpose)
     struct kl_buf token = KL_BUF(KL_TOKEN_MAX);
 
     CHECK_OK(kl_authority_ids(f->nodes[0].authority, &ids));
-    for (int i = 0; i < 2; i++) {
+    for (int i = 0; i < 3; i++) {
+        const char *tenant = i == 2 ? p.id : ids.tenant;
         const struct kl_jwt_claim claims[] = {
-            {"iss", ids.issuer, 0}, {"aud", KL_AUDIENCE, 0},      {"tid", ids.tenant, 0},
+            {"iss", ids.issuer, 0}, {"aud", KL_AUDIENCE, 0},      {"tid", tenant, 0},
             {"oid", p.id, 0},       {"exp", NULL, 9999999999000}, {"use", KL_USE_ACCESS, 0},
         };
 
@@ -238,7 +239,7 @@ TEST(foreign, other_purpose)
         sign_ours(f, claims, i == 0 ? 5 : 6, &token);
         (void)snprintf(p.token, sizeof p.token, "Bearer %.*s", (int)token.len, (char *)token.ptr);
         CHECK_EQ(people_status(f, &p, "/kluis.v1.Identity/Whoami", &me.base),
-                 i == 0 ? KL_UNAUTHENTICATED : KL_OK);
+                 i == 1 ? KL_OK : KL_UNAUTHENTICATED);
     }
     kl_buf_wipe(&token);
     fix_free(f);
