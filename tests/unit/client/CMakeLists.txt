@@ -35,7 +35,7 @@ kluis_unit(test_client_cli_login test_cli_login.c LINK kl_cli_run)
 kluis_unit(test_client_az test_az.c LINK kl_cli_run)
 kluis_unit(test_client_cli_object test_cli_object.c LINK kl_cli_run)
 kluis_unit(test_client_items test_items.c test_import.c test_times.c LINK kl_cli_run)
-kluis_unit(test_client_cli_errors test_cli_errors.c test_cli_regions.c LINK kl_cli_run)
+kluis_unit(test_client_cli_errors test_cli_errors.c test_cli_regions.c test_cli_cluster_backup.c LINK kl_cli_run)
 target_compile_definitions(test_client_cli PRIVATE KLUIS_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
 target_compile_definitions(test_client_cli_errors PRIVATE KLUIS_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
 
