@@ -61,13 +61,12 @@ int main(int argc, char **argv)
     await_turn(1);
     if (mapped) {
         *(volatile uint64_t *)buffer = 1;
+        end_turn();
+        await_turn(3);
+        *(volatile uint64_t *)buffer = 3;
     } else {
         free(buffer);
-    }
-    end_turn();
-    await_turn(3);
-    if (mapped) {
-        *(volatile uint64_t *)buffer = 3;
+        end_turn();
     }
     return pthread_join(other, NULL);
 }
