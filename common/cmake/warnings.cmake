@@ -38,7 +38,7 @@ function(kluis_prefer_lld)
     endif()
   endif()
 endfunction()
-if(KLUIS_SANITIZE)
+if(KLUIS_SANITIZE OR KLUIS_COVERAGE)
   kluis_prefer_lld()
 endif()
 
