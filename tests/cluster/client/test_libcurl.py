@@ -26,7 +26,7 @@ class WithoutDestinations(Posting):
 
 def loads_libcurl_on_demand(cluster, url):
     def mapped():
-        return {"libcurl" in Path(f"/proc/{node.pid}/maps").read_text() for node in cluster.processes.values()}
+        return {"/libcurl.so" in Path(f"/proc/{node.pid}/maps").read_text() for node in cluster.processes.values()}
 
     assert mapped() == {False}
     for path in Path().glob("n?.conf"):
