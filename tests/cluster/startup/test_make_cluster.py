@@ -134,6 +134,7 @@ class MakeCluster(unittest.TestCase):
             signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
             resource.setrlimit(resource.RLIMIT_FSIZE, (1100, 1100))
 
+        make("c")  # A coverage build creates its file of counters in the first run, which the limit would truncate.
         done = make("c", *FIVE, preexec_fn=small_files)
         self.assertEqual(done.returncode, 3)
         self.assertIn("kluisd.conf", done.stderr)
