@@ -27,7 +27,7 @@ static bool range_has(int fd, uint64_t from, uint64_t to, scan_fn fn, const void
         if (n <= 0) {
             break;
         }
-        /* Skip all-zero chunks, since most of a process's memory is unused stack. */
+        /* Skip all-zero chunks, which are common in preallocated files. */
         found =
             (buf[0] != 0 || memcmp(buf, buf + 1, (size_t)n - 1) != 0) && fn(arg, buf, (size_t)n);
         from += (size_t)n == want && want == sizeof buf ? SCAN_CHUNK : (size_t)n;
@@ -78,6 +78,30 @@ static bool may_leave(const char *flags, uint64_t size, bool hidden)
     return size <= HIDDEN_MAX && (hidden || strstr(flags, " lo") == NULL);
 }
 
+/* Searches the pages that are in memory or swapped out. Reading the others would take most of the
+ * time, although they hold only zeros or the unchanged contents of a file. */
+static bool used_pages_have(int mem, int pagemap, uint64_t from, uint64_t to, scan_fn fn,
+                            const void *arg)
+{
+    enum { BATCH = 1024, PRESENT_OR_SWAPPED_SHIFT = 62 };
+    const uint64_t page = (uint64_t)sysconf(_SC_PAGESIZE);
+    uint64_t entries[BATCH];
+
+    for (uint64_t at = from, i = 0; at < to; at += page, i++) {
+        if (i % BATCH == 0 && pread(pagemap, entries, sizeof entries,
+                                    (off_t)(at / page * sizeof entries[0])) != sizeof entries) {
+            break; /* The rest is searched in full. */
+        }
+        if (entries[i % BATCH] >> PRESENT_OR_SWAPPED_SHIFT == 0) {
+            if (range_has(mem, from, at, fn, arg)) {
+                return true;
+            }
+            from = at + page;
+        }
+    }
+    return range_has(mem, from, to, fn, arg);
+}
+
 bool scan_memory(pid_t pid, bool hidden, scan_fn fn, const void *arg, uint64_t *dumped)
 {
     char path[64];
@@ -87,9 +111,12 @@ bool scan_memory(pid_t pid, bool hidden, scan_fn fn, const void *arg, uint64_t *
     bool found = false;
     FILE *maps;
     int mem;
+    int pagemap;
 
     (void)snprintf(path, sizeof path, "/proc/%d/mem", (int)pid);
     mem = open(path, O_RDONLY | O_CLOEXEC);
+    (void)snprintf(path, sizeof path, "/proc/%d/pagemap", (int)pid);
+    pagemap = open(path, O_RDONLY | O_CLOEXEC);
     (void)snprintf(path, sizeof path, "/proc/%d/smaps", (int)pid);
     maps = fopen(path, "re");
     CHECK(mem >= 0 && maps != NULL);
@@ -103,13 +130,14 @@ bool scan_memory(pid_t pid, bool hidden, scan_fn fn, const void *arg, uint64_t *
             to = strtoull(end + 1, NULL, 16);
         } else if (strncmp(line, "VmFlags: rd", 11) == 0 && may_leave(line, to - from, hidden)) {
             *dumped += to - from;
-            found = range_has(mem, from, to, fn, arg);
+            found = used_pages_have(mem, pagemap, from, to, fn, arg);
             if (found) {
                 print_error("found between %" PRIx64 " and %" PRIx64 "\n", from, to);
             }
         }
     }
     (void)fclose(maps);
+    (void)close(pagemap);
     (void)close(mem);
     return found;
 }
