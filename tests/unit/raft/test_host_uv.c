@@ -135,6 +135,11 @@ static void *use_host(void *arg)
         struct kl_read read;
         struct call c;
 
+        /* Like a node, this thread limits its open calls. The task queue would otherwise overflow
+         * while the group's thread waits for the processor. */
+        while (atomic_load(&u->rounds) > atomic_load(&u->transfers_done) + 100) {
+            (void)usleep(100);
+        }
         kl_group_transfer(g, 1, transfer_done, u);
         call_init(&c);
         if (kl_group_propose(g, &c.p) == KL_OK) {
