@@ -99,9 +99,10 @@ class Manifest final : public leveldb::WritableFile
     leveldb::Status Sync() override
     {
         if (error_ == 0) {
-            error_ =
-                hooks_.append_manifest(hooks_.ctx, name_.c_str(), bytes_.data(), bytes_.size());
+            error_ = hooks_.append_manifest(hooks_.ctx, name_.c_str(), offset_, bytes_.data(),
+                                            bytes_.size());
         }
+        offset_ += bytes_.size();
         bytes_.clear();
         return error_ == 0 ? leveldb::Status::OK()
                            : leveldb::Status::IOError(name_, std::strerror(error_));
@@ -111,6 +112,7 @@ class Manifest final : public leveldb::WritableFile
     const std::string name_;
     const kl_leveldb_hooks hooks_;
     std::string bytes_;
+    uint64_t offset_ = 0; /* the length of the file as LevelDB counts it */
     int error_ = 0;
 };
 

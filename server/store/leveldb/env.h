@@ -24,6 +24,7 @@
 
 #include <leveldb/c.h>
 #include <stddef.h>
+#include <stdint.h>
 
 #ifdef __cplusplus
 extern "C" {
@@ -50,8 +51,9 @@ struct kl_leveldb_hooks {
     /* Called on the writer's thread before LevelDB learns that its log could not be synced. May
      * block. */
     void (*log_sync_failed)(void *ctx);
-    /* Appends to the manifest and syncs it. Returns an errno or 0. */
-    int (*append_manifest)(void *ctx, const char *path, const char *bytes, size_t len);
+    /* Works like kl_manifest_append(). */
+    int (*append_manifest)(void *ctx, const char *path, uint64_t offset, const char *bytes,
+                           size_t len);
 };
 
 /* Creates an environment for leveldb_options_set_env(); it must outlive the store. Returns NULL if

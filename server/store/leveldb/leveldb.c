@@ -107,11 +107,12 @@ static void log_sync_failed(void *ctx)
     kl_background_hold(l->background);
 }
 
-static int append_manifest(void *ctx, const char *path, const char *bytes, size_t len)
+static int append_manifest(void *ctx, const char *path, uint64_t offset, const char *bytes,
+                           size_t len)
 {
     struct level *l = ctx;
 
-    return kl_manifest_append(&l->manifest, path, kl_bytes_of(bytes, len));
+    return kl_manifest_append(&l->manifest, path, offset, kl_bytes_of(bytes, len));
 }
 
 /*

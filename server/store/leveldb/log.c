@@ -1,4 +1,4 @@
-/* Parses LevelDB's log format. */
+/* Parses and writes LevelDB's log format. */
 #include "server/store/leveldb/log.h"
 
 enum { BLOCK = 32768, HEADER = 7 };
@@ -43,7 +43,7 @@ static uint32_t checksum(const struct kl_leveldb_log *log, const uint8_t *p, siz
 static bool fragment(const struct kl_leveldb_log *log, size_t *at, bool begins, enum type *type,
                      struct kl_bytes *bytes)
 {
-    size_t room = BLOCK - *at % BLOCK;
+    size_t room = BLOCK - (size_t)((log->origin + *at) % BLOCK);
     const uint8_t *p;
     size_t len;
 
@@ -111,6 +111,16 @@ enum kl_status kl_leveldb_log_find(struct kl_leveldb_log *log)
     return st;
 }
 
+/* Stores the checksum of a fragment that has its type and `len` bytes. */
+static void set_checksum(const struct kl_leveldb_log *log, uint8_t *header, size_t len)
+{
+    const uint32_t sum = checksum(log, header + 6, len + 1);
+
+    for (unsigned i = 0; i < 4; i++) {
+        header[i] = (uint8_t)(sum >> 8 * i);
+    }
+}
+
 void kl_leveldb_log_replace(const struct kl_leveldb_log *log, uint8_t *file, size_t at,
                             struct kl_bytes record)
 {
@@ -122,15 +132,38 @@ void kl_leveldb_log_replace(const struct kl_leveldb_log *log, uint8_t *file, siz
          type != WHOLE && type != LAST && fragment(log, &at, begins, &type, &part);
          begins = false) {
         uint8_t *header = file + at - part.len - HEADER;
-        uint32_t sum;
 
         memcpy(header + HEADER, record.ptr + done, part.len);
         done += part.len;
-        sum = checksum(log, header + 6, part.len + 1);
-        for (unsigned i = 0; i < 4; i++) {
-            header[i] = (uint8_t)(sum >> 8 * i);
-        }
+        set_checksum(log, header, part.len);
     }
+}
+
+enum kl_status kl_leveldb_log_put(const struct kl_leveldb_log *log, struct kl_bytes record,
+                                  uint64_t origin, struct kl_buf *out)
+{
+    for (bool begins = true; begins || record.len != 0; begins = false) {
+        const size_t left = BLOCK - (size_t)((origin + out->len) % BLOCK);
+        const size_t skipped = left < HEADER ? left : 0;
+        const size_t room = (left < HEADER ? BLOCK : left) - HEADER;
+        const bool ends = record.len <= room;
+        const size_t len = ends ? record.len : room;
+        uint8_t *p = NULL;
+        const enum kl_status st = kl_buf_grow(out, skipped + HEADER + len, &p);
+
+        if (st != KL_OK) {
+            return st;
+        }
+        memset(p, 0, skipped);
+        p += skipped;
+        p[4] = (uint8_t)len;
+        p[5] = (uint8_t)(len >> 8);
+        p[6] = begins ? (ends ? WHOLE : FIRST) : (ends ? LAST : MIDDLE);
+        memcpy(p + HEADER, record.ptr, len);
+        set_checksum(log, p, len);
+        record = kl_bytes_of(record.ptr + len, record.len - len);
+    }
+    return KL_OK;
 }
 
 bool kl_leveldb_take_varint(struct kl_bytes *b, uint64_t *value)

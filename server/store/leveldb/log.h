@@ -1,5 +1,5 @@
 /*
- * Reads LevelDB's log format, which its write-ahead logs (*.log) and its manifests have:
+ * Reads and writes LevelDB's log format, which its write-ahead logs (*.log) and its manifests have:
  *
  *   file      blocks of 32,768 bytes; the last may be shorter
  *   block     fragments; fewer than 7 bytes that are left at its end are skipped
@@ -14,6 +14,7 @@
 
 struct kl_leveldb_log {
     struct kl_bytes file;   /* borrowed */
+    uint64_t origin;        /* the offset of `file` in the log, if it is only a part of it */
     size_t pos;             /* where the next record should start */
     struct kl_bytes record; /* the last record read; valid until the next call */
     struct kl_buf joined;
@@ -33,6 +34,11 @@ KL_MUST_USE enum kl_status kl_leveldb_log_find(struct kl_leveldb_log *log);
  * the log's file. */
 void kl_leveldb_log_replace(const struct kl_leveldb_log *log, uint8_t *file, size_t at,
                             struct kl_bytes record);
+/* Appends the fragments of a record to *out, whose first byte will be at the offset `origin` of a
+ * log. `log` supplies only the table for checksums. */
+KL_MUST_USE enum kl_status kl_leveldb_log_put(const struct kl_leveldb_log *log,
+                                              struct kl_bytes record, uint64_t origin,
+                                              struct kl_buf *out);
 
 /* Takes a varint off the front of *b. Returns false if there is no whole one. */
 KL_MUST_USE bool kl_leveldb_take_varint(struct kl_bytes *b, uint64_t *value);

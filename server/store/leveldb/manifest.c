@@ -1,4 +1,4 @@
-/* Parses, appends to and scrubs LevelDB's manifest. */
+/* Parses, appends to, compacts and scrubs LevelDB's manifest. */
 #include "server/store/leveldb/manifest.h"
 
 #include "server/store/leveldb/files.h"
@@ -8,6 +8,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { KEY_TRAILER = 8, LEVELS_MAX = 8 };
@@ -46,8 +47,6 @@ bool kl_edit_take(struct kl_bytes *edit, struct kl_edit_field *out)
     return true;
 }
 
-/* ---- appending ---- */
-
 void kl_manifest_init(struct kl_manifest *m, const char *dir)
 {
     *m = (struct kl_manifest){.dir = dir};
@@ -57,20 +56,6 @@ void kl_manifest_init(struct kl_manifest *m, const char *dir)
 void kl_manifest_done(struct kl_manifest *m)
 {
     (void)pthread_mutex_destroy(&m->lock);
-}
-
-int kl_manifest_append(struct kl_manifest *m, const char *path, struct kl_bytes bytes)
-{
-    const char *slash = strrchr(path, '/');
-    int error = EROFS;
-
-    (void)pthread_mutex_lock(&m->lock);
-    if (!m->frozen) {
-        (void)snprintf(m->name, sizeof m->name, "%s", slash == NULL ? path : slash + 1);
-        error = kl_leveldb_append(m->dir, m->name, bytes);
-    }
-    (void)pthread_mutex_unlock(&m->lock);
-    return error;
 }
 
 void kl_manifest_freeze(struct kl_manifest *m, bool frozen)
@@ -127,9 +112,8 @@ enum kl_status kl_manifest_split_keys(struct kl_manifest *m, struct kl_batch *ke
 }
 
 /*
- * Scrubbing zeroes obsolete keys in place. The file keeps its length, because LevelDB continues to
- * append to it and counts the bytes. This is safe: the keys of a table that a later edit deletes
- * have no effect, and a compact pointer only says where the next compaction begins.
+ * Scrubbing zeroes obsolete keys in place. This is safe: the keys of a table that a later edit
+ * deletes have no effect, and a compact pointer only says where the next compaction begins.
  */
 
 static uint64_t table_id(const struct kl_edit_field *f)
@@ -166,15 +150,21 @@ static enum kl_status list_deleted(struct kl_leveldb_log *log, struct kl_buf *id
     return st == KL_NOT_FOUND ? KL_OK : st;
 }
 
+static bool is_deleted(const struct kl_buf *deleted, const struct kl_edit_field *f)
+{
+    const uint64_t id = table_id(f);
+
+    return deleted->len != 0 &&
+           bsearch(&id, deleted->ptr, deleted->len / sizeof id, sizeof id, by_id) != NULL;
+}
+
 /* Returns true if an edit deletes the table and its file is gone too. If the file remained, damage
  * to that edit would bring the table back with zeroed keys. */
 static bool is_gone(const char *dir, const struct kl_buf *deleted, const struct kl_edit_field *f)
 {
-    const uint64_t id = table_id(f);
     char path[PATH_MAX];
 
-    return deleted->len != 0 &&
-           bsearch(&id, deleted->ptr, deleted->len / sizeof id, sizeof id, by_id) != NULL &&
+    return is_deleted(deleted, f) &&
            snprintf(path, sizeof path, "%s/%06llu.ldb", dir, (unsigned long long)f->numbers[1]) <
                (int)sizeof path &&
            access(path, F_OK) != 0 && errno == ENOENT;
@@ -249,4 +239,160 @@ enum kl_status kl_manifest_scrub(struct kl_manifest *m)
     (void)pthread_mutex_unlock(&m->lock);
     kl_buf_wipe(&file);
     return st == KL_NOT_FOUND ? KL_CORRUPT : st;
+}
+
+/*
+ * LevelDB starts a new manifest only when it is opened, so the file is compacted here into two
+ * edits. The first has the log and the sequence number of the opening, which repair.c needs. The
+ * second has the existing tables and the newest counters. It alone has the next file number, so a
+ * manifest that has lost it counts as damaged, and not as that of an empty store.
+ */
+struct summary {
+    struct kl_buf deleted; /* from list_deleted() */
+    struct kl_buf opening, current;
+    struct kl_buf newest[KL_EDIT_PREV_LOG_NUMBER + 1]; /* the last field with each tag */
+};
+
+static enum kl_status put_newest(const struct summary *s, enum kl_edit_tag tag, struct kl_buf *edit)
+{
+    return kl_buf_put(edit, s->newest[tag].ptr, s->newest[tag].len);
+}
+
+static enum kl_status summarize_edit(struct summary *s, struct kl_bytes edit)
+{
+    enum kl_status st = KL_OK;
+
+    while (st == KL_OK && edit.len != 0) {
+        const uint8_t *start = edit.ptr;
+        struct kl_edit_field f;
+
+        if (!kl_edit_take(&edit, &f)) {
+            return KL_CORRUPT;
+        }
+        kl_buf_clear(&s->newest[f.tag]);
+        st = kl_buf_put(&s->newest[f.tag], start, (size_t)(edit.ptr - start));
+        if (st == KL_OK && f.tag == KL_EDIT_NEW_FILE && !is_deleted(&s->deleted, &f)) {
+            st = put_newest(s, f.tag, &s->current);
+        }
+    }
+    if (st == KL_OK && s->opening.len == 0 && s->newest[KL_EDIT_LOG_NUMBER].len != 0) {
+        st = put_newest(s, KL_EDIT_COMPARATOR, &s->opening);
+        st = st == KL_OK ? put_newest(s, KL_EDIT_LOG_NUMBER, &s->opening) : st;
+        st = st == KL_OK ? put_newest(s, KL_EDIT_LAST_SEQUENCE, &s->opening) : st;
+    }
+    return st;
+}
+
+/* Returns KL_CORRUPT unless every byte of the file belongs to a valid edit. */
+static enum kl_status summarize(struct kl_leveldb_log *log, struct summary *s)
+{
+    static const enum kl_edit_tag counters[] = {KL_EDIT_LOG_NUMBER, KL_EDIT_PREV_LOG_NUMBER,
+                                                KL_EDIT_NEXT_FILE, KL_EDIT_LAST_SEQUENCE};
+    enum kl_status st = list_deleted(log, &s->deleted);
+
+    log->pos = 0;
+    while (st == KL_OK && log->pos < log->file.len) {
+        st = kl_leveldb_log_next(log);
+        st = st == KL_OK ? summarize_edit(s, log->record) : st;
+    }
+    for (size_t i = 0; st == KL_OK && i < sizeof counters / sizeof counters[0]; i++) {
+        st = put_newest(s, counters[i], &s->current);
+    }
+    return st == KL_NOT_FOUND || s->opening.len == 0 ? KL_CORRUPT : st;
+}
+
+/* After a failure the manifest stays valid, and only keeps growing until the next attempt. */
+static void compact(const struct kl_manifest *m)
+{
+    const struct kl_buf empty = KL_BUF(SIZE_MAX / 2);
+    struct summary s = {.deleted = empty, .opening = empty, .current = empty};
+    struct kl_buf file = KL_BUF(0);
+    struct kl_buf shorter = empty;
+    struct kl_leveldb_log log;
+    enum kl_status st = kl_leveldb_load(m->dir, m->name, &file);
+
+    for (size_t i = 0; i <= KL_EDIT_PREV_LOG_NUMBER; i++) {
+        s.newest[i] = empty;
+    }
+    kl_leveldb_log_init(&log, kl_buf_bytes(&file));
+    st = st == KL_OK ? summarize(&log, &s) : st;
+    st = st == KL_OK ? kl_leveldb_log_put(&log, kl_buf_bytes(&s.opening), 0, &shorter) : st;
+    st = st == KL_OK ? kl_leveldb_log_put(&log, kl_buf_bytes(&s.current), 0, &shorter) : st;
+    if (st == KL_OK) {
+        (void)!kl_leveldb_replace(m->dir, m->name, kl_buf_bytes(&shorter));
+    }
+    kl_leveldb_log_done(&log);
+    for (size_t i = 0; i <= KL_EDIT_PREV_LOG_NUMBER; i++) {
+        kl_buf_wipe(&s.newest[i]);
+    }
+    kl_buf_wipe(&s.deleted);
+    kl_buf_wipe(&s.opening);
+    kl_buf_wipe(&s.current);
+    kl_buf_wipe(&shorter);
+    kl_buf_wipe(&file);
+}
+
+/* ---- appending ---- */
+
+/* Compacts the file if that is due, and stores its size. Returns an errno or 0. */
+static int prepare_append(struct kl_manifest *m, const char *path, uint64_t *size)
+{
+    struct stat s;
+
+    if (stat(path, &s) != 0) {
+        return errno;
+    }
+    if ((uint64_t)s.st_size > 2 * m->compacted_size + KL_MANIFEST_SLACK) {
+        compact(m);
+        if (stat(path, &s) != 0) {
+            return errno;
+        }
+        m->compacted_size = (uint64_t)s.st_size;
+    }
+    *size = (uint64_t)s.st_size;
+    return 0;
+}
+
+/* Appends records that were fragmented for `offset` to a file of `size` bytes. */
+static int append_at(const struct kl_manifest *m, uint64_t size, uint64_t offset,
+                     struct kl_bytes bytes)
+{
+    struct kl_buf moved = KL_BUF(SIZE_MAX / 2);
+    struct kl_leveldb_log log;
+    enum kl_status st = KL_OK;
+    int error;
+
+    if (size == offset) {
+        return kl_leveldb_append(m->dir, m->name, bytes);
+    }
+    kl_leveldb_log_init(&log, bytes);
+    log.origin = offset;
+    while (st == KL_OK && log.pos < bytes.len) {
+        st = kl_leveldb_log_next(&log);
+        st = st == KL_OK ? kl_leveldb_log_put(&log, log.record, size, &moved) : st;
+    }
+    error = st == KL_OK          ? kl_leveldb_append(m->dir, m->name, kl_buf_bytes(&moved))
+            : st == KL_NO_MEMORY ? ENOMEM
+                                 : EINVAL;
+    kl_leveldb_log_done(&log);
+    kl_buf_wipe(&moved);
+    return error;
+}
+
+int kl_manifest_append(struct kl_manifest *m, const char *path, uint64_t offset,
+                       struct kl_bytes bytes)
+{
+    const char *slash = strrchr(path, '/');
+    uint64_t size = 0;
+    int error = EROFS;
+
+    (void)pthread_mutex_lock(&m->lock);
+    if (!m->frozen) {
+        (void)snprintf(m->name, sizeof m->name, "%s", slash == NULL ? path : slash + 1);
+        m->compacted_size = offset == 0 ? bytes.len : m->compacted_size;
+        error = prepare_append(m, path, &size);
+        error = error == 0 ? append_at(m, size, offset, bytes) : error;
+    }
+    (void)pthread_mutex_unlock(&m->lock);
+    return error;
 }

@@ -40,14 +40,20 @@ struct kl_manifest {
     pthread_mutex_t lock; /* guards the file and the members below */
     char name[32];
     bool frozen;
+    uint64_t compacted_size; /* its size after the last attempt to compact it */
 };
 
 void kl_manifest_init(struct kl_manifest *m, const char *dir);
 void kl_manifest_done(struct kl_manifest *m);
 
-/* Appends to the manifest at `path` and syncs it. That file is the current one from now on.
- * Returns an errno or 0. */
-int kl_manifest_append(struct kl_manifest *m, const char *path, struct kl_bytes bytes);
+/* A manifest is compacted once it has doubled in size and grown by this many further bytes. */
+enum { KL_MANIFEST_SLACK = 64 * 1024 };
+
+/* Appends whole records to the manifest at `path` and syncs it. That file is the current one from
+ * now on. LevelDB has fragmented the records for `offset`, which is beyond the end of a file that
+ * was compacted. Returns an errno or 0. */
+int kl_manifest_append(struct kl_manifest *m, const char *path, uint64_t offset,
+                       struct kl_bytes bytes);
 /* Makes appends fail while `frozen` is set, so that no compaction can take effect. */
 void kl_manifest_freeze(struct kl_manifest *m, bool frozen);
 

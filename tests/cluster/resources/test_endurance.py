@@ -17,8 +17,8 @@ Memory has two figures. The bytes that malloc has allocated show a leak there at
 fragmentation, but settles more slowly, because it rises whenever a free page of the heap is first used again.
 
 Two kinds of LevelDB file cannot level off within this run, and have their own rules. Each LOG is rotated after 1,000
-lines, so the test checks that limit. The manifests grow with each compaction until the node restarts (see
-deploy/docs/sizing.md), so the test bounds their rate.
+lines, so the test checks that limit. The manifests grow with each compaction until they are compacted themselves
+(server/store/leveldb/manifest.h), so the test bounds their rate.
 
 The run has twelve periods, of which the first six are the warm-up. A figure grows if its median rises by more than its
 tolerance in at least three of the five steps between the other periods. Medians ignore the sawtooth of compactions, and
