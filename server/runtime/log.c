@@ -345,10 +345,10 @@ static void compose(struct kl_log_line *l, enum kl_log_level level, const char *
 }
 
 /* Writes one line without rate limiting. */
-static void write_plain(enum kl_log_level level, const char *area, const char *format, ...)
+static bool write_plain(enum kl_log_level level, const char *area, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
-static void write_plain(enum kl_log_level level, const char *area, const char *format, ...)
+static bool write_plain(enum kl_log_level level, const char *area, const char *format, ...)
 {
     struct kl_log_line l;
     va_list args;
@@ -356,7 +356,22 @@ static void write_plain(enum kl_log_level level, const char *area, const char *f
     va_start(args, format);
     compose(&l, level, area, format, &args);
     va_end(args);
-    kl_log_write(&l);
+    return kl_log_write(&l);
+}
+
+/* Logs the number of lines that were dropped since the last such report. */
+static void report_dropped(void)
+{
+    static _Atomic uint64_t reported;
+    uint64_t before = atomic_load(&reported);
+    const uint64_t dropped = kl_log_dropped();
+
+    if (dropped != before && atomic_compare_exchange_strong(&reported, &before, dropped) &&
+        !write_plain(KL_LOG_WARN, "log",
+                     "dropped log lines because their destination was full lines=%llu",
+                     (unsigned long long)(dropped - before))) {
+        atomic_fetch_sub(&reported, dropped - before);
+    }
 }
 
 /* ---- limits ---- */
@@ -378,8 +393,8 @@ static uint64_t hash_said(const struct kl_log_line *l)
 static void renew_kind(struct kind *k, uint64_t now_ms)
 {
     if (k->left_out != 0) {
-        write_plain(k->level, k->area, "lines like this one were left out count=%llu kind=%s",
-                    (unsigned long long)k->left_out, k->format);
+        (void)write_plain(k->level, k->area, "lines like this one were left out count=%llu kind=%s",
+                          (unsigned long long)k->left_out, k->format);
     }
     k->noisy = k->left_out != 0;
     k->since_ms = now_ms;
@@ -438,8 +453,9 @@ static bool admit(enum kl_log_level level, const char *area, const char *format,
     if (yes) {
         k->written++;
     } else if (k->left_out++ == 0) {
-        write_plain(level, area, "more lines like this one are only counted for_ms=%llu kind=%s",
-                    (unsigned long long)(k->since_ms + log_kinds.interval_ms - now_ms), format);
+        (void)write_plain(
+            level, area, "more lines like this one are only counted for_ms=%llu kind=%s",
+            (unsigned long long)(k->since_ms + log_kinds.interval_ms - now_ms), format);
     }
     (void)pthread_mutex_unlock(&log_kinds.lock);
     return yes;
@@ -464,8 +480,8 @@ void kl_log(enum kl_log_level level, const char *area, const char *format, ...)
     va_start(args, format);
     compose(&l, level, area, format, &args);
     va_end(args);
-    if (level == KL_LOG_DEBUG || admit(level, area, format, &l)) {
-        kl_log_write(&l);
+    if ((level == KL_LOG_DEBUG || admit(level, area, format, &l)) && kl_log_write(&l)) {
+        report_dropped();
     }
     errno = error; /* Restore errno, which the caller may still need. */
 }

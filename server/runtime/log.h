@@ -20,6 +20,7 @@
 #include "common/status.h"
 
 #include <stddef.h>
+#include <stdint.h>
 
 enum kl_log_level { KL_LOG_ERROR, KL_LOG_WARN, KL_LOG_INFO, KL_LOG_DEBUG };
 
@@ -38,7 +39,7 @@ struct kl_log_options {
 };
 
 /* A destination for log lines; log_sink.c describes the formats. A line that the sink cannot accept
- * goes to stderr. */
+ * goes to stderr, and is dropped if that is full too. */
 struct kl_log_sink;
 /* Checks that the sink could be opened, without creating a file. Returns KL_IO, with a message in
  * err, if not. */
@@ -51,6 +52,8 @@ KL_MUST_USE enum kl_status kl_log_sink_new(struct kl_log_options o, struct kl_lo
 void kl_log_sink_take(struct kl_log_sink *sink);
 /* Frees a sink that was not installed. sink may be NULL. */
 void kl_log_sink_free(struct kl_log_sink *sink);
+/* Returns the number of lines that no destination has accepted. Thread-safe. */
+uint64_t kl_log_dropped(void);
 
 /* Overrides the rate-limit interval, for tests. With 0, every line starts a new interval. */
 void kl_log_set_interval(unsigned interval_ms);

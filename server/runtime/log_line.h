@@ -30,7 +30,7 @@ struct kl_log_line {
     char ends_pair;
 };
 
-/* Writes the line to the current sink. Thread-safe. */
-void kl_log_write(const struct kl_log_line *line);
+/* Writes the line to the current sink. Returns false if it was dropped. Thread-safe. */
+bool kl_log_write(const struct kl_log_line *line);
 
 #endif

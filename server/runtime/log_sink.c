@@ -41,6 +41,9 @@ struct kl_log_sink {
 static struct {
     pthread_mutex_t lock;
     struct kl_log_sink now;
+    bool stderr_full; /* The last line did not fit into stderr. */
+    bool stderr_torn; /* A part of a line was written there. */
+    _Atomic uint64_t dropped;
 } log_sink = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 /* ---- output formats ---- */
@@ -136,50 +139,100 @@ static bool take_back(int fd, ssize_t n)
     return fstat(fd, &s) == 0 && s.st_size == end && ftruncate(fd, end - n) == 0;
 }
 
-static bool to_file(int fd, enum kl_log_format format, const struct kl_log_line *l)
+static void put_line(struct record *r, enum kl_log_format format, const struct kl_log_line *l)
+{
+    if (format == KL_LOG_JSON) {
+        put_json(r, l);
+    } else {
+        put_span(r, "", l, (struct kl_log_span){.to = l->len}, PLAIN);
+    }
+}
+
+static bool to_file(const struct kl_log_sink *sink, const struct kl_log_line *l)
 {
     struct record r = {.len = 0};
     ssize_t n;
 
-    if (format == KL_LOG_JSON) {
-        put_json(&r, l);
-    } else {
-        put_span(&r, "", l, (struct kl_log_span){.to = l->len}, PLAIN);
-    }
+    put_line(&r, sink->format, l);
     do {
-        n = write(fd, r.text, r.len);
+        n = write(sink->fd, r.text, r.len);
     } while (n < 0 && errno == EINTR);
-    if (n > 0 && n < (ssize_t)r.len && fd != STDERR_FILENO) {
+    if (n > 0 && n < (ssize_t)r.len) {
         /* The disk is full. Remove the partial line, so that the next line is not joined to it. */
-        (void)take_back(fd, n);
+        (void)take_back(sink->fd, n);
     }
     return n == (ssize_t)r.len;
 }
 
-/* Returns true if stderr can be written without blocking. The fallback must not block, because
- * under systemd stderr leads to the journal that has just refused the line. */
-static bool stderr_has_room(void)
+/* Writes as much as stderr accepts now. O_NONBLOCK on stderr itself would also affect the other
+ * processes that have inherited it, so a pipe or terminal is opened a second time. */
+static ssize_t write_stderr(const char *text, size_t len)
 {
     struct pollfd p = {.fd = STDERR_FILENO, .events = POLLOUT};
+    struct stat s;
+    ssize_t n;
+    int fd;
 
-    return poll(&p, 1, 0) > 0;
+    if (fstat(STDERR_FILENO, &s) != 0 || S_ISREG(s.st_mode)) {
+        return write(STDERR_FILENO, text, len);
+    }
+    if (S_ISSOCK(s.st_mode)) {
+        return send(STDERR_FILENO, text, len, MSG_DONTWAIT | MSG_NOSIGNAL);
+    }
+    fd = open("/proc/self/fd/2", O_WRONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
+    if (fd <
+        0) { /* Another user owns the pipe. Once it is ready, it has room for PIPE_BUF bytes. */
+        return poll(&p, 1, 0) > 0 ? write(STDERR_FILENO, text, len < PIPE_BUF ? len : PIPE_BUF) : 0;
+    }
+    n = write(fd, text, len);
+    (void)close(fd);
+    return n;
 }
 
-void kl_log_write(const struct kl_log_line *line)
+/* A reader that is only late gets a moment to catch up. After a loss, no line waits until one has
+ * fitted again. A fallback never waits, because stderr may lead to the journal that has refused. */
+static bool to_stderr(const struct kl_log_sink *sink, const struct kl_log_line *l)
+{
+    enum { PATIENCE_MS = 20 };
+    struct pollfd p = {.fd = STDERR_FILENO, .events = POLLOUT};
+    bool may_wait = sink->to == KL_LOG_TO_STDERR && !log_sink.stderr_full;
+    struct record r = {.len = 0};
+    size_t done = 0;
+
+    put(&r, log_sink.stderr_torn ? "\n" : "");
+    put_line(&r, sink->format, l);
+    while (done < r.len) {
+        const ssize_t n = write_stderr(r.text + done, r.len - done);
+
+        if (n > 0) {
+            done += (size_t)n;
+            log_sink.stderr_torn = r.text[done - 1] != '\n';
+        } else if (may_wait && poll(&p, 1, PATIENCE_MS) > 0) {
+            may_wait = false;
+        } else {
+            break;
+        }
+    }
+    log_sink.stderr_full = done < r.len;
+    return done == r.len;
+}
+
+bool kl_log_write(const struct kl_log_line *line)
 {
     const struct kl_log_sink *sink = &log_sink.now;
-    bool taken = false;
+    bool taken;
 
     (void)pthread_mutex_lock(&log_sink.lock);
-    if (sink->to == KL_LOG_TO_FILE) {
-        taken = to_file(sink->fd, sink->format, line);
-    } else if (sink->to == KL_LOG_TO_JOURNALD) {
-        taken = to_journal(sink, line);
-    }
-    if (sink->to == KL_LOG_TO_STDERR || (!taken && stderr_has_room())) {
-        (void)to_file(STDERR_FILENO, sink->format, line);
-    }
+    taken = (sink->to == KL_LOG_TO_FILE && to_file(sink, line)) ||
+            (sink->to == KL_LOG_TO_JOURNALD && to_journal(sink, line)) || to_stderr(sink, line);
+    log_sink.dropped += !taken;
     (void)pthread_mutex_unlock(&log_sink.lock);
+    return taken;
+}
+
+uint64_t kl_log_dropped(void)
+{
+    return log_sink.dropped;
 }
 
 /* ---- sinks ---- */

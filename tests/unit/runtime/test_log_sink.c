@@ -170,3 +170,40 @@ TEST(log_sink, check)
     CHECK_OK(kl_log_sink_check(o, err, sizeof err));
     CHECK_NE(access(path, F_OK), 0);
 }
+
+/* Logs to ends[1] as stderr until lines are dropped, then reads ends[0] and logs again. */
+static void overflow_stderr(const int ends[2])
+{
+    enum { DROPPED = 100 };
+    const uint64_t before = kl_log_dropped();
+    const int saved = dup(STDERR_FILENO);
+    char discarded[4096];
+
+    CHECK_EQ(fcntl(ends[0], F_SETFL, O_NONBLOCK), 0);
+    CHECK_EQ(dup2(ends[1], STDERR_FILENO), STDERR_FILENO);
+    kl_log_set_level(KL_LOG_DEBUG);
+    while (kl_log_dropped() < before + DROPPED) {
+        kl_log(KL_LOG_DEBUG, "test", "an unread line");
+    }
+    while (read(ends[0], discarded, sizeof discarded) > 0) {
+    }
+    kl_log(KL_LOG_DEBUG, "test", "a later line");
+    kl_log_set_level(KL_LOG_INFO);
+    CHECK_EQ(dup2(saved, STDERR_FILENO), STDERR_FILENO);
+    CHECK(strstr(next(ends[0], "a later line\n"), "was full lines=100\n") != NULL);
+    CHECK_EQ(fcntl(ends[1], F_GETFL) & O_NONBLOCK, 0);
+    (void)close(saved);
+    (void)close(ends[0]);
+    (void)close(ends[1]);
+}
+
+TEST(log_sink, unread_stderr_drops_and_counts_lines)
+{
+    int ends[2];
+
+    use(KL_LOG_TO_STDERR, KL_LOG_TEXT, NULL);
+    CHECK_EQ(pipe(ends), 0);
+    overflow_stderr(ends);
+    CHECK_EQ(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
+    overflow_stderr(ends);
+}
