@@ -52,6 +52,9 @@ enum kl_method_flag {
     /* These mark a variant of a method. Older nodes refuse it, instead of ignoring its field. */
     KL_METHOD_CONDITIONAL = 1 << 7,
     KL_METHOD_SETS_FIREWALL = 1 << 8,
+    /* Cluster/Relay passes the call on to other nodes. It must change nothing, and neither its
+     * request nor its response may hold a secret. */
+    KL_METHOD_RELAYED = 1 << 9,
 };
 
 struct kl_service {

@@ -10,12 +10,13 @@
 #include "server/crypto/keyring/keyring.h"
 #include "server/crypto/private.h"
 #include "server/crypto/x509/ca.h"
-#include "server/node/cluster_file.h"
+#include "server/node/checks/start.h"
 #include "server/node/datadir.h"
 #include "server/node/dev.h"
 #include "server/node/join.h"
 #include "server/node/node.h"
 #include "server/node/node_hsm.h"
+#include "server/node/reload.h"
 #include "server/node/tasks/seal_manager.h"
 #include "server/recover/recover.h"
 #include "server/recover/restore.h"
@@ -39,10 +40,6 @@ enum {
     CA_DAYS = 3650
 };
 
-/* Describes the memory protection that private keys lack, for a start-up warning. NULL when they
- * are fully protected. */
-static const char *private_lack;
-
 static const char usage[] =
     "kluisd - a node of the kluis vault service\n"
     "\n"
@@ -54,6 +51,7 @@ static const char usage[] =
     "that\n"
     "                                     member for the cluster's nodes and settings\n"
     "  kluisd --check --config FILE       check the configuration and report errors\n"
+    "  kluisd --reload PID                send SIGHUP to a node, and report the result\n"
     "  kluisd --dev [--dir DIR] [--listen HOST:PORT] [--https HOST:PORT] [--day-ms N]\n"
     "         [--microsoft-names]         run a development node with its own CA, token and data\n"
     "                                     in DIR (default: a new directory in /tmp, not deleted);\n"
@@ -88,8 +86,9 @@ static const char usage[] =
     "                                     rebuild it; for kluis operator reseal\n"
     "  kluisd --make-token FILE           create a bearer token, and print its SHA-256 for the\n"
     "                                     configuration\n"
-    "  kluisd --make-hsm-keys --config FILE\n"
-    "                                     create the seal key and the wrap key in the node's HSM\n"
+    "  kluisd --make-hsm-keys --config FILE [--replicable]\n"
+    "                                     create the seal key and the wrap key in the node's HSM;\n"
+    "                                     --replicable lets the vendor's tools copy the seal key\n"
     "\n"
     "Print a token, valid for 15 minutes, that proves that you hold the seal, for kluis operator\n"
     "init and for the commands that take --proof-file:\n"
@@ -100,7 +99,9 @@ static const char usage[] =
     "\n"
     "  kluisd --version [--verbose]       print the version; --verbose also logs the commit\n"
     "  kluisd --help                      print this text\n"
-    "\n"
+    "\n";
+
+static const char signals_and_codes[] =
     "Signals: SIGTERM and SIGINT transfer leadership, finish running calls, sync and exit with 0.\n"
     "SIGHUP reloads the certificates, the static tokens and the other settings that kluisd(8)\n"
     "marks with (reload), and reopens the audit log and the log file.\n"
@@ -114,8 +115,8 @@ struct arguments {
     const char *config, *dir, *listen, *make_ca, *issue, *make_seal, *make_token, *operator_token,
         *https, *make_shares;
     const char *name, *cluster, *hosts;
-    uint64_t node_id, day_ms, days, shares, threshold;
-    bool init, join, check, dev, renew, make_hsm_keys, microsoft_names;
+    uint64_t node_id, day_ms, days, shares, threshold, reload;
+    bool init, join, check, dev, renew, make_hsm_keys, replicable, microsoft_names;
     bool no_node; /* --node-id none asks for a certificate that does not identify a node. */
 };
 
@@ -145,6 +146,8 @@ enum option_id {
     OPT_DAYS,
     OPT_RENEW,
     OPT_MAKE_HSM_KEYS,
+    OPT_REPLICABLE,
+    OPT_RELOAD,
     OPT_VERSION,
     OPT_HELP,
 };
@@ -175,6 +178,8 @@ static const struct option options[] = {
     {"days", required_argument, NULL, OPT_DAYS},
     {"renew", no_argument, NULL, OPT_RENEW},
     {"make-hsm-keys", no_argument, NULL, OPT_MAKE_HSM_KEYS},
+    {"replicable", no_argument, NULL, OPT_REPLICABLE},
+    {"reload", required_argument, NULL, OPT_RELOAD},
     {"version", no_argument, NULL, OPT_VERSION},
     {"help", no_argument, NULL, OPT_HELP},
     {NULL, 0, NULL, 0},
@@ -259,6 +264,11 @@ static int take_option(struct arguments *a, int id)
     case OPT_MAKE_HSM_KEYS:
         a->make_hsm_keys = true;
         return -1;
+    case OPT_REPLICABLE:
+        a->replicable = true;
+        return -1;
+    case OPT_RELOAD:
+        return number("reload", optarg, 1, INT32_MAX, &a->reload) ? -1 : KL_EXIT_USAGE;
     case OPT_NODE_ID:
         a->node_id = 0;
         a->no_node = strcmp(optarg, "none") == 0;
@@ -274,7 +284,7 @@ static int take_option(struct arguments *a, int id)
     case OPT_THRESHOLD:
         return number("threshold", optarg, 2, KL_SHARES_MAX, &a->threshold) ? -1 : KL_EXIT_USAGE;
     case OPT_HELP:
-        (void)fputs(usage, stdout);
+        (void)printf("%s%s", usage, signals_and_codes);
         return KL_EXIT_OK;
     default:
         break;
@@ -474,8 +484,18 @@ static int make_files(const struct arguments *a)
     return KL_EXIT_OK;
 }
 
-static int make_hsm_keys(const struct kl_config *config)
+static int make_hsm_keys(const struct kl_config *config, bool replicable)
 {
+    static const char *const notes[] = {
+        [KL_HSM_WRAP_KEY] = "is not extractable, so only the vendor's cloning can copy it",
+        [KL_HSM_SEAL_KEY] =
+            "is not extractable, so only the vendor's cloning can copy it; an HSM without cloning, "
+            "such as a YubiHSM 2, needs a key that was made with --replicable",
+        [KL_HSM_REPLICABLE_SEAL_KEY] = "is replicable: the vendor's tools can export it under a "
+                                       "wrapping key, for a backup or for another HSM",
+    };
+    const enum kl_hsm_key_kind kinds[] = {replicable ? KL_HSM_REPLICABLE_SEAL_KEY : KL_HSM_SEAL_KEY,
+                                          KL_HSM_WRAP_KEY};
     const char *const labels[] = {config->pkcs11_seal_key, config->pkcs11_wrap_key};
     struct kl_hsm *hsm = NULL;
     char err[ERR_LEN] =
@@ -487,9 +507,16 @@ static int make_hsm_keys(const struct kl_config *config)
     for (size_t i = 0; i < 2 && labels[i][0] != '\0' && st == KL_OK; i++) {
         bool made = false;
 
-        st = kl_hsm_make_own_key(hsm, labels[i], i == 1, &made, err, sizeof err);
+        st = kl_hsm_make_own_key(hsm, labels[i], kinds[i], &made, err, sizeof err);
         if (st == KL_OK) {
             (void)printf("%s: %s\n", labels[i], made ? "created" : "already exists");
+            (void)fflush(stdout);
+        }
+        if (made || (st == KL_OK && kinds[i] == KL_HSM_REPLICABLE_SEAL_KEY)) {
+            (void)fprintf(stderr, "kluisd: note: %s %s\n", labels[i],
+                          made ? notes[kinds[i]]
+                               : "was left as it is; for a new replicable key, give "
+                                 "pkcs11_seal_key another label");
         }
     }
     kl_hsm_free(hsm);
@@ -551,80 +578,10 @@ static int initialise(struct kl_config *config, bool initial)
     return KL_EXIT_OK;
 }
 
-static void log_change(void *arg, const char *what, bool live)
-{
-    const struct kl_config *config = arg;
-
-    /* A restart does not apply a region of the file either once the cluster stores its regions. The
-     * node has then logged the command that makes the change. */
-    if (strncmp(what, "region ", strlen("region ")) == 0 &&
-        kl_cluster_file_exists(config->data_dir)) {
-        return;
-    }
-    if (live) {
-        kl_log(KL_LOG_INFO, "main", "applied a changed setting what=\"%s\"", what);
-    } else {
-        kl_log(KL_LOG_WARN, "main",
-               "a changed setting takes effect only after a restart what=\"%s\"", what);
-    }
-}
-
-static enum kl_status open_log(const struct kl_config *config, char *err, size_t err_len)
-{
-    struct kl_log_sink *sink = NULL;
-    enum kl_status st = kl_log_sink_new(kl_config_log(config), &sink, err, err_len);
-
-    if (st == KL_OK) {
-        kl_log_sink_take(sink);
-    }
-    return st;
-}
-
-/* Reopens the audit log and the log file, for log rotation. This happens on every SIGHUP, even if
- * the new configuration is then rejected. */
-static void reopen(struct kl_node *node, const struct kl_config *config)
-{
-    char err[ERR_LEN] = "";
-
-    kl_node_reopen_audit(node);
-    if (open_log(config, err, sizeof err) != KL_OK) {
-        kl_log(KL_LOG_ERROR, "main",
-               "cannot reopen the log; the previous destination stays in use why=%s", err);
-    }
-}
-
-/* Reloads the configuration file. `config` is the configuration in use; the settings that can
- * change at run time are copied into it. */
-static void reload(struct kl_node *node, const char *path, struct kl_config *config)
-{
-    struct kl_config *now = kl_calloc(1, sizeof *now);
-    char err[ERR_LEN] = "out of memory";
-    enum kl_status st = KL_NO_MEMORY;
-
-    if (now != NULL) {
-        st = kl_join_load_config(path, now, err, sizeof err);
-    }
-    if (st == KL_OK) {
-        st = kl_node_reload(node, now, err, sizeof err);
-    }
-    if (st == KL_OK) {
-        kl_log(KL_LOG_INFO, "main", "configuration reloaded file=%s", path);
-        if (err[0] != 0) {
-            kl_log(KL_LOG_WARN, "main", "%s", err);
-        }
-        kl_config_changes(config, now, log_change, config);
-        kl_config_take_live(config, now);
-    } else {
-        kl_log(KL_LOG_ERROR, "main",
-               "configuration reload refused; the previous settings stay in use why=\"%s\"", err);
-    }
-    kl_free(now);
-}
-
 /* Handles signals until SIGTERM or SIGINT arrives. With --dev, also prints the usage instructions
  * once the node is ready. */
 static void wait_for_signals(const struct arguments *a, struct kl_node *node, const char *path,
-                             struct kl_config *config, const sigset_t *set)
+                             struct kl_config *config, const sigset_t *set, int listener)
 {
     static const struct timespec watch = {.tv_sec = WATCH_S};
     static const struct timespec soon = {.tv_nsec = SOON_MS * 1000000L};
@@ -635,8 +592,7 @@ static void wait_for_signals(const struct arguments *a, struct kl_node *node, co
         int signal_number = sigtimedwait(set, NULL, announced ? &watch : &soon);
 
         if (signal_number == SIGHUP) {
-            reopen(node, config);
-            reload(node, path, config);
+            kl_reload(node, listener, path, config);
         } else if (signal_number == SIGTERM || signal_number == SIGINT) {
             kl_log(KL_LOG_INFO, "main",
                    "received a stop signal; finishing calls and draining signal=%d", signal_number);
@@ -657,6 +613,7 @@ static void log_warning(void *arg, const char *line)
 
 static int run_node(const struct arguments *a, const char *path, struct kl_config *config)
 {
+    const int listener = kl_reload_listen(); /* It stays open until the process ends. */
     struct kl_node *node = NULL;
     enum kl_exit code = KL_EXIT_INTERNAL;
     char err[ERR_LEN] = "";
@@ -672,7 +629,7 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
     /* Every thread that is created later inherits this signal mask. */
     (void)pthread_sigmask(SIG_BLOCK, &set, NULL);
     kl_log_set_level(config->log_level);
-    if (open_log(config, err, sizeof err) != KL_OK) {
+    if (kl_node_open_log(config, err, sizeof err) != KL_OK) {
         return fail(KL_EXIT_CONFIG, err);
     }
     soft = kl_crypto_harden();
@@ -680,15 +637,15 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
         kl_log(KL_LOG_WARN, "main",
                "could not fully protect secrets in this process's memory why=\"%s\"", soft);
     }
-    if (private_lack != NULL) {
+    if (kl_private_weakness(true) != NULL) {
         kl_log(KL_LOG_WARN, "main",
                "could not fully protect private keys in this process's memory why=\"%s\"",
-               private_lack);
+               kl_private_weakness(true));
     }
     st = kl_join_complete(config, &code, err, sizeof err);
     if (st == KL_OK) {
         kl_node_warn(config, path, log_warning, NULL);
-        st = kl_node_start(config, &node, &code, err, sizeof err);
+        st = kl_node_start(path, config, &node, &code, err, sizeof err);
     }
     if (st != KL_OK) {
         kl_log(KL_LOG_ERROR, "main", "cannot start why=\"%s\"", err);
@@ -698,15 +655,10 @@ static int run_node(const struct arguments *a, const char *path, struct kl_confi
            "started version=%s commit=%s node=%s cluster=%s clients=%s port=%u", KLUIS_VERSION,
            kl_commit, config->self, config->cluster, config->listen_client,
            (unsigned)kl_node_client_port(node));
-    wait_for_signals(a, node, path, config, &set);
+    wait_for_signals(a, node, path, config, &set, listener);
     kl_node_stop(node);
     kl_log(KL_LOG_INFO, "main", "the node has stopped");
     return KL_EXIT_OK;
-}
-
-static void print_warning(void *arg, const char *line)
-{
-    (void)printf("%s: warning: %s\n", (const char *)arg, line);
 }
 
 static int with_config(const struct arguments *a, const char *path)
@@ -721,21 +673,9 @@ static int with_config(const struct arguments *a, const char *path)
     if (kl_join_load_config(path, config, err, sizeof err) != KL_OK) {
         code = fail(KL_EXIT_CONFIG, err);
     } else if (a->check) {
-        const struct kl_hsm_options token = kl_node_hsm_options(config);
-
-        if ((token.module[0] != '\0' && kl_hsm_check_files(&token, err, sizeof err) != KL_OK) ||
-            kl_node_check(config, err, sizeof err) != KL_OK) {
-            code = fail(KL_EXIT_CONFIG, err);
-        } else {
-            if (err[0] != 0) {
-                print_warning((void *)(uintptr_t)path, err);
-            }
-            kl_node_warn(config, path, print_warning, (void *)(uintptr_t)path);
-            (void)printf("%s: ok\n", path);
-            code = KL_EXIT_OK;
-        }
+        code = kl_start_check_main(path, config);
     } else if (a->make_hsm_keys) {
-        code = make_hsm_keys(config);
+        code = make_hsm_keys(config, a->replicable);
     } else if (a->init || a->join) {
         code = initialise(config, a->init);
     } else {
@@ -795,6 +735,12 @@ static const char *wrong_combination(const struct arguments *a)
                "--make-shares, --make-hsm-keys and --make-token can be given at a time\n"
                "Try 'kluisd --help'.";
     }
+    if (a->reload != 0 && (modes(a) != 0 || a->config != NULL)) {
+        return "--reload takes only the process id of a running node";
+    }
+    if (a->replicable && !a->make_hsm_keys) {
+        return "--replicable can only be used with --make-hsm-keys";
+    }
     if (a->renew && a->issue == NULL && a->make_ca == NULL) {
         return "--renew can only be used with --issue or --make-ca";
     }
@@ -820,7 +766,7 @@ int main(int argc, char **argv)
     /* TLS libraries write session keys to the file that this variable names. */
     (void)unsetenv("SSLKEYLOGFILE");
     kl_process_tune_heap();
-    private_lack = kl_private_init(); /* This must run before the first call to OpenSSL. */
+    (void)kl_private_init(); /* This must run before the first call to OpenSSL. */
     if (argc == 2 && strcmp(argv[1], KL_HSM_HELPER) == 0) {
         return kl_hsm_helper_main();
     }
@@ -859,6 +805,9 @@ int main(int argc, char **argv)
     if (a.make_ca != NULL || a.issue != NULL || a.make_seal != NULL || a.make_token != NULL ||
         a.operator_token != NULL || a.make_shares != NULL) {
         return make_files(&a);
+    }
+    if (a.reload != 0) {
+        return kl_reload_main((pid_t)a.reload);
     }
     if (a.dev) {
         return run_dev(&a);

@@ -53,6 +53,7 @@ static int run_command(struct kl_cli *cli)
         code = cli->command->run(cli);
     }
     kl_cli_say_out_of_reach(cli);
+    kl_cli_relay_forget(cli);
     kl_jmespath_free(cli->query);
     kluis_close(cli->client);
     kluis_settings_free(cli->settings.found);

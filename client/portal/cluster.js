@@ -91,6 +91,22 @@ const movesSection = (moves) => [
   }, moves.toSorted((a, b) => Boolean(a.ended) - Boolean(b.ended) || b.started.localeCompare(a.started))),
 ];
 
+const RESULTS = { passed: ['Passed', 'good'], failed: ['Failed', 'bad'] };
+
+// Loads after the rest of the page, because a silent node delays the checks.
+function checksSection() {
+  const section = h('div', {}, quiet('Checking the cluster…'));
+  management.get('/providers/Kluis.Cluster/checks').then(({ value }) => table('Checks', {
+    Check: (finding) => finding.check,
+    Result: (finding) => badge(...RESULTS[finding.result] ?? ['Not checked', 'warn']),
+    Nodes: (finding) => finding.nodes.join(', '),
+    Finding: ({ message, advice }) => [message, advice && h('div', {}, quiet(advice))],
+  }, value.toSorted((a, b) => (a.result === 'passed') - (b.result === 'passed'))))
+    .catch((error) => notice(`The checks could not be made: ${error.message}`, 'warn'))
+    .then((content) => section.replaceChildren(content));
+  return [heading('h2', 'Checks'), section];
+}
+
 export async function clusterPage() {
   const cluster = await management.get('/providers/Kluis.Cluster/status');
   const found = problems(cluster);
@@ -124,5 +140,6 @@ export async function clusterPage() {
       'Certificate expires': (node) => time(node.certificateExpires),
     }, cluster.nodes),
     cluster.moves?.length > 0 ? movesSection(cluster.moves) : null,
+    checksSection(),
   ];
 }

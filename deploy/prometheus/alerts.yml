@@ -31,12 +31,20 @@ groups:
       - alert: KluisProblem
         expr: >-
           kluis_problem{level!="critical",
-          kind!~"disk_full|audit_losing|peer_disconnected|certificate_expiring|backups_failing|lifetime_actions_failing|issuer_keys_stale|purges_held|replica_outvoted|replicas_disputed|table_damaged"} == 1
+          kind!~"disk_full|audit_losing|peer_disconnected|certificate_expiring|backups_failing|lifetime_actions_failing|issuer_keys_stale|purges_held|replica_outvoted|replicas_disputed|table_damaged|restart_unsafe|seal_file_stale"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} reports the health problem {{ $labels.kind }}"
           description: Run kluis cluster status to see the cause and the recommended action.
+
+      - alert: KluisRestartUnsafe
+        expr: max by (job, instance) (kluis_problem{kind=~"restart_unsafe|seal_file_stale"}) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} would not survive a restart"
+          description: Do not restart the node. Run kluis cluster status to see which file or device to repair.
 
       - alert: KluisReplicaDiffers
         expr: max by (job, group, replica) (kluis_replica_differs) == 1

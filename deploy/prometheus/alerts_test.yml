@@ -71,6 +71,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kluis_problem{job="kluis", instance="n1", kind="restart_unsafe", level="notice"}
+        values: 0x9 1+0x39 0x40
+    alert_rule_test:
+      - {alertname: KluisRestartUnsafe, eval_time: 12m, exp_alerts: []}
+      - alertname: KluisRestartUnsafe
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kluis, instance: n1}
+            exp_annotations:
+              summary: n1 would not survive a restart
+              description: Do not restart the node. Run kluis cluster status to see which file or device to repair.
+      - {alertname: KluisProblem, eval_time: 45m, exp_alerts: []}
+      - {alertname: KluisRestartUnsafe, eval_time: 70m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - series: kluis_replica_differs{job="kluis", instance="n1", group="1", replica="n3"}
         values: 0x9 1+0x39 0x40
       - series: kluis_replica_differs{job="kluis", instance="n2", group="1", replica="n3"}

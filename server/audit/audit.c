@@ -581,3 +581,10 @@ uint64_t kl_audit_span_ms(struct kl_audit *audit)
     schedule_coverage(audit);
     return oldest_ms == 0 || oldest_ms > wall_ms ? 0 : wall_ms - oldest_ms;
 }
+
+bool kl_audit_has_dropped_files(const struct kl_audit *audit)
+{
+    const uint64_t first_ms = audit->coverage.values[KL_COVERAGE_FIRST];
+
+    return first_ms != 0 && audit->coverage.oldest_ms > first_ms;
+}

@@ -206,5 +206,11 @@ uint64_t kl_audit_note_removed(struct kl_audit *audit, uint64_t node_id);
 /* Returns the age of the oldest record in the audit files, or 0 if there is none. It never blocks,
  * so only the next call notices that another program has deleted a file. */
 uint64_t kl_audit_span_ms(struct kl_audit *audit);
+/* Returns true if the files no longer reach back to the log's first record. Does not block. */
+bool kl_audit_has_dropped_files(const struct kl_audit *audit);
+
+/* Checks that the hash chain of the audit file at `path` could be continued, and changes nothing.
+ * Fails like kl_audit_open(). */
+KL_MUST_USE enum kl_status kl_audit_check_chain(const char *path, char *err, size_t err_len);
 
 #endif

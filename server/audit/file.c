@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -27,6 +28,13 @@ enum {
 };
 
 /* ---- the chain's files ---- */
+
+static const char chain_missing[] =
+    "the file is missing, so the audit log's hash chain cannot continue; move the audit log and "
+    "its .key file away to start a new chain";
+static const char chain_damaged[] =
+    "the file is damaged, so the audit log's hash chain cannot continue; move it, the audit log "
+    "and its .key file away to start a new chain";
 
 static enum kl_status failed(enum kl_status st, char *err, size_t err_len, const char *path,
                              const char *suffix, const char *why)
@@ -147,9 +155,7 @@ static enum kl_status begin_chain(struct kl_audit_file *f, char *err, size_t err
     if (st == KL_NOT_FOUND) {
         st = make_key(path, key);
     } else if (st == KL_OK && f->trail.size != 0) {
-        return failed(KL_CORRUPT, err, err_len, path, ".chain",
-                      "the file is missing, so the audit log's hash chain cannot continue; move "
-                      "the audit log and its .key file away to start a new chain");
+        return failed(KL_CORRUPT, err, err_len, path, ".chain", chain_missing);
     }
     if (st == KL_OK) {
         st = kl_chain_begin(&f->chain, key);
@@ -193,16 +199,11 @@ static enum kl_status catch_up(struct kl_audit_file *f)
     return st;
 }
 
-static enum kl_status continue_chain(struct kl_audit_file *f, char *err, size_t err_len)
+static enum kl_status load_chain(struct kl_audit_file *f)
 {
-    const char *path = f->trail.path;
     uint8_t saved[KL_CHAIN_FILE_LEN];
     enum kl_status st = KL_CORRUPT;
 
-    if (flock(f->chain_fd, LOCK_EX | LOCK_NB) != 0) {
-        return failed(KL_ALREADY_EXISTS, err, err_len, path, "",
-                      "another process writes this audit log; give each node its own audit_file");
-    }
     if (pread(f->chain_fd, saved, sizeof saved, 0) == (ssize_t)sizeof saved) {
         st = kl_chain_load(&f->chain, kl_bytes_of(saved, KL_CHAIN_SAVED_LEN));
     }
@@ -210,14 +211,23 @@ static enum kl_status continue_chain(struct kl_audit_file *f, char *err, size_t 
         f->firsts[i] = kl_get_be64(saved + KL_CHAIN_SAVED_LEN + 8 * i);
     }
     kl_wipe(saved, sizeof saved);
+    return st;
+}
+
+static enum kl_status continue_chain(struct kl_audit_file *f, char *err, size_t err_len)
+{
+    const char *path = f->trail.path;
+    enum kl_status st;
+
+    if (flock(f->chain_fd, LOCK_EX | LOCK_NB) != 0) {
+        return failed(KL_ALREADY_EXISTS, err, err_len, path, "",
+                      "another process writes this audit log; give each node its own audit_file");
+    }
+    st = load_chain(f);
     st = st == KL_OK ? catch_up(f) : st;
-    return st == KL_OK
-               ? st
-               : failed(st, err, err_len, path, ".chain",
-                        st == KL_CORRUPT
-                            ? "the file is damaged, so the audit log's hash chain cannot continue; "
-                              "move it, the audit log and its .key file away to start a new chain"
-                            : kl_status_info(st)->text);
+    return st == KL_OK ? st
+                       : failed(st, err, err_len, path, ".chain",
+                                st == KL_CORRUPT ? chain_damaged : kl_status_info(st)->text);
 }
 
 static enum kl_status open_chain(struct kl_audit_file *f, char *err, size_t err_len)
@@ -229,6 +239,29 @@ static enum kl_status open_chain(struct kl_audit_file *f, char *err, size_t err_
     return errno == ENOENT
                ? begin_chain(f, err, err_len)
                : failed(KL_IO, err, err_len, f->trail.path, ".chain", strerrordesc_np(errno));
+}
+
+enum kl_status kl_audit_check_chain(const char *path, char *err, size_t err_len)
+{
+    struct kl_audit_file f = {.chain_fd = open_beside(path, ".chain", O_RDWR)};
+    uint8_t key[KL_CHAIN_KEY_LEN];
+    enum kl_status st;
+    struct stat s;
+
+    if (f.chain_fd >= 0) {
+        st = load_chain(&f);
+        (void)close(f.chain_fd);
+        kl_wipe(&f, sizeof f);
+        return st == KL_OK ? st : failed(st, err, err_len, path, ".chain", chain_damaged);
+    }
+    if (errno != ENOENT) {
+        return failed(KL_IO, err, err_len, path, ".chain", strerrordesc_np(errno));
+    }
+    st = read_key(path, key);
+    kl_wipe(key, sizeof key);
+    return st == KL_OK && stat(path, &s) == 0 && s.st_size != 0
+               ? failed(KL_CORRUPT, err, err_len, path, ".chain", chain_missing)
+               : KL_OK;
 }
 
 /* ---- the file ---- */

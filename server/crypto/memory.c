@@ -80,7 +80,7 @@ static bool lock_limit_suffices(void)
     return ok;
 }
 
-const char *kl_crypto_harden(void)
+const char *kl_crypto_weakness(bool may_swap)
 {
     static const char *const texts[] = {
         NULL,
@@ -103,8 +103,13 @@ const char *kl_crypto_harden(void)
     if (prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) != 0) {
         lacking |= 2u;
     }
-    if (!lock_limit_suffices()) {
+    if (may_swap && !lock_limit_suffices()) {
         lacking |= 4u;
     }
     return texts[lacking];
+}
+
+const char *kl_crypto_harden(void)
+{
+    return kl_crypto_weakness(true);
 }

@@ -22,4 +22,7 @@ void kl_key_memory_allow(void);
 /* Wipes and frees key memory. n is the size passed to kl_key_memory_new(); p may be NULL. */
 void kl_key_memory_free(void *p, size_t n);
 
+/* Repeats kl_crypto_harden(). Memory that cannot be locked counts only if the machine may swap. */
+const char *kl_crypto_weakness(bool may_swap);
+
 #endif

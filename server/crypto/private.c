@@ -155,7 +155,7 @@ static void show_to_leak_checker(void)
 #endif
 }
 
-const char *kl_private_init(void)
+static const char *set_up(void)
 {
     int got;
 
@@ -174,6 +174,19 @@ const char *kl_private_init(void)
     return got == 1 && kl_arena_memory_is_locked() ? NULL
                                                    : "private keys may be swapped to disk; raise "
                                                      "the limit on locked memory (RLIMIT_MEMLOCK)";
+}
+
+static const char *weakness;
+
+const char *kl_private_init(void)
+{
+    weakness = set_up();
+    return weakness;
+}
+
+const char *kl_private_weakness(bool may_swap)
+{
+    return ready && !may_swap ? NULL : weakness;
 }
 
 void kl_private_enter(void)

@@ -16,6 +16,8 @@
 /* Sets up private memory. Call it once, before OpenSSL is used and before any thread is started.
  * Returns NULL on success, or a warning to log about the protection that is missing. */
 const char *kl_private_init(void);
+/* Returns the result of that call again. Unlocked memory counts only if the machine may swap. */
+const char *kl_private_weakness(bool may_swap);
 
 /* Begin and end a section in which this thread allocates private memory. Sections may nest. Both do
  * nothing unless kl_private_init() was called, as in tools and tests. */

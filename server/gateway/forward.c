@@ -536,7 +536,9 @@ static void send_call(struct kl_exchange *x)
         .deadline_ms = now_us < x->deadline_us ? (unsigned)((x->deadline_us - now_us) / 1000) : 0,
         .request_id =
             kl_bytes_of(rpc->request_id, kl_method_writes(rpc->route->method) ? KL_ID_LEN : 0),
-        .authorization = kl_http_header(x->head, "Authorization"),
+        .authorization = rpc->only != 0 && kl_method_has(rpc->route->method, KL_METHOD_NO_TOKEN)
+                             ? NULL /* The node may be a witness. */
+                             : kl_http_header(x->head, "Authorization"),
         .remote = rpc->remote,
         .audience = rpc->audience,
         .consistency =

@@ -18,6 +18,7 @@ struct kl_audit;
 struct kl_issuer_view;
 struct kl_pkey_cache;
 struct kl_login_throttle;
+struct kl_node_findings;
 struct kl_redemption;
 struct kl_topology;
 struct kl_webhook_view;
@@ -143,6 +144,14 @@ struct kl_node_view {
     const char *(*problem)(void *ctx, char space[KL_PROBLEM_SUMMARY_LEN]);
     /* Passes every kind of problem to fn, the worst first. Does not block. May be NULL. */
     void (*problems)(void *ctx, kl_problem_fn fn, void *arg);
+    /* The next three block, and may be NULL. at_restart writes why the node could not serve after a
+     * restart, and try_seal why its HSM does not provide the seal with this label and id; both
+     * write "" if there is no obstacle. examine adds the findings that only the node can make
+     * (server/handlers/cluster/findings.h). */
+    void (*at_restart)(void *ctx, char *why, size_t why_len);
+    void (*try_seal)(void *ctx, const char *label, const uint8_t *seal_id, char *why,
+                     size_t why_len);
+    void (*examine)(void *ctx, struct kl_node_findings *findings);
     /* Access to the node's seal; NULL if the node has none, as on a witness. */
     const struct kl_seal_view *seal;
     /* Calls fn once for each counter that the cluster status reports. */

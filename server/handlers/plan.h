@@ -65,11 +65,29 @@ enum kl_step {
     KL_STEP_PROPOSE,
     /* Calls plan->method on the leader of plan->group, and passes the reply to plan->then. */
     KL_STEP_REMOTE,
+    /* Sends plan->fan_out to its nodes in parallel, and calls plan->then when each has answered or
+     * failed. The step itself fails only if nothing was sent. */
+    KL_STEP_FAN_OUT,
     /* Starts an asynchronous operation with plan->start, and calls plan->then when it ends. */
     KL_STEP_WAIT,
     /* Starts a new read and runs the route's handler again, because the data it read has
      * changed. */
     KL_STEP_AGAIN,
+};
+
+/* One request for several nodes, which may include this one. It lives in the call's arena. */
+struct kl_fan_out {
+    /* A method of the Internal service, or one with KL_METHOD_RELAYED, which is called on behalf of
+     * the caller. */
+    const struct kl_method *method;
+    struct kl_bytes request;
+    unsigned timeout_ms; /* 0 means as long as the call's deadline allows. */
+    size_t n;
+    struct kl_node_answer {
+        uint64_t node_id;
+        enum kl_status status; /* The step sets this member and the packed response. */
+        struct kl_bytes response;
+    } nodes[KL_NODES_MAX];
 };
 
 struct kl_plan {
@@ -85,6 +103,7 @@ struct kl_plan {
     uint16_t group; /* For KL_STEP_REMOTE: the group whose leader receives the call. */
     /* For KL_STEP_REMOTE: the monotonic time at which the step fails, or 0 for the call's deadline. */
     uint64_t give_up_us;
+    struct kl_fan_out *fan_out; /* For KL_STEP_FAN_OUT. */
     /* For KL_STEP_WAIT: starts the operation, which must call `done` when it ends. */
     void (*start)(struct kl_call *call, kl_group_done_fn done, void *arg);
     /* Continues the call after the step, and stores the next step in *plan. `status` is the outcome

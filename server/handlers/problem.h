@@ -14,7 +14,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { KL_PROBLEM_TEXT_LEN = 256 };
+enum { KL_PROBLEM_TEXT_LEN = 256, KL_PROBLEM_LINE_LEN = 2 * KL_PROBLEM_TEXT_LEN + 2 };
 
 enum kl_severity {
     KL_SEVERITY_CRITICAL, /* The node is not ready: /readyz and Health.Check fail. */
@@ -25,8 +25,9 @@ enum kl_severity {
 struct kl_problem {
     const char *kind; /* A static, stable name of the problem for scripts and metrics. */
     enum kl_severity severity;
-    bool present;       /* The remaining fields are only set when this is true. */
-    const char *advice; /* A static text that tells the operator what to do. */
+    bool allows_restart; /* The status lists it under `warnings`, so kluis-restart continues. */
+    bool present;        /* The remaining fields are only set when this is true. */
+    const char *advice;  /* A static text that tells the operator what to do. */
     /* Probes show the message without a token, so it names no vault, path or other node. */
     char message[KL_PROBLEM_TEXT_LEN];
     char detail[KL_PROBLEM_TEXT_LEN]; /* For callers who may read the status; may be empty. */
@@ -42,6 +43,13 @@ static inline const char *kl_severity_name(enum kl_severity severity)
     return severity == KL_SEVERITY_CRITICAL  ? "critical"
            : severity == KL_SEVERITY_WARNING ? "warning"
                                              : "notice";
+}
+
+/* Writes the message and its detail, for a caller who may read the status. */
+static inline void kl_problem_line(const struct kl_problem *p, char out[KL_PROBLEM_LINE_LEN])
+{
+    (void)snprintf(out, KL_PROBLEM_LINE_LEN, "%s%s%s", p->message, p->detail[0] == 0 ? "" : ": ",
+                   p->detail);
 }
 
 /* The answer to a health probe. A zeroed struct describes a node without problems. */

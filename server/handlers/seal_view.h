@@ -29,8 +29,6 @@ struct kl_seal_view {
      * key; "" selects the configured label. Blocks. */
     enum kl_status (*provided)(void *ctx, enum kl_seal_provider provider, const char *label,
                                struct kl_seal **out, char why[KL_SEAL_WHY_LEN]);
-    /* Returns true if the node could restart with its files as they are now. Blocks. */
-    bool (*would_start)(void *ctx, char why[KL_SEAL_WHY_LEN]);
     /* Loads the keyring from this node's replica of the metadata group immediately, instead of at
      * the next regular check. Blocks. */
     void (*follow)(void *ctx);

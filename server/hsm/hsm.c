@@ -16,6 +16,7 @@
 #include <errno.h>
 #include <openssl/crypto.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <time.h>
 #include <unistd.h>
@@ -58,6 +59,9 @@ struct kl_hsm {
     struct kl_pin refused;
     /* The PIN of the last login, if that failed and may have counted as a wrong PIN. */
     struct kl_pin doubted;
+    struct kl_lane trial; /* The helper of kl_hsm_try(). */
+    atomic_bool has_refused;
+    atomic_bool suspect; /* A task has failed in a way that the HSM may be to blame for. */
 };
 
 static bool copy(char *to, size_t len, const char *text)
@@ -246,6 +250,7 @@ static enum kl_status log_in(struct kl_hsm *h, struct kl_lane *lane, char *err, 
         st = outcome(answer, err, err_len);
         if (answer->pin_refused) {
             h->refused = h->pin;
+            atomic_store(&h->has_refused, true);
         }
     }
     if (st != KL_OK) {
@@ -318,11 +323,15 @@ enum kl_status kl_hsm_ask(struct kl_hsm *hsm, const Kluis__Hsm__Request *request
         kl_lane_stop(&p->lane);
     }
     leave_place(hsm, p, st == KL_TIMEOUT);
+    if (request->task != KLUIS__HSM__TASK__TASK_LOOK && st != KL_OK && st != KL_INVALID_ARGUMENT &&
+        st != KL_UNIMPLEMENTED) {
+        atomic_store(&hsm->suspect, true);
+    }
     return st == KL_TIMEOUT ? KL_UNAVAILABLE : st;
 }
 
-enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *label, bool wraps, bool *made,
-                                   char *err, size_t err_len)
+enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *label, enum kl_hsm_key_kind kind,
+                                   bool *made, char *err, size_t err_len)
 {
     Kluis__Hsm__Request request = KLUIS__HSM__REQUEST__INIT;
     Kluis__Hsm__Answer *answer = NULL;
@@ -330,7 +339,8 @@ enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *label, bool w
 
     request.task = KLUIS__HSM__TASK__TASK_MAKE_OWN;
     request.label = (char *)(uintptr_t)label;
-    request.wraps = wraps;
+    request.wraps = kind == KL_HSM_WRAP_KEY;
+    request.replicable = kind == KL_HSM_REPLICABLE_SEAL_KEY;
     st = kl_hsm_ask(hsm, &request, true, &answer, err, err_len);
     if (st == KL_OK) {
         *made = answer->made;
@@ -339,16 +349,19 @@ enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *label, bool w
     return st;
 }
 
-enum kl_status kl_hsm_seal_key(struct kl_hsm *hsm, const char *label,
-                               uint8_t out[KL_HSM_SEAL_KEY_LEN], char *err, size_t err_len)
+static Kluis__Hsm__Request key_request(Kluis__Hsm__Task task, const char *label)
 {
     Kluis__Hsm__Request request = KLUIS__HSM__REQUEST__INIT;
-    Kluis__Hsm__Answer *answer = NULL;
-    enum kl_status st;
 
-    request.task = KLUIS__HSM__TASK__TASK_SEAL_KEY;
-    request.label = label == NULL ? hsm->seal_key : (char *)(uintptr_t)label;
-    st = kl_hsm_ask(hsm, &request, false, &answer, err, err_len);
+    request.task = task;
+    request.label = (char *)(uintptr_t)label;
+    return request;
+}
+
+/* Copies the seal key out of the answer to a task that has ended with `st`, and frees the answer. */
+static enum kl_status take_seal_key(enum kl_status st, Kluis__Hsm__Answer *answer,
+                                    uint8_t out[KL_HSM_SEAL_KEY_LEN], char *err, size_t err_len)
+{
     if (st == KL_OK && answer->value.len != KL_HSM_SEAL_KEY_LEN) {
         (void)snprintf(err, err_len,
                        "the HSM encrypted %d bytes with the seal key but returned %zu bytes",
@@ -360,4 +373,74 @@ enum kl_status kl_hsm_seal_key(struct kl_hsm *hsm, const char *label,
     }
     kl_hsm_message_free(answer);
     return st;
+}
+
+enum kl_status kl_hsm_seal_key(struct kl_hsm *hsm, const char *label,
+                               uint8_t out[KL_HSM_SEAL_KEY_LEN], char *err, size_t err_len)
+{
+    const Kluis__Hsm__Request request =
+        key_request(KLUIS__HSM__TASK__TASK_SEAL_KEY, label == NULL ? hsm->seal_key : label);
+    Kluis__Hsm__Answer *answer = NULL;
+    const enum kl_status st = kl_hsm_ask(hsm, &request, false, &answer, err, err_len);
+
+    return take_seal_key(st, answer, out, err, err_len);
+}
+
+/* ---- health ---- */
+
+void kl_hsm_try(struct kl_hsm *hsm, const char *seal_label, uint8_t seal_key[KL_HSM_SEAL_KEY_LEN],
+                struct kl_hsm_trial *out)
+{
+    Kluis__Hsm__Request request = key_request(KLUIS__HSM__TASK__TASK_LOOK, hsm->wrap_key);
+    Kluis__Hsm__Answer *answer = NULL;
+
+    *out = (struct kl_hsm_trial){.seal = KL_OK, .wrap = KL_OK};
+    out->login = open_lane(hsm, &hsm->trial, out->why, sizeof out->why);
+    if (out->login != KL_OK) {
+        out->seal = seal_label == NULL ? KL_OK : out->login;
+        out->wrap = out->login;
+        return;
+    }
+    if (hsm->wrap_key[0] != '\0') {
+        out->wrap = try_once(hsm, &hsm->trial, &request, false, &answer, out->why, sizeof out->why);
+        kl_hsm_message_free(answer);
+        answer = NULL;
+    }
+    if (seal_label != NULL) {
+        request = key_request(KLUIS__HSM__TASK__TASK_SEAL_KEY,
+                              seal_label[0] == '\0' ? hsm->seal_key : seal_label);
+        out->seal = try_once(hsm, &hsm->trial, &request, false, &answer, out->why, sizeof out->why);
+        out->seal = take_seal_key(out->seal, answer, seal_key, out->why, sizeof out->why);
+    }
+    kl_lane_stop(&hsm->trial);
+}
+
+bool kl_hsm_has_failed(struct kl_hsm *hsm, char *err, size_t err_len)
+{
+    const Kluis__Hsm__Request request = key_request(KLUIS__HSM__TASK__TASK_LOOK, hsm->wrap_key);
+    Kluis__Hsm__Answer *answer = NULL;
+    enum kl_status st;
+
+    if (!atomic_exchange(&hsm->suspect, false) || hsm->wrap_key[0] == '\0') {
+        return false;
+    }
+    st = kl_hsm_ask(hsm, &request, false, &answer, err, err_len);
+    kl_hsm_message_free(answer);
+    return st != KL_OK && st != KL_EXHAUSTED && st != KL_NO_MEMORY;
+}
+
+bool kl_hsm_pin_is_refused(struct kl_hsm *hsm)
+{
+    char err[KL_HSM_WHY_LEN];
+    bool refused;
+
+    if (!atomic_load(&hsm->has_refused)) {
+        return false;
+    }
+    (void)pthread_mutex_lock(&hsm->login);
+    refused = kl_pin_read(hsm->pin_file, &hsm->pin, err, sizeof err) == KL_OK &&
+              CRYPTO_memcmp(&hsm->pin, &hsm->refused, sizeof hsm->pin) == 0;
+    kl_wipe(&hsm->pin, sizeof hsm->pin);
+    (void)pthread_mutex_unlock(&hsm->login);
+    return refused;
 }

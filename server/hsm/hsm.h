@@ -55,10 +55,16 @@ void kl_hsm_free(struct kl_hsm *hsm);
 KL_MUST_USE enum kl_status kl_hsm_check_files(const struct kl_hsm_options *options, char *err,
                                               size_t err_len);
 
-/* Creates a non-extractable AES-256 key in the HSM unless one with that label exists; *made reports
- * whether it did. The key can only wrap and unwrap keys or, if `wraps` is false, only encrypt. */
-KL_MUST_USE enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *label, bool wraps,
-                                               bool *made, char *err, size_t err_len);
+enum kl_hsm_key_kind {
+    KL_HSM_WRAP_KEY,            /* It only wraps and unwraps keys, and is not extractable. */
+    KL_HSM_SEAL_KEY,            /* It only encrypts, and is not extractable. */
+    KL_HSM_REPLICABLE_SEAL_KEY, /* It only encrypts, and can be exported under a wrapping key. */
+};
+/* Creates an AES-256 key in the HSM unless one with that label exists; *made reports whether it
+ * did. */
+KL_MUST_USE enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *label,
+                                               enum kl_hsm_key_kind kind, bool *made, char *err,
+                                               size_t err_len);
 
 /* Derives the seal key by encrypting a fixed text with the HSM's AES key of that label (NULL:
  * options.seal_key). Every HSM with that key gives the same result, which cannot be computed
@@ -66,6 +72,21 @@ KL_MUST_USE enum kl_status kl_hsm_make_own_key(struct kl_hsm *hsm, const char *l
 KL_MUST_USE enum kl_status kl_hsm_seal_key(struct kl_hsm *hsm, const char *label,
                                            uint8_t out[KL_HSM_SEAL_KEY_LEN], char *err,
                                            size_t err_len);
+
+struct kl_hsm_trial {
+    enum kl_status login, seal, wrap; /* A failed login also fails the steps that needed it. */
+    char why[256];                    /* The message of the last step that failed. */
+};
+/* Does what a starting node would, in a new helper: logs in, looks for the wrap key, and derives the
+ * seal key unless seal_label is NULL ("" means options.seal_key). It uses a login attempt. Only one
+ * thread at a time may call it. */
+void kl_hsm_try(struct kl_hsm *hsm, const char *seal_label, uint8_t seal_key[KL_HSM_SEAL_KEY_LEN],
+                struct kl_hsm_trial *out);
+/* Returns true if a task has failed since the last call, and the HSM cannot find its wrap key now
+ * either. That second step keeps a caller's bad input from counting against the HSM. */
+bool kl_hsm_has_failed(struct kl_hsm *hsm, char *err, size_t err_len);
+/* Returns true if the PIN file holds a PIN that the HSM has refused. */
+bool kl_hsm_pin_is_refused(struct kl_hsm *hsm);
 
 /* Runs the main loop of a helper process and returns its exit code. */
 int kl_hsm_helper_main(void);

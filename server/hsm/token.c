@@ -253,6 +253,7 @@ enum kl_status kl_token_make_own(struct kl_token *t, const Kluis__Hsm__Request *
     CK_BBOOL no = CK_FALSE;
     CK_BBOOL wraps = request->wraps ? CK_TRUE : CK_FALSE;
     CK_BBOOL encrypts = request->wraps ? CK_FALSE : CK_TRUE;
+    CK_BBOOL extractable = request->replicable ? CK_TRUE : CK_FALSE;
     /* Without this template, anyone with the PIN could unwrap a key as extractable and read it. */
     CK_ATTRIBUTE unwrapped[] = {KL_ATTRIBUTE(CKA_SENSITIVE, yes), KL_ATTRIBUTE(CKA_EXTRACTABLE, no),
                                 KL_ATTRIBUTE(CKA_DERIVE, no)};
@@ -262,7 +263,7 @@ enum kl_status kl_token_make_own(struct kl_token *t, const Kluis__Hsm__Request *
         KL_ATTRIBUTE(CKA_TOKEN, yes),
         KL_ATTRIBUTE(CKA_PRIVATE, yes),
         KL_ATTRIBUTE(CKA_SENSITIVE, yes),
-        KL_ATTRIBUTE(CKA_EXTRACTABLE, no),
+        KL_ATTRIBUTE(CKA_EXTRACTABLE, extractable),
         KL_ATTRIBUTE(CKA_MODIFIABLE, no),
         KL_ATTRIBUTE(CKA_ENCRYPT, encrypts),
         KL_ATTRIBUTE(CKA_DECRYPT, no),

@@ -6,22 +6,18 @@
 
 #include "common/alloc.h"
 #include "server/crypto/files.h"
+#include "server/node/checks/conditions.h"
 #include "server/node/cluster_file.h"
 #include "server/node/proxies.h"
 #include "server/node/tasks/webhooks.h"
 #include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 
-#include <assert.h>
 #include <dirent.h>
 #include <errno.h>
-#include <grp.h>
-#include <libgen.h>
-#include <pwd.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 enum {
@@ -92,6 +88,9 @@ static enum kl_status read_certificates(const struct kl_config *c, const char *a
 static void publish_ends(struct kl_node *node)
 {
     atomic_store(&node->certificate_ends_ms, kl_certificates_end_ms(&node->certificates));
+    atomic_store(&node->certificate_is_accepted, node->certificates.ca.until_ms != 0 &&
+                                                     node->certificates.chain_error == NULL &&
+                                                     node->certificates.named);
     atomic_store(&node->own_ends_ms, node->certificates.own.until_ms);
     atomic_store(&node->ca_ends_ms, kl_certificates_ca_end_ms(&node->certificates));
     atomic_store(&node->intermediate_ends_ms, node->certificates.intermediates.until_ms);
@@ -132,6 +131,7 @@ enum kl_status kl_node_open_credentials(struct kl_node *node, char *err, size_t 
             .peers = &node->peers,
             .rotation = &node->rotation,
             .cannot_serve = kl_node_cannot_serve,
+            .conditions = kl_node_conditions,
         };
 
         st = kl_seal_manager_new(&o, &node->seal_manager, err, err_len);
@@ -145,7 +145,7 @@ enum kl_status kl_node_open_credentials(struct kl_node *node, char *err, size_t 
                                   &node->certificates, err, err_len);
     }
     if (st == KL_OK) {
-        st = kl_validity_read(c->https_cert_file, &node->https, err, err_len);
+        st = kl_validity_read(c->https_cert_file, c->ca_file, &node->https, err, err_len);
         publish_ends(node);
         atomic_store(&node->https_untrusted, https_has_former_ca(c));
     }
@@ -228,74 +228,6 @@ enum kl_status kl_node_check_data(const struct kl_config *c, char *err, size_t e
     return warning ? KL_OK : st;
 }
 
-/* Does not create the audit file: if root ran kluisd --check, the node's own user could not write
- * to it. */
-enum kl_status kl_node_check_audit(const struct kl_config *c, char *err, size_t err_len)
-{
-    const size_t data_len = strlen(c->data_dir);
-    char dir[KL_PATH_MAX];
-    struct stat s;
-
-    if (c->audit_file[0] == 0 || strcmp(c->audit_file, "off") == 0 ||
-        (strncmp(c->audit_file, c->data_dir, data_len) == 0 && c->audit_file[data_len] == '/')) {
-        /* Auditing is off, or the file is inside data_dir, which may not exist yet. */
-        return KL_OK;
-    }
-    if (stat(c->audit_file, &s) == 0) {
-        if (!S_ISREG(s.st_mode)) {
-            errno = EINVAL;
-        } else if (access(c->audit_file, R_OK | W_OK) == 0) {
-            return KL_OK;
-        }
-    } else if (errno == ENOENT) {
-        (void)snprintf(dir, sizeof dir, "%s", c->audit_file);
-        if (access(dirname(dir), W_OK | X_OK) == 0) {
-            return KL_OK;
-        }
-    }
-    (void)snprintf(err, err_len, "cannot use audit_file %s: %s", c->audit_file,
-                   strerrordesc_np(errno));
-    return KL_IO;
-}
-
-enum kl_status kl_node_check(const struct kl_config *config, char *err, size_t err_len)
-{
-    struct kl_node *node = kl_calloc(1, sizeof *node);
-    enum kl_status st;
-
-    if (node == NULL) {
-        (void)snprintf(err, err_len, "out of memory");
-        return KL_NO_MEMORY;
-    }
-    node->config = *config;
-    st = kl_node_open_credentials(node, err, err_len);
-    if (st == KL_OK) {
-        st = read_certificates(config, kl_config_self(config)->client_address, &node->certificates,
-                               err, err_len);
-    }
-    if (st == KL_OK) {
-        st = kl_node_check_audit(config, err, err_len);
-    }
-    if (st == KL_OK) {
-        st = kl_log_sink_check(kl_config_log(config), err, err_len);
-    }
-    if (st == KL_OK) {
-        st = kl_node_check_data(config, err, err_len);
-    }
-    if (st == KL_OK && !kl_config_self(config)->witness) {
-        /* A separate buffer, so that a warning already in err is not overwritten. */
-        char why[LINE_LEN] = "";
-
-        st = kl_seal_manager_check_seal(config, why, sizeof why);
-        if (st != KL_OK) {
-            (void)snprintf(err, err_len, "%s", why);
-        }
-    }
-    kl_node_close_credentials(node);
-    kl_free(node);
-    return st;
-}
-
 /* ---- warnings ---- */
 
 struct named_file {
@@ -327,59 +259,6 @@ static void warn_of_others(const struct named_file files[FILES_N], uid_t owner,
     }
 }
 
-/* Returns a bit mask of the files that `user` cannot read. A child process switches to that user
- * and tries, because access depends on every parent directory, on groups and on ACLs. */
-static unsigned unreadable(const struct named_file files[FILES_N], const struct passwd *user)
-{
-    unsigned bits = 0;
-    int status = 0;
-    pid_t child = fork();
-
-    if (child == 0) {
-        if (initgroups(user->pw_name, user->pw_gid) != 0 || setgid(user->pw_gid) != 0 ||
-            setuid(user->pw_uid) != 0) {
-            _exit(0);
-        }
-        for (unsigned i = 0; i < FILES_N; i++) {
-            if (files[i].path[0] != 0 && access(files[i].path, R_OK) != 0 && errno == EACCES) {
-                bits |= 1u << i;
-            }
-        }
-        _exit((int)bits);
-    }
-    return child > 0 && waitpid(child, &status, 0) == child && WIFEXITED(status)
-               ? (unsigned)WEXITSTATUS(status)
-               : 0;
-}
-static_assert(FILES_N <= 8, "an exit status has only 8 bits, one for each file");
-
-/* When run as root, warns about files that the owner of data_dir cannot read. The node runs as that
- * user, so a file that root copied could make the next reload or start fail. */
-static void warn_of_unreadable(const struct named_file files[FILES_N], uid_t owner,
-                               void (*fn)(void *arg, const char *line), void *arg)
-{
-    char text[LINE_LEN];
-    char line[2 * LINE_LEN];
-    struct passwd user;
-    struct passwd *u = NULL;
-    unsigned bits;
-
-    if (geteuid() != 0 || owner == 0 || getpwuid_r(owner, &user, text, sizeof text, &u) != 0 ||
-        u == NULL) {
-        return;
-    }
-    bits = unreadable(files, u);
-    for (unsigned i = 0; i < FILES_N; i++) {
-        if ((bits >> i & 1u) != 0) {
-            (void)snprintf(line, sizeof line,
-                           "%s %s cannot be read by %s, who owns data_dir, so kluisd will not "
-                           "start as that user; change the file's owner (chown)",
-                           files[i].key, files[i].path, u->pw_name);
-            fn(arg, line);
-        }
-    }
-}
-
 static void warn_of_files(const struct kl_config *c, const char *path,
                           void (*fn)(void *arg, const char *line), void *arg)
 {
@@ -398,7 +277,6 @@ static void warn_of_files(const struct kl_config *c, const char *path,
     uid_t owner = stat(c->data_dir, &s) == 0 ? s.st_uid : geteuid();
 
     warn_of_others(files, owner, fn, arg);
-    warn_of_unreadable(files, owner, fn, arg);
 }
 
 /* Warns about a region that has groups in the data directory but no serving node in the
@@ -660,7 +538,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
                                      config->ca_file, err, err_len);
     }
     if (st == KL_OK) {
-        st = kl_validity_read(config->https_cert_file, &https, err, err_len);
+        st = kl_validity_read(config->https_cert_file, config->ca_file, &https, err, err_len);
     }
     if (st == KL_OK) {
         st = open_tls(config, &tls, err, err_len);

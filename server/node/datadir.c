@@ -416,6 +416,41 @@ enum kl_status kl_datadir_group_check(const char *dir, const struct kl_datadir *
     return KL_OK;
 }
 
+/* Returns KL_IO if DIR/NAME exists, and this process could not both read and change it. */
+static enum kl_status check_access(const char *dir, const char *name, char *err, size_t err_len)
+{
+    char path[PATH_LEN];
+
+    if (!join_path(path, dir, name) || access(path, R_OK | W_OK) == 0 || errno == ENOENT) {
+        return KL_OK;
+    }
+    say(err, err_len, path, strerrordesc_np(errno));
+    return KL_IO;
+}
+
+enum kl_status kl_datadir_check(const char *dir, const struct kl_datadir *d, char *err,
+                                size_t err_len)
+{
+    static const char *const own[] = {".", "lock", "lives"};
+    static const char *const of_group[] = {".", "log/.", "state/.", "stored"};
+    enum kl_status st = KL_OK;
+
+    for (size_t i = 0; st == KL_OK && i < sizeof own / sizeof own[0]; i++) {
+        st = check_access(dir, own[i], err, err_len);
+    }
+    for (uint16_t group = 0; st == KL_OK && group < KL_GROUPS_MAX; group++) {
+        for (size_t i = 0;
+             st == KL_OK && d->opened[group] && i < sizeof of_group / sizeof of_group[0]; i++) {
+            char name[32];
+
+            (void)snprintf(name, sizeof name, "g%u/%s", (unsigned)group, of_group[i]);
+            st = check_access(dir, name, err, err_len);
+        }
+        st = st == KL_OK ? kl_datadir_group_check(dir, d, group, err, err_len) : st;
+    }
+    return st;
+}
+
 enum kl_status kl_datadir_note_groups(const char *dir, struct kl_datadir *d, const uint16_t *groups,
                                       size_t n, char *err, size_t err_len)
 {

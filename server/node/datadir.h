@@ -18,6 +18,8 @@
  *                   the periods that the audit files should cover (server/audit/coverage.h)
  *   DIR/regions     the regions that the cluster was created with (server/node/regions.c)
  *   DIR/seal-id     the id of the keyring's seal, for --check (server/node/tasks/seal_manager.c)
+ *   DIR/pin-refused, DIR/pin-suspended
+ *                   keep checks from trying the HSM's PIN (server/node/checks/start.h)
  *   DIR/left-gN     a text file, written before a replica of group N is shredded:
  *                     term TERM
  *                     index INDEX
@@ -88,6 +90,10 @@ KL_MUST_USE enum kl_status kl_datadir_group(const char *dir, uint16_t group, cha
  * one is missing. */
 KL_MUST_USE enum kl_status kl_datadir_group_check(const char *dir, const struct kl_datadir *d,
                                                   uint16_t group, char *err, size_t err_len);
+/* Checks that the groups' folders exist, and that this process may change them and the node's own
+ * files. It reads neither the logs nor the stores. Returns KL_IO or KL_CORRUPT. */
+KL_MUST_USE enum kl_status kl_datadir_check(const char *dir, const struct kl_datadir *d, char *err,
+                                            size_t err_len);
 /* Records in the identity file that these groups have been opened. Writes nothing if all are
  * already recorded. */
 KL_MUST_USE enum kl_status kl_datadir_note_groups(const char *dir, struct kl_datadir *d,

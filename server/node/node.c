@@ -7,6 +7,7 @@
 #include "common/alloc.h"
 #include "server/auth/login_throttle.h"
 #include "server/crypto/pkey/cache.h"
+#include "server/node/checks/self_check.h"
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/metrics/monitor.h"
 #include "server/node/proxies.h"
@@ -285,7 +286,7 @@ static enum kl_status open_listeners(struct kl_node *node, enum kl_exit *exit_co
     return st == KL_OK ? kl_runner_start(node->env.runner) : st;
 }
 
-enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **out,
+enum kl_status kl_node_start(const char *path, const struct kl_config *config, struct kl_node **out,
                              enum kl_exit *exit_code, char *err, size_t err_len)
 {
     struct kl_node *node = kl_calloc(1, sizeof *node);
@@ -318,7 +319,8 @@ enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **ou
     }
     if (st == KL_OK) {
         *exit_code = KL_EXIT_INTERNAL;
-        st = kl_node_start_tasks(node);
+        st = kl_self_check_new(node, path, config, &node->self_check);
+        st = st == KL_OK ? kl_node_start_tasks(node) : st;
         atomic_store(&node->started, st == KL_OK);
     }
     if (st == KL_OK) {
@@ -448,6 +450,7 @@ static void free_node(struct kl_node *node)
     kl_webhooks_free(node->webhooks);
     kl_verifier_free(node->verifier);
     kl_expiry_scan_free(node->expiry_scan);
+    kl_self_check_free(node->self_check);
     kl_free(node->watchdog);
     kl_runner_free(node->env.runner);
     kl_node_clock_free(node->clock);
@@ -487,6 +490,7 @@ void kl_node_stop(struct kl_node *node)
     kl_backups_stop(node->backups);
     kl_issuers_stop(node->issuers);
     kl_webhooks_stop(node->webhooks);
+    kl_runner_stop(node->env.runner, KL_TASK_SELF_CHECK);
     kl_runner_stop(node->env.runner, KL_TASK_SEAL_MANAGER);
     kl_runner_stop(node->env.runner, KL_TASK_WATCHDOG);
     kl_gate_free(node->gate);

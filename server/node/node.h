@@ -14,13 +14,12 @@ struct kl_node;
 /*
  * Starts a node on an initialised data directory. Returns once the node listens, which may be
  * before it is ready to serve. On failure, sets *exit_code and writes a message to err.
+ * `config` was read from `path`, which must stay valid.
  */
-KL_MUST_USE enum kl_status kl_node_start(const struct kl_config *config, struct kl_node **out,
-                                         enum kl_exit *exit_code, char *err, size_t err_len);
+KL_MUST_USE enum kl_status kl_node_start(const char *path, const struct kl_config *config,
+                                         struct kl_node **out, enum kl_exit *exit_code, char *err,
+                                         size_t err_len);
 
-/* Checks that the files named in the configuration are usable and that the configuration matches
- * the data directory (kluisd --check). err receives the error, or possibly a warning with KL_OK. */
-KL_MUST_USE enum kl_status kl_node_check(const struct kl_config *config, char *err, size_t err_len);
 /* Opens the audit log that the configuration specifies. On failure, err receives a message. */
 KL_MUST_USE enum kl_status kl_node_audit_open(const struct kl_config *config, struct kl_audit **out,
                                               char *err, size_t err_len);

@@ -1,16 +1,57 @@
 /* Opens the audit log that the configuration specifies, for a node or for an offline command. */
 #include "server/node/node_parts.h"
 
+#include <errno.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
-enum { PATH_LEN = 1200 };
+enum { PATH_LEN = KL_NODE_PATH_LEN };
+
+bool kl_node_audit_file(const struct kl_config *c, char path[PATH_LEN])
+{
+    if (c->audit_file[0] == 0) {
+        (void)snprintf(path, PATH_LEN, "%s/audit.log", c->data_dir);
+    } else {
+        (void)snprintf(path, PATH_LEN, "%s", c->audit_file);
+    }
+    return strcmp(c->audit_file, "off") != 0 && (c->audit_to & KL_CONFIG_AUDIT_FILE) != 0;
+}
+
+/* Does not create the audit file: if root ran kluisd --check, the node's own user could not write
+ * to it. */
+enum kl_status kl_node_check_audit(const struct kl_config *c, char *err, size_t err_len)
+{
+    const size_t data_len = strlen(c->data_dir);
+    char path[PATH_LEN], dir[PATH_LEN];
+    bool usable = false;
+    struct stat s;
+
+    if (!kl_node_audit_file(c, path) || (strncmp(path, c->data_dir, data_len) == 0 &&
+                                         path[data_len] == '/' && access(c->data_dir, X_OK) != 0)) {
+        return KL_OK; /* The check of data_dir reports that directory. */
+    }
+    memcpy(dir, path, sizeof dir);
+    if (stat(path, &s) != 0) {
+        usable = errno == ENOENT && access(dirname(dir), W_OK | X_OK) == 0;
+    } else if (S_ISREG(s.st_mode)) {
+        usable = access(path, R_OK | W_OK) == 0;
+    } else {
+        errno = EINVAL;
+    }
+    if (!usable) {
+        (void)snprintf(err, err_len, "cannot use audit_file %s: %s", path, strerrordesc_np(errno));
+        return KL_IO;
+    }
+    return c->audit_format == KL_CONFIG_AUDIT_AZURE ? kl_audit_check_chain(path, err, err_len)
+                                                    : KL_OK;
+}
 
 enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **out, char *err,
                                   size_t err_len)
 {
-    const bool off = strcmp(c->audit_file, "off") == 0;
     char path[PATH_LEN], coverage_path[PATH_LEN];
     struct kl_datadir data;
     struct kl_audit_options o = {
@@ -23,12 +64,7 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
         .data_dir = c->data_dir,
     };
 
-    if (c->audit_file[0] == 0) {
-        (void)snprintf(path, sizeof path, "%s/audit.log", c->data_dir);
-    } else {
-        (void)snprintf(path, sizeof path, "%s", c->audit_file);
-    }
-    o.path = off || (c->audit_to & KL_CONFIG_AUDIT_FILE) == 0 ? NULL : path;
+    o.path = kl_node_audit_file(c, path) ? path : NULL;
     if (kl_datadir_peek(c->data_dir, c->cluster, kl_config_self(c)->id, &data, err, err_len) ==
         KL_OK) {
         (void)snprintf(coverage_path, sizeof coverage_path, "%s/search-coverage", c->data_dir);

@@ -3,6 +3,7 @@
 #include "server/node/node_parts.h"
 
 #include "common/alloc.h"
+#include "server/node/checks/conditions.h"
 #include "server/node/tasks/replicas.h"
 #include "server/runtime/log.h"
 
@@ -114,7 +115,7 @@ static uint8_t node_distance(void *ctx, uint16_t group, uint64_t node_id)
         !node->view.votes(node, group, node_id)) {
         return KL_DISTANCE_WITNESS;
     }
-    if (drained) {
+    if (drained || kl_node_should_yield(node, group, node_id)) {
         return KL_DISTANCE_DRAINED;
     }
     return distances[kl_topology_distance_of(t, group, node->infos[i].region,

@@ -80,6 +80,7 @@ struct kl_issuers;
 struct kl_monitor;
 struct kl_redeemer;
 struct kl_replicas;
+struct kl_self_check;
 struct kl_webhooks;
 
 struct kl_node {
@@ -130,6 +131,12 @@ struct kl_node {
     atomic_ullong own_ends_ms, ca_ends_ms, https_ends_ms;
     /* The earliest expiry of an intermediate CA, or 0. ca_ends_ms is never later than this. */
     atomic_ullong intermediate_ends_ms;
+    /* Apart from its dates, clients and other nodes accept the node's certificate. */
+    atomic_bool certificate_is_accepted;
+    struct kl_self_check *self_check;
+    atomic_bool hsm_failed, pin_refused; /* The self-check sets these two. */
+    /* Indexed like infos[]: each node's last known mask of enum kl_condition. */
+    atomic_uint conditions[KL_NODES_KNOWN_MAX];
     /* The HTTPS certificate in use comes from a cluster CA that is no longer in ca_file. */
     atomic_bool https_untrusted;
     /* The metrics and health endpoint; NULL if listen_metrics is not set. */
@@ -295,15 +302,19 @@ KL_MUST_USE enum kl_status kl_node_check_groups(const struct kl_config *config,
 KL_MUST_USE enum kl_status kl_node_check_data(const struct kl_config *config, char *err,
                                               size_t err_len);
 
-/* Checks that the configured audit file could be opened. Returns KL_IO, with the reason in err, if
- * not. */
-KL_MUST_USE enum kl_status kl_node_check_audit(const struct kl_config *config, char *err,
-                                               size_t err_len);
-
 /* Returns true when the data directory has files of the group's log. */
 bool kl_node_has_log(const struct kl_config *config, unsigned group);
 /* Returns true if the data directory has no log files of the metadata group yet. */
 bool kl_node_is_fresh(const struct kl_config *config);
+
+/* ---- node_audit.c ---- */
+
+enum { KL_NODE_PATH_LEN = 1200 };
+/* Writes the path of the audit file. Returns false if the node keeps no such file. */
+bool kl_node_audit_file(const struct kl_config *c, char path[KL_NODE_PATH_LEN]);
+/* Checks that the configured audit file could be opened. Fails like kl_node_audit_open(). */
+KL_MUST_USE enum kl_status kl_node_check_audit(const struct kl_config *config, char *err,
+                                               size_t err_len);
 
 /* ---- node_keys.c ---- */
 

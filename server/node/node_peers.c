@@ -231,6 +231,7 @@ static void hear_sealed(struct kl_node *node, uint64_t from, struct kl_bytes pac
         atomic_store(&node->sealed_until_us[i],
                      m->sealed->sealed ? kl_real_clock.mono_us(kl_real_clock.ctx) + BELIEVED_US
                                        : 0);
+        atomic_store(&node->conditions[i], m->sealed->conditions);
     }
     kl_pb_wipe_free((ProtobufCMessage *)m, &kl_pb_allocator);
 }
@@ -290,6 +291,11 @@ static void on_peer(void *ctx, uint64_t id, bool connected)
     kl_log(KL_LOG_INFO, "node", "peer %s node=%llu", connected ? "connected" : "lost",
            (unsigned long long)id);
     if (connected) {
+        const int at = kl_node_position(node, id);
+
+        if (at >= 0) { /* The peer may have returned with a release that reports none. */
+            atomic_store(&node->conditions[at], 0);
+        }
         kl_node_clock_connected(node->clock, id);
         atomic_store(&node->seal.peer_is_new, true);
     }

@@ -3,6 +3,7 @@
 #include "server/node/node_parts.h"
 
 #include "server/crypto/pkey/cache.h"
+#include "server/node/checks/self_check.h"
 #include "server/node/level.h"
 #include "server/node/tasks/backup_age.h"
 #include "server/node/tasks/copies.h"
@@ -276,6 +277,9 @@ void kl_node_init_view(struct kl_node *node)
         .sealed = view_sealed,
         .problem = kl_node_problem_text,
         .problems = kl_node_problems,
+        .at_restart = kl_node_at_restart,
+        .try_seal = kl_node_try_seal,
+        .examine = kl_node_examine,
         .counters = view_counters,
         .may_add = kl_node_may_add,
         .may_leave = kl_node_may_leave,

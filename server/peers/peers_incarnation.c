@@ -274,3 +274,16 @@ void kl_incarnations_close(struct kl_incarnations *l)
         l->fd = -1;
     }
 }
+
+bool kl_incarnations_are_stored(const char *dir)
+{
+    struct kl_incarnations l = {.fd = -1};
+    char path[PATH_LEN];
+    bool stored;
+
+    (void)snprintf(path, sizeof path, "%s/lives", dir);
+    l.fd = open(path, O_RDONLY | O_CLOEXEC);
+    stored = l.fd >= 0 && load(&l) == KL_OK;
+    kl_incarnations_close(&l);
+    return stored;
+}

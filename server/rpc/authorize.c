@@ -143,6 +143,9 @@ enum kl_status kl_authenticate(struct kl_work *w)
         /* The route is open to all, or the node's certificate authenticates the call. */
         return KL_OK;
     }
+    if (w->head.caller != NULL) {
+        return kl_fan_out_accept(w);
+    }
     if (authorization == NULL || strlen(authorization) > KL_TOKEN_MAX ||
         !kl_auth_bearer(authorization, &token)) {
         return KL_UNAUTHENTICATED;

@@ -529,6 +529,13 @@ bool kl_forward_continue(struct kl_work *w, enum kl_status *status);
 /* Returns true if this node only passed the call on, so that the leader writes its audit record. */
 bool kl_forward_is_recorded_elsewhere(const struct kl_work *w, enum kl_status status);
 
+/* ---- fan_out.c ---- */
+
+/* Starts a KL_STEP_FAN_OUT. On KL_OK the call is waiting and must not be touched any more. */
+KL_MUST_USE enum kl_status kl_fan_out_start(struct kl_work *w, struct kl_fan_out *fan_out);
+/* Authenticates a call that a node has relayed to this witness without the caller's token. */
+KL_MUST_USE enum kl_status kl_fan_out_accept(struct kl_work *w);
+
 /* ---- moved.c ---- */
 
 /* Holds a call that would end with *status, if a move of its vault explains that status. Returns

@@ -115,9 +115,10 @@ struct kl_call_head {
     uint64_t expires_ms;
     Kluis__V1__Consistency consistency;
     uint32_t max_age_ms; /* Maximum age of a stale read; 0 means no limit. */
-    /* The next two are set only when a node calls on behalf of a client, and are NULL otherwise. */
+    /* The next three are set only when a node calls on behalf of a client, and are NULL otherwise. */
     const char *remote;   /* The client's address, used instead of the node's. */
     const char *audience; /* The audience that the token must have; NULL means KL_AUDIENCE. */
+    const char *caller;   /* The client's name, which a witness gets instead of its token. */
     /* The client has asked for the call to be forwarded to the leader. `payload` is then the packed
      * request, unless the call came from a node. */
     bool forward;

@@ -13,7 +13,7 @@
  *   |              | for a step of the plan                                          |
  *   +<--then-------+--> PROPOSING    KL_STEP_PROPOSE                                 |
  *   +<--then-------+--> REMOTE       KL_STEP_REMOTE, again after each redirect       |
- *   +<--then-------+--> OPERATION    KL_STEP_WAIT                                    |
+ *   +<--then-------+--> OPERATION    KL_STEP_WAIT, KL_STEP_FAN_OUT                   |
  *   |              | instead of the reply                                            |
  *   +<--plan-------+--> HELD         the vault is moving                             |
  *   +<--prepare----+--> CATCHING_UP  this follower can serve it                      |
@@ -413,6 +413,8 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
         return propose(w, plan);
     case KL_STEP_REMOTE:
         return kl_remote_start(w, plan);
+    case KL_STEP_FAN_OUT:
+        return kl_fan_out_start(w, plan->fan_out);
     default:
         assert(plan->step == KL_STEP_WAIT);
         kl_work_park(w, KL_CALL_OPERATION);

@@ -103,7 +103,7 @@ endfunction()
 foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
     audit/audit_repeats audit/audit_search
-    backup/backup_status backup/last_copy backup/names backup/restores backup/rollback backup/rollback_model
+    backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/restores backup/rollback backup/rollback_model
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks
@@ -116,6 +116,8 @@ foreach(script
   kluis_cluster_script(${script})
 endforeach()
 kluis_cluster_script(backup/backups ${SOFTHSM_MODULE})
+kluis_cluster_script(monitoring/self_checks $<TARGET_FILE:faulty_token>)
+kluis_cluster_script(startup/predictions $<TARGET_FILE:faulty_token>)
 kluis_cluster_script(topology/moves ${SOFTHSM_MODULE})
 
 kluis_program(signing_service client/signing_service.c)
@@ -159,6 +161,7 @@ kluis_flags(shifted_clock)
 target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
 if(NOT KLUIS_SANITIZE)
   kluis_cluster_script(clocks/months $<TARGET_FILE:shifted_clock>)
+  kluis_cluster_script(monitoring/check $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/holds $<TARGET_FILE:shifted_clock>)
 endif()
 

@@ -100,17 +100,24 @@ static void add_token(struct report *r, const Kluis__V1__AccessEntry *e, uint64_
     kl_cli_append(json_object_get(row, "nodes"), kl_cli_integer(node_id));
 }
 
-/* Adds the tokens of the node at `address`, or of any endpoint if that is NULL. */
-static enum kluis_status ask_node(struct report *r, const char *address, uint64_t *node_id)
+static Kluis__V1__AccessTokensRequest tokens_request(const struct report *r)
 {
     Kluis__V1__AccessTokensRequest request = KLUIS__V1__ACCESS_TOKENS_REQUEST__INIT;
-    const Kluis__V1__AccessTokensResponse *tokens;
-    void *answer = NULL;
-    enum kluis_status st;
 
     request.object = kl_cli_pb(r->cli->args.text[KL_OPT_OBJECT]);
     request.role_based = r->last->role_based;
     request.not_deletable = r->last->not_deletable;
+    return request;
+}
+
+/* Adds the tokens of the node at `address`, or of any endpoint if that is NULL. */
+static enum kluis_status ask_node(struct report *r, const char *address, uint64_t *node_id)
+{
+    const Kluis__V1__AccessTokensRequest request = tokens_request(r);
+    const Kluis__V1__AccessTokensResponse *tokens;
+    void *answer = NULL;
+    enum kluis_status st;
+
     st = kl_cli_rpc(r->cli, KL_RPC(AccessPolicies, ReportTokens), &request, address,
                     kl_cli_probe_ms(r->cli), &answer);
     if (st != KLUIS_OK) {
@@ -132,12 +139,19 @@ static enum kluis_status fetch_tokens(struct report *r)
     void *answer = NULL;
     enum kluis_status st = kl_cli_rpc(r->cli, KL_RPC(Discovery, Nodes), &request, NULL, 0, &answer);
     const Kluis__V1__DiscoveryNodesResponse *list = answer;
+    const Kluis__V1__AccessTokensRequest each = tokens_request(r);
+    struct kl_cli_nodes nodes = {.n = 0};
     const char **failures;
     uint64_t answered = 0;
 
     if (st != KLUIS_OK) {
         return st;
     }
+    for (size_t i = 0; i < list->n_nodes; i++) {
+        kl_cli_nodes_add(&nodes, list->nodes[i]->witness ? NULL : list->nodes[i]->client_address);
+    }
+    kl_cli_relay_prefetch(r->cli, &nodes, KL_RPC(AccessPolicies, ReportTokens), &each,
+                          kl_cli_probe_ms(r->cli));
     failures = kl_cli_alloc(r->cli, (list->n_nodes + 1) * sizeof *failures);
     for (size_t i = 0; i < list->n_nodes; i++) {
         const Kluis__V1__DiscoveryNode *node = list->nodes[i];
@@ -147,10 +161,11 @@ static enum kluis_status fetch_tokens(struct report *r)
             failures[i] = kl_cli_format(r->cli, "node %llu (%s) did not list its static tokens: %s",
                                         (unsigned long long)node->node_id, node->client_address,
                                         st == KLUIS_UNIMPLEMENTED ? "it runs an earlier release"
-                                                                  : kluis_last_error());
+                                        : kluis_last_error()[0] == '\0' ? kluis_status_name(st)
+                                                                        : kluis_last_error());
         }
     }
-    if (r->nodes_n == 0) { /* Behind a load balancer, only the endpoint may be reachable. */
+    if (r->nodes_n == 0) { /* A node of an earlier release cannot relay. */
         (void)ask_node(r, NULL, &answered);
     }
     for (size_t i = 0; i < list->n_nodes; i++) {

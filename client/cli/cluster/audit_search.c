@@ -154,14 +154,10 @@ static int report_gaps(struct search *s)
 static enum kluis_status ask(struct search *s, const struct kl_method *method, const char *address,
                              const Kluis__V1__AuditListResponse **out)
 {
-    static const struct kluis_read stale = {.consistency = KLUIS_READ_STALE};
     const bool brief = address != NULL && s->cli->settings.timeout_ms == 0;
     void *response = NULL;
     enum kluis_status st;
 
-    if (address != NULL && method == KL_RPC(Audit, List)) {
-        (void)kluis_read_next(&stale);
-    }
     st = kl_cli_rpc(s->cli, method, &s->request, address, brief ? NODE_TIMEOUT_MS : 0, &response);
     *out = response;
     return st;
@@ -390,11 +386,17 @@ static int merge(struct search *s)
 {
     const struct kl_cli_args *a = &s->cli->args;
     const uint64_t max = a->given[KL_OPT_MAXRESULTS] ? a->number[KL_OPT_MAXRESULTS] : UINT64_MAX;
+    struct kl_cli_nodes nodes = {.n = 0};
     int code = KL_CLI_OK;
 
     s->request.list_nodes = false;
     s->request.large_page = max > KL_PAGE_MAX;
     s->rows = kl_cli_must(json_array());
+    for (size_t i = 0; i < s->n; i++) {
+        kl_cli_nodes_add(&nodes, s->sources[i].address);
+    }
+    kl_cli_relay_prefetch(s->cli, &nodes, s->sources[0].method, &s->request,
+                          s->cli->settings.timeout_ms == 0 ? NODE_TIMEOUT_MS : 0);
     for (size_t i = 0; i < s->n; i++) {
         if (s->sources[i].address != NULL) {
             fetch_page(s, i);

@@ -34,6 +34,7 @@ static size_t digest_nodes(struct kl_cli *cli, const Kluis__V1__ClusterStatusRes
     const char *only = cli->args.text[KL_OPT_NODE];
     size_t n = 0;
 
+    kl_cli_relay_prefetch_status(cli, status, KL_CLI_PROBE_MS);
     for (size_t i = 0; i < status->n_nodes && n < KL_NODES_MAX; i++) {
         const Kluis__V1__NodeStatus *node = status->nodes[i];
         struct digest_node *d = &nodes[n];

@@ -21,6 +21,12 @@ uint32_t kl_cli_probe_ms(const struct kl_cli *cli);
 enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
                              const void *request, const char *node, uint32_t timeout_ms,
                              void **out);
+/* Works like kl_cli_rpc(), but never has the call relayed. */
+enum kluis_status kl_cli_rpc_direct(struct kl_cli *cli, const struct kl_method *method,
+                                    const void *request, const char *node, uint32_t timeout_ms,
+                                    void **out);
+/* Returns true if the user has given this address, as an endpoint or with --node. */
+bool kl_cli_is_given_address(const struct kl_cli *cli, const char *address);
 /* Warns once on standard error if kl_cli_rpc() has reached no node at its own address. */
 void kl_cli_say_out_of_reach(struct kl_cli *cli);
 /* Casts away const for a protobuf-c string field, which packing only reads. NULL becomes "". */
@@ -28,6 +34,31 @@ static inline char *kl_cli_pb(const char *text)
 {
     return (char *)(uintptr_t)(text == NULL ? "" : text);
 }
+
+/* ---- relay.c: asking particular nodes through a load balancer ---- */
+/* The client addresses of nodes. The strings are borrowed. */
+struct kl_cli_nodes {
+    const char *addresses[KL_NODES_MAX];
+    size_t n;
+};
+void kl_cli_nodes_add(struct kl_cli_nodes *nodes, const char *address);
+/* Names the nodes that the command will ask. Unless one of them is an endpoint, kl_cli_rpc() then
+ * lets the node behind the endpoint relay its calls to them. */
+void kl_cli_relay_consider(struct kl_cli *cli, const struct kl_cli_nodes *nodes);
+/* Does the same, and has one request relayed to all of them at once. The next kl_cli_rpc() of that
+ * method to each node returns its answer, so it must have the same request. */
+void kl_cli_relay_prefetch(struct kl_cli *cli, const struct kl_cli_nodes *nodes,
+                           const struct kl_method *method, const void *request,
+                           uint32_t timeout_ms);
+/* Prefetches the status of the nodes that `first` lists. */
+void kl_cli_relay_prefetch_status(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *first,
+                                  uint32_t timeout_ms);
+/* Works like kl_cli_rpc(), but returns KLUIS_UNAVAILABLE if the node must be called directly. */
+enum kluis_status kl_cli_relay_call(struct kl_cli *cli, const struct kl_method *method,
+                                    const void *request, const char *node, uint32_t timeout_ms,
+                                    void **out);
+/* Releases the prefetched answers. */
+void kl_cli_relay_forget(struct kl_cli *cli);
 
 /* ---- waiting.c: waiting for work that the cluster carries out by itself ---- */
 /* The state of one wait. Initialise it with only `cli` set. */

@@ -135,6 +135,7 @@ enum style {
     SYMPTOM, /* The message is included only if the summary names no cause, such as a lost node. */
     WORDED,  /* The summary has its own wording, which also works for nodes of older releases. */
     LATE,    /* The message is always included, after the problems that make a restart unsafe. */
+    LAST,    /* The message ends the summary, after words that released restart scripts accept. */
 };
 
 /* The problems of scheduled work. They do not affect writes, so the summary ends with them. */
@@ -175,7 +176,7 @@ static enum style style_of(const json_t *problem)
             return WORDED;
         }
     }
-    return QUOTED;
+    return is_true(problem, "allowsRestart") ? LAST : QUOTED;
 }
 
 /* Returns the node's first problem whose `key` has this value, or NULL. */
@@ -192,7 +193,8 @@ static const json_t *find_problem(const json_t *node, const char *key, const cha
 }
 
 /* Appends "n1 and n2: MESSAGE" when nodes[first] is the first node with this message. */
-static void quote(struct verdict *v, const json_t *nodes, size_t first, const char *message)
+static void quote(struct verdict *v, const json_t *nodes, size_t first, const char *before,
+                  const char *message)
 {
     struct names names = {.n = 0};
 
@@ -205,7 +207,7 @@ static void quote(struct verdict *v, const json_t *nodes, size_t first, const ch
         }
         add(&names, name_of(json_array_get(nodes, i)));
     }
-    put_clause(v, "", &names, ": ", ": ");
+    put_clause(v, before, &names, ": ", ": ");
     put(v, message);
 }
 
@@ -217,7 +219,8 @@ static void quote_all(struct verdict *v, const json_t *nodes, enum style style)
 
         for (size_t k = 0; !is_true(node, "removed") && k < json_array_size(problems); k++) {
             if (style_of(json_array_get(problems, k)) == style) {
-                quote(v, nodes, i, kl_cli_get_text(json_array_get(problems, k), "message"));
+                quote(v, nodes, i, style == LAST ? "scheduled self-checks warn on " : "",
+                      kl_cli_get_text(json_array_get(problems, k), "message"));
             }
         }
     }
@@ -637,6 +640,7 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
         /* A node other than the first may be the only one that holds back purges. */
         quote_all(v, nodes, WORDED);
     }
+    quote_all(v, nodes, LAST);
     put(v, v->text.len == 0 ? "all is well" : "");
     out = kl_cli_must(json_stringn((const char *)v->text.ptr, v->text.len));
     json_decref(soon);

@@ -348,6 +348,7 @@ static enum kluis_status ask_all(struct kl_cli *cli, Status *all[KL_NODES_MAX + 
         *count = 0;
         return st;
     }
+    kl_cli_relay_prefetch_status(cli, all[0], ASK_MS);
     for (size_t i = 0; i < all[0]->n_nodes && n <= KL_NODES_MAX; i++) {
         const Kluis__V1__NodeStatus *node = all[0]->nodes[i];
 
@@ -365,13 +366,32 @@ static const struct kl_cli_column rows_of[] = {
 static const struct kl_cli_column leaders_of[] = {
     {"GROUP", "group"}, {"LEADER", "role"}, {"DONE", "done"}};
 
-/* Sends a write request and discards the response. A timeout of 0 means the default. */
+/* Returns the warning in the response to a change of the voters, or "". */
+static const char *warning_of(const struct kl_method *method, const void *r)
+{
+    return method == KL_RPC(Cluster, AddNode)
+               ? ((const Kluis__V1__ClusterAddNodeResponse *)r)->warning
+           : method == KL_RPC(Cluster, PromoteNode)
+               ? ((const Kluis__V1__ClusterPromoteNodeResponse *)r)->warning
+           : method == KL_RPC(Cluster, RemoveNode)
+               ? ((const Kluis__V1__ClusterRemoveNodeResponse *)r)->warning
+               : "";
+}
+
+/* Sends a write request and prints its warning. A timeout of 0 means the default. */
 static enum kluis_status ask(struct watch *w, const struct kl_method *method, const void *request,
                              uint32_t timeout_ms)
 {
     void *response = NULL;
     enum kluis_status st = kl_cli_rpc(w->cli, method, request, NULL, timeout_ms, &response);
 
+    if (st == KLUIS_OK && warning_of(method, response)[0] != '\0') {
+        (void)kl_cli_complain(
+            w->cli, KL_CLI_OK,
+            "warning: the cluster no longer survives the loss of every site: %s; add or remove "
+            "nodes until each site has fewer than half of the voters",
+            warning_of(method, response));
+    }
     kl_pb_wipe_free(response, &kl_pb_allocator);
     return st;
 }

@@ -16,18 +16,22 @@ static const char *reachable(const char *node)
     return port != NULL && strcmp(port, ":0") == 0 ? NULL : node;
 }
 
+bool kl_cli_is_given_address(const struct kl_cli *cli, const char *address)
+{
+    const char *node = cli->args.text[KL_OPT_NODE];
+    bool given = reachable(address) == NULL || (node != NULL && strcmp(node, address) == 0);
+
+    for (size_t i = 0; !given && i < cli->settings.endpoints_n; i++) {
+        given = strcmp(cli->settings.endpoints[i], address) == 0;
+    }
+    return given;
+}
+
 /* Counts a call to an address that the cluster has named, as opposed to one from the user. */
 static void count_visit(struct kl_cli *cli, const char *node, enum kluis_status st)
 {
-    const char *given = cli->args.text[KL_OPT_NODE];
-
-    if (node == NULL || (given != NULL && strcmp(given, node) == 0)) {
+    if (kl_cli_is_given_address(cli, node)) {
         return;
-    }
-    for (size_t i = 0; i < cli->settings.endpoints_n; i++) {
-        if (strcmp(cli->settings.endpoints[i], node) == 0) {
-            return;
-        }
     }
     if (st != KLUIS_UNAVAILABLE) {
         cli->nodes_answered++;
@@ -47,8 +51,9 @@ void kl_cli_say_out_of_reach(struct kl_cli *cli)
     }
 }
 
-enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
-                             const void *request, const char *node, uint32_t timeout_ms, void **out)
+enum kluis_status kl_cli_rpc_direct(struct kl_cli *cli, const struct kl_method *method,
+                                    const void *request, const char *node, uint32_t timeout_ms,
+                                    void **out)
 {
     size_t n = protobuf_c_message_get_packed_size(request);
     uint8_t *packed = kl_malloc(n + 1);
@@ -65,13 +70,29 @@ enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
                     &response_len);
     kl_wipe(packed, n);
     kl_free(packed);
-    count_visit(cli, reachable(node), st);
     if (st == KLUIS_OK) {
         *out =
             protobuf_c_message_unpack(method->response, &kl_pb_allocator, response_len, response);
         st = *out == NULL ? KLUIS_PROTOCOL : KLUIS_OK;
     }
     kluis_bytes_free(response, response_len);
+    return st;
+}
+
+enum kluis_status kl_cli_rpc(struct kl_cli *cli, const struct kl_method *method,
+                             const void *request, const char *node, uint32_t timeout_ms, void **out)
+{
+    static const struct kluis_read stale = {.consistency = KLUIS_READ_STALE};
+    enum kluis_status st = kl_cli_relay_call(cli, method, request, node, timeout_ms, out);
+
+    if (st == KLUIS_UNAVAILABLE) {
+        /* A follower must answer from its own audit log, instead of redirecting. */
+        if (node != NULL && method == KL_RPC(Audit, List)) {
+            (void)kluis_read_next(&stale);
+        }
+        st = kl_cli_rpc_direct(cli, method, request, node, timeout_ms, out);
+    }
+    count_visit(cli, node, st);
     return st;
 }
 

@@ -214,14 +214,16 @@ int kl_cli_operator_unseal(struct kl_cli *cli)
 
 /* ---- seal and key status ---- */
 
-static enum kluis_status ask_status(struct kl_cli *cli, const char *address, uint32_t timeout_ms,
+/* Asks any node for the state of the keyring. */
+static enum kluis_status ask_status(struct kl_cli *cli, uint32_t timeout_ms,
                                     Kluis__V1__SealStatusResponse **out)
 {
     Kluis__V1__SealStatusRequest request = KLUIS__V1__SEAL_STATUS_REQUEST__INIT;
     void *response = NULL;
-    enum kluis_status st =
-        kl_cli_rpc(cli, KL_RPC(Seal, Status), &request, address, timeout_ms, &response);
+    enum kluis_status st;
 
+    request.keys_only = true;
+    st = kl_cli_rpc(cli, KL_RPC(Seal, Status), &request, NULL, timeout_ms, &response);
     *out = response;
     return st;
 }
@@ -238,6 +240,7 @@ static bool is_away(const Kluis__V1__SealStatusResponse *r, size_t address)
 
 /* The seal status collected from all nodes. */
 struct scan {
+    bool restarts; /* the nodes also check whether they would survive a restart */
     json_t *rows;
     Kluis__V1__SealStatusResponse *best; /* the answer with the newest keyring */
     unsigned away;                       /* nodes that do not answer */
@@ -248,7 +251,7 @@ static void scan_end(struct scan *s)
 {
     json_decref(s->rows);
     kl_pb_wipe_free((ProtobufCMessage *)s->best, &kl_pb_allocator);
-    *s = (struct scan){.rows = NULL};
+    *s = (struct scan){.restarts = s->restarts};
 }
 
 static json_t *status_row(const char *address, const Kluis__V1__SealStatusResponse *r)
@@ -264,10 +267,28 @@ static json_t *status_row(const char *address, const Kluis__V1__SealStatusRespon
     return row;
 }
 
+static void prefetch(struct kl_cli *cli, const Kluis__V1__SealStatusResponse *first,
+                     const Kluis__V1__SealStatusRequest *request)
+{
+    struct kl_cli_nodes nodes = {.n = 0};
+
+    for (size_t i = 0; i < first->n_addresses; i++) {
+        kl_cli_nodes_add(&nodes, first->addresses[i]);
+    }
+    /* The nodes log in to an HSM one at a time, so that a wrong PIN is tried only once. */
+    if (!request->keys_only && first->state != NULL &&
+        strcmp(first->state->provider, "pkcs11") == 0) {
+        kl_cli_relay_consider(cli, &nodes);
+    } else {
+        kl_cli_relay_prefetch(cli, &nodes, KL_RPC(Seal, Status), request, 2 * kl_cli_probe_ms(cli));
+    }
+}
+
 static enum kluis_status scan(struct kl_cli *cli, struct scan *s)
 {
+    Kluis__V1__SealStatusRequest request = KLUIS__V1__SEAL_STATUS_REQUEST__INIT;
     Kluis__V1__SealStatusResponse *first = NULL;
-    enum kluis_status st = ask_status(cli, NULL, 0, &first);
+    enum kluis_status st = ask_status(cli, 0, &first);
 
     if (st != KLUIS_OK) {
         return st;
@@ -275,15 +296,20 @@ static enum kluis_status scan(struct kl_cli *cli, struct scan *s)
     scan_end(s);
     s->rows = kl_cli_must(json_array());
     s->best = first;
+    request.keys_only = !s->restarts;
+    prefetch(cli, first, &request);
     for (size_t i = 0; i < first->n_addresses; i++) {
-        Kluis__V1__SealStatusResponse *r = NULL;
+        Kluis__V1__SealStatusResponse *r;
+        void *response = NULL;
 
-        if (ask_status(cli, first->addresses[i],
-                       is_away(first, i) ? AWAY_MS : 2 * kl_cli_probe_ms(cli), &r) != KLUIS_OK) {
+        if (kl_cli_rpc(cli, KL_RPC(Seal, Status), &request, first->addresses[i],
+                       is_away(first, i) ? AWAY_MS : 2 * kl_cli_probe_ms(cli),
+                       &response) != KLUIS_OK) {
             kl_cli_append(s->rows, status_row(first->addresses[i], NULL));
             s->away++;
             continue;
         }
+        r = response;
         kl_cli_append(s->rows, status_row(first->addresses[i], r));
         s->unready += r->at_restart[0] != 0;
         if (r->revision > s->best->revision ||
@@ -312,7 +338,7 @@ static int print_seal_status(struct kl_cli *cli, bool resealed)
         {"Needed", "threshold"},
         {"AfterRestart", "afterRestart"},
     };
-    struct scan s = {.rows = NULL};
+    struct scan s = {.restarts = true};
     enum kluis_status st = scan(cli, &s);
     int code = st == KLUIS_OK ? kl_cli_print(cli, json_incref(s.rows), KL_CLI_COLUMNS(columns))
                               : kl_cli_failed(cli, st);
@@ -325,8 +351,9 @@ static int print_seal_status(struct kl_cli *cli, bool resealed)
     }
     if (s.unready != 0) {
         (void)kl_cli_complain(cli, KL_CLI_OK,
-                              "%u of the nodes could not unseal after a restart; give them the "
-                              "seal file, or set seal_file = off if the seal uses shares or an HSM",
+                              "%u of the nodes could not unseal after a restart; remove the cause "
+                              "in AfterRestart. After a reseal, give them the seal file, or set "
+                              "seal_file = off if the seal uses shares or an HSM",
                               s.unready);
     }
     scan_end(&s);
@@ -438,7 +465,7 @@ static int change_without_witnesses(struct kl_cli *cli, const struct kl_method *
                                     const void *request)
 {
     Kluis__V1__SealStatusResponse *status = NULL;
-    const enum kluis_status st = ask_status(cli, NULL, 0, &status);
+    const enum kluis_status st = ask_status(cli, 0, &status);
     const char *nodes = NULL;
 
     if (st != KLUIS_OK) {
@@ -519,6 +546,7 @@ int kl_cli_operator_reseal(struct kl_cli *cli)
             "--file: that is your token, not a seal; create a seal with kluisd --make-seal");
     }
     request.provider = kl_cli_pb(provider);
+    request.force = a->given[KL_OPT_FORCE];
     request.proof = kl_cli_pb(proof);
     request.file = (ProtobufCBinaryData){strlen(text), (uint8_t *)kl_cli_pb(text)};
     request.label = kl_cli_pb(a->text[KL_OPT_LABEL]);
@@ -696,7 +724,7 @@ static void say_retired(struct kl_cli *cli, const struct kl_recovery_file *file,
 {
     Kluis__V1__SealStatusResponse *status = NULL;
 
-    if (ask_status(cli, NULL, kl_cli_probe_ms(cli), &status) != KLUIS_OK) {
+    if (ask_status(cli, kl_cli_probe_ms(cli), &status) != KLUIS_OK) {
         return;
     }
     for (size_t i = 0; i < file->keys_n; i++) {

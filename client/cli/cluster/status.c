@@ -389,8 +389,10 @@ static json_t *problems_json(const Kluis__V1__ClusterStatusResponse *s)
 {
     json_t *out = kl_cli_must(json_array());
 
-    for (size_t i = 0; i < s->n_problems; i++) {
-        const Kluis__V1__ClusterStatusResponse__Problem *p = s->problems[i];
+    for (size_t i = 0; i < s->n_problems + s->n_warnings; i++) {
+        const bool warning = i >= s->n_problems;
+        const Kluis__V1__ClusterStatusResponse__Problem *p =
+            warning ? s->warnings[i - s->n_problems] : s->problems[i];
         json_t *row = kl_cli_must(json_object());
         json_t *groups = kl_cli_must(json_array());
 
@@ -402,6 +404,9 @@ static json_t *problems_json(const Kluis__V1__ClusterStatusResponse *s)
         kl_cli_put(row, "message", kl_cli_text(p->message));
         kl_cli_put(row, "advice", kl_cli_text(p->advice));
         kl_cli_put(row, "groups", groups);
+        if (warning) {
+            kl_cli_put(row, "allowsRestart", json_true());
+        }
         kl_cli_append(out, row);
     }
     return out;
@@ -597,6 +602,7 @@ static void ask_others(struct kl_cli *cli, json_t *result,
     json_t *own = kl_cli_must(json_array());
 
     if (!cli->args.given[KL_OPT_NODE]) {
+        kl_cli_relay_prefetch_status(cli, first, KL_CLI_PROBE_MS);
         collect(cli, &a);
     }
     for (size_t i = 0; i < first->n_nodes; i++) {

@@ -125,14 +125,12 @@ static void note_record(struct lookup *l, const Kluis__V1__AuditRecord *record)
 
 static void search_node(struct lookup *l, const char *address)
 {
-    static const struct kluis_read stale = {.consistency = KLUIS_READ_STALE};
     Kluis__V1__AuditListRequest request = l->request;
 
     for (unsigned pages = 0; pages < AUDIT_PAGES_MAX; pages++) {
         const Kluis__V1__AuditListResponse *page;
         void *answer = NULL;
 
-        (void)kluis_read_next(&stale);
         if (kl_cli_rpc(l->r->cli, KL_RPC(Audit, List), &request, address, NODE_TIMEOUT_MS,
                        &answer) != KLUIS_OK) {
             break;
@@ -155,6 +153,7 @@ static void search_nodes(struct lookup *l)
 {
     Kluis__V1__AuditListRequest request = l->request;
     const Kluis__V1__AuditListResponse *list;
+    struct kl_cli_nodes nodes = {.n = 0};
     void *answer = NULL;
 
     request.list_nodes = true;
@@ -164,6 +163,10 @@ static void search_nodes(struct lookup *l)
     }
     list = answer;
     l->complete = list->filtered;
+    for (size_t i = 0; i < list->n_nodes; i++) {
+        kl_cli_nodes_add(&nodes, list->nodes[i]->client_address);
+    }
+    kl_cli_relay_consider(l->r->cli, &nodes);
     for (size_t i = 0; i < list->n_nodes && l->found == NULL; i++) {
         if (list->nodes[i]->gap == NULL) {
             search_node(l, list->nodes[i]->client_address);

@@ -89,6 +89,7 @@ int kl_cli_purge_status(struct kl_cli *cli)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
+    kl_cli_relay_prefetch_status(cli, first, kl_cli_probe_ms(cli));
     rows = kl_cli_must(json_array());
     for (size_t i = 0; i < first->n_nodes; i++) {
         if (!first->nodes[i]->removed &&

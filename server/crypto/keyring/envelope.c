@@ -239,6 +239,11 @@ enum kl_status kl_payload_seal(struct kl_keyring *ring, const struct kl_identity
     return st;
 }
 
+uint32_t kl_payload_value_key(struct kl_bytes sealed)
+{
+    return sealed.len < KL_CIPHERTEXT_OVERHEAD ? 0 : kl_get_be32(sealed.ptr + 4);
+}
+
 enum kl_status kl_payload_open_at(struct kl_keyring *ring, const struct kl_identity *id,
                                   struct kl_bytes wrapped_vault_key,
                                   struct kl_bytes wrapped_object_key, struct kl_bytes sealed,
@@ -252,7 +257,7 @@ enum kl_status kl_payload_open_at(struct kl_keyring *ring, const struct kl_ident
     if (sealed.len < KL_CIPHERTEXT_OVERHEAD || sealed.len > KL_SEALED_MAX) {
         return KL_CRYPTO;
     }
-    value_key = kl_get_be32(sealed.ptr + 4);
+    value_key = kl_payload_value_key(sealed);
     st = payload_key(ring, id, wrapped_vault_key, wrapped_object_key, value_key, key);
     if (st == KL_OK) {
         ciphertext_id = payload_id(id, value_key);

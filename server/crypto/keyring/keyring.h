@@ -145,6 +145,8 @@ KL_MUST_USE enum kl_status kl_payload_open(struct kl_keyring *ring, const struct
                                            struct kl_bytes wrapped_object_key,
                                            struct kl_bytes sealed, struct kl_buf *plain);
 
+/* Returns the number of the value key that a payload needs, or 0 if it needs none. */
+uint32_t kl_payload_value_key(struct kl_bytes sealed);
 /* Decrypts a payload into `plain`, which has room for sealed.len - KL_CIPHERTEXT_OVERHEAD bytes. On
  * failure no plaintext is left there. */
 KL_MUST_USE enum kl_status kl_payload_open_at(struct kl_keyring *ring, const struct kl_identity *id,

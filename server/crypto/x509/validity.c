@@ -242,16 +242,32 @@ bool kl_certificate_has_former_ca(const char *cert_file, const char *ca_file, co
     return former;
 }
 
-enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out, char *err,
-                                size_t err_len)
+enum kl_status kl_validity_read(const char *cert_file, const char *ca_file, struct kl_validity *out,
+                                char *err, size_t err_len)
 {
-    STACK_OF(X509) *certs = NULL;
-    enum kl_status st = load(cert_file, &certs, err, err_len);
+    STACK_OF(X509) *own = NULL;
+    STACK_OF(X509) *cas = NULL;
+    enum kl_status st = load(cert_file, &own, err, err_len);
+    X509 *cert;
 
-    if (st == KL_OK) {
-        *out = validity_of(sk_X509_value(certs, 0));
+    st = st == KL_OK ? load(ca_file, &cas, err, err_len) : st;
+    cert = st == KL_OK ? sk_X509_value(own, 0) : NULL;
+    if (cert != NULL) {
+        *out = validity_of(cert);
     }
-    unload(certs);
+    for (unsigned depth = 0; cert != NULL && X509_self_signed(cert, 0) != 1 && depth < DEPTH_MAX;
+         depth++) {
+        struct kl_validity v;
+        X509 *ca = issuer(cas, 0, cert, &v);
+
+        cert = ca != NULL ? ca : issuer(own, 1, cert, &v);
+        if (cert != NULL) {
+            out->from_ms = v.from_ms > out->from_ms ? v.from_ms : out->from_ms;
+            out->until_ms = earlier_end(out->until_ms, v.until_ms);
+        }
+    }
+    unload(own);
+    unload(cas);
     return st;
 }
 
@@ -305,8 +321,9 @@ enum kl_status kl_validity_check(const struct kl_validity *v, const char *cert_f
 {
     line[0] = '\0';
     return check(v, "certificate file", cert_file,
-                 "replace it with a newer certificate, then send SIGHUP to kluisd", now_ms, line,
-                 line_len);
+                 "renew the certificate, or the CA in its chain that has this date, then send "
+                 "SIGHUP to kluisd",
+                 now_ms, line, line_len);
 }
 
 /* Appends a warning to `line` that no CA in ca_file signed the certificate. */

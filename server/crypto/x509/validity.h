@@ -36,10 +36,10 @@ KL_MUST_USE enum kl_status kl_certificates_read(const char *cert_file, const cha
                                                 const char *address, struct kl_certificates *out,
                                                 char *err, size_t err_len);
 
-/* Reads the validity of the first certificate in a file, without checking its issuer. Fails with
- * KL_IO or KL_CRYPTO and a message in err. */
-KL_MUST_USE enum kl_status kl_validity_read(const char *cert_file, struct kl_validity *out,
-                                            char *err, size_t err_len);
+/* Reads the time in which the first certificate of cert_file is valid together with all of its CAs
+ * that are in either file. Fails with KL_IO or KL_CRYPTO and a message in err. */
+KL_MUST_USE enum kl_status kl_validity_read(const char *cert_file, const char *ca_file,
+                                            struct kl_validity *out, char *err, size_t err_len);
 /* Checks the dates of a single certificate, with the same results as kl_certificates_check(). */
 KL_MUST_USE enum kl_status kl_validity_check(const struct kl_validity *v, const char *cert_file,
                                              uint64_t now_ms, char *line, size_t line_len);

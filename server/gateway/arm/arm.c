@@ -346,6 +346,7 @@ const struct kl_gate_route kl_arm_routes[] = {
 
     ROUTE("GET", VAULT "/placement", kl_arm_vault_placement),
     ROUTE("GET", "/providers/Kluis.Cluster/status", kl_arm_cluster_status),
+    ROUTE("GET", "/providers/Kluis.Cluster/checks", kl_arm_cluster_checks),
 
     ROUTE("GET", SUB KV "/managedHSMs", kl_arm_nothing),
     ROUTE("GET", GROUP KV "/managedHSMs", kl_arm_nothing),

@@ -155,6 +155,7 @@ void kl_arm_location_list(struct kl_exchange *x);
 /* cluster.c */
 void kl_arm_vault_placement(struct kl_exchange *x);
 void kl_arm_cluster_status(struct kl_exchange *x);
+void kl_arm_cluster_checks(struct kl_exchange *x);
 
 /* groups.c */
 void kl_arm_group_list(struct kl_exchange *x);

@@ -1,6 +1,6 @@
 /*
- * Serves two kluis extensions to Azure's API: the placement of a vault and the status of the
- * cluster.
+ * Serves the kluis extensions to Azure's API: the placement of a vault, and the status and the
+ * checks of the cluster.
  */
 #include "server/gateway/arm/arm.h"
 
@@ -70,8 +70,9 @@ static json_t *problems_json(const Kluis__V1__ClusterStatusResponse *answer)
 {
     json_t *out = json_array();
 
-    for (size_t i = 0; answer != NULL && i < answer->n_problems; i++) {
-        const Kluis__V1__ClusterStatusResponse__Problem *p = answer->problems[i];
+    for (size_t i = 0; answer != NULL && i < answer->n_problems + answer->n_warnings; i++) {
+        const Kluis__V1__ClusterStatusResponse__Problem *p =
+            i < answer->n_problems ? answer->problems[i] : answer->warnings[i - answer->n_problems];
 
         (void)json_array_append_new(out, json_pack("{s:s, s:s, s:s, s:s}", "kind", p->kind,
                                                    "severity", p->severity, "message", p->message,
@@ -80,10 +81,41 @@ static json_t *problems_json(const Kluis__V1__ClusterStatusResponse *answer)
     return out;
 }
 
+/* Returns a node's status, or NULL. A witness is asked through Cluster.Relay, which does not show
+ * it the caller's token. */
+static const Kluis__V1__ClusterStatusResponse *status_of(struct kl_exchange *x,
+                                                         const Kluis__V1__NodeStatus *node)
+{
+    const Kluis__V1__ClusterStatusRequest direct = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
+    Kluis__V1__ClusterRelayRequest relay = KLUIS__V1__CLUSTER_RELAY_REQUEST__INIT;
+    const Kluis__V1__ClusterRelayResponse__Answer *answer;
+    Kluis__V1__ClusterStatusResponse *status = NULL;
+    const ProtobufCMessage *response = NULL;
+    char *address = node->client_address;
+
+    if (!node->witness || x->o->node->witness) {
+        return kl_gate_call_node(x, node->node_id, status_method, &direct.base, &response) == KL_OK
+                   ? (const void *)response
+                   : NULL;
+    }
+    relay.method = kl_pb_text(status_method->path);
+    relay.addresses = &address;
+    relay.n_addresses = 1;
+    if (kl_gate_call_node(x, x->o->node->node_id, KL_RPC(Cluster, Relay), &relay.base, &response) !=
+        KL_OK) {
+        return NULL;
+    }
+    answer = ((const Kluis__V1__ClusterRelayResponse *)response)->answers[0];
+    return kl_status_from_name(answer->status) == KL_OK &&
+                   kl_arena_unpack(&x->arena, status_method->response, kl_pb_view(answer->response),
+                                   &status) == KL_OK
+               ? status
+               : NULL;
+}
+
 static json_t *ask_node(struct kl_exchange *x, const Kluis__V1__NodeStatus *node, struct scan *s)
 {
     const Kluis__V1__HealthCheckRequest check = KLUIS__V1__HEALTH_CHECK_REQUEST__INIT;
-    const Kluis__V1__ClusterStatusRequest r = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
     const ProtobufCMessage *response = NULL;
     const char *problem = NULL;
     const Kluis__V1__ClusterStatusResponse *answer = NULL;
@@ -94,9 +126,10 @@ static json_t *ask_node(struct kl_exchange *x, const Kluis__V1__NodeStatus *node
 
     if (answers) {
         problem = or_null(((const Kluis__V1__HealthCheckResponse *)response)->reason);
-        if (kl_gate_call_node(x, node->node_id, status_method, &r.base, &response) == KL_OK) {
-            answer = s->answers[s->n++] = (const void *)response;
-        }
+        answer = status_of(x, node);
+    }
+    if (answer != NULL) {
+        s->answers[s->n++] = answer;
     }
     /* Prefer the node's own report: other nodes know only the certificate from their last
      * handshake, which may since have been renewed. */
@@ -320,4 +353,32 @@ void kl_arm_cluster_status(struct kl_exchange *x)
                   s.first->clock != NULL && s.first->clock->held ? s.first->clock->reason : NULL,
                   "nodes", nodes, "groups", groups, "regions", regions_json(regions),
                   "topologyChange", change_json(x, regions), "moves", moves_json(x, moves)));
+}
+
+void kl_arm_cluster_checks(struct kl_exchange *x)
+{
+    const Kluis__V1__ClusterCheckRequest request = KLUIS__V1__CLUSTER_CHECK_REQUEST__INIT;
+    const struct kl_arm_heard heard = kl_arm_call(x, KL_RPC(Cluster, Check), &request.base);
+    const Kluis__V1__ClusterCheckResponse *r = heard.response;
+    json_t *findings;
+
+    if (heard.status != KL_OK) {
+        kl_arm_failed(x, &heard);
+        return;
+    }
+    findings = json_array();
+    for (size_t i = 0; i < r->n_findings; i++) {
+        const Kluis__V1__Finding *f = r->findings[i];
+        json_t *nodes = json_array();
+
+        for (size_t k = 0; k < f->n_nodes; k++) {
+            (void)json_array_append_new(nodes, json_string(f->nodes[k]));
+        }
+        /* A message with a path that is not UTF-8 becomes null, so that its finding remains. */
+        (void)json_array_append_new(findings, json_pack("{s:s, s:s, s:o, s:o?, s:s?}", "check",
+                                                        f->check, "result", f->result, "nodes",
+                                                        nodes, "message", json_string(f->message),
+                                                        "advice", or_null(f->advice)));
+    }
+    kl_gate_answer(x, 200, "", json_pack("{s:o}", "value", findings));
 }

@@ -47,7 +47,8 @@ static bool is_in_key_file(const struct kl_seal_view *view,
     return is;
 }
 
-static enum kl_status fill_state(struct kl_call *call, const Kluis__Store__KeyringRecord *record,
+static enum kl_status fill_state(struct kl_call *call, const struct kl_view *metadata,
+                                 const Kluis__Store__KeyringRecord *record,
                                  const struct kl_seal *seal, Kluis__V1__RecoveryExportResponse *r)
 {
     struct kl_metadata_entry entry = {NULL, NULL};
@@ -60,13 +61,31 @@ static enum kl_status fill_state(struct kl_call *call, const Kluis__Store__Keyri
     }
     memcpy(state, record->geography_root_id.data, KL_ID_LEN);
     memcpy(state + KL_ID_LEN, kl_seal_id(seal), KL_SEAL_ID_LEN);
-    st = kl_read_metadata(call, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &entry);
+    st = kl_metadata_get(metadata, call->arena, KL_ITEM_SAVED_KEY, SAVED_KEY_NAME, &entry);
     saved = entry.value;
     r->saved = (saved != NULL &&
                 kl_bytes_eq(kl_pb_view(saved->state), kl_bytes_of(state, sizeof state))) ||
                is_in_key_file(call->node->seal, record);
     r->state = kl_arena_bytes(call->arena, kl_bytes_of(state, sizeof state));
     return r->state.len == 0 ? KL_NO_MEMORY : st; /* The caller compares the copy. */
+}
+
+enum kl_status kl_backup_key_is_saved(struct kl_call *call, const struct kl_view *metadata,
+                                      bool *saved)
+{
+    const struct kl_seal_view *view = call->node->seal;
+    Kluis__V1__RecoveryExportResponse r = KLUIS__V1__RECOVERY_EXPORT_RESPONSE__INIT;
+    Kluis__Store__KeyringRecord *record = NULL;
+    struct kl_seal *seal = NULL;
+    enum kl_status st = view == NULL ? KL_SEALED : view->held(view->ctx, &seal);
+
+    st = st == KL_OK ? kl_core_keyring(metadata, call->arena, &record) : st;
+    st = st == KL_OK ? fill_state(call, metadata, record, seal, &r) : st;
+    if (st == KL_OK) {
+        *saved = r.saved;
+    }
+    kl_seal_free(seal);
+    return st;
 }
 
 static enum kl_status recorded(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
@@ -118,7 +137,7 @@ enum kl_status kl_plan_recovery_export(struct kl_call *call, struct kl_plan *pla
     if (st == KL_OK && !kl_keyring_is_under(record, seal)) {
         st = KL_SEALED; /* This node has not switched to the new seal yet. */
     }
-    st = st == KL_OK ? fill_state(call, record, seal, r) : st;
+    st = st == KL_OK ? fill_state(call, &call->read->view, record, seal, r) : st;
     st = st == KL_OK && req->with_file ? add_file(call, record, seal, r) : st;
     if (st == KL_OK && !r->saved &&
         kl_bytes_eq(kl_pb_view(req->saved_state), kl_pb_view(r->state))) {

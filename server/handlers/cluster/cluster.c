@@ -224,14 +224,13 @@ static void add_problem(void *arg, const struct kl_problem *from)
     struct kl_call *call = arg;
     Kluis__V1__ClusterStatusResponse *r = (void *)call->response;
     Kluis__V1__ClusterStatusResponse__Problem *p;
-    char text[2 * KL_PROBLEM_TEXT_LEN + 2];
+    char text[KL_PROBLEM_LINE_LEN];
 
-    if (!from->present || r->n_problems == PROBLEMS_MAX) {
+    if (!from->present || r->n_problems + r->n_warnings == PROBLEMS_MAX) {
         return;
     }
-    p = r->problems[r->n_problems++];
-    (void)snprintf(text, sizeof text, "%s%s%s", from->message, from->detail[0] == 0 ? "" : ": ",
-                   from->detail);
+    p = from->allows_restart ? r->warnings[r->n_warnings++] : r->problems[r->n_problems++];
+    kl_problem_line(from, text);
     p->kind = kl_arena_text(call->arena, from->kind);
     p->severity = kl_arena_text(call->arena, kl_severity_name(from->severity));
     p->message = kl_arena_text(call->arena, text);
@@ -260,9 +259,11 @@ enum kl_status kl_plan_cluster_status(struct kl_call *call, struct kl_plan *plan
     r->version = kl_arena_text(call->arena, KLUIS_VERSION);
     r->problems = kl_arena_messages(
         call->arena, &kluis__v1__cluster_status_response__problem__descriptor, PROBLEMS_MAX);
+    r->warnings = kl_arena_messages(
+        call->arena, &kluis__v1__cluster_status_response__problem__descriptor, PROBLEMS_MAX);
     r->counters = kl_arena_messages(
         call->arena, &kluis__v1__cluster_status_response__counter__descriptor, KL_COUNTERS_MAX);
-    if (r->problems == NULL || r->counters == NULL) {
+    if (r->problems == NULL || r->warnings == NULL || r->counters == NULL) {
         return KL_NO_MEMORY;
     }
     st = add_nodes(call, r);

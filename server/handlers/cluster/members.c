@@ -4,6 +4,8 @@
  */
 #include "server/handlers/parts.h"
 
+#include "server/handlers/cluster/sites.h"
+
 #include <stdio.h>
 
 /* Answers a retry of a completed request from its stored result, without validating it again.
@@ -35,6 +37,23 @@ static const struct kl_node_info *find(const struct kl_call *call, uint64_t node
         }
     }
     return NULL;
+}
+
+/* Returns a warning if the cluster survives the loss of a site now, but not with the voter `added`
+ * or without the node `removed`. Otherwise returns "". */
+static char *site_warning(struct kl_call *call, const struct kl_voter *added, uint64_t removed)
+{
+    const struct kl_voters before = kl_voters_of(call->node, 0);
+    struct kl_voters after = kl_voters_of(call->node, removed);
+    char why[sizeof call->explanation] = "";
+
+    if (added != NULL) {
+        after.list[after.n++] = *added;
+    }
+    if (after.layout->topology != NULL) {
+        (void)kl_voters_depend_on_site(&after, &before, why, sizeof why);
+    }
+    return kl_arena_text(call->arena, why);
 }
 
 /* ---- adding ---- */
@@ -98,6 +117,7 @@ enum kl_status kl_plan_cluster_add_node(struct kl_call *call, struct kl_plan *pl
 {
     const Kluis__V1__ClusterAddNodeRequest *req = (const void *)call->request;
     Kluis__Log__Command command = KLUIS__LOG__COMMAND__INIT;
+    Kluis__V1__ClusterAddNodeResponse *r = kl_response(call);
     Kluis__Log__NodeAdd op = KLUIS__LOG__NODE_ADD__INIT;
     Kluis__Store__NodeRecord node = KLUIS__STORE__NODE_RECORD__INIT;
     char why[sizeof call->explanation] = "";
@@ -114,6 +134,9 @@ enum kl_status kl_plan_cluster_add_node(struct kl_call *call, struct kl_plan *pl
     st = call->node->may_add(call->node->ctx, req->region, req->witness, why, sizeof why);
     if (st != KL_OK) {
         return kl_call_field(call, st, "region", why);
+    }
+    if (r != NULL && !req->standby) {
+        r->warning = site_warning(call, &(struct kl_voter){req->region, req->witness}, 0);
     }
     node.node_id = req->node_id;
     node.name = req->name;
@@ -217,8 +240,13 @@ enum kl_status kl_plan_cluster_promote_node(struct kl_call *call, struct kl_plan
 {
     const Kluis__V1__ClusterPromoteNodeRequest *req = (const void *)call->request;
     uint64_t id = req->node_id;
+    const struct kl_node_info *info = find(call, id);
+    Kluis__V1__ClusterPromoteNodeResponse *r = kl_response(call);
     enum kl_status st = check_known(call, id);
 
+    if (r != NULL && info != NULL) {
+        r->warning = site_warning(call, &(struct kl_voter){info->region, info->witness}, id);
+    }
     return st != KL_OK ? st
                        : propose_mark(call, &id, 1, KLUIS__LOG__NODE_MARK__MARK__PROMOTE, plan);
 }
@@ -226,9 +254,13 @@ enum kl_status kl_plan_cluster_promote_node(struct kl_call *call, struct kl_plan
 enum kl_status kl_plan_cluster_remove_node(struct kl_call *call, struct kl_plan *plan)
 {
     const Kluis__V1__ClusterRemoveNodeRequest *req = (const void *)call->request;
+    Kluis__V1__ClusterRemoveNodeResponse *r = kl_response(call);
     uint64_t id = req->node_id;
     enum kl_status st;
 
+    if (r != NULL) {
+        r->warning = site_warning(call, NULL, id);
+    }
     note_subject(call, id);
     if (repeated(call, plan, &st)) {
         return st;

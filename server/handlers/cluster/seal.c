@@ -10,6 +10,7 @@
 #include "server/crypto/keyring/change.h"
 #include "server/crypto/memory.h"
 #include "server/handlers/cluster/disaster.h"
+#include "server/handlers/cluster/reseal_checks.h"
 
 #include <openssl/crypto.h>
 #include <stdio.h>
@@ -144,27 +145,6 @@ enum kl_status kl_plan_seal_unseal(struct kl_call *call, struct kl_plan *plan)
 
 /* ---- status ---- */
 
-/* Writes to `why` the reason why this node could not unseal after a restart. It stays empty if the
- * node would get the seal or accept shares. */
-static void check_restart(const struct kl_seal_view *view,
-                          const Kluis__Store__KeyringRecord *record, char why[KL_SEAL_WHY_LEN])
-{
-    const enum kl_seal_provider provider = kl_keyring_provider(record);
-    struct kl_seal *seal = NULL;
-
-    if (!view->would_start(view->ctx, why) || provider == KL_SEAL_SHARES ||
-        view->provided(view->ctx, provider, kl_keyring_label(record), &seal, why) != KL_OK) {
-        return;
-    }
-    (void)snprintf(
-        why, KL_SEAL_WHY_LEN, "%s",
-        kl_keyring_is_under(record, seal) ? ""
-        : provider == KL_SEAL_FILE
-            ? "the node's seal_file is not the cluster's seal"
-            : "the key with the seal's label in the node's HSM is not the cluster's seal");
-    kl_seal_free(seal);
-}
-
 static enum kl_status backup_keys_of(struct kl_call *call,
                                      const Kluis__Store__KeyringRecord *record,
                                      Kluis__V1__SealStatusResponse *r)
@@ -189,7 +169,8 @@ static enum kl_status keyring_of(struct kl_call *call, const Kluis__Store__Keyri
 {
     const struct kl_node_view *node = call->node;
     struct kl_rotation_view rotation = {.root = 0};
-    char why[KL_SEAL_WHY_LEN] = "";
+    const Kluis__V1__SealStatusRequest *req = (const void *)call->request;
+    char why[KL_PROBLEM_LINE_LEN] = "";
 
     r->revision = record->revision;
     r->root = record->roots[record->n_roots - 1]->version;
@@ -200,8 +181,10 @@ static enum kl_status keyring_of(struct kl_call *call, const Kluis__Store__Keyri
         r->share_count = (uint32_t)record->seal->n_share_digests;
         r->label = kl_arena_text(call->arena, record->seal->label);
     }
+    if (node->at_restart != NULL && !req->keys_only) {
+        node->at_restart(node->ctx, why, sizeof why);
+    }
     if (node->seal != NULL) {
-        check_restart(node->seal, record, why);
         node->seal->rotation(node->seal->ctx, &rotation);
     }
     if (r->older_roots != 0 && rotation.root == r->root &&
@@ -452,6 +435,7 @@ static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *
     const Kluis__V1__ResealRequest *req = (const void *)call->request;
     const size_t size = KL_SHARES_MAX * sizeof(struct kl_share);
     struct kl_seal_description to = {.now_ms = call->time_ms};
+    const size_t value_keys = record->n_value_keys;
     void *shares = NULL;
     enum kl_status st = check_proof(call, seal, req->proof);
 
@@ -470,6 +454,7 @@ static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *
                                ? "the seal was changed 8 times in a row; wait 10 s and try again"
                                : "the new seal is the same as the current seal");
     }
+    st = st == KL_OK ? kl_reseal_checks_prepare(call, record, to.seal, value_keys) : st;
     kl_seal_free(to.seal);
     kl_key_memory_free(shares, size);
     return st;
@@ -477,7 +462,9 @@ static enum kl_status reseal(struct kl_call *call, Kluis__Store__KeyringRecord *
 
 enum kl_status kl_plan_seal_reseal(struct kl_call *call, struct kl_plan *plan)
 {
-    return change(call, reseal, plan);
+    const enum kl_status st = change(call, reseal, plan);
+
+    return st == KL_OK && plan->step == KL_STEP_PROPOSE ? kl_reseal_checks_run(call, plan) : st;
 }
 
 /* ---- rotation ---- */

@@ -158,6 +158,20 @@ void kl_expose_expiry(struct kl_exposition *e, struct kl_expiry_scan *s)
     (void)pthread_mutex_unlock(&s->lock);
 }
 
+bool kl_expiry_scan_count(struct kl_expiry_scan *s, uint16_t group, uint64_t *count)
+{
+    bool known;
+
+    *count = 0;
+    (void)pthread_mutex_lock(&s->lock);
+    known = s->replicas[group].known;
+    for (size_t k = 0; k < KL_EXPIRY_KINDS; k++) {
+        *count += s->replicas[group].counts.expiring[k];
+    }
+    (void)pthread_mutex_unlock(&s->lock);
+    return known;
+}
+
 enum kl_status kl_expiry_scan_new(const struct kl_task_env *env, bool test_cluster,
                                   _Atomic uint64_t *total, struct kl_expiry_scan **out)
 {

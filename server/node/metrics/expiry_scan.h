@@ -17,6 +17,8 @@ KL_MUST_USE enum kl_status kl_expiry_scan_new(const struct kl_task_env *env, boo
                                               _Atomic uint64_t *total, struct kl_expiry_scan **out);
 /* Writes the metrics of the last complete counts. Thread-safe; does not wait for the disk. */
 void kl_expose_expiry(struct kl_exposition *e, struct kl_expiry_scan *s);
+/* Stores a group's last complete count, or returns false if it has none. Thread-safe. */
+bool kl_expiry_scan_count(struct kl_expiry_scan *s, uint16_t group, uint64_t *count);
 /* Frees a scan whose task has been stopped. Accepts NULL. */
 void kl_expiry_scan_free(struct kl_expiry_scan *s);
 

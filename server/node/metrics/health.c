@@ -9,6 +9,8 @@
  */
 #include "server/node/node_parts.h"
 
+#include "server/node/checks/conditions.h"
+#include "server/node/checks/self_check.h"
 #include "server/node/tasks/copies.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/webhooks.h"
@@ -71,6 +73,42 @@ static bool seal_file_is_stale(struct check *c)
            kl_seal_manager_file_is_stale(c->node->seal_manager);
 }
 
+static bool set_detail(struct check *c, const char *text)
+{
+    (void)snprintf(c->detail, sizeof c->detail, "%.*s", (int)sizeof c->detail - 1, text);
+    return text[0] != '\0';
+}
+
+/* Leaves out a cause that the problems `sealed` or `seal_file_stale` already report. */
+static bool restart_is_unsafe(struct check *c)
+{
+    struct kl_self_check_results r;
+
+    kl_self_check_results(c->node->self_check, &r);
+    if (r.restart.verdict <= KL_RESTART_UNKNOWN ||
+        (r.restart.verdict == KL_RESTART_SEALED &&
+         (!atomic_load(&c->node->seal.unsealed) || seal_file_is_stale(c)))) {
+        return false;
+    }
+    return set_detail(c, r.restart.why);
+}
+
+static bool reload_was_refused(struct check *c)
+{
+    struct kl_self_check_results r;
+
+    kl_self_check_results(c->node->self_check, &r);
+    return set_detail(c, r.reload_refusal);
+}
+
+static bool hsm_has_failed(struct check *c)
+{
+    struct kl_self_check_results r;
+
+    kl_self_check_results(c->node->self_check, &r);
+    return set_detail(c, r.hsm_failure);
+}
+
 static bool audit_refuses(struct check *c)
 {
     return !kl_audit_takes(c->node->audit);
@@ -130,28 +168,50 @@ static bool lacks_peer(struct check *c)
     return c->detail[0] != '\0';
 }
 
-/* Returns true, and sets the detail text, if the certificate has expired or will soon. ends_ms is 0
- * if there is no such certificate. */
-static bool ends_soon(struct check *c, const char *which, uint64_t ends_ms)
+/* Names the certificate that expires first in the detail text, and returns that time. */
+static uint64_t name_first_expiry(struct check *c)
 {
-    const uint64_t now_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
+    const struct {
+        const char *name;
+        uint64_t ends_ms; /* 0 if there is no such certificate. */
+    } all[] = {
+        {"node", atomic_load(&c->node->own_ends_ms)},
+        {"intermediate CA", atomic_load(&c->node->intermediate_ends_ms)},
+        {"CA", atomic_load(&c->node->ca_ends_ms)},
+        {"HTTPS", atomic_load(&c->node->https_ends_ms)},
+    };
     char date[KL_DATE_LEN];
+    size_t first = 0;
 
-    if (ends_ms == 0 || ends_ms >= now_ms + KL_CERT_WARN_DAYS * (uint64_t)KL_DAY_MS) {
-        return false;
+    for (size_t i = 1; i < sizeof all / sizeof all[0]; i++) {
+        first = all[i].ends_ms != 0 && all[i].ends_ms < all[first].ends_ms ? i : first;
     }
-    kl_validity_date(ends_ms, date);
-    (void)snprintf(c->detail, sizeof c->detail, "the %s certificate is valid until %s", which,
-                   date);
-    return true;
+    kl_validity_date(all[first].ends_ms, date);
+    (void)snprintf(c->detail, sizeof c->detail, "the %s certificate is valid until %s",
+                   all[first].name, date);
+    return all[first].ends_ms;
 }
 
 static bool certificate_expires(struct check *c)
 {
-    return ends_soon(c, "node", atomic_load(&c->node->own_ends_ms)) ||
-           ends_soon(c, "intermediate CA", atomic_load(&c->node->intermediate_ends_ms)) ||
-           ends_soon(c, "CA", atomic_load(&c->node->ca_ends_ms)) ||
-           ends_soon(c, "HTTPS", atomic_load(&c->node->https_ends_ms));
+    return name_first_expiry(c) <
+           kl_clock_wall_ms(&kl_real_clock) + KL_CERT_WARN_DAYS * (uint64_t)KL_DAY_MS;
+}
+
+/* Nodes often share their HTTPS certificate. If its expiry made them all unready, a load balancer
+ * would also turn away the RPC clients. */
+static bool certificate_has_expired(struct check *c)
+{
+    const unsigned conditions = kl_node_conditions(c->node);
+
+    return (conditions & KL_CERTIFICATE_EXPIRED) != 0 ||
+           ((conditions & KL_HTTPS_EXPIRED) != 0 &&
+            kl_node_serving_peer_has(c->node, KL_HTTPS_VALID));
+}
+
+static bool https_has_expired(struct check *c)
+{
+    return (kl_node_conditions(c->node) & KL_HTTPS_EXPIRED) != 0 && !certificate_has_expired(c);
 }
 
 static bool https_is_untrusted(struct check *c)
@@ -382,6 +442,7 @@ enum scope {
     PROCESS, /* The check applies to the node, even before it has finished starting. */
     /* A health check of the whole node, which is skipped until start-up has finished. */
     NODE,
+    NODE_MAY_RESTART, /* Like NODE, for a problem that does not make a restart unsafe. */
     /* The check applies to each group in which the node should vote. Its message is prefixed with
      * "group N ". */
     GROUPS,
@@ -402,6 +463,9 @@ static const struct kind {
      "Wait until the node has opened its data directory."},
     {"sealed", KL_SEVERITY_CRITICAL, NODE, is_sealed, "the node is sealed",
      "Provide the seal file, the HSM or the shares; the node's log says which is needed."},
+    {"certificate_expired", KL_SEVERITY_CRITICAL, NODE, certificate_has_expired,
+     "a certificate has expired, so clients refuse this node",
+     "Renew the certificate that the node's log names, then send SIGHUP to the node."},
     {"disk_hung", KL_SEVERITY_CRITICAL, NODE, disk_is_hung,
      "the disk makes no progress, so the node sends its callers to other nodes",
      "Check the storage of data_dir. The node serves again as soon as its disk does."},
@@ -475,6 +539,17 @@ static const struct kind {
      "the HTTPS certificate comes from a CA that the node no longer trusts",
      "Issue the HTTPS certificate from the current CA, then send SIGHUP; the node's log has the "
      "command."},
+    {"https_expired", KL_SEVERITY_WARNING, NODE_MAY_RESTART, https_has_expired,
+     "the HTTPS certificate has expired, and no other node has a valid one",
+     "Renew the HTTPS certificate, then send SIGHUP to the nodes."},
+    {"hsm_failed", KL_SEVERITY_WARNING, NODE_MAY_RESTART, hsm_has_failed, "the HSM has failed",
+     "Repair the HSM or its connection. The node tries it again once a minute."},
+    {"restart_unsafe", KL_SEVERITY_NOTICE, NODE, restart_is_unsafe,
+     "the node would not survive a restart",
+     "Do not restart the node until you have repaired the named file or device."},
+    {"reload_refused", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, reload_was_refused,
+     "the last reload was refused, so the earlier settings and static tokens still apply",
+     "Remove the cause, then reload the node again."},
     {"seal_file_stale", KL_SEVERITY_NOTICE, NODE, seal_file_is_stale,
      "seal_file is not the cluster's seal, so the node would be sealed after a restart",
      "Copy the cluster's current seal to the path in seal_file."},
@@ -559,9 +634,12 @@ void kl_node_problems(void *ctx, kl_problem_fn fn, void *arg)
     const bool started = atomic_load(&node->started);
 
     for (const struct kind *k = kinds; k < kinds + sizeof kinds / sizeof kinds[0]; k++) {
-        struct kl_problem p = {.kind = k->name, .severity = k->severity, .advice = k->advice};
+        struct kl_problem p = {.kind = k->name,
+                               .severity = k->severity,
+                               .allows_restart = k->scope == NODE_MAY_RESTART,
+                               .advice = k->advice};
 
-        if (k->scope == PROCESS || (started && k->scope == NODE)) {
+        if (k->scope == PROCESS || (started && (k->scope == NODE || p.allows_restart))) {
             check_node(node, k, &p);
         } else if (started) {
             check_groups(node, k, &p);

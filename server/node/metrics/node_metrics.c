@@ -149,6 +149,8 @@ static void expose_maintenance(struct kl_exposition *e, const struct kl_node *no
               kl_backup_age_s(node));
     kl_expose(e, "kluis_purges_total", "Scheduled purges that this node has carried out.",
               (double)kl_reconciler_purged(node->reconciler));
+    kl_expose(e, "kluis_log_dropped_lines_total", "Log lines that no destination has accepted.",
+              (double)kl_log_dropped());
     kl_expose(e, "kluis_audit_lost_records_total",
               "Audit records that could not be written to any destination.",
               (double)kl_audit_lost(node->audit));

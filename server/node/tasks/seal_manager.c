@@ -25,14 +25,14 @@ enum {
     /* How often a sealed node retries its seal file or HSM, and reports its state to its peers. */
     AGAIN_US = 1000000,
     ERR_LEN = 1400,
-    NOTE_LEN = 64,
+    NOTE_LEN = 64 + KL_SEAL_LABEL_MAX,
 };
 
 struct kl_seal_manager {
     struct kl_seal_manager_options o;
     struct kl_seal_view view;
-    /* When the peers were last notified that this node is sealed; 0 if it is not. Only the seal
-     * manager thread uses it. */
+    /* The last report to the peers, and when it was sent. Only the task's thread uses them. */
+    Kluis__Peer__Sealed told;
     uint64_t told_us;
 
     /* Held while the keyring is being opened, which may wait for the HSM. */
@@ -52,6 +52,7 @@ struct kl_seal_manager {
     struct kl_seal *seal; /* The most recently obtained seal; NULL if there is none. */
     char file[KL_PATH_MAX];
     char waits[KL_SEAL_WHY_LEN];
+    struct kl_needed_seal needed;
     /* The shares submitted so far: an array of KL_SHARES_MAX in protected key memory. */
     struct kl_share *shares;
     unsigned shares_n;
@@ -117,18 +118,6 @@ static enum kl_status provided(void *ctx, enum kl_seal_provider provider, const 
     return kl_seal_provided(provider, file, w->o.hsm, label, out, why, KL_SEAL_WHY_LEN);
 }
 
-static bool would_start(void *ctx, char why[KL_SEAL_WHY_LEN])
-{
-    char file[KL_PATH_MAX];
-    uint8_t key[KL_KEY_LEN];
-    bool would;
-
-    file_of(ctx, file);
-    would = file[0] == 0 || kl_key_file_read(file, key, why, KL_SEAL_WHY_LEN) == KL_OK;
-    kl_wipe(key, sizeof key);
-    return would;
-}
-
 static enum kl_status geography_key(void *ctx, uint8_t out[KL_KEY_LEN], char why[KL_SEAL_WHY_LEN])
 {
     const char *file = ((struct kl_seal_manager *)ctx)->o.config->geography_key_file;
@@ -178,18 +167,11 @@ static bool token_key(void *ctx, bool backups, uint8_t out[KL_KEY_LEN])
     return has;
 }
 
-/* ---- DATA_DIR/seal-id, which holds "PROVIDER SEAL-ID" for kluisd --check ---- */
+/* ---- DATA_DIR/seal-id, which holds "PROVIDER SEAL-ID[ label=LABEL]" for kluisd --check ---- */
 
 static const char note_name[] = "seal-id";
 
-static void note_text(enum kl_seal_provider provider, const uint8_t id[KL_SEAL_ID_LEN],
-                      char out[NOTE_LEN])
-{
-    char hex[2 * KL_SEAL_ID_LEN + 1];
-
-    kl_hex_encode(id, KL_SEAL_ID_LEN, hex);
-    (void)snprintf(out, NOTE_LEN, "%s %s\n", kl_seal_provider_name(provider), hex);
-}
+static const char label_mark[] = " label=";
 
 /* Writes the id of the keyring's seal to DATA_DIR/seal-id. A cluster's first keyring does not store
  * that id, so it is taken from `seal`, which opens the keyring or is NULL. */
@@ -197,12 +179,23 @@ static void note_seal(struct kl_seal_manager *w, const Kluis__Store__KeyringReco
                       const struct kl_seal *seal)
 {
     const bool named = record->seal != NULL && record->seal->id.len == KL_SEAL_ID_LEN;
+    struct kl_needed_seal needed = {.known = true, .provider = kl_keyring_provider(record)};
+    char hex[2 * KL_SEAL_ID_LEN + 1];
     char text[NOTE_LEN];
 
+    if (named || seal != NULL) {
+        memcpy(needed.id, named ? record->seal->id.data : kl_seal_id(seal), sizeof needed.id);
+    }
+    (void)snprintf(needed.label, sizeof needed.label, "%s", kl_keyring_label(record));
+    (void)pthread_mutex_lock(&w->lock);
+    w->needed = needed;
+    (void)pthread_mutex_unlock(&w->lock);
     if (!named && seal == NULL) {
         return;
     }
-    note_text(kl_keyring_provider(record), named ? record->seal->id.data : kl_seal_id(seal), text);
+    kl_hex_encode(needed.id, sizeof needed.id, hex);
+    (void)snprintf(text, sizeof text, "%s %s%s%s\n", kl_seal_provider_name(needed.provider), hex,
+                   needed.provider == KL_SEAL_PKCS11 ? label_mark : "", needed.label);
     if (strcmp(text, w->noted) == 0) {
         return;
     }
@@ -215,35 +208,39 @@ static void note_seal(struct kl_seal_manager *w, const Kluis__Store__KeyringReco
     }
 }
 
-enum kl_status kl_seal_manager_check_seal(const struct kl_config *c, char *err, size_t err_len)
+struct kl_needed_seal kl_needed_seal_read(const char *data_dir)
 {
-    const char *file = kl_seal_provider_name(KL_SEAL_FILE);
-    struct kl_seal *seal = NULL;
-    char noted[NOTE_LEN];
-    char text[NOTE_LEN] = "";
+    struct kl_needed_seal needed = {.known = false};
+    char text[NOTE_LEN];
+    char *id, *label;
 
-    if (kl_datadir_note_read(c->data_dir, note_name, noted, sizeof noted) != KL_OK ||
-        strncmp(noted, file, strlen(file)) != 0) {
-        return KL_OK;
+    if (kl_datadir_note_read(data_dir, note_name, text, sizeof text) != KL_OK) {
+        return needed;
     }
-    if (c->seal_file[0] != 0) {
-        const enum kl_status st = kl_seal_file_open(c->seal_file, &seal, err, err_len);
+    text[strcspn(text, "\n")] = '\0';
+    label = strstr(text, label_mark);
+    if (label != NULL) {
+        (void)snprintf(needed.label, sizeof needed.label, "%s", label + strlen(label_mark));
+        *label = '\0';
+    }
+    /* Shares need no check, and earlier releases did not note the label of an HSM key. */
+    needed.provider = label == NULL ? KL_SEAL_FILE : KL_SEAL_PKCS11;
+    id = text;
+    needed.known = strcmp(strsep(&id, " "), kl_seal_provider_name(needed.provider)) == 0 &&
+                   id != NULL && kl_hex_decode(id, needed.id, sizeof needed.id) == KL_OK;
+    return needed;
+}
 
-        if (st != KL_OK) {
-            return st;
-        }
-        note_text(KL_SEAL_FILE, kl_seal_id(seal), text);
-        kl_seal_free(seal);
+struct kl_needed_seal kl_seal_manager_needed(struct kl_seal_manager *w)
+{
+    struct kl_needed_seal needed = {.known = false};
+
+    if (w != NULL) {
+        (void)pthread_mutex_lock(&w->lock);
+        needed = w->needed;
+        (void)pthread_mutex_unlock(&w->lock);
     }
-    if (strcmp(text, noted) == 0) {
-        return KL_OK;
-    }
-    (void)snprintf(err, err_len,
-                   "%s: this seal does not open the cluster's keyring, so the node would stay "
-                   "sealed: put the cluster's current seal at seal_file (if the cluster was "
-                   "resealed while this node was down, start the node and check again)",
-                   c->seal_file[0] == 0 ? "seal_file = off" : c->seal_file);
-    return KL_CRYPTO;
+    return needed;
 }
 
 /* ---- opening the current keyring ---- */
@@ -560,16 +557,19 @@ static void tell_others(struct kl_seal_manager *w)
     Kluis__Peer__Message message = KLUIS__PEER__MESSAGE__INIT;
     Kluis__Peer__Sealed said = KLUIS__PEER__SEALED__INIT;
     const size_t nodes_n = view->nodes_n;
-    const bool due = atomic_exchange(&w->o.state->peer_is_new, false) || w->told_us == 0 ||
-                     kl_clock_mono_us(w->o.env->clock) - w->told_us >= AGAIN_US;
+    const uint64_t now_us = kl_clock_mono_us(w->o.env->clock);
+    const bool due =
+        atomic_exchange(&w->o.state->peer_is_new, false) || now_us - w->told_us >= AGAIN_US;
     uint8_t packed[16];
     size_t n;
 
     said.sealed = w->o.cannot_serve(w->o.env->ctx);
-    if (said.sealed ? !due : w->told_us == 0) {
+    said.conditions = w->o.conditions(w->o.env->ctx);
+    if (!due && said.sealed == w->told.sealed && said.conditions == w->told.conditions) {
         return;
     }
-    w->told_us = said.sealed ? kl_clock_mono_us(w->o.env->clock) : 0;
+    w->told = said;
+    w->told_us = now_us;
     message.body_case = KLUIS__PEER__MESSAGE__BODY_SEALED;
     message.sealed = &said;
     n = kluis__peer__message__pack(&message, packed);
@@ -614,8 +614,8 @@ enum kl_status kl_seal_manager_new(const struct kl_seal_manager_options *options
     }
     w->o = *options;
     w->shares = memory;
-    w->view = (struct kl_seal_view){w,    held,   provided,      would_start, follow,
-                                    give, shares, geography_key, token_key,   rotation};
+    w->view = (struct kl_seal_view){w,      held,          provided,  follow,  give,
+                                    shares, geography_key, token_key, rotation};
     (void)pthread_mutex_init(&w->looking, NULL);
     (void)pthread_mutex_init(&w->lock, NULL);
     kl_seal_manager_configure(w, options->config);

@@ -36,7 +36,9 @@ struct kl_seal_manager_options {
     struct kl_dispatch *const *dispatch;
     struct kl_peers *const *peers;
     struct kl_rotation *const *rotation;
-    bool (*cannot_serve)(void *ctx); /* Returns the state that the task reports to the peers. */
+    /* These two return the state that the task reports to the peers. */
+    bool (*cannot_serve)(void *ctx);
+    unsigned (*conditions)(void *ctx);
 };
 
 /* Creates the seal manager and reads seal_file, if one is configured. Returns the errors of
@@ -65,11 +67,17 @@ KL_MUST_USE enum kl_status kl_seal_manager_first_keyring(struct kl_seal_manager 
                                                          Kluis__Store__KeyringRecord **out,
                                                          char why[KL_SEAL_WHY_LEN]);
 
-/* Returns KL_CRYPTO, with a message in err, if the keyring that this node last saw needs a
- * different seal file than the configured one. Reads DATA_DIR/seal-id, because a running node may
- * have the store locked. */
-KL_MUST_USE enum kl_status kl_seal_manager_check_seal(const struct kl_config *config, char *err,
-                                                      size_t err_len);
+/* Identifies the seal that opens the keyring which a node has last seen. */
+struct kl_needed_seal {
+    bool known;
+    enum kl_seal_provider provider;
+    uint8_t id[KL_SEAL_ID_LEN];
+    char label[KL_SEAL_LABEL_MAX + 1]; /* The label of the HSM key; "" means pkcs11_seal_key. */
+};
+/* Returns that seal for a running node. Accepts NULL. */
+struct kl_needed_seal kl_seal_manager_needed(struct kl_seal_manager *w);
+/* Reads it from DATA_DIR/seal-id, because a running node may have the store locked. */
+struct kl_needed_seal kl_needed_seal_read(const char *data_dir);
 
 /* Loads the seal from `file` ("" if none) or from `hsm` (NULL if none), depending on `provider`.
  * `label` is as in kl_seal_view.provided. Blocks. */

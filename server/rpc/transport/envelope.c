@@ -61,6 +61,7 @@ static enum kl_status open_call(void *state, const struct kl_origin *origin, str
     if (origin->from_node != 0) { /* Only a node may call on behalf of a client. */
         head->remote = metadata(e->call, "remote");
         head->audience = metadata(e->call, "audience");
+        head->caller = metadata(e->call, "caller");
     } else if (head->forward) {
         e->keep_payload = true;
         head->payload = kl_bytes_of(e->call->payload.data, e->call->payload.len);
@@ -157,10 +158,12 @@ enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out)
 {
     const char *const pairs[][2] = {{"authorization", head->authorization},
                                     {"remote", head->remote},
-                                    {"audience", head->audience}};
+                                    {"audience", head->audience},
+                                    {"caller", head->caller}};
+    enum { PAIRS = sizeof pairs / sizeof pairs[0] };
     Kluis__V1__Call call = KLUIS__V1__CALL__INIT;
-    Kluis__V1__Metadata entries[3];
-    Kluis__V1__Metadata *metadata[3];
+    Kluis__V1__Metadata entries[PAIRS];
+    Kluis__V1__Metadata *metadata[PAIRS];
 
     call.method = kl_pb_text(head->method);
     call.deadline_ms = head->deadline_ms;
@@ -173,7 +176,7 @@ enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out)
     call.request_id = kl_pb_data(head->request_id);
     call.payload = kl_pb_data(head->payload);
     call.metadata = metadata;
-    for (size_t i = 0; i < 3; i++) {
+    for (size_t i = 0; i < PAIRS; i++) {
         if (pairs[i][1] != NULL) {
             entries[i] = (Kluis__V1__Metadata)KLUIS__V1__METADATA__INIT;
             entries[i].key = kl_pb_text(pairs[i][0]);

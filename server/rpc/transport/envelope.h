@@ -15,8 +15,9 @@ extern const struct kl_front_end kl_rpc_front_end;
 /* The `answer` function of that front end. */
 enum kl_status kl_reply_send(const struct kl_origin *origin, struct kl_answer *answer);
 
-/* Appends a packed Call, whose request is head->payload. The receiver honours `remote` and
- * `audience` only if the call comes from a node. Fails with KL_TOO_LARGE or KL_NO_MEMORY. */
+/* Appends a packed Call, whose request is head->payload. The receiver honours `remote`,
+ * `audience` and `caller` only if the call comes from a node. Fails with KL_TOO_LARGE or
+ * KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_call_pack(const struct kl_call_head *head, struct kl_buf *out);
 /* Works like kl_call_pack(), with a request that is not packed yet. */
 KL_MUST_USE enum kl_status kl_call_pack_message(const struct kl_call_head *head,

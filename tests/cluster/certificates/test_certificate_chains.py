@@ -1,44 +1,13 @@
 """test_certificate_chains.py KLUISD KLUIS: gives the nodes certificates from a CA with intermediates. A reload must
 accept the chains that a TLS handshake accepts, and refuse the others.
 """
-import datetime
 import signal
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import NODES, Cluster, run, until  # noqa: E402
-
-CA = "basicConstraints = critical, CA:TRUE\nkeyUsage = keyCertSign\n"
-OPENSSL_CONFIG = """[ca]
-default_ca = test
-[test]
-database = index
-serial = serial
-new_certs_dir = .
-default_md = sha256
-policy = names
-unique_subject = no
-[names]
-commonName = supplied
-"""
-
-
-def date(days):
-    return (datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days)).strftime("%Y%m%d%H%M%SZ")
-
-
-def sign(name, issuer, extensions=CA, days=(-1, 400)):
-    """Returns a new certificate, and saves it as NAME.crt. Certificates with the same name have the same key."""
-    if not Path(f"{name}.key").exists():
-        run("openssl", "genpkey", "-algorithm", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-out", f"{name}.key")
-    run("openssl", "req", "-new", "-key", f"{name}.key", "-subj", f"/CN={name}", "-out", "request")
-    Path("extensions").write_text(extensions)
-    signer = ["-selfsign"] if name == issuer else ["-cert", f"{issuer}.crt"]
-    pem = run("openssl", "ca", "-batch", "-notext", "-config", "openssl.cnf", *signer, "-keyfile", f"{issuer}.key",
-              "-in", "request", "-startdate", date(days[0]), "-enddate", date(days[1]), "-extfile", "extensions")
-    Path(f"{name}.crt").write_text(pem)
-    return pem
+from signing import CA, sign  # noqa: E402
+from three_nodes import NODES, Cluster, until  # noqa: E402
 
 
 def install(n, issuer, intermediates, usages="serverAuth, clientAuth"):
@@ -89,9 +58,6 @@ def expect_refused(cluster, cause):
 
 
 def change_to_own_ca(cluster):
-    Path("openssl.cnf").write_text(OPENSSL_CONFIG)
-    Path("index").touch()
-    Path("serial").write_text("01\n")
     root = sign("root", "root", days=(-30, 900))
     intermediate = sign("issuing", "root")
     Path("ca/ca.crt").write_text(Path("ca/ca.crt").read_text() + root)

@@ -412,13 +412,12 @@ TEST(operator, files_of_root)
         (void)snprintf(command, sizeof command, "chmod 755 '%s' && chown -R nobody '%s'",
                        cluster_dir(c), cluster_data_dir(c, 0));
         shell(command);
-        check_kluisd(c, 0, "--check", 0, "n1.key cannot be read by nobody");
-        CHECK(!cluster_log_has(c, 0, "n1.crt cannot be read"));
+        check_kluisd(c, 0, "--check", 3, "n1.key: Permission denied");
+        CHECK(cluster_log_has(c, 0, "nobody"));
         (void)snprintf(command, sizeof command, "chown nobody '%s'/n1.key '%s'/seal*",
                        cluster_dir(c), cluster_dir(c));
         shell(command);
         check_kluisd(c, 0, "--check", 0, ": ok");
-        CHECK(!cluster_log_has(c, 0, "cannot be read"));
     }
     cluster_free(c);
 }

@@ -16,9 +16,9 @@ void fixture_init(struct fixture *f)
     (void)snprintf(f->pin_file, sizeof f->pin_file, "%s/pin", f->dir);
     softhsm_make(f->dir);
     fixture_reopen(f);
-    CHECK_OK(kl_hsm_make_own_key(f->hsm, "seal", false, &made, f->err, sizeof f->err));
+    CHECK_OK(kl_hsm_make_own_key(f->hsm, "seal", KL_HSM_SEAL_KEY, &made, f->err, sizeof f->err));
     CHECK(made);
-    CHECK_OK(kl_hsm_make_own_key(f->hsm, "wrap", true, &made, f->err, sizeof f->err));
+    CHECK_OK(kl_hsm_make_own_key(f->hsm, "wrap", KL_HSM_WRAP_KEY, &made, f->err, sizeof f->err));
 }
 
 void fixture_reopen(struct fixture *f)

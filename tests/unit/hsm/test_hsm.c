@@ -19,7 +19,7 @@ TEST(hsm, seal_key_belongs_to_the_token)
 
     fixture_init(&f);
     CHECK_OK(seal_key(&f, NULL, first));
-    CHECK_OK(kl_hsm_make_own_key(f.hsm, "seal", false, &made, f.err, sizeof f.err));
+    CHECK_OK(kl_hsm_make_own_key(f.hsm, "seal", KL_HSM_SEAL_KEY, &made, f.err, sizeof f.err));
     CHECK(!made);
     (void)snprintf(clone, sizeof clone, "%s-clone", f.dir);
     softhsm_clone(f.dir, clone);

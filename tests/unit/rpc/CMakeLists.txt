@@ -6,7 +6,7 @@ endforeach()
 
 kluis_unit(test_rpc test_parts.c test_reasons.c test_vaults.c objects/test_objects.c objects/test_secrets.c test_backup.c test_vault_backup.c test_events.c objects/test_versions.c test_dispatch.c test_read.c
            test_moved.c test_move_carry.c test_costs.c test_cluster.c test_upgrade.c test_names.c objects/test_tags.c objects/test_newest.c
-           test_leader.c test_regions.c test_front_end.c test_server.c test_tally.c LINK rpc_fixture rpc_fake_group ${libraries})
+           test_leader.c test_regions.c test_relay.c test_front_end.c test_server.c test_tally.c LINK rpc_fixture rpc_fake_group ${libraries})
 # Work that spans two groups, with the part that finishes it.
 kluis_unit(test_rpc_spans test_spans.c ${PROJECT_SOURCE_DIR}/server/retention/vault_reconciler.c
            LINK rpc_fixture rpc_fake_group ${libraries})

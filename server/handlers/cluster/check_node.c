@@ -1,0 +1,180 @@
+/* Implements Cluster.CheckNode: examines this node's health and tokens, and the groups it leads. */
+#include "server/handlers/cluster/findings.h"
+
+#include "server/core/calendar.h"
+#include "server/handlers/backup/recovery.h"
+#include "server/handlers/parts.h"
+
+enum {
+    CLOCK_OFF_MS = 5000,
+    BACKUP_LATE_MS = 3600 * 1000,
+    UNSCHEDULED_DAYS = 8, /* This allows for a weekly timer. */
+};
+
+#define BIT(name) KL_PERMISSION_BIT(KL_PERMISSION_##name)
+
+/* ---- the node ---- */
+
+static void add_problem(void *list, const struct kl_problem *p)
+{
+    char text[KL_PROBLEM_LINE_LEN];
+
+    /* The check `restart` reports restart_unsafe with its whole cause. */
+    if (p->present && strcmp(p->kind, "restart_unsafe") != 0) {
+        kl_problem_line(p, text);
+        kl_findings_note(list,
+                         strcmp(p->kind, "certificate_expiring") == 0 ? KL_CHECK_CERTIFICATES
+                                                                      : KL_CHECK_HEALTH,
+                         "failed", text, p->advice, NULL);
+    }
+}
+
+/* Monitoring and backup jobs may use static tokens. They reveal no value and grant no access. */
+static void check_tokens(const struct kl_call *call, struct kl_finding_list *list)
+{
+    const uint64_t narrow = BIT(CLUSTER_READ) | BIT(CLUSTER_ADMIN) | BIT(VAULT_GET) |
+                            BIT(VAULT_LIST) | BIT(VAULT_LIST_DELETED) | BIT(SECRET_LIST) |
+                            BIT(KEY_LIST) | BIT(CERTIFICATE_LIST) | BIT(SECRET_BACKUP) |
+                            BIT(KEY_BACKUP) | BIT(CERTIFICATE_BACKUP) | BIT(ROLE_READ) |
+                            BIT(PRINCIPAL_READ) | BIT(SUBSCRIPTION_READ);
+    size_t n = 0;
+    const struct kl_principal *tokens = kl_auth_principals(call->static_tokens, &n);
+
+    for (size_t i = 0; i < n; i++) {
+        const uint64_t broad = tokens[i].permission_mask & ~narrow;
+        const enum kl_permission example = (broad & BIT(SECRET_GET)) != 0 || broad == 0
+                                               ? KL_PERMISSION_SECRET_GET
+                                               : (enum kl_permission)__builtin_ctzll(broad);
+
+        if (broad != 0) {
+            kl_findings_fail(list, KL_CHECK_STATIC_TOKENS,
+                             "the static token %s never expires, and has permissions such as %s "
+                             "throughout the cluster",
+                             tokens[i].name, kl_permission_name(example));
+        }
+    }
+}
+
+static void check_clock(const struct kl_node_view *node, struct kl_finding_list *list)
+{
+    struct kl_clock_view c;
+    uint64_t off_ms;
+
+    node->clock(node->ctx, &c);
+    off_ms = c.wall_ms > c.calendar_ms ? c.wall_ms - c.calendar_ms : c.calendar_ms - c.wall_ms;
+    if (c.calendar_ms == 0 || c.heard < c.majority) {
+        kl_findings_unchecked(list, KL_CHECK_CLOCKS, "the node hears too few other clocks", NULL);
+    } else if (off_ms > CLOCK_OFF_MS) {
+        kl_findings_fail(list, KL_CHECK_CLOCKS, "the clock is %llu s %s the majority",
+                         (unsigned long long)(off_ms + 500) / 1000,
+                         c.wall_ms > c.calendar_ms ? "ahead of" : "behind");
+    }
+    if (c.lag_ms != 0) {
+        kl_findings_note(list, KL_CHECK_CLOCKS, "failed",
+                         "the cluster time differs from the clocks",
+                         "See kluis cluster status, and kluis cluster confirm-time --help.", NULL);
+    }
+}
+
+/* ---- its groups ---- */
+
+struct unsaved {
+    uint64_t time_ms, calendar_ms;
+    size_t n;
+    char example[KL_VAULT_NAME_MAX + 1];
+};
+
+static bool count_unsaved(void *arg, const Kluis__Store__VaultRecord *vault)
+{
+    struct unsaved *u = arg;
+    const bool late = vault->backup == NULL
+                          ? vault->backup_ms + UNSCHEDULED_DAYS * KL_DAY_MS < u->time_ms
+                          : vault->backup_failed_ms != 0 ||
+                                vault->backup_due_ms + BACKUP_LATE_MS < u->calendar_ms;
+
+    if ((late || vault->backup_ms == 0) && u->n++ == 0) {
+        (void)snprintf(u->example, sizeof u->example, "%s", vault->name);
+    }
+    return true;
+}
+
+static enum kl_status check_vaults(const struct kl_call *call, const struct kl_view *view,
+                                   uint16_t group, struct kl_finding_list *list)
+{
+    struct unsaved u = {.time_ms = call->time_ms,
+                        .calendar_ms = kl_core_calendar_ms(view, call->time_ms)};
+    const enum kl_status st = kl_core_vaults(view, KL_WANT_LIVE, "", count_unsaved, &u);
+
+    if (u.n == 1) {
+        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS, "the vault %s has no recent backup",
+                         u.example);
+    } else if (u.n != 0) {
+        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS,
+                         "%zu vaults of group %u have no recent backup, such as %s", u.n,
+                         (unsigned)group, u.example);
+    }
+    return st;
+}
+
+static enum kl_status check_group(struct kl_call *call, struct kl_group *group,
+                                  struct kl_finding_list *list)
+{
+    uint32_t level = KL_LEVEL_NEWEST;
+    bool saved = true;
+    struct kl_read read;
+    enum kl_status st = kl_group_read_local(group, &read);
+
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_group_id(group) == 0 ? kl_backup_key_is_saved(call, &read.view, &saved)
+                                 : check_vaults(call, &read.view, kl_group_id(group), list);
+    st = st == KL_OK ? kl_core_level(&read.view, &level) : st;
+    kl_group_read_local_end(group, &read);
+    if (!saved) {
+        kl_findings_fail(
+            list, KL_CHECK_RECOVERY_FILE,
+            "the backup key has no copy outside the cluster under the current seal, so "
+            "the vault backups would be lost with the cluster");
+    }
+    if (level < KL_LEVEL_NEWEST) {
+        kl_findings_fail(list, KL_CHECK_FEATURE_LEVEL,
+                         "the cluster is at feature level %u, but this release supports %d",
+                         (unsigned)level, KL_LEVEL_NEWEST);
+    }
+    return st;
+}
+
+enum kl_status kl_plan_cluster_check_node(struct kl_call *call, struct kl_plan *plan)
+{
+    const struct kl_node_view *node = call->node;
+    const struct kl_node_layout *layout = kl_node_layout(node);
+    Kluis__V1__ClusterCheckNodeResponse *r = kl_response(call);
+    struct kl_node_findings f = {.list = {.arena = call->arena}};
+
+    if (r == NULL || node->examine == NULL || call->time_ms == 0) {
+        return r == NULL ? KL_NO_MEMORY : KL_UNAVAILABLE;
+    }
+    r->groups = kl_arena_array(call->arena, layout->groups_n, sizeof *r->groups);
+    for (size_t i = 0; r->groups != NULL && i < layout->groups_n; i++) {
+        struct kl_group *group = node->group(node->ctx, layout->groups[i]);
+
+        if (group != NULL && kl_group_leader(group) == node->node_id &&
+            check_group(call, group, &f.list) == KL_OK) {
+            r->groups[r->n_groups++] = layout->groups[i];
+            f.leads[layout->groups[i]] = true;
+        }
+    }
+    node->examine(node->ctx, &f); /* This also brings the problems up to date. */
+    node->problems(node->ctx, add_problem, &f.list);
+    check_tokens(call, &f.list);
+    check_clock(node, &f.list);
+    r->checks = kl_arena_array(call->arena, KL_CHECKS, sizeof *r->checks);
+    for (; r->checks != NULL && r->n_checks < KL_CHECKS; r->n_checks++) {
+        r->checks[r->n_checks] = kl_pb_text(kl_checks[r->n_checks].name);
+    }
+    r->findings = f.list.items;
+    r->n_findings = f.list.n;
+    r->has_recent_cluster_backup = f.has_recent_cluster_backup;
+    return kl_answer_ok(call, plan);
+}

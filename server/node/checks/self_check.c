@@ -1,0 +1,427 @@
+/* Predicts the node's next start, and watches its HSM; see self_check.h. */
+#include "server/node/checks/self_check.h"
+
+#include "common/alloc.h"
+#include "server/node/checks/conditions.h"
+#include "server/node/node_parts.h"
+
+#include <sys/stat.h>
+
+enum {
+    ROUND_MS = 1000,
+    FILES_ROUNDS = 10,
+    HSM_CYCLE_MS =
+        60000, /* Each node tries its HSM once in this time, in a cluster of up to six. */
+    HSM_TURN_MIN_MS = 10000,
+    TEST_ROUND_MS = 200, /* This value and the next apply to test clusters. */
+    TEST_TURN_MS = 1000,
+    /* A new failure is checked again after this time, because a file may be half replaced. */
+    CONFIRM_MS = 50,
+    REFUSAL_SPREAD_MS = 300, /* The time in which the peers hear of a refused PIN. */
+    SETTINGS_LEN = 2 * KL_PATH_MAX + 256,
+};
+
+/* Everything but the device on which the result of a trial depends. */
+struct trial_inputs {
+    char settings[SETTINGS_LEN];
+    char pin_version[KL_FILE_VERSION_LEN];
+    uint8_t seal_id[KL_SEAL_ID_LEN];
+};
+
+struct kl_self_check {
+    struct kl_node *node;
+    const char *path;
+    struct kl_config *piped; /* The configuration, if it cannot be read a second time. */
+    struct kl_task *task;
+    unsigned rounds;     /* Only the task uses this member and the next. */
+    uint64_t tried_turn; /* The number of the last turn that was used. */
+    atomic_bool due;
+
+    pthread_mutex_t checking; /* Serialises checks of the files, so that the newest result stays. */
+    pthread_mutex_t trying;   /* Serialises trials of the HSM. */
+    pthread_mutex_t lock;     /* Guards the members below. Never held across slow operations. */
+    struct kl_self_check_results results;
+    struct trial_inputs inputs;
+    struct kl_hsm_trial trial;
+};
+
+/* Returns the configuration of the next start, which the caller frees, or NULL. */
+static struct kl_config *load(const struct kl_self_check *s, char *why, size_t why_len)
+{
+    struct kl_config *config = kl_calloc(1, sizeof *config);
+
+    if (config == NULL) {
+        (void)snprintf(why, why_len, "out of memory");
+    } else if (s->piped != NULL) {
+        *config = *s->piped;
+    } else if (kl_join_load_config(s->path, config, why, why_len) != KL_OK) {
+        kl_free(config);
+        return NULL;
+    }
+    return config;
+}
+
+/* ---- the HSM ---- */
+
+static void describe_hsm(const struct kl_config *c, char out[SETTINGS_LEN])
+{
+    (void)snprintf(out, SETTINGS_LEN, "%s\n%s\n%llu\n%s\n%s\n%s", c->pkcs11_module, c->pkcs11_token,
+                   (unsigned long long)c->pkcs11_slot, c->pkcs11_pin_file, c->pkcs11_seal_key,
+                   c->pkcs11_wrap_key);
+}
+
+static bool names_running_hsm(const struct kl_self_check *s, const struct kl_config *config)
+{
+    char running[SETTINGS_LEN], next[SETTINGS_LEN];
+
+    describe_hsm(&s->node->config, running);
+    describe_hsm(config, next);
+    return s->node->hsm != NULL && strcmp(running, next) == 0;
+}
+
+static void inputs_of(const struct kl_config *config, const struct kl_needed_seal *needed,
+                      struct trial_inputs *out)
+{
+    memset(out, 0, sizeof *out);
+    describe_hsm(config, out->settings);
+    kl_start_file_version(config->pkcs11_pin_file, out->pin_version);
+    if (kl_start_needs_hsm(needed)) {
+        memcpy(out->seal_id, needed->id, sizeof out->seal_id);
+    }
+}
+
+/* Records the state of the HSM in use. `failure` is "" if it works. */
+static void note_hsm(struct kl_self_check *s, const char *failure)
+{
+    const bool failed = failure[0] != '\0';
+
+    (void)pthread_mutex_lock(&s->lock);
+    (void)snprintf(s->results.hsm_failure, sizeof s->results.hsm_failure, "%s", failure);
+    (void)pthread_mutex_unlock(&s->lock);
+    if (atomic_exchange(&s->node->hsm_failed, failed) == failed) {
+        return;
+    }
+    if (failed) {
+        kl_log(KL_LOG_ERROR, "node", "the HSM has failed why=\"%s\"", failure);
+    } else {
+        kl_log(KL_LOG_INFO, "node", "the HSM works again");
+    }
+}
+
+/* Returns true, with the reason in `why`, if another node's refused PIN forbids trials. */
+static bool is_suspended(const struct kl_self_check *s, char *why, size_t why_len)
+{
+    const char *peer = kl_node_peer_that_reported(s->node, KL_PIN_REFUSED);
+
+    if (peer != NULL) {
+        (void)snprintf(why, why_len,
+                       "the HSM is not tried until the refused PIN of %s has been corrected", peer);
+    }
+    return peer != NULL;
+}
+
+/* Makes a trial and returns true, unless trials are suspended. */
+static bool try_hsm(struct kl_self_check *s, const struct kl_config *config,
+                    const struct kl_needed_seal *needed, struct kl_hsm_trial *out)
+{
+    const bool running = names_running_hsm(s, config);
+    bool tries;
+
+    (void)pthread_mutex_lock(&s->trying);
+    tries = !is_suspended(s, out->why, sizeof out->why);
+    if (tries) {
+        kl_start_try_hsm(config, running ? s->node->hsm : NULL, needed, out);
+    }
+    /* Open sessions outlast a refused login, so only a failed call shows that they are gone. */
+    if (tries && running && out->login != KL_FORBIDDEN) {
+        note_hsm(s, out->wrap == KL_OK ? "" : out->why);
+    }
+    if (tries && kl_start_pin_is_refused(config) && !atomic_exchange(&s->node->pin_refused, true)) {
+        kl_node_sleep_ms(REFUSAL_SPREAD_MS); /* The caller may ask another node next. */
+    }
+    (void)pthread_mutex_unlock(&s->trying);
+    return tries;
+}
+
+/* Renews the trial that predictions use. New HSM settings are tried only if the seal depends on
+ * them, because they may need an environment that only the next process will have. */
+static void renew_trial(struct kl_self_check *s)
+{
+    const struct kl_needed_seal needed = kl_seal_manager_needed(s->node->seal_manager);
+    struct kl_hsm_trial trial;
+    struct trial_inputs inputs;
+    struct kl_config *next =
+        kl_start_needs_hsm(&needed) ? load(s, trial.why, sizeof trial.why) : NULL;
+    const struct kl_config *config = next == NULL ? &s->node->config : next;
+
+    inputs_of(config, &needed, &inputs);
+    if (try_hsm(s, config, &needed, &trial)) {
+        (void)pthread_mutex_lock(&s->lock);
+        s->inputs = inputs;
+        s->trial = trial;
+        (void)pthread_mutex_unlock(&s->lock);
+    }
+    kl_free(next);
+}
+
+static void predict_hsm(struct kl_self_check *s, const struct kl_config *config,
+                        const struct kl_needed_seal *needed, struct kl_prediction *out)
+{
+    struct trial_inputs inputs;
+    struct kl_hsm_trial trial;
+    bool current;
+
+    inputs_of(config, needed, &inputs);
+    (void)pthread_mutex_lock(&s->lock);
+    current = memcmp(&inputs, &s->inputs, sizeof inputs) == 0;
+    trial = s->trial;
+    (void)pthread_mutex_unlock(&s->lock);
+    if (!kl_start_may_try_hsm(config, needed, &trial)) {
+        current = true;
+    }
+    if (current && (trial.seal != KL_OK || trial.login == KL_FORBIDDEN)) {
+        out->verdict = trial.seal != KL_OK ? KL_RESTART_SEALED : KL_RESTART_FAILS;
+        (void)snprintf(out->why, sizeof out->why, "%s", trial.why);
+    } else if (is_suspended(s, out->why, sizeof out->why)) {
+        out->verdict = KL_RESTART_UNKNOWN;
+    } else if (!current) {
+        out->verdict = KL_RESTART_UNKNOWN;
+        (void)snprintf(out->why, sizeof out->why, "%s",
+                       kl_start_needs_hsm(needed) || names_running_hsm(s, config)
+                           ? "the node has yet to try its HSM, which it does once a minute"
+                           : "the node tries its new HSM settings only after a restart");
+    }
+}
+
+/* ---- predictions ---- */
+
+static void predict(struct kl_self_check *s, const struct kl_config *config,
+                    struct kl_prediction *out)
+{
+    struct kl_node *node = s->node;
+    const struct kl_needed_seal needed = kl_seal_manager_needed(node->seal_manager);
+    const struct kl_start_demands demands = {
+        .data = true,
+        .counter = node->view.nodes_n > 1,
+        .certificate = atomic_load(&node->certificate_is_accepted),
+        .https = atomic_load(&node->https_ends_ms) > kl_clock_wall_ms(&kl_real_clock),
+    };
+
+    atomic_store(&node->pin_refused, kl_start_pin_is_refused(config) ||
+                                         (node->hsm != NULL && kl_hsm_pin_is_refused(node->hsm)));
+    out->verdict = KL_RESTART_FAILS;
+    if (kl_start_check_files(config, demands, out->why) != KL_OK) {
+        return;
+    }
+    if (kl_start_check_seal_file(config, &needed, out->why) != KL_OK) {
+        out->verdict = KL_RESTART_SEALED;
+    } else if (kl_node_next_start(node, config, out->why, sizeof out->why) == KL_OK) {
+        *out = (struct kl_prediction){.verdict = KL_RESTART_SAFE};
+        if (config->pkcs11_module[0] != '\0' || kl_start_needs_hsm(&needed)) {
+            predict_hsm(s, config, &needed, out);
+        }
+    }
+}
+
+/* Returns the configuration like load(). */
+static struct kl_config *load_and_predict(struct kl_self_check *s, struct kl_prediction *out)
+{
+    struct kl_config *config;
+
+    *out = (struct kl_prediction){.verdict = KL_RESTART_FAILS};
+    config = load(s, out->why, sizeof out->why);
+    if (config != NULL) {
+        predict(s, config, out);
+    }
+    return config;
+}
+
+void kl_self_check_now(struct kl_self_check *s, kl_config_fn examine, void *arg,
+                       struct kl_prediction *out)
+{
+    const struct kl_prediction *last = &s->results.restart; /* It changes only under `checking`. */
+    struct kl_config *config;
+
+    (void)pthread_mutex_lock(&s->checking);
+    config = load_and_predict(s, out);
+    if (out->verdict > KL_RESTART_UNKNOWN && strcmp(out->why, last->why) != 0) {
+        kl_free(config);
+        kl_node_sleep_ms(CONFIRM_MS);
+        config = load_and_predict(s, out);
+    }
+    if (out->verdict > KL_RESTART_UNKNOWN && strcmp(out->why, last->why) != 0) {
+        kl_log(KL_LOG_WARN, "node", "this node would not survive a restart why=\"%s\"", out->why);
+    } else if (out->verdict == KL_RESTART_SAFE && last->verdict > KL_RESTART_UNKNOWN) {
+        kl_log(KL_LOG_INFO, "node", "this node would survive a restart again");
+    }
+    (void)pthread_mutex_lock(&s->lock);
+    s->results.restart = *out;
+    (void)pthread_mutex_unlock(&s->lock);
+    (void)pthread_mutex_unlock(&s->checking);
+    if (out->verdict > KL_RESTART_UNKNOWN) {
+        atomic_store(&s->due, true);
+    }
+    if (config != NULL && examine != NULL) {
+        examine(arg, s->path, config);
+    }
+    kl_free(config);
+}
+
+void kl_node_at_restart(void *ctx, char *why, size_t why_len)
+{
+    struct kl_node *node = ctx;
+    const struct kl_needed_seal needed = kl_seal_manager_needed(node->seal_manager);
+    struct kl_prediction p = {.verdict = KL_RESTART_FAILS, .why = "the node is starting"};
+
+    if (atomic_load(&node->started)) {
+        if (kl_start_needs_hsm(&needed)) {
+            renew_trial(node->self_check);
+        }
+        kl_self_check_now(node->self_check, NULL, NULL, &p);
+    }
+    (void)snprintf(why, why_len, "%s",
+                   p.verdict == KL_RESTART_UNKNOWN && !kl_start_needs_hsm(&needed) ? "" : p.why);
+}
+
+void kl_node_try_seal(void *ctx, const char *label, const uint8_t *seal_id, char *why,
+                      size_t why_len)
+{
+    struct kl_node *node = ctx;
+    struct kl_needed_seal needed = {.known = true, .provider = KL_SEAL_PKCS11};
+    struct kl_hsm_trial trial = {.seal = KL_UNAVAILABLE, .why = "the node is starting"};
+    struct kl_config *config =
+        atomic_load(&node->started) ? load(node->self_check, trial.why, sizeof trial.why) : NULL;
+
+    memcpy(needed.id, seal_id, sizeof needed.id);
+    (void)snprintf(needed.label, sizeof needed.label, "%s", label);
+    if (config != NULL) {
+        (void)try_hsm(node->self_check, config, &needed, &trial);
+    }
+    (void)snprintf(why, why_len, "%s",
+                   trial.seal == KL_OK       ? ""
+                   : trial.seal == KL_CRYPTO ? "its HSM has another key with that label"
+                                             : trial.why);
+    kl_free(config);
+}
+
+/* ---- the task ---- */
+
+/* Returns true once in each of this node's turns. The end of a turn is left free for a slow login,
+ * and for the report of a refusal. */
+static bool begins_turn(struct kl_self_check *s)
+{
+    const struct kl_node *node = s->node;
+    const uint64_t now_ms = kl_clock_wall_ms(node->env.clock);
+    const uint64_t least_ms = node->config.test_cluster ? TEST_TURN_MS : HSM_TURN_MIN_MS;
+    uint64_t nodes = 1, place = 0, turn_ms, turn;
+
+    for (size_t i = 0; i < node->view.nodes_n; i++) {
+        const struct kl_node_info *info = &node->infos[i];
+
+        if (!info->witness && (info->marks & KL_NODE_REMOVED) == 0) {
+            nodes += info->node_id != node->view.node_id;
+            place += info->node_id < node->view.node_id;
+        }
+    }
+    turn_ms = HSM_CYCLE_MS / nodes;
+    turn_ms = node->config.test_cluster || turn_ms < least_ms ? least_ms : turn_ms;
+    turn = now_ms / turn_ms;
+    if (turn % nodes != place || now_ms % turn_ms > turn_ms - least_ms / 2 ||
+        turn == s->tried_turn) {
+        return false;
+    }
+    s->tried_turn = turn;
+    return true;
+}
+
+static void watch_hsm(struct kl_self_check *s)
+{
+    struct kl_node *node = s->node;
+    char why[KL_PROBLEM_TEXT_LEN] = "";
+
+    if (!atomic_load(&node->hsm_failed) && kl_hsm_has_failed(node->hsm, why, sizeof why)) {
+        note_hsm(s, why);
+    }
+    kl_start_note_suspension(&node->config, is_suspended(s, why, sizeof why) ? why : "");
+    if (kl_hsm_pin_is_refused(node->hsm)) {
+        kl_start_note_refusal(&node->config);
+    }
+    if (kl_start_pin_is_refused(&node->config)) {
+        atomic_store(&s->due, true);
+    } else if (begins_turn(s)) {
+        renew_trial(s);
+        atomic_store(&s->due, true);
+    }
+}
+
+/* A failed check is no failure of the task, because it has a health problem of its own. */
+static struct kl_round run_round(void *ctx)
+{
+    struct kl_self_check *s = ctx;
+    const uint64_t round_ms = s->node->config.test_cluster ? TEST_ROUND_MS : ROUND_MS;
+    struct kl_prediction prediction;
+
+    if (s->node->hsm != NULL) {
+        watch_hsm(s);
+    }
+    if (atomic_exchange(&s->due, false) || ++s->rounds >= FILES_ROUNDS) {
+        s->rounds = 0;
+        kl_self_check_now(s, NULL, NULL, &prediction);
+    }
+    return (struct kl_round){KL_OK, round_ms * 1000};
+}
+
+void kl_self_check_results(struct kl_self_check *s, struct kl_self_check_results *out)
+{
+    (void)pthread_mutex_lock(&s->lock);
+    *out = s->results;
+    (void)pthread_mutex_unlock(&s->lock);
+}
+
+void kl_self_check_note_reload(struct kl_self_check *s, const char *refusal)
+{
+    (void)pthread_mutex_lock(&s->lock);
+    (void)snprintf(s->results.reload_refusal, sizeof s->results.reload_refusal, "%s", refusal);
+    (void)pthread_mutex_unlock(&s->lock);
+    atomic_store(&s->due, true);
+    kl_task_wake(s->task);
+}
+
+enum kl_status kl_self_check_new(struct kl_node *node, const char *path,
+                                 const struct kl_config *config, struct kl_self_check **out)
+{
+    struct kl_self_check *s = kl_calloc(1, sizeof *s);
+    struct stat file;
+
+    if (s == NULL) {
+        return KL_NO_MEMORY;
+    }
+    if (stat(path, &file) == 0 && !S_ISREG(file.st_mode)) {
+        s->piped = kl_malloc(sizeof *s->piped);
+        if (s->piped == NULL) {
+            kl_free(s);
+            return KL_NO_MEMORY;
+        }
+        *s->piped = *config;
+    }
+    s->node = node;
+    s->path = path;
+    (void)pthread_mutex_init(&s->checking, NULL);
+    (void)pthread_mutex_init(&s->trying, NULL);
+    (void)pthread_mutex_init(&s->lock, NULL);
+    kl_start_forget_refusal(config); /* Each start may try a PIN once. */
+    s->task = kl_runner_add(node->env.runner, KL_TASK_SELF_CHECK, run_round, s);
+    *out = s;
+    return KL_OK;
+}
+
+void kl_self_check_free(struct kl_self_check *s)
+{
+    if (s != NULL) {
+        (void)pthread_mutex_destroy(&s->checking);
+        (void)pthread_mutex_destroy(&s->trying);
+        (void)pthread_mutex_destroy(&s->lock);
+        kl_free(s->piped);
+        kl_free(s);
+    }
+}

@@ -1,0 +1,160 @@
+"""test_self_checks.py KLUISD KLUIS MODULE: tests what running nodes do about a refused reload, a lost seal, a failed
+HSM, a wrong PIN and an expired certificate.
+"""
+import os
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from checked_nodes import HTTPS_NAMES, PIN, CheckedCluster, edit, issue, node_names, write  # noqa: E402
+from signing import sign  # noqa: E402
+from three_nodes import NODES, TOP, until  # noqa: E402
+
+SIGN = "key sign --vault-name team --name k --algorithm ES256 --digest " + "1" * 64
+READ = "secret show --vault-name team --name db"
+TWO_CYCLES_S = 7  # Each node of a test cluster tries its HSM every 3 s.
+SOON_DAYS = 8 / 86400
+
+
+def leadership(cluster):
+    group = cluster.kluis("cluster status")["groups"][1]
+    return group["leader"], group["term"]
+
+
+def reload(cluster, n):
+    done = cluster.reload(n)
+    assert done.returncode == 0, done.stderr
+
+
+def would_restart(cluster, seconds):
+    """Returns whether kluis-restart runs its command, and what it says."""
+    path = f"{Path(cluster.kluis_path).parent}:{os.environ['PATH']}"
+    done = subprocess.run([TOP / "deploy/systemd/kluis-restart", "--timeout", str(seconds), "false", "{name}"],
+                          env=dict(cluster.env, PATH=path), capture_output=True, text=True)
+    return "n1: false" in done.stdout, done.stderr
+
+
+def a_refused_reload_is_reported_until_one_succeeds(cluster):
+    edit("n1.conf", "rights = *", "rights = raed")
+    refused = cluster.reload(1)
+    assert refused.returncode == 3 and "rights" in refused.stderr, refused
+    cluster.await_health("n1: the node would not survive a restart: n1.conf")
+    edit("n1.conf", "rights = raed", "rights = *")
+    until("a warning", lambda: cluster.health().startswith("scheduled self-checks warn on n1: the last reload"))
+    assert would_restart(cluster, 60)[0], "a restart is safe now, and would apply the file"
+    reload(cluster, 1)
+    cluster.await_health()
+
+
+def a_lost_seal_stops_a_rolling_restart(cluster):
+    os.rename("n2/seal", "moved")
+    until("the metric", lambda: 'kind="restart_unsafe",level="notice"} 1' in cluster.probe(2, "/metrics")[1])
+    restarts, said = would_restart(cluster, 1)
+    assert not restarts and "n2/seal" in said, said
+    assert cluster.probe(2)[0] == 200
+    os.rename("moved", "n2/seal")
+    cluster.await_health()
+
+
+def break_hsm(cluster, n):
+    shutil.rmtree(f"n{n}/tokens")
+    subprocess.run(["pkill", "-KILL", "-P", str(cluster.processes[n].pid)])
+
+
+def a_failed_hsm_moves_leadership_only_to_a_working_one(cluster):
+    cluster.lead(1)
+    cluster.kluis(SIGN)
+    break_hsm(cluster, 1)
+    until("another node to sign", lambda: cluster.succeeds(SIGN))
+    cluster.await_health("scheduled self-checks warn on n1: the HSM has failed")
+    for n in 2, 3:
+        break_hsm(cluster, n)
+    until("all HSMs to fail", lambda: cluster.problem("hsm_failed").count("hsm_failed") == 3)
+    cluster.kluis(READ)
+    before = leadership(cluster)
+    time.sleep(3)
+    assert leadership(cluster) == before and all(cluster.probe(n)[0] == 200 for n in NODES)
+    for n in NODES:
+        cluster.clone_hsm(n)
+    cluster.await_health()
+    cluster.kluis(SIGN)
+
+
+def a_reseal_needs_the_key_on_every_node(cluster):
+    cluster.lead(1)
+    assert "kluis-seal is replicable" in cluster.new_hsm(3, "--replicable").stderr
+    refused = cluster.reseal_to_hsm()
+    assert refused.returncode == 7 and "n3 cannot obtain" in refused.stderr, refused
+    cluster.clone_hsm(3)
+    cluster.kill(3)
+    refused = cluster.reseal_to_hsm()
+    assert refused.returncode == 4 and "n3 has not confirmed" in refused.stderr, refused
+    cluster.start(3)
+    cluster.await_health()
+    assert {row["seal"] for row in cluster.kluis("operator seal-status")} == {"file"}
+    assert "changed the seal" not in Path("n1/log/node.log").read_text()
+    assert cluster.reseal_to_hsm().stdout.count("unseals itself") == 3
+
+
+def logins():
+    return sum(Path(f"n{n}/logins").stat().st_size for n in NODES)
+
+
+def a_wrong_pin_is_tried_once_in_the_whole_cluster(cluster):
+    for n in NODES:
+        write(f"n{n}/pin", "wrong-pin")
+    cluster.await_health("the HSM refused the PIN")
+    before = logins()
+    time.sleep(TWO_CYCLES_S)
+    assert "unseals itself" not in cluster.attempt("operator seal-status").stdout
+    results = {node: result for node, (result, _) in cluster.restart_findings().items()}
+    assert sorted(results.values()) == ["failed", "unchecked", "unchecked"], results
+    for n in NODES:
+        done = cluster.daemon(n, "--check")
+        assert "PIN" in done.stdout + done.stderr, done
+    assert logins() == before, "the trials continued after a refusal"
+    for n in NODES:
+        write(f"n{n}/pin", PIN)
+    until("all nodes to pass again", lambda: not cluster.restart_findings(), cluster.restart_findings)
+    cluster.await_health()
+
+
+def a_node_with_an_expired_certificate_hands_over(cluster):
+    cluster.lead(1)
+    issue("ca/n1", node_names(1), SOON_DAYS)
+    reload(cluster, 1)
+    until("node 1 to be unready", lambda: "expired" in cluster.probe(1)[1] and cluster.probe(1)[0] == 503)
+    until("another leader", lambda: leadership(cluster)[0] in ("n2", "n3"))
+    cluster.kluis(READ)
+    issue("ca/n1", node_names(1), 200)
+    reload(cluster, 1)
+    cluster.await_health()
+
+
+def an_expired_https_chain_never_stops_all_nodes(cluster):
+    chain = sign("intermediate", "ca/ca", days=(-2, SOON_DAYS))
+    for n in NODES:
+        issue(f"n{n}/https", HTTPS_NAMES, 200, "intermediate", chain)
+        reload(cluster, n)
+    assert "HTTPS certificate" in cluster.problem("certificate_expiring")
+    cluster.await_health("warn on n1, n2 and n3: the HTTPS certificate has expired")
+    assert [cluster.probe(n)[0] for n in NODES] == [200, 200, 200]
+    issue("n2/https", HTTPS_NAMES, 200)
+    reload(cluster, 2)
+    until("only the renewed node to be ready", lambda: [cluster.probe(n)[0] for n in NODES] == [503, 200, 503])
+
+
+with CheckedCluster(*sys.argv[1:]) as nodes:
+    nodes.create()
+    nodes.kluis("vault create --name team")
+    nodes.kluis("secret set --vault-name team --name db --value s3cret")
+    nodes.kluis("key create --vault-name team --name k --kty EC-HSM")
+    for test in (a_refused_reload_is_reported_until_one_succeeds, a_lost_seal_stops_a_rolling_restart,
+                 a_failed_hsm_moves_leadership_only_to_a_working_one, a_reseal_needs_the_key_on_every_node,
+                 a_wrong_pin_is_tried_once_in_the_whole_cluster, a_node_with_an_expired_certificate_hands_over,
+                 an_expired_https_chain_never_stops_all_nodes):
+        print(test.__name__, flush=True)
+        test(nodes)
