@@ -81,6 +81,7 @@ void kl_cli_relay_prefetch(struct kl_cli *cli, const struct kl_cli_nodes *nodes,
     }
     cli->relay->method = method;
     cli->relay->answers = relay(cli, nodes, method, request, timeout_ms);
+    cli->nodes_answered += cli->relay->answers != NULL; /* Silent nodes are then really down. */
     for (size_t i = 0; i < nodes->n; i++) {
         (void)snprintf(cli->relay->addresses[i], sizeof cli->relay->addresses[i], "%s",
                        nodes->addresses[i]);

@@ -546,6 +546,28 @@ static void collect(struct kl_cli *cli, struct answers *a)
     }
 }
 
+/* Returns true if the node behind the endpoint also answers at its own address. The others should
+ * then do so too, and a relayed status would hide a client port that is closed. */
+static bool reaches_directly(struct kl_cli *cli, const Kluis__V1__ClusterStatusResponse *first)
+{
+    const Kluis__V1__ClusterStatusRequest request = KLUIS__V1__CLUSTER_STATUS_REQUEST__INIT;
+    void *response = NULL;
+    bool reached = false;
+
+    for (size_t i = 0; i < first->n_nodes; i++) {
+        const char *address = first->nodes[i]->client_address;
+
+        if (first->nodes[i]->node_id == first->node_id) {
+            reached = kl_cli_is_given_address(cli, address) ||
+                      kl_cli_rpc_direct(cli, KL_RPC(Cluster, Status), &request, address, PROBE_MS,
+                                        &response) == KLUIS_OK;
+            break;
+        }
+    }
+    kl_cli_status_free(response);
+    return reached;
+}
+
 /* Returns the names of the running nodes to which node i is not connected. */
 static json_t *unreached_json(const struct answers *a, size_t i)
 {
@@ -602,7 +624,9 @@ static void ask_others(struct kl_cli *cli, json_t *result,
     json_t *own = kl_cli_must(json_array());
 
     if (!cli->args.given[KL_OPT_NODE]) {
-        kl_cli_relay_prefetch_status(cli, first, KL_CLI_PROBE_MS);
+        if (!reaches_directly(cli, first)) {
+            kl_cli_relay_prefetch_status(cli, first, KL_CLI_PROBE_MS);
+        }
         collect(cli, &a);
     }
     for (size_t i = 0; i < first->n_nodes; i++) {

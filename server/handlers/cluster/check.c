@@ -96,19 +96,23 @@ static void merge_answer(struct check *c, size_t i)
         answer->status != KL_OK
             ? answer->status
             : kl_arena_unpack(c->list.arena, c->fan_out.method->response, answer->response, &r);
-    const char *why = "the node does not answer";
+    const bool silent = st == KL_UNAVAILABLE || st == KL_TIMEOUT;
+    const char *why = silent ? "the node does not answer" : kl_status_info(st)->text;
+    const char *advice = silent ? kl_checks[KL_CHECK_HEALTH].advice : "Run the check again.";
 
     if (st == KL_OK || st == KL_UNIMPLEMENTED) {
         why = "the node runs an earlier release";
+        advice = "Upgrade the node.";
     } else if (st == KL_UNAUTHENTICATED || st == KL_FORBIDDEN) {
         why = "the node refuses this token";
+        advice = "Give all nodes the same [principal] sections, and reload them.";
     }
     for (enum kl_check_id id = 0; id < KL_CHECKS; id++) {
-        if (id == KL_CHECK_HEALTH && (st == KL_UNAVAILABLE || st == KL_TIMEOUT)) {
-            kl_findings_note(&c->list, id, "failed", why, kl_checks[id].advice, name);
+        if (id == KL_CHECK_HEALTH && silent) {
+            kl_findings_note(&c->list, id, "failed", why, advice, name);
         } else if (!has_check(r, id) && (kl_checks[id].scope == KL_NEEDS_NODES ||
                                          (kl_checks[id].scope == KL_NEEDS_GROUPS && r != NULL))) {
-            kl_findings_unchecked(&c->list, id, why, name);
+            kl_findings_note(&c->list, id, "unchecked", why, advice, name);
         }
     }
     if (r == NULL) {
@@ -133,7 +137,8 @@ static void note_missing_groups(struct check *c, const struct kl_node_layout *la
         for (enum kl_check_id id = 0; !c->group_checked[layout->groups[i]] && id < KL_CHECKS;
              id++) {
             if (kl_checks[id].scope == KL_NEEDS_GROUPS) {
-                kl_findings_unchecked(&c->list, id, "a group has no leader that can check it",
+                kl_findings_unchecked(&c->list, id,
+                                      "a group has no leader, or its leader could not be checked",
                                       NULL);
             }
         }
@@ -143,7 +148,7 @@ static void note_missing_groups(struct check *c, const struct kl_node_layout *la
 /* Puts the findings in the order of the table, with one for each check that has passed. */
 static void respond(struct check *c, bool several_sites, Kluis__V1__ClusterCheckResponse *r)
 {
-    bool found[KL_CHECKS + 1] = {[KL_CHECK_SITES] = !several_sites};
+    bool found[KL_CHECKS + 1] = {false};
 
     for (size_t i = 0; i < c->list.n; i++) {
         found[id_of(c->list.items[i])] = true;
@@ -156,7 +161,7 @@ static void respond(struct check *c, bool several_sites, Kluis__V1__ClusterCheck
     r->findings = kl_arena_array(c->list.arena, c->list.n, sizeof(Kluis__V1__Finding *));
     for (unsigned id = 0; r->findings != NULL && id <= KL_CHECKS; id++) {
         for (size_t i = 0; i < c->list.n; i++) {
-            if (id_of(c->list.items[i]) == id) {
+            if (id_of(c->list.items[i]) == id && (id != KL_CHECK_SITES || several_sites)) {
                 r->findings[r->n_findings++] = c->list.items[i];
             }
         }

@@ -2,7 +2,9 @@
 #include "server/handlers/cluster/findings.h"
 
 #include "server/core/calendar.h"
+#include "server/handlers/access/effective.h"
 #include "server/handlers/backup/recovery.h"
+#include "server/handlers/cluster/sites.h"
 #include "server/handlers/parts.h"
 
 enum {
@@ -98,14 +100,18 @@ static bool count_unsaved(void *arg, const Kluis__Store__VaultRecord *vault)
     return true;
 }
 
-static enum kl_status check_vaults(const struct kl_call *call, const struct kl_view *view,
-                                   uint16_t group, struct kl_finding_list *list)
+static enum kl_status check_vaults(struct kl_call *call, const struct kl_view *view, uint16_t group,
+                                   struct kl_finding_list *list)
 {
+    const struct kl_resource root = {.method = call->route->method};
     struct unsaved u = {.time_ms = call->time_ms,
                         .calendar_ms = kl_core_calendar_ms(view, call->time_ms)};
     const enum kl_status st = kl_core_vaults(view, KL_WANT_LIVE, "", count_unsaved, &u);
 
-    if (u.n == 1) {
+    if (u.n != 0 && !kl_call_holds(call, KL_PERMISSION_VAULT_LIST, &root)) {
+        kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS,
+                         "group %u has vaults without a recent backup (%zu)", (unsigned)group, u.n);
+    } else if (u.n == 1) {
         kl_findings_fail(list, KL_CHECK_VAULT_BACKUPS, "the vault %s has no recent backup",
                          u.example);
     } else if (u.n != 0) {
@@ -114,6 +120,30 @@ static enum kl_status check_vaults(const struct kl_call *call, const struct kl_v
                          (unsigned)group, u.example);
     }
     return st;
+}
+
+/* check.c judges the planned voters, which says nothing while the group has different ones. */
+static void check_members(const struct kl_node_view *node, struct kl_group *group,
+                          struct kl_finding_list *list)
+{
+    static const char why[] = "a change of the voters is not complete";
+    const struct kl_voters planned = kl_voters_of(node, 0);
+    struct kl_group_status status;
+    bool as_planned = true;
+    size_t n = 0;
+
+    kl_group_status(group, &status);
+    for (const struct kl_group_member *m = status.members; m < status.members + status.members_n;
+         m++) {
+        if (m->role == KL_MEMBER_VOTER) {
+            as_planned = as_planned && node->votes(node->ctx, status.id, m->node_id);
+            n++;
+        }
+    }
+    if (!as_planned || n != kl_voters_count(&planned, status.id, NULL)) {
+        kl_findings_unchecked(list, KL_CHECK_VOTERS, why, NULL);
+        kl_findings_unchecked(list, KL_CHECK_SITES, why, NULL);
+    }
 }
 
 static enum kl_status check_group(struct kl_call *call, struct kl_group *group,
@@ -131,6 +161,7 @@ static enum kl_status check_group(struct kl_call *call, struct kl_group *group,
                                  : check_vaults(call, &read.view, kl_group_id(group), list);
     st = st == KL_OK ? kl_core_level(&read.view, &level) : st;
     kl_group_read_local_end(group, &read);
+    check_members(call->node, group, list);
     if (!saved) {
         kl_findings_fail(
             list, KL_CHECK_RECOVERY_FILE,

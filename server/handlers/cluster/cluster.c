@@ -3,6 +3,7 @@
  * and replace a node.
  */
 #include "server/core/level.h"
+#include "server/handlers/cluster/sites.h"
 #include "server/handlers/parts.h"
 
 #include <stdio.h>
@@ -13,7 +14,6 @@ enum {
     STATE_CANDIDATE = 2, /* RAFT_CANDIDATE */
     STATE_LEADER = 3,    /* RAFT_LEADER */
     ROLE_STANDBY = 0,    /* RAFT_STANDBY */
-    ROLE_VOTER = 1,      /* RAFT_VOTER */
 };
 
 static const char *role_of(int state)
@@ -31,7 +31,7 @@ static const char *role_of(int state)
 static const char *member_role(int role)
 {
     switch (role) {
-    case ROLE_VOTER:
+    case KL_MEMBER_VOTER:
         return "voter";
     case ROLE_STANDBY:
         return "standby";
@@ -298,7 +298,7 @@ enum kl_status kl_plan_internal_group_state(struct kl_call *call, struct kl_plan
         return KL_UNAVAILABLE;
     }
     for (size_t i = 0; i < status.members_n; i++) {
-        if (status.members[i].role == ROLE_VOTER) {
+        if (status.members[i].role == KL_MEMBER_VOTER) {
             r->voters[r->n_voters++] = status.members[i].node_id;
         } else {
             r->others[r->n_others++] = status.members[i].node_id;

@@ -53,6 +53,12 @@ enum kl_status kl_plan_cluster_relay(struct kl_call *call, struct kl_plan *plan)
     f->request = kl_pb_view(req->request);
     f->timeout_ms = req->timeout_ms;
     for (; f->n < req->n_addresses; f->n++) {
+        for (size_t i = 0; i < f->n; i++) {
+            if (strcmp(req->addresses[i], req->addresses[f->n]) == 0) {
+                return kl_call_field(call, KL_INVALID_ARGUMENT, "addresses",
+                                     "a request must name each node only once");
+            }
+        }
         f->nodes[f->n].node_id = node_at(call->node, req->addresses[f->n]);
     }
     call->state = f;

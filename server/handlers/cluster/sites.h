@@ -4,6 +4,8 @@
 
 #include "server/handlers/node_view.h"
 
+enum { KL_MEMBER_VOTER = 1 }; /* RAFT_VOTER; this layer does not include raft.h. */
+
 /* The voters of a cluster, now or after a change. The strings are borrowed. */
 struct kl_voters {
     const struct kl_node_layout *layout;

@@ -8,6 +8,9 @@
 #include "server/node/node_parts.h"
 #include "server/node/tasks/backup_age.h"
 
+#include <errno.h>
+#include <limits.h>
+#include <stdlib.h>
 #include <sys/statvfs.h>
 #include <sys/sysinfo.h>
 #include <unistd.h>
@@ -26,6 +29,22 @@ static void add_warning(void *list, const char *line)
     kl_findings_fail(list, KL_CHECK_CONFIGURATION, "%s", line);
 }
 
+/* Fails the check if the node has the file, with which an intruder could do `harm`. */
+static void look_for(struct kl_finding_list *list, enum kl_check_id id, const char *path,
+                     const char *harm)
+{
+    char text[PATH_MAX + 64];
+
+    if (realpath(path, text) != NULL) {
+        kl_findings_fail(list, id, "the node has %s, with which an intruder could %s", text, harm);
+    } else if (errno != ENOENT && errno != ENOTDIR) {
+        (void)snprintf(text, sizeof text, "the node's user cannot look for %s", path);
+        kl_findings_note(list, id, "unchecked", text,
+                         "Look for the file as root, and move its folder away from the node.",
+                         NULL);
+    }
+}
+
 static void look_for_ca_key(struct kl_finding_list *list, const char *beside)
 {
     static const char *const names[] = {"ca.key", "ca/ca.key"};
@@ -35,10 +54,7 @@ static void look_for_ca_key(struct kl_finding_list *list, const char *beside)
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         (void)snprintf(path, sizeof path, "%.*s%s", slash == NULL ? 0 : (int)(slash - beside) + 1,
                        beside, names[i]);
-        if (access(path, F_OK) == 0) {
-            kl_findings_fail(list, KL_CHECK_CA_KEY,
-                             "the node has %s, with which an intruder could act as any node", path);
-        }
+        look_for(list, KL_CHECK_CA_KEY, path, "act as any node");
     }
 }
 
@@ -132,10 +148,8 @@ static void check_audit(struct kl_node *node, struct kl_finding_list *list)
                          (unsigned long long)span_ms / HOUR_MS + 1);
     }
     (void)snprintf(key, sizeof key, "%s.key", path);
-    if (has_file && c->audit_format == KL_CONFIG_AUDIT_AZURE && access(key, F_OK) == 0) {
-        kl_findings_fail(list, KL_CHECK_AUDIT_KEY,
-                         "the node has %s, with which an intruder could rewrite its audit log",
-                         key);
+    if (has_file && c->audit_format == KL_CONFIG_AUDIT_AZURE) {
+        look_for(list, KL_CHECK_AUDIT_KEY, key, "rewrite its audit log");
     }
 }
 

@@ -302,7 +302,7 @@ static enum kl_status summarize(struct kl_leveldb_log *log, struct summary *s)
 }
 
 /* After a failure the manifest stays valid, and only keeps growing until the next attempt. */
-static void compact(const struct kl_manifest *m)
+static enum kl_status compact(const struct kl_manifest *m)
 {
     const struct kl_buf empty = KL_BUF(SIZE_MAX / 2);
     struct summary s = {.deleted = empty, .opening = empty, .current = empty};
@@ -318,9 +318,7 @@ static void compact(const struct kl_manifest *m)
     st = st == KL_OK ? summarize(&log, &s) : st;
     st = st == KL_OK ? kl_leveldb_log_put(&log, kl_buf_bytes(&s.opening), 0, &shorter) : st;
     st = st == KL_OK ? kl_leveldb_log_put(&log, kl_buf_bytes(&s.current), 0, &shorter) : st;
-    if (st == KL_OK) {
-        (void)!kl_leveldb_replace(m->dir, m->name, kl_buf_bytes(&shorter));
-    }
+    st = st == KL_OK ? kl_leveldb_replace(m->dir, m->name, kl_buf_bytes(&shorter)) : st;
     kl_leveldb_log_done(&log);
     for (size_t i = 0; i <= KL_EDIT_PREV_LOG_NUMBER; i++) {
         kl_buf_wipe(&s.newest[i]);
@@ -330,6 +328,7 @@ static void compact(const struct kl_manifest *m)
     kl_buf_wipe(&s.current);
     kl_buf_wipe(&shorter);
     kl_buf_wipe(&file);
+    return st;
 }
 
 /* ---- appending ---- */
@@ -343,11 +342,13 @@ static int prepare_append(struct kl_manifest *m, const char *path, uint64_t *siz
         return errno;
     }
     if ((uint64_t)s.st_size > 2 * m->compacted_size + KL_MANIFEST_SLACK) {
-        compact(m);
+        const enum kl_status st = compact(m);
+
         if (stat(path, &s) != 0) {
             return errno;
         }
-        m->compacted_size = (uint64_t)s.st_size;
+        /* After a failure, such as a full disk, the next attempt waits only for the slack. */
+        m->compacted_size = (uint64_t)s.st_size / (st == KL_OK ? 1 : 2);
     }
     *size = (uint64_t)s.st_size;
     return 0;

@@ -30,6 +30,9 @@ listen rpc
     bind 127.0.0.10:7400
     server n1 127.0.0.11:7500
     server n2 127.0.0.12:7500
+listen alias
+    bind 127.0.0.10:7410
+    server n2 127.0.0.12:7400
 """
 processes, provoked = {}, set()
 
@@ -150,6 +153,21 @@ def files_cause_findings():
     expect(0)
 
 
+def a_closed_folder_is_unchecked():
+    os.mkdir("w/ca", 0o700)
+    assert {f["check"] for f in expect(10) if f["result"] == "unchecked"} == {"ca_key"}
+    os.rmdir("w/ca")
+
+
+def a_closed_client_port_is_reported_to_a_direct_client():
+    edit("n2/kluisd.conf", ":7500", ":7400")
+    start("n2")
+    until("the closed ports to be reported", lambda: "n1 and w do not answer here" in attempt(
+        "cluster status --endpoint 127.0.0.10:7410").stdout)
+    edit("n2/kluisd.conf", f"listen_client = {HOSTS['n2']}:7400", f"listen_client = {HOSTS['n2']}:7500")
+    start("n2")
+
+
 def settings_cause_findings():
     run(KLUISD, "--issue", "ca", "--name", "w", "--renew", "--days", "20")
     for name in "w.crt", "w.key":
@@ -171,7 +189,8 @@ def a_new_voter_can_spoil_the_layout():
     added = attempt(f"cluster add-node --no-wait --node-id 4 --name n4 --region west --client-address {HOSTS['n1']}:7600 "
                     f"--peer-address {HOSTS['n1']}:7601")
     assert added.returncode == 0 and "the site west has 2 of the 4 voters" in added.stderr, added
-    expect(4, health="n4", voters="is 4", machines="n1 n4: ", sites="west")
+    findings = expect(4, health="n4", voters="is 4", machines="n1 n4: ", sites="west")
+    assert {f["check"] for f in findings if "voters is not complete" in f["message"]} == {"voters", "sites"}, findings
 
 
 if os.geteuid() != 0:
@@ -190,8 +209,8 @@ with tempfile.TemporaryDirectory() as top, contextlib.ExitStack() as cleanup:
     os.chdir(top)
     os.environ["HOME"] = top
     for step in (create, following_the_manual_passes_every_check, commands_reach_every_node_through_the_balancer,
-                 files_cause_findings, settings_cause_findings, a_silent_node_passes_nothing,
-                 a_new_voter_can_spoil_the_layout):
+                 files_cause_findings, a_closed_folder_is_unchecked, a_closed_client_port_is_reported_to_a_direct_client,
+                 settings_cause_findings, a_silent_node_passes_nothing, a_new_voter_can_spoil_the_layout):
         print(step.__name__, flush=True)
         step()
 # Only a cluster of an earlier release has a lower feature level, so tests/compat provokes that finding.

@@ -99,3 +99,16 @@ TEST(relay, only_a_witness_accepts_a_name_and_only_from_a_full_node)
     }
     fix_free(f);
 }
+
+TEST(relay, asks_each_node_once)
+{
+    struct fix *f = with_two_witnesses();
+    Kluis__V1__ClusterRelayRequest req = KLUIS__V1__CLUSTER_RELAY_REQUEST__INIT;
+    char *addresses[] = {TEXT(infos[0].client_address), TEXT(infos[0].client_address)};
+
+    req.method = TEXT(STATUS);
+    req.addresses = addresses;
+    req.n_addresses = 2;
+    check_call(f, "/kluis.v1.Cluster/Relay", &req.base, KL_INVALID_ARGUMENT, "addresses", "once");
+    fix_free(f);
+}
