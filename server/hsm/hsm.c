@@ -59,6 +59,7 @@ struct kl_hsm {
     struct kl_pin refused;
     /* The PIN of the last login, if that failed and may have counted as a wrong PIN. */
     struct kl_pin doubted;
+    bool counted;         /* The HSM reports a wrong PIN since the login with `doubted`. */
     struct kl_lane trial; /* The helper of kl_hsm_try(). */
     atomic_bool has_refused;
     atomic_bool suspect; /* A task has failed in a way that the HSM may be to blame for. */
@@ -248,8 +249,11 @@ static enum kl_status log_in(struct kl_hsm *h, struct kl_lane *lane, char *err, 
     }
     if (st == KL_OK) {
         st = outcome(answer, err, err_len);
+        h->counted = answer->pin_counted;
         if (answer->pin_refused) {
             h->refused = h->pin;
+        }
+        if (answer->pin_refused || answer->pin_counted) {
             atomic_store(&h->has_refused, true);
         }
     }
@@ -323,8 +327,7 @@ enum kl_status kl_hsm_ask(struct kl_hsm *hsm, const Kluis__Hsm__Request *request
         kl_lane_stop(&p->lane);
     }
     leave_place(hsm, p, st == KL_TIMEOUT);
-    if (request->task != KLUIS__HSM__TASK__TASK_LOOK && st != KL_OK && st != KL_INVALID_ARGUMENT &&
-        st != KL_UNIMPLEMENTED) {
+    if (st != KL_OK && st != KL_INVALID_ARGUMENT && st != KL_UNIMPLEMENTED) {
         atomic_store(&hsm->suspect, true);
     }
     return st == KL_TIMEOUT ? KL_UNAVAILABLE : st;
@@ -397,6 +400,7 @@ void kl_hsm_try(struct kl_hsm *hsm, const char *seal_label, uint8_t seal_key[KL_
     *out = (struct kl_hsm_trial){.seal = KL_OK, .wrap = KL_OK};
     out->login = open_lane(hsm, &hsm->trial, out->why, sizeof out->why);
     if (out->login != KL_OK) {
+        out->login = kl_hsm_pin_is_refused(hsm) ? KL_FORBIDDEN : out->login;
         out->seal = seal_label == NULL ? KL_OK : out->login;
         out->wrap = out->login;
         return;
@@ -415,18 +419,17 @@ void kl_hsm_try(struct kl_hsm *hsm, const char *seal_label, uint8_t seal_key[KL_
     kl_lane_stop(&hsm->trial);
 }
 
-bool kl_hsm_has_failed(struct kl_hsm *hsm, char *err, size_t err_len)
+bool kl_hsm_task_has_failed(struct kl_hsm *hsm)
 {
-    const Kluis__Hsm__Request request = key_request(KLUIS__HSM__TASK__TASK_LOOK, hsm->wrap_key);
-    Kluis__Hsm__Answer *answer = NULL;
-    enum kl_status st;
+    return atomic_exchange(&hsm->suspect, false);
+}
 
-    if (!atomic_exchange(&hsm->suspect, false) || hsm->wrap_key[0] == '\0') {
-        return false;
-    }
-    st = kl_hsm_ask(hsm, &request, false, &answer, err, err_len);
-    kl_hsm_message_free(answer);
-    return st != KL_OK && st != KL_EXHAUSTED && st != KL_NO_MEMORY;
+void kl_hsm_forget_refusal(struct kl_hsm *hsm)
+{
+    (void)pthread_mutex_lock(&hsm->login);
+    kl_wipe(&hsm->refused, sizeof hsm->refused);
+    kl_wipe(&hsm->doubted, sizeof hsm->doubted);
+    (void)pthread_mutex_unlock(&hsm->login);
 }
 
 bool kl_hsm_pin_is_refused(struct kl_hsm *hsm)
@@ -439,7 +442,8 @@ bool kl_hsm_pin_is_refused(struct kl_hsm *hsm)
     }
     (void)pthread_mutex_lock(&hsm->login);
     refused = kl_pin_read(hsm->pin_file, &hsm->pin, err, sizeof err) == KL_OK &&
-              CRYPTO_memcmp(&hsm->pin, &hsm->refused, sizeof hsm->pin) == 0;
+              (CRYPTO_memcmp(&hsm->pin, &hsm->refused, sizeof hsm->pin) == 0 ||
+               (hsm->counted && CRYPTO_memcmp(&hsm->pin, &hsm->doubted, sizeof hsm->pin) == 0));
     kl_wipe(&hsm->pin, sizeof hsm->pin);
     (void)pthread_mutex_unlock(&hsm->login);
     return refused;

@@ -82,9 +82,10 @@ struct kl_hsm_trial {
  * thread at a time may call it. */
 void kl_hsm_try(struct kl_hsm *hsm, const char *seal_label, uint8_t seal_key[KL_HSM_SEAL_KEY_LEN],
                 struct kl_hsm_trial *out);
-/* Returns true if a task has failed since the last call, and the HSM cannot find its wrap key now
- * either. That second step keeps a caller's bad input from counting against the HSM. */
-bool kl_hsm_has_failed(struct kl_hsm *hsm, char *err, size_t err_len);
+/* Returns true if a task has failed since the last call, for which the HSM may be to blame. */
+bool kl_hsm_task_has_failed(struct kl_hsm *hsm);
+/* Allows one more login with a PIN that was refused. */
+void kl_hsm_forget_refusal(struct kl_hsm *hsm);
 /* Returns true if the PIN file holds a PIN that the HSM has refused. */
 bool kl_hsm_pin_is_refused(struct kl_hsm *hsm);
 

@@ -185,3 +185,33 @@ enum kl_status kl_hsm_key_import(struct kl_hsm *hsm, const struct kl_pkey *key,
     kl_hsm_key_end(&exchange_key);
     return st;
 }
+
+static uint32_t wrap_check_of(struct kl_bytes wrapped)
+{
+    Kluis__Hsm__Wrapped *w =
+        kluis__hsm__wrapped__unpack(&kl_pb_allocator, wrapped.len, wrapped.ptr);
+    uint32_t check = 0;
+
+    for (size_t i = 0; w != NULL && i < w->check.len && i < 3; i++) {
+        check = check << 8 | w->check.data[i];
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)w, &kl_pb_allocator);
+    return check;
+}
+
+enum kl_status kl_hsm_test(struct kl_hsm *hsm, uint32_t *wrap_check, char *err, size_t err_len)
+{
+    Kluis__Store__KeyPart wanted = KLUIS__STORE__KEY_PART__INIT;
+    struct kl_hsm_key key;
+    struct kl_flaw flaw;
+    enum kl_status st;
+
+    wanted.type = KL_KEY_EC;
+    wanted.curve = KL_CURVE_P256;
+    st = kl_hsm_key_make(hsm, &wanted, &key, &flaw);
+    *wrap_check = st == KL_OK ? wrap_check_of(kl_buf_bytes(&key.wrapped)) : 0;
+    (void)snprintf(err, err_len, "%s",
+                   key.why[0] != '\0' ? key.why : "the HSM made no valid signature with a new key");
+    kl_hsm_key_end(&key);
+    return st == KL_UNIMPLEMENTED ? KL_OK : st;
+}

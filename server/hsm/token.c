@@ -155,6 +155,7 @@ static enum kl_status find_token(struct kl_token *t, const Kluis__Hsm__Request *
 enum kl_status kl_token_open(struct kl_token *t, const Kluis__Hsm__Request *request,
                              Kluis__Hsm__Answer *answer)
 {
+    CK_TOKEN_INFO info;
     CK_FLAGS flags = 0;
     enum kl_status st = load(t, request->module);
     CK_RV rv;
@@ -174,6 +175,7 @@ enum kl_status kl_token_open(struct kl_token *t, const Kluis__Hsm__Request *requ
                   "once with the vendor's tools to reset the counter");
     }
     if (request->doubted && (flags & CKF_USER_PIN_COUNT_LOW) != 0) {
+        answer->pin_counted = true;
         return kl_token_fail(
             t, KL_FORBIDDEN,
             "the HSM counted the last login as a wrong PIN; no further login is attempted until "
@@ -193,7 +195,10 @@ enum kl_status kl_token_open(struct kl_token *t, const Kluis__Hsm__Request *requ
                              "the HSM refused the PIN; no further login is attempted until "
                              "pkcs11_pin_file holds a different PIN");
     }
-    return kl_token_check(t, rv == CKR_USER_ALREADY_LOGGED_IN ? CKR_OK : rv, "log in");
+    rv = rv == CKR_USER_ALREADY_LOGGED_IN ? CKR_OK : rv;
+    answer->pin_counted = rv != CKR_OK && t->p11->C_GetTokenInfo(t->slot, &info) == CKR_OK &&
+                          (info.flags & CKF_USER_PIN_COUNT_LOW) != 0;
+    return kl_token_check(t, rv, "log in");
 }
 
 void kl_token_close(struct kl_token *t)

@@ -518,6 +518,20 @@ static void adopt_https(struct kl_node *node, const struct kl_config *config,
     node->https_told_ms = 0;
 }
 
+/* Refuses to replace a valid HTTPS certificate with one that would take the node out of service. */
+static enum kl_status read_next_https(const struct kl_node *node, const struct kl_config *config,
+                                      struct kl_validity *out, char *err, size_t err_len)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
+    const enum kl_status st =
+        kl_validity_read(config->https_cert_file, config->ca_file, out, err, err_len);
+
+    if (st != KL_OK || atomic_load(&node->https_ends_ms) <= now_ms) {
+        return st;
+    }
+    return kl_validity_check(out, config->https_cert_file, now_ms, err, err_len);
+}
+
 /* All new objects are created before any old one is replaced, so a failed reload changes
  * nothing. */
 enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *config, char *err,
@@ -538,7 +552,7 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
                                      config->ca_file, err, err_len);
     }
     if (st == KL_OK) {
-        st = kl_validity_read(config->https_cert_file, config->ca_file, &https, err, err_len);
+        st = read_next_https(node, config, &https, err, err_len);
     }
     if (st == KL_OK) {
         st = open_tls(config, &tls, err, err_len);

@@ -428,11 +428,33 @@ static enum kl_status check_access(const char *dir, const char *name, char *err,
     return KL_IO;
 }
 
+/* Returns KL_IO if this process could not read one of the files in DIR/NAME. */
+static enum kl_status check_readable(const char *dir, const char *name, char *err, size_t err_len)
+{
+    char path[PATH_LEN];
+    DIR *folder = join_path(path, dir, name) ? opendir(path) : NULL;
+    const struct dirent *entry;
+    enum kl_status st = KL_OK;
+
+    if (folder == NULL) {
+        return KL_OK;
+    }
+    while (st == KL_OK && (entry = readdir(folder)) != NULL) {
+        if (faccessat(dirfd(folder), entry->d_name, R_OK, 0) != 0 && errno != ENOENT) {
+            (void)snprintf(err, err_len, "%s/%s: %s", path, entry->d_name, strerrordesc_np(errno));
+            st = KL_IO;
+        }
+    }
+    (void)closedir(folder);
+    return st;
+}
+
 enum kl_status kl_datadir_check(const char *dir, const struct kl_datadir *d, char *err,
                                 size_t err_len)
 {
     static const char *const own[] = {".", "lock", "lives"};
-    static const char *const of_group[] = {".", "log/.", "state/.", "stored"};
+    static const char *const of_group[] = {".",     "log",        "log/metadata1", "log/metadata2",
+                                           "state", "state/LOCK", "stored"};
     enum kl_status st = KL_OK;
 
     for (size_t i = 0; st == KL_OK && i < sizeof own / sizeof own[0]; i++) {
@@ -445,6 +467,7 @@ enum kl_status kl_datadir_check(const char *dir, const struct kl_datadir *d, cha
 
             (void)snprintf(name, sizeof name, "g%u/%s", (unsigned)group, of_group[i]);
             st = check_access(dir, name, err, err_len);
+            st = st == KL_OK && i != 0 ? check_readable(dir, name, err, err_len) : st;
         }
         st = st == KL_OK ? kl_datadir_group_check(dir, d, group, err, err_len) : st;
     }

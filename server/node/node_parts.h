@@ -134,7 +134,8 @@ struct kl_node {
     /* Apart from its dates, clients and other nodes accept the node's certificate. */
     atomic_bool certificate_is_accepted;
     struct kl_self_check *self_check;
-    atomic_bool hsm_failed, pin_refused; /* The self-check sets these two. */
+    atomic_bool hsm_failed, pin_refused; /* The self-check sets these and the next. */
+    atomic_uint wrap_check;              /* See kl_hsm_test(). */
     /* Indexed like infos[]: each node's last known mask of enum kl_condition. */
     atomic_uint conditions[KL_NODES_KNOWN_MAX];
     /* The HTTPS certificate in use comes from a cluster CA that is no longer in ca_file. */

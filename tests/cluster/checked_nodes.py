@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -14,6 +15,15 @@ NOBODY = 65534
 AS_NODE = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if os.geteuid() == 0 else {}
 PIN = "example-pin"
 HTTPS_NAMES = ", ".join(f"DNS:{name}.{DOMAIN}" for name in ("*.vault", "management", "login", "graph"))
+SET_PIN = """
+import ctypes, sys
+old, new = (pin.encode() for pin in sys.argv[1:])
+hsm, number = ctypes.CDLL("/usr/lib/softhsm/libsofthsm2.so"), ctypes.c_ulong
+slots, session, read_write = (number * 8)(), number(), number(6)
+assert hsm.C_Initialize(None) == 0 and hsm.C_GetSlotList(1, slots, ctypes.byref(number(8))) == 0
+assert hsm.C_OpenSession(number(slots[0]), read_write, None, None, ctypes.byref(session)) == 0
+assert hsm.C_SetPIN(session, old, number(len(old)), new, number(len(new))) == 0
+"""
 
 
 def hand_over(*paths):
@@ -104,6 +114,11 @@ pkcs11_pin_file = n{n}/pin
         assert done.returncode == 0, done.stderr
         hand_over(f"n{n}")
         return done
+
+    def change_pin(self, n, pin):
+        """Changes the PIN in the node's HSM, for which SoftHSM has no command."""
+        run(sys.executable, "-c", SET_PIN, PIN, pin, env=self.node_env(n))
+        hand_over(f"n{n}")
 
     def clone_hsm(self, n):
         """Gives the node an HSM with the cluster's keys."""

@@ -6,6 +6,7 @@
  *   removed     signing finds that the token has been pulled out
  *   hang        signing makes the file `signing`, and does not return while this one is there
  *   hang-make   nor does making a pair of keys; it makes the file `making` first
+ *   hang-login  nor does a login
  *   own-code    a wrong PIN is answered with a code of the vendor's
  *   readable    keys are unwrapped as ones that can be read
  *   last-try    the PIN has one try left
@@ -63,6 +64,7 @@ static CK_RV log_in(CK_SESSION_HANDLE session, CK_USER_TYPE user, CK_BYTE *pin, 
     const CK_RV rv = real->C_Login(session, user, pin, len);
 
     add_byte("logins");
+    hang_while("hang-login");
     return rv == CKR_PIN_INCORRECT && is_there("own-code") ? CKR_VENDOR_DEFINED : rv;
 }
 

@@ -135,7 +135,7 @@ static void check_members(const struct kl_node_view *node, struct kl_group *grou
     kl_group_status(group, &status);
     for (const struct kl_group_member *m = status.members; m < status.members + status.members_n;
          m++) {
-        if (m->role == KL_MEMBER_VOTER) {
+        if (m->role == KL_RAFT_VOTER) {
             as_planned = as_planned && node->votes(node->ctx, status.id, m->node_id);
             n++;
         }

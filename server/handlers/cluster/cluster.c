@@ -31,7 +31,7 @@ static const char *role_of(int state)
 static const char *member_role(int role)
 {
     switch (role) {
-    case KL_MEMBER_VOTER:
+    case KL_RAFT_VOTER:
         return "voter";
     case ROLE_STANDBY:
         return "standby";
@@ -298,7 +298,7 @@ enum kl_status kl_plan_internal_group_state(struct kl_call *call, struct kl_plan
         return KL_UNAVAILABLE;
     }
     for (size_t i = 0; i < status.members_n; i++) {
-        if (status.members[i].role == KL_MEMBER_VOTER) {
+        if (status.members[i].role == KL_RAFT_VOTER) {
             r->voters[r->n_voters++] = status.members[i].node_id;
         } else {
             r->others[r->n_others++] = status.members[i].node_id;

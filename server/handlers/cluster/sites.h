@@ -4,7 +4,7 @@
 
 #include "server/handlers/node_view.h"
 
-enum { KL_MEMBER_VOTER = 1 }; /* RAFT_VOTER; this layer does not include raft.h. */
+enum { KL_RAFT_VOTER = 1 }; /* RAFT_VOTER; this layer does not include raft.h. */
 
 /* The voters of a cluster, now or after a change. The strings are borrowed. */
 struct kl_voters {

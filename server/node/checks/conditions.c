@@ -19,6 +19,7 @@ unsigned kl_node_conditions(void *ctx)
     }
     if (kl_hsm_holds_keys(node->hsm)) {
         conditions |= atomic_load(&node->hsm_failed) ? KL_HSM_FAILED : KL_HSM_WORKS;
+        conditions |= atomic_load(&node->wrap_check) << KL_WRAP_CHECK_SHIFT;
     }
     /* The groups' threads read this copy, which the seal manager refreshes in every round. */
     atomic_store(&node->conditions[kl_node_position(node, node->view.node_id)], conditions);
@@ -54,6 +55,51 @@ const char *kl_node_peer_that_reported(const struct kl_node *node, enum kl_condi
         if (info->node_id != node->view.node_id && (info->marks & KL_NODE_REMOVED) == 0 &&
             (atomic_load(&node->conditions[i]) & condition) != 0) {
             return info->name;
+        }
+    }
+    return NULL;
+}
+
+/* Returns the check value of the wrap key of node i, or 0 if that node does not serve the group. */
+static unsigned wrap_check_in(struct kl_node *node, uint16_t group, size_t i)
+{
+    const uint64_t id = node->infos[i].node_id;
+
+    if (!node->view.votes(node, group, id)) {
+        return 0;
+    }
+    if (id == node->view.node_id) {
+        return atomic_load(&node->wrap_check);
+    }
+    return can_serve(node, i) ? atomic_load(&node->conditions[i]) >> KL_WRAP_CHECK_SHIFT : 0;
+}
+
+static size_t count_holders(struct kl_node *node, uint16_t group, unsigned check)
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i < node->view.nodes_n; i++) {
+        n += wrap_check_in(node, group, i) == check;
+    }
+    return n;
+}
+
+const char *kl_node_peer_with_other_wrap_key(struct kl_node *node)
+{
+    const struct kl_node_layout *layout = kl_node_layout(&node->view);
+    const unsigned own = atomic_load(&node->wrap_check);
+
+    for (size_t g = 0; own != 0 && g < layout->groups_n; g++) {
+        const uint16_t group = layout->groups[g];
+        const bool holds_keys = group != 0 && node->view.votes(node, group, node->view.node_id);
+
+        for (size_t i = 0; holds_keys && i < node->view.nodes_n; i++) {
+            const unsigned other = wrap_check_in(node, group, i);
+
+            if (other != 0 && other != own &&
+                count_holders(node, group, other) >= count_holders(node, group, own)) {
+                return node->infos[i].name;
+            }
         }
     }
     return NULL;

@@ -21,6 +21,7 @@ enum kl_condition {
     KL_HSM_FAILED = 1 << 4,
     KL_PIN_REFUSED = 1 << 5,
 };
+enum { KL_WRAP_CHECK_SHIFT = 8 }; /* The higher bits hold the check value of the HSM's wrap key. */
 
 /* Returns this node's conditions. `ctx` is the node. */
 unsigned kl_node_conditions(void *ctx);
@@ -28,6 +29,9 @@ unsigned kl_node_conditions(void *ctx);
 bool kl_node_serving_peer_has(struct kl_node *node, enum kl_condition condition);
 /* Returns the name of a peer whose last report had the condition, even if it is down, or NULL. */
 const char *kl_node_peer_that_reported(const struct kl_node *node, enum kl_condition condition);
+/* Returns the name of a peer that shares a vault group with this node, and whose different wrap key
+ * is at least as common among that group's voters. Returns NULL if there is none. */
+const char *kl_node_peer_with_other_wrap_key(struct kl_node *node);
 /* Returns true if the node with this id should leave the group's leadership to another voter. */
 bool kl_node_should_yield(struct kl_node *node, uint16_t group, uint64_t node_id);
 

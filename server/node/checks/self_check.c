@@ -2,6 +2,7 @@
 #include "server/node/checks/self_check.h"
 
 #include "common/alloc.h"
+#include "server/hsm/keys.h"
 #include "server/node/checks/conditions.h"
 #include "server/node/node_parts.h"
 
@@ -10,8 +11,8 @@
 enum {
     ROUND_MS = 1000,
     FILES_ROUNDS = 10,
-    HSM_CYCLE_MS =
-        60000, /* Each node tries its HSM once in this time, in a cluster of up to six. */
+    /* Each node tries its HSM once in this time, in a cluster of up to six. */
+    HSM_CYCLE_MS = 60000,
     HSM_TURN_MIN_MS = 10000,
     TEST_ROUND_MS = 200, /* This value and the next apply to test clusters. */
     TEST_TURN_MS = 1000,
@@ -33,9 +34,14 @@ struct kl_self_check {
     const char *path;
     struct kl_config *piped; /* The configuration, if it cannot be read a second time. */
     struct kl_task *task;
-    unsigned rounds;     /* Only the task uses this member and the next. */
-    uint64_t tried_turn; /* The number of the last turn that was used. */
-    atomic_bool due;
+    atomic_bool due, reloaded;
+    atomic_uint trials; /* The number of trials that renew_trial() has made. */
+
+    /* Only the task uses these members. */
+    unsigned rounds;
+    uint64_t tried_turn;                       /* The number of the last turn that was used. */
+    char device_failure[KL_PROBLEM_TEXT_LEN];  /* Empty unless the last test of the HSM failed. */
+    char refused_version[KL_FILE_VERSION_LEN]; /* The PIN file at its refusal, or empty. */
 
     pthread_mutex_t checking; /* Serialises checks of the files, so that the newest result stays. */
     pthread_mutex_t trying;   /* Serialises trials of the HSM. */
@@ -43,6 +49,7 @@ struct kl_self_check {
     struct kl_self_check_results results;
     struct trial_inputs inputs;
     struct kl_hsm_trial trial;
+    bool tried_running; /* The trial had the settings of the HSM in use. */
 };
 
 /* Returns the configuration of the next start, which the caller frees, or NULL. */
@@ -120,47 +127,52 @@ static bool is_suspended(const struct kl_self_check *s, char *why, size_t why_le
     return peer != NULL;
 }
 
-/* Makes a trial and returns true, unless trials are suspended. */
+/* Makes a trial and returns true, unless trials are suspended. The caller holds `trying`. */
 static bool try_hsm(struct kl_self_check *s, const struct kl_config *config,
                     const struct kl_needed_seal *needed, struct kl_hsm_trial *out)
 {
-    const bool running = names_running_hsm(s, config);
-    bool tries;
-
-    (void)pthread_mutex_lock(&s->trying);
-    tries = !is_suspended(s, out->why, sizeof out->why);
-    if (tries) {
-        kl_start_try_hsm(config, running ? s->node->hsm : NULL, needed, out);
+    if (is_suspended(s, out->why, sizeof out->why)) {
+        return false;
     }
-    /* Open sessions outlast a refused login, so only a failed call shows that they are gone. */
-    if (tries && running && out->login != KL_FORBIDDEN) {
-        note_hsm(s, out->wrap == KL_OK ? "" : out->why);
-    }
-    if (tries && kl_start_pin_is_refused(config) && !atomic_exchange(&s->node->pin_refused, true)) {
+    kl_start_try_hsm(config, names_running_hsm(s, config) ? s->node->hsm : NULL, needed, out);
+    if (kl_start_pin_is_refused(config) && !atomic_exchange(&s->node->pin_refused, true)) {
         kl_node_sleep_ms(REFUSAL_SPREAD_MS); /* The caller may ask another node next. */
     }
-    (void)pthread_mutex_unlock(&s->trying);
-    return tries;
+    return true;
 }
 
-/* Renews the trial that predictions use. New HSM settings are tried only if the seal depends on
- * them, because they may need an environment that only the next process will have. */
+/* A new PKCS#11 library is tried only if the seal depends on it, because it may need an environment
+ * that only the next process will have. */
+static bool can_be_tried(const struct kl_self_check *s, const struct kl_config *config,
+                         const struct kl_needed_seal *needed)
+{
+    return kl_start_needs_hsm(needed) ||
+           strcmp(config->pkcs11_module, s->node->config.pkcs11_module) == 0;
+}
+
+/* Renews the trial that predictions use. Callers that have waited for a trial share its result. */
 static void renew_trial(struct kl_self_check *s)
 {
+    const unsigned before = atomic_load(&s->trials);
     const struct kl_needed_seal needed = kl_seal_manager_needed(s->node->seal_manager);
     struct kl_hsm_trial trial;
     struct trial_inputs inputs;
-    struct kl_config *next =
-        kl_start_needs_hsm(&needed) ? load(s, trial.why, sizeof trial.why) : NULL;
-    const struct kl_config *config = next == NULL ? &s->node->config : next;
+    struct kl_config *next = load(s, trial.why, sizeof trial.why);
+    const struct kl_config *config =
+        next != NULL && can_be_tried(s, next, &needed) ? next : &s->node->config;
 
     inputs_of(config, &needed, &inputs);
-    if (try_hsm(s, config, &needed, &trial)) {
+    (void)pthread_mutex_lock(&s->trying);
+    if ((atomic_load(&s->trials) == before || memcmp(&inputs, &s->inputs, sizeof inputs) != 0) &&
+        try_hsm(s, config, &needed, &trial)) {
         (void)pthread_mutex_lock(&s->lock);
         s->inputs = inputs;
         s->trial = trial;
+        s->tried_running = names_running_hsm(s, config);
         (void)pthread_mutex_unlock(&s->lock);
+        atomic_fetch_add(&s->trials, 1);
     }
+    (void)pthread_mutex_unlock(&s->trying);
     kl_free(next);
 }
 
@@ -179,7 +191,10 @@ static void predict_hsm(struct kl_self_check *s, const struct kl_config *config,
     if (!kl_start_may_try_hsm(config, needed, &trial)) {
         current = true;
     }
-    if (current && (trial.seal != KL_OK || trial.login == KL_FORBIDDEN)) {
+    /* A restart must not exchange working settings for ones that fail. */
+    if (current && (trial.seal != KL_OK || trial.login == KL_FORBIDDEN ||
+                    (trial.wrap != KL_OK && !names_running_hsm(s, config) &&
+                     !atomic_load(&s->node->hsm_failed)))) {
         out->verdict = trial.seal != KL_OK ? KL_RESTART_SEALED : KL_RESTART_FAILS;
         (void)snprintf(out->why, sizeof out->why, "%s", trial.why);
     } else if (is_suspended(s, out->why, sizeof out->why)) {
@@ -187,9 +202,9 @@ static void predict_hsm(struct kl_self_check *s, const struct kl_config *config,
     } else if (!current) {
         out->verdict = KL_RESTART_UNKNOWN;
         (void)snprintf(out->why, sizeof out->why, "%s",
-                       kl_start_needs_hsm(needed) || names_running_hsm(s, config)
+                       can_be_tried(s, config, needed)
                            ? "the node has yet to try its HSM, which it does once a minute"
-                           : "the node tries its new HSM settings only after a restart");
+                           : "the node tries its new pkcs11_module only after a restart");
     }
 }
 
@@ -274,10 +289,16 @@ void kl_node_at_restart(void *ctx, char *why, size_t why_len)
     struct kl_prediction p = {.verdict = KL_RESTART_FAILS, .why = "the node is starting"};
 
     if (atomic_load(&node->started)) {
-        if (kl_start_needs_hsm(&needed)) {
-            renew_trial(node->self_check);
+        bool tries = kl_start_needs_hsm(&needed);
+
+        if (!tries) {
+            kl_self_check_now(node->self_check, NULL, NULL, &p);
+            tries = node->hsm != NULL && p.verdict == KL_RESTART_UNKNOWN;
         }
-        kl_self_check_now(node->self_check, NULL, NULL, &p);
+        if (tries) {
+            renew_trial(node->self_check);
+            kl_self_check_now(node->self_check, NULL, NULL, &p);
+        }
     }
     (void)snprintf(why, why_len, "%s",
                    p.verdict == KL_RESTART_UNKNOWN && !kl_start_needs_hsm(&needed) ? "" : p.why);
@@ -295,7 +316,9 @@ void kl_node_try_seal(void *ctx, const char *label, const uint8_t *seal_id, char
     memcpy(needed.id, seal_id, sizeof needed.id);
     (void)snprintf(needed.label, sizeof needed.label, "%s", label);
     if (config != NULL) {
+        (void)pthread_mutex_lock(&node->self_check->trying);
         (void)try_hsm(node->self_check, config, &needed, &trial);
+        (void)pthread_mutex_unlock(&node->self_check->trying);
     }
     (void)snprintf(why, why_len, "%s",
                    trial.seal == KL_OK       ? ""
@@ -334,24 +357,91 @@ static bool begins_turn(struct kl_self_check *s)
     return true;
 }
 
+/* Tests the sessions that serve clients, so that a caller's bad input never counts against them. */
+static void test_device(struct kl_self_check *s)
+{
+    char why[sizeof s->device_failure] = "";
+    uint32_t check = 0;
+    const enum kl_status st = kl_hsm_holds_keys(s->node->hsm)
+                                  ? kl_hsm_test(s->node->hsm, &check, why, sizeof why)
+                                  : KL_OK;
+
+    if (st != KL_EXHAUSTED && st != KL_NO_MEMORY) {
+        (void)snprintf(s->device_failure, sizeof s->device_failure, "%s", st == KL_OK ? "" : why);
+        atomic_store(&s->node->wrap_check, check);
+    }
+}
+
+static void use_turn(struct kl_self_check *s)
+{
+    struct kl_hsm_trial trial;
+    bool running;
+
+    renew_trial(s);
+    (void)pthread_mutex_lock(&s->lock);
+    trial = s->trial;
+    running = s->tried_running;
+    (void)pthread_mutex_unlock(&s->lock);
+    if (trial.login == KL_FORBIDDEN) {
+        return; /* Open sessions outlast a refused login. */
+    }
+    if (running && trial.wrap != KL_OK) {
+        (void)snprintf(s->device_failure, sizeof s->device_failure, "%.*s",
+                       (int)sizeof s->device_failure - 1, trial.why);
+        atomic_store(&s->node->wrap_check, 0);
+    } else {
+        test_device(s);
+    }
+}
+
+/* The HSM's PIN may have been changed after the file. The operator says so by writing the file again
+ * and reloading. Either step alone is too common in automation to be worth a login attempt. */
+static void watch_pin(struct kl_self_check *s)
+{
+    struct kl_node *node = s->node;
+    const bool reloaded = atomic_exchange(&s->reloaded, false);
+    char version[KL_FILE_VERSION_LEN];
+
+    kl_start_file_version(node->config.pkcs11_pin_file, version);
+    if (!kl_hsm_pin_is_refused(node->hsm)) {
+        s->refused_version[0] = '\0';
+        return;
+    }
+    if (s->refused_version[0] == '\0') {
+        memcpy(s->refused_version, version, sizeof version);
+    }
+    if (reloaded && strcmp(s->refused_version, version) != 0) {
+        kl_hsm_forget_refusal(node->hsm);
+        kl_start_forget_refusal(&node->config);
+        s->refused_version[0] = '\0';
+    } else {
+        kl_start_note_refusal(&node->config);
+    }
+}
+
 static void watch_hsm(struct kl_self_check *s)
 {
     struct kl_node *node = s->node;
     char why[KL_PROBLEM_TEXT_LEN] = "";
+    const bool suspended = is_suspended(s, why, sizeof why);
+    const char *peer;
 
-    if (!atomic_load(&node->hsm_failed) && kl_hsm_has_failed(node->hsm, why, sizeof why)) {
-        note_hsm(s, why);
+    kl_start_note_suspension(&node->config, why);
+    if (kl_hsm_task_has_failed(node->hsm) && s->device_failure[0] == '\0') {
+        test_device(s);
     }
-    kl_start_note_suspension(&node->config, is_suspended(s, why, sizeof why) ? why : "");
-    if (kl_hsm_pin_is_refused(node->hsm)) {
-        kl_start_note_refusal(&node->config);
-    }
+    watch_pin(s);
     if (kl_start_pin_is_refused(&node->config)) {
         atomic_store(&s->due, true);
-    } else if (begins_turn(s)) {
-        renew_trial(s);
+    } else if (!suspended && begins_turn(s)) {
+        use_turn(s);
         atomic_store(&s->due, true);
     }
+    peer = kl_node_peer_with_other_wrap_key(node);
+    if (peer != NULL) {
+        (void)snprintf(why, sizeof why, "it has another wrap key than the HSM of %s", peer);
+    }
+    note_hsm(s, peer != NULL ? why : s->device_failure);
 }
 
 /* A failed check is no failure of the task, because it has a health problem of its own. */
@@ -383,6 +473,7 @@ void kl_self_check_note_reload(struct kl_self_check *s, const char *refusal)
     (void)pthread_mutex_lock(&s->lock);
     (void)snprintf(s->results.reload_refusal, sizeof s->results.reload_refusal, "%s", refusal);
     (void)pthread_mutex_unlock(&s->lock);
+    atomic_store(&s->reloaded, true);
     atomic_store(&s->due, true);
     kl_task_wake(s->task);
 }

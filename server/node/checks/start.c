@@ -229,7 +229,9 @@ bool kl_start_may_try_hsm(const struct kl_config *config, const struct kl_needed
     }
     if (kl_start_pin_is_refused(config)) {
         fail_trial(needed, KL_FORBIDDEN,
-                   "the HSM refused the PIN; write the correct PIN to pkcs11_pin_file", out);
+                   "the HSM refused the PIN; write the correct PIN to pkcs11_pin_file, and reload "
+                   "the node",
+                   out);
         return false;
     }
     return true;

@@ -59,9 +59,13 @@ def a_lost_seal_stops_a_rolling_restart(cluster):
     cluster.await_health()
 
 
+def kill_helpers(cluster, n):
+    subprocess.run(["pkill", "-KILL", "-P", str(cluster.processes[n].pid)])
+
+
 def break_hsm(cluster, n):
     shutil.rmtree(f"n{n}/tokens")
-    subprocess.run(["pkill", "-KILL", "-P", str(cluster.processes[n].pid)])
+    kill_helpers(cluster, n)
 
 
 def a_failed_hsm_moves_leadership_only_to_a_working_one(cluster):
@@ -81,6 +85,34 @@ def a_failed_hsm_moves_leadership_only_to_a_working_one(cluster):
         cluster.clone_hsm(n)
     cluster.await_health()
     cluster.kluis(SIGN)
+
+
+def an_hsm_that_only_fails_to_sign_moves_leadership(cluster):
+    cluster.lead(1)
+    write("n1/removed", "")
+    cluster.await_health("warn on n1: the HSM has failed: the HSM failed to sign")
+    until("another node to sign", lambda: cluster.succeeds(SIGN))
+    os.remove("n1/removed")
+    cluster.await_health()
+
+
+def another_wrap_key_moves_leadership(cluster):
+    cluster.lead(1)
+    cluster.new_hsm(1)
+    kill_helpers(cluster, 1)
+    until("only node 1 to be blamed", lambda: cluster.problem("hsm_failed").count("another wrap key") == 1)
+    until("another node to sign", lambda: cluster.succeeds(SIGN))
+    cluster.clone_hsm(1)
+    kill_helpers(cluster, 1)
+    cluster.await_health()
+
+
+def a_typo_in_the_hsm_settings_stops_a_rolling_restart(cluster):
+    edit("n2.conf", "pkcs11_token = kluis", "pkcs11_token = typo")
+    restarts, said = would_restart(cluster, 5)
+    assert not restarts and "label typo" in said, said
+    edit("n2.conf", "pkcs11_token = typo", "pkcs11_token = kluis")
+    cluster.await_health()
 
 
 def a_reseal_needs_the_key_on_every_node(cluster):
@@ -122,6 +154,26 @@ def a_wrong_pin_is_tried_once_in_the_whole_cluster(cluster):
     cluster.await_health()
 
 
+def a_pin_that_was_tried_too_early_gets_another_try(cluster):
+    write("n2/own-code", "")  # The HSM also refuses a wrong PIN with a code of its own.
+    write("n2/pin", "next-pin")
+    cluster.await_health("the HSM refused the PIN")
+    before = Path("n2/logins").stat().st_size
+    reload(cluster, 2)
+    assert cluster.daemon(2, "--check").returncode == 3 and Path("n2/logins").stat().st_size == before
+    cluster.change_pin(2, "next-pin")
+    write("n2/pin", "next-pin")
+    reload(cluster, 2)
+    cluster.await_health()
+
+
+def a_hanging_hsm_stops_a_rolling_restart(cluster):
+    write("n1/hang-login", "")
+    assert not would_restart(cluster, 5)[0]
+    os.remove("n1/hang-login")
+    cluster.await_health()
+
+
 def a_node_with_an_expired_certificate_hands_over(cluster):
     cluster.lead(1)
     issue("ca/n1", node_names(1), SOON_DAYS)
@@ -135,6 +187,8 @@ def a_node_with_an_expired_certificate_hands_over(cluster):
 
 
 def an_expired_https_chain_never_stops_all_nodes(cluster):
+    issue("n1/https", HTTPS_NAMES, -1)
+    assert cluster.reload(1).returncode == 3
     chain = sign("intermediate", "ca/ca", days=(-2, SOON_DAYS))
     for n in NODES:
         issue(f"n{n}/https", HTTPS_NAMES, 200, "intermediate", chain)
@@ -153,8 +207,11 @@ with CheckedCluster(*sys.argv[1:]) as nodes:
     nodes.kluis("secret set --vault-name team --name db --value s3cret")
     nodes.kluis("key create --vault-name team --name k --kty EC-HSM")
     for test in (a_refused_reload_is_reported_until_one_succeeds, a_lost_seal_stops_a_rolling_restart,
-                 a_failed_hsm_moves_leadership_only_to_a_working_one, a_reseal_needs_the_key_on_every_node,
-                 a_wrong_pin_is_tried_once_in_the_whole_cluster, a_node_with_an_expired_certificate_hands_over,
+                 a_failed_hsm_moves_leadership_only_to_a_working_one, an_hsm_that_only_fails_to_sign_moves_leadership,
+                 another_wrap_key_moves_leadership, a_typo_in_the_hsm_settings_stops_a_rolling_restart,
+                 a_reseal_needs_the_key_on_every_node, a_wrong_pin_is_tried_once_in_the_whole_cluster,
+                 a_pin_that_was_tried_too_early_gets_another_try, a_hanging_hsm_stops_a_rolling_restart,
+                 a_node_with_an_expired_certificate_hands_over,
                  an_expired_https_chain_never_stops_all_nodes):
         print(test.__name__, flush=True)
         test(nodes)

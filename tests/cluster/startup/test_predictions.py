@@ -100,6 +100,8 @@ WITH_SEAL_FILE = [
     ("data_dir", "data-1/lock", [forbid], [remove]),
     ("data_dir", "data-1/lives", ANY, []),
     ("data_dir", "data-1/g1/state", [remove, forbid], []),
+    ("data_dir", "data-1/g1/state/CURRENT", [forbid], []),
+    ("data_dir", "data-1/g1/log/metadata1", [forbid], []),
     ("data_dir", "data-1/g1/log", [remove, forbid], []),
 ]
 WITH_SEAL_IN_HSM = [
