@@ -12,9 +12,9 @@ enum { UNMARKED_SEARCH_US = 3000000 };
 struct checks {
     struct kl_plan proposal;
     char note[sizeof((struct kl_call *)NULL)->note]; /* The log line of a successful reseal. */
-    struct kl_fan_out trial; /* Its method is NULL unless the new seal is in an HSM. */
-    size_t next_node;
-    struct kl_keyring *ring; /* The keyring after the reseal; NULL if no search is needed. */
+    struct kl_fan_out trial;  /* Its method is NULL unless the new seal is in an HSM. */
+    size_t next_node, absent; /* `absent` counts the nodes that could not be asked. */
+    struct kl_keyring *ring;  /* The keyring after the reseal; NULL if no search is needed. */
     uint32_t value_key;
     uint16_t group;
     bool recovered;
@@ -39,10 +39,26 @@ enum kl_status kl_plan_internal_try_seal(struct kl_call *call, struct kl_plan *p
     return kl_answer_ok(call, plan);
 }
 
+static bool needs_seal(const struct kl_node_info *info)
+{
+    return !info->witness && (info->marks & KL_NODE_REMOVED) == 0;
+}
+
+/* A reseal must stay possible after a leak, so a minority may be down or run an earlier release. */
+static bool may_be_absent(const struct kl_node_view *node, size_t absent)
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i < node->nodes_n; i++) {
+        n += needs_seal(&node->nodes[i]);
+    }
+    return 2 * absent < n;
+}
+
 static enum kl_status node_tried(struct kl_call *call, enum kl_status status,
                                  struct kl_bytes result, struct kl_plan *plan)
 {
-    const struct checks *c = call->state;
+    struct checks *c = call->state;
     Kluis__V1__TrySealResponse *r = NULL;
     char why[sizeof call->explanation];
     enum kl_status st = status == KL_OK ? c->trial.nodes[0].status : status;
@@ -52,6 +68,10 @@ static enum kl_status node_tried(struct kl_call *call, enum kl_status status,
                                        c->trial.nodes[0].response, &r)
                      : st;
     if (st == KL_OK && r->failure[0] == '\0') {
+        return next_check(call, plan);
+    }
+    if ((st == KL_UNAVAILABLE || st == KL_UNIMPLEMENTED) &&
+        may_be_absent(call->node, ++c->absent)) {
         return next_check(call, plan);
     }
     (void)snprintf(why, sizeof why, "the seal is unchanged, because %s %s the new one: %s",
@@ -231,7 +251,7 @@ static enum kl_status next_check(struct kl_call *call, struct kl_plan *plan)
     while (c->trial.method != NULL && c->next_node < call->node->nodes_n) {
         const struct kl_node_info *info = &call->node->nodes[c->next_node++];
 
-        if (!info->witness && (info->marks & KL_NODE_REMOVED) == 0) {
+        if (needs_seal(info)) {
             c->trial.nodes[0].node_id = info->node_id;
             *plan =
                 (struct kl_plan){.step = KL_STEP_FAN_OUT, .fan_out = &c->trial, .then = node_tried};

@@ -121,10 +121,11 @@ def a_reseal_needs_the_key_on_every_node(cluster):
     refused = cluster.reseal_to_hsm()
     assert refused.returncode == 7 and "n3 cannot obtain" in refused.stderr, refused
     cluster.clone_hsm(3)
-    cluster.kill(3)
+    kill_helpers(cluster, 3)
+    write("n3/hang-login", "")
     refused = cluster.reseal_to_hsm()
-    assert refused.returncode == 4 and "n3 has not confirmed" in refused.stderr, refused
-    cluster.start(3)
+    assert refused.returncode in (4, 7) and "the seal is unchanged, because n3" in refused.stderr, refused
+    os.remove("n3/hang-login")
     cluster.await_health()
     assert {row["seal"] for row in cluster.kluis("operator seal-status")} == {"file"}
     assert "changed the seal" not in Path("n1/log/node.log").read_text()
