@@ -176,17 +176,17 @@ static const char *set_up(void)
                                                      "the limit on locked memory (RLIMIT_MEMLOCK)";
 }
 
-static const char *weakness;
+static const char *private_weakness;
 
 const char *kl_private_init(void)
 {
-    weakness = set_up();
-    return weakness;
+    private_weakness = set_up();
+    return private_weakness;
 }
 
 const char *kl_private_weakness(bool may_swap)
 {
-    return ready && !may_swap ? NULL : weakness;
+    return ready && !may_swap ? NULL : private_weakness;
 }
 
 void kl_private_enter(void)

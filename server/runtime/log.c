@@ -362,15 +362,15 @@ static bool write_plain(enum kl_log_level level, const char *area, const char *f
 /* Logs the number of lines that were dropped since the last such report. */
 static void report_dropped(void)
 {
-    static _Atomic uint64_t reported;
-    uint64_t before = atomic_load(&reported);
+    static _Atomic uint64_t log_drops_told;
+    uint64_t before = atomic_load(&log_drops_told);
     const uint64_t dropped = kl_log_dropped();
 
-    if (dropped != before && atomic_compare_exchange_strong(&reported, &before, dropped) &&
+    if (dropped != before && atomic_compare_exchange_strong(&log_drops_told, &before, dropped) &&
         !write_plain(KL_LOG_WARN, "log",
                      "dropped log lines because their destination was full lines=%llu",
                      (unsigned long long)(dropped - before))) {
-        atomic_fetch_sub(&reported, dropped - before);
+        atomic_fetch_sub(&log_drops_told, dropped - before);
     }
 }
 

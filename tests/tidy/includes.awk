@@ -44,7 +44,7 @@ BEGIN {
     row("server/retention", "proto/* common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
     row("server/node", "proto/* common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
         "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/moves/* server/raft/* server/retention/* " \
-        "server/hsm/hsm.h server/http/* server/metrics/* server/rpc/* " \
+        "server/hsm/hsm.h server/hsm/keys.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
         "server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
