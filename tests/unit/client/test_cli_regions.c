@@ -168,6 +168,8 @@ static void serve(struct fake_call *c)
         tell_status(c);
     } else if (strcmp(method, "/kluis.v1.Cluster/AddNode") == 0) {
         fake_ok(c, &(Kluis__V1__ClusterAddNodeResponse)KLUIS__V1__CLUSTER_ADD_NODE_RESPONSE__INIT);
+    } else if (strcmp(method, "/kluis.v1.Cluster/Relay") == 0) {
+        fake_status(c, KL_UNIMPLEMENTED);
     } else if (c->node == script.lost) {
         fake_drop(c);
     } else if (strcmp(method, "/kluis.v1.Moves/List") == 0) {
