@@ -182,9 +182,9 @@ def logins_and_backups_are_forwarded(cluster):
     assert Path("cluster.backup").stat().st_size > 3 << 20
 
 
-def commands_for_each_node_name_the_cause(cluster):
+def the_status_of_each_node_is_relayed(cluster):
     output = cluster.output("cluster status", cluster.through(1))
-    assert "load balancer" in output, output
+    assert output.startswith("all is well") and "load balancer" not in output, output
 
 
 @contextlib.contextmanager
@@ -247,7 +247,7 @@ def main():
         the_envelope_reaches_the_leader(cluster)
         every_kind_of_address_falls_back(cluster)
         with ThreadPoolExecutor() as pool:  # This check mostly waits for timeouts.
-            status = pool.submit(commands_for_each_node_name_the_cause, cluster)
+            status = pool.submit(the_status_of_each_node_is_relayed, cluster)
             logins_and_backups_are_forwarded(cluster)
             status.result()
         the_client_leaves_useless_nodes_behind_a_balancer(cluster)
