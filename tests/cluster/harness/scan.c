@@ -79,9 +79,10 @@ static bool may_leave(const char *flags, uint64_t size, bool hidden)
 }
 
 /* Searches the pages that are in memory or swapped out. Reading the others would take most of the
- * time, although they hold only zeros or the unchanged contents of a file. */
+ * time, although they hold only zeros or the unchanged contents of a file. Their size is
+ * subtracted from *searched. */
 static bool used_pages_have(int mem, int pagemap, uint64_t from, uint64_t to, scan_fn fn,
-                            const void *arg)
+                            const void *arg, uint64_t *searched)
 {
     enum { BATCH = 1024, PRESENT_OR_SWAPPED_SHIFT = 62 };
     const uint64_t page = (uint64_t)sysconf(_SC_PAGESIZE);
@@ -97,6 +98,7 @@ static bool used_pages_have(int mem, int pagemap, uint64_t from, uint64_t to, sc
                 return true;
             }
             from = at + page;
+            *searched -= page;
         }
     }
     return range_has(mem, from, to, fn, arg);
@@ -130,7 +132,7 @@ bool scan_memory(pid_t pid, bool hidden, scan_fn fn, const void *arg, uint64_t *
             to = strtoull(end + 1, NULL, 16);
         } else if (strncmp(line, "VmFlags: rd", 11) == 0 && may_leave(line, to - from, hidden)) {
             *dumped += to - from;
-            found = used_pages_have(mem, pagemap, from, to, fn, arg);
+            found = used_pages_have(mem, pagemap, from, to, fn, arg, dumped);
             if (found) {
                 print_error("found between %" PRIx64 " and %" PRIx64 "\n", from, to);
             }
