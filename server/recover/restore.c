@@ -392,6 +392,8 @@ static enum kl_status take_claim(struct restore *r, struct kl_bytes value)
     }
     if (found != NULL) {
         keep_home(r, found, old);
+    } else if (old->move_epoch != 0) {
+        kl_restore_warn_of_missing_vault(old->name);
     }
     kl_pb_wipe_free(&old->base, &kl_pb_allocator);
     return KL_OK;

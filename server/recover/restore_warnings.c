@@ -70,6 +70,14 @@ void kl_restore_warnings_done(struct kl_restore_warnings *w)
     w->settings = NULL;
 }
 
+void kl_restore_warn_of_missing_vault(const char *name)
+{
+    (void)fprintf(stderr,
+                  WARNING "the backup lacks the vault %s, which was being moved or purged; if you "
+                          "need that vault, use another backup\n",
+                  name);
+}
+
 /* ---- settings ---- */
 
 static void begin_difference(size_t *differences)

@@ -30,6 +30,8 @@ bool kl_restore_warnings_note(struct kl_restore_warnings *w, struct kl_bytes key
 /* Prints the warnings on standard error. With check_only, it prints only those about `config`. */
 void kl_restore_warnings_print(const struct kl_restore_warnings *w, const struct kl_config *config,
                                bool check_only);
+/* Warns at once that no group has a vault which the metadata group knows as moved. */
+void kl_restore_warn_of_missing_vault(const char *name);
 void kl_restore_warnings_done(struct kl_restore_warnings *w);
 
 #endif

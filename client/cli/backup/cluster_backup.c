@@ -329,9 +329,10 @@ static enum kluis_status capture(struct saver *s, struct capture *c)
 
 static int changed(struct saver *s)
 {
-    return kl_cli_complain(s->cli, KL_CLI_CONFLICT,
-                           "the seal, a root key or a backup key changed during the backup, or a "
-                           "vault move or a region change took effect; run the command again");
+    return kl_cli_complain(
+        s->cli, KL_CLI_CONFLICT,
+        "the seal, a root key or a backup key changed during the backup, or a "
+        "vault move or a region change began or took effect; run the command again");
 }
 
 /* Writes the whole backup. The keyring is fetched first, because it is in the file header; the

@@ -17,16 +17,17 @@ enum { RECENT_MOVE_MS = 600000 };
 
 /* ---- the metadata group ---- */
 
-/* Appends the fence as a further field of the packed keyring. Released clients compare those bytes
+/* Appends a ClusterHead as further fields of the packed keyring. Released clients compare those bytes
  * before and after the backup, and store them, so they handle the fence without knowing it. */
 static enum kl_status append_fence(struct kl_arena *arena, struct kl_bytes fence,
-                                   ProtobufCBinaryData *keyring)
+                                   uint64_t last_move_epoch, ProtobufCBinaryData *keyring)
 {
     Kluis__Archive__ClusterHead head = KLUIS__ARCHIVE__CLUSTER_HEAD__INIT;
     struct kl_buf both = KL_BUF(KL_RECORD_MAX);
     enum kl_status st = kl_buf_put(&both, keyring->data, keyring->len);
 
     head.fence = kl_pb_data(fence);
+    head.last_move_epoch = last_move_epoch;
     st = st == KL_OK ? kl_pb_pack(&head.base, &both) : st;
     *keyring = kl_arena_take(arena, &both);
     return st;
@@ -92,7 +93,7 @@ enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view 
         const struct kl_bytes fence = kl_bytes_of(bytes, kl_backup_fence(topology, moves, bytes));
 
         r->moving = is_moving(arena, pinned, topology, moves);
-        st = append_fence(arena, fence, &r->keyring);
+        st = append_fence(arena, fence, moves->last_epoch, &r->keyring);
         st = st == KL_OK ? list_groups(arena, fence, r) : st;
     }
     return st;

@@ -607,6 +607,11 @@ enum kl_status kl_backup_read_pinned(struct kl_call *call, const struct kl_archi
 {
     enum kl_status st = kl_group_read_pinned(call->group, kl_archive_head(archive)->id, read);
 
+    /* A repeated request pins another state under the same id, and a follower may lag behind it. */
+    if (st == KL_OK && read->applied != kl_archive_head(archive)->index) {
+        kl_group_read_pinned_end(call->group, read);
+        st = KL_NOT_FOUND;
+    }
     return st == KL_NOT_FOUND
                ? kl_call_field(call, st, "head",
                                "this node no longer keeps the state that the backup reads: it was "

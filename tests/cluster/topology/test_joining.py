@@ -273,6 +273,21 @@ def restore_with_two_copies(c):
     assert c.value("first") == "moved"
 
 
+def warn_of_a_missing_vault(c):
+    """An earlier release could back up a move's target before the switch, and its source afterwards."""
+    c.kill(1)
+    shutil.copytree("data-1/g2", "target")
+    c.start(1)
+    until("the move", lambda: c.succeeds("vault move --name second --group 2"))
+    c.kill(1)
+    shutil.rmtree("data-1/g2")
+    os.rename("target", "data-1/g2")
+    c.start(1)
+    until("a backup", lambda: c.succeeds("cluster backup --file incomplete"))
+    expect(c.daemon("restore", "--check", "--config", "n1.conf", "--from", "incomplete"), 0, "lacks the vault second")
+    assert "lacks" not in c.daemon("restore", "--check", "--config", "n1.conf", "--from", "backup").communicate()[0]
+
+
 def main():
     programs = [os.path.realpath(path) for path in sys.argv[1:]]
     with Nodes(*programs) as c:
@@ -292,6 +307,7 @@ def main():
     with Nodes(*programs) as c:
         start_alone(c)
         restore_with_two_copies(c)
+        warn_of_a_missing_vault(c)
 
 
 main()

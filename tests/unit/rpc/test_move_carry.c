@@ -7,6 +7,8 @@
 #include "server/core/move/move.h"
 #include "server/core/records/store_keys.h"
 #include "server/crypto/keyring/change.h"
+#include "server/moves/plan.h"
+#include "server/topology/record.h"
 #include "tests/unit/rpc/fixtures/fixture.h"
 
 #define TEXT(s)      ((char *)(uintptr_t)(s))
@@ -348,5 +350,110 @@ TEST(move_carry, the_audit_list_names_the_earlier_group)
     r = (const void *)a.response;
     CHECK(r->group == 1 && r->n_earlier_groups == 1 && r->earlier_groups[0] == 2);
     answer_free(&a);
+    close_scene(&s);
+}
+
+/* Starts a move of the vault in the metadata group, and returns its epoch. */
+static uint64_t record_start(struct scene *s, const char *to)
+{
+    Kluis__Store__MovesRecord *moves = NULL;
+    struct kl_move_command c;
+    uint64_t epoch;
+
+    CHECK_OK(kl_move_plan_start(&s->views[0], &(struct kl_move_wish){"team", to, 0}, &c));
+    CHECK_OK(fake_store_apply(s->f->stores[0], &c.command));
+    CHECK_OK(kl_core_moves(&s->views[0], &moves));
+    epoch = moves->last_epoch;
+    kl_pb_wipe_free(&moves->base, &kl_pb_allocator);
+    return epoch;
+}
+
+static void record_phase(struct scene *s, uint64_t epoch, Kluis__Store__MoveRecord__Phase phase)
+{
+    struct kl_move_command c;
+
+    kl_move_command_init(&c, KLUIS__STORE__MOVE_UPDATE__ACTION__ADVANCE, epoch);
+    c.move.phase = phase;
+    CHECK_OK(fake_store_apply(s->f->stores[0], &c.command));
+}
+
+static const Kluis__V1__ClusterBackupBeginResponse *begin_group(struct scene *s, uint32_t group,
+                                                                struct answer *a)
+{
+    Kluis__V1__ClusterBackupBeginRequest req = KLUIS__V1__CLUSTER_BACKUP_BEGIN_REQUEST__INIT;
+    uint8_t id[KL_ID_LEN] = {1};
+
+    req.group = group;
+    req.id = (ProtobufCBinaryData){sizeof id, id};
+    *a = call(s->f, "/kluis.v1.Cluster/BackupBegin", &req.base);
+    CHECK_OK(a->st);
+    return (const void *)a->response;
+}
+
+/* Returns true if a client that began its cluster backup with `first` would accept it now. */
+static bool is_accepted(struct scene *s, ProtobufCBinaryData first)
+{
+    struct answer a;
+    const ProtobufCBinaryData last = begin_group(s, 0, &a)->keyring;
+    const bool same =
+        kl_bytes_eq(kl_bytes_of(first.data, first.len), kl_bytes_of(last.data, last.len));
+
+    answer_free(&a);
+    return same;
+}
+
+TEST(move_carry, the_next_move_does_not_hide_a_switch_from_a_cluster_backup)
+{
+    static const struct kl_topology topology = {
+        .regions = {{.name = "north", .geography = "europe", .shards = 1},
+                    {.name = "south", .geography = "europe", .shards = 1}},
+        .regions_n = 2,
+        .groups = {{.id = 1}, {.id = 2, .region = 1}},
+        .groups_n = 2,
+        .next_group = 3,
+    };
+    static struct kl_topology_command c;
+    ProtobufCBinaryData first;
+    struct answer a;
+    struct scene s;
+    uint64_t epoch;
+
+    open_scene(&s);
+    kl_topology_command_init(&c, &topology);
+    CHECK_OK(fake_store_apply(s.f->stores[0], &c.command));
+    epoch = record_start(&s, "north");
+    first = begin_group(&s, 0, &a)->keyring;
+    record_phase(&s, epoch, KL_MOVE_IS(COPYING));
+    CHECK(is_accepted(&s, first));
+    record_phase(&s, epoch, KL_MOVE_IS(CLEANING));
+    CHECK(!is_accepted(&s, first));
+    record_phase(&s, epoch, KL_MOVE_IS(DONE));
+    CHECK(!is_accepted(&s, first));
+    (void)record_start(&s, "south"); /* This removes the record of the first move. */
+    CHECK(!is_accepted(&s, first));
+    answer_free(&a);
+    close_scene(&s);
+}
+
+/* A delayed copy of BackupBegin replaces the pinned state with one that the client has not checked. */
+TEST(move_carry, a_cluster_backup_reads_only_the_state_that_it_began_with)
+{
+    Kluis__V1__ClusterBackupReadRequest read = KLUIS__V1__CLUSTER_BACKUP_READ_REQUEST__INIT;
+    const Kluis__V1__ClusterBackupBeginResponse *begun;
+    struct answer a, late;
+    struct scene s;
+
+    open_scene(&s);
+    begun = begin_group(&s, 2, &a);
+    read.group = 2;
+    read.head = begun->head;
+    read.cursor = begun->cursor;
+    check_call(s.f, "/kluis.v1.Cluster/BackupRead", &read.base, KL_OK, NULL, NULL);
+    finish(&s);
+    (void)begin_group(&s, 2, &late);
+    check_call(s.f, "/kluis.v1.Cluster/BackupRead", &read.base, KL_NOT_FOUND, "head",
+               "begin again");
+    answer_free(&a);
+    answer_free(&late);
     close_scene(&s);
 }
