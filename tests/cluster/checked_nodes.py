@@ -138,7 +138,8 @@ pkcs11_pin_file = n{n}/pin
                                                  stdin=subprocess.DEVNULL, stdout=log, stderr=log, **AS_NODE)
 
     def reload(self, n):
-        return subprocess.run([self.kluisd_path, "--reload", str(self.processes[n].pid)], capture_output=True, text=True)
+        return subprocess.run([self.kluisd_path, "--reload", str(self.processes[n].pid)], capture_output=True,
+                              text=True)
 
     def reseal_to_hsm(self):
         Path("proof").write_text(self.kluisd("--operator-token", "seal"))

@@ -532,10 +532,13 @@ class Journeys:
         refresh_until(b, "n1 in west does not answer")
         refresh_until(b, "n1: not connected")
         refresh_until(b, "Failed over")
+        until("the findings", lambda: ["restart", "Not checked", "n1"] in [row[:3] for row in b.rows()], 0.2)
+        assert ["health", "Failed", "n1"] in [row[:3] for row in b.rows()]
         b.look("cluster-failed-over")
         self.nodes.start("n1")
         refresh_until(b, "All nodes are healthy")
         until("the failback", lambda: "Failed over" not in b.text() or b.click("Refresh"), 0.2)
+        until("the findings", lambda: ["restart", "Passed"] in [row[:2] for row in b.rows()], 0.2)
         b.look("cluster")
 
     def the_audit_has_the_records_of_all_nodes(self, b):

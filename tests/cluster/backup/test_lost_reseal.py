@@ -1,5 +1,5 @@
-"""test_lost_reseal.py KLUISD KLUIS: recovers a node whose metadata group has missed a reseal, and whose vault group has a
-later version. Only the same reseal may then succeed, because any other would make that version unreadable.
+"""test_lost_reseal.py KLUISD KLUIS: recovers a node whose metadata group has missed a reseal, and whose vault group
+has a later version. Only the same reseal may then succeed, because any other would make that version unreadable.
 """
 import shutil
 import sys

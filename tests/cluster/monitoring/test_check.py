@@ -186,8 +186,8 @@ def a_silent_node_passes_nothing():
 
 
 def a_new_voter_can_spoil_the_layout():
-    added = attempt(f"cluster add-node --no-wait --node-id 4 --name n4 --region west --client-address {HOSTS['n1']}:7600 "
-                    f"--peer-address {HOSTS['n1']}:7601")
+    added = attempt("cluster add-node --no-wait --node-id 4 --name n4 --region west "
+                    f"--client-address {HOSTS['n1']}:7600 --peer-address {HOSTS['n1']}:7601")
     assert added.returncode == 0 and "the site west has 2 of the 4 voters" in added.stderr, added
     findings = expect(4, health="n4", voters="is 4", machines="n1 n4: ", sites="west")
     assert {f["check"] for f in findings if "voters is not complete" in f["message"]} == {"voters", "sites"}, findings
@@ -198,7 +198,8 @@ if os.geteuid() != 0:
     sys.exit(77)
 if sys.argv[1] != "--isolated":
     os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, "-B", __file__, "--isolated", *sys.argv[1:]])
-SCOPES = dict(re.findall(r'^CHECK\(\w+, "(\w+)", (\w+)', (TOP / "server/handlers/cluster/findings.def").read_text(), re.M))
+SCOPES = dict(re.findall(r'^CHECK\(\w+, "(\w+)", (\w+)',
+                         (TOP / "server/handlers/cluster/findings.def").read_text(), re.M))
 CHECKS, NODE_CHECKS = set(SCOPES), {name for name, scope in SCOPES.items() if scope == "NODES"}
 with tempfile.TemporaryDirectory() as top, contextlib.ExitStack() as cleanup:
     run("ip", "link", "set", "lo", "up")
@@ -209,8 +210,9 @@ with tempfile.TemporaryDirectory() as top, contextlib.ExitStack() as cleanup:
     os.chdir(top)
     os.environ["HOME"] = top
     for step in (create, following_the_manual_passes_every_check, commands_reach_every_node_through_the_balancer,
-                 files_cause_findings, a_closed_folder_is_unchecked, a_closed_client_port_is_reported_to_a_direct_client,
-                 settings_cause_findings, a_silent_node_passes_nothing, a_new_voter_can_spoil_the_layout):
+                 files_cause_findings, a_closed_folder_is_unchecked,
+                 a_closed_client_port_is_reported_to_a_direct_client, settings_cause_findings,
+                 a_silent_node_passes_nothing, a_new_voter_can_spoil_the_layout):
         print(step.__name__, flush=True)
         step()
 # Only a cluster of an earlier release has a lower feature level, so tests/compat provokes that finding.

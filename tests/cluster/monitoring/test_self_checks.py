@@ -11,7 +11,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from checked_nodes import HTTPS_NAMES, PIN, CheckedCluster, edit, issue, node_names, write  # noqa: E402
 from signing import sign  # noqa: E402
-from three_nodes import NODES, TOP, until  # noqa: E402
+from three_nodes import NODES, TOP, free_ports, until  # noqa: E402
 
 SIGN = "key sign --vault-name team --name k --algorithm ES256 --digest " + "1" * 64
 READ = "secret show --vault-name team --name db"
@@ -115,6 +115,19 @@ def a_typo_in_the_hsm_settings_stops_a_rolling_restart(cluster):
     cluster.await_health()
 
 
+def a_reseal_needs_answers_from_most_nodes(cluster):
+    """Standbys that were never started are absent, but do not cost the groups their majority."""
+    for n in 4, 5, 6:
+        client, peer = (f"127.0.0.1:{port}" for port in free_ports(2))
+        cluster.kluis(f"cluster add-node --no-wait --standby --node-id {n} --name n{n} --region west "
+                      f"--client-address {client} --peer-address {peer}")
+    refused = cluster.reseal_to_hsm()
+    assert refused.returncode == 4 and "n6 has not confirmed the new one" in refused.stderr, refused
+    for n in 4, 5, 6:
+        cluster.kluis(f"cluster remove-node --node-id {n}")
+    cluster.await_health()
+
+
 def a_reseal_needs_the_key_on_every_node(cluster):
     cluster.lead(1)
     assert "kluis-seal is replicable" in cluster.new_hsm(3, "--replicable").stderr
@@ -210,6 +223,7 @@ with CheckedCluster(*sys.argv[1:]) as nodes:
     for test in (a_refused_reload_is_reported_until_one_succeeds, a_lost_seal_stops_a_rolling_restart,
                  a_failed_hsm_moves_leadership_only_to_a_working_one, an_hsm_that_only_fails_to_sign_moves_leadership,
                  another_wrap_key_moves_leadership, a_typo_in_the_hsm_settings_stops_a_rolling_restart,
+                 a_reseal_needs_answers_from_most_nodes,
                  a_reseal_needs_the_key_on_every_node, a_wrong_pin_is_tried_once_in_the_whole_cluster,
                  a_pin_that_was_tried_too_early_gets_another_try, a_hanging_hsm_stops_a_rolling_restart,
                  a_node_with_an_expired_certificate_hands_over,
