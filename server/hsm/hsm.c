@@ -323,7 +323,8 @@ enum kl_status kl_hsm_ask(struct kl_hsm *hsm, const Kluis__Hsm__Request *request
          * repeat. */
         st = try_once(hsm, &p->lane, request, slow, out, err, err_len);
     }
-    if (++p->tasks % TASKS_MAX == 0) {
+    /* An HSM that holds only the seal may admit one process at a time, as a YubiHSM 2 on USB does. */
+    if (++p->tasks % TASKS_MAX == 0 || hsm->wrap_key[0] == '\0') {
         kl_lane_stop(&p->lane);
     }
     leave_place(hsm, p, st == KL_TIMEOUT);

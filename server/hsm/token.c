@@ -204,6 +204,10 @@ enum kl_status kl_token_open(struct kl_token *t, const Kluis__Hsm__Request *requ
 void kl_token_close(struct kl_token *t)
 {
     if (t->p11 != NULL) {
+        /* Yubico's C_Finalize() leaves the session open on the device, which has only 16. */
+        if (t->session != CK_INVALID_HANDLE) {
+            (void)t->p11->C_CloseSession(t->session);
+        }
         (void)t->p11->C_Finalize(NULL);
         t->p11 = NULL;
     }

@@ -13,7 +13,7 @@
  *   vendor-wrap RFC 5649 has the number 0x8000216f, and the standard numbers are refused
  *   own-iv      encrypting with AES-GCM takes only an IV of zeros, and replaces it
  *
- * Each login adds a byte to the file `logins`.
+ * Each login adds a byte to the file `logins`, and each closed session one to `logouts`.
  */
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -66,6 +66,12 @@ static CK_RV log_in(CK_SESSION_HANDLE session, CK_USER_TYPE user, CK_BYTE *pin, 
     add_byte("logins");
     hang_while("hang-login");
     return rv == CKR_PIN_INCORRECT && is_there("own-code") ? CKR_VENDOR_DEFINED : rv;
+}
+
+static CK_RV close_session(CK_SESSION_HANDLE session)
+{
+    add_byte("logouts");
+    return real->C_CloseSession(session);
 }
 
 /* Returns the mechanism as SoftHSM knows it; one that is refused becomes one that SoftHSM lacks. */
@@ -166,6 +172,7 @@ CK_RV C_GetFunctionList(CK_FUNCTION_LIST **out)
     }
     faulty = *real;
     faulty.C_Login = log_in;
+    faulty.C_CloseSession = close_session;
     faulty.C_GetTokenInfo = token_info;
     faulty.C_WrapKey = wrap;
     faulty.C_EncryptInit = begin_encrypting;

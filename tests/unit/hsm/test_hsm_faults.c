@@ -147,6 +147,23 @@ TEST(hsm_faults, wrong_pin_in_other_words_costs_one_try)
     end(&t);
 }
 
+/* A starved helper is killed before it closes its session, so the test allows several attempts. */
+TEST(hsm_faults, an_hsm_for_the_seal_alone_is_released_after_each_use)
+{
+    uint8_t key[KL_HSM_SEAL_KEY_LEN];
+    struct faulty t;
+
+    begin(&t, 60000);
+    t.f.options.wrap_key = "";
+    fixture_reopen(&t.f);
+    for (off_t uses = 1; size_of(&t, "logouts") < 2; uses++) {
+        CHECK(uses <= TRIES);
+        CHECK_OK(kl_hsm_seal_key(t.f.hsm, NULL, key, t.f.err, sizeof t.f.err));
+        CHECK_EQ(size_of(&t, "logins"), uses);
+    }
+    end(&t);
+}
+
 /* The HSM itself refuses to unwrap a key as readable, even for a caller that has the PIN. */
 TEST(hsm_faults, no_key_is_unwrapped_to_be_read)
 {
