@@ -213,5 +213,5 @@ enum kl_status kl_hsm_test(struct kl_hsm *hsm, uint32_t *wrap_check, char *err, 
     (void)snprintf(err, err_len, "%s",
                    key.why[0] != '\0' ? key.why : "the HSM made no valid signature with a new key");
     kl_hsm_key_end(&key);
-    return st == KL_UNIMPLEMENTED ? KL_OK : st;
+    return st;
 }

@@ -47,8 +47,8 @@ void kl_hsm_key_end(struct kl_hsm_key *key);
 /* Returns false if there is no HSM, or if it holds only the seal key. */
 bool kl_hsm_holds_keys(struct kl_hsm *hsm);
 
-/* Generates, wraps and unwraps a temporary key, and signs with it. An HSM that lacks these functions
- * passes. *wrap_check receives the 24-bit check value of the wrap key, or 0 if that is unknown. */
+/* Generates, wraps and unwraps a temporary key, and signs with it. KL_UNIMPLEMENTED means that the
+ * HSM lacks a mechanism. *wrap_check receives the wrap key's 24-bit check value, or 0 if unknown. */
 KL_MUST_USE enum kl_status kl_hsm_test(struct kl_hsm *hsm, uint32_t *wrap_check, char *err,
                                        size_t err_len);
 

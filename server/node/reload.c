@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "server/node/checks/self_check.h"
 #include "server/node/cluster_file.h"
+#include "server/node/datadir.h"
 #include "server/node/node_parts.h"
 
 #include <errno.h>
@@ -173,12 +174,26 @@ static int await_result(int fd)
     return KL_EXIT_OK;
 }
 
+/* SIGHUP ends most programs, so a mistyped or outdated process id must not receive it. */
+static bool is_another_program(pid_t pid)
+{
+    char folder[32], name[32];
+
+    (void)snprintf(folder, sizeof folder, "/proc/%ld", (long)pid);
+    return kl_datadir_note_read(folder, "comm", name, sizeof name) == KL_OK &&
+           strstr(name, "kluisd") == NULL;
+}
+
 int kl_reload_main(pid_t pid)
 {
     const int fd = open_socket(pid, false);
     int code = KL_EXIT_OK;
 
-    if (kill(pid, SIGHUP) != 0) {
+    if (fd < 0 && is_another_program(pid)) {
+        (void)fprintf(stderr, "kluisd: the process %ld is not kluisd; give the node's process id\n",
+                      (long)pid);
+        code = KL_EXIT_USAGE;
+    } else if (kill(pid, SIGHUP) != 0) {
         (void)fprintf(stderr, "kluisd: cannot send SIGHUP to the process %ld: %s\n", (long)pid,
                       strerrordesc_np(errno));
         code = KL_EXIT_USAGE;

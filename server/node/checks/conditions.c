@@ -105,6 +105,24 @@ const char *kl_node_peer_with_other_wrap_key(struct kl_node *node)
     return NULL;
 }
 
+bool kl_node_shares_wrap_key(struct kl_node *node, unsigned check)
+{
+    bool alone = true;
+
+    for (size_t i = 0; i < node->view.nodes_n; i++) {
+        const struct kl_node_info *info = &node->infos[i];
+
+        if (info->node_id != node->view.node_id && !info->witness &&
+            (info->marks & KL_NODE_REMOVED) == 0) {
+            if (atomic_load(&node->conditions[i]) >> KL_WRAP_CHECK_SHIFT == check) {
+                return true;
+            }
+            alone = false;
+        }
+    }
+    return alone;
+}
+
 bool kl_node_should_yield(struct kl_node *node, uint16_t group, uint64_t node_id)
 {
     const int at = kl_node_position(node, node_id);

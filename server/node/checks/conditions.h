@@ -32,6 +32,8 @@ const char *kl_node_peer_that_reported(const struct kl_node *node, enum kl_condi
 /* Returns the name of a peer that shares a vault group with this node, and whose different wrap key
  * is at least as common among that group's voters. Returns NULL if there is none. */
 const char *kl_node_peer_with_other_wrap_key(struct kl_node *node);
+/* Returns true if a peer has the wrap key with this check value, or if no peer serves vaults. */
+bool kl_node_shares_wrap_key(struct kl_node *node, unsigned check);
 /* Returns true if the node with this id should leave the group's leadership to another voter. */
 bool kl_node_should_yield(struct kl_node *node, uint16_t group, uint64_t node_id);
 

@@ -60,15 +60,17 @@ static void look_for_ca_key(struct kl_finding_list *list, const char *beside)
 
 static void check_file(void *arg, const char *path, const struct kl_config *config)
 {
-    static const char credentials[] = "/run/credentials/";
+    static const char temporary[] = "/run/";
     struct file_check *c = arg;
 
     c->done = true;
     kl_node_warn(config, path, add_warning, c->list);
-    if (strncmp(config->seal_file, credentials, strlen(credentials)) == 0) {
+    if (strncmp(config->seal_file, temporary, strlen(temporary)) == 0) {
         kl_findings_note(c->list, KL_CHECK_RESTART, "unchecked",
-                         "the node sees only systemd's copy of its seal",
-                         "Check the file that LoadCredential names in the unit.", NULL);
+                         "the node sees only a temporary copy of its seal, in /run",
+                         "Check that the original exists, such as the file that LoadCredential "
+                         "names, or the Secret in Kubernetes.",
+                         NULL);
     }
     look_for_ca_key(c->list, path);
     look_for_ca_key(c->list, config->ca_file);

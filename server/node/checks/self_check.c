@@ -22,6 +22,9 @@ enum {
     SETTINGS_LEN = 2 * KL_PATH_MAX + 256,
 };
 
+/* This file in data_dir has the check value of the wrap key that the node has shared with a peer. */
+static const char wrap_key_note[] = "wrap-key-check";
+
 /* Everything but the device on which the result of a trial depends. */
 struct trial_inputs {
     char settings[SETTINGS_LEN];
@@ -38,7 +41,7 @@ struct kl_self_check {
     atomic_uint trials; /* The number of trials that renew_trial() has made. */
 
     /* Only the task uses these members. */
-    unsigned rounds;
+    unsigned rounds, trials_judged;
     uint64_t tried_turn;                       /* The number of the last turn that was used. */
     char device_failure[KL_PROBLEM_TEXT_LEN];  /* Empty unless the last test of the HSM failed. */
     char refused_version[KL_FILE_VERSION_LEN]; /* The PIN file at its refusal, or empty. */
@@ -122,7 +125,8 @@ static bool is_suspended(const struct kl_self_check *s, char *why, size_t why_le
 
     if (peer != NULL) {
         (void)snprintf(why, why_len,
-                       "the HSM is not tried until the refused PIN of %s has been corrected", peer);
+                       "the HSM is not tried until %s runs with the correct PIN, or is removed",
+                       peer);
     }
     return peer != NULL;
 }
@@ -191,10 +195,9 @@ static void predict_hsm(struct kl_self_check *s, const struct kl_config *config,
     if (!kl_start_may_try_hsm(config, needed, &trial)) {
         current = true;
     }
-    /* A restart must not exchange working settings for ones that fail. */
+    /* A restart must not exchange working sessions for a login that fails. */
     if (current && (trial.seal != KL_OK || trial.login == KL_FORBIDDEN ||
-                    (trial.wrap != KL_OK && !names_running_hsm(s, config) &&
-                     !atomic_load(&s->node->hsm_failed)))) {
+                    (trial.wrap != KL_OK && !atomic_load(&s->node->hsm_failed)))) {
         out->verdict = trial.seal != KL_OK ? KL_RESTART_SEALED : KL_RESTART_FAILS;
         (void)snprintf(out->why, sizeof out->why, "%s", trial.why);
     } else if (is_suspended(s, out->why, sizeof out->why)) {
@@ -357,40 +360,64 @@ static bool begins_turn(struct kl_self_check *s)
     return true;
 }
 
+/* Returns false, with the reason in `why`, if the wrap key is not the noted one. Stored keys need that
+ * one, even if every HSM has lost it. */
+static bool keeps_wrap_key(struct kl_node *node, uint32_t check, char *why, size_t why_len)
+{
+    char noted[16], found[16];
+
+    (void)snprintf(found, sizeof found, "%06x\n", (unsigned)check);
+    if (kl_datadir_note_read(node->config.data_dir, wrap_key_note, noted, sizeof noted) != KL_OK) {
+        if (kl_node_shares_wrap_key(node, check)) {
+            /* The next test repeats a failed write. */
+            (void)!kl_datadir_note_write(node->config.data_dir, wrap_key_note, found);
+        }
+        return true;
+    }
+    (void)snprintf(why, why_len,
+                   "its wrap key has changed; restore the one with the check value %.6s or, if no "
+                   "key needs it, delete %s in data_dir",
+                   noted, wrap_key_note);
+    return strcmp(noted, found) == 0;
+}
+
 /* Tests the sessions that serve clients, so that a caller's bad input never counts against them. */
 static void test_device(struct kl_self_check *s)
 {
+    struct kl_node *node = s->node;
     char why[sizeof s->device_failure] = "";
     uint32_t check = 0;
-    const enum kl_status st = kl_hsm_holds_keys(s->node->hsm)
-                                  ? kl_hsm_test(s->node->hsm, &check, why, sizeof why)
-                                  : KL_OK;
+    const enum kl_status st = kl_hsm_test(node->hsm, &check, why, sizeof why);
+    /* An HSM may lack the test's mechanisms, unless the configuration names one. */
+    bool works = st == KL_OK || (st == KL_UNIMPLEMENTED && node->config.pkcs11_wrap_number == 0);
 
     if (st != KL_EXHAUSTED && st != KL_NO_MEMORY) {
-        (void)snprintf(s->device_failure, sizeof s->device_failure, "%s", st == KL_OK ? "" : why);
-        atomic_store(&s->node->wrap_check, check);
+        works = works && (check == 0 || keeps_wrap_key(node, check, why, sizeof why));
+        (void)snprintf(s->device_failure, sizeof s->device_failure, "%s", works ? "" : why);
+        atomic_store(&node->wrap_check, works ? check : 0);
     }
 }
 
-static void use_turn(struct kl_self_check *s)
+/* Updates the state of the HSM in use after a trial. Open sessions can outlast a failed login. */
+static void judge_trial(struct kl_self_check *s)
 {
     struct kl_hsm_trial trial;
     bool running;
 
-    renew_trial(s);
+    s->trials_judged = atomic_load(&s->trials);
     (void)pthread_mutex_lock(&s->lock);
     trial = s->trial;
     running = s->tried_running;
     (void)pthread_mutex_unlock(&s->lock);
     if (trial.login == KL_FORBIDDEN) {
-        return; /* Open sessions outlast a refused login. */
+        return;
     }
-    if (running && trial.wrap != KL_OK) {
-        (void)snprintf(s->device_failure, sizeof s->device_failure, "%.*s",
-                       (int)sizeof s->device_failure - 1, trial.why);
-        atomic_store(&s->node->wrap_check, 0);
-    } else {
+    if (kl_hsm_holds_keys(s->node->hsm)) {
         test_device(s);
+    } else {
+        (void)snprintf(s->device_failure, sizeof s->device_failure, "%.*s",
+                       (int)sizeof s->device_failure - 1,
+                       running && trial.login != KL_OK ? trial.why : "");
     }
 }
 
@@ -427,21 +454,27 @@ static void watch_hsm(struct kl_self_check *s)
     const char *peer;
 
     kl_start_note_suspension(&node->config, why);
-    if (kl_hsm_task_has_failed(node->hsm) && s->device_failure[0] == '\0') {
+    if (kl_hsm_holds_keys(node->hsm) && kl_hsm_task_has_failed(node->hsm) &&
+        s->device_failure[0] == '\0') {
         test_device(s);
     }
     watch_pin(s);
     if (kl_start_pin_is_refused(&node->config)) {
         atomic_store(&s->due, true);
     } else if (!suspended && begins_turn(s)) {
-        use_turn(s);
+        renew_trial(s);
+    }
+    if (atomic_load(&s->trials) != s->trials_judged) {
+        judge_trial(s);
         atomic_store(&s->due, true);
     }
     peer = kl_node_peer_with_other_wrap_key(node);
     if (peer != NULL) {
         (void)snprintf(why, sizeof why, "it has another wrap key than the HSM of %s", peer);
     }
-    note_hsm(s, peer != NULL ? why : s->device_failure);
+    /* A suspension matters more than the last failure, because it hides a repair. */
+    note_hsm(s,
+             peer != NULL || (suspended && s->device_failure[0] != '\0') ? why : s->device_failure);
 }
 
 /* A failed check is no failure of the task, because it has a health problem of its own. */

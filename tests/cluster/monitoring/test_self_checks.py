@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from checked_nodes import HTTPS_NAMES, PIN, CheckedCluster, edit, issue, node_names, write  # noqa: E402
+from checked_nodes import HTTPS_NAMES, PIN, CheckedCluster, edit, hand_over, issue, node_names, write  # noqa: E402
 from signing import sign  # noqa: E402
 from three_nodes import NODES, TOP, free_ports, until  # noqa: E402
 
@@ -29,12 +29,22 @@ def reload(cluster, n):
     assert done.returncode == 0, done.stderr
 
 
+def rolling_restart(cluster, seconds, *command):
+    path = f"{Path(cluster.kluis_path).parent}:{os.environ['PATH']}"
+    return subprocess.Popen([TOP / "deploy/systemd/kluis-restart", "--timeout", str(seconds), *command],
+                            env=dict(cluster.env, PATH=path), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+
 def would_restart(cluster, seconds):
     """Returns whether kluis-restart runs its command, and what it says."""
-    path = f"{Path(cluster.kluis_path).parent}:{os.environ['PATH']}"
-    done = subprocess.run([TOP / "deploy/systemd/kluis-restart", "--timeout", str(seconds), "false", "{name}"],
-                          env=dict(cluster.env, PATH=path), capture_output=True, text=True)
-    return "n1: false" in done.stdout, done.stderr
+    out, said = rolling_restart(cluster, seconds, "false", "{name}").communicate()
+    return "n1: false" in out, said
+
+
+def a_reload_spares_another_program(cluster):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as other:
+        done = subprocess.run([cluster.kluisd_path, "--reload", str(other.pid)], capture_output=True, text=True)
+    assert done.returncode == 2 and "is not kluisd" in done.stderr and other.returncode == 0, done
 
 
 def a_refused_reload_is_reported_until_one_succeeds(cluster):
@@ -100,10 +110,49 @@ def another_wrap_key_moves_leadership(cluster):
     cluster.lead(1)
     cluster.new_hsm(1)
     kill_helpers(cluster, 1)
+    cluster.await_health("its wrap key has changed")
+    os.remove("data-1/wrap-key-check")  # The node is now like a new one, which can only compare with its peers.
     until("only node 1 to be blamed", lambda: cluster.problem("hsm_failed").count("another wrap key") == 1)
     until("another node to sign", lambda: cluster.succeeds(SIGN))
     cluster.clone_hsm(1)
     kill_helpers(cluster, 1)
+    cluster.await_health()
+
+
+def a_majority_with_a_new_wrap_key_is_blamed(cluster):
+    cluster.new_hsm(2)
+    shutil.rmtree("n3/tokens")
+    hand_over(shutil.copytree("n2/tokens", "n3/tokens"))
+    for n in 2, 3:
+        kill_helpers(cluster, n)
+    until("both to be blamed", lambda: cluster.problem("hsm_failed").count("its wrap key has changed") == 2)
+    until("node 1 to sign", lambda: leadership(cluster)[0] == "n1" and cluster.succeeds(SIGN))
+    for n in 2, 3:
+        cluster.clone_hsm(n)
+        kill_helpers(cluster, n)
+    cluster.await_health()
+
+
+def an_hsm_that_works_only_in_open_sessions_stops_a_rolling_restart(cluster):
+    os.rename("n2/softhsm.conf", "moved")
+    cluster.await_health("n2: the node would not survive a restart")
+    assert not would_restart(cluster, 3)[0] and not cluster.problem("hsm_failed")
+    os.rename("moved", "n2/softhsm.conf")
+    cluster.await_health()
+
+
+def a_rolling_restart_stops_after_a_node_that_loses_its_hsm(cluster):
+    setting = "pkcs11_wrap_mechanism = 0x80000171\n"
+    edit("n1.conf", "[this]\n", "[this]\n" + setting)
+    script = rolling_restart(cluster, 15, "true", "{name}")
+    assert script.stdout.readline().startswith("n1: ")
+    cluster.kill(1)
+    cluster.start(1)
+    out, said = script.communicate()
+    assert not out and "the HSM of n1 has failed since its restart" in said, (out, said)
+    edit("n1.conf", setting, "")
+    cluster.kill(1)
+    cluster.start(1)
     cluster.await_health()
 
 
@@ -220,13 +269,16 @@ with CheckedCluster(*sys.argv[1:]) as nodes:
     nodes.kluis("vault create --name team")
     nodes.kluis("secret set --vault-name team --name db --value s3cret")
     nodes.kluis("key create --vault-name team --name k --kty EC-HSM")
-    for test in (a_refused_reload_is_reported_until_one_succeeds, a_lost_seal_stops_a_rolling_restart,
-                 a_failed_hsm_moves_leadership_only_to_a_working_one, an_hsm_that_only_fails_to_sign_moves_leadership,
-                 another_wrap_key_moves_leadership, a_typo_in_the_hsm_settings_stops_a_rolling_restart,
-                 a_reseal_needs_answers_from_most_nodes,
+    until("the wrap key to be noted", lambda: all(Path(f"data-{n}/wrap-key-check").exists() for n in NODES))
+    for test in (a_reload_spares_another_program, a_refused_reload_is_reported_until_one_succeeds,
+                 a_lost_seal_stops_a_rolling_restart, a_failed_hsm_moves_leadership_only_to_a_working_one,
+                 an_hsm_that_only_fails_to_sign_moves_leadership, another_wrap_key_moves_leadership,
+                 a_majority_with_a_new_wrap_key_is_blamed,
+                 an_hsm_that_works_only_in_open_sessions_stops_a_rolling_restart,
+                 a_rolling_restart_stops_after_a_node_that_loses_its_hsm,
+                 a_typo_in_the_hsm_settings_stops_a_rolling_restart, a_reseal_needs_answers_from_most_nodes,
                  a_reseal_needs_the_key_on_every_node, a_wrong_pin_is_tried_once_in_the_whole_cluster,
                  a_pin_that_was_tried_too_early_gets_another_try, a_hanging_hsm_stops_a_rolling_restart,
-                 a_node_with_an_expired_certificate_hands_over,
-                 an_expired_https_chain_never_stops_all_nodes):
+                 a_node_with_an_expired_certificate_hands_over, an_expired_https_chain_never_stops_all_nodes):
         print(test.__name__, flush=True)
         test(nodes)
