@@ -9,6 +9,7 @@
  */
 #include "server/core/move/departed.h"
 
+#include "common/alloc.h"
 #include "server/core/apply/apply.h"
 #include "server/core/move/parts.h"
 
@@ -207,4 +208,68 @@ static enum kl_status scan(void *ctx, struct kl_bytes from, struct kl_bytes to, 
 struct kl_view kl_departed_view(struct kl_departed *d)
 {
     return (struct kl_view){.ctx = d, .get = get, .scan = scan};
+}
+
+/* ---- searching ---- */
+
+struct search {
+    const struct kl_departed *d;
+    kl_vault_fn fn;
+    void *arg;
+    bool stopped, missed;
+};
+
+static bool visit(void *arg, const Kluis__Store__VaultRecord *vault)
+{
+    struct search *s = arg;
+
+    s->stopped = !s->fn(s->arg, vault);
+    return !s->stopped;
+}
+
+static bool note_missed(void *arg, struct kl_bytes key, struct kl_bytes value)
+{
+    struct search *s = arg;
+
+    (void)key;
+    s->missed = is_shown(s->d, value) && kl_get_be64(value.ptr) != UINT64_MAX;
+    return !s->missed;
+}
+
+static enum kl_status visit_hidden(struct search *s, bool fenced)
+{
+    Kluis__Log__MoveTable *table = NULL;
+    enum kl_status st = kl_move_table(&s->d->under, &table);
+
+    for (size_t i = 0; st == KL_OK && !s->stopped && i < table->n_moves; i++) {
+        const Kluis__Log__MoveState *move = table->moves[i];
+        Kluis__Store__VaultRecord *vault = NULL;
+
+        if (move->fenced ? fenced : move->phase == KL_MOVE_PHASE(SWITCHED)) {
+            st = kl_move_hidden_vault(&s->d->under, move->vault, &vault);
+        }
+        if (vault != NULL) {
+            (void)visit(s, vault);
+            kl_pb_wipe_free(&vault->base, &kl_pb_allocator);
+        }
+        st = st == KL_NOT_FOUND ? KL_OK : st;
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)table, &kl_pb_allocator);
+    return st;
+}
+
+enum kl_status kl_departed_search(const struct kl_departed *d, bool fenced, kl_vault_fn fn,
+                                  void *arg)
+{
+    static const uint8_t first[] = {'h', RECORD}, end[] = {'h', RECORD + 1};
+    struct search s = {.d = d, .fn = fn, .arg = arg};
+    enum kl_status st = d->under.scan(d->under.ctx, kl_bytes_of(first, sizeof first),
+                                      kl_bytes_of(end, sizeof end), note_missed, &s);
+
+    st = s.missed ? KL_CHANGED : st;
+    for (enum kl_want want = KL_WANT_LIVE; st == KL_OK && !s.stopped && want <= KL_WANT_DELETED;
+         want++) {
+        st = kl_core_vaults(&d->under, want, "", visit, &s);
+    }
+    return st == KL_OK ? visit_hidden(&s, fenced) : st;
 }

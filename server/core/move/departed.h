@@ -9,6 +9,7 @@
 #ifndef KL_CORE_MOVE_DEPARTED_H
 #define KL_CORE_MOVE_DEPARTED_H
 
+#include "server/core/core.h"
 #include "server/core/records/txn.h"
 
 #include "move.pb-c.h"
@@ -22,6 +23,12 @@ struct kl_departed {
 /* Returns a view for kl_core_vaults() and kl_core_vault() that also has the departed vaults which
  * the caller could otherwise miss. The view borrows *d. */
 struct kl_view kl_departed_view(struct kl_departed *d);
+
+/* Serves a caller that needs the vaults' contents. Calls fn for the live and deleted vaults, for those
+ * that have switched but are still here, and, if `fenced` is set, for the fenced copies. Returns
+ * KL_CHANGED if the caller may have missed a vault whose contents have left. */
+KL_MUST_USE enum kl_status kl_departed_search(const struct kl_departed *d, bool fenced,
+                                              kl_vault_fn fn, void *arg);
 
 /* Keeps the record of a vault whose move is SWITCHED, and then notes when it became MOVED. Returns
  * KL_OK or a fault. */

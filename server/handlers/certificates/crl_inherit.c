@@ -1,6 +1,7 @@
 /* Carries revocations from other vaults to a restored CA; see crl_inherit.h. */
 #include "server/handlers/certificates/crl_inherit.h"
 
+#include "server/core/move/departed.h"
 #include "server/handlers/backup/revocations.h"
 #include "server/handlers/certificates/authority.h"
 #include "server/handlers/certificates/crl_item.h"
@@ -11,6 +12,7 @@
 enum {
     AUTHORITIES_MAX = 1024, /* Further CAs of one restore are only counted, as lacking. */
     NAMED_MAX = 10,         /* The most CAs that the report names. */
+    RESTARTS_MAX = 3,       /* How often vault moves may restart the search for one CA. */
     COMPROMISED_MAX = 2 * KL_CRL_COMPROMISED_MAX,
     /* These stay below the sizes that VaultSwap accepts (server/core/apply/stage.c). */
     ITEM_BYTES_MAX = 220 << 10,
@@ -229,6 +231,8 @@ enum kl_status kl_plan_internal_find_revocations(struct kl_call *call, struct kl
 {
     Kluis__V1__FindRevocationsResponse *r = kl_response(call);
     struct search s = {.request = (const void *)call->request, .found = set_new(call)};
+    const struct kl_departed departed = {call->read->view, kl_group_id(call->group),
+                                         s.request->since_ms};
     struct kl_bytes packed = {NULL, 0};
     const char *why = "";
     enum kl_status st = kl_object_name_check(s.request->name, &why);
@@ -239,10 +243,8 @@ enum kl_status kl_plan_internal_find_revocations(struct kl_call *call, struct kl
     if (r == NULL || s.found == NULL) {
         return KL_NO_MEMORY;
     }
-    for (enum kl_want want = KL_WANT_LIVE; st == KL_OK && want <= KL_WANT_DELETED; want++) {
-        st = kl_core_vaults(&call->read->view, want, "", visit_vault, &s);
-        st = st == KL_OK ? s.st : st;
-    }
+    st = kl_departed_search(&departed, false, visit_vault, &s);
+    st = st == KL_OK ? s.st : st;
     st = st == KL_OK ? pack_news(s.found, &packed) : st;
     r->revocations = kl_pb_data(packed);
     r->has_original = s.has_original;
@@ -280,7 +282,9 @@ struct kl_inheritance {
     /* The remaining members belong to the CA whose search is in progress. */
     struct authority *current;
     struct kl_arena_mark mark;
-    uint16_t group; /* The group that was asked last. */
+    uint16_t group;    /* The group that was asked last. */
+    uint64_t since_ms; /* As in FindRevocationsRequest. */
+    unsigned restarts;
     struct set *set;
     Kluis__Store__ItemRecord *own; /* The target's item, or NULL. */
     size_t item_bytes;
@@ -419,6 +423,8 @@ static enum kl_status begin_search(struct kl_inheritance *h)
     h->set = set_new(h->call);
     h->own = NULL;
     h->group = 0;
+    h->since_ms = kl_clock_wall_ms(h->call->clock);
+    h->restarts = 0;
     h->item_bytes = 0;
     st = h->set == NULL ? KL_NO_MEMORY : kl_group_read_local(h->call->group, &read);
     if (st != KL_OK) {
@@ -447,6 +453,13 @@ static enum kl_status answered(struct kl_call *call, enum kl_status status, stru
     Kluis__V1__FindRevocationsResponse *r = NULL;
     enum kl_status st = status;
 
+    if (st == KL_CHANGED && h->since_ms != 0) {
+        /* The last search takes what it finds, and ends with a warning. */
+        h->since_ms = ++h->restarts < RESTARTS_MAX ? kl_clock_wall_ms(call->clock) : 0;
+        h->set->incomplete |= h->since_ms == 0;
+        h->group = 0;
+        return next_step(h, plan);
+    }
     if (st == KL_OK) {
         st = kl_arena_unpack(call->arena, &kluis__v1__find_revocations_response__descriptor, packed,
                              &r);
@@ -490,6 +503,7 @@ static enum kl_status ask_group(struct kl_inheritance *h, uint64_t now_us, struc
     ask.key_ids = kl_pb_data(kl_bytes_of(a->key_ids, a->keys_n * KL_CRL_KEY_ID_LEN));
     ask.vault_tag = h->vault_tag;
     ask.backup_ms = h->backup_ms;
+    ask.since_ms = h->since_ms;
     st = kl_plan_remote(KL_RPC(Internal, FindRevocations), h->group, &ask.base, answered, plan);
     /* A group that hangs leaves time for the others. */
     plan->give_up_us = now_us + (h->give_up_us - now_us) / 2;

@@ -1,6 +1,7 @@
 /* Implements both ends of the checks that precede a reseal; see reseal_checks.h. */
 #include "server/handlers/cluster/reseal_checks.h"
 
+#include "server/core/move/departed.h"
 #include "server/core/records/store_keys.h"
 #include "server/crypto/private.h"
 #include "server/handlers/parts.h"
@@ -8,6 +9,7 @@
 /* Earlier releases left no mark of a recovery, so every cluster is searched. Without a mark, the
  * search gets only this time, and a silent group does not prevent the reseal. */
 enum { UNMARKED_SEARCH_US = 3000000 };
+enum { CLOCK_MARGIN_MS = 1000 }; /* Another node's cluster time may be this far behind. */
 
 struct checks {
     struct kl_plan proposal;
@@ -18,7 +20,7 @@ struct checks {
     uint32_t value_key;
     uint16_t group;
     bool recovered;
-    uint64_t give_up_us;
+    uint64_t since_ms, give_up_us;
 };
 
 static enum kl_status next_check(struct kl_call *call, struct kl_plan *plan);
@@ -89,7 +91,7 @@ struct search {
     struct kl_call *call;
     uint32_t value_key;
     enum kl_status status;
-    bool found;
+    bool exists, found; /* A version record has the value key, and its owner is known. */
     const Kluis__Store__VaultRecord *vault; /* These three own the versions that are being read. */
     const Kluis__Store__ObjectRecord *object;
     uint32_t kind;
@@ -113,9 +115,9 @@ static bool see_record(void *arg, struct kl_bytes key, struct kl_bytes value)
         kl_arena_unpack(s->call->arena, &kluis__store__version_record__descriptor, value, &version);
 
     (void)key;
-    s->found = st == KL_OK && kl_payload_value_key(kl_pb_view(version->sealed)) == s->value_key;
+    s->exists = st == KL_OK && kl_payload_value_key(kl_pb_view(version->sealed)) == s->value_key;
     kl_arena_rewind(s->call->arena, mark);
-    return continues(s, st);
+    return continues(s, st) && !s->exists;
 }
 
 static bool see_version(void *arg, const Kluis__Store__VersionRecord *version)
@@ -163,7 +165,7 @@ static bool see_vault(void *arg, const Kluis__Store__VaultRecord *vault)
     struct search *s = arg;
     const struct kl_view *view = &s->call->read->view;
     const struct kl_bytes id = kl_pb_view(vault->vault_id);
-    bool more = true;
+    bool more = s->exists;
 
     s->vault = vault;
     for (s->kind = KL_KIND_SECRET; more && s->kind <= KL_KIND_CERTIFICATE; s->kind++) {
@@ -188,11 +190,10 @@ enum kl_status kl_plan_internal_find_value_key_use(struct kl_call *call, struct 
     }
     (void)continues(&s,
                     view->scan(view->ctx, kl_key_bytes(&from), kl_key_bytes(&to), see_record, &s));
-    if (s.status == KL_OK && s.found) {
-        s.found = false;
-        if (continues(&s, kl_core_vaults(view, KL_WANT_LIVE, "", see_vault, &s))) {
-            (void)continues(&s, kl_core_vaults(view, KL_WANT_DELETED, "", see_vault, &s));
-        }
+    if (s.status == KL_OK) {
+        const struct kl_departed departed = {*view, kl_group_id(call->group), req->since_ms};
+
+        (void)continues(&s, kl_departed_search(&departed, true, see_vault, &s));
     }
     return s.status == KL_OK ? kl_answer_ok(call, plan) : s.status;
 }
@@ -235,7 +236,8 @@ static enum kl_status group_searched(struct kl_call *call, enum kl_status status
         (void)snprintf(why, sizeof why,
                        "group %u could not be searched for versions from a reseal that a recovery "
                        "has lost (%s); try again, or give --force if no reseal can have been lost",
-                       (unsigned)c->group, kl_status_name(st));
+                       (unsigned)c->group,
+                       st == KL_CHANGED ? "a vault was moving" : kl_status_name(st));
     }
     return kl_call_field(call, st == KL_OK ? KL_INVALID_ARGUMENT : KL_QUORUM, "provider", why);
 }
@@ -264,6 +266,7 @@ static enum kl_status next_check(struct kl_call *call, struct kl_plan *plan)
         const uint64_t most_us =
             now_us < call->deadline_us ? (call->deadline_us - now_us) / 4 * 3 : 0;
 
+        c->since_ms = kl_clock_wall_ms(call->clock) - CLOCK_MARGIN_MS;
         c->give_up_us =
             now_us + (c->recovered || most_us < UNMARKED_SEARCH_US ? most_us : UNMARKED_SEARCH_US);
     }
@@ -276,6 +279,7 @@ static enum kl_status next_check(struct kl_call *call, struct kl_plan *plan)
     }
     request.group = c->group;
     request.value_key = c->value_key;
+    request.since_ms = c->since_ms;
     st = kl_plan_remote(KL_RPC(Internal, FindValueKeyUse), c->group, &request.base, group_searched,
                         plan);
     plan->give_up_us = c->give_up_us;

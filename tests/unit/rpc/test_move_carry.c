@@ -353,6 +353,41 @@ TEST(move_carry, the_audit_list_names_the_earlier_group)
     close_scene(&s);
 }
 
+/* Checks the source's answer to a search for versions that have the first value key. */
+static void check_search(struct scene *s, uint64_t since_ms, enum kl_status st, const char *vault)
+{
+    Kluis__V1__FindValueKeyUseRequest req = KLUIS__V1__FIND_VALUE_KEY_USE_REQUEST__INIT;
+    Kluis__V1__FindRevocationsRequest ca = KLUIS__V1__FIND_REVOCATIONS_REQUEST__INIT;
+    struct answer a;
+
+    req.group = ca.group = 2;
+    req.since_ms = ca.since_ms = since_ms;
+    a = ask_as_node(s, "/kluis.v1.Internal/FindValueKeyUse", &req.base);
+    CHECK_STATUS(a.st, st);
+    CHECK_STR(st == KL_OK ? ((Kluis__V1__FindValueKeyUseResponse *)a.response)->vault : "", vault);
+    answer_free(&a);
+    ca.name = TEXT("root");
+    a = ask_as_node(s, "/kluis.v1.Internal/FindRevocations", &ca.base);
+    CHECK_STATUS(a.st, st);
+    answer_free(&a);
+}
+
+TEST(move_carry, a_search_of_contents_finds_the_vault_or_reports_its_move)
+{
+    struct scene s;
+    uint64_t since_ms;
+
+    open_scene(&s);
+    since_ms = kl_clock_wall_ms(&s.f->clock);
+    check_search(&s, since_ms, KL_OK, "team");
+    run_through(&s, ACTION(SWITCH));
+    check_search(&s, since_ms, KL_OK, "team");
+    finish(&s);
+    check_search(&s, since_ms, KL_CHANGED, "");
+    check_search(&s, kl_clock_wall_ms(&s.f->clock) + 1000, KL_OK, "");
+    close_scene(&s);
+}
+
 /* Starts a move of the vault in the metadata group, and returns its epoch. */
 static uint64_t record_start(struct scene *s, const char *to)
 {
