@@ -180,8 +180,8 @@ static ssize_t write_stderr(const char *text, size_t len)
         return send(STDERR_FILENO, text, len, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
     fd = open("/proc/self/fd/2", O_WRONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
-    if (fd <
-        0) { /* Another user owns the pipe. Once it is ready, it has room for PIPE_BUF bytes. */
+    if (fd < 0) {
+        /* Another user owns the pipe. Once it is ready, it has room for PIPE_BUF bytes. */
         return poll(&p, 1, 0) > 0 ? write(STDERR_FILENO, text, len < PIPE_BUF ? len : PIPE_BUF) : 0;
     }
     n = write(fd, text, len);

@@ -132,6 +132,7 @@ TEST(log_sink, journald_hangs)
 /* A line that is only partly written to a full disk leaves no fragment before the next line. */
 TEST(log_sink, full_disk)
 {
+    const char *text;
     struct rlimit usual;
     char path[512];
     int fd;
@@ -147,7 +148,9 @@ TEST(log_sink, full_disk)
     kl_log(KL_LOG_ERROR, "raft", "no room");
     CHECK_EQ(setrlimit(RLIMIT_FSIZE, &usual), 0);
     kl_log(KL_LOG_ERROR, "raft", "room again");
-    CHECK(strstr(next(fd, "{\"time") + 1, "{\"time") == NULL);
+    /* If stderr is a file, it has refused the line too, and a report of that follows. */
+    text = next(fd, "{\"time");
+    CHECK(memmem(text + 1, strcspn(text, "\n"), "{\"time", strlen("{\"time")) == NULL);
     use(KL_LOG_TO_STDERR, KL_LOG_TEXT, NULL);
     (void)close(fd);
 }
