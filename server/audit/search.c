@@ -32,6 +32,7 @@ enum {
 };
 
 static const char scheme[] = "kluis://";
+static const char summary_word[] = "since\""; /* Every summary of several calls has it. */
 
 /* The bytes that precede a value in one format. */
 struct keys {
@@ -125,7 +126,7 @@ static bool is_irrelevant(const struct step *step, const char *lines, size_t n)
     for (size_t i = 0; has_words && !has_method && i < step->methods_n; i++) {
         has_method = contains(lines, n, step->methods[i]);
     }
-    return !(has_words && has_method) && !contains(lines, n, "since\"") &&
+    return !(has_words && has_method) && !contains(lines, n, summary_word) &&
            !contains(lines, n, "lost\"");
 }
 
@@ -358,7 +359,8 @@ static bool examine(struct step *step, const char *line)
     }
     summary = (subject[0] == '\0' || is_in_vault(subject, s->query->vault)) &&
               (strstr(rest, "{\"repeated\":\"") != NULL ||
-               (subject[0] == '\0' && strstr(rest, ",\"refused\":") != NULL));
+               (subject[0] == '\0' && strstr(rest, ",\"refused\":") != NULL)) &&
+              strstr(rest, summary_word) != NULL;
     if (!summary && !is_candidate(step, rest, keys, subject)) {
         return true;
     }
