@@ -229,6 +229,8 @@ static void reload(struct cluster *c, const char *says)
 {
     CHECK_EQ(truncate(cluster_log(c, 0), 0), 0);
     cluster_signal(c, 0, SIGHUP);
+    /* The node's self-check may log the same reason before the reload has ended. */
+    CHECK(cluster_log_wait(c, 0, "configuration reload", WAIT_MS));
     if (!cluster_log_wait(c, 0, says, WAIT_MS)) {
         fail_msg("'%s' does not come, see %s", says, cluster_log(c, 0));
     }
@@ -269,7 +271,10 @@ TEST(operator, reload_of_what_stays)
                        cases[i].edit, config, config);
         shell(command);
         reload(c, cases[i].says);
-        CHECK(cluster_log_has(c, 0, "reload refused; the previous settings stay"));
+        (void)snprintf(command, sizeof command,
+                       "grep -q \"reload refused; the previous settings stay.*%s\" '%s'",
+                       cases[i].says, cluster_log(c, 0));
+        shell(command);
         CHECK_EQ(kluis_secret_set(client, "kept", "still", "x", 1, NULL, CALL_MS, NULL), KLUIS_OK);
     }
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
