@@ -77,23 +77,23 @@ enum kl_status kl_backup_add_fence(struct kl_arena *arena, const struct kl_view 
     Kluis__Store__TopologyRecord *topology = NULL;
     Kluis__Store__MovesRecord *moves = NULL;
     uint8_t bytes[KL_BACKUP_FENCE_MAX];
+    uint32_t level = 0;
     enum kl_status st = kl_core_topology(pinned, &topology);
 
     if (st == KL_NOT_FOUND) {
-        uint32_t level = 0;
-
         /* The topology is about to be stored, which changes the fence as a move does. */
         r->moving = kl_core_level(pinned, &level) == KL_OK && level >= KL_LEVEL_14;
         return KL_OK;
     }
     st = st == KL_OK ? kl_arena_adopt(arena, topology) : st;
+    st = st == KL_OK ? kl_core_level(pinned, &level) : st;
     st = st == KL_OK ? kl_core_moves(pinned, &moves) : st;
     st = st == KL_OK ? kl_arena_adopt(arena, moves) : st;
     if (st == KL_OK) {
         const struct kl_bytes fence = kl_bytes_of(bytes, kl_backup_fence(topology, moves, bytes));
 
         r->moving = is_moving(arena, pinned, topology, moves);
-        st = append_fence(arena, fence, moves->last_epoch, &r->keyring);
+        st = append_fence(arena, fence, level >= KL_LEVEL_18 ? moves->last_epoch : 0, &r->keyring);
         st = st == KL_OK ? list_groups(arena, fence, r) : st;
     }
     return st;
