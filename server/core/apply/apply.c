@@ -255,6 +255,7 @@ static enum kl_status apply_commands(struct kl_txn *txn, struct kl_entry *entry,
 static enum kl_status apply_entry(struct kl_txn *txn, struct kl_entry *entry,
                                   struct kl_results *results)
 {
+    uint32_t level = KL_LEVEL_1;
     enum kl_status st;
 
     st = kl_moves_load(txn);
@@ -263,6 +264,8 @@ static enum kl_status apply_entry(struct kl_txn *txn, struct kl_entry *entry,
     if (st == KL_OK) {
         st = apply_commands(txn, entry, results);
     }
+    /* Reload the level for kl_log_level(), because the last command may have changed it. */
+    st = st == KL_OK ? kl_txn_level(txn, &level) : st;
     if (st != KL_OK) {
         return st;
     }

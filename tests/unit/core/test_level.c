@@ -416,3 +416,21 @@ TEST(level, old_ones_are_for_ever)
         world_done(&w);
     }
 }
+
+/* The work at the end of an entry needs the level, also if the last command has just changed it. */
+TEST(level, a_raise_can_end_an_entry_that_purges)
+{
+    for (uint32_t from = KL_LEVEL_1; from < KL_LEVEL_NEWEST; from++) {
+        struct world w;
+
+        fixture(&w);
+        CHECK_OK(world_apply(&w, level_raise(from)));
+        world_add(&w, object_delete("vault", "db"));
+        world_add(&w, object_purge("vault", "db"));
+        world_add(&w, level_raise(KL_LEVEL_NEWEST));
+        world_commit(&w);
+        CHECK_OK(world_result(&w, 1));
+        CHECK_EQ(level_of_group(&w), KL_LEVEL_NEWEST);
+        world_done(&w);
+    }
+}
