@@ -11,7 +11,7 @@ target_link_libraries(kl_jmespath PUBLIC kl_cli_base kl_common m)
 
 # Utilities and output formats. They know neither the command table nor any command.
 kluis_library(kl_cli_support
-  output/print.c output/progress.c output/query.c output/rows.c output/serialize.c
+  output/found.c output/print.c output/progress.c output/query.c output/rows.c output/serialize.c
   util/args.c util/file_options.c util/files.c util/memory.c util/messages.c util/prompt.c util/text_encoding.c
   util/times.c util/values.c)
 target_link_libraries(kl_cli_support PUBLIC kl_os kl_jmespath kl_client kl_common PkgConfig::SMARTCOLS)

@@ -278,44 +278,6 @@ struct kl_cli {
 /* Runs the program and returns its exit code. Secret values in argv are overwritten. */
 int kl_cli_run(const struct kl_cli_world *world, int argc, char **argv);
 
-/* ---- util/args.c: queries about the arguments and settings ---- */
-/* Returns how the command uses an option, or NULL if the option is not in its list. */
-const struct kl_cli_use *kl_cli_use_of(const struct kl_cli_command *command,
-                                       enum kl_cli_opt option);
-/* Returns true if `text` is one of the space-separated words in `choices`. */
-bool kl_cli_is_choice(const char *choices, const char *text);
-/* Adds a tag, or replaces the value of the tag with that key. Both strings are borrowed. Returns
- * false if there are too many tags. */
-bool kl_cli_tag(struct kl_cli_args *args, const char *key, const char *value);
-/* Returns the value of an environment variable, or NULL if it is unset or empty. */
-const char *kl_cli_env(const struct kl_cli *cli, const char *name);
-/* Returns true if the caller is a principal that logged in, rather than the holder of a static
- * token from the node configuration. A login token is a JWT, so it has three dot-separated
- * parts. */
-bool kl_cli_has_logged_in(const struct kl_cli *cli);
-/* Returns true if --verbose or --debug was given. */
-bool kl_cli_is_verbose(const struct kl_cli *cli);
-
-/* ---- util/messages.c: messages on standard error ---- */
-/* Prints the formatted text to standard error, without a prefix, unless --only-show-errors was
- * given. */
-void kl_cli_warn(const struct kl_cli *cli, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-/* Prints one line to standard error, prefixed with the command's name, and returns `code`. With
- * KL_CLI_OK the line is a warning, which --only-show-errors suppresses. */
-int kl_cli_complain(struct kl_cli *cli, int code, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
-/* Prints the command's name and a colon to standard error, as the start of a message. */
-void kl_cli_print_prefix(const struct kl_cli *cli);
-/* Records an error for kl_cli_print_json_error(). `status` and `cause` are NULL for a local
- * failure. The arguments are copied, except for the static name of the status. */
-void kl_cli_record_error(struct kl_cli *cli, int code, const char *status,
-                         const struct kl_cli_cause *cause, const char *message);
-/* Prints the first recorded error that has this exit code as one JSON line on standard error. */
-void kl_cli_print_json_error(struct kl_cli *cli, int code);
-/* Returns the stable reason code of a local failure with this exit code. */
-const char *kl_cli_exit_reason(int code);
-
 /* ---- parse.c: parsing of the command line ---- */
 /* Parses the command line into cli->command and cli->args. On KL_CLI_OK, a NULL cli->command means
  * that the user asked for the version (*version is true) or for help on cli->group (on the whole

@@ -2,6 +2,7 @@
  * Reports a failed library call: prints its message and a hint, and chooses the exit code.
  */
 #include "client/cli/hints.h"
+#include "client/cli/util/util.h"
 
 #include <string.h>
 

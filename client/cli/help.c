@@ -2,6 +2,7 @@
  * Prints --help for the program, a group or a command, from the tables of commands and options.
  */
 #include "client/cli/cli.h"
+#include "client/cli/util/util.h"
 
 #include <string.h>
 

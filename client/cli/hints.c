@@ -3,6 +3,7 @@
  * command or group is in its row.
  */
 #include "client/cli/hints.h"
+#include "client/cli/util/util.h"
 
 #include <string.h>
 

@@ -3,6 +3,7 @@
  * value or a token.
  */
 #include "client/cli/cli.h"
+#include "client/cli/util/util.h"
 
 static void say_who(FILE *err, const struct kluis_try *t)
 {

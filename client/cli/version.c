@@ -3,6 +3,7 @@
  */
 #include "client/cli/cli.h"
 #include "client/cli/commands.h"
+#include "client/cli/util/util.h"
 #include "common/commit.h"
 
 int kl_cli_version(struct kl_cli *cli)

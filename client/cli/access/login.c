@@ -1,7 +1,6 @@
 /* Implements `kluis login`, `kluis logout` and `kluis whoami`. */
 #include "client/cli/access/browser_login.h"
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"

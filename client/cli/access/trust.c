@@ -1,7 +1,6 @@
 /* Implements the `kluis trust` and `kluis subscription` commands. */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/objects/policy_json.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"

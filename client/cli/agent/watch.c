@@ -103,15 +103,6 @@ uint64_t kl_cli_refresh_ms(uint64_t usual_ms, bool emergency)
     return emergency && usual_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : usual_ms;
 }
 
-struct kl_cli kl_cli_scratch(const struct kl_cli *cli)
-{
-    struct kl_cli copy = *cli;
-
-    copy.blocks = NULL;
-    copy.errors = NULL;
-    return copy;
-}
-
 /* ---------------------------------------------------------------- event feeds */
 
 /* Marks the tasks that an event of the named object concerns; "" concerns all of them. */

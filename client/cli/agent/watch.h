@@ -43,9 +43,6 @@ void kl_cli_task_end(struct kl_cli_task *task, bool succeeded, uint64_t refresh_
 /* Returns the interval until the next refresh. It is at most 30 s after an emergency read, because
  * the event feed may already be past the changes that such a read has missed. */
 uint64_t kl_cli_refresh_ms(uint64_t usual_ms, bool emergency);
-/* Returns a copy of `cli` for one attempt. The copy has its own memory, which the caller frees with
- * kl_cli_free_all(), so that a process that runs for months does not grow. */
-struct kl_cli kl_cli_scratch(const struct kl_cli *cli);
 
 /* Disables core dumps, and blocks the signals that kl_cli_watch_wait() reports. They stay blocked
  * until the process ends. Returns an exit code. */

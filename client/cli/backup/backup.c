@@ -6,7 +6,6 @@
 #include "client/cli/backup/job.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/object.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"

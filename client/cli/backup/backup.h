@@ -6,10 +6,6 @@
 #include "common/limits.h"
 
 /* ---- recovery.c ---- */
-/* Creates and locks a file. The caller must remove or rename the file before closing it. Returns
- * the descriptor, or -1 with errno set; EWOULDBLOCK means that another process holds the lock and
- * `wait` is false. */
-int kl_cli_lock_file(const char *path, bool wait);
 /* Updates the cluster's recovery file in `dir`. Needs the permission to back up `vault`, or
  * cluster/admin if `vault` is NULL. *path receives the file's path, valid until the command ends,
  * or NULL if a node's release is too old to export it. */

@@ -1,5 +1,6 @@
 /* Delays terminating signals while a backup or restore runs, and reports stalls; see job.h. */
 #include "client/cli/backup/job.h"
+#include "client/cli/util/util.h"
 
 #include <errno.h>
 #include <poll.h>

@@ -16,40 +16,10 @@
 #include "common/os/os.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <string.h>
-#include <sys/file.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 /* ---- the file ---- */
-
-int kl_cli_lock_file(const char *path, bool wait)
-{
-    for (;;) {
-        const int fd = open(path, O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
-        struct stat mine;
-        struct stat there;
-
-        if (fd < 0) {
-            return -1;
-        }
-        /* Any other flock() error means that the file system has no locks, so continue without
-         * one. */
-        if (flock(fd, LOCK_EX | (wait ? 0 : LOCK_NB)) != 0 && errno == EWOULDBLOCK) {
-            (void)close(fd);
-            errno = EWOULDBLOCK;
-            return -1;
-        }
-        /* The previous lock holder may have renamed or removed the file; in that case, open it
-         * again. */
-        if (fstat(fd, &mine) != 0 || (lstat(path, &there) == 0 && mine.st_ino == there.st_ino &&
-                                      mine.st_dev == there.st_dev)) {
-            return fd;
-        }
-        (void)close(fd);
-    }
-}
 
 /* Decides whether to replace the recovery file at `path`. A damaged file is replaced. A file that
  * holds a key which would be lost is never replaced.

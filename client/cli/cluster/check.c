@@ -1,7 +1,6 @@
 /* Implements `kluis cluster check`. The node that it reaches collects the findings. */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>

@@ -162,8 +162,6 @@ json_t *kl_cli_verdict(const json_t *result, const Kluis__V1__ClusterStatusRespo
                        bool all);
 json_t *kl_cli_clock_json(const Kluis__V1__ClockStatus *clock);
 
-json_t *kl_cli_integer(uint64_t n);
-
 /* Returns the node with this id in a cluster status, or NULL. */
 static inline const Kluis__V1__NodeStatus *
 kl_cli_node_by_id(const Kluis__V1__ClusterStatusResponse *s, uint64_t id)

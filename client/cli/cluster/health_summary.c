@@ -15,7 +15,6 @@
  * Scripts such as deploy/systemd/kluis-restart match this text, so its wording must not change.
  */
 #include "client/cli/cluster/cluster.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 #include "common/buf.h"
 

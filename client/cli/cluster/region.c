@@ -4,7 +4,6 @@
  */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>

@@ -142,8 +142,3 @@ void kl_cli_status_free(Kluis__V1__ClusterStatusResponse *status)
 {
     kl_pb_wipe_free((ProtobufCMessage *)status, &kl_pb_allocator);
 }
-
-json_t *kl_cli_integer(uint64_t n)
-{
-    return json_integer((json_int_t)n);
-}

@@ -1,7 +1,6 @@
 /* Implements `kluis cluster status`, which merges the answers of all nodes into one view. */
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 

@@ -5,7 +5,6 @@
  */
 #include "client/cli/identity/identity.h"
 
-#include "client/cli/agent/watch.h"
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/identity/request.h"
 #include "client/cli/util/util.h"

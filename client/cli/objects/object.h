@@ -22,25 +22,6 @@ enum kl_cli_object_list {
     KL_CLI_LIST_DELETED,
 };
 
-/* The rows that a list command has collected: `n` are in use, `cap` are allocated, and at most
- * `max` are kept. */
-struct kl_cli_found {
-    struct kl_cli_row {
-        uint64_t created_ms;
-        size_t nth;
-        json_t *json;
-    } * items;
-    size_t n, cap, max;
-};
-/* Adds an object's JSON to the list and takes ownership of it. `created_ms` is the creation time in
- * Unix milliseconds. Rows beyond `max` are dropped. */
-void kl_cli_found_add(struct kl_cli_found *to, json_t *object, uint64_t created_ms);
-/* Sorts the rows by creation time, oldest first. The cluster lists versions by id, which is not a
- * useful order for a reader. */
-void kl_cli_found_sort(struct kl_cli_found *found);
-/* Moves the rows into a JSON array, which the caller owns, and frees the row storage. */
-json_t *kl_cli_found_take(struct kl_cli_found *found);
-
 /* The lines that the table of a single secret, key or certificate has for its attributes. */
 /* clang-format off */
 #define KL_CLI_LIFECYCLE_COLUMNS                                                                   \

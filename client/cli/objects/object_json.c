@@ -3,21 +3,9 @@
  */
 #include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
-#include "common/os/datetime.h"
 
 #include <stdlib.h>
 #include <string.h>
-
-json_t *kl_cli_date(uint64_t seconds)
-{
-    char text[24];
-
-    if (seconds == 0) {
-        return json_null();
-    }
-    (void)kl_datetime_format(seconds, text);
-    return kl_cli_text(text);
-}
 
 static json_t *tags_json(const struct kluis_tag *tags, size_t n)
 {
@@ -25,16 +13,6 @@ static json_t *tags_json(const struct kluis_tag *tags, size_t n)
 
     for (size_t i = 0; i < n; i++) {
         kl_cli_put(out, tags[i].key, json_string(tags[i].value));
-    }
-    return out;
-}
-
-json_t *kl_cli_texts(const char *const *texts, size_t n)
-{
-    json_t *out = kl_cli_must(json_array());
-
-    for (size_t i = 0; i < n; i++) {
-        kl_cli_append(out, kl_cli_text(texts[i]));
     }
     return out;
 }

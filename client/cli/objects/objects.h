@@ -29,13 +29,6 @@ void kl_cli_put_firewall(json_t *properties, const struct kluis_firewall *firewa
  * or base64 if the value is not UTF-8. */
 json_t *kl_cli_secret_json(struct kl_cli *cli, const struct kluis_secret *secret,
                            const char *encoding);
-json_t *kl_cli_date(uint64_t seconds); /* returns a JSON date, or null for 0 */
-json_t *kl_cli_texts(const char *const *texts, size_t n);
-/* Works like kl_cli_texts() for a repeated field of a message. */
-static inline json_t *kl_cli_pb_texts(char *const *texts, size_t n)
-{
-    return kl_cli_texts((const char *const *)texts, n);
-}
 /* Returns the id kluis://VAULT/COLLECTION/NAME/VERSION. A NULL `version` is left out. */
 json_t *kl_cli_id(const char *vault, const char *collection, const char *name, const char *version);
 /* Adds recoveryId, which is kluis://VAULT/deletedCOLLECTION/NAME, if the object is deleted. */

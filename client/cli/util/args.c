@@ -1,7 +1,7 @@
 /*
  * Answers questions about the parsed arguments and the settings of the running command.
  */
-#include "client/cli/cli.h"
+#include "client/cli/util/util.h"
 
 #include <string.h>
 

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -292,4 +293,31 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
     }
     *out = kl_cli_copy_text(cli, (const char *)text.ptr, n);
     return KL_CLI_OK;
+}
+
+int kl_cli_lock_file(const char *path, bool wait)
+{
+    for (;;) {
+        const int fd = open(path, O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
+        struct stat mine;
+        struct stat there;
+
+        if (fd < 0) {
+            return -1;
+        }
+        /* Any other flock() error means that the file system has no locks, so continue without
+         * one. */
+        if (flock(fd, LOCK_EX | (wait ? 0 : LOCK_NB)) != 0 && errno == EWOULDBLOCK) {
+            (void)close(fd);
+            errno = EWOULDBLOCK;
+            return -1;
+        }
+        /* The previous lock holder may have renamed or removed the file; in that case, open it
+         * again. */
+        if (fstat(fd, &mine) != 0 || (lstat(path, &there) == 0 && mine.st_ino == there.st_ino &&
+                                      mine.st_dev == there.st_dev)) {
+            return fd;
+        }
+        (void)close(fd);
+    }
 }

@@ -104,3 +104,12 @@ void kl_cli_wipe_json(void)
 {
     json_set_alloc_funcs(json_alloc, json_release);
 }
+
+struct kl_cli kl_cli_scratch(const struct kl_cli *cli)
+{
+    struct kl_cli copy = *cli;
+
+    copy.blocks = NULL;
+    copy.errors = NULL;
+    return copy;
+}

@@ -1,4 +1,4 @@
-/* Utilities that all commands use: memory, files, prompts and text encodings. */
+/* Utilities that all commands use: arguments, messages, memory, files, prompts and text encodings. */
 #ifndef KL_CLI_UTIL_H
 #define KL_CLI_UTIL_H
 
@@ -6,6 +6,44 @@
 #include "client/cli/util/base.h"
 
 #include <stdarg.h>
+
+/* ---- args.c: queries about the arguments and settings ---- */
+/* Returns how the command uses an option, or NULL if the option is not in its list. */
+const struct kl_cli_use *kl_cli_use_of(const struct kl_cli_command *command,
+                                       enum kl_cli_opt option);
+/* Returns true if `text` is one of the space-separated words in `choices`. */
+bool kl_cli_is_choice(const char *choices, const char *text);
+/* Adds a tag, or replaces the value of the tag with that key. Both strings are borrowed. Returns
+ * false if there are too many tags. */
+bool kl_cli_tag(struct kl_cli_args *args, const char *key, const char *value);
+/* Returns the value of an environment variable, or NULL if it is unset or empty. */
+const char *kl_cli_env(const struct kl_cli *cli, const char *name);
+/* Returns true if the caller is a principal that logged in, rather than the holder of a static
+ * token from the node configuration. A login token is a JWT, so it has three dot-separated
+ * parts. */
+bool kl_cli_has_logged_in(const struct kl_cli *cli);
+/* Returns true if --verbose or --debug was given. */
+bool kl_cli_is_verbose(const struct kl_cli *cli);
+
+/* ---- messages.c: messages on standard error ---- */
+/* Prints the formatted text to standard error, without a prefix, unless --only-show-errors was
+ * given. */
+void kl_cli_warn(const struct kl_cli *cli, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+/* Prints one line to standard error, prefixed with the command's name, and returns `code`. With
+ * KL_CLI_OK the line is a warning, which --only-show-errors suppresses. */
+int kl_cli_complain(struct kl_cli *cli, int code, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+/* Prints the command's name and a colon to standard error, as the start of a message. */
+void kl_cli_print_prefix(const struct kl_cli *cli);
+/* Records an error for kl_cli_print_json_error(). `status` and `cause` are NULL for a local
+ * failure. The arguments are copied, except for the static name of the status. */
+void kl_cli_record_error(struct kl_cli *cli, int code, const char *status,
+                         const struct kl_cli_cause *cause, const char *message);
+/* Prints the first recorded error that has this exit code as one JSON line on standard error. */
+void kl_cli_print_json_error(struct kl_cli *cli, int code);
+/* Returns the stable reason code of a local failure with this exit code. */
+const char *kl_cli_exit_reason(int code);
 
 /* ---- memory.c: allocations that are wiped and freed when the command ends ---- */
 /* Returns n zeroed bytes. */
@@ -20,6 +58,9 @@ char *kl_cli_vformat(struct kl_cli *cli, const char *format, va_list args)
     __attribute__((format(printf, 2, 0)));
 /* Wipes and frees everything that the functions above have allocated. */
 void kl_cli_free_all(struct kl_cli *cli);
+/* Returns a copy of `cli` for one attempt. The copy has its own memory, which the caller frees with
+ * kl_cli_free_all(), so that a process that runs for months does not grow. */
+struct kl_cli kl_cli_scratch(const struct kl_cli *cli);
 /* Appends n bytes to a buffer that has no size limit. Exits if memory runs out. */
 void kl_cli_add(struct kl_buf *to, const void *p, size_t n);
 /* Makes Jansson wipe its memory when freeing it. Call this once, before any other use of
@@ -47,6 +88,14 @@ bool kl_cli_from_hex(struct kl_cli *cli, struct kl_bytes text, struct kl_bytes *
 json_t *kl_cli_text(const char *text);
 /* Returns a new JSON string with the bytes in base64, or JSON null if n is 0. */
 json_t *kl_cli_base64_json(struct kl_cli *cli, const uint8_t *p, size_t n);
+json_t *kl_cli_integer(uint64_t n);
+json_t *kl_cli_date(uint64_t seconds); /* returns a JSON date, or null for 0 */
+json_t *kl_cli_texts(const char *const *texts, size_t n);
+/* Works like kl_cli_texts() for a repeated field of a message. */
+static inline json_t *kl_cli_pb_texts(char *const *texts, size_t n)
+{
+    return kl_cli_texts((const char *const *)texts, n);
+}
 bool kl_cli_utf8(const uint8_t *p, size_t n);
 /* Decodes the first character of n > 0 bytes of valid UTF-8, and returns its length in bytes. */
 size_t kl_cli_character(const uint8_t *p, size_t n, uint32_t *out);
@@ -104,6 +153,10 @@ int kl_cli_rename(struct kl_cli *cli, const char *from, const char *to);
 /* Works like kl_cli_rename(), but never replaces a file. Returns false with errno set, to EEXIST if
  * the name is taken. On some file systems, a crash can leave the file with both names. */
 bool kl_cli_rename_new(const char *from, const char *to);
+/* Creates and locks a file. The caller must remove or rename the file before closing it. Returns
+ * the descriptor, or -1 with errno set; EWOULDBLOCK means that another process holds the lock and
+ * `wait` is false. */
+int kl_cli_lock_file(const char *path, bool wait);
 /* Writes DER data as PEM with the given label, or unchanged if --encoding is DER. */
 int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label,
                          struct kl_bytes der, bool force);

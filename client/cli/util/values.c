@@ -1,7 +1,8 @@
-/* Converts between bytes and their text encodings: hex, base64, UTF-8 and UTF-16. */
+/* Converts between bytes and hex, base64, UTF-8 or UTF-16, and creates simple JSON values. */
 #include "client/cli/util/util.h"
 #include "common/base64.h"
 #include "common/names.h"
+#include "common/os/datetime.h"
 #include "common/utf16.h"
 
 #include <assert.h>
@@ -182,4 +183,30 @@ json_t *kl_cli_text(const char *text)
 json_t *kl_cli_base64_json(struct kl_cli *cli, const uint8_t *p, size_t n)
 {
     return n == 0 ? json_null() : kl_cli_text(kl_cli_base64(cli, p, n));
+}
+
+json_t *kl_cli_integer(uint64_t n)
+{
+    return json_integer((json_int_t)n);
+}
+
+json_t *kl_cli_date(uint64_t seconds)
+{
+    char text[24];
+
+    if (seconds == 0) {
+        return json_null();
+    }
+    (void)kl_datetime_format(seconds, text);
+    return kl_cli_text(text);
+}
+
+json_t *kl_cli_texts(const char *const *texts, size_t n)
+{
+    json_t *out = kl_cli_must(json_array());
+
+    for (size_t i = 0; i < n; i++) {
+        kl_cli_append(out, kl_cli_text(texts[i]));
+    }
+    return out;
 }

@@ -2,7 +2,6 @@
 #include "client/cli/access/access.h"
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"

@@ -1,6 +1,5 @@
 /* Implements `kluis events`, which lists or follows the events of a vault and its objects. */
 #include "client/cli/commands.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"

@@ -1,7 +1,6 @@
 /* Implements `kluis webhook create`, `list`, `delete` and `test`. */
 #include "client/cli/commands.h"
 
-#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
 

@@ -5,6 +5,7 @@
 #include "tests/unit/client/cli_run.h"
 
 #include "client/cli/cluster/cluster.h"
+#include "client/cli/util/util.h"
 
 /* One answer to a poll. A region is described by `state` and `action`, a move by `phase`. */
 struct answer {

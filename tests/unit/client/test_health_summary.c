@@ -1,6 +1,5 @@
 /* Tests the one-line health summary at the top of `kluis cluster status`. */
 #include "client/cli/cluster/cluster.h"
-#include "client/cli/objects/objects.h"
 #include "client/cli/util/util.h"
 #include "tests/lib/test.h"
 
