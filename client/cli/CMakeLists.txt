@@ -17,7 +17,7 @@ kluis_library(kl_cli_support
 target_link_libraries(kl_cli_support PUBLIC kl_os kl_jmespath kl_client kl_common PkgConfig::SMARTCOLS)
 
 kluis_library(kl_cli
-  commands.c complete.c configure.c errors.c help.c hints.c options.c pages.c parse.c query_fields.c run.c
+  commands.c complete.c configure.c errors.c help.c hints.c options.c parse.c query_fields.c run.c
   session.c settings.c shells.c verbose.c version.c
   access/az_env.c access/browser_login.c access/group.c access/login.c access/principal.c
   access/report.c access/role.c access/trust.c
@@ -28,8 +28,8 @@ kluis_library(kl_cli
   bulk/dotenv.c bulk/exec.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c
   bulk/foreign.c bulk/records.c bulk/yaml.c
-  cluster/audit.c cluster/audit_search.c cluster/check.c cluster/relay.c
-  cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c cluster/requests.c
+  cluster/audit.c cluster/audit_search.c cluster/check.c
+  cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c
   cluster/copies.c cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
   identity/identity.c identity/request.c
   migrate/azure.c migrate/copy.c migrate/kv.c migrate/run.c migrate/source.c migrate/target.c
@@ -39,6 +39,7 @@ kluis_library(kl_cli
   objects/object.c objects/object_json.c objects/policy_json.c objects/secret.c objects/version.c
   rollback/apply.c rollback/history.c rollback/leftovers.c rollback/plan.c rollback/report.c
   rollback/rollback.c rollback/workers.c
+  rpc/pages.c rpc/relay.c rpc/requests.c
   vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/expiring.c vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_http_listener kl_json kl_proto)

@@ -270,7 +270,7 @@ struct kl_cli {
     bool committed;
     /* How many calls to a node's own address got an answer, and how many got none. */
     unsigned nodes_answered, nodes_silent;
-    struct kl_cli_relay *relay; /* See cluster/relay.c; NULL until a command names the nodes. */
+    struct kl_cli_relay *relay; /* See rpc/relay.c; NULL until a command names the nodes. */
     /* Memory from kl_cli_alloc(), which is wiped and freed when the command ends. */
     struct kl_cli_block *blocks;
 };

@@ -2,10 +2,10 @@
  * Runs one invocation of kluis: parses the arguments, loads the settings, connects and calls the
  * command.
  */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/jmespath/jmespath.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>

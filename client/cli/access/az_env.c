@@ -3,10 +3,10 @@
  * at a cluster that serves HTTPS. It asks a node for the domain, port, tenant and subscription.
  * With --domain it also works without a node, and warns about the missing values.
  */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/limits.h"
 

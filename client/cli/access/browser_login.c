@@ -5,7 +5,7 @@
  */
 #include "client/cli/access/browser_login.h"
 
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/base64.h"
 #include "common/http/listener.h"

@@ -1,8 +1,8 @@
 /* Implements the `kluis group` commands, which manage groups of principals and their members. */
 #include "client/cli/access/access.h"
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <stddef.h>

@@ -2,9 +2,10 @@
  * Implements the `kluis principal` commands, `kluis operator init`, which creates the first
  * administrator, and `kluis operator rotate-key`.
  */
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/access/access.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <stddef.h>

@@ -1,6 +1,6 @@
 /* Implements `kluis vault access`, which lists who has access to a vault or to one object. */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
+#include "client/cli/rpc/rpc.h"
 
 #include "client/cli/util/util.h"
 

@@ -1,6 +1,6 @@
 /* Implements the `kluis role definition` and `kluis role assignment` commands. */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
+#include "client/cli/rpc/rpc.h"
 
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"

@@ -1,8 +1,8 @@
 /* Implements the `kluis trust` and `kluis subscription` commands. */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/policy_json.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <stddef.h>

@@ -6,10 +6,10 @@
  * lock between writers, and then renamed.
  */
 #include "client/cli/backup/backup.h"
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/formats/recovery_file.h"
 #include "common/names.h"

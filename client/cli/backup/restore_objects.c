@@ -5,9 +5,9 @@
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/buf.h"
 #include "common/formats/archive.h"

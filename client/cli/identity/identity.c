@@ -5,8 +5,8 @@
  */
 #include "client/cli/identity/identity.h"
 
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/identity/request.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
 #include "common/http/listener.h"

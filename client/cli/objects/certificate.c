@@ -2,12 +2,12 @@
  * Implements the `kluis certificate` commands and the certificate descriptor for object.c. The
  * contact and issuer commands are in contacts.c.
  */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/kind_calls.h"
 #include "client/cli/objects/object.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>

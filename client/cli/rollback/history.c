@@ -3,8 +3,8 @@
  * deletions. Only the event feed shows purges, recoveries and restores.
  */
 #include "client/cli/bulk/items.h"
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/rollback/rollback.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"

@@ -3,8 +3,8 @@
  * attributes of older versions, and a change whose audit record is dated --to. A node writes that
  * record when the call ends, so the change itself is a little older and stays.
  */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/rollback/rollback.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"

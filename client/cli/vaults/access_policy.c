@@ -1,8 +1,8 @@
 /* Implements `kluis vault set-policy`, `delete-policy` and `list-policies`. */
 #include "client/cli/access/access.h"
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
 

@@ -3,9 +3,9 @@
  * may list, never reads a value, and works with nodes of earlier releases.
  */
 #include "client/cli/agent/certificate.h"
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"

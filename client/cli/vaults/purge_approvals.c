@@ -2,9 +2,9 @@
  * Handles purges that need the approval of other principals: `kluis vault list-purges`, and the
  * report that a purge is waiting for approval.
  */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
 

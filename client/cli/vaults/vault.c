@@ -1,8 +1,8 @@
 /* Implements the `kluis vault` commands that create, show, update, delete and list vaults. */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
 

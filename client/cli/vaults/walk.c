@@ -1,5 +1,5 @@
 /* Goes through all vaults of a cluster, and continues after a group that does not answer. */
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
 

@@ -4,7 +4,7 @@
  */
 #include "tests/unit/client/cli_run.h"
 
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 /* One answer to a poll. A region is described by `state` and `action`, a move by `phase`. */

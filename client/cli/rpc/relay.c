@@ -2,7 +2,7 @@
  * Reaches particular nodes through the node behind the endpoint (Cluster/Relay), when the endpoint
  * is no node's own address. A node that cannot be reached in that way is still called directly.
  */
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>

@@ -1,5 +1,5 @@
 /* Sends raw RPC requests for the commands, and fetches the cluster status of one node. */
-#include "client/cli/cluster/cluster.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/alloc.h"
 

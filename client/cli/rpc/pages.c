@@ -1,8 +1,8 @@
 /*
  * Fetches all pages of a paginated list call, for any RPC service.
  */
-#include "client/cli/cluster/cluster.h"
 #include "client/cli/output/output.h"
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 
 #include <string.h>
