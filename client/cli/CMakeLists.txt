@@ -24,23 +24,23 @@ kluis_library(kl_cli
   agent/agent.c agent/config.c agent/content.c agent/install.c agent/process.c agent/supervise.c agent/watch.c
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c
   backup/origin.c backup/prune.c backup/restore_objects.c backup/run.c
-  agent/certificate.c agent/family.c agent/pid_file.c bulk/member.c bulk/spellings.c
-  bulk/dotenv.c bulk/exec.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
+  agent/certificate.c agent/exec.c agent/family.c agent/pid_file.c agent/template.c bulk/member.c bulk/spellings.c
+  bulk/dotenv.c bulk/folder.c bulk/items.c bulk/naming.c bulk/secret_file.c bulk/template.c
   bulk/transfer.c bulk/variables.c
   bulk/foreign.c bulk/records.c bulk/yaml.c
-  cluster/audit.c cluster/audit_search.c cluster/check.c
+  cluster/audit.c cluster/audit_search.c cluster/check.c cluster/recovery_state.c
   cluster/cluster.c cluster/health_summary.c cluster/member_view.c cluster/members.c
   cluster/copies.c cluster/move.c cluster/region.c cluster/seal.c cluster/status.c cluster/waiting.c
   identity/identity.c identity/request.c
   migrate/azure.c migrate/copy.c migrate/kv.c migrate/run.c migrate/source.c migrate/target.c
   migrate/kv_connection.c migrate/token.c
   objects/certificate.c objects/contacts.c objects/encodings.c objects/ids.c objects/key.c objects/key_use.c
-  objects/revoke.c
+  objects/purge_approvals.c objects/revoke.c
   objects/object.c objects/object_json.c objects/policy_json.c objects/secret.c objects/version.c
   rollback/apply.c rollback/history.c rollback/leftovers.c rollback/plan.c rollback/report.c
   rollback/rollback.c rollback/workers.c
   rpc/pages.c rpc/relay.c rpc/requests.c
-  vaults/access_policy.c vaults/events.c vaults/purge_approvals.c vaults/purge_status.c vaults/vault.c vaults/walk.c
+  vaults/access_policy.c vaults/events.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/expiring.c vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_http_listener kl_json kl_proto)
 target_link_libraries(kl_cli PRIVATE kl_audit_search kl_commit PkgConfig::YAML)

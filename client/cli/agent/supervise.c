@@ -5,7 +5,6 @@
  */
 #include "client/cli/agent/family.h"
 #include "client/cli/agent/watch.h"
-#include "client/cli/bulk/bulk.h"
 #include "client/cli/bulk/items.h"
 #include "client/cli/identity/identity.h"
 #include "client/cli/objects/objects.h"

@@ -88,6 +88,11 @@ int kl_cli_signal_named(const char *name);
 const char *kl_cli_signal_name(int number);
 #define KL_CLI_SIGNALS "HUP, INT, QUIT, TERM, USR1, USR2 or WINCH"
 
+/* ---- exec.c ---- */
+/* Reads the selected secrets, and sets *out to the environment for the program of kluis exec. It is
+ * freed when the command ends. See kl_cli_variables_of() for `known`. Returns an exit code. */
+int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, char ***out);
+
 /* ---- supervise.c ---- */
 /* Runs the program of kluis exec as a child, for --watch and --managed-identity. Returns the
  * program's exit status. */

@@ -10,9 +10,6 @@
  * cluster/admin if `vault` is NULL. *path receives the file's path, valid until the command ends,
  * or NULL if a node's release is too old to export it. */
 int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path);
-/* Warns if the current backup key has no copy outside the cluster. Needs the permission to back up
- * `vault`, or cluster/admin if `vault` is NULL. */
-void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault);
 
 /* ---- backup.c: output and messages about backup files ---- */
 /* Reports a failure like kl_cli_failed(), but maps KLUIS_IO to the exit code for local I/O errors

@@ -1,15 +1,15 @@
 /*
- * Maintains the cluster's recovery file (common/formats/recovery_file.h) in a directory, and warns
- * when the backup key exists only inside the cluster. The import command is in cluster/seal.c.
+ * Maintains the cluster's recovery file (common/formats/recovery_file.h) in a directory. The import
+ * command is in cluster/seal.c.
  *
  * The file is named cluster-ID.recovery. It is written to .cluster-ID.new, which also serves as the
  * lock between writers, and then renamed.
  */
 #include "client/cli/backup/backup.h"
+#include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
-#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "common/formats/recovery_file.h"
 #include "common/names.h"
@@ -101,23 +101,6 @@ static int store(struct kl_cli *cli, const char *dir, struct kl_bytes bytes, uin
 
 /* ---- the cluster ---- */
 
-/* Sends a recovery export request, authorised by the permission to back up `vault`, or by
- * cluster/admin if `vault` is NULL. */
-static enum kluis_status ask(struct kl_cli *cli, const char *vault,
-                             Kluis__V1__RecoveryExportRequest *request, uint32_t timeout_ms,
-                             Kluis__V1__RecoveryExportResponse **out)
-{
-    void *response = NULL;
-    enum kluis_status st;
-
-    request->vault = kl_cli_pb(vault);
-    st =
-        kl_cli_rpc(cli, vault == NULL ? KL_RPC(Recovery, Export) : KL_RPC(Recovery, ExportForVault),
-                   request, NULL, timeout_ms, &response);
-    *out = response;
-    return st;
-}
-
 /* Records in the cluster that the keys in an earlier response have been saved. A failure is
  * ignored, because it only causes an unnecessary warning later. */
 static void report_saved(struct kl_cli *cli, const char *vault,
@@ -128,7 +111,7 @@ static void report_saved(struct kl_cli *cli, const char *vault,
 
     if (!earlier->saved) {
         request.saved_state = earlier->state;
-        (void)ask(cli, vault, &request, kl_cli_probe_ms(cli), &r);
+        (void)kl_cli_recovery_ask(cli, vault, &request, kl_cli_probe_ms(cli), &r);
         kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
     }
 }
@@ -144,7 +127,7 @@ static int fetch_and_store(struct kl_cli *cli, const char *vault, const char *di
 
     *path = NULL;
     request.with_file = true;
-    st = ask(cli, vault, &request, 0, &r);
+    st = kl_cli_recovery_ask(cli, vault, &request, 0, &r);
     if (st == KLUIS_UNIMPLEMENTED) {
         return kl_cli_complain(cli, vault == NULL ? KL_CLI_CONFLICT : KL_CLI_OK,
                                "no recovery file was written, because a node runs an older "
@@ -174,27 +157,6 @@ int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir,
     return code;
 }
 
-void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault)
-{
-    Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;
-    Kluis__V1__RecoveryExportResponse *r = NULL;
-    const enum kluis_status st = ask(cli, vault, &request, kl_cli_probe_ms(cli), &r);
-
-    if (st != KLUIS_OK || !r->saved) {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "warning: %s. Without such a copy, backups made with this key cannot be restored once "
-            "the cluster is lost, even with the seal. Save the key with kluis operator "
-            "export-recovery --directory DIR; kluis backup run does that too",
-            st == KLUIS_OK
-                ? "the cluster knows of no recovery file, key file or cluster backup that holds "
-                  "the current backup key for the current seal"
-                : "could not check whether a recovery file, key file or cluster backup holds the "
-                  "current backup key");
-    }
-    kl_pb_wipe_free((ProtobufCMessage *)r, &kl_pb_allocator);
-}
-
 /* ---- commands ---- */
 
 int kl_cli_operator_export_recovery(struct kl_cli *cli)
@@ -219,7 +181,8 @@ int kl_cli_cluster_backup_and_report(struct kl_cli *cli)
 {
     Kluis__V1__RecoveryExportRequest request = KLUIS__V1__RECOVERY_EXPORT_REQUEST__INIT;
     Kluis__V1__RecoveryExportResponse *before = NULL;
-    const enum kluis_status st = ask(cli, NULL, &request, kl_cli_probe_ms(cli), &before);
+    const enum kluis_status st =
+        kl_cli_recovery_ask(cli, NULL, &request, kl_cli_probe_ms(cli), &before);
     const int code = kl_cli_cluster_backup(cli);
 
     if (st == KLUIS_OK && code == KL_CLI_OK) {

@@ -4,12 +4,9 @@
 
 #include "client/cli/cli.h"
 
-/* ---- exec.c, template.c: the parts that the long-running commands use too ---- */
+/* ---- template.c ---- */
 struct kl_cli_item;
 struct kl_cli_items;
-/* Reads the selected secrets, and sets *out to the environment for the program of kluis exec. It is
- * freed when the command ends. See kl_cli_variables_of() for `known`. Returns an exit code. */
-int kl_cli_exec_environment(struct kl_cli *cli, json_t *known, char ***out);
 /* Reads and checks the template at *path, and adds an item for each secret that it references.
  * Replaces the path "-" with a name for messages. Returns an exit code. */
 int kl_cli_template_read(struct kl_cli *cli, const char **path, const char **text,

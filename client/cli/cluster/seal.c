@@ -2,7 +2,6 @@
  * Implements `kluis operator unseal`, `seal-status`, `reseal`, `rotate`, `key-status`, `retire` and
  * `import-recovery`, and `kluis vault rotate-key` and `key-status`.
  */
-#include "client/cli/backup/backup.h"
 #include "client/cli/cluster/cluster.h"
 #include "client/cli/commands.h"
 #include "client/cli/output/output.h"

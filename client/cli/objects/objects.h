@@ -54,6 +54,13 @@ struct kl_cli_lifecycle {
 /* Adds the attributes and tags to an object's JSON, and the deletion dates if it is deleted. */
 void kl_cli_put_lifecycle(json_t *object, const struct kl_cli_lifecycle *life);
 
+/* ---- purge_approvals.c ---- */
+/* Reports a failed purge like kl_cli_failed(). If the purge only waits for approvals, it prints how
+ * many are missing and the deadline, and returns KL_CLI_WAITS. `kind` is "vault", "secret", "key"
+ * or "certificate". */
+int kl_cli_purge_failed(struct kl_cli *cli, enum kluis_status status, const char *vault,
+                        const char *kind, const char *name);
+
 /* ---- objects/policy_json.c ---- */
 /* Parses the JSON object that an option gives inline, as @FILE or as FILE. A file may be UTF-8 or
  * UTF-16. The caller releases *out. */

@@ -7,7 +7,6 @@
 #include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
-#include "client/cli/vaults/vaults.h"
 
 #include <string.h>
 

@@ -1,20 +1,15 @@
-/* Declares the helpers of the commands that manage vaults, their access policies and purges. */
+/* Declares the helpers of the commands that manage vaults and their access policies. */
 #ifndef KL_CLI_VAULTS_H
 #define KL_CLI_VAULTS_H
 
 #include "client/cli/cli.h"
 
-/* ---- vaults/access_policy.c, vaults/purge_approvals.c ---- */
+/* ---- vaults/access_policy.c ---- */
 /* Sets *list to the vault's access policies; the caller releases it. */
 enum kluis_status kl_cli_policies(struct kl_cli *cli, const char *vault, json_t **list);
 /* Gives the creator of a new vault an access policy with every permission except purge. Does
  * nothing for a static token from the node configuration. A failure is only a warning. */
 void kl_cli_policy_of_creator(struct kl_cli *cli, const char *vault);
-/* Reports a failed purge like kl_cli_failed(). If the purge only waits for approvals, it prints how
- * many are missing and the deadline, and returns KL_CLI_WAITS. `kind` is "vault", "secret", "key"
- * or "certificate". */
-int kl_cli_purge_failed(struct kl_cli *cli, enum kluis_status status, const char *vault,
-                        const char *kind, const char *name);
 
 /* ---- vault.c ---- */
 /* Adds the fields of the vault that `to` lacks, as az prints them, if the output is JSON, YAML or a query. */

@@ -3,10 +3,10 @@
  * report that a purge is waiting for approval.
  */
 #include "client/cli/commands.h"
+#include "client/cli/objects/objects.h"
 #include "client/cli/output/output.h"
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
-#include "client/cli/vaults/vaults.h"
 
 #include <stddef.h>
 #include <string.h>
