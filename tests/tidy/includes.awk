@@ -3,6 +3,7 @@
 # For system includes, "-RE" forbids what matches, "+RE" allows only what matches, and "" allows all.
 # A subfolder without a row belongs to the module above it, so "module/*" covers its headers too.
 # A module may always include its own headers. Tests may include anything.
+# The folders of client/cli must not include each other in a cycle.
 BEGIN {
     pure = "+^(assert|errno|inttypes|limits|stdalign|stdarg|stdbool|stddef|stdint|stdio|stdlib|string|strings|ctype)\\.h$|^protobuf-c/"
     no_io = "-^(pthread|threads|time|signal|netdb|poll|unistd|fcntl|uv|raft|semaphore)\\.h$|^(sys|netinet|arpa|nng|leveldb|raft)/"
@@ -76,6 +77,30 @@ function module_of(file) {
     while (!(file in known) && file ~ /\/.*\/|^common\//) sub(/\/[^\/]*$/, "", file)
     return file
 }
+# Returns client/cli or the folder directly below it that holds a file, or "" for any other file.
+function cli_folder(file) {
+    return match(file, /^client\/cli\/([^\/]+\/)?/) ? substr(file, 1, RLENGTH - 1) : ""
+}
+# Returns a chain of recorded includes between two folders, such as "a -> b -> c", or "".
+function chain(from, to, seen,    i, rest) {
+    if (from == to) return to
+    if (from in seen) return ""
+    seen[from] = 1
+    for (i = 1; i <= uses_n[from]; i++) {
+        rest = chain(uses[from, i], to, seen)
+        if (rest != "") return from " -> " rest
+    }
+    return ""
+}
+# Records the first include from one folder to another, or reports it if it closes a cycle.
+function check_cycle(from, to,    seen, back) {
+    if (from == "" || to == "" || from == to || (from, to) in checked) return
+    checked[from, to] = 1
+    split("", seen)
+    back = chain(to, from, seen)
+    if (back != "") report("include cycle: " from " -> " back)
+    else uses[from, ++uses_n[from]] = to
+}
 FNR == 1 {
     folder = module_of(FILENAME)
     home = folder
@@ -89,6 +114,8 @@ nextfile_ || !(folder in known) { next }
 /^[ \t]*#[ \t]*include[ \t]*"/ {
     path = $0
     sub(/^[^"]*"/, "", path); sub(/".*/, "", path)
+    # The sources directly in client/cli dispatch the commands, so they may use every folder.
+    if (FILENAME !~ /^client\/cli\/[^\/]*\.c$/) check_cycle(cli_folder(FILENAME), cli_folder(path))
     dir = module_of(path)
     if (dir == home) next
     name = path

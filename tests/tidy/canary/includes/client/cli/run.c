@@ -1,0 +1,2 @@
+/* A top-level source may include any folder. */
+#include "client/cli/a/a.h"

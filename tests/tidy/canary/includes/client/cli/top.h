@@ -1,0 +1,2 @@
+/* A top-level header can close a cycle. */
+#include "client/cli/a/a.h"
