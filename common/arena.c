@@ -338,3 +338,19 @@ enum kl_status kl_arena_adopt(struct kl_arena *a, void *message)
 {
     return kl_arena_defer(a, free_message, message);
 }
+
+enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl_buf *out)
+{
+    uint8_t *p = NULL;
+    size_t n = protobuf_c_message_get_packed_size(message);
+    enum kl_status st;
+
+    if (n == 0) {
+        return KL_OK;
+    }
+    st = kl_buf_grow(out, n, &p);
+    if (st == KL_OK) {
+        (void)protobuf_c_message_pack(message, p);
+    }
+    return st;
+}

@@ -79,6 +79,8 @@ KL_MUST_USE enum kl_status kl_arena_unpack(struct kl_arena *a,
 /* Packs a message. Returns KL_OK or KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_arena_pack(struct kl_arena *a, const ProtobufCMessage *message,
                                          struct kl_bytes *out);
+/* Appends a packed message to *out. */
+KL_MUST_USE enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl_buf *out);
 /* Calls release(p) when the arena is rewound past this point, while older allocations are still
  * valid. If memory runs out, it calls release(p) at once and returns KL_NO_MEMORY. */
 KL_MUST_USE enum kl_status kl_arena_defer(struct kl_arena *a, void (*release)(void *p), void *p);

@@ -34,6 +34,9 @@
  *                 topology, a packed kluis.archive.ClusterHead
  *     16+n        head and parts of each group; all heads have one id
  *
+ * The base of a continuous archive is a cluster backup with every record. Its heads have the magic
+ * "KLUISBAS", and the version of a root key in the first four bytes of the fingerprint.
+ *
  * Each part's tag also authenticates the part number, the header and the preceding tag. A part
  * therefore cannot be omitted, duplicated, moved or taken from another backup, and truncation is
  * detected.
@@ -46,6 +49,7 @@
 
 #define KL_ARCHIVE_MAGIC     "KLUISVLT"
 #define KL_ARCHIVE_GROUP     "KLUISGRP"
+#define KL_ARCHIVE_BASE      "KLUISBAS"
 #define KL_ARCHIVE_CLUSTER   "KLUISCLS"
 #define KL_ARCHIVE_FORMAT    1
 #define KL_ARCHIVE_KEYRING   16 /* Offset of the keyring in a cluster backup file. */

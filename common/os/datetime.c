@@ -1,6 +1,7 @@
 /* Implements the date parser and formatter of datetime.h. */
 #include "common/os/datetime.h"
 
+#include <stdio.h>
 #include <string.h>
 
 /* Reads a number of `least` to `most` digits and advances *p. */
@@ -131,4 +132,29 @@ bool kl_datetime_format(uint64_t seconds, char out[KL_DATETIME_LEN])
     out[0] = '\0';
     return seconds <= KL_DATETIME_MAX_S && gmtime_r(&t, &tm) != NULL &&
            strftime(out, KL_DATETIME_LEN, "%Y-%m-%dT%H:%M:%SZ", &tm) != 0;
+}
+
+bool kl_datetime_parse_ms(const char *text, uint64_t *ms)
+{
+    const char *p = strchr(text, '.');
+
+    if (!kl_datetime_parse(text, KL_DATETIME_STRICT, ms)) {
+        return false;
+    }
+    *ms *= 1000;
+    for (uint64_t unit = 100; p != NULL && p[1] >= '0' && p[1] <= '9'; p++, unit /= 10) {
+        *ms += unit * (uint64_t)(p[1] - '0');
+    }
+    return true;
+}
+
+struct kl_exact_time kl_exact_time(uint64_t ms)
+{
+    struct kl_exact_time out = {""};
+    char seconds[KL_DATETIME_LEN];
+
+    if (kl_datetime_format(ms / 1000, seconds)) {
+        (void)snprintf(out.text, sizeof out.text, "%.19s.%03uZ", seconds, (unsigned)(ms % 1000));
+    }
+    return out;
 }

@@ -31,4 +31,12 @@ bool kl_datetime_seconds(const struct tm *date, int64_t *seconds);
 /* Writes "2026-01-02T03:04:05Z" and returns true. After the year 9999, writes "" and returns false. */
 bool kl_datetime_format(uint64_t seconds, char out[KL_DATETIME_LEN]);
 
+/* These work like kl_datetime_parse(), with strict rules, and kl_datetime_format(), but keep the
+ * milliseconds: "2026-01-02T03:04:05.678Z". */
+bool kl_datetime_parse_ms(const char *text, uint64_t *ms);
+struct kl_exact_time {
+    char text[KL_DATETIME_LEN + 4];
+};
+struct kl_exact_time kl_exact_time(uint64_t ms);
+
 #endif

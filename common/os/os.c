@@ -3,10 +3,12 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <libgen.h>
 #include <limits.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 enum { US_PER_S = 1000000, NS_PER_US = 1000 };
@@ -67,6 +69,39 @@ bool kl_os_read_all(int fd, void *out, size_t room, size_t *len)
         }
     }
     return true;
+}
+
+const char *kl_os_temporary_dir(void)
+{
+    const char *dir = secure_getenv("TMPDIR");
+
+    return dir == NULL || dir[0] == '\0' ? "/var/tmp" : dir;
+}
+
+int kl_os_temporary_file(void)
+{
+    char path[PATH_MAX];
+    int fd;
+
+    (void)snprintf(path, sizeof path, "%s/kluis-XXXXXX", kl_os_temporary_dir());
+    fd = mkostemp(path, O_CLOEXEC);
+    if (fd >= 0) {
+        (void)unlink(path);
+    }
+    return fd;
+}
+
+static int remove_entry(const char *path, const struct stat *info, int kind, struct FTW *place)
+{
+    (void)info;
+    (void)kind;
+    (void)place;
+    return remove(path);
+}
+
+bool kl_os_remove_tree(const char *dir)
+{
+    return nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0;
 }
 
 uint64_t kl_os_monotonic_us(void)

@@ -16,22 +16,6 @@ void kl_tag_list_fill(struct kl_tag_list *list, size_t n, Kluis__V1__Tag *const 
     }
 }
 
-enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl_buf *out)
-{
-    uint8_t *p = NULL;
-    size_t n = protobuf_c_message_get_packed_size(message);
-    enum kl_status st;
-
-    if (n == 0) {
-        return KL_OK;
-    }
-    st = kl_buf_grow(out, n, &p);
-    if (st == KL_OK) {
-        (void)protobuf_c_message_pack(message, p);
-    }
-    return st;
-}
-
 /* Checks that the group's feature level allows the command. A guarded command depends on that level
  * in any case, so *level is set for it. */
 static enum kl_status check_level(struct kl_call *call, const Kluis__Log__Command *command,

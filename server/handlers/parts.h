@@ -124,8 +124,6 @@ KL_MUST_USE enum kl_status kl_id_text(struct kl_arena *arena, ProtobufCBinaryDat
 /* Copies a stored record's tags for an API message, and sets *n_out to the length of the result. */
 Kluis__V1__Tag **kl_tag_messages(struct kl_arena *arena, size_t n, Kluis__Store__Tag *const *from,
                                  size_t *n_out);
-/* Appends a packed message to *out. */
-KL_MUST_USE enum kl_status kl_pb_pack(const ProtobufCMessage *message, struct kl_buf *out);
 
 /* Returns the call's response message, allocating it on first use. Returns NULL if memory runs
  * out. */

@@ -12,6 +12,7 @@ BEGIN {
     no_io_but_inet = no_io
     sub(/\|arpa/, "", no_io_but_inet) # inet_pton() and inet_ntop() only convert text
     row("common", "", no_io_but_inet)
+    row("common/archive", "common/* common/os/*", no_net)
     row("common/fetch", "common/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft)/")
     row("common/fs", "", no_net)
     row("common/http", "common/* common/os/*", "-^(uv|raft)\\.h$|^(leveldb|nng|raft|openssl)/")
@@ -22,7 +23,7 @@ BEGIN {
     row("server/topology", "common/* server/core/* *.pb-c.h", "+^(assert|stdarg|stdbool|stddef|stdint|stdio|string)\\.h$")
     row("server/store", "common/* common/os/*", no_net)
     row("server/runtime", "common/*", "-^(netdb|uv|raft)\\.h$|^sys/epoll\\.h$|^(netinet|arpa|nng|raft)/") # journald
-    row("server/crypto", "common/* common/os/* common/fs/* server/runtime/clock.h record.pb-c.h", "-^(netdb|poll|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|nng|raft)/")
+    row("server/crypto", "common/* common/os/* common/fs/* server/runtime/clock.h archive.pb-c.h record.pb-c.h", "-^(netdb|poll|uv|raft)\\.h$|^sys/(socket|epoll)\\.h$|^(netinet|nng|raft)/")
     row("server/hsm", "common/* common/os/* common/fs/* server/crypto/* server/runtime/clock.h *.pb-c.h", "-^(netdb|uv|raft)\\.h$|^(netinet|arpa|nng|raft|leveldb)/")
     row("server/auth", "proto/* common/*", no_io)
     row("server/identity", "common/* server/core/* server/crypto/* server/auth/* server/raft/group/group.h " \
@@ -48,13 +49,13 @@ BEGIN {
         "server/hsm/hsm.h server/hsm/keys.h server/http/* server/metrics/* server/rpc/* " \
         "server/runtime/* *.pb-c.h", "-^uv\\.h$|^leveldb/")
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
-        "server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
+        "common/archive/* server/raft/group/request_ids.h server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/*", no_net)
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/* " \
         "server/runtime/process.h", no_net)
     row("client/lib", "proto/* common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("client/include", "kluis_*.h", "+^std(bool|def|int)\\.h$")
-    row("client/cli", "proto/* client/cli/agent/* common/* common/fetch/* common/http/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
+    row("client/cli", "proto/* client/cli/agent/* common/* common/archive/* common/fetch/* common/http/* common/os/* common/fs/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft|nng|openssl)/")
     # The agent converts certificates from PKCS#12 to PEM with OpenSSL.
     row("client/cli/agent", "common/* common/os/* common/fs/* client/cli/*", "-^(raft|uv)\\.h$|^(leveldb|raft|nng)/")
     row("client/examples", "kluis.h", "-^raft\\.h$|^(leveldb|raft|nng|protobuf-c)/")

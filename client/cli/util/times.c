@@ -235,10 +235,7 @@ bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms)
 
 char *kl_cli_exact_time(struct kl_cli *cli, uint64_t ms)
 {
-    char text[KL_DATETIME_LEN];
-
-    (void)kl_datetime_format(ms / 1000, text);
-    return kl_cli_format(cli, "%.19s.%03uZ", text, (unsigned)(ms % 1000));
+    return kl_cli_strdup(cli, kl_exact_time(ms).text);
 }
 
 char *kl_cli_describe_time(struct kl_cli *cli, uint64_t ms, uint64_t now_ms)

@@ -1,0 +1,421 @@
+/* Implements destination.h for directories and for rclone. */
+#include "common/archive/destination.h"
+
+#include "common/alloc.h"
+#include "common/names.h"
+#include "common/os/os.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <signal.h>
+#include <spawn.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define REMOTE_PREFIX "rclone:"
+#define PART_ENDING   ".part"
+#define WORDS(...)    ((const char *const[]){__VA_ARGS__, NULL})
+
+enum { RCLONE_NO_DIRECTORY = 3, RCLONE_WORDS_MAX = 24, CHAIN_DEPTH = 2 };
+
+struct path {
+    char text[PATH_MAX];
+};
+
+bool kl_explain(struct kl_why *why, const char *format, ...)
+{
+    struct kl_why next; /* An argument may be the previous explanation. */
+    va_list args;
+
+    va_start(args, format);
+    (void)vsnprintf(next.text, sizeof next.text, format, args);
+    va_end(args);
+    for (char *p = next.text; *p != '\0'; p++) {
+        if ((unsigned char)*p < ' ' || (unsigned char)*p > '~') {
+            *p = '?';
+        }
+    }
+    *why = next;
+    return false;
+}
+
+static bool failed(struct kl_why *why, const char *path)
+{
+    return kl_explain(why, "%s: %s", path, strerror(errno));
+}
+
+static bool starts_with(const char *text, const char *start)
+{
+    return strncmp(text, start, strlen(start)) == 0;
+}
+
+static bool ends_with(const char *text, const char *end)
+{
+    return strlen(text) >= strlen(end) && strcmp(text + strlen(text) - strlen(end), end) == 0;
+}
+
+bool kl_destination_is_remote(const char *destination)
+{
+    return starts_with(destination, REMOTE_PREFIX);
+}
+
+/* Returns the path for the system or for rclone. `folder` and `name` may be empty. */
+static struct path path_of(const char *destination, const char *folder, const char *name)
+{
+    const bool remote = kl_destination_is_remote(destination);
+    /* After a remote's colon, a slash would start at its root instead of its home directory. */
+    const bool closed = ends_with(destination, "/") || (remote && ends_with(destination, ":"));
+    struct path path;
+
+    (void)snprintf(path.text, sizeof path.text, "%.1024s%s%.1024s%s%.1024s",
+                   destination + (remote ? strlen(REMOTE_PREFIX) : 0),
+                   closed || folder[0] == '\0' ? "" : "/", folder, name[0] == '\0' ? "" : "/",
+                   name);
+    return path;
+}
+
+bool kl_destination_check(const char *destination, struct kl_why *why)
+{
+    struct stat info;
+
+    if (destination[0] == '\0' || strlen(destination) > KL_DESTINATION_MAX) {
+        return kl_explain(why, "the destination must have 1 to %d bytes", KL_DESTINATION_MAX);
+    }
+    if (kl_destination_is_remote(destination)) {
+        const char *remote = destination + strlen(REMOTE_PREFIX);
+        const size_t n = strcspn(remote, ":,/");
+
+        /* Parameters in the name could be credentials, which would then be logged. */
+        return (n != 0 && remote[n] == ':') ||
+               kl_explain(why, "the destination must be rclone:REMOTE:PATH, where REMOTE is a name "
+                               "from rclone's configuration, without parameters");
+    }
+    errno = ENOTDIR;
+    return (stat(destination, &info) == 0 && S_ISDIR(info.st_mode)) ||
+           kl_explain(why, "%s: %s; give an existing directory, or rclone:REMOTE:PATH", destination,
+                      strerror(errno));
+}
+
+/* ---- rclone ---- */
+
+/* Returns the environment without the settings of kluis, which may hold its credentials. */
+static char **environment(void)
+{
+    size_t n = 0;
+    char **copy;
+
+    while (environ[n] != NULL) {
+        n++;
+    }
+    copy = (char **)kl_calloc(n + 1, sizeof *copy);
+    for (size_t i = 0, kept = 0; copy != NULL && i < n; i++) {
+        if (!starts_with(environ[i], "KLUIS_")) {
+            copy[kept++] = environ[i];
+        }
+    }
+    return copy;
+}
+
+/* Starts a program with these standard streams, where -1 means /dev/null. Returns 0 or an errno. */
+static int spawn(char *const argv[], const int streams[3], pid_t *pid)
+{
+    posix_spawn_file_actions_t files;
+    posix_spawnattr_t attributes;
+    char **env = environment();
+    sigset_t none;
+    int error = env == NULL ? ENOMEM : 0;
+
+    (void)posix_spawn_file_actions_init(&files);
+    for (int fd = 0; error == 0 && fd < 3; fd++) {
+        error = streams[fd] < 0
+                    ? posix_spawn_file_actions_addopen(&files, fd, "/dev/null", O_RDWR, 0)
+                    : posix_spawn_file_actions_adddup2(&files, streams[fd], fd);
+    }
+    (void)sigemptyset(&none);
+    (void)posix_spawnattr_init(&attributes);
+    (void)posix_spawnattr_setsigmask(&attributes, &none);
+    (void)posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
+    error = error == 0 ? posix_spawnp(pid, argv[0], &files, &attributes, argv, env) : error;
+    (void)posix_spawnattr_destroy(&attributes);
+    (void)posix_spawn_file_actions_destroy(&files);
+    kl_free((void *)env);
+    return error;
+}
+
+/* Explains a failure with the end of rclone's messages. */
+static void quote_errors(int fd, const char *command, struct kl_why *why)
+{
+    char text[600];
+    const off_t size = lseek(fd, 0, SEEK_END);
+    const off_t room = sizeof text - 1;
+    ssize_t n = pread(fd, text, (size_t)room, size > room ? size - room : 0);
+    const char *start = text;
+
+    while (n > 0 && text[n - 1] == '\n') {
+        n--;
+    }
+    text[n < 0 ? 0 : n] = '\0';
+    for (char *p = text; *p != '\0'; p++) {
+        start = starts_with(p, "Failed to ") ? p : start;
+        if (*p == '\n' || *p == '\t') {
+            *p = ' ';
+        }
+    }
+    (void)kl_explain(why, "rclone %s: %s", command, n > 0 ? start : "it ended without a message");
+}
+
+/* Runs rclone, and returns its exit code, or -1. */
+static int rclone(const char *const words[], int in, int out, struct kl_why *why)
+{
+    /* With the defaults, rclone would hide a dead remote for most of an hour. */
+    const char *argv[RCLONE_WORDS_MAX] = {
+        "rclone",        "--ask-password=false",  "--contimeout=10s",
+        "--timeout=60s", "--low-level-retries=3", "--quiet"};
+    const int streams[3] = {in, out, memfd_create("rclone-errors", MFD_CLOEXEC)};
+    size_t n = 0;
+    pid_t pid = 0;
+    int status = -1;
+    int error;
+
+    while (argv[n] != NULL) {
+        n++;
+    }
+    for (size_t i = 0; words[i] != NULL; i++) {
+        argv[n++] = words[i];
+    }
+    error = spawn((char *const *)(uintptr_t)argv, streams, &pid);
+    while (error == 0 && waitpid(pid, &status, 0) < 0) {
+        error = errno == EINTR ? 0 : errno;
+    }
+    if (error != 0) {
+        (void)kl_explain(why, "cannot run rclone: %s%s", strerror(error),
+                         error == ENOENT ? "; install the package rclone" : "");
+    } else if (status != 0) {
+        quote_errors(streams[2], words[0], why);
+    }
+    if (streams[2] >= 0) {
+        (void)close(streams[2]);
+    }
+    return error == 0 && WIFEXITED(status) ? WEXITSTATUS(status) : -1;
+}
+
+/* Runs rclone and opens its output, which is empty if the remote lacks the directory. */
+static bool rclone_output(const char *const words[], int *fd, struct kl_why *why)
+{
+    int code;
+
+    *fd = kl_os_temporary_file();
+    if (*fd < 0) {
+        return failed(why, kl_os_temporary_dir());
+    }
+    code = rclone(words, -1, *fd, why);
+    if (code != 0 && (code != RCLONE_NO_DIRECTORY || lseek(*fd, 0, SEEK_END) != 0)) {
+        (void)close(*fd);
+        return false;
+    }
+    (void)lseek(*fd, 0, SEEK_SET);
+    return true;
+}
+
+/* ---- listing ---- */
+
+static bool list_remote(const char *destination, kl_destination_fn fn, void *arg,
+                        struct kl_why *why)
+{
+    static const char only_clusters[] = "--include=/" KL_ARCHIVE_CLUSTER_PREFIX "*/**";
+    const struct path root = path_of(destination, "", "");
+    char line[PATH_MAX];
+    FILE *lines;
+    bool ok;
+    int fd = -1;
+
+    if (!rclone_output(WORDS("lsf", "--recursive", "--files-only", "--format=sp", "--separator=;",
+                             only_clusters, "--", root.text),
+                       &fd, why)) {
+        return false;
+    }
+    lines = fdopen(fd, "r");
+    while (lines != NULL && fgets(line, sizeof line, lines) != NULL) {
+        char *name = strchr(line, ';');
+        uint64_t bytes = 0;
+
+        line[strcspn(line, "\n")] = '\0';
+        if (name != NULL) {
+            *name++ = '\0';
+            fn(arg, name, kl_number_parse(line, 0, INT64_MAX, &bytes) == KL_OK ? bytes : 0);
+        }
+    }
+    ok = (lines != NULL && ferror(lines) == 0) || failed(why, kl_os_temporary_dir());
+    (void)(lines == NULL ? close(fd) : fclose(lines));
+    return ok;
+}
+
+static const struct dirent *next_entry(DIR *dir)
+{
+    errno = 0;
+    return readdir(dir);
+}
+
+/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most CHAIN_DEPTH. */
+static bool list_folder(const char *destination, const char *folder, unsigned depth,
+                        kl_destination_fn fn, void *arg, struct kl_why *why)
+{
+    const struct path path = path_of(destination, folder, "");
+    DIR *dir = opendir(path.text);
+    const struct dirent *entry;
+    bool ok = true;
+
+    if (dir == NULL) {
+        return (depth != 0 && errno == ENOENT) || failed(why, path.text);
+    }
+    while (ok && (entry = next_entry(dir)) != NULL) {
+        char name[(CHAIN_DEPTH + 1) * (NAME_MAX + 1)];
+        struct stat info;
+
+        if (entry->d_name[0] == '.' ||
+            (depth == 0 && !starts_with(entry->d_name, KL_ARCHIVE_CLUSTER_PREFIX))) {
+            continue;
+        }
+        (void)snprintf(name, sizeof name, "%.511s%s%s", folder, depth == 0 ? "" : "/",
+                       entry->d_name);
+        if (fstatat(dirfd(dir), entry->d_name, &info, 0) != 0) {
+            ok = errno == ENOENT || failed(why, path.text);
+        } else if (S_ISDIR(info.st_mode) && depth < CHAIN_DEPTH) {
+            ok = list_folder(destination, name, depth + 1, fn, arg, why);
+        } else if (S_ISREG(info.st_mode) && depth != 0) {
+            fn(arg, name, (uint64_t)info.st_size);
+        }
+    }
+    ok = ok && (errno == 0 || failed(why, path.text));
+    (void)closedir(dir);
+    return ok;
+}
+
+bool kl_destination_list(const char *destination, kl_destination_fn fn, void *arg,
+                         struct kl_why *why)
+{
+    return kl_destination_is_remote(destination) ? list_remote(destination, fn, arg, why)
+                                                 : list_folder(destination, "", 0, fn, arg, why);
+}
+
+/* ---- writing ---- */
+
+static bool make_folder(const char *path)
+{
+    return (mkdir(path, 0700) == 0 || errno == EEXIST) && kl_os_sync_parent(path);
+}
+
+static bool make_chain_folder(const char *destination, const char *folder)
+{
+    char cluster[KL_ARCHIVE_NAME_LEN];
+
+    (void)snprintf(cluster, sizeof cluster, "%.*s", (int)strcspn(folder, "/"), folder);
+    return make_folder(path_of(destination, cluster, "").text) &&
+           make_folder(path_of(destination, folder, "").text);
+}
+
+static bool copy_file(int from, int to)
+{
+    uint8_t block[32768];
+    size_t n = sizeof block;
+    bool ok = true;
+
+    while (ok && n == sizeof block) {
+        ok = kl_os_read_all(from, block, sizeof block, &n) &&
+             kl_os_write_all(to, kl_bytes_of(block, n));
+    }
+    return ok && fsync(to) == 0;
+}
+
+bool kl_destination_put(const char *destination, const char *folder, const char *name, int fd,
+                        struct kl_why *why)
+{
+    const struct path path = path_of(destination, folder, name);
+    char hidden[KL_ARCHIVE_NAME_LEN + 8];
+    struct path part;
+    bool ok;
+    int to;
+
+    (void)lseek(fd, 0, SEEK_SET);
+    if (kl_destination_is_remote(destination)) {
+        return rclone(WORDS("rcat", "--", path.text), fd, -1, why) == 0;
+    }
+    if (strcmp(name, KL_ARCHIVE_BASE_NAME) == 0 && !make_chain_folder(destination, folder)) {
+        return failed(why, path.text);
+    }
+    (void)snprintf(hidden, sizeof hidden, ".%s" PART_ENDING, name);
+    part = path_of(destination, folder, hidden);
+    to = open(part.text, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
+    if (to < 0) {
+        return failed(why, path.text);
+    }
+    ok = (copy_file(fd, to) && rename(part.text, path.text) == 0 && kl_os_sync_parent(path.text)) ||
+         failed(why, path.text);
+    (void)close(to);
+    if (!ok) {
+        (void)unlink(part.text);
+    }
+    return ok;
+}
+
+bool kl_destination_remove(const char *destination, const char *folder, struct kl_why *why)
+{
+    static const char only_segments[] = "--include=/*" KL_ARCHIVE_FILE_ENDING;
+    static const char only_base[] = "--include=/" KL_ARCHIVE_BASE_NAME;
+    const struct path path = path_of(destination, folder, "");
+    const struct dirent *entry;
+    struct kl_why ignored;
+    bool ok = true;
+    DIR *dir;
+
+    if (kl_destination_is_remote(destination)) {
+        ok = rclone(WORDS("delete", only_segments, "--", path.text), -1, -1, why) == 0 &&
+             rclone(WORDS("delete", only_base, "--", path.text), -1, -1, why) == 0;
+        (void)rclone(WORDS("rmdir", "--", path.text), -1, -1, &ignored);
+        return ok;
+    }
+    dir = opendir(path.text);
+    if (dir == NULL) {
+        return failed(why, path.text);
+    }
+    while (ok && (entry = readdir(dir)) != NULL) {
+        if (ends_with(entry->d_name, KL_ARCHIVE_FILE_ENDING) ||
+            ends_with(entry->d_name, PART_ENDING)) {
+            ok = unlinkat(dirfd(dir), entry->d_name, 0) == 0 || errno == ENOENT;
+        }
+    }
+    ok = (ok && (unlinkat(dirfd(dir), KL_ARCHIVE_BASE_NAME, 0) == 0 || errno == ENOENT)) ||
+         failed(why, path.text);
+    (void)closedir(dir);
+    (void)rmdir(path.text);
+    return ok;
+}
+
+/* ---- reading ---- */
+
+bool kl_destination_get(const char *destination, const char *folder, const char *name, int *fd,
+                        struct kl_why *why)
+{
+    const struct path path = path_of(destination, folder, name);
+
+    if (kl_destination_is_remote(destination)) {
+        return rclone_output(WORDS("cat", "--", path.text), fd, why);
+    }
+    *fd = open(path.text, O_RDONLY | O_CLOEXEC);
+    return *fd >= 0 || failed(why, path.text);
+}
+
+bool kl_destination_download(const char *destination, const char *folder, const char *to,
+                             struct kl_why *why)
+{
+    const struct path source = path_of(destination, folder, "");
+    const struct path target = path_of(to, folder, "");
+
+    return rclone(WORDS("copy", "--transfers=8", "--", source.text, target.text), -1, -1, why) == 0;
+}
