@@ -27,16 +27,14 @@ static bool take_varint(struct kl_bytes *in, uint64_t *out)
     return false;
 }
 
-/* Returns true if the packed command is a LevelRaise. It skips the fields before it, such as
- * request_id and expires_ms. */
-static bool is_raise(struct kl_bytes command)
+bool kl_command_is(struct kl_bytes command, unsigned op)
 {
     enum { VARINT = 0, BYTES = 2 };
     uint64_t tag;
     uint64_t n;
 
     while (take_varint(&command, &tag)) {
-        if (tag >> 3 == KLUIS__LOG__COMMAND__OP_LEVEL_RAISE) {
+        if (tag >> 3 == op) {
             return true;
         }
         if (((tag & 7) != VARINT && (tag & 7) != BYTES) || !take_varint(&command, &n)) {
@@ -82,7 +80,7 @@ enum kl_status kl_entry_add(struct kl_buf *out, struct kl_bytes command)
     if (command.len != 0) {
         memcpy(p + 4, command.ptr, command.len);
     }
-    if (is_raise(command)) {
+    if (kl_command_is(command, KLUIS__LOG__COMMAND__OP_LEVEL_RAISE)) {
         memcpy(out->ptr, magic_raise, sizeof magic_raise);
     }
     kl_put_be32(out->ptr + OFF_COUNT, count + 1);
@@ -115,6 +113,11 @@ static bool lengths_fit(struct kl_entry entry)
         }
     }
     return entry.rest.len == 0;
+}
+
+uint64_t kl_entry_time_ms(struct kl_bytes entry)
+{
+    return entry.len < KL_ENTRY_HEAD ? 0 : kl_get_be64(entry.ptr + OFF_TIME);
 }
 
 enum kl_status kl_entry_parse(struct kl_bytes in, struct kl_entry *out)

@@ -34,9 +34,13 @@ struct kl_entry {
     struct kl_bytes rest; /* the commands not read yet; borrowed from the parsed bytes */
 };
 
+/* Returns an entry's timestamp without checking the entry, or 0 if it is too short. */
+uint64_t kl_entry_time_ms(struct kl_bytes entry);
 /* Parses a log entry. Returns KL_CORRUPT if it is malformed. */
 KL_MUST_USE enum kl_status kl_entry_parse(struct kl_bytes in, struct kl_entry *out);
 /* Returns the entry's next packed command, or KL_CORRUPT. Call it exactly entry->count times. */
 KL_MUST_USE enum kl_status kl_entry_next(struct kl_entry *entry, struct kl_bytes *command);
+/* Returns true if the packed command has this op_case. It is much cheaper than unpacking. */
+bool kl_command_is(struct kl_bytes command, unsigned op);
 
 #endif

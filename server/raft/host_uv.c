@@ -630,6 +630,8 @@ static enum kl_status group_start(struct kl_host_uv *h)
         .fitness = h->options.fitness,
         .tick_ms = KL_RAFT_TICK_MS,
         .probe_disk = kl_log_probe_disk,
+        .archived = kl_archive_progress_load(h->dir),
+        .save_archived = kl_archive_progress_save,
         .store_open = store_open,
         .store_adopt = store_adopt,
         .store_drop_staged = store_drop_staged,

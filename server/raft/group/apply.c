@@ -361,6 +361,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     }
     assert(index <= g->raft.commit_index);
     entry_count(g, buf->len);
+    kl_tail_add(&g->archive.tail, index, bytes);
     if (index <= atomic_load(&g->applied)) {
         return 0; /* the store may be newer than the snapshot that Raft started from */
     }
@@ -455,6 +456,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         }
         return RAFT_CORRUPT; /* libraft frees the buffer on failure */
     }
+    kl_tail_skip(&g->archive.tail, ref.applied);
     /* the new store may already contain the entries that waited for space */
     kl_group_backlog_retry(g);
     raft_free(buf->base);
@@ -514,7 +516,9 @@ void kl_group_flush(void *ctx)
  * lead next. */
 static unsigned entries_wanted(struct kl_group *g, unsigned most)
 {
-    const uint64_t everywhere = kl_group_everywhere(g);
+    const uint64_t members = kl_group_everywhere(g);
+    /* The tail is filled from the log after a restart. */
+    const uint64_t everywhere = members < g->archive.kept_after ? members : g->archive.kept_after;
     const uint64_t last = raft_last_index(&g->raft);
     const uint64_t lacked = last > everywhere ? last - everywhere : 0;
     /* allow for new entries meanwhile */

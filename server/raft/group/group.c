@@ -219,6 +219,7 @@ static void transmit(void *ctx, const struct raft_message *m)
         extra.sent_us = kl_group_now_us(g);
         g->requested_us = extra.sent_us;
         extra.everywhere = kl_group_everywhere(g);
+        extra.archive = g->archive.progress;
         extra.applied = kl_group_applied(g);
         kl_group_fresh_send(g, m->server_id, extra.sent_us, &extra);
         transmit_append(g, m, &extra);
@@ -425,6 +426,7 @@ static void receive_raft(struct kl_group *g, uint64_t from, struct raft_message 
             g->heard.node = from;
             g->heard.sent_us = extra->sent_us;
             g->heard.everywhere = extra->everywhere;
+            kl_tail_learn(&g->archive.tail, &extra->archive);
             g->heard.at_us = kl_group_now_us(g);
             kl_group_fresh_heard(g, m->append_entries.leader_commit, extra);
             kl_group_read_index_heard(g, m->append_entries.leader_commit, extra->applied);
@@ -554,6 +556,7 @@ void kl_group_step(struct kl_group *g)
     kl_group_propagation_step(g);
     kl_group_space_step(g);
     kl_group_demand_step(g);
+    kl_group_archive_step(g);
     kl_group_write_step(g);
     kl_placement_step(g);
     kl_group_steer_step(g);
@@ -591,6 +594,7 @@ static void group_release(struct kl_group *g)
     kl_batch_done(&g->batch);
     kl_buf_wipe(&g->entry);
     kl_io_wrapper_done(&g->io_wrapper);
+    kl_tail_skip(&g->archive.tail, UINT64_MAX);
 }
 
 void kl_group_free(struct kl_group *g)
@@ -599,6 +603,7 @@ void kl_group_free(struct kl_group *g)
     kl_mailbox_done(&g->confirms);
     kl_mailbox_done(&g->read_index.arrivals);
     kl_mailbox_done(&g->propagations);
+    kl_tail_done(&g->archive.tail);
     kl_free(g);
 }
 
@@ -629,6 +634,7 @@ static void raft_configure(struct kl_group *g, struct raft_io *io)
         .fatal = io_wrapper_fatal,
         .damaged = io_wrapper_damaged,
         .now_us = io_wrapper_now_us,
+        .loaded = kl_group_archive_loaded,
     };
 
     r->tracer = NULL; /* libraft's tracer shares one buffer among all threads */
@@ -676,6 +682,7 @@ enum kl_status kl_group_open(const struct kl_group_host *host,
     }
     g->entry_bytes = 1024;
     kl_group_pins_init(g);
+    kl_group_archive_init(g);
     atomic_store(&g->gate, KL_GATE_SHUT); /* no reads until Raft has restored the state */
     g->backlog_tail = &g->backlog;
     g->queue_tail = &g->queue;

@@ -21,6 +21,7 @@
 #include "server/core/core.h"
 #include "server/peers/lane.h"
 #include "server/raft/group/placement.h"
+#include "server/raft/log/archived.h"
 #include "server/runtime/clock.h"
 #include "server/runtime/histogram.h"
 #include "server/runtime/mailbox.h"
@@ -92,6 +93,9 @@ struct kl_group_options {
     unsigned seed; /* raft_seed(); 0 = from entropy */
     /* As kl_log_probe_disk(). NULL: the disk is assumed to respond (stall.c). */
     void (*probe_disk)(const char *dir);
+    /* The archive's progress at startup, and kl_archive_progress_save() or NULL. */
+    struct kl_archive_progress archived;
+    void (*save_archived)(const char *dir, const struct kl_archive_progress *progress);
     /* store_open opens the live store or, with `staged`, the store being received from a leader;
      * the host chooses LevelDB or memory. store_adopt replaces the live store with the staged one,
      * atomically across crashes; both are closed when it is called. */
@@ -292,6 +296,28 @@ unsigned kl_group_pins(struct kl_group *group);
 bool kl_group_pins_before(struct kl_group *group, uint64_t index);
 /* The id of the pin at which replicas are compared. */
 #define KL_COMPARE_PIN "compare replicas"
+
+/* ---- the continuous archive (tail.h) ---- */
+
+/* Records the call of an archiver at the leader, which tells the followers. `stored` and stored_ms
+ * are 0 if its chain is not in the destination yet. [any] */
+void kl_group_archive_report(struct kl_group *group, const struct kl_archive_progress *report);
+/* The index and the timestamp of a command entry. */
+struct kl_log_position {
+    uint64_t index, time_ms;
+};
+/* Fills an empty buffer with a page of the committed entries after *position, as the plaintext of a
+ * segment (common/formats/archive_segment.h), and advances *position. Returns KL_NOT_FOUND if they
+ * are no longer kept. [any] */
+KL_MUST_USE enum kl_status kl_group_archive_read(struct kl_group *group,
+                                                 struct kl_log_position *position,
+                                                 struct kl_buf *entries, bool *more);
+struct kl_archive_status {
+    bool known;         /* an archiver has called within the last 7 days */
+    uint64_t lag_ms;    /* age of the oldest entry that no destination has; 0 = none */
+    uint64_t silent_ms; /* time since the last call of an archiver */
+};
+struct kl_archive_status kl_group_archive_status(struct kl_group *group); /* [any] */
 
 /* ---- status, leadership transfer and membership ---- */
 

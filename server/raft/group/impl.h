@@ -31,6 +31,7 @@
 #include "server/raft/group/fitness.h"
 #include "server/raft/group/group.h"
 #include "server/raft/group/request_ids.h"
+#include "server/raft/group/tail.h"
 #include "server/raft/libraft/io_wrapper.h"
 #include "server/raft/libraft/message.h"
 #include "server/raft/snapshot/snapshot.h"
@@ -367,6 +368,15 @@ struct kl_group {
     struct kl_overdue overdue;
     _Atomic bool quarantined;
 
+    struct {
+        struct kl_tail tail;
+        /* The results of kl_tail_trim() in the last step. */
+        uint64_t kept_after;
+        struct kl_archive_progress progress;
+        struct kl_archive_progress saved;
+        uint64_t save_us; /* earliest start of the next save */
+    } archive;
+
     /* State streams. */
     struct kl_stream_out *out[KL_STREAMS_MAX];
     struct kl_stream_in *in;
@@ -500,6 +510,13 @@ struct kl_ack *kl_group_ack(struct kl_group *g, uint64_t node);
  * or 0. With `asked`, Confirm requests count too; they do not stop a node from voting, so they must
  * not extend the lease. */
 uint64_t kl_group_majority_us(struct kl_group *g, bool asked);
+
+/* archive.c */
+void kl_group_archive_init(struct kl_group *g);
+void kl_group_archive_step(struct kl_group *g);
+/* Fills the tail with the entries that the snapshot covers, which libraft will not apply again. */
+void kl_group_archive_loaded(void *ctx, const struct raft_snapshot *snapshot, raft_index start,
+                             const struct raft_entry *entries, size_t n);
 
 /* pin.c */
 void kl_group_pins_init(struct kl_group *g);

@@ -147,6 +147,9 @@ static int wrapper_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         if (*snapshot != NULL) {
             snapshot_keep(w, *snapshot, &w->newest);
         }
+        if (*snapshot != NULL && w->owner.loaded != NULL) {
+            w->owner.loaded(w->owner.ctx, *snapshot, *start_index, *entries, *n_entries);
+        }
     }
     return rv;
 }

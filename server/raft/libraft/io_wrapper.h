@@ -100,6 +100,9 @@ struct kl_io_wrapper_owner {
     /* Reads a monotonic clock in microseconds, to measure syncs; the storage's own time stands still
      * while it blocks. If NULL, syncs are not measured. */
     uint64_t (*now_us)(void *ctx);
+    /* Shows the log at startup, if it has a snapshot. May be NULL. */
+    void (*loaded)(void *ctx, const struct raft_snapshot *snapshot, raft_index start,
+                   const struct raft_entry *entries, size_t n);
 };
 
 /* An in-memory copy of a Raft snapshot, so that reading the newest one can neither block nor

@@ -344,6 +344,9 @@ enum kl_status kl_message_decode(uint64_t from_node, const Kluis__Peer__Message 
         x.echo = in->append_entries->echo;
         x.held_us = in->append_entries->held_us;
         x.everywhere = in->append_entries->everywhere;
+        x.archive = (struct kl_archive_progress){
+            in->append_entries->archive_keep, in->append_entries->archive_stored,
+            in->append_entries->archive_stored_ms, in->append_entries->archive_seen_ms};
         x.applied = in->append_entries->applied;
         st = decode_append(in->append_entries, &m);
         break;
@@ -422,6 +425,10 @@ static enum kl_status encode_append(const struct raft_append_entries *a,
     body.echo = extra->echo;
     body.held_us = extra->held_us;
     body.everywhere = extra->everywhere;
+    body.archive_keep = extra->archive.keep;
+    body.archive_stored = extra->archive.stored;
+    body.archive_stored_ms = extra->archive.stored_ms;
+    body.archive_seen_ms = extra->archive.seen_ms;
     body.applied = extra->applied;
     if (n != 0) {
         entries = kl_calloc(n, sizeof *entries);

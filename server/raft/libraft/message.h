@@ -8,6 +8,7 @@
 #define KL_RAFT_LIBRAFT_MESSAGE_H
 
 #include "common/buf.h"
+#include "server/raft/log/archived.h"
 
 #include "peer.pb-c.h"
 
@@ -30,6 +31,7 @@ struct kl_message_extra {
     uint64_t sent_us; /* send time of an AppendEntries, echoed in its result */
     /* AppendEntries: as in proto/peer.proto. */
     uint64_t fresh_us, echo, held_us, everywhere;
+    struct kl_archive_progress archive;
     uint64_t stamp;    /* in a result: the follower's timestamp, to be echoed */
     uint64_t log_end;  /* in a rejection: the follower's last log index plus one */
     uint64_t applied;  /* the sender's applied index */

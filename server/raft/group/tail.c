@@ -1,0 +1,275 @@
+/* Implements tail.h. */
+#include "server/raft/group/tail.h"
+
+#include "common/alloc.h"
+#include "common/formats/archive_segment.h"
+#include "server/core/entry.h"
+
+enum {
+    PAGE_BYTES = 512 << 10,
+    /* Several archivers, or two chains of one, need no table of positions: the lowest position of
+     * each period of this length is kept during the next. */
+    WINDOW_US = 30000000,
+    FORGET_MS = 7 * 86400000, /* An archiver that is silent for this long was switched off. */
+};
+
+struct kl_tail_entry {
+    uint64_t index, time_ms, added_us;
+    size_t len;
+    uint8_t bytes[];
+};
+
+void kl_tail_init(struct kl_tail *t, const struct kl_clock *clock, size_t bytes_max,
+                  uint64_t age_max_us)
+{
+    *t = (struct kl_tail){.clock = clock, .bytes_max = bytes_max, .age_max_us = age_max_us};
+    (void)pthread_mutex_init(&t->lock, NULL);
+}
+
+/* ---- entries ---- */
+
+static void drop_first(struct kl_tail *t)
+{
+    struct kl_tail_entry *e = t->entries[t->first++];
+
+    t->base = e->index;
+    t->base_ms = e->time_ms;
+    t->bytes -= sizeof *e + e->len;
+    kl_wipe(e->bytes, e->len);
+    kl_free(e);
+}
+
+static void restart_after(struct kl_tail *t, uint64_t index, uint64_t time_ms)
+{
+    while (t->first < t->n) {
+        drop_first(t);
+    }
+    t->base = t->last = index;
+    t->base_ms = time_ms;
+}
+
+void kl_tail_done(struct kl_tail *t)
+{
+    restart_after(t, 0, 0);
+    kl_free((void *)t->entries);
+    (void)pthread_mutex_destroy(&t->lock);
+}
+
+static bool make_room(struct kl_tail *t)
+{
+    const size_t used = t->n - t->first;
+    const size_t room = 2 * used + 64;
+    struct kl_tail_entry **entries;
+
+    if (t->n < t->room) {
+        return true;
+    }
+    entries = (struct kl_tail_entry **)kl_calloc(room, sizeof(struct kl_tail_entry *));
+    if (entries == NULL) {
+        return false;
+    }
+    for (size_t i = 0; i < used; i++) {
+        entries[i] = t->entries[t->first + i];
+    }
+    kl_free((void *)t->entries);
+    t->entries = entries;
+    t->first = 0;
+    t->n = used;
+    t->room = room;
+    return true;
+}
+
+/* Returns the place of the first entry after `index`, which is t->n if there is none. */
+static size_t find_after(const struct kl_tail *t, uint64_t index)
+{
+    size_t low = t->first;
+    size_t high = t->n;
+
+    while (low < high) {
+        const size_t middle = low + (high - low) / 2;
+
+        if (t->entries[middle]->index <= index) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+static void find_oldest(struct kl_tail *t)
+{
+    const uint64_t stored = t->progress.stored;
+
+    t->oldest_ms = stored >= t->last  ? 0
+                   : stored < t->base ? t->progress.stored_ms
+                                      : t->entries[find_after(t, stored)]->time_ms;
+}
+
+static void append(struct kl_tail *t, uint64_t index, uint64_t time_ms, struct kl_bytes entry)
+{
+    struct kl_tail_entry *e =
+        t->wanted_until_us != 0 && make_room(t) ? kl_malloc(sizeof *e + entry.len) : NULL;
+
+    if (t->oldest_ms == 0 && index > t->progress.stored) {
+        t->oldest_ms = time_ms;
+    }
+    if (e == NULL) {
+        restart_after(t, index, time_ms);
+        return;
+    }
+    *e = (struct kl_tail_entry){index, time_ms, kl_clock_mono_us(t->clock), entry.len};
+    memcpy(e->bytes, entry.ptr, entry.len);
+    t->entries[t->n++] = e;
+    t->bytes += sizeof *e + e->len;
+    t->last = index;
+    while (t->bytes > t->bytes_max && t->n - t->first > 1) {
+        drop_first(t);
+    }
+}
+
+void kl_tail_add(struct kl_tail *t, uint64_t index, struct kl_bytes entry)
+{
+    (void)pthread_mutex_lock(&t->lock);
+    if (index > t->last) {
+        append(t, index, kl_entry_time_ms(entry), entry);
+    }
+    (void)pthread_mutex_unlock(&t->lock);
+}
+
+void kl_tail_skip(struct kl_tail *t, uint64_t index)
+{
+    (void)pthread_mutex_lock(&t->lock);
+    if (index > t->last) {
+        restart_after(t, index, 0);
+        find_oldest(t);
+    }
+    (void)pthread_mutex_unlock(&t->lock);
+}
+
+uint64_t kl_tail_trim(struct kl_tail *t, struct kl_archive_progress *progress)
+{
+    uint64_t kept_after = UINT64_MAX;
+
+    (void)pthread_mutex_lock(&t->lock);
+    if (t->wanted_until_us != 0) {
+        const uint64_t now_us = kl_clock_mono_us(t->clock);
+
+        t->wanted_until_us = now_us < t->wanted_until_us ? t->wanted_until_us : 0;
+        while (t->first < t->n &&
+               (t->wanted_until_us == 0 || t->entries[t->first]->index <= t->progress.keep ||
+                now_us - t->entries[t->first]->added_us > t->age_max_us)) {
+            drop_first(t);
+        }
+        kept_after = t->base;
+    } else if (t->progress.seen_ms != 0 &&
+               kl_clock_wall_ms(t->clock) > t->progress.seen_ms + FORGET_MS) {
+        t->progress = (struct kl_archive_progress){.seen_ms = 0};
+    }
+    *progress = t->progress;
+    (void)pthread_mutex_unlock(&t->lock);
+    return kept_after;
+}
+
+/* Returns true if the entry before the place `at` is the one at the position. The timestamp tells
+ * it from another entry with its index, which a recovery has discarded. */
+static bool follows(const struct kl_tail *t, size_t at, const struct kl_log_position *position)
+{
+    const uint64_t index = at == t->first ? t->base : t->entries[at - 1]->index;
+    const uint64_t time_ms = at == t->first ? t->base_ms : t->entries[at - 1]->time_ms;
+
+    return index == position->index && (time_ms == 0 || time_ms == position->time_ms);
+}
+
+enum kl_status kl_tail_read(struct kl_tail *t, struct kl_log_position *position,
+                            struct kl_buf *entries, bool *more)
+{
+    enum kl_status st;
+    size_t at;
+
+    (void)pthread_mutex_lock(&t->lock);
+    at = find_after(t, position->index);
+    st = follows(t, at, position) ? KL_OK : KL_NOT_FOUND;
+    for (; st == KL_OK && at < t->n; at++) {
+        const struct kl_tail_entry *e = t->entries[at];
+        uint8_t *p = NULL;
+
+        if (entries->len != 0 && entries->len + e->len > PAGE_BYTES) {
+            break;
+        }
+        st = kl_buf_grow(entries, KL_ARCHIVE_ENTRY_HEAD + e->len, &p);
+        if (st == KL_OK) {
+            kl_put_be64(p, e->index);
+            kl_put_be32(p + 8, (uint32_t)e->len);
+            memcpy(p + KL_ARCHIVE_ENTRY_HEAD, e->bytes, e->len);
+            *position = (struct kl_log_position){e->index, e->time_ms};
+        }
+    }
+    *more = at < t->n;
+    (void)pthread_mutex_unlock(&t->lock);
+    return st;
+}
+
+/* ---- the progress of the archivers ---- */
+
+static void take(struct kl_tail *t, const struct kl_archive_progress *progress)
+{
+    if (progress->stored_ms > t->progress.stored_ms) {
+        t->progress.stored = progress->stored;
+        t->progress.stored_ms = progress->stored_ms;
+        find_oldest(t);
+    }
+    t->progress.keep = progress->keep;
+    t->progress.seen_ms = progress->seen_ms;
+    t->wanted_until_us = kl_clock_mono_us(t->clock) + t->age_max_us;
+}
+
+void kl_tail_learn(struct kl_tail *t, const struct kl_archive_progress *progress)
+{
+    (void)pthread_mutex_lock(&t->lock);
+    if (progress->seen_ms > t->progress.seen_ms) {
+        take(t, progress);
+    }
+    (void)pthread_mutex_unlock(&t->lock);
+}
+
+static uint64_t lower(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+void kl_tail_report(struct kl_tail *t, const struct kl_archive_progress *report)
+{
+    struct kl_archive_progress next = *report;
+    uint64_t now_us;
+
+    (void)pthread_mutex_lock(&t->lock);
+    now_us = kl_clock_mono_us(t->clock);
+    if (now_us - t->window_us >= WINDOW_US) {
+        t->progress.keep = t->window_keep;
+        t->window_keep = report->keep;
+        t->window_us = now_us;
+    }
+    t->window_keep = lower(t->window_keep, report->keep);
+    next.keep = lower(t->progress.keep, report->keep);
+    /* Followers take only a later time. */
+    next.seen_ms = next.seen_ms > t->progress.seen_ms ? next.seen_ms : t->progress.seen_ms + 1;
+    if (t->progress.stored_ms == 0 && next.stored_ms == 0) {
+        next.stored_ms = report->seen_ms - 1; /* The lag counts from the first call. */
+    }
+    take(t, &next);
+    (void)pthread_mutex_unlock(&t->lock);
+}
+
+struct kl_archive_status kl_tail_status(struct kl_tail *t)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(t->clock);
+    struct kl_archive_status status;
+
+    (void)pthread_mutex_lock(&t->lock);
+    status.silent_ms = now_ms - lower(now_ms, t->progress.seen_ms);
+    status.known = now_ms != 0 && t->progress.seen_ms != 0 && status.silent_ms <= FORGET_MS;
+    status.lag_ms = t->oldest_ms == 0 ? 0 : now_ms - lower(now_ms - 1, t->oldest_ms);
+    (void)pthread_mutex_unlock(&t->lock);
+    return status.known ? status : (struct kl_archive_status){.known = false};
+}
