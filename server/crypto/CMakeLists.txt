@@ -1,7 +1,7 @@
 pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
 kluis_library(kl_crypto
   arena.c file_permissions.c files.c memory.c private.c
-  backup/archive.c backup/blob.c backup/recovery.c
+  backup/archive.c backup/blob.c backup/recovery.c backup/segment.c
   keyring/aead.c keyring/change.c keyring/envelope.c keyring/keyring.c keyring/seal.c keyring/shares.c
   pkey/cache.c pkey/cost.c pkey/held.c pkey/jwk.c pkey/pkey.c pkey/read.c pkey/transfer.c pkey/use.c
   x509/crl.c

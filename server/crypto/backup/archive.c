@@ -2,8 +2,11 @@
 #include "server/crypto/backup/archive.h"
 
 #include "common/alloc.h"
+#include "common/arena.h"
 #include "common/names.h"
 #include "server/crypto/keyring/ring.h"
+
+#include "archive.pb-c.h"
 
 #include <ctype.h>
 
@@ -54,9 +57,21 @@ struct kl_archive {
 
 /* ---- the header ---- */
 
+static bool is_base(const uint8_t *head)
+{
+    return memcmp(head, KL_ARCHIVE_BASE, MAGIC_LEN) == 0; /* not secret */
+}
+
 static bool is_group(const uint8_t *head)
 {
-    return memcmp(head, KL_ARCHIVE_GROUP, MAGIC_LEN) == 0; /* not secret */
+    return is_base(head) || memcmp(head, KL_ARCHIVE_GROUP, MAGIC_LEN) == 0; /* not secret */
+}
+
+/* Returns the key that the header names, or NULL if the ring lacks it. */
+static const uint8_t *key_of(const struct kl_keyring *ring, const uint8_t *head)
+{
+    return is_base(head) ? kl_ring_root(ring, kl_get_be32(head + AT_ROOT_ID))
+                         : kl_ring_geography_root(ring, head + AT_ROOT_ID);
 }
 
 static enum kl_status derive(const struct kl_keyring *ring, const uint8_t *head,
@@ -67,7 +82,7 @@ static enum kl_status derive(const struct kl_keyring *ring, const uint8_t *head,
     memcpy(info, is_group(head) ? group_info : key_info, sizeof key_info - 1);
     memcpy(info + sizeof key_info - 1, head + AT_GEOGRAPHY, GEOGRAPHY_LEN + SUBSCRIPTION_LEN);
     _Static_assert(sizeof *keys == (size_t)3 * KL_KEY_LEN, "no padding between the keys");
-    return kl_hkdf(kl_bytes_of(kl_ring_geography_root(ring, head + AT_ROOT_ID), KL_KEY_LEN),
+    return kl_hkdf(kl_bytes_of(key_of(ring, head), KL_KEY_LEN),
                    kl_bytes_of(head + AT_SALT, SALT_LEN), kl_bytes_of(info, sizeof info),
                    keys->head, sizeof *keys);
 }
@@ -91,10 +106,18 @@ enum kl_status kl_archive_new(struct kl_keyring *ring, const struct kl_archive_h
         return KL_INVALID_ARGUMENT;
     }
     kl_wipe(out, KL_ARCHIVE_HEAD_LEN); /* Text fields are padded with zeros. */
-    memcpy(out, head->of_group ? KL_ARCHIVE_GROUP : KL_ARCHIVE_MAGIC, MAGIC_LEN);
+    memcpy(out,
+           head->base_root != 0 ? KL_ARCHIVE_BASE
+           : head->of_group     ? KL_ARCHIVE_GROUP
+                                : KL_ARCHIVE_MAGIC,
+           MAGIC_LEN);
     kl_put_be32(out + AT_FORMAT, FORMAT);
     memcpy(out + AT_ID, head->id, KL_ID_LEN);
-    memcpy(out + AT_ROOT_ID, ring->geography_root_ids[0], KL_ID_LEN);
+    if (head->base_root != 0) {
+        kl_put_be32(out + AT_ROOT_ID, head->base_root);
+    } else {
+        memcpy(out + AT_ROOT_ID, ring->geography_root_ids[0], KL_ID_LEN);
+    }
     memcpy(out + AT_GEOGRAPHY, head->geography, strlen(head->geography));
     for (size_t i = 0; i < SUBSCRIPTION_LEN; i++) {
         out[AT_SUBSCRIPTION + i] = (uint8_t)tolower((unsigned char)head->subscription[i]);
@@ -136,6 +159,7 @@ enum kl_status kl_archive_peek(struct kl_bytes in, struct kl_archive_head *head)
     char vault[VAULT_LEN + 1];
 
     if (n == 0 || (!kl_bytes_eq(kl_bytes_of(in.ptr, n), kl_bytes_of(KL_ARCHIVE_MAGIC, n)) &&
+                   !kl_bytes_eq(kl_bytes_of(in.ptr, n), kl_bytes_of(KL_ARCHIVE_BASE, n)) &&
                    !kl_bytes_eq(kl_bytes_of(in.ptr, n), kl_bytes_of(KL_ARCHIVE_GROUP, n)))) {
         return KL_BLOB_MALFORMED;
     }
@@ -146,6 +170,8 @@ enum kl_status kl_archive_peek(struct kl_bytes in, struct kl_archive_head *head)
         return in.len < KL_ARCHIVE_HEAD_LEN ? KL_BLOB_TRUNCATED : KL_BLOB_MALFORMED;
     }
     *head = (struct kl_archive_head){.of_group = is_group(in.ptr),
+                                     .base_root =
+                                         is_base(in.ptr) ? kl_get_be32(in.ptr + AT_ROOT_ID) : 0,
                                      .cluster_tag = kl_get_be32(in.ptr + AT_SALT),
                                      .index = kl_get_be64(in.ptr + AT_INDEX),
                                      .time_ms = kl_get_be64(in.ptr + AT_TIME)};
@@ -171,7 +197,7 @@ enum kl_status kl_archive_open(struct kl_keyring *ring, struct kl_bytes head, co
     if (st != KL_OK) {
         return st;
     }
-    if (kl_ring_geography_root(ring, head.ptr + AT_ROOT_ID) == NULL ||
+    if (key_of(ring, head.ptr) == NULL ||
         (geography != NULL && strcmp(h.geography, geography) != 0)) {
         return KL_BLOB_GEOGRAPHY;
     }
@@ -210,6 +236,18 @@ void kl_archive_free(struct kl_archive *a)
 }
 
 /* ---- parts ---- */
+
+enum kl_status kl_backup_add_record(struct kl_buf *plain, struct kl_bytes key,
+                                    struct kl_bytes value)
+{
+    Kluis__Archive__Record record = KLUIS__ARCHIVE__RECORD__INIT;
+    enum kl_status st;
+
+    record.key = kl_pb_data(key);
+    record.value = kl_pb_data(value);
+    st = kl_buf_put_be32(plain, (uint32_t)kluis__archive__record__get_packed_size(&record));
+    return st == KL_OK ? kl_pb_pack(&record.base, plain) : st;
+}
 
 static void bind_part(const struct kl_archive *a, const struct kl_archive_place *place, bool last,
                       uint8_t out[BINDING_LEN])

@@ -6,7 +6,7 @@
  * Its info is "kluis vault backup 1" or "kluis group backup 1", followed by the geography and the
  * subscription, padded as in the header. Every node in the geography can derive the keys, so
  * another node can continue a backup. That node may encrypt the same part again, so nonces are
- * random.
+ * random. The base of a continuous archive uses a root key instead, which no other cluster shares.
  */
 #ifndef KL_CRYPTO_BACKUP_ARCHIVE_H
 #define KL_CRYPTO_BACKUP_ARCHIVE_H
@@ -16,7 +16,8 @@
 #include "server/crypto/keyring/keyring.h"
 
 struct kl_archive_head {
-    bool of_group; /* True for the backup of a group, false for that of a vault. */
+    bool of_group;      /* True for the backup of a group, false for that of a vault. */
+    uint32_t base_root; /* In the base of an archive, the version of the root key; otherwise 0. */
     uint8_t id[KL_ID_LEN];
     char geography[KL_LOCATION_MAX + 1];
     char subscription[37];
@@ -68,5 +69,14 @@ KL_MUST_USE enum kl_status kl_archive_open_cursor(const struct kl_archive *a,
 
 /* The key of the record Settings (proto/archive.proto) in a cluster backup. No store has it. */
 #define KL_BACKUP_SETTINGS_KEY "#"
+
+/* Appends a record of a store to the plaintext of a part. */
+KL_MUST_USE enum kl_status kl_backup_add_record(struct kl_buf *plain, struct kl_bytes key,
+                                                struct kl_bytes value);
+/* Returns true for the keys of remembered requests and events, which no restored cluster has. */
+static inline bool kl_backup_leaves_out(struct kl_bytes key)
+{
+    return key.len != 0 && (key.ptr[0] == 'q' || key.ptr[0] == 'e' || key.ptr[0] == 'h');
+}
 
 #endif

@@ -294,7 +294,7 @@ static void cache_put(struct kl_keyring *ring, struct kl_bytes vault_id, struct 
     (void)pthread_mutex_unlock(&ring->lock);
 }
 
-static const uint8_t *find_root(const struct kl_keyring *ring, uint32_t version)
+const uint8_t *kl_ring_root(const struct kl_keyring *ring, uint32_t version)
 {
     for (size_t i = 0; i < ring->roots_n; i++) {
         if (ring->versions[i] == version) {
@@ -321,7 +321,7 @@ enum kl_status kl_ring_vault_key(struct kl_keyring *ring, struct kl_bytes vault_
     if (st != KL_OK) {
         return st;
     }
-    root = find_root(ring, id.root_version);
+    root = kl_ring_root(ring, id.root_version);
     if (root == NULL) {
         return id.root_version == 0 ? KL_CRYPTO : KL_SEALED;
     }

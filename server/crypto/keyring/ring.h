@@ -52,6 +52,8 @@ struct kl_ciphertext_id kl_ring_geography_id(struct kl_bytes fingerprint);
 /* Computes the id of a geography root, which reveals nothing about the key. */
 KL_MUST_USE enum kl_status kl_ring_fingerprint(const uint8_t root[KL_KEY_LEN],
                                                uint8_t out[KL_ID_LEN]);
+/* Returns the root key of that version, borrowed from the ring, or NULL. */
+const uint8_t *kl_ring_root(const struct kl_keyring *ring, uint32_t version);
 /* Returns the geography root with that fingerprint, borrowed from the ring, or NULL. */
 const uint8_t *kl_ring_geography_root(const struct kl_keyring *ring, const uint8_t id[KL_ID_LEN]);
 /* Replace a field of a record with a copy of `from`, or with `key` wrapped by the seal. */

@@ -4,13 +4,14 @@
  * of one moment, and the caller holds the cursor between pages.
  *
  * Records that matter only to the running cluster are left out: the stored results for retried
- * requests, and the event feed.
+ * requests, and the event feed. The base of an archive has them, because a replay needs them.
  */
 #include "server/handlers/backup/backups.h"
 
 #include "common/alloc.h"
 #include "server/core/backups.h"
 #include "server/core/records/store_keys.h"
+#include "server/handlers/backup/archive.h"
 #include "server/handlers/backup/fence.h"
 #include "server/handlers/backup/settings.h"
 
@@ -30,17 +31,11 @@ struct page {
 
 /* ---- parts ---- */
 
-static bool is_left_out(struct kl_bytes key)
-{
-    return key.len != 0 && (key.ptr[0] == 'q' || key.ptr[0] == 'e' || key.ptr[0] == 'h');
-}
-
 static bool add(void *arg, struct kl_bytes key, struct kl_bytes value)
 {
     struct page *p = arg;
-    Kluis__Archive__Record record = KLUIS__ARCHIVE__RECORD__INIT;
 
-    if (is_left_out(key)) {
+    if (kl_archive_head(p->archive)->base_root == 0 && kl_backup_leaves_out(key)) {
         return kl_call_awaited(p->call) == KL_OK;
     }
     if (p->plain.len >= KL_ARCHIVE_PART_FULL) {
@@ -51,10 +46,7 @@ static bool add(void *arg, struct kl_bytes key, struct kl_bytes value)
         p->st = KL_CORRUPT;
         return false;
     }
-    record.key = kl_pb_data(key);
-    record.value = kl_pb_data(value);
-    p->st = kl_buf_put_be32(&p->plain, (uint32_t)kluis__archive__record__get_packed_size(&record));
-    p->st = p->st == KL_OK ? kl_pb_pack(&record.base, &p->plain) : p->st;
+    p->st = kl_backup_add_record(&p->plain, key, value);
     memcpy(p->after.bytes, key.ptr, key.len);
     p->after.len = key.len;
     p->records++;
@@ -184,6 +176,11 @@ static enum kl_status describe_cluster(struct kl_call *call, const struct kl_vie
     return st == KL_OK ? kl_backup_add_fence(call->arena, pinned, r) : st;
 }
 
+static bool is_for_archive(const struct kl_call *call)
+{
+    return call->route->method == KL_RPC(Cluster, ArchiveBegin);
+}
+
 static enum kl_status begun(struct kl_call *call, enum kl_status status, struct kl_bytes packed,
                             struct kl_plan *plan)
 {
@@ -206,6 +203,10 @@ static enum kl_status begun(struct kl_call *call, enum kl_status status, struct 
     head.index = read.applied;
     st = kl_group_id(call->group) == 0 ? describe_cluster(call, &read.view, r)
                                        : kl_backup_check_moves(call, &read.view, head.time_ms);
+    if (st == KL_OK && is_for_archive(call)) {
+        head.base_root = kl_keyring_root(call->keyring);
+        st = kl_archive_start_chain(call, req->id.data, &read.view, r);
+    }
     kl_group_read_pinned_end(call->group, &read);
     if (st == KL_CHANGED) {
         return kl_backup_release_and_retry(call, req->id, plan);
@@ -229,6 +230,7 @@ enum kl_status kl_plan_cluster_backup_begin(struct kl_call *call, struct kl_plan
     if (st == KL_OK && kl_core_keyring(&call->read->view, call->arena, &ring) == KL_OK) {
         st = check_handover(call, ring);
     }
+    st = st == KL_OK && is_for_archive(call) ? kl_archive_prepare_chain(call) : st;
     if (st != KL_OK) {
         return st;
     }

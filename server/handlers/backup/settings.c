@@ -29,7 +29,6 @@ static enum kl_status pack_settings(struct kl_call *call, struct kl_bytes *out)
 enum kl_status kl_backup_put_settings(struct kl_call *call, const struct kl_view *pinned,
                                       struct kl_buf *plain)
 {
-    Kluis__Archive__Record record = KLUIS__ARCHIVE__RECORD__INIT;
     struct kl_bytes value = {NULL, 0};
     uint32_t level = KL_LEVEL_1;
     enum kl_status st;
@@ -42,10 +41,6 @@ enum kl_status kl_backup_put_settings(struct kl_call *call, const struct kl_view
         return st;
     }
     st = pack_settings(call, &value);
-    record.key = kl_pb_data(kl_bytes_str(KL_BACKUP_SETTINGS_KEY));
-    record.value = kl_pb_data(value);
-    if (st == KL_OK) {
-        st = kl_buf_put_be32(plain, (uint32_t)kluis__archive__record__get_packed_size(&record));
-    }
-    return st == KL_OK ? kl_pb_pack(&record.base, plain) : st;
+    return st == KL_OK ? kl_backup_add_record(plain, kl_bytes_str(KL_BACKUP_SETTINGS_KEY), value)
+                       : st;
 }
