@@ -22,6 +22,7 @@ kluis_library(kl_cli
   access/az_env.c access/browser_login.c access/group.c access/login.c access/principal.c
   access/report.c access/role.c access/trust.c
   agent/agent.c agent/config.c agent/content.c agent/install.c agent/process.c agent/supervise.c agent/watch.c
+  archive/chain.c archive/list.c archive/run.c
   backup/backup.c backup/cluster_backup.c backup/job.c backup/recovery.c backup/rehearse.c
   backup/origin.c backup/prune.c backup/restore_objects.c backup/run.c
   agent/certificate.c agent/exec.c agent/family.c agent/pid_file.c agent/template.c bulk/member.c bulk/spellings.c
@@ -43,7 +44,7 @@ kluis_library(kl_cli
   vaults/access_policy.c vaults/events.c vaults/purge_status.c vaults/vault.c vaults/walk.c
   vaults/expiring.c vaults/webhooks.c)
 target_link_libraries(kl_cli PUBLIC kl_cli_support OpenSSL::Crypto kl_fetch kl_http_listener kl_json kl_proto)
-target_link_libraries(kl_cli PRIVATE kl_audit_search kl_commit PkgConfig::YAML)
+target_link_libraries(kl_cli PRIVATE kl_archive kl_audit_search kl_commit PkgConfig::YAML)
 
 kluis_program(kluis main.c)
 target_link_libraries(kluis PRIVATE kl_cli)

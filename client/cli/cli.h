@@ -124,6 +124,7 @@ enum kl_cli_connection {
     KL_CONNECTION_ANONYMOUS, /* No token is read, as its file may depend on the cluster. */
     KL_CONNECTION_OWN_LOGIN, /* The command logs in with the credentials in its options. */
     KL_CONNECTION_AGENT,     /* The command logs in later if it keeps files up to date. */
+    KL_CONNECTION_SERVICE,   /* The command runs until it is stopped, and logs in when it can. */
 };
 
 struct kl_cli_result { /* Describes the JSON that a command prints. */

@@ -181,15 +181,16 @@ int kl_cli_log_in(struct kl_cli *cli)
     return st == KLUIS_OK ? KL_CLI_OK : kl_cli_login_failed(cli, st);
 }
 
-/* Returns true if the command keeps files up to date. It must start while the cluster is down, so
- * it logs in later. */
+/* Returns true if the command keeps files or an archive up to date. It must start while the cluster
+ * is down, so it logs in later. */
 static bool is_agent(const struct kl_cli *cli)
 {
     const bool watches = kl_cli_use_of(cli->command, KL_OPT_ONCE) != NULL
                              ? !cli->args.given[KL_OPT_ONCE]
                              : cli->args.given[KL_OPT_WATCH_SECRETS];
 
-    return cli->command->connection == KL_CONNECTION_AGENT && watches;
+    return cli->command->connection == KL_CONNECTION_SERVICE ||
+           (cli->command->connection == KL_CONNECTION_AGENT && watches);
 }
 
 /* Returns true if the command uses its client until it is stopped. */
@@ -234,8 +235,11 @@ int kl_cli_connect(struct kl_cli *cli)
     kl_cli_progress_waiting(cli);
     kl_cli_trace(cli);
     if (is_agent(cli)) {
-        (void)use_credentials(cli); /* Its first login reports an unusable file, and tries again. */
-        return KL_CLI_OK;
+        st = use_credentials(cli);
+        /* An agent's first login reports an unusable file, and tries again. */
+        return st == KLUIS_OK || cli->command->connection == KL_CONNECTION_AGENT
+                   ? KL_CLI_OK
+                   : kl_cli_login_failed(cli, st);
     }
     return kl_cli_log_in(cli);
 }

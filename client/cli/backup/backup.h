@@ -2,8 +2,10 @@
 #ifndef KL_CLI_BACKUP_H
 #define KL_CLI_BACKUP_H
 
-#include "client/cli/cli.h"
+#include "client/cli/backup/job.h"
 #include "common/limits.h"
+
+#include "rpc.pb-c.h"
 
 /* ---- recovery.c ---- */
 /* Updates the cluster's recovery file in `dir`. Needs the permission to back up `vault`, or
@@ -36,6 +38,13 @@ int kl_cli_cluster_backup(struct kl_cli *cli);
 int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *done,
                                 const char **path, char identity[KL_ID_HEX_LEN + 1]);
 #define KL_CLI_CLUSTER_ENDING ".cluster"
+/* Receives the response of each group, the metadata group's first, before any group is read.
+ * Returns an exit code. */
+typedef int (*kl_cli_captured_fn)(void *arg, Kluis__V1__ClusterBackupBeginResponse *const *begun,
+                                  size_t n);
+/* Writes the base of an archive's chain to a temporary file, and flushes it. */
+int kl_cli_cluster_base(struct kl_cli *cli, struct kl_cli_job *job, FILE *to,
+                        kl_cli_captured_fn captured, void *arg);
 
 /* ---- run.c ---- */
 /* Renames the complete backup `from` to STEM-TIMESTAMP and the ending. If that name is taken, the

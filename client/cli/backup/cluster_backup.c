@@ -5,7 +5,7 @@
  * Each Raft group is read at a single log index: the vault groups first and the metadata group
  * last. A restore rebuilds the metadata group's name claims from the vaults that it finds.
  * The backup fails if a vault changes its group between the first and the last of those moments. While
- * vaults move, all groups are therefore captured before the first is read.
+ * vaults move, and for an archive, all groups are therefore captured before the first is read.
  */
 #include "client/cli/backup/backup.h"
 #include "client/cli/backup/job.h"
@@ -21,7 +21,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/file.h>
-#include <sys/random.h>
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
@@ -35,8 +34,10 @@ enum {
 struct saver {
     struct kl_cli *cli;
     struct kl_cli_progress *progress;
-    struct kl_cli_job job;
-    Kluis__V1__ClusterStatusResponse *status;
+    struct kl_cli_job *job;
+    kl_cli_captured_fn captured; /* NULL unless this is the base of an archive */
+    void *captured_arg;
+    Kluis__V1__ClusterStatusResponse *status; /* It is empty without the permission cluster/read. */
     const char *path;
     bool dated;       /* The time and an ending are appended to `path` when the file is complete. */
     uint64_t time_ms; /* the time of the group that was read first */
@@ -134,10 +135,14 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
 
     request.group = group;
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
-    /* The same id makes the second attempt use a snapshot that the first has left. */
+    /* The same id makes the second attempt use a snapshot that the first has left. The archiver
+     * retries by itself. */
     for (unsigned ms = QUIET_MS;; ms = PATIENCE_S * 1000 - QUIET_MS) {
-        st = kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupBegin), &request, NULL, ms, &response);
-        if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
+        st = kl_cli_rpc(s->cli,
+                        s->captured != NULL ? KL_RPC(Cluster, ArchiveBegin)
+                                            : KL_RPC(Cluster, BackupBegin),
+                        &request, NULL, ms, &response);
+        if (ms != QUIET_MS || s->captured != NULL || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             break;
         }
         say_wait(s, group);
@@ -161,18 +166,20 @@ static enum kluis_status read_on(struct saver *s,
 {
     static const struct timespec pause = {1, 0};
     const uint64_t until_us = kl_os_monotonic_us() + PATIENCE_S * UINT64_C(1000000);
+    const size_t nodes_n = s->indirect ? 1 : s->status->n_nodes;
     enum kluis_status first = KLUIS_OK;
+    uint32_t timeout_ms = QUIET_MS; /* A dead node must not use up the time for the others. */
 
     do {
-        for (size_t tried = 0; tried < s->status->n_nodes; tried++) {
-            const Kluis__V1__NodeStatus *node = s->status->nodes[s->node];
+        for (size_t tried = 0; tried < nodes_n; tried++) {
+            const Kluis__V1__NodeStatus *node = s->indirect ? NULL : s->status->nodes[s->node];
             void *response = NULL;
             enum kluis_status st =
-                kl_cli_job_cancelled(&s->job) ? KLUIS_CANCELLED
-                : !s->indirect && (node->removed || node->witness)
+                kl_cli_job_cancelled(s->job) ? KLUIS_CANCELLED
+                : node != NULL && (node->removed || node->witness)
                     ? KLUIS_UNAVAILABLE
                     : kl_cli_rpc(s->cli, KL_RPC(Cluster, BackupRead), request,
-                                 s->indirect ? NULL : node->client_address, 0, &response);
+                                 node == NULL ? NULL : node->client_address, timeout_ms, &response);
 
             if (st == KLUIS_OK) {
                 *out = response;
@@ -183,8 +190,9 @@ static enum kluis_status read_on(struct saver *s,
                 return st;
             }
             first = first == KLUIS_OK ? st : first;
-            s->node = (s->node + 1) % s->status->n_nodes;
+            s->node = (s->node + 1) % nodes_n;
         }
+        timeout_ms = 0;
     } while (kl_os_monotonic_us() < until_us && nanosleep(&pause, NULL) == 0);
     return first;
 }
@@ -206,7 +214,7 @@ static int read_group(struct saver *s, uint32_t group,
 
         if (st != KLUIS_OK) {
             code =
-                kl_cli_job_cancelled(&s->job)
+                kl_cli_job_cancelled(s->job)
                     ? kl_cli_complain(s->cli, KL_CLI_UNAVAILABLE, "cancelled: %s was not written",
                                       s->dated ? "the cluster backup" : s->path)
                     : kl_cli_failed(s->cli, st);
@@ -310,14 +318,14 @@ static enum kluis_status capture(struct saver *s, struct capture *c)
         end(s, 0);
         c->first->n_groups =
             c->first->n_groups < KL_GROUPS_MAX ? c->first->n_groups : KL_GROUPS_MAX;
-        if (!c->first->moving || c->first->n_groups == 0) {
+        if ((!c->first->moving && s->captured == NULL) || c->first->n_groups == 0) {
             return KLUIS_OK;
         }
         for (size_t i = c->first->n_groups; st == KLUIS_OK && i-- > 0;) {
             st = capture_group(s, c, i);
         }
         if (st != KLUIS_OK || is_consistent(c) || tries == CAPTURE_TRIES ||
-            kl_cli_job_cancelled(&s->job)) {
+            kl_cli_job_cancelled(s->job)) {
             return st;
         }
         release(s, c);
@@ -344,6 +352,9 @@ static int save_all(struct saver *s)
                : c.begun[0] != NULL && !is_consistent(&c) ? changed(s)
                                                           : put_head(s, c.first->keyring);
 
+    if (st == KLUIS_OK && code == KL_CLI_OK && s->captured != NULL) {
+        code = s->captured(s->captured_arg, c.begun, c.first->n_groups);
+    }
     for (size_t i = st == KLUIS_OK ? c.first->n_groups : 0; code == KL_CLI_OK && i-- > 0;) {
         st = c.begun[i] == NULL ? capture_group(s, &c, i) : KLUIS_OK;
         if (st != KLUIS_OK || (i == 0 && !is_consistent(&c))) {
@@ -466,27 +477,44 @@ static void report(const struct saver *s, uint64_t began_us)
     }
 }
 
+/* Chooses the backup's id and learns the nodes. The caller releases s->status and s->groups. */
+static int prepare(struct saver *s)
+{
+    enum kluis_status st;
+
+    if (!kl_os_random(s->id, sizeof s->id)) {
+        return local_failure(s);
+    }
+    st = kl_cli_status_best(s->cli, NULL, &s->status);
+    if (st == KLUIS_FORBIDDEN) {
+        s->status =
+            kl_cli_must(kluis__v1__cluster_status_response__unpack(&kl_pb_allocator, 0, NULL));
+    } else if (st != KLUIS_OK) {
+        return kl_cli_failed(s->cli, st);
+    }
+    s->indirect = s->status->n_nodes == 0;
+    s->groups = kl_cli_must(json_array());
+    return KL_CLI_OK;
+}
+
 /* Writes the file and reports it to the nodes. The caller releases s->groups. */
 static int back_up(struct saver *s)
 {
     const uint64_t began_us = kl_os_monotonic_us();
-    enum kluis_status st;
-    int code;
+    int code =
+        snprintf(s->part, sizeof s->part, "%s.part", s->path) >= (int)sizeof s->part
+            ? kl_cli_complain(s->cli, KL_CLI_LOCAL_IO, "%s: %s", s->path, strerror(ENAMETOOLONG))
+            : prepare(s);
 
-    if (snprintf(s->part, sizeof s->part, "%s.part", s->path) >= (int)sizeof s->part ||
-        getrandom(s->id, sizeof s->id, 0) != sizeof s->id) {
-        return kl_cli_complain(s->cli, KL_CLI_LOCAL_IO, "%s: %s", s->path, strerror(errno));
+    if (s->status == NULL) {
+        return code;
     }
-    st = kl_cli_status_best(s->cli, NULL, &s->status);
-    if (st != KLUIS_OK) {
-        return kl_cli_failed(s->cli, st);
-    }
-    s->groups = kl_cli_must(json_array());
+    s->job = kl_cli_alloc(s->cli, sizeof *s->job);
     s->progress = kl_cli_progress_start(s->cli, "backing up");
-    kl_cli_job_begin(&s->job, s->cli);
+    kl_cli_job_begin(s->job, s->cli);
     code = save(s);
     kl_cli_progress_end(s->progress);
-    kl_cli_job_end(&s->job);
+    kl_cli_job_end(s->job);
     if (code == KL_CLI_OK) {
         report(s, began_us);
     }
@@ -541,6 +569,26 @@ int kl_cli_cluster_backup_dated(struct kl_cli *cli, const char *stem, json_t *do
                                                   "bytes", kl_cli_integer(s.bytes), "time",
                                                   kl_cli_date(s.time_ms / 1000))));
     }
+    json_decref(s.groups);
+    return code;
+}
+
+int kl_cli_cluster_base(struct kl_cli *cli, struct kl_cli_job *job, FILE *to,
+                        kl_cli_captured_fn captured, void *arg)
+{
+    struct saver s = {.cli = cli,
+                      .job = job,
+                      .captured = captured,
+                      .captured_arg = arg,
+                      .path = "the base",
+                      .f = to};
+    int code;
+
+    (void)snprintf(s.part, sizeof s.part, "the temporary file in %s", kl_os_temporary_dir());
+    code = prepare(&s);
+    code = s.status != NULL ? save_all(&s) : code;
+    code = code == KL_CLI_OK && fflush(to) != 0 ? local_failure(&s) : code;
+    kl_cli_status_free(s.status);
     json_decref(s.groups);
     return code;
 }
