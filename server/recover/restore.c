@@ -17,7 +17,7 @@
 #include "server/node/node.h"
 #include "server/raft/log/offline.h"
 #include "server/recover/restore_authorities.h"
-#include "server/recover/restore_file.h"
+#include "server/recover/restore_source.h"
 #include "server/recover/restore_topology.h"
 #include "server/recover/restore_warnings.h"
 #include "server/store/kv.h"
@@ -77,7 +77,8 @@ struct claim {
 };
 
 struct restore {
-    const char *config_path, *from;
+    const char *config_path;
+    struct kl_restore_source source;
     bool check;
     struct kl_config *config;
     struct kl_restore_file *file;
@@ -467,7 +468,7 @@ static enum kl_status read_records(struct target *t)
         if (st != KL_OK) {
             break;
         }
-        if (!kl_restore_warnings_note(&r->warnings, key, value)) {
+        if (kl_backup_leaves_out(key) || !kl_restore_warnings_note(&r->warnings, key, value)) {
             continue;
         }
         t->records++;
@@ -486,11 +487,11 @@ static enum kl_status read_records(struct target *t)
 static enum kl_status check_topology(struct restore *r)
 {
     if (!kl_restored_matches(&r->stored, kl_restore_file_fence(r->file))) {
-        return say(r, KL_BLOB_TAMPERED, r->from);
+        return say(r, KL_BLOB_TAMPERED, r->source.from);
     }
     if (r->stored.record != NULL &&
         kl_topology_from_record(r->stored.record, &r->topology) != KL_OK) {
-        return say(r, KL_CORRUPT, r->from);
+        return say(r, KL_CORRUPT, r->source.from);
     }
     return kl_restored_check_nodes(&r->stored, r->config, r->has_record, r->err, sizeof r->err);
 }
@@ -543,7 +544,7 @@ static enum kl_status write_group(struct target *t)
         }
         st = st == KL_OK && t->kv != NULL ? kl_kv_flush(t->kv) : st;
         st = st == KL_OK && t->kv != NULL && r->stored.record != NULL ? describe_cluster(t) : st;
-        st = st == KL_OK ? st : say(r, st, r->check ? r->from : t->dir);
+        st = st == KL_OK ? st : say(r, st, r->check ? r->source.from : t->dir);
     }
     kl_kv_close(t->kv);
     kl_pb_wipe_free((ProtobufCMessage *)t->applied, &kl_pb_allocator);
@@ -569,20 +570,20 @@ static enum kl_status next_group(struct restore *r)
     }
     /* Each group appears once, and the metadata group last because it needs all vault names. */
     if (r->done[t.group] || r->done[0]) {
-        return say(r, KL_BLOB_TAMPERED, r->from);
+        return say(r, KL_BLOB_TAMPERED, r->source.from);
     }
     for (size_t i = 0; i < r->groups_n; i++) {
         known = known || r->groups[i] == t.group;
     }
     if (!known && kl_restore_file_fence(r->file).len != 0) {
-        return say(r, KL_BLOB_TAMPERED, r->from);
+        return say(r, KL_BLOB_TAMPERED, r->source.from);
     }
     if (!known) {
         (void)snprintf(
             r->err, sizeof r->err,
             "%s: the backup has group %u, but the configuration does not; configure the same "
             "regions, in the same order and with the same shards, as the original cluster",
-            r->from, (unsigned)t.group);
+            r->source.from, (unsigned)t.group);
         return KL_INVALID_ARGUMENT;
     }
     (void)time_text(head->time_ms, when);
@@ -612,7 +613,7 @@ static enum kl_status read_all(struct restore *r)
     for (size_t i = 0; st == KL_NOT_FOUND && i < r->groups_n; i++) {
         if (!r->done[r->groups[i]]) {
             (void)snprintf(r->err, sizeof r->err,
-                           "%s: group %u is missing: the backup is truncated%s", r->from,
+                           "%s: group %u is missing: the backup is truncated%s", r->source.from,
                            (unsigned)r->groups[i],
                            kl_restore_file_fence(r->file).len != 0
                                ? ""
@@ -657,12 +658,13 @@ static enum kl_status expect_groups(struct restore *r)
     kl_config_topology(r->config, &r->topology);
     r->groups_n = fence.len == 0 ? kl_topology_all_groups(&r->topology, r->groups)
                                  : kl_backup_fence_groups(fence, r->groups);
-    return r->groups_n != 0 ? KL_OK : say(r, KL_BLOB_TAMPERED, r->from);
+    return r->groups_n != 0 ? KL_OK : say(r, KL_BLOB_TAMPERED, r->source.from);
 }
 
 static enum kl_status run(struct restore *r)
 {
-    enum kl_status st = kl_restore_file_open(r->from, r->config, &r->file, r->err, sizeof r->err);
+    enum kl_status st =
+        kl_restore_source_open(&r->source, r->config, &r->file, r->err, sizeof r->err);
 
     r->now_s = kl_real_clock.wall_ms(kl_real_clock.ctx) / 1000;
     st = st == KL_OK ? expect_groups(r) : st;
@@ -689,8 +691,8 @@ static enum kl_status run(struct restore *r)
 
 static void audit(struct restore *r)
 {
-    if (kl_node_audit_offline(r->config, "kluisd/Restore", r->from, KL_OK, r->err, sizeof r->err) !=
-        KL_OK) {
+    if (kl_node_audit_offline(r->config, "kluisd/Restore", r->source.from, KL_OK, r->err,
+                              sizeof r->err) != KL_OK) {
         (void)fprintf(stderr,
                       "kluisd restore: the restore is done, but it could not be recorded in the "
                       "audit log: %s\n",
@@ -703,10 +705,13 @@ static void audit(struct restore *r)
 /* Parses the options. Returns -1 to continue, or the exit code. */
 static int take_options(struct restore *r, int argc, char **argv)
 {
-    enum { OPT_CONFIG = 256, OPT_FROM, OPT_CHECK, OPT_HELP };
+    enum { OPT_CONFIG = 256, OPT_FROM, OPT_TO, OPT_CLUSTER, OPT_PER_GROUP, OPT_CHECK, OPT_HELP };
     static const struct option options[] = {
         {"config", required_argument, NULL, OPT_CONFIG},
         {"from", required_argument, NULL, OPT_FROM},
+        {"to", required_argument, NULL, OPT_TO},
+        {"cluster", required_argument, NULL, OPT_CLUSTER},
+        {"newest-per-group", no_argument, NULL, OPT_PER_GROUP},
         {"check", no_argument, NULL, OPT_CHECK},
         {"help", no_argument, NULL, OPT_HELP},
         {NULL, 0, NULL, 0},
@@ -719,10 +724,19 @@ static int take_options(struct restore *r, int argc, char **argv)
             r->config_path = optarg;
             break;
         case OPT_FROM:
-            r->from = optarg;
+            r->source.from = optarg;
+            break;
+        case OPT_TO:
+            r->source.to = optarg;
+            break;
+        case OPT_CLUSTER:
+            r->source.cluster = optarg;
+            break;
+        case OPT_PER_GROUP:
+            r->source.newest_per_group = true;
             break;
         case OPT_CHECK:
-            r->check = true;
+            r->check = r->source.show_digests = true;
             break;
         case OPT_HELP:
             (void)fputs(usage, stdout);
@@ -732,7 +746,7 @@ static int take_options(struct restore *r, int argc, char **argv)
             return KL_EXIT_USAGE;
         }
     }
-    if (optind < argc || r->config_path == NULL || r->from == NULL) {
+    if (optind < argc || r->config_path == NULL || r->source.from == NULL) {
         return fail(
             KL_EXIT_USAGE,
             "--config FILE and --from BACKUP are required, and positional arguments are not "

@@ -8,11 +8,13 @@
 #include "archive.pb-c.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 struct kl_restore_file {
-    const char *path;
+    char path[KL_PATH_MAX];
     FILE *f;
     struct kl_seal *seal;
     struct kl_keyring *ring;
@@ -118,18 +120,33 @@ static enum kl_status begin(struct kl_restore_file *f, const struct kl_config *c
 enum kl_status kl_restore_file_open(const char *path, const struct kl_config *config,
                                     struct kl_restore_file **out, char *err, size_t err_len)
 {
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0) {
+        (void)snprintf(err, err_len, "%s: %s", path, strerror(errno));
+        return KL_IO;
+    }
+    return kl_restore_file_adopt(fd, path, config, out, err, err_len);
+}
+
+enum kl_status kl_restore_file_adopt(int fd, const char *name, const struct kl_config *config,
+                                     struct kl_restore_file **out, char *err, size_t err_len)
+{
     struct kl_restore_file *f = kl_calloc(1, sizeof *f);
+    FILE *stream = f == NULL ? NULL : fdopen(fd, "r");
     enum kl_status st;
 
-    if (f == NULL) {
+    if (stream == NULL) {
+        (void)close(fd);
+        kl_free(f);
         (void)snprintf(err, err_len, "out of memory");
         return KL_NO_MEMORY;
     }
-    f->path = path;
+    (void)snprintf(f->path, sizeof f->path, "%s", name);
     f->part = KL_BUF(KL_ARCHIVE_PART_MAX);
     f->plain = KL_BUF(KL_ARCHIVE_PLAIN_MAX);
-    f->f = fopen(path, "re");
-    st = f->f == NULL ? say(f, KL_IO, err, err_len) : begin(f, config, err, err_len);
+    f->f = stream;
+    st = begin(f, config, err, err_len);
     if (st != KL_OK) {
         kl_restore_file_close(f);
         return st;
@@ -159,6 +176,25 @@ void kl_restore_file_close(struct kl_restore_file *f)
 struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f)
 {
     return kl_bytes_of(f->head->fence.data, f->head->fence.len);
+}
+
+struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f)
+{
+    return f->ring;
+}
+
+enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
+                                       struct kl_bytes fence)
+{
+    (void)fclose(f->f);
+    f->f = groups;
+    if (fence.len != f->head->fence.len) {
+        return KL_BLOB_TAMPERED; /* No chain spans a change of groups. */
+    }
+    if (fence.len != 0) {
+        memcpy(f->head->fence.data, fence.ptr, fence.len);
+    }
+    return fseek(groups, 0, SEEK_SET) == 0 ? KL_OK : KL_IO;
 }
 
 /* ---- groups ---- */

@@ -5,6 +5,8 @@
 #include "server/config/config.h"
 #include "server/crypto/backup/archive.h"
 
+#include <stdio.h>
+
 struct kl_restore_file;
 
 /* Opens the file and unlocks its keyring with the configured seal. Fails with KL_IO, KL_CRYPTO
@@ -12,10 +14,20 @@ struct kl_restore_file;
 KL_MUST_USE enum kl_status kl_restore_file_open(const char *path, const struct kl_config *config,
                                                 struct kl_restore_file **out, char *err,
                                                 size_t err_len);
+/* Does the same with a descriptor, which it takes over. `name` is copied, for messages. */
+KL_MUST_USE enum kl_status kl_restore_file_adopt(int fd, const char *name,
+                                                 const struct kl_config *config,
+                                                 struct kl_restore_file **out, char *err,
+                                                 size_t err_len);
 void kl_restore_file_close(struct kl_restore_file *f); /* f may be NULL. */
 /* Returns the fence of the header (server/core/backup_fence.h), borrowed from f. It is empty if the
  * cluster did not store its topology. */
 struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f);
+/* Returns the keys of the backup, borrowed from f. */
+struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f);
+/* Takes over `groups`, and reads all groups from there. They have the same keys, and this fence. */
+KL_MUST_USE enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
+                                                   struct kl_bytes fence);
 
 /* Advances to the next group. *head is borrowed until the next call. Returns KL_NOT_FOUND after the
  * last group. */

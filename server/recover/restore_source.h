@@ -1,0 +1,22 @@
+/* Opens what a restore reads: a cluster backup, or one moment of a continuous archive. */
+#ifndef KL_RECOVER_RESTORE_SOURCE_H
+#define KL_RECOVER_RESTORE_SOURCE_H
+
+#include "server/recover/restore_file.h"
+
+/* The options of kluisd restore. `to` and `cluster` may be NULL. */
+struct kl_restore_source {
+    const char *from, *to, *cluster;
+    bool newest_per_group;
+    bool show_digests;
+};
+
+/* Works like kl_restore_file_open(). For an archive, it prints what it finds, replays it and prints
+ * the time that it has reached. It returns KL_INVALID_ARGUMENT if the options select nothing, or if
+ * the operator must choose. */
+KL_MUST_USE enum kl_status kl_restore_source_open(const struct kl_restore_source *source,
+                                                  const struct kl_config *config,
+                                                  struct kl_restore_file **out, char *err,
+                                                  size_t err_len);
+
+#endif
