@@ -103,6 +103,7 @@ endfunction()
 foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
     audit/audit_repeats audit/audit_search
+    backup/archive_model
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/restores backup/rollback backup/rollback_model
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing

@@ -1,0 +1,123 @@
+"""Adds an archiver, and restores from its archive, to the cluster of three nodes."""
+import datetime
+import json
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from three_nodes import PATIENCE_S, Cluster, until
+
+
+def seconds(text):
+    return datetime.datetime.fromisoformat(text).timestamp()
+
+
+def stamp(moment):
+    return datetime.datetime.fromtimestamp(moment, datetime.timezone.utc).isoformat(timespec="milliseconds")
+
+
+class Archived(Cluster):
+    """Has two vault groups. The archiver logs in as a principal that may do nothing else."""
+
+    archiver = None
+    destination = "archive"
+
+    def configuration(self, n, token_sha256):
+        return super().configuration(n, token_sha256) + "[region west]\nshards = 2\n"
+
+    def __exit__(self, failure, *rest):
+        if self.archiver:
+            self.kill_archiver()
+        if failure:
+            print("--- archiver", *self.said().splitlines()[-30:], sep="\n")
+        super().__exit__(failure, *rest)
+
+    def create(self):
+        os.umask(0o077)
+        for name in "archive", "tmp":
+            os.mkdir(name)
+        Path("archiver.log").touch()
+        self.env.update(TMPDIR=os.path.abspath("tmp"), RCLONE_CONFIG_FAR_TYPE="local")
+        super().create()
+
+    def create_archiver(self):
+        role = {"Name": "Archiver", "Actions": ["Kluis.Cluster/nodes/write"]}
+        self.kluis("role definition create --role-definition", json.dumps(role))
+        made = self.kluis("principal create --name archiver")
+        self.kluis("role assignment create --role Archiver --scope / --assignee", made["appId"])
+        self.login = dict(self.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=made["appId"],
+                          KLUIS_CLIENT_SECRET=made["password"])
+
+    def said(self):
+        return Path("archiver.log").read_text()
+
+    def chains(self):
+        """Returns the folders that the archiver has reported, one for each start or continuation of a chain."""
+        return re.findall(r"archiving to the chain (\S+)", self.said())
+
+    def start_archiver(self, *options, wait=True, **env):
+        before = len(self.chains())
+        with open("archiver.log", "a") as log:
+            self.archiver = subprocess.Popen([self.kluis_path, "archive", "run", "--to", self.destination, *options],
+                                             env=dict(self.login, **env), stdin=subprocess.DEVNULL, stderr=log)
+        if wait:
+            self.await_chain(before)
+
+    def await_chain(self, before):
+        until("a chain", lambda: len(self.chains()) > before or self.archiver.poll() is not None)
+        assert self.archiver.poll() is None
+
+    def stop_archiver(self):
+        self.archiver.terminate()
+        assert self.archiver.wait(PATIENCE_S) == 0
+
+    def kill_archiver(self):
+        self.archiver.kill()
+        self.archiver.wait()
+
+    def periods(self):
+        listed = json.loads(self.attempt(f"archive list --from {self.destination} -o json").stdout or "[]")
+        return [row for row in listed if row["state"] == "restorable"]
+
+    def await_archived(self, moment):
+        until("the archive", lambda: any(seconds(row["until"]) >= moment for row in self.periods()))
+
+    def lose_all_nodes(self):
+        for n in list(self.processes):
+            self.kill(n)
+            shutil.rmtree(f"data-{n}")
+
+    def try_restore(self, *options, source=None):
+        done = subprocess.run([self.kluisd_path, "restore", "--config", "n1.conf", "--from", source or self.destination,
+                               *options], env=self.env, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        assert not list(Path("tmp").glob("kluis-restore-*")), "the restore has left temporary files"
+        return done
+
+    def restore(self, *options, source=None):
+        """Replaces the cluster with one restored node, and returns the output of the restore."""
+        self.lose_all_nodes()
+        done = self.try_restore(*options, source=source)
+        assert done.returncode == 0, done
+        self.env["KLUIS_ENDPOINT"] = self.endpoint(1)
+        self.start(1)
+        until("the restored node", lambda: self.succeeds("vault list"))
+        return done.stdout
+
+    def check_digests(self):
+        """Stops the archiver, and compares the replayed state of each group with that of the nodes."""
+        def agree():
+            if self.archiver.poll() is not None:
+                self.start_archiver()
+            self.archiver.terminate()
+            self.archiver.wait()
+            live = {(row["group"], row["appliedIndex"]): row["sha256"] for row in self.kluis("cluster digest")}
+            done = self.try_restore("--check", "--newest-per-group")
+            replayed = {(int(group), int(index)): digest for group, index, digest in
+                        re.findall(r"of group (\d+), up to entry (\d+), digest (\w+)", done.stdout)}
+            assert len(replayed) == 3, done
+            assert all(live.get(place, digest) == digest for place, digest in replayed.items()), (live, replayed)
+            return replayed.keys() <= live.keys()
+
+        until("a moment without new entries", agree)
