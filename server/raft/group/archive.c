@@ -11,7 +11,7 @@ void kl_group_archive_init(struct kl_group *g)
                  1000 * (age_ms < AGE_MIN_MS ? AGE_MIN_MS : age_ms));
     g->archive.saved = g->options.archived;
     kl_tail_learn(&g->archive.tail, &g->options.archived);
-    g->archive.kept_after = kl_tail_trim(&g->archive.tail, &g->archive.progress);
+    g->archive.kept_after = g->options.archived.seen_ms == 0 ? UINT64_MAX : 0;
 }
 
 void kl_group_archive_loaded(void *ctx, const struct raft_snapshot *snapshot, raft_index start,

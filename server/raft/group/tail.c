@@ -109,7 +109,7 @@ static void find_oldest(struct kl_tail *t)
 static void append(struct kl_tail *t, uint64_t index, uint64_t time_ms, struct kl_bytes entry)
 {
     struct kl_tail_entry *e =
-        t->wanted_until_us != 0 && make_room(t) ? kl_malloc(sizeof *e + entry.len) : NULL;
+        t->progress.seen_ms != 0 && make_room(t) ? kl_malloc(sizeof *e + entry.len) : NULL;
 
     if (t->oldest_ms == 0 && index > t->progress.stored) {
         t->oldest_ms = time_ms;
@@ -152,19 +152,19 @@ uint64_t kl_tail_trim(struct kl_tail *t, struct kl_archive_progress *progress)
     uint64_t kept_after = UINT64_MAX;
 
     (void)pthread_mutex_lock(&t->lock);
-    if (t->wanted_until_us != 0) {
+    if (t->progress.seen_ms != 0) {
         const uint64_t now_us = kl_clock_mono_us(t->clock);
+        const bool forgets = kl_clock_wall_ms(t->clock) > t->progress.seen_ms + FORGET_MS;
 
-        t->wanted_until_us = now_us < t->wanted_until_us ? t->wanted_until_us : 0;
-        while (t->first < t->n &&
-               (t->wanted_until_us == 0 || t->entries[t->first]->index <= t->progress.keep ||
-                now_us - t->entries[t->first]->added_us > t->age_max_us)) {
+        while (t->first < t->n && (forgets || t->entries[t->first]->index <= t->progress.keep ||
+                                   now_us - t->entries[t->first]->added_us > t->age_max_us)) {
             drop_first(t);
         }
-        kept_after = t->base;
-    } else if (t->progress.seen_ms != 0 &&
-               kl_clock_wall_ms(t->clock) > t->progress.seen_ms + FORGET_MS) {
-        t->progress = (struct kl_archive_progress){.seen_ms = 0};
+        if (forgets) {
+            t->progress = (struct kl_archive_progress){.seen_ms = 0};
+        } else {
+            kept_after = t->base;
+        }
     }
     *progress = t->progress;
     (void)pthread_mutex_unlock(&t->lock);
@@ -221,7 +221,6 @@ static void take(struct kl_tail *t, const struct kl_archive_progress *progress)
     }
     t->progress.keep = progress->keep;
     t->progress.seen_ms = progress->seen_ms;
-    t->wanted_until_us = kl_clock_mono_us(t->clock) + t->age_max_us;
 }
 
 void kl_tail_learn(struct kl_tail *t, const struct kl_archive_progress *progress)

@@ -3,8 +3,8 @@
  * function that reads its log, and a copy lets shredding cut that log without waiting for an
  * archiver. Every replica has a tail, so that a chain continues at the next leader.
  *
- * The tail is empty unless an archiver has called recently. It is limited in size and in age, and
- * an archiver that needs an older entry must start a new chain. All functions are thread-safe.
+ * The tail is empty unless an archiver has called within a week. It is limited in size and in age,
+ * and an archiver that needs an older entry must start a new chain. All functions are thread-safe.
  */
 #ifndef KL_RAFT_GROUP_TAIL_H
 #define KL_RAFT_GROUP_TAIL_H
@@ -24,8 +24,7 @@ struct kl_tail {
     uint64_t base, last;
     uint64_t base_ms; /* The timestamp of entry `base`; 0 = unknown. */
     struct kl_archive_progress progress;
-    uint64_t wanted_until_us; /* Entries are kept until then; 0 = none are. */
-    uint64_t oldest_ms;       /* The time of the first entry that is not archived; 0 = none. */
+    uint64_t oldest_ms; /* The time of the first entry that is not archived; 0 = none. */
     /* The lowest position that any archiver has reported since window_us. */
     uint64_t window_keep, window_us;
 };
