@@ -103,7 +103,7 @@ endfunction()
 foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
     audit/audit_repeats audit/audit_search
-    backup/archive_model
+    backup/archive backup/archive_model
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/restores backup/rollback backup/rollback_model
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
@@ -161,6 +161,7 @@ add_library(shifted_clock MODULE clocks/shifted_clock.c)
 kluis_flags(shifted_clock)
 target_link_libraries(shifted_clock PRIVATE ${CMAKE_DL_LIBS})
 if(NOT KLUIS_SANITIZE)
+  kluis_cluster_script(backup/archive_weeks $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/months $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(monitoring/check $<TARGET_FILE:shifted_clock>)
   kluis_cluster_script(clocks/holds $<TARGET_FILE:shifted_clock>)

@@ -27,7 +27,7 @@ class History:
 
     def change(self, command, state):
         began = time.time()
-        self.c.kluis(command + " --timeout 100s")
+        self.c.kluis(command + " --timeout 60")
         self.steps.append((began, time.time(), state))
 
     def write(self):

@@ -2,3 +2,4 @@ kluis_unit(test_common test_alloc.c test_arena.c test_buf.c test_frame.c test_ho
            test_concat.c test_span.c test_status.c LINK kl_common kl_proto)
 kluis_unit(test_json_reader test_json_reader.c LINK kl_json)
 kluis_unit(test_os test_os.c LINK kl_os Threads::Threads)
+kluis_unit(test_archive_catalog test_archive_catalog.c LINK kl_archive)

@@ -1,0 +1,191 @@
+"""test_archive.py KLUISD KLUIS: tests the archive with wrong input, damaged files, a failing destination and a lost
+region."""
+import contextlib
+import os
+import re
+import shutil
+import sys
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from archived_nodes import Archived  # noqa: E402
+from three_nodes import until  # noqa: E402
+
+NOT_FOUND, DENIED, INVALID, LOCAL_IO = 3, 5, 7, 8
+
+
+class Site(Archived):
+    """Node 3 alone holds the region east."""
+
+    cluster_settings = "shred_within = 10s\n"
+
+    def configuration(self, n, token_sha256):
+        text = super().configuration(n, token_sha256)
+        return text.replace("3\nregion = west", "3\nregion = east") + "[region east]\n"
+
+    def write(self, value):
+        self.kluis(f"secret set --vault-name team --name database --value {value}")
+
+    def value(self):
+        return self.kluis("secret show --vault-name team --name database")["value"]
+
+    def refuses(self, command, code, text, **env):
+        done = self.attempt(command, dict(self.login, **env))
+        assert done.returncode == code and text in done.stderr, done
+        return done
+
+    def restore_fails(self, *options, says, source=None):
+        """Returns the time that the message suggests, if any."""
+        done = self.try_restore(*options, source=source)
+        assert done.returncode > 1 and all(text in done.stderr for text in says), done
+        assert not os.path.exists("data-1")
+        return "".join(re.findall(r"--to (2\S+Z)", done.stderr))
+
+
+def wrong_setups_fail_at_once(c):
+    c.refuses("archive run --to nowhere", LOCAL_IO, "give an existing directory")
+    c.refuses("archive run --to rclone:unknown:x", LOCAL_IO, "config file")
+    c.refuses("archive run --to rclone:far:archive", LOCAL_IO, "install the package rclone", PATH="/nowhere")
+    assert "hunter2" not in c.refuses("archive run --to rclone:far,pass=hunter2:x", LOCAL_IO, "parameters").stderr
+    c.refuses("archive run --to archive", LOCAL_IO, "TMPDIR", TMPDIR="/nowhere")
+    other = c.kluis("principal create --name other")
+    c.refuses("archive run --to archive", DENIED, "cluster/", KLUIS_CLIENT_ID=other["appId"],
+              KLUIS_CLIENT_SECRET=other["password"])
+    c.refuses("archive list --from archive", NOT_FOUND, "no complete chain")
+    assert not os.listdir("archive")
+
+
+def an_outage_delays_neither_writes_nor_shredding(c):
+    c.start_archiver()
+    os.rename("archive", "away")
+    for verb in "set --value x", "delete", "purge":
+        c.kluis(f"secret {verb} --vault-name team --name leaked")
+    until("shredding", lambda: all("shredded purged data" in Path(f"n{n}.log").read_text() for n in (1, 2)))
+    until("the failure", lambda: "cannot write to the destination" in c.said())
+    os.rename("away", "archive")
+    c.stop_archiver()
+    assert "the destination works again" in c.said() and len(c.periods()) == 1
+
+
+def a_chain_that_lost_a_file_is_not_continued(c):
+    shutil.copytree("archive", "first")
+    Path("archive", c.chains()[-1], "base").unlink()
+    c.destination = "rclone:far:archive"
+    for i in range(3):
+        c.start_archiver()
+        c.write(f"plaintext-{i}")
+        c.stop_archiver()
+    assert len(set(c.chains())) == 2
+    shutil.copytree("first", "archive", dirs_exist_ok=True)
+    assert [row["state"] for row in c.kluis("archive list --from archive")] == ["restorable", "gap", "restorable"]
+    for file in Path("archive").glob("*/*/*"):
+        assert not re.search(b"plaintext|database", file.read_bytes()), file
+    shutil.copytree("archive", "intact")
+
+
+def a_lost_region_needs_a_decision(c):
+    c.start_archiver()
+    c.kill(3)
+    time.sleep(16)
+    c.write("without-east")
+    c.archiver.terminate()
+    assert c.archiver.wait() != 0 and "cannot read the log of group 2" in c.said()
+    c.lose_all_nodes()
+    c.restore("--to", c.restore_fails(says=["group 2 lags", "--newest-per-group"]))
+    assert c.value() == "plaintext-2"
+    c.restore("--newest-per-group")
+    assert c.value() == "without-east"
+
+
+def a_restored_cluster_is_another_cluster(c):
+    old = c.periods()
+    c.login["KLUIS_ENDPOINT"] = c.endpoint(1)
+    c.start_archiver("--keep", "1s")
+    c.write("restored")
+    time.sleep(3)
+    c.stop_archiver()
+    assert [row for row in c.periods() if row["cluster"] == old[0]["cluster"]] == old
+    c.lose_all_nodes()
+    c.restore_fails(says=["several clusters", "--cluster"])
+    c.restore_fails("--cluster", "typo", says=["no complete chain of cluster typo"])
+    c.restore("--cluster", *{row["cluster"] for row in c.periods()} - {old[0]["cluster"]})
+    assert c.value() == "restored"
+
+
+def flip(file, at):
+    data = bytearray(file.read_bytes())
+    data[at] ^= 1
+    file.write_bytes(data)
+
+
+def swap(a, b):
+    contents = a.read_bytes()
+    a.write_bytes(b.read_bytes())
+    b.write_bytes(contents)
+
+
+@contextlib.contextmanager
+def copy():
+    shutil.copytree("intact", "copy")
+    yield
+    shutil.rmtree("copy")
+
+
+def damage_is_named_with_the_last_good_time(c):
+    c.lose_all_nodes()
+    c.destination = "copy"
+    with copy():
+        older, newer = c.periods()
+        *files, base = sorted(Path("copy", newer["folder"]).iterdir())
+        *foreign, foreign_base = sorted(Path("copy", older["folder"]).iterdir())
+    first, second = files[:2]
+    for file, damage, text in (
+            (second, second.unlink, "is missing"),
+            (second, lambda: flip(second, 60), "is damaged"),
+            (second, lambda: flip(second, 140), "is damaged"),
+            (second, lambda: os.truncate(second, 0), "is truncated"),
+            (second, lambda: os.truncate(second, second.stat().st_size - 144), "is truncated"),
+            (second, lambda: swap(second, files[-1]), "out of order"),
+            (second, lambda: shutil.copy(first, second), "out of order"),
+            (second, lambda: shutil.copy(foreign[1], second), "another chain"),
+            (first, lambda: shutil.copy(foreign[0], first), "does not start the chain"),
+            (base, base.unlink, "is missing"),
+            (base, lambda: flip(base, -20), "changed"),
+            (base, lambda: os.truncate(base, 1000), "truncated"),
+            (base, lambda: shutil.copy(foreign_base, base), "another chain")):
+        with copy():
+            damage()
+            last = c.restore_fails(says=[f"{newer['folder']}/{file.name[:8]}", text])
+            assert re.sub("[-:]", "", last) in first.name if file == second else last == older["until"], (text, last)
+            assert f"reached {last}" in c.try_restore("--check", "--to", last).stdout
+            if not file.exists():
+                assert "damaged" in c.refuses("archive list --from copy", INVALID, text).stdout
+    with copy():
+        base.with_name("notes\x1b[2J").touch()
+        assert "notes?[2J" in c.try_restore("--check").stdout
+        assert c.restore_fails("--to", "2099-01-01", says=["no period"]) == newer["until"]
+        c.restore_fails("--to", "2001-01-01", says=["no earlier time"])
+        c.restore_fails("--to", "2026-01-01T12:00", says=["with a zone"])
+        c.restore_fails("--to", newer["until"], source=base, says=["need an archive"])
+        c.restore(source=base)
+        c.lose_all_nodes()
+        os.unlink("seal")
+        c.kluisd("--make-seal", "seal")
+        c.restore_fails(says=["seal cannot decrypt", newer["seal"]])
+
+
+def main():
+    with Site(*sys.argv[1:3]) as c:
+        c.create()
+        c.create_archiver()
+        c.kluis("vault create --name team --location west")
+        for case in (wrong_setups_fail_at_once, an_outage_delays_neither_writes_nor_shredding,
+                     a_chain_that_lost_a_file_is_not_continued, a_lost_region_needs_a_decision,
+                     a_restored_cluster_is_another_cluster, damage_is_named_with_the_last_good_time):
+            print(case.__name__, flush=True)
+            case(c)
+
+
+if __name__ == "__main__":
+    main()
