@@ -573,7 +573,8 @@ static int initialise(struct kl_config *config, bool initial)
                       "a running cluster, use --join instead\n");
     } else {
         (void)printf("Start the node, then register it: kluis cluster add-node (a new node) or "
-                     "kluis cluster replace-node (a lost disk).\n");
+                     "kluis cluster replace-node (a lost disk).\n"
+                     "The nodes of a cluster that was just restored need neither command.\n");
     }
     return KL_EXIT_OK;
 }

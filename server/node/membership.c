@@ -3,6 +3,7 @@
 
 #include "server/core/level.h"
 
+#include <assert.h>
 #include <raft.h>
 #include <stdio.h>
 #include <string.h>
@@ -11,6 +12,8 @@ enum {
     /* How long a replace-node request waits for the new data directory, which tries to connect
      * every second. */
     CONNECT_WAIT_MS = 1500,
+    /* Only a restore produces such a generation, because it starts them at the Unix time. */
+    RESTORED_GENERATION_MIN = 1000000000,
     /* A member that lags by at most this many log entries counts as caught up. */
     CATCH_UP_ENTRIES = 256
 };
@@ -40,6 +43,22 @@ enum kl_status kl_may_act_as_node(const Kluis__Store__NodeRecord *record, const 
     return KL_FORBIDDEN;
 }
 
+static_assert(sizeof KL_VACANT_UUID == KL_ID_LEN + 1, "it must have the length of an id");
+
+bool kl_place_is_vacant(const Kluis__Store__NodeRecord *record)
+{
+    return !record->removed &&
+           kl_bytes_eq(kl_bytes_of(record->data_uuid.data, record->data_uuid.len),
+                       kl_bytes_str(KL_VACANT_UUID));
+}
+
+static bool joined_after_restore(const struct kl_replacement *r)
+{
+    return r->connected && r->record != NULL && !r->record->removed &&
+           r->record->generation >= RESTORED_GENERATION_MIN &&
+           r->now_ms < r->record->registered_ms + KL_DAY_MS;
+}
+
 enum kl_replace_step kl_may_be_replaced(const struct kl_replacement *r, enum kl_status *status)
 {
     if (!r->leads) {
@@ -51,6 +70,8 @@ enum kl_replace_step kl_may_be_replaced(const struct kl_replacement *r, enum kl_
     }
     if (!r->readable) {
         *status = KL_UNAVAILABLE;
+    } else if (r->waited_ms >= CONNECT_WAIT_MS && joined_after_restore(r)) {
+        *status = KL_OK;
     } else if (r->record == NULL || r->record->removed || r->record->generation == 0 ||
                r->now_ms >= r->record->registered_ms + KL_DEADLINE_MAX_MS) {
         *status = KL_NOT_FOUND;

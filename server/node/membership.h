@@ -33,6 +33,12 @@ KL_MUST_USE enum kl_status kl_may_act_as_node(const Kluis__Store__NodeRecord *re
                                               const uint8_t *first, const uint8_t uuid[KL_ID_LEN],
                                               uint64_t said, uint64_t *generation);
 
+/* `kluisd restore` registers this id, which no data directory has, for each of the other nodes. Their
+ * old directories are therefore rejected, and the leader replaces the id with that of the first
+ * empty directory. The state machine sees an ordinary replacement, at every feature level. */
+#define KL_VACANT_UUID "vacant (restore)"
+bool kl_place_is_vacant(const Kluis__Store__NodeRecord *record);
+
 /* The inputs for deciding how to answer a pending `kluis cluster replace-node` request. */
 struct kl_replacement {
     /* This node leads the metadata group, which is where the request must be handled. */
@@ -54,7 +60,8 @@ enum kl_replace_step {
 /* Decides the next step of a replace-node request. For KL_REPLACE_ANSWER, *status is
  * KL_NOT_LEADER; KL_NOT_FOUND if no new data directory has tried to connect; KL_OK if the node
  * was just replaced and this request is a retry; or KL_UNAVAILABLE if it was just replaced but
- * has not reconnected. */
+ * has not reconnected. In a restored cluster, it is also KL_OK for a connected node that was
+ * registered within the last day, because scripts still replace the nodes that filled a vacancy. */
 enum kl_replace_step kl_may_be_replaced(const struct kl_replacement *r, enum kl_status *status);
 
 /* ---- voting ---- */

@@ -45,6 +45,7 @@ struct kl_peer_seen {
      * that a rejected process cannot overwrite the real node's state. `kluis cluster replace-node`
      * registers it. */
     uint8_t refused_uuid[KL_ID_LEN];
+    bool refused_empty; /* That handshake had kl_peer_facts.empty. */
     /* Monotonic time of that rejection; 0 if there was none or the directory has since been
      * accepted. */
     uint64_t refused_us;
@@ -187,6 +188,7 @@ struct kl_node {
     atomic_ullong own_generation;
     /* True once the local metadata replica shows this data directory as registered. */
     atomic_bool own_known;
+    atomic_bool own_empty;    /* The value of kl_peer_facts.empty in this node's handshakes. */
     atomic_bool told_refused; /* True once a peer's rejection of this node has been logged. */
     struct kl_seal_state seal;
     atomic_bool disk_full; /* True once a group has lacked disk space for two seconds. */

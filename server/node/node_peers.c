@@ -47,6 +47,20 @@ void kl_node_registered_address(struct kl_node *node, uint64_t node_id,
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
 }
 
+static bool has_log_entries(struct kl_node *node)
+{
+    struct kl_group_status status = {.last_index = 0};
+
+    for (uint16_t id = 0; id < KL_GROUPS_MAX && status.last_index == 0; id++) {
+        struct kl_host_uv *host = kl_node_host(node, id);
+
+        if (host != NULL) {
+            kl_group_status(kl_host_uv_group(host), &status);
+        }
+    }
+    return status.last_index != 0;
+}
+
 void kl_node_note_own(struct kl_node *node)
 {
     Kluis__Store__NodeRecord *record = NULL;
@@ -58,6 +72,8 @@ void kl_node_note_own(struct kl_node *node)
         atomic_store(&node->own_generation, generation);
         atomic_store(&node->own_known, true);
     }
+    atomic_store(&node->own_empty,
+                 !node->data.initial && !atomic_load(&node->own_known) && !has_log_entries(node));
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
 }
 
@@ -66,6 +82,7 @@ static void on_facts(void *ctx, struct kl_peer_facts *own)
     struct kl_node *node = ctx;
 
     own->level = KL_LEVEL_NEWEST;
+    own->empty = atomic_load(&node->own_empty);
     own->generation = atomic_load(&node->own_generation);
     own->election_timeout_ms = node->config.election_timeout_ms;
     kl_node_settings(node, own->settings);
@@ -153,6 +170,7 @@ static enum kl_status on_check_uuid(void *ctx, uint64_t id, const uint8_t uuid[K
     } else {
         first = seen->refused_us == 0 || memcmp(seen->refused_uuid, uuid, KL_ID_LEN) != 0;
         memcpy(seen->refused_uuid, uuid, KL_ID_LEN);
+        seen->refused_empty = facts->empty;
         seen->refused_us = kl_real_clock.mono_us(kl_real_clock.ctx);
     }
     (void)pthread_mutex_unlock(&node->peers_lock);

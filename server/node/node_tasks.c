@@ -219,7 +219,8 @@ static bool accepted_uuid(void *ctx, size_t i, uint8_t uuid[KL_ID_LEN])
 }
 
 /* Ignores attempts before since_us, because that directory may have been recreated since. */
-static bool refused_uuid(void *ctx, uint64_t id, uint64_t since_us, uint8_t uuid[KL_ID_LEN])
+static bool refused_uuid(void *ctx, uint64_t id, uint64_t since_us, bool only_empty,
+                         uint8_t uuid[KL_ID_LEN])
 {
     struct kl_node *node = ctx;
     int i = kl_node_position(node, id);
@@ -229,7 +230,7 @@ static bool refused_uuid(void *ctx, uint64_t id, uint64_t since_us, uint8_t uuid
         return false;
     }
     (void)pthread_mutex_lock(&node->peers_lock);
-    yes = node->seen[i].refused_us > since_us;
+    yes = node->seen[i].refused_us > since_us && (!only_empty || node->seen[i].refused_empty);
     memcpy(uuid, node->seen[i].refused_uuid, KL_ID_LEN);
     (void)pthread_mutex_unlock(&node->peers_lock);
     return yes;

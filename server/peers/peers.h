@@ -40,6 +40,7 @@ struct kl_peer_facts {
     /* Digests of the node's cluster-wide settings, indexed by enum kl_setting. */
     uint32_t settings[KL_PEER_SETTINGS_MAX];
     size_t settings_n; /* The number of digests; 0 for a release that does not send them. */
+    bool empty;        /* Its data directory was created with --join and has no log entry yet. */
 };
 
 /* Describes whether one peer accepts or rejects this process. */

@@ -40,6 +40,7 @@ enum kl_status kl_peer_send_hello(struct kl_peer_link *link, uint64_t to_node)
     hello.incarnation =
         peers->incarnations.found != 0 ? peers->incarnations.found : own.incarnation;
     hello.level = own.level;
+    hello.empty = own.empty;
     hello.election_timeout_ms = own.election_timeout_ms;
     hello.certificate_ends_ms = own.certificate_ends_ms;
     hello.settings = own.settings;
@@ -103,6 +104,7 @@ static bool check_data_directory(const struct kl_peer_link *link, const Kluis__P
     struct kl_peer_facts facts = {.generation = hello->generation,
                                   .incarnation = hello->incarnation,
                                   .level = hello->level,
+                                  .empty = hello->empty,
                                   .election_timeout_ms = hello->election_timeout_ms,
                                   .certificate_ends_ms = hello->certificate_ends_ms};
     enum kl_status st = KL_OK;

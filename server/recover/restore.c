@@ -61,9 +61,8 @@ static const char usage[] =
     "A backup below feature level 14 needs a configuration with the original regions and shards.\n"
     "The nodes may be different.\n"
     "Afterwards start this node. Then, for each other node, empty the data directory, run\n"
-    "kluisd --join, start it, and run kluis cluster replace-node. A node with a new id in this\n"
-    "node's configuration needs no replace-node. Run kluis cluster remove-node for each old id\n"
-    "that will not return.\n"
+    "kluisd --join and start it. Run kluis cluster remove-node for each old id that will not "
+    "return.\n"
     "\n"
     "The nodes of the old cluster must never run again. All changes made after the backup are "
     "lost.\n";
@@ -277,7 +276,7 @@ static uint64_t generation_of(const struct restore *r, const Kluis__Store__NodeR
 }
 
 /* Writes a node record with the addresses from the configuration. This node's record names its new
- * data directory. Other nodes get a random directory id, so that they are rejected if they start
+ * data directory. Other nodes get KL_VACANT_UUID, so that they are rejected if they start
  * with their old data. */
 static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
 {
@@ -298,8 +297,8 @@ static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
     if (self) {
         memcpy(uuid, r->data.uuid, sizeof uuid);
         record.drained = record.standby = false;
-    } else if (kl_real_entropy.fill(kl_real_entropy.ctx, uuid, sizeof uuid) != KL_OK) {
-        return KL_IO;
+    } else {
+        memcpy(uuid, KL_VACANT_UUID, sizeof uuid);
     }
     if (!n->removed) {
         record.generation = generation_of(r, n);
@@ -800,8 +799,8 @@ static int restore(struct restore *r)
         "\n"
         "done: restored into %s\n"
         "  next: start this node; for each other node, empty the data directory, run\n"
-        "        kluisd --join, start it, and run kluis cluster replace-node --node-id ID\n"
-        "        (not for a new id); run kluis cluster remove-node for each old id that is gone\n"
+        "        kluisd --join and start it\n"
+        "  run kluis cluster remove-node for each old node that stays listed and will not return\n"
         "  the nodes of the old cluster must never run again\n"
         "  deleted vaults and objects stay recoverable for at least one more day\n",
         r->config->data_dir);

@@ -36,8 +36,10 @@ struct kl_reconciler_options {
     /* Copies the id of the data directory that nodes[i] uses. Returns false if it is unknown. */
     bool (*accepted_uuid)(void *ctx, size_t i, uint8_t out[KL_ID_LEN]);
     /* Returns true if a node has tried to connect with an unregistered data directory after the
-     * monotonic time since_us, and copies its id. Only kl_reconciler_replace() needs it. */
-    bool (*refused_uuid)(void *ctx, uint64_t node_id, uint64_t since_us, uint8_t out[KL_ID_LEN]);
+     * monotonic time since_us, and copies its id. With only_empty, the directory must never have
+     * belonged to a cluster. May be NULL if no node is ever replaced. */
+    bool (*refused_uuid)(void *ctx, uint64_t node_id, uint64_t since_us, bool only_empty,
+                         uint8_t out[KL_ID_LEN]);
 
     /* A round calls begin_round, then `visit` for each replica that has its group's record, and
      * then end_round. */

@@ -1,12 +1,16 @@
 /*
  * Changes the Raft members of the groups that this node leads, by the rules in membership.h.
  * It also registers each node's data directory. The first one that connects is accepted. A
- * different one is accepted only after `kluis cluster replace-node`.
+ * different one is accepted only after `kluis cluster replace-node`, or if it is empty and
+ * `kluisd restore` left the node's place vacant.
  */
 #include "server/node/tasks/reconciler_parts.h"
 
 #include "common/alloc.h"
 #include "server/runtime/log.h"
+
+/* An older attempt to connect may have come from a data directory that no longer exists. */
+enum { RECENT_US = 1000000 };
 
 /* ---- data directories ---- */
 
@@ -57,6 +61,20 @@ static bool to_be_registered(const struct kl_view *view, uint64_t id)
     return yes;
 }
 
+/* Returns true if an empty data directory waits for a vacant place, and copies its id. */
+static bool fills_vacancy(const struct kl_reconciler *s, const struct kl_view *view, uint64_t id,
+                          uint8_t uuid[KL_ID_LEN])
+{
+    const uint64_t now_us = kl_clock_mono_us(s->o.env->clock);
+    Kluis__Store__NodeRecord *record = NULL;
+    const bool yes = s->o.refused_uuid != NULL && now_us > RECENT_US &&
+                     s->o.refused_uuid(s->o.env->ctx, id, now_us - RECENT_US, true, uuid) &&
+                     kl_core_node(view, NULL, id, &record) == KL_OK && kl_place_is_vacant(record);
+
+    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
+    return yes;
+}
+
 void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const struct kl_view *view)
 {
     const size_t n = s->o.env->view->nodes_n;
@@ -68,6 +86,10 @@ void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const st
         if (s->o.accepted_uuid(s->o.env->ctx, i, uuid) && to_be_registered(view, id)) {
             propose_register(s, w, id, uuid, false, NULL, NULL);
             return; /* Only one registration is proposed in each round. */
+        }
+        if (fills_vacancy(s, view, id, uuid)) {
+            propose_register(s, w, id, uuid, true, NULL, NULL);
+            return;
         }
     }
 }
@@ -119,7 +141,7 @@ static enum kl_replace_step decide_replacement(struct kl_reconciler *s, bool lea
     Kluis__Store__NodeRecord *record = NULL;
     struct kl_replacement r = {
         .leads = leads,
-        .knocks = leads && s->o.refused_uuid(env->ctx, id, since_us, uuid),
+        .knocks = leads && s->o.refused_uuid(env->ctx, id, since_us, false, uuid),
         .connected = env->view->connected(env->view->ctx, id),
         .now_ms = kl_clock_wall_ms(env->clock),
         .waited_ms = (kl_clock_mono_us(s->o.env->clock) - since_us) / 1000,

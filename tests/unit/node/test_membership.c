@@ -127,6 +127,28 @@ TEST(membership, replaced_before)
     CHECK_EQ(status, KL_NOT_FOUND);
 }
 
+/* For a day, a node that filled a vacancy can be replaced without an effect. The request first waits
+ * for a new data directory. */
+TEST(membership, replaced_after_restore)
+{
+    Kluis__Store__NodeRecord record = record_of(uuid_a, 1800000001);
+    struct kl_replacement r = {.leads = true,
+                               .readable = true,
+                               .record = &record,
+                               .now_ms = KL_DAY_MS - 1,
+                               .connected = true};
+    enum kl_status status = KL_NOT_FOUND;
+
+    CHECK(!kl_place_is_vacant(&record));
+    CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_WAIT);
+    r.waited_ms = 10000;
+    CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
+    CHECK_EQ(status, KL_OK);
+    r.now_ms++;
+    CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
+    CHECK_EQ(status, KL_NOT_FOUND);
+}
+
 /* ---- voting ---- */
 
 /* A data directory may vote only if the member list names its node with exactly its generation. */
