@@ -63,6 +63,7 @@ static const char usage[] =
     "  kluisd recover --config FILE --lost ID[,ID...] [--reports FILE[,FILE...]]\n"
     "Rebuild a cluster from a cluster backup (kluisd restore --help):\n"
     "  kluisd restore --config FILE --from BACKUP\n"
+    "  kluisd --make-cluster DIR --restore-from BACKUP --seal FILE [--temporary]\n"
     "\n"
     "Create all files for a new cluster (kluisd --make-cluster --help):\n"
     "  kluisd --make-cluster DIR --domain DOMAIN --node NAME,REGION,HOST [--node ...]\n"

@@ -10,6 +10,7 @@
 #include "server/node/cluster_file.h"
 #include "server/node/proxies.h"
 #include "server/node/tasks/webhooks.h"
+#include "server/node/temporary.h"
 #include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 
@@ -194,6 +195,10 @@ enum kl_status kl_node_check_groups(const struct kl_config *config, const struct
     struct kl_settings_groups groups = {.noted = {false}};
     enum kl_status st;
 
+    if (kl_temporary_is_marked(config->data_dir) &&
+        kl_temporary_check(config, err, err_len) != KL_OK) {
+        return KL_INVALID_ARGUMENT;
+    }
     if (!kl_node_file_governs(config)) {
         return KL_OK;
     }
@@ -590,7 +595,9 @@ enum kl_status kl_node_reload(struct kl_node *node, const struct kl_config *conf
     memcpy(node->config.cert_file, config->cert_file, sizeof config->cert_file);
     memcpy(node->config.ca_file, config->ca_file, sizeof config->ca_file);
     memcpy(node->config.https_cert_file, config->https_cert_file, sizeof config->https_cert_file);
-    kl_webhooks_configure(node->webhooks, config);
+    if (!node->temporary) {
+        kl_webhooks_configure(node->webhooks, config);
+    }
     kl_join_configure(node->join, config);
     if (node->seal_manager != NULL) {
         kl_backups_configure(node->backups, config);

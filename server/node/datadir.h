@@ -18,6 +18,7 @@
  *                   the periods that the audit files should cover (server/audit/coverage.h)
  *   DIR/regions     the regions that the cluster was created with (server/node/regions.c)
  *   DIR/seal-id     the id of the keyring's seal, for --check (server/node/tasks/seal_manager.c)
+ *   DIR/temporary   marks a temporary node (server/node/temporary.h)
  *   DIR/pin-refused, DIR/pin-suspended
  *                   keep checks from trying the HSM's PIN (server/node/checks/start.h)
  *   DIR/left-gN     a text file, written before a replica of group N is shredded:

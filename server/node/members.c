@@ -193,6 +193,10 @@ enum kl_status kl_node_may_add(void *ctx, const char *region, bool witness, char
         st = kl_census_read_nodes(&read.view, census);
         kl_group_read_local_end(metadata, &read);
     }
+    if (st == KL_OK && node->temporary) {
+        (void)snprintf(why, why_len, "this node is temporary, so no other node can join it");
+        st = KL_NOT_ALLOWED;
+    }
     if (st == KL_OK) {
         st = kl_topology_may_add(kl_node_read_layout(node)->topology, census, region, witness, why,
                                  why_len);

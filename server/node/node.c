@@ -16,6 +16,7 @@
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/replicas.h"
 #include "server/node/tasks/webhooks.h"
+#include "server/node/temporary.h"
 #include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 #include "server/runtime/process.h"
@@ -154,6 +155,11 @@ static enum kl_status open_files(struct kl_node *node, enum kl_exit *exit_code, 
         return st;
     }
     node->fresh = kl_node_is_fresh(c);
+    node->temporary = kl_temporary_is_marked(c->data_dir);
+    if (node->temporary) {
+        kl_log(KL_LOG_WARN, "node",
+               "this node is temporary: it has no peers, calls no webhook and runs no schedule");
+    }
     st = kl_node_check_groups(c, &node->data, err, err_len);
     return st == KL_OK ? kl_node_audit_open(c, &node->audit, err, err_len) : st;
 }

@@ -87,6 +87,7 @@ struct kl_webhooks;
 struct kl_node {
     struct kl_config config;
     struct kl_datadir data;
+    bool temporary;               /* See temporary.h. */
     struct kl_redeemer *redeemer; /* Sends the token requests of single sign-on. */
     struct kl_hsm *hsm;           /* NULL if no HSM is configured. */
     struct kl_join *join;

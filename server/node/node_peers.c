@@ -452,7 +452,7 @@ enum kl_status kl_node_open_peers(struct kl_node *node, char *err, size_t err_le
     struct kl_peers_options o = {
         .cluster = c->cluster,
         .node_id = kl_config_self(c)->id,
-        .listen = c->listen_peer,
+        .listen = node->temporary ? NULL : c->listen_peer,
         .peers = peers,
         .peers_n = c->nodes_n,
         .net = node->net,

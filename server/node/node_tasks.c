@@ -96,7 +96,7 @@ static void visit_replica(void *ctx, const struct kl_reconciler_visit *v)
     if (serves && kl_topology_is_active(kl_node_topology(node), id)) {
         kl_rotation_of_vaults(node->rotation, id, v->view);
     }
-    if (node->backups != NULL) {
+    if (node->backups != NULL && !node->temporary) {
         kl_backups_tick(node->backups, v->group, serves);
     }
 }
@@ -200,9 +200,10 @@ static const struct kl_topology *topology_of(void *ctx)
 
 static bool purges_held(void *ctx)
 {
-    struct kl_node_clock *clock = ((struct kl_node *)ctx)->clock;
+    const struct kl_node *node = ctx;
 
-    return kl_node_clock_held(clock) || kl_node_clock_in_grace(clock);
+    return node->temporary || kl_node_clock_held(node->clock) ||
+           kl_node_clock_in_grace(node->clock);
 }
 
 static bool accepted_uuid(void *ctx, size_t i, uint8_t uuid[KL_ID_LEN])
@@ -267,7 +268,9 @@ enum kl_status kl_node_add_tasks(struct kl_node *node)
         kl_seal_manager_add_task(node->seal_manager);
         st = st == KL_OK ? kl_issuers_new(&node->env, c->day_ms, &node->issuers) : st;
         st = st == KL_OK ? kl_webhooks_new(&node->env, node->dispatch, &node->webhooks) : st;
-        kl_webhooks_configure(node->webhooks, c);
+        if (!node->temporary) {
+            kl_webhooks_configure(node->webhooks, c);
+        }
         node->view.issuers = kl_issuers_view(node->issuers);
         node->view.webhooks = kl_webhooks_view(node->webhooks);
     }
@@ -293,6 +296,7 @@ enum kl_status kl_node_start_tasks(struct kl_node *node)
         .day_ms = c->day_ms,
         .purge_period_ms = c->test_cluster ? SCHEDULER_TEST_MS : SCHEDULER_MS,
         .purges_held = purges_held,
+        .no_lifetime_actions = node->temporary,
         .new_cluster = &node->newborn,
         .accepted_uuid = accepted_uuid,
         .refused_uuid = refused_uuid,

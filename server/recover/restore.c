@@ -15,6 +15,7 @@
 #include "server/node/exit_codes.h"
 #include "server/node/membership.h"
 #include "server/node/node.h"
+#include "server/node/temporary.h"
 #include "server/raft/log/offline.h"
 #include "server/recover/restore_authorities.h"
 #include "server/recover/restore_source.h"
@@ -55,6 +56,12 @@ static const char usage[] =
     "  kluisd restore --config FILE --from BACKUP --check\n"
     "      Reads the whole backup and lists its contents. Changes nothing.\n"
     "\n"
+    "  --replace-nodes  remove the old nodes that FILE does not list\n"
+    "  --temporary      create a single node that can run beside the original cluster: it has no\n"
+    "                   peers, calls no webhook and runs no schedule\n"
+    "\n"
+    "If the configuration is lost too, use kluisd --make-cluster --restore-from instead.\n"
+    "\n"
     "BACKUP is a file written by `kluis cluster backup`. Restoring it needs the seal of the "
     "original\n"
     "cluster. The regions come from the backup, and this node must be in one that holds vaults.\n"
@@ -79,6 +86,7 @@ struct restore {
     const char *config_path;
     struct kl_restore_source source;
     bool check;
+    bool replace_nodes, temporary;
     struct kl_config *config;
     struct kl_restore_file *file;
     const char *dir; /* The configured data_dir. */
@@ -287,7 +295,7 @@ static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
     Kluis__Store__NodeRecord record = *n; /* A shallow copy that is only used for packing. */
     uint8_t uuid[KL_ID_LEN];
 
-    if (self && n->removed) {
+    if (n->removed && (self || (r->replace_nodes && now != NULL))) {
         (void)snprintf(r->err, sizeof r->err,
                        "node %llu was removed from the cluster, and its id cannot be reused; give "
                        "this node another id",
@@ -304,6 +312,8 @@ static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
         record.generation = generation_of(r, n);
         record.data_uuid = (ProtobufCBinaryData){sizeof uuid, uuid};
     }
+    record.removed = n->removed || (r->replace_nodes && now == NULL);
+    record.drained = record.drained && !r->replace_nodes;
     if (now != NULL) {
         r->has_record[now - r->config->nodes] = !n->removed;
         record.name = (char *)(uintptr_t)now->name;
@@ -327,6 +337,20 @@ static enum kl_status put_own_node(struct target *t)
     n.node_id = kl_config_self(t->r->config)->id;
     n.level = KL_LEVEL_NEWEST;
     return put_node(t, &n);
+}
+
+/* Reserves a place for each configured node that the backup does not know. */
+static enum kl_status put_new_nodes(struct target *t)
+{
+    enum kl_status st = KL_OK;
+
+    for (size_t i = 0; st == KL_OK && i < t->r->config->nodes_n; i++) {
+        Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
+
+        n.node_id = t->r->config->nodes[i].id;
+        st = t->r->has_record[i] ? KL_OK : put_node(t, &n);
+    }
+    return st;
 }
 
 /* Rebuilds the vault name claims from the vaults that were restored. The backed-up claims may not
@@ -531,6 +555,7 @@ static enum kl_status write_group(struct target *t)
     st = st == KL_OK ? read_records(t) : st;
     if (st == KL_OK && t->group == 0) {
         st = t->self ? KL_OK : put_own_node(t);
+        st = st == KL_OK && r->replace_nodes ? put_new_nodes(t) : st;
         st = st == KL_OK ? check_topology(r) : st;
         put_claims(t);
     }
@@ -678,6 +703,9 @@ static enum kl_status run(struct restore *r)
         return st;
     }
     st = st == KL_OK ? begin_logs(r) : st;
+    if (st == KL_OK && r->temporary && kl_temporary_mark(r->dir) != KL_OK) {
+        st = say(r, KL_IO, r->dir);
+    }
     st = st == KL_OK ? kl_datadir_filled(r->dir, r->err, sizeof r->err) : st;
     if (st != KL_OK && r->data.lock_fd >= 0) {
         kl_datadir_unfill(r->dir);
@@ -704,7 +732,17 @@ static void audit(struct restore *r)
 /* Parses the options. Returns -1 to continue, or the exit code. */
 static int take_options(struct restore *r, int argc, char **argv)
 {
-    enum { OPT_CONFIG = 256, OPT_FROM, OPT_TO, OPT_CLUSTER, OPT_PER_GROUP, OPT_CHECK, OPT_HELP };
+    enum {
+        OPT_CONFIG = 256,
+        OPT_FROM,
+        OPT_TO,
+        OPT_CLUSTER,
+        OPT_PER_GROUP,
+        OPT_CHECK,
+        OPT_REPLACE_NODES,
+        OPT_TEMPORARY,
+        OPT_HELP
+    };
     static const struct option options[] = {
         {"config", required_argument, NULL, OPT_CONFIG},
         {"from", required_argument, NULL, OPT_FROM},
@@ -712,6 +750,8 @@ static int take_options(struct restore *r, int argc, char **argv)
         {"cluster", required_argument, NULL, OPT_CLUSTER},
         {"newest-per-group", no_argument, NULL, OPT_PER_GROUP},
         {"check", no_argument, NULL, OPT_CHECK},
+        {"replace-nodes", no_argument, NULL, OPT_REPLACE_NODES},
+        {"temporary", no_argument, NULL, OPT_TEMPORARY},
         {"help", no_argument, NULL, OPT_HELP},
         {NULL, 0, NULL, 0},
     };
@@ -736,6 +776,12 @@ static int take_options(struct restore *r, int argc, char **argv)
             break;
         case OPT_CHECK:
             r->check = r->source.show_digests = true;
+            break;
+        case OPT_REPLACE_NODES:
+            r->replace_nodes = r->warnings.expects_new_operator = true;
+            break;
+        case OPT_TEMPORARY:
+            r->replace_nodes = r->temporary = true;
             break;
         case OPT_HELP:
             (void)fputs(usage, stdout);
@@ -783,11 +829,17 @@ static int exit_of(const struct restore *r, enum kl_status st)
 
 static int restore(struct restore *r)
 {
-    enum kl_status st = run(r);
+    enum kl_status st = r->temporary ? kl_temporary_check(r->config, r->err, sizeof r->err) : KL_OK;
 
+    st = st == KL_OK ? run(r) : st;
     kl_datadir_close(&r->data);
     if (st != KL_OK) {
         return fail((enum kl_exit)exit_of(r, st), r->err);
+    }
+    if (r->temporary && !r->check) {
+        audit(r);
+        (void)printf("\ndone: restored a temporary node into %s\n", r->dir);
+        return KL_EXIT_OK;
     }
     kl_restore_warnings_print(&r->warnings, r->config, r->check);
     if (r->check) {
@@ -799,7 +851,7 @@ static int restore(struct restore *r)
         "\n"
         "done: restored into %s\n"
         "  next: start this node; for each other node, empty the data directory, run\n"
-        "        kluisd --join and start it\n"
+        "        kluisd --join and start it (kluis-install-node does these steps)\n"
         "  run kluis cluster remove-node for each old node that stays listed and will not return\n"
         "  the nodes of the old cluster must never run again\n"
         "  deleted vaults and objects stay recoverable for at least one more day\n",

@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "server/core/records/store_keys.h"
+#include "server/recover/saved_cluster.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -119,9 +120,15 @@ static void compare_token(const struct kl_principal *own,
     }
 }
 
-static void compare_tokens(const Kluis__Archive__Settings *saved, const struct kl_config *config,
+static bool is_expected(const struct kl_restore_warnings *w, const char *name)
+{
+    return w->expects_new_operator && strcmp(name, KL_RESTORE_PRINCIPAL) == 0;
+}
+
+static void compare_tokens(const struct kl_restore_warnings *w, const struct kl_config *config,
                            size_t *differences)
 {
+    const Kluis__Archive__Settings *saved = w->settings;
     bool was_saved[KL_PRINCIPALS_MAX] = {false};
 
     for (size_t k = 0; k < saved->n_static_tokens; k++) {
@@ -133,13 +140,13 @@ static void compare_tokens(const Kluis__Archive__Settings *saved, const struct k
         }
         if (i == config->principals_n) {
             print_token(differences, token->name, "is missing, so its token will be refused", "");
-        } else {
+        } else if (!is_expected(w, token->name)) {
             was_saved[i] = true;
             compare_token(&config->principals[i], token, differences);
         }
     }
     for (size_t i = 0; i < config->principals_n; i++) {
-        if (!was_saved[i]) {
+        if (!was_saved[i] && !is_expected(w, config->principals[i].name)) {
             print_token(differences, config->principals[i].name,
                         "did not exist; if its token was retired, it would work again", "");
         }
@@ -152,7 +159,7 @@ static void print_differences(const struct kl_restore_warnings *w, const struct 
 
     if (w->settings != NULL) {
         kl_config_compare_shared(config, w->settings->shared, false, print_setting, &differences);
-        compare_tokens(w->settings, config, &differences);
+        compare_tokens(w, config, &differences);
     } else {
         char known[KL_CONFIG_SHARED_LEN];
 

@@ -21,6 +21,7 @@ struct kl_restore_warnings {
         char vault[KL_VAULT_NAME_MAX + 1], name[KL_OBJECT_NAME_MAX + 1];
     } cas[KL_RESTORE_CAS_NAMED_MAX];
     size_t cas_n, cas_unnamed;
+    bool expects_new_operator; /* Suppresses the warnings about KL_RESTORE_PRINCIPAL. */
 };
 
 /* Examines the next record of the backup. Returns false for the record of the settings, which must

@@ -123,7 +123,7 @@ static const char *place_node(struct kl_layout *l, struct kl_layout_node *node, 
 enum kl_status kl_layout_add_node(struct kl_layout *l, const char *text, bool witness, char *err,
                                   size_t err_len)
 {
-    struct kl_layout_node node = {.witness = witness};
+    struct kl_layout_node node = {.id = l->nodes_n + 1, .witness = witness};
     char region[KL_LOCATION_MAX + 1];
     const char *hosts = text;
     const char *problem = NULL;
@@ -192,11 +192,12 @@ static enum kl_status check_names(const struct kl_layout *l, char *err, size_t e
         (void)snprintf(err, err_len, "--cluster %.200s: %s", l->cluster, limit);
     } else if (kl_location_check(l->geography, &limit) != KL_OK) {
         (void)snprintf(err, err_len, "--geography %.200s: %s", l->geography, limit);
-    } else if (l->domain == NULL) {
+    } else if (l->domain == NULL && l->saved == NULL) {
         (void)snprintf(err, err_len,
                        "--make-cluster needs --domain DOMAIN, such as kluis.example.net; the "
                        "vault prod is then served at prod.vault.DOMAIN");
-    } else if (strlen(l->domain) > KL_DOMAIN_MAX || !is_host_name(l->domain)) {
+    } else if (l->domain != NULL &&
+               (strlen(l->domain) > KL_DOMAIN_MAX || !is_host_name(l->domain))) {
         (void)snprintf(err, err_len,
                        "--domain %.200s: give a DNS name of at most %d characters, such as "
                        "kluis.example.net",
@@ -243,7 +244,12 @@ static size_t count_loopback(const struct kl_layout *l)
 
 bool kl_layout_is_local(const struct kl_layout *l)
 {
-    return l->nodes_n > 1 && count_loopback(l) == l->nodes_n;
+    return l->temporary || (l->nodes_n > 1 && count_loopback(l) == l->nodes_n);
+}
+
+bool kl_layout_has_https(const struct kl_layout *l)
+{
+    return l->hosts.domain[0] != '\0' && !l->temporary;
 }
 
 enum kl_status kl_layout_finish(struct kl_layout *l, const char *shared_hosts, char *err,
@@ -258,7 +264,9 @@ enum kl_status kl_layout_finish(struct kl_layout *l, const char *shared_hosts, c
     if (st != KL_OK) {
         return st;
     }
-    kl_name_fold(l->domain, l->hosts.domain, sizeof l->hosts.domain);
+    if (l->domain != NULL) {
+        kl_name_fold(l->domain, l->hosts.domain, sizeof l->hosts.domain);
+    }
     if (l->microsoft_names) {
         kl_host_names_add_microsoft(&l->hosts);
     }
@@ -280,14 +288,14 @@ enum kl_status kl_layout_finish(struct kl_layout *l, const char *shared_hosts, c
                        "use loopback addresses for all nodes or for none");
         return KL_INVALID_ARGUMENT;
     }
-    if (homes_n > 2 && !paired) {
+    if (homes_n > 2 && !paired && l->saved == NULL) {
         (void)snprintf(err, err_len,
                        "%zu regions hold vaults; name the regions that mirror each other with "
                        "--pair REGION,REGION",
                        homes_n);
         return KL_INVALID_ARGUMENT;
     }
-    if (homes_n == 2) {
+    if (homes_n == 2 && l->saved == NULL) {
         pair_regions(homes[0], homes[1]);
     }
     return shared_hosts == NULL ? KL_OK : share_hosts(l, shared_hosts, err, err_len);

@@ -7,6 +7,10 @@
 
 #include "common/buf.h"
 #include "server/config/config.h"
+#include "server/recover/saved_cluster.h"
+
+/* The copy of the backup in the folder of the node that restores it. */
+#define KL_LAYOUT_BACKUP "backup.cluster"
 
 enum {
     KL_LAYOUT_HOST_MAX = 119, /* A host, its brackets and a port must fit an address of config.h. */
@@ -15,9 +19,12 @@ enum {
     KL_LAYOUT_PEER_PORT = 7401,
     KL_LAYOUT_METRICS_PORT = 7402,
     KL_LAYOUT_HTTPS_PORT = 7443,
+    KL_LAYOUT_TEMPORARY_PORT = 7490, /* A temporary node may share a machine with a real one. */
+    KL_LAYOUT_OPTIONS_MAX = 8,
 };
 
 struct kl_layout_node {
+    uint64_t id;
     char name[KL_LOCATION_MAX + 1];
     size_t region;                     /* Index in kl_layout.regions. */
     char host[KL_LAYOUT_HOST_MAX + 1]; /* The host that clients and other nodes connect to. */
@@ -29,9 +36,10 @@ struct kl_layout_region {
     char name[KL_LOCATION_MAX + 1];
     char pair[KL_LOCATION_MAX + 1]; /* "" if the region has no pair. */
     bool witness;                   /* True if the region holds witnesses instead of vaults. */
+    const struct kl_region *saved;  /* The region in the backup, or NULL. */
 };
 
-/* The strings that are pointers are borrowed. A node's id is its index plus 1. */
+/* The strings that are pointers are borrowed. */
 struct kl_layout {
     const char *dir; /* The absolute path of the folder that receives the files. */
     const char *cluster, *geography, *domain;
@@ -43,9 +51,16 @@ struct kl_layout {
     size_t nodes_n;
     struct kl_layout_region regions[KL_REGIONS_MAX];
     size_t regions_n;
+    /* The remaining members describe a restore, and are zero for a new cluster. */
+    struct kl_saved_source source;
+    const struct kl_saved_cluster *saved;
+    size_t first;        /* The index of the node that restores the backup. */
+    bool carries_backup; /* Its folder has KL_LAYOUT_BACKUP. */
+    bool shares;         /* The seal consists of shares, so there is no seal file. */
+    bool temporary;      /* See server/node/temporary.h. */
 };
 
-/* The next three functions return KL_INVALID_ARGUMENT for bad input, with a message in err. */
+/* The next four functions return KL_INVALID_ARGUMENT for bad input, with a message in err. */
 
 /* Adds the node that `text` describes as "NAME,REGION,HOST[,HOST...]". */
 KL_MUST_USE enum kl_status kl_layout_add_node(struct kl_layout *l, const char *text, bool witness,
@@ -53,6 +68,10 @@ KL_MUST_USE enum kl_status kl_layout_add_node(struct kl_layout *l, const char *t
 /* Pairs the two regions that `text` names as "REGION,REGION". Call it after the last node. */
 KL_MUST_USE enum kl_status kl_layout_add_pair(struct kl_layout *l, const char *text, char *err,
                                               size_t err_len);
+/* Takes the host names, regions and node ids from a backup, and its nodes if none was added. */
+KL_MUST_USE enum kl_status kl_layout_take_backup(struct kl_layout *l,
+                                                 const struct kl_saved_cluster *saved, char *err,
+                                                 size_t err_len);
 /* Checks the layout as a whole, and pairs the regions if exactly two hold vaults. `shared_hosts`
  * lists hosts, such as a load balancer's, for the certificates of all nodes but the witnesses; it
  * may be NULL. */
@@ -61,9 +80,13 @@ KL_MUST_USE enum kl_status kl_layout_finish(struct kl_layout *l, const char *sha
 
 /* Returns true if the host is an IP address, and false if it is a DNS name. */
 bool kl_layout_is_address(const char *host);
-/* Returns true if there are several nodes and all have loopback addresses. They then run on this
- * machine, and use their files in place instead of in /etc/kluis. */
+/* Returns true for a temporary node, and for several nodes that all have loopback addresses. They
+ * run on this machine, and use their files in place instead of in /etc/kluis. */
 bool kl_layout_is_local(const struct kl_layout *l);
+bool kl_layout_has_https(const struct kl_layout *l);
+/* Lists the arguments of `kluisd restore` for the first node, and returns their number. They lack
+ * --config and, with carries_backup, --from. */
+size_t kl_layout_restore_options(const struct kl_layout *l, const char *out[KL_LAYOUT_OPTIONS_MAX]);
 
 /* These append a text to `out`, and fail with KL_NO_MEMORY or KL_TOO_LARGE. */
 
@@ -72,6 +95,10 @@ KL_MUST_USE enum kl_status kl_layout_config(const struct kl_layout *l, size_t i,
                                             struct kl_buf *out);
 /* Appends the note that says where the files of node i go. */
 KL_MUST_USE enum kl_status kl_layout_note(const struct kl_layout *l, size_t i, struct kl_buf *out);
+/* Appends the file `restore` of node i, which kluis-install-node reads. It has one argument on each
+ * line: those of kl_layout_restore_options() for the first node, and --join for the others. */
+KL_MUST_USE enum kl_status kl_layout_restore_file(const struct kl_layout *l, size_t i,
+                                                  struct kl_buf *out);
 /* Appends the shell commands that point the kluis command at the cluster. */
 KL_MUST_USE enum kl_status kl_layout_env(const struct kl_layout *l, struct kl_buf *out);
 /* Appends a description of the cluster and the next steps, for the operator. */

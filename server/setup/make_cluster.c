@@ -6,6 +6,8 @@
  *   DIR/operator.token   a static token for the first steps
  *   DIR/env              the environment variables for the kluis command
  *   DIR/NODE/            all that one node needs, and README.txt, which says where it goes
+ *
+ * With --restore-from, the layout comes from a backup (restored.c), and the seal is a copy.
  */
 #include "server/setup/make_cluster.h"
 
@@ -18,6 +20,7 @@
 #include "server/crypto/x509/ca.h"
 #include "server/node/dev.h"
 #include "server/node/exit_codes.h"
+#include "server/recover/restore.h"
 #include "server/setup/layout.h"
 
 #include <errno.h>
@@ -28,13 +31,15 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/sendfile.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 enum {
-    ERR_LEN = 1024,
+    ERR_LEN = 4096,
     DIR_MAX = 800, /* Leaves room for the names below DIR within KL_PATH_MAX. */
-    TEXT_MAX = 65536,
+    TEXT_MAX = 1 << 20,
+    SEND_BYTES = 1 << 30,
     COPY_MAX = 8192, /* The largest file that is copied is a certificate. */
     CERT_DAYS = 825,
     CA_DAYS = 3650,
@@ -45,6 +50,7 @@ static const char usage[] =
     "kluisd --make-cluster - write all files for a new cluster\n"
     "\n"
     "  kluisd --make-cluster DIR --domain DOMAIN --node NAME,REGION,HOST... [OPTIONS]\n"
+    "  kluisd --make-cluster DIR --restore-from SOURCE --seal FILE [--node ...] [OPTIONS]\n"
     "\n"
     "DIR must not exist yet. It receives the CA, the seal, an operator token, and a folder for\n"
     "each node with its configuration, its certificates and a README.txt.\n"
@@ -66,6 +72,16 @@ static const char usage[] =
     "                              (default: the name of the cluster)\n"
     "  --days N                    the lifetime of the nodes' certificates (default: 825)\n"
     "\n"
+    "To rebuild a lost cluster:\n"
+    "  --restore-from SOURCE       take the settings, regions and static tokens from this backup,\n"
+    "                              and also the nodes unless --node names the new ones\n"
+    "  --seal FILE                 the seal of the backup; omit it to enter shares\n"
+    "  --to TIME, --restore-cluster ID, --newest-per-group\n"
+    "                              for an archive: passed to kluisd restore, the second as "
+    "--cluster\n"
+    "  --temporary                 restore into one node in DIR, which can run beside the real\n"
+    "                              cluster, for example to bring back a purged vault\n"
+    "\n"
     "If several nodes all have loopback addresses, such as 127.0.0.1 and 127.0.0.2, they are set\n"
     "up to run on this machine with their files and data in DIR.\n"
     "\n"
@@ -76,7 +92,9 @@ static const char usage[] =
 struct job {
     struct kl_layout layout;
     struct kl_config config; /* The parsed configuration of the node that was checked last. */
-    const char *dir_given, *shared_hosts;
+    struct kl_saved_cluster saved;
+    const char *dir_given, *shared_hosts, *seal;
+    char source[PATH_MAX]; /* The absolute path of a local backup. */
     const char *pairs[KL_REGIONS_MAX / 2];
     size_t pairs_n;
     uint64_t days;
@@ -141,6 +159,20 @@ static enum kl_status take_option(struct job *j, int id)
         return take_once(j, "geography", &j->layout.geography);
     case 'H':
         return take_once(j, "hosts", &j->shared_hosts);
+    case 'r':
+        return take_once(j, "restore-from", &j->layout.source.from);
+    case 's':
+        return take_once(j, "seal", &j->seal);
+    case 't':
+        return take_once(j, "to", &j->layout.source.to);
+    case 'C':
+        return take_once(j, "restore-cluster", &j->layout.source.cluster);
+    case 'N':
+        j->layout.source.newest_per_group = true;
+        return KL_OK;
+    case 'T':
+        j->layout.temporary = true;
+        return KL_OK;
     case 'M':
         j->layout.microsoft_names = true;
         return KL_OK;
@@ -167,6 +199,26 @@ static enum kl_status take_option(struct job *j, int id)
     }
 }
 
+/* Returns a message if the options of a restore do not fit the others, and otherwise NULL. */
+static const char *wrong_combination(const struct job *j)
+{
+    const struct kl_layout *l = &j->layout;
+    const struct kl_saved_source *s = &l->source;
+
+    if (s->from == NULL && (j->seal != NULL || s->to != NULL || s->cluster != NULL ||
+                            s->newest_per_group || l->temporary)) {
+        return "--seal, --to, --restore-cluster, --newest-per-group and --temporary need "
+               "--restore-from";
+    }
+    if (s->from != NULL && (l->geography != NULL || j->pairs_n != 0)) {
+        return "the regions come from the backup; omit --geography and --pair";
+    }
+    if (l->temporary && l->nodes_n != 0) {
+        return "a temporary node runs on this machine; omit --node and --witness";
+    }
+    return NULL;
+}
+
 static enum kl_status read_arguments(struct job *j, int argc, char **argv)
 {
     static const struct option options[] = {
@@ -180,6 +232,12 @@ static enum kl_status read_arguments(struct job *j, int argc, char **argv)
         {"pair", required_argument, NULL, 'p'},
         {"days", required_argument, NULL, 'D'},
         {"microsoft-names", no_argument, NULL, 'M'},
+        {"restore-from", required_argument, NULL, 'r'},
+        {"seal", required_argument, NULL, 's'},
+        {"to", required_argument, NULL, 't'},
+        {"restore-cluster", required_argument, NULL, 'C'},
+        {"newest-per-group", no_argument, NULL, 'N'},
+        {"temporary", no_argument, NULL, 'T'},
         {NULL, 0, NULL, 0},
     };
     struct kl_layout *l = &j->layout;
@@ -198,12 +256,44 @@ static enum kl_status read_arguments(struct job *j, int argc, char **argv)
                        "unexpected argument '%.200s'; give --node before each node", argv[optind]);
         st = KL_INVALID_ARGUMENT;
     }
+    if (st == KL_OK && wrong_combination(j) != NULL) {
+        (void)snprintf(j->err, sizeof j->err, "%s", wrong_combination(j));
+        st = KL_INVALID_ARGUMENT;
+    }
     for (size_t i = 0; st == KL_OK && i < j->pairs_n; i++) {
         st = kl_layout_add_pair(l, j->pairs[i], j->err, sizeof j->err);
     }
     l->cluster = l->cluster == NULL ? "kluis" : l->cluster;
     l->geography = l->geography == NULL ? l->cluster : l->geography;
-    return st == KL_OK ? kl_layout_finish(l, j->shared_hosts, j->err, sizeof j->err) : st;
+    return st;
+}
+
+static enum kl_status read_backup(struct job *j)
+{
+    struct kl_layout *l = &j->layout;
+    struct stat info;
+
+    if (realpath(l->source.from, j->source) != NULL) {
+        l->source.from = j->source;
+        l->carries_backup = !l->temporary && stat(j->source, &info) == 0 && S_ISREG(info.st_mode);
+    }
+    l->shares = j->seal == NULL;
+    return kl_saved_cluster_read(&l->source, j->seal, &j->saved, j->err, sizeof j->err);
+}
+
+static enum kl_exit make_layout(struct job *j, int argc, char **argv)
+{
+    struct kl_layout *l = &j->layout;
+    enum kl_status st = read_arguments(j, argc, argv);
+
+    if (st == KL_OK && l->source.from != NULL) {
+        if (read_backup(j) != KL_OK) {
+            return KL_EXIT_CONFIG;
+        }
+        st = kl_layout_take_backup(l, &j->saved, j->err, sizeof j->err);
+    }
+    st = st == KL_OK ? kl_layout_finish(l, j->shared_hosts, j->err, sizeof j->err) : st;
+    return st == KL_OK ? KL_EXIT_OK : KL_EXIT_USAGE;
 }
 
 /* ---- the files ---- */
@@ -262,6 +352,43 @@ static enum kl_status copy_file(struct job *j, const char *from, const char *nod
     return st;
 }
 
+/* Copies a file of any size from outside DIR to a new file that only its owner can read. */
+static enum kl_status import_file(struct job *j, const char *source, const char *target)
+{
+    const int from = open(source, O_RDONLY | O_CLOEXEC);
+    enum kl_status st;
+    ssize_t n = 1;
+    int to;
+
+    if (from < 0) {
+        return io_error(j, source);
+    }
+    to = open(target, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    while (to >= 0 && n > 0) {
+        n = sendfile(to, from, NULL, SEND_BYTES);
+    }
+    st = n == 0 && fsync(to) == 0 ? KL_OK : io_error(j, target);
+    if (to >= 0) {
+        (void)close(to);
+    }
+    (void)close(from);
+    return st;
+}
+
+static enum kl_status write_restore_files(struct job *j, size_t i)
+{
+    const struct kl_layout *l = &j->layout;
+    const struct path options = path_of(j, l->nodes[i].name, "restore", "");
+    const struct path backup = path_of(j, l->nodes[i].name, KL_LAYOUT_BACKUP, "");
+    struct kl_buf text = KL_BUF(TEXT_MAX);
+    const enum kl_status st =
+        write_text(j, kl_layout_restore_file(l, i, &text), options.text, &text);
+
+    return st == KL_OK && i == l->first && l->carries_backup
+               ? import_file(j, l->source.from, backup.text)
+               : st;
+}
+
 /* Issues a certificate into DIR/ca. */
 static enum kl_status issue(struct job *j, const char *name, uint64_t node_id, const char *hosts)
 {
@@ -280,19 +407,24 @@ static enum kl_status write_node(struct job *j, size_t i)
     struct kl_buf text = KL_BUF(TEXT_MAX);
     enum kl_status st = mkdir(folder.text, 0700) == 0 ? KL_OK : io_error(j, folder.text);
 
-    st = st == KL_OK ? issue(j, node->name, i + 1, node->hosts) : st;
+    st = st == KL_OK ? issue(j, node->name, node->id, node->hosts) : st;
     st = st == KL_OK ? copy_file(j, "ca", node->name, "ca", ".crt") : st;
     st = st == KL_OK ? copy_file(j, "ca", node->name, node->name, ".crt") : st;
     st = st == KL_OK ? copy_file(j, "ca", node->name, node->name, ".key") : st;
-    if (!node->witness) {
+    if (!node->witness && kl_layout_has_https(&j->layout)) {
         st = st == KL_OK ? copy_file(j, "ca", node->name, "https", ".crt") : st;
         st = st == KL_OK ? copy_file(j, "ca", node->name, "https", ".key") : st;
+    }
+    if (!node->witness && !j->layout.shares) {
         st = st == KL_OK ? copy_file(j, "", node->name, "seal", "") : st;
+    }
+    if (st == KL_OK && j->layout.saved != NULL && !j->layout.temporary) {
+        st = write_restore_files(j, i);
     }
     if (st == KL_OK) {
         st = write_text(j, kl_layout_config(&j->layout, i, &text), config.text, &text);
     }
-    if (st == KL_OK) {
+    if (st == KL_OK && !j->layout.temporary) {
         st = write_text(j, kl_layout_note(&j->layout, i, &text), note.text, &text);
     }
     /* Reading the file back applies every rule of the configuration to it. */
@@ -315,9 +447,11 @@ static enum kl_status write_cluster(struct job *j)
         st = kl_ca_create(ca.text, l->cluster, j->days > CA_DAYS ? (unsigned)j->days : CA_DAYS,
                           j->err, sizeof j->err);
     }
-    st = st == KL_OK ? issue(j, "https", 0, https_hosts) : st;
-    if (st == KL_OK) {
-        st = kl_seal_file_create(seal.text, &kl_real_entropy, j->err, sizeof j->err);
+    st = st == KL_OK && kl_layout_has_https(l) ? issue(j, "https", 0, https_hosts) : st;
+    if (st == KL_OK && !l->shares) {
+        st = j->seal != NULL
+                 ? import_file(j, j->seal, seal.text)
+                 : kl_seal_file_create(seal.text, &kl_real_entropy, j->err, sizeof j->err);
     }
     if (st == KL_OK) {
         st = kl_token_file_create(token.text, l->token_sha256, j->err, sizeof j->err);
@@ -330,6 +464,18 @@ static enum kl_status write_cluster(struct job *j)
         st = io_error(j, j->dir);
     }
     return st;
+}
+
+/* Runs `kluisd restore` for the temporary node. That command prints its own errors. */
+static enum kl_status restore_temporary(struct job *j)
+{
+    const struct path config = path_of(j, j->layout.nodes[0].name, "kluisd.conf", "");
+    const char *words[3 + KL_LAYOUT_OPTIONS_MAX + 1] = {"restore", "--config", config.text};
+    const size_t n = 3 + kl_layout_restore_options(&j->layout, words + 3);
+
+    j->err[0] = '\0';
+    optind = 0; /* This resets getopt_long(), which does not modify the strings. */
+    return kl_restore_main((int)n, (char **)(uintptr_t)words) == KL_EXIT_OK ? KL_OK : KL_IO;
 }
 
 /* Finds the absolute path of the new folder, and checks that it can be used. */
@@ -384,6 +530,7 @@ static enum kl_status make_folder(struct job *j)
     }
     st = check_folder(j);
     st = st == KL_OK ? write_cluster(j) : st;
+    st = st == KL_OK && j->layout.temporary ? restore_temporary(j) : st;
     if (st != KL_OK) {
         (void)nftw(j->dir_given, remove_entry, 4, FTW_DEPTH | FTW_PHYS);
     }
@@ -418,7 +565,7 @@ static void print_summary(const struct job *j)
 
 int kl_make_cluster_main(int argc, char **argv)
 {
-    enum kl_exit code = KL_EXIT_OK;
+    enum kl_exit code;
     struct job *j;
 
     for (int i = 1; i < argc; i++) {
@@ -433,11 +580,11 @@ int kl_make_cluster_main(int argc, char **argv)
         return KL_EXIT_INTERNAL;
     }
     j->days = CERT_DAYS;
-    if (read_arguments(j, argc, argv) != KL_OK) {
-        code = KL_EXIT_USAGE;
-    } else if (make_folder(j) != KL_OK) {
+    code = make_layout(j, argc, argv);
+    if (code == KL_EXIT_OK && make_folder(j) != KL_OK) {
         code = KL_EXIT_CONFIG;
-    } else {
+    }
+    if (code == KL_EXIT_OK) {
         print_summary(j);
     }
     if (code != KL_EXIT_OK && j->err[0] != '\0') {

@@ -104,7 +104,8 @@ foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
     audit/audit_repeats audit/audit_search
     backup/archive backup/archive_model
-    backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/restores backup/rollback backup/rollback_model
+    backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
+    backup/rollback backup/rollback_model
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks

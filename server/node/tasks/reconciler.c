@@ -158,7 +158,9 @@ static void tick_retention(const struct kl_group_work *w)
 {
     kl_scheduler_tick(w->scheduler);
     kl_vault_reconciler_tick(w->vault_reconciler);
-    kl_lifetime_runner_tick(w->lifetime_runner);
+    if (!w->reconciler->o.no_lifetime_actions) {
+        kl_lifetime_runner_tick(w->lifetime_runner);
+    }
 }
 
 /* Does the work that needs the state of a group which has its record. */

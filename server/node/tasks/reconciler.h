@@ -31,6 +31,7 @@ struct kl_reconciler_options {
     unsigned purge_period_ms; /* The interval between searches for due purges. */
     /* Returns true while scheduled purges must wait, because the cluster time is in doubt. */
     bool (*purges_held)(void *ctx);
+    bool no_lifetime_actions; /* Rotates no key and renews no certificate by its policy. */
     /* True while the feature level may rise automatically. Seeing an older node clears it. */
     atomic_bool *new_cluster;
     /* Copies the id of the data directory that nodes[i] uses. Returns false if it is unknown. */

@@ -1,0 +1,274 @@
+"""test_rebuild.py KLUISD KLUIS [TEST...]: rebuilds a lost cluster, and brings back one vault through a temporary node."""
+import os
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import sys
+import time
+import unittest
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from three_nodes import DOMAIN, NODES, Cluster, free_ports, until  # noqa: E402
+
+KLUISD, KLUIS = (os.path.realpath(sys.argv.pop(1)) for _ in range(2))
+THREE = [f"--node=n{n},west,127.0.0.1{n}" for n in NODES]
+FIVE = ["--witness=n1,hill,127.0.0.11", "--node=n2,west,127.0.0.12", "--node=n3,west,127.0.0.13",
+        "--node=n4,east,127.0.0.14", "--node=n5,east,127.0.0.15"]
+FROM = ["--restore-from", "all.cluster", "--seal", "seal"]
+EXIT_DUPLICATE = 8
+
+
+def kluisd(*words, stdin=""):
+    return subprocess.run([KLUISD, *words], input=stdin, capture_output=True, text=True, timeout=120)
+
+
+def edit(path, old, new):
+    Path(path).write_text(Path(path).read_text().replace(old, new))
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.c = self.enterContext(Cluster(KLUISD, KLUIS))
+
+    def healthy(self):
+        def status():
+            return self.c.attempt("cluster status").stdout
+        until("a healthy cluster", lambda: "all is well" in status(), lambda: f"{status()} {self.c.last_log_lines()}")
+
+    def add_vault(self, name, *words):
+        self.c.kluis(f"vault create --name {name}", *words)
+        self.c.kluis(f"secret set --vault-name {name} --name db --value of-{name}")
+
+    def has_vault(self, name):
+        self.assertEqual(self.c.kluis(f"secret show --vault-name {name} --name db")["value"], f"of-{name}")
+
+    def kill_all(self):
+        for n in list(self.c.processes):
+            self.c.kill(n)
+
+    def make(self, folder, *words, stdin=""):
+        """Runs --make-cluster, moves its nodes to free ports, and points the client at them."""
+        done = kluisd("--make-cluster", folder, *words, stdin=stdin)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        for old, new in zip((7400, 7401, 7402, 7443, 7490), free_ports(5)):
+            for path in *Path(folder).glob("*/kluisd.conf"), f"{folder}/env":
+                edit(path, f":{old}", f":{new}")
+        self.use(folder)
+        return done
+
+    def use(self, folder):
+        self.c.env.update(re.findall(r"export (\w+)='?([^'\n]*)", Path(folder, "env").read_text()))
+
+    def start(self, node):
+        name = str(node).replace("/", "-")
+        shutil.copy(f"{node}/kluisd.conf", f"n{name}.conf")
+        self.c.start(name)
+
+    def install(self, folder, stdin=""):
+        """Follows the README.txt of each node, the last node first."""
+        for note in sorted(Path(folder).glob("*/README.txt"), reverse=True):
+            done = kluisd(*shlex.split(re.search(r"^  kluisd (.*)", note.read_text(), re.M)[1]), stdin=stdin)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertNotIn("warning", done.stderr)
+            self.start(note.parent)
+
+    def old_cluster(self, nodes, *edits):
+        self.make("old", "--domain", DOMAIN, "--microsoft-names", "--cluster", "prod", *nodes)
+        for config in Path("old").glob("*/kluisd.conf"):
+            for old, new in (("rights = *", "rights = *, vaults/purge"), *edits):
+                edit(config, old, new)
+        self.install("old")
+        until("the feature level to rise", lambda: self.c.succeeds("vault list-moves"))
+        self.healthy()
+        shutil.copy("old/seal", "seal")
+
+    def back_up(self):
+        until("the cluster to store its nodes and regions", lambda: any(Path().glob("**/data*/cluster")))
+        until("a backup", lambda: self.c.succeeds("cluster backup --file all.cluster"))
+
+    def nodes(self):
+        return {node["name"]: node["nodeId"] for node in self.c.kluis("cluster status")["nodes"]}
+
+
+class Joining(Case):
+    def join(self, n):
+        self.c.kluisd("--join", "--config", f"n{n}.conf")
+        self.c.start(n)
+
+    def lose_and_restore(self, kept_as):
+        self.kill_all()
+        for n in NODES:
+            os.rename(f"data-{n}", f"{kept_as}-{n}")
+        self.c.kluisd("restore", "--config", "n1.conf", "--from", "all.cluster")
+        Path("n1.log").unlink()
+        self.c.start(1)
+
+    def is_rejected(self):
+        self.c.start(2)
+        self.assertEqual(until("node 2 to exit", self.c.processes[2].poll), EXIT_DUPLICATE)
+        self.assertNotIn("data directory registered", Path("n1.log").read_text())
+        shutil.rmtree("data-2")
+
+    def test_only_an_empty_directory_is_admitted_and_only_once(self):
+        self.c.create()
+        self.add_vault("team")
+        self.back_up()
+        self.lose_and_restore("original")
+        for n in 2, 3:  # The released procedure.
+            self.join(n)
+            self.c.kluis(f"cluster replace-node --node-id {n}")
+        self.healthy()
+
+        self.lose_and_restore("sibling")
+        for kept in "original-2", "sibling-2":
+            os.rename(kept, "data-2")
+            self.is_rejected()
+        self.c.kluisd("--init", "--config", "n2.conf")
+        self.is_rejected()
+        self.join(2)
+        self.join(3)
+        self.healthy()
+        self.has_vault("team")
+        self.c.kluis("cluster replace-node --node-id 2")
+
+        self.c.kill(3)
+        shutil.rmtree("data-3")
+        self.join(3)
+        time.sleep(4)  # The node tries to connect every second.
+        self.assertNotIn("all is well", self.c.attempt("cluster status").stdout)
+        self.c.kluis("cluster replace-node --node-id 3")
+        self.healthy()
+
+
+class Prepared(Case):
+    def test_five_nodes_return_from_the_backup_and_the_seal(self):
+        self.old_cluster(FIVE, ("[cluster]", "[cluster]\nrsa1_5 = yes\nfailback_after = 1s"),
+                         ("[region east]", "[region east]\nshards = 2"))
+        for region in "west", "east":
+            self.add_vault(region, "--location", region)
+        self.back_up()
+        self.kill_all()
+        os.rename("old/operator.token", "earlier.token")
+        shutil.rmtree("old")
+
+        for words, expected in (
+                ([*FROM, *FIVE[:3]], "region east holds vaults"),
+                ([*FROM, *FIVE, "--node=n6,north,127.0.0.16"], "no region north"),
+                (FROM, "--witness n1,hill,127.0.0.11"),  # The old nodes did not use the standard ports.
+                ([*FROM, *FIVE, "--domain", "other.test"], "omit --domain"),
+                ([*FROM, *FIVE, "--pair", "west,east"], "omit --geography and --pair"),
+                ([*FROM, *FIVE, "--to", "2027-01-01T00:00Z"], "archive"),
+                ([*FROM, *FIVE, "--temporary"], "omit --node"),
+                ([*FROM[:2], *FIVE], "--seal FILE"),
+                ([*FROM[:3], "wrong", *FIVE], "cannot decrypt"),
+                (["--restore-from", "cut", *FROM[2:], *FIVE], "cut: "),
+                ([*FROM[2:], *FIVE, "--domain", DOMAIN], "need --restore-from")):
+            with self.subTest(expected):
+                kluisd("--make-seal", "wrong")
+                Path("cut").write_bytes(Path("all.cluster").read_bytes()[:-10])
+                done = kluisd("--make-cluster", "new", *words)
+                self.assertIn(expected, done.stderr)
+                self.assertIn(done.returncode, (2, 3))
+                self.assertFalse(Path("new").exists())
+
+        self.make("new", *FROM, *reversed(FIVE))
+        os.remove("all.cluster")
+        self.assertFalse(Path("new/n1/seal").exists())
+        self.install("new")
+        self.healthy()
+        self.assertEqual(self.nodes(), {f"n{n}": n for n in range(1, 6)})
+        for config in Path("new").glob("*/kluisd.conf"):
+            done = kluisd("--check", "--config", config)
+            self.assertEqual(done.stdout + done.stderr, f"{config}: ok\n")
+        self.c.kill("new-n5")  # This node restored the backup.
+        self.c.env["KLUIS_TOKEN_FILE"] = "earlier.token"
+        for region in "west", "east":
+            self.has_vault(region)
+
+    def test_other_nodes_and_a_seal_of_shares(self):
+        self.old_cluster(THREE)
+        self.add_vault("team")
+        self.c.kluisd("--make-shares", "shares", "--shares", "2", "--threshold", "2")
+        Path("proof").touch(0o600)
+        Path("proof").write_text(self.c.kluisd("--operator-token", "seal"))
+        self.c.kluis("operator reseal --provider shares --directory shares --proof-file proof")
+        self.back_up()
+        self.kill_all()
+        shares = "".join(Path(f"shares/share-{i}").read_text() for i in (1, 2))
+        self.make("new", *FROM[:2], "--node=a,west,127.0.0.21", THREE[1], "--node=b,west,127.0.0.22", stdin=shares)
+        self.install("new", stdin=shares)
+
+        def unsealed():
+            for i in 1, 2:
+                self.c.attempt(f"operator unseal --file shares/share-{i}")
+            return "all is well" in self.c.attempt("cluster status").stdout
+        until("the nodes to be unsealed", unsealed, self.c.last_log_lines)
+        self.assertEqual(self.nodes(), {"a": 4, "n2": 2, "b": 5})
+        self.has_vault("team")
+
+
+class Temporary(Case):
+    def test_a_purged_vault_returns_while_the_cluster_runs(self):
+        self.old_cluster(FIVE)
+        self.add_vault("team", "--location", "east")
+        self.back_up()
+        self.c.kluis("vault delete --name team")
+        self.c.kluis("vault purge --name team")
+
+        self.make("past", *FROM, "--temporary")
+        self.start("past/temporary")
+        until("the temporary node", lambda: self.c.succeeds("health"), self.c.last_log_lines)
+        self.assertEqual(list(self.nodes()), ["temporary"])
+        self.c.kluis("vault backup --name team --file team.vault")
+        self.use("old")
+        self.c.kluis("vault restore --file team.vault")
+        self.has_vault("team")
+        self.healthy()
+
+    def test_it_stays_isolated_with_the_files_of_a_real_node(self):
+        c, day_s = self.c, 0.5
+        c.cluster_settings = f"test_cluster = yes\nday_ms = {int(day_s * 1000)}\n"
+        c.create()
+        self.add_vault("team", "--retention-days", "7")
+        self.back_up()
+        self.kill_all()
+        shutil.rmtree("data-1")
+        traps = [self.enterContext(socket.create_server(("127.0.0.1", port)))
+                 for port in (c.ports[1]["peer"], *c.ports[2].values(), *c.ports[3].values())]
+        hook = f"https://127.0.0.1:{c.ports[2]['https']}"
+        os.mkdir("scheduled")
+        edit("n1.conf", "[this]", f"[this]\nbackup_dir = {os.getcwd()}/scheduled\nwebhook_destinations = {hook}")
+        shutil.copy("n1.conf", "whole.conf")
+        restore = "restore", "--temporary", "--config", "n1.conf", "--from", "all.cluster"
+        self.assertIn("must list no other node", kluisd(*restore).stderr)
+        Path("n1.conf").write_text(Path("n1.conf").read_text().split("[node n2]")[0])
+        c.kluisd(*restore)
+        self.assertIn("must list no other node", kluisd("--config", "whole.conf").stderr)
+
+        c.env["KLUIS_ENDPOINT"] = c.endpoint(1)
+        for _ in range(2):
+            c.restart(1)
+            until("the temporary node", lambda: c.succeeds("vault list"), c.last_log_lines)
+        c.kluisd("--reload", str(c.processes[1].pid))
+        self.assertIn("temporary", c.attempt(f"cluster add-node --node-id 9 --name n9 --region west --client-address "
+                                             f"{c.endpoint(2)} --peer-address {c.endpoint(3)}").stderr)
+        self.assertIn("webhook_destinations", c.attempt(f"webhook create --vault-name team --name h --url {hook}/").stderr)
+        c.kluis("vault schedule-backup --name team --every 1h")
+        c.kluis("key create --vault-name team --name k --kty EC")
+        c.kluis("key rotation-policy update --vault-name team --name k --value",
+                '{"lifetimeActions": [{"trigger": {"timeAfterCreate": "P7D"}, "action": {"type": "Rotate"}}]}')
+        c.kluis("secret delete --vault-name team --name db")
+        time.sleep(12 * day_s)
+        self.assertEqual(len(c.kluis("key list-versions --vault-name team --name k")), 1)
+        self.assertEqual(len(c.kluis("secret list-deleted --vault-name team")), 1)
+        self.assertNotIn("backup", Path("n1.log").read_text())
+        self.assertEqual(os.listdir("scheduled"), [])
+        for trap in traps:
+            trap.setblocking(False)
+            self.assertRaises(BlockingIOError, trap.accept)
+
+
+unittest.main()
