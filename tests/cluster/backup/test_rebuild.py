@@ -1,4 +1,4 @@
-"""test_rebuild.py KLUISD KLUIS [TEST...]: rebuilds a lost cluster, and brings back one vault through a temporary node."""
+"""test_rebuild.py KLUISD KLUIS [TEST...]: rebuilds a lost cluster, and restores a vault through a temporary node."""
 import os
 import re
 import shlex
@@ -239,8 +239,9 @@ class Temporary(Case):
         traps = [self.enterContext(socket.create_server(("127.0.0.1", port)))
                  for port in (c.ports[1]["peer"], *c.ports[2].values(), *c.ports[3].values())]
         hook = f"https://127.0.0.1:{c.ports[2]['https']}"
-        os.mkdir("scheduled")
-        edit("n1.conf", "[this]", f"[this]\nbackup_dir = {os.getcwd()}/scheduled\nwebhook_destinations = {hook}")
+        Path("program").touch(0o700)
+        Path("program").write_text('#!/bin/sh\n: >"$0.ran"\n')
+        edit("n1.conf", "[this]", f"[this]\nbackup_command = {os.getcwd()}/program\nwebhook_destinations = {hook}")
         shutil.copy("n1.conf", "whole.conf")
         restore = "restore", "--temporary", "--config", "n1.conf", "--from", "all.cluster"
         self.assertIn("must list no other node", kluisd(*restore).stderr)
@@ -255,8 +256,9 @@ class Temporary(Case):
         c.kluisd("--reload", str(c.processes[1].pid))
         self.assertIn("temporary", c.attempt(f"cluster add-node --node-id 9 --name n9 --region west --client-address "
                                              f"{c.endpoint(2)} --peer-address {c.endpoint(3)}").stderr)
-        self.assertIn("webhook_destinations", c.attempt(f"webhook create --vault-name team --name h --url {hook}/").stderr)
-        c.kluis("vault schedule-backup --name team --every 1h")
+        self.assertIn("webhook_destinations",
+                      c.attempt(f"webhook create --vault-name team --name h --url {hook}/").stderr)
+        c.kluis("vault schedule-backup --name team --every 1h --first", time.strftime("%FT%TZ", time.gmtime()))
         c.kluis("key create --vault-name team --name k --kty EC")
         c.kluis("key rotation-policy update --vault-name team --name k --value",
                 '{"lifetimeActions": [{"trigger": {"timeAfterCreate": "P7D"}, "action": {"type": "Rotate"}}]}')
@@ -264,8 +266,7 @@ class Temporary(Case):
         time.sleep(12 * day_s)
         self.assertEqual(len(c.kluis("key list-versions --vault-name team --name k")), 1)
         self.assertEqual(len(c.kluis("secret list-deleted --vault-name team")), 1)
-        self.assertNotIn("backup", Path("n1.log").read_text())
-        self.assertEqual(os.listdir("scheduled"), [])
+        self.assertEqual(list(Path().glob("*.ran")), [])
         for trap in traps:
             trap.setblocking(False)
             self.assertRaises(BlockingIOError, trap.accept)
