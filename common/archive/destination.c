@@ -320,19 +320,6 @@ static bool make_chain_folder(const char *destination, const char *folder)
            make_folder(path_of(destination, folder, "").text);
 }
 
-static bool copy_file(int from, int to)
-{
-    uint8_t block[32768];
-    size_t n = sizeof block;
-    bool ok = true;
-
-    while (ok && n == sizeof block) {
-        ok = kl_os_read_all(from, block, sizeof block, &n) &&
-             kl_os_write_all(to, kl_bytes_of(block, n));
-    }
-    return ok && fsync(to) == 0;
-}
-
 bool kl_destination_put(const char *destination, const char *folder, const char *name, int fd,
                         struct kl_why *why)
 {
@@ -355,8 +342,9 @@ bool kl_destination_put(const char *destination, const char *folder, const char 
     if (to < 0) {
         return failed(why, path.text);
     }
-    ok = (copy_file(fd, to) && rename(part.text, path.text) == 0 && kl_os_sync_parent(path.text)) ||
-         failed(why, path.text);
+    ok =
+        (kl_os_copy(fd, to) && rename(part.text, path.text) == 0 && kl_os_sync_parent(path.text)) ||
+        failed(why, path.text);
     (void)close(to);
     if (!ok) {
         (void)unlink(part.text);

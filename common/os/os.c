@@ -71,6 +71,20 @@ bool kl_os_read_all(int fd, void *out, size_t room, size_t *len)
     return true;
 }
 
+bool kl_os_copy(int from, int to)
+{
+    uint8_t block[32768];
+    size_t n = sizeof block;
+    bool ok = true;
+
+    while (ok && n == sizeof block) {
+        ok = kl_os_read_all(from, block, sizeof block, &n) &&
+             kl_os_write_all(to, kl_bytes_of(block, n));
+    }
+    explicit_bzero(block, sizeof block);
+    return ok && fsync(to) == 0;
+}
+
 const char *kl_os_temporary_dir(void)
 {
     const char *dir = secure_getenv("TMPDIR");
@@ -101,7 +115,7 @@ static int remove_entry(const char *path, const struct stat *info, int kind, str
 
 bool kl_os_remove_tree(const char *dir)
 {
-    return nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0;
+    return nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS) == 0;
 }
 
 uint64_t kl_os_monotonic_us(void)

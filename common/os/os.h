@@ -24,11 +24,14 @@ bool kl_os_write_all(int fd, struct kl_bytes bytes);
  * copy of the data, which may be a secret. */
 bool kl_os_read_all(int fd, void *out, size_t room, size_t *len);
 
+/* Copies the rest of a file, which may be a secret, and flushes the copy. */
+bool kl_os_copy(int from, int to);
+
 /* Returns the directory for large temporary files: $TMPDIR, or /var/tmp. */
 const char *kl_os_temporary_dir(void);
 /* Creates a file without a name in that directory. Returns its descriptor, or -1. */
 int kl_os_temporary_file(void);
-/* Removes a directory and everything in it, without following links or entering mounts. */
+/* Removes a directory and everything in it, without following links. */
 bool kl_os_remove_tree(const char *dir);
 
 /* Returns the time of CLOCK_MONOTONIC in microseconds. A node uses struct kl_clock instead, which

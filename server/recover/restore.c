@@ -56,15 +56,19 @@ static const char usage[] =
     "  kluisd restore --config FILE --from BACKUP --check\n"
     "      Reads the whole backup and lists its contents. Changes nothing.\n"
     "\n"
-    "  --replace-nodes  remove the old nodes that FILE does not list\n"
-    "  --temporary      create a single node that can run beside the original cluster: it has no\n"
-    "                   peers, calls no webhook and runs no schedule\n"
+    "  --to TIME           restore an archive to this time, such as 2026-01-02T14:05:00Z\n"
+    "                      (default: the newest time that all its groups have reached)\n"
+    "  --newest-per-group  restore each group's newest state, if one of them lags\n"
+    "  --cluster ID        choose one of several clusters in an archive\n"
+    "  --replace-nodes     remove the old nodes that FILE does not list\n"
+    "  --temporary         create a single node that can run beside the original cluster: it has\n"
+    "                      no peers, calls no webhook and runs no schedule\n"
     "\n"
     "If the configuration is lost too, use kluisd --make-cluster --restore-from instead.\n"
     "\n"
-    "BACKUP is a file written by `kluis cluster backup`. Restoring it needs the seal of the "
-    "original\n"
-    "cluster. The regions come from the backup, and this node must be in one that holds vaults.\n"
+    "BACKUP is a file written by `kluis cluster backup`, or the destination of\n"
+    "`kluis archive run`. Restoring it needs the seal of the original cluster.\n"
+    "The regions come from the backup, and this node must be in one that holds vaults.\n"
     "A backup below feature level 14 needs a configuration with the original regions and shards.\n"
     "The nodes may be different.\n"
     "Afterwards start this node. Then, for each other node, empty the data directory, run\n"
@@ -868,6 +872,7 @@ int kl_restore_main(int argc, char **argv)
         return fail(KL_EXIT_INTERNAL, "out of memory");
     }
     r->data.lock_fd = -1;
+    r->source.cluster_option = "--cluster";
     code = take_options(r, argc, argv);
     if (code < 0) {
         r->config = kl_calloc(1, sizeof *r->config);

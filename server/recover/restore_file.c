@@ -2,7 +2,9 @@
 #include "server/recover/restore_file.h"
 
 #include "common/alloc.h"
+#include "common/arena.h"
 #include "common/names.h"
+#include "common/os/os.h"
 #include "server/node/tasks/seal_manager.h"
 
 #include "archive.pb-c.h"
@@ -16,6 +18,7 @@
 struct kl_restore_file {
     char path[KL_PATH_MAX];
     FILE *f;
+    long groups_at; /* The offset of the first group. */
     struct kl_seal *seal;
     struct kl_keyring *ring;
     uint8_t id[KL_ID_LEN]; /* The backup's id; valid once `any` is set by the first group. */
@@ -113,6 +116,7 @@ static enum kl_status begin(struct kl_restore_file *f, const struct kl_config *c
     }
     st = st == KL_OK ? open_ring(f, config, kl_buf_bytes(&packed), err, err_len)
                      : say(f, st, err, err_len);
+    f->groups_at = (long)(sizeof head + packed.len);
     kl_buf_wipe(&packed);
     return st;
 }
@@ -188,6 +192,7 @@ enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
 {
     (void)fclose(f->f);
     f->f = groups;
+    f->groups_at = 0;
     if (fence.len != f->head->fence.len) {
         return KL_BLOB_TAMPERED; /* No chain spans a change of groups. */
     }
@@ -195,6 +200,22 @@ enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
         memcpy(f->head->fence.data, fence.ptr, fence.len);
     }
     return fseek(groups, 0, SEEK_SET) == 0 ? KL_OK : KL_IO;
+}
+
+bool kl_restore_file_save(struct kl_restore_file *f, int fd)
+{
+    struct kl_buf head = KL_BUF(KL_ARCHIVE_KEYRING + KL_RECORD_MAX);
+    /* The keyring's fields are unknown to ClusterHead, which keeps them. */
+    const size_t packed_len = kluis__archive__cluster_head__get_packed_size(f->head);
+    const bool ok =
+        kl_buf_put(&head, KL_ARCHIVE_CLUSTER, strlen(KL_ARCHIVE_CLUSTER)) == KL_OK &&
+        kl_buf_put_be32(&head, KL_ARCHIVE_FORMAT) == KL_OK &&
+        kl_buf_put_be32(&head, (uint32_t)packed_len) == KL_OK &&
+        kl_pb_pack(&f->head->base, &head) == KL_OK && kl_os_write_all(fd, kl_buf_bytes(&head)) &&
+        lseek(fileno(f->f), f->groups_at, SEEK_SET) >= 0 && kl_os_copy(fileno(f->f), fd);
+
+    kl_buf_wipe(&head);
+    return ok;
 }
 
 /* ---- groups ---- */

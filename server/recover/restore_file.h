@@ -28,6 +28,9 @@ struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f);
 /* Takes over `groups`, and reads all groups from there. They have the same keys, and this fence. */
 KL_MUST_USE enum kl_status kl_restore_file_replace(struct kl_restore_file *f, FILE *groups,
                                                    struct kl_bytes fence);
+/* Writes everything as one cluster backup, and syncs it. Afterwards f can only be closed. Returns
+ * false with errno set. */
+bool kl_restore_file_save(struct kl_restore_file *f, int fd);
 
 /* Advances to the next group. *head is borrowed until the next call. Returns KL_NOT_FOUND after the
  * last group. */

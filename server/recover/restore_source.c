@@ -116,15 +116,16 @@ static bool choose_cluster(struct search *s)
             continue;
         }
         if (s->cluster != NULL && strcmp(s->cluster, c->cluster) != 0) {
-            return kl_explain(&s->why, "the archive holds several clusters, as it does after a "
-                                       "restore or a recovery; choose one with --cluster ID");
+            return kl_explain(&s->why,
+                              "the archive holds several clusters, as it does after a "
+                              "restore or a recovery; choose one with %s ID",
+                              s->source->cluster_option);
         }
         s->cluster = c->cluster;
     }
     return s->cluster != NULL ||
            (wanted != NULL
-                ? kl_explain(&s->why, "--cluster: the archive has no complete chain of cluster %s",
-                             wanted)
+                ? kl_explain(&s->why, "the archive has no complete chain of cluster %s", wanted)
                 : kl_explain(&s->why,
                              "%s holds no complete chain; give the destination of kluis "
                              "archive run, or the file of a cluster backup",
@@ -319,9 +320,9 @@ enum kl_status kl_restore_source_open(const struct kl_restore_source *source,
             return kl_restore_file_open(source->from, config, out, err, err_len);
         }
         (void)kl_explain(&s.why,
-                         "--to, --cluster and --newest-per-group need an archive, but %s is "
+                         "--to, %s and --newest-per-group need an archive, but %s is "
                          "a single backup",
-                         source->from);
+                         source->cluster_option, source->from);
     } else if (source->to != NULL && source->newest_per_group) {
         (void)kl_explain(&s.why, "give either --to or --newest-per-group");
     } else if (source->to != NULL && !kl_datetime_parse_ms(source->to, &s.to_ms)) {

@@ -7,6 +7,7 @@
 /* The options of kluisd restore. `to` and `cluster` may be NULL. */
 struct kl_restore_source {
     const char *from, *to, *cluster;
+    const char *cluster_option; /* The name of the option for `cluster`, for messages. */
     bool newest_per_group;
     bool show_digests;
 };

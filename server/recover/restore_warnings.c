@@ -138,9 +138,10 @@ static void compare_tokens(const struct kl_restore_warnings *w, const struct kl_
         while (i < config->principals_n && strcmp(config->principals[i].name, token->name) != 0) {
             i++;
         }
-        if (i == config->principals_n) {
+        /* --make-cluster puts its own token first, and has listed those that it left out. */
+        if (i == config->principals_n && !is_expected(w, config->principals[0].name)) {
             print_token(differences, token->name, "is missing, so its token will be refused", "");
-        } else if (!is_expected(w, token->name)) {
+        } else if (i != config->principals_n && !is_expected(w, token->name)) {
             was_saved[i] = true;
             compare_token(&config->principals[i], token, differences);
         }

@@ -3,7 +3,6 @@
 
 #include "common/alloc.h"
 #include "server/core/records/store_keys.h"
-#include "server/recover/restore_file.h"
 #include "server/recover/restore_topology.h"
 #include "server/topology/record.h"
 
@@ -86,25 +85,18 @@ static bool take_record(struct kl_saved_cluster *c, struct kl_bytes key, struct 
 
 /* Reads all groups up to the metadata group, which is the last. `config` only locates the seal.
  * Returns KL_NOT_FOUND if it has none of the kind that the backup needs. */
-static enum kl_status read_backup(const struct kl_saved_source *source,
+static enum kl_status read_backup(const struct kl_restore_source *source,
                                   const struct kl_config *config, struct kl_saved_cluster *c,
                                   char *err, size_t err_len)
 {
-    struct kl_restore_file *file = NULL;
-    enum kl_status st;
+    enum kl_status st = kl_restore_source_open(source, config, &c->file, err, err_len);
 
-    if (source->to != NULL || source->cluster != NULL || source->newest_per_group) {
-        (void)snprintf(err, err_len,
-                       "--to, --restore-cluster and --newest-per-group apply only to an archive");
-        return KL_INVALID_ARGUMENT;
-    }
-    st = kl_restore_file_open(source->from, config, &file, err, err_len);
     for (uint16_t group = 1; st == KL_OK && group != 0;) {
         const struct kl_archive_head *head = NULL;
         struct kl_bytes key;
         struct kl_bytes value;
 
-        st = kl_restore_file_group(file, &group, &head, err, err_len);
+        st = kl_restore_file_group(c->file, &group, &head, err, err_len);
         if (st == KL_NOT_FOUND) {
             (void)snprintf(err, err_len, "%s: the backup is truncated", source->from);
             st = KL_BLOB_TRUNCATED;
@@ -114,7 +106,7 @@ static enum kl_status read_backup(const struct kl_saved_source *source,
                            head->geography, head->subscription);
         }
         while (st == KL_OK) {
-            st = kl_restore_file_record(file, &key, &value, err, err_len);
+            st = kl_restore_file_record(c->file, &key, &value, err, err_len);
             if (st == KL_OK && group == 0 && !take_record(c, key, value)) {
                 (void)snprintf(err, err_len, "%s: the backup has an invalid record", source->from);
                 st = KL_CORRUPT;
@@ -122,11 +114,10 @@ static enum kl_status read_backup(const struct kl_saved_source *source,
         }
         st = st == KL_NOT_FOUND ? KL_OK : st;
     }
-    kl_restore_file_close(file);
     return st;
 }
 
-enum kl_status kl_saved_cluster_read(const struct kl_saved_source *source, const char *seal_file,
+enum kl_status kl_saved_cluster_read(const struct kl_restore_source *source, const char *seal_file,
                                      struct kl_saved_cluster *out, char *err, size_t err_len)
 {
     struct kl_config *config = kl_calloc(1, sizeof *config);

@@ -2,20 +2,14 @@
 #ifndef KL_RECOVER_SAVED_CLUSTER_H
 #define KL_RECOVER_SAVED_CLUSTER_H
 
-#include "server/config/config.h"
+#include "server/recover/restore_source.h"
 #include "server/topology/topology.h"
 
 /* The [principal] that --make-cluster adds to those of the backup, for the new operator.token. */
 #define KL_RESTORE_PRINCIPAL "restore-operator"
 
-/* The options of `kluisd restore` that select a state. The strings are borrowed. */
-struct kl_saved_source {
-    const char *from;
-    const char *to, *cluster; /* NULL if not given. */
-    bool newest_per_group;
-};
-
 struct kl_saved_cluster {
+    struct kl_restore_file *file; /* The caller closes it, also after a failure. */
     /* The keys of [cluster] but `name`, as kl_config_shared() writes them. Below feature level 18,
      * a backup has only geography and subscription, and no static tokens. */
     char settings[KL_CONFIG_SHARED_LEN];
@@ -30,7 +24,7 @@ struct kl_saved_cluster {
 
 /* Reads and verifies the whole backup. `out` must be zeroed. seal_file may be NULL for a seal of
  * shares, which are read from standard input. On failure, err has a message. */
-KL_MUST_USE enum kl_status kl_saved_cluster_read(const struct kl_saved_source *source,
+KL_MUST_USE enum kl_status kl_saved_cluster_read(const struct kl_restore_source *source,
                                                  const char *seal_file,
                                                  struct kl_saved_cluster *out, char *err,
                                                  size_t err_len);

@@ -11,6 +11,8 @@
 
 /* The copy of the backup in the folder of the node that restores it. */
 #define KL_LAYOUT_BACKUP "backup.cluster"
+/* This file tells kluis-install-node that a node joins the one that restores. */
+#define KL_LAYOUT_JOINS "joins"
 
 enum {
     KL_LAYOUT_HOST_MAX = 119, /* A host, its brackets and a port must fit an address of config.h. */
@@ -20,7 +22,6 @@ enum {
     KL_LAYOUT_METRICS_PORT = 7402,
     KL_LAYOUT_HTTPS_PORT = 7443,
     KL_LAYOUT_TEMPORARY_PORT = 7490, /* A temporary node may share a machine with a real one. */
-    KL_LAYOUT_OPTIONS_MAX = 8,
 };
 
 struct kl_layout_node {
@@ -52,12 +53,10 @@ struct kl_layout {
     struct kl_layout_region regions[KL_REGIONS_MAX];
     size_t regions_n;
     /* The remaining members describe a restore, and are zero for a new cluster. */
-    struct kl_saved_source source;
     const struct kl_saved_cluster *saved;
-    size_t first;        /* The index of the node that restores the backup. */
-    bool carries_backup; /* Its folder has KL_LAYOUT_BACKUP. */
-    bool shares;         /* The seal consists of shares, so there is no seal file. */
-    bool temporary;      /* See server/node/temporary.h. */
+    size_t first;   /* The index of the node that restores the backup. */
+    bool shares;    /* The seal consists of shares, so there is no seal file. */
+    bool temporary; /* See server/node/temporary.h. */
 };
 
 /* The next four functions return KL_INVALID_ARGUMENT for bad input, with a message in err. */
@@ -84,9 +83,6 @@ bool kl_layout_is_address(const char *host);
  * run on this machine, and use their files in place instead of in /etc/kluis. */
 bool kl_layout_is_local(const struct kl_layout *l);
 bool kl_layout_has_https(const struct kl_layout *l);
-/* Lists the arguments of `kluisd restore` for the first node, and returns their number. They lack
- * --config and, with carries_backup, --from. */
-size_t kl_layout_restore_options(const struct kl_layout *l, const char *out[KL_LAYOUT_OPTIONS_MAX]);
 
 /* These append a text to `out`, and fail with KL_NO_MEMORY or KL_TOO_LARGE. */
 
@@ -95,10 +91,6 @@ KL_MUST_USE enum kl_status kl_layout_config(const struct kl_layout *l, size_t i,
                                             struct kl_buf *out);
 /* Appends the note that says where the files of node i go. */
 KL_MUST_USE enum kl_status kl_layout_note(const struct kl_layout *l, size_t i, struct kl_buf *out);
-/* Appends the file `restore` of node i, which kluis-install-node reads. It has one argument on each
- * line: those of kl_layout_restore_options() for the first node, and --join for the others. */
-KL_MUST_USE enum kl_status kl_layout_restore_file(const struct kl_layout *l, size_t i,
-                                                  struct kl_buf *out);
 /* Appends the shell commands that point the kluis command at the cluster. */
 KL_MUST_USE enum kl_status kl_layout_env(const struct kl_layout *l, struct kl_buf *out);
 /* Appends a description of the cluster and the next steps, for the operator. */

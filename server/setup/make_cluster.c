@@ -25,13 +25,11 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <getopt.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/sendfile.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -39,7 +37,6 @@ enum {
     ERR_LEN = 4096,
     DIR_MAX = 800, /* Leaves room for the names below DIR within KL_PATH_MAX. */
     TEXT_MAX = 1 << 20,
-    SEND_BYTES = 1 << 30,
     COPY_MAX = 8192, /* The largest file that is copied is a certificate. */
     CERT_DAYS = 825,
     CA_DAYS = 3650,
@@ -73,12 +70,12 @@ static const char usage[] =
     "  --days N                    the lifetime of the nodes' certificates (default: 825)\n"
     "\n"
     "To rebuild a lost cluster:\n"
-    "  --restore-from SOURCE       take the settings, regions and static tokens from this backup,\n"
+    "  --restore-from SOURCE       take the data, settings and regions from this backup or "
+    "archive,\n"
     "                              and also the nodes unless --node names the new ones\n"
     "  --seal FILE                 the seal of the backup; omit it to enter shares\n"
     "  --to TIME, --restore-cluster ID, --newest-per-group\n"
-    "                              for an archive: passed to kluisd restore, the second as "
-    "--cluster\n"
+    "                              select a state of an archive; see kluisd restore --help\n"
     "  --temporary                 restore into one node in DIR, which can run beside the real\n"
     "                              cluster, for example to bring back a purged vault\n"
     "\n"
@@ -94,7 +91,7 @@ struct job {
     struct kl_config config; /* The parsed configuration of the node that was checked last. */
     struct kl_saved_cluster saved;
     const char *dir_given, *shared_hosts, *seal;
-    char source[PATH_MAX]; /* The absolute path of a local backup. */
+    struct kl_restore_source source;
     const char *pairs[KL_REGIONS_MAX / 2];
     size_t pairs_n;
     uint64_t days;
@@ -160,15 +157,15 @@ static enum kl_status take_option(struct job *j, int id)
     case 'H':
         return take_once(j, "hosts", &j->shared_hosts);
     case 'r':
-        return take_once(j, "restore-from", &j->layout.source.from);
+        return take_once(j, "restore-from", &j->source.from);
     case 's':
         return take_once(j, "seal", &j->seal);
     case 't':
-        return take_once(j, "to", &j->layout.source.to);
+        return take_once(j, "to", &j->source.to);
     case 'C':
-        return take_once(j, "restore-cluster", &j->layout.source.cluster);
+        return take_once(j, "restore-cluster", &j->source.cluster);
     case 'N':
-        j->layout.source.newest_per_group = true;
+        j->source.newest_per_group = true;
         return KL_OK;
     case 'T':
         j->layout.temporary = true;
@@ -203,7 +200,7 @@ static enum kl_status take_option(struct job *j, int id)
 static const char *wrong_combination(const struct job *j)
 {
     const struct kl_layout *l = &j->layout;
-    const struct kl_saved_source *s = &l->source;
+    const struct kl_restore_source *s = &j->source;
 
     if (s->from == NULL && (j->seal != NULL || s->to != NULL || s->cluster != NULL ||
                             s->newest_per_group || l->temporary)) {
@@ -268,26 +265,15 @@ static enum kl_status read_arguments(struct job *j, int argc, char **argv)
     return st;
 }
 
-static enum kl_status read_backup(struct job *j)
-{
-    struct kl_layout *l = &j->layout;
-    struct stat info;
-
-    if (realpath(l->source.from, j->source) != NULL) {
-        l->source.from = j->source;
-        l->carries_backup = !l->temporary && stat(j->source, &info) == 0 && S_ISREG(info.st_mode);
-    }
-    l->shares = j->seal == NULL;
-    return kl_saved_cluster_read(&l->source, j->seal, &j->saved, j->err, sizeof j->err);
-}
-
 static enum kl_exit make_layout(struct job *j, int argc, char **argv)
 {
     struct kl_layout *l = &j->layout;
     enum kl_status st = read_arguments(j, argc, argv);
 
-    if (st == KL_OK && l->source.from != NULL) {
-        if (read_backup(j) != KL_OK) {
+    if (st == KL_OK && j->source.from != NULL) {
+        l->shares = j->seal == NULL;
+        j->source.cluster_option = "--restore-cluster";
+        if (kl_saved_cluster_read(&j->source, j->seal, &j->saved, j->err, sizeof j->err) != KL_OK) {
             return KL_EXIT_CONFIG;
         }
         st = kl_layout_take_backup(l, &j->saved, j->err, sizeof j->err);
@@ -352,41 +338,44 @@ static enum kl_status copy_file(struct job *j, const char *from, const char *nod
     return st;
 }
 
-/* Copies a file of any size from outside DIR to a new file that only its owner can read. */
-static enum kl_status import_file(struct job *j, const char *source, const char *target)
+static bool copy_seal(struct job *j, int to)
 {
-    const int from = open(source, O_RDONLY | O_CLOEXEC);
-    enum kl_status st;
-    ssize_t n = 1;
-    int to;
+    const int from = open(j->seal, O_RDONLY | O_CLOEXEC);
+    const bool ok = from >= 0 && kl_os_copy(from, to);
 
-    if (from < 0) {
-        return io_error(j, source);
+    if (from >= 0) {
+        (void)close(from);
     }
-    to = open(target, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    while (to >= 0 && n > 0) {
-        n = sendfile(to, from, NULL, SEND_BYTES);
-    }
-    st = n == 0 && fsync(to) == 0 ? KL_OK : io_error(j, target);
+    return ok;
+}
+
+/* An archive is saved as the result of its replay, so that no node needs access to it. */
+static bool copy_backup(struct job *j, int to)
+{
+    return kl_restore_file_save(j->saved.file, to);
+}
+
+/* Creates a file that only its owner can read. It stays empty if `fill` is NULL. */
+static enum kl_status import_file(struct job *j, bool (*fill)(struct job *j, int to),
+                                  const char *target)
+{
+    const int to = open(target, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    const enum kl_status st =
+        to >= 0 && (fill == NULL || fill(j, to)) ? KL_OK : io_error(j, target);
+
     if (to >= 0) {
         (void)close(to);
     }
-    (void)close(from);
     return st;
 }
 
-static enum kl_status write_restore_files(struct job *j, size_t i)
+static enum kl_status write_restore_file(struct job *j, size_t i)
 {
-    const struct kl_layout *l = &j->layout;
-    const struct path options = path_of(j, l->nodes[i].name, "restore", "");
-    const struct path backup = path_of(j, l->nodes[i].name, KL_LAYOUT_BACKUP, "");
-    struct kl_buf text = KL_BUF(TEXT_MAX);
-    const enum kl_status st =
-        write_text(j, kl_layout_restore_file(l, i, &text), options.text, &text);
+    const bool restores = i == j->layout.first;
+    const struct path file =
+        path_of(j, j->layout.nodes[i].name, restores ? KL_LAYOUT_BACKUP : KL_LAYOUT_JOINS, "");
 
-    return st == KL_OK && i == l->first && l->carries_backup
-               ? import_file(j, l->source.from, backup.text)
-               : st;
+    return import_file(j, restores ? copy_backup : NULL, file.text);
 }
 
 /* Issues a certificate into DIR/ca. */
@@ -418,8 +407,8 @@ static enum kl_status write_node(struct job *j, size_t i)
     if (!node->witness && !j->layout.shares) {
         st = st == KL_OK ? copy_file(j, "", node->name, "seal", "") : st;
     }
-    if (st == KL_OK && j->layout.saved != NULL && !j->layout.temporary) {
-        st = write_restore_files(j, i);
+    if (st == KL_OK && j->layout.saved != NULL) {
+        st = write_restore_file(j, i);
     }
     if (st == KL_OK) {
         st = write_text(j, kl_layout_config(&j->layout, i, &text), config.text, &text);
@@ -450,7 +439,7 @@ static enum kl_status write_cluster(struct job *j)
     st = st == KL_OK && kl_layout_has_https(l) ? issue(j, "https", 0, https_hosts) : st;
     if (st == KL_OK && !l->shares) {
         st = j->seal != NULL
-                 ? import_file(j, j->seal, seal.text)
+                 ? import_file(j, copy_seal, seal.text)
                  : kl_seal_file_create(seal.text, &kl_real_entropy, j->err, sizeof j->err);
     }
     if (st == KL_OK) {
@@ -470,8 +459,10 @@ static enum kl_status write_cluster(struct job *j)
 static enum kl_status restore_temporary(struct job *j)
 {
     const struct path config = path_of(j, j->layout.nodes[0].name, "kluisd.conf", "");
-    const char *words[3 + KL_LAYOUT_OPTIONS_MAX + 1] = {"restore", "--config", config.text};
-    const size_t n = 3 + kl_layout_restore_options(&j->layout, words + 3);
+    const struct path backup = path_of(j, j->layout.nodes[0].name, KL_LAYOUT_BACKUP, "");
+    const char *words[] = {"restore", "--temporary", "--config", config.text,
+                           "--from",  backup.text,   NULL};
+    const size_t n = sizeof words / sizeof words[0] - 1;
 
     j->err[0] = '\0';
     optind = 0; /* This resets getopt_long(), which does not modify the strings. */
@@ -505,14 +496,6 @@ static enum kl_status check_folder(struct job *j)
     return KL_OK;
 }
 
-static int remove_entry(const char *path, const struct stat *info, int kind, struct FTW *where)
-{
-    (void)info;
-    (void)kind;
-    (void)where;
-    return remove(path);
-}
-
 /* Creates the folder with all its files. If that fails, it removes the folder again. */
 static enum kl_status make_folder(struct job *j)
 {
@@ -532,7 +515,7 @@ static enum kl_status make_folder(struct job *j)
     st = st == KL_OK ? write_cluster(j) : st;
     st = st == KL_OK && j->layout.temporary ? restore_temporary(j) : st;
     if (st != KL_OK) {
-        (void)nftw(j->dir_given, remove_entry, 4, FTW_DEPTH | FTW_PHYS);
+        (void)kl_os_remove_tree(j->dir_given);
     }
     return st;
 }
@@ -593,6 +576,7 @@ int kl_make_cluster_main(int argc, char **argv)
     if (code == KL_EXIT_USAGE) {
         (void)fputs("Try 'kluisd --make-cluster --help'.\n", stderr);
     }
+    kl_restore_file_close(j->saved.file);
     kl_free(j);
     return (int)code;
 }

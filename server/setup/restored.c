@@ -184,26 +184,3 @@ enum kl_status kl_layout_take_backup(struct kl_layout *l, const struct kl_saved_
     assign_ids(l);
     return st == KL_OK ? take_regions(l, err, err_len) : st;
 }
-
-size_t kl_layout_restore_options(const struct kl_layout *l, const char *out[KL_LAYOUT_OPTIONS_MAX])
-{
-    size_t n = 0;
-
-    out[n++] = l->temporary ? "--temporary" : "--replace-nodes";
-    if (!l->carries_backup) {
-        out[n++] = "--from";
-        out[n++] = l->source.from;
-    }
-    if (l->source.to != NULL) {
-        out[n++] = "--to";
-        out[n++] = l->source.to;
-    }
-    if (l->source.cluster != NULL) {
-        out[n++] = "--cluster";
-        out[n++] = l->source.cluster;
-    }
-    if (l->source.newest_per_group) {
-        out[n++] = "--newest-per-group";
-    }
-    return n;
-}

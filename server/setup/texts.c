@@ -86,8 +86,8 @@ static enum kl_status put_saved_token(const struct kl_principal *token, struct k
     if (st == KL_OK) {
         st = kl_buf_printf(
             out,
-            "\n# This static token comes from the backup. Delete it if it is lost or retired.\n"
-            "[principal %s]\ntoken_sha256 = %s\nrights = ",
+            "\n# This static token comes from the backup. Enable it if you still trust it.\n"
+            "#[principal %s]\n#token_sha256 = %s\n#rights = ",
             token->name, digest);
     }
     if (st == KL_OK && (left & star) == star) {
@@ -104,8 +104,8 @@ static enum kl_status put_saved_token(const struct kl_principal *token, struct k
     return st == KL_OK ? kl_buf_put_u8(out, '\n') : st;
 }
 
-/* Returns true if the configurations keep static token i of the backup. */
-static bool keeps_token(const struct kl_layout *l, size_t i)
+/* Returns true if the configurations offer static token i of the backup. */
+static bool offers_token(const struct kl_layout *l, size_t i)
 {
     return !l->temporary && strcmp(l->saved->tokens[i].name, KL_RESTORE_PRINCIPAL) != 0;
 }
@@ -121,7 +121,7 @@ static enum kl_status put_tokens(const struct kl_layout *l, struct kl_buf *out)
         l->saved == NULL ? "operator" : KL_RESTORE_PRINCIPAL, l->token_sha256);
 
     for (size_t i = 0; st == KL_OK && l->saved != NULL && i < l->saved->tokens_n; i++) {
-        st = keeps_token(l, i) ? put_saved_token(&l->saved->tokens[i], out) : KL_OK;
+        st = offers_token(l, i) ? put_saved_token(&l->saved->tokens[i], out) : KL_OK;
     }
     return st;
 }
@@ -168,18 +168,6 @@ enum kl_status kl_layout_config(const struct kl_layout *l, size_t i, struct kl_b
     return st == KL_OK ? put_tokens(l, out) : st;
 }
 
-enum kl_status kl_layout_restore_file(const struct kl_layout *l, size_t i, struct kl_buf *out)
-{
-    const char *words[KL_LAYOUT_OPTIONS_MAX] = {"--join"};
-    const size_t n = i == l->first ? kl_layout_restore_options(l, words) : 1;
-    enum kl_status st = KL_OK;
-
-    for (size_t k = 0; st == KL_OK && k < n; k++) {
-        st = kl_buf_printf(out, "%s\n", words[k]);
-    }
-    return st;
-}
-
 /* Appends `dir` as one word of a shell command, with quotes if it needs them. */
 static enum kl_status put_quoted(const char *dir, struct kl_buf *out)
 {
@@ -210,25 +198,14 @@ static enum kl_status put_path(const struct kl_layout *l, const char *before, co
 /* Appends the command that creates the data directory of node i, without its --config. */
 static enum kl_status put_first_command(const struct kl_layout *l, size_t i, struct kl_buf *out)
 {
-    const char *words[KL_LAYOUT_OPTIONS_MAX];
     enum kl_status st;
-    size_t n;
 
     if (l->saved == NULL || i != l->first) {
         return kl_buf_printf(out, "kluisd %s", l->saved == NULL ? "--init" : "--join");
     }
-    n = kl_layout_restore_options(l, words);
-    st = kl_buf_printf(out, "kluisd restore");
-    for (size_t k = 0; st == KL_OK && k < n; k++) {
-        st = kl_buf_put_u8(out, ' ');
-        st = st == KL_OK ? put_quoted(words[k], out) : st;
-    }
-    if (st == KL_OK && l->carries_backup) {
-        st = kl_layout_is_local(l) ? put_path(l, " --from ", "/", out)
-                                   : kl_buf_printf(out, " --from ");
-        st = st == KL_OK ? kl_buf_printf(out, "%s/" KL_LAYOUT_BACKUP, l->nodes[i].name) : st;
-    }
-    return st;
+    st = kl_buf_printf(out, "kluisd restore --replace-nodes --from ");
+    st = st == KL_OK && kl_layout_is_local(l) ? put_path(l, "", "/", out) : st;
+    return st == KL_OK ? kl_buf_printf(out, "%s/" KL_LAYOUT_BACKUP, l->nodes[i].name) : st;
 }
 
 /* Appends the commands that start node i. */
@@ -323,9 +300,9 @@ enum kl_status kl_layout_env(const struct kl_layout *l, struct kl_buf *out)
 
 static enum kl_status put_restore_notes(const struct kl_layout *l, struct kl_buf *out)
 {
-    const char *heading = "\nThese static tokens of the backup stay valid. Delete those that are "
-                          "lost or retired from\n"
-                          "every kluisd.conf:\n";
+    const char *heading =
+        "\nThese static tokens may have been retired or stolen since the backup, so they are\n"
+        "commented out. Enable those that you still trust in every kluisd.conf:\n";
     enum kl_status st = kl_buf_printf(
         out,
         "\nNode %s restores the backup, and the others join it. The old nodes must never run "
@@ -335,13 +312,8 @@ static enum kl_status put_restore_notes(const struct kl_layout *l, struct kl_buf
         "backup_dir, webhook_destinations and pkcs11_module; add those that you used.\n",
         l->nodes[l->first].name);
 
-    if (st == KL_OK && !l->carries_backup) {
-        st = kl_buf_printf(out,
-                           "That node reads %s; kluis-install-node --from names another place.\n",
-                           l->source.from);
-    }
     for (size_t i = 0; st == KL_OK && i < l->saved->tokens_n; i++) {
-        if (keeps_token(l, i)) {
+        if (offers_token(l, i)) {
             st = kl_buf_printf(out, "%s  [principal %s]\n", heading, l->saved->tokens[i].name);
             heading = "";
         }

@@ -18,6 +18,11 @@ def stamp(moment):
     return datetime.datetime.fromtimestamp(moment, datetime.timezone.utc).isoformat(timespec="milliseconds")
 
 
+def await_stored_regions():
+    """A new cluster stores its regions after a moment, which ends a chain."""
+    until("the cluster to store its regions", lambda: any(Path().glob("**/data*/cluster")))
+
+
 class Archived(Cluster):
     """Has two vault groups. The archiver logs in as a principal that may do nothing else."""
 
@@ -41,6 +46,7 @@ class Archived(Cluster):
         Path("archiver.log").touch()
         self.env.update(TMPDIR=os.path.abspath("tmp"), RCLONE_CONFIG_FAR_TYPE="local")
         super().create()
+        await_stored_regions()
 
     def create_archiver(self):
         role = {"Name": "Archiver", "Actions": ["Kluis.Cluster/nodes/write"]}

@@ -11,6 +11,7 @@ import unittest
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from archived_nodes import await_stored_regions, stamp  # noqa: E402
 from three_nodes import DOMAIN, NODES, Cluster, free_ports, until  # noqa: E402
 
 KLUISD, KLUIS = (os.path.realpath(sys.argv.pop(1)) for _ in range(2))
@@ -86,7 +87,7 @@ class Case(unittest.TestCase):
         shutil.copy("old/seal", "seal")
 
     def back_up(self):
-        until("the cluster to store its nodes and regions", lambda: any(Path().glob("**/data*/cluster")))
+        await_stored_regions()
         until("a backup", lambda: self.c.succeeds("cluster backup --file all.cluster"))
 
     def nodes(self):
@@ -177,6 +178,10 @@ class Prepared(Case):
         self.make("new", *FROM, *reversed(FIVE))
         os.remove("all.cluster")
         self.assertFalse(Path("new/n1/seal").exists())
+        for config in Path("new").glob("*/kluisd.conf"):
+            text, enabled = re.subn(r"^#(?=\[principal operator|token_sha|rights)", "", config.read_text(), flags=re.M)
+            self.assertEqual(enabled, 3)
+            config.write_text(text)
         self.install("new")
         self.healthy()
         self.assertEqual(self.nodes(), {f"n{n}": n for n in range(1, 6)})
@@ -213,12 +218,20 @@ class Prepared(Case):
 class Temporary(Case):
     def test_a_purged_vault_returns_while_the_cluster_runs(self):
         self.old_cluster(FIVE)
+        await_stored_regions()
+        os.mkdir("archive")
+        archiver = self.enterContext(subprocess.Popen([KLUIS, "archive", "run", "--to", "archive"], env=self.c.env))
+        self.addCleanup(archiver.kill)
+        until("a chain", lambda: self.c.succeeds("archive list --from archive"))
         self.add_vault("team", "--location", "east")
-        self.back_up()
+        time.sleep(0.5)
+        before = stamp(time.time())
+        time.sleep(0.5)
         self.c.kluis("vault delete --name team")
         self.c.kluis("vault purge --name team")
+        until("the purge to be archived", lambda: self.c.kluis("archive list --from archive")[-1]["until"] > before)
 
-        self.make("past", *FROM, "--temporary")
+        self.make("past", "--restore-from", "archive", "--to", before, *FROM[2:], "--temporary")
         self.start("past/temporary")
         until("the temporary node", lambda: self.c.succeeds("health"), self.c.last_log_lines)
         self.assertEqual(list(self.nodes()), ["temporary"])
