@@ -15,7 +15,6 @@ enum { DIGEST_LEN = 32 };
 
 static const uint64_t purges = BIT(KL_PERMISSION_VAULT_PURGE) | BIT(KL_PERMISSION_SECRET_PURGE) |
                                BIT(KL_PERMISSION_KEY_PURGE) | BIT(KL_PERMISSION_CERTIFICATE_PURGE);
-static const uint64_t ungrantable = BIT(KL_PERMISSION_NONE);
 
 static const struct {
     enum kl_permission permission;
@@ -46,6 +45,12 @@ const char *kl_permission_name(enum kl_permission permission)
 
 /* ---- lists of permissions ---- */
 
+uint64_t kl_permissions_with_implied(uint64_t mask)
+{
+    return (mask & BIT(KL_PERMISSION_CLUSTER_ADMIN)) != 0 ? mask | BIT(KL_PERMISSION_CLUSTER_BACKUP)
+                                                          : mask;
+}
+
 /* Returns the mask of all permissions whose names start with the first n bytes of `prefix`. */
 static uint64_t family(const char *prefix, size_t n)
 {
@@ -66,20 +71,20 @@ static uint64_t element(const char *p, size_t n)
     uint64_t set = 0;
 
     if (n == 1 && p[0] == '*') {
-        return family("", 0) & ~purges & ~ungrantable;
+        return family("", 0) & ~purges;
     }
     if (n > 2 && p[n - 1] == '*' && p[n - 2] == '/') {
         n--;
     }
     if (n > 1 && p[n - 1] == '/') {
-        return memchr(p, '/', n) == p + n - 1 ? family(p, n) & ~purges & ~ungrantable : 0;
+        return memchr(p, '/', n) == p + n - 1 ? family(p, n) & ~purges : 0;
     }
     for (size_t i = 0; i < permissions_n; i++) {
         if (kl_bytes_eq(kl_bytes_str(permission_mask[i].name), kl_bytes_of(p, n))) {
             set = BIT(permission_mask[i].permission);
         }
     }
-    return set & ~ungrantable;
+    return set;
 }
 
 enum kl_status kl_permissions_parse(const char *text, uint64_t *out)
@@ -108,7 +113,7 @@ enum kl_status kl_permissions_parse(const char *text, uint64_t *out)
         }
         text++;
     }
-    *out = set;
+    *out = kl_permissions_with_implied(set);
     return KL_OK;
 }
 
@@ -125,7 +130,7 @@ static enum kl_status check_principals(const struct kl_principal *p, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
         if (p[i].name[0] == '\0' || memchr(p[i].name, '\0', sizeof p[i].name) == NULL ||
-            is_zero(p[i].token_sha256) || (p[i].permission_mask & ungrantable) != 0) {
+            is_zero(p[i].token_sha256)) {
             return KL_INVALID_ARGUMENT;
         }
         for (size_t j = 0; j < i; j++) {

@@ -56,7 +56,7 @@
     X(CLUSTER_READ, 40, "cluster/read")                                                            \
     X(CLUSTER_ADMIN, 41, "cluster/admin")                                                          \
     X(VAULT_MOVE, 42, "vaults/move")                                                               \
-    X(NONE, 43, "none")                                                                            \
+    X(CLUSTER_BACKUP, 43, "cluster/backup")                                                        \
     X(CERTIFICATE_GET, 44, "certificates/get")                                                     \
     X(CERTIFICATE_LIST, 45, "certificates/list")                                                   \
     X(CERTIFICATE_CREATE, 46, "certificates/create")                                               \
@@ -77,7 +77,8 @@
     X(SUBSCRIPTION_READ, 61, "subscriptions/read")                                                 \
     X(SUBSCRIPTION_WRITE, 62, "subscriptions/write")                                               \
     X(GROUP_WRITE, 63, "subscriptions/setgroups")                                                  \
-    X(NODE, 64, "node")
+    X(NODE, 64, "node")                                                                            \
+    X(NONE, 65, "none")
 
 enum kl_permission {
 #define KL_PERMISSION_ENUM(name, bit, text) KL_PERMISSION_##name = (bit),
@@ -85,10 +86,12 @@ enum kl_permission {
 #undef KL_PERMISSION_ENUM
 };
 
-/* Returns the permission's bit in a mask. "node" cannot be granted, so it has no bit. */
+/* Returns the permission's bit in a mask. "node" and "none" cannot be granted, and have none. */
 #define KL_PERMISSION_BIT(permission) ((permission) < 64 ? 1ull << ((permission) % 64) : 0)
 
 const char *kl_permission_name(enum kl_permission permission);
+/* Returns the mask with the permissions that it implies: cluster/admin includes cluster/backup. */
+uint64_t kl_permissions_with_implied(uint64_t mask);
 
 /*
  * Parses a comma-separated list of permissions into a bit mask. Spaces around the commas are
@@ -98,7 +101,8 @@ const char *kl_permission_name(enum kl_permission permission);
  *                   slash, and "vaults/" and "cluster/" are families too
  *   *               every permission except the purges and "node"
  * A purge permission must always be named. "node" comes only from a node's certificate and cannot
- * be granted, nor can "none". Returns KL_INVALID_ARGUMENT for an invalid element.
+ * be granted, nor can "none". The mask includes implied permissions. Returns KL_INVALID_ARGUMENT
+ * for an invalid element.
  */
 KL_MUST_USE enum kl_status kl_permissions_parse(const char *text, uint64_t *out);
 
@@ -113,7 +117,7 @@ struct kl_principal {
 struct kl_auth;
 
 /* Creates a table from a copy of the principals. Returns KL_INVALID_ARGUMENT for a duplicate name
- * or token, an empty name, an all-zero token digest, or a permission that cannot be granted. */
+ * or token, an empty name, or an all-zero token digest. */
 KL_MUST_USE enum kl_status kl_auth_new(const struct kl_principal *principals, size_t n,
                                        struct kl_auth **out);
 void kl_auth_free(struct kl_auth *auth);

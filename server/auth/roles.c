@@ -18,7 +18,9 @@
 #define AUTH  "Microsoft.Authorization/"
 #define SUBS  "Microsoft.Resources/subscriptions/"
 
-#define SECRET_UPDATE VAULT "secrets/update/action"
+#define SECRET_UPDATE  VAULT "secrets/update/action"
+#define CLUSTER_WRITE  "Kluis.Cluster/nodes/write"
+#define CLUSTER_BACKUP "Kluis.Cluster/nodes/backup/action"
 
 #define BIT(permission) KL_PERMISSION_BIT(permission)
 
@@ -102,7 +104,8 @@ static const struct {
     {KL_PERMISSION_SUBSCRIPTION_WRITE, false, SUBS "write"},
     {KL_PERMISSION_GROUP_WRITE, false, SUBS "resourceGroups/write"},
     {KL_PERMISSION_CLUSTER_READ, false, "Kluis.Cluster/nodes/read"},
-    {KL_PERMISSION_CLUSTER_ADMIN, false, "Kluis.Cluster/nodes/write"},
+    {KL_PERMISSION_CLUSTER_ADMIN, false, CLUSTER_WRITE},
+    {KL_PERMISSION_CLUSTER_BACKUP, false, CLUSTER_BACKUP},
 };
 
 enum { ACTIONS = sizeof actions / sizeof actions[0] };
@@ -182,13 +185,40 @@ static bool allows(const struct kl_role *role, bool data, const char *action)
            !excludes(role, data, action);
 }
 
+static bool names_backup(const char *const *patterns, size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (is_word(patterns[i], CLUSTER_BACKUP)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool kl_role_names_cluster_backup(const struct kl_role *role)
+{
+    return names_backup(role->actions, role->actions_n) ||
+           names_backup(role->not_actions, role->not_actions_n);
+}
+
+/* Earlier releases require CLUSTER_WRITE for a cluster backup. That action still decides for a role
+ * that does not name the newer one, so that no existing wildcard grants or excludes more. */
+static const char *deciding_action(const struct kl_role *role, size_t row)
+{
+    return actions[row].permission == KL_PERMISSION_CLUSTER_BACKUP &&
+                   !kl_role_names_cluster_backup(role)
+               ? CLUSTER_WRITE
+               : actions[row].action;
+}
+
 uint64_t kl_role_permissions(const struct kl_role *role)
 {
     uint64_t permission_mask = 0;
 
     for (size_t i = 0; i < ACTIONS; i++) {
-        permission_mask |=
-            allows(role, actions[i].data, actions[i].action) ? BIT(actions[i].permission) : 0;
+        permission_mask |= allows(role, actions[i].data, deciding_action(role, i))
+                               ? BIT(actions[i].permission)
+                               : 0;
     }
     /* This permission also allows switching a vault to access policies, so a role with a condition
      * must not get it. */

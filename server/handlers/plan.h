@@ -131,7 +131,7 @@ struct kl_route {
     /* The method verifies credentials, so a replica that may be stale never serves it. */
     bool login;
     bool keyless; /* The method needs no keys, so witnesses and sealed nodes also serve it. */
-    /* The handler uses call->keyring. Only routes with the permission cluster/read or cluster/admin
+    /* The handler uses call->keyring. Only routes with a permission of the family cluster/
      * must say so, because witnesses and sealed nodes serve their other routes without a keyring. */
     bool needs_keys;
     bool manages_vault; /* A caller that may change the vault's firewall also passes it. */

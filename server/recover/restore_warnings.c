@@ -105,13 +105,17 @@ static void print_token(size_t *differences, const char *name, const char *how, 
 static void compare_token(const struct kl_principal *own,
                           const Kluis__Archive__Settings__StaticToken *saved, size_t *differences)
 {
+    /* The mask in an older backup lacks the implied permissions. */
+    const uint64_t changed =
+        own->permission_mask ^ kl_permissions_with_implied(saved->permission_mask);
+
     if (!kl_bytes_eq(kl_bytes_of(saved->token_sha256.data, saved->token_sha256.len),
                      kl_bytes_of(own->token_sha256, sizeof own->token_sha256))) {
         print_token(differences, own->name, "has another token; a retired one would work again",
                     "");
     }
     for (unsigned bit = 0; bit < 64; bit++) {
-        if (((own->permission_mask ^ saved->permission_mask) >> bit & 1) != 0) {
+        if ((changed >> bit & 1) != 0) {
             print_token(differences, own->name,
                         (own->permission_mask >> bit & 1) != 0 ? "gains the permission "
                                                                : "loses the permission ",

@@ -20,7 +20,7 @@
 
 #include <stdio.h>
 
-#define BIT(permission) (1ull << (permission))
+#define BIT(permission) KL_PERMISSION_BIT(permission)
 
 /* ---- authentication ---- */
 

@@ -145,7 +145,8 @@ static bool needs_keys(const struct kl_route *route)
 {
     return route->needs_keys || (route->scope != KL_SCOPE_NODE && !route->keyless &&
                                  route->permission != KL_PERMISSION_CLUSTER_READ &&
-                                 route->permission != KL_PERMISSION_CLUSTER_ADMIN);
+                                 route->permission != KL_PERMISSION_CLUSTER_ADMIN &&
+                                 route->permission != KL_PERMISSION_CLUSTER_BACKUP);
 }
 
 /* Redirects a call that reached a witness, which serves no vaults, to a node that holds the

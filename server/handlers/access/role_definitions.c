@@ -325,6 +325,9 @@ static enum kl_status check_stored(struct kl_call *call, const struct kl_role *r
         !kl_role_allows_something(role)) {
         st = kl_call_needs_level(call, KL_LEVEL_12);
     }
+    if (st == KL_OK && kl_role_names_cluster_backup(role)) {
+        st = kl_call_needs_level(call, KL_LEVEL_18);
+    }
     if (st == KL_OK && role->scopes_n != 0) {
         st = kl_assignment_scan(call->read, KL_ASSIGNMENT_ROLE, role->id, visit_outside, &o);
     }

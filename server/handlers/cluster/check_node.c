@@ -34,11 +34,11 @@ static void add_problem(void *list, const struct kl_problem *p)
 /* Monitoring and backup jobs may use static tokens. They reveal no value and grant no access. */
 static void check_tokens(const struct kl_call *call, struct kl_finding_list *list)
 {
-    const uint64_t narrow = BIT(CLUSTER_READ) | BIT(CLUSTER_ADMIN) | BIT(VAULT_GET) |
-                            BIT(VAULT_LIST) | BIT(VAULT_LIST_DELETED) | BIT(SECRET_LIST) |
-                            BIT(KEY_LIST) | BIT(CERTIFICATE_LIST) | BIT(SECRET_BACKUP) |
-                            BIT(KEY_BACKUP) | BIT(CERTIFICATE_BACKUP) | BIT(ROLE_READ) |
-                            BIT(PRINCIPAL_READ) | BIT(SUBSCRIPTION_READ);
+    const uint64_t narrow = BIT(CLUSTER_READ) | BIT(CLUSTER_ADMIN) | BIT(CLUSTER_BACKUP) |
+                            BIT(VAULT_GET) | BIT(VAULT_LIST) | BIT(VAULT_LIST_DELETED) |
+                            BIT(SECRET_LIST) | BIT(KEY_LIST) | BIT(CERTIFICATE_LIST) |
+                            BIT(SECRET_BACKUP) | BIT(KEY_BACKUP) | BIT(CERTIFICATE_BACKUP) |
+                            BIT(ROLE_READ) | BIT(PRINCIPAL_READ) | BIT(SUBSCRIPTION_READ);
     size_t n = 0;
     const struct kl_principal *tokens = kl_auth_principals(call->static_tokens, &n);
 
