@@ -4,9 +4,11 @@ import { management } from './api.js';
 import { badge, count, h, heading, notice, quiet, refreshButton, table, time } from './dom.js';
 
 const CERTIFICATE_DAYS = 30;
+const ARCHIVE_AGE_MAX_MS = 60_000; // The limit of the check "archive".
 
 const groupName = ({ id, home }) => (id === 0 ? 'Cluster metadata' : `Vaults of ${home} (group ${id})`);
 const endsSoon = (when) => when && Date.parse(when) < Date.now() + CERTIFICATE_DAYS * 86_400_000;
+const archiveIsLate = ({ archive }) => archive && Math.max(archive.lagMs, archive.silentMs) > ARCHIVE_AGE_MAX_MS;
 
 // Nodes of older releases report no problems, only the reason of their health check.
 function problemsOf({ problems, trouble, certificateExpires }) {
@@ -31,6 +33,8 @@ function problems({ nodes, groups, regions }) {
     ...nodes.map(({ name, region, answers, connectedToAny }) => !answers
       && `${name} in ${region} does not answer${connectedToAny ? ' here, but another node is connected to it' : ''}.`),
     ...[...reporters].map(([text, names]) => `${names.join(', ')}: ${text}`),
+    groups.some((group) => !inactive.includes(group.id) && archiveIsLate(group))
+      && 'The archive is not current. Check that kluis archive run is running, and read its log.',
   ].filter(Boolean);
 }
 
@@ -51,6 +55,16 @@ function lag({ members }) {
   const behind = members.filter((member) => member.lagEntries !== 0 || !member.connected);
   if (behind.length === 0) return members.length > 0 ? 'None' : 'Not known';
   return behind.map((member) => h('div', {}, `${member.node}: ${memberLag(member)}`));
+}
+
+const seconds = (ms) => `${Math.floor(ms / 1000).toLocaleString('en')} s`;
+
+function archiveState({ archive, leader }) {
+  if (!archive) return leader ? 'Not archived' : 'Not known';
+  return [
+    h('div', {}, archive.lagMs === 0 ? 'Has every write' : `${seconds(archive.lagMs)} behind`),
+    h('div', {}, quiet(`Archiver called ${seconds(archive.silentMs)} ago`)),
+  ];
 }
 
 const ACTIONS = { add: 'Adding', update: 'Updating', remove: 'Removing', evacuate: 'Evacuating' };
@@ -129,6 +143,7 @@ export async function clusterPage() {
       'Mirrored to': (group) => (group.id === 0 ? 'All nodes' : group.mirror ?? 'No other region'),
       'Served by': leader,
       Lag: lag,
+      ...(cluster.groups.some((group) => group.archive) && { Archive: archiveState }),
     }, cluster.groups),
     heading('h2', 'Nodes'),
     table('Nodes', {

@@ -288,10 +288,32 @@ groups:
           summary: "A scheduled backup in group {{ $labels.group }} is more than an hour late"
           description: Look for a backup that hangs on the leader, or spread the schedules.
 
+      # Every replica that hears its leader reports the archive, so a failover does not restart these alerts.
+      - alert: KluisArchiveBehind
+        expr: max by (job) (min by (job, group) (kluis_archive_lag_seconds)) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind"
+          description: Newer writes would be lost with the cluster. Read the log of kluis archive run, and check its destination.
+
+      - alert: KluisArchiverSilent
+        expr: max by (job) (min by (job, group) (kluis_archiver_silent_seconds)) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archiver of {{ $labels.job }} has not called for {{ $value | humanizeDuration }}"
+          description: Check that kluis archive run is running, and that it can log in and reach every region.
+
+      # An archive counts only if it is current for every group.
       - alert: KluisClusterBackupOld
-        expr: count by (job) (kluis_sealed) unless min by (job) (kluis_cluster_backup_age_seconds) < 26 * 3600
+        expr: >-
+          count by (job) (kluis_sealed)
+          unless min by (job) (kluis_cluster_backup_age_seconds) < 26 * 3600
+          unless count by (job) (count by (job, group) (kluis_raft_leader_id))
+          == count by (job) (count by (job, group) (kluis_archive_lag_seconds <= 60 and kluis_archiver_silent_seconds <= 60))
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has no cluster backup from the last 26 hours"
-          description: Check kluis-cluster-backup.service, or enable its timer. Vault backups do not contain principals and roles.
+          summary: "{{ $labels.job }} has no current archive and no cluster backup from the last 26 hours"
+          description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.

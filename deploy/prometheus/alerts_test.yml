@@ -594,10 +594,101 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: kluis-old}
             exp_annotations:
-              summary: kluis-old has no cluster backup from the last 26 hours
-              description: Check kluis-cluster-backup.service, or enable its timer. Vault backups do not contain principals and roles.
+              summary: kluis-old has no current archive and no cluster backup from the last 26 hours
+              description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
           - exp_labels: {severity: warning, job: kluis-none}
             exp_annotations:
-              summary: kluis-none has no cluster backup from the last 26 hours
-              description: Check kluis-cluster-backup.service, or enable its timer. Vault backups do not contain principals and roles.
+              summary: kluis-none has no current archive and no cluster backup from the last 26 hours
+              description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+      - {alertname: KluisClusterBackupOld, eval_time: 70m, exp_alerts: []}
+
+  # A replica with an outdated value causes no alert, and a healthy group hides none.
+  - interval: 1m
+    input_series:
+      - series: kluis_archive_lag_seconds{job="kluis", instance="n1", group="1"}
+        values: 15x9 300x39 15x40
+      - series: kluis_archive_lag_seconds{job="kluis", instance="n2", group="1"}
+        values: 900x90
+      - series: kluis_archive_lag_seconds{job="kluis", instance="n1", group="0"}
+        values: 0+0x90
+    alert_rule_test:
+      - {alertname: KluisArchiveBehind, eval_time: 15m, exp_alerts: []}
+      - alertname: KluisArchiveBehind
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis}
+            exp_annotations:
+              summary: The archive of kluis is 5m 0s behind
+              description: Newer writes would be lost with the cluster. Read the log of kluis archive run, and check its destination.
+      - {alertname: KluisArchiveBehind, eval_time: 70m, exp_alerts: []}
+
+  # A replica with an outdated value causes no alert, and a healthy group hides none.
+  - interval: 1m
+    input_series:
+      - series: kluis_archiver_silent_seconds{job="kluis", instance="n1", group="1"}
+        values: 15x9 300x39 15x40
+      - series: kluis_archiver_silent_seconds{job="kluis", instance="n2", group="1"}
+        values: 900x90
+      - series: kluis_archiver_silent_seconds{job="kluis", instance="n1", group="0"}
+        values: 0+0x90
+    alert_rule_test:
+      - {alertname: KluisArchiverSilent, eval_time: 15m, exp_alerts: []}
+      - alertname: KluisArchiverSilent
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis}
+            exp_annotations:
+              summary: The archiver of kluis has not called for 5m 0s
+              description: Check that kluis archive run is running, and that it can log in and reach every region.
+      - {alertname: KluisArchiverSilent, eval_time: 70m, exp_alerts: []}
+
+  # An archive replaces the cluster backup, but not while it is behind, is abandoned or lacks a group.
+  - interval: 1m
+    input_series:
+      - series: kluis_sealed{job="kluis-behind", instance="n1"}
+        values: 0+0x80
+      - series: kluis_raft_leader_id{job="kluis-behind", instance="n1", group="1"}
+        values: 1x80
+      - series: kluis_archive_lag_seconds{job="kluis-behind", instance="n1", group="1"}
+        values: 300x65 15x14
+      - series: kluis_archiver_silent_seconds{job="kluis-behind", instance="n1", group="1"}
+        values: 1x80
+      - series: kluis_sealed{job="kluis-partial", instance="n1"}
+        values: 0+0x80
+      - series: kluis_raft_leader_id{job="kluis-partial", instance="n1", group="1"}
+        values: 1x80
+      - series: kluis_archive_lag_seconds{job="kluis-partial", instance="n1", group="1"}
+        values: _x66 15x14
+      - series: kluis_archiver_silent_seconds{job="kluis-partial", instance="n1", group="1"}
+        values: _x66 1x14
+      - series: kluis_raft_leader_id{job="kluis-partial", instance="n1", group="0"}
+        values: 1x80
+      - series: kluis_archive_lag_seconds{job="kluis-partial", instance="n1", group="0"}
+        values: 1x80
+      - series: kluis_archiver_silent_seconds{job="kluis-partial", instance="n1", group="0"}
+        values: 1x80
+      - series: kluis_sealed{job="kluis-silent", instance="n1"}
+        values: 0+0x80
+      - series: kluis_raft_leader_id{job="kluis-silent", instance="n1", group="1"}
+        values: 1x80
+      - series: kluis_archive_lag_seconds{job="kluis-silent", instance="n1", group="1"}
+        values: 0+0x80
+      - series: kluis_archiver_silent_seconds{job="kluis-silent", instance="n1", group="1"}
+        values: 300x65 1x14
+    alert_rule_test:
+      - alertname: KluisClusterBackupOld
+        eval_time: 63m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kluis-behind}
+            exp_annotations:
+              summary: kluis-behind has no current archive and no cluster backup from the last 26 hours
+              description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+          - exp_labels: {severity: warning, job: kluis-partial}
+            exp_annotations:
+              summary: kluis-partial has no current archive and no cluster backup from the last 26 hours
+              description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
+          - exp_labels: {severity: warning, job: kluis-silent}
+            exp_annotations:
+              summary: kluis-silent has no current archive and no cluster backup from the last 26 hours
+              description: Run kluis archive run, for example with kluis-archive.service, or check kluis-cluster-backup.service. Vault backups do not contain principals and roles.
       - {alertname: KluisClusterBackupOld, eval_time: 70m, exp_alerts: []}

@@ -13,7 +13,7 @@ kluis_library(kl_handlers
   certificates/requests.c
   certificates/crl.c certificates/crl_inherit.c certificates/crl_item.c certificates/revoke.c
   cluster/clock.c cluster/cluster.c cluster/digest.c cluster/discovery.c cluster/health.c cluster/members.c
-  cluster/check.c cluster/check_node.c cluster/findings.c cluster/relay.c cluster/reseal_checks.c cluster/sites.c
+  cluster/archive_status.c cluster/check.c cluster/check_node.c cluster/findings.c cluster/relay.c cluster/reseal_checks.c cluster/sites.c
   cluster/lost_region.c cluster/regions.c cluster/rewrap.c cluster/seal.c cluster/upgrade.c
   keys/key_hsm.c keys/key_use.c keys/keys.c keys/lifetime_actions.c keys/lifetimes.c
   moves/copies.c moves/groups.c moves/moves.c

@@ -221,6 +221,14 @@ static json_t *lag_json(const Kluis__V1__GroupStatus *g, const Kluis__V1__GroupS
                                : json_integer((json_int_t)(g->last_index - m->match_index));
 }
 
+static json_t *archive_json(const Kluis__V1__GroupStatus *g)
+{
+    return g == NULL || g->archive == NULL
+               ? json_null()
+               : json_pack("{s:I, s:I}", "lagMs", (json_int_t)g->archive->lag_ms, "silentMs",
+                           (json_int_t)g->archive->silent_ms);
+}
+
 static json_t *group_json(const struct kl_node_view *node, const struct scan *s, uint16_t group)
 {
     const struct kl_placement place = node->placement(node->ctx, group);
@@ -235,10 +243,11 @@ static json_t *group_json(const struct kl_node_view *node, const struct scan *s,
                                m->role, "connected", is_connected(s, g, m->node_id), "lagEntries",
                                lag_json(g, m), "lagMs", (json_int_t)m->lag_ms));
     }
-    return json_pack("{s:i, s:s?, s:s?, s:s?, s:s?, s:o}", "id", (int)group, "home", place.home,
-                     "mirror", place.mirror, "leader", g == NULL ? NULL : name_of(s, g->leader_id),
-                     "unreachableLeader", g == NULL ? followed_leader(s, group) : NULL, "members",
-                     members);
+    return json_pack("{s:i, s:s?, s:s?, s:s?, s:s?, s:o, s:o}", "id", (int)group, "home",
+                     place.home, "mirror", place.mirror, "leader",
+                     g == NULL ? NULL : name_of(s, g->leader_id), "unreachableLeader",
+                     g == NULL ? followed_leader(s, group) : NULL, "members", members, "archive",
+                     archive_json(g));
 }
 
 /* ---- regions and moves ---- */

@@ -4,6 +4,7 @@
  */
 #include "server/handlers/cluster/findings.h"
 
+#include "server/handlers/cluster/archive_status.h"
 #include "server/handlers/cluster/sites.h"
 #include "server/handlers/parts.h"
 
@@ -13,7 +14,7 @@ struct check {
     struct kl_fan_out fan_out;
     const struct kl_node_info *infos[KL_NODES_MAX]; /* In the order of fan_out.nodes. */
     struct kl_finding_list list;
-    bool group_checked[KL_GROUPS_MAX];
+    struct kl_group_answer groups[KL_GROUPS_MAX];
     bool has_cluster_backup, lacks_answer;
 };
 
@@ -127,14 +128,17 @@ static void merge_answer(struct check *c, size_t i)
                         id < KL_CHECKS && kl_checks[id].scope == KL_NEEDS_GROUPS ? NULL : name);
     }
     for (size_t k = 0; k < r->n_groups && r->groups[k] < KL_GROUPS_MAX; k++) {
-        c->group_checked[r->groups[k]] = true;
+        c->groups[r->groups[k]].checked = true;
+    }
+    for (size_t k = 0; k < r->n_archives && r->archives[k]->group < KL_GROUPS_MAX; k++) {
+        c->groups[r->archives[k]->group].archive = r->archives[k];
     }
 }
 
 static void note_missing_groups(struct check *c, const struct kl_node_layout *layout)
 {
     for (size_t i = 0; i < layout->groups_n; i++) {
-        for (enum kl_check_id id = 0; !c->group_checked[layout->groups[i]] && id < KL_CHECKS;
+        for (enum kl_check_id id = 0; !c->groups[layout->groups[i]].checked && id < KL_CHECKS;
              id++) {
             if (kl_checks[id].scope == KL_NEEDS_GROUPS) {
                 kl_findings_unchecked(&c->list, id,
@@ -142,6 +146,24 @@ static void note_missing_groups(struct check *c, const struct kl_node_layout *la
                                       NULL);
             }
         }
+    }
+}
+
+static void check_backups(struct check *c, const struct kl_node_layout *layout)
+{
+    const enum kl_archive_verdict archive = kl_archive_status_judge(layout, c->groups, &c->list);
+
+    if (archive == KL_ARCHIVE_CURRENT) {
+        kl_findings_note(&c->list, KL_CHECK_CLUSTER_BACKUP, "passed",
+                         "the cluster has a current archive", "", NULL);
+    } else if (!c->has_cluster_backup && (c->lacks_answer || archive == KL_ARCHIVE_UNCHECKED)) {
+        /* A backup through a load balancer is reported to only one node. */
+        kl_findings_unchecked(&c->list, KL_CHECK_CLUSTER_BACKUP,
+                              "the nodes that answer know of no recent cluster backup", NULL);
+    } else if (!c->has_cluster_backup) {
+        kl_findings_fail(
+            &c->list, KL_CHECK_CLUSTER_BACKUP,
+            "no cluster backup was made in the last 26 hours, and there is no current archive");
     }
 }
 
@@ -154,7 +176,8 @@ static void respond(struct check *c, bool several_sites, Kluis__V1__ClusterCheck
         found[id_of(c->list.items[i])] = true;
     }
     for (enum kl_check_id id = 0; id < KL_CHECKS; id++) {
-        if (!found[id]) {
+        /* A cluster without an archive gets no finding about it. */
+        if (!found[id] && id != KL_CHECK_ARCHIVE) {
             kl_findings_note(&c->list, id, "passed", kl_checks[id].passed, "", NULL);
         }
     }
@@ -182,14 +205,7 @@ static enum kl_status answered(struct kl_call *call, enum kl_status status, stru
         merge_answer(c, i);
     }
     note_missing_groups(c, kl_node_layout(call->node));
-    /* A backup through a load balancer is reported to only one node. */
-    if (!c->has_cluster_backup && c->lacks_answer) {
-        kl_findings_unchecked(&c->list, KL_CHECK_CLUSTER_BACKUP,
-                              "the nodes that answer know of no recent cluster backup", NULL);
-    } else if (!c->has_cluster_backup) {
-        kl_findings_fail(&c->list, KL_CHECK_CLUSTER_BACKUP,
-                         "no cluster backup was made in the last 26 hours");
-    }
+    check_backups(c, kl_node_layout(call->node));
     check_machines(c);
     respond(c, check_voters(c, call->node), r);
     return kl_answer_ok(call, plan);

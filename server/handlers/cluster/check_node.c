@@ -4,6 +4,7 @@
 #include "server/core/calendar.h"
 #include "server/handlers/access/effective.h"
 #include "server/handlers/backup/recovery.h"
+#include "server/handlers/cluster/archive_status.h"
 #include "server/handlers/cluster/sites.h"
 #include "server/handlers/parts.h"
 
@@ -187,13 +188,16 @@ enum kl_status kl_plan_cluster_check_node(struct kl_call *call, struct kl_plan *
         return r == NULL ? KL_NO_MEMORY : KL_UNAVAILABLE;
     }
     r->groups = kl_arena_array(call->arena, layout->groups_n, sizeof *r->groups);
-    for (size_t i = 0; r->groups != NULL && i < layout->groups_n; i++) {
+    r->archives = kl_arena_array(call->arena, layout->groups_n, sizeof(Kluis__V1__GroupArchive *));
+    for (size_t i = 0; r->groups != NULL && r->archives != NULL && i < layout->groups_n; i++) {
         struct kl_group *group = node->group(node->ctx, layout->groups[i]);
 
         if (group != NULL && kl_group_leader(group) == node->node_id &&
             check_group(call, group, &f.list) == KL_OK) {
             r->groups[r->n_groups++] = layout->groups[i];
             f.leads[layout->groups[i]] = true;
+            r->archives[r->n_archives] = kl_archive_status_message(call->arena, group);
+            r->n_archives += r->archives[r->n_archives] != NULL;
         }
     }
     node->examine(node->ctx, &f); /* This also brings the problems up to date. */

@@ -3,6 +3,7 @@
  * and replace a node.
  */
 #include "server/core/level.h"
+#include "server/handlers/cluster/archive_status.h"
 #include "server/handlers/cluster/sites.h"
 #include "server/handlers/parts.h"
 
@@ -187,6 +188,9 @@ static void add_group(struct kl_call *call, struct kl_group *group,
     g->home = kl_arena_text(call->arena, place.home);
     g->mirror = kl_arena_text(call->arena, place.mirror);
     g->last_failover = from.failover.term == 0 ? NULL : failover_message(call, &from.failover);
+    if (from.leader_id == call->node->node_id) {
+        g->archive = kl_archive_status_message(call->arena, group);
+    }
     add_members(call, &from, g);
 }
 

@@ -17,12 +17,16 @@ struct replica {
     struct kl_group_findings found;
     struct kl_verified verified;
     struct kl_action_failures failures;
+    struct kl_archive_status archive;
     uint64_t leads, queued, compared_ms, tables_ms;
 };
 
-/* Selects the replicas that report a metric: all, those that have been scanned, or scanned ones
- * that hold vaults. */
-enum scope { ALL, SCANNED, VAULTS };
+/* Selects the replicas that report a metric: all, those that have been scanned, scanned ones
+ * that hold vaults, or those that know how current the archive is. */
+enum scope { ALL, SCANNED, VAULTS, ARCHIVED };
+
+/* A replica whose state is older than this reports nothing about the archive. */
+enum { ARCHIVE_REPLICA_AGE_MAX_US = 10 * 1000 * 1000 };
 
 #define COUNT(member) offsetof(struct replica, member), 1
 #define MS(member)    offsetof(struct replica, member), 1e3
@@ -78,7 +82,19 @@ static const struct metric {
      "Longest time since the last backup, among vaults with a backup schedule."},
     {"kluis_backup_unscheduled_age_seconds", VAULTS, MS(found.unscheduled_age_ms),
      "Longest time since the last backup, among vaults without a backup schedule."},
+    {"kluis_archive_lag_seconds", ARCHIVED, MS(archive.lag_ms),
+     "Age of the oldest write that is not archived; 0 if there is none."},
+    {"kluis_archiver_silent_seconds", ARCHIVED, MS(archive.silent_ms),
+     "Time since an archiver last called."},
 };
+
+static bool reports(const struct replica *r, enum scope scope)
+{
+    if (scope == ARCHIVED) {
+        return r->archive.known;
+    }
+    return scope == ALL || (r->found.known && (scope == SCANNED || r->status.id != 0));
+}
 
 static void expose_metric(struct kl_exposition *e, const struct metric *f,
                           const struct replica *replicas, size_t n)
@@ -87,7 +103,7 @@ static void expose_metric(struct kl_exposition *e, const struct metric *f,
     for (const struct replica *r = replicas; r < replicas + n; r++) {
         uint64_t value;
 
-        if (f->scope == ALL || (r->found.known && (f->scope == SCANNED || r->status.id != 0))) {
+        if (reports(r, f->scope)) {
             memcpy(&value, (const char *)r + f->at, sizeof value);
             kl_expose_sample(e, KL_LABELS("group", r->label), (double)value / f->per_unit);
         }
@@ -174,6 +190,18 @@ static uint64_t ms_since(uint64_t at_us)
     return (kl_real_clock.mono_us(kl_real_clock.ctx) - at_us) / 1000;
 }
 
+/* Returns true if the replica can judge the archive. One that is cut off sees neither new writes nor
+ * the archiver's calls, and a group that is being created or retired holds no vaults. */
+static bool follows_archive(const struct kl_node_layout *layout, struct kl_group *group)
+{
+    for (size_t i = 0; i < layout->groups_n; i++) {
+        if (layout->groups[i] == kl_group_id(group)) {
+            return kl_group_is_current(group, ARCHIVE_REPLICA_AGE_MAX_US);
+        }
+    }
+    return false;
+}
+
 static size_t copy_replicas(struct kl_node *node, const struct kl_node_layout *layout,
                             const struct kl_findings *found, struct replica *out)
 {
@@ -196,6 +224,9 @@ static size_t copy_replicas(struct kl_node *node, const struct kl_node_layout *l
             kl_verifier_findings(node->verifier, id, &r->verified);
             r->compared_ms = ms_since(r->verified.compared_us);
             r->tables_ms = ms_since(r->verified.tables_us);
+            if (follows_archive(layout, r->group)) {
+                r->archive = kl_group_archive_status(r->group);
+            }
         }
     }
     return n;

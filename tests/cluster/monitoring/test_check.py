@@ -200,6 +200,7 @@ if sys.argv[1] != "--isolated":
     os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, "-B", __file__, "--isolated", *sys.argv[1:]])
 SCOPES = dict(re.findall(r'^CHECK\(\w+, "(\w+)", (\w+)',
                          (TOP / "server/handlers/cluster/findings.def").read_text(), re.M))
+del SCOPES["archive"]  # Only a cluster with an archiver has this check: see test_archive_status.py.
 CHECKS, NODE_CHECKS = set(SCOPES), {name for name, scope in SCOPES.items() if scope == "NODES"}
 with tempfile.TemporaryDirectory() as top, contextlib.ExitStack() as cleanup:
     run("ip", "link", "set", "lo", "up")
