@@ -15,7 +15,6 @@ static const uint64_t all_permissions =
 
 static const uint64_t purges = BIT(KL_PERMISSION_VAULT_PURGE) | BIT(KL_PERMISSION_SECRET_PURGE) |
                                BIT(KL_PERMISSION_KEY_PURGE) | BIT(KL_PERMISSION_CERTIFICATE_PURGE);
-static const uint64_t never = BIT(KL_PERMISSION_NONE);
 
 static uint64_t parse(const char *text)
 {
@@ -26,16 +25,18 @@ static uint64_t parse(const char *text)
 }
 
 /* Every permission except "node" and "none" can be named, and its name grants only that
- * permission. */
+ * permission. The exception is cluster/admin, which includes cluster/backup. */
 TEST(permissions, each_by_name)
 {
 #define ROW(name, bit, text)                                                                       \
-    if ((BIT(bit) & ~never) != 0) {                                                                \
+    if (BIT(bit) != 0 && (bit) != KL_PERMISSION_CLUSTER_ADMIN) {                                   \
         CHECK_EQ(parse(text), BIT(bit));                                                           \
     }                                                                                              \
     CHECK_STR(kl_permission_name(bit), text);
     KL_PERMISSIONS(ROW)
 #undef ROW
+    CHECK_EQ(parse("cluster/admin"),
+             BIT(KL_PERMISSION_CLUSTER_ADMIN) | BIT(KL_PERMISSION_CLUSTER_BACKUP));
 }
 
 /* A purge permission is granted only by name, never by "*" or a family. */
@@ -54,12 +55,11 @@ TEST(permissions, purge_is_never_implied)
     };
 
     for (size_t i = 0; i < sizeof wide / sizeof wide[0]; i++) {
-        CHECK_EQ(parse(wide[i]) & (purges | never), 0);
+        CHECK_EQ(parse(wide[i]) & purges, 0);
     }
-    CHECK_EQ(parse("*"), all_permissions & ~purges & ~never);
+    CHECK_EQ(parse("*"), all_permissions & ~purges);
     CHECK_EQ(parse("*,secrets/purge") & purges, BIT(KL_PERMISSION_SECRET_PURGE));
-    CHECK_EQ(parse("*,vaults/purge,secrets/purge,keys/purge,certificates/purge"),
-             all_permissions & ~never);
+    CHECK_EQ(parse("*,vaults/purge,secrets/purge,keys/purge,certificates/purge"), all_permissions);
 }
 
 /* A family such as "secrets/" grants all its permissions except the purge, and none of another
@@ -77,7 +77,7 @@ TEST(permissions, families)
     CHECK_EQ(secrets | vaults | cluster | parse("keys/") | parse("certificates/") |
                  parse("roles/") | parse("principals/") | parse("subscriptions/"),
              parse("*"));
-    CHECK_EQ(cluster, BIT(KL_PERMISSION_CLUSTER_READ) | BIT(KL_PERMISSION_CLUSTER_ADMIN));
+    CHECK_EQ(cluster, parse("cluster/read, cluster/admin, cluster/backup"));
     CHECK((secrets & BIT(KL_PERMISSION_SECRET_GET)) != 0);
 }
 
@@ -243,9 +243,6 @@ TEST(auth, bad_tables)
     /* This principal has an all-zero token digest. */
     table[1] = (struct kl_principal){.name = "bob", .permission_mask = 2};
     CHECK_STATUS(kl_auth_new(table, 2, &auth), KL_INVALID_ARGUMENT);
-    table[1] = principal("bob", "token-b", "*");
-    table[1].permission_mask |= BIT(KL_PERMISSION_NONE);
-    CHECK_STATUS(kl_auth_new(table, 2, &auth), KL_INVALID_ARGUMENT);
     table[1] = principal("", "token-b", "*");
     CHECK_STATUS(kl_auth_new(table, 2, &auth), KL_INVALID_ARGUMENT);
     CHECK(auth == NULL);
@@ -257,7 +254,7 @@ TEST(auth, allow)
 {
     struct kl_principal p = principal("ann", "token-a", "secrets/get, vaults/purge");
 
-    for (int permission = 0; permission <= KL_PERMISSION_NODE; permission++) {
+    for (int permission = 0; permission <= KL_PERMISSION_NONE; permission++) {
         bool want = permission == KL_PERMISSION_NONE || permission == KL_PERMISSION_SECRET_GET ||
                     permission == KL_PERMISSION_VAULT_PURGE;
 

@@ -13,6 +13,7 @@
 #define SECRETS      "Microsoft.KeyVault/vaults/secrets/"
 #define AUTH         "Microsoft.Authorization/"
 #define DATA_ACCESS  "Key Vault Data Access Administrator"
+#define BACKUP       "Kluis.Cluster/nodes/backup/action"
 #define V1           "/kluis.v1."
 
 /* A role with at most one entry in each list; NULL leaves a list empty. */
@@ -647,5 +648,69 @@ TEST(roles, resource_groups_are_listed_by_name_without_a_scan)
     CHECK_EQ(count_groups(f, "bbbbbbbb-bbbb-cccc-dddd-eeeeeeeeeeee", "team"), 0);
     CHECK_EQ(count_groups(f, "00000000-0000-0000-0000-000000000000", ""), 0);
     CHECK_EQ(fake_store_seen(), 2); /* Only the two matches were read. */
+    fix_free(f);
+}
+
+/* The backup action allows the methods of cluster backups and the archive, and no others. */
+TEST(roles, cluster_backup_allows_nothing_else)
+{
+    const struct kl_role role = {.actions = (const char *[]){BACKUP}, .actions_n = 1};
+    size_t n;
+    const struct kl_route *routes = kl_routes(&n);
+
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_method *m = routes[i].method;
+        const bool wanted = strstr(m->path, V1 "Cluster/Backup") != NULL ||
+                            strstr(m->path, V1 "Cluster/Archive") != NULL ||
+                            m == KL_RPC(Recovery, Export);
+
+        if (role_allows(&role, &routes[i]) != wanted) {
+            fail_msg("%s is %s", m->path, wanted ? "refused" : "allowed");
+        }
+    }
+}
+
+/* A role that does not name the backup action allows a backup only if earlier releases did. */
+TEST(roles, cluster_backup_changes_no_wildcard)
+{
+    static const struct {
+        const char *action, *not_action;
+        bool allowed;
+    } cases[] = {
+        {"Kluis.Cluster/nodes/write", NULL, true},
+        {"*/write", NULL, true},
+        {"*", "*/action", true},
+        {"*", "*/backup/action", true},
+        {"*", "*/write", false},
+        {"Kluis.Cluster/*", "Kluis.Cluster/nodes/write", false},
+        {"*/action", NULL, false},
+        {"*/backup/action", NULL, false},
+        {"*/read", NULL, false},
+        {"kluis.cluster/NODES/backup/action", "*/write", true},
+        {BACKUP, "Kluis.Cluster/*", false},
+        {"*", BACKUP, false},
+    };
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const struct kl_role role = {.actions = &cases[i].action,
+                                     .actions_n = 1,
+                                     .not_actions = &cases[i].not_action,
+                                     .not_actions_n = cases[i].not_action != NULL};
+
+        CHECK_EQ(role_allows(&role, kl_route_of(KL_RPC(Cluster, BackupBegin))), cases[i].allowed);
+    }
+}
+
+/* A role can name the backup action only when every node knows it. */
+TEST(roles, cluster_backup_waits_for_level_18)
+{
+    struct fix *f = fix_new(1);
+    char id[40];
+
+    fix_raise(f, 0, KL_LEVEL_17);
+    check_refused(f, (struct spec){.action = BACKUP}, KL_QUORUM, "level");
+    check_refused(f, (struct spec){.action = "*", .not_action = BACKUP}, KL_QUORUM, "level");
+    fix_raise(f, 0, KL_LEVEL_18);
+    define(f, (struct spec){.action = BACKUP}, "/", id);
     fix_free(f);
 }
