@@ -3,6 +3,7 @@
 # link for configurations that use that path.
 #
 #   docker build -f deploy/Dockerfile --target kluis  -t kluis .    kluisd and kluis
+#   docker build -f deploy/Dockerfile --target archiver -t kluis-archiver .   kluis and rclone
 #   docker build -f deploy/Dockerfile --target drills -t kluis-drills .   with the load generator and
 #                                                                       the drills' network simulator
 #
@@ -57,6 +58,22 @@ USER 10001:10001
 VOLUME /var/lib/kluis
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/sbin/kluisd"]
+CMD ["--help"]
+
+# rclone has an image of its own, because it adds 57 MB and the nodes do not need it.
+FROM run AS archiver
+ARG SOURCE_DATE_EPOCH=1700000000
+RUN apt-get update -qq && apt-get install -y -qq --no-install-recommends rclone >/dev/null \
+    && apt-get clean \
+    && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/cache/ldconfig/aux-cache /var/lib/dpkg/*-old /var/log/* \
+    && find / -xdev '(' -path /proc -o -path /sys -o -path /dev ')' -prune -o \
+        -newermt "@$SOURCE_DATE_EPOCH" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
+ARG VERSION
+ARG COMMIT
+LABEL org.opencontainers.image.version="$VERSION" org.opencontainers.image.revision="$COMMIT"
+COPY --from=build /out/kluis/usr/bin/kluis /usr/bin/
+USER 10001:10001
+ENTRYPOINT ["/usr/bin/kluis"]
 CMD ["--help"]
 
 # The drills need libfaketime to simulate wrong clocks, and their clients need the test library cmocka.

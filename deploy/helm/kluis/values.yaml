@@ -71,6 +71,20 @@ backups:
   storageClass: ""
   existingClaim: "" # A volume claim to use instead of a new one.
 
+# A pod without the seal that archives the cluster continuously. It needs the Secret RELEASE-archive, which you create,
+# and exactly one destination: rclone or existingClaim.
+archive:
+  enabled: false
+  rclone: "" # REMOTE:PATH, with a remote from rclone.conf in that Secret.
+  existingClaim: "" # A volume claim for storage that outlives the Kubernetes cluster.
+  keep: "" # How far back a restore can go, such as 30d. An empty text keeps everything.
+  # The default is image.repository, with "-archiver" appended if rclone is set. The tag is image.tag.
+  imageRepository: ""
+  # The temporary files need the size of one cluster backup plus 1 GiB.
+  resources:
+    requests: {cpu: 50m, memory: 128Mi, ephemeral-storage: 2Gi}
+    limits: {memory: 1Gi}
+
 metrics:
   # Needs the Prometheus Operator. Without it, scrape port 7402 of each pod.
   serviceMonitor:
@@ -88,7 +102,7 @@ antiAffinity: required
 resources:
   requests: {cpu: 500m, memory: 512Mi}
 
-# These three apply to the nodes and to the Jobs.
+# These three apply to the nodes, the Jobs and the archiver.
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
