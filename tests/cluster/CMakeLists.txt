@@ -109,7 +109,7 @@ foreach(script
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks
-    monitoring/expiring
+    monitoring/archive_status monitoring/expiring
     replication/drained replication/emergency replication/followers
     resources/limits resources/neighbours resources/shared_ports
     security/memory

@@ -2,6 +2,7 @@
 import base64
 import json
 import re
+import subprocess
 import sys
 import time
 import traceback
@@ -606,9 +607,26 @@ class Journeys:
         b.sees("Sign in")
 
 
+class LastJourneys:
+    """These run once, because the cluster remembers an archiver for days."""
+
+    def the_cluster_page_shows_the_archive(self, b):
+        sign_in(b)
+        b.click("Cluster")
+        b.sees("Replication")
+        assert "Archiver called" not in b.text()
+        Path("destination").mkdir()
+        archiver = subprocess.Popen(["kluis", "archive", "run", "--to", "destination"])
+        refresh_until(b, "Has every write")
+        b.sees("Archiver called")
+        b.look("cluster-archive")
+        archiver.terminate()
+        archiver.wait()
+
+
 def travel(b, journeys):
     """Yields for each journey whether it passed, and stops after the first failure."""
-    for name in (name for name in vars(Journeys) if not name.startswith("_")):
+    for name in (name for name in vars(type(journeys)) if not name.startswith("_")):
         began = time.monotonic()
         try:
             getattr(journeys, name)(b)
@@ -636,6 +654,8 @@ def main():
                 b.resize(width)
                 b.requests.clear()
                 results += travel(b, Journeys(nodes, robot, *vaults))
+        if all(results):
+            results += travel(b, LastJourneys())
     except Exception:
         traceback.print_exc()
         results.append(False)
