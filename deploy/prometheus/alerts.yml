@@ -303,7 +303,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The archiver of {{ $labels.job }} has not called for {{ $value | humanizeDuration }}"
-          description: Check that kluis archive run is running, and that it can log in and reach every region.
+          description: Check that kluis archive run is running, and read its log. It must reach every region and its destination.
 
       # An archive counts only if it is current for every group.
       - alert: KluisClusterBackupOld

@@ -639,7 +639,7 @@ tests:
           - exp_labels: {severity: warning, job: kluis}
             exp_annotations:
               summary: The archiver of kluis has not called for 5m 0s
-              description: Check that kluis archive run is running, and that it can log in and reach every region.
+              description: Check that kluis archive run is running, and read its log. It must reach every region and its destination.
       - {alertname: KluisArchiverSilent, eval_time: 70m, exp_alerts: []}
 
   # An archive replaces the cluster backup, but not while it is behind, is abandoned or lacks a group.
