@@ -9,7 +9,7 @@
 
 /* ---- recovery.c ---- */
 /* Updates the cluster's recovery file in `dir`. Needs the permission to back up `vault`, or
- * cluster/admin if `vault` is NULL. *path receives the file's path, valid until the command ends,
+ * cluster/backup if `vault` is NULL. *path receives the file's path, valid until the command ends,
  * or NULL if a node's release is too old to export it. */
 int kl_cli_recovery_keep(struct kl_cli *cli, const char *vault, const char *dir, const char **path);
 

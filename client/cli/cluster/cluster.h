@@ -53,12 +53,12 @@ void kl_cli_moves_table(FILE *out, const json_t *moves);
 
 /* ---- recovery_state.c ---- */
 /* Sends a recovery export request, authorised by the permission to back up `vault`, or by
- * cluster/admin if `vault` is NULL. The caller frees *out with kl_pb_wipe_free(). */
+ * cluster/backup if `vault` is NULL. The caller frees *out with kl_pb_wipe_free(). */
 enum kluis_status kl_cli_recovery_ask(struct kl_cli *cli, const char *vault,
                                       Kluis__V1__RecoveryExportRequest *request,
                                       uint32_t timeout_ms, Kluis__V1__RecoveryExportResponse **out);
 /* Warns if the current backup key has no copy outside the cluster. Needs the permission to back up
- * `vault`, or cluster/admin if `vault` is NULL. */
+ * `vault`, or cluster/backup if `vault` is NULL. */
 void kl_cli_recovery_warn(struct kl_cli *cli, const char *vault);
 
 /* ---- seal.c ---- */
