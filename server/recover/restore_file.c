@@ -77,9 +77,10 @@ static enum kl_status open_ring(struct kl_restore_file *f, const struct kl_confi
     if (st == KL_CRYPTO) {
         (void)snprintf(err, err_len,
                        "%s: %s cannot decrypt this backup; use the seal that the original cluster "
-                       "had when the backup was made",
+                       "had when the backup was made (the given seal has the id %016llx)",
                        f->path,
-                       of_shares ? "the seal formed by these shares" : "the configured seal");
+                       of_shares ? "the seal formed by these shares" : "the configured seal",
+                       (unsigned long long)kl_get_be64(kl_seal_id(f->seal)));
         return st;
     }
     return st == KL_OK ? st : say(f, st == KL_CORRUPT ? KL_BLOB_TAMPERED : st, err, err_len);

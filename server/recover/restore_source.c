@@ -240,7 +240,7 @@ static enum kl_status chain_failed(struct search *s, enum kl_status st, uint64_t
         (c->usable_n == 0 ? c->start_ms : kl_archive_period_of(c).from_ms) - 1;
 
     if (st == KL_CRYPTO) {
-        (void)kl_explain(&s->why, "%s, which has the id %s", s->why.text, c->seal);
+        (void)kl_explain(&s->why, "%s; this period needs the seal %s", s->why.text, c->seal);
         suggest_time(s, 0, before_ms, c->seal);
     } else if (st >= KL_BLOB_MALFORMED && st <= KL_BLOB_KIND) {
         suggest_time(s, reached_ms > before_ms ? reached_ms : 0, before_ms, "");
