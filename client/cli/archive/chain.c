@@ -42,7 +42,8 @@ struct kl_cli_chain {
     pthread_mutex_t lock;        /* Guards all members below. */
     pthread_cond_t changed;
     struct kl_cli_chain_state state;
-    bool ending, discarded;
+    uint64_t heard_us; /* When the times in `state` were reported. */
+    bool has_read, ending, discarded;
     FILE *base;  /* The base, until the writer takes it. */
     int pending; /* The segments that the writer has not taken yet, or -1. */
     size_t pending_bytes;
@@ -126,6 +127,13 @@ static bool take_mark(struct kl_bytes bytes, struct mark *mark)
     }
     memcpy(mark->bytes, bytes.ptr, bytes.len);
     return kl_archive_segment_peek(bytes, &mark->head, &len) == KL_OK;
+}
+
+static void note_times(struct kl_cli_chain *c, const struct kl_archive_segment *metadata)
+{
+    c->state.calendar_ms = metadata->until_ms;
+    c->state.cluster_ms = metadata->cluster_ms;
+    c->heard_us = kl_os_monotonic_us();
 }
 
 /* Appends all bytes to the pending file, or none. The caller holds the lock. */
@@ -255,8 +263,8 @@ static bool keep_round(struct kl_cli_chain *c, const struct round *round, size_t
         c->groups[i].read = c->groups[i].next;
     }
     c->written_ms = round->written_ms > c->written_ms ? round->written_ms : c->written_ms;
-    c->state.calendar_ms = metadata->until_ms;
-    c->state.cluster_ms = metadata->cluster_ms;
+    note_times(c, metadata);
+    c->has_read = true;
     unlock_changed(c);
     if (!ok) {
         say_failure(c, READER, &why);
@@ -392,7 +400,7 @@ static bool is_due(const struct kl_cli_chain *c, uint64_t stored_us)
     return c->state.base_bytes != 0 && has_news(c) &&
            (c->state.ended || c->pending_bytes >= FILE_BYTES ||
             (stored_us == 0
-                 ? c->state.calendar_ms != 0
+                 ? c->has_read
                  : kl_os_monotonic_us() - stored_us >= (has_writes ? STORE_US : QUIET_STORE_US)));
 }
 
@@ -501,6 +509,7 @@ struct kl_cli_chain *kl_cli_chain_start(struct kl_cli *cli,
     if (ok) {
         const struct kl_archive_segment *metadata = &c->groups[n - 1].read.head;
 
+        note_times(c, metadata);
         c->state.folder = kl_archive_folder_name(metadata->history, c->state.start_ms,
                                                  begun[0]->seal_id.data, metadata->chain);
     } else {
@@ -567,6 +576,7 @@ enum kluis_status kl_cli_chain_resume(struct kl_cli *cli, const struct kl_archiv
     ok = kl_archive_is_intact(listed, &why) && load_marks(c, &why);
     if (ok) {
         st = read_page(c, &c->groups[c->groups_n - 1], &round);
+        note_times(c, &c->groups[c->groups_n - 1].next.head);
         ok = st == KLUIS_OK && (round.ended[0] == '\0' || kl_explain(&why, "%s", round.ended)) &&
              start_threads(c, &why);
     }
@@ -588,6 +598,9 @@ struct kl_cli_chain_state kl_cli_chain_state(struct kl_cli_chain *chain)
 
     lock(chain);
     state = chain->state;
+    /* An ended chain that waits for a full destination must still let --keep make room. */
+    state.calendar_ms += (kl_os_monotonic_us() - chain->heard_us) / 1000;
+    state.cluster_ms += state.calendar_ms - chain->state.calendar_ms;
     unlock(chain);
     return state;
 }

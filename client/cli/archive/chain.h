@@ -15,8 +15,7 @@ struct kl_cli_chain_state {
     struct kl_archive_name folder;
     uint64_t start_ms;
     uint64_t base_bytes, segment_bytes, files; /* What the destination has. */
-    uint64_t calendar_ms,
-        cluster_ms; /* The cluster's times in its last answer; 0 before the first. */
+    uint64_t calendar_ms, cluster_ms; /* The cluster's times, counted on from its last answer. */
     bool caught_up; /* The reader has last reached the end of every group's log. */
     bool ended;     /* No further entries will be read. */
     bool failing;   /* The last attempt to store a file has failed. */

@@ -151,7 +151,7 @@ static void remove_expired(struct archiver *a, const struct kl_archive_catalog *
         now->calendar_ms > own_ms + CLOCKS_AGREE_MS) {
         kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_FAILURE,
                            "--keep removes nothing, because this machine's clock shows %s and the "
-                           "cluster last reported %s; check the clocks",
+                           "cluster's %s; check the clocks",
                            kl_exact_time(own_ms).text, kl_exact_time(now->calendar_ms).text);
         return;
     }
@@ -244,7 +244,7 @@ static int step(struct archiver *a)
     } else if (now_s() >= a->tried_s + a->pause_s &&
                (a->current == NULL || (a->previous == NULL && needs_new_chain(&current)))) {
         return start_chain(a);
-    } else if ((current.calendar_ms != 0 || current.ended) &&
+    } else if (a->current != NULL &&
                (a->inspected_s == 0 || now_s() >= a->inspected_s + inspect_s)) {
         inspect(a, &previous, &current);
     } else {
