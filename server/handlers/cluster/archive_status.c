@@ -14,6 +14,7 @@ Kluis__V1__GroupArchive *kl_archive_status_message(struct kl_arena *arena, struc
     if (m != NULL) {
         kluis__v1__group_archive__init(m);
         m->group = kl_group_id(group);
+        m->empty = status.empty;
         m->lag_ms = status.lag_ms;
         m->silent_ms = status.silent_ms;
     }
@@ -53,11 +54,12 @@ enum kl_archive_verdict kl_archive_status_judge(const struct kl_node_layout *lay
     for (size_t i = 0; i < layout->groups_n; i++) {
         const Kluis__V1__GroupArchive *a = answers[layout->groups[i]].archive;
 
-        if (a != NULL) {
+        if (a != NULL && !a->empty) {
             worst.known = true;
             worst.lag_ms = a->lag_ms > worst.lag_ms ? a->lag_ms : worst.lag_ms;
             worst.silent_ms = a->silent_ms > worst.silent_ms ? a->silent_ms : worst.silent_ms;
         } else if (answers[layout->groups[i]].checked) {
+            worst.known = worst.known || a != NULL;
             omitted = &layout->groups[i];
         } else {
             unchecked = true;
@@ -67,7 +69,7 @@ enum kl_archive_verdict kl_archive_status_judge(const struct kl_node_layout *lay
         return KL_ARCHIVE_ABSENT;
     }
     if (omitted != NULL) {
-        kl_findings_fail(list, KL_CHECK_ARCHIVE, "the archiver has not reached group %u",
+        kl_findings_fail(list, KL_CHECK_ARCHIVE, "the archiver has not yet stored group %u",
                          (unsigned)*omitted);
         return KL_ARCHIVE_FAILING;
     }

@@ -314,6 +314,7 @@ KL_MUST_USE enum kl_status kl_group_archive_read(struct kl_group *group,
                                                  struct kl_buf *entries, bool *more);
 struct kl_archive_status {
     bool known;         /* an archiver has called within the last 7 days */
+    bool empty;         /* it has stored nothing yet; the lag counts from its first call */
     uint64_t lag_ms;    /* age of the oldest entry that no destination has; 0 = none */
     uint64_t silent_ms; /* time since the last call of an archiver */
 };

@@ -268,6 +268,7 @@ struct kl_archive_status kl_tail_status(struct kl_tail *t)
     (void)pthread_mutex_lock(&t->lock);
     status.silent_ms = now_ms - lower(now_ms, t->progress.seen_ms);
     status.known = now_ms != 0 && t->progress.seen_ms != 0 && status.silent_ms <= FORGET_MS;
+    status.empty = t->progress.stored == 0;
     status.lag_ms = t->oldest_ms == 0 ? 0 : now_ms - lower(now_ms - 1, t->oldest_ms);
     (void)pthread_mutex_unlock(&t->lock);
     return status.known ? status : (struct kl_archive_status){.known = false};

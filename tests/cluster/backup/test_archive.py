@@ -57,12 +57,20 @@ def wrong_setups_fail_at_once(c):
 
 
 def an_outage_delays_neither_writes_nor_shredding(c):
-    c.start_archiver()
+    # A file in the place of the cluster's folder blocks the first base.
+    tenant = c.kluis("vault show --name team")["properties"]["tenantId"]
+    blocker = Path("archive", "cluster-" + tenant.replace("-", ""))
+    blocker.touch()
+    c.start_archiver(wait=False)
+    until("the failure", lambda: "Not a directory" in c.said())
+    assert "has not yet stored group" in c.attempt("cluster check").stdout
+    blocker.unlink()
+    c.await_chain(0)
     os.rename("archive", "away")
     for verb in "set --value x", "delete", "purge":
         c.kluis(f"secret {verb} --vault-name team --name leaked")
     until("shredding", lambda: all("shredded purged data" in Path(f"n{n}.log").read_text() for n in (1, 2)))
-    until("the failure", lambda: "cannot write to the destination" in c.said())
+    until("the failure", lambda: "No such file" in c.said())
     os.rename("away", "archive")
     c.stop_archiver()
     assert "the destination works again" in c.said() and len(c.periods()) == 1

@@ -149,7 +149,9 @@ TEST(tail, reports_the_oldest_entry_that_is_not_stored)
     add(&t, 1, 10);
     now_ms += 100;
     CHECK_EQ(kl_tail_status(&t).lag_ms, 99);
+    CHECK(kl_tail_status(&t).empty);
     report(&t, 7);
+    CHECK(!kl_tail_status(&t).empty);
     report(&t, 3);
     CHECK_EQ(kl_tail_status(&t).lag_ms, 92);
     report(&t, 10);
