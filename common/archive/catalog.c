@@ -65,9 +65,10 @@ struct kl_archive_name kl_archive_file_name(const struct kl_archive_file *file)
 {
     struct kl_archive_name name;
 
-    (void)snprintf(name.text, sizeof name.text, "%08llu-%s-%llu" KL_ARCHIVE_FILE_ENDING,
+    (void)snprintf(name.text, sizeof name.text, "%08llu-%s-%llu-%llu-%llu" KL_ARCHIVE_FILE_ENDING,
                    (unsigned long long)file->number, compact(file->until_ms).text,
-                   (unsigned long long)file->cluster_ms);
+                   (unsigned long long)file->cluster_ms, (unsigned long long)file->bytes,
+                   (unsigned long long)file->base_bytes);
     return name;
 }
 
@@ -90,11 +91,15 @@ static bool parse_folder(const char *name, struct kl_archive_chain *c)
 
 static bool parse_file(const char *name, struct kl_archive_file *file)
 {
+    char *end = NULL;
+
     if (strlen(name) <= AT_CLUSTER_TIME || !parse_time(name + AT_UNTIL, &file->until_ms)) {
         return false;
     }
     file->number = strtoull(name, NULL, 10);
-    file->cluster_ms = strtoull(name + AT_CLUSTER_TIME, NULL, 10);
+    file->cluster_ms = strtoull(name + AT_CLUSTER_TIME, &end, 10);
+    file->bytes = *end == '-' ? strtoull(end + 1, &end, 10) : 0;
+    file->base_bytes = *end == '-' ? strtoull(end + 1, NULL, 10) : 0;
     return file->number != 0 && strcmp(kl_archive_file_name(file).text, name) == 0;
 }
 
@@ -130,14 +135,14 @@ static struct kl_archive_chain *find_or_add(struct kl_archive_catalog *catalog,
     return &chains[catalog->n++];
 }
 
-static bool add_file(struct kl_archive_chain *c, const struct kl_archive_file *file, uint64_t bytes)
+static bool add_file(struct kl_archive_chain *c, const struct kl_archive_file *file)
 {
     struct kl_archive_file *files = with_room(c->files, c->files_n, &c->files_room, sizeof *files);
 
     if (files != NULL) {
         c->files = files;
         files[c->files_n++] = *file;
-        c->segment_bytes += bytes;
+        c->segment_bytes += file->found_bytes;
     }
     return files != NULL;
 }
@@ -146,7 +151,7 @@ void kl_archive_catalog_add(void *catalog, const char *name, uint64_t bytes)
 {
     struct kl_archive_catalog *all = catalog;
     struct kl_archive_chain parsed = {.files = NULL};
-    struct kl_archive_file file = {.number = 0};
+    struct kl_archive_file file = {.found_bytes = bytes};
     struct kl_archive_chain *chain;
     const bool in_chain =
         strlen(name) > FOLDER_LEN && name[FOLDER_LEN] == '/' && parse_folder(name, &parsed);
@@ -162,7 +167,7 @@ void kl_archive_catalog_add(void *catalog, const char *name, uint64_t bytes)
     chain = find_or_add(all, &parsed);
     if (chain != NULL && is_base) {
         chain->base_bytes = bytes;
-    } else if (chain == NULL || !add_file(chain, &file, bytes)) {
+    } else if (chain == NULL || !add_file(chain, &file)) {
         all->no_memory = true;
     }
 }
@@ -188,6 +193,31 @@ static uint64_t next_number(const struct kl_archive_chain *c)
     return c->usable_n == 0 ? 1 : c->files[c->usable_n - 1].number + 1;
 }
 
+static void drop_interrupted_uploads(struct kl_archive_chain *c)
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i < c->files_n; i++) {
+        const struct kl_archive_file f = c->files[i];
+        const bool is_last = i + 1 == c->files_n;
+        const bool is_reused = (n != 0 && c->files[n - 1].number == f.number) ||
+                               (!is_last && c->files[i + 1].number == f.number);
+
+        if (f.found_bytes >= f.bytes || (!is_last && !is_reused)) {
+            c->files[n++] = f;
+        } else if (!is_reused) {
+            c->incomplete = f;
+        }
+    }
+    c->files_n = n;
+}
+
+static bool is_usable(const struct kl_archive_chain *c, const struct kl_archive_file *next)
+{
+    return c->base_bytes == c->files[0].base_bytes && next->number <= next_number(c) &&
+           next->found_bytes == next->bytes;
+}
+
 void kl_archive_catalog_sort(struct kl_archive_catalog *catalog)
 {
     if (catalog->n != 0) {
@@ -199,8 +229,8 @@ void kl_archive_catalog_sort(struct kl_archive_catalog *catalog)
         if (c->files_n != 0) {
             qsort(c->files, c->files_n, sizeof *c->files, by_number);
         }
-        while (c->base_bytes != 0 && c->usable_n < c->files_n &&
-               c->files[c->usable_n].number <= next_number(c)) {
+        drop_interrupted_uploads(c);
+        while (c->usable_n < c->files_n && is_usable(c, &c->files[c->usable_n])) {
             c->usable_n++;
         }
     }
@@ -270,14 +300,41 @@ struct kl_archive_period kl_archive_period_of(const struct kl_archive_chain *cha
                                       until_ms};
 }
 
+static bool explain_size(const struct kl_archive_chain *c, const char *name, uint64_t found,
+                         uint64_t bytes, struct kl_why *why)
+{
+    return kl_explain(why, "%s/%s is %s: it has %llu bytes instead of %llu", c->folder.text, name,
+                      found < bytes ? "truncated" : "damaged", (unsigned long long)found,
+                      (unsigned long long)bytes);
+}
+
 bool kl_archive_is_intact(const struct kl_archive_chain *chain, struct kl_why *why)
 {
-    return chain->usable_n == chain->files_n ||
-           (chain->base_bytes == 0
-                ? kl_explain(why, "%s/" KL_ARCHIVE_BASE_NAME " is missing or empty",
-                             chain->folder.text)
-                : kl_explain(why, "%s/%08llu-*" KL_ARCHIVE_FILE_ENDING " is missing",
-                             chain->folder.text, (unsigned long long)next_number(chain)));
+    const struct kl_archive_file *next;
+
+    if (chain->usable_n == chain->files_n) {
+        return true;
+    }
+    next = &chain->files[chain->usable_n];
+    if (chain->base_bytes == 0) {
+        return kl_explain(why, "%s/" KL_ARCHIVE_BASE_NAME " is missing or empty",
+                          chain->folder.text);
+    }
+    if (chain->base_bytes != chain->files[0].base_bytes) {
+        return explain_size(chain, KL_ARCHIVE_BASE_NAME, chain->base_bytes, next->base_bytes, why);
+    }
+    return next->number > next_number(chain)
+               ? kl_explain(why, "%s/%08llu-*" KL_ARCHIVE_FILE_ENDING " is missing",
+                            chain->folder.text, (unsigned long long)next_number(chain))
+               : explain_size(chain, kl_archive_file_name(next).text, next->found_bytes,
+                              next->bytes, why);
+}
+
+bool kl_archive_ends_cleanly(const struct kl_archive_chain *chain, struct kl_why *why)
+{
+    return chain->incomplete.number == 0 ||
+           kl_explain(why, "%s/%s is truncated or still being uploaded, and is ignored",
+                      chain->folder.text, kl_archive_file_name(&chain->incomplete).text);
 }
 
 bool kl_archive_has_expired(const struct kl_archive_catalog *catalog,

@@ -2,13 +2,16 @@
  * Names the files of a continuous archive, and derives its chains from a listing of those names:
  *
  *   cluster-IDENTITY/START-SEAL-CHAIN/base
- *   cluster-IDENTITY/START-SEAL-CHAIN/NUMBER-UNTIL-CLUSTERTIME.segments
+ *   cluster-IDENTITY/START-SEAL-CHAIN/NUMBER-UNTIL-CLUSTERTIME-BYTES-BASEBYTES.segments
  *
- * START and UNTIL are calendar times, such as 20260102T030405.678Z. CHAIN is the start of the chain's
- * id. The files of segments are numbered from 1, and a number can occur twice if an archiver was
- * restarted during an upload. Each file ends with a mark of every group, the metadata group's last:
- * UNTIL is the earliest of their times, and CLUSTERTIME is that of the last. The first file also starts with the
- * marks of the base. It is stored after the base, and thereby shows that the base is complete.
+ * START and UNTIL are calendar times, such as 20260102T030405.678Z, and CHAIN is the start of the
+ * chain's id. The files of segments are numbered from 1. A number can occur twice if an archiver was
+ * restarted during an upload. Each file ends with a mark of every group, the metadata group's last.
+ * UNTIL is the earliest of their times, and CLUSTERTIME is that of the last. The first file also
+ * starts with the marks of the base, and is stored after it.
+ *
+ * BYTES and BASEBYTES are the sizes of the file and of the base. Some remotes show a file under its
+ * name during the upload, so a short file is ignored if it is the last, or if its number is reused.
  *
  * Names are not authenticated. A restore compares them with the contents.
  */
@@ -26,7 +29,8 @@ struct kl_archive_name {
 };
 
 struct kl_archive_file {
-    uint64_t number, until_ms, cluster_ms;
+    uint64_t number, until_ms, cluster_ms, bytes, base_bytes;
+    uint64_t found_bytes; /* The size in the listing. */
 };
 
 struct kl_archive_chain {
@@ -36,7 +40,8 @@ struct kl_archive_chain {
     uint64_t base_bytes, segment_bytes; /* base_bytes is 0 if the base is missing. */
     struct kl_archive_file *files;      /* In ascending order. An unfinished chain has none. */
     size_t files_n, files_room;
-    size_t usable_n; /* The number of files before the first missing one. */
+    size_t usable_n; /* The number of files before the first missing or damaged one. */
+    struct kl_archive_file incomplete; /* An ignored last file; its number is 0 if there is none. */
 };
 
 struct kl_archive_catalog {
@@ -69,8 +74,10 @@ struct kl_archive_period {
     uint64_t from_ms, until_ms;
 };
 struct kl_archive_period kl_archive_period_of(const struct kl_archive_chain *chain);
-/* Returns false, and names the first missing file, if the chain has lost any. */
+/* Returns false, and names the file, if one is missing or has the wrong size. */
 bool kl_archive_is_intact(const struct kl_archive_chain *chain, struct kl_why *why);
+/* Returns false, with a warning, if the last file is ignored because it is incomplete. */
+bool kl_archive_ends_cleanly(const struct kl_archive_chain *chain, struct kl_why *why);
 
 /* Returns true if no restore to a time after the limit needs the chain, because it ends earlier and
  * an intact chain of its cluster follows it by then. The limit must have passed in calendar time and

@@ -95,7 +95,7 @@ static void show(const struct kl_archive_catalog *catalog)
         } else if (c->files_n == 0) {
             (void)printf("  %s has no segments, and may be incomplete\n", c->folder.text);
         }
-        if (!kl_archive_is_intact(c, &why)) {
+        if (!kl_archive_is_intact(c, &why) || !kl_archive_ends_cleanly(c, &why)) {
             (void)printf("  %s\n", why.text);
         }
     }
@@ -132,12 +132,10 @@ static bool choose_cluster(struct search *s)
                              s->source->from));
 }
 
-/* Adds to the explanation the last time up to limit_ms that can be restored: reached_ms, or else a
- * time of another chain that does not need the seal `other_than`. */
-static void suggest_time(struct search *s, uint64_t reached_ms, uint64_t limit_ms,
-                         const char *other_than)
+/* Returns the last time up to limit_ms in the other chains that do not need the seal `other_than`. */
+static uint64_t last_time(const struct search *s, uint64_t limit_ms, const char *other_than)
 {
-    uint64_t last_ms = reached_ms;
+    uint64_t last_ms = 0;
 
     for (size_t i = 0; i < s->catalog.n; i++) {
         const struct kl_archive_chain *c = &s->catalog.chains[i];
@@ -149,12 +147,27 @@ static void suggest_time(struct search *s, uint64_t reached_ms, uint64_t limit_m
             last_ms = ms;
         }
     }
+    return last_ms;
+}
+
+/* Adds the last time that can be restored to the explanation: reached_ms or, if that is 0, a time
+ * up to limit_ms. */
+static void suggest_time(struct search *s, uint64_t reached_ms, uint64_t limit_ms,
+                         const char *other_than)
+{
+    const uint64_t last_ms = reached_ms != 0 ? reached_ms : last_time(s, limit_ms, other_than);
+    const uint64_t overlap_ms = last_time(s, s->to_ms, other_than);
+
     if (last_ms != 0) {
         (void)kl_explain(&s->why, "%s; the last earlier time that %s is --to %s", s->why.text,
                          other_than[0] == '\0' ? "can be restored" : "needs another seal",
                          kl_exact_time(last_ms).text);
     } else if (other_than[0] == '\0') {
         (void)kl_explain(&s->why, "%s; no earlier time can be restored", s->why.text);
+    }
+    if (overlap_ms > last_ms) {
+        (void)kl_explain(&s->why, "%s; if you move this folder away, another chain reaches %s",
+                         s->why.text, kl_exact_time(overlap_ms).text);
     }
 }
 

@@ -376,7 +376,10 @@ static void store_base(struct kl_cli_chain *c)
 /* Describes the file that the pending segments would make. The caller holds the lock. */
 static struct kl_archive_file next_file(const struct kl_cli_chain *c)
 {
-    struct kl_archive_file file = {.number = c->last.number + 1, .until_ms = UINT64_MAX};
+    struct kl_archive_file file = {.number = c->last.number + 1,
+                                   .until_ms = UINT64_MAX,
+                                   .bytes = c->pending_bytes,
+                                   .base_bytes = c->state.base_bytes};
 
     for (size_t i = 0; i < c->groups_n; i++) {
         const struct kl_archive_segment *mark = &c->groups[i].read.head;
@@ -409,7 +412,6 @@ static void store_pending(struct kl_cli_chain *c)
 {
     struct kl_archive_file file;
     struct kl_why why;
-    size_t bytes;
     int fd;
 
     lock(c);
@@ -421,7 +423,6 @@ static void store_pending(struct kl_cli_chain *c)
     }
     file = next_file(c);
     fd = c->pending;
-    bytes = c->pending_bytes;
     c->pending = -1;
     c->pending_bytes = 0;
     for (size_t i = 0; i < c->groups_n; i++) {
@@ -435,7 +436,7 @@ static void store_pending(struct kl_cli_chain *c)
         }
         c->last = file;
         c->state.files = file.number;
-        c->state.segment_bytes += bytes;
+        c->state.segment_bytes += file.bytes;
         unlock(c);
     }
     (void)close(fd);
@@ -545,27 +546,37 @@ static enum kl_status collect_mark(void *arg, const struct kl_archive_segment *h
     return KL_OK;
 }
 
-static bool load_marks(struct kl_cli_chain *c, struct kl_why *why)
+/* Reads the position from the chain's last file, and asks the cluster whether it can continue there.
+ * Returns KLUIS_CHANGED if it cannot. */
+static enum kluis_status find_position(struct kl_cli_chain *c, struct kl_why *why)
 {
     const struct kl_archive_name name = kl_archive_file_name(&c->last);
+    struct round round = {.segments = KL_BUF(SIZE_MAX)};
+    enum kluis_status st;
     int fd = -1;
 
-    return kl_destination_get(c->cli->args.text[KL_OPT_TO_ARCHIVE], c->state.folder.text, name.text,
-                              &fd, why) &&
-           ((kl_archive_read_segments(fd, KL_ARCHIVE_ALL_GROUPS, collect_mark, c) == KL_OK &&
-             c->groups_n != 0 && c->groups[c->groups_n - 1].read.head.group == 0 &&
-             next_file(c).cluster_ms == c->last.cluster_ms) ||
-            kl_explain(why, "%s is damaged", name.text));
+    if (!kl_destination_get(c->cli->args.text[KL_OPT_TO_ARCHIVE], c->state.folder.text, name.text,
+                            &fd, why)) {
+        return KLUIS_IO;
+    }
+    if (kl_archive_read_segments(fd, KL_ARCHIVE_ALL_GROUPS, collect_mark, c) != KL_OK ||
+        c->groups_n == 0 || c->groups[c->groups_n - 1].read.head.group != 0 ||
+        next_file(c).cluster_ms != c->last.cluster_ms) {
+        (void)kl_explain(why, "%s is damaged", name.text);
+        return KLUIS_CHANGED;
+    }
+    st = read_page(c, &c->groups[c->groups_n - 1], &round);
+    note_times(c, &c->groups[c->groups_n - 1].next.head);
+    kl_buf_wipe(&round.segments);
+    (void)kl_explain(why, "%s", st == KLUIS_OK ? round.ended : kluis_last_error());
+    return round.ended[0] != '\0' ? KLUIS_CHANGED : st;
 }
 
 enum kluis_status kl_cli_chain_resume(struct kl_cli *cli, const struct kl_archive_chain *listed,
-                                      struct kl_cli_chain **out)
+                                      struct kl_cli_chain **out, struct kl_why *why)
 {
     struct kl_cli_chain *c = chain_new(cli);
-    struct round round = {.segments = KL_BUF(SIZE_MAX)};
-    enum kluis_status st = KLUIS_OK;
-    struct kl_why why;
-    bool ok;
+    enum kluis_status st;
 
     c->last = listed->files[listed->files_n - 1];
     c->state = (struct kl_cli_chain_state){.folder = listed->folder,
@@ -573,22 +584,13 @@ enum kluis_status kl_cli_chain_resume(struct kl_cli *cli, const struct kl_archiv
                                            .base_bytes = listed->base_bytes,
                                            .segment_bytes = listed->segment_bytes,
                                            .files = c->last.number};
-    ok = kl_archive_is_intact(listed, &why) && load_marks(c, &why);
-    if (ok) {
-        st = read_page(c, &c->groups[c->groups_n - 1], &round);
-        note_times(c, &c->groups[c->groups_n - 1].next.head);
-        ok = st == KLUIS_OK && (round.ended[0] == '\0' || kl_explain(&why, "%s", round.ended)) &&
-             start_threads(c, &why);
-    }
-    if (!ok && st == KLUIS_OK) {
-        kl_cli_archive_log(cli, KL_CLI_ARCHIVE_NOTE, "cannot continue the chain %s: %s",
-                           listed->folder.text, why.text);
-    }
-    if (!ok) {
+    st = kl_archive_is_intact(listed, why) ? find_position(c, why) : KLUIS_CHANGED;
+    st = st == KLUIS_OK && !start_threads(c, why) ? KLUIS_IO : st;
+    if (st == KLUIS_OK) {
+        *out = c;
+    } else {
         kl_cli_chain_free(c);
     }
-    *out = ok ? c : NULL;
-    kl_buf_wipe(&round.segments);
     return st;
 }
 

@@ -28,10 +28,10 @@ struct kl_cli_chain *kl_cli_chain_start(struct kl_cli *cli,
                                         size_t n, struct kl_why *why);
 /* Hands over the complete file of that base, which is stored before all segments. */
 void kl_cli_chain_give_base(struct kl_cli_chain *chain, FILE *base);
-/* Continues a chain of the destination that has files. Sets *out to NULL if that is not possible. Fails
- * only if the cluster has not answered. */
+/* Continues a chain of the destination that has files. Returns KLUIS_CHANGED if it has ended or is
+ * damaged, KLUIS_IO if it could not be read, or the error of the cluster. */
 enum kluis_status kl_cli_chain_resume(struct kl_cli *cli, const struct kl_archive_chain *listed,
-                                      struct kl_cli_chain **out);
+                                      struct kl_cli_chain **out, struct kl_why *why);
 struct kl_cli_chain_state kl_cli_chain_state(struct kl_cli_chain *chain);
 /* Ends the chain after the entries that are committed now. Does not block. */
 void kl_cli_chain_end(struct kl_cli_chain *chain);

@@ -58,6 +58,9 @@ static int print(struct kl_cli *cli, const struct kl_archive_catalog *catalog)
         if (chain->files_n != 0) {
             add_rows(rows, chain, &reached_ms);
         }
+        if (!kl_archive_ends_cleanly(chain, &why)) {
+            (void)kl_cli_complain(cli, KL_CLI_OK, "warning: %s", why.text);
+        }
         if (!kl_archive_is_intact(chain, &why)) {
             code = kl_cli_complain(cli, KL_CLI_BAD_INPUT, "%s", why.text);
         }

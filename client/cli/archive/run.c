@@ -17,7 +17,9 @@ enum {
     CHAIN_DAYS = 7,
     CHAIN_FILES = 10000,
     CHAIN_BYTES_MIN = 64 << 20, /* Smaller segments are quick to replay, even after a tiny base. */
+    READ_TRIES = 10,
     PAUSE_MAX_S = 8,
+    LOCAL_FAILURE_PAUSE_S = 120, /* Each attempt reads the cluster until the disk is full again. */
     SETTLED_S = 30, /* A chain that has lasted this long is followed without a pause. */
     INSPECT_S = 600,
     INSPECT_FAILING_S = 15,
@@ -55,29 +57,47 @@ static int if_fatal(const struct archiver *a, int code)
 
 /* ---- starting a chain ---- */
 
+static int resume_chain(struct archiver *a, const struct kl_archive_chain *listed)
+{
+    unsigned failed_reads = 0;
+    struct kl_why why;
+
+    while (!kl_cli_job_cancelled(&a->job)) {
+        const enum kluis_status st = kl_cli_chain_resume(a->cli, listed, &a->current, &why);
+
+        if (st == KLUIS_OK) {
+            a->accepted = true;
+            break;
+        }
+        if (st == KLUIS_CHANGED || (st == KLUIS_IO && ++failed_reads == READ_TRIES)) {
+            kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "cannot continue the chain %s: %s",
+                               listed->folder.text, why.text);
+            break;
+        }
+        if (st != KLUIS_IO && if_fatal(a, kl_cli_exit_of(st)) != KL_CLI_OK) {
+            return kl_cli_failed(a->cli, st);
+        }
+        kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_FAILURE, "%s; trying again", why.text);
+        (void)sleep(2);
+    }
+    return KL_CLI_OK;
+}
+
 /* Continues the newest chain of whichever cluster in the destination this one is. */
 static int resume(struct archiver *a, const struct kl_archive_catalog *catalog)
 {
-    for (size_t i = 0; i < catalog->n && a->current == NULL; i++) {
+    int code = KL_CLI_OK;
+
+    for (size_t i = 0; i < catalog->n && a->current == NULL && code == KL_CLI_OK; i++) {
         const char *cluster = catalog->chains[i].cluster;
         const struct kl_archive_chain *newest =
             i != 0 && strcmp(cluster, catalog->chains[i - 1].cluster) == 0
                 ? NULL
                 : kl_archive_newest(catalog, cluster);
-        enum kluis_status st;
 
-        while (newest != NULL && !kl_cli_job_cancelled(&a->job) &&
-               (st = kl_cli_chain_resume(a->cli, newest, &a->current)) != KLUIS_OK) {
-            if (if_fatal(a, kl_cli_exit_of(st)) != KL_CLI_OK) {
-                return kl_cli_failed(a->cli, st);
-            }
-            kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_FAILURE, "%s; trying again",
-                               kluis_last_error());
-            (void)sleep(1);
-        }
+        code = newest == NULL ? KL_CLI_OK : resume_chain(a, newest);
     }
-    a->accepted = a->current != NULL;
-    return KL_CLI_OK;
+    return code;
 }
 
 static int on_captured(void *arg, Kluis__V1__ClusterBackupBeginResponse *const *begun, size_t n)
@@ -117,6 +137,15 @@ static int start_chain(struct archiver *a)
     } else {
         kl_cli_chain_free(a->captured);
         (void)(base == NULL ? 0 : fclose(base));
+    }
+    a->pause_s = code == KL_CLI_LOCAL_IO ? LOCAL_FAILURE_PAUSE_S : a->pause_s;
+    if (code != KL_CLI_OK && if_fatal(a, code) == KL_CLI_OK && !kl_cli_job_cancelled(&a->job)) {
+        kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_FAILURE,
+                           "cannot make a base%s; trying again in %u s",
+                           a->current == NULL || kl_cli_chain_state(a->current).ended
+                               ? ", so new writes are not archived"
+                               : "",
+                           (unsigned)a->pause_s);
     }
     a->captured = NULL;
     a->tried_s = now_s();
@@ -183,8 +212,7 @@ static void drop_if_lost(const struct archiver *a, const struct kl_archive_catal
         const struct kl_archive_chain *c = &catalog->chains[i];
 
         whole = whole || (strcmp(c->folder.text, before->folder.text) == 0 &&
-                          c->base_bytes == before->base_bytes && c->usable_n >= before->files &&
-                          c->segment_bytes >= before->segment_bytes);
+                          c->base_bytes == before->base_bytes && c->usable_n >= before->files);
     }
     if (!whole) {
         kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_FAILURE,

@@ -136,13 +136,14 @@ static enum kluis_status begin(struct saver *s, uint32_t group,
     request.group = group;
     request.id = (ProtobufCBinaryData){sizeof s->id, s->id};
     /* The same id makes the second attempt use a snapshot that the first has left. The archiver
-     * retries by itself. */
-    for (unsigned ms = QUIET_MS;; ms = PATIENCE_S * 1000 - QUIET_MS) {
+     * retries by itself, and must not hold the other groups for long. */
+    for (unsigned ms = QUIET_MS;;
+         ms = s->captured != NULL ? QUIET_MS / 2 : PATIENCE_S * 1000 - QUIET_MS) {
         st = kl_cli_rpc(s->cli,
                         s->captured != NULL ? KL_RPC(Cluster, ArchiveBegin)
                                             : KL_RPC(Cluster, BackupBegin),
                         &request, NULL, ms, &response);
-        if (ms != QUIET_MS || s->captured != NULL || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
+        if (ms != QUIET_MS || kl_cli_exit_of(st) != KL_CLI_UNAVAILABLE) {
             break;
         }
         say_wait(s, group);

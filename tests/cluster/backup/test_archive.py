@@ -76,9 +76,9 @@ def an_outage_delays_neither_writes_nor_shredding(c):
     assert "the destination works again" in c.said() and len(c.periods()) == 1
 
 
-def a_chain_that_lost_a_file_is_not_continued(c):
+def a_damaged_chain_is_not_continued(c):
     shutil.copytree("archive", "first")
-    Path("archive", c.chains()[-1], "base").unlink()
+    os.truncate(Path("archive", c.chains()[-1], "base"), 1000)
     c.destination = "rclone:far:archive"
     for i in range(3):
         c.start_archiver()
@@ -90,6 +90,19 @@ def a_chain_that_lost_a_file_is_not_continued(c):
     for file in Path("archive").glob("*/*/*"):
         assert not re.search(b"plaintext|database", file.read_bytes()), file
     shutil.copytree("archive", "intact")
+
+
+def an_interrupted_upload_and_a_failed_read_leave_no_gap(c):
+    os.truncate(max(Path("archive", c.chains()[-1]).glob("*.segments")), 200)
+    done = c.try_restore("--check")
+    assert done.returncode == 0 and "is ignored" in done.stdout, done
+    os.mkdir("bin")
+    Path("bin/rclone").write_text('#!/bin/sh\ncase "$*" in *" cat "*) rm "$0"; exit 1 ;; esac\n'
+                                  f'exec {shutil.which("rclone")} "$@"\n')
+    os.chmod("bin/rclone", 0o700)
+    c.start_archiver(PATH=f"{os.path.abspath('bin')}:{os.environ['PATH']}")
+    c.stop_archiver()
+    assert len(set(c.chains())) == 2 and not os.listdir("bin")
 
 
 def a_lost_region_needs_a_decision(c):
@@ -127,10 +140,17 @@ def flip(file, at):
     file.write_bytes(data)
 
 
-def swap(a, b):
-    contents = a.read_bytes()
-    a.write_bytes(b.read_bytes())
-    b.write_bytes(contents)
+def replace(file, data):
+    """Changes a file together with the size in its name, so that only its contents can reveal that."""
+    *start, _, end = file.name.split("-")
+    file.unlink()
+    file.with_name("-".join([*start, str(len(data)), end])).write_bytes(data)
+
+
+def replace_base(base, data):
+    base.write_bytes(data)
+    for file in list(base.parent.glob("*.segments")):
+        file.rename(re.sub(r"\d+(?=\.segments)", str(len(data)), str(file)))
 
 
 @contextlib.contextmanager
@@ -153,21 +173,21 @@ def damage_is_named_with_the_last_good_time(c):
             (second, lambda: flip(second, 60), "is damaged"),
             (second, lambda: flip(second, 140), "is damaged"),
             (second, lambda: os.truncate(second, 0), "is truncated"),
-            (second, lambda: os.truncate(second, second.stat().st_size - 144), "is truncated"),
-            (second, lambda: swap(second, files[-1]), "out of order"),
-            (second, lambda: shutil.copy(first, second), "out of order"),
-            (second, lambda: shutil.copy(foreign[1], second), "another chain"),
-            (first, lambda: shutil.copy(foreign[0], first), "does not start the chain"),
+            (second, lambda: replace(second, second.read_bytes()[:-144]), "is truncated"),
+            (second, lambda: replace(second, files[-1].read_bytes()), "out of order"),
+            (second, lambda: replace(second, first.read_bytes()), "out of order"),
+            (second, lambda: replace(second, foreign[1].read_bytes()), "another chain"),
+            (first, lambda: replace(first, foreign[0].read_bytes()), "does not start the chain"),
             (base, base.unlink, "is missing"),
             (base, lambda: flip(base, -20), "changed"),
             (base, lambda: os.truncate(base, 1000), "truncated"),
-            (base, lambda: shutil.copy(foreign_base, base), "another chain")):
+            (base, lambda: replace_base(base, foreign_base.read_bytes()), "another chain")):
         with copy():
             damage()
             last = c.restore_fails(says=[f"{newer['folder']}/{file.name[:8]}", text])
             assert re.sub("[-:]", "", last) in first.name if file == second else last == older["until"], (text, last)
             assert f"reached {last}" in c.try_restore("--check", "--to", last).stdout
-            if not file.exists():
+            if text == "is missing":
                 assert "damaged" in c.refuses("archive list --from copy", INVALID, text).stdout
     with copy():
         base.with_name("notes\x1b[2J").touch()
@@ -189,8 +209,9 @@ def main():
         c.create_archiver()
         c.kluis("vault create --name team --location west")
         for case in (wrong_setups_fail_at_once, an_outage_delays_neither_writes_nor_shredding,
-                     a_chain_that_lost_a_file_is_not_continued, a_lost_region_needs_a_decision,
-                     a_restored_cluster_is_another_cluster, damage_is_named_with_the_last_good_time):
+                     a_damaged_chain_is_not_continued, an_interrupted_upload_and_a_failed_read_leave_no_gap,
+                     a_lost_region_needs_a_decision, a_restored_cluster_is_another_cluster,
+                     damage_is_named_with_the_last_good_time):
             print(case.__name__, flush=True)
             case(c)
 

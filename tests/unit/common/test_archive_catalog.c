@@ -14,7 +14,8 @@ static void add(struct kl_archive_catalog *catalog, uint8_t cluster, uint64_t st
 
     for (const char *p = files; *p != '\0'; p++) {
         const uint64_t n = (uint64_t)(*p - '0');
-        const struct kl_archive_file file = {n, 1000 * (start_s + n), 1000 * (start_s + n)};
+        const struct kl_archive_file file = {n, 1000 * (start_s + n), 1000 * (start_s + n), 1, 1,
+                                             0};
 
         (void)snprintf(name, sizeof name, "%s/%s",
                        kl_archive_folder_name(id, 1000 * start_s, id, id).text,
