@@ -21,7 +21,7 @@ TIERS = {
     Tier.DEFAULT: "tidy unit integration sim cluster recorded drills".split(),
     Tier.FULL: "fuzz manual release clang lint threaded scale compat portal az".split(),
     Tier.SOAK: """optimised sanitized threaded-cluster sdks dotnet microsoft-names terraform sops sso regions
-        applications balancer packages kubernetes coverage long""".split(),
+        applications minio balancer packages kubernetes coverage long""".split(),
 }
 SUITES = [suite for suites in TIERS.values() for suite in suites]
 QUICK = "tidy unit integration fuzz sim".split()
@@ -123,6 +123,7 @@ def soak_tier_scripts() -> Iterator[Job]:
     yield drill("regions.drills", "region-grown region-replaced vault-moved")
     yield drill("regions.partial", "link-cut-degraded disks-slow")
     yield drill("balancer.drills", "brief link-cut-degraded disks-slow --balancer")
+    yield script("minio.run", 1800, "tests/minio/run", alone=True)
     yield Job("packages.run", ["tests/packages/run"], 5400, alone=True)
     first_seed = os.environ.get("KLUIS_SEED") or random.randrange(1, 2 ** 31)
     simulator = f"build/release/tests/sim/kluis-sim --jobs {CORES} --from {first_seed}"
