@@ -54,7 +54,7 @@ kluis_cluster_test(test_vault_backup backup/test_vault_backup.c)
 kluis_cluster_test(test_cluster_backup backup/test_cluster_backup.c)
 kluis_cluster_test(test_backup_keys backup/test_backup_keys.c)
 kluis_cluster_test(test_outcomes replication/test_outcomes.c)
-kluis_cluster_test(test_drill_all_lost backup/test_drill_all_lost.c) # also: deploy/drill all-lost
+kluis_cluster_test(test_vaults_restored backup/test_vaults_restored.c) # also: deploy/drill vaults-restored
 kluis_cluster_test(test_abandoned backup/test_abandoned.c)
 kluis_cluster_test(test_events events/test_events.c)
 kluis_cluster_test(test_cache client/test_cache.c harness/service.c)

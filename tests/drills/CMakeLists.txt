@@ -14,7 +14,8 @@ kluis_flags(kluis-slow-disk)
 target_link_libraries(kluis-slow-disk PRIVATE ${CMAKE_DL_LIBS})
 
 kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c
-              disks.c ledger.c maintenance.c regions.c load.c partial.c watch.c agreement.c judge.c rest.c signer.c)
+              disks.c ledger.c maintenance.c regions.c load.c partial.c watch.c agreement.c judge.c rest.c signer.c
+              all_lost.c)
 target_link_libraries(kl_drills PUBLIC kl_harness kl_checker kl_test kl_common PkgConfig::JANSSON PkgConfig::CURL)
 
 kluis_program(kluis-drill main.c)

@@ -50,6 +50,7 @@ struct drill_cost {
     uint64_t disagreement_ms; /* The longest time for which one of them contradicted the clients. */
     char disagreement[DRILL_TEXT];
     uint64_t lost, doubled, stale, early;
+    uint64_t undone; /* Missing writes from after the time that a restore reached; no violation. */
     uint64_t writes, reads, failed_calls; /* failed: missed the deadline while not cut off */
     uint64_t planted; /* Secrets that were deleted in order to observe their automatic purge. */
     uint64_t purged;  /* The number of those secrets that were purged on time. */
@@ -83,6 +84,7 @@ struct drill_kind {
     bool emergency;
     bool disk_faults; /* The drill needs drill_disk_delay(). */
     unsigned apart;   /* Bit mask of the sites whose clients the drill deliberately cuts off. */
+    bool restores;    /* The drill returns the cluster to an earlier state. */
     bool fake_clocks;
     uint8_t small_disks; /* Bit mask of the nodes that get a small disk. */
     bool brief;          /* True if the drill is one of the short ones of tests/run --full. */
@@ -90,7 +92,7 @@ struct drill_kind {
 /* The drills that leave the cluster as they found it, so that a random run can use them. */
 extern const struct drill_kind kl_drills[];
 extern const size_t kl_drills_n;
-/* Returns those drills and then the ones that change regions or move vaults; NULL after the last. */
+/* Returns those drills and then the ones that need a cluster of their own; NULL after the last. */
 const struct drill_kind *drill_kind_at(size_t i);
 /* Returns the number of nodes with which a drill's cluster starts. kind may be NULL. */
 unsigned drill_first_nodes(const struct drill_kind *kind);
@@ -125,6 +127,8 @@ struct drill {
     char preload[256];           /* The path of the library that delays the disks. */
     pid_t clients[SITE_CLIENTS];
     uint64_t begun_us, fault_us, ended_us;
+    /* A restore may have undone the calls between these times. Both are 0 without a restore. */
+    uint64_t undone_from_us, undone_until_us;
     struct drill_event events[DRILL_EVENTS_MAX];
     size_t events_n;
     struct drill_cost cost;
@@ -211,7 +215,7 @@ bool drill_counts(const struct drill *d, const char *metric);
 
 /* Starts a thread that checks key operations on every node (signer.c). */
 struct drill_signer *drill_signer_start(struct drill *d);
-/* Stops and frees it. The drill fails if an answer was stale, or if no follower gave one. */
+/* Stops and frees it; accepts NULL. The drill fails on a stale answer, or if no follower gave one. */
 void drill_signer_stop(struct drill_signer *s);
 
 /* The drills in which a part of the cluster fails while its nodes keep running. */
@@ -220,6 +224,9 @@ void drill_link_cut_node_down(struct drill *d);
 void drill_disk_hung(struct drill *d);
 void drill_disks_slow(struct drill *d);
 void drill_alone(struct drill *d);
+
+/* Destroys every node, and restores the cluster from its archive. */
+void drill_all_lost(struct drill *d);
 
 /* Prepares a cluster's directory for drill_disk_delay(), and sets d->preload. */
 void drill_disk_faults_make(struct drill *d, const char *dir);

@@ -326,7 +326,7 @@ static void list(void)
         printf("%-18s %s\n", drill_kind_at(i)->name, drill_kind_at(i)->what);
     }
     /* deploy/drill starts another program for this one. */
-    printf("%-18s %s\n", "all-lost",
+    printf("%-18s %s\n", "vaults-restored",
            "every node is destroyed; vaults are restored from backups (runs only by itself)");
 }
 

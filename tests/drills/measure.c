@@ -40,8 +40,17 @@ static bool is_apart(const struct drill *d, unsigned site)
     return (d->apart & 1u << site) != 0;
 }
 
-static void note_garden(struct drill *d, const char *state)
+/* Returns true if the period overlaps the one that a restore has undone. */
+static bool may_be_undone(const struct drill *d, uint64_t from_us, uint64_t until_us)
 {
+    return from_us < d->undone_until_us && until_us > d->undone_from_us;
+}
+
+static void note_garden(struct drill *d, const char *deleted, const char *seen, const char *state)
+{
+    if (may_be_undone(d, strtoull(deleted, NULL, 10), strtoull(seen, NULL, 10))) {
+        return;
+    }
     d->cost.planted++;
     d->cost.early += strncmp(state, "early", 5) == 0;
     d->cost.purged += strncmp(state, "purged", 6) == 0;
@@ -106,7 +115,7 @@ static void note_comment(struct drill *d, struct served *served, unsigned site, 
         words[n++] = p;
     }
     if (n == 6 && strcmp(words[1], "garden") == 0) {
-        note_garden(d, words[5]);
+        note_garden(d, words[3], words[4], words[5]);
     }
     if (n != 7 || kl_number_parse(words[2], 0, UINT32_MAX, &r.client) != KL_OK ||
         kl_number_parse(words[4], 0, UINT64_MAX, &r.begun_us) != KL_OK ||
@@ -403,7 +412,11 @@ static void check_kept(struct drill *d, const struct kl_history *h, uint32_t nam
         struct drill_version key;
 
         (void)snprintf(key.value, sizeof key.value, "%s", kl_history_text(h, sets[i].value));
-        d->cost.lost += bsearch(&key, versions, n, sizeof *versions, compare_values) == NULL;
+        if (bsearch(&key, versions, n, sizeof *versions, compare_values) == NULL) {
+            const bool undone = may_be_undone(d, sets[i].returned_us, sets[i].returned_us);
+
+            *(undone ? &d->cost.undone : &d->cost.lost) += 1;
+        }
     }
     for (size_t i = 0; i < h->ops_n; i++) {
         const struct kl_history_op *op = &h->ops[i];
@@ -431,6 +444,29 @@ static void check_all_kept(struct drill *d, const struct kl_history *h, drill_ve
     kl_free(done);
 }
 
+/* Discards the restored cluster's answers about names with undone calls, because they may contradict
+ * those of the lost cluster. The clients change to new names every few seconds. */
+static void discard_after_restore(const struct drill *d, struct kl_history *h)
+{
+    bool *undone = kl_calloc(h->words_n + 1, sizeof *undone);
+
+    for (size_t i = 0; undone != NULL && i < h->ops_n; i++) {
+        undone[h->ops[i].name] |= may_be_undone(d, h->ops[i].invoked_us, h->ops[i].returned_us);
+    }
+    for (size_t i = 0; undone != NULL && i < h->ops_n; i++) {
+        struct kl_history_op *op = &h->ops[i];
+
+        if (undone[op->name] && op->returned_us >= d->undone_until_us) {
+            op->outcome = is_read(op->kind) || op->invoked_us >= d->undone_until_us
+                              ? KL_HISTORY_FAILED
+                              : KL_HISTORY_UNKNOWN;
+            op->returned_us = KL_HISTORY_NEVER;
+            op->version = 0;
+        }
+    }
+    kl_free(undone);
+}
+
 void drill_measure(struct drill *d, drill_versions *versions_of)
 {
     struct kl_check_result result = {.verdict = KL_CHECK_UNDECIDED};
@@ -443,6 +479,7 @@ void drill_measure(struct drill *d, drill_versions *versions_of)
     collect_answers(d, &h, &served);
     measure_service(d, &served);
     if (readable) {
+        discard_after_restore(d, &h);
         check_all_kept(d, &h, versions_of);
         d->measured = true;
         d->cost.linearizable =

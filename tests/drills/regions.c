@@ -23,6 +23,7 @@ enum {
     /* Limits of the verdicts. A killed leader may prolong the pause at the switch by an election. */
     FAILOVER_MS = 5000,
     MOVE_FAILOVER_MS = 9000,
+    RESTORE_MS = 30000,
     SOME_CALLS = 1000,
 };
 
@@ -320,6 +321,15 @@ static const struct drill_kind drills[] = {
      .no_reads_max_ms = MOVE_FAILOVER_MS,
      .disagreement_max_ms = FAILOVER_MS,
      .failed_max = SOME_CALLS},
+    {.name = "all-lost",
+     .what = "Every node is destroyed, and the cluster is restored from its archive.",
+     .run = drill_all_lost,
+     .no_writes_max_ms = RESTORE_MS,
+     .no_reads_max_ms = RESTORE_MS,
+     .disagreement_max_ms = FAILOVER_MS,
+     .call_ms = RESTORE_MS,
+     .restores = true,
+     .brief = true},
 };
 
 const struct drill_kind *drill_kind_at(size_t i)

@@ -73,6 +73,10 @@ void drill_print(const struct drill *d, FILE *out)
         (unsigned long long)c->early, (unsigned long long)c->failed_calls,
         c->linearizable ? "linearizable" : "NOT LINEARIZABLE",
         c->digests_equal ? "equal" : "DIFFER");
+    if (d->kind->restores) {
+        (void)fprintf(out, "  missing writes from after the restored time: %llu\n",
+                      (unsigned long long)c->undone);
+    }
     if (c->maintenance.ran) {
         print_maintenance(&c->maintenance, out);
     }
@@ -188,6 +192,7 @@ json_t *drill_json(const struct drill *d)
     put(o, "writes", number(c->writes));
     put(o, "reads", number(c->reads));
     put(o, "writes_lost", number(c->lost));
+    put(o, "writes_undone", number(c->undone));
     put(o, "writes_doubled", number(c->doubled));
     put(o, "stale_reads", number(c->stale));
     put(o, "purges_too_early", number(c->early));

@@ -322,7 +322,8 @@ static void run_on_cluster(struct drill *d)
         return;
     }
     d->started = true;
-    signer = drill_signer_start(d);
+    /* The signer would take a change that a restore has undone for a stale answer. */
+    signer = d->kind->restores ? NULL : drill_signer_start(d);
     drill_event(d, "steady: clients in west and east, %u ms between sites", d->delay_ms);
     if (d->maintenance != NULL) {
         maintenance_start(d->maintenance, d->vaults[SITE_WEST]);

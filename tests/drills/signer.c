@@ -155,6 +155,9 @@ struct drill_signer *drill_signer_start(struct drill *d)
 
 void drill_signer_stop(struct drill_signer *s)
 {
+    if (s == NULL) {
+        return;
+    }
     atomic_store(&s->stop, true);
     (void)pthread_join(s->thread, NULL);
     if (s->violation[0] != 0) {

@@ -111,6 +111,26 @@ TEST(measure, lost_write_fails)
     CHECK(!d->passed);
 }
 
+/* A restore excuses only the writes between the time that it reached and the new cluster's start. */
+TEST(measure, restore_undoes_only_its_period)
+{
+    static const struct {
+        uint64_t from_us, until_us, lost;
+    } cases[] = {{2500, 4500, 0}, {4000, 4500, 1}, {2200, 2800, 1}};
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        struct drill *d = measured(WRITES "1 get s0 5000 6000 ok value=a version=A\n", both, 1);
+
+        d->cost = (struct drill_cost){.lost = 0};
+        d->undone_from_us = cases[i].from_us;
+        d->undone_until_us = cases[i].until_us;
+        drill_measure(d, versions_held);
+        check_counts(d, cases[i].lost, 0, cases[i].lost, 0);
+        CHECK_EQ(d->cost.undone, 1 - cases[i].lost);
+        CHECK_EQ(d->cost.linearizable, cases[i].lost == 0);
+    }
+}
+
 /* A write without an answer may be there or not, but once. */
 TEST(measure, unknown_write_may_be_absent)
 {

@@ -1,6 +1,6 @@
 /*
  * Backup keys outside the cluster: the recovery file, its import, and the warnings when there is
- * none. test_drill_all_lost.c covers scheduled backups.
+ * none. test_vaults_restored.c covers scheduled backups.
  */
 #include "tests/cluster/harness/shell.h"
 #include "tests/lib/test.h"

@@ -1,5 +1,5 @@
 /*
- * The drill "all-lost": every node is destroyed, and a new cluster restores the vaults from the
+ * The drill "vaults-restored": every node is destroyed, and a new cluster restores the vaults from the
  * folder of scheduled backups and the seal alone. deploy/drill runs this program by that name.
  */
 #include "tests/cluster/harness/shell.h"
@@ -40,7 +40,7 @@ static void live(struct shell *s)
          "cmp expected/*.recovery backups/*.recovery");
 }
 
-TEST(drill, all_lost)
+TEST(drill, vaults_restored)
 {
     const struct cluster_options options = {.nodes = NODES};
     struct shell lost;
@@ -68,7 +68,7 @@ TEST(drill, all_lost)
         SAYS(&next, 0, *vault, "kluis secret show --vault-name %s --name db --query value", *vault);
         DOES(&next, "kluis key show --vault-name %s --name signer", *vault);
     }
-    (void)printf("all-lost: a new cluster served both vaults after %.1f s\n",
+    (void)printf("vaults-restored: a new cluster served both vaults after %.1f s\n",
                  (double)(harness_now_us() - begun_us) / 1e6);
     cluster_free(next.c);
 }
