@@ -2,9 +2,9 @@
  * Generates a closed-loop load on kluis through libkluis. CLIENTS calls are always in progress, and
  * each completed call starts the next one.
  *
- *   load_kluis ENDPOINTS CA TOKEN_FILE VAULT set|get CLIENTS SECONDS KEYS VALUE_BYTES
+ *   load_kluis ENDPOINTS CA TOKEN_FILE VAULT set|fill|get CLIENTS SECONDS KEYS VALUE_BYTES
  *
- * ENDPOINTS: host:port, comma-separated.
+ * ENDPOINTS: host:port, comma-separated. "fill" sets each key once, and ignores SECONDS.
  */
 #include "client/include/kluis.h"
 #include "tests/bench/histogram.h"
@@ -23,7 +23,7 @@ struct load {
     char *value;
     size_t value_len;
     uint64_t keys;
-    bool set;
+    bool set, fill;
     uint64_t measure_from_us;
     uint64_t until_us;
     pthread_mutex_t lock; /* guards what follows */
@@ -96,7 +96,7 @@ static void finished(void *arg, enum kluis_status status, struct kluis_secret *r
     } else if (now >= l->measure_from_us && now < l->until_us) {
         histogram_add(&l->histogram, now - c->started_us);
     }
-    again = now < l->until_us;
+    again = l->fill ? l->next < l->keys : now < l->until_us;
     n = l->next++;
     (void)pthread_mutex_unlock(&l->lock);
     kluis_secret_free(result);
@@ -164,7 +164,9 @@ static int run(struct load *l, unsigned clients, double seconds, const char *op)
         (void)pthread_cond_wait(&l->ended, &l->lock);
     }
     (void)pthread_mutex_unlock(&l->lock);
-    histogram_print(&l->histogram, op, clients, seconds, l->errors, cpu_seconds() - cpu);
+    if (!l->fill) {
+        histogram_print(&l->histogram, op, clients, seconds, l->errors, cpu_seconds() - cpu);
+    }
     if (l->errors != 0) {
         (void)fprintf(stderr, "first error: %s\n", l->first_error);
     }
@@ -179,12 +181,13 @@ int main(int argc, char **argv)
 
     if (argc != 10) {
         (void)fprintf(stderr,
-                      "load_kluis ENDPOINTS CA TOKEN_FILE VAULT set|get CLIENTS SECONDS KEYS "
+                      "load_kluis ENDPOINTS CA TOKEN_FILE VAULT set|fill|get CLIENTS SECONDS KEYS "
                       "VALUE_BYTES\n");
         return 2;
     }
     l.vault = argv[4];
-    l.set = strcmp(argv[5], "set") == 0;
+    l.fill = strcmp(argv[5], "fill") == 0;
+    l.set = l.fill || strcmp(argv[5], "set") == 0;
     l.keys = strtoul(argv[8], NULL, 10);
     l.value_len = strtoul(argv[9], NULL, 10);
     l.value = malloc(l.value_len + 1);
