@@ -22,7 +22,7 @@ struct kl_restore_file {
     struct kl_seal *seal;
     struct kl_keyring *ring;
     uint8_t id[KL_ID_LEN]; /* The backup's id; valid once `any` is set by the first group. */
-    bool any;
+    bool any, of_shares;
     Kluis__Archive__ClusterHead *head;
     /* State of the group that is being read. */
     struct kl_archive *archive;
@@ -59,13 +59,12 @@ static enum kl_status open_ring(struct kl_restore_file *f, const struct kl_confi
 {
     Kluis__Store__KeyringRecord *record =
         kluis__store__keyring_record__unpack(&kl_pb_allocator, packed.len, packed.ptr);
-    bool of_shares;
     enum kl_status st;
 
     if (record == NULL) {
         return say(f, KL_BLOB_MALFORMED, err, err_len);
     }
-    of_shares = kl_keyring_provider(record) == KL_SEAL_SHARES;
+    f->of_shares = kl_keyring_provider(record) == KL_SEAL_SHARES;
     st = kl_seal_obtain(kl_keyring_provider(record), config, kl_keyring_label(record), &f->seal,
                         err, err_len);
     if (st != KL_OK) {
@@ -79,7 +78,7 @@ static enum kl_status open_ring(struct kl_restore_file *f, const struct kl_confi
                        "%s: %s cannot decrypt this backup; use the seal that the original cluster "
                        "had when the backup was made (the given seal has the id %016llx)",
                        f->path,
-                       of_shares ? "the seal formed by these shares" : "the configured seal",
+                       f->of_shares ? "the seal formed by these shares" : "the configured seal",
                        (unsigned long long)kl_get_be64(kl_seal_id(f->seal)));
         return st;
     }
@@ -181,6 +180,11 @@ void kl_restore_file_close(struct kl_restore_file *f)
 struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f)
 {
     return kl_bytes_of(f->head->fence.data, f->head->fence.len);
+}
+
+bool kl_restore_file_needs_shares(const struct kl_restore_file *f)
+{
+    return f->of_shares;
 }
 
 struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f)

@@ -23,6 +23,7 @@ void kl_restore_file_close(struct kl_restore_file *f); /* f may be NULL. */
 /* Returns the fence of the header (server/core/backup_fence.h), borrowed from f. It is empty if the
  * cluster did not store its topology. */
 struct kl_bytes kl_restore_file_fence(const struct kl_restore_file *f);
+bool kl_restore_file_needs_shares(const struct kl_restore_file *f);
 /* Returns the keys of the backup, borrowed from f. */
 struct kl_keyring *kl_restore_file_keyring(const struct kl_restore_file *f);
 /* Takes over `groups`, and reads all groups from there. They have the same keys, and this fence. */

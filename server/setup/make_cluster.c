@@ -265,16 +265,33 @@ static enum kl_status read_arguments(struct job *j, int argc, char **argv)
     return st;
 }
 
+static enum kl_status refuse_existing(struct job *j)
+{
+    (void)snprintf(j->err, sizeof j->err,
+                   "%.800s already exists; name a new folder, so that the keys of an existing "
+                   "cluster are never replaced",
+                   j->dir_given);
+    return KL_ALREADY_EXISTS;
+}
+
 static enum kl_exit make_layout(struct job *j, int argc, char **argv)
 {
     struct kl_layout *l = &j->layout;
     enum kl_status st = read_arguments(j, argc, argv);
 
     if (st == KL_OK && j->source.from != NULL) {
-        l->shares = j->seal == NULL;
         j->source.cluster_option = "--restore-cluster";
-        if (kl_saved_cluster_read(&j->source, j->seal, &j->saved, j->err, sizeof j->err) != KL_OK) {
+        st = access(j->dir_given, F_OK) == 0
+                 ? refuse_existing(j)
+                 : kl_saved_cluster_read(&j->source, j->seal, &j->saved, j->err, sizeof j->err);
+        if (st != KL_OK) {
             return KL_EXIT_CONFIG;
+        }
+        l->shares = kl_restore_file_needs_shares(j->saved.file);
+        if (l->shares && j->seal != NULL) {
+            (void)fputs(
+                "kluisd: warning: this backup is sealed with shares, so --seal is not used\n",
+                stderr);
         }
         st = kl_layout_take_backup(l, &j->saved, j->err, sizeof j->err);
     }
@@ -464,6 +481,9 @@ static enum kl_status restore_temporary(struct job *j)
                            "--from",  backup.text,   NULL};
     const size_t n = sizeof words / sizeof words[0] - 1;
 
+    if (j->layout.shares) {
+        (void)fputs("The restore of the temporary node needs the shares again.\n", stderr);
+    }
     j->err[0] = '\0';
     optind = 0; /* This resets getopt_long(), which does not modify the strings. */
     return kl_restore_main((int)n, (char **)(uintptr_t)words) == KL_EXIT_OK ? KL_OK : KL_IO;
@@ -502,14 +522,7 @@ static enum kl_status make_folder(struct job *j)
     enum kl_status st;
 
     if (mkdir(j->dir_given, 0700) != 0) {
-        if (errno != EEXIST) {
-            return io_error(j, j->dir_given);
-        }
-        (void)snprintf(j->err, sizeof j->err,
-                       "%.800s already exists; name a new folder, so that the keys of an existing "
-                       "cluster are never replaced",
-                       j->dir_given);
-        return KL_ALREADY_EXISTS;
+        return errno == EEXIST ? refuse_existing(j) : io_error(j, j->dir_given);
     }
     st = check_folder(j);
     st = st == KL_OK ? write_cluster(j) : st;

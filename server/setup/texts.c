@@ -204,7 +204,10 @@ static enum kl_status put_first_command(const struct kl_layout *l, size_t i, str
         return kl_buf_printf(out, "kluisd %s", l->saved == NULL ? "--init" : "--join");
     }
     st = kl_buf_printf(out, "kluisd restore --replace-nodes --from ");
-    st = st == KL_OK && kl_layout_is_local(l) ? put_path(l, "", "/", out) : st;
+    if (st == KL_OK && !kl_layout_is_local(l)) {
+        return kl_buf_printf(out, "READABLE-COPY-OF-" KL_LAYOUT_BACKUP);
+    }
+    st = st == KL_OK ? put_path(l, "", "/", out) : st;
     return st == KL_OK ? kl_buf_printf(out, "%s/" KL_LAYOUT_BACKUP, l->nodes[i].name) : st;
 }
 
@@ -309,7 +312,8 @@ static enum kl_status put_restore_notes(const struct kl_layout *l, struct kl_buf
         "again.\n"
         "The CA is new, so give ca/ca.crt to the clients. A backup lacks the keys of [this], such "
         "as\n"
-        "backup_dir, webhook_destinations and pkcs11_module; add those that you used.\n",
+        "backup_dir, webhook_destinations and pkcs11_module; add those that you used.\n"
+        "The certificates name a load balancer only if you gave it with --hosts.\n",
         l->nodes[l->first].name);
 
     for (size_t i = 0; st == KL_OK && i < l->saved->tokens_n; i++) {

@@ -27,6 +27,7 @@ class Archived(Cluster):
     """Has two vault groups. The archiver logs in as a principal that may do nothing else."""
 
     archiver = None
+    action = "Kluis.Cluster/nodes/backup/action"
     destination = "archive"
 
     def configuration(self, n, token_sha256):
@@ -49,7 +50,7 @@ class Archived(Cluster):
         await_stored_regions()
 
     def create_archiver(self):
-        role = {"Name": "Archiver", "Actions": ["Kluis.Cluster/nodes/write"]}
+        role = {"Name": "Archiver", "Actions": [self.action]}
         self.kluis("role definition create --role-definition", json.dumps(role))
         made = self.kluis("principal create --name archiver")
         self.kluis("role assignment create --role Archiver --scope / --assignee", made["appId"])

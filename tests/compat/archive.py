@@ -19,6 +19,7 @@ def main():
             assert "raised from level 17" in upgrade(c).stdout
 
         current, c.kluisd_path = c.kluisd_path, os.environ["KLUIS_PREVIOUS_17"] + "/server/kluisd"
+        c.action = "Kluis.Cluster/nodes/write"  # The narrower action needs level 18.
         c.create()
         done = c.attempt("archive run --to archive")
         assert done.returncode == 1 and "release" in done.stderr, done

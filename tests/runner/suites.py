@@ -48,8 +48,8 @@ LABELLED = {
     "coverage": ("coverage", {"unit", "integration", "sim", "cluster"}),
 }
 # The tests of the suite "cluster" that the default tier runs. The others start at --full.
-DEFAULT_CLUSTERS = set("""agent audit_repeats firewall followers moves restores test_cluster_backup test_failover
-    test_health test_key_material test_log test_shred test_start webhooks""".split())
+DEFAULT_CLUSTERS = set("""agent archive audit_repeats firewall followers moves restores test_cluster_backup
+    test_failover test_health test_key_material test_log test_shred test_start webhooks""".split())
 # The other tests that start at a later tier than their suite, because they need the most CPU time.
 LATER_TIER = {
     "sim.sim_cuts": Tier.FULL,

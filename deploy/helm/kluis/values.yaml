@@ -80,9 +80,9 @@ archive:
   keep: "" # How far back a restore can go, such as 30d. An empty text keeps everything.
   # The default is image.repository, with "-archiver" appended if rclone is set. The tag is image.tag.
   imageRepository: ""
-  # The temporary files need the size of one cluster backup plus 1 GiB.
+  # The temporary files need the size of one cluster backup plus 2 GiB.
   resources:
-    requests: {cpu: 50m, memory: 128Mi, ephemeral-storage: 2Gi}
+    requests: {cpu: 50m, memory: 128Mi, ephemeral-storage: 3Gi}
     limits: {memory: 1Gi}
 
 metrics:

@@ -203,6 +203,8 @@ class Prepared(Case):
         self.back_up()
         self.kill_all()
         shares = "".join(Path(f"shares/share-{i}").read_text() for i in (1, 2))
+        self.assertIn("--seal is not used", self.make("wrong", *FROM, *THREE, stdin=shares).stderr)
+        self.assertEqual(list(Path("wrong").glob("**/seal")), [])
         self.make("new", *FROM[:2], "--node=a,west,127.0.0.21", THREE[1], "--node=b,west,127.0.0.22", stdin=shares)
         self.install("new", stdin=shares)
 
