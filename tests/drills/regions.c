@@ -326,7 +326,6 @@ static const struct drill_kind drills[] = {
      .run = drill_all_lost,
      .no_writes_max_ms = RESTORE_MS,
      .no_reads_max_ms = RESTORE_MS,
-     .disagreement_max_ms = FAILOVER_MS,
      .call_ms = RESTORE_MS,
      .restores = true,
      .brief = true},

@@ -35,6 +35,11 @@ static bool is_ready(const struct kl_monitor *m, char *why, size_t why_len)
         return false;
     }
     kl_node_problems(m->node, kl_probe_add, &probe);
+    /* Logins and writes wait for the time, which takes some seconds if another node is absent. */
+    if (!probe.unready && kl_clock_wall_ms(kl_node_clock_agreed(m->node->clock)) == 0) {
+        (void)snprintf(why, why_len, "the node is starting, and waits for the cluster time");
+        return false;
+    }
     (void)snprintf(why, why_len, "%.*s", (int)why_len - 1, probe.reason);
     return !probe.unready;
 }
