@@ -101,7 +101,7 @@ static void unlock_changed(struct kl_cli_chain *c)
     unlock(c);
 }
 
-/* Waits until the time has passed or the chain is told to stop. Returns false if it is discarded. */
+/* Waits until the time has passed or the chain is ended. Returns false if it is discarded. */
 static bool rest(struct kl_cli_chain *c, uint64_t us)
 {
     const struct timespec until = kl_os_deadline(us);
@@ -557,6 +557,12 @@ static enum kluis_status find_position(struct kl_cli_chain *c, struct kl_why *wh
 
     if (!kl_destination_get(c->cli->args.text[KL_OPT_TO_ARCHIVE], c->state.folder.text, name.text,
                             &fd, why)) {
+        return KLUIS_IO;
+    }
+    /* rclone 1.60 can report an outage of S3 as an empty file. */
+    if ((uint64_t)lseek(fd, 0, SEEK_END) != c->last.bytes || lseek(fd, 0, SEEK_SET) != 0) {
+        (void)close(fd);
+        (void)kl_explain(why, "the destination did not deliver all of %s", name.text);
         return KLUIS_IO;
     }
     if (kl_archive_read_segments(fd, KL_ARCHIVE_ALL_GROUPS, collect_mark, c) != KL_OK ||

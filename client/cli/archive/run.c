@@ -49,6 +49,13 @@ static void tick(void)
     (void)nanosleep(&(struct timespec){0, 100000000}, NULL);
 }
 
+static struct kl_cli_chain_state state_of(struct kl_cli_chain *chain)
+{
+    static const struct kl_cli_chain_state none;
+
+    return chain == NULL ? none : kl_cli_chain_state(chain);
+}
+
 /* Returns the exit code if the failure ends the command, and otherwise KL_CLI_OK. */
 static int if_fatal(const struct archiver *a, int code)
 {
@@ -193,6 +200,11 @@ static void remove_expired(struct archiver *a, const struct kl_archive_catalog *
                                     now->cluster_ms - keep_ms)) {
             continue;
         }
+        /* After a long outage, the previous chain can expire before its last file is stored. */
+        if (strcmp(folder, state_of(a->previous).folder.text) == 0) {
+            kl_cli_chain_free(a->previous);
+            a->previous = NULL;
+        }
         if (!kl_destination_remove(a->destination, folder, &why)) {
             kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE,
                                "the expired chain %s stays for now: %s", folder, why.text);
@@ -243,11 +255,6 @@ static void inspect(struct archiver *a, const struct kl_cli_chain_state *previou
 }
 
 /* ---- the command ---- */
-
-static struct kl_cli_chain_state state_of(struct kl_cli_chain *chain)
-{
-    return chain == NULL ? (struct kl_cli_chain_state){.files = 0} : kl_cli_chain_state(chain);
-}
 
 static int step(struct archiver *a)
 {

@@ -97,7 +97,7 @@ def an_interrupted_upload_and_a_failed_read_leave_no_gap(c):
     done = c.try_restore("--check")
     assert done.returncode == 0 and "is ignored" in done.stdout, done
     os.mkdir("bin")
-    Path("bin/rclone").write_text('#!/bin/sh\ncase "$*" in *" cat "*) rm "$0"; exit 1 ;; esac\n'
+    Path("bin/rclone").write_text('#!/bin/sh\ncase "$*" in *" cat "*) rm "$0"; exit 0 ;; esac\n'
                                   f'exec {shutil.which("rclone")} "$@"\n')
     os.chmod("bin/rclone", 0o700)
     c.start_archiver(PATH=f"{os.path.abspath('bin')}:{os.environ['PATH']}")
