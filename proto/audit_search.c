@@ -18,6 +18,8 @@ const char *kl_audit_operation_name(size_t i)
 #define AUDIT_NONE(name)
 #define AUDIT_READ(name)       name,
 #define AUDIT_WRITE(name)      name,
+#define AUDIT_LOGIN(name)      name,
+#define AUDIT_LONG_TERM(name)  name,
 #define AUDIT_PRIVILEGED(name) name,
 #define METHOD(service, name, messages, effect, rate, timeout_ms, audit_name, flags, handler,      \
                permission, audit_class, ...)                                                       \
@@ -186,6 +188,17 @@ bool kl_audit_selects_operation(const struct kl_audit_query *q, const char *oper
         }
     }
     return q->filter.n_operations == 0;
+}
+
+bool kl_audit_selects_only_long_term(const struct kl_audit_query *q)
+{
+    for (const struct kl_method *m = kl_methods; m < kl_methods + KL_METHODS; m++) {
+        if (!kl_method_has(m, KL_METHOD_LONG_TERM) &&
+            kl_audit_selects_operation(q, m->audit_name)) {
+            return false;
+        }
+    }
+    return strcasecmp(q->filter.result, "OK") == 0;
 }
 
 /* A redirected call appears only on request, because the leader has its own record of it. */

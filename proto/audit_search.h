@@ -37,6 +37,8 @@ const char *kl_audit_operation_name(size_t i);
 const char *kl_audit_result_name(size_t i);
 
 bool kl_audit_selects_operation(const struct kl_audit_query *q, const char *operation);
+/* Returns true if the long-term audit log receives every record that the query can match. */
+bool kl_audit_selects_only_long_term(const struct kl_audit_query *q);
 bool kl_audit_selects_status(const struct kl_audit_query *q, const char *status);
 
 enum kl_audit_match {

@@ -20,13 +20,24 @@ enum {
     SETS_FIREWALL = KL_METHOD_SETS_FIREWALL,
 };
 
+/* The flags that each audit class implies. */
+enum {
+    AUDIT_NONE = 0,
+    AUDIT_READ = 0,
+    AUDIT_WRITE = 0,
+    AUDIT_LOGIN = 0,
+    AUDIT_LONG_TERM = KL_METHOD_LONG_TERM,
+    AUDIT_PRIVILEGED = KL_METHOD_LONG_TERM,
+};
+
 const struct kl_service kl_services[KL_SERVICES] = {
 #define SERVICE(name, c_name, collection) {&kluis__v1__##c_name##__descriptor, collection},
 #include "proto/methods.def"
 };
 
 const struct kl_method kl_methods[KL_METHODS] = {
-#define METHOD(service, name, messages, effect, rate, timeout_ms, audit_name, flags, ...)          \
+#define METHOD(service, name, messages, effect, rate, timeout_ms, audit_name, flags, handler,      \
+               permission, audit_class, ...)                                                       \
     {"/kluis.v1." #service "/" #name,                                                              \
      &kluis__v1__##messages##_request__descriptor,                                                 \
      &kluis__v1__##messages##_response__descriptor,                                                \
@@ -35,7 +46,7 @@ const struct kl_method kl_methods[KL_METHODS] = {
      KL_EFFECT_##effect,                                                                           \
      KL_##rate,                                                                                    \
      timeout_ms,                                                                                   \
-     flags},
+     (unsigned)(flags) | (unsigned)(audit_class)},
 #include "proto/methods.def"
 };
 

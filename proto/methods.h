@@ -55,6 +55,8 @@ enum kl_method_flag {
     /* Cluster/Relay passes the call on to other nodes. It must change nothing, and neither its
      * request nor its response may hold a secret. */
     KL_METHOD_RELAYED = 1 << 9,
+    /* The long-term audit log keeps the record. The row's audit class sets this flag. */
+    KL_METHOD_LONG_TERM = 1 << 15,
 };
 
 struct kl_service {

@@ -9,11 +9,13 @@
 #include "server/audit/coverage.h"
 #include "server/audit/file.h"
 #include "server/audit/line.h"
+#include "server/audit/long_term.h"
 #include "server/audit/refused.h"
 #include "server/audit/repeats.h"
 #include "server/audit/search.h"
 #include "server/audit/streams.h"
 #include "server/runtime/clock.h"
+#include "server/runtime/log.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -26,7 +28,12 @@
 #include <time.h>
 
 enum sink { TO_FILE, TO_SYSLOG, TO_STDOUT, SINKS };
-enum { SPACE_CHECK_BYTES = 64 << 10 }; /* Bytes written between two checks of the free space. */
+enum {
+    SPACE_CHECK_BYTES = 64 << 10, /* Bytes written between two checks of the free space. */
+    /* The records of first reads leave this much of the stores' reserve. */
+    RESERVE_MIN = KL_STORE_BALLAST / 3 * 2,
+    POSTED_MAX = 4 << 20, /* Bytes of records that may wait for the audit thread. */
+};
 
 struct kl_audit {
     enum kl_audit_format format;
@@ -36,6 +43,10 @@ struct kl_audit {
     atomic_bool summarizes_reads;
     struct kl_refusals refusals;
     struct kl_repeats repeats;
+    struct kl_long_term *long_term;
+    /* The number of summary intervals and pieces of background work whose records are not written
+     * yet. The audit thread subtracts `work_ended` after it has written the posted records. */
+    atomic_int pending, work_ended;
     struct kl_coverage coverage;
     atomic_bool coverage_due; /* The audit thread must update the coverage. */
     atomic_uint interval_ms;  /* The time after which repeated calls are summarized. */
@@ -51,13 +62,16 @@ struct kl_audit {
     atomic_bool fails;        /* No sink accepted the last record. */
     atomic_bool hangs;    /* The current writer has been blocked for more than KL_AUDIT_WAIT_MS. */
     atomic_bool owing;    /* Some sink has lost records and still needs a line that reports this. */
-    pthread_mutex_t lock; /* Protects the next three members, and is never held during I/O. */
+    pthread_mutex_t lock; /* Protects the next four members, and is never held during I/O. */
     pthread_cond_t free;  /* Signalled when the writer finishes. It uses CLOCK_MONOTONIC. */
     bool writing;
     size_t waiting;
+    struct kl_buf posted;
     /* Only the thread between enter() and leave() uses the remaining members. */
     struct kl_audit_file file;
-    size_t unchecked; /* Bytes written since the last check of the free space. */
+    enum kl_coverage_run run; /* The state that was saved last. */
+    uint64_t lost_since_ms;   /* If not 0, the start of the file's unreported loss. */
+    size_t unchecked;         /* Bytes written since the last check of the free space. */
     struct kl_audit_streams streams;
     uint64_t
         unreported[SINKS]; /* For each sink, the lost records that no line in it reports yet. */
@@ -133,11 +147,24 @@ static bool may_protect_reserve(const struct kl_audit *a, const char *data_dir)
 static void check_space(struct kl_audit *a, size_t n)
 {
     const bool was_low = atomic_load(&a->summarizes_reads);
+    uint64_t free_bytes;
+    bool low;
 
     a->unchecked += n;
-    if (a->protects_reserve && (was_low || a->unchecked >= SPACE_CHECK_BYTES)) {
-        a->unchecked = 0;
-        atomic_store(&a->summarizes_reads, kl_trail_space_is_low(&a->file.trail, was_low));
+    if (!a->protects_reserve || (!was_low && a->unchecked < SPACE_CHECK_BYTES)) {
+        return;
+    }
+    a->unchecked = 0;
+    free_bytes = kl_trail_free_bytes(&a->file.trail, was_low ? 0 : UINT64_MAX);
+    low = free_bytes < KL_STORE_BALLAST;
+    atomic_store(&a->summarizes_reads, low);
+    atomic_store(&a->repeats.no_space, free_bytes < RESERVE_MIN);
+    if (low && !was_low) {
+        kl_log(KL_LOG_WARN, "audit",
+               "repeated reads are summarized, because the disk is nearly full; free space or move "
+               "audit_file to another file system");
+    } else if (was_low && !low) {
+        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
     }
 }
 
@@ -172,12 +199,42 @@ static bool report_losses(struct kl_audit *a, enum sink sink)
         return false;
     }
     n = kl_line_lost(a->format, kl_real_clock.wall_ms(kl_real_clock.ctx), a->unreported[sink],
-                     line);
+                     sink == TO_FILE ? a->lost_since_ms : 0, line);
     if (give(a, sink, line, n, 1) != 0) {
         return false;
     }
     a->unreported[sink] = 0;
+    a->lost_since_ms = sink == TO_FILE ? 0 : a->lost_since_ms;
     return true;
+}
+
+/* Returns the earliest time of a call whose record may still have been in memory when the file's
+ * last line was written. */
+static uint64_t unwritten_since_ms(const struct kl_audit *a)
+{
+    const uint64_t line_ms = kl_trail_last_ms(&a->file.trail);
+    const uint64_t last_ms = line_ms != 0 ? line_ms : a->coverage.values[KL_COVERAGE_NEWEST];
+    const uint64_t delay_ms = KL_AUDIT_REFUSED_MS + KL_AUDIT_DISORDER_MS;
+
+    return last_ms > delay_ms ? last_ms - delay_ms : a->coverage.values[KL_COVERAGE_BEGAN];
+}
+
+/* Adds a loss that began before the file's last line. */
+static void note_earlier_loss(struct kl_audit *a, uint64_t records)
+{
+    a->lost_since_ms = a->lost_since_ms == 0 ? unwritten_since_ms(a) : a->lost_since_ms;
+    a->unreported[TO_FILE] += records;
+}
+
+static void save_run(struct kl_audit *a)
+{
+    const bool pending = atomic_load(&a->pending) != 0 || a->lost_since_ms != 0;
+    const enum kl_coverage_run run = pending ? KL_RUN_PENDING : KL_RUN_OPEN;
+
+    if (run != a->run && a->to[TO_FILE]) {
+        kl_coverage_save_run(&a->coverage, run, a->run == KL_RUN_CLOSED);
+        a->run = run;
+    }
 }
 
 /* Writes whole lines to every sink; call it between enter() and leave(). With no lines it only
@@ -205,6 +262,7 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
         owing = owing || a->unreported[sink] != 0;
     }
     check_space(a, n);
+    save_run(a);
     if (a->file.trail.began_file && a->coverage.path != NULL) {
         a->file.trail.began_file = false;
         schedule_coverage(a);
@@ -215,6 +273,26 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
     atomic_store(&a->fails, fails);
     if (!atomic_exchange(&a->owing, owing) && owing) {
         (void)sem_post(&a->wake); /* Wake the audit thread, which retries the failed sink. */
+    }
+}
+
+/* Writes one line to every sink and to the long-term log, between enter() and leave(). */
+static void write_long_term(struct kl_audit *a, const char *line, size_t n)
+{
+    write_all(a, line, n, 1);
+    kl_long_term_write(a->long_term, line, n, a->unreported[TO_FILE] == 0 ? &a->file.trail : NULL);
+    if (kl_long_term_needs_update(a->long_term)) {
+        schedule_coverage(a);
+    }
+}
+
+/* Counts records that could not be passed to the sinks. */
+static void skip(struct kl_audit *a, unsigned records)
+{
+    (void)atomic_fetch_add(&a->lost, records);
+    (void)atomic_fetch_add(&a->skipped, records);
+    if (!atomic_exchange(&a->owing, true)) {
+        (void)sem_post(&a->wake);
     }
 }
 
@@ -242,7 +320,8 @@ static void wait_for_work(struct kl_audit *a)
     if (repeats_ms >= 0 && (due_ms < 0 || due_ms > repeats_ms)) {
         due_ms = repeats_ms;
     }
-    if (atomic_load(&a->owing) && (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
+    if ((atomic_load(&a->owing) || kl_long_term_should_retry(a->long_term)) &&
+        (due_ms < 0 || due_ms > KL_AUDIT_AGAIN_MS)) {
         due_ms = KL_AUDIT_AGAIN_MS;
     }
     if (due_ms < 0) {
@@ -284,24 +363,71 @@ static void write_repeated(void *arg, struct kl_audit_record *record)
     leave(a);
 }
 
+/* Ends the interval of the principals' summaries. First reads that got no record become a loss
+ * only now, because a report for each of them would use the space that they had to leave. */
+static void write_repeats(struct kl_audit *a)
+{
+    uint64_t unrecorded;
+
+    if (!kl_repeats_take(&a->repeats, write_repeated, a)) {
+        return;
+    }
+    (void)enter(a, false);
+    unrecorded = atomic_exchange(&a->repeats.unrecorded, 0);
+    if (unrecorded != 0 || a->unreported[TO_FILE] != 0) {
+        (void)atomic_fetch_add(&a->lost, unrecorded);
+        note_earlier_loss(a, unrecorded);
+    }
+    (void)atomic_fetch_sub(&a->pending, 1);
+    write_all(a, NULL, 0, 0);
+    leave(a);
+}
+
+/* Writes the records of kl_audit_post(). Workers can write between two of them. */
+static void write_posted(struct kl_audit *a)
+{
+    const int ended = atomic_exchange(&a->work_ended, 0);
+    struct kl_buf lines;
+
+    (void)pthread_mutex_lock(&a->lock);
+    lines = a->posted;
+    a->posted = KL_BUF(POSTED_MAX);
+    (void)pthread_mutex_unlock(&a->lock);
+    for (size_t at = 0; at < lines.len;) {
+        const char *line = (const char *)lines.ptr + at;
+        const size_t n = (size_t)((const char *)memchr(line, '\n', lines.len - at) + 1 - line);
+
+        (void)enter(a, false);
+        write_long_term(a, line, n);
+        leave(a);
+        at += n;
+    }
+    kl_buf_wipe(&lines);
+    (void)atomic_fetch_sub(&a->pending, ended);
+}
+
 static void *run(void *arg)
 {
     struct kl_audit *a = arg;
     bool stop;
 
+    kl_long_term_update(a->long_term);
     do {
         wait_for_work(a);
         stop = atomic_load(&a->stop);
         if (stop || repeats_due_ms(a) == 0) {
-            kl_repeats_take(&a->repeats, write_repeated, a);
+            write_repeats(a);
         }
+        write_posted(a);
         (void)enter(a, false);
         write_refused(a, stop);
         write_all(a, NULL, 0, 0);
+        kl_long_term_write(a->long_term, NULL, 0, NULL);
         leave(a);
         if (atomic_exchange(&a->coverage_due, false) || atomic_load(&a->coverage.unsaved)) {
             (void)kl_coverage_update(&a->coverage, false, NULL);
         }
+        kl_long_term_update(a->long_term);
     } while (!stop);
     return NULL;
 }
@@ -330,6 +456,10 @@ static enum kl_status start(struct kl_audit *a)
 static void release(struct kl_audit *a)
 {
     kl_audit_file_close(&a->file);
+    kl_long_term_free(a->long_term);
+    if (a->run == KL_RUN_OPEN) {
+        kl_coverage_save_run(&a->coverage, KL_RUN_CLOSED, false);
+    }
     if (a->streams.syslog_fd >= 0) {
         (void)close(a->streams.syslog_fd);
     }
@@ -341,6 +471,32 @@ static void release(struct kl_audit *a)
     (void)pthread_mutex_destroy(&a->coverage.lock);
     kl_free(a->coverage.path);
     kl_free(a);
+}
+
+/* Opens the long-term log, and reports in both logs what a crash may have lost. */
+static enum kl_status begin_run(struct kl_audit *a, const struct kl_audit_options *o, char *err,
+                                size_t err_len)
+{
+    const enum kl_status st = o->long_term_bytes == 0 ? KL_OK : kl_long_term_open(o, &a->long_term);
+
+    if (st != KL_OK) {
+        (void)snprintf(err, err_len, "cannot open the long-term audit log: %s",
+                       st == KL_TOO_LARGE ? "the path of the audit file is too long"
+                                          : "out of memory");
+        return st;
+    }
+    if (kl_coverage_run_was_cut(&a->coverage)) {
+        kl_audit_line line;
+
+        note_earlier_loss(a, a->unreported[TO_FILE] == 0);
+        kl_long_term_write(
+            a->long_term, line,
+            kl_line_lost(a->format, kl_clock_wall_ms(&kl_real_clock), 1, a->lost_since_ms, line),
+            NULL);
+        write_all(a, NULL, 0, 0);
+    }
+    save_run(a);
+    return KL_OK;
 }
 
 enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit **out, char *err,
@@ -357,6 +513,7 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     }
     a->format = o->format;
     a->refuse = o->refuse;
+    a->posted = KL_BUF(POSTED_MAX);
     a->to[TO_FILE] = o->path != NULL;
     a->to[TO_SYSLOG] = o->to_syslog;
     a->to[TO_STDOUT] = o->to_stdout;
@@ -385,6 +542,7 @@ enum kl_status kl_audit_open(const struct kl_audit_options *o, struct kl_audit *
     /* The previous run may have stopped before it could report a loss. */
     a->unreported[TO_FILE] = a->coverage.values[KL_COVERAGE_UNREPORTED];
     atomic_store(&a->owing, a->to[TO_FILE] && a->unreported[TO_FILE] != 0);
+    st = st == KL_OK && a->to[TO_FILE] ? begin_run(a, o, err, err_len) : st;
     if (st == KL_OK && is_on(a) && start(a) != KL_OK) {
         (void)snprintf(err, err_len, "cannot start the thread that writes the audit log");
         st = KL_NO_MEMORY;
@@ -430,14 +588,25 @@ void kl_audit_flush(struct kl_audit *audit, struct kl_audit_batch *batch)
         write_all(audit, batch->lines, batch->len, batch->records);
         leave(audit);
     } else {
-        (void)atomic_fetch_add(&audit->lost, batch->records);
-        (void)atomic_fetch_add(&audit->skipped, batch->records);
-        if (!atomic_exchange(&audit->owing, true)) {
-            (void)sem_post(&audit->wake);
-        }
+        skip(audit, batch->records);
     }
     batch->len = 0;
     batch->records = 0;
+}
+
+/* Writes a record on its own, because its copy names its place in the audit file. */
+static void add_long_term(struct kl_audit *a, const struct kl_audit_record *record)
+{
+    kl_audit_line line;
+    const size_t n = kl_line_record(a->format, record, line);
+
+    if (enter(a, true)) {
+        write_long_term(a, line, n);
+        leave(a);
+    } else {
+        kl_long_term_skip(a->long_term);
+        skip(a, 1);
+    }
 }
 
 bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
@@ -449,8 +618,15 @@ bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
     if (!is_on(audit)) {
         return false;
     }
+    if (record->long_term) {
+        kl_audit_flush(audit, batch);
+        add_long_term(audit, record);
+        return false;
+    }
     if (record->repeatable || (record->read_only && atomic_load(&audit->summarizes_reads))) {
         own_line = kl_repeats_add(&audit->repeats, record, now_ms(), &wake);
+        /* The call that begins an interval has its own line, whose write saves this state. */
+        (void)atomic_fetch_add(&audit->pending, wake);
     } else if (kl_refusals_match(record)) {
         own_line = kl_refusals_add(&audit->refusals, record, &wake);
     }
@@ -478,7 +654,45 @@ void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record
     kl_audit_flush(audit, &batch);
 }
 
+void kl_audit_work_begin(struct kl_audit *audit)
+{
+    (void)atomic_fetch_add(&audit->pending, 1);
+    (void)sem_post(&audit->wake);
+}
+
+void kl_audit_post(struct kl_audit *audit, const struct kl_audit_record *record)
+{
+    kl_audit_line line;
+    const size_t n = kl_line_record(audit->format, record, line);
+    enum kl_status st;
+
+    assert(is_on(audit));
+    (void)pthread_mutex_lock(&audit->lock);
+    st = kl_buf_put(&audit->posted, line, n);
+    (void)pthread_mutex_unlock(&audit->lock);
+    if (st != KL_OK) {
+        kl_long_term_skip(audit->long_term);
+        skip(audit, 1);
+    }
+}
+
+void kl_audit_work_end(struct kl_audit *audit)
+{
+    (void)atomic_fetch_add(&audit->work_ended, 1);
+    (void)sem_post(&audit->wake);
+}
+
 /* ---- queries and settings ---- */
+
+bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out)
+{
+    return kl_long_term_fills(audit->long_term, out);
+}
+
+bool kl_audit_long_term_fails(const struct kl_audit *audit)
+{
+    return kl_long_term_fails(audit->long_term);
+}
 
 bool kl_audit_is_on(const struct kl_audit *audit)
 {
@@ -538,7 +752,7 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
     check_space(a, 0);
     leave(a);
     if (!atomic_load(&a->summarizes_reads)) {
-        kl_repeats_take(&a->repeats, write_repeated, a);
+        write_repeats(a);
     } else if (repeats_due_ms(a) >= 0) {
         const uint64_t wall_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
 
@@ -556,11 +770,14 @@ enum kl_status kl_audit_search(struct kl_audit *audit, struct kl_audit_search *s
                                   audit->coverage.values[KL_COVERAGE_UNREPORTED] != 0 ||
                                   atomic_load(&audit->skipped) != 0);
 
-    st = st == KL_OK ? kl_trail_search(&audit->file.trail, search) : st;
+    st = st == KL_OK
+             ? kl_trail_search(&audit->file.trail, kl_long_term_trail(audit->long_term), search)
+             : st;
     /* The last step checks again, because a rotation may have deleted a file during the search. */
-    return st == KL_OK && (first || !search->more)
-               ? kl_coverage_update(&audit->coverage, losing, search)
-               : st;
+    st = st == KL_OK && (first || !search->more)
+             ? kl_coverage_update(&audit->coverage, losing, search)
+             : st;
+    return st == KL_OK ? kl_long_term_narrow_gap(audit->long_term, search) : st;
 }
 
 uint64_t kl_audit_note_removed(struct kl_audit *audit, uint64_t node_id)

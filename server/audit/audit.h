@@ -5,7 +5,8 @@
  * Workers write their own records in batches, one thread at a time, so a call wakes no other
  * thread. If the writer blocks on the disk, other threads wait for KL_AUDIT_WAIT_MS once and then
  * stop waiting until it recovers; their records are lost and counted. A background thread writes
- * summaries of repeated calls (refused.h, repeats.h) and retries failed sinks.
+ * summaries of repeated calls (refused.h, repeats.h) and retries failed sinks. The records of rare
+ * calls are also copied to a second set of files (long_term.h).
  * With KL_AUDIT_AZURE the file is tamper-evident (common/formats/chain.h). Each line has a number
  * and a keyed hash, and `kluis audit verify` detects changed, removed, reordered and truncated
  * records. KL_AUDIT_KLUIS has no hashes: programs depend on the members of its lines and their
@@ -40,6 +41,8 @@ struct kl_audit_options {
     size_t file_max;  /* The file is rotated before it would exceed this many bytes. */
     /* Number of rotated files to keep, 0 to KL_AUDIT_FILES_MAX. PATH.1 is the newest. */
     unsigned files_max;
+    size_t long_term_bytes; /* The size limit of the long-term log, or 0 for no such log. */
+    uint64_t long_term_ms;  /* How far back that log must reach. */
     enum kl_audit_format format;
     bool to_syslog; /* Also send records to syslog, with facility authpriv and severity info. */
     const char *syslog_path; /* The syslog socket; NULL means /dev/log. */
@@ -89,6 +92,7 @@ struct kl_audit_record {
     /* The call is an ordinary read or key operation of an authenticated principal. It is treated as
      * repeatable while the file would otherwise use up the stores' reserve. */
     bool read_only;
+    bool long_term; /* The long-term log keeps a copy. No summary replaces such a record. */
     const char *reason;
     /* The next four are NULL or empty if unknown. */
     const char *principal_id; /* The principal's object id. */
@@ -133,6 +137,13 @@ void kl_audit_flush(struct kl_audit *audit, struct kl_audit_batch *batch);
 /* Adds and flushes a single record. */
 void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record);
 
+/* These are for background work, whose threads must not wait for the audit disk. kl_audit_post()
+ * hands a record to the audit thread, for both logs. Call it between kl_audit_work_begin() and
+ * kl_audit_work_end(); a crash before the record is written then shows as a gap. */
+void kl_audit_work_begin(struct kl_audit *audit);
+void kl_audit_post(struct kl_audit *audit, const struct kl_audit_record *record);
+void kl_audit_work_end(struct kl_audit *audit);
+
 /* Returns false if no sink is configured, so that callers can skip building records. */
 bool kl_audit_is_on(const struct kl_audit *audit);
 
@@ -154,6 +165,23 @@ bool kl_audit_fails(const struct kl_audit *audit);
 /* Writes pending summaries, syncs the file, stops the thread and frees the log. No write may be in
  * progress. NULL is allowed. */
 void kl_audit_free(struct kl_audit *audit);
+
+/* ---- the long-term log ---- */
+
+/* Writes the path of the long-term log that belongs to the audit file `path`, followed by `suffix`.
+ * Returns false if it does not fit. */
+bool kl_audit_long_term_path(const char *path, const char *suffix, char *out, size_t size);
+
+struct kl_audit_usage {
+    unsigned percent; /* The part of the size limit that the records of long_term_ms take. */
+    /* The principal with the most of those records, and an estimate of its share. */
+    char principal[KL_OBJECT_NAME_MAX + 1];
+    unsigned principal_percent;
+};
+/* Returns true, and sets *out, if the usage has reached half of the limit. Does not block. */
+bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out);
+/* Returns true while the long-term log cannot be written. */
+bool kl_audit_long_term_fails(const struct kl_audit *audit);
 
 /* ---- searching the audit log ---- */
 

@@ -10,8 +10,16 @@
 #include <unistd.h>
 
 #define MAGIC UINT64_C(0x6b6c756973616331)
+#define UNKNOWN_BOOT                                                                               \
+    UINT64_MAX /* A sandbox hides the id, so any crash may be that of the machine. */
 
-enum { HASH_AT = 8 * (1 + KL_COVERAGE_VALUES), FILE_LEN = HASH_AT + 8, UNKNOWN_MS = 1 };
+enum {
+    HASH_AT = 8 * (1 + KL_COVERAGE_VALUES),
+    FILE_LEN = HASH_AT + 8,
+    UNKNOWN_MS = 1,
+    RUN_LEN = 16
+};
+_Static_assert(FILE_LEN + RUN_LEN <= 4096, "the file must not need a second block on a full disk");
 
 static uint64_t wall_ms(void)
 {
@@ -63,6 +71,52 @@ static bool save(struct kl_coverage *c)
     kl_put_be64(bytes + HASH_AT, kl_hash(KL_HASH_START, bytes, HASH_AT));
     written = write(fd, bytes, FILE_LEN) == FILE_LEN;
     return close(fd) == 0 && written;
+}
+
+/* ---- the state of the run ---- */
+
+static uint64_t boot_id(void)
+{
+    const int fd = open("/proc/sys/kernel/random/boot_id", O_RDONLY | O_CLOEXEC);
+    char text[64];
+    const ssize_t n = fd < 0 ? 0 : read(fd, text, sizeof text);
+
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+    return n <= 0 ? UNKNOWN_BOOT : kl_hash(KL_HASH_START, text, (size_t)n) + UINT64_C(1);
+}
+
+void kl_coverage_save_run(const struct kl_coverage *c, enum kl_coverage_run run, bool sync)
+{
+    const int fd =
+        c->path == NULL ? -1 : open(c->path, O_WRONLY | O_CLOEXEC | O_NONBLOCK | O_NOFOLLOW);
+    uint8_t bytes[RUN_LEN];
+
+    if (fd < 0) {
+        return;
+    }
+    kl_put_be64(bytes, run == KL_RUN_CLOSED ? 0 : c->boot_id);
+    kl_put_be64(bytes + 8, run == KL_RUN_PENDING);
+    if (pwrite(fd, bytes, RUN_LEN, FILE_LEN) == RUN_LEN && sync) {
+        (void)fdatasync(fd);
+    }
+    (void)close(fd);
+}
+
+bool kl_coverage_run_was_cut(const struct kl_coverage *c)
+{
+    const int fd = c->path == NULL ? -1 : open(c->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    uint8_t bytes[RUN_LEN];
+    bool was_open;
+
+    if (fd < 0) {
+        return false;
+    }
+    was_open = pread(fd, bytes, RUN_LEN, FILE_LEN) == RUN_LEN && kl_get_be64(bytes) != 0;
+    (void)close(fd);
+    return was_open && (kl_get_be64(bytes) != c->boot_id || c->boot_id == UNKNOWN_BOOT ||
+                        kl_get_be64(bytes + 8) != 0);
 }
 
 /* ---- updates ---- */
@@ -165,6 +219,7 @@ enum kl_status kl_coverage_init(struct kl_coverage *c, struct kl_trail *trail,
     bool known;
 
     c->trail = trail;
+    c->boot_id = boot_id();
     if (o->coverage_path != NULL) {
         c->path = kl_strdup(o->coverage_path);
         if (c->path == NULL) {

@@ -5,6 +5,9 @@
  * DATA_DIR/search-coverage holds big-endian 8-byte numbers: the magic "kluisac1", each value of
  * enum kl_coverage_value in its order, and kl_hash() of those bytes. Times are Unix milliseconds.
  * A node without a valid file derives a new one from its audit files.
+ *
+ * Two more numbers follow, which earlier releases ignore. The first identifies the machine's boot
+ * while the log is open, and the second is 1 while records exist only in memory.
  */
 #ifndef KL_AUDIT_COVERAGE_H
 #define KL_AUDIT_COVERAGE_H
@@ -36,6 +39,7 @@ struct kl_coverage {
     struct kl_trail *trail; /* NULL if the node keeps no audit file. */
     pthread_mutex_t lock;   /* Serializes updates, and is held during their I/O. */
     _Atomic uint64_t values[KL_COVERAGE_VALUES];
+    uint64_t boot_id;
     atomic_bool unsaved;
     bool started; /* The first update is over, so any new file is one that this process wrote. */
     _Atomic uint64_t oldest_ms; /* The time of the oldest record at the last update, or 0. */
@@ -48,6 +52,17 @@ KL_MUST_USE enum kl_status kl_coverage_init(struct kl_coverage *c, struct kl_tra
  * not NULL, it receives the gaps; with `losing`, they include the period of the newest file. Fails
  * like kl_trail_list(). */
 enum kl_status kl_coverage_update(struct kl_coverage *c, bool losing, struct kl_audit_search *s);
+
+enum kl_coverage_run {
+    KL_RUN_CLOSED,  /* All records are synced. */
+    KL_RUN_OPEN,    /* All records are written, and only a crash of the machine can lose some. */
+    KL_RUN_PENDING, /* A crash of the process loses records. */
+};
+/* Saves the state of this run, blocking on the disk. Only the writer may call it. */
+void kl_coverage_save_run(const struct kl_coverage *c, enum kl_coverage_run run, bool sync);
+/* Returns true if the previous run may have lost records when it ended. */
+bool kl_coverage_run_was_cut(const struct kl_coverage *c);
+
 /* Changes a value, which the next update saves. It never blocks. */
 void kl_coverage_set(struct kl_coverage *c, enum kl_coverage_value which, uint64_t value);
 /* Implements kl_audit_note_removed(). */

@@ -359,6 +359,17 @@ size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n,
     return records;
 }
 
+void kl_audit_file_drop(struct kl_audit_file *f, unsigned age)
+{
+    char name[PATH_MAX];
+
+    (void)snprintf(name, sizeof name, "%s.%u", f->trail.path, age);
+    if (unlink(name) == 0 && f->chained) {
+        f->firsts[age] = 0;
+        (void)save_firsts(f);
+    }
+}
+
 void kl_audit_file_close(struct kl_audit_file *f)
 {
     if (f->chain_fd >= 0) {

@@ -28,6 +28,8 @@ KL_MUST_USE enum kl_status kl_audit_file_open(struct kl_audit_file *f,
 /* Appends whole lines, and returns the number of trailing records that were not written. With no
  * lines it only reopens the file if necessary. */
 size_t kl_audit_file_write(struct kl_audit_file *f, const char *lines, size_t n, size_t records);
+/* Deletes the rotated file PATH.age, as a rotation would. */
+void kl_audit_file_drop(struct kl_audit_file *f, unsigned age);
 /* Syncs and closes the files. It accepts a struct that is zeroed except that trail.fd and chain_fd
  * are -1. */
 void kl_audit_file_close(struct kl_audit_file *f);

@@ -474,7 +474,8 @@ size_t kl_line_refused(enum kl_audit_format format, const struct kl_refused *ref
     return end(&t, out);
 }
 
-size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost, kl_audit_line out)
+size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost, uint64_t since_ms,
+                    kl_audit_line out)
 {
     struct text t = begin(out);
 
@@ -487,6 +488,11 @@ size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost
         put(&t, "\",\"lost\":");
     }
     put_number(&t, lost);
+    if (since_ms != 0) {
+        put(&t, ",\"since\":\"");
+        put_time(&t, since_ms);
+        put(&t, "\"");
+    }
     put(&t, format == KL_AUDIT_AZURE ? "}" : "");
     return end(&t, out);
 }

@@ -15,6 +15,8 @@
  *
  *   {"time":"...","lost":17}
  *
+ * It also has "since" if the loss may have begun before the previous line.
+ *
  * For an address without a valid token, one refused call is written per KL_AUDIT_REFUSED_MS. Later
  * ones are summarized in one line, with the method and the status of the last:
  *
@@ -53,7 +55,7 @@ size_t kl_line_record(enum kl_audit_format format, const struct kl_audit_record 
                       kl_audit_line out);
 size_t kl_line_refused(enum kl_audit_format format, const struct kl_refused *refused,
                        kl_audit_line out);
-size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost,
+size_t kl_line_lost(enum kl_audit_format format, uint64_t time_ms, uint64_t lost, uint64_t since_ms,
                     kl_audit_line out);
 
 /* Formats a time as it appears in audit lines. */

@@ -2,8 +2,10 @@
 #include "server/audit/repeats.h"
 
 #include "common/alloc.h"
+#include "common/bytes.h"
 #include "common/hash.h"
 
+#include <openssl/sha.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -149,6 +151,49 @@ static void sum_add(struct kl_repeat_sum *sum, const struct kl_audit_record *rec
     list_add(sum->addresses, host);
 }
 
+/* Identifies a caller's read of one version. The hash is cryptographic, because a collision would
+ * hide a read. Returns 0 if it fails. */
+static uint64_t read_id(const struct kl_repeater *caller, const struct kl_audit_record *record)
+{
+    static const char key[] = "\"version\":\"";
+    enum { MEMBER_LEN = sizeof key - 1 + KL_ID_HEX_LEN };
+    const struct kl_audit_details *d = record->details;
+    const char *version = d == NULL || d->len < MEMBER_LEN
+                              ? NULL
+                              : memmem(d->json, d->len - KL_ID_HEX_LEN, key, sizeof key - 1);
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    kl_audit_line text;
+
+    (void)snprintf(text, sizeof text, "%s %s %s %s %.*s", caller->key, record->method,
+                   text_of(record->vault_id), text_of(record->subject), MEMBER_LEN,
+                   text_of(version));
+    return SHA256((const uint8_t *)text, strlen(text), digest) == NULL ? 0 : kl_get_be64(digest);
+}
+
+/* Remembers a read, and returns true unless this interval has already had the same one. */
+static bool is_first_read(struct kl_repeats *r, uint64_t id)
+{
+    enum { SLOTS = 2 * KL_REPEATS_READS_MAX };
+    size_t at = id % SLOTS;
+
+    if (r->reads == NULL) {
+        r->reads = kl_calloc(SLOTS, sizeof *r->reads);
+    }
+    if (r->reads == NULL) {
+        return true;
+    }
+    for (; r->reads[at] != 0; at = (at + 1) % SLOTS) {
+        if (r->reads[at] == id) {
+            return false;
+        }
+    }
+    if (r->reads_n < KL_REPEATS_READS_MAX) {
+        r->reads[at] = id;
+        r->reads_n++;
+    }
+    return true;
+}
+
 bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, uint64_t now_ms,
                     bool *wake)
 {
@@ -162,7 +207,12 @@ bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, 
     (void)pthread_mutex_lock(&r->lock);
     caller = caller_of(r, record, host);
     if (caller != NULL && !take_allowance(caller, now_ms)) {
+        const bool first_read = record->read_only && strcmp(record->status, "OK") == 0 &&
+                                is_first_read(r, read_id(caller, record));
+
         sum = sum_of(caller, record);
+        sum = first_read && !r->no_space ? NULL : sum;
+        r->unrecorded += first_read && sum != NULL;
         *wake = !r->pending;
         r->began_ms = r->pending ? r->began_ms : now_ms;
         r->pending = true;
@@ -221,11 +271,12 @@ static struct kl_audit_record record_of(const struct kl_repeat_sum *sum,
                                     .details = details};
 }
 
-void kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_audit_record *record),
+bool kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_audit_record *record),
                      void *arg)
 {
     struct kl_repeat_sum *all = NULL;
     struct kl_repeat_sum **tail = &all;
+    bool began;
 
     (void)pthread_mutex_lock(&r->lock);
     for (size_t set = 0; r->pending && set < KL_REPEATS_SETS; set++) {
@@ -237,7 +288,11 @@ void kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_aud
             }
         }
     }
+    began = r->pending;
     r->pending = false;
+    kl_free(r->reads);
+    r->reads = NULL;
+    r->reads_n = 0;
     (void)pthread_mutex_unlock(&r->lock);
     while (all != NULL) {
         struct kl_repeat_sum *sum = all;
@@ -250,4 +305,5 @@ void kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_aud
         all = sum->next;
         kl_free(sum);
     }
+    return began;
 }

@@ -7,6 +7,7 @@
  * still gets its record, and the later ones become one summary. A kind is a combination of method,
  * status, reason and existing vault, so varying names create no new kinds. Successful logins have
  * a separate allowance for each address, and successful reads have one for all addresses.
+ * A principal's first successful read of each version of an object also gets its own record.
  *
  * Principals never share an allowance or a summary. A call that does not fit into the table gets
  * its own record. All functions are thread-safe.
@@ -16,12 +17,16 @@
 
 #include "server/audit/line.h"
 
+#include <stdatomic.h>
+
 enum {
     KL_REPEATS_BURST = 1000,     /* Records in a full allowance. */
     KL_REPEATS_REFILL_MS = 3000, /* The allowance regains one record in this time. */
     KL_REPEATS_KINDS_MAX = 32,   /* Further kinds of one principal share one summary. */
     KL_REPEATS_SETS = 256,
     KL_REPEATS_WAYS = 8,
+    /* The first reads that one interval remembers. Every further read counts as a first one. */
+    KL_REPEATS_READS_MAX = 1 << 16,
 };
 
 struct kl_repeat_sum;
@@ -38,6 +43,12 @@ struct kl_repeats {
     pthread_mutex_t lock;
     bool pending;      /* Some principal has a summary. */
     uint64_t began_ms; /* Monotonic time at which `pending` was set. */
+    uint64_t *reads;   /* A hash set of this interval's first reads, or NULL. */
+    size_t reads_n;
+    /* While this is set, the disk has no space even for first reads. They are then summarized, and
+     * counted in `unrecorded`, which the owner resets. */
+    atomic_bool no_space;
+    _Atomic uint64_t unrecorded;
     struct kl_repeater callers[KL_REPEATS_SETS][KL_REPEATS_WAYS];
 };
 
@@ -48,8 +59,8 @@ bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, 
 /* Returns the milliseconds until the summaries are due, or -1 if there are none. */
 int kl_repeats_due_ms(struct kl_repeats *r, uint64_t now_ms, unsigned interval_ms);
 /* Ends the interval, and passes each summary to `emit` without holding the lock. The callback must
- * set the record's time. */
-void kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_audit_record *record),
+ * set the record's time. Returns false if no interval had begun. */
+bool kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_audit_record *record),
                      void *arg);
 
 #endif

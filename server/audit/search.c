@@ -6,6 +6,7 @@
 #include "server/audit/search.h"
 
 #include "common/alloc.h"
+#include "common/formats/chain.h"
 #include "common/hash.h"
 #include "server/audit/line.h"
 
@@ -14,14 +15,18 @@
 #include <jansson.h>
 #include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define LINE_START "{\"time\":\""
+/* This bit in a place's offset means that the place is in the long-term log. */
+#define IN_LONG_TERM (UINT64_C(1) << 63)
 
 enum {
+    INODE_BITS = 16, /* A file's id is the time of its first line, followed by these bits. */
     HEAD_LEN = sizeof LINE_START - 1 + KL_AUDIT_TIME_LEN, /* A line up to the end of its time. */
     PIECE_MAX = 128 << 10, /* Bytes in one read, which stay in the processor's cache. */
     BLOCK_LEN = 8 << 10,   /* Bytes that are skipped together if they lack a word of the filter. */
@@ -45,8 +50,18 @@ static const struct keys kluis_keys = {"subject\":\"",
 static const struct keys azure_keys = {
     "{\"id\":\"", "Uri\":\"", "status\":\"", {"upn\":\"", "objectidentifier\":\"", "appid\":\""}};
 
+/* Describes which records of the long-term log the search has already found in the audit files. */
+struct originals {
+    struct kl_trail_files files;
+    /* The search has just left the audit files, and has met only copies of their records since. */
+    bool skipping;
+    /* The place at which it left, if that file was rotated out before the search had read it all. */
+    struct kl_audit_place interrupted;
+};
+
 struct step {
     struct kl_audit_search *s;
+    struct originals *originals; /* NULL unless the step reads the long-term log. */
     char since[KL_AUDIT_TIME_LEN + 1], until[KL_AUDIT_TIME_LEN + 1];
     char long_before[KL_AUDIT_TIME_LEN + 1];
     uint64_t lost_ms; /* The time of the previous line, if it reported lost records. */
@@ -332,6 +347,44 @@ void kl_audit_add_gap(struct kl_audit_search *s, enum kl_audit_gap kind, uint64_
     kl_audit_gap_extend(&s->gaps[kind], &gap);
 }
 
+/* Returns true if the search has already read the original of a line in the long-term log. */
+static bool was_read(struct originals *o, const char *line)
+{
+    const uint64_t left_ms = o->interrupted.file >> INODE_BITS;
+    char value[VALUE_SIZE], *end = value;
+    const uint64_t first_ms = raw_value(line, KL_COPY_OF, value) ? strtoull(value, &end, 10) : 0;
+
+    if (*end != '-') {
+        return false;
+    }
+    for (size_t i = 0; i < o->files.n; i++) {
+        if (o->files.list[i].first_ms == first_ms) {
+            return true;
+        }
+    }
+    o->skipping = o->skipping && left_ms != 0 &&
+                  (first_ms > left_ms ||
+                   (first_ms == left_ms && strtoull(end + 1, NULL, 10) > o->interrupted.end));
+    return o->skipping;
+}
+
+/* Notes a report of lost records. Without "since", the loss began at the previous line. */
+static void note_loss(struct step *step, const char *line)
+{
+    const uint64_t time_ms = kl_audit_time_ms(step->s->reached);
+    char since[VALUE_SIZE];
+
+    if (raw_value(line, "\"since\":\"", since)) {
+        const uint64_t since_ms = kl_audit_time_ms(since);
+
+        /* The clock may have been set back between the two. */
+        kl_audit_add_gap(step->s, KL_GAP_DROPPED, since_ms < time_ms ? since_ms : time_ms,
+                         since_ms < time_ms ? time_ms : since_ms);
+    } else {
+        step->lost_ms = time_ms;
+    }
+}
+
 /* Examines a line whose time is s->reached. Returns false if the step ends before this line. */
 static bool examine(struct step *step, const char *line)
 {
@@ -353,8 +406,13 @@ static bool examine(struct step *step, const char *line)
         s->more = false;
         return false;
     }
+    if (step->originals != NULL && was_read(step->originals, rest)) {
+        return true;
+    }
     if (!raw_value(rest, keys->subject, subject)) {
-        step->lost_ms = strstr(rest, "\"lost\":") == NULL ? 0 : kl_audit_time_ms(s->reached);
+        if (strstr(rest, "\"lost\":") != NULL) {
+            note_loss(step, rest);
+        }
         return true;
     }
     summary = (subject[0] == '\0' || is_in_vault(subject, s->query->vault)) &&
@@ -399,11 +457,12 @@ static bool walk(struct step *step, char *text, size_t n)
 
 /* Reads one step's part of a file. `before_ms` is the time of the last write to the previous file,
  * or 0. */
-static enum kl_status read_pieces(int fd, uint64_t before_ms, struct kl_audit_search *s)
+static enum kl_status read_pieces(int fd, uint64_t before_ms, struct originals *originals,
+                                  struct kl_audit_search *s)
 {
     const Kluis__V1__AuditFilter *f = &s->query->filter;
     const size_t piece = s->bytes_max < PIECE_MAX ? s->bytes_max : PIECE_MAX;
-    struct step step = {.s = s};
+    struct step step = {.s = s, .originals = originals};
     char *text = kl_malloc(piece + 1);
     enum kl_status st = text == NULL ? KL_NO_MEMORY : KL_OK;
 
@@ -420,6 +479,9 @@ static enum kl_status read_pieces(int fd, uint64_t before_ms, struct kl_audit_se
 
         st = pread(fd, text, n, (off_t)(s->place.end - n)) == (ssize_t)n ? KL_OK : KL_IO;
         if (st == KL_OK && !walk(&step, text, n)) {
+            if (originals != NULL) {
+                originals->skipping = false;
+            }
             break;
         }
     }
@@ -432,11 +494,32 @@ static enum kl_status read_pieces(int fd, uint64_t before_ms, struct kl_audit_se
 
 /* ---- the files ---- */
 
+static uint64_t time_of(const char *line, size_t n)
+{
+    char time[KL_AUDIT_TIME_LEN + 1];
+
+    return read_time(line, n, time) ? kl_audit_time_ms(time) : 0;
+}
+
+uint64_t kl_trail_first_ms(const struct kl_trail *t)
+{
+    char head[HEAD_LEN + 1] = "";
+
+    return pread(t->fd, head, HEAD_LEN, 0) == HEAD_LEN ? time_of(head, HEAD_LEN) : 0;
+}
+
+uint64_t kl_trail_last_ms(const struct kl_trail *t)
+{
+    char line[KL_AUDIT_LINE_MAX + KL_CHAIN_TAIL_MAX + 1] = "";
+
+    return time_of(line, kl_trail_last(t, line, sizeof line - 1));
+}
+
 /* Opens and describes PATH, or PATH.age for a rotated file. Returns KL_NOT_FOUND if it is missing,
  * protected or not a regular file; pipes and devices are never opened. */
 static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_file *out, int *fd)
 {
-    char name[PATH_MAX + 16], head[HEAD_LEN + 1] = "", time[KL_AUDIT_TIME_LEN + 1];
+    char name[PATH_MAX + 16], head[HEAD_LEN + 1] = "";
     struct stat s;
 
     (void)snprintf(name, sizeof name, age == 0 ? "%s" : "%s.%u", path, age);
@@ -452,12 +535,14 @@ static enum kl_status open_file(const char *path, unsigned age, struct kl_trail_
         return KL_IO;
     }
     out->age = age;
-    out->inode = s.st_ino;
+    out->first_ms = time_of(head, HEAD_LEN);
+    out->earlier_ids[0] = s.st_ino;
+    out->earlier_ids[1] = s.st_ino ^ (uint64_t)kl_hash(KL_HASH_START, head, HEAD_LEN) << 32;
     /* The inode alone is not enough, because a new file often gets that of a deleted one. */
-    out->end.file = s.st_ino ^ (uint64_t)kl_hash(KL_HASH_START, head, HEAD_LEN) << 32;
+    out->end.file = out->first_ms << INODE_BITS | (1 + s.st_ino % ((1u << INODE_BITS) - 1));
     out->end.end = (uint64_t)s.st_size;
     out->changed_ms = (uint64_t)s.st_mtim.tv_sec * 1000 + (uint64_t)s.st_mtim.tv_nsec / 1000000;
-    out->first_ms = read_time(head, HEAD_LEN, time) ? kl_audit_time_ms(time) : out->changed_ms;
+    out->first_ms = out->first_ms == 0 ? out->changed_ms : out->first_ms;
     return KL_OK;
 }
 
@@ -498,23 +583,36 @@ enum kl_status kl_trail_list(struct kl_trail *t, struct kl_trail_files *out)
     return KL_IO;
 }
 
+/* Returns the index of the place's file, or files->n if it is gone. */
+static size_t find_file(const struct kl_trail_files *files, struct kl_audit_place place)
+{
+    size_t i = 0;
+
+    while (i < files->n && place.file != 0 && place.file != files->list[i].end.file &&
+           place.file != files->list[i].earlier_ids[0] &&
+           place.file != files->list[i].earlier_ids[1]) {
+        i++;
+    }
+    return i;
+}
+
 /* Searches the file at s->place. Returns KL_CHANGED if it was renamed after it was listed. */
 static enum kl_status search_file(const char *path, const struct kl_trail_files *files,
-                                  struct kl_audit_search *s)
+                                  struct originals *originals, struct kl_audit_search *s)
 {
+    const size_t i = find_file(files, s->place);
     const struct kl_trail_file *older;
     struct kl_trail_file file;
     enum kl_status st;
-    size_t i = 0;
     int fd = -1;
 
-    while (i < files->n && s->place.file != 0 && s->place.file != files->list[i].end.file &&
-           s->place.file != files->list[i].inode) {
-        i++;
-    }
     if (i == files->n) {
         if (s->place.file != 0) {
-            kl_audit_add_gap(s, KL_GAP_ROTATED, 0, 0); /* The file vanished between two steps. */
+            /* The file vanished between two steps. The coverage reports the older ones. */
+            const uint64_t first_ms = s->place.file >> INODE_BITS;
+            const bool oldest = i != 0 && first_ms <= files->list[i - 1].first_ms;
+
+            kl_audit_add_gap(s, KL_GAP_ROTATED, oldest ? first_ms : 0, 0);
         }
         s->more = false;
         return KL_OK;
@@ -527,7 +625,7 @@ static enum kl_status search_file(const char *path, const struct kl_trail_files 
     st = KL_CHANGED;
     if (file.end.file == files->list[i].end.file) {
         s->place = s->place.file == 0 || s->place.end > file.end.end ? file.end : s->place;
-        st = read_pieces(fd, older == NULL ? 0 : older->changed_ms, s);
+        st = read_pieces(fd, older == NULL ? 0 : older->changed_ms, originals, s);
     }
     (void)close(fd);
     if (st == KL_OK && s->place.end == 0) {
@@ -537,16 +635,46 @@ static enum kl_status search_file(const char *path, const struct kl_trail_files 
     return st;
 }
 
-enum kl_status kl_trail_search(struct kl_trail *t, struct kl_audit_search *s)
+/* Takes one step in a set of files, and stores the list that it used. */
+static enum kl_status search_trail(struct kl_trail *t, struct kl_trail_files *files,
+                                   struct originals *originals, struct kl_audit_search *s)
 {
     enum kl_status st = KL_CHANGED;
-    struct kl_trail_files files;
 
-    s->reached[0] = '\0';
     s->more = true;
     for (unsigned attempt = 0; st == KL_CHANGED && attempt < ATTEMPTS_MAX; attempt++) {
-        st = kl_trail_list(t, &files);
-        st = st == KL_OK ? search_file(t->path, &files, s) : st;
+        st = kl_trail_list(t, files);
+        st = st == KL_OK ? search_file(t->path, files, originals, s) : st;
     }
     return st == KL_CHANGED ? KL_IO : st;
+}
+
+enum kl_status kl_trail_search(struct kl_trail *t, struct kl_trail *long_term,
+                               struct kl_audit_search *s)
+{
+    struct originals originals = {.skipping =
+                                      long_term == NULL || (s->place.end & IN_LONG_TERM) == 0};
+    struct kl_trail_files files;
+    enum kl_status st;
+
+    s->reached[0] = '\0';
+    s->place.end &= ~IN_LONG_TERM;
+    st = originals.skipping ? search_trail(t, &originals.files, NULL, s)
+                            : kl_trail_list(t, &originals.files);
+    if (st != KL_OK || long_term == NULL || (originals.skipping && s->more)) {
+        return st;
+    }
+    if (originals.skipping) {
+        if (find_file(&originals.files, s->place) == originals.files.n) {
+            originals.interrupted = s->place;
+        }
+        s->place = (struct kl_audit_place){0, 0};
+    }
+    /* One step passes all the copies of the records that were read. A later step could not
+     * recognize them, because their files may be rotated out by then. */
+    do {
+        st = search_trail(long_term, &files, &originals, s);
+    } while (st == KL_OK && s->more && originals.skipping);
+    s->place.end |= IN_LONG_TERM;
+    return st;
 }

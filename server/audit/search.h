@@ -9,7 +9,7 @@
 struct kl_trail_files {
     struct kl_trail_file {
         struct kl_audit_place end;
-        uint64_t inode;      /* Identifies the file in page tokens of earlier releases. */
+        uint64_t earlier_ids[2]; /* These identify the file in page tokens of earlier releases. */
         uint64_t first_ms;   /* The time of the first record, or changed_ms if that is damaged. */
         uint64_t changed_ms; /* The time of the last write. */
         unsigned age;        /* The N of PATH.N, or 0 for PATH. */
@@ -21,7 +21,16 @@ struct kl_trail_files {
  * file cannot be opened for a reason that may pass. Any thread may call it. */
 KL_MUST_USE enum kl_status kl_trail_list(struct kl_trail *t, struct kl_trail_files *out);
 
-/* Implements one step of kl_audit_search(), and reports the gaps that the lines show. */
-KL_MUST_USE enum kl_status kl_trail_search(struct kl_trail *t, struct kl_audit_search *s);
+/* These return the time of the open file's first and last line, or 0. Only its writer may call them. */
+uint64_t kl_trail_first_ms(const struct kl_trail *t);
+uint64_t kl_trail_last_ms(const struct kl_trail *t);
+
+/* The start of the member that names the original of a line in the long-term log (long_term.h). */
+#define KL_COPY_OF "\"copy_of\":\""
+
+/* Implements one step of kl_audit_search(), and reports the gaps that the lines show. After the
+ * files of `t`, it continues with those records of `long_term` that they lack. That may be NULL. */
+KL_MUST_USE enum kl_status kl_trail_search(struct kl_trail *t, struct kl_trail *long_term,
+                                           struct kl_audit_search *s);
 
 #endif

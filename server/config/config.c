@@ -92,6 +92,10 @@ static const struct kl_config_key keys[] = {
      KL_CONFIG_MIB, 65536 * KL_CONFIG_MIB},
     {SECTION_THIS, "audit_files", KIND_NUMBER, IN(kl_config, audit_files), false, 0,
      KL_AUDIT_FILES_MAX},
+    {SECTION_THIS, "audit_long_term_bytes", KIND_BYTES, IN(kl_config, audit_long_term_bytes), false,
+     KL_CONFIG_MIB, 65536 * KL_CONFIG_MIB},
+    {SECTION_THIS, "audit_long_term_days", KIND_NUMBER, IN(kl_config, audit_long_term_days), false,
+     1, 36500},
     {SECTION_THIS, "audit_format", KIND_AUDIT_FORMAT, IN(kl_config, audit_format), false, 0, 0},
     {SECTION_THIS, "audit_to", KIND_AUDIT_TO, IN(kl_config, audit_to), false, 0, 0},
     {SECTION_THIS, "audit_on_loss", KIND_AUDIT_LOSS, IN(kl_config, audit_on_loss), false, 0, 0},
@@ -771,6 +775,8 @@ enum kl_status kl_config_parse(const char *file, const char *text, struct kl_con
     p.config->cache_bytes = 32 * KL_CONFIG_MIB;
     p.config->audit_file_bytes = 64 * KL_CONFIG_MIB;
     p.config->audit_files = 8;
+    p.config->audit_long_term_bytes = 512 * KL_CONFIG_MIB;
+    p.config->audit_long_term_days = 400;
     p.config->audit_to = KL_CONFIG_AUDIT_FILE;
     p.config->log_level = KL_LOG_INFO;
     p.config->slow_call_ms = 1000;

@@ -102,6 +102,8 @@ struct kl_config {
     char audit_file[KL_PATH_MAX];     /* Default DATA_DIR/audit.log; "off" disables the file. */
     size_t audit_file_bytes;          /* The audit file is rotated at this size; default 64 MiB. */
     unsigned audit_files;             /* Number of rotated audit files to keep; default 8. */
+    size_t audit_long_term_bytes;     /* The size limit of the long-term audit log. */
+    unsigned audit_long_term_days;    /* How far back that log must reach. */
     unsigned audit_format;            /* enum kl_config_audit_format; default kluis */
     unsigned audit_to;      /* Mask of KL_CONFIG_AUDIT_FILE, _SYSLOG and _STDOUT; default file. */
     unsigned audit_on_loss; /* enum kl_config_audit_loss; default count */

@@ -39,7 +39,14 @@ enum kl_scope {
 };
 
 /* Classifies a method for the audit log. */
-enum kl_audit_class { KL_AUDIT_NONE, KL_AUDIT_READ, KL_AUDIT_WRITE, KL_AUDIT_PRIVILEGED };
+enum kl_audit_class {
+    KL_AUDIT_NONE,
+    KL_AUDIT_READ,
+    KL_AUDIT_WRITE,
+    KL_AUDIT_LOGIN,
+    KL_AUDIT_LONG_TERM,
+    KL_AUDIT_PRIVILEGED
+};
 
 /* Concurrency slots for slow calls. Only one call of each slot runs at a time, so that the other
  * worker threads stay free for short calls. */

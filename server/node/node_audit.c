@@ -57,6 +57,8 @@ enum kl_status kl_node_audit_open(const struct kl_config *c, struct kl_audit **o
     struct kl_audit_options o = {
         .file_max = c->audit_file_bytes,
         .files_max = c->audit_files,
+        .long_term_bytes = c->audit_long_term_bytes,
+        .long_term_ms = c->audit_long_term_days * KL_DAY_MS,
         .format = c->audit_format == KL_CONFIG_AUDIT_AZURE ? KL_AUDIT_AZURE : KL_AUDIT_KLUIS,
         .to_syslog = (c->audit_to & KL_CONFIG_AUDIT_SYSLOG) != 0,
         .to_stdout = (c->audit_to & KL_CONFIG_AUDIT_STDOUT) != 0,
@@ -86,7 +88,8 @@ enum kl_status kl_node_audit_offline(const struct kl_config *c, const char *meth
                                          .remote = "local",
                                          .method = method,
                                          .subject = subject,
-                                         .status = kl_status_name(result)};
+                                         .status = kl_status_name(result),
+                                         .long_term = true};
     enum kl_status st = kl_node_audit_open(c, &audit, err, err_len);
 
     if (st == KL_OK) {

@@ -178,6 +178,13 @@ static void complete_subject(struct kl_call *call, const char *vault)
     }
 }
 
+static bool has_created_user(const struct kl_call *call)
+{
+    return call->route->method->request == &kluis__v1__sign_on_end_request__descriptor &&
+           call->response != NULL &&
+           ((const Kluis__V1__SignOnEndResponse *)call->response)->created;
+}
+
 static void describe(struct kl_work *w, struct kl_record_writer *out)
 {
     struct kl_call *call = &w->call;
@@ -207,8 +214,7 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
             kl_details_add(out, "unchanged", "true");
         }
     }
-    if (call->route->method->request == &kluis__v1__sign_on_end_request__descriptor &&
-        call->response != NULL && ((const Kluis__V1__SignOnEndResponse *)call->response)->created) {
+    if (has_created_user(call)) {
         kl_details_add(out, "created", "true");
     }
     kl_details_of_response(out, call->response, call->route->audited_response);
@@ -247,7 +253,7 @@ static bool is_repeatable(const struct kl_work *w, enum kl_status status)
     /* The group rejected the command. A privileged call may have changed another group before. */
     return (status == KL_NO_SPACE || status == KL_EXHAUSTED) && w->index == 0 &&
            w->proposal.done != NULL && w->call.issued == NULL &&
-           route->audit != KL_AUDIT_PRIVILEGED;
+           route->audit != KL_AUDIT_PRIVILEGED && route->audit != KL_AUDIT_LOGIN;
 }
 
 /* Returns true for a read, list or key operation on a vault's contents. */
@@ -257,6 +263,24 @@ static bool is_ordinary_read(const struct kl_work *w)
 
     return route->audit == KL_AUDIT_READ && kl_permission_is_data(route->permission) &&
            route->permission != KL_PERMISSION_SECRET_BACKUP && !w->emergency;
+}
+
+/* Returns true if the long-term log keeps the record: the call is of a rare kind, and has had an
+ * effect or may have had one. */
+static bool is_long_term(const struct kl_work *w, enum kl_status status)
+{
+    const struct kl_call *call = &w->call;
+
+    if (!kl_method_has(call->route->method, KL_METHOD_LONG_TERM) && !has_created_user(call)) {
+        return false;
+    }
+    if (status == KL_OK) {
+        return true;
+    }
+    return (w->then != NULL || w->proposal.done != NULL) &&
+           (call->reason == KL_REASON_PURGE_NEEDS_APPROVAL ||
+            (kl_status_info(status)->http_code >= kl_status_info(KL_CANCELLED)->http_code &&
+             status != KL_NOT_LEADER && status != KL_NO_SPACE));
 }
 
 void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t wall_ms)
@@ -299,7 +323,8 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
     if (identify(w, status, record)) {
         const bool named = record->principal != NULL && record->principal[0] != '\0';
 
-        record->repeatable = named && is_repeatable(w, status);
+        record->long_term = is_long_term(w, status);
+        record->repeatable = named && !record->long_term && is_repeatable(w, status);
         record->read_only = named && is_ordinary_read(w);
         /* A write that was proposed may have been applied, whatever its status is. */
         out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL &&

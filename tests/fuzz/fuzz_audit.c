@@ -47,7 +47,7 @@ static size_t count(struct kl_trail *trail, const struct kl_audit_query *query, 
 
     do {
         r.room = page;
-        must(kl_trail_search(trail, &s) == KL_OK);
+        must(kl_trail_search(trail, trail, &s) == KL_OK);
     } while (s.more);
     return r.found;
 }

@@ -552,6 +552,19 @@ static bool only_outsiders(struct kl_cli *cli)
 
 /* Retries on NOT_FOUND, because the leader learns of a newly started node with a delay. An unknown
  * node id is sent once more, so that the last error describes it. */
+/* Says, after a success, that the node's audit history exists only in its old data directory. */
+static int mention_audit_log(const struct watch *w, int code, const char *advice)
+{
+    if (code == KL_CLI_OK) {
+        (void)kl_cli_complain(
+            w->cli, KL_CLI_OK,
+            "no other node has the audit records of the calls that node %llu served, including "
+            "deletions and changes of access; %s",
+            (unsigned long long)w->node_id, advice);
+    }
+    return code;
+}
+
 int kl_cli_cluster_replace_node(struct kl_cli *cli)
 {
     const struct timespec pause = {0, POLL_MS * 1000000L};
@@ -572,7 +585,9 @@ int kl_cli_cluster_replace_node(struct kl_cli *cli)
         say(&w);
         (void)nanosleep(&pause, NULL);
     }
-    return st == KLUIS_OK ? wait_for(&w) : kl_cli_failed(cli, st);
+    return mention_audit_log(&w, st == KLUIS_OK ? wait_for(&w) : kl_cli_failed(cli, st),
+                             "unless you have copied them to the new data directory, keep the old "
+                             "audit.log* and long-term-audit/");
 }
 
 int kl_cli_cluster_remove_node(struct kl_cli *cli)
@@ -581,7 +596,9 @@ int kl_cli_cluster_remove_node(struct kl_cli *cli)
     struct watch w = {.cli = cli, .goal = GOAL_OUT, .node_id = cli->args.number[KL_OPT_NODE_ID]};
 
     request.node_id = w.node_id;
-    return submit(&w, KL_RPC(Cluster, RemoveNode), &request);
+    return mention_audit_log(
+        &w, submit(&w, KL_RPC(Cluster, RemoveNode), &request),
+        "save its audit.log* and long-term-audit/ before you delete its files");
 }
 
 static int drain(struct kl_cli *cli, bool undrain)

@@ -119,6 +119,25 @@ static bool audit_loses(struct check *c)
     return kl_audit_fails(c->node->audit) && kl_audit_takes(c->node->audit);
 }
 
+static bool long_term_audit_fails(struct check *c)
+{
+    return kl_audit_long_term_fails(c->node->audit);
+}
+
+static bool long_term_audit_fills(struct check *c)
+{
+    struct kl_audit_usage usage;
+
+    if (!kl_audit_long_term_fills(c->node->audit, &usage)) {
+        return false;
+    }
+    (void)snprintf(c->detail, sizeof c->detail,
+                   "records of the last %u days use %u%%, and about %u%% of them are from %s",
+                   c->node->config.audit_long_term_days, usage.percent, usage.principal_percent,
+                   usage.principal[0] == '\0' ? "the cluster itself" : usage.principal);
+    return true;
+}
+
 static bool disk_is_full(struct check *c)
 {
     return atomic_load(&c->node->disk_full);
@@ -547,6 +566,13 @@ static const struct kind {
     {"restart_unsafe", KL_SEVERITY_NOTICE, NODE, restart_is_unsafe,
      "the node would not survive a restart",
      "Do not restart the node until you have repaired the named file or device."},
+    {"audit_long_term_failing", KL_SEVERITY_WARNING, NODE_MAY_RESTART, long_term_audit_fails,
+     "the long-term audit log cannot be written",
+     "Remove the cause, which the node's log names. If this problem stays, restart the node."},
+    {"audit_long_term_filling", KL_SEVERITY_WARNING, NODE_MAY_RESTART, long_term_audit_fills,
+     "the long-term audit log is filling up, and drops its oldest records when it is full",
+     "Check the job that uses the named principal. Then raise audit_long_term_bytes, and restart "
+     "the node."},
     {"reload_refused", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, reload_was_refused,
      "the last reload was refused, so the earlier settings and static tokens still apply",
      "Remove the cause, then reload the node again."},

@@ -99,7 +99,7 @@ TEST(azure, refused_and_lost)
              17);
     json_decref(json);
 
-    json = parse(line, kl_line_lost(KL_AUDIT_AZURE, 1767323045678, 5, line));
+    json = parse(line, kl_line_lost(KL_AUDIT_AZURE, 1767323045678, 5, 0, line));
     CHECK_STR(text_at(json, "operationName"), "AuditRecordsLost");
     CHECK_EQ(json_integer_value(json_object_get(json_object_get(json, "properties"), "lost")), 5);
     json_decref(json);

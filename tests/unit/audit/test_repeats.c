@@ -124,8 +124,9 @@ TEST(repeats, a_search_finds_the_summary)
     for (unsigned waited = 0; waited < 30000 && !seen; waited++) {
         (void)usleep(1000);
         /* Unlike kl_audit_search(), this does not write the summary itself. */
-        CHECK_OK(kl_trail_search(
-            &(struct kl_trail){.path = path, .renaming = PTHREAD_MUTEX_INITIALIZER}, &search));
+        CHECK_OK(
+            kl_trail_search(&(struct kl_trail){.path = path, .renaming = PTHREAD_MUTEX_INITIALIZER},
+                            NULL, &search));
         search.place = (struct kl_audit_place){0, 0};
     }
     CHECK(seen);

@@ -303,7 +303,7 @@ TEST(search, lost_records)
         o.format = format;
         audit = trail_open(&o);
         put_some(audit, 1, 3);
-        batch.len = kl_line_lost(format, START_MS + 500000, 17, batch.lines);
+        batch.len = kl_line_lost(format, START_MS + 500000, 17, 0, batch.lines);
         kl_audit_flush(audit, &batch);
         put_some(audit, 501, 502);
         CHECK_EQ(gaps_between(audit, 100, 200), 1u << KL_GAP_DROPPED);
@@ -393,7 +393,7 @@ TEST(search, sparse_matches)
         put_plain(audit, "TeAm/db", 1);
         put_plain(audit, "other/db", i);
         if (i == 50) {
-            batch.len = kl_line_lost(o.format, START_MS + 5, 17, batch.lines);
+            batch.len = kl_line_lost(o.format, START_MS + 5, 17, 0, batch.lines);
             kl_audit_flush(audit, &batch);
             put_plain(audit, "other/db", i);
         }

@@ -1,0 +1,357 @@
+/* Writes the long-term audit log, keeps it within its size limit, and finds out who fills it. */
+#include "server/audit/long_term.h"
+
+#include "common/alloc.h"
+#include "server/audit/coverage.h"
+#include "server/audit/file.h"
+#include "server/audit/line.h"
+#include "server/runtime/clock.h"
+#include "server/runtime/log.h"
+
+#include <inttypes.h>
+#include <libgen.h>
+#include <limits.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+
+enum {
+    /* The size limit is divided into this many files. More names are in use after the limit was
+     * raised, because the earlier files are smaller. */
+    PARTS = 16,
+    SAMPLES = 100,
+};
+
+struct kl_long_term {
+    enum kl_audit_format format;
+    size_t bytes_max;
+    uint64_t keep_ms;
+    bool usable; /* False if the hash chain could not be opened. */
+    struct kl_audit_file file;
+    struct kl_coverage coverage;
+    _Atomic uint64_t skipped;
+    atomic_bool fails;
+    atomic_bool files_changed;
+    pthread_mutex_t lock; /* Guards the members below, and is never held during I/O. */
+    struct kl_audit_usage usage;
+    uint64_t fills_until_ms; /* At this time, enough records are old enough to be dropped. */
+};
+
+/* ---- opening and closing ---- */
+
+static bool path_in_folder(const char *path, const char *prefix, const char *suffix, char *out,
+                           size_t size)
+{
+    const char *slash = strrchr(path, '/');
+    const int dir_len = slash == NULL ? 0 : (int)(slash + 1 - path);
+
+    return (size_t)snprintf(out, size, "%.*slong-term-audit/%s%s%s", dir_len, path, prefix,
+                            path + dir_len, suffix) < size;
+}
+
+bool kl_audit_long_term_path(const char *path, const char *suffix, char *out, size_t size)
+{
+    return path_in_folder(path, "", suffix, out, size);
+}
+
+static void make_folder(const char *path)
+{
+    char copy[PATH_MAX];
+
+    (void)snprintf(copy, sizeof copy, "%s", path);
+    (void)mkdir(dirname(copy), 0700); /* Opening the file reports a failure. */
+}
+
+static enum kl_status open_files(struct kl_long_term *l, const struct kl_audit_options *o)
+{
+    char err[PATH_MAX];
+    enum kl_status st;
+
+    make_folder(o->path);
+    st = kl_audit_file_open(&l->file, o, err, sizeof err);
+    if (st == KL_NO_MEMORY || st == KL_TOO_LARGE) {
+        return st;
+    }
+    if (st != KL_OK) {
+        kl_log(KL_LOG_ERROR, "audit", "cannot open the long-term audit log why=\"%s\"", err);
+    }
+    l->usable = st == KL_OK || !l->file.chained;
+    l->fails = st != KL_OK;
+    l->files_changed = true;
+    return kl_coverage_init(&l->coverage, &l->file.trail, o);
+}
+
+enum kl_status kl_long_term_open(const struct kl_audit_options *o, struct kl_long_term **out)
+{
+    char path[PATH_MAX], coverage_path[PATH_MAX];
+    const struct kl_audit_options own = {.path = path,
+                                         .file_max = o->long_term_bytes / PARTS,
+                                         .files_max = KL_AUDIT_FILES_MAX,
+                                         .format = o->format,
+                                         .coverage_path = coverage_path,
+                                         .directory_id = o->directory_id};
+    struct kl_long_term *l;
+    enum kl_status st;
+
+    if (!kl_audit_long_term_path(o->path, "", path, sizeof path) ||
+        !path_in_folder(o->path, "coverage-of-", "", coverage_path, sizeof coverage_path)) {
+        return KL_TOO_LARGE;
+    }
+    l = kl_calloc(1, sizeof *l);
+    if (l == NULL) {
+        return KL_NO_MEMORY;
+    }
+    l->format = o->format;
+    l->bytes_max = o->long_term_bytes;
+    l->keep_ms = o->long_term_ms;
+    (void)pthread_mutex_init(&l->lock, NULL);
+    (void)pthread_mutex_init(&l->coverage.lock, NULL);
+    st = open_files(l, &own);
+    if (st == KL_OK) {
+        *out = l;
+    } else {
+        kl_long_term_free(l);
+    }
+    return st;
+}
+
+void kl_long_term_free(struct kl_long_term *l)
+{
+    if (l != NULL) {
+        kl_audit_file_close(&l->file);
+        (void)pthread_mutex_destroy(&l->coverage.lock);
+        (void)pthread_mutex_destroy(&l->lock);
+        kl_free(l->coverage.path);
+        kl_free(l);
+    }
+}
+
+/* ---- writing ---- */
+
+/* Removes the oldest files, so that the log is within its limit when the new file is full. */
+static void enforce_limit(struct kl_long_term *l)
+{
+    struct kl_trail_files files;
+    uint64_t bytes = l->file.trail.file_max;
+
+    /* The coverage must know the first record before its file is gone. */
+    if (kl_coverage_update(&l->coverage, false, NULL) != KL_OK ||
+        kl_trail_list(&l->file.trail, &files) != KL_OK) {
+        return;
+    }
+    for (size_t i = 1; i < files.n; i++) {
+        bytes += files.list[i].end.end;
+        if (bytes > l->bytes_max) {
+            kl_audit_file_drop(&l->file, files.list[i].age);
+        }
+    }
+}
+
+static bool append(struct kl_long_term *l, const char *line, size_t n)
+{
+    const bool written = kl_audit_file_write(&l->file, line, n, 1) == 0;
+
+    if (l->file.trail.began_file) {
+        l->file.trail.began_file = false;
+        enforce_limit(l);
+        l->files_changed = true;
+    }
+    return written;
+}
+
+static bool append_copy(struct kl_long_term *l, const char *line, size_t n,
+                        const struct kl_trail *original)
+{
+    kl_audit_line copy;
+    size_t len = sizeof copy;
+
+    if (original != NULL) {
+        len = (size_t)snprintf(copy, sizeof copy, "%.*s," KL_COPY_OF "%" PRIu64 "-%zu\"}\n",
+                               (int)(n - strlen("}\n")), line, kl_trail_first_ms(original),
+                               original->size);
+    }
+    return len < sizeof copy ? append(l, copy, len) : append(l, line, n);
+}
+
+void kl_long_term_write(struct kl_long_term *l, const char *line, size_t n,
+                        const struct kl_trail *original)
+{
+    kl_audit_line report;
+    uint64_t lost;
+    bool works;
+
+    if (l == NULL) {
+        return;
+    }
+    lost = l->coverage.values[KL_COVERAGE_UNREPORTED] + atomic_exchange(&l->skipped, 0);
+    works = l->usable;
+    if (works && (lost != 0 || l->fails)) {
+        make_folder(l->file.trail.path);
+        works = kl_trail_has_room(&l->file.trail, 2 * KL_AUDIT_LINE_MAX) &&
+                (lost == 0 || append(l, report,
+                                     kl_line_lost(l->format, kl_clock_wall_ms(&kl_real_clock), lost,
+                                                  0, report)));
+        lost = works ? 0 : lost;
+    }
+    if (n != 0) {
+        works = works && append_copy(l, line, n, original);
+        lost += !works;
+    }
+    kl_coverage_set(&l->coverage, KL_COVERAGE_UNREPORTED, lost);
+    l->fails = !works;
+}
+
+void kl_long_term_skip(struct kl_long_term *l)
+{
+    if (l != NULL) {
+        l->skipped++;
+    }
+}
+
+bool kl_long_term_fails(const struct kl_long_term *l)
+{
+    return l != NULL && l->fails;
+}
+
+bool kl_long_term_should_retry(const struct kl_long_term *l)
+{
+    return kl_long_term_fails(l) && l->usable;
+}
+
+/* ---- usage ---- */
+
+struct samples {
+    char principals[SAMPLES][KL_OBJECT_NAME_MAX + 1];
+    size_t n;
+};
+
+static bool take_sample(void *arg, const struct kl_audit_found *found)
+{
+    struct samples *s = arg;
+
+    (void)snprintf(s->principals[s->n++], sizeof s->principals[0], "%s", found->record.principal);
+    return false;
+}
+
+/* Estimates the most frequent principal from records that are spread over the newest `bytes`. */
+static void find_principal(struct kl_long_term *l, const struct kl_trail_file *file, uint64_t bytes,
+                           struct kl_audit_usage *out)
+{
+    struct samples samples = {.n = 0};
+    struct kl_audit_query all;
+    uint64_t skip = 0;
+
+    (void)kl_audit_query_read("", NULL, &all);
+    for (size_t i = 0; i < SAMPLES; i++, skip += bytes / SAMPLES) {
+        struct kl_audit_search s = {
+            .query = &all, .bytes_max = 3 * KL_AUDIT_LINE_MAX, .see = take_sample, .arg = &samples};
+
+        for (; skip >= file->end.end; file++) {
+            skip -= file->end.end;
+        }
+        s.place = (struct kl_audit_place){file->end.file, file->end.end - skip};
+        if (kl_trail_search(&l->file.trail, NULL, &s) != KL_OK) {
+            break;
+        }
+    }
+    for (size_t i = 0; i < samples.n; i++) {
+        size_t same = 0;
+
+        for (size_t k = i; k < samples.n; k++) {
+            same += strcmp(samples.principals[i], samples.principals[k]) == 0;
+        }
+        if (100 * same / samples.n > out->principal_percent) {
+            out->principal_percent = (unsigned)(100 * same / samples.n);
+            memcpy(out->principal, samples.principals[i], sizeof out->principal);
+        }
+    }
+}
+
+static void measure(struct kl_long_term *l, const struct kl_trail_files *files)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
+    struct kl_audit_usage usage = {.percent = 0};
+    uint64_t bytes = 0, until_ms = 0;
+
+    for (size_t i = 0; i < files->n; i++) {
+        /* A file ends where the next one begins. Unlike its mtime, that survives a copy. */
+        const uint64_t last_ms = i == 0 ? files->list[0].changed_ms : files->list[i - 1].first_ms;
+
+        if (last_ms + l->keep_ms <= now_ms) {
+            break;
+        }
+        bytes += files->list[i].end.end;
+        if (until_ms == 0 && bytes >= l->bytes_max / 2) {
+            until_ms = last_ms + l->keep_ms;
+        }
+    }
+    if (until_ms != 0) {
+        usage.percent = (unsigned)(100 * bytes / l->bytes_max);
+        find_principal(l, files->list, bytes, &usage);
+    }
+    (void)pthread_mutex_lock(&l->lock);
+    l->usage = usage;
+    l->fills_until_ms = until_ms;
+    (void)pthread_mutex_unlock(&l->lock);
+}
+
+bool kl_long_term_needs_update(const struct kl_long_term *l)
+{
+    return l != NULL && (l->files_changed || l->coverage.unsaved);
+}
+
+void kl_long_term_update(struct kl_long_term *l)
+{
+    struct kl_trail_files files;
+
+    if (!kl_long_term_needs_update(l)) {
+        return;
+    }
+    (void)kl_coverage_update(&l->coverage, false, NULL);
+    if (atomic_exchange(&l->files_changed, false) &&
+        kl_trail_list(&l->file.trail, &files) == KL_OK) {
+        measure(l, &files);
+    }
+}
+
+bool kl_long_term_fills(struct kl_long_term *l, struct kl_audit_usage *out)
+{
+    uint64_t until_ms = 0;
+
+    if (l != NULL) {
+        (void)pthread_mutex_lock(&l->lock);
+        *out = l->usage;
+        until_ms = l->fills_until_ms;
+        (void)pthread_mutex_unlock(&l->lock);
+    }
+    return kl_clock_wall_ms(&kl_real_clock) < until_ms;
+}
+
+/* ---- searches ---- */
+
+struct kl_trail *kl_long_term_trail(struct kl_long_term *l)
+{
+    return l == NULL ? NULL : &l->file.trail;
+}
+
+enum kl_status kl_long_term_narrow_gap(struct kl_long_term *l, struct kl_audit_search *s)
+{
+    static const char partly[] =
+        "the node's older audit files were rotated out or deleted, so only the long-term log was "
+        "searched, which has no reads, sets, logins or refused calls";
+    const Kluis__V1__AuditGap gap = s->gaps[KL_GAP_ROTATED];
+    uint64_t before_ms;
+
+    if (l == NULL || gap.code == NULL) {
+        return KL_OK;
+    }
+    if (!kl_audit_selects_only_long_term(s->query)) {
+        s->gaps[KL_GAP_ROTATED].reason = (char *)(uintptr_t)partly;
+        return KL_OK;
+    }
+    before_ms = l->coverage.values[KL_COVERAGE_BEGAN] - 1;
+    s->gaps[KL_GAP_ROTATED].code = NULL;
+    kl_audit_add_gap(s, KL_GAP_ROTATED, gap.from_ms,
+                     gap.until_ms != 0 && gap.until_ms < before_ms ? gap.until_ms : before_ms);
+    return kl_coverage_update(&l->coverage, l->fails, s);
+}

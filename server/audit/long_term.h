@@ -1,0 +1,49 @@
+/*
+ * The long-term audit log holds a second copy of the rare records, such as deletions and changes of
+ * access, so that routine calls cannot rotate them out. For DIR/NAME, it is DIR/long-term-audit/NAME
+ * with its own rotated files, hash chain and coverage. The folder keeps the copies away from
+ * logrotate and from scripts that read DIR/NAME*.
+ *
+ * A line is that of the audit file with one more member, "copy_of":"FIRST_MS-END". It gives the time
+ * of the first record in the file that has the original, and the offset of the original's end. A
+ * search uses it to show each record once.
+ *
+ * Only the size limit removes files, so a wrong clock cannot delete any history.
+ */
+#ifndef KL_AUDIT_LONG_TERM_H
+#define KL_AUDIT_LONG_TERM_H
+
+#include "server/audit/audit.h"
+#include "server/audit/trail.h"
+
+/* Every function accepts NULL for a node without this log. */
+struct kl_long_term;
+
+/* Opens the log. Fails only with KL_NO_MEMORY or KL_TOO_LARGE: a node must start even if these files
+ * are unusable, which kl_long_term_fails() then reports. */
+KL_MUST_USE enum kl_status kl_long_term_open(const struct kl_audit_options *o,
+                                             struct kl_long_term **out);
+void kl_long_term_free(struct kl_long_term *l);
+
+/* Appends a copy of the line that was just written to `original`, which is NULL if that failed.
+ * Without a line it only reports earlier losses. Only the audit log's writer may call it. */
+void kl_long_term_write(struct kl_long_term *l, const char *line, size_t n,
+                        const struct kl_trail *original);
+/* Saves the coverage and measures the usage, if necessary. Only the audit thread may call it. */
+void kl_long_term_update(struct kl_long_term *l);
+
+/* Any thread may call the remaining functions. */
+
+bool kl_long_term_needs_update(const struct kl_long_term *l);
+/* Counts a record that could not be passed to the writer. */
+void kl_long_term_skip(struct kl_long_term *l);
+bool kl_long_term_fails(const struct kl_long_term *l);
+/* Returns true if a write without a line may end the failure. */
+bool kl_long_term_should_retry(const struct kl_long_term *l);
+bool kl_long_term_fills(struct kl_long_term *l, struct kl_audit_usage *out);
+struct kl_trail *kl_long_term_trail(struct kl_long_term *l);
+/* Reduces a search's gap of rotated files to what this log lacks too. Blocks on the disk. */
+KL_MUST_USE enum kl_status kl_long_term_narrow_gap(struct kl_long_term *l,
+                                                   struct kl_audit_search *s);
+
+#endif

@@ -1,0 +1,334 @@
+/* Tests that rare records outlive the audit files, and that no loss of records stays unreported. */
+#include "tests/unit/audit/trail_files.h"
+
+#include "server/audit/repeats.h"
+#include "server/runtime/clock.h"
+
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define TEXT(text) ((char *)(uintptr_t)(text))
+
+enum {
+    ROTATED = 1u << KL_GAP_ROTATED,
+    DROPPED = 1u << KL_GAP_DROPPED,
+    PATH_LEN = 2 * TRAIL_PATH_LEN
+};
+
+static _Atomic uint64_t free_bytes = UINT64_MAX;
+
+/* Replaces the C library's function. */
+int fstatvfs(int fildes, struct statvfs *buf)
+{
+    (void)fildes;
+    *buf = (struct statvfs){.f_blocks = 1, .f_frsize = 1, .f_bavail = free_bytes};
+    return 0;
+}
+
+struct log {
+    char path[TRAIL_PATH_LEN], long_term[PATH_LEN], coverage[PATH_LEN];
+    struct kl_audit_options o;
+    struct kl_audit *audit;
+    uint64_t time_ms;
+    unsigned purges;
+};
+
+static void prepare(struct log *l, enum kl_audit_format format)
+{
+    *l = (struct log){.time_ms = 0};
+    trail_path(l->path);
+    CHECK(kl_audit_long_term_path(l->path, "", l->long_term, sizeof l->long_term));
+    (void)snprintf(l->coverage, sizeof l->coverage, "%s-coverage", l->path);
+    l->o = trail_options(l->path);
+    l->o.format = format;
+    l->o.files_max = 2;
+    l->o.long_term_bytes = 512 << 10;
+    l->o.long_term_ms = 400 * KL_DAY_MS;
+    l->o.coverage_path = l->coverage;
+    l->o.data_dir = l->path;
+    free_bytes = UINT64_MAX;
+}
+
+static void restart(struct log *l)
+{
+    kl_audit_free(l->audit);
+    l->audit = trail_open(&l->o);
+}
+
+/* Gives each record a later time, because files this small could begin in the same millisecond. */
+static void put(struct log *l, const char *principal, bool purge, unsigned number)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
+    char subject[32];
+
+    l->time_ms = now_ms > l->time_ms ? now_ms : l->time_ms + 1;
+    (void)snprintf(subject, sizeof subject, "team/s%u", number);
+    kl_audit_write(l->audit, &(struct kl_audit_record){.time_ms = l->time_ms,
+                                                       .principal = principal,
+                                                       .remote = "192.0.2.7:1",
+                                                       .method = purge ? "/kluis.v1.Secrets/Purge"
+                                                                       : "/kluis.v1.Secrets/Get",
+                                                       .subject = subject,
+                                                       .status = "OK",
+                                                       .read_only = !purge,
+                                                       .long_term = purge});
+}
+
+static void put_reads(struct log *l, unsigned n)
+{
+    for (unsigned i = 0; i < n; i++) {
+        put(l, "reader", false, 0);
+    }
+}
+
+static void put_purges(struct log *l, const char *principal, unsigned n, unsigned reads_between)
+{
+    for (unsigned i = 0; i < n; i++) {
+        put(l, principal, true, ++l->purges);
+        put_reads(l, reads_between);
+    }
+}
+
+struct result {
+    unsigned next_purge, room, found, gaps;
+};
+
+static bool see(void *arg, const struct kl_audit_found *found)
+{
+    struct result *r = arg;
+    char name[16];
+
+    if (r->room-- == 0) {
+        return false;
+    }
+    if (strcmp(found->record.operation, "SecretPurge") == 0) {
+        (void)snprintf(name, sizeof name, "s%u", r->next_purge--);
+        CHECK_STR(found->record.object, name);
+    }
+    r->found += strstr(found->record.details, "repeated") == NULL;
+    return true;
+}
+
+/* Searches in pages of two records, with reads between the pages. */
+static struct result search(struct log *l, const char *operation, const char *object,
+                            unsigned reads_between)
+{
+    Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
+    struct result r = {.next_purge = l->purges};
+    char *operations = TEXT(operation);
+    struct kl_audit_query query;
+    struct kl_audit_search s = {.query = &query, .bytes_max = 5000, .see = see, .arg = &r};
+
+    f.operations = &operations;
+    f.n_operations = 1;
+    f.object = TEXT(object);
+    f.result = TEXT("OK");
+    CHECK(kl_audit_query_read("", &f, &query));
+    do {
+        r.room = 2;
+        memset(s.gaps, 0, sizeof s.gaps);
+        CHECK_OK(kl_audit_search(l->audit, &s));
+        for (unsigned i = 0; i < KL_GAP_KINDS; i++) {
+            r.gaps |= s.gaps[i].code == NULL ? 0 : 1u << i;
+        }
+        put_reads(l, reads_between);
+    } while (s.more);
+    return r;
+}
+
+static void check_purges(struct log *l, unsigned found, unsigned gaps, unsigned reads_between)
+{
+    const struct result r = search(l, "SecretPurge", "", reads_between);
+
+    CHECK_EQ(r.found, found);
+    CHECK_EQ(r.gaps, gaps);
+}
+
+/* Each purge is found once and in order, however fast the files rotate during the search. */
+TEST(long_term, reads_displace_nothing)
+{
+    for (unsigned round = 0; round < 10; round++) {
+        struct log l;
+
+        prepare(&l, round % 2 == 0 ? KL_AUDIT_KLUIS : KL_AUDIT_AZURE);
+        restart(&l);
+        put_purges(&l, "officer", 3, 1);
+        check_purges(&l, 3, 0, 0);
+        put_purges(&l, "officer", 57, 7);
+        restart(&l);
+        check_purges(&l, 60, 0, 2 * round * round);
+        CHECK_EQ(search(&l, "SecretGet", "s1", 0).gaps, ROTATED);
+        kl_audit_free(l.audit);
+    }
+}
+
+TEST(long_term, the_time_before_it_began_is_a_gap)
+{
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    l.o.long_term_bytes = 0;
+    restart(&l);
+    put_purges(&l, "officer", 1, 0);
+    (void)usleep(2000);
+    l.o.long_term_bytes = 1 << 20;
+    restart(&l);
+    put_purges(&l, "officer", 1, 0);
+    check_purges(&l, 2, 0, 0);
+    put_reads(&l, 500);
+    check_purges(&l, 1, ROTATED, 0);
+    kl_audit_free(l.audit);
+}
+
+static void check_filled_by(const struct log *l, const char *principal)
+{
+    struct kl_audit_usage usage;
+
+    for (unsigned i = 0; !kl_audit_long_term_fills(l->audit, &usage); i++) {
+        CHECK(i < 30000);
+        (void)usleep(1000);
+    }
+    CHECK_STR(usage.principal, principal);
+}
+
+TEST(long_term, warns_before_it_drops_records)
+{
+    struct kl_audit_usage usage;
+    struct trail_files files;
+    char output[1000];
+    size_t bytes = 0;
+    struct result r;
+    struct log l;
+
+    prepare(&l, KL_AUDIT_AZURE);
+    restart(&l);
+    put_purges(&l, "officer", 50, 0);
+    CHECK(!kl_audit_long_term_fills(l.audit, &usage));
+    put_purges(&l, "loop", 320, 0);
+    put_purges(&l, "officer", 30, 0);
+    check_filled_by(&l, "loop");
+    restart(&l);
+    check_filled_by(&l, "loop");
+    check_purges(&l, 400, 0, 0);
+
+    put_purges(&l, "loop", 500, 0);
+    r = search(&l, "SecretPurge", "", 0);
+    CHECK_EQ(r.gaps, ROTATED);
+    trail_read(l.long_term, &files);
+    for (size_t i = 0; i < files.n; i++) {
+        bytes += files.list[i].n;
+    }
+    trail_free(&files);
+    CHECK(bytes <= l.o.long_term_bytes && bytes > l.o.long_term_bytes / 8 * 7);
+    CHECK_EQ(trail_verify(l.path, output, sizeof output), 0);
+    CHECK_EQ(trail_verify(l.long_term, output, sizeof output), 0);
+
+    /* After the limit was raised, no further record is dropped. */
+    l.o.long_term_bytes *= 4;
+    restart(&l);
+    put_purges(&l, "loop", 200, 0);
+    check_purges(&l, r.found + 200, ROTATED, 0);
+    CHECK(!kl_audit_long_term_fills(l.audit, &usage));
+    kl_audit_free(l.audit);
+}
+
+TEST(long_term, unusable_files_stop_no_call)
+{
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    restart(&l);
+    CHECK(unlink(l.long_term) == 0 && mkdir(l.long_term, 0700) == 0);
+    restart(&l);
+    put_purges(&l, "officer", 1, 0);
+    CHECK(kl_audit_long_term_fails(l.audit) && !kl_audit_fails(l.audit));
+    check_purges(&l, 1, 0, 0);
+    CHECK_EQ(rmdir(l.long_term), 0);
+    put_purges(&l, "officer", 1, 0);
+    CHECK(!kl_audit_long_term_fails(l.audit));
+    restart(&l);
+    put_reads(&l, 500);
+    check_purges(&l, 1, DROPPED, 0);
+    kl_audit_free(l.audit);
+}
+
+/* ---- summaries and crashes ---- */
+
+static void use_up_allowance(struct log *l)
+{
+    free_bytes = KL_STORE_BALLAST - 1;
+    l->o.file_max = 1 << 20;
+    restart(l);
+    put_reads(l, KL_REPEATS_BURST + 100);
+}
+
+TEST(summaries, each_object_has_a_record)
+{
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    use_up_allowance(&l);
+    for (unsigned i = 0; i < 300; i++) {
+        put(&l, "reader", false, 1 + i % 100);
+    }
+    restart(&l);
+    CHECK_EQ(search(&l, "SecretGet", "s100", 0).found, 1);
+    CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, 0);
+    kl_audit_free(l.audit);
+}
+
+TEST(summaries, first_reads_that_would_use_up_the_reserve_are_lost)
+{
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    use_up_allowance(&l);
+    free_bytes = 1 << 20;
+    for (unsigned i = 1; i <= 100; i++) {
+        put(&l, "reader", false, i);
+    }
+    CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, 1u << KL_GAP_SUMMARIZED);
+    free_bytes = UINT64_MAX;
+    CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, DROPPED);
+    CHECK(kl_audit_lost(l.audit) > 90);
+    kl_audit_free(l.audit);
+}
+
+/* A crash is a gap if records were still in memory, or if the machine has restarted. */
+TEST(crashes, are_gaps_if_records_may_be_lost)
+{
+    enum { NOTHING_PENDING, SUMMARIES, BACKGROUND_WORK, REBOOT, CASES };
+
+    for (unsigned i = NOTHING_PENDING; i < CASES; i++) {
+        int status = -1;
+        struct log l;
+        pid_t child;
+
+        prepare(&l, KL_AUDIT_KLUIS);
+        child = fork();
+        if (child == 0) {
+            (i == SUMMARIES ? use_up_allowance : restart)(&l);
+            if (i == BACKGROUND_WORK) {
+                kl_audit_work_begin(l.audit);
+            }
+            put(&l, "reader", false, 1);
+            _exit(0);
+        }
+        CHECK(waitpid(child, &status, 0) == child && status == 0);
+        if (i == REBOOT) {
+            const int fd = open(l.coverage, O_WRONLY | O_CLOEXEC);
+
+            CHECK(lseek(fd, -16, SEEK_END) > 0 && write(fd, "x", 1) == 1 && close(fd) == 0);
+        }
+        restart(&l);
+        restart(&l);
+        CHECK_EQ(search(&l, "SecretGet", "s1", 0).found, 1);
+        CHECK_EQ(search(&l, "SecretGet", "s1", 0).gaps, i == NOTHING_PENDING ? 0 : DROPPED);
+        kl_audit_free(l.audit);
+    }
+}
