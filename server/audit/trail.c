@@ -205,15 +205,24 @@ bool kl_trail_has_room(struct kl_trail *t, size_t n)
             (errno != ENOSPC && errno != EDQUOT && errno != EIO && errno != EROFS));
 }
 
-uint64_t kl_trail_free_bytes(const struct kl_trail *t, uint64_t unknown)
+bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low)
 {
     struct statvfs fs;
+    bool low;
 
     if (fstatvfs(t->fd, &fs) != 0) {
-        return unknown;
+        return was_low;
     }
     /* A file system without a size limit reports no blocks. */
-    return fs.f_blocks == 0 ? UINT64_MAX : (uint64_t)fs.f_bavail * fs.f_frsize;
+    low = fs.f_blocks != 0 && (uint64_t)fs.f_bavail * fs.f_frsize < KL_STORE_BALLAST;
+    if (low && !was_low) {
+        kl_log(KL_LOG_WARN, "audit",
+               "repeated reads are summarized, because the disk is nearly full; free space or move "
+               "audit_file to another file system");
+    } else if (was_low && !low) {
+        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
+    }
+    return low;
 }
 
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room)

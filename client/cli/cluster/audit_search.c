@@ -86,7 +86,9 @@ static int read_options(struct search *s)
     f.operations = (char **)(uintptr_t)&a->words[a->words_of[KL_OPT_OPERATION].at];
     f.n_operations = a->words_of[KL_OPT_OPERATION].n;
     f.since_ms = a->number[KL_OPT_SINCE];
-    f.until_ms = a->number[KL_OPT_UNTIL];
+    f.until_ms = a->given[KL_OPT_UNTIL]
+                     ? kl_cli_past_time_end(a->text[KL_OPT_UNTIL], a->number[KL_OPT_UNTIL])
+                     : 0;
     if (a->given[KL_OPT_OPERATION] && f.n_operations == 0) {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--operation must not be empty");
     }
@@ -101,8 +103,9 @@ static int read_options(struct search *s)
     }
     for (size_t i = 0; cli->settings.output == KL_OUTPUT_TABLE && i < 2; i++) {
         if (a->given[times[i]]) {
-            (void)kl_cli_complain(cli, KL_CLI_OK, "%s is %s", kl_cli_options[times[i]].name,
-                                  kl_cli_describe_time(cli, a->number[times[i]], kl_cli_wall_ms()));
+            (void)kl_cli_complain(
+                cli, KL_CLI_OK, "%s is %s", kl_cli_options[times[i]].name,
+                kl_cli_describe_time(cli, i == 0 ? f.since_ms : f.until_ms, kl_cli_wall_ms()));
         }
     }
     return KL_CLI_OK;

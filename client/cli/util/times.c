@@ -233,6 +233,29 @@ bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms)
     return parse_past(as_iso(text, space), now_ms, ms);
 }
 
+uint64_t kl_cli_past_time_end(const char *text, uint64_t ms)
+{
+    char space[ISO_SIZE];
+    const char *iso = as_iso(text, space);
+    const char *at = iso[strspn(iso, DIGITS)] == ':' ? iso : strpbrk(iso, "Tt ");
+    uint64_t unit_ms = 3600000, span_ms;
+
+    if (kl_cli_span_parse(text, KL_CLI_LONG_SPAN_MAX_MS, &span_ms) || strchr(iso, '.') != NULL) {
+        return ms;
+    }
+    if (at == NULL) {
+        /* A local day is shorter or longer if summer time begins or ends in it. */
+        const time_t start = (time_t)(ms / 1000), next = start + DAY_S;
+        const long added_s = local_offset_s(start) - local_offset_s(next);
+
+        return (uint64_t)(next + added_s) * 1000 - 1;
+    }
+    for (; *at != '\0' && strchr("Zz+-", *at) == NULL; at++) {
+        unit_ms /= *at == ':' ? 60 : 1;
+    }
+    return ms + unit_ms - 1;
+}
+
 char *kl_cli_exact_time(struct kl_cli *cli, uint64_t ms)
 {
     return kl_cli_strdup(cli, kl_exact_time(ms).text);

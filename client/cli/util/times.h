@@ -29,6 +29,10 @@ bool kl_cli_time_parse(const char *text, uint64_t *seconds);
  */
 bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms);
 
+/* Returns the last millisecond of the day, hour, minute or second that `text` names. `ms` is what
+ * kl_cli_past_time_parse() made of it. */
+uint64_t kl_cli_past_time_end(const char *text, uint64_t ms);
+
 /* Returns a text such as "2026-01-02T13:05:00.000Z". */
 char *kl_cli_exact_time(struct kl_cli *cli, uint64_t ms);
 

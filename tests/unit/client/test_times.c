@@ -45,6 +45,31 @@ TEST(times, forms_and_zones)
     kl_cli_free_all(&cli);
 }
 
+TEST(times, a_period_includes_all_of_its_named_end)
+{
+    static const char *const cases[][2] = {
+        {"2026-01-02", "2026-01-02T22:59:59.999Z"},
+        {"2025-03-30", "2025-03-30T21:59:59.999Z"},
+        {"2025-10-26", "2025-10-26T22:59:59.999Z"},
+        {"2026-01-02T14:05+01:00", "2026-01-02T13:05:59.999Z"},
+        {"2026-01-02 14:05 UTC", "2026-01-02T14:05:59.999Z"},
+        {"20260102T140506Z", "2026-01-02T14:05:06.999Z"},
+        {"2026-01-02T14:05:06.007Z", "2026-01-02T14:05:06.007Z"},
+    };
+    struct kl_cli cli = {0};
+
+    CHECK_EQ(setenv("TZ", CET, 1), 0);
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        uint64_t ms = 0;
+
+        CHECK(kl_cli_past_time_parse(cases[i][0], NOW_MS, &ms));
+        CHECK_STR(kl_cli_exact_time(&cli, kl_cli_past_time_end(cases[i][0], ms)), cases[i][1]);
+    }
+    CHECK_EQ(kl_cli_past_time_end("14:05", NOW_MS), NOW_MS + 59999);
+    CHECK_EQ(kl_cli_past_time_end("2h", NOW_MS), NOW_MS);
+    kl_cli_free_all(&cli);
+}
+
 TEST(times, every_option_accepts_the_printed_forms)
 {
     static const char *const cases[][2] = {
