@@ -9,5 +9,5 @@ kluis_proto(kl_proto
 kluis_library(kl_methods methods.c)
 target_link_libraries(kl_methods PUBLIC kl_proto)
 
-kluis_library(kl_audit_search audit_search.c)
+kluis_library(kl_audit_search audit_match.c audit_search.c)
 target_link_libraries(kl_audit_search PUBLIC kl_methods kl_os kl_common)

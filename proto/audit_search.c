@@ -1,15 +1,14 @@
-/* Checks and applies the filter of an audit search, names its gaps, and merges pages. */
+/* Checks the filter of an audit search, names its gaps, and merges pages. */
 #include "proto/audit_search.h"
 
 #include "common/limits.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
 
-#include <ctype.h>
 #include <string.h>
 #include <strings.h>
 
-enum { PRINCIPAL_MAX = 256, DETAIL_SIZE = 520 };
+enum { PRINCIPAL_MAX = 256 };
 
 /* ---- reading a filter ---- */
 
@@ -113,199 +112,6 @@ bool kl_audit_query_read(const char *vault, const Kluis__V1__AuditFilter *filter
            refuse(out, "period", "", "its start must not be after its end");
 }
 
-/* ---- applying a filter ---- */
-
-uint64_t kl_audit_time_ms(const char *text)
-{
-    const char *digit = strchr(text, '.');
-    uint64_t seconds, ms = 0;
-
-    if (!kl_datetime_parse(text, KL_DATETIME_STRICT, &seconds)) {
-        return 0;
-    }
-    for (uint64_t unit = 100; digit != NULL && isdigit((unsigned char)digit[1]); unit /= 10) {
-        ms += unit * (uint64_t)(*++digit - '0');
-    }
-    return seconds * 1000 + ms;
-}
-
-/* Copies the value that follows `key` in a record's details, or "", without decoding its escapes.
- * A value cannot imitate a key, because its quotes are escaped. */
-static char *detail(const Kluis__V1__AuditRecord *r, const char *key, char out[DETAIL_SIZE])
-{
-    const char *at = strstr(r->details, key);
-    bool escaped = false;
-    size_t n = 0;
-
-    at = at == NULL ? "" : at + strlen(key);
-    for (; at[n] != '\0' && (escaped || at[n] != '"') && n < DETAIL_SIZE - 1; n++) {
-        escaped = !escaped && at[n] == '\\';
-        out[n] = at[n];
-    }
-    out[n] = '\0';
-    return out;
-}
-
-/* Removes the first word from a list with commas and returns it, or NULL at the end. */
-static char *take_word(char **list)
-{
-    char *word = *list;
-    const size_t n = strcspn(word, ",");
-
-    if (word[0] == '\0') {
-        return NULL;
-    }
-    *list += n + (word[n] == ',');
-    word[n] = '\0';
-    return word;
-}
-
-static bool is_summary(const Kluis__V1__AuditRecord *r)
-{
-    return strstr(r->details, "{\"repeated\":\"") == r->details;
-}
-
-bool kl_audit_is_mixed(const Kluis__V1__AuditRecord *r)
-{
-    return is_summary(r) && strstr(r->details, "\"operations\":\"") != NULL;
-}
-
-bool kl_audit_period(const Kluis__V1__AuditRecord *r, uint64_t *from_ms, uint64_t *until_ms)
-{
-    const bool summary = is_summary(r);
-    char text[DETAIL_SIZE];
-
-    *from_ms = kl_audit_time_ms(summary ? detail(r, "\"since\":\"", text) : r->time);
-    *until_ms = summary ? kl_audit_time_ms(detail(r, "\"until\":\"", text)) : *from_ms;
-    return summary;
-}
-
-bool kl_audit_selects_operation(const struct kl_audit_query *q, const char *operation)
-{
-    for (size_t i = 0; i < q->filter.n_operations; i++) {
-        if (strcasecmp(q->filter.operations[i], operation) == 0) {
-            return true;
-        }
-    }
-    return q->filter.n_operations == 0;
-}
-
-bool kl_audit_selects_only_long_term(const struct kl_audit_query *q)
-{
-    for (const struct kl_method *m = kl_methods; m < kl_methods + KL_METHODS; m++) {
-        if (!kl_method_has(m, KL_METHOD_LONG_TERM) &&
-            kl_audit_selects_operation(q, m->audit_name)) {
-            return false;
-        }
-    }
-    return strcasecmp(q->filter.result, "OK") == 0;
-}
-
-/* A redirected call appears only on request, because the leader has its own record of it. */
-bool kl_audit_selects_status(const struct kl_audit_query *q, const char *status)
-{
-    const char *result = q->filter.result;
-
-    return strcasecmp(result, status) == 0 ||
-           (strcmp(status, "NOT_LEADER") != 0 &&
-            (result[0] == '\0' ||
-             (strcasecmp(result, "Failed") == 0 && strcmp(status, "OK") != 0)));
-}
-
-/* Returns true if the operation acts on the kind of object that the query names. */
-static bool selects_kind(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r,
-                         const char *operation)
-{
-    char text[DETAIL_SIZE];
-
-    for (const struct kl_method *m = kl_methods; m < kl_methods + KL_METHODS; m++) {
-        const char *kind = kl_services[m->service].collection;
-
-        if (strcmp(m->audit_name, operation) != 0) {
-            continue;
-        }
-        /* The restore of one object from a vault's backup has the kind in its details. */
-        if (m->service == KL_SERVICE_Backups) {
-            kind = detail(r, "\"kind\":\"", text);
-            return q->collection == NULL || strncmp(q->collection, kind, strlen(kind)) == 0;
-        }
-        return kind != NULL && (q->collection == NULL || strcmp(kind, q->collection) == 0);
-    }
-    return true; /* The operation belongs to a later release. */
-}
-
-static bool selects_call(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r,
-                         const char *operation)
-{
-    return kl_audit_selects_operation(q, operation) &&
-           (q->name[0] == '\0' || selects_kind(q, r, operation));
-}
-
-/* A mixed summary shows one of its statuses, but never combines successes with failures. */
-static bool selects_mixed(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r)
-{
-    const char *result = q->filter.result;
-    char text[DETAIL_SIZE];
-    char *list = detail(r, "\"operations\":\"", text);
-
-    if (result[0] != '\0' && (strcasecmp(result, "OK") == 0) != (strcmp(r->status, "OK") == 0)) {
-        return false;
-    }
-    for (const char *word = take_word(&list); word != NULL; word = take_word(&list)) {
-        if (strcmp(word, "...") == 0 || selects_call(q, r, word)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool selects_text(const char *wanted, const char *text)
-{
-    return wanted[0] == '\0' || strcasecmp(wanted, text) == 0;
-}
-
-static enum kl_audit_match match_subjects(const struct kl_audit_query *q,
-                                          const Kluis__V1__AuditRecord *r)
-{
-    char text[DETAIL_SIZE];
-    char *list = detail(r, "\"subjects\":\"", text);
-    const bool cut = strstr(list, "...") != NULL;
-
-    for (char *vault = take_word(&list); vault != NULL; vault = take_word(&list)) {
-        char *name = vault + strcspn(vault, "/");
-
-        if (*name == '/') {
-            *name++ = '\0';
-        }
-        if (selects_text(q->vault, vault) && selects_text(q->name, name)) {
-            return KL_AUDIT_MATCH;
-        }
-    }
-    return cut ? KL_AUDIT_MAY_MATCH : KL_AUDIT_NO_MATCH;
-}
-
-enum kl_audit_match kl_audit_match(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r)
-{
-    const Kluis__V1__AuditFilter *f = &q->filter;
-    uint64_t from_ms, until_ms;
-    const bool summary = kl_audit_period(r, &from_ms, &until_ms);
-    const bool in_period = until_ms >= f->since_ms && (f->until_ms == 0 || from_ms <= f->until_ms);
-    const bool by_caller = selects_text(f->principal, r->principal) ||
-                           selects_text(f->principal, r->principal_id) ||
-                           selects_text(f->principal, r->app_id);
-    const bool of_kind = kl_audit_is_mixed(r) ? selects_mixed(q, r)
-                                              : selects_call(q, r, r->operation) &&
-                                                    kl_audit_selects_status(q, r->status);
-
-    if (!in_period || !by_caller || !of_kind) {
-        return KL_AUDIT_NO_MATCH;
-    }
-    if (summary && (q->vault[0] != '\0' || q->name[0] != '\0')) {
-        return match_subjects(q, r);
-    }
-    return selects_text(q->name, r->object) ? KL_AUDIT_MATCH : KL_AUDIT_NO_MATCH;
-}
-
 /* ---- gaps ---- */
 
 bool kl_audit_gap(const struct kl_audit_query *q, enum kl_audit_gap kind, uint64_t from_ms,
@@ -327,10 +133,14 @@ bool kl_audit_gap(const struct kl_audit_query *q, enum kl_audit_gap kind, uint64
         [KL_GAP_ROTATED] = {"rotated", "the node's older audit files were rotated out or deleted"},
         [KL_GAP_FILE_MISSING] = {"file_missing",
                                  "an audit file was turned off, was deleted or cannot be read"},
-        [KL_GAP_DROPPED] = {"dropped", "the node could not write some records"},
+        [KL_GAP_DROPPED] = {"dropped", "the node could not write some records, or has crashed"},
         [KL_GAP_SUMMARIZED] = {"summarized",
                                "repeated calls share a summary with other vaults; a cluster "
                                "administrator can see it with kluis audit search"},
+        [KL_GAP_OTHER_GROUP] =
+            {"other_group",
+             "the node does not hold the vault, but may have changed its role assignments; a "
+             "cluster administrator can ask the node with kluis audit search"},
         [KL_GAP_CLOCK] = {"clock", "the cluster time is behind the node's clock, so some records "
                                    "could belong to an earlier vault; a cluster administrator can "
                                    "see them with kluis audit search"},

@@ -13,6 +13,8 @@
 
 enum {
     KL_AUDIT_OPERATIONS_MAX = 32,
+    KL_AUDIT_IDS_MAX = 16,
+    KL_AUDIT_DETAIL_SIZE = 520,
     /* Workers write in batches, so a search allows lines to be this far out of time order. */
     KL_AUDIT_DISORDER_MS = 60000,
 };
@@ -25,6 +27,10 @@ struct kl_audit_query {
     const char *vault;      /* "" selects every vault, and the calls outside vaults. */
     const char *collection; /* Such as "secrets"; NULL selects every kind. */
     const char *name;       /* The object's name, or "". */
+    /* A node adds the ids of the principals that the filter names, because some records have only
+     * one id. It also adds a user's name, which is all that a failed login has; or NULL. */
+    const char *ids[KL_AUDIT_IDS_MAX], *user_name;
+    size_t ids_n;
     /* After a failure: the part of the filter that is invalid, its value, and the rule. */
     const char *field, *value, *rule;
 };
@@ -36,6 +42,7 @@ bool kl_audit_query_read(const char *vault, const Kluis__V1__AuditFilter *filter
 const char *kl_audit_operation_name(size_t i);
 const char *kl_audit_result_name(size_t i);
 
+/* Returns true if a record of this operation can match, also as a variant of a named operation. */
 bool kl_audit_selects_operation(const struct kl_audit_query *q, const char *operation);
 /* Returns true if the long-term audit log receives every record that the query can match. */
 bool kl_audit_selects_only_long_term(const struct kl_audit_query *q);
@@ -49,6 +56,11 @@ enum kl_audit_match {
 /* Compares a record with the query. A summary matches unless it shows that none of its calls does.
  * The caller must have compared the vault, if the record names one. */
 enum kl_audit_match kl_audit_match(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r);
+/* Copies one of a record's details, or "", without decoding its escapes. Returns `out`. */
+char *kl_audit_detail_of(const Kluis__V1__AuditRecord *r, const char *key,
+                         char out[KL_AUDIT_DETAIL_SIZE]);
+/* Returns the part of a role assignment's scope from the vault's name on, or "". */
+const char *kl_audit_scope_in_vault(const char *scope);
 /* Gets the times of a record's first and last call. Returns true if the record is a summary. */
 bool kl_audit_period(const Kluis__V1__AuditRecord *r, uint64_t *from_ms, uint64_t *until_ms);
 /* Returns true for a summary of calls with different operations. */
@@ -71,6 +83,7 @@ enum kl_audit_gap {
     KL_GAP_DROPPED,
     KL_GAP_SUMMARIZED,
     KL_GAP_CLOCK,
+    KL_GAP_OTHER_GROUP,
     KL_GAP_KINDS
 };
 /* Describes the part of a gap that lies in the query's period, or returns false if none does. A

@@ -15,7 +15,6 @@
 #include "server/audit/search.h"
 #include "server/audit/streams.h"
 #include "server/runtime/clock.h"
-#include "server/runtime/log.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -147,24 +146,14 @@ static bool may_protect_reserve(const struct kl_audit *a, const char *data_dir)
 static void check_space(struct kl_audit *a, size_t n)
 {
     const bool was_low = atomic_load(&a->summarizes_reads);
-    uint64_t free_bytes;
-    bool low;
+    uint64_t free_bytes = UINT64_MAX;
 
     a->unchecked += n;
-    if (!a->protects_reserve || (!was_low && a->unchecked < SPACE_CHECK_BYTES)) {
-        return;
-    }
-    a->unchecked = 0;
-    free_bytes = kl_trail_free_bytes(&a->file.trail, was_low ? 0 : UINT64_MAX);
-    low = free_bytes < KL_STORE_BALLAST;
-    atomic_store(&a->summarizes_reads, low);
-    atomic_store(&a->repeats.no_space, free_bytes < RESERVE_MIN);
-    if (low && !was_low) {
-        kl_log(KL_LOG_WARN, "audit",
-               "repeated reads are summarized, because the disk is nearly full; free space or move "
-               "audit_file to another file system");
-    } else if (was_low && !low) {
-        kl_log(KL_LOG_INFO, "audit", "the disk has space, so every read is recorded again");
+    if (a->protects_reserve && (was_low || a->unchecked >= SPACE_CHECK_BYTES)) {
+        a->unchecked = 0;
+        atomic_store(&a->summarizes_reads,
+                     kl_trail_space_is_low(&a->file.trail, was_low, &free_bytes));
+        atomic_store(&a->repeats.no_space, free_bytes < RESERVE_MIN);
     }
 }
 
@@ -481,8 +470,7 @@ static enum kl_status begin_run(struct kl_audit *a, const struct kl_audit_option
 
     if (st != KL_OK) {
         (void)snprintf(err, err_len, "cannot open the long-term audit log: %s",
-                       st == KL_TOO_LARGE ? "the path of the audit file is too long"
-                                          : "out of memory");
+                       st == KL_TOO_LARGE ? "data_dir is too long" : "out of memory");
         return st;
     }
     if (kl_coverage_run_was_cut(&a->coverage)) {

@@ -41,7 +41,7 @@ struct kl_audit_options {
     size_t file_max;  /* The file is rotated before it would exceed this many bytes. */
     /* Number of rotated files to keep, 0 to KL_AUDIT_FILES_MAX. PATH.1 is the newest. */
     unsigned files_max;
-    size_t long_term_bytes; /* The size limit of the long-term log, or 0 for no such log. */
+    size_t long_term_bytes; /* The size limit of the long-term log in data_dir, or 0 for none. */
     uint64_t long_term_ms;  /* How far back that log must reach. */
     enum kl_audit_format format;
     bool to_syslog; /* Also send records to syslog, with facility authpriv and severity info. */
@@ -168,9 +168,9 @@ void kl_audit_free(struct kl_audit *audit);
 
 /* ---- the long-term log ---- */
 
-/* Writes the path of the long-term log that belongs to the audit file `path`, followed by `suffix`.
- * Returns false if it does not fit. */
-bool kl_audit_long_term_path(const char *path, const char *suffix, char *out, size_t size);
+/* These are relative to the data directory. */
+#define KL_AUDIT_LONG_TERM_DIR  "long-term-audit"
+#define KL_AUDIT_LONG_TERM_FILE KL_AUDIT_LONG_TERM_DIR "/audit.log"
 
 struct kl_audit_usage {
     unsigned percent; /* The part of the size limit that the records of long_term_ms take. */
@@ -200,6 +200,7 @@ struct kl_audit_found {
     const char *method, *subject;
     /* Its vault and object are the parts of the subject, even for a call outside any vault. */
     Kluis__V1__AuditRecord record;
+    bool vault_in_details; /* The vault comes from the details instead. */
     enum kl_audit_match match;
 };
 

@@ -39,21 +39,6 @@ struct kl_long_term {
 
 /* ---- opening and closing ---- */
 
-static bool path_in_folder(const char *path, const char *prefix, const char *suffix, char *out,
-                           size_t size)
-{
-    const char *slash = strrchr(path, '/');
-    const int dir_len = slash == NULL ? 0 : (int)(slash + 1 - path);
-
-    return (size_t)snprintf(out, size, "%.*slong-term-audit/%s%s%s", dir_len, path, prefix,
-                            path + dir_len, suffix) < size;
-}
-
-bool kl_audit_long_term_path(const char *path, const char *suffix, char *out, size_t size)
-{
-    return path_in_folder(path, "", suffix, out, size);
-}
-
 static void make_folder(const char *path)
 {
     char copy[PATH_MAX];
@@ -93,8 +78,9 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, struct kl_lon
     struct kl_long_term *l;
     enum kl_status st;
 
-    if (!kl_audit_long_term_path(o->path, "", path, sizeof path) ||
-        !path_in_folder(o->path, "coverage-of-", "", coverage_path, sizeof coverage_path)) {
+    if (snprintf(path, PATH_MAX, "%s/" KL_AUDIT_LONG_TERM_FILE, o->data_dir) >= PATH_MAX ||
+        snprintf(coverage_path, PATH_MAX, "%s/" KL_AUDIT_LONG_TERM_DIR "/search-coverage",
+                 o->data_dir) >= PATH_MAX) {
         return KL_TOO_LARGE;
     }
     l = kl_calloc(1, sizeof *l);

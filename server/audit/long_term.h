@@ -1,8 +1,8 @@
 /*
  * The long-term audit log holds a second copy of the rare records, such as deletions and changes of
- * access, so that routine calls cannot rotate them out. For DIR/NAME, it is DIR/long-term-audit/NAME
- * with its own rotated files, hash chain and coverage. The folder keeps the copies away from
- * logrotate and from scripts that read DIR/NAME*.
+ * access, so that routine calls cannot rotate them out. It has its own rotated files, hash chain and
+ * coverage. Its folder is always in the data directory, away from logrotate and from the scripts
+ * that handle the audit files.
  *
  * A line is that of the audit file with one more member, "copy_of":"FIRST_MS-END". It gives the time
  * of the first record in the file that has the original, and the offset of the original's end. A

@@ -41,14 +41,10 @@ static const char summary_word[] = "since\""; /* Every summary of several calls 
 
 /* The bytes that precede a value in one format. */
 struct keys {
-    const char *subject, *method, *status, *callers[3];
+    const char *subject, *method, *status;
 };
-static const struct keys kluis_keys = {"subject\":\"",
-                                       "method\":\"",
-                                       "status\":\"",
-                                       {"principal\":\"", "principal_id\":\"", "app_id\":\""}};
-static const struct keys azure_keys = {
-    "{\"id\":\"", "Uri\":\"", "status\":\"", {"upn\":\"", "objectidentifier\":\"", "appid\":\""}};
+static const struct keys kluis_keys = {"subject\":\"", "method\":\"", "status\":\""};
+static const struct keys azure_keys = {"{\"id\":\"", "Uri\":\"", "status\":\""};
 
 /* Describes which records of the long-term log the search has already found in the audit files. */
 struct originals {
@@ -66,9 +62,11 @@ struct step {
     char long_before[KL_AUDIT_TIME_LEN + 1];
     uint64_t lost_ms; /* The time of the previous line, if it reported lost records. */
     unsigned parsed;
-    /* A matching line of a single call has all of the words, and one of the methods if any. */
-    const char *words[4], *methods[KL_METHODS];
-    size_t words_n, methods_n;
+    /* A matching line of a single call has all of the words, and one entry of each other list. */
+    const char *words[3], *methods[KL_METHODS], *principals[KL_AUDIT_IDS_MAX + 2];
+    size_t words_n, methods_n, principals_n;
+    char quoted_principal[VALUE_SIZE];
+    char name_end[VALUE_SIZE]; /* The object's name and a quote. */
 };
 
 /* ---- the raw bytes of many lines ---- */
@@ -106,15 +104,45 @@ static bool contains(const char *text, size_t n, const char *word)
     return false;
 }
 
+/* Returns true if the text has one of the words, or if there are none. */
+static bool contains_any(const char *text, size_t n, const char *const *words, size_t words_n)
+{
+    for (size_t i = 0; i < words_n; i++) {
+        if (contains(text, n, words[i])) {
+            return true;
+        }
+    }
+    return words_n == 0;
+}
+
+static void choose_principals(struct step *step)
+{
+    const struct kl_audit_query *q = step->s->query;
+
+    /* A name with escapes does not appear literally. */
+    if (q->filter.principal[0] == '\0' || strpbrk(q->filter.principal, "\"\\") != NULL) {
+        return;
+    }
+    (void)snprintf(step->quoted_principal, VALUE_SIZE, "\"%s\"", q->filter.principal);
+    step->principals[step->principals_n++] = step->quoted_principal;
+    for (size_t i = 0; i < q->ids_n; i++) {
+        step->principals[step->principals_n++] = q->ids[i];
+    }
+    if (q->user_name != NULL) {
+        step->principals[step->principals_n++] = q->user_name;
+    }
+}
+
 static void choose_words(struct step *step)
 {
     const struct kl_audit_query *q = step->s->query;
-    const char *const words[] = {q->name, q->filter.principal, q->vault, q->filter.result};
+    const char *const words[] = {q->name, q->vault, q->filter.result};
 
+    choose_principals(step);
+    (void)snprintf(step->name_end, VALUE_SIZE, "%s\"", q->name);
     for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {
-        /* A word with escapes and the result "Failed" do not appear literally. */
-        if (words[i][0] != '\0' && strpbrk(words[i], "\"\\") == NULL &&
-            strcasecmp(words[i], "Failed") != 0) {
+        /* The result "Failed" does not appear literally. */
+        if (words[i][0] != '\0' && strcasecmp(words[i], "Failed") != 0) {
             step->words[step->words_n++] = words[i];
         }
     }
@@ -133,16 +161,14 @@ static void choose_words(struct step *step)
 /* Returns true if the lines have no match, no summary and no report of lost records. */
 static bool is_irrelevant(const struct step *step, const char *lines, size_t n)
 {
-    bool has_words = true, has_method = step->methods_n == 0;
+    bool has_words = true;
 
     for (size_t i = 0; has_words && i < step->words_n; i++) {
         has_words = contains(lines, n, step->words[i]);
     }
-    for (size_t i = 0; has_words && !has_method && i < step->methods_n; i++) {
-        has_method = contains(lines, n, step->methods[i]);
-    }
-    return !(has_words && has_method) && !contains(lines, n, summary_word) &&
-           !contains(lines, n, "lost\"");
+    has_words = has_words && contains_any(lines, n, step->methods, step->methods_n) &&
+                contains_any(lines, n, step->principals, step->principals_n);
+    return !has_words && !contains(lines, n, summary_word) && !contains(lines, n, "lost\"");
 }
 
 /* Checks the block of whole lines that ends at `end`, and stores its start. Returns that start if
@@ -198,19 +224,11 @@ static bool is_in_vault(const char *subject, const char *vault)
     return n == 0 || (strncasecmp(name, vault, n) == 0 && (name[n] == '/' || name[n] == '\0'));
 }
 
-static bool may_be_caller(const char *line, const struct keys *keys, const char *wanted)
+static bool has_in_details(const char *line, const char *word)
 {
-    enum { UUID_LEN = 36 };
-    const size_t n = strlen(wanted) == UUID_LEN ? 3 : 1;
-    char value[VALUE_SIZE];
+    const char *details = strstr(line, "details\":{");
 
-    for (size_t i = 0; i < n; i++) {
-        if (raw_value(line, keys->callers[i], value) &&
-            (strcasecmp(value, wanted) == 0 || strchr(value, '\\') != NULL)) {
-            return true;
-        }
-    }
-    return false;
+    return details != NULL && contains(details, strlen(details), word);
 }
 
 /* Returns false if the line of a single call cannot match. */
@@ -222,10 +240,12 @@ static bool is_candidate(const struct step *step, const char *line, const struct
     const struct kl_method *method = NULL;
     char value[VALUE_SIZE];
 
-    if ((q->name[0] != '\0' && (slash == NULL || strcasecmp(slash + 1, q->name) != 0)) ||
-        !is_in_vault(subject, q->vault) || strcmp(step->s->reached, step->since) < 0 ||
+    if ((q->name[0] != '\0' && (slash == NULL || strcasecmp(slash + 1, q->name) != 0) &&
+         !has_in_details(line, step->name_end)) ||
+        (!is_in_vault(subject, q->vault) && !has_in_details(line, q->vault)) ||
+        strcmp(step->s->reached, step->since) < 0 ||
         (q->filter.until_ms != 0 && strcmp(step->s->reached, step->until) > 0) ||
-        (q->filter.principal[0] != '\0' && !may_be_caller(line, keys, q->filter.principal))) {
+        !contains_any(line, strlen(line), step->principals, step->principals_n)) {
         return false;
     }
     if (q->filter.n_operations != 0 && raw_value(line, keys->method, value)) {
@@ -300,9 +320,24 @@ static void read_members(const json_t *json, struct kl_audit_found *found)
     write_details(azure == NULL ? json : azure, r->time, r->details);
 }
 
+/* Finds the record's vault in a role's scope, in the detail that a checked backup has, or else at
+ * the start of the subject. */
+static void read_vault(struct kl_audit_found *found)
+{
+    char text[KL_AUDIT_DETAIL_SIZE];
+    const char *name = kl_audit_scope_in_vault(kl_audit_detail_of(&found->record, "scope", text));
+
+    name = name[0] == '\0' && found->subject[0] == '\0'
+               ? kl_audit_detail_of(&found->record, "vault", text)
+               : name;
+    found->vault_in_details = name[0] != '\0';
+    name = found->vault_in_details ? name : found->subject;
+    (void)snprintf(found->record.vault, VALUE_SIZE, "%.*s", (int)strcspn(name, "/"), name);
+}
+
 /* Parses a line and passes a match to the search's callback; returns false if the callback ends the
  * step. A crash can leave a partial line, which counts as a lost record. */
-static bool show(struct kl_audit_search *s, const char *line)
+static bool show(struct kl_audit_search *s, const char *line, bool summary)
 {
     json_t *json = json_loads(line, 0, NULL);
     struct kl_audit_found found = {.place = s->place, .record = KLUIS__V1__AUDIT_RECORD__INIT};
@@ -324,8 +359,10 @@ static bool show(struct kl_audit_search *s, const char *line)
     name = object_of(found.subject, kl_audit_operation(found.method, operation));
     found.record.object = (char *)(uintptr_t)name;
     found.subject = behind(found.subject, scheme);
-    (void)snprintf(vault, sizeof vault, "%.*s", (int)strcspn(found.subject, "/"), found.subject);
-    found.match = kl_audit_match(s->query, &found.record);
+    read_vault(&found);
+    found.match = summary || is_in_vault(vault, s->query->vault)
+                      ? kl_audit_match(s->query, &found.record)
+                      : KL_AUDIT_NO_MATCH;
     more = found.match == KL_AUDIT_NO_MATCH || s->see(s->arg, &found);
     json_decref(json);
     return more;
@@ -422,7 +459,7 @@ static bool examine(struct step *step, const char *line)
     if (!summary && !is_candidate(step, rest, keys, subject)) {
         return true;
     }
-    return step->parsed++ < PARSED_MAX && show(s, line);
+    return step->parsed++ < PARSED_MAX && show(s, line, summary);
 }
 
 /* Scans backwards through the n bytes that end at s->place, and updates s->place as it goes. `text`

@@ -205,7 +205,7 @@ bool kl_trail_has_room(struct kl_trail *t, size_t n)
             (errno != ENOSPC && errno != EDQUOT && errno != EIO && errno != EROFS));
 }
 
-bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low)
+bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low, uint64_t *free_bytes)
 {
     struct statvfs fs;
     bool low;
@@ -214,7 +214,8 @@ bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low)
         return was_low;
     }
     /* A file system without a size limit reports no blocks. */
-    low = fs.f_blocks != 0 && (uint64_t)fs.f_bavail * fs.f_frsize < KL_STORE_BALLAST;
+    *free_bytes = fs.f_blocks == 0 ? UINT64_MAX : (uint64_t)fs.f_bavail * fs.f_frsize;
+    low = *free_bytes < KL_STORE_BALLAST;
     if (low && !was_low) {
         kl_log(KL_LOG_WARN, "audit",
                "repeated reads are summarized, because the disk is nearly full; free space or move "

@@ -13,6 +13,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 #include <sys/types.h>
 
 struct kl_trail {
@@ -46,8 +47,8 @@ KL_MUST_USE bool kl_trail_write(struct kl_trail *t, const void *lines, size_t n)
 /* Returns true if the disk has room for n more bytes, or if the file system cannot report that. */
 bool kl_trail_has_room(struct kl_trail *t, size_t n);
 /* Returns true if the disk has less free space than a store's reserve, or `was_low` if that is
- * unknown. It logs a change. */
-bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low);
+ * unknown. It logs a change, and sets *free_bytes if that is known. */
+bool kl_trail_space_is_low(const struct kl_trail *t, bool was_low, uint64_t *free_bytes);
 /* Copies the last line to `out`, or as much of its end as fits. Returns the length, or 0 if there
  * is no line. */
 size_t kl_trail_last(const struct kl_trail *t, char *out, size_t room);

@@ -239,6 +239,10 @@ struct kl_call {
     /* A certificate that an internal CA has signed for this call, or NULL. The dispatcher adds it to
      * the audit record if the call has succeeded or proposed a command. */
     Kluis__V1__AuditedCertificate *issued;
+    /* For the audit record of a lifetime action: the method whose work it does, or NULL, and the
+     * reason why that work has failed although the call succeeds. */
+    const struct kl_method *effect;
+    enum kl_status effect_status;
     char note[512]; /* A message that the dispatcher logs when the call ends. */
     bool alarming;  /* If true, `note` is logged as a warning. */
     void *state;    /* Data that the handler keeps between steps, in the arena. */

@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "server/retention/cleaner.h"
+#include "server/retention/purge_audit.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
@@ -36,6 +37,7 @@ struct kl_scheduler {
     uint64_t step_us; /* How long the last proposal took; 0 when no work remains. */
     atomic_uint_least64_t purged;
     struct kl_cleaner cleaner;
+    struct kl_purge_audit *audit;
 
     /* Guards the members below, because proposals complete on the group's thread. */
     pthread_mutex_t lock;
@@ -53,6 +55,7 @@ static void drop(struct kl_scheduler *s)
     (void)pthread_mutex_unlock(&s->lock);
     if (last) {
         (void)pthread_mutex_destroy(&s->lock);
+        kl_purge_audit_free(s->audit);
         kl_free(s);
     }
 }
@@ -121,9 +124,9 @@ static void proposed(struct kl_proposal *p, enum kl_status status, uint64_t inde
     const uint64_t paced_us = s->proposed_us + s->batch * PACE_US;
     const uint64_t at_us = paced_us > now && kl_group_in_demand(s->options.group) ? paced_us : now;
 
-    (void)index;
     s->step_us = now - s->proposed_us;
     if (s->purging) {
+        kl_purge_audit_end(s->audit, status, index, count);
         atomic_fetch_add(&s->purged, count);
     }
     if (count == 0) {
@@ -224,17 +227,21 @@ void kl_scheduler_tick(struct kl_scheduler *s)
         /* Nothing is due now, so next_ms is in the future and the subtraction cannot wrap. */
         look_in(s, next_ms - wall_ms);
     }
+    s->purging = st == KL_OK && is_purge(kl_buf_bytes(&command));
+    st = s->purging ? kl_purge_audit_begin(s->audit, kl_buf_bytes(&command)) : st;
     if (st != KL_OK) {
         kl_buf_wipe(&command);
         return;
     }
-    s->purging = is_purge(kl_buf_bytes(&command));
     s->proposal =
         (struct kl_proposal){.command = command, .upkeep = true, .done = proposed, .arg = s};
     s->proposed_us = kl_clock_mono_us(s->options.clock);
     begin(s);
     st = kl_group_propose(s->options.group, &s->proposal);
     if (st != KL_OK) { /* The proposal queue is full; a later tick retries. */
+        if (s->purging) {
+            kl_purge_audit_end(s->audit, st, 0, 0);
+        }
         kl_buf_wipe(&s->proposal.command);
         end(s);
         drop(s);
@@ -253,6 +260,13 @@ enum kl_status kl_scheduler_new(const struct kl_scheduler_options *options,
 
     if (s == NULL) {
         return KL_NO_MEMORY;
+    }
+    if (options->audit != NULL && kl_audit_is_on(options->audit)) {
+        s->audit = kl_purge_audit_new(options->audit, options->group);
+        if (s->audit == NULL) {
+            kl_free(s);
+            return KL_NO_MEMORY;
+        }
     }
     s->options = *options;
     if (s->options.period_ms == 0) {

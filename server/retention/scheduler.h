@@ -11,11 +11,13 @@
 
 #include "server/raft/group/group.h"
 
+struct kl_audit;
 struct kl_scheduler;
 
 struct kl_scheduler_options {
     struct kl_group *group;
     const struct kl_clock *clock;
+    struct kl_audit *audit; /* Receives a record of each purge. May be NULL. */
     /* Returns true while the cluster time is in doubt. Nothing is purged then, but records that
      * were purged earlier are still collected. If NULL, purges are never held. */
     bool (*held)(void *ctx);

@@ -214,6 +214,9 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
             kl_details_add(out, "unchanged", "true");
         }
     }
+    if (call->effect != NULL) {
+        kl_details_add(out, "effect", call->effect->audit_name);
+    }
     if (has_created_user(call)) {
         kl_details_add(out, "created", "true");
     }
@@ -302,7 +305,7 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
     record->time_ms = wall_ms;
     record->remote = w->origin.remote;
     record->method = w->call.route->method->path;
-    record->status = kl_status_name(status);
+    record->status = kl_status_name(status == KL_OK ? w->call.effect_status : status);
     record->duration_us = w->entered_us - w->arrived_us;
     record->caller_gone = kl_caller_gone(w);
     if (w->head.request_id.len == KL_ID_LEN) {

@@ -102,7 +102,7 @@ endfunction()
 
 foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
-    audit/audit_repeats audit/audit_search
+    audit/audit_history audit/audit_repeats audit/audit_search
     backup/archive backup/archive_model
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model

@@ -43,7 +43,7 @@ BEGIN {
     row("server/gateway", "proto/* common/* server/topology/* common/os/* server/http/* server/template/template.h common/net/* server/auth/* server/crypto/* server/handlers/* server/identity/* server/rpc/* " \
         "server/peers/* server/runtime/* *.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")
     row("server/metrics", "common/* common/http/* server/http/http.h server/runtime/*", "-^(raft|uv)\\.h$|^(leveldb|nng|raft)/")
-    row("server/retention", "proto/* common/* server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
+    row("server/retention", "proto/* common/* server/audit/audit.h server/topology/* server/core/* server/raft/* server/runtime/* *.pb-c.h", no_net)
     row("server/node", "proto/* common/* server/topology/* common/fetch/* common/os/* common/net/* server/audit/* server/auth/* server/config/* server/core/* " \
         "server/crypto/* server/gateway/* server/handlers/* server/identity/* server/peers/* server/moves/* server/raft/* server/retention/* " \
         "server/hsm/hsm.h server/hsm/keys.h server/http/* server/metrics/* server/rpc/* " \

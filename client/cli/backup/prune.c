@@ -1,6 +1,7 @@
 /* Decides which old backups `kluis backup run --keep` removes; see prune.h. */
 #include "client/cli/backup/prune.h"
 
+#include "client/cli/rpc/rpc.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
 
@@ -157,8 +158,31 @@ int kl_cli_history_add(struct kl_cli_history *h)
 
 /* ---- removing old backups ---- */
 
+/* Has the removal of a vault's backup audited beforehand, unless the node is too old for that. */
+static int announce_removal(const struct kl_cli_history *h, const char *name)
+{
+    Kluis__V1__BackupPruneRequest request = KLUIS__V1__BACKUP_PRUNE_REQUEST__INIT;
+    void *response = NULL;
+    enum kluis_status st;
+
+    request.vault = kl_cli_pb(h->subject);
+    request.file = kl_cli_pb(name);
+    st = kl_cli_rpc(h->cli, KL_RPC(Backups, Prune), &request, NULL, 0, &response);
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return st == KLUIS_OK || st == KLUIS_UNIMPLEMENTED
+               ? KL_CLI_OK
+               : kl_cli_complain(h->cli, kl_cli_failed(h->cli, st),
+                                 "%s/%s was kept, because its removal could not be audited", h->dir,
+                                 name);
+}
+
 static int remove_file(const struct kl_cli_history *h, const char *name)
 {
+    const int code = h->created_ms == 0 ? KL_CLI_OK : announce_removal(h, name);
+
+    if (code != KL_CLI_OK) {
+        return code;
+    }
     if (unlinkat(h->fd, name, 0) != 0 && errno != ENOENT) {
         return failed(h, "remove", name);
     }

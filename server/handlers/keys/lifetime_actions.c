@@ -153,6 +153,8 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
     uint64_t day_ms = 0;
     enum kl_status st = kl_field_object(call, req->vault, req->name);
 
+    call->effect = NULL;
+    call->effect_status = KL_OK;
     if (st == KL_OK && req->kind != KL_KIND_KEY && req->kind != KL_KIND_CERTIFICATE) {
         st =
             kl_call_field(call, KL_INVALID_ARGUMENT, "kind", "the kind must be key or certificate");
@@ -181,6 +183,7 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
              due.request ? "its signing request waits to be signed and merged" : "");
         return kl_plan_acted(call, 0, NULL, plan);
     }
+    call->effect = req->kind == KL_KIND_KEY ? KL_RPC(Keys, Rotate) : KL_RPC(Certificates, Create);
     if (st == KL_OK && !planned) {
         note(call, false, "is being renewed according to its policy", "");
         st =
@@ -189,5 +192,6 @@ enum kl_status kl_plan_internal_act(struct kl_call *call, struct kl_plan *plan)
     if (st == KL_OK || kl_status_info(st)->retry_safe) {
         return st;
     }
+    call->effect_status = st;
     return plan_retry(call, st, &due, day_ms, &failure, plan);
 }

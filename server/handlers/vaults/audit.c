@@ -15,6 +15,9 @@
 
 #include "common/names.h"
 
+#include "server/identity/metadata.h"
+#include <strings.h>
+
 enum {
     PLACE_LEN = 16,
     READ_MAX = 32 << 20,
@@ -72,15 +75,57 @@ static uint64_t by_own_clock(const struct kl_node_view *node, uint64_t time_ms)
 
 /* ---- records ---- */
 
-/* Returns true if the record's subject starts with a vault's name, rather than with the name of a
- * principal or role. */
-static bool is_about_vault(const struct kl_audit_found *found)
+/* Says how a record belongs to the vault that it seems to name. */
+enum relation {
+    UNRELATED,  /* The name is that of a principal or role. */
+    INCIDENTAL, /* The call is a search or a step of another call; it appears only on request. */
+    ADMINISTRATIVE, /* The call may be about any vault that has had the name. */
+    DIRECT,
+};
+
+static enum relation relation_of(const struct kl_audit_found *found)
 {
     const struct kl_route *route = kl_route_find(found->method);
+    const struct kl_method *m = route == NULL ? NULL : route->method;
 
-    return kl_audit_is_mixed(&found->record) ||
-           (route != NULL &&
-            (route->scope == KL_SCOPE_VAULT || route->permission == KL_PERMISSION_VAULT_CREATE));
+    if (kl_audit_is_mixed(&found->record) || found->vault_in_details ||
+        m == KL_RPC(Internal, Act) ||
+        (route != NULL &&
+         (route->scope == KL_SCOPE_VAULT || route->permission == KL_PERMISSION_VAULT_CREATE))) {
+        return DIRECT;
+    }
+    if (m == KL_RPC(Moves, Resolve) || m == KL_RPC(Backups, DeleteRevocation)) {
+        return ADMINISTRATIVE;
+    }
+    return m == KL_RPC(Audit, Search) || m == KL_RPC(Internal, PlaceVault) ||
+                   m == KL_RPC(Internal, ReleaseVault)
+               ? INCIDENTAL
+               : UNRELATED;
+}
+
+/* Returns the weakest relation to the vault that a record of this search may have. */
+static enum relation relation_needed(const struct page *p)
+{
+    if (p->query.vault[0] == '\0') {
+        return UNRELATED;
+    }
+    return p->vault != NULL                    ? DIRECT
+           : p->query.filter.n_operations == 0 ? ADMINISTRATIVE
+                                               : INCIDENTAL;
+}
+
+/* Returns true for a role's scope with the vault's name in another subscription or resource group. */
+static bool has_foreign_scope(const Kluis__Store__VaultRecord *vault,
+                              const Kluis__V1__AuditRecord *r)
+{
+    char scope[KL_AUDIT_DETAIL_SIZE];
+    struct kl_realm realm;
+    const char *rule;
+
+    return kl_audit_detail_of(r, "scope", scope)[0] != '\0' &&
+           (kl_realm_parse(scope, &realm, &rule) != KL_OK ||
+            strcasecmp(realm.subscription, vault->subscription) != 0 ||
+            strcasecmp(realm.group, vault->resource_group) != 0);
 }
 
 /* Returns true for the call that starts a search and reads no records. It would otherwise be the
@@ -100,6 +145,9 @@ static bool is_visible(struct page *p, const struct kl_audit_found *found)
     const bool summary = kl_audit_period(r, &from_ms, &until_ms);
     uint8_t id[KL_ID_LEN];
 
+    if (has_foreign_scope(p->vault, r)) {
+        return false;
+    }
     if (kl_hex_decode(r->vault_id, id, sizeof id) == KL_OK) {
         const bool same = kl_bytes_eq(kl_pb_view(p->vault->vault_id), kl_bytes_of(id, sizeof id));
 
@@ -133,11 +181,12 @@ static void hide_subjects(char *details)
 static bool add_record(void *arg, const struct kl_audit_found *found)
 {
     const Kluis__V1__AuditRecord *from = &found->record;
-    const bool in_vault = is_about_vault(found);
+    const enum relation relation = relation_of(found);
+    char effect[KL_AUDIT_DETAIL_SIZE];
     struct page *p = arg;
     Kluis__V1__AuditRecord *to;
 
-    if ((!in_vault && p->query.vault[0] != '\0') || only_lists_nodes(p, from) ||
+    if (relation < relation_needed(p) || only_lists_nodes(p, from) ||
         (p->vault != NULL && !is_visible(p, found))) {
         return true;
     }
@@ -149,15 +198,17 @@ static bool add_record(void *arg, const struct kl_audit_found *found)
     to->time = kl_arena_text(p->arena, from->time);
     to->principal = kl_arena_text(p->arena, from->principal);
     to->remote = kl_arena_text(p->arena, from->remote);
-    to->operation = kl_arena_text(p->arena, from->operation);
-    to->object = kl_arena_text(p->arena, in_vault ? from->object : found->subject);
+    to->operation = kl_arena_text(
+        p->arena, kl_audit_detail_of(from, "effect", effect)[0] == '\0' ? from->operation : effect);
+    to->object = kl_arena_text(
+        p->arena, relation == DIRECT && !found->vault_in_details ? from->object : found->subject);
     to->status = kl_arena_text(p->arena, from->status);
     to->principal_id = kl_arena_text(p->arena, from->principal_id);
     to->app_id = kl_arena_text(p->arena, from->app_id);
     to->vault_id = kl_arena_text(p->arena, from->vault_id);
     to->details = kl_arena_text(p->arena, from->details);
     if (p->vault == NULL) {
-        to->vault = kl_arena_text(p->arena, in_vault ? from->vault : "");
+        to->vault = kl_arena_text(p->arena, relation != UNRELATED ? from->vault : "");
     } else if (from->vault[0] == '\0') {
         hide_subjects(to->details);
     }
@@ -217,6 +268,13 @@ static bool add_removed(void *arg, const Kluis__Store__NodeRecord *record)
     return true;
 }
 
+static bool asks_for_assignments(const struct kl_audit_query *q)
+{
+    return q->filter.n_operations != 0 &&
+           (kl_audit_selects_operation(q, KL_RPC(Roles, Assign)->audit_name) ||
+            kl_audit_selects_operation(q, KL_RPC(Roles, Unassign)->audit_name));
+}
+
 /* A node that no longer holds a vault cannot check the permissions for List. The cluster does not
  * remember every group of a vault, so after a move any other node may have records. */
 enum kl_status kl_audit_list_nodes(const struct kl_node_view *node, struct kl_arena *arena,
@@ -240,8 +298,10 @@ enum kl_status kl_audit_list_nodes(const struct kl_node_view *node, struct kl_ar
         }
         if (r->group == 0 || node->votes(node->ctx, (uint16_t)r->group, info->node_id)) {
             add_node(&list, info->node_id, info->name, info->client_address, NULL);
-        } else if (r->n_earlier_groups != 0 &&
-                   kl_audit_gap(query, KL_GAP_MOVED, 0, moved_ms, &gap)) {
+        } else if ((asks_for_assignments(query) && node->votes(node->ctx, 0, info->node_id) &&
+                    kl_audit_gap(query, KL_GAP_OTHER_GROUP, 0, 0, &gap)) ||
+                   (r->n_earlier_groups != 0 &&
+                    kl_audit_gap(query, KL_GAP_MOVED, 0, moved_ms, &gap))) {
             add_node(&list, info->node_id, info->name, "", &gap);
         }
     }
@@ -274,6 +334,67 @@ static enum kl_status add_earlier_groups(struct kl_call *call,
         *moved_ms = by_own_clock(call->node, move->switch_ms);
     }
     return st == KL_NOT_FOUND ? KL_OK : st;
+}
+
+/* ---- the ids of the filter's principal ---- */
+
+static void add_id(struct page *p, const char *id)
+{
+    if (id[0] != '\0' && p->query.ids_n < KL_AUDIT_IDS_MAX) {
+        const char *copy = kl_arena_text(p->arena, id);
+
+        p->query.ids[p->query.ids_n] = copy;
+        p->query.ids_n += copy[0] != '\0';
+    }
+}
+
+static bool note_ids(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
+{
+    const Kluis__Item__Principal *principal = value;
+    struct page *p = arg;
+    const char *wanted = p->query.filter.principal;
+
+    (void)record;
+    if (strcasecmp(wanted, principal->name) == 0 || strcasecmp(wanted, principal->id) == 0 ||
+        strcasecmp(wanted, principal->app_id) == 0) {
+        add_id(p, principal->id);
+        add_id(p, principal->app_id);
+        if (principal->kind == KL_PRINCIPAL_USER) {
+            const char *name = kl_arena_text(p->arena, principal->name);
+
+            p->query.user_name = name[0] == '\0' ? NULL : name;
+        }
+    }
+    return true;
+}
+
+static bool note_group_id(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
+{
+    const Kluis__Item__PrincipalGroup *group = value;
+    struct page *p = arg;
+
+    (void)record;
+    if (strcasecmp(p->query.filter.principal, group->name) == 0) {
+        add_id(p, group->id);
+    }
+    return true;
+}
+
+/* This reads all principals, because services can share a name and have no index by name. */
+static enum kl_status find_ids(const struct kl_node_view *node, struct page *p)
+{
+    struct kl_group *metadata = node->group(node->ctx, 0);
+    struct kl_read read;
+    enum kl_status st = metadata == NULL ? KL_UNAVAILABLE : kl_group_read_local(metadata, &read);
+
+    if (st == KL_OK) {
+        st = kl_item_scan(&read.view, kl_metadata_id(), KL_ITEM_PRINCIPAL, "", note_ids, p);
+        st = st == KL_OK ? kl_item_scan(&read.view, kl_metadata_id(), KL_ITEM_PRINCIPAL_GROUP, "",
+                                        note_group_id, p)
+                         : st;
+        kl_group_read_local_end(metadata, &read);
+    }
+    return st;
 }
 
 /* ---- the calls ---- */
@@ -314,6 +435,7 @@ static enum kl_status fill_page(struct kl_call *call, struct page *p)
         return KL_NO_MEMORY;
     }
     st = st == KL_OK && r->filtered ? count_replacements(call->node, &search->replacements) : st;
+    st = st == KL_OK && p->query.filter.principal[0] != '\0' ? find_ids(call->node, p) : st;
     st = st == KL_OK ? kl_audit_search(call->node->audit, search) : st;
     if (st == KL_NOT_FOUND) {
         r->no_file = true;

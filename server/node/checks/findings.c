@@ -158,9 +158,8 @@ static void check_audit(struct kl_node *node, struct kl_finding_list *list)
     (void)snprintf(key, sizeof key, "%s.key", path);
     if (has_file && c->audit_format == KL_CONFIG_AUDIT_AZURE) {
         look_for(list, KL_CHECK_AUDIT_KEY, key, "rewrite its audit log");
-        if (kl_audit_long_term_path(path, ".key", key, sizeof key)) {
-            look_for(list, KL_CHECK_AUDIT_KEY, key, "rewrite its long-term audit log");
-        }
+        (void)snprintf(key, sizeof key, "%s/" KL_AUDIT_LONG_TERM_FILE ".key", c->data_dir);
+        look_for(list, KL_CHECK_AUDIT_KEY, key, "rewrite its long-term audit log");
     }
 }
 

@@ -243,6 +243,7 @@ static struct kl_group_work *work_new(struct kl_reconciler *s, uint16_t id, stru
     const struct kl_scheduler_options so = {
         .group = group,
         .clock = env->clock,
+        .audit = env->view->audit,
         .held = s->o.purges_held,
         .held_ctx = env->ctx,
         .period_ms = s->o.purge_period_ms,

@@ -31,7 +31,7 @@ int fstatvfs(int fildes, struct statvfs *buf)
 }
 
 struct log {
-    char path[TRAIL_PATH_LEN], long_term[PATH_LEN], coverage[PATH_LEN];
+    char path[TRAIL_PATH_LEN], data_dir[TRAIL_PATH_LEN], long_term[PATH_LEN], coverage[PATH_LEN];
     struct kl_audit_options o;
     struct kl_audit *audit;
     uint64_t time_ms;
@@ -42,7 +42,9 @@ static void prepare(struct log *l, enum kl_audit_format format)
 {
     *l = (struct log){.time_ms = 0};
     trail_path(l->path);
-    CHECK(kl_audit_long_term_path(l->path, "", l->long_term, sizeof l->long_term));
+    trail_path(l->data_dir);
+    CHECK_EQ(mkdir(l->data_dir, 0700), 0);
+    (void)snprintf(l->long_term, sizeof l->long_term, "%s/" KL_AUDIT_LONG_TERM_FILE, l->data_dir);
     (void)snprintf(l->coverage, sizeof l->coverage, "%s-coverage", l->path);
     l->o = trail_options(l->path);
     l->o.format = format;
@@ -50,7 +52,7 @@ static void prepare(struct log *l, enum kl_audit_format format)
     l->o.long_term_bytes = 512 << 10;
     l->o.long_term_ms = 400 * KL_DAY_MS;
     l->o.coverage_path = l->coverage;
-    l->o.data_dir = l->path;
+    l->o.data_dir = l->data_dir;
     free_bytes = UINT64_MAX;
 }
 

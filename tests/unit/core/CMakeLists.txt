@@ -31,7 +31,8 @@ kluis_unit(test_retention
   test_retention.c ${PROJECT_SOURCE_DIR}/server/retention/scheduler.c
   ${PROJECT_SOURCE_DIR}/server/retention/vault_reconciler.c
   test_cleaner.c ${PROJECT_SOURCE_DIR}/server/retention/cleaner.c
-  LINK kl_methods core_fake_group core_world Threads::Threads)
+  ${PROJECT_SOURCE_DIR}/server/retention/purge_audit.c
+  LINK kl_audit kl_methods core_fake_group core_world Threads::Threads)
 kluis_unit(test_due_queue
   test_due_queue.c ${PROJECT_SOURCE_DIR}/server/retention/due_queue.c
   ${PROJECT_SOURCE_DIR}/server/retention/lifetime_runner.c

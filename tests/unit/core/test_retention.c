@@ -2,12 +2,14 @@
 #include "tests/unit/core/fake_group.h"
 
 #include "common/limits.h"
+#include "server/audit/audit.h"
 #include "server/retention/scheduler.h"
 #include "server/retention/vault_reconciler.h"
 
 #include "rpc.pb-c.h"
 
 #include <pthread.h>
+#include <stdio.h>
 
 enum { V = 2, O = 20, PERIOD_MS = 100, CLAIM_AGE_MS = 70000 };
 
@@ -77,6 +79,42 @@ TEST(scheduler, purges)
     }
     CHECK_EQ(b.group.proposals, 1);
     bench_done(&b);
+}
+
+/* An object that is recovered at the last moment gets no record of a purge, and neither does one
+ * whose purge was not proposed. An unknown outcome has its own status. */
+TEST(scheduler, audits_what_it_purged)
+{
+    static const enum kl_status outcomes[] = {KL_NO_SPACE, KL_UNAVAILABLE, KL_OK};
+    struct bench b;
+    struct kl_scheduler_options options = {
+        .group = &b.group, .clock = &b.group.clock, .period_ms = PERIOD_MS};
+    char path[300], text[4096] = "";
+    FILE *file;
+
+    (void)snprintf(path, sizeof path, "%s/audit.log", test_dir());
+    CHECK_OK(kl_audit_new(path, 1 << 20, 0, &options.audit, text, sizeof text));
+    bench_init(&b);
+    kl_scheduler_free(b.s);
+    CHECK_OK(kl_scheduler_new(&options, &b.s));
+    (void)delete_one(&b, "saved", O + 1);
+    fake_group_sleep(&b.group, delete_one(&b, "db", O) - b.w.now);
+    for (size_t i = 0; i < sizeof outcomes / sizeof outcomes[0]; i++) {
+        fake_group_sleep(&b.group, 2 * PERIOD_MS);
+        kl_scheduler_tick(b.s);
+        if (outcomes[i] == KL_OK) {
+            CHECK_EQ(world_apply(&b.w, object_recover("vault", "saved")), KL_OK);
+        }
+        fake_group_deliver(&b.group, outcomes[i]);
+    }
+    bench_done(&b);
+    kl_audit_free(options.audit);
+    file = fopen(path, "r");
+    CHECK(file != NULL && fread(text, 1, sizeof text - 1, file) != 0 && fclose(file) == 0);
+    CHECK(strstr(text, "vault/db\",\"status\":\"OK") != NULL);
+    CHECK(strstr(text, "vault/db\",\"status\":\"UNAVAILABLE") != NULL);
+    CHECK(strstr(text, "vault/saved\",\"status\":\"OK") == NULL);
+    CHECK(strstr(text, "NO_SPACE") == NULL);
 }
 
 /* While the cluster's time is in doubt nothing is purged, but data of earlier purges is still

@@ -1,0 +1,117 @@
+"""test_audit_history.py KLUISD KLUIS: tests an auditor's questions, also after the audit files have rotated."""
+import json
+import os
+import sys
+import time
+from pathlib import Path
+
+from test_audit_search import STEADY_LEADER, Audited, column, until
+
+ROTATION = {"lifetimeActions": [{"trigger": {"timeAfterCreate": "P7D"}, "action": {"type": "Rotate"}}]}
+NODE = 2  # It writes the azure format, whose longer lines rotate sooner.
+
+
+class ShortDays(Audited):
+    cluster_settings = STEADY_LEADER + "test_cluster = yes\nday_ms = 1000\n"
+
+    def configuration(self, n, token_sha256):
+        settings = "audit_file_bytes = 1MiB\naudit_files = 0\naudit_long_term_bytes = 1MiB\nbackup_dir = backups\n"
+        return super().configuration(n, token_sha256).replace("[this]\n", "[this]\n" + settings)
+
+    def operations(self, options, who=None):
+        return column(self.search(f"{options} --result OK", who), "operation")
+
+
+def start_automatic_work(c):
+    for vault in "auto", "gone":
+        c.kluis(f"vault create --name {vault} --retention-days 7 --enable-rbac-authorization")
+    c.kluis("vault update --name auto --enable-version-deletion")
+    old = [c.kluis(f"secret set --vault-name auto --name {name} --value v") for name in ("db", "db", "old")][0]
+    c.kluis("secret version delete --vault-name auto --name db --version", old["version"])
+    c.kluis("secret delete --vault-name auto --name old")
+    c.kluis("vault delete --name gone")
+    c.kluis("key create --vault-name auto --name k --kty EC")
+    c.kluis("key rotation-policy update --vault-name auto --name k --value", json.dumps(ROTATION))
+    policy = dict(c.kluis("certificate get-default-policy"), keyProperties={"keyType": "EC"})
+    del policy["x509CertificateProperties"]["keyUsage"]
+    policy["x509CertificateProperties"]["validityInMonths"] = 1
+    policy["lifetimeActions"] = [{"trigger": {"lifetimePercentage": 25}, "action": {"actionType": "AutoRenew"}}]
+    c.kluis("certificate create --vault-name auto --name web --policy", json.dumps(policy))
+    c.kluis("vault schedule-backup --name auto --every 2d --keep 1")
+
+
+def questions(c):
+    app, team = c.principal("app"), c.kluis("vault show --name team")["id"]
+    c.kluis(f"role assignment create --assignee {app['id']} --scope {team}/secrets/web --role", "Key Vault Secrets User")
+    c.kluis("certificate create --vault-name team --name web --policy",
+            json.dumps(c.kluis("certificate get-default-policy")))
+    c.kluis("secret show --vault-name team --name web", env=app["env"])
+    for kind in "certificate", "secret":
+        assert c.operations(f"--vault-name team --object {kind}/web", c.owner) == [
+            "SecretGet", "CertificateCreate", "RoleAssignmentSet"]
+    for name in "app", app["id"], app["appId"]:
+        assert {"PrincipalCreate", "RoleAssignmentSet", "IdentityToken", "SecretGet"} <= set(
+            c.operations(f"--principal {name} --until {time.strftime('%F')}"))
+
+    # The owner does not see what others attempt with the vault's name in their own resource group.
+    foreign = team.replace("/providers/", "-other/providers/")
+    c.attempt(f"role assignment create --assignee {app['id']} --role Reader --scope {foreign}")
+    grants = "--vault-name team --operation RoleAssignmentSet"
+    assert foreign in str(c.search(grants)) and foreign not in str(c.search(grants, c.owner))
+
+
+def automatic_work(c):
+    for options, operation in (("--object secret/old --operation SecretPurge", "SecretPurge"),
+                               ("--object secret/db --operation SecretPurge", "SecretPurgeVersion"),
+                               ("--object key/k --operation KeyRotate", "KeyRotate"),
+                               ("--object certificate/web --operation CertificateCreate", "CertificateCreate")):
+        until(options, lambda: any((r["operation"], r["address"]) == (operation, "self")
+                                   for r in c.search(f"--vault-name auto --result OK {options}", c.owner)))
+    until("the vault's purge", lambda: "VaultPurge" in c.operations("--vault-name gone"))
+    pruned = until("a pruned backup", lambda: c.search("--vault-name auto --operation BackupsPrune --result OK"))[-1]
+    assert pruned["principal"] == "scheduled-backup" and pruned["details"]["file"].startswith("auto-")
+    until("its removal", lambda: not Path("backups", pruned["details"]["file"]).exists())
+    c.kluis("vault delete --name auto")
+
+
+def reads_and_refusals_displace_nothing(c):
+    c.kluis("vault update --name team --purge-approvals 1")
+    for command in "set --value v", "delete":
+        c.kluis(f"secret {command} --vault-name team --name db")
+    assert "approval" in c.attempt("secret purge --vault-name team --name db", c.owner["env"]).stderr
+    c.kluis("secret set --vault-name team --name busy --value v")
+    rare = "--operation SecretPurge SecretDelete RoleAssignmentSet VaultDelete --result OK"
+    before = c.search(rare)
+    https = c.vault("team", NODE)
+    assert https.send("DELETE", "/secrets/missing")[0] == 404
+    for _ in range(1500):
+        https.ask("GET", "/secrets/busy")
+    assert c.search(rare) == before
+    approvals = c.search("--vault-name team --operation SecretDelete SecretPurge --result Failed", c.owner, ["n2 rotated"])
+    assert column(approvals, "principal") == ["owner"], approvals
+    c.kluis("audit verify data-2/long-term-audit/audit.log")
+
+
+def a_loop_is_named(c):
+    assert "audit_long_term" not in c.attempt("cluster status -o json").stdout
+    https = c.vault("team", NODE)
+    https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, NODE)}"
+    for _ in range(650):
+        https.ask("POST", "/secrets/busy/backup")
+    until("the warning", lambda: "are from owner" in c.attempt("cluster status").stdout)
+    c.search("--operation VaultDelete --result OK")
+    assert "long-term-audit" in c.attempt("cluster remove-node --node-id 3 --no-wait").stderr
+
+
+def main():
+    with ShortDays(*sys.argv[1:3]) as cluster:
+        os.environ["PATH"] = os.path.dirname(cluster.kluis_path) + ":" + os.environ["PATH"]
+        os.mkdir("backups")
+        cluster.prepare()
+        cluster.lead(NODE)
+        for step in start_automatic_work, questions, automatic_work, reads_and_refusals_displace_nothing, a_loop_is_named:
+            step(cluster)
+
+
+if __name__ == "__main__":
+    main()
