@@ -42,3 +42,8 @@ enum kl_reason kl_reason_of_reply(enum kl_status status, const char *name, const
     }
     return KL_REASON_NONE;
 }
+
+bool kl_is_login_throttle(enum kl_status status, const char *field)
+{
+    return status == KL_EXHAUSTED && strcmp(field, "client_id") == 0;
+}

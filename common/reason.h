@@ -27,4 +27,8 @@ const char *kl_reason_fragment(enum kl_status status, enum kl_reason reason);
  * does not know gives KL_REASON_NONE. */
 enum kl_reason kl_reason_of_reply(enum kl_status status, const char *name, const char *message);
 
+/* Returns true if a login's error and its field mean that failed logins have caused a delay. The
+ * error has no reason code, and other limits name other fields. */
+bool kl_is_login_throttle(enum kl_status status, const char *field);
+
 #endif

@@ -4,6 +4,7 @@
  */
 #include "client/cli/output/output.h"
 #include "client/cli/util/util.h"
+#include "common/reason.h"
 
 #include <string.h>
 #include <unistd.h>
@@ -171,16 +172,6 @@ static enum kluis_status use_credentials(struct kl_cli *cli)
     return st;
 }
 
-int kl_cli_log_in(struct kl_cli *cli)
-{
-    enum kluis_status st = use_credentials(cli);
-
-    if (st == KLUIS_OK && cli->settings.in_use && cli->settings.token == NULL) {
-        st = kluis_login(cli->client, NULL, 0, NULL);
-    }
-    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_login_failed(cli, st);
-}
-
 /* Returns true if the command keeps files or an archive up to date. It must start while the cluster
  * is down, so it logs in later. */
 static bool is_agent(const struct kl_cli *cli)
@@ -191,6 +182,22 @@ static bool is_agent(const struct kl_cli *cli)
 
     return cli->command->connection == KL_CONNECTION_SERVICE ||
            (cli->command->connection == KL_CONNECTION_AGENT && watches);
+}
+
+int kl_cli_log_in(struct kl_cli *cli)
+{
+    enum kluis_status st = use_credentials(cli);
+
+    if (st == KLUIS_OK && cli->settings.in_use && cli->settings.token == NULL) {
+        st = kluis_login(cli->client, NULL, 0, NULL);
+    }
+    /* An agent reports its old files as ready during an outage, which this is not. */
+    if (cli->command->connection == KL_CONNECTION_AGENT && is_agent(cli) &&
+        kl_is_login_throttle((enum kl_status)st, kluis_last_field())) {
+        (void)kl_cli_login_failed(cli, st);
+        return KL_CLI_DENIED;
+    }
+    return st == KLUIS_OK ? KL_CLI_OK : kl_cli_login_failed(cli, st);
 }
 
 /* Returns true if the command uses its client until it is stopped. */

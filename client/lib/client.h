@@ -538,8 +538,10 @@ KL_MUST_USE enum kl_status kl_message_pack(const struct kl_call *call, const str
 struct kl_token {
     atomic_uint refs;
     uint64_t expires_ms; /* Unix milliseconds on the cluster's clock; 0 = unknown */
-    size_t size;         /* bytes of `text`, including the NUL */
-    char text[];         /* "Bearer ..." */
+    /* What the nodes last said of the token. The client's lock protects it. */
+    enum { KL_TOKEN_USABLE, KL_TOKEN_EXPIRED, KL_TOKEN_REVOKED } state;
+    size_t size; /* bytes of `text`, including the NUL */
+    char text[]; /* "Bearer ..." */
 };
 /* Allocates a reference-counted token. Returns NULL if memory runs out. */
 struct kl_token *kl_token_new(const char *token, uint64_t expires_ms);
@@ -557,6 +559,14 @@ KL_MUST_USE enum kl_status kl_login_await(struct kluis_client *client, struct kl
  * a newer token, or pauses before it uses the same token again. The caller holds the lock. */
 enum kl_refused { KL_REFUSED_END, KL_REFUSED_AGAIN, KL_REFUSED_PAUSE };
 enum kl_refused kl_login_refused(struct kluis_client *client, struct kl_call *call);
+/* Returns true if the cluster has withdrawn the client's access, and has accepted neither a call nor
+ * a login since. The caller holds the lock. */
+bool kl_login_is_denied(const struct kluis_client *client);
+/* Returns the result of a call that is ending with `status` for lack of an accepted token. While
+ * the client is denied, a status that suggests an outage becomes KL_UNAUTHENTICATED, also in
+ * *failure. The caller holds the lock. */
+enum kl_status kl_login_result(const struct kluis_client *client, enum kl_status status,
+                               struct kl_failure *failure);
 /* Notes that a node has accepted the call's token. The caller holds the lock. */
 void kl_login_accepted(struct kluis_client *client, const struct kl_call *call);
 /* Returns true if a token request or a check of the credentials' file is due, or lowers *next_us.

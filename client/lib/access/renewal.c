@@ -10,6 +10,10 @@
  * A call waits for a new token if there is none, or if a node has refused its token. If the
  * credentials are refused too, the call fails with that error. Later calls only check the file and
  * fail in the same way for a while, because nodes throttle repeated failed logins.
+ *
+ * The refusal of a token stands until the cluster accepts the client again, even if the logins
+ * meanwhile are throttled or get no answer. An expired token is the exception, because every long
+ * outage causes one: it counts as a refusal only if a login has been rejected too.
  */
 #include "client/lib/access/renewal.h"
 
@@ -55,6 +59,7 @@ struct kl_login {
     unsigned hasty;    /* consecutive tokens that were refused soon after their login */
     unsigned failures; /* consecutive failed token requests */
     unsigned refusals; /* those of them that the nodes' login throttle has counted */
+    bool rejected;     /* One of them was refused, or throttled because of failed logins. */
     enum kl_status status;
     struct kl_failure why;
     char principal[KL_FAILURE_NAME_MAX]; /* the id of the token's principal; "" before a login */
@@ -71,6 +76,7 @@ struct kl_token *kl_token_new(const char *token, uint64_t expires_ms)
     if (t != NULL) {
         atomic_init(&t->refs, 1);
         t->expires_ms = expires_ms;
+        t->state = KL_TOKEN_USABLE;
         t->size = size;
         (void)snprintf(t->text, size, "%s%s", scheme, token);
     }
@@ -190,6 +196,7 @@ static void take(struct kluis_client *client, struct kl_login *l, struct kl_toke
     client->token = token;
     l->failures = 0;
     l->refusals = 0;
+    l->rejected = false;
     l->replacing = false;
     l->ended_us = kl_client_now_us();
     left_ms = life_ms / 4 * 3 - kl_client_random(client) % (life_ms / 10 + 1);
@@ -210,6 +217,8 @@ static void fail(struct kl_login *l, enum kl_status status, const struct kl_fail
     } else {
         l->why = *why;
     }
+    l->rejected |= (status == KL_UNAUTHENTICATED && is_hopeless(l)) ||
+                   kl_is_login_throttle(status, l->why.field);
     l->wanted = !is_hopeless(l); /* After a permanent error, only a new call triggers a login. */
     if (!l->wanted) {
         l->at_us = l->ended_us + refusal_delay_us(l->refusals);
@@ -344,7 +353,11 @@ void kl_login_accepted(struct kluis_client *client, const struct kl_call *call)
 {
     struct kl_login *l = client->login;
 
-    if (l == NULL || l->spare == NULL || call->anybody || call->token != client->token) {
+    if (l == NULL || call->anybody || call->token == NULL || call->token != client->token) {
+        return;
+    }
+    call->token->state = KL_TOKEN_USABLE;
+    if (l->spare == NULL) {
         return;
     }
     if (!l->fall_back) {
@@ -508,6 +521,34 @@ bool kl_login_due(struct kluis_client *client, uint64_t now_us, uint64_t *next_u
 
 /* ---------------------------------------------------------------- calls that wait for a token */
 
+bool kl_login_is_denied(const struct kluis_client *client)
+{
+    const struct kl_login *l = client->login;
+    const struct kl_token *token = client->token;
+
+    if (l == NULL || token == NULL) {
+        return l != NULL && l->rejected && l->refused;
+    }
+    return token->state == KL_TOKEN_REVOKED || (token->state == KL_TOKEN_EXPIRED && l->rejected);
+}
+
+enum kl_status kl_login_result(const struct kluis_client *client, enum kl_status status,
+                               struct kl_failure *failure)
+{
+    const struct kl_login *l = client->login;
+
+    if (!kl_status_info(status)->retry_safe || failure->outcome_unknown || client->closing ||
+        !kl_login_is_denied(client)) {
+        return status;
+    }
+    kl_failure_format(failure, KL_UNAUTHENTICATED, KL_REASON_NONE,
+                      "the cluster has refused the %s, and no login has succeeded since%s%s%s%s",
+                      client->token == NULL ? "credentials" : "token", l->failures == 0 ? "" : ": ",
+                      l->failures == 0 ? "" : l->why.text, l->unusable[0] == '\0' ? "" : "; ",
+                      l->unusable);
+    return KL_UNAUTHENTICATED;
+}
+
 /* Describes in the call why it has no token. A node's refusal stays if the login cannot say more. */
 static void explain(const struct kl_login *l, struct kl_call *call, bool final)
 {
@@ -628,6 +669,11 @@ enum kl_refused kl_login_refused(struct kluis_client *client, struct kl_call *ca
         return KL_REFUSED_END;
     }
     call->refused_us = call->refusals++ == 0 ? now_us : call->refused_us;
+    if (call->token != NULL && call->token->state == KL_TOKEN_USABLE) {
+        const bool expired = !l->bearer && call->token->expires_ms <= kl_login_cluster_ms(client);
+
+        call->token->state = expired ? KL_TOKEN_EXPIRED : KL_TOKEN_REVOKED;
+    }
     if (l->bearer) {
         return bearer_refused(client, call, now_us);
     }

@@ -153,7 +153,8 @@ static bool is_within(const struct kl_cache_entry *e, const struct kluis_read *r
 static bool is_hit(const struct kl_cache *cache, const struct kl_cache_entry *e,
                    const struct kluis_read *read, uint64_t now_us)
 {
-    return e->fresh && is_within(e, read, cache->options.max_age_ms, now_us);
+    return e->fresh && is_within(e, read, cache->options.max_age_ms, now_us) &&
+           !kl_login_is_denied(cache->client);
 }
 
 static bool has_last_value(const struct kl_cache *cache, const struct kl_cache_entry *e,
@@ -161,7 +162,9 @@ static bool has_last_value(const struct kl_cache *cache, const struct kl_cache_e
 {
     const struct kluis_cache_options *o = &cache->options;
 
-    return o->outage_ms != 0 && is_within(e, read, (uint64_t)o->max_age_ms + o->outage_ms, now_us);
+    return o->outage_ms != 0 &&
+           is_within(e, read, (uint64_t)o->max_age_ms + o->outage_ms, now_us) &&
+           !kl_login_is_denied(cache->client);
 }
 
 static bool is_cut_off(const struct kl_cache_entry *e, uint64_t now_us)
@@ -490,14 +493,15 @@ static void time_out(struct kl_cache *cache, const struct kl_cache_fetch *f,
                      struct kl_cache_waiter *w)
 {
     const struct kl_call *call = kl_call_find(cache->client, f);
+    enum kl_status st = KL_TIMEOUT;
 
     if (call != NULL && call->state != KL_CALL_SENT && kl_status_info(call->status)->retry_safe) {
         w->failure = call->failure;
-        end_wait(cache, w, call->status);
+        st = call->status;
     } else {
         kl_failure_format(&w->failure, KL_TIMEOUT, KL_REASON_NONE, "no answer in time");
-        end_wait(cache, w, KL_TIMEOUT);
     }
+    end_wait(cache, w, kl_login_result(cache->client, st, &w->failure));
 }
 
 static void check_waiters(struct kl_cache *cache, struct kl_cache_fetches *fetches, uint64_t now_us)

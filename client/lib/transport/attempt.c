@@ -16,6 +16,9 @@ void kl_attempt_end(struct kluis_client *client, struct kl_call *call, enum kl_s
     assert(call->state != KL_CALL_DONE);
     call->failure.outcome_unknown =
         status != KL_OK && (call->unknown || (call->write && call->state == KL_CALL_SENT));
+    if (call->refusals != 0 || call->waiting_us != 0) {
+        status = kl_login_result(client, status, &call->failure);
+    }
     if (call->state == KL_CALL_QUEUED || call->state == KL_CALL_SENT) {
         if (call->connection != NULL) {
             kl_connection_take(call, work);

@@ -636,6 +636,18 @@ def test_agent_outlasts_outages(app, node):
     stop(agent)
 
 
+def test_a_throttled_login_is_no_outage(app):
+    wrong = {"KLUIS_CLIENT_ID": app["KLUIS_CLIENT_ID"], "KLUIS_CLIENT_SECRET": "removed"}
+    for _ in range(7):
+        subprocess.run([KLUIS, "vault", "list"], env=ENV | wrong, capture_output=True)
+    Path("earlier").touch()
+    configure("throttled.json", {"secret": "db", "path": "earlier"})
+    agent = start("throttled.log", KLUIS, "agent", "--config", "throttled.json", "--timeout", "1", env=wrong)
+    until("a login after a throttled one", lambda: failed_reads(text("throttled.log").partition("wrong tries")[2]))
+    stop(agent)
+    assert "agent: ready" not in text("throttled.log")
+
+
 def main():
     node = start_node()
     kluis("vault create --name team --enable-rbac-authorization")
@@ -650,7 +662,8 @@ def main():
              (test_a_restarted_program_keeps_the_terminal,), (test_binary_files,),
              (test_an_unusable_certificate_replaces_no_working_one,),
              (test_only_the_process_of_the_pid_file_is_signalled,), (test_a_bad_entry_stops_only_its_related_files,),
-             (test_sighup_reads_the_templates_again,), (test_reloads_are_delayed_at_random,)]
+             (test_sighup_reads_the_templates_again,), (test_reloads_are_delayed_at_random,),
+             (test_a_throttled_login_is_no_outage, app)]
     if os.getuid() == 0:
         tests.append((test_files_of_other_users_do_not_direct_root,))
     else:

@@ -169,6 +169,42 @@ TEST(cache, serves_the_last_value_while_all_nodes_are_down)
     town_down(&t);
 }
 
+static void run(struct town *t, const char *const *words, char out[TEXT_LEN])
+{
+    if (cluster_cli(t->c, words, out, TEXT_LEN) != 0) {
+        fail_msg("kluis %s %s: %s", words[0], words[1], out);
+    }
+    out[strcspn(out, "\n")] = '\0';
+}
+
+/* Other workers of a revoked service have used up its failed logins, so the node throttles this
+ * one. The value does not come back in a later outage either. */
+TEST(cache, serves_nothing_to_a_revoked_service_whose_logins_are_throttled)
+{
+    struct town t;
+    const char *const id = t.service.client_id;
+    const struct kluis_credentials removed = {.client_id = id, .secret = t.service.secret};
+    struct kluis_login *login = NULL;
+    char key[TEXT_LEN], out[TEXT_LEN];
+
+    town_up(&t, &(struct cluster_options){.nodes = 1}, 100);
+    run(&t,
+        (const char *[]){"principal", "show", "--id", id, "--query", "credentials[0].keyId", NULL},
+        key);
+    run(&t,
+        (const char *[]){"principal", "credential", "remove", "--id", id, "--key-id", key, NULL},
+        out);
+    for (int i = 0; i < 8; i++) {
+        CHECK_EQ(kluis_login_token(t.admin, &removed, "", CALL_MS, &login), KLUIS_UNAUTHENTICATED);
+    }
+    run(&t, (const char *[]){"operator", "rotate-key", "--revoke", NULL}, out);
+    harness_sleep_ms(100);
+    CHECK_EQ(get_within(&t, "db", 1500), -KLUIS_UNAUTHENTICATED);
+    cluster_kill(t.c, 0);
+    CHECK(get_within(&t, "web", 100) < 0);
+    town_down(&t);
+}
+
 TEST(cache, follows_a_vault_that_moves)
 {
     const struct cluster_options options = cluster_paired();

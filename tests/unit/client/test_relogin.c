@@ -177,7 +177,7 @@ TEST(relogin, no_wait_with_a_throttled_secret)
 
     c.oldest_secret = 2;
     cluster_fake_revoke(&c);
-    CHECK_EQ(cluster_fake_get(&c), KLUIS_EXHAUSTED);
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_UNAUTHENTICATED);
     CHECK(c.wrong <= 6);
     cluster_fake_stop(&c);
 }
@@ -255,6 +255,64 @@ TEST(relogin, no_wait_during_an_outage)
     c.down = false;
     CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
     cluster_fake_stop(&c);
+}
+
+/* ---- refusals and outages ---- */
+
+/* Fills a cache whose value is too old for a hit, and may be served during an outage. */
+static void start_cached(struct cluster_fake *c)
+{
+    const struct kluis_cache_options options = {
+        .size = sizeof options, .max_age_ms = 1, .outage_ms = 3600000};
+
+    cluster_fake_start(c);
+    c->waits = UINT32_MAX;
+    as_service(c, NULL);
+    CHECK_EQ(kluis_cache_enable(c->client, &options), KLUIS_OK);
+    CHECK_EQ(cluster_fake_get(c), KLUIS_OK);
+}
+
+static enum kluis_status get_briefly(struct cluster_fake *c)
+{
+    struct kluis_secret *secret = NULL;
+    enum kluis_status st;
+
+    (void)usleep(2000);
+    st = kluis_secret_get(c->client, "team", "db", NULL, 1200, &secret);
+    kluis_secret_free(secret);
+    return st;
+}
+
+TEST(relogin, revoked_token_is_a_refusal_while_logins_are_unavailable)
+{
+    struct cluster_fake c;
+
+    start_cached(&c);
+    c.down = true;
+    cluster_fake_revoke(&c);
+    CHECK_EQ(get_briefly(&c), KLUIS_UNAUTHENTICATED);
+    c.down = false;
+    CHECK_EQ(cluster_fake_get(&c), KLUIS_OK);
+    cluster_fake_stop(&c);
+}
+
+/* A token also expires during a long outage, so the login decides whether the client is refused. */
+TEST(relogin, expired_token_is_a_refusal_only_if_the_login_is_rejected)
+{
+    for (int outage = 0; outage < 2; outage++) {
+        struct cluster_fake c;
+
+        start_cached(&c);
+        c.down = outage;
+        c.throttles = true;
+        c.oldest_secret = 2;
+        (void)pthread_mutex_lock(&c.client->lock);
+        c.client->token->expires_ms = 1;
+        (void)pthread_mutex_unlock(&c.client->lock);
+        cluster_fake_revoke(&c);
+        CHECK_EQ(get_briefly(&c), outage ? KLUIS_OK : KLUIS_UNAUTHENTICATED);
+        cluster_fake_stop(&c);
+    }
 }
 
 /* ---- replaced files ---- */
