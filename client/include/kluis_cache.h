@@ -4,7 +4,7 @@
  *
  * The cache answers kluis_secret_get() and kluis_secret_get_async(), also in their _ex forms. It
  * follows the event feed for the secrets that it holds, which needs no permission beyond reading
- * them. A change that causes no event, such as disabling a version or removing a role, takes effect
+ * them. A change that causes no event, such as changing the tags or removing a role, takes effect
  * within the maximum age. The same holds for all changes if the feed cannot be read.
  *
  * - A cached read is not linearizable, but it sees each write of this client that has ended.

@@ -2,8 +2,8 @@
  * Declares the event feed, which reports changes to a vault and its objects. Include kluis.h
  * instead of this file.
  *
- * Events are in the order of the vault's changes, and are kept for 7 days. Changing the attributes
- * of a version, or disabling it, causes no event. A reader that stores the position of its last
+ * Events are in the order of the vault's changes, and are kept for 7 days. Changing the tags or
+ * the dates of a version causes no event. A reader that stores the position of its last
  * event sees each event exactly once, whichever node answers.
  */
 #ifndef KLUIS_EVENTS_H

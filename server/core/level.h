@@ -40,7 +40,8 @@
  *          subjects and duplicates that links record (server/identity/accounts.h)
  *      18  calendar time, allowances and the day of grace: command ClockUpdate (calendar.h); command
  *          Cleanup; the cluster's identity and the keys of backups (backups.h); the cluster of a
- *          backup revocation; revocations that a restored CA inherits; settings in cluster backups
+ *          backup revocation; revocations that a restored CA inherits; settings in cluster backups;
+ *          events for disabling and enabling a version
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also

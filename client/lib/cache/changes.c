@@ -72,6 +72,7 @@ static void take_event(struct kl_cache *cache, const char *vault, const struct k
 {
     const bool new_version = ends_with(event->type, "NewVersionCreated");
     const bool deletion = ends_with(event->type, "Deleted") || ends_with(event->type, "Purged");
+    const bool disabled = ends_with(event->type, "VersionDisabled");
     struct kl_cache_key key;
 
     if (ends_with(event->type, "NearExpiry") || ends_with(event->type, "Expired") ||
@@ -80,10 +81,10 @@ static void take_event(struct kl_cache *cache, const char *vault, const struct k
     }
     for (struct kl_cache_entry *e = kl_cache_next(cache, &key, NULL); e != NULL;
          e = kl_cache_next(cache, &key, e)) {
-        const bool has_it = e->fresh && strcmp(e->held, event->version) == 0;
+        const bool has_it = strcmp(e->held, event->version) == 0;
 
-        if (!new_version || (e->key.version[0] == '\0' && !has_it)) {
-            renew(cache, e, deletion ? EVICT : OUTDATE);
+        if (!new_version || (e->key.version[0] == '\0' && !(e->fresh && has_it))) {
+            renew(cache, e, deletion || (disabled && has_it) ? EVICT : OUTDATE);
         }
     }
 }

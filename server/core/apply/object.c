@@ -408,6 +408,7 @@ enum kl_status kl_apply_object_update(struct kl_txn *txn, const Kluis__Log__Comm
     Kluis__Store__VersionRecord *version = NULL;
     struct kl_target t;
     const char *field = check_update(op, kl_log_level(txn));
+    bool toggles;
     enum kl_status st;
 
     if (field != NULL) {
@@ -429,6 +430,7 @@ enum kl_status kl_apply_object_update(struct kl_txn *txn, const Kluis__Log__Comm
     if (st != KL_OK || version == NULL) {
         return st;
     }
+    toggles = op->set_enabled && !op->enabled != !version->meta->attributes->enabled;
     merge_update(op, version->meta);
     if (!kl_check_dates(version->meta->attributes)) {
         return kl_refuse(out, KL_INVALID_ARGUMENT, "expires_s");
@@ -443,6 +445,11 @@ enum kl_status kl_apply_object_update(struct kl_txn *txn, const Kluis__Log__Comm
     }
     if (st != KL_OK) {
         return st;
+    }
+    if (toggles && kl_log_level(txn) >= KL_LEVEL_18) {
+        kl_event_note(txn, op->enabled ? KL_EVENT_VERSION_ENABLED : KL_EVENT_VERSION_DISABLED,
+                      kl_pb_bytes(t.vault->vault_id), op->kind,
+                      kl_object_name_of(t.object, op->name), version->meta);
     }
     out->version = version->meta;
     out->object = t.object;

@@ -29,6 +29,9 @@ enum kl_event_type {
     /* The two types below need feature level 17. */
     KL_EVENT_REVOKED = 13,        /* a version of a certificate was revoked */
     KL_EVENT_SERIAL_REVOKED = 14, /* a certificate authority has revoked a serial number */
+    /* The two types below need feature level 18. */
+    KL_EVENT_VERSION_DISABLED = 15,
+    KL_EVENT_VERSION_ENABLED = 16,
     KL_EVENT_TYPES,
 };
 

@@ -25,6 +25,8 @@ static const struct {
     [KL_EVENT_VERSION_PURGED] = {false, "VersionPurged"},
     [KL_EVENT_REVOKED] = {false, "Revoked"},
     [KL_EVENT_SERIAL_REVOKED] = {false, "SerialRevoked"},
+    [KL_EVENT_VERSION_DISABLED] = {false, "VersionDisabled"},
+    [KL_EVENT_VERSION_ENABLED] = {false, "VersionEnabled"},
 };
 
 const char *kl_event_subject(uint32_t kind)

@@ -170,6 +170,7 @@ struct batch {
     bool gap; /* The first event reports expired events. */
     size_t n;
     struct kl_webhook_event events[BATCH_MAX];
+    bool skipped[BATCH_MAX]; /* The event only advances the cursor. */
     enum kl_status st;
 };
 
@@ -182,6 +183,9 @@ static bool add_event(void *arg, struct kl_event_place place, uint64_t time_ms,
     if (b->n == BATCH_MAX) {
         return false;
     }
+    /* Event Grid lacks these types, and a receiver that refused one would block its webhook. */
+    b->skipped[b->n] =
+        from->type == KL_EVENT_VERSION_DISABLED || from->type == KL_EVENT_VERSION_ENABLED;
     to = &b->events[b->n++];
     *to = (struct kl_webhook_event){.place = place,
                                     .time_ms = time_ms,
@@ -274,6 +278,15 @@ static void note_success(struct entry *e, struct kl_event_place place, bool gap)
     }
 }
 
+static void note_skipped(struct entry *e, struct kl_event_place place)
+{
+    (void)pthread_mutex_lock(&e->owner->lock);
+    e->progress = (struct kl_webhook_progress){
+        .cursor = place, .delivered_ms = e->progress.delivered_ms, .gaps = e->progress.gaps};
+    e->recount_us = 0;
+    (void)pthread_mutex_unlock(&e->owner->lock);
+}
+
 /* Schedules the retry. The pause starts at one second, and doubles with each failure. */
 static void note_failure(struct entry *e, const struct kl_webhook_answer *answer)
 {
@@ -314,9 +327,13 @@ static void deliver(struct entry *e, const struct kl_webhook_progress *from)
 
         for (size_t i = 0; i < b->n && (i == 0 || kl_clock_mono_us(s->env->clock) < end_us) &&
                            !atomic_load(&e->cancel) && led_group(s, e->group, NULL) != NULL &&
-                           post_if_allowed(s, &post, &b->events[i], &answer);
+                           (b->skipped[i] || post_if_allowed(s, &post, &b->events[i], &answer));
              i++) {
-            note_success(e, b->events[i].place, b->gap && i == 0);
+            if (b->skipped[i]) {
+                note_skipped(e, b->events[i].place);
+            } else {
+                note_success(e, b->events[i].place, b->gap && i == 0);
+            }
             post.failures = 0;
         }
         kl_fetch_session_free(post.session);

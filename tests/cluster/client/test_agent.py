@@ -481,6 +481,9 @@ def test_agent_follows_changes(app):
     holds("server", "started\nhup\nhup\n")
     assert text("web.key") != before
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain("web.crt", "web.key")
+    kluis("certificate set-attributes --name pfx --enabled false")
+    until("the disabled version to be reported", lambda: "DISABLED" in text("first.log"))
+    kluis("certificate set-attributes --name pfx --enabled true")
     put("db", "hunter, not JSON")
     until("the value to be refused", lambda: "not a JSON object" in text("first.log"))
 

@@ -205,6 +205,23 @@ TEST(cache, serves_nothing_to_a_revoked_service_whose_logins_are_throttled)
     town_down(&t);
 }
 
+TEST(cache, follows_a_version_that_is_disabled_and_enabled)
+{
+    struct town t;
+
+    town_up(&t, &(struct cluster_options){.nodes = 1}, HOUR_MS);
+    rotate(&t, "db");
+    for (int i = 0; i < 4; i++) {
+        const struct kluis_secret_update update = {.set_enabled = true, .enabled = i % 2 != 0};
+
+        CHECK_EQ(kluis_secret_update(t.admin, "team", "db", NULL, &update, CALL_MS, NULL),
+                 KLUIS_OK);
+        rotate(&t, "web"); /* Events arrive in order, so the cache now knows of the update. */
+        CHECK_EQ(get(&t, "db"), update.enabled ? 3 : -KLUIS_DISABLED);
+    }
+    town_down(&t);
+}
+
 TEST(cache, follows_a_vault_that_moves)
 {
     const struct cluster_options options = cluster_paired();

@@ -80,6 +80,17 @@ def keeps_a_backlog_behind_a_redirect(cluster, receiver, vault):
     assert not [r for r in receiver.requests if "elsewhere" in r["path"]]
 
 
+def skips_disabling_and_enabling(cluster, receiver, vault):
+    for enabled in False, True:
+        vault.ask("PATCH", "/secrets/db/", {"attributes": {"enabled": enabled}})
+    types = [event["type"] for event in cluster.kluis("events --vault-name app")[-2:]]
+    assert types == ["Kluis.SecretVersionDisabled", "Kluis.SecretVersionEnabled"], types
+    until("the cursor to pass them", lambda: cluster.hook("app", "hook")["backlog"] == 0)
+    vault.ask("PUT", "/secrets/d", {"value": "x"})
+    until("the next event", lambda: "d" in receiver.subjects("hook"))
+    assert not [r for r in receiver.requests if r["event"]["eventType"] in types]
+
+
 def stores_no_credential_in_the_clear():
     for path in [*Path().glob("data-*/**/*"), *Path().glob("n?.log")]:
         try:
@@ -99,6 +110,7 @@ def main():
         obeys_access_policies(cluster)
         posts_event_grid_events(cluster, receiver, vault)
         keeps_a_backlog_behind_a_redirect(cluster, receiver, vault)
+        skips_disabling_and_enabling(cluster, receiver, vault)
         stores_no_credential_in_the_clear()
         cluster.kluis("webhook delete --vault-name app --name hook")
         assert cluster.kluis("webhook list --vault-name app") == []

@@ -123,6 +123,31 @@ TEST(events, not_below_their_level)
     world_done(&w);
 }
 
+/* From level 18, an update has an event if it changes whether the version is enabled. */
+TEST(events, of_disabling_and_enabling)
+{
+    static const uint32_t types[] = {KL_EVENT_CREATED, KL_EVENT_NEW_VERSION,
+                                     KL_EVENT_VERSION_DISABLED, KL_EVENT_VERSION_ENABLED};
+    struct seen s;
+    struct world w;
+
+    for (uint32_t level = KL_LEVEL_17; level <= KL_LEVEL_18; level++) {
+        fixture(&w, level);
+        CHECK_EQ(world_apply(&w, object_set("vault", V, "Db", O, 30)), KL_OK);
+        for (int i = 0; i < 4; i++) {
+            Kluis__Log__Command *update = object_update("vault", "db");
+
+            update->object_update->set_enabled = true;
+            update->object_update->enabled = i >= 2;
+            CHECK_EQ(world_apply(&w, update), KL_OK);
+        }
+        read_all(&w, V, &s);
+        check_types(&s, types, level == KL_LEVEL_18 ? 4 : 2);
+        CHECK_STR(s.names[s.n - 1], "Db");
+        world_done(&w);
+    }
+}
+
 /* Paging returns each event exactly once with any page size, even if one entry holds many
  * events. */
 TEST(events, pages)
