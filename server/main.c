@@ -6,6 +6,7 @@
 #include "common/commit.h"
 #include "common/names.h"
 #include "server/auth/operator.h"
+#include "server/config/arguments.h"
 #include "server/crypto/files.h"
 #include "server/crypto/keyring/keyring.h"
 #include "server/crypto/private.h"
@@ -23,7 +24,6 @@
 #include "server/runtime/process.h"
 #include "server/setup/make_cluster.h"
 
-#include <getopt.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -349,7 +349,7 @@ static int issue(const struct arguments *a)
     if (!a->renew && a->cluster == NULL) {
         return fail(KL_EXIT_USAGE, "--cluster NAME is needed");
     }
-    if (!a->renew && (a->name == NULL || !has_id || a->hosts == NULL || a->hosts[0] == 0)) {
+    if (!a->renew && (a->name == NULL || !has_id || a->hosts == NULL)) {
         return fail(KL_EXIT_USAGE, "--issue needs --name, --node-id and --hosts; for an HTTPS "
                                    "certificate, give --node-id none");
     }
@@ -788,7 +788,7 @@ int main(int argc, char **argv)
     (void)sigemptyset(&early);
     (void)sigaddset(&early, SIGHUP);
     (void)sigprocmask(SIG_BLOCK, &early, NULL);
-    while ((id = getopt_long(argc, argv, "", options, NULL)) != -1) {
+    while ((id = kl_next_option(argc, argv, options, 0)) != -1) {
         int code = id == OPT_VERSION ? print_version(argv[optind]) : take_option(&a, id);
 
         if (code >= 0) {

@@ -84,6 +84,14 @@ enum kl_cli_names {
     KL_NAMES_VERSIONS,
 };
 
+/*
+ * An empty value usually comes from an unset shell variable, so the parser refuses it unless the
+ * member `if_empty` of the option or of its use is KL_EMPTY_ALLOWED. Allow it only if it cannot
+ * widen or skip what the command does. Any other `if_empty` is the exit code of the refusal, whose
+ * default is KL_CLI_LOCAL_IO for a path and otherwise KL_CLI_BAD_INPUT.
+ */
+enum { KL_EMPTY_ALLOWED = -1 };
+
 struct kl_cli_option {
     enum kl_cli_opt id;
     const char *name;  /* The long name, such as "--name". */
@@ -97,6 +105,7 @@ struct kl_cli_option {
     const char *help;
     bool secret; /* The text is wiped from argv, which removes it from the process list. */
     enum kl_cli_names completes;
+    int if_empty;
 };
 extern const struct kl_cli_option kl_cli_options[KL_OPT_N];
 
@@ -105,6 +114,7 @@ struct kl_cli_use { /* Describes how one command uses an option. */
     bool required;
     const char *help;            /* Replaces the option's default help text, unless NULL. */
     enum kl_cli_names completes; /* Overrides the rows of the option and the group. */
+    int if_empty;                /* Overrides the row of the option, unless 0. */
 };
 
 /* The arguments that a command takes besides its options. */

@@ -532,6 +532,34 @@ static int check_required(struct kl_cli *cli)
                : KL_CLI_OK;
 }
 
+static bool is_empty(const struct kl_cli_args *args, const struct kl_cli_option *o)
+{
+    const char *text = args->text[o->id];
+
+    return text != NULL && (o->kind == KL_KIND_WORDS  ? args->words_of[o->id].n == 0
+                            : o->kind == KL_KIND_LIST ? args->list_n == 0
+                                                      : text[0] == '\0');
+}
+
+/* Refuses the empty values that the tables do not allow. */
+static int check_empty(struct kl_cli *cli)
+{
+    for (const struct kl_cli_option *o = kl_cli_options; o < kl_cli_options + KL_OPT_N; o++) {
+        if (is_empty(&cli->args, o)) {
+            const struct kl_cli_use *use = kl_cli_use_of(cli->command, o->id);
+            const int code = use != NULL && use->if_empty != 0 ? use->if_empty
+                             : o->if_empty != 0                ? o->if_empty
+                             : o->kind == KL_KIND_FILE         ? KL_CLI_LOCAL_IO
+                                                               : KL_CLI_BAD_INPUT;
+
+            if (code != KL_EMPTY_ALLOWED) {
+                return kl_cli_complain(cli, code, "%s must not be empty", o->name);
+            }
+        }
+    }
+    return KL_CLI_OK;
+}
+
 /* Stores a positional argument: a file, a vault, or the shell of `kluis completion`. Returns false
  * if the command does not accept it. */
 static bool takes_word(struct kl_cli *cli, const char *word)
@@ -597,7 +625,8 @@ int kl_cli_parse(struct kl_cli *cli, int argc, char **argv, bool *version)
                         "a command is required", NULL, NULL);
     }
     if (code == KL_CLI_OK && cli->command != NULL && !cli->args.given[KL_OPT_HELP]) {
-        code = check_required(cli);
+        code = check_empty(cli);
+        code = code == KL_CLI_OK ? check_required(cli) : code;
         code = code == KL_CLI_OK ? kl_cli_id_take(cli) : code;
     }
     return code;

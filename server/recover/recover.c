@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
+#include "server/config/arguments.h"
 #include "server/core/core.h"
 #include "server/core/entry.h"
 #include "server/node/datadir.h"
@@ -12,7 +13,6 @@
 #include "server/recover/recover_files.h"
 #include "server/recover/recover_plan.h"
 
-#include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -97,7 +97,7 @@ static int take_options(struct recovery *r, int argc, char **argv)
 {
     int id;
 
-    while ((id = getopt_long(argc, argv, "", options, NULL)) != -1) {
+    while ((id = kl_next_option(argc, argv, options, 0)) != -1) {
         switch (id) {
         case OPT_CONFIG:
             r->config_path = optarg;

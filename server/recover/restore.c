@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
+#include "server/config/arguments.h"
 #include "server/config/topology.h"
 #include "server/core/calendar.h"
 #include "server/core/core.h"
@@ -25,7 +26,6 @@
 #include "server/topology/record.h"
 
 #include <errno.h>
-#include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -761,7 +761,7 @@ static int take_options(struct restore *r, int argc, char **argv)
     };
     int id;
 
-    while ((id = getopt_long(argc, argv, "", options, NULL)) != -1) {
+    while ((id = kl_next_option(argc, argv, options, 0)) != -1) {
         switch (id) {
         case OPT_CONFIG:
             r->config_path = optarg;

@@ -14,6 +14,7 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/os.h"
+#include "server/config/arguments.h"
 #include "server/config/topology.h"
 #include "server/crypto/files.h"
 #include "server/crypto/keyring/keyring.h"
@@ -25,7 +26,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <getopt.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -241,7 +241,7 @@ static enum kl_status read_arguments(struct job *j, int argc, char **argv)
     enum kl_status st = KL_OK;
     int id;
 
-    while (st == KL_OK && (id = getopt_long(argc, argv, "", options, NULL)) != -1) {
+    while (st == KL_OK && (id = kl_next_option(argc, argv, options, 'H')) != -1) {
         st = take_option(j, id);
     }
     if (st == KL_OK && (j->dir_given == NULL || j->dir_given[0] == '-' || j->dir_given[0] == 0)) {

@@ -206,10 +206,6 @@ int kl_cli_group_member_check(struct kl_cli *cli)
     enum kluis_status st;
     bool yes;
 
-    /* Without a member, the call would list the whole group. */
-    if (kl_cli_pb(cli->args.text[KL_OPT_MEMBER])[0] == '\0') {
-        return kl_cli_complain(cli, KL_CLI_USAGE, "--member is empty; name a principal");
-    }
     st = find_members(cli, &list);
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);

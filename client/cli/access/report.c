@@ -352,10 +352,6 @@ int kl_cli_vault_access(struct kl_cli *cli)
     enum kluis_status st;
     int code;
 
-    if (cli->args.given[KL_OPT_OBJECT] && cli->args.text[KL_OPT_OBJECT][0] == '\0') {
-        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
-                               "--object is empty; give secret/NAME, key/NAME or certificate/NAME");
-    }
     r.rows = kl_cli_must(json_array());
     r.tokens = kl_cli_must(json_object());
     r.gaps = kl_cli_must(json_array());

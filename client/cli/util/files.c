@@ -259,6 +259,7 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
 {
     enum { PASSWORD_MAX = 1024 };
     const char *path = cli->args.text[KL_OPT_PASSWORD_FILE];
+    const struct kl_cli_use *as_text = kl_cli_use_of(cli->command, KL_OPT_PASSWORD);
     struct kl_bytes text;
     uint8_t *bytes = NULL;
     size_t n = 0;
@@ -292,6 +293,11 @@ int kl_cli_password(struct kl_cli *cli, const char **out)
         n++;
     }
     *out = kl_cli_copy_text(cli, (const char *)text.ptr, n);
+    if ((*out)[0] == '\0' && (as_text == NULL || as_text->if_empty != KL_EMPTY_ALLOWED)) {
+        return kl_cli_complain(cli, KL_CLI_BAD_INPUT,
+                               "the first line of %s is empty; it must hold the password",
+                               strcmp(path, "-") == 0 ? "standard input" : path);
+    }
     return KL_CLI_OK;
 }
 

@@ -160,7 +160,8 @@ int kl_cli_lock_file(const char *path, bool wait);
 /* Writes DER data as PEM with the given label, or unchanged if --encoding is DER. */
 int kl_cli_write_encoded(struct kl_cli *cli, const char *path, const char *label,
                          struct kl_bytes der, bool force);
-/* Sets *out to the password from --password or --password-file, or to NULL if neither was given. */
+/* Sets *out to the password from --password or --password-file, or to NULL if neither was given.
+ * The file may be empty only if the command allows an empty --password. */
 int kl_cli_password(struct kl_cli *cli, const char **out);
 
 #endif

@@ -68,7 +68,7 @@ TEST(commands, usage)
     check_run(c,
               (const char *[]){"--issue", path, "--cluster", "x", "--name", "n1", "--node-id", "1",
                                "--hosts", "", NULL},
-              EXIT_USAGE, "--issue needs --name, --node-id and --hosts");
+              EXIT_USAGE, "--hosts must not be empty");
     check_run(c, (const char *[]){"--node-id", "0", NULL}, EXIT_USAGE, "--node-id 0");
     check_run(c, (const char *[]){"--node-id", "70000", NULL}, EXIT_USAGE, "--node-id 70000");
     check_run(c, (const char *[]){"--day-ms", "x", NULL}, EXIT_USAGE, "--day-ms x");

@@ -144,7 +144,7 @@ first=$(kluis secret set -n cas --value 1 --if-missing --query id)
 refused 4 'already exists' put cas 2 --if-missing
 put cas 2 --if-version "$first"
 refused 4 'another current version' put cas 3 --if-version "${first##*/}"
-refused 7 '32 hex digits' put cas 3 --if-version ''
+refused 7 'must not be empty' put cas 3 --if-version ''
 refused 2 'either' put cas 3 --if-version "$first" --if-missing
 kluis secret generate -n cas --if-missing -o none
 is 2 value cas

@@ -192,3 +192,61 @@ TEST(cli_errors, the_manual_lists_every_status_and_reason)
         check_row(page, kl_cli_exit_reason(code));
     }
 }
+
+/* Returns true for the options whose empty value neither widens nor skips what a command does. */
+static bool may_be_empty(const char *command, const struct kl_cli_option *o)
+{
+    static const char everywhere[] =
+        "--vault-name --value --content-type --tags --not-before --first --pair --after --allow "
+        "--secret-permissions --key-permissions --certificate-permissions --network-acls-ips --aad "
+        "--iv --tag --signature --kty --curve --phone --first-name --last-name --display-name "
+        "--description --allowed-hosts --namespace --groups-claim --client-id --scopes --audience";
+    static const char *const only_in[][2] = {
+        {"secret ", "--expires"},
+        {"key ", "--expires"},
+        {"key import", "--password"},
+        {"certificate import", "--password"},
+        {"certificate contact add", "--name"},
+        {"certificate issuer create", "--account-id --organization-id --password"},
+    };
+    bool may = kl_cli_is_choice(everywhere, o->name);
+
+    for (size_t i = 0; i < sizeof only_in / sizeof only_in[0]; i++) {
+        may |=
+            strstr(command, only_in[i][0]) == command && kl_cli_is_choice(only_in[i][1], o->name);
+    }
+    return may;
+}
+
+/* Parses a command with one empty option, and returns true if that is accepted. */
+static bool accepts_empty(const char *command, const struct kl_cli_option *o)
+{
+    char line[256], buffer[256], message[1024] = "", *words[WORDS_MAX];
+    const struct kl_cli_world world = {.err = fmemopen(message, sizeof message, "w")};
+    struct kl_cli cli = {.world = &world};
+    bool version = false;
+
+    (void)snprintf(line, sizeof line, "%s %s=", command, o->name);
+    (void)kl_cli_parse(&cli, split(line, buffer, words), words, &version);
+    kl_cli_free_all(&cli);
+    CHECK_EQ(fclose(world.err), 0);
+    return strstr(message, "must not be empty") == NULL && strstr(message, "not \"\"") == NULL;
+}
+
+TEST(cli_errors, every_option_of_every_command_with_an_empty_value)
+{
+    for (size_t i = 0; i < kl_cli_commands_n * KL_OPT_N; i++) {
+        const struct kl_cli_command *c = &kl_cli_commands[i / KL_OPT_N];
+        const struct kl_cli_option *o = &kl_cli_options[i % KL_OPT_N];
+        const struct kl_cli_use *use = kl_cli_use_of(c, o->id);
+        const bool ignored = o->id == KL_OPT_SUBSCRIPTION && use != NULL && use->help != NULL &&
+                             strstr(use->help, "for compatibility") != NULL;
+        char command[128];
+
+        (void)snprintf(command, sizeof command, "%s %s", c->group, c->name);
+        if (o->kind != KL_KIND_FLAG && (use != NULL || o->id >= KL_OPT_FIRST_GLOBAL) &&
+            accepts_empty(command, o) != (ignored || may_be_empty(command, o))) {
+            fail_msg("kluis %s treats an empty %s wrongly", command, o->name);
+        }
+    }
+}
