@@ -13,7 +13,7 @@ target_link_libraries(kl_jmespath PUBLIC kl_cli_base kl_common m)
 kluis_library(kl_cli_support
   output/found.c output/print.c output/progress.c output/query.c output/rows.c output/serialize.c
   util/args.c util/file_options.c util/files.c util/memory.c util/messages.c util/prompt.c util/text_encoding.c
-  util/times.c util/values.c)
+  util/terminal.c util/times.c util/values.c)
 target_link_libraries(kl_cli_support PUBLIC kl_os kl_jmespath kl_client kl_common PkgConfig::SMARTCOLS)
 
 kluis_library(kl_cli

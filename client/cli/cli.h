@@ -243,6 +243,9 @@ struct kl_cli_world {
     FILE *in, *out, *err;
     const char *(*env)(void *ctx, const char *name);
     void *ctx;
+    /* The terminals behind `out` and `err`, or NULL. kl_cli_run() sets them. Such a stream has no
+     * descriptor, so test these members instead of calling isatty(). */
+    FILE *out_terminal, *err_terminal;
 };
 
 struct kl_jmespath;

@@ -263,6 +263,7 @@ int kl_cli_complete(const struct kl_cli_world *world)
     int code;
 
     /* This stream discards all error messages. */
+    quiet.err_terminal = NULL;
     quiet.err = kl_cli_must(fopencookie(NULL, "w", (cookie_io_functions_t){0}));
     code = kl_cli_read(&cli, "-", INPUT_MAX, "line", &input, &n);
     argv = kl_cli_alloc(&cli, (n + 1) * sizeof *argv);

@@ -77,7 +77,7 @@ static bool asks_for_json(int argc, char **argv)
     return false;
 }
 
-int kl_cli_run(const struct kl_cli_world *world, int argc, char **argv)
+static int run(const struct kl_cli_world *world, int argc, char **argv)
 {
     struct kl_cli cli = {.world = world};
     bool version = false;
@@ -99,5 +99,16 @@ int kl_cli_run(const struct kl_cli_world *world, int argc, char **argv)
         kl_cli_print_json_error(&cli, code);
     }
     kl_cli_free_all(&cli);
+    return code;
+}
+
+int kl_cli_run(const struct kl_cli_world *world, int argc, char **argv)
+{
+    struct kl_cli_world guarded = *world;
+    int code;
+
+    kl_cli_terminals_init(&guarded);
+    code = run(&guarded, argc, argv);
+    kl_cli_terminals_done(&guarded);
     return code;
 }

@@ -66,7 +66,7 @@ static int set_output(struct kl_cli *cli, const char *text)
 
     if (text != NULL && strcmp(text, "jsonc") == 0) {
         cli->settings.coloured =
-            isatty(fileno(cli->world->out)) == 1 && kl_cli_env(cli, "NO_COLOR") == NULL;
+            cli->world->out_terminal != NULL && kl_cli_env(cli, "NO_COLOR") == NULL;
         text = "json";
     }
     cli->settings.output = KL_OUTPUT_TABLE;

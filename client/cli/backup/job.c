@@ -119,14 +119,6 @@ void kl_cli_job_end(struct kl_cli_job *job)
 
 /* ---- stalls ---- */
 
-/* Returns the escape sequence that clears the progress line, or "" if stderr is not a terminal. */
-static const char *fresh_line(const struct kl_cli *cli)
-{
-    const int fd = fileno(cli->world->err);
-
-    return fd >= 0 && isatty(fd) != 0 ? "\r\033[K" : "";
-}
-
 bool kl_cli_job_continues(struct kl_cli_job *job)
 {
     const char *why = kluis_last_error();
@@ -135,8 +127,8 @@ bool kl_cli_job_continues(struct kl_cli_job *job)
         return false;
     }
     if (why[0] != '\0' && strncmp(why, job->stall, sizeof job->stall - 1) != 0) {
-        kl_cli_warn(job->cli, "%skluis: no progress: %s; trying again for up to 10 minutes\n",
-                    fresh_line(job->cli), why);
+        kl_cli_clear_line(job->cli->world);
+        kl_cli_warn(job->cli, "kluis: no progress: %s; trying again for up to 10 minutes\n", why);
         (void)fflush(job->cli->world->err);
     }
     (void)snprintf(job->stall, sizeof job->stall, "%s", why);
@@ -185,10 +177,12 @@ static void report_cancel(const struct kl_cli *cli, enum kluis_status st, const 
                           const char *left)
 {
     if (st == KLUIS_OK) {
-        kl_cli_warn(cli, "%skluis: cancelled: %s\n", fresh_line(cli), done);
+        kl_cli_clear_line(cli->world);
+        kl_cli_warn(cli, "kluis: cancelled: %s\n", done);
     } else {
-        kl_cli_warn(cli, "%skluis: cancelled, but %s (%s: %s)\n", fresh_line(cli), left,
-                    kluis_status_name(st), kluis_last_error());
+        kl_cli_clear_line(cli->world);
+        kl_cli_warn(cli, "kluis: cancelled, but %s (%s: %s)\n", left, kluis_status_name(st),
+                    kluis_last_error());
     }
 }
 

@@ -850,14 +850,12 @@ static int show(struct kl_cli *cli)
 static int watch(struct kl_cli *cli)
 {
     FILE *out = cli->world->out;
-    bool terminal = fileno(out) >= 0 && isatty(fileno(out)) != 0;
+    bool terminal = cli->world->out_terminal != NULL;
     const struct timespec pause = {(time_t)cli->args.number[KL_OPT_WATCH], 0};
     int code = KL_CLI_OK;
 
     while (ferror(out) == 0) {
-        if (terminal) {
-            (void)fputs("\033[H\033[2J", out);
-        }
+        kl_cli_control(cli->world, "\033[H\033[2J");
         code = show(cli);
         (void)fputs(terminal ? "" : "\n", out);
         if (fflush(out) != 0 || nanosleep(&pause, NULL) != 0) {

@@ -51,8 +51,9 @@ void kl_cli_wait_say(struct kl_cli_wait *w, const char *format, ...)
         return;
     }
     (void)snprintf(w->said, sizeof w->said, "%s", line);
-    if (fileno(err) >= 0 && isatty(fileno(err)) != 0) {
-        (void)fprintf(err, "\r\033[K%s", line);
+    if (w->cli->world->err_terminal != NULL) {
+        kl_cli_clear_line(w->cli->world);
+        (void)fputs(line, err);
     } else if (line[0] != '\0') {
         (void)fprintf(err, "%s\n", line);
     }

@@ -211,9 +211,7 @@ int kl_cli_object_purge(struct kl_cli *cli)
 
 static int refuse_terminal(struct kl_cli *cli, const char *path, const char *what)
 {
-    int fd = fileno(cli->world->out);
-
-    if (strcmp(path, "-") == 0 && fd >= 0 && isatty(fd) != 0) {
+    if (strcmp(path, "-") == 0 && cli->world->out_terminal != NULL) {
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "%s is binary and is not written to a terminal; redirect the output "
                                "or give --file a file name",

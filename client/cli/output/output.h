@@ -4,10 +4,10 @@
 
 #include "client/cli/cli.h"
 
-/* ---- serialize.c: each function appends to a buffer, without a final newline ---- */
+/* ---- serialize.c: no function adds a final newline ---- */
 /* Appends a value as JSON text. `layout` is JSON_COMPACT or JSON_INDENT(). */
 void kl_cli_add_json(struct kl_buf *to, const json_t *value, size_t layout);
-void kl_cli_add_coloured(struct kl_buf *to, const json_t *value);
+void kl_cli_print_coloured(const struct kl_cli_world *world, const json_t *value);
 void kl_cli_add_yaml(struct kl_buf *to, json_t *value);
 /* Appends UTF-8 text as a quoted string that means the same in JSON, YAML and TOML. */
 void kl_cli_add_quoted(struct kl_buf *to, struct kl_bytes text);

@@ -207,7 +207,7 @@ static void print_document(struct kl_cli *cli, json_t *value)
         kl_cli_add(&text, "---\n", stream ? 4 : 0);
         kl_cli_add_yaml(&text, value);
     } else if (cli->settings.coloured) {
-        kl_cli_add_coloured(&text, value);
+        kl_cli_print_coloured(cli->world, value);
     } else {
         print_json(cli->world->out, value);
         return;

@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 struct kl_cli_progress {
-    FILE *err;
+    const struct kl_cli_world *world;
     const char *what;
     char at[64]; /* The progress detail, protected by `lock`. */
     pthread_t thread;
@@ -34,32 +34,30 @@ static void *tick(void *arg)
                pthread_cond_clockwait(&p->cond, &p->lock, CLOCK_MONOTONIC, &until) == 0) {
         }
         if (!p->over) {
-            (void)fprintf(p->err, "\r%s... %u s%s%s\033[K", p->what, ++seconds,
+            kl_cli_clear_line(p->world);
+            (void)fprintf(p->world->err, "%s... %u s%s%s", p->what, ++seconds,
                           p->at[0] == '\0' ? "" : ", ", p->at);
-            (void)fflush(p->err);
         }
     }
     (void)pthread_mutex_unlock(&p->lock);
     if (seconds != 0) {
-        (void)fputs("\r\033[K", p->err);
-        (void)fflush(p->err);
+        kl_cli_clear_line(p->world);
     }
     return NULL;
 }
 
 static bool at_terminal(const struct kl_cli *cli)
 {
-    int fd = fileno(cli->world->err);
-
-    return fd >= 0 && isatty(fd) != 0 && !cli->args.given[KL_OPT_QUIET];
+    return cli->world->err_terminal != NULL && !cli->args.given[KL_OPT_QUIET];
 }
 
-/* Reports an unreachable node. The leading carriage return overwrites any progress line. */
+/* Reports an unreachable node in place of any progress line. */
 static void say_waiting(void *arg, const char *address, const char *why)
 {
     const struct kl_cli *cli = arg;
 
-    (void)fprintf(cli->world->err, "\rkluis: %s: %c%s, trying again\n", address,
+    kl_cli_clear_line(cli->world);
+    (void)fprintf(cli->world->err, "kluis: %s: %c%s, trying again\n", address,
                   tolower((unsigned char)why[0]), why[0] == '\0' ? "" : why + 1);
     (void)fflush(cli->world->err);
 }
@@ -81,7 +79,7 @@ struct kl_cli_progress *kl_cli_progress_start(struct kl_cli *cli, const char *wh
         return NULL;
     }
     p = kl_cli_alloc(cli, sizeof *p);
-    p->err = cli->world->err;
+    p->world = cli->world;
     p->what = what;
     (void)pthread_mutex_init(&p->lock, NULL);
     (void)pthread_cond_init(&p->cond, NULL);

@@ -27,7 +27,7 @@ static size_t string_length(const char *p)
     return n + 1;
 }
 
-void kl_cli_add_coloured(struct kl_buf *to, const json_t *value)
+void kl_cli_print_coloured(const struct kl_cli_world *world, const json_t *value)
 {
     static const char between[] = "{}[]:, \n";
     struct kl_buf text = KL_BUF(SIZE_MAX);
@@ -38,12 +38,12 @@ void kl_cli_add_coloured(struct kl_buf *to, const json_t *value)
         size_t n = strspn(p, between);
 
         if (n != 0) {
-            kl_cli_add(to, p, n);
+            (void)fwrite(p, 1, n, world->out);
         } else {
             n = *p == '"' ? string_length(p) : strcspn(p, between);
-            kl_cli_add(to, *p != '"' ? "\033[35m" : p[n] == ':' ? "\033[36m" : "\033[32m", 5);
-            kl_cli_add(to, p, n);
-            kl_cli_add(to, "\033[0m", 4);
+            kl_cli_control(world, *p != '"' ? "\033[35m" : p[n] == ':' ? "\033[36m" : "\033[32m");
+            (void)fwrite(p, 1, n, world->out);
+            kl_cli_control(world, "\033[0m");
         }
         p += n;
     }

@@ -86,7 +86,7 @@ static bool is_standard_output(const struct kl_cli *cli, const char *path)
     struct stat named, out;
 
     return kl_link_follow(path, end) == KL_LINK_OPEN_FILE && stat(end, &named) == 0 &&
-           fstat(fileno(cli->world->out), &out) == 0 && named.st_dev == out.st_dev &&
+           fstat(kl_cli_out_fd(cli->world), &out) == 0 && named.st_dev == out.st_dev &&
            named.st_ino == out.st_ino;
 }
 

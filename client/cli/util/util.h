@@ -119,6 +119,17 @@ int kl_cli_saved_text(struct kl_cli *cli, const char *path, struct kl_bytes file
  * Returns a file without PEM blocks unchanged. */
 struct kl_bytes kl_cli_saved_pem(struct kl_cli *cli, struct kl_bytes file);
 
+/* ---- terminal.c ---- */
+/* Replaces each output stream that is a terminal with one that escapes control characters. */
+void kl_cli_terminals_init(struct kl_cli_world *world);
+void kl_cli_terminals_done(const struct kl_cli_world *world);
+/* Sends an escape sequence to standard output, if that is a terminal. */
+void kl_cli_control(const struct kl_cli_world *world, const char *sequence);
+/* Erases the progress line on standard error, if that is a terminal. */
+void kl_cli_clear_line(const struct kl_cli_world *world);
+/* Returns the descriptor of standard output, or -1 if it has none. */
+int kl_cli_out_fd(const struct kl_cli_world *world);
+
 /* ---- file_options.c: --mode and --owner ---- */
 /* Reads --mode and --owner, and replaces a name of standard output, such as /dev/stdout, with "-". */
 int kl_cli_output_options(struct kl_cli *cli);

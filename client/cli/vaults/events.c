@@ -104,12 +104,12 @@ static int list(struct reader *r)
 
 /* Returns a descriptor that becomes readable when the reader closes the output, which a write would
  * detect only at the next event. Returns -1 for an output such as a file. */
-static int watch_output(FILE *out)
+static int watch_output(int out_fd)
 {
     struct epoll_event hang_up = {.events = 0}; /* Errors and hang-ups are always reported. */
     const int fd = epoll_create1(EPOLL_CLOEXEC);
 
-    if (fd >= 0 && epoll_ctl(fd, EPOLL_CTL_ADD, fileno(out), &hang_up) != 0) {
+    if (fd >= 0 && epoll_ctl(fd, EPOLL_CTL_ADD, out_fd, &hang_up) != 0) {
         (void)close(fd);
         return -1;
     }
@@ -117,10 +117,10 @@ static int watch_output(FILE *out)
 }
 
 /* Pauses after an error. Returns false if the reader closed the output or a signal arrived. */
-static bool wait_a_while(FILE *out)
+static bool wait_a_while(int out_fd)
 {
     /* If the stream has no file descriptor, fd is -1 and poll() only sleeps. */
-    struct pollfd reader = {.fd = fileno(out)};
+    struct pollfd reader = {.fd = out_fd};
 
     return poll(&reader, 1, PAUSE_MS) == 0;
 }
@@ -161,7 +161,7 @@ static int follow(struct reader *r)
             (void)kl_cli_failed(r->cli, st);
             reported = true;
         }
-        if (fflush(out) != 0 || (st != KLUIS_OK && !wait_a_while(out))) {
+        if (fflush(out) != 0 || (st != KLUIS_OK && !wait_a_while(kl_cli_out_fd(r->cli->world)))) {
             break;
         }
     }
@@ -220,7 +220,7 @@ int kl_cli_events(struct kl_cli *cli)
     if (!cli->args.given[KL_OPT_FOLLOW]) {
         return list(&r);
     }
-    r.closed_fd = watch_output(cli->world->out);
+    r.closed_fd = watch_output(kl_cli_out_fd(cli->world));
     code = follow(&r);
     if (r.closed_fd >= 0) {
         (void)close(r.closed_fd);

@@ -85,3 +85,28 @@ grep -qF $'\033[36m"name"\033[0m: \033[32m"typed"\033[0m' screen
 answer 7 $'hunter3\n' hunter4
 answer 7 $'hunter5\nhunter6'
 is '"hunter 2"' kluis secret show --vault-name team -n typed --query value -o jsonc
+
+# No format or message lets control characters, direction marks or invalid UTF-8 reach a terminal.
+marks=$'\xc2\x9b\xe2\x80\xae\xe2\x81\xa6\xe2\x80\x8f\xd8\x9c'
+export odd=$'begin\033]0;\a\r\177'${marks}$'\xc3\xa9nd'
+harmless() { # EXIT EXPECTED COMMAND
+    open "LC_ALL=C.UTF-8 kluis $3"
+    close "$1"
+    grep -qF -- "$2" screen || fail "$3: $(cat -v screen)"
+    if LC_ALL=C sed 's/\r$//; s/\x1b\[[0-9]*m//g; s/\xc3\xa9//g' screen | LC_ALL=C grep -aP '[^\t -~]' >found; then
+        fail "$3: $(cat -v found)"
+    fi
+}
+kluis secret set --vault-name team -n odd --value "$odd" -o none
+kluis principal create --name "app${marks#$'\xc2\x9b'}" -o none
+await sh -c 'kluis audit search --operation PrincipalCreate 2>&1 | grep -q PrincipalCreate'
+for format in json jsonc yaml table tsv; do
+    harmless 0 '\u202e' "audit search --operation PrincipalCreate --query '[]' -o $format"
+    for query in value '[value]' '{v:value}'; do
+        harmless 0 $'\\u061c\xc3\xa9nd' "secret show --vault-name team -n odd --query '$query' -o $format"
+    done
+done
+harmless 2 'begin\u001b' '"$odd"'
+printf 'a\x9b\xe2\x80\033\xe2' | kluis secret set --vault-name team -n binary -f - -o none
+harmless 0 'a\x9b\xe2\x80\u001b\xe2' 'secret download --vault-name team -n binary -f /dev/stdout'
+is "$odd" kluis secret show --vault-name team -n odd --query value
