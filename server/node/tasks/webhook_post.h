@@ -12,6 +12,9 @@ struct kl_webhook_event {
     struct kl_event_place place;
     uint64_t time_ms;
     char type[KL_EVENT_TYPE_LEN];
+    /* The event only advances the cursor. Existing receivers do not know its type, and one that
+     * refused it would block its webhook. */
+    bool skipped;
     uint32_t kind;
     char name[KL_OBJECT_NAME_MAX + 1];
     char version[2 * KL_ID_LEN + 1];

@@ -170,7 +170,6 @@ struct batch {
     bool gap; /* The first event reports expired events. */
     size_t n;
     struct kl_webhook_event events[BATCH_MAX];
-    bool skipped[BATCH_MAX]; /* The event only advances the cursor. */
     enum kl_status st;
 };
 
@@ -183,15 +182,13 @@ static bool add_event(void *arg, struct kl_event_place place, uint64_t time_ms,
     if (b->n == BATCH_MAX) {
         return false;
     }
-    /* Event Grid lacks these types, and a receiver that refused one would block its webhook. */
-    b->skipped[b->n] =
-        from->type == KL_EVENT_VERSION_DISABLED || from->type == KL_EVENT_VERSION_ENABLED;
     to = &b->events[b->n++];
     *to = (struct kl_webhook_event){.place = place,
                                     .time_ms = time_ms,
                                     .kind = from->kind,
                                     .not_before_s = from->not_before_s,
                                     .expires_s = from->expires_s};
+    to->skipped = from->type == KL_EVENT_VERSION_DISABLED || from->type == KL_EVENT_VERSION_ENABLED;
     (void)snprintf(to->name, sizeof to->name, "%s", from->name);
     if (from->version_id.len == KL_ID_LEN) {
         kl_hex_encode(from->version_id.data, KL_ID_LEN, to->version);
@@ -253,7 +250,7 @@ static bool post_if_allowed(struct kl_webhooks *s, const struct kl_webhook_post 
     return false;
 }
 
-static void note_success(struct entry *e, struct kl_event_place place, bool gap)
+static void note_success(struct entry *e, const struct kl_webhook_event *event, bool gap)
 {
     struct kl_webhooks *s = e->owner;
     const uint64_t time_ms = kl_clock_wall_ms(s->env->clock);
@@ -262,9 +259,11 @@ static void note_success(struct entry *e, struct kl_event_place place, bool gap)
     (void)pthread_mutex_lock(&s->lock);
     failed = e->progress.failures != 0;
     e->progress = (struct kl_webhook_progress){
-        .cursor = place, .delivered_ms = time_ms, .gaps = e->progress.gaps + (gap ? 1 : 0)};
+        .cursor = event->place,
+        .delivered_ms = event->skipped ? e->progress.delivered_ms : time_ms,
+        .gaps = e->progress.gaps + (gap ? 1 : 0)};
     e->recount_us = 0;
-    s->delivered++;
+    s->delivered += event->skipped ? 0 : 1;
     s->gaps += gap ? 1 : 0;
     (void)pthread_mutex_unlock(&s->lock);
     if (gap) {
@@ -276,15 +275,6 @@ static void note_success(struct entry *e, struct kl_event_place place, bool gap)
         kl_log(KL_LOG_INFO, "webhooks", "a webhook accepts events again vault=%s webhook=%s",
                e->vault, e->name);
     }
-}
-
-static void note_skipped(struct entry *e, struct kl_event_place place)
-{
-    (void)pthread_mutex_lock(&e->owner->lock);
-    e->progress = (struct kl_webhook_progress){
-        .cursor = place, .delivered_ms = e->progress.delivered_ms, .gaps = e->progress.gaps};
-    e->recount_us = 0;
-    (void)pthread_mutex_unlock(&e->owner->lock);
 }
 
 /* Schedules the retry. The pause starts at one second, and doubles with each failure. */
@@ -325,15 +315,12 @@ static void deliver(struct entry *e, const struct kl_webhook_progress *from)
                                        kl_fetch_session_new(), &e->cancel,
                                        KL_WEBHOOK_TIMEOUT_MS,  from->failures};
 
-        for (size_t i = 0; i < b->n && (i == 0 || kl_clock_mono_us(s->env->clock) < end_us) &&
-                           !atomic_load(&e->cancel) && led_group(s, e->group, NULL) != NULL &&
-                           (b->skipped[i] || post_if_allowed(s, &post, &b->events[i], &answer));
+        for (size_t i = 0;
+             i < b->n && (i == 0 || kl_clock_mono_us(s->env->clock) < end_us) &&
+             !atomic_load(&e->cancel) && led_group(s, e->group, NULL) != NULL &&
+             (b->events[i].skipped || post_if_allowed(s, &post, &b->events[i], &answer));
              i++) {
-            if (b->skipped[i]) {
-                note_skipped(e, b->events[i].place);
-            } else {
-                note_success(e, b->events[i].place, b->gap && i == 0);
-            }
+            note_success(e, &b->events[i], b->gap && i == 0);
             post.failures = 0;
         }
         kl_fetch_session_free(post.session);
