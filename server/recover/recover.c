@@ -4,12 +4,12 @@
 #include "common/alloc.h"
 #include "common/names.h"
 #include "common/os/datetime.h"
-#include "server/config/arguments.h"
 #include "server/core/core.h"
 #include "server/core/entry.h"
 #include "server/node/datadir.h"
 #include "server/node/node.h"
 #include "server/node/tasks/copies.h"
+#include "server/recover/arguments.h"
 #include "server/recover/recover_files.h"
 #include "server/recover/recover_plan.h"
 

@@ -51,7 +51,7 @@ BEGIN {
     row("server/recover", "common/* server/topology/* common/os/* server/audit/audit.h server/config/* server/core/* server/crypto/* server/node/* " \
         "common/archive/* server/raft/group/request_ids.h server/raft/log/offline.h server/store/kv.h *.pb-c.h", no_net)
     row("server/setup", "common/* server/topology/* common/os/* server/config/* server/crypto/* server/node/* " \
-        "server/recover/restore.h server/recover/saved_cluster.h", no_net)
+        "server/recover/arguments.h server/recover/restore.h server/recover/saved_cluster.h", no_net)
     row("server", "common/* server/auth/operator.h server/crypto/* server/node/* server/recover/* server/setup/* " \
         "server/runtime/process.h", no_net)
     row("client/lib", "proto/* common/* common/os/* common/fs/* common/net/* client/include/kluis.h kluis.h rpc.pb-c.h", "-^(raft|uv)\\.h$|^(leveldb|raft)/")

@@ -1,6 +1,6 @@
 /* Reads the options on the command line of kluisd. */
-#ifndef KL_CONFIG_ARGUMENTS_H
-#define KL_CONFIG_ARGUMENTS_H
+#ifndef KL_RECOVER_ARGUMENTS_H
+#define KL_RECOVER_ARGUMENTS_H
 
 #include <getopt.h>
 

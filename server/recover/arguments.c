@@ -1,5 +1,5 @@
 /* Reads the options on the command line of kluisd (see arguments.h). */
-#include "server/config/arguments.h"
+#include "server/recover/arguments.h"
 
 #include <stdio.h>
 
