@@ -308,7 +308,7 @@ def test_switch(c):
 
 
 def test_bad_input(c):
-    for text in "db", "secret", "secrets/db", "vault/team", "":
+    for text in "db", "secret", "secrets/db", "vault/team":
         c.expect(BAD_INPUT, "secret/NAME", "vault access --name team --object", text)
     for text in "secret/", "secret/a/b", "key/" + "x" * 128:
         c.expect(BAD_INPUT, "object", "vault access --name team --object", text)

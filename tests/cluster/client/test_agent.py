@@ -644,7 +644,7 @@ def test_a_throttled_login_is_no_outage(app):
     for _ in range(7):
         subprocess.run([KLUIS, "vault", "list"], env=ENV | wrong, capture_output=True)
     Path("earlier").touch()
-    configure("throttled.json", {"secret": "db", "path": "earlier"})
+    configure("throttled.json", {"secret": "db", "path": "earlier"}, vault="team")
     agent = start("throttled.log", KLUIS, "agent", "--config", "throttled.json", "--timeout", "1", env=wrong)
     until("a login after a throttled one", lambda: failed_reads(text("throttled.log").partition("wrong tries")[2]))
     stop(agent)

@@ -31,7 +31,7 @@ mkdir "it's" .config .config/kluis
 touch "it's/ca.crt"
 printf 'endpoint = 127.0.0.2:7400, [::1]:7400\nca_file = %s\n' "$PWD/it's/ca.crt" >.config/kluis/profile
 fails 2 '--domain' --shell
-for domain in '' . -a a..b 'a b' "a'b" 'a;b'; do fails 2 'is not a domain' --domain "$domain"; done
+for domain in . -a a..b 'a b' "a'b" 'a;b'; do fails 2 'is not a domain' --domain "$domain"; done
 fails 2 '--https-port' --domain kluis.example --https-port 65536
 fails 2 'HOST:PORT' --domain kluis.example --endpoint localhost
 

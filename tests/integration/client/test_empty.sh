@@ -28,7 +28,6 @@ rejects() {
         "$@" $file <nothing >error 2>&1 || code=$?
         [[ $code = [2-578] ]] || fail "$* $file: exit status $code: $(cat error)"
         if grep -E 'unknown option|is required' error; then fail "$*: the case is incomplete"; fi
-        [ -z "${SHOW:-}" ] || [ $file != newline ] || echo "$code ${*: -1} $(head -1 error)"
     done
     covered+="${*: -1} "
 }

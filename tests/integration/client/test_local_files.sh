@@ -68,7 +68,7 @@ for writer in "${with_mode[@]}"; do
     kluis $writer shared --force --mode 0640 --owner "$(id -u):$(id -g)"
     is 640 stat -c %a shared
 done
-for mode in 4755 888 rw '' 0x1; do
+for mode in 4755 888 rw 0x1; do
     refused 7 '--mode must be' kluis secret download --name db --file none --mode "$mode"
 done
 refused 7 'no user named no-such-user' kluis secret download --name db --file none --owner no-such-user

@@ -98,10 +98,10 @@ harmless() { # EXIT EXPECTED COMMAND
     fi
 }
 kluis secret set --vault-name team -n odd --value "$odd" -o none
-kluis principal create --name "app${marks#$'\xc2\x9b'}" -o none
-await sh -c 'kluis audit search --operation PrincipalCreate 2>&1 | grep -q PrincipalCreate'
+kluis group create --name "ops${marks#$'\xc2\x9b'}" -o none
+await sh -c 'kluis audit search --operation PrincipalGroupsCreate 2>&1 | grep -q PrincipalGroupsCreate'
 for format in json jsonc yaml table tsv; do
-    harmless 0 '\u202e' "audit search --operation PrincipalCreate --query '[]' -o $format"
+    harmless 0 '\u202e' "audit search --operation PrincipalGroupsCreate --query '[]' -o $format"
     for query in value '[value]' '{v:value}'; do
         harmless 0 $'\\u061c\xc3\xa9nd' "secret show --vault-name team -n odd --query '$query' -o $format"
     done

@@ -197,13 +197,14 @@ TEST(cli_errors, the_manual_lists_every_status_and_reason)
 static bool may_be_empty(const char *command, const struct kl_cli_option *o)
 {
     static const char everywhere[] =
-        "--vault-name --value --content-type --tags --not-before --first --pair --after --allow "
+        "--vault-name --value --content-type --tags --not-before --pair --after --allow "
         "--secret-permissions --key-permissions --certificate-permissions --network-acls-ips --aad "
         "--iv --tag --signature --kty --curve --phone --first-name --last-name --display-name "
         "--description --allowed-hosts --namespace --groups-claim --client-id --scopes --audience";
     static const char *const only_in[][2] = {
         {"secret ", "--expires"},
         {"key ", "--expires"},
+        {"vault schedule-backup", "--first"},
         {"key import", "--password"},
         {"certificate import", "--password"},
         {"certificate contact add", "--name"},
@@ -226,7 +227,7 @@ static bool accepts_empty(const char *command, const struct kl_cli_option *o)
     struct kl_cli cli = {.world = &world};
     bool version = false;
 
-    (void)snprintf(line, sizeof line, "%s %s=", command, o->name);
+    (void)snprintf(line, sizeof line, "kluis %s %s=", command, o->name);
     (void)kl_cli_parse(&cli, split(line, buffer, words), words, &version);
     kl_cli_free_all(&cli);
     CHECK_EQ(fclose(world.err), 0);

@@ -264,12 +264,14 @@ static void start_cached(struct cluster_fake *c)
 {
     const struct kluis_cache_options options = {
         .size = sizeof options, .max_age_ms = 1, .outage_ms = 3600000};
+    struct kluis_secret *secret = NULL;
 
     cluster_fake_start(c);
     c->waits = UINT32_MAX;
     as_service(c, NULL);
     CHECK_EQ(kluis_cache_enable(c->client, &options), KLUIS_OK);
-    CHECK_EQ(cluster_fake_get(c), KLUIS_OK);
+    CHECK_EQ(kluis_secret_get(c->client, "team", "db", NULL, 0, &secret), KLUIS_OK);
+    kluis_secret_free(secret);
 }
 
 static enum kluis_status get_briefly(struct cluster_fake *c)
