@@ -176,11 +176,10 @@ static void transfer_begin(struct transfer *t, struct kl_cli *cli,
 static void report_cancel(const struct kl_cli *cli, enum kluis_status st, const char *done,
                           const char *left)
 {
+    kl_cli_clear_line(cli->world);
     if (st == KLUIS_OK) {
-        kl_cli_clear_line(cli->world);
         kl_cli_warn(cli, "kluis: cancelled: %s\n", done);
     } else {
-        kl_cli_clear_line(cli->world);
         kl_cli_warn(cli, "kluis: cancelled, but %s (%s: %s)\n", left, kluis_status_name(st),
                     kluis_last_error());
     }

@@ -67,19 +67,11 @@ static int refuse_filter(struct kl_cli *cli, const struct kl_audit_query *q)
 
 static int read_options(struct search *s)
 {
-    static const enum kl_cli_opt texts[] = {KL_OPT_VAULT_NAME, KL_OPT_OBJECT, KL_OPT_CALLER,
-                                            KL_OPT_RESULT};
     static const enum kl_cli_opt times[] = {KL_OPT_SINCE, KL_OPT_UNTIL};
     struct kl_cli *cli = s->cli;
     const struct kl_cli_args *a = &cli->args;
     Kluis__V1__AuditFilter f = KLUIS__V1__AUDIT_FILTER__INIT;
 
-    for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++) {
-        if (a->given[texts[i]] && a->text[texts[i]][0] == '\0') {
-            return kl_cli_complain(cli, KL_CLI_USAGE, "%s must not be empty",
-                                   kl_cli_options[texts[i]].name);
-        }
-    }
     f.object = kl_cli_pb(a->text[KL_OPT_OBJECT]);
     f.principal = kl_cli_pb(a->text[KL_OPT_CALLER]);
     f.result = kl_cli_pb(a->text[KL_OPT_RESULT]);
@@ -89,9 +81,6 @@ static int read_options(struct search *s)
     f.until_ms = a->given[KL_OPT_UNTIL]
                      ? kl_cli_past_time_end(a->text[KL_OPT_UNTIL], a->number[KL_OPT_UNTIL])
                      : 0;
-    if (a->given[KL_OPT_OPERATION] && f.n_operations == 0) {
-        return kl_cli_complain(cli, KL_CLI_USAGE, "--operation must not be empty");
-    }
     if (f.since_ms > kl_cli_wall_ms()) {
         return kl_cli_complain(cli, KL_CLI_USAGE, "--since must not be in the future, but is %s",
                                kl_cli_describe_time(cli, f.since_ms, kl_cli_wall_ms()));

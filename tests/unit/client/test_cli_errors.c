@@ -210,13 +210,16 @@ static bool may_be_empty(const char *command, const struct kl_cli_option *o)
         {"certificate contact add", "--name"},
         {"certificate issuer create", "--account-id --organization-id --password"},
     };
-    bool may = kl_cli_is_choice(everywhere, o->name);
+    bool may = kl_cli_is_choice(everywhere, o->name) ||
+               (o->id == KL_OPT_VERSION &&
+                kl_cli_is_choice("show download copy encrypt decrypt wrap unwrap sign verify",
+                                 strrchr(command, ' ') + 1));
 
     for (size_t i = 0; i < sizeof only_in / sizeof only_in[0]; i++) {
         may |=
             strstr(command, only_in[i][0]) == command && kl_cli_is_choice(only_in[i][1], o->name);
     }
-    return may;
+    return may && strcmp(command, "audit search") != 0;
 }
 
 /* Parses a command with one empty option, and returns true if that is accepted. */
