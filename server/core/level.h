@@ -41,7 +41,8 @@
  *      18  calendar time, allowances and the day of grace: command ClockUpdate (calendar.h); command
  *          Cleanup; the cluster's identity and the keys of backups (backups.h); the cluster of a
  *          backup revocation; revocations that a restored CA inherits; settings in cluster backups;
- *          events for disabling and enabling a version
+ *          events for disabling and enabling a version;
+ *          the removed credentials and token revocations of principals
  *
  * A level 1 release refuses an unknown command and continues, so its log must never contain one.
  * From level 2 on, an unknown command stops the node. The entry that raises a log to level 2 also

@@ -2,6 +2,7 @@ kluis_library(kl_handlers
   check.c command.c convert.c guards.c internal.c items.c page.c route_check.c routes.c
   scan_budget.c
   access/access_policies.c access/effective.c access/groups.c access/report.c
+  access/credential_removal.c
   access/login.c access/orphans.c access/principal_credentials.c access/principals.c
   access/role_assignments.c access/role_definitions.c access/signing_keys.c access/sso.c
   access/subscriptions.c access/trust.c

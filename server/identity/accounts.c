@@ -204,19 +204,20 @@ static enum kl_status find_matches(struct search *s)
 /* ---- choosing the principal ---- */
 
 /* Reads the principal that has the token's "sub", if there is one. */
-static enum kl_status find_by_subject(const struct search *s, struct kl_metadata_entry *out)
+static enum kl_status find_by_subject(const struct search *s, struct kl_session *out)
 {
     const Kluis__Item__TrustedIssuer *issuer = s->account->issuer;
     char item[KL_OBJECT_NAME_MAX + 1];
     struct kl_metadata_entry e = {NULL, NULL};
     enum kl_status st = kl_federated_name(issuer->name, "sub", s->subject, item);
 
+    st = st == KL_OK ? kl_federated_id_of_name(item, out->origin_id) : st;
     st = st == KL_OK ? read_index(s->login, item, &e) : st;
     if (st == KL_OK && e.value != NULL) {
         Kluis__Item__PrincipalName index = *index_in(&e);
 
         st = check_pin(s, &index);
-        st = st == KL_OK ? read_principal(s->login, index.principal_id, out) : st;
+        st = st == KL_OK ? read_principal(s->login, index.principal_id, &out->who) : st;
         if (st == KL_OK && s->account->signs_on && index.pinned_issuer[0] == '\0') {
             index.pinned_issuer = issuer->issuer;
             kl_changes_put(s->changes, KL_ITEM_PRINCIPAL_NAME, item, e.record, &index.base);
@@ -307,7 +308,7 @@ static enum kl_status record_subject(const struct search *s, const struct match 
 }
 
 /* Reads the principal to which a link leads, if there is one. */
-static enum kl_status find_by_link(struct search *s, struct kl_metadata_entry *out)
+static enum kl_status find_by_link(struct search *s, struct kl_session *out)
 {
     const Kluis__Item__Principal *owner;
     struct match *m = NULL;
@@ -327,7 +328,8 @@ static enum kl_status find_by_link(struct search *s, struct kl_metadata_entry *o
         st = record_subject(s, m);
     }
     s->has_principal = m->fit == FIT_SUBJECT;
-    return st == KL_OK ? read_principal(s->login, owner->id, out) : st;
+    st = st == KL_OK ? kl_federated_id_of_name(m->item, out->origin_id) : st;
+    return st == KL_OK ? read_principal(s->login, owner->id, &out->who) : st;
 }
 
 /* Records the account's principal in the personal links of other principals. Refuses the account if
@@ -371,7 +373,7 @@ enum kl_status kl_account_find(const struct kl_login *login, const struct kl_acc
                        .changes = changes,
                        .why = why,
                        .why_len = why_len};
-    enum kl_status st = find_by_subject(&s, &out->who);
+    enum kl_status st = find_by_subject(&s, out);
 
     s.has_principal = out->who.value != NULL;
     /* A workload's login, which is the most frequent one, needs no scan. */
@@ -379,7 +381,7 @@ enum kl_status kl_account_find(const struct kl_login *login, const struct kl_acc
         return st;
     }
     st = find_matches(&s);
-    st = st == KL_OK && !s.has_principal ? find_by_link(&s, &out->who) : st;
+    st = st == KL_OK && !s.has_principal ? find_by_link(&s, out) : st;
     return st == KL_OK && s.has_principal ? note_duplicates(&s, out) : st;
 }
 

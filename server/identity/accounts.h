@@ -33,6 +33,7 @@ struct kl_account {
 
 /* Reads the account's principal into out->who, which stays empty if the account has none. The caller
  * must check that the principal is enabled. It sets out->duplicate_id, and may add to `changes`.
+ * It sets out->origin_id to the link that matched, or else to the credential for the "sub".
  * Returns KL_UNAUTHENTICATED, with a message in `why`, if the account might belong to a principal
  * but cannot be mapped to it safely, or if its duplicate is disabled. */
 KL_MUST_USE enum kl_status kl_account_find(const struct kl_login *login,

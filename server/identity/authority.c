@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "common/hash.h"
+#include "common/names.h"
 #include "server/auth/jwt.h"
 #include "server/identity/credential.h"
 #include "server/identity/membership.h"
@@ -384,7 +385,7 @@ static void forget(struct kl_authority *a)
         a->whos[i] = NULL;
         a->groups[i] = NULL;
     }
-    /* The keys that signed the cached tokens may have been removed. */
+    /* The keys that signed the cached tokens may have been removed, or the tokens revoked. */
     for (size_t i = 0; i < TOKENS; i++) {
         forget_token(&a->tokens[i]);
     }
@@ -498,10 +499,41 @@ static enum kl_status copy_claimed(struct proven *to, const char *claimed)
     return claimed != NULL && to->claimed == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
-/* Verifies a token's signature, issuer, audience, purpose and tenant. */
-static enum kl_status prove(const struct kl_jwt_keys *keys, const struct kl_cluster_ids *ids,
-                            const struct kl_token *token, uint64_t now_ms, struct proven *out,
-                            char *why, size_t why_len)
+/* Refuses a verified token that a revocation has ended. A cached token needs no such check, because
+ * every change to a principal empties the cache. */
+static enum kl_status check_revocations(const struct kl_authority *a, const struct kl_jwt *jwt,
+                                        const char *principal_id, char *why, size_t why_len)
+{
+    struct kl_group *metadata = a->o.metadata(a->o.ctx);
+    const char *claim = kl_jwt_text(jwt, KL_CLAIM_SERIAL);
+    struct kl_metadata_entry e;
+    struct kl_arena scratch;
+    struct kl_read read;
+    uint64_t serial;
+    enum kl_status st;
+
+    if (claim == NULL || kl_number_parse(claim, 0, UINT64_MAX, &serial) != KL_OK) {
+        serial = 0;
+    }
+    if (metadata == NULL || kl_group_read_local(metadata, &read) != KL_OK) {
+        return KL_UNAVAILABLE;
+    }
+    kl_arena_init(&scratch);
+    st = kl_metadata_get(&read.view, &scratch, KL_ITEM_PRINCIPAL, principal_id, &e);
+    kl_group_read_local_end(metadata, &read);
+    if (st == KL_OK && e.value != NULL &&
+        kl_token_is_revoked(e.value, kl_jwt_text(jwt, KL_CLAIM_ORIGIN), serial)) {
+        (void)snprintf(why, why_len, "the access token was revoked; log in again");
+        st = KL_UNAUTHENTICATED;
+    }
+    kl_arena_done(&scratch);
+    return st;
+}
+
+/* Verifies a token's signature, issuer, audience, purpose and tenant, and that it is not revoked. */
+static enum kl_status prove(const struct kl_authority *a, const struct kl_jwt_keys *keys,
+                            const struct kl_cluster_ids *ids, const struct kl_token *token,
+                            uint64_t now_ms, struct proven *out, char *why, size_t why_len)
 {
     const struct kl_jwt_want want = {
         .keys = keys, .issuer = ids->issuer, .audience = token->audience, .now_ms = now_ms};
@@ -530,6 +562,7 @@ static enum kl_status prove(const struct kl_jwt_keys *keys, const struct kl_clus
         out->begins_ms = kl_jwt_time_ms(jwt, "nbf");
         out->expires_ms = kl_jwt_time_ms(jwt, "exp");
         st = copy_claimed(out, kl_jwt_text(jwt, KL_CLAIM_GROUPS));
+        st = st == KL_OK ? check_revocations(a, jwt, id, why, why_len) : st;
     }
     kl_jwt_free(jwt);
     return st;
@@ -572,7 +605,7 @@ static enum kl_status proof_of(struct kl_authority *a, const struct kl_token *to
     }
     keys = keys_retain(a->keys);
     (void)pthread_mutex_unlock(&a->lock);
-    st = prove(keys->keys, &ids, token, now_ms, out, why, why_len);
+    st = prove(a, keys->keys, &ids, token, now_ms, out, why, why_len);
     (void)pthread_mutex_lock(&a->lock);
     /* Cache the token only if the keys were not replaced meanwhile. */
     if (st == KL_OK && keys == a->keys) {

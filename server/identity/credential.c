@@ -1,4 +1,4 @@
-/* Names and confirms the credentials of emergency logins; see credential.h. */
+/* Ties tokens to the credentials of their logins; see credential.h. */
 #include "server/identity/credential.h"
 
 #include <stdio.h>
@@ -6,9 +6,9 @@
 
 enum { DERIVED_FROM_MAX = 16384 };
 
-/* Derives the id of a federated credential. It changes with the issuer's URL and audience, because
- * those decide which external tokens the credential admits. */
-static enum kl_status federated_id(const Kluis__Item__Federated *f,
+/* Derives a federated credential's id for the claim "cred". It changes with the issuer's URL and
+ * audience, because those decide which external tokens the credential admits. */
+static enum kl_status emergency_id(const Kluis__Item__Federated *f,
                                    const Kluis__Item__TrustedIssuer *issuer,
                                    char out[KL_UUID_LEN + 1])
 {
@@ -40,7 +40,7 @@ enum kl_status kl_credential_name_federated(const Kluis__Item__Principal *princi
             !kl_jwt_has(jwt, f->claim[0] == '\0' ? "sub" : f->claim, f->value)) {
             continue;
         }
-        st = federated_id(f, issuer, out);
+        st = emergency_id(f, issuer, out);
         if (st == KL_OK && kid[0] != '\0') {
             (void)snprintf(out + KL_UUID_LEN, KL_CREDENTIAL_CLAIM_SIZE - KL_UUID_LEN, " %s", kid);
         }
@@ -62,7 +62,7 @@ static enum kl_status is_federated(const struct kl_view *view, const Kluis__Item
     if (st == KL_OK && e.value != NULL) {
         const Kluis__Item__TrustedIssuer *issuer = e.value;
 
-        st = federated_id(f, issuer, id);
+        st = emergency_id(f, issuer, id);
         *yes = st == KL_OK && strncmp(claim, id, KL_UUID_LEN) == 0 &&
                (claim[KL_UUID_LEN] == '\0' ||
                 kl_jwks_has(kl_bytes_str(issuer->jwks), claim + KL_UUID_LEN + 1));
@@ -91,4 +91,41 @@ enum kl_status kl_credential_confirm(const struct kl_view *view, const char *pri
     }
     kl_arena_done(&scratch);
     return st == KL_OK && !found ? KL_UNAUTHENTICATED : st;
+}
+
+/* ---- revoked tokens ---- */
+
+enum kl_status kl_federated_id_of_name(const char *name, char out[KL_UUID_LEN + 1])
+{
+    return kl_uuid_derive("kluis federated name", kl_bytes_str(name), out);
+}
+
+enum kl_status kl_federated_id(const Kluis__Item__Federated *federated, char out[KL_UUID_LEN + 1])
+{
+    char name[KL_OBJECT_NAME_MAX + 1];
+    const enum kl_status st =
+        kl_federated_name(federated->issuer, federated->claim, federated->value, name);
+
+    return st == KL_OK ? kl_federated_id_of_name(name, out) : st;
+}
+
+uint64_t kl_revocation_serial(const Kluis__Item__Principal *principal)
+{
+    const size_t n = principal->n_revocations;
+
+    return n == 0 ? 0 : principal->revocations[n - 1]->serial;
+}
+
+bool kl_token_is_revoked(const Kluis__Item__Principal *principal, const char *credential_id,
+                         uint64_t serial)
+{
+    for (size_t i = 0; i < principal->n_revocations; i++) {
+        const Kluis__Item__TokenRevocation *r = principal->revocations[i];
+
+        if (r->serial > serial && (credential_id == NULL || r->credential_id[0] == '\0' ||
+                                   strcmp(r->credential_id, credential_id) == 0)) {
+            return true;
+        }
+    }
+    return false;
 }

@@ -1,8 +1,14 @@
 /*
- * Names the credential of an emergency login in its access token, and confirms it later.
+ * Ties tokens to the credential with which they were obtained.
+ *
+ * A principal lists its token revocations, each with a credential's id and a rising serial. A token
+ * carries the id of its credential and the newest serial that its login saw. Only revocations with a
+ * higher serial apply to it, so a federated credential that is added again gets working tokens,
+ * while its earlier ones stay revoked. A token of a release before feature level 18 names no
+ * credential, so every revocation of its principal ends it.
  *
  * A node without a leader may accept a credential that was revoked elsewhere. Every node therefore
- * accepts such a token only while its own replica still has the credential. The claim is:
+ * accepts such a token only while its own replica still has the credential. Its claim "cred" is:
  *   ID        the id of a client secret or certificate
  *   ID[ KID]  for a federated credential, an id that is derived from it and from its issuer's
  *             settings, and the id of the issuer's key that signed the external token
@@ -13,6 +19,8 @@
 #include "server/auth/jwt.h"
 #include "server/identity/metadata.h"
 
+#define KL_CLAIM_ORIGIN     "cid"
+#define KL_CLAIM_SERIAL     "rev"
 #define KL_CLAIM_CREDENTIAL "cred"
 enum { KL_CREDENTIAL_CLAIM_SIZE = KL_UUID_LEN + 1 + KL_JWT_KID_MAX + 1 };
 
@@ -27,5 +35,16 @@ KL_MUST_USE enum kl_status kl_credential_name_federated(const Kluis__Item__Princ
  * KL_UNAUTHENTICATED if it does not. Other errors come from the store. */
 KL_MUST_USE enum kl_status kl_credential_confirm(const struct kl_view *view,
                                                  const char *principal_id, const char *claim);
+
+/* These derive the id of a federated credential, from its kl_federated_name() or from itself. */
+KL_MUST_USE enum kl_status kl_federated_id_of_name(const char *name, char out[KL_UUID_LEN + 1]);
+KL_MUST_USE enum kl_status kl_federated_id(const Kluis__Item__Federated *federated,
+                                           char out[KL_UUID_LEN + 1]);
+
+/* Returns the serial of the principal's newest token revocation, or 0. */
+uint64_t kl_revocation_serial(const Kluis__Item__Principal *principal);
+/* Returns true if a token with this credential id, which may be NULL, and serial is revoked. */
+bool kl_token_is_revoked(const Kluis__Item__Principal *principal, const char *credential_id,
+                         uint64_t serial);
 
 #endif

@@ -178,6 +178,7 @@ void kl_device_allow(const struct kl_metadata_entry *pending, const struct kl_se
     device.principal_id = ((const Kluis__Item__Principal *)session->who.value)->id;
     device.credential_id = kl_pb_text(session->credential_id);
     device.groups = kl_pb_text(session->groups);
+    device.revocation_serial = kl_revocation_serial(session->who.value);
     now.device = &device;
     kl_changes_put(changes, KL_ITEM_ASSERTION, pending->record->name, pending->record, &now.base);
 }
@@ -200,6 +201,7 @@ enum kl_status kl_device_take(const struct kl_login *l, const Kluis__Item__Ticke
         (void)snprintf(session->credential_id, sizeof session->credential_id, "%s",
                        d->credential_id);
         (void)snprintf(session->groups, sizeof session->groups, "%s", d->groups);
+        session->revocation_serial = d->revocation_serial;
         if (session->device == KL_DEVICE_NONE) {
             kl_changes_delete(changes, e.record);
         }

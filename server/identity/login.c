@@ -15,6 +15,7 @@
 #include "server/identity/ticket.h"
 #include "server/identity/trust.h"
 
+#include <inttypes.h>
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/x509.h>
@@ -27,7 +28,7 @@ enum {
     ASSERTION_LIFE_MS = 3600000,
     /* MSAL signs an assertion for ten minutes and sends it with every request for nine. */
     REUSABLE_MS = 600000 + KL_JWT_LEEWAY_MS,
-    ACCESS_CLAIMS = 11, /* The number of claims that every access token has. */
+    ACCESS_CLAIMS = 12, /* The number of claims that every access token has. */
 };
 
 static const char wrong[] = "the client id or the secret is wrong, or the secret has expired";
@@ -56,6 +57,13 @@ static enum kl_status find(const struct kl_login *l, const char *client_id,
     return st;
 }
 
+static void name_credential(const struct kl_login *l, const Kluis__Item__Credential *c,
+                            struct kl_session *out)
+{
+    (void)snprintf(out->origin_id, sizeof out->origin_id, "%s", c->id);
+    (void)snprintf(out->credential, sizeof out->credential, "%s", l->emergency ? c->id : "");
+}
+
 /* ---- secrets and passwords ---- */
 
 static enum kl_status check_secret(const struct kl_login *l, const struct kl_proof *proof,
@@ -79,8 +87,8 @@ static enum kl_status check_secret(const struct kl_login *l, const struct kl_pro
             kl_secret_digest_eq(kl_bytes_of(c->verifier.data, c->verifier.len), digest);
 
         right |= matches;
-        if (matches && l->emergency) {
-            (void)snprintf(out->credential, sizeof out->credential, "%s", c->id);
+        if (matches) {
+            name_credential(l, c, out);
         }
     }
     kl_wipe(key, sizeof key);
@@ -113,6 +121,7 @@ static enum kl_status check_password(const struct kl_login *l, const struct kl_p
     if (c != NULL) {
         verifier = kl_bytes_of(c->verifier.data, c->verifier.len);
         (void)snprintf(out->credential_id, sizeof out->credential_id, "%s", c->id);
+        name_credential(l, c, out);
         out->ends_ms = l->now_ms + KL_REFRESH_LIFE_MS;
     }
     st = st == KL_OK ? kl_password_check(verifier, kl_bytes_str(proof->password), &right) : st;
@@ -213,7 +222,7 @@ static enum kl_status name_certificate(const struct kl_login *l, const struct kl
                  ? kl_jwt_verify(kl_bytes_str(proof->assertion), &want, &jwt, why, sizeof why)
                  : st;
         if (st == KL_OK) {
-            (void)snprintf(out->credential, sizeof out->credential, "%s", c->id);
+            name_credential(l, c, out);
         }
         kl_jwt_free(jwt);
         kl_jwt_keys_free(keys);
@@ -268,7 +277,7 @@ static enum kl_status check_assertion(const struct kl_login *l, const struct kl_
         st = refuse(why, why_len, "the \"sub\" claim of the assertion must be the client id");
     }
     st = st == KL_OK ? note_assertion(l, jwt, want.now_ms, p->id, changes, why, why_len) : st;
-    st = st == KL_OK && l->emergency ? name_certificate(l, proof, want, out) : st;
+    st = st == KL_OK ? name_certificate(l, proof, want, out) : st;
     kl_jwt_free(jwt);
     kl_jwt_keys_free(keys);
     return st;
@@ -379,11 +388,16 @@ static enum kl_status enter(const struct kl_login *l, const char *principal_id,
         return refuse(why, why_len, "the user is disabled or was deleted");
     }
     c = st == KL_OK ? password_of(l, p) : NULL;
-    if (st != KL_OK || (c != NULL && strcmp(c->id, out->credential_id) == 0)) {
-        return st;
+    if (c != NULL && strcmp(c->id, out->credential_id) == 0) {
+        name_credential(l, c, out);
+        return KL_OK;
     }
-    st = kl_sign_on_holds(l->view, l->arena, p, out->credential_id, &out->signed_on);
-    if (st == KL_OK && !out->signed_on) {
+    st = st == KL_OK ? kl_sign_on_holds(l->view, l->arena, p, out->credential_id, out->origin_id,
+                                        &out->signed_on)
+                     : st;
+    /* Unlike a password, a revoked federated credential can return with the same id. */
+    if (st == KL_OK &&
+        (!out->signed_on || kl_token_is_revoked(p, out->origin_id, out->revocation_serial))) {
         return refuse(why, why_len,
                       c == NULL ? "the user's credential or identity provider has changed since "
                                   "the last login: log in again"
@@ -455,6 +469,7 @@ static enum kl_status check_ticket(const struct kl_login *l, const struct kl_pro
     (void)snprintf(principal_id, sizeof principal_id, "%s", t->principal_id);
     (void)snprintf(out->credential_id, sizeof out->credential_id, "%s", t->credential_id);
     (void)snprintf(out->groups, sizeof out->groups, "%s", t->groups);
+    out->revocation_serial = t->revocation_serial;
     out->ends_ms = use == KL_TICKET_REFRESH ? t->ends_ms : l->now_ms + KL_REFRESH_LIFE_MS;
     if (strcmp(t->app, proof->app) != 0) {
         st = refuse(why, why_len,
@@ -538,17 +553,22 @@ enum kl_status kl_login_token(const struct kl_login *l, const struct kl_session 
     const uint64_t ends_ms = s->signed_on && s->ends_ms < usual_ms ? s->ends_ms : usual_ms;
     const char *app = p->app_id[0] == '\0' ? "kluis" : p->app_id;
     char id[KL_UUID_LEN + 1];
-    struct kl_jwt_claim claims[ACCESS_CLAIMS + 2] = {
+    char serial[24];
+    struct kl_jwt_claim claims[ACCESS_CLAIMS + 3] = {
         {"iss", l->ids.issuer, 0}, {"aud", audience, 0},
         {"tid", l->ids.tenant, 0}, {"oid", p->id, 0},
         {"sub", p->id, 0},         {"appid", app, 0},
         {"iat", NULL, l->now_ms},  {"nbf", NULL, l->now_ms},
         {"exp", NULL, ends_ms},    {"jti", id, 0},
-        {"use", KL_USE_ACCESS, 0},
+        {"use", KL_USE_ACCESS, 0}, {KL_CLAIM_ORIGIN, s->origin_id, 0},
     };
     size_t n = ACCESS_CLAIMS;
     enum kl_status st = kl_login_new_id(l, id);
 
+    if (p->n_revocations != 0) {
+        (void)snprintf(serial, sizeof serial, "%" PRIu64, kl_revocation_serial(p));
+        claims[n++] = (struct kl_jwt_claim){KL_CLAIM_SERIAL, serial, 0};
+    }
     if (s->groups[0] != '\0') {
         claims[n++] = (struct kl_jwt_claim){KL_CLAIM_GROUPS, s->groups, 0};
     }
@@ -597,6 +617,7 @@ static enum kl_status write_ticket(const struct kl_login *l, enum kl_ticket_use 
     t->principal_id = ((const Kluis__Item__Principal *)s->who.value)->id;
     t->credential_id = kl_pb_text(s->credential_id);
     t->groups = kl_pb_text(s->groups);
+    t->revocation_serial = kl_revocation_serial(s->who.value);
     st = st == KL_OK ? kl_ticket_write(key, use, t, out) : st;
     kl_wipe(key, sizeof key);
     return st;

@@ -57,6 +57,9 @@ struct kl_session {
     char nonce[KL_NONCE_MAX + 1]; /* The OpenID Connect nonce of an authorization code. */
     bool signed_on;               /* The login began at an identity provider (sso.h). */
     char groups[KL_CLAIMED_SIZE]; /* The external groups from the issuer's claim (membership.h). */
+    /* The credential that began the session, by which its tokens are revoked (credential.h). */
+    char origin_id[KL_UUID_LEN + 1];
+    uint64_t revocation_serial; /* The serial that a ticket or an approved device login carries. */
     /* The credential of a service in an emergency login (credential.h), or "". */
     char credential[KL_CREDENTIAL_CLAIM_SIZE];
     /* Another principal of the same account at a trusted issuer (accounts.h), or "". */

@@ -54,7 +54,7 @@ static enum kl_status derive_id(const Kluis__Item__TrustedIssuer *p, const char 
 
 enum kl_status kl_sign_on_holds(const struct kl_view *view, struct kl_arena *arena,
                                 const Kluis__Item__Principal *user, const char *credential_id,
-                                bool *yes)
+                                char origin_id[KL_UUID_LEN + 1], bool *yes)
 {
     const struct kl_arena_mark mark = kl_arena_mark(arena);
     enum kl_status st = KL_OK;
@@ -71,6 +71,7 @@ enum kl_status kl_sign_on_holds(const struct kl_view *view, struct kl_arena *are
         st = st == KL_OK && kl_federated_is_link(f) ? kl_link_subject(view, arena, f, linked) : st;
         st = st == KL_OK ? derive_id((const Kluis__Item__TrustedIssuer *)e.value, subject, id) : st;
         *yes = st == KL_OK && strcmp(id, credential_id) == 0;
+        st = *yes ? kl_federated_id(f, origin_id) : st;
         st = st == KL_NOT_FOUND ? KL_OK : st;
         kl_arena_rewind(arena, mark);
     }

@@ -67,10 +67,11 @@ KL_MUST_USE enum kl_status kl_sign_on_end(const struct kl_login *login,
 
 /* Sets *yes if a ticket with this credential id came from a sign-on that would still lead to the
  * user: the user has the federated credential, and the provider has the same "iss" and client
- * id. */
+ * id. It then writes that federated credential's id to origin_id. */
 KL_MUST_USE enum kl_status kl_sign_on_holds(const struct kl_view *view, struct kl_arena *arena,
                                             const Kluis__Item__Principal *user,
-                                            const char *credential_id, bool *yes);
+                                            const char *credential_id,
+                                            char origin_id[KL_UUID_LEN + 1], bool *yes);
 
 /* A request to a provider's token endpoint, which the node sends (kl_node_view.redeem). It ends
  * with KL_OK and `id_token`, with KL_UNAUTHENTICATED and a cause in `why`, or with KL_EXHAUSTED if

@@ -183,6 +183,26 @@ enum kl_status kl_take_text(struct kl_arena *arena, struct kl_buf *text, char **
     return st;
 }
 
+Kluis__V1__LoginCredential *kl_login_credential(struct kl_arena *arena,
+                                                const struct kl_session *session)
+{
+    const Kluis__Item__Principal *p = session->who.value;
+    Kluis__V1__LoginCredential *out =
+        kl_arena_message(arena, &kluis__v1__login_credential__descriptor);
+    const char *kind = "federated";
+
+    for (size_t i = 0; i < p->n_credentials; i++) {
+        if (strcmp(p->credentials[i]->id, session->origin_id) == 0) {
+            kind = kl_credential_kind_name(p->credentials[i]);
+        }
+    }
+    if (out != NULL) {
+        out->id = kl_arena_text(arena, session->origin_id);
+        out->kind = kl_arena_text(arena, kind);
+    }
+    return out;
+}
+
 /* Adds the ID token and the refresh token that an application receives when a user logs in through
  * it. */
 static enum kl_status add_user_tokens(const Kluis__V1__TokenRequest *req, const struct kl_login *l,
@@ -242,6 +262,8 @@ static enum kl_status respond(struct kl_call *call, const struct kl_login *l,
     r->principal_id = kl_arena_text(call->arena, p->id);
     r->name = kl_arena_text(call->arena, p->name);
     r->tenant = kl_arena_text(call->arena, l->ids.tenant);
+    r->app_id = kl_arena_text(call->arena, p->app_id);
+    r->credential = kl_login_credential(call->arena, s);
     kl_buf_wipe(&token);
     return st;
 }
@@ -386,6 +408,29 @@ enum kl_status kl_plan_identity_token(struct kl_call *call, struct kl_plan *plan
     return st;
 }
 
+enum kl_status kl_login_confirm_password(struct kl_call *call, const char *password)
+{
+    static const char field[] = "current_password";
+    const struct kl_proof proof = {.secret = "", .password = password, .client_id = call->who->id};
+    struct kl_changes *changes = NULL;
+    struct kl_session session;
+    struct kl_login l;
+    char why[160];
+    enum kl_status st = password[0] == '\0' ? kl_call_field(call, KL_INVALID_ARGUMENT, field,
+                                                            "the current password is required")
+                                            : kl_login_begin(call, &l, &changes);
+
+    st = st == KL_OK ? may_try(call, call->who->name, field) : st;
+    if (st != KL_OK) {
+        return st;
+    }
+    st = kl_login_check(&l, &proof, changes, &session, why, sizeof why);
+    tried(call, call->who->name, st);
+    return st == KL_UNAUTHENTICATED
+               ? kl_call_field(call, KL_INVALID_ARGUMENT, field, "the current password is wrong")
+               : st;
+}
+
 /* ---- logins in a browser ---- */
 
 /* Returns true if the text has the form of a PKCE challenge: a SHA-256 digest as 43 base64url
@@ -464,6 +509,7 @@ static enum kl_status authorize(struct kl_call *call, const Kluis__V1__Authorize
     if (st == KL_OK) {
         st = kl_login_check(&l, &proof, changes, &session, why, sizeof why);
         st = st == KL_UNAUTHENTICATED ? refuse_login(call, "name", &session, why) : st;
+        r->credential = st == KL_OK ? kl_login_credential(call->arena, &session) : NULL;
     }
     if (st == KL_OK && req->user_code[0] == '\0') {
         const struct kl_code_for what = {req->app, req->redirect, req->challenge, req->nonce};

@@ -14,6 +14,10 @@ KL_MUST_USE enum kl_status kl_login_may_try(struct kl_login_throttle *throttle,
 void kl_login_tried(struct kl_login_throttle *throttle, const struct kl_call *call,
                     const char *name, enum kl_status status);
 
+/* Checks the password of the calling user, and throttles the attempt like a login. A wrong one gives
+ * KL_INVALID_ARGUMENT, because clients take KL_UNAUTHENTICATED for the end of their session. */
+KL_MUST_USE enum kl_status kl_login_confirm_password(struct kl_call *call, const char *password);
+
 /* Makes the call log a warning if the session's account has a second principal. */
 void kl_login_note_duplicate(struct kl_call *call, const struct kl_session *session);
 
@@ -24,6 +28,10 @@ KL_MUST_USE enum kl_status kl_login_begin(struct kl_call *call, struct kl_login 
  * is applied, so only the first of two concurrent logins with it succeeds. */
 KL_MUST_USE enum kl_status kl_login_finish(struct kl_call *call, struct kl_changes *changes,
                                            struct kl_plan *plan);
+
+/* Describes the session's credential for a response, from which the audit record takes it. */
+Kluis__V1__LoginCredential *kl_login_credential(struct kl_arena *arena,
+                                                const struct kl_session *session);
 
 /* Moves a buffer's text, which has no NUL yet, into a string field, and wipes the buffer. */
 KL_MUST_USE enum kl_status kl_take_text(struct kl_arena *arena, struct kl_buf *text, char **slot);

@@ -1,5 +1,5 @@
 /*
- * Adds and removes the credentials of service principals: client secrets, which the cluster
+ * Adds the credentials of service principals: client secrets, which the cluster
  * generates, and certificates, which the caller supplies.
  */
 #include "server/handlers/access/principals.h"
@@ -14,10 +14,16 @@
 #include <openssl/pem.h>
 #include <stdio.h>
 
+const char *kl_credential_kind_name(const Kluis__Item__Credential *credential)
+{
+    static const char *const kinds[] = {"", "secret", "certificate", "password"};
+
+    return kinds[credential->kind <= 3 ? credential->kind : 0];
+}
+
 enum kl_status kl_credential_message(struct kl_arena *arena, const Kluis__Item__Credential *from,
                                      Kluis__V1__Credential **out)
 {
-    static const char *const kinds[] = {"", "secret", "certificate", "password"};
     uint8_t digest[EVP_MAX_MD_SIZE];
     Kluis__V1__Credential *to = kl_arena_message(arena, &kluis__v1__credential__descriptor);
 
@@ -35,7 +41,7 @@ enum kl_status kl_credential_message(struct kl_arena *arena, const Kluis__Item__
     to->id = kl_arena_text(arena, from->id);
     to->name = kl_arena_text(arena, from->name);
     to->hint = kl_arena_text(arena, from->hint);
-    to->kind = kl_arena_text(arena, kinds[from->kind <= 3 ? from->kind : 0]);
+    to->kind = kl_arena_text(arena, kl_credential_kind_name(from));
     to->created_ms = from->created_ms;
     to->expires_ms = from->expires_ms;
     *out = to;
@@ -196,7 +202,7 @@ enum kl_status kl_plan_with_secret(struct kl_call *call, struct kl_changes *chan
     return st == KL_OK ? kl_propose_changes(call, seed, true, kl_item_step_done, plan) : st;
 }
 
-/* ---- adding and removing ---- */
+/* ---- adding ---- */
 
 /* Reads the first certificate of a PEM or DER file, returns it as DER, and limits *expires_ms to
  * its expiry. Free *der with OPENSSL_free(). */
@@ -328,35 +334,4 @@ enum kl_status kl_plan_principal_add_credential(struct kl_call *call, struct kl_
     st = st == KL_OK ? kl_plan_with_secret(call, changes, &made, plan) : st;
     kl_wipe(&made, sizeof made);
     return st;
-}
-
-enum kl_status kl_plan_principal_remove_credential(struct kl_call *call, struct kl_plan *plan)
-{
-    const Kluis__V1__PrincipalRemoveCredentialRequest *req = (const void *)call->request;
-    Kluis__Item__Credential *left[KL_CREDENTIALS_MAX];
-    Kluis__Item__Principal now;
-    struct kl_metadata_entry e;
-    size_t had = 0;
-    enum kl_status st = kl_principal_of(call, "id", req->id, &e);
-
-    if (st != KL_OK) {
-        return st;
-    }
-    now = *(const Kluis__Item__Principal *)e.value;
-    had = now.n_credentials;
-    now.n_credentials = 0;
-    for (size_t i = 0; i < had && now.n_credentials < KL_CREDENTIALS_MAX; i++) {
-        if (strcasecmp(now.credentials[i]->id, req->credential_id) != 0) {
-            left[now.n_credentials++] = now.credentials[i];
-        }
-    }
-    now.credentials = left;
-    if (now.n_credentials == had && !kl_call_is_retry(call)) {
-        return kl_call_field(call, KL_NOT_FOUND, "credential_id",
-                             "the principal has no credential with this id");
-    }
-    st = kl_respond_principal(call, &now, e.record->created_ms);
-    return st == KL_OK
-               ? kl_plan_metadata_put(call, KL_ITEM_PRINCIPAL, now.id, e.record, &now.base, plan)
-               : st;
 }

@@ -7,6 +7,7 @@
 
 #include "server/auth/credentials.h"
 #include "server/handlers/access/groups.h"
+#include "server/handlers/access/login.h"
 #include "server/identity/accounts.h"
 #include "server/identity/sso.h"
 
@@ -183,16 +184,22 @@ static enum kl_status claim_federated(struct kl_call *call, struct kl_changes *c
     return st;
 }
 
+enum kl_status kl_drop_federated_name(struct kl_call *call, struct kl_changes *changes,
+                                      const Kluis__Item__Federated *f)
+{
+    char name[KL_OBJECT_NAME_MAX + 1];
+    const enum kl_status st = kl_federated_name(f->issuer, f->claim, f->value, name);
+
+    return st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_PRINCIPAL_NAME, name) : st;
+}
+
 static enum kl_status drop_federated(struct kl_call *call, struct kl_changes *changes,
                                      const Kluis__Item__Principal *p)
 {
-    char name[KL_OBJECT_NAME_MAX + 1];
     enum kl_status st = KL_OK;
 
     for (size_t i = 0; st == KL_OK && i < p->n_federated; i++) {
-        st = kl_federated_name(p->federated[i]->issuer, p->federated[i]->claim,
-                               p->federated[i]->value, name);
-        st = st == KL_OK ? kl_metadata_drop(call, changes, KL_ITEM_PRINCIPAL_NAME, name) : st;
+        st = kl_drop_federated_name(call, changes, p->federated[i]);
     }
     return st;
 }
@@ -505,9 +512,9 @@ static void set_password(Kluis__Item__Principal *now, Kluis__Item__Credential *p
 }
 
 static enum kl_status fill_update(struct kl_call *call, struct kl_changes *changes,
+                                  const Kluis__V1__PrincipalUpdateRequest *req,
                                   const struct kl_metadata_entry *e)
 {
-    const Kluis__V1__PrincipalUpdateRequest *req = (const void *)call->request;
     const Kluis__Item__Principal *old = e->value;
     Kluis__Item__Credential *all[KL_CREDENTIALS_MAX + 1];
     Kluis__Item__Principal now = *old;
@@ -518,7 +525,8 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
     enum kl_status st = KL_OK;
 
     now.disabled = req->set_disabled ? req->disabled : now.disabled;
-    if (req->password[0] != '\0') {
+    /* A request that changes nothing else was meant to set a password, so an empty one fails. */
+    if (req->password[0] != '\0' || (!req->set_disabled && !req->set_federated)) {
         st = old->kind == KL_PRINCIPAL_USER
                  ? make_password(call, req->password, &verifier, id, &password)
                  : kl_call_field(call, KL_INVALID_ARGUMENT, "password",
@@ -536,6 +544,7 @@ static enum kl_status fill_update(struct kl_call *call, struct kl_changes *chang
         now.federated = f.list;
         now.n_federated = f.n;
     }
+    st = st == KL_OK ? kl_note_removed_credentials(call, old, &now) : st;
     kl_changes_put(changes, KL_ITEM_PRINCIPAL, now.id, e->record, &now.base);
     st = st == KL_OK ? kl_respond_principal(call, &now, e->record->created_ms) : st;
     kl_buf_wipe(&verifier);
@@ -550,7 +559,50 @@ enum kl_status kl_plan_principal_update(struct kl_call *call, struct kl_plan *pl
     enum kl_status st = kl_principal_of(call, "id", req->id, &e);
 
     st = st == KL_OK ? kl_call_changes(call, &changes) : st;
-    st = st == KL_OK ? fill_update(call, changes, &e) : st;
+    st = st == KL_OK ? fill_update(call, changes, req, &e) : st;
+    return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
+}
+
+/* Returns true if an earlier attempt of this request has set the user's present password. */
+static bool has_changed_password(struct kl_call *call, const Kluis__Item__Principal *user)
+{
+    char id[KL_UUID_LEN + 1];
+
+    return user->n_credentials == 1 && kl_call_is_retry(call) &&
+           kl_uuid_derive("kluis credential", kl_bytes_of(call->request_id, KL_ID_LEN), id) ==
+               KL_OK &&
+           strcmp(user->credentials[0]->id, id) == 0;
+}
+
+/* The change applies only to the record against which the current password was checked. After any
+ * other change, such as an administrator's reset, the call is planned and checked again. */
+enum kl_status kl_plan_principal_change_password(struct kl_call *call, struct kl_plan *plan)
+{
+    const Kluis__V1__PrincipalChangePasswordRequest *req = (const void *)call->request;
+    Kluis__V1__PrincipalUpdateRequest update = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
+    const struct kl_who *who = call->who;
+    struct kl_changes *changes = NULL;
+    struct kl_metadata_entry e;
+    enum kl_status st;
+
+    if (who == NULL || who->kind != KL_PRINCIPAL_USER ||
+        (req->id[0] != '\0' && strcasecmp(req->id, who->id) != 0 &&
+         strcasecmp(req->id, who->name) != 0)) {
+        return kl_call_field(call, KL_INVALID_ARGUMENT, "id",
+                             "only a user's own password can be changed with the current password; "
+                             "log in as that user first");
+    }
+    update.password = req->password;
+    st = kl_principal_of(call, "id", who->id, &e);
+    (void)snprintf(call->subject, sizeof call->subject, "%s", who->name);
+    if (st == KL_OK && has_changed_password(call, e.value)) {
+        /* The retry proposes nothing, and only waits until the old password is gone everywhere. */
+        st = kl_respond_principal(call, e.value, e.record->created_ms);
+        return st == KL_OK ? kl_plan_gone(call, "request_id", "the request has expired", plan) : st;
+    }
+    st = st == KL_OK ? kl_login_confirm_password(call, req->current_password) : st;
+    st = st == KL_OK ? kl_call_changes(call, &changes) : st;
+    st = st == KL_OK ? fill_update(call, changes, &update, &e) : st;
     return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;
 }
 

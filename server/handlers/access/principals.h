@@ -15,6 +15,8 @@
 KL_MUST_USE enum kl_status kl_respond_principal(struct kl_call *call,
                                                 const Kluis__Item__Principal *principal,
                                                 uint64_t created_ms);
+/* Returns "secret", "certificate" or "password". */
+const char *kl_credential_kind_name(const Kluis__Item__Credential *credential);
 /* Converts a stored credential to its API message. */
 KL_MUST_USE enum kl_status kl_credential_message(struct kl_arena *arena,
                                                  const Kluis__Item__Credential *from,
@@ -23,6 +25,15 @@ KL_MUST_USE enum kl_status kl_credential_message(struct kl_arena *arena,
  * `field` as the offending field, if there is none. */
 KL_MUST_USE enum kl_status kl_principal_of(struct kl_call *call, const char *field, const char *who,
                                            struct kl_metadata_entry *out);
+
+/* Records in `now` which credentials of `old` it lacks, so that their tokens can still be revoked.
+ * Below feature level 18 it changes nothing. */
+KL_MUST_USE enum kl_status kl_note_removed_credentials(struct kl_call *call,
+                                                       const Kluis__Item__Principal *old,
+                                                       Kluis__Item__Principal *now);
+/* Adds the deletion of the item that maps a federated credential to its principal. */
+KL_MUST_USE enum kl_status kl_drop_federated_name(struct kl_call *call, struct kl_changes *changes,
+                                                  const Kluis__Item__Federated *f);
 
 /* Adds the deletion of all role assignments of a principal or group. */
 KL_MUST_USE enum kl_status kl_drop_assignments(struct kl_call *call, struct kl_changes *changes,

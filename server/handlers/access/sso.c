@@ -410,6 +410,7 @@ static enum kl_status grant(struct kl_call *call, const struct kl_login *l,
     }
     r->name = kl_arena_text(call->arena, user->name);
     r->principal_id = kl_arena_text(call->arena, user->id);
+    r->credential = kl_login_credential(call->arena, session);
     if (state->device[0] == '\0') {
         r->form_post = state->form_post;
         r->redirect = kl_arena_text(call->arena, state->redirect);

@@ -15,7 +15,7 @@ kluis_unit(test_rpc_torture test_torture.c fixtures/fake_pool.c LINK rpc_fixture
 # Over a real group of one node.
 kluis_unit(test_rpc_group test_group.c LINK ${libraries} kl_raft)
 kluis_unit(test_rpc_keys objects/test_keys.c objects/test_key_spelling.c objects/test_certificates.c LINK rpc_fixture rpc_fake_group ${libraries})
-kluis_unit(test_rpc_identity access/test_identity.c access/test_logins.c access/test_revoke.c access/test_permissions.c access/test_foreign.c access/test_emergency.c test_revocations.c
+kluis_unit(test_rpc_identity access/test_identity.c access/test_logins.c access/test_password.c access/test_revoke.c access/test_permissions.c access/test_foreign.c access/test_emergency.c test_revocations.c
            LINK rpc_fixture rpc_fake_group rpc_people jwt_fixture ${libraries})
 kluis_unit(test_rpc_records test_records.c test_record_search.c LINK rpc_fixture rpc_fake_group rpc_people ${libraries})
 kluis_unit(test_rpc_namesakes access/test_namesakes.c access/test_listings.c fixtures/namesakes.c

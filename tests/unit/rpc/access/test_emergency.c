@@ -253,3 +253,15 @@ TEST(emergency, cover_no_write_backup_or_call_of_a_node)
         }
     }
 }
+
+TEST(emergency, refuses_a_revoked_token)
+{
+    struct outage o;
+
+    outage_init(&o, DURATION_MS);
+    expect(&o, (struct ask){0}, KL_OK, 0);
+    CHECK_OK(people_revoke(o.f, &o.reader));
+    lose_majority(&o);
+    CHECK_STATUS(people_status(o.f, &o.reader, GET, &o.get.base), KL_UNAUTHENTICATED);
+    fix_free(o.f);
+}

@@ -312,6 +312,23 @@ TEST(waiting, a_role_on_one_secret_allows_only_its_events)
     fix_free(f);
 }
 
+TEST(waiting, a_revoked_token_gets_no_event)
+{
+    struct fix *f = people_new();
+    struct person app = people_service(f, "app");
+    struct follower w;
+    struct pending *p;
+
+    group_vault(f, false, 0);
+    people_policy(f, &app, "vault", "get");
+    follow(f, &w, app.token, "secret", "db");
+    p = start(f, &w);
+    CHECK_OK(people_revoke(f, &app));
+    set_secret(f, "vault", "db", "value", NULL);
+    ends_with(f, p, KL_UNAUTHENTICATED);
+    fix_free(f);
+}
+
 TEST(waiting, get_reveals_no_names_and_ends_with_its_policy)
 {
     struct fix *f = people_new();
