@@ -118,6 +118,7 @@ static bool identify(const struct kl_work *w, enum kl_status status, struct kl_a
         asked == &kluis__v1__sign_on_end_request__descriptor) {
         record->principal = kl_message_text(call->response, "name");
         record->principal_id = kl_message_text(call->response, "principal_id");
+        record->app_id = kl_message_text(call->response, "app_id");
         return true;
     }
     if (asked == &kluis__v1__authorize_request__descriptor) {
