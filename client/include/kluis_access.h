@@ -66,6 +66,15 @@ KLUIS_API enum kluis_status kluis_use_settings(struct kluis_client *client,
 /* Wipes and frees a login result, including its token. Accepts NULL. */
 KLUIS_API void kluis_login_free(struct kluis_login *login);
 
+/* Changes the password of the user as whom the client is logged in, and ends the user's refresh
+ * tokens. The client keeps its old credentials, so call kluis_login() with the new password next.
+ * Returns KLUIS_INVALID_ARGUMENT if the current password is wrong or the new one does not have 12
+ * to 1,024 bytes, and KLUIS_EXHAUSTED after too many wrong passwords. Blocks for up to
+ * timeout_ms. */
+KLUIS_API enum kluis_status kluis_password_change(struct kluis_client *client,
+                                                  const char *current_password,
+                                                  const char *password, uint32_t timeout_ms);
+
 /* ---------------------------------------------------------------- access control */
 
 /* Grants a role to a principal for a scope and everything below it. Scopes nest as "/",
@@ -137,6 +146,13 @@ KLUIS_API enum kluis_status kluis_role_assign(struct kluis_client *client, const
  * Blocks for up to timeout_ms. */
 KLUIS_API enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *id,
                                                 const char *scope, uint32_t timeout_ms);
+
+/* Removes a credential, and ends the tokens that were obtained with it. `principal` is a principal
+ * id, client id or user name. The credential may have been removed recently; any other unknown id
+ * gives KLUIS_NOT_FOUND. Blocks for up to timeout_ms. */
+KLUIS_API enum kluis_status kluis_credential_revoke(struct kluis_client *client,
+                                                    const char *principal,
+                                                    const char *credential_id, uint32_t timeout_ms);
 
 /* A principal's permissions on the objects of a vault that does not use RBAC. Permissions have
  * Azure's names, such as "get", "list", "set" and "purge". "all" means all except "purge". */

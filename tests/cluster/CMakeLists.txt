@@ -25,6 +25,7 @@ kluis_cluster_test(test_regions replication/test_regions.c)
 kluis_cluster_test(test_reads replication/test_reads.c)
 kluis_cluster_test(test_permissions security/test_permissions.c security/partitions.c TIMED permissions.times)
 kluis_cluster_test(test_token_key security/test_token_key.c)
+kluis_cluster_test(test_credential_calls access/test_credentials.c)
 kluis_cluster_test(test_faults storage/test_faults.c)
 kluis_cluster_test(test_copies backup/test_copies.c)
 kluis_cluster_test(test_resurrected storage/test_resurrected.c)
@@ -102,6 +103,7 @@ endfunction()
 
 foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
+    access/revoked_tokens
     audit/audit_history audit/audit_repeats audit/audit_search
     backup/archive backup/archive_model
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores

@@ -222,6 +222,36 @@ int kl_cli_principal_list(struct kl_cli *cli)
     return kl_cli_print_pages(cli, &pages, KL_CLI_COLUMNS(rows));
 }
 
+static int change_own_password(struct kl_cli *cli, const char *password)
+{
+    Kluis__V1__PrincipalChangePasswordRequest message =
+        KLUIS__V1__PRINCIPAL_CHANGE_PASSWORD_REQUEST__INIT;
+    const Kluis__V1__PrincipalChangePasswordResponse *r;
+    const char *current = NULL;
+    void *response = NULL;
+    enum kluis_status st;
+    int code;
+
+    if (password == NULL || cli->args.given[KL_OPT_ENABLED]) {
+        return kl_cli_complain(cli, KL_CLI_USAGE,
+                               "--current-password-file needs --password-file, and cannot be "
+                               "combined with --enabled");
+    }
+    /* The new password has been read, so its option can now name the other file. */
+    cli->args.text[KL_OPT_PASSWORD] = NULL;
+    cli->args.text[KL_OPT_PASSWORD_FILE] = cli->args.text[KL_OPT_CURRENT_PASSWORD_FILE];
+    code = kl_cli_password(cli, &current);
+    if (code != KL_CLI_OK) {
+        return code;
+    }
+    message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
+    message.current_password = kl_cli_pb(current);
+    message.password = kl_cli_pb(password);
+    st = kl_cli_rpc(cli, KL_RPC(Principals, ChangePassword), &message, NULL, 0, &response);
+    r = response;
+    return show(cli, st, response, r == NULL ? NULL : r->principal);
+}
+
 int kl_cli_principal_update(struct kl_cli *cli)
 {
     Kluis__V1__PrincipalUpdateRequest message = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
@@ -234,6 +264,9 @@ int kl_cli_principal_update(struct kl_cli *cli)
     if (code != KL_CLI_OK) {
         return code;
     }
+    if (cli->args.given[KL_OPT_CURRENT_PASSWORD_FILE]) {
+        return change_own_password(cli, password);
+    }
     if (password == NULL && !cli->args.given[KL_OPT_ENABLED]) {
         return kl_cli_complain(
             cli, KL_CLI_USAGE,
@@ -245,7 +278,11 @@ int kl_cli_principal_update(struct kl_cli *cli)
     message.disabled = cli->args.number[KL_OPT_ENABLED] == 0;
     st = kl_cli_rpc(cli, KL_RPC(Principals, Update), &message, NULL, 0, &response);
     r = response;
-    return show(cli, st, response, r == NULL ? NULL : r->principal);
+    code = show(cli, st, response, r == NULL ? NULL : r->principal);
+    if (st == KLUIS_FORBIDDEN && password != NULL) {
+        kl_cli_warn(cli, "hint: to change your own password, add --current-password-file\n");
+    }
+    return code;
 }
 
 int kl_cli_principal_delete(struct kl_cli *cli)
@@ -274,13 +311,23 @@ static bool is_same(const Kluis__V1__Federated *a, const Kluis__V1__Federated *b
            strcmp(claim_of(a->claim), claim_of(b->claim)) == 0;
 }
 
+static Kluis__V1__Federated named_federated(const struct kl_cli *cli)
+{
+    Kluis__V1__Federated f = KLUIS__V1__FEDERATED__INIT;
+
+    f.issuer = kl_cli_pb(cli->args.text[KL_OPT_ISSUER]);
+    f.claim = kl_cli_pb(claim_of(cli->args.text[KL_OPT_CLAIM]));
+    f.value = kl_cli_pb(cli->args.text[KL_OPT_SUBJECT]);
+    return f;
+}
+
 /* Adds or removes a federated credential, which lets a trusted issuer's token log in as the
  * principal. The request replaces the principal's whole list. */
 static int change_federated(struct kl_cli *cli, bool add)
 {
     enum { FEDERATED_MAX = 64 }; /* more federated credentials than a principal can have */
     Kluis__V1__PrincipalUpdateRequest message = KLUIS__V1__PRINCIPAL_UPDATE_REQUEST__INIT;
-    Kluis__V1__Federated one_more = KLUIS__V1__FEDERATED__INIT;
+    Kluis__V1__Federated one_more = named_federated(cli);
     Kluis__V1__Federated *list[FEDERATED_MAX + 1];
     Kluis__V1__PrincipalGetResponse *there = NULL;
     const Kluis__V1__PrincipalUpdateResponse *r;
@@ -290,9 +337,6 @@ static int change_federated(struct kl_cli *cli, bool add)
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    one_more.issuer = kl_cli_pb(cli->args.text[KL_OPT_ISSUER]);
-    one_more.claim = kl_cli_pb(claim_of(cli->args.text[KL_OPT_CLAIM]));
-    one_more.value = kl_cli_pb(cli->args.text[KL_OPT_SUBJECT]);
     for (size_t i = 0; i < there->principal->n_federated && i < FEDERATED_MAX; i++) {
         Kluis__V1__Federated *f = there->principal->federated[i];
 
@@ -391,6 +435,23 @@ int kl_cli_credential_add(struct kl_cli *cli)
                           : kl_cli_failed(cli, st);
 }
 
+static int revoke_credential(struct kl_cli *cli, bool federated)
+{
+    Kluis__V1__PrincipalRevokeCredentialRequest message =
+        KLUIS__V1__PRINCIPAL_REVOKE_CREDENTIAL_REQUEST__INIT;
+    Kluis__V1__Federated named = named_federated(cli);
+    const Kluis__V1__PrincipalRevokeCredentialResponse *r;
+    void *response = NULL;
+    enum kluis_status st;
+
+    message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
+    message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
+    message.federated = federated ? &named : NULL;
+    st = kl_cli_rpc(cli, KL_RPC(Principals, RevokeCredential), &message, NULL, 0, &response);
+    r = response;
+    return show(cli, st, response, r == NULL ? NULL : r->principal);
+}
+
 int kl_cli_credential_remove(struct kl_cli *cli)
 {
     Kluis__V1__PrincipalRemoveCredentialRequest message =
@@ -401,13 +462,19 @@ int kl_cli_credential_remove(struct kl_cli *cli)
     int code = read_kind(cli, KL_OPT_KEY_ID, &federated);
     enum kluis_status st;
 
-    if (code != KL_CLI_OK || federated) {
-        return code == KL_CLI_OK ? change_federated(cli, false) : code;
+    if (code != KL_CLI_OK) {
+        return code;
     }
-    if (!cli->args.given[KL_OPT_KEY_ID]) {
+    if (!federated && !cli->args.given[KL_OPT_KEY_ID]) {
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "no credential is named; give --key-id (see kluis principal show), "
                                "or --issuer and --subject");
+    }
+    if (cli->args.given[KL_OPT_REVOKE_TOKENS]) {
+        return revoke_credential(cli, federated);
+    }
+    if (federated) {
+        return change_federated(cli, false);
     }
     message.id = kl_cli_pb(cli->args.text[KL_OPT_PRINCIPAL]);
     message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);

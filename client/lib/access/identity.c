@@ -1,5 +1,6 @@
 /*
- * Implements kluis_whoami(), role assignments and the access policies of vaults (kluis_access.h).
+ * Implements kluis_whoami(), role assignments, changes to credentials, and the access policies of
+ * vaults (kluis_access.h).
  */
 #include "client/lib/client.h"
 #include "client/lib/results.h"
@@ -115,7 +116,49 @@ enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *i
     return kl_finish(st);
 }
 
+/* ---------------------------------------------------------------- credentials */
+
+enum kluis_status kluis_credential_revoke(struct kluis_client *client, const char *principal,
+                                          const char *credential_id, uint32_t timeout_ms)
+{
+    const struct kl_ask ask = {KL_RPC(Principals, RevokeCredential), "", timeout_ms};
+    Kluis__V1__PrincipalRevokeCredentialRequest message =
+        KLUIS__V1__PRINCIPAL_REVOKE_CREDENTIAL_REQUEST__INIT;
+    ProtobufCMessage *response = NULL;
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_require(client, "client");
+    st = st == KL_OK ? kl_require(principal, "principal") : st;
+    st = st == KL_OK ? kl_require(credential_id, "credential_id") : st;
+    message.id = kl_pb_text(principal);
+    message.credential_id = kl_pb_text(credential_id);
+    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return kl_finish(st);
+}
+
 /* ---------------------------------------------------------------- the caller's identity */
+
+enum kluis_status kluis_password_change(struct kluis_client *client, const char *current_password,
+                                        const char *password, uint32_t timeout_ms)
+{
+    const struct kl_ask ask = {KL_RPC(Principals, ChangePassword), "", timeout_ms};
+    Kluis__V1__PrincipalChangePasswordRequest message =
+        KLUIS__V1__PRINCIPAL_CHANGE_PASSWORD_REQUEST__INIT;
+    ProtobufCMessage *response = NULL;
+    enum kl_status st;
+
+    kl_begin();
+    st = kl_require(client, "client");
+    st = st == KL_OK ? kl_require(current_password, "current_password") : st;
+    st = st == KL_OK ? kl_require(password, "password") : st;
+    message.current_password = kl_pb_text(current_password);
+    message.password = kl_pb_text(password);
+    st = st == KL_OK ? kl_ask(client, &ask, &message, &response) : st;
+    kl_pb_wipe_free(response, &kl_pb_allocator);
+    return kl_finish(st);
+}
 
 void kluis_whoami_free(struct kluis_whoami *whoami)
 {

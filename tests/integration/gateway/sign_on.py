@@ -299,6 +299,32 @@ def test_a_linked_account_is_one_principal(b):
         assert name_of(b.log_in("staff", **account("dirk", oid="1234"))) == "dirk"
 
 
+def test_revoked_tokens_stay_revoked_when_the_credential_returns(b):
+    def whoami():
+        env = {name: value for name, value in os.environ.items() if name != "KLUIS_TOKEN_FILE"}
+        return subprocess.run(["kluis", "whoami"], capture_output=True, text=True,
+                              env=env | {"XDG_CONFIG_HOME": os.path.abspath("federated")})
+
+    kluis("principal create --kind user --name rita")
+    for credential in "--subject id-rita", "--claim email --subject rita@example.org":
+        options, revoked = f"--id rita --issuer staff {credential}", None
+        for _ in range(2):
+            kluis(f"principal credential add {options}")
+            tokens = b.refresh(b.log_in("staff", **account("rita")))
+            if revoked:
+                assert "has changed" in b.refresh(revoked)["error_description"] and "was revoked" in whoami().stderr
+            assert federated(account("rita")) == "rita" and whoami().returncode == 0
+            b.go("/common/oauth2/v2.0/devicecode", {"client_id": APP})
+            device = json.loads(b.text)
+            b.go("/device")
+            b.submit("/device", user_code=device["user_code"])
+            b.go(approve(b.submit("/device", user_code=device["user_code"], provider="staff"), **account("rita")))
+            assert name_of(b.token(grant_type="device_code", device_code=device["device_code"])) == "rita"
+            assert kluis(f"principal credential remove {options} --revoke-tokens")["federated"] == []
+            assert "was revoked" in whoami().stderr and "no principal has" in federated(account("rita"))
+            revoked = tokens
+
+
 def test_a_successor_is_no_duplicate(b):
     b.log_in("staff", **account("ivy", sub="id-second", email="second@example.org"))
     link("iris", value="ivy@example.org")
@@ -499,6 +525,7 @@ def test_logins_are_audited_without_secrets(_):
     files = "".join(path.read_text() for path in Path("node").rglob("audit*") if path.is_file())
     ends = [line for line in files.splitlines() if "SignOnEnd" in line and '"ann@corp"' in line]
     assert len(ends) > 1 and ["created" in line for line in ends] == [True] + [False] * (len(ends) - 1), ends
+    assert all('"credential_id":"' in line and '"credential_kind":"federated"' in line for line in ends), ends
     assert '"client_id":"vault"' in next(line for line in files.splitlines() if "Trust/Set" in line)
     assert not re.search(r"s3cret|eyJ", files + Path("log").read_text())
 
