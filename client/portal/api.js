@@ -80,7 +80,7 @@ async function signIn(name, audiences, grant) {
   const fresh = { tokens: {}, renewal: Promise.resolve(), life: new AbortController() };
   for (const audience of audiences) await obtain(fresh, audience, grant);
   const claims = claimsOf(fresh.tokens.management.text);
-  session = { ...fresh, who: { name: name ?? fresh.name, id: claims.oid, tenant: claims.tid } };
+  session = { ...fresh, who: { name: name ?? fresh.name, id: claims.oid, tenant: claims.tid, hasPassword: 'password' in grant } };
 }
 
 export const signInUser = (username, password) =>

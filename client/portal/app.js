@@ -8,7 +8,7 @@ import { announce, button, failure, fill, h, heading, quiet, refreshButton, tabs
 import { firewallPage } from './firewall.js';
 import { groupPage, groupsPage } from './groups.js';
 import { KINDS } from './kinds.js';
-import { finishSignOn, loginPage } from './login.js';
+import { changePassword, finishSignOn, loginPage } from './login.js';
 import { objectPage, objectsPage } from './objects.js';
 import { deletedVaultsPage, overviewPage, vaultsPage } from './vaults.js';
 
@@ -59,7 +59,8 @@ async function show(news, tone) {
   if (request !== latest) return;
   fill(document.getElementById('menu'), who && [
     menu('Main', '#', PAGES, path),
-    h('div', { class: 'who' }, quiet(who.name), button('Sign out', () => signOut())),
+    h('div', { class: 'who' }, quiet(who.name),
+      who.hasPassword && button('Change password', changePassword), button('Sign out', () => signOut())),
   ]);
   fill(main, content).inert = false;
   const titles = [parts.length > 0 && main.querySelector('h2'), main.querySelector('h1')].filter(Boolean);

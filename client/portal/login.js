@@ -1,6 +1,6 @@
-// The sign-in page for users and service principals, and single sign-on through an identity provider.
-import { authorizeUrl, providers, signInCode, signInService, signInUser } from './api.js';
-import { form, input } from './dialog.js';
+// The sign-in page for users and service principals, single sign-on, and the dialog that changes a password.
+import { authorizeUrl, graph, providers, signInCode, signInService, signInUser, signOut, whoami } from './api.js';
+import { ask, form, input } from './dialog.js';
 import { button, done, fill, h, heading, withProgress } from './dom.js';
 
 const USER = { id: 'User name', secret: 'Password', signIn: signInUser, offer: 'Use a password' };
@@ -54,4 +54,27 @@ export function loginPage() {
     button(other.offer, () => show(other, way).querySelector('input').focus(), { tone: 'plain' }),
     h('small', {}, 'Reloading or closing this tab signs you out.'));
   return show(USER, SERVICE);
+}
+
+export function changePassword() {
+  const field = (label, name, autocomplete, hint) => input(label, name, { required: true, type: 'password', autocomplete, hint });
+  ask({
+    title: 'Change password',
+    text: 'Your other sessions end within 65 minutes.',
+    fields: [
+      field('Current password', 'current', 'current-password'),
+      field('New password', 'new', 'new-password', 'At least 12 characters.'),
+      field('Repeat the new password', 'repeated', 'new-password'),
+    ],
+    submit: 'Change',
+    async work(data, finish) {
+      const newPassword = data.get('new');
+      if (newPassword !== data.get('repeated')) throw new Error('The two new passwords differ.');
+      await graph.call('POST', '/v1.0/me/changePassword', { currentPassword: data.get('current'), newPassword });
+      // The change has ended this session's refresh token too.
+      await signInUser(whoami().name, newPassword).then(
+        () => finish('Your password was changed.'),
+        () => signOut('Your password was changed. Sign in again.'));
+    },
+  });
 }

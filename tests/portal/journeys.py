@@ -608,7 +608,7 @@ class Journeys:
 
 
 class LastJourneys:
-    """These run once, because the cluster remembers an archiver for days."""
+    """These run once, because the cluster remembers an archiver for days, and the old password stops working."""
 
     def the_cluster_page_shows_the_archive(self, b):
         sign_in(b)
@@ -622,6 +622,23 @@ class LastJourneys:
         b.look("cluster-archive")
         archiver.terminate()
         archiver.wait()
+
+    def change_the_password(self, b):
+        def change(current, new, repeated, outcome):
+            b.fill({"Current password": current, "New password": new, "Repeat the new password": repeated})
+            b.click("Change")
+            b.sees(outcome)
+
+        other = "another long password"
+        b.click("Change password")
+        change(PASSWORD, other, PASSWORD, "The two new passwords differ")
+        change(other, other, other, "the current password is wrong")
+        b.look("change-password")
+        change(PASSWORD, other, other, "Your password was changed")
+        assert not b.holds(other)
+        b.evaluate("{ const now = Date.now; Date.now = () => now() + 3_600_000; }")  # The session must renew its token.
+        b.click("Vaults")
+        b.sees("archive", "Sign out")
 
 
 def travel(b, journeys):

@@ -209,6 +209,32 @@ static void get_me(struct kl_exchange *x)
     kl_gate_answer(x, 200, "", kl_graph_principal_json(x, p, false));
 }
 
+static void change_password(struct kl_exchange *x)
+{
+    Kluis__V1__PrincipalChangePasswordRequest r =
+        KLUIS__V1__PRINCIPAL_CHANGE_PASSWORD_REQUEST__INIT;
+    struct kl_arm_heard heard;
+
+    if (!kl_arm_read(x)) {
+        return;
+    }
+    kl_data_text(x, x->json, "currentPassword", &r.current_password);
+    kl_data_text(x, x->json, "newPassword", &r.password);
+    kl_data_refuse_unread(x, x->json);
+    if (kl_arm_is_wrong(x)) {
+        return;
+    }
+    heard = kl_arm_call(x, KL_RPC(Principals, ChangePassword), &r.base);
+    if (heard.status == KL_OK) {
+        kl_gate_answer(x, 204, "", NULL);
+    } else if (heard.status == KL_INVALID_ARGUMENT) {
+        kl_gate_refuse(x, 400, "BadRequest", NULL, "The password was not changed: %s.",
+                       kl_gate_explanation(heard.reply));
+    } else {
+        kl_graph_failed(x, &heard);
+    }
+}
+
 /* ---- lists ---- */
 
 void kl_graph_answer_list(struct kl_exchange *x, json_t *values, const char *token)
@@ -378,6 +404,7 @@ static void get_by_ids(struct kl_exchange *x)
 
 const struct kl_gate_route kl_graph_routes[] = {
     ROUTE("GET", "/v1.0/me", get_me, USER),
+    ROUTE("POST", "/v1.0/me/changePassword", change_password, USER),
     ROUTE("GET", "/v1.0/users", list, USER),
     ROUTE("GET", "/v1.0/users/{id}", get_one, USER),
     ROUTE("GET", "/v1.0/servicePrincipals", list, SERVICE),

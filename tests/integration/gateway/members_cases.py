@@ -499,6 +499,11 @@ def _(n):
     return request("POST", path + "/removePassword", {"keyId": must("POST", path + "/addPassword")["keyId"]}, path)
 
 
+@case("POST /v1.0/me/changePassword", strict=ALL, fails=True)  # A static token has no password.
+def _(n):
+    return request("POST", "/v1.0/me/changePassword", {"currentPassword": "the old password", "newPassword": "the new password"})
+
+
 @case("POST /v1.0/directoryObjects/getByIds")
 def _(n):
     return request("POST", "/v1.0/directoryObjects/getByIds", {"ids": [new_service(n)["id"]]})

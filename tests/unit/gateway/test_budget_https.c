@@ -89,6 +89,7 @@ static const struct {
     {"/servicePrincipals/{id}", "{'displayName': '<app>'}"},
     {"/addPassword", "{'passwordCredential': {'displayName': '<name>'}}"},
     {"/removePassword", "{'keyId': '" ID "'}"},
+    {"/changePassword", "{'currentPassword': '<old>', 'newPassword': '<new>'}"},
     {"/checkMemberGroups", "{'groupIds': ['" ID "']}"},
     {"/v1.0/groups",
      "{'displayName': '<name>', 'mailNickname': '<name>', 'securityEnabled': true}"},
