@@ -208,7 +208,7 @@ static void remove_expired(struct archiver *a, const struct kl_archive_catalog *
         if (!kl_destination_remove(a->destination, folder, &why)) {
             kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE,
                                "the expired chain %s stays for now: %s", folder, why.text);
-            return;
+            continue;
         }
         kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "removed the expired chain %s", folder);
     }
@@ -293,16 +293,21 @@ static bool stop(struct archiver *a)
 {
     struct kl_cli_chain *const chains[] = {a->previous, a->current};
     const uint64_t give_up_s = now_s() + STOP_S;
+    /* A previous chain that was ended earlier lacks the writes since then. */
+    const bool still_reads[] = {!a->announced && !state_of(a->previous).ended, true};
     bool complete = false;
 
     for (size_t i = 0; i < 2; i++) {
         if (chains[i] != NULL) {
             kl_cli_chain_end(chains[i]);
         }
+    }
+    for (size_t i = 0; i < 2; i++) {
         while (chains[i] != NULL && !state_of(chains[i]).finished && now_s() < give_up_s) {
             tick();
         }
-        complete = complete || (state_of(chains[i]).finished && state_of(chains[i]).caught_up);
+        complete = complete || (still_reads[i] && state_of(chains[i]).finished &&
+                                state_of(chains[i]).caught_up);
     }
     return complete;
 }

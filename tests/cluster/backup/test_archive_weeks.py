@@ -1,4 +1,5 @@
 """test_archive_weeks.py KLUISD KLUIS SHIFTED_CLOCK: runs an archiver for simulated weeks, also with wrong clocks."""
+import os
 import shutil
 import sys
 import time
@@ -7,7 +8,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from archived_nodes import Archived, seconds, stamp  # noqa: E402
 from clocks.simulated_time import DAY, HOUR, ShiftedCluster, preload  # noqa: E402
-from three_nodes import NODES, until  # noqa: E402
+from three_nodes import NODES, PATIENCE_S, until  # noqa: E402
 
 ARCHIVER = 4  # The number of the archiver's clock.
 
@@ -25,13 +26,38 @@ class Site(Archived, ShiftedCluster):
         return self.kluis("secret show --vault-name team --name db")["value"]
 
 
+def refuse(folder):
+    """Makes rclone fail for the files of one folder."""
+    Path("rclone.new").write_text(f'#!/bin/sh\ncase "$*" in *"{folder}"*) exit 1 ;; esac\n'
+                                  f'exec {shutil.which("rclone")} "$@"\n')
+    os.chmod("rclone.new", 0o700)
+    os.rename("rclone.new", "rclone")
+
+
 def weekly_chains_overlap(c):
-    c.start_archiver()
+    """Leaves the archiver running, with the end of the previous chain still to be stored."""
+    c.destination = "rclone:far:archive"
+    c.start_archiver(PATH=f"{os.getcwd()}:{os.environ['PATH']}")
+    c.destination = "archive"
     for week in range(3):
+        if week == 2:
+            refuse(c.chains()[week])
         for _ in range(2):  # The nodes would forget an archiver that is silent for a whole week.
             c.write(week)
             c.skip(3.5 * DAY + HOUR)
         c.await_chain(week + 1)
+
+
+def the_previous_chain_does_not_hide_a_lost_write(c):
+    refuse(c.chains()[-1].split("/")[0])  # This is the folder of all chains.
+    c.write("not-stored")
+    c.archiver.terminate()
+    time.sleep(0.3)
+    refuse(c.chains()[-1])
+    assert c.archiver.wait(PATIENCE_S) != 0 and "stopped before the newest writes" in c.said()
+    shutil.rmtree(Path("archive", c.chains()[-1]))
+    c.start_archiver()  # It continues the previous chain, and then replaces the one that failed.
+    c.await_chain(5)
     c.stop_archiver()
     assert [row["state"] for row in c.kluis("archive list --from archive")] == ["restorable"] * 4
 
@@ -50,8 +76,17 @@ def keep_needs_clocks_that_agree(c):
     shutil.copytree("archive", "weeks")
 
 
-def an_emptied_destination_gets_a_new_chain(c):
+def a_chain_that_stays_does_not_keep_later_ones(c):
+    first, second, *_ = (row["folder"] for row in c.periods())
+    obstacle = Path("archive", first, "folder.part")
+    obstacle.mkdir()
     c.start_archiver("--keep", "2s")
+    until("the removal", lambda: f"removed the expired chain {second}" in c.said())
+    assert f"the expired chain {first} stays" in c.said()
+    obstacle.rmdir()
+
+
+def an_emptied_destination_gets_a_new_chain(c):
     until("the removal", lambda: len(c.periods()) == 1)
     before = len(c.chains())
     next(Path("archive").iterdir()).rename("lost")
@@ -92,8 +127,10 @@ def main():
         c.create_archiver()
         c.kluis("vault create --name team")
         weekly_chains_overlap(c)
+        the_previous_chain_does_not_hide_a_lost_write(c)
         keep_needs_clocks_that_agree(c)
         kept_since = seconds(c.periods()[-1]["until"]) - 10 * DAY
+        a_chain_that_stays_does_not_keep_later_ones(c)
         an_emptied_destination_gets_a_new_chain(c)
         behind = times_are_calendar_times(c)
         wrong_clocks_do_not_hide_later_writes(c)
