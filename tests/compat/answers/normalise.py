@@ -45,6 +45,13 @@ def printable(value, name=""):
     return "<bytes>" if name in VARYING_LENGTH else f"<{len(value)} bytes>"
 
 
+def without_login_additions(text):
+    """Removes the credential from tokens and from the audit records of logins. Feature level 17 names none."""
+    if text.startswith("audit") and re.search("Identity/?(Token|UserToken|Authorize|SignOnEnd)|Authentication", text):
+        text = re.sub(r'"credential_(id|kind)":"[^"]*",?|,"(app_id|appid)":"[^"]*"', "", text)
+    return re.sub(rf',"cid":"{UUID}"', "", text)
+
+
 def sort_lists(value):
     if isinstance(value, dict):
         return {key: sort_lists(member) for key, member in value.items()}
@@ -88,6 +95,7 @@ class Normaliser:
 
     def __call__(self, text, step):
         text = JWT.sub(lambda m: " ".join(base64.urlsafe_b64decode(part + "==").decode() for part in m.groups()), text)
+        text = without_login_additions(text)
         text = PEM.sub(r"\1<random>", text)
         text = MEMBER.sub(r"\1\g<2>0\2", text)
         text = ID.sub(lambda m: self.id(m, step), text)

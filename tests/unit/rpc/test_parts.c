@@ -97,7 +97,9 @@ TEST(routes, writes_are_guarded)
         }
         if (kl_method_writes(routes[i].method)) {
             CHECK(routes[i].audit != KL_AUDIT_NONE);
-            CHECK(routes[i].permission != KL_PERMISSION_NONE);
+            /* The current password takes the place of a permission. */
+            CHECK(routes[i].permission != KL_PERMISSION_NONE ||
+                  routes[i].method == KL_RPC(Principals, ChangePassword));
         }
         CHECK(routes[i].permission != KL_PERMISSION_NONE || routes[i].known || is_open);
     }
