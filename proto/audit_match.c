@@ -120,6 +120,8 @@ static const struct variant {
     {"IdentityToken", "IdentityUserToken", NULL, NULL},
     {"IdentityToken", "IdentityAuthorize", NULL, NULL},
     {"IdentityToken", "IdentitySignOnEnd", NULL, NULL},
+    {"PrincipalRemoveCredential", "PrincipalRevokeCredential", NULL, NULL},
+    {"PrincipalUpdate", "PrincipalChangePassword", NULL, NULL},
     {"PrincipalCreate", "IdentityFirstAdministrator", NULL, NULL},
     {"PrincipalCreate", "IdentitySignOnEnd", "created", "true"},
 };

@@ -5,6 +5,7 @@
 #include "common/bytes.h"
 #include "common/hash.h"
 
+#include <ctype.h>
 #include <openssl/sha.h>
 #include <stdio.h>
 #include <string.h>
@@ -151,45 +152,58 @@ static void sum_add(struct kl_repeat_sum *sum, const struct kl_audit_record *rec
     list_add(sum->addresses, host);
 }
 
-/* Identifies a caller's read of one version. The hash is cryptographic, because a collision would
- * hide a read. Returns 0 if it fails. */
-static uint64_t read_id(const struct kl_repeater *caller, const struct kl_audit_record *record)
+/* Returns the value of the detail that begins with `start`, or no bytes. */
+static struct kl_bytes detail_of(const struct kl_audit_details *d, const char *start)
 {
-    static const char key[] = "\"version\":\"";
-    enum { MEMBER_LEN = sizeof key - 1 + KL_ID_HEX_LEN };
-    const struct kl_audit_details *d = record->details;
-    const char *version = d == NULL || d->len < MEMBER_LEN
-                              ? NULL
-                              : memmem(d->json, d->len - KL_ID_HEX_LEN, key, sizeof key - 1);
+    const char *at = d == NULL ? NULL : memmem(d->json, d->len, start, strlen(start));
+    size_t n = 0;
+
+    at = at == NULL ? "\"" : at + strlen(start);
+    while (at[n] != '"') {
+        n++;
+    }
+    return kl_bytes_of(at, n);
+}
+
+/* Identifies a caller's use of one version or credential. The hash is cryptographic, because a
+ * collision would hide a use. Returns 0 if it fails. */
+static uint64_t use_id(const struct kl_repeater *caller, const struct kl_audit_record *record)
+{
+    const struct kl_bytes used =
+        detail_of(record->details, record->read_only ? "\"version\":\"" : "\"credential_id\":\"");
     uint8_t digest[SHA256_DIGEST_LENGTH];
     kl_audit_line text;
 
     (void)snprintf(text, sizeof text, "%s %s %s %s %.*s", caller->key, record->method,
-                   text_of(record->vault_id), text_of(record->subject), MEMBER_LEN,
-                   text_of(version));
+                   text_of(record->vault_id), record->read_only ? text_of(record->subject) : "",
+                   (int)used.len, (const char *)used.ptr);
+    /* Names ignore case, so another spelling is no first use. */
+    for (char *c = text; *c != '\0'; c++) {
+        *c = (char)tolower((unsigned char)*c);
+    }
     return SHA256((const uint8_t *)text, strlen(text), digest) == NULL ? 0 : kl_get_be64(digest);
 }
 
-/* Remembers a read, and returns true unless this interval has already had the same one. */
-static bool is_first_read(struct kl_repeats *r, uint64_t id)
+/* Remembers a use, and returns true unless this interval has already had the same one. */
+static bool is_first_use(struct kl_repeats *r, uint64_t id)
 {
-    enum { SLOTS = 2 * KL_REPEATS_READS_MAX };
+    enum { SLOTS = 2 * KL_REPEATS_USES_MAX };
     size_t at = id % SLOTS;
 
-    if (r->reads == NULL) {
-        r->reads = kl_calloc(SLOTS, sizeof *r->reads);
+    if (r->uses == NULL) {
+        r->uses = kl_calloc(SLOTS, sizeof *r->uses);
     }
-    if (r->reads == NULL) {
+    if (r->uses == NULL) {
         return true;
     }
-    for (; r->reads[at] != 0; at = (at + 1) % SLOTS) {
-        if (r->reads[at] == id) {
+    for (; r->uses[at] != 0; at = (at + 1) % SLOTS) {
+        if (r->uses[at] == id) {
             return false;
         }
     }
-    if (r->reads_n < KL_REPEATS_READS_MAX) {
-        r->reads[at] = id;
-        r->reads_n++;
+    if (r->uses_n < KL_REPEATS_USES_MAX) {
+        r->uses[at] = id;
+        r->uses_n++;
     }
     return true;
 }
@@ -207,12 +221,12 @@ bool kl_repeats_add(struct kl_repeats *r, const struct kl_audit_record *record, 
     (void)pthread_mutex_lock(&r->lock);
     caller = caller_of(r, record, host);
     if (caller != NULL && !take_allowance(caller, now_ms)) {
-        const bool first_read = record->read_only && strcmp(record->status, "OK") == 0 &&
-                                is_first_read(r, read_id(caller, record));
+        const bool first_use =
+            strcmp(record->status, "OK") == 0 && is_first_use(r, use_id(caller, record));
 
         sum = sum_of(caller, record);
-        sum = first_read && !r->no_space ? NULL : sum;
-        r->unrecorded += first_read && sum != NULL;
+        sum = first_use && !r->no_space ? NULL : sum;
+        r->unrecorded += first_use && sum != NULL;
         *wake = !r->pending;
         r->began_ms = r->pending ? r->began_ms : now_ms;
         r->pending = true;
@@ -290,9 +304,9 @@ bool kl_repeats_take(struct kl_repeats *r, void (*emit)(void *arg, struct kl_aud
     }
     began = r->pending;
     r->pending = false;
-    kl_free(r->reads);
-    r->reads = NULL;
-    r->reads_n = 0;
+    kl_free(r->uses);
+    r->uses = NULL;
+    r->uses_n = 0;
     (void)pthread_mutex_unlock(&r->lock);
     while (all != NULL) {
         struct kl_repeat_sum *sum = all;

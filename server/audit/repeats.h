@@ -7,7 +7,7 @@
  * still gets its record, and the later ones become one summary. A kind is a combination of method,
  * status, reason and existing vault, so varying names create no new kinds. Successful logins have
  * a separate allowance for each address, and successful reads have one for all addresses.
- * A principal's first successful read of each version of an object also gets its own record.
+ * A principal's first use of each version of an object, or of each credential, also gets its own record.
  *
  * Principals never share an allowance or a summary. A call that does not fit into the table gets
  * its own record. All functions are thread-safe.
@@ -25,8 +25,8 @@ enum {
     KL_REPEATS_KINDS_MAX = 32,   /* Further kinds of one principal share one summary. */
     KL_REPEATS_SETS = 256,
     KL_REPEATS_WAYS = 8,
-    /* The first reads that one interval remembers. Every further read counts as a first one. */
-    KL_REPEATS_READS_MAX = 1 << 16,
+    /* The first uses that one interval remembers. Every further use counts as a first one. */
+    KL_REPEATS_USES_MAX = 1 << 16,
 };
 
 struct kl_repeat_sum;
@@ -43,9 +43,9 @@ struct kl_repeats {
     pthread_mutex_t lock;
     bool pending;      /* Some principal has a summary. */
     uint64_t began_ms; /* Monotonic time at which `pending` was set. */
-    uint64_t *reads;   /* A hash set of this interval's first reads, or NULL. */
-    size_t reads_n;
-    /* While this is set, the disk has no space even for first reads. They are then summarized, and
+    uint64_t *uses;    /* A hash set of this interval's first uses, or NULL. */
+    size_t uses_n;
+    /* While this is set, the disk has no space even for first uses. They are then summarized, and
      * counted in `unrecorded`, which the owner resets. */
     atomic_bool no_space;
     _Atomic uint64_t unrecorded;

@@ -32,6 +32,7 @@ rejects() {
     covered+="${*: -1} "
 }
 rejects kluis principal update --id ann --password-file
+rejects kluis principal update --id ann --password-file password --current-password-file
 rejects kluis principal create --kind user --name bob --password-file
 rejects kluis certificate issuer update --issuer-name ca --password-file
 rejects kluis principal credential add --id "$app" --certificate

@@ -51,6 +51,25 @@ TEST(repeats, the_allowance_returns_slowly)
     CHECK_EQ(take(), 20);
 }
 
+TEST(repeats, no_summary_hides_a_version_or_a_credential)
+{
+    for (unsigned login = 0; login < 2; login++) {
+        struct kl_audit_record r = refused;
+        struct kl_audit_details details[2] = {{.len = 0}, {.len = 0}};
+
+        r.status = "OK";
+        r.repeatable = login;
+        r.read_only = !login;
+        for (unsigned i = 0; i < 2; i++) {
+            CHECK(kl_audit_detail(&details[i], login ? "credential_id" : "version",
+                                  i == 0 ? "old" : "new", 0));
+            r.details = &details[i];
+            CHECK_EQ(add(&r, KL_REPEATS_BURST + 10, 0), i == 0 ? KL_REPEATS_BURST + 1 : 1);
+        }
+        (void)take();
+    }
+}
+
 TEST(repeats, varied_calls_are_all_counted_in_few_records)
 {
     struct kl_audit_record r = refused;
