@@ -115,6 +115,9 @@ static const char *reason_hint(const struct kl_cli *cli, enum kl_reason reason)
         {KL_REASON_VAULT_PURGE_FORBIDDEN, kl_cli_has_logged_in(cli),
          "ask an administrator for the role Owner or Key Vault Purge Operator on the subscription "
          "(kluis role assignment create); run kluis whoami to see your roles"},
+        {KL_REASON_VAULT_TOO_LARGE, true,
+         "run kluis vault show --name %v to see the vault's size; reading, disabling, deleting "
+         "and purging continue to work"},
         {KL_REASON_FIREWALL_DENIED, true,
          "use an address that the firewall admits, or ask an administrator of the vault to run "
          "kluis vault network-rule add"},

@@ -25,6 +25,7 @@ static json_t *vault_sample(bool deleted)
         .last_backup_ms = 1000,
         .version_deletion = true,
         .restore_left_out = 1,
+        .size_bytes = 1,
         .restore_expires_ms = 1000,
     };
     json_t *out = kl_cli_vault_json(&vault);

@@ -217,6 +217,7 @@ enum kl_status kl_vault_out(const Kluis__V1__Vault *from, struct kluis_vault **o
     v->version_deletion = from->version_deletion;
     v->last_backup_ms = from->last_backup_ms;
     v->restore_left_out = from->restore_left_out;
+    v->size_bytes = from->size_bytes;
     if (from->restore != NULL) {
         v->restore_objects = from->restore->objects;
         v->restore_updated_ms = from->restore->updated_ms;

@@ -137,9 +137,14 @@ function firewallOf({ publicNetworkAccess, networkAcls: { defaultAction, ipRules
   return ipRules.length ? `Admits only ${ipRules.map((rule) => rule.value).join(', ')}` : 'Refuses every address';
 }
 
+function sizeOf(bytes) {
+  if (!bytes) return 'Not known yet';
+  return bytes < 2 ** 20 ? `About ${Math.ceil(bytes / 2 ** 10)} KiB` : `About ${Math.round(bytes / 2 ** 20)} MiB`;
+}
+
 export async function overviewPage(name) {
   const vault = await findVault(name);
-  const { home, mirror, mirrorLagEntries: lag, leader, leaderRegion } = await management.get(`${vault.id}/placement`);
+  const { home, mirror, mirrorLagEntries: lag, leader, leaderRegion, sizeBytes } = await management.get(`${vault.id}/placement`);
   const mirrorState = lag === 0 ? badge('Up to date', 'good') : badge(`${count(lag, 'entry', 'entries')} behind`, 'warn');
   return [
     heading('h2', 'Overview', refreshButton(), button('Edit', () => edit(vault)), button('Delete', () => remove(vault), { tone: 'danger' })),
@@ -148,6 +153,7 @@ export async function overviewPage(name) {
       'Home region': home,
       'Mirror region': mirror ? [mirror, ' ', leaderRegion !== mirror && mirrorState] : 'None',
       'Served by': [`${leader ?? 'A node'} in ${leaderRegion} `, leaderRegion !== home && badge('Failed over', 'warn')],
+      Size: sizeOf(sizeBytes),
       Retention: `${vault.properties.softDeleteRetentionInDays} days`,
       'Purge protection': vault.properties.enablePurgeProtection ? 'On' : 'Off',
       'Access by': vault.properties.enableRbacAuthorization ? 'Roles' : 'Access policies',

@@ -31,6 +31,11 @@ struct kl_results {
     size_t count;
     struct kl_pin_ask pins[KL_PINS_MAX];
     size_t pins_n;
+    /* If set, it is called for each command that succeeds, with the command's packed length and
+     * the object in its result, or NULL. It is not called for a retry. */
+    void (*observe)(void *ctx, const Kluis__Log__Command *command, size_t len,
+                    const Kluis__Store__ObjectRecord *object);
+    void *observe_ctx;
 };
 void kl_results_init(struct kl_results *r);
 void kl_results_done(struct kl_results *r);

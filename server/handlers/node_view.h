@@ -196,6 +196,12 @@ struct kl_node_view {
     /* Returns the free bytes on the disk of the data directory, or UINT64_MAX if that is unknown.
      * May be NULL. */
     uint64_t (*free_bytes)(void *ctx);
+    /* The next three do not block, and may be NULL. vault_bytes and largest_vault return an
+     * estimated size, or 0 if it is unknown. may_grow returns false if a disk of the group has no
+     * room for the vault's growth (server/node/tasks/disk_share.h). */
+    uint64_t (*vault_bytes)(struct kl_group *group, const char *vault);
+    uint64_t (*largest_vault)(struct kl_group *group, char name[KL_VAULT_NAME_MAX + 1]);
+    bool (*may_grow)(void *ctx, struct kl_group *group, const char *vault);
     /* Records when a complete cluster backup began, by this node's clock. Blocks. May be NULL. */
     enum kl_status (*backed_up)(void *ctx, uint64_t time_ms);
     void (*clock)(void *ctx, struct kl_clock_view *out);

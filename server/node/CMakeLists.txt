@@ -6,7 +6,7 @@ kluis_library(kl_node
   checks/command.c checks/conditions.c checks/findings.c checks/self_check.c checks/start.c
   metrics/disk_scan.c metrics/group_metrics.c metrics/health.c metrics/monitor.c metrics/node_metrics.c
   metrics/expiry_count.c metrics/expiry_scan.c metrics/problems.c
-  tasks/backup_age.c tasks/backup_review.c
+  tasks/backup_age.c tasks/backup_review.c tasks/disk_share.c
   tasks/backup_files.c tasks/backups.c tasks/copies.c tasks/issuer_lookup.c tasks/issuers.c tasks/moves.c
   tasks/program.c tasks/reconciler.c tasks/replicas.c tasks/rotation.c tasks/seal_manager.c tasks/topology_driver.c
   tasks/env.c tasks/reconciler_clock.c tasks/reconciler_levels.c tasks/reconciler_members.c tasks/runner.c

@@ -9,6 +9,7 @@
 #include "server/node/checks/conditions.h"
 #include "server/node/cluster_file.h"
 #include "server/node/proxies.h"
+#include "server/node/tasks/disk_share.h"
 #include "server/node/tasks/webhooks.h"
 #include "server/node/temporary.h"
 #include "server/rpc/emergency.h"
@@ -133,6 +134,7 @@ enum kl_status kl_node_open_credentials(struct kl_node *node, char *err, size_t 
             .rotation = &node->rotation,
             .cannot_serve = kl_node_cannot_serve,
             .conditions = kl_node_conditions,
+            .vault_bytes_max = kl_disk_share_limit,
         };
 
         st = kl_seal_manager_new(&o, &node->seal_manager, err, err_len);

@@ -478,6 +478,7 @@ void kl_node_stop(struct kl_node *node)
     kl_runner_stop(node->env.runner, KL_TASK_MOVES);
     kl_runner_stop(node->env.runner, KL_TASK_COPIES);
     kl_runner_stop(node->env.runner, KL_TASK_EXPIRY_SCAN);
+    kl_runner_stop(node->env.runner, KL_TASK_DISK_SHARE);
     if (node->rpc != NULL && node->view.nodes_n > 1) {
         hand_over(node);
     }

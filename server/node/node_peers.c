@@ -250,6 +250,7 @@ static void hear_sealed(struct kl_node *node, uint64_t from, struct kl_bytes pac
                      m->sealed->sealed ? kl_real_clock.mono_us(kl_real_clock.ctx) + BELIEVED_US
                                        : 0);
         atomic_store(&node->conditions[i], m->sealed->conditions);
+        atomic_store(&node->vault_bytes_max[i], m->sealed->vault_bytes_max);
     }
     kl_pb_wipe_free((ProtobufCMessage *)m, &kl_pb_allocator);
 }
@@ -313,6 +314,7 @@ static void on_peer(void *ctx, uint64_t id, bool connected)
 
         if (at >= 0) { /* The peer may have returned with a release that reports none. */
             atomic_store(&node->conditions[at], 0);
+            atomic_store(&node->vault_bytes_max[at], 0);
         }
         kl_node_clock_connected(node->clock, id);
         atomic_store(&node->seal.peer_is_new, true);

@@ -8,6 +8,7 @@
 #include "server/node/level.h"
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/tasks/copies.h"
+#include "server/node/tasks/disk_share.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/webhooks.h"
 #include "server/rpc/emergency.h"
@@ -283,6 +284,7 @@ enum kl_status kl_node_start_tasks(struct kl_node *node)
     const struct kl_config *c = &node->config;
     const struct kl_task_env *env = &node->env;
     const struct kl_backups_options backups = {
+        .fits = kl_disk_share_backup_fits,
         .clock = env->clock,
         .login = kl_node_clock_login(node->clock),
         .node = c->self,
@@ -316,5 +318,6 @@ enum kl_status kl_node_start_tasks(struct kl_node *node)
                      : st;
     st = st == KL_OK ? kl_expiry_scan_new(env, c->test_cluster, &node->expiring, &node->expiry_scan)
                      : st;
+    (void)kl_runner_add(env->runner, KL_TASK_DISK_SHARE, kl_disk_share_round, node);
     return st == KL_OK ? kl_runner_start(env->runner) : st;
 }

@@ -7,6 +7,7 @@
 #include "server/node/level.h"
 #include "server/node/tasks/backup_age.h"
 #include "server/node/tasks/copies.h"
+#include "server/node/tasks/disk_share.h"
 
 #include <sys/statvfs.h>
 
@@ -243,6 +244,21 @@ static uint64_t view_free_bytes(void *ctx)
                                                       : UINT64_MAX;
 }
 
+static uint64_t view_vault_bytes(struct kl_group *group, const char *vault)
+{
+    uint64_t bytes;
+
+    return kl_vault_sizes_get(kl_group_vault_sizes(group), vault, &bytes) ? bytes : 0;
+}
+
+static uint64_t view_largest_vault(struct kl_group *group, char name[KL_VAULT_NAME_MAX + 1])
+{
+    const struct kl_sizes_summary sizes = kl_vault_sizes_summary(kl_group_vault_sizes(group));
+
+    memcpy(name, sizes.largest, sizeof sizes.largest);
+    return sizes.bytes;
+}
+
 void kl_node_init_view(struct kl_node *node)
 {
     const struct kl_config *c = &node->config;
@@ -297,6 +313,9 @@ void kl_node_init_view(struct kl_node *node)
         .compared = view_compared,
         .damaged = view_damaged,
         .free_bytes = view_free_bytes,
+        .vault_bytes = view_vault_bytes,
+        .largest_vault = view_largest_vault,
+        .may_grow = kl_disk_share_may_grow,
         .backed_up = kl_backup_age_record,
     };
     kl_backup_age_load(node);

@@ -211,8 +211,16 @@ static void finish(struct kl_runner *r, struct kl_work *w, enum kl_status status
     if (status == KL_OK && w->call.response == NULL && w->forward.hops.target == 0) {
         status = KL_INTERNAL; /* The handler reported success without setting a response. */
     }
+    if (status == KL_NO_SPACE && w->proposal.over_share && w->proposal.must_not_grow) {
+        status = kl_call_reason(
+            &w->call, KL_REASON_VAULT_TOO_LARGE,
+            kl_call_field(&w->call, status, "vault",
+                          "this vault is among the largest, and the remaining space is kept for "
+                          "smaller vaults; purge data from it, or ask an operator for more space"));
+    }
     kl_record_call(r, w, status, wall_ms);
-    if (w->proposal.over_share) {
+    /* A large vault has a warning of its own, which does not hold up a rolling restart. */
+    if (w->proposal.over_share && w->call.reason != KL_REASON_VAULT_TOO_LARGE) {
         kl_dispatch_note_limited(d, &w->caller,
                                  status == KL_NO_SPACE ? KL_SHARED_DISK : KL_SHARED_CALLS);
     }
@@ -372,6 +380,15 @@ static uint64_t proposal_deadline_us(const struct kl_work *w, const struct kl_pl
     return outdated_us < w->deadline_us ? outdated_us : w->deadline_us;
 }
 
+/* The cluster's own rotations and renewals continue, because an expiry would cause an outage. */
+static bool must_not_grow(const struct kl_work *w)
+{
+    const struct kl_node_view *node = w->d->o.node;
+
+    return w->caller.key != 0 && w->call.route->scope == KL_SCOPE_VAULT && node->may_grow != NULL &&
+           !node->may_grow(node->ctx, w->call.group, kl_work_vault_name(w));
+}
+
 /* Proposes the planned command to the call's group. On KL_OK the call is waiting and must not be
  * touched any more. */
 static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
@@ -382,6 +399,7 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
         .command = plan->command, /* The proposal takes ownership of the buffer. */
         .give_up_us = proposal_deadline_us(w, plan),
         .caller = w->caller.key,
+        .must_not_grow = must_not_grow(w),
         .upkeep = plan->upkeep,
         .done = proposal_done,
         .arg = w,

@@ -113,7 +113,7 @@ foreach(script
     events/webhooks
     monitoring/archive_status monitoring/expiring
     replication/drained replication/emergency replication/followers
-    resources/limits resources/neighbours resources/shared_ports
+    resources/disk_share resources/limits resources/neighbours resources/shared_ports
     security/memory
     startup/starting
     topology/disasters topology/joining topology/move_carry topology/replacements topology/topology)

@@ -104,6 +104,7 @@ class Journeys:
         b.click("Create")
         b.sees("30 days", "Home region\nwest", "Mirror region\neast", "Purge protection\nOn", f"{MARKUP}: {MARKUP}")
         refresh_until(b, "n1 in west")
+        b.sees("Size\nAbout ")
         submit(b, "Edit", {"Tag name": "team"}, "Save", f"team: {MARKUP}")
         b.look("overview")
         b.click("Vaults")

@@ -126,6 +126,8 @@ static json_t *group_json(const Kluis__V1__ClusterStatusResponse *s,
         kl_cli_append(members, member_json(s, g, g->members[i]));
     }
     kl_cli_put(out, "members", members);
+    kl_cli_put(out, "largestVault", kl_cli_text(g->largest_vault));
+    kl_cli_put(out, "largestVaultBytes", kl_cli_integer(g->largest_vault_bytes));
     return out;
 }
 
@@ -785,6 +787,25 @@ static void print_expiring(FILE *out, const json_t *nodes)
     }
 }
 
+/* Names the largest vault of all groups, unless its size is negligible. */
+static void print_largest_vault(FILE *out, const json_t *groups)
+{
+    const json_t *largest = NULL;
+
+    for (size_t i = 0; i < json_array_size(groups); i++) {
+        const json_t *group = json_array_get(groups, i);
+
+        if (number_of(group, "largestVaultBytes") > number_of(largest, "largestVaultBytes")) {
+            largest = group;
+        }
+    }
+    if (number_of(largest, "largestVaultBytes") >> 20 != 0) {
+        (void)fprintf(out, "\nThe largest vault is %s, with about %lld MiB.\n",
+                      kl_cli_get_text(largest, "largestVault"),
+                      (long long)number_of(largest, "largestVaultBytes") >> 20);
+    }
+}
+
 static int print_tables(struct kl_cli *cli, json_t *result)
 {
     FILE *out = cli->world->out;
@@ -812,6 +833,7 @@ static int print_tables(struct kl_cli *cli, json_t *result)
         (void)fputc('\n', out);
         kl_cli_table(out, problems, KL_CLI_COLUMNS(problem_rows));
     }
+    print_largest_vault(out, json_object_get(result, "groups"));
     print_expiring(out, json_object_get(result, "nodes"));
     json_decref(problems);
     json_decref(lost);

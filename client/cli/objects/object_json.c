@@ -183,6 +183,9 @@ json_t *kl_cli_vault_json(const struct kluis_vault *v)
     }
     kl_cli_put(properties, "created", kl_cli_date(v->created_ms / 1000));
     kl_cli_put(properties, "updated", kl_cli_date(v->updated_ms / 1000));
+    if (v->size_bytes != 0) {
+        kl_cli_put(properties, "sizeBytes", json_integer((json_int_t)v->size_bytes));
+    }
     if (v->restore_left_out != 0) {
         kl_cli_put(properties, "restoreLeftOut", json_integer((json_int_t)v->restore_left_out));
     }

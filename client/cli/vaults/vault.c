@@ -35,6 +35,7 @@ static const struct kl_cli_column live[] = {
     {"RestoreObjects", "properties.restore.objects"},
     {"RestoreUpdated", "properties.restore.updated"},
     {"RestoreExpires", "properties.restore.expires"},
+    {"SizeBytes", "properties.sizeBytes"},
 };
 static const struct kl_cli_column rows[] = {
     {"NAME", "name"},

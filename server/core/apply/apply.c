@@ -171,7 +171,7 @@ static enum kl_status refused(struct kl_txn *txn, enum kl_status status, struct 
 
 /* Applies one packed command and returns its packed result in arena memory. */
 static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
-                                    struct kl_bytes *result)
+                                    const struct kl_results *results, struct kl_bytes *result)
 {
     struct kl_outcome out = {.status = KL_OK};
     Kluis__Log__Command *cmd = NULL;
@@ -211,6 +211,9 @@ static enum kl_status apply_command(struct kl_txn *txn, struct kl_bytes bytes,
         kl_requests_end(txn, cmd, out.status, *result);
         st = txn->fault;
     }
+    if (st == KL_OK && out.status == KL_OK && results->observe != NULL) {
+        results->observe(results->observe_ctx, cmd, bytes.len, out.object);
+    }
     return st;
 }
 
@@ -243,7 +246,8 @@ static enum kl_status apply_commands(struct kl_txn *txn, struct kl_entry *entry,
         kl_arena_reset(&txn->arena);
         st = kl_entry_next(entry, &command);
         if (st == KL_OK) {
-            st = full ? refused(txn, KL_EXHAUSTED, &result) : apply_command(txn, command, &result);
+            st = full ? refused(txn, KL_EXHAUSTED, &result)
+                      : apply_command(txn, command, results, &result);
         }
         if (st == KL_OK) {
             st = add_result(results, result);

@@ -27,10 +27,11 @@ void kl_arm_vault_placement(struct kl_exchange *x)
             kl_ip_format(&ip, address);
         }
         kl_gate_answer(x, 200, "",
-                       json_pack("{s:s, s:s?, s:I, s:s, s:s?, s:s?}", "home", v->location, "mirror",
-                                 or_null(v->mirror), "mirrorLagEntries", (json_int_t)v->mirror_lag,
-                                 "leaderRegion", v->leader_region, "leader",
-                                 or_null(v->leader_node), "clientAddress", or_null(address)));
+                       json_pack("{s:s, s:s?, s:I, s:s, s:s?, s:s?, s:I}", "home", v->location,
+                                 "mirror", or_null(v->mirror), "mirrorLagEntries",
+                                 (json_int_t)v->mirror_lag, "leaderRegion", v->leader_region,
+                                 "leader", or_null(v->leader_node), "clientAddress",
+                                 or_null(address), "sizeBytes", (json_int_t)v->size_bytes));
     }
 }
 

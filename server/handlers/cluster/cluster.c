@@ -191,6 +191,12 @@ static void add_group(struct kl_call *call, struct kl_group *group,
     if (from.leader_id == call->node->node_id) {
         g->archive = kl_archive_status_message(call->arena, group);
     }
+    if (call->node->largest_vault != NULL) {
+        char name[KL_VAULT_NAME_MAX + 1];
+
+        g->largest_vault_bytes = call->node->largest_vault(group, name);
+        g->largest_vault = kl_arena_text(call->arena, name);
+    }
     add_members(call, &from, g);
 }
 

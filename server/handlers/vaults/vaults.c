@@ -101,6 +101,10 @@ static enum kl_status show(struct kl_call *call, const char *name, enum kl_want 
 
     plan->step = KL_STEP_REPLY;
     st = st == KL_OK ? respond_vault(call, record) : st;
+    if (st == KL_OK && call->node->vault_bytes != NULL) {
+        ((Kluis__V1__VaultGetResponse *)call->response)->vault->size_bytes =
+            call->node->vault_bytes(call->group, name);
+    }
     return st == KL_OK && want == KL_WANT_LIVE ? add_restore(call, record) : st;
 }
 

@@ -12,6 +12,7 @@
 #include "server/node/checks/conditions.h"
 #include "server/node/checks/self_check.h"
 #include "server/node/tasks/copies.h"
+#include "server/node/tasks/disk_share.h"
 #include "server/node/tasks/issuers.h"
 #include "server/node/tasks/webhooks.h"
 #include "server/rpc/emergency.h"
@@ -141,6 +142,40 @@ static bool long_term_audit_fills(struct check *c)
 static bool disk_is_full(struct check *c)
 {
     return atomic_load(&c->node->disk_full);
+}
+
+/* Returns true if the largest vault exceeds this fraction of the node's limit for vaults. */
+static bool vault_exceeds(struct check *c, unsigned part)
+{
+    const uint64_t limit = kl_disk_share_limit(c->node);
+    struct kl_sizes_summary sizes;
+
+    if (limit == 0) {
+        return false;
+    }
+    sizes = kl_disk_share_summary(c->node);
+    (void)snprintf(c->detail, sizeof c->detail, "the vault %s holds %llu MiB", sizes.largest,
+                   (unsigned long long)(sizes.bytes >> 20));
+    return sizes.bytes > limit / part;
+}
+
+static bool growth_is_refused(struct check *c)
+{
+    return vault_exceeds(c, 1);
+}
+
+static bool vault_is_large(struct check *c)
+{
+    return !growth_is_refused(c) && vault_exceeds(c, 4);
+}
+
+static bool has_many_versions(struct check *c)
+{
+    const struct kl_sizes_summary sizes = kl_disk_share_summary(c->node);
+
+    (void)snprintf(c->detail, sizeof c->detail, "%s has %llu of %d", sizes.object,
+                   (unsigned long long)sizes.versions, KL_VERSIONS_MAX);
+    return sizes.versions != 0;
 }
 
 static bool disk_is_hung(struct check *c)
@@ -563,6 +598,9 @@ static const struct kind {
      "Renew the HTTPS certificate, then send SIGHUP to the nodes."},
     {"hsm_failed", KL_SEVERITY_WARNING, NODE_MAY_RESTART, hsm_has_failed, "the HSM has failed",
      "Repair the HSM or its connection. The node tries it again once a minute."},
+    {"vault_growth_refused", KL_SEVERITY_WARNING, NODE_MAY_RESTART, growth_is_refused,
+     "disk space is low, so the largest vaults cannot grow",
+     "Enlarge the file system of data_dir, purge data, or move the vault with kluis vault move."},
     {"restart_unsafe", KL_SEVERITY_NOTICE, NODE, restart_is_unsafe,
      "the node would not survive a restart",
      "Do not restart the node until you have repaired the named file or device."},
@@ -576,6 +614,12 @@ static const struct kind {
     {"reload_refused", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, reload_was_refused,
      "the last reload was refused, so the earlier settings and static tokens still apply",
      "Remove the cause, then reload the node again."},
+    {"vault_near_limit", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, vault_is_large,
+     "disk space is getting low, so the largest vaults may soon be unable to grow",
+     "Check why the vault grows. Enlarge the file system of data_dir, or purge data."},
+    {"versions_near_limit", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, has_many_versions,
+     "an object is close to its limit of versions",
+     "Check the application that writes the object, and delete old versions."},
     {"seal_file_stale", KL_SEVERITY_NOTICE, NODE, seal_file_is_stale,
      "seal_file is not the cluster's seal, so the node would be sealed after a restart",
      "Copy the cluster's current seal to the path in seal_file."},

@@ -477,6 +477,12 @@ static void run(struct kl_job *job)
     }
     if (s->settings.dir[0] == '\0' && !has_command(s)) {
         (void)snprintf(reason, sizeof reason, "there is no backup_dir in the node's configuration");
+    } else if (!has_command(s) && b->options.fits != NULL &&
+               !b->options.fits(b->options.view->ctx, s->due.group, s->due.vault,
+                                s->settings.dir)) {
+        (void)snprintf(reason, sizeof reason,
+                       "the backup would take the disk space that other vaults need; free space, "
+                       "or put backup_dir on another file system than data_dir");
     } else {
         ok = run_backup(s, keep, before_ms, reason);
     }

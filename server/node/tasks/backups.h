@@ -25,6 +25,8 @@ struct kl_backups_options {
     const struct kl_seal_view *seal;
     /* Gives access to the keyring in the metadata group. Borrowed. */
     const struct kl_node_view *view;
+    /* As kl_disk_share_backup_fits(), with view->ctx. May be NULL. */
+    bool (*fits)(void *ctx, struct kl_group *group, const char *vault, const char *dir);
 };
 
 KL_MUST_USE enum kl_status kl_backups_new(const struct kl_backups_options *options,

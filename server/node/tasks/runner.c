@@ -23,6 +23,7 @@ static const struct {
     [KL_TASK_WATCHDOG] = {"watchdog", "kluis-watchdog"},
     [KL_TASK_DISK_SCAN] = {"disk_scan", "kluis-survey"},
     [KL_TASK_EXPIRY_SCAN] = {"expiry_scan", "kluis-expiry"},
+    [KL_TASK_DISK_SHARE] = {"disk_share", "kluis-share"},
     [KL_TASK_SELF_CHECK] = {"self_check", "kluis-check"},
 };
 

@@ -24,6 +24,7 @@ enum kl_task_id {
     KL_TASK_WATCHDOG,
     KL_TASK_DISK_SCAN,
     KL_TASK_EXPIRY_SCAN,
+    KL_TASK_DISK_SHARE,
     KL_TASK_SELF_CHECK,
     KL_TASKS,
 };

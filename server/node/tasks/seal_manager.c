@@ -560,12 +560,14 @@ static void tell_others(struct kl_seal_manager *w)
     const uint64_t now_us = kl_clock_mono_us(w->o.env->clock);
     const bool due =
         atomic_exchange(&w->o.state->peer_is_new, false) || now_us - w->told_us >= AGAIN_US;
-    uint8_t packed[16];
+    uint8_t packed[32];
     size_t n;
 
     said.sealed = w->o.cannot_serve(w->o.env->ctx);
     said.conditions = w->o.conditions(w->o.env->ctx);
-    if (!due && said.sealed == w->told.sealed && said.conditions == w->told.conditions) {
+    said.vault_bytes_max = w->o.vault_bytes_max(w->o.env->ctx);
+    if (!due && said.sealed == w->told.sealed && said.conditions == w->told.conditions &&
+        said.vault_bytes_max == w->told.vault_bytes_max) {
         return;
     }
     w->told = said;

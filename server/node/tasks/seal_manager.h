@@ -36,9 +36,10 @@ struct kl_seal_manager_options {
     struct kl_dispatch *const *dispatch;
     struct kl_peers *const *peers;
     struct kl_rotation *const *rotation;
-    /* These two return the state that the task reports to the peers. */
+    /* These three return the state that the task reports to the peers. */
     bool (*cannot_serve)(void *ctx);
     unsigned (*conditions)(void *ctx);
+    uint64_t (*vault_bytes_max)(void *ctx);
 };
 
 /* Creates the seal manager and reads seal_file, if one is configured. Returns the errors of

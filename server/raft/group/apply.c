@@ -59,8 +59,14 @@ static void assignments_drop(struct kl_group *g)
 /* Builds the in-memory indexes from the store. */
 static enum kl_status indexes_load(struct kl_group *g, const struct kl_view *view)
 {
-    enum kl_status st = kl_assignment_index_load(view, &g->assignments);
+    enum kl_status st;
 
+    /* Other threads may use the sizes at any time, so they outlive a store that is replaced. */
+    if (g->sizes == NULL && (g->sizes = kl_vault_sizes_new()) == NULL) {
+        return KL_NO_MEMORY;
+    }
+    kl_vault_sizes_invalidate(g->sizes);
+    st = kl_assignment_index_load(view, &g->assignments);
     st = st == KL_OK ? kl_request_ids_load(&g->ids, view, g->host->entropy) : st;
     if (st != KL_OK) {
         assignments_drop(g);
@@ -225,6 +231,7 @@ static enum kl_status apply_one(struct kl_group *g, uint64_t index, struct kl_by
     kl_group_view(g, &newest);
     newest.view.scan = newest_scan;
     kl_results_init(&results);
+    kl_vault_sizes_follow(g->sizes, index, &results);
     kl_batch_clear(&g->batch);
     st = kl_entry_parse(bytes, &entry);
     if (st != KL_OK) {

@@ -604,6 +604,7 @@ void kl_group_free(struct kl_group *g)
     kl_mailbox_done(&g->read_index.arrivals);
     kl_mailbox_done(&g->propagations);
     kl_tail_done(&g->archive.tail);
+    kl_vault_sizes_free(g->sizes);
     kl_free(g);
 }
 

@@ -31,6 +31,7 @@ struct kl_group;
 struct kl_assignment_index;
 struct kl_fitness;
 struct kl_request_ids;
+struct kl_vault_sizes;
 struct raft_io;
 
 /* The services that the host provides to a group. The struct is borrowed and must outlive the
@@ -160,6 +161,9 @@ struct kl_proposal {
     uint64_t give_up_us;   /* monotonic deadline for proposing it; 0 = none */
     uint64_t caller;       /* key of the principal (common/caller.h); 0 = the cluster itself */
     bool over_share;       /* set by the group if it refuses because of this caller's own use */
+    /* The command gets KL_NO_SPACE if it would enlarge its vault. If it would not, the group clears
+     * this flag. */
+    bool must_not_grow;
     /* Marks background maintenance that no client waits for. While clients use the group, the
      * proposal joins the next client's entry, which saves a log write and a round trip. If none
      * comes within KL_RIDE_US, it gets its own entry. */
@@ -388,6 +392,8 @@ size_t kl_group_queued(const struct kl_group *group);
 /* Returns the histogram (borrowed) of the time from proposing an entry on this node to applying it.
  * [any] */
 const struct kl_histogram *kl_group_commits(const struct kl_group *group);
+/* Returns the sizes of the replica's vaults (vault_sizes.h), borrowed. [any] */
+struct kl_vault_sizes *kl_group_vault_sizes(struct kl_group *group);
 
 /* kl_group_transfer() drops the lease and transfers leadership to to_node, or to any caught-up
  * voter if that is 0. It is delayed if this node has just made a transfer. done runs on the group's

@@ -32,6 +32,7 @@
 #include "server/raft/group/group.h"
 #include "server/raft/group/request_ids.h"
 #include "server/raft/group/tail.h"
+#include "server/raft/group/vault_sizes.h"
 #include "server/raft/libraft/io_wrapper.h"
 #include "server/raft/libraft/message.h"
 #include "server/raft/snapshot/snapshot.h"
@@ -264,6 +265,7 @@ struct kl_group {
     struct kl_request_ids ids; /* index of the request ids in kv */
     /* Index of the role assignments in kv; NULL while the store is closed. */
     struct kl_assignment_index *assignments;
+    struct kl_vault_sizes *sizes;
     bool separate;                   /* kv keeps version records in separate tables */
     _Atomic uint64_t gate;           /* reader count, plus KL_GATE_SHUT when no reader may enter */
     struct kl_pin pins[KL_PINS_MAX]; /* pinned snapshots of kv */

@@ -13,6 +13,7 @@
 
 #include "server/core/entry.h"
 #include "server/core/records/firewall.h"
+#include "server/core/records/item_kind.h"
 #include "server/raft/group/impl.h"
 
 #include <string.h>
@@ -38,6 +39,17 @@ struct trial {
     uint64_t time_ms;
     size_t bytes; /* The space that it takes in the log and in the store. */
 };
+
+/* Unpacks the command. The caller releases t->arena, also after a failure. */
+static enum kl_status trial_init(struct kl_group *g, struct kl_bytes command, struct trial *t)
+{
+    /* No stored result has this time, which distinguishes a retry from a new command. */
+    *t = (struct trial){.read = {.store = {.kv = g->kv}},
+                        .time_ms = g->stamp_ms > g->applied_ms ? g->stamp_ms : g->applied_ms + 1};
+    kl_arena_init(&t->arena);
+    kl_group_view(g, &t->read);
+    return kl_arena_unpack(&t->arena, &kluis__log__command__descriptor, command, &t->command);
+}
 
 static enum kl_status trial_run(struct kl_group *g, struct kl_bytes command, struct trial *t)
 {
@@ -98,19 +110,27 @@ static bool adds_tags(size_t n_old, Kluis__Store__Tag *const *old, size_t n,
     return kept < n;
 }
 
-static enum verdict judge_version(struct trial *t)
+/* Returns the updated version as it was before the command, or NULL. */
+static const Kluis__Store__VersionMeta *version_before(struct trial *t)
 {
-    const Kluis__Store__VersionMeta *old, *now = t->result->version;
     const ProtobufCBinaryData object_id = t->result->object->object_id;
-    const Kluis__Store__Attributes *was, *is = now->attributes;
+    const ProtobufCBinaryData id = t->result->version->version_id;
     Kluis__Store__VersionRecord *version = NULL;
 
-    if (kl_core_version(&t->read.view, &t->arena, kl_bytes_of(object_id.data, object_id.len),
-                        kl_bytes_of(now->version_id.data, now->version_id.len),
-                        &version) != KL_OK) {
+    return kl_core_version(&t->read.view, &t->arena, kl_bytes_of(object_id.data, object_id.len),
+                           kl_bytes_of(id.data, id.len), &version) == KL_OK
+               ? version->meta
+               : NULL;
+}
+
+static enum verdict judge_version(struct trial *t)
+{
+    const Kluis__Store__VersionMeta *old = version_before(t), *now = t->result->version;
+    const Kluis__Store__Attributes *was, *is = now->attributes;
+
+    if (old == NULL) {
         return REFUSED;
     }
-    old = version->meta;
     was = old->attributes;
     if (adds_tags(old->n_tags, old->tags, now->n_tags, now->tags) ||
         strlen(now->content_type) > strlen(old->content_type)) {
@@ -251,6 +271,59 @@ bool kl_reserve_may_restrict(const Kluis__Log__Command *c)
            c->op_case == KLUIS__LOG__COMMAND__OP_ITEM_PUT;
 }
 
+/* ---- the growth of a vault ---- */
+
+static bool enlarges_version(struct trial *t)
+{
+    const Kluis__Store__VersionMeta *old = version_before(t), *now = t->result->version;
+
+    return old != NULL && (now->attributes->enabled || !old->attributes->enabled) &&
+           protobuf_c_message_get_packed_size(&now->base) >
+               protobuf_c_message_get_packed_size(&old->base) + GROWTH_MAX;
+}
+
+/* Returns true if the command succeeds, and is not a retry. */
+static bool takes_effect(struct kl_group *g, struct kl_bytes command, struct trial *t)
+{
+    return trial_run(g, command, t) == KL_OK && t->result->status == KL_OK &&
+           t->result->time_ms == t->time_ms;
+}
+
+static bool enlarges_vault(struct kl_group *g, struct kl_bytes command, struct trial *t)
+{
+    const Kluis__Log__Command *c = t->command;
+
+    switch (c->op_case) {
+    case KLUIS__LOG__COMMAND__OP_OBJECT_SET:
+        return takes_effect(g, command, t);
+    case KLUIS__LOG__COMMAND__OP_RESTORE_STAGE:
+        return true;
+    case KLUIS__LOG__COMMAND__OP_VAULT_STAGE: /* keep_ms 0 cancels a restore. */
+        return c->vault_stage->keep_ms != 0;
+    case KLUIS__LOG__COMMAND__OP_OBJECT_UPDATE:
+        return takes_effect(g, command, t) && enlarges_version(t);
+    case KLUIS__LOG__COMMAND__OP_OBJECT_POLICY:
+        return takes_effect(g, command, t) && judge_policy(t, c->object_policy) == REFUSED;
+    case KLUIS__LOG__COMMAND__OP_ITEM_PUT: /* The other kinds are few, or control access. */
+        return c->item_put->expected_id.len == 0 &&
+               (c->item_put->item->kind == KL_ITEM_REQUEST ||
+                c->item_put->item->kind == KL_ITEM_ISSUER) &&
+               takes_effect(g, command, t);
+    default:
+        return false;
+    }
+}
+
+bool kl_proposal_enlarges_vault(struct kl_group *g, const struct kl_proposal *p)
+{
+    const struct kl_bytes command = kl_buf_bytes(&p->command);
+    struct trial t;
+    const bool enlarges = trial_init(g, command, &t) == KL_OK && enlarges_vault(g, command, &t);
+
+    kl_arena_done(&t.arena);
+    return enlarges;
+}
+
 /* ---- shares ---- */
 
 /* Charges the bytes if they fit into the caller's share. A new caller replaces the one that has
@@ -276,15 +349,11 @@ static bool charge(struct kl_space *s, uint64_t caller, size_t bytes, bool urgen
 
 bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p)
 {
-    /* No stored result has this time, which distinguishes a retry from a new command. */
-    struct trial t = {.read = {.store = {.kv = g->kv}},
-                      .time_ms = g->stamp_ms > g->applied_ms ? g->stamp_ms : g->applied_ms + 1};
     const struct kl_bytes command = kl_buf_bytes(&p->command);
     enum verdict verdict = REFUSED;
+    struct trial t;
 
-    kl_arena_init(&t.arena);
-    kl_group_view(g, &t.read);
-    if (kl_arena_unpack(&t.arena, &kluis__log__command__descriptor, command, &t.command) == KL_OK) {
+    if (trial_init(g, command, &t) == KL_OK) {
         if (p->caller == 0) {
             verdict = kl_reserve_may_restrict(t.command) ? REFUSED : UNLIMITED;
         } else if (trial_run(g, command, &t) == KL_OK) {

@@ -1,4 +1,4 @@
-/* Decides which commands may use the reserve of a full disk. Only the group's thread uses it. */
+/* Decides which commands may use the last space on a disk. Only the group's thread uses it. */
 #ifndef KL_RAFT_GROUP_RESERVE_H
 #define KL_RAFT_GROUP_RESERVE_H
 
@@ -10,5 +10,9 @@ bool kl_reserve_may_restrict(const Kluis__Log__Command *c);
 /* Returns true if the proposal may enter the log of a group that lacks space, and charges it to its
  * caller. The leader must be ready and have no backlog, and kl_group_refuses() must be false. */
 bool kl_reserve_admits(struct kl_group *g, struct kl_proposal *p);
+
+/* Returns true if the proposal would add content to a vault. A command that takes access away never
+ * counts, and neither does a retry that gets a stored result. The leader must be ready. */
+bool kl_proposal_enlarges_vault(struct kl_group *g, const struct kl_proposal *p);
 
 #endif

@@ -161,3 +161,8 @@ const struct kl_histogram *kl_group_commits(const struct kl_group *g)
 {
     return &g->commits;
 }
+
+struct kl_vault_sizes *kl_group_vault_sizes(struct kl_group *g)
+{
+    return g->sizes;
+}

@@ -289,7 +289,10 @@ static enum kl_status entry_fill(struct kl_group *g, struct kl_flight *f)
         if (count != 0 && g->entry.len + p->command.len > KL_ENTRY_TARGET) {
             break;
         }
-        if (kl_group_lacks_space(g) && !kl_reserve_admits(g, p)) {
+        if (p->must_not_grow) {
+            p->over_share = p->must_not_grow = kl_proposal_enlarges_vault(g, p);
+        }
+        if (p->must_not_grow || (kl_group_lacks_space(g) && !kl_reserve_admits(g, p))) {
             finish(queue_pop(g), KL_NO_SPACE, 0, (struct kl_bytes){NULL, 0});
             continue;
         }

@@ -45,7 +45,9 @@ size_t kl_reply_pack_error(const struct kl_answer *answer, uint8_t out[KL_REPLY_
         reply.n_fields = 1;
         /* A detail that only repeats the status text is given once, and for a backup blob without
          * its field. */
-        if (strcmp(error.limit, info->text) != 0) {
+        if (answer->reason == KL_REASON_VAULT_TOO_LARGE) { /* The disk is not full yet. */
+            (void)snprintf(message, TEXT_MAX, "disk space is low: %s", error.limit);
+        } else if (strcmp(error.limit, info->text) != 0) {
             (void)snprintf(message, TEXT_MAX, "%s: %s: %s", info->text, error.field, error.limit);
         } else if (strcmp(error.field, "blob") != 0) {
             (void)snprintf(message, TEXT_MAX, "%s: %s", error.field, error.limit);

@@ -59,7 +59,7 @@ def writer_gets_only_its_share(cluster, service):
     writer = cluster.vault("large", 1)
     writer.headers["Authorization"] = f"Bearer {cluster.access_token(service, 1)}"
     writer.ask("PUT", "/secrets/leaked", {"value": "x"})
-    set_free_space(2 << 20)  # Shrinking the disks saves the time that filling them would take.
+    set_free_space(512 << 10)  # The disks must fill before the vault reaches its share of them.
     value = {"value": base64url(os.urandom(18000))}
     repeat_until_refused(writer, 10000, "PUT", "/secrets/s", value)
     until("the reserve to be released", lambda: writer.send("PATCH", "/secrets/s/", OFF)[0] == 200)
@@ -134,11 +134,15 @@ def vaults_can_be_closed(cluster):
     cluster.kluis("vault update --name shop --public-network-access Disabled")
 
 
-def main():
+def enter_mount_namespace():
     if ctypes.CDLL(None).unshare(CLONE_NEWNS) != 0:
         print("SKIPPED LOUDLY: no permission to mount a small file system")
         sys.exit(77)
     run("mount", "--make-rprivate", "/")
+
+
+def main():
+    enter_mount_namespace()
     with SmallDisks(*sys.argv[1:3]) as cluster:
         cluster.create()
         cluster.lead(1)

@@ -384,7 +384,7 @@ TEST(problems, a_task_keeps_failing)
     FILE *obstacle;
 
     HEALTH_HAS(c, "all is well");
-    await(c, "[ $(get /metrics | grep -c '^kluis_task_last_success.* [1-9]') = 12 ]");
+    await(c, "[ $(get /metrics | grep -c '^kluis_task_last_success.* [1-9]') = 13 ]");
     (void)snprintf(path, sizeof path, "%s/g2", cluster_data_dir(c, 0));
     obstacle = fopen(path, "w");
     CHECK(obstacle != NULL && fclose(obstacle) == 0);
@@ -407,8 +407,8 @@ TEST(problems, a_task_keeps_failing)
 TEST(problems, tasks_do_not_fail_for_other_problems)
 {
     static const char none_failed[] =
-        "get /metrics >series && [ $(grep -c '^kluis_task_last_failure.* 0$' series) = 12 ] && "
-        "[ $(grep -c '^kluis_task_last_success.* [1-9]' series) = 12 ]";
+        "get /metrics >series && [ $(grep -c '^kluis_task_last_failure.* 0$' series) = 13 ] && "
+        "[ $(grep -c '^kluis_task_last_success.* [1-9]' series) = 13 ]";
     struct cluster *c = cluster_new(&(struct cluster_options){.nodes = 3, .this_config = METRICS});
 
     HEALTH_HAS(c, "all is well");
