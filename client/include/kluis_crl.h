@@ -47,7 +47,8 @@ KLUIS_API enum kluis_status kluis_certificate_revoke(struct kluis_client *client
 
 /* Works like kluis_certificate_revoke() for a certificate that may no longer be in the vault.
  * `serial` has 32 hexadecimal digits, with or without colons. The cluster cannot check that the
- * authority has used this number. */
+ * authority has used this number. Returns KLUIS_NOT_ALLOWED if the number names no key of an
+ * authority that has a purged version; the entry is stored in case that version is restored. */
 KLUIS_API enum kluis_status kluis_certificate_revoke_serial(struct kluis_client *client,
                                                             const char *vault, const char *ca,
                                                             const char *serial, const char *reason,

@@ -305,6 +305,59 @@ static bool knows_signer(const struct kl_crls *a, const uint8_t serial[KL_SERIAL
     return false;
 }
 
+/* A search for a purged version of an authority, which leaves a link in the version chain. */
+struct purged {
+    const struct kl_crls *crls;
+    bool found;
+    enum kl_status st;
+};
+
+static bool visit_predecessor(void *arg, const Kluis__Store__VersionRecord *version)
+{
+    struct purged *p = arg;
+    struct kl_call *call = p->crls->call;
+    Kluis__Store__DeletedVersionRecord *link = NULL;
+    enum kl_status st = KL_NOT_FOUND;
+
+    if (version->previous.len == KL_ID_LEN) {
+        st = kl_core_version_deleted(&call->read->view, call->arena,
+                                     kl_pb_view(p->crls->object->object_id),
+                                     kl_pb_view(version->previous), &link);
+    }
+    p->found = st == KL_OK && link->position.len == 0;
+    p->st = st == KL_NOT_FOUND ? KL_OK : st;
+    return p->st == KL_OK && !p->found;
+}
+
+/* Sets *yes if a version of the authority was purged, or an earlier authority of the same name. */
+static enum kl_status has_lost_version(const struct kl_crls *a, bool *yes)
+{
+    struct purged p = {.crls = a,
+                       .found = a->item.record != NULL &&
+                                a->item.record->created_ms < a->object->created_ms};
+    const enum kl_status st =
+        p.found ? KL_OK : kl_ca_each_version(a->call, a->object, visit_predecessor, &p);
+
+    *yes = p.found;
+    return st == KL_OK ? p.st : st;
+}
+
+static enum kl_status report_no_list(struct kl_call *call)
+{
+    return kl_call_field(call, KL_NOT_ALLOWED, "serial",
+                         "the entry is stored, but verifiers may never see it, because the number "
+                         "names no remaining key of this CA; restore the purged version of the CA "
+                         "from a backup, or remove it from the trust stores");
+}
+
+static enum kl_status stored_without_list(struct kl_call *call, enum kl_status status,
+                                          struct kl_bytes packed, struct kl_plan *plan)
+{
+    const enum kl_status st = kl_item_done(call, status, packed, plan);
+
+    return st == KL_OK && plan->step == KL_STEP_REPLY ? report_no_list(call) : st;
+}
+
 /* Fills in the log message and the numbers of the response. */
 static enum kl_status describe_revocation(struct kl_call *call, struct revocation *r)
 {
@@ -349,19 +402,23 @@ static enum kl_status plan_entry(struct kl_call *call, struct revocation *r, str
 {
     Kluis__Store__EventRecord event = event_of(call, r);
     uint32_t level = KL_LEVEL_1;
-    bool news = false;
+    bool news = false, no_list = false;
     enum kl_status st = kl_call_level(call, &level);
 
     st = st == KL_OK ? add_entry(call, r, &news) : st;
     st = st == KL_OK ? describe_revocation(call, r) : st;
+    /* If no version was purged, an unknown signer may be a release before feature level 17. */
+    st = st == KL_OK && r->response->unknown_signer ? has_lost_version(&r->crls, &no_list) : st;
     plan->step = KL_STEP_REPLY;
     if (st == KL_OK) {
         const bool new_key = r->revoked.entry.reason == KL_CRL_KEY_COMPROMISE &&
                              kl_crls_add_compromised(&r->crls, r->fingerprint);
 
         if (news || new_key || r->revoked.lists != kl_crls_all_lists(&r->crls)) {
-            st = kl_crls_plan(&r->crls, news && level >= KL_LEVEL_17 ? &event : NULL, kl_item_done,
-                              plan);
+            st = kl_crls_plan(&r->crls, news && level >= KL_LEVEL_17 ? &event : NULL,
+                              no_list ? stored_without_list : kl_item_done, plan);
+        } else if (no_list) {
+            st = report_no_list(call);
         }
     }
     return st;

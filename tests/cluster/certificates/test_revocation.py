@@ -289,6 +289,27 @@ def doubtful_revocations_get_a_warning(pki):
     assert "may have no effect" in warning(f"--ca root --serial {foreign}")
 
 
+def a_revocation_without_a_list_fails(pki):
+    """The entry is stored all the same, so it takes effect if the CA's version is restored."""
+    ca = "--vault-name pki --name root"
+    serial = pki.issue("orphan")
+    old = pki.kluis(f"certificate show {ca}")["version"]
+    pki.kluis(f"certificate backup {ca} --file root.backup")
+    pki.kluis("vault update --name pki --enable-version-deletion")
+    pki.kluis(f"certificate create {ca}")
+    pki.kluis(f"certificate version delete {ca} --version {old}")
+    pki.revoke(f"--serial {'4' * 32}")
+    pki.kluis(f"certificate version purge {ca} --version {old}")
+    pki.revoke(f"--serial {pki.issue('current')}")
+    for replace in f"create {ca} --policy @ca.json", "restore --vault-name pki --file root.backup":
+        for _ in range(2):
+            assert "restore the purged version" in pki.refusal("--ca", "root", "--serial", serial)[1]
+        for command in f"delete {ca}", f"purge {ca}", replace:
+            pki.kluis(f"certificate {command}")
+    pki.revoke(f"--serial {serial}")
+    assert pki.verdict("orphan") == "certificate revoked"
+
+
 def a_failing_renewal_is_reported(pki):
     """The leader reports it in the status and in a metric, also after a failover."""
     def is_reported(nodes):
@@ -337,7 +358,8 @@ def main():
         bad_input_changes_nothing(pki)
         for case in (the_distribution_point_follows_the_leader, revoking_needs_the_permission_on_the_ca,
                      each_key_has_its_own_list, no_revocation_is_lost, revocations_outlive_moves_and_restores,
-                     the_limits_hold) if long else (doubtful_revocations_get_a_warning, many_keys_have_all_entries):
+                     the_limits_hold) if long else (
+                doubtful_revocations_get_a_warning, a_revocation_without_a_list_fails, many_keys_have_all_entries):
             case(pki)
             print(f"ok: {case.__name__}", flush=True)
         programs = pki.kluisd_path, pki.kluis_path

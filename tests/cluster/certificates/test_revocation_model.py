@@ -97,16 +97,24 @@ class Model:
         self.vault.leaves.setdefault(name, {})[version] = leaf
         self.issued.append(leaf)
 
+    def send_revocation(self, leaf, options, reason):
+        """Returns the entry, or None if it was stored for a key that the CA no longer has."""
+        done = self.pki.attempt(f"certificate revoke --vault-name pki --ca root {options} --reason {reason} -o json")
+        if done.returncode == 0:
+            return json.loads(done.stdout)
+        assert leaf.signer not in self.vault.cas.values() and "the entry is stored" in done.stderr, done
+        return None
+
     def revoke(self):
         leaf = self.newest = self.rng.choice(self.issued)
         reason = self.rng.choice(("keyCompromise", "superseded"))
         names = [f"--name {name} --version {version}" for name, versions in self.vault.leaves.items()
                  for version in versions if versions[version] == leaf and leaf.signer in self.vault.cas.values()]
-        entry = self.pki.revoke(f"{self.rng.choice([*names, f'--serial {leaf.serial}'])} --reason {reason}")
+        entry = self.send_revocation(leaf, self.rng.choice([*names, f"--serial {leaf.serial}"]), reason)
         if self.revoked.get(leaf.serial) != "keyCompromise":
             self.revoked[leaf.serial] = reason
-        assert (entry["serialNumber"], entry["reason"]) == (leaf.serial, self.revoked[leaf.serial]), entry
-        self.vault.revoked.add((leaf.serial, entry["reason"]))
+        assert not entry or (entry["serialNumber"], entry["reason"]) == (leaf.serial, self.revoked[leaf.serial]), entry
+        self.vault.revoked.add((leaf.serial, self.revoked[leaf.serial]))
         if reason == "keyCompromise":
             self.compromised.add(leaf.key)
 
@@ -159,7 +167,8 @@ class Model:
         self.pki.kluis(f"vault restore --name pki --file {file}.vault")
         self.vault = then.copy()
         for serial, reason in sorted(set(self.revoked.items()) - self.vault.revoked):
-            self.pki.revoke(f"--serial {serial} --reason {reason}")
+            leaf = next(leaf for leaf in self.issued if leaf.serial == serial)
+            self.send_revocation(leaf, f"--serial {serial}", reason)
             self.vault.revoked.add((serial, reason))
 
     def fetch(self, path):
