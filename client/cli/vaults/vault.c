@@ -5,6 +5,7 @@
 #include "client/cli/rpc/rpc.h"
 #include "client/cli/util/util.h"
 #include "client/cli/vaults/vaults.h"
+#include "common/ip.h"
 
 #include <string.h>
 #include <strings.h>
@@ -326,6 +327,38 @@ static void warn_if_open(struct kl_cli *cli, const struct kluis_vault *vault)
     }
 }
 
+/* Reports a rule of the vault that covers one of the ranges that were to be removed. */
+static int check_removed(struct kl_cli *cli, const struct kluis_vault *vault,
+                         const struct kluis_firewall *removed)
+{
+    for (size_t i = 0; i < removed->ip_rules_n; i++) {
+        for (size_t k = 0; k < rules_of(vault); k++) {
+            const char *text = vault->firewall->ip_rules[k];
+            struct kl_ip_range range, rule;
+
+            if (kl_ip_range_parse(kl_bytes_str(removed->ip_rules[i]), &range) == KL_OK &&
+                kl_ip_range_parse(kl_bytes_str(text), &rule) == KL_OK &&
+                rule.prefix <= range.prefix && kl_ip_range_contains(&rule, &range.first)) {
+                return kl_cli_complain(
+                    cli, KL_CLI_PARTIAL,
+                    "the rule %s still admits %s; replace it with narrower rules", text,
+                    removed->ip_rules[i]);
+            }
+        }
+    }
+    kl_cli_warn(cli, "kluis: warning: a given range is not a rule of the vault; run kluis vault "
+                     "network-rule list\n");
+    return KL_CLI_OK;
+}
+
+/* Prints the result of a change, and returns `code` unless the change or the printing failed. */
+static int print_with(struct kl_cli *cli, int code, enum kluis_status st, struct kluis_vault *vault)
+{
+    const int printed = kl_cli_vault_print(cli, st, vault);
+
+    return printed == KL_CLI_OK ? code : printed;
+}
+
 static int change_rules(struct kl_cli *cli, uint64_t flags)
 {
     static const struct kluis_vault_update nothing;
@@ -346,8 +379,7 @@ static int change_rules(struct kl_cli *cli, uint64_t flags)
     if (st == KLUIS_OK && flags == 0) {
         warn_if_open(cli, vault);
     } else if (st == KLUIS_OK && rules_of(vault) + firewall.ip_rules_n > before) {
-        kl_cli_warn(cli, "kluis: warning: a given range is not a rule of the vault, and a wider "
-                         "rule may still admit it; run kluis vault network-rule list\n");
+        return print_with(cli, check_removed(cli, vault, &firewall), st, vault);
     }
     return kl_cli_vault_print(cli, st, vault);
 }
@@ -484,10 +516,12 @@ int kl_cli_vault_update(struct kl_cli *cli)
     }
     if (st == KLUIS_OK && a->given[KL_OPT_PURGE_APPROVALS] &&
         access.purge_approvals < vault->purge_approvals) {
-        kl_cli_warn(cli,
-                    "kluis vault update: warning: --purge-approvals stays at %u, because the "
-                    "number of required approvals cannot be lowered\n",
-                    (unsigned)vault->purge_approvals);
+        return print_with(
+            cli,
+            kl_cli_complain(cli, KL_CLI_PARTIAL,
+                            "--purge-approvals stays at %u, because the number cannot be lowered",
+                            (unsigned)vault->purge_approvals),
+            st, vault);
     }
     return kl_cli_vault_print(cli, st, vault);
 }

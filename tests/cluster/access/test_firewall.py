@@ -81,6 +81,8 @@ def every_node_checks_the_client(cluster):
     fails(cluster, SHOW, 5, "public network access to the vault is disabled")
     assert patch(cluster, publicNetworkAccess="Enabled")["networkAcls"]["defaultAction"] == "deny"
     cluster.kluis("vault network-rule remove --name app --ip-address 127.0.0.1/32")
+    cluster.kluis("vault network-rule remove --name app --ip-address 127.0.0.1")  # A repeat is harmless.
+    fails(cluster, f"vault network-rule remove --name app --ip-address {INSIDE}", 10, "127.0.8.0/24 still admits")
     assert cluster.kluis("vault network-rule list --name app") == closed
 
     lines = [json.dumps(record) for record in records()]

@@ -54,6 +54,7 @@ kluis secret purge --vault-name team -n secret --with-backups -o none
 because BACKUP_REVOKED secret restore --file backup
 
 kluis vault update -n team --purge-approvals 1 -o none
+because CLI_PARTIAL vault update -n team --purge-approvals 0
 because PURGE_NEEDS_APPROVAL key purge --vault-name team -n key
 "$kluisd" --make-seal new.key >/dev/null
 echo "not a proof" >proof
