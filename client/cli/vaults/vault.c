@@ -210,7 +210,9 @@ int kl_cli_vault_print(struct kl_cli *cli, enum kluis_status st, struct kluis_va
     if (st != KLUIS_OK) {
         return kl_cli_failed(cli, st);
     }
-    code = kl_cli_print(cli, detailed_json(cli, vault), KL_CLI_COLUMNS(live));
+    /* Released scripts read the fields of a TSV row by position, so it omits the size at the end. */
+    code = kl_cli_print(cli, detailed_json(cli, vault), live,
+                        sizeof live / sizeof live[0] - (cli->settings.output == KL_OUTPUT_TSV));
     kluis_vault_free(vault);
     return code;
 }

@@ -24,6 +24,8 @@ UNIX_TIME = re.compile(r"\b(\d{10})(\d{3})?\b")
 RANDOM_MEMBERS = "iv tag x5t x509Thumbprint customKeyIdentifier hint user_code".split()
 MEASURED_MEMBERS = "duration duration_us durationMs durationUs index record expires_in ext_expires_in".split()
 MEMBER = re.compile(rf'("(?:{"|".join(RANDOM_MEMBERS + MEASURED_MEMBERS)})": ?)(?:(")[^"]+"|[\d.]+)')
+# The size of a vault is an estimate, which release 0.17 does not give.
+SIZE = re.compile(r',\s*"sizeBytes": ?\d+|\n *(?:(?:SizeBytes|sizeBytes:) +\d+|Size<varies>)')
 # The length of these fields of RPC messages depends on their random content.
 VARYING_LENGTH = {"der", "csr", "blob", "part", "parts", "cursor", "head", "keyring", "file"}
 
@@ -95,7 +97,11 @@ class Normaliser:
 
     def __call__(self, text, step):
         text = JWT.sub(lambda m: " ".join(base64.urlsafe_b64decode(part + "==").decode() for part in m.groups()), text)
+<<<<<<< HEAD
         text = without_login_additions(text)
+=======
+        text = SIZE.sub("", text)
+>>>>>>> cd1d31e4 (cli: keep the size of a vault out of TSV rows)
         text = PEM.sub(r"\1<random>", text)
         text = MEMBER.sub(r"\1\g<2>0\2", text)
         text = ID.sub(lambda m: self.id(m, step), text)
