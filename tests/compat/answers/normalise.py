@@ -97,11 +97,8 @@ class Normaliser:
 
     def __call__(self, text, step):
         text = JWT.sub(lambda m: " ".join(base64.urlsafe_b64decode(part + "==").decode() for part in m.groups()), text)
-<<<<<<< HEAD
         text = without_login_additions(text)
-=======
         text = SIZE.sub("", text)
->>>>>>> cd1d31e4 (cli: keep the size of a vault out of TSV rows)
         text = PEM.sub(r"\1<random>", text)
         text = MEMBER.sub(r"\1\g<2>0\2", text)
         text = ID.sub(lambda m: self.id(m, step), text)
