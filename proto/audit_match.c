@@ -333,7 +333,10 @@ static enum kl_audit_match match_subjects(const struct kl_audit_query *q,
 
 static bool selects_single(const struct kl_audit_query *q, const Kluis__V1__AuditRecord *r)
 {
-    return selects_operation(q, r, r->operation) && kl_audit_selects_status(q, r->status) &&
+    return selects_operation(q, r, r->operation) &&
+           (kl_audit_selects_status(q, r->status) ||
+            (kl_audit_selects_status(q, "OK") &&
+             strstr(r->details, KL_AUDIT_UNKNOWN_OUTCOME) != NULL)) &&
            (q->name[0] == '\0' ||
             (strcasecmp(q->name, r->object) == 0 && selects_kind(q, r, r->operation)) ||
             has_object_in_details(q, r));

@@ -19,6 +19,10 @@ enum {
     KL_AUDIT_DISORDER_MS = 60000,
 };
 
+/* The detail of a long-term record whose call has failed, but may have taken effect. A search for
+ * the result OK finds it too. */
+#define KL_AUDIT_UNKNOWN_OUTCOME "\"outcome\":\"unknown\""
+
 /* ---- the filter ---- */
 
 /* A checked filter. It borrows the strings that it was read from. */

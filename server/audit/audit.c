@@ -45,7 +45,9 @@ struct kl_audit {
     struct kl_long_term *long_term;
     /* The number of summary intervals and pieces of background work whose records are not written
      * yet. The audit thread subtracts `work_ended` after it has written the posted records. */
-    atomic_int pending, work_ended;
+    atomic_int intervals, work, work_ended;
+    _Atomic uint64_t
+        unrecorded_reported; /* The part of repeats.unrecorded that the file reports. */
     struct kl_coverage coverage;
     atomic_bool coverage_due; /* The audit thread must update the coverage. */
     atomic_uint interval_ms;  /* The time after which repeated calls are summarized. */
@@ -68,9 +70,10 @@ struct kl_audit {
     struct kl_buf posted;
     /* Only the thread between enter() and leave() uses the remaining members. */
     struct kl_audit_file file;
-    enum kl_coverage_run run; /* The state that was saved last. */
-    uint64_t lost_since_ms;   /* If not 0, the start of the file's unreported loss. */
-    size_t unchecked;         /* Bytes written since the last check of the free space. */
+    bool running;
+    unsigned run_flags;     /* The mask of enum kl_run_flag that was saved last. */
+    uint64_t lost_since_ms; /* If not 0, the start of the file's unreported loss. */
+    size_t unchecked;       /* Bytes written since the last check of the free space. */
     struct kl_audit_streams streams;
     uint64_t
         unreported[SINKS]; /* For each sink, the lost records that no line in it reports yet. */
@@ -203,9 +206,14 @@ static uint64_t unwritten_since_ms(const struct kl_audit *a)
 {
     const uint64_t line_ms = kl_trail_last_ms(&a->file.trail);
     const uint64_t last_ms = line_ms != 0 ? line_ms : a->coverage.values[KL_COVERAGE_NEWEST];
+    const uint64_t known_ms = a->coverage.values[KL_COVERAGE_FIRST];
+    const uint64_t first_ms = known_ms != 0 ? known_ms : kl_trail_first_ms(&a->file.trail);
     const uint64_t delay_ms = KL_AUDIT_REFUSED_MS + KL_AUDIT_DISORDER_MS;
 
-    return last_ms > delay_ms ? last_ms - delay_ms : a->coverage.values[KL_COVERAGE_BEGAN];
+    /* Before a new log's first record, there is nothing to lose. */
+    return last_ms > first_ms + delay_ms ? last_ms - delay_ms
+           : first_ms != 0               ? first_ms
+                                         : a->coverage.values[KL_COVERAGE_BEGAN];
 }
 
 /* Adds a loss that began before the file's last line. */
@@ -217,12 +225,14 @@ static void note_earlier_loss(struct kl_audit *a, uint64_t records)
 
 static void save_run(struct kl_audit *a)
 {
-    const bool pending = atomic_load(&a->pending) != 0 || a->lost_since_ms != 0;
-    const enum kl_coverage_run run = pending ? KL_RUN_PENDING : KL_RUN_OPEN;
+    unsigned flags = a->work != 0 ? KL_RUN_RECENT_RECORDS | KL_RUN_RECENT_COPIES : 0;
 
-    if (run != a->run && a->to[TO_FILE]) {
-        kl_coverage_save_run(&a->coverage, run, a->run == KL_RUN_CLOSED);
-        a->run = run;
+    flags |= a->intervals != 0 || a->lost_since_ms != 0 ? KL_RUN_RECENT_RECORDS : 0;
+    flags |= kl_long_term_has_loss(a->long_term) ? KL_RUN_EARLIER_COPIES : 0;
+    if ((flags != a->run_flags || !a->running) && a->to[TO_FILE]) {
+        kl_coverage_save_run(&a->coverage, flags, !a->running);
+        a->run_flags = flags;
+        a->running = true;
     }
 }
 
@@ -266,11 +276,13 @@ static void write_all(struct kl_audit *a, const char *lines, size_t n, size_t re
 }
 
 /* Writes one line to every sink and to the long-term log, between enter() and leave(). */
-static void write_long_term(struct kl_audit *a, const char *line, size_t n)
+static void write_long_term(struct kl_audit *a, const char *principal, const char *line, size_t n)
 {
     write_all(a, line, n, 1);
-    kl_long_term_write(a->long_term, line, n, a->unreported[TO_FILE] == 0 ? &a->file.trail : NULL);
-    if (kl_long_term_needs_update(a->long_term)) {
+    kl_long_term_write(a->long_term, principal, line, n,
+                       a->unreported[TO_FILE] == 0 ? &a->file.trail : NULL);
+    save_run(a);
+    if (kl_long_term_needs_update(a->long_term) || kl_long_term_should_retry(a->long_term)) {
         schedule_coverage(a);
     }
 }
@@ -352,7 +364,7 @@ static void write_repeated(void *arg, struct kl_audit_record *record)
     leave(a);
 }
 
-/* Ends the interval of the principals' summaries. First reads that got no record become a loss
+/* Ends the interval of the principals' summaries. First reads that got no record are reported
  * only now, because a report for each of them would use the space that they had to leave. */
 static void write_repeats(struct kl_audit *a)
 {
@@ -362,12 +374,12 @@ static void write_repeats(struct kl_audit *a)
         return;
     }
     (void)enter(a, false);
-    unrecorded = atomic_exchange(&a->repeats.unrecorded, 0);
+    unrecorded = a->repeats.unrecorded - a->unrecorded_reported;
+    a->unrecorded_reported += unrecorded;
     if (unrecorded != 0 || a->unreported[TO_FILE] != 0) {
-        (void)atomic_fetch_add(&a->lost, unrecorded);
         note_earlier_loss(a, unrecorded);
     }
-    (void)atomic_fetch_sub(&a->pending, 1);
+    (void)atomic_fetch_sub(&a->intervals, 1);
     write_all(a, NULL, 0, 0);
     leave(a);
 }
@@ -387,12 +399,12 @@ static void write_posted(struct kl_audit *a)
         const size_t n = (size_t)((const char *)memchr(line, '\n', lines.len - at) + 1 - line);
 
         (void)enter(a, false);
-        write_long_term(a, line, n);
+        write_long_term(a, "", line, n);
         leave(a);
         at += n;
     }
     kl_buf_wipe(&lines);
-    (void)atomic_fetch_sub(&a->pending, ended);
+    (void)atomic_fetch_sub(&a->work, ended);
 }
 
 static void *run(void *arg)
@@ -410,8 +422,8 @@ static void *run(void *arg)
         write_posted(a);
         (void)enter(a, false);
         write_refused(a, stop);
+        (void)kl_long_term_report(a->long_term, stop);
         write_all(a, NULL, 0, 0);
-        kl_long_term_write(a->long_term, NULL, 0, NULL);
         leave(a);
         if (atomic_exchange(&a->coverage_due, false) || atomic_load(&a->coverage.unsaved)) {
             (void)kl_coverage_update(&a->coverage, false, NULL);
@@ -444,10 +456,12 @@ static enum kl_status start(struct kl_audit *a)
 /* Frees the audit log. Its thread must not be running. */
 static void release(struct kl_audit *a)
 {
+    const uint64_t last_ms = kl_trail_last_ms(&a->file.trail);
+
     kl_audit_file_close(&a->file);
     kl_long_term_free(a->long_term);
-    if (a->run == KL_RUN_OPEN) {
-        kl_coverage_save_run(&a->coverage, KL_RUN_CLOSED, false);
+    if (a->running) {
+        kl_coverage_end_run(&a->coverage, a->run_flags, last_ms);
     }
     if (a->streams.syslog_fd >= 0) {
         (void)close(a->streams.syslog_fd);
@@ -466,6 +480,7 @@ static void release(struct kl_audit *a)
 static enum kl_status begin_run(struct kl_audit *a, const struct kl_audit_options *o, char *err,
                                 size_t err_len)
 {
+    const unsigned missing = kl_coverage_last_run(&a->coverage);
     const enum kl_status st = o->long_term_bytes == 0 ? KL_OK : kl_long_term_open(o, &a->long_term);
 
     if (st != KL_OK) {
@@ -473,14 +488,13 @@ static enum kl_status begin_run(struct kl_audit *a, const struct kl_audit_option
                        st == KL_TOO_LARGE ? "data_dir is too long" : "out of memory");
         return st;
     }
-    if (kl_coverage_run_was_cut(&a->coverage)) {
-        kl_audit_line line;
-
+    if ((missing & (KL_RUN_RECENT_COPIES | KL_RUN_EARLIER_COPIES)) != 0) {
+        kl_long_term_lose(a->long_term,
+                          (missing & KL_RUN_EARLIER_COPIES) != 0 ? 0 : unwritten_since_ms(a));
+        (void)kl_long_term_report(a->long_term, true);
+    }
+    if ((missing & KL_RUN_RECENT_RECORDS) != 0) {
         note_earlier_loss(a, a->unreported[TO_FILE] == 0);
-        kl_long_term_write(
-            a->long_term, line,
-            kl_line_lost(a->format, kl_clock_wall_ms(&kl_real_clock), 1, a->lost_since_ms, line),
-            NULL);
         write_all(a, NULL, 0, 0);
     }
     save_run(a);
@@ -589,10 +603,10 @@ static void add_long_term(struct kl_audit *a, const struct kl_audit_record *reco
     const size_t n = kl_line_record(a->format, record, line);
 
     if (enter(a, true)) {
-        write_long_term(a, line, n);
+        write_long_term(a, record->principal == NULL ? "" : record->principal, line, n);
         leave(a);
     } else {
-        kl_long_term_skip(a->long_term);
+        kl_long_term_lose(a->long_term, record->time_ms);
         skip(a, 1);
     }
 }
@@ -614,7 +628,7 @@ bool kl_audit_add(struct kl_audit *audit, struct kl_audit_batch *batch,
     if (record->repeatable || (record->read_only && atomic_load(&audit->summarizes_reads))) {
         own_line = kl_repeats_add(&audit->repeats, record, now_ms(), &wake);
         /* The call that begins an interval has its own line, whose write saves this state. */
-        (void)atomic_fetch_add(&audit->pending, wake);
+        (void)atomic_fetch_add(&audit->intervals, wake);
     } else if (kl_refusals_match(record)) {
         own_line = kl_refusals_add(&audit->refusals, record, &wake);
     }
@@ -644,7 +658,7 @@ void kl_audit_write(struct kl_audit *audit, const struct kl_audit_record *record
 
 void kl_audit_work_begin(struct kl_audit *audit)
 {
-    (void)atomic_fetch_add(&audit->pending, 1);
+    (void)atomic_fetch_add(&audit->work, 1);
     (void)sem_post(&audit->wake);
 }
 
@@ -659,7 +673,7 @@ void kl_audit_post(struct kl_audit *audit, const struct kl_audit_record *record)
     st = kl_buf_put(&audit->posted, line, n);
     (void)pthread_mutex_unlock(&audit->lock);
     if (st != KL_OK) {
-        kl_long_term_skip(audit->long_term);
+        kl_long_term_lose(audit->long_term, record->time_ms);
         skip(audit, 1);
     }
 }
@@ -694,7 +708,8 @@ bool kl_audit_takes(const struct kl_audit *audit)
 
 bool kl_audit_fails(const struct kl_audit *audit)
 {
-    return atomic_load(&audit->fails) || atomic_load(&audit->hangs);
+    return atomic_load(&audit->fails) || atomic_load(&audit->hangs) ||
+           audit->repeats.unrecorded != audit->unrecorded_reported;
 }
 
 void kl_audit_sum_up_every(struct kl_audit *audit, unsigned interval_ms)
@@ -714,7 +729,7 @@ void kl_audit_reopen(struct kl_audit *audit)
 
 uint64_t kl_audit_lost(const struct kl_audit *audit)
 {
-    return atomic_load(&audit->lost);
+    return atomic_load(&audit->lost) + audit->repeats.unrecorded;
 }
 
 uint64_t kl_audit_records(const struct kl_audit *audit)
@@ -732,19 +747,19 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
 {
     static const char pending[] = "the node's disk is nearly full, so it writes the summaries of "
                                   "repeated calls only every five minutes";
+    uint64_t since_ms;
 
     if (!enter(a, true)) {
         return false;
     }
     write_refused(a, s->query->vault[0] == '\0');
     check_space(a, 0);
+    since_ms = unwritten_since_ms(a);
     leave(a);
     if (!atomic_load(&a->summarizes_reads)) {
         write_repeats(a);
     } else if (repeats_due_ms(a) >= 0) {
-        const uint64_t wall_ms = kl_real_clock.wall_ms(kl_real_clock.ctx);
-
-        kl_audit_add_gap(s, KL_GAP_SUMMARIZED, wall_ms - atomic_load(&a->interval_ms), 0);
+        kl_audit_add_gap(s, KL_GAP_SUMMARIZED, since_ms, 0);
         s->gaps[KL_GAP_SUMMARIZED].reason = (char *)(uintptr_t)pending;
     }
     return true;
@@ -752,20 +767,24 @@ static bool write_summaries(struct kl_audit *a, struct kl_audit_search *s)
 
 enum kl_status kl_audit_search(struct kl_audit *audit, struct kl_audit_search *search)
 {
-    enum kl_status st = audit->to[TO_FILE] ? KL_OK : KL_NOT_FOUND;
-    const bool first = st == KL_OK && search->place.file == 0;
-    const bool losing = first && (!write_summaries(audit, search) ||
-                                  audit->coverage.values[KL_COVERAGE_UNREPORTED] != 0 ||
-                                  atomic_load(&audit->skipped) != 0);
+    const bool first = search->place.file == 0;
+    enum kl_status st;
+    bool losing;
 
-    st = st == KL_OK
-             ? kl_trail_search(&audit->file.trail, kl_long_term_trail(audit->long_term), search)
-             : st;
+    if (!audit->to[TO_FILE]) {
+        return KL_NOT_FOUND;
+    }
+    search->copied_from_ms = kl_long_term_answers_from_ms(audit->long_term, search->query);
+    losing = first && (!write_summaries(audit, search) ||
+                       audit->coverage.values[KL_COVERAGE_UNREPORTED] != 0 ||
+                       atomic_load(&audit->skipped) != 0);
+    st = kl_trail_search(&audit->file.trail, kl_long_term_trail(audit->long_term), search);
     /* The last step checks again, because a rotation may have deleted a file during the search. */
     st = st == KL_OK && (first || !search->more)
              ? kl_coverage_update(&audit->coverage, losing, search)
              : st;
-    return st == KL_OK ? kl_long_term_narrow_gap(audit->long_term, search) : st;
+    return st == KL_OK ? kl_long_term_add_gaps(audit->long_term, first || !search->more, search)
+                       : st;
 }
 
 uint64_t kl_audit_note_removed(struct kl_audit *audit, uint64_t node_id)

@@ -160,7 +160,7 @@ void kl_audit_reopen(struct kl_audit *audit);
  * number of the last record in the hash chain, or 0 without a chain. */
 uint64_t kl_audit_lost(const struct kl_audit *audit);
 uint64_t kl_audit_records(const struct kl_audit *audit);
-/* Returns true while no sink accepts records, or the writer is blocked. */
+/* Returns true while no sink accepts records, the writer is blocked, or first reads get no record. */
 bool kl_audit_fails(const struct kl_audit *audit);
 /* Writes pending summaries, syncs the file, stops the thread and frees the log. No write may be in
  * progress. NULL is allowed. */
@@ -177,6 +177,8 @@ struct kl_audit_usage {
     /* The principal with the most of those records, and an estimate of its share. */
     char principal[KL_OBJECT_NAME_MAX + 1];
     unsigned principal_percent;
+    bool limits_principals; /* The log leaves out records of busy principals (long_term.h). */
+    bool has_dropped;       /* It has dropped records that are younger than long_term_ms. */
 };
 /* Returns true, and sets *out, if the usage has reached half of the limit. Does not block. */
 bool kl_audit_long_term_fills(struct kl_audit *audit, struct kl_audit_usage *out);
@@ -218,6 +220,9 @@ struct kl_audit_search {
     bool more; /* Set if another step may find more records. */
     /* Time of the last line that was read, or "" if there was none. */
     char reached[KL_AUDIT_TIME_LEN + 1];
+    /* For the search's own use. If not 0, every match since this time was copied to the long-term
+     * log, so only that log's losses count. */
+    uint64_t copied_from_ms;
     /* For each kind, one period that includes the gaps found so far. Unused ones have no code. */
     Kluis__V1__AuditGap gaps[KL_GAP_KINDS];
 };

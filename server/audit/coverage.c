@@ -87,7 +87,7 @@ static uint64_t boot_id(void)
     return n <= 0 ? UNKNOWN_BOOT : kl_hash(KL_HASH_START, text, (size_t)n) + UINT64_C(1);
 }
 
-void kl_coverage_save_run(const struct kl_coverage *c, enum kl_coverage_run run, bool sync)
+static void write_run(const struct kl_coverage *c, uint64_t boot, uint64_t state, bool sync)
 {
     const int fd =
         c->path == NULL ? -1 : open(c->path, O_WRONLY | O_CLOEXEC | O_NONBLOCK | O_NOFOLLOW);
@@ -96,27 +96,48 @@ void kl_coverage_save_run(const struct kl_coverage *c, enum kl_coverage_run run,
     if (fd < 0) {
         return;
     }
-    kl_put_be64(bytes, run == KL_RUN_CLOSED ? 0 : c->boot_id);
-    kl_put_be64(bytes + 8, run == KL_RUN_PENDING);
+    kl_put_be64(bytes, boot);
+    kl_put_be64(bytes + 8, state);
     if (pwrite(fd, bytes, RUN_LEN, FILE_LEN) == RUN_LEN && sync) {
         (void)fdatasync(fd);
     }
     (void)close(fd);
 }
 
-bool kl_coverage_run_was_cut(const struct kl_coverage *c)
+void kl_coverage_save_run(const struct kl_coverage *c, unsigned flags, bool sync)
+{
+    write_run(c, c->boot_id, flags, sync);
+}
+
+void kl_coverage_end_run(const struct kl_coverage *c, unsigned flags, uint64_t last_ms)
+{
+    write_run(c, 0, last_ms << 8 | flags, false);
+}
+
+unsigned kl_coverage_last_run(const struct kl_coverage *c)
 {
     const int fd = c->path == NULL ? -1 : open(c->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     uint8_t bytes[RUN_LEN];
-    bool was_open;
+    const bool known = fd >= 0 && pread(fd, bytes, RUN_LEN, FILE_LEN) == RUN_LEN;
+    uint64_t boot;
+    unsigned flags;
 
-    if (fd < 0) {
-        return false;
+    if (fd >= 0) {
+        (void)close(fd);
     }
-    was_open = pread(fd, bytes, RUN_LEN, FILE_LEN) == RUN_LEN && kl_get_be64(bytes) != 0;
-    (void)close(fd);
-    return was_open && (kl_get_be64(bytes) != c->boot_id || c->boot_id == UNKNOWN_BOOT ||
-                        kl_get_be64(bytes + 8) != 0);
+    if (!known) {
+        return 0;
+    }
+    boot = kl_get_be64(bytes);
+    flags = bytes[RUN_LEN - 1];
+    if (boot == 0) {
+        return kl_trail_last_ms(c->trail) > kl_get_be64(bytes + 8) >> 8
+                   ? flags | KL_RUN_EARLIER_COPIES
+                   : flags;
+    }
+    return boot == c->boot_id && boot != UNKNOWN_BOOT
+               ? flags
+               : flags | KL_RUN_RECENT_RECORDS | KL_RUN_RECENT_COPIES;
 }
 
 /* ---- updates ---- */

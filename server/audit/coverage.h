@@ -7,7 +7,8 @@
  * A node without a valid file derives a new one from its audit files.
  *
  * Two more numbers follow, which earlier releases ignore. The first identifies the machine's boot
- * while the log is open, and the second is 1 while records exist only in memory.
+ * while the log is open, and is otherwise 0. The second has the flags of enum kl_run_flag in its
+ * lowest byte, and above them the time of the last line when the log was closed.
  */
 #ifndef KL_AUDIT_COVERAGE_H
 #define KL_AUDIT_COVERAGE_H
@@ -53,15 +54,19 @@ KL_MUST_USE enum kl_status kl_coverage_init(struct kl_coverage *c, struct kl_tra
  * like kl_trail_list(). */
 enum kl_status kl_coverage_update(struct kl_coverage *c, bool losing, struct kl_audit_search *s);
 
-enum kl_coverage_run {
-    KL_RUN_CLOSED,  /* All records are synced. */
-    KL_RUN_OPEN,    /* All records are written, and only a crash of the machine can lose some. */
-    KL_RUN_PENDING, /* A crash of the process loses records. */
+/* Says what is missing, without a report in the files, if the run ends now. */
+enum kl_run_flag {
+    KL_RUN_RECENT_RECORDS = 1 << 0, /* The audit file lacks records of the last minutes. */
+    KL_RUN_RECENT_COPIES = 1 << 1,  /* So does the long-term log. */
+    KL_RUN_EARLIER_COPIES = 1 << 2, /* The long-term log has a loss that may be older. */
 };
-/* Saves the state of this run, blocking on the disk. Only the writer may call it. */
-void kl_coverage_save_run(const struct kl_coverage *c, enum kl_coverage_run run, bool sync);
-/* Returns true if the previous run may have lost records when it ended. */
-bool kl_coverage_run_was_cut(const struct kl_coverage *c);
+/* Saves the flags of this run, blocking on the disk. Only the writer may call it. */
+void kl_coverage_save_run(const struct kl_coverage *c, unsigned flags, bool sync);
+/* Does the same after the files were synced and closed, with the time of their last line. */
+void kl_coverage_end_run(const struct kl_coverage *c, unsigned flags, uint64_t last_ms);
+/* Returns the flags with which the previous run ended, and those for a crash of the machine or for
+ * an earlier release that has run since. */
+unsigned kl_coverage_last_run(const struct kl_coverage *c);
 
 /* Changes a value, which the next update saves. It never blocks. */
 void kl_coverage_set(struct kl_coverage *c, enum kl_coverage_value which, uint64_t value);

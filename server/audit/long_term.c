@@ -2,6 +2,7 @@
 #include "server/audit/long_term.h"
 
 #include "common/alloc.h"
+#include "common/hash.h"
 #include "server/audit/coverage.h"
 #include "server/audit/file.h"
 #include "server/audit/line.h"
@@ -20,6 +21,8 @@ enum {
      * raised, because the earlier files are smaller. */
     PARTS = 16,
     SAMPLES = 100,
+    ALLOWANCES = 4096, /* Principals whose names have the same hash share an allowance. */
+    REPORT_EVERY_MS = 3600000,
 };
 
 struct kl_long_term {
@@ -29,13 +32,74 @@ struct kl_long_term {
     bool usable; /* False if the hash chain could not be opened. */
     struct kl_audit_file file;
     struct kl_coverage coverage;
-    _Atomic uint64_t skipped;
+    uint64_t
+        refilled_ms[ALLOWANCES]; /* The monotonic time at which each allowance is full again. */
+    _Atomic uint64_t limits_until_ms; /* The allowances apply until this time. */
+    uint64_t report_ms; /* The monotonic time before which no further loss is reported. */
     atomic_bool fails;
     atomic_bool files_changed;
     pthread_mutex_t lock; /* Guards the members below, and is never held during I/O. */
+    _Atomic uint64_t lost, lost_since_ms; /* These two may be read without the lock. */
     struct kl_audit_usage usage;
     uint64_t fills_until_ms; /* At this time, enough records are old enough to be dropped. */
 };
+
+/* ---- the size limit ---- */
+
+/* A file ends where the next one begins. Unlike its mtime, that time survives a copy. */
+static uint64_t end_ms(const struct kl_trail_files *files, size_t i)
+{
+    return i == 0 ? files->list[0].changed_ms : files->list[i - 1].first_ms;
+}
+
+/* Returns the time until which at least `bytes` are younger than age_ms, or 0. */
+static uint64_t holds_until_ms(const struct kl_trail_files *files, uint64_t bytes, uint64_t age_ms)
+{
+    uint64_t sum = 0;
+
+    for (size_t i = 0; i < files->n; i++) {
+        sum += files->list[i].end.end;
+        if (sum >= bytes) {
+            return end_ms(files, i) + age_ms;
+        }
+    }
+    return 0;
+}
+
+/* Removes the oldest files, so that the log is within its limit when the new file is full, and
+ * decides whether the allowances apply. */
+static void enforce_limit(struct kl_long_term *l)
+{
+    struct kl_trail_files files;
+    uint64_t bytes = l->file.trail.file_max;
+
+    /* The coverage must know the first record before its file is gone. */
+    if (kl_coverage_update(&l->coverage, false, NULL) != KL_OK ||
+        kl_trail_list(&l->file.trail, &files) != KL_OK) {
+        return;
+    }
+    l->limits_until_ms = holds_until_ms(&files, l->bytes_max / 8 * 5, l->keep_ms / 4);
+    for (size_t i = 1; i < files.n; i++) {
+        bytes += files.list[i].end.end;
+        if (bytes > l->bytes_max) {
+            kl_audit_file_drop(&l->file, files.list[i].age);
+        }
+    }
+}
+
+static bool take_allowance(struct kl_long_term *l, const char *principal, size_t n)
+{
+    uint64_t *refilled_ms =
+        &l->refilled_ms[kl_hash(KL_HASH_START, principal, strlen(principal)) % ALLOWANCES];
+    const uint64_t now_ms = kl_clock_mono_us(&kl_real_clock) / 1000;
+    const uint64_t debt_ms = *refilled_ms > now_ms ? *refilled_ms - now_ms : 0;
+
+    if (debt_ms > l->keep_ms / 64) {
+        return false;
+    }
+    *refilled_ms = now_ms + debt_ms + 2 * l->keep_ms * n / l->bytes_max;
+    return true;
+}
 
 /* ---- opening and closing ---- */
 
@@ -94,6 +158,7 @@ enum kl_status kl_long_term_open(const struct kl_audit_options *o, struct kl_lon
     (void)pthread_mutex_init(&l->coverage.lock, NULL);
     st = open_files(l, &own);
     if (st == KL_OK) {
+        enforce_limit(l);
         *out = l;
     } else {
         kl_long_term_free(l);
@@ -113,25 +178,6 @@ void kl_long_term_free(struct kl_long_term *l)
 }
 
 /* ---- writing ---- */
-
-/* Removes the oldest files, so that the log is within its limit when the new file is full. */
-static void enforce_limit(struct kl_long_term *l)
-{
-    struct kl_trail_files files;
-    uint64_t bytes = l->file.trail.file_max;
-
-    /* The coverage must know the first record before its file is gone. */
-    if (kl_coverage_update(&l->coverage, false, NULL) != KL_OK ||
-        kl_trail_list(&l->file.trail, &files) != KL_OK) {
-        return;
-    }
-    for (size_t i = 1; i < files.n; i++) {
-        bytes += files.list[i].end.end;
-        if (bytes > l->bytes_max) {
-            kl_audit_file_drop(&l->file, files.list[i].age);
-        }
-    }
-}
 
 static bool append(struct kl_long_term *l, const char *line, size_t n)
 {
@@ -159,39 +205,75 @@ static bool append_copy(struct kl_long_term *l, const char *line, size_t n,
     return len < sizeof copy ? append(l, copy, len) : append(l, line, n);
 }
 
-void kl_long_term_write(struct kl_long_term *l, const char *line, size_t n,
-                        const struct kl_trail *original)
+void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms)
 {
-    kl_audit_line report;
-    uint64_t lost;
-    bool works;
-
     if (l == NULL) {
         return;
     }
-    lost = l->coverage.values[KL_COVERAGE_UNREPORTED] + atomic_exchange(&l->skipped, 0);
-    works = l->usable;
-    if (works && (lost != 0 || l->fails)) {
-        make_folder(l->file.trail.path);
-        works = kl_trail_has_room(&l->file.trail, 2 * KL_AUDIT_LINE_MAX) &&
-                (lost == 0 || append(l, report,
-                                     kl_line_lost(l->format, kl_clock_wall_ms(&kl_real_clock), lost,
-                                                  0, report)));
-        lost = works ? 0 : lost;
+    (void)pthread_mutex_lock(&l->lock);
+    if (l->lost == 0 || since_ms < l->lost_since_ms) {
+        l->lost_since_ms = since_ms;
     }
-    if (n != 0) {
-        works = works && append_copy(l, line, n, original);
-        lost += !works;
-    }
-    kl_coverage_set(&l->coverage, KL_COVERAGE_UNREPORTED, lost);
-    l->fails = !works;
+    l->lost++;
+    (void)pthread_mutex_unlock(&l->lock);
 }
 
-void kl_long_term_skip(struct kl_long_term *l)
+bool kl_long_term_has_loss(const struct kl_long_term *l)
 {
-    if (l != NULL) {
-        l->skipped++;
+    return l != NULL && l->lost != 0;
+}
+
+static bool append_report(struct kl_long_term *l)
+{
+    const uint64_t last_ms = kl_trail_last_ms(&l->file.trail);
+    const uint64_t lost = l->lost;
+    uint64_t since_ms = l->lost_since_ms;
+    kl_audit_line line;
+
+    if (since_ms == 0) {
+        /* A report of any earlier loss would have preceded the last line. */
+        since_ms = last_ms > REPORT_EVERY_MS ? last_ms - REPORT_EVERY_MS - KL_AUDIT_DISORDER_MS
+                                             : l->coverage.values[KL_COVERAGE_BEGAN];
     }
+    if (!append(l, line,
+                kl_line_lost(l->format, kl_clock_wall_ms(&kl_real_clock), lost, since_ms, line))) {
+        return false;
+    }
+    l->lost -= lost;
+    return true;
+}
+
+bool kl_long_term_report(struct kl_long_term *l, bool now)
+{
+    const uint64_t mono_ms = kl_clock_mono_us(&kl_real_clock) / 1000;
+
+    if (l == NULL || !l->usable) {
+        return false;
+    }
+    if (l->fails || (l->lost != 0 && (now || mono_ms >= l->report_ms))) {
+        make_folder(l->file.trail.path);
+        l->fails = !kl_trail_has_room(&l->file.trail, 2 * KL_AUDIT_LINE_MAX) ||
+                   (l->lost != 0 && !append_report(l));
+    }
+    return !l->fails;
+}
+
+void kl_long_term_write(struct kl_long_term *l, const char *principal, const char *line, size_t n,
+                        const struct kl_trail *original)
+{
+    const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
+
+    if (kl_long_term_report(l, false)) {
+        if (now_ms >= l->limits_until_ms || take_allowance(l, principal, n)) {
+            l->fails = !append_copy(l, line, n, original);
+            if (!l->fails) {
+                return;
+            }
+        } else if (l->lost == 0) {
+            l->report_ms = kl_clock_mono_us(&kl_real_clock) / 1000 + REPORT_EVERY_MS;
+        }
+    }
+    kl_long_term_lose(l, now_ms - KL_AUDIT_DISORDER_MS);
 }
 
 bool kl_long_term_fails(const struct kl_long_term *l)
@@ -257,21 +339,16 @@ static void measure(struct kl_long_term *l, const struct kl_trail_files *files)
 {
     const uint64_t now_ms = kl_clock_wall_ms(&kl_real_clock);
     struct kl_audit_usage usage = {.percent = 0};
-    uint64_t bytes = 0, until_ms = 0;
+    const uint64_t until_ms = holds_until_ms(files, l->bytes_max / 2, l->keep_ms);
+    const uint64_t oldest_ms = l->coverage.oldest_ms;
+    uint64_t bytes = 0;
 
-    for (size_t i = 0; i < files->n; i++) {
-        /* A file ends where the next one begins. Unlike its mtime, that survives a copy. */
-        const uint64_t last_ms = i == 0 ? files->list[0].changed_ms : files->list[i - 1].first_ms;
-
-        if (last_ms + l->keep_ms <= now_ms) {
-            break;
-        }
+    for (size_t i = 0; i < files->n && end_ms(files, i) + l->keep_ms > now_ms; i++) {
         bytes += files->list[i].end.end;
-        if (until_ms == 0 && bytes >= l->bytes_max / 2) {
-            until_ms = last_ms + l->keep_ms;
-        }
     }
-    if (until_ms != 0) {
+    if (until_ms > now_ms && bytes != 0) {
+        usage.has_dropped =
+            oldest_ms > l->coverage.values[KL_COVERAGE_FIRST] && oldest_ms + l->keep_ms > now_ms;
         usage.percent = (unsigned)(100 * bytes / l->bytes_max);
         find_principal(l, files->list, bytes, &usage);
     }
@@ -307,6 +384,7 @@ bool kl_long_term_fills(struct kl_long_term *l, struct kl_audit_usage *out)
     if (l != NULL) {
         (void)pthread_mutex_lock(&l->lock);
         *out = l->usage;
+        out->limits_principals = kl_clock_wall_ms(&kl_real_clock) < l->limits_until_ms;
         until_ms = l->fills_until_ms;
         (void)pthread_mutex_unlock(&l->lock);
     }
@@ -320,24 +398,31 @@ struct kl_trail *kl_long_term_trail(struct kl_long_term *l)
     return l == NULL ? NULL : &l->file.trail;
 }
 
-enum kl_status kl_long_term_narrow_gap(struct kl_long_term *l, struct kl_audit_search *s)
+uint64_t kl_long_term_answers_from_ms(const struct kl_long_term *l, const struct kl_audit_query *q)
 {
-    static const char partly[] =
-        "the node's older audit files were rotated out or deleted, so only the long-term log was "
-        "searched, which has no reads, sets, logins or refused calls";
-    const Kluis__V1__AuditGap gap = s->gaps[KL_GAP_ROTATED];
-    uint64_t before_ms;
+    return l != NULL && kl_audit_selects_only_long_term(q) ? l->coverage.values[KL_COVERAGE_BEGAN]
+                                                           : 0;
+}
 
-    if (l == NULL || gap.code == NULL) {
+enum kl_status kl_long_term_add_gaps(struct kl_long_term *l, bool check_files,
+                                     struct kl_audit_search *s)
+{
+    const char *reason =
+        "the node's older audit files were rotated out or deleted, and its long-term log "
+        "has no reads, sets, logins or refused calls";
+    enum kl_status st = KL_OK;
+
+    if (l == NULL) {
         return KL_OK;
     }
-    if (!kl_audit_selects_only_long_term(s->query)) {
-        s->gaps[KL_GAP_ROTATED].reason = (char *)(uintptr_t)partly;
-        return KL_OK;
+    if (s->copied_from_ms != 0) {
+        s->copied_from_ms = 0;
+        reason = "the node's long-term audit log began later, or has reached audit_long_term_bytes";
+        st = check_files ? kl_coverage_update(&l->coverage, false, s) : st;
+        if (l->lost != 0) {
+            kl_audit_add_gap(s, KL_GAP_DROPPED, l->lost_since_ms, 0);
+        }
     }
-    before_ms = l->coverage.values[KL_COVERAGE_BEGAN] - 1;
-    s->gaps[KL_GAP_ROTATED].code = NULL;
-    kl_audit_add_gap(s, KL_GAP_ROTATED, gap.from_ms,
-                     gap.until_ms != 0 && gap.until_ms < before_ms ? gap.until_ms : before_ms);
-    return kl_coverage_update(&l->coverage, l->fails, s);
+    s->gaps[KL_GAP_ROTATED].reason = (char *)(uintptr_t)reason;
+    return st;
 }

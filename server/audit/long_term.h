@@ -9,6 +9,11 @@
  * search uses it to show each record once.
  *
  * Only the size limit removes files, so a wrong clock cannot delete any history.
+ *
+ * A job that loops must not push out the records of others. While more than 5/8 of the size holds
+ * records of the last quarter of long_term_ms, each principal therefore has an allowance. It holds
+ * 1/128 of the size, and refills at the rate that would fill half of the log in long_term_ms.
+ * Records beyond it are left out, and are reported as lost once an hour.
  */
 #ifndef KL_AUDIT_LONG_TERM_H
 #define KL_AUDIT_LONG_TERM_H
@@ -26,24 +31,30 @@ KL_MUST_USE enum kl_status kl_long_term_open(const struct kl_audit_options *o,
 void kl_long_term_free(struct kl_long_term *l);
 
 /* Appends a copy of the line that was just written to `original`, which is NULL if that failed.
- * Without a line it only reports earlier losses. Only the audit log's writer may call it. */
-void kl_long_term_write(struct kl_long_term *l, const char *line, size_t n,
+ * Only the audit log's writer may call this function and the next. */
+void kl_long_term_write(struct kl_long_term *l, const char *principal, const char *line, size_t n,
                         const struct kl_trail *original);
+/* Writes the report of earlier losses if it is due, or `now`. Returns false if the log is failing. */
+bool kl_long_term_report(struct kl_long_term *l, bool now);
 /* Saves the coverage and measures the usage, if necessary. Only the audit thread may call it. */
 void kl_long_term_update(struct kl_long_term *l);
 
 /* Any thread may call the remaining functions. */
 
 bool kl_long_term_needs_update(const struct kl_long_term *l);
-/* Counts a record that could not be passed to the writer. */
-void kl_long_term_skip(struct kl_long_term *l);
+/* Counts a lost record, which is not older than since_ms. That is 0 if the time is unknown. */
+void kl_long_term_lose(struct kl_long_term *l, uint64_t since_ms);
+/* Returns true if no line reports some lost records yet. */
+bool kl_long_term_has_loss(const struct kl_long_term *l);
 bool kl_long_term_fails(const struct kl_long_term *l);
-/* Returns true if a write without a line may end the failure. */
+/* Returns true if kl_long_term_report() may end the failure. */
 bool kl_long_term_should_retry(const struct kl_long_term *l);
 bool kl_long_term_fills(struct kl_long_term *l, struct kl_audit_usage *out);
 struct kl_trail *kl_long_term_trail(struct kl_long_term *l);
-/* Reduces a search's gap of rotated files to what this log lacks too. Blocks on the disk. */
-KL_MUST_USE enum kl_status kl_long_term_narrow_gap(struct kl_long_term *l,
-                                                   struct kl_audit_search *s);
+/* Returns when the log began, if it receives every record that the query can match; otherwise 0. */
+uint64_t kl_long_term_answers_from_ms(const struct kl_long_term *l, const struct kl_audit_query *q);
+/* Completes the gaps of a search's step. With `check_files`, it blocks on the disk. */
+KL_MUST_USE enum kl_status kl_long_term_add_gaps(struct kl_long_term *l, bool check_files,
+                                                 struct kl_audit_search *s);
 
 #endif

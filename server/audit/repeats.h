@@ -46,7 +46,7 @@ struct kl_repeats {
     uint64_t *uses;    /* A hash set of this interval's first uses, or NULL. */
     size_t uses_n;
     /* While this is set, the disk has no space even for first uses. They are then summarized, and
-     * counted in `unrecorded`, which the owner resets. */
+     * counted in `unrecorded`. */
     atomic_bool no_space;
     _Atomic uint64_t unrecorded;
     struct kl_repeater callers[KL_REPEATS_SETS][KL_REPEATS_WAYS];

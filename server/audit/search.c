@@ -51,6 +51,8 @@ struct originals {
     struct kl_trail_files files;
     /* The search has just left the audit files, and has met only copies of their records since. */
     bool skipping;
+    bool
+        counts_losses; /* Otherwise, the gaps of the audit files include every loss that matters. */
     /* The place at which it left, if that file was rotated out before the search had read it all. */
     struct kl_audit_place interrupted;
 };
@@ -141,8 +143,9 @@ static void choose_words(struct step *step)
     choose_principals(step);
     (void)snprintf(step->name_end, VALUE_SIZE, "%s\"", q->name);
     for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {
-        /* The result "Failed" does not appear literally. */
-        if (words[i][0] != '\0' && strcasecmp(words[i], "Failed") != 0) {
+        /* The results "Failed" and "OK" need not appear literally. */
+        if (words[i][0] != '\0' && strcasecmp(words[i], "Failed") != 0 &&
+            strcasecmp(words[i], "OK") != 0) {
             step->words[step->words_n++] = words[i];
         }
     }
@@ -252,7 +255,8 @@ static bool is_candidate(const struct step *step, const char *line, const struct
         method = kl_method_find(value);
     }
     return (method == NULL || kl_audit_selects_operation(q, method->audit_name)) &&
-           raw_value(line, keys->status, value) && kl_audit_selects_status(q, value);
+           raw_value(line, keys->status, value) &&
+           (kl_audit_selects_status(q, value) || strstr(line, KL_AUDIT_UNKNOWN_OUTCOME) != NULL);
 }
 
 /* ---- a parsed line ---- */
@@ -375,6 +379,10 @@ void kl_audit_add_gap(struct kl_audit_search *s, enum kl_audit_gap kind, uint64_
 {
     Kluis__V1__AuditGap gap;
 
+    if (s->copied_from_ms != 0 && (until_ms == 0 || until_ms >= s->copied_from_ms) &&
+        (kind == KL_GAP_ROTATED || kind == KL_GAP_DROPPED || kind == KL_GAP_SUMMARIZED)) {
+        until_ms = s->copied_from_ms - 1;
+    }
     if (!kl_audit_gap(s->query, kind, from_ms, until_ms, &gap)) {
         return;
     }
@@ -396,7 +404,9 @@ static bool was_read(struct originals *o, const char *line)
     }
     for (size_t i = 0; i < o->files.n; i++) {
         if (o->files.list[i].first_ms == first_ms) {
-            return true;
+            /* logrotate's copytruncate loses the last lines of a file. */
+            return o->files.list[i].age == 0 ||
+                   strtoull(end + 1, NULL, 10) <= o->files.list[i].end.end;
         }
     }
     o->skipping = o->skipping && left_ms != 0 &&
@@ -447,7 +457,8 @@ static bool examine(struct step *step, const char *line)
         return true;
     }
     if (!raw_value(rest, keys->subject, subject)) {
-        if (strstr(rest, "\"lost\":") != NULL) {
+        if (strstr(rest, "\"lost\":") != NULL &&
+            (step->originals == NULL || step->originals->counts_losses)) {
             note_loss(step, rest);
         }
         return true;
@@ -689,7 +700,9 @@ static enum kl_status search_trail(struct kl_trail *t, struct kl_trail_files *fi
 enum kl_status kl_trail_search(struct kl_trail *t, struct kl_trail *long_term,
                                struct kl_audit_search *s)
 {
-    struct originals originals = {.skipping =
+    const uint64_t copied_from_ms = s->copied_from_ms;
+    struct originals originals = {.counts_losses = copied_from_ms != 0,
+                                  .skipping =
                                       long_term == NULL || (s->place.end & IN_LONG_TERM) == 0};
     struct kl_trail_files files;
     enum kl_status st;
@@ -707,11 +720,13 @@ enum kl_status kl_trail_search(struct kl_trail *t, struct kl_trail *long_term,
         }
         s->place = (struct kl_audit_place){0, 0};
     }
+    s->copied_from_ms = 0;
     /* One step passes all the copies of the records that were read. A later step could not
      * recognize them, because their files may be rotated out by then. */
     do {
         st = search_trail(long_term, &files, &originals, s);
     } while (st == KL_OK && s->more && originals.skipping);
+    s->copied_from_ms = copied_from_ms;
     s->place.end |= IN_LONG_TERM;
     return st;
 }

@@ -193,6 +193,9 @@ static void post(const struct kl_purge_audit *p, const struct purge *purge, enum
 
     kl_hex_encode(item->vault_id.data, KL_ID_LEN, vault_id);
     (void)kl_audit_detail(&details, "scheduled", "true", 0);
+    if (status != KL_OK) {
+        (void)kl_audit_detail(&details, "outcome", "unknown", 0);
+    }
     if (is_version) {
         kl_hex_encode(item->version_id.data, KL_ID_LEN, version);
         (void)kl_audit_detail(&details, "version", version, 0);

@@ -333,6 +333,10 @@ void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status statu
         /* A write that was proposed may have been applied, whatever its status is. */
         out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL &&
                            !record->repeatable;
+        if (record->long_term && status != KL_OK &&
+            w->call.reason != KL_REASON_PURGE_NEEDS_APPROVAL) {
+            kl_details_add(&out, "outcome", "unknown");
+        }
         describe(w, &out);
     } else {
         describe_unproved(w, status, &out);

@@ -550,8 +550,6 @@ static bool only_outsiders(struct kl_cli *cli)
     return only;
 }
 
-/* Retries on NOT_FOUND, because the leader learns of a newly started node with a delay. An unknown
- * node id is sent once more, so that the last error describes it. */
 /* Says, after a success, that the node's audit history exists only in its old data directory. */
 static int mention_audit_log(const struct watch *w, int code, const char *advice)
 {
@@ -565,6 +563,8 @@ static int mention_audit_log(const struct watch *w, int code, const char *advice
     return code;
 }
 
+/* Retries on NOT_FOUND, because the leader learns of a newly started node with a delay. An unknown
+ * node id is sent once more, so that the last error describes it. */
 int kl_cli_cluster_replace_node(struct kl_cli *cli)
 {
     const struct timespec pause = {0, POLL_MS * 1000000L};

@@ -132,6 +132,12 @@ static bool long_term_audit_fills(struct check *c)
     if (!kl_audit_long_term_fills(c->node->audit, &usage)) {
         return false;
     }
+    if (usage.has_dropped || usage.limits_principals) {
+        (void)snprintf(c->message, sizeof c->message, "the long-term audit log %s",
+                       usage.has_dropped
+                           ? "is full, and has dropped records too early"
+                           : "has filled quickly, so it leaves out records of busy principals");
+    }
     (void)snprintf(c->detail, sizeof c->detail,
                    "records of the last %u days use %u%%, and about %u%% of them are from %s",
                    c->node->config.audit_long_term_days, usage.percent, usage.principal_percent,

@@ -211,14 +211,18 @@ TEST(long_term, warns_before_it_drops_records)
     restart(&l);
     put_purges(&l, "officer", 50, 0);
     CHECK(!kl_audit_long_term_fills(l.audit, &usage));
-    put_purges(&l, "loop", 320, 0);
+    put_purges(&l, "loop", 280, 0);
     put_purges(&l, "officer", 30, 0);
     check_filled_by(&l, "loop");
     restart(&l);
     check_filled_by(&l, "loop");
-    check_purges(&l, 400, 0, 0);
+    check_purges(&l, 360, 0, 0);
 
-    put_purges(&l, "loop", 500, 0);
+    /* Only so many principals together can push records out. */
+    for (unsigned i = 0; i < 500; i++) {
+        (void)snprintf(output, sizeof output, "p%u", i);
+        put_purges(&l, output, 1, 0);
+    }
     r = search(&l, "SecretPurge", "", 0);
     CHECK_EQ(r.gaps, ROTATED);
     trail_read(l.long_term, &files);
@@ -239,6 +243,77 @@ TEST(long_term, warns_before_it_drops_records)
     kl_audit_free(l.audit);
 }
 
+TEST(long_term, a_loop_displaces_nothing)
+{
+    struct kl_audit_usage usage = {.limits_principals = false};
+    struct log l;
+
+    prepare(&l, KL_AUDIT_AZURE);
+    restart(&l);
+    put(&l, "officer", true, 1);
+    for (unsigned i = 0; i < 2000; i++) {
+        put(&l, "loop", true, 0);
+    }
+    put(&l, "officer", true, 2);
+    put_reads(&l, 200);
+    for (unsigned i = 0; i < 4; i++) {
+        const char *name = i % 2 == 0 ? "s1" : "s2";
+
+        l.purges = 1 + i % 2;
+        CHECK_EQ(search(&l, "SecretPurge", name, 0).found, 1);
+        CHECK_EQ(search(&l, "SecretPurge", name, 0).gaps, DROPPED);
+        restart(&l);
+    }
+    check_filled_by(&l, "loop");
+    CHECK(kl_audit_long_term_fills(l.audit, &usage) && usage.limits_principals);
+    kl_audit_free(l.audit);
+}
+
+/* The folder's disk may be missing for a run, and an earlier release makes no copies. */
+TEST(long_term, a_run_without_it_is_a_gap)
+{
+    for (unsigned rollback = 0; rollback < 2; rollback++) {
+        char folder[PATH_LEN], away[PATH_LEN];
+        struct log l;
+
+        prepare(&l, KL_AUDIT_KLUIS);
+        restart(&l);
+        put_purges(&l, "officer", 1, 0);
+        (void)snprintf(folder, sizeof folder, "%s/" KL_AUDIT_LONG_TERM_DIR, l.data_dir);
+        (void)snprintf(away, sizeof away, "%s/away", l.data_dir);
+        CHECK(rename(folder, away) == 0 && symlink("missing/folder", folder) == 0);
+        l.o.coverage_path = rollback ? NULL : l.coverage;
+        restart(&l);
+        put(&l, "officer", true, 0);
+        put_reads(&l, 500);
+        kl_audit_free(l.audit);
+        CHECK(unlink(folder) == 0 && rename(away, folder) == 0);
+        l.o.coverage_path = l.coverage;
+        l.audit = trail_open(&l.o);
+        check_purges(&l, 1, DROPPED, 0);
+        kl_audit_free(l.audit);
+    }
+}
+
+TEST(long_term, an_unknown_outcome_may_be_a_success)
+{
+    struct kl_audit_details details = {.len = 0};
+    struct log l;
+
+    prepare(&l, KL_AUDIT_KLUIS);
+    restart(&l);
+    l.purges = 1;
+    CHECK(kl_audit_detail(&details, "outcome", "unknown", 0));
+    kl_audit_write(l.audit, &(struct kl_audit_record){.time_ms = kl_clock_wall_ms(&kl_real_clock),
+                                                      .method = "/kluis.v1.Secrets/Purge",
+                                                      .subject = "team/s1",
+                                                      .status = "UNAVAILABLE",
+                                                      .details = &details,
+                                                      .long_term = true});
+    check_purges(&l, 1, 0, 0);
+    kl_audit_free(l.audit);
+}
+
 TEST(long_term, unusable_files_stop_no_call)
 {
     struct log l;
@@ -249,7 +324,7 @@ TEST(long_term, unusable_files_stop_no_call)
     restart(&l);
     put_purges(&l, "officer", 1, 0);
     CHECK(kl_audit_long_term_fails(l.audit) && !kl_audit_fails(l.audit));
-    check_purges(&l, 1, 0, 0);
+    check_purges(&l, 1, DROPPED, 0);
     CHECK_EQ(rmdir(l.long_term), 0);
     put_purges(&l, "officer", 1, 0);
     CHECK(!kl_audit_long_term_fails(l.audit));
@@ -295,9 +370,11 @@ TEST(summaries, first_reads_that_would_use_up_the_reserve_are_lost)
         put(&l, "reader", false, i);
     }
     CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, 1u << KL_GAP_SUMMARIZED);
+    CHECK(kl_audit_lost(l.audit) > 90 && kl_audit_fails(l.audit));
+    check_purges(&l, 0, 0, 0);
     free_bytes = UINT64_MAX;
     CHECK_EQ(search(&l, "SecretGet", "s100", 0).gaps, DROPPED);
-    CHECK(kl_audit_lost(l.audit) > 90);
+    CHECK(!kl_audit_fails(l.audit));
     kl_audit_free(l.audit);
 }
 
@@ -331,6 +408,7 @@ TEST(crashes, are_gaps_if_records_may_be_lost)
         restart(&l);
         CHECK_EQ(search(&l, "SecretGet", "s1", 0).found, 1);
         CHECK_EQ(search(&l, "SecretGet", "s1", 0).gaps, i == NOTHING_PENDING ? 0 : DROPPED);
+        check_purges(&l, 0, i < BACKGROUND_WORK ? 0 : DROPPED, 0);
         kl_audit_free(l.audit);
     }
 }
