@@ -208,7 +208,9 @@ static bool may_be_empty(const char *command, const struct kl_cli_option *o)
         {"key import", "--password"},
         {"certificate import", "--password"},
         {"certificate contact add", "--name"},
-        {"certificate issuer create", "--account-id --organization-id --password"},
+        {"certificate issuer create",
+         "--account-id --organization-id --password --dns-names --max-lifetime"},
+        {"group create", "--issuer --claim-value"},
     };
     bool may = kl_cli_is_choice(everywhere, o->name) ||
                (o->id == KL_OPT_VERSION &&
@@ -219,7 +221,7 @@ static bool may_be_empty(const char *command, const struct kl_cli_option *o)
         may |=
             strstr(command, only_in[i][0]) == command && kl_cli_is_choice(only_in[i][1], o->name);
     }
-    return may && strcmp(command, "audit search") != 0;
+    return o->id == KL_OPT_QUERY || (may && strcmp(command, "audit search") != 0);
 }
 
 /* Parses a command with one empty option, and returns true if that is accepted. */
