@@ -3,7 +3,6 @@
 
 #include "common/os/datetime.h"
 
-#include <ctype.h>
 #include <string.h>
 #include <strings.h>
 
@@ -13,16 +12,9 @@
 
 uint64_t kl_audit_time_ms(const char *text)
 {
-    const char *digit = strchr(text, '.');
-    uint64_t seconds, ms = 0;
+    uint64_t ms;
 
-    if (!kl_datetime_parse(text, KL_DATETIME_STRICT, &seconds)) {
-        return 0;
-    }
-    for (uint64_t unit = 100; digit != NULL && isdigit((unsigned char)digit[1]); unit /= 10) {
-        ms += unit * (uint64_t)(*++digit - '0');
-    }
-    return seconds * 1000 + ms;
+    return kl_datetime_parse_ms(text, &ms) ? ms : 0;
 }
 
 /* A value cannot imitate a key, because its quotes are escaped. */
@@ -106,6 +98,9 @@ static const struct variant {
     {prefix "Recover", prefix "RecoverVersion", NULL, NULL},     \
     {prefix "Purge", prefix "PurgeVersion", NULL, NULL},         \
     {prefix "Purge", prefix "PurgeWithBackups", NULL, NULL},     \
+    {prefix "Delete", "VaultDelete", NULL, NULL},                \
+    {prefix "Recover", "VaultRecover", NULL, NULL},              \
+    {prefix "Purge", "VaultPurge", NULL, NULL},                  \
     {prefix "Backup", "BackupsBegin", NULL, NULL},               \
     {prefix "Restore", "BackupsRestore", NULL, NULL},            \
     {prefix "Restore", "BackupsRestoreObject", "kind", kind}
@@ -116,6 +111,7 @@ static const struct variant {
     {"KeyRotate", "InternalAct", "effect", "KeyRotate"},
     {"CertificateCreate", "InternalAct", "effect", "CertificateCreate"},
     {"BackupsRestore", "BackupsRestoreObject", NULL, NULL},
+    {"VaultAccessPolicyDelete", "VaultAccessPolicySet", "removed", "true"},
     {"ClusterBackupBegin", "ClusterArchiveBegin", NULL, NULL},
     {"IdentityToken", "IdentityUserToken", NULL, NULL},
     {"IdentityToken", "IdentityAuthorize", NULL, NULL},

@@ -148,6 +148,20 @@ bool kl_datetime_parse_ms(const char *text, uint64_t *ms)
     return true;
 }
 
+uint64_t kl_datetime_precision_ms(const char *text)
+{
+    const char *at = text[strspn(text, "0123456789")] == ':' ? text : strpbrk(text, "Tt ");
+    uint64_t ms = 3600000;
+
+    if (at == NULL) {
+        return 24 * ms;
+    }
+    for (; *at != '\0' && strchr("Zz+-", *at) == NULL; at++) {
+        ms = *at == '.' ? 1 : *at == ':' ? ms / 60 : ms;
+    }
+    return ms;
+}
+
 struct kl_exact_time kl_exact_time(uint64_t ms)
 {
     struct kl_exact_time out = {""};

@@ -239,6 +239,9 @@ struct kl_call {
     /* A certificate that an internal CA has signed for this call, or NULL. The dispatcher adds it to
      * the audit record if the call has succeeded or proposed a command. */
     Kluis__V1__AuditedCertificate *issued;
+    /* For the audit record: the ids of the principals whose access policies the call removes. */
+    char **removed_policies;
+    size_t removed_policies_n;
     /* For the audit record of a lifetime action: the method whose work it does, or NULL, and the
      * reason why that work has failed although the call succeeds. */
     const struct kl_method *effect;

@@ -190,8 +190,7 @@ static void write_line(struct kl_record_writer *out, bool last)
     out->details.len = 0;
 }
 
-/* Continues in a new line if the call may have several; otherwise nothing more is added. */
-static void next_line(struct kl_record_writer *out)
+void kl_details_next_line(struct kl_record_writer *out)
 {
     if (out->may_continue) {
         write_line(out, false);
@@ -205,7 +204,7 @@ void kl_details_add(struct kl_record_writer *out, const char *key, const char *v
     /* Any one value fits into an empty line, so this ends after the second attempt. */
     while (value[0] != '\0' && !out->truncated &&
            !kl_audit_detail(&out->details, key, value, SPARE)) {
-        next_line(out);
+        kl_details_next_line(out);
     }
 }
 
@@ -236,7 +235,7 @@ static void add_words(struct kl_record_writer *out, const char *key, char *const
     for (size_t i = 0; i < n && !out->truncated; i++) {
         if (len != 0 && escaped_len(list) + 1 + escaped_len(words[i]) > KL_AUDIT_VALUE_MAX) {
             kl_details_add(out, key, list);
-            next_line(out);
+            kl_details_next_line(out);
             len = 0;
         }
         (void)snprintf(list + len, sizeof list - len, "%s%s", len == 0 ? "" : ",", words[i]);
@@ -338,7 +337,7 @@ static void add_nested(struct kl_record_writer *out, const ProtobufCMessage *req
     list = *(const ProtobufCMessage *const *const *)at(request, f->offset);
     for (size_t i = 0; i < count_of(request, f) && !out->truncated; i++) {
         if (i != 0) {
-            next_line(out);
+            kl_details_next_line(out);
         }
         add_fields(out, list[i], false);
     }

@@ -48,6 +48,8 @@ void kl_details_of_response(struct kl_record_writer *out, const ProtobufCMessage
  * record's subject shows them. */
 void kl_details_of_request(struct kl_record_writer *out, const ProtobufCMessage *request,
                            const char *fields, bool in_vault);
+/* Continues in a new line if the call may have several; otherwise nothing more is added. */
+void kl_details_next_line(struct kl_record_writer *out);
 /* Writes the last line. */
 void kl_details_end(struct kl_record_writer *out);
 

@@ -171,6 +171,7 @@ void kl_work_free_plan(struct kl_work *w)
     kl_arena_rewind(&w->arena, w->prepared);
     w->call.response = NULL;
     w->call.issued = NULL;
+    w->call.removed_policies_n = 0;
     w->call.state = NULL;
 }
 

@@ -4,6 +4,7 @@
  */
 #include "client/cli/archive/chain.h"
 #include "client/cli/backup/backup.h"
+#include "client/cli/backup/prune.h"
 #include "client/cli/commands.h"
 #include "client/cli/util/times.h"
 #include "client/cli/util/util.h"
@@ -211,6 +212,11 @@ static void remove_expired(struct archiver *a, const struct kl_archive_catalog *
             continue;
         }
         kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "removed the expired chain %s", folder);
+        /* The report comes second, because a locked bucket refuses many removals. */
+        if (kl_cli_audit_removal(a->cli, NULL, folder) != KLUIS_OK) {
+            kl_cli_archive_log(a->cli, KL_CLI_ARCHIVE_NOTE, "the audit log lacks that removal: %s",
+                               kluis_last_error());
+        }
     }
 }
 

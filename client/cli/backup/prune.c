@@ -158,30 +158,31 @@ int kl_cli_history_add(struct kl_cli_history *h)
 
 /* ---- removing old backups ---- */
 
-/* Has the removal of a vault's backup audited beforehand, unless the node is too old for that. */
-static int announce_removal(const struct kl_cli_history *h, const char *name)
+enum kluis_status kl_cli_audit_removal(struct kl_cli *cli, const char *vault, const char *name)
 {
-    Kluis__V1__BackupPruneRequest request = KLUIS__V1__BACKUP_PRUNE_REQUEST__INIT;
+    Kluis__V1__ClusterBackupPruneRequest of_cluster = KLUIS__V1__CLUSTER_BACKUP_PRUNE_REQUEST__INIT;
+    Kluis__V1__BackupPruneRequest of_vault = KLUIS__V1__BACKUP_PRUNE_REQUEST__INIT;
     void *response = NULL;
     enum kluis_status st;
 
-    request.vault = kl_cli_pb(h->subject);
-    request.file = kl_cli_pb(name);
-    st = kl_cli_rpc(h->cli, KL_RPC(Backups, Prune), &request, NULL, 0, &response);
+    of_vault.vault = kl_cli_pb(vault);
+    of_vault.file = of_cluster.file = kl_cli_pb(name);
+    st = vault == NULL
+             ? kl_cli_rpc_direct(cli, KL_RPC(Cluster, BackupPrune), &of_cluster, NULL, 0, &response)
+             : kl_cli_rpc_direct(cli, KL_RPC(Backups, Prune), &of_vault, NULL, 0, &response);
     kl_pb_wipe_free(response, &kl_pb_allocator);
-    return st == KLUIS_OK || st == KLUIS_UNIMPLEMENTED
-               ? KL_CLI_OK
-               : kl_cli_complain(h->cli, kl_cli_failed(h->cli, st),
-                                 "%s/%s was kept, because its removal could not be audited", h->dir,
-                                 name);
+    return st == KLUIS_UNIMPLEMENTED ? KLUIS_OK : st;
 }
 
 static int remove_file(const struct kl_cli_history *h, const char *name)
 {
-    const int code = h->created_ms == 0 ? KL_CLI_OK : announce_removal(h, name);
+    const enum kluis_status st =
+        kl_cli_audit_removal(h->cli, h->created_ms == 0 ? NULL : h->subject, name);
 
-    if (code != KL_CLI_OK) {
-        return code;
+    if (st != KLUIS_OK) {
+        return kl_cli_complain(h->cli, kl_cli_failed(h->cli, st),
+                               "%s/%s was kept, because its removal could not be audited", h->dir,
+                               name);
     }
     if (unlinkat(h->fd, name, 0) != 0 && errno != ENOENT) {
         return failed(h, "remove", name);

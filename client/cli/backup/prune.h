@@ -34,5 +34,8 @@ struct kl_cli_origin kl_cli_origin_of(const struct kluis_backup *backup, uint64_
 int kl_cli_history_add(struct kl_cli_history *h);
 /* Removes old backups after kl_cli_history_add(), and says how many files lack proof. */
 int kl_cli_history_prune(struct kl_cli_history *h, uint64_t keep);
+/* Reports the removal of a backup to the audit log, unless the node is too old for that. `vault` is
+ * NULL for a backup of the cluster. */
+enum kluis_status kl_cli_audit_removal(struct kl_cli *cli, const char *vault, const char *name);
 
 #endif

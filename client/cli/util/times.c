@@ -236,22 +236,18 @@ bool kl_cli_past_time_parse(const char *text, uint64_t now_ms, uint64_t *ms)
 uint64_t kl_cli_past_time_end(const char *text, uint64_t ms)
 {
     char space[ISO_SIZE];
-    const char *iso = as_iso(text, space);
-    const char *at = iso[strspn(iso, DIGITS)] == ':' ? iso : strpbrk(iso, "Tt ");
-    uint64_t unit_ms = 3600000, span_ms;
+    const uint64_t unit_ms = kl_datetime_precision_ms(as_iso(text, space));
+    uint64_t span_ms;
 
-    if (kl_cli_span_parse(text, KL_CLI_LONG_SPAN_MAX_MS, &span_ms) || strchr(iso, '.') != NULL) {
+    if (kl_cli_span_parse(text, KL_CLI_LONG_SPAN_MAX_MS, &span_ms)) {
         return ms;
     }
-    if (at == NULL) {
+    if (unit_ms == KL_CLI_DAY_MS) {
         /* A local day is shorter or longer if summer time begins or ends in it. */
         const time_t start = (time_t)(ms / 1000), next = start + DAY_S;
         const long added_s = local_offset_s(start) - local_offset_s(next);
 
         return (uint64_t)(next + added_s) * 1000 - 1;
-    }
-    for (; *at != '\0' && strchr("Zz+-", *at) == NULL; at++) {
-        unit_ms /= *at == ':' ? 60 : 1;
     }
     return ms + unit_ms - 1;
 }

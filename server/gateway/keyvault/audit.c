@@ -66,6 +66,7 @@ static const char *read_filter(struct kl_exchange *x, struct search *s)
         !read_time(term(x, &odata, "time le"), &f.until_ms)) {
         return "a time must be after the start of 1970, in the form 2026-01-02T03:04:05Z";
     }
+    f.until_ms += f.until_ms == 0 ? 0 : kl_datetime_precision_ms(term(x, &odata, "time le")) - 1;
     f.object = term(x, &odata, "object");
     f.principal = term(x, &odata, "principal");
     f.result = term(x, &odata, "status");

@@ -167,6 +167,21 @@ static bool is_in(const Kluis__V1__AccessPolicySetRequest *req, const char *prin
     return false;
 }
 
+static void remove_policy(struct policy_update *s, const Kluis__Store__ItemRecord *record)
+{
+    struct kl_call *call = s->call;
+
+    kl_changes_delete(s->changes, record);
+    if (call->removed_policies_n == 0) {
+        call->removed_policies =
+            kl_arena_array(call->arena, KL_ACCESS_POLICIES_MAX, sizeof(char *));
+    }
+    if (call->removed_policies != NULL && call->removed_policies_n < KL_ACCESS_POLICIES_MAX) {
+        call->removed_policies[call->removed_policies_n++] =
+            kl_arena_text(call->arena, record->name);
+    }
+}
+
 /* Visits an existing policy. A policy that the request does not mention is counted, or is deleted
  * if the request replaces the whole list. */
 static bool visit_old(void *arg, const void *value, const Kluis__Store__ItemRecord *record)
@@ -180,7 +195,7 @@ static bool visit_old(void *arg, const void *value, const Kluis__Store__ItemReco
     if (!is_in(s->req, record->name)) {
         s->policies_n += !s->req->replace;
         if (s->req->replace) {
-            kl_changes_delete(s->changes, record);
+            remove_policy(s, record);
         }
     }
     return true;
@@ -291,7 +306,7 @@ static enum kl_status set_one(struct policy_update *s, const Kluis__V1__AccessPo
         kl_changes_put(s->changes, KL_ITEM_POLICY, id, record, &d.policy.base);
         s->policies_n++;
     } else if (record != NULL) {
-        kl_changes_delete(s->changes, record);
+        remove_policy(s, record);
     }
     return KL_OK;
 }

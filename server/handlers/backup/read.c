@@ -761,19 +761,3 @@ enum kl_status kl_plan_backup_end(struct kl_call *call, struct kl_plan *plan)
     kl_archive_free(archive);
     return st;
 }
-
-/* The audit record is the call's only effect. */
-enum kl_status kl_plan_backup_prune(struct kl_call *call, struct kl_plan *plan)
-{
-    enum { FILE_NAME_MAX = 255 };
-    const Kluis__V1__BackupPruneRequest *req = (const void *)call->request;
-    Kluis__Store__VaultRecord *vault = NULL;
-    const enum kl_status st = kl_read_vault(call, req->vault, KL_WANT_LIVE, &vault);
-
-    plan->step = KL_STEP_REPLY;
-    if (st == KL_OK && (req->file[0] == '\0' || kl_text_check(req->file, FILE_NAME_MAX) != KL_OK)) {
-        return kl_call_field(call, KL_INVALID_ARGUMENT, "file",
-                             "use 1 to 255 bytes without control characters");
-    }
-    return st == KL_OK && kl_response(call) == NULL ? KL_NO_MEMORY : st;
-}

@@ -5,7 +5,7 @@ import sys
 import time
 from pathlib import Path
 
-from test_audit_search import STEADY_LEADER, Audited, column, until
+from test_audit_search import STEADY_LEADER, Audited, column, path_of, until
 
 ROTATION = {"lifetimeActions": [{"trigger": {"timeAfterCreate": "P7D"}, "action": {"type": "Rotate"}}]}
 NODE = 2  # It writes the azure format, whose longer lines rotate sooner.
@@ -42,7 +42,8 @@ def start_automatic_work(c):
 
 def questions(c):
     app, team = c.principal("app"), c.kluis("vault show --name team")["id"]
-    c.kluis(f"role assignment create --assignee {app['id']} --scope {team}/secrets/web --role", "Key Vault Secrets User")
+    c.kluis(f"role assignment create --assignee {app['id']} --scope {team}/secrets/web --role",
+            "Key Vault Secrets User")
     c.kluis("certificate create --vault-name team --name web --policy",
             json.dumps(c.kluis("certificate get-default-policy")))
     c.kluis("secret show --vault-name team --name web", env=app["env"])
@@ -52,12 +53,27 @@ def questions(c):
     for name in "app", app["id"], app["appId"]:
         assert {"PrincipalCreate", "RoleAssignmentSet", "IdentityToken", "SecretGet"} <= set(
             c.operations(f"--principal {name} --until {time.strftime('%F')}"))
+    assert c.vault("team", 1).list(path_of(f"principal eq 'app' and time le {time.strftime('%F', time.gmtime())}"))
 
     # The owner does not see what others attempt with the vault's name in their own resource group.
     foreign = team.replace("/providers/", "-other/providers/")
     c.attempt(f"role assignment create --assignee {app['id']} --role Reader --scope {foreign}")
     grants = "--vault-name team --operation RoleAssignmentSet"
     assert foreign in str(c.search(grants)) and foreign not in str(c.search(grants, c.owner))
+
+
+def removals(c):
+    vault = c.kluis("vault create --name policies")["id"]
+    for name in "ann", "bob":
+        c.kluis("vault set-policy --name policies --secret-permissions get --object-id", c.principal(name)["id"])
+    c.management(NODE).ask("PATCH", vault, {"properties": {"accessPolicies": []}})
+    for name in "ann", "bob":
+        assert len(c.search(f"--principal {name} --operation VaultAccessPolicyDelete --result OK")) == 1
+    os.mkdir("cluster")
+    for _ in range(2):
+        c.kluis("backup run --cluster --keep 1 -d cluster")
+        time.sleep(1)  # A file's name has the time in seconds.
+    assert "operator" in column(c.search("--operation BackupsPrune --result OK"), "principal")
 
 
 def automatic_work(c):
@@ -67,11 +83,11 @@ def automatic_work(c):
                                ("--object certificate/web --operation CertificateCreate", "CertificateCreate")):
         until(options, lambda: any((r["operation"], r["address"]) == (operation, "self")
                                    for r in c.search(f"--vault-name auto --result OK {options}", c.owner)))
-    until("the vault's purge", lambda: "VaultPurge" in c.operations("--vault-name gone"))
+    until("the vault's purge", lambda: "VaultPurge" in c.operations("--operation SecretPurge"))
     pruned = until("a pruned backup", lambda: c.search("--vault-name auto --operation BackupsPrune --result OK"))[-1]
     assert pruned["principal"] == "scheduled-backup" and pruned["details"]["file"].startswith("auto-")
     until("its removal", lambda: not Path("backups", pruned["details"]["file"]).exists())
-    c.kluis("vault delete --name auto")
+    c.kluis("vault schedule-backup --name auto --every 30d")
 
 
 def reads_and_refusals_displace_nothing(c):
@@ -87,7 +103,8 @@ def reads_and_refusals_displace_nothing(c):
     for _ in range(1500):
         https.ask("GET", "/secrets/busy")
     assert c.search(rare) == before
-    approvals = c.search("--vault-name team --operation SecretDelete SecretPurge --result Failed", c.owner, ["n2 rotated"])
+    approvals = c.search("--vault-name team --operation SecretDelete SecretPurge --result Failed", c.owner,
+                         ["n2 rotated"])
     assert column(approvals, "principal") == ["owner"], approvals
     c.kluis("audit verify data-2/long-term-audit/audit.log")
 
@@ -96,10 +113,9 @@ def a_loop_is_named(c):
     assert "audit_long_term" not in c.attempt("cluster status -o json").stdout
     https = c.vault("team", NODE)
     https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, NODE)}"
-    for _ in range(650):
+    for _ in range(700):
         https.ask("POST", "/secrets/busy/backup")
     until("the warning", lambda: "are from owner" in c.attempt("cluster status").stdout)
-    c.search("--operation VaultDelete --result OK")
     assert "long-term-audit" in c.attempt("cluster remove-node --node-id 3 --no-wait").stderr
 
 
@@ -109,7 +125,8 @@ def main():
         os.mkdir("backups")
         cluster.prepare()
         cluster.lead(NODE)
-        for step in start_automatic_work, questions, automatic_work, reads_and_refusals_displace_nothing, a_loop_is_named:
+        for step in (start_automatic_work, questions, removals, automatic_work,
+                     reads_and_refusals_displace_nothing, a_loop_is_named):
             step(cluster)
 
 
