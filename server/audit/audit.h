@@ -170,7 +170,7 @@ void kl_audit_free(struct kl_audit *audit);
 
 /* These are relative to the data directory. */
 #define KL_AUDIT_LONG_TERM_DIR  "long-term-audit"
-#define KL_AUDIT_LONG_TERM_FILE KL_AUDIT_LONG_TERM_DIR "/audit.log"
+#define KL_AUDIT_LONG_TERM_FILE KL_AUDIT_LONG_TERM_DIR "/records.log"
 
 struct kl_audit_usage {
     unsigned percent; /* The part of the size limit that the records of long_term_ms take. */

@@ -106,7 +106,7 @@ def reads_and_refusals_displace_nothing(c):
     approvals = c.search("--vault-name team --operation SecretDelete SecretPurge --result Failed", c.owner,
                          ["n2 rotated"])
     assert column(approvals, "principal") == ["owner"], approvals
-    c.kluis("audit verify data-2/long-term-audit/audit.log")
+    c.kluis("audit verify data-2/long-term-audit/records.log")
 
 
 def a_loop_is_named(c):
