@@ -448,6 +448,11 @@ static int revoke_credential(struct kl_cli *cli, bool federated)
     message.credential_id = kl_cli_pb(cli->args.text[KL_OPT_KEY_ID]);
     message.federated = federated ? &named : NULL;
     st = kl_cli_rpc(cli, KL_RPC(Principals, RevokeCredential), &message, NULL, 0, &response);
+    if (st == KLUIS_UNIMPLEMENTED) {
+        return kl_cli_complain(cli, kl_cli_failed(cli, st),
+                               "the credential was not removed; remove it without --revoke-tokens, "
+                               "and disable the principal for 65 minutes");
+    }
     r = response;
     return show(cli, st, response, r == NULL ? NULL : r->principal);
 }

@@ -105,6 +105,7 @@ static enum kl_status take_out(struct kl_call *call, struct kl_changes *changes,
  * must not report success. */
 static enum kl_status revoke_tokens(struct kl_call *call, Kluis__Item__Principal *p, const char *id)
 {
+    const Kluis__V1__PrincipalRevokeCredentialRequest *req = (const void *)call->request;
     const uint64_t last = kl_revocation_serial(p);
     const size_t kept = p->n_revocations < HISTORY_MAX ? p->n_revocations : HISTORY_MAX - 1;
     Kluis__Item__TokenRevocation **list =
@@ -118,9 +119,10 @@ static enum kl_status revoke_tokens(struct kl_call *call, Kluis__Item__Principal
         at++;
     }
     if (at == p->n_removed_credentials) {
-        return kl_call_field(call, KL_NOT_FOUND, "credential_id",
-                             "the principal has no such credential, and no record of its removal; "
-                             "check the id, or disable the principal to stop all its tokens");
+        return kl_call_field(
+            call, KL_NOT_FOUND, "credential_id",
+            "the principal has no such credential, and no record of its removal; "
+            "check the id, or disable the principal for 65 minutes to end all its tokens");
     }
     for (size_t i = 0; i < kept; i++) {
         *list[i] = *p->revocations[p->n_revocations - kept + i];
@@ -129,7 +131,10 @@ static enum kl_status revoke_tokens(struct kl_call *call, Kluis__Item__Principal
         /* The oldest entry now ends every earlier token, and so covers the one that was dropped. */
         list[0]->credential_id = kl_pb_text("");
     }
-    list[kept]->credential_id = p->removed_credentials[at];
+    /* A thief can change a user's password, which leaves the stolen token under an earlier id. */
+    list[kept]->credential_id = p->kind == KL_PRINCIPAL_USER && req->federated == NULL
+                                    ? kl_pb_text("")
+                                    : p->removed_credentials[at];
     /* The time keeps serials rising even if the cluster is restored from an older backup. */
     list[kept]->serial = call->time_ms > last ? call->time_ms : last + 1;
     p->revocations = list;

@@ -11,6 +11,7 @@
 #include "server/identity/accounts.h"
 #include "server/identity/sso.h"
 
+#include <openssl/crypto.h>
 #include <stdio.h>
 
 /* ---- conversion to API messages ---- */
@@ -601,6 +602,11 @@ enum kl_status kl_plan_principal_change_password(struct kl_call *call, struct kl
         return st == KL_OK ? kl_plan_gone(call, "request_id", "the request has expired", plan) : st;
     }
     st = st == KL_OK ? kl_login_confirm_password(call, req->current_password) : st;
+    if (st == KL_OK && strlen(req->password) == strlen(req->current_password) &&
+        CRYPTO_memcmp(req->password, req->current_password, strlen(req->password)) == 0) {
+        st = kl_call_field(call, KL_INVALID_ARGUMENT, "password",
+                           "the new password must differ from the current one");
+    }
     st = st == KL_OK ? kl_call_changes(call, &changes) : st;
     st = st == KL_OK ? fill_update(call, changes, &update, &e) : st;
     return st == KL_OK ? kl_plan_metadata_changes(call, changes, plan) : st;

@@ -92,6 +92,9 @@ def check_replaced_password(cluster, env):
     records = cluster.kluis("audit search --principal ann")
     assert {r["status"] for r in records if r["operation"].endswith("ChangePassword")} == {"OK", "INVALID_ARGUMENT"}
     assert "old password" not in str(records) and "new password" not in str(records)
+    # Changing the password does not put an earlier token beyond a revocation.
+    changed = cluster.kluis("principal update --id ann --password-file old --current-password-file new", env=env)
+    check_session_ends(cluster, "ann", changed["credentials"][0]["keyId"], env)
 
 
 def main():

@@ -76,6 +76,8 @@ TEST(password, needs_the_user_and_both_passwords)
     s.req.password = TEXT("");
     expect(fix_ask(s.f, &s.ask), KL_INVALID_ARGUMENT, "password");
     check_call(s.f, UPDATE, &update.base, KL_INVALID_ARGUMENT, "password", "12 to");
+    s.req.password = TEXT(OLD);
+    expect(fix_ask(s.f, &s.ask), KL_INVALID_ARGUMENT, "password");
     s.req.password = TEXT(NEW);
     s.req.current_password = TEXT("");
     expect(fix_ask(s.f, &s.ask), KL_INVALID_ARGUMENT, "current_password");
