@@ -282,6 +282,9 @@ struct kl_cli {
     bool printed; /* The command has printed a result. */
     /* True once the change is made, so that a later failure affects only the report. */
     bool committed;
+    /* The exit code if the command returns KL_CLI_OK. A command sets it if it has done only a part
+     * of what was asked, and still prints its result. */
+    int shortfall;
     /* How many calls to a node's own address got an answer, and how many got none. */
     unsigned nodes_answered, nodes_silent;
     struct kl_cli_relay *relay; /* See rpc/relay.c; NULL until a command names the nodes. */

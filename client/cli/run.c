@@ -89,6 +89,7 @@ static int run(const struct kl_cli_world *world, int argc, char **argv)
     code = kl_cli_parse(&cli, argc, argv, &version);
     if (code == KL_CLI_OK && !only_text(&cli, version)) {
         code = run_command(&cli);
+        code = code == KL_CLI_OK ? cli.shortfall : code;
     }
     if (fflush(world->out) != 0 && code == KL_CLI_OK) {
         code = kl_cli_complain(&cli, KL_CLI_LOCAL_IO, "cannot write to standard output");

@@ -136,9 +136,9 @@ int kl_cli_operator_rotate(struct kl_cli *cli)
     st = kl_cli_rpc(cli, KL_RPC(Identity, RotateKey), &message, NULL, 0, &response);
     if (st == KLUIS_OK && message.revoke &&
         !((const Kluis__V1__RotateKeyResponse *)response)->refresh_tokens_ended) {
-        (void)kl_cli_complain(
-            cli, KL_CLI_OK,
-            "warning: access tokens are revoked, but nodes of older releases still accept refresh "
+        cli->shortfall = kl_cli_complain(
+            cli, KL_CLI_PARTIAL,
+            "access tokens are revoked, but nodes of older releases still accept refresh "
             "tokens, because the cluster is below feature level 12. Upgrade all nodes, check with "
             "kluis cluster upgrade, and repeat this command");
     }

@@ -202,8 +202,10 @@ int kl_cli_trust_set(struct kl_cli *cli)
     kl_cli_warn_ignored(cli, KL_KEY_FILE_JWKS, kl_bytes_str(issuer.jwks));
     stored = ((Kluis__V1__TrustSetResponse *)response)->issuer;
     if (was_dropped(&issuer, stored)) {
-        kl_cli_warn(cli, "the cluster runs an older release and stored only the issuer, the "
-                         "audience and the keys; upgrade it and repeat this command");
+        cli->shortfall =
+            kl_cli_complain(cli, KL_CLI_PARTIAL,
+                            "the cluster runs an older release and stored only the issuer, the "
+                            "audience and the keys; upgrade it and repeat this command");
     }
     if (((Kluis__V1__TrustSetResponse *)response)->replaced_keys) {
         kl_cli_warn(

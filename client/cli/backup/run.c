@@ -538,6 +538,19 @@ static int open_dir(struct run *r)
                : KL_CLI_OK;
 }
 
+/* Returns true if the caller's roles are all narrower than a subscription. */
+static bool has_narrow_scope(struct kl_cli *cli)
+{
+    struct kluis_whoami *who = NULL;
+    bool narrow = kluis_whoami(cli->client, 0, &who) == KLUIS_OK && strcmp(who->kind, "token") != 0;
+
+    for (size_t i = 0; narrow && i < who->assignments_n; i++) {
+        narrow = strcasestr(who->assignments[i].scope, "/resourceGroups/") != NULL;
+    }
+    kluis_whoami_free(who);
+    return narrow;
+}
+
 static int back_up_all(struct run *r, json_t *names)
 {
     int code = KL_CLI_OK;
@@ -552,8 +565,9 @@ static int back_up_all(struct run *r, json_t *names)
         code = code == KL_CLI_OK ? one : code;
     }
     if (code == KL_CLI_OK && !r->partial && json_array_size(r->done) == 0) {
-        (void)kl_cli_complain(
-            r->cli, KL_CLI_OK,
+        /* An empty cluster needs no backup, but a mistyped scope must not pass for one. */
+        code = kl_cli_complain(
+            r->cli, has_narrow_scope(r->cli) ? KL_CLI_PARTIAL : KL_CLI_OK,
             "warning: nothing was backed up, because the caller can see no vault; if the cluster "
             "has vaults, check the scope of the caller's role");
     }

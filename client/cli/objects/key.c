@@ -206,9 +206,10 @@ static enum kluis_status import_file(struct kl_cli *cli, struct kl_bytes file, c
     st = kluis_key_import_checked(cli->client, vault, name, file.ptr, file.len, password, &options,
                                   0, out);
     if (st == KLUIS_OK && !is_as_given(&options, *out)) {
-        kl_cli_warn(cli, "kluis: warning: the key was imported, but its type or curve differs from "
-                         "--kty or --curve; "
-                         "the node runs an earlier release, which does not check them\n");
+        cli->shortfall =
+            kl_cli_complain(cli, KL_CLI_PARTIAL,
+                            "the key was imported, but its type or curve differs from --kty or "
+                            "--curve; the node runs an earlier release, which does not check them");
     }
     if (hsm && st == KLUIS_OK) {
         kl_cli_warn(cli,

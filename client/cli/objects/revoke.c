@@ -21,11 +21,6 @@ int kl_cli_certificate_revoke(struct kl_cli *cli)
         return kl_cli_complain(cli, KL_CLI_USAGE,
                                "give either --name, with an optional --version, or --serial");
     }
-    /* An unset variable in a script must not revoke the current version permanently. */
-    if ((version != NULL && version[0] == '\0') || (serial != NULL && serial[0] == '\0')) {
-        return kl_cli_complain(cli, KL_CLI_USAGE, "%s is empty; give 32 hexadecimal digits",
-                               serial != NULL ? "--serial" : "--version");
-    }
     st = name != NULL ? kluis_certificate_revoke(cli->client, kl_cli_vault_of(cli), ca, name,
                                                  version, reason, 0, &entry)
                       : kluis_certificate_revoke_serial(cli->client, kl_cli_vault_of(cli), ca,

@@ -353,14 +353,6 @@ static int check_removed(struct kl_cli *cli, const struct kluis_vault *vault,
     return KL_CLI_OK;
 }
 
-/* Prints the result of a change, and returns `code` unless the change or the printing failed. */
-static int print_with(struct kl_cli *cli, int code, enum kluis_status st, struct kluis_vault *vault)
-{
-    const int printed = kl_cli_vault_print(cli, st, vault);
-
-    return printed == KL_CLI_OK ? code : printed;
-}
-
 static int change_rules(struct kl_cli *cli, uint64_t flags)
 {
     static const struct kluis_vault_update nothing;
@@ -381,7 +373,7 @@ static int change_rules(struct kl_cli *cli, uint64_t flags)
     if (st == KLUIS_OK && flags == 0) {
         warn_if_open(cli, vault);
     } else if (st == KLUIS_OK && rules_of(vault) + firewall.ip_rules_n > before) {
-        return print_with(cli, check_removed(cli, vault, &firewall), st, vault);
+        cli->shortfall = check_removed(cli, vault, &firewall);
     }
     return kl_cli_vault_print(cli, st, vault);
 }
@@ -518,12 +510,10 @@ int kl_cli_vault_update(struct kl_cli *cli)
     }
     if (st == KLUIS_OK && a->given[KL_OPT_PURGE_APPROVALS] &&
         access.purge_approvals < vault->purge_approvals) {
-        return print_with(
-            cli,
+        cli->shortfall =
             kl_cli_complain(cli, KL_CLI_PARTIAL,
                             "--purge-approvals stays at %u, because the number cannot be lowered",
-                            (unsigned)vault->purge_approvals),
-            st, vault);
+                            (unsigned)vault->purge_approvals);
     }
     return kl_cli_vault_print(cli, st, vault);
 }

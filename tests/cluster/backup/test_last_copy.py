@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import NODES, Cluster, until  # noqa: E402
+from three_nodes import NODES, SUBSCRIPTION, Cluster, until  # noqa: E402
 
 DAY_MS = 86400000
 TIME = slice(216, 224)  # The position of the time in the header of a vault backup.
@@ -66,6 +66,12 @@ def origin(file):
 def an_empty_run_says_so(c):
     done = c.attempt("backup run -d .")
     assert done.returncode == 0 and "nothing was backed up" in done.stderr, done
+    job = c.kluis("principal create --name misplaced")
+    c.kluis(f"role assignment create --assignee {job['id']} --role Owner --scope",
+            f"/subscriptions/{SUBSCRIPTION}/resourceGroups/mistyped")
+    done = c.attempt("backup run -d .", dict(c.env, KLUIS_TOKEN_FILE="", KLUIS_CLIENT_ID=job["appId"],
+                                             KLUIS_CLIENT_SECRET=job["password"]))
+    assert done.returncode == 10 and "nothing was backed up" in done.stderr, done
 
 
 def no_file_is_replaced(c):
