@@ -142,6 +142,7 @@ struct kl_node {
     atomic_uint conditions[KL_NODES_KNOWN_MAX];
     /* Indexed like infos[]: each node's last known size limit for vaults (tasks/disk_share.h). */
     _Atomic uint64_t vault_bytes_max[KL_NODES_KNOWN_MAX];
+    atomic_bool vaults_near_limit;
     /* The HTTPS certificate in use comes from a cluster CA that is no longer in ca_file. */
     atomic_bool https_untrusted;
     /* The metrics and health endpoint; NULL if listen_metrics is not set. */

@@ -150,8 +150,7 @@ static bool disk_is_full(struct check *c)
     return atomic_load(&c->node->disk_full);
 }
 
-/* Returns true if the largest vault exceeds this fraction of the node's limit for vaults. */
-static bool vault_exceeds(struct check *c, unsigned part)
+static bool growth_is_refused(struct check *c)
 {
     const uint64_t limit = kl_disk_share_limit(c->node);
     struct kl_sizes_summary sizes;
@@ -160,19 +159,17 @@ static bool vault_exceeds(struct check *c, unsigned part)
         return false;
     }
     sizes = kl_disk_share_summary(c->node);
-    (void)snprintf(c->detail, sizeof c->detail, "the vault %s holds %llu MiB", sizes.largest,
-                   (unsigned long long)(sizes.bytes >> 20));
-    return sizes.bytes > limit / part;
-}
-
-static bool growth_is_refused(struct check *c)
-{
-    return vault_exceeds(c, 1);
+    (void)snprintf(
+        c->detail, sizeof c->detail,
+        "the vault %s holds %llu MiB, the limit is now %llu MiB, and deleted vaults hold %llu MiB",
+        sizes.largest, (unsigned long long)(sizes.bytes >> 20), (unsigned long long)(limit >> 20),
+        (unsigned long long)(sizes.deleted_bytes >> 20));
+    return sizes.bytes > limit;
 }
 
 static bool vault_is_large(struct check *c)
 {
-    return !growth_is_refused(c) && vault_exceeds(c, 4);
+    return !growth_is_refused(c) && atomic_load(&c->node->vaults_near_limit);
 }
 
 static bool has_many_versions(struct check *c)
@@ -622,7 +619,7 @@ static const struct kind {
      "Remove the cause, then reload the node again."},
     {"vault_near_limit", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, vault_is_large,
      "disk space is getting low, so the largest vaults may soon be unable to grow",
-     "Check why the vault grows. Enlarge the file system of data_dir, or purge data."},
+     "Check what fills the disk. Enlarge the file system of data_dir, or purge data."},
     {"versions_near_limit", KL_SEVERITY_NOTICE, NODE_MAY_RESTART, has_many_versions,
      "an object is close to its limit of versions",
      "Check the application that writes the object, and delete old versions."},

@@ -14,6 +14,7 @@ enum {
     WORK_FIRST_US = 20000,
     WORK_URGENT_US = 100000,
     TIMES_FREE = 8,
+    AUDIT_PART = 5, /* At most this fraction of a small disk is kept for the audit logs. */
     /* Log segments and tables appear in steps of several MiB, so this much does not count as free. */
     MARGIN_BYTES = 2 * KL_STORE_HEADROOM,
     /* Until a vault is measured, its known part may reach only this fraction of the limit. */
@@ -25,21 +26,42 @@ static uint64_t less(uint64_t a, uint64_t b)
     return a > b ? a - b : 0;
 }
 
-/* Returns the limit that this node would have with `taken` fewer free bytes, or 0 for none. */
-static uint64_t limit_without(struct kl_node *node, uint64_t taken)
+/* Returns the space that is kept for the audit logs, which grow with every call. Deleting a small
+ * secret adds more to them than the secret's own size, and is never refused. */
+static uint64_t audit_margin(const struct kl_config *c, uint64_t total)
 {
-    struct statvfs fs;
-    uint64_t total, room;
+    const uint64_t most =
+        (uint64_t)c->audit_file_bytes * (c->audit_files + 1) + c->audit_long_term_bytes;
 
-    if (kl_disk_share_summary(node).live < 2 || statvfs(node->config.data_dir, &fs) != 0) {
-        return 0;
+    return most < total / AUDIT_PART ? most : total / AUDIT_PART;
+}
+
+struct share {
+    uint64_t limit; /* 0 for none. */
+    bool warns;
+};
+
+/* Returns the limit that this node would have with `taken` fewer free bytes. */
+static struct share share_without(struct kl_node *node, uint64_t taken)
+{
+    const struct kl_sizes_summary sizes = kl_disk_share_summary(node);
+    struct share share = {0, false};
+    uint64_t total, room, least;
+    struct statvfs fs;
+
+    if (sizes.live < 2 || statvfs(node->config.data_dir, &fs) != 0) {
+        return share;
     }
     total = (uint64_t)fs.f_blocks * fs.f_frsize;
-    room = less((uint64_t)fs.f_bavail * fs.f_frsize, taken + MARGIN_BYTES);
-    /* A vault with less than 1% of the disk is not the cause of a shortage. */
-    return room >= total / 4                 ? 0
-           : room * TIMES_FREE > total / 100 ? room * TIMES_FREE
-                                             : total / 100;
+    room = less((uint64_t)fs.f_bavail * fs.f_frsize,
+                taken + MARGIN_BYTES + audit_margin(&node->config, total));
+    least = total / 100; /* A smaller vault is not the cause of a shortage. */
+    if (room < total / 4) {
+        share.limit = room * TIMES_FREE > least ? room * TIMES_FREE : least;
+        /* Small values use several times their estimate, so the warning cannot wait for the limit. */
+        share.warns = room == 0 || sizes.bytes + sizes.deleted_bytes > least;
+    }
+    return share;
 }
 
 /* Returns the lowest limit of the group's nodes, or UINT64_MAX. */
@@ -86,6 +108,7 @@ struct kl_round kl_disk_share_round(void *ctx)
     struct kl_node *node = ctx;
     const uint64_t began_us = kl_clock_mono_us(node->env.clock);
     enum kl_status fault = KL_OK;
+    struct share share = {0, false};
 
     for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
         struct kl_group *group = kl_env_replica(&node->env, id);
@@ -94,8 +117,11 @@ struct kl_round kl_disk_share_round(void *ctx)
             fault = kl_first_fault(fault, measure(node, group, began_us));
         }
     }
-    atomic_store(&node->vault_bytes_max[kl_node_position(node, node->view.node_id)],
-                 atomic_load(&node->disk_full) ? 0 : limit_without(node, 0));
+    if (!atomic_load(&node->disk_full)) {
+        share = share_without(node, 0);
+    }
+    atomic_store(&node->vault_bytes_max[kl_node_position(node, node->view.node_id)], share.limit);
+    atomic_store(&node->vaults_near_limit, share.warns);
     return (struct kl_round){fault, PAUSE_US};
 }
 
@@ -119,6 +145,7 @@ struct kl_sizes_summary kl_disk_share_summary(struct kl_node *node)
         }
         one = kl_vault_sizes_summary(kl_group_vault_sizes(group));
         all.complete &= one.complete;
+        all.deleted_bytes += one.deleted_bytes;
         all.live += one.live;
         if (one.bytes > all.bytes) {
             all.bytes = one.bytes;
@@ -157,6 +184,6 @@ bool kl_disk_share_backup_fits(void *ctx, struct kl_group *group, const char *va
         return true;
     }
     (void)kl_vault_sizes_get(kl_group_vault_sizes(group), vault, &bytes);
-    limit = limit_without(node, bytes);
+    limit = share_without(node, bytes).limit;
     return limit == 0 || bytes <= limit;
 }

@@ -109,6 +109,7 @@ static void note_extremes(struct kl_sizes_summary *sum, const struct vault *v)
 
 static void summarize(struct kl_vault_sizes *s, struct vault *v)
 {
+    s->summary.deleted_bytes += v->size.deleted ? v->size.bytes : 0;
     s->summary.complete &= v->measured;
     if (!v->size.deleted) {
         s->summary.live++;

@@ -23,6 +23,7 @@ struct kl_sizes_summary {
     size_t live;    /* The number of vaults that are not deleted. */
     uint64_t bytes; /* The size and the name of the largest of those. */
     char largest[KL_VAULT_NAME_MAX + 1];
+    uint64_t deleted_bytes; /* The size of all deleted vaults. */
     /* The object with the most versions, as VAULT/NAME, if it has KL_VERSIONS_WARNING or more. */
     uint64_t versions;
     char object[KL_VAULT_NAME_MAX + KL_OBJECT_NAME_MAX + 2];

@@ -1,6 +1,7 @@
 """test_disk_share.py KLUISD KLUIS: tests that the largest vault stops growing before a disk is full."""
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -40,7 +41,8 @@ class Shards(SmallDisks):
 
 
 def set_free_space(n, size):
-    run("mount", "-o", f"remount,size={shutil.disk_usage(f'data-{n}').used + size}", f"data-{n}")
+    """Leaves that much besides the fifth of the disk that is kept for the audit logs."""
+    run("mount", "-o", f"remount,size={(shutil.disk_usage(f'data-{n}').used + size) * 5 // 4}", f"data-{n}")
 
 
 def a_single_vault_has_no_limit(c):
@@ -67,7 +69,7 @@ def a_followers_disk_warns_and_then_refuses(c):
     assert c.can_grow("shop")
     until("one vault in each group",
           lambda: [group["largestVault"] for group in c.kluis("cluster status")["groups"]] == [None, "bulky", "shop"])
-    until("the warning", lambda: set_free_space(3, MARGIN + 2 * MIB) or "bulky" in c.problem("vault_near_limit"))
+    until("the warning", lambda: set_free_space(3, MARGIN + 20 * MIB) or "bulky" in c.problem("vault_near_limit"))
     retry = dict(method="Secrets/Set", request={"vault": "bulky", "name": "once", "value": b"x"},
                  request_id=os.urandom(16), expires_ms=int(time.time() + 55) * 1000, forward=True)
     assert "code" not in c.call_node(1, **retry)
@@ -141,6 +143,12 @@ def a_restore_waits_at_the_limit(c):
         assert restore.wait() == 0
 
 
+def a_deleted_vault_still_counts(c):
+    c.kluis("vault delete --name copy")
+    set_free_space(3, MARGIN + 20 * MIB)
+    until("the warning", lambda: re.search("deleted vaults hold [1-9]", c.problem("vault_near_limit")))
+
+
 def main():
     enter_mount_namespace()
     with Shards(*sys.argv[1:3]) as c:
@@ -151,6 +159,7 @@ def main():
         a_restarted_leader_refuses_too(c)
         the_refusal_ends(c)
         a_restore_waits_at_the_limit(c)
+        a_deleted_vault_still_counts(c)
 
 
 if __name__ == "__main__":
