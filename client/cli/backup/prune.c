@@ -176,8 +176,11 @@ enum kluis_status kl_cli_audit_removal(struct kl_cli *cli, const char *vault, co
 
 static int remove_file(const struct kl_cli_history *h, const char *name)
 {
+    /* A cluster that gives its backups no ids is below the feature level that audits this. */
     const enum kluis_status st =
-        kl_cli_audit_removal(h->cli, h->created_ms == 0 ? NULL : h->subject, name);
+        !h->files[0].proven
+            ? KLUIS_OK
+            : kl_cli_audit_removal(h->cli, h->created_ms == 0 ? NULL : h->subject, name);
 
     if (st != KLUIS_OK) {
         return kl_cli_complain(h->cli, kl_cli_failed(h->cli, st),

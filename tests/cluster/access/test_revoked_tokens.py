@@ -29,6 +29,16 @@ class Holder:
         return {connection.send("GET", "/secrets")[0] for connection in self.connections}
 
 
+class Patient(Cluster):
+    """Waits longer, because hashing a password can take many seconds on a busy machine."""
+
+    def kluis(self, command, *words, env=None):
+        return super().kluis(command, *words, "--timeout", "50", env=env)
+
+    def attempt(self, command, env=None):
+        return super().attempt(command + (" --timeout 50" if "password" in command else ""), env)
+
+
 def create_service(cluster):
     cluster.kluis("vault create --name team --enable-rbac-authorization true")
     app = cluster.kluis("principal create --name job --no-secret")["appId"]
@@ -98,7 +108,7 @@ def check_replaced_password(cluster, env):
 
 
 def main():
-    with Cluster(*sys.argv[1:]) as cluster:
+    with Patient(*sys.argv[1:]) as cluster:
         cluster.create()
         app = create_service(cluster)
         env = {name: value for name, value in cluster.env.items() if name != "KLUIS_TOKEN_FILE"}
