@@ -62,9 +62,10 @@ static void on_damaged(void *ctx, uint16_t group, enum kl_status status, const c
 {
     char text[ERR_LEN];
 
-    /* A replica comparison reads all replicas at once, so exiting on damage that it finds could
-     * stop a majority. Let the verifier report the damage instead. */
-    if (kl_comparing_here()) {
+    /* A replica comparison and these two scans read all replicas at once, so exiting on damage that
+     * they find could stop a majority. Let the verifier report the damage instead. */
+    if (kl_comparing_here() || kl_task_here() == KL_TASK_DISK_SHARE ||
+        kl_task_here() == KL_TASK_EXPIRY_SCAN) {
         kl_verifier_suspect(((struct kl_node *)ctx)->verifier, group);
         return;
     }

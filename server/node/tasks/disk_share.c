@@ -113,7 +113,8 @@ struct kl_round kl_disk_share_round(void *ctx)
     for (uint16_t id = 1; id < KL_GROUPS_MAX; id++) {
         struct kl_group *group = kl_env_replica(&node->env, id);
 
-        if (group != NULL && kl_vault_sizes_has_work(kl_group_vault_sizes(group))) {
+        if (group != NULL && kl_vault_sizes_has_work(kl_group_vault_sizes(group)) &&
+            !node->view.damaged(node, id)) {
             fault = kl_first_fault(fault, measure(node, group, began_us));
         }
     }

@@ -28,6 +28,7 @@ static const struct {
 };
 
 struct kl_task {
+    enum kl_task_id id;
     const struct kl_runner_options *o;
     struct kl_round (*run_round)(void *ctx);
     void *ctx;
@@ -48,6 +49,13 @@ struct kl_runner {
     struct kl_runner_options o;
     struct kl_task tasks[KL_TASKS];
 };
+
+static _Thread_local enum kl_task_id here = KL_TASKS;
+
+enum kl_task_id kl_task_here(void)
+{
+    return here;
+}
 
 static uint64_t earlier(uint64_t a_us, uint64_t b_us)
 {
@@ -102,7 +110,9 @@ static void run_if_due(struct kl_task *t, uint64_t now_us)
     }
     t->progress_us = now_us;
     (void)pthread_mutex_unlock(&t->lock);
+    here = t->id;
     round = t->run_round(t->ctx);
+    here = KL_TASKS;
     (void)pthread_mutex_lock(&t->lock);
     record_round(t, round);
 }
@@ -164,6 +174,7 @@ struct kl_task *kl_runner_add(struct kl_runner *r, enum kl_task_id id,
     struct kl_task *t = &r->tasks[id];
 
     assert(t->run_round == NULL && t->report.name != NULL);
+    t->id = id;
     t->run_round = run_round;
     t->ctx = ctx;
     (void)pthread_mutex_lock(&t->lock);

@@ -97,4 +97,7 @@ struct kl_task_report {
 /* Returns false if the task was not added or has stopped. Thread-safe; never waits for a round. */
 bool kl_runner_report(struct kl_runner *r, enum kl_task_id id, struct kl_task_report *out);
 
+/* Returns the task whose round the calling thread is running, or KL_TASKS. */
+enum kl_task_id kl_task_here(void);
+
 #endif
