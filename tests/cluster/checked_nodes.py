@@ -141,9 +141,9 @@ pkcs11_pin_file = n{n}/pin
         return subprocess.run([self.kluisd_path, "--reload", str(self.processes[n].pid)], capture_output=True,
                               text=True)
 
-    def reseal_to_hsm(self):
+    def reseal_to_hsm(self, options=""):
         Path("proof").write_text(self.kluisd("--operator-token", "seal"))
-        return self.attempt("operator reseal --provider pkcs11 --proof-file proof")
+        return self.attempt(f"operator reseal --provider pkcs11 --proof-file proof {options}")
 
     def health(self):
         return self.attempt("cluster status --query health").stdout.strip()

@@ -29,10 +29,10 @@ struct vault {
 struct kl_vault_sizes {
     uint64_t entry;       /* The entry that is being applied; only the applying thread uses it. */
     pthread_mutex_t lock; /* Guards the members up to `pass`. */
-    LIST_HEAD(, vault) buckets[BUCKETS];
-    STAILQ_HEAD(, vault) queue; /* The vaults that wait for a measurement. */
-    struct vault *current;      /* The vault of `pass`, or NULL. */
-    uint64_t purge_entry;       /* An automatic purge in unknown vaults; 0 if none is pending. */
+    LIST_HEAD(bucket, vault) buckets[BUCKETS];
+    STAILQ_HEAD(waiting, vault) queue; /* The vaults that wait for a measurement. */
+    struct vault *current;             /* The vault of `pass`, or NULL. */
+    uint64_t purge_entry; /* An automatic purge in unknown vaults; 0 if none is pending. */
     bool invalid, listing;
     bool summary_is_current;
     struct kl_sizes_summary summary;

@@ -181,7 +181,7 @@ static void run(struct town *t, const char *const *words, char out[TEXT_LEN])
  * one. The value does not come back in a later outage either. */
 TEST(cache, serves_nothing_to_a_revoked_service_whose_logins_are_throttled)
 {
-    struct town t;
+    struct town t = {0};
     const char *const id = t.service.client_id;
     const struct kluis_credentials removed = {.client_id = id, .secret = t.service.secret};
     struct kluis_login *login = NULL;

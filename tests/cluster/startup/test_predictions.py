@@ -172,5 +172,6 @@ with CheckedCluster(*sys.argv[1:]) as cluster:
     hand_over("n1")
     edit("n1.conf", "[this]\n", "[this]\nbackup_dir = n1/backups\nbackup_command = n1/back-up\n")
     compare_all(WITH_SEAL_FILE)
-    assert cluster.reseal_to_hsm().returncode == 0
+    resealed = cluster.reseal_to_hsm("--timeout 50")
+    assert resealed.returncode == 0, resealed.stderr
     compare_all(WITH_SEAL_IN_HSM)
