@@ -113,7 +113,7 @@ def a_loop_is_named(c):
     assert "audit_long_term" not in c.attempt("cluster status -o json").stdout
     https = c.vault("team", NODE)
     https.headers["Authorization"] = f"Bearer {c.access_token(c.owner, NODE)}"
-    for _ in range(700):
+    for _ in range(800):
         https.ask("POST", "/secrets/busy/backup")
     until("the warning", lambda: "are from owner" in c.attempt("cluster status").stdout)
     assert "long-term-audit" in c.attempt("cluster remove-node --node-id 3 --no-wait").stderr

@@ -151,6 +151,14 @@ static void check_purges(struct log *l, unsigned found, unsigned gaps, unsigned 
     CHECK_EQ(r.gaps, gaps);
 }
 
+/* The search makes the log note its first record. Files this small could otherwise be rotated out
+ * before the audit thread has seen it, which would count as a gap. */
+static void put_first_purge(struct log *l)
+{
+    put_purges(l, "officer", 1, 0);
+    check_purges(l, 1, 0, 0);
+}
+
 /* Each purge is found once and in order, however fast the files rotate during the search. */
 TEST(long_term, reads_displace_nothing)
 {
@@ -209,14 +217,16 @@ TEST(long_term, warns_before_it_drops_records)
 
     prepare(&l, KL_AUDIT_AZURE);
     restart(&l);
-    put_purges(&l, "officer", 50, 0);
+    put_first_purge(&l);
+    put_purges(&l, "officer", 49, 0);
     CHECK(!kl_audit_long_term_fills(l.audit, &usage));
-    put_purges(&l, "loop", 280, 0);
+    /* The usage is measured when a file begins, so this must fill more than 9 of the 16 files. */
+    put_purges(&l, "loop", 340, 0);
     put_purges(&l, "officer", 30, 0);
     check_filled_by(&l, "loop");
     restart(&l);
     check_filled_by(&l, "loop");
-    check_purges(&l, 360, 0, 0);
+    check_purges(&l, 420, 0, 0);
 
     /* Only so many principals together can push records out. */
     for (unsigned i = 0; i < 500; i++) {
@@ -250,7 +260,7 @@ TEST(long_term, a_loop_displaces_nothing)
 
     prepare(&l, KL_AUDIT_AZURE);
     restart(&l);
-    put(&l, "officer", true, 1);
+    put_first_purge(&l);
     for (unsigned i = 0; i < 2000; i++) {
         put(&l, "loop", true, 0);
     }
