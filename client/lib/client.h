@@ -30,7 +30,7 @@
 #define KL_NO_GROUP            UINT32_MAX
 
 struct kl_connection;
-struct kl_token;
+struct kl_client_token;
 struct kl_login;
 struct kl_trace;
 struct kl_trust;
@@ -91,14 +91,14 @@ struct kl_call {
     size_t nodes_at;          /* offset in `nodes` of the address to ask next */
     unsigned changed_n;
     unsigned no_space_n;
-    bool at_follower;       /* The last attempt went to a follower in place of the leader. */
-    bool renewed;           /* expires_ms was recomputed after the cluster's time jumped. */
-    bool unknown;           /* An attempt may have applied the write without a reply reaching us. */
-    struct kl_token *token; /* the token of the last attempt (retained), or NULL */
-    unsigned refusals;      /* how often a node has refused the call's token */
-    uint64_t refused_us;    /* when that first happened */
-    uint64_t waiting_us;    /* since when the call waits for a new token; 0 = it does not */
-    struct kl_trace *trace; /* owned; NULL if tracing is off */
+    bool at_follower; /* The last attempt went to a follower in place of the leader. */
+    bool renewed;     /* expires_ms was recomputed after the cluster's time jumped. */
+    bool unknown;     /* An attempt may have applied the write without a reply reaching us. */
+    struct kl_client_token *token; /* the token of the last attempt (retained), or NULL */
+    unsigned refusals;             /* how often a node has refused the call's token */
+    uint64_t refused_us;           /* when that first happened */
+    uint64_t waiting_us;           /* since when the call waits for a new token; 0 = it does not */
+    struct kl_trace *trace;        /* owned; NULL if tracing is off */
 
     /* The result of the last attempt. It is final once the call is DONE. */
     enum kl_status status;
@@ -205,10 +205,10 @@ struct kluis_client {
     pthread_cond_t timer_wake;
     pthread_t timer;
     bool timer_runs;
-    uint64_t timer_at_us;   /* when the timer thread's current sleep ends */
-    struct kl_token *token; /* the token for new attempts, or NULL */
-    struct kl_login *login; /* renews the token; NULL for a fixed token */
-    struct kl_trust *trust; /* the CAs for new connections */
+    uint64_t timer_at_us;          /* when the timer thread's current sleep ends */
+    struct kl_client_token *token; /* the token for new attempts, or NULL */
+    struct kl_login *login;        /* renews the token; NULL for a fixed token */
+    struct kl_trust *trust;        /* the CAs for new connections */
     uint64_t trust_checked_us;
     bool closing;
     size_t active;         /* unfinished calls, plus threads inside kl_call_start() */
@@ -271,7 +271,7 @@ struct kl_send {
     struct kl_call *call;             /* holds a reference */
     struct kl_connection *connection; /* holds a reference */
     uint32_t stream;
-    struct kl_token *token; /* holds a reference; NULL = send no token */
+    struct kl_client_token *token; /* holds a reference; NULL = send no token */
 };
 struct kl_work {
     bool foreign; /* On an application thread, callbacks are left to the timer thread. */
@@ -530,12 +530,13 @@ bool kl_waiting_queue(struct kluis_client *client, kluis_waiting_fn fn, void *ar
 /* ---- message.c ---- */
 
 /* Packs the envelope of one attempt. If `token` is NULL, the attempt is sent unauthenticated. */
-KL_MUST_USE enum kl_status kl_message_pack(const struct kl_call *call, const struct kl_token *token,
-                                           uint64_t now_us, struct kl_buf *out);
+KL_MUST_USE enum kl_status kl_message_pack(const struct kl_call *call,
+                                           const struct kl_client_token *token, uint64_t now_us,
+                                           struct kl_buf *out);
 
 /* ---- access/renewal.c: the access token and its renewal ---- */
 
-struct kl_token {
+struct kl_client_token {
     atomic_uint refs;
     uint64_t expires_ms; /* Unix milliseconds on the cluster's clock; 0 = unknown */
     /* What the nodes last said of the token. The client's lock protects it. */
@@ -544,9 +545,9 @@ struct kl_token {
     char text[]; /* "Bearer ..." */
 };
 /* Allocates a reference-counted token. Returns NULL if memory runs out. */
-struct kl_token *kl_token_new(const char *token, uint64_t expires_ms);
-void kl_token_retain(struct kl_token *token); /* Retain and release accept NULL. */
-void kl_token_release(struct kl_token *token);
+struct kl_client_token *kl_token_new(const char *token, uint64_t expires_ms);
+void kl_token_retain(struct kl_client_token *token); /* Retain and release accept NULL. */
+void kl_token_release(struct kl_client_token *token);
 /* Returns true if the text can be sent as a bearer token. */
 bool kl_token_ok(const char *token);
 /*

@@ -532,7 +532,7 @@ static enum kl_status check_revocations(const struct kl_authority *a, const stru
 
 /* Verifies a token's signature, issuer, audience, purpose and tenant, and that it is not revoked. */
 static enum kl_status prove(const struct kl_authority *a, const struct kl_jwt_keys *keys,
-                            const struct kl_cluster_ids *ids, const struct kl_token *token,
+                            const struct kl_cluster_ids *ids, const struct kl_verified_token *token,
                             uint64_t now_ms, struct proven *out, char *why, size_t why_len)
 {
     const struct kl_jwt_want want = {
@@ -587,7 +587,7 @@ static enum kl_status check_times(const struct proven *p, uint64_t now_ms, char 
 
 /* Gets a token's claims from the cache, or by verifying its signature. The caller holds the lock,
  * which is released during the verification, and frees out->claimed even after a failure. */
-static enum kl_status proof_of(struct kl_authority *a, const struct kl_token *token,
+static enum kl_status proof_of(struct kl_authority *a, const struct kl_verified_token *token,
                                uint64_t now_ms, struct proven *out, char *why, size_t why_len)
 {
     /* One token can be valid for several audiences, and then has an entry for each. */
@@ -621,7 +621,8 @@ static enum kl_status proof_of(struct kl_authority *a, const struct kl_token *to
 }
 
 /* Checks that the local replica still has the credential that a verified token names. */
-static enum kl_status confirm_credential(const struct kl_authority *a, const struct kl_token *token,
+static enum kl_status confirm_credential(const struct kl_authority *a,
+                                         const struct kl_verified_token *token,
                                          const char *principal_id, char *why, size_t why_len)
 {
     struct kl_group *metadata = a->o.metadata(a->o.ctx);
@@ -643,7 +644,7 @@ static enum kl_status confirm_credential(const struct kl_authority *a, const str
     return st;
 }
 
-enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_token *token,
+enum kl_status kl_authority_check(struct kl_authority *a, const struct kl_verified_token *token,
                                   uint64_t now_ms, uint64_t lease_us, struct kl_token_holder *out,
                                   char *why, size_t why_len)
 {

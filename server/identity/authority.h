@@ -73,7 +73,7 @@ struct kl_token_holder {
     uint64_t expires_ms;   /* Expiry time of the token. */
     enum kl_reason reason; /* Set only for a disabled or deleted principal. */
 };
-struct kl_token {
+struct kl_verified_token {
     struct kl_bytes text;
     const uint8_t *digest; /* The result of kl_auth_digest() for `text`. */
     const char *audience;  /* The audience that the token must have. */
@@ -85,9 +85,10 @@ struct kl_token {
  * leader for too long. `why` then holds a message for the user.
  */
 KL_MUST_USE enum kl_status kl_authority_check(struct kl_authority *authority,
-                                              const struct kl_token *token, uint64_t now_ms,
-                                              uint64_t lease_us, struct kl_token_holder *out,
-                                              char *why, size_t why_len);
+                                              const struct kl_verified_token *token,
+                                              uint64_t now_ms, uint64_t lease_us,
+                                              struct kl_token_holder *out, char *why,
+                                              size_t why_len);
 
 /* Finds the current state of the principal with that id and those claimed groups; release *out.
  * Returns KL_UNAUTHENTICATED if it is disabled or deleted, and KL_UNAVAILABLE if the local replica

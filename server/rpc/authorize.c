@@ -27,7 +27,7 @@
 static enum kl_status check_token(struct kl_work *w, struct kl_bytes token, const uint8_t *digest)
 {
     const bool stale = w->head.consistency == KLUIS__V1__CONSISTENCY__STALE;
-    const struct kl_token shown = {
+    const struct kl_verified_token shown = {
         .text = token,
         .digest = digest,
         .audience = w->head.audience == NULL ? KL_AUDIENCE : w->head.audience,

@@ -199,10 +199,10 @@ struct kl_slots {
 
 /* A thread-pool job that serves queued calls. It has a scratch buffer, and holds back replies so
  * that those for one connection are sent together. */
-struct kl_runner {
+struct kl_call_runner {
     struct kl_job job; /* It must be the first member. */
     struct kl_dispatch *d;
-    struct kl_runner *next_idle;
+    struct kl_call_runner *next_idle;
     /* The value of kl_dispatch.taken for the current call, or 0 if there is none. Protected by the
      * dispatcher's lock. */
     uint64_t serving;
@@ -264,14 +264,14 @@ struct kl_dispatch {
     struct kl_wheel wheel;
     struct kl_slots slots[KL_SLOTS];
     struct kl_shared *auth, *ring;
-    struct kl_runner *idle;
+    struct kl_call_runner *idle;
     unsigned busy; /* Number of runners that are awake and hold no concurrency slot. */
     /* Exponentially decaying sum of the time that recent calls spent on a worker. */
     uint64_t served_us;
     bool hanging; /* A call has run for a whole sweeper tick and is not yet counted in served_us. */
     bool sweeping; /* The sweeper wakes periodically; otherwise it sleeps until a call arrives. */
     bool ending;
-    struct kl_runner runners[KL_RUNNERS_MAX];
+    struct kl_call_runner runners[KL_RUNNERS_MAX];
 
     struct kl_vault_cache cache;
     struct kl_emergency emergency;
@@ -382,8 +382,8 @@ void kl_work_end(struct kl_work *w);
  * until kl_slot_end(), unless *waits is set: then the call is queued for the slot and must not be
  * touched any more. Returns KL_EXHAUSTED if the caller has too many calls waiting.
  */
-KL_MUST_USE enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits);
-void kl_slot_end(struct kl_runner *r, enum kl_slot slot);
+KL_MUST_USE enum kl_status kl_slot_begin(struct kl_call_runner *r, struct kl_work *w, bool *waits);
+void kl_slot_end(struct kl_call_runner *r, enum kl_slot slot);
 
 /* ---- tally.c ---- */
 
@@ -416,7 +416,7 @@ void kl_record_resolve(struct kl_work *w, const struct kl_view *view, enum kl_st
 /* Unpacks the request of an authenticated caller who was denied before that, if it is small. */
 void kl_record_denied(struct kl_work *w);
 /* Adds the record of a call that has ended to the runner's batch. */
-void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status status,
+void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
                     uint64_t wall_ms);
 
 /* ---- authorize.c ---- */
@@ -447,9 +447,9 @@ void kl_work_free_plan(struct kl_work *w);
 /* Moves a call out of KL_CALL_RUNNING or back into it, and starts the phase of the new state. */
 void kl_work_set_state(struct kl_work *w, enum kl_call_state state);
 /* Runs a call on a worker until it ends or has to wait. */
-void kl_serve(struct kl_runner *r, struct kl_work *w);
+void kl_serve(struct kl_call_runner *r, struct kl_work *w);
 /* Writes the runner's batched audit records and then sends the replies that it held back. */
-void kl_runner_flush(struct kl_runner *r);
+void kl_runner_flush(struct kl_call_runner *r);
 
 /* ---- find.c ---- */
 

@@ -70,9 +70,9 @@ static bool processors_taken(const struct kl_dispatch *d)
 
 /* Reserves an idle runner if more than `share` calls are queued for each busy one; otherwise
  * returns NULL. The caller holds the lock and submits the runner after unlocking. */
-static struct kl_runner *want_runner(struct kl_dispatch *d, size_t share)
+static struct kl_call_runner *want_runner(struct kl_dispatch *d, size_t share)
 {
-    struct kl_runner *r = d->idle;
+    struct kl_call_runner *r = d->idle;
 
     if (r == NULL || d->queue.size == 0 || d->queue.size <= share * d->busy ||
         (share != 0 && processors_taken(d))) {
@@ -83,7 +83,7 @@ static struct kl_runner *want_runner(struct kl_dispatch *d, size_t share)
     return r;
 }
 
-static void submit(struct kl_dispatch *d, struct kl_runner *r)
+static void submit(struct kl_dispatch *d, struct kl_call_runner *r)
 {
     if (r == NULL || kl_pool_submit(d->o.pool, &r->job) == KL_OK) {
         return;
@@ -103,7 +103,7 @@ static void enqueue(struct kl_dispatch *d, struct kl_work *w)
 }
 
 /* Works like want_runner() after a call was queued. The caller holds the lock. */
-static struct kl_runner *want_runner_for(struct kl_dispatch *d, const struct kl_work *w)
+static struct kl_call_runner *want_runner_for(struct kl_dispatch *d, const struct kl_work *w)
 {
     const bool behind_others = w != NULL && w->share != d->last_share && !calls_are_quick(d) &&
                                w->share->lanes[KL_SLOT_NONE].first == w;
@@ -161,7 +161,7 @@ void kl_work_unpark(struct kl_work *w)
 void kl_work_resume(struct kl_work *w)
 {
     struct kl_dispatch *d = w->d;
-    struct kl_runner *r;
+    struct kl_call_runner *r;
 
     kl_work_enter(w, KL_PHASE_QUEUE);
     (void)pthread_mutex_lock(&d->lock);
@@ -284,11 +284,11 @@ static enum kl_status wait_for_slot(struct kl_dispatch *d, struct kl_slots *t, s
 
 /* A runner does not count as busy while it holds a slot, so that other runners are woken for the
  * queue. */
-enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits)
+enum kl_status kl_slot_begin(struct kl_call_runner *r, struct kl_work *w, bool *waits)
 {
     struct kl_dispatch *d = w->d;
     struct kl_slots *t = &d->slots[w->call.slot];
-    struct kl_runner *more = NULL;
+    struct kl_call_runner *more = NULL;
     const uint64_t now_us = kl_now_us(d);
     enum kl_status st = KL_OK;
 
@@ -317,7 +317,7 @@ enum kl_status kl_slot_begin(struct kl_runner *r, struct kl_work *w, bool *waits
     return st;
 }
 
-void kl_slot_end(struct kl_runner *r, enum kl_slot slot)
+void kl_slot_end(struct kl_call_runner *r, enum kl_slot slot)
 {
     struct kl_dispatch *d = r->d;
     struct kl_slots *t = &d->slots[slot];
@@ -365,9 +365,10 @@ static bool slots_taken(const struct kl_dispatch *d)
 /* Runs in the thread pool and serves calls until the queue is empty. */
 static void run(struct kl_job *job)
 {
-    struct kl_runner *r = (struct kl_runner *)job; /* `job` is the first member of kl_runner. */
+    struct kl_call_runner *r =
+        (struct kl_call_runner *)job; /* `job` is the first member of kl_runner. */
     struct kl_dispatch *d = r->d;
-    struct kl_runner *more;
+    struct kl_call_runner *more;
     struct kl_work *w = NULL;
     struct kl_fair_share *share = NULL; /* The share whose turn the last call has used. */
     uint64_t took_us = 0;
@@ -494,7 +495,7 @@ void kl_work_admit(struct kl_dispatch *d, const struct kl_front_end *front,
                    bool internal)
 {
     enum kl_status outcome[KL_BURST_MAX];
-    struct kl_runner *r;
+    struct kl_call_runner *r;
 
     assert(n >= 1 && n <= KL_BURST_MAX);
     atomic_fetch_add(&d->calls, n);
@@ -623,7 +624,7 @@ static void *sweeper(void *arg)
     /* Keep ticking for a second after the last call has ended. */
     enum { IDLE_TICKS = 1000 / KL_SWEEP_MS };
     struct kl_dispatch *d = arg;
-    struct kl_runner *r;
+    struct kl_call_runner *r;
     unsigned idle = 0;
     uint64_t taken = 0;
     bool sweeping = false;

@@ -296,7 +296,8 @@ static bool is_long_term(const struct kl_work *w, enum kl_status status)
              status != KL_NOT_LEADER && status != KL_NO_SPACE));
 }
 
-void kl_record_call(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t wall_ms)
+void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
+                    uint64_t wall_ms)
 {
     struct kl_record_writer out;
     struct kl_audit_record *record = &out.record;

@@ -38,7 +38,7 @@
 
 /* Audit records are written first, so that a client that has its reply can find the call in the
  * audit log. */
-void kl_runner_flush(struct kl_runner *r)
+void kl_runner_flush(struct kl_call_runner *r)
 {
     if (r->d->o.audit != NULL) {
         kl_audit_flush(r->d->o.audit, &r->audit);
@@ -52,7 +52,7 @@ void kl_runner_flush(struct kl_runner *r)
 /* Holds back the call's reply, so that replies to one connection are sent together; replies held
  * longer than KL_HOLD_US are flushed first. Returns false if the origin does not support this and
  * the reply is sent at once. */
-static bool hold(struct kl_runner *r, const struct kl_work *w)
+static bool hold(struct kl_call_runner *r, const struct kl_work *w)
 {
     /* The reply phase has just begun, so this is the current time. */
     const uint64_t now_us = w->entered_us;
@@ -121,7 +121,8 @@ static void hint_unsealed(const struct kl_work *w, struct kl_answer *answer)
     answer->hint = answer->leader_address != NULL && answer->leader_id != node->node_id;
 }
 
-static void reply(struct kl_runner *r, struct kl_work *w, enum kl_status status, uint64_t time_ms)
+static void reply(struct kl_call_runner *r, struct kl_work *w, enum kl_status status,
+                  uint64_t time_ms)
 {
     struct kl_answer answer = {
         .status = status,
@@ -199,7 +200,7 @@ static void release(struct kl_work *w)
 
 /* Ends a call: writes its audit record, replies unless the sweeper already has, updates the metrics
  * and frees it. */
-static void finish(struct kl_runner *r, struct kl_work *w, enum kl_status status)
+static void finish(struct kl_call_runner *r, struct kl_work *w, enum kl_status status)
 {
     struct kl_dispatch *d = w->d;
     uint64_t wall_ms = d->o.clock->wall_ms(d->o.clock->ctx);
@@ -447,7 +448,7 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
 /* The stay of a call on a worker. The functions that take it return true if the call is waiting and
  * must not be touched any more. Otherwise `status` is the call's result. */
 struct run {
-    struct kl_runner *runner;
+    struct kl_call_runner *runner;
     enum kl_slot slot; /* The concurrency slot that the worker holds. */
     enum kl_status status;
 };
@@ -650,7 +651,7 @@ static bool postpone_reply(struct run *run, struct kl_work *w)
            kl_forward_start(w, &run->status) || kl_wait_start(w, run->status);
 }
 
-void kl_serve(struct kl_runner *r, struct kl_work *w)
+void kl_serve(struct kl_call_runner *r, struct kl_work *w)
 {
     const enum kl_call_state state = w->state;
     struct run run = {.runner = r, .slot = KL_SLOT_NONE, .status = KL_UNAVAILABLE};

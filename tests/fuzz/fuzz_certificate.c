@@ -15,7 +15,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void check_chain(enum kl_status st, struct kl_chain *chain, const struct kl_flaw *flaw)
+static void check_chain(enum kl_status st, struct kl_x509_chain *chain, const struct kl_flaw *flaw)
 {
     struct kl_certificate_facts facts;
 
@@ -31,7 +31,7 @@ static void check_chain(enum kl_status st, struct kl_chain *chain, const struct 
 
 static void read_files(uint8_t kind, struct kl_bytes file)
 {
-    struct kl_chain chain = {.n = 0};
+    struct kl_x509_chain chain = {.n = 0};
     struct kl_flaw flaw = {"", ""};
     struct kl_pkey *key = NULL;
     bool pkcs12 = false;

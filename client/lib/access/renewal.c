@@ -40,14 +40,15 @@ struct kl_login {
     /* The client's lock protects the following members. */
     struct kl_credentials *newest;  /* the last usable content of the file */
     struct kl_credentials *earlier; /* the content before, until `newest` is accepted; or NULL */
-    bool refused;           /* The cluster has refused `newest`, and has not accepted it since. */
-    bool fall_back;         /* The next login uses `earlier`, or the calls use the earlier token. */
-    struct kl_token *spare; /* of a bearer token's two contents, the one that is not in use */
-    uint64_t retry_us;      /* when `newest` is tried again after a refusal */
-    unsigned fallbacks;     /* how often the client has fallen back from it after a refusal */
-    bool retrying;          /* The calls are trying the newest bearer token again now. */
-    bool check;             /* A call waits for the file to be read. */
-    uint64_t checked_us;    /* when the last completed reading of the file began */
+    bool refused;   /* The cluster has refused `newest`, and has not accepted it since. */
+    bool fall_back; /* The next login uses `earlier`, or the calls use the earlier token. */
+    struct kl_client_token
+        *spare;          /* of a bearer token's two contents, the one that is not in use */
+    uint64_t retry_us;   /* when `newest` is tried again after a refusal */
+    unsigned fallbacks;  /* how often the client has fallen back from it after a refusal */
+    bool retrying;       /* The calls are trying the newest bearer token again now. */
+    bool check;          /* A call waits for the file to be read. */
+    uint64_t checked_us; /* when the last completed reading of the file began */
     char unusable[KL_CLIENT_MESSAGE_MAX / 2]; /* what was wrong with the file then, or "" */
     bool changed;                             /* It has changed since the last login began. */
 
@@ -67,11 +68,11 @@ struct kl_login {
 
 /* ---------------------------------------------------------------- tokens */
 
-struct kl_token *kl_token_new(const char *token, uint64_t expires_ms)
+struct kl_client_token *kl_token_new(const char *token, uint64_t expires_ms)
 {
     static const char scheme[] = "Bearer ";
     const size_t size = sizeof scheme + strlen(token);
-    struct kl_token *t = kl_malloc(sizeof *t + size);
+    struct kl_client_token *t = kl_malloc(sizeof *t + size);
 
     if (t != NULL) {
         atomic_init(&t->refs, 1);
@@ -83,14 +84,14 @@ struct kl_token *kl_token_new(const char *token, uint64_t expires_ms)
     return t;
 }
 
-void kl_token_retain(struct kl_token *token)
+void kl_token_retain(struct kl_client_token *token)
 {
     if (token != NULL) {
         (void)atomic_fetch_add_explicit(&token->refs, 1, memory_order_relaxed);
     }
 }
 
-void kl_token_release(struct kl_token *token)
+void kl_token_release(struct kl_client_token *token)
 {
     if (token != NULL && atomic_fetch_sub_explicit(&token->refs, 1, memory_order_acq_rel) == 1) {
         kl_wipe(token, sizeof *token + token->size);
@@ -180,7 +181,7 @@ uint64_t kl_login_cluster_ms(const struct kluis_client *client)
 
 /* Installs a new token and schedules its renewal, leaving at least a quarter of its lifetime for
  * that. The caller holds the lock. */
-static void take(struct kluis_client *client, struct kl_login *l, struct kl_token *token,
+static void take(struct kluis_client *client, struct kl_login *l, struct kl_client_token *token,
                  const char *principal)
 {
     const uint64_t now_ms = kl_login_cluster_ms(client);
@@ -229,7 +230,7 @@ enum kl_status kl_login_switch(struct kluis_client *client, struct kl_credential
                                const Kluis__V1__TokenResponse *response)
 {
     const char *text = response == NULL ? kl_credentials_bearer(c) : response->access_token;
-    struct kl_token *token =
+    struct kl_client_token *token =
         text == NULL ? NULL : kl_token_new(text, response == NULL ? 0 : response->expires_ms);
     struct kl_login *l = kl_calloc(1, sizeof *l);
     struct kl_login *old;
@@ -263,7 +264,7 @@ enum kl_status kl_login_switch(struct kluis_client *client, struct kl_credential
 /* Exchanges the client's bearer token for the spare one. The caller holds the lock. */
 static void exchange(struct kluis_client *client, struct kl_login *l)
 {
-    struct kl_token *token = l->spare;
+    struct kl_client_token *token = l->spare;
 
     (void)atomic_fetch_add(&client->principal_version, 1);
     l->spare = client->token;
@@ -275,7 +276,7 @@ static void exchange(struct kluis_client *client, struct kl_login *l)
 /* Starts using the file's new content. Takes over `c` and its bearer token, and returns credentials
  * to free after unlocking. The caller holds the lock. */
 static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login *l,
-                                    struct kl_credentials *c, struct kl_token *token)
+                                    struct kl_credentials *c, struct kl_client_token *token)
 {
     struct kl_credentials *unused = l->newest;
 
@@ -306,7 +307,7 @@ static struct kl_credentials *adopt(struct kluis_client *client, struct kl_login
 static void check_file(struct kluis_client *client, struct kl_login *l)
 {
     struct kl_credentials *known, *fresh = NULL;
-    struct kl_token *token = NULL;
+    struct kl_client_token *token = NULL;
     uint64_t began_us;
     enum kl_status st;
 
@@ -421,7 +422,7 @@ static void end_renewal(const struct renewal *r, enum kl_status status,
                         const Kluis__V1__TokenResponse *response, const struct kl_failure *failure)
 {
     struct kluis_client *client = r->client;
-    struct kl_token *token =
+    struct kl_client_token *token =
         response == NULL ? NULL : kl_token_new(response->access_token, response->expires_ms);
     struct kl_credentials *unused;
 
@@ -524,7 +525,7 @@ bool kl_login_due(struct kluis_client *client, uint64_t now_us, uint64_t *next_u
 bool kl_login_is_denied(const struct kluis_client *client)
 {
     const struct kl_login *l = client->login;
-    const struct kl_token *token = client->token;
+    const struct kl_client_token *token = client->token;
 
     if (l == NULL || token == NULL) {
         return l != NULL && l->rejected && l->refused;

@@ -68,7 +68,7 @@ enum kl_status kl_message_put(const void *message, struct kl_buf *out)
     return st;
 }
 
-enum kl_status kl_message_pack(const struct kl_call *call, const struct kl_token *token,
+enum kl_status kl_message_pack(const struct kl_call *call, const struct kl_client_token *token,
                                uint64_t now_us, struct kl_buf *out)
 {
     Kluis__V1__Call envelope = KLUIS__V1__CALL__INIT;

@@ -33,7 +33,7 @@ enum {
     DATA_ENCIPHERMENT = 1 << 3,
 };
 
-void kl_chain_wipe(struct kl_chain *chain)
+void kl_chain_wipe(struct kl_x509_chain *chain)
 {
     for (size_t i = 0; i < chain->n; i++) {
         kl_buf_wipe(&chain->der[i]);

@@ -9,13 +9,13 @@
 #include "server/crypto/pkey/pkey.h"
 
 /* A certificate chain in DER. Once ordered, the leaf comes first, followed by its issuers. */
-struct kl_chain {
+struct kl_x509_chain {
     struct kl_buf der[KL_CHAIN_MAX];
     size_t n;
     uint8_t given[KL_CHAIN_MAX]; /* Each certificate's position before kl_chain_order(). */
     bool preserve;               /* The certificate's secret must keep that original order. */
 };
-void kl_chain_wipe(struct kl_chain *chain);
+void kl_chain_wipe(struct kl_x509_chain *chain);
 
 enum { KL_SUBJECT_SIZE = 1024 };
 
@@ -120,11 +120,11 @@ KL_MUST_USE enum kl_status kl_issuance_check(const Kluis__Store__CertificatePoli
  * valid at now_s, in Unix seconds. */
 
 /* Checks that the first certificate of an ordered chain can sign certificates and CRLs. */
-KL_MUST_USE enum kl_status kl_issuance_check_ca(const struct kl_chain *chain, uint64_t now_s,
+KL_MUST_USE enum kl_status kl_issuance_check_ca(const struct kl_x509_chain *chain, uint64_t now_s,
                                                 struct kl_flaw *flaw);
 /* Checks that verifiers accept the first certificate of an ordered chain, apart from its dates. */
-KL_MUST_USE enum kl_status kl_issuance_check_chain(const struct kl_chain *chain, uint64_t now_s,
-                                                   struct kl_flaw *flaw);
+KL_MUST_USE enum kl_status kl_issuance_check_chain(const struct kl_x509_chain *chain,
+                                                   uint64_t now_s, struct kl_flaw *flaw);
 
 /* The dates and the extended key usages that a CA and all its issuers have in common. */
 struct kl_chain_limits {
@@ -132,23 +132,23 @@ struct kl_chain_limits {
     bool servers, clients; /* The chain permits TLS server and client authentication. */
 };
 /* Reads the limits of an ordered chain. Returns KL_CORRUPT if it cannot be parsed. */
-KL_MUST_USE enum kl_status kl_issuance_limits(const struct kl_chain *chain, uint64_t now_s,
+KL_MUST_USE enum kl_status kl_issuance_limits(const struct kl_x509_chain *chain, uint64_t now_s,
                                               struct kl_chain_limits *out);
 
 /* ---- files (read.c) ---- */
 
 /* Adds the certificates in a file to the chain. Accepts DER, PEM, bare base64 and PKCS#7, in any
  * order. */
-KL_MUST_USE enum kl_status kl_chain_read(struct kl_bytes file, struct kl_chain *chain,
+KL_MUST_USE enum kl_status kl_chain_read(struct kl_bytes file, struct kl_x509_chain *chain,
                                          struct kl_flaw *flaw);
 /* Orders a chain: the key's certificate first, then each issuer in turn, then unrelated
  * certificates. Returns KL_INVALID_ARGUMENT if no certificate matches the key. */
-KL_MUST_USE enum kl_status kl_chain_order(struct kl_chain *chain, const Kluis__Store__KeyPart *key,
-                                          struct kl_flaw *flaw);
+KL_MUST_USE enum kl_status kl_chain_order(struct kl_x509_chain *chain,
+                                          const Kluis__Store__KeyPart *key, struct kl_flaw *flaw);
 /* Reads a private key and its certificates from PKCS#12 or PEM; *pkcs12 reports which. password is
  * NULL if none was given. */
 KL_MUST_USE enum kl_status kl_certificate_read(struct kl_bytes file, const char *password,
-                                               struct kl_pkey **key, struct kl_chain *chain,
+                                               struct kl_pkey **key, struct kl_x509_chain *chain,
                                                bool *pkcs12, struct kl_flaw *flaw);
 
 /* ---- as the value of a secret (write.c) ---- */

@@ -152,7 +152,7 @@ static X509 *take_issuer(X509 *certs[KL_CHAIN_MAX], X509 *below, uint64_t now_s)
 
 /* Returns the first certificate of a chain and its issuers, or NULL on failure. The other
  * certificates are left out. Release the result with path_free(). */
-static STACK_OF(X509) * path_of(const struct kl_chain *chain, uint64_t now_s)
+static STACK_OF(X509) * path_of(const struct kl_x509_chain *chain, uint64_t now_s)
 {
     STACK_OF(X509) *path = chain->n == 0 ? NULL : sk_X509_new_reserve(NULL, KL_CHAIN_MAX);
     X509 *certs[KL_CHAIN_MAX] = {NULL};
@@ -224,7 +224,7 @@ static int verify(STACK_OF(X509) * path)
     return error;
 }
 
-enum kl_status kl_issuance_check_ca(const struct kl_chain *chain, uint64_t now_s,
+enum kl_status kl_issuance_check_ca(const struct kl_x509_chain *chain, uint64_t now_s,
                                     struct kl_flaw *flaw)
 {
     const uint32_t usages = KU_KEY_CERT_SIGN | KU_CRL_SIGN;
@@ -265,7 +265,7 @@ enum kl_status kl_issuance_check_ca(const struct kl_chain *chain, uint64_t now_s
                          "the chain of a CA must have at most %d certificates", KL_CHAIN_MAX - 1);
 }
 
-enum kl_status kl_issuance_check_chain(const struct kl_chain *chain, uint64_t now_s,
+enum kl_status kl_issuance_check_chain(const struct kl_x509_chain *chain, uint64_t now_s,
                                        struct kl_flaw *flaw)
 {
     STACK_OF(X509) *path = path_of(chain, now_s);
@@ -290,7 +290,7 @@ enum kl_status kl_issuance_check_chain(const struct kl_chain *chain, uint64_t no
     }
 }
 
-enum kl_status kl_issuance_limits(const struct kl_chain *chain, uint64_t now_s,
+enum kl_status kl_issuance_limits(const struct kl_x509_chain *chain, uint64_t now_s,
                                   struct kl_chain_limits *out)
 {
     STACK_OF(X509) *path = path_of(chain, now_s);

@@ -21,7 +21,7 @@ static enum kl_status damaged(struct kl_flaw *flaw)
     return kl_flaw(flaw, KL_INVALID_ARGUMENT, "file", "a certificate in the file is damaged");
 }
 
-static bool has(const struct kl_chain *chain, const struct kl_buf *der)
+static bool has(const struct kl_x509_chain *chain, const struct kl_buf *der)
 {
     size_t i = 0;
 
@@ -32,7 +32,7 @@ static bool has(const struct kl_chain *chain, const struct kl_buf *der)
 }
 
 /* Adds a certificate to the chain unless it is a duplicate. */
-static enum kl_status add(struct kl_chain *chain, X509 *cert, struct kl_flaw *flaw)
+static enum kl_status add(struct kl_x509_chain *chain, X509 *cert, struct kl_flaw *flaw)
 {
     struct kl_buf *der = &chain->der[chain->n];
     int n = i2d_X509(cert, NULL);
@@ -59,7 +59,7 @@ static enum kl_status add(struct kl_chain *chain, X509 *cert, struct kl_flaw *fl
     return st;
 }
 
-static enum kl_status add_all(struct kl_chain *chain, const STACK_OF(X509) * certs,
+static enum kl_status add_all(struct kl_x509_chain *chain, const STACK_OF(X509) * certs,
                               struct kl_flaw *flaw)
 {
     enum kl_status st = KL_OK;
@@ -83,7 +83,7 @@ static int no_password(char *out, int size, int writing, void *arg)
     return -1;
 }
 
-static enum kl_status add_signed(struct kl_chain *chain, PKCS7 *p7, struct kl_flaw *flaw)
+static enum kl_status add_signed(struct kl_x509_chain *chain, PKCS7 *p7, struct kl_flaw *flaw)
 {
     enum kl_status st = p7 != NULL && PKCS7_type_is_signed(p7) && p7->d.sign != NULL
                             ? add_all(chain, p7->d.sign->cert, flaw)
@@ -93,7 +93,8 @@ static enum kl_status add_signed(struct kl_chain *chain, PKCS7 *p7, struct kl_fl
     return st;
 }
 
-static enum kl_status read_pem(struct kl_bytes text, struct kl_chain *chain, struct kl_flaw *flaw)
+static enum kl_status read_pem(struct kl_bytes text, struct kl_x509_chain *chain,
+                               struct kl_flaw *flaw)
 {
     BIO *in = BIO_new_mem_buf(text.ptr, (int)text.len);
     enum kl_status st = in == NULL ? KL_NO_MEMORY : KL_OK;
@@ -114,7 +115,8 @@ static enum kl_status read_pem(struct kl_bytes text, struct kl_chain *chain, str
     return st;
 }
 
-static enum kl_status read_der(struct kl_bytes der, struct kl_chain *chain, struct kl_flaw *flaw)
+static enum kl_status read_der(struct kl_bytes der, struct kl_x509_chain *chain,
+                               struct kl_flaw *flaw)
 {
     const uint8_t *p = der.ptr;
     X509 *cert = d2i_X509(NULL, &p, (long)der.len);
@@ -130,7 +132,8 @@ static enum kl_status read_der(struct kl_bytes der, struct kl_chain *chain, stru
 }
 
 /* Reads DER, or DER in base64, which is PEM without its first and last line. */
-static enum kl_status read_bare(struct kl_bytes file, struct kl_chain *chain, struct kl_flaw *flaw)
+static enum kl_status read_bare(struct kl_bytes file, struct kl_x509_chain *chain,
+                                struct kl_flaw *flaw)
 {
     struct kl_buf room = KL_BUF(4 * KL_KEY_FILE_MAX + 4);
     uint8_t *text = NULL;
@@ -153,7 +156,8 @@ static enum kl_status read_bare(struct kl_bytes file, struct kl_chain *chain, st
     return st;
 }
 
-enum kl_status kl_chain_read(struct kl_bytes file, struct kl_chain *chain, struct kl_flaw *flaw)
+enum kl_status kl_chain_read(struct kl_bytes file, struct kl_x509_chain *chain,
+                             struct kl_flaw *flaw)
 {
     const size_t before = chain->n;
     struct kl_buf room = KL_BUF(2 * KL_KEY_FILE_MAX);
@@ -199,7 +203,7 @@ static bool is_of_key(X509 *cert, const Kluis__Store__KeyPart *key)
     return same;
 }
 
-static void move_to(struct kl_chain *chain, X509 *certs[KL_CHAIN_MAX], size_t from, size_t to)
+static void move_to(struct kl_x509_chain *chain, X509 *certs[KL_CHAIN_MAX], size_t from, size_t to)
 {
     struct kl_buf der = chain->der[from];
     X509 *cert = certs[from];
@@ -214,7 +218,7 @@ static void move_to(struct kl_chain *chain, X509 *certs[KL_CHAIN_MAX], size_t fr
 }
 
 /* Moves each certificate's issuer directly after it, until an issuer is missing. */
-static void follow(struct kl_chain *chain, X509 *certs[KL_CHAIN_MAX])
+static void follow(struct kl_x509_chain *chain, X509 *certs[KL_CHAIN_MAX])
 {
     for (size_t at = 1; at < chain->n; at++) {
         size_t i = at;
@@ -229,7 +233,7 @@ static void follow(struct kl_chain *chain, X509 *certs[KL_CHAIN_MAX])
     }
 }
 
-enum kl_status kl_chain_order(struct kl_chain *chain, const Kluis__Store__KeyPart *key,
+enum kl_status kl_chain_order(struct kl_x509_chain *chain, const Kluis__Store__KeyPart *key,
                               struct kl_flaw *flaw)
 {
     X509 *certs[KL_CHAIN_MAX] = {NULL};
@@ -281,7 +285,7 @@ struct unpacking {
     uint64_t left;        /* Remaining budget of key derivation rounds. */
     EVP_PKEY *key;        /* The first private key in the file. */
     bool shut;            /* A part could not be decrypted. */
-    struct kl_chain *chain;
+    struct kl_x509_chain *chain;
     struct kl_flaw *flaw;
 };
 
@@ -417,7 +421,7 @@ static enum kl_status unpack(struct unpacking *u, const PKCS12 *p12)
 }
 
 static enum kl_status read_pkcs12(PKCS12 *p12, const char *password, struct kl_pkey **key,
-                                  struct kl_chain *chain, struct kl_flaw *flaw)
+                                  struct kl_x509_chain *chain, struct kl_flaw *flaw)
 {
     const bool none = password == NULL || password[0] == '\0';
     struct unpacking u = {
@@ -453,7 +457,7 @@ static enum kl_status read_pkcs12(PKCS12 *p12, const char *password, struct kl_p
 }
 
 static enum kl_status read_both(struct kl_bytes file, const char *password, struct kl_pkey **key,
-                                struct kl_chain *chain, struct kl_flaw *flaw)
+                                struct kl_x509_chain *chain, struct kl_flaw *flaw)
 {
     uint32_t operations;
     enum kl_status st = kl_pkey_read(file, password, key, &operations, flaw);
@@ -471,7 +475,7 @@ static enum kl_status read_both(struct kl_bytes file, const char *password, stru
 }
 
 enum kl_status kl_certificate_read(struct kl_bytes file, const char *password, struct kl_pkey **key,
-                                   struct kl_chain *chain, bool *pkcs12, struct kl_flaw *flaw)
+                                   struct kl_x509_chain *chain, bool *pkcs12, struct kl_flaw *flaw)
 {
     const uint8_t *p = file.ptr;
     struct kl_pkey *found = NULL;

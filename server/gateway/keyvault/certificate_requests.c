@@ -288,7 +288,7 @@ void kl_request_update(struct kl_exchange *x)
 /* Returns true if every file of the merge request can be parsed as certificates. */
 static bool can_be_read(const Kluis__V1__CertificateMergeRequest *r)
 {
-    struct kl_chain chain = {.n = 0};
+    struct kl_x509_chain chain = {.n = 0};
     struct kl_flaw flaw = {.field = ""};
     enum kl_status st = KL_OK;
 

@@ -29,7 +29,7 @@ enum kl_status kl_ca_read(struct kl_call *call, const Kluis__Store__VaultRecord 
     return st == KL_OK ? kl_object_version(call, out->object, NULL, &out->version) : st;
 }
 
-static enum kl_status chain_add(struct kl_chain *chain, struct kl_bytes der)
+static enum kl_status chain_add(struct kl_x509_chain *chain, struct kl_bytes der)
 {
     if (chain->n == KL_CHAIN_MAX) {
         return KL_CORRUPT;
@@ -40,7 +40,7 @@ static enum kl_status chain_add(struct kl_chain *chain, struct kl_bytes der)
 
 /* Reads the chain of a version from its decrypted payload, which may keep it in any order. */
 static enum kl_status read_chain(const Kluis__Store__VersionMeta *meta, struct kl_bytes payload,
-                                 struct kl_chain *chain)
+                                 struct kl_x509_chain *chain)
 {
     Kluis__Item__CertificatePayload *p =
         kluis__item__certificate_payload__unpack(&kl_private_allocator, payload.len, payload.ptr);
@@ -371,7 +371,7 @@ static enum kl_status limit_usages(struct kl_call *call, const struct kl_issuing
 
 enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issuing *issuing,
                                const Kluis__Store__CertificatePolicy *policy, uint64_t from_s,
-                               uint64_t until_s, struct kl_chain *chain)
+                               uint64_t until_s, struct kl_x509_chain *chain)
 {
     const Kluis__Store__VaultRecord *vault = issuing->issuer.vault;
     const struct kl_ca *ca = &issuing->ca;

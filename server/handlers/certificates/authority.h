@@ -28,7 +28,7 @@ struct kl_ca {
     Kluis__Store__VersionRecord *version;
     /* kl_ca_open() sets the key and the chain, which starts with the CA's own certificate. */
     struct kl_pkey *key;
-    struct kl_chain chain;
+    struct kl_x509_chain chain;
 };
 /* Reads a live CA and its current version. If the name is not that of a CA, records `field` and
  * returns KL_INVALID_ARGUMENT. */
@@ -80,7 +80,7 @@ KL_MUST_USE enum kl_status kl_issuing_guard_key(struct kl_call *call, struct kl_
 KL_MUST_USE enum kl_status kl_issuing_sign(struct kl_call *call, struct kl_issuing *issuing,
                                            const Kluis__Store__CertificatePolicy *policy,
                                            uint64_t from_s, uint64_t until_s,
-                                           struct kl_chain *chain);
+                                           struct kl_x509_chain *chain);
 /* Puts the stored version into the call's audit record if an internal CA has signed it. For a retry,
  * that is the version of the first attempt, whose node may have died before it wrote a record. */
 KL_MUST_USE enum kl_status kl_issuing_done(struct kl_call *call,

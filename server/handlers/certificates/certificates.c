@@ -86,7 +86,7 @@ const struct kl_kind kl_kind_certificate = {
 
 /* ---- the encrypted payload of a version ---- */
 
-enum kl_status kl_certificate_pack(struct kl_call *call, const struct kl_chain *chain,
+enum kl_status kl_certificate_pack(struct kl_call *call, const struct kl_x509_chain *chain,
                                    bool exportable, const char *field)
 {
     struct kl_key_call *k = kl_key_call(call);
@@ -398,7 +398,7 @@ static enum kl_status sign_version(struct kl_call *call,
 {
     const struct kl_renewal renewal = kl_certificate_renewal(object, s->current, policy);
     Kluis__Store__Span validity = KLUIS__STORE__SPAN__INIT;
-    struct kl_chain *chain = &s->version.chain;
+    struct kl_x509_chain *chain = &s->version.chain;
     uint64_t day_ms = 0, until_s;
     enum kl_status st = kl_call_day(call, &day_ms);
 

@@ -106,13 +106,14 @@ kl_certificate_check_reuse(struct kl_call *call, const Kluis__Store__VaultRecord
 
 /* Packs the payload of a version into the call's key state: the private key and the chain without
  * its leaf. Records `field` if the payload is too large. */
-KL_MUST_USE enum kl_status kl_certificate_pack(struct kl_call *call, const struct kl_chain *chain,
-                                               bool exportable, const char *field);
+KL_MUST_USE enum kl_status kl_certificate_pack(struct kl_call *call,
+                                               const struct kl_x509_chain *chain, bool exportable,
+                                               const char *field);
 /* Storage for the parts of a new version that the command points to. Do not move it. */
 struct kl_certificate_version {
     Kluis__Store__Attributes attributes;
     Kluis__Store__KeyPart key;
-    struct kl_chain chain;
+    struct kl_x509_chain chain;
 };
 /* Fills *out with a new version, using the leaf certificate of v->chain, its validity dates, and
  * the key and payload in `k`. */

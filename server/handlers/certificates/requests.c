@@ -626,7 +626,7 @@ struct merge {
 };
 
 static enum kl_status read_chain(struct kl_call *call, const struct kl_item *item,
-                                 struct kl_chain *chain)
+                                 struct kl_x509_chain *chain)
 {
     const Kluis__V1__CertificateMergeRequest *req = (const void *)call->request;
     const Kluis__Item__CertificateRequest *value = (const void *)item->value;

@@ -290,7 +290,7 @@ static void fault(struct kl_group *g, uint64_t index, enum kl_status st)
  */
 static void backlog_add(struct kl_group *g, uint64_t index, struct kl_bytes bytes)
 {
-    struct kl_backlog *b = kl_malloc(sizeof *b + bytes.len);
+    struct kl_apply_backlog *b = kl_malloc(sizeof *b + bytes.len);
 
     if (b == NULL) {
         kl_group_fatal(g, "out of memory while the store's disk is full");
@@ -315,7 +315,7 @@ static void backlog_add(struct kl_group *g, uint64_t index, struct kl_bytes byte
 
 static void backlog_pop(struct kl_group *g)
 {
-    struct kl_backlog *b = g->backlog;
+    struct kl_apply_backlog *b = g->backlog;
 
     g->backlog = b->next;
     if (g->backlog == NULL) {
@@ -335,7 +335,7 @@ void kl_group_backlog_drop(struct kl_group *g)
 void kl_group_backlog_retry(struct kl_group *g)
 {
     while (g->backlog != NULL && !g->dead) {
-        struct kl_backlog *b = g->backlog;
+        struct kl_apply_backlog *b = g->backlog;
         enum kl_status st = KL_OK;
 
         if (b->index > atomic_load(&g->applied)) {

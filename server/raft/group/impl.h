@@ -54,8 +54,8 @@ struct kl_flight {
 };
 
 /* A committed entry that waits because the store's disk is full. */
-struct kl_backlog {
-    struct kl_backlog *next;
+struct kl_apply_backlog {
+    struct kl_apply_backlog *next;
     uint64_t index;
     size_t len;
     uint8_t entry[];
@@ -164,7 +164,7 @@ struct kl_lag {
 };
 
 /* A state that is kept for a backup. */
-struct kl_pin {
+struct kl_state_pin {
     _Atomic uint64_t users; /* reader count, plus KL_GATE_SHUT when no reader may enter */
     _Atomic uint64_t id[2];
     _Atomic uint64_t read_us; /* when the pin was last read or created */
@@ -266,11 +266,11 @@ struct kl_group {
     /* Index of the role assignments in kv; NULL while the store is closed. */
     struct kl_assignment_index *assignments;
     struct kl_vault_sizes *sizes;
-    bool separate;                   /* kv keeps version records in separate tables */
-    _Atomic uint64_t gate;           /* reader count, plus KL_GATE_SHUT when no reader may enter */
-    struct kl_pin pins[KL_PINS_MAX]; /* pinned snapshots of kv */
-    _Atomic unsigned pins_n;         /* number of pins in use */
-    _Atomic uint64_t pins_oldest;    /* lowest log index of any pin */
+    bool separate;         /* kv keeps version records in separate tables */
+    _Atomic uint64_t gate; /* reader count, plus KL_GATE_SHUT when no reader may enter */
+    struct kl_state_pin pins[KL_PINS_MAX]; /* pinned snapshots of kv */
+    _Atomic unsigned pins_n;               /* number of pins in use */
+    _Atomic uint64_t pins_oldest;          /* lowest log index of any pin */
     struct {
         bool busy;         /* a flush is running or waiting for disk space */
         uint64_t retry_us; /* when to retry the flush; 0 = it is running */
@@ -281,7 +281,7 @@ struct kl_group {
     _Atomic uint64_t applied; /* last index applied to the store; readable from any thread */
     uint64_t applied_ms;
     struct kl_batch batch;
-    struct kl_backlog *backlog, **backlog_tail;
+    struct kl_apply_backlog *backlog, **backlog_tail;
     size_t backlog_bytes;
     double entry_bytes; /* moving average of the entry size */
 

@@ -28,18 +28,18 @@ void kl_group_pins_init(struct kl_group *g)
     }
 }
 
-static void shut(struct kl_pin *pin)
+static void shut(struct kl_state_pin *pin)
 {
     atomic_fetch_or(&pin->users, KL_GATE_SHUT);
 }
 
-static bool is_pin(const struct kl_pin *pin, const uint8_t id[KL_ID_LEN])
+static bool is_pin(const struct kl_state_pin *pin, const uint8_t id[KL_ID_LEN])
 {
     return atomic_load(&pin->id[0]) == kl_get_be64(id) &&
            atomic_load(&pin->id[1]) == kl_get_be64(id + 8);
 }
 
-static bool is_for_comparing(const struct kl_pin *pin)
+static bool is_for_comparing(const struct kl_state_pin *pin)
 {
     return pin->snap != NULL && is_pin(pin, (const uint8_t *)KL_COMPARE_PIN);
 }
@@ -61,7 +61,7 @@ static void sweep(struct kl_group *g)
     unsigned n = 0;
 
     for (size_t i = 0; i < KL_PINS_MAX; i++) {
-        struct kl_pin *pin = &g->pins[i];
+        struct kl_state_pin *pin = &g->pins[i];
 
         if (pin->snap != NULL && atomic_load(&pin->users) == KL_GATE_SHUT) {
             kl_kv_snap_free(g->kv, pin->snap);
@@ -88,7 +88,7 @@ static bool blocks_shredding(const struct kl_group *g)
 }
 
 /* A rotation of the root key waits for every pin that is older than its last step. */
-static bool blocks_rotation(const struct kl_group *g, const struct kl_pin *pin)
+static bool blocks_rotation(const struct kl_group *g, const struct kl_state_pin *pin)
 {
     struct kl_kv_view store = {.kv = g->kv};
     const struct kl_view view = kl_kv_view(&store);
@@ -100,7 +100,7 @@ static bool blocks_rotation(const struct kl_group *g, const struct kl_pin *pin)
     return older;
 }
 
-static void expire_if_blocking(struct kl_group *g, struct kl_pin *pin, uint64_t now_us)
+static void expire_if_blocking(struct kl_group *g, struct kl_state_pin *pin, uint64_t now_us)
 {
     const bool in_use = atomic_load(&pin->users) != 0; /* also true if the pin is shut */
     const uint64_t read_us = atomic_load(&pin->read_us);
@@ -127,7 +127,7 @@ void kl_group_pins_step(struct kl_group *g)
     const uint64_t now_us = kl_group_now_us(g);
 
     for (size_t i = 0; i < KL_PINS_MAX; i++) {
-        struct kl_pin *pin = &g->pins[i];
+        struct kl_state_pin *pin = &g->pins[i];
         /* A comparison's pin that has not moved for this long was left by a leader that stopped. */
         const uint64_t keep_ms = is_for_comparing(pin) ? IDLE_MIN_MS : KL_PIN_KEEP_MS;
 
@@ -150,7 +150,7 @@ void kl_group_pins_drop(struct kl_group *g)
 
 static void keep(struct kl_group *g, const uint8_t id[KL_ID_LEN], uint64_t index)
 {
-    struct kl_pin *pin = NULL;
+    struct kl_state_pin *pin = NULL;
 
     for (size_t i = 0; i < KL_PINS_MAX && pin == NULL; i++) {
         pin = g->pins[i].snap == NULL ? &g->pins[i] : NULL;
@@ -207,7 +207,7 @@ bool kl_group_pin_idle(struct kl_group *g, uint8_t id[KL_ID_LEN])
     bool found = false;
 
     for (size_t i = 0; i < KL_PINS_MAX; i++) {
-        struct kl_pin *pin = &g->pins[i];
+        struct kl_state_pin *pin = &g->pins[i];
         /* keeps the slot from being reused */
         const bool free_now = atomic_fetch_add(&pin->users, 1) == 0;
         const uint64_t idle_us = now_us - atomic_load(&pin->read_us);
@@ -232,7 +232,7 @@ enum kl_status kl_group_read_pinned(struct kl_group *g, const uint8_t id[KL_ID_L
         return KL_UNAVAILABLE;
     }
     for (size_t i = 0; i < KL_PINS_MAX; i++) {
-        struct kl_pin *pin = &g->pins[i];
+        struct kl_state_pin *pin = &g->pins[i];
 
         if ((atomic_fetch_add(&pin->users, 1) & KL_GATE_SHUT) == 0 && is_pin(pin, id)) {
             read->epoch = i;

@@ -374,7 +374,7 @@ TEST(certificates, files_that_are_not_right)
     static const uint8_t empty_pkcs7[] = {0x30, 11,   6,    9,    0x2a, 0x86, 0x48,
                                           0x86, 0xf7, 0x0d, 0x01, 0x07, 0x02};
     static uint8_t file[16384];
-    struct kl_chain chain = {.n = 0};
+    struct kl_x509_chain chain = {.n = 0};
     struct kl_flaw flaw;
     struct fix *f = with_vault();
 
