@@ -10,7 +10,7 @@
 #include <assert.h>
 #include <string.h>
 
-enum { MARK = 1, LETTER_MAX = 256 };
+enum { MARK = 1, LETTER_MAX = 256 + KL_FITNESS_PROBE_BYTES };
 
 void sim_fitness_start(struct sim_node *n)
 {
@@ -30,9 +30,10 @@ void sim_fitness_start(struct sim_node *n)
 static void send(void *ctx, uint64_t to_node, struct kl_bytes report)
 {
     struct sim_node *n = ctx;
-    uint8_t letter[LETTER_MAX] = {MARK};
+    uint8_t letter[LETTER_MAX];
 
     assert(report.len < sizeof letter);
+    letter[0] = MARK;
     memcpy(letter + 1, report.ptr, report.len);
     sim_net_send(n->w, &n->replicas[0], to_node, KL_LANE_CONTROL,
                  kl_bytes_of(letter, report.len + 1));

@@ -207,7 +207,8 @@ static bool vault_rotation_fails(struct check *c)
     return kl_rotation_vault_fails(c->node->rotation);
 }
 
-static bool lacks_peer(struct check *c)
+/* Lists the other nodes that `selects` is true for in the detail text. Returns true if there are any. */
+static bool name_peers(struct check *c, bool (*selects)(const struct kl_node *node, uint64_t peer))
 {
     const struct kl_node *node = c->node;
     const size_t n = node->view.nodes_n;
@@ -217,12 +218,33 @@ static bool lacks_peer(struct check *c)
         const size_t used = strlen(c->detail);
 
         if (peer->node_id != node->view.node_id && (peer->marks & KL_NODE_REMOVED) == 0 &&
-            !kl_peers_connected(node->peers, peer->node_id)) {
+            selects(node, peer->node_id)) {
             (void)snprintf(c->detail + used, sizeof c->detail - used, "%s%s", used == 0 ? "" : ", ",
                            peer->name);
         }
     }
     return c->detail[0] != '\0';
+}
+
+static bool is_disconnected(const struct kl_node *node, uint64_t peer)
+{
+    return !kl_peers_connected(node->peers, peer);
+}
+
+static bool is_poorly_connected(const struct kl_node *node, uint64_t peer)
+{
+    return kl_peers_connected(node->peers, peer) &&
+           kl_fitness_link_is_poor(node->fitness, peer, kl_clock_mono_us(&kl_real_clock));
+}
+
+static bool lacks_peer(struct check *c)
+{
+    return name_peers(c, is_disconnected);
+}
+
+static bool has_poor_link(struct check *c)
+{
+    return name_peers(c, is_poorly_connected);
 }
 
 /* Names the certificate that expires first in the detail text, and returns that time. */
@@ -626,6 +648,9 @@ static const struct kind {
     {"seal_file_stale", KL_SEVERITY_NOTICE, NODE, seal_file_is_stale,
      "seal_file is not the cluster's seal, so the node would be sealed after a restart",
      "Copy the cluster's current seal to the path in seal_file."},
+    {"link_unreliable", KL_SEVERITY_NOTICE, NODE, has_poor_link,
+     "the link to another node is slow or keeps failing",
+     "Check the link's bandwidth, packet loss and MTU, and whether either machine is overloaded."},
     {"peer_disconnected", KL_SEVERITY_NOTICE, NODE, lacks_peer, "another node is not connected",
      "Check that the other node is running; if it is, check its log, its peer_address and its "
      "certificate."},

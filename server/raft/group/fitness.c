@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "server/raft/group/group.h"
+#include "server/raft/group/link_trust.h"
 
 #include "peer.pb-c.h"
 
@@ -17,7 +18,7 @@ enum {
     STALL_TIMEOUTS = 3,
     STALL_MIN_MS = 2400,
     RECENT_STALLS = 10, /* a stall is recent for this many times its minimum duration */
-    REPORT_MAX = 24 + 10 * KL_NODES_MAX, /* bytes of a packed report */
+    REPORT_MAX = 128 + 20 * KL_NODES_MAX + KL_FITNESS_PROBE_BYTES, /* bytes of a packed report */
 };
 
 /* The latest report of one node. */
@@ -26,16 +27,20 @@ struct report {
     uint64_t heard_us;
     bool older;    /* The node sends no reports, and heard_us is when it was last connected. */
     bool hears_us; /* The node had a valid report of this node. */
-    bool has_view;
+    bool has_view, view_is_unreliable;
     bool stalled_recently;
     enum kl_disk_state disk;
     /* Its connected peers. It exchanges messages with the first reaches_n, whose disks work. */
     uint64_t peers[KL_NODES_MAX];
     size_t reaches_n, peers_n;
+    uint64_t unreliable[KL_NODES_MAX]; /* the peers whose links it has found unreliable */
+    size_t unreliable_n;
+    uint64_t sent_us, started_us; /* on the node's own clock; 0 if its release does not send them */
+    struct kl_link_trust link;    /* this node's opinion, which passes from report to report */
 };
 
 struct kl_fitness {
-    uint64_t valid_us, stall_us, view_lease_us;
+    uint64_t valid_us, late_us, stall_us, view_lease_us;
     /* Only kl_fitness_report() uses the next three members. */
     uint64_t reported_us;
     uint64_t recent_until_us; /* until when this node's last stall is recent */
@@ -61,6 +66,8 @@ enum kl_status kl_fitness_new(uint64_t node_id, unsigned election_timeout_ms,
         return KL_NO_MEMORY;
     }
     f->valid_us = larger(election_timeout_ms, VALID_PERIODS_MIN * KL_FITNESS_PERIOD_MS) * 1000;
+    /* A timestamp waits up to one period for its echo, and is then the newest for another. */
+    f->late_us = f->valid_us + UINT64_C(2000) * KL_FITNESS_PERIOD_MS;
     f->stall_us = larger((uint64_t)STALL_TIMEOUTS * election_timeout_ms, STALL_MIN_MS) * 1000;
     f->view_lease_us = view_lease_us;
     f->own.node_id = node_id;
@@ -89,17 +96,34 @@ static const struct report *find(const struct kl_fitness *f, uint64_t node_id)
     return node_id == f->own.node_id ? &f->own : NULL;
 }
 
-/* Stores a peer's report in place of its previous one, or else of the oldest one. */
-static void store(struct kl_fitness *f, const struct report *report)
+/* Stores a peer's report in place of its previous one, or else of the oldest one. The
+ * failures of a link are forgotten when the peer restarts, because the restart explains them. */
+static void store(struct kl_fitness *f, const struct report *report, uint64_t echoed_us)
 {
     struct report *entry = &f->peers[0];
+    struct kl_link_trust link = {.echoed_us = report->heard_us};
 
     for (size_t i = 1; i < KL_NODES_MAX && entry->node_id != report->node_id; i++) {
         if (f->peers[i].node_id == report->node_id || f->peers[i].heard_us < entry->heard_us) {
             entry = &f->peers[i];
         }
     }
+    if (entry->node_id == report->node_id && entry->started_us == report->started_us) {
+        link = entry->link;
+        link.echoed_us = larger(link.echoed_us, echoed_us);
+    }
     *entry = *report;
+    entry->link = link;
+}
+
+static bool contains(const uint64_t *ids, size_t n, uint64_t id)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (ids[i] == id) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool is_valid(const struct kl_fitness *f, const struct report *r, uint64_t now_us)
@@ -122,12 +146,18 @@ static bool reaches(const struct kl_fitness *f, const struct report *from, uint6
     if (from == &f->own) {
         return is_reached(f, find(f, to), now_us);
     }
-    for (size_t i = 0; i < from->reaches_n; i++) {
-        if (from->peers[i] == to) {
-            return true;
-        }
-    }
-    return false;
+    return contains(from->peers, from->reaches_n, to);
+}
+
+/* Returns false if either node finds the link between them unreliable. */
+static bool is_reliable(const struct kl_fitness *f, const struct report *from, uint64_t to,
+                        uint64_t now_us)
+{
+    const struct report *other = to == f->own.node_id ? &f->own : find(f, to);
+
+    return !contains(from->unreliable, from->unreliable_n, to) &&
+           !(is_valid(f, other, now_us) &&
+             contains(other->unreliable, other->unreliable_n, from->node_id));
 }
 
 /* Returns false during an election in the metadata group, which must make no node unfit. */
@@ -196,6 +226,54 @@ void kl_fitness_judge(struct kl_fitness *f, uint16_t group, const uint64_t *vote
     (void)pthread_mutex_unlock(&f->lock);
 }
 
+static struct kl_voter_links links_of(const struct kl_fitness *f, const struct report *r,
+                                      const uint64_t *voters, size_t n, uint64_t now_us)
+{
+    unsigned reached = 0;
+    unsigned reliable = 0;
+
+    if (r == NULL || r->older) {
+        return KL_VOTER_LINKS_UNKNOWN;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (reaches(f, r, voters[i], now_us)) {
+            reached++;
+            reliable += is_reliable(f, r, voters[i], now_us);
+        }
+    }
+    return (struct kl_voter_links){
+        .reliable = is_reliable(f, &f->own, r->node_id, now_us),
+        .failing = kl_link_trust_is_failing(&r->link, now_us, f->late_us),
+        .reliable_majority = reliable > n / 2,
+        .reliable_view = !r->view_is_unreliable,
+        .reach = reached + reliable,
+    };
+}
+
+void kl_fitness_links(struct kl_fitness *f, const uint64_t *voters, size_t n, uint64_t now_us,
+                      struct kl_voter_links *out)
+{
+    (void)pthread_mutex_lock(&f->lock);
+    for (size_t i = 0; i < n; i++) {
+        out[i] = links_of(f, find(f, voters[i]), voters, n, now_us);
+    }
+    (void)pthread_mutex_unlock(&f->lock);
+}
+
+bool kl_fitness_link_is_poor(struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
+{
+    const struct report *r;
+    bool poor;
+
+    (void)pthread_mutex_lock(&f->lock);
+    r = find(f, node_id);
+    poor =
+        r != NULL && r->link.state != KL_LINK_RELIABLE &&
+        (r->link.failures > 1 || now_us >= r->link.since_us + KL_PEER_SILENCE_MS * UINT64_C(1000));
+    (void)pthread_mutex_unlock(&f->lock);
+    return poor;
+}
+
 enum kl_fit kl_fitness_of(struct kl_fitness *f, uint64_t node_id, uint64_t now_us)
 {
     enum kl_fit fit;
@@ -213,9 +291,7 @@ bool kl_fitness_any_is_connected(struct kl_fitness *f, uint64_t node_id, uint64_
     (void)pthread_mutex_lock(&f->lock);
     any = is_valid(f, find(f, node_id), now_us);
     for (const struct report *r = f->peers; !any && r != f->peers + KL_NODES_MAX; r++) {
-        for (size_t i = 0; !any && is_valid(f, r, now_us) && i < r->peers_n; i++) {
-            any = r->peers[i] == node_id;
-        }
+        any = is_valid(f, r, now_us) && contains(r->peers, r->peers_n, node_id);
     }
     (void)pthread_mutex_unlock(&f->lock);
     return any;
@@ -243,7 +319,6 @@ static bool is_stalled(struct kl_fitness *f, const struct kl_fitness_round *roun
     const uint64_t passed_us = round->now_us - f->reported_us;
     bool stalled = false;
 
-    f->reported_us = round->now_us;
     for (size_t i = 0; i < round->groups_n; i++) {
         const uint16_t id = kl_group_id(round->groups[i]);
         const uint64_t progress = kl_group_progress(round->groups[i]);
@@ -310,66 +385,130 @@ static enum kl_disk_state disk_state(struct kl_fitness *f, const struct kl_fitne
     return KL_DISK_HUNG;
 }
 
-/* Returns true if this node hears the metadata leader, and half of its view lease is left. The
- * other half gives an unfit leader the time to hand over before it refuses principals. */
-static bool has_view(const struct kl_fitness *f, const struct kl_fitness_round *round)
+/* Returns the metadata leader if this node hears it and half of its view lease is left, or else 0.
+ * The other half gives an unfit leader the time to hand over before it refuses principals. */
+static uint64_t source_of_view(const struct kl_fitness *f, const struct kl_fitness_round *round)
 {
     for (size_t i = 0; i < round->groups_n; i++) {
         struct kl_group *group = round->groups[i];
 
         if (kl_group_id(group) == 0) {
-            return kl_group_leader(group) != 0 && kl_group_is_current(group, f->view_lease_us / 2);
+            return kl_group_is_current(group, f->view_lease_us / 2) ? kl_group_leader(group) : 0;
         }
     }
-    return false;
+    return 0;
+}
+
+/* Updates this node's opinion of its links, and sets probes[i] if the link of f->peers[i] needs a
+ * probe. Time during which this process was suspended does not count. The caller holds the lock. */
+static void examine_links(struct kl_fitness *f, uint64_t now_us, bool probes[KL_NODES_MAX])
+{
+    const bool suspended = now_us - f->reported_us > f->valid_us;
+
+    f->own.unreliable_n = 0;
+    for (size_t i = 0; i < KL_NODES_MAX; i++) {
+        struct report *r = &f->peers[i];
+
+        if (suspended && r->link.state == KL_LINK_RELIABLE) {
+            r->link.echoed_us = now_us;
+        }
+        probes[i] =
+            r->node_id != 0 && !r->older && kl_link_trust_step(&r->link, now_us, f->late_us);
+        if (r->link.state != KL_LINK_RELIABLE) {
+            f->own.unreliable[f->own.unreliable_n++] = r->node_id;
+        }
+    }
 }
 
 /* ---- sending and receiving ---- */
+
+/* The parts of a report that differ for each receiver. */
+struct receiver {
+    bool heard, probed;
+    uint64_t echo;
+};
+
+static void send_reports(const struct kl_fitness_round *round, Kluis__Peer__Fitness m,
+                         const struct receiver *receivers)
+{
+    uint8_t padding[KL_FITNESS_PROBE_BYTES];
+    uint8_t packed[REPORT_MAX];
+
+    m.padding.data = padding;
+    for (size_t i = 0; i < round->peers_n; i++) {
+        if (!round->peers[i].older) {
+            m.hears_receiver = receivers[i].heard;
+            m.echo = receivers[i].echo;
+            /* A release that sends no timestamps would discard a report of this size. */
+            m.padding.len = receivers[i].probed && m.echo != 0 ? sizeof padding : 0;
+            memset(padding, 0, m.padding.len);
+            round->send(round->ctx, round->peers[i].node_id,
+                        kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)));
+        }
+    }
+}
 
 void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *round)
 {
     Kluis__Peer__Fitness m = KLUIS__PEER__FITNESS__INIT;
     const enum kl_disk_state disk = disk_state(f, round);
-    const bool view = has_view(f, round);
+    const uint64_t source = source_of_view(f, round);
     uint64_t reached[KL_NODES_MAX];
     uint64_t others[KL_NODES_MAX];
-    bool heard[KL_NODES_MAX];
-    uint8_t packed[REPORT_MAX];
+    bool probes[KL_NODES_MAX];
+    struct receiver receivers[KL_NODES_MAX] = {0};
 
     m.reaches = reached;
     m.also_connected = others;
-    m.has_view = view;
+    m.sent_us = round->now_us;
     m.disk = (uint32_t)disk;
     if (disk != KL_DISK_WORKS) {
         f->recent_until_us = round->now_us + RECENT_STALLS * f->stall_us;
     }
     m.stalled_recently = round->now_us < f->recent_until_us;
     (void)pthread_mutex_lock(&f->lock);
-    f->own.has_view = view;
+    examine_links(f, round->now_us, probes);
+    m.unreliable = f->own.unreliable;
+    m.n_unreliable = f->own.unreliable_n;
+    m.started_us = f->own.started_us = f->own.started_us == 0 ? round->now_us : f->own.started_us;
+    m.has_view = f->own.has_view = source != 0;
+    m.view_is_unreliable = f->own.view_is_unreliable =
+        !is_reliable(f, &f->own, source, round->now_us);
     f->own.disk = disk;
     for (size_t i = 0; i < round->peers_n; i++) {
         const uint64_t id = round->peers[i].node_id;
+        const struct report *r;
 
         if (round->peers[i].older) {
             store(f,
                   &(struct report){
-                      .node_id = id, .heard_us = round->now_us, .older = true, .hears_us = true});
+                      .node_id = id, .heard_us = round->now_us, .older = true, .hears_us = true},
+                  round->now_us);
         }
-        heard[i] = is_valid(f, find(f, id), round->now_us);
-        if (is_reached(f, find(f, id), round->now_us)) {
+        r = find(f, id);
+        if (r != NULL) {
+            receivers[i] =
+                (struct receiver){is_valid(f, r, round->now_us), probes[r - f->peers], r->sent_us};
+        }
+        if (is_reached(f, r, round->now_us)) {
             reached[m.n_reaches++] = id;
         } else {
             others[m.n_also_connected++] = id;
         }
     }
     (void)pthread_mutex_unlock(&f->lock);
-    for (size_t i = 0; i < round->peers_n; i++) {
-        if (!round->peers[i].older) {
-            m.hears_receiver = heard[i];
-            round->send(round->ctx, round->peers[i].node_id,
-                        kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)));
-        }
+    f->reported_us = round->now_us;
+    send_reports(round, m, receivers);
+}
+
+/* Returns the timestamp of this node that a report echoes, or 0. For a release that echoes none,
+ * only the gaps between its reports count. An echo from the future belongs to an earlier boot. */
+static uint64_t echo_of(const Kluis__Peer__Fitness *m, uint64_t now_us)
+{
+    if (m->sent_us == 0) {
+        return m->hears_receiver ? now_us : 0;
     }
+    return m->echo <= now_us ? m->echo : 0;
 }
 
 void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_bytes packed,
@@ -382,7 +521,10 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
             : kluis__peer__fitness__unpack(&kl_pb_allocator, packed.len, packed.ptr);
 
     if (m != NULL && m->n_reaches + m->n_also_connected <= KL_NODES_MAX &&
-        from_node != f->own.node_id) {
+        m->n_unreliable <= KL_NODES_MAX && from_node != f->own.node_id) {
+        report.sent_us = m->sent_us;
+        report.started_us = m->started_us;
+        report.view_is_unreliable = m->view_is_unreliable != 0;
         report.hears_us = m->hears_receiver != 0;
         report.has_view = m->has_view != 0;
         report.stalled_recently = m->stalled_recently != 0;
@@ -393,8 +535,11 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
         for (size_t i = 0; i < m->n_also_connected; i++) {
             report.peers[report.peers_n++] = m->also_connected[i];
         }
+        for (; report.unreliable_n < m->n_unreliable; report.unreliable_n++) {
+            report.unreliable[report.unreliable_n] = m->unreliable[report.unreliable_n];
+        }
         (void)pthread_mutex_lock(&f->lock);
-        store(f, &report);
+        store(f, &report, echo_of(m, now_us));
         (void)pthread_mutex_unlock(&f->lock);
     }
     kl_pb_wipe_free((ProtobufCMessage *)m, &kl_pb_allocator);

@@ -4,9 +4,10 @@
  * Each group elects its leader alone. But a node serves a principal only if it both leads the
  * vault's group and has a current view of the metadata group, and a partial failure can separate
  * the two. Every node therefore tells its peers five times a second which nodes it exchanges
- * messages with, whether it has such a view, and whether its disk makes progress. Leader placement
- * (placement.c) acts on these reports. They only decide who should lead; the safety of reads and
- * writes never depends on them.
+ * messages with, which of its links are unreliable (link_trust.h), whether it has such a view, and
+ * whether its disk makes progress. Leader placement (placement.c) acts on these reports. They only
+ * decide who should lead; the safety of reads and writes never depends on them, and replication
+ * continues over every link.
  *
  * The module has no thread, socket or clock, and never touches a disk. A node has one table, and any
  * thread may call its functions.
@@ -19,11 +20,15 @@
 
 enum { KL_FITNESS_PERIOD_MS = 200 }; /* the interval between two calls of kl_fitness_report() */
 
+enum { KL_FITNESS_PROBE_BYTES = 10000 }; /* the padding of a probe, which exceeds a jumbo frame */
+
 struct kl_fitness;
 struct kl_group;
 
 enum kl_fit {
     KL_FIT,
+    /* The node depends on an unreliable link, and another does not. Only placement assigns this. */
+    KL_FIT_UNRELIABLE,
     /* The node could lead, but would refuse principals: it has no current view of the metadata
      * group, although another node has. */
     KL_FIT_NO_VIEW,
@@ -68,6 +73,25 @@ void kl_fitness_receive(struct kl_fitness *fitness, uint64_t from_node, struct k
  * include this node. The metadata group needs no view, so it never follows the vault groups. */
 void kl_fitness_judge(struct kl_fitness *fitness, uint16_t group, const uint64_t *voters, size_t n,
                       uint64_t now_us, enum kl_fit *out);
+
+/* The quality of one voter's links. A link is reliable if both of its ends find it so. */
+struct kl_voter_links {
+    bool reliable;          /* The voter is this node, or has a reliable link to it. */
+    bool failing;           /* Its link to this node is late, or was a moment ago. */
+    bool reliable_majority; /* It reaches a majority of the voters over reliable links. */
+    bool reliable_view;     /* It needs no unreliable link to hear the metadata leader. */
+    /* Counts the voters that it reaches, and those with a reliable link twice. 0 = unknown. */
+    unsigned reach;
+};
+#define KL_VOTER_LINKS_UNKNOWN                                                                     \
+    ((struct kl_voter_links){.reliable = true, .reliable_majority = true, .reliable_view = true})
+/* Describes the links of voters[i] in out[i]. It uses the last reports, however old they are. */
+void kl_fitness_links(struct kl_fitness *fitness, const uint64_t *voters, size_t n, uint64_t now_us,
+                      struct kl_voter_links *out);
+/* Returns true if the link to a peer has failed repeatedly, or has been late for longer than a
+ * silent connection stays open. */
+bool kl_fitness_link_is_poor(struct kl_fitness *fitness, uint64_t node_id, uint64_t now_us);
+
 /* Returns the fitness of this node or a peer, without regard to the majority of any group. */
 enum kl_fit kl_fitness_of(struct kl_fitness *fitness, uint64_t node_id, uint64_t now_us);
 /* Returns true if this node hears the given node, or hears a peer that is connected to it. The state

@@ -233,6 +233,7 @@ static void transmit(void *ctx, const struct raft_message *m)
         extra.wants_entry = kl_group_shred_wants_entry(g);
         extra.withholds = kl_group_withholds(g);
         extra.reaches_fit = g->placement.reaches_fit;
+        extra.reaches_reliable = g->placement.reaches_reliable;
         extra.sync_ms = g->io_wrapper.sync_ms;
         extra.room = kl_group_room(g);
         if (m->append_entries_result.rejected != 0) {
@@ -395,6 +396,7 @@ static void receive_result(struct kl_group *g, uint64_t from, struct raft_messag
     ack->wants_entry = extra->wants_entry;
     ack->withholds = extra->withholds;
     ack->reaches_fit = extra->reaches_fit;
+    ack->reaches_reliable = extra->reaches_reliable;
     ack->sync_ms = extra->sync_ms;
     if (extra->sent_us > ack->sent_us && extra->sent_us <= now) {
         ack->sent_us = extra->sent_us;
@@ -413,6 +415,10 @@ static void receive_raft(struct kl_group *g, uint64_t from, struct raft_message 
 {
     const struct raft *r = &g->raft;
 
+    if (kl_placement_ignores(g, from, m)) {
+        kl_message_free(m);
+        return;
+    }
     switch (m->type) {
     case RAFT_APPEND_ENTRIES:
         if (m->append_entries.n_entries != 0 && g->backlog_bytes > KL_BACKLOG_BYTES_MAX) {

@@ -71,10 +71,10 @@ struct kl_ack {
     uint64_t stamped_us;   /* arrival time of that timestamp */
     uint16_t capacity;     /* free log space that the node reported, in KiB */
     uint64_t applied;      /* applied index that the node last reported */
-    bool wants_entry, withholds; /* reported by the node; see shred.c and overdue.c */
-    bool reaches_fit;            /* reported by the node; see placement.c */
-    unsigned sync_ms;            /* how long a sync takes, as the node last reported */
-    enum kl_room room;           /* store space that the node last reported */
+    bool wants_entry, withholds;        /* reported by the node; see shred.c and overdue.c */
+    bool reaches_fit, reaches_reliable; /* reported by the node; see placement.c */
+    unsigned sync_ms;                   /* how long a sync takes, as the node last reported */
+    enum kl_room room;                  /* store space that the node last reported */
     uint64_t kept_up_us; /* time of its last reply that showed it applying committed entries */
 };
 
@@ -128,10 +128,15 @@ struct kl_placement_state {
     /* The voters and their fitness, as of the last tick. */
     uint64_t voters[KL_NODES_MAX];
     enum kl_fit fitness[KL_NODES_MAX];
+    struct kl_voter_links links[KL_NODES_MAX];
     /* When each voter last asked for a pre-vote with a log that is behind this node's; 0 = never. */
     uint64_t behind_us[KL_NODES_MAX];
     size_t voters_n;
     bool reaches_fit;        /* another voter is fit and can serve clients */
+    bool reaches_reliable;   /* the same without any unreliable link */
+    bool wants_reliable;     /* a voter that needs an unreliable link counts as unfit */
+    uint64_t outreached_us;  /* since when a successor has reached more voters; 0 = none does */
+    uint64_t leader_well_us; /* when the leader's links were last no reason to replace it */
     uint64_t unfit_since_us; /* since when this node has been unfit; 0 = it is fit */
     unsigned detours;        /* transfers through another member since this node was last fit */
     uint64_t detour_us;      /* earliest start of the next such transfer */
@@ -606,6 +611,8 @@ uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node);
 unsigned kl_placement_hold_ms(const struct kl_group *g);
 /* Returns true if a voter was fit to lead at the last tick. */
 bool kl_placement_is_fit(const struct kl_group *g, uint64_t node);
+/* Returns true if the message should be dropped, so that a node with better links is elected. */
+bool kl_placement_ignores(const struct kl_group *g, uint64_t from, const struct raft_message *m);
 /* Notes a request for a vote that another node has sent. */
 void kl_placement_candidate(struct kl_group *g, uint64_t node, const struct raft_request_vote *v);
 /* Records the current leader, or 0 if there is none. */

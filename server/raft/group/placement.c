@@ -6,6 +6,11 @@
  *   transfers to a voter that reaches one, even a witness, which lets the fit voter catch up and
  *   transfers again. Merely stepping down could loop, because the fit voter's log may be behind.
  * - If no voter is fit, the leader stays, so that a fault on all nodes causes no elections.
+ * - A voter that depends on an unreliable link is unfit only while another does not. A leader may be
+ *   unable to transfer over such links, so its followers also stop listening to it, and elect a
+ *   voter with better ones.
+ * - Every node needs the leader of the metadata group. That leader therefore transfers to a voter
+ *   that reaches strictly more voters, and does not fail back to one that reaches fewer.
  * - Leadership is never transferred automatically to a voter that could not win the election.
  * - Nodes further from home start elections later (kl_placement_hold_ms). This prevents no
  *   election: every voter grants votes once it has heard no leader for the plain election timeout,
@@ -46,6 +51,13 @@ enum {
     UNFIT_HOLD_ELECTIONS = 2, /* election timeouts by which an unfit node delays its election */
     /* election timeouts for which a new leader waits for the first reply of a fit voter */
     AWAIT_ELECTIONS = 4,
+    /* A successor must reach more voters for this long. The nodes notice a change, and redial a
+     * restarted node, at slightly different times. */
+    OUTREACHED_MS = 2 * KL_REDIAL_MAX_MS + 2 * KL_FITNESS_PERIOD_MS,
+    /* Followers ignore a leader with failing links after the first number of election timeouts, and
+     * listen again if no other is elected within the second. */
+    TOLERATE_ELECTIONS = 1,
+    IGNORE_ELECTIONS = 6,
 };
 
 uint8_t kl_placement_distance(const struct kl_group *g, uint64_t node)
@@ -101,7 +113,7 @@ void kl_placement_leader(struct kl_group *g, uint64_t leader)
         p->doublings = steady ? 0 : p->doublings < DOUBLINGS_MAX ? p->doublings + 1 : DOUBLINGS_MAX;
     }
     p->leader = leader;
-    p->since_us = now;
+    p->since_us = p->leader_well_us = now;
 }
 
 void kl_placement_led(struct kl_group *g)
@@ -112,7 +124,7 @@ void kl_placement_led(struct kl_group *g)
     for (unsigned i = 0; i < KL_NODES_MAX; i++) {
         p->fits[i].node = 0;
     }
-    p->retry_us = 0;
+    p->retry_us = p->outreached_us = 0;
     p->led_ms = g->host->clock->wall_ms(g->host->clock->ctx);
     if (g->heard.at_us == 0) {
         p->how = KL_LED_FIRST;
@@ -158,6 +170,86 @@ static bool would_stay_leader(const struct kl_group *g, uint64_t node)
            kl_placement_distance(g, node) < KL_DISTANCE_DRAINED;
 }
 
+static struct kl_voter_links links_of(const struct kl_group *g, uint64_t node)
+{
+    const struct kl_placement_state *p = &g->placement;
+
+    for (size_t i = 0; g->options.fitness != NULL && i < p->voters_n; i++) {
+        if (p->voters[i] == node) {
+            return p->links[i];
+        }
+    }
+    return KL_VOTER_LINKS_UNKNOWN;
+}
+
+static bool are_reliable(const struct kl_group *g, const struct kl_voter_links *links)
+{
+    return links->reliable && links->reliable_majority &&
+           (g->options.id == 0 || links->reliable_view);
+}
+
+/* Returns true if this leader can take a detour through the voter, to one that needs no unreliable
+ * link. */
+static bool offers_reliable_detour(struct kl_group *g, uint64_t node)
+{
+    const struct kl_voter_links links = links_of(g, node);
+    const struct kl_ack *ack =
+        g->lead_term == 0 || node == g->raft.id ? NULL : kl_group_ack(g, node);
+
+    return ack != NULL && ack->reaches_reliable && fitness_of(g, node) < KL_FIT_CUT_OFF &&
+           links.reliable && links.reliable_majority;
+}
+
+/* Marks the fit voters that depend on an unreliable link, unless all of them do. */
+static void judge_links(struct kl_group *g, uint64_t now)
+{
+    struct kl_placement_state *p = &g->placement;
+
+    kl_fitness_links(g->options.fitness, p->voters, p->voters_n, now, p->links);
+    p->wants_reliable = p->reaches_reliable = false;
+    for (size_t i = 0; i < p->voters_n; i++) {
+        const bool serves = p->fitness[i] == KL_FIT && are_reliable(g, &p->links[i]) &&
+                            kl_placement_distance(g, p->voters[i]) < KL_DISTANCE_DRAINED;
+
+        p->reaches_reliable = p->reaches_reliable || (serves && p->voters[i] != g->raft.id);
+        p->wants_reliable = p->wants_reliable || serves || offers_reliable_detour(g, p->voters[i]);
+    }
+    for (size_t i = 0; p->wants_reliable && i < p->voters_n; i++) {
+        if (p->fitness[i] == KL_FIT && !are_reliable(g, &p->links[i])) {
+            p->fitness[i] = KL_FIT_UNRELIABLE;
+        }
+    }
+}
+
+/* Returns true if a node needs its failing link to this node for a majority, while another voter
+ * that can serve has a majority over reliable links. */
+static bool should_not_lead(const struct kl_group *g, uint64_t node)
+{
+    const struct kl_placement_state *p = &g->placement;
+    const struct kl_voter_links links = links_of(g, node);
+
+    for (size_t i = 0; links.failing && !links.reliable_majority && i < p->voters_n; i++) {
+        if (p->fitness[i] < KL_FIT_CUT_OFF && p->links[i].reliable &&
+            p->links[i].reliable_majority &&
+            kl_placement_distance(g, p->voters[i]) < KL_DISTANCE_DRAINED) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool kl_placement_ignores(const struct kl_group *g, uint64_t from, const struct raft_message *m)
+{
+    const struct kl_placement_state *p = &g->placement;
+    const uint64_t timeout_us = kl_group_timeout_us(g);
+    const bool stands = m->type == RAFT_REQUEST_VOTE && m->request_vote.pre_vote;
+    const bool stays = m->type == RAFT_APPEND_ENTRIES && from == p->leader &&
+                       p->looked_us >= p->leader_well_us + TOLERATE_ELECTIONS * timeout_us;
+
+    return (stands || stays) && p->looked_us < g->heard.at_us + IGNORE_ELECTIONS * timeout_us &&
+           should_not_lead(g, from);
+}
+
 static void judge_voters(struct kl_group *g, uint64_t now)
 {
     const struct raft_configuration *conf = &g->raft.configuration;
@@ -174,6 +266,10 @@ static void judge_voters(struct kl_group *g, uint64_t now)
         return;
     }
     kl_fitness_judge(g->options.fitness, g->options.id, p->voters, p->voters_n, now, p->fitness);
+    judge_links(g, now);
+    if (!should_not_lead(g, p->leader)) {
+        p->leader_well_us = now;
+    }
     p->reaches_fit = false;
     for (size_t i = 0; i < p->voters_n; i++) {
         p->reaches_fit = p->reaches_fit || would_stay_leader(g, p->voters[i]);
@@ -243,11 +339,12 @@ static unsigned election_delay_ms(const struct kl_group *g, bool unfit)
 /* The position of a leader that looks for a successor. */
 struct search {
     uint64_t now;
-    uint8_t own;   /* this node's distance */
-    bool unfit;    /* this node is unfit */
-    bool withheld; /* this node has withheld service for too long */
-    bool urgent;   /* this node is drained, or serves no principals for any reason */
-    bool awaits;   /* a voter that would serve is within reach, so no other is considered */
+    uint8_t own;     /* this node's distance */
+    bool unfit;      /* this node is unfit */
+    bool withheld;   /* this node has withheld service for too long */
+    bool urgent;     /* this node is drained, or serves no principals for any reason */
+    bool awaits;     /* a voter that would serve is within reach, so no other is considered */
+    bool outreached; /* a successor has reached more voters than this node for long enough */
 };
 
 /* The kinds of successor, the best first. */
@@ -338,14 +435,39 @@ static bool detour_is_futile(struct kl_group *g)
     return full;
 }
 
+/* Returns by how much the voter's reach exceeds this node's. It counts only in the metadata group. */
+static int extra_reach(const struct kl_group *g, uint64_t node)
+{
+    const unsigned reach = g->options.id == 0 ? links_of(g, node).reach : 0;
+
+    return reach == 0 ? 0 : (int)reach - (int)links_of(g, g->raft.id).reach;
+}
+
+static bool is_outreached(struct kl_group *g, uint64_t now)
+{
+    struct kl_placement_state *p = &g->placement;
+    bool any = false;
+
+    for (size_t i = 0; !any && i < p->voters_n; i++) {
+        any = extra_reach(g, p->voters[i]) > 0 && would_stay_leader(g, p->voters[i]);
+    }
+    p->outreached_us = !any ? 0 : p->outreached_us == 0 ? now : p->outreached_us;
+    return any && now - p->outreached_us >= OUTREACHED_MS * UINT64_C(1000);
+}
+
 static enum choice classify(struct kl_group *g, uint64_t node, const struct search *s)
 {
     const enum kl_fit fit = fitness_of(g, node);
     const uint8_t distance = kl_placement_distance(g, node);
     const bool ready = is_ready(g, node, s);
-    const uint64_t since = able_since(g, node, ready && fit == KL_FIT, s->now);
+    const int extra = extra_reach(g, node);
+    const uint64_t since =
+        able_since(g, node, ready && fit == KL_FIT && (s->urgent || extra >= 0), s->now);
     const uint64_t wanted_us = s->urgent ? 0 : failback_us(g) << g->placement.doublings;
 
+    if (since != 0 && s->outreached && extra > 0 && distance < KL_DISTANCE_DRAINED) {
+        return CHOICE_FIT;
+    }
     if (since != 0 && s->now - since >= wanted_us &&
         (distance != KL_DISTANCE_DRAINED || !s->awaits) &&
         (distance < s->own || (s->unfit && distance < KL_DISTANCE_WITNESS))) {
@@ -354,8 +476,9 @@ static enum choice classify(struct kl_group *g, uint64_t node, const struct sear
     if (!ready || !s->urgent || s->awaits || fit >= KL_FIT_CUT_OFF) {
         return CHOICE_NONE;
     }
-    if (kl_group_ack(g, node)->reaches_fit && s->now >= g->placement.detour_us &&
-        !detour_is_futile(g)) {
+    if ((g->placement.wants_reliable ? offers_reliable_detour(g, node)
+                                     : kl_group_ack(g, node)->reaches_fit) &&
+        s->now >= g->placement.detour_us && !detour_is_futile(g)) {
         return CHOICE_DETOUR;
     }
     return s->own >= KL_DISTANCE_WITNESS && distance < s->own ? CHOICE_NO_VIEW : CHOICE_NONE;
@@ -387,7 +510,11 @@ static const char *reason_of(const struct kl_group *g, const struct search *s)
         return "this node is a witness, or is leaving the group";
     }
     if (!s->unfit) {
-        return "a node in the home region is available";
+        return s->outreached ? "the other node reaches more nodes than this one"
+                             : "a node in the home region is available";
+    }
+    if (fitness_of(g, g->raft.id) == KL_FIT_UNRELIABLE) {
+        return "this node depends on an unreliable network link";
     }
     return fitness_of(g, g->raft.id) == KL_FIT_STALLED
                ? "this node's disk makes no progress"
@@ -414,6 +541,7 @@ static void find_successor(struct kl_group *g, struct search *s)
     const struct kl_placement_state *p = &g->placement;
     enum choice best_choice = CHOICE_NONE;
     unsigned best_rank = 0;
+    int best_extra = 0;
     uint64_t best = 0;
 
     s->awaits = s->urgent && awaits_fit_voter(g, s->now);
@@ -421,8 +549,12 @@ static void find_successor(struct kl_group *g, struct search *s)
         const uint64_t node = p->voters[i];
         const enum choice choice = node == g->raft.id ? CHOICE_NONE : classify(g, node, s);
         const unsigned rank = choice == CHOICE_NONE ? 0 : kl_group_rank(g, kl_group_ack(g, node));
+        const int extra = s->outreached && choice == CHOICE_FIT ? extra_reach(g, node) : 0;
 
-        if (choice < best_choice || (choice == best_choice && rank < best_rank)) {
+        if (choice < best_choice ||
+            (choice == best_choice &&
+             (extra > best_extra || (extra == best_extra && rank < best_rank)))) {
+            best_extra = extra;
             best = node;
             best_choice = choice;
             best_rank = rank;
@@ -451,8 +583,10 @@ void kl_placement_step(struct kl_group *g)
         s.own = KL_DISTANCE_WITNESS; /* like a witness, this leader serves no clients */
     }
     s.urgent = s.unfit || s.own >= KL_DISTANCE_DRAINED;
+    s.outreached = g->lead_term != 0 && is_outreached(g, s.now);
     g->io_wrapper.hold_ms = election_delay_ms(g, s.unfit);
-    if (g->lead_term != 0 && (g->ready || s.unfit) && (s.urgent || s.own != KL_DISTANCE_HOME)) {
+    if (g->lead_term != 0 && (g->ready || s.unfit) &&
+        (s.urgent || s.outreached || s.own != KL_DISTANCE_HOME)) {
         find_successor(g, &s);
     }
 }

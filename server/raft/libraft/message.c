@@ -359,6 +359,7 @@ enum kl_status kl_message_decode(uint64_t from_node, const Kluis__Peer__Message 
         x.wants_entry = in->append_entries_result->wants_entry;
         x.withholds = in->append_entries_result->withholds;
         x.reaches_fit = in->append_entries_result->reaches_fit;
+        x.reaches_reliable = in->append_entries_result->reaches_reliable;
         x.sync_ms = in->append_entries_result->sync_ms;
         x.room = in->append_entries_result->room < KL_ROOM_NONE
                      ? (enum kl_room)in->append_entries_result->room
@@ -542,6 +543,7 @@ enum kl_status kl_message_encode(const struct raft_message *in,
         result.wants_entry = extra->wants_entry;
         result.withholds = extra->withholds;
         result.reaches_fit = extra->reaches_fit;
+        result.reaches_reliable = extra->reaches_reliable;
         result.sync_ms = extra->sync_ms;
         m.body_case = KLUIS__PEER__MESSAGE__BODY_APPEND_ENTRIES_RESULT;
         m.append_entries_result = &result;

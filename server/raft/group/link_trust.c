@@ -1,0 +1,52 @@
+/* Implements the states of a link; see link_trust.h. */
+#include "server/raft/group/link_trust.h"
+
+enum {
+    FAILURES_MAX = 5, /* limits the delay to 16 times late_us */
+    /* These are multiples of late_us. */
+    FORGET_AFTER = 32, /* a link that stays reliable for this long loses its failures */
+    FAILING_FOR = 4,
+};
+
+static enum kl_link_state next_state(const struct kl_link_trust *link, uint64_t now_us,
+                                     uint64_t late_us)
+{
+    const uint64_t delay_us = link->failures <= 1 ? 0 : late_us << (link->failures - 1);
+
+    if (link->echoed_us + late_us < now_us) {
+        return KL_LINK_LATE;
+    }
+    switch (link->state) {
+    case KL_LINK_LATE:
+        return delay_us == 0 ? KL_LINK_PROBING : KL_LINK_WAITING;
+    case KL_LINK_WAITING:
+        return now_us >= link->since_us + delay_us ? KL_LINK_PROBING : KL_LINK_WAITING;
+    case KL_LINK_PROBING:
+        return link->echoed_us >= link->since_us ? KL_LINK_RELIABLE : KL_LINK_PROBING;
+    case KL_LINK_RELIABLE:
+        break;
+    }
+    return KL_LINK_RELIABLE;
+}
+
+bool kl_link_trust_step(struct kl_link_trust *link, uint64_t now_us, uint64_t late_us)
+{
+    const enum kl_link_state next = next_state(link, now_us, late_us);
+
+    if (link->state == KL_LINK_RELIABLE && now_us >= link->since_us + FORGET_AFTER * late_us) {
+        link->failures = 0;
+    }
+    if (next == link->state) {
+        return false;
+    }
+    link->failures += next == KL_LINK_LATE && link->failures < FAILURES_MAX;
+    link->state = next;
+    link->since_us = now_us;
+    return next == KL_LINK_PROBING;
+}
+
+bool kl_link_trust_is_failing(const struct kl_link_trust *link, uint64_t now_us, uint64_t late_us)
+{
+    return link->state == KL_LINK_LATE ||
+           (link->state == KL_LINK_WAITING && now_us < link->since_us + FAILING_FOR * late_us);
+}

@@ -1,0 +1,36 @@
+/*
+ * Decides whether the link to one peer is reliable enough for a leader to depend on.
+ *
+ * Each fitness report carries a timestamp, which the peer echoes in its own reports. The reports
+ * queue behind the Raft messages on the same connection, so a late echo shows that real traffic is
+ * late, even if handshakes and some heartbeats still pass.
+ *
+ *     RELIABLE --late echo--> LATE --timely echo--> WAITING --delay--> PROBING --echo--> RELIABLE
+ *
+ * A late echo leads to LATE from every state, and counts as one failure. The first failure has no
+ * delay, and further ones double it. The probe is a report that is larger than any packet, so an idle
+ * link that drops large packets stays unreliable.
+ */
+#ifndef KL_RAFT_GROUP_LINK_TRUST_H
+#define KL_RAFT_GROUP_LINK_TRUST_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+enum kl_link_state { KL_LINK_RELIABLE, KL_LINK_LATE, KL_LINK_WAITING, KL_LINK_PROBING };
+
+/* All times are on this node's monotonic clock. A new link needs only echoed_us. */
+struct kl_link_trust {
+    enum kl_link_state state;
+    uint64_t since_us;  /* when the link entered that state */
+    uint64_t echoed_us; /* the newest timestamp that the peer has echoed */
+    unsigned failures;
+};
+
+/* Advances the state. An echo is late once its timestamp is older than late_us. Returns true if the
+ * report with the timestamp now_us must be a probe. */
+bool kl_link_trust_step(struct kl_link_trust *link, uint64_t now_us, uint64_t late_us);
+/* Returns true if the link is late, or was a moment ago and is not reliable yet. */
+bool kl_link_trust_is_failing(const struct kl_link_trust *link, uint64_t now_us, uint64_t late_us);
+
+#endif
