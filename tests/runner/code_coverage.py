@@ -24,6 +24,8 @@ SOURCES = ["client", "common", "server"]
 FEWER_REPETITIONS = {
     "coverage.sim": ["--seeds", "30"],
     "coverage.sim_cuts": ["--cuts", "--seeds", "16"],
+    "coverage.sim_four_regions": ["--four-regions", "--seeds", "8"],
+    "coverage.sim_bad_links": ["--bad-links", "--seeds", "8"],
 }
 
 

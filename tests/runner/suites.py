@@ -52,7 +52,7 @@ DEFAULT_CLUSTERS = set("""agent archive audit_repeats firewall followers moves r
     test_failover test_health test_key_material test_log test_shred test_start webhooks""".split())
 # The other tests that start at a later tier than their suite, because they need the most CPU time.
 LATER_TIER = {
-    "sim.sim_cuts": Tier.FULL,
+    **dict.fromkeys(["sim.sim_cuts", "sim.sim_four_regions", "sim.sim_bad_links"], Tier.FULL),
     **dict.fromkeys("""compat.compat_answers compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }
@@ -136,6 +136,8 @@ def soak_tier_scripts() -> Iterator[Job]:
         ("kubernetes.run", 3600, "tests/kubernetes/run"),
         ("long.sim", 172800, f"{simulator} --seeds {seeds}"),
         ("long.sim-cuts", 14400, f"{simulator} --cuts --seeds 10240"),
+        ("long.sim-four-regions", 14400, f"{simulator} --four-regions --seeds 2048"),
+        ("long.sim-bad-links", 14400, f"{simulator} --bad-links --seeds 1024"),
         ("long.sim-topology", 14400, f"{simulator} --topology --seeds 10000"),
         ("long.scale", 3600, "env KLUIS_SCALE_MIB=1024 build/release/tests/scale/scale_backup"),
         ("long.limits", 3600, f"python3 -B tests/cluster/resources/test_limits.py {PROGRAMS} --largest"),

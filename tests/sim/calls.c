@@ -28,10 +28,10 @@ struct head {
 /* Chooses any node that believes that it leads the group, or returns NULL. */
 static struct sim_replica *choose_leader(struct sim_world *w, unsigned g)
 {
-    const uint64_t first = sim_below(&w->rng, SIM_NODES_MAX);
+    const uint64_t first = sim_below(&w->rng, SIM_NODES_DRAWN);
 
-    for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
-        struct sim_replica *r = &w->nodes[(first + i) % SIM_NODES_MAX].replicas[g];
+    for (unsigned i = 0; i < SIM_NODES_DRAWN; i++) {
+        struct sim_replica *r = &w->nodes[(first + i) % SIM_NODES_DRAWN].replicas[g];
 
         if (sim_replica_serves(r) && kl_group_leader(r->group) == r->node->id) {
             return r;

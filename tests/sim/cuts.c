@@ -4,9 +4,13 @@
  * the ten links, so 1,024 consecutive seeds try all sets. The seed also chooses the leaders at the
  * moment of the cut.
  *
- * If three nodes still reach each other, the cluster must settle. For longer than a view lease, no
- * election may then take place, and both regions' vaults must be served: principals write and read
- * them, a node is ready, and every ready node can pass calls to the leaders. With any other set, only
+ * With four regions, north and south are a second pair with the nodes 6 to 9, the second vault group
+ * belongs to north, and the set of links is random. With bad links, the links of the set are very
+ * slow or drop large messages, instead of being cut.
+ *
+ * If the guarantees promise service, the cluster must settle. For longer than a view lease, no
+ * election may then take place, and both vault groups must be served: principals write and read
+ * them, a node is ready, and every ready node can pass calls to its leaders. With any other set, only
  * the safety properties are checked, as in every run.
  */
 #include "tests/sim/parts.h"
@@ -16,7 +20,9 @@
 #include <inttypes.h>
 
 enum {
-    NODES = 5,
+    FIRST_PAIR = 0x1e,
+    SECOND_PAIR = 0x3c0,     /* a bit for each node id */
+    SMALL_MESSAGE_MAX = 120, /* more than a heartbeat or a report, and less than a write */
     WITNESS = 5,
     GROUPS = 3,
     STEP_US = 100 * SIM_MS,
@@ -25,36 +31,68 @@ enum {
     OUTAGE_US = 10 * SIM_S,
 };
 
-static bool is_cut(const struct sim_world *w, uint64_t a, uint64_t b)
+static bool has(unsigned nodes, uint64_t id)
 {
-    const uint64_t low = a < b ? a : b;
-    const uint64_t high = a < b ? b : a;
-
-    return a != b && (w->seed % SIM_CUT_SETS >> ((high - 1) * (high - 2) / 2 + low - 1) & 1) != 0;
+    return (nodes >> id & 1) != 0;
 }
 
-static bool has_connected_majority(const struct sim_world *w)
+static unsigned region_of(uint64_t id)
 {
-    for (uint64_t a = 1; a <= NODES; a++) {
-        for (uint64_t b = a + 1; b <= NODES; b++) {
-            for (uint64_t c = b + 1; c <= NODES; c++) {
-                if (!is_cut(w, a, b) && !is_cut(w, a, c) && !is_cut(w, b, c)) {
-                    return true;
-                }
-            }
+    return id == WITNESS  ? 1u << id
+           : id < WITNESS ? 3u << ((id - 1) | 1)
+                          : 3u << (id & ~UINT64_C(1));
+}
+
+unsigned sim_cuts_voters(const struct sim_world *w, unsigned group)
+{
+    const unsigned second = w->options.four_regions ? SECOND_PAIR : FIRST_PAIR;
+
+    return (group == 2 ? 0 : FIRST_PAIR) | (group == 1 ? 0 : second) | 1u << WITNESS;
+}
+
+uint8_t sim_cuts_distance(const struct sim_world *w, uint16_t group, uint64_t node_id)
+{
+    const uint64_t home_node = group != 2 ? 1 : w->options.four_regions ? 6 : 3;
+
+    if (node_id == WITNESS) {
+        return KL_DISTANCE_WITNESS;
+    }
+    return has(region_of(home_node), node_id) ? KL_DISTANCE_HOME : KL_DISTANCE_PAIR;
+}
+
+/* Returns true if a majority of the voters reach each other. */
+static bool has_connected_majority(const struct sim_world *w, unsigned voters)
+{
+    for (unsigned some = voters; some != 0; some = (some - 1) & voters) {
+        bool connected = __builtin_popcount(some) > __builtin_popcount(voters) / 2;
+
+        for (uint64_t id = 1; connected && id <= w->plan.voters; id++) {
+            connected = !has(some, id) || (w->cuts.broken[id] & some) == 0;
+        }
+        if (connected) {
+            return true;
         }
     }
     return false;
 }
 
-uint8_t sim_cuts_distance(uint16_t group, uint64_t node_id)
+/* Implements the conditions of "Availability" in server/docs/guarantees.md. */
+static bool service_is_promised(const struct sim_world *w)
 {
-    const uint16_t home_group = node_id <= 2 ? 1 : 2;
+    const unsigned all = sim_cuts_voters(w, 0);
+    bool promised = !w->options.four_regions;
+    unsigned isolated = 0;
 
-    if (node_id == WITNESS) {
-        return KL_DISTANCE_WITNESS;
+    for (uint64_t id = 1; id <= w->plan.voters; id++) {
+        isolated |= (w->cuts.broken[id] | 1u << id) == all ? 1u << id : 0;
     }
-    return (group == 0 ? 1 : group) == home_group ? KL_DISTANCE_HOME : KL_DISTANCE_PAIR;
+    for (uint64_t id = 1; id <= w->plan.voters; id++) {
+        promised = promised || (id != WITNESS && (w->cuts.broken[id] & ~isolated) == 0);
+    }
+    for (unsigned g = 0; g < GROUPS; g++) {
+        promised = promised && has_connected_majority(w, sim_cuts_voters(w, g));
+    }
+    return promised;
 }
 
 bool sim_cuts_authorizes(const struct sim_node *n)
@@ -71,7 +109,8 @@ static bool place_leaders(struct sim_world *w)
     bool placed = true;
 
     for (unsigned g = 0; g < GROUPS; g++) {
-        const uint64_t wanted = 1 + (sim_mix(w->seed) >> (8 * g)) % (NODES - 1);
+        const uint64_t wanted = (g == 2 && w->options.four_regions ? WITNESS + 1 : 1) +
+                                (sim_mix(w->seed) >> (8 * g)) % 4;
         struct sim_replica *leader = sim_leader(w, g);
 
         placed = placed && leader != NULL && leader->node->id == wanted;
@@ -82,16 +121,68 @@ static bool place_leaders(struct sim_world *w)
     return placed;
 }
 
+static void break_links(struct sim_world *w, unsigned these, unsigned those)
+{
+    for (uint64_t id = 1; id <= w->plan.voters; id++) {
+        w->cuts.broken[id] |=
+            ((has(these, id) ? those : 0) | (has(those, id) ? these : 0)) & ~(1u << id);
+    }
+}
+
+/* Separates a few nodes or regions from another node, a region, a pair or all nodes. The first one
+ * often has the metadata leader. */
+static void choose_random_links(struct sim_world *w)
+{
+    const uint64_t faults = sim_range(&w->rng, 1, 4);
+
+    for (uint64_t i = 0; i < faults; i++) {
+        const uint64_t a = i == 0 && sim_chance(&w->rng, 700)
+                               ? sim_leader(w, 0)->node->id
+                               : sim_range(&w->rng, 1, w->plan.voters);
+        const uint64_t b = sim_range(&w->rng, 1, w->plan.voters);
+        const unsigned sets[] = {1u << b,     region_of(b), FIRST_PAIR,
+                                 SECOND_PAIR, SECOND_PAIR,  sim_cuts_voters(w, 0)};
+        const unsigned these = sim_chance(&w->rng, 700) ? 1u << a : region_of(a);
+
+        break_links(w, these, sets[sim_below(&w->rng, sizeof sets / sizeof sets[0])]);
+    }
+}
+
+static void choose_links_of_seed(struct sim_world *w)
+{
+    uint64_t bits = w->seed % SIM_CUT_SETS;
+
+    for (unsigned high = 2; high <= WITNESS; high++) {
+        for (unsigned low = 1; low < high; low++, bits >>= 1) {
+            break_links(w, 1u << high, (unsigned)(bits & 1) << low);
+        }
+    }
+}
+
 static void cut(struct sim_world *w)
 {
-    for (uint64_t a = 1; a <= NODES; a++) {
-        for (uint64_t b = 1; b <= NODES; b++) {
-            if (is_cut(w, a, b)) {
+    const unsigned bytes_per_s = w->options.bad_links && sim_chance(&w->rng, 500)
+                                     ? (unsigned)sim_range(&w->rng, 100, 600)
+                                     : 0;
+
+    if (w->options.four_regions) {
+        choose_random_links(w);
+    } else {
+        choose_links_of_seed(w);
+    }
+    for (uint64_t a = 1; a <= w->plan.voters; a++) {
+        for (uint64_t b = 1; b <= w->plan.voters; b++) {
+            if (has(w->cuts.broken[a], b) && w->options.bad_links) {
+                sim_say(w, "the link from n%" PRIu64 " to n%" PRIu64 " %s", a, b,
+                        bytes_per_s != 0 ? "is slow" : "drops large messages");
+                sim_net_degrade(w, a, b, bytes_per_s, bytes_per_s != 0 ? 0 : SMALL_MESSAGE_MAX);
+            } else if (has(w->cuts.broken[a], b)) {
                 sim_say(w, "n%" PRIu64 " no longer reaches n%" PRIu64, a, b);
                 sim_net_cut(w, a, b, true);
             }
         }
     }
+    w->cuts.promised = service_is_promised(w);
     w->stats.cuts++;
     w->cuts.cut_us = w->cuts.settled_us = w->now_us;
 }
@@ -101,45 +192,52 @@ static void cut(struct sim_world *w)
 static bool is_ready(const struct sim_node *n)
 {
     for (unsigned g = 0; g < GROUPS; g++) {
-        if (kl_group_readiness(n->replicas[g].group, KL_VIEW_LEASE_US) != KL_READY) {
+        if (n->replicas[g].group != NULL &&
+            kl_group_readiness(n->replicas[g].group, KL_VIEW_LEASE_US) != KL_READY) {
             return false;
         }
     }
     return true;
 }
 
-/* Returns true if a principal's call to this node reaches a leader that serves it, in any group. */
-static bool passes_calls_on(struct sim_world *w, const struct sim_node *n)
+/* Returns true if a principal's call to this node reaches a leader of the group that serves it. */
+static bool passes_calls_on(struct sim_world *w, const struct sim_node *n, unsigned g)
 {
-    for (unsigned g = 0; g < GROUPS; g++) {
-        const struct sim_node *leader = sim_node(w, kl_group_leader(n->replicas[g].group));
-        struct kl_group_status status;
+    const struct sim_node *leader = sim_node(w, kl_group_leader(n->replicas[g].group));
+    struct kl_group_status status;
 
-        if (leader == NULL || is_cut(w, n->id, leader->id) || !sim_cuts_authorizes(leader)) {
-            return false;
-        }
-        kl_group_status(leader->replicas[g].group, &status);
-        if (!status.ready || !status.lease) {
-            return false;
-        }
+    if (leader == NULL || (has(w->cuts.broken[n->id], leader->id) && !w->options.bad_links) ||
+        !sim_cuts_authorizes(leader)) {
+        return false;
     }
-    return sim_cuts_authorizes(n);
+    kl_group_status(leader->replicas[g].group, &status);
+    return status.ready && status.lease && sim_cuts_authorizes(n);
 }
 
-/* Returns why the vaults are not served at this moment, or NULL if they are. */
+/* Returns why the vaults are not served at this moment, or NULL if they are. A node behind a bad
+ * link can be ready for a while with old news of a leader. */
 static const char *obstacle(struct sim_world *w)
 {
-    bool any = false;
+    for (unsigned g = 0; g < GROUPS; g++) {
+        bool any = false;
 
-    for (uint64_t id = 1; id < WITNESS; id++) {
-        const struct sim_node *n = sim_node(w, id);
+        for (uint64_t id = 1; id <= w->plan.voters; id++) {
+            const struct sim_node *n = sim_node(w, id);
 
-        if (is_ready(n) && !passes_calls_on(w, n)) {
-            return "a ready node cannot serve every vault";
+            if (id == WITNESS || !has(sim_cuts_voters(w, g), id) || !is_ready(n)) {
+                continue;
+            }
+            if (passes_calls_on(w, n, g)) {
+                any = true;
+            } else if (!w->options.bad_links) {
+                return "a ready node cannot serve every vault";
+            }
         }
-        any = any || is_ready(n);
+        if (!any) {
+            return "no serving node is ready";
+        }
     }
-    return any ? NULL : "no serving node is ready";
+    return NULL;
 }
 
 static bool clients_were_served(const struct sim_cuts *c)
@@ -181,7 +279,7 @@ uint64_t sim_cuts_step(struct sim_world *w)
         if (sim_clients_ready(w) && place_leaders(w)) {
             cut(w);
         }
-    } else if (has_connected_majority(w)) {
+    } else if (c->promised) {
         watch(w);
     } else {
         c->done = w->now_us - c->cut_us >= SETTLED_US;

@@ -77,7 +77,7 @@ static struct sim_node *any_node(struct sim_world *w)
     struct sim_node *n;
 
     do {
-        n = &w->nodes[sim_below(&w->rng, SIM_NODES_MAX)];
+        n = &w->nodes[sim_below(&w->rng, SIM_NODES_DRAWN)];
     } while (!n->exists);
     return n;
 }
@@ -85,7 +85,7 @@ static struct sim_node *any_node(struct sim_world *w)
 /* Picks a node, preferably a leader, because faults there have the most effect. */
 static struct sim_node *any_leader(struct sim_world *w)
 {
-    for (unsigned i = 0; i < SIM_NODES_MAX && sim_chance(&w->rng, 900); i++) {
+    for (unsigned i = 0; i < SIM_NODES_DRAWN && sim_chance(&w->rng, 900); i++) {
         struct sim_node *n = &w->nodes[i];
 
         for (unsigned g = 0; n->up && g < w->plan.groups; g++) {
@@ -104,8 +104,8 @@ static struct sim_node *any_leader(struct sim_world *w)
 
 static void cut_sides(struct sim_world *w, unsigned side, bool one_way)
 {
-    for (uint64_t a = 1; a <= SIM_NODES_MAX; a++) {
-        for (uint64_t b = 1; b <= SIM_NODES_MAX; b++) {
+    for (uint64_t a = 1; a <= SIM_NODES_DRAWN; a++) {
+        for (uint64_t b = 1; b <= SIM_NODES_DRAWN; b++) {
             if (a != b && (side >> a & 1) != 0 && (side >> b & 1) == 0) {
                 sim_net_cut(w, a, b, true);
                 if (!one_way) {
@@ -291,7 +291,7 @@ static void crash(struct sim_world *w)
         sim_node_crashed(w, n, sim_chance(&w->rng, 500));
     }
     if (sim_chance(&w->rng, 100)) { /* everybody: the power of the whole site */
-        for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
+        for (unsigned i = 0; i < SIM_NODES_DRAWN; i++) {
             if (w->nodes[i].up) {
                 sim_node_crashed(w, &w->nodes[i], true);
             }
@@ -404,7 +404,7 @@ static void clock_jump(struct sim_world *w)
 
 static void everywhere(struct sim_world *w)
 {
-    for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
+    for (unsigned i = 0; i < SIM_NODES_DRAWN; i++) {
         w->nodes[i].excused = true; /* A node cannot open a replica on a full disk. */
     }
     sim_together_begin(w);
@@ -562,7 +562,7 @@ void sim_faults_end(struct sim_world *w)
     flap_end(w);
     sim_net_heal(w);
     sim_net_weather(w, w->plan.latency_us, w->plan.jitter_us, 0);
-    for (unsigned i = 0; i < SIM_NODES_MAX; i++) {
+    for (unsigned i = 0; i < SIM_NODES_DRAWN; i++) {
         struct sim_node *n = &w->nodes[i];
 
         n->stall_1000 = 0;

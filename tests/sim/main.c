@@ -50,21 +50,24 @@ static void catch_death(void)
 
 static int usage(void)
 {
-    (void)fprintf(stderr,
-                  "usage: kluis-sim [--seeds N] [--from S] [--jobs J] [--verbose]...\n"
-                  "                 [--trace] [--dump FILE]\n"
-                  "  --seeds N    how many (default 500)\n"
-                  "  --from S     the first (default 1)\n"
-                  "  --jobs J     processes to share them (default 1)\n"
-                  "  --verbose    tell the story; twice: also what is sent; thrice: events\n"
-                  "  --trace      print each seed's trace hash\n"
-                  "  --dump FILE  write the history (of the last seed) for kluis-check\n"
-                  "  --together   in every seed, the same fault on all nodes at once\n"
-                  "  --cuts       cut links among five nodes; 1,024 seeds try every set\n"
-                  "  --topology   in every seed, regions change and vaults move\n"
-                  "  --followers  in every seed, followers serve key operations\n"
-                  "  --without N  without the workaround for libraft's fault number N\n"
-                  "  --sabotage N with a fault of the simulation's own (world.h)\n");
+    (void)fprintf(
+        stderr,
+        "usage: kluis-sim [--seeds N] [--from S] [--jobs J] [--verbose]...\n"
+        "                 [--trace] [--dump FILE]\n"
+        "  --seeds N    how many (default 500)\n"
+        "  --from S     the first (default 1)\n"
+        "  --jobs J     processes to share them (default 1)\n"
+        "  --verbose    tell the story; twice: also what is sent; thrice: events\n"
+        "  --trace      print each seed's trace hash\n"
+        "  --dump FILE  write the history (of the last seed) for kluis-check\n"
+        "  --together   in every seed, the same fault on all nodes at once\n"
+        "  --cuts       cut links among five nodes; 1,024 seeds try every set\n"
+        "  --four-regions  cut random links among nine nodes\n"
+        "  --bad-links  make the links slow, or drop their large packets, instead of cutting them\n"
+        "  --topology   in every seed, regions change and vaults move\n"
+        "  --followers  in every seed, followers serve key operations\n"
+        "  --without N  without the workaround for libraft's fault number N\n"
+        "  --sabotage N with a fault of the simulation's own (world.h)\n");
     return 2;
 }
 
@@ -100,6 +103,10 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.together = true;
         } else if (strcmp(argv[i], "--cuts") == 0) {
             o->sim.cuts = true;
+        } else if (strcmp(argv[i], "--four-regions") == 0) {
+            o->sim.cuts = o->sim.four_regions = true;
+        } else if (strcmp(argv[i], "--bad-links") == 0) {
+            o->sim.cuts = o->sim.bad_links = true;
         } else if (strcmp(argv[i], "--topology") == 0) {
             o->sim.topology = true;
         } else if (strcmp(argv[i], "--trace") == 0) {

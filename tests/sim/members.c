@@ -38,7 +38,7 @@ void sim_members_init(struct sim_world *w)
     if (!w->plan.members) {
         return;
     }
-    for (unsigned i = 0; i < changes && w->plan.voters + i < SIM_NODES_MAX; i++) {
+    for (unsigned i = 0; i < changes && w->plan.voters + i < SIM_NODES_DRAWN; i++) {
         m->changes[m->n++] =
             (struct change){.node = w->plan.voters + 1 + i, .join = true, .step = KL_MEMBER_ADD};
         if (sim_chance(&w->rng, 400) && m->n < CHANGES_MAX) { /* replace an older one by it */

@@ -16,6 +16,9 @@ struct link {
     bool waiting;          /* a redial is scheduled */
     uint64_t generation;   /* of the connection */
     uint64_t lane_free[2]; /* earliest arrival of the next message, for order */
+    unsigned bytes_per_s;  /* 0 = no limit */
+    size_t size_max;       /* a longer message hangs the connection; 0 = no limit */
+    bool hangs;            /* nothing passes in this direction until the connection is replaced */
 };
 
 struct sim_links {
@@ -70,6 +73,7 @@ static void put_message(struct sim_world *w, struct sim_replica *from, struct si
         uint64_t at = sim_now(w) + us;
 
         at = at > l->lane_free[lane] ? at : l->lane_free[lane] + 1;
+        at += l->bytes_per_s == 0 ? 0 : message.len * SIM_S / l->bytes_per_s;
         l->lane_free[lane] = at;
         us = at - sim_now(w);
     }
@@ -88,6 +92,8 @@ static bool accepted(struct sim_world *w, uint64_t a, uint64_t b)
            (sim_node_hears(sim_node(w, a), b) && sim_node_hears(sim_node(w, b), a));
 }
 
+static void redial_later(struct sim_world *w, uint64_t a, uint64_t b, uint64_t delay_us);
+
 void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, enum kl_lane lane,
                   struct kl_bytes message)
 {
@@ -100,7 +106,11 @@ void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, en
         return;
     }
     l = link_of(w, from->node->id, to);
-    if (!l->connected || l->cut || !n->up || !accepted(w, from->node->id, to) ||
+    if (l->size_max != 0 && message.len > l->size_max) {
+        l->hangs = true;
+        redial_later(w, from->node->id, to, (uint64_t)KL_PEER_SILENCE_MS * SIM_MS);
+    }
+    if (!l->connected || l->cut || l->hangs || !n->up || !accepted(w, from->node->id, to) ||
         sim_chance(&w->rng, w->links->loss_1000)) {
         return;
     }
@@ -155,6 +165,7 @@ static void set_connected(struct sim_world *w, uint64_t a, uint64_t b, bool conn
         struct link *l = i == 0 ? link_of(w, a, b) : link_of(w, b, a);
 
         l->connected = connected;
+        l->hangs = false;
         l->generation++;
         l->lane_free[0] = l->lane_free[1] = 0;
     }
@@ -183,6 +194,9 @@ void sim_net_redial(struct sim_world *w, uint64_t a, uint64_t b)
     bool both = sim_node(w, a)->up && sim_node(w, b)->up;
 
     link_of(w, a, b)->waiting = false;
+    if (link_of(w, a, b)->hangs || link_of(w, b, a)->hangs) {
+        set_connected(w, a, b, false);
+    }
     set_connected(w, a, b, open && both);
     if (both && !open) {
         redial_later(w, a, b, sim_range(&w->rng, 100 * SIM_MS, SIM_S));
@@ -202,12 +216,26 @@ void sim_net_cut(struct sim_world *w, uint64_t from, uint64_t to, bool cut)
     }
 }
 
+void sim_net_degrade(struct sim_world *w, uint64_t from, uint64_t to, unsigned bytes_per_s,
+                     size_t size_max)
+{
+    struct link *l = link_of(w, from, to);
+
+    if (l->bytes_per_s != 0) { /* A new connection discards the queue of the old rate. */
+        l->hangs = true;
+        redial_later(w, from, to, SIM_MS);
+    }
+    l->bytes_per_s = bytes_per_s;
+    l->size_max = size_max;
+}
+
 void sim_net_heal(struct sim_world *w)
 {
     for (uint64_t a = 1; a <= SIM_NODES_MAX; a++) {
         for (uint64_t b = 1; b <= SIM_NODES_MAX; b++) {
             if (a != b) {
                 sim_net_cut(w, a, b, false);
+                sim_net_degrade(w, a, b, 0, 0);
             }
         }
     }
@@ -216,7 +244,7 @@ void sim_net_heal(struct sim_world *w)
 void sim_net_node(struct sim_world *w, uint64_t id, bool up)
 {
     for (uint64_t other = 1; other <= SIM_NODES_MAX; other++) {
-        if (other == id) {
+        if (other == id || (other > SIM_NODES_DRAWN && other > w->plan.nodes)) {
             continue;
         }
         if (up) {

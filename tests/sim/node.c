@@ -235,6 +235,8 @@ unsigned sim_group_at(struct sim_world *w, uint16_t group_id)
 
 void sim_node_init(struct sim_world *w, struct sim_node *n, uint64_t id)
 {
+    struct sim_rng spare = w->rng;
+    struct sim_rng *rng = id <= SIM_NODES_DRAWN ? &w->rng : &spare;
     unsigned g = 0;
 
     *n = (struct sim_node){.w = w, .id = id};
@@ -243,10 +245,10 @@ void sim_node_init(struct sim_world *w, struct sim_node *n, uint64_t id)
     } else {
         (void)snprintf(n->address, sizeof n->address, "10.0.0.%" PRIu64 ":7000", id);
     }
-    n->rng.state = sim_random(&w->rng);
-    n->mono_base_us = sim_range(&w->rng, 1, 1000) * SIM_S;
-    n->rate_ppm = (int64_t)sim_below(&w->rng, 2001) - 1000; /* a bad quartz: 0.1 % */
-    n->wall_offset_ms = (int64_t)sim_below(&w->rng, 101) - 50;
+    n->rng.state = sim_random(rng);
+    n->mono_base_us = sim_range(rng, 1, 1000) * SIM_S;
+    n->rate_ppm = (int64_t)sim_below(rng, 2001) - 1000; /* a bad quartz: 0.1 % */
+    n->wall_offset_ms = (int64_t)sim_below(rng, 101) - 50;
     n->clock = (struct kl_clock){n, mono_us, wall_ms};
     n->entropy = (struct kl_entropy){n, fill};
     if (w->plan.directory) {
@@ -272,7 +274,7 @@ static uint8_t distance(void *ctx, uint16_t group, uint64_t node_id)
         return sim_view_distance(n, group, node_id);
     }
     if (n->w->plan.cuts) {
-        return sim_cuts_distance(group, node_id);
+        return sim_cuts_distance(n->w, group, node_id);
     }
     if (!n->w->plan.regions) {
         return KL_DISTANCE_HOME;
@@ -377,7 +379,11 @@ static void start_inside(struct sim_world *w, struct sim_node *n)
         return;
     }
     for (unsigned g = 0; g < w->plan.groups && !w->failed; g++) {
-        sim_replica_open(&n->replicas[g], (2u << w->plan.voters) - 2);
+        if (!w->plan.cuts) {
+            sim_replica_open(&n->replicas[g], (2u << w->plan.voters) - 2);
+        } else if ((sim_cuts_voters(w, g) >> n->id & 1) != 0) {
+            sim_replica_open(&n->replicas[g], sim_cuts_voters(w, g));
+        }
     }
 }
 

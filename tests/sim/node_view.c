@@ -134,7 +134,7 @@ void sim_keep_nodes(void *node)
 {
     struct sim_node *n = node;
     struct sim_work *work = n->work;
-    const struct sim_node *other = sim_node(n->w, work->rounds / ASK_ROUNDS % SIM_NODES_MAX + 1);
+    const struct sim_node *other = sim_node(n->w, work->rounds / ASK_ROUNDS % SIM_NODES_DRAWN + 1);
 
     if (work->topology.revision != 0 && (work->registered >> n->id & 1) != 0 &&
         kl_env_has_caught_up(&work->env)) {

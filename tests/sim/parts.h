@@ -21,6 +21,10 @@ void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, en
                   struct kl_bytes message);
 /* Returns true if a message sent in this `generation` of the link can still arrive. */
 bool sim_net_arrives(struct sim_world *w, uint64_t from, uint64_t to, uint64_t generation);
+/* Limits one direction of a link to a rate, or makes a message above a size hang the connection.
+ * 0 means no limit. sim_net_heal() removes both. */
+void sim_net_degrade(struct sim_world *w, uint64_t from, uint64_t to, unsigned bytes_per_s,
+                     size_t size_max);
 /* Cuts or restores one direction of a link. */
 void sim_net_cut(struct sim_world *w, uint64_t from, uint64_t to, bool cut);
 void sim_net_heal(struct sim_world *w);
@@ -75,11 +79,13 @@ void sim_fitness_report(struct sim_node *n);
 /* Handles a report from another node. Returns false for any other message. */
 bool sim_fitness_letter(struct sim_node *n, uint64_t from, struct kl_bytes message);
 
-/* cuts.c: one set of cut links among five nodes. */
+/* cuts.c: one set of cut links among five or nine nodes. */
 /* Places the leaders, cuts the links, or checks the service. Returns the delay until the next step. */
 uint64_t sim_cuts_step(struct sim_world *w);
 bool sim_cuts_done(struct sim_world *w);
-uint8_t sim_cuts_distance(uint16_t group, uint64_t node_id);
+/* Returns a bit for the id of each voter of a group. */
+unsigned sim_cuts_voters(const struct sim_world *w, unsigned group);
+uint8_t sim_cuts_distance(const struct sim_world *w, uint16_t group, uint64_t node_id);
 /* Returns true if the node would accept a principal: it is no witness, and holds a view lease. */
 bool sim_cuts_authorizes(const struct sim_node *n);
 

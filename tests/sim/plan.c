@@ -49,7 +49,7 @@ static void plan_cuts(struct sim_world *w)
     }
     w->plan = (struct sim_plan){
         .cuts = true,
-        .voters = 5,
+        .voters = w->options.four_regions ? 9 : 5,
         .groups = 3,
         .directory = true,
         .vault = true,

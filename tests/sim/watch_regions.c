@@ -325,6 +325,9 @@ bool sim_holds(const struct sim_node *n, unsigned g)
 {
     const struct sim_regions *s = n->w->regions;
 
+    if (n->w->plan.cuts) {
+        return (sim_cuts_voters(n->w, g) >> n->id & 1) != 0;
+    }
     return n->member &&
            (s == NULL || kl_topology_wants(&s->topology, n->replicas[g].group_id,
                                            s->region_of[n->id], sim_is_witness(n->w, n->id)));

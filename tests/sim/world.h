@@ -24,7 +24,9 @@
 #include <setjmp.h>
 
 enum {
-    SIM_NODES_MAX = 8,
+    SIM_NODES_MAX = 9,
+    /* Random choices are made among these nodes. The recorded seeds depend on this number. */
+    SIM_NODES_DRAWN = 8,
     SIM_GROUPS_MAX = 16, /* all groups that a run ever has */
     SIM_VAULTS_MAX = 4,
     SIM_CUT_SETS = 1024, /* the sets of links that can be cut among five nodes */
@@ -220,10 +222,12 @@ struct sim_options {
     enum sim_sabotage sabotage;
     /* These enable a kind of fault for every seed instead of only for some. */
     bool members, reorder, flaps, together;
-    bool cuts;        /* Cuts one set of links among five nodes in every seed. */
-    bool topology;    /* Changes regions and moves vaults in every seed. */
-    bool followers;   /* Sends key operations to followers in every seed. */
-    const char *dump; /* file for the history; NULL = none */
+    bool cuts;         /* Cuts one set of links among five nodes in every seed. */
+    bool four_regions; /* With `cuts`: uses nine nodes, and a random set of links. */
+    bool bad_links;    /* With `cuts`: the links are slow or drop large packets instead. */
+    bool topology;     /* Changes regions and moves vaults in every seed. */
+    bool followers;    /* Sends key operations to followers in every seed. */
+    const char *dump;  /* file for the history; NULL = none */
 };
 
 struct sim_links;    /* net.c */
@@ -261,7 +265,9 @@ struct sim_together {
 /* cuts.c */
 enum sim_served { SIM_SERVED_WRITE, SIM_SERVED_READ, SIM_SERVED_QUORUM_READ, SIM_SERVED_KINDS };
 struct sim_cuts {
-    uint64_t cut_us;     /* When the links were cut; 0 before that. */
+    unsigned broken[SIM_NODES_MAX + 1]; /* By node id, a bit for each peer with a broken link. */
+    bool promised;                      /* The guarantees promise service with these links. */
+    uint64_t cut_us;                    /* When the links were cut; 0 before that. */
     uint64_t settled_us; /* Since when all vaults have been served without an election. */
     uint64_t elections;  /* The number of elections at that time. */
     uint64_t outage_us;
