@@ -63,6 +63,7 @@ static void report_check(struct kl_bytes report)
 {
     static const uint64_t voters[] = {1, FROM, 3};
     struct kl_fitness *fitness = NULL;
+    struct kl_voter_links links[3];
     enum kl_fit fit[3];
 
     assert(kl_fitness_new(1, 800, 10000000, &fitness) == KL_OK);
@@ -70,6 +71,8 @@ static void report_check(struct kl_bytes report)
     kl_fitness_judge(fitness, 1, voters, 3, 1, fit);
     assert(fit[2] == KL_FIT_CUT_OFF);
     assert(fit[1] != KL_FIT || fit[0] < KL_FIT_CUT_OFF);
+    kl_fitness_links(fitness, voters, 3, 1, links);
+    assert(links[0].reach <= 2 && links[2].reach == 0);
     kl_fitness_free(fitness);
 }
 

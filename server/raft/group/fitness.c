@@ -229,24 +229,21 @@ void kl_fitness_judge(struct kl_fitness *f, uint16_t group, const uint64_t *vote
 static struct kl_voter_links links_of(const struct kl_fitness *f, const struct report *r,
                                       const uint64_t *voters, size_t n, uint64_t now_us)
 {
-    unsigned reached = 0;
     unsigned reliable = 0;
 
     if (r == NULL || r->older) {
         return KL_VOTER_LINKS_UNKNOWN;
     }
     for (size_t i = 0; i < n; i++) {
-        if (reaches(f, r, voters[i], now_us)) {
-            reached++;
-            reliable += is_reliable(f, r, voters[i], now_us);
-        }
+        reliable += reaches(f, r, voters[i], now_us) && is_reliable(f, r, voters[i], now_us);
     }
     return (struct kl_voter_links){
         .reliable = is_reliable(f, &f->own, r->node_id, now_us),
         .failing = kl_link_trust_is_failing(&r->link, now_us, f->late_us),
+        .flaps = kl_link_trust_flaps(&r->link, now_us, f->late_us),
         .reliable_majority = reliable > n / 2,
         .reliable_view = !r->view_is_unreliable,
-        .reach = reached + reliable,
+        .reach = reliable,
     };
 }
 

@@ -78,10 +78,10 @@ void kl_fitness_judge(struct kl_fitness *fitness, uint16_t group, const uint64_t
 struct kl_voter_links {
     bool reliable;          /* The voter is this node, or has a reliable link to it. */
     bool failing;           /* Its link to this node is late, or was a moment ago. */
+    bool flaps;             /* That link keeps failing and returning. */
     bool reliable_majority; /* It reaches a majority of the voters over reliable links. */
     bool reliable_view;     /* It needs no unreliable link to hear the metadata leader. */
-    /* Counts the voters that it reaches, and those with a reliable link twice. 0 = unknown. */
-    unsigned reach;
+    unsigned reach; /* The number of voters that it reaches over reliable links; 0 = unknown. */
 };
 #define KL_VOTER_LINKS_UNKNOWN                                                                     \
     ((struct kl_voter_links){.reliable = true, .reliable_majority = true, .reliable_view = true})

@@ -6,6 +6,7 @@ enum {
     /* These are multiples of late_us. */
     FORGET_AFTER = 32, /* a link that stays reliable for this long loses its failures */
     FAILING_FOR = 4,
+    CUT_AFTER = 5, /* a hung connection has been replaced by then */
 };
 
 static enum kl_link_state next_state(const struct kl_link_trust *link, uint64_t now_us,
@@ -49,4 +50,10 @@ bool kl_link_trust_is_failing(const struct kl_link_trust *link, uint64_t now_us,
 {
     return link->state == KL_LINK_LATE ||
            (link->state == KL_LINK_WAITING && now_us < link->since_us + FAILING_FOR * late_us);
+}
+
+bool kl_link_trust_flaps(const struct kl_link_trust *link, uint64_t now_us, uint64_t late_us)
+{
+    return link->failures > 1 && link->state != KL_LINK_RELIABLE &&
+           (link->state != KL_LINK_LATE || now_us < link->since_us + CUT_AFTER * late_us);
 }

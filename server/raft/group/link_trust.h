@@ -32,5 +32,7 @@ struct kl_link_trust {
 bool kl_link_trust_step(struct kl_link_trust *link, uint64_t now_us, uint64_t late_us);
 /* Returns true if the link is late, or was a moment ago and is not reliable yet. */
 bool kl_link_trust_is_failing(const struct kl_link_trust *link, uint64_t now_us, uint64_t late_us);
+/* Returns true if the link keeps failing and returning, as opposed to being cut. */
+bool kl_link_trust_flaps(const struct kl_link_trust *link, uint64_t now_us, uint64_t late_us);
 
 #endif

@@ -443,16 +443,24 @@ static int extra_reach(const struct kl_group *g, uint64_t node)
     return reach == 0 ? 0 : (int)reach - (int)links_of(g, g->raft.id).reach;
 }
 
+/* Returns true if a successor has reached more voters for long enough. A link that flaps may do so
+ * only under a leader's traffic, and the successor's would then flap too. If such links explain the
+ * difference, the leader waits much longer. */
 static bool is_outreached(struct kl_group *g, uint64_t now)
 {
     struct kl_placement_state *p = &g->placement;
-    bool any = false;
+    int flapping = 0;
+    int most = 0;
 
-    for (size_t i = 0; !any && i < p->voters_n; i++) {
-        any = extra_reach(g, p->voters[i]) > 0 && would_stay_leader(g, p->voters[i]);
+    for (size_t i = 0; i < p->voters_n; i++) {
+        const int extra = extra_reach(g, p->voters[i]);
+
+        most = extra > most && would_stay_leader(g, p->voters[i]) ? extra : most;
+        flapping += p->links[i].flaps;
     }
-    p->outreached_us = !any ? 0 : p->outreached_us == 0 ? now : p->outreached_us;
-    return any && now - p->outreached_us >= OUTREACHED_MS * UINT64_C(1000);
+    p->outreached_us = most == 0 ? 0 : p->outreached_us == 0 ? now : p->outreached_us;
+    return most != 0 && now - p->outreached_us >=
+                            (most > flapping ? OUTREACHED_MS : KL_FAILBACK_MS) * UINT64_C(1000);
 }
 
 static enum choice classify(struct kl_group *g, uint64_t node, const struct search *s)
