@@ -356,10 +356,10 @@ void kl_join_hear_removal(struct kl_node *node, uint64_t from_node)
     }
 }
 
-/* Returns the next address to ask, or NULL. Earlier releases log each request as a rejected
+/* Finds the next numeric address to ask, if any. Earlier releases log each request as a rejected
  * connection. Until the topology is stored, the known nodes are therefore asked only after an
  * unknown node has tried to connect. */
-static const char *next_address(struct kl_node *node, struct kl_join *j)
+static bool next_address(struct kl_node *node, struct kl_join *j, char out[KL_RESOLVED_TEXT_SIZE])
 {
     const struct kl_config *c = &node->config;
     const uint64_t unknown = atomic_load(&node->unauthenticated);
@@ -371,27 +371,28 @@ static const char *next_address(struct kl_node *node, struct kl_join *j)
         const size_t at = j->next_address++ % n;
         const struct kl_config_node *peer =
             at < KL_CONFIG_JOIN_MAX ? NULL : &c->nodes[at - KL_CONFIG_JOIN_MAX];
+        const char *address = peer == NULL ? c->join[at] : peer->peer_address;
+        const bool wanted = peer == NULL
+                                ? address[0] != '\0'
+                                : peer->id != node->view.node_id && !is_removed(node, peer->id);
 
-        if (peer == NULL && c->join[at][0] != '\0') {
-            return c->join[at];
-        }
-        if (peer != NULL && peer->id != node->view.node_id && !is_removed(node, peer->id)) {
-            return peer->peer_address;
+        if (wanted && kl_peers_resolve(node->peers, address, j->next_address / n, out) == KL_OK) {
+            return true;
         }
     }
-    return NULL;
+    return false;
 }
 
 static void ask(struct kl_node *node, struct kl_join *j)
 {
     struct kl_host_uv *host = kl_node_host(node, 0);
     const bool led = host != NULL && kl_group_leader(kl_host_uv_group(host)) != 0;
-    const char *address = host == NULL || led ? NULL : next_address(node, j);
+    char address[KL_RESOLVED_TEXT_SIZE];
 
     if (led) { /* The node's own replica now tells whether it was removed. */
         atomic_store(&j->told_removed, false);
     }
-    if (address == NULL) {
+    if (host == NULL || led || !next_address(node, j, address)) {
         return;
     }
     atomic_store(&j->asking, true);

@@ -8,7 +8,7 @@
 #ifndef KL_INTRODUCTION_H
 #define KL_INTRODUCTION_H
 
-#include "common/net/net.h"
+#include "common/net/name_cache.h"
 
 enum { KL_INTRODUCTION_MAX = 128 << 10 }; /* The largest packed kluis.peer.Introduction. */
 
@@ -28,5 +28,12 @@ typedef void (*kl_introduction_fn)(void *arg, const struct kl_introduction_answe
 KL_MUST_USE enum kl_status kl_introduction_ask(struct kl_net *net, struct kl_tls *tls,
                                                const char *cluster, const char *address,
                                                kl_introduction_fn done, void *arg);
+
+struct kl_peers;
+/* Writes a last known numeric address of "host:port", which a running node must ask instead of the
+ * name. Consecutive values of `attempt` select each address in turn. Returns KL_NOT_FOUND if the
+ * name has not resolved yet. Thread-safe; never waits for DNS. */
+KL_MUST_USE enum kl_status kl_peers_resolve(struct kl_peers *peers, const char *address,
+                                            size_t attempt, char out[KL_RESOLVED_TEXT_SIZE]);
 
 #endif

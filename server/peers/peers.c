@@ -200,8 +200,8 @@ static void dial_locked(struct kl_peers *peers, struct kl_peer *peer, enum kl_la
         link->dialed = true;
         link->peer = peer;
         link->lane = number;
-        st = kl_conn_dial(peers->options.net, peers->options.tls, peer->address, &options,
-                          &link->conn);
+        st = kl_conn_dial(peers->options.net, peers->options.tls, kl_peer_next_address(peer, lane),
+                          &options, &link->conn);
     }
     if (st != KL_OK) {
         kl_peer_link_free(link);
@@ -240,10 +240,11 @@ static bool dial_due_locked(struct kl_peers *peers, uint64_t now_ms)
         if (peer->address == NULL) {
             continue;
         }
+        kl_peer_resolve_locked(peers, peer, now_ms);
         for (unsigned lane = 0; lane < KL_LANES; lane++) {
             if (peer->lanes[lane].dialing == NULL && is_ours_to_dial(peers, peer, lane, now_ms)) {
                 waiting = true;
-                if (peer->lanes[lane].next_dial_ms <= now_ms) {
+                if (kl_peer_dial_is_due(peer, &peer->lanes[lane], now_ms)) {
                     dial_locked(peers, peer, (enum kl_lane)lane);
                 }
             }
@@ -430,6 +431,7 @@ enum kl_status kl_peers_new(const struct kl_peers_options *options, struct kl_pe
     (void)pthread_cond_init(&peers->cv, NULL);
     (void)pthread_cond_init(&peers->keeper_cv, NULL);
     st = copy_options(peers, options);
+    st = st == KL_OK ? kl_name_cache_new(options->net, &peers->names) : st;
     if (st == KL_OK) {
         st = kl_real_entropy.fill(kl_real_entropy.ctx, random, sizeof random);
     }
@@ -497,6 +499,7 @@ void kl_peers_free(struct kl_peers *peers)
         return;
     }
     kl_peers_stop(peers);
+    kl_name_cache_free(peers->names);
     kl_incarnations_close(&peers->incarnations);
     (void)pthread_cond_destroy(&peers->keeper_cv);
     (void)pthread_cond_destroy(&peers->cv);

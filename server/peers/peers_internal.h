@@ -12,6 +12,7 @@
 #define KL_PEERS_INTERNAL_H
 
 #include "common/limits.h"
+#include "common/net/name_cache.h"
 #include "server/peers/peers.h"
 #include "server/peers/peers_incarnation.h"
 
@@ -67,6 +68,8 @@ struct kl_peer_link {
 };
 
 struct kl_peer_lane {
+    char address[KL_RESOLVED_TEXT_SIZE]; /* The numeric address that was dialled last. */
+    size_t dials;                        /* The number of dials since one of them became live. */
     /* The link that this node dialled for the channel, whether or not it is live yet. */
     struct kl_peer_link *dialing;
     struct kl_peer_link *live;
@@ -78,6 +81,7 @@ struct kl_peer_lane {
 struct kl_peer {
     uint64_t node;
     char *address; /* The peer's address; NULL if unknown, in which case it is not dialled. */
+    struct kl_resolved_name resolved; /* The last known numeric forms of `address`. */
     struct kl_peer_lane lanes[KL_LANES];
     uint64_t ups; /* Counts how often the control connection has been established. */
     /* The value of `ups` last reported to on_peer; 0 if the peer was reported as down. */
@@ -116,6 +120,7 @@ struct kl_peers {
     pthread_cond_t cv;
     nng_thread *thread;
     bool stopping;
+    struct kl_name_cache *names;
     struct kl_peer peers[KL_NODES_MAX];
     size_t peers_n;
     /* Indexed like peers[]: the node id in the high 32 bits, and the peer's election timeout in the
@@ -145,6 +150,15 @@ void kl_peers_wait(struct kl_peers *peers, pthread_cond_t *cv, unsigned ms);
 struct kl_peer *kl_peers_find(struct kl_peers *peers, uint64_t node);
 /* Returns the node's entry, creating it if needed; NULL if the peer table is full. */
 struct kl_peer *kl_peers_add(struct kl_peers *peers, uint64_t node);
+
+/* peers_address.c */
+/* Updates peer->resolved, and ends dials to an address that the name no longer has. */
+void kl_peer_resolve_locked(struct kl_peers *peers, struct kl_peer *peer, uint64_t now_ms);
+/* Returns true if the channel has an address and its retry time has come. */
+bool kl_peer_dial_is_due(const struct kl_peer *peer, const struct kl_peer_lane *lane,
+                         uint64_t now_ms);
+/* Returns the address for a dial that is due, and counts that dial. */
+const char *kl_peer_next_address(const struct kl_peer *peer, struct kl_peer_lane *lane);
 
 /* peers_link.c */
 extern const struct kl_conn_handler kl_peer_link_handler;

@@ -166,11 +166,13 @@ void node_start(struct node *n, const struct node_setup *setup)
     (void)pthread_mutex_init(&n->lock, NULL);
     (void)pthread_cond_init(&n->changed, NULL);
     for (uint64_t id = 1; id <= NODES; id++) {
-        (void)snprintf(addresses[id], sizeof addresses[id], "127.0.0.1:%u",
+        (void)snprintf(addresses[id], sizeof addresses[id], "%s:%u",
+                       setup->hosts[id] != NULL ? setup->hosts[id] : "127.0.0.1",
                        setup->addresses[id] == 0 ? 1u : (unsigned)setup->addresses[id]);
         peers[id - 1] = (struct kl_peer_address){id, addresses[id]};
     }
-    (void)snprintf(listen, sizeof listen, "127.0.0.1:%u", (unsigned)setup->port);
+    (void)snprintf(listen, sizeof listen, "%s:%u",
+                   setup->listen != NULL ? setup->listen : "127.0.0.1", (unsigned)setup->port);
     memset(n->uuid, setup->uuid != 0 ? setup->uuid : (int)setup->id, sizeof n->uuid);
     memcpy(options.data_uuid, n->uuid, sizeof n->uuid);
     n->tls = fixture_tls(KL_TLS_PEER, setup->cert != NULL ? setup->cert : certs[setup->id]);

@@ -52,6 +52,8 @@ struct node_setup {
     const char *data_dir; /* The directory for the incarnation counter, or NULL for none. */
     /* The value of every byte of the data directory's UUID; by default the node id. */
     uint8_t uuid;
+    const char *hosts[NODES + 1]; /* The hosts of the other nodes; by default 127.0.0.1. */
+    const char *listen;           /* The host on which the node listens; likewise. */
     /* The ports of the other nodes, by id. 0 stands for a port without a listener. */
     uint16_t addresses[NODES + 1];
 };
