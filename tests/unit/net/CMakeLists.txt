@@ -18,6 +18,7 @@ target_link_options(test_client_set PRIVATE -Wl,--wrap=getaddrinfo)
 kluis_unit(test_known test_known.c LINK rpc_fixture rpc_fake_group kl_net_fixture kl_rpc kl_handlers
            kl_store kl_core kl_crypto kl_auth kl_audit kl_runtime)
 kluis_unit(test_peers test_handshake.c peers_fixture.c test_peers_incarnation.c test_peers.c LINK kl_net_fixture kl_peers kl_proto)
+kluis_unit(test_peer_names peers_fixture.c test_peer_names.c LINK kl_net_fixture kl_peers kl_proto ${CMAKE_DL_LIBS})
 
 # Measures round trips; run by hand.
 kluis_program(net_perf net_perf.c)
