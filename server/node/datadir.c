@@ -58,14 +58,13 @@ static void say_unfinished(char *err, size_t err_len, const char *dir)
 /* Replaces a file atomically: writes a temporary file, syncs it, renames it, and syncs the
  * directory. A crash leaves either the old or the new contents. */
 static enum kl_status replace_file(const char *dir, const char *temp, const char *path,
-                                   const char *text)
+                                   struct kl_bytes content)
 {
     enum kl_status st = KL_IO;
-    size_t len = strlen(text);
     int fd = -1;
 
     fd = open(temp, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0 || write(fd, text, len) != (ssize_t)len || fsync(fd) != 0) {
+    if (fd < 0 || !kl_os_write_all(fd, content) || fsync(fd) != 0) {
         goto out;
     }
     if (rename(temp, path) != 0) {
@@ -85,7 +84,8 @@ static enum kl_status write_file(const char *dir, const char *path, const char *
 {
     char temp[PATH_LEN];
 
-    return join_path(temp, dir, "identity.new") ? replace_file(dir, temp, path, text) : KL_IO;
+    return join_path(temp, dir, "identity.new") ? replace_file(dir, temp, path, kl_bytes_str(text))
+                                                : KL_IO;
 }
 
 enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *text, size_t text_len)
@@ -106,7 +106,7 @@ enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *tex
     return KL_OK;
 }
 
-enum kl_status kl_datadir_note_write(const char *dir, const char *name, const char *text)
+enum kl_status kl_datadir_replace(const char *dir, const char *name, struct kl_bytes content)
 {
     char path[PATH_LEN];
     char temp[PATH_LEN + 8];
@@ -115,12 +115,25 @@ enum kl_status kl_datadir_note_write(const char *dir, const char *name, const ch
         return KL_IO;
     }
     (void)snprintf(temp, sizeof temp, "%s.new", path);
-    if (replace_file(dir, temp, path, text) != KL_OK) {
+    if (replace_file(dir, temp, path, content) != KL_OK) {
+        const int cause = errno;
+
         (void)unlink(temp);
-        (void)unlink(path);
+        errno = cause;
         return KL_IO;
     }
     return KL_OK;
+}
+
+enum kl_status kl_datadir_note_write(const char *dir, const char *name, const char *text)
+{
+    const enum kl_status st = kl_datadir_replace(dir, name, kl_bytes_str(text));
+    char path[PATH_LEN];
+
+    if (st != KL_OK && join_path(path, dir, name)) {
+        (void)unlink(path);
+    }
+    return st;
 }
 
 static void identity_text(const char *cluster, uint64_t node_id, const uint8_t uuid[KL_ID_LEN],

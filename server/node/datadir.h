@@ -16,6 +16,7 @@
  *   DIR/lives       the incarnation counters (server/peers/peers_incarnation.h)
  *   DIR/search-coverage
  *                   the periods that the audit files should cover (server/audit/coverage.h)
+ *   DIR/recoveries  the known runs of kluisd recover (server/node/recoveries.h)
  *   DIR/regions     the regions that the cluster was created with (server/node/regions.c)
  *   DIR/seal-id     the id of the keyring's seal, for --check (server/node/tasks/seal_manager.c)
  *   DIR/temporary   marks a temporary node (server/node/temporary.h)
@@ -33,6 +34,7 @@
 #ifndef KL_DATADIR_H
 #define KL_DATADIR_H
 
+#include "common/bytes.h"
 #include "common/limits.h"
 #include "common/status.h"
 #include "server/runtime/clock.h"
@@ -78,6 +80,9 @@ KL_MUST_USE enum kl_status kl_datadir_peek(const char *dir, const char *cluster,
  * or longer than text_len - 2 bytes. */
 KL_MUST_USE enum kl_status kl_datadir_note_read(const char *dir, const char *name, char *text,
                                                 size_t text_len);
+/* Replaces DIR/NAME atomically. On KL_IO, errno has the cause and an earlier file is not lost. */
+KL_MUST_USE enum kl_status kl_datadir_replace(const char *dir, const char *name,
+                                              struct kl_bytes content);
 /* Replaces DIR/NAME atomically. On KL_IO the old note is removed, so that it cannot mislead. */
 KL_MUST_USE enum kl_status kl_datadir_note_write(const char *dir, const char *name,
                                                  const char *text);

@@ -15,10 +15,9 @@ enum kl_exit {
     KL_EXIT_CORRUPT = 5,
     KL_EXIT_NETWORK = 6, /* The node cannot listen on a configured address. */
     KL_EXIT_FATAL = 7,   /* The disk failed, or the state machine could not continue. */
-    KL_EXIT_DUPLICATE =
-        /* Another process or data directory uses this node id, or the node was removed from the
-         * cluster. */
-    8,
+    /* Another process or data directory uses this node id, the node was removed from the cluster,
+     * or kluisd recover has given up its data directory. */
+    KL_EXIT_DUPLICATE = 8,
     KL_EXIT_REFUSED = 9, /* kluisd recover or kluisd restore refused to run, and changed nothing. */
 };
 

@@ -8,6 +8,7 @@
 #include "server/auth/login_throttle.h"
 #include "server/crypto/pkey/cache.h"
 #include "server/node/checks/self_check.h"
+#include "server/node/later_recovery.h"
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/metrics/monitor.h"
 #include "server/node/proxies.h"
@@ -152,6 +153,11 @@ static enum kl_status open_files(struct kl_node *node, enum kl_exit *exit_code, 
         if (st == KL_CORRUPT) {
             kl_node_append_recovery_advice(node, err, err_len);
         }
+        return st;
+    }
+    st = kl_later_recovery_open(node, err, err_len);
+    if (st != KL_OK) {
+        *exit_code = st == KL_FORBIDDEN ? KL_EXIT_DUPLICATE : exit_of_datadir(st);
         return st;
     }
     node->fresh = kl_node_is_fresh(c);
@@ -325,6 +331,7 @@ enum kl_status kl_node_start(const char *path, const struct kl_config *config, s
     }
     if (st == KL_OK) {
         *exit_code = KL_EXIT_INTERNAL;
+        kl_later_recovery_start(node);
         st = kl_self_check_new(node, path, config, &node->self_check);
         st = st == KL_OK ? kl_node_start_tasks(node) : st;
         atomic_store(&node->started, st == KL_OK);
@@ -445,6 +452,7 @@ static void free_node(struct kl_node *node)
     kl_fitness_free(node->fitness);
     kl_net_free(node->net);
     kl_join_free(node->join);
+    kl_later_recovery_free(node->later_recovery);
     kl_pool_free(node->pool);
     /* Late replies may use a task, the runner or the clock until the pool has ended. */
     kl_node_free_closed(node);

@@ -78,6 +78,7 @@ struct kl_node_upkeep {
 };
 
 struct kl_issuers;
+struct kl_later_recovery;
 struct kl_monitor;
 struct kl_redeemer;
 struct kl_replicas;
@@ -91,6 +92,7 @@ struct kl_node {
     struct kl_redeemer *redeemer; /* Sends the token requests of single sign-on. */
     struct kl_hsm *hsm;           /* NULL if no HSM is configured. */
     struct kl_join *join;
+    struct kl_later_recovery *later_recovery;
     struct kl_net *net;
     struct kl_tls *client_tls;
     struct kl_tls *peer_tls;

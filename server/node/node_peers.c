@@ -6,6 +6,7 @@
 
 #include "common/alloc.h"
 #include "server/config/settings.h"
+#include "server/node/later_recovery.h"
 #include "server/node/tasks/replicas.h"
 #include "server/raft/libraft/message.h"
 #include "server/runtime/log.h"
@@ -140,6 +141,9 @@ static enum kl_status on_check_uuid(void *ctx, uint64_t id, const uint8_t uuid[K
     struct kl_peer_seen *seen;
     bool first = false;
 
+    if (kl_later_recovery_rejects(node, id, uuid, why, why_len)) {
+        return KL_ALREADY_EXISTS;
+    }
     /* Reject an old release with KL_UNIMPLEMENTED, which makes it log the reason. KL_ALREADY_EXISTS
      * or KL_NOT_FOUND would make it exit. */
     if (!kl_node_level_fits(node, facts->level, why, why_len)) {
@@ -269,6 +273,10 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
     }
     if (group == KL_NODE_FITNESS_FRAMES) {
         kl_fitness_receive(node->fitness, from, message, kl_real_clock.mono_us(kl_real_clock.ctx));
+        return;
+    }
+    if (group == KL_NODE_RECOVERY_FRAMES) {
+        kl_later_recovery_hear_report(node, from, message);
         return;
     }
     if (group == KL_NODE_CLOCK_FRAMES) {
@@ -406,6 +414,8 @@ static bool on_refused(void *ctx, const struct kl_peer_refusal *r)
                "--node-id %llu; if so many nodes are old copies that the cluster is down, keep "
                "every data directory and see kluisd recover --help\"",
                by, self);
+    } else if (kl_later_recovery_hear_refusal(node, r)) {
+        return true;
     } else if (!node->data.initial && !known) {
         if (!atomic_exchange(&node->told_refused, true)) {
             kl_log(KL_LOG_WARN, "node",
@@ -468,6 +478,7 @@ enum kl_status kl_node_open_peers(struct kl_node *node, char *err, size_t err_le
         .facts = on_facts,
         .on_refused = on_refused,
         .introduce = kl_join_introduce,
+        .prove_recoveries = kl_later_recovery_prove,
         .data_dir = c->data_dir,
         .election_timeout_ms = c->election_timeout_ms,
         .progress = on_progress,

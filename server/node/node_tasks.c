@@ -5,6 +5,7 @@
 #include "server/node/node_parts.h"
 
 #include "common/alloc.h"
+#include "server/node/later_recovery.h"
 #include "server/node/level.h"
 #include "server/node/metrics/expiry_scan.h"
 #include "server/node/tasks/copies.h"
@@ -183,6 +184,7 @@ static void end_round(void *ctx)
     kl_node_sweep_keys(node);
     kl_node_note_own(node);
     kl_join_tick(node);
+    kl_later_recovery_tick(node);
 }
 
 /* ---- the queries of the tasks ---- */

@@ -10,19 +10,13 @@
 
 /* ---- the member ---- */
 
-void kl_peer_introduce(struct kl_peer_link *link)
+static void send_answer(struct kl_peer_link *link, enum kl_status st, const char *why,
+                        struct kl_bytes body)
 {
-    const struct kl_peers_options *options = &link->peers->options;
-    struct kl_frame frame = {.type = KL_FRAME_PEER, .group = KL_PEER_INTRODUCTION_FRAMES};
-    struct kl_buf packed = KL_BUF(KL_INTRODUCTION_MAX);
-    char why[KL_PEER_WHY_MAX] = "";
-    const enum kl_status st =
-        options->introduce == NULL
-            ? KL_UNIMPLEMENTED
-            : options->introduce(options->ctx, link->node, &packed, why, sizeof why);
+    const struct kl_frame frame = {
+        .type = KL_FRAME_PEER, .group = KL_PEER_INTRODUCTION_FRAMES, .body = body};
 
     link->ended = true;
-    frame.body = kl_buf_bytes(&packed);
     if (st != KL_OK) {
         kl_peer_refuse(link, st, why[0] != '\0' ? why : kl_status_info(st)->text);
     } else if (kl_conn_send(link->conn, &frame) == KL_OK) {
@@ -30,7 +24,33 @@ void kl_peer_introduce(struct kl_peer_link *link)
     } else {
         kl_conn_close(link->conn);
     }
+}
+
+void kl_peer_introduce(struct kl_peer_link *link)
+{
+    const struct kl_peers_options *options = &link->peers->options;
+    struct kl_buf packed = KL_BUF(KL_INTRODUCTION_MAX);
+    char why[KL_PEER_WHY_MAX] = "";
+    const enum kl_status st =
+        options->introduce == NULL
+            ? KL_UNIMPLEMENTED
+            : options->introduce(options->ctx, link->node, &packed, why, sizeof why);
+
+    send_answer(link, st, why, kl_buf_bytes(&packed));
     kl_buf_wipe(&packed);
+}
+
+void kl_peer_prove_recoveries(struct kl_peer_link *link, struct kl_bytes nonce)
+{
+    const struct kl_peers_options *options = &link->peers->options;
+    struct kl_buf proofs = KL_BUF(KL_INTRODUCTION_MAX);
+    const enum kl_status st =
+        options->prove_recoveries == NULL || nonce.len != KL_RECOVERY_NONCE_LEN
+            ? KL_PROTOCOL
+            : options->prove_recoveries(options->ctx, link->node, nonce, &proofs);
+
+    send_answer(link, st, "", kl_buf_bytes(&proofs));
+    kl_buf_wipe(&proofs);
 }
 
 /* ---- the node that asks ---- */
@@ -40,6 +60,9 @@ struct ask {
     void *arg;
     uint64_t node;
     struct kl_assembler *assembler;
+    uint16_t group; /* The group id of the first frame. Its body follows. */
+    uint8_t request[KL_RECOVERY_NONCE_LEN + 8];
+    size_t request_len;
 };
 
 static void finish(struct ask *ask, struct kl_introduction_answer answer)
@@ -60,8 +83,10 @@ static void fail(struct ask *ask, enum kl_status status, const char *why)
 
 static void on_open(void *user, struct kl_conn *conn, uint64_t node)
 {
-    const struct kl_frame frame = {.type = KL_FRAME_PEER, .group = KL_PEER_INTRODUCTION_FRAMES};
     struct ask *ask = user;
+    const struct kl_frame frame = {.type = KL_FRAME_PEER,
+                                   .group = ask->group,
+                                   .body = kl_bytes_of(ask->request, ask->request_len)};
 
     ask->node = node;
     if (node == 0) {
@@ -144,8 +169,8 @@ static void on_close(void *user, struct kl_conn *conn, enum kl_status status, co
     ask_free(user);
 }
 
-enum kl_status kl_introduction_ask(struct kl_net *net, struct kl_tls *tls, const char *cluster,
-                                   const char *address, kl_introduction_fn done, void *arg)
+static enum kl_status dial(struct kl_net *net, struct kl_tls *tls, const char *cluster,
+                           const char *address, const struct ask *what)
 {
     static const struct kl_conn_handler handler = {on_open, on_frames, on_close};
     struct ask *ask = kl_calloc(1, sizeof *ask);
@@ -159,8 +184,7 @@ enum kl_status kl_introduction_ask(struct kl_net *net, struct kl_tls *tls, const
     if (ask == NULL) {
         return KL_NO_MEMORY;
     }
-    ask->done = done;
-    ask->arg = arg;
+    *ask = *what;
     st = kl_assembler_new(KL_INTRODUCTION_MAX, 1, &ask->assembler);
     st = st == KL_OK ? kl_conn_dial(net, tls, address, &options, &conn) : st;
     if (st != KL_OK) {
@@ -169,4 +193,28 @@ enum kl_status kl_introduction_ask(struct kl_net *net, struct kl_tls *tls, const
     }
     kl_conn_release(conn); /* The connection set keeps its own reference until on_close. */
     return KL_OK;
+}
+
+enum kl_status kl_introduction_ask(struct kl_net *net, struct kl_tls *tls, const char *cluster,
+                                   const char *address, kl_introduction_fn done, void *arg)
+{
+    const struct ask ask = {.done = done, .arg = arg, .group = KL_PEER_INTRODUCTION_FRAMES};
+
+    return dial(net, tls, cluster, address, &ask);
+}
+
+enum kl_status kl_peers_ask_recoveries(const struct kl_peers *peers, const char *address,
+                                       const uint8_t nonce[KL_RECOVERY_NONCE_LEN],
+                                       kl_introduction_fn done, void *arg)
+{
+    Kluis__Peer__Message message = KLUIS__PEER__MESSAGE__INIT;
+    struct ask ask = {.done = done, .arg = arg};
+    uint8_t copy[KL_RECOVERY_NONCE_LEN];
+
+    memcpy(copy, nonce, sizeof copy);
+    message.body_case = KLUIS__PEER__MESSAGE__BODY_RECOVERY_NONCE;
+    message.recovery_nonce = (ProtobufCBinaryData){sizeof copy, copy};
+    ask.request_len = kluis__peer__message__pack(&message, ask.request);
+    /* The connection can outlive peers->cluster, so it uses the caller's string. */
+    return dial(peers->options.net, peers->options.tls, peers->options.cluster, address, &ask);
 }

@@ -4,6 +4,8 @@
  * The exchange has a connection of its own, with mutual TLS. The first frame is an empty PEER frame
  * with the group id KL_PEER_INTRODUCTION_FRAMES. The member answers with a kluis.peer.Introduction
  * in such a frame, or rejects the connection as it would reject a handshake, and then closes it.
+ * A request for proof of recoveries differs only in its first frame, which is a kluis.peer.Message
+ * with recovery_nonce, and in the content of the answer (server/node/later_recovery.h).
  */
 #ifndef KL_INTRODUCTION_H
 #define KL_INTRODUCTION_H
@@ -18,7 +20,7 @@ struct kl_introduction_answer {
     bool refused;         /* The member rejected the request; otherwise the connection failed. */
     const char *why;      /* The reason for a status other than KL_OK. */
     uint64_t node;        /* The node id in the member's certificate; 0 if TLS failed. */
-    struct kl_bytes body; /* With KL_OK, the packed kluis.peer.Introduction. */
+    struct kl_bytes body; /* With KL_OK, the packed kluis.peer.Introduction or the proofs. */
 };
 typedef void (*kl_introduction_fn)(void *arg, const struct kl_introduction_answer *answer);
 
@@ -35,5 +37,13 @@ struct kl_peers;
  * name has not resolved yet. Thread-safe; never waits for DNS. */
 KL_MUST_USE enum kl_status kl_peers_resolve(struct kl_peers *peers, const char *address,
                                             size_t attempt, char out[KL_RESOLVED_TEXT_SIZE]);
+
+enum { KL_RECOVERY_NONCE_LEN = 32 };
+/* Asks for proof of the recoveries that a node knows, and otherwise works like
+ * kl_introduction_ask(). The caller must check which node has answered. */
+KL_MUST_USE enum kl_status kl_peers_ask_recoveries(const struct kl_peers *peers,
+                                                   const char *address,
+                                                   const uint8_t nonce[KL_RECOVERY_NONCE_LEN],
+                                                   kl_introduction_fn done, void *arg);
 
 #endif

@@ -74,7 +74,7 @@ struct kl_peer_refusal {
 bool kl_peers_outvoted(const struct kl_peer_stance *words, size_t n);
 
 struct kl_peers_options {
-    const char *cluster;
+    const char *cluster; /* Must stay valid until kl_net_free(). */
     uint64_t node_id;
     uint8_t data_uuid[KL_ID_LEN];
     const char *listen;                  /* The "host:port" on which to accept peer connections. */
@@ -109,6 +109,10 @@ struct kl_peers_options {
      * on an nng thread, and may be NULL. */
     enum kl_status (*introduce)(void *ctx, uint64_t node, struct kl_buf *out, char *why,
                                 size_t why_len);
+    /* Writes the answer to kl_peers_ask_recoveries() for `node`. It runs on an nng thread, and may
+     * be NULL. */
+    enum kl_status (*prove_recoveries)(void *ctx, uint64_t node, struct kl_bytes nonce,
+                                       struct kl_buf *out);
     /* The directory that holds the incarnation counters (server/peers/peers_incarnation.h); NULL
      * disables them. Borrowed during kl_peers_new(). */
     const char *data_dir;

@@ -279,8 +279,11 @@ void kl_peer_check_handshake(struct kl_peer_link *link, struct kl_bytes message)
     if (message.len <= KL_PEER_HELLO_MAX) {
         m = kluis__peer__message__unpack(&budget.allocator, message.len, message.ptr);
     }
-    if (m != NULL && m->body_case == KLUIS__PEER__MESSAGE__BODY_HELLO &&
-        check_fields(link, m->hello, &v) && check_data_directory(link, m->hello, &v)) {
+    if (m != NULL && m->body_case == KLUIS__PEER__MESSAGE__BODY_RECOVERY_NONCE && !link->dialed) {
+        kl_peer_prove_recoveries(link, kl_bytes_of(m->recovery_nonce.data, m->recovery_nonce.len));
+        ok = true;
+    } else if (m != NULL && m->body_case == KLUIS__PEER__MESSAGE__BODY_HELLO &&
+               check_fields(link, m->hello, &v) && check_data_directory(link, m->hello, &v)) {
         (void)pthread_mutex_lock(&peers->lock);
         link->instance = m->hello->instance;
         memcpy(link->uuid, m->hello->data_uuid.data, KL_ID_LEN);

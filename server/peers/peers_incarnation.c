@@ -275,7 +275,7 @@ void kl_incarnations_close(struct kl_incarnations *l)
     }
 }
 
-bool kl_incarnations_are_stored(const char *dir)
+bool kl_incarnations_peek(const char *dir, struct kl_incarnations *out)
 {
     struct kl_incarnations l = {.fd = -1};
     char path[PATH_LEN];
@@ -285,5 +285,6 @@ bool kl_incarnations_are_stored(const char *dir)
     l.fd = open(path, O_RDONLY | O_CLOEXEC);
     stored = l.fd >= 0 && load(&l) == KL_OK;
     kl_incarnations_close(&l);
+    *out = l;
     return stored;
 }

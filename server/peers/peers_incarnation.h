@@ -86,8 +86,8 @@ KL_MUST_USE enum kl_status kl_incarnations_open(const char *dir, uint32_t timeou
                                                 struct kl_incarnations *out, char *err,
                                                 size_t err_len);
 void kl_incarnations_close(struct kl_incarnations *l);
-/* Returns true if DIR/lives has a valid slot. It changes nothing. */
-bool kl_incarnations_are_stored(const char *dir);
+/* Reads DIR/lives without changing it or keeping it open. Returns true if it has a valid slot. */
+bool kl_incarnations_peek(const char *dir, struct kl_incarnations *out);
 
 /* Returns the remembered entry of a node, or NULL if there is none. */
 const struct kl_incarnation *kl_incarnations_of(const struct kl_incarnations *l, uint64_t node);

@@ -177,6 +177,8 @@ void kl_peer_pong(struct kl_peer_link *link, uint32_t probe);
 /* introduction.c */
 /* Answers a request for an introduction, and ends the link. */
 void kl_peer_introduce(struct kl_peer_link *link);
+/* Answers a request for proof of recoveries, and ends the link. */
+void kl_peer_prove_recoveries(struct kl_peer_link *link, struct kl_bytes nonce);
 
 /* peers_refusal.c */
 void kl_peer_refuse(struct kl_peer_link *link, enum kl_status status, const char *why);

@@ -8,7 +8,9 @@
 #include "server/core/entry.h"
 #include "server/node/datadir.h"
 #include "server/node/node.h"
+#include "server/node/recoveries.h"
 #include "server/node/tasks/copies.h"
+#include "server/node/tasks/seal_manager.h"
 #include "server/recover/arguments.h"
 #include "server/recover/recover_files.h"
 #include "server/recover/recover_plan.h"
@@ -36,6 +38,9 @@ static const char usage[] =
     "      Shows whether to continue from this node and what may be lost. Changes nothing.\n"
     "  ... --accept-data-loss\n"
     "      Makes this node the only voter of each of its groups that has lost its majority.\n"
+    "  kluisd recover --config FILE --override RECOVERY\n"
+    "      Lets this stopped node ignore one mistaken recovery. Needs the seal: the configured\n"
+    "      file or HSM, or shares on standard input. Stop the recovered nodes first.\n"
     "\n"
     "Every voter must be this node, a stopped survivor with a report, or listed in --lost.\n"
     "Never start a lost node with its old data directory: the other nodes reject it. Bring it\n"
@@ -50,7 +55,7 @@ static const char usage[] =
     "those logs back undoes the recovery. The node deletes the copies when it starts.\n";
 
 struct recovery {
-    const char *config_path, *lost_text, *reports_text, *groups_text;
+    const char *config_path, *lost_text, *reports_text, *groups_text, *override_text;
     bool report, accept;
     struct kl_config *config;
     struct kl_datadir data;
@@ -60,6 +65,9 @@ struct recovery {
     struct kl_recover_ids lost, groups;
     struct kl_recover_case kase;
     struct kl_recover_verdict verdicts[KL_GROUPS_MAX];
+    struct kl_recoveries recoveries;
+    struct kl_recovery_record record; /* The record of this recovery. */
+    bool named[KL_GROUPS_MAX]; /* Indexed like lost.ids: the record has a directory of that node. */
     char err[ERR_LEN];
 };
 
@@ -78,6 +86,7 @@ enum option_id {
     OPT_LOST,
     OPT_GROUPS,
     OPT_ACCEPT,
+    OPT_OVERRIDE,
     OPT_HELP
 };
 
@@ -88,6 +97,7 @@ static const struct option options[] = {
     {"lost", required_argument, NULL, OPT_LOST},
     {"groups", required_argument, NULL, OPT_GROUPS},
     {"accept-data-loss", no_argument, NULL, OPT_ACCEPT},
+    {"override", required_argument, NULL, OPT_OVERRIDE},
     {"help", no_argument, NULL, OPT_HELP},
     {NULL, 0, NULL, 0},
 };
@@ -117,6 +127,9 @@ static int take_options(struct recovery *r, int argc, char **argv)
         case OPT_ACCEPT:
             r->accept = true;
             break;
+        case OPT_OVERRIDE:
+            r->override_text = optarg;
+            break;
         case OPT_HELP:
             (void)fputs(usage, stdout);
             return KL_EXIT_OK;
@@ -132,6 +145,10 @@ static int take_options(struct recovery *r, int argc, char **argv)
     if (r->config_path == NULL) {
         return fail(KL_EXIT_USAGE, "--config FILE is required\n"
                                    "Try 'kluisd recover --help'.");
+    }
+    if (r->override_text != NULL && (r->lost_text != NULL || r->reports_text != NULL ||
+                                     r->groups_text != NULL || r->report || r->accept)) {
+        return fail(KL_EXIT_USAGE, "--override can be combined only with --config");
     }
     if (r->lost_text == NULL && (r->accept || r->groups_text != NULL)) {
         return fail(KL_EXIT_USAGE,
@@ -396,6 +413,170 @@ static int judge(struct recovery *r)
     return code;
 }
 
+/* ---- the record that stops the lost nodes (server/node/later_recovery.h) ---- */
+
+static struct kl_named_directory own_directory(const struct recovery *r)
+{
+    return kl_directory_name(r->own.node, r->data.uuid);
+}
+
+static enum kl_status read_metadata(struct recovery *r,
+                                    enum kl_status (*fn)(void *arg, const struct kl_view *view),
+                                    void *arg)
+{
+    char dir[PATH_LEN];
+
+    (void)snprintf(dir, sizeof dir, "%s/g0", r->config->data_dir);
+    return kl_offline_read(dir, fn, arg, r->err, sizeof r->err);
+}
+
+/* Returns true if the node has a replica of a group that is taken over. Every node has one of the
+ * metadata group. */
+static bool loses_a_group(const struct recovery *r, uint64_t node)
+{
+    for (size_t i = 0; i < r->own.groups_n; i++) {
+        const struct kl_recover_group *g = &r->own.groups[i];
+
+        for (size_t k = 0; r->verdicts[i].what == KL_RECOVER_TAKE && k < g->log.members_n; k++) {
+            if (g->id == 0 || g->log.members[k].node_id == node) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+static enum kl_status give_up_registered(void *arg, const struct kl_view *metadata)
+{
+    struct recovery *r = arg;
+
+    for (size_t i = 0; i < r->lost.n; i++) {
+        const uint64_t id = r->lost.ids[i];
+        Kluis__Store__NodeRecord *node = NULL;
+
+        r->named[i] = loses_a_group(r, id) && kl_core_node(metadata, NULL, id, &node) == KL_OK &&
+                      node->data_uuid.len == KL_ID_LEN &&
+                      kl_recovery_give_up(&r->record, kl_directory_name(id, node->data_uuid.data));
+        kl_pb_wipe_free((ProtobufCMessage *)node, &kl_pb_allocator);
+    }
+    return KL_OK;
+}
+
+/* Names the directories of the lost nodes. The store can be behind or unreadable, so the last
+ * handshakes count too. A directory that stays unknown must not prevent the recovery. */
+static void give_up_lost(struct recovery *r)
+{
+    (void)read_metadata(r, give_up_registered, r);
+    for (size_t i = 0; i < r->lost.n; i++) {
+        const uint64_t id = r->lost.ids[i];
+
+        if (loses_a_group(r, id) &&
+            !kl_recovery_give_up_last_met(&r->record, r->config->data_dir, id) && !r->named[i]) {
+            (void)printf("warning: the data directory of node %llu is not known here, so it will "
+                         "not stop automatically if it returns\n",
+                         (unsigned long long)id);
+        }
+    }
+}
+
+static enum kl_status write_record(struct recovery *r)
+{
+    const enum kl_status st = kl_real_entropy.fill(kl_real_entropy.ctx, r->record.id, KL_ID_LEN);
+
+    if (st != KL_OK) {
+        (void)snprintf(r->err, sizeof r->err, "cannot get random bytes from the operating system");
+        return st;
+    }
+    kl_put_be64(r->record.time_ms, kl_clock_wall_ms(&kl_real_clock));
+    r->record.survivor = own_directory(r);
+    for (size_t i = 0; i < r->own.groups_n; i++) {
+        const uint16_t group = r->own.groups[i].id;
+
+        if (r->verdicts[i].what == KL_RECOVER_TAKE) {
+            /* An earlier run for this group must have been interrupted or undone. */
+            kl_recoveries_undo(&r->recoveries, group);
+            r->record.groups[group / 8] |= (uint8_t)(1u << group % 8);
+        }
+    }
+    give_up_lost(r);
+    kl_recoveries_add(&r->recoveries, &r->record, KL_RECOVERY_PENDING);
+    return kl_recoveries_write(r->config->data_dir, &r->recoveries, r->err, sizeof r->err);
+}
+
+/* ---- overriding a recovery ---- */
+
+static enum kl_status read_keyring(void *out, const struct kl_view *metadata)
+{
+    return kl_core_keyring(metadata, NULL, out);
+}
+
+/* Checks that the operator has the seal that opens this node's keyring. */
+static enum kl_status check_seal(struct recovery *r)
+{
+    Kluis__Store__KeyringRecord *keyring = NULL;
+    struct kl_seal *seal = NULL;
+    enum kl_status st = read_metadata(r, read_keyring, (void *)&keyring);
+
+    (void)kl_crypto_harden();
+    if (st == KL_OK) {
+        st = kl_seal_obtain(kl_keyring_provider(keyring), r->config, kl_keyring_label(keyring),
+                            &seal, r->err, sizeof r->err);
+    }
+    if (st == KL_OK && !kl_keyring_is_under(keyring, seal)) {
+        (void)snprintf(r->err, sizeof r->err,
+                       "the seal does not open this node's keyring; provide the seal with which "
+                       "the node last ran");
+        st = KL_FORBIDDEN;
+    }
+    kl_seal_free(seal);
+    kl_pb_wipe_free((ProtobufCMessage *)keyring, &kl_pb_allocator);
+    return st;
+}
+
+static int override(struct recovery *r)
+{
+    const struct kl_named_directory own = own_directory(r);
+    struct kl_known_recovery *known;
+    uint8_t id[KL_ID_LEN];
+
+    if (kl_hex_decode(r->override_text, id, sizeof id) != KL_OK) {
+        return fail(KL_EXIT_USAGE, "--override needs the 32 hex digits of a recovery's id; kluisd "
+                                   "--check prints them on a node that was given up");
+    }
+    known = kl_recoveries_find(&r->recoveries, id);
+    if (known == NULL) {
+        return fail(
+            KL_EXIT_REFUSED,
+            "this node does not know that recovery; check the id, or start the node as it is");
+    }
+    if (memcmp(&known->record.survivor, &own, sizeof own) == 0) {
+        return fail(KL_EXIT_REFUSED, "that recovery has rewritten this data directory; override it "
+                                     "on the nodes that it gave up, and then replace this node");
+    }
+    if (check_seal(r) != KL_OK) {
+        return fail(KL_EXIT_REFUSED, r->err);
+    }
+    known->state = KL_RECOVERY_OVERRIDDEN;
+    if (kl_recoveries_write(r->config->data_dir, &r->recoveries, r->err, sizeof r->err) != KL_OK) {
+        return fail(KL_EXIT_FATAL, r->err);
+    }
+    if (kl_node_audit_offline(r->config, "kluisd/OverrideRecovery", r->override_text, KL_OK, r->err,
+                              sizeof r->err) != KL_OK) {
+        (void)fprintf(stderr,
+                      "kluisd recover: the override could not be recorded in the audit log: %s\n",
+                      r->err);
+    }
+    (void)printf("done: this node ignores recovery %s\n", r->override_text);
+    if (kl_recoveries_check(&r->recoveries, own, r->err, sizeof r->err) != KL_OK) {
+        (void)printf("  another recovery still applies: %s\n", r->err);
+    } else {
+        (void)printf(
+            "  next: make sure that the recovered nodes are stopped, start this node, and\n"
+            "        replace them; the writes that only they have are lost\n");
+    }
+    return KL_EXIT_OK;
+}
+
 /* ---- carrying out the plan ---- */
 
 static enum kl_status add_fence(uint64_t node, struct kl_buf *entry)
@@ -506,6 +687,7 @@ static int act(struct recovery *r)
     char kept[PATH_LEN];
     enum kl_status st = copy_logs(r, kept);
 
+    st = st == KL_OK ? write_record(r) : st;
     if (st != KL_OK) {
         return fail(KL_EXIT_FATAL, r->err);
     }
@@ -566,6 +748,13 @@ static int run(struct recovery *r)
     if (r->report) {
         return print_report(r);
     }
+    if (r->override_text != NULL) {
+        return override(r);
+    }
+    if (r->lost_text != NULL &&
+        kl_recoveries_check(&r->recoveries, own_directory(r), r->err, sizeof r->err) != KL_OK) {
+        return fail(KL_EXIT_REFUSED, r->err);
+    }
     print_groups(r);
     if (r->lost_text == NULL) {
         return r->others_n == 0 ? KL_EXIT_OK : print_furthest(r);
@@ -602,6 +791,9 @@ static int open_all(struct recovery *r)
     }
     if (st == KL_OK) {
         st = read_groups(r);
+    }
+    if (st == KL_OK) {
+        st = kl_recoveries_read(r->config->data_dir, &r->recoveries, r->err, sizeof r->err);
     }
     if (st != KL_OK) {
         return fail(st == KL_CORRUPT ? KL_EXIT_CORRUPT : KL_EXIT_DATA_DIR, r->err);

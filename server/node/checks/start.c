@@ -3,6 +3,7 @@
 
 #include "common/alloc.h"
 #include "server/node/node_parts.h"
+#include "server/node/recoveries.h"
 #include "server/peers/peers_incarnation.h"
 
 #include <sys/stat.h>
@@ -53,6 +54,16 @@ static enum kl_status check_credentials(const struct kl_config *config,
     return st;
 }
 
+static enum kl_status check_recoveries(const struct kl_config *c, const struct kl_datadir *data,
+                                       char why[KL_START_WHY_LEN])
+{
+    const struct kl_named_directory own = kl_directory_name(kl_config_self(c)->id, data->uuid);
+    struct kl_recoveries list;
+    const enum kl_status st = kl_recoveries_read(c->data_dir, &list, why, KL_START_WHY_LEN);
+
+    return st == KL_OK ? kl_recoveries_check(&list, own, why, KL_START_WHY_LEN) : st;
+}
+
 static enum kl_status check_data(const struct kl_config *c, bool demanded,
                                  char why[KL_START_WHY_LEN])
 {
@@ -63,6 +74,7 @@ static enum kl_status check_data(const struct kl_config *c, bool demanded,
 
     if (st == KL_OK) {
         st = kl_datadir_check(c->data_dir, &data, why, KL_START_WHY_LEN);
+        st = st == KL_OK ? check_recoveries(c, &data, why) : st;
     } else if (demanded) {
         memcpy(why, error, sizeof error);
     } else {
@@ -75,8 +87,10 @@ static enum kl_status check_data(const struct kl_config *c, bool demanded,
 static enum kl_status check_counter(const struct kl_config *c, bool demanded,
                                     char why[KL_START_WHY_LEN])
 {
+    struct kl_incarnations stored;
+
     if ((!demanded && !kl_needed_seal_read(c->data_dir).known) ||
-        kl_incarnations_are_stored(c->data_dir)) {
+        kl_incarnations_peek(c->data_dir, &stored)) {
         return KL_OK;
     }
     (void)snprintf(why, KL_START_WHY_LEN,

@@ -533,6 +533,30 @@ enum kl_status kl_offline_inspect(const char *dir, uint64_t node_id, struct kl_o
     return st;
 }
 
+enum kl_status kl_offline_read(const char *dir,
+                               enum kl_status (*fn)(void *arg, const struct kl_view *view),
+                               void *arg, char *err, size_t err_len)
+{
+    struct kl_kv_view store = {NULL, NULL};
+    char copy[PATH_LEN];
+    char path[PATH_LEN + sizeof "/state"];
+    enum kl_status st;
+
+    (void)snprintf(copy, sizeof copy, "%s/look", dir);
+    (void)snprintf(path, sizeof path, "%s/state", copy);
+    st = copy_make(dir, copy, err, err_len);
+    st = st == KL_OK ? kl_kv_leveldb_open(path, CACHE_BYTES, &store.kv, err, err_len) : st;
+    if (st == KL_OK) {
+        const struct kl_view view = kl_kv_view(&store);
+
+        st = fn(arg, &view);
+        (void)snprintf(err, err_len, "%s/state: %s", dir, kl_status_info(st)->text);
+        kl_kv_close(store.kv);
+    }
+    copy_remove(copy);
+    return st;
+}
+
 void kl_offline_tidy(const char *dir)
 {
     char copy[PATH_LEN];

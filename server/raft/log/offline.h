@@ -58,6 +58,12 @@ struct kl_offline_terms kl_offline_terms_of_state(const struct kl_offline_log *l
 KL_MUST_USE enum kl_status kl_offline_inspect(const char *dir, uint64_t node_id,
                                               struct kl_offline_log *out, char *err,
                                               size_t err_len);
+/* Calls fn with a view of such a copy of the store, and returns its result. Otherwise it fails like
+ * kl_offline_inspect(). */
+struct kl_view;
+KL_MUST_USE enum kl_status
+kl_offline_read(const char *dir, enum kl_status (*fn)(void *arg, const struct kl_view *view),
+                void *arg, char *err, size_t err_len);
 /* Removes a temporary copy left by a killed process. Its hard links would keep tables with purged
  * records on the disk. */
 void kl_offline_tidy(const char *dir);
