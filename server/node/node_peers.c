@@ -267,16 +267,16 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
     if (!is_heard(node, from)) {
         return;
     }
+    if (group == KL_NODE_RECOVERY_FRAMES) {
+        kl_later_recovery_hear_report(node, from, message);
+        return;
+    }
     if (group == KL_NODE_SEALED_FRAMES) {
         hear_sealed(node, from, message);
         return;
     }
     if (group == KL_NODE_FITNESS_FRAMES) {
         kl_fitness_receive(node->fitness, from, message, kl_real_clock.mono_us(kl_real_clock.ctx));
-        return;
-    }
-    if (group == KL_NODE_RECOVERY_FRAMES) {
-        kl_later_recovery_hear_report(node, from, message);
         return;
     }
     if (group == KL_NODE_CLOCK_FRAMES) {
