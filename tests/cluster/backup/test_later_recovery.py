@@ -9,9 +9,14 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import NODES, PATIENCE_S, Cluster, free_ports, until  # noqa: E402
+from three_nodes import NODES, PATIENCE_S, Cluster, free_ports, run, until  # noqa: E402
 
 USAGE, CHECK, CORRUPT, GIVEN_UP, REFUSED = 2, 3, 5, 8, 9
+
+
+def copy_tree(source, target):
+    """Skips the zeros of the reserved space, which is most of a data directory."""
+    run("cp", "-a", "--sparse=always", str(source), target)
 
 
 class Recovering(Cluster):
@@ -24,7 +29,7 @@ class Recovering(Cluster):
     def put_back(self, *nodes):
         for n in nodes:
             shutil.rmtree(f"data-{n}")
-            shutil.copytree(f"saved-{n}", f"data-{n}")
+            copy_tree(f"saved-{n}", f"data-{n}")
             Path(f"n{n}.log").write_text("")
 
     def launch(self, *nodes):
@@ -134,7 +139,7 @@ def another_seal_proves_nothing(c):
 
 def rehearsal_stops_nothing(c):
     """A copy of n1 has the real certificate and seal, and dials the real nodes from another address."""
-    shutil.copytree("data-1", "data-copy")
+    copy_tree("data-1", "data-copy")
     Path("ncopy.conf").write_text(Path("n1.conf").read_text().replace(
         "data_dir = data-1", f"data_dir = data-copy\nlisten_peer = 127.0.0.1:{free_ports(1)[0]}"))
     c.offline("copy", "recover --lost 2,3 --accept-data-loss")
@@ -151,7 +156,7 @@ def undone_recovery_stops_nothing(c):
     c.recover(1)
     for copy in Path("data-1").glob("recover-*/g*"):
         shutil.rmtree(f"data-1/{copy.name}/log")
-        shutil.copytree(copy / "log", f"data-1/{copy.name}/log")
+        copy_tree(copy / "log", f"data-1/{copy.name}/log")
     c.serve(1, 2)
 
 
@@ -183,7 +188,7 @@ with Recovering(*sys.argv[1:]) as cluster:
         cluster.processes[node].terminate()
     for node in NODES:
         cluster.processes[node].wait()
-        shutil.copytree(f"data-{node}", f"saved-{node}")
+        copy_tree(f"data-{node}", f"saved-{node}")
     for case in (stops_remembers_and_overrides, replaced_node_proves_after_a_reseal, another_seal_proves_nothing,
                  rehearsal_stops_nothing, undone_recovery_stops_nothing, vault_group_alone,
                  later_of_two_rivals_continues):
