@@ -105,7 +105,7 @@ foreach(script
     access/access_report access/containment access/firewall access/issuers access/removed_credential
     access/revoked_tokens
     audit/audit_history audit/audit_repeats audit/audit_search
-    backup/archive backup/archive_model
+    backup/archive backup/archive_model backup/later_recovery
     backup/backup_status backup/last_copy backup/lost_reseal backup/names backup/rebuild backup/restores
     backup/rollback backup/rollback_model
     certificates/ca_change certificates/certificate_chains certificates/revocation certificates/revocation_model
