@@ -2,11 +2,16 @@
  * Accepts connections. kluis runs its own accept loop because nng's stops permanently after some
  * errors. This loop always accepts again: at once after a success, or at the next tick after a
  * failure or while the listener is full.
+ *
+ * HTTPS always uses the sockets of web_poller.c. RPC and peers use nng, unless nng refuses an
+ * address of this machine (socket.h).
  */
 #include "common/net/nng_transport.h"
 
 #include "common/alloc.h"
 
+#include <netdb.h>
+#include <netinet/in.h>
 #include <stdio.h>
 #include <sys/resource.h>
 
@@ -131,12 +136,58 @@ static void on_accept(void *arg)
     (void)pthread_mutex_unlock(&net->lock);
 }
 
-static int listen_with_nng(struct kl_listener *listener)
+/* Finds the address at which to listen, by the same rules as nng: a name means its first address,
+ * and "*" the first wildcard. *zone is the interface of a link-local address. */
+static bool resolve(const char *host, struct kl_ip *ip, uint32_t *zone)
 {
-    const struct kl_acceptor *a = listener->acceptor;
+    const struct addrinfo hints = {.ai_flags = AI_ADDRCONFIG | AI_PASSIVE,
+                                   .ai_socktype = SOCK_STREAM};
+    struct addrinfo *found;
+
+    if (getaddrinfo(strcmp(host, "*") == 0 ? NULL : host, "0", &hints, &found) != 0) {
+        return false;
+    }
+    *ip = kl_socket_ip_of(found->ai_addr);
+    if (found->ai_family == AF_INET6) {
+        *zone = ((const struct sockaddr_in6 *)(const void *)found->ai_addr)->sin6_scope_id;
+    }
+    freeaddrinfo(found);
+    return true;
+}
+
+/* The next two functions listen at listener->port, update it, and return an nng error. */
+
+static int listen_with_socket(struct kl_listener *listener, struct kl_poller *poller,
+                              const char *host)
+{
+    struct kl_ip ip;
+    uint32_t zone = 0;
+
+    if (poller == NULL) {
+        return NNG_ENOMEM;
+    }
+    if (!resolve(host, &ip, &zone) && !kl_address_local(host, false, &ip) &&
+        !kl_address_local(host, true, &ip)) {
+        return NNG_EADDRINVAL;
+    }
+    return kl_nng_error(
+        kl_socket_listen(poller, &ip, zone, &listener->port, &listener->acceptor->socket));
+}
+
+static int listen_with_nng(struct kl_listener *listener, const char *host)
+{
+    struct kl_acceptor *a = listener->acceptor;
+    char url[KL_NET_HOST_MAX + 32];
     int bound = 0;
     int rv;
 
+    (void)snprintf(url, sizeof url, strchr(host, ':') != NULL ? "tcp://[%s]:%u" : "tcp://%s:%u",
+                   host, (unsigned)listener->port);
+    rv = nng_stream_listener_alloc(&a->nng, url);
+    if (rv != 0) {
+        return kl_nng_unresolved(rv) ? listen_with_socket(listener, listener->net->poller, host)
+                                     : rv;
+    }
     (void)nng_stream_listener_set_bool(a->nng, NNG_OPT_TCP_NODELAY, true);
     (void)nng_stream_listener_set_bool(a->nng, NNG_OPT_TCP_KEEPALIVE, true);
     rv = nng_stream_listener_listen(a->nng);
@@ -147,41 +198,19 @@ static int listen_with_nng(struct kl_listener *listener)
     return rv;
 }
 
-static int listen_with_socket(struct kl_listener *listener, struct kl_poller *poller,
-                              const struct kl_ip *ip, uint16_t port)
-{
-    if (poller == NULL) {
-        return NNG_ENOMEM;
-    }
-    listener->port = port;
-    return kl_nng_error(kl_socket_listen(poller, ip, &listener->port, &listener->acceptor->socket));
-}
-
 static enum kl_status start(struct kl_listener *listener, const char *address, char *err,
                             size_t err_len)
 {
-    struct kl_acceptor *a = listener->acceptor;
     char host[KL_NET_HOST_MAX + 1];
-    char url[KL_NET_HOST_MAX + 32];
-    uint16_t port;
-    bool v6;
-    struct kl_ip ip;
     int rv;
 
-    if (kl_address_split(address, host, &port) != KL_OK) {
+    if (kl_address_split(address, host, &listener->port) != KL_OK) {
         (void)snprintf(err, err_len, "%s is not an address of the form HOST:PORT", address);
         return KL_INVALID_ARGUMENT;
     }
-    (void)kl_address_literal(host, &v6);
-    (void)snprintf(url, sizeof url, v6 ? "tcp://[%s]:%u" : "tcp://%s:%u", host, (unsigned)port);
-    if (kl_tls_role(listener->tls) == KL_TLS_WEB && kl_ip_parse(kl_bytes_str(host), &ip) == KL_OK) {
-        rv = listen_with_socket(listener, kl_web_poller_start(listener->net), &ip, port);
-    } else if ((rv = nng_stream_listener_alloc(&a->nng, url)) == 0) {
-        rv = listen_with_nng(listener);
-    } else if (kl_nng_unresolved(rv) &&
-               (kl_address_local(host, false, &ip) || kl_address_local(host, true, &ip))) {
-        rv = listen_with_socket(listener, listener->net->poller, &ip, port);
-    }
+    rv = kl_tls_role(listener->tls) == KL_TLS_WEB
+             ? listen_with_socket(listener, kl_web_poller_start(listener->net), host)
+             : listen_with_nng(listener, host);
     if (rv != 0) {
         (void)snprintf(err, err_len, "cannot listen on %s: %s", address, nng_strerror(rv));
         return KL_IO;

@@ -328,8 +328,8 @@ static int abandon(int fd)
     return rv;
 }
 
-int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint16_t *port,
-                     struct kl_socket **out)
+int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint32_t zone,
+                     uint16_t *port, struct kl_socket **out)
 {
     union address at;
     socklen_t len;
@@ -337,6 +337,9 @@ int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint16_t 
 
     if (fd < 0) {
         return errno;
+    }
+    if (at.any.sa_family == AF_INET6) {
+        at.v6.sin6_scope_id = zone;
     }
     enable(fd, SOL_SOCKET, SO_REUSEADDR);
     if (bind(fd, &at.any, len) != 0 || listen(fd, SOMAXCONN) != 0 ||

@@ -45,9 +45,10 @@ void kl_poller_wake(struct kl_poller *poller);
  * no system call, because shutdown() and epoll_ctl() would act on the parent too. */
 void kl_poller_abandon(struct kl_poller *poller);
 
-/* Opens a listening socket. If *port is 0, it receives the port that the kernel chose. */
-int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint16_t *port,
-                     struct kl_socket **out);
+/* Opens a listening socket. If *port is 0, it receives the port that the kernel chose. `zone`
+ * is the interface of a link-local IPv6 address, and otherwise 0. */
+int kl_socket_listen(struct kl_poller *poller, const struct kl_ip *ip, uint32_t zone,
+                     uint16_t *port, struct kl_socket **out);
 /* Waits for a connection. After success, pass the count to kl_socket_accepted(). */
 void kl_socket_accept(struct kl_socket *listener, struct kl_socket_done done);
 /* Returns the connection of a completed accept, or NULL if resources ran out and it was closed. */

@@ -76,6 +76,26 @@ TEST(socket, errors_name_their_cause)
     fixture_done(&f);
 }
 
+/* Only the HTTPS path starts the web poller. */
+TEST(socket, https_has_one_path_for_every_spelling)
+{
+    static const char *const addresses[] = {"127.0.0.1:0", "0.0.0.0:0", "LocalHost:0", "*:0"};
+    const struct kl_listener_options options = {.conn = {.handler = &watch_handler}};
+    struct kl_tls *tls = fixture_tls(KL_TLS_WEB, CERT_SERVER);
+
+    for (size_t i = 0; i < sizeof addresses / sizeof addresses[0]; i++) {
+        struct kl_listener *listener;
+        struct kl_net *net;
+        char err[256];
+
+        CHECK_OK(kl_net_new(&net));
+        CHECK_OK(kl_listener_new(net, tls, addresses[i], &options, &listener, err, sizeof err));
+        CHECK(net->web != NULL && kl_listener_port(listener) != 0);
+        kl_net_free(net);
+    }
+    kl_tls_free(tls);
+}
+
 /* Connections end at every stage of the dial and the handshake, and leave no descriptor behind. */
 TEST(socket, closes_at_any_moment)
 {
