@@ -70,6 +70,7 @@ enum kl_status kl_conn_new(struct kl_net *net, struct kl_tls *tls,
     kl_tls_retain(tls);
     conn->handler = options->handler;
     conn->on_bytes = options->on_bytes;
+    conn->on_input_end = options->on_input_end;
     conn->plain_answer = options->plain_answer;
     conn->user = options->user;
     conn->expect_node = options->expect_node;

@@ -128,6 +128,7 @@ struct kl_conn {
     size_t out_max;
     unsigned idle_ms;
     size_t (*on_bytes)(void *user, struct kl_conn *conn, struct kl_bytes in);
+    void (*on_input_end)(void *user, struct kl_conn *conn);
     const char *plain_answer;
     bool accepted;
     bool throttles; /* True if reading pauses while the queued output exceeds KL_CONN_OUT_SOFT. */
@@ -168,6 +169,8 @@ struct kl_conn {
     bool reading, pumping, writing;
     bool heard; /* True if input has arrived since the last write began. */
     bool throttled;
+    /* With on_input_end: TLS or TCP has reported the end of the input, and TCP has done so. */
+    bool input_ended, stream_ended;
     bool draining, shutdown_sent, lingering;
     unsigned corks;
     unsigned pauses;       /* Number of outstanding kl_conn_pause() calls. */

@@ -181,6 +181,10 @@ static void decrypt(struct kl_conn *conn)
         case SSL_ERROR_WANT_READ:
             return;
         case SSL_ERROR_ZERO_RETURN:
+            if (conn->on_input_end != NULL) {
+                conn->input_ended = true;
+                return;
+            }
             kl_conn_fail_locked(conn, KL_CLOSED,
                                 conn->draining ? "the connection was closed by this side"
                                                : "the connection was closed by the other side");
@@ -338,27 +342,71 @@ uint64_t kl_conn_silent_ms(const struct kl_conn *conn)
     return now_ms > heard_ms ? now_ms - heard_ms : 0;
 }
 
+/*
+ * Reports the end of the input to the handler, without holding the lock.
+ *
+ * A client that has left looks like one that only waits for its response, until it answers some
+ * output with a reset. A key update is output that the client's application does not see. TLS 1.2
+ * has none, so there the reset comes only after the next response.
+ */
+static void end_input(struct kl_conn *conn)
+{
+    conn->pumping = true;
+    kl_conn_unlock(conn);
+    conn->on_input_end(conn->user, conn);
+    kl_conn_lock(conn);
+    conn->pumping = false;
+    if (conn->state == KL_CONN_OPEN && !conn->draining) {
+        if (SSL_key_update(conn->ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1) {
+            (void)SSL_do_handshake(conn->ssl);
+        }
+        ERR_clear_error();
+    }
+    kl_conn_flush_locked(conn);
+}
+
+static void read_failed(struct kl_conn *conn, const char *error)
+{
+    if (conn->on_input_end != NULL && conn->state == KL_CONN_OPEN && !conn->stream_ended) {
+        /* The next read fails as soon as the client cannot receive either (socket.h). */
+        conn->input_ended = conn->stream_ended = true;
+        return;
+    }
+    kl_conn_fail_locked(conn, KL_CLOSED,
+                        conn->draining ? "the connection was closed by this side"
+                        : conn->state == KL_CONN_HANDSHAKE
+                            ? "the connection was closed during the TLS handshake"
+                            : error);
+}
+
+static void read_succeeded(struct kl_conn *conn, size_t count)
+{
+    conn->raw_len += count;
+    conn->heard = true;
+    conn->active_ms = kl_net_now_ms();
+    atomic_store_explicit(&conn->heard_ms, conn->active_ms, memory_order_relaxed);
+    if (conn->state != KL_CONN_DYING && !conn->input_ended) {
+        pump(conn);
+    }
+}
+
 void kl_conn_on_read(struct kl_conn *conn, const char *error, size_t count)
 {
+    bool had_ended;
+
     kl_conn_lock(conn);
     conn->reading = false;
     if (conn->state == KL_CONN_CLOSED) {
         goto out;
     }
+    had_ended = conn->input_ended;
     if (error != NULL) {
-        kl_conn_fail_locked(conn, KL_CLOSED,
-                            conn->draining ? "the connection was closed by this side"
-                            : conn->state == KL_CONN_HANDSHAKE
-                                ? "the connection was closed during the TLS handshake"
-                                : error);
-        goto out;
+        read_failed(conn, error);
+    } else {
+        read_succeeded(conn, count);
     }
-    conn->raw_len += count;
-    conn->heard = true;
-    conn->active_ms = kl_net_now_ms();
-    atomic_store_explicit(&conn->heard_ms, conn->active_ms, memory_order_relaxed);
-    if (conn->state != KL_CONN_DYING) {
-        pump(conn);
+    if (conn->input_ended && !had_ended && conn->state == KL_CONN_OPEN) {
+        end_input(conn);
     }
     if (conn->throttles && atomic_load(&conn->queued) > kl_conn_soft(conn)) {
         conn->throttled = true; /* kl_conn_on_write() resumes reading once the queue has shrunk. */

@@ -137,6 +137,12 @@ struct kl_conn_options {
      * that time restarts after every KL_FRAME_BODY_MAX bytes.
      */
     size_t (*on_bytes)(void *user, struct kl_conn *conn, struct kl_bytes in);
+    /*
+     * Called once, after the last on_bytes, when the client of a KL_TLS_WEB listener has closed its
+     * sending side. The handler can still send, and must then call kl_conn_drain(). If this is
+     * NULL, the end of the input closes the connection.
+     */
+    void (*on_input_end)(void *user, struct kl_conn *conn);
     /* A static response that an accepted client receives before the close if it sends HTTP without
      * TLS, or NULL. */
     const char *plain_answer;

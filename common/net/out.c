@@ -187,6 +187,9 @@ static void end_drain(struct kl_conn *conn)
         conn->lingering = true;
         conn->linger_ms = kl_net_now_ms();
     }
+    if (conn->lingering && conn->input_ended) {
+        kl_conn_fail_locked(conn, KL_CLOSED, "the connection was closed by both sides");
+    }
 }
 
 void kl_conn_flush_locked(struct kl_conn *conn)

@@ -40,6 +40,8 @@ struct kl_socket {
     bool closed;
     bool drained; /* A receive has emptied the socket, and no event has come since. */
     bool ending;  /* The peer has closed or failed. No further event will report that. */
+    bool ended;   /* A receive has reported KL_SOCKET_END. */
+    bool broken;  /* The connection has ended in both directions. */
     struct operation in, out;
 };
 
@@ -105,7 +107,7 @@ static void attempt(struct kl_socket *s, struct operation *op)
         return;
     }
     if (!s->closed) {
-        if (op->kind == RECV && s->drained && !s->ending) {
+        if (op->kind == RECV && (s->ended ? !s->broken : s->drained && !s->ending)) {
             return;
         }
         n = perform(s->fd, op);
@@ -115,6 +117,7 @@ static void attempt(struct kl_socket *s, struct operation *op)
         error = n < 0 ? errno : n == 0 && op->kind == RECV ? KL_SOCKET_END : 0;
         if (op->kind == RECV) {
             s->drained = n > 0 && (size_t)n < op->len;
+            s->ended = n == 0;
         }
     }
     op->done.fn = NULL;
@@ -138,6 +141,7 @@ static void advance(struct kl_socket *s, uint32_t events, bool closing)
     s->closed = s->closed || closing;
     s->drained = false;
     s->ending = s->ending || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
+    s->broken = s->broken || (events & (EPOLLHUP | EPOLLERR)) != 0;
     attempt(s, &s->in);
     attempt(s, &s->out);
     (void)pthread_mutex_unlock(&s->lock);

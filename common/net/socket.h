@@ -57,7 +57,8 @@ struct kl_socket *kl_socket_accepted(struct kl_socket *listener, size_t count);
 int kl_socket_connect(struct kl_poller *poller, const struct kl_ip *ip, uint16_t port,
                       struct kl_socket_done done, struct kl_socket **out);
 
-/* These two transfer at least one byte. */
+/* These two transfer at least one byte. After KL_SOCKET_END, the peer may still be reading. Another
+ * receive then waits, and fails when sending has become impossible too. */
 void kl_socket_recv(struct kl_socket *s, void *to, size_t room, struct kl_socket_done done);
 void kl_socket_send(struct kl_socket *s, void *from, size_t n, struct kl_socket_done done);
 /* Sends as much as the kernel takes without waiting. Returns the number of bytes; 0 on errors. */

@@ -1,7 +1,7 @@
 /*
  * A strict HTTP/1.1 server (RFC 9112) on top of common/net. It serves one request per connection at
  * a time. common/net supplies the limits on connections, unauthenticated clients, memory and slow
- * senders.
+ * senders. A client that closes its sending side still gets the responses to its complete requests.
  *
  * The parser rejects some input that other servers tolerate, because a proxy and a server that
  * disagree about where a request ends allow request smuggling. It rejects bare line feeds, folded
@@ -129,7 +129,8 @@ const char *kl_http_reason(unsigned status);
 /* Returns the client's address as "ip:port". Behind a trusted proxy it is the address that the
  * proxy reported, with port 0 if the proxy reported none. */
 const char *kl_http_remote(const struct kl_http_exchange *x);
-/* Returns true if the client's connection has closed. The check is cheap. */
+/* Returns true if the client's connection has closed. The check is cheap. A TLS 1.2 client that
+ * leaves without a reset is noticed only after its response. */
 bool kl_http_gone(const struct kl_http_exchange *x);
 /* Marks the connection as authenticated, after the client has shown a valid token or valid login
  * credentials. */

@@ -61,6 +61,7 @@ struct session {
     bool working; /* A thread is processing this session's input. */
     /* Pipelined input exceeded the limit, so the connection closes after the response. */
     bool flooded;
+    bool input_ended;   /* The client has closed its sending side. */
     bool bodiless;      /* The request is a HEAD, so the response has no body. */
     struct kl_buf text; /* Raw text of the request head; `head` points into it. */
     struct kl_http_head head;
@@ -570,8 +571,8 @@ static void work_ahead(struct session *s)
         work(s, kl_buf_bytes(&ahead));
         kl_buf_wipe(&ahead);
     }
-    /* Input was dropped and no response is pending, so close the connection now. */
-    if (s->flooded && !s->working && takes_input(s)) {
+    /* No further request can arrive and no response is pending, so close the connection now. */
+    if ((s->flooded || s->input_ended) && !s->working && takes_input(s)) {
         s->state = ENDED;
         kl_conn_drain(s->conn);
     }
@@ -607,6 +608,17 @@ static size_t on_bytes(void *user, struct kl_conn *conn, struct kl_bytes in)
     came = s->state == ENDED ? 0 : s->came;
     (void)pthread_mutex_unlock(&s->lock);
     return came;
+}
+
+static void on_input_end(void *user, struct kl_conn *conn)
+{
+    struct session *s = user;
+
+    (void)conn;
+    (void)pthread_mutex_lock(&s->lock);
+    s->input_ended = true;
+    work_ahead(s);
+    (void)pthread_mutex_unlock(&s->lock);
 }
 
 /* Makes the session ready for the next request. */
@@ -740,6 +752,7 @@ enum kl_status kl_http_server_new(struct kl_net *net, struct kl_tls *tls,
     const struct kl_listener_options lo = {
         .conn = {.handler = &handler,
                  .on_bytes = on_bytes,
+                 .on_input_end = on_input_end,
                  .user = server,
                  .plain_answer = needs_tls,
                  .idle_timeout_ms = KL_HTTP_IDLE_MS,

@@ -1,5 +1,5 @@
 kluis_unit(test_http_parse test_http_parse.c LINK kl_gateway)
-kluis_unit(test_http_server test_fair_queue.c test_http_server.c LINK kl_gateway kl_net_fixture)
+kluis_unit(test_http_server test_fair_queue.c test_half_close.c test_http_server.c LINK kl_gateway kl_net_fixture)
 kluis_unit(test_gate_ask test_ask.c test_json.c LINK kl_gateway)
 target_link_options(test_gate_ask PRIVATE -Wl,--wrap=kl_dispatch_message,--wrap=kl_authority_ids,--wrap=kl_peers_call
                     -Wl,--wrap=kl_dispatch_note_limited)
