@@ -95,6 +95,34 @@ struct kl_follower_call {
     bool reads;             /* The call's last read relied on that. */
 };
 
+/* The state of one attempt to serve a call, from the lookup of its group to its result. A call
+ * that waits instead of replying gets a new one from begin_attempt() in serve.c. */
+struct kl_attempt {
+    /* The call's group; see find.c. */
+    uint16_t home;  /* The id of the group in which the call looks for its vault, or 0. */
+    bool cached;    /* That id was taken from the vault cache. */
+    bool fresh;     /* The vault cache was wrong, so lookups must bypass it. */
+    bool elsewhere; /* This node has no replica of the group elsewhere_id; used instead of hint. */
+    uint16_t elsewhere_id;
+    struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
+
+    /* Read consistency; see read.c. */
+    /* The group whose leadership a majority must confirm before the call continues, or NULL. */
+    struct kl_group *to_confirm;
+    /* Groups that are already confirmed: at most the metadata group and the vault's home group. */
+    struct kl_group *confirmed[2];
+    unsigned confirmed_n;
+    bool leased;             /* The open read relies on the leader's lease. */
+    uint64_t replica_age_us; /* Like kl_work.age_us, without the age of the permissions. */
+    struct kl_follower_call follower;
+
+    /* The handler's plans. */
+    unsigned replans;
+    bool may_become_outdated;    /* The plan of the step in progress has an outdated_ms. */
+    struct kl_proposal proposal; /* Its `done` is NULL until a command has been proposed. */
+    uint64_t index; /* Log index of the last committed proposal, or 0 if there is none. */
+};
+
 struct kl_work {
     struct kl_call call; /* The part that handlers see. It must be the first member. */
     struct kl_dispatch *d;
@@ -130,35 +158,17 @@ struct kl_work {
     struct kl_read read;
     struct kl_resolved resolved;
 
-    /* The following members implement read consistency; see read.c. */
-    /* The group whose leadership a majority must confirm before the call continues, or NULL. */
-    struct kl_group *to_confirm;
-    /* Groups that are already confirmed: at most the metadata group and the vault's home group. */
-    struct kl_group *confirmed[2];
-    unsigned confirmed_n;
-    struct kl_confirm confirm;
-    uint64_t age_us;         /* Age of the state that a stale read or an emergency read saw. */
-    uint64_t replica_age_us; /* The same, without the age of an emergency read's permissions. */
-    bool fresh;              /* The vault cache was wrong, so lookups must bypass it. */
-    bool leased;             /* The open read relies on the leader's lease. */
-    bool emergency;          /* The call has used old permissions or data; see emergency.h. */
-    bool emergency_offered;  /* The call has declined an emergency read. */
-    struct kl_follower_call follower;
-
-    struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
-    bool elsewhere; /* This node has no replica of the group elsewhere_id; used instead of hint. */
-    uint16_t elsewhere_id;
-    bool cached;   /* The call's group was taken from the vault cache. */
-    uint16_t home; /* The id of the group in which the call looks for its vault, or 0. */
-    unsigned replans;
+    struct kl_attempt attempt;
+    /* These three outlast an attempt, because the next one may rely on the same permissions. */
+    uint64_t age_us;        /* Age of the state that a stale read or an emergency read saw. */
+    bool emergency;         /* The call has used old permissions or data; see emergency.h. */
+    bool emergency_offered; /* The call has declined an emergency read. */
 
     /* The handler's continuation for the step in progress. The members below hold that step's state
      * and result. */
     enum kl_status (*then)(struct kl_call *call, enum kl_status status, struct kl_bytes result,
                            struct kl_plan *plan);
-    struct kl_proposal proposal;
-    bool may_become_outdated; /* The step's plan has an outdated_ms. */
-    uint64_t index; /* Log index of the call's last committed proposal, or 0 if there is none. */
+    struct kl_confirm confirm;
     enum kl_status outcome;
     struct kl_buf result;
     struct kl_leader_ask remote; /* The request for a step that runs on another node. */
@@ -456,7 +466,7 @@ void kl_runner_flush(struct kl_call_runner *r);
 /* Returns the name of the vault that the request addresses. The route's scope must be
  * KL_SCOPE_VAULT. */
 const char *kl_work_vault_name(const struct kl_work *w);
-/* Finds the call's Raft group and sets call.group, and w->hint for a KL_NOT_LEADER reply. With
+/* Finds the call's Raft group and sets call.group, and the hint for a KL_NOT_LEADER reply. With
  * `fresh` it bypasses the vault cache. */
 KL_MUST_USE enum kl_status kl_find_group(struct kl_work *w, bool fresh);
 void kl_vault_cache_init(struct kl_vault_cache *c);
@@ -467,7 +477,7 @@ void kl_vault_cache_done(struct kl_vault_cache *c);
 /* Checks that the consistency and max_age_ms of the call are valid for its route. */
 KL_MUST_USE enum kl_status kl_read_check(struct kl_work *w);
 /*
- * Opens a read of the group with the consistency that the call asks for. If w->to_confirm is set
+ * Opens a read of the group with the consistency that the call asks for. If `to_confirm` is set
  * afterwards, the caller must confirm the leader with kl_read_confirm() and then find the group
  * again.
  */
@@ -481,7 +491,7 @@ KL_MUST_USE enum kl_status kl_read_close(struct kl_work *w, struct kl_group *gro
  * unless it may be an emergency read. `rules` names them for the message. */
 KL_MUST_USE enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *group,
                                                const char *rules);
-/* Asks a majority of the group w->to_confirm to confirm this node as its leader. On KL_OK the call
+/* Asks a majority of the group `to_confirm` to confirm this node as its leader. On KL_OK the call
  * is waiting and must not be touched any more. */
 KL_MUST_USE enum kl_status kl_read_confirm(struct kl_work *w);
 /* Returns the result of kl_read_confirm() after the call has resumed, and remembers a confirmed

@@ -294,13 +294,13 @@ enum kl_status kl_slot_begin(struct kl_call_runner *r, struct kl_work *w, bool *
 
     kl_runner_flush(r); /* The slow call must not delay the held replies. */
     (void)pthread_mutex_lock(&d->lock);
-    t->window_own += !w->has_slot && w->replans == 0; /* Count each call only once. */
+    t->window_own += !w->has_slot && w->attempt.replans == 0; /* Count each call only once. */
     if (t->paused_until_us != 0 && t->paused_until_us <= now_us) {
         pass_slot(d, t); /* The pause is over, but the sweeper has not reopened the slot yet. */
     }
     /* A call that is planned again does not wait, or it would lose to the same conflict again. It
      * is an extra holder, which delays the next call. */
-    if (w->has_slot || w->replans != 0 || t->holders < t->holders_max) {
+    if (w->has_slot || w->attempt.replans != 0 || t->holders < t->holders_max) {
         t->holders += !w->has_slot;
         w->has_slot = false; /* The call has now used the slot that was passed to it. */
         r->slot_share = w->share;

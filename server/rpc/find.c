@@ -90,7 +90,7 @@ static enum kl_status take_group(struct kl_work *w, uint16_t id)
     const struct kl_node_view *node = w->d->o.node;
 
     w->call.group = node->group(node->ctx, id);
-    w->hint = w->call.group;
+    w->attempt.hint = w->call.group;
     if (w->call.group != NULL && kl_node_is_held(node, id) && !needs_no_check(w->call.route)) {
         return kl_call_field(&w->call, KL_UNAVAILABLE, w->call.route->key_field,
                              "the group was recovered, and is still checking that its vaults have "
@@ -102,8 +102,8 @@ static enum kl_status take_group(struct kl_work *w, uint16_t id)
     if (node->votes(node->ctx, id, node->node_id)) {
         return KL_UNAVAILABLE;
     }
-    w->elsewhere = true;
-    w->elsewhere_id = id;
+    w->attempt.elsewhere = true;
+    w->attempt.elsewhere_id = id;
     return KL_NOT_LEADER;
 }
 
@@ -132,7 +132,7 @@ static enum kl_status ask_metadata_group(struct kl_work *w, const char *name, ui
     if (metadata == NULL) {
         return KL_UNAVAILABLE;
     }
-    w->hint = metadata;
+    w->attempt.hint = metadata;
     st = kl_group_read_local(metadata, &read);
     if (st != KL_OK) {
         return st;
@@ -169,16 +169,16 @@ static enum kl_status find_vault(struct kl_work *w, const char *name, bool fresh
     }
     memcpy(w->call.subject, name, strlen(name) + 1); /* The check has limited its length. */
     kl_name_fold(name, folded, sizeof folded);
-    w->home = 0;
-    w->cached = !fresh && cache_get(&w->d->cache, folded, &group);
-    if (!w->cached) {
+    w->attempt.home = 0;
+    w->attempt.cached = !fresh && cache_get(&w->d->cache, folded, &group);
+    if (!w->attempt.cached) {
         st = ask_metadata_group(w, name, &group);
         if (st != KL_OK) {
             return st;
         }
         cache_put(&w->d->cache, folded, group);
     }
-    w->home = group;
+    w->attempt.home = group;
     return take_group(w, group);
 }
 

@@ -27,7 +27,7 @@ static void caught_up(struct kl_confirm *c, enum kl_status status)
 {
     struct kl_work *w = c->arg;
 
-    w->follower.current = status == KL_OK;
+    w->attempt.follower.current = status == KL_OK;
     kl_work_resume(w);
 }
 
@@ -35,12 +35,12 @@ bool kl_follower_wait(struct kl_work *w, enum kl_status status)
 {
     struct kl_group *group = w->call.group;
 
-    if (status != KL_NOT_LEADER || group == NULL || group != w->hint || w->answered ||
+    if (status != KL_NOT_LEADER || group == NULL || group != w->attempt.hint || w->answered ||
         !kl_follower_may_serve(w)) {
         return false;
     }
-    if (group != w->follower.group) {
-        w->follower = (struct kl_follower_call){.group = group};
+    if (group != w->attempt.follower.group) {
+        w->attempt.follower = (struct kl_follower_call){.group = group};
         w->confirm = (struct kl_confirm){.done = caught_up, .arg = w};
         kl_work_park(w, KL_CALL_CATCHING_UP);
         if (kl_group_catch_up(group, &w->confirm) == KL_OK) {
@@ -48,14 +48,14 @@ bool kl_follower_wait(struct kl_work *w, enum kl_status status)
         }
         kl_work_unpark(w);
     }
-    w->follower.reads = false;
+    w->attempt.follower.reads = false;
     atomic_fetch_add(&w->d->follower_declined, 1);
     return false;
 }
 
 bool kl_follower_open(struct kl_work *w, struct kl_group *group, struct kl_read *read)
 {
-    return group == w->follower.group && w->follower.current && !w->emergency &&
+    return group == w->attempt.follower.group && w->attempt.follower.current && !w->emergency &&
            kl_group_read_caught_up(group, read) == KL_OK;
 }
 
@@ -73,7 +73,7 @@ static bool is_local_failure(const struct kl_work *w, enum kl_status status)
 
 enum kl_status kl_follower_result(struct kl_work *w, enum kl_status status)
 {
-    if (!w->follower.reads || status == KL_OK) {
+    if (!w->attempt.follower.reads || status == KL_OK) {
         return status;
     }
     if (strcmp(w->call.field, "hsm") == 0) {
@@ -84,14 +84,14 @@ enum kl_status kl_follower_result(struct kl_work *w, enum kl_status status)
     } else if (!is_local_failure(w, status)) {
         return status;
     }
-    w->follower.current = w->follower.reads = false;
+    w->attempt.follower.current = w->attempt.follower.reads = false;
     return kl_call_field(&w->call, KL_NOT_LEADER, "", "");
 }
 
 void kl_follower_mark(const struct kl_work *w, struct kl_answer *answer)
 {
     answer->followers_serve = answer->status == KL_OK && kl_follower_may_serve(w);
-    answer->by_follower = w->follower.reads && w->forward.hops.target == 0 &&
+    answer->by_follower = w->attempt.follower.reads && w->forward.hops.target == 0 &&
                           !kl_status_info(answer->status)->retry_safe;
     if (answer->by_follower) {
         atomic_fetch_add(&w->d->follower_served, 1);

@@ -36,10 +36,10 @@ static uint64_t first_target(const struct kl_work *w, enum kl_status status)
 
         return leader == node->node_id ? kl_find_member(node, 0) : leader;
     }
-    if (w->hint != NULL) {
-        return kl_group_leader(w->hint);
+    if (w->attempt.hint != NULL) {
+        return kl_group_leader(w->attempt.hint);
     }
-    return w->elsewhere ? kl_find_member(node, w->elsewhere_id) : 0;
+    return w->attempt.elsewhere ? kl_find_member(node, w->attempt.elsewhere_id) : 0;
 }
 
 bool kl_forward_possible(const struct kl_work *w, enum kl_status status)
@@ -161,7 +161,8 @@ static enum kl_status send_to(struct kl_work *w, uint64_t to)
 bool kl_forward_start(struct kl_work *w, enum kl_status *status)
 {
     /* A call that has committed a step here needs this node's audit record. */
-    if (!w->head.forward || w->answered || w->index != 0 || !kl_forward_possible(w, *status)) {
+    if (!w->head.forward || w->answered || w->attempt.index != 0 ||
+        !kl_forward_possible(w, *status)) {
         return false;
     }
     if (!reserve_capacity(w)) {
@@ -241,6 +242,6 @@ bool kl_forward_continue(struct kl_work *w, enum kl_status *status)
 bool kl_forward_is_recorded_elsewhere(const struct kl_work *w, enum kl_status status)
 {
     return w->forward.hops.target != 0 ||
-           (status == KL_NOT_LEADER && w->index == 0 &&
+           (status == KL_NOT_LEADER && w->attempt.index == 0 &&
             ((w->head.forward && w->origin.from_node != 0) || kl_follower_may_serve(w)));
 }

@@ -78,7 +78,7 @@ static enum verdict decide(struct kl_work *w, const struct whereabouts *at, enum
     const Kluis__Log__MoveState *move = at->move;
     const bool refused = was_refused_by_move(w, *status);
 
-    if (claim == NULL || claim->group != w->home) {
+    if (claim == NULL || claim->group != w->attempt.home) {
         /* This also leads a call away from a cached group that has lost its leader since. */
         return claim != NULL || refused ? AGAIN : UNRELATED;
     }
@@ -151,7 +151,7 @@ bool kl_moved_hold(struct kl_work *w, enum kl_status *status)
 {
     enum verdict verdict;
 
-    if ((*status != KL_UNAVAILABLE && *status != KL_VAULT_NOT_FOUND) || w->home == 0 ||
+    if ((*status != KL_UNAVAILABLE && *status != KL_VAULT_NOT_FOUND) || w->attempt.home == 0 ||
         !w->checked || w->answered) {
         return false;
     }

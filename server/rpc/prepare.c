@@ -182,7 +182,7 @@ static enum kl_status find_group(struct kl_work *w)
 {
     const enum kl_status st = kl_find_group(w, false);
 
-    return st == KL_NOT_LEADER && w->cached ? kl_find_group(w, true) : st;
+    return st == KL_NOT_LEADER && w->attempt.cached ? kl_find_group(w, true) : st;
 }
 
 enum kl_status kl_prepare(struct kl_work *w)

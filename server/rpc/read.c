@@ -42,8 +42,8 @@ enum kl_status kl_read_check(struct kl_work *w)
 
 static bool is_confirmed(const struct kl_work *w, const struct kl_group *group)
 {
-    for (unsigned i = 0; i < w->confirmed_n; i++) {
-        if (w->confirmed[i] == group) {
+    for (unsigned i = 0; i < w->attempt.confirmed_n; i++) {
+        if (w->attempt.confirmed[i] == group) {
             return true;
         }
     }
@@ -55,9 +55,9 @@ static enum kl_status open_linearizable(struct kl_work *w, struct kl_group *grou
 {
     enum kl_status st = kl_group_read_begin(group, read);
 
-    w->leased = st == KL_OK;
-    w->follower.reads = st == KL_NOT_LEADER && kl_follower_open(w, group, read);
-    if (w->follower.reads) {
+    w->attempt.leased = st == KL_OK;
+    w->attempt.follower.reads = st == KL_NOT_LEADER && kl_follower_open(w, group, read);
+    if (w->attempt.follower.reads) {
         return KL_OK;
     }
     return st == KL_UNAVAILABLE && kl_emergency_enter(w, kl_group_id(group), &st)
@@ -74,7 +74,7 @@ enum kl_status kl_read_open(struct kl_work *w, struct kl_group *group, struct kl
         if (is_confirmed(w, group)) {
             return kl_group_read_confirmed(group, read);
         }
-        w->to_confirm = group;
+        w->attempt.to_confirm = group;
         return KL_UNAVAILABLE;
     case KLUIS__V1__CONSISTENCY__STALE:
         st = kl_group_read_stale(group, read);
@@ -101,7 +101,7 @@ enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *gro
     enum kl_status st = KL_TOO_OLD;
 
     if (w->head.consistency != KLUIS__V1__CONSISTENCY__STALE ||
-        w->replica_age_us <= KL_VIEW_LEASE_STALE_US ||
+        w->attempt.replica_age_us <= KL_VIEW_LEASE_STALE_US ||
         kl_emergency_enter(w, kl_group_id(group), &st)) {
         return KL_OK;
     }
@@ -115,12 +115,14 @@ enum kl_status kl_read_check_rules(struct kl_work *w, const struct kl_group *gro
 /* Ends a read and notes its age. */
 static enum kl_status end_read(struct kl_work *w, struct kl_group *group, struct kl_read *read)
 {
-    if (w->leased) {
+    if (w->attempt.leased) {
         return kl_group_read_end(group, read);
     }
-    if (w->head.consistency != KLUIS__V1__CONSISTENCY__QUORUM && !w->follower.reads) {
-        w->replica_age_us = kl_group_read_age_us(group, read);
-        w->age_us = w->emergency && w->age_us > w->replica_age_us ? w->age_us : w->replica_age_us;
+    if (w->head.consistency != KLUIS__V1__CONSISTENCY__QUORUM && !w->attempt.follower.reads) {
+        w->attempt.replica_age_us = kl_group_read_age_us(group, read);
+        w->age_us = w->emergency && w->age_us > w->attempt.replica_age_us
+                        ? w->age_us
+                        : w->attempt.replica_age_us;
     }
     kl_group_read_local_end(group, read);
     return KL_OK;
@@ -156,8 +158,9 @@ enum kl_status kl_read_confirm(struct kl_work *w)
 {
     enum kl_status st;
 
-    if (w->confirmed_n == sizeof w->confirmed / sizeof w->confirmed[0]) {
-        w->to_confirm = NULL; /* The vault's group changed again during the confirmations. */
+    if (w->attempt.confirmed_n == sizeof w->attempt.confirmed / sizeof w->attempt.confirmed[0]) {
+        w->attempt.to_confirm =
+            NULL; /* The vault's group changed again during the confirmations. */
         return KL_CHANGED;
     }
     w->confirm = (struct kl_confirm){
@@ -166,21 +169,21 @@ enum kl_status kl_read_confirm(struct kl_work *w)
         .arg = w,
     };
     kl_work_park(w, KL_CALL_CONFIRMING);
-    st = kl_group_confirm(w->to_confirm, &w->confirm);
+    st = kl_group_confirm(w->attempt.to_confirm, &w->confirm);
     if (st != KL_OK) {
         kl_work_unpark(w);
-        w->to_confirm = NULL;
+        w->attempt.to_confirm = NULL;
     }
     return st == KL_CLOSED ? KL_UNAVAILABLE : st;
 }
 
 enum kl_status kl_read_was_confirmed(struct kl_work *w)
 {
-    struct kl_group *group = w->to_confirm;
+    struct kl_group *group = w->attempt.to_confirm;
 
-    w->to_confirm = NULL;
+    w->attempt.to_confirm = NULL;
     if (w->outcome == KL_OK) {
-        w->confirmed[w->confirmed_n++] = group;
+        w->attempt.confirmed[w->attempt.confirmed_n++] = group;
     }
     return w->outcome;
 }

@@ -211,7 +211,7 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
     }
     if (w->resolved.authorized_by != NULL) {
         kl_details_add(out, "authorized_by", w->resolved.authorized_by);
-        if (call->response != NULL && w->proposal.done == NULL) {
+        if (call->response != NULL && w->attempt.proposal.done == NULL) {
             kl_details_add(out, "unchanged", "true");
         }
     }
@@ -222,7 +222,7 @@ static void describe(struct kl_work *w, struct kl_record_writer *out)
         kl_details_add(out, "created", "true");
     }
     kl_details_of_response(out, call->response, call->route->audited_response);
-    if (call->issued != NULL && (call->response != NULL || w->proposal.done != NULL)) {
+    if (call->issued != NULL && (call->response != NULL || w->attempt.proposal.done != NULL)) {
         /* No name may be cut off, even in the record of a renewal or of a retry. */
         out->may_continue = true;
         kl_details_of_request(out, &call->issued->base,
@@ -257,15 +257,16 @@ static bool is_repeatable(const struct kl_work *w, enum kl_status status)
     if (status == KL_OK) {
         /* Logins and Whoami need no permission. A single sign-on can change its user. */
         return route->permission == KL_PERMISSION_NONE &&
-               (w->index == 0 || route->method->request == &kluis__v1__token_request__descriptor);
+               (w->attempt.index == 0 ||
+                route->method->request == &kluis__v1__token_request__descriptor);
     }
     if (w->then == NULL) {
         /* No step was started. Only a permitted caller learns that an object is missing. */
         return status != KL_NOT_FOUND || route->scope != KL_SCOPE_VAULT;
     }
     /* The group rejected the command. A privileged call may have changed another group before. */
-    return (status == KL_NO_SPACE || status == KL_EXHAUSTED) && w->index == 0 &&
-           w->proposal.done != NULL && w->call.issued == NULL &&
+    return (status == KL_NO_SPACE || status == KL_EXHAUSTED) && w->attempt.index == 0 &&
+           w->attempt.proposal.done != NULL && w->call.issued == NULL &&
            route->audit != KL_AUDIT_PRIVILEGED && route->audit != KL_AUDIT_LOGIN;
 }
 
@@ -290,7 +291,7 @@ static bool is_long_term(const struct kl_work *w, enum kl_status status)
     if (status == KL_OK) {
         return true;
     }
-    return (w->then != NULL || w->proposal.done != NULL) &&
+    return (w->then != NULL || w->attempt.proposal.done != NULL) &&
            (call->reason == KL_REASON_PURGE_NEEDS_APPROVAL ||
             (kl_status_info(status)->http_code >= kl_status_info(KL_CANCELLED)->http_code &&
              status != KL_NOT_LEADER && status != KL_NO_SPACE));
@@ -325,8 +326,8 @@ void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status 
     if (!w->stopped && w->call.group != NULL) {
         record->group = kl_group_id(w->call.group);
     }
-    if (w->index != 0) {
-        record->index = w->index;
+    if (w->attempt.index != 0) {
+        record->index = w->attempt.index;
     } else if (status == KL_OK && !kl_method_writes(w->call.route->method) &&
                w->call.route->barrier) {
         record->index = w->read.applied;
@@ -341,8 +342,8 @@ void kl_record_call(struct kl_call_runner *r, struct kl_work *w, enum kl_status 
         record->repeatable = named && !record->long_term && is_repeatable(w, status);
         record->read_only = named && is_ordinary_read(w);
         /* A write that was proposed may have been applied, whatever its status is. */
-        out.may_continue = kl_method_writes(w->call.route->method) && w->proposal.done != NULL &&
-                           !record->repeatable;
+        out.may_continue = kl_method_writes(w->call.route->method) &&
+                           w->attempt.proposal.done != NULL && !record->repeatable;
         if (record->long_term && status != KL_OK &&
             w->call.reason != KL_REASON_PURGE_NEEDS_APPROVAL) {
             kl_details_add(&out, "outcome", "unknown");

@@ -90,19 +90,19 @@ static void hint(const struct kl_work *w, struct kl_answer *answer)
 {
     const struct kl_node_view *node = w->d->o.node;
 
-    if (w->stopped || (w->hint == NULL && !w->elsewhere)) {
+    if (w->stopped || (w->attempt.hint == NULL && !w->attempt.elsewhere)) {
         return;
     }
     answer->hint = true;
-    if (w->hint != NULL) {
-        answer->group = kl_group_id(w->hint);
-        answer->leader_id = kl_group_leader(w->hint);
+    if (w->attempt.hint != NULL) {
+        answer->group = kl_group_id(w->attempt.hint);
+        answer->leader_id = kl_group_leader(w->attempt.hint);
         if (node->witness && answer->leader_id == node->node_id) {
             answer->leader_id = kl_find_member(node, answer->group);
         }
     } else {
-        answer->group = w->elsewhere_id;
-        answer->leader_id = kl_find_member(node, w->elsewhere_id);
+        answer->group = w->attempt.elsewhere_id;
+        answer->leader_id = kl_find_member(node, w->attempt.elsewhere_id);
     }
     answer->leader_address = address_of(node, answer->leader_id);
 }
@@ -213,7 +213,8 @@ static void finish(struct kl_call_runner *r, struct kl_work *w, enum kl_status s
     if (status == KL_OK && w->call.response == NULL && w->forward.hops.target == 0) {
         status = KL_INTERNAL; /* The handler reported success without setting a response. */
     }
-    if (status == KL_NO_SPACE && w->proposal.over_share && w->proposal.must_not_grow) {
+    if (status == KL_NO_SPACE && w->attempt.proposal.over_share &&
+        w->attempt.proposal.must_not_grow) {
         status = kl_call_reason(
             &w->call, KL_REASON_VAULT_TOO_LARGE,
             kl_call_field(&w->call, status, "vault",
@@ -222,7 +223,7 @@ static void finish(struct kl_call_runner *r, struct kl_work *w, enum kl_status s
     }
     kl_record_call(r, w, status, wall_ms);
     /* A large vault has a warning of its own, which does not hold up a rolling restart. */
-    if (w->proposal.over_share && w->call.reason != KL_REASON_VAULT_TOO_LARGE) {
+    if (w->attempt.proposal.over_share && w->call.reason != KL_REASON_VAULT_TOO_LARGE) {
         kl_dispatch_note_limited(d, &w->caller,
                                  status == KL_NO_SPACE ? KL_SHARED_DISK : KL_SHARED_CALLS);
     }
@@ -313,10 +314,10 @@ static enum kl_status retry_without_cache(struct kl_work *w, enum kl_status st,
     const struct kl_group *old = w->call.group;
     enum kl_status found;
 
-    if (!w->cached || w->answered || (st != KL_VAULT_NOT_FOUND && st != KL_NOT_LEADER)) {
+    if (!w->attempt.cached || w->answered || (st != KL_VAULT_NOT_FOUND && st != KL_NOT_LEADER)) {
         return st;
     }
-    w->fresh = true;
+    w->attempt.fresh = true;
     found = kl_find_group(w, true);
     if (found == KL_OK && w->call.group == old) {
         return st;
@@ -336,10 +337,10 @@ static enum kl_status plan_first(struct kl_work *w, struct kl_plan *plan)
 {
     enum kl_status st = KL_OK;
 
-    if (w->to_confirm != NULL) {
+    if (w->attempt.to_confirm != NULL) {
         st = kl_read_was_confirmed(w);
         if (st == KL_OK) {
-            st = kl_find_group(w, w->fresh);
+            st = kl_find_group(w, w->attempt.fresh);
         }
     } else if (w->hold.until_us != 0) {
         st = kl_find_group(w, true); /* The vault may have moved while the call was held. */
@@ -354,7 +355,7 @@ static void proposal_done(struct kl_proposal *p, enum kl_status status, uint64_t
 
     w->outcome = status;
     if (status == KL_OK) {
-        w->index = index;
+        w->attempt.index = index;
         w->outcome = kl_buf_put(&w->result, result.ptr, result.len);
     }
     kl_work_resume(w);
@@ -397,7 +398,7 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
 {
     enum kl_status st;
 
-    w->proposal = (struct kl_proposal){
+    w->attempt.proposal = (struct kl_proposal){
         .command = plan->command, /* The proposal takes ownership of the buffer. */
         .give_up_us = proposal_deadline_us(w, plan),
         .caller = w->caller.key,
@@ -408,10 +409,10 @@ static enum kl_status propose(struct kl_work *w, struct kl_plan *plan)
     };
     plan->command = KL_BUF(0);
     kl_work_park(w, KL_CALL_PROPOSING);
-    st = kl_group_propose(w->call.group, &w->proposal);
+    st = kl_group_propose(w->call.group, &w->attempt.proposal);
     if (st != KL_OK) {
         kl_work_unpark(w);
-        kl_buf_wipe(&w->proposal.command);
+        kl_buf_wipe(&w->attempt.proposal.command);
     }
     return st == KL_CLOSED ? KL_UNAVAILABLE : st;
 }
@@ -426,7 +427,7 @@ static enum kl_status begin_step(struct kl_work *w, struct kl_plan *plan)
         return KL_UNAVAILABLE; /* Old permissions must never lead to a change. */
     }
     w->then = plan->then;
-    w->may_become_outdated = plan->outdated_ms != 0;
+    w->attempt.may_become_outdated = plan->outdated_ms != 0;
     kl_buf_clear(&w->result);
     switch (plan->step) {
     case KL_STEP_PROPOSE:
@@ -498,8 +499,8 @@ static bool carry_out(struct run *run, struct kl_work *w, struct kl_plan *plan)
         if (w->arena.no_memory) {
             /* With KL_UNAVAILABLE, a handler reports that its change may have been applied. */
             run->status =
-                w->index != 0 && run->status == KL_UNAVAILABLE ? run->status : KL_NO_MEMORY;
-        } else if (w->to_confirm != NULL) {
+                w->attempt.index != 0 && run->status == KL_UNAVAILABLE ? run->status : KL_NO_MEMORY;
+        } else if (w->attempt.to_confirm != NULL) {
             run->status = kl_read_confirm(w);
             if (run->status == KL_OK) {
                 return true;
@@ -518,7 +519,7 @@ static bool carry_out(struct run *run, struct kl_work *w, struct kl_plan *plan)
             }
             kl_buf_wipe(&next.command);
             run->status = next.then(&w->call, run->status, (struct kl_bytes){NULL, 0}, plan);
-        } else if (++w->replans <= KL_REPLANS_MAX) {
+        } else if (++w->attempt.replans <= KL_REPLANS_MAX) {
             discard_plan(w);
             (void)take_slot(run, w); /* A second plan never waits for its slot. */
             run->status = plan_read(w, plan);
@@ -564,7 +565,8 @@ static bool continue_after_step(struct run *run, struct kl_work *w)
 {
     struct kl_plan next = {.step = KL_STEP_REPLY};
 
-    if (w->outcome == KL_TIMEOUT && w->may_become_outdated && kl_now_us(w->d) < w->deadline_us) {
+    if (w->outcome == KL_TIMEOUT && w->attempt.may_become_outdated &&
+        kl_now_us(w->d) < w->deadline_us) {
         kl_work_read_clocks(w);
         next.step = KL_STEP_AGAIN;
         run->status = KL_OK;
@@ -574,6 +576,24 @@ static bool continue_after_step(struct run *run, struct kl_work *w)
     return carry_out(run, w, &next);
 }
 
+/* Forgets the last attempt, and keeps only the result of the wait in the state `after`. */
+static void begin_attempt(struct kl_work *w, enum kl_call_state after)
+{
+    struct kl_attempt next = {.fresh = after == KL_CALL_HELD};
+
+    if (after == KL_CALL_CATCHING_UP) {
+        next.follower = w->attempt.follower;
+    }
+    w->attempt = next;
+    if (after == KL_CALL_WATCHING) {
+        /* The handler keeps its state, which says how much of the feed it can skip. The time
+         * limit for a move starts again. */
+        w->hold = (struct kl_hold){.status = KL_OK};
+    } else {
+        discard_plan(w);
+    }
+}
+
 /* Starts a call again that was held for a vault move, unless it must wait longer. */
 static bool continue_after_hold(struct run *run, struct kl_work *w)
 {
@@ -581,24 +601,17 @@ static bool continue_after_hold(struct run *run, struct kl_work *w)
         return true;
     }
     if (run->status != KL_OK) {
-        w->home = 0; /* The call must not be held again. */
+        w->attempt.home = 0; /* The call must not be held again. */
         return false;
     }
-    discard_plan(w);
-    w->proposal.done = NULL;
-    w->follower = (struct kl_follower_call){.group = NULL};
-    w->index = 0;
-    w->replans = w->confirmed_n = 0;
-    w->fresh = true;
+    begin_attempt(w, KL_CALL_HELD);
     return run_handler(run, w);
 }
 
-/* Starts a call again that has waited for events. The handler keeps its state, which says how much
- * of the feed it can skip. */
+/* Starts a call again that has waited for events. */
 static bool continue_after_events(struct run *run, struct kl_work *w)
 {
-    w->hold = (struct kl_hold){.status = KL_OK};
-    w->replans = w->confirmed_n = 0;
+    begin_attempt(w, KL_CALL_WATCHING);
     run->status = w->outcome == KL_OK ? kl_prepare_again(w) : w->outcome;
     return continue_after_checks(run, w);
 }
@@ -607,7 +620,7 @@ static bool continue_after_events(struct run *run, struct kl_work *w)
  * redirected this time. */
 static bool continue_after_catch_up(struct run *run, struct kl_work *w)
 {
-    discard_plan(w);
+    begin_attempt(w, KL_CALL_CATCHING_UP);
     run->status = check_deadline(w);
     run->status = run->status == KL_OK ? kl_prepare_again(w) : run->status;
     return continue_after_checks(run, w);

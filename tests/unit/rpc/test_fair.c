@@ -58,15 +58,15 @@ TEST(fair, lanes_get_equal_time)
         struct kl_work *w = calloc(1, sizeof *w);
 
         CHECK(w != NULL);
-        w->index = i < 4 ? i % 2 : 2;
-        kl_fair_push(&q, &lanes[w->index], w, false);
+        w->attempt.index = i < 4 ? i % 2 : 2;
+        kl_fair_push(&q, &lanes[w->attempt.index], w, false);
     }
     while (got_us[0] + got_us[1] + got_us[2] < TOTAL_US) {
         struct kl_work *w = kl_fair_pop(&q);
 
-        got_us[w->index] += costs_us[w->index];
-        kl_fair_note_cost(&q, &lanes[w->index], costs_us[w->index]);
-        kl_fair_push(&q, &lanes[w->index], w, false);
+        got_us[w->attempt.index] += costs_us[w->attempt.index];
+        kl_fair_note_cost(&q, &lanes[w->attempt.index], costs_us[w->attempt.index]);
+        kl_fair_push(&q, &lanes[w->attempt.index], w, false);
     }
     for (size_t i = 0; i < LANES; i++) {
         CHECK(got_us[i] > TOTAL_US / LANES / 10 * 9);
