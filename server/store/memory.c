@@ -43,9 +43,14 @@ struct memory {
     size_t spare_n;
 };
 
-struct kl_kv_snap {
+struct snapshot { /* Callers hold it as a kl_kv_snap. */
     struct node *root;
 };
+
+static struct node *root_of(const struct kl_kv_snap *snap)
+{
+    return ((const struct snapshot *)(const void *)snap)->root;
+}
 
 static struct kl_bytes key_of(const struct record *r)
 {
@@ -276,7 +281,7 @@ static struct node *hold(struct memory *m, const struct kl_kv_snap *snap)
     struct node *root;
 
     (void)pthread_mutex_lock(&m->lock);
-    root = snap == NULL ? m->root : snap->root;
+    root = snap == NULL ? m->root : root_of(snap);
     if (root != NULL) {
         root->refs++;
     }
@@ -412,17 +417,17 @@ static enum kl_status memory_compact(struct kl_kv *kv, struct kl_bytes from, str
 
 static struct kl_kv_snap *memory_snap_new(struct kl_kv *kv)
 {
-    struct kl_kv_snap *snap = kl_malloc(sizeof *snap);
+    struct snapshot *snap = kl_malloc(sizeof *snap);
 
     if (snap != NULL) {
         snap->root = hold(memory_of(kv), NULL);
     }
-    return snap;
+    return (struct kl_kv_snap *)(void *)snap;
 }
 
 static void memory_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)
 {
-    let_go(memory_of(kv), snap->root);
+    let_go(memory_of(kv), root_of(snap));
     kl_free(snap);
 }
 
@@ -448,7 +453,7 @@ void kl_kv_memory_revert(struct kl_kv *kv, const struct kl_kv_snap *snap)
 
     (void)pthread_mutex_lock(&m->lock);
     old = m->root;
-    m->root = snap->root;
+    m->root = root_of(snap);
     if (m->root != NULL) {
         m->root->refs++;
     }

@@ -1,5 +1,5 @@
 # The project's own rules (label tidy), and for each check a canary that must fail.
-foreach(check bans sizes includes notes cmake keys promises format)
+foreach(check bans sizes includes tags notes cmake keys promises format)
   add_test(NAME tidy_${check} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/check ${check} ${PROJECT_SOURCE_DIR})
 endforeach()
 add_test(NAME tidy_example COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/example $<TARGET_FILE:kluisd>)

@@ -1,0 +1,3 @@
+struct kl_call {
+};
+enum kl_mode { KL_ON };

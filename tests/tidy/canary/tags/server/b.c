@@ -1,0 +1,6 @@
+struct local {
+    struct kl_pin {
+    } pin;
+};
+struct kl_opaque {
+};

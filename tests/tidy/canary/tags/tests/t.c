@@ -1,0 +1,2 @@
+struct kl_opaque {
+};
