@@ -4,7 +4,9 @@
 #include "server/gateway/keyvault/keys.h"
 
 #include "common/reason.h"
+#include "server/crypto/private.h"
 
+#include <assert.h>
 #include <string.h>
 #include <strings.h>
 
@@ -80,10 +82,16 @@ static bool is_aes(const char *algorithm, const char *mode)
 static json_t *result_json(struct kl_exchange *x, const char *version, ProtobufCBinaryData value)
 {
     const char *id = kl_data_id(x, "keys", x->args[0], version);
-    json_t *out = json_object();
+    json_t *out;
+    bool complete;
 
-    if (!kl_data_set(out, "kid", kl_data_string(kl_bytes_str(id))) ||
-        !kl_data_set(out, "value", kl_data_bytes_json(value))) {
+    assert(x->result == NULL); /* Such a result would outlive the arena. */
+    kl_json_use_arena(&x->arena);
+    out = json_object();
+    complete = kl_data_set(out, "kid", kl_data_string(kl_bytes_str(id))) &&
+               kl_data_set(out, "value", kl_data_bytes_json(value));
+    kl_json_use_arena(NULL);
+    if (!complete) {
         json_decref(out);
         return NULL;
     }
