@@ -8,13 +8,15 @@
 #include <openssl/pkcs12.h>
 #include <stdatomic.h>
 
+enum { KL_PKEY_SIGNERS = 4 };
+
 struct kl_pkey {
     atomic_uint refs;
     Kluis__Store__KeyPart *part;
     EVP_PKEY *evp; /* Set for RSA and EC keys. */
-    /* The context of an earlier ECDSA signature, or NULL. Creating one costs a third as much as a
-     * signature. A thread takes the context out of this member while it uses it. */
-    _Atomic(EVP_PKEY_CTX *) signer;
+    /* The contexts of earlier ECDSA signatures, or NULL. Creating one costs a third as much as a
+     * signature. A thread takes a context out of this array while it uses it. */
+    _Atomic(EVP_PKEY_CTX *) signers[KL_PKEY_SIGNERS];
     uint8_t *bytes; /* A symmetric key: part->bits / 8 bytes of private memory. */
     /* Set for an HSM key; evp then holds only the public key, and bytes is NULL. */
     const struct kl_pkey_holder *holder;

@@ -274,7 +274,9 @@ void kl_pkey_free(struct kl_pkey *key)
     if (key == NULL || atomic_fetch_sub(&key->refs, 1) != 1) {
         return;
     }
-    EVP_PKEY_CTX_free(atomic_load(&key->signer));
+    for (size_t i = 0; i < KL_PKEY_SIGNERS; i++) {
+        EVP_PKEY_CTX_free(atomic_load(&key->signers[i]));
+    }
     EVP_PKEY_free(key->evp);
     kl_private_free(key->bytes, key->part->bits / 8);
     kl_pb_wipe_free(&key->part->base, &kl_pb_allocator);

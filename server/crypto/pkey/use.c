@@ -604,8 +604,11 @@ static enum kl_status hold_sign(struct kl_pkey *key, const struct kl_algorithm *
  * draws a new nonce for each signature, so its context can be used again. */
 static EVP_PKEY_CTX *take_signer(struct kl_pkey *key, const struct kl_algorithm *algorithm)
 {
-    EVP_PKEY_CTX *ctx = atomic_exchange(&key->signer, NULL);
+    EVP_PKEY_CTX *ctx = NULL;
 
+    for (size_t i = 0; i < KL_PKEY_SIGNERS && ctx == NULL; i++) {
+        ctx = atomic_exchange(&key->signers[i], NULL);
+    }
     if (ctx != NULL) {
         return ctx;
     }
@@ -645,10 +648,14 @@ enum kl_status kl_pkey_sign(struct kl_pkey *key, const struct kl_algorithm *algo
         memcpy(to, raw, raw_len);
     }
     if (st == KL_OK && algorithm->scheme == KL_SCHEME_ECDSA) {
-        ctx = atomic_exchange(&key->signer, ctx);
+        for (size_t i = 0; i < KL_PKEY_SIGNERS && ctx != NULL; i++) {
+            ctx = atomic_exchange(&key->signers[i], ctx);
+        }
     }
     EVP_PKEY_CTX_free(ctx);
-    ERR_clear_error();
+    if (ERR_peek_error() != 0) { /* Clearing costs much more than looking. */
+        ERR_clear_error();
+    }
     kl_private_leave();
     if (st != KL_OK) {
         out->len -= signature_len(key);
