@@ -136,15 +136,14 @@ static void on_accept(void *arg)
     (void)pthread_mutex_unlock(&net->lock);
 }
 
-/* Finds the address at which to listen, by the same rules as nng: a name means its first address,
- * and "*" the first wildcard. *zone is the interface of a link-local address. */
+/* Finds the address at which to listen, by the same rules as nng: a name means its first address.
+ * *zone is the interface of a link-local address. */
 static bool resolve(const char *host, struct kl_ip *ip, uint32_t *zone)
 {
-    const struct addrinfo hints = {.ai_flags = AI_ADDRCONFIG | AI_PASSIVE,
-                                   .ai_socktype = SOCK_STREAM};
+    const struct addrinfo hints = {.ai_flags = AI_ADDRCONFIG, .ai_socktype = SOCK_STREAM};
     struct addrinfo *found;
 
-    if (getaddrinfo(strcmp(host, "*") == 0 ? NULL : host, "0", &hints, &found) != 0) {
+    if (getaddrinfo(host, NULL, &hints, &found) != 0) {
         return false;
     }
     *ip = kl_socket_ip_of(found->ai_addr);

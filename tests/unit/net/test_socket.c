@@ -79,7 +79,7 @@ TEST(socket, errors_name_their_cause)
 /* Only the HTTPS path starts the web poller. */
 TEST(socket, https_has_one_path_for_every_spelling)
 {
-    static const char *const addresses[] = {"127.0.0.1:0", "0.0.0.0:0", "LocalHost:0", "*:0"};
+    static const char *const addresses[] = {"127.0.0.1:0", "0.0.0.0:0", "LocalHost:0"};
     const struct kl_listener_options options = {.conn = {.handler = &watch_handler}};
     struct kl_tls *tls = fixture_tls(KL_TLS_WEB, CERT_SERVER);
 
