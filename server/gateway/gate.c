@@ -399,10 +399,9 @@ static bool check_version(struct kl_exchange *x)
     return false;
 }
 
-/* Returns true if the parsed body may lie in the exchange's arena. That saves the frequent requests
- * many small blocks that one thread allocates and another frees. The other routes may still hold
- * values of the body after the exchange has ended. */
-static bool json_fits_arena(const struct kl_exchange *x)
+/* Returns true for the frequent kind of request. Its route holds no value of the body after the
+ * exchange has ended, and derives only request ids from the seed. */
+static bool is_short_data_request(const struct kl_exchange *x)
 {
     enum { USUAL_BODY_LEN = 4096 };
 
@@ -428,7 +427,8 @@ static bool read_json(struct kl_exchange *x)
                        "The Content-Type of this request must be application/json.");
         return false;
     }
-    kl_json_use_arena(json_fits_arena(x) ? &x->arena : NULL);
+    /* The arena saves many small blocks that one thread allocates and another frees. */
+    kl_json_use_arena(is_short_data_request(x) ? &x->arena : NULL);
     x->json = kl_gate_json(kl_buf_bytes(x->body), why, sizeof why);
     kl_json_use_arena(NULL);
     kl_buf_wipe(x->body);
@@ -473,8 +473,8 @@ static void seed_ids(struct kl_exchange *x)
                                  x->head->query};
     EVP_MD_CTX *md = NULL;
     uint8_t *seed = x->rpc->seed;
-    /* Short random values cost much less (clock.h). Only deployments derive more than ids. */
-    const size_t random_len = x->host.front == KL_FRONT_VAULT ? KL_ID_LEN : sizeof x->rpc->seed;
+    /* Short random values cost much less (clock.h). */
+    const size_t random_len = is_short_data_request(x) ? KL_ID_LEN : sizeof x->rpc->seed;
     bool ok;
 
     if (id != NULL && id[0] != '\0') {
