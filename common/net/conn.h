@@ -14,6 +14,7 @@
 #include "common/limits.h"
 #include "common/net/net.h"
 #include "common/net/socket.h"
+#include "common/net/socket_transport.h"
 #include "common/os/fork.h"
 #include "common/os/os.h"
 
@@ -139,6 +140,8 @@ struct kl_conn {
     const struct kl_transport *transport;
     void *stream; /* The state of the transport, until the connection is finished. */
 
+    struct kl_dial dial; /* For socket_transport.c. Only the service thread uses it. */
+
     /* The first bytes from a client set the next six members; nothing changes them later. */
     char remote[KL_NET_HOST_MAX + 16];
     struct kl_ip sender;        /* For an accepted connection, the address in `remote`. */
@@ -261,9 +264,7 @@ struct kl_net {
     /* For socket_transport.c: the streams that wait for the service thread, and the lookups in
      * progress. Only the service thread uses the lookups. */
     struct kl_link completed, lookups;
-    /* Where a dial starts among the addresses of a name: after the one that last timed out. Only
-     * the service thread uses it. */
-    size_t first_address;
+    struct kl_dials dials; /* Only the service thread uses it. */
     /* Until this time, no further attempt is made to free memory by closing a connection. */
     uint64_t relief_ms;
     struct kl_net_limits limits;
