@@ -19,6 +19,7 @@
 #include "client/lib/dispatch.h"
 #include "client/lib/request.h"
 #include "common/net/net.h"
+#include "common/net/socket_transport.h"
 #include "common/os/fork.h"
 
 #include <pthread.h>
@@ -123,6 +124,7 @@ struct kl_connection {
 
     struct kl_connection *next, *prev; /* in client->connections */
     struct kl_conn *conn;              /* retained; NULL until dialled */
+    struct kl_dial dial;               /* set by on_close */
     bool open;                         /* The TLS handshake is complete. */
     bool leaving;                      /* takes no new calls, after GOAWAY or a failure */
     bool closed;                       /* on_close has run. */
@@ -151,6 +153,7 @@ struct kl_endpoint {
     struct kl_connection *connection; /* the connection for new calls, or NULL */
     uint64_t blocked_until_us;        /* The endpoint is not tried before this time. */
     unsigned failures;                /* consecutive failures to connect */
+    unsigned rejections;              /* consecutive connections that failed for a certificate */
     bool hopeless; /* Retrying is useless: the certificate is untrusted or this is a peer port. */
     bool told;     /* The kluis_on_waiting() callback has reported this outage. */
     bool doubted;  /* The node is suspected to be down; see kl_route_choose(). */

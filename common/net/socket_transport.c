@@ -12,6 +12,13 @@
 
 #include <errno.h>
 
+enum {
+    /* How long an IPv6 lookup may delay the dials that still have an IPv4 address to try. */
+    PATIENCE_MS = 200,
+    /* For this long after its start, a lookup that ended too late for its dials serves the next. */
+    KEEP_MS = 30000,
+};
+
 enum step { BEGIN_DIAL, CONNECTED, RECEIVED, SENT, STEPS };
 
 struct result {
@@ -26,6 +33,9 @@ struct query {
     struct kl_link link; /* in net->lookups; must be the first member */
     struct kl_lookup *lookup;
     struct kl_link waiting; /* the `waiting` links of streams */
+    uint64_t started_ms;
+    bool done;
+    struct kl_addresses found; /* valid once `done` is set */
 };
 
 struct stream {
@@ -38,10 +48,13 @@ struct stream {
     struct kl_link waiting;
     char host[KL_NET_HOST_MAX + 1];
     uint16_t port;
-    unsigned families; /* how many address families have been looked up; IPv4 comes first */
-    struct kl_addresses addresses;
-    size_t first, tried; /* The addresses are tried in a circle, starting at `first`. */
-    int error;           /* the error of the first address, or 0 if none has been tried */
+    unsigned families; /* how many address families are in `ips`; IPv4 comes first */
+    struct kl_ip ips[2 * KL_LOOKUP_ADDRESSES_MAX];
+    bool tried[2 * KL_LOOKUP_ADDRESSES_MAX];
+    size_t ips_n, at; /* `at` is the address in use. */
+    bool
+        hurries; /* The dial has stopped waiting for IPv6, until its other addresses have failed. */
+    int error;   /* the error of ips[0], or else the first error; 0 if there is none */
 };
 
 static const char *error_text(int error)
@@ -83,27 +96,100 @@ static void on_sent(void *arg, int error, size_t count)
     complete(arg, SENT, error, count);
 }
 
+/* ---- choosing an address; see socket_transport.h ---- */
+
+/* Returns the last failure of one of the stream's addresses, or NULL. */
+static struct kl_failed_dial *failure_of(const struct stream *s, size_t at)
+{
+    for (size_t i = 0; i < KL_DIALS_KEPT; i++) {
+        struct kl_failed_dial *f = &s->conn->net->dials.failed[i];
+
+        if (f->number != 0 && f->port == s->port &&
+            memcmp(&f->ip, &s->ips[at], sizeof f->ip) == 0) {
+            return f;
+        }
+    }
+    return NULL;
+}
+
+/* Sets s->at to the best address that this dial has not tried. Returns false if there is none. */
+static bool choose_address(struct stream *s)
+{
+    uint64_t oldest = UINT64_MAX;
+
+    for (size_t i = 0; i < s->ips_n; i++) {
+        const struct kl_failed_dial *f = failure_of(s, i);
+        const uint64_t number = f == NULL ? 0 : f->number;
+
+        if (!s->tried[i] && number < oldest) {
+            oldest = number;
+            s->at = i;
+        }
+    }
+    return oldest != UINT64_MAX;
+}
+
+static void note_attempt(struct stream *s)
+{
+    struct kl_dials *dials = &s->conn->net->dials;
+    struct kl_failed_dial *f = failure_of(s, s->at);
+
+    if (f == NULL) {
+        f = &dials->failed[0];
+        for (size_t i = 1; i < KL_DIALS_KEPT; i++) {
+            f = dials->failed[i].number < f->number ? &dials->failed[i] : f;
+        }
+    }
+    *f = (struct kl_failed_dial){++dials->last_number, s->ips[s->at], s->port};
+    s->tried[s->at] = true;
+    s->conn->dial = (struct kl_dial){f->number, s->ips_n + (s->families < 2)};
+}
+
+/* Keeps the error of the preferred address, so that the message is the same for each dial. */
+static void note_error(struct stream *s, int error)
+{
+    if (error != 0 && (s->error == 0 || s->at == 0)) {
+        s->error = error;
+    }
+}
+
+struct kl_dial kl_conn_last_dial(const struct kl_conn *conn)
+{
+    return conn->dial;
+}
+
+void kl_net_dial_worked(struct kl_net *net, struct kl_dial dial)
+{
+    for (size_t i = 0; i < KL_DIALS_KEPT; i++) {
+        if (net->dials.failed[i].number == dial.number) {
+            net->dials.failed[i].number = 0;
+        }
+    }
+}
+
 /* ---- dialling ---- */
 
 /* Makes the stream wait for the addresses of its next family. Returns false if that fails. */
 static bool look_up(struct stream *s)
 {
     struct kl_net *net = s->conn->net;
-    const bool v6 = s->families++ != 0;
+    const bool v6 = s->families != 0;
     struct query *query;
 
     for (struct kl_link *node = net->lookups.next; node != &net->lookups; node = node->next) {
         query = (struct query *)(void *)node;
         if (kl_lookup_is_for(query->lookup, s->host, v6)) {
             kl_link_add(&query->waiting, &s->waiting);
+            kl_poller_wake(net->poller); /* The lookup may have ended already. */
             return true;
         }
     }
-    query = kl_malloc(sizeof *query);
+    query = kl_calloc(1, sizeof *query);
     if (query == NULL || (query->lookup = kl_lookup_start(net->poller, s->host, v6)) == NULL) {
         kl_free(query);
         return false;
     }
+    query->started_ms = kl_net_now_ms();
     kl_link_init(&query->waiting);
     kl_link_add(&query->waiting, &s->waiting);
     kl_link_add(&net->lookups, &query->link);
@@ -120,15 +206,19 @@ static void dial_next_locked(struct stream *s)
     }
     kl_socket_free(s->socket);
     s->socket = NULL;
-    while (s->tried < s->addresses.n) {
-        const size_t at = (s->first + s->tried++) % s->addresses.n;
-        const int error = kl_socket_connect(conn->net->poller, &s->addresses.ips[at], s->port,
-                                            (struct kl_socket_done){on_connected, s}, &s->socket);
+    while (choose_address(s)) {
+        int error;
 
+        if (s->families < 2 && !s->hurries && failure_of(s, s->at) != NULL && look_up(s)) {
+            return;
+        }
+        note_attempt(s);
+        error = kl_socket_connect(conn->net->poller, &s->ips[s->at], s->port,
+                                  (struct kl_socket_done){on_connected, s}, &s->socket);
         if (error == 0) {
             return;
         }
-        s->error = s->error == 0 ? error : s->error;
+        note_error(s, error);
     }
     if (s->families < 2) {
         if (!look_up(s)) {
@@ -148,32 +238,40 @@ static void continue_dial(struct stream *s, enum step step, int error)
     if (step == CONNECTED && error == 0 && s->conn->state == KL_CONN_CONNECTING) {
         kl_conn_start_tls_locked(s->conn);
     } else {
-        s->error = s->error == 0 ? error : s->error;
+        note_error(s, error);
         dial_next_locked(s);
     }
     kl_conn_unlock(s->conn);
 }
 
-/* Passes the result of a lookup to the streams that wait for it. Returns false if there is none. */
+/* Continues the dials that have waited long enough for a lookup, with its result if there is one.
+ * Returns true if the lookup is no longer needed. */
 static bool answer(struct query *query)
 {
-    struct kl_addresses addresses;
-    bool done;
+    const uint64_t age_ms = kl_net_now_ms() - query->started_ms;
+    const bool wanted = !kl_link_empty(&query->waiting);
 
     kl_fork_block();
-    done = kl_lookup_result(query->lookup, &addresses);
-    while (done && !kl_link_empty(&query->waiting)) {
-        struct stream *s = (struct stream *)(void *)((char *)query->waiting.next -
-                                                     offsetof(struct stream, waiting));
+    query->done = query->done || kl_lookup_result(query->lookup, &query->found);
+    for (struct kl_link *node = query->waiting.next, *next; node != &query->waiting; node = next) {
+        struct stream *s =
+            (struct stream *)(void *)((char *)node - offsetof(struct stream, waiting));
 
-        kl_link_remove(&s->waiting);
-        s->addresses = addresses;
-        s->first = s->conn->net->first_address;
-        s->tried = 0;
+        next = node->next;
+        if (query->done) {
+            memcpy(s->ips + s->ips_n, query->found.ips, query->found.n * sizeof s->ips[0]);
+            s->ips_n += query->found.n;
+            s->families++;
+        } else if (age_ms >= PATIENCE_MS && choose_address(s)) {
+            s->hurries = true;
+        } else {
+            continue;
+        }
+        kl_link_remove(node);
         complete(s, BEGIN_DIAL, 0, 0);
     }
     kl_fork_unblock();
-    return done;
+    return query->done && (wanted || query->found.n == 0 || age_ms >= KEEP_MS);
 }
 
 static void free_query(struct query *query, bool inherited)
@@ -265,8 +363,8 @@ static enum kl_status set_address(struct kl_conn *conn, const char *host, uint16
 
     memcpy(s->host, host, strlen(host) + 1);
     s->port = port;
-    if (kl_ip_parse(kl_bytes_str(host), &s->addresses.ips[0]) == KL_OK) {
-        s->addresses.n = 1;
+    if (kl_ip_parse(kl_bytes_str(host), &s->ips[0]) == KL_OK) {
+        s->ips_n = 1;
         s->families = 2;
     }
     return KL_OK;
@@ -311,9 +409,6 @@ static void detach(struct kl_conn *conn)
 {
     struct stream *s = conn->stream;
 
-    if (conn->status == KL_TIMEOUT && s->addresses.n > 1) {
-        conn->net->first_address = s->first + s->tried;
-    }
     kl_socket_free(s->socket);
     kl_link_remove(&s->waiting);
     (void)pthread_mutex_lock(&conn->net->lock);

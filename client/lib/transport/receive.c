@@ -224,15 +224,24 @@ static bool judge(struct kl_connection *connection, enum kl_status status, const
         why, KL_CLIENT_MESSAGE_MAX, "%s%s",
         status == KL_UNAUTHENTICATED && !for_nodes ? "its certificate is not trusted: " : "",
         for_nodes ? "this is the node's port for other nodes, not the one for clients" : reason);
+    e->rejections = status == KL_UNAUTHENTICATED ? e->rejections + 1 : 0;
     if ((!connection->open && !connection->overtaken) || for_nodes) {
         kl_reach_missed(connection->client, connection->endpoint);
         e->failures++;
-        e->hopeless = status == KL_UNAUTHENTICATED;
+        /* Another address of the name may have a good certificate. */
+        e->hopeless = e->rejections != 0 && e->rejections >= connection->dial.choices;
         e->blocked_until_us =
             kl_client_now_us() + (for_nodes ? KL_CLIENT_BACKOFF_MAX_MS * 1000u
                                             : block_us(connection->client, e->failures));
     }
     return for_nodes;
+}
+
+/* Returns true if the node has closed a connection that served and was no longer in use. */
+static bool ended_idle(const struct kl_connection *connection, enum kl_status status)
+{
+    return status == KL_CLOSED && connection->last_stream != 0 && !connection->leaving &&
+           connection->sent_n == 0 && !connection->awaited && connection->unfit_us == 0;
 }
 
 /* Returns the reason code for the calls of a connection that closed with this status. */
@@ -278,6 +287,9 @@ void kl_connection_closed(struct kl_connection *connection, enum kl_status statu
     kl_work_init(&work);
     work.foreign = foreign;
     (void)pthread_mutex_lock(&client->lock);
+    if (ended_idle(connection, status)) {
+        kl_net_dial_worked(client->net, connection->dial);
+    }
     kl_connection_retire(connection);
     connection->closed = true;
     for_nodes = judge(connection, status, reason, why);
@@ -310,8 +322,10 @@ void kl_connection_closed(struct kl_connection *connection, enum kl_status statu
 
 static void on_close(void *user, struct kl_conn *conn, enum kl_status status, const char *reason)
 {
-    (void)conn;
-    kl_connection_closed(user, status, reason, false);
+    struct kl_connection *connection = user;
+
+    connection->dial = kl_conn_last_dial(conn);
+    kl_connection_closed(connection, status, reason, false);
 }
 
 const struct kl_conn_handler kl_connection_handler = {

@@ -212,6 +212,13 @@ void fake_start(struct fake *node, const char *cert, fake_fn answer, void *arg)
                    (unsigned)kl_listener_port(node->listener));
 }
 
+void fake_move(struct fake *node, const char *address)
+{
+    kl_listener_free(node->listener);
+    listen_at(node, address);
+    (void)snprintf(node->address, sizeof node->address, "%s", address);
+}
+
 void fake_stop(struct fake *node)
 {
     if (node->net == NULL) {

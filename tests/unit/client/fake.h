@@ -73,6 +73,8 @@ struct fake {
 /* Starts a node that handles calls with `answer`. `cert` is a CERT_* name from net_fixture.h. */
 void fake_start(struct fake *node, const char *cert, fake_fn answer, void *arg);
 void fake_stop(struct fake *node);
+/* Makes the node listen at this address instead of its own. */
+void fake_move(struct fake *node, const char *address);
 /* fake_dark() simulates a power failure: the node ignores all input and new connections, but closes
  * nothing. fake_light() brings it back at the same address. */
 void fake_dark(struct fake *node);
