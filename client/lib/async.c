@@ -27,6 +27,7 @@ enum kluis_status kluis_call(struct kluis_client *client, const char *method, co
                              size_t request_len, bool write, const char *node, uint32_t timeout_ms,
                              uint8_t **response, size_t *response_len)
 {
+    KL_USE_CLIENT(client);
     const struct kl_method *known = method == NULL ? NULL : kl_method_find(method);
     /* The method may be one of a later release, so the caller says whether it writes. */
     const struct kl_method described = {.path = method,

@@ -20,6 +20,8 @@
 
 /* True while this thread runs an application callback, in which a blocking call would deadlock. */
 static _Thread_local bool in_callback;
+/* The client of the innermost public function that this thread is in, or NULL. */
+static _Thread_local struct kluis_client *in_use;
 
 void kl_client_in_callback(bool yes)
 {
@@ -258,24 +260,73 @@ out:
 
 void kluis_on_waiting(struct kluis_client *client, kluis_waiting_fn fn, void *arg)
 {
+    KL_USE_CLIENT(client);
     (void)pthread_mutex_lock(&client->lock);
     client->waiting = fn;
     client->waiting_arg = arg;
     (void)pthread_mutex_unlock(&client->lock);
 }
 
+/* ---- closing ---- */
+
+struct kl_use kl_use_begin(struct kluis_client *client)
+{
+    const struct kl_use use = {.counted = client == in_use ? NULL : client, .outer = in_use};
+
+    if (use.counted != NULL) {
+        (void)atomic_fetch_add(&client->users, 1);
+        in_use = client;
+    }
+    return use;
+}
+
+void kl_use_end(const struct kl_use *use)
+{
+    struct kluis_client *client = use->counted;
+    unsigned users;
+    bool closed;
+
+    if (client == NULL) {
+        return;
+    }
+    in_use = use->outer;
+    users = atomic_load(&client->users);
+    while ((users & KL_USERS_AWAITED) == 0) {
+        if (atomic_compare_exchange_weak(&client->users, &users, users - 1)) {
+            return;
+        }
+    }
+    (void)pthread_mutex_lock(&client->lock);
+    closed = client->closed;
+    (void)atomic_fetch_sub(&client->users, 1);
+    (void)pthread_cond_signal(&client->timer_wake);
+    (void)pthread_mutex_unlock(&client->lock); /* kluis_close() may free the client from now on. */
+    if (closed) {
+        client_free(client);
+    }
+}
+
 void kluis_close(struct kluis_client *client)
 {
+    /* A progress callback may close the client, if only through an exit handler. */
+    const bool inside = client == in_use;
+
     if (client == NULL) {
         return;
     }
     if (client->inherited) {
-        kl_inherited_discard(client);
+        kl_inherited_discard(client); /* Its users have stayed behind in the parent. */
     } else {
-        kl_timer_stop(client); /* cancels all calls and waits for their callbacks */
+        (void)atomic_fetch_sub(&client->users, inside ? 1 : 0);
+        kl_timer_stop(client); /* cancels all calls, and waits for callbacks and other users */
     }
     kl_net_free(client->net); /* waits until every connection has closed */
     kl_dispatch_close(client);
     assert(client->connections == NULL && client->active == 0);
+    if (inside && !client->inherited) {
+        client->closed = true;
+        return;
+    }
+    in_use = inside ? NULL : in_use;
     client_free(client);
 }

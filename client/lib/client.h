@@ -27,7 +27,8 @@
 
 #define KL_CLIENT_BUCKETS 1024 /* hash buckets for a connection's calls; a power of two */
 
-#define KL_CLIENT_NO_SPACE_MAX 6 /* attempts after KL_NO_SPACE, one second apart */
+#define KL_CLIENT_NO_SPACE_MAX 6          /* attempts after KL_NO_SPACE, one second apart */
+#define KL_USERS_AWAITED       (1u << 31) /* the flag in kluis_client.users */
 #define KL_NO_GROUP            UINT32_MAX
 
 struct kl_connection;
@@ -200,6 +201,9 @@ struct kluis_client {
     struct kl_net *net;
     struct kl_fork_watch fork;
     bool inherited; /* This process got the client through fork(). Read without the lock. */
+    /* The threads inside public functions. Once kluis_close() has added KL_USERS_AWAITED, the number
+     * falls only under the lock. */
+    atomic_uint users;
     uint32_t timeout_ms;
     bool no_wait;
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
@@ -214,7 +218,8 @@ struct kluis_client {
     struct kl_trust *trust;        /* the CAs for new connections */
     uint64_t trust_checked_us;
     bool closing;
-    size_t active;         /* unfinished calls, plus threads inside kl_call_start() */
+    bool closed;   /* kluis_close() has run inside a public function, whose end frees the client. */
+    size_t active; /* unfinished calls, plus threads inside kl_call_start() */
     struct kl_call *ended; /* ended calls whose callbacks the timer thread must run */
     uint64_t started;      /* the total number of calls started */
 

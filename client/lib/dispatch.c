@@ -169,6 +169,7 @@ static enum kl_status move_to_loop(struct kluis_client *client)
 
 enum kluis_status kluis_loop_fd(struct kluis_client *client, int *fd)
 {
+    KL_USE_CLIENT(client);
     enum kl_status st;
 
     kl_failure_clear();
@@ -217,6 +218,7 @@ static enum kl_status run_batch(struct kluis_client *client)
 
 enum kluis_status kluis_loop_dispatch(struct kluis_client *client)
 {
+    KL_USE_CLIENT(client);
     enum kl_status st;
 
     kl_failure_clear();

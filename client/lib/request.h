@@ -54,6 +54,21 @@ void kl_route_key(char kind, const char *vault, char key[KL_ROUTE_KEY_MAX]);
 
 /* ---- per-thread state: client.c, read.c, options.c ---- */
 
+/*
+ * Keeps the client, which may be NULL, and its threads alive until the enclosing function returns.
+ * kluis_close() cancels the function's calls, refuses its later ones, and waits for it. This is the
+ * first line of every public function that uses a client (tests/unit/client/test_uses.sh).
+ */
+#define KL_USE_CLIENT(client)                                                                      \
+    const struct kl_use client_use __attribute__((cleanup(kl_use_end), unused)) =                  \
+        kl_use_begin(client)
+struct kl_use {
+    struct kluis_client *counted; /* NULL if the calling public function has the same client */
+    struct kluis_client *outer;   /* the client that this thread used before, or NULL */
+};
+struct kl_use kl_use_begin(struct kluis_client *client);
+void kl_use_end(const struct kl_use *use);
+
 /* Records whether this thread is inside an application callback, where it must not block. */
 void kl_client_in_callback(bool yes);
 bool kl_client_may_block(void);

@@ -27,6 +27,7 @@ struct kl_trace {
 
 void kluis_on_trace(struct kluis_client *client, kluis_trace_fn fn, void *arg)
 {
+    KL_USE_CLIENT(client);
     (void)pthread_mutex_lock(&client->lock);
     client->tracing = fn;
     client->tracing_arg = arg;

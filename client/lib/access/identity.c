@@ -47,6 +47,7 @@ enum kluis_status kluis_role_assignment_list(struct kluis_client *client, const 
                                              const char *token, uint32_t timeout_ms,
                                              struct kluis_role_assignment_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Roles, ListAssignments), "", timeout_ms};
     Kluis__V1__RoleListAssignmentsRequest message = KLUIS__V1__ROLE_LIST_ASSIGNMENTS_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -73,6 +74,7 @@ enum kluis_status kluis_role_assign(struct kluis_client *client, const char *pri
                                     const char *role, const char *scope, uint32_t timeout_ms,
                                     struct kluis_role_assignment_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Roles, Assign), "", timeout_ms};
     Kluis__V1__RoleAssignRequest message = KLUIS__V1__ROLE_ASSIGN_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -100,6 +102,7 @@ enum kluis_status kluis_role_assign(struct kluis_client *client, const char *pri
 enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *id,
                                       const char *scope, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Roles, Unassign), "", timeout_ms};
     Kluis__V1__RoleUnassignRequest message = KLUIS__V1__ROLE_UNASSIGN_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -121,6 +124,7 @@ enum kluis_status kluis_role_unassign(struct kluis_client *client, const char *i
 enum kluis_status kluis_credential_revoke(struct kluis_client *client, const char *principal,
                                           const char *credential_id, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Principals, RevokeCredential), "", timeout_ms};
     Kluis__V1__PrincipalRevokeCredentialRequest message =
         KLUIS__V1__PRINCIPAL_REVOKE_CREDENTIAL_REQUEST__INIT;
@@ -143,6 +147,7 @@ enum kluis_status kluis_credential_revoke(struct kluis_client *client, const cha
 enum kluis_status kluis_password_change(struct kluis_client *client, const char *current_password,
                                         const char *password, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Principals, ChangePassword), "", timeout_ms};
     Kluis__V1__PrincipalChangePasswordRequest message =
         KLUIS__V1__PRINCIPAL_CHANGE_PASSWORD_REQUEST__INIT;
@@ -205,6 +210,7 @@ static enum kl_status whoami_take(ProtobufCMessage **response, struct kluis_whoa
 enum kluis_status kluis_whoami(struct kluis_client *client, uint32_t timeout_ms,
                                struct kluis_whoami **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Identity, Whoami), "", timeout_ms};
     Kluis__V1__WhoamiRequest message = KLUIS__V1__WHOAMI_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -282,6 +288,7 @@ enum kluis_status kluis_access_policy_list(struct kluis_client *client, const ch
                                            uint32_t timeout_ms,
                                            struct kluis_access_policy_list **out)
 {
+    KL_USE_CLIENT(client);
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
@@ -391,6 +398,7 @@ enum kluis_status kluis_access_policy_set(struct kluis_client *client, const cha
                                           uint32_t timeout_ms,
                                           struct kluis_access_policy_list **out)
 {
+    KL_USE_CLIENT(client);
     ProtobufCMessage *response = NULL;
     enum kl_status st;
 
@@ -418,6 +426,7 @@ enum kluis_status kluis_access_policy_set(struct kluis_client *client, const cha
 enum kluis_status kluis_access_policy_delete(struct kluis_client *client, const char *vault,
                                              const char *principal_id, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(AccessPolicies, Delete), vault, timeout_ms};
     Kluis__V1__AccessPolicyDeleteRequest message = KLUIS__V1__ACCESS_POLICY_DELETE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;

@@ -77,6 +77,7 @@ enum kluis_status kluis_login(struct kluis_client *client,
                               const struct kluis_credentials *credentials, uint32_t timeout_ms,
                               struct kluis_login **out)
 {
+    KL_USE_CLIENT(client);
     struct kl_credentials *c = NULL;
     struct kluis_login *login = NULL;
     ProtobufCMessage *response = NULL;
@@ -104,6 +105,7 @@ enum kluis_status kluis_login_token(struct kluis_client *client,
                                     const char *audience, uint32_t timeout_ms,
                                     struct kluis_login **out)
 {
+    KL_USE_CLIENT(client);
     struct kl_credentials *c = NULL;
     ProtobufCMessage *response = NULL;
     enum kl_status st;
@@ -122,6 +124,7 @@ enum kluis_status kluis_login_token(struct kluis_client *client,
 enum kluis_status kluis_use_settings(struct kluis_client *client,
                                      const struct kluis_settings *settings)
 {
+    KL_USE_CLIENT(client);
     struct kl_credentials *c = NULL;
     enum kl_status st;
 

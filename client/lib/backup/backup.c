@@ -608,6 +608,7 @@ enum kluis_status kluis_vault_backup(struct kluis_client *client, const char *va
                                      const char *path, const struct kluis_backup_options *options,
                                      struct kluis_backup **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(backup(client, vault, path, options, out));
 }
@@ -636,6 +637,7 @@ static enum kl_status cancel(struct making *m)
 enum kluis_status kluis_vault_backup_cancel(struct kluis_client *client, const char *vault,
                                             const char *path)
 {
+    KL_USE_CLIENT(client);
     struct making m = {
         .client = client, .vault = vault, .path = path, .fd = -1, .cursor = KL_BUF(0)};
     enum kl_status st;

@@ -309,6 +309,7 @@ enum kluis_status kluis_backup_verify(struct kluis_client *client, const char *p
                                       kluis_backup_object_fn each, void *arg,
                                       struct kluis_backup **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(verify(client, path, each, arg, out));
 }
@@ -524,6 +525,7 @@ enum kluis_status kluis_vault_restore(struct kluis_client *client, const char *p
                                       const char *vault, const struct kluis_backup_options *options,
                                       struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(restore(client, path, vault, options, out));
 }
@@ -552,6 +554,7 @@ static enum kl_status cancel(const struct reading *r, const char *vault)
 enum kluis_status kluis_vault_restore_cancel(struct kluis_client *client, const char *path,
                                              const char *vault)
 {
+    KL_USE_CLIENT(client);
     struct reading r = {.client = client, .path = path, .fd = -1, .part = KL_BUF(0)};
     enum kl_status st;
 

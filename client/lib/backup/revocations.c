@@ -27,6 +27,7 @@ static enum kl_status purge(struct kluis_client *client, const char *kind, const
 enum kluis_status kluis_purge_with_backups(struct kluis_client *client, const char *kind,
                                            const char *vault, const char *name, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(purge(client, kind, vault, name, timeout_ms));
 }
@@ -68,6 +69,7 @@ static enum kl_status list(struct kluis_client *client, const char *subscription
 enum kluis_status kluis_revocation_list(struct kluis_client *client, const char *subscription,
                                         uint32_t timeout_ms, kluis_revocation_fn each, void *arg)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(list(client, subscription, timeout_ms, each, arg));
 }
@@ -75,6 +77,7 @@ enum kluis_status kluis_revocation_list(struct kluis_client *client, const char 
 enum kluis_status kluis_revocation_delete(struct kluis_client *client, const char *subscription,
                                           const char *id, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__RevocationDeleteRequest message = KLUIS__V1__REVOCATION_DELETE_REQUEST__INIT;
     const struct kl_ask ask = {KL_RPC(Backups, DeleteRevocation), "", timeout_ms};
     ProtobufCMessage *response = NULL;

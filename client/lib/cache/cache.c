@@ -775,6 +775,7 @@ static enum kl_status take_options(const struct kluis_cache_options *from,
 enum kluis_status kluis_cache_enable(struct kluis_client *client,
                                      const struct kluis_cache_options *options)
 {
+    KL_USE_CLIENT(client);
     struct kluis_cache_options own = {0};
     struct kl_cache *cache, *none = NULL;
     enum kl_status st;

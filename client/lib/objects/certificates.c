@@ -311,6 +311,7 @@ enum kluis_status kluis_certificate_create(struct kluis_client *client, const ch
                                            struct kluis_certificate **certificate,
                                            struct kluis_certificate_request **request)
 {
+    KL_USE_CLIENT(client);
     return kluis_certificate_create_with(client, vault, name, policy, NULL, options, timeout_ms,
                                          certificate, request);
 }
@@ -362,6 +363,7 @@ enum kluis_status kluis_certificate_create_with(
     const struct kluis_certificate_options *options, uint32_t timeout_ms,
     struct kluis_certificate **certificate, struct kluis_certificate_request **request)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return create_certificate(client, vault, name, policy, more, options, kl_call_options(),
                               timeout_ms, certificate, request);
@@ -374,6 +376,7 @@ enum kluis_status kluis_certificate_create_ex(
     uint32_t timeout_ms, struct kluis_certificate **certificate,
     struct kluis_certificate_request **request)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = begin_with_policy(call, policy, &own);
 
@@ -389,6 +392,7 @@ enum kluis_status kluis_certificate_import(struct kluis_client *client, const ch
                                            const struct kluis_certificate_options *options,
                                            uint32_t timeout_ms, struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     return kluis_certificate_import_with(client, vault, name, file, file_len, password, policy,
                                          NULL, options, timeout_ms, out);
 }
@@ -432,6 +436,7 @@ enum kluis_status kluis_certificate_import_with(struct kluis_client *client, con
                                                 const struct kluis_certificate_options *options,
                                                 uint32_t timeout_ms, struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return import_certificate(client, vault, name, file, file_len, password, policy, more, options,
                               kl_call_options(), timeout_ms, out);
@@ -443,6 +448,7 @@ enum kluis_status kluis_certificate_import_ex(
     const struct kluis_policy_extras *more, const struct kluis_certificate_options *options,
     const struct kluis_call_options *call, uint32_t timeout_ms, struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = begin_with_policy(call, policy, &own);
 
@@ -457,6 +463,7 @@ enum kluis_status kluis_certificate_merge(struct kluis_client *client, const cha
                                           const struct kluis_certificate_options *options,
                                           uint32_t timeout_ms, struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__CertificateMergeRequest message = KLUIS__V1__CERTIFICATE_MERGE_REQUEST__INIT;
     ProtobufCBinaryData parts[KL_CHAIN_MAX];
     struct extras extras = {.options = NULL};
@@ -494,6 +501,7 @@ enum kluis_status kluis_certificate_update(struct kluis_client *client, const ch
                                            const struct kluis_certificate_update *update,
                                            uint32_t timeout_ms, struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__CertificateUpdateRequest message = KLUIS__V1__CERTIFICATE_UPDATE_REQUEST__INIT;
     struct kl_tag_array tags = {NULL, NULL};
     enum kl_status st;
@@ -530,6 +538,7 @@ enum kluis_status kluis_certificate_list_requests(struct kluis_client *client, c
                                                   uint32_t timeout_ms,
                                                   struct kluis_certificate_request_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Certificates, ListRequests), vault, timeout_ms};
     Kluis__V1__CertificateListRequestsRequest message =
         KLUIS__V1__CERTIFICATE_LIST_REQUESTS_REQUEST__INIT;
@@ -585,6 +594,7 @@ enum kluis_status kluis_certificate_get_request(struct kluis_client *client, con
                                                 const char *name, uint32_t timeout_ms,
                                                 struct kluis_certificate_request **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return on_request(client, KL_RPC(Certificates, GetRequest), vault, name, 0, timeout_ms, out);
 }
@@ -593,6 +603,7 @@ enum kluis_status kluis_certificate_cancel_request(struct kluis_client *client, 
                                                    const char *name, uint32_t timeout_ms,
                                                    struct kluis_certificate_request **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return on_request(client, KL_RPC(Certificates, CancelRequest), vault, name, 0, timeout_ms, out);
 }
@@ -601,6 +612,7 @@ enum kluis_status kluis_certificate_delete_request(struct kluis_client *client, 
                                                    const char *name, uint32_t timeout_ms,
                                                    struct kluis_certificate_request **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return on_request(client, KL_RPC(Certificates, DeleteRequest), vault, name,
                       kl_call_options()->flags, timeout_ms, out);
@@ -612,6 +624,7 @@ enum kluis_status kluis_certificate_delete_request_ex(struct kluis_client *clien
                                                       uint32_t timeout_ms,
                                                       struct kluis_certificate_request **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = kl_begin_explicit(call, KLUIS_CALL_DELETE_COMPLETED, &own);
 
@@ -652,6 +665,7 @@ enum kluis_status kluis_certificate_get_policy(struct kluis_client *client, cons
                                                const char *name, uint32_t timeout_ms,
                                                struct kluis_certificate_policy **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Certificates, GetPolicy), vault, timeout_ms};
     Kluis__V1__CertificateGetPolicyRequest message =
         KLUIS__V1__CERTIFICATE_GET_POLICY_REQUEST__INIT;
@@ -677,6 +691,7 @@ enum kluis_status kluis_certificate_set_policy(struct kluis_client *client, cons
                                                uint32_t timeout_ms,
                                                struct kluis_certificate_policy **out)
 {
+    KL_USE_CLIENT(client);
     return kluis_certificate_set_policy_with(client, vault, name, policy, NULL, timeout_ms, out);
 }
 
@@ -717,6 +732,7 @@ enum kluis_status kluis_certificate_set_policy_with(struct kluis_client *client,
                                                     uint32_t timeout_ms,
                                                     struct kluis_certificate_policy **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return set_policy(client, vault, name, policy, more, kl_call_options(), timeout_ms, out);
 }
@@ -729,6 +745,7 @@ enum kluis_status kluis_certificate_set_policy_ex(struct kluis_client *client, c
                                                   uint32_t timeout_ms,
                                                   struct kluis_certificate_policy **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = begin_with_policy(call, policy, &own);
 
@@ -743,6 +760,7 @@ enum kluis_status kluis_certificate_get(struct kluis_client *client, const char 
                                         const char *name, const char *version, uint32_t timeout_ms,
                                         struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {
         .kind = &certificates, .vault = vault, .name = name, .version = version};
 
@@ -754,6 +772,7 @@ enum kluis_status kluis_certificate_get_ex(struct kluis_client *client, const ch
                                            const struct kluis_call_options *call,
                                            uint32_t timeout_ms, struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates,
                                      .vault = vault,
                                      .name = name,
@@ -768,6 +787,7 @@ enum kluis_status kluis_certificate_delete(struct kluis_client *client, const ch
                                            const char *name, uint32_t timeout_ms,
                                            struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_DELETE, &object, timeout_ms, out);
@@ -777,6 +797,7 @@ enum kluis_status kluis_certificate_get_deleted(struct kluis_client *client, con
                                                 const char *name, uint32_t timeout_ms,
                                                 struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_GET_DELETED, &object, timeout_ms, out);
@@ -786,6 +807,7 @@ enum kluis_status kluis_certificate_recover(struct kluis_client *client, const c
                                             const char *name, uint32_t timeout_ms,
                                             struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_RECOVER, &object, timeout_ms, out);
@@ -794,6 +816,7 @@ enum kluis_status kluis_certificate_recover(struct kluis_client *client, const c
 enum kluis_status kluis_certificate_purge(struct kluis_client *client, const char *vault,
                                           const char *name, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_PURGE, &object, timeout_ms, NULL);
@@ -803,6 +826,7 @@ enum kluis_status kluis_certificate_list(struct kluis_client *client, const char
                                          uint32_t page_size, const char *token, uint32_t timeout_ms,
                                          struct kluis_certificate_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
@@ -814,6 +838,7 @@ enum kluis_status kluis_certificate_list_ex(struct kluis_client *client, const c
                                             uint32_t timeout_ms,
                                             struct kluis_certificate_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {
         .kind = &certificates, .vault = vault, .is_explicit = true, .options = call};
 
@@ -825,6 +850,7 @@ enum kluis_status kluis_certificate_list_deleted(struct kluis_client *client, co
                                                  uint32_t timeout_ms,
                                                  struct kluis_certificate_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST_DELETED, &object, page_size, token, timeout_ms,
@@ -837,6 +863,7 @@ enum kluis_status kluis_certificate_list_versions(struct kluis_client *client, c
                                                   uint32_t timeout_ms,
                                                   struct kluis_certificate_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {
         .kind = &certificates, .vault = vault, .name = name, .newest_first = newest_first};
 
@@ -848,6 +875,7 @@ enum kluis_status kluis_certificate_backup(struct kluis_client *client, const ch
                                            const char *name, uint32_t timeout_ms,
                                            struct kluis_blob **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault, .name = name};
 
     return kl_object_backup(client, &object, timeout_ms, out);
@@ -857,6 +885,7 @@ enum kluis_status kluis_certificate_restore(struct kluis_client *client, const c
                                             const void *blob, size_t blob_len, uint32_t timeout_ms,
                                             struct kluis_certificate **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &certificates, .vault = vault};
 
     return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);

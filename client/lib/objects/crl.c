@@ -43,6 +43,7 @@ enum kluis_status kluis_certificate_revoke(struct kluis_client *client, const ch
                                            const char *reason, uint32_t timeout_ms,
                                            struct kluis_crl_entry **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__CertificateRevokeRequest message = KLUIS__V1__CERTIFICATE_REVOKE_REQUEST__INIT;
 
     kl_begin();
@@ -59,6 +60,7 @@ enum kluis_status kluis_certificate_revoke_serial(struct kluis_client *client, c
                                                   const char *reason, uint32_t timeout_ms,
                                                   struct kluis_crl_entry **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__CertificateRevokeRequest message = KLUIS__V1__CERTIFICATE_REVOKE_REQUEST__INIT;
 
     kl_begin();

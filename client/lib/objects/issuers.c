@@ -51,6 +51,7 @@ static enum kluis_status contacts_call(struct kluis_client *client, const struct
 enum kluis_status kluis_contacts_get(struct kluis_client *client, const char *vault,
                                      uint32_t timeout_ms, struct kluis_contacts **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Contacts, Get), vault, timeout_ms};
     Kluis__V1__ContactsGetRequest message = KLUIS__V1__CONTACTS_GET_REQUEST__INIT;
     enum kl_status st;
@@ -99,6 +100,7 @@ enum kluis_status kluis_contacts_set(struct kluis_client *client, const char *va
                                      const struct kluis_contact *contacts, size_t n,
                                      uint32_t timeout_ms, struct kluis_contacts **out)
 {
+    KL_USE_CLIENT(client);
     return put_contacts(client, vault, contacts, n, false, timeout_ms, out);
 }
 
@@ -106,6 +108,7 @@ enum kluis_status kluis_contacts_add(struct kluis_client *client, const char *va
                                      const struct kluis_contact *contact, uint32_t timeout_ms,
                                      struct kluis_contacts **out)
 {
+    KL_USE_CLIENT(client);
     return put_contacts(client, vault, contact, 1, true, timeout_ms, out);
 }
 
@@ -113,6 +116,7 @@ enum kluis_status kluis_contacts_delete(struct kluis_client *client, const char 
                                         const char *email, uint32_t timeout_ms,
                                         struct kluis_contacts **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Contacts, Delete), vault, timeout_ms};
     Kluis__V1__ContactsDeleteRequest message = KLUIS__V1__CONTACTS_DELETE_REQUEST__INIT;
     enum kl_status st;
@@ -297,6 +301,7 @@ enum kluis_status kluis_issuer_set(struct kluis_client *client, const char *vaul
                                    const struct kluis_issuer_options *options, uint32_t timeout_ms,
                                    struct kluis_issuer **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return set_issuer(client, vault, name, options, kl_call_options(), timeout_ms, out);
 }
@@ -306,6 +311,7 @@ enum kluis_status kluis_issuer_set_ex(struct kluis_client *client, const char *v
                                       const struct kluis_call_options *call, uint32_t timeout_ms,
                                       struct kluis_issuer **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = kl_begin_explicit(call, KL_CALL_AUTHORITY, &own);
 
@@ -344,6 +350,7 @@ enum kluis_status kluis_issuer_update(struct kluis_client *client, const char *v
                                       const char *name, const struct kluis_issuer_update *update,
                                       uint32_t timeout_ms, struct kluis_issuer **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return update_issuer(client, vault, name, update, kl_call_options(), timeout_ms, out);
 }
@@ -353,6 +360,7 @@ enum kluis_status kluis_issuer_update_ex(struct kluis_client *client, const char
                                          const struct kluis_call_options *call, uint32_t timeout_ms,
                                          struct kluis_issuer **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = kl_begin_explicit(call, KL_CALL_AUTHORITY, &own);
 
@@ -378,6 +386,7 @@ static enum kluis_status on_issuer(struct kluis_client *client, const struct kl_
 enum kluis_status kluis_issuer_get(struct kluis_client *client, const char *vault, const char *name,
                                    uint32_t timeout_ms, struct kluis_issuer **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Issuers, Get), vault, timeout_ms};
 
     return on_issuer(client, &ask, name, out);
@@ -387,6 +396,7 @@ enum kluis_status kluis_issuer_delete(struct kluis_client *client, const char *v
                                       const char *name, uint32_t timeout_ms,
                                       struct kluis_issuer **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Issuers, Delete), vault, timeout_ms};
 
     return on_issuer(client, &ask, name, out);
@@ -396,6 +406,7 @@ enum kluis_status kluis_issuer_list(struct kluis_client *client, const char *vau
                                     uint32_t page_size, const char *token, uint32_t timeout_ms,
                                     struct kluis_issuer_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Issuers, List), vault, timeout_ms};
     Kluis__V1__IssuerListRequest message = KLUIS__V1__ISSUER_LIST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;

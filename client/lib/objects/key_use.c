@@ -219,6 +219,7 @@ enum kluis_status kluis_key_encrypt(struct kluis_client *client, const char *vau
                                     const struct kluis_crypt *in, uint32_t timeout_ms,
                                     struct kluis_crypted **out)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
     return crypt_with(&use, KL_RPC(Keys, Encrypt), in);
@@ -230,6 +231,7 @@ enum kluis_status kluis_key_encrypt_async(struct kluis_client *client, const cha
                                           const struct kluis_call_options *call,
                                           uint32_t timeout_ms, kluis_crypted_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
@@ -241,6 +243,7 @@ enum kluis_status kluis_key_decrypt(struct kluis_client *client, const char *vau
                                     const struct kluis_crypt *in, uint32_t timeout_ms,
                                     struct kluis_crypted **out)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
     return crypt_with(&use, KL_RPC(Keys, Decrypt), in);
@@ -252,6 +255,7 @@ enum kluis_status kluis_key_decrypt_async(struct kluis_client *client, const cha
                                           const struct kluis_call_options *call,
                                           uint32_t timeout_ms, kluis_crypted_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
@@ -262,6 +266,7 @@ enum kluis_status kluis_key_wrap(struct kluis_client *client, const char *vault,
                                  const char *version, const struct kluis_crypt *in,
                                  uint32_t timeout_ms, struct kluis_crypted **out)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
     return crypt_with(&use, KL_RPC(Keys, WrapKey), in);
@@ -273,6 +278,7 @@ enum kluis_status kluis_key_wrap_async(struct kluis_client *client, const char *
                                        const struct kluis_call_options *call, uint32_t timeout_ms,
                                        kluis_crypted_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
@@ -283,6 +289,7 @@ enum kluis_status kluis_key_unwrap(struct kluis_client *client, const char *vaul
                                    const char *version, const struct kluis_crypt *in,
                                    uint32_t timeout_ms, struct kluis_crypted **out)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
     return crypt_with(&use, KL_RPC(Keys, UnwrapKey), in);
@@ -294,6 +301,7 @@ enum kluis_status kluis_key_unwrap_async(struct kluis_client *client, const char
                                          const struct kluis_call_options *call, uint32_t timeout_ms,
                                          kluis_crypted_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
@@ -304,6 +312,7 @@ enum kluis_status kluis_key_sign(struct kluis_client *client, const char *vault,
                                  const char *version, const char *algorithm, const void *digest,
                                  size_t digest_len, uint32_t timeout_ms, struct kluis_crypted **out)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = out};
 
     return sign(&use, algorithm, digest, digest_len);
@@ -315,6 +324,7 @@ enum kluis_status kluis_key_sign_async(struct kluis_client *client, const char *
                                        const struct kluis_call_options *call, uint32_t timeout_ms,
                                        kluis_crypted_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
@@ -326,6 +336,7 @@ enum kluis_status kluis_key_verify(struct kluis_client *client, const char *vaul
                                    size_t digest_len, const void *signature, size_t signature_len,
                                    uint32_t timeout_ms, bool *valid)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms}, .out = valid};
 
     return verify(&use, algorithm, digest, digest_len, signature, signature_len);
@@ -339,6 +350,7 @@ enum kluis_status kluis_key_verify_async(struct kluis_client *client, const char
                                          const struct kluis_call_options *call, uint32_t timeout_ms,
                                          kluis_verdict_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct use use = {.key = {client, vault, name, version, timeout_ms},
                       .async = {true, call, (void (*)(void))done, arg}};
 
@@ -348,6 +360,7 @@ enum kluis_status kluis_key_verify_async(struct kluis_client *client, const char
 enum kluis_status kluis_random(struct kluis_client *client, const char *vault, size_t n,
                                uint32_t timeout_ms, uint8_t **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Vaults, Random), vault, timeout_ms};
     Kluis__V1__VaultRandomRequest message = KLUIS__V1__VAULT_RANDOM_REQUEST__INIT;
     Kluis__V1__VaultRandomResponse *from;

@@ -100,6 +100,7 @@ enum kluis_status kluis_key_create(struct kluis_client *client, const char *vaul
                                    const struct kluis_key_options *options, uint32_t timeout_ms,
                                    struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__KeyCreateRequest message = KLUIS__V1__KEY_CREATE_REQUEST__INIT;
     struct kl_tag_array tags = {NULL, NULL};
     enum kluis_status end;
@@ -183,6 +184,7 @@ enum kluis_status kluis_key_import(struct kluis_client *client, const char *vaul
                                    const struct kluis_key_options *options, uint32_t timeout_ms,
                                    struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     return import_key(client, AS_SOFTWARE, vault, name, file, file_len, password, options,
                       timeout_ms, out);
 }
@@ -193,6 +195,7 @@ enum kluis_status kluis_key_import_checked(struct kluis_client *client, const ch
                                            const struct kluis_key_options *options,
                                            uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     return import_key(client, AS_CHECKED_SOFTWARE, vault, name, file, file_len, password, options,
                       timeout_ms, out);
 }
@@ -203,6 +206,7 @@ enum kluis_status kluis_key_import_hsm(struct kluis_client *client, const char *
                                        const struct kluis_key_options *options, uint32_t timeout_ms,
                                        struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     return import_key(client, INTO_TOKEN, vault, name, file, file_len, password, options,
                       timeout_ms, out);
 }
@@ -212,6 +216,7 @@ enum kluis_status kluis_key_import_byok(struct kluis_client *client, const char 
                                         const struct kluis_key_options *options,
                                         uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     return import_key(client, FROM_TRANSFER, vault, name, blob, blob_len, NULL, options, timeout_ms,
                       out);
 }
@@ -219,6 +224,7 @@ enum kluis_status kluis_key_import_byok(struct kluis_client *client, const char 
 enum kluis_status kluis_key_hsm_usage(struct kluis_client *client, const char *vault,
                                       uint32_t timeout_ms, uint64_t *versions)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Vaults, HsmUsage), vault, timeout_ms};
     Kluis__V1__VaultHsmUsageRequest message = KLUIS__V1__VAULT_HSM_USAGE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -242,6 +248,7 @@ enum kluis_status kluis_key_hsm_usage(struct kluis_client *client, const char *v
 enum kluis_status kluis_key_rotate(struct kluis_client *client, const char *vault, const char *name,
                                    uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__KeyRotateRequest message = KLUIS__V1__KEY_ROTATE_REQUEST__INIT;
     enum kl_status st;
 
@@ -260,6 +267,7 @@ enum kluis_status kluis_key_update(struct kluis_client *client, const char *vaul
                                    const char *version, const struct kluis_key_update *update,
                                    uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__KeyUpdateRequest message = KLUIS__V1__KEY_UPDATE_REQUEST__INIT;
     struct kl_tag_array tags = {NULL, NULL};
     enum kluis_status end;
@@ -341,6 +349,7 @@ enum kluis_status kluis_key_get_rotation_policy(struct kluis_client *client, con
                                                 const char *name, uint32_t timeout_ms,
                                                 struct kluis_rotation_policy **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Keys, GetPolicy), vault, timeout_ms};
     Kluis__V1__KeyGetPolicyRequest message = KLUIS__V1__KEY_GET_POLICY_REQUEST__INIT;
     enum kl_status st;
@@ -362,6 +371,7 @@ enum kluis_status kluis_key_set_rotation_policy(struct kluis_client *client, con
                                                 uint32_t timeout_ms,
                                                 struct kluis_rotation_policy **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Keys, SetPolicy), vault, timeout_ms};
     Kluis__V1__KeySetPolicyRequest message = KLUIS__V1__KEY_SET_POLICY_REQUEST__INIT;
     Kluis__V1__RotationPolicy wanted = KLUIS__V1__ROTATION_POLICY__INIT;
@@ -393,6 +403,7 @@ enum kluis_status kluis_key_set_rotation_policy(struct kluis_client *client, con
 enum kluis_status kluis_key_get(struct kluis_client *client, const char *vault, const char *name,
                                 const char *version, uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {
         .kind = &keys, .vault = vault, .name = name, .version = version};
 
@@ -403,6 +414,7 @@ enum kluis_status kluis_key_get_ex(struct kluis_client *client, const char *vaul
                                    const char *version, const struct kluis_call_options *call,
                                    uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys,
                                      .vault = vault,
                                      .name = name,
@@ -418,6 +430,7 @@ enum kluis_status kluis_key_get_async(struct kluis_client *client, const char *v
                                       const struct kluis_call_options *call, uint32_t timeout_ms,
                                       kluis_key_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys,
                                      .vault = vault,
                                      .name = name,
@@ -431,6 +444,7 @@ enum kluis_status kluis_key_get_async(struct kluis_client *client, const char *v
 enum kluis_status kluis_key_delete(struct kluis_client *client, const char *vault, const char *name,
                                    uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_DELETE, &object, timeout_ms, out);
@@ -440,6 +454,7 @@ enum kluis_status kluis_key_get_deleted(struct kluis_client *client, const char 
                                         const char *name, uint32_t timeout_ms,
                                         struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_GET_DELETED, &object, timeout_ms, out);
@@ -448,6 +463,7 @@ enum kluis_status kluis_key_get_deleted(struct kluis_client *client, const char 
 enum kluis_status kluis_key_recover(struct kluis_client *client, const char *vault,
                                     const char *name, uint32_t timeout_ms, struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_RECOVER, &object, timeout_ms, out);
@@ -456,6 +472,7 @@ enum kluis_status kluis_key_recover(struct kluis_client *client, const char *vau
 enum kluis_status kluis_key_purge(struct kluis_client *client, const char *vault, const char *name,
                                   uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_PURGE, &object, timeout_ms, NULL);
@@ -465,6 +482,7 @@ enum kluis_status kluis_key_list(struct kluis_client *client, const char *vault,
                                  const char *token, uint32_t timeout_ms,
                                  struct kluis_key_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST, &object, page_size, token, timeout_ms, out);
@@ -474,6 +492,7 @@ enum kluis_status kluis_key_list_deleted(struct kluis_client *client, const char
                                          uint32_t page_size, const char *token, uint32_t timeout_ms,
                                          struct kluis_key_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST_DELETED, &object, page_size, token, timeout_ms,
@@ -485,6 +504,7 @@ enum kluis_status kluis_key_list_versions(struct kluis_client *client, const cha
                                           const char *token, uint32_t timeout_ms,
                                           struct kluis_key_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {
         .kind = &keys, .vault = vault, .name = name, .newest_first = newest_first};
 
@@ -495,6 +515,7 @@ enum kluis_status kluis_key_list_versions(struct kluis_client *client, const cha
 enum kluis_status kluis_key_backup(struct kluis_client *client, const char *vault, const char *name,
                                    uint32_t timeout_ms, struct kluis_blob **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault, .name = name};
 
     return kl_object_backup(client, &object, timeout_ms, out);
@@ -504,6 +525,7 @@ enum kluis_status kluis_key_restore(struct kluis_client *client, const char *vau
                                     const void *blob, size_t blob_len, uint32_t timeout_ms,
                                     struct kluis_key **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &keys, .vault = vault};
 
     return kl_object_restore(client, &object, blob, blob_len, timeout_ms, out);

@@ -149,6 +149,7 @@ enum kluis_status kluis_secret_list_newest(struct kluis_client *client, const ch
                                            const char *name, uint32_t n, uint32_t timeout_ms,
                                            struct kluis_secret_list **out)
 {
+    KL_USE_CLIENT(client);
     struct search s = {
         .client = client, .vault = vault, .name = name, .newest_first = true, .want = n};
     enum kl_status st;

@@ -127,6 +127,7 @@ enum kluis_status kluis_secret_set(struct kluis_client *client, const char *vaul
                                    const struct kluis_secret_options *options, uint32_t timeout_ms,
                                    struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return set_and_wait(client, vault, name, value, value_len, options, kl_call_options(),
                         timeout_ms, out);
@@ -138,6 +139,7 @@ enum kluis_status kluis_secret_set_ex(struct kluis_client *client, const char *v
                                       const struct kluis_call_options *call, uint32_t timeout_ms,
                                       struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = kl_begin_explicit(call, CONDITIONS, &own);
 
@@ -174,6 +176,7 @@ enum kluis_status kluis_secret_set_async(struct kluis_client *client, const char
                                          const struct kluis_secret_options *options,
                                          uint32_t timeout_ms, kluis_secret_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return start_set(client, vault, name, value, value_len, options, kl_call_options(), timeout_ms,
                      done, arg);
@@ -185,6 +188,7 @@ enum kluis_status kluis_secret_set_async_ex(struct kluis_client *client, const c
                                             const struct kluis_call_options *call,
                                             uint32_t timeout_ms, kluis_secret_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     const enum kl_status st = kl_begin_explicit(call, CONDITIONS, &own);
 
@@ -231,6 +235,7 @@ enum kluis_status kluis_secret_update(struct kluis_client *client, const char *v
                                       const struct kluis_secret_update *update, uint32_t timeout_ms,
                                       struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     struct kl_request request = {.method = KL_RPC(Secrets, Update), .timeout_ms = timeout_ms};
     enum kl_status st;
 
@@ -280,6 +285,7 @@ enum kluis_status kluis_secret_get(struct kluis_client *client, const char *vaul
                                    const char *version, uint32_t timeout_ms,
                                    struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
 
@@ -290,6 +296,7 @@ enum kluis_status kluis_secret_delete(struct kluis_client *client, const char *v
                                       const char *name, uint32_t timeout_ms,
                                       struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_DELETE, &secret, timeout_ms, out);
@@ -299,6 +306,7 @@ enum kluis_status kluis_secret_get_deleted(struct kluis_client *client, const ch
                                            const char *name, uint32_t timeout_ms,
                                            struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_GET_DELETED, &secret, timeout_ms, out);
@@ -308,6 +316,7 @@ enum kluis_status kluis_secret_recover(struct kluis_client *client, const char *
                                        const char *name, uint32_t timeout_ms,
                                        struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_RECOVER, &secret, timeout_ms, out);
@@ -316,6 +325,7 @@ enum kluis_status kluis_secret_recover(struct kluis_client *client, const char *
 enum kluis_status kluis_secret_purge(struct kluis_client *client, const char *vault,
                                      const char *name, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_run(client, KL_OBJECT_PURGE, &secret, timeout_ms, NULL);
@@ -325,6 +335,7 @@ enum kluis_status kluis_secret_list(struct kluis_client *client, const char *vau
                                     uint32_t page_size, const char *token, uint32_t timeout_ms,
                                     struct kluis_secret_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST, &secret, page_size, token, timeout_ms, out);
@@ -334,6 +345,7 @@ enum kluis_status kluis_secret_list_deleted(struct kluis_client *client, const c
                                             uint32_t page_size, const char *token,
                                             uint32_t timeout_ms, struct kluis_secret_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault};
 
     return kl_object_list(client, KL_OBJECT_LIST_DELETED, &secret, page_size, token, timeout_ms,
@@ -345,6 +357,7 @@ enum kluis_status kluis_secret_list_versions(struct kluis_client *client, const 
                                              const char *token, uint32_t timeout_ms,
                                              struct kluis_secret_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_list(client, KL_OBJECT_LIST_VERSIONS, &secret, page_size, token, timeout_ms,
@@ -355,6 +368,7 @@ enum kluis_status kluis_secret_backup(struct kluis_client *client, const char *v
                                       const char *name, uint32_t timeout_ms,
                                       struct kluis_blob **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_backup(client, &secret, timeout_ms, out);
@@ -364,6 +378,7 @@ enum kluis_status kluis_secret_restore(struct kluis_client *client, const char *
                                        const void *blob, size_t blob_len, uint32_t timeout_ms,
                                        struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault};
 
     return kl_object_restore(client, &secret, blob, blob_len, timeout_ms, out);
@@ -373,6 +388,7 @@ enum kluis_status kluis_secret_get_async(struct kluis_client *client, const char
                                          const char *name, const char *version, uint32_t timeout_ms,
                                          kluis_secret_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {
         .kind = &kl_secrets, .vault = vault, .name = name, .version = version};
 
@@ -384,6 +400,7 @@ enum kluis_status kluis_secret_get_ex(struct kluis_client *client, const char *v
                                       const struct kluis_call_options *call, uint32_t timeout_ms,
                                       struct kluis_secret **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &kl_secrets,
                                      .vault = vault,
                                      .name = name,
@@ -399,6 +416,7 @@ enum kluis_status kluis_secret_get_async_ex(struct kluis_client *client, const c
                                             const struct kluis_call_options *call,
                                             uint32_t timeout_ms, kluis_secret_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object object = {.kind = &kl_secrets,
                                      .vault = vault,
                                      .name = name,
@@ -413,6 +431,7 @@ enum kluis_status kluis_secret_delete_async(struct kluis_client *client, const c
                                             const char *name, uint32_t timeout_ms,
                                             kluis_secret_fn done, void *arg)
 {
+    KL_USE_CLIENT(client);
     const struct kl_object secret = {.kind = &kl_secrets, .vault = vault, .name = name};
 
     return kl_object_start(client, KL_OBJECT_DELETE, &secret, timeout_ms, (void (*)(void))done,

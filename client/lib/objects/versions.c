@@ -57,6 +57,7 @@ enum kluis_status kluis_version_delete(struct kluis_client *client, const char *
                                        const char *vault, const char *name, const char *version,
                                        uint32_t timeout_ms, uint64_t *purge_ms)
 {
+    KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, version, timeout_ms};
 
     kl_begin();
@@ -103,6 +104,7 @@ enum kluis_status kluis_version_keep_newest(struct kluis_client *client, const c
                                             const char *vault, const char *name, uint32_t keep,
                                             uint32_t timeout_ms, uint64_t *deleted)
 {
+    KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, "", timeout_ms};
     uint64_t n = 0;
     enum kl_status st;
@@ -137,6 +139,7 @@ enum kluis_status kluis_version_recover(struct kluis_client *client, const char 
                                         const char *vault, const char *name, const char *version,
                                         uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, version, timeout_ms};
 
     kl_begin();
@@ -163,6 +166,7 @@ enum kluis_status kluis_version_purge(struct kluis_client *client, const char *k
                                       const char *vault, const char *name, const char *version,
                                       uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, version, timeout_ms};
 
     kl_begin();
@@ -253,6 +257,7 @@ enum kluis_status kluis_version_list_deleted(struct kluis_client *client, const 
                                              uint32_t timeout_ms,
                                              struct kluis_deleted_version_list **out)
 {
+    KL_USE_CLIENT(client);
     const struct of of = {kind, vault, name, "", timeout_ms};
 
     kl_begin();

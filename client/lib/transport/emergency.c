@@ -132,6 +132,7 @@ void kl_emergency_answered(struct kluis_client *client, const struct kl_call *ca
 
 bool kluis_emergency_seen(struct kluis_client *client, uint64_t *age_ms)
 {
+    KL_USE_CLIENT(client);
     bool seen;
 
     if (client == NULL) {
@@ -148,6 +149,7 @@ bool kluis_emergency_seen(struct kluis_client *client, uint64_t *age_ms)
 
 void kluis_emergency_forget(struct kluis_client *client)
 {
+    KL_USE_CLIENT(client);
     if (client == NULL) {
         return;
     }
@@ -158,6 +160,7 @@ void kluis_emergency_forget(struct kluis_client *client)
 
 void kluis_emergency_guard_writes(struct kluis_client *client)
 {
+    KL_USE_CLIENT(client);
     if (client == NULL) {
         return;
     }

@@ -90,6 +90,7 @@ enum kluis_status kluis_events_list(struct kluis_client *client, const char *vau
                                     const char *after, uint32_t max, uint32_t timeout_ms,
                                     struct kluis_events **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__EventListRequest message = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
 
     kl_begin();
@@ -101,6 +102,7 @@ enum kluis_status kluis_events_list(struct kluis_client *client, const char *vau
 enum kluis_status kluis_events_now(struct kluis_client *client, const char *vault,
                                    uint32_t timeout_ms, struct kluis_events **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__EventListRequest message = KLUIS__V1__EVENT_LIST_REQUEST__INIT;
 
     kl_begin();
@@ -325,6 +327,7 @@ enum kluis_status kluis_events_wait(struct kluis_client *client, const char *vau
                                     const struct kluis_event_wait *wait, uint32_t timeout_ms,
                                     struct kluis_events **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_event_wait own = {0};
     enum kl_status st;
 

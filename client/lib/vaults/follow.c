@@ -466,6 +466,7 @@ enum kluis_status kluis_watch_start(struct kluis_client *client, const char *vau
                                     const struct kluis_watch_options *options,
                                     struct kluis_watch **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_watch_options own = {0};
     enum kl_status st;
 
@@ -485,6 +486,7 @@ enum kluis_status kluis_watch_start(struct kluis_client *client, const char *vau
 
 void kluis_watch_stop(struct kluis_watch *watch)
 {
+    KL_USE_CLIENT(watch == NULL ? NULL : watch->follower->client);
     struct kluis_client *client;
 
     if (watch == NULL) {

@@ -143,6 +143,7 @@ enum kluis_status kluis_vault_create(struct kluis_client *client, const char *na
                                      const struct kluis_vault_options *options, uint32_t timeout_ms,
                                      struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     return kluis_vault_create_with(client, name, options, NULL, timeout_ms, out);
 }
 
@@ -151,6 +152,7 @@ enum kluis_status kluis_vault_create_with(struct kluis_client *client, const cha
                                           const struct kluis_vault_access *access,
                                           uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(create(client, name, options, access == NULL ? &as_ever : access,
                             kl_call_options(), timeout_ms, out));
@@ -162,6 +164,7 @@ enum kluis_status kluis_vault_create_ex(struct kluis_client *client, const char 
                                         const struct kluis_call_options *call, uint32_t timeout_ms,
                                         struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     struct kluis_call_options own;
     enum kl_status st = kl_begin_explicit(call, KL_CALL_FIREWALL, &own);
 
@@ -175,6 +178,7 @@ enum kluis_status kluis_vault_create_ex(struct kluis_client *client, const char 
 enum kluis_status kluis_vault_get(struct kluis_client *client, const char *name,
                                   uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(named(client, KL_RPC(Vaults, Get), name, timeout_ms, out));
 }
@@ -182,6 +186,7 @@ enum kluis_status kluis_vault_get(struct kluis_client *client, const char *name,
 enum kluis_status kluis_vault_delete(struct kluis_client *client, const char *name,
                                      uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(named(client, KL_RPC(Vaults, Delete), name, timeout_ms, out));
 }
@@ -189,6 +194,7 @@ enum kluis_status kluis_vault_delete(struct kluis_client *client, const char *na
 enum kluis_status kluis_vault_get_deleted(struct kluis_client *client, const char *name,
                                           uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(named(client, KL_RPC(Vaults, GetDeleted), name, timeout_ms, out));
 }
@@ -196,6 +202,7 @@ enum kluis_status kluis_vault_get_deleted(struct kluis_client *client, const cha
 enum kluis_status kluis_vault_recover(struct kluis_client *client, const char *name,
                                       uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(named(client, KL_RPC(Vaults, Recover), name, timeout_ms, out));
 }
@@ -203,6 +210,7 @@ enum kluis_status kluis_vault_recover(struct kluis_client *client, const char *n
 enum kluis_status kluis_vault_purge(struct kluis_client *client, const char *name,
                                     uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(named(client, KL_RPC(Vaults, Purge), name, timeout_ms, NULL));
 }
@@ -243,6 +251,7 @@ enum kluis_status kluis_vault_list(struct kluis_client *client, uint32_t page_si
                                    const char *token, uint32_t timeout_ms,
                                    struct kluis_vault_list **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(list(client, KL_RPC(Vaults, List), page_size, token, timeout_ms, out));
 }
@@ -251,6 +260,7 @@ enum kluis_status kluis_vault_list_deleted(struct kluis_client *client, uint32_t
                                            const char *token, uint32_t timeout_ms,
                                            struct kluis_vault_list **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(list(client, KL_RPC(Vaults, ListDeleted), page_size, token, timeout_ms, out));
 }
@@ -290,6 +300,7 @@ enum kluis_status kluis_vault_list_skip(struct kluis_client *client, bool delete
                                         const char *token, uint32_t timeout_ms,
                                         struct kluis_vault_gap **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__VaultListSkipRequest message = KLUIS__V1__VAULT_LIST_SKIP_REQUEST__INIT;
     struct kl_request request = {.method = KL_RPC(Vaults, ListSkip), .timeout_ms = timeout_ms};
     ProtobufCMessage *response = NULL;
@@ -387,6 +398,7 @@ enum kluis_status kluis_vault_set_version_deletion(struct kluis_client *client, 
                                                    bool allowed, uint32_t timeout_ms,
                                                    struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
 
     kl_begin();
@@ -399,6 +411,7 @@ enum kluis_status kluis_vault_schedule_backup(struct kluis_client *client, const
                                               const struct kluis_backup_schedule *schedule,
                                               uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     Kluis__V1__VaultUpdateRequest message = KLUIS__V1__VAULT_UPDATE_REQUEST__INIT;
     Kluis__V1__BackupSchedule backup = KLUIS__V1__BACKUP_SCHEDULE__INIT;
 
@@ -417,6 +430,7 @@ enum kluis_status kluis_vault_update(struct kluis_client *client, const char *na
                                      const struct kluis_vault_update *update, uint32_t timeout_ms,
                                      struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     return kluis_vault_update_with(client, name, update, NULL, timeout_ms, out);
 }
 
@@ -425,6 +439,7 @@ enum kluis_status kluis_vault_update_with(struct kluis_client *client, const cha
                                           const struct kluis_vault_access *access,
                                           uint32_t timeout_ms, struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     kl_begin();
     return kl_finish(update_vault(client, name, update, access == NULL ? &as_ever : access,
                                   kl_call_options(), timeout_ms, out));
@@ -436,6 +451,7 @@ enum kluis_status kluis_vault_update_ex(struct kluis_client *client, const char 
                                         const struct kluis_call_options *call, uint32_t timeout_ms,
                                         struct kluis_vault **out)
 {
+    KL_USE_CLIENT(client);
     const uint64_t rule_flags = KLUIS_CALL_REPLACE_IP_RULES | KLUIS_CALL_REMOVE_IP_RULES;
     struct kluis_call_options own;
     enum kl_status st = kl_begin_explicit(call, KL_CALL_FIREWALL | rule_flags, &own);

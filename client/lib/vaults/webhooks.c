@@ -53,6 +53,7 @@ enum kluis_status kluis_webhook_create(struct kluis_client *client, const char *
                                        const char *name, const char *url, const char *secret,
                                        const char *ca, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, Create), vault, timeout_ms};
     Kluis__V1__WebhookCreateRequest message = KLUIS__V1__WEBHOOK_CREATE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -75,6 +76,7 @@ enum kluis_status kluis_webhook_create(struct kluis_client *client, const char *
 enum kluis_status kluis_webhook_list(struct kluis_client *client, const char *vault,
                                      uint32_t timeout_ms, struct kluis_webhooks **out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, List), vault, timeout_ms};
     Kluis__V1__WebhookListRequest message = KLUIS__V1__WEBHOOK_LIST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -93,6 +95,7 @@ enum kluis_status kluis_webhook_list(struct kluis_client *client, const char *va
 enum kluis_status kluis_webhook_delete(struct kluis_client *client, const char *vault,
                                        const char *name, uint32_t timeout_ms)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, Delete), vault, timeout_ms};
     Kluis__V1__WebhookDeleteRequest message = KLUIS__V1__WEBHOOK_DELETE_REQUEST__INIT;
     ProtobufCMessage *response = NULL;
@@ -111,6 +114,7 @@ enum kluis_status kluis_webhook_test(struct kluis_client *client, const char *va
                                      const char *name, uint32_t timeout_ms,
                                      struct kluis_webhook_answer *out)
 {
+    KL_USE_CLIENT(client);
     const struct kl_ask ask = {KL_RPC(Webhooks, Test), vault, timeout_ms};
     Kluis__V1__WebhookTestRequest message = KLUIS__V1__WEBHOOK_TEST_REQUEST__INIT;
     ProtobufCMessage *response = NULL;

@@ -1,9 +1,11 @@
 /*
- * Tests closing a client while it searches for the leader. Redirects and dropped connections make
- * it dial from several threads at that moment. Run this under ASan and TSan.
+ * Tests closing a client while it searches for the leader, and while a public function uses it. Run
+ * this under ASan and TSan.
  */
 #include "tests/unit/client/fake.h"
 
+#include <poll.h>
+#include <semaphore.h>
 #include <unistd.h>
 
 enum { ROUNDS = 150, CALLS = 4, PAUSE_US_MAX = 6000 };
@@ -53,4 +55,142 @@ TEST(close, while_it_dials)
     }
     fake_stop(&a);
     fake_stop(&b);
+}
+
+/* ---- functions in progress ---- */
+
+struct user {
+    struct fake node;
+    struct kluis_client *client;
+    pthread_t thread;
+    sem_t inside;
+    atomic_bool callback_ended;
+    enum kluis_status status;
+};
+
+/* Serves a list of revocations that has no last page, and no other call. */
+static void serve_pages(struct fake_call *c)
+{
+    Kluis__V1__RevocationListResponse page = KLUIS__V1__REVOCATION_LIST_RESPONSE__INIT;
+    Kluis__V1__Revocation item = KLUIS__V1__REVOCATION__INIT, *items[] = {&item};
+    char next[] = "next";
+
+    page.revocations = items;
+    page.n_revocations = 1;
+    page.next_page_token = next;
+    if (strstr(c->call->method, "Revocation") != NULL) {
+        fake_ok(c, &page);
+    }
+}
+
+static void user_init(struct user *u, fake_fn answer)
+{
+    struct fake *nodes[] = {&u->node};
+
+    fake_start(&u->node, CERT_SERVER, answer, NULL);
+    u->client = fake_client(nodes, 1, false);
+    atomic_init(&u->callback_ended, false);
+    CHECK_EQ(sem_init(&u->inside, 0, 0), 0);
+}
+
+/* Returns once the thread has reached its callback. */
+static void user_start(struct user *u, void *(*run)(void *))
+{
+    CHECK_EQ(pthread_create(&u->thread, NULL, run, u), 0);
+    CHECK_EQ(sem_wait(&u->inside), 0);
+}
+
+static void user_close(struct user *u, enum kluis_status expected)
+{
+    kluis_close(u->client);
+    CHECK(atomic_load(&u->callback_ended));
+    CHECK_EQ(pthread_join(u->thread, NULL), 0);
+    CHECK_EQ(u->status, expected);
+    fake_stop(&u->node);
+}
+
+/* Gives a kluis_close() that does not wait the time to return. */
+static void linger(struct user *u)
+{
+    (void)usleep(200000);
+    atomic_store(&u->callback_ended, true);
+}
+
+static void read_until_closed(void *arg, const struct kluis_revocation *revocation)
+{
+    struct user *u = arg;
+    struct kluis_secret *secret = NULL;
+
+    (void)revocation;
+    (void)sem_post(&u->inside);
+    CHECK_EQ(kluis_secret_get(u->client, "team", "db", NULL, 0, &secret), KLUIS_CANCELLED);
+    linger(u);
+}
+
+static void *list(void *arg)
+{
+    struct user *u = arg;
+
+    u->status = kluis_revocation_list(u->client, NULL, 0, read_until_closed, u);
+    return NULL;
+}
+
+TEST(close, waits_for_a_function_between_two_calls)
+{
+    for (int cached = 0; cached < 2; cached++) {
+        struct user u;
+
+        user_init(&u, serve_pages);
+        CHECK(!cached || kluis_cache_enable(u.client, NULL) == KLUIS_OK);
+        user_start(&u, list);
+        user_close(&u, KLUIS_CANCELLED);
+    }
+}
+
+static void got_slowly(void *arg, enum kluis_status status, struct kluis_secret *result,
+                       const char *message)
+{
+    struct user *u = arg;
+
+    (void)status, (void)message;
+    kluis_secret_free(result);
+    (void)sem_post(&u->inside);
+    linger(u);
+}
+
+static void *dispatch(void *arg)
+{
+    struct user *u = arg;
+
+    u->status = kluis_loop_dispatch(u->client);
+    return NULL;
+}
+
+TEST(close, waits_for_the_event_loop_of_another_thread)
+{
+    struct pollfd loop = {.events = POLLIN};
+    struct user u;
+
+    user_init(&u, fake_serve);
+    CHECK_EQ(kluis_loop_fd(u.client, &loop.fd), KLUIS_OK);
+    CHECK_EQ(kluis_secret_get_async(u.client, "team", "db", NULL, 0, got_slowly, &u), KLUIS_OK);
+    CHECK_EQ(poll(&loop, 1, -1), 1);
+    user_start(&u, dispatch);
+    user_close(&u, KLUIS_OK);
+}
+
+static void close_client(void *arg, const struct kluis_revocation *revocation)
+{
+    (void)revocation;
+    kluis_close(arg);
+}
+
+/* This also happens if the callback calls exit(), and an exit handler closes the client. */
+TEST(close, does_not_wait_for_its_own_thread)
+{
+    struct user u;
+
+    user_init(&u, serve_pages);
+    CHECK_EQ(kluis_revocation_list(u.client, NULL, 0, close_client, u.client), KLUIS_CANCELLED);
+    fake_stop(&u.node);
 }
