@@ -9,6 +9,7 @@
 #include "server/node/later_recovery.h"
 #include "server/node/tasks/replicas.h"
 #include "server/raft/libraft/message.h"
+#include "server/rpc/emergency.h"
 #include "server/runtime/log.h"
 
 #include <assert.h>
@@ -277,6 +278,10 @@ static void on_message(void *ctx, uint64_t from, uint16_t group, struct kl_bytes
     }
     if (group == KL_NODE_FITNESS_FRAMES) {
         kl_fitness_receive(node->fitness, from, message, kl_real_clock.mono_us(kl_real_clock.ctx));
+        return;
+    }
+    if (group == KL_EMERGENCY_FRAMES && atomic_load(&node->peers_open)) {
+        kl_emergency_hear(node->dispatch, from, message);
         return;
     }
     if (group == KL_NODE_CLOCK_FRAMES) {

@@ -14,6 +14,7 @@
 #define KL_RPC_CALL_H
 
 #include "common/alloc.h"
+#include "server/rpc/emergency.h"
 #include "server/rpc/fair.h"
 #include "server/rpc/leader.h"
 #include "server/rpc/wheel.h"
@@ -104,6 +105,7 @@ struct kl_attempt {
     bool fresh;     /* The vault cache was wrong, so lookups must bypass it. */
     bool elsewhere; /* This node has no replica of the group elsewhere_id; used instead of hint. */
     uint16_t elsewhere_id;
+    uint64_t deferred_to;  /* The survivor with newer data that gets the call instead, or 0. */
     struct kl_group *hint; /* The group whose leader a KL_NOT_LEADER reply names. */
 
     /* Read consistency; see read.c. */
@@ -231,6 +233,13 @@ struct kl_call_runner {
     struct kl_audit_batch audit;
 };
 
+/* The last kluis.peer.Survivor of a peer. Indexes only rise, so a reader may mix two reports. */
+struct kl_survivor {
+    _Atomic uint64_t valid_until_us;
+    _Atomic uint64_t metadata;
+    _Atomic uint64_t applied[KL_GROUPS_MAX]; /* 0 if the peer does not answer for the group. */
+};
+
 /* The settings and state of emergency reads; see emergency.h. */
 struct kl_emergency {
     _Atomic uint64_t duration_us; /* The greatest age of the data; 0 turns them off. */
@@ -240,6 +249,9 @@ struct kl_emergency {
     _Atomic uint64_t leaderless_us[KL_GROUPS_MAX];
     _Atomic uint64_t answers;
     uint8_t logged[KL_GROUPS_MAX]; /* Each replica's state when kl_emergency_watch() last ran. */
+    uint64_t logged_fresher[KL_GROUPS_MAX]; /* The node that it deferred to at that time, or 0. */
+    bool reported;                          /* The last report to the peers listed a group. */
+    struct kl_survivor survivors[KL_EMERGENCY_NODES_MAX]; /* In the order of kl_node_view.nodes. */
 };
 
 /* The callers that have recently reached a limit; see limited.c. */
@@ -503,6 +515,8 @@ KL_MUST_USE enum kl_status kl_read_was_confirmed(struct kl_work *w);
 /* Returns true if a call that would be refused with *status, because this node has no leader of the
  * group, may continue as an emergency read. Otherwise it may change *status and its explanation. */
 bool kl_emergency_enter(struct kl_work *w, uint16_t group, enum kl_status *status);
+/* Replaces the result of an emergency read with a redirect if another survivor has newer data. */
+void kl_emergency_defer(struct kl_work *w, enum kl_status *status);
 /* Raises the age of an emergency read to that of the metadata replica. Returns KL_UNAVAILABLE if
  * the data has become too old, and must be discarded. */
 KL_MUST_USE enum kl_status kl_emergency_check_age(struct kl_work *w);

@@ -37,7 +37,8 @@ static uint64_t first_target(const struct kl_work *w, enum kl_status status)
         return leader == node->node_id ? kl_find_member(node, 0) : leader;
     }
     if (w->attempt.hint != NULL) {
-        return kl_group_leader(w->attempt.hint);
+        return w->attempt.deferred_to != 0 ? w->attempt.deferred_to
+                                           : kl_group_leader(w->attempt.hint);
     }
     return w->attempt.elsewhere ? kl_find_member(node, w->attempt.elsewhere_id) : 0;
 }

@@ -96,7 +96,8 @@ static void hint(const struct kl_work *w, struct kl_answer *answer)
     answer->hint = true;
     if (w->attempt.hint != NULL) {
         answer->group = kl_group_id(w->attempt.hint);
-        answer->leader_id = kl_group_leader(w->attempt.hint);
+        answer->leader_id =
+            w->attempt.deferred_to != 0 ? w->attempt.deferred_to : kl_group_leader(w->attempt.hint);
         if (node->witness && answer->leader_id == node->node_id) {
             answer->leader_id = kl_find_member(node, answer->group);
         }
@@ -660,6 +661,7 @@ static bool continue_from(enum kl_call_state state, struct run *run, struct kl_w
 /* Lets a call wait that has a result, if a later attempt or another node can give a better one. */
 static bool postpone_reply(struct run *run, struct kl_work *w)
 {
+    kl_emergency_defer(w, &run->status);
     return kl_moved_hold(w, &run->status) || kl_follower_wait(w, run->status) ||
            kl_forward_start(w, &run->status) || kl_wait_start(w, run->status);
 }
