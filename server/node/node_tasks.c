@@ -172,6 +172,25 @@ static void check_isolation(struct kl_node *node)
     u->alone_ms += u->alone_ms < ALONE_MS ? PERIOD_MS : 0;
 }
 
+_Static_assert((int)KL_NODES_KNOWN_MAX <= (int)KL_EMERGENCY_NODES_MAX,
+               "the dispatcher must have room for a report of each node");
+
+static void watch_emergency(struct kl_node *node)
+{
+    struct kl_buf report;
+
+    kl_emergency_watch(node->dispatch);
+    if (kl_emergency_report(node->dispatch, &report)) {
+        for (size_t i = 0; i < node->view.nodes_n; i++) {
+            if (node->infos[i].node_id != node->view.node_id) {
+                kl_peers_send(node->peers, node->infos[i].node_id, KL_EMERGENCY_FRAMES,
+                              KL_LANE_CONTROL, kl_buf_bytes(&report));
+            }
+        }
+    }
+    kl_buf_wipe(&report);
+}
+
 static void end_round(void *ctx)
 {
     struct kl_node *node = ctx;
@@ -179,7 +198,7 @@ static void end_round(void *ctx)
     check_isolation(node);
     kl_node_watch_space(node);
     kl_node_watch_shredding(node);
-    kl_emergency_watch(node->dispatch);
+    watch_emergency(node);
     kl_dispatch_log_limited(node->dispatch);
     kl_node_sweep_keys(node);
     kl_node_note_own(node);

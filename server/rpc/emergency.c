@@ -5,7 +5,14 @@
 #include "server/rpc/call.h"
 #include "server/runtime/log.h"
 
+#include "peer.pb-c.h"
+
 #include <inttypes.h>
+
+enum {
+    REPORT_VALID_US = 3000000,       /* A survivor that hangs gets no calls after this time. */
+    REPORT_MAX = 32 * KL_GROUPS_MAX, /* Leaves room for the fields of later releases. */
+};
 
 /* ---- the state of the node ---- */
 
@@ -116,6 +123,140 @@ struct kl_emergency_status kl_emergency_status(struct kl_dispatch *d)
     return status;
 }
 
+static void note_hindrance(void *arg, const struct kl_problem *problem)
+{
+    bool *hindered = arg;
+
+    if (problem->present && problem->severity == KL_SEVERITY_CRITICAL) {
+        /* A metadata replica that is behind its leader authorizes no call. */
+        const bool vaults_behind = strcmp(problem->kind, "behind") == 0 && problem->groups[0] != 0;
+
+        *hindered |= !vaults_behind && strcmp(problem->kind, "no_leader") != 0;
+    }
+}
+
+bool kl_emergency_is_hindered(const struct kl_dispatch *d)
+{
+    const struct kl_node_view *node = d->o.node;
+    bool hindered = node->sealed(node->ctx);
+
+    if (node->problems != NULL) {
+        node->problems(node->ctx, note_hindrance, &hindered);
+    }
+    return hindered;
+}
+
+/* ---- other survivors ---- */
+
+/* Returns the applied index of this node's replica if it serves emergency reads, or else 0. */
+static uint64_t served_index(struct kl_dispatch *d, uint16_t id)
+{
+    struct kl_group *group = d->o.node->group(d->o.node->ctx, id);
+    uint64_t applied = 0;
+    uint64_t age_us = 0;
+
+    return group != NULL && kl_emergency_serves(d, id, &age_us) &&
+                   kl_group_age(group, &applied, &age_us) == KL_OK
+               ? applied
+               : 0;
+}
+
+/* Returns Survivor.metadata. Replicas that follow a leader count as equal, because their indexes
+ * move faster than the reports. */
+static uint64_t metadata_index(struct kl_dispatch *d)
+{
+    const uint64_t applied = served_index(d, 0);
+
+    return applied == 0 ? UINT64_MAX : applied;
+}
+
+uint64_t kl_emergency_fresher(struct kl_dispatch *d, uint16_t group)
+{
+    const struct kl_node_view *node = d->o.node;
+    uint64_t best_applied = served_index(d, group);
+    uint64_t best_metadata;
+    uint64_t best = 0;
+
+    if (best_applied == 0) {
+        return 0;
+    }
+    best_metadata = metadata_index(d);
+    for (size_t i = 0; i < node->nodes_n; i++) {
+        const struct kl_survivor *s = &d->emergency.survivors[i];
+        const bool valid = kl_now_us(d) < atomic_load(&s->valid_until_us);
+        const uint64_t applied = atomic_load(&s->applied[group]);
+        const uint64_t metadata = atomic_load(&s->metadata);
+
+        if (valid && applied != 0 &&
+            (metadata == best_metadata ? applied > best_applied : metadata > best_metadata) &&
+            node->connected(node->ctx, node->nodes[i].node_id)) {
+            best = node->nodes[i].node_id;
+            best_applied = applied;
+            best_metadata = metadata;
+        }
+    }
+    return best;
+}
+
+/* Returns false between the end of the metadata replica's lease and its first emergency read. */
+static bool checks_tokens(struct kl_dispatch *d)
+{
+    struct kl_group *metadata = d->o.node->group(d->o.node->ctx, 0);
+
+    return served_index(d, 0) != 0 ||
+           (metadata != NULL && kl_group_is_current(metadata, KL_VIEW_LEASE_US));
+}
+
+bool kl_emergency_report(struct kl_dispatch *d, struct kl_buf *out)
+{
+    Kluis__Peer__Survivor m = KLUIS__PEER__SURVIVOR__INIT;
+    const bool reported = d->emergency.reported;
+    uint32_t groups[KL_GROUPS_MAX];
+    uint64_t applied[KL_GROUPS_MAX];
+    size_t n = 0;
+
+    for (uint16_t id = 0; id < KL_GROUPS_MAX; id++) {
+        groups[n] = id;
+        applied[n] = served_index(d, id);
+        n += applied[n] != 0 && kl_emergency_fresher(d, id) == 0;
+    }
+    d->emergency.reported = n != 0 && checks_tokens(d) && !kl_emergency_is_hindered(d);
+    m.metadata = metadata_index(d);
+    m.groups = groups;
+    m.applied = applied;
+    m.n_groups = m.n_applied = d->emergency.reported ? n : 0;
+    *out = KL_BUF(REPORT_MAX);
+    return (reported || d->emergency.reported) && kl_pb_pack(&m.base, out) == KL_OK;
+}
+
+void kl_emergency_hear(struct kl_dispatch *d, uint64_t from_node, struct kl_bytes packed)
+{
+    const struct kl_node_info *from = kl_find_node(d->o.node, from_node);
+    Kluis__Peer__Survivor *m =
+        from == NULL || from->witness || packed.len > REPORT_MAX
+            ? NULL
+            : kluis__peer__survivor__unpack(&kl_pb_allocator, packed.len, packed.ptr);
+
+    if (m != NULL && m->n_groups == m->n_applied) {
+        struct kl_survivor *s = &d->emergency.survivors[from - d->o.node->nodes];
+        uint64_t applied[KL_GROUPS_MAX] = {0};
+
+        for (size_t i = 0; i < m->n_groups; i++) {
+            if (m->groups[i] < KL_GROUPS_MAX) {
+                applied[m->groups[i]] = m->applied[i];
+            }
+        }
+        atomic_store(&s->metadata, m->metadata);
+        for (size_t id = 0; id < KL_GROUPS_MAX; id++) {
+            atomic_store(&s->applied[id], applied[id]);
+        }
+        atomic_store(&s->valid_until_us, kl_now_us(d) + REPORT_VALID_US);
+    }
+    kl_pb_wipe_free((ProtobufCMessage *)m, &kl_pb_allocator);
+}
+
+/* ---- watching ---- */
+
 /* Reads the cluster's feature level until it is high enough, because it never falls. Below level
  * 16, a node of an older release could accept an emergency token without checking its credential. */
 static void watch_level(struct kl_dispatch *d)
@@ -157,6 +298,26 @@ static void log_change(struct kl_dispatch *d, uint16_t id)
     }
 }
 
+static void log_fresher(struct kl_dispatch *d, uint16_t id)
+{
+    const uint64_t fresher = kl_emergency_fresher(d, id);
+
+    if (fresher == d->emergency.logged_fresher[id]) {
+        return;
+    }
+    d->emergency.logged_fresher[id] = fresher;
+    if (fresher != 0) {
+        kl_log(KL_LOG_INFO, "rpc",
+               "emergency reads go to a node that has newer data group=%u node=%" PRIu64,
+               (unsigned)id, fresher);
+    } else if (d->emergency.logged[id] == SERVING) {
+        kl_log(KL_LOG_WARN, "rpc",
+               "this node answers emergency reads again, because no node with newer data serves "
+               "them group=%u",
+               (unsigned)id);
+    }
+}
+
 void kl_emergency_watch(struct kl_dispatch *d)
 {
     watch_level(d);
@@ -170,6 +331,7 @@ void kl_emergency_watch(struct kl_dispatch *d)
             atomic_store(since_us, kl_now_us(d));
         }
         log_change(d, id);
+        log_fresher(d, id);
     }
 }
 
@@ -197,7 +359,31 @@ bool kl_emergency_enter(struct kl_work *w, uint16_t group, enum kl_status *statu
     }
     w->emergency = true;
     w->age_us = age_us > w->age_us ? age_us : w->age_us;
-    return true;
+    /* The handler must not run before kl_emergency_defer(), or a login with a credential that only
+     * the other node knows would count as a failure here. */
+    return w->call.group == NULL || kl_group_id(w->call.group) != group ||
+           kl_emergency_fresher(w->d, group) == 0;
+}
+
+void kl_emergency_defer(struct kl_work *w, enum kl_status *status)
+{
+    const struct kl_node_view *node = w->d->o.node;
+    struct kl_group *group;
+
+    w->deferred_to = 0;
+    if (!w->emergency || *status == KL_NOT_LEADER || w->call.route->scope == KL_SCOPE_NODE) {
+        return;
+    }
+    /* A call without a group was refused for its token, its roles or the name of its vault. */
+    group = w->call.group != NULL ? w->call.group : node->group(node->ctx, 0);
+    w->deferred_to = group == NULL ? 0 : kl_emergency_fresher(w->d, kl_group_id(group));
+    if (w->deferred_to != 0) {
+        w->hint = group;
+        w->call.reason = KL_REASON_NONE;
+        *status = kl_call_field(&w->call, KL_NOT_LEADER, "consistency",
+                                "this node has no leader, and another node has newer data for "
+                                "emergency reads");
+    }
 }
 
 enum kl_status kl_emergency_check_age(struct kl_work *w)

@@ -435,6 +435,7 @@ static bool has_disputed_replicas(struct check *c)
 
 static bool serves_emergency_reads(struct check *c)
 {
+    const uint64_t fresher = kl_emergency_fresher(c->node->dispatch, c->replica->id);
     uint64_t age_us = 0;
 
     if (!atomic_load(&c->node->seal.unsealed) ||
@@ -443,6 +444,13 @@ static bool serves_emergency_reads(struct check *c)
     }
     (void)snprintf(c->detail, sizeof c->detail, "the data is %llu s old",
                    (unsigned long long)(age_us / 1000000));
+    if (fresher != 0) {
+        const size_t n = strlen(c->detail);
+
+        (void)snprintf(c->detail + n, sizeof c->detail - n,
+                       "; node %llu has newer data and answers instead",
+                       (unsigned long long)fresher);
+    }
     return true;
 }
 

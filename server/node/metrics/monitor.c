@@ -55,26 +55,10 @@ static bool on_ready(void *arg, char *why, size_t why_len)
     return ready;
 }
 
-/* A kl_problem_fn like kl_probe_add(), which skips the problems that allow emergency reads. */
-static void add_unless_leaderless(void *arg, const struct kl_problem *problem)
-{
-    /* A metadata replica that is behind its leader authorizes no call. */
-    const bool vaults_behind = strcmp(problem->kind, "behind") == 0 && problem->groups[0] != 0;
-
-    if (!vaults_behind && strcmp(problem->kind, "no_leader") != 0) {
-        kl_probe_add(arg, problem);
-    }
-}
-
 /* Returns true if only missing leaders keep the node unready. The caller holds the lock. */
 static bool lacks_only_leaders(const struct kl_monitor *m)
 {
-    struct kl_probe probe = {.unready = m->disk_scan == NULL};
-
-    if (!probe.unready) {
-        kl_node_problems(m->node, add_unless_leaderless, &probe);
-    }
-    return !probe.unready;
+    return m->disk_scan != NULL && !kl_emergency_is_hindered(m->node->dispatch);
 }
 
 /* Returns true if a replica serves emergency reads, and no other problem, such as the seal, makes

@@ -319,6 +319,42 @@ def two_regions(programs):
         assert status == 200 and age_ms and c.metric(1, "kluis_emergency_answers_total") == 0
 
 
+def survivors_of_different_ages(programs):
+    """Node 1 misses some changes, and then survives with node 4, which has them."""
+    with Sites(programs, witness=False) as c:
+        c.create()
+        for n in 1, 4:
+            c.set_duration(n, "1h")
+        fired = c.kluis("principal create --name fired")
+        fired_token = until("a login", lambda: c.access_token(fired, 1))
+        until("all nodes to be ready", lambda: all(c.probes(n) == (200, 200) for n in c.regions))
+        for pair, link in c.links.items():
+            link.cut = 1 in pair
+        c.env["KLUIS_ENDPOINT"] = c.endpoint(4)
+        c.kluis("secret set --vault-name west --name db --value second")
+        c.kluis(f"principal update --id {fired['appId']} --enabled false")
+        hired = c.kluis("principal create --name hired")
+        c.kluis(f"role assignment create --assignee {hired['appId']} --scope /", "--role", "Key Vault Administrator")
+        until("node 4 to have all changes", lambda: c.https(4, "west", c.access_token(hired, 4), "/secrets/db")[0] == 200)
+        c.kill(2)
+        c.kill(5)
+        until("emergency reads", lambda: all(f"out of date group={g} " in c.log(4) for g in (0, 1, 2)))
+        c.links[1, 4].cut = c.links[4, 1].cut = False
+        until("node 1 to defer", lambda: all(f"has newer data group={g} node=4" in c.log(1) for g in (0, 1, 2)))
+
+        show = "secret show --vault-name west --name db"
+        secret = c.kluis(show, env=c.as_service(1))
+        assert (secret["value"], secret["staleRead"]["nodeId"]) == ("second", 4), secret
+        status, age_ms, secret = c.https(1, "west", c.access_token(hired, 1), "/secrets/db")
+        assert (status, secret["value"]) == (200, "second") and age_ms
+        assert c.access_token(fired, 1) is None and c.https(1, "west", fired_token, "/secrets/db")[0] == 401
+        assert c.probes(1) == c.probes(4) == (503, 200)
+        assert "node 4 has newer data" in c.attempt("cluster status --timeout 2 -o json", c.as_service(1)).stdout
+
+        c.kill(4)
+        assert c.kluis(show, env=c.as_service(1))["value"] == "first"
+
+
 def removed_node(programs):
     """A node is removed while it is cut off. It stops serving when it reaches one member that says so."""
     with Sites(programs, witness=False) as c:
@@ -340,7 +376,7 @@ def removed_node(programs):
 
 def main():
     programs = [os.path.realpath(program) for program in sys.argv[1:3]]
-    for case in site_alone, two_regions, removed_node:
+    for case in site_alone, two_regions, survivors_of_different_ages, removed_node:
         if sys.argv[3:] in ([], [case.__name__]):
             case(programs)
             print(f"passed: {case.__name__}")

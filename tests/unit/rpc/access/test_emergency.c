@@ -3,6 +3,8 @@
 #include "server/rpc/emergency.h"
 #include "tests/unit/rpc/fixtures/people.h"
 
+#include "peer.pb-c.h"
+
 #include <stdio.h>
 
 #define GET    "/kluis.v1.Secrets/Get"
@@ -263,5 +265,119 @@ TEST(emergency, refuses_a_revoked_token)
     CHECK_OK(people_revoke(o.f, &o.reader));
     lose_majority(&o);
     CHECK_STATUS(people_status(o.f, &o.reader, GET, &o.get.base), KL_UNAUTHENTICATED);
+    fix_free(o.f);
+}
+
+/* ---- several survivors ---- */
+
+/* Delivers a report of node 2, whose indexes are this far ahead of ours. */
+static void hear(struct outage *o, int metadata_ahead, int vaults_ahead, size_t groups_n)
+{
+    Kluis__Peer__Survivor m = KLUIS__PEER__SURVIVOR__INIT;
+    uint32_t groups[] = {METADATA, VAULTS, UINT32_MAX};
+    uint64_t applied[] = {fake_store_index(o->f->stores[METADATA]) + (uint64_t)metadata_ahead,
+                          fake_store_index(o->f->stores[VAULTS]) + (uint64_t)vaults_ahead, 1};
+    uint8_t packed[64];
+
+    m.metadata = applied[METADATA];
+    m.groups = groups;
+    m.applied = applied;
+    m.n_groups = m.n_applied = groups_n;
+    atomic_store(&o->f->nodes[0].reaches_all, true);
+    kl_emergency_hear(o->d, 2, kl_bytes_of(packed, kluis__peer__survivor__pack(&m, packed)));
+}
+
+static void expect_redirect(struct outage *o)
+{
+    struct answer a = people_ask(o->f, &o->reader, GET, &o->get.base);
+
+    CHECK_STATUS(a.st, KL_NOT_LEADER);
+    CHECK_EQ(a.reply->leader->node_id, 2);
+    CHECK(a.reply->can_forward && !a.reply->emergency);
+    answer_free(&a);
+}
+
+/* Returns the number of groups in this node's report, or -1 if it sends none. */
+static int reported(struct outage *o)
+{
+    struct kl_buf packed;
+    int n = -1;
+
+    if (kl_emergency_report(o->d, &packed)) {
+        Kluis__Peer__Survivor *m = kluis__peer__survivor__unpack(NULL, packed.len, packed.ptr);
+
+        n = (int)m->n_groups;
+        kluis__peer__survivor__free_unpacked(m, NULL);
+    }
+    kl_buf_wipe(&packed);
+    return n;
+}
+
+/* The other node sees the opposite differences, so at most one of the two defers. */
+TEST(emergency, the_metadata_decides_first_between_survivors)
+{
+    struct outage o;
+
+    outage_init(&o, DURATION_MS);
+    lose_majority(&o);
+    for (int metadata = -1; metadata <= 1; metadata++) {
+        for (int vaults = -1; vaults <= 1; vaults++) {
+            hear(&o, metadata, vaults, 3);
+            if (2 * metadata + vaults > 0) {
+                expect_redirect(&o);
+            } else {
+                expect_plain(&o, KL_OK, 100);
+            }
+        }
+    }
+    o.get.vault = TEXT("created-later");
+    expect_redirect(&o);
+    fix_free(o.f);
+}
+
+TEST(emergency, defer_only_to_a_survivor_that_answers)
+{
+    struct outage o;
+
+    outage_init(&o, DURATION_MS);
+    lose_majority(&o);
+    hear(&o, 1, 1, 1); /* It has no replica of the vault. */
+    expect_plain(&o, KL_OK, 100);
+    hear(&o, 1, 1, 2);
+    atomic_store(&o.f->nodes[0].reaches_all, false);
+    expect_plain(&o, KL_OK, 100);
+    hear(&o, 1, 1, 2);
+    pass(o.f, 3);
+    expect_plain(&o, KL_OK, 100);
+    hear(&o, 1, 1, 2);
+    fake_store_lead(o.f->stores[VAULTS], 1); /* It would send the call back to this leader. */
+    expect_plain(&o, KL_OK, 100);
+    fix_free(o.f);
+}
+
+TEST(emergency, report_only_the_groups_that_this_node_answers_for)
+{
+    struct outage o;
+
+    outage_init(&o, DURATION_MS);
+    CHECK_EQ(reported(&o), -1);
+    lose_leader(o.f, VAULTS, 100);
+    pass(o.f, 10);
+    CHECK_EQ(reported(&o), 1);
+    lose_leader(o.f, METADATA, 100);
+    CHECK_EQ(reported(&o), 0);
+    pass(o.f, 10);
+    CHECK_EQ(reported(&o), 2);
+    fix_seal(o.f, &o.f->nodes[0], true);
+    CHECK_EQ(reported(&o), 0);
+    CHECK_EQ(reported(&o), -1);
+    fix_seal(o.f, &o.f->nodes[0], false);
+    hear(&o, 0, 1, 2);
+    CHECK_EQ(reported(&o), 1);
+    hear(&o, 0, 0, 2);
+    fake_store_age(o.f->stores[VAULTS], 1, 601 * SECOND);
+    CHECK_EQ(reported(&o), 1);
+    kl_emergency_configure(o.d, 0, ELECTION_MS);
+    CHECK_EQ(reported(&o), 0);
     fix_free(o.f);
 }
