@@ -2,6 +2,8 @@ kluis_library(kl_client_fake fake.c)
 target_link_libraries(kl_client_fake PUBLIC kl_net_fixture kl_client)
 
 kluis_unit(test_client_access test_access.c LINK kl_client_fake)
+kluis_unit(test_client_addresses test_addresses.c LINK kl_client_fake)
+target_link_options(test_client_addresses PRIVATE -Wl,--wrap=getaddrinfo)
 kluis_unit(test_client_api test_api.c LINK kl_client_fake)
 kluis_unit(test_client_cache test_cache.c test_cache_loop.c test_watches.c fake_vault.c LINK kl_client_fake)
 kluis_unit(test_client_close test_close.c LINK kl_client_fake)
@@ -54,6 +56,9 @@ if(NOT KLUIS_COVERAGE) # The counters export symbols of their own.
            ${PROJECT_SOURCE_DIR}/deploy/man/libkluis.3)
   set_tests_properties(client_symbols PROPERTIES TIMEOUT 60 LABELS unit)
 endif()
+
+add_test(NAME client_uses COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_uses.sh ${PROJECT_SOURCE_DIR}/client)
+set_tests_properties(client_uses PROPERTIES TIMEOUT 60 LABELS unit)
 
 # Runs cases of JMESPath from files outside the tree; by hand.
 kluis_program(jmespath_cases jmespath_cases.c)
