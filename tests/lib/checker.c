@@ -138,7 +138,7 @@ static bool counts(const struct kl_history_op *o, const struct words *w)
         return o->outcome == KL_HISTORY_UNKNOWN && !is_read(o->kind);
     }
     if (o->kind == KL_HISTORY_SET) {
-        return o->status == KL_OK || o->status == KL_DELETED;
+        return o->status == KL_OK || o->status == KL_DELETED || o->status == KL_CONDITION_FAILED;
     }
     if (o->kind == KL_HISTORY_GET_VERSION && o->status == KL_NOT_FOUND &&
         w->version_value[o->version] == 0) {
@@ -179,6 +179,18 @@ static void collect(const struct kl_history *h, uint32_t name, const struct word
     qsort(s->ops, s->ops_n, sizeof *s->ops, op_order);
 }
 
+static void resolve_condition(const struct kl_history *h, const struct words *w,
+                              const struct kl_history_op *from, struct kl_check_op *o)
+{
+    const uint32_t writer = w->writer[w->version_value[from->condition]];
+
+    o->if_missing = strcmp(kl_history_text(h, from->condition), KL_HISTORY_MISSING) == 0;
+    o->if_version = !o->if_missing;
+    if (writer != 0 && h->ops[writer - 1].name == from->name) {
+        o->what = w->index[writer - 1] - 1;
+    }
+}
+
 /* Resolves values, versions and deletions to operations of the search. false: what was read was
  * never written under this name (op is that operation). */
 static bool resolve(const struct kl_history *h, const struct words *w, struct kl_check_search *s,
@@ -197,6 +209,8 @@ static bool resolve(const struct kl_history *h, const struct words *w, struct kl
         *op = i;
         if (o->expire) {
             o->target = w->index[o->source] - 1;
+        } else if (from->condition != 0) {
+            resolve_condition(h, w, from, o);
         } else if (o->kind != KL_HISTORY_SET && value != 0) {
             uint32_t writer = w->writer[value];
 

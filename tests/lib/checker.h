@@ -10,6 +10,9 @@
  * outcome may take effect at any time after its invocation, or never; with kl_history.retention_us
  * every deletion may also end by itself when that time has passed since the delete was invoked.
  *
+ * A conditional set answers CONDITION_FAILED, and changes nothing, unless its condition holds. The
+ * version in a condition must come from an answer in the history that also has its value.
+ *
  * The answer is exact: LINEARIZABLE and VIOLATION are proofs. UNDECIDED means that the limits were
  * reached first.
  */

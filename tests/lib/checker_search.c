@@ -130,16 +130,29 @@ static bool is_member(const struct kl_check_search *s, uint32_t id, uint32_t set
 
 /* ---- the model ---- */
 
-/* A set creates or adds a version; on a deleted name it is refused. */
+/* Returns the answer that a set gets in a state. */
+static enum kl_status set_status(const struct kl_check_op *o, const struct kl_check_state *now)
+{
+    if (now->phase == KL_CHECK_DELETED) {
+        return KL_DELETED;
+    }
+    if (now->phase == KL_CHECK_ABSENT) {
+        return o->if_version ? KL_CONDITION_FAILED : KL_OK;
+    }
+    return o->if_missing || (o->if_version && o->what != now->current) ? KL_CONDITION_FAILED
+                                                                       : KL_OK;
+}
+
+/* A set creates or adds a version, unless it is refused. */
 static bool step_set(struct kl_check_search *s, uint32_t i, struct kl_check_state *to)
 {
     const struct kl_check_op *o = &s->ops[i];
-    bool refuse = s->now.phase == KL_CHECK_DELETED;
+    const enum kl_status status = set_status(o, &s->now);
 
-    if (o->known && (o->status == KL_DELETED) != refuse) {
+    if (o->known && o->status != status) {
         return false;
     }
-    if (refuse) {
+    if (status != KL_OK) {
         return true;
     }
     to->members = members_with(s, s->now.members, i);

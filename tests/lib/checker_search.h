@@ -28,10 +28,11 @@ struct kl_check_op {
     bool expire; /* True if this is the automatic purge of deletion `target` after its retention. */
     /* True if the operation got a reply, so it must take effect between its call and its return. */
     bool known;
-    /* The reply to a known operation: KL_OK, KL_NOT_FOUND or, for a set, KL_DELETED. */
+    /* The reply to a known operation: KL_OK, KL_NOT_FOUND, KL_DELETED or KL_CONDITION_FAILED. */
     enum kl_status status;
     uint32_t what; /* The set operation whose value or version this operation refers to, or NONE. */
     uint32_t target;
+    bool if_missing, if_version; /* The condition of a set. `what` has written that version. */
     uint64_t invoked_us, returned_us;
     size_t source; /* The operation's index in the history. */
 };

@@ -7,7 +7,7 @@
 #include <assert.h>
 #include <string.h>
 
-enum { WORDS_MIN = 64, LINE_MAX_LEN = 512, FIELDS_MIN = 6, FIELDS_MAX = 8 };
+enum { WORDS_MIN = 64, LINE_MAX_LEN = 512, FIELDS_MIN = 6, FIELDS_MAX = 9 };
 
 static const char *const kind_names[KL_HISTORY_KINDS] = {
     [KL_HISTORY_SET] = "set",
@@ -200,10 +200,11 @@ void kl_history_line(const struct kl_history *h, size_t op, char *out, size_t ou
     if (o->returned_us != KL_HISTORY_NEVER) {
         (void)snprintf(returned, sizeof returned, "%llu", (unsigned long long)o->returned_us);
     }
-    (void)snprintf(out, out_len, "%u %s %s %llu %s %s%s%s%s%s", o->client, kind_names[o->kind],
+    (void)snprintf(out, out_len, "%u %s %s %llu %s %s%s%s%s%s%s%s", o->client, kind_names[o->kind],
                    kl_history_text(h, o->name), (unsigned long long)o->invoked_us, returned,
                    outcome, o->value == 0 ? "" : " value=", kl_history_text(h, o->value),
-                   o->version == 0 ? "" : " version=", kl_history_text(h, o->version));
+                   o->version == 0 ? "" : " version=", kl_history_text(h, o->version),
+                   o->condition == 0 ? "" : " if=", kl_history_text(h, o->condition));
 }
 
 enum kl_status kl_history_write(const struct kl_history *h, FILE *to)
@@ -253,10 +254,12 @@ static enum kl_status parse_words(struct kl_history *h, char **fields, size_t n,
     enum kl_status st = KL_OK;
 
     for (size_t i = 0; i < n && st == KL_OK; i++) {
-        if (strncmp(fields[i], "value=", 6) == 0) {
+        if (strncmp(fields[i], "value=", 6) == 0 && o->value == 0) {
             st = kl_history_word(h, fields[i] + 6, &o->value);
-        } else if (strncmp(fields[i], "version=", 8) == 0) {
+        } else if (strncmp(fields[i], "version=", 8) == 0 && o->version == 0) {
             st = kl_history_word(h, fields[i] + 8, &o->version);
+        } else if (strncmp(fields[i], "if=", 3) == 0 && o->condition == 0) {
+            st = kl_history_word(h, fields[i] + 3, &o->condition);
         } else {
             st = KL_CORRUPT;
         }

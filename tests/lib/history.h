@@ -7,7 +7,7 @@
  *
  *   kluis-history 1
  *   retention_us 7000000             optional: a deleted object may vanish by itself after this
- *   CLIENT KIND NAME INVOKED RETURNED OUTCOME [value=V] [version=W]
+ *   CLIENT KIND NAME INVOKED RETURNED OUTCOME [value=V] [version=W] [if=C]
  *
  * KIND     set, get, get-version, delete, recover, purge, get-deleted
  * RETURNED - when no answer came
@@ -16,6 +16,7 @@
  *          nothing is left out.
  * value    set: what was written (each set of a history writes another value); reads: what came.
  * version  get-version: the one asked for; set and reads: the one answered, when there was one.
+ * if       set: the version that must be current, or `missing` if the name must be free.
  * Lines that begin with # are ignored. Names, values and versions are words without blanks.
  */
 #ifndef KL_HISTORY_H
@@ -30,6 +31,7 @@
 #define KL_HISTORY_WORD_MAX 63
 #define KL_HISTORY_OPS_MAX  (1u << 24)
 #define KL_HISTORY_NEVER    UINT64_MAX
+#define KL_HISTORY_MISSING  "missing"
 
 enum kl_history_kind {
     KL_HISTORY_SET,
@@ -53,6 +55,7 @@ struct kl_history_op {
     /* If the outcome is DONE: KL_OK, or the error that the service returned. */
     enum kl_status status;
     uint32_t name, value, version;    /* Indexes into the history's table of words; 0 means none. */
+    uint32_t condition;               /* The word after "if=", or 0. */
     uint64_t invoked_us, returned_us; /* returned_us: KL_HISTORY_NEVER when there was no answer */
 };
 

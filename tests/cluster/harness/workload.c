@@ -21,6 +21,7 @@ struct worker {
     char version_name[VERSIONS_KEPT][WORKLOAD_WORD_LEN];
     char version[VERSIONS_KEPT][WORKLOAD_WORD_LEN];
     unsigned versions_n;
+    struct workload_op planned; /* A contender's next set, if it has a condition. */
 };
 
 struct workload {
@@ -33,6 +34,24 @@ struct workload {
     struct workload_result r;
     uint64_t last_write_us;
 };
+
+static bool contends(const struct worker *k)
+{
+    const struct workload_options *o = &k->w->o;
+
+    return k->id - o->first_client > o->threads - o->contenders;
+}
+
+static void plan_set(struct worker *k, const struct workload_op *op, enum kluis_status st,
+                     const struct workload_answer *a)
+{
+    k->planned = (struct workload_op){.kind = KL_HISTORY_SET};
+    if (op->kind == KL_HISTORY_GET && !a->emergency && (st == KLUIS_OK || st == KLUIS_NOT_FOUND)) {
+        memcpy(k->planned.name, op->name, sizeof op->name);
+        (void)snprintf(k->planned.condition, sizeof k->planned.condition, "%s",
+                       st == KLUIS_OK ? a->version : KL_HISTORY_MISSING);
+    }
+}
 
 static void choose(struct worker *k, struct workload_op *op)
 {
@@ -54,12 +73,15 @@ static void choose(struct worker *k, struct workload_op *op)
     }
     number = test_random(&k->random) % o->names;
     number -= setter ? number % 2 : 0;
+    number = contends(k) ? 2ULL * o->names : number;
     (void)snprintf(op->name, sizeof op->name, "%sr%llu-s%llu",
                    o->name_prefix == NULL ? "" : o->name_prefix, (unsigned long long)round, number);
     if (o->keep_even && number % 2 == 0 && op->kind != KL_HISTORY_GET_VERSION) {
         op->kind = test_random(&k->random) % 2 == 0 ? KL_HISTORY_SET : KL_HISTORY_GET;
     }
-    if (position <= o->readers) {
+    if (k->planned.condition[0] != 0) {
+        *op = k->planned;
+    } else if (position <= o->readers || contends(k)) {
         op->kind = KL_HISTORY_GET;
     } else if (setter) {
         op->kind = KL_HISTORY_SET;
@@ -88,10 +110,17 @@ static enum kluis_status call_library(struct kluis_client *c, const char *vault,
                                       unsigned timeout_ms, const struct workload_op *op,
                                       struct kluis_secret **out)
 {
+    struct kluis_call_options condition = {.size = sizeof condition};
+
+    if (strcmp(op->condition, KL_HISTORY_MISSING) == 0) {
+        condition.flags = KLUIS_CALL_IF_MISSING;
+    } else if (op->condition[0] != 0) {
+        condition.if_version = op->condition;
+    }
     switch (op->kind) {
     case KL_HISTORY_SET:
-        return kluis_secret_set(c, vault, op->name, op->value, strlen(op->value), NULL, timeout_ms,
-                                out);
+        return kluis_secret_set_ex(c, vault, op->name, op->value, strlen(op->value), NULL,
+                                   &condition, timeout_ms, out);
     case KL_HISTORY_GET:
         return kluis_secret_get(c, vault, op->name, NULL, timeout_ms, out);
     case KL_HISTORY_GET_VERSION:
@@ -146,7 +175,8 @@ static bool is_read(enum kl_history_kind kind)
 /* Returns true if the status is a definite result that the linearizability model can check. */
 static bool decided(enum kluis_status st)
 {
-    return st == KLUIS_OK || st == KLUIS_NOT_FOUND || st == KLUIS_DELETED;
+    return st == KLUIS_OK || st == KLUIS_NOT_FOUND || st == KLUIS_DELETED ||
+           st == KLUIS_CONDITION_FAILED;
 }
 
 static void remember_version(struct worker *k, const struct workload_op *op, const char *version)
@@ -243,9 +273,15 @@ static void *work(void *arg)
         CHECK_OK(kl_history_invoke(
             &w->history, k->id, op.kind, op.name, op.value[0] == 0 ? NULL : op.value,
             op.version[0] == 0 ? NULL : op.version, harness_now_us(), &index));
+        if (op.condition[0] != 0) {
+            CHECK_OK(kl_history_word(&w->history, op.condition, &w->history.ops[index].condition));
+        }
         (void)pthread_mutex_unlock(&w->lock);
         st = call(k, &op, &answer);
         note(k, &op, index, st, &answer);
+        if (contends(k)) {
+            plan_set(k, &op, st, &answer);
+        }
         if (st == KLUIS_OK && op.kind == KL_HISTORY_SET) {
             remember_version(k, &op, answer.version);
         }

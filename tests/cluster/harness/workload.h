@@ -22,6 +22,7 @@ struct workload_op {
     char name[WORKLOAD_WORD_LEN];
     char value[WORKLOAD_WORD_LEN];
     char version[WORKLOAD_WORD_LEN];
+    char condition[WORKLOAD_WORD_LEN]; /* A version, or KL_HISTORY_MISSING. */
 };
 
 struct workload_answer {
@@ -45,6 +46,9 @@ struct workload_options {
     /* The number of further threads that only set the names of keep_even, so that a slow workload
      * still has writes at a steady rate. */
     unsigned setters;
+    /* The number of further threads that compete for one more name. Each reads it, and then sets it
+     * on the condition that it has not changed. */
+    unsigned contenders;
     unsigned names;      /* The number of secret names in each round. */
     unsigned round_ms;   /* The time after which a new set of names is used; 0 means never. */
     unsigned timeout_ms; /* deadline of each call */

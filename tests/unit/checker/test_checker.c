@@ -257,3 +257,27 @@ TEST(checker, long_history)
     CHECK_EQ(r.verdict, KL_CHECK_LINEARIZABLE);
     kl_history_done(&h);
 }
+
+#define FIRST "1 set db 1 2 ok value=a version=A if=missing\n"
+
+TEST(checker, one_conditional_write_wins)
+{
+    GOOD(FIRST
+         "1 set db 3 6 ok value=b version=B if=A\n2 set db 4 5 CONDITION_FAILED value=c if=A\n");
+    BAD(FIRST "1 set db 3 6 ok value=b version=B if=A\n2 set db 4 5 ok value=c version=C if=A\n");
+    BAD(FIRST "2 set db 1 2 ok value=b version=B if=missing\n");
+    BAD(FIRST "1 set db 3 - unknown value=b if=A\n2 set db 4 5 ok value=c if=A\n"
+              "2 get db 6 7 ok value=b\n");
+    BAD(FIRST "1 delete db 3 4 ok\n1 purge db 5 6 ok\n1 set db 7 8 ok value=b if=A\n");
+}
+
+TEST(checker, failed_condition_needs_a_cause_and_changes_nothing)
+{
+    BAD("1 set db 1 2 CONDITION_FAILED value=a if=missing\n");
+    BAD(FIRST "1 set db 3 4 CONDITION_FAILED value=b if=A\n2 set db 5 6 ok value=c\n");
+    GOOD(FIRST "1 set db 3 - unknown value=b if=A\n2 set db 4 5 CONDITION_FAILED value=c if=A\n");
+    BAD(FIRST "1 set db 3 - unknown value=b if=A\n2 set db 4 5 CONDITION_FAILED value=c if=A\n"
+              "2 get db 6 7 ok value=a\n");
+    BAD(FIRST "1 set db 3 4 CONDITION_FAILED value=b if=missing\n1 get db 5 6 ok value=b\n");
+    GOOD(FIRST "1 delete db 3 4 ok\n1 set db 5 6 DELETED value=b if=missing\n");
+}
