@@ -5,7 +5,7 @@ pkg_check_modules(CURL REQUIRED IMPORTED_TARGET libcurl>=7.87)
 kluis_program(kluis-link link.c)
 target_link_libraries(kluis-link PRIVATE kl_common)
 
-kluis_program(kluis-drill-client client.c rest.c)
+kluis_program(kluis-drill-client client.c feed.c rest.c)
 target_link_libraries(kluis-drill-client PRIVATE kl_harness kl_checker kl_test PkgConfig::JANSSON
                                                  PkgConfig::CURL)
 
@@ -15,11 +15,11 @@ target_link_libraries(kluis-slow-disk PRIVATE ${CMAKE_DL_LIBS})
 
 kluis_library(kl_drills clean.c memory.c drills.c distance.c run.c measure.c report.c site.c site_netns.c site_compose.c
               disks.c ledger.c maintenance.c regions.c load.c partial.c watch.c agreement.c judge.c rest.c signer.c
-              all_lost.c)
+              all_lost.c damage.c dns.c faults.c feed.c pairs.c)
 target_link_libraries(kl_drills PUBLIC kl_harness kl_checker kl_test kl_common PkgConfig::JANSSON PkgConfig::CURL)
 
 kluis_program(kluis-drill main.c)
 target_link_libraries(kluis-drill PRIVATE kl_drills)
 add_dependencies(kluis-drill kluisd kluis kluis-load kluis-link kluis-drill-client kluis-slow-disk)
 
-kluis_unit(test_drills test_memory.c test_measure.c test_ledger.c LINK kl_drills)
+kluis_unit(test_drills test_memory.c test_measure.c test_ledger.c test_feed.c test_faults.c LINK kl_drills)

@@ -9,9 +9,12 @@
  *   logs in and reads a secret from both vaults.
  * - A purge observer (the "garden" in options and output) deletes secrets that have a short
  *   retention and records when they are purged.
+ * - With --pairs 1, each stream also has a thread for conditional writes, and a thread follows the
+ *   event feed of each vault (feed.h). The other calls are less frequent.
  *
  *   kluis-drill-client --endpoints HOST:PORT,... --ca FILE --login FILE --out FILE --first N
  *                      --timeout-ms N --retention-ms N --west VAULT --east VAULT [--garden VAULT]
+ *                      [--pairs 0|1]
  *
  * HTTPS uses the hosts of the endpoints. The login file has the client id and the client secret, one
  * on each line. The output file gets the history (tests/lib/history.h) line by line, with these
@@ -27,6 +30,7 @@
 #include "common/names.h"
 #include "tests/cluster/harness/harness.h"
 #include "tests/cluster/harness/workload.h"
+#include "tests/drills/feed.h"
 #include "tests/drills/rest.h"
 #include "tests/drills/streams.h"
 #include "tests/lib/test.h"
@@ -43,19 +47,23 @@ enum {
     NAMES = 4,
     ROUND_MS = 3000,
     BED_MAX = 4096,
+    SMALL_BED = 4, /* With --pairs, the retention outlasts the round. */
     PLANT_MS = 500,
     CALL_MS = 5000,
     RPC_THREADS = 4, /* of each stream */
     HTTPS_THREADS = 3,
     PACE_MS = 100,
+    FEED_WAIT_MS = 1000,
+    FEED_PAUSE_MS = 200,
     START_MS = 30000, /* The deadline of a starting service, which is the library's default. */
     START_PAUSE_MS = 750,
+    PAIRS_START_PAUSES = 6,
     WORD_LEN = 256
 };
 
 struct setting {
     const char *endpoint_list, *ca, *login, *out, *vaults[DRILL_VAULTS], *garden;
-    uint64_t first, timeout_ms, retention_ms;
+    uint64_t first, timeout_ms, retention_ms, pairs;
     /* The members below are derived from the options. */
     char endpoint_text[ENDPOINTS_MAX][WORD_LEN], host_text[ENDPOINTS_MAX][WORD_LEN];
     const char *endpoints[ENDPOINTS_MAX], *hosts[ENDPOINTS_MAX];
@@ -67,7 +75,7 @@ struct stream {
     const struct setting *s;
     const char *vault;
     struct kluis_client *client; /* NULL if the stream uses HTTPS. */
-    struct rest *rest[HTTPS_THREADS];
+    struct rest *rest[HTTPS_THREADS + 1];
     struct workload *workload;
 };
 
@@ -76,6 +84,12 @@ struct starter {
     const struct setting *s;
     enum drill_protocol protocol;
     FILE *out;
+    atomic_bool stop;
+    pthread_t thread;
+};
+
+struct feed_follower {
+    struct feed_reader reader;
     atomic_bool stop;
     pthread_t thread;
 };
@@ -116,6 +130,7 @@ static bool parse(int argc, char **argv, struct setting *s)
         {"first", required_argument, NULL, 'f'},
         {"timeout-ms", required_argument, NULL, 'd'},
         {"retention-ms", required_argument, NULL, 'r'},
+        {"pairs", required_argument, NULL, 'p'},
         {NULL, 0, NULL, 0},
     };
     int id;
@@ -132,6 +147,7 @@ static bool parse(int argc, char **argv, struct setting *s)
         uint64_t *number = id == 'f'   ? &s->first
                            : id == 'd' ? &s->timeout_ms
                            : id == 'r' ? &s->retention_ms
+                           : id == 'p' ? &s->pairs
                                        : NULL;
 
         if (text != NULL) {
@@ -253,23 +269,25 @@ static void stream_start(struct stream *t, const struct setting *s, unsigned num
                          struct kluis_client *client, FILE *out)
 {
     const unsigned vault = drill_stream_vault(number);
+    const unsigned contenders = s->pairs != 0;
 
     *t = (struct stream){.s = s, .vault = s->vaults[vault]};
     if (drill_stream_protocol(number) == DRILL_RPC) {
         t->client = client;
     }
-    for (unsigned i = 0; t->client == NULL && i < HTTPS_THREADS; i++) {
+    for (unsigned i = 0; t->client == NULL && i < HTTPS_THREADS + contenders; i++) {
         t->rest[i] = open_https(s);
     }
     t->workload = workload_start(&(struct workload_options){
-        .threads = t->client == NULL ? HTTPS_THREADS : RPC_THREADS,
+        .threads = (t->client == NULL ? HTTPS_THREADS : RPC_THREADS) + contenders,
         .readers = 1,
         .setters = 1,
+        .contenders = contenders,
         .names = NAMES,
         .round_ms = ROUND_MS,
         .seed = s->first + (uint64_t)number * DRILL_STREAM_NUMBERS,
         .first_client = (uint32_t)s->first + number * DRILL_STREAM_NUMBERS,
-        .pace_ms = PACE_MS,
+        .pace_ms = s->pairs != 0 ? 2 * PACE_MS : PACE_MS,
         .keep_even = true,
         .stream = out,
         .name_prefix = vault == 0 ? NULL : DRILL_EAST_PREFIX,
@@ -282,7 +300,7 @@ static void stream_stop(struct stream *t)
     struct workload_result result;
 
     workload_stop(t->workload, NULL, &result);
-    for (unsigned i = 0; i < HTTPS_THREADS; i++) {
+    for (unsigned i = 0; i < sizeof t->rest / sizeof t->rest[0]; i++) {
         rest_free(t->rest[i]);
     }
 }
@@ -325,9 +343,45 @@ static void *start_services(void *arg)
                       drill_protocol_name(t->protocol), (unsigned long long)begun_us,
                       (unsigned long long)harness_now_us(), kluis_status_name(st));
         (void)fflush(t->out);
-        harness_sleep_ms(START_PAUSE_MS);
+        for (int i = t->s->pairs != 0 ? PAIRS_START_PAUSES : 1; i > 0 && !atomic_load(&t->stop);
+             i--) {
+            harness_sleep_ms(START_PAUSE_MS);
+        }
     }
     return NULL;
+}
+
+/* ---- the event feed ---- */
+
+static void *follow(void *arg)
+{
+    struct feed_follower *f = arg;
+
+    for (; !atomic_load(&f->stop); harness_sleep_ms(FEED_PAUSE_MS)) {
+        (void)feed_read(&f->reader, FEED_WAIT_MS);
+    }
+    return NULL;
+}
+
+static void follower_start(struct feed_follower *f, const struct setting *s, unsigned vault,
+                           struct kluis_client *client)
+{
+    char path[FEED_PATH_LEN];
+
+    *f = (struct feed_follower){.reader = {.client = client, .vault = s->vaults[vault]}};
+    f->reader.out = fopen(feed_path(s->out, vault, path), "w");
+    if (f->reader.out == NULL || pthread_create(&f->thread, NULL, follow, f) != 0) {
+        die("cannot follow the events", path);
+    }
+}
+
+/* Reads the rest of the feed. The runner notices if that fails. */
+static void follower_stop(struct feed_follower *f)
+{
+    atomic_store(&f->stop, true);
+    (void)pthread_join(f->thread, NULL);
+    (void)feed_read(&f->reader, 0);
+    (void)fclose(f->reader.out);
 }
 
 /* ---- the purge observer ---- */
@@ -371,7 +425,7 @@ static void *tend(void *arg)
     struct garden *g = arg;
 
     while (!atomic_load(&g->stop)) {
-        if (g->n < BED_MAX) {
+        if (g->n < (g->s->pairs != 0 ? SMALL_BED : BED_MAX)) {
             plant_one(g);
         }
         for (size_t i = 0; i < g->n && !atomic_load(&g->stop); i++) {
@@ -396,6 +450,8 @@ static void run(const struct setting *s, struct garden *garden, const sigset_t *
 {
     struct stream streams[DRILL_STREAMS];
     struct starter starters[DRILL_PROTOCOLS];
+    struct feed_follower followers[DRILL_VAULTS];
+    const unsigned followers_n = s->pairs != 0 ? DRILL_VAULTS : 0;
     pthread_t gardener;
     int got = 0;
 
@@ -412,7 +468,13 @@ static void run(const struct setting *s, struct garden *garden, const sigset_t *
     if (s->garden != NULL && pthread_create(&gardener, NULL, tend, garden) != 0) {
         die("cannot start a thread", "out of resources");
     }
+    for (unsigned v = 0; v < followers_n; v++) {
+        follower_start(&followers[v], s, v, garden->client);
+    }
     (void)sigwait(end, &got);
+    for (unsigned v = 0; v < followers_n; v++) {
+        follower_stop(&followers[v]);
+    }
     atomic_store(&garden->stop, true);
     for (unsigned i = 0; i < DRILL_PROTOCOLS; i++) {
         atomic_store(&starters[i].stop, true);

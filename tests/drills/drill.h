@@ -6,6 +6,8 @@
 #ifndef KL_DRILL_H
 #define KL_DRILL_H
 
+#include "tests/drills/damage.h"
+#include "tests/drills/feed.h"
 #include "tests/drills/maintenance.h"
 #include "tests/drills/memory.h"
 #include "tests/drills/site.h"
@@ -18,7 +20,8 @@
 enum {
     DRILL_EVENTS_MAX = 64,
     DRILL_TEXT = 200,
-    DRILL_DAY_MS = 1000,
+    DRILL_TARGET_MS = 10000,    /* The longest outage that two faults should cause. */
+    DRILL_RECOVERY_MS = 120000, /* The time that a cluster gets to recover from them. */
     DRILL_GARDEN_DAYS = 7,
     DRILL_VAULT_DAYS = 90,
     DRILL_GROUPS = 3, /* The metadata group and the vault groups of west and east. */
@@ -58,6 +61,11 @@ struct drill_cost {
     char violation[1024];
     char first_failure[DRILL_TEXT];
     struct maintenance_result maintenance;
+    /* The members below are measured only in a round with two faults. */
+    struct feed_findings feed;
+    uint64_t conditions_held, conditions_failed;
+    uint64_t dns_failures; /* The number of the nodes' queries that were made to fail. */
+    uint64_t recovery_ms;  /* From the last repair until the cluster was whole. */
 };
 
 /* The chart counts each region's acknowledged writes and reads in time slots. */
@@ -68,6 +76,7 @@ struct drill_curve {
 };
 
 struct drill;
+struct fault_kind;
 struct drill_kind {
     const char *name;
     const char *what; /* A one-sentence description of the fault. */
@@ -131,6 +140,12 @@ struct drill {
     uint64_t undone_from_us, undone_until_us;
     struct drill_event events[DRILL_EVENTS_MAX];
     size_t events_n;
+    bool pairs; /* The cluster's rounds have two faults, which the next members describe. */
+    const struct fault_kind *faults[2];
+    struct drill_kind pair_kind;
+    char pair_name[48];
+    struct drill_phase phases[DRILL_EVENTS_MAX];
+    size_t phases_n;
     struct drill_cost cost;
     struct drill_curve curves[SITE_CLIENTS];
     bool started;  /* the cluster and the clients were working before the fault */
@@ -149,14 +164,16 @@ void drill_run(struct drill *d);
 void drill_clean(const struct site_backend *site, pid_t owner, bool remove);
 
 /* A series of drills on one long-lived cluster. The results are in memory that outlives the process
- * that runs the drills. Each drill has its own vaults, which are deleted when it ends and purged 90
- * s later. */
+ * that runs the drills. Each drill has its own vaults, which are deleted when it ends and purged
+ * after their retention. */
 struct soak {
     struct drill base; /* Owns the cluster; it is not run as a drill. */
     /* The state of the random generator, carried over from one cluster to the next. */
     uint64_t random;
     uint64_t until_us;
-    bool keep; /* Keeps the files of a cluster on which a drill failed. */
+    unsigned rounds_max;
+    const struct fault_kind *pair[2]; /* The faults of every round, or NULL to draw them. */
+    bool keep;                        /* Keeps the files of a cluster on which a drill failed. */
     unsigned rounds_n;
     struct drill rounds[SOAK_ROUNDS_MAX];
     /* Memory samples, taken after each drill that passed. */
@@ -165,6 +182,10 @@ struct soak {
 };
 /* Runs drills until the time is up or a drill leaves the cluster damaged. */
 void drill_soak(struct soak *s);
+
+/* Makes a round one with two faults, which are drawn if given[0] is NULL. Replaces the run's seed
+ * with the one that makes this round the first of a run. */
+void drill_choose_pair(struct drill *d, const struct fault_kind *const given[2]);
 
 /* Measures, in network namespaces, how the delay between sites affects writes. Prints the results
  * and returns true if they are within the limits. */
@@ -184,6 +205,8 @@ void drill_broken(struct drill *d, const char *format, ...) __attribute__((forma
 bool drill_writes(struct drill *d, unsigned sites, unsigned timeout_ms);
 /* Waits for the same from at least one site. */
 bool drill_writes_anywhere(struct drill *d, unsigned timeout_ms);
+/* Returns true if every stream has made a write since that time: at both sites, or at either. */
+bool drill_wrote_since(const struct drill *d, uint64_t since_us, bool anywhere);
 /* Waits until every stream of a site has had a few new emergency reads, and a new service has
  * started there with each protocol. */
 bool drill_emergency_reads(struct drill *d, unsigned site, unsigned timeout_ms);
@@ -192,6 +215,9 @@ void drill_wait_writes(struct drill *d, unsigned sites, const char *when);
 /* Cuts a site off and kills its nodes, or reconnects it and starts every stopped node. */
 void drill_power_off(struct drill *d, unsigned site);
 void drill_power_on(struct drill *d, unsigned site);
+/* Returns the length of the cluster's day, and the retention of the clients' vaults. */
+unsigned drill_day_ms(const struct drill *d);
+unsigned drill_vault_days(const struct drill *d);
 /* Returns the settings of the drill's nodes. */
 struct cluster_options drill_options(const struct drill *d);
 /* Waits until all groups have a leader and every running node has caught up with it. */
@@ -208,7 +234,7 @@ void drill_start_clients(struct drill *d);
 unsigned drill_probe(const struct drill *d, const char *path);
 /* Starts threads that write the results of /readyz and `kluis cluster status` to d->probes. */
 struct drill_watch *drill_watch_start(const struct drill *d);
-/* Stops those threads and frees the watch. */
+/* Stops those threads and frees the watch. Accepts NULL. */
 void drill_watch_stop(struct drill_watch *w);
 /* Returns true if this metric, which has no labels, is above 0 on some serving node. */
 bool drill_counts(const struct drill *d, const char *metric);
@@ -257,11 +283,6 @@ drill_versions drill_held;
 
 /* Merges the histories in d->out into d->all, and fills in the cost. */
 void drill_measure(struct drill *d, drill_versions *versions_of);
-/* The sorted times at which the calls of one kind on one vault succeeded, at any site. */
-struct drill_answers {
-    uint64_t *at_us;
-    size_t n;
-};
 /* Compares the results in d->probes with the clients' sets and reads, and fills in that part of the
  * cost. Both arrays have one element for each vault. */
 void drill_compare_probes(struct drill *d, const struct drill_answers *sets,
@@ -278,6 +299,10 @@ bool drill_judge(struct drill *d);
 
 /* Prints the verdict, and the cost if it was measured. */
 void drill_print(const struct drill *d, FILE *out);
+/* Prints one line about a round with two faults. */
+void drill_print_round(const struct drill *d, FILE *out);
+/* Prints the totals of a run of such rounds, and its longest outage. */
+void drill_print_rounds(const struct soak *s);
 json_t *drill_json(const struct drill *d);
 /* Prints the memory verdict for each node and returns it as JSON. Sets *grows if the memory of any
  * node grows. */

@@ -1,6 +1,8 @@
 /* Decides whether the measurements of a drill are within its limits. */
 #include "tests/drills/drill.h"
 
+#include <string.h>
+
 enum {
     FAILOVER_MS = 5000,
     START_MS = 1000, /* The time for a new service's handshakes, login and reads without a fault. */
@@ -108,8 +110,21 @@ static bool judge_probes(struct drill *d)
     return !over(d, c->ready_probes == 0 || c->status_probes == 0, 0, "no probes were checked");
 }
 
+/* The outage of a round with two faults is reported, but does not fail it. */
+static bool judge_pair(struct drill *d)
+{
+    const struct drill_cost *c = &d->cost;
+
+    if (c->feed.first[0] != 0) {
+        memcpy(d->why, c->feed.first, sizeof d->why);
+        return false;
+    }
+    return !over(d, c->conditions_held == 0 || c->conditions_failed == 0, 0,
+                 "no conditional writes competed");
+}
+
 bool drill_judge(struct drill *d)
 {
-    return !d->broken && judge_maintenance(d) && judge_data(d) && judge_service(d) &&
-           judge_probes(d);
+    return !d->broken && judge_maintenance(d) && judge_data(d) &&
+           (d->pairs ? judge_pair(d) : judge_service(d) && judge_probes(d));
 }

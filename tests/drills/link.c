@@ -11,6 +11,7 @@
  *                 delay_us  one way, microseconds
  *                 loss_ppm  packets of a million that are lost, drawn at random
  *                 kbit      kilobits per second; 0 = as fast as it goes
+ *                 mtu       longer packets are dropped without notice; 0 = no limit
  *                 down      1: nothing passes
  *
  * The gateway of a site is its address .254. No interface has that address; this program answers
@@ -60,7 +61,7 @@ struct packet {
 };
 
 struct wire {
-    uint64_t delay_us, loss_ppm, kbit, down;
+    uint64_t delay_us, loss_ppm, kbit, mtu, down;
     uint64_t free_us; /* when the last packet has been sent at its speed */
     struct packet *first, *last;
     size_t bytes;
@@ -95,6 +96,18 @@ __attribute__((noreturn)) static void die(const char *what)
 
 /* ---- rules ---- */
 
+/* A new speed releases the packets that wait because of the old one. */
+static void set_speed(struct wire *w, uint64_t kbit)
+{
+    if (kbit != w->kbit) {
+        w->kbit = kbit;
+        w->free_us = now_us();
+        for (struct packet *p = w->first; p != NULL; p = p->next) {
+            p->due_us = w->free_us + w->delay_us;
+        }
+    }
+}
+
 static const char *set_key(struct wire *w, const char *key, uint64_t value)
 {
     if (strcmp(key, "delay_us") == 0) {
@@ -102,11 +115,13 @@ static const char *set_key(struct wire *w, const char *key, uint64_t value)
     } else if (strcmp(key, "loss_ppm") == 0) {
         w->loss_ppm = value;
     } else if (strcmp(key, "kbit") == 0) {
-        w->kbit = value;
+        set_speed(w, value);
+    } else if (strcmp(key, "mtu") == 0) {
+        w->mtu = value;
     } else if (strcmp(key, "down") == 0) {
         w->down = value;
     } else {
-        return "keys are delay_us, loss_ppm, kbit and down";
+        return "keys are delay_us, loss_ppm, kbit, mtu and down";
     }
     return NULL;
 }
@@ -288,7 +303,8 @@ static void enqueue(struct link *l, struct wire *w, const uint8_t *bytes, size_t
     uint64_t now = now_us();
     struct packet *p;
 
-    if (w->down != 0 || draw(l) % 1000000u < w->loss_ppm || w->bytes + len > QUEUE_BYTES_MAX) {
+    if (w->down != 0 || (w->mtu != 0 && len > w->mtu) || draw(l) % 1000000u < w->loss_ppm ||
+        w->bytes + len > QUEUE_BYTES_MAX) {
         return;
     }
     p = kl_malloc(sizeof *p + len);

@@ -82,7 +82,7 @@ static void start_client(struct drill *d, unsigned site)
     (void)snprintf(first, sizeof first, "%u", site * DRILL_CLIENT_NUMBERS);
     (void)snprintf(timeout, sizeof timeout, "%u",
                    d->kind->call_ms != 0 ? d->kind->call_ms : (unsigned)CLIENT_TIMEOUT_MS);
-    (void)snprintf(retention, sizeof retention, "%d", DRILL_GARDEN_DAYS * DRILL_DAY_MS);
+    (void)snprintf(retention, sizeof retention, "%u", DRILL_GARDEN_DAYS * drill_day_ms(d));
     (void)snprintf(d->out[site], sizeof d->out[site], "%s/clients/%s%.0u.history",
                    cluster_dir(d->cluster), site_name(site), d->round);
     d->clients[site] = d->site->client(site, "kluis-drill-client",
@@ -106,6 +106,8 @@ static void start_client(struct drill *d, unsigned site)
                                                         d->vaults[SITE_EAST],
                                                         "--garden",
                                                         d->garden,
+                                                        "--pairs",
+                                                        d->pairs ? "1" : "0",
                                                         NULL});
 }
 
@@ -122,7 +124,7 @@ void drill_start_clients(struct drill *d)
     for (unsigned s = 0; s < SITE_CLIENTS; s++) {
         start_client(d, s);
     }
-    if (!drill_writes(d, BOTH, WAIT_MS)) {
+    if (!drill_writes(d, BOTH, d->pairs ? DRILL_RECOVERY_MS : WAIT_MS)) {
         drill_broken(d, "the clients do not get to work");
     }
 }
@@ -235,6 +237,21 @@ bool drill_writes(struct drill *d, unsigned sites, unsigned timeout_ms)
 bool drill_writes_anywhere(struct drill *d, unsigned timeout_ms)
 {
     return await(d, BOTH, true, has_written, timeout_ms);
+}
+
+bool drill_wrote_since(const struct drill *d, uint64_t since_us, bool anywhere)
+{
+    struct progress west = {.since_us = since_us};
+    struct progress east = west;
+
+    follow(&west, d->out[SITE_WEST]);
+    follow(&east, d->out[SITE_EAST]);
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        if ((west.sets[i] != 0) + (east.sets[i] != 0) < (anywhere ? 1 : SITE_CLIENTS)) {
+            return false;
+        }
+    }
+    return true;
 }
 
 bool drill_emergency_reads(struct drill *d, unsigned site, unsigned timeout_ms)

@@ -3,7 +3,7 @@
  * use.
  */
 #include "common/names.h"
-#include "tests/drills/drill.h"
+#include "tests/drills/faults.h"
 #include "tests/lib/test.h"
 
 #include <errno.h>
@@ -23,6 +23,7 @@ enum {
     EXIT_USAGE = 2,
     EXIT_SKIPPED = 77,
     DEFAULT_DELAY_MS = 5,
+    DEFAULT_RUNS = 20,
     RUNS_MAX = 1000,
     KEPT_MAX = 5
 };
@@ -31,7 +32,8 @@ struct plan {
     const struct site_backend *site;
     const char *json, *html;
     uint64_t delay_ms, minutes, runs, seed;
-    bool random;
+    bool random, single;
+    const struct fault_kind *pair[2];
     json_t *results;
     json_t *memory; /* of a random run; NULL */
     unsigned passed, failed;
@@ -50,6 +52,8 @@ static bool parse(int argc, char **argv, struct plan *p)
         {"seed", required_argument, NULL, 's'},
         {"random", no_argument, NULL, 'R'},
         {"balancer", no_argument, NULL, 'b'},
+        {"single", no_argument, NULL, 'S'},
+        {"pair", required_argument, NULL, 'p'},
         {NULL, 0, NULL, 0},
     };
     bool balanced = false;
@@ -68,6 +72,10 @@ static bool parse(int argc, char **argv, struct plan *p)
             balanced = true;
         } else if (id == 'R') {
             p->random = true;
+        } else if (id == 'S') {
+            p->single = true;
+        } else if (id == 'p' && faults_parse(optarg, p->pair)) {
+            p->random = true;
         } else if (id == 'j') {
             p->json = optarg;
         } else if (id == 'h') {
@@ -81,7 +89,11 @@ static bool parse(int argc, char **argv, struct plan *p)
         return false;
     }
     p->site = balanced ? &site_balanced : p->site;
-    return p->runs <= RUNS_MAX;
+    p->single = p->single || p->site != &site_netns;
+    if (p->runs == 0) {
+        p->runs = p->pair[0] != NULL ? 1 : DEFAULT_RUNS;
+    }
+    return p->runs <= RUNS_MAX && !(p->single && p->pair[0] != NULL);
 }
 
 static volatile sig_atomic_t ended; /* by which signal */
@@ -230,10 +242,15 @@ static void run_random(struct plan *p)
     }
     s->random = p->seed | 1u; /* The rest is zero. A compound literal would overflow the stack. */
     s->until_us = until;
-    while (!ended && s->rounds_n < SOAK_ROUNDS_MAX && harness_now_us() < until) {
+    s->rounds_max = p->pair[0] != NULL ? (unsigned)p->runs : SOAK_ROUNDS_MAX;
+    memcpy(s->pair, p->pair, sizeof s->pair);
+    while (!ended && s->rounds_n < s->rounds_max && harness_now_us() < until) {
         int status;
 
-        s->base = (struct drill){.site = p->site, .seed = p->seed, .owner = getpid()};
+        s->base = (struct drill){.site = p->single ? p->site : &site_named,
+                                 .pairs = !p->single,
+                                 .seed = p->seed,
+                                 .owner = getpid()};
         s->keep = kept < KEPT_MAX;
         status = in_child(p, soak_child, s);
         if (status != 0 && !ended) {
@@ -259,6 +276,9 @@ static void run_random(struct plan *p)
     }
     p->memory = drill_memory(s, &grows);
     p->failed += grows;
+    if (!p->single) {
+        drill_print_rounds(s);
+    }
     (void)munmap(s, sizeof *s);
 }
 
@@ -267,7 +287,7 @@ static bool run_named(struct plan *p, const char *name)
     bool all = strcmp(name, "all") == 0;
     bool brief = strcmp(name, "brief") == 0;
 
-    if (strcmp(name, "failover") == 0 && p->runs != 0) {
+    if (strcmp(name, "failover") == 0) {
         measure_failover(p);
         return true;
     }
@@ -344,7 +364,7 @@ static bool write_json(const struct plan *p)
 
 int main(int argc, char **argv)
 {
-    struct plan p = {.site = &site_netns, .delay_ms = DEFAULT_DELAY_MS, .minutes = 10, .runs = 20};
+    struct plan p = {.site = &site_netns, .delay_ms = DEFAULT_DELAY_MS, .minutes = 10};
     const char *missing;
     bool good = true;
 
@@ -354,6 +374,12 @@ int main(int argc, char **argv)
     }
     if (optind < argc && strcmp(argv[optind], "list") == 0) {
         list();
+        return 0;
+    }
+    if (optind < argc && strcmp(argv[optind], "faults") == 0) {
+        for (size_t i = 0; i < kl_faults_n; i++) {
+            puts(kl_faults[i].name);
+        }
         return 0;
     }
     if (optind < argc && strcmp(argv[optind], "files") == 0) {

@@ -22,6 +22,7 @@ enum {
     CALL_MS = 30000,
     LEDGER_PAUSE_MS = 100,
     KEYS_PAUSE_MS = 1500,
+    LIGHT_PAUSE_MS = 1000,
     RETRY_MS = 1000,
     FINISH_MS = 120000, /* A job must succeed within this time after the fault. */
     LIVE_SECRETS = 48,
@@ -324,7 +325,7 @@ static void *run_jobs(void *arg)
     return NULL;
 }
 
-struct maintenance *maintenance_new(struct cluster *cluster)
+struct maintenance *maintenance_new(struct cluster *cluster, bool light)
 {
     const struct kluis_vault_options options = {.location = "west"};
     struct maintenance *m = kl_calloc(1, sizeof *m);
@@ -340,6 +341,9 @@ struct maintenance *maintenance_new(struct cluster *cluster)
                                     .first_job = JOB_ROOT_KEY,
                                     .jobs_n = MAINTENANCE_JOBS - JOB_ROOT_KEY,
                                     .pause_ms = KEYS_PAUSE_MS};
+    for (size_t i = 0; light && i < WORKERS; i++) {
+        m->workers[i].pause_ms += LIGHT_PAUSE_MS;
+    }
     m->cluster = cluster;
     m->client = cluster_client(cluster);
     if (kluis_vault_create(m->client, LEDGER_VAULT, &options, CALL_MS, NULL) != KLUIS_OK) {

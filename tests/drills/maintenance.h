@@ -36,8 +36,9 @@ struct maintenance;
 
 const char *maintenance_job_name(enum maintenance_job job);
 
-/* Creates the ledger's vault. Ends the program with a message if that fails. */
-struct maintenance *maintenance_new(struct cluster *cluster);
+/* Creates the ledger's vault. Ends the program with a message if that fails. With `light`, the
+ * threads pause for longer between their jobs. */
+struct maintenance *maintenance_new(struct cluster *cluster, bool light);
 void maintenance_free(struct maintenance *m); /* NULL is allowed. */
 
 /* Starts the threads. They also rotate the key of `busy_vault`, which is borrowed until the stop. */

@@ -146,7 +146,7 @@ static bool read_all(struct drill *d, struct kl_history *h, struct served *serve
     good = all != NULL && fputs("kluis-history 1\n", all) >= 0;
     if (good) {
         (void)fprintf(all, "retention_us %llu\n",
-                      (unsigned long long)DRILL_VAULT_DAYS * DRILL_DAY_MS * 1000u);
+                      (unsigned long long)drill_vault_days(d) * drill_day_ms(d) * 1000u);
     }
     for (unsigned s = 0; s < SITE_CLIENTS; s++) {
         FILE *f = fopen(d->out[s], "r");
@@ -202,22 +202,14 @@ static void sort_answers(struct drill_answers *a)
     }
 }
 
-/* Longest time without one between the fault and the end, in milliseconds. Sorts. */
-static uint64_t longest_gap_ms(const struct drill *d, struct drill_answers *a)
+/* Longest time without one between the fault and the end, in milliseconds. */
+static uint64_t longest_gap_ms(const struct drill *d, const struct drill_answers *a,
+                               const struct drill_answers *other_site)
 {
-    uint64_t last = d->fault_us;
-    uint64_t gap = 0;
+    const struct drill_phase whole = {.from_us = d->fault_us, .majority = true};
 
-    sort_answers(a);
-    for (size_t i = 0; i <= a->n; i++) {
-        uint64_t at = i == a->n || a->at_us[i] > d->ended_us ? d->ended_us : a->at_us[i];
-
-        if (at > last) {
-            gap = at - last > gap ? at - last : gap;
-            last = at;
-        }
-    }
-    return gap / 1000;
+    return d->phases_n == 0 ? damage_outage_ms(&whole, 1, d->ended_us, a, other_site)
+                            : damage_outage_ms(d->phases, d->phases_n, d->ended_us, a, other_site);
 }
 
 static void note_curve(const struct drill *d, uint16_t *slots, const struct drill_answers *a)
@@ -244,6 +236,9 @@ static void collect_answers(struct drill *d, const struct kl_history *h, struct 
         const unsigned site = op->client / DRILL_CLIENT_NUMBERS % SITE_CLIENTS;
         const unsigned stream = drill_client_stream(op->client);
 
+        if (op->outcome == KL_HISTORY_DONE && op->condition != 0) {
+            *(op->status == KL_OK ? &d->cost.conditions_held : &d->cost.conditions_failed) += 1;
+        }
         if (op->outcome == KL_HISTORY_DONE && is_read(op->kind)) {
             add_answer(d, &served->reads[site][stream], op->returned_us);
             add_answer(d, &served->vault_reads[drill_stream_vault(stream)], op->returned_us);
@@ -256,7 +251,7 @@ static void collect_answers(struct drill *d, const struct kl_history *h, struct 
     }
 }
 
-/* Measures the outages of one stream at one site, and frees its answers. */
+/* Measures the outages of one stream at one site. */
 static void measure_gaps(struct drill *d, struct served *served, unsigned site, unsigned stream)
 {
     struct drill_answers *writes = &served->writes[site][stream];
@@ -269,20 +264,28 @@ static void measure_gaps(struct drill *d, struct served *served, unsigned site, 
     note_curve(d, d->curves[site].reads, reads);
     note_curve(d, d->curves[site].writes_by_vault[drill_stream_vault(stream)], writes);
     if (!is_apart(d, site)) {
-        raise_to(&c->stream_no_writes_ms[stream], longest_gap_ms(d, writes));
-        raise_to(&c->stream_no_reads_ms[stream], longest_gap_ms(d, reads));
+        raise_to(&c->stream_no_writes_ms[stream],
+                 longest_gap_ms(d, writes, &served->writes[1 - site][stream]));
+        raise_to(&c->stream_no_reads_ms[stream],
+                 longest_gap_ms(d, reads, &served->reads[1 - site][stream]));
         raise_to(&c->no_writes_ms, c->stream_no_writes_ms[stream]);
         raise_to(&c->no_reads_ms, c->stream_no_reads_ms[stream]);
     }
-    kl_free(writes->at_us);
-    kl_free(reads->at_us);
 }
 
 /* Measures all outages and compares the probes with them. Frees the answers. */
 static void measure_service(struct drill *d, struct served *served)
 {
     for (unsigned i = 0; i < SITE_CLIENTS * DRILL_STREAMS; i++) {
+        sort_answers(&served->writes[i / DRILL_STREAMS][i % DRILL_STREAMS]);
+        sort_answers(&served->reads[i / DRILL_STREAMS][i % DRILL_STREAMS]);
+    }
+    for (unsigned i = 0; i < SITE_CLIENTS * DRILL_STREAMS; i++) {
         measure_gaps(d, served, i / DRILL_STREAMS, i % DRILL_STREAMS);
+    }
+    for (unsigned i = 0; i < SITE_CLIENTS * DRILL_STREAMS; i++) {
+        kl_free(served->writes[i / DRILL_STREAMS][i % DRILL_STREAMS].at_us);
+        kl_free(served->reads[i / DRILL_STREAMS][i % DRILL_STREAMS].at_us);
     }
     for (unsigned v = 0; v < DRILL_VAULTS; v++) {
         sort_answers(&served->vault_sets[v]);
@@ -467,6 +470,36 @@ static void discard_after_restore(const struct drill *d, struct kl_history *h)
     kl_free(undone);
 }
 
+static FILE *open_feed(struct drill *d, const char *history, unsigned vault)
+{
+    char path[FEED_PATH_LEN];
+    FILE *f = fopen(feed_path(history, vault, path), "re");
+
+    if (f == NULL) {
+        drill_broken(d, "cannot read %s", path);
+    }
+    return f;
+}
+
+static void check_feed(struct drill *d, const struct kl_history *h, unsigned vault)
+{
+    FILE *feed = open_feed(d, d->all, vault);
+
+    if (feed == NULL) {
+        return;
+    }
+    feed_check(h, vault, feed, &d->cost.feed);
+    for (unsigned s = 0; s < SITE_CLIENTS; s++) {
+        FILE *followed = open_feed(d, d->out[s], vault);
+
+        if (followed != NULL) {
+            feed_check_follower(h, d->ended_us, feed, followed, &d->cost.feed);
+            (void)fclose(followed);
+        }
+    }
+    (void)fclose(feed);
+}
+
 void drill_measure(struct drill *d, drill_versions *versions_of)
 {
     struct kl_check_result result = {.verdict = KL_CHECK_UNDECIDED};
@@ -481,6 +514,9 @@ void drill_measure(struct drill *d, drill_versions *versions_of)
     if (readable) {
         discard_after_restore(d, &h);
         check_all_kept(d, &h, versions_of);
+        for (unsigned v = 0; d->pairs && v < DRILL_VAULTS; v++) {
+            check_feed(d, &h, v);
+        }
         d->measured = true;
         d->cost.linearizable =
             kl_check_history(&h, NULL, &result) == KL_OK && result.verdict == KL_CHECK_LINEARIZABLE;

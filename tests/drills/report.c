@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 enum { WIDTH = 900, LANE = 46, LEFT = 90, TOP = 14, SCALE_S = 5 };
 
@@ -89,6 +90,123 @@ void drill_print(const struct drill *d, FILE *out)
     (void)fflush(out);
 }
 
+/* ---- rounds with two faults ---- */
+
+static uint64_t larger(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static uint64_t outage_ms(const struct drill *d)
+{
+    return larger(d->cost.no_writes_ms, d->cost.no_reads_ms);
+}
+
+static uint64_t protocol_outage_ms(const struct drill *d, enum drill_protocol protocol)
+{
+    uint64_t ms = 0;
+
+    for (unsigned i = 0; i < DRILL_STREAMS; i++) {
+        if (drill_stream_protocol(i) == protocol) {
+            ms = larger(ms, larger(d->cost.stream_no_writes_ms[i], d->cost.stream_no_reads_ms[i]));
+        }
+    }
+    return ms;
+}
+
+static uint64_t no_majority_ms(const struct drill *d)
+{
+    uint64_t us = 0;
+
+    for (size_t i = 0; i < d->phases_n; i++) {
+        const uint64_t until_us = i + 1 < d->phases_n ? d->phases[i + 1].from_us : d->ended_us;
+
+        us += d->phases[i].majority ? 0 : until_us - d->phases[i].from_us;
+    }
+    return us / 1000;
+}
+
+static double seconds(uint64_t ms)
+{
+    return (double)ms / 1000;
+}
+
+void drill_print_round(const struct drill *d, FILE *out)
+{
+    struct timespec t;
+    struct tm utc;
+
+    (void)clock_gettime(CLOCK_REALTIME, &t);
+    t.tv_sec -= (time_t)((harness_now_us() - d->fault_us) / 1000000);
+    (void)gmtime_r(&t.tv_sec, &utc);
+    (void)fprintf(out, "%02d:%02d:%02d %3u %-33s seed %llu: ", utc.tm_hour, utc.tm_min, utc.tm_sec,
+                  d->round, d->kind->name, (unsigned long long)d->seed);
+    if (d->measured) {
+        (void)fprintf(
+            out,
+            "outage %4.1f s (RPC %4.1f, HTTPS %4.1f), no majority %2.0f s, recovery %2.0f s, %s",
+            seconds(outage_ms(d)), seconds(protocol_outage_ms(d, DRILL_RPC)),
+            seconds(protocol_outage_ms(d, DRILL_HTTPS)), seconds(no_majority_ms(d)),
+            seconds(d->cost.recovery_ms), outage_ms(d) > DRILL_TARGET_MS ? "OVER TARGET, " : "");
+    }
+    (void)fprintf(out, "%s%s\n", d->passed ? "passed" : "FAILED: ", d->why);
+    (void)fflush(out);
+}
+
+static void print_totals(const struct soak *s)
+{
+    unsigned long long writes = 0, reads = 0, held = 0, refused = 0, events = 0, dns = 0;
+    unsigned long long lost = 0, doubled = 0, purged = 0, revived = 0;
+
+    for (unsigned i = 0; i < s->rounds_n; i++) {
+        const struct drill_cost *c = &s->rounds[i].cost;
+
+        writes += c->writes;
+        reads += c->reads;
+        held += c->conditions_held;
+        refused += c->conditions_failed;
+        events += c->feed.events;
+        dns += c->dns_failures;
+        lost += c->lost + c->maintenance.found.lost;
+        doubled += c->doubled + c->maintenance.found.doubled;
+        purged += c->maintenance.secrets_purged;
+        revived += c->maintenance.found.resurrected;
+    }
+    printf("writes: %llu, lost: %llu, doubled: %llu; purged from the ledger: %llu, revived: %llu\n"
+           "reads: %llu; conditional writes: %llu won, %llu refused; events: %llu; failed DNS "
+           "queries: %llu\n",
+           writes, lost, doubled, purged, revived, reads, held, refused, events, dns);
+}
+
+void drill_print_rounds(const struct soak *s)
+{
+    uint64_t outages[SOAK_ROUNDS_MAX];
+    const struct drill *worst = NULL;
+    uint64_t rpc_ms = 0;
+    unsigned n = 0;
+    unsigned over = 0;
+
+    for (const struct drill *d = s->rounds; d < s->rounds + s->rounds_n; d++) {
+        if (d->measured) {
+            outages[n++] = outage_ms(d);
+            over += outage_ms(d) > DRILL_TARGET_MS;
+            rpc_ms = larger(rpc_ms, protocol_outage_ms(d, DRILL_RPC));
+            worst = worst == NULL || outage_ms(d) > outage_ms(worst) ? d : worst;
+        }
+    }
+    if (worst == NULL) {
+        return;
+    }
+    qsort(outages, n, sizeof *outages, drill_compare_u64);
+    print_totals(s);
+    printf("longest time without service while a majority existed: %.1f s (round %u, %s)\n"
+           "over RPC: %.1f s; median of %u rounds: %.1f s; above the target of %d s: %u rounds\n",
+           seconds(outage_ms(worst)), worst->round, worst->kind->name, seconds(rpc_ms), n,
+           seconds(outages[n / 2]), DRILL_TARGET_MS / 1000, over);
+}
+
+/* ---- JSON ---- */
+
 static void put(json_t *to, const char *key, json_t *value)
 {
     if (json_object_set_new(to, key, value) != 0) {
@@ -162,6 +280,21 @@ static json_t *streams_json(const struct drill *d)
     return list;
 }
 
+static json_t *pair_json(const struct drill *d)
+{
+    json_t *o = json_object();
+
+    put(o, "seed", number(d->seed));
+    put(o, "outage_ms", number(outage_ms(d)));
+    put(o, "no_majority_ms", number(no_majority_ms(d)));
+    put(o, "recovery_ms", number(d->cost.recovery_ms));
+    put(o, "conditions_held", number(d->cost.conditions_held));
+    put(o, "conditions_failed", number(d->cost.conditions_failed));
+    put(o, "events", number(d->cost.feed.events));
+    put(o, "dns_failures", number(d->cost.dns_failures));
+    return o;
+}
+
 json_t *drill_json(const struct drill *d)
 {
     const struct drill_cost *c = &d->cost;
@@ -204,6 +337,9 @@ json_t *drill_json(const struct drill *d)
     put(o, "digests_equal", d->measured ? json_boolean(c->digests_equal) : json_null());
     if (c->maintenance.ran) {
         put(o, "maintenance", maintenance_json(&c->maintenance));
+    }
+    if (d->pairs) {
+        put(o, "pair", pair_json(d));
     }
     put(o, "timeline", timeline_json(d));
     put(o, "slot_ms", number(DRILL_SLOT_MS));

@@ -183,6 +183,8 @@ static enum kluis_status status_of(long status, const json_t *body)
                                                                      : KLUIS_VAULT_NOT_FOUND;
     case 409:
         return strcmp(inner, "ObjectIsDeletedButRecoverable") == 0 ? KLUIS_DELETED : KLUIS_CHANGED;
+    case 412:
+        return KLUIS_CONDITION_FAILED;
     case 429:
         return KLUIS_EXHAUSTED;
     case 503:
@@ -258,6 +260,12 @@ static void build_request(const struct rest *r, const char *vault, const struct 
                    routes[op->kind].collection, op->name, routes[op->kind].suffix, op->version);
     if (op->kind == KL_HISTORY_SET) {
         (void)snprintf(q->body, sizeof q->body, "{\"value\": \"%s\"}", op->value);
+    }
+    if (strcmp(op->condition, KL_HISTORY_MISSING) == 0) {
+        add_header(q, "If-None-Match: *");
+    } else if (op->condition[0] != 0) {
+        (void)snprintf(line, sizeof line, "If-Match: \"%s\"", op->condition);
+        add_header(q, line);
     }
     add_header(q, "Content-Type: application/json");
     (void)snprintf(line, sizeof line, "Authorization: Bearer %s", r->token);

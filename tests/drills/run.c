@@ -15,6 +15,8 @@
 #define SETTINGS "domain = " DRILL_DOMAIN "\nfailback_after = 5s\n"
 
 enum {
+    DAY_MS = 1000,
+    PAIRS_DAY_MS = 60000, /* Events are kept for 7 days, which must outlast a round. */
     CALL_MS = 30000,
     WAIT_MS = 30000,
     HEAL_MS = 60000,
@@ -145,25 +147,37 @@ static void make_vault(struct drill *d, const char *name, unsigned site, uint32_
     }
 }
 
+unsigned drill_day_ms(const struct drill *d)
+{
+    return d->pairs ? PAIRS_DAY_MS : DAY_MS;
+}
+
+unsigned drill_vault_days(const struct drill *d)
+{
+    return d->pairs ? DRILL_GARDEN_DAYS : DRILL_VAULT_DAYS;
+}
+
 struct cluster_options drill_options(const struct drill *d)
 {
     static char node_settings[SETTINGS_LEN];
     struct cluster_options o = cluster_paired();
+    const bool series = d->kind == NULL || d->round != 0;
 
     o.nodes = drill_first_nodes(d->kind);
     if (o.nodes < SITE_NODES) {
         o.regions = NULL;
         o.witnesses = 0;
     }
-    o.day_ms = DRILL_DAY_MS;
+    o.day_ms = drill_day_ms(d);
     /* In a random run, purged data is shredded often enough for that to meet the faults. */
-    o.extra_config = d->kind == NULL ? SETTINGS "shred_within = 120s" : SETTINGS;
+    o.extra_config = series ? SETTINGS "shred_within = 120s" : SETTINGS;
     /* More audit files would fill a small disk in a long run. The default block caches fill more
      * slowly than a random run restarts the nodes, which would look like a leak (memory.h). */
     (void)snprintf(node_settings, sizeof node_settings,
-                   "audit_files = 1\nlisten_metrics = 0.0.0.0:%d\nlisten_https = 0.0.0.0:%d\n%s",
-                   DRILL_METRICS_PORT, DRILL_HTTPS_PORT,
-                   d->kind == NULL ? "cache_bytes = 1MiB\n" : "");
+                   "audit_files = 1\nlisten_metrics = 0.0.0.0:%d\nlisten_https = 0.0.0.0:%d\n"
+                   "listen_peer = 0.0.0.0:%d\n%s",
+                   DRILL_METRICS_PORT, DRILL_HTTPS_PORT, CLUSTER_PLACED_PEER_PORT,
+                   series ? "cache_bytes = 1MiB\n" : "");
     o.this_config = node_settings;
     o.fake_clocks = d->fake_clocks;
     return o;
@@ -206,7 +220,8 @@ static void make_cluster(struct drill *d)
 
 static void place_leader(struct drill *d, uint32_t group, unsigned node)
 {
-    if (cluster_transfer(d->cluster, d->client, group, node, WAIT_MS) != KLUIS_OK) {
+    if (cluster_transfer(d->cluster, d->client, group, node,
+                         d->pairs ? DRILL_RECOVERY_MS : WAIT_MS) != KLUIS_OK) {
         drill_broken(d, "n%u does not lead group %u", node + 1, (unsigned)group);
     }
 }
@@ -221,8 +236,8 @@ static void make_vaults(struct drill *d)
     (void)snprintf(d->vaults[SITE_WEST], sizeof d->vaults[0], "drill%.0u", d->round);
     (void)snprintf(d->vaults[SITE_EAST], sizeof d->vaults[0], "drill-east%.0u", d->round);
     (void)snprintf(d->garden, sizeof d->garden, "garden%.0u", d->round);
-    make_vault(d, d->vaults[SITE_WEST], SITE_WEST, DRILL_VAULT_DAYS);
-    make_vault(d, d->vaults[SITE_EAST], has_east ? SITE_EAST : SITE_WEST, DRILL_VAULT_DAYS);
+    make_vault(d, d->vaults[SITE_WEST], SITE_WEST, drill_vault_days(d));
+    make_vault(d, d->vaults[SITE_EAST], has_east ? SITE_EAST : SITE_WEST, drill_vault_days(d));
     make_vault(d, d->garden, SITE_WEST, DRILL_GARDEN_DAYS);
     place_leader(d, 0, 0);
     place_leader(d, DRILL_GROUP_WEST, 0);
@@ -279,7 +294,7 @@ static void close_cluster(struct drill *d, bool keep)
     char mark[512];
 
     (void)snprintf(mark, sizeof mark, "%s/" DRILL_MARK, cluster_dir(d->cluster));
-    if (keep) {
+    if (keep || d->pairs) {
         (void)setenv("KLUIS_KEEP", "failed drill", 1);
     }
     if (getenv("KLUIS_KEEP") != NULL) {
@@ -307,6 +322,23 @@ static void end_clients(struct drill *d)
     }
 }
 
+static void save_feed(struct drill *d, unsigned vault)
+{
+    char path[FEED_PATH_LEN];
+    struct feed_reader r = {.client = d->client,
+                            .vault = d->vaults[vault],
+                            .out = fopen(feed_path(d->all, vault, path), "we")};
+
+    if (r.out == NULL) {
+        perror(path);
+        exit(1);
+    }
+    if (feed_read(&r, 0) != KLUIS_OK) {
+        drill_broken(d, "cannot read the events of %s: %s", r.vault, kluis_last_error());
+    }
+    (void)fclose(r.out);
+}
+
 /* The drill and its verdict, on a cluster that is there. */
 static void run_on_cluster(struct drill *d)
 {
@@ -328,7 +360,7 @@ static void run_on_cluster(struct drill *d)
     if (d->maintenance != NULL) {
         maintenance_start(d->maintenance, d->vaults[SITE_WEST]);
     }
-    watch = drill_watch_start(d);
+    watch = d->pairs ? NULL : drill_watch_start(d);
     harness_sleep_ms(STEADY_MS);
     d->fault_us = harness_now_us();
     d->kind->run(d);
@@ -338,13 +370,18 @@ static void run_on_cluster(struct drill *d)
         drill_signer_stop(signer);
         return;
     }
-    (void)drill_settled(d, HEAL_MS);
-    await_ready(d);
-    drill_event(d, "settled");
-    harness_sleep_ms(AFTER_MS);
+    if (!d->pairs) { /* A round with two faults has waited already. */
+        (void)drill_settled(d, HEAL_MS);
+        await_ready(d);
+        drill_event(d, "settled");
+        harness_sleep_ms(AFTER_MS);
+    }
     drill_watch_stop(watch);
     end_clients(d);
     drill_signer_stop(signer);
+    for (unsigned v = 0; d->pairs && v < DRILL_VAULTS; v++) {
+        save_feed(d, v);
+    }
     if (d->maintenance != NULL) {
         maintenance_stop(d->maintenance, &d->cost.maintenance);
     }
@@ -389,6 +426,9 @@ static void forget(struct drill *d)
         drill_broken(d, "the vaults cannot be deleted: %s", kluis_last_error());
         d->passed = false;
     }
+    if (d->pairs) {
+        return; /* The histories explain a long outage, which fails no round. */
+    }
     for (unsigned s = 0; s < SITE_CLIENTS && d->passed; s++) {
         (void)unlink(d->out[s]);
     }
@@ -414,6 +454,7 @@ static bool soak_round(struct soak *s, struct drill *d)
         .delay_ms = s->random * 2685821657736338717u >> 40 & 15,
         .seed = base->seed,
         .owner = base->owner,
+        .pairs = base->pairs,
         .disk_faults = base->disk_faults,
         .small_disks = base->small_disks,
         .disk_mib = base->disk_mib,
@@ -421,6 +462,9 @@ static bool soak_round(struct soak *s, struct drill *d)
         .round = s->rounds_n,
         .begun_us = harness_now_us(),
     };
+    if (d->pairs) {
+        drill_choose_pair(d, s->pair);
+    }
     printf("%u. %s: %s\n", d->round, d->kind->name, d->kind->what);
     run_on_cluster(d);
     forget(d);
@@ -429,10 +473,29 @@ static bool soak_round(struct soak *s, struct drill *d)
            d->cost.maintenance.found.first[0] == 0;
 }
 
+/* Sends the standard output to a file beside the nodes' logs, and returns the former one. */
+static FILE *divert_output(const struct drill *d)
+{
+    FILE *former = fdopen(fcntl(STDOUT_FILENO, F_DUPFD_CLOEXEC, 0), "w");
+    char path[512];
+
+    (void)snprintf(path, sizeof path, "%s/rounds.log", cluster_dir(d->cluster));
+    printf("logs of the nodes, and rounds.log: %s\n", cluster_dir(d->cluster));
+    if (former == NULL || freopen(path, "w", stdout) == NULL) {
+        perror(path);
+        exit(1);
+    }
+    /* Without the mark, the logs also survive an interrupted run. */
+    (void)snprintf(path, sizeof path, "%s/" DRILL_MARK, cluster_dir(d->cluster));
+    (void)unlink(path);
+    return former;
+}
+
 void drill_soak(struct soak *s)
 {
     bool whole = true;
     bool failed = false;
+    FILE *lines;
 
     s->base.begun_us = harness_now_us();
     s->base.fake_clocks = true;
@@ -440,16 +503,23 @@ void drill_soak(struct soak *s)
     s->base.small_disks = DRILL_ALL_NODES;
     s->base.disk_mib = LARGE_DISK_MIB;
     open_cluster(&s->base);
-    s->base.maintenance = maintenance_new(s->base.cluster);
+    s->base.maintenance = maintenance_new(s->base.cluster, s->base.pairs);
+    lines = s->base.pairs ? divert_output(&s->base) : NULL;
     s->samples_n = 0; /* of this cluster */
-    while (whole && s->rounds_n < SOAK_ROUNDS_MAX && harness_now_us() < s->until_us) {
+    while (whole && s->rounds_n < s->rounds_max && harness_now_us() < s->until_us) {
         struct drill *d = &s->rounds[s->rounds_n++];
 
         whole = soak_round(s, d);
+        if (lines != NULL) {
+            drill_print_round(d, lines);
+        }
         failed = failed || !d->passed;
         if (whole) {
             sample(s, d);
         }
     }
     close_cluster(&s->base, failed && s->keep);
+    if (lines != NULL) {
+        (void)fclose(lines);
+    }
 }

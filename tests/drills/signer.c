@@ -16,7 +16,8 @@
 
 #define KEY "signing"
 
-enum { CREATE_MS = 30000, CHANGE_MS = 5000, SIGN_MS = 500, PAUSE_MS = 200, TEXT_LEN = 512 };
+/* A change has a long deadline, because an abandoned one could still be applied after the next. */
+enum { CREATE_MS = 30000, CHANGE_MS = 60000, SIGN_MS = 500, PAUSE_MS = 200, TEXT_LEN = 512 };
 enum change { GRANT, DISABLE, ENABLE, REVOKE, CHANGES };
 
 struct drill_signer {
@@ -83,8 +84,9 @@ static void check_node(struct drill_signer *s, unsigned node, enum change change
 static void *run(void *arg)
 {
     struct drill_signer *s = arg;
+    const unsigned pause_ms = s->d->pairs ? 5 * PAUSE_MS : PAUSE_MS;
 
-    for (unsigned step = 0; !atomic_load(&s->stop); harness_sleep_ms(PAUSE_MS)) {
+    for (unsigned step = 0; !atomic_load(&s->stop); harness_sleep_ms(pause_ms)) {
         const enum change change = (enum change)(step % CHANGES);
 
         if (!make_change(s, change)) {

@@ -58,6 +58,8 @@ struct site_backend {
 };
 
 extern const struct site_backend site_netns, site_balanced, site_compose;
+/* Network namespaces with jumbo frames, in which the nodes find each other through dns.h. */
+extern const struct site_backend site_named;
 
 const char *site_name(unsigned site);
 unsigned site_of_node(unsigned node);

@@ -5,6 +5,7 @@
  * last process.
  * site_balanced adds a host with HAProxy to each site that has clients.
  */
+#include "tests/drills/dns.h"
 #include "tests/drills/site.h"
 
 #include <arpa/inet.h>
@@ -39,6 +40,7 @@ enum {
 struct networks {
     int ns[FIRST_BALANCER + SITE_CLIENTS]; /* of the nodes, client hosts, router and balancers */
     pid_t router;
+    bool jumbo;
     pid_t balancers[SITE_CLIENTS];
 };
 static struct networks networks;
@@ -142,6 +144,7 @@ static void plug(unsigned host, pid_t holder, unsigned site, unsigned number)
     char address[32];
     char pid[16];
     int ns = networks.ns[host];
+    const char *mtu = networks.jumbo ? "9000" : "1500";
 
     (void)snprintf(outside, sizeof outside, "h%us%u", host, site);
     (void)snprintf(inside, sizeof inside, "eth%u", site);
@@ -150,9 +153,9 @@ static void plug(unsigned host, pid_t holder, unsigned site, unsigned number)
     (void)snprintf(pid, sizeof pid, "%d", (int)holder);
     must((const char *[]){"ip", "link", "add", outside, "type", "veth", "peer", "name", inside,
                           "netns", pid, NULL});
-    must((const char *[]){"ip", "link", "set", outside, "master", bridge, "up", NULL});
+    must((const char *[]){"ip", "link", "set", outside, "mtu", mtu, "master", bridge, "up", NULL});
     must_in(ns, (const char *[]){"ip", "addr", "add", address, "dev", inside, NULL});
-    must_in(ns, (const char *[]){"ip", "link", "set", inside, "up", NULL});
+    must_in(ns, (const char *[]){"ip", "link", "set", inside, "mtu", mtu, "up", NULL});
     must_in(ns, (const char *[]){"ip", "link", "set", "lo", "up", NULL});
 }
 
@@ -281,6 +284,32 @@ const struct site_backend site_netns = {
     .missing = missing,
     .place = {.hosts = hosts, .shared_hosts = SITE_HTTPS_NAMES, .enter = enter},
     .up = up,
+    .down = down,
+    .client = client,
+    .client_end = client_end,
+};
+
+/* ---- peers with names ---- */
+
+static const char *const peer_names[SITE_NODES] = {"n1." DRILL_DOMAIN, "n2." DRILL_DOMAIN,
+                                                   "n3." DRILL_DOMAIN, "n4." DRILL_DOMAIN,
+                                                   "n5." DRILL_DOMAIN};
+
+static void named_up(void)
+{
+    networks.jumbo = true;
+    up();
+    dns_start(&site_named.place, networks.ns);
+}
+
+const struct site_backend site_named = {
+    .name = "network namespaces with DNS and jumbo frames",
+    .missing = missing,
+    .place = {.hosts = hosts,
+              .peer_names = peer_names,
+              .shared_hosts = SITE_HTTPS_NAMES,
+              .enter = enter},
+    .up = named_up,
     .down = down,
     .client = client,
     .client_end = client_end,

@@ -11,6 +11,8 @@
 /* The secret that a starting service reads from each vault, and its value. */
 #define DRILL_STARTUP_NAME  "startup"
 #define DRILL_STARTUP_VALUE "needed-to-start"
+/* The secret that gets large values in a round with two faults. The histories leave it out. */
+#define DRILL_BUNDLE_NAME "bundle"
 
 enum drill_protocol { DRILL_RPC, DRILL_HTTPS, DRILL_PROTOCOLS };
 

@@ -345,3 +345,38 @@ TEST(measure, drill_that_could_not_start_says_so)
     CHECK(json_is_null(json_object_get(json, "digests_equal")));
     json_decref(json);
 }
+
+/* Judges a round with two faults and a minute without service, in which all saw these events. */
+static const char *pair_verdict(const char *west, const char *events)
+{
+    struct drill *d = measured(west, both, 2);
+    const char *const histories[] = {d->all, d->out[SITE_WEST], d->out[SITE_EAST]};
+    char path[FEED_PATH_LEN];
+
+    for (unsigned i = 0; i < 3 * DRILL_VAULTS; i++) {
+        FILE *f = fopen(feed_path(histories[i % 3], i / 3, path), "w");
+
+        assert_non_null(f);
+        CHECK(fputs(i / 3 == SITE_WEST ? events : "", f) >= 0);
+        CHECK_EQ(fclose(f), 0);
+    }
+    d->pairs = true;
+    d->ended_us = 60000000;
+    drill_measure(d, versions_held);
+    return drill_judge(d) ? "passed" : d->why;
+}
+
+TEST(measure, two_faults_are_judged_by_conditions_and_events)
+{
+    static const char contest[] = "1 set s0 1 2 ok value=a version=A if=missing\n"
+                                  "1 set s0 3 6 ok value=b version=B if=A\n"
+                                  "2 set s0 4 5 CONDITION_FAILED value=c if=A\n"
+                                  "1 get s0 7 8 ok value=b version=B\n" GARDEN;
+
+    CHECK_STR(pair_verdict(contest, "set s0 A 1\nset s0 B 2\n"), "passed");
+    CHECK_STR(pair_verdict(contest, "set s0 B 1\nset s0 A 2\n"),
+              "an event follows that of a later change: set s0 A 2");
+    CHECK_STR(pair_verdict(WRITES "1 get s0 5000 6000 ok value=b version=B\n" GARDEN,
+                           "set s0 A 1\nset s0 B 2\n"),
+              "no conditional writes competed: 1, at most 0");
+}

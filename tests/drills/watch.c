@@ -182,6 +182,9 @@ struct drill_watch *drill_watch_start(const struct drill *d)
 
 void drill_watch_stop(struct drill_watch *w)
 {
+    if (w == NULL) {
+        return;
+    }
     atomic_store(&w->stop, true);
     for (unsigned i = 0; i < WATCHERS; i++) {
         (void)pthread_join(w->watchers[i].thread, NULL);

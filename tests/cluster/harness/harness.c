@@ -27,7 +27,6 @@ enum {
     RUN_MS = 30000,
     CLI_MS = 60000, /* the command line has its own deadline */
     TRY_MS = 2000,
-    PLACED_PEER_PORT = 7001,
     SHADOW_KIB = 1 << 30 /* address space that only sanitizers reserve */
 };
 
@@ -359,8 +358,11 @@ static void name_files(struct cluster *c, unsigned i, const struct cluster_optio
     (void)snprintf(host, sizeof host, "%s", c->place == NULL ? "127.0.0.1" : c->place->hosts[i]);
     (void)snprintf(n->client_address, sizeof n->client_address, "%s:%u", host,
                    c->place == NULL ? ports[0] : (unsigned)CLUSTER_PLACED_CLIENT_PORT);
+    if (c->place != NULL && c->place->peer_names != NULL) {
+        (void)snprintf(host, sizeof host, "%s", c->place->peer_names[i]);
+    }
     (void)snprintf(n->peer_address, sizeof n->peer_address, "%s:%u", host,
-                   c->place == NULL ? ports[1] : (unsigned)PLACED_PEER_PORT);
+                   c->place == NULL ? ports[1] : (unsigned)CLUSTER_PLACED_PEER_PORT);
 }
 
 unsigned cluster_grow(struct cluster *c, const struct cluster_options *o)

@@ -15,14 +15,16 @@
 #include "rpc.pb-c.h"
 
 #define CLUSTER_NODES_MAX 7
-/* The client port of the nodes of a cluster that has a cluster_place. */
+/* The ports of the nodes of a cluster that has a cluster_place. */
 #define CLUSTER_PLACED_CLIENT_PORT 7000
+#define CLUSTER_PLACED_PEER_PORT   7001
 
 /* Hooks for running the nodes somewhere other than on loopback, such as in network namespaces or
  * containers. */
 struct cluster_place {
     void *arg;
-    const char *const *hosts; /* The address of each node. The ports are fixed. */
+    const char *const *hosts;      /* The address of each node. The ports are fixed. */
+    const char *const *peer_names; /* The DNS name in each node's peer address, or NULL. */
     /* Further names for every node's certificate, separated by commas; may be NULL. */
     const char *shared_hosts;
     const char *preload; /* A library that the nodes load with LD_PRELOAD, or NULL. */

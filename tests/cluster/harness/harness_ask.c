@@ -133,7 +133,7 @@ static size_t voters_seen_by(struct cluster *c, struct kluis_client *client, uns
         for (size_t k = 0; g->group == group && k < g->n_members; k++) {
             if (strcmp(g->members[k]->role, "voter") == 0) {
                 voters++;
-                *self = *self || g->members[k]->node_id == node + 1;
+                *self = *self || g->members[k]->node_id == s->node_id;
             }
         }
     }
