@@ -241,7 +241,8 @@ bool drill_counts(const struct drill *d, const char *metric);
 
 /* Starts a thread that checks key operations on every node (signer.c). */
 struct drill_signer *drill_signer_start(struct drill *d);
-/* Stops and frees it; accepts NULL. The drill fails on a stale answer, or if no follower gave one. */
+/* Stops and frees it; accepts NULL. The drill fails on a stale answer. With a single fault, it also
+ * fails if no follower answered. */
 void drill_signer_stop(struct drill_signer *s);
 
 /* The drills in which a part of the cluster fails while its nodes keep running. */

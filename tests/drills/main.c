@@ -275,8 +275,9 @@ static void run_random(struct plan *p)
         }
     }
     p->memory = drill_memory(s, &grows);
-    p->failed += grows;
-    if (!p->single) {
+    if (p->single) { /* The limits of memory.h do not allow for the backlog of two faults. */
+        p->failed += grows;
+    } else {
         drill_print_rounds(s);
     }
     (void)munmap(s, sizeof *s);

@@ -164,7 +164,8 @@ void drill_signer_stop(struct drill_signer *s)
     (void)pthread_join(s->thread, NULL);
     if (s->violation[0] != 0) {
         drill_broken(s->d, "%s", s->violation);
-    } else if (s->answers == 0 || !s->by_followers) {
+    } else if (!s->d->pairs && (s->answers == 0 || !s->by_followers)) {
+        /* Two faults may keep the followers from answering for a whole round. */
         drill_broken(s->d, "no key operations on followers were checked");
     } else {
         drill_event(s->d, "%u key operations obeyed the latest change", s->answers);
