@@ -27,7 +27,7 @@ enum {
     WATCHERS = SITE_CLIENTS + 1, /* One thread for the status at each site, and one for /readyz. */
     PATH_LEN = 512,
     OUTPUT_LEN = 1024,
-    METRICS_LEN = 65536
+    METRICS_LEN = 512 << 10
 };
 
 struct watcher {
