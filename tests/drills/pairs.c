@@ -21,7 +21,7 @@ enum {
     SERVICE_MS = 45000, /* The longest that a repair waits for the end of an outage. */
     STATUS_MS = 3000,
     SYNC_MS = 450,
-    DELAY_MS = 100,
+    DELAY_MS = 80, /* Nodes count as connected up to a round trip of 200 ms. */
     LONG_DELAY_MS = 600,
     LOSS_PPM = 50000,
     HEAVY_LOSS_PPM = 200000,
