@@ -36,7 +36,7 @@ static bool all_reach(const struct damage *d, unsigned nodes)
 
 struct drill_phase damage_phase(const struct damage *d, uint64_t from_us)
 {
-    const unsigned unfit = damage_stopped(d) | d->of[HARM_NO_VOTE] | d->of[HARM_NO_ADDRESSES];
+    const unsigned unfit = damage_stopped(d) | d->of[HARM_NO_VOTE] | d->of[HARM_STARTING];
     struct drill_phase p = {.from_us = from_us, .split = !sites_reach(d, SITE_WEST, SITE_EAST)};
 
     for (unsigned nodes = 0; nodes < 1u << SITE_NODES && !p.majority; nodes++) {

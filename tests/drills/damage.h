@@ -23,7 +23,7 @@ enum harm {
     HARM_NO_VOTE, /* The node is leaving or joining its groups. */
     HARM_DNS_SILENT,
     HARM_DNS_FAILING,
-    HARM_NO_ADDRESSES, /* The node started during the present DNS failure. */
+    HARM_STARTING, /* The node started without DNS or on a slow disk, and that still lasts. */
     /* These apply to wires. */
     HARM_CUT,
     HARM_DELAY,

@@ -60,6 +60,12 @@ static unsigned without_dns(const struct damage *damage)
     return damage->of[HARM_DNS_SILENT] | damage->of[HARM_DNS_FAILING];
 }
 
+/* A node that starts knows no addresses yet, and needs dozens of syncs before it is unsealed. */
+static unsigned hard_to_start(const struct damage *damage)
+{
+    return without_dns(damage) | damage->of[HARM_DISK_SLOW];
+}
+
 static void apply_to_wire(const struct drill *d, const struct damage *all, unsigned w)
 {
     const unsigned delay_ms = has(all, HARM_DELAY, w) ? DELAY_MS : d->delay_ms;
@@ -96,7 +102,7 @@ static void apply_to_node(struct pair_round *r, struct damage *all, unsigned n)
         cluster_kill(d->cluster, n);
     } else if (cluster_pid(d->cluster, n) == 0 && (damage_stopped(all) >> n & 1) == 0) {
         cluster_start(d->cluster, n);
-        all->of[HARM_NO_ADDRESSES] |= without_dns(all) & 1u << n;
+        all->of[HARM_STARTING] |= hard_to_start(all) & 1u << n;
     }
     if (has(all, HARM_PAUSED, n) != has(&r->applied, HARM_PAUSED, n)) {
         cluster_signal(d->cluster, n, has(all, HARM_PAUSED, n) ? SIGSTOP : SIGCONT);
@@ -120,7 +126,7 @@ static void apply(struct pair_round *r)
     struct damage all = r->faults[0].damage;
 
     damage_add(&all, &r->faults[1].damage);
-    all.of[HARM_NO_ADDRESSES] = r->applied.of[HARM_NO_ADDRESSES] & without_dns(&all);
+    all.of[HARM_STARTING] = r->applied.of[HARM_STARTING] & hard_to_start(&all);
     dns_fail(all.of[HARM_DNS_SILENT], all.of[HARM_DNS_FAILING]);
     /* The wires come first, so that a site without power sends no last packet. */
     for (unsigned w = 0; w < WIRES && memcmp(&all, &r->applied, sizeof all) != 0; w++) {

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -149,9 +150,11 @@ int slow_syncfs(int fd)
 static bool wait_for_append(const struct iocb *request)
 {
     const int fd = (int)request->aio_fildes;
+    struct stat file;
 
     if ((request->aio_rw_flags & RWF_NOWAIT) != 0) {
-        return faulty_disk(fd) < 0;
+        /* At its start, libraft probes the disk with an unlinked file, and does not repeat that. */
+        return faulty_disk(fd) < 0 || (fstat(fd, &file) == 0 && file.st_nlink == 0);
     }
     wait_for_disk(fd, true);
     return true;
