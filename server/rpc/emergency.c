@@ -370,15 +370,15 @@ void kl_emergency_defer(struct kl_work *w, enum kl_status *status)
     const struct kl_node_view *node = w->d->o.node;
     struct kl_group *group;
 
-    w->deferred_to = 0;
+    w->attempt.deferred_to = 0;
     if (!w->emergency || *status == KL_NOT_LEADER || w->call.route->scope == KL_SCOPE_NODE) {
         return;
     }
     /* A call without a group was refused for its token, its roles or the name of its vault. */
     group = w->call.group != NULL ? w->call.group : node->group(node->ctx, 0);
-    w->deferred_to = group == NULL ? 0 : kl_emergency_fresher(w->d, kl_group_id(group));
-    if (w->deferred_to != 0) {
-        w->hint = group;
+    w->attempt.deferred_to = group == NULL ? 0 : kl_emergency_fresher(w->d, kl_group_id(group));
+    if (w->attempt.deferred_to != 0) {
+        w->attempt.hint = group;
         w->call.reason = KL_REASON_NONE;
         *status = kl_call_field(&w->call, KL_NOT_LEADER, "consistency",
                                 "this node has no leader, and another node has newer data for "
