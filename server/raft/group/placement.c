@@ -29,9 +29,9 @@
  *   that serves.
  * - A node with a full disk is given leadership only by a leader that serves no reads, and only if
  *   it still applies entries (space.c).
- * - No transfer is begun that could stop writes for longer than an election does: the successor may
- *   lack only entries in flight and must reply within a fraction of the timeout. A transfer that
- *   takes longer is aborted (member.c).
+ * - A leader that serves begins no transfer that could stop writes for longer than an election does:
+ *   the successor may lack only entries in flight and must reply within a fraction of the timeout.
+ *   A transfer that takes longer is aborted (member.c).
  */
 #include "server/raft/group/impl.h"
 
@@ -43,8 +43,8 @@ enum {
     RETRY_ELECTIONS = 4, /* election timeouts to wait after a failed transfer */
     /* election timeouts for which a leader may withhold service before it transfers */
     WITHHELD_ELECTIONS = 3,
-    LAG_PART = 4,        /* a successor may lag by at most 1/4 of the election timeout */
-    ROUND_TRIP_PART = 4, /* a successor must reply within 1/4 of the election timeout */
+    READY_PART =
+        4, /* limits the lag and round trip of a successor to 1/4 of the election timeout */
     /* A leader that lacks a view waits this long before it hands over, because the nodes' reports
      * differ for a moment whenever the metadata group changes its leader. */
     NO_VIEW_MS = 4 * KL_FITNESS_PERIOD_MS,
@@ -355,22 +355,25 @@ enum choice {
     CHOICE_NONE,
 };
 
-/* Returns true if the voter is responsive and caught up enough to take over at once. */
+/* Returns true if the voter is responsive and caught up enough to take over at once. A leader that
+ * serves no principals loses nothing by a slower transfer. */
 static bool is_ready(struct kl_group *g, uint64_t node, const struct search *s)
 {
     const struct kl_ack *ack = kl_group_ack(g, node);
+    const bool serves = s->own < KL_DISTANCE_WITNESS &&
+                        (!s->unfit || fitness_of(g, g->raft.id) == KL_FIT_UNRELIABLE);
+    const unsigned limit_ms = g->options.election_timeout_ms / (serves ? READY_PART : 1);
     raft_index match = 0;
 
     return ack != NULL && !ack->withholds && ack->heard_us != 0 &&
            s->now - ack->heard_us <= kl_group_timeout_us(g) / 2 &&
-           ack->heard_us - ack->sent_us <= kl_group_timeout_us(g) / ROUND_TRIP_PART &&
+           ack->heard_us - ack->sent_us <= limit_ms * UINT64_C(1000) &&
            (s->urgent ? kl_group_room_of(g, ack) != KL_ROOM_NONE : !kl_group_is_full(g, ack)) &&
            raft_match_index(&g->raft, node, &match) == 0 &&
            (match == raft_last_index(&g->raft) ||
-            kl_group_lag_ms(g, match) <=
-                g->options.election_timeout_ms / LAG_PART +
-                    (s->urgent ? kl_io_wrapper_sync_allowance_ms(&g->io_wrapper, ack->sync_ms)
-                               : 0));
+            kl_group_lag_ms(g, match) <= limit_ms + (s->urgent ? kl_io_wrapper_sync_allowance_ms(
+                                                                     &g->io_wrapper, ack->sync_ms)
+                                                               : 0));
 }
 
 /* Returns since when the voter has continuously been able to take over, or 0 if `able` says that it

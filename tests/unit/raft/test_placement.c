@@ -224,6 +224,19 @@ TEST(placement, witness_hands_over)
     lab_free(lab);
 }
 
+/* The round trip is too long for a failback, but a witness that stayed would serve nobody. */
+TEST(placement, witness_hands_over_a_long_link)
+{
+    struct lab *lab = regions(60000);
+
+    CHECK_OK(lab_transfer(lab, lab_leader(lab), 1));
+    lab->delay_ms = LAB_ELECTION_MS / 7;
+    lab_run_ms(lab, 2 * LAB_ELECTION_MS);
+    lab->distance[1] = KL_DISTANCE_WITNESS;
+    CHECK(led_from(lab, KL_DISTANCE_HOME, SETTLE_MS));
+    lab_free(lab);
+}
+
 /* A leader that is drained transfers leadership without waiting for the failback delay. */
 TEST(placement, drained)
 {
