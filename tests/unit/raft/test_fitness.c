@@ -238,3 +238,165 @@ TEST(fitness, stalled_disk)
     kl_fitness_free(b.fitness);
     lab_free(lab);
 }
+
+/* ---- the quality of a link, between the real tables of nodes 1 and 2 ---- */
+
+enum { SECOND = 1000 / KL_FITNESS_PERIOD_MS, DELAY_MAX = 16 }; /* in rounds */
+
+struct wire {
+    struct kl_fitness *ends[2];
+    unsigned round;
+    /* These describe the direction from node 1 to node 2. */
+    struct kl_buf queue[DELAY_MAX]; /* indexed by the round of arrival */
+    unsigned delay, silent_until, probes;
+    bool drops_large;
+};
+
+static uint64_t wire_us(const struct wire *w)
+{
+    return (uint64_t)w->round * PERIOD_US;
+}
+
+static void carry(void *ctx, uint64_t to_node, struct kl_bytes report)
+{
+    struct wire *w = ctx;
+
+    if (to_node == 1) {
+        kl_fitness_receive(w->ends[0], 2, report, wire_us(w));
+        return;
+    }
+    if (report.len > 9000) {
+        w->probes++;
+        w->silent_until = w->drops_large ? w->round + 5 * SECOND : w->silent_until;
+    }
+    if (w->round >= w->silent_until) {
+        struct kl_buf *slot = &w->queue[(w->round + w->delay) % DELAY_MAX];
+
+        *slot = KL_BUF(report.len);
+        CHECK_EQ(kl_buf_put(slot, report.ptr, report.len), KL_OK);
+    }
+}
+
+/* Returns in how many of the rounds either node finds the link reliable. */
+static unsigned wire_run(struct wire *w, unsigned rounds)
+{
+    unsigned reliable = 0;
+
+    for (unsigned i = 0; i < rounds; i++) {
+        struct kl_buf *due = &w->queue[++w->round % DELAY_MAX];
+        struct kl_voter_links links[2];
+
+        for (size_t end = 0; end < 2; end++) {
+            const struct kl_fitness_round round = {.now_us = wire_us(w),
+                                                   .peers = {{.node_id = 2 - end}},
+                                                   .peers_n = 1,
+                                                   .send = carry,
+                                                   .ctx = w};
+
+            kl_fitness_report(w->ends[end], &round);
+            kl_fitness_links(w->ends[end], &round.peers[0].node_id, 1, wire_us(w), &links[end]);
+        }
+        if (due->len != 0) {
+            kl_fitness_receive(w->ends[1], 1, kl_buf_bytes(due), wire_us(w));
+            kl_buf_wipe(due);
+        }
+        reliable += links[0].reliable || links[1].reliable;
+    }
+    return reliable;
+}
+
+static void wire_init(struct wire *w)
+{
+    *w = (struct wire){.round = 1};
+    for (size_t end = 0; end < 2; end++) {
+        CHECK_EQ(kl_fitness_new(end + 1, TIMEOUT_MS, 10000000, &w->ends[end]), KL_OK);
+    }
+    CHECK_EQ(wire_run(w, 10 * SECOND), 10 * SECOND);
+    CHECK_EQ(w->probes, 0);
+}
+
+static void wire_free(struct wire *w)
+{
+    for (size_t i = 0; i < DELAY_MAX; i++) {
+        kl_buf_wipe(&w->queue[i]);
+    }
+    kl_fitness_free(w->ends[0]);
+    kl_fitness_free(w->ends[1]);
+}
+
+static void interrupt(struct wire *w)
+{
+    w->silent_until = w->round + 3 * SECOND;
+    CHECK(wire_run(w, 3 * SECOND) < 2 * SECOND);
+}
+
+/* Returns the whole seconds that the link needs to become reliable after an interruption. */
+static unsigned seconds_to_recover(struct wire *w)
+{
+    interrupt(w);
+    return (25 * SECOND - wire_run(w, 25 * SECOND)) / SECOND;
+}
+
+TEST(links, that_keep_failing_are_trusted_slowly)
+{
+    static const unsigned seconds[] = {0, 3, 5, 10, 19, 19};
+    struct wire w;
+
+    wire_init(&w);
+    for (size_t i = 0; i < sizeof seconds / sizeof seconds[0]; i++) {
+        CHECK_EQ(seconds_to_recover(&w), seconds[i]);
+        CHECK_EQ(w.probes, i + 1);
+    }
+    CHECK_EQ(wire_run(&w, 40 * SECOND), 40 * SECOND);
+    CHECK_EQ(seconds_to_recover(&w), 0);
+    wire_free(&w);
+}
+
+TEST(links, that_drop_large_packets_stay_unreliable)
+{
+    struct wire w;
+
+    wire_init(&w);
+    w.drops_large = true;
+    interrupt(&w);
+    CHECK_EQ(wire_run(&w, 300 * SECOND), 0);
+    CHECK(kl_fitness_link_is_poor(w.ends[0], 2, wire_us(&w)));
+    w.drops_large = false;
+    CHECK(wire_run(&w, 30 * SECOND) != 0);
+    CHECK(!kl_fitness_link_is_poor(w.ends[0], 2, wire_us(&w)));
+    wire_free(&w);
+}
+
+/* The delay grows slowly, so there is never a long gap between two reports. */
+TEST(links, that_deliver_late_are_unreliable)
+{
+    struct wire w;
+
+    wire_init(&w);
+    for (w.delay = 1; w.delay <= 3; w.delay++) {
+        CHECK_EQ(wire_run(&w, 5 * SECOND), 5 * SECOND);
+    }
+    for (; w.delay < 2 * SECOND; w.delay++) {
+        (void)wire_run(&w, SECOND);
+    }
+    CHECK_EQ(wire_run(&w, 60 * SECOND), 0);
+    CHECK(kl_fitness_link_is_poor(w.ends[0], 2, wire_us(&w)));
+    wire_free(&w);
+}
+
+TEST(links, are_not_blamed_for_suspensions_and_restarts)
+{
+    struct wire w;
+
+    wire_init(&w);
+    w.round += 60 * SECOND;
+    CHECK_EQ(wire_run(&w, 5 * SECOND), 5 * SECOND);
+    for (unsigned i = 0; i < 5; i++) {
+        interrupt(&w);
+        kl_fitness_free(w.ends[1]);
+        CHECK_EQ(kl_fitness_new(2, TIMEOUT_MS, 10000000, &w.ends[1]), KL_OK);
+        (void)wire_run(&w, SECOND);
+        CHECK_EQ(wire_run(&w, SECOND), SECOND);
+    }
+    wire_free(&w);
+}
