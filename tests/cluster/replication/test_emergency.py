@@ -335,7 +335,8 @@ def survivors_of_different_ages(programs):
         c.kluis(f"principal update --id {fired['appId']} --enabled false")
         hired = c.kluis("principal create --name hired")
         c.kluis(f"role assignment create --assignee {hired['appId']} --scope /", "--role", "Key Vault Administrator")
-        until("node 4 to have all changes", lambda: c.https(4, "west", c.access_token(hired, 4), "/secrets/db")[0] == 200)
+        until("node 4 to have all changes",
+              lambda: c.https(4, "west", c.access_token(hired, 4), "/secrets/db")[0] == 200)
         c.kill(2)
         c.kill(5)
         until("emergency reads", lambda: all(f"out of date group={g} " in c.log(4) for g in (0, 1, 2)))
