@@ -194,3 +194,40 @@ TEST(close, does_not_wait_for_its_own_thread)
     CHECK_EQ(kluis_revocation_list(u.client, NULL, 0, close_client, u.client), KLUIS_CANCELLED);
     fake_stop(&u.node);
 }
+
+/* Unwinds the stack as a C++ exception does. */
+static void unwind(void *arg, const struct kluis_revocation *revocation)
+{
+    (void)revocation;
+    pthread_exit(arg);
+}
+
+static void note_unwound(void *arg)
+{
+    struct user *u = arg;
+
+    atomic_store(&u->callback_ended, true);
+}
+
+/* With -fexceptions, the cleanup handler links libgcc_s, which a C++ program has too. */
+static void *list_until_unwound(void *arg)
+{
+    struct user *u = arg;
+
+    pthread_cleanup_push(note_unwound, u);
+    u->status = kluis_revocation_list(u->client, NULL, 0, unwind, NULL);
+    pthread_cleanup_pop(0);
+    return NULL;
+}
+
+TEST(close, does_not_wait_for_a_function_that_an_exception_has_left)
+{
+    struct user u;
+
+    user_init(&u, serve_pages);
+    CHECK_EQ(pthread_create(&u.thread, NULL, list_until_unwound, &u), 0);
+    CHECK_EQ(pthread_join(u.thread, NULL), 0);
+    CHECK(atomic_load(&u.callback_ended));
+    kluis_close(u.client);
+    fake_stop(&u.node);
+}
