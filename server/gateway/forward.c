@@ -133,7 +133,10 @@ static void ask_later(struct kl_exchange *x)
     rpc->pause_ms = rpc->pause_ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : rpc->pause_ms;
     rpc->again_us = kl_clock_mono_us(x->o->clock) + rpc->pause_ms * UINT64_C(1000);
     (void)pthread_mutex_lock(&gate->lock);
-    ending = gate->ending || rpc->only != 0 || kl_http_gone(x->http);
+    /* A client that may have left gets only the first, quick retries. Otherwise its abandoned write
+     * could replace a newer one when the leader returns. */
+    ending = gate->ending || rpc->only != 0 || kl_http_gone(x->http) ||
+             (rpc->pause_ms == PAUSE_MAX_MS && kl_http_input_ended(x->http));
     if (!ending) {
         if (gate->waiting == NULL) {
             (void)pthread_cond_signal(&gate->changed);

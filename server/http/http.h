@@ -132,6 +132,8 @@ const char *kl_http_remote(const struct kl_http_exchange *x);
 /* Returns true if the client's connection has closed. The check is cheap. A TLS 1.2 client that
  * leaves without a reset is noticed only after its response. */
 bool kl_http_gone(const struct kl_http_exchange *x);
+/* Returns true if the client has closed its sending side, so that it may have left. */
+bool kl_http_input_ended(const struct kl_http_exchange *x);
 /* Marks the connection as authenticated, after the client has shown a valid token or valid login
  * credentials. */
 void kl_http_known(struct kl_http_exchange *x);

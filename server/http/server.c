@@ -61,9 +61,9 @@ struct session {
     bool working; /* A thread is processing this session's input. */
     /* Pipelined input exceeded the limit, so the connection closes after the response. */
     bool flooded;
-    bool input_ended;   /* The client has closed its sending side. */
-    bool bodiless;      /* The request is a HEAD, so the response has no body. */
-    struct kl_buf text; /* Raw text of the request head; `head` points into it. */
+    atomic_bool input_ended; /* The client has closed its sending side. */
+    bool bodiless;           /* The request is a HEAD, so the response has no body. */
+    struct kl_buf text;      /* Raw text of the request head; `head` points into it. */
     struct kl_http_head head;
     /* The request's client according to a trusted proxy's X-Forwarded-For, or "". */
     char forwarded_for[KL_IP_TEXT_SIZE];
@@ -572,7 +572,7 @@ static void work_ahead(struct session *s)
         kl_buf_wipe(&ahead);
     }
     /* No further request can arrive and no response is pending, so close the connection now. */
-    if ((s->flooded || s->input_ended) && !s->working && takes_input(s)) {
+    if ((s->flooded || atomic_load(&s->input_ended)) && !s->working && takes_input(s)) {
         s->state = ENDED;
         kl_conn_drain(s->conn);
     }
@@ -616,7 +616,7 @@ static void on_input_end(void *user, struct kl_conn *conn)
 
     (void)conn;
     (void)pthread_mutex_lock(&s->lock);
-    s->input_ended = true;
+    atomic_store(&s->input_ended, true);
     work_ahead(s);
     (void)pthread_mutex_unlock(&s->lock);
 }
@@ -702,6 +702,11 @@ const char *kl_http_remote(const struct kl_http_exchange *x)
 bool kl_http_gone(const struct kl_http_exchange *x)
 {
     return atomic_load(&x->session->closed);
+}
+
+bool kl_http_input_ended(const struct kl_http_exchange *x)
+{
+    return atomic_load(&x->session->input_ended);
 }
 
 void kl_http_known(struct kl_http_exchange *x)

@@ -84,6 +84,12 @@ bool kl_http_gone(const struct kl_http_exchange *x)
     return x->answers != 0;
 }
 
+bool kl_http_input_ended(const struct kl_http_exchange *x)
+{
+    (void)x;
+    return false;
+}
+
 void kl_http_known(struct kl_http_exchange *x)
 {
     must(x->answers == 0);

@@ -33,6 +33,7 @@ static enum kl_status outcome;
 static const enum kl_status *script; /* later outcomes, one for each call, up to KL_OK; or NULL */
 static const ProtobufCMessage *response;
 static bool later;
+static bool input_ended; /* The client has closed its sending side. */
 
 static struct {
     pthread_mutex_t lock;
@@ -94,6 +95,12 @@ bool kl_http_gone(const struct kl_http_exchange *x)
 {
     (void)x;
     return false;
+}
+
+bool kl_http_input_ended(const struct kl_http_exchange *x)
+{
+    (void)x;
+    return input_ended;
 }
 
 void kl_http_known(struct kl_http_exchange *x)
@@ -316,6 +323,21 @@ static bool is_known(unsigned status, const char *request, const char *form,
 
 #define POST(path) "POST " path " HTTP/1.1\r\nHost: login.kluis.test"
 #define APP        "client_id=04b07795-8ddb-461a-bbee-02f9e1bf7b46"
+
+/* With TLS 1.2, the end of the input is the only sign that a client has given up. */
+TEST(ask, stops_retrying_for_a_client_that_may_have_left)
+{
+    const char *request = "DELETE /secrets/db?api-version=7.4 HTTP/1.1\r\n"
+                          "Host: team.vault.kluis.test\r\nAuthorization: Bearer x";
+
+    input_ended = true;
+    open_gate(KL_UNAVAILABLE);
+    atomic_store(&sent, 0);
+    CHECK_EQ(ask(request, "", NULL).status, 503);
+    kl_gate_free(gate);
+    CHECK_EQ(atomic_load(&sent), 5);
+    input_ended = false;
+}
 
 /* A request gets an answer, whichever allocation of its JSON fails. */
 TEST(ask, answers_without_memory_for_json)

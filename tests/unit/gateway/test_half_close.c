@@ -58,6 +58,10 @@ TEST(half_close, answers_every_complete_request)
         say(&c, GET("/held") GET("/now") GET("/soon") "GET /incomplete");
         stop_sending(&c, ways[i]);
         w = take_held(&s);
+        for (int ms = 0; ms < WAIT_MS && !kl_http_input_ended(w.x); ms++) {
+            (void)poll(NULL, 0, 1);
+        }
+        CHECK(kl_http_input_ended(w.x));
         CHECK(!kl_http_gone(w.x));
         answer(w.x, 200, "late");
         hear(&c, 200, "late");
