@@ -27,7 +27,7 @@ void sim_fitness_start(struct sim_node *n)
     (void)sim_schedule(n->w, SIM_EV_REPORT, n, 0);
 }
 
-static void send(void *ctx, uint64_t to_node, struct kl_bytes report)
+static void send(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report)
 {
     struct sim_node *n = ctx;
     uint8_t letter[LETTER_MAX];
@@ -35,8 +35,7 @@ static void send(void *ctx, uint64_t to_node, struct kl_bytes report)
     assert(report.len < sizeof letter);
     letter[0] = MARK;
     memcpy(letter + 1, report.ptr, report.len);
-    sim_net_send(n->w, &n->replicas[0], to_node, KL_LANE_CONTROL,
-                 kl_bytes_of(letter, report.len + 1));
+    sim_net_send(n->w, &n->replicas[0], to_node, lane, kl_bytes_of(letter, report.len + 1));
 }
 
 void sim_fitness_report(struct sim_node *n)

@@ -17,8 +17,9 @@ struct link {
     uint64_t generation;   /* of the connection */
     uint64_t lane_free[2]; /* earliest arrival of the next message, for order */
     unsigned bytes_per_s;  /* 0 = no limit */
-    size_t size_max;       /* a longer message hangs the connection; 0 = no limit */
-    bool hangs;            /* nothing passes in this direction until the connection is replaced */
+    size_t
+        size_max; /* a longer message is lost, and hangs the control channel if it uses it; 0 = no limit */
+    bool hangs; /* nothing passes in this direction until the connection is replaced */
 };
 
 struct sim_links {
@@ -107,8 +108,11 @@ void sim_net_send(struct sim_world *w, struct sim_replica *from, uint64_t to, en
     }
     l = link_of(w, from->node->id, to);
     if (l->size_max != 0 && message.len > l->size_max) {
-        l->hangs = true;
-        redial_later(w, from->node->id, to, (uint64_t)KL_PEER_SILENCE_MS * SIM_MS);
+        if (lane == KL_LANE_CONTROL) {
+            l->hangs = true;
+            redial_later(w, from->node->id, to, (uint64_t)KL_PEER_SILENCE_MS * SIM_MS);
+        }
+        return;
     }
     if (!l->connected || l->cut || l->hangs || !n->up || !accepted(w, from->node->id, to) ||
         sim_chance(&w->rng, w->links->loss_1000)) {

@@ -17,9 +17,9 @@ struct kl_watchdog {
     unsigned hung_rounds;
 };
 
-static void send_report(void *peers, uint64_t to_node, struct kl_bytes report)
+static void send_report(void *peers, uint64_t to_node, enum kl_lane lane, struct kl_bytes report)
 {
-    kl_peers_send(peers, to_node, KL_NODE_FITNESS_FRAMES, KL_LANE_CONTROL, report);
+    kl_peers_send(peers, to_node, KL_NODE_FITNESS_FRAMES, lane, report);
 }
 
 static void report(struct kl_watchdog *w)

@@ -18,7 +18,8 @@ enum {
     STALL_TIMEOUTS = 3,
     STALL_MIN_MS = 2400,
     RECENT_STALLS = 10, /* a stall is recent for this many times its minimum duration */
-    REPORT_MAX = 128 + 20 * KL_NODES_MAX + KL_FITNESS_PROBE_BYTES, /* bytes of a packed report */
+    REPORT_MAX = 128 + 20 * KL_NODES_MAX, /* bytes of a packed report */
+    PROBE_MAX = 32 + KL_FITNESS_PROBE_BYTES,
 };
 
 /* The latest report of one node. */
@@ -36,6 +37,7 @@ struct report {
     uint64_t unreliable[KL_NODES_MAX]; /* the peers whose links it has found unreliable */
     size_t unreliable_n;
     uint64_t sent_us, started_us; /* on the node's own clock; 0 if its release does not send them */
+    uint64_t probe_us;            /* the timestamp of its last probe that arrived */
     struct kl_link_trust link;    /* this node's opinion, which passes from report to report */
 };
 
@@ -98,10 +100,9 @@ static const struct report *find(const struct kl_fitness *f, uint64_t node_id)
 
 /* Stores a peer's report in place of its previous one, or else of the oldest one. The
  * failures of a link are forgotten when the peer restarts, because the restart explains them. */
-static void store(struct kl_fitness *f, const struct report *report, uint64_t echoed_us)
+static void store(struct kl_fitness *f, struct report *report)
 {
     struct report *entry = &f->peers[0];
-    struct kl_link_trust link = {.echoed_us = report->heard_us};
 
     for (size_t i = 1; i < KL_NODES_MAX && entry->node_id != report->node_id; i++) {
         if (f->peers[i].node_id == report->node_id || f->peers[i].heard_us < entry->heard_us) {
@@ -109,11 +110,14 @@ static void store(struct kl_fitness *f, const struct report *report, uint64_t ec
         }
     }
     if (entry->node_id == report->node_id && entry->started_us == report->started_us) {
-        link = entry->link;
-        link.echoed_us = larger(link.echoed_us, echoed_us);
+        entry->link.echoed_us = larger(entry->link.echoed_us, report->link.echoed_us);
+        entry->link.probe_echoed_us = report->link.probe_echoed_us;
+        report->link = entry->link;
+        report->probe_us = entry->probe_us;
+    } else {
+        report->link.echoed_us = report->heard_us;
     }
     *entry = *report;
-    entry->link = link;
 }
 
 static bool contains(const uint64_t *ids, size_t n, uint64_t id)
@@ -422,25 +426,37 @@ static void examine_links(struct kl_fitness *f, uint64_t now_us, bool probes[KL_
 /* The parts of a report that differ for each receiver. */
 struct receiver {
     bool heard, probed;
-    uint64_t echo;
+    uint64_t echo, probe_echo;
 };
 
-static void send_reports(const struct kl_fitness_round *round, Kluis__Peer__Fitness m,
+static void send_probe(const struct kl_fitness_round *round, uint64_t to_node)
+{
+    Kluis__Peer__Fitness m = KLUIS__PEER__FITNESS__INIT;
+    uint8_t padding[KL_FITNESS_PROBE_BYTES] = {0};
+    uint8_t packed[PROBE_MAX];
+
+    m.sent_us = round->now_us;
+    m.padding = (ProtobufCBinaryData){sizeof padding, padding};
+    round->send(round->ctx, to_node, KL_LANE_BULK,
+                kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)));
+}
+
+static void send_reports(const struct kl_fitness_round *round, Kluis__Peer__Fitness *m,
                          const struct receiver *receivers)
 {
-    uint8_t padding[KL_FITNESS_PROBE_BYTES];
     uint8_t packed[REPORT_MAX];
 
-    m.padding.data = padding;
     for (size_t i = 0; i < round->peers_n; i++) {
         if (!round->peers[i].older) {
-            m.hears_receiver = receivers[i].heard;
-            m.echo = receivers[i].echo;
-            /* A release that sends no timestamps would discard a report of this size. */
-            m.padding.len = receivers[i].probed && m.echo != 0 ? sizeof padding : 0;
-            memset(padding, 0, m.padding.len);
-            round->send(round->ctx, round->peers[i].node_id,
-                        kl_bytes_of(packed, kluis__peer__fitness__pack(&m, packed)));
+            m->hears_receiver = receivers[i].heard;
+            m->echo = receivers[i].echo;
+            m->probe_echo = receivers[i].probe_echo;
+            round->send(round->ctx, round->peers[i].node_id, KL_LANE_CONTROL,
+                        kl_bytes_of(packed, kluis__peer__fitness__pack(m, packed)));
+        }
+        /* A release that sends no timestamps does not answer probes either. */
+        if (receivers[i].probed && receivers[i].echo != 0) {
+            send_probe(round, round->peers[i].node_id);
         }
     }
 }
@@ -479,13 +495,12 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
         if (round->peers[i].older) {
             store(f,
                   &(struct report){
-                      .node_id = id, .heard_us = round->now_us, .older = true, .hears_us = true},
-                  round->now_us);
+                      .node_id = id, .heard_us = round->now_us, .older = true, .hears_us = true});
         }
         r = find(f, id);
         if (r != NULL) {
-            receivers[i] =
-                (struct receiver){is_valid(f, r, round->now_us), probes[r - f->peers], r->sent_us};
+            receivers[i] = (struct receiver){is_valid(f, r, round->now_us), probes[r - f->peers],
+                                             r->sent_us, r->probe_us};
         }
         if (is_reached(f, r, round->now_us)) {
             reached[m.n_reaches++] = id;
@@ -495,17 +510,28 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
     }
     (void)pthread_mutex_unlock(&f->lock);
     f->reported_us = round->now_us;
-    send_reports(round, m, receivers);
+    send_reports(round, &m, receivers);
 }
 
 /* Returns the timestamp of this node that a report echoes, or 0. For a release that echoes none,
  * only the gaps between its reports count. An echo from the future belongs to an earlier boot. */
-static uint64_t echo_of(const Kluis__Peer__Fitness *m, uint64_t now_us)
+static uint64_t echo_of(const Kluis__Peer__Fitness *m, uint64_t echo, uint64_t now_us)
 {
     if (m->sent_us == 0) {
         return m->hears_receiver ? now_us : 0;
     }
-    return m->echo <= now_us ? m->echo : 0;
+    return echo <= now_us ? echo : 0;
+}
+
+static void note_probe(struct kl_fitness *f, uint64_t from_node, uint64_t sent_us)
+{
+    (void)pthread_mutex_lock(&f->lock);
+    for (size_t i = 0; i < KL_NODES_MAX; i++) {
+        if (f->peers[i].node_id == from_node) {
+            f->peers[i].probe_us = sent_us;
+        }
+    }
+    (void)pthread_mutex_unlock(&f->lock);
 }
 
 void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_bytes packed,
@@ -513,12 +539,16 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
 {
     struct report report = {.node_id = from_node, .heard_us = now_us};
     Kluis__Peer__Fitness *m =
-        packed.len > 2 * REPORT_MAX /* leaves room for the fields of later releases */
+        packed.len > PROBE_MAX
             ? NULL
             : kluis__peer__fitness__unpack(&kl_pb_allocator, packed.len, packed.ptr);
 
-    if (m != NULL && m->n_reaches + m->n_also_connected <= KL_NODES_MAX &&
-        m->n_unreliable <= KL_NODES_MAX && from_node != f->own.node_id) {
+    if (m != NULL && m->padding.len != 0) {
+        note_probe(f, from_node, m->sent_us);
+    } else if (m != NULL && m->n_reaches + m->n_also_connected <= KL_NODES_MAX &&
+               m->n_unreliable <= KL_NODES_MAX && from_node != f->own.node_id) {
+        report.link.echoed_us = echo_of(m, m->echo, now_us);
+        report.link.probe_echoed_us = echo_of(m, m->probe_echo, now_us);
         report.sent_us = m->sent_us;
         report.started_us = m->started_us;
         report.view_is_unreliable = m->view_is_unreliable != 0;
@@ -536,7 +566,7 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
             report.unreliable[report.unreliable_n] = m->unreliable[report.unreliable_n];
         }
         (void)pthread_mutex_lock(&f->lock);
-        store(f, &report, echo_of(m, now_us));
+        store(f, &report);
         (void)pthread_mutex_unlock(&f->lock);
     }
     kl_pb_wipe_free((ProtobufCMessage *)m, &kl_pb_allocator);

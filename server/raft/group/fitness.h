@@ -17,6 +17,7 @@
 
 #include "common/buf.h"
 #include "common/limits.h"
+#include "server/peers/lane.h"
 
 enum { KL_FITNESS_PERIOD_MS = 200 }; /* the interval between two calls of kl_fitness_report() */
 
@@ -60,7 +61,7 @@ struct kl_fitness_round {
     } peers[KL_NODES_MAX]; /* the connected peers */
     size_t peers_n;
     /* Sends a packed kluis.peer.Fitness. It may drop the message, and must not block. */
-    void (*send)(void *ctx, uint64_t to_node, struct kl_bytes report);
+    void (*send)(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report);
     void *ctx;
 };
 /* Examines this node's replicas, and sends the result to its peers. Only one thread may call it. */

@@ -5,6 +5,7 @@ enum {
     FAILURES_MAX = 5, /* limits the delay to 16 times late_us */
     /* These are multiples of late_us. */
     FORGET_AFTER = 32, /* a link that stays reliable for this long loses its failures */
+    PROBING_FOR = 3,
     FAILING_FOR = 4,
     CUT_AFTER = 5, /* a hung connection has been replaced by then */
 };
@@ -23,7 +24,10 @@ static enum kl_link_state next_state(const struct kl_link_trust *link, uint64_t 
     case KL_LINK_WAITING:
         return now_us >= link->since_us + delay_us ? KL_LINK_PROBING : KL_LINK_WAITING;
     case KL_LINK_PROBING:
-        return link->echoed_us >= link->since_us ? KL_LINK_RELIABLE : KL_LINK_PROBING;
+        if (link->probe_echoed_us >= link->since_us) {
+            return KL_LINK_RELIABLE;
+        }
+        return now_us >= link->since_us + PROBING_FOR * late_us ? KL_LINK_WAITING : KL_LINK_PROBING;
     case KL_LINK_RELIABLE:
         break;
     }
@@ -33,17 +37,24 @@ static enum kl_link_state next_state(const struct kl_link_trust *link, uint64_t 
 bool kl_link_trust_step(struct kl_link_trust *link, uint64_t now_us, uint64_t late_us)
 {
     const enum kl_link_state next = next_state(link, now_us, late_us);
+    const bool fails =
+        next == KL_LINK_LATE || (next == KL_LINK_WAITING && link->state == KL_LINK_PROBING);
 
     if (link->state == KL_LINK_RELIABLE && now_us >= link->since_us + FORGET_AFTER * late_us) {
         link->failures = 0;
     }
-    if (next == link->state) {
-        return false;
+    if (next != link->state) {
+        link->failures += fails && link->failures < FAILURES_MAX;
+        link->state = next;
+        link->since_us = now_us;
     }
-    link->failures += next == KL_LINK_LATE && link->failures < FAILURES_MAX;
-    link->state = next;
-    link->since_us = now_us;
-    return next == KL_LINK_PROBING;
+    /* The probe is repeated, because the bulk connection may return later than the other one. */
+    if (next == KL_LINK_PROBING &&
+        (link->probed_us < link->since_us || now_us >= link->probed_us + late_us)) {
+        link->probed_us = now_us;
+        return true;
+    }
+    return false;
 }
 
 bool kl_link_trust_is_failing(const struct kl_link_trust *link, uint64_t now_us, uint64_t late_us)

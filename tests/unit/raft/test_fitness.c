@@ -16,12 +16,12 @@ struct bench {
     unsigned heard, reached;     /* the peers that those reports call heard, and reached */
 };
 
-static void note_report(void *ctx, uint64_t to_node, struct kl_bytes report)
+static void note_report(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report)
 {
     struct bench *b = ctx;
     Kluis__Peer__Fitness *m = kluis__peer__fitness__unpack(NULL, report.len, report.ptr);
 
-    CHECK(m != NULL);
+    CHECK(m != NULL && lane == KL_LANE_CONTROL);
     b->sent_to |= 1u << to_node;
     b->heard |= m->hears_receiver ? 1u << to_node : 0;
     for (size_t i = 0; i < m->n_reaches; i++) {
@@ -150,9 +150,9 @@ TEST(fitness, a_node_that_only_a_peer_reaches_is_alive)
     kl_fitness_free(b.fitness);
 }
 
-static void relay_to_node_2(void *ctx, uint64_t to_node, struct kl_bytes report)
+static void relay_to_node_2(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report)
 {
-    if (to_node == 2) {
+    if (to_node == 2 && lane == KL_LANE_CONTROL) {
         kl_fitness_receive(ctx, 1, report, 1000000);
     }
 }
@@ -257,7 +257,7 @@ static uint64_t wire_us(const struct wire *w)
     return (uint64_t)w->round * PERIOD_US;
 }
 
-static void carry(void *ctx, uint64_t to_node, struct kl_bytes report)
+static void carry(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report)
 {
     struct wire *w = ctx;
 
@@ -267,9 +267,11 @@ static void carry(void *ctx, uint64_t to_node, struct kl_bytes report)
     }
     if (report.len > 9000) {
         w->probes++;
-        w->silent_until = w->drops_large ? w->round + 5 * SECOND : w->silent_until;
-    }
-    if (w->round >= w->silent_until) {
+        CHECK_EQ(lane, KL_LANE_BULK); /* A lost probe must not hang the control connection. */
+        if (!w->drops_large) {
+            kl_fitness_receive(w->ends[1], 1, report, wire_us(w));
+        }
+    } else if (w->round >= w->silent_until) {
         struct kl_buf *slot = &w->queue[(w->round + w->delay) % DELAY_MAX];
 
         *slot = KL_BUF(report.len);
@@ -398,5 +400,19 @@ TEST(links, are_not_blamed_for_suspensions_and_restarts)
         (void)wire_run(&w, SECOND);
         CHECK_EQ(wire_run(&w, SECOND), SECOND);
     }
+    wire_free(&w);
+}
+
+TEST(links, survive_one_lost_probe)
+{
+    struct wire w;
+
+    wire_init(&w);
+    w.drops_large = true;
+    interrupt(&w);
+    CHECK_EQ(wire_run(&w, SECOND), 0);
+    CHECK_EQ(w.probes, 1);
+    w.drops_large = false;
+    CHECK(wire_run(&w, 2 * SECOND) != 0);
     wire_free(&w);
 }
