@@ -164,13 +164,18 @@ static bool prompt(struct kl_node *node, uint64_t from)
     return true;
 }
 
+bool kl_later_recovery_is_cause(const struct kl_peer_refusal *refusal)
+{
+    return strcmp(refusal->why, rejection) == 0;
+}
+
 bool kl_later_recovery_hear_refusal(struct kl_node *node, const struct kl_peer_refusal *refusal)
 {
     struct kl_later_recovery *l = node->later_recovery;
     const uint64_t now_us = kl_clock_mono_us(&kl_real_clock);
     uint64_t first_us = atomic_load(&l->rejected_us);
 
-    if (strcmp(refusal->why, rejection) == 0 && prompt(node, refusal->by_node) && first_us == 0) {
+    if (kl_later_recovery_is_cause(refusal) && prompt(node, refusal->by_node) && first_us == 0) {
         first_us = now_us;
         atomic_store(&l->rejected_us, now_us);
     }

@@ -14,6 +14,7 @@
  *    directory, it exits and does not start again. Otherwise it acts like the survivor in step 1.
  *
  * A witness has no seal, so it neither asks nor is asked. A sealed node asks once it is unsealed.
+ * If the survivor is a witness, the operator copies its records to a node that has the seal.
  */
 #ifndef KL_NODE_LATER_RECOVERY_H
 #define KL_NODE_LATER_RECOVERY_H
@@ -38,6 +39,8 @@ void kl_later_recovery_tick(struct kl_node *node);
 /* Returns true, with the reason for its rejection, if a peer's data directory was given up. */
 bool kl_later_recovery_rejects(struct kl_node *node, uint64_t id, const uint8_t uuid[KL_ID_LEN],
                                char *why, size_t why_len);
+/* Returns true if a peer gives a recovery as the reason for rejecting this node. */
+bool kl_later_recovery_is_cause(const struct kl_peer_refusal *refusal);
 /* Takes note of a peer's rejection. Returns true for a few seconds after the first one that mentions
  * a recovery. The node must not exit meanwhile, so that it can get the proof and remember it. */
 bool kl_later_recovery_hear_refusal(struct kl_node *node, const struct kl_peer_refusal *refusal);

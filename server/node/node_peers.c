@@ -373,13 +373,17 @@ static bool is_outvoted(struct kl_node *node, const struct kl_peer_refusal *r)
 
 /* Returns the advice for a permanent rejection. If the local metadata replica has no record of this
  * node, the directory was created with --init although the cluster already existed. */
-static const char *refusal_advice(struct kl_node *node, enum kl_status status)
+static const char *refusal_advice(struct kl_node *node, const struct kl_peer_refusal *r)
 {
     Kluis__Store__NodeRecord *record = NULL;
     bool belonged = record_of(node, node->view.node_id, &record) == KL_OK;
 
     kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    if (status == KL_NOT_FOUND) {
+    if (kl_later_recovery_is_cause(r)) {
+        return "do not start this data directory again; to rejoin, move data_dir away, run kluisd "
+               "--join --config FILE, start the node, then run kluis cluster replace-node";
+    }
+    if (r->status == KL_NOT_FOUND) {
         return "a removed node can only return as a new node: give it another id, run kluisd "
                "--join, then kluis cluster add-node";
     }
@@ -432,7 +436,7 @@ static bool on_refused(void *ctx, const struct kl_peer_refusal *r)
                (is_removed_or_replaced(node) || is_outvoted(node, r))) {
         kl_log(KL_LOG_ERROR, "node",
                "this node was refused by node=%llu why=\"%s\"; exiting hint=\"%s\"", by, r->why,
-               refusal_advice(node, r->status));
+               refusal_advice(node, r));
         _exit(KL_EXIT_DUPLICATE);
     } else if (!atomic_exchange(&node->told_refused, true)) {
         kl_log(KL_LOG_WARN, "node",

@@ -723,6 +723,14 @@ static int act(struct recovery *r)
         "  a recovered group serves no vault until every group has a leader and it has checked\n"
         "        that its vaults have not moved; kluis cluster status reports the result\n",
         (unsigned long long)r->own.node, kept);
+    if (kl_config_self(r->config)->witness) {
+        (void)printf(
+            "warning: a witness has no seal, so it cannot stop the lost nodes if they return.\n"
+            "  After this node has started, copy %s/recoveries\n"
+            "  into the data directory of a stopped survivor or a replacement that is not a\n"
+            "  witness and has no such file. Then start that node.\n",
+            r->config->data_dir);
+    }
     return KL_EXIT_OK;
 }
 

@@ -1,6 +1,6 @@
 """test_later_recovery.py KLUISD KLUIS: lets the old majority return after kluisd recover.
 
-Each case begins with copies of the same three stopped data directories.
+Each case without a witness begins with copies of the same three stopped data directories.
 """
 import re
 import shutil
@@ -53,7 +53,7 @@ class Recovering(Cluster):
 
     def recover(self, n, options=""):
         lost = ",".join(str(other) for other in NODES if other != n)
-        self.offline(n, f"recover --lost {lost} --accept-data-loss {options}")
+        return self.offline(n, f"recover --lost {lost} --accept-data-loss {options}")
 
     def logs(self, n, text):
         until(f"n{n} to log: {text}", lambda: text in Path(f"n{n}.log").read_text(), self.last_log_lines)
@@ -68,6 +68,30 @@ class Recovering(Cluster):
     def reseal(self):
         Path("proof").write_text(self.kluisd("--operator-token", "seal"))
         self.kluis("operator reseal --provider file --file other --proof-file proof")
+
+
+class WithWitness(Recovering):
+    def configuration(self, n, token_sha256):
+        text = super().configuration(n, token_sha256)
+        text = text.replace("id = 3\nregion = west", "id = 3\nregion = hill\nwitness = yes")
+        return re.sub(r"(seal_file|listen_https) = .*\n", "", text) if n == 3 else text
+
+
+def record_of_a_witness_is_copied(c):
+    c.create()
+    until("all nodes to catch up", lambda: "all is well" in c.attempt("cluster status").stdout)
+    c.stop()
+    assert "data-3/recoveries" in c.recover(3)
+    Path("n3.log").write_text("")
+    c.start(3)
+    c.logs(3, "main started")
+    shutil.rmtree("data-1")
+    c.offline(1, "--join")
+    shutil.copy("data-3/recoveries", "data-1")
+    c.start(1)
+    c.kluis("cluster replace-node --node-id 1")
+    c.start(2)
+    c.given_up(2)
 
 
 def stops_remembers_and_overrides(c):
@@ -119,10 +143,13 @@ def replaced_node_proves_after_a_reseal(c):
     c.start(2)
     c.kluis("cluster replace-node --node-id 2")
     c.logs(2, "verified a recovery")
+    c.restart(3, "seal_file = seal", "seal_file = off")
     c.reseal()
     c.logs(2, "the keyring has changed")
+    assert c.processes[3].wait(PATIENCE_S) == GIVEN_UP
+    assert "to rejoin" in Path("n3.log").read_text(), "a sealed node has no proof, but must give advice"
     c.kill(1)
-    c.start(3)
+    c.restart(3, "seal_file = off", "seal_file = seal")
     c.given_up(3)
     assert c.processes[2].poll() is None
 
@@ -196,3 +223,6 @@ with Recovering(*sys.argv[1:]) as cluster:
         cluster.stop()
         cluster.put_back(*NODES)
         case(cluster)
+
+with WithWitness(*sys.argv[1:]) as cluster:
+    record_of_a_witness_is_copied(cluster)
