@@ -13,9 +13,6 @@ kluis_library(kl_client
   transport/timer.c transport/work.c
   vaults/events.c vaults/follow.c vaults/vaults.c vaults/webhooks.c)
 target_compile_options(kl_client PRIVATE -fvisibility=hidden)
-# These files call the application inside a blocking function; see backup/unwind.h.
-set_source_files_properties(backup/backup.c backup/restore.c backup/revocations.c
-                            PROPERTIES COMPILE_OPTIONS -fexceptions SKIP_PRECOMPILE_HEADERS ON)
 target_link_libraries(kl_client PUBLIC kl_fs kl_os kl_conn kl_methods kl_common Threads::Threads)
 
 set(public_headers kluis.h kluis_access.h kluis_backup.h kluis_cache.h kluis_certificates.h kluis_crl.h kluis_events.h

@@ -200,10 +200,9 @@ struct kl_route_entry {
 struct kluis_client {
     struct kl_net *net;
     struct kl_fork_watch fork;
-    bool inherited; /* This process got the client through fork(). Read without the lock. */
-    /* The threads inside public functions. Once kluis_close() has added KL_USERS_AWAITED, the number
-     * falls only under the lock. */
-    atomic_uint users;
+    bool inherited;         /* This process got the client through fork(). Read without the lock. */
+    atomic_uint users;      /* the running public functions; kluis_close() adds KL_USERS_AWAITED */
+    atomic_uint references; /* the running and paused ones, plus one until kluis_close() returns */
     uint32_t timeout_ms;
     bool no_wait;
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */
@@ -218,8 +217,7 @@ struct kluis_client {
     struct kl_trust *trust;        /* the CAs for new connections */
     uint64_t trust_checked_us;
     bool closing;
-    bool closed;   /* kluis_close() has run inside a public function, whose end frees the client. */
-    size_t active; /* unfinished calls, plus threads inside kl_call_start() */
+    size_t active;         /* unfinished calls, plus threads inside kl_call_start() */
     struct kl_call *ended; /* ended calls whose callbacks the timer thread must run */
     uint64_t started;      /* the total number of calls started */
 

@@ -150,6 +150,16 @@ void kl_dispatch_close(struct kluis_client *client)
     *kl_failure_last() = failure;
 }
 
+/* Refuses a client whose last notices kluis_close() runs. The caller holds the lock. */
+static enum kl_status check_open(const struct kluis_client *client)
+{
+    if (client->closing) {
+        kl_client_explain("the client was closed");
+        return KL_CANCELLED;
+    }
+    return KL_OK;
+}
+
 /* Creates the descriptor and takes the queue from the timer thread. The caller holds the lock. */
 static enum kl_status move_to_loop(struct kluis_client *client)
 {
@@ -180,7 +190,8 @@ enum kluis_status kluis_loop_fd(struct kluis_client *client, int *fd)
         return kl_finish(st);
     }
     (void)pthread_mutex_lock(&client->lock);
-    st = kl_dispatch_on_loop(client) ? KL_OK : move_to_loop(client);
+    st = check_open(client);
+    st = st != KL_OK || kl_dispatch_on_loop(client) ? st : move_to_loop(client);
     if (st == KL_OK) {
         *fd = client->notices.fd;
     }
@@ -195,6 +206,9 @@ static enum kl_status run_batch(struct kluis_client *client)
     struct kl_notices *queue = &client->notices;
     const size_t n = queue->n < KL_CLIENT_DISPATCH_MAX ? queue->n : KL_CLIENT_DISPATCH_MAX;
 
+    if (kl_client_may_block() && check_open(client) != KL_OK) {
+        return KL_CANCELLED;
+    }
     if (!kl_dispatch_on_loop(client)) {
         kl_client_refuse("client", "the client has no event loop; call kluis_loop_fd() first");
         return KL_INVALID_ARGUMENT;

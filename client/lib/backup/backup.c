@@ -316,8 +316,12 @@ static enum kl_status read_page(struct making *m, ProtobufCMessage **answer)
 
 static bool should_continue(const struct kluis_backup_options *o, const struct kl_backup_sum *sum)
 {
-    return o == NULL || o->progress == NULL ||
-           o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
+    struct kluis_client *paused = kl_use_pause();
+    const bool yes = o == NULL || o->progress == NULL ||
+                     o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
+
+    kl_use_resume(paused);
+    return yes;
 }
 
 enum kl_status kl_backup_stalled(const struct kluis_backup_options *options,

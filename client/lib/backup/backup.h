@@ -2,7 +2,6 @@
 #ifndef KL_LIB_BACKUP_BACKUP_H
 #define KL_LIB_BACKUP_BACKUP_H
 
-#include "client/lib/backup/unwind.h"
 #include "client/lib/results.h"
 #include "common/formats/archive.h"
 

@@ -223,8 +223,10 @@ static void tell(const Kluis__V1__BackupCheckResponse *r, uint64_t part,
         const struct kluis_backup_object object = {
             o->kind,       o->name, o->version_count, o->deleted_ms, o->scheduled_purge_ms,
             o->revocation, part};
+        struct kluis_client *paused = kl_use_pause();
 
         each(arg, &object);
+        kl_use_resume(paused);
     }
 }
 

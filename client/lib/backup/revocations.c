@@ -2,7 +2,6 @@
  * Implements purging an object with its backups, and listing and deleting the resulting
  * revocations.
  */
-#include "client/lib/backup/unwind.h"
 #include "client/lib/results.h"
 
 static enum kl_status purge(struct kluis_client *client, const char *kind, const char *vault,
@@ -33,17 +32,12 @@ enum kluis_status kluis_purge_with_backups(struct kluis_client *client, const ch
     return kl_finish(purge(client, kind, vault, name, timeout_ms));
 }
 
-static void free_page(ProtobufCMessage **page)
-{
-    kl_pb_wipe_free(*page, &kl_pb_allocator);
-}
-
 static enum kl_status list(struct kluis_client *client, const char *subscription,
                            uint32_t timeout_ms, kluis_revocation_fn each, void *arg)
 {
     Kluis__V1__RevocationListRequest message = KLUIS__V1__REVOCATION_LIST_REQUEST__INIT;
     const struct kl_ask ask = {KL_RPC(Backups, ListRevocations), "", timeout_ms};
-    ProtobufCMessage *page __attribute__((cleanup(free_page))) = NULL;
+    ProtobufCMessage *page = NULL;
     enum kl_status st = kl_require(client, "client");
 
     st = st == KL_OK && each == NULL ? kl_require(NULL, "each") : st;
@@ -62,12 +56,15 @@ static enum kl_status list(struct kluis_client *client, const char *subscription
         r = (const void *)page;
         for (size_t i = 0; i < r->n_revocations; i++) {
             const Kluis__V1__Revocation *from = r->revocations[i];
+            struct kluis_client *paused = kl_use_pause();
 
             each(arg, &(struct kluis_revocation){from->id, from->vault, from->kind, from->name,
                                                  from->created_ms, from->revoked_ms});
+            kl_use_resume(paused);
         }
         message.page_token = r->next_page_token;
     }
+    kl_pb_wipe_free(page, &kl_pb_allocator);
     return st;
 }
 

@@ -63,7 +63,7 @@ struct user {
     struct fake node;
     struct kluis_client *client;
     pthread_t thread;
-    sem_t inside;
+    sem_t inside, closed;
     atomic_bool callback_ended;
     enum kluis_status status;
 };
@@ -91,6 +91,7 @@ static void user_init(struct user *u, fake_fn answer)
     u->client = fake_client(nodes, 1, false);
     atomic_init(&u->callback_ended, false);
     CHECK_EQ(sem_init(&u->inside, 0, 0), 0);
+    CHECK_EQ(sem_init(&u->closed, 0, 0), 0);
 }
 
 /* Returns once the thread has reached its callback. */
@@ -100,42 +101,38 @@ static void user_start(struct user *u, void *(*run)(void *))
     CHECK_EQ(sem_wait(&u->inside), 0);
 }
 
-static void user_close(struct user *u, enum kluis_status expected)
+static void user_end(struct user *u, enum kluis_status expected)
 {
-    kluis_close(u->client);
-    CHECK(atomic_load(&u->callback_ended));
     CHECK_EQ(pthread_join(u->thread, NULL), 0);
     CHECK_EQ(u->status, expected);
     fake_stop(&u->node);
 }
 
-/* Gives a kluis_close() that does not wait the time to return. */
-static void linger(struct user *u)
-{
-    (void)usleep(200000);
-    atomic_store(&u->callback_ended, true);
-}
-
-static void read_until_closed(void *arg, const struct kluis_revocation *revocation)
+/* To kluis_close(), this looks like a callback that an exception or longjmp() has left. */
+static void outlast_close(void *arg, const struct kluis_revocation *revocation)
 {
     struct user *u = arg;
     struct kluis_secret *secret = NULL;
+    int fd;
 
     (void)revocation;
     (void)sem_post(&u->inside);
     CHECK_EQ(kluis_secret_get(u->client, "team", "db", NULL, 0, &secret), KLUIS_CANCELLED);
-    linger(u);
+    CHECK_EQ(sem_wait(&u->closed), 0);
+    CHECK_EQ(kluis_secret_get(u->client, "team", "db", NULL, 0, &secret), KLUIS_CANCELLED);
+    CHECK_EQ(kluis_loop_fd(u->client, &fd), KLUIS_CANCELLED);
+    CHECK_EQ(kluis_loop_dispatch(u->client), KLUIS_CANCELLED);
 }
 
 static void *list(void *arg)
 {
     struct user *u = arg;
 
-    u->status = kluis_revocation_list(u->client, NULL, 0, read_until_closed, u);
+    u->status = kluis_revocation_list(u->client, NULL, 0, outlast_close, u);
     return NULL;
 }
 
-TEST(close, waits_for_a_function_between_two_calls)
+TEST(close, cancels_a_function_whose_callback_has_not_returned)
 {
     for (int cached = 0; cached < 2; cached++) {
         struct user u;
@@ -143,7 +140,9 @@ TEST(close, waits_for_a_function_between_two_calls)
         user_init(&u, serve_pages);
         CHECK(!cached || kluis_cache_enable(u.client, NULL) == KLUIS_OK);
         user_start(&u, list);
-        user_close(&u, KLUIS_CANCELLED);
+        kluis_close(u.client);
+        CHECK_EQ(sem_post(&u.closed), 0);
+        user_end(&u, KLUIS_CANCELLED);
     }
 }
 
@@ -155,7 +154,8 @@ static void got_slowly(void *arg, enum kluis_status status, struct kluis_secret 
     (void)status, (void)message;
     kluis_secret_free(result);
     (void)sem_post(&u->inside);
-    linger(u);
+    (void)usleep(200000); /* Gives a kluis_close() that does not wait the time to return. */
+    atomic_store(&u->callback_ended, true);
 }
 
 static void *dispatch(void *arg)
@@ -176,7 +176,9 @@ TEST(close, waits_for_the_event_loop_of_another_thread)
     CHECK_EQ(kluis_secret_get_async(u.client, "team", "db", NULL, 0, got_slowly, &u), KLUIS_OK);
     CHECK_EQ(poll(&loop, 1, -1), 1);
     user_start(&u, dispatch);
-    user_close(&u, KLUIS_OK);
+    kluis_close(u.client);
+    CHECK(atomic_load(&u.callback_ended));
+    user_end(&u, KLUIS_OK);
 }
 
 static void close_client(void *arg, const struct kluis_revocation *revocation)
@@ -195,39 +197,31 @@ TEST(close, does_not_wait_for_its_own_thread)
     fake_stop(&u.node);
 }
 
-/* Unwinds the stack as a C++ exception does. */
-static void unwind(void *arg, const struct kluis_revocation *revocation)
+static void close_both(void *arg, const struct kluis_revocation *revocation)
 {
+    struct user *both = arg;
+
     (void)revocation;
-    pthread_exit(arg);
+    kluis_close(both[0].client);
+    kluis_close(both[1].client);
 }
 
-static void note_unwound(void *arg)
+static void list_with_another(void *arg, const struct kluis_revocation *revocation)
 {
-    struct user *u = arg;
+    struct user *both = arg;
 
-    atomic_store(&u->callback_ended, true);
+    (void)revocation;
+    (void)kluis_revocation_list(both[1].client, NULL, 0, close_both, both);
 }
 
-/* With -fexceptions, the cleanup handler links libgcc_s, which a C++ program has too. */
-static void *list_until_unwound(void *arg)
+TEST(close, does_not_wait_for_an_outer_function_of_its_own_thread)
 {
-    struct user *u = arg;
+    struct user both[2];
 
-    pthread_cleanup_push(note_unwound, u);
-    u->status = kluis_revocation_list(u->client, NULL, 0, unwind, NULL);
-    pthread_cleanup_pop(0);
-    return NULL;
-}
-
-TEST(close, does_not_wait_for_a_function_that_an_exception_has_left)
-{
-    struct user u;
-
-    user_init(&u, serve_pages);
-    CHECK_EQ(pthread_create(&u.thread, NULL, list_until_unwound, &u), 0);
-    CHECK_EQ(pthread_join(u.thread, NULL), 0);
-    CHECK(atomic_load(&u.callback_ended));
-    kluis_close(u.client);
-    fake_stop(&u.node);
+    user_init(&both[0], serve_pages);
+    user_init(&both[1], serve_pages);
+    CHECK_EQ(kluis_revocation_list(both[0].client, NULL, 0, list_with_another, both),
+             KLUIS_CANCELLED);
+    fake_stop(&both[0].node);
+    fake_stop(&both[1].node);
 }
