@@ -102,3 +102,21 @@ TEST(elections, allowance_follows_the_slower_disk)
     CHECK_EQ(kl_io_wrapper_sync_allowance_ms(&w, 450), 1800);
     CHECK_EQ(kl_io_wrapper_sync_allowance_ms(&w, UINT32_MAX), 8 * 800);
 }
+
+TEST(elections, a_standby_forgets_a_silent_leader)
+{
+    struct lab *lab = lab_new();
+
+    lab_start(lab, 3, 3);
+    CHECK_EQ(lab_transfer(lab, lab_leader(lab), 1), KL_OK);
+    CHECK_EQ(lab_change(lab, lab_leader(lab), KL_MEMBER_STANDBY, 3), KL_OK);
+    lab_converge(lab);
+    CHECK_EQ(kl_group_leader(lab->nodes[3].group), 1);
+    lab_isolate(lab, 3, true);
+    lab_run_ms(lab, LAB_ELECTION_MS + 2 * LAB_TICK_MS);
+    for (unsigned ms = 0; ms < 3 * LAB_ELECTION_MS; ms += LAB_TICK_MS) {
+        CHECK_EQ(kl_group_leader(lab->nodes[3].group), 0);
+        lab_run_ms(lab, LAB_TICK_MS);
+    }
+    lab_free(lab);
+}
