@@ -285,6 +285,7 @@ static enum kl_status open_listeners(struct kl_node *node, enum kl_exit *exit_co
         const struct kl_watchdog_options o = {
             .env = &node->env,
             .fitness = node->fitness,
+            .generation = &node->own_generation,
             .peers = node->peers,
             .dispatch = node->dispatch,
             .rpc = node->rpc,

@@ -26,6 +26,7 @@ FEWER_REPETITIONS = {
     "coverage.sim_cuts": ["--cuts", "--seeds", "16"],
     "coverage.sim_four_regions": ["--four-regions", "--seeds", "8"],
     "coverage.sim_bad_links": ["--bad-links", "--seeds", "8"],
+    "coverage.sim_joining": ["--joining", "--seeds", "8"],
 }
 
 

@@ -52,7 +52,7 @@ DEFAULT_CLUSTERS = set("""agent archive audit_repeats firewall followers moves r
     test_failover test_health test_key_material test_log test_shred test_start webhooks""".split())
 # The other tests that start at a later tier than their suite, because they need the most CPU time.
 LATER_TIER = {
-    **dict.fromkeys(["sim.sim_cuts", "sim.sim_four_regions", "sim.sim_bad_links"], Tier.FULL),
+    **dict.fromkeys(["sim.sim_cuts", "sim.sim_four_regions", "sim.sim_bad_links", "sim.sim_joining"], Tier.FULL),
     **dict.fromkeys("""compat.compat_answers compat.compat_upgrade_between
         threaded.test_rpc_guards threaded.test_rpc_identity threaded.test_rpc_namesakes""".split(), Tier.SOAK),
 }

@@ -16,7 +16,8 @@ add_test(NAME sim COMMAND kluis-sim --seeds 500)
 add_test(NAME sim_cuts COMMAND kluis-sim --cuts --seeds 1024)
 add_test(NAME sim_four_regions COMMAND kluis-sim --four-regions --seeds 96)
 add_test(NAME sim_bad_links COMMAND kluis-sim --four-regions --bad-links --seeds 96)
-set_tests_properties(sim sim_cuts sim_four_regions sim_bad_links PROPERTIES LABELS sim TIMEOUT 1200)
+add_test(NAME sim_joining COMMAND kluis-sim --joining --seeds 96)
+set_tests_properties(sim sim_cuts sim_four_regions sim_bad_links sim_joining PROPERTIES LABELS sim TIMEOUT 1200)
 
 # The cases that search many seeds for a planted fault belong to the suite sim, which uses the optimised build.
 kluis_program(test_sim test_sim.c)

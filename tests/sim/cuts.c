@@ -8,6 +8,9 @@
  * belongs to north, and the set of links is random. With bad links, the links of the set are very
  * slow or drop large messages, instead of being cut.
  *
+ * With a joining node, one node has no vote in some groups, as if the cut had interrupted its
+ * replacement. Every second seed then cuts only the link between the regions.
+ *
  * If the guarantees promise service, the cluster must settle. For longer than a view lease, no
  * election may then take place, and both vault groups must be served: principals write and read
  * them, a node is ready, and every ready node can pass calls to its leaders. With any other set, only
@@ -60,11 +63,18 @@ uint8_t sim_cuts_distance(const struct sim_world *w, uint16_t group, uint64_t no
     return has(region_of(home_node), node_id) ? KL_DISTANCE_HOME : KL_DISTANCE_PAIR;
 }
 
-/* Returns true if a majority of the voters reach each other. */
+/* Returns the node that lacks some of its votes, or 0. */
+static uint64_t joining_node(const struct sim_world *w)
+{
+    return w->options.joining ? 1 + (sim_mix(w->seed) >> 24) % WITNESS : 0;
+}
+
+/* Returns true if a majority of the voters reach each other, without the joining node. */
 static bool has_connected_majority(const struct sim_world *w, unsigned voters)
 {
     for (unsigned some = voters; some != 0; some = (some - 1) & voters) {
-        bool connected = __builtin_popcount(some) > __builtin_popcount(voters) / 2;
+        bool connected = __builtin_popcount(some) > __builtin_popcount(voters) / 2 &&
+                         !has(some, joining_node(w));
 
         for (uint64_t id = 1; connected && id <= w->plan.voters; id++) {
             connected = !has(some, id) || (w->cuts.broken[id] & some) == 0;
@@ -103,14 +113,27 @@ bool sim_cuts_authorizes(const struct sim_node *n)
 
 /* ---- the moment of the cut ---- */
 
+/* Returns true once the joining node has no vote in the groups that the seed has chosen. */
+static bool withdraw_votes(struct sim_world *w)
+{
+    const uint64_t groups = 1 + (sim_mix(w->seed) >> 32) % ((1u << GROUPS) - 1);
+    bool withdrawn = true;
+
+    for (unsigned g = 0; w->options.joining && g < GROUPS; g++) {
+        withdrawn = ((groups >> g & 1) == 0 || sim_demote(w, g, joining_node(w))) && withdrawn;
+    }
+    return withdrawn;
+}
+
 /* Returns true once each group has the leader that the seed has chosen for it. */
 static bool place_leaders(struct sim_world *w)
 {
     bool placed = true;
 
     for (unsigned g = 0; g < GROUPS; g++) {
-        const uint64_t wanted = (g == 2 && w->options.four_regions ? WITNESS + 1 : 1) +
-                                (sim_mix(w->seed) >> (8 * g)) % 4;
+        const uint64_t drawn = (g == 2 && w->options.four_regions ? WITNESS + 1 : 1) +
+                               (sim_mix(w->seed) >> (8 * g)) % 4;
+        const uint64_t wanted = drawn == joining_node(w) ? ((drawn - 1) ^ 1) + 1 : drawn;
         struct sim_replica *leader = sim_leader(w, g);
 
         placed = placed && leader != NULL && leader->node->id == wanted;
@@ -150,7 +173,7 @@ static void choose_random_links(struct sim_world *w)
 
 static void choose_links_of_seed(struct sim_world *w)
 {
-    uint64_t bits = w->seed % SIM_CUT_SETS;
+    uint64_t bits = (w->options.joining ? sim_mix(w->seed) >> 40 : w->seed) % SIM_CUT_SETS;
 
     for (unsigned high = 2; high <= WITNESS; high++) {
         for (unsigned low = 1; low < high; low++, bits >>= 1) {
@@ -167,6 +190,8 @@ static void cut(struct sim_world *w)
 
     if (w->options.four_regions) {
         choose_random_links(w);
+    } else if (w->options.joining && w->seed % 2 == 0) {
+        break_links(w, region_of(1), region_of(3));
     } else {
         choose_links_of_seed(w);
     }
@@ -276,7 +301,7 @@ uint64_t sim_cuts_step(struct sim_world *w)
     struct sim_cuts *c = &w->cuts;
 
     if (c->cut_us == 0) {
-        if (sim_clients_ready(w) && place_leaders(w)) {
+        if (sim_clients_ready(w) && withdraw_votes(w) && place_leaders(w)) {
             cut(w);
         }
     } else if (c->promised) {

@@ -41,7 +41,8 @@ static void send(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes
 void sim_fitness_report(struct sim_node *n)
 {
     struct sim_world *w = n->w;
-    struct kl_fitness_round round = {.now_us = n->clock.mono_us(n), .send = send, .ctx = n};
+    struct kl_fitness_round round = {
+        .now_us = n->clock.mono_us(n), .address = n->address, .send = send, .ctx = n};
 
     for (unsigned g = 0; g < w->plan.groups; g++) {
         if (n->replicas[g].group != NULL && !n->replicas[g].closing) {

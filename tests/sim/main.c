@@ -64,6 +64,7 @@ static int usage(void)
         "  --cuts       cut links among five nodes; 1,024 seeds try every set\n"
         "  --four-regions  cut random links among nine nodes\n"
         "  --bad-links  make the links slow, or drop their large packets, instead of cutting them\n"
+        "  --joining    cut links among five nodes, one of which has no vote in some groups\n"
         "  --topology   in every seed, regions change and vaults move\n"
         "  --followers  in every seed, followers serve key operations\n"
         "  --without N  without the workaround for libraft's fault number N\n"
@@ -107,6 +108,8 @@ static bool parse(int argc, char **argv, struct options *o)
             o->sim.cuts = o->sim.four_regions = true;
         } else if (strcmp(argv[i], "--bad-links") == 0) {
             o->sim.cuts = o->sim.bad_links = true;
+        } else if (strcmp(argv[i], "--joining") == 0) {
+            o->sim.cuts = o->sim.joining = true;
         } else if (strcmp(argv[i], "--topology") == 0) {
             o->sim.topology = true;
         } else if (strcmp(argv[i], "--trace") == 0) {
@@ -127,7 +130,7 @@ static bool parse(int argc, char **argv, struct options *o)
             return false;
         }
     }
-    return true;
+    return !o->sim.joining || !o->sim.four_regions;
 }
 
 static void add_stats(struct sim_stats *sum, const struct sim_stats *s)

@@ -115,6 +115,19 @@ static void ask(struct sim_world *w, struct sim_replica *leader, const struct ch
     e->b = c->node;
 }
 
+bool sim_demote(struct sim_world *w, unsigned g, uint64_t node)
+{
+    const struct change c = {.node = node, .step = KL_MEMBER_STANDBY};
+    struct sim_replica *leader = sim_leader(w, g);
+    const struct raft *raft = leader == NULL ? NULL : leader->io.data;
+
+    if (raft != NULL && role_of(raft, node) == RAFT_VOTER) {
+        ask(w, leader, &c);
+        return false;
+    }
+    return raft != NULL && holds(raft, &c);
+}
+
 /* The change of this group is done: the next step, group, or change. */
 static void advance(struct sim_world *w, struct change *c)
 {

@@ -232,6 +232,8 @@ void sim_steer_event(struct sim_node *n, struct sim_event *e);
 struct sim_replica *sim_leader(struct sim_world *w, unsigned g);
 /* Asks the leader to transfer leadership to node `to`. With 0 the leader chooses the node. */
 void sim_hand_over(struct sim_world *w, struct sim_replica *leader, uint64_t to);
+/* Asks the leader to make a voter a standby. Returns true once that is committed. */
+bool sim_demote(struct sim_world *w, unsigned g, uint64_t node);
 /* Asks a current leader to transfer leadership to any voter. */
 void sim_transfer(struct sim_world *w);
 /* Returns true if no membership change is in progress. */

@@ -225,6 +225,7 @@ struct sim_options {
     bool cuts;         /* Cuts one set of links among five nodes in every seed. */
     bool four_regions; /* With `cuts`: uses nine nodes, and a random set of links. */
     bool bad_links;    /* With `cuts`: the links are slow or drop large packets instead. */
+    bool joining;      /* With `cuts`: one of the five nodes has no vote in some groups. */
     bool topology;     /* Changes regions and moves vaults in every seed. */
     bool followers;    /* Sends key operations to followers in every seed. */
     const char *dump;  /* file for the history; NULL = none */

@@ -4,6 +4,7 @@
 #include "common/alloc.h"
 #include "server/core/level.h"
 #include "server/gateway/gate.h"
+#include "server/node/membership.h"
 #include "server/peers/peers.h"
 #include "server/rpc/dispatch.h"
 #include "server/rpc/transport/rpc_server.h"
@@ -14,6 +15,7 @@ enum { CLOSE_ROUNDS = 3 };
 struct kl_watchdog {
     struct kl_watchdog_options o;
     struct kl_fitness_round round;
+    char address[KL_MEMBER_ADDRESS_LEN];
     unsigned hung_rounds;
 };
 
@@ -44,6 +46,7 @@ static void report(struct kl_watchdog *w)
             round->peers[round->peers_n++].older = env->handshake_level(env->ctx, i) < KL_LEVEL_16;
         }
     }
+    kl_member_address(env->view->node_id, atomic_load(w->o.generation), w->address);
     round->now_us = kl_clock_mono_us(env->clock);
     kl_fitness_report(w->o.fitness, round);
 }
@@ -87,6 +90,7 @@ enum kl_status kl_watchdog_new(const struct kl_watchdog_options *options, struct
         return KL_NO_MEMORY;
     }
     w->o = *options;
+    w->round.address = w->address;
     w->round.send = send_report;
     w->round.ctx = options->peers;
     (void)kl_runner_add(options->env->runner, KL_TASK_WATCHDOG, run_round, w);

@@ -18,6 +18,7 @@ struct kl_watchdog;
 struct kl_watchdog_options {
     const struct kl_task_env *env;
     struct kl_fitness *fitness;
+    const atomic_ullong *generation; /* The generation of this node's data directory. */
     struct kl_peers *peers;
     struct kl_dispatch *dispatch;
     struct kl_rpc_server *rpc;

@@ -30,6 +30,7 @@ struct report {
     bool hears_us; /* The node had a valid report of this node. */
     bool has_view, view_is_unreliable;
     bool stalled_recently;
+    bool lacks_votes; /* The node has no vote in some group of which it has a replica. */
     enum kl_disk_state disk;
     /* Its connected peers. It exchanges messages with the first reaches_n, whose disks work. */
     uint64_t peers[KL_NODES_MAX];
@@ -230,22 +231,33 @@ void kl_fitness_judge(struct kl_fitness *f, uint16_t group, const uint64_t *vote
     (void)pthread_mutex_unlock(&f->lock);
 }
 
+static bool lacks_votes(const struct kl_fitness *f, uint64_t node_id)
+{
+    const struct report *r = find(f, node_id);
+
+    return r != NULL && r->lacks_votes;
+}
+
 static struct kl_voter_links links_of(const struct kl_fitness *f, const struct report *r,
                                       const uint64_t *voters, size_t n, uint64_t now_us)
 {
     unsigned reliable = 0;
+    unsigned voting = 0;
 
     if (r == NULL || r->older) {
         return KL_VOTER_LINKS_UNKNOWN;
     }
     for (size_t i = 0; i < n; i++) {
-        reliable += reaches(f, r, voters[i], now_us) && is_reliable(f, r, voters[i], now_us);
+        if (reaches(f, r, voters[i], now_us) && is_reliable(f, r, voters[i], now_us)) {
+            reliable++;
+            voting += !lacks_votes(f, voters[i]);
+        }
     }
     return (struct kl_voter_links){
         .reliable = is_reliable(f, &f->own, r->node_id, now_us),
         .failing = kl_link_trust_is_failing(&r->link, now_us, f->late_us),
         .flaps = kl_link_trust_flaps(&r->link, now_us, f->late_us),
-        .reliable_majority = reliable > n / 2,
+        .reliable_majority = voting > n / 2,
         .reliable_view = !r->view_is_unreliable,
         .reach = reliable,
     };
@@ -400,6 +412,31 @@ static uint64_t source_of_view(const struct kl_fitness *f, const struct kl_fitne
     return 0;
 }
 
+static bool votes_in(const struct kl_fitness *f, struct kl_group *group, const char *address)
+{
+    struct kl_group_status status;
+
+    kl_group_status(group, &status);
+    for (size_t i = 0; i < status.members_n; i++) {
+        const struct kl_group_member *m = &status.members[i];
+
+        if (m->node_id == f->own.node_id) {
+            return m->role == RAFT_VOTER && strcmp(m->address, address) == 0;
+        }
+    }
+    return false;
+}
+
+static bool votes_in_all(const struct kl_fitness *f, const struct kl_fitness_round *round)
+{
+    for (size_t i = 0; i < round->groups_n; i++) {
+        if (!votes_in(f, round->groups[i], round->address)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 /* Updates this node's opinion of its links, and sets probes[i] if the link of f->peers[i] needs a
  * probe. Time during which this process was suspended does not count. The caller holds the lock. */
 static void examine_links(struct kl_fitness *f, uint64_t now_us, bool probes[KL_NODES_MAX])
@@ -479,6 +516,7 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
         f->recent_until_us = round->now_us + RECENT_STALLS * f->stall_us;
     }
     m.stalled_recently = round->now_us < f->recent_until_us;
+    m.lacks_votes = !votes_in_all(f, round);
     (void)pthread_mutex_lock(&f->lock);
     examine_links(f, round->now_us, probes);
     m.unreliable = f->own.unreliable;
@@ -488,6 +526,7 @@ void kl_fitness_report(struct kl_fitness *f, const struct kl_fitness_round *roun
     m.view_is_unreliable = f->own.view_is_unreliable =
         !is_reliable(f, &f->own, source, round->now_us);
     f->own.disk = disk;
+    f->own.lacks_votes = m.lacks_votes != 0;
     for (size_t i = 0; i < round->peers_n; i++) {
         const uint64_t id = round->peers[i].node_id;
         const struct report *r;
@@ -555,6 +594,7 @@ void kl_fitness_receive(struct kl_fitness *f, uint64_t from_node, struct kl_byte
         report.hears_us = m->hears_receiver != 0;
         report.has_view = m->has_view != 0;
         report.stalled_recently = m->stalled_recently != 0;
+        report.lacks_votes = m->lacks_votes != 0;
         report.disk = m->disk < KL_DISK_HUNG ? (enum kl_disk_state)m->disk : KL_DISK_HUNG;
         for (; report.reaches_n < m->n_reaches; report.reaches_n++) {
             report.peers[report.peers_n++] = m->reaches[report.reaches_n];

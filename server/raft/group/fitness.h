@@ -9,6 +9,10 @@
  * decide who should lead; the safety of reads and writes never depends on them, and replication
  * continues over every link.
  *
+ * A node also reports whether it lacks a vote in any of its groups. Each group promotes a joining
+ * node separately, and a cut can interrupt that. A majority of the metadata group that needs this
+ * node may then be no majority of a vault group, and would keep the view from the one that is.
+ *
  * The module has no thread, socket or clock, and never touches a disk. A node has one table, and any
  * thread may call its functions.
  */
@@ -54,6 +58,7 @@ struct kl_fitness_round {
     uint64_t now_us;                        /* monotonic */
     struct kl_group *groups[KL_GROUPS_MAX]; /* this node's open replicas, in any order */
     size_t groups_n;
+    const char *address; /* the member address of this node's data directory */
     struct {
         uint64_t node_id;
         /* The peer runs a release that sends no reports. It counts as fit while it is connected. */
@@ -77,12 +82,13 @@ void kl_fitness_judge(struct kl_fitness *fitness, uint16_t group, const uint64_t
 
 /* The quality of one voter's links. A link is reliable if both of its ends find it so. */
 struct kl_voter_links {
-    bool reliable;          /* The voter is this node, or has a reliable link to it. */
-    bool failing;           /* Its link to this node is late, or was a moment ago. */
-    bool flaps;             /* That link keeps failing and returning. */
-    bool reliable_majority; /* It reaches a majority of the voters over reliable links. */
-    bool reliable_view;     /* It needs no unreliable link to hear the metadata leader. */
-    unsigned reach; /* The number of voters that it reaches over reliable links; 0 = unknown. */
+    bool reliable; /* The voter is this node, or has a reliable link to it. */
+    bool failing;  /* Its link to this node is late, or was a moment ago. */
+    bool flaps;    /* That link keeps failing and returning. */
+    /* It reaches a majority of the voters over reliable links, and none of them lacks votes. */
+    bool reliable_majority;
+    bool reliable_view; /* It needs no unreliable link to hear the metadata leader. */
+    unsigned reach;     /* The number of voters that it reaches over reliable links; 0 = unknown. */
 };
 #define KL_VOTER_LINKS_UNKNOWN                                                                     \
     ((struct kl_voter_links){.reliable = true, .reliable_majority = true, .reliable_view = true})

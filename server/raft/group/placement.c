@@ -6,9 +6,9 @@
  *   transfers to a voter that reaches one, even a witness, which lets the fit voter catch up and
  *   transfers again. Merely stepping down could loop, because the fit voter's log may be behind.
  * - If no voter is fit, the leader stays, so that a fault on all nodes causes no elections.
- * - A voter that depends on an unreliable link is unfit only while another does not. A leader may be
- *   unable to transfer over such links, so its followers also stop listening to it, and elect a
- *   voter with better ones.
+ * - A voter that depends on an unreliable link, or on a node that lacks votes in other groups, is
+ *   unfit only while another does not. A leader may be unable to transfer over unreliable links, so
+ *   its followers also stop listening to it, and elect a voter with better ones.
  * - Every node needs the leader of the metadata group. That leader therefore transfers to a voter
  *   that reaches strictly more voters, and does not fail back to one that reaches fewer.
  * - Leadership is never transferred automatically to a voter that could not win the election.
@@ -525,7 +525,7 @@ static const char *reason_of(const struct kl_group *g, const struct search *s)
                              : "a node in the home region is available";
     }
     if (fitness_of(g, g->raft.id) == KL_FIT_UNRELIABLE) {
-        return "this node depends on an unreliable network link";
+        return "this node depends on an unreliable network link, or on a node that is joining";
     }
     return fitness_of(g, g->raft.id) == KL_FIT_STALLED
                ? "this node's disk makes no progress"

@@ -14,6 +14,7 @@ struct bench {
     bool peers_stalled_recently; /* goes into the reports that hear() delivers */
     unsigned sent_to;            /* one bit for each node that got a report in the last round */
     unsigned heard, reached;     /* the peers that those reports call heard, and reached */
+    bool lacks_votes;            /* what those reports say about this node */
 };
 
 static void note_report(void *ctx, uint64_t to_node, enum kl_lane lane, struct kl_bytes report)
@@ -23,6 +24,7 @@ static void note_report(void *ctx, uint64_t to_node, enum kl_lane lane, struct k
 
     CHECK(m != NULL && lane == KL_LANE_CONTROL);
     b->sent_to |= 1u << to_node;
+    b->lacks_votes = m->lacks_votes != 0;
     b->heard |= m->hears_receiver ? 1u << to_node : 0;
     for (size_t i = 0; i < m->n_reaches; i++) {
         b->reached |= 1u << m->reaches[i];
@@ -102,6 +104,45 @@ TEST(fitness, majority)
     check_voters(&b, VAULTS, "CCCCC");
     CHECK_EQ(b.heard | b.reached, 0);
     kl_fitness_free(b.fitness);
+}
+
+static bool has_reliable_majority(struct bench *b, const char *address)
+{
+    static const uint64_t voters[VOTERS] = {1, 2, 3, 4, 5};
+    struct kl_voter_links links[VOTERS];
+
+    b->round.address = address;
+    hear(b, 2, "15", true, KL_DISK_WORKS);
+    hear(b, 5, "12", true, KL_DISK_WORKS);
+    run_round(b, PERIOD_US);
+    kl_fitness_links(b->fitness, voters, VOTERS, b->round.now_us, links);
+    CHECK_EQ(links[1].reliable_majority, links[0].reliable_majority);
+    CHECK_EQ(b->lacks_votes, !links[0].reliable_majority);
+    CHECK_EQ(links[0].reach, 3);
+    return links[0].reliable_majority;
+}
+
+/* A replaced node may still find its old data directory among the voters. */
+TEST(fitness, a_node_that_lacks_a_vote_completes_no_majority)
+{
+    struct lab *lab = lab_new();
+    struct kl_group_status status;
+    struct bench b;
+
+    lab_start(lab, 3, 3);
+    CHECK_EQ(lab_transfer(lab, lab_leader(lab), 2), KL_OK);
+    lab_converge(lab);
+    bench_init(&b);
+    b.round.groups[b.round.groups_n++] = lab->nodes[1].group;
+    kl_group_status(lab->nodes[1].group, &status);
+    CHECK(has_reliable_majority(&b, status.members[0].address));
+    CHECK(!has_reliable_majority(&b, "1.1"));
+    CHECK_EQ(lab_change(lab, lab_leader(lab), KL_MEMBER_STANDBY, 1), KL_OK);
+    lab_converge(lab);
+    lab_run_ms(lab, 2 * LAB_TICK_MS);
+    CHECK(!has_reliable_majority(&b, status.members[0].address));
+    kl_fitness_free(b.fitness);
+    lab_free(lab);
 }
 
 /* A missing view counts only while another node has one, and never in the metadata group. */
