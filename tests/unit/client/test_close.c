@@ -4,8 +4,11 @@
  */
 #include "tests/unit/client/fake.h"
 
+#include "common/formats/archive.h"
+
 #include <poll.h>
 #include <semaphore.h>
+#include <stdio.h>
 #include <unistd.h>
 
 enum { ROUNDS = 150, CALLS = 4, PAUSE_US_MAX = 6000 };
@@ -144,6 +147,68 @@ TEST(close, cancels_a_function_whose_callback_has_not_returned)
         CHECK_EQ(sem_post(&u.closed), 0);
         user_end(&u, KLUIS_CANCELLED);
     }
+}
+
+/* Stays outside the library until kluis_close() has returned. */
+static void await_close(struct user *u)
+{
+    struct timespec until;
+
+    (void)sem_post(&u->inside);
+    CHECK_EQ(clock_gettime(CLOCK_REALTIME, &until), 0);
+    until.tv_sec += 20;
+    CHECK_EQ(sem_timedwait(&u->closed, &until), 0);
+}
+
+/* Serves a restore until it has created its vault. */
+static void serve_new_vault(struct fake_call *c)
+{
+    Kluis__V1__Vault vault = KLUIS__V1__VAULT__INIT;
+    Kluis__V1__BackupCheckResponse checked = KLUIS__V1__BACKUP_CHECK_RESPONSE__INIT;
+    Kluis__V1__VaultCreateResponse created = KLUIS__V1__VAULT_CREATE_RESPONSE__INIT;
+
+    checked.vault = created.vault = &vault;
+    if (strstr(c->call->method, "Check") != NULL) {
+        fake_ok(c, &checked);
+    } else if (strstr(c->call->method, "Create") != NULL) {
+        fake_ok(c, &created);
+    } else {
+        fake_status(c, KL_VAULT_NOT_FOUND);
+    }
+}
+
+static void made(void *arg, const char *vault)
+{
+    (void)vault;
+    await_close(arg);
+}
+
+static void *restore(void *arg)
+{
+    struct user *u = arg;
+    const struct kluis_backup_options options = {.made = made, .arg = u};
+    uint8_t bytes[KL_ARCHIVE_HEAD_LEN + KL_ARCHIVE_PART_HEAD + 1 + KL_ARCHIVE_TAG_LEN] =
+        KL_ARCHIVE_MAGIC;
+    char path[512];
+    FILE *file;
+
+    bytes[KL_ARCHIVE_HEAD_LEN + 3] = 1; /* the length of the first part */
+    (void)snprintf(path, sizeof path, "%s/team.vault", test_dir());
+    file = fopen(path, "we");
+    CHECK(file != NULL && fwrite(bytes, sizeof bytes, 1, file) == 1 && fclose(file) == 0);
+    u->status = kluis_vault_restore(u->client, path, "team", &options, NULL);
+    return NULL;
+}
+
+TEST(close, cancels_a_restore_that_is_reporting_its_new_vault)
+{
+    struct user u;
+
+    user_init(&u, serve_new_vault);
+    user_start(&u, restore);
+    kluis_close(u.client);
+    CHECK_EQ(sem_post(&u.closed), 0);
+    user_end(&u, KLUIS_CANCELLED);
 }
 
 static void got_slowly(void *arg, enum kluis_status status, struct kluis_secret *result,
