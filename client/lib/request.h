@@ -69,9 +69,10 @@ struct kl_use {
 struct kl_use kl_use_begin(struct kluis_client *client);
 void kl_use_end(const struct kl_use *use);
 /*
- * These two enclose a callback that a blocking function runs on its caller's thread. The callback
- * may never return, because of an exception, longjmp() or pthread_exit(), so kluis_close() does not
- * wait for it. The client's memory then stays until the function ends, and its calls are refused.
+ * These two enclose a callback that a blocking function runs on its caller's thread, and the sleep
+ * of a wait for events. Either may never return, because of an exception, longjmp(), pthread_exit()
+ * or pthread_cancel(), so kluis_close() does not wait for it. The client's memory then stays until
+ * the function ends, and its calls are refused.
  */
 struct kluis_client *kl_use_pause(void);
 void kl_use_resume(struct kluis_client *paused);

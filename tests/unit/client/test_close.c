@@ -211,6 +211,45 @@ TEST(close, cancels_a_restore_that_is_reporting_its_new_vault)
     user_end(&u, KLUIS_CANCELLED);
 }
 
+int __real_poll(struct pollfd *fds, nfds_t n, int timeout_ms);
+int __wrap_poll(struct pollfd *fds, nfds_t n, int timeout_ms);
+
+static _Thread_local struct user *sleeper;
+
+/* To kluis_close(), this looks like a sleep that pthread_cancel() or siglongjmp() has left. */
+int __wrap_poll(struct pollfd *fds, nfds_t n, int timeout_ms)
+{
+    struct user *u = sleeper;
+
+    if (u != NULL && timeout_ms < 0) {
+        sleeper = NULL;
+        await_close(u);
+    }
+    return __real_poll(fds, n, timeout_ms);
+}
+
+static void *wait_for_events(void *arg)
+{
+    const struct kluis_event_wait wait = {.size = sizeof wait, .wait_ms = 50000};
+    struct kluis_events *events = NULL;
+    struct user *u = arg;
+
+    sleeper = u;
+    u->status = kluis_events_wait(u->client, "team", &wait, 0, &events);
+    return NULL;
+}
+
+TEST(close, cancels_a_wait_for_events_that_has_not_woken)
+{
+    struct user u;
+
+    user_init(&u, fake_silent);
+    user_start(&u, wait_for_events);
+    kluis_close(u.client);
+    CHECK_EQ(sem_post(&u.closed), 0);
+    user_end(&u, KLUIS_CANCELLED);
+}
+
 static void got_slowly(void *arg, enum kluis_status status, struct kluis_secret *result,
                        const char *message)
 {
