@@ -316,11 +316,14 @@ static enum kl_status read_page(struct making *m, ProtobufCMessage **answer)
 
 static bool should_continue(const struct kluis_backup_options *o, const struct kl_backup_sum *sum)
 {
-    struct kluis_client *paused = kl_use_pause();
-    const bool yes = o == NULL || o->progress == NULL ||
-                     o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
+    bool yes = true;
 
-    kl_use_resume(paused);
+    if (o != NULL && o->progress != NULL) {
+        struct kluis_client *paused = kl_use_pause();
+
+        yes = o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
+        kl_use_resume(paused);
+    }
     return yes;
 }
 
