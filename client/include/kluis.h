@@ -218,10 +218,9 @@ KLUIS_API enum kluis_status kluis_settings_load(kluis_env_fn env, void *ctx,
 /* Wipes and frees the result of kluis_settings_load(). Accepts NULL. */
 KLUIS_API void kluis_settings_free(struct kluis_settings *settings);
 
-/* Ends the calls in progress with KLUIS_CANCELLED, waits for their callbacks and for every function
- * that another thread is running with this client, and frees the client. It does not wait for
- * kluis_events_wait(), or for a function of kluis_backup.h that is in its callback; that function
- * then ends later, and frees the client. Only callbacks may start a function meanwhile. After
+/* Ends the calls in progress with KLUIS_CANCELLED, waits for their callbacks and frees the client.
+ * A function that another thread is running with this client is cancelled too. It may return after
+ * kluis_close(), and then frees the client. Only callbacks may start a function meanwhile. After
  * kluis_loop_fd(), it runs the pending callbacks itself, on the calling thread. No thread or
  * descriptor stays behind. In a child process, it only wipes and frees the inherited copy. Accepts
  * NULL. Must not be called from a callback. */

@@ -20,8 +20,6 @@
 
 /* True while this thread runs an application callback, in which a blocking call would deadlock. */
 static _Thread_local bool in_callback;
-/* The client of the innermost public function that this thread is in, unless that is paused. */
-static _Thread_local struct kluis_client *in_use;
 
 void kl_client_in_callback(bool yes)
 {
@@ -270,51 +268,18 @@ void kluis_on_waiting(struct kluis_client *client, kluis_waiting_fn fn, void *ar
 
 /* ---- closing ---- */
 
-static void release(struct kluis_client *client)
+struct kluis_client *kl_client_hold(struct kluis_client *client)
 {
-    if (atomic_fetch_sub(&client->references, 1) == 1) {
-        client_free(client);
-    }
-}
-
-struct kluis_client *kl_use_pause(void)
-{
-    struct kluis_client *client = in_use;
-
-    in_use = NULL;
-    if (client != NULL && (atomic_fetch_sub(&client->users, 1) & KL_USERS_AWAITED) != 0) {
-        (void)pthread_mutex_lock(&client->lock);
-        (void)pthread_cond_signal(&client->timer_wake);
-        (void)pthread_mutex_unlock(&client->lock);
+    if (client != NULL) {
+        (void)atomic_fetch_add(&client->references, 1);
     }
     return client;
 }
 
-void kl_use_resume(struct kluis_client *client)
+void kl_client_release(struct kluis_client *const *client)
 {
-    if (client != NULL) {
-        (void)atomic_fetch_add(&client->users, 1);
-    }
-    in_use = client;
-}
-
-struct kl_use kl_use_begin(struct kluis_client *client)
-{
-    const struct kl_use use = {.counted = client == in_use ? NULL : client, .outer = in_use};
-
-    if (use.counted != NULL) {
-        kl_use_resume(client);
-        (void)atomic_fetch_add(&client->references, 1);
-    }
-    return use;
-}
-
-void kl_use_end(const struct kl_use *use)
-{
-    if (use->counted != NULL) {
-        (void)kl_use_pause();
-        in_use = use->outer;
-        release(use->counted);
+    if (*client != NULL && atomic_fetch_sub(&(*client)->references, 1) == 1) {
+        client_free(*client);
     }
 }
 
@@ -323,23 +288,14 @@ void kluis_close(struct kluis_client *client)
     if (client == NULL) {
         return;
     }
-    /* An exit handler can run inside a public function, after a signal. */
-    const bool inside = client == in_use;
-
-    if (inside) {
-        (void)kl_use_pause();
-    }
     if (client->inherited) {
         kl_inherited_discard(client);
         atomic_store(&client->references, 1); /* Its users have stayed behind in the parent. */
     } else {
-        kl_timer_stop(client); /* cancels all calls, and waits for callbacks and other users */
+        kl_timer_stop(client); /* cancels all calls and waits for their callbacks */
     }
     kl_net_free(client->net); /* waits until every connection has closed */
     kl_dispatch_close(client);
     assert(client->connections == NULL && client->active == 0);
-    if (inside && !client->inherited) {
-        kl_use_resume(client);
-    }
-    release(client);
+    kl_client_release(&client);
 }

@@ -27,8 +27,7 @@
 
 #define KL_CLIENT_BUCKETS 1024 /* hash buckets for a connection's calls; a power of two */
 
-#define KL_CLIENT_NO_SPACE_MAX 6          /* attempts after KL_NO_SPACE, one second apart */
-#define KL_USERS_AWAITED       (1u << 31) /* the flag in kluis_client.users */
+#define KL_CLIENT_NO_SPACE_MAX 6 /* attempts after KL_NO_SPACE, one second apart */
 #define KL_NO_GROUP            UINT32_MAX
 
 struct kl_connection;
@@ -201,8 +200,7 @@ struct kluis_client {
     struct kl_net *net;
     struct kl_fork_watch fork;
     bool inherited;         /* This process got the client through fork(). Read without the lock. */
-    atomic_uint users;      /* the running public functions; kluis_close() adds KL_USERS_AWAITED */
-    atomic_uint references; /* the running and paused ones, plus one until kluis_close() returns */
+    atomic_uint references; /* the running public functions, plus one until kluis_close() returns */
     uint32_t timeout_ms;
     bool no_wait;
     struct kluis_read read; /* never KLUIS_READ_DEFAULT */

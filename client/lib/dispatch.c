@@ -51,6 +51,11 @@ static void push(struct kluis_client *client, struct kl_notice *notice, bool is_
     }
 }
 
+void kl_dispatch_locked(struct kluis_client *client, struct kl_notice *notice)
+{
+    push(client, notice, false);
+}
+
 void kl_dispatch(struct kluis_client *client, struct kl_notice *notice)
 {
     (void)pthread_mutex_lock(&client->lock);
@@ -137,6 +142,9 @@ void kl_dispatch_close(struct kluis_client *client)
     if (client->inherited) {
         discard_all(&client->notices);
     }
+    while (client->notices.dispatching && !pthread_equal(client->notices.thread, pthread_self())) {
+        (void)pthread_cond_wait(&client->timer_wake, &client->lock);
+    }
     assert(!client->notices.dispatching); /* A callback must not close its client. */
     client->notices.dispatching = true;
     while (client->notices.n != 0) {
@@ -219,6 +227,7 @@ static enum kl_status run_batch(struct kluis_client *client)
         return KL_INVALID_ARGUMENT;
     }
     queue->dispatching = true;
+    queue->thread = pthread_self();
     for (size_t i = 0; i < n; i++) {
         run_first(client);
         if (client->inherited) { /* The callback has forked, and this is the child. */
@@ -227,6 +236,9 @@ static enum kl_status run_batch(struct kluis_client *client)
     }
     queue->dispatching = false;
     signal_pending(queue);
+    if (client->closing) {
+        (void)pthread_cond_broadcast(&client->timer_wake); /* kl_dispatch_close() may be waiting. */
+    }
     return KL_OK;
 }
 

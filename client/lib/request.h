@@ -55,27 +55,19 @@ void kl_route_key(char kind, const char *vault, char key[KL_ROUTE_KEY_MAX]);
 /* ---- per-thread state: client.c, read.c, options.c ---- */
 
 /*
- * Keeps the client, which may be NULL, and its threads alive until the enclosing function returns.
- * kluis_close() cancels the function's calls, refuses its later ones, and waits for it. This is the
- * first line of every public function that uses a client (tests/unit/client/test_uses.sh).
+ * Keeps the memory of the client, which may be NULL, until the enclosing function returns. This is
+ * the first line of every public function that uses a client (tests/unit/client/test_uses.sh).
+ *
+ * kluis_close() cancels the function's calls and refuses its later ones, but does not wait for it:
+ * the function may be blocked on a file, or have been left through an exception, longjmp() or
+ * pthread_cancel(). The client's threads can therefore end at any time. A function that needs them
+ * checks `closing` and counts its work in `active`, both under the lock.
  */
 #define KL_USE_CLIENT(client)                                                                      \
-    const struct kl_use client_use __attribute__((cleanup(kl_use_end), unused)) =                  \
-        kl_use_begin(client)
-struct kl_use {
-    struct kluis_client *counted; /* NULL if the calling public function has the same client */
-    struct kluis_client *outer;   /* the client that this thread used before, or NULL */
-};
-struct kl_use kl_use_begin(struct kluis_client *client);
-void kl_use_end(const struct kl_use *use);
-/*
- * These two enclose a callback that a blocking function runs on its caller's thread, and the sleep
- * of a wait for events. Either may never return, because of an exception, longjmp(), pthread_exit()
- * or pthread_cancel(), so kluis_close() does not wait for it. The client's memory then stays until
- * the function ends, and its calls are refused.
- */
-struct kluis_client *kl_use_pause(void);
-void kl_use_resume(struct kluis_client *paused);
+    struct kluis_client *const client_use __attribute__((cleanup(kl_client_release), unused)) =    \
+        kl_client_hold(client)
+struct kluis_client *kl_client_hold(struct kluis_client *client);
+void kl_client_release(struct kluis_client *const *client);
 
 /* Records whether this thread is inside an application callback, where it must not block. */
 void kl_client_in_callback(bool yes);

@@ -316,15 +316,8 @@ static enum kl_status read_page(struct making *m, ProtobufCMessage **answer)
 
 static bool should_continue(const struct kluis_backup_options *o, const struct kl_backup_sum *sum)
 {
-    bool yes = true;
-
-    if (o != NULL && o->progress != NULL) {
-        struct kluis_client *paused = kl_use_pause();
-
-        yes = o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
-        kl_use_resume(paused);
-    }
-    return yes;
+    return o == NULL || o->progress == NULL ||
+           o->progress(o->arg, sum->objects, sum->versions, sum->bytes);
 }
 
 enum kl_status kl_backup_stalled(const struct kluis_backup_options *options,

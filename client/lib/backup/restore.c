@@ -223,10 +223,8 @@ static void tell(const Kluis__V1__BackupCheckResponse *r, uint64_t part,
         const struct kluis_backup_object object = {
             o->kind,       o->name, o->version_count, o->deleted_ms, o->scheduled_purge_ms,
             o->revocation, part};
-        struct kluis_client *paused = kl_use_pause();
 
         each(arg, &object);
-        kl_use_resume(paused);
     }
 }
 
@@ -454,10 +452,7 @@ static enum kl_status make_vault(struct reading *r, const char *name,
         st = (enum kl_status)kluis_vault_schedule_backup(r->client, name, &schedule, 0, NULL);
     }
     if (st == KL_OK && caller != NULL && caller->made != NULL) {
-        struct kluis_client *paused = kl_use_pause();
-
         caller->made(caller->arg, name);
-        kl_use_resume(paused);
     }
     kl_pb_wipe_free(answer, &kl_pb_allocator);
     return st;

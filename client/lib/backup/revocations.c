@@ -56,11 +56,9 @@ static enum kl_status list(struct kluis_client *client, const char *subscription
         r = (const void *)page;
         for (size_t i = 0; i < r->n_revocations; i++) {
             const Kluis__V1__Revocation *from = r->revocations[i];
-            struct kluis_client *paused = kl_use_pause();
 
             each(arg, &(struct kluis_revocation){from->id, from->vault, from->kind, from->name,
                                                  from->created_ms, from->revoked_ms});
-            kl_use_resume(paused);
         }
         message.page_token = r->next_page_token;
     }

@@ -76,28 +76,31 @@ static void discard_done(struct kl_notice *notice)
     waiter_free(w);
 }
 
-/* Releases the lock, and then completes the reads and queues the callbacks that are ready. */
+/* Queues the callbacks that are ready, releases the lock, and wakes the blocking reads. Callbacks
+ * are queued under the lock, because kluis_close() could otherwise finish without them. */
 static void unlock(struct kl_cache *cache)
 {
     struct kluis_client *client = cache->client;
-    struct kl_cache_waiter *w = cache->ended;
-    const bool notify = !cache->notifying && !TAILQ_EMPTY(&cache->news);
+    struct kl_cache_waiter *blocked = NULL;
+    struct kl_cache_waiter *w;
 
-    cache->ended = NULL;
-    cache->notifying |= notify;
-    (void)pthread_mutex_unlock(&client->lock);
-    if (notify) {
-        kl_dispatch(client, &cache->notice);
+    if (!cache->notifying && !TAILQ_EMPTY(&cache->news)) {
+        cache->notifying = true;
+        kl_dispatch_locked(client, &cache->notice);
     }
-    while (w != NULL) {
-        struct kl_cache_waiter *next = w->next;
-
+    while ((w = cache->ended) != NULL) {
+        cache->ended = w->next;
         if (w->reader.done != NULL) {
-            kl_dispatch(client, &w->notice);
+            kl_dispatch_locked(client, &w->notice);
         } else {
-            (void)sem_post(&w->ended);
+            w->next = blocked;
+            blocked = w;
         }
-        w = next;
+    }
+    (void)pthread_mutex_unlock(&client->lock);
+    while ((w = blocked) != NULL) {
+        blocked = w->next;
+        (void)sem_post(&w->ended);
     }
 }
 

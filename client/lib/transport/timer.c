@@ -191,8 +191,7 @@ static void *timer_main(void *arg)
     uint64_t seen = 0;
 
     (void)pthread_mutex_lock(&client->lock);
-    while (!client->closing || client->active != 0 ||
-           atomic_load(&client->users) != KL_USERS_AWAITED) {
+    while (!client->closing || client->active != 0) {
         bool idle = client->heap_n == 0 && client->started == seen;
         uint64_t next;
         uint64_t wake;
@@ -252,7 +251,6 @@ void kl_timer_stop(struct kluis_client *client)
     }
     (void)pthread_mutex_lock(&client->lock);
     client->closing = true;
-    (void)atomic_fetch_or(&client->users, KL_USERS_AWAITED);
     (void)pthread_cond_signal(&client->timer_wake);
     (void)pthread_mutex_unlock(&client->lock);
     (void)pthread_join(client->timer, NULL);

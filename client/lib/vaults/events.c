@@ -229,11 +229,8 @@ static enum kl_status sleep_on(int fd, const int *stop_fd, int timeout_ms)
 {
     struct pollfd fds[] = {{.fd = fd, .events = POLLIN},
                            {.fd = stop_fd == NULL ? -1 : *stop_fd, .events = POLLIN}};
-    struct kluis_client *paused = kl_use_pause();
-    const bool failed = poll(fds, 2, timeout_ms) < 0 && errno != EINTR;
 
-    kl_use_resume(paused);
-    if (failed) {
+    if (poll(fds, 2, timeout_ms) < 0 && errno != EINTR) {
         return KL_NO_MEMORY;
     }
     if ((fds[1].revents & POLLNVAL) != 0) {

@@ -68,6 +68,7 @@ struct user {
     pthread_t thread;
     sem_t inside, closed;
     atomic_bool callback_ended;
+    atomic_uint started, ended; /* asynchronous reads */
     enum kluis_status status;
 };
 
@@ -248,6 +249,61 @@ TEST(close, cancels_a_wait_for_events_that_has_not_woken)
     kluis_close(u.client);
     CHECK_EQ(sem_post(&u.closed), 0);
     user_end(&u, KLUIS_CANCELLED);
+}
+
+static void serve_pages_and_secrets(struct fake_call *c)
+{
+    (strstr(c->call->method, "Revocation") != NULL ? serve_pages : fake_serve)(c);
+}
+
+static void got(void *arg, enum kluis_status status, struct kluis_secret *result,
+                const char *message)
+{
+    struct user *u = arg;
+
+    (void)status, (void)message;
+    kluis_secret_free(result);
+    if (atomic_fetch_add(&u->ended, 1) == CALLS) {
+        (void)sem_post(&u->inside);
+    }
+}
+
+static void read_until_closed(void *arg, const struct kluis_revocation *revocation)
+{
+    struct user *u = arg;
+
+    (void)revocation;
+    for (enum kluis_status st = KLUIS_OK; st != KLUIS_CANCELLED;) {
+        st = kluis_secret_get_async(u->client, "team", "db", "0123456789abcdef0123456789abcdef", 0,
+                                    got, u);
+        (void)atomic_fetch_add(&u->started, st == KLUIS_OK);
+        (void)usleep(1);
+    }
+}
+
+static void *list_and_read(void *arg)
+{
+    struct user *u = arg;
+
+    u->status = kluis_revocation_list(u->client, NULL, 0, read_until_closed, u);
+    return NULL;
+}
+
+TEST(close, loses_no_callback_of_a_cached_read)
+{
+    for (unsigned round = 0; round < ROUNDS / 5; round++) {
+        struct user u = {.started = 0};
+
+        user_init(&u, serve_pages_and_secrets);
+        CHECK_EQ(kluis_cache_enable(u.client, NULL), KLUIS_OK);
+        user_start(&u, list_and_read);
+        (void)usleep(PAUSE_US_MAX);
+        kluis_close(u.client);
+        const unsigned ended = atomic_load(&u.ended);
+
+        user_end(&u, KLUIS_CANCELLED);
+        CHECK_EQ(ended, atomic_load(&u.started));
+    }
 }
 
 static void got_slowly(void *arg, enum kluis_status status, struct kluis_secret *result,
