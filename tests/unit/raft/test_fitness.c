@@ -257,6 +257,7 @@ TEST(fitness, stalled_disk)
     lab_converge_stored(lab);
     bench_init(&b);
     b.round.groups[b.round.groups_n++] = lab->nodes[1].group;
+    b.round.address = "1";
     CHECK_EQ(disk_after(&b, 1, KL_DISK_WORKS), KL_DISK_WORKS);
     run_round(&b, 60000000); /* The whole process was suspended for a minute. */
     CHECK_EQ(disk_after(&b, 8, KL_DISK_WORKS), KL_DISK_WORKS);
