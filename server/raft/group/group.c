@@ -124,20 +124,6 @@ static void lost(struct kl_group *g)
     kl_stream_send_abort(g);
 }
 
-/* libraft restarts the election timer of a node without a vote whenever it expires, so that timer
- * shows the silence only on a voter. */
-static bool leader_is_silent(const struct kl_group *g)
-{
-    const struct raft_configuration *conf = &g->raft.configuration;
-
-    for (unsigned i = 0; i < conf->n; i++) {
-        if (conf->servers[i].id == g->raft.id && conf->servers[i].role == RAFT_VOTER) {
-            return kl_io_wrapper_leader_silent(&g->io_wrapper);
-        }
-    }
-    return kl_group_now_us(g) - g->heard.at_us >= kl_group_timeout_us(g);
-}
-
 /* Detects a change of leadership. libraft has no callback for that, so this runs after every
  * event. */
 static void leadership(struct kl_group *g)
@@ -159,7 +145,8 @@ static void leadership(struct kl_group *g)
     if (r->state == RAFT_LEADER) {
         leader = r->id;
     } else if (r->state == RAFT_FOLLOWER && g->heard.term == r->current_term &&
-               r->follower_state.current_leader.id != 0 && !leader_is_silent(g)) {
+               r->follower_state.current_leader.id != 0 &&
+               !kl_io_wrapper_leader_silent(&g->io_wrapper)) {
         leader = g->heard.node; /* a leader that has fallen silent is not reported to clients */
     }
     if (leader != atomic_load(&g->leader)) {

@@ -13,6 +13,9 @@
  *   that passes without a leader.
  *
  * The timeout is back to normal as soon as the node hears a leader.
+ *
+ * A follower that is not a voter gets no ticks. libraft would only restart its election timer, and
+ * the node would take that for a message from its leader (kl_io_wrapper_leader_silent).
  */
 #include "server/raft/libraft/io_wrapper.h"
 
@@ -47,6 +50,16 @@ static uint64_t extended_ms(const struct kl_io_wrapper *w, unsigned randomized_m
     return randomized_ms * timeout_ms / r->election_timeout;
 }
 
+static bool is_voter(const struct raft *r)
+{
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        if (r->configuration.servers[i].id == r->id) {
+            return r->configuration.servers[i].role == RAFT_VOTER;
+        }
+    }
+    return false;
+}
+
 bool kl_io_wrapper_tick_is_due(struct kl_io_wrapper *w)
 {
     struct raft *r = w->raft;
@@ -62,8 +75,8 @@ bool kl_io_wrapper_tick_is_due(struct kl_io_wrapper *w)
     }
     if (r->state == RAFT_FOLLOWER) {
         timeout_ms = extended_ms(w, r->follower_state.randomized_election_timeout) + w->hold_ms;
-        return timeout_ms == r->follower_state.randomized_election_timeout ||
-               waited_ms >= timeout_ms;
+        return is_voter(r) && (timeout_ms == r->follower_state.randomized_election_timeout ||
+                               waited_ms >= timeout_ms);
     }
     /* A pre-vote writes nothing to a disk, so its rounds need no extension. */
     if (r->candidate_state.in_pre_vote) {

@@ -120,3 +120,36 @@ TEST(elections, a_standby_forgets_a_silent_leader)
     }
     lab_free(lab);
 }
+
+/* Drops what node 1 sends to node 3 once it has made that node a voter. */
+static bool hide_promotion(struct lab *lab, unsigned from, unsigned to, enum kl_lane lane,
+                           struct kl_buf *message)
+{
+    const struct kl_group *leader = lab->nodes[1].group;
+
+    (void)lane;
+    (void)message;
+    return from != 1 || to != 3 ||
+           (leader != NULL && leader->raft.configuration.servers[2].role != RAFT_VOTER);
+}
+
+/* Node 3 misses the entry that promotes it, and then the leader stops. Node 2 needs its vote. Node 2
+ * is far from home, so it asks only after node 3's own election timeout has passed. */
+TEST(elections, a_standby_votes_while_the_leader_is_silent)
+{
+    for (unsigned run = 0; run < CONTROL_RUNS; run++) {
+        struct lab *lab = started(0);
+        const struct raft *standby = &lab->nodes[3].group->raft;
+
+        CHECK_EQ(lab_transfer(lab, lab_leader(lab), 1), KL_OK);
+        CHECK_EQ(lab_change(lab, lab_leader(lab), KL_MEMBER_STANDBY, 3), KL_OK);
+        lab_converge_stored(lab);
+        lab->filter = hide_promotion;
+        CHECK_EQ(lab_change(lab, 1, KL_MEMBER_VOTER, 3), KL_OK);
+        CHECK_EQ(standby->configuration.servers[2].role, RAFT_STANDBY);
+        lab->distance[2] = KL_DISTANCE_PAIR;
+        lab_node_stop(lab, 1);
+        CHECK(lab_run_until(lab, any_leads, NULL, 3 * LAB_ELECTION_MS + 4 * LAB_TICK_MS));
+        lab_free(lab);
+    }
+}
