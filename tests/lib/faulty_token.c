@@ -14,9 +14,14 @@
  *   own-iv      encrypting with AES-GCM takes only an IV of zeros, and replaces it
  *
  * Each login adds a byte to the file `logins`, and each closed session one to `logouts`.
+ *
+ * At each login, SoftHSM 2.6 truncates the token's file, unlocks it, and only then writes it again.
+ * Another process can find no token in between, and a kill at that moment destroys the token. This
+ * module therefore serialises logins, and restores an empty file from a copy.
  */
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <glob.h>
 #include <p11-kit/pkcs11.h>
 #include <poll.h>
 #include <signal.h>
@@ -24,6 +29,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/random.h>
 #include <unistd.h>
 
@@ -59,10 +65,63 @@ static void hang_while(const char *name)
     }
 }
 
+/* Returns a descriptor that holds the lock until it is closed. */
+static int lock_token(void)
+{
+    const char *dir = getenv("FAULTY_TOKEN");
+    const int fd = dir == NULL ? -1 : open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    if (fd < 0 || flock(fd, LOCK_EX) != 0) {
+        abort();
+    }
+    return fd;
+}
+
+/* Copies a small file, and returns false if it is empty or cannot be read. */
+static bool copy_file(const char *from, const char *to)
+{
+    char bytes[4096];
+    int fd = open(from, O_RDONLY | O_CLOEXEC);
+    const ssize_t n = fd < 0 ? -1 : read(fd, bytes, sizeof bytes);
+
+    if (fd >= 0) {
+        (void)close(fd);
+    }
+    /* A test may remove the token at any time, so a failure to write is no error. */
+    fd = n > 0 ? open(to, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600) : -1;
+    if (fd >= 0) {
+        (void)!write(fd, bytes, (size_t)n);
+        (void)close(fd);
+    }
+    return n > 0;
+}
+
+static CK_RV initialize(void *how)
+{
+    const int lock = lock_token();
+    char path[PATH_LEN];
+    glob_t found = {0};
+    CK_RV rv;
+
+    (void)snprintf(path, sizeof path, "%s/tokens/*/token.object", getenv("FAULTY_TOKEN"));
+    if (glob(path, 0, NULL, &found) == 0) {
+        (void)snprintf(path, sizeof path, "%s.copy", found.gl_pathv[0]);
+        if (!copy_file(found.gl_pathv[0], path)) {
+            (void)copy_file(path, found.gl_pathv[0]);
+        }
+    }
+    globfree(&found);
+    rv = real->C_Initialize(how);
+    (void)close(lock);
+    return rv;
+}
+
 static CK_RV log_in(CK_SESSION_HANDLE session, CK_USER_TYPE user, CK_BYTE *pin, CK_ULONG len)
 {
+    const int lock = lock_token();
     const CK_RV rv = real->C_Login(session, user, pin, len);
 
+    (void)close(lock);
     add_byte("logins");
     hang_while("hang-login");
     return rv == CKR_PIN_INCORRECT && is_there("own-code") ? CKR_VENDOR_DEFINED : rv;
@@ -171,6 +230,7 @@ CK_RV C_GetFunctionList(CK_FUNCTION_LIST **out)
         return CKR_GENERAL_ERROR;
     }
     faulty = *real;
+    faulty.C_Initialize = initialize;
     faulty.C_Login = log_in;
     faulty.C_CloseSession = close_session;
     faulty.C_GetTokenInfo = token_info;
