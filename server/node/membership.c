@@ -56,7 +56,7 @@ static bool joined_after_restore(const struct kl_replacement *r)
 {
     return r->connected && r->record != NULL && !r->record->removed &&
            r->record->generation >= RESTORED_GENERATION_MIN &&
-           r->now_ms < r->record->registered_ms + KL_DAY_MS;
+           (r->filled_vacancy || r->now_ms < r->record->registered_ms + KL_DAY_MS);
 }
 
 enum kl_replace_step kl_may_be_replaced(const struct kl_replacement *r, enum kl_status *status)

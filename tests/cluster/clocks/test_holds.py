@@ -1,6 +1,7 @@
 """test_holds.py KLUISD KLUIS SHIFTED_CLOCK: tests on real nodes that restores and restarts hasten no purge."""
 import os
 import shutil
+import signal
 import sys
 import time
 from pathlib import Path
@@ -60,7 +61,10 @@ class Deletions(ShiftedCluster):
             self.start(n)
         for n in NODES[1:]:
             until(f"node {n} to choose a time", lambda: self.clock(n).get("timeMs"))
+        self.processes[2].send_signal(signal.SIGSTOP)  # Node 3 then joins before node 1 has chosen a time.
         self.start(1)
+        time.sleep(2)
+        self.processes[2].send_signal(signal.SIGCONT)
         for n in NODES[1:]:
             until(f"node {n} to be let in", lambda: self.succeeds(f"cluster replace-node --node-id {n}"))
 

@@ -147,6 +147,9 @@ TEST(membership, replaced_after_restore)
     r.now_ms++;
     CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
     CHECK_EQ(status, KL_NOT_FOUND);
+    r.filled_vacancy = true;
+    CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
+    CHECK_EQ(status, KL_OK);
 }
 
 /* ---- voting ---- */
