@@ -136,6 +136,9 @@ def the_refusal_ends(c):
 
 
 def a_restore_waits_at_the_limit(c):
+    """This runs before the large purge, whose shredding frees space at an unknown time."""
+    set_free_space(3, MARGIN - 4 * MIB)
+    until("the refusal", c.is_refused)
     command = [c.kluis_path, *"vault restore --name copy --file bulky.vault --timeout 2 -o none".split()]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, env=c.env) as restore:
         assert any("among the largest" in line for line in restore.stderr)
@@ -145,8 +148,8 @@ def a_restore_waits_at_the_limit(c):
 
 def a_deleted_vault_still_counts(c):
     c.kluis("vault delete --name copy")
-    set_free_space(3, MARGIN + 20 * MIB)
-    until("the warning", lambda: re.search("deleted vaults hold [1-9]", c.problem("vault_near_limit")))
+    until("the warning", lambda: set_free_space(3, MARGIN + 20 * MIB)
+          or re.search("deleted vaults hold [1-9]", c.problem("vault_near_limit")))
 
 
 def main():
@@ -157,8 +160,8 @@ def main():
         a_followers_disk_warns_and_then_refuses(c)
         only_growth_is_refused(c)
         a_restarted_leader_refuses_too(c)
-        the_refusal_ends(c)
         a_restore_waits_at_the_limit(c)
+        the_refusal_ends(c)
         a_deleted_vault_still_counts(c)
 
 
