@@ -268,6 +268,15 @@ void kluis_on_waiting(struct kluis_client *client, kluis_waiting_fn fn, void *ar
 
 /* ---- closing ---- */
 
+enum kl_status kl_client_check_open(const struct kluis_client *client)
+{
+    if (client->closing) {
+        kl_client_explain("the client was closed");
+        return KL_CANCELLED;
+    }
+    return KL_OK;
+}
+
 struct kluis_client *kl_client_hold(struct kluis_client *client)
 {
     if (client != NULL) {

@@ -158,16 +158,6 @@ void kl_dispatch_close(struct kluis_client *client)
     *kl_failure_last() = failure;
 }
 
-/* Refuses a client whose last notices kluis_close() runs. The caller holds the lock. */
-static enum kl_status check_open(const struct kluis_client *client)
-{
-    if (client->closing) {
-        kl_client_explain("the client was closed");
-        return KL_CANCELLED;
-    }
-    return KL_OK;
-}
-
 /* Creates the descriptor and takes the queue from the timer thread. The caller holds the lock. */
 static enum kl_status move_to_loop(struct kluis_client *client)
 {
@@ -198,7 +188,7 @@ enum kluis_status kluis_loop_fd(struct kluis_client *client, int *fd)
         return kl_finish(st);
     }
     (void)pthread_mutex_lock(&client->lock);
-    st = check_open(client);
+    st = kl_client_check_open(client);
     st = st != KL_OK || kl_dispatch_on_loop(client) ? st : move_to_loop(client);
     if (st == KL_OK) {
         *fd = client->notices.fd;
@@ -214,7 +204,7 @@ static enum kl_status run_batch(struct kluis_client *client)
     struct kl_notices *queue = &client->notices;
     const size_t n = queue->n < KL_CLIENT_DISPATCH_MAX ? queue->n : KL_CLIENT_DISPATCH_MAX;
 
-    if (kl_client_may_block() && check_open(client) != KL_OK) {
+    if (kl_client_may_block() && kl_client_check_open(client) != KL_OK) {
         return KL_CANCELLED;
     }
     if (!kl_dispatch_on_loop(client)) {

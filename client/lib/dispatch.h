@@ -33,7 +33,7 @@ struct kl_notices {
 /* Queues a notice. It runs exactly once, in the order of queuing, without any lock of the client,
  * and before kluis_close() returns. The caller must not hold the client's lock. */
 void kl_dispatch(struct kluis_client *client, struct kl_notice *notice);
-/* Works like kl_dispatch() for a caller that holds the lock, and need not count in client->active. */
+/* Works like kl_dispatch() for a caller that holds the lock. */
 void kl_dispatch_locked(struct kluis_client *client, struct kl_notice *notice);
 /* Works like kl_dispatch() for a diagnostic report, which no limit of calls bounds. Frees the notice
  * with kl_free() instead if KL_CLIENT_REPORTS_MAX reports are pending. */

@@ -68,6 +68,8 @@ void kl_route_key(char kind, const char *vault, char key[KL_ROUTE_KEY_MAX]);
         kl_client_hold(client)
 struct kluis_client *kl_client_hold(struct kluis_client *client);
 void kl_client_release(struct kluis_client *const *client);
+/* Returns KL_CANCELLED, with a message, once kluis_close() has begun. The caller holds the lock. */
+KL_MUST_USE enum kl_status kl_client_check_open(const struct kluis_client *client);
 
 /* Records whether this thread is inside an application callback, where it must not block. */
 void kl_client_in_callback(bool yes);

@@ -132,11 +132,10 @@ static int take_nodes(struct kluis_client *client, struct kl_call *call, const c
 static enum kl_status admit(struct kluis_client *client, struct kl_call *call, const char *node)
 {
     int pinned = -1;
-    enum kl_status st;
+    enum kl_status st = kl_client_check_open(client);
 
-    if (client->closing) {
-        kl_client_explain("the client was closed");
-        return KL_CANCELLED;
+    if (st != KL_OK) {
+        return st;
     }
     if (call->write && client->guards_writes && client->emergency_seen) {
         kl_client_explain("nothing was changed, because an earlier read returned old data from a "

@@ -112,6 +112,15 @@ static void user_end(struct user *u, enum kluis_status expected)
     fake_stop(&u->node);
 }
 
+/* Closes the client while `run` waits for that on another thread, which must then be cancelled. */
+static void close_under(struct user *u, void *(*run)(void *))
+{
+    user_start(u, run);
+    kluis_close(u->client);
+    CHECK_EQ(sem_post(&u->closed), 0);
+    user_end(u, KLUIS_CANCELLED);
+}
+
 /* To kluis_close(), this looks like a callback that an exception or longjmp() has left. */
 static void outlast_close(void *arg, const struct kluis_revocation *revocation)
 {
@@ -143,10 +152,7 @@ TEST(close, cancels_a_function_whose_callback_has_not_returned)
 
         user_init(&u, serve_pages);
         CHECK(!cached || kluis_cache_enable(u.client, NULL) == KLUIS_OK);
-        user_start(&u, list);
-        kluis_close(u.client);
-        CHECK_EQ(sem_post(&u.closed), 0);
-        user_end(&u, KLUIS_CANCELLED);
+        close_under(&u, list);
     }
 }
 
@@ -206,10 +212,7 @@ TEST(close, cancels_a_restore_that_is_reporting_its_new_vault)
     struct user u;
 
     user_init(&u, serve_new_vault);
-    user_start(&u, restore);
-    kluis_close(u.client);
-    CHECK_EQ(sem_post(&u.closed), 0);
-    user_end(&u, KLUIS_CANCELLED);
+    close_under(&u, restore);
 }
 
 int __real_poll(struct pollfd *fds, nfds_t n, int timeout_ms);
@@ -245,10 +248,7 @@ TEST(close, cancels_a_wait_for_events_that_has_not_woken)
     struct user u;
 
     user_init(&u, fake_silent);
-    user_start(&u, wait_for_events);
-    kluis_close(u.client);
-    CHECK_EQ(sem_post(&u.closed), 0);
-    user_end(&u, KLUIS_CANCELLED);
+    close_under(&u, wait_for_events);
 }
 
 static void serve_pages_and_secrets(struct fake_call *c)
