@@ -50,16 +50,6 @@ static uint64_t extended_ms(const struct kl_io_wrapper *w, unsigned randomized_m
     return randomized_ms * timeout_ms / r->election_timeout;
 }
 
-static bool is_voter(const struct raft *r)
-{
-    for (unsigned i = 0; i < r->configuration.n; i++) {
-        if (r->configuration.servers[i].id == r->id) {
-            return r->configuration.servers[i].role == RAFT_VOTER;
-        }
-    }
-    return false;
-}
-
 bool kl_io_wrapper_tick_is_due(struct kl_io_wrapper *w)
 {
     struct raft *r = w->raft;
@@ -75,8 +65,9 @@ bool kl_io_wrapper_tick_is_due(struct kl_io_wrapper *w)
     }
     if (r->state == RAFT_FOLLOWER) {
         timeout_ms = extended_ms(w, r->follower_state.randomized_election_timeout) + w->hold_ms;
-        return is_voter(r) && (timeout_ms == r->follower_state.randomized_election_timeout ||
-                               waited_ms >= timeout_ms);
+        return kl_io_wrapper_self_as(w, RAFT_VOTER) != NULL &&
+               (timeout_ms == r->follower_state.randomized_election_timeout ||
+                waited_ms >= timeout_ms);
     }
     /* A pre-vote writes nothing to a disk, so its rounds need no extension. */
     if (r->candidate_state.in_pre_vote) {

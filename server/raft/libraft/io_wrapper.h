@@ -211,6 +211,8 @@ int kl_io_wrapper_solo_load(struct kl_io_wrapper *w, const struct raft_snapshot 
  * now, before libraft makes it leader without an election. */
 bool kl_io_wrapper_solo(const struct kl_io_wrapper *w);
 bool kl_io_wrapper_solo_due(const struct kl_io_wrapper *w);
+/* Returns this node's entry in the Raft configuration if it has the role, or else NULL. */
+struct raft_server *kl_io_wrapper_self_as(const struct kl_io_wrapper *w, int role);
 /* Returns this node's entry in the Raft configuration if it is a standby, or else NULL. */
 struct raft_server *kl_io_wrapper_standby(const struct kl_io_wrapper *w);
 /* Returns true if no leader has been heard for an election timeout. */

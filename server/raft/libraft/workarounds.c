@@ -102,16 +102,22 @@ bool kl_io_wrapper_solo_due(const struct kl_io_wrapper *w)
            kl_io_wrapper_solo(w);
 }
 
-struct raft_server *kl_io_wrapper_standby(const struct kl_io_wrapper *w)
+struct raft_server *kl_io_wrapper_self_as(const struct kl_io_wrapper *w, int role)
 {
     const struct raft_configuration *conf = &w->raft->configuration;
 
-    for (unsigned i = 0; (w->workarounds & KL_WORKAROUND_STANDBY) != 0 && i < conf->n; i++) {
-        if (conf->servers[i].id == w->raft->id && conf->servers[i].role == RAFT_STANDBY) {
+    for (unsigned i = 0; i < conf->n; i++) {
+        if (conf->servers[i].id == w->raft->id && conf->servers[i].role == role) {
             return &conf->servers[i];
         }
     }
     return NULL;
+}
+
+struct raft_server *kl_io_wrapper_standby(const struct kl_io_wrapper *w)
+{
+    return (w->workarounds & KL_WORKAROUND_STANDBY) != 0 ? kl_io_wrapper_self_as(w, RAFT_STANDBY)
+                                                         : NULL;
 }
 
 bool kl_io_wrapper_leader_silent(const struct kl_io_wrapper *w)
