@@ -10,8 +10,8 @@
  * continues over every link.
  *
  * A node also reports whether it lacks a vote in any of its groups. Each group promotes a joining
- * node separately, and a cut can interrupt that. A majority of the metadata group that needs this
- * node may then be no majority of a vault group, and would keep the view from the one that is.
+ * node separately, and a cut can interrupt that. One side of the cut may then have a majority of the
+ * metadata group, and the other a majority of a vault group, so that neither can serve principals.
  *
  * The module has no thread, socket or clock, and never touches a disk. A node has one table, and any
  * thread may call its functions.
@@ -85,7 +85,8 @@ struct kl_voter_links {
     bool reliable; /* The voter is this node, or has a reliable link to it. */
     bool failing;  /* Its link to this node is late, or was a moment ago. */
     bool flaps;    /* That link keeps failing and returning. */
-    /* It reaches a majority of the voters over reliable links, and none of them lacks votes. */
+    /* It reaches a majority of the voters over reliable links, not counting those that lack
+     * a vote in another group. */
     bool reliable_majority;
     bool reliable_view; /* It needs no unreliable link to hear the metadata leader. */
     unsigned reach;     /* The number of voters that it reaches over reliable links; 0 = unknown. */
