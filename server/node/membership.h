@@ -45,9 +45,6 @@ struct kl_replacement {
     bool leads;
     /* The node has tried to connect with a new data directory since the request arrived. */
     bool knocks;
-    /* This node has filled a vacancy within the last day, by its monotonic clock. The record can look
-     * older, because a restored cluster has the backup's time until it has heard all clocks. */
-    bool filled_vacancy;
     bool connected;     /* The node is connected with its registered data directory. */
     bool readable;      /* This node's replica of the metadata group could be read. */
     uint64_t now_ms;    /* The cluster time, in Unix milliseconds. */

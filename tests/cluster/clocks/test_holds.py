@@ -54,8 +54,9 @@ class Deletions(ShiftedCluster):
         for n in NODES:
             self.kill(n)
             shutil.rmtree(f"data-{n}")
+        self.skip(age_s - 20 * HOUR)
         self.kluisd("restore", "--config", "n1.conf", "--from", file)
-        self.skip(age_s)
+        self.skip(20 * HOUR)  # This time must not count towards the day of grace.
         for n in NODES[1:]:
             self.kluisd("--join", "--config", f"n{n}.conf")
             self.start(n)
@@ -65,6 +66,7 @@ class Deletions(ShiftedCluster):
         self.start(1)
         time.sleep(2)
         self.processes[2].send_signal(signal.SIGCONT)
+        self.lead(2)  # Every leader must know that the nodes have only just joined.
         for n in NODES[1:]:
             until(f"node {n} to be let in", lambda: self.succeeds(f"cluster replace-node --node-id {n}"))
 

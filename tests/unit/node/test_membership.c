@@ -135,7 +135,7 @@ TEST(membership, replaced_after_restore)
     struct kl_replacement r = {.leads = true,
                                .readable = true,
                                .record = &record,
-                               .now_ms = KL_DAY_MS - 1,
+                               .now_ms = 1800000001000 + KL_DAY_MS - 1,
                                .connected = true};
     enum kl_status status = KL_NOT_FOUND;
 
@@ -147,9 +147,15 @@ TEST(membership, replaced_after_restore)
     r.now_ms++;
     CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
     CHECK_EQ(status, KL_NOT_FOUND);
-    r.filled_vacancy = true;
+
+    /* The day also begins when a node joins long after the restore. */
+    record.registered_ms = r.now_ms;
+    r.now_ms += KL_DAY_MS - 1;
     CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
     CHECK_EQ(status, KL_OK);
+    r.now_ms++;
+    CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
+    CHECK_EQ(status, KL_NOT_FOUND);
 }
 
 /* ---- voting ---- */
