@@ -45,7 +45,7 @@ struct kl_replacement {
     bool leads;
     /* The node has tried to connect with a new data directory since the request arrived. */
     bool knocks;
-    bool connected;     /* The node is connected with its registered data directory. */
+    bool connected;     /* The node is this one, or is connected with its registered directory. */
     bool readable;      /* This node's replica of the metadata group could be read. */
     uint64_t now_ms;    /* The cluster time, in Unix milliseconds. */
     uint64_t waited_ms; /* The time since the replacement was requested. */

@@ -142,7 +142,7 @@ static enum kl_replace_step decide_replacement(struct kl_reconciler *s, bool lea
     struct kl_replacement r = {
         .leads = leads,
         .knocks = leads && s->o.refused_uuid(env->ctx, id, since_us, false, uuid),
-        .connected = env->view->connected(env->view->ctx, id),
+        .connected = id == env->view->node_id || env->view->connected(env->view->ctx, id),
         .now_ms = kl_clock_wall_ms(env->clock),
         .waited_ms = (kl_clock_mono_us(s->o.env->clock) - since_us) / 1000,
     };
