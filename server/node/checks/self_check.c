@@ -39,6 +39,10 @@ struct kl_self_check {
     struct kl_task *task;
     atomic_bool due, reloaded;
     atomic_uint trials; /* The number of trials that renew_trial() has made. */
+    /* The number of calls of renew_trial(), now and when its last trial began. `trying` guards the
+     * second. */
+    atomic_uint_least64_t renewals;
+    uint64_t renewals_covered;
 
     /* Only the task uses these members. */
     unsigned rounds, trials_judged;
@@ -154,26 +158,30 @@ static bool can_be_tried(const struct kl_self_check *s, const struct kl_config *
            strcmp(config->pkcs11_module, s->node->config.pkcs11_module) == 0;
 }
 
-/* Renews the trial that predictions use. Callers that have waited for a trial share its result. */
+/* Renews the trial that predictions use. Callers share a trial only if it began after their calls,
+ * because an earlier one may have read the module or the token before it was damaged. */
 static void renew_trial(struct kl_self_check *s)
 {
-    const unsigned before = atomic_load(&s->trials);
+    const uint64_t earlier = atomic_fetch_add(&s->renewals, 1);
     const struct kl_needed_seal needed = kl_seal_manager_needed(s->node->seal_manager);
     struct kl_hsm_trial trial;
     struct trial_inputs inputs;
     struct kl_config *next = load(s, trial.why, sizeof trial.why);
     const struct kl_config *config =
         next != NULL && can_be_tried(s, next, &needed) ? next : &s->node->config;
+    uint64_t renewals;
 
     inputs_of(config, &needed, &inputs);
     (void)pthread_mutex_lock(&s->trying);
-    if ((atomic_load(&s->trials) == before || memcmp(&inputs, &s->inputs, sizeof inputs) != 0) &&
+    renewals = atomic_load(&s->renewals);
+    if ((s->renewals_covered <= earlier || memcmp(&inputs, &s->inputs, sizeof inputs) != 0) &&
         try_hsm(s, config, &needed, &trial)) {
         (void)pthread_mutex_lock(&s->lock);
         s->inputs = inputs;
         s->trial = trial;
         s->tried_running = names_running_hsm(s, config);
         (void)pthread_mutex_unlock(&s->lock);
+        s->renewals_covered = renewals;
         atomic_fetch_add(&s->trials, 1);
     }
     (void)pthread_mutex_unlock(&s->trying);

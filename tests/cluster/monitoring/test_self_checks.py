@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -194,6 +195,23 @@ def a_reseal_needs_the_key_on_every_node(cluster):
     assert cluster.reseal_to_hsm().stdout.count("unseals itself") == 3
 
 
+def an_answer_never_uses_a_trial_that_began_before_the_question(cluster):
+    count = Path("n1/logins")
+    write("n1/hang-login", "")
+    before = count.stat().st_size
+    until("a scheduled trial to load the module", lambda: count.stat().st_size > before)
+    write("n1/module.so", "damaged\n")
+    with ThreadPoolExecutor() as pool:
+        reply = pool.submit(cluster.call_node, 1, "Seal/Status", {})
+        time.sleep(1)  # The request now waits for that trial, which will succeed.
+        os.remove("n1/hang-login")
+    said = cluster.schema.unpack("SealStatusResponse", reply.result()["payload"])
+    assert "pkcs11_module" in said.get("at_restart", ""), said
+    hand_over(shutil.copy(cluster.module, "n1/module.new"))
+    os.replace("n1/module.new", "n1/module.so")
+    cluster.await_health()
+
+
 def logins():
     return sum(Path(f"n{n}/logins").stat().st_size for n in NODES)
 
@@ -277,7 +295,8 @@ with CheckedCluster(*sys.argv[1:]) as nodes:
                  an_hsm_that_works_only_in_open_sessions_stops_a_rolling_restart,
                  a_rolling_restart_stops_after_a_node_that_loses_its_hsm,
                  a_typo_in_the_hsm_settings_stops_a_rolling_restart, a_reseal_needs_answers_from_most_nodes,
-                 a_reseal_needs_the_key_on_every_node, a_wrong_pin_is_tried_once_in_the_whole_cluster,
+                 a_reseal_needs_the_key_on_every_node, an_answer_never_uses_a_trial_that_began_before_the_question,
+                 a_wrong_pin_is_tried_once_in_the_whole_cluster,
                  a_pin_that_was_tried_too_early_gets_another_try, a_hanging_hsm_stops_a_rolling_restart,
                  a_node_with_an_expired_certificate_hands_over, an_expired_https_chain_never_stops_all_nodes):
         print(test.__name__, flush=True)
