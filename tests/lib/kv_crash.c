@@ -63,13 +63,14 @@ static void forget_pending(struct content *c)
 static enum kl_status settle(struct content *c)
 {
     struct kl_kv_snap *now;
+    enum kl_status st;
 
     if (c->unsynced == 0) {
         return KL_OK;
     }
-    now = kl_kv_snap_new(c->live);
-    if (now == NULL) {
-        return KL_NO_MEMORY;
+    st = kl_kv_snap_new(c->live, &now);
+    if (st != KL_OK) {
+        return st;
     }
     kl_kv_snap_free(c->live, c->durable);
     c->durable = now;
@@ -84,8 +85,7 @@ static enum kl_status content_init(struct content *c)
     *c = (struct content){.last = NULL};
     st = kl_kv_memory_new(&c->live);
     if (st == KL_OK) {
-        c->durable = kl_kv_snap_new(c->live);
-        st = c->durable == NULL ? KL_NO_MEMORY : KL_OK;
+        st = kl_kv_snap_new(c->live, &c->durable);
     }
     if (st != KL_OK) {
         kl_kv_close(c->live);
@@ -226,7 +226,7 @@ static enum kl_status crash_compact(struct kl_kv *kv, struct kl_bytes from, stru
     return crash_flush(kv);
 }
 
-static struct kl_kv_snap *crash_snap_new(struct kl_kv *kv)
+static enum kl_status crash_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
 {
     struct handle *h = handle_of(kv);
     struct wrapped_snap *snap = NULL;
@@ -237,14 +237,14 @@ static struct kl_kv_snap *crash_snap_new(struct kl_kv *kv)
     }
     if (snap != NULL) {
         snap->live = h->disk->content.live;
-        snap->snap = kl_kv_snap_new(snap->live);
-        if (snap->snap == NULL) {
+        if (kl_kv_snap_new(snap->live, &snap->snap) != KL_OK) {
             kl_free(snap);
             snap = NULL;
         }
     }
     (void)pthread_mutex_unlock(&h->disk->lock);
-    return (struct kl_kv_snap *)(void *)snap;
+    *out = (struct kl_kv_snap *)(void *)snap;
+    return snap == NULL ? KL_NO_MEMORY : KL_OK;
 }
 
 static void crash_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)

@@ -158,8 +158,7 @@ static void keep(struct kl_group *g, const uint8_t id[KL_ID_LEN], uint64_t index
     if (pin == NULL) {
         return; /* no free slot: a backup that moves to this replica must start again */
     }
-    pin->snap = kl_kv_snap_new(g->kv);
-    if (pin->snap == NULL) {
+    if (kl_kv_snap_new(g->kv, &pin->snap) != KL_OK) {
         return;
     }
     pin->index = index;

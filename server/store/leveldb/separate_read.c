@@ -89,20 +89,20 @@ static unsigned epoch_enter(struct store *s)
 
 /* A snapshot of main is sufficient, because "versions" keeps every record that an open snapshot
  * references. */
-struct kl_kv_snap *kl_store_snap_new(struct kl_kv *kv)
+enum kl_status kl_store_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
 {
     struct store *s = store_of(kv);
     unsigned epoch = epoch_enter(s);
-    struct kl_kv_snap *snap = kl_level_snap_new(&s->main->kv);
+    const enum kl_status st = kl_level_snap_new(&s->main->kv, out);
 
-    if (snap == NULL) {
+    if (st != KL_OK) {
         atomic_fetch_sub(&s->snapshots[epoch], 1);
-        return NULL;
+        return kl_level_read_status(st);
     }
-    snap->epoch = epoch;
-    snap->hiding = atomic_load(&s->hiding);
-    snap->gone = atomic_load(&s->gone);
-    return snap;
+    (*out)->epoch = epoch;
+    (*out)->hiding = atomic_load(&s->hiding);
+    (*out)->gone = atomic_load(&s->gone);
+    return KL_OK;
 }
 
 void kl_store_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)
@@ -295,9 +295,9 @@ enum kl_status kl_store_scan(struct kl_kv *kv, struct kl_kv_snap *snap, struct k
         return kl_level_scan(&s->main->kv, snap, from, to, fn, arg);
     }
     if (snap == NULL) {
-        own = kl_store_snap_new(kv);
-        if (own == NULL) {
-            return KL_NO_MEMORY;
+        st = kl_store_snap_new(kv, &own);
+        if (st != KL_OK) {
+            return st;
         }
     }
     st = scan_parts(s, snap == NULL ? own : snap, from, to, &l);
