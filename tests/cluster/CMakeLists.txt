@@ -112,17 +112,16 @@ foreach(script
     client/agent client/forwarding client/libcurl client/routing
     events/webhooks
     monitoring/archive_status monitoring/expiring
-    replication/drained replication/emergency replication/followers
+    replication/drained replication/emergency
     resources/disk_share resources/limits resources/neighbours resources/shared_ports
     security/memory
     startup/starting
     topology/disasters topology/joining topology/move_carry topology/replacements topology/topology)
   kluis_cluster_script(${script})
 endforeach()
-kluis_cluster_script(backup/backups ${SOFTHSM_MODULE})
-kluis_cluster_script(monitoring/self_checks $<TARGET_FILE:faulty_token>)
-kluis_cluster_script(startup/predictions $<TARGET_FILE:faulty_token>)
-kluis_cluster_script(topology/moves ${SOFTHSM_MODULE})
+foreach(script backup/backups monitoring/self_checks replication/followers startup/predictions topology/moves)
+  kluis_cluster_script(${script} $<TARGET_FILE:faulty_token>)
+endforeach()
 
 kluis_program(signing_service client/signing_service.c)
 target_link_libraries(signing_service PRIVATE kl_client)

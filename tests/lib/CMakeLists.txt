@@ -18,7 +18,9 @@ target_link_libraries(kl_kv_crash PUBLIC kl_store)
 # PKCS#11 tokens in directories. Without SoftHSM the tests that need it are built, and fail.
 find_file(SOFTHSM_MODULE libsofthsm2.so PATHS /usr/lib /usr/local/lib PATH_SUFFIXES softhsm)
 kluis_library(kl_softhsm softhsm.c)
-target_compile_definitions(kl_softhsm PRIVATE SOFTHSM_MODULE="${SOFTHSM_MODULE}")
+target_compile_definitions(kl_softhsm PRIVATE SOFTHSM_MODULE="${SOFTHSM_MODULE}"
+                                              FAULTY_TOKEN="$<TARGET_FILE:faulty_token>")
+add_dependencies(kl_softhsm faulty_token)
 target_link_libraries(kl_softhsm PUBLIC kl_test)
 
 add_library(faulty_token MODULE faulty_token.c)

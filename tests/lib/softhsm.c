@@ -87,6 +87,7 @@ void softhsm_use(const char *dir)
     const struct path settings = in(dir, "softhsm2.conf");
 
     CHECK_EQ(setenv("SOFTHSM2_CONF", settings.text, 1), 0);
+    CHECK_EQ(setenv("FAULTY_TOKEN", dir, 1), 0);
 }
 
 void softhsm_write_pin(const char *dir, const char *text)
@@ -116,5 +117,5 @@ void softhsm_settings(const char *dir, char *out, size_t out_len)
     CHECK((size_t)snprintf(out, out_len,
                            "pkcs11_module = %s\npkcs11_token = " SOFTHSM_LABEL
                            "\npkcs11_pin_file = %s/pin\n",
-                           softhsm_module(), dir) < out_len);
+                           FAULTY_TOKEN, dir) < out_len);
 }

@@ -22,14 +22,15 @@ const char *softhsm_module(void);
 void softhsm_make(const char *dir);
 /* Copies the token to the new directory `to` and selects the copy. */
 void softhsm_clone(const char *from, const char *to);
-/* Selects a token by setting SOFTHSM2_CONF for child processes started from now on. */
+/* Selects a token for child processes started from now on, through their environment. */
 void softhsm_use(const char *dir);
 /* Replaces the contents of DIR/pin with `text`. */
 void softhsm_write_pin(const char *dir, const char *text);
 /* These functions remove the token, even from processes that have it open, and put it back. */
 void softhsm_pull(const char *dir);
 void softhsm_insert(const char *dir);
-/* Writes the lines for the [this] section of a node that uses the token. */
+/* Writes the lines for the [this] section of a node that uses the token. The node loads it through
+ * faulty_token.c, which protects it against concurrent logins and kills. */
 void softhsm_settings(const char *dir, char *out, size_t out_len);
 
 #endif

@@ -130,7 +130,7 @@ def soak_tier_scripts() -> Iterator[Job]:
     seeds, minutes = os.environ.get("KLUIS_SOAK_SEEDS") or 100000, os.environ.get("KLUIS_SOAK_MINUTES") or 30
     for name, seconds, command in (
         ("regions.moves", 1800, "unshare --map-root-user --mount python3 -B tests/cluster/topology/test_moves.py "
-                                f"{PROGRAMS} /usr/lib/softhsm/libsofthsm2.so --all"),
+                                f"{PROGRAMS} build/release/tests/lib/libfaulty_token.so --all"),
         ("sso.run", 2400, "tests/sso/run"),
         ("applications.run", 5400, "tests/applications/run"),
         ("kubernetes.run", 3600, "tests/kubernetes/run"),

@@ -13,8 +13,9 @@ import urllib.request
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+import softhsm  # noqa: E402
 from client.test_forwarding import FORWARD, pack, served  # noqa: E402
-from three_nodes import NODES, PATIENCE_S, Cluster, free_ports, run, until  # noqa: E402
+from three_nodes import NODES, PATIENCE_S, Cluster, free_ports, until  # noqa: E402
 
 USAGE, NOT_FOUND, CONFLICT, DENIED, INVALID, LOCAL_IO = 2, 3, 4, 5, 7, 8
 SERVICE = Path(__file__).resolve().parents[3] / "deploy/systemd/kluis-cluster-backup.service"
@@ -33,26 +34,19 @@ class Site(Cluster):
 
     def __init__(self, kluisd, kluis, module):
         super().__init__(kluisd, kluis)
-        self.module = module
+        self.hsm_settings = softhsm.settings(module)
         self.metrics = dict(zip(NODES, free_ports(len(NODES))))
 
     def configuration(self, n, token_sha256):
         return super().configuration(n, token_sha256).replace(
-            "[this]\n", f"[this]\nlisten_metrics = 127.0.0.1:{self.metrics[n]}\n"
-            f"pkcs11_module = {self.module}\npkcs11_token = test\npkcs11_pin_file = pin\n")
+            "[this]\n", f"[this]\nlisten_metrics = 127.0.0.1:{self.metrics[n]}\n{self.hsm_settings}")
 
     def create(self):
         os.umask(0o077)
-        os.mkdir("hsm")
-        os.environ["SOFTHSM2_CONF"] = os.path.abspath("hsm.conf")
-        Path("hsm.conf").write_text(f"directories.tokendir = {os.getcwd()}/hsm\n")
-        Path("pin").write_text("1234")
-        run(*"softhsm2-util --init-token --free --label test --pin 1234 --so-pin 5678".split())
         super().create()
 
     def start(self, n):
-        if not Path("n1.log").exists():
-            self.kluisd("--make-hsm-keys", "--config", "n1.conf")
+        softhsm.use(self, n, "hsm")
         super().start(n)
 
     def principal(self, name, actions, data_actions=()):

@@ -1,18 +1,18 @@
 """Tests key operations on followers with a service principal, over HTTPS and RPC.
 
-Usage: test_followers.py KLUISD KLUIS
+Usage: test_followers.py KLUISD KLUIS PKCS11_MODULE
 """
 import contextlib
 import http.client
 import json
-import os
 import shutil
 import signal
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, free_ports, run, until  # noqa: E402
+import softhsm  # noqa: E402
+from three_nodes import NODES, STEADY_LEADER, Cluster, base64url, free_ports, until  # noqa: E402
 
 DIGEST = bytes(range(32))
 QUORUM = 1
@@ -72,23 +72,17 @@ class Signers(Cluster):
 class HsmSigners(Signers):
     """Nodes 1 and 2 have SoftHSM tokens with different wrap keys, and node 3 has none."""
 
+    def __init__(self, kluisd, kluis, module):
+        super().__init__(kluisd, kluis)
+        self.hsm_settings = softhsm.settings(module)
+
     def configuration(self, n, token_sha256):
-        module = next(path for lib in ("/usr/lib", "/usr/local/lib")
-                      for path in Path(lib).glob("softhsm/libsofthsm2.so"))
-        hsm = f"pkcs11_module = {module}\npkcs11_token = test\npkcs11_pin_file = pin\n"
         text = super().configuration(n, token_sha256)
-        return text if n == 3 else text.replace("[this]\n", f"[this]\n{hsm}")
+        return text if n == 3 else text.replace("[this]\n", f"[this]\n{self.hsm_settings}")
 
     def start(self, n):
-        tokens = Path(f"hsm-{n}").absolute()
-        os.environ["SOFTHSM2_CONF"] = f"{tokens}.conf"
-        if n != 3 and not tokens.exists():
-            tokens.mkdir()
-            Path(f"{tokens}.conf").write_text(f"directories.tokendir = {tokens}\n")
-            Path("pin").touch(0o600)
-            Path("pin").write_text("1234\n")
-            run(*"softhsm2-util --init-token --free --label test --pin 1234 --so-pin 5678".split())
-            self.kluisd("--make-hsm-keys", "--config", f"n{n}.conf")
+        if n != 3:
+            softhsm.use(self, n, f"hsm-{n}")
         super().start(n)
 
 
@@ -228,7 +222,7 @@ def check_sealed_follower(c):
 
 
 def main():
-    with HsmSigners(*sys.argv[1:3]) as c:
+    with HsmSigners(*sys.argv[1:]) as c:
         c.prepare()
         until("both followers to sign", lambda: c.signs_itself(2) and c.signs_itself(3))
         check_one_record(c)

@@ -16,6 +16,7 @@ import threading
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+import softhsm  # noqa: E402
 from client.test_forwarding import FORWARD, call, pack, served, unpack  # noqa: E402
 from three_nodes import NODES, Cluster, run, until  # noqa: E402
 
@@ -29,7 +30,7 @@ ALL = "--all" in sys.argv
 class Regions(Cluster):
     def __init__(self, kluisd, kluis, module):
         super().__init__(kluisd, kluis)
-        self.module = module
+        self.hsm_settings = softhsm.settings(module)
 
     def configuration(self, n, token_sha256):
         text = super().configuration(n, token_sha256)
@@ -37,8 +38,7 @@ class Regions(Cluster):
             text = text.replace(f"id = {i}\nregion = west", f"id = {i}\nregion = {REGIONS[i]}")
         text = text.replace("data_dir = data-2", "data_dir = small/data-2")
         if n != 3:
-            text = text.replace("[this]\n", f"[this]\npkcs11_module = {self.module}\npkcs11_token = test\n"
-                                            "pkcs11_pin_file = pin\n")
+            text = text.replace("[this]\n", "[this]\n" + self.hsm_settings)
         return text + f"""[region west]
 shards = 2
 [region east]
@@ -51,18 +51,12 @@ rights = vaults/get, vaults/update, vaults/create, secrets/, cluster/
 
     def create(self):
         Path("writer.sha256").write_text(self.kluisd("--make-token", "writer"))
-        Path("pin").touch(0o600)
-        Path("pin").write_text("1234\n")
         super().create()
         until("the regions to be stored", lambda: self.succeeds("region add --name spare --dry-run"))
 
     def start(self, n):
-        os.environ["SOFTHSM2_CONF"] = os.path.abspath(f"hsm-{n}.conf")
-        if n != 3 and not os.path.exists(f"hsm-{n}"):
-            os.mkdir(f"hsm-{n}")
-            Path(f"hsm-{n}.conf").write_text(f"directories.tokendir = {os.getcwd()}/hsm-{n}\nlog.level = ERROR\n")
-            run("softhsm2-util", "--init-token", "--free", "--label", "test", "--pin", "1234", "--so-pin", "5678")
-            self.kluisd("--make-hsm-keys", "--config", f"n{n}.conf")
+        if n != 3:
+            softhsm.use(self, n, f"hsm-{n}")
         super().start(n)
 
     def refuses(self, command, code, text, **env):
