@@ -85,12 +85,12 @@ static bool wake(void *arg, uint64_t due_ms, const Kluis__Store__DueRecord *due)
 
 enum kl_status kl_restore_wake_authorities(struct kl_kv *kv, uint64_t time_ms)
 {
-    struct kl_kv_view store = {kv, NULL};
+    struct kl_kv_view store = {kv, kl_kv_snap_new(kv)};
     struct waking w = {.kv = kv, .view = kl_kv_view(&store), .time_ms = time_ms, .st = KL_OK};
-    enum kl_status st = kl_kv_snap_new(kv, &store.snap);
+    enum kl_status st;
 
-    if (st != KL_OK) {
-        return st;
+    if (store.snap == NULL) {
+        return KL_NO_MEMORY;
     }
     st = kl_core_actions(&w.view, time_ms + horizon_ms, wake, &w);
     kl_kv_snap_free(kv, store.snap);

@@ -33,7 +33,7 @@ struct kl_kv_ops {
     enum kl_status (*write)(struct kl_kv *kv, const struct kl_batch *batch, bool sync);
     enum kl_status (*flush)(struct kl_kv *kv);
     enum kl_status (*compact)(struct kl_kv *kv, struct kl_bytes from, struct kl_bytes to);
-    enum kl_status (*snap_new)(struct kl_kv *kv, struct kl_kv_snap **out);
+    struct kl_kv_snap *(*snap_new)(struct kl_kv *kv); /* returns NULL if out of memory */
     void (*snap_free)(struct kl_kv *kv, struct kl_kv_snap *snap);
     void (*close)(struct kl_kv *kv);
     enum kl_status (*separate)(struct kl_kv *kv); /* NULL if the store has no separate tables */
@@ -100,11 +100,9 @@ static inline enum kl_status kl_kv_compact(struct kl_kv *kv, struct kl_bytes fro
 {
     return kv->ops->compact(kv, from, to);
 }
-/* Fails with KL_NO_MEMORY, or like a read if the store cannot be reopened. *out is then NULL. */
-KL_MUST_USE static inline enum kl_status kl_kv_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+static inline struct kl_kv_snap *kl_kv_snap_new(struct kl_kv *kv)
 {
-    *out = NULL;
-    return kv->ops->snap_new(kv, out);
+    return kv->ops->snap_new(kv);
 }
 static inline void kl_kv_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)
 {

@@ -415,16 +415,14 @@ static enum kl_status memory_compact(struct kl_kv *kv, struct kl_bytes from, str
     return KL_OK;
 }
 
-static enum kl_status memory_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+static struct kl_kv_snap *memory_snap_new(struct kl_kv *kv)
 {
     struct snapshot *snap = kl_malloc(sizeof *snap);
 
-    if (snap == NULL) {
-        return KL_NO_MEMORY;
+    if (snap != NULL) {
+        snap->root = hold(memory_of(kv), NULL);
     }
-    snap->root = hold(memory_of(kv), NULL);
-    *out = (struct kl_kv_snap *)(void *)snap;
-    return KL_OK;
+    return (struct kl_kv_snap *)(void *)snap;
 }
 
 static void memory_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)

@@ -203,7 +203,8 @@ static inline struct seeded *seeded(void)
         seeded_version(&s, vault, 'v', gone, 'g', '2');
         seeded_version(&s, other, 'o', live, 'k', '1');
         seeded_rest(&s, vault, other, gone);
-        seeded_must(kl_kv_snap_new(s.kv, &s.start) == KL_OK);
+        s.start = kl_kv_snap_new(s.kv);
+        seeded_must(s.start != NULL);
         start_index = s.index;
     }
     kl_kv_memory_revert(s.kv, s.start);

@@ -63,14 +63,13 @@ static void forget_pending(struct content *c)
 static enum kl_status settle(struct content *c)
 {
     struct kl_kv_snap *now;
-    enum kl_status st;
 
     if (c->unsynced == 0) {
         return KL_OK;
     }
-    st = kl_kv_snap_new(c->live, &now);
-    if (st != KL_OK) {
-        return st;
+    now = kl_kv_snap_new(c->live);
+    if (now == NULL) {
+        return KL_NO_MEMORY;
     }
     kl_kv_snap_free(c->live, c->durable);
     c->durable = now;
@@ -85,7 +84,8 @@ static enum kl_status content_init(struct content *c)
     *c = (struct content){.last = NULL};
     st = kl_kv_memory_new(&c->live);
     if (st == KL_OK) {
-        st = kl_kv_snap_new(c->live, &c->durable);
+        c->durable = kl_kv_snap_new(c->live);
+        st = c->durable == NULL ? KL_NO_MEMORY : KL_OK;
     }
     if (st != KL_OK) {
         kl_kv_close(c->live);
@@ -226,7 +226,7 @@ static enum kl_status crash_compact(struct kl_kv *kv, struct kl_bytes from, stru
     return crash_flush(kv);
 }
 
-static enum kl_status crash_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+static struct kl_kv_snap *crash_snap_new(struct kl_kv *kv)
 {
     struct handle *h = handle_of(kv);
     struct wrapped_snap *snap = NULL;
@@ -237,14 +237,14 @@ static enum kl_status crash_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
     }
     if (snap != NULL) {
         snap->live = h->disk->content.live;
-        if (kl_kv_snap_new(snap->live, &snap->snap) != KL_OK) {
+        snap->snap = kl_kv_snap_new(snap->live);
+        if (snap->snap == NULL) {
             kl_free(snap);
             snap = NULL;
         }
     }
     (void)pthread_mutex_unlock(&h->disk->lock);
-    *out = (struct kl_kv_snap *)(void *)snap;
-    return snap == NULL ? KL_NO_MEMORY : KL_OK;
+    return (struct kl_kv_snap *)(void *)snap;
 }
 
 static void crash_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)

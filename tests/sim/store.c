@@ -413,15 +413,15 @@ static enum kl_status kv_compact(struct kl_kv *kv, struct kl_bytes from, struct 
     return kv_flush(kv);
 }
 
-static enum kl_status kv_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+static struct kl_kv_snap *kv_snap_new(struct kl_kv *kv)
 {
     struct sim_store *s = store_of(kv);
     struct kl_kv_snap *snap = sim_alloc(heap_of(s), sizeof *snap);
 
     assert(s->open);
     *snap = (struct kl_kv_snap){s->snaps, leaf_ref(s->root)};
-    *out = s->snaps = snap;
-    return KL_OK;
+    s->snaps = snap;
+    return snap;
 }
 
 static void kv_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)

@@ -158,7 +158,8 @@ static void keep(struct kl_group *g, const uint8_t id[KL_ID_LEN], uint64_t index
     if (pin == NULL) {
         return; /* no free slot: a backup that moves to this replica must start again */
     }
-    if (kl_kv_snap_new(g->kv, &pin->snap) != KL_OK) {
+    pin->snap = kl_kv_snap_new(g->kv);
+    if (pin->snap == NULL) {
         return;
     }
     pin->index = index;

@@ -188,13 +188,13 @@ bool kl_group_serves_reads(struct kl_group *g)
 
 static enum kl_status snapshot_take(struct kl_group *g, struct kl_read *read)
 {
-    const enum kl_status st = kl_kv_snap_new(g->kv, &read->store.snap);
-
     read->store.kv = g->kv;
-    if (st == KL_OK) {
-        kl_group_view(g, read);
+    read->store.snap = kl_kv_snap_new(g->kv);
+    if (read->store.snap == NULL) {
+        return KL_NO_MEMORY;
     }
-    return st;
+    kl_group_view(g, read);
+    return KL_OK;
 }
 
 enum kl_status kl_group_read_begin(struct kl_group *g, struct kl_read *read)

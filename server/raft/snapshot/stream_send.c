@@ -255,7 +255,8 @@ static void out_new(struct kl_group *g, size_t slot, const struct raft_message *
         return;
     }
     s->store.kv = g->kv;
-    if (kl_kv_snap_new(g->kv, &s->store.snap) != KL_OK) {
+    s->store.snap = kl_kv_snap_new(g->kv);
+    if (s->store.snap == NULL) {
         kl_group_gate_leave(g);
         out_free(s);
         return;

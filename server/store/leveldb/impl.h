@@ -132,14 +132,7 @@ KL_MUST_USE enum kl_status kl_level_ready(struct level *l);
 /* Takes the keys of removed tables out of the manifest. */
 KL_MUST_USE enum kl_status kl_level_scrub(struct level *l);
 
-/* Reads never return KL_NO_SPACE, which would tell their callers that only writes fail. */
-static inline enum kl_status kl_level_read_status(enum kl_status st)
-{
-    return st == KL_NO_SPACE ? KL_IO : st;
-}
-
-/* Registers the caller as a user, which prevents a reopen. After KL_OK, call kl_level_leave().
- * Returns KL_NO_SPACE if the instance is closed and there is no space to reopen it. */
+/* Registers the caller as a user, which prevents a reopen. After KL_OK, call kl_level_leave(). */
 KL_MUST_USE enum kl_status kl_level_enter(struct level *l);
 void kl_level_leave(struct level *l);
 
@@ -184,8 +177,7 @@ enum kl_status kl_level_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl
                             struct kl_buf *out);
 enum kl_status kl_level_scan(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes from,
                              struct kl_bytes to, kl_scan_fn fn, void *arg);
-/* Fails like kl_level_enter(), because writes, flushes and shredding take snapshots too. */
-KL_MUST_USE enum kl_status kl_level_snap_new(struct kl_kv *kv, struct kl_kv_snap **out);
+struct kl_kv_snap *kl_level_snap_new(struct kl_kv *kv);
 void kl_level_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap);
 
 #endif

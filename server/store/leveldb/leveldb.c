@@ -265,7 +265,7 @@ enum kl_status kl_level_enter(struct level *l)
         st = KL_OK;
     }
     (void)pthread_mutex_unlock(&l->lock);
-    return st;
+    return st == KL_NO_SPACE ? KL_IO : st; /* reads never return KL_NO_SPACE */
 }
 
 void kl_level_leave(struct level *l)

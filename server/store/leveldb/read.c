@@ -36,7 +36,7 @@ static enum kl_status look(struct level *l, const leveldb_readoptions_t *options
 enum kl_status kl_level_get_uncached(struct level *l, struct kl_kv_snap *snap, struct kl_bytes key,
                                      struct kl_buf *out)
 {
-    enum kl_status st = snap == NULL ? kl_level_read_status(kl_level_enter(l)) : KL_OK;
+    enum kl_status st = snap == NULL ? kl_level_enter(l) : KL_OK;
     char *err = NULL;
 
     if (st != KL_OK) {
@@ -67,7 +67,7 @@ enum kl_status kl_level_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl
 
 enum kl_status kl_level_key_before(struct level *l, struct kl_bytes end, struct kl_buf *out)
 {
-    enum kl_status st = kl_level_read_status(kl_level_enter(l));
+    enum kl_status st = kl_level_enter(l);
     leveldb_iterator_t *it;
     char *err = NULL;
 

@@ -238,13 +238,13 @@ static enum kl_status remove_rest(struct store *s)
     struct level *beside = atomic_load(&s->versions);
     struct kl_bytes from =
         s->greatest.len == 0 ? kl_bytes_of(first, sizeof first) : kl_buf_bytes(&s->greatest);
-    struct kl_kv_snap *snap = NULL;
+    struct kl_kv_snap *snap = kl_level_snap_new(&beside->kv);
     struct kl_batch keys;
     struct cursor c;
-    enum kl_status st = kl_level_snap_new(&beside->kv, &snap);
+    enum kl_status st;
 
-    if (st != KL_OK) {
-        return st;
+    if (snap == NULL) {
+        return KL_NO_MEMORY;
     }
     kl_batch_init(&keys, KL_BATCH_MAX);
     kl_cursor_open(&c, beside, snap, none, from, kl_bytes_of(last, sizeof last));
@@ -342,12 +342,12 @@ static enum kl_status store_write(struct kl_kv *kv, const struct kl_batch *batch
 enum kl_status kl_store_notes(struct store *s, struct kl_bytes prefix, struct kl_bytes from,
                               struct kl_bytes to, size_t max, struct kl_batch *keys)
 {
-    struct kl_kv_snap *snap = NULL;
+    struct kl_kv_snap *snap = kl_level_snap_new(&s->main->kv);
     struct cursor c;
-    enum kl_status st = kl_level_snap_new(&s->main->kv, &snap);
+    enum kl_status st;
 
-    if (st != KL_OK) {
-        return st;
+    if (snap == NULL) {
+        return KL_NO_MEMORY;
     }
     kl_cursor_open(&c, s->main, snap, prefix, from, to);
     for (; c.key.ptr != NULL && keys->count < max; kl_cursor_next(&c)) {

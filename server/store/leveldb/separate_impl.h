@@ -170,7 +170,7 @@ enum kl_status kl_store_get(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl
                             struct kl_buf *out);
 enum kl_status kl_store_scan(struct kl_kv *kv, struct kl_kv_snap *snap, struct kl_bytes from,
                              struct kl_bytes to, kl_scan_fn fn, void *arg);
-KL_MUST_USE enum kl_status kl_store_snap_new(struct kl_kv *kv, struct kl_kv_snap **out);
+struct kl_kv_snap *kl_store_snap_new(struct kl_kv *kv);
 void kl_store_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap);
 
 #endif

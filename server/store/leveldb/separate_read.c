@@ -89,20 +89,20 @@ static unsigned epoch_enter(struct store *s)
 
 /* A snapshot of main is sufficient, because "versions" keeps every record that an open snapshot
  * references. */
-enum kl_status kl_store_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+struct kl_kv_snap *kl_store_snap_new(struct kl_kv *kv)
 {
     struct store *s = store_of(kv);
     unsigned epoch = epoch_enter(s);
-    const enum kl_status st = kl_level_snap_new(&s->main->kv, out);
+    struct kl_kv_snap *snap = kl_level_snap_new(&s->main->kv);
 
-    if (st != KL_OK) {
+    if (snap == NULL) {
         atomic_fetch_sub(&s->snapshots[epoch], 1);
-        return kl_level_read_status(st);
+        return NULL;
     }
-    (*out)->epoch = epoch;
-    (*out)->hiding = atomic_load(&s->hiding);
-    (*out)->gone = atomic_load(&s->gone);
-    return KL_OK;
+    snap->epoch = epoch;
+    snap->hiding = atomic_load(&s->hiding);
+    snap->gone = atomic_load(&s->gone);
+    return snap;
 }
 
 void kl_store_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)
@@ -295,9 +295,9 @@ enum kl_status kl_store_scan(struct kl_kv *kv, struct kl_kv_snap *snap, struct k
         return kl_level_scan(&s->main->kv, snap, from, to, fn, arg);
     }
     if (snap == NULL) {
-        st = kl_store_snap_new(kv, &own);
-        if (st != KL_OK) {
-            return st;
+        own = kl_store_snap_new(kv);
+        if (own == NULL) {
+            return KL_NO_MEMORY;
         }
     }
     st = scan_parts(s, snap == NULL ? own : snap, from, to, &l);

@@ -30,16 +30,15 @@ struct gap {
 
 /* ---- creating and detaching ---- */
 
-enum kl_status kl_level_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+struct kl_kv_snap *kl_level_snap_new(struct kl_kv *kv)
 {
     struct level *l = level_of(kv);
     struct kl_kv_snap *snap = kl_calloc(1, sizeof *snap);
-    /* The snapshot counts as a user of the instance until it is freed. */
-    const enum kl_status st = snap == NULL ? KL_NO_MEMORY : kl_level_enter(l);
 
-    if (st != KL_OK) {
+    /* The snapshot counts as a user of the instance until it is freed. */
+    if (snap == NULL || kl_level_enter(l) != KL_OK) {
         kl_free(snap);
-        return st;
+        return NULL;
     }
     (void)pthread_mutex_init(&snap->lock, NULL);
     snap->now = l->recent == NULL ? 0 : kl_recent_now(l->recent);
@@ -52,8 +51,7 @@ enum kl_status kl_level_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
     }
     l->attached = snap;
     (void)pthread_mutex_unlock(&l->attaching);
-    *out = snap;
-    return KL_OK;
+    return snap;
 }
 
 /* Creates an iterator for scans, which leaves the block cache alone. The snapshot is attached. */
@@ -266,7 +264,7 @@ void kl_level_iter_begin(struct kl_level_iter *it, struct level *l, struct kl_kv
 {
     *it = (struct kl_level_iter){.level = l, .snap = snap, .copy = KL_BUF(SIZE_MAX / 2)};
     if (snap == NULL) {
-        it->st = kl_level_read_status(kl_level_enter(l));
+        it->st = kl_level_enter(l);
         it->own = it->st == KL_OK ? leveldb_create_iterator(l->db, l->range) : NULL;
     } else {
         (void)pthread_mutex_lock(&snap->lock);

@@ -10,7 +10,7 @@
  * line ends in keys. */
 static enum kl_status list_level(struct level *l, bool versions, struct kl_buf *out)
 {
-    enum kl_status st = kl_level_read_status(kl_level_enter(l));
+    enum kl_status st = kl_level_enter(l);
     char *text;
 
     if (st != KL_OK) {

@@ -97,9 +97,9 @@ static enum kl_status kv_compact(struct kl_kv *kv, struct kl_bytes from, struct 
 {
     return kl_kv_compact(((struct lab_kv *)kv)->inner, from, to);
 }
-static enum kl_status kv_snap_new(struct kl_kv *kv, struct kl_kv_snap **out)
+static struct kl_kv_snap *kv_snap_new(struct kl_kv *kv)
 {
-    return kl_kv_snap_new(((struct lab_kv *)kv)->inner, out);
+    return kl_kv_snap_new(((struct lab_kv *)kv)->inner);
 }
 static void kv_snap_free(struct kl_kv *kv, struct kl_kv_snap *snap)
 {

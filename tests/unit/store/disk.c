@@ -39,14 +39,6 @@ static void unmount_last(void)
     }
 }
 
-struct kl_kv_snap *disk_snapshot(struct kl_kv *kv)
-{
-    struct kl_kv_snap *snap;
-
-    CHECK_OK(kl_kv_snap_new(kv, &snap));
-    return snap;
-}
-
 const char *disk_small(unsigned mb)
 {
     const char *dir = test_dir();

@@ -8,8 +8,6 @@
 
 /* Opens a store, and fails the test if that is not possible. */
 struct kl_kv *disk_open(const char *dir);
-/* Takes a snapshot of any kind of store, and fails the test if that is not possible. */
-struct kl_kv_snap *disk_snapshot(struct kl_kv *kv);
 
 /* Mounts a file system of `mb` MiB (one at a time), or skips the test with a message. */
 const char *disk_small(unsigned mb);

@@ -221,7 +221,8 @@ TEST(snapshot, is_shared_by_threads_while_the_store_is_compacted)
     for (unsigned i = 0; i < KEYS; i += 2) {
         CHECK_OK(write_one(kv, i, &old, false));
     }
-    snap = disk_snapshot(kv);
+    snap = kl_kv_snap_new(kv);
+    CHECK(snap != NULL);
     for (size_t i = 0; i < 2; i++) {
         readers[i] = (struct reader){.kv = kv, .snap = snap};
         CHECK_EQ(pthread_create(&threads[i], NULL, read_snapshot, &readers[i]), 0);

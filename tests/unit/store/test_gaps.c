@@ -109,11 +109,11 @@ TEST(gaps, deleted_records_are_crossed_once)
 TEST(gaps, snapshots_keep_their_records)
 {
     struct kl_kv *kv = open_store(slow_clock);
-    struct kl_kv_snap *before = disk_snapshot(kv);
+    struct kl_kv_snap *before = kl_kv_snap_new(kv);
     struct kl_kv_snap *between;
 
     change(kv, 'q', 1, RECORDS, true);
-    between = disk_snapshot(kv);
+    between = kl_kv_snap_new(kv);
     /* A gap that an old snapshot finds does not hide newer records. */
     (void)scan(kv, before, "a", "z", 0);
     (void)scan(kv, NULL, "a", "z", RECORDS);
@@ -162,7 +162,7 @@ static void *scan_until_done(void *arg)
     struct race *race = arg;
 
     for (unsigned i = 0; !atomic_load(&race->done); i++) {
-        struct kl_kv_snap *snap = i % 2 == 0 ? NULL : disk_snapshot(race->kv);
+        struct kl_kv_snap *snap = i % 2 == 0 ? NULL : kl_kv_snap_new(race->kv);
         unsigned n = 0;
 
         if (kl_kv_scan(race->kv, snap, kl_bytes_str("a"), kl_bytes_str("z"), count, &n) != KL_OK ||
@@ -295,7 +295,7 @@ static void pin(unsigned i, bool again)
 {
     for (size_t k = 0; k < 2; k++) {
         kl_kv_snap_free(run.kv[k], run.pins[i][k]);
-        run.pins[i][k] = again ? disk_snapshot(run.kv[k]) : NULL;
+        run.pins[i][k] = again ? kl_kv_snap_new(run.kv[k]) : NULL;
     }
 }
 

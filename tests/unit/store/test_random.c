@@ -208,7 +208,8 @@ static void pin_one(struct run *r)
     struct pin *pin = &r->pins[draw(r, PINS)];
 
     unpin(r, pin);
-    *pin = (struct pin){disk_snapshot(r->real), disk_snapshot(r->model)};
+    *pin = (struct pin){kl_kv_snap_new(r->real), kl_kv_snap_new(r->model)};
+    CHECK(pin->real != NULL && pin->model != NULL);
 }
 
 /* Deletes and compacts under a snapshot, as happens when secrets are purged during a backup. */

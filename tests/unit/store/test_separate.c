@@ -166,8 +166,9 @@ static void renew_snapshot(struct twins *t)
     kl_kv_snap_free(t->kv, t->snaps[i]);
     kl_kv_snap_free(t->model, t->model_snaps[i]);
     t->known[i] = t->next;
-    t->snaps[i] = disk_snapshot(t->kv);
-    t->model_snaps[i] = disk_snapshot(t->model);
+    t->snaps[i] = kl_kv_snap_new(t->kv);
+    t->model_snaps[i] = kl_kv_snap_new(t->model);
+    CHECK(t->snaps[i] != NULL && t->model_snaps[i] != NULL);
 }
 
 static void drop_snapshots(struct twins *t)
@@ -443,9 +444,10 @@ static void *read_on(void *arg)
     uint32_t last = 0;
 
     while (!atomic_load(&r->stop) || r->n < 20) {
-        struct kl_kv_snap *snap = disk_snapshot(r->kv);
+        struct kl_kv_snap *snap = kl_kv_snap_new(r->kv);
         uint32_t now;
 
+        CHECK(snap != NULL);
         now = check_state(r->kv, snap);
         CHECK(now >= last);
         last = now;

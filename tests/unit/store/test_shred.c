@@ -286,7 +286,8 @@ TEST(shred, waits_for_readers)
 
     mark_of(1, mark);
     put(kv, key, 1);
-    snap = disk_snapshot(kv);
+    snap = kl_kv_snap_new(kv);
+    CHECK(snap != NULL);
     del(kv, key);
     kl_kv_shred_begin(kv);
     CHECK_STATUS(kl_kv_shred(kv, &more), KL_UNAVAILABLE);
@@ -321,7 +322,7 @@ TEST(shred, passes_a_snapshot_that_moves)
 
         mark_of(round, mark);
         put(kv, key, round);
-        snap = disk_snapshot(kv);
+        snap = kl_kv_snap_new(kv);
         del(kv, key);
         kl_kv_shred_begin(kv);
         CHECK_STATUS(kl_kv_shred(kv, &more), KL_UNAVAILABLE);
@@ -330,7 +331,7 @@ TEST(shred, passes_a_snapshot_that_moves)
         for (unsigned moves = 0; st != KL_OK || more; moves++) {
             CHECK(moves < 10);
             kl_kv_snap_free(kv, snap);
-            snap = disk_snapshot(kv);
+            snap = kl_kv_snap_new(kv);
             st = kl_kv_shred(kv, &more);
         }
         CHECK(!any_holds(dir, mark));

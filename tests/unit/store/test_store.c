@@ -42,7 +42,8 @@ static void against_model(struct kl_kv *kv, unsigned rounds)
         write_random(&now, kv, &rng, test_random(&rng) % 8 == 0);
         if (test_random(&rng) % 3 == 0) {
             kl_kv_snap_free(kv, snaps[i]);
-            snaps[i] = disk_snapshot(kv);
+            snaps[i] = kl_kv_snap_new(kv);
+            assert_non_null(snaps[i]);
             then[i] = now;
         }
         if (r % 25 == 0) {
@@ -135,7 +136,7 @@ TEST(store, memory_large)
             kl_batch_clear(&batch);
         }
         if (i == N / 2 - 1) {
-            half = disk_snapshot(kv);
+            half = kl_kv_snap_new(kv);
         }
     }
     CHECK_OK(kl_kv_digest(kv, NULL, digest, &records));
@@ -173,7 +174,7 @@ TEST(store, memory_torture)
     for (int i = 0; i < 50; i++) {
         write_random(&m, kv, &rng, false);
     }
-    snap = disk_snapshot(kv);
+    snap = kl_kv_snap_new(kv);
     for (unsigned long fail = 1; !done; fail++) {
         struct model after = m;
         struct kl_batch batch;
@@ -398,9 +399,9 @@ static void *read_all(void *arg)
     for (int i = 0; i < ROUNDS; i++) {
         uint32_t a[2] = {0, 0};
         uint32_t b[2] = {0, 0};
-        struct kl_kv_snap *snap;
+        struct kl_kv_snap *snap = kl_kv_snap_new(r->s->kv);
 
-        r->s->failed[r->id] |= kl_kv_snap_new(r->s->kv, &snap) != KL_OK ||
+        r->s->failed[r->id] |= snap == NULL ||
                                kl_kv_scan(r->s->kv, snap, all, all, all_equal, a) != KL_OK ||
                                kl_kv_scan(r->s->kv, NULL, all, all, all_equal, b) != KL_OK ||
                                a[1] != 0 || b[1] != 0 || b[0] < a[0];
