@@ -143,9 +143,12 @@ TEST(schedule, of_whoever_leads)
         cluster_start(c, (unsigned)leader);
     }
     wait_for_next(dir, last);
-    CHECK(count_files(dir, newest) <=
-          KEEP + 1); /* A new backup may exist already; old ones are removed only afterwards. */
-    (void)snprintf(path, sizeof path, "%s/%s", dir, last);
+    /* Old backups are removed only after a new one exists, and a kill leaves them to the next run. */
+    for (unsigned i = 0; count_files(dir, newest) != KEEP; i++) {
+        CHECK(i < 600);
+        harness_sleep_ms(100);
+    }
+    (void)snprintf(path, sizeof path, "%s/%s", dir, newest);
     CHECK_EQ(kluis_backup_verify(client, path, NULL, NULL, &backup), KLUIS_OK);
     CHECK_EQ(backup->objects, 1);
     kluis_backup_free(backup);
