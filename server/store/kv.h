@@ -33,7 +33,8 @@ struct kl_kv_ops {
     enum kl_status (*write)(struct kl_kv *kv, const struct kl_batch *batch, bool sync);
     enum kl_status (*flush)(struct kl_kv *kv);
     enum kl_status (*compact)(struct kl_kv *kv, struct kl_bytes from, struct kl_bytes to);
-    struct kl_kv_snap *(*snap_new)(struct kl_kv *kv); /* returns NULL if out of memory */
+    /* Returns NULL if out of memory, or if the store cannot be reopened after a failed write. */
+    struct kl_kv_snap *(*snap_new)(struct kl_kv *kv);
     void (*snap_free)(struct kl_kv *kv, struct kl_kv_snap *snap);
     void (*close)(struct kl_kv *kv);
     enum kl_status (*separate)(struct kl_kv *kv); /* NULL if the store has no separate tables */

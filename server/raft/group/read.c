@@ -186,12 +186,14 @@ bool kl_group_serves_reads(struct kl_group *g)
     return lease_holds(g) && !kl_group_withholds(g);
 }
 
+/* The usual cause of a failure is a store that cannot reopen on a full disk. The status must be safe
+ * to retry, so that clients turn to other nodes and caches bridge the outage. */
 static enum kl_status snapshot_take(struct kl_group *g, struct kl_read *read)
 {
     read->store.kv = g->kv;
     read->store.snap = kl_kv_snap_new(g->kv);
     if (read->store.snap == NULL) {
-        return KL_NO_MEMORY;
+        return KL_UNAVAILABLE;
     }
     kl_group_view(g, read);
     return KL_OK;

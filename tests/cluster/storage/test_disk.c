@@ -48,7 +48,7 @@ static void small_disk_gone(const char *mount_point)
 static void fill_up(const char *ballast)
 {
     char block[4096];
-    int fd = open(ballast, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    int fd = open(ballast, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
 
     CHECK(fd >= 0);
     memset(block, 'b', sizeof block);
@@ -156,6 +156,53 @@ TEST(disk, full)
     CHECK_EQ(cluster_read(client, "disk", "after"), KLUIS_OK);
     check_says(c, status, "all is well\n");
     CHECK_EQ(told(c, "there is disk space again"), 1);
+    CHECK(cluster_running(c, 0));
+    kluis_close(client);
+    cluster_free(c);
+    small_disk_gone(mount_point);
+}
+
+/* Without its ballast, as when another program takes the released space, a store cannot reopen.
+ * Reads must then fail with a status that makes clients try other nodes. */
+TEST(disk, without_space_to_reopen)
+{
+    char mount_point[] = "/tmp/kluis-full-XXXXXX";
+    static const char *const stores[] = {"g0/state", "g1/state", "g1/state/versions"};
+    char filler[64], ballast[96], data[64];
+    const char *dirs[1] = {data};
+    struct kluis_client *client;
+    enum kluis_status st = KLUIS_OK;
+    struct cluster *c;
+
+    if (!small_disk(mount_point)) {
+        skip();
+    }
+    (void)snprintf(data, sizeof data, "%s/data", mount_point);
+    (void)snprintf(filler, sizeof filler, "%s/filler", mount_point);
+    c = cluster_new(&(struct cluster_options){.nodes = 1, .data_dirs = dirs});
+    client = cluster_client(c);
+    cluster_make_vault(client, "disk");
+    CHECK_EQ(set(client, "before", "x", 1, CALL_MS), KLUIS_OK);
+    CHECK_EQ(set(client, "other", "x", 1, CALL_MS), KLUIS_OK);
+    for (size_t i = 0; i < sizeof stores / sizeof stores[0]; i++) {
+        (void)snprintf(ballast, sizeof ballast, "%s/%s/BALLAST", data, stores[i]);
+        CHECK(unlink(ballast) == 0 || errno == ENOENT);
+    }
+    /* These writes go to the main store, which every read needs. */
+    for (uint64_t until = harness_now_us() + 60000000u; st != KLUIS_UNAVAILABLE;) {
+        struct kluis_secret *secret = NULL;
+
+        CHECK(harness_now_us() < until);
+        fill_up(filler);
+        (void)!kluis_secret_delete(client, "disk", "other", 500, NULL);
+        (void)!kluis_secret_recover(client, "disk", "other", 500, NULL);
+        st = kluis_secret_get(client, "disk", "before", NULL, 1000, &secret);
+        kluis_secret_free(secret);
+        CHECK(st != KLUIS_NO_MEMORY && st != KLUIS_IO);
+    }
+
+    CHECK_EQ(unlink(filler), 0);
+    CHECK_EQ(cluster_read(client, "disk", "before"), KLUIS_OK);
     CHECK(cluster_running(c, 0));
     kluis_close(client);
     cluster_free(c);
