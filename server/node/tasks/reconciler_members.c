@@ -88,6 +88,7 @@ void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const st
             return; /* Only one registration is proposed in each round. */
         }
         if (fills_vacancy(s, view, id, uuid)) {
+            s->filled_vacancy_us = kl_clock_mono_us(s->o.env->clock);
             propose_register(s, w, id, uuid, true, NULL, NULL);
             return;
         }
@@ -143,6 +144,8 @@ static enum kl_replace_step decide_replacement(struct kl_reconciler *s, bool lea
         .leads = leads,
         .knocks = leads && s->o.refused_uuid(env->ctx, id, since_us, false, uuid),
         .connected = id == env->view->node_id || env->view->connected(env->view->ctx, id),
+        .filled_vacancy = s->filled_vacancy_us != 0 &&
+                          (kl_clock_mono_us(env->clock) - s->filled_vacancy_us) / 1000 < KL_DAY_MS,
         .now_ms = kl_clock_wall_ms(env->clock),
         .waited_ms = (kl_clock_mono_us(s->o.env->clock) - since_us) / 1000,
     };

@@ -45,6 +45,7 @@ struct kl_reconciler {
     uint64_t replace_us;   /* Monotonic time at which the request arrived. */
     kl_group_done_fn replace_done;
     void *replace_arg;
+    uint64_t filled_vacancy_us; /* Monotonic, or 0. Only the reconciler thread uses it. */
     struct kl_topology_driver *topology;
     _Atomic(struct kl_group_work *) works; /* The work of all open and closed replicas. */
     /* The work of each open replica, indexed by group id. Only the reconciler thread uses it. */

@@ -49,14 +49,13 @@ class Deletions(ShiftedCluster):
         for n in NODES:
             self.start(n)
 
-    def restore(self, file, age_s):
+    def restore(self, file, idle_s, leader=1):
         """Loses all nodes. The empty nodes form a majority of the clocks before the restored one starts."""
         for n in NODES:
             self.kill(n)
             shutil.rmtree(f"data-{n}")
-        self.skip(age_s - 20 * HOUR)
         self.kluisd("restore", "--config", "n1.conf", "--from", file)
-        self.skip(20 * HOUR)  # This time must not count towards the day of grace.
+        self.skip(idle_s)  # This time must not count towards the day of grace.
         for n in NODES[1:]:
             self.kluisd("--join", "--config", f"n{n}.conf")
             self.start(n)
@@ -66,9 +65,13 @@ class Deletions(ShiftedCluster):
         self.start(1)
         time.sleep(2)
         self.processes[2].send_signal(signal.SIGCONT)
-        self.lead(2)  # Every leader must know that the nodes have only just joined.
         for n in NODES[1:]:
-            until(f"node {n} to be let in", lambda: self.succeeds(f"cluster replace-node --node-id {n}"))
+            until(f"node {n} to be let in", lambda: self.accepts_replacement(leader, n))
+
+    def accepts_replacement(self, leader, n):
+        """The leader must know that the node has only just joined."""
+        self.lead(leader)
+        return self.succeeds(f"cluster replace-node --node-id {n}")
 
     def check_day_of_grace(self):
         self.check_recoverable(held=False)
@@ -103,6 +106,7 @@ def main():
 
         print("A recent backup causes no hold, and its overdue deletion gets a day.")
         cluster.restore("old.cluster", 2 * DAY)
+        cluster.restore("old.cluster", 20 * HOUR, leader=2)
         cluster.check_day_of_grace()
 
         print("Empty nodes do not end the hold, and --step after a confirmation leaves only that day.")
