@@ -49,7 +49,7 @@ class Deletions(ShiftedCluster):
         for n in NODES:
             self.start(n)
 
-    def restore(self, file, idle_s, leader=1):
+    def restore(self, file, idle_s, leader):
         """Loses all nodes. The empty nodes form a majority of the clocks before the restored one starts."""
         for n in NODES:
             self.kill(n)
@@ -66,12 +66,15 @@ class Deletions(ShiftedCluster):
         time.sleep(2)
         self.processes[2].send_signal(signal.SIGCONT)
         for n in NODES[1:]:
-            until(f"node {n} to be let in", lambda: self.accepts_replacement(leader, n))
+            self.replace(n)
+        self.lead(leader)  # Every leader must know that the nodes have only just joined.
+        for n in NODES[1:]:
+            self.replace(n)
 
-    def accepts_replacement(self, leader, n):
-        """The leader must know that the node has only just joined."""
-        self.lead(leader)
-        return self.succeeds(f"cluster replace-node --node-id {n}")
+    def replace(self, n):
+        command = f"cluster replace-node --node-id {n}"
+        until(f"node {n} to be let in", lambda: self.succeeds(command),
+              lambda: (self.attempt(f"{command} --no-wait").stderr, self.attempt("cluster status").stdout))
 
     def check_day_of_grace(self):
         self.check_recoverable(held=False)
@@ -105,14 +108,15 @@ def main():
         cluster.check_recoverable(held=False)
 
         print("A recent backup causes no hold, and its overdue deletion gets a day.")
-        cluster.restore("old.cluster", 2 * DAY)
-        cluster.restore("old.cluster", 20 * HOUR, leader=2)
+        cluster.restore("old.cluster", 2 * DAY, leader=2)
         cluster.check_day_of_grace()
+        done = cluster.attempt("cluster replace-node --node-id 3 --no-wait")
+        assert "not waiting with a new data directory" in done.stderr, done
 
         print("Empty nodes do not end the hold, and --step after a confirmation leaves only that day.")
         cluster.delete_secret()
         cluster.kluis("cluster backup --file older.cluster")
-        cluster.restore("older.cluster", 10 * DAY)
+        cluster.restore("older.cluster", 10 * DAY, leader=3)
         cluster.check_recoverable(held=True)
         assert cluster.kluis("cluster confirm-time")["after"]["timeMs"] / 1000 > time.time() - HOUR
         cluster.kluis("cluster confirm-time --step")
