@@ -54,12 +54,12 @@ bool kl_place_is_vacant(const Kluis__Store__NodeRecord *record)
 
 /* Returns true for a day after a node of a restored cluster has joined. Its registration can have
  * the backup's time, which the cluster keeps until it has heard all clocks. The time of the restore,
- * which is in the generation, then counts instead, and so does the leader's memory of vacancies. */
+ * which is in the generation, then counts instead, and so does the memory of the admitting leader. */
 static bool joined_after_restore(const struct kl_replacement *r)
 {
     return r->connected && r->record != NULL && !r->record->removed &&
            r->record->generation >= RESTORED_GENERATION_MIN &&
-           (r->saw_vacancy || r->now_ms < r->record->registered_ms + KL_DAY_MS ||
+           (r->filled_vacancy || r->now_ms < r->record->registered_ms + KL_DAY_MS ||
             r->now_ms / 1000 < r->record->generation + KL_DAY_MS / 1000);
 }
 

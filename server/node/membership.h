@@ -45,8 +45,8 @@ struct kl_replacement {
     bool leads;
     /* The node has tried to connect with a new data directory since the request arrived. */
     bool knocks;
-    /* Within the last day by its monotonic clock, this node saw a vacancy or had yet to join. */
-    bool saw_vacancy;
+    /* This node has filled a vacancy within the last day, by its monotonic clock. */
+    bool filled_vacancy;
     bool connected;     /* The node is this one, or is connected with its registered directory. */
     bool readable;      /* This node's replica of the metadata group could be read. */
     uint64_t now_ms;    /* The cluster time, in Unix milliseconds. */

@@ -196,9 +196,6 @@ static enum kl_status reconcile_group(struct kl_reconciler *s, struct kl_group_w
     if (st != KL_OK) {
         return st;
     }
-    if (w->id == 0) {
-        kl_registry_note_vacancies(s, &read.view);
-    }
     st = kl_core_group(&read.view, NULL, &record);
     if (st == KL_NOT_FOUND && status.ready) {
         propose_init(s, w);

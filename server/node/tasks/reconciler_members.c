@@ -61,29 +61,6 @@ static bool to_be_registered(const struct kl_view *view, uint64_t id)
     return yes;
 }
 
-/* Returns true if the node's place is vacant, or if the replica lacks even this node's record. */
-static bool awaits_node(const struct kl_reconciler *s, const struct kl_view *view, uint64_t id)
-{
-    Kluis__Store__NodeRecord *record = NULL;
-    const enum kl_status st = kl_core_node(view, NULL, id, &record);
-    const bool yes = st == KL_OK ? kl_place_is_vacant(record)
-                                 : st == KL_NOT_FOUND && id == s->o.env->view->node_id;
-
-    kl_pb_wipe_free((ProtobufCMessage *)record, &kl_pb_allocator);
-    return yes;
-}
-
-void kl_registry_note_vacancies(struct kl_reconciler *s, const struct kl_view *view)
-{
-    const size_t n = s->o.env->view->nodes_n;
-
-    for (size_t i = 0; i < n; i++) {
-        if (awaits_node(s, view, s->o.nodes[i].id)) {
-            s->vacancy_us = kl_clock_mono_us(s->o.env->clock);
-        }
-    }
-}
-
 /* Returns true if an empty data directory waits for a vacant place, and copies its id. */
 static bool fills_vacancy(const struct kl_reconciler *s, const struct kl_view *view, uint64_t id,
                           uint8_t uuid[KL_ID_LEN])
@@ -111,6 +88,7 @@ void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const st
             return; /* Only one registration is proposed in each round. */
         }
         if (fills_vacancy(s, view, id, uuid)) {
+            s->filled_vacancy_us = kl_clock_mono_us(s->o.env->clock);
             propose_register(s, w, id, uuid, true, NULL, NULL);
             return;
         }
@@ -166,8 +144,8 @@ static enum kl_replace_step decide_replacement(struct kl_reconciler *s, bool lea
         .leads = leads,
         .knocks = leads && s->o.refused_uuid(env->ctx, id, since_us, false, uuid),
         .connected = id == env->view->node_id || env->view->connected(env->view->ctx, id),
-        .saw_vacancy =
-            s->vacancy_us != 0 && (kl_clock_mono_us(env->clock) - s->vacancy_us) / 1000 < KL_DAY_MS,
+        .filled_vacancy = s->filled_vacancy_us != 0 &&
+                          (kl_clock_mono_us(env->clock) - s->filled_vacancy_us) / 1000 < KL_DAY_MS,
         .now_ms = kl_clock_wall_ms(env->clock),
         .waited_ms = (kl_clock_mono_us(s->o.env->clock) - since_us) / 1000,
     };

@@ -45,7 +45,7 @@ struct kl_reconciler {
     uint64_t replace_us;   /* Monotonic time at which the request arrived. */
     kl_group_done_fn replace_done;
     void *replace_arg;
-    uint64_t vacancy_us; /* See kl_registry_note_vacancies(). Only the reconciler thread uses it. */
+    uint64_t filled_vacancy_us; /* Monotonic, or 0. Only the reconciler thread uses it. */
     struct kl_topology_driver *topology;
     _Atomic(struct kl_group_work *) works; /* The work of all open and closed replicas. */
     /* The work of each open replica, indexed by group id. Only the reconciler thread uses it. */
@@ -54,9 +54,6 @@ struct kl_reconciler {
 
 /* ---- reconciler_members.c ---- */
 
-/* Sets vacancy_us to the monotonic time while the metadata group has a vacant place, or this node
- * has not received its data yet. Runs on every node, because any of them can become the leader. */
-void kl_registry_note_vacancies(struct kl_reconciler *s, const struct kl_view *view);
 /* Registers the data directory of a node that has connected but has none registered yet. Runs on
  * the metadata group's leader. */
 void kl_registry_fill(struct kl_reconciler *s, struct kl_group_work *w, const struct kl_view *view);

@@ -149,10 +149,10 @@ TEST(membership, replaced_after_restore)
     CHECK_EQ(status, KL_NOT_FOUND);
 
     /* The day also begins when a node joins long after the restore, even with the backup's time. */
-    r.saw_vacancy = true;
+    r.filled_vacancy = true;
     CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
     CHECK_EQ(status, KL_OK);
-    r.saw_vacancy = false;
+    r.filled_vacancy = false;
     record.registered_ms = r.now_ms;
     r.now_ms += KL_DAY_MS - 1;
     CHECK_EQ(kl_may_be_replaced(&r, &status), KL_REPLACE_ANSWER);
