@@ -107,11 +107,32 @@ class Joining(Case):
         Path("n1.log").unlink()
         self.c.start(1)
 
-    def is_rejected(self):
-        self.c.start(2)
-        self.assertEqual(until("node 2 to exit", self.c.processes[2].poll), EXIT_DUPLICATE)
+    def is_rejected(self, n=2):
+        self.c.start(n)
+        self.assertEqual(until(f"node {n} to exit", self.c.processes[n].poll), EXIT_DUPLICATE)
         self.assertNotIn("data directory registered", Path("n1.log").read_text())
-        shutil.rmtree("data-2")
+        shutil.rmtree(f"data-{n}")
+
+    def test_a_node_that_is_newer_than_the_backup(self):
+        c = self.c
+        c.create()
+        self.back_up()
+        c.ports[4] = dict(zip(c.ports[1], free_ports(3)))
+        addresses = c.endpoint(4), f"127.0.0.1:{c.ports[4]['peer']}"
+        section = "[node n4]\nid = 4\nregion = west\nclient_address = %s\npeer_address = %s\n" % addresses
+        Path("n4.conf").write_text(c.configuration(4, re.search("sha256 = (.*)", Path("n1.conf").read_text())[1]))
+        for n in *NODES, 4:
+            edit(f"n{n}.conf", "[node n1]", section + "[node n1]")
+        c.kluisd("--issue", "ca", "--name", "n4", "--cluster", "example", "--node-id", "4", "--hosts", "127.0.0.1")
+        self.join(4)
+        c.kluis("cluster add-node --node-id 4 --name n4 --region west --client-address %s --peer-address %s" % addresses)
+
+        self.lose_and_restore("original")
+        self.is_rejected(4)
+        for n in 2, 3, 4:
+            self.join(n)
+        c.kluis("cluster replace-node --node-id 4")
+        self.healthy()
 
     def test_only_an_empty_directory_is_admitted_and_only_once(self):
         self.c.create()
