@@ -52,9 +52,9 @@ bool kl_place_is_vacant(const Kluis__Store__NodeRecord *record)
                        kl_bytes_str(KL_VACANT_UUID));
 }
 
-/* Returns true for a day after a node of a restored cluster has joined. Its registration can have
- * the backup's time, which the cluster keeps until it has heard all clocks. The time of the restore,
- * which is in the generation, then counts instead, and so does the memory of the admitting leader. */
+/* Returns true for a day after a node of a restored cluster has joined. Its registration has the
+ * backup's time if the cluster's time is held. The time of the restore, which is in the generation,
+ * then counts instead, and so does the memory of the admitting leader. */
 static bool joined_after_restore(const struct kl_replacement *r)
 {
     return r->connected && r->record != NULL && !r->record->removed &&

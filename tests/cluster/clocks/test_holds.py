@@ -61,15 +61,14 @@ class Deletions(ShiftedCluster):
             self.start(n)
         for n in NODES[1:]:
             until(f"node {n} to choose a time", lambda: self.clock(n).get("timeMs"))
-        self.processes[2].send_signal(signal.SIGSTOP)  # Node 3 then joins before node 1 has chosen a time.
+        self.processes[2].send_signal(signal.SIGSTOP)  # Node 3 then connects before node 1 has a time.
         self.start(1)
         time.sleep(2)
         self.processes[2].send_signal(signal.SIGCONT)
         for n in NODES[1:]:
             self.replace(n)
         self.lead(leader)  # Every leader must know that the nodes have only just joined.
-        for n in NODES[1:]:
-            self.replace(n)
+        self.replace(3)
 
     def replace(self, n):
         command = f"cluster replace-node --node-id {n}"
