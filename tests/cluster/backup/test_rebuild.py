@@ -118,14 +118,14 @@ class Joining(Case):
         c.create()
         self.back_up()
         c.ports[4] = dict(zip(c.ports[1], free_ports(3)))
-        addresses = c.endpoint(4), f"127.0.0.1:{c.ports[4]['peer']}"
-        section = "[node n4]\nid = 4\nregion = west\nclient_address = %s\npeer_address = %s\n" % addresses
+        client, peer = c.endpoint(4), f"127.0.0.1:{c.ports[4]['peer']}"
+        section = f"[node n4]\nid = 4\nregion = west\nclient_address = {client}\npeer_address = {peer}\n"
         Path("n4.conf").write_text(c.configuration(4, re.search("sha256 = (.*)", Path("n1.conf").read_text())[1]))
         for n in *NODES, 4:
             edit(f"n{n}.conf", "[node n1]", section + "[node n1]")
         c.kluisd("--issue", "ca", "--name", "n4", "--cluster", "example", "--node-id", "4", "--hosts", "127.0.0.1")
         self.join(4)
-        c.kluis("cluster add-node --node-id 4 --name n4 --region west --client-address %s --peer-address %s" % addresses)
+        c.kluis(f"cluster add-node --node-id 4 --name n4 --region west --client-address {client} --peer-address {peer}")
 
         self.lose_and_restore("original")
         self.is_rejected(4)
