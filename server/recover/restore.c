@@ -102,10 +102,8 @@ struct restore {
     bool done[KL_GROUPS_MAX];
     struct kl_restore_warnings warnings;
     struct kl_restored_topology stored;
-    struct kl_topology topology; /* From the backup or, if that has none, the configuration. */
-    /* For the configured node at each position: */
-    bool has_record[KL_NODES_MAX];   /* Its record has been written. */
-    bool needs_region[KL_NODES_MAX]; /* The restore fails if the backup lacks its region. */
+    struct kl_topology topology;   /* From the backup or, if that has none, the configuration. */
+    bool has_record[KL_NODES_MAX]; /* The configured node at this position is a restored member. */
     struct claim *claims;
     size_t claims_n, claims_max;
     char address[KL_MEMBER_ADDRESS_LEN]; /* This node's Raft address in the restored groups. */
@@ -321,8 +319,7 @@ static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
     record.removed = n->removed || (r->replace_nodes && now == NULL);
     record.drained = record.drained && !r->replace_nodes;
     if (now != NULL) {
-        r->has_record[now - r->config->nodes] = true;
-        r->needs_region[now - r->config->nodes] = !n->removed;
+        r->has_record[now - r->config->nodes] = !n->removed;
         record.name = (char *)(uintptr_t)now->name;
         record.region = (char *)(uintptr_t)now->region;
         record.client_address = (char *)(uintptr_t)now->client_address;
@@ -346,21 +343,16 @@ static enum kl_status put_own_node(struct target *t)
     return put_node(t, &n);
 }
 
-/* Reserves a place for each configured node that the backup does not know. The node may have been
- * added after the backup, perhaps with its region, and its old data directory must be rejected. */
+/* Reserves a place for each configured node that the backup does not know. */
 static enum kl_status put_new_nodes(struct target *t)
 {
-    struct restore *r = t->r;
     enum kl_status st = KL_OK;
 
-    for (size_t i = 0; st == KL_OK && i < r->config->nodes_n; i++) {
+    for (size_t i = 0; st == KL_OK && i < t->r->config->nodes_n; i++) {
         Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
 
-        if (!r->has_record[i]) {
-            n.node_id = r->config->nodes[i].id;
-            st = put_node(t, &n);
-            r->needs_region[i] = r->replace_nodes;
-        }
+        n.node_id = t->r->config->nodes[i].id;
+        st = t->r->has_record[i] ? KL_OK : put_node(t, &n);
     }
     return st;
 }
@@ -528,7 +520,7 @@ static enum kl_status check_topology(struct restore *r)
         kl_topology_from_record(r->stored.record, &r->topology) != KL_OK) {
         return say(r, KL_CORRUPT, r->source.from);
     }
-    return kl_restored_check_nodes(&r->stored, r->config, r->needs_region, r->err, sizeof r->err);
+    return kl_restored_check_nodes(&r->stored, r->config, r->has_record, r->err, sizeof r->err);
 }
 
 /* Writes DATA_DIR/cluster, so that the first start does not compare the groups with the regions of
@@ -567,7 +559,7 @@ static enum kl_status write_group(struct target *t)
     st = st == KL_OK ? read_records(t) : st;
     if (st == KL_OK && t->group == 0) {
         st = t->self ? KL_OK : put_own_node(t);
-        st = st == KL_OK ? put_new_nodes(t) : st;
+        st = st == KL_OK && r->replace_nodes ? put_new_nodes(t) : st;
         st = st == KL_OK ? check_topology(r) : st;
         put_claims(t);
     }

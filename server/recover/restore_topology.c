@@ -93,7 +93,7 @@ static enum kl_status refuse(const Kluis__Store__TopologyRecord *r, bool with_gr
 
 enum kl_status kl_restored_check_nodes(const struct kl_restored_topology *t,
                                        const struct kl_config *config,
-                                       const bool needs_region[KL_NODES_MAX], char *err,
+                                       const bool is_restored[KL_NODES_MAX], char *err,
                                        size_t err_len)
 {
     const struct kl_config_node *self = kl_config_self(config);
@@ -111,7 +111,7 @@ enum kl_status kl_restored_check_nodes(const struct kl_restored_topology *t,
     for (size_t i = 0; i < config->nodes_n; i++) {
         const struct kl_config_node *n = &config->nodes[i];
 
-        if (needs_region[i] && !has_region(t->record, n->region)) {
+        if (is_restored[i] && !has_region(t->record, n->region)) {
             (void)snprintf(err, err_len,
                            "node %s is in region %s, which the backup does not have; set its "
                            "region to one of: ",

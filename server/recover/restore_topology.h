@@ -26,11 +26,11 @@ const ProtobufCMessage *kl_restored_take_moves(struct kl_restored_topology *t,
  * records. A backup without a topology has an empty fence. */
 bool kl_restored_matches(const struct kl_restored_topology *t, struct kl_bytes fence);
 /* Checks that the restored node can serve in its configured region, and that the regions of the
- * other configured nodes exist where `needs_region` is set. Returns KL_INVALID_ARGUMENT, with a
+ * other configured nodes that `is_restored` reports exist. Returns KL_INVALID_ARGUMENT, with a
  * message in err, if not. */
 KL_MUST_USE enum kl_status kl_restored_check_nodes(const struct kl_restored_topology *t,
                                                    const struct kl_config *config,
-                                                   const bool needs_region[KL_NODES_MAX], char *err,
+                                                   const bool is_restored[KL_NODES_MAX], char *err,
                                                    size_t err_len);
 void kl_restored_done(struct kl_restored_topology *t);
 

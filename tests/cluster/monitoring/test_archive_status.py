@@ -71,7 +71,8 @@ def lost_destination_shows_as_lag(c):
     c.kluis("secret set --vault-name west --name db --value late")
     until("the lag to grow", lambda: max(ages(c, 2, LAG), default=0) > LIMIT_S)
     await_finding(c, "failed: the archive is behind: the oldest write that is not archived is ")
-    assert over_https(c)[1]["lagMs"] > LIMIT_S * 1000
+    # The leadership returns to the west at about this time, and the group can report nothing meanwhile.
+    until("the REST API", lambda: (group := over_https(c)[1]) and group["lagMs"] > LIMIT_S * 1000)
     os.rename("away", "archive")
     await_current(c)
 
@@ -82,8 +83,8 @@ def dead_archiver_is_noticed_and_blocks_no_restart(c):
         c.restart(n)
     until("a healthy cluster", lambda: c.attempt("cluster status --query health").stdout == "all is well\n")
     for n in NODES:
-        until(f"the metrics of node {n}", lambda: len(ages(c, n, SILENT)) == GROUPS)
-        assert min(ages(c, n, SILENT)) > LIMIT_S
+        silences = until(f"the metrics of node {n}", lambda: len(found := ages(c, n, SILENT)) == GROUPS and found)
+        assert min(silences) > LIMIT_S
     found = await_finding(c, "failed: the archiver has stopped calling")
     assert "has a current archive" not in found["cluster_backup"], found
     until("the REST API", lambda: all(group and group["silentMs"] > LIMIT_S * 1000 for group in over_https(c)))
