@@ -104,6 +104,7 @@ struct restore {
     struct kl_restored_topology stored;
     struct kl_topology topology;   /* From the backup or, if that has none, the configuration. */
     bool has_record[KL_NODES_MAX]; /* The configured node at this position is a restored member. */
+    bool in_backup[KL_NODES_MAX];  /* The backup has a record of it, perhaps as removed. */
     struct claim *claims;
     size_t claims_n, claims_max;
     char address[KL_MEMBER_ADDRESS_LEN]; /* This node's Raft address in the restored groups. */
@@ -334,6 +335,16 @@ static enum kl_status put_node(struct target *t, Kluis__Store__NodeRecord *n)
     return KL_OK;
 }
 
+static enum kl_status put_old_node(struct target *t, Kluis__Store__NodeRecord *n)
+{
+    const struct kl_config_node *now = node_of(t->r->config, n->node_id);
+
+    if (now != NULL) {
+        t->r->in_backup[now - t->r->config->nodes] = true;
+    }
+    return put_node(t, n);
+}
+
 static enum kl_status put_own_node(struct target *t)
 {
     Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
@@ -355,6 +366,33 @@ static enum kl_status put_new_nodes(struct target *t)
         st = t->r->has_record[i] ? KL_OK : put_node(t, &n);
     }
     return st;
+}
+
+/* A configuration that lists a node of the backup may also list nodes that were added after it.
+ * Writes a vacant record for each, so that its old data directory is rejected. The record has no
+ * name or region until the node joins, because the operator may still correct the files. */
+static void put_later_nodes(struct target *t)
+{
+    const struct restore *r = t->r;
+    const struct kl_config *c = r->config;
+    uint8_t uuid[KL_ID_LEN];
+    bool lists_old_node = false;
+
+    memcpy(uuid, KL_VACANT_UUID, sizeof uuid);
+    for (size_t i = 0; i < c->nodes_n; i++) {
+        lists_old_node = lists_old_node || r->in_backup[i];
+    }
+    for (size_t i = 0; lists_old_node && i < c->nodes_n; i++) {
+        const struct kl_key key = kl_key_node(c->nodes[i].id);
+        Kluis__Store__NodeRecord n = KLUIS__STORE__NODE_RECORD__INIT;
+
+        if (!r->in_backup[i] && !r->has_record[i]) {
+            n.node_id = c->nodes[i].id;
+            n.generation = generation_of(r, &n);
+            n.data_uuid = (ProtobufCBinaryData){sizeof uuid, uuid};
+            put(t, kl_key_bytes(&key), &n.base);
+        }
+    }
 }
 
 /* Rebuilds the vault name claims from the vaults that were restored. The backed-up claims may not
@@ -468,7 +506,7 @@ static enum kl_status put_record(struct target *t, struct kl_bytes key, struct k
         break;
     case 'n':
         node = kluis__store__node_record__unpack(&kl_pb_allocator, value.len, value.ptr);
-        st = node == NULL ? KL_CORRUPT : put_node(t, node);
+        st = node == NULL ? KL_CORRUPT : put_old_node(t, node);
         kl_pb_wipe_free((ProtobufCMessage *)node, &kl_pb_allocator);
         return st;
     case 'v':
@@ -561,6 +599,7 @@ static enum kl_status write_group(struct target *t)
         st = t->self ? KL_OK : put_own_node(t);
         st = st == KL_OK && r->replace_nodes ? put_new_nodes(t) : st;
         st = st == KL_OK ? check_topology(r) : st;
+        put_later_nodes(t);
         put_claims(t);
     }
     if (st == KL_OK) {

@@ -17,7 +17,8 @@ static bool read_node(void *arg, const Kluis__Store__NodeRecord *record)
     struct kl_census_node *n;
 
     r->census->nodes_lost += record->generation + (record->removed ? 1 : 0);
-    if (record->removed) {
+    /* A record without a name only reserves the id of a node that has not joined yet. */
+    if (record->removed || record->name[0] == '\0') {
         return true;
     }
     if (r->census->nodes_n == KL_NODES_MAX) {

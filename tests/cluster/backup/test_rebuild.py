@@ -126,9 +126,12 @@ class Joining(Case):
         c.kluisd("--issue", "ca", "--name", "n4", "--cluster", "example", "--node-id", "4", "--hosts", "127.0.0.1")
         self.join(4)
         c.kluis(f"cluster add-node --node-id 4 --name n4 --region west --client-address {client} --peer-address {peer}")
+        until("node 4 to apply its registration", lambda: "seal unsealed" in Path("n4.log").read_text())
 
+        edit("n1.conf", "id = 4\nregion = west", "id = 4\nregion = typo")  # The restore must not store this.
         self.lose_and_restore("original")
         self.is_rejected(4)
+        c.restart(1, "typo", "west")
         for n in 2, 3, 4:
             self.join(n)
         c.kluis("cluster replace-node --node-id 4")
